@@ -95,6 +95,9 @@ export class Session implements LanesOwner {
   /** When it got its last task, or said that it was still at work (monotonic ms), and how long it may take for that. */
   taskedAt: number;
   lease: number;
+  /** The tag of the mailbox that gave it its first task, and whether others gave it tasks too. */
+  #firstMailbox: number;
+  hasMixedTasks: boolean;
   /** Messages handed to its connections since the session began. */
   delivered: number;
   /** Messages that it did not get since it was last told. */
@@ -116,6 +119,8 @@ export class Session implements LanesOwner {
   refused: Map<number, number> | null;
   /** Its connection is told which assured messages were stored before. */
   hearsOfDuplicates: boolean;
+  /** Its agent runs a suspect without other tasks beside it. */
+  isolates: boolean;
   /** Replays that are under way, fed in turn; null: none. */
   replays: Set<SessionReplay> | null;
   /** It is told where in the history its messages stand. */
@@ -152,6 +157,7 @@ export class Session implements LanesOwner {
     this.sink = null;
     this.announces = false;
     this.hearsOfDuplicates = false;
+    this.isolates = false;
     this.dirty = false;
     this.lane = lane;
     this.heartbeatInterval = heartbeat;
@@ -160,6 +166,8 @@ export class Session implements LanesOwner {
     this.saidGoodbye = false;
     this.taskedAt = 0;
     this.lease = 0;
+    this.#firstMailbox = 0;
+    this.hasMixedTasks = false;
     this.delivered = 0;
     this.missed = 0;
     this.toldMissed = 0;
@@ -267,6 +275,9 @@ export class Session implements LanesOwner {
     if (src[start + OFFSET_TYPE] === FrameType.deliver) {
       this.taskedAt = exchange.now;
       this.lease = leaseOf(src, start + HEADER_SIZE);
+      const mailbox = readU32(src, start + HEADER_SIZE);
+      this.#firstMailbox ||= mailbox;
+      this.hasMixedTasks ||= mailbox !== this.#firstMailbox;
     }
     this.touch();
     return true;

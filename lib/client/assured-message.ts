@@ -1,6 +1,6 @@
 /** A message from a mailbox: it stays there until it is acked, and comes again when it is not. */
 import { describe } from '../errors.js';
-import { NO_RETRY, RETRY_AS_USUAL } from '../wire/delivery.js';
+import { type DeliveryReader, NO_OFFSET, NO_RETRY, RETRY_AS_USUAL } from '../wire/delivery.js';
 import { MAX_RETRY_CAP } from '../wire/retry.js';
 import { badOption, checkNames } from './checks.js';
 import { Message, type MessageOrigin, type NackOptions, type Named } from './message.js';
@@ -32,6 +32,8 @@ export class AssuredMessage extends Message {
   readonly attempt: number;
   /** Milliseconds from the delivery on, after which it goes to somebody else unless it is acked. */
   readonly lease: number;
+  /** For the SDK: it may have crashed other workers. */
+  readonly isSuspect: boolean;
   private readonly repeated: boolean;
   private readonly office: AckOffice;
   private connection: number;
@@ -56,7 +58,7 @@ export class AssuredMessage extends Message {
     route: Named,
     sender: Named,
     origin: MessageOrigin,
-    delivery: { mailbox: number; offset: number; attempt: number; repeated: boolean; lease: number },
+    delivery: Pick<DeliveryReader, 'mailbox' | 'offset' | 'attempt' | 'repeated' | 'isSuspect' | 'lease'>,
     office: AckOffice,
   ) {
     super(bytes, start, end, route, sender, origin);
@@ -65,6 +67,7 @@ export class AssuredMessage extends Message {
     this.attempt = delivery.attempt;
     this.lease = delivery.lease;
     this.repeated = delivery.repeated;
+    this.isSuspect = delivery.isSuspect;
     this.office = office;
     this.connection = office.connection;
     this.latest = this.attempt;
@@ -88,6 +91,11 @@ export class AssuredMessage extends Message {
   /** For the SDK: nobody has acked or nacked it. */
   get isOpen(): boolean {
     return this.open;
+  }
+
+  /** For the SDK: the broker waits for this agent to finish it. */
+  get isOwed(): boolean {
+    return this.open && !this.isLost;
   }
 
   /** For the SDK: it is done, whether or not the broker has been told. */
@@ -145,6 +153,11 @@ export class AssuredMessage extends Message {
 
   override working(): void {
     if (this.open && !this.isOutdated) this.office.renew(this.mailbox, this.offset);
+  }
+
+  /** For the SDK: tells the broker that its handler begins, with no other task beside it. */
+  beginAlone(): void {
+    if (!this.isOutdated) this.office.renew(this.mailbox, NO_OFFSET);
   }
 
   override release(): Promise<void> {

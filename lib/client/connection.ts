@@ -186,7 +186,7 @@ export class Connection implements TransportReader, ReceiveWindowOwner {
     this.sendFrame(
       FrameType.abilities,
       Encoding.bytes,
-      abilitiesPayload(Ability.topicHolds | Ability.recalls | Ability.duplicates),
+      abilitiesPayload(Ability.topicHolds | Ability.recalls | Ability.duplicates | Ability.isolates),
       0,
     );
     this.know(abilities);

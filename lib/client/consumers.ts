@@ -184,6 +184,11 @@ export class Consumers {
     return this.byMailbox.get(message.mailbox) ?? null;
   }
 
+  /** Whether handlers work on other tasks. A handler that has outlived its lease may hang, and does not count. */
+  hasTasksBesides(message: AssuredMessage): boolean {
+    return [...this.all].some(({ inHand }) => inHand.owesBesides(message));
+  }
+
   /** Whether a handler is at work on the same message, which answers for this one, too. */
   isInHand(message: AssuredMessage): boolean {
     return this.of(message)?.inHand.has(message) ?? false;

@@ -18,6 +18,7 @@ import type { AssuredMessage } from './assured-message.js';
 import { Backlog, type Task } from './backlog.js';
 import type { Consumer, Consumers } from './consumers.js';
 import type { Emitter } from './events.js';
+import { Isolation } from './isolation.js';
 import { isPromise, type Message, type PastMessage } from './message.js';
 import { OwnWindow, type OwnWindowOwner } from './own-window.js';
 import { Places, type PlacesOwner } from './places.js';
@@ -77,6 +78,7 @@ export class Dispatch implements OwnWindowOwner, PlacesOwner {
   private readonly owner: DispatchOwner;
   private readonly maxInFlight: number;
   private readonly places: Places;
+  private readonly isolation: Isolation;
   private readonly backlog: Backlog;
   private readonly maxKept: number;
   private inFlight: number;
@@ -121,6 +123,7 @@ export class Dispatch implements OwnWindowOwner, PlacesOwner {
     this.owner = owner;
     this.maxInFlight = maxInFlight;
     this.places = new Places(consumers, this);
+    this.isolation = new Isolation(consumers, () => this.places.freed());
     this.backlog = new Backlog(maxBacklog);
     this.maxKept = maxBacklog;
     this.inFlight = 0;
@@ -167,6 +170,10 @@ export class Dispatch implements OwnWindowOwner, PlacesOwner {
   /** Places for handlers that none has, and that are not kept for a mailbox. */
   get free(): number {
     return this.maxInFlight - this.inFlight - this.places.kept;
+  }
+
+  get freeForTasks(): number {
+    return this.isolation.isOn ? 0 : this.free;
   }
 
   private get mustWait(): boolean {
@@ -298,7 +305,7 @@ export class Dispatch implements OwnWindowOwner, PlacesOwner {
     if (consumer === null) return;
     const isInvited = this.places.isInvited(consumer);
     const free = isInvited ? this.free + 1 : this.free;
-    if (free <= 0 && !consumer.wish.mayWait) this.sendBack([{ consumer, message }]);
+    if (this.isolation.isOn || (free <= 0 && !consumer.wish.mayWait)) this.sendBack([{ consumer, message }]);
     else if (free <= 0 || (this.mustWait && !isInvited)) this.wait(message, FROM_MAILBOX, consumer);
     else {
       this.runAssured(message);
@@ -416,8 +423,7 @@ export class Dispatch implements OwnWindowOwner, PlacesOwner {
     this.places.began(consumer);
     consumer.atWork++;
     try {
-      const result =
-        consumer.handler === null ? this.callOwn(message) : (consumer.handler(message) as unknown);
+      const result = message.isSuspect ? this.handleAlone(consumer, message) : this.handle(consumer, message);
       if (isPromise(result)) {
         this.began();
         consumer.inHand.add(message);
@@ -429,6 +435,17 @@ export class Dispatch implements OwnWindowOwner, PlacesOwner {
     } catch (cause) {
       this.failedAssured(consumer, message, cause, false);
     }
+  }
+
+  private handle({ handler }: Consumer, message: AssuredMessage): unknown {
+    return handler === null ? this.callOwn(message) : handler(message);
+  }
+
+  private handleAlone(consumer: Consumer, message: AssuredMessage): Promise<unknown> {
+    // After a crash of the broker a second copy of the suspect may wait here. That one must not go back.
+    consumer.inHand.add(message);
+    this.sendBack(this.backlog.takeTasks(MAX_TASKS, () => true));
+    return this.isolation.run(consumer, message, () => this.handle(consumer, message));
   }
 
   private runWaiting(message: AssuredMessage, waited: number): void {

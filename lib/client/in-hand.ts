@@ -32,6 +32,12 @@ export class InHand {
     return true;
   }
 
+  /** Whether the broker waits for another message than this one. */
+  owesBesides(message: AssuredMessage): boolean {
+    const all = this.byOffset.keys().map((offset) => this.byOffset.get(offset)!);
+    return all.some((other) => other !== message && other.isOwed);
+  }
+
   /** The message at `offset` is not this agent's any more. */
   lose(offset: number): void {
     this.byOffset.get(offset)?.lose();

@@ -12,8 +12,8 @@ const TURN = 25;
 const PATIENCE = 1000;
 
 export interface PlacesOwner {
-  /** Places that no handler has. */
-  readonly free: number;
+  /** Places in which tasks may begin. */
+  readonly freeForTasks: number;
   /** The place that was kept is free for others. */
   onTurnOver(): void;
 }
@@ -70,7 +70,7 @@ export class Places {
   }
 
   private invite(): void {
-    const { free } = this.owner;
+    const free = this.owner.freeForTasks;
     if (free <= 0) return;
     for (const consumer of this.limited) {
       const { most, prefetch, atWork } = consumer;

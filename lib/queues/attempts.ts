@@ -24,7 +24,7 @@ export interface Attempt {
   reason: string;
   /** Its consumer had just failed at another message, as when something is down that all need: that says little about this one. */
   ailing?: true;
-  /** Of an attempt that ended with its consumer: how many other messages that one had in hand. Any of them may have crashed it. */
+  /** Of an attempt that ended with its consumer: how many other messages of this mailbox that one had. With 0 it had tasks of other mailboxes. Absent: the message was alone. */
   others?: number;
   /** Milliseconds before the next attempt; without: at once, or there was none. */
   wait?: number;
@@ -63,18 +63,18 @@ export interface RetryPolicy {
   poisonAfter: number;
 }
 
-/** Counts a failure of `entry`. `others`: as in an attempt; 0: none. */
+/** Counts a failure of `entry`. `others`: as in an attempt. */
 export function noteFailure(
   entry: MailboxEntry,
   consumer: Consumer,
   outcome: Outcome,
   reason: string,
   wall: number,
-  others: number,
+  others?: number,
 ): Attempt {
   const attempt: Attempt = { at: wall, consumer: consumer.name, outcome, reason };
   if (consumer.noteFailure(entry.offset)) attempt.ailing = true;
-  if (others > 0) attempt.others = others;
+  if (others !== undefined) attempt.others = others;
   entry.failures++;
   entry.attempts ??= [];
   remember(entry.attempts, attempt);

@@ -30,6 +30,11 @@ export class Consumer {
   failure: 'left' | 'timeout' | null;
   /** Its process consumed from the mailbox before, and may be at work on what it had in hand then. */
   isBack: boolean;
+  /** Its process got tasks of other mailboxes too, which may have crashed it. Known once it has left. */
+  hasMixedTasks: boolean;
+  /** Its process says when it begins with a suspect alone, and it has said so of its last message. */
+  isolates: boolean;
+  hasBegunAlone: boolean;
   /** The way to it was full: it gets nothing until it has acked something, or some time has passed; and then one message, to see, then two. */
   blocked: boolean;
   /** What came before it went back, and how often that was: what is still under way of a round must go back, too. */
@@ -61,6 +66,9 @@ export class Consumer {
     this.left = false;
     this.failure = null;
     this.isBack = false;
+    this.hasMixedTasks = false;
+    this.isolates = false;
+    this.hasBegunAlone = false;
     this.blocked = false;
     this.round = 0;
     this.#allowance = NO_BOUND;
@@ -94,6 +102,7 @@ export class Consumer {
   /** It got a message. */
   gave(): void {
     this.#allowance--;
+    this.hasBegunAlone = false;
     this.surplus.gave();
   }
 

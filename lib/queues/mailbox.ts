@@ -22,6 +22,7 @@ import { LANE_COUNT } from '../wire/frame.js';
 import {
   type Cause,
   deadOf,
+  isSuspect,
   noteFailure,
   notePresence,
   type Outcome,
@@ -574,15 +575,21 @@ export class Mailbox {
 
   /** `consumer` has crashed with `back` in hand, or hangs. If one is dead by that, it is taken out there. */
   #blame(consumer: Consumer, back: MailboxEntry[], failure: 'left' | 'timeout', wall: number): void {
+    if (back.length === 0) return;
+    // The suspect was still waiting for other tasks to end.
+    if (consumer.isolates && !consumer.hasBegunAlone && isSuspect(back[0])) return;
     const others = failure === 'left' ? back.length - 1 : 0;
+    const hadCompany =
+      others > 0 || (failure === 'left' && consumer.hasMixedTasks && !consumer.hasBegunAlone);
     for (const entry of back.slice(1, Math.min(others + 1, MAX_SUSPECTS))) {
       if (entry.isDone) continue;
       notePresence(entry, consumer, others, wall);
       this.#suspects.look(entry);
       this.#owner.onFailed(entry);
     }
-    if (back.length === 0 || back[0].isDone) return;
-    if (this.#failed(back[0], failure, '', RETRY_AS_USUAL, wall, others) === null) back.shift();
+    if (back[0].isDone) return;
+    const wait = this.#failed(back[0], failure, '', RETRY_AS_USUAL, wall, hadCompany ? others : undefined);
+    if (wait === null) back.shift();
   }
 
   #doneLate(entry: MailboxEntry): void {
@@ -636,7 +643,7 @@ export class Mailbox {
     reason: string,
     retry: number,
     wall: number,
-    others = 0,
+    others?: number,
   ): number | null {
     const attempt = noteFailure(entry, entry.consumer!, outcome, reason, wall, others);
     this.#suspects.look(entry);

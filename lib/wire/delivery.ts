@@ -2,7 +2,7 @@
  * What goes to and fro between a mailbox and its consumers: the deliver frame, which has a message inside, and acks.
  * PROTOCOL.md has the contract. No Node built-ins here: browsers load it.
  *
- *   deliver  0 mailbox (u32) · 4 offset (u64) · 12 attempt (u16) · 14 flags (1: may be a repeat) · 15 size of the sender ·
+ *   deliver  0 mailbox (u32) · 4 offset (u64) · 12 attempt (u16) · 14 flags (1: may be a repeat, 2: suspect) · 15 size of the sender ·
  *            16 lease (u32, ms) · 20 size of the topic (0: in the frame) · 21 zero · 24 sender · topic · the publish frame
  */
 
@@ -31,7 +31,7 @@ export const ACK_SIZE = 16;
 export const NOT_BEGUN = 0;
 /** Likewise: it is still at work on it, and its lease begins anew. */
 export const AT_WORK = 0xffffffff;
-/** As the offset of an ack with `NOT_BEGUN`, it ends the answer to a recall. No message stands there. */
+/** As the offset of an ack with `NOT_BEGUN`, it ends the answer to a recall. With `AT_WORK` a suspect begins alone. No message stands there. */
 export const NO_OFFSET = 0;
 /** Before the reason in a nack frame. */
 export const NACK_HEADER = 16;
@@ -39,7 +39,10 @@ export const NACK_HEADER = 16;
 export const RETRY_AS_USUAL = 0;
 export const NO_RETRY = 0xffffffff;
 export const MAX_NACK_REASON = 1024;
-const REPEATED = 1;
+/** Flags of a delivery. Somebody may have got the message before. */
+export const REPEATED = 1;
+/** The message may have crashed consumers, and is to run alone. */
+export const SUSPECT = 2;
 /** Reasons are for people: what is no UTF-8 in them becomes U+FFFD. */
 const lenient = new TextDecoder('utf-8', { ignoreBOM: true });
 
@@ -52,7 +55,7 @@ export function writeDelivery(
   mailbox: number,
   offset: number,
   attempt: number,
-  repeated: boolean,
+  flags: number,
   lease: number,
   from: string,
   topic: string,
@@ -74,7 +77,7 @@ export function writeDelivery(
   writeU64(b, p + 4, offset);
   b[p + 12] = attempt;
   b[p + 13] = attempt >>> 8;
-  b[p + 14] = repeated ? REPEATED : 0;
+  b[p + 14] = flags;
   b[p + 15] = fromSize;
   writeU32(b, p + 16, lease);
   b[p + 20] = topicSize;
@@ -117,6 +120,7 @@ export class DeliveryReader {
   attempt: number;
   /** Somebody may have got it before. */
   repeated: boolean;
+  isSuspect: boolean;
   lease: number;
   from: string;
   /** '' when the frame spells it out. */
@@ -131,6 +135,7 @@ export class DeliveryReader {
     this.offset = 0;
     this.attempt = 0;
     this.repeated = false;
+    this.isSuspect = false;
     this.lease = 0;
     this.from = '';
     this.topic = '';
@@ -153,6 +158,7 @@ export class DeliveryReader {
     this.offset = readU64(b, start + 4);
     this.attempt = b[start + 12] | (b[start + 13] << 8);
     this.repeated = isRepeated(b, start);
+    this.isSuspect = (b[start + 14] & SUSPECT) !== 0;
     this.lease = readU32(b, start + 16);
     this.from = fromText;
     this.topic = topicText;

@@ -12,7 +12,7 @@ import { encodeTalk } from '../talk.js';
 import { type ConsumeSpec, nameOf } from './consume-spec.js';
 import { Consumers, tagOf } from './consumers.js';
 import { HomeSlots } from './home-slots.js';
-import { GOODBYE, type Leaving } from './leaving.js';
+import { ADRIFT, GOODBYE, type Leaving } from './leaving.js';
 import { type MailboxRef, numberOfHandle, slotOfHandle } from './mailbox-ref.js';
 import type { MailboxTable } from './mailbox-table.js';
 import type { Mailboxes } from './mailboxes.js';
@@ -154,7 +154,8 @@ export class Consuming {
   }
 
   /** The session's connection is gone: it consumes from nothing. */
-  left(session: Session, leaving: Leaving): void {
+  left(session: Session, ending: Leaving): void {
+    const leaving = { ...ending, mixed: session.hasMixedTasks, isolates: session.isolates };
     const consumed = session.consumes;
     const absence = this.#absences.get(session);
     session.consumes = null;
@@ -302,13 +303,15 @@ export class Consuming {
   }
 
   /** Unless it has asked again: then that counts. */
-  #undo({ session: { sender }, spec }: Asked, handle: number): void {
-    const { number } = sender;
+  #undo({ session, spec, sink, isLeft }: Asked, handle: number): void {
+    const { number } = session.sender;
     const bearer = this.#bearer(number);
     if (bearer !== null && tagOf(bearer, nameOf(spec)) !== 0) return;
     for (const other of this.#asked.values())
       if (other.session.sender.number === number && nameOf(other.spec) === nameOf(spec)) return;
-    this.#tellLeave(number, handle, GOODBYE);
+    // An agent that lost its connection before the answer may be at work on tasks of this mailbox.
+    const mayReturn = session.sink !== sink && !session.ended && !isLeft;
+    this.#tellLeave(number, handle, mayReturn ? ADRIFT : GOODBYE);
   }
 
   #failed(ref: number, code: ErrorCode, message: string): void {

@@ -2,11 +2,20 @@
  * Hands what waits in the mailboxes of this slot to their consumers, at the end of a turn: deliver frames, those that follow each
  * other to one consumer and in one lane together.
  */
+import { isSuspect } from '../../lib/queues/attempts.js';
 import type { Consumer } from '../../lib/queues/consumer.js';
 import type { MailboxEntry } from '../../lib/queues/mailbox-entry.js';
 import { findSurplus } from '../../lib/queues/surplus.js';
 import { C } from '../../lib/telemetry/counters.js';
-import { DELIVERY_MARGIN, isRepeated, NO_OFFSET, offsetOf, writeDelivery } from '../../lib/wire/delivery.js';
+import {
+  DELIVERY_MARGIN,
+  isRepeated,
+  NO_OFFSET,
+  offsetOf,
+  REPEATED,
+  SUSPECT,
+  writeDelivery,
+} from '../../lib/wire/delivery.js';
 import { HEADER_SIZE, OFFSET_TOTAL, readU32, viewOf } from '../../lib/wire/frame.js';
 import type { Exchange } from '../exchange.js';
 import type { Home } from './home.js';
@@ -113,7 +122,7 @@ export class Feeding {
       consumer.tag,
       entry.offset,
       Math.min(0xffff, entry.failures + 1),
-      entry.repeated,
+      (entry.repeated ? REPEATED : 0) | (isSuspect(entry) ? SUSPECT : 0),
       mailbox.policy.lease,
       entry.from,
       entry.topic,

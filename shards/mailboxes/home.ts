@@ -343,12 +343,15 @@ export class Home implements MailboxOwner, Holder, Kept {
   }
 
   /** False when it was no consumer. */
-  detach(session: number, { broke, awaited = broke, silent = false }: Leaving, wall: number): boolean {
+  detach(session: number, leaving: Leaving, wall: number): boolean {
+    const { broke, awaited = broke, silent = false, mixed = false, isolates = false } = leaving;
     const ending = silent ? 'timeout' : 'left';
     const failure = broke ? ending : null;
     const consumer = this.consumers.get(session);
     if (consumer === undefined) return !awaited && this.mailbox.forsake(session, failure, wall);
     this.consumers.delete(session);
+    consumer.hasMixedTasks = mixed;
+    consumer.isolates = isolates;
     const until =
       awaited && this.#resumeWindow > 0 ? performance.now() + this.#resumeWindow + TOLD_WITHIN : 0;
     this.mailbox.detach(consumer, failure, wall, until);

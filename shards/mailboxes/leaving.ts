@@ -6,6 +6,10 @@ export interface Leaving {
   readonly awaited?: boolean;
   /** Nothing was heard of it: it hangs, or its machine is dead. */
   readonly silent?: boolean;
+  /** It got tasks of other mailboxes too. */
+  readonly mixed?: boolean;
+  /** It says when it begins with a suspect. */
+  readonly isolates?: boolean;
 }
 
 export const GOODBYE: Leaving = { broke: false, awaited: false };

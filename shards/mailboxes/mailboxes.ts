@@ -289,7 +289,8 @@ export class Mailboxes implements HomeOffice, RelocationPort {
     if (consumer === undefined) return;
     const now = performance.now();
     if (count === AT_WORK) {
-      home.mailbox.renew(consumer, offset, now);
+      if (offset === NO_OFFSET) consumer.hasBegunAlone = true;
+      else home.mailbox.renew(consumer, offset, now);
       return;
     }
     if (count === NOT_BEGUN && offset === NO_OFFSET) {

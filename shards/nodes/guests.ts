@@ -65,9 +65,9 @@ export class Guests {
   }
 
   /** The shard where the mailbox lives hears that it consumes no more. */
-  leave({ id }: Guest, handle: number, { broke, awaited, silent }: Leaving): void {
+  leave({ id }: Guest, handle: number, leaving: Leaving): void {
     this.#exchange.peers[slotOfHandle(handle)]?.tell(
-      encodeTalk({ t: 'leave', session: id.number, handle, broke, awaited, silent }),
+      encodeTalk({ ...leaving, t: 'leave', session: id.number, handle }),
     );
   }
 

@@ -133,6 +133,8 @@ const SHAPES: { readonly [T in NodeTalk['t']]: Shape<Omit<Extract<NodeTalk, { t:
     broke: flag,
     awaited: orNothing(flag),
     silent: orNothing(flag),
+    mixed: orNothing(flag),
+    isolates: orNothing(flag),
   },
   breaker: {
     session: count,

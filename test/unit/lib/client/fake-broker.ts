@@ -18,7 +18,7 @@ import type {
   WhenSlow,
 } from '../../../../lib/wire/control.js';
 import { jsonControl } from '../../../../lib/wire/control-shapes.js';
-import { recallPayload, writeDelivery } from '../../../../lib/wire/delivery.js';
+import { REPEATED, recallPayload, writeDelivery } from '../../../../lib/wire/delivery.js';
 import { Extensions } from '../../../../lib/wire/extensions.js';
 import { Ability, abilitiesFrame, holdFrame, readAbilities } from '../../../../lib/wire/flow.js';
 import {
@@ -220,7 +220,7 @@ export class FakeConnection implements Transport {
       mailbox,
       offset,
       attempt,
-      isRepeated,
+      isRepeated ? REPEATED : 0,
       1000,
       'other',
       '',
