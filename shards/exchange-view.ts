@@ -51,7 +51,7 @@ export interface ExchangeView<S, P> extends HoldPort {
   /** Monotonic milliseconds, low 32 bits; the same clock for all processes of the machine. Renewed by `tick`. */
   readonly now: number;
   cutOff(session: S): void;
-  /** The connection of a session is gone: it consumes from no mailbox, and none holds it. `broke`: without a goodbye. */
+  /** The connection of a session is gone: it consumes from no mailbox, and none holds it. */
   leave(session: S, leaving: Leaving): void;
   /** A link was found full. */
   countLinkStall(): void;

@@ -57,7 +57,7 @@ export interface ExchangePort extends RoutingPort {
   settle(): void;
   /** The deliver frame at `src[start…]`, or relay frame for another node, was shed on its way to the session. */
   giveBack(session: number, src: Uint8Array, start: number): void;
-  /** The connection of a session is gone: it consumes from nothing, and no mailbox holds it. `broke`: without a goodbye. */
+  /** The connection of a session is gone: it consumes from nothing, and no mailbox holds it. */
   leave(session: Session, leaving: Leaving): void;
   /** The publisher itself, if it is still there; `from` is one of this worker. */
   feeder(from: SenderId): Feeder | null;

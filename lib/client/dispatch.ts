@@ -167,7 +167,7 @@ export class Dispatch implements OwnWindowOwner, PlacesOwner {
     this.look();
   }
 
-  /** Places for handlers that none has, and that are not kept for a mailbox. */
+  /** How many more handlers may begin. A place that is kept for a mailbox is not free. */
   get free(): number {
     return this.maxInFlight - this.inFlight - this.places.kept;
   }

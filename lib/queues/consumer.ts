@@ -50,7 +50,7 @@ export class Consumer {
   /** Those of its mailbox; null: it is in none. */
   suspects: Suspects | null;
   readonly surplus: Surplus;
-  /** When it last gave a message back that it had no place for (monotonic ms). */
+  /** When it last gave a message back although it had room for more (monotonic ms). */
   declinedAt: number;
 
   /** Unless `breaker` is given, it stays closed. */

@@ -64,7 +64,7 @@ export class BinaryConnection implements Sink, ControlTeller {
 
   // What comes in.
 
-  /** Whoever speaks frames has to wait for the welcome. */
+  /** Only unread answers count: a binary client sends nothing before its welcome. */
   get isBusy(): boolean {
     return this.#session?.isBehind === true && !this.#socket.destroyed;
   }

@@ -5,10 +5,10 @@ import type { ErrorCode } from '../../lib/errors.js';
 /** Close codes (RFC 6455, 7.4.1). */
 const POLICY_VIOLATION = 1008;
 export const TOO_BIG_MESSAGE = 1009;
-/** Those that an agent leaves with on purpose, 1005 standing for none; after any other it may come back and resume. */
-export const LEAVING: ReadonlySet<number> = new Set([1000, 1001, 1005]);
-/** There was a close, and no code in it. */
+/** The close frame had no code. */
 export const NO_CODE = 1005;
+/** Codes with which an agent closes on purpose: its unacked messages have not failed. */
+export const LEAVING: ReadonlySet<number> = new Set([1000, 1001, NO_CODE]);
 /** A client that does not answer the close is not waited for: `ws` allows 30 s, which a flood of them would add up to. */
 const CLOSE_TIMEOUT = 2000;
 

@@ -9,7 +9,7 @@
  *   failed   8 failures (u32) · 12 mailbox (u32) · 16 offset (u64) · 24 the last of them, as JSON
  *   lives    12 mailbox (u32) · 16 offset (u64) · 24 what became of the message before it was replayed, as JSON
  *   taken    8 count (u32) · 12 mailbox (u32) · 16 first offset (u64) · 24 agentId of the consumer that got so many messages from there on; none: nobody
- *            has them any more. Release 9b5d3fc skips it.
+ *            has them any more. The first release skips it.
  *   mailbox  12 mailbox (u32) · 16 what it is, as JSON
  *   closed   12 mailbox (u32): it is no more
  *

@@ -11,7 +11,7 @@ export interface ConsumeSpec extends MailboxWish {
   /** Its agentId. */
   consumer: string;
   prefetch: number;
-  /** It is the same process that had an earlier connection, or consumed before the mailbox was lost. Nodes of release 9b5d3fc do not say so. */
+  /** It is the same process that had an earlier connection, or consumed before the mailbox was lost. Nodes of the first release do not say so. */
   isBack?: boolean;
   /** Of the kind `copy`: what its home says. */
   of?: CopyWish;

@@ -2,7 +2,7 @@
 export interface Leaving {
   /** Without a goodbye: that is a failure at the oldest of them, unless it comes back. */
   readonly broke: boolean;
-  /** Its process may come back, so they wait for it. Nodes of release 9b5d3fc do not say it: then it may if it broke off. */
+  /** Its process may come back, so they wait for it. Nodes of the first release do not say it: then it may if it broke off. */
   readonly awaited?: boolean;
   /** Nothing was heard of it: it hangs, or its machine is dead. */
   readonly silent?: boolean;
