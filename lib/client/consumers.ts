@@ -12,10 +12,10 @@ const RETRY = 500;
 /** So long (ms) is asked for a mailbox whose home is not there at the moment: it is restarted, its copy is to take over, or a young cluster has still to agree on one. */
 const PATIENCE = 12_000;
 
-/** Of a consumer that the broker was not asked for on this connection: what it was told. */
+/** `Consumer.told` until the broker is asked for the mailbox on this connection. */
 const UNTOLD = -1;
 
-/** What a wish says of options that are to stay as the mailbox has them. */
+/** Leaves all options of a mailbox as they are. */
 const NO_OPTIONS = {
   lease: 0,
   maxAge: 0,
@@ -27,8 +27,8 @@ const NO_OPTIONS = {
   retryCap: 0,
 };
 
-/** So long (ms) after a new connection consumes from a mailbox, messages that were in hand have come again. Others have those that have not. */
-const AGAIN = 3000;
+/** After a reconnect, messages in flight are redelivered within this time (ms). Other consumers have the rest. */
+const REDELIVERED_WITHIN = 3000;
 
 export interface ConsumerOffice {
   /** How many have been lost. */
@@ -87,9 +87,8 @@ export class Consumers {
   private readonly early: Map<number, AssuredMessage[]>;
   /** The mailbox that was left last, since the broker was asked for any; 0: none. */
   private lastLeft: number;
-  /** The agent's own mailbox, and what it may have unacked of it while somebody listens. */
+  /** The agent's own mailbox. */
   private own: Consumer | null;
-  private ownPrefetch: number;
 
   constructor(office: ConsumerOffice) {
     this.office = office;
@@ -99,18 +98,16 @@ export class Consumers {
     this.early = new Map();
     this.lastLeft = 0;
     this.own = null;
-    this.ownPrefetch = 0;
   }
 
   /** The agent's own mailbox, which is kept from now on. Nothing comes out of it until somebody listens. Rejects as `add`. */
   async addOwn(wish: ConsumeWish): Promise<void> {
-    this.ownPrefetch = wish.prefetch;
     this.own = await this.add(wish, null, 0);
   }
 
   /** Whether there are listeners for what comes out of the agent's own mailbox. */
   listen(isListening: boolean): void {
-    if (this.own !== null) this.limit(this.own, isListening ? this.ownPrefetch : 0);
+    if (this.own !== null) this.limit(this.own, isListening ? this.own.wish.prefetch : 0);
   }
 
   /** Resolves once every live shard knows of the mailbox. Rejects with what the broker answers. */
@@ -299,9 +296,8 @@ export class Consumers {
     this.lastLeft = 0;
     try {
       do {
-        const { wish, prefetch } = consumer;
+        const { wish, prefetch, told } = consumer;
         // The mailbox knows the other options. Another agent may have set them since.
-        const { told } = consumer;
         const isKnown = told !== UNTOLD;
         consumer.told = prefetch;
         const asked = { ...wish, ...(isKnown && NO_OPTIONS), prefetch };
@@ -317,7 +313,7 @@ export class Consumers {
         this.byMailbox.set(mailbox, consumer);
         if (!isKnown && consumer.atWork > 0) {
           const { connections } = this.office;
-          setTimeout(() => consumer.inHand.loseOlder(connections), AGAIN);
+          setTimeout(() => consumer.inHand.loseOlder(connections), REDELIVERED_WITHIN);
         }
         const early = this.early.get(mailbox);
         this.early.delete(mailbox);
