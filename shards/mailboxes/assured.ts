@@ -24,9 +24,9 @@ import { type MailboxRef, numberOfHandle } from './mailbox-ref.js';
 import { type MailboxTable, NOT_WHOLE } from './mailbox-table.js';
 import {
   AssuredReader,
-  areRepeats,
-  KNOWN,
+  isDuplicate,
   MAX_TARGETS,
+  mailboxCount,
   notePast,
   StoredRecords,
   writeAssured,
@@ -367,7 +367,8 @@ export class Assured implements Passage {
     if (pending.slots.length > 0) return;
     const { account, sink, id, idSize, topic, stored, onStored } = pending;
     const code = refusalOf(stored, pending.code);
-    if (onStored !== null) onStored(stored % KNOWN, code, this.#messageOf(code, topic), areRepeats(stored));
+    if (onStored !== null)
+      onStored(mailboxCount(stored), code, this.#messageOf(code, topic), isDuplicate(stored));
     else if (account !== null && sink !== null && account.session.sink === sink) {
       if (code === null) this.#acks.owe(account, id, idSize, stored);
       else this.#refuse(pending, code);

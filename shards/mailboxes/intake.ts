@@ -28,7 +28,7 @@ export class Intake {
   bytes: Uint8Array;
   start: number;
   end: number;
-  /** As `KNOWN` says. */
+  /** Mailboxes that have the message, and how many knew its id: see `KNOWN`. */
   stored: number;
   code: ErrorCode | null;
   /** Mailboxes that have taken it in. */

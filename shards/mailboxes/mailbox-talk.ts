@@ -26,12 +26,22 @@ const ANSWER_BYTES = 8 * 1024;
 /** Mailboxes that one record is for: what a byte counts. A message for more on one worker goes there in several. */
 export const MAX_TARGETS = 255;
 
-/** Counts mailboxes that hold a message: 1 for each, and so much more for each that had it before. */
+/** A `stored` number holds two counts. Each mailbox that has the message adds 1, and adds `KNOWN` too if it knew the id already. */
 export const KNOWN = 0x1_0000;
 
-/** Whether all of `stored` had the message before. */
-export function areRepeats(stored: number): boolean {
-  return stored > 0 && Math.floor(stored / KNOWN) === stored % KNOWN;
+/** How many mailboxes have the message. */
+export function mailboxCount(stored: number): number {
+  return stored % KNOWN;
+}
+
+/** How many of them knew its id already. */
+function knownCount(stored: number): number {
+  return Math.floor(stored / KNOWN);
+}
+
+/** Whether all of them knew its id already. */
+export function isDuplicate(stored: number): boolean {
+  return stored > 0 && knownCount(stored) === mailboxCount(stored);
 }
 
 /** Why a message was not stored. */
@@ -274,14 +284,14 @@ function writeStoredRecord(
   writeU16(b, o + 4, stored);
   const reason = CODES.indexOf(code);
   b[o + 6] = reason < 0 ? UNAVAILABLE : reason;
-  b[o + 7] = Math.floor(stored / KNOWN);
+  b[o + 7] = knownCount(stored);
   writeU16(b, o + 8, first);
   writeU16(b, o + 10, count);
 }
 
 export interface StoredRecord {
   token: number;
-  /** As `KNOWN` says. */
+  /** Mailboxes that have the message, and how many knew its id: see `KNOWN`. */
   stored: number;
   code: ErrorCode | null;
   first: number;

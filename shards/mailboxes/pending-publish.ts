@@ -31,7 +31,7 @@ export class PendingPublish {
   since: number;
   /** Workers that have not answered, as often as they are to; none before it begins and when it is done. */
   readonly slots: number[];
-  /** As `KNOWN` says. */
+  /** Mailboxes that have the message, and how many knew its id: see `KNOWN`. */
   stored: number;
   code: ErrorCode | null;
   /** How many messages it is, whose ids count up from that one; more than one are answered one by one, all by the same worker. */

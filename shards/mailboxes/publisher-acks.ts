@@ -4,7 +4,7 @@ import { DUPLICATE, StoredWriter } from '../../lib/wire/stored.js';
 import { controlFrame } from '../../lib/wire/writer.js';
 import type { Exchange } from '../exchange.js';
 import type { Session } from '../session.js';
-import { areRepeats, KNOWN } from './mailbox-talk.js';
+import { isDuplicate, mailboxCount } from './mailbox-talk.js';
 
 /** Bytes of acks in one frame, at most, and room for one more. */
 const ACK_BYTES = 32 * 1024;
@@ -85,8 +85,8 @@ export class PublisherAcks {
       account.since = performance.now();
       this.#owed.push(account);
     }
-    const isDuplicate = account.session.hearsOfDuplicates && areRepeats(stored);
-    account.acks.add(id, 0, size, isDuplicate ? (stored % KNOWN) + DUPLICATE : stored % KNOWN);
+    const flag = account.session.hearsOfDuplicates && isDuplicate(stored) ? DUPLICATE : 0;
+    account.acks.add(id, 0, size, mailboxCount(stored) + flag);
     if (account.acks.size >= ACK_BYTES) this.#send(account.session, account.acks);
     this.#exchange.unsettle();
   }
