@@ -67,7 +67,7 @@ const TURN_BYTES = 256 * 1024;
 const MAX_VALUE_LANES = 65_536;
 /** With more than so many bytes of answers in line, nothing is read of what the client asks for next. */
 const MANY_ANSWERS = 256 * 1024;
-/** All that wait for a mailbox may be refused at once. A client that has even more in line is cut off. */
+/** A client with more bytes of answers in line is cut off. This leaves room to refuse all its pending publishes at once. */
 const MAX_ANSWERS = 32 * 1024 * 1024;
 
 export class Session implements LanesOwner {

@@ -1,6 +1,6 @@
 /**
- * The time of day, for messages that have an age or a time to live. The system's clock may be set by years, as on a Raspberry Pi at boot. This one goes on evenly
- * until it is asked for that, so that all that was noted can be moved with it.
+ * The time of day, for messages that have an age or a time to live. The system's clock may be set by years, as on a Raspberry Pi at boot. This clock ignores
+ * such a jump until `follow` reports it, so that the caller can move all stored times at once.
  */
 import { uptime } from 'node:os';
 

@@ -46,13 +46,13 @@ const LOOK_EVERY = 16;
 const FIRST_BEGUN = 4;
 const MOST_BEGUN = 64;
 
-/** Messages from mailboxes that wait look after their leases so many times in each. */
+/** The leases of waiting tasks are renewed so many times per lease. */
 const LEASE_PARTS = 3;
 
 /** A handler begins with a new lease if this part of the old one is over. */
 const SPENT_PART = 0.1;
 
-/** More than wait here. */
+/** No limit on the tasks taken from the backlog. */
 const MAX_TASKS = Number.POSITIVE_INFINITY;
 
 /** Stands for the topic of whatever comes out of a mailbox: the mailbox says who handles it. */
@@ -218,7 +218,7 @@ export class Dispatch implements OwnWindowOwner, PlacesOwner {
     nextTurn(this.onBegunTurn);
   }
 
-  /** What the async handlers of the last turn did in that, it has in it: as many may begin in the next as fit. */
+  /** Sets how many async handlers may begin in the next turn, from how long the last turn took. */
   private begunTurnOver(): void {
     const took = performance.now() - this.turnBegan;
     const fitting = took > LONGEST_TURN ? Math.floor((this.begun * LONGEST_TURN) / took) : 2 * this.mostBegun;

@@ -57,7 +57,7 @@ export class InHand {
     if (this.byOffset.get(message.offset) === message) this.byOffset.delete(message.offset);
   }
 
-  /** A new connection stands. Messages that were answered for before the last one, and have not come again on that, are hardly this agent's any more. */
+  /** A new connection stands. Drops messages that were settled before the last connection and not redelivered on it. */
   reconnected(): void {
     for (const offset of this.byOffset.keys()) {
       const message = this.byOffset.get(offset)!;

@@ -58,7 +58,7 @@ export interface MailboxPolicy extends RetryPolicy {
 
 /** Messages that one is looked for behind, at most, because they are too old or another of their key is out: with the others it goes on in the next turn. */
 const PASSED_PER_TAKE = 1000;
-/** Messages of a consumer that crashed that may have been the cause: those which it had longest. It had hardly begun with more. */
+/** At most so many messages of a crashed consumer are suspects, the oldest first. It has hardly begun more. */
 const MAX_SUSPECTS = 256;
 /**
  * It may hold so many times the bytes that its journal has left: three quarters of all if it is alone, and whoever comes next finds room. These are the dynamic thresholds of
@@ -80,7 +80,7 @@ export interface MailboxOwner {
   onLost(entry: MailboxEntry): void;
   /** It will be tried again, for the `entry.failures`th time. */
   onFailed(entry: MailboxEntry): void;
-  /** Nobody has these any more, and others may get them. Their offsets fall. */
+  /** Nobody has these any more, and others may get them. The highest offset comes first. */
   onReturned(entries: readonly MailboxEntry[]): void;
   /** There may be something to hand out: the time of one was up, or too many stood before it. */
   onDue(): void;
@@ -101,7 +101,7 @@ export class Mailbox {
   readonly #balancer: Balancer;
   /** Consumers that may come back, by their agentIds. They have messages in hand. */
   readonly #away: Map<string, Consumer>;
-  /** What those who came back had in hand, and are to be sent again. */
+  /** Messages to send again to their consumers, which came back. */
   readonly #owed: Fifo<MailboxEntry>;
   readonly #suspects: Suspects;
   readonly #jitter: () => number;
@@ -274,7 +274,7 @@ export class Mailbox {
     for (const consumer of this.#away.values()) this.#awaits(consumer, until);
   }
 
-  /** Whether somebody who came back has not been sent all that he had in hand. */
+  /** Whether messages wait to be sent again to a consumer that came back. */
   get isOwing(): boolean {
     return this.#owed.length > 0;
   }
@@ -573,7 +573,7 @@ export class Mailbox {
     this.#owner.onReturned(back);
   }
 
-  /** `consumer` has crashed with `back` in hand, or hangs. If one is dead by that, it is taken out there. */
+  /** `consumer` has crashed with `back` in hand, or hangs. A message that dies of this is removed from `back`. */
   #blame(consumer: Consumer, back: MailboxEntry[], failure: 'left' | 'timeout', wall: number): void {
     if (back.length === 0) return;
     // The suspect was still waiting for other tasks to end.

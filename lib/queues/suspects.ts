@@ -1,6 +1,6 @@
 /**
- * Messages that were in hand, beside others, when consumers crashed, more than once. Any of them may be the one that crashes consumers. So each is
- * given to a consumer that has nothing else in hand, and gets nothing else until it is done with it: what crashes with that one alone says who it was.
+ * Messages that were in flight beside others at two or more crashes of consumers. Any of them may be the cause. So a consumer gets a suspect
+ * alone, and nothing else until it is done. If it crashes then, the cause is known.
  */
 import { isSuspect } from './attempts.js';
 import type { Consumer } from './consumer.js';

@@ -35,7 +35,7 @@ import type { DoorSocket } from './websocket.js';
 const DEFAULT_TIMEOUT = 5000;
 /** With more unsent bytes, most of them are answers, and nothing is read of what the client asks for next. Messages alone never take so many. */
 const MANY_UNREAD = 1024 * 1024;
-/** All that wait for a mailbox may be refused at once. A client that has even more unsent is cut off. */
+/** A client with more unsent bytes is cut off. This leaves room to refuse all its pending publishes at once. */
 const MAX_UNREAD = 32 * 1024 * 1024;
 
 const State = { greeting: 0, opening: 1, open: 2, closed: 3 } as const;

@@ -102,7 +102,7 @@ function copyInPlace(fd: number, size: number, write: typeof writeSync): void {
 }
 
 export class Flushing {
-  /** That it keeps to write them again. */
+  /** Unflushed bytes, which stay in memory to be written again. */
   bytes: number;
   readonly #sync: Sync;
   readonly #write: typeof writeSync;

@@ -34,9 +34,9 @@ import type { MailboxNotice } from './mailbox-ref.js';
  */
 const TOLD_WITHIN = 1000;
 const NOBODY = new Uint8Array(0);
-/** Bytes of a disk that are lost together, and as many again. */
+/** Records so many bytes apart do not share a damaged sector: twice its size. */
 const LOST_TOGETHER = 8192;
-/** In one record, which has room for their ids and senders. */
+/** Freed message ids that fit into one record, with their senders. */
 const FREED_AT_ONCE = 500;
 /** A group without a consumer for so long (ms) is not coming back soon: workers that are started anew are there by then. */
 const ABANDONED = 30_000;
@@ -108,7 +108,7 @@ export class Home implements MailboxOwner, Holder, Kept {
   isHandedOver: boolean;
   /** Messages left since it was last weighed. */
   #progress: boolean;
-  /** Where in that part it was said first, and whether it was said again far from there. */
+  /** Where the mailbox's record first stands in its segment, and whether a second one stands far from there. */
   #saidAt: number;
   #isSaidTwice: boolean;
   readonly #journal: Journal;
@@ -235,8 +235,8 @@ export class Home implements MailboxOwner, Holder, Kept {
   }
 
   /**
-   * Before a message is written. Without what the mailbox is, all that lies in a part of the journal would be lost with an older part that says it, or with one
-   * sector of the disk. So each part says it twice.
+   * Before a message is written. Messages cannot be recovered without the record of their mailbox. So each segment has that record twice,
+   * in different sectors of the disk.
    */
   writeBeside(): void {
     const { segment, position } = this.#journal;

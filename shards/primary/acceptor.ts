@@ -10,7 +10,7 @@ import type { NodeLog, Supervisor } from './supervisor.js';
 /** Connections that the kernel holds until they are accepted; it may allow less (net.core.somaxconn). */
 const BACKLOG = 10_000;
 const KEEP_ALIVE = 30_000;
-/** A full node is not ill. Whoever looks after it gets an answer all the same, over so many more connections. */
+/** Connections beyond `maxConnections` for health checks, metrics and lists: a full node is still healthy. */
 const RESERVED = 64;
 const LOOKS_AFTER =
   /^(?:GET|HEAD) \/(?:healthz|readyz|metrics|v1\/(?:agents|cluster|dead-letters|mailboxes))[/? ]/;
