@@ -52,9 +52,8 @@ export class SecretFiles {
     const changed = SECRET_NAMES.filter((name) => secrets[name] !== this.#secrets[name]);
     if (changed.length === 0) return;
     this.#secrets = secrets;
-    const [ended, replaced] = [true, false].map((isEnd) =>
-      changed.filter((name) => (secrets[name] === undefined) === isEnd).join(', '),
-    );
+    const replaced = changed.filter((name) => secrets[name] !== undefined).join(', ');
+    const ended = changed.filter((name) => secrets[name] === undefined).join(', ');
     if (replaced !== '') this.#log.info({ changed }, `new secrets are in force: ${replaced}`);
     if (ended !== '') this.#log.info({ changed }, `former secrets are accepted no longer: ${ended}`);
     this.#onChange(secrets);

@@ -299,11 +299,6 @@ export class Home implements MailboxOwner, Holder, Kept {
     else this.put(entry, wall);
   }
 
-  /** Agents can connect from now on. Those that had messages in hand when the last process ended are waited for until then (monotonic ms). */
-  awaitAll(until: number): void {
-    this.mailbox.awaitAll(until);
-  }
-
   /** `consumer` got `count` messages from offset `first` on. */
   took(consumer: Consumer, first: number, count: number): void {
     this.#journal.taken(this.number, first, count, consumer.nameBytes);

@@ -336,10 +336,8 @@ export class Mailboxes implements HomeOffice, RelocationPort {
     }
     const consumer = home.consumers.get(session);
     if (consumer === undefined) return;
-    if (
-      home.mailbox.nack(consumer, offset, reason, performance.now(), this.#exchange.wall.now(), retry) !==
-      null
-    )
+    const wall = this.#exchange.wall.now();
+    if (home.mailbox.nack(consumer, offset, reason, performance.now(), wall, retry) !== null)
       this.touch(home);
   }
 
@@ -399,7 +397,7 @@ export class Mailboxes implements HomeOffice, RelocationPort {
     if (!this.#table.isWhole && performance.now() - this.#openedAt < LONGEST_START) return;
     this.#isWelcoming = true;
     const until = performance.now() + RESTART_WINDOWS * this.#resumeWindow;
-    for (const home of this.#homes.all()) home.awaitAll(until);
+    for (const home of this.#homes.all()) home.mailbox.awaitAll(until);
     this.#alarm.set(this.#wheel.next);
   }
 
