@@ -92,7 +92,7 @@ export class Session implements LanesOwner {
   lostAt: number;
   /** Its last connection was closed in good order. */
   saidGoodbye: boolean;
-  /** When it got its last task, or said that it was still at work (monotonic ms), and how long it may take for that. */
+  /** When it got its last task, or said that it was still at work (monotonic ms), and the longest lease that it was given. */
   taskedAt: number;
   lease: number;
   /** The tag of the mailbox that gave it its first task, and whether others gave it tasks too. */
@@ -274,7 +274,7 @@ export class Session implements LanesOwner {
     exchange.backlogBytes += size;
     if (src[start + OFFSET_TYPE] === FrameType.deliver) {
       this.taskedAt = exchange.now;
-      this.lease = leaseOf(src, start + HEADER_SIZE);
+      this.lease = Math.max(this.lease, leaseOf(src, start + HEADER_SIZE));
       const mailbox = readU32(src, start + HEADER_SIZE);
       this.#firstMailbox ||= mailbox;
       this.hasMixedTasks ||= mailbox !== this.#firstMailbox;

@@ -75,10 +75,11 @@ export class Acks implements AckOffice {
     this.schedule();
   }
 
+  /** Leaves at once, because the handler may block the process next. */
   renew(mailbox: number, offset: number): void {
     this.endRun();
     this.write(mailbox, offset, AT_WORK);
-    this.schedule();
+    this.flush();
   }
 
   /** What was gathered is about mailboxes of a connection that is no more. */

@@ -5,6 +5,9 @@ import { MAX_RETRY_CAP } from '../wire/retry.js';
 import { badOption, checkNames } from './checks.js';
 import { Message, type MessageOrigin, type NackOptions, type Named } from './message.js';
 
+/** A handler may call `working()` in a tight loop. The broker hears of it once in so many milliseconds. */
+const RENEWAL_PAUSE = 10;
+
 /** Where acks go. */
 export interface AckOffice {
   /** Counts connections: each calls the mailboxes by numbers of its own. */
@@ -40,6 +43,7 @@ export class AssuredMessage extends Message {
   /** As which attempt it came last. */
   private latest: number;
   private open: boolean;
+  private renewedAt: number;
   /** What is wrong with it; null: it is done. */
   private reason: string | null;
   private retry: number;
@@ -72,6 +76,7 @@ export class AssuredMessage extends Message {
     this.connection = office.connection;
     this.latest = this.attempt;
     this.open = true;
+    this.renewedAt = -RENEWAL_PAUSE;
     this.reason = null;
     this.retry = RETRY_AS_USUAL;
     this.released = false;
@@ -152,7 +157,10 @@ export class AssuredMessage extends Message {
   }
 
   override working(): void {
-    if (this.open && !this.isOutdated) this.office.renew(this.mailbox, this.offset);
+    const now = performance.now();
+    if (!this.open || this.isOutdated || now - this.renewedAt < RENEWAL_PAUSE) return;
+    this.renewedAt = Math.floor(now);
+    this.office.renew(this.mailbox, this.offset);
   }
 
   /** For the SDK: tells the broker that its handler begins, with no other task beside it. */

@@ -181,9 +181,9 @@ export class Consumers {
     return this.byMailbox.get(message.mailbox) ?? null;
   }
 
-  /** Whether handlers work on other tasks. A handler that has outlived its lease may hang, and does not count. */
-  hasTasksBesides(message: AssuredMessage): boolean {
-    return [...this.all].some(({ inHand }) => inHand.owesBesides(message));
+  /** Begun tasks that the broker waits for, over all mailboxes. */
+  get owed(): number {
+    return [...this.all].reduce((sum, { inHand }) => sum + inHand.owed, 0);
   }
 
   /** Whether a handler is at work on the same message, which answers for this one, too. */

@@ -51,6 +51,8 @@ const LEASE_PARTS = 3;
 
 /** A handler begins with a new lease if this part of the old one is over. */
 const SPENT_PART = 0.1;
+/** Milliseconds in which a process reads the messages that came while it was blocked. */
+const CATCHING_UP = 50;
 
 /** No limit on the tasks taken from the backlog. */
 const MAX_TASKS = Number.POSITIVE_INFINITY;
@@ -68,6 +70,9 @@ export class Dispatch implements OwnWindowOwner, PlacesOwner {
   private direct: number;
   private nextLook: number;
   private batchBegan: number;
+  /** The last pause between two batches: its length, and when it ended (ms). A blocked process finds tasks that have waited so long in its socket. */
+  private pause: number;
+  private pauseEnded: number;
   /** Async handlers that began in this turn, when the first of them did, and how many may. */
   private begun: number;
   private turnBegan: number;
@@ -113,7 +118,9 @@ export class Dispatch implements OwnWindowOwner, PlacesOwner {
     this.looksAhead = false;
     this.direct = 0;
     this.nextLook = 1;
-    this.batchBegan = 0;
+    this.batchBegan = performance.now();
+    this.pause = 0;
+    this.pauseEnded = 0;
     this.begun = 0;
     this.turnBegan = 0;
     this.mostBegun = FIRST_BEGUN;
@@ -151,7 +158,13 @@ export class Dispatch implements OwnWindowOwner, PlacesOwner {
     this.looksAhead = looksAhead;
     this.direct = 0;
     this.nextLook = 1;
-    this.batchBegan = performance.now();
+    const now = performance.now();
+    const pause = now - this.batchBegan;
+    if (pause > CATCHING_UP) {
+      this.pause = pause;
+      this.pauseEnded = now;
+    } else if (now - this.pauseEnded > CATCHING_UP) this.pause = 0;
+    this.batchBegan = now;
   }
 
   deliver(message: Message, topic: IncomingTopic): void {
@@ -285,7 +298,14 @@ export class Dispatch implements OwnWindowOwner, PlacesOwner {
     const isInOrder = message.isPast || this.subscriptions.isCatchingUp;
     const { made } = this.subscriptions;
     if (
-      this.backlog.push({ message, topic, subscribed: made, isInOrder, consumer, since: this.batchBegan })
+      this.backlog.push({
+        message,
+        topic,
+        subscribed: made,
+        isInOrder,
+        consumer,
+        since: this.batchBegan - this.pause,
+      })
     ) {
       if (consumer !== null && (message as AssuredMessage).lease < this.shortestLease) this.keepLeases();
       return;
@@ -303,19 +323,24 @@ export class Dispatch implements OwnWindowOwner, PlacesOwner {
   deliverAssured(message: AssuredMessage): void {
     const consumer = this.consumers.takerOf(message);
     if (consumer === null) return;
+    if (this.pause > message.lease * (1 - SPENT_PART)) {
+      // Its lease may be over. Then the broker has said so behind it, and that is read first.
+      this.places.began(consumer);
+      this.awaitTurn();
+    }
     const isInvited = this.places.isInvited(consumer);
     const free = isInvited ? this.free + 1 : this.free;
     if (this.isolation.isOn || (free <= 0 && !consumer.wish.mayWait)) this.sendBack([{ consumer, message }]);
     else if (free <= 0 || (this.mustWait && !isInvited)) this.wait(message, FROM_MAILBOX, consumer);
     else {
-      this.runAssured(message);
+      this.runAssured(message, this.pause);
       this.look();
     }
   }
 
   /** There are no places for these. Others may have some. */
   private sendBack(tasks: readonly Task[]): void {
-    for (const { consumer } of tasks) this.places.refused(consumer);
+    for (const consumer of new Set(tasks.map((task) => task.consumer))) this.places.refused(consumer);
     this.returnTasks(tasks);
   }
 
@@ -412,13 +437,16 @@ export class Dispatch implements OwnWindowOwner, PlacesOwner {
     }
   }
 
-  private runAssured(message: AssuredMessage): void {
+  /** `waited`: milliseconds of its lease that may be over. */
+  private runAssured(message: AssuredMessage, waited: number): void {
     const consumer = this.consumers.of(message);
     if (consumer === null) return;
     if (consumer.most === 0) {
       message.release();
       return;
     }
+    // The handler gets the whole lease.
+    if (waited > message.lease * SPENT_PART) message.working();
     message.holder = consumer.inHand;
     this.places.began(consumer);
     consumer.atWork++;
@@ -450,10 +478,7 @@ export class Dispatch implements OwnWindowOwner, PlacesOwner {
 
   private runWaiting(message: AssuredMessage, waited: number): void {
     // It may have come twice while it waited.
-    if (this.consumers.isInHand(message)) return;
-    // The handler gets the whole lease.
-    if (waited > message.lease * SPENT_PART) message.working();
-    this.runAssured(message);
+    if (!this.consumers.isInHand(message)) this.runAssured(message, waited);
   }
 
   /** What the first listener of `message` returns; the others are called as well. */

@@ -32,10 +32,9 @@ export class InHand {
     return true;
   }
 
-  /** Whether the broker waits for another message than this one. */
-  owesBesides(message: AssuredMessage): boolean {
-    const all = this.byOffset.keys().map((offset) => this.byOffset.get(offset)!);
-    return all.some((other) => other !== message && other.isOwed);
+  /** How many of the messages the broker waits for. A handler may go on after its ack, or after its lease. */
+  get owed(): number {
+    return this.byOffset.keys().filter((offset) => this.byOffset.get(offset)!.isOwed).length;
   }
 
   /** The message at `offset` is not this agent's any more. */

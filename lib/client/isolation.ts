@@ -30,7 +30,8 @@ export class Isolation {
     this.suspect = message;
     message.signal.addEventListener('abort', this.onLost);
     for (let isAlone = false; !isAlone; ) {
-      isAlone = !this.consumers.hasTasksBesides(message);
+      // A handler that has outlived its lease may hang, so it does not count.
+      isAlone = this.consumers.owed <= 1;
       message.working();
       if (isAlone) message.beginAlone();
       await new Promise((resolve) => setTimeout(resolve, LOOK));

@@ -52,7 +52,7 @@ export class Places {
 
   /** A message of `consumer` has found no place, and is about to go back. */
   refused(consumer: Consumer): void {
-    void this.consumers.allow(consumer, Math.min(consumer.most, consumer.atWork));
+    void this.consumers.allow(consumer, Math.min(consumer.most, consumer.inHand.owed));
     this.limited.add(consumer);
   }
 
@@ -73,8 +73,8 @@ export class Places {
     const free = this.owner.freeForTasks;
     if (free <= 0) return;
     for (const consumer of this.limited) {
-      const { most, prefetch, atWork } = consumer;
-      const allowed = Math.min(most, atWork + free);
+      const { most, prefetch, inHand } = consumer;
+      const allowed = Math.min(most, inHand.owed + free);
       if (prefetch >= most) this.limited.delete(consumer);
       if (allowed <= prefetch) continue;
       this.limited.delete(consumer);

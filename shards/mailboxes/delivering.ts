@@ -54,7 +54,10 @@ export class Delivering {
   /** Deliver frames of one lane for a session, wherever it is. False: the way there is full. What is for nobody goes to others when that is known. */
   deliver(number: number, lane: number, src: Uint8Array, start: number, end: number, round: number): boolean {
     const worker = workerOfSender(number);
-    if (worker === this.#slot) return this.#bearer(number)?.deliver(lane, src, start, end, 0) ?? true;
+    if (worker === this.#slot) {
+      const session = this.#bearer(number);
+      return session === null || handTo(session, lane, src, start, end);
+    }
     writeU32(this.#record, SESSION_PREFIX + end - start, round);
     return this.#send(
       this.#exchange.peers[worker],
@@ -78,7 +81,7 @@ export class Delivering {
     const round = readU32(src, framesEnd);
     // Smaller ones that were sent before the mailbox knew that a larger one found no room must not overtake it.
     const refused = session.refused?.get(tag) ?? -1;
-    if (round > refused && session.deliver(lane, src, frames, framesEnd, 0)) return;
+    if (round > refused && handTo(session, lane, src, frames, framesEnd)) return;
     session.refused ??= new Map();
     session.refused.set(tag, Math.max(round, refused));
     for (let o = frames; o < framesEnd; o += readU32(src, o + OFFSET_TOTAL))
@@ -192,4 +195,10 @@ export class Delivering {
     this.#record.set(src.subarray(start, end), SESSION_PREFIX);
     return peer?.send(kind, urgent, this.#record, 0, end - start + SESSION_PREFIX + tail) ?? false;
   }
+}
+
+/** An agent that has fallen silent gets no further tasks. Its process may be blocked, and their leases would end before it has read them. */
+function handTo(session: Session, lane: number, src: Uint8Array, start: number, end: number): boolean {
+  const isSilent = session.sink !== null && session.agent.state === 'suspect';
+  return !isSilent && session.deliver(lane, src, start, end, 0);
 }
