@@ -1,14 +1,14 @@
-/** Commands of the shell that work on messages, each in a process group of its own. */
+/** Commands of the shell that work on messages, each in a session of its own. */
 import { type ChildProcess, spawn } from 'node:child_process';
+import type { Writable } from 'node:stream';
 import type { ShellCommand } from './command-check.js';
 import { MAX_INPUT } from './input.js';
+import { endCommand, signalCommand, startWatchdog } from './processes.js';
 
 /** So much of what a failing command has said last goes into the reason (UTF-16 units). */
 const MAX_REASON = 512;
 /** A command may leave processes behind that hold its output open. Its output counts as complete this long after its end (ms). */
 const LINGER = 200;
-/** Between the request to end and the end by force (ms). */
-const KILL_DELAY = 2000;
 
 export interface Work {
   /** The standard input of the command. */
@@ -37,14 +37,8 @@ export interface Ended {
   readonly reason: string;
 }
 
-/** The shell, and whatever it has started. */
-function signalGroup(child: ChildProcess, signal: NodeJS.Signals): void {
-  if (child.pid === undefined) return;
-  try {
-    process.kill(-child.pid, signal);
-  } catch {
-    // All of it has ended.
-  }
+function kill({ pid }: ChildProcess): void {
+  if (pid !== undefined) signalCommand(pid, 'SIGKILL');
 }
 
 function reasonOf(how: string, said: string): string {
@@ -58,13 +52,15 @@ export class Executions {
   readonly #command: ShellCommand;
   /** One for each message in hand. */
   readonly #running: Set<ChildProcess>;
-  /** This process has asked these to end. */
-  readonly #stopped: WeakSet<ChildProcess>;
+  /** This process has asked these to end. Each promise resolves when nothing of its command runs any more. */
+  readonly #stopped: WeakMap<ChildProcess, Promise<void>>;
+  readonly #watchdog: Writable | undefined;
 
   constructor(command: ShellCommand) {
     this.#command = command;
     this.#running = new Set();
-    this.#stopped = new WeakSet();
+    this.#stopped = new WeakMap();
+    this.#watchdog = startWatchdog();
   }
 
   get count(): number {
@@ -92,16 +88,18 @@ export class Executions {
         return;
       }
       this.#running.add(child);
+      this.#tellWatchdog();
       const stop = (): void => this.#stop(child);
       if (signal?.aborted) stop();
       signal?.addEventListener('abort', stop, { once: true });
       const leave = (): void => {
         this.#running.delete(child);
+        this.#tellWatchdog();
         signal?.removeEventListener('abort', stop);
       };
       const cut = (how: string): void => {
-        signalGroup(child, 'SIGKILL');
-        // A process that has left the group may go on writing.
+        kill(child);
+        // A process that has left the session may go on writing.
         child.stdout?.destroy();
         child.stderr?.destroy();
         said = '';
@@ -126,13 +124,16 @@ export class Executions {
         leave();
         end(null, true, `does not start: ${error.message}`);
       });
-      child.once('exit', (code, by) => {
+      child.once('exit', async (code, by) => {
+        const closed = new Promise((resolve) => child.once('close', resolve));
+        // The shell ends at once at a SIGTERM. Its script may still clean up, or ignore the signal.
+        await this.#stopped.get(child);
         leave();
         const how = code === 0 ? '' : code === null ? `ended by ${by}` : `ended with exit code ${code}`;
         const finish = (): void => end(code, code !== 0 && this.#stopped.has(child), how);
         clearTimeout(timer);
         timer = setTimeout(finish, LINGER);
-        child.once('close', finish);
+        void closed.then(finish);
       });
     });
   }
@@ -144,7 +145,7 @@ export class Executions {
 
   /** Ends all at once. */
   kill(): void {
-    for (const child of this.#running) signalGroup(child, 'SIGKILL');
+    for (const child of this.#running) kill(child);
   }
 
   #spawn(env: NodeJS.ProcessEnv, keepsOutput: boolean): ChildProcess {
@@ -159,10 +160,10 @@ export class Executions {
   }
 
   #stop(child: ChildProcess): void {
-    if (this.#stopped.has(child)) return;
-    this.#stopped.add(child);
-    signalGroup(child, 'SIGTERM');
-    const timer = setTimeout(() => signalGroup(child, 'SIGKILL'), KILL_DELAY);
-    child.once('exit', () => clearTimeout(timer));
+    if (child.pid !== undefined && !this.#stopped.has(child)) this.#stopped.set(child, endCommand(child.pid));
+  }
+
+  #tellWatchdog(): void {
+    this.#watchdog?.write(`${Array.from(this.#running, ({ pid }) => pid).join(' ')}\n`);
   }
 }

@@ -124,12 +124,13 @@ export class CommandWorker {
   async #failed(message: Message, { code, isUndone, reason }: Ended): Promise<void> {
     const isAssured = 'lease' in message;
     const isRejected = code === REJECTED;
-    if (isUndone || this.#isBroken(code)) await message.release();
+    const goesBack = isUndone || this.#isBroken(code);
+    if (goesBack) await message.release();
     else await message.nack(reason, isRejected ? { retry: false } : {});
     // A mailbox delivers the message again, and then there may be an answer.
     if (message.replyTo !== null && (isRejected || !isAssured)) refuse(message, reason);
     const { topic, from, redelivered } = message;
-    let next = '; it comes again';
+    let next = goesBack ? '; it comes again' : '; it comes again if it has attempts left';
     if (!isAssured) next = '';
     else if (isRejected) next = '; it is a dead letter now';
     else if (message.signal.aborted) next = '; another consumer has it';

@@ -74,7 +74,7 @@ describe('flowbus sub --exec', function () {
     assert.match(run.err, /^no such page\n/m);
     assert.match(
       run.err,
-      /^flowbus: page\.new from boss: the command ended with exit code 1; it comes again$/m,
+      /^flowbus: page\.new from boss: the command ended with exit code 1; it comes again if it has attempts left$/m,
     );
   });
 
@@ -141,6 +141,39 @@ describe('flowbus sub --exec', function () {
       await until('the message', async () => (await mailbox(`group:crew${signals}:hang.*`)).waiting === 1);
     }
     assert.ok((await deadLetters()).every(({ topic }) => topic !== 'hang.new'));
+  });
+
+  for (const signal of ['SIGTERM', 'SIGKILL'] as const) {
+    it(`leaves no process behind at ${signal}, even under timeout and deaf to SIGTERM`, async function () {
+      if (process.platform !== 'linux') this.skip();
+      const work = script(
+        'deaf.sh',
+        'exec >/dev/null 2>&1',
+        `trap 'echo asked > ${signal}.log' TERM`,
+        `echo $$ > ${signal}.pid`,
+        'for second in $(seq 50); do sleep 1 & wait; done',
+      );
+      const run = await start(signal, '--group', 'crew', '--grace', '1ms', '--exec', 'timeout', '50', work);
+      await publish(signal, 'x');
+      await until('the command', () => read(`${signal}.pid`) !== '');
+      run.child.kill(signal);
+      await until('the request to end', () => read(`${signal}.log`) !== '');
+      await until('the end of the command', () => !isAlive(Number(read(`${signal}.pid`))));
+    });
+  }
+
+  it('keeps the message of a stopped command until that has cleaned up', async () => {
+    const work = script(
+      'tidy.sh',
+      "trap 'sleep 0.7; echo clean > tidy; exit 1' TERM",
+      'sleep 50 & echo begun > tidy; wait',
+    );
+    const run = await start('tidy', '--group', 'crew', '--grace', '1ms', '--exec', work);
+    await publish('tidy', 'x');
+    await until('the command', () => read('tidy') !== '');
+    run.child.kill('SIGTERM');
+    await run.until('notice', () => run.err.includes('it comes again'));
+    assert.equal(read('tidy'), 'clean\n');
   });
 
   it('gives the message back and ends when the command is gone', async () => {

@@ -1,0 +1,70 @@
+/**
+ * Ends a command with all processes that it has started. Its shell leads a session, which bears the shell's process id.
+ * The shell's process group is not enough: `timeout`, for one, makes a group of its own.
+ */
+import { spawn } from 'node:child_process';
+import { existsSync, readdirSync, readFileSync } from 'node:fs';
+import type { Writable } from 'node:stream';
+import { setTimeout as sleep } from 'node:timers/promises';
+import { fileURLToPath } from 'node:url';
+
+/** Between the request to end and the end by force (ms). */
+const KILL_DELAY = 2000;
+/** Between two looks at a command that was asked to end (ms). */
+const POLL = 100;
+
+/** The process groups that run in a session. Without Linux's /proc only that of the shell is known. */
+function groupsOf(shell: number): Set<number> {
+  if (!existsSync('/proc/self/stat')) return new Set([shell]);
+  const groups = new Set<number>();
+  for (const pid of readdirSync('/proc').filter((name) => /^\d+$/.test(name))) {
+    try {
+      const stat = readFileSync(`/proc/${pid}/stat`, 'latin1');
+      const [state, , group, session] = stat.slice(stat.lastIndexOf(')') + 2).split(' ');
+      if (Number(session) === shell && state !== 'Z') groups.add(Number(group));
+    } catch {
+      // The process has ended.
+    }
+  }
+  return groups;
+}
+
+/** Returns false when the command has no process left. Signal 0 only asks for that. */
+export function signalCommand(shell: number, signal: NodeJS.Signals | 0): boolean {
+  let isRunning = false;
+  for (const group of groupsOf(shell)) {
+    try {
+      isRunning = process.kill(-group, signal);
+    } catch {
+      // The group has ended.
+    }
+  }
+  return isRunning;
+}
+
+/** Asks a command to end. Resolves when all its processes have ended, or were killed. */
+export async function endCommand(shell: number): Promise<void> {
+  signalCommand(shell, 'SIGTERM');
+  for (const end = performance.now() + KILL_DELAY; performance.now() < end; ) {
+    await sleep(POLL);
+    if (!signalCommand(shell, 0)) return;
+  }
+  signalCommand(shell, 'SIGKILL');
+}
+
+/**
+ * Starts a shell that outlives this process, and then ends the commands that still run. Otherwise they would go on after a
+ * `kill -9`, while other workers get their messages. Each line to the returned stream lists the shells of all running commands.
+ */
+export function startWatchdog(): Writable | undefined {
+  const script = 'while read -r line; do shells=$line; done; [ -z "$shells" ] || exec "$@" $shells';
+  const program = fileURLToPath(new URL('./end-orphans.js', import.meta.url));
+  const watchdog = spawn('/bin/sh', ['-c', script, 'flowbus-watchdog', process.execPath, program], {
+    env: { ...process.env, shells: '' },
+    detached: true,
+    stdio: ['pipe', 'ignore', 'ignore'],
+  });
+  // Commands run without a watchdog, too.
+  watchdog.on('error', () => {}).unref();
+  return watchdog.stdin?.on('error', () => {});
+}
