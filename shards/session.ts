@@ -119,8 +119,8 @@ export class Session implements LanesOwner {
   refused: Map<number, number> | null;
   /** Its connection is told which assured messages were stored before. */
   hearsOfDuplicates: boolean;
-  /** Its agent runs a suspect without other tasks beside it. */
-  isolates: boolean;
+  /** Its agent has `Ability.confirms`. */
+  confirms: boolean;
   /** Replays that are under way, fed in turn; null: none. */
   replays: Set<SessionReplay> | null;
   /** It is told where in the history its messages stand. */
@@ -157,7 +157,7 @@ export class Session implements LanesOwner {
     this.sink = null;
     this.announces = false;
     this.hearsOfDuplicates = false;
-    this.isolates = false;
+    this.confirms = false;
     this.dirty = false;
     this.lane = lane;
     this.heartbeatInterval = heartbeat;

@@ -49,6 +49,8 @@ export class AssuredMessage extends Message {
   private retry: number;
   /** Another consumer is to get it. */
   private released: boolean;
+  /** A later attempt has come. The broker would take a nack or release of this one for that one's. */
+  private isSuperseded: boolean;
   /** For the SDK: it is not this agent's any more. */
   isLost: boolean;
   /** For the SDK: who knows that it is in hand. */
@@ -80,6 +82,7 @@ export class AssuredMessage extends Message {
     this.reason = null;
     this.retry = RETRY_AS_USUAL;
     this.released = false;
+    this.isSuperseded = false;
     this.isLost = false;
     this.holder = null;
   }
@@ -119,13 +122,17 @@ export class AssuredMessage extends Message {
    */
   comesAgainAs(later: AssuredMessage): boolean {
     const { mailbox, connection, attempt, from, sequence, timestamp } = later;
-    if (this.connection === connection && this.latest < attempt) return false;
+    if (this.connection === connection && this.latest < attempt) {
+      this.isSuperseded = true;
+      return false;
+    }
     if (this.sequence !== sequence) return false;
     if (this.timestamp !== timestamp || this.from !== from) return false;
     this.mailbox = mailbox;
     this.connection = connection;
     this.latest = attempt;
     if (!this.open) this.answer();
+    else if (attempt > 1) this.working();
     return true;
   }
 
@@ -151,6 +158,7 @@ export class AssuredMessage extends Message {
 
   private answer(): void {
     this.holder?.drop(this);
+    if (this.isSuperseded && !this.isAcked) return;
     if (this.released) this.office.release(this.mailbox, this.offset);
     else if (this.reason === null) this.office.ack(this.mailbox, this.offset, this.hasKey);
     else this.office.nack(this.mailbox, this.offset, this.reason, this.retry);

@@ -186,7 +186,7 @@ export class Connection implements TransportReader, ReceiveWindowOwner {
     this.sendFrame(
       FrameType.abilities,
       Encoding.bytes,
-      abilitiesPayload(Ability.topicHolds | Ability.recalls | Ability.duplicates | Ability.isolates),
+      abilitiesPayload(Ability.topicHolds | Ability.recalls | Ability.duplicates | Ability.confirms),
       0,
     );
     this.know(abilities);

@@ -445,8 +445,8 @@ export class Dispatch implements OwnWindowOwner, PlacesOwner {
       message.release();
       return;
     }
-    // The handler gets the whole lease.
-    if (waited > message.lease * SPENT_PART) message.working();
+    // The handler gets the whole lease. A further attempt counts only once the broker knows that it has begun.
+    if (waited > message.lease * SPENT_PART || message.attempt > 1) message.working();
     message.holder = consumer.inHand;
     this.places.began(consumer);
     consumer.atWork++;

@@ -9,6 +9,10 @@ const FINAL: readonly ErrorCode[] = ['BAD_HELLO', 'BAD_VERSION', 'AGENT_REPLACED
 /** A connection that stood for so long (ms) makes the waits begin short again; one that did not is flapping. */
 const STABLE_AFTER = 5000;
 
+/** Tasks wait only `resumeWindow` for their worker. So a worker tries at least this often (ms), for this many attempts. */
+const HURRIED_DELAY = 500;
+const HURRIED_ATTEMPTS = 40;
+
 export function isFinal(ending: Ending): boolean {
   return !ending.reconnect || FINAL.includes(ending.code);
 }
@@ -56,8 +60,12 @@ export class Schedule {
    * How long to wait before the next attempt (ms): anything from 0 to a bound that doubles with each failure in
    * a row. "Full jitter": when a broker with ten thousand agents dies, they come back spread over the whole span.
    */
-  delay(): number {
-    const bound = Math.min(this.maxDelay, this.minDelay * 2 ** Math.min(this.failures, 30));
+  delay(most = this.maxDelay): number {
+    const bound = Math.min(
+      Math.max(most, this.minDelay),
+      this.maxDelay,
+      this.minDelay * 2 ** Math.min(this.failures, 30),
+    );
     this.failures++;
     return this.random() * bound;
   }
@@ -113,9 +121,10 @@ export class Dialer {
   }
 
   /** Tries until a connection stands, or `stop` is called: null. Otherwise why it gave up. */
-  async again(): Promise<Ending | null> {
+  async again(hasTasks = false): Promise<Ending | null> {
     for (this.attempts = 1; ; this.attempts++) {
-      await this.sleep(this.schedule.delay());
+      const isHurried = hasTasks && this.attempts <= HURRIED_ATTEMPTS;
+      await this.sleep(this.schedule.delay(isHurried ? HURRIED_DELAY : undefined));
       if (this.stopped) return null;
       const ending = await this.dial(this.schedule.url(), this.settings.connectTimeout);
       if (ending === null || this.stopped) return null;

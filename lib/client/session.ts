@@ -302,8 +302,10 @@ export class Session
         if (abilities & Ability.whenSlow) send();
         else connection.sendControl('subscribe', { patterns }, ref);
       });
-    } else if (connection.isAsking) connection.whenKnown(send);
-    else send();
+    } else if (connection.isAsking || kind === 'consume') {
+      // A mailbox learns the abilities of its consumer with the wish.
+      connection.whenKnown(send);
+    } else send();
     return true;
   }
 
@@ -422,7 +424,7 @@ export class Session
   }
 
   private async comeBack(): Promise<void> {
-    const ending = await this.dialer.again();
+    const ending = await this.dialer.again(this.consumers.owed > 0);
     if (ending !== null) this.leave(ending);
   }
 

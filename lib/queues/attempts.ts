@@ -100,6 +100,11 @@ export function isSuspect({ attempts }: MailboxEntry): boolean {
   return crashes > 1;
 }
 
+/** Whether `entry` waits in the process of its consumer, for instance behind a handler that blocks. Consumers do not confirm a first attempt: that would cost each task a frame. */
+export function isUnbegun({ consumer, failures, isConfirmed }: MailboxEntry): boolean {
+  return consumer?.confirms === true && failures > 0 && !isConfirmed;
+}
+
 /** Adds an attempt to those that are remembered. */
 export function remember(attempts: Attempt[], attempt: Attempt): void {
   const last = attempts.at(-1);
@@ -117,11 +122,12 @@ export function deadOf(entry: MailboxEntry, policy: RetryPolicy): Cause | null {
 
 /**
  * Whether enough different consumers failed at it. A lease that ended says that it takes long, not that it is poison. Crashes with several messages in hand count
- * once it has crashed a consumer alone.
+ * once it was alone at two crashes. At a single one its consumer may have been killed.
  */
 function isPoison(attempts: readonly Attempt[], poisonAfter: number): boolean {
   if (poisonAfter === 0 || attempts.length < poisonAfter) return false;
-  const isGuilty = attempts.some(({ outcome, others }) => outcome === 'left' && others === undefined);
+  const isGuilty =
+    attempts.filter(({ outcome, others }) => outcome === 'left' && others === undefined).length > 1;
   const failed = attempts.filter(
     ({ ailing, outcome, others }) => !ailing && outcome !== 'timeout' && (isGuilty || others === undefined),
   );

@@ -32,8 +32,9 @@ export class Consumer {
   isBack: boolean;
   /** Its process got tasks of other mailboxes too, which may have crashed it. Known once it has left. */
   hasMixedTasks: boolean;
-  /** Its process says when it begins with a suspect alone, and it has said so of its last message. */
-  isolates: boolean;
+  /** Its process says when it begins a further attempt, or a suspect. */
+  confirms: boolean;
+  /** It has begun with its last message, and runs no other task. */
   hasBegunAlone: boolean;
   /** The way to it was full: it gets nothing until it has acked something, or some time has passed; and then one message, to see, then two. */
   blocked: boolean;
@@ -67,7 +68,7 @@ export class Consumer {
     this.failure = null;
     this.isBack = false;
     this.hasMixedTasks = false;
-    this.isolates = false;
+    this.confirms = false;
     this.hasBegunAlone = false;
     this.blocked = false;
     this.round = 0;

@@ -42,6 +42,7 @@ export class Leases {
   begin(entry: MailboxEntry, consumer: Consumer, due: number): void {
     entry.state = EntryState.leased;
     entry.consumer = consumer;
+    entry.isConfirmed = false;
     consumer.gave();
     consumer.breaker.gave(entry.offset);
     consumer.inFlight++;

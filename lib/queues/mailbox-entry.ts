@@ -51,6 +51,8 @@ export class MailboxEntry implements Timer<MailboxEntry>, Placed {
   repeated: boolean;
   /** Somebody whose lease was over has done it: it is not tried again. */
   isDone: boolean;
+  /** Its present consumer has said that it is at work on it. */
+  isConfirmed: boolean;
   /** Another node has it too. */
   copied: boolean;
   /** Others with its key wait for it. */
@@ -91,6 +93,7 @@ export class MailboxEntry implements Timer<MailboxEntry>, Placed {
     this.lives = null;
     this.repeated = false;
     this.isDone = false;
+    this.isConfirmed = false;
     this.copied = false;
     this.holdsKey = false;
     this.heir = null;

@@ -23,6 +23,7 @@ import {
   type Cause,
   deadOf,
   isSuspect,
+  isUnbegun,
   noteFailure,
   notePresence,
   type Outcome,
@@ -424,6 +425,7 @@ export class Mailbox {
   renew(consumer: Consumer, offset: number, now: number): MailboxEntry | null {
     const entry = this.#leases.held(consumer, offset);
     if (entry === null) return null;
+    entry.isConfirmed = true;
     this.#leases.renew(entry, now + this.policy.lease);
     return entry;
   }
@@ -431,6 +433,7 @@ export class Mailbox {
   /** The time of `entry` is up, which is of this mailbox: its lease ends, its delay is over, or it is tried again. */
   due(entry: MailboxEntry, now: number, wall: number): void {
     if (entry.consumer?.left) this.#giveUp(entry.consumer, wall);
+    else if (isUnbegun(entry)) this.#takeBack(entry);
     else if (entry.state === EntryState.leased) this.#fail(entry, 'timeout', '', RETRY_AS_USUAL, now, wall);
     else {
       const isNew = entry.state === EntryState.delayed;
@@ -576,8 +579,9 @@ export class Mailbox {
   /** `consumer` has crashed with `back` in hand, or hangs. A message that dies of this is removed from `back`. */
   #blame(consumer: Consumer, back: MailboxEntry[], failure: 'left' | 'timeout', wall: number): void {
     if (back.length === 0) return;
+    if (failure === 'timeout' && isUnbegun(back[0])) return;
     // The suspect was still waiting for other tasks to end.
-    if (consumer.isolates && !consumer.hasBegunAlone && isSuspect(back[0])) return;
+    if (consumer.confirms && !consumer.hasBegunAlone && isSuspect(back[0])) return;
     const others = failure === 'left' ? back.length - 1 : 0;
     const hadCompany =
       others > 0 || (failure === 'left' && consumer.hasMixedTasks && !consumer.hasBegunAlone);
@@ -590,6 +594,13 @@ export class Mailbox {
     if (back[0].isDone) return;
     const wait = this.#failed(back[0], failure, '', RETRY_AS_USUAL, wall, hadCompany ? others : undefined);
     if (wait === null) back.shift();
+  }
+
+  /** The lease has ended before a handler began. That is no failure. */
+  #takeBack(entry: MailboxEntry): void {
+    this.#owner.onLost(entry);
+    this.release(entry.consumer!, entry.offset);
+    this.#owner.onReturned([entry]);
   }
 
   #doneLate(entry: MailboxEntry): void {

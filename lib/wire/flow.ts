@@ -15,8 +15,8 @@ export const Ability = {
   recalls: 8,
   /** The publisher hears which assured messages were duplicates. */
   duplicates: 16,
-  /** The consumer runs a suspect without other tasks beside it, and says when it begins. */
-  isolates: 32,
+  /** The consumer says when it begins a further attempt, and runs a suspect alone. */
+  confirms: 32,
 } as const;
 
 const NO_TOPIC = new Uint8Array(0);

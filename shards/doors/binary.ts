@@ -272,7 +272,7 @@ export class BinaryConnection implements Sink, ControlTeller {
   understands(session: Session, abilities: number): void {
     this.#abilities = abilities;
     session.hearsOfDuplicates = (abilities & Ability.duplicates) !== 0;
-    session.isolates = (abilities & Ability.isolates) !== 0;
+    session.confirms = (abilities & Ability.confirms) !== 0;
     if ((abilities & Ability.topicHolds) !== 0) session.credit.holdByTopic();
   }
 

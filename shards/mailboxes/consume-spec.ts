@@ -13,6 +13,8 @@ export interface ConsumeSpec extends MailboxWish {
   prefetch: number;
   /** It is the same process that had an earlier connection, or consumed before the mailbox was lost. Nodes of the first release do not say so. */
   isBack?: boolean;
+  /** The agent has `Ability.confirms`. */
+  confirms?: boolean;
   /** Of the kind `copy`: what its home says. */
   of?: CopyWish;
 }

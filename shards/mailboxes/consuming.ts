@@ -88,7 +88,7 @@ export class Consuming {
    * JOURNAL_FULL, MAILBOX_UNAVAILABLE.
    */
   async consume(session: Session, wish: ConsumeSpec): Promise<number> {
-    const spec = session.isBack ? { ...wish, isBack: true } : wish;
+    const spec = { ...wish, isBack: wish.isBack || session.isBack, confirms: session.confirms };
     const tag = tagOf(session, nameOf(spec));
     if (tag === 0 && (session.consumes?.size ?? 0) + (this.#waiting.get(session) ?? 0) >= MAX_CONSUMED)
       throw new FlowbusError('LIMIT_REACHED', `A connection may consume from ${MAX_CONSUMED} mailboxes.`);
@@ -155,7 +155,7 @@ export class Consuming {
 
   /** The session's connection is gone: it consumes from nothing. */
   left(session: Session, ending: Leaving): void {
-    const leaving = { ...ending, mixed: session.hasMixedTasks, isolates: session.isolates };
+    const leaving = { ...ending, mixed: session.hasMixedTasks };
     const consumed = session.consumes;
     const absence = this.#absences.get(session);
     session.consumes = null;

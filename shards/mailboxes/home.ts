@@ -315,7 +315,7 @@ export class Home implements MailboxOwner, Holder, Kept {
   /** `tag`: what the consumer calls the mailbox. */
   attach(
     session: number,
-    { consumer: name, prefetch, isBack = false }: ConsumeSpec,
+    { consumer: name, prefetch, isBack = false, confirms = false }: ConsumeSpec,
     tag: number,
     wall: number,
   ): void {
@@ -332,6 +332,7 @@ export class Home implements MailboxOwner, Holder, Kept {
     const consumer = new Consumer(session, name, prefetch, breaker);
     consumer.tag = tag;
     consumer.isBack = isBack;
+    consumer.confirms = confirms;
     this.consumers.set(session, consumer);
     this.mailbox.attach(consumer, wall);
     if (this.consumers.size === 1) this.write();
@@ -339,14 +340,13 @@ export class Home implements MailboxOwner, Holder, Kept {
 
   /** False when it was no consumer. */
   detach(session: number, leaving: Leaving, wall: number): boolean {
-    const { broke, awaited = broke, silent = false, mixed = false, isolates = false } = leaving;
+    const { broke, awaited = broke, silent = false, mixed = false } = leaving;
     const ending = silent ? 'timeout' : 'left';
     const failure = broke ? ending : null;
     const consumer = this.consumers.get(session);
     if (consumer === undefined) return !awaited && this.mailbox.forsake(session, failure, wall);
     this.consumers.delete(session);
     consumer.hasMixedTasks = mixed;
-    consumer.isolates = isolates;
     const until =
       awaited && this.#resumeWindow > 0 ? performance.now() + this.#resumeWindow + TOLD_WITHIN : 0;
     this.mailbox.detach(consumer, failure, wall, until);

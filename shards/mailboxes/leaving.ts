@@ -8,8 +8,6 @@ export interface Leaving {
   readonly silent?: boolean;
   /** It got tasks of other mailboxes too. */
   readonly mixed?: boolean;
-  /** It says when it begins with a suspect. */
-  readonly isolates?: boolean;
 }
 
 export const GOODBYE: Leaving = { broke: false, awaited: false };

@@ -111,6 +111,7 @@ const SHAPES: { readonly [T in NodeTalk['t']]: Shape<Omit<Extract<NodeTalk, { t:
       consumer: text,
       prefetch: count,
       isBack: orNothing(flag),
+      confirms: orNothing(flag),
       ...wish,
       of: orNothing(
         shape<CopyWish>({
@@ -134,7 +135,6 @@ const SHAPES: { readonly [T in NodeTalk['t']]: Shape<Omit<Extract<NodeTalk, { t:
     awaited: orNothing(flag),
     silent: orNothing(flag),
     mixed: orNothing(flag),
-    isolates: orNothing(flag),
   },
   breaker: {
     session: count,

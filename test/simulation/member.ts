@@ -341,7 +341,7 @@ export class Member {
       // More often than any lease ends.
       for (; task === 'renews' && end - world.now > RENEWAL; heard.working!()) {
         await this.#takeTime(RENEWAL);
-        begun.heardAt = world.now;
+        model.work.onRenewed(begun);
       }
       await this.#takeTime(end - world.now);
       if (task === 'kills') {
@@ -359,6 +359,7 @@ export class Member {
 
   async #die(process: Process, presence: Presence, isUnplugged: boolean): Promise<void> {
     if (process.isDead) return;
+    presence.wasKilled = true;
     // Its machine closes no connection when it is gone.
     if (isUnplugged) process.isDead = true;
     else this.#stage.network.kill(process);

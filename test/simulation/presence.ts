@@ -50,6 +50,8 @@ export class Presence {
   /** From when until when its handlers blocked its process last (ms). */
   blockedFrom: number;
   blockedUntil: number;
+  /** Its process was killed, and none of its tasks did that. */
+  wasKilled: boolean;
   /** It got frames that it could not read. */
   gotDamaged: boolean;
   /** When it left (ms); infinite: it is still there. */
@@ -72,6 +74,7 @@ export class Presence {
     this.atWork = 0;
     this.blockedFrom = 0;
     this.blockedUntil = 0;
+    this.wasKilled = false;
     this.gotDamaged = false;
     this.leftAt = Number.POSITIVE_INFINITY;
     this.subscriptions = [];

@@ -181,6 +181,8 @@ export const SCENARIOS = {
     agents: [56, 56],
     actions: [760, 760],
     pace: [1000, 1000],
+    // Longer than any task, so each healthy one must be done.
+    lease: [300_000],
   },
   /** Slow subscribers that hold nobody. */
   skips: {
@@ -224,4 +226,4 @@ export const SCENARIOS = {
 export type ScenarioName = keyof typeof SCENARIOS;
 export const SCENARIO_NAMES = Object.keys(SCENARIOS) as ScenarioName[];
 /** Those that a seed may draw. A run with a whole crew takes many seconds. */
-export const DRAWN = SCENARIO_NAMES.filter((name) => name !== 'crew' && name !== 'tasks');
+export const DRAWN = SCENARIO_NAMES.filter((name) => name !== 'crew');

@@ -33,7 +33,7 @@ export interface Begun {
   heardAt: number;
   doneAt: number;
   hasFailed: boolean;
-  /** Its worker had it for longer than the lease. */
+  /** Its lease had ended before a renewal. */
   hasOutlived: boolean;
 }
 
@@ -147,17 +147,31 @@ export class Work {
     return begun;
   }
 
+  onRenewed(begun: Begun): void {
+    begun.hasOutlived = this.#hasOutlived(begun);
+    begun.heardAt = this.#world.now;
+  }
+
   onDone(id: number, begun: Begun): void {
     this.#judge.activity++;
     this.#orders[id].done++;
     begun.doneAt = this.#world.now;
-    begun.hasOutlived = begun.doneAt - begun.heardAt > this.#lease - LOOSE;
+  }
+
+  #hasOutlived({ by, heardAt, doneAt, hasOutlived }: Begun): boolean {
+    return hasOutlived || Math.min(doneAt, by.leftAt, this.#world.now) - heardAt > this.#lease - LOOSE;
+  }
+
+  /** Its worker was killed, or cut off for long. The broker cannot tell that from a crash. */
+  #wasUnlucky({ by, at, doneAt }: Begun): boolean {
+    if (by.leftAt < doneAt) return by.wasKilled;
+    return by.wasAwayFor(this.#resumeWindow - LOOSE, at, doneAt);
   }
 
   /** Whether the broker may give the message to somebody else, or again to the same worker. */
-  #isLost({ by, at, heardAt, doneAt, hasFailed }: Begun): boolean {
+  #isLost({ by, at, heardAt, doneAt, hasFailed, hasOutlived }: Begun): boolean {
     const { now } = this.#world;
-    if (hasFailed || by.hasLeft || now - heardAt > this.#lease - LOOSE) return true;
+    if (hasFailed || hasOutlived || by.hasLeft || now - heardAt > this.#lease - LOOSE) return true;
     if (this.#breaks.some((time) => time > doneAt - LOOSE && time < doneAt + SETTLING)) return true;
     // The mailbox may be on another node, and give up this one.
     if (this.#mesh.hasLostSince(at - LOOSE)) return true;
@@ -172,8 +186,8 @@ export class Work {
         this.#judge.found('work-lost', `nobody has done order ${id} on ${topic}`);
       if (kind === undefined) continue;
       if (isBad(task)) continue;
-      // It took longer than its lease.
-      if (kind === 'network-timeout' && begun.some((one) => one.hasOutlived)) continue;
+      if (kind !== 'poison-message' && begun.some((one) => this.#hasOutlived(one))) continue;
+      if (begun.filter((one) => this.#wasUnlucky(one)).length > 1) continue;
       const who = begun.map(({ by, at }) => `${by.name} at ${this.#world.secondsAt(at)}`).join(', ');
       this.#judge.found(
         'innocent-blamed',

@@ -7,6 +7,7 @@ import type { Message } from '../../../../lib/client/message.js';
 import type { ConnectOptions } from '../../../../lib/client/options.js';
 import { jsonControl } from '../../../../lib/wire/control-shapes.js';
 import { ACK_SIZE, AT_WORK, NACK_HEADER, NOT_BEGUN } from '../../../../lib/wire/delivery.js';
+import { Ability } from '../../../../lib/wire/flow.js';
 import { FrameType, readU32, readU64 } from '../../../../lib/wire/frame.js';
 import { readUtf8 } from '../../../../lib/wire/text.js';
 import { FakeBroker, settle, until } from './fake-broker.js';
@@ -17,6 +18,7 @@ describe('an agent that consumes from a mailbox', () => {
   const errors: string[] = [];
   beforeEach(() => {
     broker = new FakeBroker();
+    broker.abilities = Ability.recalls;
     errors.length = 0;
   });
   afterEach(() => agent.close());
@@ -36,8 +38,9 @@ describe('an agent that consumes from a mailbox', () => {
       // How many neighbours leave as one run is a matter of speed.
       const acked: number[][] = [];
       for (let o = 0; o < payload.length; o += ACK_SIZE)
-        for (let i = 0; i < readU32(payload, o + 12); i++)
-          acked.push([readU32(payload, o), readU64(payload, o + 4) + i]);
+        if (readU32(payload, o + 12) !== AT_WORK)
+          for (let i = 0; i < readU32(payload, o + 12); i++)
+            acked.push([readU32(payload, o), readU64(payload, o + 4) + i]);
       return acked;
     });
   }

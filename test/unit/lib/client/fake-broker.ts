@@ -201,7 +201,7 @@ export class FakeConnection implements Transport {
     offset: number,
     attempt = 1,
     mailbox = 9,
-    isRepeated = attempt > 1,
+    flags = attempt > 1 ? REPEATED : 0,
   ): void {
     const message = new FrameWriter(65_536).publish({
       topic,
@@ -220,7 +220,7 @@ export class FakeConnection implements Transport {
       mailbox,
       offset,
       attempt,
-      isRepeated ? REPEATED : 0,
+      flags,
       1000,
       'other',
       '',

@@ -7,13 +7,15 @@ import type { Message } from '../../../../lib/client/message.js';
 import type { ConnectOptions } from '../../../../lib/client/options.js';
 import type { SubscribeOptions } from '../../../../lib/client/subscriptions.js';
 import { jsonControl } from '../../../../lib/wire/control-shapes.js';
-import { ACK_SIZE, AT_WORK, NO_OFFSET, NOT_BEGUN } from '../../../../lib/wire/delivery.js';
+import { ACK_SIZE, AT_WORK, NO_OFFSET, NOT_BEGUN, REPEATED, SUSPECT } from '../../../../lib/wire/delivery.js';
 import { Ability } from '../../../../lib/wire/flow.js';
 import { FrameType, readU32, readU64 } from '../../../../lib/wire/frame.js';
 import { FakeBroker, settle, until } from './fake-broker.js';
 
 /** What the broker calls the two mailboxes. */
 const [TS, PY] = [9, 10];
+/** As the fake broker gives it (ms). */
+const LEASE = 1000;
 
 describe('An agent with several mailboxes', () => {
   let broker: FakeBroker;
@@ -50,7 +52,7 @@ describe('An agent with several mailboxes', () => {
   /** The same after a crash of the broker. */
   function giveAgain(mailbox: number, ...offsets: number[]): void {
     for (const offset of offsets)
-      broker.last.mailbox('_capability.x', `${mailbox}:${offset}`, offset, 1, mailbox, true);
+      broker.last.mailbox('_capability.x', `${mailbox}:${offset}`, offset, 1, mailbox, REPEATED);
   }
 
   const texts = (): string[] => begun.map((message) => message.text());
@@ -112,6 +114,51 @@ describe('An agent with several mailboxes', () => {
     await until('the turn of the first', () => heard().filter((one) => one === 'ts 1').length === 2);
     give(TS, 2);
     assert.deepEqual(texts(), [`${TS}:1`, `${TS}:2`]);
+  });
+
+  it('runs a suspect alone, and tells the broker before it begins', async () => {
+    await start({ maxInFlight: 3 });
+    give(TS, 1);
+    broker.last.mailbox('_capability.x', 'suspect', 1, 3, PY, REPEATED | SUSPECT);
+    give(TS, 2);
+    await hears(`${TS}:2 back`);
+    assert.deepEqual(texts(), [`${TS}:1`]);
+    finish[0]();
+    await until('the suspect', () => begun.length === 2);
+    assert.ok(heard().includes(`${PY}:${NO_OFFSET} at work`));
+    give(TS, 3);
+    await hears(`${TS}:3 back`);
+    finish[1]();
+    await until('room for others', () => heard().filter((one) => one === 'ts 3').length === 2);
+  });
+
+  it('leaves a mailbox no room for a handler that has outlived its lease', async () => {
+    await start({ maxInFlight: 1 });
+    give(TS, 1);
+    broker.last.recall(TS, 1, 1);
+    give(TS, 2);
+    await hears(`${TS}:2 back`);
+    assert.deepEqual(heard().slice(-2), ['ts 0', `${TS}:2 back`]);
+  });
+
+  it('lets no aborted handler fail the next attempt', async () => {
+    await start({ maxInFlight: 2 });
+    give(TS, 1);
+    broker.last.recall(TS, 1, 1);
+    broker.last.mailbox('_capability.x', 'again', 1, 2, TS);
+    await begun[0].nack('aborted');
+    finish[1]();
+    await hears(`${TS}:1 acked 1`);
+    assert.ok(!broker.last.controls.some(({ type }) => type === FrameType.nack));
+  });
+
+  it('begins no task whose lease ended while the process was blocked', async () => {
+    await start({ maxInFlight: 2 });
+    Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, LEASE);
+    give(TS, 1, 2);
+    broker.last.recall(TS, 1, 1);
+    await hears(`${TS}:2 at work`);
+    assert.deepEqual(texts(), [`${TS}:2`]);
   });
 
   it('lets as many tasks wait as prefetch says', async () => {

@@ -4,6 +4,14 @@ import { checkOptions } from '../../../../lib/client/options.js';
 import { Dialer, plain, Schedule } from '../../../../lib/client/reconnect.js';
 
 describe('Schedule', () => {
+  it('waits no longer than its caller allows', () => {
+    const schedule = new Schedule(['a'], 100, 10_000, () => 1);
+    assert.deepEqual(
+      Array.from({ length: 5 }, () => schedule.delay(500)),
+      [100, 200, 400, 500, 500],
+    );
+  });
+
   it('goes round the URLs in order', () => {
     const schedule = new Schedule(['a', 'b', 'c'], 1, 1);
     assert.deepEqual(

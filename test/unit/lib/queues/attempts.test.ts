@@ -185,11 +185,42 @@ describe('Mailbox, with messages that fail', () => {
         }
       }
       assert.deepEqual(rig.died, [[guilty, 'consumers']]);
-      assert.equal(crashes, 3);
+      assert.equal(crashes, 4);
       assert.deepEqual(
         done.sort((a, b) => a - b),
         [1, 2, 3, 4, 6, 7, 8, 9, 10],
       );
+    });
+
+    it('blames a message for crashes beside tasks of other mailboxes only once it has begun alone', () => {
+      const rig = new Rig({ poisonAfter: 2 });
+      const entry = rig.put();
+      const crash = (name: string, hasBegunAlone: boolean): void => {
+        const consumer = rig.consumer(1, false, name);
+        rig.take(consumer);
+        Object.assign(consumer, { confirms: true, hasMixedTasks: true, hasBegunAlone });
+        rig.mailbox.detach(consumer, 'left', rig.wall);
+      };
+      for (const name of 'abcdef') crash(name, false);
+      assert.equal(entry.failures, 2);
+      crash('g', true);
+      assert.deepEqual(rig.died, []);
+      crash('h', true);
+      assert.deepEqual(rig.died, [[1, 'consumers']]);
+    });
+
+    it('counts no further lease that ends before a handler has begun', () => {
+      const rig = new Rig({ maxAttempts: 2 });
+      rig.put();
+      const consumer = rig.consumer();
+      consumer.confirms = true;
+      for (const begins of [false, false, false, true]) {
+        assert.equal(rig.take(consumer), 1);
+        if (begins) rig.mailbox.renew(consumer, 1, rig.now);
+        rig.pass(POLICY.lease);
+        rig.pass(POLICY.retryCap);
+      }
+      assert.deepEqual(rig.died, [[1, 'attempts']]);
     });
 
     it('hands out as much as before after one crash', () => {
