@@ -39,7 +39,7 @@ export class DataDirLock {
     if (holds === false) throw inUse(dataDir, ownerIn(dataDir));
     try {
       checkFormat(dataDir);
-      checkOwner(dataDir);
+      checkOwner(dataDir, holds === true);
       const name = JSON.stringify({ ...thisProcess(), holds: holds === true } satisfies LockOwner);
       this.#name = write(join(dataDir, LOCK_FILE), name) ? name : null;
     } catch (error) {
@@ -63,7 +63,8 @@ export class DataDirLock {
 
 function checkFormat(dataDir: string): void {
   const path = join(dataDir, FORMAT_FILE);
-  const text = textOf(path) ?? '';
+  // A loss of power can leave a new file full of zeros.
+  const text = textOf(path)?.replaceAll('\0', '') ?? '';
   if (text === '') write(path, String(FORMAT));
   else if (text !== String(FORMAT))
     throw new FlowbusError(
@@ -72,24 +73,25 @@ function checkFormat(dataDir: string): void {
     );
 }
 
-/** Throws when the process that the file `lock` names may live. This one holds the file `format`, unless no file can be held here. */
-function checkOwner(dataDir: string): void {
+/** Throws when the process that the file `lock` names may live. `holds`: this process has the kernel's lock. */
+function checkOwner(dataDir: string, holds: boolean): void {
   const path = join(dataDir, LOCK_FILE);
   const text = textOf(path);
   if (text === null || text === NOBODY) return;
   const owner = ownerIn(dataDir);
-  const isOver =
-    owner === null ? Date.now() - statSync(path).mtimeMs > MAKING : owner.holds === true || isDead(owner);
-  if (!isOver) throw inUse(dataDir, owner);
+  if (holds && owner?.holds === true) return;
+  const isOver = owner === null ? Date.now() - statSync(path).mtimeMs > MAKING : isDead(owner);
+  if (isOver) return;
+  const isElsewhere = owner !== null && owner.namespace !== thisProcess().namespace;
+  // Only the kernel's lock could tell whether a broker still runs there.
+  const advice = isElsewhere
+    ? ` It runs in another container, or was killed there: if you are sure that it has ended, remove ${path}.`
+    : '';
+  throw inUse(dataDir, owner, advice);
 }
 
-function inUse(dataDir: string, owner: LockOwner | null): FlowbusError {
+function inUse(dataDir: string, owner: LockOwner | null, advice = ''): FlowbusError {
   const who = owner === null ? 'Another broker' : `Another broker (process ${owner.pid})`;
-  const isElsewhere = owner !== null && owner.holds !== true && owner.namespace !== thisProcess().namespace;
-  // Nobody can tell from here whether a broker of the first release still runs there.
-  const advice = isElsewhere
-    ? ` It runs in another container, or was killed there: if you are sure that it has ended, remove ${join(dataDir, LOCK_FILE)}.`
-    : '';
   return new FlowbusError('DATA_DIR_IN_USE', `${who} keeps its journals in ${dataDir}.${advice}`);
 }
 

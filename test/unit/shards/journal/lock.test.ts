@@ -35,6 +35,23 @@ describe('DataDirLock', () => {
     new DataDirLock(dir).release();
   });
 
+  it('keeps out a broker that cannot ask the kernel for its lock', () => {
+    const code = `const { DataDirLock } = await import(${JSON.stringify(MODULE)});
+      new DataDirLock(${JSON.stringify(dir)})`;
+    const withoutAddons = () =>
+      spawnSync(process.execPath, ['--no-addons', '--input-type=module', '-e', code]);
+    const lock = new DataDirLock(dir);
+    assert.match(String(withoutAddons().stderr), /DATA_DIR_IN_USE/);
+    lock.release();
+    assert.equal(withoutAddons().status, 0);
+  });
+
+  it('writes the format again when a loss of power has left zeros in its file', () => {
+    write('format', '\0'.repeat(256));
+    new DataDirLock(dir).release();
+    assert.equal(read('format').trim(), '1');
+  });
+
   it('heeds a broker of the first release, which knows only the file `lock`', () => {
     write('lock', JSON.stringify(thisProcess()));
     assert.throws(() => new DataDirLock(dir), IN_USE);
