@@ -188,8 +188,7 @@ function looksRight(b: Buffer, o: number, end: number): boolean {
   if (o + MAILBOX_RECORD > end) return false;
   const size = readU32(b, o);
   const type = b[o + 4];
-  if (size < MAILBOX_RECORD || o + size > end || type < RecordType.message || type > LAST_TYPE)
-    return false;
+  if (size < MAILBOX_RECORD || o + size > end || type < RecordType.message || type > LAST_TYPE) return false;
   if (type !== RecordType.message) return b[o + 5] === 0 && b[o + 6] === 0 && b[o + 7] === 0;
   return (
     b[o + 9] === 0 &&
