@@ -3,16 +3,12 @@ import assert from 'node:assert/strict';
 import { mkdtempSync, rmSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
-import { fileURLToPath } from 'node:url';
-import { commitOf, Worktree } from '../../bench/worktree.js';
 import { type Agent, connect } from '../../lib/client/index.js';
 import { until } from '../integration/broker/node.js';
 import { endAll, type Run } from '../integration/cli/run.js';
 import { freePort, Member, untilComplete } from '../integration/member.js';
+import { firstRelease } from './first-release.js';
 
-/** dist/test/package → the checkout. */
-const ROOT = fileURLToPath(new URL('../../../', import.meta.url));
-const FIRST_RELEASE = '9b5d3fc';
 const NAMES = ['node-a', 'node-b', 'node-c'];
 const BURST = 2000;
 
@@ -22,25 +18,18 @@ describe('a cluster of the first release', function () {
   const runs: Run[] = [];
   const agents: Agent[] = [];
   let dir: string;
-  let old: Worktree;
-  before(async function () {
-    if ((await commitOf(ROOT, FIRST_RELEASE)) === null) {
-      console.log(`      The history of this checkout lacks ${FIRST_RELEASE}: git fetch --unshallow`);
-      this.skip();
-    }
-    old = await Worktree.build(ROOT, FIRST_RELEASE, new AbortController().signal, () => {});
+  const old = firstRelease();
+  before(() => {
     dir = mkdtempSync(join(tmpdir(), 'flowbus-upgrade-'));
   });
   after(async () => {
     await Promise.all(agents.map((agent) => agent.close()));
     await endAll(runs);
-    await old?.remove();
     if (dir !== undefined) rmSync(dir, { recursive: true });
   });
 
   it('is upgraded node by node, and its agents miss nothing', async () => {
     const ports = await Promise.all(NAMES.map(freePort));
-    const program = join(old.path, 'dist/ops/cli/main.js');
     const members = NAMES.map((name, i) => {
       const seeds = ports
         .filter((port) => port !== ports[i])
@@ -57,14 +46,14 @@ describe('a cluster of the first release', function () {
         '--data-dir',
         name,
       );
-      member.program = program;
+      member.program = old.program;
       return member;
     });
     await Promise.all(members.map((member) => member.start()));
     await untilComplete(members);
 
     // One agent with each SDK on each node, that all hear each other.
-    const first = await import(join(old.path, 'dist/lib/client/index.js'));
+    const first = await import(old.sdk);
     const heard = new Map<string, number[]>();
     for (const [i, { url }] of members.entries()) {
       for (const [sdk, open] of [
