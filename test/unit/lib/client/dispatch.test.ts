@@ -164,6 +164,18 @@ describe('Dispatch', () => {
     assert.deepEqual(came, [40, 41, 42, ...Array.from({ length: 20 }, (_, i) => 20 + i)]);
   });
 
+  it('lets the event loop turn between blocking handlers, also in the first batch of a connection', async () => {
+    await start(1);
+    let calls = 0;
+    await agent.subscribe('x', () => {
+      for (const end = performance.now() + 60; performance.now() < end; );
+      calls++;
+    });
+    broker.last.push(...Array.from({ length: 3 }, () => message('x', 'other', 9, { payload: 'task' })));
+    assert.equal(calls, 1, 'heartbeats and acks can leave before the second');
+    await until('the rest', () => calls === 3);
+  });
+
   it('forgets the backlog when it is closed', async () => {
     await start(1);
     deliver(3);

@@ -1,4 +1,6 @@
 import assert from 'node:assert/strict';
+import { setFlagsFromString } from 'node:v8';
+import { runInNewContext } from 'node:vm';
 import fc from 'fast-check';
 import { Consumer } from '../../../../lib/queues/consumer.js';
 import { EntryState, type MailboxEntry } from '../../../../lib/queues/mailbox-entry.js';
@@ -21,6 +23,20 @@ describe('Mailbox', () => {
     assert.equal(rig.mailbox.messages, 2);
     assert.equal(rig.mailbox.bytes, 100);
     assert.equal(consumer.inFlight, 2);
+  });
+
+  it('keeps no acked message in memory until its time to live is over', async () => {
+    const rig = new Rig();
+    const entry = new WeakRef(rig.put(2, 3_600_000));
+    const consumer = rig.consumer();
+    rig.take(consumer);
+    rig.mailbox.ack(consumer, 1, rig.now);
+    // A weak reference holds its target until the turn ends.
+    await new Promise((resolve) => setImmediate(resolve));
+    setFlagsFromString('--expose-gc');
+    runInNewContext('gc')();
+    assert.equal(entry.deref(), undefined);
+    assert.equal(rig.mailbox.messages, 0);
   });
 
   it('gives at once, in order and without counting a failure, what a consumer that left had', () => {
