@@ -3,6 +3,7 @@
  * of the event loop from their lanes to the sockets and rings. Nothing here waits, and nothing is allocated per frame of a run.
  */
 import { hrtime } from 'node:process';
+import { Chores } from '../lib/chores.js';
 import type { ErrorCode } from '../lib/errors.js';
 import type { Links } from '../lib/links.js';
 import { type Chunk, ChunkPool } from '../lib/queues/chunks.js';
@@ -91,6 +92,7 @@ export class Exchange implements ExchangeView<Session, Peer> {
   clock: number;
   /** For ages and times to live. */
   readonly wall: WallClock;
+  readonly chores: Chores;
   /** When this turn began (monotonic µs), which tells it from all others. */
   turnBegan: number;
   readonly #telemetry: TelemetryBlock;
@@ -126,6 +128,7 @@ export class Exchange implements ExchangeView<Session, Peer> {
     this.now = 0;
     this.clock = 0;
     this.wall = new WallClock();
+    this.chores = new Chores(() => this.tick());
     this.#scheduled = false;
     this.#unsettled = false;
     this.#turn = () => this.endTurn();

@@ -1,0 +1,140 @@
+/**
+ * The one way in which a worker does long work. A chore is a generator that yields after each small step. The worker runs steps for a fraction of a
+ * millisecond, then serves its agents. Anything may change across a `yield`, so a chore looks again at what it relies on.
+ */
+
+/** A step takes some microseconds. A longer one, such as a write to the disk, yields `LONG_STEP`. */
+export type Steps<T = void> = Generator<typeof LONG_STEP | undefined, T, undefined>;
+export const LONG_STEP = true;
+
+/** Milliseconds of a turn for the chores of one queue. A message that comes meanwhile waits so long. */
+const SLICE = 0.2;
+/** Milliseconds between two slices of background chores. They leave most of the core to other processes. */
+const REST = 1;
+/** Steps that run in the call that starts a chore. So small work ends at once, however busy the machine is. */
+const FIRST_STEPS = 64;
+
+interface Chore {
+  readonly name: string;
+  readonly steps: Steps<unknown>;
+}
+
+/** Says who has the turn from now on, see `Exchange.tick`. */
+type Tick = (name: string) => void;
+
+/** Chores that get a slice each, in turn. Their callers bound how many there are. */
+class ChoreQueue {
+  readonly #chores: Set<Chore>;
+  readonly #tick: Tick;
+  readonly #schedule: (slice: () => void) => void;
+  #isScheduled: boolean;
+
+  constructor(tick: Tick, schedule: (slice: () => void) => void) {
+    this.#chores = new Set();
+    this.#tick = tick;
+    this.#schedule = schedule;
+    this.#isScheduled = false;
+  }
+
+  get size(): number {
+    return this.#chores.size;
+  }
+
+  start(name: string, steps: Steps<unknown>): void {
+    for (let i = 0; i < FIRST_STEPS; i++) {
+      const { done, value } = steps.next();
+      if (done) return;
+      if (value === LONG_STEP) break;
+    }
+    this.#chores.add({ name, steps });
+    this.#goOn();
+  }
+
+  clear(): void {
+    this.#chores.clear();
+  }
+
+  #goOn(): void {
+    if (this.#isScheduled || this.#chores.size === 0) return;
+    this.#isScheduled = true;
+    this.#schedule(() => this.#slice());
+  }
+
+  #slice(): void {
+    const end = performance.now() + SLICE;
+    for (const chore of this.#chores) {
+      this.#tick(chore.name);
+      let step = chore.steps.next();
+      while (!step.done && step.value !== LONG_STEP && performance.now() < end) step = chore.steps.next();
+      // An unfinished chore goes to the back.
+      if (this.#chores.delete(chore) && !step.done) this.#chores.add(chore);
+      if (!step.done || performance.now() >= end) break;
+    }
+    this.#isScheduled = false;
+    this.#goOn();
+  }
+}
+
+/** The `name` of a chore stands in the log when one of its steps takes long. */
+export class Chores {
+  readonly #awaited: ChoreQueue;
+  readonly #background: ChoreQueue;
+  readonly #inBackground: Set<string>;
+
+  constructor(tick: Tick = () => {}) {
+    this.#awaited = new ChoreQueue(tick, (slice) => setImmediate(slice));
+    this.#background = new ChoreQueue(tick, (slice) => setTimeout(slice, REST));
+    this.#inBackground = new Set();
+  }
+
+  get isIdle(): boolean {
+    return this.#awaited.size + this.#background.size === 0;
+  }
+
+  /** Work that somebody waits for: it has a slice in each turn. */
+  start(name: string, steps: Steps<unknown>): void {
+    this.#awaited.start(name, steps);
+  }
+
+  /** As `start`. Resolves with the result of the steps, and rejects with their error. */
+  run<T>(name: string, steps: Steps<T>): Promise<T> {
+    return new Promise((resolve, reject) => this.start(name, settling(steps, resolve, reject)));
+  }
+
+  /** Work that nobody waits for. It does not begin while a background chore of this name is running. */
+  background(name: string, steps: Steps<unknown>): void {
+    if (!this.#inBackground.has(name)) this.#background.start(name, this.#alone(name, steps));
+  }
+
+  /** The worker ends: no chore goes on. */
+  stop(): void {
+    this.#awaited.clear();
+    this.#background.clear();
+  }
+
+  *#alone(name: string, steps: Steps<unknown>): Steps {
+    this.#inBackground.add(name);
+    yield* steps;
+    this.#inBackground.delete(name);
+  }
+}
+
+/** Runs all steps at once: for a worker that serves no agents yet. */
+export function atOnce<T>(steps: Steps<T>): T {
+  for (;;) {
+    const step = steps.next();
+    if (step.done) return step.value;
+  }
+}
+
+function* settling<T>(
+  steps: Steps<T>,
+  resolve: (result: T) => void,
+  reject: (error: unknown) => void,
+): Steps {
+  try {
+    resolve(yield* steps);
+  } catch (error) {
+    reject(error);
+  }
+}

@@ -1,0 +1,66 @@
+import assert from 'node:assert/strict';
+import { setImmediate as nextTurn } from 'node:timers/promises';
+import { atOnce, Chores, LONG_STEP, type Steps } from '../../../lib/chores.js';
+
+describe('Chores', () => {
+  let done: string[];
+  let chores: Chores;
+  beforeEach(() => {
+    done = [];
+    chores = new Chores();
+  });
+  afterEach(() => chores.stop());
+
+  function* count(name: string, steps: number, size?: typeof LONG_STEP): Steps<number> {
+    for (let i = 0; i < steps; i++) {
+      done.push(name);
+      yield size;
+    }
+    return steps;
+  }
+
+  it('ends small work in the call that starts it', () => {
+    chores.start('small', count('small', 10));
+    assert.equal(done.length, 10);
+    assert.ok(chores.isIdle);
+  });
+
+  it('lets the event loop and other chores go on beside endless work', async () => {
+    chores.start('endless', count('endless', Number.POSITIVE_INFINITY));
+    assert.equal(await chores.run('other', count('other', 10_000)), 10_000);
+  });
+
+  it('runs one long step in a turn, of each chore in turn', async () => {
+    for (const name of 'ab') chores.start(name, count(name, 5, LONG_STEP));
+    for (const expected of ['ab', 'aba', 'abab']) {
+      assert.equal(done.join(''), expected);
+      await nextTurn();
+    }
+  });
+
+  it('rejects with the error of a step', async () => {
+    function* failing(): Steps {
+      yield LONG_STEP;
+      throw new Error('broken');
+    }
+    await assert.rejects(chores.run('failing', failing()), /broken/);
+  });
+
+  it('begins a background chore again only when it has ended', async () => {
+    for (const round of 'ab') chores.background('sweep', count(round, 2, LONG_STEP));
+    while (!chores.isIdle) await nextTurn();
+    chores.background('sweep', count('c', 1));
+    assert.equal(done.join(''), 'aac');
+  });
+
+  it('runs no step after stop()', async () => {
+    chores.start('a', count('a', 5, LONG_STEP));
+    chores.stop();
+    await nextTurn();
+    assert.deepEqual(done, ['a']);
+  });
+
+  it('runs all steps at once for a worker that starts', () => {
+    assert.equal(atOnce(count('a', 100, LONG_STEP)), 100);
+  });
+});
