@@ -108,6 +108,8 @@ describe('dead letters', function () {
     await sender.send(absent, 'x', { assured: true, ttl: 1 });
     const late = await letterOf(silent);
     assert.deepEqual([late.kind, late.attempts[0].outcome], ['network-timeout', 'timeout']);
+    assert.match(JSON.stringify(late), /"advice":"[^"]*longer lease/);
+    assert.match((await flowbus('dlq', 'show', late.id)).out, /^what to do .*longer lease/m);
     const expired = await letterOf(absent);
     assert.deepEqual([expired.kind, expired.cause, expired.attempts], ['agent-unavailable', 'expired', []]);
     // Who replays it wants it delivered, however long ago its time was over.
