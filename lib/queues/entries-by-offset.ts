@@ -118,7 +118,8 @@ export class EntriesByOffset {
   }
 }
 
-/** Neighbours get neighbouring slots: offsets mostly count up. */
+/** Scatters offsets, which mostly count up. In neighbouring slots they would form one run, and a search for a missing offset would walk all of it. */
 function hashOf(offset: number): number {
-  return (offset ^ Math.imul(offset / 2 ** 32, 0x9e3779b1)) | 0;
+  const mixed = Math.imul(offset ^ (offset / 2 ** 32), 0x9e3779b1);
+  return mixed ^ (mixed >>> 15);
 }

@@ -1,6 +1,7 @@
 import assert from 'node:assert/strict';
 import fc from 'fast-check';
 import { EntriesByOffset } from '../../../../lib/queues/entries-by-offset.js';
+import { EntryBlock } from '../../../../lib/queues/entry-block.js';
 import { MailboxEntry } from '../../../../lib/queues/mailbox-entry.js';
 import { spareEntry } from '../../../../lib/queues/spare-entries.js';
 
@@ -14,6 +15,24 @@ function entryAt(offset: number, lane: number, failures: number): MailboxEntry {
 }
 
 describe('EntriesByOffset', () => {
+  it('looks at few messages for each missing offset, as when most of a backlog was acked', () => {
+    const [acked, waiting] = [20_000, 2000];
+    const entries = new EntriesByOffset();
+    for (let i = 1; i <= waiting; i++) entries.set(entryAt(acked + i, 2, 0));
+    const { offsetOf } = EntryBlock.prototype;
+    let looks = 0;
+    EntryBlock.prototype.offsetOf = function (row) {
+      looks++;
+      return offsetOf.call(this, row);
+    };
+    try {
+      for (let offset = 1; offset <= acked; offset++) entries.delete(offset);
+    } finally {
+      EntryBlock.prototype.offsetOf = offsetOf;
+    }
+    assert.ok(looks < 5 * acked, `${looks} looks`);
+  });
+
   it('has what was set last and not deleted, and gives it out in the order of offsets', () => {
     const step = fc.record({
       offset: fc.oneof(fc.integer({ min: 1, max: 3000 }), fc.integer({ min: 2 ** 40, max: 2 ** 40 + 50 })),
