@@ -1,5 +1,8 @@
 /** What lives in an old part of a journal is written again at its end, so that the old part can go. */
 import type { MailboxEntry } from '../../lib/queues/mailbox-entry.js';
+import { idOfFrame } from '../../lib/wire/delivery.js';
+import { endOfExtension } from '../../lib/wire/extensions.js';
+import { Flag, OFFSET_FLAGS } from '../../lib/wire/frame.js';
 import type { Journal } from './journal.js';
 import type { Held } from './segments.js';
 
@@ -33,10 +36,18 @@ export interface Kept extends Keeper<MailboxEntry> {
 /** Where a message lay. */
 type OldPlace = Pick<KeptMessage, 'bytes' | 'start' | 'end' | 'stored'>;
 
-/** Writes a message at the end of the journal: there it lies from now on. */
-export function append(journal: Journal, mailbox: number, message: KeptMessage, deadline: number): void {
+/** Writes a message at the end of the journal: there it lies from now on. `withId`: this journal has never had its message id. */
+export function append(
+  journal: Journal,
+  mailbox: number,
+  message: KeptMessage,
+  deadline: number,
+  withId = false,
+): void {
   const { offset, lane, from, topic, storedAt, bytes, start, end } = message;
-  const names = { mailbox, offset, lane, from, topic, idStart: 0, idEnd: 0 };
+  const id = withId && (bytes[start + OFFSET_FLAGS] & Flag.assured) !== 0 ? idOfFrame(bytes, start, end) : -1;
+  const idEnd = id < 0 ? 0 : endOfExtension(bytes, id);
+  const names = { mailbox, offset, lane, from, topic, idStart: Math.max(0, id), idEnd };
   const place = journal.message({ ...names, storedAt, deadline, bytes, start, end });
   message.bytes = place.bytes;
   message.start = place.start;
@@ -47,8 +58,8 @@ export function append(journal: Journal, mailbox: number, message: KeptMessage, 
 }
 
 /** As `append`, with what is known of its attempts. */
-export function appendTried(journal: Journal, mailbox: number, entry: MailboxEntry): void {
-  append(journal, mailbox, entry, entry.deadline);
+export function appendTried(journal: Journal, mailbox: number, entry: MailboxEntry, withId = false): void {
+  append(journal, mailbox, entry, entry.deadline, withId);
   if (entry.lives !== null) journal.lives(mailbox, entry);
   if (entry.attempts !== null) for (const attempt of entry.attempts) journal.failed(mailbox, entry, attempt);
   else if (entry.failures > 0) journal.failed(mailbox, entry);

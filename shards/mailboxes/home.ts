@@ -251,9 +251,9 @@ export class Home implements MailboxOwner, Holder, Kept {
       if (segment === null || entry.segment === segment) yield entry;
   }
 
-  rewrite(entry: MailboxEntry): void {
+  rewrite(entry: MailboxEntry, withId = false): void {
     this.writeBeside();
-    appendTried(this.#journal, this.number, entry);
+    appendTried(this.#journal, this.number, entry, withId);
     // One that was just read from a journal is in no mailbox yet.
     const consumer = entry.mailbox === null ? entry.heir : entry.consumer;
     if (consumer !== null) this.took(consumer, entry.offset, 1);

@@ -173,7 +173,7 @@ export class Mailboxes implements HomeOffice, RelocationPort {
       }
       this.relocation.replicate(home, true);
     }
-    for (const dir of orphans) this.#adopt(dir, settings);
+    for (const dir of orphans) this.#adopt(dir, settings, progress);
     this.#alarm.set(this.#wheel.next);
     gauge(this.#homes, this.#exchange.counters);
     return this.#exchange.counters[C.mailboxMessages];
@@ -428,12 +428,15 @@ export class Mailboxes implements HomeOffice, RelocationPort {
   }
 
   /** The journal of a slot that is no more: its mailboxes move here, with a higher epoch, then it is removed. */
-  #adopt(dir: string, settings: JournalSettings): void {
+  #adopt(dir: string, settings: JournalSettings, progress: Progress): void {
     const journal = this.#journal!;
     const old = new Journal({ ...settings, dir });
     const recovery = new Recovery(this.#ids);
     let isWritten = true;
-    old.open(recovery, (segment) => recovery.begin(segment));
+    old.open(recovery, (segment, read, total) => {
+      recovery.begin(segment);
+      progress.at(recovery.messages, read, total);
+    });
     for (const recovered of recovery.mailboxes()) {
       const { record, entries, recent } = recovered;
       if (record.copyOf !== undefined) {
@@ -448,11 +451,14 @@ export class Mailboxes implements HomeOffice, RelocationPort {
       let count = 0;
       for (const entry of entries) {
         if (known != null) entry.offset = home.mailbox.nextOffset++;
-        home.rewrite(entry);
+        // The id of a damaged frame cannot be read.
+        const { from, topic, bytes, start, end } = entry;
+        home.rewrite(entry, this.#integrity.holds(from, topic, bytes, start, end));
         home.takeBack(entry, this.#exchange.wall.now(), this.#integrity);
         if (++count % PACKED_AT_ONCE !== 0) continue;
         isWritten &&= journal.flush();
         if (isWritten) home.mailbox.pack();
+        progress.at(recovery.messages, 1, 1);
       }
     }
     // What cannot be written stays where it is, and is found again at the next start.

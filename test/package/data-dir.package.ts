@@ -67,6 +67,7 @@ describe('a data directory of the first release', function () {
         assert.deepEqual(found[field], letter[field], field);
 
       const boss = await join(broker.url, 'boss');
+      await boss.publish('job.new', 'repeat', { assured: true, messageId: JOBS[0] });
       await boss.publish('job.new', 'last', { assured: true });
       const worker = await join(broker.url, { agentId: 'worker', capabilities: ['sum'] });
       for (const group of GROUPS) {
