@@ -7,6 +7,9 @@ import { uptime } from 'node:os';
 /** A clock that was set by less (ms) is followed: nothing dies of that. */
 const LEAST = 5000;
 
+/** Milliseconds by which two clocks may differ that a busy process has read one after the other. */
+const LAG = 1000;
+
 /** Of what was noted at `before` or earlier, all times are to be moved by `by` (ms). */
 export interface ClockChange {
   before: number;
@@ -33,7 +36,8 @@ export class WallClock {
 
   /** Now and then: takes over the system's clock. Null: nobody has set that since the last time. */
   follow(): ClockChange | null {
-    const before = this.now();
+    // The estimate of `now` may lag behind the last times that the system's clock gave.
+    const before = this.now() + LAG;
     const ahead = Date.now() - performance.now();
     const moved = ahead - this.#ahead;
     this.#ahead = ahead;
