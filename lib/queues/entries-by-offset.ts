@@ -1,125 +1,114 @@
-/** The messages of a mailbox while its journal is read: found by offset, and in as little memory as those that wait far behind in a backlog. */
+/**
+ * The messages of a mailbox while its journal is read, found by offset. They take no more memory than they did in the mailbox. Offsets form pages. A page with
+ * many messages is a block, in which the offset is the row. A page with few messages has objects, because a block takes 96 KiB.
+ */
 import { EntryBlock, ROWS } from './entry-block.js';
 import type { MailboxEntry } from './mailbox-entry.js';
+import { spareEntry } from './spare-entries.js';
 
-const LEAST_SLOTS = 16;
-const EMPTY = 0;
-/** A slot whose message was deleted; a search goes on behind it. */
-const DELETED = -1;
+/** So many objects take about as much memory as a block. A block becomes objects again at half as many. */
+const MOST_OBJECTS = 256;
+
+/** Objects stand in the order of their offsets. */
+type Page = EntryBlock | MailboxEntry[];
 
 export class EntriesByOffset {
-  size: number;
-  /** Null: all messages of the block were deleted. */
-  readonly #blocks: (EntryBlock | null)[];
-  /** A hash table of rows, each plus one; at most half of its slots are taken. */
-  #slots: Int32Array;
-  #taken: number;
+  readonly #pages: Map<number, Page>;
 
   constructor() {
-    this.size = 0;
-    this.#blocks = [];
-    this.#slots = new Int32Array(LEAST_SLOTS);
-    this.#taken = 0;
+    this.#pages = new Map();
   }
 
-  /** An object that stands for the message; null when there is none. Changes count once it is `set`. */
+  /** An object that stands for the message; null when there is none. A caller that changes it has to `set` it. */
   get(offset: number): MailboxEntry | null {
-    const slot = this.#find(offset);
-    if (slot < 0) return null;
-    const row = this.#slots[slot] - 1;
-    return this.#blockOf(row).get(row % ROWS);
+    const page = this.#pages.get(pageOf(offset));
+    if (page instanceof EntryBlock) return page.get(offset % ROWS);
+    const entry = page?.[placeIn(page, offset)];
+    return entry?.offset === offset ? entry : null;
   }
 
-  /** Takes `entry` in, instead of the one with its offset. Its object may be used for another message. */
+  /** Takes `entry` in, instead of the one with its offset. The caller must not use the object any more. */
   set(entry: MailboxEntry): void {
-    const slot = this.#find(entry.offset);
-    if (slot >= 0) {
-      const row = this.#slots[slot] - 1;
-      this.#blockOf(row).set(row % ROWS, entry);
-      return;
+    const number = pageOf(entry.offset);
+    const page = this.#pages.get(number);
+    if (page === undefined) this.#pages.set(number, [entry]);
+    else if (page instanceof EntryBlock) putInto(page, entry);
+    else {
+      const at = placeIn(page, entry.offset);
+      if (at === page.length || page[at].offset === entry.offset) page[at] = entry;
+      else page.splice(at, 0, entry);
+      if (page.length > MOST_OBJECTS) this.#pages.set(number, blockOf(page));
     }
-    let block = this.#blocks.at(-1);
-    if (block == null || block.end === ROWS) {
-      block = EntryBlock.take();
-      this.#blocks.push(block);
-    }
-    const row = (this.#blocks.length - 1) * ROWS + block.end;
-    block.push(entry);
-    this.size++;
-    const free = -1 - slot;
-    if (this.#slots[free] === EMPTY) this.#taken++;
-    this.#slots[free] = row + 1;
-    if (2 * this.#taken > this.#slots.length) this.#rehash();
   }
 
   delete(offset: number): void {
-    const slot = this.#find(offset);
-    if (slot < 0) return;
-    const row = this.#slots[slot] - 1;
-    const at = Math.floor(row / ROWS);
-    const block = this.#blockOf(row);
-    this.#slots[slot] = DELETED;
-    this.size--;
-    block.clear(row % ROWS);
-    if (block.count > 0 || block.end < ROWS) return;
-    this.#blocks[at] = null;
-    block.free();
+    const number = pageOf(offset);
+    const page = this.#pages.get(number);
+    if (page instanceof EntryBlock) {
+      if (page.has(offset % ROWS)) page.clear(offset % ROWS);
+      if (page.count < MOST_OBJECTS / 2) this.#pages.set(number, objectsOf(page));
+    } else if (page !== undefined) {
+      const at = placeIn(page, offset);
+      if (page[at]?.offset === offset) spareEntry(page.splice(at, 1)[0]);
+      if (page.length === 0) this.#pages.delete(number);
+    }
   }
 
   /** As `EntryBlock.moveTimes`. */
   moveTimes(before: number, by: number): void {
-    for (const block of this.#blocks) block?.moveTimes(before, by);
+    for (const page of this.#pages.values()) {
+      if (page instanceof EntryBlock) page.moveTimes(before, by);
+      else for (const entry of page) if (entry.storedAt <= before) entry.moveTimes(by);
+    }
   }
 
   /** Takes the messages out, in the order of their offsets. */
   *drain(): Generator<MailboxEntry> {
-    const offsets = new Float64Array(this.size);
-    let count = 0;
-    for (const block of this.#blocks)
-      for (let row = 0; block !== null && row < block.end; row++)
-        if (block.has(row)) offsets[count++] = block.offsetOf(row);
-    for (const offset of offsets.sort()) {
-      const entry = this.get(offset)!;
-      this.delete(offset);
-      yield entry;
-    }
-  }
-
-  #blockOf(row: number): EntryBlock {
-    return this.#blocks[Math.floor(row / ROWS)]!;
-  }
-
-  /** The slot of the message; negative (minus one, minus a free slot) when there is none. */
-  #find(offset: number): number {
-    const slots = this.#slots;
-    const mask = slots.length - 1;
-    let free = -1;
-    for (let slot = hashOf(offset) & mask; ; slot = (slot + 1) & mask) {
-      const found = slots[slot];
-      if (found === EMPTY) return -1 - (free < 0 ? slot : free);
-      if (found === DELETED) {
-        if (free < 0) free = slot;
-      } else if (this.#blockOf(found - 1).offsetOf((found - 1) % ROWS) === offset) return slot;
-    }
-  }
-
-  /** Into a table that has room for as many again. */
-  #rehash(): void {
-    const old = this.#slots;
-    let length = LEAST_SLOTS;
-    while (length < 4 * this.size) length *= 2;
-    this.#slots = new Int32Array(length);
-    this.#taken = this.size;
-    for (const found of old) {
-      if (found <= 0) continue;
-      const offset = this.#blockOf(found - 1).offsetOf((found - 1) % ROWS);
-      this.#slots[-1 - this.#find(offset)] = found;
+    for (const number of [...this.#pages.keys()].sort((a, b) => a - b)) {
+      const page = this.#pages.get(number)!;
+      this.#pages.delete(number);
+      yield* page instanceof EntryBlock ? objectsOf(page) : page;
     }
   }
 }
 
-/** Scatters offsets, which mostly count up. In neighbouring slots they would form one run, and a search for a missing offset would walk all of it. */
-function hashOf(offset: number): number {
-  const mixed = Math.imul(offset ^ (offset / 2 ** 32), 0x9e3779b1);
-  return mixed ^ (mixed >>> 15);
+function pageOf(offset: number): number {
+  return Math.floor(offset / ROWS);
+}
+
+/** The index of the first entry with this offset or a higher one. */
+function placeIn(entries: readonly MailboxEntry[], offset: number): number {
+  let low = 0;
+  for (let high = entries.length; low < high; ) {
+    const middle = (low + high) >> 1;
+    if (entries[middle].offset < offset) low = middle + 1;
+    else high = middle;
+  }
+  return low;
+}
+
+function putInto(block: EntryBlock, entry: MailboxEntry): void {
+  const row = entry.offset % ROWS;
+  if (!block.has(row)) block.count++;
+  const keepsObject = block.set(row, entry);
+  if (!keepsObject) spareEntry(entry);
+}
+
+function blockOf(entries: readonly MailboxEntry[]): EntryBlock {
+  const block = EntryBlock.take();
+  block.end = ROWS;
+  for (const entry of entries) putInto(block, entry);
+  return block;
+}
+
+/** Frees the block. */
+function objectsOf(block: EntryBlock): MailboxEntry[] {
+  const entries: MailboxEntry[] = [];
+  for (let row = 0; row < ROWS; row++) {
+    if (!block.has(row)) continue;
+    entries.push(block.get(row)!);
+    block.clear(row);
+  }
+  block.free();
+  return entries;
 }

@@ -4,7 +4,7 @@ import { Consumer } from '../../lib/queues/consumer.js';
 import { EntriesByOffset } from '../../lib/queues/entries-by-offset.js';
 import type { MailboxEntry } from '../../lib/queues/mailbox-entry.js';
 import { IdBudget, RecentIds } from '../../lib/queues/recent-ids.js';
-import { blankEntry, spareEntry } from '../../lib/queues/spare-entries.js';
+import { blankEntry } from '../../lib/queues/spare-entries.js';
 import { delayOfFrame, keyOfFrame } from '../../lib/wire/delivery.js';
 import type { JournalVisitor, ReadMessage } from '../journal/records.js';
 import { type HomeRecord, readHomeRecord } from './home-record.js';
@@ -154,7 +154,6 @@ export class Recovery implements JournalVisitor {
     entry.repeated = true;
     // It may have been written again, to be rid of an old segment: then what is known of its attempts follows anew.
     found.entries.set(entry);
-    spareEntry(entry);
   }
 
   onGone(number: number, first: number, count: number): void {

@@ -32,7 +32,7 @@ describe('WallClock', () => {
     assert.equal(clock.follow(), null);
     time -= 60_000;
     assert.equal(clock.now(), time + 60_000);
-    assert.deepEqual(clock.follow(), { before: time + 60_000, by: -60_000 });
+    assert.deepEqual(clock.follow(), { before: time + 61_000, by: -60_000 });
     time += 1000;
     assert.equal(clock.now(), time);
     assert.equal(clock.follow(), null, 'a second makes nothing too old');

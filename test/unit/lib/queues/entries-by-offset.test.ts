@@ -1,9 +1,9 @@
 import assert from 'node:assert/strict';
+import { mock } from 'node:test';
 import fc from 'fast-check';
 import { EntriesByOffset } from '../../../../lib/queues/entries-by-offset.js';
 import { EntryBlock } from '../../../../lib/queues/entry-block.js';
 import { MailboxEntry } from '../../../../lib/queues/mailbox-entry.js';
-import { spareEntry } from '../../../../lib/queues/spare-entries.js';
 
 const NOTHING = new Uint8Array(0);
 
@@ -15,22 +15,13 @@ function entryAt(offset: number, lane: number, failures: number): MailboxEntry {
 }
 
 describe('EntriesByOffset', () => {
-  it('looks at few messages for each missing offset, as when most of a backlog was acked', () => {
-    const [acked, waiting] = [20_000, 2000];
+  it('takes no block for a mailbox with few messages, or for offsets far apart', () => {
+    const take = mock.method(EntryBlock, 'take');
     const entries = new EntriesByOffset();
-    for (let i = 1; i <= waiting; i++) entries.set(entryAt(acked + i, 2, 0));
-    const { offsetOf } = EntryBlock.prototype;
-    let looks = 0;
-    EntryBlock.prototype.offsetOf = function (row) {
-      looks++;
-      return offsetOf.call(this, row);
-    };
-    try {
-      for (let offset = 1; offset <= acked; offset++) entries.delete(offset);
-    } finally {
-      EntryBlock.prototype.offsetOf = offsetOf;
-    }
-    assert.ok(looks < 5 * acked, `${looks} looks`);
+    for (let i = 1; i <= 1000; i++) entries.set(entryAt(100 * i, 2, 0));
+    const blocks = take.mock.callCount();
+    take.mock.restore();
+    assert.equal(blocks, 0);
   });
 
   it('has what was set last and not deleted, and gives it out in the order of offsets', () => {
@@ -54,10 +45,8 @@ describe('EntriesByOffset', () => {
             }
             const entry = entryAt(offset, lane, failures);
             entries.set(entry);
-            spareEntry(entry);
             model.set(offset, `${lane} ${failures}`);
           }
-        assert.equal(entries.size, model.size);
         const expected = [...model].sort(([a], [b]) => a - b);
         for (const [offset, text] of expected.slice(0, 20)) {
           const entry = entries.get(offset);
@@ -69,7 +58,7 @@ describe('EntriesByOffset', () => {
           `${lane} ${failures}`,
         ]);
         assert.deepEqual(drained, expected);
-        assert.equal(entries.size, 0);
+        assert.deepEqual([...entries.drain()], []);
       }),
       { numRuns: 60 },
     );
