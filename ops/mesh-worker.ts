@@ -59,6 +59,7 @@ class MeshWorker {
   }
 
   async start(): Promise<void> {
+    this.#gateway.exchange.turns.forget();
     const { node, config } = this.#boot;
     const { dataDir, meshHost, meshAnnounce, mdns, meshAllow } = config;
     if (dataDir === undefined)
@@ -89,7 +90,10 @@ class MeshWorker {
       },
     });
     await this.#gateway.start();
-    setInterval(() => this.#gateway.check(), CHECK_INTERVAL);
+    setInterval(() => {
+      this.#gateway.check();
+      this.#gateway.exchange.turns.report(performance.now(), this.#log);
+    }, CHECK_INTERVAL);
     this.#channel.ready(0, mesh.addresses.map(plainAddress));
     await this.#join();
   }

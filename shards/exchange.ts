@@ -39,6 +39,7 @@ import { type SenderId, SenderIds } from './sender-ids.js';
 import type { Session } from './session.js';
 import { encodeTalk } from './talk.js';
 import { type TopicId, TopicIds } from './topic-ids.js';
+import { type Occupant, TurnMeter } from './turn-meter.js';
 import { WallClock } from './wall-clock.js';
 
 /** A publisher whose messages came to this worker first. */
@@ -70,6 +71,12 @@ export interface ExchangePort extends RoutingPort {
 /** How often a topic must be spelled out before it gets an id: topics used once leave no trace. */
 const SEEN_BEFORE_ID = 2;
 
+/** Milliseconds, the same for all processes of the machine. */
+function monotonic(): number {
+  const t = hrtime();
+  return t[0] * 1000 + t[1] / 1e6;
+}
+
 export class Exchange implements ExchangeView<Session, Peer> {
   readonly settings: ExchangeSettings;
   readonly pool: ChunkPool;
@@ -93,6 +100,7 @@ export class Exchange implements ExchangeView<Session, Peer> {
   /** For ages and times to live. */
   readonly wall: WallClock;
   readonly chores: Chores;
+  readonly turns: TurnMeter;
   /** When this turn began (monotonic µs), which tells it from all others. */
   turnBegan: number;
   readonly #telemetry: TelemetryBlock;
@@ -128,22 +136,23 @@ export class Exchange implements ExchangeView<Session, Peer> {
     this.now = 0;
     this.clock = 0;
     this.wall = new WallClock();
-    this.chores = new Chores(() => this.tick());
+    this.chores = new Chores((name) => this.tick(name));
+    this.turns = new TurnMeter(this.counters);
     this.#scheduled = false;
     this.#unsettled = false;
     this.#turn = () => this.endTurn();
     this.tick();
   }
 
-  /** Reads the clock, and makes sure that what this turn causes is flushed when it ends. */
-  tick(): number {
-    const t = hrtime();
-    this.clock = t[0] * 1000 + t[1] / 1e6;
+  /** Reads the clock, and makes sure that what this turn causes is flushed when it ends. `occupant` has the turn from now on. */
+  tick(occupant?: Occupant): number {
+    this.clock = monotonic();
+    this.turns.note(this.clock, occupant);
     this.now = Math.floor(this.clock) >>> 0;
     this.pool.now = this.now;
     if (!this.#scheduled) {
       this.#scheduled = true;
-      this.turnBegan = t[0] * 1e6 + t[1] / 1e3;
+      this.turnBegan = this.clock * 1000;
       setImmediate(this.#turn);
     }
     return this.now;
@@ -160,8 +169,10 @@ export class Exchange implements ExchangeView<Session, Peer> {
     this.#scheduled = false;
     if (this.#unsettled) {
       this.#unsettled = false;
+      this.turns.note(monotonic(), 'writing the journal and handing out tasks');
       this.#port.settle();
     }
+    this.turns.note(monotonic(), 'sending');
     // What goes on to another process has the longest way: those are woken before this one writes to sockets.
     this.flushPeers();
     const dirty = this.dirty;
@@ -174,10 +185,9 @@ export class Exchange implements ExchangeView<Session, Peer> {
       this.tick();
     }
     this.flushPeers();
-    if (count !== 0) {
-      const t = hrtime();
-      this.#doorToSocket.record(t[0] * 1e6 + t[1] / 1e3 - this.turnBegan);
-    }
+    const ended = monotonic();
+    if (count !== 0) this.#doorToSocket.record(ended * 1000 - this.turnBegan);
+    this.turns.end(ended);
   }
 
   /** Lets other workers read the messages that were put in line for them. */

@@ -210,6 +210,7 @@ export class Shard implements ExchangePort, MailboxPort, MailboxOffice {
     const synced = new Promise<void>((resolve) => {
       this.#synced = resolve;
     });
+    this.exchange.turns.forget();
     await this.links.start(this.inbound);
     for (const peer of this.exchange.peers) if (peer !== null) this.inbound.greet(peer);
     this.exchange.tick();
@@ -223,7 +224,7 @@ export class Shard implements ExchangePort, MailboxPort, MailboxOffice {
   peerDown(slot: number, incarnation: number): void {
     const peer = this.exchange.peers[slot];
     if (peer == null) return;
-    this.exchange.tick();
+    this.exchange.tick('the loss of a worker');
     this.links.drain(slot);
     this.inbound.peerDown(peer, incarnation);
     this.#told(slot);
@@ -232,7 +233,7 @@ export class Shard implements ExchangePort, MailboxPort, MailboxOffice {
   /** Now and then. `greetings`: WebSockets that have not said hello. */
   check(greetings: number): void {
     const { exchange } = this;
-    exchange.tick();
+    exchange.tick('the periodic check');
     exchange.checkPressure();
     exchange.releaseNumbers(this.sessions.all());
     this.sessions.check();

@@ -182,6 +182,7 @@ class Worker {
     this.#slow.check(this.#shard.sessions.all());
     this.#shard.check(this.#webSocket.greetings);
     this.#webSocket.check();
+    this.#shard.exchange.turns.report(performance.now(), this.#log);
     this.#reportLost();
     this.#reportDisk();
   }

@@ -108,6 +108,8 @@ export const C = {
   nodeBytesOut: 89,
   nodeBatchesOut: 90,
   mailboxPurged: 91,
+  turnLongest: 92,
+  longTurns: 93,
 } as const;
 export type CounterName = keyof typeof C;
 
@@ -168,6 +170,11 @@ export const METRICS: Readonly<Record<CounterName, MetricEntry>> = {
   holdsActive: gauge('holds', 'Connections not read at the moment, because those they feed are slow.'),
   loopDelayMax: gauge('loop_delay_max_seconds', 'Longest delay of the event loop in the last second.'),
   loopDelayMean: gauge('loop_delay_mean_seconds', 'Mean delay of the event loop in the last second.'),
+  turnLongest: gauge(
+    'turn_longest_seconds',
+    'Longest turn of the event loop in the last one to two minutes.',
+  ),
+  longTurns: counter('long_turns', 'Turns of the event loop that took more than 10 ms.'),
   rss: gauge('resident_memory_bytes', 'Resident memory.'),
   heapUsed: gauge('heap_used_bytes', 'Used part of the JavaScript heap.'),
   startedAt: gauge('start_time_seconds', 'When this incarnation began (Unix time).'),
