@@ -1,6 +1,7 @@
 /** The process of one shard, put together: links, exchange, sessions and doors. */
 import type { Server } from 'node:http';
 import type { Socket } from 'node:net';
+import { setFlagsFromString } from 'node:v8';
 import { authSecretsOf } from '../lib/config/secrets.js';
 import { FlowbusError } from '../lib/errors.js';
 import type { verifyToken } from '../lib/security/token.js';
@@ -123,7 +124,10 @@ class Worker {
 
   async start(): Promise<void> {
     const boot = this.#boot;
+    // By default the heap may grow to four times its living part. Then a start would need more memory than the run before it.
+    setFlagsFromString('--heap-growing-percent=15');
     this.#recover(boot);
+    setFlagsFromString('--heap-growing-percent=0');
     // The mesh worker tells what it knows when it comes to it: nobody here waits for other nodes.
     const shards = boot.epochs.slice(0, boot.config.shards);
     await this.#shard.start(shards.flatMap((epoch, slot) => (epoch > 0 && slot !== boot.slot ? [slot] : [])));
