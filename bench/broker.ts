@@ -23,6 +23,7 @@ export class Broker {
   /** That one of them which speaks with other nodes, where it is one of its own. */
   readonly meshPid: number | null;
   readonly #role: Role<BrokerOperations>;
+  #isKilled: boolean;
 
   private constructor(
     role: Role<BrokerOperations>,
@@ -37,6 +38,7 @@ export class Broker {
     this.pids = pids;
     this.meshPid = meshPid;
     this.#role = role;
+    this.#isKilled = false;
   }
 
   static async start(
@@ -66,11 +68,21 @@ export class Broker {
 
   /** Throws when it is not the one that was started. */
   async check(): Promise<void> {
+    if (this.#isKilled) return;
     const { pids } = await this.#role.ask('processes', null);
     if (pids.join() !== this.pids.join()) throw new Error('A process of the broker died in this run.');
   }
 
+  /** Kills its workers. Its primary stands still until the end, so that it restarts none and can remove its shared memory. */
+  kill(): void {
+    const [primary, ...workers] = this.pids;
+    this.#isKilled = true;
+    process.kill(primary, 'SIGSTOP');
+    for (const worker of workers) process.kill(worker, 'SIGKILL');
+  }
+
   end(): Promise<void> {
+    if (this.#isKilled) process.kill(this.pids[0], 'SIGCONT');
     return this.#role.end();
   }
 }

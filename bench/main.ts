@@ -16,6 +16,7 @@ import { type CommonOptions, type Result, type Scenario, ScenarioRefused } from 
 import { assured } from './scenarios/assured.js';
 import { coldJoin } from './scenarios/cold-join.js';
 import { connections } from './scenarios/connections.js';
+import { crowded } from './scenarios/crowded.js';
 import { directory } from './scenarios/directory.js';
 import { garbage } from './scenarios/garbage.js';
 import { http } from './scenarios/http.js';
@@ -48,6 +49,7 @@ const SCENARIOS: readonly Scenario[] = [
   mesh,
   coldJoin,
   soak,
+  crowded,
   directory,
   peers,
   assured,

@@ -1,4 +1,7 @@
 /** The processes of one run: a broker, or the nodes of a cluster, and whoever is connected. */
+import { mkdtempSync, rmSync } from 'node:fs';
+import { tmpdir } from 'node:os';
+import { join } from 'node:path';
 import { cpuOf, type Memory, memoryOf } from './accounting.js';
 import { Broker } from './broker.js';
 import type { BusName, ClientName, ServerOptions, StartOptions } from './buses/bus.js';
@@ -65,8 +68,9 @@ async function startNodes({ bus, cluster, ...rest }: Setting, secret: string | n
   const nodes: Broker[] = [];
   try {
     for (const node of ['near', 'far']) {
-      const join = nodes.map(({ address }) => address!);
-      const broker = await Broker.start({ bus, ...rest, cluster: { node, join, secret } });
+      const others = nodes.map(({ address }) => address!);
+      const data = rest.data === null ? null : join(rest.data, node);
+      const broker = await Broker.start({ bus, ...rest, data, cluster: { node, join: others, secret } });
       nodes.push(broker);
       if (broker.address === null) throw new Error(`The bench does not know how ${bus} makes a cluster.`);
     }
@@ -142,6 +146,11 @@ export class Stage {
     for (const broker of new Set([this.#near, this.#far])) await broker.check();
   }
 
+  /** The subscribers' node is lost without a goodbye. */
+  killFar(): void {
+    this.#far.kill();
+  }
+
   /** A publisher that is connected, and the shard that it is on. */
   async publisher(
     name: string,
@@ -154,9 +163,10 @@ export class Stage {
   async subscriber(
     name: string,
     speaks: ClientName = this.bus,
+    url = this.#far.url,
   ): Promise<{ role: Role<SubscriberOperations>; shard: number | null }> {
     const role = await this.role<SubscriberOperations>('subscriber');
-    return { role, shard: await role.ask('connect', { speaks, url: this.#far.url, name }) };
+    return { role, shard: await role.ask('connect', { speaks, url, name }) };
   }
 
   /** Seconds of the broker's processor time for each second between these two times of the machine's clock. */
@@ -201,6 +211,16 @@ export class Stage {
   async close(): Promise<void> {
     await Promise.all(this.#roles.map((role) => role.end()));
     await Promise.all([...new Set([this.#near, this.#far])].map((broker) => broker.end()));
+  }
+}
+
+/** Runs with a directory of its own for what is stored. */
+export async function withData<T>(run: (data: string) => Promise<T>): Promise<T> {
+  const data = mkdtempSync(join(tmpdir(), 'flowbus-stored-'));
+  try {
+    return await run(data);
+  } finally {
+    rmSync(data, { recursive: true, force: true });
   }
 }
 

@@ -168,6 +168,7 @@ export const flowbus: Bus = {
       ...(cluster === null
         ? {}
         : { node: cluster.node, meshPort: 0, join: cluster.join, meshSecret: cluster.secret ?? undefined }),
+      replicas: cluster !== null && data !== null ? 2 : 1,
     });
     const mesh = cluster === null ? undefined : MESH_WORKER;
     const node = await startNode(config, createLogger(config), { dedicated: true, mesh });

@@ -2,9 +2,6 @@
  * Assured delivery: how fast messages are stored, with many on their way and one at a time, how fast a backlog is consumed with an
  * ack for each, how long a message takes at a fixed rate, and what live messages pay for it. JetStream does the same where it is installed.
  */
-import { mkdtempSync, rmSync } from 'node:fs';
-import { tmpdir } from 'node:os';
-import { join } from 'node:path';
 import { Option } from 'commander';
 import { present, runBeside, type Task } from '../beside.js';
 import { now } from '../clock.js';
@@ -22,7 +19,7 @@ import {
   repeat,
   type Scenario,
 } from '../scenario.js';
-import { arrivals, onStage, type Stage, settingOf } from '../stage.js';
+import { arrivals, onStage, type Stage, settingOf, withData } from '../stage.js';
 import { runLoad } from './throughput.js';
 
 const TOPIC = 'bench.assured';
@@ -60,16 +57,6 @@ interface AssuredOptions extends CommonOptions {
 }
 
 type Publisher = Role<PublisherOperations>;
-
-/** Runs with a directory of its own for what is stored. */
-async function withData<T>(run: (data: string) => Promise<T>): Promise<T> {
-  const data = mkdtempSync(join(tmpdir(), 'flowbus-stored-'));
-  try {
-    return await run(data);
-  } finally {
-    rmSync(data, { recursive: true, force: true });
-  }
-}
 
 function goalFor(payload: number, value: number, at: Goal['at']): Goal | null {
   return payload === GOAL_PAYLOAD ? { value, at } : null;

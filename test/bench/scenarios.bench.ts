@@ -249,6 +249,18 @@ describe('the bench', function () {
     assert.ok(percentiles[0] > 0);
   });
 
+  it('crowded: measures live messages beside each chore, and loses none', async function () {
+    this.timeout(180_000);
+    const size = ['--messages', '2000', '--mailboxes', '50', '--values', '200', '--rate', '500'];
+    const times = ['--seconds', '3', '--warmup', '0.2', '--runs', '1'];
+    const { code, out, err } = await run(['crowded', ...size, ...times, '--shards', '1', '--json']);
+    assert.equal(code, 0, err);
+    const { results } = JSON.parse(out) as Report;
+    const cases = ['empty', 'full', 'returning agents', 'expiry', 'compaction', 'empty cluster', 'lost node'];
+    for (const [i, name] of cases.entries())
+      checkResult(results[i], 'crowded', name, ['p50', 'p99', 'max', 'p99OverEmpty', 'longTurns']);
+  });
+
   it('soak: samples each second while agents come and go', async () => {
     const { code, out, err } = await run([
       'soak',

@@ -1,0 +1,189 @@
+/** The latency of live messages on a broker that holds much and does its chores, against the same broker while it was empty. */
+import { availableParallelism } from 'node:os';
+import { Option } from 'commander';
+import { now, sleep } from '../clock.js';
+import { Crowd, type CrowdSize } from '../crowd.js';
+import { integer } from '../flags.js';
+import {
+  accountOf,
+  type CommonOptions,
+  type FigureShape,
+  type Run,
+  resultOf,
+  type Scenario,
+} from '../scenario.js';
+import { arrivals, onStage, type Stage, settingOf, withData } from '../stage.js';
+
+const TOPIC = 'bench.live';
+const PAYLOAD = 64;
+const SECONDS = 10;
+const WARMUP = 2;
+/** Milliseconds: until the publisher has been told, and how much longer than planned it may take. */
+const AHEAD = 50;
+const PATIENCE = 60_000;
+/** A silent node is given up after some 8 s. The measurement goes on for so much longer (ms). */
+const GIVEN_UP = 8000;
+/** A journal is compacted when it has twice the living bytes and this many. */
+const JOURNAL_SLACK = 64 * 1024 * 1024;
+/** Of the stored messages, this part is added and expires at one moment. Storing one takes at most so long (ms). */
+const EXPIRING_PART = 0.1;
+const STORING_TIME = 0.1;
+const VISITS_PER_SECOND = 10;
+
+const FIGURES: readonly FigureShape[] = [
+  { name: 'p50', unit: 'us' },
+  { name: 'p99', unit: 'us' },
+  { name: 'max', unit: 'us' },
+  { name: 'p99OverEmpty', unit: 'ratio', goal: { value: 1.5, at: 'most' } },
+  { name: 'longTurns', unit: 'count', goal: { value: 0, at: 'most' } },
+];
+
+interface CrowdedOptions extends CommonOptions, CrowdSize {
+  rate: number;
+  only?: 'node' | 'cluster';
+}
+
+/** Measures one case, while `meanwhile` goes on. `longer`: milliseconds beyond the usual time. */
+type Measure = (name: string, meanwhile?: () => Promise<unknown>, longer?: number) => Promise<void>;
+
+/** Connects a publisher and a subscriber to the first node. The first case that is measured is the empty broker. */
+async function meterOn(
+  stage: Stage,
+  options: CrowdedOptions,
+  keep: (name: string, run: Run) => void,
+): Promise<Measure> {
+  const { role: publisher } = await stage.publisher('publisher');
+  const { role: subscriber } = await stage.subscriber('subscriber', stage.bus, stage.url);
+  await subscriber.ask('subscribe', { pattern: TOPIC, timed: true });
+  const { rate } = options;
+  let published = 0;
+  const pace = async (length: number): Promise<Run['account']> => {
+    const start = now() + AHEAD;
+    const messages = Math.round((length * rate) / 1000);
+    await subscriber.ask('recordFrom', start);
+    await publisher.ask(
+      'pace',
+      { topic: TOPIC, payload: PAYLOAD, rate, start, messages, warmup: 0 },
+      length + PATIENCE,
+    );
+    const before = published;
+    published += messages;
+    return accountOf(
+      messages,
+      await arrivals(messages, async () => [(await subscriber.ask('mark', null)).count - before]),
+    );
+  };
+  const longTurns = async (): Promise<number> => (await stage.counters('flowbus_long_turns_total'))[0];
+  // The first page of metrics loads code, which is part of the warm-up.
+  await longTurns();
+  await pace((options.warmup ?? WARMUP) * 1000);
+  let emptyP99: number | null = null;
+  return async (name, meanwhile, longer = 0) => {
+    const before = await longTurns();
+    const [account] = await Promise.all([pace(lengthOf(options) + longer), sleep(2 * AHEAD).then(meanwhile)]);
+    const { p50, p99, max } = await subscriber.ask('latencies', null);
+    emptyP99 ??= p99;
+    const values = { p50, p99, max, p99OverEmpty: p99 / emptyP99, longTurns: (await longTurns()) - before };
+    keep(name, { values, account, notes: [...(await subscriber.ask('notes', null))] });
+  };
+}
+
+function lengthOf({ seconds }: CommonOptions): number {
+  return (seconds ?? SECONDS) * 1000;
+}
+
+/** Throws unless `measure` moves the metric that way: then the chore did not run while it was measured. */
+async function moving(
+  stage: Stage,
+  metric: string,
+  sign: 1 | -1,
+  measure: () => Promise<void>,
+): Promise<void> {
+  const [before] = await stage.counters(metric);
+  await measure();
+  const [after] = await stage.counters(metric);
+  if (Math.sign(after - before) !== sign) throw new Error(`${metric} went from ${before} to ${after}.`);
+}
+
+async function onNode(stage: Stage, measure: Measure, options: CrowdedOptions): Promise<void> {
+  const crowd = new Crowd(stage.url, options);
+  await measure('empty');
+  await crowd.fill();
+  await measure('full');
+
+  const visits = Math.ceil((lengthOf(options) * VISITS_PER_SECOND) / 1000);
+  const visit = (_: unknown, i: number): Promise<void> =>
+    sleep((1000 * i) / VISITS_PER_SECOND).then(() => crowd.visit(i));
+  await measure('returning agents', () => Promise.all(Array.from({ length: visits }, visit)));
+
+  const expiring = Math.ceil(options.messages * EXPIRING_PART);
+  const begin = now() + 1000 + expiring * STORING_TIME;
+  await crowd.addExpiring(expiring, begin + 4 * AHEAD - now());
+  await sleep(begin - now());
+  await moving(stage, 'flowbus_mailbox_expired_total', 1, () => measure('expiry'));
+
+  const [bytes] = await stage.counters('flowbus_journal_bytes');
+  const paths = await crowd.addBallast(
+    2 * (bytes + JOURNAL_SLACK * (options.shards ?? availableParallelism())),
+  );
+  const removeBallast = async (): Promise<void> => {
+    for (const path of paths) {
+      const response = await fetch(stage.url.replace(/^ws/, 'http') + path, { method: 'DELETE' });
+      const text = await response.text();
+      if (!response.ok) throw new Error(text);
+    }
+  };
+  await moving(stage, 'flowbus_journal_bytes', -1, () => measure('compaction', removeBallast));
+}
+
+async function onCluster(stage: Stage, measure: Measure, options: CrowdedOptions): Promise<void> {
+  await measure('empty cluster');
+  await new Crowd(stage.url, options).fill();
+  await moving(stage, 'flowbus_mailboxes', 1, () =>
+    measure('lost node', async () => stage.killFar(), GIVEN_UP),
+  );
+}
+
+export const crowded: Scenario = {
+  name: 'crowded',
+  summary: 'live latency beside a million stored messages and their chores, against the empty broker',
+  usual: false,
+  flags: [
+    new Option('--messages <n>', 'stored messages').argParser(integer(1000, 10_000_000)).default(1_000_000),
+    new Option('--mailboxes <n>', 'mailboxes').argParser(integer(10, 65_000)).default(50_000),
+    new Option('--values <n>', 'last values').argParser(integer(100, 1_000_000)).default(100_000),
+    new Option('--rate <n>', 'live messages per second').argParser(integer(1, 1_000_000)).default(10_000),
+    new Option('--only <part>', 'one node with its chores, or a cluster that loses a node').choices([
+      'node',
+      'cluster',
+    ]),
+  ],
+  async run(options: CrowdedOptions, tell) {
+    const cases = new Map<string, Run[]>();
+    const keep = (name: string, run: Run): void => {
+      cases.set(name, [...(cases.get(name) ?? []), run]);
+      tell(`crowded ${name}: run ${cases.get(name)?.length} of ${options.runs}`);
+    };
+    const play = (cluster: { secret: null } | null, script: typeof onNode): Promise<void> =>
+      withData((data) =>
+        onStage({ ...settingOf('flowbus', options, data), cluster }, async (stage) =>
+          script(stage, await meterOn(stage, options, keep), options),
+        ),
+      );
+    for (let index = 0; index < options.runs; index++) {
+      if (options.only !== 'cluster') await play(null, onNode);
+      if (options.only !== 'node') await play({ secret: null }, onCluster);
+    }
+    const conditions = {
+      'stored messages': options.messages,
+      mailboxes: options.mailboxes,
+      'last values': options.values,
+      'live messages per s': options.rate,
+      'measured s': options.seconds ?? SECONDS,
+      shards: options.shards ?? 'one per core',
+    };
+    return [...cases].map(([name, runs]) =>
+      resultOf({ bus: 'flowbus', scenario: 'crowded', case: name, conditions, figures: FIGURES }, runs),
+    );
+  },
+};
