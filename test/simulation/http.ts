@@ -28,7 +28,7 @@ function send(
   world: World,
   process: Process,
   port: number,
-  method: 'GET' | 'POST',
+  method: string,
   path: string,
   body?: Body,
 ): Promise<Answer> {
@@ -49,7 +49,7 @@ function send(
 export async function call(
   world: World,
   port: number,
-  method: 'GET' | 'POST',
+  method: string,
   path: string,
   body?: Body,
 ): Promise<{ status: number; text: string }> {

@@ -3,6 +3,7 @@ import { parseArgs } from 'node:util';
 // Before anything of flowbus.
 import './globals.js';
 import { putBack, RELAPSES } from './relapses.js';
+import { countSteps } from './steps.js';
 
 const HELP = `npm run simulate -- [options]
 
@@ -19,6 +20,7 @@ const HELP = `npm run simulate -- [options]
   --shrink 30       seconds for making the run shorter that shows a fault (default 30)
   --relapse NAME    put a known fault back, and look for that alone; one of
                     RELAPSES
+  --turns           count the steps of turns, and look for those that grow with what is stored
   --help
 
 Exit status: 0 when nothing was found, 1 with a fault, 2 for wrong options.`;
@@ -35,6 +37,7 @@ const OPTIONS = {
   except: { type: 'string' },
   shrink: { type: 'string', default: '30' },
   relapse: { type: 'string' },
+  turns: { type: 'boolean', default: false },
   help: { type: 'boolean', default: false },
 } as const;
 
@@ -56,6 +59,11 @@ async function main(): Promise<number> {
   const relapse = oneOf('relapse', values.relapse, Object.keys(RELAPSES));
   const fault = relapse === undefined ? undefined : RELAPSES[relapse];
   if (fault !== undefined) putBack(fault);
+  if (values.turns) {
+    countSteps();
+    const { compareTurns } = await import('./turns.js');
+    return compareTurns();
+  }
   // From here on flowbus is loaded.
   const { RIGHT } = await import('./findings.js');
   const { SCENARIO_NAMES } = await import('./scenarios.js');

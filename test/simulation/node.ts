@@ -59,6 +59,8 @@ interface Worker {
 export class SimulatedNode {
   readonly name: string;
   readonly port: number;
+  /** Bytes of a file of its journals; absent: as in the product. */
+  segmentBytes?: number;
   readonly #world: World;
   readonly #config: BrokerConfig;
   readonly #linkSettings: LinkSettings;
@@ -249,6 +251,7 @@ export class SimulatedNode {
     await this.#world.as(process, () =>
       isShard ? this.#runShard(slot, process) : this.#runGateway(slot, process),
     );
+    process.isServing = true;
   }
 
   #boot(slot: number): ShardBoot {
@@ -359,6 +362,7 @@ export class SimulatedNode {
     const settings = {
       dir: journalDir(dataDir!, slot),
       fsync,
+      segmentBytes: this.segmentBytes,
       maxBytes: Math.floor(journalSize / shards),
       write: ((fd: number, bytes: Uint8Array, at: number, length: number, position?: number) => {
         if (process.isDead) throw new Error('a dead process writes nothing');

@@ -3,12 +3,15 @@
  * no more tasks. After each task all promises that are due go on, before the next task begins.
  */
 import { Random } from './random.js';
+import { STEPS } from './steps.js';
 
 /** Node's own, for a loop that does not go through the event loop. It runs what `nextTick` and promises wait for. */
 const { _tickCallback: runPromises } = process as unknown as { _tickCallback: () => void };
 
 /** The clock moves by so much (ms) whenever somebody looks at it, so that no two turns of a shard begin at the same time. */
 const LOOK = 0.001;
+/** Where steps are counted, each takes so long (ms). A real one is ten times faster, but then chores would need ten times the data to fill their slices. */
+const STEP = 0.0002;
 /** Between a `setImmediate` and its turn (ms), at most. */
 const TURN = 0.03;
 /** Keeps the order of events that chance would give the same time (ms). */
@@ -28,6 +31,8 @@ export class Process {
   lastImmediate: number;
   /** When the other side closed a connection of it last (ms). It hears of that when it no longer stands still. */
   cutAt: number;
+  /** Agents wait for its turns: it is a shard or a gateway that has started. */
+  isServing: boolean;
 
   constructor(name: string) {
     this.name = name;
@@ -35,6 +40,7 @@ export class Process {
     this.stillUntil = 0;
     this.lastImmediate = 0;
     this.cutAt = 0;
+    this.isServing = false;
   }
 }
 
@@ -120,6 +126,9 @@ export class World {
   now: number;
   /** Tasks that have run. */
   steps: number;
+  /** The most steps of the broker's code in one task of a serving process, see steps.ts. */
+  longestTurn: number;
+  #stepsSeen: number;
   /** Something threw, and nobody caught it. */
   onCrash: (process: Process, error: unknown) => void;
   readonly test: Process;
@@ -133,6 +142,8 @@ export class World {
     this.seed = seed;
     this.now = START;
     this.steps = 0;
+    this.longestTurn = 0;
+    this.#stepsSeen = STEPS.count;
     this.onCrash = (process, error) => console.error(`${process.name} crashed:`, error);
     this.test = new Process('the test');
     this.process = this.test;
@@ -154,7 +165,8 @@ export class World {
 
   /** The monotonic clock, as programs read it. */
   look(): number {
-    this.now += LOOK;
+    this.now += LOOK + (STEPS.count - this.#stepsSeen) * STEP;
+    this.#stepsSeen = STEPS.count;
     return this.now;
   }
 
@@ -233,7 +245,10 @@ export class World {
       }
       this.now = Math.max(this.now, task.at);
       this.steps++;
+      const { count } = STEPS;
+      const { isServing } = task.process;
       this.#carryOut(task.process, task.run);
+      if (isServing) this.longestTurn = Math.max(this.longestTurn, STEPS.count - count);
       if (task.interval === 0 || task.isOff) continue;
       task.at = this.now + task.interval;
       task.order = this.#order++;
