@@ -1,0 +1,50 @@
+/** A broker that holds much: its turns stay short, and it starts again. */
+import assert from 'node:assert/strict';
+import { spawnSync } from 'node:child_process';
+import { mkdtempSync, readFileSync, rmSync } from 'node:fs';
+import { tmpdir } from 'node:os';
+import { join } from 'node:path';
+import { fileURLToPath } from 'node:url';
+import { Crowd } from '../../bench/crowd.js';
+import type { RunningNode } from '../../shards/primary/primary.js';
+import { metric, startBroker } from '../integration/broker/node.js';
+
+const SIMULATOR = fileURLToPath(new URL('../simulation/main.js', import.meta.url));
+
+/** The most memory that its shards have had (KiB). */
+function peakOf(node: RunningNode): number {
+  const peaks = node
+    .processes()
+    .map(({ pid }) => /VmHWM:\s+(\d+)/.exec(readFileSync(`/proc/${pid}/status`, 'utf8')));
+  return peaks.reduce((sum, peak) => sum + Number(peak?.[1]), 0);
+}
+
+describe('a crowded broker', function () {
+  this.timeout(300_000);
+
+  it('has no turn whose steps grow with what is stored', () => {
+    const { status, stdout, stderr } = spawnSync(process.execPath, [SIMULATOR, '--turns'], {
+      encoding: 'utf8',
+    });
+    assert.equal(status, 0, stdout + stderr);
+  });
+
+  it('starts with a million messages in no more memory than it took them in', async function () {
+    if (process.platform !== 'linux') this.skip();
+    const config = { shards: 4, dataDir: mkdtempSync(join(tmpdir(), 'flowbus-crowded-')) };
+    const messages = 1_000_000;
+    let node = await startBroker(config);
+    try {
+      await new Crowd(node.url, { messages, mailboxes: 5000, values: 0 }).fill();
+      const before = peakOf(node);
+      await node.stop();
+      node = await startBroker(config);
+      const after = peakOf(node);
+      assert.ok(after <= before, `the start took ${after} KiB, the run ${before} KiB`);
+      assert.equal(await metric(node, 'flowbus_mailbox_messages'), messages);
+    } finally {
+      await node.stop();
+      rmSync(config.dataDir, { recursive: true });
+    }
+  });
+});
