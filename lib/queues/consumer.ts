@@ -53,6 +53,8 @@ export class Consumer {
   readonly surplus: Surplus;
   /** When it last gave a message back although it had room for more (monotonic ms). */
   declinedAt: number;
+  /** How many workers its shard had lost when it last asked to consume. */
+  lossesBefore: number;
 
   /** Unless `breaker` is given, it stays closed. */
   constructor(id: number, name: string, prefetch: number, breaker = new Breaker()) {
@@ -60,6 +62,7 @@ export class Consumer {
     this.name = name;
     this.nameBytes = utf8(name);
     this.tag = 0;
+    this.lossesBefore = 0;
     this.prefetch = prefetch;
     this.leases = new EntryList();
     this.inFlight = 0;
@@ -80,6 +83,11 @@ export class Consumer {
     this.suspects = null;
     this.surplus = new Surplus();
     this.declinedAt = Number.NEGATIVE_INFINITY;
+  }
+
+  /** Its way was full, and `retry` has not lifted all limits yet. */
+  get isThrottled(): boolean {
+    return this.#trial !== NO_BOUND;
   }
 
   /** Whether it has nothing to do, and would get a message at once. */

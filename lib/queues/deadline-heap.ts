@@ -56,11 +56,6 @@ export class DeadlineHeap<T extends Placed> {
     return true;
   }
 
-  /** All times are later by so much, or earlier. */
-  moveTimes(by: number): void {
-    for (let i = 0; i < this.#times.length; i++) this.#times[i] += by;
-  }
-
   /** Moves up what is due before that time, from `at` on; returns the place that becomes free. */
   #sink(at: number, time: number, order: number): number {
     const size = this.#items.length;

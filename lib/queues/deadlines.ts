@@ -1,6 +1,6 @@
 /**
  * The deadlines of a mailbox's messages: what is over, and what is to be handed out ahead of its turn because it soon will be,
- * earliest deadline first (Liu and Layland, 1973).
+ * earliest deadline first (Liu and Layland, 1973). All times here leave out clock changes, see `MailboxEntry.followClock`.
  */
 import { DeadlineHeap } from './deadline-heap.js';
 import { EntryState, type MailboxEntry } from './mailbox-entry.js';
@@ -21,7 +21,7 @@ export class Deadlines {
   }
 
   add(entry: MailboxEntry): void {
-    this.#ahead.push(entry, entry.deadline);
+    this.#ahead.push(entry, entry.deadline - entry.clockShift);
   }
 
   /** The message has left the mailbox. */
@@ -35,7 +35,7 @@ export class Deadlines {
       const entry = this.#ahead.peek()!;
       if (entry.state === EntryState.ready && entry.key === '') return entry;
       this.#ahead.pop(wall + HORIZON);
-      this.#passed.push(entry, entry.deadline);
+      this.#passed.push(entry, entry.deadline - entry.clockShift);
     }
     return null;
   }
@@ -45,9 +45,7 @@ export class Deadlines {
     return this.#ahead.pop(wall) ?? this.#passed.pop(wall);
   }
 
-  /** The clock was set by so much (ms). */
-  moveTimes(by: number): void {
-    this.#ahead.moveTimes(by);
-    this.#passed.moveTimes(by);
+  get first(): number {
+    return Math.min(this.#ahead.first, this.#passed.first);
   }
 }

@@ -22,6 +22,8 @@ export class EntryBlock {
   end: number;
   /** Messages in them. */
   count: number;
+  /** The row that `rowOf` found last. */
+  #found: number;
   readonly #numbers: Float64Array;
   readonly #values: (MailboxEntry | Uint8Array | string | null)[];
 
@@ -29,6 +31,7 @@ export class EntryBlock {
     this.first = 0;
     this.end = 0;
     this.count = 0;
+    this.#found = 0;
     this.#numbers = new Float64Array(ROWS * NUMBERS);
     this.#values = new Array<MailboxEntry | Uint8Array | string | null>(ROWS * VALUES).fill(null);
   }
@@ -66,8 +69,8 @@ export class EntryBlock {
     }
     numbers[n + 1] = entry.start;
     numbers[n + 2] = entry.end;
-    numbers[n + 3] = entry.storedAt;
-    numbers[n + 4] = entry.readyAt;
+    numbers[n + 3] = entry.storedAt - entry.clockShift;
+    numbers[n + 4] = entry.readyAt - entry.clockShift;
     numbers[n + 6] = entry.stored;
     numbers[n + 7] = entry.lane + (entry.repeated ? REPEATED : 0);
     values[v] = entry.bytes;
@@ -136,8 +139,19 @@ export class EntryBlock {
     return this.#values[row * VALUES] !== null;
   }
 
-  rowOf(entry: MailboxEntry): number {
-    return this.#values.indexOf(entry) / VALUES;
+  /** The row of a message that is here. Searches mostly come in the order of the rows. */
+  rowOf(offset: number): number {
+    for (let tried = 0; tried < ROWS; tried++) {
+      if (this.offsetOf(this.#found) === offset && this.has(this.#found)) return this.#found;
+      this.#found = (this.#found + 1) % ROWS;
+    }
+    throw new RangeError(`The block has no message at offset ${offset}.`);
+  }
+
+  /** The row keeps this object of its message from now on. */
+  pin(row: number, entry: MailboxEntry): void {
+    this.#values[row * VALUES] = entry;
+    entry.block = this;
   }
 
   clear(row: number): void {

@@ -2,9 +2,12 @@
  * The messages of a mailbox that are ready, in five lanes, and whose turn it is: weighted round robin. Whose deadline is near goes ahead
  * of its turn, but never two in a row: half of what is handed out, at least, goes by lanes.
  */
+
 import { LANE_COUNT } from '../wire/frame.js';
 import { Deadlines } from './deadlines.js';
 import type { MailboxEntry } from './mailbox-entry.js';
+import { OffsetIndex } from './offset-index.js';
+import type { EntryIndex } from './packed-entries.js';
 import { ReadyLane } from './ready-lane.js';
 
 /** How the lanes share what is handed out. */
@@ -23,51 +26,56 @@ export class EntryLanes {
   /** Low and background get more. */
   boosted: boolean;
   readonly #shares: Shares;
-  readonly #lanes: ReadyLane[];
+  readonly #index: EntryIndex;
+  /** Lanes and deadlines are made when they are first used: most mailboxes need one lane and no deadline. */
+  readonly #lanes: (ReadyLane | null)[];
   /** What was restored last in each, while it is there: many that come back together do so in their order, each behind the last. */
   readonly #restored: (MailboxEntry | null)[];
   /** What each lane may still hand out in this round. */
   readonly #left: number[];
   #turn: number;
-  readonly #deadlines: Deadlines;
+  #deadlines: Deadlines | null;
   /** The last message went ahead of its turn. */
   #jumped: boolean;
 
-  constructor(shares: Shares) {
+  constructor(shares: Shares, index: EntryIndex = new OffsetIndex()) {
     this.boosted = false;
     this.#shares = shares;
-    this.#lanes = Array.from({ length: LANE_COUNT }, () => new ReadyLane());
+    this.#lanes = new Array<ReadyLane | null>(LANE_COUNT).fill(null);
+    this.#index = index;
     this.#restored = new Array<MailboxEntry | null>(LANE_COUNT).fill(null);
     this.#left = [...shares.weights];
     this.#turn = 0;
-    this.#deadlines = new Deadlines();
+    this.#deadlines = null;
     this.#jumped = false;
   }
 
   /** Its deadline counts, though it may not be ready. */
   watch(entry: MailboxEntry): void {
+    if (entry.deadline === Number.POSITIVE_INFINITY) return;
+    this.#deadlines ??= new Deadlines();
     this.#deadlines.add(entry);
   }
 
   /** It has left the mailbox: its deadline keeps it in memory no longer. */
   forget(entry: MailboxEntry): void {
-    this.#deadlines.delete(entry);
+    this.#deadlines?.delete(entry);
   }
 
   /** What is ready for the first time; its deadline, if it has one, is later than its delay. */
   append(entry: MailboxEntry): void {
     this.watch(entry);
-    this.#lanes[entry.lane].append(entry);
+    this.#laneOf(entry).append(entry);
   }
 
   /** What comes back goes ahead of what has not been handed out yet. */
   prepend(entry: MailboxEntry): void {
-    this.#lanes[entry.lane].prepend(entry);
+    this.#laneOf(entry).prepend(entry);
   }
 
   /** What nobody has got takes its old place: in the order of offsets among those that came back like it. */
   restore(entry: MailboxEntry): void {
-    const lane = this.#lanes[entry.lane];
+    const lane = this.#laneOf(entry);
     const last = this.#restored[entry.lane];
     const isBehind = last !== null && last.offset < entry.offset;
     lane.restore(entry, isBehind ? last.next : lane.head);
@@ -75,19 +83,19 @@ export class EntryLanes {
   }
 
   remove(entry: MailboxEntry): void {
-    this.#lanes[entry.lane].remove(entry);
+    this.#laneOf(entry).remove(entry);
     if (this.#restored[entry.lane] === entry) this.#restored[entry.lane] = null;
   }
 
   /** The first message of a lane; null when there is none. */
   first(lane: number): MailboxEntry | null {
-    return this.#lanes[lane].head;
+    return this.#lanes[lane]?.head ?? null;
   }
 
   /** The first message of the most urgent lane that has one which never failed; null where so many stand before it that have. */
   fresh(): MailboxEntry | null {
     for (const lane of this.#lanes) {
-      const entry = lane.fresh();
+      const entry = lane?.fresh() ?? null;
       if (entry !== null) return entry;
     }
     return null;
@@ -95,41 +103,36 @@ export class EntryLanes {
 
   /** One whose deadline is over, which may be with a consumer; each is named once. Null when there is none. */
   popOver(wall: number): MailboxEntry | null {
-    return this.#deadlines.pop(wall);
+    return this.#deadlines?.pop(wall) ?? null;
   }
 
   /** What is to be handed out next, and counts as if it were. */
   next(wall: number): MailboxEntry | null {
-    const urgent = this.#jumped ? null : this.#deadlines.urgent(wall);
+    const urgent = this.#jumped || this.#deadlines === null ? null : this.#deadlines.urgent(wall);
     this.#jumped = urgent !== null;
     return urgent ?? this.#inTurn();
   }
 
   /** The end of a turn: what stands far behind needs no object of its own. Nobody may refer to a message that is ready from before. */
   pack(): void {
-    for (let lane = 0; lane < LANE_COUNT; lane++) if (this.#lanes[lane].pack()) this.#restored[lane] = null;
+    for (let lane = 0; lane < LANE_COUNT; lane++) if (this.#lanes[lane]?.pack()) this.#restored[lane] = null;
   }
 
-  unpack(): void {
-    for (const lane of this.#lanes) lane.unpack();
+  /** The earliest deadline, as `Deadlines` counts time; Infinity: there is none. */
+  get firstDeadline(): number {
+    return this.#deadlines?.first ?? Number.POSITIVE_INFINITY;
   }
 
-  /** The clock was set by so much (ms). */
-  moveTimes(by: number): void {
-    for (const lane of this.#lanes) lane.moveTimes(by);
-    this.#deadlines.moveTimes(by);
-  }
-
-  /** See `PackedEntries.entries`. */
-  *entries(segment: number | null): Generator<MailboxEntry> {
-    for (const lane of this.#lanes) yield* lane.entries(segment);
+  #laneOf({ lane }: MailboxEntry): ReadyLane {
+    this.#lanes[lane] ??= new ReadyLane(this.#index);
+    return this.#lanes[lane];
   }
 
   /** The first message of the lane whose turn it is; lanes without messages lose their turn. */
   #inTurn(): MailboxEntry | null {
     for (let tried = 0; tried <= LANE_COUNT; ) {
       const turn = this.#turn;
-      const first = this.#lanes[turn].head;
+      const first = this.first(turn);
       if (first !== null && this.#left[turn] > 0) {
         this.#left[turn]--;
         return first;

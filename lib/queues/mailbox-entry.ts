@@ -1,7 +1,9 @@
 /** One message in a mailbox: where its frame lies, and how far its delivery has come. */
+
 import type { Attempt, Life } from './attempts.js';
 import type { Consumer } from './consumer.js';
 import type { Placed } from './deadline-heap.js';
+import type { EntryBlock } from './entry-block.js';
 import type { Mailbox } from './mailbox.js';
 import type { Timer } from './timing-wheel.js';
 
@@ -38,6 +40,8 @@ export class MailboxEntry implements Timer<MailboxEntry>, Placed {
   /** Not delivered before; its age counts from there. */
   readyAt: number;
   deadline: number;
+  /** The sum of the clock changes that these three times include, see `followClock`. */
+  clockShift: number;
   /** The part of the journal that holds it. */
   segment: number;
   /** Bytes that it takes there: with the names beside it, several times the frame at worst. */
@@ -53,8 +57,10 @@ export class MailboxEntry implements Timer<MailboxEntry>, Placed {
   isDone: boolean;
   /** Its present consumer has said that it is at work on it. */
   isConfirmed: boolean;
-  /** Another node has it too. */
-  copied: boolean;
+  /** The copy on another node that has it too, see `Replica.copyId`; 0: none. */
+  copiedTo: number;
+  /** The block in which this object has a row; null: it is not packed. */
+  block: EntryBlock | null;
   /** Others with its key wait for it. */
   holdsKey: boolean;
   /** Who acked the message of its key before it, or had this one in hand when its connection or the broker was lost: that one gets it if it can. */
@@ -94,7 +100,9 @@ export class MailboxEntry implements Timer<MailboxEntry>, Placed {
     this.repeated = false;
     this.isDone = false;
     this.isConfirmed = false;
-    this.copied = false;
+    this.copiedTo = 0;
+    this.block = null;
+    this.clockShift = 0;
     this.holdsKey = false;
     this.heir = null;
     this.state = EntryState.ready;
@@ -138,7 +146,8 @@ export class MailboxEntry implements Timer<MailboxEntry>, Placed {
     this.segment = segment;
     this.stored = 0;
     this.repeated = false;
-    this.copied = false;
+    this.copiedTo = 0;
+    this.clockShift = 0;
     this.state = EntryState.ready;
     return this;
   }
@@ -148,6 +157,13 @@ export class MailboxEntry implements Timer<MailboxEntry>, Placed {
     this.storedAt += by;
     this.readyAt += by;
     this.deadline += by;
+  }
+
+  /** To be called before its times are read. `shift`: the sum of all clock changes so far. So a clock change need not visit any message. */
+  followClock(shift: number): this {
+    if (shift !== this.clockShift) this.moveTimes(shift - this.clockShift);
+    this.clockShift = shift;
+    return this;
   }
 
   /** What it counts for: its frame. */

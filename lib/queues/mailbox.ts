@@ -16,6 +16,7 @@
  * Of the messages with one ordering key, one at a time is leased or waits to be tried again; the others are parked behind it. As
  * long as some are, a consumer that has acked one gets the next, so that what it knows of the key serves it again.
  */
+
 import type { Balance } from '../wire/control.js';
 import { NO_RETRY, RETRY_AS_USUAL } from '../wire/delivery.js';
 import { LANE_COUNT } from '../wire/frame.js';
@@ -33,11 +34,14 @@ import {
 import { Balancer } from './balance.js';
 import { type BreakerPolicy, SLOW_SHARE } from './breaker.js';
 import type { Consumer } from './consumer.js';
+import { EntryBlock } from './entry-block.js';
 import { DEFAULT_SHARES, EntryLanes, type Shares } from './entry-lanes.js';
 import { Fifo } from './fifo.js';
 import { Leases } from './leases.js';
 import { EntryState, type MailboxEntry } from './mailbox-entry.js';
+import { OffsetIndex, type OffsetRange } from './offset-index.js';
 import { OrderingKeys } from './ordering-keys.js';
+import type { EntryIndex } from './packed-entries.js';
 import { Pauses } from './pauses.js';
 import { spareEntry } from './spare-entries.js';
 import { Suspects } from './suspects.js';
@@ -58,7 +62,7 @@ export interface MailboxPolicy extends RetryPolicy {
 }
 
 /** Messages that one is looked for behind, at most, because they are too old or another of their key is out: with the others it goes on in the next turn. */
-const PASSED_PER_TAKE = 1000;
+const PASSED_PER_TAKE = 64;
 /** At most so many messages of a crashed consumer are suspects, the oldest first. It has hardly begun more. */
 const MAX_SUSPECTS = 256;
 /**
@@ -73,6 +77,8 @@ const DECLINED_REST = 1000;
 export interface MailboxOwner {
   /** Bytes that it and all who share a journal with it may still take in. */
   readonly room: number;
+  /** The sum of all changes of the wall clock (ms). They make no message older or younger. */
+  readonly clockShift: number;
   /** It is in the mailbox no more, and nobody has acked it. */
   onDead(entry: MailboxEntry, cause: Cause): void;
   /** Somebody whose lease was over had done it all the same. */
@@ -94,6 +100,11 @@ export class Mailbox {
   bytes: number;
   messages: number;
   readonly #owner: MailboxOwner;
+  readonly #index: EntryIndex;
+  /** Somebody may have got each message below this offset. */
+  #repeatedBelow: number;
+  /** Nobody has got a waiting message from this offset on. */
+  #freshFrom: number;
   readonly #lanes: EntryLanes;
   readonly #leases: Leases;
   readonly #pauses: Pauses;
@@ -120,7 +131,10 @@ export class Mailbox {
     this.bytes = 0;
     this.messages = 0;
     this.#owner = owner;
-    this.#lanes = new EntryLanes(shares);
+    this.#index = new OffsetIndex();
+    this.#repeatedBelow = 0;
+    this.#freshFrom = 0;
+    this.#lanes = new EntryLanes(shares, this.#index);
     this.#leases = new Leases(wheel);
     this.#pauses = new Pauses(wheel);
     this.#isWatched = false;
@@ -157,9 +171,19 @@ export class Mailbox {
 
   /** Whether somebody may have got one of its messages. */
   get hasHandedOut(): boolean {
-    if (this.#leases.size > 0) return true;
-    for (const { repeated } of this.entries()) if (repeated) return true;
-    return false;
+    return this.#leases.size > 0 || this.#index.next(0) < this.#freshFrom;
+  }
+
+  /** Somebody may have got this message. */
+  markRepeated(entry: MailboxEntry): void {
+    entry.repeated = true;
+    this.#freshFrom = Math.max(this.#freshFrom, entry.offset + 1);
+  }
+
+  /** Somebody may have got each message that is here now. */
+  markAllRepeated(): void {
+    this.#repeatedBelow = this.nextOffset;
+    this.#freshFrom = this.nextOffset;
   }
 
   get delayed(): number {
@@ -172,11 +196,23 @@ export class Mailbox {
 
   /** When the one that waits for longest was stored (ms since the epoch); null: none waits. */
   get oldest(): number | null {
-    let oldest = this.#pauses.first?.storedAt ?? Number.POSITIVE_INFINITY;
+    const { clockShift } = this.#owner;
+    let oldest = this.#pauses.first?.followClock(clockShift).storedAt ?? Number.POSITIVE_INFINITY;
     // The oldest stand first, but for what came back.
     for (let lane = 0; lane < LANE_COUNT; lane++)
-      oldest = Math.min(oldest, this.#lanes.first(lane)?.storedAt ?? oldest);
+      oldest = Math.min(oldest, this.#lanes.first(lane)?.followClock(clockShift).storedAt ?? oldest);
     return oldest === Number.POSITIVE_INFINITY ? null : oldest;
+  }
+
+  /** When `expire` has something to do next (ms since the epoch); Infinity: never. */
+  get expiresAt(): number {
+    const { clockShift } = this.#owner;
+    let at = this.#lanes.firstDeadline + clockShift;
+    for (let lane = 0; lane < LANE_COUNT; lane++) {
+      const first = this.#lanes.first(lane);
+      if (first !== null) at = Math.min(at, this.#endOf(first));
+    }
+    return at;
   }
 
   /** Whether a message of `size` bytes may come in. */
@@ -312,7 +348,7 @@ export class Mailbox {
         this.#owner.onDue();
         return null;
       }
-      if (this.#isOver(entry, wall)) {
+      if (this.#endOf(entry) <= wall) {
         this.#expire(entry);
         continue;
       }
@@ -327,6 +363,7 @@ export class Mailbox {
       entry.heir = null;
       // It may have been packed.
       entry.mailbox = this;
+      if (entry.offset < this.#repeatedBelow) entry.repeated = true;
       this.#balancer.gave(consumer);
       this.#leases.begin(entry, consumer, now + this.policy.lease);
       return entry;
@@ -398,6 +435,7 @@ export class Mailbox {
     const { repeated } = entry;
     this.#leases.end(entry);
     entry.repeated = repeated;
+    if (repeated) this.markRepeated(entry);
     this.#lanes.restore(entry);
     return entry;
   }
@@ -453,7 +491,7 @@ export class Mailbox {
   expire(wall: number, most: number): number {
     let steps = 0;
     for (; steps < most; steps++) {
-      const entry = this.#lanes.popOver(wall);
+      const entry = this.#lanes.popOver(wall - this.#owner.clockShift);
       if (entry === null) break;
       // A consumer may still be at work on it: what it does not ack is dropped when it comes back.
       if (entry.state !== EntryState.leased) this.#expire(entry);
@@ -462,7 +500,7 @@ export class Mailbox {
     for (let lane = 0; lane < LANE_COUNT; lane++) {
       for (; steps < most; steps++) {
         const entry = this.#lanes.first(lane);
-        if (entry === null || !this.#isOver(entry, wall)) break;
+        if (entry === null || this.#endOf(entry) > wall) break;
         this.#expire(entry);
       }
     }
@@ -488,7 +526,6 @@ export class Mailbox {
   /** From now on each message has one object until it is gone, for somebody who refers to them from one turn to the next. */
   watch(): void {
     this.#isWatched = true;
-    this.#lanes.unpack();
   }
 
   /** `entry`, which was acked, may stand for another message. */
@@ -496,28 +533,43 @@ export class Mailbox {
     if (!this.#isWatched) spareEntry(entry);
   }
 
-  /**
-   * All messages, or those in one part of the journal, in no order. What stands for one of them may mean nothing any more when the next is
-   * asked for: who writes it to another place in the journal says so before that.
-   */
-  *entries(segment: number | null = null): Generator<MailboxEntry> {
-    yield* this.#lanes.entries(segment);
-    for (const entry of this.#others()) if (segment === null || entry.segment === segment) yield entry;
+  /** All messages in the order of their offsets, as `#find` returns them. The mailbox may change between two of them. */
+  *entries(): Generator<MailboxEntry> {
+    for (const offset of this.#index.keys()) yield this.#find(offset);
   }
 
-  /** The clock was set by so much (ms): its messages stay as old as they are. */
-  moveTimes(by: number): void {
-    this.#lanes.moveTimes(by);
-    for (const entry of this.#others()) entry.moveTimes(by);
+  /** As `entries`, with null for each message that lies in another segment of the journal. */
+  *entriesIn(segment: number): Generator<MailboxEntry | null> {
+    for (const offset of this.#index.keys(0, this.nextOffset)) {
+      const found = this.#index.get(offset)!;
+      const own = found instanceof EntryBlock ? found.segmentOf(found.rowOf(offset)) : found.segment;
+      yield own === segment ? this.#find(offset) : null;
+    }
   }
 
-  /** All that are not ready. */
-  *#others(): Generator<MailboxEntry> {
-    for (const consumers of [this.consumers, this.#away.values()])
-      for (const { leases } of consumers)
-        for (let entry = leases.head; entry !== null; entry = entry.next) yield entry;
-    for (let entry = this.#pauses.first; entry !== null; entry = entry.next) yield entry;
-    yield* this.#keys.values();
+  /** Keeps the changes to an object that `entriesIn` has just returned. The caller must not use the object afterwards. */
+  save(entry: MailboxEntry): void {
+    const found = this.#index.get(entry.offset);
+    if (!(found instanceof EntryBlock)) return;
+    found.set(found.rowOf(entry.offset), entry);
+    spareEntry(entry);
+  }
+
+  /** See `OffsetIndex.ranges`. */
+  ranges(most: number): OffsetRange[] {
+    return this.#index.ranges(most);
+  }
+
+  /** A packed message gets a temporary object, unless the mailbox is watched. */
+  #find(offset: number): MailboxEntry {
+    const found = this.#index.get(offset)!;
+    const entry = found instanceof EntryBlock ? found.get(found.rowOf(offset))! : found;
+    if (found instanceof EntryBlock && this.#isWatched) {
+      found.pin(found.rowOf(offset), entry);
+      this.#index.set(offset, entry);
+    }
+    if (offset < this.#repeatedBelow) entry.repeated = true;
+    return entry;
   }
 
   get #maxBytes(): number {
@@ -528,6 +580,8 @@ export class Mailbox {
     if (entry.offset >= this.nextOffset) this.nextOffset = entry.offset + 1;
     entry.mailbox = this;
     this.#suspects.look(entry);
+    this.#index.set(entry.offset, entry);
+    if (entry.repeated) this.markRepeated(entry);
     this.messages++;
     this.bytes += entry.size;
   }
@@ -536,7 +590,7 @@ export class Mailbox {
   #next(consumer: Consumer, wall: number): MailboxEntry | null {
     // A message that has failed already would say little about a consumer that is tried with one.
     const fresh = consumer.breaker.state === 'half-open' ? this.#lanes.fresh() : null;
-    return fresh ?? this.#lanes.next(wall);
+    return fresh ?? this.#lanes.next(wall - this.#owner.clockShift);
   }
 
   /** `consumer` bears the name of `before`, which broke off. If it is the same process, it goes on with what that had in hand. */
@@ -570,6 +624,7 @@ export class Mailbox {
       if (entry.isDone) this.#doneLate(entry);
       else {
         this.#leases.end(entry);
+        this.markRepeated(entry);
         this.#lanes.prepend(entry);
       }
     }
@@ -613,8 +668,10 @@ export class Mailbox {
     this.#owner.onDead(entry, 'expired');
   }
 
-  #isOver(entry: MailboxEntry, wall: number): boolean {
-    return entry.deadline <= wall || entry.readyAt + this.policy.maxAge <= wall;
+  /** When the message expires. */
+  #endOf(entry: MailboxEntry): number {
+    const { deadline, readyAt } = entry.followClock(this.#owner.clockShift);
+    return Math.min(deadline, readyAt + this.policy.maxAge);
   }
 
   /** Whether an ack of it is so late that it counts against its consumer. */
@@ -644,6 +701,7 @@ export class Mailbox {
     const wait = this.#failed(entry, outcome, reason, retry, wall);
     if (wait === null) return;
     this.#leases.end(entry);
+    this.markRepeated(entry);
     this.#pauses.begin(entry, EntryState.resting, now + wait);
   }
 
@@ -680,6 +738,7 @@ export class Mailbox {
     if (entry.failures > 0) this.#leases.forget(entry);
     if (entry.attempts !== null) this.#suspects.forget(entry);
     if (entry.deadline !== Number.POSITIVE_INFINITY) this.#lanes.forget(entry);
+    this.#index.delete(entry.offset);
     this.messages--;
     this.bytes -= entry.size;
     if (entry.holdsKey) this.#passKey(entry, by);

@@ -42,9 +42,4 @@ export class OrderingKeys {
     next.holdsKey = true;
     return next;
   }
-
-  *values(): Generator<MailboxEntry> {
-    for (const parked of this.#parked.values())
-      for (let entry = parked.head; entry !== null; entry = entry.next) yield entry;
-  }
 }

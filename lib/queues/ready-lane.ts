@@ -6,7 +6,7 @@
  */
 import { EntryList } from './entry-list.js';
 import { MailboxEntry } from './mailbox-entry.js';
-import { PackedEntries } from './packed-entries.js';
+import { type EntryIndex, PackedEntries } from './packed-entries.js';
 import { spareEntry } from './spare-entries.js';
 
 /** Messages at the front of a lane that stay objects: what is soon handed out is not worth packing. */
@@ -20,23 +20,21 @@ export class ReadyLane {
   readonly #kept: number;
   readonly #list: EntryList;
   readonly #packed: PackedEntries;
-  /** In the list while something is packed, or was a moment ago. */
-  readonly #seam: MailboxEntry;
-  #isSplit: boolean;
+  /** In the list while something is packed, or was a moment ago; else null. */
+  #seam: MailboxEntry | null;
   /** Objects in the list. */
   #length: number;
 
-  constructor(kept = KEPT) {
+  constructor(index: EntryIndex, kept = KEPT) {
     this.#kept = kept;
     this.#list = new EntryList();
-    this.#packed = new PackedEntries();
-    this.#seam = new MailboxEntry();
-    this.#isSplit = false;
+    this.#packed = new PackedEntries(index);
+    this.#seam = null;
     this.#length = 0;
   }
 
   get head(): MailboxEntry | null {
-    while (this.#list.head === this.#seam) this.#unpack();
+    while (this.#seam !== null && this.#list.head === this.#seam) this.#unpack();
     return this.#list.head;
   }
 
@@ -84,12 +82,12 @@ export class ReadyLane {
 
   /** Packs what stands far behind; true when it did. Nobody may refer to what is ready from before. */
   pack(): boolean {
-    if (!this.#isSplit) {
+    if (this.#seam === null) {
       if (this.#length <= 2 * this.#kept) return false;
       let next = this.#list.head;
       for (let i = 0; i < this.#kept; i++) next = next!.next;
+      this.#seam = new MailboxEntry();
       this.#list.insert(this.#seam, next);
-      this.#isSplit = true;
     }
     let packed = false;
     for (let entry = this.#seam.next; entry !== null; entry = this.#seam.next) {
@@ -102,31 +100,12 @@ export class ReadyLane {
     return packed;
   }
 
-  /** Nothing is packed any more. */
-  unpack(): void {
-    while (this.#isSplit) this.#unpack();
-  }
-
-  /** The clock was set by so much (ms). */
-  moveTimes(by: number): void {
-    for (let entry = this.#list.head; entry !== null; entry = entry.next) entry.moveTimes(by);
-    this.#packed.moveTimes(Number.POSITIVE_INFINITY, by);
-  }
-
-  /** All of them, or those in one part of the journal; see `PackedEntries.entries`. */
-  *entries(segment: number | null): Generator<MailboxEntry> {
-    for (let entry = this.#list.head; entry !== null; entry = entry.next) {
-      if (entry === this.#seam) yield* this.#packed.entries(segment);
-      else if (segment === null || entry.segment === segment) yield entry;
-    }
-  }
-
   #unpack(): void {
     for (let i = 0; i < UNPACKED; i++) {
       const entry = this.#packed.shift();
       if (entry === null) {
-        this.#list.remove(this.#seam);
-        this.#isSplit = false;
+        this.#list.remove(this.#seam!);
+        this.#seam = null;
         return;
       }
       this.#length++;

@@ -1,4 +1,5 @@
 /** What lives in an old part of a journal is written again at its end, so that the old part can go. */
+import { atOnce, LONG_STEP, type Steps } from '../../lib/chores.js';
 import type { MailboxEntry } from '../../lib/queues/mailbox-entry.js';
 import { idOfFrame } from '../../lib/wire/delivery.js';
 import { endOfExtension } from '../../lib/wire/extensions.js';
@@ -19,8 +20,10 @@ export interface KeptMessage extends Held {
 
 /** Whose messages a journal keeps. */
 export interface Keeper<M extends KeptMessage> {
-  /** Those in one segment. See `Mailbox.entries`. */
-  entries(segment: number): Iterable<M>;
+  /** The messages in one segment; null stands for one that was passed over. Messages may come and go between two of them. */
+  entries(segment: number): Iterable<M | null>;
+  /** The new place of the message is on the disk. */
+  moved?(message: M): void;
   /** Writes one that the journal no longer holds, or soon will not, at its end. */
   rewrite(message: M): void;
 }
@@ -33,8 +36,21 @@ export interface Kept extends Keeper<MailboxEntry> {
   write(): void;
 }
 
-/** Where a message lay. */
-type OldPlace = Pick<KeptMessage, 'bytes' | 'start' | 'end' | 'stored'>;
+/** The work of one step, in bytes written. Each record counts for some more, and so does a look at a message or a mailbox. */
+const STEP_WORK = 64 * 1024;
+const MESSAGE_WORK = 512;
+const MAILBOX_WORK = 2048;
+const LOOK_WORK = 64;
+/** Compaction must keep up with publishers. So steps grow by `STEP_WORK` for each so many bytes that the files have gained, beyond the copy of one segment. */
+const GROWTH_PER_STEP = 8 * 1024 * 1024;
+const EXPECTED_GROWTH = 16 * 1024 * 1024;
+const MOST_WORK = 16 * STEP_WORK;
+
+/** A rewritten message, and its old place. */
+interface Move extends Pick<KeptMessage, 'bytes' | 'start' | 'end' | 'stored'> {
+  readonly keeper: Keeper<KeptMessage>;
+  readonly message: KeptMessage;
+}
 
 /** Writes a message at the end of the journal: there it lies from now on. `withId`: this journal has never had its message id. */
 export function append(
@@ -47,8 +63,21 @@ export function append(
   const { offset, lane, from, topic, storedAt, bytes, start, end } = message;
   const id = withId && (bytes[start + OFFSET_FLAGS] & Flag.assured) !== 0 ? idOfFrame(bytes, start, end) : -1;
   const idEnd = id < 0 ? 0 : endOfExtension(bytes, id);
-  const names = { mailbox, offset, lane, from, topic, idStart: Math.max(0, id), idEnd };
-  const place = journal.message({ ...names, storedAt, deadline, bytes, start, end });
+  const idStart = Math.max(0, id);
+  const place = journal.message({
+    mailbox,
+    offset,
+    lane,
+    from,
+    topic,
+    storedAt,
+    deadline,
+    bytes,
+    start,
+    end,
+    idStart,
+    idEnd,
+  });
   message.bytes = place.bytes;
   message.start = place.start;
   message.end = place.start + end - start;
@@ -65,40 +94,111 @@ export function appendTried(journal: Journal, mailbox: number, entry: MailboxEnt
   else if (entry.failures > 0) journal.failed(mailbox, entry);
 }
 
-/** Has what lives in the oldest segment written again, and drops that. False: the disk had no room, and all lies where it lay. */
-export function renew(journal: Journal, keepers: readonly Keeper<KeptMessage>[], segment: number): boolean {
-  const last = journal.segment;
-  /** Where they lay, by offset: of those that are packed there is no object to know them by. */
-  const moved = new Map<Keeper<KeptMessage>, Map<number, OldPlace>>();
-  for (const keeper of journal.isOldestEmpty ? [] : keepers) {
-    const places = new Map<number, OldPlace>();
-    for (const message of keeper.entries(segment)) {
-      const { offset, bytes, start, end, stored } = message;
-      places.set(offset, { bytes, start, end, stored });
-      journal.released(message);
-      keeper.rewrite(message);
+/** The records of one step. They are written together, or all stay in the old segment. */
+class Batch {
+  work: number;
+  readonly #journal: Journal;
+  readonly #segment: number;
+  readonly #moves: Move[];
+  readonly #mailboxes: Kept[];
+
+  constructor(journal: Journal, segment: number) {
+    this.work = 0;
+    this.#journal = journal;
+    this.#segment = segment;
+    this.#moves = [];
+    this.#mailboxes = [];
+  }
+
+  /** Yields after each mailbox and each message. */
+  *gather(keepers: Iterable<Keeper<KeptMessage> | Kept>): Generator<void> {
+    for (const keeper of keepers) {
+      this.work += 2 * LOOK_WORK;
+      if ('segment' in keeper && keeper.segment === this.#segment) {
+        keeper.write();
+        this.#mailboxes.push(keeper);
+        this.work += MAILBOX_WORK;
+      }
+      yield;
+      if (this.#journal.isOldestEmpty) continue;
+      for (const message of keeper.entries(this.#segment)) {
+        if (message === null) this.work += LOOK_WORK;
+        else this.#move(keeper, message);
+        yield;
+        if (this.#journal.isOldestEmpty) break;
+      }
     }
-    if (places.size > 0) moved.set(keeper, places);
   }
-  if (journal.flush()) {
-    journal.drop();
-    return true;
-  }
-  for (const [keeper, places] of moved) {
-    for (const message of keeper.entries(last)) {
-      const place = places.get(message.offset);
-      if (place === undefined) continue;
-      journal.released(message);
-      Object.assign(message, place, { segment });
-      journal.holds(message);
+
+  /** False: the disk had no room. */
+  write(): boolean {
+    const journal = this.#journal;
+    const segment = this.#segment;
+    const isWritten = journal.flush();
+    for (const mailbox of this.#mailboxes.splice(0)) if (!isWritten) mailbox.segment = segment;
+    for (const { keeper, message, bytes, start, end, stored } of this.#moves.splice(0)) {
+      if (isWritten) keeper.moved?.(message);
+      else {
+        journal.released(message);
+        Object.assign(message, { bytes, start, end, stored, segment });
+        journal.holds(message);
+      }
     }
+    this.work = 0;
+    return isWritten;
   }
-  return false;
+
+  #move(keeper: Keeper<KeptMessage>, message: KeptMessage): void {
+    const { bytes, start, end, stored } = message;
+    this.#moves.push({ keeper, message, bytes, start, end, stored });
+    this.#journal.released(message);
+    keeper.rewrite(message);
+    this.work += MESSAGE_WORK + stored;
+  }
 }
 
-/** As `renew`, with what the mailboxes are, where that segment says it. */
-export function unburden(journal: Journal, homes: readonly Kept[], segment: number): void {
-  const told = homes.filter((home) => home.segment === segment);
-  for (const home of told) home.write();
-  if (!renew(journal, homes, segment)) for (const home of told) home.segment = segment;
+/**
+ * Rewrites the messages and mailboxes of the oldest segment, and drops it, for as long as the journal has a `burden`. Only one compaction may run on a journal.
+ *
+ * `flush` is called before each step. It writes the records that others have gathered, and returns false if that fails or the journal is closed.
+ * The result is false if a segment had to stay: the disk is full, or no keeper has named one of its messages.
+ */
+export function* compact(
+  journal: Journal,
+  keepers: () => Iterable<Keeper<KeptMessage> | Kept>,
+  flush: () => boolean,
+): Steps<boolean> {
+  let leastBytes = journal.fileBytes;
+  for (let segment = journal.burden; segment !== null; segment = journal.burden) {
+    const batch = new Batch(journal, segment);
+    const records = batch.gather(keepers());
+    for (let isDone = false; !isDone; ) {
+      if (!flush()) return false;
+      const { fileBytes } = journal;
+      leastBytes = Math.min(leastBytes, fileBytes);
+      const most = Math.min(
+        MOST_WORK,
+        STEP_WORK * Math.max(1, (fileBytes - leastBytes - EXPECTED_GROWTH) / GROWTH_PER_STEP),
+      );
+      while (!isDone && batch.work < most) isDone = records.next().done === true;
+      if (!batch.write()) return false;
+      if (!isDone) yield LONG_STEP;
+    }
+    if (!journal.isOldestEmpty) return false;
+    journal.drop();
+    journal.roll();
+    if (journal.burden !== null) yield LONG_STEP;
+  }
+  return true;
+}
+
+/** Compacts the oldest segment in one turn. */
+export function renew(journal: Journal, keepers: readonly Keeper<KeptMessage>[], segment: number): void {
+  atOnce(
+    compact(
+      journal,
+      () => keepers,
+      () => journal.burden === segment,
+    ),
+  );
 }

@@ -206,7 +206,9 @@ export class Assured implements Passage {
   /** Sends a message that a mailbox here holds to another one. `offset`: that it is to have there; 0: the next. */
   pass(entry: MailboxEntry, to: MailboxRef, offset: number, onStored: OnStored): void {
     const wall = this.#exchange.wall.now();
-    const { from, topic, bytes, start, end, lane, deadline, storedAt, repeated } = entry;
+    const { from, topic, bytes, start, end, lane, deadline, storedAt, repeated } = entry.followClock(
+      this.#exchange.wall.shift,
+    );
     const token = this.#nextToken();
     const pending = this.#sparePending.pop() ?? new PendingPublish();
     pending.since = this.#exchange.now;

@@ -4,15 +4,20 @@ import { type ConsumeSpec, nameOf } from './consume-spec.js';
 import { granted } from './mailbox-policy.js';
 
 export class Consumers {
-  /** By name of the mailbox. */
-  readonly #byName: Map<string, Set<Session>>;
+  /** By name of the mailbox: its consumers, each with its tag. */
+  readonly #byName: Map<string, Map<Session, number>>;
 
   constructor() {
     this.#byName = new Map();
   }
 
   of(name: string): Iterable<Session> {
-    return this.#byName.get(name) ?? [];
+    return this.#byName.get(name)?.keys() ?? [];
+  }
+
+  /** What the session calls the mailbox; 0: it does not consume from it. */
+  tagOf(session: Session, name: string): number {
+    return this.#byName.get(name)?.get(session) ?? 0;
   }
 
   /** `tag`: what the session calls it already; 0: nothing yet. Returns what it calls it. */
@@ -27,8 +32,8 @@ export class Consumers {
     const whole = before === undefined ? spec : { ...granted(spec, before), prefetch: spec.prefetch };
     session.consumes.set(calls, { name, spec: whole, handle });
     const consumers = this.#byName.get(name);
-    if (consumers === undefined) this.#byName.set(name, new Set([session]));
-    else consumers.add(session);
+    if (consumers === undefined) this.#byName.set(name, new Map([[session, calls]]));
+    else if (!consumers.has(session)) consumers.set(session, calls);
     return calls;
   }
 
@@ -37,12 +42,6 @@ export class Consumers {
     consumers?.delete(session);
     if (consumers?.size === 0) this.#byName.delete(name);
   }
-}
-
-/** What the session calls the mailbox; 0: it does not consume from it. */
-export function tagOf(session: Session, name: string): number {
-  for (const [tag, consumed] of session.consumes ?? []) if (consumed.name === name) return tag;
-  return 0;
 }
 
 /** Of the mailbox that the session calls `tag`: its handle, unless it has moved since. */

@@ -1,4 +1,5 @@
 /** Sessions of this shard as consumers of mailboxes, wherever those live: who consumes from what, and who still waits to. */
+import type { LONG_STEP, Steps } from '../../lib/chores.js';
 import { type ErrorCode, FlowbusError, isErrorCode } from '../../lib/errors.js';
 import { type BreakerChange, MAX_CONSUMED } from '../../lib/wire/control.js';
 import type { Recall } from '../../lib/wire/delivery.js';
@@ -10,7 +11,7 @@ import type { Session } from '../session.js';
 import type { Sink } from '../sink.js';
 import { encodeTalk } from '../talk.js';
 import { type ConsumeSpec, nameOf } from './consume-spec.js';
-import { Consumers, tagOf } from './consumers.js';
+import { Consumers } from './consumers.js';
 import { HomeSlots } from './home-slots.js';
 import { ADRIFT, GOODBYE, type Leaving } from './leaving.js';
 import { type MailboxRef, numberOfHandle, slotOfHandle } from './mailbox-ref.js';
@@ -23,6 +24,7 @@ const PATIENCE = 10_000;
 const ASKED_WITHIN = 2000;
 
 interface Asked {
+  readonly key: string;
   readonly slot: number;
   readonly session: Session;
   readonly spec: ConsumeSpec;
@@ -60,6 +62,10 @@ export class Consuming {
   readonly #waiting: Map<Session, number>;
   readonly #consumers: Consumers;
   readonly #absences: Map<Session, Absence>;
+  /** The questions of `#asked` by session and mailbox, see `keyOf`. */
+  readonly #askedFor: Map<string, Set<Asked>>;
+  /** By sender number and handle: mailboxes that have not been told yet that the session has left. */
+  readonly #untold: Map<number, Map<number, Leaving>>;
   #lastRef: number;
 
   constructor(
@@ -80,6 +86,8 @@ export class Consuming {
     this.#waiting = new Map();
     this.#consumers = new Consumers();
     this.#absences = new Map();
+    this.#askedFor = new Map();
+    this.#untold = new Map();
     this.#lastRef = 0;
   }
 
@@ -89,9 +97,12 @@ export class Consuming {
    */
   async consume(session: Session, wish: ConsumeSpec): Promise<number> {
     const spec = { ...wish, isBack: wish.isBack || session.isBack, confirms: session.confirms };
-    const tag = tagOf(session, nameOf(spec));
+    const tag = this.#consumers.tagOf(session, nameOf(spec));
     if (tag === 0 && (session.consumes?.size ?? 0) + (this.#waiting.get(session) ?? 0) >= MAX_CONSUMED)
       throw new FlowbusError('LIMIT_REACHED', `A connection may consume from ${MAX_CONSUMED} mailboxes.`);
+    // The mailbox must hear of the last connection's end first.
+    const known = this.#table.named(nameOf(spec));
+    if (known !== undefined) this.#tellUntold(session.sender.number, known.notice.handle);
     const slot = this.#homeOf(spec);
     if (slot !== this.#slot) return this.#ask(slot, session, spec, tag);
     const isNew = !this.#isConsumer(session.sender.number, spec);
@@ -113,13 +124,13 @@ export class Consuming {
    */
   gone(name: string): void {
     for (const session of [...this.#consumers.of(name)]) {
-      const consumed = session.consumes?.get(tagOf(session, name));
+      const consumed = session.consumes?.get(this.#consumers.tagOf(session, name));
       if (consumed !== undefined) this.consume(session, consumed.spec).catch(() => {});
     }
   }
 
   #follow(session: Session, { notice: { name, handle }, slot, home }: MailboxRef): void {
-    const tag = tagOf(session, name);
+    const tag = this.#consumers.tagOf(session, name);
     const consumed = session.consumes?.get(tag);
     if (consumed === undefined) return;
     consumed.handle = handle;
@@ -136,7 +147,7 @@ export class Consuming {
   /** As `leave`, by what the session had asked for: it may not have been answered yet. */
   leaveNamed(session: Session, spec: ConsumeSpec): void {
     const name = nameOf(spec);
-    const tag = tagOf(session, name);
+    const tag = this.#consumers.tagOf(session, name);
     if (tag !== 0) this.leave(session, tag);
     this.#takeBack(session, name);
   }
@@ -162,13 +173,13 @@ export class Consuming {
     session.refused = null;
     this.#absences.delete(session);
     const handles = absence?.handles ?? new Map<string, number>();
-    if (!leaving.awaited)
-      for (const handle of handles.values()) this.#tellLeave(session.sender.number, handle, leaving);
+    const toTell = leaving.awaited ? [] : [...handles.values()];
     for (const one of consumed?.values() ?? []) {
       this.#consumers.forget(session, one);
       handles.set(one.name, one.handle);
-      this.#tellLeave(session.sender.number, one.handle, leaving);
+      toTell.push(one.handle);
     }
+    this.#leaveMany(session.sender.number, toTell, leaving);
     if (leaving.awaited && !session.ended && handles.size > 0)
       this.#absences.set(session, { handles, backSince: null });
   }
@@ -180,7 +191,7 @@ export class Consuming {
       else absence.backSince ??= now;
       if (absence.backSince === null || now - absence.backSince < ASKED_WITHIN) continue;
       this.#absences.delete(session);
-      for (const handle of absence.handles.values()) this.#tellLeave(session.sender.number, handle, GOODBYE);
+      this.#leaveMany(session.sender.number, [...absence.handles.values()], GOODBYE);
     }
   }
 
@@ -226,6 +237,9 @@ export class Consuming {
     this.#asked.delete(ref);
     clearTimeout(asked.timer);
     const { session, spec, sink, isLate, isLeft, resolve, reject } = asked;
+    const same = this.#askedFor.get(asked.key)!;
+    same.delete(asked);
+    if (same.size === 0) this.#askedFor.delete(asked.key);
     if (code !== null) {
       if (!isLate) reject(new FlowbusError(isErrorCode(code) ? code : 'MAILBOX_UNAVAILABLE', message));
       return;
@@ -278,8 +292,21 @@ export class Consuming {
       return await new Promise((resolve, reject) => {
         const timer = setTimeout(() => this.#giveUp(ref), PATIENCE);
         const { sink } = session;
-        const flags = { isLate: false, isLeft: false };
-        this.#asked.set(ref, { slot, session, spec, resolve, reject, timer, sink, ...flags });
+        const key = keyOf(session, nameOf(spec));
+        const asked: Asked = {
+          key,
+          slot,
+          session,
+          spec,
+          resolve,
+          reject,
+          timer,
+          sink,
+          isLate: false,
+          isLeft: false,
+        };
+        this.#asked.set(ref, asked);
+        this.#askedFor.set(key, (this.#askedFor.get(key) ?? new Set<Asked>()).add(asked));
         peer.tell(encodeTalk({ t: 'consume', ref, session: session.sender.number, tag, spec }));
       });
     } finally {
@@ -298,17 +325,16 @@ export class Consuming {
 
   /** What the session has asked for, and not heard of, it wants no more. */
   #takeBack(session: Session, name: string | undefined): void {
-    for (const asked of this.#asked.values())
-      if (asked.session === session && nameOf(asked.spec) === name) asked.isLeft = true;
+    for (const asked of this.#askedFor.get(keyOf(session, name ?? '')) ?? [])
+      if (asked.session === session) asked.isLeft = true;
   }
 
   /** Unless it has asked again: then that counts. */
-  #undo({ session, spec, sink, isLeft }: Asked, handle: number): void {
+  #undo({ key, session, spec, sink, isLeft }: Asked, handle: number): void {
     const { number } = session.sender;
     const bearer = this.#bearer(number);
-    if (bearer !== null && tagOf(bearer, nameOf(spec)) !== 0) return;
-    for (const other of this.#asked.values())
-      if (other.session.sender.number === number && nameOf(other.spec) === nameOf(spec)) return;
+    if (bearer !== null && this.#consumers.tagOf(bearer, nameOf(spec)) !== 0) return;
+    if (this.#askedFor.has(key)) return;
     // An agent that lost its connection before the answer may be at work on tasks of this mailbox.
     const mayReturn = session.sink !== sink && !session.ended && !isLeft;
     this.#tellLeave(number, handle, mayReturn ? ADRIFT : GOODBYE);
@@ -318,9 +344,36 @@ export class Consuming {
     this.answered(ref, 0, 0, code, message);
   }
 
-  #tellLeave(session: number, handle: number, leaving: Leaving): void {
-    const slot = slotOfHandle(handle);
-    if (slot === this.#slot) this.#mailboxes.leave(session, numberOfHandle(handle), leaving);
-    else this.#exchange.peers[slot]?.tell(encodeTalk({ t: 'leave', session, handle, ...leaving }));
+  #leaveMany(session: number, handles: readonly number[], leaving: Leaving): void {
+    if (handles.length === 0) return;
+    const isRunning = this.#untold.size > 0;
+    const untold = this.#untold.get(session) ?? new Map<number, Leaving>();
+    for (const handle of handles) untold.set(handle, leaving);
+    this.#untold.set(session, untold);
+    if (!isRunning) this.#exchange.chores.start('consumers that leave', this.#tellAllUntold());
   }
+
+  *#tellAllUntold(): Steps {
+    for (const [session, untold] of this.#untold) {
+      for (const handle of untold.keys()) yield this.#tellUntold(session, handle);
+      this.#untold.delete(session);
+    }
+  }
+
+  #tellUntold(session: number, handle: number): typeof LONG_STEP | undefined {
+    const leaving = this.#untold.get(session)?.get(handle);
+    return leaving === undefined ? undefined : this.#tellLeave(session, handle, leaving);
+  }
+
+  #tellLeave(session: number, handle: number, leaving: Leaving): typeof LONG_STEP | undefined {
+    this.#untold.get(session)?.delete(handle);
+    const slot = slotOfHandle(handle);
+    if (slot === this.#slot) return this.#mailboxes.leave(session, numberOfHandle(handle), leaving);
+    this.#exchange.peers[slot]?.tell(encodeTalk({ t: 'leave', session, handle, ...leaving }));
+    return undefined;
+  }
+}
+
+function keyOf({ sender }: Session, mailbox: string): string {
+  return `${sender.number} ${mailbox}`;
 }

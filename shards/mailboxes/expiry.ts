@@ -1,39 +1,40 @@
-/** Drops what is too old in the mailboxes of a shard: so much in a turn, since each is a dead letter, and the rest in those that follow. */
-import type { WallClock } from '../wall-clock.js';
+/** Turns the expired messages of a shard into dead letters, in the background. Mailboxes take turns. */
+import type { Steps } from '../../lib/chores.js';
+import type { Exchange } from '../exchange.js';
 import type { Feeding } from './feeding.js';
 import type { Home } from './home.js';
 
-const STEPS_PER_TURN = 1000;
+/** Messages of one mailbox before the next has its turn. */
+const IN_A_ROW = 256;
 
 export class Expiry {
+  readonly #exchange: Exchange;
   readonly #feeding: Feeding;
-  readonly #wall: WallClock;
-  /** In which nobody has looked yet. */
-  #left: Home[];
+  /** Mailboxes with expired messages. */
+  readonly #due: Set<Home>;
 
-  constructor(feeding: Feeding, wall: WallClock) {
+  constructor(exchange: Exchange, feeding: Feeding) {
+    this.#exchange = exchange;
     this.#feeding = feeding;
-    this.#wall = wall;
-    this.#left = [];
+    this.#due = new Set();
   }
 
-  /** Now and then. */
-  look(homes: Iterable<Home>): void {
-    if (this.#left.length === 0) this.#left = [...homes];
-    this.turn();
+  look(home: Home, wall: number): void {
+    if (!home.isShut && home.mailbox.expiresAt > wall) return;
+    this.#due.add(home);
+    this.#exchange.chores.background('expiry of messages', this.#expire());
   }
 
-  /** The end of a turn. Where something is left, there is another one: dead letters are to be written, or mailboxes to be looked at. */
-  turn(): void {
-    if (this.#left.length === 0) return;
-    const wall = this.#wall.now();
-    for (let left = STEPS_PER_TURN; left > 0; ) {
-      const home = this.#left.at(-1);
-      if (home === undefined) return;
-      const steps = home.expire(wall, left);
-      if (steps > 0) this.#feeding.touch(home);
-      left -= steps;
-      if (left > 0) this.#left.pop();
+  *#expire(): Steps {
+    for (const home of this.#due) {
+      let count = 0;
+      for (; count < IN_A_ROW && home.expire(this.#exchange.wall.now(), 1) > 0; count++) {
+        this.#feeding.touch(home);
+        yield;
+      }
+      this.#due.delete(home);
+      if (count === IN_A_ROW) this.#due.add(home);
+      yield;
     }
   }
 }

@@ -2,8 +2,10 @@
  * Hands what waits in the mailboxes of this slot to their consumers, at the end of a turn: deliver frames, those that follow each
  * other to one consumer and in one lane together.
  */
+
 import { isSuspect } from '../../lib/queues/attempts.js';
 import type { Consumer } from '../../lib/queues/consumer.js';
+import { Fifo } from '../../lib/queues/fifo.js';
 import type { MailboxEntry } from '../../lib/queues/mailbox-entry.js';
 import { findSurplus } from '../../lib/queues/surplus.js';
 import { C } from '../../lib/telemetry/counters.js';
@@ -19,17 +21,28 @@ import {
 import { HEADER_SIZE, OFFSET_TOTAL, readU32, viewOf } from '../../lib/wire/frame.js';
 import type { Exchange } from '../exchange.js';
 import type { Home } from './home.js';
+import type { Homes } from './homes.js';
 import type { MailboxPort } from './mailbox-port.js';
 
 /** Bytes that are handed over together, unless one frame alone has more: whoever queues them finds room for all in one piece. */
 const RUN_BYTES = 16 * 1024;
 const FRAMES_ROOM = 256 * 1024;
+/** The work of one turn, counted in small messages. A mailbox and a dead letter count for several. The rest waits for the next turn. */
+const TURN_WORK = 1024;
+const MAILBOX_WORK = 8;
+const LETTER_WORK = 16;
+/** So many bytes count as one more message, and so many consumers among which one is picked. */
+const BYTES_PER_WORK = 1024;
+const CONSUMERS_PER_WORK = 64;
 
 export class Feeding {
   readonly #exchange: Exchange;
   readonly #port: MailboxPort;
   /** Those in which there may be something to hand out. */
-  readonly #dirty: Home[];
+  readonly #dirty: Fifo<Home>;
+  readonly #homes: Homes;
+  /** The work that this turn may still do. */
+  #work: number;
   readonly #frames: Uint8Array;
   readonly #view: DataView;
   /** `#frames[0, #end)` are for this consumer, in this lane. */
@@ -37,10 +50,12 @@ export class Feeding {
   #consumer: Consumer | null;
   #lane: number;
 
-  constructor(exchange: Exchange, port: MailboxPort) {
+  constructor(exchange: Exchange, port: MailboxPort, homes: Homes) {
     this.#exchange = exchange;
     this.#port = port;
-    this.#dirty = [];
+    this.#dirty = new Fifo();
+    this.#homes = homes;
+    this.#work = TURN_WORK;
     this.#frames = new Uint8Array(FRAMES_ROOM);
     this.#view = viewOf(this.#frames);
     this.#end = 0;
@@ -52,8 +67,15 @@ export class Feeding {
   touch(home: Home): void {
     if (home.dirty) return;
     home.dirty = true;
+    this.#homes.wake(home);
     this.#dirty.push(home);
     this.#exchange.unsettle();
+  }
+
+  /** As `touch`, for a new message. It adds to the work of this turn, or publishers could outrun consumers. */
+  stored(home: Home, entry: MailboxEntry): void {
+    this.#work += workOf(home, entry) + (home.dirty ? 0 : MAILBOX_WORK);
+    this.touch(home);
   }
 
   /** What has been journaled by now may be handed out. */
@@ -63,16 +85,18 @@ export class Feeding {
     if (count === 0) return;
     const now = performance.now();
     const wall = this.#exchange.wall.now();
-    for (let i = 0; i < count; i++) {
-      const home = dirty[i];
+    for (let i = 0; i < count && this.#work > 0; i++) {
+      const home = dirty.shift()!;
       home.dirty = false;
       this.#feed(home, now, wall);
+      if (this.#work <= 0) this.touch(home);
+      this.#work -= MAILBOX_WORK;
       if (home.isShared) this.share(home, now);
       home.mailbox.pack();
       if (home.weigh(this.#exchange.now)) this.#port.onPressure(home.pressure);
     }
-    // What was touched meanwhile has more than a turn's share.
-    dirty.splice(0, count);
+    this.#work = TURN_WORK;
+    if (dirty.length > 0) this.#exchange.unsettle();
   }
 
   /** Asks a consumer for messages that it has not begun with, if others are idle. */
@@ -95,10 +119,16 @@ export class Feeding {
 
   #fill(home: Home, now: number, wall: number): void {
     const { mailbox } = home;
-    for (let entry = mailbox.again(now); entry !== null; entry = mailbox.again(now)) this.#write(home, entry);
-    while (mailbox.waiting > 0) {
+    while (this.#work > 0) {
+      const entry = mailbox.again(now);
+      if (entry === null) break;
+      this.#write(home, entry);
+    }
+    while (mailbox.waiting > 0 && this.#work > 0) {
+      const { expired } = home;
       const next = mailbox.nextConsumer(now);
       const entry = next === null ? null : mailbox.take(next, now, wall);
+      this.#work -= LETTER_WORK * (home.expired - expired);
       if (entry === null) return;
       this.#write(home, entry);
     }
@@ -107,6 +137,7 @@ export class Feeding {
   #write(home: Home, entry: MailboxEntry): void {
     const { mailbox } = home;
     const consumer = entry.consumer!;
+    this.#work -= workOf(home, entry);
     this.#begin(home, consumer, entry.lane, entry.size + DELIVERY_MARGIN);
     if (consumer.blocked) {
       // What went back just now was for the same consumer, and comes first.
@@ -175,4 +206,8 @@ export class Feeding {
     }
     return taken;
   }
+}
+
+function workOf({ consumers }: Home, { size }: MailboxEntry): number {
+  return 1 + Math.floor(size / BYTES_PER_WORK + consumers.size / CONSUMERS_PER_WORK);
 }

@@ -2,7 +2,6 @@
 import { FullnessState } from '../../lib/queues/fullness.js';
 import { C } from '../../lib/telemetry/counters.js';
 import type { Home } from './home.js';
-import type { Homes } from './homes.js';
 
 const GAUGES: [cell: number, of: (home: Home) => number][] = [
   [C.mailboxes, () => 1],
@@ -15,10 +14,23 @@ const GAUGES: [cell: number, of: (home: Home) => number][] = [
   [C.mailboxesEmergency, ({ fullness }) => Number(fullness.state === FullnessState.emergency)],
 ];
 
-export function gauge(homes: Homes, counters: Float64Array): void {
-  for (const [cell, of] of GAUGES) {
-    let sum = 0;
-    for (const home of homes.all()) sum += of(home);
-    counters[cell] = sum;
+/** Counts all mailboxes anew, at the start. */
+export function gauge(homes: { all(): Iterable<Home> }, counters: Float64Array): void {
+  for (const [cell] of GAUGES) counters[cell] = 0;
+  for (const home of homes.all()) {
+    home.gauged.fill(0);
+    updateGauges(home, counters);
   }
+}
+
+/** Adds the changes of one mailbox since it was last counted. */
+export function updateGauges(home: Home, counters: Float64Array, isRemoved = false): void {
+  for (let i = 0; i < GAUGES.length; i++) {
+    const [cell, of] = GAUGES[i];
+    const value = isRemoved ? 0 : of(home);
+    counters[cell] += value - (home.gauged[i] ?? 0);
+    home.gauged[i] = value;
+  }
+  counters[C.mailboxExpired] += home.expired;
+  home.expired = 0;
 }

@@ -1,4 +1,5 @@
 /** A mailbox where it lives: its messages, the ids that it has seen, and its consumers by session. */
+import type { Steps } from '../../lib/chores.js';
 import { kindOf } from '../../lib/dead-letter.js';
 import { type Cause, restOf } from '../../lib/queues/attempts.js';
 import { Breaker } from '../../lib/queues/breaker.js';
@@ -18,7 +19,7 @@ import type { DeadLetter, DeadLetters } from '../dead-letters/dead-letters.js';
 import type { Journal } from '../journal/journal.js';
 import { appendTried, type Kept } from '../journal/renewal.js';
 import type { Replica } from '../relocation/replica.js';
-import type { ClockChange } from '../wall-clock.js';
+import type { WallClock } from '../wall-clock.js';
 import type { PressureNotice } from './backpressure.js';
 import type { ConsumeSpec } from './consume-spec.js';
 import type { HomeEvents, HomeRecord } from './home-record.js';
@@ -33,6 +34,8 @@ import type { MailboxNotice } from './mailbox-ref.js';
  * milliseconds later. This is for a shard that cannot.
  */
 const TOLD_WITHIN = 1000;
+/** A mailbox that is fuller than this is weighed at each check, because its limit shrinks when others fill the journal. */
+const WATCHED_PART = 0.01;
 const NOBODY = new Uint8Array(0);
 /** Records so many bytes apart do not share a damaged sector: twice its size. */
 const LOST_TOGETHER = 8192;
@@ -45,6 +48,7 @@ const ABANDONED = 30_000;
 export interface HomeOffice {
   /** There may be something to hand out at the end of this turn. */
   touch(home: Home): void;
+  readonly wall: WallClock;
   /** A message has left that was acked after its lease. */
   onDoneLate(): void;
   /** The consumer of a message need not go on with it. */
@@ -86,16 +90,25 @@ export class Home implements MailboxOwner, Holder, Kept {
   broken: number;
   /** The part of the journal that says what it is. */
   segment: number;
-  /** Since when it has had no consumer (ms since the epoch). */
-  awaySince: number;
+  /** `awaySince` without clock changes. */
+  #awaySince: number;
+  /** The last clock change that the journal has for it. */
+  #writtenChange: WallClock['lastChange'];
+  /** The next periodic check looks at it. Else `heapAt` is its place among the sleeping ones, see `Homes`. */
+  isAwake: boolean;
+  heapAt: number;
+  /** Its part of each gauge. */
+  readonly gauged: number[];
+  /** It was a copy, and is still taking in its messages. No table has it yet. */
+  isRestoring: boolean;
+  /** Its messages are being deleted, and become no dead letters. */
+  #isPurged: boolean;
   /** Waits to be fed at the end of this turn. */
   dirty: boolean;
   /** A consumer has more messages than it has begun with, as far as is known, and idle ones are to get them. */
   isShared: boolean;
   /** Messages whose time was over since they were last counted. */
   expired: number;
-  /** Messages that it had no room for while nobody worked in its group, since the log was last told. */
-  missed: number;
   readonly fullness: Fullness;
   /** How its copy on another node stands; null: it has none. */
   replica: Replica | null;
@@ -106,6 +119,8 @@ export class Home implements MailboxOwner, Holder, Kept {
   /** It hands out nothing, since it is about to move; and it has told its copy to take over. */
   isResting: boolean;
   isHandedOver: boolean;
+  /** The copy that has taken over, see `Replica.copyId`; null: none has. */
+  takenOverBy: number | null;
   /** Messages left since it was last weighed. */
   #progress: boolean;
   /** Where the mailbox's record first stands in its segment, and whether a second one stands far from there. */
@@ -141,20 +156,61 @@ export class Home implements MailboxOwner, Holder, Kept {
     this.consumers = new Map();
     this.broken = 0;
     this.segment = 0;
-    this.awaySince = wall;
+    this.#awaySince = wall - this.clockShift;
+    this.#writtenChange = ground.office.wall.lastChange;
+    this.isAwake = false;
+    this.heapAt = -1;
+    this.gauged = [];
+    this.isRestoring = false;
+    this.#isPurged = false;
     this.dirty = false;
     this.isShared = false;
     this.expired = 0;
-    this.missed = 0;
     this.fullness = new Fullness(ground.stallLimit);
     this.replica = null;
     this.isOutranked = false;
     this.isShut = false;
     this.isResting = false;
     this.isHandedOver = false;
+    this.takenOverBy = null;
     this.#progress = false;
     this.#saidAt = 0;
     this.#isSaidTwice = false;
+  }
+
+  get clockShift(): number {
+    return this.#office.wall.shift;
+  }
+
+  /** Since when it has had no consumer (ms since the epoch). */
+  get awaySince(): number {
+    return this.#awaySince + this.clockShift;
+  }
+
+  set awaySince(wall: number) {
+    this.#awaySince = wall - this.clockShift;
+  }
+
+  /** Whether a consumer may get a message later though nothing else happens: its way was full, or its circuit breaker is open. */
+  get isStalled(): boolean {
+    const { mailbox } = this;
+    return (
+      mailbox.isOwing ||
+      (this.broken > 0 && mailbox.waiting > 0) ||
+      mailbox.consumers.some(({ isThrottled }) => isThrottled)
+    );
+  }
+
+  /** Whether one consumer may hold messages that another could begin with. */
+  get mayShare(): boolean {
+    return this.mailbox.inFlight > 0 && this.consumers.size > 1;
+  }
+
+  /** When the periodic check must look at it next, unless it is used before (ms since the epoch). */
+  get checkAt(): number {
+    const isFilling = this.fullness.state !== FullnessState.open || this.mailbox.part > WATCHED_PART;
+    if (this.isShut || this.mayShare || isFilling || this.isStalled) return 0;
+    return Math.min(this.mailbox.expiresAt, this.forsakenAt);
   }
 
   /** What other shards are told of its pressure. */
@@ -169,13 +225,14 @@ export class Home implements MailboxOwner, Holder, Kept {
   }
 
   /**
-   * Nobody has consumed from it for as long as it keeps a message. What is sent to an agent, or to one that can, waits its whole time all the same; a group
+   * From then on nobody has consumed from it for as long as it keeps a message. What is sent to an agent, or to one that can, waits its whole time all the same; a group
    * takes whatever is published on its pattern, and would go on for ever.
    */
-  isForsaken(wall: number): boolean {
+  get forsakenAt(): number {
     const { mailbox, consumers, notice } = this;
-    if (consumers.size > 0 || wall - this.awaySince <= mailbox.policy.maxAge) return false;
-    return mailbox.messages === 0 || notice.kind === 'group';
+    const isKept =
+      consumers.size > 0 || this.isRestoring || (mailbox.messages > 0 && notice.kind !== 'group');
+    return isKept ? Number.POSITIVE_INFINITY : this.awaySince + mailbox.policy.maxAge;
   }
 
   /** No group that nobody works in may keep others from publishing, once it is full. */
@@ -208,15 +265,19 @@ export class Home implements MailboxOwner, Holder, Kept {
       this.#saidAt = position;
       this.#isSaidTwice = false;
     } else if (position - this.#saidAt >= LOST_TOGETHER) this.#isSaidTwice = true;
-    this.#journal.mailbox(this.number, JSON.stringify({ ...this.record, awaySince, ...events }));
+    const { lastChange } = this.#office.wall;
+    const clock = lastChange === this.#writtenChange ? undefined : lastChange;
+    this.#writtenChange = lastChange;
+    this.#journal.mailbox(
+      this.number,
+      JSON.stringify(Object.assign(this.record, { awaySince, clock }, events)),
+    );
     this.segment = this.#journal.segment;
   }
 
-  moveTimes(change: ClockChange): void {
-    this.mailbox.moveTimes(change.by);
-    for (const entry of this.replica?.held.keys() ?? []) entry.moveTimes(change.by);
-    this.awaySince += change.by;
-    this.write({ clock: change });
+  /** The journal must have a clock change before any message whose times include it. */
+  writeClockChange(): void {
+    if (this.#writtenChange !== this.#office.wall.lastChange) this.write();
   }
 
   /** The dead letters of these messages were purged: somebody may correct and send them again, with the same id. */
@@ -239,21 +300,34 @@ export class Home implements MailboxOwner, Holder, Kept {
    * in different sectors of the disk.
    */
   writeBeside(): void {
+    this.writeClockChange();
     const { segment, position } = this.#journal;
     if (this.segment !== segment || (!this.#isSaidTwice && position - this.#saidAt >= LOST_TOGETHER))
       this.write();
   }
 
-  /** All that the journal holds for it. */
-  *entries(segment: number | null): Generator<MailboxEntry> {
-    yield* this.mailbox.entries(segment);
-    for (const entry of this.replica?.held.keys() ?? [])
-      if (segment === null || entry.segment === segment) yield entry;
+  *entries(segment: number): Generator<MailboxEntry | null> {
+    const end = this.mailbox.nextOffset;
+    // Held messages come first, because they move into the mailbox.
+    for (const entry of this.replica?.held.keys() ?? []) {
+      if (entry.segment === segment) yield entry;
+      else if (entry.offset >= end) break;
+      else yield null;
+    }
+    for (const entry of this.mailbox.entriesIn(segment)) {
+      // The journal may have closed the mailbox. Another record would bring it back.
+      if (this.#isPurged) return;
+      yield entry;
+    }
+  }
+
+  moved(entry: MailboxEntry): void {
+    this.mailbox.save(entry);
   }
 
   rewrite(entry: MailboxEntry, withId = false): void {
     this.writeBeside();
-    appendTried(this.#journal, this.number, entry, withId);
+    appendTried(this.#journal, this.number, entry.followClock(this.clockShift), withId);
     // One that was just read from a journal is in no mailbox yet.
     const consumer = entry.mailbox === null ? entry.heir : entry.consumer;
     if (consumer !== null) this.took(consumer, entry.offset, 1);
@@ -282,7 +356,7 @@ export class Home implements MailboxOwner, Holder, Kept {
 
   /** Takes a message in: at once, or when its delay, or its wait for another attempt, is over. */
   put(entry: MailboxEntry, wall: number): void {
-    const wait = entry.readyAt - wall;
+    const wait = entry.followClock(this.clockShift).readyAt - wall;
     const rest = restOf(entry, wall);
     if (wait > 0) this.mailbox.putLater(entry, performance.now() + wait);
     else if (rest > 0) this.mailbox.putFailed(entry, performance.now() + rest);
@@ -350,7 +424,7 @@ export class Home implements MailboxOwner, Holder, Kept {
     const until =
       awaited && this.#resumeWindow > 0 ? performance.now() + this.#resumeWindow + TOLD_WITHIN : 0;
     this.mailbox.detach(consumer, failure, wall, until);
-    this.#recount();
+    if (this.broken > 0) this.#recount();
     if (this.consumers.size === 0) {
       this.awaySince = wall;
       this.write();
@@ -369,11 +443,14 @@ export class Home implements MailboxOwner, Holder, Kept {
     if (cause === 'expired') this.expired++;
     const kind = kindOf(cause, entry.attempts, this.breakersOpen);
     // It goes from the journal when it is safe as a letter.
-    this.#letters.add(entry, this.notice.name, kind, cause, () => this.left(entry));
+    this.#letters.add(entry.followClock(this.clockShift), this.notice.name, kind, cause, () =>
+      this.left(entry),
+    );
   }
 
   /** Drops what is too old, which is all once it is shut; returns how many steps that took, `most` at most. */
   expire(wall: number, most: number): number {
+    if (this.#isPurged) return 0;
     if (!this.isShut) return this.mailbox.expire(wall, most);
     this.mailbox.forsakeAll(wall);
     let steps = 0;
@@ -385,8 +462,9 @@ export class Home implements MailboxOwner, Holder, Kept {
     return steps;
   }
 
-  /** It is removed with all that it holds, and has no consumers; returns how many messages that were. `closes`: it is closed in this turn. */
-  purge(closes: boolean): number {
+  /** It is removed with all that it holds, and has no consumers; returns how many messages that were. `closes`: the journal has closed it. */
+  *purge(closes: boolean): Steps<number> {
+    this.#isPurged = true;
     const { messages } = this.mailbox;
     this.mailbox.forsakeAll(Date.now());
     for (let entry = this.mailbox.evict(); entry !== null; entry = this.mailbox.evict()) {
@@ -394,6 +472,7 @@ export class Home implements MailboxOwner, Holder, Kept {
       if (closes) this.#journal.released(entry);
       else this.#journal.gone(this.number, entry);
       this.mailbox.reuse(entry);
+      yield;
     }
     return messages;
   }

@@ -1,7 +1,10 @@
 /** All homes of a slot: how they come to be, are found again by a new process, and end. */
+import type { Steps } from '../../lib/chores.js';
 import { FlowbusError } from '../../lib/errors.js';
+import { DeadlineHeap } from '../../lib/queues/deadline-heap.js';
 import type { RecentIds } from '../../lib/queues/recent-ids.js';
 import type { Exchange } from '../exchange.js';
+import { updateGauges } from './gauges.js';
 import { Home, type HomeGround } from './home.js';
 import type { HomeRecord } from './home-record.js';
 import { NO_WISH } from './mailbox-policy.js';
@@ -18,6 +21,9 @@ export class Homes {
   readonly #port: MailboxPort;
   /** Bounded by MAX_MAILBOXES. */
   readonly #byNumber: Map<number, Home>;
+  /** The next check looks at these. The others sleep until they are used, or until a time that leaves out clock changes. */
+  #awake: Home[];
+  readonly #sleeping: DeadlineHeap<Home>;
   /** The number that was given last. */
   #last: number;
   #ground: HomeGround | null;
@@ -27,6 +33,8 @@ export class Homes {
     this.#table = table;
     this.#port = port;
     this.#byNumber = new Map();
+    this.#awake = [];
+    this.#sleeping = new DeadlineHeap();
     this.#last = 0;
     this.#ground = null;
   }
@@ -41,6 +49,45 @@ export class Homes {
 
   all(): IterableIterator<Home> {
     return this.#byNumber.values();
+  }
+
+  get size(): number {
+    return this.#byNumber.size;
+  }
+
+  /** The mailbox has changed, so the next check looks at it. */
+  wake(home: Home): void {
+    if (home.isAwake) return;
+    home.isAwake = true;
+    this.#sleeping.delete(home);
+    this.#awake.push(home);
+  }
+
+  /** Calls `look` for each mailbox that has changed or whose time has come. Idle mailboxes cost nothing. */
+  *check(look: (home: Home, wall: number) => void): Steps {
+    const { wall, counters } = this.#exchange;
+    const now = wall.now();
+    while (this.#sleeping.first <= now - wall.shift) {
+      this.wake(this.#sleeping.peek()!);
+      yield;
+    }
+    const awake = this.#awake;
+    this.#awake = [];
+    for (const home of awake) {
+      if (this.#has(home)) look(home, now);
+      if (this.#has(home)) {
+        updateGauges(home, counters);
+        const at = home.dirty ? now : home.checkAt;
+        home.isAwake = at <= now;
+        if (home.isAwake) this.#awake.push(home);
+        else this.#sleeping.push(home, at - wall.shift);
+      }
+      yield;
+    }
+  }
+
+  #has(home: Home): boolean {
+    return this.#byNumber.get(home.number) === home;
   }
 
   /** A number that no home has, the longest unused first: somebody may still hold one that was given up lately. Throws LIMIT_REACHED. */
@@ -68,6 +115,13 @@ export class Homes {
 
   /** `recent`: the ids that it has seen. */
   add(number: number, record: NewHome, epoch: number, recent?: RecentIds): Home {
+    const home = this.addUnlisted(number, record, epoch, recent);
+    this.#table.add(home.notice, home);
+    return home;
+  }
+
+  /** As `add`, but nobody finds it by its name yet. */
+  addUnlisted(number: number, record: NewHome, epoch: number, recent?: RecentIds): Home {
     const { name, kind, pattern, nextOffset } = record;
     const { node, slot } = this.#exchange.settings;
     const ground = this.#ground!;
@@ -78,7 +132,7 @@ export class Homes {
     home.mailbox.nextOffset = nextOffset;
     home.awaySince = record.awaySince ?? home.awaySince;
     this.#byNumber.set(number, home);
-    this.#table.add(notice, home);
+    this.wake(home);
     return home;
   }
 
@@ -87,6 +141,7 @@ export class Homes {
     if (home.isShut) return;
     const { notice, pressure } = home;
     home.isShut = true;
+    this.wake(home);
     // Whom it holds nobody else would let go.
     if (pressure.active) this.#port.onPressure({ ...pressure, active: false, holds: false });
     this.#table.remove(notice.handle);
@@ -96,8 +151,9 @@ export class Homes {
   /** The mailbox is no more, or lives elsewhere. */
   remove(home: Home): void {
     const { number, recent } = home;
-    if (this.#byNumber.get(number) !== home) return;
+    if (!this.#has(home)) return;
     this.#byNumber.delete(number);
+    updateGauges(home, this.#exchange.counters, true);
     recent.clear();
     this.#ground!.journal.closed(number);
     this.shut(home);

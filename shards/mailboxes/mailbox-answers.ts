@@ -1,4 +1,5 @@
 /** What a shard answers, of the mailboxes that live there. */
+import type { Steps } from '../../lib/chores.js';
 import { FlowbusError } from '../../lib/errors.js';
 import type { MailboxSummary } from '../../lib/mailbox.js';
 import type { Consumer } from '../../lib/queues/consumer.js';
@@ -28,26 +29,32 @@ export class MailboxAnswers {
 
   /** Rejects with what hinders it. */
   async answer(ask: MailboxAsk): Promise<Answer> {
-    return ask.op === 'mailboxes' ? this.#page(ask) : this.#remove(ask);
+    return ask.op === 'mailboxes'
+      ? this.#exchange.chores.run('listing mailboxes', this.#page(ask))
+      : this.#remove(ask);
   }
 
-  #page({ kind, cursor, limit }: MailboxAsk & { op: 'mailboxes' }): Answer {
+  *#page({ kind, cursor, limit }: MailboxAsk & { op: 'mailboxes' }): Steps<Answer> {
+    // The first names in order. One beyond the limit shows that there are more.
     const names: string[] = [];
-    for (const notice of this.#table.notices()) {
-      const { name, kind: own } = notice;
-      if ((kind !== null && kind !== own) || (cursor !== null && name <= cursor)) continue;
-      // Of two homes of one name only the one that counts.
-      const ref = this.#table.named(name);
-      if (ref?.notice === notice && ref.home !== null) names.push(name);
+    for (const { notice } of this.#table.inSlot(this.#exchange.settings.slot)) {
+      const { name } = notice;
+      if ((kind === null || kind === notice.kind) && (cursor === null || name > cursor)) {
+        insertSorted(names, name);
+        if (names.length > limit + 1) names.pop();
+      }
+      yield;
     }
     const page = new PageWriter<MailboxSummary>(limit);
-    for (const name of names.sort()) {
-      if (page.isFull) break;
-      page.add(this.#summaryOf(this.#table.named(name)!.home!));
+    let read = 0;
+    while (read < Math.min(limit, names.length) && !page.isFull) {
+      // Of two homes of one name only the one that counts.
+      const home = this.#table.named(names[read++])?.home;
+      if (home != null) page.add(this.#summaryOf(home));
+      yield;
     }
-    const { items: mailboxes } = page;
-    const end = mailboxes.length < names.length ? mailboxes.at(-1)!.name : null;
-    return { op: 'mailboxes', page: { mailboxes, cursor: end, missing: [] } };
+    const end = read < names.length ? names[read - 1] : null;
+    return { op: 'mailboxes', page: { mailboxes: page.items, cursor: end, missing: [] } };
   }
 
   #summaryOf({ notice, mailbox, consumers, awaySince }: Home): MailboxSummary {
@@ -90,13 +97,23 @@ export class MailboxAnswers {
     relocation.shut(home);
     // What died in it may lie nowhere else yet. Then it is closed, as any that is shut, when the disk has those letters.
     const closes = letters.unsafe === 0;
-    const purged = home.purge(closes);
     if (closes) relocation.movedAway(home);
+    const purged = await this.#exchange.chores.run('purging a mailbox', home.purge(closes));
     this.#mailboxes.turn();
     this.#exchange.counters[C.mailboxPurged] += purged;
     await this.#interest.settled();
     return { op: 'removed', removal: { name, purged } };
   }
+}
+
+function insertSorted(names: string[], name: string): void {
+  let low = 0;
+  for (let high = names.length; low < high; ) {
+    const middle = (low + high) >>> 1;
+    if (names[middle] < name) low = middle + 1;
+    else high = middle;
+  }
+  if (names[low] !== name) names.splice(low, 0, name);
 }
 
 export function noMailbox(name: string): FlowbusError {

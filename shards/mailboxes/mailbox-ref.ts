@@ -56,6 +56,8 @@ export class MailboxRef {
   rival: MailboxRef | null;
   /** Mark of the last route that it was put into. */
   routeMark: number;
+  /** How often its worker had begun to tell everything anew when it named this one. */
+  round: number;
 
   constructor(notice: MailboxNotice, home: Home | null) {
     this.notice = notice;
@@ -64,6 +66,7 @@ export class MailboxRef {
     this.pressed = null;
     this.rival = null;
     this.routeMark = 0;
+    this.round = 0;
   }
 
   /** Groups take whatever is published on their pattern; live messages to an agent, or one that can, are not for a mailbox. */

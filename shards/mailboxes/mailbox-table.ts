@@ -1,7 +1,8 @@
 /** All mailboxes that this worker knows of, by name and by handle, and their places in the route table. */
+import type { Steps } from '../../lib/chores.js';
 import type { Exchange } from '../exchange.js';
 import type { Home } from './home.js';
-import { type MailboxNotice, MailboxRef, mailboxName } from './mailbox-ref.js';
+import { type MailboxNotice, MailboxRef, mailboxName, slotOfHandle } from './mailbox-ref.js';
 
 /** Mailboxes of a node. */
 export const MAX_MAILBOXES = 65_536;
@@ -9,13 +10,20 @@ export const MAX_MAILBOXES = 65_536;
 export const NOT_WHOLE =
   'A worker of this node has not said yet which mailboxes there are: it is down, reads its journal, or joins the cluster.';
 
+/** The mailboxes of one worker. */
+interface Slot {
+  readonly byHandle: Map<number, MailboxRef>;
+  /** How often the worker has begun to tell everything anew, and whether it is doing so. */
+  round: number;
+  isRenewing: boolean;
+}
+
 export class MailboxTable {
+  onRemoved: (notice: MailboxNotice) => void;
   readonly #exchange: Exchange;
   /** The first of those with one name is the one that counts; the others are behind it, see `MailboxRef.rival`. */
   readonly #byName: Map<string, MailboxRef>;
-  readonly #byHandle: Map<number, MailboxRef>;
-  /** By slot: what a peer that tells everything anew has not told yet. */
-  readonly #stale: Map<number, Set<number>>;
+  readonly #slots: readonly Slot[];
   /** Workers of this node that have not told of all mailboxes there, or on other nodes, since this process began. */
   readonly #silent: Set<number>;
   readonly #onTold: (ref: MailboxRef) => void;
@@ -24,9 +32,13 @@ export class MailboxTable {
   constructor(exchange: Exchange, onTold: (ref: MailboxRef) => void = () => {}) {
     this.#exchange = exchange;
     this.#byName = new Map();
-    this.#byHandle = new Map();
-    this.#stale = new Map();
+    this.onRemoved = () => {};
     const { workers, slot } = exchange.settings;
+    this.#slots = Array.from({ length: workers }, () => ({
+      byHandle: new Map(),
+      round: 0,
+      isRenewing: false,
+    }));
     this.#silent = new Set(
       Array.from({ length: workers }, (_, other) => other).filter((other) => other !== slot),
     );
@@ -34,7 +46,7 @@ export class MailboxTable {
   }
 
   get size(): number {
-    return this.#byHandle.size;
+    return this.#slots.reduce((sum, { byHandle }) => sum + byHandle.size, 0);
   }
 
   /**
@@ -45,12 +57,22 @@ export class MailboxTable {
     return this.#silent.size === 0;
   }
 
-  *notices(): Generator<MailboxNotice> {
-    for (const { notice } of this.#byHandle.values()) yield notice;
+  /** The mailboxes of one worker. The table may change between two of them. */
+  inSlot(slot: number): Iterable<MailboxRef> {
+    return this.#slots[slot].byHandle.values();
+  }
+
+  /** Whether that worker has told of all its mailboxes since this process began. */
+  hasHeard(slot: number): boolean {
+    return !this.#silent.has(slot);
+  }
+
+  countIn(slot: number): number {
+    return this.#slots[slot].byHandle.size;
   }
 
   find(handle: number): MailboxRef | undefined {
-    return this.#byHandle.get(handle);
+    return this.#slots[slotOfHandle(handle)]?.byHandle.get(handle);
   }
 
   named(name: string): MailboxRef | undefined {
@@ -66,9 +88,10 @@ export class MailboxTable {
   add(notice: MailboxNotice, home: Home | null): void {
     const { name, handle } = notice;
     const ref = new MailboxRef(notice, home);
-    this.#stale.get(ref.slot)?.delete(handle);
+    const { byHandle, round } = this.#slots[ref.slot];
+    ref.round = round;
     const before = this.#byName.get(name);
-    const known = this.#byHandle.get(handle);
+    const known = byHandle.get(handle);
     if (known !== undefined) {
       if (known.notice.name === name) {
         ref.pressed = known.pressed;
@@ -77,7 +100,7 @@ export class MailboxTable {
       // It has the number of one that is no more, of which nobody has said so.
       else this.remove(handle);
     }
-    this.#byHandle.set(handle, ref);
+    byHandle.set(handle, ref);
     this.#link(ref);
     this.#settle(notice, before);
     const first = this.#byName.get(name)!;
@@ -85,32 +108,37 @@ export class MailboxTable {
   }
 
   remove(handle: number): void {
-    const ref = this.#byHandle.get(handle);
+    const ref = this.find(handle);
     if (ref === undefined) return;
     const { notice } = ref;
     const before = this.#byName.get(notice.name);
-    this.#byHandle.delete(handle);
+    this.#slots[ref.slot].byHandle.delete(handle);
     this.#unlink(ref);
     this.#settle(notice, before);
+    this.onRemoved(notice);
     const first = this.#byName.get(notice.name);
     if (first !== undefined && first !== before) this.#onTold(first);
   }
 
   /** A peer begins to tell everything anew: what it has not named when it ends is no more. While it is down all of it stands. */
   renew(slot: number): void {
-    const handles = [...this.#byHandle.values()].flatMap(({ slot: at, notice }) =>
-      at === slot ? [notice.handle] : [],
-    );
-    this.#stale.set(slot, new Set(handles));
+    this.#slots[slot].round++;
+    this.#slots[slot].isRenewing = true;
   }
 
-  /** It has named all; returns the handles of those that are no more. */
-  renewed(slot: number): number[] {
-    const gone = [...(this.#stale.get(slot) ?? [])];
-    for (const handle of gone) this.remove(handle);
-    this.#stale.delete(slot);
+  /** It has named all: the others are removed. */
+  renewed(slot: number): void {
+    const own = this.#slots[slot];
+    if (own.isRenewing) this.#exchange.chores.start('forgetting mailboxes', this.#removeStale(own));
+    own.isRenewing = false;
     this.heardAll(slot);
-    return gone;
+  }
+
+  *#removeStale({ byHandle, round }: Slot): Steps {
+    for (const ref of byHandle.values()) {
+      if (ref.round < round) this.remove(ref.notice.handle);
+      yield;
+    }
   }
 
   /** That worker has nothing to tell that is not known here, or is not waited for any more. */

@@ -2,7 +2,9 @@
  * The mailboxes that live on this slot: what comes in is journaled once a turn, then acked and handed to consumers. That order
  * is the promise: nobody hears of a message that a crash could take back.
  */
+
 import { dirname } from 'node:path';
+import { LONG_STEP, type Steps } from '../../lib/chores.js';
 import { type ErrorCode, FlowbusError } from '../../lib/errors.js';
 import type { Consumer } from '../../lib/queues/consumer.js';
 import type { Shares } from '../../lib/queues/entry-lanes.js';
@@ -18,11 +20,13 @@ import type { Exchange } from '../exchange.js';
 import { diskOf } from '../journal/directory.js';
 import { Journal, type JournalSettings } from '../journal/journal.js';
 import type { Progress } from '../journal/progress.js';
-import { unburden } from '../journal/renewal.js';
+import { compact } from '../journal/renewal.js';
+import type { Peer } from '../peer.js';
+import type { Copy } from '../relocation/copies.js';
 import { Relocation, type RelocationPort } from '../relocation/relocation.js';
-import type { ClockChange } from '../wall-clock.js';
+import { encodeTalk } from '../talk.js';
+import type { WallClock } from '../wall-clock.js';
 import { Alarm } from './alarm.js';
-import type { PressureNotice } from './backpressure.js';
 import { type ConsumeSpec, nameOf } from './consume-spec.js';
 import { Expiry } from './expiry.js';
 import { Feeding } from './feeding.js';
@@ -34,13 +38,16 @@ import { Integrity } from './integrity.js';
 import { ADRIFT, GOODBYE, type Leaving } from './leaving.js';
 import { granted, NO_WISH } from './mailbox-policy.js';
 import type { MailboxPort } from './mailbox-port.js';
-import type { MailboxNotice } from './mailbox-ref.js';
+import { type MailboxNotice, numberOfHandle } from './mailbox-ref.js';
 import { type MailboxTable, NOT_WHOLE } from './mailbox-table.js';
+import { inPieces } from './pieces.js';
 import { Recovery } from './recovery.js';
 import { type Revival, Storing } from './storing.js';
 
-/** Leases, delays and waits that may end in one turn; what is left ends in the next. */
-const DUE_PER_TURN = 10_000;
+/** Leases, delays and waits that end in one step. */
+const DUE_PER_STEP = 2;
+/** Giving back more messages than this is a long step. */
+const FEW_IN_FLIGHT = 32;
 
 /** Agents whose broker is down try again within 10 s, which is twice the `resumeWindow` unless that was set. */
 const RESTART_WINDOWS = 2;
@@ -80,6 +87,12 @@ export class Mailboxes implements HomeOffice, RelocationPort {
   #openedAt: number;
   /** Agents have been able to connect since this process began. */
   #isWelcoming: boolean;
+  #isFiring: boolean;
+  /** False after a compaction has failed, until the next check. */
+  #mayCompact: boolean;
+  /** How often another worker was lost. */
+  #losses: number;
+  readonly wall: WallClock;
 
   constructor(
     exchange: Exchange,
@@ -93,6 +106,10 @@ export class Mailboxes implements HomeOffice, RelocationPort {
     this.#resumeWindow = resumeWindow;
     this.#openedAt = 0;
     this.#isWelcoming = false;
+    this.#isFiring = false;
+    this.#mayCompact = true;
+    this.#losses = 0;
+    this.wall = exchange.wall;
     this.#exchange = exchange;
     this.#table = table;
     this.#port = port;
@@ -103,15 +120,15 @@ export class Mailboxes implements HomeOffice, RelocationPort {
     this.#ids = new IdBudget();
     this.#journal = null;
     this.#homes = new Homes(exchange, table, port);
-    this.#feeding = new Feeding(exchange, port);
-    this.#expiry = new Expiry(this.#feeding, exchange.wall);
+    this.#feeding = new Feeding(exchange, port, this.#homes);
+    this.#expiry = new Expiry(exchange, this.#feeding);
     this.relocation = new Relocation(exchange, table, this.#homes, this.#integrity, this.#ids, this);
     this.storing = new Storing(exchange, port, this.#homes, this.relocation, this.#integrity, this.#feeding);
     this.#now = performance.now();
     this.#wheel = new TimingWheel(this.#now, (entry) =>
       entry.mailbox?.due(entry, this.#now, exchange.wall.now()),
     );
-    this.#alarm = new Alarm(() => this.#due());
+    this.#alarm = new Alarm(() => exchange.chores.start('leases and delays', this.#fireDue()));
   }
 
   get isOpen(): boolean {
@@ -181,22 +198,45 @@ export class Mailboxes implements HomeOffice, RelocationPort {
 
   /** By mailbox of a group that nobody works in: how many messages found no room there since this was last asked. Null: none. */
   missed(): Record<string, number> | null {
-    const homes = [...this.#homes.all()].filter(({ missed }) => missed > 0);
-    if (homes.length === 0) return null;
-    const missed = Object.fromEntries(homes.map((home) => [home.notice.name, home.missed]));
-    for (const home of homes) home.missed = 0;
-    return missed;
+    const { missed } = this.storing;
+    if (missed.size === 0) return null;
+    const counts = Object.fromEntries(missed);
+    missed.clear();
+    return counts;
   }
 
-  /** What lives here, for those who do not know yet. */
-  notices(): MailboxNotice[] {
-    const homes = [...this.#homes.all()].filter(({ isShut }) => !isShut);
-    return [...homes.map(({ notice }) => notice), ...this.relocation.copies.notices()];
+  /** The mailboxes and copies of this shard. */
+  *#all(): Generator<Home | Copy> {
+    // Copies come first, because they may become mailboxes meanwhile.
+    yield* this.relocation.copies.all();
+    yield* this.#homes.all();
   }
 
-  /** Which mailboxes here are under pressure, for those who do not know yet. */
-  pressures(): PressureNotice[] {
-    return [...this.#homes.all()].map(({ pressure }) => pressure).filter(({ active }) => active);
+  /** Tells a new worker of all mailboxes and copies here, and of their pressure. */
+  *sync(peer: Peer): Steps {
+    const tell = (add: MailboxNotice[], renew: boolean, last: boolean): void =>
+      peer.tell(encodeTalk({ t: 'mailboxes', add, remove: [], renew, last }));
+    const { copies } = this.relocation;
+    tell([], true, false);
+    yield* inPieces(copies.all(), (some) => {
+      if (!copies.isRetired || peer !== this.#exchange.gateway)
+        tell(
+          some.map(({ notice }) => notice),
+          false,
+          false,
+        );
+    });
+    yield* inPieces(this.#homes.all(), (some) => {
+      const listed = some.filter(({ isShut, isRestoring }) => !isShut && !isRestoring);
+      tell(
+        listed.map(({ notice }) => notice),
+        false,
+        false,
+      );
+      for (const { pressure } of listed)
+        if (pressure.active) peer.tell(encodeTalk({ t: 'pressure', notice: pressure }));
+    });
+    tell([], false, true);
   }
 
   /**
@@ -207,8 +247,8 @@ export class Mailboxes implements HomeOffice, RelocationPort {
     const journal = this.#opened();
     if (spec.of !== undefined) return this.relocation.copies.begin(spec.of, session) ?? 0;
     const name = nameOf(spec);
-    // Agents change their prefetch often.
-    if (!this.#table.named(name)?.home?.consumers.has(session)) this.turn();
+    // The record of a new mailbox is flushed alone.
+    if (this.#table.named(name) === undefined) this.turn();
     const ref = this.#table.named(name);
     let home = ref?.home ?? null;
     if (ref !== undefined && home === null)
@@ -235,6 +275,7 @@ export class Mailboxes implements HomeOffice, RelocationPort {
       this.#port.announce([home.notice], []);
     } else home.reform(spec);
     home.attach(session, spec, tag || home.notice.handle, this.#exchange.wall.now());
+    home.consumers.get(session)!.lossesBefore = this.#losses;
     this.touch(home);
     return home.notice.handle;
   }
@@ -243,11 +284,13 @@ export class Mailboxes implements HomeOffice, RelocationPort {
   async ready(handle: number): Promise<void> {
     const home = this.#table.find(handle)?.home;
     if (home != null) await this.relocation.replication?.ready(home);
+    else await this.relocation.copies.find(numberOfHandle(handle))?.trimmed;
   }
 
   vacate(home: Home): void {
     for (const session of [...home.consumers.keys()]) this.leave(session, home.number, GOODBYE);
     home.mailbox.forsakeAll(this.#exchange.wall.now());
+    this.touch(home);
   }
 
   release(intake: Intake, code: ErrorCode | null): void {
@@ -258,17 +301,27 @@ export class Mailboxes implements HomeOffice, RelocationPort {
     this.#port.announce(add, remove);
   }
 
-  /** The session consumes from the mailbox `number` no more. */
-  leave(session: number, number: number, leaving: Leaving): void {
+  /** The session consumes from the mailbox `number` no more. A chore yields the result. */
+  leave(session: number, number: number, leaving: Leaving): typeof LONG_STEP | undefined {
     const home = this.#homes.find(number);
-    if (home?.detach(session, leaving, this.#exchange.wall.now())) this.touch(home);
+    if (home === undefined) return undefined;
+    const { inFlight } = home.consumers.get(session) ?? home.mailbox;
+    if (home.detach(session, leaving, this.#exchange.wall.now())) this.touch(home);
+    return inFlight > FEW_IN_FLIGHT ? LONG_STEP : undefined;
   }
 
   /** All sessions for which `isGone` holds consume no more: their shard is gone, which says nothing about them, and they may come back. */
   leaveAll(isGone: (session: number) => boolean): void {
-    for (const home of this.#homes.all())
-      for (const session of [...home.consumers.keys()])
-        if (isGone(session)) this.leave(session, home.number, ADRIFT);
+    this.#exchange.chores.start('consumers of a lost worker', this.#leaveAll(isGone, ++this.#losses));
+  }
+
+  *#leaveAll(isGone: (session: number) => boolean, loss: number): Steps {
+    for (const home of this.#homes.all()) {
+      // Consumers of the next worker in that slot stay.
+      for (const { id, lossesBefore } of home.consumers.values())
+        yield lossesBefore < loss && isGone(id) ? this.leave(id, home.number, ADRIFT) : undefined;
+      yield;
+    }
   }
 
   /** Puts dead letters back into mailboxes that live here. Resolves with what `Storing.revive` says of each. Rejects with NO_JOURNAL. */
@@ -345,16 +398,36 @@ export class Mailboxes implements HomeOffice, RelocationPort {
   turn(): void {
     const journal = this.#journal;
     if (journal === null) return;
-    this.#expiry.turn();
+    const written = this.#flush();
+    // Messages that died are in no mailbox, and must not go before their letters are safe.
+    if (
+      written &&
+      this.#mayCompact &&
+      journal.burden !== null &&
+      (this.letters.unsafe === 0 || journal.isOldestEmpty)
+    )
+      this.#exchange.chores.background('compaction of the journal', this.#compact(journal));
+    journal.roll();
+  }
+
+  /** False: the disk is full, or the journal is closed. */
+  #flush(): boolean {
+    const journal = this.#journal;
+    if (journal === null) return false;
     this.letters.flush();
     const written = journal.flush();
     this.storing.flushed(journal, written);
     this.relocation.replication?.flush();
-    const burden = journal.burden;
-    // Messages that died are in no mailbox, and must not go before their letters are safe.
-    if (burden !== null && written && (this.letters.unsafe === 0 || journal.isOldestEmpty))
-      unburden(journal, [...this.#homes.all(), ...this.relocation.copies.all()], burden);
-    journal.roll();
+    return written;
+  }
+
+  *#compact(journal: Journal): Steps {
+    this.#mayCompact = false;
+    this.#mayCompact = yield* compact(
+      journal,
+      () => this.#all(),
+      () => this.#flush(),
+    );
   }
 
   /** Hands out what is journaled. */
@@ -368,22 +441,19 @@ export class Mailboxes implements HomeOffice, RelocationPort {
   check(): void {
     if (this.#journal === null) return;
     this.#journal.check();
-    const change = this.#exchange.wall.follow();
-    if (change !== null) this.#moveTimes(change);
-    const wall = this.#exchange.wall.now();
-    const { counters } = this.#exchange;
-    this.#welcome();
+    const { counters, chores, wall } = this.#exchange;
+    this.#mayCompact = true;
     this.relocation.check();
-    this.letters.check(wall);
-    this.#expiry.look(this.#homes.all());
-    for (const home of this.#homes.all()) this.#look(home, wall);
-    gauge(this.#homes, counters);
+    chores.background('the check of mailboxes', this.#checkHomes());
+    this.letters.check(wall.now());
     counters[C.journalBytes] = this.#journal.fileBytes;
     this.#exchange.unsettle();
   }
 
   close(): void {
     this.turn();
+    // Chores would write to closed journals.
+    this.#exchange.chores.stop();
     this.#alarm.clear();
     this.letters.close();
     this.storing.close();
@@ -392,32 +462,45 @@ export class Mailboxes implements HomeOffice, RelocationPort {
   }
 
   /** Once agents can connect: those that had messages in hand when the last process ended are waited for from now on. */
-  #welcome(): void {
+  *#welcome(): Steps {
     if (this.#isWelcoming) return;
     if (!this.#table.isWhole && performance.now() - this.#openedAt < LONGEST_START) return;
     this.#isWelcoming = true;
     const until = performance.now() + RESTART_WINDOWS * this.#resumeWindow;
-    for (const home of this.#homes.all()) home.mailbox.awaitAll(until);
+    for (const home of this.#homes.all()) {
+      home.mailbox.awaitAll(until);
+      yield home.mailbox.inFlight > FEW_IN_FLIGHT ? LONG_STEP : undefined;
+    }
     this.#alarm.set(this.#wheel.next);
   }
 
-  /** The clock was set: nothing becomes older by that, nor younger. */
-  #moveTimes(change: ClockChange): void {
-    for (const home of this.#homes.all()) home.moveTimes(change);
-    for (const copy of this.relocation.copies.all()) copy.moveTimes(change);
+  *#checkHomes(): Steps {
+    yield* this.#followClock();
+    yield* this.#welcome();
+    yield* this.#homes.check((home, wall) => this.#look(home, wall));
+  }
+
+  /** If the clock was set, the journal notes that for each mailbox. Messages in memory follow when they are read. */
+  *#followClock(): Steps {
+    const change = this.wall.follow();
+    if (change === null) return;
     this.letters.moveTimes(change);
+    for (const mailbox of this.#all()) {
+      mailbox.writeClockChange();
+      this.#exchange.unsettle();
+      yield;
+    }
   }
 
   #look(home: Home, wall: number): void {
     const { mailbox, fullness } = home;
-    const { counters, now } = this.#exchange;
+    const { now } = this.#exchange;
+    this.#expiry.look(home, wall);
+    if (home.isStalled) this.touch(home);
     mailbox.retry();
     if (home.weigh(now) || fullness.check(now)) this.#port.onPressure(home.pressure);
-    counters[C.mailboxExpired] += home.expired;
-    home.expired = 0;
-    if (mailbox.waiting > 0 || mailbox.isOwing) this.touch(home);
-    if (mailbox.inFlight > 0 && mailbox.consumers.length > 1) this.#feeding.share(home, performance.now());
-    if (home.isForsaken(wall)) this.relocation.shut(home);
+    if (home.mayShare) this.#feeding.share(home, performance.now());
+    if (wall > home.forsakenAt) this.relocation.shut(home);
     // What died in it is to be safe as dead letters before it is forgotten.
     if (home.isShut && mailbox.messages === 0 && this.letters.unsafe === 0) this.relocation.movedAway(home);
   }
@@ -485,11 +568,16 @@ export class Mailboxes implements HomeOffice, RelocationPort {
   }
 
   /** What was due is handed out, or tried again, at the end of this turn. */
-  #due(): void {
-    if (this.#journal === null) return;
-    this.#now = performance.now();
-    this.#wheel.advance(this.#now, DUE_PER_TURN);
-    this.#exchange.unsettle();
+  *#fireDue(): Steps {
+    if (this.#isFiring) return;
+    this.#isFiring = true;
+    while (this.#journal !== null) {
+      this.#now = performance.now();
+      this.#exchange.unsettle();
+      if (this.#wheel.advance(this.#now, DUE_PER_STEP)) break;
+      yield;
+    }
+    this.#isFiring = false;
   }
 
   touch(home: Home): void {

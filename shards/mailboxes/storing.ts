@@ -1,6 +1,6 @@
 /** How messages come into the mailboxes of this slot: into the journal's open block and into the mailbox; who waits is told when the block is written. */
 import type { ErrorCode } from '../../lib/errors.js';
-import type { MailboxEntry } from '../../lib/queues/mailbox-entry.js';
+import { EntryState, type MailboxEntry } from '../../lib/queues/mailbox-entry.js';
 import { blankEntry } from '../../lib/queues/spare-entries.js';
 import { C } from '../../lib/telemetry/counters.js';
 import { Reason } from '../../lib/telemetry/ledger.js';
@@ -32,6 +32,8 @@ import { type AssuredReader, KNOWN } from './mailbox-talk.js';
 
 /** Intakes that are kept to be used again. */
 const MAX_SPARE = 4096;
+/** Mailboxes that one line of the log names. */
+const MAX_MISSED = 100;
 
 /** A letter, and the mailbox that it is for. */
 export interface Revival {
@@ -40,6 +42,8 @@ export interface Revival {
 }
 
 export class Storing {
+  /** By name of a full group that nobody works in: the messages that it has missed since the log was last told. */
+  readonly missed: Map<string, number>;
   readonly #exchange: Exchange;
   readonly #port: MailboxPort;
   readonly #homes: Homes;
@@ -74,6 +78,7 @@ export class Storing {
     this.#journal = null;
     this.#intakes = [];
     this.#spare = [];
+    this.missed = new Map();
     this.#message = {
       mailbox: 0,
       offset: 0,
@@ -159,14 +164,21 @@ export class Storing {
     }
     const code = lackOfRoom(home, journal, end - start);
     if (code !== null) {
-      if (code === 'MAILBOX_FULL' && isAssured && home.isAbandoned(this.#exchange.wall.now())) home.missed++;
+      if (code === 'MAILBOX_FULL' && isAssured && home.isAbandoned(this.#exchange.wall.now()))
+        this.#miss(home.notice.name);
       else intake.code = code;
+      this.#homes.wake(home);
       return;
     }
     home.writeBeside();
     const entry = this.#write(intake, journal, number, home.mailbox.nextOffset, id);
     if (id >= 0) recent.addAsked();
     this.#enter(intake, home, entry, isAssured);
+  }
+
+  #miss(name: string): void {
+    const before = this.missed.get(name) ?? 0;
+    if (before > 0 || this.missed.size < MAX_MISSED) this.missed.set(name, before + 1);
   }
 
   /** What is in the journal's open block goes into the mailbox; `waits`: when its copy has it, if there is to be one. */
@@ -179,7 +191,7 @@ export class Storing {
       mailbox.nextOffset++;
       this.#relocation.replication!.take(replica, entry, waits ? intake : null);
     }
-    this.#feeding.touch(home);
+    this.#feeding.stored(home, entry);
   }
 
   /**
@@ -195,6 +207,7 @@ export class Storing {
     const code = lackOfRoom(home, journal, length);
     if (code !== null) return code;
     const entry = revived(letter, frame, home.mailbox.nextOffset, this.#exchange.wall.now());
+    entry.clockShift = home.clockShift;
     home.rewrite(entry);
     const intake = this.intake(NOBODY, 0);
     intake.age = entry.readyAt - entry.storedAt;
@@ -209,7 +222,7 @@ export class Storing {
   #copy(intake: Intake, copy: Copy, journal: Journal): void {
     const { from, topic, bytes, start, end, offset } = intake;
     const { recent, byOffset } = copy;
-    if (byOffset.has(offset)) {
+    if (byOffset.get(offset) !== undefined) {
       intake.stored++;
       return;
     }
@@ -222,6 +235,7 @@ export class Storing {
       return;
     }
     const id = idOfFrame(bytes, start, end);
+    copy.writeClockChange();
     const entry = this.#write(intake, journal, copy.number, offset, id);
     if (id >= 0) recent.add(from, bytes, id, endOfExtension(bytes, id));
     byOffset.set(offset, entry);
@@ -262,6 +276,7 @@ export class Storing {
       delayOfFrame(bytes, start, end),
     );
     entry.stored = place.stored;
+    entry.clockShift = this.#exchange.wall.shift;
     entry.repeated = intake.repeated;
     journal.holds(entry);
     return entry;
@@ -301,7 +316,10 @@ export class Storing {
         intake.bring(from, topic, ttl, src, at, at + total);
         if (total > this.#largest) intake.code = 'PAYLOAD_TOO_LARGE';
         else if (home.takesLive) this.store(intake, home.number);
-        else intake.code = 'MAILBOX_FULL';
+        else {
+          intake.code = 'MAILBOX_FULL';
+          this.#homes.wake(home);
+        }
         if (intake.code === null) this.settle(intake);
         else this.#exchange.dropped(src, at, reasonOf(intake.code), 1);
         at += total;
@@ -324,10 +342,11 @@ export class Storing {
 
   #withdraw(journal: Journal, intake: Intake): void {
     intake.forEach((holder, entry) => {
+      // A message that has left already must not be released twice.
+      if (entry.state !== EntryState.gone) journal.released(entry);
       holder.withdraw(entry);
       if (intake.slot === NOBODY && intake.onStored === null)
         this.#exchange.dropped(entry.bytes, entry.start, Reason.shed, 1);
-      journal.released(entry);
       const id = intake.slot === NOBODY ? -1 : idOfFrame(entry.bytes, entry.start, entry.end);
       if (id >= 0) holder.recent.delete(entry.from, entry.bytes, id, endOfExtension(entry.bytes, id));
     });

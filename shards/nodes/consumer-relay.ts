@@ -212,7 +212,7 @@ export class ConsumerRelay {
     if (code === null && handle !== 0) from.mailboxes.set(tag, handle);
     else {
       // Without a handle it was a copy, which is no more: it may have been called something else before.
-      if (code === null) this.#guests.forgetMailbox(from, from.mailboxes.get(tag));
+      if (code === null) from.mailboxes.forget(from.mailboxes.get(tag) ?? 0);
       from.mailboxes.delete(tag);
       this.#forgetIdle(from);
     }
@@ -224,7 +224,7 @@ export class ConsumerRelay {
     const { session, handle } = talk;
     const guest = this.#guests.of(node, session);
     if (guest === undefined) return;
-    this.#guests.forgetMailbox(guest, handle);
+    guest.mailboxes.forget(handle);
     this.#guests.leave(guest, handle, talk);
     this.#forgetIdle(guest);
   }
@@ -296,7 +296,6 @@ export class ConsumerRelay {
       if (from === peer) this.#questions.delete(ref);
       else if (asked === peer) this.#failed(ref, 'The shard where it lives is down.');
     }
-    this.#guests.shardLost(peer.slot);
   }
 
   /** The process of a shard of `node` is gone, and its agents with it. */

@@ -30,6 +30,7 @@ export class Departures {
   leave(handle: number, now: number): void {
     const name = this.#table.find(handle)?.notice.name ?? '';
     this.#table.remove(handle);
+    this.#here.delete(handle);
     if (this.#table.named(name) !== undefined) this.#here.set(handle, now);
   }
 
@@ -42,17 +43,18 @@ export class Departures {
     this.#there.set(handle, { since: now, hasMoved });
   }
 
-  /** What may be forgotten by now. `knowsCluster`: whether every node has told of its mailboxes. */
-  due(now: number, knowsCluster: () => boolean): number[] {
-    for (const [handle, since] of this.#here) if (now - since > PATIENCE) this.#here.delete(handle);
-    const due: number[] = [];
-    const knowsAll = this.#there.size !== 0 && knowsCluster();
-    for (const [handle, { since, hasMoved }] of this.#there) {
-      if ((hasMoved || !knowsAll) && now - since < PATIENCE && this.#isMissed(handle)) continue;
-      this.#there.delete(handle);
-      due.push(handle);
+  /** Yields the handles that may be forgotten by now, and null for each other step. `knowsCluster`: whether every node has told of its mailboxes. */
+  *due(now: number, knowsCluster: () => boolean): Generator<number | null> {
+    for (const [handle, since] of this.#here) {
+      if (now - since <= PATIENCE) break;
+      this.#here.delete(handle);
+      yield null;
     }
-    return due;
+    for (const [handle, { since, hasMoved }] of this.#there) {
+      const stays = now - since < PATIENCE && this.#isMissed(handle) && (hasMoved || !knowsCluster());
+      if (!stays) this.#there.delete(handle);
+      yield stays ? null : handle;
+    }
   }
 
   /** Whether messages may be for it, and no other home of it is known. */

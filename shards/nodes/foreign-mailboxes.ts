@@ -15,16 +15,20 @@ export interface ForeignPlace {
   readonly node: string;
   /** Its handle there. */
   readonly handle: number;
-  /** The node has not told of the mailbox itself since it was gone: without its disk it calls another one so. */
-  isOld: boolean;
+  /** The `Book.round` in which it was last named. */
+  readonly round: number;
+  /** The `Book.life` in which the node itself has told of it; -1: another node has. */
+  readonly life: number;
 }
 
 /** What another node has said of its mailboxes. */
 class Book {
   /** From handles there to handles here. */
   readonly handles: Map<number, number>;
-  /** Those that it has not named again since it began to tell all of them; null: it has told all. */
-  stale: Set<number> | null;
+  /** How often it has begun to tell all of them. */
+  round: number;
+  /** How often it was given up. It may be back without its disk, and use old handles for other mailboxes. */
+  life: number;
   /** It has told all since there is a link. */
   isComplete: boolean;
   /** It keeps a journal: mailboxes may be made there. */
@@ -40,7 +44,8 @@ class Book {
 
   constructor() {
     this.handles = new Map();
-    this.stale = null;
+    this.round = 0;
+    this.life = 0;
     this.isComplete = false;
     this.hosts = false;
     this.hasNoLetters = false;
@@ -79,7 +84,7 @@ export class ForeignMailboxes {
   /** Where to send what is for it; undefined: nobody knows at the moment. */
   way(handle: number): ForeignPlace | undefined {
     const place = this.#places.get(handle);
-    return place?.isOld === false ? place : undefined;
+    return place !== undefined && place.life === this.#books.get(place.node)?.life ? place : undefined;
   }
 
   /** What the mailbox `handle` of that node is called here. */
@@ -97,10 +102,14 @@ export class ForeignMailboxes {
   /** The node says that the mailbox lives there, or another one does (`isOld`); returns what the shards here are to hear. */
   learn(node: string, notice: MailboxNotice, isOld = false): MailboxNotice {
     const book = this.#bookOf(node);
-    book.stale?.delete(notice.handle);
     const handle = book.handles.get(notice.handle) ?? this.allot();
     book.handles.set(notice.handle, handle);
-    this.#places.set(handle, { node, handle: notice.handle, isOld });
+    this.#places.set(handle, {
+      node,
+      handle: notice.handle,
+      round: book.round,
+      life: isOld ? -1 : book.life,
+    });
     return { ...notice, handle, node };
   }
 
@@ -117,18 +126,21 @@ export class ForeignMailboxes {
   /** The node begins to tell all its mailboxes. */
   begin(node: string): void {
     const book = this.#bookOf(node);
-    book.stale = new Set(book.handles.keys());
+    book.round++;
     book.awaySince = null;
   }
 
-  /** It has told all: the others are no more. Returns what they were called here. */
-  end(node: string): number[] {
+  /** It has told all: the others are no more. Forgets one in each step, and yields its handle here; null for each that stays. */
+  end(node: string): Iterable<number | null> {
     const book = this.#bookOf(node);
-    const gone = [...(book.stale ?? [])].flatMap((handle) => this.forget(node, handle) ?? []);
-    book.stale = null;
     book.isComplete = true;
     book.wasGivenUp = false;
-    return gone;
+    return this.#forgetBefore(node, book, book.round);
+  }
+
+  *#forgetBefore(node: string, { handles }: Book, round: number): Generator<number | null> {
+    for (const [there, here] of handles)
+      yield this.#places.get(here)!.round < round ? this.forget(node, there)! : null;
   }
 
   /** Whether all mailboxes of that node are known. */
@@ -142,22 +154,23 @@ export class ForeignMailboxes {
     book.awaySince ??= now;
   }
 
-  /** Now and then: forgets the nodes that were away for too long; returns what their mailboxes were called here. */
-  check(now: number): number[] {
-    const gone: number[] = [];
-    for (const [node, { awaySince, handles }] of this.#books) {
-      if (awaySince === null || now - awaySince < GIVEN_UP_AFTER) continue;
-      for (const handle of [...handles.keys()]) gone.push(...[this.forget(node, handle) ?? []].flat());
-      this.#books.delete(node);
+  /** Now and then: forgets the nodes that were away for too long; yields what their mailboxes were called here. */
+  *check(now: number): Generator<number> {
+    for (const [node, book] of this.#books) {
+      const isOver = (): boolean => book.awaySince !== null && now - book.awaySince >= GIVEN_UP_AFTER;
+      for (const handle of book.handles.keys()) {
+        if (!isOver()) break;
+        yield this.forget(node, handle)!;
+      }
+      if (isOver()) this.#books.delete(node);
     }
-    return gone;
   }
 
   giveUp(node: string): void {
     const book = this.#books.get(node);
     if (book === undefined) return;
     book.wasGivenUp = true;
-    for (const handle of book.handles.values()) this.#places.get(handle)!.isOld = true;
+    book.life++;
   }
 
   wasGivenUp(node: string): boolean {
@@ -178,7 +191,7 @@ export class ForeignMailboxes {
   /** For how long (ms) the node of that mailbox has had no link here; null: it has one, and speaks. */
   absence(node: string, now: number): number | null {
     const { awaySince, isSilent } = this.#bookOf(node);
-    if (awaySince !== null) return Math.floor(now - awaySince);
+    if (awaySince !== null) return Math.max(0, Math.floor(now - awaySince));
     return isSilent ? 0 : null;
   }
 

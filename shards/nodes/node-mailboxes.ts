@@ -2,6 +2,8 @@
  * Mailboxes in a cluster, as the gateway has them between the shards here and the other nodes. To the shards a mailbox of another node is one of the
  * gateway's, and they have to do with it as with any other; to another node's gateway an agent, or a publisher, here is one of this node.
  */
+
+import { atOnce, type Steps } from '../../lib/chores.js';
 import { FlowbusError } from '../../lib/errors.js';
 import { RecordKind } from '../../lib/links.js';
 import type { NodeState } from '../../lib/mesh.js';
@@ -13,6 +15,7 @@ import { nameOf } from '../mailboxes/consume-spec.js';
 import { HomeSlots } from '../mailboxes/home-slots.js';
 import { type MailboxNotice, slotOfHandle } from '../mailboxes/mailbox-ref.js';
 import { MailboxTable } from '../mailboxes/mailbox-table.js';
+import { inPieces } from '../mailboxes/pieces.js';
 import type { Peer } from '../peer.js';
 import type { SenderId } from '../sender-ids.js';
 import { encodeTalk, mailboxTalk, type Talk } from '../talk.js';
@@ -51,6 +54,8 @@ export class NodeMailboxes implements ConsumerRelayPort {
   readonly #pressure: PressureRelay;
   /** Shards that have told of all their mailboxes since this process began. */
   readonly #heard: Set<number>;
+  /** Shards that have been told of all mailboxes that are known here. */
+  readonly #synced: Set<Peer>;
   readonly #since: number;
   #settled: boolean;
   readonly #knowsCluster: () => boolean;
@@ -81,6 +86,10 @@ export class NodeMailboxes implements ConsumerRelayPort {
     this.#survey = new SurveyRelay(exchange, linked, this.#foreign, tell);
     this.#pressure = new PressureRelay(exchange, linked, tell);
     this.#heard = new Set();
+    this.#synced = new Set();
+    this.table.onRemoved = ({ handle }) => {
+      if (slotOfHandle(handle) !== slot) this.#changed([handle]);
+    };
     this.#since = exchange.clock;
     this.#settled = false;
     this.#knowsCluster = knowsCluster;
@@ -105,19 +114,23 @@ export class NodeMailboxes implements ConsumerRelayPort {
 
   /** Now and then. `hasJoined`: the cluster is known. */
   check(hasJoined: boolean): void {
-    const { clock } = this.#exchange;
-    const gone = this.#foreign.check(clock);
-    if (gone.length !== 0) this.#tellShards([], gone);
+    const { clock, chores } = this.#exchange;
+    chores.background(
+      'mailboxes of long absent nodes',
+      inPieces(this.#foreign.check(clock), (gone) => this.#remove(gone)),
+    );
     this.#forget();
-    this.#absent.keep(clock);
+    chores.background('saving the mailboxes of other nodes', this.#absent.keep(clock));
     if (this.#settled || !hasJoined || clock - this.#since < SETTLED_AFTER) return;
     this.#settled = true;
-    this.#tellShards([], []);
+    const last = encodeTalk({ t: 'mailboxes', add: [], remove: [], renew: false, last: true });
+    for (const peer of this.#synced) peer.tell(last);
   }
 
   /** The node ends. */
   close(): void {
-    this.#absent.keep(Number.POSITIVE_INFINITY);
+    this.#exchange.chores.stop();
+    atOnce(this.#absent.keep(Number.POSITIVE_INFINITY));
   }
 
   // What the shards here say.
@@ -166,14 +179,26 @@ export class NodeMailboxes implements ConsumerRelayPort {
   }
 
   /** Tells a shard that begins with nothing what it must know. */
-  sync(peer: Peer): void {
+  *sync(peer: Peer): Steps {
+    const tell = (add: MailboxNotice[], renew: boolean, last: boolean): void =>
+      peer.tell(encodeTalk({ t: 'mailboxes', add, remove: [], renew, last }));
     this.#survey.sync(peer.slot);
-    const { slot } = this.#exchange.settings;
-    const add = [...this.table.notices()].filter(({ handle }) => slotOfHandle(handle) === slot);
-    for (const talk of mailboxTalk(add, [], true, this.#settled)) peer.tell(encodeTalk(talk));
+    this.#synced.delete(peer);
+    tell([], true, false);
+    const foreign = this.table.inSlot(this.#exchange.settings.slot);
+    yield* inPieces(foreign, (some) =>
+      tell(
+        some.map(({ notice }) => notice),
+        false,
+        false,
+      ),
+    );
+    this.#synced.add(peer);
+    tell([], false, this.#settled);
   }
 
   shardLost(peer: Peer): void {
+    this.#synced.delete(peer);
     this.#assured.shardLost(peer.slot);
     this.#consumers.shardLost(peer);
     for (const node of this.#linkedNodes.values()) this.tell(node, { t: 'shard-lost', slot: peer.slot });
@@ -185,7 +210,7 @@ export class NodeMailboxes implements ConsumerRelayPort {
   /** A link begins: the node is told of all mailboxes here, and of those of nodes that cannot do so themselves. */
   onLink(node: LinkedNode): void {
     this.#foreign.setLetterless(node.name, false);
-    node.mailboxesChanged([...this.#own(), ...this.#foreign.absent()]);
+    node.tellManyMailboxes(this.#toTell());
   }
 
   /** The mesh says how a node is. */
@@ -195,7 +220,7 @@ export class NodeMailboxes implements ConsumerRelayPort {
     if (state !== 'suspect') return;
     const { clock } = this.#exchange;
     for (const node of this.#linkedNodes.values())
-      if (clock - node.begunAt < YOUNG) node.mailboxesChanged(this.#foreign.absent());
+      if (clock - node.begunAt < YOUNG) node.tellManyMailboxes(this.#foreign.absent());
   }
 
   /** Tells a node of mailboxes: those that live here, those that are no more, and those of absent nodes. */
@@ -279,19 +304,26 @@ export class NodeMailboxes implements ConsumerRelayPort {
     return this.#interest.settled();
   }
 
-  #own(): number[] {
-    const { node } = this.#exchange.settings;
-    return [...this.table.notices()].filter((notice) => notice.node === node).map(({ handle }) => handle);
+  /** The handles that a new link is told of. */
+  *#toTell(): Generator<number> {
+    for (let slot = 0; slot < this.#exchange.settings.shards; slot++)
+      for (const { notice } of this.table.inSlot(slot)) yield notice.handle;
+    yield* this.#foreign.absent();
   }
 
   #heardOf(peer: Peer, { add, remove, renew, last }: Talk & { t: 'mailboxes' }): void {
     if (renew) this.table.renew(peer.slot);
     for (const notice of add) this.table.add(notice, null);
     for (const handle of remove) this.#departures.leave(handle, this.#exchange.clock);
-    const gone = last ? this.table.renewed(peer.slot) : [];
-    if (last) this.#heard.add(peer.slot);
-    const changed = [...add.map(({ handle }) => handle), ...remove, ...gone];
-    for (const node of this.#linkedNodes.values()) node.mailboxesChanged(changed);
+    if (last) {
+      this.table.renewed(peer.slot);
+      this.#heard.add(peer.slot);
+    }
+    this.#changed([...add.map(({ handle }) => handle), ...remove]);
+  }
+
+  #changed(handles: readonly number[]): void {
+    for (const node of this.#linkedNodes.values()) node.mailboxesChanged(handles);
   }
 
   /** An agent here asks for a mailbox that does not live here, as far as its shard knows. */
@@ -401,11 +433,17 @@ export class NodeMailboxes implements ConsumerRelayPort {
     const here = add.flatMap((notice) => this.#learn(node.name, notice) ?? []);
     here.push(...this.#learnAbsent(absent));
     for (const handle of remove) this.#forgetOne(node.name, handle, moved.includes(handle));
-    const { clock } = this.#exchange;
-    const wasGivenUp = this.#foreign.wasGivenUp(node.name);
-    if (last)
-      for (const handle of this.#foreign.end(node.name)) this.#departures.told(handle, wasGivenUp, clock);
     if (here.length !== 0) this.#tellShards(here, []);
+    if (last) this.#exchange.chores.start('forgetting mailboxes', this.#forgetUnnamed(node.name));
+    else this.#forget();
+  }
+
+  *#forgetUnnamed(node: string): Steps {
+    const wasGivenUp = this.#foreign.wasGivenUp(node);
+    for (const handle of this.#foreign.end(node)) {
+      if (handle !== null) this.#departures.told(handle, wasGivenUp, this.#exchange.clock);
+      yield;
+    }
     this.#forget();
   }
 
@@ -416,15 +454,24 @@ export class NodeMailboxes implements ConsumerRelayPort {
 
   #forget(): void {
     const due = this.#departures.due(this.#exchange.clock, this.#knowsCluster);
+    this.#exchange.chores.background(
+      'mailboxes that left other nodes',
+      inPieces(due, (some) => this.#remove(some)),
+    );
+  }
+
+  #remove(handles: readonly (number | null)[]): void {
     // Some handles may stand for others by now.
-    const gone = due.filter((handle) => this.#foreign.place(handle) === undefined);
+    const gone = handles.filter(
+      (handle): handle is number => handle !== null && this.#foreign.place(handle) === undefined,
+    );
     if (gone.length !== 0) this.#tellShards([], gone);
   }
 
   #tellShards(add: readonly MailboxNotice[], remove: readonly number[]): void {
     for (const handle of remove) this.table.remove(handle);
     this.#absent.changed();
-    for (const talk of mailboxTalk(add, remove, false, this.#settled)) {
+    for (const talk of mailboxTalk(add, remove, false, false)) {
       const bytes = encodeTalk(talk);
       for (const peer of this.#exchange.peers) peer?.tell(bytes);
     }

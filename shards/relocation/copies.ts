@@ -2,22 +2,31 @@
  * Copies of mailboxes that live on other nodes. A copy is what a journal holds of a mailbox, without a mailbox around it: its home sends each message with its
  * offset, and says which have left. When the node of the home is gone, the copy becomes the mailbox, as after a restart, with a higher epoch.
  */
+
+import type { Steps } from '../../lib/chores.js';
 import { FlowbusError } from '../../lib/errors.js';
-import type { MailboxEntry } from '../../lib/queues/mailbox-entry.js';
+import { Fifo } from '../../lib/queues/fifo.js';
+import { EntryState, type MailboxEntry } from '../../lib/queues/mailbox-entry.js';
+import { OffsetIndex, type OffsetRange } from '../../lib/queues/offset-index.js';
 import { type IdBudget, RecentIds } from '../../lib/queues/recent-ids.js';
 import { idOfFrame } from '../../lib/wire/delivery.js';
 import { endOfExtension } from '../../lib/wire/extensions.js';
+import type { Exchange } from '../exchange.js';
 import type { Journal } from '../journal/journal.js';
 import { appendTried, type Kept } from '../journal/renewal.js';
 import type { CopyWish } from '../mailboxes/consume-spec.js';
-import type { HomeEvents, HomeRecord } from '../mailboxes/home-record.js';
+import type { HomeRecord } from '../mailboxes/home-record.js';
 import type { Holder } from '../mailboxes/intake.js';
 import { handleOf, type MailboxNotice, type MailboxRef, mailboxName } from '../mailboxes/mailbox-ref.js';
+import { inPieces } from '../mailboxes/pieces.js';
 import type { RecoveredMailbox } from '../mailboxes/recovery.js';
+import { encodeTalk } from '../talk.js';
 import type { ClockChange } from '../wall-clock.js';
 
 /** A home that has not said a word for so long (ms) since this process, or the gateway, began is not waited for any more. */
 const SILENCE = 60_000;
+/** So many messages are forgotten at once; more are left to a chore. */
+const FEW = 64;
 
 export class Copy implements Kept, Holder {
   readonly number: number;
@@ -25,14 +34,24 @@ export class Copy implements Kept, Holder {
   record: HomeRecord;
   segment: number;
   readonly recent: RecentIds;
-  readonly byOffset: Map<number, MailboxEntry>;
-  /** Since when its home is silent (monotonic ms); null: it has spoken. */
-  silentSince: number | null;
+  readonly byOffset: OffsetIndex<MailboxEntry>;
+  /** The number of its home's last question, among all that this shard has had; 0: it has not spoken yet. */
+  lastQuestion: number;
+  /** It is closed, or has become the mailbox. */
+  isEnded: boolean;
+  /** Resolves when it has forgotten all messages that have left. */
+  trimmed: Promise<void> | null;
+  /** Offsets that it has yet to forget. */
+  readonly #unwanted: Fifo<OffsetRange>;
+  /** The last clock change that the journal has for it. */
+  #writtenChange: ClockChange | undefined;
+  readonly #exchange: Exchange;
   /** The sender number as which its home speaks: what leaves the mailbox only that one says. */
   home: number | null;
   readonly #journal: Journal;
 
   constructor(
+    exchange: Exchange,
     journal: Journal,
     number: number,
     notice: MailboxNotice,
@@ -45,28 +64,40 @@ export class Copy implements Kept, Holder {
     this.record = record;
     this.segment = 0;
     this.recent = recent;
-    this.byOffset = new Map();
-    this.silentSince = null;
+    this.byOffset = new OffsetIndex();
+    this.lastQuestion = 0;
+    this.isEnded = false;
+    this.trimmed = null;
+    this.#unwanted = new Fifo();
+    this.#writtenChange = exchange.wall.lastChange;
+    this.#exchange = exchange;
     this.home = null;
   }
 
-  *entries(segment: number | null): Generator<MailboxEntry> {
-    for (const entry of this.byOffset.values())
-      if (segment === null || entry.segment === segment) yield entry;
+  *entries(segment: number): Generator<MailboxEntry | null> {
+    for (const offset of this.byOffset.keys(0, this.byOffset.end)) {
+      if (this.isEnded) return;
+      const entry = this.byOffset.get(offset)!;
+      yield entry.segment === segment ? entry : null;
+    }
   }
 
-  write(events: HomeEvents = {}): void {
-    this.#journal.mailbox(this.number, JSON.stringify({ ...this.record, ...events }));
+  write(): void {
+    const { lastChange } = this.#exchange.wall;
+    const clock = lastChange === this.#writtenChange ? undefined : lastChange;
+    this.#writtenChange = lastChange;
+    this.#journal.mailbox(this.number, JSON.stringify({ ...this.record, clock }));
     this.segment = this.#journal.segment;
   }
 
-  moveTimes(change: ClockChange): void {
-    for (const entry of this.byOffset.values()) entry.moveTimes(change.by);
-    this.write({ clock: change });
+  /** See `Home.writeClockChange`. */
+  writeClockChange(): void {
+    if (this.#writtenChange !== this.#exchange.wall.lastChange) this.write();
   }
 
   rewrite(entry: MailboxEntry): void {
-    appendTried(this.#journal, this.number, entry);
+    this.writeClockChange();
+    appendTried(this.#journal, this.number, entry.followClock(this.#exchange.wall.shift));
   }
 
   withdraw(entry: MailboxEntry): void {
@@ -80,6 +111,7 @@ export class Copy implements Kept, Holder {
     const entry = this.byOffset.get(offset);
     if (entry === undefined) return;
     this.byOffset.delete(offset);
+    entry.state = EntryState.gone;
     this.#journal.gone(this.number, entry);
   }
 
@@ -95,9 +127,44 @@ export class Copy implements Kept, Holder {
 
   /** `count` messages from `offset` on have left. */
   goneFrom(offset: number, count: number): void {
-    if (count > this.byOffset.size) {
-      for (const one of [...this.byOffset.keys()]) if (one >= offset && one < offset + count) this.gone(one);
-    } else for (let i = 0; i < count; i++) this.gone(offset + i);
+    const to = Math.min(offset + count, this.byOffset.end);
+    const from = this.byOffset.next(offset);
+    if (to - from <= FEW) {
+      for (let at = from; at < to; at++) this.gone(at);
+      return;
+    }
+    this.#unwanted.push([from, to]);
+    if (this.#unwanted.length === 1) this.trimmed = this.#exchange.chores.run('trimming a copy', this.trim());
+  }
+
+  /** Forgets the unwanted messages. Two chores may do so side by side. */
+  *trim(): Steps {
+    for (let range = this.#unwanted.first(); range !== undefined; range = this.#unwanted.first()) {
+      range[0] = this.byOffset.next(range[0]);
+      if (range[0] < range[1]) this.gone(range[0]);
+      else this.#unwanted.shift();
+      this.#exchange.unsettle();
+      yield;
+    }
+  }
+
+  /** Takes all messages out, in the order of their offsets. */
+  *drain(): Generator<MailboxEntry> {
+    for (const offset of this.byOffset.keys()) {
+      const entry = this.byOffset.get(offset)!;
+      this.byOffset.delete(offset);
+      yield entry;
+    }
+  }
+
+  /** The copy is closed: its messages take no room in the journal any more. */
+  *discard(): Steps {
+    this.#unwanted.clear();
+    for (const entry of this.drain()) {
+      entry.state = EntryState.gone;
+      this.#journal.released(entry);
+      yield;
+    }
   }
 
   /** Whether what lives by its name on the node of its home knows what has become of its messages. */
@@ -107,16 +174,12 @@ export class Copy implements Kept, Holder {
 
   /** Forgets what its home does not have any more. */
   keep(runs: readonly number[]): void {
-    let from = runs[0] ?? 0;
-    let to = from + (runs[1] ?? 0);
-    let next = 2;
-    for (const offset of [...this.byOffset.keys()].sort((a, b) => a - b)) {
-      for (; offset >= to && next < runs.length; next += 2) {
-        from = to + runs[next];
-        to = from + runs[next + 1];
-      }
-      if (offset < from || offset >= to) this.gone(offset);
+    let end = 0;
+    for (let i = 0; i < runs.length; i += 2) {
+      this.goneFrom(end, runs[i]);
+      end += runs[i] + runs[i + 1];
     }
+    this.goneFrom(end, Number.POSITIVE_INFINITY);
   }
 }
 
@@ -129,8 +192,7 @@ export interface CopiesPort {
 }
 
 export class Copies {
-  readonly #slot: number;
-  readonly #node: string;
+  readonly #exchange: Exchange;
   readonly #port: CopiesPort;
   readonly #ids: IdBudget;
   /** By number; bounded by MAX_MAILBOXES. */
@@ -138,17 +200,22 @@ export class Copies {
   /** By their own names, which say whose they are. */
   readonly #byName: Map<string, Copy>;
   #journal: Journal | null;
-  #isRetired: boolean;
+  isRetired: boolean;
+  /** How many questions homes have asked. */
+  #questions: number;
+  /** Homes that have not spoken after `question` are silent `since` then (monotonic ms). One for the start, and one for each lost gateway. */
+  readonly #silences: Fifo<{ question: number; since: number }>;
 
-  constructor(slot: number, node: string, ids: IdBudget, port: CopiesPort) {
-    this.#slot = slot;
-    this.#node = node;
+  constructor(exchange: Exchange, ids: IdBudget, port: CopiesPort) {
+    this.#exchange = exchange;
     this.#port = port;
     this.#ids = ids;
     this.#all = new Map();
     this.#byName = new Map();
     this.#journal = null;
-    this.#isRetired = false;
+    this.isRetired = false;
+    this.#questions = 0;
+    this.#silences = new Fifo();
   }
 
   open(journal: Journal): void {
@@ -175,21 +242,22 @@ export class Copies {
 
   /** This node is to leave: whoever has a copy here is to look for another place. It stays until there is one. */
   retire(): void {
-    const handles = this.notices().map(({ handle }) => handle);
-    this.#isRetired = true;
-    if (handles.length !== 0) this.#port.announce([], handles);
-  }
-
-  notices(): MailboxNotice[] {
-    if (this.#isRetired) return [];
-    return [...this.#all.values()].map(({ notice }) => notice);
+    this.isRetired = true;
+    // The other shards keep them in their tables, to count how many are left.
+    const withdraw = (some: Copy[]): void => {
+      const remove = some.map(({ notice }) => notice.handle);
+      this.#exchange.gateway?.tell(
+        encodeTalk({ t: 'mailboxes', add: [], remove, renew: false, last: false }),
+      );
+    };
+    this.#exchange.chores.start('retiring', inPieces(this.all(), withdraw));
   }
 
   /** One that the journal held. */
   takeBack({ number, record, segment, entries, recent }: RecoveredMailbox, now: number): void {
     const copy = this.#add(number, record, recent);
     copy.segment = segment;
-    copy.silentSince = now;
+    if (this.#silences.length === 0) this.#silences.push({ question: 0, since: now });
     for (const entry of entries) {
       this.#journal!.holds(entry);
       copy.byOffset.set(entry.offset, entry);
@@ -200,7 +268,7 @@ export class Copies {
   adopt({ record, entries, recent }: RecoveredMailbox, now: number): void {
     if (this.#byName.has(nameOf(record))) return;
     const copy = this.#add(this.#port.allot(), record, recent);
-    copy.silentSince = now;
+    this.gatewayLost(now);
     copy.write();
     for (const entry of entries) {
       copy.rewrite(entry);
@@ -227,7 +295,7 @@ export class Copies {
       this.#port.announce([copy.notice], []);
     }
     copy.record = record;
-    copy.silentSince = null;
+    copy.lastQuestion = ++this.#questions;
     copy.home = home;
     copy.keep(keeps);
     copy.write();
@@ -245,31 +313,43 @@ export class Copies {
 
   /** A node is gone: its mailboxes go on here. */
   nodeGone(node: string): void {
-    for (const copy of [...this.#all.values()]) if (copy.record.copyOf === node) this.#promote(copy);
+    this.#exchange.chores.start('takeover of mailboxes', this.#promoteSilent(this.#questions, node));
   }
 
   /** The gateway is gone. The next one may not hear that a node is, where another has its name by then. */
   gatewayLost(now: number): void {
-    for (const copy of this.#all.values()) copy.silentSince ??= now;
+    this.#silences.push({ question: this.#questions, since: now });
   }
 
   /** Now and then. */
   check(now: number): void {
-    for (const copy of [...this.#all.values()])
-      if (copy.silentSince !== null && now - copy.silentSince > SILENCE) this.#promote(copy);
+    let question = -1;
+    while (now - (this.#silences.first()?.since ?? now) > SILENCE)
+      question = this.#silences.shift()!.question;
+    if (question < 0) return;
+    this.#exchange.chores.start('takeover of mailboxes', this.#promoteSilent(question, null));
+  }
+
+  /** Promotes the copies whose homes have not spoken after `question`. `node`: only those of this node. */
+  *#promoteSilent(question: number, node: string | null): Steps {
+    for (const copy of this.#all.values()) {
+      if (copy.lastQuestion <= question && (node === null || copy.record.copyOf === node))
+        this.#promote(copy);
+      yield;
+    }
   }
 
   #add(number: number, record: HomeRecord, recent: RecentIds): Copy {
     const notice: MailboxNotice = {
-      handle: handleOf(this.#slot, number),
+      handle: handleOf(this.#exchange.settings.slot, number),
       name: nameOf(record),
       kind: 'copy',
       pattern: record.pattern,
       // So its home knows whether it is the one that it had.
       epoch: Date.now(),
-      node: this.#node,
+      node: this.#exchange.settings.node,
     };
-    const copy = new Copy(this.#journal!, number, notice, record, recent);
+    const copy = new Copy(this.#exchange, this.#journal!, number, notice, record, recent);
     this.#all.set(number, copy);
     this.#byName.set(notice.name, copy);
     return copy;
@@ -278,13 +358,16 @@ export class Copies {
   #promote(copy: Copy, isFresh = false): void {
     this.#all.delete(copy.number);
     this.#byName.delete(copy.notice.name);
+    copy.writeClockChange();
+    copy.isEnded = true;
     this.#port.promote(copy, isFresh);
   }
 
   #end(copy: Copy): void {
     this.#all.delete(copy.number);
     this.#byName.delete(copy.notice.name);
-    for (const entry of copy.byOffset.values()) this.#journal!.released(entry);
+    copy.isEnded = true;
+    this.#exchange.chores.start('removing a copy', copy.discard());
     copy.recent.clear();
     this.#journal!.closed(copy.number);
     this.#port.announce([], [copy.notice.handle]);

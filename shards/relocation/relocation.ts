@@ -2,6 +2,7 @@
  * What a cluster does to the mailboxes of a slot: copies on other nodes, copies of others here, homes that another one outranks, and those that are to go
  * elsewhere.
  */
+import type { Steps } from '../../lib/chores.js';
 import type { ErrorCode } from '../../lib/errors.js';
 import type { MailboxEntry } from '../../lib/queues/mailbox-entry.js';
 import type { IdBudget } from '../../lib/queues/recent-ids.js';
@@ -54,13 +55,12 @@ export class Relocation implements MovingPort, CopiesPort, ReplicationPort {
     ids: IdBudget,
     port: RelocationPort,
   ) {
-    const { slot, node } = exchange.settings;
     this.#exchange = exchange;
     this.#table = table;
     this.#homes = homes;
     this.#integrity = integrity;
     this.#port = port;
-    this.copies = new Copies(slot, node, ids, this);
+    this.copies = new Copies(exchange, ids, this);
     this.replication = null;
     this.retiring = null;
     this.#moving = null;
@@ -69,14 +69,21 @@ export class Relocation implements MovingPort, CopiesPort, ReplicationPort {
 
   /** To be called once, before the journal is read. Also two shards of one node may have a home each: one may have been closing when the node was killed. */
   begin(passage: Passage): void {
-    this.#moving = new Moving(this.#table, passage, this);
+    this.#moving = new Moving(this.#exchange.chores, this.#table, passage, this);
   }
 
   /** The same, behind it, where the node is part of a cluster. */
   beginCluster(passage: Passage, isReplicated: boolean): void {
     this.#isReplicated = isReplicated;
     this.replication = new Replication(this.#exchange, this.#table, passage, this);
-    this.retiring = new Retiring(this.#exchange, this.#homes, this.copies, this.replication);
+    this.retiring = new Retiring(
+      this.#exchange,
+      this.#table,
+      this.#homes,
+      this.copies,
+      this.replication,
+      this.#port,
+    );
   }
 
   /** A home begins, or its mailbox has no other one any more. `wasThere`: somebody may have a copy that an earlier process knew of. */
@@ -86,13 +93,18 @@ export class Relocation implements MovingPort, CopiesPort, ReplicationPort {
   }
 
   /** Whether assured messages for it may come in. */
-  takes({ isOutranked, isHandedOver, replica }: Home): boolean {
-    return !isOutranked && !isHandedOver && (replica === null || this.replication!.takes(replica));
+  takes({ isOutranked, isHandedOver, isRestoring, replica }: Home): boolean {
+    return (
+      !isOutranked && !isHandedOver && !isRestoring && (replica === null || this.replication!.takes(replica))
+    );
   }
 
   /** Somebody says which home of a mailbox counts. */
   told(first: MailboxRef): void {
     if (first.home?.isOutranked) {
+      // Some messages that the copy took over may still be here.
+      if (first.home.takenOverBy !== null) first.home.mailbox.markAllRepeated();
+      first.home.takenOverBy = null;
       first.home.isOutranked = false;
       this.replicate(first.home, true);
     }
@@ -122,15 +134,12 @@ export class Relocation implements MovingPort, CopiesPort, ReplicationPort {
       // The copy stays for as long as anything is here.
       this.replication?.release(home);
       this.#port.vacate(home);
-      if (home.isHandedOver) this.#leaveCopied(home);
+      if (home.isHandedOver) {
+        home.takenOverBy = home.replica?.copyId ?? null;
+        home.replica = null;
+      }
     }
     this.#moving?.begin(home);
-  }
-
-  /** The copy is the mailbox by now, and has these. */
-  #leaveCopied(home: Home): void {
-    home.replica = null;
-    for (const entry of [...home.mailbox.entries()]) if (entry.copied) this.passedOn(home, entry);
   }
 
   // What others decide.
@@ -146,17 +155,28 @@ export class Relocation implements MovingPort, CopiesPort, ReplicationPort {
     this.#port.announce(add, remove);
   }
 
-  promote({ number, record, recent, byOffset }: Copy, isFresh: boolean): void {
-    const entries = [...byOffset.values()].sort((a, b) => a.offset - b.offset);
-    const nextOffset = Math.max(record.nextOffset, (entries.at(-1)?.offset ?? 0) + 1) + TAKEN_OVER;
-    const home = this.#homes.add(number, { ...record, nextOffset }, record.epoch + 1, recent);
+  promote(copy: Copy, isFresh: boolean): void {
+    this.#exchange.chores.start('takeover of a mailbox', this.#restore(copy, isFresh));
+  }
+
+  /** Others hear of the new home when it has all messages, so that no later message overtakes them. */
+  *#restore(copy: Copy, isFresh: boolean): Steps {
+    const { number, record, recent, byOffset } = copy;
+    const nextOffset = Math.max(record.nextOffset, byOffset.end) + TAKEN_OVER;
+    const home = this.#homes.addUnlisted(number, { ...record, nextOffset }, record.epoch + 1, recent);
+    home.isRestoring = true;
     home.write();
-    const wall = this.#exchange.wall.now();
-    for (const entry of entries) {
+    if (this.#isReplicated) home.mailbox.watch();
+    yield* copy.trim();
+    for (const entry of copy.drain()) {
       // Nobody here knows whom it was handed to.
       if (!isFresh) entry.repeated = true;
-      home.takeBack(entry, wall, this.#integrity);
+      home.takeBack(entry, this.#exchange.wall.now(), this.#integrity);
+      this.#port.touch(home);
+      yield;
     }
+    home.isRestoring = false;
+    this.#table.add(home.notice, home);
     this.#port.announce([home.notice], []);
     this.#port.touch(home);
     this.replicate(home);
@@ -183,6 +203,7 @@ export class Relocation implements MovingPort, CopiesPort, ReplicationPort {
   passedOn(home: Home, entry: MailboxEntry): void {
     home.mailbox.withdraw(entry);
     home.left(entry);
+    this.#homes.wake(home);
     this.#exchange.unsettle();
   }
 

@@ -1,5 +1,7 @@
 /** How the copy of a mailbox on another node stands, as its home sees it; `Replication` looks after all of a slot. */
+
 import { EntryState, type MailboxEntry } from '../../lib/queues/mailbox-entry.js';
+import { addRange, type OffsetRange } from '../../lib/queues/offset-index.js';
 import type { Home } from '../mailboxes/home.js';
 import type { Intake } from '../mailboxes/intake.js';
 import type { MailboxRef } from '../mailboxes/mailbox-ref.js';
@@ -11,15 +13,31 @@ const MAX_RUNS = 500;
 
 /** What a copy is sent, from the answer of its node to the first message that does not arrive. */
 export class Stretch {
-  /** What it lacks, the oldest first, how far that was sent, and how much of it is on its way. */
-  readonly lacks: MailboxEntry[];
-  sent: number;
+  /** The messages that it may lack: first those in the mailbox, then the held ones. New messages join them until their part is over. */
+  readonly entries: Iterator<MailboxEntry>;
+  part: 'mailbox' | 'held' | 'over';
+  /** The offset of the last held message among them. */
+  lastHeld: number;
   underway: number;
+  /** A chore is sending them. */
+  isSending: boolean;
 
-  constructor(lacks: MailboxEntry[]) {
-    this.lacks = lacks.sort((a, b) => a.offset - b.offset);
-    this.sent = 0;
+  constructor(replica: Replica) {
+    this.entries = this.#walk(replica);
+    this.part = 'mailbox';
+    this.lastHeld = 0;
     this.underway = 0;
+    this.isSending = false;
+  }
+
+  *#walk({ home, held }: Replica): Generator<MailboxEntry> {
+    yield* home.mailbox.entries();
+    this.part = 'held';
+    for (const entry of held.keys()) {
+      this.lastHeld = entry.offset;
+      yield entry;
+    }
+    this.part = 'over';
   }
 }
 
@@ -33,6 +51,12 @@ export class Replica {
   readonly home: Home;
   /** Where it is; null: nowhere yet. */
   place: MailboxRef | null;
+  /** Tells this copy from all others that the shard has had, see `MailboxEntry.copiedTo`. */
+  copyId: number;
+  /** A message for it has come since the last question, or a consumer. */
+  isWanted: boolean;
+  /** The replicas of the shard that have offsets in `gone`. */
+  readonly #withGone: Set<Replica>;
   /** Null: nothing goes there, since something did not arrive, or it has not answered. */
   stretch: Stretch | null;
   /** It has all that the mailbox has. */
@@ -60,9 +84,12 @@ export class Replica {
   /** Whoever waits until it is whole. */
   ready: (() => void)[];
 
-  constructor(home: Home, now: number, isNew: boolean) {
+  constructor(home: Home, now: number, isNew: boolean, withGone: Set<Replica>) {
     this.home = home;
     this.place = null;
+    this.copyId = -1;
+    this.isWanted = false;
+    this.#withGone = withGone;
     this.stretch = null;
     this.isWhole = false;
     this.brokenSince = now;
@@ -79,18 +106,26 @@ export class Replica {
     this.ready = [];
   }
 
+  /** Whether a publisher, a consumer or a held message waits for the copy. */
+  get isAwaited(): boolean {
+    return this.isWanted || this.held.size > 0 || this.ready.length > 0;
+  }
+
   /** The journal had no room for a message that is held. The copy may have it all the same: when it says so, it hears that it is to forget it. */
   withdraw(entry: MailboxEntry): void {
     const intake = this.held.get(entry) ?? null;
     this.held.delete(entry);
     entry.state = EntryState.gone;
-    if (this.stretch !== null) this.refused.add(entry);
+    const { stretch } = this;
+    if (stretch !== null && (stretch.part === 'over' || entry.offset <= stretch.lastHeld))
+      this.refused.add(entry);
     if (intake !== null) intake.awaits--;
   }
 
   /** A message has left the mailbox: the copy hears of it at the end of the turn, also where it was sent it by an earlier stretch and nobody knows that. */
-  left({ offset, copied }: MailboxEntry): void {
-    if (this.isWhole && !copied) return;
+  left({ offset, copiedTo }: MailboxEntry): void {
+    if (this.isWhole && copiedTo !== this.copyId) return;
+    this.#withGone.add(this);
     const { gone } = this;
     const last = gone.length - 2;
     if (last >= 0 && gone[last] + gone[last + 1] === offset) gone[last + 1]++;
@@ -102,17 +137,12 @@ export class Replica {
    * repeat would count as stored. So is what was refused: only by its message does the copy find the id that it is to forget.
    */
   keeps(): number[] {
-    const offsets = [...this.home.entries(null), ...this.refused].map(({ offset }) => offset);
-    offsets.sort((a, b) => a - b);
-    if (offsets.length === 0) return [];
-    const runs = [offsets[0], 0];
-    let end = offsets[0];
-    for (const offset of offsets) {
-      if (offset !== end && runs.length < 2 * MAX_RUNS) runs.push(offset - end, 0);
-      else runs[runs.length - 1] += offset - end;
-      runs[runs.length - 1]++;
-      end = offset + 1;
-    }
-    return runs;
+    const held: OffsetRange[] = [];
+    for (const { offset } of this.held.keys()) addRange(held, offset, offset + 1);
+    const refused = Array.from(this.refused, ({ offset }): OffsetRange => [offset, offset + 1]);
+    const all = [...this.home.mailbox.ranges(MAX_RUNS), ...held, ...refused].sort((a, b) => a[0] - b[0]);
+    const ranges: OffsetRange[] = [];
+    for (const [from, to] of all) addRange(ranges, ranges.length < MAX_RUNS ? from : 0, to);
+    return ranges.flatMap(([from, to], i) => [from - (i === 0 ? 0 : ranges[i - 1][1]), to - from]);
   }
 }

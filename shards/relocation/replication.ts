@@ -2,6 +2,7 @@
  * The homes of this slot whose messages are to be on another node as well. A message is handed out, and its publisher has its ack, when the copy has it;
  * what has left the mailbox leaves the copy. While there is no copy, one is looked for, and publishes wait a moment, then are refused.
  */
+import type { Steps } from '../../lib/chores.js';
 import type { ErrorCode } from '../../lib/errors.js';
 import { RecordKind } from '../../lib/links.js';
 import { EntryState, type MailboxEntry } from '../../lib/queues/mailbox-entry.js';
@@ -21,8 +22,10 @@ import { encodeTalk } from '../talk.js';
 import type { Passage } from './passage.js';
 import { Replica, SILENCE, Stretch } from './replica.js';
 
-/** Messages on their way to a copy that is not whole yet. */
+/** Messages on their way to copies that are not whole yet. They share this window. */
 const WINDOW = 1024;
+/** Copies that are asked for or filled at a time. Mailboxes that somebody waits for do not queue. */
+const AT_A_TIME = 64;
 /** Publishes wait so long (ms) for a copy to be found; and so many of them. */
 const PATIENCE = 3000;
 const MAX_HELD = 65_536;
@@ -56,6 +59,14 @@ export class Replication {
   readonly #questions: Map<number, Replica>;
   /** Copies that are not needed any more, by name: the node that had one may not have heard of it. */
   readonly #ended: Map<string, HomeRecord>;
+  /** The periodic check looks only at these: they wait for an answer, or somebody waits for them. */
+  readonly #watched: Set<Replica>;
+  /** These need a copy, and wait for their turn to ask. */
+  readonly #queued: Set<Replica>;
+  readonly #filling: Set<Replica>;
+  /** These have to tell their copies of messages that have left. */
+  readonly #withGone: Set<Replica>;
+  #lastCopyId: number;
   #lastRef: number;
   #checkedAt: number;
   /** Under which other nodes know this shard. */
@@ -70,6 +81,15 @@ export class Replication {
     this.#replicas = new Map();
     this.#questions = new Map();
     this.#ended = new Map();
+    this.#watched = new Set();
+    this.#queued = new Set();
+    this.#filling = new Set();
+    this.#withGone = new Set();
+    this.#lastCopyId = 0;
+    table.onRemoved = ({ name }) => {
+      const replica = this.#replicas.get(name);
+      if (replica !== undefined) this.#watched.add(replica);
+    };
     this.#lastRef = 0;
     this.#checkedAt = exchange.clock;
     this.#self = null;
@@ -87,10 +107,10 @@ export class Replication {
       this.#port.raise(home);
     }
     home.mailbox.watch();
-    const replica = new Replica(home, this.#exchange.clock, wasThere);
+    const replica = new Replica(home, this.#exchange.clock, wasThere, this.#withGone);
     home.replica = replica;
     this.#replicas.set(name, replica);
-    this.#ask(replica);
+    this.#askOrQueue(replica);
   }
 
   /** Another home counts: nobody waits for copies of what this one has. */
@@ -103,6 +123,8 @@ export class Replication {
     for (const entry of held) if (entry.state !== EntryState.gone) this.#port.hasCopy(home, entry);
     const name = this.#nameOf(home);
     if (this.#replicas.get(name) === replica) this.#replicas.delete(name);
+    this.#queued.delete(replica);
+    this.#filling.delete(replica);
   }
 
   /** The home is closed: its copy is not needed any more. */
@@ -128,8 +150,16 @@ export class Replication {
   }
 
   /** Whether messages may come in. */
-  takes({ isWhole, brokenSince, held }: Replica): boolean {
-    return isWhole || (this.#exchange.clock - brokenSince < PATIENCE && held.size < MAX_HELD);
+  takes(replica: Replica): boolean {
+    if (replica.isWhole) return true;
+    replica.isWanted = true;
+    if (this.#queued.has(replica)) this.#ask(replica);
+    this.#watched.add(replica);
+    return this.#isPatient(replica);
+  }
+
+  #isPatient({ brokenSince, held }: Replica): boolean {
+    return this.#exchange.clock - brokenSince < PATIENCE && held.size < MAX_HELD;
   }
 
   /** A message is in the journal. `intake`: who waits for the copy; null: nobody. */
@@ -137,14 +167,17 @@ export class Replication {
     if (intake === null) this.#port.hasCopy(replica.home, entry);
     else {
       intake.awaits++;
-      if (replica.held.size === 0) replica.heardAt = this.#exchange.clock;
+      if (replica.held.size === 0) {
+        replica.heardAt = this.#exchange.clock;
+        this.#watched.add(replica);
+      }
       replica.held.set(entry, intake);
     }
     const { stretch } = replica;
     if (stretch === null) return;
     // It is handed out when it has its copy, and must not overtake.
-    if (stretch.sent < stretch.lacks.length) stretch.lacks.push(entry);
-    else this.#send(replica, stretch, entry, false);
+    if (stretch.part === 'over' || (stretch.part === 'held' && intake === null))
+      this.#send(replica, stretch, entry, false);
   }
 
   /** A repeat has come of a message that may have no copy yet. */
@@ -164,7 +197,7 @@ export class Replication {
       this.#tell(0, { record: ended, keeps: null, avoid: null });
     if (replica === undefined || replica.asking !== 0 || replica.place?.notice.node !== node) return;
     this.#broken(replica);
-    this.#ask(replica);
+    this.#askOrQueue(replica);
   }
 
   /** The gateway is gone, and questions with it. */
@@ -198,9 +231,8 @@ export class Replication {
     replica.place = place;
     // It ends with the home, which must not count again because it has a copy.
     if (home.isOutranked) return;
-    const all = [...home.mailbox.entries()];
     if (!isSame) {
-      for (const entry of all) entry.copied = false;
+      replica.copyId = ++this.#lastCopyId;
       if (before !== null) {
         // The old copy may become a mailbox where nobody hears of this one, and have from their publishers what these were refused here.
         for (const entry of replica.held.keys()) entry.repeated = true;
@@ -214,7 +246,9 @@ export class Replication {
     // It may have them, and what it said of that be lost.
     for (const entry of replica.refused) this.#refuse(place, entry);
     replica.refused.clear();
-    replica.stretch = new Stretch([...all.filter(({ copied }) => !copied), ...replica.held.keys()]);
+    replica.stretch = new Stretch(replica);
+    this.#filling.add(replica);
+    this.#withGone.add(replica);
     this.#fill(replica, replica.stretch);
   }
 
@@ -222,51 +256,83 @@ export class Replication {
   #keep(replica: Replica): void {
     const { home } = replica;
     home.isHandedOver = false;
-    for (const entry of home.mailbox.entries()) entry.repeated = true;
+    home.mailbox.markAllRepeated();
     this.#broken(replica);
   }
 
   /** Another node is given up: what has its copies there needs others, also while nobody publishes. */
   nodeGone(node: string): void {
-    for (const replica of this.#replicas.values())
+    this.#exchange.chores.start('copies on a lost node', this.#breakAll(node));
+  }
+
+  *#breakAll(node: string): Steps {
+    for (const replica of this.#replicas.values()) {
       if (replica.place?.notice.node === node) this.#broken(replica);
+      yield;
+    }
   }
 
   /** Now and then. */
   check(): void {
-    const { clock } = this.#exchange;
+    const { clock, chores } = this.#exchange;
     // Answers may lie unread where this process was held up.
     const heldUp = clock - this.#checkedAt > SILENCE / 2;
     this.#checkedAt = clock;
-    for (const replica of this.#replicas.values()) {
-      const { place, isWhole, held, heardAt, askedAt } = replica;
-      if (isWhole && held.size === 0) replica.silence = SILENCE;
-      const silence = heldUp ? Number.POSITIVE_INFINITY : replica.silence;
-      // Its node has said that it is no more.
-      if (isWhole && this.#table.find(place!.notice.handle) === undefined) this.#broken(replica);
-      if (replica.stretch !== null && held.size !== 0 && clock - heardAt > silence) this.#avoid(replica);
-      this.#answerRepeats(replica);
-      if (replica.isWhole) continue;
-      if (replica.asking !== 0 && clock - askedAt > silence) {
-        this.#questions.delete(replica.asking);
-        replica.asking = 0;
-        this.#avoid(replica);
-      }
-      if (replica.stretch === null && replica.asking === 0 && clock - replica.askedAt > RETRY)
-        this.#ask(replica);
-      if (!this.takes(replica)) this.#giveUp(replica);
+    chores.background('the check of copies', this.#checkAll(clock, heldUp));
+  }
+
+  *#checkAll(clock: number, heldUp: boolean): Steps {
+    let left = this.#watched.size;
+    for (const replica of this.#watched) {
+      if (left-- === 0) break;
+      const isCurrent = this.#replicas.get(this.#nameOf(replica.home)) === replica;
+      if (isCurrent) this.#look(replica, clock, heldUp);
+      const isIdle = replica.isWhole ? replica.held.size === 0 : this.#queued.has(replica);
+      if (isIdle || !isCurrent) this.#watched.delete(replica);
+      yield;
     }
+    for (let i = 0; i < AT_A_TIME && this.#queued.size > 0; i++) {
+      this.#askQueued();
+      yield;
+    }
+  }
+
+  #look(replica: Replica, clock: number, heldUp: boolean): void {
+    const { place, isWhole, held, heardAt, askedAt } = replica;
+    if (isWhole && held.size === 0) replica.silence = SILENCE;
+    const silence = heldUp ? Number.POSITIVE_INFINITY : replica.silence;
+    // Its node has said that it is no more.
+    if (isWhole && this.#table.find(place!.notice.handle) === undefined) this.#broken(replica);
+    if (replica.stretch !== null && held.size !== 0 && clock - heardAt > silence) this.#avoid(replica);
+    this.#answerRepeats(replica);
+    if (replica.isWhole) return;
+    if (replica.asking !== 0 && clock - askedAt > silence) {
+      this.#questions.delete(replica.asking);
+      replica.asking = 0;
+      this.#avoid(replica);
+    }
+    if (replica.stretch === null && replica.asking === 0 && clock - askedAt > RETRY) {
+      if (replica.isAwaited) this.#ask(replica);
+      else this.#queued.add(replica);
+    }
+    if (!this.#isPatient(replica)) this.#giveUp(replica);
   }
 
   /** The end of a turn: what has left is told. What finds the link full waits for the next. */
   flush(): void {
-    for (const replica of this.#replicas.values()) {
-      const { gone, place, isWhole, asking } = replica;
-      // Who has the copy next is yet to say so.
-      if (gone.length === 0 || place === null || (!isWhole && asking !== 0)) continue;
+    for (const replica of this.#withGone) {
+      const { gone, place, isWhole, asking, home } = replica;
+      // The answer to the next question brings it back here.
+      if (place === null || (!isWhole && asking !== 0) || home.isOutranked || home.replica !== replica) {
+        this.#withGone.delete(replica);
+        continue;
+      }
       let told = 0;
       while (told < gone.length && this.#tellGone(place, gone, told)) told += 2 * MAX_GONE;
       gone.splice(0, told);
+      // All copies are behind the same link.
+      if (gone.length > 0) return;
+      this.#withGone.delete(replica);
     }
   }
 
@@ -295,9 +361,27 @@ export class Replication {
     return this.#self?.number ?? 0;
   }
 
+  get #mayAsk(): boolean {
+    return this.#exchange.gateway?.up === true && this.#questions.size + this.#filling.size < AT_A_TIME;
+  }
+
+  #askOrQueue(replica: Replica): void {
+    if (replica.isAwaited || (this.#mayAsk && this.#queued.size === 0)) this.#ask(replica);
+    else this.#queued.add(replica);
+  }
+
+  /** Each copy that becomes whole lets one more ask. A refusal does not, so few questions are asked while no node takes copies. */
+  #askQueued(): void {
+    const [first] = this.#queued;
+    if (first !== undefined && this.#mayAsk) this.#ask(first);
+  }
+
   #ask(replica: Replica): void {
     const { gateway, clock } = this.#exchange;
     replica.askedAt = clock;
+    replica.isWanted = false;
+    this.#queued.delete(replica);
+    this.#watched.add(replica);
     if (!gateway?.up) return;
     this.#lastRef = (this.#lastRef + 1) & 0x7fff_ffff;
     const ref = FIRST_COPY_REF + this.#lastRef;
@@ -367,19 +451,30 @@ export class Replication {
 
   /** Sends what it lacks, oldest first. */
   #fill(replica: Replica, stretch: Stretch): void {
-    const { lacks } = stretch;
-    while (replica.stretch === stretch && stretch.underway < WINDOW && stretch.sent < lacks.length) {
-      const entry = lacks[stretch.sent++];
-      if (entry.state !== EntryState.gone) this.#send(replica, stretch, entry, true);
-      else if (replica.refused.delete(entry)) this.#refuse(replica.place!, entry);
+    if (!stretch.isSending)
+      this.#exchange.chores.start('filling a copy', this.#sendLacking(replica, stretch));
+  }
+
+  *#sendLacking(replica: Replica, stretch: Stretch): Steps {
+    const isCurrent = (): boolean => replica.stretch === stretch && this.#filling.has(replica);
+    stretch.isSending = true;
+    while (isCurrent() && stretch.underway < WINDOW / this.#filling.size) {
+      const next = stretch.entries.next();
+      if (next.done) break;
+      if (next.value.copiedTo !== replica.copyId) this.#send(replica, stretch, next.value, true);
+      // The copy is not silent while it has nothing to answer.
+      else if (stretch.underway === 0) replica.heardAt = this.#exchange.clock;
+      yield;
     }
-    // What has been sent is not to be kept alive by this.
-    if (stretch.sent === lacks.length) lacks.length = stretch.sent = 0;
-    if (replica.stretch !== stretch || replica.isWhole || stretch.underway !== 0) return;
+    stretch.isSending = false;
+    if (!isCurrent() || stretch.underway !== 0) return;
+    this.#filling.delete(replica);
     replica.isWhole = true;
+    replica.isWanted = false;
     if (replica.isNew) this.#port.raise(replica.home);
     replica.isNew = false;
     for (const ready of replica.ready.splice(0)) ready();
+    this.#askQueued();
   }
 
   /** `lacked`: it is one of those that the copy is filled with. */
@@ -399,7 +494,7 @@ export class Replication {
 
   #copied(replica: Replica, entry: MailboxEntry): void {
     const { home, held } = replica;
-    entry.copied = true;
+    entry.copiedTo = replica.copyId;
     replica.heardAt = this.#exchange.clock;
     const intake = held.get(entry);
     held.delete(entry);
@@ -428,6 +523,8 @@ export class Replication {
 
   #broken(replica: Replica): void {
     replica.stretch = null;
+    this.#filling.delete(replica);
+    this.#watched.add(replica);
     if (!replica.isWhole) return;
     replica.isWhole = false;
     replica.brokenSince = this.#exchange.clock;

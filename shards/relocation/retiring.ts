@@ -3,9 +3,11 @@
  * out nothing, so that nobody gets again what he is at work on, and what comes is refused for the moment in which it changes its home.
  */
 
+import type { Steps } from '../../lib/chores.js';
 import type { Exchange } from '../exchange.js';
-import type { Home } from '../mailboxes/home.js';
+import type { Home, HomeOffice } from '../mailboxes/home.js';
 import type { Homes } from '../mailboxes/homes.js';
+import type { MailboxTable } from '../mailboxes/mailbox-table.js';
 import { encodeTalk } from '../talk.js';
 import type { Copies } from './copies.js';
 import type { Replication } from './replication.js';
@@ -17,20 +19,40 @@ const MOST = 64;
 
 export class Retiring {
   readonly #exchange: Exchange;
+  readonly #table: MailboxTable;
+  readonly #office: Pick<HomeOffice, 'touch'>;
   readonly #homes: Homes;
   readonly #copies: Copies;
   readonly #replication: Replication;
   #isOn: boolean;
   /** Since when they hand out nothing (monotonic ms). */
-  readonly #resting: Map<Home, number>;
+  readonly #resting: WeakMap<Home, number>;
 
-  constructor(exchange: Exchange, homes: Homes, copies: Copies, replication: Replication) {
+  constructor(
+    exchange: Exchange,
+    table: MailboxTable,
+    homes: Homes,
+    copies: Copies,
+    replication: Replication,
+    office: Pick<HomeOffice, 'touch'>,
+  ) {
     this.#exchange = exchange;
+    this.#table = table;
+    this.#office = office;
     this.#homes = homes;
     this.#copies = copies;
     this.#replication = replication;
     this.#isOn = false;
-    this.#resting = new Map();
+    this.#resting = new WeakMap();
+  }
+
+  /** Mailboxes and copies on all shards of this node. It is at least 1 while a shard has not told of its own. */
+  get left(): number {
+    const { slot, shards } = this.#exchange.settings;
+    let left = this.#homes.size + this.#copies.size;
+    for (let other = 0; other < shards; other++)
+      if (other !== slot) left += this.#table.countIn(other) || Number(!this.#table.hasHeard(other));
+    return left;
   }
 
   /** Somebody asks this shard: so it tells all workers of the node. */
@@ -49,11 +71,18 @@ export class Retiring {
 
   /** Now and then. */
   check(): void {
-    if (!this.#isOn) return;
+    if (this.#isOn) this.#exchange.chores.background('retiring', this.#handOverSome());
+  }
+
+  *#handOverSome(): Steps {
     let left = MOST;
     for (const home of this.#homes.all()) {
       if (home.isOutranked) this.#resting.delete(home);
-      else if (left-- > 0) this.#step(home);
+      else if (!home.isRestoring && !home.isShut) {
+        this.#step(home);
+        if (--left === 0) return;
+      }
+      yield;
     }
   }
 
@@ -63,6 +92,7 @@ export class Retiring {
     if (replica === null || home.isHandedOver) return;
     if (!replica.isWhole) {
       // The node that was to have it may be gone for good.
+      if (home.isResting) this.#office.touch(home);
       home.isResting = false;
       this.#resting.delete(home);
       return;

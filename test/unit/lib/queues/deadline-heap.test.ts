@@ -45,10 +45,9 @@ describe('DeadlineHeap', () => {
     );
   });
 
-  it('keeps nothing that is never due, and moves all times together', () => {
+  it('keeps nothing that is never due', () => {
     const { heap, items } = heapOf([5, 1, Number.POSITIVE_INFINITY, 3]);
     assert.equal(heap.size, 3);
-    heap.moveTimes(10);
-    assert.deepEqual(popAll(heap, 13), [items[1], items[3]]);
+    assert.deepEqual(popAll(heap, 3), [items[1], items[3]]);
   });
 });

@@ -36,6 +36,7 @@ export class Rig {
   readonly lost: [number, number][] = [];
   dues = 0;
   readonly owner = {
+    clockShift: 0,
     room: Number.POSITIVE_INFINITY,
     onDead: (entry: MailboxEntry, cause: Cause) => this.died.push([entry.offset, cause]),
     onDoneLate: (entry: MailboxEntry) => this.doneLate.push(entry.offset),

@@ -304,14 +304,14 @@ describe('Mailbox', () => {
     rig.wall += 20_000;
     // Nor does it go through all of them to find one that may be handed out.
     assert.equal(rig.take(rig.consumer()), null);
-    assert.deepEqual([rig.expired.length, mailbox.messages], [2500, 500]);
-    assert.equal(mailbox.expire(rig.wall, 1000), 500);
+    assert.deepEqual([rig.expired.length, mailbox.messages], [1564, 1436]);
+    assert.equal(mailbox.expire(rig.wall, 2000), 1436);
     assert.equal(mailbox.messages, 0);
   });
 
   it('looks behind so many of a key that is out in one go, and goes on in the next', () => {
     const rig = new Rig({ maxMessages: 10_000, maxBytes: 10_000_000 });
-    for (let i = 0; i < 3000; i++) rig.put(2, undefined, 'k');
+    for (let i = 0; i < 150; i++) rig.put(2, undefined, 'k');
     const free = rig.put(2).offset;
     const consumer = rig.consumer();
     assert.equal(rig.take(consumer), 1);
@@ -322,6 +322,19 @@ describe('Mailbox', () => {
     assert.equal(rig.take(consumer), free);
     assert.equal(rig.take(consumer), null);
     assert.equal(rig.dues, 2);
+  });
+
+  it('keeps the age and the deadline of each message when the clock is set, also of packed ones', () => {
+    for (const by of [1e9, -500_000]) {
+      const rig = new Rig({ maxMessages: 10_000, maxBytes: 10_000_000 });
+      for (let i = 1; i <= 3000; i++) rig.put(2, i === 2500 ? 5000 : undefined);
+      rig.mailbox.pack();
+      rig.wall += by;
+      rig.owner.clockShift = by;
+      assert.deepEqual([rig.mailbox.oldest, rig.mailbox.expiresAt], [rig.wall, rig.wall + 5000]);
+      const expired = [4999, 5000, 9999, 10_000].map((ms) => rig.mailbox.expire(rig.wall + ms, 10_000));
+      assert.deepEqual(expired, [0, 1, 0, 2999]);
+    }
   });
 
   it('holds back what is delayed, and counts its age from then on', () => {

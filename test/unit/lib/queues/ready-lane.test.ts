@@ -4,6 +4,7 @@ import { setFlagsFromString } from 'node:v8';
 import { runInNewContext } from 'node:vm';
 import fc from 'fast-check';
 import { MailboxEntry } from '../../../../lib/queues/mailbox-entry.js';
+import { OffsetIndex } from '../../../../lib/queues/offset-index.js';
 import { PackedEntries } from '../../../../lib/queues/packed-entries.js';
 import { ReadyLane } from '../../../../lib/queues/ready-lane.js';
 import { blankEntry } from '../../../../lib/queues/spare-entries.js';
@@ -60,7 +61,7 @@ describe('A lane of messages that are ready', () => {
     const step = fc.record({ what: fc.nat(8), count: fc.integer({ min: 1, max: 12 }) });
     fc.assert(
       fc.property(fc.array(step, { maxLength: 120 }), (steps) => {
-        const lane = new ReadyLane(4);
+        const lane = new ReadyLane(new OffsetIndex(), 4);
         // What is packed leaves its object to others.
         const expected: MailboxEntry[] = [];
         const taken: MailboxEntry[] = [];
@@ -102,15 +103,7 @@ describe('A lane of messages that are ready', () => {
               expected.splice(at < 0 ? expected.length : at, 0, saidOf(entry));
             }
           }
-          const offsets = expected.map(({ offset }) => offset);
-          assert.deepEqual(
-            [...lane.entries(null)].map(({ offset }) => offset),
-            offsets,
-          );
-          assert.deepEqual(
-            [...lane.entries(2)].map(({ offset }) => offset),
-            offsets.filter((offset) => offset >> 2 === 2),
-          );
+          assert.equal(lane.head?.offset, expected[0]?.offset);
         }
         while (expected.length > 0) take(lane.head!, 0);
         assert.equal(lane.head, null);
@@ -119,7 +112,7 @@ describe('A lane of messages that are ready', () => {
   });
 
   it('packs what stands behind a message that has a time to live, too', () => {
-    const lane = new ReadyLane(4);
+    const lane = new ReadyLane(new OffsetIndex(), 4);
     const entries = Array.from({ length: 40 }, (_, i) => entryAt(i + 1, i === 5 ? 1000 : undefined));
     for (const entry of entries) lane.append(entry);
     lane.pack();
@@ -129,11 +122,12 @@ describe('A lane of messages that are ready', () => {
       objects.map(({ offset }) => offset),
       [1, 2, 3, 4, 6],
     );
-    assert.ok([...lane.entries(null)].includes(entries[5]));
+    for (let i = 0; i < 5; i++) lane.remove(lane.head!);
+    assert.equal(lane.head, entries[5]);
   });
 
   it('keeps no room for messages that have left from behind one that stays', async () => {
-    const lane = new ReadyLane();
+    const lane = new ReadyLane(new OffsetIndex());
     const bytes = new Uint8Array(8);
     const add = (offset: number, deadline: number): MailboxEntry => {
       const entry = new MailboxEntry().fill(offset, 3, 'a', 't', '', bytes, 0, 8, 0, deadline, 0, 0);
@@ -168,25 +162,24 @@ describe('A lane of messages that are ready', () => {
     assert.equal(packed.shift()?.offset, 0);
     assert.equal(packed.shift(), null);
   });
-
-  it('remembers where what is packed was moved to', () => {
-    const lane = new ReadyLane(4);
-    for (let offset = 1; offset <= 40; offset++) lane.append(entryAt(offset));
-    assert.ok(lane.pack());
-    const bytes = new Uint8Array(100);
-    for (const entry of lane.entries(5)) {
-      entry.bytes = bytes;
-      entry.segment = 99;
-    }
-    assert.deepEqual([...lane.entries(5)], []);
-    assert.deepEqual(
-      [...lane.entries(99)].map((entry) => [entry.offset, entry.bytes === bytes]),
-      [20, 21, 22, 23].map((offset) => [offset, true]),
-    );
-  });
 });
 
 describe('Mailbox, with a long backlog', () => {
+  it('remembers the new place of a packed message', () => {
+    const rig = new Rig({ maxMessages: 100_000, maxBytes: 10_000_000 });
+    const { mailbox } = rig;
+    for (let i = 0; i < 3000; i++) rig.put();
+    mailbox.pack();
+    const bytes = new Uint8Array(100);
+    for (const entry of mailbox.entries())
+      if (entry.offset % 1000 === 0) mailbox.save(Object.assign(entry, { bytes, segment: 99 }));
+    const moved = [...mailbox.entriesIn(99)].filter((entry) => entry !== null);
+    assert.deepEqual(
+      moved.map((entry) => entry.bytes === bytes && entry.offset),
+      [1000, 2000, 3000],
+    );
+  });
+
   it('hands out all of it in order, times out what was packed, and ages it', () => {
     const rig = new Rig({ maxMessages: 100_000, maxBytes: 10_000_000 });
     const consumer = rig.consumer(20_000);

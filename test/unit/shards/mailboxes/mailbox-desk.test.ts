@@ -64,7 +64,7 @@ describe('the desk of mailboxes of two shards', () => {
     wires.cut();
     await restart();
     const left = shards.map(({ mailboxes: { letters }, table, exchange }) => {
-      const homes = [...table.notices()].map(({ name }) => table.named(name)!.home?.mailbox.messages ?? 0);
+      const homes = [...table.inSlot(exchange.settings.slot)].map(({ home }) => home?.mailbox.messages ?? 0);
       return exchange && letters.size + homes.reduce((sum, one) => sum + one, 0);
     });
     assert.deepEqual(left, [1, 0]);

@@ -22,6 +22,7 @@ import {
   slotOfHandle,
 } from '../../../../shards/mailboxes/mailbox-ref.js';
 import { Recovery } from '../../../../shards/mailboxes/recovery.js';
+import { noticesOf } from '../notices.js';
 import { publishAssured, spec, twoShards } from '../two-shards.js';
 import { HELLO, makeShard, publish, Wires } from '../wires.js';
 
@@ -229,7 +230,7 @@ describe('mailboxes of two shards', () => {
     renameSync(copy, journalDir(pair.dataDir, 1));
     const killed = makeShard(new Wires(), 0, 1, { shards: 1 });
     assert.equal(killed.recover(settings, orphansOf(pair.dataDir, 0, 1)), 4);
-    const names = killed.mailboxes.notices().map(({ name }) => name);
+    const names = noticesOf(killed).map(({ name }) => name);
     assert.deepEqual([...new Set(names)], names);
     const { home } = killed.table.named(`group:${group}:work.*`)!;
     const offsets = [...home!.mailbox.entries()].map(({ offset, repeated }) => [offset, repeated]);
@@ -354,7 +355,7 @@ describe('mailboxes of two shards', () => {
     await until(() => consumer.taker.got.length === 2);
     assert.deepEqual(consumer.taker.texts.sort(), ['0', '1']);
     for (const { mailboxes } of shards) mailboxes.check();
-    assert.equal(shards.flatMap(({ mailboxes }) => mailboxes.notices()).length, 1);
+    assert.equal(shards.flatMap((shard) => noticesOf(shard)).length, 1);
   });
 
   it('grow no older when the clock is set forward by years, nor do dead letters, also when their shard begins anew', async () => {
@@ -402,12 +403,9 @@ describe('mailboxes of two shards', () => {
     const stored = Date.now();
     await until(() => Date.now() > stored + 1);
     shards[0].mailboxes.check();
-    assert.equal(home!.mailbox.messages, 1501);
-    // Another one comes in that turn.
+    assert.ok(home!.mailbox.messages > 2400);
     publish(shards[0], publisher.session, 'work.x', 2);
-    assert.equal(home!.mailbox.messages, 502);
-    shards[0].exchange.endTurn();
-    assert.equal(home!.mailbox.messages, 2);
+    await until(() => home!.mailbox.messages === 2);
     await consume(0, consumer.session, group, 'work.*');
     run();
     assert.deepEqual(consumer.taker.texts, ['last', '\0']);
@@ -435,7 +433,7 @@ describe('mailboxes of two shards', () => {
     });
     assert.equal(shards[0].mailboxes.letters.size, stored.length);
     await restart();
-    assert.deepEqual(shards[0].mailboxes.notices(), []);
+    assert.deepEqual(noticesOf(shards[0]), []);
   });
 
   it('get numbers that were used before when the last has been, but none that is in use', async () => {
@@ -504,7 +502,7 @@ describe('mailboxes of two shards', () => {
     assert.deepEqual(consumer.taker.texts, ['a', 'b']);
     for (const shard of shards) shard.mailboxes.check();
     await restart();
-    const names = shards.flatMap((shard) => shard.mailboxes.notices().map(({ name }) => name));
+    const names = shards.flatMap((shard) => noticesOf(shard).map(({ name }) => name));
     assert.equal(
       names.includes('group:another:work.*'),
       false,
@@ -522,8 +520,8 @@ describe('mailboxes of two shards', () => {
         refused++;
         throw Object.assign(new Error('no space left on device'), { code: 'ENOSPC' });
       }
-      // No turn brings as much as is written again of a segment.
-      torn = full && length > 20_000;
+      // Only compaction writes these messages while the disk is full.
+      torn = full && length > 5000 && Buffer.from(b.subarray(at, at + length)).includes('work.x');
       return writeSync(fd, b, at, torn ? length >> 1 : length);
     }) as typeof writeSync;
     await restart({ write, segmentBytes: 50_000, maxBytes: 10_000_000 });
@@ -572,6 +570,8 @@ describe('mailboxes of two shards', () => {
       turn(1000 + i);
       assert.equal(found(), ids.length);
     }
+    await until(() => shards[0].exchange.chores.isIdle);
+    assert.equal(found(), ids.length);
     assert.ok(files() <= most + 1, `${files()} files after ${most}`);
     assert.deepEqual(texts(), ids);
     await restart();

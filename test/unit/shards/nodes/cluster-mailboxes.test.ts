@@ -9,6 +9,7 @@ import { Gateway } from '../../../../shards/nodes/gateway.js';
 import type { LinkedNode } from '../../../../shards/nodes/linked-node.js';
 import type { Session } from '../../../../shards/session.js';
 import type { Node } from '../cluster.js';
+import { noticesOf } from '../notices.js';
 import { publishAssured, spec } from '../two-shards.js';
 import { publish } from '../wires.js';
 import {
@@ -176,8 +177,8 @@ describe('mailboxes of a cluster', () => {
   it('have no consumers whose node was lost while they were asking', async () => {
     const [, b] = await begin('a', 'b');
     const homes = () =>
-      b.shards.flatMap(({ table }) =>
-        [...table.notices()].flatMap(({ handle }) => table.find(handle)?.home ?? []),
+      b.shards.flatMap((shard) =>
+        noticesOf(shard).flatMap(({ handle }) => shard.table.find(handle)?.home ?? []),
       );
     for (let n = 0; homes().length === 0; n++) {
       const { node, session } = open(cluster.named('a'), 0, `asks${n}`);

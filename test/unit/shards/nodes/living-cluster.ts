@@ -2,12 +2,14 @@
  * A cluster whose nodes, shards, gateways and links come and go. What a mesh says of that it says when a real one does: a node is suspect after 3.5 s
  * without a word, and given up after 8; until then its links keep what was sent.
  */
+
 import { rmSync } from 'node:fs';
 import { mock } from 'node:test';
 import type { BrokerConfig } from '../../../../lib/config/index.js';
 import type { NodeState } from '../../../../lib/mesh.js';
 import { Gateway } from '../../../../shards/nodes/gateway.js';
 import { Cluster, type Node } from '../cluster.js';
+import { noticesOf } from '../notices.js';
 import { CLOCK_OFFSET, type OwnTime } from './own-time.js';
 
 /** Milliseconds, as in ops/ and discovery/. */
@@ -70,8 +72,8 @@ export class LivingCluster {
   /** Each message is on two nodes. */
   get isCopied(): boolean {
     return [...this.nodes.values()].every(({ node }) =>
-      node.shards.every(({ table }) =>
-        [...table.notices()].every(({ handle }) => table.find(handle)?.home?.replica?.isWhole ?? true),
+      node.shards.every((shard) =>
+        noticesOf(shard).every(({ handle }) => shard.table.find(handle)?.home?.replica?.isWhole ?? true),
       ),
     );
   }

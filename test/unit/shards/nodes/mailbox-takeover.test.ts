@@ -4,6 +4,7 @@ import { mock } from 'node:test';
 import { nackPayload } from '../../../../lib/wire/delivery.js';
 import type { Intake } from '../../../../shards/mailboxes/intake.js';
 import type { Node } from '../cluster.js';
+import { noticesOf } from '../notices.js';
 import { spec } from '../two-shards.js';
 import { publish } from '../wires.js';
 import {
@@ -108,10 +109,7 @@ describe('mailboxes whose copy takes over', () => {
     cluster.link('a', 'b');
     cluster.link('b', 'c');
     await cluster.run();
-    assert.equal(
-      b.shards.flatMap(({ mailboxes }) => mailboxes.notices().filter((one) => one.name === name)).length,
-      0,
-    );
+    assert.equal(b.shards.flatMap((shard) => noticesOf(shard).filter((one) => one.name === name)).length, 0);
     assert.equal(total(), 4);
     for (const { offset } of consumer.sink.got.splice(0)) await ack(consumer, tag, offset);
     assert.equal(total(), 0);
@@ -306,6 +304,6 @@ describe('mailboxes whose copy takes over', () => {
       for (const { offset } of consumer.sink.got.splice(0)) void ack(consumer, tag, offset);
       return held(b) === 0;
     });
-    assert.equal(b.shards[0].mailboxes.notices().filter((one) => one.name === name).length, 1);
+    assert.equal(noticesOf(b.shards[0]).filter((one) => one.name === name).length, 1);
   });
 });

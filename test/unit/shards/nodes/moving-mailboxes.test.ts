@@ -3,6 +3,7 @@ import { mock } from 'node:test';
 import { ACK_SIZE, writeAck } from '../../../../lib/wire/delivery.js';
 import { mailboxName, numberOfHandle } from '../../../../shards/mailboxes/mailbox-ref.js';
 import { heaviest } from '../../../../shards/nodes/home-nodes.js';
+import { noticesOf } from '../notices.js';
 import { publish } from '../wires.js';
 import {
   ack,
@@ -35,8 +36,7 @@ describe('mailboxes that move to another node', () => {
     assert.deepEqual([held(a), held(b)], [1500, 1500]);
     cluster.link('a', 'b');
     await cluster.run();
-    const homes = () =>
-      cluster.nodes.flatMap(({ shards }) => shards.flatMap(({ mailboxes }) => mailboxes.notices()));
+    const homes = () => cluster.nodes.flatMap(({ shards }) => shards.flatMap((shard) => noticesOf(shard)));
     assert.equal(homes().length, 1);
     assert.deepEqual([held(a), held(b)].sort(), [0, 3000]);
     const got: string[] = [];
@@ -116,8 +116,8 @@ describe('mailboxes that move to another node', () => {
     assert.ok(b.shards[0].retire() > 0);
     // It is at work on ten of them, and acks them meanwhile.
     await until(() =>
-      b.shards.some(({ mailboxes, table }) =>
-        mailboxes.notices().some(({ handle }) => table.find(handle)?.home?.isResting),
+      b.shards.some((shard) =>
+        noticesOf(shard).some(({ handle }) => shard.table.find(handle)?.home?.isResting),
       ),
     );
     assert.equal(consumer.sink.got.length, 10);

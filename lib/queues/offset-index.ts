@@ -1,0 +1,121 @@
+/**
+ * Values in the order of their offsets. A walk needs to remember one offset only, so it can pause while values come and go. Unlike a Map, the index never
+ * copies all of its values to grow.
+ */
+
+/** Offsets in a page. */
+const PAGE = 128;
+
+interface Page<T> {
+  readonly first: number;
+  readonly values: (T | undefined)[];
+  count: number;
+}
+
+/** The offsets `[from, to)`. */
+export type OffsetRange = [from: number, to: number];
+
+export class OffsetIndex<T> {
+  size: number;
+  /** All offsets that it ever had are below this one. */
+  end: number;
+  /** In order. Only the last one may be empty. */
+  #pages: Page<T>[];
+  /** Where the last search ended. */
+  #hint: number;
+
+  constructor() {
+    this.size = 0;
+    this.end = 0;
+    this.#pages = [];
+    this.#hint = 0;
+  }
+
+  get(offset: number): T | undefined {
+    const page = this.#pages.at(this.#search(offset));
+    return page === undefined || offset < page.first ? undefined : page.values[offset - page.first];
+  }
+
+  set(offset: number, value: T): void {
+    const page = this.#pageFor(offset);
+    if (page.values[offset - page.first] === undefined) {
+      page.count++;
+      this.size++;
+    }
+    page.values[offset - page.first] = value;
+    if (offset >= this.end) this.end = offset + 1;
+  }
+
+  delete(offset: number): void {
+    if (this.get(offset) === undefined) return;
+    const at = this.#search(offset);
+    const page = this.#pages[at];
+    page.values[offset - page.first] = undefined;
+    this.size--;
+    if (--page.count === 0 && at < this.#pages.length - 1) this.#pages.splice(at, 1);
+  }
+
+  /** The lowest offset from `from` on that has a value; Infinity: there is none. */
+  next(from: number): number {
+    for (let at = this.#search(from); at < this.#pages.length; at++) {
+      const { first, values } = this.#pages[at];
+      for (let i = Math.max(0, from - first); i < values.length; i++)
+        if (values[i] !== undefined) return first + i;
+    }
+    return Number.POSITIVE_INFINITY;
+  }
+
+  /** In order. The index may change between two of them. */
+  *keys(from = 0, to = Number.POSITIVE_INFINITY): Generator<number> {
+    for (let offset = this.next(from); offset < to; offset = this.next(offset + 1)) yield offset;
+  }
+
+  /** At most `most` ranges that cover all offsets. If that is too few, the last one includes gaps. */
+  ranges(most: number): OffsetRange[] {
+    const ranges: OffsetRange[] = [];
+    for (const { first, values, count } of this.#pages) {
+      if (count === PAGE) addRange(ranges, first, first + PAGE);
+      else
+        for (let i = 0; i < values.length; i++)
+          if (values[i] !== undefined) addRange(ranges, first + i, first + i + 1);
+      if (ranges.length <= most) continue;
+      ranges.length = most;
+      ranges[most - 1][1] = this.end;
+      break;
+    }
+    return ranges;
+  }
+
+  #pageFor(offset: number): Page<T> {
+    const pages = this.#pages;
+    const at = this.#search(offset);
+    if (at < pages.length && pages[at].first <= offset) return pages[at];
+    const page: Page<T> = { first: offset - (offset % PAGE), values: [], count: 0 };
+    if (this.size === 0) this.#pages = [page];
+    else if (at === pages.length && pages[at - 1].count === 0) pages[at - 1] = page;
+    else pages.splice(at, 0, page);
+    return page;
+  }
+
+  /** The position of the first page that ends behind `offset`. */
+  #search(offset: number): number {
+    const pages = this.#pages;
+    const hint = this.#hint;
+    if (hint < pages.length && pages[hint].first <= offset && offset < pages[hint].first + PAGE) return hint;
+    let low = 0;
+    for (let high = pages.length; low < high; ) {
+      const middle = (low + high) >>> 1;
+      if (pages[middle].first + PAGE <= offset) low = middle + 1;
+      else high = middle;
+    }
+    this.#hint = low;
+    return low;
+  }
+}
+
+/** Appends a range, or extends the last one. `from` is not below the start of the last one. */
+export function addRange(ranges: OffsetRange[], from: number, to: number): void {
+  const last = ranges.at(-1);
+  if (last === undefined || last[1] < from) ranges.push([from, to]);
+  else last[1] = Math.max(last[1], to);
+}

@@ -1,0 +1,148 @@
+import assert from 'node:assert/strict';
+import { writeSync } from 'node:fs';
+import { mock } from 'node:test';
+import { C } from '../../../../lib/telemetry/counters.js';
+import { Home } from '../../../../shards/mailboxes/home.js';
+import { CUT } from '../../../../shards/mailboxes/leaving.js';
+import type { Session } from '../../../../shards/session.js';
+import { spec, twoShards } from '../two-shards.js';
+
+const ROOMY = { maxBytes: 100_000_000 };
+const CONFIG = { lease: 600_000, backlog: 8 * 1024 * 1024 };
+
+describe('shards that store much', () => {
+  const { shards, restart, run, until, answered, open, consume, groupOn, assured, ack, lose, revive } =
+    twoShards();
+  beforeEach(() => restart(ROOMY, CONFIG));
+  afterEach(() => mock.restoreAll());
+
+  const idle = () => until(() => shards.every(({ exchange }) => exchange.chores.isIdle));
+  const total = (cell: number) => shards.reduce((sum, { exchange }) => sum + exchange.counters[cell], 0);
+  const homesOf = (slot: number) => [...shards[slot].table.inSlot(slot)].map(({ home }) => home!);
+  const consumed = (slot: number) => homesOf(slot).filter(({ consumers }) => consumers.size > 0).length;
+
+  async function check(): Promise<void> {
+    for (const { mailboxes } of shards) mailboxes.check();
+    await idle();
+  }
+
+  function joinMany(session: Session): Promise<number[]> {
+    const join = (_: unknown, i: number) =>
+      shards[0].consuming.consume(session, spec(session, 'g', `job.${i}`));
+    return answered(Promise.all(Array.from({ length: 400 }, join)));
+  }
+
+  /** A mailbox on shard 0 without a consumer. */
+  async function backlog(topic: string, count: number, size = 0) {
+    const { session } = open(0, `maker-${topic}`);
+    const { group, mailbox } = await groupOn(0, 0, session, {}, topic);
+    shards[0].consuming.leave(session, mailbox);
+    const ids = Array.from({ length: count }, (_, i) => `${i}`);
+    for (const id of ids) {
+      assured(0, session, topic, id, size);
+      if (Number(id) % 100 === 0) run();
+    }
+    run();
+    return { group, mailbox, ids, home: shards[0].table.find(mailbox)!.home! };
+  }
+
+  it('check no idle mailbox, and keep their gauges right', async () => {
+    const { session } = open(0, 'c');
+    const [first] = await joinMany(session);
+    for (let i = 0; i < 400; i++) assured(0, session, `job.${i}`, `${i}`);
+    run();
+    await check();
+    const weigh = mock.method(Home.prototype, 'weigh');
+    await check();
+    assert.equal(weigh.mock.callCount(), 0);
+    ack(0, session, first, 1);
+    await check();
+    assert.deepEqual([C.mailboxes, C.mailboxMessages, C.mailboxInFlight].map(total), [400, 399, 399]);
+  });
+
+  it('hand a backlog out over several turns, in order', async () => {
+    const { group, ids, home } = await backlog('work', 3000);
+    const { session, taker } = open(0, 'c');
+    const joined = shards[0].consuming.consume(session, spec(session, group, 'work', { prefetch: 3000 }));
+    shards[0].exchange.endTurn();
+    assert.ok(home.mailbox.inFlight < 1500);
+    await answered(joined);
+    await until(() => taker.got.length === 3000);
+    assert.deepEqual(taker.texts, ids);
+  });
+
+  it('purge and compact in small steps, while a consumer works', async () => {
+    let largest = 0;
+    const write = ((fd: number, bytes: Uint8Array, at: number, length: number): number => {
+      largest = Math.max(largest, length);
+      return writeSync(fd, bytes, at, length);
+    }) as typeof writeSync;
+    await restart({ ...ROOMY, write, segmentBytes: 300_000 }, CONFIG);
+    const { group, mailbox, ids } = await backlog('work', 4000);
+    const { home: ballast } = await backlog('ballast', 1000, 3000);
+    const worker = open(0, 'worker');
+    await consume(0, worker.session, group, 'work');
+    largest = 0;
+    const removal = shards[0].mailboxDesk.remove(ballast.notice.name, true);
+    assert.ok(ballast.mailbox.messages > 500);
+    assert.equal((await answered(removal)).purged, 1000);
+    let acked = 0;
+    await until(() => {
+      if (acked < 2000) ack(0, worker.session, mailbox, ++acked);
+      shards[0].mailboxes.check();
+      return total(C.journalBytes) < 2_500_000;
+    });
+    assert.ok(largest < 70_000, `one write had ${largest} bytes`);
+    shards[0].consuming.leave(worker.session, mailbox);
+    await restart(ROOMY, CONFIG);
+    assert.equal(total(C.mailboxMessages), 4000 - acked);
+    const { session, taker } = open(0, 'next');
+    await consume(0, session, group, 'work', { prefetch: 4000 });
+    await until(() => taker.got.length === 4000 - acked);
+    assert.deepEqual(taker.texts, ids.slice(acked));
+  });
+
+  it('let a consumer leave its mailboxes in steps, and return in the middle', async () => {
+    const { session } = open(0, 'c');
+    await joinMany(session);
+    shards[0].consuming.left(session, CUT);
+    run();
+    assert.ok(consumed(0) + consumed(1) > 300);
+    await joinMany(session);
+    await idle();
+    run();
+    assert.equal(consumed(0) + consumed(1), 400);
+  });
+
+  it('drop the consumers of a lost shard in steps, and tell its successor of all mailboxes', async () => {
+    await joinMany(open(0, 'c').session);
+    lose(0);
+    assert.ok(consumed(1) > 100);
+    await revive(0);
+    await until(() => shards[0].table.isWhole && consumed(1) === 0);
+    await idle();
+    assert.deepEqual(
+      shards.map(({ table }) => table.size),
+      [400, 400],
+    );
+  });
+
+  it('write a clock change for each mailbox once, before its next message', async () => {
+    const { session } = open(0, 'c');
+    const tags = await joinMany(session);
+    for (const tag of tags) shards[0].consuming.leave(session, tag);
+    const fill = (id: string): void => {
+      for (let i = 0; i < 400; i++) assured(0, session, `job.${i}`, id);
+      run();
+    };
+    fill('before');
+    const { now } = Date;
+    mock.method(Date, 'now', () => now() - 1e10);
+    for (const { mailboxes } of shards) mailboxes.check();
+    fill('after');
+    await idle();
+    await restart(ROOMY, CONFIG);
+    const entries = [0, 1].flatMap(homesOf).flatMap(({ mailbox }) => [...mailbox.entries()]);
+    assert.equal(entries.filter(({ storedAt }) => Math.abs(Date.now() - storedAt) < 1e6).length, 800);
+  });
+});

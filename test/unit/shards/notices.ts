@@ -1,0 +1,9 @@
+import type { MailboxNotice } from '../../../shards/mailboxes/mailbox-ref.js';
+import type { Shard } from '../../../shards/shard.js';
+
+/** The mailboxes and copies that a shard keeps. */
+export function noticesOf({ table, mailboxes, exchange }: Shard): MailboxNotice[] {
+  return [...table.inSlot(exchange.settings.slot), ...mailboxes.relocation.copies.all()].map(
+    ({ notice }) => notice,
+  );
+}
