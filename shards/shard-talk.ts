@@ -1,4 +1,5 @@
 /** What the workers of a node say to a shard beside what every worker hears: of agents and of mailboxes. */
+import { atOnce } from '../lib/chores.js';
 import { RecordKind } from '../lib/links.js';
 import { OFFSET_LANE } from '../lib/wire/frame.js';
 import type { Exchange } from './exchange.js';
@@ -19,7 +20,7 @@ import { FIRST_COPY_REF } from './relocation/replication.js';
 import type { SenderId } from './sender-ids.js';
 import type { Sessions } from './sessions.js';
 import type { Survey } from './survey/survey.js';
-import { encodeTalk, mailboxTalk, type Talk } from './talk.js';
+import type { Talk } from './talk.js';
 
 /** What the shard does with mailboxes, as far as other workers have to do with it. */
 export interface MailboxOffice {
@@ -151,8 +152,7 @@ export class ShardTalk implements WorkerTalk {
 
   sync(peer: Peer): void {
     const { mailboxes } = this.#office;
-    for (const talk of mailboxTalk(mailboxes.notices(), [], true, true)) peer.tell(encodeTalk(talk));
-    for (const notice of mailboxes.pressures()) peer.tell(encodeTalk({ t: 'pressure', notice }));
+    atOnce(mailboxes.sync(peer));
     this.#sessions.sync((bytes) => peer.tell(bytes));
   }
 

@@ -266,13 +266,11 @@ export class Shard implements ExchangePort, MailboxPort, MailboxOffice {
    * NO_JOURNAL.
    */
   retire(): number {
-    const { retiring, copies } = this.mailboxes.relocation;
+    const { retiring } = this.mailboxes.relocation;
     if (retiring === null) throw new FlowbusError('MESH_OFF');
     if (!this.mailboxes.isOpen) throw new FlowbusError('NO_JOURNAL');
     retiring.tell();
-    const { node } = this.exchange.settings;
-    const own = [...this.table.notices()].filter((notice) => notice.node === node);
-    return own.length + copies.size;
+    return retiring.left;
   }
 
   notReady(): string[] {

@@ -17,12 +17,17 @@ export interface ClockChange {
 }
 
 export class WallClock {
+  /** The sum of all changes that `follow` has reported (ms), and the last of them. */
+  shift: number;
+  lastChange: ClockChange | undefined;
   /** Of the monotonic clock (ms). */
   #ahead: number;
   /** How long the machine has slept: meanwhile the monotonic clock may stand still. */
   #slept: number;
 
   constructor() {
+    this.shift = 0;
+    this.lastChange = undefined;
     this.#ahead = Date.now() - performance.now();
     this.#slept = sleepingTime();
   }
@@ -45,7 +50,10 @@ export class WallClock {
     const slept = sleepingTime();
     const by = Math.round(moved - Math.max(0, slept - this.#slept));
     this.#slept = slept;
-    return Math.abs(by) < LEAST ? null : { before, by };
+    if (Math.abs(by) < LEAST) return null;
+    this.shift += by;
+    this.lastChange = { before, by };
+    return this.lastChange;
   }
 }
 

@@ -2,6 +2,7 @@
  * The gateway: one more worker among the shards of a node, linked with them as they are with each other, whose takers are not agents but
  * the other nodes. What shards route to it goes to the nodes that want it, and what nodes send goes to the shards that want it.
  */
+import { atOnce } from '../../lib/chores.js';
 import type { BrokerConfig } from '../../lib/config/index.js';
 import type { Links, RecordKind } from '../../lib/links.js';
 import type { Mesh, MeshGateway, NodeLink, NodeState } from '../../lib/mesh.js';
@@ -343,7 +344,7 @@ export class Gateway implements MeshGateway, ExchangePort, WorkerTalk, LinkedNod
   }
 
   sync(peer: Peer): void {
-    this.mailboxes.sync(peer);
+    atOnce(this.mailboxes.sync(peer));
     if (this.#hasJoined) peer.tell(encodeTalk({ t: 'joined' }));
     this.agents.sync((bytes) => peer.tell(bytes));
   }

@@ -32,6 +32,7 @@ const LANE_VALUES = LANE_COUNT - 1;
 
 /** Mailboxes that are told of together: half a KiB each at most, which the smallest `maxPayload` holds. */
 const MAILBOXES_PER_FRAME = 16;
+const MAILBOX_FRAMES_PER_TURN = 4;
 
 const NO_TOPICS: ReadonlySet<string> = new Set();
 
@@ -86,6 +87,7 @@ export class LinkedNode implements Sink {
   readonly #holds: Set<ForeignSender>;
   /** Mailboxes here of which it is to be told, and how far it was told of all. */
   readonly #mailboxes: Set<number>;
+  readonly #manyMailboxes: Iterator<number>[];
   #toldMailboxes: 'nothing' | 'some' | 'all';
   /** Topics of whose last values it is to be told. */
   readonly #values: Set<string>;
@@ -120,6 +122,7 @@ export class LinkedNode implements Sink {
     this.#heldThere = new Map();
     this.#holds = new Set();
     this.#mailboxes = new Set();
+    this.#manyMailboxes = [];
     this.#toldMailboxes = 'nothing';
     this.#values = new Set();
     this.#toldBarrier = 0;
@@ -153,6 +156,22 @@ export class LinkedNode implements Sink {
   mailboxesChanged(handles: Iterable<number>): void {
     for (const handle of handles) this.#mailboxes.add(handle);
     this.#talk();
+  }
+
+  /** The same for a long list, which is read as the link takes it. */
+  tellManyMailboxes(handles: Iterator<number>): void {
+    this.#manyMailboxes.push(handles);
+    this.#readMailboxes();
+    this.#talk();
+  }
+
+  /** Keeps more than one frame of mailboxes in line, until the long lists are over. */
+  #readMailboxes(): void {
+    while (this.#manyMailboxes.length > 0 && this.#mailboxes.size <= MAILBOXES_PER_FRAME) {
+      const next = this.#manyMailboxes[0].next();
+      if (next.done) this.#manyMailboxes.shift();
+      else this.#mailboxes.add(next.value);
+    }
   }
 
   /** It may not know the last values of these topics. */
@@ -251,8 +270,10 @@ export class LinkedNode implements Sink {
   /** False: there is more to tell. */
   #sayMailboxes(): boolean {
     const { knowsMailboxes } = this.#port;
+    let frames = 0;
     while (this.#mailboxes.size !== 0 || (this.#toldMailboxes !== 'all' && knowsMailboxes)) {
-      if (!this.#hasRoom) return false;
+      if (!this.#hasRoom || frames++ === MAILBOX_FRAMES_PER_TURN) return false;
+      this.#readMailboxes();
       const some: number[] = [];
       for (const handle of this.#mailboxes) {
         if (some.length === MAILBOXES_PER_FRAME) break;

@@ -8,6 +8,7 @@ import { MailboxEntry } from '../../../../lib/queues/mailbox-entry.js';
 import { HEADER_SIZE } from '../../../../lib/wire/frame.js';
 import { journalDir } from '../../../../shards/journal/directory.js';
 import { takeAlone } from '../../../../shards/mailboxes/poison.js';
+import { noticesOf } from '../notices.js';
 import { ALL, EVERY, type Guest, twoShards } from '../two-shards.js';
 
 describe('dead letters of two shards', () => {
@@ -163,7 +164,7 @@ describe('dead letters of two shards', () => {
     shards[0].consuming.leave(consumer.session, mailbox);
     assert.equal((await answered(shards[0].desk.replay(ALL))).done, 1);
     await restart();
-    const [home] = [...shards[0].table.notices()].map(({ name }) => shards[0].table.named(name)!.home!);
+    const [home] = noticesOf(shards[0]).map(({ name }) => shards[0].table.named(name)!.home!);
     assert.deepEqual([home.mailbox.waiting, home.mailbox.delayed], [1, 0]);
   });
 
@@ -296,7 +297,7 @@ describe('dead letters of two shards', () => {
     shards[0].consuming.leave(consumer.session, mailbox);
     await until(() => {
       shards[1].mailboxes.check();
-      return shards[1].mailboxes.notices().length === 0;
+      return noticesOf(shards[1]).length === 0;
     });
     const { done, refused } = await answered(shards[0].desk.replay({ id }));
     assert.deepEqual([done, refused], [0, [{ id, code: 'NO_MAILBOX' }]]);
@@ -377,7 +378,7 @@ describe('dead letters of two shards', () => {
     for (let i = 0; i < 7; i++) assured(0, publisher.session, 'work.x', `m${i}`);
     run();
     for (const shard of shards) {
-      for (const { handle } of shard.mailboxes.notices()) {
+      for (const { handle } of noticesOf(shard)) {
         const home = shard.table.find(handle)?.home ?? null;
         if (home === null) continue;
         for (const entry of [...home.mailbox.entries()]) {

@@ -3,9 +3,10 @@ import { mkdtempSync, readdirSync, rmSync, statSync, truncateSync, writeSync } f
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import fc from 'fast-check';
+import { atOnce } from '../../../../lib/chores.js';
 import { MailboxEntry } from '../../../../lib/queues/mailbox-entry.js';
 import { Journal } from '../../../../shards/journal/journal.js';
-import { append, type Kept, unburden } from '../../../../shards/journal/renewal.js';
+import { append, compact, type Kept } from '../../../../shards/journal/renewal.js';
 import { Recovery } from '../../../../shards/mailboxes/recovery.js';
 
 const POLICY = { maxMessages: 10, maxBytes: 1000, maxAge: 1000, lease: 1, retryBase: 1, retryCap: 1 };
@@ -129,7 +130,13 @@ class Life {
     const { burden } = journal;
     if (burden !== null && written) {
       this.#safe = ['', 0];
-      unburden(journal, [this.#home], burden);
+      atOnce(
+        compact(
+          journal,
+          () => [this.#home],
+          () => true,
+        ),
+      );
     }
     journal.roll();
   }
