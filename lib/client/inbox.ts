@@ -227,6 +227,8 @@ export class Inbox {
       delivery,
       this.owner.acks,
     );
+    // The broker ignores a release or a nack until it has heard this: they were meant for the earlier delivery.
+    if (delivery.isKept) this.owner.acks.renew(delivery.mailbox, delivery.offset);
     this.owner.onDelivery(message);
   }
 

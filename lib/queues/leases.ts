@@ -31,6 +31,12 @@ export class Leases {
     return entry?.consumer === consumer ? entry : null;
   }
 
+  /** Whether the message is on its way to `consumer` a second time. The consumer may begin with that delivery, so no other one may get it. */
+  isSentAgain(consumer: Consumer, offset: number): boolean {
+    const entry = this.held(consumer, offset);
+    return consumer.confirms && entry?.heir === consumer && !entry.isConfirmed;
+  }
+
   /** The message at `offset`, if `consumer` had it when its lease was over. */
   late({ name }: Consumer, offset: number): MailboxEntry | null {
     if (this.#overdue.size === 0) return null;

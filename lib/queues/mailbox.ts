@@ -363,7 +363,7 @@ export class Mailbox {
     retry: number = RETRY_AS_USUAL,
   ): MailboxEntry | null {
     const entry = this.#leases.held(consumer, offset);
-    if (entry === null) return null;
+    if (entry === null || this.#leases.isSentAgain(consumer, offset)) return null;
     this.#fail(entry, 'nack', reason, retry, now, wall);
     return entry;
   }
@@ -407,6 +407,7 @@ export class Mailbox {
    * for is free for all.
    */
   decline(consumer: Consumer, offset: number, now: number): MailboxEntry | null {
+    if (this.#leases.isSentAgain(consumer, offset)) return null;
     const entry = this.release(consumer, offset);
     if (entry === null) return null;
     const { surplus } = consumer;

@@ -2,7 +2,7 @@
  * What goes to and fro between a mailbox and its consumers: the deliver frame, which has a message inside, and acks.
  * PROTOCOL.md has the contract. No Node built-ins here: browsers load it.
  *
- *   deliver  0 mailbox (u32) · 4 offset (u64) · 12 attempt (u16) · 14 flags (1: may be a repeat, 2: suspect) · 15 size of the sender ·
+ *   deliver  0 mailbox (u32) · 4 offset (u64) · 12 attempt (u16) · 14 flags (1: may be a repeat, 2: suspect, 4: kept) · 15 size of the sender ·
  *            16 lease (u32, ms) · 20 size of the topic (0: in the frame) · 21 zero · 24 sender · topic · the publish frame
  */
 
@@ -43,6 +43,8 @@ export const MAX_NACK_REASON = 1024;
 export const REPEATED = 1;
 /** The message may have crashed consumers, and is to run alone. */
 export const SUSPECT = 2;
+/** The consumer had the message before a connection or a shard was lost, and still has it. */
+export const KEPT = 4;
 /** Reasons are for people: what is no UTF-8 in them becomes U+FFFD. */
 const lenient = new TextDecoder('utf-8', { ignoreBOM: true });
 
@@ -121,6 +123,7 @@ export class DeliveryReader {
   /** Somebody may have got it before. */
   repeated: boolean;
   isSuspect: boolean;
+  isKept: boolean;
   lease: number;
   from: string;
   /** '' when the frame spells it out. */
@@ -136,6 +139,7 @@ export class DeliveryReader {
     this.attempt = 0;
     this.repeated = false;
     this.isSuspect = false;
+    this.isKept = false;
     this.lease = 0;
     this.from = '';
     this.topic = '';
@@ -159,6 +163,7 @@ export class DeliveryReader {
     this.attempt = b[start + 12] | (b[start + 13] << 8);
     this.repeated = isRepeated(b, start);
     this.isSuspect = (b[start + 14] & SUSPECT) !== 0;
+    this.isKept = (b[start + 14] & KEPT) !== 0;
     this.lease = readU32(b, start + 16);
     this.from = fromText;
     this.topic = topicText;

@@ -10,6 +10,7 @@ import { C } from '../../lib/telemetry/counters.js';
 import {
   DELIVERY_MARGIN,
   isRepeated,
+  KEPT,
   NO_OFFSET,
   offsetOf,
   REPEATED,
@@ -122,7 +123,9 @@ export class Feeding {
       consumer.tag,
       entry.offset,
       Math.min(0xffff, entry.failures + 1),
-      (entry.repeated ? REPEATED : 0) | (isSuspect(entry) ? SUSPECT : 0),
+      (entry.repeated ? REPEATED : 0) |
+        (isSuspect(entry) ? SUSPECT : 0) |
+        (entry.heir === consumer ? KEPT : 0),
       mailbox.policy.lease,
       entry.from,
       entry.topic,

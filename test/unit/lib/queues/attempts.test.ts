@@ -209,6 +209,20 @@ describe('Mailbox, with messages that fail', () => {
       assert.deepEqual(rig.died, [[1, 'consumers']]);
     });
 
+    it('ignores a release or a nack that crosses the second delivery of its message', () => {
+      const rig = new Rig();
+      const entry = rig.put();
+      const before = rig.consumer();
+      rig.take(before);
+      const back = Object.assign(rig.consumer(), { isBack: true, confirms: true });
+      rig.mailbox.detach(before, null, rig.wall, rig.now + POLICY.lease);
+      assert.equal(rig.mailbox.again(rig.now), entry);
+      assert.equal(rig.mailbox.decline(back, 1, rig.now), null);
+      assert.equal(rig.mailbox.nack(back, 1, '', rig.now, rig.wall), null);
+      rig.mailbox.renew(back, 1, rig.now);
+      assert.equal(rig.mailbox.decline(back, 1, rig.now), entry);
+    });
+
     it('counts no further lease that ends before a handler has begun', () => {
       const rig = new Rig({ maxAttempts: 2 });
       rig.put();
