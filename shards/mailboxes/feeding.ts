@@ -12,6 +12,7 @@ import { C } from '../../lib/telemetry/counters.js';
 import {
   DELIVERY_MARGIN,
   isRepeated,
+  KEPT,
   NO_OFFSET,
   offsetOf,
   REPEATED,
@@ -153,7 +154,9 @@ export class Feeding {
       consumer.tag,
       entry.offset,
       Math.min(0xffff, entry.failures + 1),
-      (entry.repeated ? REPEATED : 0) | (isSuspect(entry) ? SUSPECT : 0),
+      (entry.repeated ? REPEATED : 0) |
+        (isSuspect(entry) ? SUSPECT : 0) |
+        (entry.heir === consumer ? KEPT : 0),
       mailbox.policy.lease,
       entry.from,
       entry.topic,
