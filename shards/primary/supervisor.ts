@@ -4,6 +4,7 @@
  */
 import { FlowbusError, isErrorCode } from '../../lib/errors.js';
 import type { Arrival } from './arrival.js';
+import { cpuTimeOf } from './procfs.js';
 import { WorkerProcess, type WorkerProgram } from './worker-process.js';
 import type { BootData, PrimaryMessage } from './worker-protocol.js';
 
@@ -14,7 +15,7 @@ export interface SupervisorTiming {
   backoffMax: number;
   /** A process that was ready for so long ends the series. */
   backoffReset: number;
-  /** From fork, or the last `recovering`, to `ready`. */
+  /** A starting process may be idle for so long, or use so much processor time, before it says `recovering` or `ready`. */
   readyTimeout: number;
   pingInterval: number;
   /** Without a pong for so long a process counts as stuck. */
@@ -72,6 +73,18 @@ const SHARDS_PART = 0.8;
 
 /** Crashes without a reason given, after which a start-up is not worth another attempt. */
 const START_ATTEMPTS = 3;
+/** Processes that load their program at a time. A container may have far less processor time than its number of cores suggests. */
+const LOADING_AT_ONCE = 8;
+/** Processor time that counts as progress (ms). The timers of a process that hangs take less. */
+const LEAST_PROGRESS = 50;
+
+interface StartProgress {
+  /** Pings since the last progress. */
+  idlePings: number;
+  /** The processor time of the process at its last progress, and at its last `recovering` (ms). */
+  cpuTime: number;
+  reportedAt: number;
+}
 
 interface Slot {
   readonly index: number;
@@ -84,7 +97,7 @@ interface Slot {
   /** Ends in a row without a life of `backoffReset`. */
   failures: number;
   restart: NodeJS.Timeout | undefined;
-  readyTimer: NodeJS.Timeout | undefined;
+  progress: StartProgress;
   /** The last process was not ready in time. */
   late: boolean;
   /** What the start-up thinks of it. */
@@ -97,6 +110,9 @@ export class Supervisor {
   readonly #slots: Slot[];
   readonly #shards: readonly Slot[];
   readonly #mesh: Slot | null;
+  /** Slots that wait to be forked, and those whose process has said nothing yet. */
+  readonly #queued: Slot[];
+  readonly #loading: Set<Slot>;
   #pings: NodeJS.Timeout | undefined;
   #stopping: boolean;
   #startError: Error | null;
@@ -108,6 +124,8 @@ export class Supervisor {
 
   constructor(options: SupervisorOptions) {
     this.#options = options;
+    this.#queued = [];
+    this.#loading = new Set();
     this.#stopping = false;
     this.#startError = null;
     this.#settleStart = null;
@@ -134,7 +152,7 @@ export class Supervisor {
         else reject(error);
       };
       this.#pings = setInterval(() => this.#ping(), this.#options.timing.pingInterval);
-      for (const slot of this.#slots) this.#fork(slot);
+      for (const slot of this.#slots) this.#enqueue(slot);
     });
   }
 
@@ -203,10 +221,8 @@ export class Supervisor {
   #stop(): void {
     this.#stopping = true;
     clearInterval(this.#pings);
-    for (const slot of this.#slots) {
-      clearTimeout(slot.restart);
-      clearTimeout(slot.readyTimer);
-    }
+    for (const slot of this.#slots) clearTimeout(slot.restart);
+    this.#queued.length = 0;
     this.#settleStart?.(new FlowbusError('SHUTTING_DOWN', 'stopped before the shards were ready'));
   }
 
@@ -227,6 +243,20 @@ export class Supervisor {
     }
   }
 
+  #enqueue(slot: Slot): void {
+    this.#queued.push(slot);
+    this.#forkQueued();
+  }
+
+  #loaded(slot: Slot): void {
+    this.#loading.delete(slot);
+    this.#forkQueued();
+  }
+
+  #forkQueued(): void {
+    while (this.#queued.length > 0 && this.#loading.size < LOADING_AT_ONCE) this.#fork(this.#queued.shift()!);
+  }
+
   #fork(slot: Slot): void {
     slot.incarnation++;
     const epochs = this.#slots.map(({ incarnation }) => incarnation);
@@ -236,7 +266,7 @@ export class Supervisor {
       process = new WorkerProcess(slot.program, boot, {
         onReady: (worker) => this.#onReady(slot, worker),
         onJoined: () => this.#options.listener.onMesh(),
-        onRecovering: () => this.#awaitReady(slot),
+        onRecovering: (worker) => this.#onRecovering(slot, worker),
         onEnd: (worker, reason, returned) => this.#onEnd(slot, worker, reason, returned),
         onReturned: (arrivals) => this.#options.listener.onReturned(arrivals),
         onMove: (arrival, to) => this.#options.listener.onMove(arrival, to),
@@ -249,21 +279,32 @@ export class Supervisor {
     }
     slot.process = process;
     slot.late = false;
-    this.#awaitReady(slot);
+    slot.progress = { idlePings: 0, cpuTime: 0, reportedAt: 0 };
+    this.#loading.add(slot);
   }
 
-  /** Begins anew the time that it has to become ready, or to say again that it gets on. */
-  #awaitReady(slot: Slot): void {
-    const { readyTimeout } = this.#options.timing;
-    clearTimeout(slot.readyTimer);
-    slot.readyTimer = setTimeout(() => {
-      slot.late = true;
-      slot.process?.kill(`was not ready within ${readyTimeout} ms`);
-    }, readyTimeout);
+  #onRecovering(slot: Slot, worker: WorkerProcess): void {
+    const cpuTime = cpuTimeOf(worker.pid);
+    slot.progress = { idlePings: 0, cpuTime, reportedAt: cpuTime };
+    this.#loaded(slot);
+  }
+
+  /** Kills a starting process that hangs or spins. A process that only lacks processor time may take as long as it needs. */
+  #watchStart(slot: Slot, worker: WorkerProcess): void {
+    const { pingInterval, readyTimeout } = this.#options.timing;
+    const { progress } = slot;
+    const cpuTime = cpuTimeOf(worker.pid);
+    if (cpuTime - progress.cpuTime >= LEAST_PROGRESS) {
+      progress.cpuTime = cpuTime;
+      progress.idlePings = 0;
+    } else progress.idlePings++;
+    if (Math.max(progress.idlePings * pingInterval, cpuTime - progress.reportedAt) < readyTimeout) return;
+    slot.late = true;
+    worker.kill(`was not ready within ${readyTimeout} ms of its last progress`);
   }
 
   #onReady(slot: Slot, worker: WorkerProcess): void {
-    clearTimeout(slot.readyTimer);
+    this.#loaded(slot);
     this.#options.log.debug(
       { ...slot.fields, incarnation: worker.incarnation, pid: worker.pid },
       `${slot.name} is ready after ${Math.round(worker.readyAt - worker.forkedAt)} ms`,
@@ -279,8 +320,8 @@ export class Supervisor {
   }
 
   #onEnd(slot: Slot, worker: WorkerProcess, reason: string, returned: Arrival[]): void {
-    clearTimeout(slot.readyTimer);
     slot.process = null;
+    this.#loaded(slot);
     for (const other of processesOf(this.#slots)) {
       other.send({ type: 'peer-down', slot: worker.slot, incarnation: worker.incarnation });
     }
@@ -309,7 +350,7 @@ export class Supervisor {
       { ...slot.fields, incarnation, pid: worker?.pid, failures, reason: why },
       `${slot.name} ended (${why}); it starts again in ${pause} ms`,
     );
-    slot.restart = setTimeout(() => this.#fork(slot), pause);
+    slot.restart = setTimeout(() => this.#enqueue(slot), pause);
     if (this.#settleStart !== null && slot.start !== 'failed') this.#judgeStart(slot, reason, worker);
   }
 
@@ -340,7 +381,10 @@ export class Supervisor {
   #ping(): void {
     const { pingInterval, stuckTimeout } = this.#options.timing;
     for (const process of processesOf(this.#slots)) {
-      if (process.readyAt === 0) continue;
+      if (process.readyAt === 0) {
+        this.#watchStart(this.#slots[process.slot], process);
+        continue;
+      }
       if (process.unanswered * pingInterval >= stuckTimeout) {
         process.kill(`was stuck: no answer for ${stuckTimeout} ms`);
         continue;
@@ -361,7 +405,7 @@ function slotOf(index: number, name: string, fields: object, program: WorkerProg
     incarnation: 0,
     failures: 0,
     restart: undefined,
-    readyTimer: undefined,
+    progress: { idlePings: 0, cpuTime: 0, reportedAt: 0 },
     late: false,
     start: 'pending',
   };

@@ -79,7 +79,7 @@ export type PrimaryMessage =
   | { type: 'drain'; timeoutMs: number };
 
 export type WorkerMessage =
-  /** Takes connections from now on. At most 15 s after the fork, or after it last said that it is recovering. `recovered`: messages that its journal held. `addresses`: where other nodes join this one, when it is the mesh worker. */
+  /** Takes connections from now on. `recovered`: messages that its journal held. `addresses`: where other nodes join this one, when it is the mesh worker. */
   | { type: 'ready'; recovered: number; addresses: readonly string[] }
   /** Of the mesh worker, behind `ready`: its shards know the cluster, or have waited for it long enough. */
   | { type: 'joined' }

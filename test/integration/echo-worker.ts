@@ -55,7 +55,17 @@ const channel = joinPrimary({
 if (faults.includes('says-why')) reportFailure('DATA_DIR_UNWRITABLE', 'dataDir /nowhere: cannot be written');
 else if (faults.includes('crashes-at-start')) process.exit(7);
 else if (faults.includes('one-never-ready') && boot.slot === 1) setInterval(() => {}, 1000);
-else if (faults.includes('recovers-slowly')) {
+else if (faults.includes('spins-at-start')) for (;;);
+else if (faults.includes('lacks-processor')) {
+  // It works for 30 ms in each 200 ms, and reports nothing.
+  for (let i = 0; i < 15; i++) {
+    const before = process.cpuUsage();
+    for (let used = process.cpuUsage(before); used.user + used.system < 30_000; )
+      used = process.cpuUsage(before);
+    await new Promise((resolve) => setTimeout(resolve, 170));
+  }
+  channel.ready(0);
+} else if (faults.includes('recovers-slowly')) {
   // Longer than the test gives it, but it says so.
   let left = 14;
   const work = setInterval(() => {

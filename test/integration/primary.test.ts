@@ -450,10 +450,19 @@ describe('the primary', function () {
       assert.ok(node.processes().every(({ incarnation }) => incarnation === 1));
     });
 
+    it('waits for a shard that gets little processor time, and gives up one that spins', async function () {
+      if (process.platform !== 'linux') this.skip();
+      process.env.ECHO_WORKER = 'lacks-processor';
+      const node = await start({ shards: 1 }, { timing: { readyTimeout: 2000, pingInterval: 100 } });
+      assert.equal(node.processes()[0].incarnation, 1);
+      process.env.ECHO_WORKER = 'spins-at-start';
+      const timing = { readyTimeout: 500, pingInterval: 100 };
+      await assert.rejects(start({ shards: 1 }, { timing }), /not ready within 500 ms/);
+    });
+
     it('starts with the shards that are ready when another never is', async () => {
       process.env.ECHO_WORKER = 'one-never-ready';
-      // Long enough for the other to start beside whatever else this machine does.
-      const node = await start({}, { timing: { readyTimeout: 5000 } });
+      const node = await start({}, { timing: { readyTimeout: 2000 } });
       assert.deepEqual([live(node, 0), live(node, 1)], [true, false]);
       assert.equal((await who(node, 'x')).slot, 0);
       assert.deepEqual([node.shards, node.liveShards], [2, 1]);
@@ -516,7 +525,7 @@ describe('the primary', function () {
       await node.stop();
       assert.equal(await node.closed, 0);
       process.env.QUIET_MESH = 'never-ready';
-      assert.equal((await start({}, { mesh: MESH, timing: { readyTimeout: 10_000 } })).liveShards, 2);
+      assert.equal((await start({}, { mesh: MESH, timing: { readyTimeout: 2000 } })).liveShards, 2);
     });
 
     it('is waited for until it has joined, with agents at the door, and says farewell when the node is told to end before', async () => {
