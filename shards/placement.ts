@@ -6,6 +6,7 @@ import HashRing from 'hashring';
 
 /** What placing needs to know of the shards. */
 export interface ShardLoads {
+  /** Whether the shard can take one more connection. */
   isLive(slot: number): boolean;
   /** Connections of a live shard, those on their way to it included. */
   connections(slot: number): number;

@@ -33,7 +33,7 @@ export interface PrimaryListener {
   onSecrets(secrets: Secrets): void;
   /** Drain within `timeoutMs`, then call `channel.drained()`. Called once at most. */
   onDrain(timeoutMs: number): void;
-  /** Connections open now. Asked about once a second. */
+  /** Connections open now. */
   connections(): number;
 }
 
@@ -92,6 +92,16 @@ export function joinPrimary(listener: PrimaryListener): PrimaryChannel {
   let adopted = 0;
   let draining = false;
   let moving = 0;
+  let isLoadDue = false;
+  const reportLoad = (): void => {
+    isLoadDue = false;
+    send({ type: 'load', connections: listener.connections(), adopted });
+  };
+  // The primary counts a connection against `maxConnections` until it hears of its end.
+  const onClose = (): void => {
+    if (!isLoadDue) setImmediate(reportLoad);
+    isLoadDue = true;
+  };
 
   dieWithParent();
   // A terminal's Ctrl-C and some service managers signal the whole group: it is the primary that says when to drain.
@@ -102,7 +112,9 @@ export function joinPrimary(listener: PrimaryListener): PrimaryChannel {
     switch (message.type) {
       case 'connection':
         adopted = message.serial;
-        adoptConnection(message, handle, (socket) => listener.onConnection(socket, message.hello));
+        adoptConnection(message, handle, (socket) =>
+          listener.onConnection(socket.on('close', onClose), message.hello),
+        );
         break;
       case 'ping':
         send({ type: 'pong' });
@@ -126,9 +138,7 @@ export function joinPrimary(listener: PrimaryListener): PrimaryChannel {
   return {
     ready(recovered, addresses = []) {
       send({ type: 'ready', recovered, addresses });
-      setInterval(() => {
-        send({ type: 'load', connections: listener.connections(), adopted });
-      }, LOAD_INTERVAL).unref();
+      setInterval(reportLoad, LOAD_INTERVAL).unref();
     },
     joined() {
       send({ type: 'joined' });

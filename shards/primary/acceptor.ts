@@ -12,6 +12,8 @@ const BACKLOG = 10_000;
 const KEEP_ALIVE = 30_000;
 /** Connections beyond `maxConnections` for health checks, metrics and lists: a full node is still healthy. */
 const RESERVED = 64;
+/** File descriptors that the node keeps for such connections. */
+const RESERVED_FILES = 4;
 const LOOKS_AFTER =
   /^(?:GET|HEAD) \/(?:healthz|readyz|metrics|v1\/(?:agents|cluster|dead-letters|mailboxes))[/? ]/;
 /** Refusals are logged as sums, so often (ms). */
@@ -38,6 +40,8 @@ export interface AcceptorOptions {
   upgradeTimeout: number;
   /** Of the whole node. */
   maxConnections: number;
+  /** Connections for which a shard has file descriptors. */
+  maxPerShard: number;
   limits: AcceptorLimits;
   placement: Placement;
   supervisor: Supervisor;
@@ -203,13 +207,26 @@ export class Acceptor {
     else if (this.#isFullFor(requestLine)) {
       const { maxConnections } = this.#options;
       this.#refuse(socket, 'OVERLOADED', `the node has its ${maxConnections} connections (maxConnections)`);
-    } else this.#place({ socket, head: peek.head, agentId: agentIdOf(requestLine), hello: null });
+    } else if (this.#lacksFilesFor(requestLine))
+      this.#refuse(
+        socket,
+        'OVERLOADED',
+        'the node has no file descriptors left: raise its limit (ulimit -n)',
+      );
+    else this.#place({ socket, head: peek.head, agentId: agentIdOf(requestLine), hello: null });
   }
 
   #isFullFor(requestLine: string): boolean {
     const { maxConnections, supervisor } = this.#options;
     const free = maxConnections - this.#waiting.size - supervisor.connections();
     return free <= 0 && (free <= -RESERVED || !LOOKS_AFTER.test(requestLine));
+  }
+
+  #lacksFilesFor(requestLine: string): boolean {
+    const { maxPerShard, supervisor } = this.#options;
+    const live = supervisor.processes().filter((shard) => shard.live).length;
+    const free = live * maxPerShard - supervisor.connections();
+    return live > 0 && free <= (LOOKS_AFTER.test(requestLine) ? 0 : RESERVED_FILES);
   }
 
   #forget(socket: Socket): void {

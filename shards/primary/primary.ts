@@ -12,6 +12,7 @@ import { Placement } from '../placement.js';
 import { ACCEPTOR_LIMITS, Acceptor, type AcceptorLimits } from './acceptor.js';
 import type { Arrival } from './arrival.js';
 import { type Ground, prepareGround, type SharedMemory } from './ground.js';
+import { maxOpenFiles } from './procfs.js';
 import { type NodeLog, SUPERVISOR_TIMING, Supervisor, type SupervisorTiming } from './supervisor.js';
 import type { WorkerProcess } from './worker-process.js';
 import type { BootData, LinkKind } from './worker-protocol.js';
@@ -83,6 +84,16 @@ const SIGNAL_ECHO = 500;
 
 const DEFAULT_EXEC = fileURLToPath(new URL('../worker.js', import.meta.url));
 
+/** File descriptors that a shard keeps for Node and its journals, and for the link to each worker. */
+const OWN_FILES = 64;
+const FILES_PER_LINK = 4;
+
+/** A shard without a free file descriptor could not write its journal. */
+function connectionsPerShard(workers: number): number {
+  const files = maxOpenFiles();
+  return Math.max(files - OWN_FILES - FILES_PER_LINK * workers, Math.floor(files / 4));
+}
+
 function urlOf(host: string, port: number): string {
   if (host === '0.0.0.0') return `ws://127.0.0.1:${port}`;
   if (host === '::') return `ws://[::1]:${port}`;
@@ -152,12 +163,14 @@ class Primary implements RunningNode {
         onMove: (arrival: Arrival, slot: number) => this.#acceptor.onMove(arrival, slot),
       },
     });
+    const maxPerShard = connectionsPerShard(this.#workers);
     this.#acceptor = new Acceptor({
       upgradeTimeout: config.upgradeTimeout,
       maxConnections: config.maxConnections,
+      maxPerShard,
       limits: { ...ACCEPTOR_LIMITS, ...options.limits },
       placement: new Placement(config.shards, {
-        isLive: (slot) => this.#supervisor.live(slot) !== null,
+        isLive: (slot) => (this.#supervisor.live(slot)?.connections ?? maxPerShard) < maxPerShard,
         connections: (slot) => this.#supervisor.live(slot)?.connections ?? 0,
       }),
       supervisor: this.#supervisor,

@@ -89,7 +89,7 @@ export type WorkerMessage =
   | { type: 'failed'; code: string; message: string }
   | { type: 'pong' }
   /**
-   * About once a second. `connections`: open now. `adopted`: the serial of the last `connection` message;
+   * About once a second, and when connections have closed. `connections`: open now. `adopted`: the serial of the last `connection` message;
    * what the primary has sent beyond that is on its way and counts as open.
    */
   | { type: 'load'; connections: number; adopted: number }

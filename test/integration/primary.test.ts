@@ -117,8 +117,11 @@ function provoke(port: number, path: string, agentId: string): void {
 }
 
 /** Starts a primary in its own process and resolves with what it prints. */
-function runProgram(faults = ''): Promise<{ child: ChildProcess; url: string; pids: number[] }> {
-  const child = spawn(process.execPath, [PROGRAM], {
+function runProgram(
+  faults = '',
+  limits = ':',
+): Promise<{ child: ChildProcess; url: string; pids: number[] }> {
+  const child = spawn('sh', ['-c', `${limits}; exec "$0" "$1"`, process.execPath, PROGRAM], {
     env: { ...process.env, ECHO_WORKER: faults },
     stdio: ['ignore', 'pipe', 'inherit'],
   });
@@ -333,6 +336,30 @@ describe('the primary', function () {
       }
       assert.equal(await echoBehindUpgrade(port, '/?agentId=x', [Buffer.from('hello')], []), null);
       assert.ok(usual.processes().every(({ incarnation }) => incarnation === 1));
+    });
+
+    it('does not count closed connections against maxConnections', async () => {
+      const node = await start({ shards: 4, maxConnections: 20 });
+      for (let i = 0; i < 100; i++) assert.equal((await who(node, `a-${i}`)).incarnation, 1);
+    });
+
+    it('fills all shards up to their file descriptors, then refuses newcomers and stays healthy', async function () {
+      if (process.platform !== 'linux') this.skip();
+      const { child, url, pids } = await runProgram('', 'ulimit -n 100');
+      const port = Number(new URL(url).port);
+      const isTaken = (): Promise<boolean> =>
+        new Promise((resolve) =>
+          new WebSocket(`${url}/?agentId=a`)
+            .once('open', () => resolve(true))
+            .on('error', () => resolve(false)),
+        );
+      let taken = 0;
+      while (await isTaken()) taken++;
+      assert.equal(taken, 52);
+      assert.match(await request(port, 'GET / HTTP/1.1\r\n\r\n'), /^HTTP\/1\.1 503 [\s\S]*ulimit -n/);
+      assert.match(await request(port, 'GET /healthz HTTP/1.0\r\n\r\n'), /^HTTP\/1\.1 200 /);
+      assert.ok(pids.every(isAlive));
+      await new Promise((resolve) => child.once('exit', resolve).kill('SIGTERM'));
     });
 
     it('refuses connections beyond maxConnections with 503, and takes new ones when others have ended', async () => {
