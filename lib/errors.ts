@@ -8,6 +8,16 @@ export function isErrorCode(code: string): code is ErrorCode {
   return Object.hasOwn(ERRORS, code);
 }
 
+/** A longer message quotes a huge input. It keeps `KEPT` characters of each end, which say what was wrong and why. */
+const MAX_MESSAGE = 1000;
+const KEPT = 200;
+
+function shortened(message: string): string {
+  if (message.length <= MAX_MESSAGE) return message;
+  // A cut may split a surrogate pair, and UTF-8 cannot express half of one.
+  return `${message.slice(0, KEPT)} … ${message.slice(-KEPT)}`.replace(/\p{Cs}/gu, '');
+}
+
 /**
  * The one error type of flowbus. `code` is stable and meant for programs, `message` is meant for people.
  * Without a message it says what was wrong and what to do about it.
@@ -23,7 +33,7 @@ export class FlowbusError extends Error {
 
   constructor(code: ErrorCode, message?: string, options?: { cause?: unknown; messageId?: Uint8Array }) {
     const { fatal, retriable, summary, remedy } = ERRORS[code];
-    super(message ?? `${summary} ${remedy}`, options);
+    super(message == null ? `${summary} ${remedy}` : shortened(message), options);
     this.name = 'FlowbusError';
     this.code = code;
     this.fatal = fatal;

@@ -41,6 +41,10 @@ const MESSAGE_HEADER = 'FLOWBUS_HEADER_';
 
 /** A configuration or secret file beyond this (bytes) is somebody else's file. */
 export const MAX_FILE = 1024 * 1024;
+/** So is a file with more lines and list items, comments aside. The time of the YAML parser grows with the square of the keys. */
+const MAX_ENTRIES = 5000;
+/** Unknown settings of one file that get a line each. */
+const MAX_UNKNOWN = 20;
 
 /** What Kubernetes and Docker set for a service that is called flowbus, or flowbus-something: not ours. */
 const SERVICE_LINK =
@@ -160,6 +164,11 @@ function shortName(variable: string): string {
 /** Throws when it cannot be read as a whole. */
 function fromFile(path: string, spelled: string, problems: Problems): Found[] {
   const text = readText(path, spelled);
+  const entries = text.replace(/^[ \t]*(?:#.*)?/gm, '').split(/[\r\n,]+/).length;
+  if (entries > MAX_ENTRIES)
+    throw bad(
+      `${spelled} ${show(path)}: must be a file of settings, but it has more than ${MAX_ENTRIES} entries`,
+    );
   // Loaded here, for most brokers start without a file.
   const { parseDocument } = createRequire(import.meta.url)('yaml') as typeof import('yaml');
   const document = parseDocument(text, { prettyErrors: true });
@@ -180,13 +189,17 @@ function fromFile(path: string, spelled: string, problems: Problems): Found[] {
   if (!(content instanceof Map))
     throw bad(`${path}: must be a mapping from settings to values, not ${show(content)}`);
   const found: Found[] = [];
+  let unknowns = 0;
   for (const [name, value] of content as Map<unknown, unknown>) {
     const key = KEYS_BY_NAME.get(String(name));
     if (key === undefined) {
+      if (++unknowns > MAX_UNKNOWN) continue;
       const guess = nearest(String(name).replace(/[-_]/g, ''), KEYS_BY_NAME.keys());
       problems.add(unknown(`${path}: ${show(name)}`, guess, 'see ops/README.md for all settings'));
     } else found.push({ key, value, spelled: `${path}: ${key.name}` });
   }
+  if (unknowns > MAX_UNKNOWN)
+    problems.add(bad(`${path}: ${unknowns - MAX_UNKNOWN} more keys are no settings`));
   return found;
 }
 

@@ -7,7 +7,8 @@ export class ConfigError extends FlowbusError {
   readonly problems: readonly FlowbusError[];
 
   constructor(problems: readonly FlowbusError[]) {
-    super(problems[0].code, problems.map(({ message }) => message).join('\n'));
+    super(problems[0].code, problems[0].message);
+    this.message = problems.map(({ message }) => message).join('\n');
     this.problems = problems;
   }
 }

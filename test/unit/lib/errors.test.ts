@@ -67,4 +67,9 @@ describe('errors', () => {
     assert.ok(!isErrorCode('toString'));
     assert.ok(!isErrorCode('NEW_IN_VERSION_2'));
   });
+
+  it('keeps both ends of a message that quotes a huge input, and splits no character', () => {
+    const { message } = new FlowbusError('BAD_PATTERN', `"${'😀'.repeat(5000)}" is too long`);
+    assert.match(message, /^"😀{99} … 😀{93}" is too long$/u);
+  });
 });

@@ -55,6 +55,14 @@ describe('configuration', () => {
     return message;
   }
 
+  it('refuses a file with very many keys in few lines', () => {
+    const keys = (length: number) => ({
+      env: { FLOWBUS_CONFIG: file(Array.from({ length }, (_, i) => `k${i}: 1\n`).join('')) },
+    });
+    assert.match(refused(keys(6000)), /more than 5000 entries/);
+    assert.throws(() => loadConfig(keys(100)), { message: /^(.+\n){20}.+ 80 more keys are no settings$/ });
+  });
+
   it('has a default for every setting', () => {
     const config = loadConfig({});
     assert.equal(config.host, '127.0.0.1');
