@@ -1,4 +1,4 @@
-/** Texts as bytes (UTF-8) and bytes as texts (hexadecimal, base64), without Node's Buffer: browsers load it. */
+/** Texts as bytes (UTF-8) and bytes as texts (hexadecimal, base64). Browsers load it, and have no Buffer. */
 import { FlowbusError } from '../errors.js';
 import { copyOf } from './frame.js';
 
@@ -135,6 +135,8 @@ const CHUNK = 4096;
 
 /** Base64 with padding (RFC 4648, section 4). */
 export function toBase64(b: Uint8Array, start = 0, end = b.length): string {
+  if (typeof Buffer === 'function')
+    return Buffer.from(b.buffer, b.byteOffset + start, end - start).toString('base64');
   let binary = '';
   for (let i = start; i < end; i += CHUNK) {
     binary += String.fromCharCode(...b.subarray(i, Math.min(i + CHUNK, end)));
@@ -145,6 +147,7 @@ export function toBase64(b: Uint8Array, start = 0, end = b.length): string {
 /** Bytes from base64, or null when it is none. */
 export function fromBase64(text: string): Uint8Array | null {
   if (text.length % 4 !== 0 || !/^[A-Za-z0-9+/]*={0,2}$/.test(text)) return null;
+  if (typeof Buffer === 'function') return new Uint8Array(Buffer.from(text, 'base64'));
   const binary = atob(text);
   const bytes = new Uint8Array(binary.length);
   for (let i = 0; i < bytes.length; i++) bytes[i] = binary.charCodeAt(i);
