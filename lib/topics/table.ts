@@ -1,5 +1,5 @@
 /**
- * The topics that a worker knows, each with its cached route: bounded, and told precisely when a pattern comes or goes.
+ * The topics that a worker knows, each with its cached route: bounded, and told when a pattern comes or goes.
  *
  * Two structures over the same topics: a hash map from text, and a trie by level for `invalidate`. Unpinned
  * topics also form a ring of age for second-chance eviction (the clock algorithm, Corbató 1968, as a queue);
@@ -10,6 +10,15 @@ import { isReserved, isWildcard } from './topic.js';
 
 const encoder = new TextEncoder();
 
+/** Nodes that `invalidate` visits. Past them it drops all routes at once, and each topic in use looks its route up again. */
+const MAX_WALK = 128;
+
+/** The routes of one table. A route of an older generation does not count. */
+interface Routes {
+  generation: number;
+  count: number;
+}
+
 /** A known topic. Its owner (the table's) sets `route`, `id` and `hits`. */
 export class Topic<R> {
   readonly text: string;
@@ -17,8 +26,6 @@ export class Topic<R> {
   readonly bytes: Uint8Array;
   /** 0 to capacity - 1, reused after eviction; -1 once this topic has been evicted. */
   index: number;
-  /** Where messages on this topic go; null = not known, look it up. Cleared by `invalidate` and at eviction. */
-  route: R | null = null;
   /** The node-wide id under which it is announced; 0 = none. */
   id = 0;
   /** How often it was seen. A change counts as use when the next victim is sought. */
@@ -33,12 +40,27 @@ export class Topic<R> {
   older: Topic<R> | null = null;
   newer: Topic<R> | null = null;
   readonly node: LevelNode<R>;
+  private readonly routes: Routes;
+  private cached: R | null = null;
+  private generation = 0;
 
-  constructor(text: string, index: number, node: LevelNode<R>) {
+  constructor(text: string, index: number, node: LevelNode<R>, routes: Routes) {
     this.text = text;
     this.bytes = encoder.encode(text);
     this.index = index;
     this.node = node;
+    this.routes = routes;
+  }
+
+  /** Where messages on this topic go; null = not known, look it up. Cleared by `invalidate` and at eviction. */
+  get route(): R | null {
+    return this.generation === this.routes.generation ? this.cached : null;
+  }
+
+  set route(route: R | null) {
+    this.routes.count += Number(route !== null) - Number(this.route !== null);
+    this.cached = route;
+    this.generation = this.routes.generation;
   }
 }
 
@@ -118,7 +140,9 @@ export class TopicTable<R> {
   readonly capacity: number;
   private readonly onEvict: (topic: Topic<R>) => void;
   private readonly byText = new Map<string, Topic<R>>();
-  private readonly byIndex: Topic<R>[] = [];
+  private readonly routes: Routes = { generation: 0, count: 0 };
+  /** Nodes that the present walk has visited. */
+  private walked = 0;
   private readonly root = new LevelNode<R>('', null);
   private oldest: Topic<R> | null = null;
   private newest: Topic<R> | null = null;
@@ -162,10 +186,9 @@ export class TopicTable<R> {
       this.evict(victim);
     }
     const node = this.grow(text);
-    const topic = new Topic<R>(text, index, node);
+    const topic = new Topic<R>(text, index, node, this.routes);
     node.topic = topic;
     this.byText.set(text, topic);
-    this.byIndex[index] = topic;
     this.append(topic);
     return topic;
   }
@@ -186,24 +209,28 @@ export class TopicTable<R> {
   }
 
   /**
-   * Clears `route` of exactly those topics that `pattern` matches; returns how many had one. Follows literal
+   * Clears `route` of the topics that `pattern` matches; returns how many had one. Follows literal
    * levels by hash and looks at every child only at a wildcard: `a.**` costs what lies below `a`, `*.a` one
-   * look-up per first level, and `**.a` has to walk the whole table.
+   * look-up per first level, and `**.a` the whole table. A walk of more than `MAX_WALK` nodes clears all routes instead.
    */
   invalidate(pattern: string): number {
+    if (this.routes.count === 0) return 0;
     if (!isWildcard(pattern)) {
       const topic = this.byText.get(pattern);
       return topic === undefined ? 0 : clearRoute(topic);
     }
     const levels = new Levels(pattern);
     if (levels.texts.length > MAX_TOPIC_LEVELS) return 0;
-    return this.clear(this.root, levels, levels.from[0]);
+    this.walked = 0;
+    const cleared = this.clear(this.root, levels, levels.from[0]);
+    return this.walked > MAX_WALK ? cleared + this.invalidateAll() : cleared;
   }
 
   /** Clears every route, those of reserved topics too, which no pattern reaches in one call. */
   invalidateAll(): number {
-    let cleared = 0;
-    for (const topic of this.byIndex) cleared += clearRoute(topic);
+    const cleared = this.routes.count;
+    this.routes.generation++;
+    this.routes.count = 0;
     return cleared;
   }
 
@@ -222,6 +249,7 @@ export class TopicTable<R> {
     }
     const first = node === this.root;
     for (const child of node.children.values()) {
+      if (++this.walked > MAX_WALK) break;
       if (first && isReserved(child.level)) continue;
       cleared += this.clear(child, levels, base | levels.over(positions, child.level));
     }

@@ -205,4 +205,18 @@ describe('TopicTable', () => {
       { numRuns: 400 },
     );
   });
+
+  it('drops all routes at once instead of walking many topics', () => {
+    const { topics } = table(1000);
+    const all = Array.from({ length: 1000 }, (_, i) => added(topics, `a.${i}`));
+    for (const topic of all) topic.route = { to: 'old' };
+    assert.equal(topics.invalidate('b.**'), 0);
+    assert.equal(topics.invalidate('**.999'), 1000);
+    all[0].route = { to: 'new' };
+    assert.deepEqual(
+      all.flatMap(({ route }) => route ?? []),
+      [{ to: 'new' }],
+    );
+    assert.equal(topics.invalidate('a.0'), 1);
+  });
 });
