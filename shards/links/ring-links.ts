@@ -12,6 +12,10 @@ import { checkRecord, type GaugedLinks, type OnPoison } from './gauged-links.js'
 
 /** Read of one ring in one turn (bytes): about a millisecond of small messages. */
 const BATCH_LIMIT = 256 * 1024;
+/** Milliseconds of a turn for all urgent rings, and as many for all bulk ones. */
+const READING = 1.5;
+/** Bytes between two looks at the clock. */
+const PIECE = 4096;
 /** A record that this many readers died over is poison; after two more, burying it is what kills them. */
 const POISON_CRASHES = 2;
 const GIVEN_UP_CRASHES = 4;
@@ -118,6 +122,8 @@ export class RingLinks implements GaugedLinks {
   readonly #ringers: (Ringer | null)[];
   /** The urgent paths of all peers, then their bulk ones. Empty until `start()`. */
   #paths: RingPath[];
+  /** Among the urgent paths, and among the bulk ones: the one that is read first. */
+  readonly #first: [number, number];
   #reader: LinkReader | null;
   readonly #onTurn: () => void;
   #immediate: NodeJS.Immediate | null;
@@ -144,6 +150,7 @@ export class RingLinks implements GaugedLinks {
       this.#outs.push(new RingOut(this.#writer(peer, true), this.#writer(peer, false), ringer));
     }
     this.#paths = [];
+    this.#first = [0, 0];
     this.#reader = null;
     this.#onTurn = () => this.#turn();
     this.#immediate = null;
@@ -255,17 +262,36 @@ export class RingLinks implements GaugedLinks {
   }
 
   #readBatch(): void {
-    const paths = this.#paths;
-    let busy = false;
-    for (let i = 0; i < paths.length; i++) {
-      const path = paths[i];
-      if (path.ring.read(path, BATCH_LIMIT) > 0) busy = true;
-    }
+    let busy = this.#readHalf(0);
+    if (this.#readHalf(1)) busy = true;
     const outs = this.#outs;
     for (let i = 0; i < outs.length; i++) {
       if (outs[i]?.roomMade()) busy = true;
     }
     if (busy) this.#reader!.onBatchEnd();
+  }
+
+  /** Reads the urgent paths (0) or the bulk ones (1). When time runs out, the next turn begins with the next path. False: all were empty. */
+  #readHalf(half: 0 | 1): boolean {
+    const count = this.#paths.length / 2;
+    const end = performance.now() + READING;
+    let busy = false;
+    for (let i = 0; i < count; i++) {
+      const at = (this.#first[half] + i) % count;
+      const path = this.#paths[half * count + at];
+      for (let left = BATCH_LIMIT; left > 0; ) {
+        const bytes = path.ring.read(path, Math.min(left, PIECE));
+        if (bytes === 0) break;
+        busy = true;
+        if (performance.now() >= end) {
+          this.#first[half] = at + 1;
+          return true;
+        }
+        // Records that come meanwhile must not keep those that were read from leaving.
+        left = bytes < PIECE ? 0 : left - bytes;
+      }
+    }
+    return busy;
   }
 
   /** Unless there is more to do: then in the next turn. */

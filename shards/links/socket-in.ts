@@ -14,24 +14,33 @@ import {
 
 /** For a connection to say whose it is (ms). */
 const GREETING_LIMIT = 5000;
+/** Bytes between two looks at the clock. */
+const PIECE = 16 * 1024;
 
 /** One path: at most one connection that is read, and one that waits for its end. */
 export class SocketPath implements RecordSink {
   readonly from: number;
   readonly urgent: boolean;
   readonly #reader: LinkReader;
-  readonly #onBatch: () => void;
+  /** False: the socket is paused until a later turn. */
+  readonly #hasTime: (socket: Socket) => boolean;
   readonly #onCorrupt: () => void;
   #parser: RecordParser;
   #current: Socket | null;
   #waiting: Socket | null;
   #waitingBytes: Uint8Array | null;
 
-  constructor(from: number, urgent: boolean, reader: LinkReader, onBatch: () => void, onCorrupt: () => void) {
+  constructor(
+    from: number,
+    urgent: boolean,
+    reader: LinkReader,
+    hasTime: (socket: Socket) => boolean,
+    onCorrupt: () => void,
+  ) {
     this.from = from;
     this.urgent = urgent;
     this.#reader = reader;
-    this.#onBatch = onBatch;
+    this.#hasTime = hasTime;
     this.#onCorrupt = onCorrupt;
     this.#parser = new RecordParser(this);
     this.#current = null;
@@ -60,17 +69,22 @@ export class SocketPath implements RecordSink {
     this.#parser = new RecordParser(this);
     socket.on('data', (chunk: Buffer) => this.#push(socket, chunk));
     socket.on('close', () => this.#next());
-    this.#push(socket, rest);
     socket.resume();
+    this.#push(socket, rest);
   }
 
   #push(socket: Socket, bytes: Uint8Array): void {
-    if (bytes.length === 0) return;
-    if (!this.#parser.push(bytes, 0)) {
-      this.#onCorrupt();
-      socket.destroy();
+    for (let at = 0; at < bytes.length; at += PIECE) {
+      if (!this.#hasTime(socket)) {
+        socket.unshift(bytes.subarray(at));
+        return;
+      }
+      if (!this.#parser.push(bytes.subarray(at, at + PIECE), 0)) {
+        this.#onCorrupt();
+        socket.destroy();
+        return;
+      }
     }
-    this.#onBatch();
   }
 
   #next(): void {

@@ -14,6 +14,8 @@ import { SocketOut } from './socket-out.js';
 /** Unsent bytes of one path; the capacity of the largest rings. */
 const BULK_BOUND = 4 * 1024 * 1024;
 const URGENT_BOUND = 1024 * 1024;
+/** Milliseconds of a turn for all paths. */
+const READING = 2;
 
 class SocketLink implements LinkOut {
   readonly urgent: SocketOut;
@@ -61,6 +63,10 @@ export class SocketLinks implements GaugedLinks {
   readonly #onBatch: () => void;
   readonly #onCorrupt: () => void;
   #batchEnd: NodeJS.Immediate | null;
+  /** When this batch has had its time; 0 until it reads. */
+  #readUntil: number;
+  /** Sockets that wait for the next batch. */
+  readonly #paused: Socket[];
   #corrupt: number;
   #closed: boolean;
 
@@ -71,11 +77,18 @@ export class SocketLinks implements GaugedLinks {
     this.#paths = [];
     this.#reader = null;
     this.#batchEnd = null;
+    this.#readUntil = 0;
+    this.#paused = [];
     this.#corrupt = 0;
     this.#closed = false;
     this.#onBatchEnd = () => {
       this.#batchEnd = null;
       if (!this.#closed) this.#reader?.onBatchEnd();
+      this.#readUntil = 0;
+      // The first one was being read when time ran out, so it goes last.
+      const first = this.#paused.shift();
+      while (this.#paused.length > 0) this.#paused.shift()!.resume();
+      first?.resume();
     };
     // Everything that one look at the sockets brings is one batch: immediates come behind it in the same turn.
     this.#onBatch = () => {
@@ -113,11 +126,12 @@ export class SocketLinks implements GaugedLinks {
 
   async start(reader: LinkReader): Promise<void> {
     this.#reader = reader;
+    const hasTime = (socket: Socket): boolean => this.#hasTime(socket);
     this.#paths = this.#links.flatMap((link, peer) => {
       if (link === null) return [null, null];
       return [
-        new SocketPath(peer, true, reader, this.#onBatch, this.#onCorrupt),
-        new SocketPath(peer, false, reader, this.#onBatch, this.#onCorrupt),
+        new SocketPath(peer, true, reader, hasTime, this.#onCorrupt),
+        new SocketPath(peer, false, reader, hasTime, this.#onCorrupt),
       ];
     });
     await this.#listener.listen(this.#path);
@@ -137,6 +151,15 @@ export class SocketLinks implements GaugedLinks {
       this.#listener.close(),
       ...this.#links.flatMap((link) => (link === null ? [] : [link.urgent.close(), link.bulk.close()])),
     ]);
+  }
+
+  #hasTime(socket: Socket): boolean {
+    this.#onBatch();
+    const now = performance.now();
+    this.#readUntil ||= now + READING;
+    if (now < this.#readUntil) return true;
+    this.#paused.push(socket.pause());
+    return false;
   }
 
   #link(slot: number): SocketLink {
