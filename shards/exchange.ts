@@ -70,6 +70,9 @@ export interface ExchangePort extends RoutingPort {
 
 /** How often a topic must be spelled out before it gets an id: topics used once leave no trace. */
 const SEEN_BEFORE_ID = 2;
+/** A turn writes to so many sessions, and to more for `SENDING` milliseconds. The others come first in the next turn. */
+const SURE_FLUSHES = 8;
+const SENDING = 3;
 
 /** Milliseconds, the same for all processes of the machine. */
 function monotonic(): number {
@@ -172,12 +175,16 @@ export class Exchange implements ExchangeView<Session, Peer> {
       this.turns.note(monotonic(), 'writing the journal and handing out tasks');
       this.#port.settle();
     }
-    this.turns.note(monotonic(), 'sending');
+    const sending = monotonic();
+    this.turns.note(sending, 'sending');
     // What goes on to another process has the longest way: those are woken before this one writes to sockets.
     this.flushPeers();
     const dirty = this.dirty;
-    const count = dirty.length;
-    for (let i = 0; i < count; i++) dirty[i].flush(this.now);
+    let count = 0;
+    for (const all = dirty.length; count < all; count++) {
+      if (count >= SURE_FLUSHES && monotonic() - sending > SENDING) break;
+      dirty[count].flush(this.now);
+    }
     if (dirty.length === count) dirty.length = 0;
     else {
       // Those that have more than a turn's share, or were caused by a flush.

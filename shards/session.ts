@@ -393,7 +393,7 @@ export class Session implements LanesOwner {
   #drain(sink: Sink, now: number): void {
     const lanes = this.lanes;
     const before = lanes.bytes;
-    let left = TURN_BYTES;
+    let left = sink.turnBytes ?? TURN_BYTES;
     while (!lanes.empty && left > 0) {
       const unsent = sink.unsent;
       const room = MAX_UNSENT - unsent;
@@ -426,7 +426,7 @@ export class Session implements LanesOwner {
   #next(room: number, now: number): Chunk | null {
     const { lanes } = this;
     const answers = lanes.control.bytes;
-    const ahead = this.reach - this.handed - answers;
+    const ahead = Math.min(this.reach - this.handed - answers, this.sink?.turnBytes ?? room);
     if (ahead >= room) return lanes.take(room, now);
     if (ahead > 0) return lanes.take(Math.min(room, answers + ahead), now, room);
     return lanes.takeUrgent(Math.min(room, answers + Math.max(0, ahead + URGENT_ALLOWANCE)), now);

@@ -15,6 +15,8 @@ export interface Refusal {
 export interface Sink {
   /** Whether it speaks ids, and must be told what they stand for. */
   readonly announces: boolean;
+  /** About so many bytes are handed over in one turn, where they cost more than a copy. */
+  readonly turnBytes?: number;
   /** Bytes handed over and not yet taken by the system. */
   readonly unsent: number;
   /** Answers wait here that its client has to read before it asks for more; for connections that keep them outside of the session's lanes. */
