@@ -53,7 +53,7 @@ class Path {
 
 export class Peer {
   readonly slot: number;
-  readonly interest: Set<string>;
+  interest: Set<string>;
   readonly pressure: TakerPressure;
   /** Incarnation whose talk was last heard; 0 before that. */
   incarnation: number;

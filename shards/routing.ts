@@ -70,10 +70,11 @@ export class Routing {
       const taker = one instanceof JoiningSession ? one.session : one;
       if (kept && taker !== one) continue;
       if (taker instanceof SkippingSubscription) {
-        skipping.push(taker);
+        if (!taker.session.ended) skipping.push(taker);
         continue;
       }
-      if (taker.routeMark === mark) continue;
+      // The patterns of an ended session leave the trie in slices.
+      if (taker.routeMark === mark || (taker instanceof Session && taker.ended)) continue;
       taker.routeMark = mark;
       if (taker instanceof Session) sessions.push(taker);
       else if (taker instanceof MailboxRef) mailboxes.push(taker);
