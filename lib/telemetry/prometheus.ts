@@ -2,10 +2,10 @@
  * The metrics page: whatever the telemetry blocks of all workers hold when it is asked for, in the text format of
  * Prometheus. Any process of the node can render it, and no other process takes part.
  */
-import { setImmediate as nextTurn } from 'node:timers/promises';
 import type { Metric } from 'prom-client';
 // Not the whole package: it brings clients of HTTP and of OpenTelemetry, a seventh of what a shard needs to start.
 import Registry from 'prom-client/lib/registry.js';
+import { Chores, LONG_STEP, type Steps } from '../chores.js';
 import {
   ERROR_CODES,
   HISTOGRAM_NAMES,
@@ -17,10 +17,12 @@ import {
 } from './block.js';
 import { C, COUNTER_NAMES, type CounterName, METRICS } from './counters.js';
 import { Histogram } from './histogram.js';
-import { mergeLedgers, REASON_NAMES } from './ledger.js';
+import { type LedgerRow, mergeLedgers, REASON_NAMES } from './ledger.js';
 import { type SlowAgent, worstOf } from './slow-agents.js';
 
 const MICROS = 1e6;
+/** Lines of the page that are written in one turn. */
+const LINES_PER_TURN = 100;
 
 /**
  * Upper bounds (microseconds). Each is 125 × 2^n or below 128, and thus the edge of a cell: the counts are exact,
@@ -63,21 +65,23 @@ class BlockMetric {
   readonly name: string;
   readonly help: string;
   readonly type: 'counter' | 'gauge' | 'histogram';
-  readonly #read: () => Sample[];
+  readonly read: () => Iterable<Sample>;
+  /** The samples that the registry writes next. */
+  values: Sample[] = [];
 
-  constructor(name: string, help: string, type: BlockMetric['type'], read: () => Sample[]) {
+  constructor(name: string, help: string, type: BlockMetric['type'], read: BlockMetric['read']) {
     this.name = name;
     this.help = help;
     this.type = type;
-    this.#read = read;
+    this.read = read;
   }
 
   async get(): Promise<object> {
-    const { name, help, type, aggregator } = this;
-    return { name, help, type, aggregator, values: this.#read() };
+    const { name, help, type, aggregator, values } = this;
+    return { name, help, type, aggregator, values };
   }
 
-  /** Nothing is kept here. */
+  /** The blocks keep the figures. */
   reset(): void {}
 }
 
@@ -116,6 +120,10 @@ function namesByMetric(): Map<string, CounterName[]> {
   return groups;
 }
 
+function* endOfSlice(): Steps {
+  yield LONG_STEP;
+}
+
 export interface RenderedMetrics {
   readonly contentType: string;
   readonly body: string;
@@ -125,12 +133,15 @@ export interface RenderedMetrics {
 export class MetricsPage {
   readonly #registry = new Registry();
   readonly #reader: TelemetryReader;
-  readonly #names: string[] = [];
+  readonly #chores: Chores;
+  readonly #metrics: BlockMetric[] = [];
+  #ledgers: LedgerRow[][] = [];
   #attached: AttachedBlock[] = [];
   #slow: SlowAgent[] = [];
   #rendering: Promise<RenderedMetrics> | null = null;
 
-  constructor(reader: TelemetryReader) {
+  constructor(reader: TelemetryReader, chores: Chores = new Chores()) {
+    this.#chores = chores;
     this.#reader = reader;
     for (const [metric, names] of namesByMetric()) {
       const { help, kind } = METRICS[names[0]];
@@ -138,9 +149,7 @@ export class MetricsPage {
     }
     for (const name of HISTOGRAM_NAMES) {
       const { name: metric, help } = HISTOGRAM_METRICS[name];
-      this.#add(metric, help, 'histogram', () =>
-        this.#attached.flatMap(({ worker, histogram }) => bucketSamples(metric, worker, histogram(name))),
-      );
+      this.#add(metric, help, 'histogram', () => this.#buckets(metric, name));
     }
     this.#add('flowbus_errors_total', 'Errors reported to clients, by code.', 'counter', () =>
       this.#errors(),
@@ -181,19 +190,42 @@ export class MetricsPage {
       return [{ worker, block, histogram: (name) => histogramCells(buffer, offset, name) }];
     });
     this.#slow = worstOf(this.#attached.flatMap(({ block }) => block.slow.read()));
-    const parts: string[] = [];
-    for (const name of this.#names) {
-      parts.push(await this.#registry.getSingleMetricAsString(name));
-      // A shard that renders has messages to carry meanwhile: with sixty workers the page takes many milliseconds.
-      await nextTurn();
+    for (const { block } of this.#attached) {
+      await this.#nextSlice();
+      this.#ledgers.push(block.ledger.read());
     }
+    const parts: string[] = [];
+    for (const metric of this.#metrics) parts.push(await this.#text(metric));
     return { contentType: this.#registry.contentType, body: `${parts.join('\n\n')}\n` };
   }
 
-  #add(name: string, help: string, type: BlockMetric['type'], read: () => Sample[]): void {
-    this.#names.push(name);
+  /** The registry answers with promises, so the page cannot be one generator. */
+  #nextSlice(): Promise<void> {
+    return this.#chores.run('the metrics page', endOfSlice());
+  }
+
+  async #text(metric: BlockMetric): Promise<string> {
+    const head = await this.#registry.getSingleMetricAsString(metric.name);
+    let text = head;
+    const write = async (): Promise<void> => {
+      text += (await this.#registry.getSingleMetricAsString(metric.name)).slice(head.length);
+      metric.values = [];
+      await this.#nextSlice();
+    };
+    for (const sample of metric.read()) if (metric.values.push(sample) === LINES_PER_TURN) await write();
+    await write();
+    return text;
+  }
+
+  #add(name: string, help: string, type: BlockMetric['type'], read: BlockMetric['read']): void {
+    const metric = new BlockMetric(name, help, type, read);
+    this.#metrics.push(metric);
     // The type of the registry names its own classes only; what it calls is get() and reset().
-    this.#registry.registerMetric(new BlockMetric(name, help, type, read) as unknown as Metric);
+    this.#registry.registerMetric(metric as unknown as Metric);
+  }
+
+  *#buckets(metric: string, name: HistogramName): Generator<Sample> {
+    for (const { worker, histogram } of this.#attached) yield* bucketSamples(metric, worker, histogram(name));
   }
 
   #counters(metricName: string, names: readonly CounterName[]): Sample[] {
@@ -215,12 +247,13 @@ export class MetricsPage {
   }
 
   #dropped(): Sample[] {
-    return mergeLedgers(this.#attached.map(({ block }) => block.ledger)).flatMap(({ root, counts }) =>
-      REASON_NAMES.map((reason, column) => ({
-        metricName: 'flowbus_dropped_total',
-        labels: { root, reason },
-        value: counts[column],
-      })).filter(({ value }) => value > 0),
+    return mergeLedgers(this.#ledgers.splice(0).map((rows) => ({ read: () => rows }))).flatMap(
+      ({ root, counts }) =>
+        REASON_NAMES.map((reason, column) => ({
+          metricName: 'flowbus_dropped_total',
+          labels: { root, reason },
+          value: counts[column],
+        })).filter(({ value }) => value > 0),
     );
   }
 

@@ -21,6 +21,7 @@ import type { DoorContext } from './context.js';
 import { ControlFrames, type ControlTeller } from './control-frames.js';
 import { admit } from './hello.js';
 import { moveConnection, shardOfSession } from './moving.js';
+import { occupantOf } from './occupant.js';
 import type { DoorSocket } from './websocket.js';
 
 /** RFC 6455, 5.2: FIN and opcode "binary". */
@@ -30,6 +31,9 @@ const ABILITIES = abilitiesFrame(Ability.topicHolds | Ability.whenSlow | Ability
 /** Gaps of one connection that may be lost with it; a client that answers no ping has more. */
 const MAX_UNREAD_GAPS = 256;
 const PING = controlFrame(FrameType.ping, 0, Encoding.bytes);
+
+/** Runs of one batch between two looks at the clock. A run costs as much as it has subscribers. */
+const RUNS_PER_LOOK = 16;
 
 const TOO_EARLY = 'Wait for the welcome before sending more.';
 
@@ -86,6 +90,7 @@ export class BinaryConnection implements Sink, ControlTeller {
     }
     if (session.sink === this) session.toldMissed = 0;
     let bytes = 0;
+    let runs = 0;
     let rest: Buffer | null = null;
     for (let step = reader.next(); step !== Step.end && this.#state === State.open; step = reader.next()) {
       if (step === Step.frame && reader.type === FrameType.publish) {
@@ -98,11 +103,12 @@ export class BinaryConnection implements Sink, ControlTeller {
         if (publishing.extend(session, reader)) continue;
         this.#refuse(publishing.finish(session, data));
         this.#refuse(publishing.take(session, reader));
-        continue;
+        if (++runs % RUNS_PER_LOOK !== 0) continue;
+      } else {
+        this.#refuse(publishing.finish(session, data));
+        if (step === Step.frame) this.#control.carryOut(session, reader);
+        else this.fail(reader.error!, null, step === Step.refused ? referenceOf(reader) : 0);
       }
-      this.#refuse(publishing.finish(session, data));
-      if (step === Step.frame) this.#control.carryOut(session, reader);
-      else this.fail(reader.error!, null, step === Step.refused ? referenceOf(reader) : 0);
       exchange.tick();
       if (reader.end === data.length || !share.isSpent(this)) continue;
       rest = data.subarray(reader.end);
@@ -113,8 +119,12 @@ export class BinaryConnection implements Sink, ControlTeller {
     return rest;
   }
 
+  get occupant(): string {
+    return occupantOf(this.#socket, this.#session);
+  }
+
   alive(): void {
-    const now = this.#context.exchange.tick();
+    const now = this.#context.exchange.tick(this);
     if (this.#session !== null) this.#session.heard = now;
   }
 
@@ -173,10 +183,12 @@ export class BinaryConnection implements Sink, ControlTeller {
       return;
     }
     this.#state = State.opening;
-    admit(this.#context, hello, () => this.#state === State.closed).then(
+    admit(
+      this.#context,
+      hello,
+      () => this.#state === State.closed,
       (opened) => this.#welcome(opened, hello.resume, reference),
-      (error: unknown) => this.#notAdmitted(error, reference),
-    );
+    ).catch((error: unknown) => this.#notAdmitted(error, reference));
   }
 
   #welcome(opened: Opened | null, resume: Hello['resume'], reference: number): void {
@@ -186,7 +198,7 @@ export class BinaryConnection implements Sink, ControlTeller {
     }
     const { session, resumed } = opened;
     const { exchange, node, slot, maxPayload, sessions } = this.#context;
-    exchange.tick();
+    exchange.tick(this);
     this.#state = State.open;
     this.#session = session;
     const missed = sessions.missedBy(opened, resume);

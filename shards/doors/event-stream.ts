@@ -9,7 +9,7 @@ import type { Session } from '../session.js';
 import type { Sink } from '../sink.js';
 import type { DoorContext } from './context.js';
 import { type EventId, readEventId } from './event-id.js';
-import { messageOf, pastMessageOf, pastOf } from './json-message.js';
+import { messageOf, pastMessageOf, pastOf, TEXT_TURN_BYTES } from './json-message.js';
 import { STREAM, StreamReplay } from './stream-replay.js';
 
 interface Held {
@@ -20,6 +20,7 @@ interface Held {
 
 export class EventStream implements Sink {
   readonly announces = false;
+  readonly turnBytes = TEXT_TURN_BYTES;
   session: Session | null;
   readonly #context: DoorContext;
   readonly #sink: StreamSink;

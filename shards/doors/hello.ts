@@ -49,18 +49,24 @@ function checkHello(hello: Hello, maxPayload: number): void {
 
 /**
  * Lets an agent in: checked, authorised, its session open, and known to all live shards. Rejects with what is wrong;
- * then nothing is left of it. `gone` tells whether its connection was lost meanwhile.
+ * then nothing is left of it. `gone` tells whether its connection was lost meanwhile. `welcome` gets null if the agent is not in after all.
  */
-export async function admit(context: DoorContext, hello: Hello, gone: () => boolean): Promise<Opened | null> {
+export async function admit(
+  context: DoorContext,
+  hello: Hello,
+  gone: () => boolean,
+  welcome: (opened: Opened | null) => void,
+): Promise<void> {
   checkHello(hello, context.maxPayload);
   if (context.authorise !== null) await context.authorise(hello.token, hello.agentId);
-  if (gone()) return null;
+  if (gone()) return welcome(null);
   const opened = context.sessions.open(hello);
   await context.interest.settled();
-  if (opened.session.ended) return null;
-  if (!gone()) return opened;
-  context.sessions.lost(opened.session, opened.resumed);
-  return null;
+  // Thousands may have waited for the same shard.
+  await context.share.run(() => {
+    if (gone()) context.sessions.lost(opened.session, opened.resumed);
+    welcome(gone() || opened.session.ended ? null : opened);
+  });
 }
 
 /** Subscribes, and once every live shard knows, gives the session the last values of the topics. Throws LIMIT_REACHED. */

@@ -35,8 +35,8 @@ import { subscribeProblem } from './hello.js';
 
 /** The name that messages published over HTTP are from; no agent may bear it. */
 const NAME = 'http';
-/** Bytes of a page of agents: HTTP has no frame to fit it into. */
-const PAGE_BYTES = 1024 * 1024;
+/** Bytes of a page of agents: room for 500 usual records, and few milliseconds of work with large ones. */
+const PAGE_BYTES = 256 * 1024;
 
 export class HttpPort implements HttpDoorPort {
   readonly gate: Gate;
@@ -69,7 +69,7 @@ export class HttpPort implements HttpDoorPort {
     // Each request is refused by itself.
     this.#publisher.credit.holdByTopic();
     this.#telemetry = telemetry;
-    this.#page = new MetricsPage(telemetry);
+    this.#page = new MetricsPage(telemetry, context.exchange.chores);
     this.#notReady = notReady;
     this.#onFailure = onFailure;
     this.#streams = new Set();
@@ -167,9 +167,10 @@ export class HttpPort implements HttpDoorPort {
     this.#context.exchange.counters[C.streams] = this.#streams.size;
   }
 
-  agents(filter: AgentFilter, cursor: string | null, limit: number): AgentRecords {
+  agents(filter: AgentFilter, cursor: string | null, limit: number): Promise<AgentRecords> {
     const query = { kind: 'agents', ...filter, cursor } as const;
-    return jsonPage(this.#context.sessions.directory, query, PAGE_BYTES, limit);
+    const { share, sessions } = this.#context;
+    return share.run(() => jsonPage(sessions.directory, query, PAGE_BYTES, limit));
   }
 
   async slowAgents(): Promise<SlowPage> {
@@ -202,6 +203,10 @@ export class HttpPort implements HttpDoorPort {
   failed(error: unknown): void {
     this.#onFailure(error);
   }
+}
+
+export function streamsOfNode(telemetry: TelemetryReader): number {
+  return telemetry.blocks().reduce((sum, region) => sum + (readBlock(region)?.counters[C.streams] ?? 0), 0);
 }
 
 /** Read from their gauges: they have no ear for questions meanwhile. */

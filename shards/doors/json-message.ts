@@ -10,6 +10,9 @@ import type { Exchange } from '../exchange.js';
 
 export type JsonMessageOut = Extract<JsonAnswer, { op: 'message' }>;
 
+/** Bytes of frames that become JSON for one connection in one turn. A message costs some microseconds. */
+export const TEXT_TURN_BYTES = 4096;
+
 const extensions = new Extensions();
 /** For the message inside a deliver or a past frame. */
 const inner = new BatchReader();

@@ -27,9 +27,17 @@ import { type Entering, Entry } from './entry.js';
 import { type HeldPublish, HeldPublishes } from './held-publishes.js';
 import { admit, subscribe, subscribeProblem } from './hello.js';
 import { JsonMailboxes } from './json-mailboxes.js';
-import { deliveredOf, type JsonMessageOut, messageOf, pastMessageOf, pastOf } from './json-message.js';
+import {
+  deliveredOf,
+  type JsonMessageOut,
+  messageOf,
+  pastMessageOf,
+  pastOf,
+  TEXT_TURN_BYTES,
+} from './json-message.js';
 import { JsonReplays } from './json-replays.js';
 import { JsonRequests } from './json-requests.js';
+import { occupantOf } from './occupant.js';
 import type { DoorSocket } from './websocket.js';
 
 const DEFAULT_TIMEOUT = 5000;
@@ -44,6 +52,7 @@ type Operation<K extends JsonOp['op']> = Extract<JsonOp, { op: K }>;
 
 export class JsonConnection implements Sink {
   readonly announces = false;
+  readonly turnBytes = TEXT_TURN_BYTES;
   readonly #context: DoorContext;
   readonly #ws: DoorSocket;
   readonly #socket: Socket;
@@ -110,8 +119,12 @@ export class JsonConnection implements Sink {
     return null;
   }
 
+  get occupant(): string {
+    return occupantOf(this.#socket, this.#session);
+  }
+
   alive(): void {
-    const now = this.#context.exchange.tick();
+    const now = this.#context.exchange.tick(this);
     if (this.#session !== null) this.#session.heard = now;
   }
 
@@ -217,18 +230,21 @@ export class JsonConnection implements Sink {
     const { exchange } = this.#context;
     if (hello.agentId === '')
       hello.agentId = `guest-${exchange.settings.slot}-${(++guests).toString(36)}-${randomTail()}`;
-    admit(this.#context, hello, () => this.#state === State.closed).then(
+    admit(
+      this.#context,
+      hello,
+      () => this.#state === State.closed,
       (opened) => {
         this.#ws.resume();
+        exchange.tick(this);
         this.#welcome(opened, ref);
       },
-      (error: unknown) => {
-        this.#ws.resume();
-        if (!(error instanceof FlowbusError)) throw error;
-        if (this.#state === State.closed) return;
-        this.#fail(error.code, error.message, ref);
-      },
-    );
+    ).catch((error: unknown) => {
+      this.#ws.resume();
+      if (!(error instanceof FlowbusError)) throw error;
+      if (this.#state === State.closed) return;
+      this.#fail(error.code, error.message, ref);
+    });
   }
 
   #welcome(opened: Opened | null, reference: number): void {
@@ -331,6 +347,8 @@ export class JsonConnection implements Sink {
     const { exchange } = this.#context;
     const reader = this.#reader;
     reader.open(chunk.bytes, chunk.start, chunk.end, chunk.size);
+    // One system call for all messages of the chunk.
+    this.#socket.cork();
     for (let step = reader.next(); step === Step.frame; step = reader.next()) {
       if (reader.type === FrameType.deliver) {
         const message = deliveredOf(reader);
@@ -350,6 +368,7 @@ export class JsonConnection implements Sink {
       } else if (reader.type === FrameType.place) this.#replays?.onPlace(reader);
       else if (reader.type === FrameType.replaying) this.#replays?.onStage(reader);
     }
+    this.#socket.uncork();
     exchange.pool.give(chunk);
   }
 

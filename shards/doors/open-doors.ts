@@ -7,7 +7,7 @@ import { Gate } from '../http/gate.js';
 import { createHttpServer } from '../http/server.js';
 import type { Shard, ShardBoot } from '../shard.js';
 import type { DoorContext, TokenCheck } from './context.js';
-import { HttpPort } from './http-port.js';
+import { HttpPort, streamsOfNode } from './http-port.js';
 import { TurnShare } from './turn-share.js';
 import { WebSocketDoor } from './websocket.js';
 
@@ -74,10 +74,14 @@ export function openDoors(boot: ShardBoot, shard: Shard, options: DoorOptions): 
   const { exchange, share } = context;
   const webSocket = new WebSocketDoor(context);
   const http = createHttpServer(
-    createHttpDoor(new HttpPort(context, options.telemetry, options.notReady, options.onFailure)),
+    createHttpDoor(new HttpPort(context, options.telemetry, options.notReady, options.onFailure), {
+      shards: boot.config.shards,
+      streamsOfNode: () => streamsOfNode(options.telemetry),
+    }),
     (request, socket, head) => webSocket.upgrade(request, socket, head),
     {
       first: boot.config.upgradeTimeout,
+      occupy: (client) => exchange.tick(client),
       isSpent: (socket) => {
         exchange.tick();
         return share.isSpent(socket);

@@ -1,41 +1,93 @@
 /**
- * How long one connection may keep its shard busy before all others have had their turn. The event loop reads a busy socket up to 32 times, 64 KiB each, before it looks
- * at another one; and a question of forty bytes can cost milliseconds: without a bound one client could hold up a shard until it is taken for stuck.
+ * Shares the turns of a shard among its connections. The event loop reads a busy socket up to 32 times before it looks at another one, and
+ * a question of forty bytes can cost a millisecond. Work past a share waits in one queue, oldest first.
  */
+import { Fifo } from '../../lib/queues/fifo.js';
 
-/** Milliseconds; a turn of a shard with much to do is shorter. */
-const SHARE = 10;
+/** Milliseconds of a turn for one connection. */
+const SHARE = 1;
+/** Milliseconds of a turn for all new input. The queue has as many of its own, so a quiet client does not wait behind busy ones. */
+const ALL_SHARES = 2;
 
 /** The shard's clock and turns, see `Exchange`. */
 interface Turns {
   readonly clock: number;
   readonly turnBegan: number;
+  tick(): number;
 }
 
 export class TurnShare {
   readonly #turns: Turns;
   readonly #share: number;
+  /** At most two entries for each connection. */
+  readonly #queue: Fifo<() => void>;
+  #isServing: boolean;
   /** A socket is read without a break, so one at a time is enough to know. */
   #connection: object | null;
   #turn: number;
+  /** When the share of that connection ends, and when all shares do. */
   #end: number;
+  #endOfAll: number;
 
   /** `share`: milliseconds. */
   constructor(turns: Turns, share = SHARE) {
     this.#turns = turns;
     this.#share = share;
+    this.#queue = new Fifo();
+    this.#isServing = false;
     this.#connection = null;
-    this.#turn = 0;
+    this.#turn = -1;
     this.#end = 0;
+    this.#endOfAll = 0;
   }
 
-  /** Whether `connection` has had its share of this turn. The clock has just been read. */
+  /** Whether `connection` has to wait for a later turn. The clock has just been read. */
   isSpent(connection: object): boolean {
     const { clock, turnBegan } = this.#turns;
-    if (connection === this.#connection && turnBegan === this.#turn) return clock >= this.#end;
+    if (turnBegan !== this.#turn) {
+      this.#turn = turnBegan;
+      this.#endOfAll = clock + ALL_SHARES;
+    } else if (connection === this.#connection) return clock >= this.#end;
     this.#connection = connection;
-    this.#turn = turnBegan;
-    this.#end = clock + this.#share;
-    return false;
+    this.#end = Math.min(clock + this.#share, this.#endOfAll);
+    // A connection that has waited gets at least one message through.
+    return clock >= this.#endOfAll && !this.#isServing;
+  }
+
+  /** Does `work` in a later turn. */
+  defer(work: () => void): void {
+    if (this.#queue.length === 0 && !this.#isServing) setImmediate(() => this.#serve());
+    this.#queue.push(work);
+  }
+
+  /** Does `work` now if the turn has time left and nobody waits, otherwise later. Calls keep their order. */
+  run<T>(work: () => T): Promise<T> {
+    return new Promise((resolve, reject) => {
+      const settle = (): void => {
+        try {
+          resolve(work());
+        } catch (error) {
+          reject(error);
+        }
+      };
+      this.#turns.tick();
+      if (this.#queue.length > 0 || this.isSpent(work)) this.defer(settle);
+      else settle();
+    });
+  }
+
+  #serve(): void {
+    const turns = this.#turns;
+    turns.tick();
+    const end = turns.clock + ALL_SHARES;
+    this.#turn = -1;
+    this.#isServing = true;
+    for (let left = this.#queue.length; left > 0 && turns.clock < end; left--) {
+      this.#queue.shift()!();
+      turns.tick();
+    }
+    this.#isServing = false;
+    this.#turn = -1;
+    if (this.#queue.length > 0) setImmediate(() => this.#serve());
   }
 }

@@ -59,11 +59,12 @@ class Greeting implements Connection {
       ? new BinaryConnection(this.#context, this.#ws, this.#socket)
       : new JsonConnection(this.#context, this.#ws, this.#socket);
     this.#ws[kConnection] = connection;
+    connection.alive();
     return connection.receive(data, binary);
   }
 
   alive(): void {
-    this.#context.exchange.tick();
+    this.#context.exchange.tick('a new connection');
   }
 
   oversized(): void {
@@ -98,6 +99,7 @@ class GreetedSocket extends WebSocket implements DoorSocket {
   declare [kContext]: DoorContext;
   #late: Late[] | null = null;
   #paused = false;
+  #isDeferred = false;
 
   override pause(): void {
     this.#paused = true;
@@ -126,9 +128,9 @@ class GreetedSocket extends WebSocket implements DoorSocket {
         // `ws` closes the connection itself, with the code that RFC 6455 has for what was wrong; `close` follows.
         return true;
       case 'close':
-        if (this.#late === null) this[kConnection].closed(first as number);
+        if (this.#late === null && !this.#isSpent()) this[kConnection].closed(first as number);
         else {
-          this.#late.push(first as number);
+          this.#wait().push(first as number);
           this.goOn();
         }
         break;
@@ -137,7 +139,9 @@ class GreetedSocket extends WebSocket implements DoorSocket {
   }
 
   goOn(): void {
-    if (this.#late !== null) setImmediate(() => this.#goOn());
+    if (this.#late === null || this.#isDeferred) return;
+    this.#isDeferred = true;
+    this[kContext].share.defer(() => this.#goOn());
   }
 
   #take(data: Buffer, binary: boolean): void {
@@ -161,14 +165,23 @@ class GreetedSocket extends WebSocket implements DoorSocket {
     if (this.#late === null) {
       this.#late = [];
       super.pause();
-      setImmediate(() => this.#goOn());
+      this.goOn();
     }
     return this.#late;
   }
 
   #goOn(): void {
+    this.#isDeferred = false;
     const late = this.#late;
     if (late === null) return;
+    const [first] = late;
+    if (this[kConnection] instanceof Greeting && late.length === 1 && typeof first !== 'number') {
+      // The hello may move the connection to another shard, which takes a socket that is not paused.
+      this.#late = null;
+      super.resume();
+      this.#take(first.data, first.binary);
+      return;
+    }
     while (late.length > 0) {
       if (this[kConnection].isBusy) return;
       const next = late[0];
@@ -177,7 +190,7 @@ class GreetedSocket extends WebSocket implements DoorSocket {
         const rest = this.#carryOut(next.data, next.binary);
         if (rest !== null) {
           next.data = rest;
-          setImmediate(() => this.#goOn());
+          this.goOn();
           return;
         }
       }

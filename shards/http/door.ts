@@ -44,8 +44,12 @@ export interface HttpDoorOptions {
   bodyTime?: number;
   /** Bodies read at a time, each up to maxPayload; default 512: 32 MiB. Further publishes get OVERLOADED. */
   maxBodies?: number;
-  /** Event streams at a time; default 1,024. Further ones get LIMIT_REACHED. */
+  /** Event streams for each shard; default 1,024. One shard may also take those that the others leave. Further ones get LIMIT_REACHED. */
   maxStreams?: number;
+  /** Of the node; default 1. */
+  shards?: number;
+  /** The open event streams of all shards. */
+  streamsOfNode?: () => number;
   /** Between two comments in an event stream (milliseconds); default 15,000. */
   heartbeat?: number;
 }
@@ -79,12 +83,22 @@ class HttpDoor<Caller> {
 
   constructor(
     port: HttpDoorPort<Caller>,
-    { bodyTime = 5000, maxBodies = 512, maxStreams = 1024, heartbeat = 15_000 }: HttpDoorOptions,
+    {
+      bodyTime = 5000,
+      maxBodies = 512,
+      maxStreams = 1024,
+      shards = 1,
+      streamsOfNode = () => 0,
+      heartbeat = 15_000,
+    }: HttpDoorOptions,
   ) {
     this.#port = port;
     this.#bodyTime = bodyTime;
     this.#maxBodies = maxBodies;
-    this.#streams = new EventStreams(maxStreams, heartbeat);
+    this.#streams = new EventStreams(
+      (open) => open >= maxStreams && Math.max(open, streamsOfNode()) >= maxStreams * shards,
+      heartbeat,
+    );
     this.#routes = new Map<string, Route>([
       [PUBLISH, { methods: WRITE, forPages: true, answer: (visit) => this.#publish(visit) }],
       ['/v1/subscribe', { methods: READ, forPages: true, answer: (visit) => this.#subscribe(visit) }],

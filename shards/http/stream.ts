@@ -104,18 +104,16 @@ class EventStream implements StreamSink {
 
 /** The event streams of one shard. */
 export class EventStreams {
-  /** At most `most`. */
-  readonly #streams = new Set<EventStream>();
-  readonly #most: number;
+  readonly #isFull: (open: number) => boolean;
   readonly #heartbeat: number;
-  #timer: NodeJS.Timeout | null = null;
+  #open = 0;
 
   /**
-   * @param most streams at a time
+   * @param isFull whether a shard with so many open streams must refuse another
    * @param heartbeat milliseconds between two comments
    */
-  constructor(most: number, heartbeat: number) {
-    this.#most = most;
+  constructor(isFull: (open: number) => boolean, heartbeat: number) {
+    this.#isFull = isFull;
     this.#heartbeat = heartbeat;
   }
 
@@ -129,35 +127,27 @@ export class EventStreams {
     begun: (status: number) => void,
     subscribe: (sink: StreamSink) => StreamHandle | Promise<StreamHandle>,
   ): Promise<void> {
-    if (this.#streams.size >= this.#most) {
-      throw new FlowbusError('LIMIT_REACHED', `This shard has ${this.#most} event streams, the most it may.`);
-    }
+    if (this.#isFull(this.#open))
+      throw new FlowbusError(
+        'LIMIT_REACHED',
+        'This node has as many event streams as it may. Use a WebSocket, or another node.',
+      );
     const stream = new EventStream(res, begun);
-    this.#streams.add(stream);
-    this.#timer ??= setInterval(() => this.#beat(), this.#heartbeat).unref();
+    this.#open++;
+    // A timer for each stream spreads the writes over many turns.
+    const timer = setInterval(() => stream.beat(), this.#heartbeat).unref();
     res.once('close', () => {
       stream.close();
-      this.#forget(stream);
+      clearInterval(timer);
+      this.#open--;
     });
     try {
       stream.bind(await subscribe(stream));
     } catch (error) {
       stream.close();
-      this.#forget(stream);
       if (res.headersSent) res.end();
       throw error;
     }
     stream.begin();
-  }
-
-  #forget(stream: EventStream): void {
-    this.#streams.delete(stream);
-    if (this.#streams.size > 0 || this.#timer === null) return;
-    clearInterval(this.#timer);
-    this.#timer = null;
-  }
-
-  #beat(): void {
-    for (const stream of this.#streams) stream.beat();
   }
 }

@@ -88,6 +88,8 @@ export class FakeClient {
     } as unknown as DoorSocket;
     const socket = {
       writableLength: 0,
+      cork: () => {},
+      uncork: () => {},
       write: (bytes: Uint8Array, done: () => void) => {
         if (!this.blind) this.#read(bytes);
         done();

@@ -125,7 +125,7 @@ describe('HTTP server of a shard', () => {
   it('refuses headers of more than 8 KiB', async () => {
     const socket = server.connect();
     socket.write(`GET /healthz HTTP/1.1\r\nHost: localhost\r\nA: ${'a'.repeat(9000)}\r\n\r\n`);
-    assert.match(await readAll(socket), /^HTTP\/1\.1 431 /);
+    assert.match(await readAll(socket), /^HTTP\/1\.1 431 [\s\S]*"code":"UPGRADE_TOO_LARGE"/);
   });
 });
 
@@ -173,5 +173,14 @@ describe('what the HTTP server keeps with a connection', () => {
     assert.equal(socket.listenerCount('close'), before);
     client.destroy();
     socket.destroy();
+  });
+
+  it('is few requests, however many its client has sent ahead', async () => {
+    let parsed = 0;
+    server.on('request', () => parsed++);
+    const { client, socket } = await accepted('GET / HTTP/1.1\r\nHost: x\r\n\r\n'.repeat(5000));
+    while (parsed < 200 && !socket.isPaused()) await sleep(POLL);
+    assert.ok(parsed < 200, `${parsed} were parsed`);
+    client.destroy();
   });
 });

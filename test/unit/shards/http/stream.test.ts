@@ -54,6 +54,17 @@ describe('event stream', () => {
     return [reader, port.streams[port.streams.length - 1].sink];
   }
 
+  it('lets one shard take the streams that the others leave', async () => {
+    const elsewhere = 1;
+    server = await DoorServer.open(port, {
+      maxStreams: 1,
+      shards: 4,
+      streamsOfNode: () => port.streams.length + elsewhere,
+    });
+    for (let i = 0; i < 3; i++) assert.equal((await opened())[0].response.status, 200);
+    assert.equal((await fetch(server.url('/v1/subscribe?pattern=a'))).status, 429);
+  });
+
   describe('with the usual heartbeat', () => {
     beforeEach(async () => {
       server = await DoorServer.open(port, { maxStreams: 2 });
