@@ -5,6 +5,7 @@
  * Order is by agentId (UTF-16 code units). A cursor is thus just the last agentId looked at, and stays good on
  * any node and after any change: an agent that is there from the first page to the last is seen exactly once.
  */
+import type { Steps } from './chores.js';
 
 export type AgentState = 'online' | 'suspect' | 'offline';
 
@@ -77,6 +78,8 @@ export const MAX_SCAN = 10_000;
 
 class Entry {
   record: AgentRecord;
+  /** The number of the `put` that brought the record. */
+  put = 0;
   /** When this directory learned that it is offline (milliseconds); meaningless otherwise. */
   offlineAt = 0;
   waiting = false;
@@ -86,6 +89,17 @@ class Entry {
   constructor(record: AgentRecord) {
     this.record = record;
   }
+}
+
+/** The agents of a node, or of one of its shards, that were known after so many `puts`. */
+interface Sweep {
+  readonly node: string;
+  readonly shard: number | null;
+  readonly puts: number;
+}
+
+function covers({ node, shard, puts }: Sweep, { record, put }: Entry): boolean {
+  return put <= puts && record.node === node && (shard === null || record.shard === shard);
 }
 
 /** Runs are split at twice this length, so an insertion moves no more than that. */
@@ -173,6 +187,9 @@ export class Directory {
   private oldest: Entry | null = null;
   private newest: Entry | null = null;
   private offlineCount = 0;
+  #puts = 0;
+  /** Lost shards and nodes whose agents are not all marked yet. */
+  private readonly losses = new Set<Sweep>();
 
   /** Throws a RangeError when `capacity` or `offlineCapacity` is not an integer ≥ 1, or `offlineAge` is negative. */
   constructor(options: DirectoryOptions = {}) {
@@ -217,6 +234,7 @@ export class Directory {
         this.forget(this.oldest);
       }
       const added = new Entry(record);
+      added.put = ++this.#puts;
       this.agents.set(record.agentId, added);
       this.all.insert(added);
       this.index(added);
@@ -225,13 +243,14 @@ export class Directory {
     }
     const known = entry.record;
     const rival = known.session !== record.session;
-    const revives = known.state === 'offline' && record.state !== 'offline' && known.node !== record.node;
+    const revives = record.state !== 'offline' && known.node !== record.node && this.isGone(entry);
     if (compareRank(record, known) < 0 && !revives) {
       if (rival && record.state !== 'offline') this.onLost?.(record, known);
       return 'stale';
     }
     this.unindex(entry);
     entry.record = record;
+    entry.put = ++this.#puts;
     this.index(entry);
     if (rival || record.state !== 'offline') this.unwait(entry);
     if (record.state === 'offline') this.wait(entry, now);
@@ -267,34 +286,52 @@ export class Directory {
   }
 
   /**
-   * A shard, or with null a whole node, is gone: marks all its agents offline. Returns the new records of those
-   * that were not offline yet.
+   * A shard, or with null a whole node, is gone: marks its agents offline, and gives each new record to `onGone`.
+   * Records that are put after the first step stay as they are.
    */
-  removeNodeShard(node: string, shard: number | null, now: number): AgentRecord[] {
-    const gone: AgentRecord[] = [];
-    // A copy: when the bound on offline records forgets some, they leave the list under our hands.
-    for (const entry of [...(this.byNode.get(node)?.after(null) ?? [])]) {
-      if (entry.record.state === 'offline' || (shard !== null && entry.record.shard !== shard)) continue;
+  *removeNodeShard(
+    node: string,
+    shard: number | null,
+    now: number,
+    onGone: (record: AgentRecord) => void,
+  ): Steps {
+    const loss: Sweep = { node, shard, puts: this.#puts };
+    this.losses.add(loss);
+    yield* this.sweep(loss, (entry) => {
       this.change(entry, 'offline', now);
-      gone.push(entry.record);
-    }
-    return gone;
+      onGone(entry.record);
+    });
+    this.losses.delete(loss);
   }
 
-  /** Nothing is known of the agents of a node: those that are not offline are suspect. */
-  suspect(node: string, now: number): void {
-    for (const entry of this.byNode.get(node)?.after(null) ?? [])
-      if (entry.record.state !== 'offline') this.change(entry, 'suspect', now);
+  /** Nothing is known of the agents of a node: those that are not offline are suspect. Later records stay as they are. */
+  suspect(node: string, now: number): Steps {
+    return this.sweep({ node, shard: null, puts: this.#puts }, (entry) => this.change(entry, 'suspect', now));
   }
 
-  /** Forgets the records that have been offline for `offlineAge`; returns how many. */
-  expire(now: number): number {
+  /** Forgets up to `most` records that have been offline for `offlineAge`; returns how many. */
+  expire(now: number, most = Number.POSITIVE_INFINITY): number {
     let forgotten = 0;
-    while (this.oldest !== null && now - this.oldest.offlineAt >= this.offlineAge) {
+    while (forgotten < most && this.oldest !== null && now - this.oldest.offlineAt >= this.offlineAge) {
       this.forget(this.oldest);
       forgotten++;
     }
     return forgotten;
+  }
+
+  private isGone(entry: Entry): boolean {
+    return entry.record.state === 'offline' || [...this.losses].some((loss) => covers(loss, entry));
+  }
+
+  /** Each step seeks its place anew, because the list may have changed. */
+  private *sweep(sweep: Sweep, visit: (entry: Entry) => void): Steps {
+    for (let cursor: string | null = null; ; ) {
+      const entry: Entry | undefined = this.byNode.get(sweep.node)?.after(cursor).next().value;
+      if (entry === undefined) return;
+      cursor = entry.record.agentId;
+      if (entry.record.state !== 'offline' && covers(sweep, entry)) visit(entry);
+      yield;
+    }
   }
 
   private change(entry: Entry, state: AgentState, now: number): void {

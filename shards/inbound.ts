@@ -1,4 +1,5 @@
 /** What comes in over the links: messages for whoever is behind this worker, and what the other workers have to say. */
+import type { Steps } from '../lib/chores.js';
 import { type LinkReader, RecordKind } from '../lib/links.js';
 import { C } from '../lib/telemetry/counters.js';
 import { Reason } from '../lib/telemetry/ledger.js';
@@ -50,7 +51,7 @@ export interface WorkerTalk {
     stamp: number,
   ): boolean;
   /** Tells a peer that begins with nothing what it must know beside interest. */
-  sync(peer: Peer): void;
+  sync(peer: Peer): Steps;
   /** The peer has told everything. */
   up(peer: Peer): void;
   /** The process of the peer is gone, or begins anew. */
@@ -68,6 +69,10 @@ export class Inbound implements LinkReader {
   /** Per peer: the incarnation whose reset came on the urgent path, and the one whose came on the bulk path before that. */
   readonly #greeted: number[];
   readonly #early: number[];
+  /** Per peer: the last incarnation that has ended. */
+  readonly #ended: number[];
+  /** Per peer: the chore that tells it everything. */
+  readonly #syncs: (Steps | undefined)[];
   /** Per peer and path: the place of the messages that come next; 0: nowhere. */
   readonly #places: number[];
   /** Per peer and path: what the numbers in its frames stand for. */
@@ -88,6 +93,8 @@ export class Inbound implements LinkReader {
     this.#live = [];
     this.#greeted = [];
     this.#early = [];
+    this.#ended = [];
+    this.#syncs = [];
     this.#places = [];
     this.#heard = [];
     this.#spelled = new Uint8Array(exchange.settings.maxPayload);
@@ -115,7 +122,7 @@ export class Inbound implements LinkReader {
     if (peer == null) return;
     if (this.#begins) {
       this.#begins = false;
-      this.#exchange.tick();
+      this.#exchange.tick('reading from other workers');
     }
     const path = pathOf(from, urgent);
     if (kind === RecordKind.frames) this.#frames(path, stamp, src, start, end);
@@ -144,9 +151,20 @@ export class Inbound implements LinkReader {
   peerDown(peer: Peer, incarnation: number): void {
     // A successor may have been heard already.
     if (incarnation < peer.incarnation) return;
+    this.#ended[peer.slot] = incarnation;
     this.#forget(peer);
     peer.lost();
     this.#worker.lost(peer.slot);
+  }
+
+  /** The shards that were never heard, or whose last process ended before it was. A shard that only restarts is not among them. */
+  unstarted(): number[] {
+    const { peers, settings } = this.#exchange;
+    return peers
+      .slice(0, settings.shards)
+      .flatMap((peer) =>
+        peer !== null && peer.incarnation < (this.#ended[peer.slot] ?? 1) ? [peer.slot] : [],
+      );
   }
 
   /** One record holds frames of one lane and sender, or one announcement; of one topic, unless all their topics have ids. */
@@ -435,12 +453,19 @@ export class Inbound implements LinkReader {
 
   #sync(peer: Peer): void {
     peer.listening = true;
-    this.#interest.sync(peer);
-    this.#worker.sync(peer);
+    this.#syncs[peer.slot]?.return();
+    const steps = this.#tellEverything(peer);
+    this.#syncs[peer.slot] = steps;
+    this.#exchange.chores.start('informing a new worker', steps);
+  }
+
+  *#tellEverything(peer: Peer): Steps {
+    yield* this.#interest.sync(peer, this.#worker.sync(peer));
     peer.tell(encodeTalk({ t: 'synced' }));
   }
 
   #forget(peer: Peer): void {
+    this.#syncs[peer.slot]?.return();
     this.#interest.forget(peer);
     for (const urgent of [true, false]) this.#live[pathOf(peer.slot, urgent)] = false;
   }

@@ -2,6 +2,7 @@
  * Who subscribed to what: sessions here, with reference counts per pattern, and through them other workers, which
  * hear of a pattern's first and last subscriber only.
  */
+import { LONG_STEP, type Steps } from '../lib/chores.js';
 import type { WhenSlow } from '../lib/wire/control.js';
 import type { Exchange } from './exchange.js';
 import type { Peer } from './peer.js';
@@ -15,6 +16,8 @@ import { encodeTalk, type Talk, TEXTS_PER_TALK } from './talk.js';
  * of everything in order all the same, and is restarted when it goes on.
  */
 const PATIENCE = 8;
+/** Patterns in one step of a chore. */
+const PATTERNS_PER_STEP = 128;
 
 interface Barrier {
   /** Checks that it has seen. */
@@ -29,6 +32,8 @@ export class Interest {
   /** Subscribers here per pattern. Bounded by what each session may subscribe to. */
   readonly #counts: Map<string, number>;
   readonly #barriers: Map<number, Barrier>;
+  /** Peers that have not been told all patterns yet. */
+  readonly #unsynced: Set<Peer>;
   #lastBarrier: number;
   /** The barrier that this turn's changes wait for; told to the peers when the turn ends. */
   #next: Barrier | null;
@@ -41,6 +46,7 @@ export class Interest {
     this.#onHeard = onHeard;
     this.#counts = new Map();
     this.#barriers = new Map();
+    this.#unsynced = new Set();
     this.#lastBarrier = 0;
     this.#next = null;
   }
@@ -64,7 +70,7 @@ export class Interest {
       if (!isNew) continue;
       const count = this.#counts.get(pattern) ?? 0;
       this.#counts.set(pattern, count + 1);
-      if (count === 0) first.push(pattern);
+      if (count === 0 || this.#unsynced.size > 0) first.push(pattern);
     }
     if (first.length > 0) this.#tellAll(first, []);
   }
@@ -90,6 +96,16 @@ export class Interest {
     if (last.length > 0) this.#tellAll([], last);
   }
 
+  /** Removes all subscriptions of a session that has ended. New routes leave it out at once. */
+  leave(session: Session): void {
+    const { topics, chores } = this.#exchange;
+    if (session.patterns.size > PATTERNS_PER_STEP) topics.invalidateAll();
+    chores.start(
+      'removing subscriptions',
+      inBatches(session.patterns, (patterns) => this.unsubscribe(session, patterns)),
+    );
+  }
+
   /** A session that is about to subscribe; to be taken back by `unjoin`. */
   join(joining: JoiningSession): void {
     const { pattern, session } = joining;
@@ -98,7 +114,7 @@ export class Interest {
     this.#exchange.topics.invalidate(pattern);
     const count = this.#counts.get(pattern) ?? 0;
     this.#counts.set(pattern, count + 1);
-    if (count === 0) this.#tellAll([pattern], []);
+    if (count === 0 || this.#unsynced.size > 0) this.#tellAll([pattern], []);
   }
 
   unjoin(joining: JoiningSession): void {
@@ -127,13 +143,26 @@ export class Interest {
 
   /** A peer is gone, or starts anew. */
   forget(peer: Peer): void {
-    this.heard(peer, [], [...peer.interest]);
+    const { trie, topics, chores } = this.#exchange;
+    const stale = peer.interest;
+    peer.interest = new Set();
+    this.#unsynced.delete(peer);
+    const remove = (patterns: string[]): void => {
+      // Its next process may want a pattern again by now.
+      for (const pattern of patterns)
+        if (!peer.interest.has(pattern) && trie.remove(pattern, peer)) topics.invalidate(pattern);
+      this.#onHeard(patterns);
+    };
+    chores.start('removing the subscriptions of a lost worker', inBatches(stale, remove));
     for (const [n, barrier] of this.#barriers) this.#passed(n, barrier, peer.slot);
   }
 
-  /** Tells one peer everything. */
-  sync(peer: Peer): void {
-    for (const talk of interestTalk([...this.#counts.keys()], [])) peer.tell(encodeTalk(talk));
+  /** Tells one peer everything, behind the steps `before`. It hears of changes meanwhile as all peers do. */
+  *sync(peer: Peer, before: Steps): Steps {
+    this.#unsynced.add(peer);
+    yield* before;
+    yield* inBatches(this.#counts.keys(), (add) => peer.tell(encodeTalk({ t: 'interest', add, remove: [] })));
+    this.#unsynced.delete(peer);
   }
 
   /** Resolves when every live peer has applied all that was told so far, but for those that stand still. */
@@ -207,6 +236,17 @@ export class Interest {
     }
     this.#exchange.tick();
   }
+}
+
+/** A batch is gathered and taken in one step, so `patterns` may change between two steps. */
+function* inBatches(patterns: Iterable<string>, take: (batch: string[]) => void): Steps {
+  const batch: string[] = [];
+  for (const pattern of patterns) {
+    if (batch.push(pattern) < PATTERNS_PER_STEP) continue;
+    take(batch.splice(0));
+    yield LONG_STEP;
+  }
+  if (batch.length > 0) take(batch);
 }
 
 /** As it stands in the trie. */

@@ -83,15 +83,16 @@ export class Presence {
 
   /** Another node is not heard: nothing is known of its agents. */
   nodeSuspect(node: string): void {
-    this.directory.suspect(node, Date.now());
+    this.#exchange.chores.start('marking agents as suspect', this.directory.suspect(node, Date.now()));
   }
 
   /** Each shard tells its own sessions, so that each hears it once. */
   #gone(node: string, shard: number | null): void {
-    for (const record of this.directory.removeNodeShard(node, shard, Date.now())) {
+    const steps = this.directory.removeNodeShard(node, shard, Date.now(), (record) => {
       this.#moved(record);
       this.#publish(record, false);
-    }
+    });
+    this.#exchange.chores.start('marking agents as offline', steps);
   }
 
   #moved({ agentId }: AgentRecord): void {

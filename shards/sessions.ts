@@ -2,6 +2,7 @@
  * The sessions of this shard from hello to end: who they are, whether they live, and what the directory and the
  * presence topics say of them.
  */
+import type { Steps } from '../lib/chores.js';
 import type { AgentRecord, AgentState, Directory } from '../lib/directory.js';
 import { FlowbusError } from '../lib/errors.js';
 import { C } from '../lib/telemetry/counters.js';
@@ -88,7 +89,10 @@ export class Sessions {
   #attached: number;
   #agents: number;
   #held: number;
+  #backlogged: readonly Session[];
+  /** When `check` was last called, and when it last began a round. */
   #checkedAt: number;
+  #roundAt: number;
   #deaf: boolean;
 
   constructor(exchange: Exchange, interest: Interest, settings: SessionSettings) {
@@ -101,7 +105,9 @@ export class Sessions {
     this.#attached = 0;
     this.#agents = 0;
     this.#held = 0;
+    this.#backlogged = [];
     this.#checkedAt = exchange.now;
+    this.#roundAt = exchange.now;
     this.#deaf = false;
     this.presence = new Presence(exchange, (loser, winner) => this.#outlived(loser, winner));
   }
@@ -127,6 +133,11 @@ export class Sessions {
   /** Sessions that were held back at the last `check`. */
   get held(): number {
     return this.#held;
+  }
+
+  /** Sessions with a connection for which messages waited at the last `check`. */
+  get backlogged(): readonly Session[] {
+    return this.#backlogged;
   }
 
   /** Nobody may publish any more: the other shards were told that nothing comes from here. */
@@ -232,7 +243,7 @@ export class Sessions {
     sink?.close(code, message, code !== 'AGENT_REPLACED');
     if (code !== null) this.#exchange.leave(session, LEAVES[code]);
     else this.#exchange.leave(session, session.lostAt === 0 || session.saidGoodbye ? GOODBYE : LOST);
-    this.#interest.unsubscribe(session, session.patterns);
+    this.#interest.leave(session);
     session.discard(DROPPED_BY[code ?? 'gone']);
     this.#forget(session);
     if (this.directory.get(session.agent.agentId)?.session === session.id) this.#setState(session, 'offline');
@@ -243,42 +254,65 @@ export class Sessions {
       this.#exchange.senders.giveBack(session.sender, this.#exchange.now);
   }
 
-  /** Now and then: who has been silent for too long, and whose time to come back is over. */
+  /** Now and then: looks at heartbeats and resume windows, renews the gauges, and frees sender numbers. */
   check(): void {
-    const now = this.#exchange.now;
+    const { now, chores } = this.#exchange;
     const stoodStill = (now - this.#checkedAt) >>> 0 > STOOD_STILL;
     this.#checkedAt = now;
+    chores.background('checking sessions', this.#checkAll(now, stoodStill));
+  }
+
+  /** Judges all sessions as of `now`, however long the round takes. */
+  *#checkAll(now: number, stoodStill: boolean): Steps {
+    const sinceLastRound = (now - this.#roundAt) >>> 0;
+    this.#roundAt = now;
+    const backlogged: Session[] = [];
+    let oldest = now;
     let attached = 0;
     let agents = 0;
     let held = 0;
     for (const session of this.#byId.values()) {
-      if (session.lostAt !== 0) {
-        if ((now - session.lostAt) >>> 0 > this.#settings.resumeWindow) this.end(session, null, '');
-        continue;
+      const { sink, lostAt, waitingSince } = session;
+      if (waitingSince !== null && ((waitingSince - oldest) | 0) < 0) oldest = waitingSince;
+      if (lostAt !== 0) {
+        if (((now - lostAt) | 0) > this.#settings.resumeWindow) this.end(session, null, '');
+      } else if (sink !== null) {
+        session.skipping?.tell();
+        attached++;
+        if (session.sender.number !== 0) agents++;
+        if (session.credit.holds.size !== 0) held++;
+        if (waitingSince !== null) backlogged.push(session);
+        // It may be heard again only when those it feeds let it.
+        if (session.credit.paused || this.#deaf) session.heard = this.#exchange.now;
+        this.#checkSilence(
+          session,
+          sink,
+          (now - session.heard) | 0,
+          stoodStill ? Number.POSITIVE_INFINITY : sinceLastRound,
+        );
       }
-      const sink = session.sink;
-      if (sink === null) continue;
-      session.skipping?.tell();
-      attached++;
-      if (session.sender.number !== 0) agents++;
-      if (session.credit.holds.size !== 0) held++;
-      // It may be heard again only when those it feeds let it.
-      if (session.credit.paused || this.#deaf) session.heard = now;
-      const silent = (now - session.heard) >>> 0;
-      const interval = Math.max(session.heartbeatInterval, LEAST_INTERVAL);
-      if (silent <= interval * PROBE_AFTER) this.#setState(session, 'online');
-      else if (stoodStill || silent <= interval * SUSPECT_AFTER) sink.probe();
-      else if (silent <= interval * DEAD_AFTER) {
-        this.#setState(session, 'suspect');
-        sink.probe();
-      } else if (this.#isAtWork(session, sink, interval)) sink.probe();
-      else if (session.isBehind || sink.isBehind) this.#exchange.cutOff(session);
-      else this.end(session, 'HEARTBEAT_TIMEOUT', `Nothing was heard for ${silent} ms.`);
+      yield;
     }
     this.#attached = attached;
     this.#agents = agents;
     this.#held = held;
-    this.directory.expire(Date.now());
+    this.#backlogged = backlogged;
+    this.#exchange.senders.settled(oldest);
+    while (this.directory.expire(Date.now(), 1) > 0) yield;
+  }
+
+  /** Of the `silent` milliseconds, nobody has looked at the last `unwatched`. An agent gets a probe before any verdict. */
+  #checkSilence(session: Session, sink: Sink, silent: number, unwatched: number): void {
+    const interval = Math.max(session.heartbeatInterval, LEAST_INTERVAL);
+    const wasProbed = silent - unwatched > interval * PROBE_AFTER;
+    if (silent <= interval * PROBE_AFTER) this.#setState(session, 'online');
+    else if (!wasProbed || silent <= interval * SUSPECT_AFTER) sink.probe();
+    else if (silent <= interval * DEAD_AFTER) {
+      this.#setState(session, 'suspect');
+      sink.probe();
+    } else if (this.#isAtWork(session, sink, interval)) sink.probe();
+    else if (session.isBehind || sink.isBehind) this.#exchange.cutOff(session);
+    else this.end(session, 'HEARTBEAT_TIMEOUT', `Nothing was heard for ${silent} ms.`);
   }
 
   /**
@@ -290,8 +324,11 @@ export class Sessions {
   }
 
   /** Tells a peer of all agents here. */
-  sync(tell: (bytes: Uint8Array) => void): void {
-    for (const session of this.#byAgent.values()) tell(encodeTalk({ t: 'agent', record: session.agent }));
+  *sync(tell: (bytes: Uint8Array) => void): Steps {
+    for (const session of this.#byAgent.values()) {
+      tell(encodeTalk({ t: 'agent', record: session.agent }));
+      yield;
+    }
   }
 
   /** From now on nothing is read from any agent: none is taken for dead. */

@@ -51,7 +51,7 @@ export class SlowWatch {
     this.#loggedAt = Number.NEGATIVE_INFINITY;
   }
 
-  /** To be called several times a second, with all sessions of the worker. */
+  /** To be called several times a second, with the sessions that may be slow. */
   check(sessions: Iterable<Session>): void {
     const { clock } = this.#exchange;
     if (clock - this.#lookedAt < LOOK_INTERVAL) return;

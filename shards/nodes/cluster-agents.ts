@@ -2,6 +2,7 @@
  * The agents of the cluster, as the gateway has them between the shards and the mesh: those of this node are written into its part of the directory,
  * those of others are told to the shards. One that is on two nodes is where its epoch is higher.
  */
+import type { Steps } from '../../lib/chores.js';
 import { type AgentRecord, Directory } from '../../lib/directory.js';
 import { FlowbusError } from '../../lib/errors.js';
 import type { ClusterNode, Mesh, NodeState } from '../../lib/mesh.js';
@@ -23,6 +24,13 @@ class NodePart {
 
   get isGone(): boolean {
     return this.state === 'dead' || this.state === 'left';
+  }
+}
+
+function* each<T>(items: Iterable<T>, step: (item: T) => void): Steps {
+  for (const item of items) {
+    step(item);
+    yield;
   }
 }
 
@@ -66,7 +74,10 @@ export class ClusterAgents {
     const again = this.#again;
     if (again.size === 0) return;
     this.#again = new Set();
-    for (const agentId of again) this.#retell(agentId);
+    this.#exchange.chores.start(
+      'agents of other nodes',
+      each(again, (agentId) => this.#retell(agentId)),
+    );
   }
 
   // What the shards say.
@@ -84,19 +95,15 @@ export class ClusterAgents {
 
   /** The process of a shard is gone, and its agents with it. */
   shardLost(slot: number): void {
-    for (const { agentId } of this.directory.removeNodeShard(this.#node, slot, Date.now())) {
-      this.#moved(agentId);
-      this.#unwrite(agentId);
-      this.#recall(agentId);
-    }
+    this.#remove(this.#node, slot);
   }
 
   /** Tells a shard that begins with nothing of all agents of other nodes. */
-  sync(tell: (bytes: Uint8Array) => void): void {
+  *sync(tell: (bytes: Uint8Array) => void): Steps {
     for (const [node, part] of this.#parts) {
-      if (part.isGone) continue;
-      for (const record of part.records.values())
-        if (this.#stands(record)) tell(encodeTalk({ t: 'agent', record }));
+      yield* each(part.records.values(), (record) => {
+        if (!part.isGone && this.#stands(record)) tell(encodeTalk({ t: 'agent', record }));
+      });
       if (part.state === 'suspect') tell(encodeTalk({ t: 'node', node, state: 'suspect' }));
     }
   }
@@ -133,16 +140,28 @@ export class ClusterAgents {
       if (!wasGone) this.#nodeGone(node);
       this.#forget(node, part);
     } else if (state === 'suspect') this.#tell({ t: 'node', node, state });
-    else if (before !== 'alive') for (const record of part.records.values()) this.#apply(record);
+    else if (before !== 'alive') this.#nodeBack(part);
+  }
+
+  #nodeBack(part: NodePart): void {
+    const steps = each(part.records.values(), (record) => {
+      if (part.state === 'alive') this.#apply(record);
+    });
+    this.#exchange.chores.start('marking agents as online', steps);
   }
 
   #nodeGone(node: string): void {
-    const gone = this.directory.removeNodeShard(node, null, Date.now());
     this.#tell({ t: 'node', node, state: 'gone' });
-    for (const { agentId } of gone) {
+    this.#remove(node, null);
+  }
+
+  #remove(node: string, shard: number | null): void {
+    const steps = this.directory.removeNodeShard(node, shard, Date.now(), ({ agentId }) => {
       this.#moved(agentId);
+      if (node === this.#node) this.#unwrite(agentId);
       this.#recall(agentId);
-    }
+    });
+    this.#exchange.chores.start('marking agents as offline', steps);
   }
 
   #partOf(node: string): NodePart {

@@ -2,6 +2,7 @@
  * The gateway: one more worker among the shards of a node, linked with them as they are with each other, whose takers are not agents but
  * the other nodes. What shards route to it goes to the nodes that want it, and what nodes send goes to the shards that want it.
  */
+import type { Steps } from '../../lib/chores.js';
 import type { BrokerConfig } from '../../lib/config/index.js';
 import type { Links, RecordKind } from '../../lib/links.js';
 import type { Mesh, MeshGateway, NodeLink, NodeState } from '../../lib/mesh.js';
@@ -228,7 +229,7 @@ export class Gateway implements MeshGateway, ExchangePort, WorkerTalk, LinkedNod
   // What the mesh says.
 
   onLink(link: NodeLink): void {
-    this.exchange.tick();
+    this.exchange.tick('a new link to a node');
     const before = this.#linked.get(link.node);
     if (before !== undefined) this.#unlink(before);
     const node = new LinkedNode(this.exchange, link, this.#senders, this);
@@ -247,7 +248,7 @@ export class Gateway implements MeshGateway, ExchangePort, WorkerTalk, LinkedNod
   onLinkLost(link: NodeLink, unacknowledged: readonly Uint8Array[]): void {
     const node = this.#nodeOf(link);
     if (node === null) return;
-    this.exchange.tick();
+    this.exchange.tick('the loss of a link to a node');
     for (const batch of unacknowledged) this.#lose(batch);
     this.#unlink(node);
     this.#log.info({ peer: link.node }, `the link with node ${link.node} has ended`);
@@ -263,19 +264,19 @@ export class Gateway implements MeshGateway, ExchangePort, WorkerTalk, LinkedNod
   onBatch(link: NodeLink, bytes: Uint8Array): void {
     const node = this.#nodeOf(link);
     if (node === null) return;
-    this.exchange.tick();
+    this.exchange.tick('reading from other nodes');
     this.#arrivals.take(node, bytes);
     // What the mesh still has to do with the stream would otherwise come first: a third of the way from link to agent.
     this.exchange.endTurn();
   }
 
   onRecord(node: string, key: string, value: Uint8Array | null): void {
-    this.exchange.tick();
+    this.exchange.tick('agents of other nodes');
     this.agents.onRecord(node, key, value);
   }
 
   onNode(node: string, state: NodeState): void {
-    this.exchange.tick();
+    this.exchange.tick('the state of another node');
     this.agents.onNode(node, state);
     this.mailboxes.onNode(node, state);
     if (state !== 'joining')
@@ -293,7 +294,7 @@ export class Gateway implements MeshGateway, ExchangePort, WorkerTalk, LinkedNod
     this.mailboxes.onLinkLost(node);
     node.end();
     this.#barriers.passed(node, Number.POSITIVE_INFINITY);
-    this.interest.unsubscribe(node.session, node.session.patterns);
+    this.interest.leave(node.session);
   }
 
   /** Nobody knows whether the messages of this batch have arrived. */
@@ -342,10 +343,10 @@ export class Gateway implements MeshGateway, ExchangePort, WorkerTalk, LinkedNod
     return this.values.pass(text, topic, from, src, start, end, lane, stamp);
   }
 
-  sync(peer: Peer): void {
+  *sync(peer: Peer): Steps {
     this.mailboxes.sync(peer);
     if (this.#hasJoined) peer.tell(encodeTalk({ t: 'joined' }));
-    this.agents.sync((bytes) => peer.tell(bytes));
+    yield* this.agents.sync((bytes) => peer.tell(bytes));
   }
 
   up(peer: Peer): void {

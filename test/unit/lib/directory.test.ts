@@ -1,5 +1,6 @@
 import assert from 'node:assert/strict';
 import fc from 'fast-check';
+import { atOnce } from '../../../lib/chores.js';
 import {
   type AgentQuery,
   type AgentRecord,
@@ -48,6 +49,12 @@ function all(directory: Directory, query: AgentQuery, limit: number, between?: (
     between?.();
   } while (cursor !== null);
   return records;
+}
+
+function remove(directory: Directory, node: string, shard: number | null, now: number): AgentRecord[] {
+  const gone: AgentRecord[] = [];
+  atOnce(directory.removeNodeShard(node, shard, now, (one) => gone.push(one)));
+  return gone;
 }
 
 describe('Directory', () => {
@@ -239,7 +246,7 @@ describe('Directory', () => {
       for (const id of ['b', 'a', 'c']) directory.put(record(id, { state: 'offline' }), 0);
       assert.deepEqual(ids(all(directory, {}, 10)), ['a', 'c', 'd']);
       assert.deepEqual([directory.size, directory.offline], [3, 2]);
-      assert.deepEqual(ids(directory.removeNodeShard('n1', null, 0)), ['d']);
+      assert.deepEqual(ids(remove(directory, 'n1', null, 0)), ['d']);
       assert.deepEqual(ids(all(directory, {}, 10)), ['c', 'd']);
     });
 
@@ -289,11 +296,11 @@ describe('Directory', () => {
     directory.put(record('e', { state: 'suspect' }), 0);
     directory.put(record('f'), 0);
     directory.put(record('f', { node: 'n2', epoch: 2 }), 0);
-    const gone = directory.removeNodeShard('n1', 0, 9);
+    const gone = remove(directory, 'n1', 0, 9);
     assert.deepEqual(ids(gone), ['a', 'e']);
     assert.ok(gone.every((found) => found.state === 'offline' && found.since === 9000));
-    assert.deepEqual(ids(directory.removeNodeShard('n1', null, 9)), ['b']);
-    assert.deepEqual(directory.removeNodeShard('n9', null, 9), []);
+    assert.deepEqual(ids(remove(directory, 'n1', null, 9)), ['b']);
+    assert.deepEqual(remove(directory, 'n9', null, 9), []);
     assert.deepEqual(ids(all(directory, { online: true }, 10)), ['c', 'f']);
   });
 
@@ -331,9 +338,9 @@ describe('Directory', () => {
           } else if ('is' in change) {
             const { node, is } = change;
             if (is === 'gone')
-              for (const found of directory.removeNodeShard(node, 0, 0)) model.set(found.agentId, found);
+              for (const found of remove(directory, node, 0, 0)) model.set(found.agentId, found);
             else {
-              directory.suspect(node, 0);
+              atOnce(directory.suspect(node, 0));
               for (const [id, known] of model)
                 if (known.node === node && known.state === 'online')
                   model.set(id, { ...known, state: 'suspect', since: 0 });
@@ -364,13 +371,23 @@ describe('Directory', () => {
             assert.deepEqual(all(directory, { type, capability }, 2), expected);
           }
         }
-        directory.removeNodeShard('n1', null, 0);
-        directory.removeNodeShard('n2', null, 0);
+        remove(directory, 'n1', null, 0);
+        remove(directory, 'n2', null, 0);
         assert.equal(directory.expire(1e9), model.size);
         assert.deepEqual(directory, new Directory());
       }),
       { numRuns: 300 },
     );
+  });
+
+  it('takes an older session elsewhere while the agents of a lost node are still being marked', () => {
+    const directory = new Directory();
+    for (const id of ['a', 'b']) directory.put(record(id, { epoch: 5 }), 0);
+    const steps = directory.removeNodeShard('n1', null, 0, () => {});
+    steps.next();
+    assert.equal(directory.put(record('b', { node: 'n2', session: 'older' }), 0), 'replaced');
+    atOnce(steps);
+    assert.deepEqual([directory.get('a')?.state, directory.get('b')?.state], ['offline', 'online']);
   });
 });
 

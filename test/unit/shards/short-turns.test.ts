@@ -1,0 +1,182 @@
+import assert from 'node:assert/strict';
+import { once } from 'node:events';
+import { type AddressInfo, connect } from 'node:net';
+import { makeConfig } from '../../../lib/config/index.js';
+import { Encoding, FrameType } from '../../../lib/wire/frame.js';
+import { controlFrame, FrameWriter } from '../../../lib/wire/writer.js';
+import { openDoors } from '../../../shards/doors/open-doors.js';
+import type { Session } from '../../../shards/session.js';
+import type { Shard } from '../../../shards/shard.js';
+import { aloneShard, FakeClient, turn } from './fake-client.js';
+import { Counter, HELLO, makeShard, publish, Wires } from './wires.js';
+
+const MANY = 500;
+
+function open(shard: Shard, agentId: string, subscriptions: string[] = [], sink = new Counter()): Session {
+  const { session } = shard.sessions.open({ ...HELLO, agentId, subscriptions });
+  shard.sessions.attach(session, sink);
+  return session;
+}
+
+/** Collects the names that the turn meter is given from now on. */
+function occupantsOf({ exchange }: Shard): Set<string> {
+  const names = new Set<string>();
+  exchange.turns.note = (_now, by) => {
+    if (by !== undefined) names.add(typeof by === 'string' ? by : by.occupant);
+  };
+  return names;
+}
+
+describe('a shard with many agents and patterns', () => {
+  let wires: Wires;
+  let shards: Shard[];
+
+  async function settle(): Promise<void> {
+    do {
+      await turn();
+      wires.run([0, 1]);
+    } while (shards.some(({ exchange }) => !exchange.chores.isIdle));
+  }
+
+  async function restart(slot: number): Promise<void> {
+    shards[1 - slot].peerDown(slot, 1);
+    shards[slot] = makeShard(wires, slot, 2);
+    await shards[slot].start([]);
+    wires.run([0, 1]);
+  }
+
+  const crowd = (): Session[] => Array.from({ length: MANY }, (_, i) => open(shards[0], `a${i}`, [`t.${i}`]));
+  const online = (): string[] =>
+    shards[1].sessions.directory.query({ online: true }, null, 1000).records.map(({ agentId }) => agentId);
+
+  beforeEach(async () => {
+    wires = new Wires();
+    shards = [0, 1].map((slot) => makeShard(wires, slot, 1));
+    await Promise.all(shards.map((shard) => shard.start([])));
+    await settle();
+  });
+
+  it('removes the patterns of an ended session in slices, and routes nothing to it meanwhile', async () => {
+    const { exchange, sessions, interest } = shards[0];
+    const session = open(
+      shards[0],
+      'a',
+      Array.from({ length: MANY }, (_, i) => `t.${i}`),
+    );
+    const topic = exchange.topic(`t.${MANY - 1}`)!;
+    assert.equal(exchange.routeOf(topic).empty, false);
+    sessions.end(session, null, '');
+    assert.ok(interest.patterns > 0);
+    assert.equal(exchange.routeOf(topic).empty, true);
+    await settle();
+    assert.deepEqual([exchange.trie.size, shards[1].exchange.trie.size], [0, 0]);
+  });
+
+  it('informs a restarted shard in slices, with the changes that come meanwhile', async () => {
+    const all = crowd();
+    await settle();
+    await restart(1);
+    const peer = shards[1].exchange.peers[0]!;
+    assert.ok(online().length < MANY && !peer.up);
+    for (const session of [all[0], all[MANY - 1]]) shards[0].sessions.end(session, null, '');
+    open(shards[0], 'late', ['t.400']);
+    wires.run([0, 1]);
+    assert.ok(peer.interest.has('t.400'));
+    await settle();
+    assert.deepEqual([peer.up, online().length, peer.interest.size], [true, MANY - 1, MANY - 2]);
+  });
+
+  it('forgets a lost shard in slices, and keeps the agents and patterns of its next process', async () => {
+    crowd();
+    await settle();
+    await restart(0);
+    assert.ok(online().includes('a499') && shards[1].exchange.trie.size > 1);
+    open(shards[0], 'a499', ['t.499']);
+    wires.run([0, 1]);
+    await settle();
+    assert.deepEqual([online(), shards[1].exchange.trie.size], [['a499'], 1]);
+  });
+
+  it('checks its sessions in slices', async () => {
+    crowd();
+    shards[0].check(0);
+    assert.equal(shards[0].sessions.agents, 0);
+    await settle();
+    assert.equal(shards[0].sessions.agents, MANY);
+  });
+
+  it('writes to many subscribers in several turns', async () => {
+    let sent = 0;
+    const sink = new Counter();
+    sink.send = () => {
+      for (const end = performance.now() + 1; performance.now() < end; );
+      sent++;
+    };
+    for (let i = 0; i < 20; i++) open(shards[0], `a${i}`, ['t'], sink);
+    publish(shards[0], open(shards[0], 'publisher'), 't', 2);
+    assert.ok(sent < 10);
+    while (sent < 20) await turn();
+  });
+
+  it('tells a shard that cannot start from one that restarts', () => {
+    assert.deepEqual(makeShard(new Wires(), 0, 1).inbound.unstarted(), [1]);
+    shards[0].peerDown(1, 1);
+    assert.deepEqual(shards[0].inbound.unstarted(), []);
+    shards[0].peerDown(1, 2);
+    assert.deepEqual(shards[0].inbound.unstarted(), [1]);
+  });
+
+  it('names the reading of links to the turn meter', async () => {
+    const names = occupantsOf(shards[1]);
+    open(shards[0], 'a');
+    await settle();
+    assert.ok(names.has('reading from other workers'));
+  });
+});
+
+describe('the connections of a shard', () => {
+  it('turn a burst into JSON over several turns', async () => {
+    const { context } = aloneShard();
+    const publisher = await FakeClient.join(context, 'p');
+    const reader = FakeClient.json(context);
+    reader.receive(Buffer.from('{"op":"hello","subscriptions":["t"]}'), false);
+    while (reader.texts.length === 0) await turn();
+    const fields = {
+      topic: 't',
+      sender: publisher.welcome!.sender,
+      from: 'p',
+      lane: 2,
+      encoding: Encoding.bytes,
+    };
+    const frame = new FrameWriter(65_536).publish({ ...fields, payload: new Uint8Array(3000) });
+    publisher.receive(Buffer.concat(new Array(15).fill(frame)));
+    assert.ok(reader.texts.length < 5);
+    while (reader.texts.length < 16) await turn();
+  });
+
+  it('name their client to the turn meter', async () => {
+    const { shard, context } = aloneShard();
+    const binary = await FakeClient.join(context, 'framed');
+    const json = FakeClient.json(context);
+    json.receive(Buffer.from('{"op":"hello","agentId":"texted"}'), false);
+    while (json.texts.length === 0) await turn();
+    const names = occupantsOf(shard);
+    binary.receive(controlFrame(FrameType.ping, 1, Encoding.bytes));
+    json.receive(Buffer.from('{"op":"ping"}'), false);
+    const boot = { slot: 0, workers: 1, incarnation: 1, clockOffset: 0, node: 'n', config: makeConfig({}) };
+    const { http } = openDoors(boot, shard, {
+      ...context,
+      telemetry: { blocks: () => [] },
+      notReady: () => [],
+      onFailure: () => {},
+    });
+    await once(http.listen(0, '127.0.0.1'), 'listening');
+    const client = connect((http.address() as AddressInfo).port, '127.0.0.1');
+    client.write('GET /metrics HTTP/1.1\r\nHost: localhost\r\n\r\n');
+    await once(client, 'data');
+    client.destroy();
+    http.close();
+    for (const name of ['agent framed', 'agent texted', 'an HTTP client at 127.0.0.1', 'the metrics page'])
+      assert.ok(names.has(name), name);
+  });
+});
