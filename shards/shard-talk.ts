@@ -1,4 +1,5 @@
 /** What the workers of a node say to a shard beside what every worker hears: of agents and of mailboxes. */
+import type { Steps } from '../lib/chores.js';
 import { RecordKind } from '../lib/links.js';
 import { OFFSET_LANE } from '../lib/wire/frame.js';
 import type { Exchange } from './exchange.js';
@@ -149,11 +150,11 @@ export class ShardTalk implements WorkerTalk {
     }
   }
 
-  sync(peer: Peer): void {
+  *sync(peer: Peer): Steps {
     const { mailboxes } = this.#office;
     for (const talk of mailboxTalk(mailboxes.notices(), [], true, true)) peer.tell(encodeTalk(talk));
     for (const notice of mailboxes.pressures()) peer.tell(encodeTalk({ t: 'pressure', notice }));
-    this.#sessions.sync((bytes) => peer.tell(bytes));
+    yield* this.#sessions.sync((bytes) => peer.tell(bytes));
   }
 
   up(peer: Peer): void {

@@ -235,7 +235,6 @@ export class Shard implements ExchangePort, MailboxPort, MailboxOffice {
     const { exchange } = this;
     exchange.tick('the periodic check');
     exchange.checkPressure();
-    exchange.releaseNumbers(this.sessions.all());
     this.sessions.check();
     this.interest.check();
     this.reach.check();
@@ -276,6 +275,11 @@ export class Shard implements ExchangePort, MailboxPort, MailboxOffice {
   }
 
   notReady(): string[] {
+    const unstarted = this.mailboxes.isOpen ? this.inbound.unstarted() : [];
+    if (unstarted.length > 0)
+      return unstarted.map(
+        (slot) => `shard ${slot} has not started, so assured messages are refused: see the log`,
+      );
     return [...this.#waitingFor].map((slot) => `worker ${slot} has not told its agents yet`);
   }
 

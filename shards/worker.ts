@@ -183,7 +183,7 @@ class Worker {
 
   #check(): void {
     // First, because the next check may let publishers go for a moment.
-    this.#slow.check(this.#shard.sessions.all());
+    this.#slow.check(this.#shard.sessions.backlogged);
     this.#shard.check(this.#webSocket.greetings);
     this.#webSocket.check();
     this.#shard.exchange.turns.report(performance.now(), this.#log);
