@@ -13,11 +13,11 @@ function read(path: string): string {
   }
 }
 
-/** The processor time that a process has had (ms); 0 where it is unknown. */
-export function cpuTimeOf(pid: number | undefined): number {
+/** The processor time that a process has had (ms), and whether it runs or waits for a core. 0 and false where they are unknown. */
+export function activityOf(pid: number | undefined): { cpuTime: number; isRunnable: boolean } {
   const stat = read(`/proc/${pid}/stat`);
   const fields = stat.slice(stat.lastIndexOf(')') + 2).split(' ');
-  return (Number(fields[11]) + Number(fields[12])) * TICK || 0;
+  return { cpuTime: (Number(fields[11]) + Number(fields[12])) * TICK || 0, isRunnable: fields[0] === 'R' };
 }
 
 /** How many files this process, and each of its children, may have open. Infinite where it is unknown. */

@@ -4,7 +4,7 @@
  */
 import { FlowbusError, isErrorCode } from '../../lib/errors.js';
 import type { Arrival } from './arrival.js';
-import { cpuTimeOf } from './procfs.js';
+import { activityOf } from './procfs.js';
 import { WorkerProcess, type WorkerProgram } from './worker-process.js';
 import type { BootData, PrimaryMessage } from './worker-protocol.js';
 
@@ -79,7 +79,7 @@ const LOADING_AT_ONCE = 8;
 const LEAST_PROGRESS = 50;
 
 interface StartProgress {
-  /** Pings since the last progress. */
+  /** Pings since the last progress that found the process asleep. */
   idlePings: number;
   /** The processor time of the process at its last progress, and at its last `recovering` (ms). */
   cpuTime: number;
@@ -284,7 +284,7 @@ export class Supervisor {
   }
 
   #onRecovering(slot: Slot, worker: WorkerProcess): void {
-    const cpuTime = cpuTimeOf(worker.pid);
+    const { cpuTime } = activityOf(worker.pid);
     slot.progress = { idlePings: 0, cpuTime, reportedAt: cpuTime };
     this.#loaded(slot);
   }
@@ -293,11 +293,11 @@ export class Supervisor {
   #watchStart(slot: Slot, worker: WorkerProcess): void {
     const { pingInterval, readyTimeout } = this.#options.timing;
     const { progress } = slot;
-    const cpuTime = cpuTimeOf(worker.pid);
+    const { cpuTime, isRunnable } = activityOf(worker.pid);
     if (cpuTime - progress.cpuTime >= LEAST_PROGRESS) {
       progress.cpuTime = cpuTime;
       progress.idlePings = 0;
-    } else progress.idlePings++;
+    } else if (!isRunnable) progress.idlePings++;
     if (Math.max(progress.idlePings * pingInterval, cpuTime - progress.reportedAt) < readyTimeout) return;
     slot.late = true;
     worker.kill(`was not ready within ${readyTimeout} ms of its last progress`);
