@@ -1,5 +1,5 @@
 /** What the workers of a node say to a shard beside what every worker hears: of agents and of mailboxes. */
-import { atOnce } from '../lib/chores.js';
+import type { Steps } from '../lib/chores.js';
 import { RecordKind } from '../lib/links.js';
 import { OFFSET_LANE } from '../lib/wire/frame.js';
 import type { Exchange } from './exchange.js';
@@ -150,10 +150,10 @@ export class ShardTalk implements WorkerTalk {
     }
   }
 
-  sync(peer: Peer): void {
+  *sync(peer: Peer): Steps {
     const { mailboxes } = this.#office;
-    atOnce(mailboxes.sync(peer));
-    this.#sessions.sync((bytes) => peer.tell(bytes));
+    yield* mailboxes.sync(peer);
+    yield* this.#sessions.sync((bytes) => peer.tell(bytes));
   }
 
   up(peer: Peer): void {
