@@ -30,6 +30,7 @@ const RUN_BYTES = 16 * 1024;
 const FRAMES_ROOM = 256 * 1024;
 /** The work of one turn, counted in small messages. A mailbox and a dead letter count for several. The rest waits for the next turn. */
 const TURN_WORK = 1024;
+const MOST_WORK = 8 * TURN_WORK;
 const MAILBOX_WORK = 8;
 const LETTER_WORK = 16;
 /** So many bytes count as one more message, and so many consumers among which one is picked. */
@@ -75,7 +76,7 @@ export class Feeding {
 
   /** As `touch`, for a new message. It adds to the work of this turn, or publishers could outrun consumers. */
   stored(home: Home, entry: MailboxEntry): void {
-    this.#work += workOf(home, entry) + (home.dirty ? 0 : MAILBOX_WORK);
+    this.#work = Math.min(MOST_WORK, this.#work + workOf(home, entry) + (home.dirty ? 0 : MAILBOX_WORK));
     this.touch(home);
   }
 

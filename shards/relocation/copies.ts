@@ -3,7 +3,7 @@
  * offset, and says which have left. When the node of the home is gone, the copy becomes the mailbox, as after a restart, with a higher epoch.
  */
 
-import type { Steps } from '../../lib/chores.js';
+import { LONG_STEP, type Steps } from '../../lib/chores.js';
 import { FlowbusError } from '../../lib/errors.js';
 import { Fifo } from '../../lib/queues/fifo.js';
 import { EntryState, type MailboxEntry } from '../../lib/queues/mailbox-entry.js';
@@ -27,6 +27,8 @@ import type { ClockChange } from '../wall-clock.js';
 const SILENCE = 60_000;
 /** So many messages are forgotten at once; more are left to a chore. */
 const FEW = 64;
+/** Each takeover begins with a step that takes in some dozen messages. */
+const TAKEOVERS_PER_TURN = 8;
 
 export class Copy implements Kept, Holder {
   readonly number: number;
@@ -332,10 +334,11 @@ export class Copies {
 
   /** Promotes the copies whose homes have not spoken after `question`. `node`: only those of this node. */
   *#promoteSilent(question: number, node: string | null): Steps {
+    let count = 0;
     for (const copy of this.#all.values()) {
-      if (copy.lastQuestion <= question && (node === null || copy.record.copyOf === node))
-        this.#promote(copy);
-      yield;
+      const isDue = copy.lastQuestion <= question && (node === null || copy.record.copyOf === node);
+      if (isDue) this.#promote(copy);
+      yield isDue && ++count % TAKEOVERS_PER_TURN === 0 ? LONG_STEP : undefined;
     }
   }
 

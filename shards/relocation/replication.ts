@@ -131,9 +131,11 @@ export class Replication {
   end(home: Home): void {
     const { replica } = home;
     if (replica === null) return;
+    // After a restart it may have a copy that it has not asked for yet.
+    const mayHaveCopy = replica.place !== null || (replica.isNew && this.#queued.has(replica));
     this.release(home);
     home.replica = null;
-    if (replica.place !== null) this.#endCopy(home);
+    if (mayHaveCopy) this.#endCopy(home);
   }
 
   /** The whole copy is to be the mailbox: when this node hears that it is, the home here closes. */
@@ -153,7 +155,11 @@ export class Replication {
   takes(replica: Replica): boolean {
     if (replica.isWhole) return true;
     replica.isWanted = true;
-    if (this.#queued.has(replica)) this.#ask(replica);
+    if (this.#queued.has(replica)) {
+      // The wait for its first question does not count against a publisher.
+      if (replica.askedAt < replica.brokenSince) replica.brokenSince = this.#exchange.clock;
+      this.#ask(replica);
+    }
     this.#watched.add(replica);
     return this.#isPatient(replica);
   }
