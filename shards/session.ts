@@ -2,9 +2,11 @@
  * A session: one agent on this shard, with its subscriptions, what waits for it, and its credit to publish. It
  * outlives a lost connection for the resume window; the connection itself is its sink.
  */
+import { LONG_STEP, type Steps } from '../lib/chores.js';
 import type { AgentRecord } from '../lib/directory.js';
 import { Bits } from '../lib/queues/bits.js';
 import type { Chunk } from '../lib/queues/chunks.js';
+import { Lane } from '../lib/queues/lane.js';
 import { Lanes, type LanesOwner } from '../lib/queues/lanes.js';
 import { PressureState } from '../lib/queues/pressure.js';
 import { Reason } from '../lib/telemetry/ledger.js';
@@ -13,6 +15,7 @@ import {
   FrameType,
   HEADER_SIZE,
   LANE_COUNT,
+  LANE_CRITICAL,
   OFFSET_SENDER,
   OFFSET_TOPIC_ID,
   OFFSET_TOPIC_LENGTH,
@@ -24,6 +27,7 @@ import {
 } from '../lib/wire/frame.js';
 import { PastKind, readPast } from '../lib/wire/past.js';
 import { equals, utf8 } from '../lib/wire/text.js';
+import { SMALL_BACKLOG } from './backlogs.js';
 import { Credit } from './credit.js';
 import type { ExchangeView } from './exchange-view.js';
 import type { ConsumeSpec } from './mailboxes/consume-spec.js';
@@ -69,6 +73,8 @@ const MAX_VALUE_LANES = 65_536;
 const MANY_ANSWERS = 256 * 1024;
 /** A client with more bytes of answers in line is cut off. This leaves room to refuse all its pending publishes at once. */
 const MAX_ANSWERS = 32 * 1024 * 1024;
+/** Messages of a discarded backlog that are counted in one step. */
+const LOST_PER_STEP = 500;
 
 export class Session implements LanesOwner {
   readonly id: string;
@@ -208,9 +214,7 @@ export class Session implements LanesOwner {
     const size = end - start;
     const pressure = this.pressure;
     // No bound is lower than `shedAt`, and most messages are far from it.
-    const mayBeFull =
-      this.lanes.bytes + size > pressure.shedAt ||
-      exchange.backlogBytes + size > exchange.settings.totalBacklog;
+    const mayBeFull = this.lanes.bytes + size > pressure.shedAt || !this.#hasMemory(size);
     if (mayBeFull && !this.#makeRoom(lane, size)) {
       this.missing(frames);
       const full = this.lanes.bytes + size > this.#bound;
@@ -221,10 +225,8 @@ export class Session implements LanesOwner {
       if (topic !== null) this.note(topic);
       if (!this.knownSenders.has(from.index)) this.announceSender(from);
     }
-    const before = this.lanes.bytes;
     if (this.placed) appendPlaced(this.lanes, lane, src, start, end, frames, expires, stamp, place);
     else this.lanes.append(lane, src, start, end, frames, expires, stamp);
-    exchange.backlogBytes += this.lanes.bytes - before;
     this.touch();
     if (pressure.state === PressureState.pressed || this.lanes.bytes >= pressure.high)
       pressure.fed(this.lanes.bytes, from, src, start, end);
@@ -238,13 +240,11 @@ export class Session implements LanesOwner {
     if (lanes.bytes === 0) known.clear();
     const before = known.get(topic);
     if (before !== lane && (before !== undefined || known.size === MAX_VALUE_LANES)) {
-      const waiting = lanes.bytes;
       const text = utf8(topic);
       const isOne = (bytes: Uint8Array, start: number): boolean => this.#isOn(topic, text, bytes, start);
       for (let other = 0; other < LANE_COUNT; other++)
         if (other !== lane && (before === undefined || before === other))
           lanes.advance(other, isOne, this.placed);
-      this.#exchange.backlogBytes += lanes.bytes - waiting;
     }
     if (before !== undefined || known.size < MAX_VALUE_LANES) known.set(topic, lane);
   }
@@ -268,10 +268,8 @@ export class Session implements LanesOwner {
   deliver(lane: number, src: Uint8Array, start: number, end: number, frames: number): boolean {
     const exchange = this.#exchange;
     const size = end - start;
-    if (this.lanes.bytes + size > this.#bound) return false;
-    if (exchange.backlogBytes + size > exchange.settings.totalBacklog) return false;
+    if (this.lanes.bytes + size > this.#bound || !this.#hasMemory(size)) return false;
     this.lanes.append(lane, src, start, end, frames, false, 0);
-    exchange.backlogBytes += size;
     if (src[start + OFFSET_TYPE] === FrameType.deliver) {
       this.taskedAt = exchange.now;
       this.lease = Math.max(this.lease, leaseOf(src, start + HEADER_SIZE));
@@ -304,12 +302,24 @@ export class Session implements LanesOwner {
   /** What waits for it will not be delivered, and holds nobody. */
   discard(reason: Reason): void {
     const exchange = this.#exchange;
-    exchange.backlogBytes -= this.lanes.bytes;
-    for (let chunk = this.lanes.shed(-1); chunk !== null; chunk = this.lanes.shed(-1))
-      exchange.droppedChunk(chunk, reason);
+    const lost = new Lane(exchange.pool);
+    for (let chunk = this.lanes.shed(-1); chunk !== null; chunk = this.lanes.shed(-1)) lost.put(chunk);
+    if (lost.head !== null) exchange.chores.start('discarding a backlog', this.#countLost(lost, reason));
     this.lanes.clear();
     this.skipping?.clear();
     this.pressure.release();
+  }
+
+  /** The ledger counts lost messages one by one. */
+  *#countLost(lost: Lane, reason: Reason): Steps {
+    let frames = 0;
+    for (let chunk = lost.shiftChunk(); chunk !== null; chunk = lost.shiftChunk()) {
+      frames += chunk.frames;
+      this.#exchange.droppedChunk(chunk, reason);
+      if (frames < LOST_PER_STEP) continue;
+      frames = 0;
+      yield LONG_STEP;
+    }
   }
 
   /** No message that waits for it came before; null: none waits (monotonic ms, low 32 bits). */
@@ -327,8 +337,15 @@ export class Session implements LanesOwner {
     for (let chunk = this.lanes.shed(-1); chunk !== null; chunk = this.lanes.shed(-1)) this.#shed(chunk);
   }
 
+  /** The node is short of memory: a stuck session drops its least urgent chunk. False: it has dropped nothing. */
+  shedIfStuck(): boolean {
+    if (this.pressure.state !== PressureState.shedding || this.lanes.bytes <= SMALL_BACKLOG) return false;
+    const chunk = this.lanes.shed(LANE_CRITICAL);
+    if (chunk !== null) this.#shed(chunk);
+    return chunk !== null;
+  }
+
   #shed(chunk: Chunk): void {
-    this.#exchange.backlogBytes -= chunk.size;
     this.missing(chunk.frames);
     this.#exchange.droppedChunk(chunk, Reason.shed, this.sender.number);
   }
@@ -367,8 +384,15 @@ export class Session implements LanesOwner {
     const { pressure } = this;
     if (pressure.state === PressureState.shedding) return pressure.shedAt;
     // Many may publish to it, and none can stop at once. Half of the free memory is left for other slow subscribers.
-    const { settings, backlogBytes } = this.#exchange;
-    return Math.max(pressure.most, this.lanes.bytes + (settings.totalBacklog - backlogBytes) / 2);
+    return Math.max(pressure.most, this.lanes.bytes + this.#exchange.backlogs.room / 2);
+  }
+
+  /** Whether the node has memory for `size` more bytes of this backlog. */
+  #hasMemory(size: number): boolean {
+    return this.#exchange.backlogs.allows(
+      this.lanes.bytes + size,
+      this.pressure.state === PressureState.shedding,
+    );
   }
 
   /** To be called when bytes have left. True when the pressure has just ended. */
@@ -412,7 +436,6 @@ export class Session implements LanesOwner {
       this.#answers = lanes.control.bytes;
     }
     if (lanes.bytes !== before) {
-      this.#exchange.backlogBytes -= before - lanes.bytes;
       const isOver = this.#eased(now);
       // Nothing may be left that would bring it here again.
       if (isOver && this.missed !== 0) this.#reportGap();
@@ -534,11 +557,10 @@ export class Session implements LanesOwner {
 
   /** Drops what is less urgent than `lane`, oldest first, until `size` bytes fit. */
   #makeRoom(lane: number, size: number): boolean {
-    const exchange = this.#exchange;
-    while (
-      this.lanes.bytes + size > this.#bound ||
-      exchange.backlogBytes + size > exchange.settings.totalBacklog
-    ) {
+    const before = this.lanes.bytes;
+    while (this.lanes.bytes + size > this.#bound || !this.#hasMemory(size)) {
+      // A backlog may be far above a bound that has just fallen. It shrinks with each message, not all at once.
+      if (before - this.lanes.bytes > size + this.lanes.largest) return true;
       const chunk = this.lanes.shed(lane);
       if (chunk === null) return false;
       this.#shed(chunk);

@@ -46,20 +46,26 @@ export class Chunk {
 /** Idle connections hold no chunk, quiet ones a small one: 10,000 of them hit by one broadcast take 20 MB, not 640. */
 const SMALL = 2 * 1024;
 const MEDIUM = 16 * 1024;
-/** Free chunks kept for reuse, per size class: 2 MiB + 4 MiB + 16 MiB at the most. */
+/** Free chunks that `surplus` leaves for reuse, per size class: 2 MiB + 4 MiB + 16 MiB at the most. */
 const KEPT = [1024, 256, 256];
 
 export class ChunkPool {
   readonly #sizes: number[];
   readonly #free: Chunk[][];
+  /** Per size class, the free chunks that nobody has needed since the last `surplus`. */
+  readonly #idle: number[];
   /** The time (monotonic ms, low 32 bits); the owner keeps it. */
   now: number;
+  /** Bytes of memory that backlogs take. A chunk in a lane counts whole, however little of it is filled. */
+  held: number;
 
   /** `largest`: bytes of the largest chunk; nothing longer can be stored in one piece. */
   constructor(largest: number) {
     this.#sizes = [Math.min(SMALL, largest), Math.min(MEDIUM, largest), largest];
     this.#free = [[], [], []];
+    this.#idle = [0, 0, 0];
     this.now = 0;
+    this.held = 0;
   }
 
   get largest(): number {
@@ -74,19 +80,29 @@ export class ChunkPool {
     const chunk =
       this.#free[sizeClass].pop() ??
       new Chunk(Buffer.allocUnsafeSlow(HEADROOM + this.#sizes[sizeClass]), sizeClass);
+    this.#idle[sizeClass] = Math.min(this.#idle[sizeClass], this.#free[sizeClass].length);
     chunk.since = this.now;
     return chunk;
   }
 
   /** Nobody may look at the chunk's bytes any more. */
   give(chunk: Chunk): void {
-    const free = this.#free[chunk.sizeClass];
-    if (free.length >= KEPT[chunk.sizeClass]) return;
     chunk.start = HEADROOM;
     chunk.end = HEADROOM;
     chunk.frames = 0;
     chunk.marks = null;
     chunk.next = null;
-    free.push(chunk);
+    this.#free[chunk.sizeClass].push(chunk);
+  }
+
+  /** Now and then: gives up the free chunks that nobody has needed since the last time. The pool may be used meanwhile. */
+  *surplus(): Generator<Chunk> {
+    for (const [sizeClass, free] of this.#free.entries()) {
+      while (this.#idle[sizeClass] > KEPT[sizeClass]) {
+        this.#idle[sizeClass]--;
+        yield free.pop()!;
+      }
+      this.#idle[sizeClass] = free.length;
+    }
   }
 }

@@ -33,6 +33,7 @@ export class Lane {
     if (chunk === null || chunk.room < size) {
       // A lane that already fills a chunk is busy: the next one may be larger.
       const fresh = this.#pool.take(size, chunk === null ? 0 : Math.min(2, chunk.sizeClass + 1));
+      this.#pool.held += fresh.bytes.length;
       if (chunk === null) this.head = fresh;
       else chunk.next = fresh;
       this.tail = fresh;
@@ -60,6 +61,7 @@ export class Lane {
       this.expiring = false;
     }
     chunk.next = null;
+    this.#pool.held -= chunk.bytes.length;
     this.bytes -= chunk.size;
     this.frames -= chunk.frames;
     return chunk;
@@ -70,6 +72,7 @@ export class Lane {
     if (this.tail === null) this.head = chunk;
     else this.tail.next = chunk;
     this.tail = chunk;
+    this.#pool.held += chunk.bytes.length;
     this.bytes += chunk.size;
     this.frames += chunk.frames;
     if (chunk.marks !== null) this.expiring = true;
@@ -114,12 +117,14 @@ export class Lane {
       this.tail = null;
       this.expiring = false;
     }
+    this.#pool.held -= chunk.bytes.length;
     this.#pool.give(chunk);
   }
 
   clear(): void {
     for (let chunk = this.head; chunk !== null; ) {
       const next = chunk.next;
+      this.#pool.held -= chunk.bytes.length;
       this.#pool.give(chunk);
       chunk = next;
     }

@@ -62,12 +62,14 @@ class Generation {
 
 /** Bytes for the ids of many, but for the little that each has from the beginning. */
 export class IdBudget {
+  readonly seed: Uint32Array;
   readonly #most: number;
   bytes: number;
   /** Who has taken some; who took some last stands last. */
   readonly #holders: Set<RecentIds>;
 
   constructor(most = KNOWN_IDS_BYTES) {
+    this.seed = crypto.getRandomValues(new Uint32Array(2));
     this.#most = most;
     this.bytes = 0;
     this.#holders = new Set();
@@ -91,7 +93,9 @@ export class IdBudget {
   }
 }
 
-const LEAST_BYTES = new Generation().words.byteLength;
+/** Stands for every generation without ids, so that an unused mailbox has no tables. Nothing is added to it. */
+const NO_IDS = new Generation();
+const LEAST_BYTES = NO_IDS.words.byteLength;
 
 export class RecentIds {
   readonly #capacity: number;
@@ -108,9 +112,9 @@ export class RecentIds {
     this.#capacity = capacity;
     this.#budget = budget;
     this.#bytes = 0;
-    this.#seed = crypto.getRandomValues(new Uint32Array(2));
-    this.#young = new Generation();
-    this.#old = new Generation();
+    this.#seed = budget.seed;
+    this.#young = NO_IDS;
+    this.#old = NO_IDS;
     this.#high = 0;
     this.#low = 0;
   }
@@ -128,7 +132,7 @@ export class RecentIds {
 
   /** Adds what `has` was asked for last. */
   addAsked(): void {
-    if (this.#young.count >= this.#capacity) {
+    if (this.#young === NO_IDS || this.#young.count >= this.#capacity) {
       this.#old = this.#young;
       this.#young = new Generation();
     }
@@ -140,8 +144,8 @@ export class RecentIds {
 
   /** Forgets all. */
   clear(): void {
-    this.#young = new Generation();
-    this.#old = new Generation();
+    this.#young = NO_IDS;
+    this.#old = NO_IDS;
     this.#budget.give(this, this.#bytes);
     this.#bytes = 0;
   }

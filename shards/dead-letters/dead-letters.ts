@@ -9,23 +9,36 @@
  *
  * A message leaves its mailbox's journal only when the disk has its letter: what is lost between the two comes again.
  */
-import { join } from 'node:path';
+import { type Chores, LONG_STEP, type Steps } from '../../lib/chores.js';
 import { LETTER_KINDS, type LetterFilter, type LetterKind } from '../../lib/dead-letter.js';
 import type { Cause } from '../../lib/queues/attempts.js';
 import type { MailboxEntry } from '../../lib/queues/mailbox-entry.js';
 import { C } from '../../lib/telemetry/counters.js';
 import { decodeTopic, matches } from '../../lib/topics/topic.js';
 import { HEADER_SIZE, OFFSET_TOPIC_LENGTH, readU32, writeU32 } from '../../lib/wire/frame.js';
+import { budgetInMemory } from '../budget.js';
+import { lettersDir } from '../journal/directory.js';
 import { Journal, type JournalSettings } from '../journal/journal.js';
 import type { JournalVisitor, ReadMessage } from '../journal/records.js';
-import { append, type Keeper, type KeptMessage, renew } from '../journal/renewal.js';
+import { append, type KeptMessage } from '../journal/renewal.js';
 import { type ClockChange, readClockChange, type WallClock } from '../wall-clock.js';
+import { LetterAges } from './letter-ages.js';
+import { LetterList } from './letter-list.js';
 import { type LetterNote, readLetterNote } from './letter-note.js';
 
 /** Small ones, since a segment stays until all in it has gone. */
-const SEGMENT_BYTES = 1024 * 1024;
+export const LETTER_SEGMENT_BYTES = 1024 * 1024;
 /** Looked at in one go, when they are sought by a filter that few of them match. */
 const MAX_LOOKS = 100_000;
+/** On a busy shard a search returns its cursor after so long (ms), before the asking shard gives up. */
+const LONGEST_SEARCH = 1000;
+/** One step of compaction looks at so many letters, and writes about so many bytes, at most. */
+const BATCH_LOOKS = 64;
+const BATCH_BYTES = 64 * 1024;
+/** The other shards hear of so many new bytes at once, and of fewer at the next check. */
+const UNPUBLISHED_BYTES = 128 * 1024;
+/** A shard that drops letters reads the samples of the other shards again after so many. */
+const DROPS_PER_READ = 64;
 
 /** So many checks in a row may find the disk full before letters give way: others may make room. */
 const PATIENT_CHECKS = 10;
@@ -33,7 +46,7 @@ const PATIENT_CHECKS = 10;
 /** Mailboxes that the log names at a time. */
 const MAX_NAMED = 10;
 
-/** Bytes of letters that a slot keeps, and for how long (ms). The oldest go first, and are counted. */
+/** Bytes of letters that the node keeps, and for how long (ms). The oldest go first, and are counted. */
 export interface LetterLimits {
   readonly maxBytes: number;
   readonly maxAge: number;
@@ -67,6 +80,8 @@ export class DeadLetter implements KeptMessage {
   end: number;
   segment: number;
   stored: number;
+  /** Bytes that count towards `deadLetterSize`. Unlike `stored`, they never change. */
+  weight: number;
   /** Its bytes say another time of death. */
   hasMoved: boolean;
 
@@ -84,6 +99,7 @@ export class DeadLetter implements KeptMessage {
     this.end = end;
     this.segment = 0;
     this.stored = 0;
+    this.weight = 0;
     this.hasMoved = false;
   }
 
@@ -98,6 +114,15 @@ export class DeadLetter implements KeptMessage {
     if (this.diedAt > before) return;
     this.diedAt += by;
     this.hasMoved = true;
+  }
+
+  /** Before the letter is written again: puts its present time of death into its bytes. */
+  updateBytes(): void {
+    if (!this.hasMoved) return;
+    this.bytes = bytesOf(this.note, this.bytes.subarray(this.frameStart, this.end));
+    this.start = 0;
+    this.end = this.bytes.length;
+    this.hasMoved = false;
   }
 
   get frameStart(): number {
@@ -127,14 +152,22 @@ interface Waiting {
   done: () => void;
 }
 
-export class DeadLetters implements Keeper<DeadLetter> {
+export class DeadLetters {
   readonly #counters: Float64Array;
   readonly #limits: LetterLimits;
   readonly #wall: WallClock;
+  readonly #chores: Chores;
   readonly #wake: () => void;
   #journal: Journal | null;
   /** By number, which rise with the time of death: the oldest stand first. */
-  #letters: Map<number, DeadLetter>;
+  readonly #letters: LetterList;
+  /** By segment of the journal, the highest number in it. Compaction begins its search there. */
+  readonly #newestIn: Map<number, number>;
+  #ages: LetterAges;
+  /** No letter has changed since the samples were published. */
+  #isPublished: boolean;
+  /** How often the clock was set. A time from before a change says nothing about a letter's age. */
+  #clockChanges: number;
   #last: number;
   #waiting: Waiting[];
   /** Something was written, or removed, since the last flush. */
@@ -151,13 +184,24 @@ export class DeadLetters implements Keeper<DeadLetter> {
   readonly #bereaved: Set<string>;
 
   /** `wake`: something is to be written when this turn ends. */
-  constructor(counters: Float64Array, limits: LetterLimits, wall: WallClock, wake: () => void) {
+  constructor(
+    counters: Float64Array,
+    limits: LetterLimits,
+    wall: WallClock,
+    chores: Chores,
+    wake: () => void,
+  ) {
     this.#counters = counters;
     this.#limits = limits;
     this.#wall = wall;
+    this.#chores = chores;
     this.#wake = wake;
     this.#journal = null;
-    this.#letters = new Map();
+    this.#letters = new LetterList();
+    this.#newestIn = new Map();
+    this.#ages = new LetterAges(budgetInMemory());
+    this.#isPublished = true;
+    this.#clockChanges = 0;
     this.#last = 0;
     this.#waiting = [];
     this.#dirty = false;
@@ -177,14 +221,17 @@ export class DeadLetters implements Keeper<DeadLetter> {
     return this.#unsafe;
   }
 
-  /** Opens the journal of letters within the directory of `settings`, and takes over those of slots that are no more. */
-  open(settings: JournalSettings, orphans: readonly string[]): void {
-    this.#journal = new Journal(placeOf(settings));
-    for (const letter of readLetters(this.#journal)) {
-      this.#journal.holds(letter);
+  /** Opens the journal of letters within the directory of `settings`. */
+  open({ dir, budget = budgetInMemory(), ...settings }: JournalSettings): void {
+    const journal = new Journal({ ...settings, dir: lettersDir(dir), segmentBytes: LETTER_SEGMENT_BYTES });
+    this.#journal = journal;
+    for (const letter of readLetters((visitor, onSegment) => journal.open(visitor, onSegment))) {
+      journal.holds(letter);
+      this.#noteSegment(letter);
       this.#keep(letter);
     }
-    for (const dir of orphans) this.#adopt({ ...settings, dir });
+    this.#ages = new LetterAges(budget);
+    this.#publish();
   }
 
   /** A message has died. `done`: its letter is safe, or there is no room for it. */
@@ -207,53 +254,116 @@ export class DeadLetters implements Keeper<DeadLetter> {
     const { from, topic, lane, storedAt } = corpse;
     const message = { from, topic, lane, storedAt, bytes, start: 0, end: bytes.length };
     const letter = new DeadLetter(Math.max(this.#last + 1, diedAt), message, note);
-    this.#take(letter);
-    this.#dirty = true;
+    this.#append(letter);
+    this.#keep(letter);
+    // A larger excess, as after the limit was lowered, is left to `#trimming`.
+    this.#dropOldest(Math.min(letter.weight, this.#letters.bytes - this.#limits.maxBytes));
     this.#waiting.push({ letter, done });
     this.#unsafe++;
-    this.#wake();
+    this.#changed();
   }
 
   find(number: number): DeadLetter | null {
-    return this.#letters.get(number) ?? null;
+    const letter = this.#letters.below(number + 1);
+    return letter?.offset === number ? letter : null;
   }
 
   /**
-   * Those that match and have a number below `before`, newest first, as long as `take` takes them. Returns below which number
-   * none was looked at; 0: all were.
+   * Offers `take` the matching letters with a number below `before`, newest first, until it declines one. Returns below which number
+   * no letter was looked at; 0: all were.
    */
-  select(filter: LetterFilter, before: number, take: (letter: DeadLetter) => boolean): number {
-    const all = [...this.#letters.values()];
+  *select(filter: LetterFilter, before: number, take: (letter: DeadLetter) => boolean): Steps<number> {
+    const letters = this.#letters;
+    const until = performance.now() + LONGEST_SEARCH;
     let looks = 0;
-    for (let i = all.length - 1; i >= 0; i--) {
-      if (all[i].offset >= before) continue;
-      if (++looks > MAX_LOOKS || (all[i].matches(filter) && !take(all[i]))) return all[i].offset + 1;
+    for (let letter = letters.below(before); letter !== null; letter = letters.below(letter.offset)) {
+      const isOver = ++looks > MAX_LOOKS || (looks % 1024 === 0 && performance.now() > until);
+      if (isOver || (letter.matches(filter) && !take(letter))) return letter.offset + 1;
+      yield;
     }
     return 0;
   }
 
-  /** It is replayed or purged: gone with the next `flush`. */
-  remove(letter: DeadLetter): void {
-    if (this.#letters.get(letter.offset) !== letter) return;
-    this.#letters.delete(letter.offset);
+  /** The letter is replayed or purged: gone with the next `flush`. False: it was gone already. */
+  remove(letter: DeadLetter): boolean {
+    if (!this.#letters.delete(letter)) return false;
     this.#journal?.gone(0, letter);
-    this.#dirty = true;
-    this.#wake();
+    this.#changed();
+    return true;
   }
 
   /** The end of a turn: writes what has come. False: the disk is full or broken, and what came waits for the next `check`. */
   flush(): boolean {
     const journal = this.#journal;
     if (journal === null || !this.#dirty) return true;
+    const growth = this.#letters.bytes - this.#ages.published;
+    // Other shards must hear at once of room that is free again, or they would drop letters for nothing.
+    if (growth < 0 || growth > UNPUBLISHED_BYTES) this.#publish();
+    if (growth > UNPUBLISHED_BYTES) this.#trim(this.#wall.now());
+    const isWritten = this.#write(journal);
+    this.#compact(journal);
+    return isWritten;
+  }
+
+  #write(journal: Journal): boolean {
     if (this.#refused && this.#waiting.length > 0) return false;
     this.#refused = !journal.flush();
+    this.#dirty = this.#refused;
     if (!this.#refused) this.#settle(journal);
-    const { burden } = journal;
-    if (burden !== null) renew(journal, [this], burden);
     journal.roll();
-    // Of many that were removed at once more than one segment is empty: each turn drops one.
-    this.#dirty = this.#refused || journal.burden !== null;
     return !this.#refused;
+  }
+
+  #compact(journal: Journal): void {
+    if (journal.burden !== null)
+      this.#chores.background('compacting dead letters', this.#compacting(journal));
+  }
+
+  /** Writes the letters of the oldest segments again, and removes these segments. */
+  *#compacting(journal: Journal): Steps {
+    for (let segment = journal.burden; segment !== null; segment = journal.burden) {
+      let letter = this.#letters.below((this.#newestIn.get(segment) ?? 0) + 1);
+      while (letter !== null && !journal.isOldestEmpty) {
+        const batch: DeadLetter[] = [];
+        for (
+          let looks = 0, bytes = 0;
+          letter !== null && looks < BATCH_LOOKS && bytes < BATCH_BYTES;
+          looks++
+        ) {
+          if (letter.segment === segment) {
+            batch.push(letter);
+            bytes += letter.stored;
+          }
+          letter = this.#letters.below(letter.offset);
+        }
+        if (batch.length > 0 && !this.#move(journal, batch)) return;
+        if (journal.isOldestEmpty) break;
+        yield batch.length > 0 ? LONG_STEP : undefined;
+        if (this.#journal === null) return;
+        letter &&= this.#letters.below(letter.offset + 1);
+      }
+      journal.drop();
+      this.#newestIn.delete(segment);
+      if (journal.burden !== null) yield LONG_STEP;
+      if (this.#journal === null) return;
+    }
+  }
+
+  /** Writes letters again at the end of the journal. False: the disk had no room, and they stay in their segment. */
+  #move(journal: Journal, batch: readonly DeadLetter[]): boolean {
+    if (!this.#write(journal)) return false;
+    const { segment } = batch[0];
+    for (const letter of batch) {
+      journal.released(letter);
+      this.#append(letter);
+    }
+    if (journal.flush()) return true;
+    for (const letter of batch) {
+      journal.released(letter);
+      letter.segment = segment;
+      journal.holds(letter);
+    }
+    return false;
   }
 
   /** The disk did not take what waits. */
@@ -261,9 +371,9 @@ export class DeadLetters implements Keeper<DeadLetter> {
     this.#refused = false;
     if (++this.#refusals > PATIENT_CHECKS) this.#giveWay();
     for (const { letter } of this.#waiting) {
-      if (this.#letters.get(letter.offset) !== letter) continue;
+      if (!this.#letters.has(letter)) continue;
       journal.released(letter);
-      this.rewrite(letter);
+      this.#append(letter);
     }
   }
 
@@ -275,7 +385,7 @@ export class DeadLetters implements Keeper<DeadLetter> {
     journal.settled((safe) => {
       if (safe) this.#release(waiting);
       // Its messages wait with it for another try.
-      else this.#waiting.push(...waiting);
+      else this.#waiting = this.#waiting.concat(waiting);
     });
   }
 
@@ -291,14 +401,9 @@ export class DeadLetters implements Keeper<DeadLetter> {
   #giveWay(): void {
     let bytes = 0;
     for (const { letter } of this.#waiting) bytes += letter.stored / 2;
-    for (const letter of this.#letters.values()) {
-      if (bytes <= 0) break;
-      bytes -= letter.stored;
-      this.remove(letter);
-      this.#counters[C.deadLettersTooMany]++;
-    }
-    const lost = this.#waiting.filter(({ letter }) => this.#letters.get(letter.offset) !== letter);
-    this.#waiting = this.#waiting.filter(({ letter }) => this.#letters.get(letter.offset) === letter);
+    this.#dropOldest(bytes);
+    const lost = this.#waiting.filter(({ letter }) => !this.#letters.has(letter));
+    this.#waiting = this.#waiting.filter(({ letter }) => this.#letters.has(letter));
     this.#release(lost);
   }
 
@@ -307,16 +412,14 @@ export class DeadLetters implements Keeper<DeadLetter> {
     const journal = this.#journal;
     if (journal === null) return;
     journal.check();
-    for (const letter of this.#letters.values()) {
-      if (letter.diedAt + this.#limits.maxAge > wall) break;
-      this.remove(letter);
-      this.#counters[C.deadLettersTooOld]++;
-    }
+    if (!this.#isPublished) this.#publish();
+    this.#trim(wall);
     if (this.#refused) this.#writeAnew(journal);
     if (this.#waiting.length > 0) {
       this.#dirty = true;
       this.#wake();
     }
+    this.#compact(journal);
     this.#counters[C.deadLetters] = this.#letters.size;
     this.#counters[C.deadLetterBytes] = journal.liveBytes;
   }
@@ -325,8 +428,8 @@ export class DeadLetters implements Keeper<DeadLetter> {
   moveTimes(change: ClockChange): void {
     for (const letter of this.#letters.values()) letter.moveTimes(change);
     this.#journal?.mailbox(0, JSON.stringify(change));
-    this.#dirty = true;
-    this.#wake();
+    this.#clockChanges++;
+    this.#changed();
   }
 
   /** How many have died since this was last asked, by kind, and in which mailboxes; null when none have. */
@@ -338,75 +441,83 @@ export class DeadLetters implements Keeper<DeadLetter> {
     return told;
   }
 
-  /** As `Journal.replaces`. */
-  replaces(remove: () => void): void {
-    this.#journal?.replaces(remove);
-  }
-
   close(): void {
     this.flush();
     this.#journal?.close();
     this.#journal = null;
   }
 
-  /** Those in one segment of the journal. */
-  *entries(segment: number): Generator<DeadLetter> {
-    for (const letter of this.#letters.values()) if (letter.segment === segment) yield letter;
+  #append(letter: DeadLetter): void {
+    letter.updateBytes();
+    append(this.#journal!, 0, letter, Number.POSITIVE_INFINITY);
+    this.#noteSegment(letter);
   }
 
-  rewrite(letter: DeadLetter): void {
-    if (letter.hasMoved) {
-      letter.bytes = bytesOf(letter.note, letter.bytes.subarray(letter.frameStart, letter.end));
-      letter.start = 0;
-      letter.end = letter.bytes.length;
-    }
-    append(this.#journal!, 0, letter, Number.POSITIVE_INFINITY);
+  #noteSegment({ segment, offset }: DeadLetter): void {
+    this.#newestIn.set(segment, Math.max(offset, this.#newestIn.get(segment) ?? 0));
   }
 
   #keep(letter: DeadLetter): void {
-    this.#last = Math.max(this.#last, letter.offset);
-    this.#letters.set(letter.offset, letter);
+    this.#last = letter.offset;
+    letter.weight = letter.stored;
+    this.#letters.push(letter);
   }
 
-  /** The oldest make room for one that comes. */
-  #take(letter: DeadLetter): void {
-    for (const oldest of this.#letters.values()) {
-      if (this.#journal!.liveBytes + letter.end - letter.start <= this.#limits.maxBytes) break;
+  #changed(): void {
+    this.#dirty = true;
+    this.#isPublished = false;
+    this.#wake();
+  }
+
+  #publish(): void {
+    this.#ages.publish(this.#letters);
+    this.#isPublished = true;
+  }
+
+  #trim(wall: number): void {
+    if (this.#letters.size > 0) this.#chores.background('dropping dead letters', this.#trimming(wall));
+  }
+
+  /** Drops letters that are too old at `wall`, and those for which the node has no room. */
+  *#trimming(wall: number): Steps {
+    const changes = this.#clockChanges;
+    for (let count = 0; this.#letters.oldest !== null && changes === this.#clockChanges; count++) {
+      const { oldest } = this.#letters;
+      if (count % DROPS_PER_READ === 0) this.#ages.read();
+      if (oldest.diedAt + this.#limits.maxAge <= wall) this.#counters[C.deadLettersTooOld]++;
+      else if (this.#letters.bytes + this.#ages.bytesAfter(oldest.diedAt) > this.#limits.maxBytes)
+        this.#counters[C.deadLettersTooMany]++;
+      else return;
       this.remove(oldest);
+      yield;
+    }
+  }
+
+  /** Drops the oldest letters of this shard, until at least `bytes` are free. */
+  #dropOldest(bytes: number): void {
+    const letters = this.#letters;
+    for (const goal = letters.bytes - bytes; letters.oldest !== null && letters.bytes > goal; ) {
+      this.remove(letters.oldest);
       this.#counters[C.deadLettersTooMany]++;
     }
-    this.rewrite(letter);
-    this.#keep(letter);
-  }
-
-  #adopt(settings: JournalSettings): void {
-    const old = new Journal(placeOf(settings));
-    for (const { from, topic, lane, storedAt, bytes, start, end, note } of readLetters(old)) {
-      const number = Math.max(this.#last + 1, note.diedAt);
-      const letter = new DeadLetter(number, { from, topic, lane, storedAt, bytes, start, end }, note);
-      this.#take(letter);
-    }
-    old.close();
-    if (this.#journal!.flush()) this.replaces(() => old.remove());
   }
 }
 
 /** Of a letter. */
 function bytesOf(note: LetterNote, frame: Uint8Array): Uint8Array {
-  const text = Buffer.from(JSON.stringify(note));
-  const bytes = new Uint8Array(4 + text.length + frame.length);
-  writeU32(bytes, 0, text.length);
-  bytes.set(text, 4);
-  bytes.set(frame, 4 + text.length);
+  const text = JSON.stringify(note);
+  const size = Buffer.byteLength(text);
+  const bytes = Buffer.allocUnsafe(4 + size + frame.length);
+  writeU32(bytes, 0, size);
+  bytes.write(text, 4);
+  bytes.set(frame, 4 + size);
   return bytes;
 }
 
-function placeOf(settings: JournalSettings): JournalSettings {
-  return { ...settings, dir: join(settings.dir, 'dead-letters'), segmentBytes: SEGMENT_BYTES };
-}
-
-/** Opens `journal` and reads the letters in it, oldest first. */
-function readLetters(journal: Journal): DeadLetter[] {
+/** The letters of the journal that `read` reads, oldest first. */
+export function readLetters(
+  read: (visitor: JournalVisitor, onSegment: (segment: number) => void) => void,
+): DeadLetter[] {
   const letters = new Map<number, DeadLetter>();
   let segment = 0;
   const visitor: JournalVisitor = {
@@ -432,7 +543,7 @@ function readLetters(journal: Journal): DeadLetter[] {
     },
     onClosed: () => {},
   };
-  journal.open(visitor, (number) => {
+  read(visitor, (number) => {
     segment = number;
   });
   return [...letters.values()].sort((a, b) => a.offset - b.offset);

@@ -1,4 +1,5 @@
 /** What a shard answers, of the dead letters that it keeps itself. */
+import { LONG_STEP, type Steps } from '../../lib/chores.js';
 import type { LetterSummary } from '../../lib/dead-letter.js';
 import { FlowbusError } from '../../lib/errors.js';
 import { C } from '../../lib/telemetry/counters.js';
@@ -22,8 +23,14 @@ import type { DeadLetter } from './dead-letters.js';
 const MAX_DONE = 1000;
 /** For so long (ms) letters are sent to mailboxes elsewhere; then the rest is left for the next question, for somebody waits for the answer. */
 const SENDING = 1500;
+/** One step replays or purges so many letters, and about so many bytes, at most. */
+const BATCH_LETTERS = 32;
+const BATCH_BYTES = 256 * 1024;
+const REPLAYING = 'replaying dead letters';
 
 type Refused = { id: string; code: string }[];
+/** `code`: why the letter was not replayed; null: it was. */
+type Settle = (letter: DeadLetter, code: string | null) => void;
 type Choice = LetterAsk & { op: 'replay' | 'purge' };
 
 /** Has a letter put into a mailbox that lives elsewhere. */
@@ -50,9 +57,10 @@ export class LetterAnswers {
 
   /** Rejects with what hinders it. */
   async answer(ask: LetterAsk): Promise<Answer> {
+    const { chores } = this.#exchange;
     switch (ask.op) {
       case 'list':
-        return this.#page(ask);
+        return chores.run('listing dead letters', this.#page(ask));
       case 'show':
         return { op: 'show', letter: packed(this.#find(ask.place)) };
       case 'put': {
@@ -63,9 +71,9 @@ export class LetterAnswers {
         return done(1, [], 0);
       }
       case 'purge':
-        return this.#purge(ask);
+        return chores.run('purging dead letters', this.#purge(ask));
       case 'replay': {
-        const { chosen, end } = this.#chosen(ask);
+        const { chosen, end } = await chores.run(REPLAYING, this.#chosen(ask));
         const free = chosen.filter((letter) => !this.#replaying.has(letter));
         for (const letter of free) this.#replaying.add(letter);
         try {
@@ -87,9 +95,9 @@ export class LetterAnswers {
     return letter;
   }
 
-  #page({ filter, cursor, limit }: LetterAsk & { op: 'list' }): Answer {
+  *#page({ filter, cursor, limit }: LetterAsk & { op: 'list' }): Steps<Answer> {
     const page = new PageWriter<LetterSummary>(limit);
-    const end = this.#mailboxes.letters.select(filter, this.#before(cursor), (letter) => {
+    const end = yield* this.#mailboxes.letters.select(filter, this.#before(cursor), (letter) => {
       if (page.isFull) return false;
       page.add(summaryOf(this.#idOf(letter), letter));
       return true;
@@ -107,26 +115,57 @@ export class LetterAnswers {
   }
 
   /** Newest first. `end`: as `DeadLetters.select` returns it. */
-  #chosen(ask: Choice): { chosen: DeadLetter[]; end: number } {
+  *#chosen(ask: Choice): Steps<{ chosen: DeadLetter[]; end: number }> {
     if ('place' in ask) return { chosen: [this.#find(ask.place)], end: 0 };
     const chosen: DeadLetter[] = [];
-    const end = this.#mailboxes.letters.select(ask.filter, this.#before(ask.cursor), (letter) => {
+    const end = yield* this.#mailboxes.letters.select(ask.filter, this.#before(ask.cursor), (letter) => {
       if (chosen.length === MAX_DONE) return false;
       return chosen.push(letter) > 0;
     });
     return { chosen, end };
   }
 
-  #purge(ask: Choice): Answer {
+  *#purge(ask: Choice): Steps<Answer> {
     const { letters } = this.#mailboxes;
-    const { chosen, end } = this.#chosen(ask);
-    for (const letter of chosen) letters.remove(letter);
-    for (const name of new Set(chosen.map(({ mailbox }) => mailbox)))
-      this.#table.named(name)?.home?.free(chosen.filter(({ mailbox }) => mailbox === name));
+    const { chosen, end } = yield* this.#chosen(ask);
+    let count = 0;
+    for (const batch of batchesOf(chosen)) {
+      if (count > 0) yield LONG_STEP;
+      const purged = batch.filter((letter) => letters.remove(letter));
+      for (const name of new Set(purged.map(({ mailbox }) => mailbox)))
+        this.#table.named(name)?.home?.free(purged.filter(({ mailbox }) => mailbox === name));
+      count += purged.length;
+    }
     // A full disk notes that they are gone as soon as it can.
     letters.flush();
-    this.#exchange.counters[C.deadLettersPurged] += chosen.length;
-    return done(chosen.length, [], end);
+    this.#exchange.counters[C.deadLettersPurged] += count;
+    return done(count, [], end);
+  }
+
+  /** Puts letters back whose mailbox lives on this shard, oldest first. Returns the other letters, and promises that resolve once `settle` was told. */
+  *#revive(chosen: readonly DeadLetter[], settle: Settle): Steps<[DeadLetter[], Promise<void>[]]> {
+    const elsewhere: DeadLetter[] = [];
+    const writes: Promise<void>[] = [];
+    for (const batch of batchesOf(chosen)) {
+      if (writes.length > 0) yield LONG_STEP;
+      if (!this.#mailboxes.isOpen) throw new FlowbusError('NO_JOURNAL');
+      const here = batch.flatMap((letter) => {
+        // Another request may have replayed or purged it since it was chosen.
+        if (this.#mailboxes.letters.find(letter.offset) !== letter) return [];
+        const home = this.#table.named(letter.mailbox)?.home ?? null;
+        if (home === null) elsewhere.push(letter);
+        return home === null ? [] : [{ home, letter }];
+      });
+      const stored = this.#mailboxes.revive(
+        here.map(({ home, letter }) => ({ home, letter: packed(letter) })),
+      );
+      writes.push(
+        stored.then((codes) => {
+          for (const [i, { letter }] of here.entries()) settle(letter, codes[i]);
+        }),
+      );
+    }
+    return [elsewhere.reverse(), writes];
   }
 
   /** `end`: as `#chosen` returns it. */
@@ -134,7 +173,7 @@ export class LetterAnswers {
     const { letters } = this.#mailboxes;
     const refused: Refused = [];
     let replayed = 0;
-    const settle = (letter: DeadLetter, code: string | null): void => {
+    const settle: Settle = (letter, code) => {
       if (code !== null) {
         refused.push({ id: this.#idOf(letter), code });
         return;
@@ -142,20 +181,14 @@ export class LetterAnswers {
       letters.remove(letter);
       replayed++;
     };
-    // Those whose mailbox is here, and that is nearly all, with one write, and oldest first, as they had come.
-    const here = chosen.toReversed().flatMap((letter) => {
-      const home = this.#table.named(letter.mailbox)?.home ?? null;
-      return home === null ? [] : [{ home, letter }];
-    });
-    const codes = await this.#mailboxes.revive(
-      here.map(({ home, letter }) => ({ home, letter: packed(letter) })),
-    );
-    for (const [i, { letter }] of here.entries()) settle(letter, codes[i]);
-    const revived = new Set(here.map(({ letter }) => letter));
+    const { chores } = this.#exchange;
+    const [elsewhere, writes] = await chores.run(REPLAYING, this.#revive(chosen, settle));
+    await Promise.all(writes);
     const until = performance.now() + SENDING;
     let next = end;
-    for (const letter of chosen) {
-      if (revived.has(letter)) continue;
+    for (const [i, letter] of elsewhere.entries()) {
+      // A letter for a mailbox here, or for none, may be settled without the turn ending.
+      if (i % BATCH_LETTERS === BATCH_LETTERS - 1) await chores.run(REPLAYING, nextTurn());
       // So that what is left is behind one place.
       if (performance.now() >= until) {
         next = letter.offset + 1;
@@ -179,6 +212,22 @@ export class LetterAnswers {
     }
     return null;
   }
+}
+
+/** `chosen` is newest first. The batches, and the letters in them, are oldest first. */
+function* batchesOf(chosen: readonly DeadLetter[]): Generator<DeadLetter[]> {
+  for (let i = chosen.length - 1; i >= 0; ) {
+    const batch: DeadLetter[] = [];
+    for (let bytes = 0; i >= 0 && batch.length < BATCH_LETTERS && bytes < BATCH_BYTES; i--) {
+      batch.push(chosen[i]);
+      bytes += chosen[i].stored;
+    }
+    yield batch;
+  }
+}
+
+function* nextTurn(): Steps {
+  yield LONG_STEP;
 }
 
 /** Where the letters with numbers below `end` begin; 0: there are none. */

@@ -1,24 +1,62 @@
 /** Where the journals of a node lie: one directory for each slot. */
 import { randomUUID } from 'node:crypto';
-import { existsSync, readdirSync, readFileSync, writeFileSync } from 'node:fs';
+import {
+  closeSync,
+  existsSync,
+  fsyncSync,
+  openSync,
+  readdirSync,
+  readFileSync,
+  statSync,
+  writeFileSync,
+} from 'node:fs';
 import { join } from 'node:path';
 
 const DISK = 'disk';
-const NAME = /^slot-(\d+)$/;
 
 export function journalDir(dataDir: string, slot: number): string {
   return join(dataDir, `slot-${slot}`);
 }
 
-/** Journals of slots that the node no longer has, as far as they fall to `slot`. */
-export function orphansOf(dataDir: string, slot: number, workers: number): string[] {
-  if (!existsSync(dataDir)) return [];
-  return readdirSync(dataDir).flatMap((name) => {
-    const match = NAME.exec(name);
-    if (match === null) return [];
-    const number = Number(match[1]);
-    return number >= workers && number % workers === slot ? [join(dataDir, name)] : [];
-  });
+/** The journal of dead letters within the directory of a slot. */
+export function lettersDir(dir: string): string {
+  return join(dir, 'dead-letters');
+}
+
+export function segmentPath(dir: string, number: number): string {
+  return join(dir, `${String(number).padStart(10, '0')}.journal`);
+}
+
+/** The slots that have a journal in `dataDir`, in rising order. */
+export function slotsIn(dataDir: string): number[] {
+  return numbersIn(dataDir, /^slot-(\d+)$/);
+}
+
+/** The numbers of a journal's files, oldest first. */
+export function segmentsIn(dir: string): number[] {
+  return numbersIn(dir, /^(\d+)\.journal$/);
+}
+
+function numbersIn(dir: string, pattern: RegExp): number[] {
+  // Only a missing directory is empty. One that cannot be read throws.
+  if (statSync(dir, { throwIfNoEntry: false }) === undefined) return [];
+  return readdirSync(dir)
+    .flatMap((name) => pattern.exec(name)?.[1] ?? [])
+    .map(Number)
+    .sort((a, b) => a - b);
+}
+
+/** Returns when the disk has the names in `dir`. Windows and some network file systems flush no directories. */
+export function flushDirectory(dir: string): void {
+  if (process.platform === 'win32') return;
+  const fd = openSync(dir, 'r');
+  try {
+    fsyncSync(fd);
+  } catch (error) {
+    if ((error as NodeJS.ErrnoException).code !== 'EINVAL') throw error;
+  } finally {
+    closeSync(fd);
+  }
 }
 
 /**

@@ -197,8 +197,8 @@ export class Flushing {
   }
 
   /** The last that is written. Old files that are not removed yet stay: the next start reads them, and behind them what has become of all that they hold. */
-  close(): void {
-    let safe = true;
+  close(areNamesSafe: boolean): void {
+    let safe = areNamesSafe;
     for (const file of this.#files) {
       try {
         if (file.hasFailed) file.writeAgain(this.#write);

@@ -8,6 +8,7 @@
  */
 import type { MailboxEntry } from '../../lib/queues/mailbox-entry.js';
 import { writeU32 } from '../../lib/wire/frame.js';
+import { type Budget, budgetInMemory, Pool } from '../budget.js';
 import { Debts } from './debts.js';
 import {
   BLOCK_HEADER,
@@ -26,8 +27,9 @@ import { RESERVE_BYTES, Reserve } from './reserve.js';
 import { type Held, type SegmentSettings, Segments } from './segments.js';
 
 export interface JournalSettings extends SegmentSettings {
-  /** Bytes of messages that it holds at most. */
+  /** Bytes of messages that it holds at most, together with the journals that share its `budget`. */
   maxBytes: number;
+  budget?: Budget;
 }
 
 /** Records are gathered in pieces of memory of this size, which the messages in them are then read from. */
@@ -43,7 +45,7 @@ export interface Place {
 }
 
 export class Journal {
-  readonly #settings: JournalSettings;
+  readonly #pool: Pool;
   readonly #segments: Segments;
   #piece: Buffer;
   readonly #place: Place;
@@ -64,7 +66,7 @@ export class Journal {
   #vain: boolean;
 
   constructor(settings: JournalSettings) {
-    this.#settings = settings;
+    this.#pool = new Pool(settings.maxBytes, settings.budget ?? budgetInMemory(), 'journal');
     this.#segments = new Segments(settings);
     this.#piece = Buffer.allocUnsafeSlow(PIECE_BYTES);
     this.#place = { bytes: this.#piece, start: 0, stored: 0 };
@@ -124,14 +126,19 @@ export class Journal {
     return null;
   }
 
-  /** Bytes up to its bound, whatever the disk has. */
+  /** Bytes up to the bound of the node, whatever the disk has. */
   get room(): number {
-    return this.#settings.maxBytes - this.liveBytes;
+    return this.#pool.room(this.liveBytes);
   }
 
   /** Whether `size` more bytes may come in. While the reserve is used none may. */
   hasRoom(size: number): boolean {
-    return this.#reserve.isHeld && size <= this.room;
+    return this.#reserve.isHeld && this.#pool.covers(this.liveBytes + size);
+  }
+
+  /** Tells the other shards how many bytes this journal holds, and gives its unused blocks back. */
+  claim(): void {
+    this.#pool.settle(this.liveBytes);
   }
 
   /** Takes a message in. Until the next one, what it returns says where the frame lies, for as long as an entry refers to it. */
@@ -238,6 +245,7 @@ export class Journal {
    * left, and that it has was written with the last of it.
    */
   check(): void {
+    this.claim();
     this.#segments.check();
     this.#vain = false;
     if (this.#full && this.#debts.isEmpty && this.#isBurden()) this.#reserve.give();
@@ -276,11 +284,6 @@ export class Journal {
     this.#segments.drop();
   }
 
-  /** As `Segments.replaces`, of what `flush` has written. */
-  replaces(remove: () => void): void {
-    this.#segments.replaces(remove);
-  }
-
   /** Begins a new segment if the last one is full, or if the disk is and could be rid of it. */
   roll(): void {
     const { bytes, number } = this.#segments.last;
@@ -295,12 +298,6 @@ export class Journal {
   close(): void {
     if (this.#segments.isOpen) this.flush();
     this.#segments.close();
-  }
-
-  /** Removes it with all that is in it. */
-  remove(): void {
-    this.close();
-    this.#segments.remove();
   }
 
   /** Whether the segment that is written to would, if it were dropped, give back more than it takes to write again what lives in it. */

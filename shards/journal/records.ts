@@ -50,7 +50,12 @@ const MESSAGE_HEADER = 40;
 const MAX_OFFSET = 2 ** 50;
 export const SHORT_RECORD = 24;
 /** The shortest of all: that a mailbox is closed. */
-const MAILBOX_RECORD = 16;
+export const MAILBOX_RECORD = 16;
+/** Every record names its mailbox here. */
+export const OFFSET_MAILBOX = 12;
+
+/** Takes the record `bytes[start, end)`. */
+export type OnRecord = (bytes: Buffer, start: number, end: number) => void;
 
 export interface StoredMessage {
   mailbox: number;
@@ -151,35 +156,32 @@ export function writeMailbox(b: Buffer, o: number, type: number, mailbox: number
   return size;
 }
 
-/** Reads the records of one block whose CRC holds. */
-function readRecords(b: Buffer, start: number, end: number, visitor: JournalVisitor): void {
-  for (let o = start; o < end; ) {
-    const size = readU32(b, o);
-    const mailbox = readU32(b, o + 12);
-    switch (b[o + 4]) {
-      case RecordType.message:
-        readMessage(b, o, o + size, mailbox, visitor);
-        break;
-      case RecordType.gone:
-        visitor.onGone(mailbox, readU64(b, o + 16), readU32(b, o + 8));
-        break;
-      case RecordType.failed:
-        visitor.onFailed(mailbox, readU64(b, o + 16), readU32(b, o + 8), textOf(b, o, size));
-        break;
-      case RecordType.lives:
-        visitor.onLives(mailbox, readU64(b, o + 16), textOf(b, o, size));
-        break;
-      case RecordType.taken:
-        visitor.onTaken(mailbox, readU64(b, o + 16), readU32(b, o + 8), textOf(b, o, size));
-        break;
-      case RecordType.mailbox:
-        visitor.onMailbox(mailbox, b.toString('utf8', o + 16, o + size));
-        break;
-      case RecordType.closed:
-        visitor.onClosed(mailbox);
-        break;
-    }
-    o += size;
+/** Tells `visitor` of the record `b[o, end)`. */
+export function readRecord(b: Buffer, o: number, end: number, visitor: JournalVisitor): void {
+  const size = end - o;
+  const mailbox = readU32(b, o + OFFSET_MAILBOX);
+  switch (b[o + 4]) {
+    case RecordType.message:
+      readMessage(b, o, end, mailbox, visitor);
+      break;
+    case RecordType.gone:
+      visitor.onGone(mailbox, readU64(b, o + 16), readU32(b, o + 8));
+      break;
+    case RecordType.failed:
+      visitor.onFailed(mailbox, readU64(b, o + 16), readU32(b, o + 8), textOf(b, o, size));
+      break;
+    case RecordType.lives:
+      visitor.onLives(mailbox, readU64(b, o + 16), textOf(b, o, size));
+      break;
+    case RecordType.taken:
+      visitor.onTaken(mailbox, readU64(b, o + 16), readU32(b, o + 8), textOf(b, o, size));
+      break;
+    case RecordType.mailbox:
+      visitor.onMailbox(mailbox, b.toString('utf8', o + 16, end));
+      break;
+    case RecordType.closed:
+      visitor.onClosed(mailbox);
+      break;
   }
 }
 
@@ -203,7 +205,7 @@ function looksRight(b: Buffer, o: number, end: number): boolean {
  * Reads what can be read of a part that was damaged. Messages have a checksum of their own, and are looked at by whoever
  * takes them; what says that one has left is not believed: better that it comes twice.
  */
-function readDamaged(b: Buffer, start: number, end: number, visitor: JournalVisitor): void {
+function readDamaged(b: Buffer, start: number, end: number, onRecord: OnRecord): void {
   for (let o = start; o < end; ) {
     const next = o + (looksRight(b, o, end) ? readU32(b, o) : 0);
     // By chance a few bytes look like a record, but hardly with another one behind it.
@@ -214,15 +216,9 @@ function readDamaged(b: Buffer, start: number, end: number, visitor: JournalVisi
       o++;
       continue;
     }
-    try {
-      const names = MESSAGE_HEADER + b[o + 6] + b[o + 7] + b[o + 8];
-      if (b[o + 4] === RecordType.message && o + names + HEADER_SIZE <= next)
-        readMessage(b, o, next, readU32(b, o + 12), visitor);
-      else if (b[o + 4] === RecordType.mailbox)
-        visitor.onMailbox(readU32(b, o + 12), b.toString('utf8', o + 16, next));
-    } catch {
-      // It is what was damaged.
-    }
+    const names = MESSAGE_HEADER + b[o + 6] + b[o + 7] + b[o + 8];
+    const isMessage = b[o + 4] === RecordType.message && o + names + HEADER_SIZE <= next;
+    if ((isMessage || b[o + 4] === RecordType.mailbox) && next - o <= MAX_BLOCK) onRecord(b, o, next);
     o = next;
   }
 }
@@ -286,6 +282,19 @@ function partOf(file: Buffer, start: number, end: number): Buffer {
 
 /** Reads one segment, up to where its last write was torn. Returns how many bytes that are, and how many of them were damaged. */
 export function readSegment(file: Buffer, visitor: JournalVisitor): { end: number; damaged: number } {
+  return walkSegment(
+    file,
+    (bytes, start, end) => readRecord(bytes, start, end, visitor),
+    (start, end) => partOf(file, start, end),
+  );
+}
+
+/** As `readSegment`, but the records stay bytes. They lie in the parts of the file that `cut` returns. */
+export function walkSegment(
+  file: Buffer,
+  onRecord: OnRecord,
+  cut: (start: number, end: number) => Buffer,
+): { end: number; damaged: number } {
   let damaged = 0;
   for (let at = 0; ; ) {
     let end = at;
@@ -295,19 +304,20 @@ export function readSegment(file: Buffer, visitor: JournalVisitor): { end: numbe
       next = endOfBlock(file, end);
     }
     if (end > at) {
-      const part = partOf(file, at, end);
+      const part = cut(at, end);
       for (let o = 0; o < part.length; ) {
         const start = o + BLOCK_HEADER;
         o = start + readU32(part, o);
-        readRecords(part, start, o, visitor);
+        for (let record = start; record < o; record += readU32(part, record))
+          onRecord(part, record, record + readU32(part, record));
       }
       at = end;
       continue;
     }
     const next = nextBlock(file, at + 1);
     if (next === file.length) return { end: at, damaged };
-    const part = partOf(file, at, next);
-    readDamaged(part, BLOCK_HEADER, part.length, visitor);
+    const part = cut(at, next);
+    readDamaged(part, BLOCK_HEADER, part.length, onRecord);
     damaged += next - at;
     at = next;
   }

@@ -3,20 +3,19 @@
  * What is appended counts when `commit` says so; until then it can be cut off again.
  */
 import {
+  close,
   closeSync,
   fdatasync,
   fsync,
-  fsyncSync,
   ftruncateSync,
   mkdirSync,
   openSync,
-  readdirSync,
   readSync,
   rmSync,
   statSync,
   writeSync,
 } from 'node:fs';
-import { join } from 'node:path';
+import { flushDirectory, segmentPath, segmentsIn } from './directory.js';
 import { Flushing, type Sync } from './flushing.js';
 import { type JournalVisitor, readSegment } from './records.js';
 
@@ -35,11 +34,10 @@ export interface SegmentSettings {
   cutOff?: (path: string, bytes: number) => void;
 }
 
-const SEGMENT_BYTES = 16 * 1024 * 1024;
+export const SEGMENT_BYTES = 16 * 1024 * 1024;
 const SYNC_INTERVAL = 1000;
 /** Bytes that the disk has not flushed yet. Beyond that the journal takes no more, as on a full disk. */
 const MOST_UNFLUSHED = 256 * 1024 * 1024;
-const SUFFIX = '.journal';
 
 /** What the journal holds until it is gone, as it must know it. */
 export interface Held {
@@ -65,6 +63,9 @@ export class Segments {
   readonly size: number;
   /** Oldest first; the last one is written to. */
   readonly #all: Segment[];
+  readonly #byNumber: Map<number, Segment>;
+  /** Bytes in the files. */
+  bytes: number;
   readonly #write: typeof writeSync;
   /** Null: whether the disk has anything is the system's affair. */
   readonly #flushing: Flushing | null;
@@ -72,6 +73,10 @@ export class Segments {
   /** That of the last message that came or left. */
   #sought: Segment | undefined;
   #fd: number;
+  /** −1: the directory is not flushed. */
+  #dirFd: number;
+  /** The disk has the names of the segments up to this number. */
+  #named: number;
   /** Where what counts ends in the file; what is behind it has not been promised to anyone. */
   #safe: number;
   /** Bytes of the records of messages that have not left. */
@@ -85,8 +90,13 @@ export class Segments {
     this.#fsync = promise;
     this.size = segmentBytes ?? SEGMENT_BYTES;
     this.#all = [];
+    this.#byNumber = new Map();
+    this.bytes = 0;
+    this.#dirFd = -1;
+    this.#named = 0;
     this.#write = write ?? writeSync;
-    this.#flushing = promise === 'never' ? null : new Flushing(sync ?? fdatasync, this.#write);
+    this.#flushing =
+      promise === 'never' ? null : new Flushing(sync ?? ((fd, done) => this.#sync(fd, done)), this.#write);
     this.#cutOff = cutOff;
     this.#sought = undefined;
     this.#fd = -1;
@@ -114,30 +124,25 @@ export class Segments {
     return this.#all[this.#all.length - 1];
   }
 
-  /** Bytes in the files. */
-  get bytes(): number {
-    return this.#all.reduce((sum, segment) => sum + segment.bytes, 0);
-  }
-
   /** Reads what is there, oldest first. `onSegment` is told before each that is read, and how many bytes of how many have been. */
   read(visitor: JournalVisitor, onSegment: (segment: number, read: number, total: number) => void): void {
     mkdirSync(this.#dir, { recursive: true, mode: 0o700 });
-    const numbers = readdirSync(this.#dir)
-      .filter((name) => /^\d+\.journal$/.test(name))
-      .map((name) => Number.parseInt(name, 10))
-      .sort((a, b) => a - b);
-    const sizes = numbers.map((number) => statSync(this.#pathOf(number)).size);
+    // Windows flushes no directories.
+    if (this.#flushing !== null && process.platform !== 'win32') this.#dirFd = openSync(this.#dir, 'r');
+    const numbers = segmentsIn(this.#dir);
+    const sizes = numbers.map((number) => statSync(segmentPath(this.#dir, number)).size);
     const total = sizes.reduce((sum, size) => sum + size, 0);
     const memory = Buffer.allocUnsafeSlow(Math.max(0, ...sizes));
     let read = 0;
     for (const number of numbers) {
-      const path = this.#pathOf(number);
+      const path = segmentPath(this.#dir, number);
       const segment: Segment = { number, path, bytes: 0, live: 0, liveBytes: 0 };
-      this.#all.push(segment);
+      this.#add(segment);
       onSegment(number, read, total);
       const file = this.#readFile(path, memory);
       const { end, damaged } = readSegment(file, visitor);
       segment.bytes = end;
+      this.bytes += end;
       const lost = damaged + file.length - end;
       if (lost > 0) this.#cutOff?.(path, lost);
       this.#isTorn = end < file.length;
@@ -170,9 +175,9 @@ export class Segments {
 
   /** Begins the one with this number. Throws when the disk is full. */
   begin(number: number): void {
-    const segment = { number, path: this.#pathOf(number), bytes: 0, live: 0, liveBytes: 0 };
+    const segment = { number, path: segmentPath(this.#dir, number), bytes: 0, live: 0, liveBytes: 0 };
     this.#writeTo(segment);
-    this.#all.push(segment);
+    this.#add(segment);
   }
 
   /** False: the disk is full, or broken. */
@@ -185,6 +190,7 @@ export class Segments {
         this.#flushing?.wrote(bytes, at, at + written, segment.bytes);
         at += written;
         segment.bytes += written;
+        this.bytes += written;
       }
       return true;
     } catch {
@@ -206,6 +212,7 @@ export class Segments {
     if (segment.bytes === this.#safe) return;
     try {
       ftruncateSync(this.#fd, this.#safe);
+      this.bytes -= segment.bytes - this.#safe;
       segment.bytes = this.#safe;
       this.#flushing?.cutBack();
     } catch {
@@ -222,19 +229,17 @@ export class Segments {
     else done(true);
   }
 
-  /** Removes the oldest segment; what lived in it has been taken in again and flushed. */
+  /**
+   * Removes the oldest segment, whose messages have been written again. The file goes when the disk has them, and files go in their order. A file that cannot be
+   * removed is tried again; if this process ends before, the next start reads it.
+   */
   drop(): void {
     const oldest = this.#all.shift();
-    if (oldest !== undefined) this.replaces(() => rmSync(oldest.path, { force: true }));
-  }
-
-  /**
-   * What a file held has been taken in again: `remove` it when the copies are as safe as it was. Files go in the order of these calls. One that cannot be
-   * removed is tried again, with those behind it; if this process ends before, all of them are read again at the next start.
-   */
-  replaces(remove: () => void): void {
-    if (this.#flushing === null) remove();
-    else this.#flushing.replaces(remove);
+    if (oldest === undefined) return;
+    this.#byNumber.delete(oldest.number);
+    this.bytes -= oldest.bytes;
+    if (this.#flushing === null) removeFile(oldest.path);
+    else this.#flushing.replaces(() => removeFile(oldest.path));
   }
 
   /** The disk could not flush what it took. */
@@ -251,42 +256,53 @@ export class Segments {
     if (this.#timer !== null) clearInterval(this.#timer);
     if (this.#fd < 0) return;
     if (this.#flushing === null) closeSync(this.#fd);
-    else this.#flushing.close();
+    else this.#flushing.close(this.#closeDir());
     this.#fd = -1;
   }
 
-  /** All of them, for good. */
-  remove(): void {
-    rmSync(this.#dir, { recursive: true, force: true });
-  }
-
-  #pathOf(number: number): string {
-    return join(this.#dir, `${String(number).padStart(10, '0')}${SUFFIX}`);
+  #add(segment: Segment): void {
+    this.#all.push(segment);
+    this.#byNumber.set(segment.number, segment);
   }
 
   #find(number: number): Segment | undefined {
     // Neighbours mostly lie in one.
-    if (this.#sought?.number !== number)
-      this.#sought = this.#all.find((segment) => segment.number === number);
+    if (this.#sought?.number !== number) this.#sought = this.#byNumber.get(number);
     return this.#sought;
   }
 
-  /** A file whose name is not on the disk is lost with the power, whatever was flushed into it. */
-  #syncDir(): void {
-    // Windows flushes no directories.
-    if (this.#fsync === 'never' || process.platform === 'win32') return;
-    const dir = openSync(this.#dir, 'r');
-    if (this.#fsync === 'interval') {
-      fsync(dir, () => closeSync(dir));
+  /** Flushes a file, and first the directory if that has a new name. A file without a name on the disk is lost with the power. */
+  #sync(fd: number, done: (error: Error | null) => void): void {
+    const { number } = this.last;
+    if (this.#dirFd < 0 || this.#named === number) {
+      fdatasync(fd, done);
       return;
     }
-    fsyncSync(dir);
-    closeSync(dir);
+    fsync(this.#dirFd, (error) => {
+      if (!this.isOpen) return;
+      // Some network file systems flush no directories.
+      if (error !== null && error.code !== 'EINVAL') done(error);
+      else {
+        this.#named = number;
+        fdatasync(fd, done);
+      }
+    });
+  }
+
+  /** False: the disk may lack the name of a file. */
+  #closeDir(): boolean {
+    if (this.#dirFd < 0) return true;
+    closeSync(this.#dirFd);
+    try {
+      if (this.#named !== this.last.number) flushDirectory(this.#dir);
+      return true;
+    } catch {
+      return false;
+    }
   }
 
   #writeTo({ path, bytes }: Segment): void {
     const fd = openSync(path, 'a', 0o600);
-    this.#syncDir();
     if (this.#flushing !== null) {
       this.#flushing.begin(fd, path, bytes);
       // The one before is complete, and need not wait.
@@ -299,11 +315,32 @@ export class Segments {
   /** Into `memory`, which has room for it. */
   #readFile(path: string, memory: Buffer): Buffer {
     const fd = openSync(path, 'r+');
-    let size = 0;
-    for (let count = -1; count !== 0 && size < memory.length; size += count)
-      count = readSync(fd, memory, size, memory.length - size, null);
+    const file = readInto(fd, memory);
     if (this.#flushing === null) closeSync(fd);
-    else this.#flushing.found(fd, path, size);
-    return memory.subarray(0, size);
+    else this.#flushing.found(fd, path, file.length);
+    return file;
+  }
+}
+
+/** Reads a whole file into `memory`, which has room for it. */
+export function readInto(fd: number, memory: Buffer): Buffer {
+  let size = 0;
+  for (let count = -1; count !== 0 && size < memory.length; size += count)
+    count = readSync(fd, memory, size, memory.length - size, null);
+  return memory.subarray(0, size);
+}
+
+/** Freeing the blocks of a file takes milliseconds. The kernel does that at the last `close`, so another thread closes the file. */
+function removeFile(path: string): void {
+  let fd = -1;
+  try {
+    fd = openSync(path, 'r');
+  } catch {
+    // The file is gone already, or the process has no descriptor left.
+  }
+  try {
+    rmSync(path, { force: true });
+  } finally {
+    if (fd >= 0) close(fd, () => {});
   }
 }

@@ -29,6 +29,30 @@ describe('dead letters of two shards', () => {
     wires,
   } = pair;
 
+  for (const op of ['replay', 'purge'] as const) {
+    it(`${op} many letters a few in each turn, and each letter once when two ask`, async () => {
+      const { session, taker } = open(0, 'c');
+      const { group } = await groupOn(0, 0, session, { prefetch: 0 });
+      const ids = Array.from({ length: 200 }, (_, i) => `${i}`);
+      for (const id of ids) assured(0, session, 'work.x', id, 0, { ttl: 1 });
+      const { mailboxes, desk } = shards[0];
+      await pair.until(() => {
+        mailboxes.check();
+        return mailboxes.letters.size === ids.length;
+      });
+      const asked = Promise.all([1, 2].map(() => desk[op]({ filter: EVERY, cursor: null })));
+      for (let left = ids.length; left > 0; left = mailboxes.letters.size) {
+        await new Promise((resolve) => setImmediate(resolve));
+        assert.ok(left - mailboxes.letters.size <= 64);
+      }
+      const [first, second] = await answered(asked);
+      assert.equal(first.done + second.done, ids.length);
+      await pair.consume(0, session, group, 'work.*', { prefetch: ids.length });
+      run();
+      assert.deepEqual(taker.texts, op === 'replay' ? ids : []);
+    });
+  }
+
   for (const home of [0, 1]) {
     it(`give up on what fails for ever, and any shard shows and replays it, with both its lives: mailbox on ${home}`, async () => {
       const publisher = open(1, 'p');

@@ -2,36 +2,43 @@ import assert from 'node:assert/strict';
 import { mkdtempSync, readdirSync, rmSync, writeSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
+import { mock } from 'node:test';
+import { atOnce, Chores } from '../../../../lib/chores.js';
 import type { LetterFilter, LetterKind } from '../../../../lib/dead-letter.js';
 import { MailboxEntry } from '../../../../lib/queues/mailbox-entry.js';
 import { C, COUNTER_CELLS } from '../../../../lib/telemetry/counters.js';
+import { budgetInMemory } from '../../../../shards/budget.js';
 import { type DeadLetter, DeadLetters } from '../../../../shards/dead-letters/dead-letters.js';
 import type { JournalSettings } from '../../../../shards/journal/journal.js';
 import { WallClock } from '../../../../shards/wall-clock.js';
+import { until } from '../../../integration/broker/node.js';
 
 const ALL: LetterFilter = { mailbox: null, kind: null, pattern: null, since: null };
 
 describe('DeadLetters', () => {
   let dir: string;
+  let chores: Chores;
   let counters: Float64Array;
   const open: DeadLetters[] = [];
   beforeEach(() => {
     dir = mkdtempSync(join(tmpdir(), 'flowbus-dead-'));
+    chores = new Chores();
     counters = new Float64Array(COUNTER_CELLS);
   });
   afterEach(() => {
     for (const letters of open.splice(0)) letters.close();
+    chores.stop();
+    mock.restoreAll();
     rmSync(dir, { recursive: true });
   });
 
   function begin(
     limits: { maxBytes?: number; maxAge?: number } = {},
     settings: Partial<JournalSettings> = {},
-    orphans: readonly string[] = [],
   ): DeadLetters {
     const bounds = { maxBytes: 1_000_000, maxAge: 60_000, ...limits };
-    const letters = new DeadLetters(counters, bounds, new WallClock(), () => {});
-    letters.open({ dir: join(dir, 'slot-0'), fsync: 'never', maxBytes: 0, ...settings }, orphans);
+    const letters = new DeadLetters(counters, bounds, new WallClock(), chores, () => {});
+    letters.open({ dir: join(dir, 'slot-0'), fsync: 'never', maxBytes: 0, ...settings });
     open.push(letters);
     return letters;
   }
@@ -55,10 +62,12 @@ describe('DeadLetters', () => {
 
   function list(letters: DeadLetters, filter: Partial<LetterFilter> = {}): string[] {
     const found: string[] = [];
-    letters.select(
-      { ...ALL, ...filter },
-      Number.MAX_SAFE_INTEGER,
-      (letter) => found.push(textOf(letter)) > 0,
+    atOnce(
+      letters.select(
+        { ...ALL, ...filter },
+        Number.MAX_SAFE_INTEGER,
+        (letter) => found.push(textOf(letter)) > 0,
+      ),
     );
     return found;
   }
@@ -72,10 +81,12 @@ describe('DeadLetters', () => {
     const again = begin();
     assert.deepEqual(list(again), ['three', 'two', 'one']);
     let oldest: DeadLetter | null = null;
-    again.select(ALL, Number.MAX_SAFE_INTEGER, (letter) => {
-      oldest = letter;
-      return true;
-    });
+    atOnce(
+      again.select(ALL, Number.MAX_SAFE_INTEGER, (letter) => {
+        oldest = letter;
+        return true;
+      }),
+    );
     assert.ok(oldest !== null);
     const { from, topic, lane, storedAt, mailbox, kind, note, offset } = oldest as DeadLetter;
     assert.deepEqual(
@@ -134,7 +145,9 @@ describe('DeadLetters', () => {
     for (let page = 0; before > 0; page++) {
       assert.ok(page < 4);
       const from = got.length;
-      before = letters.select(ALL, before, (letter) => got.length === from && got.push(textOf(letter)) > 0);
+      before = atOnce(
+        letters.select(ALL, before, (letter) => got.length === from && got.push(textOf(letter)) > 0),
+      );
     }
     assert.deepEqual(got, ['3', '2', '1']);
   });
@@ -167,7 +180,7 @@ describe('DeadLetters', () => {
     assert.equal(begin().size, 0);
   });
 
-  it('leave no more on the disk than their bound twice and a few segments, and lose nothing that lives', () => {
+  it('leave no more on the disk than their bound twice and a few segments, and lose nothing that lives', async () => {
     const letters = begin({ maxBytes: 1_000_000 });
     die(letters, 'stays');
     letters.flush();
@@ -178,6 +191,7 @@ describe('DeadLetters', () => {
         if (number !== stays.offset) letters.remove(letters.find(number)!);
       assert.ok(letters.flush());
     }
+    await idle();
     const files = readdirSync(join(dir, 'slot-0', 'dead-letters'));
     assert.ok(files.length < 8, `${files.length} files`);
     letters.check(Date.now());
@@ -185,7 +199,7 @@ describe('DeadLetters', () => {
     assert.deepEqual(list(begin()), ['stays']);
   });
 
-  it('give the disk their room back as soon as they are removed, though no other comes', () => {
+  it('give the disk their room back as soon as they are removed, though no other comes', async () => {
     const letters = begin({ maxBytes: 10_000_000 });
     for (let i = 0; i < 100; i++) {
       die(letters, 'x'.repeat(50_000));
@@ -194,7 +208,8 @@ describe('DeadLetters', () => {
     const files = (): number => readdirSync(join(dir, 'slot-0', 'dead-letters')).length;
     assert.ok(files() > 5, `${files()} files`);
     for (const number of numbers(letters)) letters.remove(letters.find(number)!);
-    for (let i = 0; i < 10; i++) assert.ok(letters.flush());
+    assert.ok(letters.flush());
+    await idle();
     assert.ok(files() < 4, `${files()} files of nothing`);
     assert.deepEqual(list(begin()), []);
   });
@@ -222,7 +237,7 @@ describe('DeadLetters', () => {
     assert.deepEqual(list(begin()), ['second', 'first']);
   });
 
-  it('stay where they were when the disk fills up while they are written again, which is tried once a check', () => {
+  it('stay where they were when the disk fills up while they are written again, which is tried once a check', async () => {
     let full = true;
     let writes = 0;
     let refused = 0;
@@ -257,6 +272,7 @@ describe('DeadLetters', () => {
     full = false;
     letters.check(Date.now());
     for (let i = 0; i < 20; i++) turn();
+    await idle();
     assert.ok(files() < 8, `${files()} files`);
     assert.deepEqual(list(letters), [...stay].reverse());
     assert.deepEqual(list(begin()), [...stay].reverse());
@@ -311,19 +327,81 @@ describe('DeadLetters', () => {
     assert.deepEqual(list(begin()), kept);
   });
 
-  it('of a slot that is no more are taken over, once', () => {
-    const gone = join(dir, 'slot-1');
-    const old = begin({}, { dir: gone });
-    die(old, 'moved');
-    old.flush();
-    old.close();
-    assert.deepEqual(list(begin({}, {}, [gone])), ['moved']);
-    assert.deepEqual(list(begin({}, {}, [gone])), ['moved']);
+  for (const [how, slotOf] of [
+    ['in turn', (i: number) => i % 4],
+    ['one after the other', (i: number) => Math.floor(i / 900)],
+  ] as const) {
+    it(`fill the limit of the node, and its oldest go first, when four shards get them ${how}`, async () => {
+      let now = Date.now();
+      mock.method(WallClock.prototype, 'now', () => now);
+      const tables = new Map<string, Float64Array>();
+      const shards = [0, 1, 2, 3].map((slot) =>
+        begin(
+          { maxBytes: 500_000 },
+          { dir: join(dir, `slot-${slot}`), budget: budgetInMemory(tables, slot, 4) },
+        ),
+      );
+      const texts = Array.from({ length: 3000 }, (_, i) => `${1000 + i}`);
+      for (const [i, text] of texts.entries()) {
+        now++;
+        die(shards[slotOf(i)], text);
+      }
+      const fit = Math.floor(500_000 / shards[3].find(numbers(shards[3])[0])!.stored);
+      for (let round = 0; round < 12; round++) {
+        for (const letters of shards) {
+          letters.check(now);
+          await idle();
+          letters.flush();
+        }
+      }
+      assert.deepEqual(shards.flatMap((letters) => list(letters)).sort(), texts.slice(-fit));
+      assert.equal(counters[C.deadLettersTooMany], texts.length - fit);
+    });
+  }
+
+  it('are searched and expire a few at a time', async () => {
+    const letters = begin({ maxBytes: 10_000_000, maxAge: 1000 });
+    for (let i = 0; i < 3000; i++) die(letters, 'x');
+    const steps = (before: number): number =>
+      [...letters.select({ ...ALL, mailbox: 'none' }, before, () => true)].length;
+    assert.equal(steps(numbers(letters).at(-11)!), 10);
+    letters.check(Date.now() + 1001);
+    assert.ok(letters.size > 2900);
+    await idle();
+    assert.deepEqual([letters.size, counters[C.deadLettersTooOld]], [0, 3000]);
   });
+
+  it('are compacted a few at a time, while others come and go', async () => {
+    let written = 0;
+    const write = ((fd: number, b: Uint8Array, at: number, length: number): number => {
+      written += length;
+      return writeSync(fd, b, at, length);
+    }) as typeof writeSync;
+    const letters = begin({ maxBytes: 20_000_000 }, { write });
+    for (let i = 0; i < 2000; i++) die(letters, `${i}`);
+    for (let i = 0; i < 150; i++) {
+      die(letters, 'x'.repeat(50_000));
+      letters.flush();
+    }
+    for (const number of numbers(letters).slice(0, 150)) letters.remove(letters.find(number)!);
+    written = 0;
+    letters.flush();
+    assert.ok(written < 100_000, `${written} bytes in one turn`);
+    for (const number of numbers(letters).slice(0, 200)) letters.remove(letters.find(number)!);
+    die(letters, 'late');
+    await idle();
+    assert.ok(!readdirSync(join(dir, 'slot-0', 'dead-letters')).includes('0000000001.journal'));
+    assert.equal(letters.size, 1801);
+    assert.deepEqual(list(begin({ maxBytes: 20_000_000 })), list(letters));
+  });
+
+  function idle(): Promise<void> {
+    return until('the chores', () => chores.isIdle);
+  }
 
   function numbers(letters: DeadLetters): number[] {
     const found: number[] = [];
-    letters.select(ALL, Number.MAX_SAFE_INTEGER, ({ offset }) => found.push(offset) > 0);
+    atOnce(letters.select(ALL, Number.MAX_SAFE_INTEGER, ({ offset }) => found.push(offset) > 0));
     return found;
   }
 });

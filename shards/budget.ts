@@ -1,0 +1,106 @@
+/**
+ * The limits that the shards of a node share. Each limit has a table with one row for each shard. A shard writes only its own row, and reads all rows.
+ * There is no lock, so a shard that is killed or stands still blocks no other.
+ */
+import { constants, openSync, readSync, writeSync } from 'node:fs';
+import { join } from 'node:path';
+
+export interface SharedTable {
+  /** The row of this shard, and the number of rows. */
+  readonly slot: number;
+  readonly shards: number;
+  write(row: Float64Array): void;
+  /** All rows, back to back. A row that was never written holds zeros. */
+  read(): Float64Array;
+}
+
+/** Opens the table of a limit, whose rows have `width` numbers. */
+export type Budget = (limit: 'journal' | 'backlogs' | 'dead-letters', width: number) => SharedTable;
+
+/** Keeps each table in a file in `dir`. Files work with both kinds of links. */
+export function budgetInFiles(dir: string, slot: number, shards: number): Budget {
+  return (limit, width) => {
+    const fd = openSync(join(dir, `budget-${limit}`), constants.O_RDWR | constants.O_CREAT, 0o600);
+    const rows = new Float64Array(shards * width);
+    return {
+      slot,
+      shards,
+      write(row: Float64Array): void {
+        try {
+          writeSync(fd, row, 0, row.byteLength, slot * row.byteLength);
+        } catch {
+          // A full disk must not stop live messages. The other shards see the old row until a later write succeeds.
+        }
+      },
+      read(): Float64Array {
+        readSync(fd, rows, 0, rows.byteLength, 0);
+        return rows;
+      },
+    };
+  };
+}
+
+/** For shards in one process, which pass the same `tables`. Without arguments: for a worker that shares with nobody. */
+export function budgetInMemory(tables = new Map<string, Float64Array>(), slot = 0, shards = 1): Budget {
+  return (limit, width) => {
+    const rows = tables.get(limit) ?? new Float64Array(shards * width);
+    tables.set(limit, rows);
+    return { slot, shards, write: (row) => rows.set(row, slot * width), read: () => rows };
+  };
+}
+
+/** The unused blocks of all shards add up to at most this part of a pool. */
+const UNUSED = 1 / 64;
+const LARGEST_BLOCK = 1024 * 1024;
+
+/** Bytes of the node, as one shard sees them. The shard claims them block by block, so most messages cost one comparison. */
+export class Pool {
+  readonly size: number;
+  /** Bytes that a shard claims beyond its need. */
+  readonly block: number;
+  readonly #table: SharedTable;
+  readonly #claim: Float64Array;
+  /** The claims of the other shards, as last read. */
+  #others: number;
+
+  /** The claim of an earlier process of this shard stands until the first `settle`. */
+  constructor(size: number, budget: Budget, limit: 'journal' | 'backlogs') {
+    this.size = size;
+    this.#table = budget(limit, 1);
+    this.block = Math.min(LARGEST_BLOCK, Math.floor((size * UNUSED) / this.#table.shards));
+    this.#claim = Float64Array.of(this.#table.read()[this.#table.slot]);
+    this.#others = 0;
+  }
+
+  /** Bytes that the node has left while this shard uses `used`. */
+  room(used: number): number {
+    return this.size - this.#others - used;
+  }
+
+  /** Whether this shard may use `bytes` in all. It claims more if it has to. */
+  covers(bytes: number): boolean {
+    const before = this.#claim[0];
+    if (bytes <= before) return true;
+    // The second try knows the present claims, and asks for the rest of a nearly empty pool.
+    for (let tries = 0; tries < 2 && this.room(bytes) >= 0; tries++) {
+      const claim = bytes + Math.min(this.block, this.room(bytes));
+      // A shard writes before it reads. Of two shards that want the last block, at least one sees the other.
+      this.settle(claim);
+      if (this.room(claim) >= 0) return true;
+      this.settle(before);
+    }
+    return false;
+  }
+
+  /** Now and then: claims exactly `bytes`, even beyond the limit, and learns the claims of the other shards. */
+  settle(bytes: number): void {
+    const table = this.#table;
+    if (bytes !== this.#claim[0]) {
+      this.#claim[0] = bytes;
+      table.write(this.#claim);
+    }
+    const claims = table.read();
+    this.#others = 0;
+    for (let slot = 0; slot < claims.length; slot++) if (slot !== table.slot) this.#others += claims[slot];
+  }
+}

@@ -1,0 +1,58 @@
+/**
+ * How the shards of a node find its oldest dead letters. Each shard publishes samples: "so many of my bytes died at this time or later". A shard drops a letter
+ * when the samples prove that newer letters fill `deadLetterSize`. So it never drops one too early, and it waits for no other shard.
+ *
+ * The samples are dense among the oldest letters. Each round of publishing and dropping therefore removes about half of the excess or more.
+ */
+import type { Budget, SharedTable } from '../budget.js';
+import type { LetterList } from './letter-list.js';
+
+/** Numbers in a row: a time and bytes for each sample. That is enough for a billion letters. */
+const WIDTH = 64;
+
+export class LetterAges {
+  readonly #table: SharedTable;
+  readonly #own: Float64Array;
+  #rows: Float64Array;
+
+  constructor(budget: Budget) {
+    this.#table = budget('dead-letters', WIDTH);
+    this.#own = new Float64Array(WIDTH);
+    this.#rows = this.#table.read();
+  }
+
+  /** Bytes of this shard's letters, as the other shards know them. */
+  get published(): number {
+    return this.#own[1];
+  }
+
+  publish(letters: LetterList): void {
+    const row = this.#own.fill(0);
+    let at = 0;
+    for (const [{ diedAt }, bytes] of letters.samples()) {
+      row[at++] = diedAt;
+      row[at++] = bytes;
+    }
+    this.#table.write(row);
+  }
+
+  read(): void {
+    this.#rows = this.#table.read();
+  }
+
+  /** At the last `read`, other shards held at least so many bytes that died after `time`. Within a millisecond the higher slot counts as later. */
+  bytesAfter(time: number): number {
+    const rows = this.#rows;
+    const { slot, shards } = this.#table;
+    let bytes = 0;
+    for (let other = 0; other < shards; other++) {
+      if (other === slot) continue;
+      const from = other > slot ? time : time + 1;
+      const end = (other + 1) * WIDTH;
+      let at = other * WIDTH;
+      while (at < end && rows[at + 1] > 0 && rows[at] < from) at += 2;
+      if (at < end) bytes += rows[at + 1];
+    }
+    return bytes;
+  }
+}

@@ -1,0 +1,219 @@
+/**
+ * Writes the journals of a node anew for another number of shards. Each mailbox goes to the shard on which it would be made now, and its dead letters go along.
+ * The records of a mailbox are copied in their order, and only its number changes. So offsets, message ids, attempts and consumers stay as they were.
+ */
+import { closeSync, fdatasyncSync, mkdirSync, openSync, statSync, writeSync } from 'node:fs';
+import { readU32, writeU32 } from '../../lib/wire/frame.js';
+import { type DeadLetter, LETTER_SEGMENT_BYTES, readLetters } from '../dead-letters/dead-letters.js';
+import {
+  flushDirectory,
+  journalDir,
+  lettersDir,
+  segmentPath,
+  segmentsIn,
+  slotsIn,
+} from '../journal/directory.js';
+import {
+  BLOCK_HEADER,
+  crc32,
+  MAILBOX_RECORD,
+  MAX_BLOCK,
+  OFFSET_MAILBOX,
+  type OnRecord,
+  RecordType,
+  readRecord,
+  walkSegment,
+  writeMessage,
+} from '../journal/records.js';
+import { readInto, SEGMENT_BYTES } from '../journal/segments.js';
+import { readHomeRecord } from '../mailboxes/home-record.js';
+import { HomeSlots } from '../mailboxes/home-slots.js';
+import { MAX_MAILBOX_NUMBER, mailboxName } from '../mailboxes/mailbox-ref.js';
+
+export interface Rewrite {
+  /** The directory with the old journals, and an empty one for the new journals. */
+  readonly from: string;
+  readonly to: string;
+  readonly shards: number;
+}
+
+/** Told of a file in which so many bytes cannot be read. */
+type OnDamage = (path: string, bytes: number) => void;
+
+/** A block is written once it has so many bytes. */
+const BLOCK_BYTES = 32 * 1024;
+
+/** Returns when the disk has the new journals. Throws the error of the file system. */
+export function rewriteJournals({ from, to, shards }: Rewrite, onDamage: OnDamage = () => {}): void {
+  const sources = slotsIn(from).map((slot) => journalDir(from, slot));
+  const targets = Array.from({ length: shards }, (_, slot) => journalDir(to, slot));
+  const reader = new JournalReader(onDamage);
+  for (const dir of targets) mkdirSync(lettersDir(dir), { recursive: true, mode: 0o700 });
+  copyMailboxes(reader, sources, targets);
+  copyLetters(reader, sources.map(lettersDir), targets.map(lettersDir));
+  flushDirectory(to);
+}
+
+function copyMailboxes(reader: JournalReader, sources: readonly string[], targets: readonly string[]): void {
+  const slots = new HomeSlots(targets.length);
+  const writers = targets.map((dir) => new JournalWriter(dir, SEGMENT_BYTES));
+  const found = sources.map((dir) => namesIn(reader, dir));
+  // Other nodes may remember the old numbers, so the new ones begin above them.
+  let last = 0;
+  for (const names of found) for (const number of names.keys()) last = Math.max(last, number);
+  for (const [i, dir] of sources.entries()) {
+    const places = new Map<number, { writer: JournalWriter; number: number }>();
+    for (const [number, name] of found[i]) {
+      last = (last % MAX_MAILBOX_NUMBER) + 1;
+      places.set(number, { writer: writers[slots.ofName(name)], number: last });
+    }
+    reader.read(dir, (bytes, start, end) => {
+      const place = places.get(readU32(bytes, start + OFFSET_MAILBOX));
+      if (place === undefined) return;
+      writeU32(bytes, start + OFFSET_MAILBOX, place.number);
+      place.writer.add(bytes, start, end);
+    });
+  }
+  for (const writer of writers) writer.close();
+}
+
+/** The names of the open mailboxes and copies in a journal, by number. */
+function namesIn(reader: JournalReader, dir: string): Map<number, string> {
+  const names = new Map<number, string>();
+  const onRecord: OnRecord = (bytes, start, end) => {
+    const type = bytes[start + 4];
+    const number = readU32(bytes, start + OFFSET_MAILBOX);
+    if (type === RecordType.closed) names.delete(number);
+    if (type !== RecordType.mailbox || number < 1 || number > MAX_MAILBOX_NUMBER) return;
+    const record = readHomeRecord(bytes.toString('utf8', start + MAILBOX_RECORD, end));
+    if (record === null) return;
+    const { name, copyOf } = record;
+    names.set(number, copyOf === undefined ? name : mailboxName('copy', copyOf, name));
+  };
+  // The second pass reports damage.
+  reader.read(dir, onRecord, () => {});
+  return names;
+}
+
+/** Letters are merged by age in memory, where the broker keeps them too. A letter keeps its number unless that would break the order. */
+function copyLetters(reader: JournalReader, sources: readonly string[], targets: readonly string[]): void {
+  const slots = new HomeSlots(targets.length);
+  const slotByName = new Map<string, number>();
+  const bySlot: DeadLetter[][] = targets.map(() => []);
+  for (const dir of sources) {
+    const letters = readLetters((visitor) =>
+      reader.read(dir, (bytes, start, end) =>
+        readRecord(Buffer.from(bytes.subarray(start, end)), 0, end - start, visitor),
+      ),
+    );
+    for (const letter of letters) {
+      const slot = slotByName.get(letter.mailbox) ?? slots.ofName(letter.mailbox);
+      slotByName.set(letter.mailbox, slot);
+      bySlot[slot].push(letter);
+    }
+  }
+  const record = Buffer.allocUnsafeSlow(MAX_BLOCK);
+  for (const [slot, letters] of bySlot.entries()) {
+    const writer = new JournalWriter(targets[slot], LETTER_SEGMENT_BYTES);
+    let offset = 0;
+    for (const letter of letters.sort((a, b) => a.diedAt - b.diedAt)) {
+      offset = Math.max(offset + 1, letter.offset);
+      letter.updateBytes();
+      const { lane, from, topic, storedAt, bytes, start, end } = letter;
+      writeMessage(record, 0, {
+        mailbox: 0,
+        offset,
+        lane,
+        from,
+        topic,
+        storedAt,
+        deadline: 0,
+        bytes,
+        start,
+        end,
+        idStart: 0,
+        idEnd: 0,
+      });
+      writer.add(record, 0, readU32(record, 0));
+    }
+    writer.close();
+  }
+}
+
+/** Reads one file after the other into the same memory. */
+class JournalReader {
+  readonly #onDamage: OnDamage;
+  #memory: Buffer;
+
+  constructor(onDamage: OnDamage) {
+    this.#onDamage = onDamage;
+    this.#memory = Buffer.alloc(0);
+  }
+
+  read(dir: string, onRecord: OnRecord, onDamage: OnDamage = this.#onDamage): void {
+    for (const number of segmentsIn(dir)) {
+      const path = segmentPath(dir, number);
+      const { size } = statSync(path);
+      if (size > this.#memory.length) this.#memory = Buffer.allocUnsafeSlow(2 * size);
+      const fd = openSync(path, 'r');
+      const file = readInto(fd, this.#memory);
+      closeSync(fd);
+      const { end, damaged } = walkSegment(file, onRecord, (start, stop) => file.subarray(start, stop));
+      const lost = damaged + file.length - end;
+      if (lost > 0) onDamage(path, lost);
+    }
+  }
+}
+
+/** Writes a new journal from its first record to its last. */
+class JournalWriter {
+  readonly #dir: string;
+  readonly #segmentBytes: number;
+  readonly #block: Buffer;
+  #blockEnd: number;
+  #segment: number;
+  /** −1 between two files. */
+  #fd: number;
+  #fileBytes: number;
+
+  constructor(dir: string, segmentBytes: number) {
+    this.#dir = dir;
+    this.#segmentBytes = segmentBytes;
+    this.#block = Buffer.allocUnsafeSlow(BLOCK_HEADER + MAX_BLOCK);
+    this.#blockEnd = BLOCK_HEADER;
+    this.#segment = 0;
+    this.#fd = -1;
+    this.#fileBytes = 0;
+  }
+
+  add(bytes: Buffer, start: number, end: number): void {
+    if (this.#blockEnd + end - start > BLOCK_BYTES) this.#writeBlock();
+    this.#blockEnd += bytes.copy(this.#block, this.#blockEnd, start, end);
+  }
+
+  close(): void {
+    this.#writeBlock();
+    if (this.#fd >= 0) this.#closeFile();
+    flushDirectory(this.#dir);
+  }
+
+  #writeBlock(): void {
+    const block = this.#block;
+    const end = this.#blockEnd;
+    if (end === BLOCK_HEADER) return;
+    writeU32(block, 0, end - BLOCK_HEADER);
+    writeU32(block, 4, crc32(block.subarray(BLOCK_HEADER, end)));
+    if (this.#fd < 0) this.#fd = openSync(segmentPath(this.#dir, ++this.#segment), 'wx', 0o600);
+    for (let at = 0; at < end; ) at += writeSync(this.#fd, block, at, end - at);
+    this.#blockEnd = BLOCK_HEADER;
+    this.#fileBytes += end;
+    if (this.#fileBytes >= this.#segmentBytes) this.#closeFile();
+  }
+
+  #closeFile(): void {
+    fdatasyncSync(this.#fd);
+    closeSync(this.#fd);
+    this.#fd = -1;
+    this.#fileBytes = 0;
+  }
+}

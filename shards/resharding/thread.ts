@@ -1,0 +1,5 @@
+/** The program of `rewriteInThread`. */
+import { parentPort, workerData } from 'node:worker_threads';
+import { type Rewrite, rewriteJournals } from './rewrite.js';
+
+rewriteJournals(workerData as Rewrite, (path, bytes) => parentPort?.postMessage([path, bytes]));
