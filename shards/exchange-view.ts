@@ -1,7 +1,11 @@
 /** The exchange as sessions and peers see it: what they share with each other, and whom they tell what happens to them. */
+
+import type { Chores } from '../lib/chores.js';
 import type { Chunk, ChunkPool } from '../lib/queues/chunks.js';
 import type { Pressure } from '../lib/queues/pressure.js';
 import type { Reason } from '../lib/telemetry/ledger.js';
+import type { Backlogs } from './backlogs.js';
+import type { Budget } from './budget.js';
 import type { HoldPort } from './holds.js';
 import type { Leaving } from './mailboxes/leaving.js';
 import type { SenderIds } from './sender-ids.js';
@@ -16,8 +20,9 @@ export interface ExchangeSettings {
   shards: number;
   /** Bytes that may wait for one connection. */
   backlog: number;
-  /** Bytes that may wait for all connections of this shard together. */
+  /** Bytes of memory for the backlogs of all workers that share `budget`. */
   totalBacklog: number;
+  budget?: Budget;
   /** Milliseconds that a backlog without progress may stall its feeders. */
   stallLimit: number;
   /** Publish credit of a connection, bytes. */
@@ -46,8 +51,8 @@ export interface ExchangeView<S, P> extends HoldPort {
   readonly dirtyPeers: P[];
   /** Of those that stall somebody. */
   readonly pressed: Set<Pressure>;
-  /** Bytes that wait for all sessions. */
-  backlogBytes: number;
+  readonly backlogs: Backlogs;
+  readonly chores: Chores;
   /** Monotonic milliseconds, low 32 bits; the same clock for all processes of the machine. Renewed by `tick`. */
   readonly now: number;
   cutOff(session: S): void;

@@ -28,6 +28,8 @@ import {
   readU24,
   readU32,
 } from '../lib/wire/frame.js';
+import { Backlogs } from './backlogs.js';
+import { budgetInMemory } from './budget.js';
 import type { ExchangeSettings, ExchangeView } from './exchange-view.js';
 import type { Inbound } from './inbound.js';
 import type { Leaving } from './mailboxes/leaving.js';
@@ -91,8 +93,7 @@ export class Exchange implements ExchangeView<Session, Peer> {
   /** Of those that stall somebody. */
   readonly pressed: Set<Pressure>;
   readonly counters: Float64Array;
-  /** Bytes that wait for all sessions. */
-  backlogBytes: number;
+  readonly backlogs: Backlogs;
   /** Monotonic milliseconds, low 32 bits; the same clock for all processes of the machine. Renewed by `tick`. */
   now: number;
   /** The same clock, whole and with its fractions. */
@@ -132,7 +133,7 @@ export class Exchange implements ExchangeView<Session, Peer> {
     this.dirty = [];
     this.dirtyPeers = [];
     this.pressed = new Set();
-    this.backlogBytes = 0;
+    this.backlogs = new Backlogs(settings.totalBacklog, settings.budget ?? budgetInMemory(), this.pool);
     this.now = 0;
     this.clock = 0;
     this.wall = new WallClock();

@@ -7,6 +7,7 @@ import { C } from '../lib/telemetry/counters.js';
 import type { BreakerChange } from '../lib/wire/control.js';
 import type { Recall } from '../lib/wire/delivery.js';
 import { Flag, OFFSET_FLAGS } from '../lib/wire/frame.js';
+import type { Budget } from './budget.js';
 import { DeadLetterDesk } from './dead-letters/dead-letter-desk.js';
 import { DeadLetters } from './dead-letters/dead-letters.js';
 import { Exchange, type ExchangePort, type Feeder } from './exchange.js';
@@ -41,7 +42,7 @@ import { encodeTalk } from './talk.js';
 
 /** How long a new shard waits for the others to tell what they know (ms); then it takes connections all the same. */
 const SYNC_TIMEOUT = 5000;
-/** Bytes that may wait for all connections of a node, shared out to its shards. */
+/** Bytes of memory for the backlogs of all connections of a node. */
 const NODE_BACKLOG = 2 * 1024 * 1024 * 1024;
 
 const TO_AGENTS = { frames: C.deliveriesOut, bytes: C.deliveryBytesOut, batches: C.batchesOut };
@@ -55,6 +56,8 @@ export interface ShardBoot {
   clockOffset: number;
   node: string;
   config: BrokerConfig;
+  /** Without it the shard has the limits of the node to itself. */
+  budget?: Budget;
 }
 
 export class Shard implements ExchangePort, MailboxPort, MailboxOffice {
@@ -106,7 +109,8 @@ export class Shard implements ExchangePort, MailboxPort, MailboxOffice {
         workers,
         shards: config.shards,
         backlog: config.backlog,
-        totalBacklog: Math.max(config.backlog, Math.floor(NODE_BACKLOG / workers)),
+        totalBacklog: NODE_BACKLOG,
+        budget: boot.budget,
         stallLimit: config.stallLimit,
         window: config.window,
         maxPayload: config.maxPayload,
@@ -127,10 +131,10 @@ export class Shard implements ExchangePort, MailboxPort, MailboxOffice {
     });
     this.table = new MailboxTable(this.exchange, (ref) => this.#toldOf(ref));
     const limits = {
-      maxBytes: Math.floor(config.deadLetterSize / config.shards),
+      maxBytes: config.deadLetterSize,
       maxAge: config.deadLetterAge,
     };
-    const letters = new DeadLetters(block.counters, limits, this.exchange.wall, () =>
+    const letters = new DeadLetters(block.counters, limits, this.exchange.wall, this.exchange.chores, () =>
       this.exchange.unsettle(),
     );
     this.mailboxes = new Mailboxes(
@@ -188,18 +192,14 @@ export class Shard implements ExchangePort, MailboxPort, MailboxOffice {
    * Brings back what the journal of this slot holds, before `start`; returns how many messages that are. Meanwhile the gauges say
    * how far it has come, and `onProgress` is told about once a second.
    */
-  recover(
-    settings: JournalSettings,
-    orphans: readonly string[],
-    onProgress: (recovered: Recovered) => void = () => {},
-  ): number {
+  recover(settings: JournalSettings, onProgress: (recovered: Recovered) => void = () => {}): number {
     const counters = this.#counters;
     const progress = new Progress((recovered) => {
       counters[C.mailboxMessages] = recovered.messages;
       counters[C.journalUnread] = 1 - recovered.share;
       onProgress(recovered);
     });
-    const messages = this.mailboxes.open(settings, orphans, progress);
+    const messages = this.mailboxes.open({ budget: this.exchange.settings.budget, ...settings }, progress);
     counters[C.journalUnread] = 0;
     return messages;
   }
@@ -235,6 +235,7 @@ export class Shard implements ExchangePort, MailboxPort, MailboxOffice {
     const { exchange } = this;
     exchange.tick('the periodic check');
     exchange.checkPressure();
+    exchange.backlogs.check(exchange.chores, () => this.sessions.all());
     exchange.releaseNumbers(this.sessions.all());
     this.sessions.check();
     this.interest.check();

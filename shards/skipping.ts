@@ -148,7 +148,7 @@ export class Skipping {
 
   #add(bytes: number): void {
     this.#bytes += bytes;
-    this.#exchange.backlogBytes += bytes;
+    this.#exchange.pool.held += bytes;
   }
 }
 

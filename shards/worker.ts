@@ -8,10 +8,11 @@ import type { verifyToken } from '../lib/security/token.js';
 import { slowAgentsOf } from '../lib/telemetry/block.js';
 import { createLogger, type Logger } from '../lib/telemetry/log.js';
 import { startProcessGauges } from '../lib/telemetry/process-gauges.js';
+import { budgetInFiles } from './budget.js';
 import { openDoors } from './doors/open-doors.js';
 import type { WebSocketDoor } from './doors/websocket.js';
 import { farMachineAnswers } from './far-machine.js';
-import { journalDir, orphansOf } from './journal/directory.js';
+import { journalDir } from './journal/directory.js';
 import { takeAlone } from './mailboxes/poison.js';
 import { History, historyName } from './past/history.js';
 import { Retained } from './past/retained.js';
@@ -66,7 +67,7 @@ class Worker {
     this.#diskTrouble = null;
     this.#diskReportedAt = Number.NEGATIVE_INFINITY;
     this.#shard = new Shard(
-      boot,
+      { ...boot, budget: budgetInFiles(boot.socketsDir, boot.slot, config.shards) },
       ground.links,
       ground.block,
       (peer) => log.debug({ peer: peer.slot }, `worker ${peer.slot} is up`),
@@ -148,17 +149,16 @@ class Worker {
   }
 
   #recover({ slot, config }: BootData): void {
-    const { dataDir, fsync, journalSize, shards } = config;
+    const { dataDir, fsync, journalSize: maxBytes } = config;
     if (dataDir === undefined) return;
     const began = performance.now();
-    const maxBytes = Math.floor(journalSize / shards);
     const cutOff = (path: string, bytes: number): void =>
       this.#log.warn(
         { slot, path, bytes },
         'a part of a journal cannot be read: a torn write, or a damaged disk',
       );
     const settings = { dir: journalDir(dataDir, slot), fsync, maxBytes, cutOff };
-    const messages = this.#shard.recover(settings, orphansOf(dataDir, slot, shards), (recovered) => {
+    const messages = this.#shard.recover(settings, (recovered) => {
       // Said also to the primary, which would take the silence for a start that has failed.
       this.#channel.recovering();
       const percent = Math.floor(100 * recovered.share);

@@ -97,7 +97,7 @@ const SETTINGS = {
   mailboxSize: setting(
     kind.size(64 * KiB, 64 * 1024 * MiB),
     256 * MiB,
-    'messages that a mailbox holds, in bytes; three quarters at most of what its shard has of journalSize, less where others need it',
+    'messages that a mailbox holds, in bytes; three quarters at most of journalSize, less where others need it',
   ),
   mailboxAge: setting(
     kind.duration(SECOND, 365 * DAY),

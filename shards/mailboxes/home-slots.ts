@@ -11,6 +11,10 @@ export class HomeSlots {
 
   /** An agent's own mailbox is where its connections go: what it gets, and acks, need not cross to another shard. */
   place(spec: ConsumeSpec): number {
-    return this.#placement.place(spec.kind === 'agent' ? spec.name : nameOf(spec));
+    return this.ofName(nameOf(spec));
+  }
+
+  ofName(mailbox: string): number {
+    return this.#placement.place(mailbox.replace(/^agent:/, ''));
   }
 }

@@ -111,6 +111,8 @@ export class Home implements MailboxOwner, Holder, Kept {
   /** Where the mailbox's record first stands in its segment, and whether a second one stands far from there. */
   #saidAt: number;
   #isSaidTwice: boolean;
+  /** Mean bytes of a message's record beside its frame. */
+  #overhead: number;
   readonly #journal: Journal;
   readonly #letters: DeadLetters;
   readonly #office: HomeOffice;
@@ -154,6 +156,7 @@ export class Home implements MailboxOwner, Holder, Kept {
     this.isHandedOver = false;
     this.#progress = false;
     this.#saidAt = 0;
+    this.#overhead = 0;
     this.#isSaidTwice = false;
   }
 
@@ -191,8 +194,10 @@ export class Home implements MailboxOwner, Holder, Kept {
     return changed;
   }
 
+  /** In bytes of frames, as the mailbox counts. The journal counts whole records. */
   get room(): number {
-    return this.#journal.room;
+    const { bytes, messages } = this.mailbox;
+    return this.#journal.room * (bytes === 0 ? 1 : bytes / (bytes + messages * this.#overhead));
   }
 
   get record(): HomeRecord {
@@ -282,6 +287,7 @@ export class Home implements MailboxOwner, Holder, Kept {
 
   /** Takes a message in: at once, or when its delay, or its wait for another attempt, is over. */
   put(entry: MailboxEntry, wall: number): void {
+    this.#overhead += (entry.stored - entry.size - this.#overhead) / (this.mailbox.messages + 1);
     const wait = entry.readyAt - wall;
     const rest = restOf(entry, wall);
     if (wait > 0) this.mailbox.putLater(entry, performance.now() + wait);

@@ -124,12 +124,11 @@ export class Mailboxes implements HomeOffice, RelocationPort {
   }
 
   /**
-   * Opens the journal of this slot and brings back what it holds, and what lies in `orphans`: journals of slots that are no
-   * more, which are taken over. Returns how many messages there are; `progress` hears of it while it is read.
+   * Opens the journal of this slot and brings back what it holds. Returns how many messages there are; `progress` hears of it while it is read.
    */
-  open(settings: JournalSettings, orphans: readonly string[], progress: Progress): number {
+  open(settings: JournalSettings, progress: Progress): number {
     const journal = new Journal(settings);
-    this.letters.open(settings, orphans);
+    this.letters.open(settings);
     const recovery = new Recovery(this.#ids);
     journal.open(recovery, (segment, read, total) => {
       recovery.begin(segment);
@@ -173,7 +172,7 @@ export class Mailboxes implements HomeOffice, RelocationPort {
       }
       this.relocation.replicate(home, true);
     }
-    for (const dir of orphans) this.#adopt(dir, settings, progress);
+    journal.claim();
     this.#alarm.set(this.#wheel.next);
     gauge(this.#homes, this.#exchange.counters);
     return this.#exchange.counters[C.mailboxMessages];
@@ -425,46 +424,6 @@ export class Mailboxes implements HomeOffice, RelocationPort {
   #opened(): Journal {
     if (this.#journal === null) throw new FlowbusError('NO_JOURNAL');
     return this.#journal;
-  }
-
-  /** The journal of a slot that is no more: its mailboxes move here, with a higher epoch, then it is removed. */
-  #adopt(dir: string, settings: JournalSettings, progress: Progress): void {
-    const journal = this.#journal!;
-    const old = new Journal({ ...settings, dir });
-    const recovery = new Recovery(this.#ids);
-    let isWritten = true;
-    old.open(recovery, (segment, read, total) => {
-      recovery.begin(segment);
-      progress.at(recovery.messages, read, total);
-    });
-    for (const recovered of recovery.mailboxes()) {
-      const { record, entries, recent } = recovered;
-      if (record.copyOf !== undefined) {
-        this.relocation.copies.adopt(recovered, this.#exchange.clock);
-        continue;
-      }
-      // One that is here already may be of an earlier attempt, which ended too soon: what came then comes again, flagged.
-      const known = this.#table.named(record.name)?.home;
-      const home = known ?? this.#homes.add(this.relocation.allot(), record, record.epoch + 1, recent);
-      if (known == null) home.write();
-      else recent.clear();
-      let count = 0;
-      for (const entry of entries) {
-        if (known != null) entry.offset = home.mailbox.nextOffset++;
-        // The id of a damaged frame cannot be read.
-        const { from, topic, bytes, start, end } = entry;
-        home.rewrite(entry, this.#integrity.holds(from, topic, bytes, start, end));
-        home.takeBack(entry, this.#exchange.wall.now(), this.#integrity);
-        if (++count % PACKED_AT_ONCE !== 0) continue;
-        isWritten &&= journal.flush();
-        if (isWritten) home.mailbox.pack();
-        progress.at(recovery.messages, 1, 1);
-      }
-    }
-    // What cannot be written stays where it is, and is found again at the next start.
-    old.close();
-    // The dead letters of that slot lie there, too.
-    if (journal.flush() && isWritten) journal.replaces(() => this.letters.replaces(() => old.remove()));
   }
 
   onDoneLate(): void {

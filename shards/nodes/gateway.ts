@@ -167,6 +167,7 @@ export class Gateway implements MeshGateway, ExchangePort, WorkerTalk, LinkedNod
     // First, because the next check may let publishers go for a moment.
     this.#slow.check(this.#nodeSessions());
     exchange.checkPressure();
+    exchange.backlogs.check(exchange.chores);
     exchange.releaseNumbers(this.#nodeSessions());
     this.interest.check();
     this.#barriers.check();

@@ -9,6 +9,7 @@ import { FlowbusError } from '../../lib/errors.js';
 import { diskOf } from '../journal/directory.js';
 import { DataDirLock } from '../journal/lock.js';
 import { Placement } from '../placement.js';
+import { reshard, rewriteInThread } from '../resharding/resharding.js';
 import { ACCEPTOR_LIMITS, Acceptor, type AcceptorLimits } from './acceptor.js';
 import type { Arrival } from './arrival.js';
 import { type Ground, prepareGround, type SharedMemory } from './ground.js';
@@ -248,6 +249,9 @@ class Primary implements RunningNode {
       );
       this.#goOn();
       this.#lock?.check();
+      if (dataDir !== undefined)
+        await reshard(dataDir, this.shards, this.#log, (job) => rewriteInThread(job, this.#log, this.closed));
+      this.#goOn();
       await this.#supervisor.start();
       await this.#joined;
       this.#goOn();

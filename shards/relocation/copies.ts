@@ -196,18 +196,6 @@ export class Copies {
     }
   }
 
-  /** One of a slot that is no more. */
-  adopt({ record, entries, recent }: RecoveredMailbox, now: number): void {
-    if (this.#byName.has(nameOf(record))) return;
-    const copy = this.#add(this.#port.allot(), record, recent);
-    copy.silentSince = now;
-    copy.write();
-    for (const entry of entries) {
-      copy.rewrite(entry);
-      copy.byOffset.set(entry.offset, entry);
-    }
-  }
-
   /** A home begins, or goes on, to send, as the sender `home`. Returns the handle; null: there is none, as it wished. Throws MAILBOX_UNAVAILABLE, LIMIT_REACHED. */
   begin({ record, keeps, takesOver = false, whole, isFresh = false }: CopyWish, home: number): number | null {
     let copy = this.#byName.get(nameOf(record));

@@ -8,6 +8,7 @@ import { type BrokerConfig, makeConfig } from '../../lib/config/index.js';
 import { segmentBytes } from '../../lib/memory/layout.js';
 import { AttachedSegment } from '../../lib/memory/segment.js';
 import { attachBlock, SharedTelemetry, TELEMETRY_BYTES } from '../../lib/telemetry/block.js';
+import { budgetInMemory } from '../../shards/budget.js';
 import { openDoors } from '../../shards/doors/open-doors.js';
 import type { Exchange } from '../../shards/exchange.js';
 import { journalDir } from '../../shards/journal/directory.js';
@@ -70,6 +71,7 @@ export class SimulatedNode {
   /** The shards, then the gateway. */
   readonly #workers: (Worker | null)[];
   readonly #incarnations: number[];
+  readonly #budget = new Map<string, Float64Array>();
   #links: NodeLinks;
   #segment: AttachedSegment;
   readonly #disk: SimulatedDisk;
@@ -116,6 +118,7 @@ export class SimulatedNode {
 
   async start(): Promise<void> {
     this.#incarnations.fill(0);
+    this.#budget.clear();
     this.#links = new NodeLinks(this.#world, this.name, this.size, this.#linkSettings);
     this.#segment = this.#newSegment();
     await Promise.all(this.#workers.map((_, slot) => this.#begin(slot)));
@@ -202,8 +205,8 @@ export class SimulatedNode {
     for (const worker of this.#workers) {
       if (worker === null) continue;
       const { exchange } = worker;
-      const { backlogBytes, pressed, peers } = exchange;
-      add('bytes that wait for sessions', backlogBytes);
+      const { pool, pressed, peers } = exchange;
+      add('bytes that wait for sessions', pool.held);
       add('subscribers that are behind', pressed.size);
       for (const peer of peers) {
         add('bytes that wait for other processes', peer?.backlog ?? 0);
@@ -262,6 +265,7 @@ export class SimulatedNode {
       clockOffset: this.#world.timeOfDay() - this.#world.now,
       node: this.name,
       config: this.#config,
+      budget: budgetInMemory(this.#budget, slot, this.#config.shards),
     };
   }
 
@@ -358,12 +362,12 @@ export class SimulatedNode {
 
   /** Reads the journal of the slot; from then on the shard writes to it. */
   #recover(slot: number, process: Process, shard: Shard): void {
-    const { dataDir, fsync, journalSize, shards } = this.#config;
+    const { dataDir, fsync, journalSize } = this.#config;
     const settings = {
       dir: journalDir(dataDir!, slot),
       fsync,
       segmentBytes: this.segmentBytes,
-      maxBytes: Math.floor(journalSize / shards),
+      maxBytes: journalSize,
       write: ((fd: number, bytes: Uint8Array, at: number, length: number, position?: number) => {
         if (process.isDead) throw new Error('a dead process writes nothing');
         if (this.#diskFault === 'full') throw Object.assign(new Error('no space left'), { code: 'ENOSPC' });
@@ -381,6 +385,6 @@ export class SimulatedNode {
         this.#world.after(this.#delays.between(0.1, 3), finish, process);
       },
     };
-    shard.recover(settings, []);
+    shard.recover(settings);
   }
 }

@@ -20,6 +20,7 @@ import {
   writeHeader,
 } from '../../../lib/wire/frame.js';
 import { HISTORY_NAME, readPast } from '../../../lib/wire/past.js';
+import { budgetInMemory } from '../../../shards/budget.js';
 import { journalDir } from '../../../shards/journal/directory.js';
 import { Gateway } from '../../../shards/nodes/gateway.js';
 import { History } from '../../../shards/past/history.js';
@@ -282,12 +283,13 @@ export class Node implements Mesh {
   readonly states = new Map<string, NodeState>();
   /** Keys of the other nodes' parts. */
   readonly known = new Map<string, Set<string>>();
+  readonly budget = new Map<string, Float64Array>();
   readonly #cluster: Cluster;
   readonly #config: BrokerConfig;
   /** As shared memory would be. */
   readonly #segment: AttachedSegment;
   readonly #clockOffset: number;
-  /** Of messages in the journal of each shard. */
+  /** Of messages in the journals of all shards. */
   readonly #journalBytes: number;
   #gateways = 0;
   /** By slot. */
@@ -318,7 +320,8 @@ export class Node implements Mesh {
     const workers = this.blocks.length;
     const incarnation = ++this.#incarnations[slot];
     const clockOffset = this.#clockOffset;
-    const boot = { slot, workers, incarnation, clockOffset, node: this.name, config: this.#config };
+    const budget = budgetInMemory(this.budget, slot, workers - 1);
+    const boot = { slot, workers, incarnation, clockOffset, budget, node: this.name, config: this.#config };
     const links = this.wires.linksOf(slot);
     const retained = new Retained(slot, this.#segment, clockOffset);
     return new Shard(boot, links, this.blocks[slot], () => {}, undefined, this.#history(slot), retained);
@@ -355,7 +358,7 @@ export class Node implements Mesh {
       return writeSync(fd, b, at, length);
     }) as typeof writeSync;
     const dir = journalDir(dataDir, shard.exchange.settings.slot);
-    shard.recover({ dir, fsync: 'never', maxBytes: this.#journalBytes, write }, []);
+    shard.recover({ dir, fsync: 'never', maxBytes: this.#journalBytes, write });
   }
 
   /** The process of a shard is gone, with what it had not written; `restartShard` begins another. */

@@ -21,7 +21,7 @@ describe('the drop ledger of a shard', () => {
       for (let lane = 0; lane < 5; lane++) publish(shard, session, 'x', lane);
       shard.sessions.end(session, code, '');
       assert.equal(drops(block, Reason[reason]), 5);
-      assert.equal(shard.exchange.backlogBytes, 0);
+      assert.equal(shard.exchange.pool.held, 0);
     });
   }
 
@@ -34,11 +34,11 @@ describe('the drop ledger of a shard', () => {
     shard.sessions.attach(session, sink);
     const { exchange } = shard;
     // As if it waited for others: it would be a gigabyte.
-    exchange.backlogBytes = exchange.settings.totalBacklog;
+    exchange.pool.held = exchange.settings.totalBacklog;
     publish(shard, session, 'x', 2);
     assert.equal(drops(block, Reason.backlogGlobal), 1);
     assert.deepEqual([sink.frames, sink.missed], [0, 1]);
-    exchange.backlogBytes = 0;
+    exchange.pool.held = 0;
     publish(shard, session, 'x', 2);
     assert.deepEqual([sink.frames, sink.missed], [1, 1]);
   });

@@ -165,7 +165,7 @@ describe('runs of several topics', () => {
     const { session: taker } = shard.sessions.open({ ...HELLO, agentId: 'taker', subscriptions: ['**'] });
     shard.sessions.attach(taker, new Reader());
     const { session } = shard.sessions.open({ ...HELLO, agentId: 'feeder' });
-    shard.exchange.backlogBytes = shard.exchange.settings.totalBacklog;
+    shard.exchange.pool.held = shard.exchange.settings.totalBacklog;
     batch(shard, session, TOPICS);
     const rows = block.ledger
       .read()

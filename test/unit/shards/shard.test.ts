@@ -253,7 +253,7 @@ describe('a session that was stuck', () => {
       }
       assert.equal(sink.frames, 0);
       assert.equal(sink.missed, 0);
-      assert.ok(shard.exchange.backlogBytes <= 128 * 1024);
+      assert.ok(session.lanes.bytes <= 128 * 1024);
       sink.unsent = 0;
       session.touch();
       // Two turns: one that sends, and one for what it caused.

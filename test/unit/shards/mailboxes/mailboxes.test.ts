@@ -1,20 +1,11 @@
 import assert from 'node:assert/strict';
-import {
-  closeSync,
-  cpSync,
-  openSync,
-  readdirSync,
-  readFileSync,
-  renameSync,
-  writeFileSync,
-  writeSync,
-} from 'node:fs';
+import { closeSync, cpSync, openSync, readdirSync, rmSync, writeSync } from 'node:fs';
 import { join } from 'node:path';
 import { mock } from 'node:test';
 import { C } from '../../../../lib/telemetry/counters.js';
 import { NOT_BEGUN, nackPayload } from '../../../../lib/wire/delivery.js';
 import { Flag } from '../../../../lib/wire/frame.js';
-import { journalDir, orphansOf } from '../../../../shards/journal/directory.js';
+import { journalDir } from '../../../../shards/journal/directory.js';
 import { Journal } from '../../../../shards/journal/journal.js';
 import {
   MAX_MAILBOX_NUMBER,
@@ -23,7 +14,7 @@ import {
 } from '../../../../shards/mailboxes/mailbox-ref.js';
 import { Recovery } from '../../../../shards/mailboxes/recovery.js';
 import { publishAssured, spec, twoShards } from '../two-shards.js';
-import { HELLO, makeShard, publish, Wires } from '../wires.js';
+import { HELLO, publish } from '../wires.js';
 
 describe('mailboxes of two shards', () => {
   const pair = twoShards();
@@ -202,83 +193,6 @@ describe('mailboxes of two shards', () => {
     assert.deepEqual(publisher.taker.stored, ['a=1', 'b=1']);
   });
 
-  it('move to a slot that is left when the node has fewer, with a higher epoch, and leave nothing behind', async () => {
-    const publisher = open(1, 'p');
-    const consumer = open(1, 'c');
-    const { group, mailbox } = await groupOn(1, 1, consumer.session);
-    shards[1].consuming.leave(consumer.session, mailbox);
-    for (const id of ['a', 'b']) assured(1, publisher.session, 'work.x', id);
-    run();
-    closeAll();
-    const left = makeShard(new Wires(), 0, 1, { shards: 1 });
-    const copy = join(pair.dataDir, 'copy');
-    cpSync(journalDir(pair.dataDir, 1), copy, { recursive: true });
-    const orphans = orphansOf(pair.dataDir, 0, 1);
-    assert.deepEqual(orphans, [journalDir(pair.dataDir, 1)]);
-    const settings = { dir: journalDir(pair.dataDir, 0), fsync: 'never' as const, maxBytes: 1_000_000 };
-    assert.equal(left.recover(settings, orphans), 2);
-    assert.deepEqual(orphansOf(pair.dataDir, 0, 1), []);
-    const notice = left.table.named(`group:${group}:work.*`)?.notice;
-    assert.equal(notice?.epoch, 2);
-    left.mailboxes.close();
-    // And again, from its own journal.
-    const again = makeShard(new Wires(), 0, 1, { shards: 1 });
-    assert.equal(again.recover(settings, []), 2);
-    again.mailboxes.close();
-    // As if it had been killed before it had removed the other: nothing is in two mailboxes.
-    renameSync(copy, journalDir(pair.dataDir, 1));
-    const killed = makeShard(new Wires(), 0, 1, { shards: 1 });
-    assert.equal(killed.recover(settings, orphansOf(pair.dataDir, 0, 1)), 4);
-    const names = killed.mailboxes.notices().map(({ name }) => name);
-    assert.deepEqual([...new Set(names)], names);
-    const { home } = killed.table.named(`group:${group}:work.*`)!;
-    const offsets = [...home!.mailbox.entries()].map(({ offset, repeated }) => [offset, repeated]);
-    assert.deepEqual(
-      offsets,
-      [1, 2, 3, 4].map((offset) => [offset, true]),
-    );
-    killed.mailboxes.close();
-    const last = makeShard(new Wires(), 0, 1, { shards: 1 });
-    assert.equal(last.recover(settings, []), 4);
-    last.mailboxes.close();
-  });
-
-  it('that are taken over once more lose nothing with a message that the disk has damaged meanwhile', async () => {
-    const publisher = open(1, 'p');
-    const consumer = open(1, 'c');
-    const { group, mailbox } = await groupOn(1, 1, consumer.session);
-    shards[1].consuming.leave(consumer.session, mailbox);
-    for (const id of ['damaged', 'whole']) assured(1, publisher.session, 'work.x', id);
-    run();
-    // Damage at the end of a journal is a torn write, which nobody has an ack of.
-    assured(1, publisher.session, 'work.x', 'behind');
-    run();
-    closeAll();
-    const orphan = journalDir(pair.dataDir, 1);
-    const copy = join(pair.dataDir, 'copy');
-    cpSync(orphan, copy, { recursive: true });
-    const settings = { dir: journalDir(pair.dataDir, 0), fsync: 'never' as const, maxBytes: 1_000_000 };
-    const first = makeShard(new Wires(), 0, 1, { shards: 1 });
-    first.recover(settings, [orphan]);
-    first.mailboxes.close();
-    const [name] = readdirSync(copy).filter((file) => file.endsWith('.journal'));
-    const bytes = readFileSync(join(copy, name));
-    // The payload, behind the message id.
-    bytes[bytes.lastIndexOf('damaged')] ^= 1;
-    writeFileSync(join(copy, name), bytes);
-    renameSync(copy, orphan);
-    const second = makeShard(new Wires(), 0, 1, { shards: 1 });
-    second.recover(settings, [orphan]);
-    second.mailboxes.turn();
-    assert.equal(second.mailboxes.letters.size, 1);
-    second.mailboxes.close();
-    const last = makeShard(new Wires(), 0, 1, { shards: 1 });
-    last.recover(settings, []);
-    const home = last.table.named(`group:${group}:work.*`)!.home!;
-    assert.equal(home.mailbox.messages, 5);
-    last.mailboxes.close();
-  });
-
   it('hear that a message is done although no more messages fit into the link', async () => {
     const publisher = open(0, 'p');
     const consumer = open(1, 'c');
@@ -291,26 +205,6 @@ describe('mailboxes of two shards', () => {
     way.backlog = 0;
     run();
     assert.equal(shards[0].table.find(mailbox)?.home?.mailbox.messages, 0);
-  });
-
-  it('lie where they lay, in a slot that is no more, until the disk has them in another one', async () => {
-    const publisher = open(1, 'p');
-    await groupOn(1, 1, open(1, 'c').session);
-    assured(1, publisher.session, 'work.x', 'a');
-    run();
-    closeAll();
-    const syncs: ((error: Error | null) => void)[] = [];
-    const left = makeShard(new Wires(), 0, 1, { shards: 1 });
-    const settings = { dir: journalDir(pair.dataDir, 0), fsync: 'always' as const, maxBytes: 1_000_000 };
-    const sync = (_fd: number, done: (error: Error | null) => void) => {
-      syncs.push(done);
-    };
-    const orphans = orphansOf(pair.dataDir, 0, 1);
-    assert.equal(left.recover({ ...settings, sync }, orphans), 1);
-    assert.deepEqual(orphansOf(pair.dataDir, 0, 1), orphans);
-    for (let done = syncs.shift(); done !== undefined; done = syncs.shift()) done(null);
-    assert.deepEqual(orphansOf(pair.dataDir, 0, 1), []);
-    left.mailboxes.close();
   });
 
   it('come back with what lies behind a part of the journal that the disk has lost', async () => {
@@ -564,7 +458,8 @@ describe('mailboxes of two shards', () => {
       const journal = new Journal({ dir, fsync: 'never', maxBytes: 1_000_000 });
       const recovery = new Recovery();
       journal.open(recovery, () => {});
-      journal.remove();
+      journal.close();
+      rmSync(dir, { recursive: true });
       const home = [...recovery.mailboxes()].find(({ record }) => record.name.startsWith(`group:${group}:`));
       return [...home!.entries].length;
     };

@@ -297,6 +297,8 @@ describe('dead letters of a cluster', () => {
     cluster.way('b', 'a').stuck = true;
     // Of 64 KiB each.
     const asked = Array.from({ length: 150 }, () => a.shards[0].desk.list(EVERY, null, 500));
+    do await cluster.run();
+    while (!b.shards[0].exchange.chores.isIdle);
     await cluster.run();
     cluster.way('b', 'a').stuck = false;
     await cluster.run();
