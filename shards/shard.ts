@@ -236,7 +236,6 @@ export class Shard implements ExchangePort, MailboxPort, MailboxOffice {
     exchange.tick('the periodic check');
     exchange.checkPressure();
     exchange.backlogs.check(exchange.chores, () => this.sessions.all());
-    exchange.releaseNumbers(this.sessions.all());
     this.sessions.check();
     this.interest.check();
     this.reach.check();
@@ -267,16 +266,19 @@ export class Shard implements ExchangePort, MailboxPort, MailboxOffice {
    * NO_JOURNAL.
    */
   retire(): number {
-    const { retiring, copies } = this.mailboxes.relocation;
+    const { retiring } = this.mailboxes.relocation;
     if (retiring === null) throw new FlowbusError('MESH_OFF');
     if (!this.mailboxes.isOpen) throw new FlowbusError('NO_JOURNAL');
     retiring.tell();
-    const { node } = this.exchange.settings;
-    const own = [...this.table.notices()].filter((notice) => notice.node === node);
-    return own.length + copies.size;
+    return retiring.left;
   }
 
   notReady(): string[] {
+    const unstarted = this.mailboxes.isOpen ? this.inbound.unstarted() : [];
+    if (unstarted.length > 0)
+      return unstarted.map(
+        (slot) => `shard ${slot} has not started, so assured messages are refused: see the log`,
+      );
     return [...this.#waitingFor].map((slot) => `worker ${slot} has not told its agents yet`);
   }
 
