@@ -9,7 +9,7 @@
  *
  * A message leaves its mailbox's journal only when the disk has its letter: what is lost between the two comes again.
  */
-import { type Chores, LONG_STEP, type Steps } from '../../lib/chores.js';
+import type { Chores, Steps } from '../../lib/chores.js';
 import { LETTER_KINDS, type LetterFilter, type LetterKind } from '../../lib/dead-letter.js';
 import type { Cause } from '../../lib/queues/attempts.js';
 import type { MailboxEntry } from '../../lib/queues/mailbox-entry.js';
@@ -20,7 +20,7 @@ import { budgetInMemory } from '../budget.js';
 import { lettersDir } from '../journal/directory.js';
 import { Journal, type JournalSettings } from '../journal/journal.js';
 import type { JournalVisitor, ReadMessage } from '../journal/records.js';
-import { append, type KeptMessage } from '../journal/renewal.js';
+import { append, compact, type Keeper, type KeptMessage } from '../journal/renewal.js';
 import { type ClockChange, readClockChange, type WallClock } from '../wall-clock.js';
 import { LetterAges } from './letter-ages.js';
 import { LetterList } from './letter-list.js';
@@ -32,9 +32,6 @@ export const LETTER_SEGMENT_BYTES = 1024 * 1024;
 const MAX_LOOKS = 100_000;
 /** On a busy shard a search returns its cursor after so long (ms), before the asking shard gives up. */
 const LONGEST_SEARCH = 1000;
-/** One step of compaction looks at so many letters, and writes about so many bytes, at most. */
-const BATCH_LOOKS = 64;
-const BATCH_BYTES = 64 * 1024;
 /** The other shards hear of so many new bytes at once, and of fewer at the next check. */
 const UNPUBLISHED_BYTES = 128 * 1024;
 /** A shard that drops letters reads the samples of the other shards again after so many. */
@@ -122,7 +119,6 @@ export class DeadLetter implements KeptMessage {
     this.bytes = bytesOf(this.note, this.bytes.subarray(this.frameStart, this.end));
     this.start = 0;
     this.end = this.bytes.length;
-    this.hasMoved = false;
   }
 
   get frameStart(): number {
@@ -152,7 +148,7 @@ interface Waiting {
   done: () => void;
 }
 
-export class DeadLetters {
+export class DeadLetters implements Keeper<DeadLetter> {
   readonly #counters: Float64Array;
   readonly #limits: LetterLimits;
   readonly #wall: WallClock;
@@ -254,7 +250,7 @@ export class DeadLetters {
     const { from, topic, lane, storedAt } = corpse;
     const message = { from, topic, lane, storedAt, bytes, start: 0, end: bytes.length };
     const letter = new DeadLetter(Math.max(this.#last + 1, diedAt), message, note);
-    this.#append(letter);
+    this.rewrite(letter);
     this.#keep(letter);
     // A larger excess, as after the limit was lowered, is left to `#trimming`.
     this.#dropOldest(Math.min(letter.weight, this.#letters.bytes - this.#limits.maxBytes));
@@ -315,55 +311,17 @@ export class DeadLetters {
   }
 
   #compact(journal: Journal): void {
-    if (journal.burden !== null)
-      this.#chores.background('compacting dead letters', this.#compacting(journal));
-  }
-
-  /** Writes the letters of the oldest segments again, and removes these segments. */
-  *#compacting(journal: Journal): Steps {
-    for (let segment = journal.burden; segment !== null; segment = journal.burden) {
-      let letter = this.#letters.below((this.#newestIn.get(segment) ?? 0) + 1);
-      while (letter !== null && !journal.isOldestEmpty) {
-        const batch: DeadLetter[] = [];
-        for (
-          let looks = 0, bytes = 0;
-          letter !== null && looks < BATCH_LOOKS && bytes < BATCH_BYTES;
-          looks++
-        ) {
-          if (letter.segment === segment) {
-            batch.push(letter);
-            bytes += letter.stored;
-          }
-          letter = this.#letters.below(letter.offset);
-        }
-        if (batch.length > 0 && !this.#move(journal, batch)) return;
-        if (journal.isOldestEmpty) break;
-        yield batch.length > 0 ? LONG_STEP : undefined;
-        if (this.#journal === null) return;
-        letter &&= this.#letters.below(letter.offset + 1);
-      }
-      journal.drop();
+    const { burden } = journal;
+    if (burden === null) return;
+    for (const segment of this.#newestIn.keys()) {
+      if (segment >= burden) break;
       this.#newestIn.delete(segment);
-      if (journal.burden !== null) yield LONG_STEP;
-      if (this.#journal === null) return;
     }
-  }
-
-  /** Writes letters again at the end of the journal. False: the disk had no room, and they stay in their segment. */
-  #move(journal: Journal, batch: readonly DeadLetter[]): boolean {
-    if (!this.#write(journal)) return false;
-    const { segment } = batch[0];
-    for (const letter of batch) {
-      journal.released(letter);
-      this.#append(letter);
-    }
-    if (journal.flush()) return true;
-    for (const letter of batch) {
-      journal.released(letter);
-      letter.segment = segment;
-      journal.holds(letter);
-    }
-    return false;
+    const flush = (): boolean => this.#journal !== null && this.#write(journal);
+    this.#chores.background(
+      'compacting dead letters',
+      compact(journal, () => [this], flush),
+    );
   }
 
   /** The disk did not take what waits. */
@@ -373,7 +331,7 @@ export class DeadLetters {
     for (const { letter } of this.#waiting) {
       if (!this.#letters.has(letter)) continue;
       journal.released(letter);
-      this.#append(letter);
+      this.rewrite(letter);
     }
   }
 
@@ -447,7 +405,14 @@ export class DeadLetters {
     this.#journal = null;
   }
 
-  #append(letter: DeadLetter): void {
+  *entries(segment: number): Generator<DeadLetter | null> {
+    const letters = this.#letters;
+    const newest = this.#newestIn.get(segment) ?? 0;
+    for (let letter = letters.below(newest + 1); letter !== null; letter = letters.below(letter.offset))
+      yield letter.segment === segment ? letter : null;
+  }
+
+  rewrite(letter: DeadLetter): void {
     letter.updateBytes();
     append(this.#journal!, 0, letter, Number.POSITIVE_INFINITY);
     this.#noteSegment(letter);
