@@ -219,6 +219,9 @@ export class Session implements LanesOwner {
       this.missing(frames);
       const full = this.lanes.bytes + size > this.#bound;
       exchange.dropped(src, start, full ? Reason.shed : Reason.backlogGlobal, frames);
+      // A backlog that may not grow counts as full. Otherwise its subscriber would never be found stuck, and keep its memory.
+      if (!full && this.lanes.bytes > SMALL_BACKLOG)
+        pressure.fed(Math.max(this.lanes.bytes, pressure.high), from, src, start, end);
       return;
     }
     if (this.announces) {

@@ -76,7 +76,7 @@ describe('four shards with one budget', () => {
   eachWithCluster();
 
   async function begin(): Promise<Node> {
-    const node = await cluster.add('a', 4, settingsOf('a'), 0, 200_000);
+    const node = await cluster.add('a', 4, { ...settingsOf('a'), stallLimit: 0 }, 0, 200_000);
     await cluster.run();
     return node;
   }
@@ -122,15 +122,16 @@ describe('four shards with one budget', () => {
     const [shard, other] = node.shards;
     const healthy = node.agent('healthy', 0, ['news']).session;
     const stuck = node.agent('stuck', 0, ['news']).session;
-    stuck.detach();
+    stuck.extend(0);
     const send = (): void => {
       for (let i = 0; i < 30; i++) publish(shard, healthy, 'news', 2, 60_000);
     };
     send();
     assert.equal(stuck.missed, 0);
     other.exchange.pool.held += 2040 * MIB;
-    await until(() => stuck.lanes.frames === 1);
+    check(node);
     send();
-    assert.deepEqual([healthy.delivered, stuck.missed], [60, 59]);
+    await until(() => stuck.lanes.frames === 1);
+    assert.equal(healthy.delivered, 60);
   });
 });
