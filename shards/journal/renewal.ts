@@ -1,9 +1,6 @@
 /** What lives in an old part of a journal is written again at its end, so that the old part can go. */
-import { atOnce, LONG_STEP, type Steps } from '../../lib/chores.js';
+import { LONG_STEP, type Steps } from '../../lib/chores.js';
 import type { MailboxEntry } from '../../lib/queues/mailbox-entry.js';
-import { idOfFrame } from '../../lib/wire/delivery.js';
-import { endOfExtension } from '../../lib/wire/extensions.js';
-import { Flag, OFFSET_FLAGS } from '../../lib/wire/frame.js';
 import type { Journal } from './journal.js';
 import type { Held } from './segments.js';
 
@@ -52,18 +49,9 @@ interface Move extends Pick<KeptMessage, 'bytes' | 'start' | 'end' | 'stored'> {
   readonly message: KeptMessage;
 }
 
-/** Writes a message at the end of the journal: there it lies from now on. `withId`: this journal has never had its message id. */
-export function append(
-  journal: Journal,
-  mailbox: number,
-  message: KeptMessage,
-  deadline: number,
-  withId = false,
-): void {
+/** Writes a message at the end of the journal: there it lies from now on. */
+export function append(journal: Journal, mailbox: number, message: KeptMessage, deadline: number): void {
   const { offset, lane, from, topic, storedAt, bytes, start, end } = message;
-  const id = withId && (bytes[start + OFFSET_FLAGS] & Flag.assured) !== 0 ? idOfFrame(bytes, start, end) : -1;
-  const idEnd = id < 0 ? 0 : endOfExtension(bytes, id);
-  const idStart = Math.max(0, id);
   const place = journal.message({
     mailbox,
     offset,
@@ -75,8 +63,8 @@ export function append(
     bytes,
     start,
     end,
-    idStart,
-    idEnd,
+    idStart: 0,
+    idEnd: 0,
   });
   message.bytes = place.bytes;
   message.start = place.start;
@@ -87,8 +75,8 @@ export function append(
 }
 
 /** As `append`, with what is known of its attempts. */
-export function appendTried(journal: Journal, mailbox: number, entry: MailboxEntry, withId = false): void {
-  append(journal, mailbox, entry, entry.deadline, withId);
+export function appendTried(journal: Journal, mailbox: number, entry: MailboxEntry): void {
+  append(journal, mailbox, entry, entry.deadline);
   if (entry.lives !== null) journal.lives(mailbox, entry);
   if (entry.attempts !== null) for (const attempt of entry.attempts) journal.failed(mailbox, entry, attempt);
   else if (entry.failures > 0) journal.failed(mailbox, entry);
@@ -190,15 +178,4 @@ export function* compact(
     if (journal.burden !== null) yield LONG_STEP;
   }
   return true;
-}
-
-/** Compacts the oldest segment in one turn. */
-export function renew(journal: Journal, keepers: readonly Keeper<KeptMessage>[], segment: number): void {
-  atOnce(
-    compact(
-      journal,
-      () => keepers,
-      () => journal.burden === segment,
-    ),
-  );
 }

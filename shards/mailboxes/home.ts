@@ -330,9 +330,9 @@ export class Home implements MailboxOwner, Holder, Kept {
     this.mailbox.save(entry);
   }
 
-  rewrite(entry: MailboxEntry, withId = false): void {
+  rewrite(entry: MailboxEntry): void {
     this.writeBeside();
-    appendTried(this.#journal, this.number, entry.followClock(this.clockShift), withId);
+    appendTried(this.#journal, this.number, entry.followClock(this.clockShift));
     // One that was just read from a journal is in no mailbox yet.
     const consumer = entry.mailbox === null ? entry.heir : entry.consumer;
     if (consumer !== null) this.took(consumer, entry.offset, 1);
