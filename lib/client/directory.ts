@@ -18,7 +18,7 @@ export interface AgentFilter {
   type?: string | undefined;
   capability?: string | undefined;
   online?: boolean | undefined;
-  /** Records at most, 1 to 1,000,000. Default: all. */
+  /** Records at most, 1 to 1,000,000. Default 10,000. */
   limit?: number | undefined;
 }
 
@@ -27,8 +27,7 @@ export interface CapabilityTarget {
   capability: string;
 }
 
-/** More than a directory holds. */
-const DEFAULT_LIMIT = 1_000_000;
+const DEFAULT_LIMIT = 10_000;
 
 /** Pages that one look-up follows, at most: a page may be empty, and a broker that never ends must not hold us. */
 const MAX_PAGES = 100_000;

@@ -141,7 +141,7 @@ export function addAgents(program: Command, output: Output, done: (exit: Exit) =
     .option('--online', 'only those that are online (default, except with --id)')
     .option('--offline', 'only those that are suspect or gone')
     .option('--all', 'online or not')
-    .addOption(new Option('--limit <number>', 'at most this many (default: all)').argParser(parseCount))
+    .addOption(new Option('--limit <number>', 'at most this many (default: 10000)').argParser(parseCount))
     .addHelpText('after', EXAMPLES)
     .action(async (_options: unknown, command: Command) => {
       done(await agents(command.optsWithGlobals<AgentsOptions>(), output));
