@@ -95,9 +95,10 @@ export class Calls implements PatternOffice {
     return true;
   }
 
+  /** False when the error is still to be reported. After `end` each caller has had its own. */
   fail(ref: number, error: FlowbusError): boolean {
     const call = this.take(ref);
-    if (call === undefined) return false;
+    if (call === undefined) return this.ended !== null;
     call.reject(error);
     return true;
   }
