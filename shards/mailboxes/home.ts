@@ -126,6 +126,8 @@ export class Home implements MailboxOwner, Holder, Kept {
   /** Where the mailbox's record first stands in its segment, and whether a second one stands far from there. */
   #saidAt: number;
   #isSaidTwice: boolean;
+  /** Mean bytes of a message's record beside its frame. */
+  #overhead: number;
   readonly #journal: Journal;
   readonly #letters: DeadLetters;
   readonly #office: HomeOffice;
@@ -175,6 +177,7 @@ export class Home implements MailboxOwner, Holder, Kept {
     this.takenOverBy = null;
     this.#progress = false;
     this.#saidAt = 0;
+    this.#overhead = 0;
     this.#isSaidTwice = false;
   }
 
@@ -248,8 +251,10 @@ export class Home implements MailboxOwner, Holder, Kept {
     return changed;
   }
 
+  /** In bytes of frames, as the mailbox counts. The journal counts whole records. */
   get room(): number {
-    return this.#journal.room;
+    const { bytes, messages } = this.mailbox;
+    return this.#journal.room * (bytes === 0 ? 1 : bytes / (bytes + messages * this.#overhead));
   }
 
   get record(): HomeRecord {
@@ -325,9 +330,9 @@ export class Home implements MailboxOwner, Holder, Kept {
     this.mailbox.save(entry);
   }
 
-  rewrite(entry: MailboxEntry, withId = false): void {
+  rewrite(entry: MailboxEntry): void {
     this.writeBeside();
-    appendTried(this.#journal, this.number, entry.followClock(this.clockShift), withId);
+    appendTried(this.#journal, this.number, entry.followClock(this.clockShift));
     // One that was just read from a journal is in no mailbox yet.
     const consumer = entry.mailbox === null ? entry.heir : entry.consumer;
     if (consumer !== null) this.took(consumer, entry.offset, 1);
@@ -356,6 +361,7 @@ export class Home implements MailboxOwner, Holder, Kept {
 
   /** Takes a message in: at once, or when its delay, or its wait for another attempt, is over. */
   put(entry: MailboxEntry, wall: number): void {
+    this.#overhead += (entry.stored - entry.size - this.#overhead) / (this.mailbox.messages + 1);
     const wait = entry.followClock(this.clockShift).readyAt - wall;
     const rest = restOf(entry, wall);
     if (wait > 0) this.mailbox.putLater(entry, performance.now() + wait);
