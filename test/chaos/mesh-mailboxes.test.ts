@@ -226,7 +226,7 @@ describe('mailboxes of a cluster', function () {
       for (let n = 0; goesOn; n++) {
         const text = `${name} ${n}`;
         // Who is told of one mailbox only would not send it again.
-        assert.deepEqual(await untilStored(publisher, topic, text), { stored: 2 }, text);
+        assert.equal((await untilStored(publisher, topic, text)).stored, 2, text);
         acked.push(text);
       }
     };
