@@ -51,8 +51,8 @@ const MAX_BULK = 4 * MIB;
 const MAX_URGENT = MIB;
 /** A record may have 128 KiB and a header, so 256 KiB is the least power of two that holds one. */
 const MIN_RING = 256 * KIB;
-/** The largest segment (bytes): it is filled at start, so all of it is taken from the machine's memory. */
-export const MAX_SEGMENT = 1024 * MIB;
+/** Rings shrink until the segment is no larger than this (bytes). The smallest rings of 64 workers take twice as much. */
+export const LARGE_SEGMENT = 1024 * MIB;
 /** The part of what is free that a segment may take: journals, sockets and heaps live off the rest. */
 const SHARE = 1 / 2;
 
@@ -131,20 +131,20 @@ export function ringOffset(sizes: SegmentSizes, from: number, to: number, urgent
 /**
  * Chooses the ring sizes: as large as half of what is free, and 1 GiB, allow; bulk 4 MiB to 256 KiB, urgent a
  * quarter of that, at least 256 KiB. Throws SHARED_MEMORY_FULL, with the bytes needed and free, when even the
- * smallest do not fit.
+ * smallest take more than half of the free memory.
  */
 export function sizeSegment(needs: SegmentNeeds): SegmentSizes {
   const { workers, metricsBytes, historyBytes, retainedBytes, free } = needs;
   if (!Number.isInteger(workers) || workers < 1 || workers > MAX_WORKERS) {
     throw new RangeError(`workers must be 1 to ${MAX_WORKERS}, not ${workers}`);
   }
-  const most = Math.min(Math.floor(free * SHARE), MAX_SEGMENT);
+  const most = Math.floor(free * SHARE);
   let bulkBytes = MAX_BULK;
   for (;;) {
     const urgentBytes = Math.min(Math.max(bulkBytes / 4, MIN_RING), MAX_URGENT);
     const sizes = { workers, metricsBytes, urgentBytes, bulkBytes, historyBytes, retainedBytes };
     const total = segmentBytes(sizes);
-    if (total <= most) return sizes;
+    if (total <= most && (total <= LARGE_SEGMENT || bulkBytes === MIN_RING)) return sizes;
     if (bulkBytes === MIN_RING) throw tooSmall(workers, total, free);
     bulkBytes /= 2;
   }
@@ -152,12 +152,6 @@ export function sizeSegment(needs: SegmentNeeds): SegmentSizes {
 
 function tooSmall(workers: number, total: number, free: number): FlowbusError {
   const what = `The rings and histories of ${workers} workers take at least ${total} bytes of shared memory`;
-  if (total > MAX_SEGMENT) {
-    return new FlowbusError(
-      'SHARED_MEMORY_FULL',
-      `${what}, and a node may take ${MAX_SEGMENT} at most: run fewer shards, with less history, or links of kind unix-socket.`,
-    );
-  }
   return new FlowbusError(
     'SHARED_MEMORY_FULL',
     `${what}, and that may be half of what is free: ${Math.ceil(total / SHARE)} bytes are needed, ${free} are free. ` +

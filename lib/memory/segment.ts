@@ -148,7 +148,7 @@ export class AttachedSegment {
     this.sizes = sizes;
     this.owner = owner;
     this.buffer = buffer;
-    this.words = new Int32Array(buffer, 0, buffer.byteLength >> 2);
+    this.words = new Int32Array(buffer, 0, buffer.byteLength >>> 2);
   }
 
   /** Index into `words` of the flag by which worker `slot` says that it waits for its doorbell. */

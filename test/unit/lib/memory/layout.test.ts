@@ -6,8 +6,8 @@ import {
   asleepOffset,
   HEADER_BYTES,
   historyOffset,
+  LARGE_SEGMENT,
   LINE,
-  MAX_SEGMENT,
   metricsOffset,
   retainedOffset,
   ringOffset,
@@ -98,7 +98,7 @@ describe('segment layout', () => {
     assert.equal(sizes.urgentBytes, 1024 * KIB);
   });
 
-  it('stays within half of what is free and 1 GiB, with rings that hold a record', () => {
+  it('stays within half of what is free, with rings that hold a record', () => {
     fc.assert(
       fc.property(
         fc.integer({ min: 1, max: 64 }),
@@ -112,7 +112,8 @@ describe('segment layout', () => {
             assert.ok(error instanceof FlowbusError);
             return;
           }
-          assert.ok(segmentBytes(sizes) <= Math.min(free / 2, MAX_SEGMENT));
+          assert.ok(segmentBytes(sizes) <= free / 2);
+          assert.ok(segmentBytes(sizes) <= LARGE_SEGMENT || sizes.bulkBytes === 256 * KIB);
           for (const bytes of [sizes.urgentBytes, sizes.bulkBytes]) {
             assert.equal(bytes & (bytes - 1), 0);
             assert.ok(bytes >= MAX_RECORD + RECORD_HEADER);
@@ -132,11 +133,9 @@ describe('segment layout', () => {
     fullError(() => sizeSegment({ workers: 8, metricsBytes: 64, ...NO_HISTORY, free: Number(needed) - 1 }));
   });
 
-  it('refuses a node too large for one segment, whatever is free', () => {
-    const error = fullError(() =>
-      sizeSegment({ workers: 64, metricsBytes: 0, ...NO_HISTORY, free: 1024 * GIB }),
-    );
-    assert.match(error.message, new RegExp(`a node may take ${MAX_SEGMENT} at most`));
+  it('has room for 64 workers', () => {
+    const sizes = sizeSegment({ workers: 64, metricsBytes: 0, ...NO_HISTORY, free: 4 * GIB });
+    assert.equal(sizes.bulkBytes, 256 * KIB);
     assert.throws(() => sizeSegment({ workers: 65, metricsBytes: 0, ...NO_HISTORY, free: GIB }), RangeError);
   });
 });
