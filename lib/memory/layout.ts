@@ -16,10 +16,10 @@
  *          │ 0 → 2  …                     │ every ordered pair; nobody has a ring to itself
  *          │ 1 → 0  …                     │
  *          ├──────────────────────────────┤
- *          │ history of worker 0          │ 128 bytes of positions + historyBytes, written by it, read by all
- *          │ history of worker 1 …        │
+ *          │ history                      │ a pool of historyBytes, and one block for each worker
  *          ├──────────────────────────────┤
- *          │ retained by worker 0 …       │ likewise, retainedBytes
+ *          │ log of the last values       │ likewise, 2 MiB at most
+ *          │ last values                  │ retainedBytes
  *          └──────────────────────────────┘
  *
  * Header, 32-bit words but where it says f64:
@@ -27,10 +27,10 @@
  *   offset   0 magic · 4 version · 8 workers · 12 metricsBytes · 16 urgentBytes · 20 bulkBytes
  *           24 owner's pid · 28 ready (written last) · 32 owner's start (f64, clock ticks) · 40 total bytes (f64)
  *           48 namespace of the owner's pid (f64) · 56 historyBytes · 60 retainedBytes
- *           64 lock of the last values: 0, or the slot of its holder + 1 · 68 1: its owner holds the file, see hold.ts
+ *           64 lock of the last values, see lock.ts · 68 1: its owner holds the file, see hold.ts
  */
 import { FlowbusError } from '../errors.js';
-import { historySize } from '../queues/history-ring.js';
+import { MAX_RECORD, PoolLayout } from '../queues/history-pool.js';
 import { ringSize } from '../queues/ring.js';
 
 /** Two cache lines: processors fetch them in pairs, so that neighbours within a pair slow each other down too. */
@@ -40,7 +40,7 @@ export const VALUES_LOCK = 64;
 export const HELD = 68;
 /** "FBUS" read as a little-endian 32-bit integer. */
 export const SEGMENT_MAGIC = 0x53554246;
-export const SEGMENT_VERSION = 2;
+export const SEGMENT_VERSION = 3;
 
 /** Slots are six bits of a sender number. */
 export const MAX_WORKERS = 64;
@@ -49,6 +49,7 @@ const KIB = 1024;
 const MIB = 1024 * KIB;
 const MAX_BULK = 4 * MIB;
 const MAX_URGENT = MIB;
+const MAX_VALUE_LOG = 2 * MIB;
 /** A record may have 128 KiB and a header, so 256 KiB is the least power of two that holds one. */
 const MIN_RING = 256 * KIB;
 /** Rings shrink until the segment is no larger than this (bytes). The smallest rings of 64 workers take twice as much. */
@@ -65,7 +66,7 @@ export interface SegmentSizes {
   urgentBytes: number;
   /** Capacity of a bulk ring, a power of two. */
   bulkBytes: number;
-  /** Capacity of the history of one worker, and of what it retains: powers of two, or 0 for none. */
+  /** Bytes for the history and for the last values of the node; 0 for none. */
   historyBytes: number;
   retainedBytes: number;
 }
@@ -91,23 +92,29 @@ function ringsOffset(sizes: SegmentSizes): number {
   return metricsOffset(sizes, sizes.workers);
 }
 
-function historiesOffset(sizes: SegmentSizes): number {
+export function historyOffset(sizes: SegmentSizes): number {
   return ringsOffset(sizes) + sizes.workers * (sizes.workers - 1) * pairBytes(sizes);
+}
+
+export function historyLayout({ workers, historyBytes }: SegmentSizes): PoolLayout {
+  return new PoolLayout(workers, historyBytes);
+}
+
+export function valueLogOffset(sizes: SegmentSizes): number {
+  return historyOffset(sizes) + historyLayout(sizes).bytes;
+}
+
+export function valueLogLayout({ workers, retainedBytes }: SegmentSizes): PoolLayout {
+  return new PoolLayout(workers, Math.min(retainedBytes, MAX_VALUE_LOG), MAX_RECORD);
+}
+
+export function retainedOffset(sizes: SegmentSizes): number {
+  return valueLogOffset(sizes) + valueLogLayout(sizes).bytes;
 }
 
 /** Bytes of the whole segment. */
 export function segmentBytes(sizes: SegmentSizes): number {
-  return retainedOffset(sizes, sizes.workers);
-}
-
-/** Where the history of worker `slot` begins; there is none where `historyBytes` is 0. */
-export function historyOffset(sizes: SegmentSizes, slot: number): number {
-  return historiesOffset(sizes) + slot * historySize(sizes.historyBytes);
-}
-
-/** Where that begins which worker `slot` retains. */
-export function retainedOffset(sizes: SegmentSizes, slot: number): number {
-  return historyOffset(sizes, sizes.workers) + slot * historySize(sizes.retainedBytes);
+  return retainedOffset(sizes) + sizes.retainedBytes;
 }
 
 export function asleepOffset(slot: number): number {

@@ -1,30 +1,31 @@
 /** A lock that workers of a node take in turn, for some microseconds each. */
 
-/** A worker that has held the lock for so long (ms) stands still, or has died. The next one takes the lock from it. */
+/** A worker that has held the lock for so long (ms) stands still. The next one takes the lock from it. */
 const LONGEST = 1000;
+/** After this time (ms) a waiting worker checks whether the holder has died. */
+const SUSPECT = 1;
 /** Between two tries (ms). On a busy machine the holder needs the processor to go on. */
 const PAUSE = 0.05;
 /** A place to sleep. Only time wakes a worker there. */
 const SLEEP = new Int32Array(new SharedArrayBuffer(4));
-const SLOT_BITS = 7;
+/** Linux has no higher process ids. */
+const PID_BITS = 22;
 
 export class Lock {
-  /** 0: it is free. Otherwise its holder's slot + 1, and above that a number which differs each time. */
+  /** 0: it is free. Otherwise its holder's process id, and above that a number which differs each time. */
   readonly #word: Int32Array;
-  readonly #slot: number;
   #times: number;
 
-  /** `offset`: of four bytes that are shared, a multiple of 4. `slot`: of this worker, 0 to 63. */
-  constructor(buffer: ArrayBuffer, offset: number, slot: number) {
+  /** `offset`: of four bytes that are shared, a multiple of 4. */
+  constructor(buffer: ArrayBuffer, offset: number) {
     this.#word = new Int32Array(buffer, offset, 1);
-    this.#slot = slot;
     this.#times = 0;
   }
 
   /** Waits for the lock, and calls `work` with it. */
   hold<T>(work: () => T): T {
-    this.#times = (this.#times + 1) & 0xff_ffff;
-    const mark = (this.#times << SLOT_BITS) | (this.#slot + 1);
+    this.#times = (this.#times + 1) & 0x1ff;
+    const mark = (this.#times << PID_BITS) | process.pid;
     const holder = Atomics.compareExchange(this.#word, 0, 0, mark);
     if (holder !== 0) this.#wait(holder, mark);
     try {
@@ -45,9 +46,20 @@ export class Lock {
       if (now !== holder) {
         holder = now;
         since = performance.now();
-      } else if (performance.now() - since > LONGEST) {
+      } else if (isAbandoned(holder, performance.now() - since)) {
         if (Atomics.compareExchange(word, 0, holder, mark) === holder) return;
       }
     }
+  }
+}
+
+function isAbandoned(mark: number, heldFor: number): boolean {
+  if (heldFor < SUSPECT) return false;
+  try {
+    // Signal 0 only checks that the process exists.
+    process.kill(mark & ((1 << PID_BITS) - 1), 0);
+    return heldFor > LONGEST;
+  } catch {
+    return true;
   }
 }

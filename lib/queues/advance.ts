@@ -14,82 +14,150 @@ import {
 import { PLACE_FRAME, writePlace } from '../wire/past.js';
 import type { Chunk } from './chunks.js';
 import type { Lane } from './lane.js';
+import { keyAt, TopicFilter } from './topic-filter.js';
 
-/** Whether the publish or past frame at `bytes[start…]` has the topic in question. */
-export type IsOne = (bytes: Uint8Array, start: number) => boolean;
+/** The topic whose last values advance. */
+export interface SoughtTopic {
+  /** Its `topicKey`, and its id if it has one. */
+  readonly keys: readonly number[];
+  /** Whether the publish or past frame at `bytes[start…]` has this topic. */
+  isOne(bytes: Uint8Array, start: number): boolean;
+}
+
+/** A message of the topic. */
+interface Found {
+  readonly chunk: Chunk;
+  readonly at: number;
+  /** Where it begins with its own place frame, if it has one; -1: it cannot move alone. */
+  readonly from: number;
+}
+
+/** More messages than this are moved faster by a copy of their chunks. */
+const MOST_CUTS = 16;
 
 /**
- * Moves the last values for which `isOne` holds from `lane` to the end of `to`. Other messages on the topic that stand before them go along, since publishers
+ * Moves the last values of the topic from `lane` to the end of `to`. Other messages on the topic that stand before them go along, since publishers
  * rely on the order of their messages. `isPlaced`: a frame before each message says where in the history it stands.
  */
-export function advance(lane: Lane, to: Lane, isOne: IsOne, isPlaced: boolean): void {
-  const found = lookThrough(lane, isOne);
-  let left = 0;
-  for (const values of found) left += Math.max(0, values);
-  if (left === 0) return;
+export function advance(lane: Lane, to: Lane, topic: SoughtTopic, isPlaced: boolean): void {
+  const found = search(lane, topic, isPlaced);
+  found.length = found.findLastIndex(({ chunk, at }) => isValue(chunk.bytes, at)) + 1;
+  if (found.length === 0) return;
   const { since } = lane.head!;
-  const places = new PlacesAhead();
-  // The place frame of the first messages may have left already, and the next one would take it from them.
-  let isHeadless = true;
-  const chunks: Chunk[] = [];
-  for (let chunk = lane.shiftChunk(); chunk !== null; chunk = lane.shiftChunk()) chunks.push(chunk);
-  for (const [i, chunk] of chunks.entries()) {
-    // A backlog may be long, so what has nothing to do with the topic is not copied.
-    if (places.isSettled && (left === 0 || (found[i] === UNRELATED && !isHeadless))) {
-      lane.put(chunk);
-      continue;
-    }
-    const { bytes } = chunk;
-    for (let at = chunk.start; at < chunk.end; ) {
-      const end = at + readU32(bytes, at + OFFSET_TOTAL);
-      const type = bytes[at + OFFSET_TYPE];
-      if (type === FrameType.place) {
-        places.note(bytes, at);
-        isHeadless = false;
-      } else {
-        const isMessage = type === FrameType.publish || type === FrameType.past;
-        const isOfTopic = left > 0 && isMessage && isOne(bytes, at);
-        if (isOfTopic && isValue(bytes, at)) left--;
-        const queue = isOfTopic || isHeadless ? to : lane;
-        const expires = type === FrameType.publish && (bytes[at + OFFSET_FLAGS] & Flag.expires) !== 0;
-        if (type === FrameType.publish) places.write(queue, bytes[at + OFFSET_LANE] & 7);
-        queue.append(bytes, at, end, isMessage ? 1 : 0, expires, expires ? stampOf(chunk, at) : 0);
-        isHeadless &&= isPlaced;
-      }
-      at = end;
-    }
-    lane.give(chunk);
-  }
+  if (found.length <= MOST_CUTS && found.every(({ from }) => from >= 0)) cutOut(lane, to, found);
+  else rewrite(lane, to, found, isPlaced);
   // No chunk may look younger than a message in it.
   for (const { head } of [lane, to])
     for (let chunk = head; chunk !== null; chunk = chunk.next)
       if (((chunk.since - since) | 0) > 0) chunk.since = since;
 }
 
-function isValue(bytes: Uint8Array, at: number): boolean {
-  return bytes[at + OFFSET_TYPE] === FrameType.past || (bytes[at + OFFSET_FLAGS] & Flag.retain) !== 0;
-}
-
-/** No message in the chunk is of the topic. */
-const UNRELATED = -1;
-
-/** For each chunk the number of last values for which `isOne` holds, or UNRELATED. */
-function lookThrough(lane: Lane, isOne: IsOne): number[] {
-  const found: number[] = [];
+function search(lane: Lane, { keys, isOne }: SoughtTopic, isPlaced: boolean): Found[] {
+  const found: Found[] = [];
+  // A place frame that goes ahead would be taken for that of the first message, whose own may have left already.
+  const mayPlace = lane.head?.bytes[lane.head.start + OFFSET_TYPE] !== FrameType.publish;
+  let isBehindPlace = false;
   for (let chunk = lane.head; chunk !== null; chunk = chunk.next) {
-    const { bytes, end } = chunk;
-    let values = UNRELATED;
-    let type = 0;
-    for (let at = chunk.start; at < end; at += readU32(bytes, at + OFFSET_TOTAL)) {
-      type = bytes[at + OFFSET_TYPE];
-      if ((type === FrameType.publish || type === FrameType.past) && isOne(bytes, at))
-        values = Math.max(0, values) + (isValue(bytes, at) ? 1 : 0);
+    const { bytes, start, end } = chunk;
+    chunk.filter ??= new TopicFilter(bytes.length);
+    const { filter } = chunk;
+    filter.update(bytes, start, end);
+    const first = keys.some((key) => filter.mayHave(key)) ? start : end;
+    for (let at = first; at < end; at += readU32(bytes, at + OFFSET_TOTAL)) {
+      const type = bytes[at + OFFSET_TYPE];
+      if (isMessage(type) && keys.includes(keyAt(bytes, at)) && isOne(bytes, at)) {
+        const hasNoPlace = !isBehindPlace && (!isPlaced || type === FrameType.past);
+        found.push({
+          chunk,
+          at,
+          from: hasNoPlace ? at : isBehindPlace && mayPlace ? ownPlace(chunk, at) : -1,
+        });
+      }
+      isBehindPlace = type === FrameType.place;
     }
-    // It belongs to the first message of the next chunk.
-    if (type === FrameType.place) values = Math.max(0, values);
-    found.push(values);
+    isBehindPlace = filter.endsInPlace;
   }
   return found;
+}
+
+/** Where the place frame before the message at `at` begins; -1: it is in another chunk, or stands for several messages. */
+function ownPlace({ bytes, start }: Chunk, at: number): number {
+  const from = at - PLACE_FRAME;
+  return from >= start && readU32(bytes, from + HEADER_SIZE + 4) <= 1 ? from : -1;
+}
+
+function shiftAll(lane: Lane): Chunk[] {
+  const chunks: Chunk[] = [];
+  for (let chunk = lane.shiftChunk(); chunk !== null; chunk = lane.shiftChunk()) chunks.push(chunk);
+  return chunks;
+}
+
+/** Moves the messages, and closes the holes in their chunks. */
+function cutOut(lane: Lane, to: Lane, found: Found[]): void {
+  const chunks = shiftAll(lane);
+  for (const { chunk, at, from } of found) copy(to, chunk, at, from);
+  for (const { chunk, at, from } of found.reverse()) {
+    const { bytes, marks } = chunk;
+    const size = at - from + readU32(bytes, at + OFFSET_TOTAL);
+    bytes.copyWithin(from, from + size, chunk.end);
+    chunk.end -= size;
+    chunk.frames--;
+    chunk.filter!.end = chunk.end;
+    for (let i = 0; marks !== null && i < marks.length; i += 2)
+      if (marks[i] > from) marks[i] = Math.max(from, marks[i] - size);
+  }
+  for (const chunk of chunks) {
+    if (chunk.size === 0) lane.give(chunk);
+    else lane.put(chunk);
+  }
+}
+
+/** Appends the frame at `at` to `queue`, with the bytes from `from` on before it. */
+function copy(queue: Lane, chunk: Chunk, at: number, from: number): void {
+  const { bytes } = chunk;
+  const type = bytes[at + OFFSET_TYPE];
+  const expires = type === FrameType.publish && (bytes[at + OFFSET_FLAGS] & Flag.expires) !== 0;
+  const end = at + readU32(bytes, at + OFFSET_TOTAL);
+  queue.append(bytes, from, end, isMessage(type) ? 1 : 0, expires, expires ? stampOf(chunk, at) : 0);
+}
+
+/** Moves the messages by copying their chunks frame by frame. Each copied message gets a place frame of its own. */
+function rewrite(lane: Lane, to: Lane, found: readonly Found[], isPlaced: boolean): void {
+  const places = new PlacesAhead();
+  // The place frame of the first messages may have left already, and the next one would take it from them.
+  let isHeadless = true;
+  let next = 0;
+  for (const chunk of shiftAll(lane)) {
+    const isUnrelated = found[next]?.chunk !== chunk && !chunk.filter!.endsInPlace && !isHeadless;
+    if (places.isSettled && (next === found.length || isUnrelated)) {
+      lane.put(chunk);
+      continue;
+    }
+    const { bytes } = chunk;
+    for (let at = chunk.start; at < chunk.end; at += readU32(bytes, at + OFFSET_TOTAL)) {
+      const type = bytes[at + OFFSET_TYPE];
+      if (type === FrameType.place) {
+        places.note(bytes, at);
+        isHeadless = false;
+        continue;
+      }
+      const isFound = found[next]?.chunk === chunk && found[next].at === at;
+      if (isFound) next++;
+      const queue = isFound || isHeadless ? to : lane;
+      if (type === FrameType.publish) places.write(queue, bytes[at + OFFSET_LANE] & 7);
+      copy(queue, chunk, at, at);
+      isHeadless &&= isPlaced;
+    }
+    lane.give(chunk);
+  }
+}
+
+function isMessage(type: number): boolean {
+  return type === FrameType.publish || type === FrameType.past;
+}
+
+function isValue(bytes: Uint8Array, at: number): boolean {
+  return bytes[at + OFFSET_TYPE] === FrameType.past || (bytes[at + OFFSET_FLAGS] & Flag.retain) !== 0;
 }
 
 /** When the expiring frame at `at` came. */

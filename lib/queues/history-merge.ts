@@ -49,6 +49,8 @@ export class HistoryMerge {
   gap: boolean;
   /** The last `next` found nothing, anywhere. */
   caughtUp: boolean;
+  /** Steps that the last `next` did not use. */
+  stepsLeft: number;
   readonly #wanted: Wanted;
   #left: number;
   /** When the oldest message came that is wanted. */
@@ -60,6 +62,7 @@ export class HistoryMerge {
     this.sources = readers.map((reader, slot) => new HistorySource(slot, reader));
     this.gap = false;
     this.caughtUp = false;
+    this.stepsLeft = 0;
     this.#wanted = wanted;
     this.#left = wanted.last;
     this.#begin = Number.POSITIVE_INFINITY;
@@ -104,15 +107,16 @@ export class HistoryMerge {
    * steps. It comes again until its `ready` is taken back.
    */
   next(steps: number): HistorySource | null {
-    let left = steps;
+    this.stepsLeft = steps;
     let oldest: HistorySource | null = null;
     for (const source of this.sources) {
       while (!source.ready) {
-        if (left-- === 0) {
+        if (this.stepsLeft === 0) {
           this.caughtUp = false;
           return null;
         }
         if (!this.#forward(source)) break;
+        this.stepsLeft--;
       }
       if (source.ready && (oldest === null || source.reader.arrival < oldest.reader.arrival)) oldest = source;
     }

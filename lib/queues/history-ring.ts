@@ -2,18 +2,12 @@
  * A ring that forgets: one writer appends records, the oldest give way, and any number of readers, in other processes too, look at
  * what is still there. No reader can hold the writer up, and none is known to it.
  *
- *     0  head      ┐ records before it are given up, and may be overwritten at this moment
- *     4  tail      │ records before it are complete
- *     8  next      ┘ sequence number that the next message gets (f64)
- *    16  gone at   ┐ when the last record that was given up came (f64); 0: none was
- *    24  gone      ┘ by lane: sequence number of the last message that was given up (five f64)
- *    64  missed at    when the last message came elsewhere that should be here and is not (f64); 0: none
- *   128  records   (capacity bytes, a power of two)
+ * The rings of a node take their memory in blocks from one pool, see history-pool.ts.
  *
  * A record starts at a multiple of 8 and holds messages of one topic, lane and sender:
  *
  *   offset size
- *     0     4   length       of all of it, a multiple of 8; negative: padding up to the end of the region
+ *     0     4   length       of all of it, a multiple of 8; negative: padding up to the end of the block
  *     4     4   used         header, texts and frames
  *     8     8   first        sequence number of the first message (f64); the others follow
  *    16     8   arrival      milliseconds of the machine's monotonic clock (f64)
@@ -21,76 +15,71 @@
  *    28     1   lane
  *    29     1   size of the sender
  *    30     1   size of the topic
- *    31     1   mark         the writer may change it later, in place
  *    32         sender · topic · the frames
  *    -4     4   length again, so that one can walk back
  *
- * Positions run freely through 32 bits and are compared as differences. The writer gives up first (head), then overwrites, then shows
+ * Positions run freely through 32 bits and are compared as differences. A writer gives a block up first (head), then overwrites, then shows
  * (tail). A reader copies first and looks at the head afterwards: when that has passed the record, the copy is worth
  * nothing (a sequence lock whose counter is the head). Sequence numbers tell when a reader slept for a whole round of the 32 bits.
  */
 
-import { LANE_COUNT, readU32 } from '../wire/frame.js';
-import { MAX_RING } from './ring.js';
+import { readU32 } from '../wire/frame.js';
+import {
+  BLOCK_HEADER,
+  GONE,
+  GONE_AT,
+  HEAD,
+  type HistoryPool,
+  MAX_RECORD,
+  MISSED_AT,
+  NEXT,
+  TAIL,
+} from './history-pool.js';
 
-const HISTORY_CONTROL = 128;
 const HISTORY_HEADER = 32;
 const FOOTER = 4;
-/** The largest record: a batch, and the longest texts. */
-const MAX_RECORD = 64 * 1024 + HISTORY_HEADER + 2 * 255 + FOOTER + 8;
-/** The head moves in steps of this part of the ring: an atomic store and a look at old memory for many records, not for each. */
-const STEP = 1 / 64;
-
-const HEAD = 0;
-const TAIL = 1;
-const NEXT = 1;
-const GONE_AT = 2;
-const GONE = 3;
-const MISSED_AT = 8;
 const OFFSET_COUNT = 24;
 const OFFSET_LANE = 28;
 const OFFSET_SENDER_SIZE = 29;
 const OFFSET_TOPIC_SIZE = 30;
-const OFFSET_MARK = 31;
-
-/** Bytes that a history of `capacity` takes. */
-export function historySize(capacity: number): number {
-  return capacity === 0 ? 0 : HISTORY_CONTROL + capacity;
-}
-
-/** Bytes that a record takes whose texts and frames have `bytes`. */
-export function historyRecordSize(bytes: number): number {
-  return (HISTORY_HEADER + bytes + FOOTER + 7) & ~7;
-}
-
-function checkRegion(buffer: ArrayBuffer, offset: number, capacity: number): void {
-  if (capacity < 64 || capacity > MAX_RING || (capacity & (capacity - 1)) !== 0)
-    throw new RangeError(`history capacity ${capacity} is not a power of two from 64 to ${MAX_RING}`);
-  if (offset < 0 || offset % 8 !== 0 || offset + historySize(capacity) > buffer.byteLength)
-    throw new RangeError(`a history of ${capacity} bytes does not fit at ${offset}`);
-}
 
 /** What writer and readers share. */
 class HistoryRegion {
-  readonly capacity: number;
+  protected readonly pool: HistoryPool;
+  protected readonly slot: number;
+  /** Head and tail are never further apart. */
+  protected readonly span: number;
   protected readonly control: Int32Array;
   protected readonly sequence: Float64Array;
   protected readonly words: Int32Array;
   protected readonly doubles: Float64Array;
   protected readonly bytes: Uint8Array;
+  /** From a position to its place within a block. */
   protected readonly mask: number;
+  protected readonly room: number;
 
-  /** `capacity`: a power of two, 64 B to 1 GiB. `offset`: a multiple of 8. Throws RangeError otherwise. */
-  constructor(buffer: ArrayBuffer, offset: number, capacity: number) {
-    checkRegion(buffer, offset, capacity);
-    const records = offset + HISTORY_CONTROL;
-    this.capacity = capacity;
-    this.mask = capacity - 1;
-    this.control = new Int32Array(buffer, offset, HISTORY_CONTROL >> 2);
-    this.sequence = new Float64Array(buffer, offset, HISTORY_CONTROL >> 3);
-    this.words = new Int32Array(buffer, records, capacity >> 2);
-    this.doubles = new Float64Array(buffer, records, capacity >> 3);
-    this.bytes = new Uint8Array(buffer, records, capacity);
+  constructor(pool: HistoryPool, slot: number) {
+    const { shift, queued, workers, room } = pool.layout;
+    const line = pool.ringAt(slot);
+    this.pool = pool;
+    this.slot = slot;
+    this.span = (queued + workers) << shift;
+    this.mask = (1 << shift) - 1;
+    this.room = room;
+    this.control = pool.words.subarray(line >> 2);
+    this.sequence = pool.doubles.subarray(line >> 3);
+    this.words = pool.words;
+    this.doubles = pool.doubles;
+    this.bytes = pool.bytes;
+  }
+
+  /** The offset of a position in the pool. The footer of a block's padding is the last word of the block. */
+  protected offsetOf(position: number): number {
+    return (
+      this.pool.blockAt(this.slot, position) +
+      BLOCK_HEADER +
+      Math.min(position & this.mask, this.room + FOOTER)
+    );
   }
 
   /** Sequence number that the next message gets, from 1 on: all before it have been written. */
@@ -113,50 +102,51 @@ class HistoryRegion {
     return this.sequence[MISSED_AT] || Number.NaN;
   }
 
-  /** Bytes of the records that are kept. */
+  /** Bytes that the records take, with the unused ends of their blocks. */
   get used(): number {
-    return (Atomics.load(this.control, TAIL) - Atomics.load(this.control, HEAD)) | 0;
+    const positions = (Atomics.load(this.control, TAIL) - Atomics.load(this.control, HEAD)) | 0;
+    return (positions >> this.pool.layout.shift) * this.room + (positions & this.mask);
   }
 
   /** When the oldest record that is kept came (monotonic ms); 0 when there is none. */
   get oldest(): number {
-    const at = this.#oldestOffset();
-    return at < 0 ? 0 : this.doubles[(at >> 3) + 2];
+    return this.#ofOldest(2) ?? 0;
   }
 
   /** Messages that are kept. */
   get kept(): number {
-    const at = this.#oldestOffset();
-    return at < 0 ? 0 : this.next - this.doubles[(at >> 3) + 1];
+    return this.next - (this.#ofOldest(1) ?? this.next);
   }
 
-  #oldestOffset(): number {
-    const head = Atomics.load(this.control, HEAD);
-    if (head === Atomics.load(this.control, TAIL)) return -1;
-    // Padding is no record, and what follows it lies at the beginning.
-    return this.words[(head & this.mask) >> 2] < 0 ? 0 : head & this.mask;
+  /** A double in the header of the oldest record; null: there is no record. */
+  #ofOldest(index: number): number | null {
+    for (;;) {
+      const head = Atomics.load(this.control, HEAD);
+      if (head === Atomics.load(this.control, TAIL)) return null;
+      const value = this.doubles[(this.offsetOf(head) >> 3) + index];
+      if (head === Atomics.load(this.control, HEAD)) return value;
+    }
   }
 }
 
 /** The writing end. One per ring and process incarnation; a new one goes on behind the last record that was shown. */
 export class HistoryWriter extends HistoryRegion {
-  #head: number;
   #tail: number;
   #next: number;
-  readonly #step: number;
+  /** The offset of the block that it fills. */
+  #block: number;
 
-  constructor(buffer: ArrayBuffer, offset: number, capacity: number) {
-    super(buffer, offset, capacity);
-    this.#head = Atomics.load(this.control, HEAD);
+  constructor(pool: HistoryPool, slot: number) {
+    super(pool, slot);
     this.#tail = Atomics.load(this.control, TAIL);
     // Not `next`: that may count a record that its writer died of, and nobody misses what nobody saw.
-    this.#next = new HistoryReader(buffer, offset, capacity).expected;
-    this.#step = Math.floor(capacity * STEP) & ~7;
+    this.#next = new HistoryReader(pool, slot).expected;
+    this.#block = pool.blockAt(slot, this.#tail);
   }
 
   /**
    * Appends the frames `src[start, end)`, `count` messages of one topic, lane and sender; any reader sees them when it returns. `arrival`: monotonic
-   * milliseconds. `mark`: 0-255. Returns the sequence number of the first, or 0: larger than the ring.
+   * milliseconds. Returns the sequence number of the first, or 0: larger than a block.
    */
   write(
     lane: number,
@@ -167,21 +157,16 @@ export class HistoryWriter extends HistoryRegion {
     start: number,
     end: number,
     count: number,
-    mark = 0,
   ): number {
     const used = HISTORY_HEADER + sender.length + topic.length + end - start;
-    const size = historyRecordSize(used - HISTORY_HEADER);
-    if (size > this.capacity || size > MAX_RECORD) return 0;
-    let offset = this.#tail & this.mask;
-    const contiguous = this.capacity - offset;
-    if (size > contiguous) {
-      this.#giveUp(contiguous, arrival);
-      this.words[offset >> 2] = -contiguous;
-      this.words[(offset + contiguous - FOOTER) >> 2] = -contiguous;
-      this.#tail = (this.#tail + contiguous) | 0;
-      offset = 0;
+    const size = (used + FOOTER + 7) & ~7;
+    if (size > this.room || size > MAX_RECORD) return 0;
+    if ((this.#tail & this.mask) + size > this.room) this.#closeBlock();
+    if ((this.#tail & this.mask) === 0) {
+      if (!this.pool.open(this.slot, this.#tail)) return 0;
+      this.#block = this.pool.blockAt(this.slot, this.#tail);
     }
-    this.#giveUp(size, arrival);
+    const offset = this.#block + BLOCK_HEADER + (this.#tail & this.mask);
     const { words, doubles, bytes } = this;
     const word = offset >> 2;
     words[word] = size;
@@ -189,7 +174,7 @@ export class HistoryWriter extends HistoryRegion {
     doubles[(offset >> 3) + 1] = this.#next;
     doubles[(offset >> 3) + 2] = arrival;
     words[word + 6] = count;
-    words[word + 7] = lane | (sender.length << 8) | (topic.length << 16) | (mark << 24);
+    words[word + 7] = lane | (sender.length << 8) | (topic.length << 16);
     words[(offset + size - FOOTER) >> 2] = size;
     let at = offset + HISTORY_HEADER;
     // Texts are short: a call costs more than their bytes.
@@ -202,6 +187,8 @@ export class HistoryWriter extends HistoryRegion {
     const first = this.#next;
     this.#next = first + count;
     this.#tail = (this.#tail + size) | 0;
+    doubles[(this.#block >> 3) + GONE_AT] = arrival;
+    doubles[(this.#block >> 3) + GONE + lane] = this.#next - 1;
     this.sequence[NEXT] = this.#next;
     Atomics.store(this.control, TAIL, this.#tail);
     return first;
@@ -212,38 +199,12 @@ export class HistoryWriter extends HistoryRegion {
     if (!(this.missedAt >= arrival)) this.sequence[MISSED_AT] = arrival;
   }
 
-  /** Changes the mark of the record at `position`, as a reader of this same ring knows it, unless it is given up already. */
-  remark(position: number, mark: number): void {
-    if (((position - this.#head) | 0) < 0) return;
-    this.bytes[(position & this.mask) + OFFSET_MARK] = mark;
-  }
-
-  /** Gives up the oldest records until `size` more bytes fit, for a record that came at `arrival`. */
-  #giveUp(size: number, arrival: number): void {
-    const most = this.capacity - size;
-    let kept = (this.#tail - this.#head) | 0;
-    if (kept <= most) return;
-    const aim = Math.max(0, most - this.#step);
-    let head = this.#head;
-    while (kept > aim) {
-      const word = (head & this.mask) >> 2;
-      const length = Math.abs(this.words[word]);
-      // Scribbled over: nothing in it can be trusted.
-      const trusted = length >= 8 && length <= kept && kept <= this.capacity && (length & 7) === 0;
-      if (!trusted) {
-        this.sequence.fill(this.#next - 1, GONE, GONE + LANE_COUNT);
-        this.sequence[GONE_AT] = arrival;
-      } else if (this.words[word] > 0) {
-        const first = this.doubles[(word >> 1) + 1];
-        this.sequence[GONE + (this.words[word + 7] & 7)] = first + this.words[word + 6] - 1;
-        this.sequence[GONE_AT] = this.doubles[(word >> 1) + 2];
-      }
-      const step = trusted ? length : kept;
-      head = (head + step) | 0;
-      kept -= step;
-    }
-    this.#head = head;
-    Atomics.store(this.control, HEAD, head);
+  #closeBlock(): void {
+    const padding = this.mask + 1 - (this.#tail & this.mask);
+    this.words[this.offsetOf(this.#tail) >> 2] = -padding;
+    this.#tail = (this.#tail + padding) | 0;
+    this.words[this.offsetOf(this.#tail - FOOTER) >> 2] = -padding;
+    this.pool.close(this.slot, this.#tail);
   }
 }
 
@@ -253,6 +214,10 @@ const MAX_TRIES = 64;
 /** A place to put the fence of a reader: a load that has gone before an atomic addition is not made again after it, on any processor. */
 const FENCE = new Int32Array(new SharedArrayBuffer(4));
 
+export function fence(): void {
+  Atomics.add(FENCE, 0, 0);
+}
+
 /** A reading end: stands between two records and walks either way. */
 export class HistoryReader extends HistoryRegion {
   // The record that was read last; texts and, after `copy`, frames lie in `scratch`.
@@ -260,10 +225,10 @@ export class HistoryReader extends HistoryRegion {
   count: number;
   arrival: number;
   lane: number;
-  mark: number;
   /** Where that record begins. */
   position: number;
-  readonly scratch: Uint8Array;
+  /** `copy` replaces it with a larger one when the frames do not fit. */
+  scratch: Uint8Array;
   senderEnd: number;
   topicEnd: number;
   framesEnd: number;
@@ -275,15 +240,14 @@ export class HistoryReader extends HistoryRegion {
   /** The head that it went to when it was overtaken last; -1: never was. */
   #skippedTo: number;
 
-  constructor(buffer: ArrayBuffer, offset: number, capacity: number) {
-    super(buffer, offset, capacity);
+  constructor(pool: HistoryPool, slot: number) {
+    super(pool, slot);
     this.first = 0;
     this.count = 0;
     this.arrival = 0;
     this.lane = 0;
-    this.mark = 0;
     this.position = 0;
-    this.scratch = new Uint8Array(Math.min(capacity, MAX_RECORD));
+    this.scratch = new Uint8Array(0);
     this.senderEnd = 0;
     this.topicEnd = 0;
     this.framesEnd = 0;
@@ -318,18 +282,13 @@ export class HistoryReader extends HistoryRegion {
     this.expected = 0;
   }
 
-  /** Bytes between it and the end of the last record. */
-  get left(): number {
-    return (Atomics.load(this.control, TAIL) - this.#at) | 0;
-  }
-
   /** Steps back onto the record before, and reads it; false when there is none any more. */
   back(): boolean {
     for (;;) {
       const head = Atomics.load(this.control, HEAD);
       const kept = (this.#at - head) | 0;
-      if (kept <= 0 || kept > this.capacity) return false;
-      const length = this.words[((this.#at - FOOTER) & this.mask) >> 2];
+      if (kept <= 0 || kept > this.span) return false;
+      const length = this.words[this.offsetOf(this.#at - FOOTER) >> 2] | 0;
       const size = Math.abs(length);
       if (size < 8 || size > kept || (size & 7) !== 0) return false;
       const before = (this.#at - size) | 0;
@@ -347,8 +306,8 @@ export class HistoryReader extends HistoryRegion {
     for (;;) {
       const left = (Atomics.load(this.control, TAIL) - this.#at) | 0;
       if (left === 0) return false;
-      const length = this.words[(this.#at & this.mask) >> 2];
-      if (left < 0 || left > this.capacity || Math.abs(length) > left || length === 0) {
+      const length = this.words[this.offsetOf(this.#at) >> 2] | 0;
+      if (left < 0 || left > this.span || Math.abs(length) > left || length === 0) {
         this.#skip();
         continue;
       }
@@ -370,9 +329,17 @@ export class HistoryReader extends HistoryRegion {
 
   /** Copies the frames of the record that was read last; false when they are overwritten by now. */
   copy(): boolean {
-    const offset = (this.position & this.mask) + HISTORY_HEADER;
+    const offset = this.offsetOf(this.position) + HISTORY_HEADER;
+    this.#grow(this.framesEnd);
     this.scratch.set(this.bytes.subarray(offset + this.topicEnd, offset + this.framesEnd), this.topicEnd);
     return ((this.position - this.#headAfter()) | 0) >= 0;
+  }
+
+  #grow(size: number): void {
+    if (size <= this.scratch.length) return;
+    const larger = new Uint8Array(Math.min(MAX_RECORD, 2 * size));
+    larger.set(this.scratch);
+    this.scratch = larger;
   }
 
   /** Was overtaken: goes on with the oldest record that is left. */
@@ -391,8 +358,8 @@ export class HistoryReader extends HistoryRegion {
 
   /** Reads header and texts of the record at `position`, with `room` bytes up to the end of what is shown. */
   #load(position: number, room: number): boolean {
-    const { words, bytes, scratch } = this;
-    const offset = position & this.mask;
+    const { words, bytes } = this;
+    const offset = this.offsetOf(position);
     const length = words[offset >> 2];
     const used = words[(offset >> 2) + 1];
     const first = this.doubles[(offset >> 3) + 1];
@@ -403,7 +370,10 @@ export class HistoryReader extends HistoryRegion {
     const topicEnd = senderEnd + ((sizes >>> (8 * (OFFSET_TOPIC_SIZE - OFFSET_LANE))) & 0xff);
     const framesEnd = used - HISTORY_HEADER;
     if (length < 0 || length > room || (length & 7) !== 0 || used + FOOTER > length) return false;
-    if (topicEnd > framesEnd || framesEnd > scratch.length || offset + length > this.capacity) return false;
+    if (topicEnd > framesEnd || length > MAX_RECORD || (position & this.mask) + length > this.room)
+      return false;
+    this.#grow(topicEnd);
+    const { scratch } = this;
     for (let i = 0; i < topicEnd; i++) scratch[i] = bytes[offset + HISTORY_HEADER + i];
     if (((position - this.#headAfter()) | 0) < 0) return false;
     this.position = position;
@@ -411,7 +381,6 @@ export class HistoryReader extends HistoryRegion {
     this.arrival = arrival;
     this.count = count;
     this.lane = sizes & 7;
-    this.mark = sizes >>> 24;
     this.senderEnd = senderEnd;
     this.topicEnd = topicEnd;
     this.framesEnd = framesEnd;
@@ -420,7 +389,7 @@ export class HistoryReader extends HistoryRegion {
 
   /** The head, looked at after everything that was read before. */
   #headAfter(): number {
-    Atomics.add(FENCE, 0, 0);
+    fence();
     return Atomics.load(this.control, HEAD);
   }
 }

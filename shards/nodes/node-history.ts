@@ -3,6 +3,7 @@
  * gateway asks for the newest message of each pattern that is kept here. If that one is missing here, replays that reach back to it have a gap.
  */
 
+import type { Steps } from '../../lib/chores.js';
 import type { HistoryReader } from '../../lib/queues/history-ring.js';
 import { decodeTopic, matches } from '../../lib/topics/topic.js';
 import { avroControl } from '../../lib/wire/avro.js';
@@ -21,12 +22,11 @@ import type { Exchange } from '../exchange.js';
 import type { History } from '../past/history.js';
 import type { LinkedNode } from './linked-node.js';
 
-/** Records that are looked at in one turn: about a millisecond. */
-const STEPS = 4096;
 /** A third node's message may reach two others at different times (ms). */
 const ON_ITS_WAY = 1000;
 /** By how much the time at which a message came may differ between two nodes (ms). */
 const MOST_DELAY = 10_000;
+const CHORE = 'comparison of histories';
 
 export class NodeHistory {
   readonly #exchange: Exchange;
@@ -46,12 +46,16 @@ export class NodeHistory {
   }
 
   /** A node asks for the newest message that matches. It gets the header of one from each worker, since it knows those of some. */
-  async asked(node: LinkedNode, pattern: string): Promise<void> {
+  asked(node: LinkedNode, pattern: string): Promise<void> {
+    return this.#exchange.chores.run(CHORE, this.#answer(node, pattern));
+  }
+
+  *#answer(node: LinkedNode, pattern: string): Steps {
     const { clock, settings } = this.#exchange;
     for (const [slot, reader] of this.#history.readers().entries()) {
       const latest = slot === settings.slot ? clock - ON_ITS_WAY : Number.POSITIVE_INFINITY;
       const isWanted = (): boolean => reader.arrival <= latest && matches(pattern, topicOf(reader));
-      if (!(await find(reader, isWanted)) || node.session.ended) continue;
+      if (!(yield* find(reader, isWanted)) || node.session.ended) continue;
       const { scratch, senderEnd, topicEnd, framesEnd, arrival } = reader;
       const at = [...framesOf(reader)].at(-1) ?? framesEnd;
       if (at + HEADER_SIZE > framesEnd) continue;
@@ -66,7 +70,11 @@ export class NodeHistory {
   }
 
   /** A node has the message of which `src` holds the header. */
-  async told(src: Uint8Array, { from, topic, age, start }: Past): Promise<void> {
+  told(src: Uint8Array, past: Past): void {
+    this.#exchange.chores.start(CHORE, this.#compare(src, past));
+  }
+
+  *#compare(src: Uint8Array, { from, topic, age, start }: Past): Steps {
     if (!this.#history.keeps(topic)) return;
     const arrival = this.#exchange.clock - age;
     const name = utf8(from);
@@ -80,10 +88,10 @@ export class NodeHistory {
         if (Buffer.compare(name, scratch.subarray(0, senderEnd)) !== 0) return false;
         if (topicOf(reader) !== topic || !reader.copy()) return false;
         for (const at of framesOf(reader))
-          isFound ||= mark.equals(scratch.subarray(at + OFFSET_TIMESTAMP, at + OFFSET_TOPIC_ID));
+          isFound ||= mark.equals(reader.scratch.subarray(at + OFFSET_TIMESTAMP, at + OFFSET_TOPIC_ID));
         return isFound;
       };
-      await find(reader, isOver);
+      yield* find(reader, isOver);
       if (isFound) return;
     }
     this.#history.miss(arrival);
@@ -96,10 +104,10 @@ export class NodeHistory {
 }
 
 /** Walks back to the newest record for which `isWanted` holds, and copies its frames. False: there is none. */
-async function find(reader: HistoryReader, isWanted: () => boolean): Promise<boolean> {
-  for (let steps = 1; reader.back(); steps++) {
+function* find(reader: HistoryReader, isWanted: () => boolean): Steps<boolean> {
+  while (reader.back()) {
     if (isWanted()) return reader.copy();
-    if (steps % STEPS === 0) await new Promise(setImmediate);
+    yield;
   }
   return false;
 }

@@ -3,17 +3,18 @@
  * once, whether or not anybody there wants it; what a node may have missed (it was not linked, or the message was lost on its way) it is told later.
  */
 
+import { LONG_STEP, type Steps } from '../../lib/chores.js';
 import { FlowbusError } from '../../lib/errors.js';
-import { C } from '../../lib/telemetry/counters.js';
 import type { Logger } from '../../lib/telemetry/log.js';
 import { isReserved, MAX_AGENT_ID_BYTES } from '../../lib/topics/topic.js';
 import { BatchReader, Step } from '../../lib/wire/batch.js';
 import { checksumHolds, checksumSeed } from '../../lib/wire/checksum.js';
-import { Flag, FrameType, OFFSET_FLAGS } from '../../lib/wire/frame.js';
+import { Flag, FrameType, LANE_COUNT, OFFSET_FLAGS } from '../../lib/wire/frame.js';
 import { PastKind, readPast } from '../../lib/wire/past.js';
 import { utf8 } from '../../lib/wire/text.js';
 import type { Exchange } from '../exchange.js';
 import type { Retained } from '../past/retained.js';
+import type { RetainedValue } from '../past/retained-value.js';
 import type { Peer } from '../peer.js';
 import { publishProblem } from '../publishing.js';
 import type { Route } from '../route.js';
@@ -24,14 +25,31 @@ import type { LinkedNode } from './linked-node.js';
 
 /** Between two lines of the log about values without room (ms). */
 const REPORT_INTERVAL = 10_000;
+/** Values that a node may have missed go in the least urgent lane. So many bytes may wait there. */
+const LANE_VALUES = LANE_COUNT - 1;
+const VALUES_ROOM = 128 * 1024;
+
+/** How far a linked node was told of the values here. */
+interface Sync {
+  /** The next walk tells it of all values. */
+  wantsAll: boolean;
+  /** The serial number that the last walk reaches. */
+  serial: number;
+  walk: Iterator<RetainedValue | undefined, void> | null;
+  /** The topic of a value that found no room. */
+  unsent: string | null;
+}
 
 export class NodeValues {
   readonly #exchange: Exchange;
   readonly #retained: Retained;
   readonly #linked: ReadonlyMap<string, LinkedNode>;
   readonly #log: Pick<Logger, 'warn'>;
-  /** Topics whose values were published here before the last check, and have not come here as messages yet. */
-  #missing: Set<string>;
+  readonly #syncs: WeakMap<LinkedNode, Sync>;
+  /** The serial number of the store at the last check. */
+  #checked: number;
+  /** The same one check earlier. The messages of these values should have come here by now. */
+  #overdue: number;
   readonly #reader: BatchReader;
   readonly #out: Uint8Array;
   /** Values of other nodes for which there was no room since that was logged last. */
@@ -48,31 +66,73 @@ export class NodeValues {
     this.#retained = retained;
     this.#linked = linked;
     this.#log = log;
-    this.#missing = new Set();
+    this.#syncs = new WeakMap();
+    this.#checked = 0;
+    this.#overdue = 0;
     this.#reader = new BatchReader();
     this.#out = new Uint8Array(exchange.settings.maxPayload);
     this.#refused = 0;
     this.#reportedAt = Number.NEGATIVE_INFINITY;
   }
 
-  /** Of all values that there are. */
-  get topics(): Iterable<string> {
-    this.#retained.catchUp();
-    return this.#retained.topics;
+  /** The node may lack any value: its link is new, or messages for it were shed. */
+  tellAll(node: LinkedNode): void {
+    const sync = this.#syncs.get(node) ?? { wantsAll: true, serial: 0, walk: null, unsent: null };
+    sync.wantsAll = true;
+    this.#syncs.set(node, sync);
+    this.goOn(node);
+  }
+
+  /** Tells a node the values that it may lack, as far as its link has room. */
+  goOn(node: LinkedNode): void {
+    const sync = this.#syncs.get(node);
+    if (sync !== undefined)
+      this.#exchange.chores.background(`last values for node ${node.link.node}`, this.#tell(node, sync));
+  }
+
+  *#tell(node: LinkedNode, sync: Sync): Steps {
+    node.awaitsValues = false;
+    while (!node.session.ended) {
+      sync.walk ??= this.#nextWalk(sync);
+      if (sync.walk === null) return;
+      const { done, value } =
+        sync.unsent === null ? sync.walk.next() : { done: false, value: this.#retained.find(sync.unsent) };
+      sync.unsent = null;
+      if (done) sync.walk = null;
+      else if (value !== undefined && !this.#put(node, value)) {
+        sync.unsent = value.topic;
+        node.awaitsValues = true;
+        return;
+      }
+      yield;
+    }
+  }
+
+  /** All values, or those whose messages never came here. Null: the node is up to date. */
+  #nextWalk(sync: Sync): Sync['walk'] {
+    const { wantsAll, serial } = sync;
+    if (!wantsAll && serial >= this.#overdue) return null;
+    sync.wantsAll = false;
+    sync.serial = wantsAll ? this.#retained.serial : this.#overdue;
+    return this.#retained.values(wantsAll ? 0 : serial, sync.serial, !wantsAll);
+  }
+
+  /** False: there was no room. */
+  #put({ session }: LinkedNode, value: RetainedValue): boolean {
+    const { clock } = this.#exchange;
+    if (value.hasExpired(clock)) return true;
+    if (session.lanes.lanes[LANE_VALUES].bytes >= VALUES_ROOM) return false;
+    return session.deliver(LANE_VALUES, this.#out, 0, value.toPast(this.#out, 0, value.version, clock), 1);
   }
 
   /** Several times a second. */
   check(): void {
-    const { counters, clock } = this.#exchange;
-    const retained = this.#retained;
-    retained.catchUp();
-    for (const node of this.#linked.values()) node.valuesChanged(this.#missing);
-    this.#missing = new Set(retained.news);
-    retained.news.clear();
-    retained.giveLost(this.#exchange);
-    this.#tellAgain();
-    counters[C.retained] = retained.count;
-    counters[C.retainedBytes] = retained.bytes;
+    const { chores, clock } = this.#exchange;
+    this.#overdue = this.#checked;
+    this.#checked = this.#retained.serial;
+    for (const node of this.#linked.values()) this.goOn(node);
+    this.#retained.check(this.#exchange);
+    chores.background('overtaken last values', this.#tellAgain());
     if (this.#refused === 0 || clock - this.#reportedAt < REPORT_INTERVAL) return;
     this.#log.warn(
       { values: this.#refused },
@@ -83,12 +143,17 @@ export class NodeValues {
   }
 
   /** The shards give the last values of these topics again. */
-  #tellAgain(): void {
-    const topics = [...this.#retained.again];
-    this.#retained.again.clear();
-    for (let i = 0; i < topics.length; i += TEXTS_PER_TALK) {
-      const bytes = encodeTalk({ t: 'again', topics: topics.slice(i, i + TEXTS_PER_TALK) });
+  *#tellAgain(): Steps {
+    const { again } = this.#retained;
+    while (again.size > 0) {
+      const topics: string[] = [];
+      for (const topic of again) {
+        again.delete(topic);
+        if (topics.push(topic) === TEXTS_PER_TALK) break;
+      }
+      const bytes = encodeTalk({ t: 'again', topics });
       for (const peer of this.#exchange.peers) peer?.tell(bytes);
+      if (again.size > 0) yield LONG_STEP;
     }
   }
 
@@ -115,10 +180,6 @@ export class NodeValues {
     const value = retained.arrived;
     if (value === null) return false;
     const isLast = retained.find(text)?.isAfter(value) !== true;
-    if (isLast) {
-      retained.news.delete(text);
-      this.#missing.delete(text);
-    }
     const expires = (src[start + OFFSET_FLAGS] & Flag.expires) !== 0;
     const { sessions } = this.#exchange.route(text);
     for (const node of this.#linked.values()) {
@@ -140,18 +201,18 @@ export class NodeValues {
     place: number,
     takers: readonly Peer[],
   ): void {
-    this.#keep(version, 0, from.bytes, topic, src, start, end, place, false, takers);
+    const value = this.#retained.newValue(
+      this.#exchange.clock,
+      0,
+      from.bytes,
+      topic,
+      src.subarray(start, end),
+    );
+    value.version = version;
+    value.place = place;
+    this.#keep(value, takers);
     // Agents here may have had a later one, whose publisher's node had not heard of this one.
     if ((this.#retained.find(topic)?.compare(version, from.bytes) ?? 0) > 0) this.#retained.again.add(topic);
-  }
-
-  /** Puts a value in line for a node that may not have it. False: there was no room. */
-  tell(node: LinkedNode, topic: string, lane: number): boolean {
-    const { clock } = this.#exchange;
-    const value = this.#retained.find(topic);
-    if (value === undefined || value.hasExpired(clock)) return true;
-    const size = value.toPast(this.#out, 0, value.version, clock);
-    return node.session.deliver(lane, this.#out, 0, size, 1);
   }
 
   /** A node tells of a value in the payload `src[start, end)` of a past frame. Throws BAD_CONTROL, BAD_TOPIC, CHECKSUM_MISMATCH. */
@@ -169,25 +230,21 @@ export class NodeValues {
       throw new FlowbusError('BAD_CONTROL');
     if (!checksumHolds(src, past.start, size, checksumSeed(past.from, topic)))
       throw new FlowbusError('CHECKSUM_MISMATCH');
-    this.#keep(place, age, from, topic, src, past.start, past.end, 0, true, []);
+    const value = this.#retained.newValue(
+      this.#exchange.clock,
+      age,
+      from,
+      topic,
+      src.subarray(past.start, past.end),
+    );
+    value.version = place;
+    value.isLate = true;
+    this.#keep(value, []);
   }
 
-  #keep(
-    version: number,
-    age: number,
-    from: Uint8Array,
-    topic: string,
-    src: Uint8Array,
-    start: number,
-    end: number,
-    place: number,
-    isLate: boolean,
-    takers: readonly Peer[],
-  ): void {
-    if (isReserved(topic)) return;
+  #keep(value: RetainedValue, takers: readonly Peer[]): void {
     const exchange = this.#exchange;
-    if (this.#retained.keep(exchange, version, age, from, topic, src, start, end, place, isLate, takers))
-      return;
+    if (isReserved(value.topic) || this.#retained.keep(exchange, value, takers)) return;
     this.#refused++;
     exchange.countError('RETAINED_FULL');
   }

@@ -1,11 +1,12 @@
 /**
- * Last values whose messages other workers have sent here, and which have not come yet. The rings of retained.ts tell of them. A later value of the same
+ * Last values whose messages other workers have sent here, and which have not come yet. The log of value-log.ts tells of them. A later value of the same
  * topic may come first, over another link or the other path of the same one. Then this table says which ones are missing.
  */
 import type { RetainedValue } from './retained-value.js';
 
 /** Bytes that are kept. Beyond that, messages come sooner than they can be put in order. */
 const MOST = 16 * 1024 * 1024;
+const OVERHEAD = 64;
 /** A message that has not come by then (ms) was lost on its way: its worker has died, or had no room for it. */
 const LOST_AFTER = 2000;
 /** Such a message may come all the same. After this time (ms) it is taken for a new one. */
@@ -13,7 +14,7 @@ const REMEMBERED = 60_000;
 
 interface Coming {
   readonly value: RetainedValue;
-  /** Sessions here have got it out of the ring. */
+  /** Sessions here have got it out of the log. */
   isGiven: boolean;
 }
 
@@ -27,14 +28,15 @@ export class ComingValues {
     this.#bytes = 0;
   }
 
-  add(topic: string, value: RetainedValue): void {
+  add(value: RetainedValue): void {
+    const { topic } = value;
     if (this.#bytes > MOST) this.clear();
     const values = this.#topics.get(topic) ?? [];
     let at = values.length;
     while (at > 0 && values[at - 1].value.isAfter(value)) at--;
     values.splice(at, 0, { value, isGiven: false });
     this.#topics.set(topic, values);
-    this.#bytes += value.size;
+    this.#bytes += value.bytes.length + OVERHEAD;
   }
 
   /** The oldest value that sessions here lack; null: there is none, or none older than `than`. */
@@ -58,22 +60,27 @@ export class ComingValues {
     const at = values?.findIndex((one) => one.value === value) ?? -1;
     if (values === undefined || at < 0) return;
     values.splice(at, 1);
-    this.#bytes -= value.size;
+    this.#bytes -= value.bytes.length + OVERHEAD;
     if (values.length === 0) this.#topics.delete(topic);
   }
 
-  /** It was given out of the ring. */
+  /** It was given out of the log. */
   given(topic: string, value: RetainedValue): void {
-    for (const one of this.#topics.get(topic) ?? []) if (one.value === value) one.isGiven = true;
+    const coming = this.#topics.get(topic)?.find((one) => one.value === value);
+    if (coming !== undefined) coming.isGiven = true;
   }
 
-  /** Values that will not come any more. `now`: monotonic ms. */
-  *lost(now: number): Generator<[string, RetainedValue]> {
-    for (const [topic, values] of this.#topics)
-      for (const { value, isGiven } of [...values]) {
-        if (now - value.time > REMEMBERED) this.remove(topic, value);
-        else if (!isGiven && now - value.time > LOST_AFTER) yield [topic, value];
+  /** Yields the topic of each value that will not come any more, and null for the other values. `now`: monotonic ms. */
+  *lost(now: number): Generator<string | null> {
+    let left = this.#topics.size;
+    for (const [topic, values] of this.#topics) {
+      if (left-- === 0) return;
+      for (const { value, isGiven } of values.slice()) {
+        const age = now - value.time;
+        if (age > REMEMBERED) this.remove(topic, value);
+        yield !isGiven && age > LOST_AFTER ? topic : null;
       }
+    }
   }
 
   clear(): void {

@@ -3,8 +3,9 @@
  * shared memory, and any shard reads the rings of all. Places number the messages of a ring, from 1 on.
  */
 import { createHash } from 'node:crypto';
-import { historyOffset } from '../../lib/memory/layout.js';
+import { historyLayout, historyOffset } from '../../lib/memory/layout.js';
 import type { AttachedSegment } from '../../lib/memory/segment.js';
+import { HistoryPool } from '../../lib/queues/history-pool.js';
 import { HistoryReader, HistoryWriter } from '../../lib/queues/history-ring.js';
 import type { Lanes } from '../../lib/queues/lanes.js';
 import type { Topic } from '../../lib/topics/table.js';
@@ -71,7 +72,7 @@ export class History {
   readonly slot: number;
   /** Differs from run to run of the node: a cursor of another means nothing. */
   readonly name: Uint8Array;
-  readonly #segment: AttachedSegment | null;
+  readonly #pool: HistoryPool | null;
   readonly #patterns: readonly string[];
   readonly #writer: HistoryWriter | null;
 
@@ -80,11 +81,11 @@ export class History {
     const kept = segment !== null && segment.sizes.historyBytes > 0;
     this.slot = slot;
     this.name = name;
-    this.#segment = kept ? segment : null;
-    this.#patterns = kept ? patterns : [];
-    this.#writer = kept
-      ? new HistoryWriter(segment.buffer, historyOffset(segment.sizes, slot), segment.sizes.historyBytes)
+    this.#pool = kept
+      ? new HistoryPool(segment.buffer, historyOffset(segment.sizes), historyLayout(segment.sizes))
       : null;
+    this.#patterns = kept ? patterns : [];
+    this.#writer = this.#pool === null ? null : new HistoryWriter(this.#pool, slot);
   }
 
   /** Whether the cursor is of this history. */
@@ -122,7 +123,7 @@ export class History {
     const topicBytes = topic === null ? utf8(text) : topic.bytes;
     const first = this.#writer!.write(lane, arrival, from.bytes, topicBytes, src, start, end, frames);
     if (first !== 0) return placeIn(this.slot, first);
-    // It is larger than the ring.
+    // It is larger than a block.
     this.miss(arrival);
     return 0;
   }
@@ -134,13 +135,9 @@ export class History {
 
   /** One for each slot, behind the last record. */
   readers(): HistoryReader[] {
-    const segment = this.#segment;
-    if (segment === null) return [];
-    const { buffer, sizes } = segment;
-    return Array.from(
-      { length: sizes.workers },
-      (_, slot) => new HistoryReader(buffer, historyOffset(sizes, slot), sizes.historyBytes),
-    );
+    const pool = this.#pool;
+    if (pool === null) return [];
+    return Array.from({ length: pool.layout.workers }, (_, slot) => new HistoryReader(pool, slot));
   }
 
   /** What this shard keeps: bytes, messages, and when the oldest came (0: none). */

@@ -5,7 +5,7 @@
  */
 import { HistoryMerge, type HistorySource } from '../../lib/queues/history-merge.js';
 import { C } from '../../lib/telemetry/counters.js';
-import { decodeTopic, matches } from '../../lib/topics/topic.js';
+import { decodeTopic } from '../../lib/topics/topic.js';
 import type { Replay as WireWish } from '../../lib/wire/control.js';
 import {
   Encoding,
@@ -24,9 +24,11 @@ import { controlFrame } from '../../lib/wire/writer.js';
 import type { Exchange } from '../exchange.js';
 import type { Session } from '../session.js';
 import type { History } from './history.js';
+import { Patterns } from './patterns.js';
 
-/** Records that are looked at in one turn: about a millisecond. */
-const STEPS = 4096;
+/** Records that are looked at in one step of the session's chore. */
+const STEPS = 1024;
+const OUT = new Uint8Array(64 * 1024);
 /** Milliseconds that a message may have been under way to an agent when that was last heard. */
 const UNDER_WAY = 5000;
 
@@ -36,6 +38,8 @@ export type ReplayWish = Omit<WireWish, 'pattern'> & { readonly patterns: readon
 export class Replay {
   readonly session: Session;
   readonly wish: ReplayWish;
+  /** Set by `onBegin` and `onGap` while last values have to go first. */
+  isPaused: boolean;
   readonly #exchange: Exchange;
   readonly #history: History;
   readonly #merge: HistoryMerge;
@@ -65,15 +69,19 @@ export class Replay {
   ) {
     this.session = session;
     this.wish = wish;
+    this.isPaused = false;
     this.#exchange = exchange;
     this.#history = history;
     this.#progress = progressOf(wish, history);
     const { cursor, last, age, patterns } = wish;
     const resumes = this.#progress !== null;
+    const matcher = new Patterns<true>();
+    for (const pattern of patterns) matcher.add(pattern, true);
+    const { prefix } = matcher;
     this.#merge = new HistoryMerge(history.readers(), {
       matches: (bytes, start, end) => {
-        const topic = decodeTopic(bytes, start, end) ?? '';
-        return patterns.some((pattern) => matches(pattern, topic));
+        for (let i = 0; i < prefix.length; i++) if (bytes[start + i] !== prefix[i]) return false;
+        return matcher.match(decodeTopic(bytes, start, end)).length > 0;
       },
       last: cursor !== null || last === null ? Number.POSITIVE_INFINITY : last,
       // With a cursor that is not of this history, what came since the agent was last heard is all that can be said.
@@ -86,7 +94,7 @@ export class Replay {
     this.#begun = false;
     this.#at = -1;
     this.#place = 0;
-    this.#out = new Uint8Array(exchange.settings.maxPayload);
+    this.#out = OUT.subarray(0, exchange.settings.maxPayload);
     this.#view = viewOf(this.#out);
   }
 
@@ -101,9 +109,10 @@ export class Replay {
       this.#announce(Stage.begins, places);
     }
     let left = budget;
-    for (let steps = STEPS; steps > 0; steps--) {
+    for (let steps = STEPS; steps > 0 && !this.isPaused; steps = merge.stepsLeft) {
       const source = merge.next(steps);
       this.#reportGap();
+      if (this.isPaused) return false;
       if (source === null) return merge.caughtUp;
       left = this.#putRecord(source, left, socketEmpty && left === budget);
       if (left < 0) return false;

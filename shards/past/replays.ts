@@ -1,6 +1,8 @@
 /** The replays that are under way on this shard, from the wish to the live subscription. */
+import type { Steps } from '../../lib/chores.js';
 import { FlowbusError } from '../../lib/errors.js';
 import { C } from '../../lib/telemetry/counters.js';
+import { MAX_PATTERNS } from '../../lib/wire/control.js';
 import type { Exchange } from '../exchange.js';
 import type { Interest } from '../interest.js';
 import { JoiningSession } from '../route.js';
@@ -10,22 +12,26 @@ import { type History, isWithin } from './history.js';
 import { Replay, type ReplayWish } from './replay.js';
 import type { Retained } from './retained.js';
 
-/** Replays of one connection at a time. */
+/** Replays of one connection that read the history at a time. */
 const MAX_REPLAYS = 64;
+/** A JSON subscribe begins one replay for each pattern. So many may wait for their turn. */
+const MAX_WAITING = 2 * MAX_PATTERNS;
 
 /** A session on its way into one or more patterns. */
 class Joining implements SessionReplay {
   readonly patterns: readonly string[];
-  readonly stream: number;
-  /** None: its session wants them no more. */
-  ways: readonly JoiningSession[];
+  readonly wish: ReplayWish;
+  /** Empty before it has joined, and when its session wants the patterns no more. */
+  ways: JoiningSession[];
+  reading: Replay | null;
   feed: SessionReplay['feed'];
   finish: SessionReplay['finish'];
 
-  constructor(session: Session, { patterns, stream }: ReplayWish) {
-    this.patterns = patterns;
-    this.stream = stream;
-    this.ways = patterns.map((pattern) => new JoiningSession(session, pattern));
+  constructor(wish: ReplayWish) {
+    this.patterns = wish.patterns;
+    this.wish = wish;
+    this.ways = [];
+    this.reading = null;
     this.feed = () => Feed.waits;
     this.finish = () => {};
   }
@@ -37,6 +43,8 @@ export class Replays {
   readonly #interest: Interest;
   readonly #sessions: Sessions;
   readonly #retained: Retained;
+  /** By session, the number of its replays that read the history. */
+  readonly #reading: WeakMap<Session, number>;
 
   constructor(
     exchange: Exchange,
@@ -46,6 +54,7 @@ export class Replays {
     retained: Retained,
   ) {
     this.#retained = retained;
+    this.#reading = new WeakMap();
     this.history = history;
     this.#exchange = exchange;
     this.#interest = interest;
@@ -57,64 +66,119 @@ export class Replays {
    * the session before, and before the first message. Rejects with HISTORY_UNAVAILABLE, LIMIT_REACHED.
    */
   async begin(session: Session, wish: ReplayWish, acknowledge: () => void): Promise<void> {
-    const { patterns } = wish;
+    this.#check(session, wish.patterns, 1, MAX_REPLAYS);
+    await this.#begin(session, [wish], acknowledge);
+  }
+
+  /** As `begin`, with one replay for each pattern. When it throws, none has begun. `acknowledge` is called for each replay. */
+  beginEach(
+    session: Session,
+    patterns: readonly string[],
+    wishFor: (pattern: string) => ReplayWish,
+    acknowledge: () => void,
+  ): void {
+    this.#check(session, patterns, patterns.length, MAX_WAITING);
+    this.#begin(session, patterns.map(wishFor), acknowledge);
+  }
+
+  #check(session: Session, patterns: readonly string[], count: number, most: number): void {
     if (!patterns.every((pattern) => this.history.covers(pattern)))
       throw new FlowbusError('HISTORY_UNAVAILABLE');
-    const replays = session.replays ?? new Set();
-    if (replays.size >= MAX_REPLAYS)
-      throw new FlowbusError('LIMIT_REACHED', `A connection may have ${MAX_REPLAYS} replays under way.`);
+    if ((session.replays?.size ?? 0) + count > most)
+      throw new FlowbusError('LIMIT_REACHED', `A connection may have ${most} replays under way.`);
     this.#sessions.checkRoom(session, patterns);
-    const replay = new Joining(session, wish);
-    session.replays = replays.add(replay);
+  }
+
+  async #begin(session: Session, wishes: readonly ReplayWish[], acknowledge: () => void): Promise<void> {
+    const replays = wishes.map((wish) => new Joining(wish));
+    for (const replay of replays) session.replays = (session.replays ?? new Set()).add(replay);
     session.placed = true;
-    for (const way of replay.ways) this.#interest.join(way);
+    await this.#exchange.chores.run(`replay for ${session.agent.agentId}`, this.#join(session, replays));
     await this.#interest.settled();
-    // Cancelled meanwhile.
-    if (!session.replays?.has(replay)) return;
     this.#exchange.tick();
+    for (const replay of replays)
+      if (session.replays?.has(replay)) this.#prepare(session, replay, acknowledge);
+  }
+
+  *#join(session: Session, replays: readonly Joining[]): Steps {
+    for (const replay of replays)
+      for (const pattern of replay.patterns) {
+        if (!session.replays?.has(replay)) break;
+        const way = new JoiningSession(session, pattern);
+        replay.ways.push(way);
+        this.#interest.join(way);
+        yield;
+      }
+  }
+
+  /** From now on the session's chore feeds the replay. */
+  #prepare(session: Session, replay: Joining, acknowledge: () => void): void {
+    const { wish, patterns } = replay;
     this.#exchange.counters[C.replays]++;
     const fresh = patterns.filter((pattern) => !session.patterns.has(pattern));
-    const give = (to: readonly string[], wants: (place: number) => boolean): void =>
-      this.#retained.give(this.#exchange, session, to, wish.stream, wants);
     const askedAt = this.#exchange.clock;
-    let reading: Replay | null = null;
-    replay.feed = (budget, socketEmpty) => {
-      // Only now: what the session got by another subscription until its turn came is none that it has to wait for.
-      reading ??= new Replay(
-        this.#exchange,
-        this.history,
-        session,
-        wish,
-        askedAt,
-        (places) => {
-          acknowledge();
-          // Who goes on where he stopped has those before; but for what no history keeps.
-          give(fresh, (place) => (wish.cursor === null ? !isWithin(place, places) : place === 0));
-        },
-        // Among what is missed there may be last values.
-        (from, to) => give(patterns, (place) => isWithin(place, from) && !isWithin(place, to)),
+    const onBegin = (places: readonly number[]): void => {
+      acknowledge();
+      // A client with a cursor has the earlier values, except those that no history keeps.
+      this.#giveValues(session, replay, fresh, (place) =>
+        wish.cursor === null ? !isWithin(place, places) : place === 0,
       );
-      return reading.feed(budget, socketEmpty) ? Feed.caughtUp : Feed.goesOn;
+    };
+    // There may be last values among the missed messages.
+    const onGap = (from: readonly number[], to: readonly number[]): void =>
+      this.#giveValues(session, replay, patterns, (place) => isWithin(place, from) && !isWithin(place, to));
+    replay.feed = (budget, socketEmpty) => {
+      if (replay.reading === null) {
+        const reading = this.#reading.get(session) ?? 0;
+        if (reading === MAX_REPLAYS) return Feed.waits;
+        this.#reading.set(session, reading + 1);
+        // Only now: the session need not wait for messages that it got by another subscription meanwhile.
+        replay.reading = new Replay(this.#exchange, this.history, session, wish, askedAt, onBegin, onGap);
+      }
+      if (replay.reading.isPaused) return Feed.waits;
+      return replay.reading.feed(budget, socketEmpty) ? Feed.caughtUp : Feed.goesOn;
     };
     replay.finish = () => {
       if (replay.ways.length > 0) this.#interest.subscribe(session, patterns);
       this.#end(session, replay);
-      reading!.announceEnd();
+      replay.reading!.announceEnd();
     };
     session.touch();
   }
 
+  /** The replay pauses until these last values are in line. */
+  #giveValues(
+    session: Session,
+    replay: Joining,
+    patterns: readonly string[],
+    wants: (place: number) => boolean,
+  ): void {
+    const reading = replay.reading!;
+    reading.isPaused = true;
+    this.#retained.giveToReplay(this.#exchange, session, patterns, {
+      stream: replay.wish.stream,
+      wants: (place) => session.replays?.has(replay) === true && wants(place),
+      onEnd: () => {
+        reading.isPaused = false;
+        session.touch();
+      },
+    });
+  }
+
   /** Those patterns are not wanted any more; null: the connection is gone. `owing`: these streams go on to their end all the same. */
   cancel(session: Session, patterns: readonly string[] | null, owing: readonly number[] = []): void {
-    for (const one of session.replays ?? []) {
+    if (session.replays === null) return;
+    const unwanted = new Set(patterns);
+    for (const one of session.replays) {
       const replay = one as Joining;
-      if (owing.includes(replay.stream)) this.#leave(replay);
-      else if (patterns === null || replay.patterns.some((pattern) => patterns.includes(pattern)))
+      if (owing.includes(replay.wish.stream)) this.#leave(replay);
+      else if (patterns === null || replay.patterns.some((pattern) => unwanted.has(pattern)))
         this.#end(session, replay);
     }
   }
 
   #end(session: Session, replay: Joining): void {
+    if (replay.reading !== null) this.#reading.set(session, this.#reading.get(session)! - 1);
     session.replays!.delete(replay);
     if (session.replays!.size === 0) session.replays = null;
     this.#leave(replay);

@@ -1,15 +1,13 @@
 /**
- * The last value of one topic, as a record of the rings of retained.ts holds it.
+ * A copy of the last value of one topic.
  *
- * A record is one of history-ring.ts. Before the name of its sender stand a version (u64), the message's place in the history (u64), and one bit for each worker that is sent
- * the message itself. The higher version is the later value, on every node of a
+ * The higher version is the later value, on every node of a
  * cluster: the time of the publisher's node (µs since the Unix epoch), but always higher than that of the value which it replaces (a hybrid logical
  * clock: Kulkarni et al., 2014). So clocks that differ decide only between values whose publishers' nodes had not heard of each other's.
  */
-import { type HistoryReader, historyRecordSize } from '../../lib/queues/history-ring.js';
+import { decodeTopic } from '../../lib/topics/topic.js';
 import { Extension, endOfExtension, findExtension } from '../../lib/wire/extensions.js';
 import {
-  copyOf,
   FIRST_BULK_LANE,
   Flag,
   OFFSET_FLAGS,
@@ -18,44 +16,55 @@ import {
   OFFSET_TOPIC_ID,
   OFFSET_TOTAL,
   readU32,
-  readU64,
   viewOf,
-  writeU64,
 } from '../../lib/wire/frame.js';
 import { PastKind, writePast } from '../../lib/wire/past.js';
-import { equals } from '../../lib/wire/text.js';
+import { equals, utf8Size, writeUtf8 } from '../../lib/wire/text.js';
 import { readTimeToLive } from '../../lib/wire/ttl.js';
 
-const TAKERS = 16;
-/** Bytes before the name of the sender. */
-const STAMP = 24;
+/** A cleared or expired value is remembered for so long after its publish (ms), so that nobody takes an older value for the last. */
+const REMEMBERED = 60_000;
 
 export class RetainedValue {
+  /** The worker that stored it. */
   readonly slot: number;
-  readonly version: number;
-  /** Where the message stands in the history, see `placeIn`; 0: nowhere. */
-  readonly place: number;
   /** When it was published (monotonic ms). */
   readonly time: number;
-  /** Where in the ring of its slot it lies. */
-  readonly position: number;
   /** Sender · topic · frame. */
   readonly bytes: Uint8Array;
   readonly senderEnd: number;
   readonly topicEnd: number;
-  /** Sessions of this worker have had it. */
-  isGiven: boolean;
+  readonly topic: string;
+  version: number;
+  /** Where the message stands in the history, see `placeIn`; 0: nowhere. */
+  place: number;
+  /** Another node told of it afterwards, so subscribers here did not get its message. */
+  isLate: boolean;
+  /** Its number among the values of this node, and its first cell in the store; -1: it has no cell. */
+  serial: number;
+  cell: number;
 
-  constructor(slot: number, reader: HistoryReader) {
+  constructor(slot: number, time: number, bytes: Uint8Array, senderEnd: number, topicEnd: number) {
     this.slot = slot;
-    this.version = readU64(reader.scratch, 0);
-    this.place = readU64(reader.scratch, 8);
-    this.time = reader.arrival;
-    this.position = reader.position;
-    this.bytes = copyOf(reader.scratch, STAMP, reader.framesEnd);
-    this.senderEnd = reader.senderEnd - STAMP;
-    this.topicEnd = reader.topicEnd - STAMP;
-    this.isGiven = false;
+    this.time = time;
+    this.bytes = bytes;
+    this.senderEnd = senderEnd;
+    this.topicEnd = topicEnd;
+    this.topic = decodeTopic(bytes, senderEnd, topicEnd) ?? '';
+    this.version = 0;
+    this.place = 0;
+    this.isLate = false;
+    this.serial = 0;
+    this.cell = -1;
+  }
+
+  static of(slot: number, time: number, sender: Uint8Array, topic: string, frame: Uint8Array): RetainedValue {
+    const topicEnd = sender.length + utf8Size(topic);
+    const bytes = newBytes(topicEnd + frame.length);
+    bytes.set(sender);
+    writeUtf8(bytes, sender.length, topic);
+    bytes.set(frame, topicEnd);
+    return new RetainedValue(slot, time, bytes, sender.length, topicEnd);
   }
 
   get sender(): Uint8Array {
@@ -67,8 +76,14 @@ export class RetainedValue {
     return readU32(this.bytes, this.topicEnd + OFFSET_PAYLOAD_SIZE) === 0;
   }
 
-  get size(): number {
-    return historyRecordSize(STAMP + this.bytes.length);
+  /** When the store may remove it (monotonic ms). */
+  get forgetAt(): number {
+    return this.time + Math.max(REMEMBERED, this.isEmpty ? 0 : this.#timeToLive);
+  }
+
+  get #timeToLive(): number {
+    const expires = (this.bytes[this.topicEnd + OFFSET_FLAGS] & Flag.expires) !== 0;
+    return expires ? readTimeToLive(this.bytes, this.topicEnd) : Number.POSITIVE_INFINITY;
   }
 
   /** Its message takes the urgent path of a link. */
@@ -77,8 +92,7 @@ export class RetainedValue {
   }
 
   hasExpired(now: number): boolean {
-    if ((this.bytes[this.topicEnd + OFFSET_FLAGS] & Flag.expires) === 0) return false;
-    return now - this.time >= readTimeToLive(this.bytes, this.topicEnd);
+    return now - this.time >= this.#timeToLive;
   }
 
   /** Less than 0: the value with this version, of this sender, is a later one; 0: it is this one. */
@@ -110,7 +124,7 @@ export class RetainedValue {
   toPast(out: Uint8Array, stream: number, place: number, now: number): number {
     const { bytes, senderEnd, topicEnd, slot, time } = this;
     const kind = PastKind.retained;
-    const age = now - time;
+    const age = Math.max(0, now - time);
     const end = bytes.length;
     return writePast(
       out,
@@ -130,27 +144,7 @@ export class RetainedValue {
   }
 }
 
-/** Bytes of the ring that the value takes which is made of a frame of that size. */
-export function recordSize(from: Uint8Array, topic: Uint8Array, frame: number): number {
-  return historyRecordSize(STAMP + from.length + topic.length + frame);
-}
-
-/** What stands in a record for the sender. `takers`: slots of the workers that are sent the message itself. */
-export function stamped(
-  version: number,
-  place: number,
-  sender: Uint8Array,
-  takers: readonly number[] = [],
-): Uint8Array {
-  const bytes = new Uint8Array(STAMP + sender.length);
-  writeU64(bytes, 0, version);
-  writeU64(bytes, 8, place);
-  for (const slot of takers) bytes[TAKERS + (slot >> 3)] |= 1 << (slot & 7);
-  bytes.set(sender, STAMP);
-  return bytes;
-}
-
-/** Whether the message in the record that `reader` stands on is sent to worker `slot`. */
-export function isSentTo(slot: number, { scratch }: HistoryReader): boolean {
-  return (scratch[TAKERS + (slot >> 3)] & (1 << (slot & 7))) !== 0;
+/** Memory for the bytes of a value. Node cuts small buffers out of larger ones, which is faster than a new array. */
+export function newBytes(size: number): Uint8Array {
+  return Buffer.allocUnsafe(size);
 }

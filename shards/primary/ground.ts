@@ -2,6 +2,7 @@
 import { existsSync } from 'node:fs';
 import { join } from 'node:path';
 import type { BrokerConfig } from '../../lib/config/index.js';
+import { DEFAULT_RETAINED_SIZE } from '../../lib/config/keys.js';
 import { FlowbusError } from '../../lib/errors.js';
 import { type SegmentNeeds, sizeSegment } from '../../lib/memory/layout.js';
 import { probeSharedMemory } from '../../lib/memory/probe.js';
@@ -49,21 +50,34 @@ const MACHINE: SharedMemory = {
   remove: removeSegment,
 };
 
-/** The part of `size` that each of `shards` gets for a ring. */
-function share(size: number, shards: number): number {
-  return Math.max(MIN_HISTORY, 2 ** Math.floor(Math.log2(size / shards)));
-}
+/** The default of `retainedSize` shrinks to this (bytes) before the start fails. */
+const MIN_RETAINED = 768 * 1024;
 
-/** What a full batch still fits into several times (bytes). */
-const MIN_HISTORY = 256 * 1024;
-
-/** The mesh worker's rings are as large as a shard's, beside what was asked for. */
-function needsOf({ shards, history, historySize, retainedSize }: BrokerConfig, workers: number) {
-  return {
-    workers,
-    historyBytes: history.length === 0 ? 0 : share(historySize, shards),
-    retainedBytes: share(retainedSize, shards),
-  };
+/** The default of `retainedSize` does not fit into the 64 MB of a plain container. There it is halved until it fits. */
+function createFitting(
+  config: BrokerConfig,
+  workers: number,
+  instance: string,
+  log: NodeLog,
+  sharedMemory: SharedMemory,
+): string {
+  const { history, historySize, retainedSize } = config;
+  const historyBytes = history.length === 0 ? 0 : historySize;
+  const least = retainedSize === DEFAULT_RETAINED_SIZE ? MIN_RETAINED : retainedSize;
+  for (let retainedBytes = retainedSize; ; retainedBytes /= 2) {
+    try {
+      const path = sharedMemory.create(instance, { workers, historyBytes, retainedBytes });
+      if (retainedBytes < retainedSize)
+        log.warn(
+          { retainedSize: retainedBytes },
+          'retainedSize was lowered to fit the shared memory: provide more (containers: --shm-size)',
+        );
+      return path;
+    } catch (error) {
+      const isFull = error instanceof FlowbusError && error.code === 'SHARED_MEMORY_FULL';
+      if (!isFull || retainedBytes <= least) throw error;
+    }
+  }
 }
 
 export interface Ground {
@@ -119,7 +133,7 @@ export async function prepareGround(
   if (linkKind === 'unix-socket' && config.history.length > 0)
     log.warn({ history: config.history }, 'no history is kept: that takes links in shared memory');
   const segmentPath =
-    linkKind === 'shared-memory' ? sharedMemory.create(instance, needsOf(config, workers)) : null;
+    linkKind === 'shared-memory' ? createFitting(config, workers, instance, log, sharedMemory) : null;
   let socketsDir = '';
   const remove = () => {
     if (socketsDir !== '') removeSocketsDir(socketsDir);

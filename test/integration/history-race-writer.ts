@@ -1,20 +1,23 @@
-/** The writer of history-race.test.ts: `argv[2]` is the segment, `argv[3]` the number of records. */
-import { historyOffset } from '../../lib/memory/layout.js';
+/** The writer of history-race.test.ts: `argv[2]` is the segment, `argv[3]` the number of records, `argv[4]` its slot. */
+import { historyLayout, historyOffset } from '../../lib/memory/layout.js';
 import { attachSegment } from '../../lib/memory/segment.js';
+import { HistoryPool } from '../../lib/queues/history-pool.js';
 import { HistoryWriter } from '../../lib/queues/history-ring.js';
 import { fillRecord, sizeOf } from './ring-race-record.js';
 
 const segment = await attachSegment(process.argv[2]);
 const count = Number(process.argv[3]);
 const { sizes, buffer } = segment;
-let writer = new HistoryWriter(buffer, historyOffset(sizes, 0), sizes.historyBytes);
+const pool = new HistoryPool(buffer, historyOffset(sizes), historyLayout(sizes));
+const slot = Number(process.argv[4]);
+let writer = new HistoryWriter(pool, slot);
 const src = new Uint8Array(1024);
 const sender = Buffer.from('ann');
 const topic = Buffer.from('race.topic');
 
 function run(): void {
   // Now and then a successor takes over.
-  writer = new HistoryWriter(buffer, historyOffset(sizes, 0), sizes.historyBytes);
+  writer = new HistoryWriter(pool, slot);
   for (let i = 0; i < 5000 && writer.next <= count; i++) {
     const number = writer.next;
     fillRecord(src, number);

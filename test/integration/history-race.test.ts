@@ -2,8 +2,9 @@ import assert from 'node:assert/strict';
 import { spawn } from 'node:child_process';
 import { once } from 'node:events';
 import { fileURLToPath } from 'node:url';
-import { historyOffset } from '../../lib/memory/layout.js';
+import { historyLayout, historyOffset } from '../../lib/memory/layout.js';
 import { attachSegment, createSegment, removeSegment } from '../../lib/memory/segment.js';
+import { HistoryPool } from '../../lib/queues/history-pool.js';
 import { HistoryReader } from '../../lib/queues/history-ring.js';
 import { isRecord } from './ring-race-record.js';
 
@@ -28,11 +29,11 @@ function isRight(reader: HistoryReader): boolean {
 /** Nothing has come for so long (ms): nothing will. */
 const STALLED = 15_000;
 
-describe('history between two processes', () => {
+describe('history between processes', () => {
   it('never shows a record that was overwritten meanwhile, nor hides that some were', async function () {
     this.timeout(120_000);
     const sizes = {
-      workers: 1,
+      workers: 2,
       metricsBytes: 0,
       urgentBytes: 1024,
       bulkBytes: 1024,
@@ -42,10 +43,14 @@ describe('history between two processes', () => {
     const path = createSegment({ instance: `history-race-${process.pid}`, sizes });
     try {
       const { buffer } = await attachSegment(path);
-      const make = () => new HistoryReader(buffer, historyOffset(sizes, 0), BYTES);
+      const pool = new HistoryPool(buffer, historyOffset(sizes), historyLayout(sizes));
+      const make = () => new HistoryReader(pool, 0);
       const forward = make();
-      const writer = spawn(process.execPath, [WRITER, path, String(COUNT)], { stdio: 'inherit' });
-      const exit = once(writer, 'exit');
+      // The second writer takes blocks from the first.
+      const writers = ['0', '1'].map((slot) =>
+        spawn(process.execPath, [WRITER, path, String(COUNT), slot], { stdio: 'inherit' }),
+      );
+      const exit = Promise.all(writers.map((writer) => once(writer, 'exit')));
       const seen = { forward: 0, back: 0, overtaken: 0, wrong: 0, unnoticed: 0 };
       let next = 1;
       let seenUpTo = 0;
@@ -72,7 +77,7 @@ describe('history between two processes', () => {
         }
         await new Promise(setImmediate);
       }
-      writer.kill();
+      for (const writer of writers) writer.kill();
       await exit;
       assert.deepEqual([seen.wrong, seen.unnoticed, next], [0, 0, COUNT + 1]);
       assert.ok(seen.forward > 1000 && seen.back > 1000 && seen.overtaken > 10, JSON.stringify(seen));

@@ -115,7 +115,7 @@ describe('retained values', () => {
     const text = 'x'.repeat(20_000);
     for (let round = 0; round < 30; round++)
       await retain(round % 2, { 'often.a': `${round} ${text}`, 'often.b': text });
-    // It has nothing but the rings to know from.
+    // It has nothing but the store to know from.
     await renew(0);
     const got = await late('often.*', 0);
     assert.deepEqual(Object.keys(got).sort(), ['often.a', 'often.b', 'often.still']);
@@ -209,7 +209,7 @@ describe('retained values of topics with a history', () => {
   it('come all the same where the replay that was to bring them was too slow for the history', async () => {
     const publisher = await join(node.url, nameOn(0, `old-${++serial}`));
     const text = 'x'.repeat(30_000);
-    // Twice what a shard keeps.
+    // More than the node keeps.
     const fill = async () => {
       for (let i = 0; i < 600; i++) if (!publisher.publish('kept.slow.x', text)) await publisher.drained();
       await publisher.drained();
@@ -228,5 +228,36 @@ describe('retained values of topics with a history', () => {
     await agent.subscribe('kept.slow.*', take, { replay: 1_000 });
     await until('the state', () => states.length > 0);
     assert.deepEqual([...new Set(states)], ['docked']);
+  });
+
+  it('come for each of 100 patterns of one JSON subscribe with replay', async () => {
+    const json = await JsonAgent.join(node.url, { agentId: `old-${++serial}` });
+    const topics = Array.from({ length: 100 }, (_, i) => `kept.robot.${i}`);
+    for (const topic of topics) {
+      json.send({ op: 'publish', topic, data: 'value', retain: true });
+      json.send({ op: 'publish', topic, data: 'last' });
+    }
+    await json.ask({ op: 'subscribe', patterns: topics.map((topic) => `${topic}.**`), replay: 1 }, 1, 'ack');
+    await until('all messages', () => json.all('message').length === 200);
+    for (const topic of topics)
+      assert.deepEqual(
+        json
+          .all('message')
+          .filter((one) => one.topic === topic)
+          .map(({ data }) => data),
+        ['value', 'last'],
+      );
+  });
+
+  it('come for no pattern of a JSON subscribe that is refused for one', async () => {
+    await publish(['kept.half', 'half!'], ['kept.whole', 'whole!']);
+    const json = await JsonAgent.join(node.url, { agentId: `old-${++serial}` });
+    await json.ask({ op: 'subscribe', patterns: ['kept.half', 'other.*'], replay: 1 }, 1, 'error');
+    await json.ask({ op: 'subscribe', pattern: 'kept.whole', replay: 1 }, 2, 'ack');
+    await until('a message', () => json.all('message').length > 0);
+    assert.deepEqual(
+      json.all('message').map(({ data }) => data),
+      ['whole!'],
+    );
   });
 });

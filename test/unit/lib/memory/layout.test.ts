@@ -5,6 +5,7 @@ import { MAX_RECORD } from '../../../../lib/links.js';
 import {
   asleepOffset,
   HEADER_BYTES,
+  historyLayout,
   historyOffset,
   LARGE_SEGMENT,
   LINE,
@@ -14,8 +15,9 @@ import {
   type SegmentSizes,
   segmentBytes,
   sizeSegment,
+  valueLogLayout,
+  valueLogOffset,
 } from '../../../../lib/memory/layout.js';
-import { historySize } from '../../../../lib/queues/history-ring.js';
 import { RECORD_HEADER, ringSize } from '../../../../lib/queues/ring.js';
 
 const GIB = 1024 ** 3;
@@ -35,12 +37,15 @@ function fullError(run: () => unknown): FlowbusError {
 
 /** Every part of a segment: [offset, length]. */
 function parts(sizes: SegmentSizes): [number, number][] {
-  const found: [number, number][] = [[0, HEADER_BYTES]];
+  const found: [number, number][] = [
+    [0, HEADER_BYTES],
+    [historyOffset(sizes), historyLayout(sizes).bytes],
+    [valueLogOffset(sizes), valueLogLayout(sizes).bytes],
+    [retainedOffset(sizes), sizes.retainedBytes],
+  ];
   for (let slot = 0; slot < sizes.workers; slot++) {
     found.push([asleepOffset(slot), LINE]);
     found.push([metricsOffset(sizes, slot), sizes.metricsBytes]);
-    found.push([historyOffset(sizes, slot), historySize(sizes.historyBytes)]);
-    found.push([retainedOffset(sizes, slot), historySize(sizes.retainedBytes)]);
     for (let to = 0; to < sizes.workers; to++) {
       if (to === slot) continue;
       found.push([ringOffset(sizes, slot, to, true), ringSize(sizes.urgentBytes)]);

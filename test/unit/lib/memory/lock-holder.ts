@@ -2,9 +2,9 @@
 import { parentPort, workerData } from 'node:worker_threads';
 import { Lock } from '../../../../lib/memory/lock.js';
 
-const { buffer, slot, rounds } = workerData as { buffer: ArrayBuffer; slot: number; rounds: number };
+const { buffer, rounds } = workerData as { buffer: ArrayBuffer; rounds: number };
 const words = new Int32Array(buffer);
-const lock = new Lock(buffer, 0, slot);
+const lock = new Lock(buffer, 0);
 for (let i = 0; i < rounds; i++)
   lock.hold(() => {
     const count = words[1];

@@ -1,5 +1,7 @@
 import assert from 'node:assert/strict';
+import { spawnSync } from 'node:child_process';
 import { once } from 'node:events';
+import { mock } from 'node:test';
 import { Worker } from 'node:worker_threads';
 import { Lock } from '../../../../lib/memory/lock.js';
 
@@ -16,8 +18,8 @@ describe('Lock', () => {
     const buffer = shared();
     const program = new URL('./lock-holder.js', import.meta.url);
     await Promise.all(
-      Array.from({ length: HOLDERS }, async (_, slot) => {
-        const holder = new Worker(program, { workerData: { buffer, slot, rounds: ROUNDS } });
+      Array.from({ length: HOLDERS }, async () => {
+        const holder = new Worker(program, { workerData: { buffer, rounds: ROUNDS } });
         await once(holder, 'exit');
       }),
     );
@@ -29,15 +31,15 @@ describe('Lock', () => {
     const work = (): never => {
       throw new Error('no');
     };
-    assert.throws(() => new Lock(buffer, 0, 0).hold(work), /no/);
+    assert.throws(() => new Lock(buffer, 0).hold(work), /no/);
     assert.equal(new Int32Array(buffer)[0], 0);
   });
 
-  it('goes to the next one when its holder has died', () => {
+  it('goes to the next one when its holder stands still for a second', () => {
     const buffer = shared();
     const began = performance.now();
-    const next = new Lock(buffer, 0, 1);
-    new Lock(buffer, 0, 0).hold(() => {
+    const next = new Lock(buffer, 0);
+    new Lock(buffer, 0).hold(() => {
       assert.equal(
         next.hold(() => 'mine'),
         'mine',
@@ -45,5 +47,15 @@ describe('Lock', () => {
     });
     assert.ok(performance.now() - began >= 1000);
     assert.equal(new Int32Array(buffer)[0], 0);
+  });
+
+  it('is taken from a dead holder within a few tries', () => {
+    const buffer = shared();
+    new Int32Array(buffer)[0] = spawnSync('true').pid;
+    const wait = mock.method(Atomics, 'wait');
+    new Lock(buffer, 0).hold(() => {});
+    const tries = wait.mock.callCount();
+    wait.mock.restore();
+    assert.ok(tries < 100, `${tries}`);
   });
 });

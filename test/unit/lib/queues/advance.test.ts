@@ -1,7 +1,9 @@
 import assert from 'node:assert/strict';
 import fc from 'fast-check';
+import type { SoughtTopic } from '../../../../lib/queues/advance.js';
 import { ChunkPool } from '../../../../lib/queues/chunks.js';
 import { Lanes } from '../../../../lib/queues/lanes.js';
+import { topicKey } from '../../../../lib/queues/topic-filter.js';
 import { BatchReader, Step } from '../../../../lib/wire/batch.js';
 import {
   Encoding,
@@ -62,8 +64,7 @@ class Line {
     if (place !== 0) this.#place += messages.length;
     if (isValue)
       for (let other = 0; other < LANE_COUNT; other++)
-        if (other !== lane)
-          this.#lanes.advance(other, (b, at) => topicAt(b, at) === messages[0], this.#isPlaced);
+        if (other !== lane) this.#lanes.advance(other, sought(messages[0]), this.#isPlaced);
     const placed = place === 0 ? 0 : placeIn(SLOT, place);
     if (this.#isPlaced)
       appendPlaced(this.#lanes, lane, run, 0, run.length, messages.length, false, 0, placed);
@@ -114,6 +115,10 @@ class Line {
   }
 }
 
+function sought(topic: string): SoughtTopic {
+  return { keys: [topicKey(Buffer.from(topic))], isOne: (bytes, at) => topicAt(bytes, at) === topic };
+}
+
 function topicAt(bytes: Uint8Array, at: number): string {
   const one = new BatchReader();
   one.open(bytes, at, at + readU32(bytes, at + OFFSET_TOTAL), LARGEST);
@@ -157,8 +162,7 @@ describe('last values that go ahead of a later one in another lane', () => {
     line.put(3, ['b'], false, false, 0);
     line.put(0, ['a'], true, false, 0);
     while (line.take(LARGEST));
-    // The first of a lane goes along: its place may have left already.
-    assert.deepEqual(line.came, [0, 1, 3, 2]);
+    assert.deepEqual(line.came, [1, 3, 0, 2]);
   });
 
   it('are found without a copy of what has nothing to do with their topic', () => {
@@ -181,9 +185,53 @@ describe('last values that go ahead of a later one in another lane', () => {
     put('a', 0);
     let copied = 0;
     pool.give = () => copied++;
-    lanes.advance(2, (b, at) => topicAt(b, at) === 'a', false);
+    lanes.advance(2, sought('a'), false);
     assert.equal(lanes.frames, 41);
-    // The first chunk, of which one message goes along, and that of the value.
-    assert.equal(copied, 2);
+    assert.equal(copied, 0);
+  });
+
+  it('are found among 60,000 messages by a look at few of them', () => {
+    const lanes = new Lanes(new ChunkPool(LARGEST), { onExpired: () => {} });
+    const fields = {
+      sender: 1,
+      from: 'me',
+      lane: 2,
+      encoding: Encoding.bytes,
+      payload: new Uint8Array(8),
+      retain: true,
+    };
+    for (let i = 0; i < 60_000; i++) {
+      const frame = writer.publish({ ...fields, topic: `t.${i}` });
+      lanes.append(2, frame, 0, frame.length, 1, false, 0);
+    }
+    let looks = 0;
+    for (let i = 0; i < 100; i++) {
+      const topic = sought(`t.${i * 600}`);
+      topic.keys.includes = (key) => ++looks > 0 && key === topic.keys[0];
+      lanes.advance(2, topic, false);
+    }
+    assert.equal(lanes.ahead.frames, 100);
+    assert.ok(looks > 100 && looks < 100 * 3000, `${looks}`);
+  });
+
+  it('leave each expiring message its time of arrival', () => {
+    const lanes = new Lanes(new ChunkPool(LARGEST), { onExpired: () => {} });
+    const fields = {
+      sender: 1,
+      from: 'me',
+      lane: 2,
+      encoding: Encoding.bytes,
+      payload: new Uint8Array(8),
+      retain: true,
+    };
+    for (const [i, topic] of ['b', 'a', 'c', 'a', 'b'].entries()) {
+      const frame = writer.publish({ ...fields, topic, extensions: { ttl: 100 } });
+      lanes.append(2, frame, 0, frame.length, 1, true, i + 1);
+    }
+    lanes.advance(2, sought('a'), false);
+    const stamps: number[] = [];
+    for (const lane of [lanes.ahead, lanes.lanes[2]])
+      for (; lane.bytes > 0; lane.skip()) stamps.push(lane.peekStamp());
+    assert.deepEqual(stamps, [2, 4, 1, 3, 5]);
   });
 });

@@ -1,10 +1,11 @@
 import assert from 'node:assert/strict';
 import fc from 'fast-check';
 import { HistoryMerge, type Wanted } from '../../../../lib/queues/history-merge.js';
-import { HistoryReader, HistoryWriter, historySize } from '../../../../lib/queues/history-ring.js';
+import { HistoryPool, PoolLayout } from '../../../../lib/queues/history-pool.js';
+import { HistoryReader, HistoryWriter } from '../../../../lib/queues/history-ring.js';
 import { Progress } from '../../../../lib/wire/past.js';
 
-const CAPACITY = 4096;
+const LAYOUT = new PoolLayout(3, 4096, 1024);
 
 interface Item {
   slot: number;
@@ -17,8 +18,8 @@ interface Item {
 /** Histories of three shards, and a list of all that was ever written. */
 class Node {
   readonly all: Item[] = [];
-  private readonly buffers = [0, 1, 2].map(() => new ArrayBuffer(historySize(CAPACITY)));
-  private readonly writers = this.buffers.map((buffer) => new HistoryWriter(buffer, 0, CAPACITY));
+  private readonly pool = new HistoryPool(new ArrayBuffer(LAYOUT.bytes), 0, LAYOUT);
+  private readonly writers = [0, 1, 2].map((slot) => new HistoryWriter(this.pool, slot));
   private time = 0;
 
   write({ slot, count, lane, topic, size }: Run): void {
@@ -30,7 +31,7 @@ class Node {
   }
 
   readers(): HistoryReader[] {
-    return this.buffers.map((buffer) => new HistoryReader(buffer, 0, CAPACITY));
+    return this.writers.map((_, slot) => new HistoryReader(this.pool, slot));
   }
 
   /** What is no longer there. */

@@ -1,6 +1,7 @@
 import assert from 'node:assert/strict';
 import fc from 'fast-check';
-import { HistoryReader, HistoryWriter, historySize } from '../../../../lib/queues/history-ring.js';
+import { HistoryPool, PoolLayout } from '../../../../lib/queues/history-pool.js';
+import { HistoryReader, HistoryWriter } from '../../../../lib/queues/history-ring.js';
 
 const CAPACITY = 4096;
 
@@ -30,13 +31,10 @@ function itemOf(reader: HistoryReader): Item {
   };
 }
 
-function pair(capacity = CAPACITY) {
-  const buffer = new ArrayBuffer(historySize(capacity) + 64);
-  return {
-    buffer,
-    writer: new HistoryWriter(buffer, 64, capacity),
-    reader: () => new HistoryReader(buffer, 64, capacity),
-  };
+function pair(workers = 1) {
+  const layout = new PoolLayout(workers, CAPACITY, 1024);
+  const pool = new HistoryPool(new ArrayBuffer(layout.bytes + 64), 64, layout);
+  return { pool, writer: new HistoryWriter(pool, 0), reader: () => new HistoryReader(pool, 0) };
 }
 
 function write(writer: HistoryWriter, size: number, count = 1, topic = 'a.b'): Item {
@@ -72,7 +70,7 @@ describe('history ring', () => {
         const model: Item[] = [];
         let seen = 0;
         for (const step of all) {
-          if (step === 'restart') writer = new HistoryWriter(ring.buffer, 64, CAPACITY);
+          if (step === 'restart') writer = new HistoryWriter(ring.pool, 0);
           else if (step === 'read') {
             const lost = slow.lost;
             const items = readAll(slow);
@@ -100,20 +98,20 @@ describe('history ring', () => {
   });
 
   it('counts its messages from 1 on, and goes on with that after a writer has died', () => {
-    const { buffer, writer } = pair();
+    const { pool, writer } = pair();
     assert.equal(write(writer, 10, 3).first, 1);
     assert.equal(write(writer, 10, 2).first, 4);
-    assert.equal(new HistoryWriter(buffer, 64, CAPACITY).next, 6);
+    assert.equal(new HistoryWriter(pool, 0).next, 6);
   });
 
   it('shows nothing of a record that its writer had not finished', () => {
-    const { buffer, writer, reader } = pair();
+    const { pool, writer, reader } = pair();
     write(writer, 100);
-    const tail = new Int32Array(buffer, 64, 2)[1];
+    const tail = pool.words[(pool.ringAt(0) >> 2) + 1];
     write(writer, 200);
-    new Int32Array(buffer, 64, 2)[1] = tail;
+    pool.words[(pool.ringAt(0) >> 2) + 1] = tail;
     assert.equal(reader().expected, 2);
-    const successor = new HistoryWriter(buffer, 64, CAPACITY);
+    const successor = new HistoryWriter(pool, 0);
     const item = write(successor, 300);
     assert.equal(item.first, 2);
     const late = reader();
@@ -137,35 +135,50 @@ describe('history ring', () => {
       fc.property(
         fc.array(fc.tuple(fc.nat(CAPACITY / 4 + 31), fc.integer()), { minLength: 1, maxLength: 20 }),
         (scribbles) => {
-          const { buffer, writer, reader } = pair();
+          const { pool, writer, reader } = pair();
           for (let i = 0; i < 30; i++) write(writer, 37 * (i % 9));
-          for (const [word, value] of scribbles) new Int32Array(buffer, 64)[word] = value;
+          for (const [word, value] of scribbles) pool.words[(pool.layout.blocksAt >> 2) + word] = value;
           const one = reader();
           for (let i = 0; i < 200 && one.back(); i++) one.copy();
           one.toBeginning();
           for (let i = 0; i < 200 && one.forward(); i++) one.copy();
-          for (let i = 0; i < 40; i++) write(new HistoryWriter(buffer, 64, CAPACITY), 50);
+          for (let i = 0; i < 40; i++) write(new HistoryWriter(pool, 0), 50);
         },
       ),
       { numRuns: 2000 },
     );
   });
 
-  it('lets its writer mark a record that lies in it', () => {
-    const { writer, reader } = pair();
-    write(writer, 10);
-    write(writer, 10);
-    const one = reader();
-    one.back();
-    one.back();
-    writer.remark(one.position, 7);
-    const marks: number[] = [];
-    while (one.forward()) marks.push(one.mark);
-    assert.deepEqual(marks, [7, 0]);
+  it('keeps as much for one of 60 workers as for a single worker', () => {
+    const [one, sixty] = [1, 60].map((workers) => {
+      const { pool, writer } = pair(workers);
+      for (let slot = 1; slot < workers; slot++) write(new HistoryWriter(pool, slot), 20);
+      for (let i = 0; i < 1000; i++) write(writer, 20);
+      return writer.kept;
+    });
+    assert.equal(sixty, one);
+    assert.ok(one * 64 >= CAPACITY);
   });
 
-  it('takes a power of two', () => {
-    assert.throws(() => pair(1000), RangeError);
-    assert.equal(historySize(0), 0);
+  it('takes the oldest block of the node from another ring, and notes the loss there', () => {
+    const { pool, writer, reader } = pair(2);
+    const slow = reader();
+    const items = Array.from({ length: 5 }, () => write(writer, 900));
+    const other = new HistoryWriter(pool, 1);
+    for (let i = 0; i < 3; i++) write(other, 901);
+    assert.deepEqual(readAll(slow), items.slice(2));
+    assert.deepEqual([slow.lost, slow.gone(0), slow.goneAt, other.kept], [true, 2, 450, 3]);
+  });
+
+  it('goes on when a writer has died between two blocks', () => {
+    const { pool, writer, reader } = pair();
+    const slow = reader();
+    const first = write(writer, 900);
+    const { open } = pool;
+    pool.open = () => assert.fail('killed');
+    assert.throws(() => write(writer, 901));
+    pool.open = open;
+    const second = write(new HistoryWriter(pool, 0), 902);
+    assert.deepEqual([readAll(slow), slow.lost], [[first, second], false]);
   });
 });

@@ -1,4 +1,5 @@
 import assert from 'node:assert/strict';
+import { mock } from 'node:test';
 import { BatchReader, Step } from '../../../../lib/wire/batch.js';
 import { Encoding, FrameType, OFFSET_LANE, viewOf } from '../../../../lib/wire/frame.js';
 import {
@@ -65,5 +66,18 @@ describe('the replays of who speaks JSON', () => {
     replays.onStage(stage(second, Stage.caughtUp, 1, 8));
     assert.equal(live(), true);
     assert.deepEqual(replays.forget(['a.*']), []);
+  });
+
+  it('do not compare a live message with each of 1,000 patterns', () => {
+    const replays = new JsonReplays();
+    for (let i = 0; i < 1000; i++)
+      replays.onStage(stage(replays.begin(`device.${i}.*`, ALL), Stage.begins, 1));
+    replays.onPlace(place(0, 1, 1));
+    // Each comparison splits the topic into its levels.
+    const split = mock.method(String.prototype, 'split');
+    const takes = replays.takes(LANE, 'device.999.state', ALL);
+    const splits = split.mock.callCount();
+    split.mock.restore();
+    assert.deepEqual([takes, splits], [false, 1]);
   });
 });

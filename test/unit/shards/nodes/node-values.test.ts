@@ -250,8 +250,12 @@ describe('last values of a cluster', () => {
 
   it('without room on another node are counted there, and the publisher is not refused', async () => {
     const [a, b] = await clusterOf('a', 'b');
-    // What two shards hold is more than one gateway does.
-    for (let i = 0; i < 8; i++) retain(a, `s.${i}`, 'x'.repeat(40_000), i % 2);
+    // Each node fills its store while they are parted.
+    cluster.cut('a', 'b');
+    for (let i = 0; i < 3; i++) retain(b, `other.${i}`, 'x'.repeat(40_000));
+    for (let i = 0; i < 8; i++) retain(a, `s.${i}`, 'x'.repeat(39_000), i % 2);
+    await cluster.run();
+    cluster.link('a', 'b');
     await cluster.run();
     assert.equal((await join(a, 0, 's.*')).past.length, 8);
     const errors = () => b.blocks[2].counters[C.protocolErrors];
@@ -267,7 +271,7 @@ describe('last values of a cluster', () => {
   it('are told in pieces, which hold up no message', async () => {
     const a = await cluster.add('a');
     const b = await cluster.add('b');
-    for (let i = 0; i < 300; i++) retain(a, `s.${i}`, 'x'.repeat(1000), i % 2);
+    for (let i = 0; i < 300; i++) retain(a, `s.${i}`, 'x'.repeat(900), i % 2);
     const { sink } = b.agent('taker', 0, ['live']);
     await cluster.run();
     cluster.link('a', 'b');
@@ -278,8 +282,7 @@ describe('last values of a cluster', () => {
     assert.ok(way.unsent > 0 && way.unsent + lanes.bytes < 230_000, `${way.unsent} ${lanes.bytes}`);
     a.publish(0, a.agent('giver', 0).session, 'live', 2, ['1']);
     way.stuck = false;
-    // Those without room are counted as errors.
-    const arrived = () => [...b.gateway.values.topics].length + b.blocks[2].counters[C.protocolErrors];
+    const arrived = () => b.shards[0].retained.serial;
     while (sink.got.length === 0) assert.ok(await cluster.step());
     assert.ok(arrived() < 250, `${arrived()}`);
     await cluster.run();
@@ -309,5 +312,22 @@ describe('last values of a cluster', () => {
     await cluster.run();
     assert.deepEqual(past(await join(b, 0, 's.*')), []);
     assert.equal(b.blocks[2].counters[C.protocolErrors], 1);
+  });
+
+  it('of a full store with four shards all fit on another node', async () => {
+    const a = await cluster.add('a', 4);
+    const b = await cluster.add('b', 4);
+    cluster.link('a', 'b');
+    await cluster.run();
+    for (let i = 0; i < 8; i++) retain(a, `s.${i}`, 'x'.repeat(39_000), i % 4);
+    assert.throws(() => retain(a, 's.more', 'x'.repeat(40_000)), /RETAINED_FULL/);
+    await check();
+    assert.equal((await join(b, 3, 's.*')).past.length, 8);
+    await check();
+    for (const { blocks } of [a, b])
+      assert.equal(
+        blocks.reduce((sum, { counters }) => sum + counters[C.retained], 0),
+        8,
+      );
   });
 });

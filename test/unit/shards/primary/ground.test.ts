@@ -5,6 +5,7 @@ import { tmpdir } from 'node:os';
 import { basename, join } from 'node:path';
 import { type BrokerConfig, makeConfig } from '../../../../lib/config/index.js';
 import { FlowbusError } from '../../../../lib/errors.js';
+import { sizeSegment } from '../../../../lib/memory/layout.js';
 import { SHARED_MEMORY_DIR } from '../../../../lib/memory/segment.js';
 import { type Ground, prepareGround, type SharedMemory } from '../../../../shards/primary/ground.js';
 
@@ -55,7 +56,7 @@ describe('the ground', () => {
     assert.match(messages.join('\n'), /dead instances[\s\S]*links are shared memory/);
     ground.remove();
     assert.ok(!existsSync(ground.socketsDir));
-    assert.deepEqual(calls, ['create i1 3 0 524288', 'remove /segment']);
+    assert.deepEqual(calls, ['create i1 3 0 50331648', 'remove /segment']);
   });
 
   it('is Unix sockets, and a counter file, where the probe fails, and says so', async () => {
@@ -80,6 +81,19 @@ describe('the ground', () => {
       message: /^links shared-memory: /,
     });
     assert.deepEqual(readdirSync(tmp), []);
+  });
+
+  it('lowers the default of retainedSize to fit a small container, and logs that', async () => {
+    const small: SharedMemory = {
+      ...memory(true),
+      create: (_, needs) => String(sizeSegment({ ...needs, metricsBytes: 0, free: 2 ** 26 }).retainedBytes),
+    };
+    const ground = await prepare('auto', small);
+    ground.remove();
+    assert.equal(ground.segmentPath, String(24 * 2 ** 20));
+    assert.match(messages.join(), /retainedSize was lowered/);
+    const config = makeConfig({ retainedSize: 2 ** 26 });
+    await assert.rejects(prepareGround(config, 3, 'i1', log, small), { code: 'SHARED_MEMORY_FULL' });
   });
 
   it('passes on that shared memory is full, and leaves nothing behind', async () => {
