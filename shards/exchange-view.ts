@@ -1,4 +1,5 @@
 /** The exchange as sessions and peers see it: what they share with each other, and whom they tell what happens to them. */
+import type { Chores } from '../lib/chores.js';
 import type { Chunk, ChunkPool } from '../lib/queues/chunks.js';
 import type { Pressure } from '../lib/queues/pressure.js';
 import type { Reason } from '../lib/telemetry/ledger.js';
@@ -38,7 +39,9 @@ export interface OutCells {
 /** `S` is the session, `P` the peer: they are told of, not asked. */
 export interface ExchangeView<S, P> extends HoldPort {
   readonly settings: ExchangeSettings;
+  readonly chores: Chores;
   readonly pool: ChunkPool;
+  readonly topics: { get(text: string): { readonly id: number } | undefined };
   readonly topicIds: { find(id: number): TopicId | undefined };
   readonly senders: SenderIds;
   /** Sessions and peers to flush at the end of this turn. */

@@ -2,11 +2,13 @@
  * A session: one agent on this shard, with its subscriptions, what waits for it, and its credit to publish. It
  * outlives a lost connection for the resume window; the connection itself is its sink.
  */
+import { LONG_STEP, type Steps } from '../lib/chores.js';
 import type { AgentRecord } from '../lib/directory.js';
 import { Bits } from '../lib/queues/bits.js';
 import type { Chunk } from '../lib/queues/chunks.js';
 import { Lanes, type LanesOwner } from '../lib/queues/lanes.js';
 import { PressureState } from '../lib/queues/pressure.js';
+import { topicKey } from '../lib/queues/topic-filter.js';
 import { Reason } from '../lib/telemetry/ledger.js';
 import { leaseOf } from '../lib/wire/delivery.js';
 import {
@@ -63,7 +65,7 @@ const MAX_UNSENT = 64 * 1024;
 const MIN_ROOM = 16 * 1024;
 /** Bytes written for one connection in one turn before the others have theirs. */
 const TURN_BYTES = 256 * 1024;
-/** Topics of which it is known in which lane their last values wait: as many as a node keeps values. Of others all lanes are searched, which takes long. */
+/** Topics of which it is known in which lane their last values wait. For other topics all lanes are searched. */
 const MAX_VALUE_LANES = 65_536;
 /** With more than so many bytes of answers in line, nothing is read of what the client asks for next. */
 const MANY_ANSWERS = 256 * 1024;
@@ -123,6 +125,9 @@ export class Session implements LanesOwner {
   confirms: boolean;
   /** Replays that are under way, fed in turn; null: none. */
   replays: Set<SessionReplay> | null;
+  #isReplaying: boolean;
+  /** Called after each flush while last values wait for room in its queue. */
+  onFlushed: (() => void) | null;
   /** It is told where in the history its messages stand. */
   placed: boolean;
   /** Subscriptions that hold nobody; null: it has none. */
@@ -180,6 +185,8 @@ export class Session implements LanesOwner {
     this.consumes = null;
     this.refused = null;
     this.replays = null;
+    this.#isReplaying = false;
+    this.onFlushed = null;
     this.placed = false;
     this.skipping = null;
     this.routeMark = 0;
@@ -241,9 +248,11 @@ export class Session implements LanesOwner {
       const waiting = lanes.bytes;
       const text = utf8(topic);
       const isOne = (bytes: Uint8Array, start: number): boolean => this.#isOn(topic, text, bytes, start);
+      const id = this.#exchange.topics.get(topic)?.id ?? 0;
+      const keys = id === 0 ? [topicKey(text)] : [topicKey(text), id];
       for (let other = 0; other < LANE_COUNT; other++)
         if (other !== lane && (before === undefined || before === other))
-          lanes.advance(other, isOne, this.placed);
+          lanes.advance(other, { keys, isOne }, this.placed);
       this.#exchange.backlogBytes += lanes.bytes - waiting;
     }
     if (before !== undefined || known.size < MAX_VALUE_LANES) known.set(topic, lane);
@@ -387,7 +396,9 @@ export class Session implements LanesOwner {
     if (sink === null) return;
     if (this.missed !== 0 && this.pressure.state !== PressureState.shedding) this.#reportGap();
     this.#drain(sink, now);
-    if (this.replays !== null) this.#replay(sink, now);
+    this.onFlushed?.();
+    if (this.replays !== null && !this.#isReplaying && this.lanes.empty)
+      this.#exchange.chores.start(`replay for ${this.agent.agentId}`, this.#feedReplays());
   }
 
   #drain(sink: Sink, now: number): void {
@@ -445,12 +456,22 @@ export class Session implements LanesOwner {
     if (!this.lanes.empty) this.touch();
   }
 
-  /** Only when all that was in line has left: so the past keeps its order, and no live message overtakes the end of it. */
-  #replay(sink: Sink, now: number): void {
+  /** Ends when the replays have to wait. The next flush starts it again. */
+  *#feedReplays(): Steps {
+    this.#isReplaying = true;
+    // Many sessions may be flushed in one turn.
+    yield LONG_STEP;
+    while (this.sink !== null && this.#replay(this.sink, this.#exchange.now)) yield;
+    this.#isReplaying = false;
+  }
+
+  /** Feeds one replay; false: none can go on. Only when all that was in line has left: so the past keeps its order, and no live message overtakes the end of it. */
+  #replay(sink: Sink, now: number): boolean {
+    this.#drain(sink, now);
     const { unsent } = sink;
     const room = MAX_UNSENT - unsent - MIN_ROOM;
-    if (!this.lanes.empty || room < MIN_ROOM) return;
-    const replays = this.replays!;
+    const { replays } = this;
+    if (replays === null || !this.lanes.empty || room < MIN_ROOM) return false;
     for (const replay of replays) {
       const feed = replay.feed(room, unsent === 0);
       if (feed === Feed.waits) continue;
@@ -458,12 +479,10 @@ export class Session implements LanesOwner {
       replays.delete(replay);
       replays.add(replay);
       this.#drain(sink, now);
-      if (!this.lanes.empty) return;
-      if (feed === Feed.caughtUp) replay.finish();
-      // With a full socket it goes on when that reports that it has room.
-      if (MAX_UNSENT - sink.unsent >= 2 * MIN_ROOM || !this.lanes.empty) this.touch();
-      return;
+      if (feed === Feed.caughtUp && this.lanes.empty && replays.has(replay)) replay.finish();
+      return true;
     }
+    return false;
   }
 
   #reportGap(): void {

@@ -249,12 +249,7 @@ export class Shard implements ExchangePort, MailboxPort, MailboxOffice {
     counters[C.sessionsHeld] = this.sessions.size - this.sessions.attached;
     counters[C.topics] = exchange.topicIds.size;
     counters[C.subscriptions] = this.interest.patterns;
-    this.retained.catchUp();
-    this.retained.tellNews(exchange);
-    this.retained.giveLost(exchange);
-    this.retained.giveAgain(exchange);
-    counters[C.retained] = this.retained.count;
-    counters[C.retainedBytes] = this.retained.bytes;
+    this.retained.check(exchange);
     const { used, kept, oldest } = this.#history;
     counters[C.historyMessages] = kept;
     counters[C.historyBytes] = used;

@@ -10,6 +10,9 @@ import * as kind from './kinds.js';
 
 const KiB = 1024;
 const MiB = 1024 * KiB;
+
+/** Room for 100,000 last values with payloads of some 150 bytes. */
+export const DEFAULT_RETAINED_SIZE: number = 48 * MiB;
 const SECOND = 1000;
 const MINUTE = 60 * SECOND;
 const DAY = 24 * 60 * MINUTE;
@@ -164,12 +167,12 @@ const SETTINGS = {
   historySize: setting(
     kind.size(MiB, 512 * MiB),
     16 * MiB,
-    'shared memory for them, shared out to the shards; the oldest give way, and all end with the node',
+    'shared memory for them, one pool for all shards; the oldest give way, and all end with the node',
   ),
   retainedSize: setting(
     kind.size(256 * KiB, 256 * MiB),
-    2 * MiB,
-    'shared memory for the last values that were published with retain, shared out to the shards; a good third of it holds values, the rest is room to move; they end with the node, unless others of its cluster have them',
+    DEFAULT_RETAINED_SIZE,
+    'shared memory for the last values that were published with retain, one pool for all shards; three quarters of it hold values; they end with the node, unless others of its cluster have them',
   ),
   links: setting(
     kind.choice(['auto', 'shared-memory', 'unix-socket']),

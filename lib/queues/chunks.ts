@@ -2,6 +2,7 @@
  * Chunks: the pieces of memory that frames wait in on their way to a socket. A chunk is handed to the socket as it is,
  * so it is filled once and comes back to the pool when the write is done.
  */
+import type { TopicFilter } from './topic-filter.js';
 
 /** Left free at the front of every chunk: the longest header that a server puts before a WebSocket message. */
 export const HEADROOM = 10;
@@ -18,6 +19,8 @@ export class Chunk {
    * or before its offset. Empty unless a frame that expires is inside. At most one pair a millisecond.
    */
   marks: number[] | null;
+  /** Null until `advance` searches it. */
+  filter: TopicFilter | null;
   readonly sizeClass: number;
   /** When it was taken out of the pool: no frame inside is older (monotonic ms, low 32 bits). */
   since: number;
@@ -29,6 +32,7 @@ export class Chunk {
     this.end = HEADROOM;
     this.frames = 0;
     this.marks = null;
+    this.filter = null;
     this.sizeClass = sizeClass;
     this.since = 0;
     this.next = null;
@@ -86,6 +90,7 @@ export class ChunkPool {
     chunk.end = HEADROOM;
     chunk.frames = 0;
     chunk.marks = null;
+    chunk.filter = null;
     chunk.next = null;
     free.push(chunk);
   }

@@ -5,7 +5,7 @@
  */
 import { LANE_COUNT, LANE_CRITICAL, OFFSET_TOTAL, readU32 } from '../wire/frame.js';
 import { readTimeToLive } from '../wire/ttl.js';
-import { advance, type IsOne } from './advance.js';
+import { advance, type SoughtTopic } from './advance.js';
 import type { Chunk, ChunkPool } from './chunks.js';
 import { Lane, UNUSED_LANE } from './lane.js';
 
@@ -86,13 +86,13 @@ export class Lanes {
     this.control.append(src, 0, src.length, 0, false, 0);
   }
 
-  /** Last values in `lane` for which `isOne` holds leave before all other messages. `isPlaced`: as `advance` has it. */
-  advance(lane: number, isOne: IsOne, isPlaced: boolean): void {
+  /** Last values of the topic in `lane` leave before all other messages. `isPlaced`: as `advance` has it. */
+  advance(lane: number, topic: SoughtTopic, isPlaced: boolean): void {
     const queue = this.lanes[lane];
     if (queue.bytes === 0) return;
     if (this.ahead === UNUSED_LANE) this.ahead = new Lane(this.#pool);
     const before = queue.bytes + this.ahead.bytes;
-    advance(queue, this.ahead, isOne, isPlaced);
+    advance(queue, this.ahead, topic, isPlaced);
     // Places may be written more often now.
     this.bytes += queue.bytes + this.ahead.bytes - before;
   }

@@ -77,7 +77,7 @@ export function subscribe(
   return interest.settled().then(() => {
     if (session.sink !== sink || session.ended) return;
     exchange.tick();
-    if (fresh.length > 0) retained.give(exchange, session, fresh);
+    return retained.give(exchange, session, fresh);
   });
 }
 

@@ -191,23 +191,24 @@ export class JsonConnection implements Sink {
     });
   }
 
-  /** Answered when all of them have begun, or with the first that is refused. */
+  /** Answered when all of them have begun. If one is refused, none begins. */
   #replay(session: Session, patterns: readonly string[], wish: JsonReplayWish, reference: number): void {
     this.#replays ??= new JsonReplays();
+    const replays = this.#replays;
     let waiting = patterns.length;
-    for (const pattern of patterns) {
-      const stream = this.#replays.begin(pattern, session.patterns);
-      const acknowledge = (): void => {
+    this.#context.replays.beginEach(
+      session,
+      patterns,
+      (pattern) => ({
+        patterns: [pattern],
+        stream: replays.begin(pattern, session.patterns),
+        ...wish,
+        cursor: null,
+      }),
+      () => {
         if (--waiting === 0 && reference !== 0) this.#answer({ op: 'ack', ref: reference });
-      };
-      this.#context.replays
-        .begin(session, { patterns: [pattern], stream, ...wish, cursor: null }, acknowledge)
-        .catch((error: unknown) => {
-          if (!(error instanceof FlowbusError)) throw error;
-          this.#replays?.forget([pattern]);
-          if (session.sink === this) this.#fail(error.code, error.message, reference);
-        });
-    }
+      },
+    );
   }
 
   #hello({ hello, ref }: Operation<'hello'>): void {

@@ -238,7 +238,7 @@ export class Gateway implements MeshGateway, ExchangePort, WorkerTalk, LinkedNod
     this.#nodeHistory.ask(node);
     node.changed(this.#wanted());
     this.mailboxes.onLink(node);
-    node.valuesChanged(this.valueTopics());
+    this.values.tellAll(node);
     // The first barrier: all that is wanted here stands before it.
     node.raise();
     this.#log.info({ peer: link.node }, `linked with node ${link.node}`);
@@ -430,14 +430,6 @@ export class Gateway implements MeshGateway, ExchangePort, WorkerTalk, LinkedNod
 
   tellMailboxes(node: LinkedNode, handles: readonly number[], first: boolean, last: boolean): void {
     this.mailboxes.tellOf(node, handles, first, last);
-  }
-
-  valueTopics(): Iterable<string> {
-    return this.values.topics;
-  }
-
-  tellValue(node: LinkedNode, topic: string, lane: number): boolean {
-    return this.values.tell(node, topic, lane);
   }
 
   willSay(node: LinkedNode): void {

@@ -8,7 +8,7 @@ import { Reason } from '../../lib/telemetry/ledger.js';
 import { avroControl } from '../../lib/wire/avro.js';
 import type { ControlKind } from '../../lib/wire/control.js';
 import { Ability, abilitiesFrame, holdFrame } from '../../lib/wire/flow.js';
-import { Encoding, FrameType, LANE_COUNT, LANE_NORMAL } from '../../lib/wire/frame.js';
+import { Encoding, FrameType, LANE_NORMAL } from '../../lib/wire/frame.js';
 import { Places } from '../../lib/wire/past.js';
 import { utf8 } from '../../lib/wire/text.js';
 import { controlFrame, encodeControl } from '../../lib/wire/writer.js';
@@ -27,9 +27,6 @@ const TALK_ROOM = 128 * 1024;
 const PATTERN_UNITS = 4 * 1024;
 const PER_PATTERN = 8;
 
-/** The lane in which values go that are no news: they hold nothing up. */
-const LANE_VALUES = LANE_COUNT - 1;
-
 /** Mailboxes that are told of together: half a KiB each at most, which the smallest `maxPayload` holds. */
 const MAILBOXES_PER_FRAME = 16;
 
@@ -45,10 +42,8 @@ export interface LinkedNodePort {
   readonly knowsMailboxes: boolean;
   /** What it is told of the mailboxes with these handles, as talk; `first`, `last`: of all of them. */
   tellMailboxes(node: LinkedNode, handles: readonly number[], first: boolean, last: boolean): void;
-  /** Topics whose last values are kept here. */
-  valueTopics(): Iterable<string>;
-  /** Puts the last value of a topic in line in `lane`. False: there was no room. */
-  tellValue(node: LinkedNode, topic: string, lane: number): boolean;
+  /** Tells nodes of the last values here. */
+  readonly values: { tellAll(node: LinkedNode): void; goOn(node: LinkedNode): void };
 }
 
 export class LinkedNode implements Sink {
@@ -87,8 +82,8 @@ export class LinkedNode implements Sink {
   /** Mailboxes here of which it is to be told, and how far it was told of all. */
   readonly #mailboxes: Set<number>;
   #toldMailboxes: 'nothing' | 'some' | 'all';
-  /** Topics of whose last values it is to be told. */
-  readonly #values: Set<string>;
+  /** Last values wait for room in its queue. */
+  awaitsValues: boolean;
   /** The last barrier that was told. */
   #toldBarrier: number;
   /** The last of its barriers that everybody here has passed, and the last that it was told of. */
@@ -121,7 +116,7 @@ export class LinkedNode implements Sink {
     this.#holds = new Set();
     this.#mailboxes = new Set();
     this.#toldMailboxes = 'nothing';
-    this.#values = new Set();
+    this.awaitsValues = false;
     this.#toldBarrier = 0;
     this.#passed = 0;
     this.#toldPassed = 0;
@@ -153,12 +148,6 @@ export class LinkedNode implements Sink {
   mailboxesChanged(handles: Iterable<number>): void {
     for (const handle of handles) this.#mailboxes.add(handle);
     this.#talk();
-  }
-
-  /** It may not know the last values of these topics. */
-  valuesChanged(topics: Iterable<string>): void {
-    for (const topic of topics) this.#values.add(topic);
-    if (this.#values.size !== 0) this.#talk();
   }
 
   /** Asks it to answer when it has applied all that it was told before; returns the number of the answer. */
@@ -195,7 +184,7 @@ export class LinkedNode implements Sink {
       this.tell(controlFrame(FrameType.pong, this.#passed, Encoding.bytes));
     }
     this.#sayHolds();
-    this.#sayValues();
+    if (this.awaitsValues) this.#port.values.goOn(this);
     if (!this.#sayPatterns() || !this.#sayMailboxes() || this.#toldBarrier === this.raised) return;
     this.#toldBarrier = this.raised;
     this.tell(controlFrame(FrameType.ping, this.raised, Encoding.bytes));
@@ -212,14 +201,6 @@ export class LinkedNode implements Sink {
       else this.#heldThere.set(sender, held);
       for (const topic of held) if (!told.has(topic)) this.tell(holdFrame(true, utf8(topic), sender.number));
       for (const topic of told) if (!held.has(topic)) this.tell(holdFrame(false, utf8(topic), sender.number));
-    }
-  }
-
-  #sayValues(): void {
-    for (const topic of this.#values) {
-      const isFull = this.session.lanes.lanes[LANE_VALUES].bytes >= TALK_ROOM;
-      if (isFull || !this.#port.tellValue(this, topic, LANE_VALUES)) return;
-      this.#values.delete(topic);
     }
   }
 
@@ -278,10 +259,7 @@ export class LinkedNode implements Sink {
 
   get #hasMore(): boolean {
     return (
-      this.#changed.size !== 0 ||
-      this.#holds.size !== 0 ||
-      this.#mailboxes.size !== 0 ||
-      this.#values.size !== 0
+      this.#changed.size !== 0 || this.#holds.size !== 0 || this.#mailboxes.size !== 0 || this.awaitsValues
     );
   }
 
@@ -368,7 +346,7 @@ export class LinkedNode implements Sink {
   /** Something was shed. There may have been last values in it, and messages that the other node keeps. */
   gap(missed: number, reason: string): void {
     this.#control('gap', { missed, reason });
-    this.valuesChanged(this.#port.valueTopics());
+    this.#port.values.tellAll(this);
   }
 
   pause(): void {}

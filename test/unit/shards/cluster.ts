@@ -555,6 +555,7 @@ export class Cluster {
       if (wires.deliver()) some = true;
       for (const shard of shards) shard.exchange.endTurn();
       if (living) gateway.exchange.endTurn();
+      some ||= [...shards, gateway].some(({ exchange }) => !exchange.chores.isIdle);
     }
     if (this.#carry()) some = true;
     // What is decided in promises is decided now.
