@@ -179,7 +179,7 @@ export class NodeValues {
     const retained = this.#retained;
     const value = retained.arrived;
     if (value === null) return false;
-    const isLast = retained.find(text)?.isAfter(value) !== true;
+    const isLast = retained.isStored(value) || retained.find(text)?.isAfter(value) !== true;
     const expires = (src[start + OFFSET_FLAGS] & Flag.expires) !== 0;
     const { sessions } = this.#exchange.route(text);
     for (const node of this.#linked.values()) {
@@ -212,7 +212,8 @@ export class NodeValues {
     value.place = place;
     this.#keep(value, takers);
     // Agents here may have had a later one, whose publisher's node had not heard of this one.
-    if ((this.#retained.find(topic)?.compare(version, from.bytes) ?? 0) > 0) this.#retained.again.add(topic);
+    if (value.cell < 0 && (this.#retained.find(topic)?.compare(version, from.bytes) ?? 0) > 0)
+      this.#retained.again.add(topic);
   }
 
   /** A node tells of a value in the payload `src[start, end)` of a past frame. Throws BAD_CONTROL, BAD_TOPIC, CHECKSUM_MISMATCH. */

@@ -110,7 +110,7 @@ export class RetainedValue {
     // From the sizes to the checksum: no hop changes them.
     for (let at = OFFSET_TOTAL; at < OFFSET_TOPIC_ID; at++)
       if (src[start + at] !== this.bytes[this.topicEnd + at]) return false;
-    return Buffer.compare(this.sender, sender) === 0;
+    return equals(sender, this.bytes, 0, this.senderEnd);
   }
 
   /** Whether it is the assured message with this id. */

@@ -29,6 +29,8 @@ const MARGIN = 512;
 const LOG_STEP = 4;
 /** The values of one turn are stored so far apart (ms), so that their times keep their order. */
 const TIME_STEP = 0.0001;
+/** The answer to a subscribe waits for its last values so long (ms). Clients give up after some seconds. */
+const PATIENCE = 1000;
 const OUT = new Uint8Array(64 * 1024);
 
 /** A replay, as its last values see it. */
@@ -153,9 +155,8 @@ export class Retained {
     const value = this.newValue(clock, 0, from.bytes, topic, src.subarray(start, end));
     value.place = place;
     const older = lock.hold(() => {
-      const before = store.find(topic);
-      const serial = before?.serial ?? store.droppedSerial;
-      const least = (before?.version ?? store.droppedVersion) + 1;
+      const serial = store.serialOf(topic);
+      const least = store.versionOf(topic) + 1;
       value.version = Math.max(Math.floor((clock + this.#clockOffset) * 1000), least);
       store.put(value);
       log.write(value, slots);
@@ -192,7 +193,7 @@ export class Retained {
   /** To be called before an agent here publishes a value of `topic`: those that other workers have sent come first. */
   awaitOlder(exchange: Exchange, topic: string): void {
     const { store, log } = this.#shared!;
-    log.readAll(store.find(topic)?.serial ?? store.droppedSerial);
+    log.readAll(store.serialOf(topic));
     this.#readMissing(exchange, topic, null);
   }
 
@@ -203,8 +204,9 @@ export class Retained {
   arrives(exchange: Exchange, topic: string, from: SenderId, src: Uint8Array, start: number): boolean {
     if (this.#shared === null) return true;
     const { store, log } = this.#shared;
-    const last = store.find(topic);
-    const logged = this.#findLogged(topic, from, src, start, last?.serial ?? store.droppedSerial);
+    const serial = store.serialOf(topic);
+    const logged = this.#findLogged(topic, from, src, start, serial);
+    const last = logged?.serial === serial ? logged : store.find(topic);
     // The log may have dropped the record before it was read here.
     const value = logged ?? (last?.isOf(from.bytes, src, start) ? last : null);
     if (value === null) {
@@ -270,21 +272,27 @@ export class Retained {
     return this.#given[cell] === (serial | 0);
   }
 
-  #isStored({ cell, serial }: RetainedValue): boolean {
+  /** Whether it is still the value of its topic. */
+  isStored({ cell, serial }: RetainedValue): boolean {
     return cell >= 0 && this.#shared!.store.serialAt(cell) === serial;
   }
 
   #markGiven(value: RetainedValue): void {
-    if (this.#isStored(value)) this.#given[value.cell] = value.serial;
+    if (this.isStored(value)) this.#given[value.cell] = value.serial;
   }
 
   /**
-   * Gives the values that match one of `patterns` to a session that has just subscribed, oldest first. Resolves when all are in line, or when the
-   * session has to read some first.
+   * Gives the values that match one of `patterns` to a session that has just subscribed, oldest first. Resolves when all are in line, when the
+   * session has to read some first, or after PATIENCE.
    */
   give(exchange: Exchange, session: Session, patterns: readonly string[]): Promise<void> {
     const lateSerial = this.#lateSerial;
-    return new Promise((resolve) =>
+    return new Promise((resolve) => {
+      const timer = setTimeout(resolve, PATIENCE).unref();
+      const done = (): void => {
+        clearTimeout(timer);
+        resolve();
+      };
       this.#snapshot(exchange, {
         session,
         patterns,
@@ -293,10 +301,10 @@ export class Retained {
           // Newer late values go to all subscribers anyway.
           if (!value.isLate || value.serial <= lateSerial) this.#giveStored(exchange, session, value, 0);
         },
-        onPause: resolve,
-        onEnd: resolve,
-      }),
-    );
+        onPause: done,
+        onEnd: done,
+      });
+    });
   }
 
   /** The same for a session that subscribes with replay. */
@@ -349,7 +357,7 @@ export class Retained {
 
   /** A value that was replaced meanwhile is left out, because the session may have had its successor. */
   #put(exchange: Exchange, session: Session, value: RetainedValue, stream: number): void {
-    if (session.ended || !this.#isStored(value)) return;
+    if (session.ended || !this.isStored(value)) return;
     this.#markGiven(value);
     const size = value.toPast(OUT, stream, 0, exchange.clock);
     if (stream === 0) session.valueComes(value.topic, LANE_NORMAL);

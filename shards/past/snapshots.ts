@@ -131,10 +131,11 @@ export class Snapshots {
     const store = this.#store;
     for (const cell of store.walk(0, store.serial, (at) => store.mayBeginWith(at, patterns.prefix))) {
       const topic = cell < 0 ? null : store.topicAt(cell);
-      for (const snapshot of patterns.match(topic)) {
+      const matching = patterns.match(topic);
+      for (const snapshot of matching) {
         if (snapshot.lastCell !== cell && !snapshot.exact.has(topic!)) this.#add(snapshot, cell);
         snapshot.lastCell = cell;
-        yield;
+        if (matching.length > 1) yield;
       }
       yield;
     }
@@ -187,7 +188,7 @@ export class Snapshots {
     this.#waiting--;
     const value = this.#store.at(found.pop());
     if (value === undefined || value.serial > serial) return;
-    const patterns = matcher.match(value.topic);
+    const patterns = request.patterns.length === 1 ? [...request.patterns] : matcher.match(value.topic);
     if (exact.has(value.topic)) patterns.push(value.topic);
     if (!patterns.some(request.isSubscribed)) return;
     const { lanes, handed } = request.session;

@@ -9,7 +9,7 @@ import { MAX_WORKERS } from '../../lib/memory/layout.js';
 import { fence } from '../../lib/queues/history-ring.js';
 import { decodeTopic } from '../../lib/topics/topic.js';
 import { crc32 } from '../../lib/wire/checksum.js';
-import { equals, writeUtf8 } from '../../lib/wire/text.js';
+import { writeUtf8 } from '../../lib/wire/text.js';
 import { newBytes, RetainedValue } from './retained-value.js';
 
 // The first cell of a value, as doubles, words and bytes. Topic, sender and frame follow.
@@ -27,12 +27,13 @@ const HEADER = 44;
 const LATE = 1;
 const EMPTY = 2;
 
-// The counts of the store: cells of values, cells of cleared topics, then cells and values by slot.
+// The counts of the store: cells of values, cells of cleared topics, the entries that a search has to look at, then cells and values by slot.
 const LIVE = 0;
 const CLEARED = 1;
-const CELLS_OF = 2;
+const REACH = 2;
+const CELLS_OF = 3;
 const VALUES_OF = CELLS_OF + MAX_WORKERS;
-// Its marks. Their getters describe them.
+// Its marks. The last two are the highest serial number and version of the clearings that found no room.
 const SERIAL = 0;
 const LATE_SERIAL = 1;
 const DROPPED_SERIAL = 2;
@@ -109,13 +110,15 @@ export class ValueStore {
     return this.#marks[LATE_SERIAL];
   }
 
-  /** The highest serial number and version of the clearings that found no room. They stand in for the last value of an unknown topic. */
-  get droppedSerial(): number {
-    return this.#marks[DROPPED_SERIAL];
+  /** No value of the topic has had a higher serial number. */
+  serialOf(topic: string): number {
+    const cell = this.cellOf(topic);
+    return cell < 0 ? this.#marks[DROPPED_SERIAL] : this.#serials[cell] || this.serial;
   }
 
-  get droppedVersion(): number {
-    return this.#marks[DROPPED_VERSION];
+  /** The next value of the topic needs a higher version than this. */
+  versionOf(topic: string): number {
+    return this.cellOf(topic) < 0 ? this.#marks[DROPPED_VERSION] : DOUBLES[VERSION];
   }
 
   /** The number of stored values that a worker wrote. */
@@ -248,6 +251,9 @@ export class ValueStore {
     const group = Math.floor(cell / GROUP);
     this.#newest[group] = Math.max(this.#newest[group], value.serial);
     this.#noteDue(group, forgetAt);
+    const reach = this.#entry - this.#firstEntry(this.#hash) + 1;
+    for (let seen = this.#counts[REACH]; seen < reach; )
+      seen = Atomics.compareExchange(this.#counts, REACH, seen, reach);
     const content = (this.#hash & ~CELL_BITS) | (cell + 1);
     if (Atomics.compareExchange(this.#index, this.#entry, this.#content, content) !== this.#content) {
       // This worker stood still and lost the lock.
@@ -312,20 +318,25 @@ export class ValueStore {
     Atomics.add(this.#counts, VALUES_OF + slot, sign);
   }
 
+  #firstEntry(hash: number): number {
+    return (hash >>> 0) % (this.#cells.count - 1);
+  }
+
   /** The cell of the value of the topic `src[start, end)`; -1: it has none. */
   #search(src: Uint8Array, start: number, end: number): number {
     const index = this.#index;
     const hash = Math.imul(crc32(src, start, end, 0), 0x9e37_79b1);
-    const first = (hash >>> 0) % (this.#cells.count - 1);
+    const first = this.#firstEntry(hash);
+    const reach = first + Atomics.load(this.#counts, REACH);
     this.#hash = hash;
     this.#entry = -1;
     this.#content = 0;
-    for (let entry = first; entry < first + WINDOW; entry++) {
+    for (let entry = first; entry < (this.#entry < 0 ? first + WINDOW : reach); entry++) {
       const content = index[entry];
       if (content === 0 && this.#entry < 0) this.#entry = entry;
       if (content === 0 || ((content ^ hash) & ~CELL_BITS) !== 0) continue;
       const cell = this.#loadEntry(entry);
-      if (cell < 0 || !equals(src.subarray(start, end), BYTES, HEADER, HEADER + BYTES[TOPIC_SIZE])) continue;
+      if (cell < 0 || !isLoadedTopic(src, start, end)) continue;
       this.#entry = entry;
       this.#content = (hash & ~CELL_BITS) | (cell + 1);
       return cell;
@@ -354,6 +365,12 @@ export class ValueStore {
     fence();
     return this.#serials[cell] === serial ? serial : 0;
   }
+}
+
+function isLoadedTopic(src: Uint8Array, start: number, end: number): boolean {
+  if (BYTES[TOPIC_SIZE] !== end - start) return false;
+  for (let i = start; i < end; i++) if (src[i] !== BYTES[HEADER + i - start]) return false;
+  return true;
 }
 
 /** Writes the record of a value to BYTES. The topic comes first, so that the first cell holds its beginning. */
