@@ -179,15 +179,20 @@ export class Retained {
     const { store, log, lock } = this.#shared;
     const frameSize = value.bytes.length - value.topicEnd;
     const slots = takers.map(({ slot }) => slot);
-    return lock.hold(() => {
-      if ((store.find(value.topic)?.compare(value.version, value.sender) ?? -1) >= 0) return true;
-      if (frameSize > exchange.settings.maxPayload - MARGIN) return false;
-      if (!value.isEmpty && !store.reserve(value.topic, value.senderEnd + frameSize)) return false;
+    const isKnown = (): boolean =>
+      store.versionOf(value.topic) >= value.version &&
+      (store.find(value.topic)?.compare(value.version, value.sender) ?? -1) >= 0;
+    // A new link brings mostly known values. They need no lock.
+    if (isKnown()) return true;
+    if (frameSize > exchange.settings.maxPayload - MARGIN) return false;
+    if (!value.isEmpty && !store.reserve(value.topic, value.senderEnd + frameSize)) return false;
+    lock.hold(() => {
+      if (isKnown()) return;
       store.put(value);
       log.write(value, slots);
-      this.#markGiven(value);
-      return true;
     });
+    this.#markGiven(value);
+    return true;
   }
 
   /** To be called before an agent here publishes a value of `topic`: those that other workers have sent come first. */
