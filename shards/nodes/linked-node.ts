@@ -29,6 +29,7 @@ const PER_PATTERN = 8;
 
 /** Mailboxes that are told of together: half a KiB each at most, which the smallest `maxPayload` holds. */
 const MAILBOXES_PER_FRAME = 16;
+const MAILBOX_FRAMES_PER_TURN = 4;
 
 const NO_TOPICS: ReadonlySet<string> = new Set();
 
@@ -81,6 +82,7 @@ export class LinkedNode implements Sink {
   readonly #holds: Set<ForeignSender>;
   /** Mailboxes here of which it is to be told, and how far it was told of all. */
   readonly #mailboxes: Set<number>;
+  readonly #manyMailboxes: Iterator<number>[];
   #toldMailboxes: 'nothing' | 'some' | 'all';
   /** Last values wait for room in its queue. */
   awaitsValues: boolean;
@@ -115,6 +117,7 @@ export class LinkedNode implements Sink {
     this.#heldThere = new Map();
     this.#holds = new Set();
     this.#mailboxes = new Set();
+    this.#manyMailboxes = [];
     this.#toldMailboxes = 'nothing';
     this.awaitsValues = false;
     this.#toldBarrier = 0;
@@ -148,6 +151,22 @@ export class LinkedNode implements Sink {
   mailboxesChanged(handles: Iterable<number>): void {
     for (const handle of handles) this.#mailboxes.add(handle);
     this.#talk();
+  }
+
+  /** The same for a long list, which is read as the link takes it. */
+  tellManyMailboxes(handles: Iterator<number>): void {
+    this.#manyMailboxes.push(handles);
+    this.#readMailboxes();
+    this.#talk();
+  }
+
+  /** Keeps more than one frame of mailboxes in line, until the long lists are over. */
+  #readMailboxes(): void {
+    while (this.#manyMailboxes.length > 0 && this.#mailboxes.size <= MAILBOXES_PER_FRAME) {
+      const next = this.#manyMailboxes[0].next();
+      if (next.done) this.#manyMailboxes.shift();
+      else this.#mailboxes.add(next.value);
+    }
   }
 
   /** Asks it to answer when it has applied all that it was told before; returns the number of the answer. */
@@ -232,8 +251,10 @@ export class LinkedNode implements Sink {
   /** False: there is more to tell. */
   #sayMailboxes(): boolean {
     const { knowsMailboxes } = this.#port;
+    let frames = 0;
     while (this.#mailboxes.size !== 0 || (this.#toldMailboxes !== 'all' && knowsMailboxes)) {
-      if (!this.#hasRoom) return false;
+      if (!this.#hasRoom || frames++ === MAILBOX_FRAMES_PER_TURN) return false;
+      this.#readMailboxes();
       const some: number[] = [];
       for (const handle of this.#mailboxes) {
         if (some.length === MAILBOXES_PER_FRAME) break;

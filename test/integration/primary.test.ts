@@ -117,8 +117,11 @@ function provoke(port: number, path: string, agentId: string): void {
 }
 
 /** Starts a primary in its own process and resolves with what it prints. */
-function runProgram(faults = ''): Promise<{ child: ChildProcess; url: string; pids: number[] }> {
-  const child = spawn(process.execPath, [PROGRAM], {
+function runProgram(
+  faults = '',
+  limits = ':',
+): Promise<{ child: ChildProcess; url: string; pids: number[] }> {
+  const child = spawn('sh', ['-c', `${limits}; exec "$0" "$1"`, process.execPath, PROGRAM], {
     env: { ...process.env, ECHO_WORKER: faults },
     stdio: ['ignore', 'pipe', 'inherit'],
   });
@@ -335,6 +338,30 @@ describe('the primary', function () {
       assert.ok(usual.processes().every(({ incarnation }) => incarnation === 1));
     });
 
+    it('does not count closed connections against maxConnections', async () => {
+      const node = await start({ shards: 4, maxConnections: 20 });
+      for (let i = 0; i < 100; i++) assert.equal((await who(node, `a-${i}`)).incarnation, 1);
+    });
+
+    it('fills all shards up to their file descriptors, then refuses newcomers and stays healthy', async function () {
+      if (process.platform !== 'linux') this.skip();
+      const { child, url, pids } = await runProgram('', 'ulimit -n 100');
+      const port = Number(new URL(url).port);
+      const isTaken = (): Promise<boolean> =>
+        new Promise((resolve) =>
+          new WebSocket(`${url}/?agentId=a`)
+            .once('open', () => resolve(true))
+            .on('error', () => resolve(false)),
+        );
+      let taken = 0;
+      while (await isTaken()) taken++;
+      assert.equal(taken, 52);
+      assert.match(await request(port, 'GET / HTTP/1.1\r\n\r\n'), /^HTTP\/1\.1 503 [\s\S]*ulimit -n/);
+      assert.match(await request(port, 'GET /healthz HTTP/1.0\r\n\r\n'), /^HTTP\/1\.1 200 /);
+      assert.ok(pids.every(isAlive));
+      await new Promise((resolve) => child.once('exit', resolve).kill('SIGTERM'));
+    });
+
     it('refuses connections beyond maxConnections with 503, and takes new ones when others have ended', async () => {
       const node = await start({ maxConnections: 3 });
       const { port } = node.address;
@@ -450,10 +477,19 @@ describe('the primary', function () {
       assert.ok(node.processes().every(({ incarnation }) => incarnation === 1));
     });
 
+    it('waits for a shard that gets little processor time, and gives up one that spins', async function () {
+      if (process.platform !== 'linux') this.skip();
+      process.env.ECHO_WORKER = 'lacks-processor';
+      const node = await start({ shards: 1 }, { timing: { readyTimeout: 2000, pingInterval: 100 } });
+      assert.equal(node.processes()[0].incarnation, 1);
+      process.env.ECHO_WORKER = 'spins-at-start';
+      const timing = { readyTimeout: 500, pingInterval: 100 };
+      await assert.rejects(start({ shards: 1 }, { timing }), /not ready within 500 ms/);
+    });
+
     it('starts with the shards that are ready when another never is', async () => {
       process.env.ECHO_WORKER = 'one-never-ready';
-      // Long enough for the other to start beside whatever else this machine does.
-      const node = await start({}, { timing: { readyTimeout: 5000 } });
+      const node = await start({}, { timing: { readyTimeout: 2000 } });
       assert.deepEqual([live(node, 0), live(node, 1)], [true, false]);
       assert.equal((await who(node, 'x')).slot, 0);
       assert.deepEqual([node.shards, node.liveShards], [2, 1]);
@@ -516,7 +552,7 @@ describe('the primary', function () {
       await node.stop();
       assert.equal(await node.closed, 0);
       process.env.QUIET_MESH = 'never-ready';
-      assert.equal((await start({}, { mesh: MESH, timing: { readyTimeout: 10_000 } })).liveShards, 2);
+      assert.equal((await start({}, { mesh: MESH, timing: { readyTimeout: 2000 } })).liveShards, 2);
     });
 
     it('is waited for until it has joined, with agents at the door, and says farewell when the node is told to end before', async () => {
