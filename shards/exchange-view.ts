@@ -43,7 +43,6 @@ export interface OutCells {
 /** `S` is the session, `P` the peer: they are told of, not asked. */
 export interface ExchangeView<S, P> extends HoldPort {
   readonly settings: ExchangeSettings;
-  readonly chores: Chores;
   readonly pool: ChunkPool;
   readonly topics: { get(text: string): { readonly id: number } | undefined };
   readonly topicIds: { find(id: number): TopicId | undefined };

@@ -422,7 +422,6 @@ export class Session implements LanesOwner {
     if (sink === null) return;
     if (this.missed !== 0 && this.pressure.state !== PressureState.shedding) this.#reportGap();
     this.#drain(sink, now);
-    this.onFlushed?.();
     if (this.replays !== null && !this.#isReplaying && this.lanes.empty)
       this.#exchange.chores.start(`replay for ${this.agent.agentId}`, this.#feedReplays());
   }
@@ -456,6 +455,7 @@ export class Session implements LanesOwner {
     }
     // What is left follows when the socket reports that it has room, or the agent that it has done its work, or in the next turn if both have room now.
     if (left <= 0 && !lanes.empty && sink.unsent === 0) this.touch();
+    this.onFlushed?.();
   }
 
   /** Of what is in line the next piece, of at most `room` bytes, that the agent wants by now; null: there is none. */

@@ -24,6 +24,8 @@ class Joining implements SessionReplay {
   /** Empty before it has joined, and when its session wants the patterns no more. */
   ways: JoiningSession[];
   reading: Replay | null;
+  /** Its connection was lost. Its last values go on, because the session may be resumed. */
+  isInterrupted: boolean;
   feed: SessionReplay['feed'];
   finish: SessionReplay['finish'];
 
@@ -32,6 +34,7 @@ class Joining implements SessionReplay {
     this.wish = wish;
     this.ways = [];
     this.reading = null;
+    this.isInterrupted = false;
     this.feed = () => Feed.waits;
     this.finish = () => {};
   }
@@ -157,7 +160,7 @@ export class Replays {
     reading.isPaused = true;
     this.#retained.giveToReplay(this.#exchange, session, patterns, {
       stream: replay.wish.stream,
-      wants: (place) => session.replays?.has(replay) === true && wants(place),
+      wants: (place) => (replay.isInterrupted || session.replays?.has(replay) === true) && wants(place),
       onEnd: () => {
         reading.isPaused = false;
         session.touch();
@@ -171,6 +174,7 @@ export class Replays {
     const unwanted = new Set(patterns);
     for (const one of session.replays) {
       const replay = one as Joining;
+      replay.isInterrupted = patterns === null;
       if (owing.includes(replay.wish.stream)) this.#leave(replay);
       else if (patterns === null || replay.patterns.some((pattern) => unwanted.has(pattern)))
         this.#end(session, replay);
