@@ -2,6 +2,7 @@
 import type { Steps } from '../../lib/chores.js';
 import { FlowbusError } from '../../lib/errors.js';
 import { C } from '../../lib/telemetry/counters.js';
+import { patternsOverlap } from '../../lib/topics/topic.js';
 import { MAX_PATTERNS } from '../../lib/wire/control.js';
 import type { Exchange } from '../exchange.js';
 import type { Interest } from '../interest.js';
@@ -24,6 +25,8 @@ class Joining implements SessionReplay {
   /** Empty before it has joined, and when its session wants the patterns no more. */
   ways: JoiningSession[];
   reading: Replay | null;
+  /** It begins when these replays have ended. */
+  after: readonly SessionReplay[];
   /** Its connection was lost. Its last values go on, because the session may be resumed. */
   isInterrupted: boolean;
   feed: SessionReplay['feed'];
@@ -34,6 +37,7 @@ class Joining implements SessionReplay {
     this.wish = wish;
     this.ways = [];
     this.reading = null;
+    this.after = [];
     this.isInterrupted = false;
     this.feed = () => Feed.waits;
     this.finish = () => {};
@@ -70,7 +74,7 @@ export class Replays {
    */
   async begin(session: Session, wish: ReplayWish, acknowledge: () => void): Promise<void> {
     this.#check(session, wish.patterns, 1, MAX_REPLAYS);
-    await this.#begin(session, [wish], acknowledge);
+    await this.#begin(session, [wish], [], acknowledge);
   }
 
   /** As `begin`, with one replay for each pattern. When it throws, none has begun. `acknowledge` is called for each replay. */
@@ -81,7 +85,9 @@ export class Replays {
     acknowledge: () => void,
   ): void {
     this.#check(session, patterns, patterns.length, MAX_WAITING);
-    this.#begin(session, patterns.map(wishFor), acknowledge);
+    // JSON messages name no replay. Two overlapping replays at a time would both bring the messages that are published meanwhile.
+    const running = [...(session.replays ?? [])].filter((one) => (one as Joining).reading !== null);
+    this.#begin(session, patterns.map(wishFor), running, acknowledge);
   }
 
   #check(session: Session, patterns: readonly string[], count: number, most: number): void {
@@ -92,21 +98,31 @@ export class Replays {
     this.#sessions.checkRoom(session, patterns);
   }
 
-  async #begin(session: Session, wishes: readonly ReplayWish[], acknowledge: () => void): Promise<void> {
+  /** Each new replay waits for those of `running` that overlap it. */
+  async #begin(
+    session: Session,
+    wishes: readonly ReplayWish[],
+    running: readonly SessionReplay[],
+    acknowledge: () => void,
+  ): Promise<void> {
     const replays = wishes.map((wish) => new Joining(wish));
     for (const replay of replays) session.replays = (session.replays ?? new Set()).add(replay);
     session.placed = true;
-    await this.#exchange.chores.run(`replay for ${session.agent.agentId}`, this.#join(session, replays));
+    await this.#exchange.chores.run(
+      `replay for ${session.agent.agentId}`,
+      this.#join(session, replays, running),
+    );
     await this.#interest.settled();
     this.#exchange.tick();
     for (const replay of replays)
       if (session.replays?.has(replay)) this.#prepare(session, replay, acknowledge);
   }
 
-  *#join(session: Session, replays: readonly Joining[]): Steps {
+  *#join(session: Session, replays: readonly Joining[], running: readonly SessionReplay[]): Steps {
     for (const replay of replays)
       for (const pattern of replay.patterns) {
         if (!session.replays?.has(replay)) break;
+        replay.after = running.filter(({ patterns }) => patternsOverlap(patterns[0], pattern));
         const way = new JoiningSession(session, pattern);
         replay.ways.push(way);
         this.#interest.join(way);
@@ -133,7 +149,9 @@ export class Replays {
     replay.feed = (budget, socketEmpty) => {
       if (replay.reading === null) {
         const reading = this.#reading.get(session) ?? 0;
-        if (reading === MAX_REPLAYS) return Feed.waits;
+        if (reading === MAX_REPLAYS || replay.after.some((one) => session.replays?.has(one)))
+          return Feed.waits;
+        replay.after = [];
         this.#reading.set(session, reading + 1);
         // Only now: the session need not wait for messages that it got by another subscription meanwhile.
         replay.reading = new Replay(this.#exchange, this.history, session, wish, askedAt, onBegin, onGap);
@@ -186,6 +204,8 @@ export class Replays {
     session.replays!.delete(replay);
     if (session.replays!.size === 0) session.replays = null;
     this.#leave(replay);
+    // Other replays may have waited for this one.
+    session.touch();
   }
 
   #leave(replay: Joining): void {
