@@ -5,17 +5,19 @@ import { MAX_RECORD } from '../../../../lib/links.js';
 import {
   asleepOffset,
   HEADER_BYTES,
+  historyLayout,
   historyOffset,
+  LARGE_SEGMENT,
   LINE,
-  MAX_SEGMENT,
   metricsOffset,
   retainedOffset,
   ringOffset,
   type SegmentSizes,
   segmentBytes,
   sizeSegment,
+  valueLogLayout,
+  valueLogOffset,
 } from '../../../../lib/memory/layout.js';
-import { historySize } from '../../../../lib/queues/history-ring.js';
 import { RECORD_HEADER, ringSize } from '../../../../lib/queues/ring.js';
 
 const GIB = 1024 ** 3;
@@ -35,12 +37,15 @@ function fullError(run: () => unknown): FlowbusError {
 
 /** Every part of a segment: [offset, length]. */
 function parts(sizes: SegmentSizes): [number, number][] {
-  const found: [number, number][] = [[0, HEADER_BYTES]];
+  const found: [number, number][] = [
+    [0, HEADER_BYTES],
+    [historyOffset(sizes), historyLayout(sizes).bytes],
+    [valueLogOffset(sizes), valueLogLayout(sizes).bytes],
+    [retainedOffset(sizes), sizes.retainedBytes],
+  ];
   for (let slot = 0; slot < sizes.workers; slot++) {
     found.push([asleepOffset(slot), LINE]);
     found.push([metricsOffset(sizes, slot), sizes.metricsBytes]);
-    found.push([historyOffset(sizes, slot), historySize(sizes.historyBytes)]);
-    found.push([retainedOffset(sizes, slot), historySize(sizes.retainedBytes)]);
     for (let to = 0; to < sizes.workers; to++) {
       if (to === slot) continue;
       found.push([ringOffset(sizes, slot, to, true), ringSize(sizes.urgentBytes)]);
@@ -98,7 +103,7 @@ describe('segment layout', () => {
     assert.equal(sizes.urgentBytes, 1024 * KIB);
   });
 
-  it('stays within half of what is free and 1 GiB, with rings that hold a record', () => {
+  it('stays within half of what is free, with rings that hold a record', () => {
     fc.assert(
       fc.property(
         fc.integer({ min: 1, max: 64 }),
@@ -112,7 +117,8 @@ describe('segment layout', () => {
             assert.ok(error instanceof FlowbusError);
             return;
           }
-          assert.ok(segmentBytes(sizes) <= Math.min(free / 2, MAX_SEGMENT));
+          assert.ok(segmentBytes(sizes) <= free / 2);
+          assert.ok(segmentBytes(sizes) <= LARGE_SEGMENT || sizes.bulkBytes === 256 * KIB);
           for (const bytes of [sizes.urgentBytes, sizes.bulkBytes]) {
             assert.equal(bytes & (bytes - 1), 0);
             assert.ok(bytes >= MAX_RECORD + RECORD_HEADER);
@@ -132,11 +138,9 @@ describe('segment layout', () => {
     fullError(() => sizeSegment({ workers: 8, metricsBytes: 64, ...NO_HISTORY, free: Number(needed) - 1 }));
   });
 
-  it('refuses a node too large for one segment, whatever is free', () => {
-    const error = fullError(() =>
-      sizeSegment({ workers: 64, metricsBytes: 0, ...NO_HISTORY, free: 1024 * GIB }),
-    );
-    assert.match(error.message, new RegExp(`a node may take ${MAX_SEGMENT} at most`));
+  it('has room for 64 workers', () => {
+    const sizes = sizeSegment({ workers: 64, metricsBytes: 0, ...NO_HISTORY, free: 4 * GIB });
+    assert.equal(sizes.bulkBytes, 256 * KIB);
     assert.throws(() => sizeSegment({ workers: 65, metricsBytes: 0, ...NO_HISTORY, free: GIB }), RangeError);
   });
 });
