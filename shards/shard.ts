@@ -305,7 +305,6 @@ export class Shard implements ExchangePort, MailboxPort, MailboxOffice {
       this.sessions.end(session, 'SHUTTING_DOWN', 'This node is shutting down: connect to another, or wait.');
     this.exchange.endTurn();
     this.mailboxes.close();
-    this.exchange.chores.stop();
     if (this.mailboxes.letters.size > 0) return;
     this.exchange.gateway?.tell(encodeTalk({ t: 'no-letters' }));
     this.exchange.endTurn();

@@ -60,8 +60,9 @@ interface Worker {
 export class SimulatedNode {
   readonly name: string;
   readonly port: number;
-  /** Bytes of a file of its journals; absent: as in the product. */
+  /** To be set before the start. Bytes of a file of its journals (absent: as in the product), and for last values. */
   segmentBytes?: number;
+  retainedBytes = PAST_BYTES;
   readonly #world: World;
   readonly #config: BrokerConfig;
   readonly #linkSettings: LinkSettings;
@@ -231,7 +232,7 @@ export class SimulatedNode {
       urgentBytes: 0,
       bulkBytes: 0,
       historyBytes: this.#config.history.length === 0 ? 0 : PAST_BYTES,
-      retainedBytes: PAST_BYTES,
+      retainedBytes: this.retainedBytes,
     };
     const owner = { pid: 1, start: 1, namespace: 1 };
     return new AttachedSegment(this.name, sizes, owner, new ArrayBuffer(segmentBytes(sizes)));

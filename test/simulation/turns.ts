@@ -20,6 +20,7 @@ const SHARDS = 4;
 const LINKS = { capacity: 4096 * 1024, slowShare: 0, slowest: 1 };
 /** Small files, so that little garbage makes a journal compact itself. */
 const SEGMENT_BYTES = 256 * 1024;
+const RETAINED_BYTES = 8 * 1024 * 1024;
 /** Milliseconds for the chores of a phase, and for which a lost node stays away. */
 const SETTLING = 3000;
 const OUTAGE = 15_000;
@@ -94,6 +95,7 @@ async function longestTurns(times: number): Promise<Longest> {
       const config = { shards: SHARDS, replicas: 2, meshPort: 0, dataDir: join(dataDir, name) };
       const node = new SimulatedNode(world, name, PORT + i, config, LINKS, mesh);
       node.segmentBytes = SEGMENT_BYTES;
+      node.retainedBytes = RETAINED_BYTES;
       network.listen(node.port, (end) => node.accept(end));
       return node;
     });
