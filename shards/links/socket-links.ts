@@ -171,6 +171,9 @@ export class SocketLinks implements GaugedLinks {
   #onGreeting(socket: Socket, greeting: Greeting, rest: Uint8Array): boolean {
     const path = this.#paths[2 * greeting.slot + (greeting.urgent ? 0 : 1)];
     if (!path) return false;
+    const { urgent, bulk } = this.#link(greeting.slot);
+    urgent.retryNow();
+    bulk.retryNow();
     path.adopt(socket, rest);
     return true;
   }

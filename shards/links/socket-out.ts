@@ -7,7 +7,7 @@ import { encodeGreeting, writeRecordHeader } from './record-stream.js';
 
 /** Between attempts to connect, while something is to be sent (ms): doubled from the first to the last. */
 const FIRST_RETRY = 5;
-const LAST_RETRY = 200;
+const LAST_RETRY = 10_000;
 /** For what was flushed to be sent while closing (ms). */
 const CLOSE_LIMIT = 1000;
 /** A buffer starts with this, and grows to the path's bound. */
@@ -154,6 +154,14 @@ export class SocketOut {
     const grown = new Uint8Array(size);
     grown.set(this.#filling.subarray(0, this.#filled));
     this.#filling = grown;
+  }
+
+  /** The peer has connected to this worker, so it listens too: the next attempt need not wait. */
+  retryNow(): void {
+    this.#retryDelay = FIRST_RETRY;
+    if (this.#retry === null) return;
+    clearTimeout(this.#retry);
+    this.#onRetry();
   }
 
   #connect(): void {
