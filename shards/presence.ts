@@ -3,17 +3,20 @@
  * agent tells the other workers of the node; the gateway tells of agents of other nodes. `system.agent.…` is published once on each
  * shard, to the sessions there: by the agent's own shard for all of its node, elsewhere out of the directory, so that whoever reads it finds the agent.
  */
+
 import { type AgentRecord, Directory, publicRecord } from '../lib/directory.js';
 import { agentAddress } from '../lib/topics/topic.js';
 import { Encoding, LANE_NORMAL } from '../lib/wire/frame.js';
 import { FrameWriter } from '../lib/wire/writer.js';
 import type { Exchange } from './exchange.js';
+import { Newcomers } from './newcomers.js';
 import type { Peer } from './peer.js';
 import { Route } from './route.js';
 import { encodeTalk } from './talk.js';
 
 export class Presence {
   readonly directory: Directory;
+  readonly newcomers: Newcomers;
   readonly #exchange: Exchange;
   readonly #node: string;
   readonly #writer: FrameWriter;
@@ -23,6 +26,7 @@ export class Presence {
   /** `onLost`: as of the directory. */
   constructor(exchange: Exchange, onLost: (loser: AgentRecord, winner: AgentRecord) => void) {
     this.#exchange = exchange;
+    this.newcomers = new Newcomers(exchange);
     this.#node = exchange.settings.node;
     this.#writer = new FrameWriter(exchange.settings.maxPayload);
     this.#others = new Set();
@@ -33,7 +37,8 @@ export class Presence {
   locate(agentId: string): Peer | null {
     const { gateway, peers } = this.#exchange;
     const record = this.directory.get(agentId);
-    if (record === null || record.state === 'offline') return null;
+    if (record === null || record.state === 'offline')
+      return this.newcomers.nodeOf(agentId) === undefined ? null : gateway;
     if (record.node !== this.#node) return gateway;
     // While that worker begins anew its agents are offline, until it speaks of them.
     return peers[record.shard] ?? null;
@@ -59,6 +64,7 @@ export class Presence {
     if (verdict === 'stale' || verdict === 'full') return;
     const was = before !== null && before.state !== 'offline';
     const is = record.state !== 'offline';
+    if (is) this.newcomers.remove(record.agentId);
     if (was !== is || before?.shard !== record.shard || before.node !== record.node) this.#moved(record);
     if (record.node === this.#node) return;
     this.#others.add(record.node);

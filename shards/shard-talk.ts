@@ -64,6 +64,9 @@ export class ShardTalk implements WorkerTalk {
       case 'agent':
         this.#sessions.presence.heard(talk.record);
         break;
+      case 'newcomer':
+        this.#sessions.presence.newcomers.add(talk.agentId, talk.node);
+        break;
       case 'node':
         if (talk.state === 'gone') {
           this.#sessions.presence.nodeGone(talk.node);

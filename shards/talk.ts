@@ -19,6 +19,8 @@ export type Talk =
   | { t: 'agent'; record: AgentRecord }
   /** Another node is not heard for a while, or given up. */
   | { t: 'node'; node: string; state: 'suspect' | 'gone' }
+  /** An agent of another node has published, and its record has not come yet. */
+  | { t: 'newcomer'; agentId: string; node: string }
   /** Mailboxes that live there, or have ceased to. `renew`: these, and what follows until `last`, are all. */
   | { t: 'mailboxes'; add: MailboxNotice[]; remove: number[]; renew: boolean; last: boolean }
   /** A session there wants to consume from a mailbox here, which it calls `tag` (0: by its handle), and the answer; or wants to no more. `ref` 0: without an answer. */

@@ -2,12 +2,14 @@
  * The agents of the cluster, as the gateway has them between the shards and the mesh: those of this node are written into its part of the directory,
  * those of others are told to the shards. One that is on two nodes is where its epoch is higher.
  */
+
 import { type AgentRecord, Directory } from '../../lib/directory.js';
 import { FlowbusError } from '../../lib/errors.js';
 import type { ClusterNode, Mesh, NodeState } from '../../lib/mesh.js';
 import { agentAddress } from '../../lib/topics/topic.js';
 import { decodeAgent, encodeAgent } from '../../lib/wire/agent-record.js';
 import type { Exchange } from '../exchange.js';
+import { Newcomers } from '../newcomers.js';
 import { encodeTalk, type Talk } from '../talk.js';
 
 /** Another node: what it says of its agents, also while it is given up, since it may come back with them. */
@@ -28,6 +30,7 @@ class NodePart {
 
 export class ClusterAgents {
   readonly directory: Directory;
+  readonly newcomers: Newcomers;
   readonly #exchange: Exchange;
   readonly #node: string;
   /** Agents here that are not offline: what is written. */
@@ -39,6 +42,7 @@ export class ClusterAgents {
 
   constructor(exchange: Exchange) {
     this.#exchange = exchange;
+    this.newcomers = new Newcomers(exchange);
     this.#node = exchange.settings.node;
     this.#own = new Map();
     this.#parts = new Map();
@@ -122,6 +126,13 @@ export class ClusterAgents {
       this.#recall(agentId);
     }
     this.#forget(node, part);
+  }
+
+  /** A message of an agent of `node` comes next. */
+  onSender(node: string, agentId: string): void {
+    if ((this.directory.get(agentId)?.state ?? 'offline') !== 'offline') return;
+    this.newcomers.add(agentId, node);
+    this.#tell({ t: 'newcomer', agentId, node });
   }
 
   onNode(node: string, state: NodeState): void {

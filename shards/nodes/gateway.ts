@@ -129,6 +129,7 @@ export class Gateway implements MeshGateway, ExchangePort, WorkerTalk, LinkedNod
       this.mailboxes,
       this.values,
       this.#nodeHistory,
+      this.agents,
     );
     this.#arrivals = new Arrivals(this.exchange, this.#senders, history, this.values, (from, frame) =>
       control.carryOut(from, frame),
@@ -363,7 +364,10 @@ export class Gateway implements MeshGateway, ExchangePort, WorkerTalk, LinkedNod
 
   locate(agentId: string): Session | Peer | null {
     const record = this.agents.directory.get(agentId);
-    if (record === null || record.state === 'offline') return null;
+    if (record === null || record.state === 'offline') {
+      const node = this.agents.newcomers.nodeOf(agentId);
+      return node === undefined ? null : this.wayTo(node);
+    }
     return record.node === this.#node ? this.exchange.peers[record.shard] : this.wayTo(record.node);
   }
 

@@ -1,6 +1,7 @@
 /** What another node says beside messages: one case for each control frame. */
+
 import { FlowbusError } from '../../lib/errors.js';
-import { decodeTopic, isReserved, patternProblem } from '../../lib/topics/topic.js';
+import { agentIdProblem, decodeTopic, isReserved, patternProblem } from '../../lib/topics/topic.js';
 import { avroControl } from '../../lib/wire/avro.js';
 import type { BatchReader } from '../../lib/wire/batch.js';
 import { checksumHolds } from '../../lib/wire/checksum.js';
@@ -10,6 +11,7 @@ import { PastKind, readPast } from '../../lib/wire/past.js';
 import type { Exchange } from '../exchange.js';
 import type { Interest } from '../interest.js';
 import { publishProblem } from '../publishing.js';
+import type { ClusterAgents } from './cluster-agents.js';
 import type { LinkedNode } from './linked-node.js';
 import type { NodeHistory } from './node-history.js';
 import type { NodeMailboxes } from './node-mailboxes.js';
@@ -26,6 +28,7 @@ export class NodeControl {
   readonly #mailboxes: NodeMailboxes;
   readonly #values: NodeValues;
   readonly #history: NodeHistory;
+  readonly #agents: ClusterAgents;
 
   constructor(
     exchange: Exchange,
@@ -34,6 +37,7 @@ export class NodeControl {
     mailboxes: NodeMailboxes,
     values: NodeValues,
     history: NodeHistory,
+    agents: ClusterAgents,
   ) {
     this.#exchange = exchange;
     this.#interest = interest;
@@ -41,6 +45,7 @@ export class NodeControl {
     this.#mailboxes = mailboxes;
     this.#values = values;
     this.#history = history;
+    this.#agents = agents;
   }
 
   /** Carries out what the frame says that `frame` stands on. What is malformed is counted, and left out. */
@@ -70,6 +75,7 @@ export class NodeControl {
         const text = decodeTopic(bytes, payloadStart, end);
         if (text === null || text === '' || frame.sender === 0) throw new FlowbusError('BAD_CONTROL');
         node.ids.learnSender(frame.sender, text);
+        if (agentIdProblem(text) === null) this.#agents.onSender(node.name, text);
         break;
       }
       case FrameType.subscribe:
