@@ -237,6 +237,14 @@ export const ERRORS = {
     'A message came to the address of this agent, and nobody there listens for the event message.',
     'Listen for message; subscribe({ capability }) gets only what is sent with assured: true.',
   ),
+  NO_REPLY: client.fails(
+    'A listener has ended without a reply to a request.',
+    'Return a value from the listener, or call msg.reply().',
+  ),
+  MESSAGES_LOST: client.fails(
+    'Live messages that publish() had taken did not reach the broker.',
+    'Await drain() before close(), and publish with assured: true what must survive a lost connection.',
+  ),
   HANDLER_FAILED: client.fails(
     'A message handler threw, here or at the agent that was asked.',
     'Read the cause or the message, and mend the handler.',

@@ -46,6 +46,16 @@ export const MAX_HEADER_NAME = 255;
 export const MAX_EXTENSION_SIZE = 0xffff;
 /** The user header of a reply that says why the request could not be served. */
 export const ERROR_HEADER = 'flowbus-error';
+/** The user header of a reply that the SDK sends in place of a handler. Its value is a `ReplyNote`. */
+export const NOTE_HEADER = 'flowbus-note';
+export const ReplyNote = {
+  /** The agent has not begun with the request, and takes no more. */
+  draining: 'draining',
+  /** The handler has ended without a reply. The reply may still follow. */
+  unanswered: 'unanswered',
+} as const;
+/** A requester that understands the note `unanswered` begins the last level of its reply address with this text. */
+export const TAKES_NOTES = 'sdk-';
 /** The longest time to live, a day, and the longest delay, a week (ms). The shortest are 1: what may not live at all need not be sent. */
 export const MAX_TTL = 86_400_000;
 export const MAX_DELAY = 604_800_000;

@@ -17,6 +17,12 @@ export const Ability = {
   duplicates: 16,
   /** The consumer says when it begins a further attempt, and runs a suspect alone. */
   confirms: 32,
+  /** This side takes `clock` frames, and sends them ahead of messages with a time to live. */
+  clocks: 64,
+  /** The client hears after a resume how many of its messages the broker has taken. */
+  taken: 128,
+  /** The broker takes `draining`. */
+  draining: 256,
 } as const;
 
 const NO_TOPIC = new Uint8Array(0);

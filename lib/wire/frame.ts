@@ -73,9 +73,12 @@ export const FrameType = {
   abilities: 31,
   subscribeAs: 32,
   recall: 33,
+  clock: 34,
+  taken: 35,
+  draining: 36,
 } as const;
 export type FrameType = (typeof FrameType)[keyof typeof FrameType];
-export const LAST_FRAME_TYPE = FrameType.recall;
+export const LAST_FRAME_TYPE = FrameType.draining;
 
 export const Flag = {
   assured: 1,
@@ -92,6 +95,9 @@ export const Flag = {
   /** Of an assured message: it was sent before, and is for mailboxes alone, which know it by its id. */
   repeated: 128,
 } as const;
+
+/** A publisher awaits an answer to frames with these flags, so it notices when one is lost. */
+export const ANSWERED_FLAGS = Flag.assured | Flag.wantsReply;
 
 /** Lanes from most to least urgent; the number is what stands on the wire. */
 export const LANES = ['critical', 'high', 'normal', 'low', 'background'] as const;
