@@ -104,6 +104,10 @@ export class Session implements LanesOwner {
   missed: number;
   /** How many its last welcome said; 0 once its agent has said something behind that, and so has read it. */
   toldMissed: number;
+  /** Messages that its agent has published and awaits no answer to. */
+  taken: number;
+  /** Its agent takes no new work, so the directory shows it as suspect. */
+  isDraining: boolean;
   /** Gaps that its agent may not have read: how many messages it missed, and how many had been delivered before. */
   unread: { readonly missed: number; readonly delivered: number }[];
   readonly credit: Credit;
@@ -171,6 +175,8 @@ export class Session implements LanesOwner {
     this.delivered = 0;
     this.missed = 0;
     this.toldMissed = 0;
+    this.taken = 0;
+    this.isDraining = false;
     this.unread = [];
     this.credit = new Credit(exchange.settings.window, exchange.settings.maxPayload, this);
     this.handed = 0;

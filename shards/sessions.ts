@@ -266,7 +266,8 @@ export class Sessions {
       if (session.credit.paused || this.#deaf) session.heard = now;
       const silent = (now - session.heard) >>> 0;
       const interval = Math.max(session.heartbeatInterval, LEAST_INTERVAL);
-      if (silent <= interval * PROBE_AFTER) this.#setState(session, 'online');
+      if (silent <= interval * PROBE_AFTER)
+        this.#setState(session, session.isDraining ? 'suspect' : 'online');
       else if (stoodStill || silent <= interval * SUSPECT_AFTER) sink.probe();
       else if (silent <= interval * DEAD_AFTER) {
         this.#setState(session, 'suspect');

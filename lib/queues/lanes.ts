@@ -23,6 +23,8 @@ export interface LanesOwner {
 }
 
 export class Lanes {
+  /** When the newest of the expiring frames came that were taken since the reader set this to 0. */
+  newestStamp = 0;
   control: Lane;
   lanes: readonly Lane[];
   /** Messages that leave before those in the five lanes, see `advance`. */
@@ -225,7 +227,10 @@ export class Lanes {
     if (stamp === 0) return false;
     const chunk = lane.head!;
     // Signed: another worker may have read the clock later than this one, and the clock wraps.
-    if (((now - stamp) | 0) < readTimeToLive(chunk.bytes, chunk.start)) return false;
+    if (((now - stamp) | 0) < readTimeToLive(chunk.bytes, chunk.start)) {
+      if (this.newestStamp === 0 || ((stamp - this.newestStamp) | 0) > 0) this.newestStamp = stamp;
+      return false;
+    }
     this.#owner.onExpired(chunk.bytes, chunk.start, chunk.start + size, index);
     const before = lane.frames;
     lane.skip();

@@ -1,17 +1,22 @@
 /** One connection that speaks frames: what it sends is taken apart here, what its session has for it is written here. */
+
 import type { Socket } from 'node:net';
 import { ERRORS, type ErrorCode, FlowbusError } from '../../lib/errors.js';
 import { type Chunk, HEADROOM } from '../../lib/queues/chunks.js';
 import { C } from '../../lib/telemetry/counters.js';
+import { Reason } from '../../lib/telemetry/ledger.js';
 import { BatchReader, Step } from '../../lib/wire/batch.js';
 import { forgetBatch } from '../../lib/wire/batch-checksum.js';
 import { checksumHolds } from '../../lib/wire/checksum.js';
 import type { BreakerChange, Hello, MailboxPressure } from '../../lib/wire/control.js';
 import { jsonControl } from '../../lib/wire/control-shapes.js';
 import { type Recall, recallPayload } from '../../lib/wire/delivery.js';
+import { Extensions } from '../../lib/wire/extensions.js';
 import { Ability, abilitiesFrame, holdFrame } from '../../lib/wire/flow.js';
-import { Encoding, FrameType, writeU64 } from '../../lib/wire/frame.js';
+import { ANSWERED_FLAGS, Encoding, Flag, FrameType, writeU64 } from '../../lib/wire/frame.js';
 import { utf8 } from '../../lib/wire/text.js';
+import { Transit } from '../../lib/wire/transit.js';
+import { readTimeToLive } from '../../lib/wire/ttl.js';
 import { controlFrame, encodeControl } from '../../lib/wire/writer.js';
 import type { Session } from '../session.js';
 import type { Opened } from '../sessions.js';
@@ -26,7 +31,9 @@ import type { DoorSocket } from './websocket.js';
 /** RFC 6455, 5.2: FIN and opcode "binary". */
 const FIN_BINARY = 0x82;
 
-const ABILITIES = abilitiesFrame(Ability.topicHolds | Ability.whenSlow | Ability.recalls);
+const ABILITIES = abilitiesFrame(
+  Ability.topicHolds | Ability.whenSlow | Ability.recalls | Ability.clocks | Ability.draining,
+);
 /** Gaps of one connection that may be lost with it; a client that answers no ping has more. */
 const MAX_UNREAD_GAPS = 256;
 const PING = controlFrame(FrameType.ping, 0, Encoding.bytes);
@@ -37,6 +44,9 @@ const State = { greeting: 0, opening: 1, open: 2, closed: 3 } as const;
 
 export class BinaryConnection implements Sink, ControlTeller {
   readonly announces = true;
+  transit: Transit | null;
+  /** `Session.taken` when this connection resumed the session; null: there is nothing to tell. */
+  #takenBefore: number | null;
   readonly #context: DoorContext;
   readonly #ws: DoorSocket;
   readonly #socket: Socket;
@@ -59,6 +69,8 @@ export class BinaryConnection implements Sink, ControlTeller {
     this.#control = new ControlFrames(context, this);
     this.#session = null;
     this.#abilities = 0;
+    this.transit = null;
+    this.#takenBefore = null;
     this.#state = State.greeting;
   }
 
@@ -95,6 +107,9 @@ export class BinaryConnection implements Sink, ControlTeller {
           break;
         }
         bytes += reader.end - reader.start;
+        if ((reader.flags & ANSWERED_FLAGS) === 0) session.taken++;
+        if ((reader.flags & (Flag.expires | Flag.assured)) === Flag.expires && this.#dropExpired(reader))
+          continue;
         if (publishing.extend(session, reader)) continue;
         this.#refuse(publishing.finish(session, data));
         this.#refuse(publishing.take(session, reader));
@@ -111,6 +126,16 @@ export class BinaryConnection implements Sink, ControlTeller {
     this.#refuse(publishing.finish(session, data));
     if (bytes !== 0 && !session.ended) session.credit.charge(bytes);
     return rest;
+  }
+
+  /** Drops the live message that `reader` stands on if its time to live ran out in the network. */
+  #dropExpired({ bytes, start, extensionsStart, payloadStart }: BatchReader): boolean {
+    const { exchange } = this.#context;
+    const waited = this.transit?.waited(exchange.clock) ?? 0;
+    if (waited === 0 || EXTENSIONS.read(bytes, extensionsStart, payloadStart) !== null) return false;
+    if (waited < readTimeToLive(bytes, start)) return false;
+    exchange.dropped(bytes, start, Reason.expired, 1);
+    return true;
   }
 
   alive(): void {
@@ -190,6 +215,7 @@ export class BinaryConnection implements Sink, ControlTeller {
     this.#state = State.open;
     this.#session = session;
     const missed = sessions.missedBy(opened, resume);
+    if (resumed) this.#takenBefore = session.taken;
     this.#write(
       encodeControl(this.#control.codec, 'welcome', reference, {
         agentId: session.agent.agentId,
@@ -226,6 +252,12 @@ export class BinaryConnection implements Sink, ControlTeller {
   }
 
   send(chunk: Chunk): void {
+    const lanes = this.#session?.lanes;
+    if (lanes !== undefined && lanes.newestStamp !== 0) {
+      const since = lanes.newestStamp;
+      lanes.newestStamp = 0;
+      this.transit?.mark(since);
+    }
     this.#writing.push(chunk);
     this.#socket.write(chunk.bytes.subarray(writeMessageHeader(chunk), chunk.end), this.#written);
   }
@@ -274,6 +306,16 @@ export class BinaryConnection implements Sink, ControlTeller {
     session.hearsOfDuplicates = (abilities & Ability.duplicates) !== 0;
     session.confirms = (abilities & Ability.confirms) !== 0;
     if ((abilities & Ability.topicHolds) !== 0) session.credit.holdByTopic();
+    if ((abilities & Ability.clocks) !== 0)
+      this.transit ??= new Transit(
+        (frame) => this.#write(frame),
+        () => this.#context.exchange.now,
+      );
+    if ((abilities & Ability.taken) !== 0 && this.#takenBefore !== null) {
+      const payload = new Uint8Array(8);
+      writeU64(payload, 0, this.#takenBefore);
+      session.control(controlFrame(FrameType.taken, 0, Encoding.bytes, payload));
+    }
   }
 
   recall(recall: Recall): void {
@@ -380,6 +422,7 @@ export class BinaryConnection implements Sink, ControlTeller {
 
 /** Connections take turns, and a batch is read to its end in one: they share a reader. */
 const READER = new BatchReader();
+const EXTENSIONS = new Extensions();
 
 /** That of a control frame; the sequence number of a message refers to nothing. */
 function referenceOf(reader: BatchReader): number {

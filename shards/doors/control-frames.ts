@@ -1,10 +1,12 @@
 /** What clients that speak frames ask for beside publishing: one case for each control frame. */
+
 import { type ErrorCode, FlowbusError } from '../../lib/errors.js';
 import type { BatchReader } from '../../lib/wire/batch.js';
 import { checksumHolds } from '../../lib/wire/checksum.js';
 import type { Consume, ControlCodec, Replay, WhenSlow } from '../../lib/wire/control.js';
 import { readAbilities } from '../../lib/wire/flow.js';
 import { Encoding, FrameType, readU32, readU64 } from '../../lib/wire/frame.js';
+import type { Transit } from '../../lib/wire/transit.js';
 import { controlFrame, encodeControl } from '../../lib/wire/writer.js';
 import type { Session } from '../session.js';
 import { agentPage } from './agents.js';
@@ -16,6 +18,8 @@ const MAX_PING = 125;
 
 /** The connection, as it answers its client. */
 export interface ControlTeller {
+  /** Null: the client sends no clock frames. */
+  readonly transit: Transit | null;
   /** Whether it still is that of the session. */
   isOf(session: Session): boolean;
   /** The client names its abilities, as bits of `Ability`. */
@@ -62,6 +66,12 @@ export class ControlFrames {
           break;
         case FrameType.abilities:
           this.#teller.understands(session, readAbilities(bytes, reader.payloadStart, end));
+          break;
+        case FrameType.clock:
+          this.#teller.transit?.heard(bytes, reader.payloadStart, end, this.#context.exchange.clock);
+          break;
+        case FrameType.draining:
+          session.isDraining = true;
           break;
         case FrameType.pong:
           this.#teller.answered();

@@ -3,9 +3,9 @@
  * another agent later, which must not get a late answer to the agent before.
  */
 import { randomBytes } from 'node:crypto';
-import { FlowbusError } from '../../lib/errors.js';
+import { type ErrorCode, FlowbusError } from '../../lib/errors.js';
 import { REPLY_PREFIX } from '../../lib/topics/topic.js';
-import { ERROR_HEADER } from '../../lib/wire/extensions.js';
+import { ERROR_HEADER, NOTE_HEADER, ReplyNote } from '../../lib/wire/extensions.js';
 import type { JsonAnswer } from '../../lib/wire/json.js';
 import type { JsonMessageOut } from './json-message.js';
 
@@ -14,10 +14,17 @@ const MAX_REQUESTS = 1024;
 /** The last level of a reply address that the broker has made begins with it. */
 const MADE_HERE = 'json-';
 const RANDOM_BYTES = 12;
+/** Milliseconds between two looks at the agents that were asked. */
+const LOOK_EVERY = 1000;
+
+type OnFailure = (code: ErrorCode, message: string, reference: number) => void;
 
 interface Request {
   reference: number;
   timer: NodeJS.Timeout;
+  to: string;
+  /** The agent was gone at the last look. Its reply may have been under way then. */
+  wasGone: boolean;
 }
 
 export class JsonRequests {
@@ -26,8 +33,14 @@ export class JsonRequests {
   readonly #nonce: string;
   /** The client has made a reply address itself. */
   #makesAddresses: boolean;
+  readonly #isThere: (agentId: string) => boolean;
+  readonly #onFailure: OnFailure;
+  #nextLook: NodeJS.Timeout | undefined;
 
-  constructor() {
+  constructor(isThere: (agentId: string) => boolean, onFailure: OnFailure) {
+    this.#isThere = isThere;
+    this.#onFailure = onFailure;
+    this.#nextLook = undefined;
     this.#open = new Map();
     this.#makesAddresses = false;
     this.#nonce = `${MADE_HERE}${randomBytes(RANDOM_BYTES).toString('base64url')}`;
@@ -49,16 +62,17 @@ export class JsonRequests {
     return nonce !== this.#nonce && (nonce.startsWith(MADE_HERE) || !this.#makesAddresses);
   }
 
-  /** Returns the correlation. `onLate` is called once `timeout` milliseconds have passed without a reply. Throws LIMIT_REACHED. */
-  open(reference: number, timeout: number, onLate: (timeout: number) => void): Buffer {
+  /** Returns the correlation. The request fails after `timeout` milliseconds, or when the agent `to` is gone. Throws LIMIT_REACHED. */
+  open(reference: number, to: string, timeout: number): Buffer {
     if (this.#open.size >= MAX_REQUESTS)
       throw new FlowbusError('LIMIT_REACHED', `A connection may have ${MAX_REQUESTS} requests open.`);
     const correlation = randomBytes(RANDOM_BYTES);
     const timer = setTimeout(() => {
       this.#open.delete(correlation.toString('hex'));
-      onLate(timeout);
+      this.#onFailure('TIMEOUT', `No reply from ${to} within ${timeout} ms.`, reference);
     }, timeout);
-    this.#open.set(correlation.toString('hex'), { reference, timer });
+    this.#open.set(correlation.toString('hex'), { reference, timer, to, wasGone: false });
+    this.#nextLook ??= setTimeout(() => this.#look(), LOOK_EVERY);
     return correlation;
   }
 
@@ -69,6 +83,7 @@ export class JsonRequests {
   forgetAll(): void {
     for (const { timer } of this.#open.values()) clearTimeout(timer);
     this.#open.clear();
+    clearTimeout(this.#nextLook);
   }
 
   /** What a message on a reply address is to its client: the answer to a request, or a message like others. */
@@ -78,9 +93,25 @@ export class JsonRequests {
     if (request === undefined) return message;
     const ref = request.reference;
     const failure = headers?.[ERROR_HEADER];
+    const code = headers?.[NOTE_HEADER] === ReplyNote.draining ? 'UNKNOWN_AGENT' : 'HANDLER_FAILED';
     if (failure !== undefined)
-      return { op: 'error', ref, code: 'HANDLER_FAILED', message: `${from}: ${failure}`, fatal: false };
+      return { op: 'error', ref, code, message: `${from}: ${failure}`, fatal: false };
     return { op: 'reply', ref, from, data, ...(encoding === undefined ? {} : { encoding }) };
+  }
+
+  #look(): void {
+    for (const [correlation, request] of this.#open) {
+      const { to, wasGone, reference } = request;
+      request.wasGone = !this.#isThere(to);
+      if (!wasGone || !request.wasGone) continue;
+      this.#take(correlation);
+      this.#onFailure(
+        'DISCONNECTED',
+        `${to} has left without a reply. It may have begun with the request.`,
+        reference,
+      );
+    }
+    this.#nextLook = this.#open.size === 0 ? undefined : setTimeout(() => this.#look(), LOOK_EVERY);
   }
 
   #take(correlation: string): Request | undefined {

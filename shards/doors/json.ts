@@ -73,7 +73,10 @@ export class JsonConnection implements Sink {
     });
     this.#reader = new BatchReader();
     this.#written = () => this.#onWritten();
-    this.#requests = new JsonRequests();
+    this.#requests = new JsonRequests(
+      (agentId) => context.sessions.locate(agentId) !== null,
+      (code, message, ref) => this.#fail(code, message, ref),
+    );
     this.#sequence = 0;
     this.#replays = null;
     this.#held = null;
@@ -303,11 +306,15 @@ export class JsonConnection implements Sink {
 
   #request(session: Session, { to, message, timeout, ref }: Operation<'request'>): void {
     const replyTo = this.#requests.addressOf(this.#context.node, session.sender.number);
-    const correlation = this.#requests.open(ref, timeout ?? DEFAULT_TIMEOUT, (limit) => {
-      this.#fail('TIMEOUT', `No reply from ${to} within ${limit} ms.`, ref);
-    });
+    const limit = timeout ?? DEFAULT_TIMEOUT;
+    const correlation = this.#requests.open(ref, to, limit);
     try {
-      this.#publish(session, agentAddress(to), { ...message, replyTo, correlation }, 0);
+      this.#publish(
+        session,
+        agentAddress(to),
+        { ...message, replyTo, correlation, ttl: message.ttl ?? limit },
+        0,
+      );
     } catch (error) {
       this.#requests.forget(correlation);
       throw error;
