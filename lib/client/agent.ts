@@ -1,12 +1,15 @@
 /** What `connect()` resolves with: the methods that users call, over the parts that do the work. */
+
 import { FlowbusError } from '../errors.js';
 import { capabilityAddress } from '../topics/topic.js';
 import { Flag } from '../wire/frame.js';
 import type { OutgoingExtensions } from '../wire/outgoing-extensions.js';
-import { badOption, checkCallOptions, laneOf } from './checks.js';
-import { type AgentFilter, type AgentRecord, type CapabilityTarget, Directory } from './directory.js';
+import { ByCapability } from './by-capability.js';
+import { asFlowbusError, badOption, checkCallOptions, laneOf } from './checks.js';
+import type { AgentFilter, AgentRecord, CapabilityTarget } from './directory.js';
+import { comeToRest, type DrainOptions, drainTimeout } from './draining.js';
 import type { AgentEvents } from './events.js';
-import { checkCapability, type MailboxOptions } from './mailbox-options.js';
+import { checkCapability } from './mailbox-options.js';
 import type { Handler, Message } from './message.js';
 import {
   ASSURED_OPTIONS,
@@ -22,10 +25,11 @@ import {
   timeoutOf,
 } from './message-options.js';
 import type { OutgoingTopic } from './outgoing-topics.js';
-import { encodePayload, type Payload } from './payload.js';
+import type { Payload } from './payload.js';
 import type { Stored } from './requests.js';
-import type { Session } from './session.js';
-import type { SubscribeOptions, Subscription } from './subscriptions.js';
+import { CLOSE_LIMIT, type Session } from './session.js';
+import type { ServeOptions, SubscribeOptions, Subscription } from './subscriptions.js';
+import { endsWithin } from './turn.js';
 
 /** What has passed since the agent was made, and what waits now. */
 export interface AgentCounts {
@@ -39,25 +43,17 @@ export interface AgentCounts {
   waitingBytes: number;
 }
 
-/** How often `drain()` looks whether the socket is empty (ms). */
-const FLUSH_POLL = 5;
-
 export class Agent {
   private readonly session: Session;
-  private readonly directory: Directory;
-  private draining: boolean;
-  /** Bytes of messages whose receiver is still being looked up: within maxBuffered too. */
-  private undecided: number;
-  /** Each of those look-ups, until its message is sent or has failed. */
-  private readonly lookUps: Set<Promise<void>>;
+  private readonly byCapability: ByCapability;
+  /** Null before the first `drain()`. */
+  private draining: Promise<void> | null;
 
   /** For the SDK: see `connect()`. */
   constructor(session: Session) {
     this.session = session;
-    this.directory = new Directory(session.calls);
-    this.draining = false;
-    this.undecided = 0;
-    this.lookUps = new Set();
+    this.byCapability = new ByCapability(session, this);
+    this.draining = null;
   }
 
   get agentId(): string {
@@ -81,7 +77,7 @@ export class Agent {
       received: inbox.counts.messages,
       checksumMismatches: inbox.counts.checksumMismatches,
       badFrames: inbox.counts.badFrames,
-      waitingBytes: outbox.waiting + this.undecided,
+      waitingBytes: outbox.waiting + this.byCapability.waiting,
     };
   }
 
@@ -96,14 +92,14 @@ export class Agent {
    * is there. What is sent live comes as the event `message`.
    */
   subscribe(pattern: string, handler: Handler, options?: SubscribeOptions): Promise<Subscription>;
-  subscribe(target: CapabilityTarget, handler: Handler, options?: MailboxOptions): Promise<Subscription>;
+  subscribe(target: CapabilityTarget, handler: Handler, options?: ServeOptions): Promise<Subscription>;
   async subscribe(
     target: string | CapabilityTarget,
     handler: Handler,
     options?: SubscribeOptions,
   ): Promise<Subscription> {
     this.session.checkOpen();
-    if (this.draining)
+    if (this.draining !== null)
       throw new FlowbusError('CLOSED', 'The agent is draining: it takes no new subscriptions.');
     const { subscriptions } = this.session;
     if (typeof target !== 'object' || target === null) return subscriptions.add(target, handler, options);
@@ -153,7 +149,7 @@ export class Agent {
 
   /**
    * A live message to one of the agents that have a capability and are online, in turn, as the directory knew them
-   * at most a second ago (up to ten while it is asked again). When there is none, that is an `error` event with
+   * at most a second ago (up to two while it is asked again). When there is none, that is an `error` event with
    * UNKNOWN_AGENT. The first message of a while waits for the directory. Returns and throws as `publish`.
    *
    * With `assured: true` it goes to the mailbox of the capability, and from there to one of the agents that have it and
@@ -181,20 +177,12 @@ export class Agent {
       return this.publishAssured(address, payload, options);
     }
     if (options !== undefined) checkLive(options);
-    try {
-      const agentId = this.directory.pick(capability);
-      if (agentId !== null) return this.send(agentId, payload, options);
-    } catch (error) {
-      if (!(error instanceof FlowbusError) || error.code !== 'UNKNOWN_AGENT') throw error;
-      this.session.events.error(error);
-      return true;
-    }
-    return this.sendLater(capability, payload, options);
+    return this.byCapability.send(capability, payload, options);
   }
 
   /**
    * Sends to an agent, or one that has a capability, and resolves with its reply. Rejects with UNKNOWN_AGENT,
-   * TIMEOUT, HANDLER_FAILED (the other side threw, its message is in this one), DISCONNECTED (the connection broke
+   * TIMEOUT, HANDLER_FAILED (the other side threw, its message is in this one), DISCONNECTED (the connection broke, or the other agent left,
    * with the request under way: it may or may not have been served), LIMIT_REACHED (65,536 are pending), or what
    * `publish` throws.
    */
@@ -207,28 +195,13 @@ export class Agent {
     checkCallOptions(options, REQUEST_OPTIONS);
     const timeout = timeoutOf(options);
     if (typeof target === 'string') return this.ask(target, payload, options, timeout);
-    const capability = capabilityOf(target);
-    let agentId = this.directory.pick(capability);
-    let body = payload;
-    if (agentId === null) {
-      // The caller may do with its bytes what it likes while the directory is asked.
-      body = encodePayload(payload);
-      agentId = await this.directory.choose(capability);
-    }
-    try {
-      return await this.ask(agentId, body, options, timeout);
-    } catch (error) {
-      if (error instanceof FlowbusError && error.code === 'UNKNOWN_AGENT') {
-        this.directory.forget(capability, agentId);
-      }
-      throw error;
-    }
+    return this.byCapability.request(capabilityOf(target), payload, options, timeout);
   }
 
   /** Looks agents up in the directory of the whole cluster. Rejects with BAD_OPTION, DISCONNECTED, TIMEOUT. */
   async agents(filter?: AgentFilter): Promise<AgentRecord[]> {
     this.session.checkOpen();
-    return this.directory.agents(filter);
+    return this.session.directory.agents(filter);
   }
 
   /**
@@ -237,40 +210,36 @@ export class Agent {
    */
   async drained(topic?: string): Promise<void> {
     const { outbox, topics } = this.session;
+    if (topic === undefined && this.byCapability.waiting > 0) await this.byCapability.sent();
     await outbox.drained(topic === undefined ? null : topics.get(topic));
   }
 
   /**
-   * Comes to rest: ends all subscriptions, lets handlers finish, awaits the replies and acks that are due, and then,
-   * while `publish()` throws CLOSED, until all that was published has come to wherever somebody takes it. The connection stays until
-   * `close()`. Without a connection it waits for the next one. Rejects when the agent ends before.
+   * Comes to rest. Handles the live messages that have come, finishes the tasks that have begun, and gives the other tasks back. Then awaits the replies and
+   * acks that are due, and sends all that was published. From then on `publish()` throws CLOSED. The connection stays until `close()`.
+   *
+   * Without a connection it waits for the next one. It does not wait for a handler that awaits it. Rejects with TIMEOUT, or when the agent ends before.
    */
-  async drain(): Promise<void> {
-    const { subscriptions, consumers, dispatch, requests, outbox } = this.session;
-    this.session.checkOpen();
-    this.draining = true;
-    await subscriptions.clear();
-    consumers.removeAll();
-    await dispatch.drain();
-    await requests.empty();
-    await Promise.all(this.lookUps);
-    outbox.seal(new FlowbusError('CLOSED', 'The agent has been drained: it takes no new messages.'));
-    outbox.flush();
-    while (!outbox.isEmpty) {
-      this.session.checkOpen();
-      await new Promise((resolve) => setTimeout(resolve, FLUSH_POLL));
-    }
-    if (outbox.published === 0) return;
-    // Whoever takes it may be about to drain, too, and would unsubscribe before it comes.
-    await this.session.calls.open('everywhere', null).catch(() => this.session.checkOpen());
+  async drain(options: DrainOptions = {}): Promise<void> {
+    const { session } = this;
+    session.checkOpen();
+    // A signal handler or a timer may pass an argument of its own.
+    if (typeof options === 'object') checkCallOptions(options, ['timeout']);
+    const timeout = options.timeout === undefined ? null : timeoutOf(options);
+    this.draining ??= Promise.race([comeToRest(session, this.byCapability), session.ended]);
+    this.draining.catch(() => undefined);
+    await session.dispatch.runs.excuseCaller();
+    if (timeout === null) await this.draining;
+    else if (!(await endsWithin(this.draining, timeout))) throw drainTimeout(session, timeout);
   }
 
   /**
-   * Ends the agent, for good. What waits is sent as far as the broker's credit reaches, everything pending rejects
-   * with CLOSED. To lose nothing, `drain()` first. Never rejects.
+   * Ends the agent, for good. Everything pending rejects with CLOSED. Waiting messages have a second to leave, and the event `error` counts the rest as
+   * MESSAGES_LOST. To lose nothing, `drain()` first. Never rejects.
    */
-  close(): Promise<void> {
-    return this.session.close();
+  async close(): Promise<void> {
+    if (this.byCapability.waiting > 0) await endsWithin(this.byCapability.sent(), CLOSE_LIMIT);
+    await this.session.close();
   }
 
   on<K extends keyof AgentEvents>(event: K, listener: AgentEvents[K]): this {
@@ -338,7 +307,8 @@ export class Agent {
 
   private ask(agentId: string, payload: Payload, options: RequestOptions, timeout: number): Promise<Message> {
     const { outbox, topics, requests, dispatch, replyAddress } = this.session;
-    const { key, reply } = requests.openRequest(timeout);
+    const { key, reply } = requests.openRequest(agentId, timeout);
+    this.session.watch.start();
     try {
       const extensions: OutgoingExtensions = {
         replyTo: replyAddress,
@@ -355,27 +325,6 @@ export class Agent {
     }
     return reply;
   }
-
-  private sendLater(capability: string, payload: Payload, options: AssuredOptions | undefined): boolean {
-    const { events, settings } = this.session;
-    const body = encodePayload(payload);
-    const kept = options === undefined ? undefined : { ...options };
-    const size = body.bytes.length;
-    if (this.undecided + size > settings.maxBuffered) {
-      throw new FlowbusError('BUFFER_FULL', `${this.undecided} bytes wait for an answer of the directory.`);
-    }
-    this.undecided += size;
-    const lookUp = this.directory
-      .choose(capability)
-      .then((agentId) => void this.send(agentId, body, kept))
-      .catch((error) => events.error(asFlowbusError(error)))
-      .finally(() => {
-        this.undecided -= size;
-        this.lookUps.delete(lookUp);
-      });
-    this.lookUps.add(lookUp);
-    return this.undecided <= settings.maxBuffered / 2;
-  }
 }
 
 function capabilityOf(target: unknown): string {
@@ -383,11 +332,4 @@ function capabilityOf(target: unknown): string {
     if (typeof target.capability === 'string') return target.capability;
   }
   throw badOption('The receiver', target, 'an agentId or { capability: text }');
-}
-
-function asFlowbusError(error: unknown): FlowbusError {
-  if (error instanceof FlowbusError) return error;
-  return new FlowbusError('BAD_OPTION', error instanceof Error ? error.message : String(error), {
-    cause: error,
-  });
 }

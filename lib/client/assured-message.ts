@@ -43,7 +43,8 @@ export class AssuredMessage extends Message {
   /** As which attempt it came last. */
   private latest: number;
   private open: boolean;
-  private renewedAt: number;
+  /** For the SDK: when `working()` was called last (monotonic ms). */
+  renewedAt: number;
   /** What is wrong with it; null: it is done. */
   private reason: string | null;
   private retry: number;

@@ -1,7 +1,7 @@
 /** Messages that have come and wait for their handlers: what is urgent (critical, high) overtakes the rest, which keeps a share. */
 
 import { Fifo } from '../queues/fifo.js';
-import { FIRST_BULK_LANE } from '../wire/frame.js';
+import { FIRST_BULK_LANE, LANE_CRITICAL } from '../wire/frame.js';
 import { type IncomingTopic, RouteKind } from './announcements.js';
 import type { AssuredMessage } from './assured-message.js';
 import type { Consumer } from './consumers.js';
@@ -16,6 +16,12 @@ export interface Task {
 /** So many urgent ones go first, then one of the others. The broker's lanes give these about as much. */
 const IN_A_ROW = 4;
 
+export const NO_DEADLINE = 0;
+
+export function isOver(deadline: number): boolean {
+  return deadline !== NO_DEADLINE && performance.now() > deadline;
+}
+
 export interface Waiting {
   readonly message: Message;
   readonly topic: IncomingTopic;
@@ -27,20 +33,26 @@ export interface Waiting {
   readonly consumer: Consumer | null;
   /** When its batch came (ms). */
   readonly since: number;
+  /** When its time to live ends (monotonic ms), or `NO_DEADLINE`. */
+  readonly deadline: number;
 }
 
 export class Backlog {
   /** Of their frames. */
   bytes: number;
   private readonly most: number;
+  /** Critical live messages. They may begin while all places are taken. */
+  private readonly critical: Fifo<Waiting>;
   private readonly urgent: Fifo<Waiting>;
   private readonly bulk: Fifo<Waiting>;
   /** Taken before all others: last values that a later one would overtake, and the messages before them on their topics. */
   private readonly ahead: Fifo<Waiting>;
-  /** By topic, in which of the two lines its last values wait, and how many. */
+  /** By topic, in which line its last values wait, and how many. */
   private readonly values: Map<string, { line: Fifo<Waiting>; count: number }>;
   /** Urgent ones that went ahead of others since one of these was taken. */
   private overtaken: number;
+  /** Likewise the critical ones that went ahead of other urgent ones. */
+  private criticalInARow: number;
   /** Of those in `bulk`, how many nothing may overtake. */
   private inOrder: number;
   /** Messages from mailboxes, and those among them that go back when there are no places. */
@@ -54,10 +66,12 @@ export class Backlog {
   constructor(most: number) {
     this.bytes = 0;
     this.most = most;
+    this.critical = new Fifo();
     this.urgent = new Fifo();
     this.bulk = new Fifo();
     this.ahead = new Fifo();
     this.values = new Map();
+    this.criticalInARow = 0;
     this.overtaken = 0;
     this.inOrder = 0;
     this.tasks = 0;
@@ -65,14 +79,14 @@ export class Backlog {
   }
 
   get length(): number {
-    return this.ahead.length + this.urgent.length + this.bulk.length;
+    return this.ahead.length + this.critical.length + this.urgent.length + this.bulk.length;
   }
 
   /** False: there is no room for it. */
   push(waiting: Waiting): boolean {
     const { frameSize } = waiting.message;
     if (this.bytes + frameSize > this.most && waiting.topic.kind !== RouteKind.mailbox) return false;
-    const line = isUrgent(waiting) && !waiting.isInOrder && this.inOrder === 0 ? this.urgent : this.bulk;
+    const line = this.lineFor(waiting);
     if (isValue(waiting)) this.addValue(waiting.message.topic, line);
     line.push(waiting);
     if (line === this.bulk && staysInOrder(waiting)) this.inOrder++;
@@ -81,8 +95,26 @@ export class Backlog {
     return true;
   }
 
+  private lineFor(waiting: Waiting): Fifo<Waiting> {
+    if (!isUrgent(waiting)) return this.bulk;
+    const isCritical = waiting.message.lane === LANE_CRITICAL && waiting.consumer === null;
+    // The agent's own address has no past.
+    if (isCritical && waiting.topic.kind === RouteKind.own) return this.critical;
+    if (waiting.isInOrder || this.inOrder > 0) return this.bulk;
+    return isCritical ? this.critical : this.urgent;
+  }
+
   shift(): Waiting | undefined {
-    const waiting = this.next();
+    return this.taken(this.next());
+  }
+
+  /** The first critical live message, or a message that has to go before it. */
+  shiftCritical(): Waiting | undefined {
+    if (this.critical.length === 0) return undefined;
+    return this.taken(this.ahead.shift() ?? this.nextOf(this.critical));
+  }
+
+  private taken(waiting: Waiting | undefined): Waiting | undefined {
     if (waiting !== undefined) {
       this.bytes -= waiting.message.frameSize;
       this.count(waiting, -1);
@@ -124,13 +156,21 @@ export class Backlog {
   }
 
   private next(): Waiting | undefined {
-    const { ahead, urgent, bulk } = this;
+    const { ahead, critical, urgent, bulk } = this;
     if (ahead.length > 0) return ahead.shift();
-    const isUrgentNext = urgent.length > 0 && (bulk.length === 0 || this.overtaken < IN_A_ROW);
-    if (!isUrgentNext) this.overtaken = 0;
-    else if (bulk.length > 0) this.overtaken++;
-    const waiting = isUrgentNext ? urgent.shift() : bulk.shift();
-    if (waiting !== undefined) this.left(waiting, isUrgentNext ? urgent : bulk);
+    if (critical.length + urgent.length === 0 || (bulk.length > 0 && this.overtaken >= IN_A_ROW)) {
+      this.overtaken = 0;
+      return this.nextOf(bulk);
+    }
+    if (bulk.length > 0) this.overtaken++;
+    const isCriticalNext = critical.length > 0 && (urgent.length === 0 || this.criticalInARow < IN_A_ROW);
+    this.criticalInARow = isCriticalNext && urgent.length > 0 ? this.criticalInARow + 1 : 0;
+    return this.nextOf(isCriticalNext ? critical : urgent);
+  }
+
+  private nextOf(line: Fifo<Waiting>): Waiting | undefined {
+    const waiting = line.shift();
+    if (waiting !== undefined) this.left(waiting, line);
     return waiting;
   }
 
@@ -162,6 +202,7 @@ export class Backlog {
   }
 
   clear(): void {
+    this.critical.clear();
     this.urgent.clear();
     this.bulk.clear();
     this.ahead.clear();

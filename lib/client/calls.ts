@@ -31,6 +31,7 @@ class Call {
   readonly resolve: (result: Answer) => void;
   readonly reject: (error: FlowbusError) => void;
   timer: ReturnType<typeof setTimeout> | undefined;
+  onEnd: (() => void) | null;
 
   constructor(
     kind: CallKind,
@@ -43,6 +44,7 @@ class Call {
     this.resolve = resolve;
     this.reject = reject;
     this.timer = undefined;
+    this.onEnd = null;
   }
 
   /** The patterns that it is about. */
@@ -126,6 +128,22 @@ export class Calls implements PatternOffice {
     await this.open('everywhere', null);
   }
 
+  /** Resolves when the pending subscriptions are answered, or their connection has ended. Null: there are none. */
+  subscribed(): Promise<unknown> | null {
+    const calls = [...this.pending.values()].filter(
+      ({ kind }) => kind === 'subscribe' || kind === 'subscribeAs' || kind === 'replay',
+    );
+    if (calls.length === 0) return null;
+    return Promise.all(
+      calls.map(
+        (call) =>
+          new Promise<void>((resolve) => {
+            call.onEnd = resolve;
+          }),
+      ),
+    );
+  }
+
   /** Fails what is pending, and whatever comes. */
   end(error: FlowbusError): void {
     this.ended = error;
@@ -136,6 +154,7 @@ export class Calls implements PatternOffice {
   disconnected(error: FlowbusError): void {
     for (const [ref, call] of [...this.pending]) {
       clearTimeout(call.timer);
+      call.onEnd?.();
       if (call.kind === 'query') this.fail(ref, error);
     }
   }
@@ -178,6 +197,7 @@ export class Calls implements PatternOffice {
     if (call === undefined) return undefined;
     this.pending.delete(ref);
     clearTimeout(call.timer);
+    call.onEnd?.();
     return call;
   }
 

@@ -1,5 +1,5 @@
 /** How options are checked, and what a user who got one wrong is told. */
-import { FlowbusError } from '../errors.js';
+import { describe, FlowbusError } from '../errors.js';
 import { agentIdProblem } from '../topics/topic.js';
 import { LANE_NORMAL, LANES } from '../wire/frame.js';
 
@@ -69,4 +69,9 @@ export function checkNames(prefix: string, value: object, names: readonly string
 export function checkCallOptions(options: unknown, names: readonly string[]): void {
   if (typeof options !== 'object' || options === null) throw badOption('options', options, 'an object');
   checkNames('', options, names);
+}
+
+export function asFlowbusError(error: unknown): FlowbusError {
+  if (error instanceof FlowbusError) return error;
+  return new FlowbusError('BAD_OPTION', describe(error), { cause: error });
 }

@@ -2,6 +2,8 @@
 
 /** How far the two may drift apart before the anchor is set anew (ms): Date.now() itself has steps of 1. */
 const MAX_DRIFT = 2;
+/** A smaller step of the wall clock (ms) may be a pause of the process between two readings. */
+const LEAST_SLEEP = 250;
 
 export class Clock {
   private anchor: number;
@@ -19,5 +21,26 @@ export class Clock {
     // The machine slept, or its clock was set.
     this.anchor = wall - monotonic;
     return wall * 1000;
+  }
+}
+
+/** A clock in milliseconds that never goes back. Unlike `performance.now()` it also counts the time for which the machine slept. */
+export class SteadyClock {
+  private anchor: number;
+  private slept: number;
+
+  constructor() {
+    this.anchor = Date.now() - performance.now();
+    this.slept = 0;
+  }
+
+  now(): number {
+    const monotonic = performance.now();
+    const step = Date.now() - monotonic - this.anchor;
+    if (Math.abs(step) > LEAST_SLEEP) {
+      this.anchor += step;
+      this.slept += Math.max(0, step);
+    }
+    return monotonic + this.slept;
   }
 }

@@ -1,11 +1,15 @@
 /** One connection to a broker: from opening the transport over hello and welcome to its end, and its heartbeat. */
+
 import { type ErrorCode, FlowbusError, isErrorCode } from '../errors.js';
 import type { ControlCodec, ControlKind, ControlPayloads, Hello, Welcome } from '../wire/control.js';
 import { Ability, abilitiesPayload } from '../wire/flow.js';
 import { Encoding, FrameType, writeU64 } from '../wire/frame.js';
+import { isClockBatch, Transit } from '../wire/transit.js';
 import { controlFrame } from '../wire/writer.js';
+import { SteadyClock } from './clock.js';
 import { ReceiveWindow, type ReceiveWindowOwner } from './receive-window.js';
 import type { OpenTransport, Transport, TransportReader } from './transport.js';
+import { nextTurn } from './turn.js';
 
 /**
  * References of the hello and of pings. Nobody waits for these by number, so they may be those of calls as well; but
@@ -20,6 +24,15 @@ const PING_REF = 1;
  */
 const SILENT_INTERVALS = 3;
 
+/** After this process stood still, the broker has one interval to answer a ping. With short intervals it has up to so many milliseconds. */
+const LEAST_PATIENCE = 1000;
+const ABILITIES =
+  Ability.topicHolds |
+  Ability.recalls |
+  Ability.duplicates |
+  Ability.confirms |
+  Ability.clocks |
+  Ability.taken;
 const EMPTY = new Uint8Array(0);
 
 /** Why a connection ended, or did not come to be. */
@@ -68,6 +81,13 @@ export class Connection implements TransportReader, ReceiveWindowOwner {
   private received: boolean;
   private silent: number;
   private lastBeat: number;
+  private interval: number;
+  private readonly clock: SteadyClock;
+  /** This process stood still, and the broker has answered no ping since. */
+  private isWaking: boolean;
+  private onPong: (() => void)[];
+  /** Null: the broker sends no clock frames. */
+  transit: Transit | null;
   private timer: ReturnType<typeof setTimeout> | undefined;
 
   /** `timeout`: how long until the welcome must have come (ms). */
@@ -94,6 +114,11 @@ export class Connection implements TransportReader, ReceiveWindowOwner {
     this.received = false;
     this.silent = 0;
     this.lastBeat = 0;
+    this.interval = 0;
+    this.clock = new SteadyClock();
+    this.isWaking = false;
+    this.onPong = [];
+    this.transit = null;
     this.timer = setTimeout(() => {
       this.fail('CONNECT_FAILED', `no welcome within ${Math.round(timeout)} ms`);
     }, timeout);
@@ -117,7 +142,7 @@ export class Connection implements TransportReader, ReceiveWindowOwner {
   onMessage(bytes: Uint8Array): void {
     if (this.state >= State.failed) return;
     this.received = true;
-    this.window?.begin(bytes.length);
+    if (!isClockBatch(bytes)) this.window?.begin(bytes.length);
     this.owner.onBatch(this, bytes, this.window?.isSlow ?? false);
   }
 
@@ -130,6 +155,7 @@ export class Connection implements TransportReader, ReceiveWindowOwner {
     this.state = State.ended;
     clearTimeout(this.timer);
     this.window?.stop();
+    for (const resolve of this.onPong) resolve();
     this.owner.onEnd(this, this.ending ?? this.endingOf(code, reason));
   }
 
@@ -138,9 +164,10 @@ export class Connection implements TransportReader, ReceiveWindowOwner {
     this.state = State.live;
     this.greeted = true;
     clearTimeout(this.timer);
-    this.lastBeat = performance.now();
+    this.lastBeat = this.clock.now();
+    this.interval = welcome.heartbeatInterval;
     this.window = new ReceiveWindow(maxAhead, this);
-    this.beatIn(welcome.heartbeatInterval);
+    this.beatIn(this.interval);
     // Until it hears from this agent the broker would say the same again, should this connection break as well.
     if (welcome.missed > 0) this.sendFrame(FrameType.ping, Encoding.bytes, EMPTY, PING_REF);
   }
@@ -183,18 +210,34 @@ export class Connection implements TransportReader, ReceiveWindowOwner {
 
   /** The broker has named its abilities. It hears those of this side. */
   understands(abilities: number): void {
-    this.sendFrame(
-      FrameType.abilities,
-      Encoding.bytes,
-      abilitiesPayload(Ability.topicHolds | Ability.recalls | Ability.duplicates | Ability.confirms),
-      0,
-    );
+    this.sendFrame(FrameType.abilities, Encoding.bytes, abilitiesPayload(ABILITIES), 0);
+    if (abilities & Ability.clocks) {
+      const send = (frame: Uint8Array): void => {
+        if (this.isLive) this.transport.send(frame, null);
+      };
+      this.transit = new Transit(send, () => this.clock.now());
+      this.transit.ask(performance.now());
+    }
     this.know(abilities);
   }
 
   /** A ping was answered. If the broker had abilities, it would have named them before. */
   answered(): void {
     if (this.abilities === null) this.know(0);
+    this.isWaking = false;
+    for (const resolve of this.onPong.splice(0)) resolve();
+  }
+
+  /** Resolves when the broker has answered a ping, or the connection has ended. */
+  async ping(): Promise<void> {
+    if (!this.isLive) return;
+    this.sendFrame(FrameType.ping, Encoding.bytes, EMPTY, PING_REF);
+    await new Promise<void>((resolve) => this.onPong.push(resolve));
+  }
+
+  /** False: the batch that was read last may have waited in the socket while this process stood still. */
+  get isUpToDate(): boolean {
+    return this.isLive && !this.isWaking && this.clock.now() - this.lastBeat <= this.interval * 2;
   }
 
   private know(abilities: number): void {
@@ -253,25 +296,34 @@ export class Connection implements TransportReader, ReceiveWindowOwner {
     return { code: 'DISCONNECTED', message: code === 1006 ? what : `${what} (${code})`, reconnect: true };
   }
 
-  private beatIn(interval: number): void {
-    this.timer = setTimeout(() => this.beat(interval), interval);
+  private beatIn(wait: number): void {
+    this.timer = setTimeout(() => {
+      // A late timer means that this process stood still, or that its tab is hidden. Input that came meanwhile is read first.
+      if (this.clock.now() - this.lastBeat > wait + this.interval) {
+        this.isWaking = true;
+        nextTurn(() => this.beat(true));
+      } else this.beat(false);
+    }, wait);
   }
 
-  private beat(interval: number): void {
-    const now = performance.now();
-    // A timer that late means that this process stood still: what the broker said meanwhile is yet to be read.
-    const stoodStill = now - this.lastBeat > interval * 2;
-    this.lastBeat = now;
-    this.silent = this.received || stoodStill ? 0 : this.silent + 1;
+  private beat(stoodStill: boolean): void {
+    if (!this.isLive) return;
+    const { interval } = this;
+    this.lastBeat = this.clock.now();
+    this.silent = this.received ? 0 : this.silent + 1;
     if (this.silent >= SILENT_INTERVALS) {
-      this.fail('DISCONNECTED', `not a word from the broker for ${SILENT_INTERVALS * interval} ms`);
+      const what = this.isWaking ? 'since this process stood still' : `for ${SILENT_INTERVALS * interval} ms`;
+      this.fail('DISCONNECTED', `not a word from the broker ${what}`);
       return;
     }
-    const quiet = !this.sent || !this.received;
+    // The connection may have died meanwhile, so one unanswered ping is enough.
+    if (stoodStill) this.silent = SILENT_INTERVALS - 1;
+    const quiet = !this.sent || !this.received || stoodStill;
     this.received = false;
     if (quiet) this.sendFrame(FrameType.ping, Encoding.bytes, EMPTY, PING_REF);
+    this.transit?.ask(performance.now());
     // Also after a ping: the next one is due an interval from now.
     this.sent = false;
-    this.beatIn(interval);
+    this.beatIn(stoodStill ? Math.max(interval, Math.min(2 * interval, LEAST_PATIENCE)) : interval);
   }
 }

@@ -1,11 +1,14 @@
 /** From which mailboxes this agent consumes: its own, and those of groups and capabilities. */
+
 import { FlowbusError } from '../errors.js';
+import { capabilityAddress } from '../topics/topic.js';
 import { type Consume, type Consuming, MAX_CONSUMED, MAX_PREFETCH } from '../wire/control.js';
 import type { Recall } from '../wire/delivery.js';
 import type { AssuredMessage } from './assured-message.js';
 import { InHand } from './in-hand.js';
 import type { ConsumeWish } from './mailbox-options.js';
 import type { Handler } from './message.js';
+import { OWN_HANDLER } from './runs.js';
 
 /** Between two attempts to consume again after a reconnect, while the mailbox's home is down (ms). */
 const RETRY = 500;
@@ -45,6 +48,8 @@ export interface ConsumerOffice {
 /** One mailbox that is consumed from. */
 export class Consumer {
   readonly wish: ConsumeWish;
+  /** Names its handler in a warning. */
+  readonly name: string;
   /** Messages that it takes at a time, as long as there are places for them. With 0 nothing is to come: what comes all the same goes back. */
   most: number;
   /** Messages that the broker may hand out to it now. */
@@ -75,6 +80,12 @@ export class Consumer {
     this.inHand = new InHand(wish.prefetch);
     this.atWork = 0;
     this.isLeaving = false;
+    this.name = wish.capability === null ? (wish.pattern ?? OWN_HANDLER) : capabilityAddress(wish.capability);
+  }
+
+  /** How many more tasks the `maxInFlight` of its subscription lets begin. A handler may go on after its ack, or after its lease. */
+  get room(): number {
+    return (this.wish.maxInFlight ?? Number.POSITIVE_INFINITY) - this.atWork;
   }
 }
 

@@ -1,5 +1,7 @@
 /** What the broker says beside messages: one case for each frame type that may come. */
+
 import { FlowbusError, isErrorCode } from '../errors.js';
+import { agentAddress } from '../topics/topic.js';
 import type { BatchReader } from '../wire/batch.js';
 import type { ControlCodec, ErrorPayload, Welcome } from '../wire/control.js';
 import { type Recall, readRecall } from '../wire/delivery.js';
@@ -10,12 +12,16 @@ import { readStored } from '../wire/stored.js';
 import { readUtf8 } from '../wire/text.js';
 import type { Calls } from './calls.js';
 import type { Connection } from './connection.js';
+import type { Directory } from './directory.js';
 import type { Emitter } from './events.js';
+import type { Losses } from './losses.js';
 import type { Outbox } from './outbox.js';
 import type { OutgoingTopics } from './outgoing-topics.js';
 import type { PressedMailboxes } from './pressed.js';
 import type { Requests } from './requests.js';
 import type { Subscriptions } from './subscriptions.js';
+
+const ADDRESS_PREFIX = agentAddress('');
 
 /** Whom the frames concern. */
 export interface ControlOffice {
@@ -23,6 +29,8 @@ export interface ControlOffice {
   readonly outbox: Outbox;
   readonly topics: OutgoingTopics;
   readonly calls: Calls;
+  readonly losses: Losses;
+  readonly directory: Directory;
   readonly requests: Requests;
   readonly pressed: PressedMailboxes;
   readonly subscriptions: Subscriptions;
@@ -69,6 +77,13 @@ export function readControl(
     case FrameType.credit:
       if (frame.payloadSize !== 8) throw new FlowbusError('BAD_CONTROL', 'A credit frame must have 8 bytes.');
       office.outbox.grant(readU64(bytes, payloadStart));
+      return;
+    case FrameType.clock:
+      connection.transit?.heard(bytes, payloadStart, end, performance.now());
+      return;
+    case FrameType.taken:
+      if (frame.payloadSize !== 8) throw new FlowbusError('BAD_CONTROL', 'A taken frame must have 8 bytes.');
+      office.losses.taken(readU64(bytes, payloadStart));
       return;
     case FrameType.abilities:
       connection.understands(readAbilities(bytes, payloadStart, end));
@@ -151,6 +166,8 @@ function readError(error: ErrorPayload, ref: number, connection: Connection, off
   if (!connection.isGreeted) return;
   // It says for which id only in prose. Topics that are spelled out are always understood, and get new ids.
   if (error.code === 'UNKNOWN_TOPIC_ID') office.forgetTopicIds();
+  if (error.code === 'UNKNOWN_AGENT' && error.topic?.startsWith(ADDRESS_PREFIX))
+    office.directory.forget(error.topic.slice(ADDRESS_PREFIX.length));
   if (ref !== 0 && office.calls.fail(ref, thrown)) return;
   if (error.correlation !== null && office.requests.refused(error.correlation, thrown)) return;
   // What ends the connection is told by the event 'disconnect'.

@@ -27,10 +27,13 @@ class Line<T extends Waiting> {
 export class Deadlines<T extends Waiting> {
   /** By the time that they wait (ms). A line goes when it is empty as its timer ends. */
   private readonly lines: Map<number, Line<T>>;
+  /** With so many lines, those in which nothing waits are removed. */
+  private sweepAt: number;
   private readonly onLate: (item: T, timeout: number) => void;
 
   constructor(onLate: (item: T, timeout: number) => void) {
     this.lines = new Map();
+    this.sweepAt = SLACK;
     this.onLate = onLate;
   }
 
@@ -38,6 +41,7 @@ export class Deadlines<T extends Waiting> {
   add(item: T, timeout: number, live: number): void {
     let line = this.lines.get(timeout);
     if (line === undefined) {
+      if (this.lines.size >= this.sweepAt) this.sweep();
       line = new Line();
       this.lines.set(timeout, line);
     }
@@ -54,6 +58,16 @@ export class Deadlines<T extends Waiting> {
   clear(): void {
     for (const { timer } of this.lines.values()) clearTimeout(timer);
     this.lines.clear();
+  }
+
+  private sweep(): void {
+    for (const [timeout, { waiting, timer }] of this.lines) {
+      while (waiting.first()?.done) waiting.shift();
+      if (waiting.length > 0) continue;
+      clearTimeout(timer);
+      this.lines.delete(timeout);
+    }
+    this.sweepAt = 2 * this.lines.size + SLACK;
   }
 
   private arm(line: Line<T>, timeout: number, wait: number): void {

@@ -1,9 +1,11 @@
 /** Who is there: queries to the cluster's directory, and the choice of one agent that has a capability. */
+
 import { FlowbusError } from '../errors.js';
 import type { Query, AgentRecord as WireRecord } from '../wire/control.js';
 import { MAX_AGENT_ID, MAX_CAPABILITY } from '../wire/control.js';
 import { utf8Size } from '../wire/text.js';
 import type { Calls } from './calls.js';
+import { type Candidate, Candidates } from './candidates.js';
 import { badOption, checkInteger, checkNames } from './checks.js';
 
 /** What is known about an agent. `since`: microseconds since the Unix epoch. */
@@ -18,7 +20,7 @@ export interface AgentFilter {
   type?: string | undefined;
   capability?: string | undefined;
   online?: boolean | undefined;
-  /** Records at most, 1 to 1,000,000. Default 10,000. */
+  /** Records at most, 1 to 1,000,000. Default: 1,000,000. */
   limit?: number | undefined;
 }
 
@@ -27,7 +29,7 @@ export interface CapabilityTarget {
   capability: string;
 }
 
-const DEFAULT_LIMIT = 10_000;
+const MAX_LIMIT = 1_000_000;
 
 /** Pages that one look-up follows, at most: a page may be empty, and a broker that never ends must not hold us. */
 const MAX_PAGES = 100_000;
@@ -35,24 +37,23 @@ const MAX_PAGES = 100_000;
 /** How long an answer of the directory serves `sendTo` (ms). Older, it serves once more while it is renewed. */
 const FRESH_FOR = 1000;
 
-/** Older than this (ms) it does not serve at all. */
-const USABLE_FOR = 10_000;
+/** An older answer (ms) serves only while there is no connection, and then until the second bound. */
+export const USABLE_FOR = 2000;
+const USABLE_OFFLINE_FOR = 10_000;
 
 /** Capabilities remembered, at most; agents remembered for each. */
 const MAX_CHOICES = 1024;
 const MAX_AGENTS = 1000;
 
-/** The agents that have one capability, taken in turn. */
+/** The last answer of the directory about one capability. */
 class Choice {
-  agents: string[];
-  next: number;
+  readonly agents: Candidates;
   asked: number;
   /** The query on its way. */
   query: Promise<void> | null;
 
   constructor() {
-    this.agents = [];
-    this.next = 0;
+    this.agents = new Candidates();
     this.asked = Number.NEGATIVE_INFINITY;
     this.query = null;
   }
@@ -60,9 +61,11 @@ class Choice {
 
 export class Directory {
   private readonly calls: Calls;
+  private readonly isConnected: () => boolean;
   private readonly choices: Map<string, Choice>;
 
-  constructor(calls: Calls) {
+  constructor(calls: Calls, isConnected: () => boolean) {
+    this.isConnected = isConnected;
     this.calls = calls;
     this.choices = new Map();
   }
@@ -71,8 +74,7 @@ export class Directory {
   async agents(filter: AgentFilter = {}): Promise<AgentRecord[]> {
     if (typeof filter !== 'object' || filter === null) throw badOption('filter', filter, 'an object');
     checkNames('', filter, ['id', 'type', 'capability', 'online', 'limit']);
-    const limit =
-      filter.limit === undefined ? DEFAULT_LIMIT : checkInteger('limit', filter.limit, 1, 1_000_000);
+    const limit = filter.limit === undefined ? MAX_LIMIT : checkInteger('limit', filter.limit, 1, MAX_LIMIT);
     const query: Query = {
       kind: 'agents',
       id: textOrNull('id', filter.id, MAX_AGENT_ID),
@@ -98,38 +100,45 @@ export class Directory {
     return found;
   }
 
-  /**
-   * The next agent, in turn, that has the capability and is online, if the directory was asked lately; null: ask
-   * `choose`. Throws UNKNOWN_AGENT, BAD_OPTION.
-   */
-  pick(capability: string): string | null {
+  /** Whether the directory was asked lately about the capability. If not, `renew` comes before `pick`. Throws BAD_OPTION. */
+  knows(capability: string): boolean {
     const choice = this.choice(capability);
-    if (!isUsable(choice)) return null;
-    if (!isFresh(choice) && choice.query === null) {
-      // The old answer serves meanwhile; when this fails, the next one to ask will see it.
-      this.ask(capability, choice).catch(() => undefined);
+    const age = performance.now() - choice.asked;
+    if (age <= FRESH_FOR) return true;
+    if (choice.agents.isEmpty || age > (this.isConnected() ? USABLE_FOR : USABLE_OFFLINE_FOR)) return false;
+    // The old answer serves meanwhile. If this fails, the next caller sees it.
+    if (choice.query === null) this.ask(capability, choice).catch(() => undefined);
+    return true;
+  }
+
+  /** Rejects with DISCONNECTED, TIMEOUT. */
+  renew(capability: string): Promise<void> {
+    const choice = this.choice(capability);
+    return choice.query ?? this.ask(capability, choice);
+  }
+
+  /** An agent that has the capability and is online, see `Candidates.take`. Throws UNKNOWN_AGENT. */
+  pick(capability: string, byLoad: boolean): Candidate {
+    const { agents } = this.choice(capability);
+    if (agents.isEmpty)
+      throw new FlowbusError('UNKNOWN_AGENT', `No agent with the capability ${capability} is online.`);
+    return agents.take(byLoad);
+  }
+
+  /** The agent has left, or drains. */
+  forget(agentId: string): void {
+    for (const choice of this.choices.values()) {
+      // Another agent may have come in place of the last one.
+      if (choice.agents.remove(agentId) && choice.agents.isEmpty) choice.asked = Number.NEGATIVE_INFINITY;
     }
-    return take(capability, choice);
-  }
-
-  /** Like `pick`, after asking the directory if need be. Rejects also with DISCONNECTED, TIMEOUT. */
-  async choose(capability: string): Promise<string> {
-    const choice = this.choice(capability);
-    if (!isUsable(choice)) await (choice.query ?? this.ask(capability, choice));
-    return take(capability, choice);
-  }
-
-  /** That agent turned out to be gone. */
-  forget(capability: string, agentId: string): void {
-    const choice = this.choices.get(capability);
-    if (choice !== undefined) choice.agents = choice.agents.filter((agent) => agent !== agentId);
   }
 
   private choice(capability: string): Choice {
     let choice = this.choices.get(capability);
     if (choice === undefined) {
       textOrNull('capability', capability, MAX_CAPABILITY);
-      if (this.choices.size >= MAX_CHOICES) this.choices.clear();
+      if (this.choices.size >= MAX_CHOICES)
+        for (const [name, { query }] of this.choices) if (query === null) this.choices.delete(name);
       choice = new Choice();
       this.choices.set(capability, choice);
     }
@@ -139,7 +148,9 @@ export class Directory {
   private ask(capability: string, choice: Choice): Promise<void> {
     choice.query = this.agents({ capability, online: true, limit: MAX_AGENTS })
       .then((records) => {
-        choice.agents = records.filter(({ state }) => state === 'online').map(({ agentId }) => agentId);
+        choice.agents.replace(
+          records.filter(({ state }) => state === 'online').map(({ agentId }) => agentId),
+        );
         choice.asked = performance.now();
       })
       .finally(() => {
@@ -147,24 +158,6 @@ export class Directory {
       });
     return choice.query;
   }
-}
-
-function isFresh(choice: Choice): boolean {
-  return performance.now() - choice.asked <= FRESH_FOR;
-}
-
-/** That there is nobody is believed no longer than it is fresh. */
-function isUsable(choice: Choice): boolean {
-  if (choice.agents.length === 0) return isFresh(choice);
-  return performance.now() - choice.asked <= USABLE_FOR;
-}
-
-function take(capability: string, choice: Choice): string {
-  if (choice.agents.length === 0) {
-    throw new FlowbusError('UNKNOWN_AGENT', `No agent with the capability ${capability} is online.`);
-  }
-  choice.next = (choice.next + 1) % choice.agents.length;
-  return choice.agents[choice.next];
 }
 
 function textOrNull(name: string, value: unknown, greatest: number): string | null {

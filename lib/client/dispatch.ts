@@ -11,28 +11,39 @@
  * ourselves. So there is always some while handlers that are pending may wait for the broker, else one could wait for itself. In that
  * time the backlog grows up to its bound; what comes beyond, but for what mailboxes hand out, is dropped and reported as a gap.
  */
+
 import { describe, FlowbusError } from '../errors.js';
 import type { Recall } from '../wire/delivery.js';
+import { ReplyNote } from '../wire/extensions.js';
 import { IncomingTopic, RouteKind } from './announcements.js';
 import type { AssuredMessage } from './assured-message.js';
-import { Backlog, type Task } from './backlog.js';
+import { Backlog, isOver, NO_DEADLINE, type Task, type Waiting } from './backlog.js';
 import type { Consumer, Consumers } from './consumers.js';
+import { USABLE_FOR } from './directory.js';
 import type { Emitter } from './events.js';
+import { HandlerWindows } from './handler-windows.js';
 import { Isolation } from './isolation.js';
 import { isPromise, type Message, type PastMessage } from './message.js';
+import type { Settings } from './options.js';
+import { OwnAddress } from './own-address.js';
 import { OwnWindow, type OwnWindowOwner } from './own-window.js';
 import { Places, type PlacesOwner } from './places.js';
+import type { Replies } from './replies.js';
+import { besideOf, type Place, type Run, Runs } from './runs.js';
 import type { ActiveSubscription, Subscriptions } from './subscriptions.js';
 import { nextTurn } from './turn.js';
 
 export interface DispatchOwner {
+  readonly subscriptions: Subscriptions;
+  readonly consumers: Consumers;
+  readonly events: Emitter;
+  readonly replies: Replies;
   /** Whether something of ours waits for the broker. */
   awaitsBroker(): boolean;
   /** So many bytes of what has come wait now. */
   onProgress(waiting: number): void;
-  answer(message: Message, value: unknown): void;
-  /** Answers a request that cannot be served; the requester gets HANDLER_FAILED. */
-  refuse(message: Message, reason: string): void;
+  /** A live message with a time to live that comes now has waited so long (ms) at the broker and in the network. */
+  timeUnderWay(now: number): number;
 }
 
 /** How long handlers work before what has come meanwhile is read (ms). */
@@ -54,6 +65,8 @@ const SPENT_PART = 0.1;
 /** Milliseconds in which a process reads the messages that came while it was blocked. */
 const CATCHING_UP = 50;
 
+/** A draining agent takes messages to its address for so long (ms). Senders may choose it until they ask the directory again. */
+const DIRECT_GRACE = USABLE_FOR + 500;
 /** No limit on the tasks taken from the backlog. */
 const MAX_TASKS = Number.POSITIVE_INFINITY;
 
@@ -63,7 +76,16 @@ const FROM_MAILBOX = new IncomingTopic('', RouteKind.mailbox);
 /** Likewise: the stream says who gets it. */
 const FROM_PAST = new IncomingTopic('', RouteKind.past);
 
-export class Dispatch implements OwnWindowOwner, PlacesOwner {
+export class Dispatch implements OwnWindowOwner, PlacesOwner, Place {
+  readonly runs: Runs;
+  isDraining: boolean;
+  /** Live messages that were taken since the agent began to drain. */
+  accepted: number;
+  /** Bytes by which the broker's credit is cut. */
+  withheld: number;
+  private readonly windows: HandlerWindows;
+  private isWindowNext: boolean;
+  private readonly own: OwnAddress;
   /** Handlers take long: messages wait until the batch is read. */
   private looksAhead: boolean;
   /** How many messages of this batch went straight to their handlers, and behind which of them the clock is read. */
@@ -87,16 +109,15 @@ export class Dispatch implements OwnWindowOwner, PlacesOwner {
   private readonly backlog: Backlog;
   private readonly maxKept: number;
   private inFlight: number;
-  /** Handlers at work for subscriptions with a window of their own, and the bytes that wait in these windows. */
-  private inWindows: number;
+  /** Bytes that wait for subscriptions with `whenSlow`. */
   private kept: number;
   private held: boolean;
   /** The next turn of the event loop goes on with the backlog. */
   private scheduled: boolean;
-  private draining: boolean;
-  private shed: number;
-  /** That a message found no listener is said once. */
-  private saidUnheard: boolean;
+  /** While it drains: messages to its address are taken until then (monotonic ms). */
+  private directUntil: number;
+  /** Dropped messages that no gap has reported yet, by reason. */
+  private readonly dropped: { shed: number; draining: number };
   private idleWaiters: (() => void)[];
   /** Messages from mailboxes that handlers have finished with. */
   private finished: number;
@@ -105,16 +126,17 @@ export class Dispatch implements OwnWindowOwner, PlacesOwner {
   private leaseTimer: ReturnType<typeof setTimeout> | undefined;
   private readonly onTurn: () => void;
   private readonly onBegunTurn: () => void;
-  private readonly onSettled: () => void;
+  private readonly callWaiting: (subscription: ActiveSubscription, waiting: Waiting) => void;
 
-  constructor(
-    subscriptions: Subscriptions,
-    consumers: Consumers,
-    events: Emitter,
-    owner: DispatchOwner,
-    maxInFlight: number,
-    maxBacklog: number,
-  ) {
+  constructor(owner: DispatchOwner, { maxInFlight, maxBuffered, warnAfter }: Settings) {
+    const { subscriptions, consumers, events, replies } = owner;
+    this.runs = new Runs(events, warnAfter);
+    this.isDraining = false;
+    this.accepted = 0;
+    this.withheld = 0;
+    this.windows = new HandlerWindows(maxBuffered, () => this.report());
+    this.isWindowNext = false;
+    this.own = new OwnAddress(this, events, replies);
     this.looksAhead = false;
     this.direct = 0;
     this.nextLook = 1;
@@ -131,16 +153,14 @@ export class Dispatch implements OwnWindowOwner, PlacesOwner {
     this.maxInFlight = maxInFlight;
     this.places = new Places(consumers, this);
     this.isolation = new Isolation(consumers, () => this.places.freed());
-    this.backlog = new Backlog(maxBacklog);
-    this.maxKept = maxBacklog;
+    this.backlog = new Backlog(maxBuffered);
+    this.maxKept = maxBuffered;
     this.inFlight = 0;
-    this.inWindows = 0;
     this.kept = 0;
     this.held = false;
     this.scheduled = false;
-    this.draining = false;
-    this.shed = 0;
-    this.saidUnheard = false;
+    this.directUntil = 0;
+    this.dropped = { shed: 0, draining: 0 };
     this.idleWaiters = [];
     this.finished = 0;
     this.shortestLease = Number.POSITIVE_INFINITY;
@@ -150,7 +170,9 @@ export class Dispatch implements OwnWindowOwner, PlacesOwner {
       this.proceed();
     };
     this.onBegunTurn = () => this.begunTurnOver();
-    this.onSettled = () => this.settled();
+    this.callWaiting = (subscription, { message, deadline }) => {
+      if (!isOver(deadline)) this.call(subscription, message);
+    };
   }
 
   /** A batch is about to be read. `looksAhead`: handlers took long for what came before. */
@@ -168,16 +190,37 @@ export class Dispatch implements OwnWindowOwner, PlacesOwner {
   }
 
   deliver(message: Message, topic: IncomingTopic): void {
+    if (this.isDraining && !this.accept(message, topic)) return;
+    const deadline = message.expires ? this.deadlineOf(message, topic) : NO_DEADLINE;
+    if (isOver(deadline)) return;
     const mayHaveWindows = this.subscriptions.windowed > 0 && topic.kind === RouteKind.subscriptions;
-    if (mayHaveWindows && !this.offer(message, topic)) return;
+    if (mayHaveWindows && !this.offer(message, topic, deadline)) return;
     if (this.mustWait || this.free <= 0) {
-      this.wait(message, topic, null);
+      this.wait(message, topic, null, deadline);
       return;
     }
-    this.run(message, topic, this.subscriptions.made);
+    this.run(message, topic, this.subscriptions.made, deadline);
     if (++this.direct < this.nextLook) return;
     this.nextLook += Math.min(this.nextLook, LOOK_EVERY);
     this.look();
+  }
+
+  private deadlineOf(message: Message, { kind }: IncomingTopic): number {
+    let waited = 0;
+    if (kind === RouteKind.past) waited = (message as PastMessage).age;
+    else if (kind !== RouteKind.mailbox) waited = this.owner.timeUnderWay(this.batchBegan);
+    return Math.max(1, Math.ceil(this.batchBegan + message.timeToLive - waited));
+  }
+
+  /** Whether a draining agent handles a live message that comes now. */
+  private accept(message: Message, { kind }: IncomingTopic): boolean {
+    if (kind !== RouteKind.own || (!message.awaitsReply && this.batchBegan < this.directUntil)) {
+      this.accepted++;
+      return true;
+    }
+    if (message.awaitsReply) this.owner.replies.refuse(message, 'The agent is draining.', ReplyNote.draining);
+    else this.drop('draining');
+    return false;
   }
 
   /** How many more handlers may begin. A place that is kept for a mailbox is not free. */
@@ -200,14 +243,20 @@ export class Dispatch implements OwnWindowOwner, PlacesOwner {
   }
 
   /** Gives it to subscriptions with a window of their own. False: there are no others. */
-  private offer(message: Message, topic: IncomingTopic): boolean {
+  private offer(message: Message, topic: IncomingTopic, deadline: number): boolean {
     const others = this.subscriptions.targets(topic);
     const { windowed } = topic;
     for (let i = 0; i < windowed.length; i++) {
       const subscription = windowed[i];
-      const { pattern, handler, whenSlow, active } = subscription;
-      subscription.window ??= new OwnWindow(pattern, handler, whenSlow === 'latest', this.maxInFlight, this);
-      if (active) subscription.window.take(message);
+      const { pattern, handler, whenSlow, active, limit } = subscription;
+      subscription.window ??= new OwnWindow(
+        pattern,
+        handler,
+        whenSlow === 'latest',
+        Math.min(this.maxInFlight, limit?.maxInFlight ?? this.maxInFlight),
+        this,
+      );
+      if (active) subscription.window.take(message, deadline);
     }
     return others.length > 0 || windowed.length === 0;
   }
@@ -224,11 +273,13 @@ export class Dispatch implements OwnWindowOwner, PlacesOwner {
   }
 
   /** An async handler has begun. */
-  private began(): void {
+  occupy(): Place {
     this.inFlight++;
-    if (this.begun++ > 0) return;
-    this.turnBegan = performance.now();
-    nextTurn(this.onBegunTurn);
+    if (this.begun++ === 0) {
+      this.turnBegan = performance.now();
+      nextTurn(this.onBegunTurn);
+    }
+    return this;
   }
 
   /** Sets how many async handlers may begin in the next turn, from how long the last turn took. */
@@ -237,7 +288,7 @@ export class Dispatch implements OwnWindowOwner, PlacesOwner {
     const fitting = took > LONGEST_TURN ? Math.floor((this.begun * LONGEST_TURN) / took) : 2 * this.mostBegun;
     this.mostBegun = Math.min(Math.max(1, fitting), MOST_BEGUN);
     this.begun = 0;
-    if (this.backlog.length > 0) this.proceed();
+    if (this.hasWaiting) this.proceed();
   }
 
   /** Messages wait until `release`: nobody can have put up a handler yet. */
@@ -252,12 +303,24 @@ export class Dispatch implements OwnWindowOwner, PlacesOwner {
 
   /** Something of ours waits for the broker from now on. */
   listen(): void {
-    if (this.backlog.length > 0) this.report();
+    if (this.hasWaiting) this.report();
   }
 
-  /** Takes no message to the own address any more. Resolves when the handlers have finished. */
-  drain(): Promise<void> {
-    this.draining = true;
+  /** Gives waiting tasks back, and refuses further requests. */
+  beginDrain(): void {
+    this.isDraining = true;
+    this.directUntil = performance.now() + DIRECT_GRACE;
+    this.returnTasks(this.backlog.takeTasks(MAX_TASKS, () => true));
+    this.listen();
+  }
+
+  /** Takes no message to the own address any more. */
+  endDrain(): void {
+    this.directUntil = 0;
+  }
+
+  /** Resolves when no handler is at work and no message waits. */
+  idle(): Promise<void> {
     if (this.isIdle) return Promise.resolve();
     return new Promise((resolve) => {
       this.idleWaiters.push(resolve);
@@ -269,8 +332,9 @@ export class Dispatch implements OwnWindowOwner, PlacesOwner {
     this.places.stop();
     clearTimeout(this.leaseTimer);
     this.backlog.clear();
+    this.windows.clear();
+    this.runs.stop();
     this.events.tellSkipped();
-    this.idle();
   }
 
   // --- OwnWindowOwner
@@ -281,9 +345,9 @@ export class Dispatch implements OwnWindowOwner, PlacesOwner {
     return true;
   }
 
-  pending(change: 1 | -1): void {
-    this.inWindows += change;
-    if (this.isIdle) this.idle();
+  checkIdle(): void {
+    if (this.idleWaiters.length > 0 && this.isIdle)
+      for (const resolve of this.idleWaiters.splice(0)) resolve();
   }
 
   missed(pattern: string): void {
@@ -291,32 +355,36 @@ export class Dispatch implements OwnWindowOwner, PlacesOwner {
   }
 
   private get isIdle(): boolean {
-    return this.inFlight === 0 && this.inWindows === 0 && this.backlog.length === 0;
+    return this.runs.size === 0 && this.kept === 0 && !this.hasWaiting;
   }
 
-  private wait(message: Message, topic: IncomingTopic, consumer: Consumer | null): void {
+  private get hasWaiting(): boolean {
+    return this.backlog.length > 0 || !this.windows.isEmpty;
+  }
+
+  private wait(message: Message, topic: IncomingTopic, consumer: Consumer | null, deadline: number): void {
+    if (!this.backlog.push(this.entryOf(message, topic, consumer, deadline))) this.drop('shed');
+    else if (consumer !== null && (message as AssuredMessage).lease < this.shortestLease) this.keepLeases();
+  }
+
+  private entryOf(
+    message: Message,
+    topic: IncomingTopic,
+    consumer: Consumer | null,
+    deadline: number,
+  ): Waiting {
     const isInOrder = message.isPast || this.subscriptions.isCatchingUp;
-    const { made } = this.subscriptions;
-    if (
-      this.backlog.push({
-        message,
-        topic,
-        subscribed: made,
-        isInOrder,
-        consumer,
-        since: this.batchBegan - this.pause,
-      })
-    ) {
-      if (consumer !== null && (message as AssuredMessage).lease < this.shortestLease) this.keepLeases();
-      return;
-    }
-    if (this.shed++ === 0) queueMicrotask(() => this.reportShed());
+    const since = this.batchBegan - this.pause;
+    return { message, topic, subscribed: this.subscriptions.made, isInOrder, consumer, since, deadline };
   }
 
-  private reportShed(): void {
-    const missed = this.shed;
-    this.shed = 0;
-    this.events.gap({ missed, reason: 'shed' });
+  private drop(reason: 'shed' | 'draining'): void {
+    if (this.dropped[reason]++ > 0) return;
+    queueMicrotask(() => {
+      const missed = this.dropped[reason];
+      this.dropped[reason] = 0;
+      this.events.gap({ missed, reason });
+    });
   }
 
   /** A message from a mailbox: it is acked when its handler is done, unless that has acked or nacked it itself. */
@@ -330,8 +398,15 @@ export class Dispatch implements OwnWindowOwner, PlacesOwner {
     }
     const isInvited = this.places.isInvited(consumer);
     const free = isInvited ? this.free + 1 : this.free;
-    if (this.isolation.isOn || (free <= 0 && !consumer.wish.mayWait)) this.sendBack([{ consumer, message }]);
-    else if (free <= 0 || (this.mustWait && !isInvited)) this.wait(message, FROM_MAILBOX, consumer);
+    if (this.isolation.isOn || this.isDraining || (free <= 0 && !consumer.wish.mayWait))
+      this.sendBack([{ consumer, message }]);
+    else if (free <= 0 || (this.mustWait && !isInvited))
+      this.wait(
+        message,
+        FROM_MAILBOX,
+        consumer,
+        message.expires ? this.deadlineOf(message, FROM_MAILBOX) : NO_DEADLINE,
+      );
     else {
       this.runAssured(message, this.pause);
       this.look();
@@ -373,7 +448,7 @@ export class Dispatch implements OwnWindowOwner, PlacesOwner {
     const isGone = ({ message }: Task): boolean =>
       message.mailbox === mailbox && message.offset >= offset && message.offset < offset + count;
     this.backlog.takeTasks(count, isGone);
-    if (this.isIdle) this.idle();
+    this.checkIdle();
   }
 
   /**
@@ -391,7 +466,7 @@ export class Dispatch implements OwnWindowOwner, PlacesOwner {
       if (this.finished !== finished) for (const { message } of this.backlog.allTasks()) message.working();
       else this.returnTasks(this.backlog.takeTasks(MAX_TASKS, () => true));
       this.keepLeases();
-      if (this.isIdle) this.idle();
+      this.checkIdle();
     }, shortest / LEASE_PARTS);
   }
 
@@ -405,14 +480,14 @@ export class Dispatch implements OwnWindowOwner, PlacesOwner {
   }
 
   /** `subscribed`: how many subscriptions had been made when it came. */
-  private run(message: Message, topic: IncomingTopic, subscribed: number): void {
+  private run(message: Message, topic: IncomingTopic, subscribed: number, deadline: number): void {
     if (topic.kind === RouteKind.past) {
       const subscription = this.subscriptions.ofStream((message as PastMessage).stream);
-      if (subscription !== undefined) this.call(subscription, message);
+      if (subscription !== undefined) this.admit(subscription, message, topic, deadline);
       return;
     }
     if (topic.kind === RouteKind.own) {
-      this.runOwn(message);
+      this.own.handleLive(message, deadline);
       return;
     }
     const targets = this.subscriptions.targets(topic);
@@ -420,8 +495,19 @@ export class Dispatch implements OwnWindowOwner, PlacesOwner {
       const { replaying, order } = targets[i];
       // What waited here when it subscribed is of the past, and may come as such.
       if (replaying === null || (order < subscribed && message.isFor(replaying)))
-        this.call(targets[i], message);
+        this.admit(targets[i], message, topic, deadline);
     }
+  }
+
+  private admit(
+    subscription: ActiveSubscription,
+    message: Message,
+    topic: IncomingTopic,
+    deadline: number,
+  ): void {
+    const { limit } = subscription;
+    if (limit === null || (!limit.isFull && limit.waiting.length === 0)) this.call(subscription, message);
+    else if (!this.windows.push(limit, this.entryOf(message, topic, null, deadline))) this.drop('shed');
   }
 
   private call(subscription: ActiveSubscription, message: Message): void {
@@ -429,8 +515,8 @@ export class Dispatch implements OwnWindowOwner, PlacesOwner {
     try {
       const result = subscription.handler(message);
       if (isPromise(result)) {
-        this.began();
-        this.await(message, result);
+        const place = this.occupy();
+        this.await(subscription.pattern, message, result, subscription.limit?.occupy(place) ?? place);
       }
     } catch (cause) {
       this.failed(message, cause);
@@ -445,6 +531,10 @@ export class Dispatch implements OwnWindowOwner, PlacesOwner {
       message.release();
       return;
     }
+    if (consumer.room <= 0) {
+      this.sendBack([{ consumer, message }]);
+      return;
+    }
     // The handler gets the whole lease. A further attempt counts only once the broker knows that it has begun.
     if (waited > message.lease * SPENT_PART || message.attempt > 1) message.working();
     message.holder = consumer.inHand;
@@ -453,20 +543,20 @@ export class Dispatch implements OwnWindowOwner, PlacesOwner {
     try {
       const result = message.isSuspect ? this.handleAlone(consumer, message) : this.handle(consumer, message);
       if (isPromise(result)) {
-        this.began();
+        const run = this.runs.begin(consumer.name, message, this.occupy());
         consumer.inHand.add(message);
-        result.then(
-          (value) => this.doneAssured(consumer, message, value, true),
-          (cause) => this.failedAssured(consumer, message, cause, true),
+        run.outcome = Promise.resolve(result).then(
+          (value) => this.doneAssured(consumer, message, value, run),
+          (cause) => this.failedAssured(consumer, message, cause, run),
         );
-      } else this.doneAssured(consumer, message, result, false);
+      } else this.doneAssured(consumer, message, result, null);
     } catch (cause) {
-      this.failedAssured(consumer, message, cause, false);
+      this.failedAssured(consumer, message, cause, null);
     }
   }
 
   private handle({ handler }: Consumer, message: AssuredMessage): unknown {
-    return handler === null ? this.callOwn(message) : handler(message);
+    return handler === null ? this.own.handleTask(message) : handler(message);
   }
 
   private handleAlone(consumer: Consumer, message: AssuredMessage): Promise<unknown> {
@@ -476,93 +566,39 @@ export class Dispatch implements OwnWindowOwner, PlacesOwner {
     return this.isolation.run(consumer, message, () => this.handle(consumer, message));
   }
 
-  private runWaiting(message: AssuredMessage, waited: number): void {
+  private runWaiting(message: AssuredMessage, waited: number, deadline: number): void {
     // It may have come twice while it waited.
-    if (!this.consumers.isInHand(message)) this.runAssured(message, waited);
+    if (this.consumers.isInHand(message)) return;
+    // The mailbox makes a dead letter of an expired task.
+    if (isOver(deadline)) void message.release();
+    else this.runAssured(message, waited);
   }
 
-  /** What the first listener of `message` returns; the others are called as well. */
-  private callOwn(message: AssuredMessage): unknown {
-    const listeners = this.events.take('message');
-    const results = listeners.map(({ listener }) => listener(message));
-    return results.length === 1 ? results[0] : Promise.all(results).then((values) => values[0]);
-  }
-
-  private doneAssured(
-    consumer: Consumer,
-    message: AssuredMessage,
-    value: unknown,
-    wasPending: boolean,
-  ): void {
-    if (message.replyTo !== null && value !== undefined) this.owner.answer(message, value);
+  private doneAssured(consumer: Consumer, message: AssuredMessage, value: unknown, run: Run | null): void {
+    if (message.replyTo !== null && value !== undefined) this.owner.replies.answer(message, value);
     void message.ack();
     this.finished++;
     this.consumers.finished(consumer);
-    if (wasPending) this.settled();
+    if (run !== null) this.runs.end(run);
   }
 
-  private failedAssured(
-    consumer: Consumer,
-    message: AssuredMessage,
-    cause: unknown,
-    wasPending: boolean,
-  ): void {
+  private failedAssured(consumer: Consumer, message: AssuredMessage, cause: unknown, run: Run | null): void {
     void message.nack(describe(cause));
     this.finished++;
     this.consumers.finished(consumer);
     if (!message.isLost) this.failed(message, cause);
-    if (wasPending) this.settled();
+    if (run !== null) this.runs.end(run);
   }
 
-  private runOwn(message: Message): void {
-    const listeners = this.draining ? [] : this.events.take('message');
-    if (listeners.length === 0) {
-      const why = this.draining ? 'is draining' : "has no listener for 'message'";
-      if (message.replyTo !== null) this.owner.refuse(message, `The agent ${why}.`);
-      else if (!this.draining && !this.saidUnheard) {
-        this.saidUnheard = true;
-        this.events.error(new FlowbusError('NO_LISTENER'));
-      }
-      return;
-    }
-    const wanted = message.replyTo !== null;
-    for (const { listener } of listeners) {
-      try {
-        const result = listener(message);
-        if (isPromise(result)) {
-          this.began();
-          if (wanted) this.answerLater(message, result);
-          else this.await(message, result);
-        } else if (wanted && result !== undefined) this.owner.answer(message, result);
-      } catch (cause) {
-        this.failedOwn(message, wanted, cause);
-      }
-    }
-  }
-
-  private answerLater(message: Message, result: PromiseLike<unknown>): void {
-    result.then(
-      (value) => {
-        if (value !== undefined) this.owner.answer(message, value);
-        this.settled();
-      },
+  await(handler: string, message: Message, result: PromiseLike<unknown>, place: Place): void {
+    const run = this.runs.begin(handler, message, place);
+    run.outcome = Promise.resolve(result).then(
+      () => this.runs.end(run),
       (cause) => {
-        this.failedOwn(message, true, cause);
-        this.settled();
+        this.failed(message, cause);
+        this.runs.end(run);
       },
     );
-  }
-
-  private failedOwn(message: Message, wanted: boolean, cause: unknown): void {
-    if (wanted) this.owner.refuse(message, describe(cause));
-    this.failed(message, cause);
-  }
-
-  private await(message: Message, result: PromiseLike<unknown>): void {
-    result.then(this.onSettled, (cause) => {
-      this.failed(message, cause);
-      this.settled();
-    });
   }
 
   failed({ topic, from }: Message, cause: unknown): void {
@@ -570,46 +606,55 @@ export class Dispatch implements OwnWindowOwner, PlacesOwner {
     this.events.error(new FlowbusError('HANDLER_FAILED', text, { cause }));
   }
 
-  private settled(): void {
+  vacate(): void {
     this.inFlight--;
     this.places.freed();
-    if (this.backlog.length > 0) this.proceed();
-    else if (this.isIdle) this.idle();
+    if (this.hasWaiting) this.proceed();
+    else this.checkIdle();
   }
 
   /** Goes on with the backlog, for a while, and tells how much of it is left. */
   proceed(): void {
-    if (this.backlog.length > 0 && !this.scheduled) this.workOff();
+    if (this.hasWaiting && !this.scheduled) this.workOff();
     this.report();
   }
 
   private report(): void {
-    const mayWaitForBroker = this.held || (this.free <= 0 && this.owner.awaitsBroker());
-    this.owner.onProgress(mayWaitForBroker ? 0 : this.backlog.bytes);
+    const inWindows = this.windows.withheld();
+    const mayWaitForBroker = this.held || ((this.free <= 0 || inWindows > 0) && this.owner.awaitsBroker());
+    // A draining agent fetches the messages that wait for it at the broker.
+    const uncounted = this.isDraining ? this.maxKept >>> 2 : 0;
+    this.withheld = mayWaitForBroker ? 0 : Math.max(0, this.backlog.bytes + inWindows - uncounted);
+    this.owner.onProgress(this.withheld);
   }
 
   private workOff(): void {
     const began = performance.now();
-    while (this.free > 0 && this.begun < this.mostBegun && !this.held) {
-      const next = this.backlog.shift();
-      if (next === undefined) break;
-      const { message, topic, subscribed, consumer, since } = next;
-      if (consumer === null) this.run(message, topic, subscribed);
-      else this.runWaiting(message as AssuredMessage, began - since);
-      if (this.backlog.length > 0 && performance.now() >= began + SLICE) {
+    while (this.begun < this.mostBegun && !this.held && this.runNext(began)) {
+      if (this.hasWaiting && performance.now() >= began + SLICE) {
         this.awaitTurn();
         break;
       }
     }
     if (this.backlog.returnable > 0 && this.free <= 0 && !this.held)
       this.sendBack(this.backlog.takeTasks(MAX_TASKS, isReturnable));
-    if (this.isIdle) this.idle();
+    this.checkIdle();
   }
 
-  private idle(): void {
-    const waiters = this.idleWaiters;
-    this.idleWaiters = [];
-    for (const resolve of waiters) resolve();
+  /** False: no waiting message may begin. */
+  private runNext(now: number): boolean {
+    const { free, windows, backlog } = this;
+    if (free + besideOf(this.maxInFlight) <= 0) return false;
+    const onlyCritical = free <= 0;
+    // The two take turns, so that the messages of one subscription cannot keep all places.
+    this.isWindowNext = !this.isWindowNext;
+    if (this.isWindowNext && !windows.isEmpty && windows.next(onlyCritical, this.callWaiting)) return true;
+    const next = onlyCritical ? backlog.shiftCritical() : backlog.shift();
+    if (next === undefined) return windows.next(onlyCritical, this.callWaiting);
+    const { message, topic, subscribed, consumer, since, deadline } = next;
+    if (consumer !== null) this.runWaiting(message as AssuredMessage, now - since, deadline);
+    else if (!isOver(deadline)) this.run(message, topic, subscribed, deadline);
+    return true;
   }
 }
 

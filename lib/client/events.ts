@@ -3,7 +3,7 @@
  * browser; besides, an `error` event here must never throw, and never pass unseen.
  */
 import { describe, type ErrorCode, FlowbusError } from '../errors.js';
-import type { Message } from './message.js';
+import { isPromise, type Message } from './message.js';
 
 /** Live messages that did not reach this agent although it had subscribed to them. */
 export interface Gap {
@@ -13,7 +13,8 @@ export interface Gap {
    * `shed`: this agent read too slowly, and the broker (or, while something of its own waited for the broker, the SDK)
    * dropped some. `resume`: lost with the old connection, the session went on.
    * `skipped`: a subscription with `whenSlow` was behind, and missed some. `session-lost`: the broker no longer knew the
-   * session. `history`: messages that a subscription with `replay` asked for are no longer kept. Newer brokers may know more reasons.
+   * session. `history`: messages that a subscription with `replay` asked for are no longer kept.
+   * `draining`: they were sent to this agent's address after it had begun to drain. Newer brokers may know more reasons.
    */
   reason: string;
   /** The pattern of the subscription that missed them, if it is known. Only with the reason `skipped`. */
@@ -34,6 +35,27 @@ export interface Reconnect {
   attempts: number;
   /** The broker had kept the session: what it still had for this agent follows. */
   resumed: boolean;
+}
+
+/** One attempt to connect again has failed. */
+export interface ReconnectFailure {
+  url: string;
+  /** Attempts since the connection was lost, this one included. */
+  attempts: number;
+  code: ErrorCode;
+  message: string;
+}
+
+/** A handler has not ended within `warnAfter`. */
+export interface Warning {
+  code: 'HANDLER_HANGS';
+  /** One line for a log. */
+  message: string;
+  /** The pattern of its subscription, or `message` for a listener of that event. */
+  handler: string;
+  /** The topic and the sender of the message that it works on. */
+  topic: string;
+  from: string;
 }
 
 export interface Pressure {
@@ -75,7 +97,11 @@ export interface AgentEvents {
   gap: (gap: Gap) => void;
   /** Without a listener an end for good goes to `console.warn`. */
   disconnect: (disconnect: Disconnect) => void;
+  /** The agent is connected again, and all its subscriptions are in force. */
   reconnect: (reconnect: Reconnect) => void;
+  reconnectFailed: (failure: ReconnectFailure) => void;
+  /** Without a listener the first warning about each handler goes to `console.warn`. */
+  warning: (warning: Warning) => void;
   pressure: (pressure: Pressure) => void;
   breaker: (change: BreakerEvent) => void;
   /**
@@ -112,6 +138,8 @@ export class Emitter {
       gap: [],
       disconnect: [],
       reconnect: [],
+      reconnectFailed: [],
+      warning: [],
       pressure: [],
       breaker: [],
       error: [],
@@ -153,6 +181,10 @@ export class Emitter {
     return list;
   }
 
+  get hasMessageListener(): boolean {
+    return this.registrations.message.length > 0;
+  }
+
   gap(gap: Gap): void {
     for (const { listener } of this.take('gap')) this.guard('gap', listener, gap);
   }
@@ -188,6 +220,18 @@ export class Emitter {
     for (const { listener } of this.take('reconnect')) this.guard('reconnect', listener, reconnect);
   }
 
+  reconnectFailed(failure: ReconnectFailure): void {
+    for (const { listener } of this.take('reconnectFailed')) this.guard('reconnectFailed', listener, failure);
+  }
+
+  /** `isFirst`: there was no warning about this handler before. */
+  warning(warning: Warning, isFirst: boolean): void {
+    const list = this.take('warning');
+    if (list.length === 0 && isFirst)
+      console.warn(`flowbus: ${warning.message} (Listen to 'warning' to see every one.)`);
+    for (const { listener } of list) this.guard('warning', listener, warning);
+  }
+
   pressure(active: boolean, mailbox: string | undefined): void {
     for (const { listener } of this.take('pressure')) this.guard('pressure', listener, { active, mailbox });
   }
@@ -204,23 +248,21 @@ export class Emitter {
       console.warn(`flowbus: ${error.code}: ${error.message} (Listen to 'error' to see every one.)`);
       return;
     }
-    for (const { listener } of list) {
-      try {
-        listener(error);
-      } catch (cause) {
-        // Reporting it as an event would come back here.
-        console.warn(`flowbus: a listener for 'error' threw: ${describe(cause)}`);
-      }
-    }
+    for (const { listener } of list) this.guard('error', listener, error);
   }
 
-  private guard<T>(event: string, listener: (value: T) => void, value: T): void {
+  private guard<T>(event: string, listener: (value: T) => unknown, value: T): void {
+    const failed = (cause: unknown): void => {
+      const text = `listener for '${event}' threw: ${describe(cause)}`;
+      // An event about a listener for 'error' would call that listener again.
+      if (event === 'error') console.warn(`flowbus: a ${text}`);
+      else this.error(new FlowbusError('HANDLER_FAILED', `A ${text}`, { cause }));
+    };
     try {
-      listener(value);
+      const result = listener(value);
+      if (isPromise(result)) result.then(undefined, failed);
     } catch (cause) {
-      this.error(
-        new FlowbusError('HANDLER_FAILED', `A listener for '${event}' threw: ${describe(cause)}`, { cause }),
-      );
+      failed(cause);
     }
   }
 

@@ -8,20 +8,20 @@ import type { Settings } from './options.js';
 /** Patterns in one control frame, at most; the protocol allows 1024. */
 const MAX_PATTERNS = 1000;
 
-/**
- * Bytes of patterns in one control frame, at most: with the longest token, metadata and capabilities beside them,
- * and all of it escaped for JSON, the hello stays below the 64 KiB that every broker takes.
- */
+/** Bytes of patterns in one control frame, at most. */
 const MAX_PATTERN_BYTES = 16 * 1024;
+/** Bytes of a control frame beside its patterns, unless it is a hello. */
+const MARGIN = 256;
 
-/** The patterns in order, in groups that fit into one control frame each. */
-export function groupPatterns(patterns: readonly string[]): string[][] {
+/** The patterns in order, in groups that fit into `room` bytes each, in Avro and in JSON. */
+export function groupPatterns(patterns: readonly string[], room: number = MAX_PATTERN_BYTES): string[][] {
+  const most = Math.min(room - MARGIN, MAX_PATTERN_BYTES);
   const groups: string[][] = [];
   let group: string[] = [];
   let bytes = 0;
   for (const pattern of patterns) {
-    const size = utf8Size(pattern);
-    if (group.length === MAX_PATTERNS || bytes + size > MAX_PATTERN_BYTES) {
+    const size = utf8Size(JSON.stringify(pattern)) + 1;
+    if (group.length === MAX_PATTERNS || bytes + size > most) {
       groups.push(group);
       group = [];
       bytes = 0;
@@ -33,23 +33,27 @@ export function groupPatterns(patterns: readonly string[]): string[][] {
   return groups;
 }
 
+/** A hello with as many of `patterns` as fit into `maxPayload`. */
 export function makeHello(
   settings: Settings,
-  subscriptions: string[],
+  patterns: string[],
   resume: Resume | null,
   token: string | null,
+  maxPayload: number,
 ): Hello {
-  return {
+  const hello: Hello = {
     agentId: settings.agentId,
     agentType: settings.agentType,
     capabilities: settings.capabilities,
-    subscriptions,
+    subscriptions: [],
     priority: settings.lane,
     heartbeatInterval: settings.heartbeatInterval,
     metadata: settings.metadata,
     token,
     resume,
   };
+  hello.subscriptions = groupPatterns(patterns, maxPayload - utf8Size(JSON.stringify(hello)))[0] ?? [];
+  return hello;
 }
 
 /**
@@ -60,6 +64,7 @@ export function restorePatterns(
   calls: Calls,
   patternsOf: (whenSlow: WhenSlow) => readonly string[],
   greeted: Set<string> | null,
+  maxPayload: number,
   report: (error: FlowbusError) => void,
 ): void {
   const said = calls.reconnected(greeted);
@@ -68,7 +73,7 @@ export function restorePatterns(
     // The hello cannot say `whenSlow`.
     const known = whenSlow === 'hold' ? greeted : said;
     const rest = patternsOf(whenSlow).filter((pattern) => !known.has(pattern));
-    for (const patterns of groupPatterns(rest)) {
+    for (const patterns of groupPatterns(rest, maxPayload)) {
       if (whenSlow === 'hold') calls.open('subscribe', { patterns }).catch(report);
       else calls.open('subscribeAs', { patterns, whenSlow }).catch(report);
     }

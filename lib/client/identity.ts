@@ -2,9 +2,11 @@
  * Who the agent is to its broker: the session, and what belongs to one connection and stands in frames that wait. When the next connection
  * begins they are written anew.
  */
+
 import { FlowbusError } from '../errors.js';
 import { REPLY_PREFIX } from '../topics/topic.js';
 import type { Welcome } from '../wire/control.js';
+import { TAKES_NOTES } from '../wire/extensions.js';
 import { utf8 } from '../wire/text.js';
 import type { Announcements } from './announcements.js';
 import { Clock } from './clock.js';
@@ -36,7 +38,7 @@ export class Identity {
     this.sender = 0;
     this.session = null;
     this.address = '';
-    this.nonce = crypto.getRandomValues(new Uint32Array(1))[0].toString(36);
+    this.nonce = TAKES_NOTES + crypto.getRandomValues(new Uint32Array(1))[0].toString(36);
     this.clock = new Clock();
   }
 

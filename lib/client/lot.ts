@@ -15,6 +15,13 @@ export class Lot {
     this.unanswered = new Unanswered(maxBuffered, isAwaited);
   }
 
+  /** Counts the waiting messages to which nobody awaits an answer. */
+  countPlain(): number {
+    let count = this.open?.countPlain() ?? 0;
+    for (const batch of this.full.values()) count += batch.countPlain();
+    return count;
+  }
+
   /** Takes out all that waits, in order. */
   takeWaiting(): OutgoingBatch[] {
     const waiting = this.full.takeAll();

@@ -79,6 +79,8 @@ const BREAKER_NAMES: readonly (keyof BreakerOptions)[] = ['failures', 'window', 
 export interface ConsumeWish extends Consume {
   /** Messages that find no place among `maxInFlight` wait here, because `prefetch` was given. Otherwise they go back. */
   readonly mayWait: boolean;
+  /** The `maxInFlight` of the subscription, if it has one. */
+  readonly maxInFlight?: number;
 }
 
 /**

@@ -1,4 +1,5 @@
 /** A message as a handler sees it. */
+
 import { describe, FlowbusError } from '../errors.js';
 import { Extension, Extensions } from '../wire/extensions.js';
 import {
@@ -17,6 +18,7 @@ import {
   readU64,
 } from '../wire/frame.js';
 import { PastKind } from '../wire/past.js';
+import { readTimeToLive } from '../wire/ttl.js';
 import type { Payload } from './payload.js';
 import type { Replaying } from './replaying.js';
 
@@ -271,6 +273,26 @@ export class Message {
   /** It is the last value that was published on its topic with `retain`. */
   get retained(): boolean {
     return false;
+  }
+
+  /** For the SDK: it has a time to live. */
+  get expires(): boolean {
+    return (this.bytes[this.start + OFFSET_FLAGS] & Flag.expires) !== 0;
+  }
+
+  /** For the SDK: milliseconds; Infinity without a time to live. */
+  get timeToLive(): number {
+    return readTimeToLive(this.bytes, this.start);
+  }
+
+  /** For the SDK: its sender wants a reply, and none was sent yet. */
+  get awaitsReply(): boolean {
+    return (this.bytes[this.start + OFFSET_FLAGS] & Flag.wantsReply) !== 0;
+  }
+
+  /** For the SDK. The flag in the frame keeps this, because a field would cost each message something. */
+  markReplied(): void {
+    this.bytes[this.start + OFFSET_FLAGS] &= ~Flag.wantsReply;
   }
 
   /** For the SDK: it was published with `retain`. */

@@ -44,6 +44,10 @@ export interface ConnectOptions {
   heartbeatInterval?: number | undefined;
   /** Milliseconds for the first connection, over all URLs; also for each later attempt. Default 10,000. */
   connectTimeout?: number | undefined;
+  /** Milliseconds for which `connect()` tries again while no broker can be reached, up to 86,400,000, or Infinity. Default 0: it tries each URL once. */
+  waitForBroker?: number | undefined;
+  /** Milliseconds after which the event `warning` names a handler that has not ended, 10 to 86,400,000. Default 30,000. */
+  warnAfter?: number | undefined;
   /** How to come back after a lost connection; false: not at all. */
   reconnect?: ReconnectOptions | false | undefined;
   /**
@@ -75,6 +79,8 @@ export interface Settings {
   readonly lane: number;
   readonly heartbeatInterval: number;
   readonly connectTimeout: number;
+  readonly waitForBroker: number;
+  readonly warnAfter: number;
   readonly minDelay: number;
   readonly maxDelay: number;
   /** 0: no reconnect. */
@@ -98,6 +104,8 @@ const NAMES: readonly (keyof ConnectOptions)[] = [
   'maxBuffered',
   'maxInFlight',
   'mailbox',
+  'waitForBroker',
+  'warnAfter',
 ];
 
 /** A random agentId has this many random bits, enough for no two of a million to meet. */
@@ -203,6 +211,11 @@ export function checkOptions(options: ConnectOptions): Settings {
       MAX_HEARTBEAT_INTERVAL,
     ),
     connectTimeout: checkInteger('connectTimeout', options.connectTimeout ?? 10_000, 1, 3_600_000),
+    waitForBroker:
+      options.waitForBroker === Number.POSITIVE_INFINITY
+        ? options.waitForBroker
+        : checkInteger('waitForBroker', options.waitForBroker ?? 0, 0, 86_400_000),
+    warnAfter: checkInteger('warnAfter', options.warnAfter ?? 30_000, 10, 86_400_000),
     minDelay,
     maxDelay,
     attempts,

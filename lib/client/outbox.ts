@@ -10,9 +10,12 @@
  * While nothing can be sent the open batch just goes on filling, so waiting messages lie densely. Until they are sealed,
  * frames hold the seeds of their checksums instead.
  */
+
 import { FlowbusError } from '../errors.js';
+import { REPLY_PREFIX } from '../topics/topic.js';
 import { sealFrames } from '../wire/batch-checksum.js';
 import {
+  ANSWERED_FLAGS,
   DEFAULT_MAX_PAYLOAD,
   FIRST_BULK_LANE,
   Flag,
@@ -88,6 +91,8 @@ export interface OutboxOwner {
   onPressure(active: boolean): void;
   /** The queue waits for the broker's credit, which may wait for this agent to take what it has published itself. */
   onStalled(): void;
+  /** Messages with a time to live are sent next. */
+  onExpiring(): void;
   /** Whether somebody waits for the answer to the assured message with the id `b[start, end)`. */
   isAwaited(b: Uint8Array, start: number, end: number): boolean;
 }
@@ -95,6 +100,8 @@ export interface OutboxOwner {
 export class Outbox {
   /** Messages encoded so far. */
   published: number;
+  /** Those of them that await an answer, or were dropped here. */
+  private uncounted: number;
   private readonly owner: OutboxOwner;
   private readonly maxBuffered: number;
   private readonly clock: Clock;
@@ -145,6 +152,7 @@ export class Outbox {
 
   constructor(maxBuffered: number, owner: OutboxOwner) {
     this.published = 0;
+    this.uncounted = 0;
     this.owner = owner;
     this.maxBuffered = maxBuffered;
     this.clock = new Clock();
@@ -188,6 +196,16 @@ export class Outbox {
     return this.queued + this.heldBytes;
   }
 
+  /** Messages in line to which nobody awaits an answer. Those on held topics are in line after `lose` and `finish`. */
+  get plainWaiting(): number {
+    return this.urgent.countPlain() + this.bulk.countPlain();
+  }
+
+  /** Messages of that kind that were sent so far. */
+  get plainSent(): number {
+    return this.published - this.uncounted - this.plainWaiting;
+  }
+
   /** Something waits for the broker, or somebody for the end of a hold. */
   get isStalled(): boolean {
     return this.stalled || this.awaited > 0;
@@ -209,7 +227,8 @@ export class Outbox {
     flags: number,
     extensions: OutgoingExtensions | null,
   ): boolean {
-    if (this.sealed !== null) throw new FlowbusError(this.sealed.code, this.sealed.message);
+    if (this.sealed !== null && (this.abandoned || !topic.text.startsWith(REPLY_PREFIX)))
+      throw new FlowbusError(this.sealed.code, this.sealed.message);
     const payloadSize = this.body.measure(payload);
     let frameFlags = flags;
     let extensionSize = 0;
@@ -234,7 +253,8 @@ export class Outbox {
     if (held !== null) batch = this.batchOf(held, total);
     else if (batch === null || batch.used + total > batch.bytes.length) batch = this.renew(lot, total);
     if (!this.scheduled) this.schedule();
-    else if ((this.published & (STAMP_EVERY - 1)) === 0) this.timestamp = this.clock.now();
+    else if ((this.published & (STAMP_EVERY - 1)) === 0 || (frameFlags & Flag.expires) !== 0)
+      this.timestamp = this.clock.now();
 
     const b = batch.bytes;
     const o = batch.used;
@@ -264,7 +284,7 @@ export class Outbox {
     // Sealed with all others of its batch, as it leaves.
     batch.view.setUint32(o + OFFSET_CHECKSUM, topic.seed, true);
     batch.used = o + total;
-    if ((flags & Flag.assured) !== 0) batch.isAssured = true;
+    if (frameFlags !== 0) this.noteFlags(batch, frameFlags);
     this.published++;
     if (held !== null) {
       held.size += total;
@@ -280,6 +300,12 @@ export class Outbox {
     this.queued += total;
     if (this.queued > this.mark) this.press();
     return !this.pressured;
+  }
+
+  private noteFlags(batch: OutgoingBatch, flags: number): void {
+    if ((flags & Flag.assured) !== 0) batch.isAssured = true;
+    if ((flags & Flag.expires) !== 0) batch.expires = true;
+    if ((flags & ANSWERED_FLAGS) !== 0) this.uncounted++;
   }
 
   /** A connection stands. `limit`: its first credit (bytes). What waited is made to fit it by `rewriter`, then sent. */
@@ -324,6 +350,7 @@ export class Outbox {
   }
 
   private requeue(rewriter: Rewriter, isLost: boolean): void {
+    const before = this.plainWaiting;
     this.queued = 0;
     for (const lot of [this.urgent, this.bulk]) {
       const again = isLost ? lot.unanswered.take() : [];
@@ -332,6 +359,7 @@ export class Outbox {
       for (const { used } of batches) this.queued += used;
       lot.put(batches);
     }
+    this.uncounted += before - this.plainWaiting;
   }
 
   /** The broker allows publish frames up to this many bytes since the welcome. */
@@ -343,6 +371,7 @@ export class Outbox {
 
   /** The broker takes no more messages on `topic`, but for those that pass holds; or it takes them again. */
   hold(topic: OutgoingTopic, isHeld: boolean): void {
+    if (this.abandoned) return;
     let { held } = topic;
     if (isHeld) {
       if (held === null) {
@@ -412,16 +441,15 @@ export class Outbox {
     });
   }
 
-  /** Takes nothing any more: `write` throws the error. What waits is still sent. */
+  /** Takes only replies from now on: otherwise `write` throws the error. What waits is still sent. */
   seal(error: FlowbusError): void {
     this.sealed ??= error;
   }
 
-  /** Nothing goes out any more: whoever waits for `drained()` gets the error. */
+  /** The agent has ended: `write` throws the error, and `drained()` rejects with it. Waiting messages are sent until `detach`. */
   abandon(error: FlowbusError): void {
     this.sealed = error;
     this.abandoned = true;
-    this.transport = null;
     const waiters = this.waiters;
     this.waiters = [];
     for (const waiter of waiters) waiter.reject(error);
@@ -449,13 +477,24 @@ export class Outbox {
         if (batch === lot.open) lot.open = null;
         else lot.full.shift();
       }
+      const kept = batch.expires ? this.expire(batch, end) : end;
       batch.sent = end;
-      this.spent += end - start;
+      this.spent += kept - start;
       this.queued -= end - start;
-      sealFrames(batch.bytes, start, end);
-      if (batch.isAssured) lot.unanswered.add(batch.bytes, start, end);
-      transport.send(batch.bytes.subarray(start, end), whole ? batch.recycle : null);
+      if (kept === start) continue;
+      sealFrames(batch.bytes, start, kept);
+      if (batch.isAssured) lot.unanswered.add(batch.bytes, start, kept);
+      transport.send(batch.bytes.subarray(start, kept), whole ? batch.recycle : null);
     }
+  }
+
+  /** The frames of `batch` up to `end` leave next. Drops the expired ones, and returns where the others end. */
+  private expire(batch: OutgoingBatch, end: number): number {
+    const before = batch.countPlain(end);
+    const kept = batch.expire(end, this.clock.now());
+    if (kept < end) this.uncounted += before - batch.countPlain(kept);
+    this.owner.onExpiring();
+    return kept;
   }
 
   /** Takes messages on topics that are held since the last flush out of the line. Unsealed frames bear the seed of their topic, which finds them. */
@@ -537,6 +576,7 @@ export class Outbox {
       batch.bytes.set(bytes.subarray(start, end), batch.used);
       batch.view.setUint32(batch.used + OFFSET_SEQUENCE, topic.next(lane), true);
       if (bytes[start + OFFSET_FLAGS] & Flag.assured) batch.isAssured = true;
+      if (bytes[start + OFFSET_FLAGS] & Flag.expires) batch.expires = true;
       batch.used += size;
       this.queued += size;
       this.holdBytes(-size);

@@ -2,7 +2,10 @@
  * The window of a subscription that holds nobody (`whenSlow: 'skip'` or `'latest'`). Its messages go past the backlog of the agent. While its handler
  * is behind, it misses messages, or keeps the newest of each topic.
  */
+import { LANE_CRITICAL } from '../wire/frame.js';
+import { isOver } from './backlog.js';
 import { type Handler, isPromise, type Message } from './message.js';
+import { besideOf, type Place } from './runs.js';
 import { nextTurn } from './turn.js';
 
 /** A handler that blocks the process for so long (ms) in one turn of the event loop is behind until the next one. */
@@ -17,13 +20,15 @@ const ENTRY = 256;
 export interface OwnWindowOwner {
   /** Asks for room for kept messages. A negative number gives it back. False: there is none. */
   reserve(bytes: number): boolean;
-  /** One promise of a handler more is pending, or one less. */
-  pending(change: 1 | -1): void;
+  /** Keeps `place` taken until the promise of a handler settles. */
+  await(handler: string, message: Message, result: PromiseLike<unknown>, place: Place): void;
+  /** The agent may have nothing left to do. */
+  checkIdle(): void;
   failed(message: Message, cause: unknown): void;
   missed(pattern: string): void;
 }
 
-export class OwnWindow {
+export class OwnWindow implements Place {
   private readonly pattern: string;
   private readonly handler: Handler;
   private readonly maxInFlight: number;
@@ -31,7 +36,7 @@ export class OwnWindow {
   /** True: it keeps the newest message of each topic while its handler is behind. False: only last values. */
   private readonly isLatest: boolean;
   /** The newest message of each topic that waits. */
-  private readonly newest: Map<string, Message>;
+  private readonly newest: Map<string, { message: Message; deadline: number }>;
   /** Topics on which the handler is at work. Their next message waits, or the older one could be done last. */
   private readonly atWork: Set<string>;
   private pending: number;
@@ -61,16 +66,16 @@ export class OwnWindow {
     this.closed = false;
   }
 
-  take(message: Message): void {
-    if (!this.isFull && !this.atWork.has(message.topic)) this.call(message);
-    else if (this.isLatest || message.isValue) this.keep(message);
+  take(message: Message, deadline: number): void {
+    if ((!this.isFull || this.fitsBeside(message)) && !this.atWork.has(message.topic)) this.call(message);
+    else if (this.isLatest || message.isValue) this.keep(message, deadline);
     else this.owner.missed(this.pattern);
   }
 
   /** The handler is not called any more. */
   close(): void {
     this.closed = true;
-    for (const message of this.newest.values()) this.owner.reserve(-sizeOf(message));
+    for (const { message } of this.newest.values()) this.owner.reserve(-sizeOf(message));
     this.newest.clear();
   }
 
@@ -78,17 +83,27 @@ export class OwnWindow {
     return this.blocked >= LONGEST || this.pending >= this.maxInFlight;
   }
 
-  private keep(message: Message): void {
+  /** A critical message does not overtake a kept one of its topic, which would then be handled last. */
+  private fitsBeside({ lane, topic }: Message): boolean {
+    return (
+      lane === LANE_CRITICAL &&
+      this.blocked < LONGEST &&
+      this.pending < this.maxInFlight + besideOf(this.maxInFlight) &&
+      !this.newest.has(topic)
+    );
+  }
+
+  private keep(message: Message, deadline: number): void {
     const { newest } = this;
     const { topic } = message;
     const older = newest.get(topic);
     if (older !== undefined) {
-      this.owner.reserve(-sizeOf(older));
+      this.owner.reserve(-sizeOf(older.message));
       this.owner.missed(this.pattern);
     }
     if (this.owner.reserve(sizeOf(message))) {
       message.copyOut();
-      newest.set(topic, message);
+      newest.set(topic, { message, deadline });
     } else {
       newest.delete(topic);
       this.owner.missed(this.pattern);
@@ -110,34 +125,31 @@ export class OwnWindow {
       this.awaitsTurn = false;
       this.blocked = 0;
       this.handOver();
+      this.owner.checkIdle();
     });
   }
 
   private await(message: Message, result: PromiseLike<unknown>): void {
-    const { topic } = message;
-    const settled = (): void => {
-      this.pending--;
-      this.atWork.delete(topic);
-      this.handOver();
-      this.owner.pending(-1);
-    };
     this.pending++;
-    if (this.isLatest) this.atWork.add(topic);
-    this.owner.pending(1);
-    result.then(settled, (cause) => {
-      this.owner.failed(message, cause);
-      settled();
-    });
+    if (this.isLatest) this.atWork.add(message.topic);
+    this.owner.await(this.pattern, message, result, this);
+  }
+
+  vacate({ topic }: Message): void {
+    this.pending--;
+    this.atWork.delete(topic);
+    this.handOver();
+    this.owner.checkIdle();
   }
 
   private handOver(): void {
     if (this.closed) return;
-    for (const [topic, message] of this.newest) {
+    for (const [topic, { message, deadline }] of this.newest) {
       if (this.isFull) return;
       if (this.atWork.has(topic)) continue;
       this.newest.delete(topic);
       this.owner.reserve(-sizeOf(message));
-      this.call(message);
+      if (!isOver(deadline)) this.call(message);
     }
   }
 }

@@ -8,11 +8,13 @@ export interface Obstacle {
   readonly isHeld: boolean;
 }
 
+function ignore(): void {}
+
 class Entry<K, V> implements Waiting {
   readonly key: K;
   readonly obstacle: Obstacle | null;
-  readonly resolve: (value: V) => void;
-  readonly reject: (error: FlowbusError) => void;
+  resolve: (value: V) => void;
+  reject: (error: FlowbusError) => void;
   deadline: number;
   done: boolean;
 
@@ -28,6 +30,12 @@ class Entry<K, V> implements Waiting {
     this.reject = reject;
     this.deadline = 0;
     this.done = false;
+  }
+
+  /** The entry stays in its line of deadlines for a while. It must not keep the promise and its value alive. */
+  release(): void {
+    this.resolve = ignore;
+    this.reject = ignore;
   }
 }
 
@@ -85,6 +93,7 @@ export class PendingTable<K extends number | string, V> {
     const entry = this.take(key);
     if (entry === undefined) return false;
     entry.resolve(value);
+    entry.release();
     return true;
   }
 
@@ -92,6 +101,7 @@ export class PendingTable<K extends number | string, V> {
     const entry = this.take(key);
     if (entry === undefined) return false;
     entry.reject(this.errorFor(key, error));
+    entry.release();
     return true;
   }
 

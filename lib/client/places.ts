@@ -74,7 +74,7 @@ export class Places {
     if (free <= 0) return;
     for (const consumer of this.limited) {
       const { most, prefetch, inHand } = consumer;
-      const allowed = Math.min(most, inHand.owed + free);
+      const allowed = Math.min(most, inHand.owed + Math.min(free, consumer.room));
       if (prefetch >= most) this.limited.delete(consumer);
       if (allowed <= prefetch) continue;
       this.limited.delete(consumer);

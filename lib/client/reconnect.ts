@@ -93,12 +93,28 @@ export class Dialer {
     this.waiting = null;
   }
 
+  /** The first connection. Tries the URLs until `waitForBroker` is over, and rejects as `tryEach`. */
+  async first(): Promise<void> {
+    const { waitForBroker, connectTimeout } = this.settings;
+    if (waitForBroker === 0) return this.tryEach(connectTimeout);
+    const end = performance.now() + waitForBroker;
+    for (;;) {
+      try {
+        return await this.tryEach(Math.min(connectTimeout, Math.max(end - performance.now(), HURRIED_DELAY)));
+      } catch (error) {
+        const left = end - performance.now();
+        if (left <= 0 || (error as FlowbusError).code !== 'CONNECT_FAILED') throw error;
+        await this.sleep(Math.min(left, Math.random() * HURRIED_DELAY));
+      }
+    }
+  }
+
   /**
-   * Tries each URL once, in order; they share `connectTimeout`. Rejects with CONNECT_FAILED, with UNAUTHORIZED if a broker has refused the token and none
+   * Tries each URL once, in order; they share `timeout`. Rejects with CONNECT_FAILED, with UNAUTHORIZED if a broker has refused the token and none
    * has taken it, or at once with the broker's code where the other URLs would answer the same.
    */
-  async first(): Promise<void> {
-    const until = performance.now() + this.settings.connectTimeout;
+  private async tryEach(timeout: number): Promise<void> {
+    const until = performance.now() + timeout;
     const causes: string[] = [];
     let refusal: Ending | null = null;
     for (let left = this.schedule.count; left > 0; left--) {

@@ -1,8 +1,10 @@
 /** Subscriptions that begin with messages of the past, and go on where they stopped when a connection was lost. */
+
 import { FlowbusError } from '../errors.js';
 import type { Replay } from '../wire/control.js';
 import { MAX_LAST, Progress, Stage, type Replaying as StageNotice } from '../wire/past.js';
 import { badOption, checkInteger, checkNames } from './checks.js';
+import { SteadyClock } from './clock.js';
 
 /** Where a subscription begins: so many messages ago, or at a time (a Date, or milliseconds ago). */
 export type ReplayOption = number | { last: number } | { since: Date | number };
@@ -32,13 +34,14 @@ export class Replaying {
   hasUnkept: boolean;
   readonly #last: number | null;
   readonly #age: number | null;
+  readonly #clock: SteadyClock;
   readonly #askedAt: number;
   readonly #progress: Progress;
   /** The history that `#progress` is about; null before the broker has begun. */
   #history: string | null;
   /** How far the broker is with what it was asked for last; null: it has not begun. */
   #stage: number | null;
-  /** Nothing is missed of what came before (ms, on the clock of `performance`); null: of what came before the broker was heard last. */
+  /** Nothing is missed of what came before (ms, on `#clock`); null: of what came before the broker was heard last. */
   #wholeTo: number | null;
 
   constructor(pattern: string, stream: number, { last, age }: Pick<Replay, 'last' | 'age'>) {
@@ -48,7 +51,8 @@ export class Replaying {
     this.hasUnkept = false;
     this.#last = last;
     this.#age = age;
-    this.#askedAt = performance.now();
+    this.#clock = new SteadyClock();
+    this.#askedAt = this.#clock.now();
     this.#progress = new Progress();
     this.#history = null;
     this.#stage = null;
@@ -60,20 +64,20 @@ export class Replaying {
     return this.#stage === Stage.caughtUp;
   }
 
-  /** The connection was lost: nothing is for it before the broker was asked anew. `heardAt`: when that was heard last. */
-  interrupt(heardAt: number): void {
+  /** The connection was lost: nothing is for it before the broker was asked anew. `silence`: milliseconds since the broker was heard last. */
+  interrupt(silence: number): void {
     this.#stage = null;
-    this.#wholeTo ??= heardAt;
+    this.#wholeTo ??= this.#clock.now() - silence;
   }
 
   /** What to ask the broker for, now. */
   wish(): Replay {
     const { pattern, stream } = this;
     if (this.#history === null) {
-      const age = this.#age === null ? null : Math.ceil(this.#age + performance.now() - this.#askedAt);
+      const age = this.#age === null ? null : Math.ceil(this.#age + this.#clock.now() - this.#askedAt);
       return { pattern, stream, last: this.#last, age, cursor: null };
     }
-    const age = Math.ceil(performance.now() - this.#wholeTo!);
+    const age = Math.ceil(this.#clock.now() - this.#wholeTo!);
     return { pattern, stream, last: null, age, cursor: this.#progress.cursor(this.#history) };
   }
 
@@ -95,7 +99,7 @@ export class Replaying {
   takesPast(slot: number, lane: number, place: number, age: number): boolean {
     if (this.#stage === null || !this.#progress.wants(slot, lane, place)) return false;
     this.#progress.reachAll(slot, place + 1);
-    this.#wholeTo = performance.now() - age;
+    this.#wholeTo = this.#clock.now() - age;
     return true;
   }
 

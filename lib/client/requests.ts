@@ -1,6 +1,8 @@
 /** What was sent out and has an answer coming: requests, and assured publishes. */
+
 import { FlowbusError } from '../errors.js';
-import { ERROR_HEADER, type Extensions } from '../wire/extensions.js';
+import { CountedMap } from '../queues/counted-map.js';
+import { ERROR_HEADER, type Extensions, NOTE_HEADER, ReplyNote } from '../wire/extensions.js';
 import { readU32, writeU32 } from '../wire/frame.js';
 import { DUPLICATE } from '../wire/stored.js';
 import { fromHex, toHex, utf8 } from '../wire/text.js';
@@ -34,13 +36,19 @@ export class Requests {
   readonly messageId: Uint8Array;
   private readonly replies: PendingTable<number, Message>;
   private readonly acks: PendingTable<AckKey, Stored>;
+  /** The agent that each pending request went to. */
+  private readonly asked: CountedMap<number, string>;
+  /** Pending requests whose handler has ended without a reply. */
+  private readonly unanswered: Set<number>;
   private readonly nonce: number;
   private count: number;
 
   constructor() {
     this.correlation = crypto.getRandomValues(new Uint8Array(CORRELATION_SIZE));
     this.messageId = crypto.getRandomValues(new Uint8Array(MESSAGE_ID_SIZE));
-    this.replies = new PendingTable('requests', MAX_PENDING);
+    this.replies = new PendingTable('requests', MAX_PENDING, (key, error) => this.failed(key, error));
+    this.asked = new CountedMap();
+    this.unanswered = new Set();
     this.acks = new PendingTable('assured publishes', MAX_PENDING, (key, { code, message, cause }) => {
       return new FlowbusError(code, message, { cause, messageId: this.idOf(key) });
     });
@@ -53,9 +61,10 @@ export class Requests {
   }
 
   /** Waits for the reply to the frame that will bear `correlation`. Throws LIMIT_REACHED. */
-  openRequest(timeout: number): { key: number; reply: Promise<Message> } {
+  openRequest(agentId: string, timeout: number): { key: number; reply: Promise<Message> } {
     const key = this.nextCount();
     const reply = this.replies.open(key, timeout);
+    this.asked.add(key, agentId);
     writeU32(this.correlation, 4, key);
     return { key, reply };
   }
@@ -82,6 +91,11 @@ export class Requests {
     return { key, ack: this.acks.open(key, timeout, obstacle) };
   }
 
+  /** The pending requests by key, each with the agent that it went to. */
+  pendingRequests(): Map<number, string> {
+    return new Map(this.asked.keys().map((key) => [key, this.asked.get(key)!]));
+  }
+
   failRequest(key: number, error: FlowbusError): void {
     this.replies.fail(key, error);
   }
@@ -93,10 +107,18 @@ export class Requests {
   /** A message came to a reply address of ours. False: nobody waits for it (any more). */
   settle(message: Message): boolean {
     const key = this.keyOf(message.correlation);
-    if (key === null) return false;
-    const failure = message.headers[ERROR_HEADER];
-    if (failure === undefined) return this.replies.settle(key, message);
-    return this.replies.fail(key, new FlowbusError('HANDLER_FAILED', `${message.from}: ${failure}`));
+    if (key === null || !this.replies.has(key)) return false;
+    const { [ERROR_HEADER]: failure, [NOTE_HEADER]: note } = message.headers;
+    if (note === ReplyNote.unanswered) {
+      this.unanswered.add(key);
+      return true;
+    }
+    if (failure === undefined) {
+      this.forget(key);
+      return this.replies.settle(key, message);
+    }
+    const code = note === ReplyNote.draining ? 'UNKNOWN_AGENT' : 'HANDLER_FAILED';
+    return this.replies.fail(key, new FlowbusError(code, `${message.from}: ${failure}`));
   }
 
   /** The broker has stored the message with the id `b[start, end)` in `count` mailboxes, which may say DUPLICATE, too. */
@@ -141,6 +163,23 @@ export class Requests {
     if (key !== null) unsent.requests.add(key);
     const id = extensions.messageId;
     if (id !== null) unsent.assured.add(this.ackKey(id, 0, id.length));
+  }
+
+  /** Returns the error that the request rejects with. */
+  private failed(key: number, error: FlowbusError): FlowbusError {
+    const agentId = this.asked.get(key);
+    const hasEnded = error.code === 'TIMEOUT' && this.unanswered.has(key);
+    this.forget(key);
+    if (!hasEnded) return error;
+    return new FlowbusError(
+      'TIMEOUT',
+      `${error.message} The handler of ${agentId} ended without an answer, so the work may be done.`,
+    );
+  }
+
+  private forget(key: number): void {
+    this.asked.delete(key);
+    this.unanswered.delete(key);
   }
 
   private idOf(key: AckKey): Uint8Array {

@@ -148,4 +148,5 @@ function writeFrame(
   target.view.setUint32(o + OFFSET_CHECKSUM, topic.seed, true);
   target.used = o + size;
   if (reader.flags & Flag.assured) target.isAssured = true;
+  if (reader.flags & Flag.expires) target.expires = true;
 }

@@ -2,6 +2,7 @@
  * What outlives a connection: finds a broker, greets it, and when it is lost finds another, while subscriptions,
  * unsent messages and pending calls are carried over. All parts of an agent meet here.
  */
+
 import { FlowbusError } from '../errors.js';
 import { agentAddress } from '../topics/topic.js';
 import type { BatchReader } from '../wire/batch.js';
@@ -24,21 +25,24 @@ import type { Announcements } from './announcements.js';
 import { Arrivals, type ConnectionTalk } from './arrivals.js';
 import type { AssuredMessage } from './assured-message.js';
 import { type AskingKind, type CallKind, type CallOffice, type CallPayload, Calls } from './calls.js';
+import { SteadyClock } from './clock.js';
 import { Connection, type ConnectionOwner, type Ending } from './connection.js';
 import { type ConsumerOffice, Consumers } from './consumers.js';
 import { readControl } from './control.js';
+import { Directory } from './directory.js';
 import { Dispatch, type DispatchOwner } from './dispatch.js';
 import { Emitter } from './events.js';
-import { groupPatterns, makeHello, restorePatterns } from './greeting.js';
+import { makeHello, restorePatterns } from './greeting.js';
 import { Identity } from './identity.js';
 import { Inbox } from './inbox.js';
-import type { Message } from './message.js';
+import { Losses } from './losses.js';
 import type { Settings } from './options.js';
 import { Outbox, type OutboxOwner } from './outbox.js';
 import { OutgoingTopics } from './outgoing-topics.js';
 import { PressedMailboxes } from './pressed.js';
 import { Dialer, isFinal, plain } from './reconnect.js';
 import { Replies } from './replies.js';
+import { RequestWatch } from './request-watch.js';
 import { Requests, Unsent } from './requests.js';
 import type { Rewriter } from './requeue.js';
 import { Subscriptions } from './subscriptions.js';
@@ -50,6 +54,10 @@ import type { OpenTransport } from './transport.js';
  * subscribers that share two cores get a twelfth more, and critical messages under a flood take half as long again.
  */
 const AHEAD_PART = 8;
+/** `close()` gives waiting messages so long to leave (ms). */
+export const CLOSE_LIMIT = 1000;
+/** Milliseconds between two looks at whether all messages have left. */
+const FLUSH_POLL = 5;
 
 interface Attempt {
   resolve(): void;
@@ -71,7 +79,17 @@ export class Session
   readonly requests: Requests;
   readonly calls: Calls;
   readonly pressed: PressedMailboxes;
-  private readonly replies: Replies;
+  readonly replies: Replies;
+  readonly directory: Directory;
+  readonly watch: RequestWatch;
+  readonly losses: Losses;
+  /** Rejects when the agent ends. */
+  readonly ended: Promise<never>;
+  private onEnded: (error: FlowbusError) => void;
+  private closing: Promise<void> | null;
+  /** The size up to which a hello bears patterns: the `maxPayload` of the last broker. */
+  private helloRoom: number;
+  private readonly clock: SteadyClock;
   private readonly dialer: Dialer;
   private readonly tokens: Tokens;
   private readonly openTransport: OpenTransport;
@@ -100,17 +118,21 @@ export class Session
     this.subscriptions = new Subscriptions(this.calls, this.consumers, settings.maxInFlight, (error) =>
       this.onRefused(error),
     );
-    this.dispatch = new Dispatch(
-      this.subscriptions,
-      this.consumers,
-      this.events,
-      this,
-      settings.maxInFlight,
-      settings.maxBuffered,
-    );
+    this.replies = new Replies(this.topics, this.outbox, this.events);
+    this.dispatch = new Dispatch(this, settings);
     this.requests = new Requests();
     this.pressed = new PressedMailboxes(this.events);
-    this.replies = new Replies(this.topics, this.outbox, this.events);
+    this.directory = new Directory(this.calls, () => this.isConnected);
+    this.watch = new RequestWatch(this.requests, this.directory, () => this.dispatch.withheld > 0);
+    this.losses = new Losses(this.events);
+    this.onEnded = () => {};
+    this.ended = new Promise((_, reject) => {
+      this.onEnded = reject;
+    });
+    this.ended.catch(() => undefined);
+    this.closing = null;
+    this.helloRoom = 0;
+    this.clock = new SteadyClock();
     const { acks, dispatch, subscriptions, requests, replies, events } = this;
     const arrivals = new Arrivals(acks, dispatch, subscriptions, requests, replies, events, this);
     this.inbox = new Inbox(agentAddress(settings.agentId), dispatch, arrivals);
@@ -170,24 +192,54 @@ export class Session
     setTimeout(() => this.dispatch.release(), 0);
   }
 
-  /** Ends the agent: what credit allows still goes out, everything pending is rejected. */
-  async close(): Promise<void> {
-    const { connection } = this;
-    let gone: Promise<void> | undefined;
-    if (this.closed === null) {
-      if (this.isConnected) this.outbox.finish();
-      // Tells what was acked. Whatever comes now could not be, and would be done twice.
-      this.consumers.clear();
-      if (connection !== null) {
-        gone = new Promise((resolve) => {
-          this.onGone = resolve;
-        });
-      }
-      this.end(new FlowbusError('CLOSED', 'The agent was closed.'));
-      connection?.close();
-    }
+  /** Ends the agent. Everything pending is rejected, and waiting messages have `CLOSE_LIMIT` to leave. */
+  close(): Promise<void> {
+    this.closing ??= this.closed === null ? this.sayGoodbye() : Promise.resolve();
     this.dispatch.stop();
-    await gone;
+    return this.closing;
+  }
+
+  private async sayGoodbye(): Promise<void> {
+    const { connection, outbox } = this;
+    outbox.finish();
+    // Sends the last acks. A task that comes from now on could not be acked, and would be done twice.
+    this.consumers.clear();
+    const gone = new Promise<void>((resolve) => {
+      this.onGone = resolve;
+    });
+    this.end(new FlowbusError('CLOSED', 'The agent was closed.'));
+    const end = performance.now() + CLOSE_LIMIT;
+    while (this.isConnected && outbox.plainWaiting > 0 && performance.now() < end) await pause();
+    connection?.close();
+    this.losses.unsent(outbox.plainWaiting);
+    if (connection !== null) await gone;
+  }
+
+  /** Resolves when all messages have left the process. Rejects when the agent ends before. */
+  async flushed(): Promise<void> {
+    this.outbox.flush();
+    while (!this.outbox.isEmpty) {
+      this.checkOpen();
+      await pause();
+    }
+  }
+
+  /** Resolves after a round trip to the broker. Without a connection it waits for the next one. Rejects when the agent ends before. */
+  async ping(): Promise<void> {
+    for (;;) {
+      await this.connection?.ping();
+      this.checkOpen();
+      if (this.isConnected) return;
+      while (!this.isConnected && this.closed === null) await pause();
+    }
+  }
+
+  /** Asks the broker not to list this agent as online, so that nobody chooses it for its capabilities. */
+  sayDraining(): void {
+    if (!this.isConnected || this.settings.capabilities.length === 0) return;
+    this.connection!.whenKnown((abilities) => {
+      if (abilities & Ability.draining) this.sendFrame(FrameType.draining, new Uint8Array(0));
+    });
   }
 
   // --- ConnectionOwner
@@ -195,22 +247,19 @@ export class Session
   hello(): Hello {
     // Also those that hold nobody: they are in force with the welcome, and say behind it what they want while slow.
     const all = WHEN_SLOW.flatMap((whenSlow) => this.subscriptions.patterns(whenSlow));
-    const patterns = groupPatterns(all)[0] ?? [];
-    this.greeted = new Set(patterns);
     const { session } = this.identity;
-    return makeHello(
-      this.settings,
-      patterns,
-      session === null ? null : { session, received: this.inbox.received },
-      this.tokens.use(),
-    );
+    const resume = session === null ? null : { session, received: this.inbox.received };
+    const hello = makeHello(this.settings, all, resume, this.tokens.use(), this.helloRoom);
+    this.greeted = new Set(hello.subscriptions);
+    return hello;
   }
 
   onBatch(connection: Connection, bytes: Uint8Array, isSlow: boolean): void {
     // What comes with a welcome, or before it, says nothing of what was missed until then.
-    if (connection.isGreeted && this.subscriptions.hasReplaying) this.heardAt = performance.now();
+    const heardAt = connection.isGreeted && this.subscriptions.hasReplaying ? this.clock.now() : null;
     this.dispatch.beginBatch(isSlow);
     this.inbox.read(bytes);
+    if (heardAt !== null && connection.isUpToDate) this.heardAt = heardAt;
     this.dispatch.proceed();
   }
 
@@ -225,6 +274,7 @@ export class Session
   onEnd(connection: Connection, ending: Ending): void {
     if (connection !== this.connection) return;
     this.connection = null;
+    this.outbox.detach();
     this.inbox.stop();
     this.onGone?.();
     if (this.closed !== null) return;
@@ -264,6 +314,10 @@ export class Session
     this.dispatch.listen();
   }
 
+  onExpiring(): void {
+    this.connection?.transit?.mark();
+  }
+
   isAwaited(b: Uint8Array, start: number, end: number): boolean {
     return this.requests.awaitsAck(b, start, end);
   }
@@ -271,19 +325,20 @@ export class Session
   // --- DispatchOwner
 
   awaitsBroker(): boolean {
-    return this.requests.size > 0 || this.calls.size > 0 || this.outbox.isStalled;
+    return (
+      this.requests.size > 0 ||
+      this.calls.size > 0 ||
+      this.outbox.isStalled ||
+      !this.subscriptions.replays.isEmpty
+    );
   }
 
   onProgress(waiting: number): void {
     this.connection?.progress(waiting);
   }
 
-  answer(message: Message, value: unknown): void {
-    this.replies.answer(message, value);
-  }
-
-  refuse(message: Message, reason: string): void {
-    this.replies.refuse(message, reason);
+  timeUnderWay(now: number): number {
+    return this.connection?.transit?.waited(now) ?? 0;
   }
 
   // --- CallOffice
@@ -355,7 +410,9 @@ export class Session
     const report = (error: FlowbusError): void => this.onRefused(error);
     this.liveSince = performance.now();
     const patternsOf = (whenSlow: WhenSlow): string[] => this.subscriptions.patterns(whenSlow);
-    restorePatterns(this.calls, patternsOf, fresh ? this.greeted : null, report);
+    restorePatterns(this.calls, patternsOf, fresh ? this.greeted : null, welcome.maxPayload, report);
+    this.helloRoom = welcome.maxPayload;
+    this.losses.welcomed(this.outbox.plainSent, welcome.resumed);
     if (fresh) {
       this.topics.restartSequences();
       this.inbox.received = 0;
@@ -368,21 +425,34 @@ export class Session
       this.rewriter(null, oldAddress, fresh),
     );
     this.attempt?.resolve();
-    if (session === null) return;
+    if (session === null) {
+      this.heardAt = this.clock.now();
+      return;
+    }
     const isWhole = welcome.resumed && welcome.missed === 0 && !this.inbox.lacksPlaces;
     this.inbox.lacksPlaces = false;
-    this.subscriptions.reconnected(isWhole, this.heardAt - this.inbox.delay);
+    this.subscriptions.reconnected(isWhole, this.clock.now() - this.heardAt + this.inbox.delay);
     this.consumers.reconnected();
-    this.events.reconnect({
-      url: plain(connection.url),
-      attempts: this.dialer.attempts,
-      resumed: welcome.resumed,
-    });
-    if (fresh) {
-      if (this.subscriptions.hasLive) this.events.gap({ missed: undefined, reason: 'session-lost' });
-    } else if (welcome.missed !== 0) {
-      this.events.gap({ missed: welcome.missed < 0 ? undefined : welcome.missed, reason: 'resume' });
+    if (this.dispatch.isDraining) this.sayDraining();
+    const subscribed = this.calls.subscribed();
+    if (subscribed === null) this.sayBack(connection, welcome);
+    else void subscribed.then(() => this.sayBack(connection, welcome));
+  }
+
+  /** All subscriptions are in force again, or `connection` is lost as well. */
+  private sayBack(connection: Connection, { resumed, missed }: Welcome): void {
+    if (this.closed !== null) return;
+    const { events, subscriptions } = this;
+    if (connection.isLive)
+      events.reconnect({ url: plain(connection.url), attempts: this.dialer.attempts, resumed });
+    if (!resumed) {
+      if (subscriptions.hasLive) events.gap({ missed: undefined, reason: 'session-lost' });
+      return;
     }
+    // A subscription with `replay` gets its lost messages from the history.
+    const getsAllAgain = subscriptions.hasReplaying && !subscriptions.hasLive && !events.hasMessageListener;
+    if (missed !== 0 && !getsAllAgain)
+      events.gap({ missed: missed < 0 ? undefined : missed, reason: 'resume' });
   }
 
   recall(recall: Recall): void {
@@ -434,6 +504,12 @@ export class Session
     let ending = this.settings.token === null ? null : await this.tokens.renew(timeout);
     if (this.closed !== null) return null;
     ending ??= await this.greet(url, end - performance.now());
+    if (isBack && ending !== null) {
+      const { code, message } = ending;
+      // This broker may have a smaller maxPayload than the last one.
+      if (code === 'OVERSIZED') this.helloRoom = 0;
+      this.events.reconnectFailed({ url: plain(url), attempts: this.dialer.attempts, code, message });
+    }
     if (ending === null) this.tokens.accepted();
     else if (isBack && (ending.code === 'UNAUTHORIZED' || ending.code === 'BAD_OPTION')) {
       if (ending.code === 'UNAUTHORIZED' && !this.tokens.refused()) return { ...ending, reconnect: false };
@@ -462,6 +538,7 @@ export class Session
     // What came before still goes to its handlers; what came out of mailboxes is another's now.
     this.consumers.clear();
     this.events.disconnect({ code: ending.code, message: ending.message, reconnecting: false });
+    this.losses.unsent(this.outbox.plainWaiting);
   }
 
   private end(error: FlowbusError): void {
@@ -470,9 +547,17 @@ export class Session
     this.requests.failAll(error);
     this.calls.end(error);
     this.dialer.stop();
+    this.subscriptions.stop(error);
+    this.watch.stop();
+    this.replies.stop();
+    this.onEnded(error);
   }
 
   private rewriter(unsent: Unsent | null, oldAddress: string | null, renumber: boolean): Rewriter {
     return this.identity.rewriter(this, unsent, oldAddress, renumber);
   }
+}
+
+function pause(): Promise<void> {
+  return new Promise((resolve) => setTimeout(resolve, FLUSH_POLL));
 }

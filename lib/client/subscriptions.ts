@@ -1,11 +1,13 @@
 /** Which handlers want which topics, and which patterns the broker must know of. */
+
 import { FlowbusError } from '../errors.js';
 import { agentIdProblem, capabilityAddress, isReserved, patternProblem } from '../topics/topic.js';
 import { PatternTrie } from '../topics/trie.js';
 import { type Replay, WHEN_SLOW, type WhenSlow } from '../wire/control.js';
 import type { Replaying as StageNotice } from '../wire/past.js';
-import { badOption, checkNames } from './checks.js';
+import { badOption, checkInteger, checkNames } from './checks.js';
 import type { Consumer, Consumers } from './consumers.js';
+import { HandlerWindow } from './handler-windows.js';
 import {
   type ConsumeWish,
   checkCapability,
@@ -15,8 +17,8 @@ import {
 } from './mailbox-options.js';
 import type { Handler } from './message.js';
 import type { OwnWindow } from './own-window.js';
+import { ReplayQueue } from './replay-queue.js';
 import { checkReplay, Replaying, type ReplayOption } from './replaying.js';
-import { Resuming } from './resuming.js';
 
 /** Subscriptions of one agent, at most. */
 export const MAX_SUBSCRIPTIONS = 65_536;
@@ -24,8 +26,16 @@ export const MAX_SUBSCRIPTIONS = 65_536;
 /** Topics of which it is remembered that the broker keeps them. */
 const MAX_KEPT = 65_536;
 
+export interface ServeOptions extends MailboxOptions {
+  /**
+   * Promises of this handler that may be pending at a time, 1 to 1,000,000, within the `maxInFlight` of `connect()`. Other handlers go on meanwhile.
+   * It also bounds `prefetch`. Default: no limit of its own.
+   */
+  maxInFlight?: number | undefined;
+}
+
 /** Options of a subscription that shares a mailbox with others; the limits go with `group`, or a capability, alone. */
-export interface SubscribeOptions extends MailboxOptions {
+export interface SubscribeOptions extends ServeOptions {
   /**
    * Share the messages with the other members of this group on this pattern: each goes to one of them, and is kept until that one
    * has acked it, also while no member is there. One topic level.
@@ -82,6 +92,8 @@ export class ActiveSubscription implements Subscription {
   readonly whenSlow: WhenSlow;
   /** Null for `hold`, and before the first message. */
   window: OwnWindow | null;
+  /** Null: it has no `maxInFlight` of its own. */
+  limit: HandlerWindow | null;
   private readonly owner: Subscriptions;
 
   constructor(
@@ -99,6 +111,7 @@ export class ActiveSubscription implements Subscription {
     this.replaying = replaying;
     this.whenSlow = whenSlow;
     this.window = null;
+    this.limit = null;
     this.owner = owner;
   }
 
@@ -167,7 +180,10 @@ export class Subscriptions {
   private readonly uses: Map<string, PatternUse>;
   /** Those that begin in the past, by stream. The broker hears of their patterns with the wish. */
   private readonly streams: Map<number, ActiveSubscription>;
-  private readonly resuming: Resuming;
+  readonly replays: ReplayQueue;
+  private readonly onError: (error: FlowbusError) => void;
+  /** The agent drains or has ended, so the broker hears of no subscription any more. */
+  private isWithdrawn: boolean;
   /** Topics whose messages had places. */
   private readonly kept: Set<string>;
   private lastStream: number;
@@ -186,12 +202,9 @@ export class Subscriptions {
     this.trie = new PatternTrie();
     this.uses = new Map();
     this.streams = new Map();
-    this.resuming = new Resuming((replaying) =>
-      this.ask(replaying).catch((error: FlowbusError) => {
-        onError(error);
-        throw error;
-      }),
-    );
+    this.replays = new ReplayQueue((replaying) => this.ask(replaying));
+    this.onError = onError;
+    this.isWithdrawn = false;
     this.kept = new Set();
     this.made = 0;
     this.windowed = 0;
@@ -201,6 +214,7 @@ export class Subscriptions {
   /** What the broker must know, in the order in which it was asked for. */
   patterns(whenSlow: WhenSlow): string[] {
     const patterns: string[] = [];
+    if (this.isWithdrawn) return patterns;
     for (const [pattern, use] of this.uses) if (use.whenSlow === whenSlow) patterns.push(pattern);
     return patterns;
   }
@@ -237,9 +251,11 @@ export class Subscriptions {
     if (this.trie.size >= MAX_SUBSCRIPTIONS) {
       throw new FlowbusError('LIMIT_REACHED', `An agent has at most ${MAX_SUBSCRIPTIONS} subscriptions.`);
     }
-    if (begin !== null) return this.replay(pattern, handler, begin);
+    const limit = limitOf(options);
+    if (begin !== null) return this.replay(pattern, handler, begin, limit);
     const whenSlow = options?.whenSlow ?? 'hold';
     const subscription = new ActiveSubscription(pattern, handler, this.made++, this, null, whenSlow);
+    if (limit !== null) subscription.limit = new HandlerWindow(subscription, limit);
     this.trie.add(pattern, subscription);
     this.version++;
     if (whenSlow !== 'hold') this.windowed++;
@@ -258,8 +274,14 @@ export class Subscriptions {
   async remove(subscription: ActiveSubscription): Promise<void> {
     if (!subscription.active) return;
     this.end(subscription);
-    if (this.isKnown(subscription.pattern)) await this.adjust(subscription.pattern);
-    else await this.office.unsubscribe(subscription.pattern);
+    if (this.isWithdrawn) return;
+    try {
+      if (this.isKnown(subscription.pattern)) await this.adjust(subscription.pattern);
+      else await this.office.unsubscribe(subscription.pattern);
+    } catch (error) {
+      // The end of the agent has ended the subscription, too.
+      if (!this.isWithdrawn) throw error;
+    }
   }
 
   private use(pattern: string, first: ActiveSubscription): Promise<void> {
@@ -273,7 +295,7 @@ export class Subscriptions {
   /** Tells the broker when the strongest choice for a pattern has changed. Null: it has not. */
   private adjust(pattern: string): Promise<void> | null {
     const use = this.uses.get(pattern);
-    if (use === undefined) return null;
+    if (use === undefined || this.isWithdrawn) return null;
     const whenSlow = this.isReplayed(pattern) ? 'hold' : strongest(use.members);
     if (whenSlow === use.whenSlow) return null;
     use.whenSlow = whenSlow;
@@ -288,22 +310,25 @@ export class Subscriptions {
 
   /**
    * A connection stands again. `whole`: nothing was lost with the old one, and what was asked for goes on. Otherwise whoever begins in the past goes on where it stopped;
-   * `heardAt`: nothing is missed that was published before.
+   * `silence`: no message is missed that is older than so many milliseconds.
    */
-  reconnected(whole: boolean, heardAt: number): void {
+  reconnected(whole: boolean, silence: number): void {
+    if (this.isWithdrawn) return;
     for (const { replaying } of this.streams.values()) {
-      if (replaying!.asking || (whole && replaying!.isOpen)) continue;
-      replaying!.interrupt(heardAt);
-      this.resuming.add(replaying!);
+      if (replaying!.asking || this.replays.has(replaying!) || (whole && replaying!.isOpen)) continue;
+      replaying!.interrupt(silence);
+      this.replays.add(replaying!).catch((error: FlowbusError) => {
+        if (!this.isWithdrawn) this.onError(error);
+      });
     }
-    this.resuming.proceed();
+    this.replays.proceed();
   }
 
   /** The broker begins with one that begins in the past, or has caught up. */
   onStage(notice: StageNotice): void {
     const replaying = this.streams.get(notice.stream)?.replaying;
     replaying?.onStage(notice);
-    if (replaying?.isOpen) this.resuming.remove(replaying);
+    if (replaying?.isOpen) this.replays.remove(replaying);
   }
 
   /** There are some that miss what is published while there is no connection. */
@@ -329,25 +354,44 @@ export class Subscriptions {
     return this.streams.size > 0;
   }
 
-  /** Ends all of them but the shares in mailboxes, whose messages are acked first. */
-  async clear(): Promise<void> {
-    const all = [...this.uses.values()].flatMap((use) => [...use.members]);
-    all.push(...this.streams.values());
-    await Promise.all(all.map((subscription) => this.remove(subscription)));
+  /** Ends all of them at the broker, except the shares in mailboxes. Their handlers still get the messages that are under way. */
+  async withdraw(): Promise<void> {
+    this.stop(new FlowbusError('CLOSED', 'The agent is draining: it takes no new subscriptions.'));
+    const patterns = new Set(this.all().map(({ pattern }) => pattern));
+    await Promise.all([...patterns].map((pattern) => this.office.unsubscribe(pattern)));
+  }
+
+  /** The broker is asked for nothing more. */
+  stop(error: FlowbusError): void {
+    this.isWithdrawn = true;
+    this.replays.failAll(error);
+  }
+
+  /** Follows `withdraw`: the handlers are not called any more. */
+  clear(): void {
+    for (const subscription of this.all()) this.end(subscription);
+  }
+
+  private all(): ActiveSubscription[] {
+    return [...[...this.uses.values()].flatMap((use) => [...use.members]), ...this.streams.values()];
   }
 
   private async replay(
     pattern: string,
     handler: Handler,
     begin: Pick<Replay, 'last' | 'age'>,
+    limit: number | null,
   ): Promise<Subscription> {
     const replaying = new Replaying(pattern, ++this.lastStream, begin);
     const subscription = new ActiveSubscription(pattern, handler, this.made++, this, replaying, 'hold');
+    if (limit !== null) subscription.limit = new HandlerWindow(subscription, limit);
     this.trie.add(pattern, subscription);
     this.version++;
     this.streams.set(replaying.stream, subscription);
     try {
-      await Promise.all([this.adjust(pattern), this.ask(replaying)]);
+      const applied = Promise.all([this.adjust(pattern), this.replays.add(replaying)]);
+      this.replays.proceed();
+      await applied;
     } catch (error) {
       this.end(subscription);
       throw error;
@@ -371,10 +415,11 @@ export class Subscriptions {
     this.trie.remove(pattern, subscription);
     this.version++;
     subscription.window?.close();
+    subscription.limit?.close();
     if (subscription.whenSlow !== 'hold') this.windowed--;
     if (replaying !== null) {
       this.streams.delete(replaying.stream);
-      this.resuming.remove(replaying);
+      this.replays.remove(replaying);
       return;
     }
     const { members } = this.uses.get(pattern)!;
@@ -398,22 +443,34 @@ export class Subscriptions {
     options: SubscribeOptions,
   ): Promise<Subscription> {
     const limits = checkLimits('', options, this.maxInFlight);
-    return this.consume(pattern, { mailbox: 'group', group, pattern, capability: null, ...limits }, handler);
+    return this.consume(
+      pattern,
+      { mailbox: 'group', group, pattern, capability: null, ...limits },
+      handler,
+      limitOf(options),
+    );
   }
 
   /** A share in the mailbox of a capability. Throws BAD_OPTION, LIMIT_REACHED, or what the broker answers. */
-  async serve(capability: unknown, handler: Handler, options: MailboxOptions = {}): Promise<Subscription> {
+  async serve(capability: unknown, handler: Handler, options: ServeOptions = {}): Promise<Subscription> {
     const name = checkCapability(capability);
     checkHandler(handler);
     if (typeof options !== 'object' || options === null) throw badOption('options', options, 'an object');
-    checkNames('', options, MAILBOX_NAMES);
+    checkNames('', options, [...MAILBOX_NAMES, 'maxInFlight']);
     const limits = checkLimits('', options, this.maxInFlight);
     const wish = { mailbox: 'capability' as const, group: null, pattern: null, capability: name, ...limits };
-    return this.consume(capabilityAddress(name), wish, handler);
+    return this.consume(capabilityAddress(name), wish, handler, limitOf(options));
   }
 
-  private async consume(pattern: string, wish: ConsumeWish, handler: Handler): Promise<Subscription> {
-    const consumer = await this.consumers.add(wish, handler);
+  private async consume(
+    pattern: string,
+    wish: ConsumeWish,
+    handler: Handler,
+    limit: number | null,
+  ): Promise<Subscription> {
+    const limited =
+      limit === null ? wish : { ...wish, prefetch: Math.min(wish.prefetch, limit), maxInFlight: limit };
+    const consumer = await this.consumers.add(limited, handler);
     return new SharedSubscription(pattern, consumer, this.consumers);
   }
 
@@ -435,6 +492,13 @@ function strongest(members: Iterable<ActiveSubscription>): WhenSlow {
   return found;
 }
 
+/** Throws BAD_OPTION. */
+function limitOf(options: ServeOptions | undefined): number | null {
+  return options?.maxInFlight === undefined
+    ? null
+    : checkInteger('maxInFlight', options.maxInFlight, 1, 1_000_000);
+}
+
 function checkHandler(handler: unknown): void {
   if (typeof handler !== 'function') throw badOption('handler', handler, 'a function');
 }
@@ -452,7 +516,7 @@ function check(pattern: unknown, handler: unknown, options: SubscribeOptions | u
   checkHandler(handler);
   if (options === undefined) return;
   if (typeof options !== 'object' || options === null) throw badOption('options', options, 'an object');
-  checkNames('', options, ['group', 'replay', 'whenSlow', ...MAILBOX_NAMES]);
+  checkNames('', options, ['group', 'replay', 'whenSlow', ...MAILBOX_NAMES, 'maxInFlight']);
   if (options.replay !== undefined && options.group !== undefined)
     throw new FlowbusError('BAD_OPTION', 'The options replay and group exclude each other.');
   if (options.whenSlow !== undefined) checkWhenSlow(options);

@@ -1,5 +1,6 @@
 /** The transport of Node: the `ws` package. */
 
+import { markAsUntransferable } from 'node:worker_threads';
 import { WebSocket } from 'ws';
 import { describe } from '../errors.js';
 import {
@@ -51,6 +52,8 @@ class WsTransport implements Transport {
     this.socket.on('open', () => reader.onOpen());
     // A text message would be a broker that takes this for a JSON client: read as a batch it fails as BAD_MAGIC.
     this.socket.on('message', (data: Uint8Array) => {
+      // All messages of a batch share this buffer, so a transfer to another thread would take them all.
+      markAsUntransferable(data.buffer);
       reader.onMessage(new Uint8Array(data.buffer, data.byteOffset, data.byteLength));
     });
     this.socket.on('error', (error) => {

@@ -5,11 +5,21 @@ export type { Priority } from '../wire/frame.js';
 export type { Retry } from '../wire/retry.js';
 export { Agent, type AgentCounts } from './agent.js';
 export type { AgentFilter, AgentRecord, CapabilityTarget } from './directory.js';
-export type { AgentEvents, BreakerEvent, Disconnect, Gap, Pressure, Reconnect } from './events.js';
+export type { DrainOptions } from './draining.js';
+export type {
+  AgentEvents,
+  BreakerEvent,
+  Disconnect,
+  Gap,
+  Pressure,
+  Reconnect,
+  ReconnectFailure,
+  Warning,
+} from './events.js';
 export type { BreakerOptions, MailboxOptions } from './mailbox-options.js';
 export { type Handler, Message, type ReplyOptions } from './message.js';
 export type { AssuredOptions, PublishOptions, RequestOptions, SendOptions } from './message-options.js';
 export type { ConnectOptions, ReconnectOptions } from './options.js';
 export type { Payload } from './payload.js';
 export type { Stored } from './requests.js';
-export type { SubscribeOptions, Subscription } from './subscriptions.js';
+export type { ServeOptions, SubscribeOptions, Subscription } from './subscriptions.js';

@@ -138,6 +138,8 @@ export class SdkClient implements Speaker {
     this.#prefetch = prefetch;
     agent.on('gap', ({ missed, reason }) => listener.gap(missed, reason));
     agent.on('disconnect', ({ reconnecting }) => listener.disconnected(!reconnecting));
+    // Some handlers hang on purpose.
+    agent.on('warning', () => {});
     agent.on('reconnect', () => listener.reconnected());
     agent.on('error', ({ code, message }) => listener.error(code, message));
     agent.on('message', async (message) => {

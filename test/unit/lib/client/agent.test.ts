@@ -408,7 +408,7 @@ describe('Agent', () => {
       const reply = agent.request('worker-7', 'question', { timeout: 1000, headers: { a: 'b' } });
       const frame = await asked();
       assert.equal(frame.topic, '_agent.worker-7');
-      assert.match(frame.replyTo ?? '', /^_reply\.node-a\.5\.[0-9a-z]+$/);
+      assert.match(frame.replyTo ?? '', /^_reply\.node-a\.5\.sdk-[0-9a-z]+$/);
       assert.equal(frame.ttl, 1000);
       assert.deepEqual(frame.headers, { a: 'b' });
       broker.last.reply(frame, 'answer');
@@ -619,7 +619,9 @@ describe('Agent', () => {
       await until('request', () => broker.last.published.length === 1);
       const [asked] = broker.last.published;
       broker.last.error('UNKNOWN_AGENT', { correlation: asked.correlation });
-      await assert.rejects(first, { code: 'UNKNOWN_AGENT' });
+      await until('the second attempt', () => broker.last.published.length === 2);
+      broker.last.reply(broker.last.published[1], 'yes');
+      await first;
       for (let i = 0; i < 2; i++) {
         const reply = agent.request({ capability: 'ocr' }, 'x');
         await settle();

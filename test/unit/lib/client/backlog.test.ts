@@ -14,6 +14,7 @@ function waiting(lane: number, frameSize: number, isInOrder = false): Waiting {
     isInOrder,
     consumer: null,
     since: 0,
+    deadline: 0,
   };
 }
 
@@ -26,19 +27,18 @@ describe('Backlog', () => {
     fc.assert(
       fc.property(fc.array(step, { maxLength: 200 }), (steps) => {
         const backlog = new Backlog(50_000);
-        const urgent: Waiting[] = [];
-        const bulk: Waiting[] = [];
+        const kinds: Waiting[][] = [[], [], []];
         for (const taken of steps) {
           if (taken === null) {
             const one = backlog.shift();
-            const kind = one !== undefined && one === urgent[0] ? urgent : bulk;
+            const kind = one === undefined ? kinds.flat() : kinds[Math.min(one.message.lane, 2)];
             assert.equal(one, kind.shift());
           } else {
             const one = waiting(taken.lane, taken.size);
-            if (backlog.push(one)) (taken.lane < 2 ? urgent : bulk).push(one);
+            if (backlog.push(one)) kinds[Math.min(taken.lane, 2)].push(one);
             else assert.ok(backlog.bytes + taken.size > 50_000);
           }
-          const all = [...urgent, ...bulk];
+          const all = kinds.flat();
           assert.equal(backlog.length, all.length);
           assert.equal(
             backlog.bytes,
@@ -70,7 +70,15 @@ describe('Backlog', () => {
           else {
             const { lane, topic, isValue } = one;
             const message = { lane, topic: `t${topic}`, isValue, frameSize: 40 } as Message;
-            all.push({ message, topic: TOPIC, subscribed: 0, isInOrder: false, consumer: null, since: 0 });
+            all.push({
+              message,
+              topic: TOPIC,
+              subscribed: 0,
+              isInOrder: false,
+              consumer: null,
+              since: 0,
+              deadline: 0,
+            });
             backlog.push(all.at(-1)!);
           }
         }

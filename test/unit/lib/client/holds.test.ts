@@ -19,7 +19,12 @@ describe('A held topic', () => {
     agent.on('error', () => undefined);
   }
 
-  afterEach(() => agent?.close());
+  afterEach(async () => {
+    // Without a connection close() does not wait for credit.
+    const closed = agent?.on('error', () => {}).close();
+    broker?.last.end();
+    await closed;
+  });
 
   /** Texts that came since the last call. */
   let seen = 0;

@@ -16,6 +16,8 @@ describe('checkOptions', () => {
       lane: 2,
       heartbeatInterval: 15_000,
       connectTimeout: 10_000,
+      waitForBroker: 0,
+      warnAfter: 30_000,
       minDelay: 100,
       maxDelay: 10_000,
       attempts: Number.POSITIVE_INFINITY,

@@ -20,7 +20,12 @@ describe('Outbox', () => {
     agent.on('pressure', ({ active }) => pressure.push(active));
   }
 
-  afterEach(() => agent.close());
+  afterEach(async () => {
+    // Without a connection close() does not wait for credit.
+    const closed = agent.on('error', () => {}).close();
+    broker.last.end();
+    await closed;
+  });
 
   it('sends whole frames as far as the credit reaches, and the rest with the next credit', async () => {
     await start(3 * 100 + 99);

@@ -47,7 +47,7 @@ describe('a subscription that begins in the past', () => {
   it('says after a lost connection from when on it lacks something: in the past, until it has caught up', () => {
     const { replaying, hears, takes } = begin();
     const lacksSince = () => {
-      replaying.interrupt(performance.now() - 5000);
+      replaying.interrupt(5000);
       return Math.round(replaying.wish().age! / 1000);
     };
     hears(Stage.begins, 1);

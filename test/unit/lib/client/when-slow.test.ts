@@ -330,6 +330,8 @@ describe('The option whenSlow', () => {
     await settle();
     assert.equal(isDrained, false);
     await finish();
+    assert.equal(isDrained, false, 'the kept message is handled as well');
+    await finish();
     await drained;
   });
 });

@@ -1,0 +1,55 @@
+/** Brings an agent to rest. */
+import { FlowbusError } from '../errors.js';
+import type { ByCapability } from './by-capability.js';
+import type { Session } from './session.js';
+
+export interface DrainOptions {
+  /** Milliseconds after which `drain()` rejects with TIMEOUT, 1 to 86,400,000. Default: no limit. */
+  timeout?: number | undefined;
+}
+
+/** A pong overtakes the messages that the broker sends in the same turn. So one round trip without a message proves nothing. */
+const QUIET_ROUNDS = 2;
+
+/** Rejects when the agent ends before. */
+export async function comeToRest(session: Session, byCapability: ByCapability): Promise<void> {
+  const { subscriptions, consumers, dispatch, requests, outbox, calls } = session;
+  consumers.removeAll();
+  dispatch.beginDrain();
+  session.sayDraining();
+  // A handler may block the process for longer than a call waits. The pings below follow the calls in any case.
+  await subscriptions.withdraw().catch(() => session.checkOpen());
+  // Messages from before may still wait at the broker.
+  for (let quiet = 0; quiet < QUIET_ROUNDS; ) {
+    await dispatch.idle();
+    const { accepted } = dispatch;
+    await session.ping();
+    quiet = dispatch.accepted === accepted ? quiet + 1 : 0;
+  }
+  subscriptions.clear();
+  dispatch.endDrain();
+  await byCapability.settled();
+  await requests.empty();
+  session.checkOpen();
+  outbox.seal(new FlowbusError('CLOSED', 'The agent has been drained: it takes no new messages.'));
+  await session.flushed();
+  // A subscriber may be about to drain, too, and would unsubscribe before the messages come.
+  if (outbox.published > 0) await calls.open('everywhere', null).catch(() => session.checkOpen());
+}
+
+/** Says what the agent still waits for. */
+export function drainTimeout(
+  { dispatch, requests, outbox, isConnected }: Session,
+  timeout: number,
+): FlowbusError {
+  const left = [
+    ...dispatch.runs.handlers().map((handler) => `the handler of ${handler}`),
+    ...(requests.size > 0 ? [`${requests.size} replies or acks`] : []),
+    ...(outbox.waiting > 0 ? [`${outbox.waiting} unsent bytes`] : []),
+    ...(isConnected ? [] : ['a connection']),
+  ];
+  return new FlowbusError(
+    'TIMEOUT',
+    `After ${timeout} ms drain() still waits for ${left.join(', ') || 'messages that have come, or the broker'}. close() ends the agent all the same.`,
+  );
+}
