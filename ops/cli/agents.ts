@@ -20,6 +20,8 @@ interface AgentsOptions extends ClientOptions {
   readonly limit?: number;
 }
 
+const MAX_LIMIT = 1_000_000;
+
 const EXAMPLES = `
 Exit code 1 when --id names an agent that is not there (or not as the other options want it): a script can ask.
 
@@ -45,7 +47,8 @@ function filterOf(options: AgentsOptions): AgentFilter {
     ...(id !== undefined && { id }),
     ...(type !== undefined && { type }),
     ...(capability !== undefined && { capability }),
-    ...(limit !== undefined && { limit }),
+    // One record may be that of this command, and one more shows that the list is cut.
+    ...(limit !== undefined && { limit: Math.min(limit + 2, MAX_LIMIT) }),
     ...(!everyone && { online: !options.offline }),
   };
 }
@@ -67,7 +70,7 @@ function row(record: AgentRecord): string[] {
 async function slowAgents(options: AgentsOptions, output: Output): Promise<SlowPage> {
   try {
     const query = new URLSearchParams({ slow: 'true', limit: '1' });
-    return await new HttpClient(options).ask('GET', '/v1/agents', query);
+    return await new HttpClient({ ...options, wait: 0 }).ask('GET', '/v1/agents', query);
   } catch (error) {
     const { code, what } = failureOf(error);
     const text = `this broker does not say which agents are slow: ${what}`;
@@ -108,9 +111,8 @@ async function agents(options: AgentsOptions, output: Output): Promise<Exit> {
         slowAgents(options, output),
       ]);
       // The one that asks is there only to ask, unless it was given a name.
-      const records = found.filter(
-        (record) => options.agentId !== undefined || record.agentId !== agent.agentId,
-      );
+      const all = found.filter((record) => options.agentId !== undefined || record.agentId !== agent.agentId);
+      const records = all.slice(0, options.limit);
       if (json) for (const record of records) output.line(JSON.stringify(withSlow(record, slow)));
       else if (records.length === 0) output.notice('flowbus: no such agents');
       else {
@@ -121,6 +123,8 @@ async function agents(options: AgentsOptions, output: Output): Promise<Exit> {
         output.line(output.bold(head));
         for (const line of lines) output.line(line);
       }
+      if (all.length > records.length)
+        note(output, json, 'more', { limit: options.limit }, 'there are more agents: raise --limit');
       for (const one of slow) note(output, json, 'slow', one, describeSlow(one));
       noteMissing('slow agents', new Set(missing), json, output);
       return options.id !== undefined && records.length === 0 ? Exit.failed : Exit.ok;
@@ -141,7 +145,7 @@ export function addAgents(program: Command, output: Output, done: (exit: Exit) =
     .option('--online', 'only those that are online (default, except with --id)')
     .option('--offline', 'only those that are suspect or gone')
     .option('--all', 'online or not')
-    .addOption(new Option('--limit <number>', 'at most this many (default: 10000)').argParser(parseCount))
+    .addOption(new Option('--limit <number>', 'at most this many (default: all)').argParser(parseCount))
     .addHelpText('after', EXAMPLES)
     .action(async (_options: unknown, command: Command) => {
       done(await agents(command.optsWithGlobals<AgentsOptions>(), output));

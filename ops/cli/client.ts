@@ -10,6 +10,8 @@ import { escapeControl } from './text.js';
 
 /** A broker that does not answer the goodbye does not keep the command from ending (ms). */
 const CLOSE_LIMIT = 2000;
+/** A command, or the reader of a pipe, may take as long as the default lease before a notice says so (ms). */
+const WARN_AFTER = 300_000;
 
 export interface Work {
   /** Whether a lost connection may come back. A command that only asks once fails instead. */
@@ -35,6 +37,8 @@ function connectOptions(
     agentId: agentIdOf(options) ?? `cli-${randomBytes(4).toString('hex')}`,
     agentType: 'cli',
     token: options.token,
+    waitForBroker: options.wait,
+    warnAfter: WARN_AFTER,
     ...(reconnect ? {} : { reconnect: false }),
     ...(maxInFlight !== undefined && { maxInFlight }),
     ...(capabilities !== undefined && { capabilities }),
@@ -60,6 +64,27 @@ function report(agent: Agent, output: Output, json: boolean): void {
   agent.on('breaker', ({ mailbox, state, reason, coolDown }) => {
     const told = `the circuit breaker to ${mailbox} is ${state} (${reason})`;
     note(output, json, 'breaker', { mailbox, state, reason, coolDown }, told);
+  });
+  agent.on('warning', ({ code, topic, from }) => {
+    note(
+      output,
+      json,
+      'warning',
+      { code, topic, from },
+      `a message on ${topic} from ${from} is not done after ${WARN_AFTER / 60_000} minutes`,
+    );
+  });
+  let lastFailure = '';
+  agent.on('reconnectFailed', ({ url, attempts, code, message }) => {
+    if (attempts === 1 || code !== lastFailure)
+      note(
+        output,
+        json,
+        'reconnectFailed',
+        { url, attempts, code, message },
+        `no connection to ${url} yet: ${message}`,
+      );
+    lastFailure = code;
   });
   agent.on('reconnect', ({ url, resumed }) => {
     note(output, json, 'reconnect', { url, resumed }, `connected again to ${url}`);

@@ -13,6 +13,7 @@ export interface ClientOptions {
   readonly token?: string;
   readonly agentId?: string;
   readonly json?: boolean;
+  readonly wait?: number;
 }
 
 function collectUrls(value: string, before: readonly string[] = []): string[] {
@@ -38,6 +39,11 @@ export function addClientOptions(program: Command): void {
         'connect as this agent (default: that of the token, or cli-<random>)',
       ).env('FLOWBUS_AGENT_ID'),
     )
+    .addOption(
+      new Option('--wait <duration>', 'keep trying so long while no broker can be reached, such as 30s')
+        .env('FLOWBUS_WAIT')
+        .argParser(parseWait),
+    )
     .option('--json', 'one JSON object per line, for scripts');
 }
 
@@ -59,6 +65,7 @@ export function refuseClientOptions(command: Command): void {
     ['url', '--url'],
     ['token', '--token'],
     ['agentId', '--agent-id'],
+    ['wait', '--wait'],
   ]) {
     if (program?.getOptionValueSource(name) === 'cli') {
       throw new FlowbusError('BAD_OPTION', `${flag} has no meaning for flowbus ${command.name()}`);

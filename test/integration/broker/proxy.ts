@@ -10,6 +10,8 @@ export class TcpProxy {
   private waiting: Socket[] | null = null;
   /** Replaces `/?agentId=…` in each connection's request, since the URL decides the shard. Null: the client's own stays. */
   target: string | null = null;
+  /** So many of the next connections are reset. */
+  refusals = 0;
 
   private constructor(server: Server, port: number) {
     this.server = server;
@@ -17,7 +19,8 @@ export class TcpProxy {
     this.url = `ws://127.0.0.1:${(server.address() as { port: number }).port}`;
     server.on('connection', (socket) => {
       socket.on('error', () => {});
-      if (this.waiting === null) this.join(socket);
+      if (this.refusals-- > 0) socket.once('data', () => socket.resetAndDestroy());
+      else if (this.waiting === null) this.join(socket);
       else this.waiting.push(socket);
     });
   }
@@ -35,6 +38,15 @@ export class TcpProxy {
       broker.unpipe(client);
       broker.resume();
     }
+  }
+
+  /** Nothing passes until the returned function is called. */
+  freeze(): () => void {
+    const sockets = [...this.pairs].flat();
+    for (const socket of sockets) socket.pause();
+    return () => {
+      for (const socket of sockets) socket.resume();
+    };
   }
 
   /** Resets all connections; new ones wait for `release`. */

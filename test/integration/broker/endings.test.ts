@@ -1,0 +1,197 @@
+/** Agents that drain, hang, die or lose their connection, and requests whose time runs out. */
+
+import assert from 'node:assert/strict';
+import { setTimeout as sleep } from 'node:timers/promises';
+import type { Agent, ConnectOptions, FlowbusError, Gap } from '../../../lib/client/index.js';
+import type { RunningNode } from '../../../shards/primary/primary.js';
+import { Command } from '../cli/run.js';
+import { closeAgents, join, startBroker, until } from './node.js';
+import { TcpProxy } from './proxy.js';
+import { closeSockets, JsonAgent } from './raw-agent.js';
+
+const PATIENT = { timeout: 50_000 };
+const never = (): Promise<never> => new Promise(() => {});
+const roundTrip = (agent: Agent): Promise<unknown> => agent.agents({ id: agent.agentId });
+
+describe('endings and time limits on four shards', () => {
+  let node: RunningNode;
+  let proxy: TcpProxy;
+  before(async () => {
+    node = await startBroker({ shards: 4, history: ['kept.**'], resumeWindow: 30_000 });
+  });
+  after(() => node.stop());
+  beforeEach(async () => {
+    proxy = await TcpProxy.open(node.address.port);
+  });
+  afterEach(async () => {
+    await closeSockets();
+    await closeAgents();
+    proxy.close();
+  });
+
+  /** An agent that has exchanged abilities and clock readings with the broker. */
+  async function joinAt(url: string, options: ConnectOptions = {}): Promise<Agent> {
+    const agent = await join(url, options);
+    await roundTrip(agent);
+    await roundTrip(agent);
+    return agent;
+  }
+
+  it('drain() handles the messages that wait at the broker, while handlers await replies', async () => {
+    const worker = await join(node.url, { maxInFlight: 8 });
+    const oracle = (await join(node.url)).on('message', () => 'yes');
+    const planner = await join(node.url);
+    let open = (): void => {};
+    const gate = new Promise<void>((resolve) => {
+      open = resolve;
+    });
+    let done = 0;
+    await worker.subscribe('task', async () => {
+      await gate;
+      await worker.request(oracle.agentId, '', PATIENT);
+      done++;
+    });
+    for (let i = 0; i < 200; i++) planner.publish('task', 'x'.repeat(1000));
+    await planner.drain();
+    const drained = worker.drain();
+    open();
+    await drained;
+    assert.equal(done, 200);
+  });
+
+  for (const state of ['drains', 'hangs']) {
+    it(`requests by capability pass over an agent that ${state}`, async () => {
+      const target = { capability: state };
+      const [bad, good] = await Promise.all([1, 2].map(() => join(node.url, { capabilities: [state] })));
+      good.on('message', () => 'done');
+      const planner = await join(node.url);
+      const online = async (): Promise<number> => (await planner.agents({ ...target, online: true })).length;
+      await until('both', async () => (await online()) === 2);
+      bad.on('message', never);
+      if (state === 'drains') await bad.drain();
+      await Promise.any([1, 2].map(() => planner.request(target, '', PATIENT)));
+      for (let i = 0; i < 6; i++)
+        assert.equal((await planner.request(target, '', PATIENT)).from, good.agentId);
+      if (state === 'hangs') return;
+      await assert.rejects(planner.request(bad.agentId, ''), { code: 'UNKNOWN_AGENT', retriable: true });
+      await until('the directory', async () => (await online()) === 1);
+    });
+  }
+
+  for (const side of ['requester', 'worker']) {
+    it(`a request is not carried out after it timed out in the network of the ${side}`, async () => {
+      const worker = await joinAt(side === 'worker' ? proxy.url : node.url);
+      const asker = await joinAt(side === 'worker' ? node.url : proxy.url);
+      const script = await JsonAgent.join(node.url, { agentId: `script-${side}` });
+      const done: string[] = [];
+      worker.on('message', (message) => done.push(message.text()));
+      await asker.request(worker.agentId, 'before', PATIENT);
+      const thaw = proxy.freeze();
+      if (side === 'worker')
+        script.send({ op: 'request', to: worker.agentId, data: 'late', timeout: 50, ref: 1 });
+      await assert.rejects(asker.request(worker.agentId, 'late', { timeout: 50 }), { code: 'TIMEOUT' });
+      // The length of the outage.
+      await sleep(1000);
+      thaw();
+      await asker.request(worker.agentId, 'after', PATIENT);
+      assert.deepEqual(done, ['before', 'after']);
+    });
+  }
+
+  it('a request fails when its agent leaves, in the SDK and over JSON', async () => {
+    const worker = await join(node.url);
+    let begun = 0;
+    worker.on('message', () => {
+      if (++begun === 2) void worker.close();
+      return never();
+    });
+    const script = await JsonAgent.join(node.url, { agentId: 'script' });
+    script.send({ op: 'request', to: worker.agentId, data: '', ref: 1, ...PATIENT });
+    await assert.rejects((await join(node.url)).request(worker.agentId, '', PATIENT), {
+      code: 'DISCONNECTED',
+    });
+    await until('the error', () => script.all('error').some(({ code }) => code === 'DISCONNECTED'));
+  });
+
+  it('both sides hear of a handler that ends without a reply, and a later reply still counts', async () => {
+    const [clerk, boss] = [await join(node.url), await join(node.url)];
+    const codes: string[] = [];
+    clerk.on('error', ({ code }) => codes.push(code));
+    clerk.on('message', async (message) => {
+      if (message.text() === 'later') setImmediate(() => message.reply('now'));
+    });
+    await assert.rejects(boss.request(clerk.agentId, '', { timeout: 1500 }), {
+      code: 'TIMEOUT',
+      message: /ended without an answer/,
+    });
+    assert.equal((await boss.request(clerk.agentId, 'later', PATIENT)).text(), 'now');
+    await until('the report', () => codes.includes('NO_REPLY'));
+  });
+
+  it('a publisher hears how many messages each broken connection has lost', async () => {
+    const publisher = await joinAt(proxy.url);
+    for (const lost of [7, 3]) {
+      for (let i = 0; i < 5; i++) publisher.publish('a', i);
+      await until('the first ones', () => publisher.counts.waitingBytes === 0);
+      await roundTrip(publisher);
+      proxy.freeze();
+      for (let i = 0; i < lost; i++) publisher.publish('a', i);
+      await until('the lost ones', () => publisher.counts.waitingBytes === 0);
+      proxy.cut();
+      await until('the break', () => !publisher.connected);
+      publisher.publish('a', 'waits');
+      proxy.release();
+      const { code, cause } = await new Promise<FlowbusError>((resolve) => publisher.once('error', resolve));
+      assert.deepEqual([code, cause], ['MESSAGES_LOST', { lost }]);
+    }
+  });
+
+  it('100 replays begin at once, and report no gap for messages that they bring again', async () => {
+    const [page, plant] = [await joinAt(proxy.url), await join(node.url)];
+    const gaps: Gap[] = [];
+    let got = 0;
+    page.on('gap', (gap) => gaps.push(gap));
+    await Promise.all(
+      Array.from({ length: 100 }, (_, i) => page.subscribe(`kept.${i}`, () => got++, { replay: 1 })),
+    );
+    proxy.swallow();
+    for (let i = 0; i < 10; i++) plant.publish(`kept.${i}`, i);
+    await plant.drain();
+    proxy.cut();
+    proxy.release();
+    await until('all', () => got === 10);
+    assert.deepEqual(gaps, []);
+  });
+
+  it('commands with --wait try again, over WebSocket and over HTTP', async () => {
+    for (const args of [
+      ['pub', 'a', '1'],
+      ['cluster', 'status'],
+    ]) {
+      proxy.refusals = 2;
+      const command = new Command([...args, '--wait', '50s'], proxy.url);
+      assert.equal(await command.exit(), 0, command.err);
+    }
+  });
+
+  it('flowbus agents says when --limit cuts the list', async () => {
+    for (let i = 0; i < 3; i++) await join(node.url, { agentType: 'listed' });
+    const command = new Command(['agents', '--type', 'listed', '--limit', '2', '--json'], node.url);
+    await command.exit();
+    assert.equal(command.lines.length, 2);
+    assert.match(command.err, /more/);
+  });
+
+  it('a payload cannot take its batch to another thread', async () => {
+    const [viewer, camera] = [await join(node.url), await join(node.url)];
+    const sizes: number[] = [];
+    viewer.on('error', () => {});
+    await viewer.subscribe('image', ({ payload }) => {
+      sizes.push(payload.length);
+      structuredClone(payload, { transfer: [payload.buffer as ArrayBuffer] });
+    });
+    for (let i = 0; i < 20; i++) camera.publish('image', new Uint8Array(1000));
+    await until('all', () => sizes.length === 20);
+    assert.ok(sizes.every((size) => size === 1000));
+  });
+});
