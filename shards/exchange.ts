@@ -28,6 +28,8 @@ import {
   readU24,
   readU32,
 } from '../lib/wire/frame.js';
+import { Backlogs } from './backlogs.js';
+import { budgetInMemory } from './budget.js';
 import type { ExchangeSettings, ExchangeView } from './exchange-view.js';
 import type { Inbound } from './inbound.js';
 import type { Leaving } from './mailboxes/leaving.js';
@@ -70,6 +72,9 @@ export interface ExchangePort extends RoutingPort {
 
 /** How often a topic must be spelled out before it gets an id: topics used once leave no trace. */
 const SEEN_BEFORE_ID = 2;
+/** A turn writes to so many sessions, and to more for `SENDING` milliseconds. The others come first in the next turn. */
+const SURE_FLUSHES = 8;
+const SENDING = 3;
 
 /** Milliseconds, the same for all processes of the machine. */
 function monotonic(): number {
@@ -91,8 +96,7 @@ export class Exchange implements ExchangeView<Session, Peer> {
   /** Of those that stall somebody. */
   readonly pressed: Set<Pressure>;
   readonly counters: Float64Array;
-  /** Bytes that wait for all sessions. */
-  backlogBytes: number;
+  readonly backlogs: Backlogs;
   /** Monotonic milliseconds, low 32 bits; the same clock for all processes of the machine. Renewed by `tick`. */
   now: number;
   /** The same clock, whole and with its fractions. */
@@ -132,7 +136,7 @@ export class Exchange implements ExchangeView<Session, Peer> {
     this.dirty = [];
     this.dirtyPeers = [];
     this.pressed = new Set();
-    this.backlogBytes = 0;
+    this.backlogs = new Backlogs(settings.totalBacklog, settings.budget ?? budgetInMemory(), this.pool);
     this.now = 0;
     this.clock = 0;
     this.wall = new WallClock();
@@ -172,12 +176,16 @@ export class Exchange implements ExchangeView<Session, Peer> {
       this.turns.note(monotonic(), 'writing the journal and handing out tasks');
       this.#port.settle();
     }
-    this.turns.note(monotonic(), 'sending');
+    const sending = monotonic();
+    this.turns.note(sending, 'sending');
     // What goes on to another process has the longest way: those are woken before this one writes to sockets.
     this.flushPeers();
     const dirty = this.dirty;
-    const count = dirty.length;
-    for (let i = 0; i < count; i++) dirty[i].flush(this.now);
+    let count = 0;
+    for (const all = dirty.length; count < all; count++) {
+      if (count >= SURE_FLUSHES && monotonic() - sending > SENDING) break;
+      dirty[count].flush(this.now);
+    }
     if (dirty.length === count) dirty.length = 0;
     else {
       // Those that have more than a turn's share, or were caused by a flush.

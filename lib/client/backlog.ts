@@ -51,7 +51,7 @@ export class Backlog {
   private readonly values: Map<string, { line: Fifo<Waiting>; count: number }>;
   /** Urgent ones that went ahead of others since one of these was taken. */
   private overtaken: number;
-  /** Likewise the critical ones that went ahead of other urgent ones. */
+  /** Critical messages that went ahead of other urgent messages in a row. */
   private criticalInARow: number;
   /** Of those in `bulk`, how many nothing may overtake. */
   private inOrder: number;

@@ -8,6 +8,7 @@ import { MailboxEntry } from '../../../../lib/queues/mailbox-entry.js';
 import { HEADER_SIZE } from '../../../../lib/wire/frame.js';
 import { journalDir } from '../../../../shards/journal/directory.js';
 import { takeAlone } from '../../../../shards/mailboxes/poison.js';
+import { noticesOf } from '../notices.js';
 import { ALL, EVERY, type Guest, twoShards } from '../two-shards.js';
 
 describe('dead letters of two shards', () => {
@@ -28,6 +29,30 @@ describe('dead letters of two shards', () => {
     shards,
     wires,
   } = pair;
+
+  for (const op of ['replay', 'purge'] as const) {
+    it(`${op} many letters a few in each turn, and each letter once when two ask`, async () => {
+      const { session, taker } = open(0, 'c');
+      const { group } = await groupOn(0, 0, session, { prefetch: 0 });
+      const ids = Array.from({ length: 200 }, (_, i) => `${i}`);
+      for (const id of ids) assured(0, session, 'work.x', id, 0, { ttl: 1 });
+      const { mailboxes, desk } = shards[0];
+      await pair.until(() => {
+        mailboxes.check();
+        return mailboxes.letters.size === ids.length;
+      });
+      const asked = Promise.all([1, 2].map(() => desk[op]({ filter: EVERY, cursor: null })));
+      for (let left = ids.length; left > 0; left = mailboxes.letters.size) {
+        await new Promise((resolve) => setImmediate(resolve));
+        assert.ok(left - mailboxes.letters.size <= 64);
+      }
+      const [first, second] = await answered(asked);
+      assert.equal(first.done + second.done, ids.length);
+      await pair.consume(0, session, group, 'work.*', { prefetch: ids.length });
+      run();
+      assert.deepEqual(taker.texts, op === 'replay' ? ids : []);
+    });
+  }
 
   for (const home of [0, 1]) {
     it(`give up on what fails for ever, and any shard shows and replays it, with both its lives: mailbox on ${home}`, async () => {
@@ -163,7 +188,7 @@ describe('dead letters of two shards', () => {
     shards[0].consuming.leave(consumer.session, mailbox);
     assert.equal((await answered(shards[0].desk.replay(ALL))).done, 1);
     await restart();
-    const [home] = [...shards[0].table.notices()].map(({ name }) => shards[0].table.named(name)!.home!);
+    const [home] = noticesOf(shards[0]).map(({ name }) => shards[0].table.named(name)!.home!);
     assert.deepEqual([home.mailbox.waiting, home.mailbox.delayed], [1, 0]);
   });
 
@@ -296,7 +321,7 @@ describe('dead letters of two shards', () => {
     shards[0].consuming.leave(consumer.session, mailbox);
     await until(() => {
       shards[1].mailboxes.check();
-      return shards[1].mailboxes.notices().length === 0;
+      return noticesOf(shards[1]).length === 0;
     });
     const { done, refused } = await answered(shards[0].desk.replay({ id }));
     assert.deepEqual([done, refused], [0, [{ id, code: 'NO_MAILBOX' }]]);
@@ -377,7 +402,7 @@ describe('dead letters of two shards', () => {
     for (let i = 0; i < 7; i++) assured(0, publisher.session, 'work.x', `m${i}`);
     run();
     for (const shard of shards) {
-      for (const { handle } of shard.mailboxes.notices()) {
+      for (const { handle } of noticesOf(shard)) {
         const home = shard.table.find(handle)?.home ?? null;
         if (home === null) continue;
         for (const entry of [...home.mailbox.entries()]) {
