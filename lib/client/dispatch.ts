@@ -130,7 +130,7 @@ export class Dispatch implements OwnWindowOwner, PlacesOwner, Place {
 
   constructor(owner: DispatchOwner, { maxInFlight, maxBuffered, warnAfter }: Settings) {
     const { subscriptions, consumers, events, replies } = owner;
-    this.runs = new Runs(events, warnAfter);
+    this.runs = new Runs(events, warnAfter, (message, cause) => this.failed(message, cause));
     this.isDraining = false;
     this.accepted = 0;
     this.withheld = 0;
@@ -191,8 +191,11 @@ export class Dispatch implements OwnWindowOwner, PlacesOwner, Place {
 
   deliver(message: Message, topic: IncomingTopic): void {
     if (this.isDraining && !this.accept(message, topic)) return;
-    const deadline = message.expires ? this.deadlineOf(message, topic) : NO_DEADLINE;
-    if (isOver(deadline)) return;
+    let deadline = NO_DEADLINE;
+    if (message.expires) {
+      deadline = this.deadlineOf(message, topic);
+      if (isOver(deadline)) return;
+    }
     const mayHaveWindows = this.subscriptions.windowed > 0 && topic.kind === RouteKind.subscriptions;
     if (mayHaveWindows && !this.offer(message, topic, deadline)) return;
     if (this.mustWait || this.free <= 0) {
@@ -492,10 +495,11 @@ export class Dispatch implements OwnWindowOwner, PlacesOwner, Place {
     }
     const targets = this.subscriptions.targets(topic);
     for (let i = 0; i < targets.length; i++) {
-      const { replaying, order } = targets[i];
+      const { replaying, order, limit } = targets[i];
       // What waited here when it subscribed is of the past, and may come as such.
-      if (replaying === null || (order < subscribed && message.isFor(replaying)))
-        this.admit(targets[i], message, topic, deadline);
+      if (replaying !== null && !(order < subscribed && message.isFor(replaying))) continue;
+      if (limit === null) this.call(targets[i], message);
+      else this.admit(targets[i], message, topic, deadline);
     }
   }
 
@@ -514,13 +518,19 @@ export class Dispatch implements OwnWindowOwner, PlacesOwner, Place {
     if (!subscription.active) return;
     try {
       const result = subscription.handler(message);
-      if (isPromise(result)) {
-        const place = this.occupy();
-        this.await(subscription.pattern, message, result, subscription.limit?.occupy(place) ?? place);
-      }
+      if (isPromise(result)) this.awaitIn(subscription, message, result);
     } catch (cause) {
       this.failed(message, cause);
     }
+  }
+
+  private awaitIn(
+    { pattern, limit }: ActiveSubscription,
+    message: Message,
+    result: PromiseLike<unknown>,
+  ): void {
+    const place = this.occupy();
+    this.await(pattern, message, result, limit === null ? place : limit.occupy(place));
   }
 
   /** `waited`: milliseconds of its lease that may be over. */
@@ -579,7 +589,7 @@ export class Dispatch implements OwnWindowOwner, PlacesOwner, Place {
     void message.ack();
     this.finished++;
     this.consumers.finished(consumer);
-    if (run !== null) this.runs.end(run);
+    run?.onDone();
   }
 
   private failedAssured(consumer: Consumer, message: AssuredMessage, cause: unknown, run: Run | null): void {
@@ -587,18 +597,13 @@ export class Dispatch implements OwnWindowOwner, PlacesOwner, Place {
     this.finished++;
     this.consumers.finished(consumer);
     if (!message.isLost) this.failed(message, cause);
-    if (run !== null) this.runs.end(run);
+    run?.onDone();
   }
 
   await(handler: string, message: Message, result: PromiseLike<unknown>, place: Place): void {
     const run = this.runs.begin(handler, message, place);
-    run.outcome = Promise.resolve(result).then(
-      () => this.runs.end(run),
-      (cause) => {
-        this.failed(message, cause);
-        this.runs.end(run);
-      },
-    );
+    // A foreign thenable might call back twice.
+    run.outcome = Promise.resolve(result).then(run.onDone, run.onFailed);
   }
 
   failed({ topic, from }: Message, cause: unknown): void {

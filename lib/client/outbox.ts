@@ -227,8 +227,7 @@ export class Outbox {
     flags: number,
     extensions: OutgoingExtensions | null,
   ): boolean {
-    if (this.sealed !== null && (this.abandoned || !topic.text.startsWith(REPLY_PREFIX)))
-      throw new FlowbusError(this.sealed.code, this.sealed.message);
+    if (this.sealed !== null) this.checkSealed(this.sealed, topic);
     const payloadSize = this.body.measure(payload);
     let frameFlags = flags;
     let extensionSize = 0;
@@ -253,7 +252,7 @@ export class Outbox {
     if (held !== null) batch = this.batchOf(held, total);
     else if (batch === null || batch.used + total > batch.bytes.length) batch = this.renew(lot, total);
     if (!this.scheduled) this.schedule();
-    else if ((this.published & (STAMP_EVERY - 1)) === 0 || (frameFlags & Flag.expires) !== 0)
+    else if ((this.published & (STAMP_EVERY - 1)) === 0 || extensions?.ttl !== undefined)
       this.timestamp = this.clock.now();
 
     const b = batch.bytes;
@@ -300,6 +299,10 @@ export class Outbox {
     this.queued += total;
     if (this.queued > this.mark) this.press();
     return !this.pressured;
+  }
+
+  private checkSealed({ code, message }: FlowbusError, topic: OutgoingTopic): void {
+    if (this.abandoned || !topic.text.startsWith(REPLY_PREFIX)) throw new FlowbusError(code, message);
   }
 
   private noteFlags(batch: OutgoingBatch, flags: number): void {

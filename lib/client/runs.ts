@@ -13,6 +13,7 @@ const MAX_LISTED = 5;
 /** Critical messages that may run beside a full window, at most. */
 const MAX_BESIDE = 16;
 const STACK_DEPTH = 200;
+const MAX_SPARE = 1024;
 /** Counts the names in stack traces, over all agents of the process. */
 let labels = 0;
 
@@ -27,11 +28,14 @@ export interface Place {
   vacate(message: Message): void;
 }
 
-/** One call of a handler, until its promise settles. */
+/** One call of a handler, until its promise settles. It is then used again, so that a call makes no object and no closure. */
 export class Run {
-  readonly handler: string;
-  readonly message: Message;
-  readonly place: Place;
+  handler: string;
+  /** Both are null between two uses. */
+  message: Message | null;
+  place: Place | null;
+  readonly onDone: () => void;
+  readonly onFailed: (cause: unknown) => void;
   /** Follows the promise of the handler. Nothing else waits for it. */
   outcome: PromiseLike<unknown> | null;
   /** Its position among the runs; -1: it has ended. */
@@ -40,18 +44,25 @@ export class Run {
   since: number;
   label: string | null;
 
-  constructor(handler: string, message: Message, place: Place, index: number) {
-    this.handler = handler;
-    this.message = message;
-    this.place = place;
+  constructor(runs: Runs) {
+    this.handler = '';
+    this.message = null;
+    this.place = null;
+    this.onDone = () => runs.settled(this);
+    this.onFailed = (cause) => {
+      runs.onFailed(this.message!, cause);
+      runs.settled(this);
+    };
     this.outcome = null;
-    this.index = index;
+    this.index = -1;
     this.since = 0;
     this.label = null;
   }
 }
 
 export class Runs {
+  readonly onFailed: (message: Message, cause: unknown) => void;
+  private readonly spare: Run[];
   private readonly events: Emitter;
   private readonly warnAfter: number;
   /** Bounded by `maxInFlight`. */
@@ -62,7 +73,9 @@ export class Runs {
   private timer: ReturnType<typeof setTimeout> | undefined;
   private isStopped: boolean;
 
-  constructor(events: Emitter, warnAfter: number) {
+  constructor(events: Emitter, warnAfter: number, onFailed: (message: Message, cause: unknown) => void) {
+    this.onFailed = onFailed;
+    this.spare = [];
     this.events = events;
     this.warnAfter = warnAfter;
     this.all = [];
@@ -81,15 +94,29 @@ export class Runs {
     return [...new Set(this.all.map(({ handler }) => handler))].slice(0, MAX_LISTED);
   }
 
-  /** The caller sets `outcome`, and calls `end` when the handler has ended. */
+  /** The caller sets `outcome`, and calls `onDone` or `onFailed` once, when the handler has ended. */
   begin(handler: string, message: Message, place: Place): Run {
-    const run = new Run(handler, message, place, this.all.length);
+    const run = this.spare.pop() ?? new Run(this);
+    run.handler = handler;
+    run.message = message;
+    run.place = place;
+    run.index = this.all.length;
     this.all.push(run);
     if (this.timer === undefined) this.lookLater();
     return run;
   }
 
-  end(run: Run): void {
+  settled(run: Run): void {
+    this.end(run);
+    run.message = null;
+    run.place = null;
+    run.outcome = null;
+    run.since = 0;
+    run.label = null;
+    if (this.spare.length < MAX_SPARE) this.spare.push(run);
+  }
+
+  private end(run: Run): void {
     if (run.index < 0) return;
     const last = this.all.pop()!;
     if (last !== run) {
@@ -97,7 +124,7 @@ export class Runs {
       this.all[run.index] = last;
     }
     run.index = -1;
-    run.place.vacate(run.message);
+    run.place!.vacate(run.message!);
   }
 
   stop(): void {
@@ -137,7 +164,7 @@ export class Runs {
       const { handler, message } = run;
       run.since ||= now;
       const renewedAt = message instanceof AssuredMessage ? message.renewedAt : 0;
-      if (now - Math.max(run.since, renewedAt) >= this.warnAfter) hanging.set(handler, message);
+      if (now - Math.max(run.since, renewedAt) >= this.warnAfter) hanging.set(handler, message!);
     }
     for (const [handler, message] of hanging) if (!this.hanging.has(handler)) this.warn(handler, message);
     this.hanging = new Set(hanging.keys());
