@@ -305,7 +305,7 @@ export class Sessions {
   #checkSilence(session: Session, sink: Sink, silent: number, unwatched: number): void {
     const interval = Math.max(session.heartbeatInterval, LEAST_INTERVAL);
     const wasProbed = silent - unwatched > interval * PROBE_AFTER;
-    if (silent <= interval * PROBE_AFTER) this.#setState(session, 'online');
+    if (silent <= interval * PROBE_AFTER) this.#setState(session, session.isDraining ? 'suspect' : 'online');
     else if (!wasProbed || silent <= interval * SUSPECT_AFTER) sink.probe();
     else if (silent <= interval * DEAD_AFTER) {
       this.#setState(session, 'suspect');

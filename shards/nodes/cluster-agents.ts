@@ -9,6 +9,7 @@ import type { ClusterNode, Mesh, NodeState } from '../../lib/mesh.js';
 import { agentAddress } from '../../lib/topics/topic.js';
 import { decodeAgent, encodeAgent } from '../../lib/wire/agent-record.js';
 import type { Exchange } from '../exchange.js';
+import { Newcomers } from '../newcomers.js';
 import { encodeTalk, type Talk } from '../talk.js';
 
 /** Another node: what it says of its agents, also while it is given up, since it may come back with them. */
@@ -36,6 +37,7 @@ function* each<T>(items: Iterable<T>, step: (item: T) => void): Steps {
 
 export class ClusterAgents {
   readonly directory: Directory;
+  readonly newcomers: Newcomers;
   readonly #exchange: Exchange;
   readonly #node: string;
   /** Agents here that are not offline: what is written. */
@@ -47,6 +49,7 @@ export class ClusterAgents {
 
   constructor(exchange: Exchange) {
     this.#exchange = exchange;
+    this.newcomers = new Newcomers(exchange);
     this.#node = exchange.settings.node;
     this.#own = new Map();
     this.#parts = new Map();
@@ -129,6 +132,13 @@ export class ClusterAgents {
       this.#recall(agentId);
     }
     this.#forget(node, part);
+  }
+
+  /** A message of an agent of `node` comes next. */
+  onSender(node: string, agentId: string): void {
+    if ((this.directory.get(agentId)?.state ?? 'offline') !== 'offline') return;
+    this.newcomers.add(agentId, node);
+    this.#tell({ t: 'newcomer', agentId, node });
   }
 
   onNode(node: string, state: NodeState): void {
