@@ -224,9 +224,9 @@ export class Agent {
     const { session } = this;
     session.checkOpen();
     // A signal handler or a timer may pass an argument of its own.
-    if (typeof options === 'object') checkCallOptions(options, ['timeout']);
-    const timeout = options.timeout === undefined ? null : timeoutOf(options);
-    this.draining ??= Promise.race([comeToRest(session, this.byCapability), session.ended]);
+    if (typeof options === 'object' && options !== null) checkCallOptions(options, ['timeout']);
+    const timeout = options?.timeout === undefined ? null : timeoutOf(options);
+    this.draining ??= Promise.race([comeToRest(session, this.byCapability, timeout), session.ended]);
     this.draining.catch(() => undefined);
     await session.dispatch.runs.excuseCaller();
     if (timeout === null) await this.draining;

@@ -29,6 +29,8 @@ export interface Waiting {
   readonly subscribed: number;
   /** It belongs to the past, or follows it: nothing overtakes it. */
   readonly isInOrder: boolean;
+  /** A critical live message on a topic that no subscription replays. It may overtake the past of other topics. */
+  readonly passesPast: boolean;
   /** Whose mailbox it is from; null: from none. */
   readonly consumer: Consumer | null;
   /** When its batch came (ms). */
@@ -55,6 +57,8 @@ export class Backlog {
   private criticalInARow: number;
   /** Of those in `bulk`, how many nothing may overtake. */
   private inOrder: number;
+  /** By topic, the messages in `bulk` that a critical one must follow. */
+  private readonly barriers: Map<string, number>;
   /** Messages from mailboxes, and those among them that go back when there are no places. */
   tasks: number;
   returnable: number;
@@ -74,6 +78,7 @@ export class Backlog {
     this.criticalInARow = 0;
     this.overtaken = 0;
     this.inOrder = 0;
+    this.barriers = new Map();
     this.tasks = 0;
     this.returnable = 0;
   }
@@ -89,7 +94,7 @@ export class Backlog {
     const line = this.lineFor(waiting);
     if (isValue(waiting)) this.addValue(waiting.message.topic, line);
     line.push(waiting);
-    if (line === this.bulk && staysInOrder(waiting)) this.inOrder++;
+    if (line === this.bulk && staysInOrder(waiting)) this.countInOrder(waiting, 1);
     this.bytes += frameSize;
     this.count(waiting, 1);
     return true;
@@ -98,10 +103,17 @@ export class Backlog {
   private lineFor(waiting: Waiting): Fifo<Waiting> {
     if (!isUrgent(waiting)) return this.bulk;
     const isCritical = waiting.message.lane === LANE_CRITICAL && waiting.consumer === null;
-    // The agent's own address has no past.
-    if (isCritical && waiting.topic.kind === RouteKind.own) return this.critical;
+    if (waiting.passesPast && !this.barriers.has(waiting.message.topic)) return this.critical;
     if (waiting.isInOrder || this.inOrder > 0) return this.bulk;
     return isCritical ? this.critical : this.urgent;
+  }
+
+  private countInOrder({ message, topic }: Waiting, change: 1 | -1): void {
+    this.inOrder += change;
+    if (topic.kind !== RouteKind.subscriptions || !(message.isPast || message.lane === LANE_CRITICAL)) return;
+    const count = (this.barriers.get(message.topic) ?? 0) + change;
+    if (count === 0) this.barriers.delete(message.topic);
+    else this.barriers.set(message.topic, count);
   }
 
   shift(): Waiting | undefined {
@@ -175,7 +187,7 @@ export class Backlog {
   }
 
   private left(waiting: Waiting, line: Fifo<Waiting>): void {
-    if (line === this.bulk && staysInOrder(waiting)) this.inOrder--;
+    if (line === this.bulk && staysInOrder(waiting)) this.countInOrder(waiting, -1);
     const { topic } = waiting.message;
     const known = isValue(waiting) ? this.values.get(topic) : undefined;
     if (known !== undefined && --known.count === 0) this.values.delete(topic);
@@ -207,6 +219,7 @@ export class Backlog {
     this.bulk.clear();
     this.ahead.clear();
     this.values.clear();
+    this.barriers.clear();
     this.bytes = 0;
     this.inOrder = 0;
     this.tasks = 0;

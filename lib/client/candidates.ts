@@ -4,6 +4,8 @@ import { Breaker, type BreakerPolicy } from '../queues/breaker.js';
 
 /** The defaults of mailboxes. */
 const POLICY: BreakerPolicy = { failures: 5, window: 300_000, coolDown: 5000, slowAck: 0 };
+/** An open breaker counts as so many unanswered requests: more than an agent can have. */
+const OPEN = 1 << 20;
 
 export class Candidate {
   readonly agentId: string;
@@ -21,16 +23,18 @@ export class Candidate {
     this.owesUntil = 0;
   }
 
-  /** Its unanswered requests; Infinity while its breaker is open. */
-  load(now: number): number {
-    if (!this.breaker.admits(now)) return Number.POSITIVE_INFINITY;
-    return this.pending + (now < this.owesUntil ? 1 : 0);
+  /** The candidate with the lowest rank is chosen. `byLoad`: unanswered requests count. */
+  rank(now: number, byLoad: boolean): number {
+    const load = byLoad ? this.pending + (now < this.owesUntil ? 1 : 0) : 0;
+    return this.breaker.admits(now) ? load : OPEN + load;
   }
 
   /** It gets a request. Returns the number for `end`. */
   begin(): number {
     this.pending++;
-    this.breaker.gave(++this.asked);
+    this.asked++;
+    // While all breakers are open, further requests follow a probe. They must not replace it.
+    if (this.breaker.admits(performance.now())) this.breaker.gave(this.asked);
     return this.asked;
   }
 
@@ -78,12 +82,11 @@ export class Candidates {
     const { all, last } = this;
     const now = performance.now();
     let least = Number.POSITIVE_INFINITY;
-    this.last = (last + 1) % all.length;
     for (let step = 1; step <= all.length && least > 0; step++) {
       const at = (last + step) % all.length;
-      const load = all[at].load(now);
-      if (load >= least) continue;
-      least = byLoad ? load : 0;
+      const rank = all[at].rank(now, byLoad);
+      if (rank >= least) continue;
+      least = rank;
       this.last = at;
     }
     return all[this.last];

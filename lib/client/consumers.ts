@@ -13,7 +13,7 @@ import { OWN_HANDLER } from './runs.js';
 /** Between two attempts to consume again after a reconnect, while the mailbox's home is down (ms). */
 const RETRY = 500;
 /** So long (ms) is asked for a mailbox whose home is not there at the moment: it is restarted, its copy is to take over, or a young cluster has still to agree on one. */
-const PATIENCE = 12_000;
+export const PATIENCE = 12_000;
 
 /** `Consumer.told` until the broker is asked for the mailbox on this connection. */
 const UNTOLD = -1;
@@ -81,6 +81,11 @@ export class Consumer {
     this.atWork = 0;
     this.isLeaving = false;
     this.name = wish.capability === null ? (wish.pattern ?? OWN_HANDLER) : capabilityAddress(wish.capability);
+  }
+
+  /** No handler is at work, and no ack waits for a connection. */
+  get isAtRest(): boolean {
+    return this.atWork === 0 && !this.inHand.hasUnsentAcks;
   }
 
   /** How many more tasks the `maxInFlight` of its subscription lets begin. A handler may go on after its ack, or after its lease. */
@@ -154,7 +159,7 @@ export class Consumers {
 
   /** Its handler begins with nothing more, but what it is at work on it may still ack. */
   remove(consumer: Consumer): void {
-    if (consumer.atWork === 0) this.end(consumer);
+    if (consumer.isAtRest) this.end(consumer);
     else if (this.all.has(consumer)) {
       consumer.isLeaving = true;
       this.limit(consumer, 0);
@@ -163,7 +168,16 @@ export class Consumers {
 
   /** Its handler is done with a message. */
   finished(consumer: Consumer): void {
-    if (--consumer.atWork === 0 && consumer.isLeaving) this.end(consumer);
+    consumer.atWork--;
+    this.endIfLeaving(consumer);
+  }
+
+  private endIfLeaving(consumer: Consumer): void {
+    if (consumer.isLeaving && consumer.isAtRest) this.end(consumer);
+  }
+
+  get hasUnsentAcks(): boolean {
+    return [...this.all].some(({ inHand }) => inHand.hasUnsentAcks);
   }
 
   /** The same for all of them, for good. */
@@ -209,7 +223,11 @@ export class Consumers {
   takerOf(message: AssuredMessage): Consumer | null {
     const { mailbox } = message;
     const consumer = this.byMailbox.get(mailbox);
-    if (consumer !== undefined) return consumer.inHand.has(message) ? null : consumer;
+    if (consumer !== undefined) {
+      if (!consumer.inHand.has(message)) return consumer;
+      this.endIfLeaving(consumer);
+      return null;
+    }
     if (this.asking === 0) {
       this.leave(mailbox);
       return null;
@@ -322,9 +340,12 @@ export class Consumers {
         if (isKnown && consumer.mailbox === 0) consumer.told = UNTOLD;
         consumer.mailbox = mailbox;
         this.byMailbox.set(mailbox, consumer);
-        if (!isKnown && consumer.atWork > 0) {
+        if (!isKnown && (consumer.isLeaving || !consumer.isAtRest)) {
           const { connections } = this.office;
-          setTimeout(() => consumer.inHand.loseOlder(connections), REDELIVERED_WITHIN);
+          setTimeout(() => {
+            consumer.inHand.loseOlder(connections);
+            this.endIfLeaving(consumer);
+          }, REDELIVERED_WITHIN).unref?.();
         }
         const early = this.early.get(mailbox);
         this.early.delete(mailbox);

@@ -15,6 +15,7 @@
 import { describe, FlowbusError } from '../errors.js';
 import type { Recall } from '../wire/delivery.js';
 import { ReplyNote } from '../wire/extensions.js';
+import { LANE_CRITICAL } from '../wire/frame.js';
 import { IncomingTopic, RouteKind } from './announcements.js';
 import type { AssuredMessage } from './assured-message.js';
 import { Backlog, isOver, NO_DEADLINE, type Task, type Waiting } from './backlog.js';
@@ -67,6 +68,8 @@ const CATCHING_UP = 50;
 
 /** A draining agent takes messages to its address for so long (ms). Senders may choose it until they ask the directory again. */
 const DIRECT_GRACE = USABLE_FOR + 500;
+/** After so long (ms) without a message to its address, an agent assumes that senders choose others. */
+const DIRECT_QUIET = 300;
 /** No limit on the tasks taken from the backlog. */
 const MAX_TASKS = Number.POSITIVE_INFINITY;
 
@@ -116,6 +119,8 @@ export class Dispatch implements OwnWindowOwner, PlacesOwner, Place {
   private scheduled: boolean;
   /** While it drains: messages to its address are taken until then (monotonic ms). */
   private directUntil: number;
+  /** When the last live message to its address came (monotonic ms). */
+  private directAt: number;
   /** Dropped messages that no gap has reported yet, by reason. */
   private readonly dropped: { shed: number; draining: number };
   private idleWaiters: (() => void)[];
@@ -160,6 +165,7 @@ export class Dispatch implements OwnWindowOwner, PlacesOwner, Place {
     this.held = false;
     this.scheduled = false;
     this.directUntil = 0;
+    this.directAt = Number.NEGATIVE_INFINITY;
     this.dropped = { shed: 0, draining: 0 };
     this.idleWaiters = [];
     this.finished = 0;
@@ -190,6 +196,7 @@ export class Dispatch implements OwnWindowOwner, PlacesOwner, Place {
   }
 
   deliver(message: Message, topic: IncomingTopic): void {
+    if (topic.kind === RouteKind.own) this.directAt = this.batchBegan;
     if (this.isDraining && !this.accept(message, topic)) return;
     let deadline = NO_DEADLINE;
     if (message.expires) {
@@ -317,6 +324,11 @@ export class Dispatch implements OwnWindowOwner, PlacesOwner, Place {
     this.listen();
   }
 
+  /** While it drains: senders may not have heard of that yet. */
+  get isStillChosen(): boolean {
+    return performance.now() < Math.min(this.directAt + DIRECT_QUIET, this.directUntil);
+  }
+
   /** Takes no message to the own address any more. */
   endDrain(): void {
     this.directUntil = 0;
@@ -378,7 +390,15 @@ export class Dispatch implements OwnWindowOwner, PlacesOwner, Place {
   ): Waiting {
     const isInOrder = message.isPast || this.subscriptions.isCatchingUp;
     const since = this.batchBegan - this.pause;
-    return { message, topic, subscribed: this.subscriptions.made, isInOrder, consumer, since, deadline };
+    const passesPast = message.lane === LANE_CRITICAL && !message.isPast && this.isLiveOnly(topic);
+    const subscribed = this.subscriptions.made;
+    return { message, topic, subscribed, isInOrder, passesPast, consumer, since, deadline };
+  }
+
+  private isLiveOnly(topic: IncomingTopic): boolean {
+    if (topic.kind !== RouteKind.subscriptions) return topic.kind === RouteKind.own;
+    for (const { replaying } of this.subscriptions.targets(topic)) if (replaying !== null) return false;
+    return true;
   }
 
   private drop(reason: 'shed' | 'draining'): void {

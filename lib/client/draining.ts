@@ -1,6 +1,7 @@
 /** Brings an agent to rest. */
 import { FlowbusError } from '../errors.js';
 import type { ByCapability } from './by-capability.js';
+import { PATIENCE } from './consumers.js';
 import type { Session } from './session.js';
 
 export interface DrainOptions {
@@ -11,14 +12,21 @@ export interface DrainOptions {
 /** A pong overtakes the messages that the broker sends in the same turn. So one round trip without a message proves nothing. */
 const QUIET_ROUNDS = 2;
 
-/** Rejects when the agent ends before. */
-export async function comeToRest(session: Session, byCapability: ByCapability): Promise<void> {
+/** Rejects when the agent ends before. `timeout`: that of `drain()`. */
+export async function comeToRest(
+  session: Session,
+  byCapability: ByCapability,
+  timeout: number | null,
+): Promise<void> {
   const { subscriptions, consumers, dispatch, requests, outbox, calls } = session;
   consumers.removeAll();
   dispatch.beginDrain();
   session.sayDraining();
   // A handler may block the process for longer than a call waits. The pings below follow the calls in any case.
   await subscriptions.withdraw().catch(() => session.checkOpen());
+  // Senders choose by their last look at the directory. A message that crosses `close()` would be lost.
+  if (session.settings.capabilities.length > 0)
+    await session.waitWhile(() => dispatch.isStillChosen, timeout === null ? undefined : timeout / 2);
   // Messages from before may still wait at the broker.
   for (let quiet = 0; quiet < QUIET_ROUNDS; ) {
     await dispatch.idle();
@@ -28,6 +36,7 @@ export async function comeToRest(session: Session, byCapability: ByCapability): 
   }
   subscriptions.clear();
   dispatch.endDrain();
+  await session.waitWhile(() => consumers.hasUnsentAcks, PATIENCE);
   await byCapability.settled();
   await requests.empty();
   session.checkOpen();

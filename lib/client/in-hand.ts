@@ -9,11 +9,14 @@ import type { AssuredMessage } from './assured-message.js';
 export class InHand {
   private readonly byOffset: CountedMap<number, AssuredMessage>;
   private readonly acked: Acked;
+  /** Messages from connections before this one are not expected again. */
+  private oldest: number;
 
   /** `prefetch`: of the mailbox. */
   constructor(prefetch: number) {
     this.byOffset = new CountedMap();
     this.acked = new Acked(prefetch);
+    this.oldest = 0;
   }
 
   /** Its handler will be done later. */
@@ -37,6 +40,14 @@ export class InHand {
     return this.byOffset.keys().filter((offset) => this.byOffset.get(offset)!.isOwed).length;
   }
 
+  /** A handler has ended without a connection. Its ack or nack is sent when the message comes again. */
+  get hasUnsentAcks(): boolean {
+    return this.byOffset.keys().some((offset) => {
+      const message = this.byOffset.get(offset)!;
+      return !message.isOpen && !message.isLost && !message.isOlderThan(this.oldest);
+    });
+  }
+
   /** The message at `offset` is not this agent's any more. */
   lose(offset: number): void {
     this.byOffset.get(offset)?.lose();
@@ -44,6 +55,7 @@ export class InHand {
 
   /** Likewise for all that have not come again since the connection with that number began. */
   loseOlder(connection: number): void {
+    this.oldest = connection;
     for (const offset of this.byOffset.keys()) {
       const message = this.byOffset.get(offset)!;
       if (message.isOpen && message.isOlderThan(connection)) message.lose();

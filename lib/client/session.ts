@@ -218,7 +218,13 @@ export class Session
   /** Resolves when all messages have left the process. Rejects when the agent ends before. */
   async flushed(): Promise<void> {
     this.outbox.flush();
-    while (!this.outbox.isEmpty) {
+    await this.waitWhile(() => !this.outbox.isEmpty);
+  }
+
+  /** Resolves when `holds` returns false, or after `limit` milliseconds. Rejects when the agent ends before. */
+  async waitWhile(holds: () => boolean, limit: number = Number.POSITIVE_INFINITY): Promise<void> {
+    const end = performance.now() + limit;
+    while (holds() && performance.now() < end) {
       this.checkOpen();
       await pause();
     }

@@ -1,8 +1,10 @@
 /** Agents that drain, hang, die or lose their connection, and requests whose time runs out. */
 
 import assert from 'node:assert/strict';
+import { mkdtempSync, rmSync } from 'node:fs';
+import { tmpdir } from 'node:os';
 import { setTimeout as sleep } from 'node:timers/promises';
-import type { Agent, ConnectOptions, FlowbusError, Gap } from '../../../lib/client/index.js';
+import type { Agent, ConnectOptions, FlowbusError, Gap, Handler } from '../../../lib/client/index.js';
 import type { RunningNode } from '../../../shards/primary/primary.js';
 import { Command } from '../cli/run.js';
 import { closeAgents, join, startBroker, until } from './node.js';
@@ -16,10 +18,15 @@ const roundTrip = (agent: Agent): Promise<unknown> => agent.agents({ id: agent.a
 describe('endings and time limits on four shards', () => {
   let node: RunningNode;
   let proxy: TcpProxy;
+  let dataDir: string;
   before(async () => {
-    node = await startBroker({ shards: 4, history: ['kept.**'], resumeWindow: 30_000 });
+    dataDir = mkdtempSync(`${tmpdir()}/flowbus-endings-`);
+    node = await startBroker({ shards: 4, dataDir, history: ['kept.**'], resumeWindow: 30_000 });
   });
-  after(() => node.stop());
+  after(async () => {
+    await node.stop();
+    rmSync(dataDir, { recursive: true });
+  });
   beforeEach(async () => {
     proxy = await TcpProxy.open(node.address.port);
   });
@@ -58,6 +65,54 @@ describe('endings and time limits on four shards', () => {
     await drained;
     assert.equal(done, 200);
   });
+
+  for (const when of ['before', 'after']) {
+    it(`drain() acks a task that ended without a connection, ${when} the call`, async () => {
+      const [worker, heir] = [await joinAt(proxy.url), await join(node.url)];
+      const finish: (() => void)[] = [];
+      await worker.subscribe(when, () => new Promise<void>((resolve) => finish.push(resolve)), {
+        group: 'g',
+      });
+      for (const text of ['first', 'second']) await heir.publish(when, text, { assured: true, key: 'k' });
+      await until('the task', () => finish.length === 1);
+      proxy.cut();
+      await until('the break', () => !worker.connected);
+      if (when === 'after') void worker.drain();
+      finish[0]();
+      await sleep(0);
+      proxy.release();
+      await worker.drain();
+      await worker.close();
+      const got: string[] = [];
+      await heir.subscribe(when, (message) => got.push(message.text()), { group: 'g' });
+      await until('the next task', () => got.length > 0);
+      assert.deepEqual(got, ['second']);
+    });
+  }
+
+  for (const [past, options] of [
+    ['replay', { replay: 9 }],
+    ['values', {}],
+  ] as const) {
+    it(`a critical message passes the waiting ${past} of other topics, but not of its own`, async () => {
+      const [worker, plant] = [await join(node.url, { maxInFlight: 2 }), await join(node.url)];
+      for (const i of [1, 2, 3]) plant.publish(`kept.${past}.${i}`, 'old', { retain: past === 'values' });
+      await (await plant.subscribe('barrier', () => {})).everywhere();
+      const got: string[] = [];
+      const waiting = new Set([1, 2, 3].map((i) => `kept.${past}.${i}`));
+      const hang: Handler = (message) => {
+        got.push(message.text());
+        waiting.delete(message.topic);
+        return never();
+      };
+      await worker.subscribe('stop', hang);
+      await worker.subscribe(`kept.${past}.*`, hang, options);
+      await until('the past', () => got.length === 2 && worker.counts.received === 3);
+      for (const topic of [...waiting, 'stop']) plant.publish(topic, topic, { priority: 'critical' });
+      await until('the critical message', () => got.includes('stop'));
+      assert.deepEqual(got, ['old', 'old', 'stop']);
+    });
+  }
 
   for (const state of ['drains', 'hangs']) {
     it(`requests by capability pass over an agent that ${state}`, async () => {
@@ -168,8 +223,8 @@ describe('endings and time limits on four shards', () => {
       proxy.refusals = 2;
       const command = new Command([...args, '--wait', '50s'], proxy.url);
       await command.exit();
-// Only a broker can say that it has no cluster.
-assert.match(command.err, args[0] === 'cluster' ? /MESH_OFF/ : /^$/);
+      // Only a broker can say that it has no cluster.
+      assert.match(command.err, args[0] === 'cluster' ? /MESH_OFF/ : /^$/);
     }
   });
 

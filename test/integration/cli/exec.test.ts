@@ -6,6 +6,7 @@ import { join as path } from 'node:path';
 import type { Agent } from '../../../lib/client/index.js';
 import type { RunningNode } from '../../../shards/primary/primary.js';
 import { closeAgents, fetchPage, isAlive, join, startBroker, until } from '../broker/node.js';
+import { TcpProxy } from '../broker/proxy.js';
 import { endAll, Run } from './run.js';
 
 describe('flowbus sub --exec', function () {
@@ -118,6 +119,45 @@ describe('flowbus sub --exec', function () {
       const { waiting, unacked } = await mailbox('group:crew:end.*');
       return waiting === 2 && unacked === 0;
     });
+  });
+
+  it('ends at a signal while no broker can be reached', async () => {
+    const proxy = await TcpProxy.open(node.address.port);
+    try {
+      const run = await start(
+        'cut',
+        '--url',
+        proxy.url,
+        '--group',
+        'crew',
+        '--grace',
+        '1ms',
+        '--exec',
+        'true',
+      );
+      proxy.cut();
+      await run.until('the break', () => run.err.includes('connection lost'));
+      run.child.kill('SIGTERM');
+      assert.equal(await run.exit(), 0, run.err);
+    } finally {
+      proxy.close();
+    }
+  });
+
+  it('refuses a waiting request at a signal, so that another agent may get it', async () => {
+    const work = script('gate.sh', 'echo begun > gate', 'while [ -e gate ]; do sleep 0.05; done');
+    const run = await start('--direct', '--agent-id', 'gated', '--exec', work);
+    const ask = (): Promise<string> =>
+      boss.request('gated', '', { timeout: 50_000 }).then(
+        () => 'done',
+        ({ code }) => code,
+      );
+    const outcomes = Promise.all([ask(), ask()]);
+    await until('the command', () => read('gate') !== '');
+    run.child.kill('SIGTERM');
+    await run.until('notice', () => run.err.includes('waiting for'));
+    rmSync(path(dir, 'gate'));
+    assert.deepEqual(await outcomes, ['done', 'UNKNOWN_AGENT']);
   });
 
   it('ends a command that takes longer than --grace, and its message is not a failure', async () => {

@@ -197,6 +197,22 @@ describe('the life of an agent', () => {
       assert.deepEqual([warnings.map(({ handler }) => handler), lines.callCount()], [['message'], 1]);
     });
 
+    it('are passed over while all breakers are open, and the probe of another agent still counts', () => {
+      const candidates = new Candidates();
+      candidates.replace(['a', 'b']);
+      const [hung, good] = [candidates.take(true), candidates.take(true)];
+      for (const one of [hung, good]) for (let i = 0; i < 5; i++) one.end(one.begin(), 'HANDLER_FAILED');
+      hung.begin();
+      for (let i = 0; i < 2; i++) assert.equal(candidates.take(true), good);
+      skipped = 6000;
+      assert.equal(candidates.take(true), good);
+      const probe = good.begin();
+      hung.begin();
+      for (let i = 0; i < 5; i++) good.begin();
+      good.end(probe, null);
+      for (let i = 0; i < 2; i++) assert.equal(candidates.take(true), good);
+    });
+
     it('open the breaker of their agent until a probe is answered', () => {
       const candidates = new Candidates();
       candidates.replace(['a', 'b']);
@@ -230,6 +246,29 @@ describe('the life of an agent', () => {
       await finishAll();
       await until('the reply', () => broker.last.published.length > 0);
       assert.deepEqual(broker.last.texts(), ['1,2']);
+    });
+
+    it('goes on while senders still choose the agent for its capability', async () => {
+      await start({ capabilities: ['ocr'] });
+      // Only the test moves the clock.
+      const began = performance.now();
+      performance.now = () => began + skipped;
+      agent.on('message', (message) => void begun.push(message.text()));
+      await send('_agent.me', ['1']);
+      const drained = agent.drain().then(() => begun.push('drained'));
+      for (const text of ['2', '3']) {
+        await settle();
+        skipped += 200;
+        await send('_agent.me', [text]);
+      }
+      skipped += 1000;
+      await drained;
+      assert.deepEqual(begun, ['1', '2', '3', 'drained']);
+    });
+
+    it('can be a callback that gets null', async () => {
+      await start();
+      await agent.drain(null as never);
     });
 
     it('waits for a handler that only starts it', async () => {
