@@ -132,7 +132,7 @@ export class Calls implements PatternOffice {
   /** Resolves when the pending subscriptions are answered, or their connection has ended. Null: there are none. */
   subscribed(): Promise<unknown> | null {
     const calls = [...this.pending.values()].filter(
-      ({ kind }) => kind === 'subscribe' || kind === 'subscribeAs' || kind === 'replay',
+      ({ kind }) => kind === 'subscribe' || kind === 'subscribeAs',
     );
     if (calls.length === 0) return null;
     return Promise.all(
