@@ -44,6 +44,7 @@ export interface OutCells {
 export interface ExchangeView<S, P> extends HoldPort {
   readonly settings: ExchangeSettings;
   readonly pool: ChunkPool;
+  readonly topics: { get(text: string): { readonly id: number } | undefined };
   readonly topicIds: { find(id: number): TopicId | undefined };
   readonly senders: SenderIds;
   /** Sessions and peers to flush at the end of this turn. */
