@@ -101,6 +101,11 @@ export class Chores {
     return new Promise((resolve, reject) => this.start(name, settling(steps, resolve, reject)));
   }
 
+  /** Resolves in a later turn: for work that awaits promises, and so cannot be a generator. */
+  nextSlice(name: string): Promise<void> {
+    return this.run(name, endOfSlice());
+  }
+
   /** Work that nobody waits for. It does not begin while a background chore of this name is running. */
   background(name: string, steps: Steps<unknown>): void {
     if (!this.#inBackground.has(name)) this.#background.start(name, this.#alone(name, steps));
@@ -125,6 +130,10 @@ export function atOnce<T>(steps: Steps<T>): T {
     const step = steps.next();
     if (step.done) return step.value;
   }
+}
+
+function* endOfSlice(): Steps {
+  yield LONG_STEP;
 }
 
 function* settling<T>(

@@ -5,7 +5,7 @@
 import type { Metric } from 'prom-client';
 // Not the whole package: it brings clients of HTTP and of OpenTelemetry, a seventh of what a shard needs to start.
 import Registry from 'prom-client/lib/registry.js';
-import { Chores, LONG_STEP, type Steps } from '../chores.js';
+import { Chores } from '../chores.js';
 import {
   ERROR_CODES,
   HISTOGRAM_NAMES,
@@ -120,10 +120,6 @@ function namesByMetric(): Map<string, CounterName[]> {
   return groups;
 }
 
-function* endOfSlice(): Steps {
-  yield LONG_STEP;
-}
-
 export interface RenderedMetrics {
   readonly contentType: string;
   readonly body: string;
@@ -201,7 +197,7 @@ export class MetricsPage {
 
   /** The registry answers with promises, so the page cannot be one generator. */
   #nextSlice(): Promise<void> {
-    return this.#chores.run('the metrics page', endOfSlice());
+    return this.#chores.nextSlice('the metrics page');
   }
 
   async #text(metric: BlockMetric): Promise<string> {

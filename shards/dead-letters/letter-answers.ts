@@ -188,7 +188,7 @@ export class LetterAnswers {
     let next = end;
     for (const [i, letter] of elsewhere.entries()) {
       // A letter for a mailbox here, or for none, may be settled without the turn ending.
-      if (i % BATCH_LETTERS === BATCH_LETTERS - 1) await chores.run(REPLAYING, nextTurn());
+      if (i % BATCH_LETTERS === BATCH_LETTERS - 1) await chores.nextSlice(REPLAYING);
       // So that what is left is behind one place.
       if (performance.now() >= until) {
         next = letter.offset + 1;
@@ -224,10 +224,6 @@ function* batchesOf(chosen: readonly DeadLetter[]): Generator<DeadLetter[]> {
     }
     yield batch;
   }
-}
-
-function* nextTurn(): Steps {
-  yield LONG_STEP;
 }
 
 /** Where the letters with numbers below `end` begin; 0: there are none. */
