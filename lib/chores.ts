@@ -13,6 +13,8 @@ const SLICE = 0.2;
 const REST = 1;
 /** Steps that run in the call that starts a chore. So small work ends at once, however busy the machine is. */
 const FIRST_STEPS = 64;
+/** Items in one step of `inPieces`, by default. */
+const PIECE = 64;
 
 interface Chore {
   readonly name: string;
@@ -130,6 +132,17 @@ export function atOnce<T>(steps: Steps<T>): T {
     const step = steps.next();
     if (step.done) return step.value;
   }
+}
+
+/** Calls `use` with up to `size` items in each step. A piece is read in the step that uses it, so `items` may change between two steps. */
+export function* inPieces<T>(items: Iterable<T>, use: (piece: T[]) => void, size: number = PIECE): Steps {
+  const piece: T[] = [];
+  for (const item of items) {
+    if (piece.push(item) < size) continue;
+    use(piece.splice(0));
+    yield LONG_STEP;
+  }
+  if (piece.length > 0) use(piece);
 }
 
 function* endOfSlice(): Steps {

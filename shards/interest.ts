@@ -2,7 +2,7 @@
  * Who subscribed to what: sessions here, with reference counts per pattern, and through them other workers, which
  * hear of a pattern's first and last subscriber only.
  */
-import { LONG_STEP, type Steps } from '../lib/chores.js';
+import { inPieces, type Steps } from '../lib/chores.js';
 import type { WhenSlow } from '../lib/wire/control.js';
 import type { Exchange } from './exchange.js';
 import type { Peer } from './peer.js';
@@ -102,7 +102,7 @@ export class Interest {
     if (session.patterns.size > PATTERNS_PER_STEP) topics.invalidateAll();
     chores.start(
       'removing subscriptions',
-      inBatches(session.patterns, (patterns) => this.unsubscribe(session, patterns)),
+      inPieces(session.patterns, (patterns) => this.unsubscribe(session, patterns), PATTERNS_PER_STEP),
     );
   }
 
@@ -153,7 +153,7 @@ export class Interest {
         if (!peer.interest.has(pattern) && trie.remove(pattern, peer)) topics.invalidate(pattern);
       this.#onHeard(patterns);
     };
-    chores.start('removing the subscriptions of a lost worker', inBatches(stale, remove));
+    chores.start('removing the subscriptions of a lost worker', inPieces(stale, remove, PATTERNS_PER_STEP));
     for (const [n, barrier] of this.#barriers) this.#passed(n, barrier, peer.slot);
   }
 
@@ -161,7 +161,11 @@ export class Interest {
   *sync(peer: Peer, before: Steps): Steps {
     this.#unsynced.add(peer);
     yield* before;
-    yield* inBatches(this.#counts.keys(), (add) => peer.tell(encodeTalk({ t: 'interest', add, remove: [] })));
+    yield* inPieces(
+      this.#counts.keys(),
+      (add) => peer.tell(encodeTalk({ t: 'interest', add, remove: [] })),
+      PATTERNS_PER_STEP,
+    );
     this.#unsynced.delete(peer);
   }
 
@@ -236,17 +240,6 @@ export class Interest {
     }
     this.#exchange.tick();
   }
-}
-
-/** A batch is gathered and taken in one step, so `patterns` may change between two steps. */
-function* inBatches(patterns: Iterable<string>, take: (batch: string[]) => void): Steps {
-  const batch: string[] = [];
-  for (const pattern of patterns) {
-    if (batch.push(pattern) < PATTERNS_PER_STEP) continue;
-    take(batch.splice(0));
-    yield LONG_STEP;
-  }
-  if (batch.length > 0) take(batch);
 }
 
 /** As it stands in the trie. */

@@ -4,7 +4,7 @@
  */
 
 import { dirname } from 'node:path';
-import { LONG_STEP, type Steps } from '../../lib/chores.js';
+import { inPieces, LONG_STEP, type Steps } from '../../lib/chores.js';
 import { type ErrorCode, FlowbusError } from '../../lib/errors.js';
 import type { Consumer } from '../../lib/queues/consumer.js';
 import type { Shares } from '../../lib/queues/entry-lanes.js';
@@ -40,7 +40,6 @@ import { granted, NO_WISH } from './mailbox-policy.js';
 import type { MailboxPort } from './mailbox-port.js';
 import { type MailboxNotice, numberOfHandle } from './mailbox-ref.js';
 import { type MailboxTable, NOT_WHOLE } from './mailbox-table.js';
-import { inPieces } from './pieces.js';
 import { Recovery } from './recovery.js';
 import { type Revival, Storing } from './storing.js';
 

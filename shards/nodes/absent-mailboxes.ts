@@ -5,9 +5,8 @@
 
 import { appendFileSync, readFileSync, renameSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
-import type { Steps } from '../../lib/chores.js';
+import { inPieces, type Steps } from '../../lib/chores.js';
 import type { MailboxTable } from '../mailboxes/mailbox-table.js';
-import { inPieces } from '../mailboxes/pieces.js';
 import type { ForeignMailboxes, ForeignPlace } from './foreign-mailboxes.js';
 import { type AbsentNotice, areAbsentNotices } from './node-talk.js';
 

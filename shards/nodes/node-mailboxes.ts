@@ -3,7 +3,7 @@
  * gateway's, and they have to do with it as with any other; to another node's gateway an agent, or a publisher, here is one of this node.
  */
 
-import { atOnce, type Steps } from '../../lib/chores.js';
+import { atOnce, inPieces, type Steps } from '../../lib/chores.js';
 import { FlowbusError } from '../../lib/errors.js';
 import { RecordKind } from '../../lib/links.js';
 import type { NodeState } from '../../lib/mesh.js';
@@ -15,7 +15,6 @@ import { nameOf } from '../mailboxes/consume-spec.js';
 import { HomeSlots } from '../mailboxes/home-slots.js';
 import { type MailboxNotice, slotOfHandle } from '../mailboxes/mailbox-ref.js';
 import { MailboxTable } from '../mailboxes/mailbox-table.js';
-import { inPieces } from '../mailboxes/pieces.js';
 import type { Peer } from '../peer.js';
 import type { SenderId } from '../sender-ids.js';
 import { encodeTalk, mailboxTalk, type Talk } from '../talk.js';

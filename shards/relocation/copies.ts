@@ -3,7 +3,7 @@
  * offset, and says which have left. When the node of the home is gone, the copy becomes the mailbox, as after a restart, with a higher epoch.
  */
 
-import { LONG_STEP, type Steps } from '../../lib/chores.js';
+import { inPieces, LONG_STEP, type Steps } from '../../lib/chores.js';
 import { FlowbusError } from '../../lib/errors.js';
 import { Fifo } from '../../lib/queues/fifo.js';
 import { EntryState, type MailboxEntry } from '../../lib/queues/mailbox-entry.js';
@@ -18,7 +18,6 @@ import type { CopyWish } from '../mailboxes/consume-spec.js';
 import type { HomeRecord } from '../mailboxes/home-record.js';
 import type { Holder } from '../mailboxes/intake.js';
 import { handleOf, type MailboxNotice, type MailboxRef, mailboxName } from '../mailboxes/mailbox-ref.js';
-import { inPieces } from '../mailboxes/pieces.js';
 import type { RecoveredMailbox } from '../mailboxes/recovery.js';
 import { encodeTalk } from '../talk.js';
 import type { ClockChange } from '../wall-clock.js';
