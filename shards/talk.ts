@@ -86,26 +86,16 @@ export const TEXTS_PER_TALK = 400;
 /** Mailboxes named in one message of the workers' talk: half a KiB each at most. */
 const NOTICES_PER_TALK = 200;
 
-/** What is told of mailboxes, in pieces. `renew`: these are all, as soon as the last piece says so, which it does where `last` holds. */
-export function* mailboxTalk(
-  add: readonly MailboxNotice[],
-  remove: readonly number[],
-  renew: boolean,
-  last: boolean,
-): Generator<Talk> {
-  const pieces = Math.max(
-    1,
-    Math.ceil(add.length / NOTICES_PER_TALK),
-    Math.ceil(remove.length / NOTICES_PER_TALK),
-  );
-  for (let i = 0; i < pieces; i++) {
-    const [from, to] = [i * NOTICES_PER_TALK, (i + 1) * NOTICES_PER_TALK];
+/** Tells of new and removed mailboxes, in messages that fit into a record. */
+export function* mailboxTalk(add: readonly MailboxNotice[], remove: readonly number[]): Generator<Talk> {
+  for (let from = 0; from < Math.max(1, add.length, remove.length); from += NOTICES_PER_TALK) {
+    const to = from + NOTICES_PER_TALK;
     yield {
       t: 'mailboxes',
       add: add.slice(from, to),
       remove: remove.slice(from, to),
-      renew: renew && i === 0,
-      last: last && i === pieces - 1,
+      renew: false,
+      last: false,
     };
   }
 }

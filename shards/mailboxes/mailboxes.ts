@@ -212,29 +212,20 @@ export class Mailboxes implements HomeOffice, RelocationPort {
 
   /** Tells a new worker of all mailboxes and copies here, and of their pressure. */
   *sync(peer: Peer): Steps {
-    const tell = (add: MailboxNotice[], renew: boolean, last: boolean): void =>
+    const tell = (add: MailboxNotice[], { renew = false, last = false } = {}): void =>
       peer.tell(encodeTalk({ t: 'mailboxes', add, remove: [], renew, last }));
     const { copies } = this.relocation;
-    tell([], true, false);
+    tell([], { renew: true });
     yield* inPieces(copies.all(), (some) => {
-      if (!copies.isRetired || peer !== this.#exchange.gateway)
-        tell(
-          some.map(({ notice }) => notice),
-          false,
-          false,
-        );
+      if (!copies.isRetired || peer !== this.#exchange.gateway) tell(some.map(({ notice }) => notice));
     });
     yield* inPieces(this.#homes.all(), (some) => {
       const listed = some.filter(({ isShut, isRestoring }) => !isShut && !isRestoring);
-      tell(
-        listed.map(({ notice }) => notice),
-        false,
-        false,
-      );
+      tell(listed.map(({ notice }) => notice));
       for (const { pressure } of listed)
         if (pressure.active) peer.tell(encodeTalk({ t: 'pressure', notice: pressure }));
     });
-    tell([], false, true);
+    tell([], { last: true });
   }
 
   /**

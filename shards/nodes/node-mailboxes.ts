@@ -179,21 +179,15 @@ export class NodeMailboxes implements ConsumerRelayPort {
 
   /** Tells a shard that begins with nothing what it must know. */
   *sync(peer: Peer): Steps {
-    const tell = (add: MailboxNotice[], renew: boolean, last: boolean): void =>
+    const tell = (add: MailboxNotice[], { renew = false, last = false } = {}): void =>
       peer.tell(encodeTalk({ t: 'mailboxes', add, remove: [], renew, last }));
     this.#survey.sync(peer.slot);
     this.#synced.delete(peer);
-    tell([], true, false);
+    tell([], { renew: true });
     const foreign = this.table.inSlot(this.#exchange.settings.slot);
-    yield* inPieces(foreign, (some) =>
-      tell(
-        some.map(({ notice }) => notice),
-        false,
-        false,
-      ),
-    );
+    yield* inPieces(foreign, (some) => tell(some.map(({ notice }) => notice)));
     this.#synced.add(peer);
-    tell([], false, this.#settled);
+    tell([], { last: this.#settled });
   }
 
   shardLost(peer: Peer): void {
@@ -470,7 +464,7 @@ export class NodeMailboxes implements ConsumerRelayPort {
   #tellShards(add: readonly MailboxNotice[], remove: readonly number[]): void {
     for (const handle of remove) this.table.remove(handle);
     this.#absent.changed();
-    for (const talk of mailboxTalk(add, remove, false, false)) {
+    for (const talk of mailboxTalk(add, remove)) {
       const bytes = encodeTalk(talk);
       for (const peer of this.#exchange.peers) peer?.tell(bytes);
     }
