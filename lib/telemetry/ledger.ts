@@ -168,8 +168,7 @@ export interface LedgerRow {
  * One ledger out of those of all workers: at most MAX_ROOTS rows, "(other)" first. When the workers know more
  * roots together, the oldest rows stay and the rest joins "(other)", so that the choice hardly ever changes.
  */
-export function mergeLedgers(ledgers: readonly Pick<Ledger, 'read'>[]): LedgerRow[] {
-  const tables = ledgers.map((ledger) => ledger.read());
+export function mergeLedgers(tables: readonly (readonly LedgerRow[])[]): LedgerRow[] {
   const other = { root: OTHER_ROOT, counts: REASON_NAMES.map(() => 0) };
   const merged = new Map([[OTHER_ROOT, other]]);
   for (let row = 0; row < MAX_ROOTS; row++) {

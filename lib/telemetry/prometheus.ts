@@ -243,13 +243,12 @@ export class MetricsPage {
   }
 
   #dropped(): Sample[] {
-    return mergeLedgers(this.#ledgers.splice(0).map((rows) => ({ read: () => rows }))).flatMap(
-      ({ root, counts }) =>
-        REASON_NAMES.map((reason, column) => ({
-          metricName: 'flowbus_dropped_total',
-          labels: { root, reason },
-          value: counts[column],
-        })).filter(({ value }) => value > 0),
+    return mergeLedgers(this.#ledgers.splice(0)).flatMap(({ root, counts }) =>
+      REASON_NAMES.map((reason, column) => ({
+        metricName: 'flowbus_dropped_total',
+        labels: { root, reason },
+        value: counts[column],
+      })).filter(({ value }) => value > 0),
     );
   }
 

@@ -19,7 +19,7 @@ function opened(buffer = new ArrayBuffer(LEDGER_BYTES)): Ledger {
 }
 
 function countOf(ledgers: readonly Ledger[], root: string, reason: ReasonName): number {
-  const row = mergeLedgers(ledgers).find((one) => one.root === root);
+  const row = mergeLedgers(ledgers.map((ledger) => ledger.read())).find((one) => one.root === root);
   return row === undefined ? 0 : row.counts[REASON_NAMES.indexOf(reason)];
 }
 
@@ -103,7 +103,7 @@ describe('drop ledger', () => {
       ledgers[1].count(`b${i}`, Reason.shed, 1);
       ledgers[1].count('a0', Reason.expired, 1);
     }
-    const merged = mergeLedgers(ledgers);
+    const merged = mergeLedgers(ledgers.map((ledger) => ledger.read()));
     assert.equal(merged.length, MAX_ROOTS);
     assert.equal(merged[0].root, OTHER_ROOT);
     assert.equal(countOf(ledgers, 'a0', 'expired'), 200);
