@@ -6,6 +6,7 @@
  * any node and after any change: an agent that is there from the first page to the last is seen exactly once.
  */
 import type { Steps } from './chores.js';
+import { partition } from './queues/partition.js';
 
 export type AgentState = 'online' | 'suspect' | 'offline';
 
@@ -155,18 +156,6 @@ class AgentList {
 
 function firstAtOrAfter(run: Entry[], id: string): number {
   return partition(run.length, (i) => run[i].record.agentId < id);
-}
-
-/** The first of 0 to `length` - 1 for which `ahead` is false, by binary search; `length` when there is none. */
-function partition(length: number, ahead: (i: number) => boolean): number {
-  let low = 0;
-  let high = length;
-  while (low < high) {
-    const middle = (low + high) >>> 1;
-    if (ahead(middle)) low = middle + 1;
-    else high = middle;
-  }
-  return low;
 }
 
 /**

@@ -1,4 +1,5 @@
 /** The dead letters of a shard in the order of their numbers. They lie in small pages, so no operation touches all of them. */
+import { partition } from '../../lib/queues/partition.js';
 import type { DeadLetter } from './dead-letters.js';
 
 const PAGE_LETTERS = 256;
@@ -102,11 +103,5 @@ function firstNumberOf(page: Page): number {
 
 /** The index of the last item whose key is below `number`; −1: there is none. */
 function lastBelow<T>(items: readonly T[], number: number, keyOf: (item: T) => number): number {
-  let low = 0;
-  for (let high = items.length; low < high; ) {
-    const middle = (low + high) >>> 1;
-    if (keyOf(items[middle]) < number) low = middle + 1;
-    else high = middle;
-  }
-  return low - 1;
+  return partition(items.length, (i) => keyOf(items[i]) < number) - 1;
 }

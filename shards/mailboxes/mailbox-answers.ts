@@ -3,6 +3,7 @@ import type { Steps } from '../../lib/chores.js';
 import { FlowbusError } from '../../lib/errors.js';
 import type { MailboxSummary } from '../../lib/mailbox.js';
 import type { Consumer } from '../../lib/queues/consumer.js';
+import { partition } from '../../lib/queues/partition.js';
 import { C } from '../../lib/telemetry/counters.js';
 import type { Exchange } from '../exchange.js';
 import type { Interest } from '../interest.js';
@@ -107,13 +108,8 @@ export class MailboxAnswers {
 }
 
 function insertSorted(names: string[], name: string): void {
-  let low = 0;
-  for (let high = names.length; low < high; ) {
-    const middle = (low + high) >>> 1;
-    if (names[middle] < name) low = middle + 1;
-    else high = middle;
-  }
-  if (names[low] !== name) names.splice(low, 0, name);
+  const at = partition(names.length, (i) => names[i] < name);
+  if (names[at] !== name) names.splice(at, 0, name);
 }
 
 export function noMailbox(name: string): FlowbusError {
