@@ -1,19 +1,25 @@
 /** Calls the listeners of the event `message`, and sends their results back as replies. */
 import { describe, FlowbusError } from '../errors.js';
-import type { Dispatch } from './dispatch.js';
 import type { Emitter } from './events.js';
 import { isPromise, type Message } from './message.js';
 import type { Replies } from './replies.js';
-import { OWN_HANDLER } from './runs.js';
+import { OWN_HANDLER, type Place } from './runs.js';
+
+/** The part of `Dispatch` that watches running handlers. */
+interface HandlerRunner {
+  occupy(): Place;
+  await(handler: string, message: Message, result: PromiseLike<unknown>, place: Place): void;
+  failed(message: Message, cause: unknown): void;
+}
 
 export class OwnAddress {
-  private readonly dispatch: Dispatch;
+  private readonly dispatch: HandlerRunner;
   private readonly events: Emitter;
   private readonly replies: Replies;
   /** A missing listener is reported once. */
   private saidUnheard: boolean;
 
-  constructor(dispatch: Dispatch, events: Emitter, replies: Replies) {
+  constructor(dispatch: HandlerRunner, events: Emitter, replies: Replies) {
     this.dispatch = dispatch;
     this.events = events;
     this.replies = replies;
