@@ -444,7 +444,7 @@ export class Outbox {
     });
   }
 
-  /** Takes only replies from now on: otherwise `write` throws the error. What waits is still sent. */
+  /** Takes only replies from now on: otherwise `write` throws the error. Waiting messages are still sent. */
   seal(error: FlowbusError): void {
     this.sealed ??= error;
   }

@@ -18,7 +18,7 @@
  *          ├──────────────────────────────┤
  *          │ history                      │ a pool of historyBytes, and one block for each worker
  *          ├──────────────────────────────┤
- *          │ log of the last values       │ likewise, 2 MiB at most
+ *          │ log of the last values       │ such a pool, of 2 MiB at most
  *          │ last values                  │ retainedBytes
  *          └──────────────────────────────┘
  *

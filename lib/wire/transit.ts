@@ -12,7 +12,7 @@ import { controlFrame } from './writer.js';
 export const GRAIN = 50;
 /** The other clock may be slower by this share. */
 const DRIFT = 0.001;
-/** The least time between two questions, and twice that between two answers (ms). */
+/** The least time between two questions (ms). Answers may come twice as often. */
 const ASK_EVERY = 1000;
 const PAYLOAD_SIZE = 5;
 const Kind = { mark: 0, question: 1, answer: 2 } as const;

@@ -13,7 +13,7 @@ x-node: &node
   restart: unless-stopped
   # drainTimeout is 10 s.
   stop_grace_period: 30s
-  # The rings between the workers, and what is kept in memory; Docker's default of 64 MB is for two shards.
+  # Links, history and last values. With Docker's default of 64 MB a node has less room for last values.
   shm_size: 512mb
   ulimits:
     nofile: 65536

@@ -124,7 +124,7 @@ spec:
       volumes:
         - name: secrets
           secret: { secretName: flowbus, defaultMode: 0440 }
-        # The rings between the workers; counts as memory of the container.
+        # Links, history and last values. They count as memory of the container.
         - name: shared-memory
           emptyDir: { medium: Memory, sizeLimit: 512Mi }
         - name: tmp

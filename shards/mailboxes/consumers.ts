@@ -15,7 +15,7 @@ export class Consumers {
     return this.#byName.get(name)?.keys() ?? [];
   }
 
-  /** What the session calls the mailbox; 0: it does not consume from it. */
+  /** The session's tag for the mailbox; 0: the session does not consume from it. */
   tagOf(session: Session, name: string): number {
     return this.#byName.get(name)?.get(session) ?? 0;
   }

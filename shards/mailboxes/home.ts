@@ -228,8 +228,8 @@ export class Home implements MailboxOwner, Holder, Kept {
   }
 
   /**
-   * From then on nobody has consumed from it for as long as it keeps a message. What is sent to an agent, or to one that can, waits its whole time all the same; a group
-   * takes whatever is published on its pattern, and would go on for ever.
+   * When it has had no consumer for `maxAge`, and is closed. The mailbox of an agent or a capability stays until it is empty.
+   * That of a group does not, because its pattern may bring messages for ever.
    */
   get forsakenAt(): number {
     const { mailbox, consumers, notice } = this;

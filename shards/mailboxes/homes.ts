@@ -21,7 +21,7 @@ export class Homes {
   readonly #port: MailboxPort;
   /** Bounded by MAX_MAILBOXES. */
   readonly #byNumber: Map<number, Home>;
-  /** The next check looks at these. The others sleep until they are used, or until a time that leaves out clock changes. */
+  /** The next check looks at these. Other mailboxes sleep until they are used or due. Due times leave out clock changes. */
   #awake: Home[];
   readonly #sleeping: DeadlineHeap<Home>;
   /** The number that was given last. */

@@ -126,7 +126,7 @@ export class MailboxTable {
     this.#slots[slot].isRenewing = true;
   }
 
-  /** It has named all: the others are removed. */
+  /** The worker has named all its mailboxes. Removes the unnamed ones. */
   renewed(slot: number): void {
     const own = this.#slots[slot];
     if (own.isRenewing) this.#exchange.chores.start('forgetting mailboxes', this.#removeStale(own));

@@ -130,7 +130,7 @@ export class ForeignMailboxes {
     book.awaySince = null;
   }
 
-  /** It has told all: the others are no more. Forgets one in each step, and yields its handle here; null for each that stays. */
+  /** The node has named all its mailboxes. Forgets one unnamed mailbox in each step, and yields its handle here; null for each that stays. */
   end(node: string): Iterable<number | null> {
     const book = this.#bookOf(node);
     book.isComplete = true;

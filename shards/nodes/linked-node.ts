@@ -153,7 +153,7 @@ export class LinkedNode implements Sink {
     this.#talk();
   }
 
-  /** The same for a long list, which is read as the link takes it. */
+  /** Tells the node of a long list of mailboxes. The list is read as fast as the link takes it. */
   tellManyMailboxes(handles: Iterator<number>): void {
     this.#manyMailboxes.push(handles);
     this.#readMailboxes();

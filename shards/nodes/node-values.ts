@@ -48,7 +48,7 @@ export class NodeValues {
   readonly #syncs: WeakMap<LinkedNode, Sync>;
   /** The serial number of the store at the last check. */
   #checked: number;
-  /** The same one check earlier. The messages of these values should have come here by now. */
+  /** The serial number at the check before that. The messages of these values should have come here by now. */
   #overdue: number;
   readonly #reader: BatchReader;
   readonly #out: Uint8Array;

@@ -1,9 +1,8 @@
 /**
  * A copy of the last value of one topic.
  *
- * The higher version is the later value, on every node of a
- * cluster: the time of the publisher's node (µs since the Unix epoch), but always higher than that of the value which it replaces (a hybrid logical
- * clock: Kulkarni et al., 2014). So clocks that differ decide only between values whose publishers' nodes had not heard of each other's.
+ * The higher version is the later value, on every node of a cluster. A version is the time of the publisher's node (µs since the Unix epoch), but
+ * always above the version that it replaces (a hybrid logical clock: Kulkarni et al., 2014). So clocks decide only between concurrent values.
  */
 import { decodeTopic } from '../../lib/topics/topic.js';
 import { Extension, endOfExtension, findExtension } from '../../lib/wire/extensions.js';

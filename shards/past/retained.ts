@@ -23,7 +23,7 @@ import { type SnapshotRequest, Snapshots } from './snapshots.js';
 import { ValueLog } from './value-log.js';
 import { ValueStore } from './value-store.js';
 
-/** What a past frame has beside the message, at most. */
+/** Bytes that a past frame adds to its message, at most. */
 const MARGIN = 512;
 /** Records of the log that are read in one step. */
 const LOG_STEP = 4;
@@ -312,7 +312,7 @@ export class Retained {
     });
   }
 
-  /** The same for a session that subscribes with replay. */
+  /** As `give`, for a session that subscribes with replay. */
   giveToReplay(
     exchange: Exchange,
     session: Session,
@@ -404,7 +404,7 @@ export class Retained {
     exchange.deliverEarly(topic, value);
   }
 
-  /** Nobody is left with a value that came behind the last one. */
+  /** Gives the last value again where an older one came behind it. */
   *#giveAgain(exchange: Exchange): Steps {
     for (const topic of this.again) {
       this.again.delete(topic);

@@ -38,7 +38,7 @@ export class Moving {
   readonly #port: MovingPort;
   /** Bounded by the mailboxes that live here. */
   readonly #moves: Map<Home, Move>;
-  /** Those that may be able to send. */
+  /** Moves that may have a message to send. */
   readonly #ready: Set<Move>;
   #isSending: boolean;
   readonly #chores: Chores;
