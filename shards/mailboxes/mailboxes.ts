@@ -4,7 +4,7 @@
  */
 
 import { dirname } from 'node:path';
-import { LONG_STEP, type Steps } from '../../lib/chores.js';
+import { inPieces, LONG_STEP, type Steps } from '../../lib/chores.js';
 import { type ErrorCode, FlowbusError } from '../../lib/errors.js';
 import type { Consumer } from '../../lib/queues/consumer.js';
 import type { Shares } from '../../lib/queues/entry-lanes.js';
@@ -40,7 +40,6 @@ import { granted, NO_WISH } from './mailbox-policy.js';
 import type { MailboxPort } from './mailbox-port.js';
 import { type MailboxNotice, numberOfHandle } from './mailbox-ref.js';
 import { type MailboxTable, NOT_WHOLE } from './mailbox-table.js';
-import { inPieces } from './pieces.js';
 import { Recovery } from './recovery.js';
 import { type Revival, Storing } from './storing.js';
 
@@ -213,29 +212,20 @@ export class Mailboxes implements HomeOffice, RelocationPort {
 
   /** Tells a new worker of all mailboxes and copies here, and of their pressure. */
   *sync(peer: Peer): Steps {
-    const tell = (add: MailboxNotice[], renew: boolean, last: boolean): void =>
+    const tell = (add: MailboxNotice[], { renew = false, last = false } = {}): void =>
       peer.tell(encodeTalk({ t: 'mailboxes', add, remove: [], renew, last }));
     const { copies } = this.relocation;
-    tell([], true, false);
+    tell([], { renew: true });
     yield* inPieces(copies.all(), (some) => {
-      if (!copies.isRetired || peer !== this.#exchange.gateway)
-        tell(
-          some.map(({ notice }) => notice),
-          false,
-          false,
-        );
+      if (!copies.isRetired || peer !== this.#exchange.gateway) tell(some.map(({ notice }) => notice));
     });
     yield* inPieces(this.#homes.all(), (some) => {
       const listed = some.filter(({ isShut, isRestoring }) => !isShut && !isRestoring);
-      tell(
-        listed.map(({ notice }) => notice),
-        false,
-        false,
-      );
+      tell(listed.map(({ notice }) => notice));
       for (const { pressure } of listed)
         if (pressure.active) peer.tell(encodeTalk({ t: 'pressure', notice: pressure }));
     });
-    tell([], false, true);
+    tell([], { last: true });
   }
 
   /**

@@ -3,7 +3,7 @@
  * gateway's, and they have to do with it as with any other; to another node's gateway an agent, or a publisher, here is one of this node.
  */
 
-import { atOnce, type Steps } from '../../lib/chores.js';
+import { atOnce, inPieces, type Steps } from '../../lib/chores.js';
 import { FlowbusError } from '../../lib/errors.js';
 import { RecordKind } from '../../lib/links.js';
 import type { NodeState } from '../../lib/mesh.js';
@@ -15,7 +15,6 @@ import { nameOf } from '../mailboxes/consume-spec.js';
 import { HomeSlots } from '../mailboxes/home-slots.js';
 import { type MailboxNotice, slotOfHandle } from '../mailboxes/mailbox-ref.js';
 import { MailboxTable } from '../mailboxes/mailbox-table.js';
-import { inPieces } from '../mailboxes/pieces.js';
 import type { Peer } from '../peer.js';
 import type { SenderId } from '../sender-ids.js';
 import { encodeTalk, mailboxTalk, type Talk } from '../talk.js';
@@ -180,21 +179,15 @@ export class NodeMailboxes implements ConsumerRelayPort {
 
   /** Tells a shard that begins with nothing what it must know. */
   *sync(peer: Peer): Steps {
-    const tell = (add: MailboxNotice[], renew: boolean, last: boolean): void =>
+    const tell = (add: MailboxNotice[], { renew = false, last = false } = {}): void =>
       peer.tell(encodeTalk({ t: 'mailboxes', add, remove: [], renew, last }));
     this.#survey.sync(peer.slot);
     this.#synced.delete(peer);
-    tell([], true, false);
+    tell([], { renew: true });
     const foreign = this.table.inSlot(this.#exchange.settings.slot);
-    yield* inPieces(foreign, (some) =>
-      tell(
-        some.map(({ notice }) => notice),
-        false,
-        false,
-      ),
-    );
+    yield* inPieces(foreign, (some) => tell(some.map(({ notice }) => notice)));
     this.#synced.add(peer);
-    tell([], false, this.#settled);
+    tell([], { last: this.#settled });
   }
 
   shardLost(peer: Peer): void {
@@ -471,7 +464,7 @@ export class NodeMailboxes implements ConsumerRelayPort {
   #tellShards(add: readonly MailboxNotice[], remove: readonly number[]): void {
     for (const handle of remove) this.table.remove(handle);
     this.#absent.changed();
-    for (const talk of mailboxTalk(add, remove, false, false)) {
+    for (const talk of mailboxTalk(add, remove)) {
       const bytes = encodeTalk(talk);
       for (const peer of this.#exchange.peers) peer?.tell(bytes);
     }
