@@ -2,7 +2,7 @@
 import { randomBytes } from 'node:crypto';
 import type { Agent, ConnectOptions, Message } from '../../lib/client/index.js';
 import type { FlowbusError } from '../../lib/errors.js';
-import { ERROR_HEADER } from '../../lib/wire/extensions.js';
+import { ERROR_HEADER, NOTE_HEADER } from '../../lib/wire/extensions.js';
 import { type Exit, failureLine, failureOf } from './exit.js';
 import { agentIdOf, type ClientOptions, DEFAULT_URL } from './options.js';
 import type { Output } from './output.js';
@@ -184,6 +184,8 @@ export function noteDirect(
 }
 
 /** Answers a request with an error, without making one here. */
-export function refuse(message: Message, reason: string): void {
-  message.reply('', { headers: { [ERROR_HEADER]: reason } });
+export function refuse(message: Message, reason: string, replyNote?: string): void {
+  message.reply('', {
+    headers: { [ERROR_HEADER]: reason, ...(replyNote !== undefined && { [NOTE_HEADER]: replyNote }) },
+  });
 }

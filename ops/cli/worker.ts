@@ -2,6 +2,8 @@
 import type { AssuredMessage } from '../../lib/client/assured-message.js';
 import type { Agent, Message } from '../../lib/client/index.js';
 import type { EncodedPayload } from '../../lib/client/payload.js';
+import { endsWithin } from '../../lib/client/turn.js';
+import { ReplyNote } from '../../lib/wire/extensions.js';
 import { textOrHex } from '../../lib/wire/text.js';
 import { note, refuse } from './client.js';
 import { checkCommand, type ShellCommand } from './command-check.js';
@@ -17,6 +19,8 @@ const REJECTED = 65;
 const NOT_RUN: ReadonlySet<number | null> = new Set([126, 127]);
 /** So many times in each lease the mailbox hears that the command is at work. */
 const LEASE_PARTS = 3;
+/** Milliseconds beyond the grace time, in which stopped commands are killed and the broker hears of it. */
+const AFTER_GRACE = 5000;
 
 /** Variables that tell the command about its message. */
 function variablesOf(message: Message): NodeJS.ProcessEnv {
@@ -72,7 +76,8 @@ export class CommandWorker {
   /** Runs the command for a message, and answers for it. Returns the reply, if one is wanted. Never rejects. */
   async take(message: Message): Promise<EncodedPayload | undefined> {
     if (this.#isEnding) {
-      await message.release();
+      if ('lease' in message) await message.release();
+      else if (message.awaitsReply) refuse(message, 'the worker is ending', ReplyNote.draining);
       return undefined;
     }
     const wantsReply = message.replyTo !== null;
@@ -105,7 +110,10 @@ export class CommandWorker {
     }
     const timer = setTimeout(() => this.#executions.stop(), grace);
     // Gives back what waits, and resolves when the last handler is done.
-    await agent.drain().catch(() => {});
+    const drained = agent.drain().catch(() => {});
+    // Without a broker, drain() waits for ever.
+    const limit = count > 0 || agent.connected ? grace + AFTER_GRACE : Math.min(grace, AFTER_GRACE);
+    await endsWithin(drained, limit);
     clearTimeout(timer);
   }
 
