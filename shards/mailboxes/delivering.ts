@@ -199,6 +199,7 @@ export class Delivering {
 
 /** An agent that has fallen silent gets no further tasks. Its process may be blocked, and their leases would end before it has read them. */
 function handTo(session: Session, lane: number, src: Uint8Array, start: number, end: number): boolean {
-  const isSilent = session.sink !== null && session.agent.state === 'suspect';
+  // A draining agent is listed as suspect, too. After a reconnect it must get its own tasks again to ack them.
+  const isSilent = session.sink !== null && session.agent.state === 'suspect' && !session.isDraining;
   return !isSilent && session.deliver(lane, src, start, end, 0);
 }

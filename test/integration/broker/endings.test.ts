@@ -5,6 +5,7 @@ import { mkdtempSync, rmSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { setTimeout as sleep } from 'node:timers/promises';
 import type { Agent, ConnectOptions, FlowbusError, Gap, Handler } from '../../../lib/client/index.js';
+import type { Session } from '../../../lib/client/session.js';
 import type { RunningNode } from '../../../shards/primary/primary.js';
 import { Command } from '../cli/run.js';
 import { closeAgents, join, startBroker, until } from './node.js';
@@ -113,6 +114,20 @@ describe('endings and time limits on four shards', () => {
       assert.deepEqual(got, ['old', 'old', 'stop']);
     });
   }
+
+  it('tasks reach an agent that is listed as draining, because it needs its own again after a reconnect', async () => {
+    const worker = await joinAt(node.url, { capabilities: ['listed'] });
+    let got = 0;
+    await worker.subscribe('listed', () => got++, { group: 'g' });
+    // A real reconnect would race with the directory.
+    (Reflect.get(worker, 'session') as Session).sayDraining();
+    await until(
+      'the directory',
+      async () => (await worker.agents({ id: worker.agentId }))[0].state === 'suspect',
+    );
+    await worker.publish('listed', '', { assured: true });
+    await until('the task', () => got === 1);
+  });
 
   for (const state of ['drains', 'hangs']) {
     it(`requests by capability pass over an agent that ${state}`, async () => {
