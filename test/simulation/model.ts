@@ -175,6 +175,7 @@ export class Model {
     const { now } = this.#world;
     const { name, excuses, cutAt } = presence;
     presence.returns(now);
+    this.activity++;
     for (const excuse of excuses) if (excuse.cause === 'cut') excuse.to = Math.min(excuse.to, now);
     // Messages that it published meanwhile leave only now.
     for (const sent of this.#sent) if (sent.from === name && sent.at > cutAt) sent.at = now;

@@ -181,7 +181,14 @@ class Run {
   async #quiet(): Promise<void> {
     const stage = this.#stage;
     const { world, model } = stage;
-    for (let before = -1; before !== model.activity || stage.working > 0; await world.sleep(QUIET))
+    // An agent may wait for 10 s before it connects again, and its messages wait with it.
+    const isAway = (): boolean =>
+      model.presences.some(({ hasLeft, cutAt, backAt }) => !hasLeft && cutAt > backAt);
+    for (
+      let before = -1;
+      before !== model.activity || stage.working > 0 || isAway();
+      await world.sleep(QUIET)
+    )
       before = model.activity;
   }
 
