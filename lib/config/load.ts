@@ -29,6 +29,7 @@ export const OTHER_VARIABLES = [
   'FLOWBUS_URL',
   'FLOWBUS_TOKEN',
   'FLOWBUS_AGENT_ID',
+  'FLOWBUS_WAIT',
   // flowbus sub --exec tells its commands about their message.
   'FLOWBUS_TOPIC',
   'FLOWBUS_FROM',

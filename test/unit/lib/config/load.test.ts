@@ -303,7 +303,15 @@ describe('configuration', () => {
       'FLOWBUS_SHARD: no such setting; did you mean FLOWBUS_SHARDS?',
     );
     assert.match(refused({ env: { FLOWBUS_COLOUR: 'red' } }), /unset it/);
-    loadConfig({ env: { FLOWBUS_URL: 'ws://x', FLOWBUS_TOKEN: 't', FLOWBUS_AGENT_ID: 'a', FLOWBUSY: '1' } });
+    loadConfig({
+      env: {
+        FLOWBUS_URL: 'ws://x',
+        FLOWBUS_TOKEN: 't',
+        FLOWBUS_AGENT_ID: 'a',
+        FLOWBUS_WAIT: '1s',
+        FLOWBUSY: '1',
+      },
+    });
   });
 
   it('is not disturbed by what Kubernetes and Docker set for a service of that name', () => {
