@@ -81,7 +81,7 @@ export const RELAPSES: Record<string, Relapse> = {
   'flush-forgotten': {
     finding: 'work-lost',
     scenario: 'disks',
-    seed: 40,
+    seed: 63,
     file: 'shards/journal/flushing.js',
     right: 'of this.parts)\n',
     wrong: 'of [])\n',

@@ -51,8 +51,14 @@ describe('a slow observer', function () {
   }
 
   it('is named by the log, with the robot', async () => {
-    await broker.until('line', () => broker.err.includes('\n'));
-    const [line, ...others] = broker.err.trimEnd().split('\n');
+    // A busy machine makes turns long, and the log tells that too.
+    const lines = (): string[] =>
+      broker.err
+        .split('\n')
+        .slice(0, -1)
+        .filter((one) => !one.includes('a turn took'));
+    await broker.until('line', () => lines().length > 0);
+    const [line, ...others] = lines();
     const { agentId, holds, msg } = JSON.parse(line);
     assert.equal(msg, 'a slow subscriber holds back publishers: see flowbus agents');
     assert.equal(agentId, observerId);
