@@ -70,6 +70,17 @@ export class ComingValues {
     if (coming !== undefined) coming.isGiven = true;
   }
 
+  /** Yields each topic that lacks a value with a serial number above `after`, up to `upTo`, and null for the other topics. */
+  *between(after: number, upTo: number): Generator<string | null> {
+    const isLacking = ({ value, isGiven }: Coming): boolean =>
+      !isGiven && value.serial > after && value.serial <= upTo;
+    let left = this.#topics.size;
+    for (const [topic, values] of this.#topics) {
+      if (left-- === 0) return;
+      yield values.some(isLacking) ? topic : null;
+    }
+  }
+
   /** Yields the topic of each value that will not come any more, and null for the other values. `now`: monotonic ms. */
   *lost(now: number): Generator<string | null> {
     let left = this.#topics.size;

@@ -31,6 +31,8 @@ const LOG_STEP = 4;
 const TIME_STEP = 0.0001;
 /** The answer to a subscribe waits for its last values so long (ms). Clients give up after some seconds. */
 const PATIENCE = 1000;
+/** Milliseconds between two looks for values that are still in the links. */
+const LOOK_AGAIN = 2;
 const OUT = new Uint8Array(64 * 1024);
 
 /** A replay, as its last values see it. */
@@ -287,11 +289,13 @@ export class Retained {
   }
 
   /**
-   * Gives the values that match one of `patterns` to a session that has just subscribed, oldest first. Resolves when all are in line, when the
-   * session has to read some first, or after PATIENCE.
+   * Gives the values that match one of `patterns` to a session that has just subscribed, oldest first. Resolves when all are in line, or their
+   * successors. It resolves sooner when the session has to read some first, or after PATIENCE.
    */
   give(exchange: Exchange, session: Session, patterns: readonly string[]): Promise<void> {
     const lateSerial = this.#lateSerial;
+    const { serial } = this;
+    const until = exchange.clock + PATIENCE;
     return new Promise((resolve) => {
       const timer = setTimeout(resolve, PATIENCE).unref();
       const done = (): void => {
@@ -307,9 +311,35 @@ export class Retained {
           if (!value.isLate || value.serial <= lateSerial) this.#giveStored(exchange, session, value, 0);
         },
         onPause: done,
-        onEnd: done,
+        onEnd: () => {
+          if (this.serial === serial) done();
+          else this.#awaitSuccessors(exchange, session, serial, until).then(done);
+        },
       });
     });
+  }
+
+  /** A snapshot leaves out the values that were replaced after the serial number `after`. Their successors may still be in the links. */
+  async #awaitSuccessors(exchange: Exchange, session: Session, after: number, until: number): Promise<void> {
+    const name = `last values for ${session.agent.agentId}`;
+    const upTo = this.serial;
+    while (
+      exchange.clock < until &&
+      (await exchange.chores.run(name, this.#lacks(exchange, session, after, upTo)))
+    ) {
+      await new Promise((resolve) => setTimeout(resolve, LOOK_AGAIN));
+      exchange.tick(name);
+    }
+  }
+
+  /** Whether a value with a serial number above `after`, up to `upTo`, is on its way to the session. */
+  *#lacks(exchange: Exchange, session: Session, after: number, upTo: number): Steps<boolean> {
+    yield* this.#readLog(upTo);
+    for (const topic of this.#coming.between(after, upTo)) {
+      if (topic !== null && exchange.route(topic).listeners.includes(session)) return true;
+      yield;
+    }
+    return false;
   }
 
   /** The same for a session that subscribes with replay. */

@@ -271,4 +271,30 @@ describe('last values of one topic, published on four shards', () => {
       time.end();
     }
   });
+
+  it('reach a new subscriber before its answer, also when one is replaced during the search', async () => {
+    const time = new OwnTime(1);
+    try {
+      const bench = await Bench.open();
+      const { exchange, retained } = bench.node.shards[2];
+      bench.publish(0, 's.a', 2, true);
+      await bench.settle();
+      // So many patterns take more than one turn.
+      const patterns = ['s.*', ...Array.from({ length: 100 }, (_, i) => `other.${i}`)];
+      const { session, sink } = bench.node.agent('new', 2, patterns);
+      let isAnswered = false;
+      const answer = retained.give(exchange, session, patterns).then(() => {
+        isAnswered = true;
+      });
+      bench.publish(0, 's.a', 2, true);
+      while (!exchange.chores.isIdle) await new Promise(setImmediate);
+      assert.equal(isAnswered, false);
+      await bench.settle();
+      time.pass(10);
+      await answer;
+      assert.deepEqual(sink.heard, ['1']);
+    } finally {
+      time.end();
+    }
+  });
 });
