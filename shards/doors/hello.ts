@@ -83,7 +83,9 @@ export function subscribe(
   return interest.settled().then(() => {
     if (session.sink !== sink || session.ended) return;
     exchange.tick();
-    return retained.give(exchange, session, fresh);
+    const given = retained.give(exchange, session, fresh);
+    // A JSON client may take the next frame for its answer. The SDK wants the values to be there when `subscribe()` resolves.
+    return session.announces ? given : undefined;
   });
 }
 

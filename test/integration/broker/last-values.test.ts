@@ -4,6 +4,7 @@ import type { Priority } from '../../../lib/client/index.js';
 import type { RunningNode } from '../../../shards/primary/primary.js';
 import { closeAgents, join, metric, nameOn, startBroker, until } from './node.js';
 import { closeSockets, JsonAgent, RawAgent } from './raw-agent.js';
+import { TextAgent } from './text-agent.js';
 
 const SHARDS = 4;
 const SLOTS = [0, 1, 2, 3];
@@ -157,5 +158,16 @@ describe('last values that several programs publish', () => {
         list.map((one) => Number(one.slice('door.front'.length))),
         Array.from({ length: sent }, (_, i) => i + 1),
       );
+  });
+
+  it('follow the answer to the subscribe of a JSON client, however many they are', async () => {
+    const agent = await join(node.url);
+    for (let i = 0; i < 1000; i++) agent.publish(`lamp.${i}`, 'on', { retain: true });
+    await agent.drain();
+    const client = await TextAgent.join(node.url, 'script');
+    await client.ask({ op: 'subscribe', patterns: ['lamp.*'] });
+    await until('all values', () => client.messages.length === 1000);
+    client.end();
+    assert.equal(client.answers[1].op, 'ack');
   });
 });
