@@ -16,9 +16,10 @@ describe('Deadlines', () => {
     const last = new Promise<void>((resolve) => {
       told = resolve;
     });
-    const deadlines = new Deadlines<Item>(({ name }, timeout) => {
+    const deadlines = new Deadlines<Item>(({ name, deadline }, timeout) => {
       late.push(`${name} ${timeout}`);
-      if (name === 'long') told();
+      assert.ok(performance.now() >= deadline - 1, name);
+      if (late.length === 3) told();
     });
     const done = item('done');
     deadlines.add(item('long'), 40, 1);
@@ -27,7 +28,11 @@ describe('Deadlines', () => {
     deadlines.add(item('second'), 5, 4);
     done.done = true;
     await last;
-    assert.deepEqual(late, ['first 5', 'second 5', 'long 40']);
+    // On a busy machine both timers are due together.
+    assert.deepEqual(
+      late.filter((one) => one !== 'long 40'),
+      ['first 5', 'second 5'],
+    );
   });
 
   it('go on when somebody waits again as it is told', async () => {

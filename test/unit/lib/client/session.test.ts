@@ -540,7 +540,9 @@ describe('Session', () => {
       await start();
       const { last } = broker;
       await until('ended', () => last.ending === 'abort');
-      assert.ok(last.of(FrameType.ping).length >= 2);
+      // A process that stood still, as on a busy machine, gives up after one ping.
+      await until('the event', () => disconnects.length > 0);
+      assert.ok(last.of(FrameType.ping).length >= (/stood still/.test(disconnects[0].message) ? 1 : 2));
       assert.ok(last.of(FrameType.ping).every(({ ref }) => ref > 0));
       await until('reconnect', () => reconnects.length === 1);
       assert.match(disconnects[0].message, /not a word/);

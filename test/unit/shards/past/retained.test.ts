@@ -50,7 +50,7 @@ function makeNode(retainedBytes = 262_144, workers = 2) {
   /** Waits for the end of all chores. */
   const settle = async () => {
     do await new Promise(setImmediate);
-    while (!exchange.chores.isIdle);
+    while (!exchange.chores.isIdle || exchange.dirty.length > 0);
   };
   let agents = 0;
   const subscriber = (patterns: string[]) => {
