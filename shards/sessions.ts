@@ -79,6 +79,8 @@ export interface Opened {
 
 export class Sessions {
   readonly presence: Presence;
+  /** Called at each check with the sessions whose connections are not read. */
+  onUnread: (session: Session) => void = () => {};
   readonly #exchange: Exchange;
   readonly #interest: Interest;
   readonly #settings: SessionSettings;
@@ -284,6 +286,7 @@ export class Sessions {
         if (waitingSince !== null) backlogged.push(session);
         // It may be heard again only when those it feeds let it.
         if (session.credit.paused || this.#deaf) session.heard = this.#exchange.now;
+        if (session.credit.paused) this.onUnread(session);
         this.#checkSilence(
           session,
           sink,

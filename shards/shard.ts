@@ -173,6 +173,7 @@ export class Shard implements ExchangePort, MailboxPort, MailboxOffice {
     if (workers > config.shards) relocation.beginCluster(this.assured, config.replicas > 1);
     this.consuming = new Consuming(this.exchange, this.interest, this.table, this.mailboxes, bearer);
     this.delivering = new Delivering(this.exchange, this.mailboxes, bearer);
+    this.sessions.onUnread = (session) => this.delivering.renewAll(session);
     this.cluster = new ClusterView(this.exchange, workers > config.shards ? config.shards : null);
     this.survey = new Survey(this.exchange, this.interest, this.table, this.mailboxes, this.cluster);
     this.desk = new DeadLetterDesk(this.survey, node);

@@ -469,6 +469,10 @@ export class Mailbox {
     return entry;
   }
 
+  renewAll(consumer: Consumer, now: number): void {
+    this.#awaits(consumer, now + this.policy.lease);
+  }
+
   /** The time of `entry` is up, which is of this mailbox: its lease ends, its delay is over, or it is tried again. */
   due(entry: MailboxEntry, now: number, wall: number): void {
     if (entry.consumer?.left) this.#giveUp(entry.consumer, wall);

@@ -21,7 +21,7 @@ import { workerOfSender } from '../sender-ids.js';
 import type { Session } from '../session.js';
 import { handleOfTag } from './consumers.js';
 import { numberOfHandle, slotOfHandle } from './mailbox-ref.js';
-import { GIVE_BACK_SIZE, ROUND_SIZE, SESSION_PREFIX, writeGiveBack } from './mailbox-talk.js';
+import { ALL_OFFSETS, GIVE_BACK_SIZE, ROUND_SIZE, SESSION_PREFIX, writeGiveBack } from './mailbox-talk.js';
 import type { Mailboxes } from './mailboxes.js';
 
 /** Messages that an ack frame may name: each is looked for. */
@@ -157,6 +157,15 @@ export class Delivering {
         }
       }
       if (size > 0) this.#send(this.#exchange.peers[slot], RecordKind.acks, true, number, acks, 0, size);
+    }
+  }
+
+  /** Begins all leases of a session anew. The broker does not read its connection, where its acks may wait. */
+  renewAll(session: Session): void {
+    const ack = new Uint8Array(ACK_SIZE);
+    for (const tag of session.consumes?.keys() ?? []) {
+      writeAck(ack, 0, tag, ALL_OFFSETS, AT_WORK);
+      this.ack(session, ack, 0, ACK_SIZE);
     }
   }
 

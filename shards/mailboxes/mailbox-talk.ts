@@ -316,3 +316,6 @@ function writeU16(b: Uint8Array, o: number, value: number): void {
 function readU16(b: Uint8Array, o: number): number {
   return b[o] | (b[o + 1] << 8);
 }
+
+/** As the offset of an ack with `AT_WORK`: all messages that the consumer has. The first release finds no message there, and ignores it. */
+export const ALL_OFFSETS = Number.MAX_SAFE_INTEGER;

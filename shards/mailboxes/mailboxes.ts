@@ -40,6 +40,7 @@ import { granted, NO_WISH } from './mailbox-policy.js';
 import type { MailboxPort } from './mailbox-port.js';
 import { type MailboxNotice, numberOfHandle } from './mailbox-ref.js';
 import { type MailboxTable, NOT_WHOLE } from './mailbox-table.js';
+import { ALL_OFFSETS } from './mailbox-talk.js';
 import { Recovery } from './recovery.js';
 import { type Revival, Storing } from './storing.js';
 
@@ -332,6 +333,7 @@ export class Mailboxes implements HomeOffice, RelocationPort {
     const now = performance.now();
     if (count === AT_WORK) {
       if (offset === NO_OFFSET) consumer.hasBegunAlone = true;
+      else if (offset === ALL_OFFSETS) home.mailbox.renewAll(consumer, now);
       else home.mailbox.renew(consumer, offset, now);
       return;
     }

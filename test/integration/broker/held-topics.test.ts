@@ -1,5 +1,7 @@
 /** A slow subscriber holds the topics on which it is behind, and nothing else that their publishers do. */
 import assert from 'node:assert/strict';
+import { mkdtempSync, rmSync } from 'node:fs';
+import { tmpdir } from 'node:os';
 import { setTimeout as pause } from 'node:timers/promises';
 import type { Agent, Gap } from '../../../lib/client/index.js';
 import type { RunningNode } from '../../../shards/primary/primary.js';
@@ -14,12 +16,17 @@ const PAYLOAD = 'x'.repeat(16 * KIB);
 const on = (slot: number, name: string) => nameOn(slot, name, SHARDS);
 
 describe('a subscriber that is slow', () => {
+  let dataDir: string;
   let node: RunningNode;
   const gaps: Gap[] = [];
   before(async () => {
-    node = await startBroker({ shards: SHARDS, backlog: 512 * KIB });
+    dataDir = mkdtempSync(`${tmpdir()}/flowbus-held-`);
+    node = await startBroker({ shards: SHARDS, backlog: 512 * KIB, dataDir });
   });
-  after(() => node.stop());
+  after(async () => {
+    await node.stop();
+    rmSync(dataDir, { recursive: true });
+  });
   afterEach(async () => {
     await closeAgents();
     await until('the end of all holds', async () => (await holds()) === 0);
@@ -127,6 +134,24 @@ describe('a subscriber that is slow', () => {
     free();
     await until('all results', () => texts.length === count);
     worker.end();
+  });
+
+  it('ends no lease of a JSON worker that has published too much to be read', async () => {
+    const { texts, free } = await slowOn('results.large');
+    const worker = await TextAgent.join(node.url, on(0, 'writer'));
+    await worker.ask({ op: 'subscribe', pattern: 'job.*', group: 'writers', lease: 3000 });
+    await (await joinOn(1, 'boss')).publish('job.new', '', { assured: true });
+    await until('the job', () => worker.messages.length === 1);
+    const [{ mailbox, offset }] = worker.messages;
+    const results = 1000;
+    for (let i = 0; i < results; i++) worker.send({ op: 'publish', topic: 'results.large', data: PAYLOAD });
+    worker.send({ op: 'ack', mailbox, offset });
+    // The subscriber needs longer than the lease for these.
+    await until('ten results', () => texts.length > 10);
+    free();
+    await until('all results', () => texts.length === results);
+    worker.end();
+    assert.equal(worker.messages.length, 1);
   });
 
   it('loses nothing to 250 publishers at once, that wait when they are told to', async () => {
