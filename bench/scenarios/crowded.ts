@@ -92,7 +92,10 @@ function lengthOf({ seconds }: CommonOptions): number {
   return (seconds ?? SECONDS) * 1000;
 }
 
-/** Throws unless `measure` moves the metric that way: then the chore did not run while it was measured. */
+/**
+ * Throws unless the chore that `measure` starts moves the metric that way. The chore may outlast the measurement: a compaction copies all living messages before
+ * the files shrink.
+ */
 async function moving(
   stage: Stage,
   metric: string,
@@ -101,8 +104,11 @@ async function moving(
 ): Promise<void> {
   const [before] = await stage.counters(metric);
   await measure();
-  const [after] = await stage.counters(metric);
-  if (Math.sign(after - before) !== sign) throw new Error(`${metric} went from ${before} to ${after}.`);
+  for (const end = now() + PATIENCE; ; await sleep(AHEAD)) {
+    const [after] = await stage.counters(metric);
+    if (Math.sign(after - before) === sign) return;
+    if (now() > end) throw new Error(`${metric} went from ${before} to ${after}.`);
+  }
 }
 
 async function onNode(stage: Stage, measure: Measure, options: CrowdedOptions): Promise<void> {
