@@ -44,7 +44,8 @@ export function patternProblem(text: string): string | null {
 export function agentIdProblem(text: string): string | null {
   const found = problem('the name', text, false, MAX_AGENT_ID_BYTES);
   if (found !== null) return found;
-  if (text.includes('.')) return 'the name has a dot; it must be a single topic level';
+  if (text.includes('.'))
+    return `the name has a dot; it must be a single topic level, such as '${text.replaceAll('.', '-')}'`;
   if (isReserved(text)) return "the name begins with '_', which is reserved";
   if (RESERVED_AGENT_IDS.has(text)) return `the name '${text}' is reserved`;
   return null;
@@ -78,6 +79,33 @@ export function isReserved(text: string): boolean {
 /** True when the valid pattern has a wildcard, false when it can only match the topic of the same text. */
 export function isWildcard(pattern: string): boolean {
   return pattern.includes('*');
+}
+
+/** A pattern has a wildcard of NATS or MQTT, which is an ordinary name here. */
+export interface WildcardWarning {
+  readonly code: 'FOREIGN_WILDCARD';
+  readonly message: string;
+  readonly pattern: string;
+  /** The same in the wildcards of flowbus. */
+  readonly instead: string;
+}
+
+const FOREIGN_WILDCARD = /(?:^|[./])(?:\+(?:[./]|$)|[>#]$)/;
+const OWN_WILDCARDS: Readonly<Record<string, string>> = { '+': '*', '>': '**', '#': '**' };
+
+/** Null: the pattern has no wildcard of NATS or MQTT. */
+export function wildcardWarning(pattern: string): WildcardWarning | null {
+  if (!FOREIGN_WILDCARD.test(pattern)) return null;
+  const instead = pattern
+    .split(/[./]/)
+    .filter((level) => level !== '')
+    .map((level) => (Object.hasOwn(OWN_WILDCARDS, level) ? OWN_WILDCARDS[level] : level))
+    .join('.');
+  const slashes = pattern.includes('/')
+    ? ' Levels are separated by dots, also in the topics that you publish on.'
+    : '';
+  const message = `In '${pattern}', the signs '>', '#' and '+' are no wildcards: they match only themselves. Write '${instead}' instead.${slashes}`;
+  return { code: 'FOREIGN_WILDCARD', message, pattern, instead };
 }
 
 /** The first level: under this name drops and metrics are counted. */

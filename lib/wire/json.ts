@@ -3,7 +3,7 @@
  * checked field by field; the caller has bounded its size. No Node built-ins here: browsers load it.
  */
 import { FlowbusError } from '../errors.js';
-import { agentAddress, capabilityAddress } from '../topics/topic.js';
+import { agentAddress, capabilityAddress, type WildcardWarning } from '../topics/topic.js';
 import {
   type AgentRecord,
   type BreakerChange,
@@ -38,12 +38,13 @@ import {
 } from './extensions.js';
 import { Fields } from './fields.js';
 import { Encoding, LANE_NORMAL, LANES, MAX_TOPIC_BYTES, type Priority } from './frame.js';
+import { JsonText, memberText } from './json-text.js';
 import { MAX_LAST } from './past.js';
 import { MAX_RETRY_CAP, type Retry, retryFrom } from './retry.js';
 import { fromBase64, readUtf8, toBase64, utf8 } from './text.js';
 
 const MAX_REF = 0xffffffff;
-/** JSON.parse takes nesting of any depth, but JSON.stringify runs out of stack: some thousand levels by default. */
+/** The JSON parsers of many languages run out of stack at some thousand levels. */
 const MAX_JSON_DEPTH = 512;
 /** Milliseconds that a request may wait: one day. */
 export const MAX_REQUEST_TIMEOUT = 86_400_000;
@@ -151,29 +152,26 @@ export type JsonAnswer =
   | { op: 'error'; ref?: number; code: string; message: string; fatal: boolean; id?: string }
   | { op: 'goaway'; code: string; message: string; reconnect: boolean }
   | { op: 'gap'; missed: number; reason: string }
+  | ({ op: 'warning' } & WildcardWarning)
   | ({ op: 'breaker' } & BreakerChange)
   | ({ op: 'pressure' } & MailboxPressure)
   | { op: 'pong'; ref?: number };
 
-/** JSON data as a payload: a text as text, anything else as JSON; with `base64`, the bytes. Throws BAD_JSON. */
-export function payloadOf(data: unknown, base64: boolean): JsonPayload {
+/** The member `data` of the operation `text` as a payload: a string as text, or with `base64` as bytes, and anything else as JSON. Throws BAD_JSON. */
+function payloadOf(text: string, data: unknown, base64: boolean): JsonPayload {
   if (base64) {
     const bytes = typeof data === 'string' ? fromBase64(data) : null;
     if (bytes === null) throw new FlowbusError('BAD_JSON', 'data must be base64.');
     return { encoding: Encoding.bytes, bytes };
   }
   if (typeof data === 'string') return { encoding: Encoding.text, bytes: utf8(data) };
-  try {
-    return { encoding: Encoding.json, bytes: utf8(JSON.stringify(data)) };
-  } catch (cause) {
-    throw new FlowbusError('BAD_JSON', 'data is nested too deep.', { cause });
-  }
+  return { encoding: Encoding.json, bytes: utf8(memberText(text, 'data')!) };
 }
 
 const QUOTE = 0x22;
 const BACKSLASH = 0x5c;
 
-/** Whether brackets outside of strings nest deeper than what can be written again. */
+/** Whether brackets outside of strings nest deeper than a reader may bear. */
 function tooDeep(b: Uint8Array, start: number, end: number): boolean {
   let depth = 0;
   let inString = false;
@@ -199,11 +197,11 @@ export function dataOf(
   b: Uint8Array,
   start: number,
   end: number,
-): { data: unknown; encoding?: 'base64' } {
+): { data: string | JsonText; encoding?: 'base64' } {
   try {
     if (encoding === Encoding.text) return { data: readUtf8(b, start, end) };
     if (encoding === Encoding.json && !tooDeep(b, start, end)) {
-      return { data: JSON.parse(readUtf8(b, start, end)) as unknown };
+      return { data: new JsonText(readUtf8(b, start, end)) };
     }
   } catch {
     // Its publisher broke its word; what it sent still arrives.
@@ -215,7 +213,7 @@ export function dataOf(
 export function jsonRecord(record: AgentRecord): JsonAgentRecord {
   const text = utf8(record.metadata);
   if (tooDeep(text, 0, text.length)) return record;
-  return { ...record, metadata: JSON.parse(record.metadata) as unknown };
+  return { ...record, metadata: new JsonText(record.metadata) };
 }
 
 const OPS = [
@@ -239,7 +237,7 @@ function laneOf(f: Fields): number | null {
   return (f.any('priority') ?? null) === null ? null : LANES.indexOf(f.oneOf('priority', LANES));
 }
 
-function messageOf(f: Fields, assured: boolean): JsonMessage {
+function messageOf(f: Fields, text: string, assured: boolean): JsonMessage {
   const data = f.any('data');
   if (data === undefined) f.refuse('data', 'given');
   const ttl = f.integerOrNull('ttl', 1, MAX_TTL);
@@ -250,7 +248,7 @@ function messageOf(f: Fields, assured: boolean): JsonMessage {
   if (delay !== null && ttl !== null && ttl <= delay) f.refuse('ttl', 'longer than delay');
   const base64 = (f.any('encoding') ?? null) !== null && f.oneOf('encoding', ['base64']) === 'base64';
   return {
-    payload: payloadOf(data, base64),
+    payload: payloadOf(text, data, base64),
     lane: laneOf(f),
     ttl,
     key: f.textOrNull('key', 1, MAX_KEY),
@@ -281,9 +279,8 @@ function replayOf(f: Fields): JsonReplayWish | null {
   return { last, age };
 }
 
-function metadataOf(f: Fields): string {
-  f.object('metadata');
-  const { bytes } = payloadOf(f.any('metadata') ?? {}, false);
+function metadataOf(f: Fields, text: string): string {
+  const bytes = utf8(f.object('metadata') === null ? '{}' : memberText(text, 'metadata')!);
   if (bytes.length > MAX_METADATA) f.refuse('metadata', `at most ${MAX_METADATA} bytes as JSON`);
   return readUtf8(bytes, 0, bytes.length);
 }
@@ -329,9 +326,9 @@ function subscriptionOf(f: Fields, op: 'subscribe' | 'unsubscribe', ref: number)
 }
 
 /** The operation of a publish on `topic`: one that is assured goes another way. */
-function publishOf(f: Fields, ref: number, topic: string): JsonOp | null {
+function publishOf(f: Fields, text: string, ref: number, topic: string): JsonOp | null {
   const id = f.textOrNull('id', 1, MAX_MESSAGE_ID);
-  if (f.boolean('assured', false)) return { op: 'store', ref, topic, id, message: messageOf(f, true) };
+  if (f.boolean('assured', false)) return { op: 'store', ref, topic, id, message: messageOf(f, text, true) };
   if (id !== null) f.refuse('id', 'absent unless assured is true');
   return null;
 }
@@ -344,7 +341,7 @@ function placeOf(f: Fields): { mailbox: number; offset: number } {
 }
 
 /** Unlike in a hello frame, metadata is an object, priority a name, and agentId may be absent: it is '' then. */
-function helloOf(f: Fields): Hello {
+function helloOf(f: Fields, text: string): Hello {
   return {
     agentId: f.any('agentId') === undefined ? '' : f.text('agentId', 1, MAX_AGENT_ID),
     agentType: f.text('agentType', 1, MAX_AGENT_ID, 'agent'),
@@ -352,7 +349,7 @@ function helloOf(f: Fields): Hello {
     subscriptions: f.texts('subscriptions', MAX_PATTERNS, 1, MAX_TOPIC_BYTES, []),
     priority: laneOf(f) ?? LANE_NORMAL,
     heartbeatInterval: f.integer('heartbeatInterval', 0, MAX_HEARTBEAT_INTERVAL, 0),
-    metadata: metadataOf(f),
+    metadata: metadataOf(f, text),
     token: f.textOrNull('token', 1, MAX_TOKEN),
     resume: null,
   };
@@ -372,32 +369,32 @@ export function parseOp(text: string): JsonOp {
   const ref = op === 'request' ? f.integer('ref', 1, MAX_REF) : f.integer('ref', 0, MAX_REF, 0);
   switch (op) {
     case 'hello':
-      return { op, ref, hello: helloOf(f) };
+      return { op, ref, hello: helloOf(f, text) };
     case 'subscribe':
     case 'unsubscribe':
       return subscriptionOf(f, op, ref);
     case 'publish': {
       const topic = f.text('topic', 1, MAX_TOPIC_BYTES);
-      return publishOf(f, ref, topic) ?? { op, ref, topic, message: messageOf(f, false) };
+      return publishOf(f, text, ref, topic) ?? { op, ref, topic, message: messageOf(f, text, false) };
     }
     case 'send': {
       const capability = f.textOrNull('capability', 1, MAX_CAPABILITY);
       if (capability !== null) {
         if (f.any('to') !== undefined) f.refuse('to', 'absent where a capability is meant');
         return (
-          publishOf(f, ref, capabilityAddress(capability)) ??
+          publishOf(f, text, ref, capabilityAddress(capability)) ??
           f.refuse('assured', 'true where a capability is meant')
         );
       }
       const to = f.text('to', 1, MAX_AGENT_ID);
-      return publishOf(f, ref, agentAddress(to)) ?? { op, ref, to, message: messageOf(f, false) };
+      return publishOf(f, text, ref, agentAddress(to)) ?? { op, ref, to, message: messageOf(f, text, false) };
     }
     case 'request': {
       const timeout = f.integerOrNull('timeout', 1, MAX_REQUEST_TIMEOUT);
-      return { op, ref, to: f.text('to', 1, MAX_AGENT_ID), timeout, message: messageOf(f, false) };
+      return { op, ref, to: f.text('to', 1, MAX_AGENT_ID), timeout, message: messageOf(f, text, false) };
     }
     case 'reply':
-      return { op, ref, topic: f.text('replyTo', 1, MAX_TOPIC_BYTES), message: replyOf(f) };
+      return { op, ref, topic: f.text('replyTo', 1, MAX_TOPIC_BYTES), message: replyOf(f, text) };
     case 'agents':
       return { op, ref, query: queryFrom(f) };
     case 'ack':
@@ -423,6 +420,6 @@ export function referenceIn(text: string): number {
 }
 
 /** A reply goes to the address that the request named; it asks for no reply itself. */
-function replyOf(f: Fields): JsonMessage {
-  return { ...messageOf(f, false), replyTo: null };
+function replyOf(f: Fields, text: string): JsonMessage {
+  return { ...messageOf(f, text, false), replyTo: null };
 }

@@ -153,3 +153,19 @@ export function fromBase64(text: string): Uint8Array | null {
   for (let i = 0; i < bytes.length; i++) bytes[i] = binary.charCodeAt(i);
   return bytes;
 }
+
+/** The bytes behind a byte order mark of UTF-8; all of them when there is none. */
+export function withoutMark(b: Uint8Array): Uint8Array {
+  return b[0] === 0xef && b[1] === 0xbb && b[2] === 0xbf ? b.subarray(3) : b;
+}
+
+/** The encoding that a byte order mark of UTF-16 names; null without one. PowerShell writes files that way. */
+export function utf16Of(b: Uint8Array): 'utf-16le' | 'utf-16be' | null {
+  if (b[0] === 0xff && b[1] === 0xfe) return 'utf-16le';
+  return b[0] === 0xfe && b[1] === 0xff ? 'utf-16be' : null;
+}
+
+/** The text of a file in UTF-8, or in UTF-16 with a byte order mark. The mark is dropped. */
+export function textOfFile(b: Uint8Array): string {
+  return new TextDecoder(utf16Of(b) ?? 'utf-8').decode(b);
+}

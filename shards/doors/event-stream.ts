@@ -2,8 +2,10 @@
 import { type ErrorCode, FlowbusError } from '../../lib/errors.js';
 import type { Chunk } from '../../lib/queues/chunks.js';
 import { C } from '../../lib/telemetry/counters.js';
+import { wildcardWarning } from '../../lib/topics/topic.js';
 import { BatchReader, Step } from '../../lib/wire/batch.js';
 import { FrameType } from '../../lib/wire/frame.js';
+import { writeJson } from '../../lib/wire/json-text.js';
 import type { StreamEvent, StreamSink, StreamStart } from '../http/port.js';
 import type { Session } from '../session.js';
 import type { Sink } from '../sink.js';
@@ -40,6 +42,11 @@ export class EventStream implements Sink {
     this.#replay = null;
     this.#messages = 0;
     sink.onDrain = () => this.#onDrain();
+  }
+
+  warnOfWildcards(patterns: readonly string[]): void {
+    for (const warning of patterns.map(wildcardWarning))
+      if (warning !== null) this.#write(JSON.stringify({ op: 'warning', ...warning }), 'warning', null);
   }
 
   /** Resolves when every live shard knows of the patterns, which the session has; the last values of their topics are under way by then. */
@@ -126,7 +133,7 @@ export class EventStream implements Sink {
 
   #message(message: object): void {
     const id = this.#replay === null ? String(++this.#messages) : this.position();
-    this.#write(JSON.stringify(message), 'message', id);
+    this.#write(writeJson(message), 'message', id);
   }
 
   #write(text: string, event: StreamEvent, id: string | null): void {

@@ -141,6 +141,7 @@ export class HttpPort implements HttpDoorPort {
       if (problem !== null) throw problem;
     }
     const stream = new EventStream(this.#context, sink);
+    stream.warnOfWildcards(patterns);
     const { sessions } = this.#context;
     const session = sessions.openListener(NAME, start === null ? patterns : [], whenSlow, stream);
     stream.session = session;

@@ -19,6 +19,8 @@ export interface JsonTeller {
   /** `answer` gets the reference, if there is one. */
   tell(answer: JsonAnswer, reference: number): void;
   fail(code: ErrorCode, message: string, reference: number, id?: string): void;
+  /** Warns of a mistake in the pattern of a group. */
+  subscribed(pattern: string): void;
   /** Says that a request was carried out, once every live shard knows. */
   acknowledge(session: Session, reference: number): void;
 }
@@ -68,7 +70,9 @@ export class JsonMailboxes {
     const teller = this.#teller;
     this.#context.consuming.consume(session, specOf(session.agent, wish)).then(
       (mailbox) => {
-        if (teller.isOf(session)) teller.tell({ op: 'consuming', mailbox }, reference);
+        if (!teller.isOf(session)) return;
+        teller.tell({ op: 'consuming', mailbox }, reference);
+        if (wish.pattern !== null) teller.subscribed(wish.pattern);
       },
       (error: unknown) => {
         if (!(error instanceof FlowbusError)) throw error;

@@ -4,7 +4,7 @@ import { ERRORS, type ErrorCode, FlowbusError } from '../../lib/errors.js';
 import type { Chunk } from '../../lib/queues/chunks.js';
 import { C } from '../../lib/telemetry/counters.js';
 import { Reason } from '../../lib/telemetry/ledger.js';
-import { agentAddress, REPLY_PREFIX } from '../../lib/topics/topic.js';
+import { agentAddress, REPLY_PREFIX, wildcardWarning } from '../../lib/topics/topic.js';
 import { BatchReader, Step } from '../../lib/wire/batch.js';
 import type { BreakerChange, MailboxPressure, WhenSlow } from '../../lib/wire/control.js';
 import { FrameType, LANE_CRITICAL } from '../../lib/wire/frame.js';
@@ -16,6 +16,7 @@ import {
   parseOp,
   referenceIn,
 } from '../../lib/wire/json.js';
+import { writeJson } from '../../lib/wire/json-text.js';
 import { LOST } from '../mailboxes/leaving.js';
 import type { Session } from '../session.js';
 import type { Opened } from '../sessions.js';
@@ -78,6 +79,7 @@ export class JsonConnection implements Sink {
       isOf: (session) => session.sink === this,
       tell: (answer, reference) => this.#answer({ ...answer, ...refOf(reference) }),
       fail: (code, message, reference, id) => this.#fail(code, message, reference, id),
+      subscribed: (pattern) => this.#subscribed([pattern]),
       acknowledge: (session, reference) => this.#acknowledge(session, reference),
     });
     this.#reader = new BatchReader();
@@ -203,7 +205,7 @@ export class JsonConnection implements Sink {
 
   #subscribe(session: Session, patterns: readonly string[], whenSlow: WhenSlow, reference: number): void {
     subscribe(this.#context, session, patterns, whenSlow).then(() => {
-      if (reference !== 0 && session.sink === this) this.#answer({ op: 'ack', ref: reference });
+      if (session.sink === this) this.#subscribed(patterns, reference);
     });
   }
 
@@ -222,9 +224,18 @@ export class JsonConnection implements Sink {
         cursor: null,
       }),
       () => {
-        if (--waiting === 0 && reference !== 0) this.#answer({ op: 'ack', ref: reference });
+        if (--waiting === 0) this.#subscribed(patterns, reference);
       },
     );
+  }
+
+  /** Warnings come behind the answer, because a client may take the next message for that. */
+  #subscribed(patterns: Iterable<string>, reference = 0): void {
+    if (reference !== 0) this.#answer({ op: 'ack', ref: reference });
+    for (const pattern of patterns) {
+      const warning = wildcardWarning(pattern);
+      if (warning !== null) this.#answer({ op: 'warning', ...warning });
+    }
   }
 
   #hello({ hello, ref }: Operation<'hello'>): void {
@@ -272,6 +283,7 @@ export class JsonConnection implements Sink {
       maxPayload,
       heartbeatInterval: session.heartbeatInterval,
     });
+    this.#subscribed(session.patterns);
     sessions.attach(session, this);
     this.#held = new HeldPublishes(session.credit);
     session.credit.holdByTopic();
@@ -501,7 +513,7 @@ export class JsonConnection implements Sink {
   }
 
   #write(answer: JsonAnswer): void {
-    this.#ws.send(JSON.stringify(answer), this.#written);
+    this.#ws.send(writeJson(answer), this.#written);
   }
 }
 

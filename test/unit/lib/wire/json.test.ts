@@ -2,14 +2,8 @@ import assert from 'node:assert/strict';
 import fc from 'fast-check';
 import { FlowbusError } from '../../../../lib/errors.js';
 import { Encoding } from '../../../../lib/wire/frame.js';
-import {
-  dataOf,
-  type JsonMessage,
-  type JsonOp,
-  jsonRecord,
-  parseOp,
-  payloadOf,
-} from '../../../../lib/wire/json.js';
+import { dataOf, type JsonMessage, type JsonOp, jsonRecord, parseOp } from '../../../../lib/wire/json.js';
+import { writeJson } from '../../../../lib/wire/json-text.js';
 import { utf8 } from '../../../../lib/wire/text.js';
 
 function parse(value: unknown): JsonOp {
@@ -296,15 +290,19 @@ describe('JSON door', () => {
     );
   });
 
+  function payloadOf(data: unknown, base64: boolean) {
+    const op = parseOp(
+      JSON.stringify({ op: 'publish', topic: 't', data, encoding: base64 ? 'base64' : undefined }),
+    );
+    return op.op === 'publish' ? op.message.payload : assert.fail(op.op);
+  }
+
   it('brings data through a payload and back', () => {
     fc.assert(
       fc.property(fc.jsonValue(), (data) => {
         const { encoding, bytes } = payloadOf(data, false);
         assert.equal(encoding, typeof data === 'string' ? Encoding.text : Encoding.json);
-        // What JSON cannot tell apart (0 and -0) is not for this test.
-        assert.deepEqual(dataOf(encoding, bytes, 0, bytes.length), {
-          data: typeof data === 'string' ? data : (JSON.parse(JSON.stringify(data)) as unknown),
-        });
+        assert.equal(writeJson(dataOf(encoding, bytes, 0, bytes.length)), JSON.stringify({ data }));
       }),
     );
   });
@@ -324,14 +322,14 @@ describe('JSON door', () => {
       assert.equal(dataOf(Encoding.json, deep, 0, deep.length).encoding, 'base64');
     }
     const brackets = utf8(JSON.stringify('['.repeat(1000)));
-    assert.equal(dataOf(Encoding.json, brackets, 0, brackets.length).data, '['.repeat(1000));
+    assert.equal(dataOf(Encoding.json, brackets, 0, brackets.length).encoding, undefined);
   });
 
   it('makes data that can be written of any bytes', () => {
     const unit = fc.constantFrom('[', ']', '{', '}', '"', '\\', ':', ',', '1', 'a', ' ');
     fc.assert(
       fc.property(fc.oneof(fc.uint8Array(), fc.string({ unit }).map(utf8)), fc.nat(4), (b, encoding) => {
-        JSON.stringify(dataOf(encoding, b, 0, b.length));
+        JSON.parse(writeJson(dataOf(encoding, b, 0, b.length)));
       }),
     );
   });
@@ -352,7 +350,7 @@ describe('JSON door', () => {
       since: 1,
     } as const;
     const shown = (metadata: string) => jsonRecord({ ...record, capabilities: [], metadata });
-    assert.deepEqual(shown('{"room":[7]}'), { ...record, metadata: { room: [7] } });
+    assert.deepEqual(JSON.parse(writeJson(shown('{"room":[7]}'))), { ...record, metadata: { room: [7] } });
     const deep = '['.repeat(513) + ']'.repeat(513);
     assert.deepEqual(shown(deep), { ...record, metadata: deep });
   });
@@ -368,7 +366,7 @@ describe('JSON door', () => {
     fc.assert(
       fc.property(payload, ([encoding, bytes]) => {
         const { data } = dataOf(encoding, bytes, 0, bytes.length);
-        assert.ok(Buffer.byteLength(JSON.stringify(data)) <= 6 * bytes.length + 4);
+        assert.ok(Buffer.byteLength(writeJson(data)) <= 6 * bytes.length + 4);
       }),
     );
   });
