@@ -318,6 +318,11 @@ export const ERRORS = {
     'Use the method that the Allow header names.',
     405,
   ),
+  BAD_CONTENT_ENCODING: http.fails(
+    'The body is compressed in a way that the broker cannot unpack.',
+    'Send it plain, or with the Content-Encoding gzip or deflate.',
+    415,
+  ),
   MESH_OFF: http.fails(
     'This node is part of no cluster.',
     'Start it with --join, --mdns or --mesh-port.',

@@ -1,6 +1,7 @@
 /** HTTP answers: JSON, never cached, and without a reset that could overtake them. */
 import type { IncomingMessage, OutgoingHttpHeaders, ServerResponse } from 'node:http';
 import { ERRORS, type ErrorCode, type FlowbusError } from '../../lib/errors.js';
+import { writeJson } from '../../lib/wire/json-text.js';
 import { textOrHex } from '../../lib/wire/text.js';
 
 /** Seconds, for what is worth a second attempt. */
@@ -68,7 +69,7 @@ export function answer(
 
 /** Sends `value` as JSON. */
 export function answerJson(visit: Visit, status: number, value: object, headers?: OutgoingHttpHeaders): void {
-  answer(visit, status, 'application/json', `${JSON.stringify(value)}\n`, headers);
+  answer(visit, status, 'application/json', `${writeJson(value)}\n`, headers);
 }
 
 export function statusOf(code: ErrorCode): number {
@@ -91,6 +92,7 @@ export function answerError(
 ): void {
   const added = { ...headers };
   if (status === UNAVAILABLE || status === TOO_MANY_REQUESTS) added['Retry-After'] = RETRY_AFTER;
+  if (error.code === 'BAD_CONTENT_ENCODING') added['Accept-Encoding'] = 'gzip, deflate';
   if (error.code === 'UNAUTHORIZED') added['WWW-Authenticate'] = 'Bearer';
   const { code, message, messageId } = error;
   const id = messageId && textOrHex(messageId);

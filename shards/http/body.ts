@@ -1,5 +1,6 @@
 /** The body of a request, bounded in size and time. */
 import type { IncomingMessage } from 'node:http';
+import { unzipSync } from 'node:zlib';
 import { FlowbusError } from '../../lib/errors.js';
 
 /** Reads are worth several packets; nobody needs to send a body as a thousand crumbs. */
@@ -65,4 +66,20 @@ export function readBody(req: IncomingMessage, limit: number, time: number): Pro
     req.on('close', onGone);
     req.on('error', onGone);
   });
+}
+
+/** The body without its `Content-Encoding`, at most `limit` bytes. Throws FlowbusError BAD_CONTENT_ENCODING or PAYLOAD_TOO_LARGE. */
+export function unpacked(body: Uint8Array, contentEncoding: string | undefined, limit: number): Uint8Array {
+  const coding = contentEncoding?.trim().toLowerCase() || 'identity';
+  if (coding === 'identity') return body;
+  if (!['gzip', 'x-gzip', 'deflate'].includes(coding)) throw new FlowbusError('BAD_CONTENT_ENCODING');
+  try {
+    return unzipSync(body, { maxOutputLength: limit });
+  } catch (error) {
+    if (error instanceof RangeError) throw tooLarge(limit);
+    throw new FlowbusError(
+      'BAD_CONTENT_ENCODING',
+      `The body is not valid ${coding}: ${(error as Error).message}. Compress it anew, or leave Content-Encoding out.`,
+    );
+  }
 }

@@ -3,7 +3,7 @@
  *
  *   POST /v1/publish/<topic>?priority=&ttl=&key=&retain=                body = payload             202
  *   POST /v1/publish/<topic>?assured=true&id=&delay=&maxAttempts=&…     stored in mailboxes        200
- *   GET  /v1/subscribe?pattern=…&replay=&since=&whenSlow=&access_token= server-sent events         200
+ *   GET  /v1/subscribe?pattern=…&replay=&since=&lastEventId=&…         server-sent events         200
  *   GET  /v1/agents?type=&capability=&id=&online=&slow=&cursor=&limit=  JSON                       200
  *   GET  /v1/dead-letters[/<id>]?mailbox=&kind=&topic=&since=&…         JSON                       200
  *   POST /v1/dead-letters/replay?id= or a filter                        JSON                       200
@@ -21,12 +21,12 @@
 import type { IncomingMessage, ServerResponse } from 'node:http';
 import { FlowbusError } from '../../lib/errors.js';
 import { answer, answerError, answerFailure, answerJson, type Visit } from './answer.js';
-import { readBody } from './body.js';
+import { readBody, unpacked } from './body.js';
 import { answerDeadLetters, deadLetterMethods } from './dead-letters.js';
 import { answerMailboxes, mailboxMethods } from './mailboxes.js';
 import { answerPreflight, isPreflight, openToPage } from './pages.js';
 import type { HttpDoorPort } from './port.js';
-import { assuredOptions, checkPayload, encodingOf, publishOptions, roomFor, topicOf } from './publish.js';
+import { assuredOptions, payloadOf, publishOptions, roomFor, topicOf } from './publish.js';
 import {
   agentQueryOf,
   checkEncoding,
@@ -36,7 +36,7 @@ import {
   startOf,
   whenSlowOf,
 } from './query.js';
-import { EventStreams } from './stream.js';
+import { COME_BACK, comeBackHeaders, EVENT_STREAM, EventStreams } from './stream.js';
 import { bearerOf, streamTokenOf } from './token.js';
 
 export interface HttpDoorOptions {
@@ -56,6 +56,8 @@ export interface HttpDoorOptions {
 
 const PUBLISH = '/v1/publish/';
 const READ = ['GET', 'HEAD'];
+/** HAProxy checks with OPTIONS unless it is told otherwise. */
+const CHECK = [...READ, 'OPTIONS'];
 const WRITE = ['POST'];
 const REQUEST_TIMEOUT = 408;
 
@@ -70,6 +72,8 @@ interface Route {
   readonly methods: readonly string[];
   /** Web pages of allowed origins may use it. */
   readonly forPages?: boolean;
+  /** A health check: load balancers name any host, or none. */
+  readonly anyHost?: boolean;
   answer(visit: RoutedVisit): Promise<void>;
 }
 
@@ -106,8 +110,11 @@ class HttpDoor<Caller> {
       ['/v1/cluster', { methods: READ, forPages: true, answer: (visit) => this.#cluster(visit) }],
       ['/v1/cluster/retire', { methods: WRITE, answer: (visit) => this.#retire(visit) }],
       ['/metrics', { methods: READ, answer: (visit) => this.#metrics(visit) }],
-      ['/healthz', { methods: READ, answer: async (visit) => answerJson(visit, 200, { status: 'ok' }) }],
-      ['/readyz', { methods: READ, answer: async (visit) => this.#ready(visit) }],
+      [
+        '/healthz',
+        { methods: CHECK, anyHost: true, answer: async (visit) => answerJson(visit, 200, { status: 'ok' }) },
+      ],
+      ['/readyz', { methods: CHECK, anyHost: true, answer: async (visit) => this.#ready(visit) }],
     ]);
   }
 
@@ -124,12 +131,12 @@ class HttpDoor<Caller> {
       rest: publishing ? path.slice(PUBLISH.length) : '',
       query: new URLSearchParams(search),
     };
-    const problem = this.#port.gate.problem(req.headers);
+    const route = this.#routes.get(publishing ? PUBLISH : path) ?? this.#kept(path);
+    const problem = this.#port.gate.problem(req.headers, route?.anyHost);
     if (problem !== null) {
       answerError(visit, new FlowbusError(problem));
       return;
     }
-    const route = this.#routes.get(publishing ? PUBLISH : path) ?? this.#kept(path);
     if (route === undefined) {
       answerError(visit, new FlowbusError('NOT_FOUND'));
       return;
@@ -172,11 +179,11 @@ class HttpDoor<Caller> {
     const topic = topicOf(rest);
     const options = publishOptions(req, visit.query);
     const { assured, id } = assuredOptions(req, visit.query);
-    const payload = await this.#body(req, roomFor(topic, options, this.#port.maxPayload));
-    const encoding = encodingOf(req.headers['content-type'], payload);
-    checkPayload(payload, encoding);
+    const body = await this.#body(req, roomFor(topic, options, this.#port.maxPayload));
+    const { payload, encoding, warning } = payloadOf(req.headers['content-type'], body);
     if (assured) {
-      answerJson(visit, 200, await this.#port.store(caller, topic, payload, encoding, options, id));
+      const stored = await this.#port.store(caller, topic, payload, encoding, options, id);
+      answerJson(visit, 200, { ...stored, warning });
       return;
     }
     const verdict = this.#port.publish(caller, topic, payload, encoding, options);
@@ -186,14 +193,14 @@ class HttpDoor<Caller> {
         `A subscriber of ${topic} is behind: "flowbus agents" names it. Try again after the time that the Retry-After header names.`,
       );
     if (verdict !== 'ok') throw new FlowbusError(verdict);
-    answerJson(visit, 202, { accepted: true });
+    answerJson(visit, 202, { accepted: true, warning });
   }
 
   async #body(req: IncomingMessage, room: number): Promise<Uint8Array> {
     if (this.#bodies >= this.#maxBodies) throw new FlowbusError('OVERLOADED');
     this.#bodies++;
     try {
-      return await readBody(req, room, this.#bodyTime);
+      return unpacked(await readBody(req, room, this.#bodyTime), req.headers['content-encoding'], room);
     } finally {
       this.#bodies--;
     }
@@ -211,6 +218,10 @@ class HttpDoor<Caller> {
     }
     // The client may have gone while it was authorised, and then nothing would ever end the stream.
     if (res.destroyed) return;
+    if (this.#streams.isFull && req.headers.accept?.toLowerCase().includes(EVENT_STREAM)) {
+      answer(visit, 200, EVENT_STREAM, COME_BACK, comeBackHeaders('LIMIT_REACHED'));
+      return;
+    }
     await this.#streams.open(res, visit.answered, (sink) =>
       this.#port.openStream(caller, patterns, start, whenSlow, sink),
     );

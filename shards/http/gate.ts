@@ -41,14 +41,15 @@ export class Gate {
     this.#anyHost = secured || allowedOrigins.includes('*');
     this.#anyAddress = WILDCARDS.has(host);
     const listening = hostOf(`http://${isIP(host) === 6 ? `[${host}]` : host}`);
-    this.#hosts = new Set([listening, ...allowedOrigins.map(hostOf)]);
+    const pages = allowedOrigins.filter((origin) => /^https?:/.test(origin));
+    this.#hosts = new Set([listening, ...pages.map(hostOf)]);
     this.#answered = '';
   }
 
-  /** Why a request with these headers is not let in; null when it is. */
-  problem(headers: IncomingHttpHeaders): ErrorCode | null {
+  /** Why a request with these headers is not let in; null when it is. `anyHost`: the answer is no secret. */
+  problem(headers: IncomingHttpHeaders, anyHost = false): ErrorCode | null {
     const { host, origin } = headers;
-    if (!this.#anyHost) {
+    if (!this.#anyHost && !anyHost) {
       if (!this.#answersTo(host)) return 'FORBIDDEN_HOST';
       // Without an origin: a page reads no answer to that, but may keep streams open by it.
       if (origin === undefined && isEmbedded(headers)) return 'FORBIDDEN_ORIGIN';

@@ -9,7 +9,7 @@ export function originAllowed(origin: string | undefined, allowed: readonly stri
   if (origin === undefined || allowed.includes('*') || allowed.includes(origin)) return true;
   if (!URL.canParse(origin)) return false;
   const { hostname, protocol } = new URL(origin);
-  // Extensions and apps have hosts as they like.
-  if (protocol !== 'http:' && protocol !== 'https:') return false;
+  // Extensions and apps have hosts as they like. Firefox gives an extension another one on each machine.
+  if (protocol !== 'http:' && protocol !== 'https:') return allowed.includes(`${protocol}//*`);
   return hostname === 'localhost' || isLoopback(hostname.replace(/^\[|\]$/g, ''));
 }

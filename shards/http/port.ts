@@ -69,7 +69,7 @@ export interface Readiness {
 }
 
 /** `place` is none that the client sees: it has an id alone, behind which the client will go on. */
-export type StreamEvent = 'message' | 'gap' | 'goaway' | 'place';
+export type StreamEvent = 'message' | 'gap' | 'goaway' | 'warning' | 'place';
 
 /** Where a stream begins in the past. */
 export interface StreamStart {

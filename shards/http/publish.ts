@@ -5,6 +5,7 @@ import { FlowbusError } from '../../lib/errors.js';
 import { topicProblem } from '../../lib/topics/topic.js';
 import { isDelay, isTtl, MAX_KEY, MAX_MESSAGE_ID } from '../../lib/wire/extensions.js';
 import { Encoding, HEADER_SIZE, LANE_NORMAL, LANES } from '../../lib/wire/frame.js';
+import { nearJsonProblem } from '../../lib/wire/json-text.js';
 import {
   DELAY_RULE,
   extensionsSize,
@@ -12,6 +13,7 @@ import {
   TTL_RULE,
 } from '../../lib/wire/outgoing-extensions.js';
 import { checkRetry, type Retry } from '../../lib/wire/retry.js';
+import { withoutMark } from '../../lib/wire/text.js';
 import type { PublishOptions } from './port.js';
 import { checkNames } from './query.js';
 
@@ -170,21 +172,35 @@ function textOf(payload: Uint8Array): string {
 }
 
 /** How the payload is to be read, by the content type: JSON, text, or bytes for all others. */
-export function encodingOf(contentType: string | undefined, payload: Uint8Array): Encoding {
-  const type = (contentType ?? '').split(';', 1)[0].trim().toLowerCase();
+function encodingOf(type: string, payload: Uint8Array): Encoding {
   if (type === 'application/json' || /^application\/.+\+json$/.test(type)) return Encoding.json;
   if (type === FORM) return guessed(payload);
   return type.startsWith('text/') ? Encoding.text : Encoding.bytes;
 }
 
-/** Throws FlowbusError BAD_UTF8 or BAD_JSON when the payload is not what its encoding says. */
-export function checkPayload(payload: Uint8Array, encoding: Encoding): void {
-  if (encoding !== Encoding.json && encoding !== Encoding.text) return;
-  if (!isUtf8(payload)) throw new FlowbusError('BAD_UTF8', 'The body is not valid UTF-8.');
-  if (encoding === Encoding.text) return;
+export interface Posted {
+  readonly payload: Uint8Array;
+  readonly encoding: Encoding;
+  /** For the client: the body may not be what it meant. */
+  readonly warning?: string;
+}
+
+/** The message in a body. Throws FlowbusError BAD_UTF8 or BAD_JSON when the body is not what its type says. */
+export function payloadOf(contentType: string | undefined, body: Uint8Array): Posted {
+  const type = (contentType ?? '').split(';', 1)[0].trim().toLowerCase();
+  // JSON files of Windows programs begin with a byte order mark, which JSON parsers refuse.
+  const unmarked = withoutMark(body);
+  const encoding = encodingOf(type, unmarked);
+  if (encoding === Encoding.bytes) return { payload: body, encoding };
+  if (!isUtf8(body)) throw new FlowbusError('BAD_UTF8', 'The body is not valid UTF-8.');
+  if (encoding === Encoding.text) {
+    const warning = type === FORM ? nearJsonProblem(textOf(unmarked)) : null;
+    return { payload: body, encoding, warning: warning ?? undefined };
+  }
   try {
-    JSON.parse(textOf(payload));
+    JSON.parse(textOf(unmarked));
   } catch (error) {
     throw new FlowbusError('BAD_JSON', `The body is not JSON: ${(error as Error).message}.`);
   }
+  return { payload: unmarked, encoding };
 }

@@ -14,6 +14,13 @@ const DEFAULT_RECORDS = 100;
 
 /** So many messages ago; milliseconds. */
 const START_PARAMETERS: ReadonlySet<string> = new Set(['replay', 'since']);
+const STREAM_PARAMETERS: ReadonlySet<string> = new Set([
+  'pattern',
+  'whenSlow',
+  'lastEventId',
+  ACCESS_TOKEN,
+  ...START_PARAMETERS,
+]);
 const AGENT_PARAMETERS: ReadonlySet<string> = new Set([
   'id',
   'type',
@@ -56,11 +63,9 @@ export function checkNames(query: URLSearchParams, names: ReadonlySet<string>): 
 
 /** The patterns of an event stream, each once. Throws FlowbusError BAD_PATTERN, BAD_OPTION or LIMIT_REACHED. */
 export function patternsOf(query: URLSearchParams): string[] {
-  for (const name of query.keys()) {
-    if (name === 'pattern' || name === ACCESS_TOKEN || name === 'whenSlow' || START_PARAMETERS.has(name))
-      continue;
-    throw new FlowbusError('BAD_OPTION', `The parameter "${name}" is unknown.`);
-  }
+  for (const name of query.keys())
+    if (!STREAM_PARAMETERS.has(name))
+      throw new FlowbusError('BAD_OPTION', `The parameter "${name}" is unknown.`);
   const patterns = [...new Set(query.getAll('pattern'))];
   if (patterns.length === 0) throw new FlowbusError('BAD_PATTERN', 'The parameter "pattern" is missing.');
   if (patterns.length > MAX_PATTERNS) {
@@ -74,7 +79,7 @@ export function patternsOf(query: URLSearchParams): string[] {
 }
 
 /**
- * Where an event stream begins in the past; null: it does not. `lastEventId`: what a client sends that comes back. Throws
+ * Where an event stream begins in the past; null: it does not. `lastEventId`: the header of a client that comes back. Throws
  * FlowbusError BAD_OPTION.
  */
 export function startOf(query: URLSearchParams, lastEventId: string | undefined): StreamStart | null {
@@ -82,7 +87,8 @@ export function startOf(query: URLSearchParams, lastEventId: string | undefined)
   if (last === null && age === null) return null;
   if (last !== null && age !== null)
     throw new FlowbusError('BAD_OPTION', 'A stream begins with replay or with since, not with both.');
-  return { last, age, after: lastEventId || null };
+  // A browser keeps its URL when it comes back by itself, so the header is newer than the parameter.
+  return { last, age, after: lastEventId || query.get('lastEventId') || null };
 }
 
 /** Which messages a stream gets while its reader is behind. Throws FlowbusError BAD_OPTION. */

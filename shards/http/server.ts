@@ -5,7 +5,7 @@
  */
 import {
   createServer,
-  type IncomingMessage,
+  IncomingMessage,
   type RequestListener,
   type Server,
   type ServerResponse,
@@ -17,14 +17,14 @@ import type { ErrorCode } from '../../lib/errors.js';
 import type { Occupant } from '../turn-meter.js';
 import { statusOf } from './answer.js';
 
-/** Of one request (bytes); the primary reads as much while it waits for the first one. */
-const MAX_HEADER = 8 * 1024;
+/** Of one request (bytes). Cookies and the tokens of a single sign-on proxy can take 16 KiB by themselves. */
+const MAX_HEADER = 32 * 1024;
 /** Milliseconds without a byte in either direction. Event streams send a comment more often than that. */
 const SILENCE = 30_000;
-/** What clients are told: less than IDLE, so that they let go first and no request meets a closing socket. */
-const KEEP_ALIVE = 25_000;
+/** Milliseconds that clients are told. Load balancers keep a connection for 60 s, and must let go first: a request that meets a closing socket gets 502. */
+const KEEP_ALIVE = 75_000;
 /** Milliseconds from one answer, or from the hand-over, until the next request's headers are complete. */
-const IDLE = 30_000;
+const IDLE = 80_000;
 /** Bytes that the parser gets at a time. One read of a socket may hold thousands of requests. */
 const PIECE = 4096;
 /** Milliseconds that a refused connection is still read: a close with bytes unread is a reset, which can overtake the answer. */
@@ -39,12 +39,25 @@ const PARSER_STATUSES: Readonly<Record<string, number>> = {
 export interface HttpServerOptions {
   /** Until the first request must be complete (milliseconds); default: as `idle`. */
   first?: number;
-  /** Until the next request must be complete (milliseconds); default 30,000. */
+  /** Until the next request must be complete (milliseconds); default 80,000. */
   idle?: number;
   /** Whether a connection has had its share of this turn: then its next request waits for the next one. Default: never. */
   isSpent?: (socket: Duplex) => boolean;
   /** Called before the server works for a client. */
   occupy?: (client: Occupant) => void;
+}
+
+/** Node takes any `Upgrade` header for the end of HTTP. Java and curl offer h2c with an ordinary request, which must be served as one. */
+class Request extends IncomingMessage {
+  declare private wantsUpgrade: boolean;
+
+  get upgrade(): boolean {
+    return this.wantsUpgrade && (this.method === 'CONNECT' || /websocket/i.test(this.headers.upgrade ?? ''));
+  }
+
+  set upgrade(value: boolean) {
+    this.wantsUpgrade = value;
+  }
 }
 
 /** Node sets `_paused` while answers are unsent. Its parser must get nothing meanwhile. */
@@ -220,7 +233,13 @@ export function createHttpServer(
   options: HttpServerOptions = {},
 ): Server {
   const connections = new Connections(options);
-  const server = createServer({ maxHeaderSize: MAX_HEADER, keepAliveTimeout: KEEP_ALIVE });
+  const server = createServer<typeof IncomingMessage>({
+    IncomingMessage: Request,
+    maxHeaderSize: MAX_HEADER,
+    keepAliveTimeout: KEEP_ALIVE,
+    // The gate looks at the host, and health checks need none.
+    requireHostHeader: false,
+  });
   server.on('connection', (socket) => connections.add(socket));
   server.on('clientError', (error, socket) => connections.fail(socket, error));
   server.on('request', (req, res) => {

@@ -1,6 +1,6 @@
 /** Event streams (server-sent events): the subscriptions of the HTTP door. */
 import type { ServerResponse } from 'node:http';
-import { FlowbusError } from '../../lib/errors.js';
+import { type ErrorCode, FlowbusError } from '../../lib/errors.js';
 import type { StreamEvent, StreamHandle, StreamSink } from './port.js';
 
 /** Unsent bytes from which on a stream takes nothing more: as much as lies unsent in the socket of an agent. */
@@ -10,7 +10,14 @@ const RETRY = 1000;
 /** A full stream whose reader takes less than 64 KiB in so many heartbeats is closed: at 15 s each, about 1 KiB a second. */
 const STALLED_BEATS = 4;
 
-const LINE_END = /\r\n|\r|\n/;
+export const EVENT_STREAM = 'text/event-stream';
+/** Any status but 200 ends an EventSource for good. So a node that cannot serve one now sends this as a whole stream. */
+export const COME_BACK: string = `retry: ${RETRY}\n\n`;
+
+/** Headers for `COME_BACK`. */
+export function comeBackHeaders(code: ErrorCode): Record<string, string> {
+  return { 'Content-Type': EVENT_STREAM, 'Cache-Control': 'no-store', 'Flowbus-Error': code };
+}
 
 class EventStream implements StreamSink {
   onDrain: (() => void) | null = null;
@@ -40,7 +47,7 @@ class EventStream implements StreamSink {
       'X-Accel-Buffering': 'no',
     });
     this.#begun(200);
-    res.write(`retry: ${RETRY}\n\n`);
+    res.write(COME_BACK);
     this.#drained();
   }
 
@@ -62,9 +69,7 @@ class EventStream implements StreamSink {
       res.write(`${idLine}\n`);
       return true;
     }
-    // A JSON payload travels as its publisher laid it out, and may have several lines.
-    const data = LINE_END.test(jsonText) ? jsonText.split(LINE_END).join('\ndata: ') : jsonText;
-    res.write(`event: ${event}\n${idLine}data: ${data}\n\n`);
+    res.write(`event: ${event}\n${idLine}data: ${jsonText}\n\n`);
     return true;
   }
 
@@ -117,6 +122,10 @@ export class EventStreams {
     this.#heartbeat = heartbeat;
   }
 
+  get isFull(): boolean {
+    return this.#isFull(this.#open);
+  }
+
   /**
    * Makes the answer a stream and keeps it until either side ends it. `subscribe` hands the sink to the shard; when it
    * fails before anything was sent, so does this, and the answer is still to be given.
@@ -127,7 +136,7 @@ export class EventStreams {
     begun: (status: number) => void,
     subscribe: (sink: StreamSink) => StreamHandle | Promise<StreamHandle>,
   ): Promise<void> {
-    if (this.#isFull(this.#open))
+    if (this.isFull)
       throw new FlowbusError(
         'LIMIT_REACHED',
         'This node has as many event streams as it may. Use a WebSocket, or another node.',

@@ -15,7 +15,8 @@ const RESERVED = 64;
 /** File descriptors that the node keeps for such connections. */
 const RESERVED_FILES = 4;
 const LOOKS_AFTER =
-  /^(?:GET|HEAD) \/(?:healthz|readyz|metrics|v1\/(?:agents|cluster|dead-letters|mailboxes))[/? ]/;
+  /^(?:GET|HEAD|OPTIONS) \/(?:healthz|readyz|metrics|v1\/(?:agents|cluster|dead-letters|mailboxes))[/? ]/;
+const ASKS_READINESS = /^\w+ \/readyz[? ]/;
 /** Refusals are logged as sums, so often (ms). */
 const REPORT_INTERVAL = 1000;
 
@@ -76,6 +77,8 @@ export function listenError(error: NodeJS.ErrnoException, host: string, port: nu
 }
 
 export class Acceptor {
+  /** Somebody has asked for `/readyz`, as a load balancer does. */
+  isWatched: boolean;
   readonly #options: AcceptorOptions;
   readonly #server: Server;
   readonly #refusals: Refusals;
@@ -92,6 +95,7 @@ export class Acceptor {
   #closed: boolean;
 
   constructor(options: AcceptorOptions) {
+    this.isWatched = false;
     this.#options = options;
     this.#refusals = new Refusals();
     this.#peeks = new Map();
@@ -107,14 +111,18 @@ export class Acceptor {
       acceptor.#forget(this);
     };
     this.#onLate = (socket) => {
-      this.#forget(socket);
-      this.#refuse(socket, 'UPGRADE_TIMEOUT', `no request line within ${options.upgradeTimeout} ms`);
+      const head = this.#forget(socket);
+      this.#refuse(socket, head, 'UPGRADE_TIMEOUT', `no request line within ${options.upgradeTimeout} ms`);
     };
     // Whether writes may wait is the shard's to say: here nothing is written but one refusal.
     this.#server = createServer(
       { allowHalfOpen: true, keepAlive: true, keepAliveInitialDelay: KEEP_ALIVE },
       (socket) => this.#accept(socket),
     );
+  }
+
+  get isOpen(): boolean {
+    return this.#open;
   }
 
   /** Begins to accept. Rejects as `listenError` says. `canHandOver`: sockets can be stopped in the way that takes. */
@@ -168,10 +176,8 @@ export class Acceptor {
     clearTimeout(this.#report);
     // Not `server.close(callback)`: that waits for refused connections that linger. The port is free at once.
     if (this.#server.listening) this.#server.close();
-    for (const socket of [...this.#peeks.keys()]) {
-      this.#forget(socket);
-      this.#refuse(socket, 'SHUTTING_DOWN', 'the node is stopping');
-    }
+    for (const socket of [...this.#peeks.keys()])
+      this.#refuse(socket, this.#forget(socket), 'SHUTTING_DOWN', 'the node is stopping');
     for (const [arrival, timer] of this.#waiting) {
       clearTimeout(timer);
       this.#refuseArrival(arrival, 'SHUTTING_DOWN', 'the node is stopping');
@@ -184,7 +190,7 @@ export class Acceptor {
     socket.on('error', ignore);
     const { limits, upgradeTimeout } = this.#options;
     if (this.#peeks.size >= limits.maxPeeks) {
-      this.#refuse(socket, 'OVERLOADED', 'too many connections are at their upgrade request');
+      this.#refuse(socket, null, 'OVERLOADED', 'too many connections are at their upgrade request');
       return;
     }
     const timer = setTimeout(this.#onLate, upgradeTimeout, socket);
@@ -201,19 +207,31 @@ export class Acceptor {
     if (progress === 'more') return;
     stopReading(socket);
     this.#forget(socket);
-    const { requestLine } = peek;
+    const { requestLine, head } = peek;
+    this.isWatched ||= ASKS_READINESS.test(requestLine);
     if (progress === 'too-large')
-      this.#refuse(socket, 'UPGRADE_TOO_LARGE', `the request line is longer than ${MAX_REQUEST_LINE} bytes`);
+      this.#refuse(
+        socket,
+        head,
+        'UPGRADE_TOO_LARGE',
+        `the request line is longer than ${MAX_REQUEST_LINE} bytes`,
+      );
     else if (this.#isFullFor(requestLine)) {
       const { maxConnections } = this.#options;
-      this.#refuse(socket, 'OVERLOADED', `the node has its ${maxConnections} connections (maxConnections)`);
+      this.#refuse(
+        socket,
+        head,
+        'OVERLOADED',
+        `the node has its ${maxConnections} connections (maxConnections)`,
+      );
     } else if (this.#lacksFilesFor(requestLine))
       this.#refuse(
         socket,
+        head,
         'OVERLOADED',
         'the node has no file descriptors left: raise its limit (ulimit -n)',
       );
-    else this.#place({ socket, head: peek.head, agentId: agentIdOf(requestLine), hello: null });
+    else this.#place({ socket, head, agentId: agentIdOf(requestLine), hello: null });
   }
 
   #isFullFor(requestLine: string): boolean {
@@ -229,12 +247,15 @@ export class Acceptor {
     return live > 0 && free <= (LOOKS_AFTER.test(requestLine) ? 0 : RESERVED_FILES);
   }
 
-  #forget(socket: Socket): void {
-    clearTimeout(this.#peeks.get(socket)?.timer);
+  /** Returns the bytes that were read. */
+  #forget(socket: Socket): Uint8Array | null {
+    const peeked = this.#peeks.get(socket);
+    clearTimeout(peeked?.timer);
     this.#peeks.delete(socket);
     socket.off('data', this.#onData);
     socket.off('end', destroy);
     socket.off('close', this.#onClose);
+    return peeked?.peek.head ?? null;
   }
 
   #place(arrival: Arrival): void {
@@ -267,13 +288,13 @@ export class Acceptor {
   }
 
   /** A WebSocket takes no HTTP answer. It just ends: to its agent the network broke once more, and its session still waits. */
-  #refuseArrival({ socket, hello }: Arrival, code: ErrorCode, message: string): void {
-    if (hello === null) this.#refuse(socket, code, message);
+  #refuseArrival({ socket, head, hello }: Arrival, code: ErrorCode, message: string): void {
+    if (hello === null) this.#refuse(socket, head, code, message);
     else socket.destroy();
   }
 
-  #refuse(socket: Socket, code: ErrorCode, message: string): void {
-    this.#refusals.refuse(socket, code, message);
+  #refuse(socket: Socket, head: Uint8Array | null, code: ErrorCode, message: string): void {
+    this.#refusals.refuse(socket, code, message, head);
     if (this.#closed) return;
     this.#refused.set(code, (this.#refused.get(code) ?? 0) + 1);
     this.#report ??= setTimeout(() => this.#reportRefusals(), REPORT_INTERVAL);

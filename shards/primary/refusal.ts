@@ -2,6 +2,7 @@
 import { STATUS_CODES } from 'node:http';
 import type { Socket } from 'node:net';
 import { ERRORS, type ErrorCode } from '../../lib/errors.js';
+import { COME_BACK, comeBackHeaders, EVENT_STREAM } from '../http/stream.js';
 import { handleOf } from './arrival.js';
 
 /** How long, and for how many bytes, a refused connection is read to its end. */
@@ -11,40 +12,68 @@ const LINGER_BYTES = 256 * 1024;
 const MAX_LINGERING = 1024;
 /** Seconds, for codes that are worth a second attempt. */
 const RETRY_AFTER = 1;
+/** Bytes of a request that are searched for its `Accept` header. */
+const MAX_HEADERS = 32 * 1024;
 
-function response(code: ErrorCode, message: string): string {
-  const entry = ERRORS[code];
-  const status = entry.httpStatus ?? 500;
-  const body = `${JSON.stringify({ code, message })}\n`;
-  const retry = status === 503 ? `Retry-After: ${RETRY_AFTER}\r\n` : '';
+const END_OF_HEADERS = /\n\r?\n/;
+const ACCEPTS_EVENTS = new RegExp(`^accept:.*${EVENT_STREAM}`, 'im');
+
+function response(status: number, headers: Readonly<Record<string, string | number>>, body: string): string {
+  const all = { ...headers, 'Content-Length': Buffer.byteLength(body), Connection: 'close' };
+  const lines = Object.entries(all).map(([name, value]) => `${name}: ${value}\r\n`);
+  return `HTTP/1.1 ${status} ${STATUS_CODES[status]}\r\n${lines.join('')}\r\n${body}`;
+}
+
+function answerTo(request: string, code: ErrorCode, message: string): string {
+  const status = ERRORS[code].httpStatus ?? 500;
+  // The primary knows no allowed origins, and the answer tells a page nothing but to come back.
+  if (status === 503 && ACCEPTS_EVENTS.test(request))
+    return response(200, { ...comeBackHeaders(code), 'Access-Control-Allow-Origin': '*' }, COME_BACK);
+  const headers = {
+    'Content-Type': 'application/json',
+    ...(status === 503 && { 'Retry-After': RETRY_AFTER }),
+  };
+  return response(status, headers, `${JSON.stringify({ code, message })}\n`);
+}
+
+/** The answer to a request for an event stream depends on its headers, which may still be on their way. */
+function awaitsHeaders(request: string): boolean {
   return (
-    `HTTP/1.1 ${status} ${STATUS_CODES[status]}\r\n` +
-    'Content-Type: application/json\r\n' +
-    `Content-Length: ${Buffer.byteLength(body)}\r\n` +
-    `${retry}Connection: close\r\n\r\n${body}`
+    /^\s*GET \/v1\/subscribe\b/.test(request) && !END_OF_HEADERS.test(request) && request.length < MAX_HEADERS
   );
 }
 
 export class Refusals {
   #lingering = 0;
 
-  /** Answers with the HTTP status of `code` and a JSON body { code, message }, then closes the connection. */
-  refuse(socket: Socket, code: ErrorCode, message: string): void {
+  /** Answers with the HTTP status of `code` and a JSON body { code, message }, then closes the connection. `head`: the bytes read so far; null: none were. */
+  refuse(socket: Socket, code: ErrorCode, message: string, head: Uint8Array | null): void {
     if (socket.destroyed) return;
-    socket.end(response(code, message));
-    if (this.#lingering >= MAX_LINGERING) {
+    let request = Buffer.from(head ?? []).toString('latin1');
+    const answer = (): void => {
+      if (socket.writable) socket.end(answerTo(request, code, message));
+    };
+    const leave = (): void => {
+      answer();
       socket.destroySoon();
+    };
+    if (this.#lingering >= MAX_LINGERING) {
+      leave();
       return;
     }
+    if (head !== null && !awaitsHeaders(request)) answer();
     // Closing with bytes unread makes the kernel send a reset, which can overtake the answer: read on for a while.
     this.#lingering++;
     let left = LINGER_BYTES;
-    const timer = setTimeout(() => socket.destroy(), LINGER);
+    const timer = setTimeout(leave, LINGER);
     socket.on('data', (chunk: Buffer) => {
       left -= chunk.length;
       if (left < 0) socket.destroy();
+      if (!socket.writable) return;
+      request += chunk.toString('latin1');
+      if (!awaitsHeaders(request)) answer();
     });
-    socket.once('end', () => socket.destroySoon());
+    socket.once('end', leave);
     // It may have been stopped for its hand-over.
     handleOf(socket)?.readStart?.();
     socket.resume();

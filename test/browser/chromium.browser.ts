@@ -2,15 +2,17 @@ import assert from 'node:assert/strict';
 import { type ChildProcess, spawn } from 'node:child_process';
 import { once } from 'node:events';
 import { existsSync, mkdtempSync, readFileSync, rmSync } from 'node:fs';
-import { createServer, type Server } from 'node:http';
+import { createServer, get, type Server, type ServerResponse } from 'node:http';
 import type { AddressInfo } from 'node:net';
 import { tmpdir } from 'node:os';
 import { extname, join, normalize, resolve } from 'node:path';
+import { text } from 'node:stream/consumers';
 import { fileURLToPath } from 'node:url';
 import { type Agent, connect } from '../../lib/client/index.js';
 import { makeConfig } from '../../lib/config/index.js';
 import { createLogger } from '../../lib/telemetry/log.js';
 import { type RunningNode, startNode } from '../../shards/primary/primary.js';
+import { until } from '../integration/broker/node.js';
 
 /** dist/test/browser → dist. */
 const DIST = resolve(fileURLToPath(new URL('.', import.meta.url)), '../..');
@@ -43,6 +45,14 @@ try {
 }
 </script>`;
 
+/** The function that the manual shows to web pages. */
+const LISTEN = /```js\n(function listen.*?)```/s.exec(
+  readFileSync(join(DIST, '../ops/README.md'), 'utf8'),
+)![1];
+const STREAM_PAGE = `<!doctype html><script>${LISTEN}
+listen('/v1/subscribe?pattern=orders.*&replay=10', ({ data }) => fetch('/heard', { method: 'POST', body: data }));
+</script>`;
+
 /** Needs chromium: a test of its own, `npm run test:browser`. */
 describe('the SDK in a browser', () => {
   let node: RunningNode;
@@ -55,7 +65,7 @@ describe('the SDK in a browser', () => {
   before(async function () {
     this.timeout(60_000);
     assert.ok(CHROMIUM, 'install chromium (Debian: apt-get install chromium)');
-    const config = makeConfig({ port: 0, shards: 2, logLevel: 'warn' });
+    const config = makeConfig({ port: 0, shards: 2, history: ['orders.*'], logLevel: 'warn' });
     node = await startNode(config, createLogger(config));
     agent = await connect(node.url, { agentId: 'node-1' });
     server = createServer((request, response) => {
@@ -78,11 +88,13 @@ describe('the SDK in a browser', () => {
     profile = mkdtempSync(join(tmpdir(), 'flowbus-browser-'));
   });
 
+  afterEach(async () => {
+    if (browser?.exitCode !== null) return;
+    browser.kill('SIGKILL');
+    await once(browser, 'exit');
+  });
+
   after(async () => {
-    if (browser?.exitCode === null) {
-      browser.kill('SIGKILL');
-      await once(browser, 'exit');
-    }
     server?.close();
     await agent?.close();
     await node?.stop();
@@ -120,5 +132,40 @@ describe('the SDK in a browser', () => {
 
     const [record] = await agent.agents({ capability: 'dom', online: true });
     assert.deepEqual([record.agentId, record.agentType], ['browser-1', 'page']);
+  });
+
+  it("goes on with an event stream after a proxy's 502, as the manual shows", async function () {
+    this.timeout(60_000);
+    const heard: string[] = [];
+    const streams: ServerResponse[] = [];
+    const proxy = createServer(async (request, response) => {
+      if (request.url === '/heard') {
+        heard.push(await text(request));
+        response.end();
+      } else if (!request.url?.startsWith('/v1/'))
+        response.setHeader('content-type', 'text/html').end(STREAM_PAGE);
+      else if (streams.push(response) === 2) response.writeHead(502).end();
+      else {
+        const upstream = get(node.url.replace('ws', 'http') + request.url, (answer) =>
+          answer.on('error', () => {}).pipe(response.writeHead(answer.statusCode!, answer.headers)),
+        );
+        response.on('close', () => upstream.destroy());
+      }
+    });
+    await once(proxy.listen(0, '127.0.0.1'), 'listening');
+    try {
+      agent.publish('orders.new', 'first');
+      const url = `http://127.0.0.1:${(proxy.address() as AddressInfo).port}/`;
+      browser = spawn(CHROMIUM!, [...FLAGS, `--user-data-dir=${join(profile, 'streams')}`, url], {
+        stdio: 'ignore',
+      });
+      await until('the first order', () => heard.length === 1);
+      streams[0].destroy();
+      agent.publish('orders.new', 'second');
+      await until('the second order', () => heard.length === 2);
+      assert.deepEqual([heard, streams.length], [['first', 'second'], 3]);
+    } finally {
+      proxy.close().closeAllConnections();
+    }
   });
 });

@@ -3,7 +3,7 @@ import fc from 'fast-check';
 import { FlowbusError } from '../../../../lib/errors.js';
 import { topicProblem } from '../../../../lib/topics/topic.js';
 import { Encoding } from '../../../../lib/wire/frame.js';
-import { checkPayload, encodingOf, topicOf } from '../../../../shards/http/publish.js';
+import { payloadOf, topicOf } from '../../../../shards/http/publish.js';
 
 function codeOf(act: () => unknown): string {
   try {
@@ -41,10 +41,10 @@ describe('HTTP publish', () => {
   it('accepts as JSON what JSON.parse accepts', () => {
     fc.assert(
       fc.property(fc.oneof(fc.json(), fc.string(), fc.constantFrom('', ' ', '\ufeff{}', '01')), (text) => {
-        const code = codeOf(() => checkPayload(Buffer.from(text), Encoding.json));
+        const code = codeOf(() => payloadOf('application/json', Buffer.from(text)));
         let wanted = 'ok';
         try {
-          JSON.parse(text);
+          JSON.parse(text.replace(/^\ufeff/, ''));
         } catch {
           wanted = 'BAD_JSON';
         }
@@ -57,7 +57,7 @@ describe('HTTP publish', () => {
     fc.assert(
       fc.property(fc.uint8Array(), (bytes) => {
         assert.equal(
-          codeOf(() => checkPayload(bytes, Encoding.bytes)),
+          codeOf(() => payloadOf(undefined, bytes)),
           'ok',
         );
       }),
@@ -74,7 +74,7 @@ describe('HTTP publish', () => {
       ['', Encoding.bytes],
       [undefined, Encoding.bytes],
     ] as const) {
-      assert.equal(encodingOf(type, Buffer.from('x')), encoding, type);
+      assert.equal(payloadOf(type, Buffer.from('1')).encoding, encoding, type);
     }
   });
 });

@@ -203,6 +203,10 @@ describe('event stream', () => {
       const response = await fetch(server.url('/v1/subscribe?pattern=a'));
       assert.equal(response.status, 429);
       assert.equal((await response.json()).code, 'LIMIT_REACHED');
+      const browser = await fetch(server.url('/v1/subscribe?pattern=a'), {
+        headers: { accept: 'text/event-stream' },
+      });
+      assert.deepEqual([browser.status, await browser.text()], [200, 'retry: 1000\n\n']);
       first.leave();
       await until(() => port.streams[0].closes === 1);
       const [third] = await opened();
