@@ -3,6 +3,7 @@
 import { markAsUntransferable } from 'node:worker_threads';
 import { WebSocket } from 'ws';
 import { describe } from '../errors.js';
+import { dialer } from './dial.js';
 import {
   FailedTransport,
   MAX_IN_TRANSPORT,
@@ -35,6 +36,7 @@ class WsTransport implements Transport {
   private congested: boolean;
   private failure: string;
   private closeTimer: ReturnType<typeof setTimeout> | undefined;
+  private readonly dialing: AbortController;
   private readonly onSent: () => void;
 
   constructor(url: string, reader: TransportReader) {
@@ -43,7 +45,10 @@ class WsTransport implements Transport {
     this.failure = '';
     this.closeTimer = undefined;
     this.onSent = () => this.sent();
+    this.dialing = new AbortController();
     this.socket = new WebSocket(url, SUBPROTOCOL, {
+      // The types of `ws` lack the form with a callback.
+      createConnection: dialer(new URL(url), this.dialing.signal) as never,
       perMessageDeflate: false,
       generateMask: zeroMask,
       maxPayload: MAX_MESSAGE,
@@ -61,6 +66,7 @@ class WsTransport implements Transport {
     });
     this.socket.on('close', (code, reason) => {
       clearTimeout(this.closeTimer);
+      this.dialing.abort();
       reader.onClose(code, reason.length > 0 ? reason.toString() : this.failure);
     });
   }

@@ -8,6 +8,7 @@ import {
   type LetterPage,
   type LetterSummary,
 } from '../../lib/dead-letter.js';
+import { memberText } from '../../lib/wire/json-text.js';
 import { CommandError, EXIT_HELP, Exit } from './exit.js';
 import { HttpClient } from './http-client.js';
 import { type ClientOptions, parseCount } from './options.js';
@@ -127,14 +128,14 @@ function attemptLines(lives: LetterDetail['lives']): string[] {
 
 async function show(id: string, options: ClientOptions, output: Output): Promise<Exit> {
   const path = `${PATH}/${encodeURIComponent(id)}`;
-  const letter = await new HttpClient(options).ask<LetterDetail>('GET', path).catch(adviseOn('dlq'));
+  const text = await new HttpClient(options).askText('GET', path).catch(adviseOn('dlq'));
   if (options.json) {
-    output.line(JSON.stringify(letter));
+    output.line(text.trimEnd());
     return Exit.ok;
   }
-  const { headers, data, encoding, lives, ...known } = letter;
+  const { headers, data, encoding, lives, ...known } = JSON.parse(text) as LetterDetail;
   const shown =
-    encoding === 'base64' ? `base64:${data}` : typeof data === 'string' ? data : JSON.stringify(data);
+    encoding === 'base64' ? `base64:${data}` : typeof data === 'string' ? data : memberText(text, 'data');
   const fields: [string, string | null][] = [
     ['id', known.id],
     ['kind', known.kind],

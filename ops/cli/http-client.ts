@@ -1,6 +1,10 @@
 /** Questions to the HTTP door of a broker, for commands that need no connection of an agent. */
+import http, { type IncomingMessage, type RequestOptions } from 'node:http';
+import https from 'node:https';
+import { text } from 'node:stream/consumers';
 import { setTimeout as sleep } from 'node:timers/promises';
-import { FlowbusError, isErrorCode } from '../../lib/errors.js';
+import { dialer } from '../../lib/client/dial.js';
+import { describe, FlowbusError, isErrorCode } from '../../lib/errors.js';
 import { type ClientOptions, DEFAULT_URL } from './options.js';
 
 /** How long an answer may take (ms): longer than a shard waits for the others. */
@@ -23,33 +27,34 @@ export class HttpClient {
   }
 
   /** The answer of the first broker that can be reached. Rejects with what it refuses, CONNECT_FAILED, TIMEOUT. */
-  async ask<T>(method: string, path: string, query = new URLSearchParams()): Promise<T> {
+  async ask<T>(method: string, path: string, query?: URLSearchParams): Promise<T> {
+    return JSON.parse(await this.askText(method, path, query)) as T;
+  }
+
+  /** As `ask`, but resolves with the JSON as the broker wrote it. */
+  async askText(method: string, path: string, query = new URLSearchParams()): Promise<string> {
     await this.#awaitBroker();
     const problems: string[] = [];
     for (const base of this.#urls) {
-      const url = new URL(path, base);
+      const signal = AbortSignal.timeout(PATIENCE);
+      const url = below(base, path);
       url.search = query.toString();
-      let response: Response;
-      let body: unknown;
+      const name = `${base.origin}${base.pathname}`.replace(/\/$/, '');
       try {
-        response = await fetch(url, {
-          method,
-          headers: this.#headers,
-          signal: AbortSignal.timeout(PATIENCE),
-        });
-        body = await response.json();
+        const { status, body } = await send(url, { method, headers: this.#headers, signal });
+        const answer = objectIn(body);
+        if (answer === null) throw new Error(`status ${status}, and no answer of flowbus`);
+        if (status < 300) return body;
+        const { code, message } = answer;
+        throw new FlowbusError(
+          typeof code === 'string' && isErrorCode(code) ? code : 'INTERNAL',
+          typeof message === 'string' ? message : `${name} answered with status ${status}`,
+        );
       } catch (error) {
-        if (error instanceof Error && error.name === 'TimeoutError')
-          throw new FlowbusError('TIMEOUT', `${base.origin} did not answer within ${PATIENCE} ms`);
-        problems.push(`${base.origin}: ${reasonOf(error)}`);
-        continue;
+        if (error instanceof FlowbusError) throw error;
+        if (signal.aborted) throw new FlowbusError('TIMEOUT', `${name} did not answer within ${PATIENCE} ms`);
+        problems.push(`${name}: ${describe(error)}`);
       }
-      if (response.ok) return body as T;
-      const { code, message } = body as { code?: unknown; message?: unknown };
-      throw new FlowbusError(
-        typeof code === 'string' && isErrorCode(code) ? code : 'INTERNAL',
-        typeof message === 'string' ? message : `${base.origin} answered with status ${response.status}`,
-      );
     }
     throw new FlowbusError('CONNECT_FAILED', problems.join('; '));
   }
@@ -67,24 +72,47 @@ export class HttpClient {
 }
 
 /** `ws://host` as `http://host`, `wss:` as `https:`: all doors have one port. */
-function httpUrl(text: string): URL {
-  const url = URL.canParse(text) ? new URL(text.replace(/^ws/, 'http')) : null;
+function httpUrl(given: string): URL {
+  const url = URL.canParse(given) ? new URL(given.replace(/^ws/, 'http')) : null;
   if (url === null || !/^https?:$/.test(url.protocol))
-    throw new FlowbusError('BAD_OPTION', `--url ${JSON.stringify(text)}: it must be such as ${DEFAULT_URL}`);
+    throw new FlowbusError('BAD_OPTION', `--url ${JSON.stringify(given)}: it must be such as ${DEFAULT_URL}`);
   return url;
 }
 
-async function isReady(base: URL, limit: number): Promise<boolean> {
+/** A proxy may serve the broker under a path of its own. */
+function below(base: URL, path: string): URL {
+  const url = new URL(base);
+  url.pathname = base.pathname.replace(/\/+$/, '') + path;
+  return url;
+}
+
+/** Not `fetch`: it knows no proxies, and the connection must be made as the SDK makes it. */
+async function send(
+  url: URL,
+  options: RequestOptions & { signal: AbortSignal },
+): Promise<{ status: number; body: string }> {
+  const { request } = url.protocol === 'https:' ? https : http;
+  const defaultPort = url.protocol === 'https:' ? 443 : 80;
+  const asking = request(url, { ...options, defaultPort, createConnection: dialer(url, options.signal) });
+  const response = await new Promise<IncomingMessage>((resolve, reject) =>
+    asking.on('response', resolve).on('error', reject).end(),
+  );
+  return { status: response.statusCode ?? 0, body: await text(response) };
+}
+
+/** Null: it is no JSON object, such as the error page of a proxy. */
+function objectIn(body: string): Record<string, unknown> | null {
   try {
-    const response = await fetch(new URL('/readyz', base), { signal: AbortSignal.timeout(limit) });
-    await response.arrayBuffer();
-    return response.status < 500;
+    const value = JSON.parse(body);
+    return typeof value === 'object' ? value : null;
   } catch {
-    return false;
+    return null;
   }
 }
 
-function reasonOf(error: unknown): string {
-  const cause = error instanceof Error ? (error.cause ?? error) : error;
-  return cause instanceof Error ? cause.message || String((cause as { code?: unknown }).code) : String(cause);
+function isReady(base: URL, limit: number): Promise<boolean> {
+  return send(below(base, '/readyz'), { signal: AbortSignal.timeout(limit) }).then(
+    ({ status }) => status < 500,
+    () => false,
+  );
 }

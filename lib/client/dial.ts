@@ -1,0 +1,111 @@
+/** Opens the connection to a broker in Node: through the proxy that the environment names, or to the first of its addresses that answers. */
+import dns, { type LookupAddress } from 'node:dns';
+import { request } from 'node:http';
+import { isIP, connect as openTcp, type Socket } from 'node:net';
+import { connect as openTls } from 'node:tls';
+import { hostOf, portOf, proxyFor } from './proxy.js';
+
+/** The next address is tried when the one before has not answered for so long (ms), as RFC 8305 advises. */
+const HEAD_START = 250;
+
+/** For the option `createConnection` of an HTTP request. */
+export type CreateConnection = (
+  options: unknown,
+  done: (error: Error | null, socket: Socket) => void,
+) => undefined;
+
+/** `url`: of the schemes ws, wss, http or https. `signal` gives up an attempt that is still under way. */
+export function dialer(url: URL, signal: AbortSignal): CreateConnection {
+  return (_options, done) => {
+    const failed = done as (error: Error) => void;
+    dial(url, signal).then((socket) => (signal.aborted ? socket.destroy() : done(null, socket)), failed);
+  };
+}
+
+async function dial(url: URL, signal: AbortSignal): Promise<Socket> {
+  const proxy = proxyFor(url, process.env);
+  return secured(url, await (proxy === null ? firstToAnswer(url, signal) : tunnel(proxy, url, signal)));
+}
+
+function secured(url: URL, socket: Socket): Socket {
+  if (url.protocol !== 'wss:' && url.protocol !== 'https:') return socket;
+  const host = hostOf(url);
+  return openTls({ socket, host, servername: isIP(host) === 0 ? host : undefined });
+}
+
+async function tunnel(proxy: URL, url: URL, signal: AbortSignal): Promise<Socket> {
+  const target = `${url.hostname}:${portOf(url)}`;
+  const user = `${decodeURIComponent(proxy.username)}:${decodeURIComponent(proxy.password)}`;
+  const headers = {
+    host: target,
+    ...(proxy.username !== '' && { 'proxy-authorization': `Basic ${Buffer.from(user).toString('base64')}` }),
+  };
+  try {
+    const socket = secured(proxy, await firstToAnswer(proxy, signal));
+    await new Promise<void>((resolve, reject) => {
+      request({ method: 'CONNECT', path: target, headers, signal, createConnection: () => socket })
+        .on('error', reject)
+        .on('connect', ({ statusCode = 0, statusMessage }) => {
+          if (statusCode >= 200 && statusCode < 300) return resolve();
+          socket.destroy();
+          reject(new Error(`${statusCode} ${statusMessage}`));
+        })
+        .end();
+    });
+    return socket;
+  } catch (cause) {
+    throw new Error(
+      `the proxy ${proxy.host} gave no tunnel: ${(cause as Error).message}; to go past it, add ${hostOf(url)} to NO_PROXY`,
+      { cause },
+    );
+  }
+}
+
+/** IPv6 and IPv4 take turns, because a broken network fails all addresses of one family. */
+async function addressesOf(host: string): Promise<string[]> {
+  if (isIP(host) !== 0) return [host];
+  const found = await new Promise<LookupAddress[]>((resolve, reject) =>
+    dns.lookup(host, { all: true }, (error, all) => (error ? reject(error) : resolve(all))),
+  );
+  const first = found.filter(({ family }) => family === found[0].family);
+  const other = found.filter(({ family }) => family !== found[0].family);
+  return found.flatMap((_, i) => [first[i], other[i]].flatMap((one) => one?.address ?? []));
+}
+
+/** Node's own `autoSelectFamily` drops an attempt when it begins the next. A broker that is more than 250 ms away would never be reached. */
+async function firstToAnswer(url: URL, signal: AbortSignal): Promise<Socket> {
+  const addresses = await addressesOf(hostOf(url));
+  signal.throwIfAborted();
+  return new Promise((resolve, reject) => {
+    const attempts: Socket[] = [];
+    const reasons: string[] = [];
+    let timer: NodeJS.Timeout | undefined;
+    const keepOnly = (winner: Socket | null): void => {
+      clearTimeout(timer);
+      signal.removeEventListener('abort', giveUp);
+      for (const socket of attempts) if (socket !== winner) socket.destroy();
+    };
+    const fail = (reason: unknown): void => {
+      keepOnly(null);
+      reject(reason);
+    };
+    const giveUp = (): void => fail(signal.reason);
+    const onError = ({ message }: Error): void => {
+      if (reasons.push(message) === addresses.length) fail(new Error(reasons.join(', ')));
+      else tryNext();
+    };
+    const tryNext = (): void => {
+      clearTimeout(timer);
+      if (attempts.length === addresses.length) return;
+      const socket = openTcp({ host: addresses[attempts.length], port: portOf(url) });
+      attempts.push(socket);
+      socket.on('error', onError).once('connect', () => {
+        keepOnly(socket);
+        resolve(socket.off('error', onError));
+      });
+      timer = setTimeout(tryNext, HEAD_START);
+    };
+    signal.addEventListener('abort', giveUp);
+    tryNext();
+  });
+}

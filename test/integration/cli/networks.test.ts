@@ -1,0 +1,163 @@
+/** The SDK and the commands behind proxies, and with host names that have several addresses. All of it runs on the loopback. */
+import assert from 'node:assert/strict';
+import dns from 'node:dns';
+import { once } from 'node:events';
+import { mkdtempSync, rmSync } from 'node:fs';
+import { createServer } from 'node:http';
+import { syncBuiltinESMExports } from 'node:module';
+import net, { type AddressInfo, type Socket } from 'node:net';
+import { tmpdir } from 'node:os';
+import { join as joinPath } from 'node:path';
+import type { Duplex } from 'node:stream';
+import { mock } from 'node:test';
+import type { RunningNode } from '../../../shards/primary/primary.js';
+import { closeAgents, join, startBroker, until } from '../broker/node.js';
+import { Command } from './run.js';
+
+describe('ways to a broker', () => {
+  let node: RunningNode;
+  let dataDir: string;
+  let port: number;
+  const endings: (() => void)[] = [];
+  const environment = process.env;
+  before(async () => {
+    dataDir = mkdtempSync(joinPath(tmpdir(), 'flowbus-test-'));
+    node = await startBroker({ shards: 1, dataDir, allowedOrigins: ['http://bus.test'] });
+    port = node.address.port;
+  });
+  after(async () => {
+    await node.stop();
+    rmSync(dataDir, { recursive: true });
+  });
+  beforeEach(() => {
+    process.env = Object.fromEntries(Object.entries(environment).filter(([name]) => !/_proxy$/i.test(name)));
+  });
+  afterEach(async () => {
+    await closeAgents();
+    process.env = environment;
+    mock.restoreAll();
+    syncBuiltinESMExports();
+    for (const end of endings.splice(0)) end();
+  });
+
+  async function listen(server: net.Server): Promise<number> {
+    await once(server.listen(0, '127.0.0.1'), 'listening');
+    endings.push(() => server.close());
+    return (server.address() as AddressInfo).port;
+  }
+
+  function passOn(socket: Duplex, head = ''): void {
+    const broker = net.connect(port, '127.0.0.1');
+    for (const end of [socket, broker]) {
+      end.on('error', () => {});
+      endings.push(() => end.destroy());
+    }
+    broker.write(head);
+    socket.pipe(broker).pipe(socket);
+  }
+
+  function resolveTo(...addresses: string[]): void {
+    const all = addresses.map((address) => ({ address, family: net.isIP(address) }));
+    mock.method(dns, 'lookup', (_host: string, _options: object, done: (e: null, all: object) => void) =>
+      done(null, all),
+    );
+  }
+
+  /** Makes tunnels to the broker for the user "ann". Returns the targets that it was asked for. */
+  async function companyProxy(password: string): Promise<string[]> {
+    const targets: string[] = [];
+    const server = createServer().on('connect', ({ url, headers }, socket) => {
+      targets.push(url!);
+      if (headers['proxy-authorization'] !== `Basic ${btoa('ann:p@ss')}`)
+        socket.end('HTTP/1.1 407 Who?\r\n\r\n');
+      else socket.write('HTTP/1.1 200 OK\r\n\r\n', () => passOn(socket));
+    });
+    process.env.HTTPS_PROXY = `http://ann:${encodeURIComponent(password)}@127.0.0.1:${await listen(server)}`;
+    return targets;
+  }
+
+  it('goes through HTTPS_PROXY with the SDK and with every kind of command', async () => {
+    const targets = await companyProxy('p@ss');
+    await join('ws://bus.test:81');
+    for (const args of [
+      ['pub', 'a', 'x'],
+      ['mailbox', 'ls'],
+    ]) {
+      const command = new Command(args, 'ws://bus.test:81');
+      assert.equal(await command.exit(), 0, command.err);
+    }
+    assert.deepEqual(targets, Array(3).fill('bus.test:81'));
+  });
+
+  it('names the proxy that refuses, without its password, and goes past it with NO_PROXY', async () => {
+    const targets = await companyProxy('hunter2');
+    resolveTo('127.0.0.1');
+    const command = new Command(['dlq', 'ls'], `ws://bus.test:${port}`);
+    assert.equal(await command.exit(), 3);
+    assert.match(command.err, /the proxy 127\.0\.0\.1:\d+ gave no tunnel: 407.*NO_PROXY/);
+    assert.ok(!command.err.includes('hunter2'));
+    process.env.NO_PROXY = '.test';
+    await join(`ws://bus.test:${port}`);
+    assert.equal(await new Command(['dlq', 'ls'], `ws://bus.test:${port}`).exit(), 0);
+    assert.equal(targets.length, 1);
+  });
+
+  it('keeps the path of --url, and the numbers of a dead letter', async () => {
+    const paths: string[] = [];
+    const proxy = net.createServer((socket) =>
+      socket.once('data', (head) => {
+        paths.push(String(head).split(/[ ?]/)[1]);
+        passOn(socket, String(head).replace(' /bus/', ' /'));
+      }),
+    );
+    const url = `ws://127.0.0.1:${await listen(proxy)}/bus/`;
+    const run = async (...args: string[]) => {
+      const command = new Command(args, url);
+      await command.exit();
+      return command.out;
+    };
+    await (await join(node.url)).subscribe('job', (message) => message.nack('no', { retry: false }), {
+      group: 'g',
+    });
+    await run('pub', 'job', '{"id":1234567890123456789}', '--assured');
+    let list = '';
+    await until('the letter', async () => {
+      list = await run('dlq', 'ls', '--json', '--wait', '5s');
+      return list !== '';
+    });
+    for (const flags of [[], ['--json']])
+      assert.match(await run('dlq', 'show', JSON.parse(list).id, ...flags), /\{"id":1234567890123456789\}/);
+    assert.match(await run('mailbox', 'ls'), /group:g:job/);
+    await run('cluster');
+    assert.deepEqual(
+      paths.filter((path) => !path.startsWith('/bus/')),
+      [],
+    );
+    assert.ok(paths.includes('/bus/v1/cluster') && paths.includes('/bus/readyz'));
+  });
+
+  it('says why each address of a name has failed', async () => {
+    resolveTo('127.0.0.2', '127.0.0.3');
+    const both = /ECONNREFUSED 127\.0\.0\.2.*ECONNREFUSED 127\.0\.0\.3/;
+    await assert.rejects(join(`ws://bus.test:${port}`), both);
+    const command = new Command(['mailbox', 'ls'], `ws://bus.test:${port}`);
+    await command.exit();
+    assert.match(command.err, both);
+  });
+
+  it('waits for a slow address while it tries the next ones, and gives up the others', async () => {
+    resolveTo('127.0.0.1', '127.0.0.2', '127.0.0.3');
+    const attempts: Socket[] = [];
+    mock.method(net, 'connect', () => {
+      // The first answers only when the third is tried. The others never do.
+      if (attempts.push(new net.Socket()) === 3) attempts[0].connect(port, '127.0.0.1');
+      return attempts.at(-1);
+    });
+    syncBuiltinESMExports();
+    await join(`ws://bus.test:${port}`);
+    assert.deepEqual(
+      attempts.map(({ destroyed }) => destroyed),
+      [false, true, true],
+    );
+  });
+});
