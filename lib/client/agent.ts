@@ -1,7 +1,7 @@
 /** What `connect()` resolves with: the methods that users call, over the parts that do the work. */
 
 import { FlowbusError } from '../errors.js';
-import { capabilityAddress } from '../topics/topic.js';
+import { capabilityAddress, wildcardWarning } from '../topics/topic.js';
 import { Flag } from '../wire/frame.js';
 import type { OutgoingExtensions } from '../wire/outgoing-extensions.js';
 import { ByCapability } from './by-capability.js';
@@ -101,9 +101,13 @@ export class Agent {
     this.session.checkOpen();
     if (this.draining !== null)
       throw new FlowbusError('CLOSED', 'The agent is draining: it takes no new subscriptions.');
-    const { subscriptions } = this.session;
-    if (typeof target !== 'object' || target === null) return subscriptions.add(target, handler, options);
-    return subscriptions.serve(target.capability, handler, options);
+    const { subscriptions, events } = this.session;
+    if (typeof target === 'object' && target !== null)
+      return subscriptions.serve(target.capability, handler, options);
+    const subscribing = subscriptions.add(target, handler, options);
+    const warning = typeof target === 'string' ? wildcardWarning(target) : null;
+    if (warning !== null) events.warning(warning, true);
+    return subscribing;
   }
 
   /**

@@ -46,16 +46,24 @@ export interface ReconnectFailure {
   message: string;
 }
 
-/** A handler has not ended within `warnAfter`. */
+/** The program does something that it hardly means to. The agent goes on. */
 export interface Warning {
-  code: 'HANDLER_HANGS';
+  /**
+   * `HANDLER_HANGS`: a handler has not ended within `warnAfter`. `FOREIGN_WILDCARD`: a pattern has a wildcard of NATS or MQTT.
+   * `LOSSY_JSON`: a payload holds a value that JSON cannot express.
+   */
+  code: 'HANDLER_HANGS' | 'FOREIGN_WILDCARD' | 'LOSSY_JSON';
   /** One line for a log. */
   message: string;
-  /** The pattern of its subscription, or `message` for a listener of that event. */
-  handler: string;
-  /** The topic and the sender of the message that it works on. */
-  topic: string;
-  from: string;
+  /** Of `HANDLER_HANGS`: the pattern of its subscription, or `message` for a listener of that event. */
+  handler?: string;
+  /** Of `HANDLER_HANGS` and `LOSSY_JSON`: the topic of the message. */
+  topic?: string;
+  /** Of `HANDLER_HANGS`: the sender of the message. */
+  from?: string;
+  /** Of `FOREIGN_WILDCARD`: the pattern, and the one to write instead. */
+  pattern?: string;
+  instead?: string;
 }
 
 export interface Pressure {
@@ -100,7 +108,7 @@ export interface AgentEvents {
   /** The agent is connected again, and all its subscriptions are in force. */
   reconnect: (reconnect: Reconnect) => void;
   reconnectFailed: (failure: ReconnectFailure) => void;
-  /** Without a listener the first warning about each handler goes to `console.warn`. */
+  /** Without a listener the first warning about each handler, pattern or topic goes to `console.warn`. */
   warning: (warning: Warning) => void;
   pressure: (pressure: Pressure) => void;
   breaker: (change: BreakerEvent) => void;
@@ -113,6 +121,9 @@ export interface AgentEvents {
 
 /** Skipped messages are counted for so long (ms) before a gap event tells of them. */
 const GATHER_SKIPPED = 500;
+
+/** Warnings that go to the console. A program with a topic for each device would flood it. */
+const MAX_PRINTED = 64;
 
 interface Registration<F> {
   readonly listener: F;
@@ -129,6 +140,7 @@ export class Emitter {
   private readonly onListening: (isListening: boolean) => void;
   /** By pattern, how many messages were skipped since the last gap event. Bounded by the subscriptions. */
   private readonly skips: Map<string | undefined, number>;
+  private printed: number;
   private timer: ReturnType<typeof setTimeout> | undefined;
 
   /** `onListening`: called when the first listener for `message` has come, and when the last has gone. */
@@ -147,6 +159,7 @@ export class Emitter {
     this.warned = new Set();
     this.onListening = onListening;
     this.skips = new Map();
+    this.printed = 0;
     this.timer = undefined;
   }
 
@@ -224,10 +237,10 @@ export class Emitter {
     for (const { listener } of this.take('reconnectFailed')) this.guard('reconnectFailed', listener, failure);
   }
 
-  /** `isFirst`: there was no warning about this handler before. */
+  /** `isFirst`: there was no such warning about this handler, pattern or topic before. */
   warning(warning: Warning, isFirst: boolean): void {
     const list = this.take('warning');
-    if (list.length === 0 && isFirst)
+    if (list.length === 0 && isFirst && this.printed++ < MAX_PRINTED)
       console.warn(`flowbus: ${warning.message} (Listen to 'warning' to see every one.)`);
     for (const { listener } of list) this.guard('warning', listener, warning);
   }

@@ -17,7 +17,9 @@ import {
   readU32,
   readU64,
 } from '../wire/frame.js';
+import { dataOf } from '../wire/json.js';
 import { PastKind } from '../wire/past.js';
+import { textOrHex } from '../wire/text.js';
 import { readTimeToLive } from '../wire/ttl.js';
 import type { Payload } from './payload.js';
 import type { Replaying } from './replaying.js';
@@ -37,6 +39,26 @@ export interface NackOptions {
    * letter at once. Default: as the message or its mailbox has it.
    */
   retry?: number | false | undefined;
+}
+
+/** A message as plain data. */
+export interface MessageData {
+  topic: string;
+  from: string;
+  /** A text, the value of a JSON payload, or base64 where `encoding` says so. */
+  data: unknown;
+  timestamp: number;
+  sequence: number;
+  priority: Priority;
+  encoding?: 'base64';
+  /** The `messageId`; hexadecimal where it is no text. */
+  id?: string;
+  headers?: Record<string, string>;
+  key?: string;
+  replyTo?: string;
+  redelivered?: number;
+  replayed?: true;
+  retained?: true;
 }
 
 /** Whoever received the message, and can answer it. */
@@ -309,6 +331,43 @@ export class Message {
   isFor(replaying: Replaying): boolean {
     replaying.hasUnkept = true;
     return true;
+  }
+
+  /** For `JSON.stringify`. The fields are those of a message at the JSON door. */
+  toJSON(): MessageData {
+    const { topic, from, timestamp, sequence, priority, messageId, headers, key, replyTo, redelivered } =
+      this;
+    const { data, encoding } = dataOf(
+      ENCODINGS.indexOf(this.encoding),
+      this.bytes,
+      this.end - this.payloadSize,
+      this.end,
+    );
+    return {
+      topic,
+      from,
+      data: typeof data === 'string' ? data : JSON.parse(data.text),
+      timestamp,
+      sequence,
+      priority,
+      ...(encoding !== undefined && { encoding }),
+      ...(messageId !== null && { id: textOrHex(messageId) }),
+      ...(Object.keys(headers).length > 0 && { headers }),
+      ...(key !== null && { key }),
+      ...(replyTo !== null && { replyTo }),
+      ...(redelivered > 0 && { redelivered }),
+      ...(this.replayed && { replayed: true }),
+      ...(this.retained && { retained: true }),
+    };
+  }
+
+  static {
+    // For `console.log` in Node. A method with this name would not fit into the declarations.
+    Object.defineProperty(Message.prototype, Symbol.for('nodejs.util.inspect.custom'), {
+      value(this: Message, _depth: number, options: object, inspect: (...args: unknown[]) => string): string {
+        return `Message ${inspect(this.toJSON(), options)}`;
+      },
+    });
   }
 
   private extensions(): Extensions {

@@ -17,6 +17,7 @@ import { sealFrames } from '../wire/batch-checksum.js';
 import {
   ANSWERED_FLAGS,
   DEFAULT_MAX_PAYLOAD,
+  Encoding,
   FIRST_BULK_LANE,
   Flag,
   FrameType,
@@ -93,6 +94,8 @@ export interface OutboxOwner {
   onStalled(): void;
   /** Messages with a time to live are sent next. */
   onExpiring(): void;
+  /** A payload holds a value that JSON cannot express: see `Body.loss`. Called in the midst of `write`. */
+  onLoss(topic: string, loss: string): void;
   /** Whether somebody waits for the answer to the assured message with the id `b[start, end)`. */
   isAwaited(b: Uint8Array, start: number, end: number): boolean;
 }
@@ -265,6 +268,8 @@ export class Outbox {
     }
     if (extensions !== null && extensionSize > 0) at = writeExtensions(b, at, extensions);
     this.body.write(b, at);
+    if (this.body.encoding === Encoding.json && this.body.loss !== null)
+      this.owner.onLoss(topic.text, this.body.loss);
     writeHeader(
       batch.view,
       o,

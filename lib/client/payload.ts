@@ -39,16 +39,21 @@ const encoder = new TextEncoder();
 export class EncodedPayload {
   readonly bytes: Uint8Array;
   readonly encoding: Encoding;
+  /** As `Body.loss`. */
+  readonly loss: string | null;
 
-  constructor(bytes: Uint8Array, encoding: Encoding) {
+  constructor(bytes: Uint8Array, encoding: Encoding, loss: string | null = null) {
     this.bytes = bytes;
     this.encoding = encoding;
+    this.loss = loss;
   }
 }
 
 /** Measures and writes one payload after the other. */
 export class Body {
   encoding: Encoding;
+  /** Of a JSON payload: the first value in it that JSON cannot express, such as `.rows[2] is NaN`; null: there is none. */
+  loss: string | null;
   private size: number;
   private text: string;
   /** Null: `text` is to be written. */
@@ -56,6 +61,7 @@ export class Body {
 
   constructor() {
     this.encoding = Encoding.bytes;
+    this.loss = null;
     this.size = 0;
     this.text = '';
     this.bytes = null;
@@ -65,7 +71,10 @@ export class Body {
   measure(payload: Payload): number {
     if (payload instanceof Uint8Array) return this.setBytes(payload, Encoding.bytes);
     if (typeof payload === 'string') return this.setText(payload, Encoding.text);
-    if (payload instanceof EncodedPayload) return this.setBytes(payload.bytes, payload.encoding);
+    if (payload instanceof EncodedPayload) {
+      this.loss = payload.loss;
+      return this.setBytes(payload.bytes, payload.encoding);
+    }
     if (payload instanceof ArrayBuffer) return this.setBytes(new Uint8Array(payload), Encoding.bytes);
     if (ArrayBuffer.isView(payload)) {
       return this.setBytes(
@@ -73,7 +82,9 @@ export class Body {
         Encoding.bytes,
       );
     }
-    return this.setText(toJson(payload), Encoding.json);
+    const text = toJson(payload);
+    this.loss = lossIn(payload);
+    return this.setText(text, Encoding.json);
   }
 
   write(b: Uint8Array, o: number): void {
@@ -121,7 +132,7 @@ export function encodePayload(payload: Payload): EncodedPayload {
   const body = new Body();
   const bytes = new Uint8Array(body.measure(payload));
   body.write(bytes, 0);
-  return new EncodedPayload(bytes, body.encoding);
+  return new EncodedPayload(bytes, body.encoding, body.loss);
 }
 
 /** What JSON would silently make `{}` or null of; null when it would not. */
@@ -135,6 +146,33 @@ function opaque(payload: unknown): string | null {
   if ('toJSON' in payload && typeof payload.toJSON === 'function') return null;
   const kind = OPAQUE.find((type) => payload instanceof type);
   return kind === undefined ? null : `of the class ${kind.name}`;
+}
+
+/** Of a value that `JSON.stringify` has accepted, so it has no cycle. It allocates nothing unless it finds a loss. */
+function lossIn(value: unknown): string | null {
+  if (typeof value === 'number') return Number.isFinite(value) ? null : ` is ${value}`;
+  if (typeof value !== 'object' || value === null) return null;
+  if (Array.isArray(value)) {
+    for (let i = 0; i < value.length; i++) {
+      const loss = lossIn(value[i]);
+      if (loss !== null) return `[${i}]${loss}`;
+    }
+    return null;
+  }
+  const what = Object.getPrototypeOf(value) === Object.prototype ? null : lossyClass(value);
+  if (what !== null) return ` is ${what}`;
+  if (typeof (value as { toJSON?: unknown }).toJSON === 'function') return null;
+  for (const name in value) {
+    const loss = Object.hasOwn(value, name) ? lossIn((value as Record<string, unknown>)[name]) : null;
+    if (loss !== null) return `.${name}${loss}`;
+  }
+  return null;
+}
+
+function lossyClass(value: object): string | null {
+  if (ArrayBuffer.isView(value) || value instanceof ArrayBuffer) return 'bytes';
+  if (value instanceof Date) return Number.isNaN(value.getTime()) ? 'an invalid Date' : null;
+  return value instanceof RegExp ? 'of the class RegExp' : opaque(value);
 }
 
 const OPAQUE = [Map, Set, Error, Blob];

@@ -59,6 +59,9 @@ export const CLOSE_LIMIT = 1000;
 /** Milliseconds between two looks at whether all messages have left. */
 const FLUSH_POLL = 5;
 
+/** Topics whose payloads get a warning, one each. */
+const MAX_LOSSY_TOPICS = 10_000;
+
 interface Attempt {
   resolve(): void;
   reject(ending: Ending): void;
@@ -103,6 +106,7 @@ export class Session
   private greeted: Set<string>;
   /** When the broker was heard last, for subscriptions that begin in the past (ms). */
   private heardAt: number;
+  private readonly lossyTopics: Set<string>;
 
   constructor(settings: Settings, urls: readonly string[], open: OpenTransport, codec: ControlCodec) {
     this.settings = settings;
@@ -148,6 +152,7 @@ export class Session
     this.onGone = null;
     this.greeted = new Set();
     this.heardAt = 0;
+    this.lossyTopics = new Set();
   }
 
   get isConnected(): boolean {
@@ -318,6 +323,14 @@ export class Session
 
   onStalled(): void {
     this.dispatch.listen();
+  }
+
+  onLoss(topic: string, loss: string): void {
+    if (this.lossyTopics.has(topic) || this.lossyTopics.size === MAX_LOSSY_TOPICS) return;
+    this.lossyTopics.add(topic);
+    const message = `In a message on ${topic}, payload${loss}. JSON cannot express that, so it does not arrive as it was. Make it a plain value before you publish it.`;
+    // Later, because a listener may publish.
+    queueMicrotask(() => this.events.warning({ code: 'LOSSY_JSON', message, topic }, true));
   }
 
   onExpiring(): void {

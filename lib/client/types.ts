@@ -17,7 +17,7 @@ export type {
   Warning,
 } from './events.js';
 export type { BreakerOptions, MailboxOptions } from './mailbox-options.js';
-export { type Handler, Message, type ReplyOptions } from './message.js';
+export { type Handler, Message, type MessageData, type ReplyOptions } from './message.js';
 export type { AssuredOptions, PublishOptions, RequestOptions, SendOptions } from './message-options.js';
 export type { ConnectOptions, ReconnectOptions } from './options.js';
 export type { Payload } from './payload.js';

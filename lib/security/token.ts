@@ -4,6 +4,7 @@
  */
 import { errors, type JWTPayload, jwtVerify, SignJWT } from 'jose';
 import { FlowbusError } from '../errors.js';
+import { agentIdProblem } from '../topics/topic.js';
 import { MAX_TOKEN } from '../wire/control.js';
 
 /** What a good token says. */
@@ -61,6 +62,15 @@ function reasonOf(error: unknown): string {
   return 'the token is malformed';
 }
 
+/** The bearer of a good token may know its subject. HTTP takes any subject, such as an e-mail address, but an agent needs a name. */
+function adviceFor(subject: unknown): string {
+  if (typeof subject !== 'string') return '';
+  const problem = agentIdProblem(subject);
+  const name = JSON.stringify(subject.slice(0, 80));
+  if (problem === null) return `: connect with the agentId ${name}`;
+  return `, and its sub ${name} cannot be an agentId: ${problem}. Make a token with such a name as its sub, and connect with that name`;
+}
+
 /** Rejects with what is wrong for the last secret when all fail: no other one has signed it. */
 async function claimsOf(secrets: readonly string[], token: string): Promise<JWTPayload> {
   for (const [i, secret] of secrets.entries()) {
@@ -96,13 +106,13 @@ export async function verifyToken(
   if (token.length > MAX_TOKEN) throw new FlowbusError('UNAUTHORIZED', 'the token is too long');
   let claims: JWTPayload;
   try {
-    claims = await claimsOf(secrets, token);
+    claims = await claimsOf(secrets, token.trim());
   } catch (error) {
     throw new FlowbusError('UNAUTHORIZED', reasonOf(error));
   }
   // Only a missing subject means "any agent": an empty or non-text subject names an agent that cannot exist.
   if (claims.sub !== undefined && agentId !== null && claims.sub !== agentId) {
-    throw new FlowbusError('UNAUTHORIZED', 'the token was made for another agent');
+    throw new FlowbusError('UNAUTHORIZED', `the token was made for another agent${adviceFor(claims.sub)}`);
   }
   return claims as TokenClaims;
 }

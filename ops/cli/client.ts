@@ -1,9 +1,14 @@
 /** One connection for the time of one command. */
 import { randomBytes } from 'node:crypto';
 import type { Agent, ConnectOptions, Message } from '../../lib/client/index.js';
+import type { EncodedPayload } from '../../lib/client/payload.js';
 import type { FlowbusError } from '../../lib/errors.js';
 import { ERROR_HEADER, NOTE_HEADER } from '../../lib/wire/extensions.js';
+import { Encoding } from '../../lib/wire/frame.js';
+import { nearJsonProblem } from '../../lib/wire/json-text.js';
+import { textOfFile } from '../../lib/wire/text.js';
 import { type Exit, failureLine, failureOf } from './exit.js';
+import { type EncodingChoice, encodeInput } from './input.js';
 import { agentIdOf, type ClientOptions, DEFAULT_URL } from './options.js';
 import type { Output } from './output.js';
 import { escapeControl } from './text.js';
@@ -65,13 +70,14 @@ function report(agent: Agent, output: Output, json: boolean): void {
     const told = `the circuit breaker to ${mailbox} is ${state} (${reason})`;
     note(output, json, 'breaker', { mailbox, state, reason, coolDown }, told);
   });
-  agent.on('warning', ({ code, topic, from }) => {
+  agent.on('warning', ({ code, message, topic, from, pattern, instead }) => {
+    const hangs = `a message on ${topic} from ${from} is not done after ${WARN_AFTER / 60_000} minutes`;
     note(
       output,
       json,
       'warning',
-      { code, topic, from },
-      `a message on ${topic} from ${from} is not done after ${WARN_AFTER / 60_000} minutes`,
+      { code, topic, from, pattern, instead },
+      code === 'HANDLER_HANGS' ? hangs : message,
     );
   });
   let lastFailure = '';
@@ -165,6 +171,29 @@ export async function withAgent(options: ClientOptions, output: Output, work: Wo
 /** For errors that do not end the command. */
 export function noteError(output: Output, json: boolean, error: unknown): void {
   output.notice(failureLine(failureOf(error), json));
+}
+
+/** Encodes the payloads of one command, and says once that a text is nearly JSON: a shell may have eaten its quotes. */
+export function inputEncoder(
+  output: Output,
+  { encoding, json = false }: { readonly encoding: EncodingChoice; readonly json?: boolean },
+): (bytes: Uint8Array) => EncodedPayload {
+  let isChecked = encoding === 'auto';
+  return (bytes) => {
+    const payload = encodeInput(bytes, encoding);
+    const message =
+      isChecked && payload.encoding === Encoding.text ? nearJsonProblem(textOfFile(bytes)) : null;
+    if (message === null) return payload;
+    isChecked = false;
+    note(
+      output,
+      json,
+      'warning',
+      { code: 'NEARLY_JSON', message },
+      `${message} If text is meant, say --encoding text.`,
+    );
+    return payload;
+  };
 }
 
 /** Says once that a message came to the agent itself which the command has no use for. `hint`: what would have one. */

@@ -3,6 +3,7 @@ import { isUtf8 } from 'node:buffer';
 import { EncodedPayload } from '../../lib/client/payload.js';
 import { FlowbusError } from '../../lib/errors.js';
 import { DEFAULT_MAX_PAYLOAD, Encoding } from '../../lib/wire/frame.js';
+import { textOfFile, utf16Of, withoutMark } from '../../lib/wire/text.js';
 import { oneLineJson } from './text.js';
 
 /** No broker takes a payload of this size or more, so nothing longer has to be held. */
@@ -15,8 +16,39 @@ function tooLarge(what: string): FlowbusError {
   return new FlowbusError('PAYLOAD_TOO_LARGE', `${what} is longer than ${MAX_INPUT} bytes`);
 }
 
-/** The lines of a stream without their ends (LF or CRLF). Throws PAYLOAD_TOO_LARGE, naming the line. */
+/**
+ * The lines of a text file, however it was saved. Empty lines at its end do not count, unless it has no others: `echo | flowbus pub` publishes one empty
+ * message. Throws PAYLOAD_TOO_LARGE, naming the line.
+ */
 export async function* readLines(stream: AsyncIterable<Uint8Array>): AsyncGenerator<Uint8Array> {
+  let empty = 0;
+  let hasText = false;
+  for await (const line of splitLines(asUtf8(stream))) {
+    if (line.length === 0) {
+      empty++;
+      continue;
+    }
+    for (; empty > 0; empty--) yield new Uint8Array(0);
+    hasText = true;
+    yield line;
+  }
+  if (!hasText && empty > 0) yield new Uint8Array(0);
+}
+
+/** Drops a byte order mark, and turns UTF-16 into UTF-8. */
+async function* asUtf8(stream: AsyncIterable<Uint8Array>): AsyncGenerator<Uint8Array> {
+  let decoder: TextDecoder | null | undefined;
+  for await (const chunk of stream) {
+    const isFirst = decoder === undefined;
+    const utf16 = utf16Of(chunk);
+    if (isFirst) decoder = utf16 && new TextDecoder(utf16);
+    if (decoder) yield Buffer.from(decoder.decode(chunk, { stream: true }));
+    else yield isFirst ? withoutMark(chunk) : chunk;
+  }
+}
+
+/** Lines end with LF or CRLF. */
+async function* splitLines(stream: AsyncIterable<Uint8Array>): AsyncGenerator<Uint8Array> {
   let rest: Uint8Array = new Uint8Array(0);
   let number = 1;
   for await (const chunk of stream) {
@@ -54,19 +86,25 @@ export type EncodingChoice = (typeof ENCODINGS)[number];
 
 /**
  * The bytes exactly as they are, with what they are called. `auto`: a JSON object or array is JSON, other UTF-8 is
- * text, all else bytes. Throws BAD_OPTION when they are not what was chosen.
+ * text, all else bytes. Only JSON that a Windows program saved is changed, into plain UTF-8. Throws BAD_OPTION when they are not what was chosen.
  */
 export function encodeInput(bytes: Uint8Array, choice: EncodingChoice): EncodedPayload {
   if (choice === 'bytes') return new EncodedPayload(bytes, Encoding.bytes);
+  if (choice !== 'text' && (utf16Of(bytes) !== null || withoutMark(bytes) !== bytes)) {
+    const text = textOfFile(bytes);
+    if (isJson(text, choice)) return new EncodedPayload(Buffer.from(text), Encoding.json);
+  }
   if (!isUtf8(bytes)) {
     if (choice === 'auto') return new EncodedPayload(bytes, Encoding.bytes);
     throw new FlowbusError('BAD_OPTION', `--encoding ${choice}: the payload is not UTF-8`);
   }
   if (choice === 'text') return new EncodedPayload(bytes, Encoding.text);
   const text = Buffer.from(bytes.buffer, bytes.byteOffset, bytes.byteLength).toString('utf8');
-  const isJson = (choice === 'json' || /^\s*[{[]/.test(text)) && oneLineJson(text) !== undefined;
-  if (choice === 'json' && !isJson) {
-    throw new FlowbusError('BAD_OPTION', '--encoding json: the payload is not JSON');
-  }
-  return new EncodedPayload(bytes, isJson ? Encoding.json : Encoding.text);
+  if (isJson(text, choice)) return new EncodedPayload(bytes, Encoding.json);
+  if (choice === 'json') throw new FlowbusError('BAD_OPTION', '--encoding json: the payload is not JSON');
+  return new EncodedPayload(bytes, Encoding.text);
+}
+
+function isJson(text: string, choice: EncodingChoice): boolean {
+  return (choice === 'json' || /^\s*[{[]/.test(text)) && oneLineJson(text) !== undefined;
 }

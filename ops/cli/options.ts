@@ -32,7 +32,11 @@ export function addClientOptions(program: Command): void {
         .env('FLOWBUS_URL')
         .argParser(collectUrls),
     )
-    .addOption(new Option('--token <token>', 'token for brokers that ask for one').env('FLOWBUS_TOKEN'))
+    .addOption(
+      new Option('--token <token>', 'token for brokers that ask for one')
+        .env('FLOWBUS_TOKEN')
+        .argParser((token) => token.trim()),
+    )
     .addOption(
       new Option(
         '--agent-id <id>',

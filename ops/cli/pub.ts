@@ -4,9 +4,9 @@ import { type Command, Option } from 'commander';
 import type { Agent, AssuredOptions, Retry, SendOptions, Stored } from '../../lib/client/index.js';
 import { FlowbusError } from '../../lib/errors.js';
 import { capabilityAddress } from '../../lib/topics/topic.js';
-import { note, noteError, withAgent } from './client.js';
+import { inputEncoder, note, noteError, withAgent } from './client.js';
 import { CommandError, EXIT_HELP, Exit, failureOf } from './exit.js';
-import { encodeInput, readLines, readWhole } from './input.js';
+import { readLines, readWhole } from './input.js';
 import {
   addMessageOptions,
   type ClientOptions,
@@ -179,11 +179,12 @@ async function pub(args: readonly string[], options: PubOptions, output: Output)
         ...(delay !== undefined && { delay }),
         ...retained,
       };
+      const encode = inputEncoder(output, options);
       let published = 0;
       let stored = 0;
       try {
         for await (const bytes of payloads(argument, options.whole === true)) {
-          const payload = encodeInput(bytes, options.encoding);
+          const payload = encode(bytes);
           published++;
           if (options.assured) {
             const store = (messageId?: string): Promise<Stored> =>

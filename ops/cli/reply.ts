@@ -2,7 +2,7 @@ import { type Command, Option } from 'commander';
 import type { Message } from '../../lib/client/index.js';
 import type { EncodedPayload } from '../../lib/client/payload.js';
 import { FlowbusError } from '../../lib/errors.js';
-import { note, noteDirect, noteError, refuse, withAgent } from './client.js';
+import { inputEncoder, note, noteDirect, noteError, refuse, withAgent } from './client.js';
 import { checkCommand, shellCommand } from './command-check.js';
 import { Executions } from './execution.js';
 import { CommandError, EXIT_HELP, Exit } from './exit.js';
@@ -43,9 +43,13 @@ function withoutLineBreak(bytes: Uint8Array): Uint8Array {
   return bytes.subarray(0, end);
 }
 
-async function constant(argument: string | undefined, encoding: EncodingChoice): Promise<Answer> {
+async function constant(
+  argument: string | undefined,
+  options: ReplyOptions,
+  output: Output,
+): Promise<Answer> {
   const bytes = argument === '-' ? await readWhole(process.stdin) : Buffer.from(argument ?? '', 'utf8');
-  const payload = encodeInput(bytes, encoding);
+  const payload = inputEncoder(output, options)(bytes);
   return () => Promise.resolve(payload);
 }
 
@@ -115,8 +119,8 @@ async function serve(answer: Answer, options: ReplyOptions, output: Output): Pro
 }
 
 async function reply(argument: string | undefined, options: ReplyOptions, output: Output): Promise<Exit> {
-  const { exec, encoding } = options;
-  if (exec === undefined) return serve(await constant(argument, encoding), options, output);
+  const { exec } = options;
+  if (exec === undefined) return serve(await constant(argument, options, output), options, output);
   if (argument !== undefined) {
     throw new FlowbusError('BAD_OPTION', 'a payload and --exec exclude each other');
   }

@@ -1,7 +1,7 @@
 import { type Command, Option } from 'commander';
-import { withAgent } from './client.js';
+import { inputEncoder, withAgent } from './client.js';
 import { EXIT_HELP, Exit } from './exit.js';
-import { encodeInput, readWhole } from './input.js';
+import { readWhole } from './input.js';
 import { addMessageOptions, type ClientOptions, type MessageOptions, parseWait } from './options.js';
 import type { Output } from './output.js';
 import { sendOptions } from './pub.js';
@@ -30,7 +30,7 @@ async function request(
 ): Promise<Exit> {
   // Standard input only where it is asked for: a script's own input is not to vanish in a question without payload.
   const bytes = argument === '-' ? await readWhole(process.stdin) : Buffer.from(argument ?? '', 'utf8');
-  const payload = encodeInput(bytes, options.encoding);
+  const payload = inputEncoder(output, options)(bytes);
   return withAgent(options, output, {
     reconnect: false,
     interrupted: () => Exit.interrupted,

@@ -1,7 +1,7 @@
 /** How values become text on a terminal. */
 import { isUtf8 } from 'node:buffer';
 import type { Message } from '../../lib/client/index.js';
-import { textOrHex } from '../../lib/wire/text.js';
+import { JsonText, writeJson } from '../../lib/wire/json-text.js';
 
 const CONTROL = /[\p{Cc}\u2028\u2029]/gu;
 const NAMED: Readonly<Record<string, string>> = { '\n': '\\n', '\r': '\\r', '\t': '\\t' };
@@ -22,36 +22,17 @@ export function showPayload(message: Message): string {
 /** JSON text on one line, or undefined when `text` is no JSON. Numbers stay as they were written. */
 export function oneLineJson(text: string): string | undefined {
   try {
-    JSON.parse(text);
+    return new JsonText(text).text;
   } catch {
     return undefined;
   }
-  // A raw line break in valid JSON stands between tokens, never inside a string.
-  return text.replace(/[\r\n]+/g, ' ').trim();
 }
 
 /** A message as one JSON object, with the names of the bus's own JSON text door. */
 export function messageLine(message: Message): string {
-  const { encoding, payload, headers, replyTo, key, messageId } = message;
-  let data: string | undefined;
-  if (encoding === 'json' && isUtf8(payload)) data = oneLineJson(message.text());
-  else if (encoding === 'text' && isUtf8(payload)) data = JSON.stringify(message.text());
-  const base64 = data === undefined;
-  if (data === undefined) data = JSON.stringify(Buffer.from(payload).toString('base64'));
-  const rest = JSON.stringify({
-    timestamp: message.timestamp,
-    sequence: message.sequence,
-    priority: message.priority,
-    ...(base64 && { encoding: 'base64' }),
-    ...(messageId !== null && { id: textOrHex(messageId) }),
-    ...(Object.keys(headers).length > 0 && { headers }),
-    ...(key !== null && { key }),
-    ...(replyTo !== null && { replyTo }),
-    ...(message.redelivered > 0 && { redelivered: message.redelivered }),
-    ...(message.replayed && { replayed: true }),
-    ...(message.retained && { retained: true }),
-  });
-  return `{"topic":${JSON.stringify(message.topic)},"from":${JSON.stringify(message.from)},"data":${data},${rest.slice(1)}`;
+  const shown = message.toJSON();
+  const isJson = message.encoding === 'json' && shown.encoding === undefined;
+  return writeJson(isJson ? { ...shown, data: new JsonText(message.text()) } : shown);
 }
 
 /** Rows as columns, two spaces between them, the last one as it is. */

@@ -41,6 +41,20 @@ describe('flowbus, as the one who is addressed', function () {
     return run;
   }
 
+  it('says that a payload is nearly JSON, unless text was asked for, and that a wildcard is of another bus', async () => {
+    const sub = await said("Write 'near.**' instead", 'sub', 'near.>', 'near.*', '--count', '2');
+    await sub.until('subscribed', () => sub.err.includes('subscribed'));
+    const notices: string[] = [];
+    for (const flags of [[], ['--encoding', 'text']]) {
+      const pub = new Command(['pub', 'near.json', '{hi:1}', ...flags], node.url);
+      assert.equal(await pub.exit(), 0);
+      notices.push(pub.err);
+    }
+    assert.match(notices[0], /looks like JSON but is not/);
+    assert.equal(notices[1], '');
+    assert.equal(await sub.exit(), 0);
+  });
+
   async function refused(agentId: string, expected: RegExp, payload = 'hi'): Promise<void> {
     await assert.rejects(planner.request(agentId, payload, { timeout: 10_000 }), {
       code: 'HANDLER_FAILED',

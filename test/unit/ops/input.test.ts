@@ -23,12 +23,30 @@ describe('cli input', () => {
     assert.deepEqual(await linesOf('a\rb\n'), ['a\rb']);
   });
 
+  it('leaves out empty lines at the end, and what Windows puts around a text', async () => {
+    assert.deepEqual(await linesOf('a\r\n\r\nb\r\n\r\n', '\n'), ['a', '', 'b']);
+    assert.deepEqual(await linesOf('\uFEFFa\r\n'), ['a']);
+    const utf16 = Buffer.from('\uFEFFä\r\nb\r\n', 'utf16le');
+    assert.deepEqual(await linesOf(utf16.subarray(0, 5), utf16.subarray(5)), ['ä', 'b']);
+    assert.deepEqual(await linesOf(Buffer.from(utf16).swap16()), ['ä', 'b']);
+  });
+
+  it('takes a JSON file of Windows for JSON, and leaves other bytes as they are', () => {
+    for (const encoding of ['utf8', 'utf16le'] as const) {
+      const json = encodeInput(Buffer.from('\uFEFF{"a":"ä"}', encoding), 'auto');
+      assert.deepEqual([json.encoding, String(json.bytes)], [Encoding.json, '{"a":"ä"}']);
+      const other = Buffer.from('\uFEFFhello', encoding);
+      assert.deepEqual(encodeInput(other, 'auto').bytes, other);
+    }
+  });
+
   it('reads the same lines however the stream is cut', async () => {
     await fc.assert(
       fc.asyncProperty(
         fc.array(fc.string({ unit: fc.constantFrom('a', 'é', ' ', '\r') })),
         fc.array(fc.nat(40)),
-        async (lines, cuts) => {
+        async (first, cuts) => {
+          const lines = [...first, 'last'];
           const text = Buffer.from(lines.map((line) => `${line}\n`).join(''));
           const parts: Uint8Array[] = [];
           let at = 0;

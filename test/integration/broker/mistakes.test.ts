@@ -1,0 +1,120 @@
+/** The SDK and the broker name the mistakes that programs make most. */
+import assert from 'node:assert/strict';
+import { inspect } from 'node:util';
+import type { Agent, Message, Warning } from '../../../lib/client/index.js';
+import { issueToken } from '../../../lib/security/token.js';
+import type { RunningNode } from '../../../shards/primary/primary.js';
+import { closeAgents, fetchPage, join, startBroker, until } from './node.js';
+
+describe('common mistakes', () => {
+  let node: RunningNode;
+  let agent: Agent;
+  let warnings: Warning[];
+  let heard: Message[];
+  const hear = (message: Message) => void heard.push(message);
+  before(async () => {
+    node = await startBroker({ shards: 4 });
+  });
+  after(() => node.stop());
+  beforeEach(async () => {
+    agent = await join(node.url, { agentId: 'ann', capabilities: ['ocr'], metadata: { room: 7 } });
+    warnings = [];
+    heard = [];
+    agent.on('warning', (warning) => warnings.push(warning));
+  });
+  afterEach(closeAgents);
+
+  it('subscribes to a wildcard of NATS or MQTT as a name, and says what to write instead', async () => {
+    for (const pattern of ['orders.>', '#', 'home/+/temp', 'a.+', 'lang.c++', 'chat.#general'])
+      await agent.subscribe(pattern, hear);
+    assert.deepEqual(
+      warnings.map(({ instead }) => instead),
+      ['orders.**', '**', 'home.*.temp', 'a.*'],
+    );
+    agent.publish('orders.>', 'literal');
+    await until('the message', () => heard.length > 0);
+  });
+
+  it('sends values that JSON cannot express as before, and warns once for each topic', async () => {
+    agent.on('error', (error) => assert.fail(error));
+    await agent.subscribe('t.*', hear);
+    const lossy = [
+      Number.NaN,
+      new Map(),
+      new Set(),
+      new Error('x'),
+      Buffer.from('x'),
+      Promise.resolve(),
+      new Date(''),
+    ];
+    for (const [i, value] of [...lossy, ...lossy].entries())
+      agent.publish(`t.${i % lossy.length}`, { rows: [0, { value }] });
+    agent.publish('t.fine', {
+      at: new Date(),
+      none: null,
+      empty: {},
+      own: { toJSON: () => 1, map: new Map() },
+    });
+    agent.publish('t.text', 'NaN');
+    await until('all', () => heard.length === 2 * lossy.length + 2);
+    assert.deepEqual(heard[0].json(), { rows: [0, { value: null }] });
+    assert.deepEqual(
+      warnings.map(({ code, topic }) => `${code} ${topic}`),
+      lossy.map((_, i) => `LOSSY_JSON t.${i}`),
+    );
+    assert.match(warnings[0].message, /payload\.rows\[1\]\.value is NaN/);
+  });
+
+  it('warns of such values in a message to a capability too', async () => {
+    agent.on('message', hear).sendTo({ capability: 'ocr' }, { score: Number.POSITIVE_INFINITY });
+    await until('the warning', () => warnings.length === 1);
+    assert.match(warnings[0].message, /payload\.score is Infinity/);
+  });
+
+  it('shows a message as its fields in console.log and JSON.stringify', async () => {
+    await agent.subscribe('shown', hear);
+    agent.publish('shown', { page: 3 }, { headers: { unit: 'mm' } });
+    agent.publish('shown', Uint8Array.of(255));
+    await until('both', () => heard.length === 2);
+    const [json, bytes] = JSON.parse(JSON.stringify(heard));
+    const { timestamp, sequence } = heard[0];
+    const fields = { topic: 'shown', from: 'ann', timestamp, sequence, priority: 'normal' };
+    assert.deepEqual(json, { ...fields, data: { page: 3 }, headers: { unit: 'mm' } });
+    assert.deepEqual([bytes.data, bytes.encoding], ['/w==', 'base64']);
+    assert.match(inspect(heard[0]), /^Message \{\n {2}topic: 'shown',.*data: \{ page: 3 \}/s);
+    assert.ok(inspect(heard[0]).split('\n').length <= 10);
+  });
+
+  it('has metadata as a text in presence events, which the documented line parses', async () => {
+    await agent.subscribe('system.agent.bob.online', hear);
+    await join(node.url, { agentId: 'bob', metadata: { room: 7 } });
+    await until('the event', () => heard.length === 1);
+    assert.deepEqual(JSON.parse(heard[0].json<{ metadata: string }>().metadata), { room: 7 });
+  });
+
+  it('says which name to use when a token was made for an e-mail address, or for another agent', async () => {
+    const authSecret = 'x'.repeat(32);
+    const secured = await startBroker({ shards: 1, authSecret });
+    try {
+      const token = await issueToken(authSecret, 'ann@example.com');
+      await assert.rejects(join(secured.url, { token }), {
+        code: 'UNAUTHORIZED',
+        message: /'ann@example-com'/,
+      });
+      await assert.rejects(join(secured.url, { token, agentId: 'ann@example.com' }), /'ann@example-com'/);
+      const named = `${await issueToken(authSecret, 'ann@example-com')}\r\n`;
+      await assert.rejects(join(secured.url, { token: named }), /connect with the agentId "ann@example-com"/);
+      await (await join(secured.url, { token: named, agentId: 'ann@example-com' })).close();
+    } finally {
+      await secured.stop();
+    }
+  });
+
+  it('exports labelled counters as 0 before their first event', async () => {
+    const { body } = await fetchPage(node, '/metrics');
+    assert.match(body, /^flowbus_errors_total\{code="JOURNAL_FULL"\} 0$/m);
+    assert.match(body, /^flowbus_dropped_total\{root="\(other\)",reason="shed"\} 0$/m);
+    for (const [, name] of body.matchAll(/^# TYPE (\S+) counter$/gm))
+      assert.ok(body.includes(`\n${name}{`), name);
+  });
+});
