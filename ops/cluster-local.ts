@@ -82,7 +82,7 @@ function startNode(
 ): LocalNode {
   const name = `node-${number}`;
   const flags = ['--port', port(first, number - 1), '--mesh-port', port(first, MESH_ABOVE + number - 1)];
-  flags.push('--shards', String(shards), '--log-level', 'warn');
+  flags.push('--shards', String(shards), '--log-level', 'warn', '--stop-delay', '0');
   if (seed !== undefined) flags.push('--join', seed);
   if (dataDir !== undefined) flags.push('--data-dir', join(dataDir, name), '--replicas', String(replicas));
   return new LocalNode(name, flags);
@@ -111,6 +111,7 @@ async function run(count: number, options: Options): Promise<number> {
   };
   process.on('SIGINT', () => stop('SIGINT'));
   process.on('SIGTERM', () => stop('SIGTERM'));
+  process.on('SIGHUP', () => stop('SIGHUP'));
   try {
     const start = (number: number, seed?: string): Promise<Ready> => {
       const node = startNode(number, options, seed);

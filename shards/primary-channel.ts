@@ -38,6 +38,8 @@ export interface PrimaryListener {
 }
 
 export interface PrimaryChannel {
+  /** The node drains, or is about to. */
+  readonly isStopping: boolean;
   /** From now on connections may come to a shard, when the boot data says `accept: 'primary'`. */
   ready(recovered: number, addresses?: readonly string[]): void;
   /** Of the mesh worker: the node may take agents. */
@@ -90,6 +92,7 @@ export function reportFailure(code: string, message: string): void {
 /** Begins to listen to the primary. Call it once, first thing; signals are the primary's business from then on. */
 export function joinPrimary(listener: PrimaryListener): PrimaryChannel {
   let adopted = 0;
+  let isStopping = false;
   let draining = false;
   let moving = 0;
   let isLoadDue = false;
@@ -105,8 +108,7 @@ export function joinPrimary(listener: PrimaryListener): PrimaryChannel {
 
   dieWithParent();
   // A terminal's Ctrl-C and some service managers signal the whole group: it is the primary that says when to drain.
-  process.on('SIGINT', () => {});
-  process.on('SIGTERM', () => {});
+  for (const signal of ['SIGINT', 'SIGTERM', 'SIGHUP']) process.on(signal, () => {});
   process.on('message', (message: unknown, handle: unknown) => {
     if (!isPrimaryMessage(message)) return;
     switch (message.type) {
@@ -128,6 +130,9 @@ export function joinPrimary(listener: PrimaryListener): PrimaryChannel {
       case 'secrets':
         listener.onSecrets(message.secrets);
         break;
+      case 'stopping':
+        isStopping = true;
+        break;
       case 'drain':
         if (!draining) listener.onDrain(message.timeoutMs);
         draining = true;
@@ -136,6 +141,9 @@ export function joinPrimary(listener: PrimaryListener): PrimaryChannel {
   });
 
   return {
+    get isStopping() {
+      return isStopping || draining;
+    },
     ready(recovered, addresses = []) {
       send({ type: 'ready', recovered, addresses });
       setInterval(reportLoad, LOAD_INTERVAL).unref();

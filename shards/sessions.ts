@@ -81,6 +81,8 @@ export class Sessions {
   readonly presence: Presence;
   /** Called at each check with the sessions whose connections are not read. */
   onUnread: (session: Session) => void = () => {};
+  /** A connected agent has lost its name to another one. */
+  onReplaced: (loser: AgentRecord, winner: AgentRecord) => void = () => {};
   readonly #exchange: Exchange;
   readonly #interest: Interest;
   readonly #settings: SessionSettings;
@@ -456,6 +458,11 @@ export class Sessions {
     if (loser.node !== this.#settings.node || loser.shard !== this.#settings.slot) return;
     const session = this.bearer(loser.sender);
     if (session === null || session.id !== loser.session) return;
+    // Without a connection it is the same agent, started again.
+    if (session.sink !== null) {
+      this.#exchange.counters[C.agentsReplaced]++;
+      this.onReplaced(loser, winner);
+    }
     this.end(
       session,
       'AGENT_REPLACED',

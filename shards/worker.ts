@@ -30,7 +30,7 @@ const CHECK_INTERVAL = 250;
 const DRAIN_INTERVAL = 20;
 const QUIET = 60;
 
-/** Lost messages, and the state of the disk, are logged so often (ms). */
+/** Lost messages, replaced agents and the state of the disk are logged so often (ms). */
 const REPORT_INTERVAL = 10_000;
 
 class Worker {
@@ -53,6 +53,7 @@ class Worker {
   /** What the log was last told of the disk, and when. */
   #diskTrouble: string | null;
   #diskReportedAt: number;
+  #replacedReportedAt: number;
 
   constructor(boot: BootData, log: Logger, ground: WorkerGround, verify: typeof verifyToken | null) {
     const { config } = boot;
@@ -66,6 +67,7 @@ class Worker {
     this.#reportedAt = Number.NEGATIVE_INFINITY;
     this.#diskTrouble = null;
     this.#diskReportedAt = Number.NEGATIVE_INFINITY;
+    this.#replacedReportedAt = Number.NEGATIVE_INFINITY;
     this.#shard = new Shard(
       { ...boot, budget: budgetInFiles(boot.socketsDir, boot.slot, config.shards) },
       ground.links,
@@ -80,6 +82,7 @@ class Worker {
       new Retained(boot.slot, ground.segment, boot.clockOffset),
     );
     this.#shard.survey.slowAgents = () => slowAgentsOf(ground.reader);
+    this.#shard.sessions.onReplaced = ({ agentId }, winner) => this.#reportReplaced(agentId, winner.node);
     this.#slow = new SlowWatch(this.#shard.exchange, ground.block, log);
     const doors = openDoors(boot, this.#shard, {
       telemetry: ground.reader,
@@ -191,6 +194,16 @@ class Worker {
     this.#reportDisk();
   }
 
+  #reportReplaced(agentId: string, by: string): void {
+    const now = performance.now();
+    if (now - this.#replacedReportedAt < REPORT_INTERVAL) return;
+    this.#replacedReportedAt = now;
+    this.#log.warn(
+      { agentId, code: 'AGENT_REPLACED', newerOn: by },
+      `two agents have the name ${agentId}, and the newer one has ended the older: give each its own agentId`,
+    );
+  }
+
   #reportDisk(): void {
     const now = performance.now();
     const { diskTrouble } = this.#shard.mailboxes;
@@ -221,7 +234,7 @@ class Worker {
   }
 
   #notReady(): string[] {
-    return this.#draining ? ['this shard is shutting down'] : this.#shard.notReady();
+    return this.#channel.isStopping ? ['this shard is shutting down'] : this.#shard.notReady();
   }
 
   /** No more is read from agents; what they have sent is delivered, then they are told to go elsewhere. */

@@ -1,4 +1,13 @@
-import { accessSync, constants, existsSync, mkdirSync, readFileSync, statSync, writeFileSync } from 'node:fs';
+import {
+  accessSync,
+  constants,
+  existsSync,
+  mkdirSync,
+  readdirSync,
+  readFileSync,
+  statSync,
+  writeFileSync,
+} from 'node:fs';
 import { dirname, join, resolve } from 'node:path';
 import { FlowbusError } from '../errors.js';
 import { nodeName } from './kinds.js';
@@ -32,6 +41,37 @@ function makeDirectory(path: string): void {
   for (const at of missing.reverse()) mkdirSync(at, { mode: 0o700 });
 }
 
+/** Levels of directories that flowbus makes: slot-0/dead-letters/0000000001.journal. */
+const DEPTH = 3;
+/** The files and directories that flowbus makes in a data directory. Others, such as lost+found, may belong to anybody. */
+const OWN_ENTRY = /^(?:format|lock|disk|node|mesh|mailboxes|resharding|slot-\d+)$/;
+
+/** The first file in or below `directory` that this process may not write; null: there is none. */
+function foreignFile(directory: string, depth = 1): string | null {
+  for (const entry of readdirSync(directory, { withFileTypes: true })) {
+    if (depth === 1 && !OWN_ENTRY.test(entry.name)) continue;
+    const path = join(directory, entry.name);
+    try {
+      accessSync(path, constants.R_OK | constants.W_OK);
+    } catch (error) {
+      // Another broker that runs here may just have removed it.
+      if ((error as NodeJS.ErrnoException).code === 'EACCES') return path;
+    }
+    const below = entry.isDirectory() && depth < DEPTH ? foreignFile(path, depth + 1) : null;
+    if (below !== null) return below;
+  }
+  return null;
+}
+
+/** One start with sudo leaves files that belong to root. */
+function ownerProblem(dataDir: string, file: string): string {
+  const { uid } = statSync(file);
+  const user = process.getuid?.();
+  if (uid === user) return `this user may not write ${file}; run: chmod -R u+rwX ${JSON.stringify(dataDir)}`;
+  const owner = uid === 0 ? 'root' : `user ${uid}`;
+  return `${file} belongs to ${owner}; run: sudo chown -R ${user}:${process.getgid?.()} ${JSON.stringify(dataDir)}`;
+}
+
 /**
  * Creates the data directory if it is missing, readable by its owner only, and makes sure that this process can
  * write in it. Returns its absolute path.
@@ -43,14 +83,14 @@ export function prepareDataDir(dataDir: string): string {
     makeDirectory(path);
     if (!statSync(path).isDirectory()) throw Object.assign(new Error('not a directory'), { code: 'ENOTDIR' });
     accessSync(path, constants.R_OK | constants.W_OK | constants.X_OK);
-  } catch (error) {
-    throw new FlowbusError(
-      'DATA_DIR_UNWRITABLE',
-      `data directory ${JSON.stringify(path)}: ${reasonOf(error)}`,
-      {
-        cause: error,
-      },
-    );
+    const foreign = foreignFile(path);
+    if (foreign !== null) throw new Error(ownerProblem(path, foreign));
+  } catch (cause) {
+    const isForeign = (cause as NodeJS.ErrnoException).code === 'EACCES' && existsSync(path);
+    const reason = isForeign ? ownerProblem(path, path) : reasonOf(cause);
+    throw new FlowbusError('DATA_DIR_UNWRITABLE', `data directory ${JSON.stringify(path)}: ${reason}`, {
+      cause,
+    });
   }
   return path;
 }

@@ -3,7 +3,7 @@
  * `BrokerConfig` and the table in ops/README.md all come from here.
  */
 import { randomInt } from 'node:crypto';
-import { availableParallelism } from 'node:os';
+import { usableCores } from '../memory/cgroup.js';
 import { DEFAULT_SHARES } from '../queues/entry-lanes.js';
 import type { Kind } from './kinds.js';
 import * as kind from './kinds.js';
@@ -51,7 +51,7 @@ function optional<V>(kind: Kind<V>, description: string, secret = false): Settin
   return { kind, fallback: () => undefined, fallbackText: 'none', description, secret };
 }
 
-const shardsPerMachine = (): number => Math.max(1, Math.min(MAX_SHARDS, availableParallelism()));
+const shardsPerMachine = (): number => Math.max(1, Math.min(MAX_SHARDS, usableCores()));
 const randomNode = (): string => `node-${randomInt(NODE_NAME_SPACE).toString(36).padStart(6, '0')}`;
 
 /*
@@ -68,7 +68,7 @@ const SETTINGS = {
   shards: computed(
     kind.integer(1, MAX_SHARDS),
     shardsPerMachine,
-    'one per core',
+    "one per core, within a container's quota",
     'shard workers, each a process',
   ),
   node: computed(
@@ -273,6 +273,11 @@ const SETTINGS = {
     1 << 17,
     'topics to which a shard gives an id; beyond that they travel spelled out',
   ),
+  stopDelay: setting(
+    kind.duration(0, 10 * MINUTE),
+    5 * SECOND,
+    'how long /readyz says 503 at SIGTERM while the node still serves, so that load balancers turn away; only if /readyz was ever asked',
+  ),
   drainTimeout: setting(
     kind.duration(0, 60 * MINUTE),
     10 * SECOND,
@@ -305,10 +310,13 @@ const SETTINGS = {
   allowedOrigins: setting<readonly string[]>(
     kind.origins(),
     [],
-    'web pages that may connect from a browser, beside those of this machine; without tokens also the hosts that requests may name',
+    'web pages, apps and extensions that may connect, beside those of this machine; without tokens also the hosts that requests may name',
   ),
   logLevel: setting(
-    kind.choice(['trace', 'debug', 'info', 'warn', 'error', 'fatal', 'silent']),
+    kind.choice(
+      ['trace', 'debug', 'info', 'warn', 'error', 'fatal', 'silent'],
+      new Map([['warning', 'warn']]),
+    ),
     'info',
     'least severe level that is logged',
   ),

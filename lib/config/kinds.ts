@@ -62,12 +62,20 @@ export function duration(min: number, max: number): Kind<number> {
   };
 }
 
+function anyCase(): z.ZodString {
+  return z.string().toLowerCase();
+}
+
 export function boolean(): Kind<boolean> {
   return {
     schema: z.union([
       z.boolean(),
-      z.enum(['true', '1']).transform(() => true),
-      z.enum(['false', '0']).transform(() => false),
+      anyCase()
+        .pipe(z.enum(['true', '1']))
+        .transform(() => true),
+      anyCase()
+        .pipe(z.enum(['false', '0']))
+        .transform(() => false),
     ]),
     allowed: 'true or false',
     placeholder: 'true|false',
@@ -75,9 +83,15 @@ export function boolean(): Kind<boolean> {
   };
 }
 
-export function choice<const V extends readonly string[]>(values: V): Kind<V[number]> {
+/** `aliases`: other words for some of the values. */
+export function choice<const V extends readonly string[]>(
+  values: V,
+  aliases: ReadonlyMap<string, V[number]> = new Map(),
+): Kind<V[number]> {
   return {
-    schema: z.enum(values),
+    schema: anyCase()
+      .transform((word) => aliases.get(word) ?? word)
+      .pipe(z.enum(values)),
     allowed: `one of ${values.join(', ')}`,
     placeholder: values.length > 3 ? 'name' : values.join('|'),
     format: String,
@@ -159,7 +173,7 @@ function list(
 
 /** Web origins, scheme://host[:port], or `*` for all. */
 export function origins(): Kind<readonly string[]> {
-  return list(isOrigin, 'origins such as https://app.example.com, or *');
+  return list(isOrigin, 'origins such as https://app.example.com or tauri://localhost, or *');
 }
 
 /** Patterns of topics. */
@@ -204,7 +218,10 @@ export function weights(max: number): Kind<readonly number[]> {
   };
 }
 
+/** Apps and extensions have schemes of their own, for which `URL` knows no origin. */
+const APP_ORIGIN = /^(?!(?:https?|wss?|ftp):)[a-z][a-z0-9+.-]*:\/\/(?:\*|[^\s/?#@*]*)$/;
+
 function isOrigin(text: string): boolean {
-  if (text === '*') return true;
+  if (text === '*' || text === 'null' || APP_ORIGIN.test(text)) return true;
   return URL.canParse(text) && new URL(text).origin === text;
 }

@@ -6,6 +6,7 @@ import { existsSync, readFileSync, statSync } from 'node:fs';
 import { createRequire } from 'node:module';
 import { resolve } from 'node:path';
 import { FlowbusError } from '../errors.js';
+import { textOfFile } from '../wire/text.js';
 import { type BrokerConfig, CONFIG_KEYS, type ConfigKey, type ConfigName } from './keys.js';
 import { byteLength } from './kinds.js';
 import { isLoopback } from './loopback.js';
@@ -109,16 +110,14 @@ export function reasonOf(error: unknown): string {
   }
 }
 
-function readText(path: string, spelled: string): string {
-  let text: string;
+function readBytes(path: string, spelled: string): Buffer {
   try {
     const stat = statSync(path);
     if (stat.isFile() && stat.size > MAX_FILE) throw new Error(`it is larger than ${MAX_FILE} bytes`);
-    text = readFileSync(path, 'utf8');
+    return readFileSync(path);
   } catch (error) {
     throw bad(`${spelled} ${show(path)}: must be a readable file, but ${reasonOf(error)}`);
   }
-  return text;
 }
 
 const KEYS_BY_NAME: ReadonlyMap<string, ConfigKey> = new Map(CONFIG_KEYS.map((key) => [key.name, key]));
@@ -164,7 +163,7 @@ function shortName(variable: string): string {
 
 /** Throws when it cannot be read as a whole. */
 function fromFile(path: string, spelled: string, problems: Problems): Found[] {
-  const text = readText(path, spelled);
+  const text = textOfFile(readBytes(path, spelled));
   const entries = text.replace(/^[ \t]*(?:#.*)?/gm, '').split(/[\r\n,]+/).length;
   if (entries > MAX_ENTRIES)
     throw bad(
@@ -218,7 +217,7 @@ function readSecret(
   if (other !== undefined) throw bad(`${spelled} ${show(path)}: must not be given together with ${other}`);
   values.delete(file);
   if (isFormer(name) && !existsSync(path)) return;
-  const text = readText(path, spelled);
+  const text = readBytes(path, spelled).toString();
   if (!isFormer(name) || text !== '') values.set(name, parseSecret(name, text, `${spelled} ${show(path)}`));
 }
 
@@ -251,7 +250,14 @@ const REPLACED = [
 ] as const;
 /** What bears on whether the broker may listen where it is told to. One of them wrong, and nobody can say. */
 const SAFETY: readonly ConfigName[] = ['host', 'authSecret', 'authSecretFile', 'allowUnauthenticated'];
-const MESH_SAFETY: readonly ConfigName[] = ['meshHost', 'meshSecret', 'meshSecretFile'];
+const MESH_SAFETY: readonly ConfigName[] = [
+  'meshHost',
+  'meshSecret',
+  'meshSecretFile',
+  'join',
+  'mdns',
+  'meshPort',
+];
 const REPLICATION: readonly ConfigName[] = ['replicas', 'dataDir', 'join', 'mdns', 'meshPort'];
 
 function refuseUnsafe(config: BrokerConfig, spelledHost: string): void {
@@ -264,7 +270,7 @@ function refuseUnsafe(config: BrokerConfig, spelledHost: string): void {
 }
 
 function refuseOpenMesh(config: BrokerConfig, spelledHost: string): void {
-  if (config.meshSecret !== undefined || isLoopback(config.meshHost)) return;
+  if (!isInMesh(config) || config.meshSecret !== undefined || isLoopback(config.meshHost)) return;
   throw bad(
     `${spelledHost} ${show(config.meshHost)}: whoever reaches its mesh port could join the cluster; ` +
       'set --mesh-secret-file, the same for all nodes',

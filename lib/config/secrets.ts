@@ -17,16 +17,12 @@ export type SecretPaths = Readonly<Partial<Record<SecretName, string>>>;
 const WINDOWS_MARK = /^(?:\uFEFF|\uFFFD\uFFFD)/;
 
 /**
- * The texts that a secret may stand for, the likeliest first. Windows programs put a mark in front of a text, or save it as UTF-16. The first release took
- * the whole of it for the secret, so nodes of a cluster and tokens may depend on that.
+ * The texts that a secret may stand for, the likeliest first. Editors add blank lines and spaces, put a mark in front of a text, or save it as UTF-16. The first
+ * release took all of that for the secret, so nodes of a cluster and tokens may depend on it.
  */
 export function spellingsOf(secret: string): string[] {
-  if (!WINDOWS_MARK.test(secret)) return [secret];
-  const plain = secret
-    .replace(WINDOWS_MARK, '')
-    .replaceAll('\0', '')
-    .replace(/\r?\n$/, '');
-  return [plain, secret];
+  const plain = secret.replace(WINDOWS_MARK, '').replaceAll('\0', '').trim();
+  return plain === secret ? [secret] : [plain, secret];
 }
 
 function accepted(...secrets: readonly (string | undefined)[]): string[] {

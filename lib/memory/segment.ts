@@ -14,6 +14,7 @@ import {
 } from 'node:fs';
 import { join } from 'node:path';
 import { FlowbusError } from '../errors.js';
+import { usableMemory } from './cgroup.js';
 import { hasEnded, hold, letGo } from './hold.js';
 import {
   asleepOffset,
@@ -57,7 +58,7 @@ interface SegmentHeader {
  */
 export function freeSharedMemory(dir = SHARED_MEMORY_DIR): number {
   const { bavail, bsize } = statfsSync(dir);
-  return Math.min(bavail * bsize, process.availableMemory());
+  return Math.min(bavail * bsize, usableMemory());
 }
 
 /**

@@ -110,6 +110,7 @@ export const C = {
   mailboxPurged: 91,
   turnLongest: 92,
   longTurns: 93,
+  agentsReplaced: 94,
 } as const;
 export type CounterName = keyof typeof C;
 
@@ -173,6 +174,10 @@ export const METRICS: Readonly<Record<CounterName, MetricEntry>> = {
   turnLongest: gauge(
     'turn_longest_seconds',
     'Longest turn of the event loop in the last one to two minutes.',
+  ),
+  agentsReplaced: counter(
+    'agents_replaced',
+    'Connected agents that were ended because another one took their agentId.',
   ),
   longTurns: counter('long_turns', 'Turns of the event loop that took more than 10 ms.'),
   rss: gauge('resident_memory_bytes', 'Resident memory.'),

@@ -92,8 +92,11 @@ class LineStream implements DestinationStream {
 
 function destinationOf(format: BrokerConfig['logFormat']): DestinationStream {
   const terminal = process.stderr.isTTY === true;
+  // A closed terminal fails each write with EIO. The node must drain all the same.
+  const ignore = (): void => {};
   if (format === 'json' || (format === 'auto' && !terminal))
-    return pino.destination({ dest: STDERR, sync: true });
+    return pino.destination({ dest: STDERR, sync: true }).on('error', ignore);
+  process.stderr.on('error', ignore);
   return new LineStream(terminal && !process.env.NO_COLOR && process.env.TERM !== 'dumb');
 }
 

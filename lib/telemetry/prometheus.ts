@@ -239,16 +239,17 @@ export class MetricsPage {
       metricName: 'flowbus_errors_total',
       labels: { code },
       value: this.#attached.reduce((sum, { block }) => sum + block.errors[cell], 0),
-    })).filter(({ value }) => value > 0);
+    }));
   }
 
+  /** Nobody knows the roots in advance. The row "(other)" is there from the start, and a new root comes with all its reasons. */
   #dropped(): Sample[] {
     return mergeLedgers(this.#ledgers.splice(0)).flatMap(({ root, counts }) =>
       REASON_NAMES.map((reason, column) => ({
         metricName: 'flowbus_dropped_total',
         labels: { root, reason },
         value: counts[column],
-      })).filter(({ value }) => value > 0),
+      })),
     );
   }
 

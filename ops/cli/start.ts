@@ -17,6 +17,7 @@ import {
 } from '../../lib/config/index.js';
 import { FlowbusError } from '../../lib/errors.js';
 import { createLogger } from '../../lib/telemetry/log.js';
+import { wildcardWarning } from '../../lib/topics/topic.js';
 import type { RunningNode } from '../../shards/primary/primary.js';
 import { EXIT_HELP, Exit } from './exit.js';
 import { DEFAULT_URL, refuseClientOptions } from './options.js';
@@ -28,7 +29,7 @@ const MESH_WORKER = fileURLToPath(new URL('../mesh-worker.js', import.meta.url))
 const EXAMPLES = `
 Each setting is a flag, a variable, or a line of the file; a flag goes before a variable, a variable before the file.
 Sizes are bytes or such as 64KiB, durations milliseconds or such as 5s. The log goes to standard error.
-SIGTERM and SIGINT drain; a second one ends at once (the same signal within half a second counts as one).
+SIGTERM, SIGINT and SIGHUP drain; a second one ends at once (the same signal within half a second counts as one).
 
 Examples:
   flowbus start
@@ -147,6 +148,8 @@ async function start(options: StartOptions, output: Output): Promise<number> {
   // Loaded here, so that no other command pays for the broker, and none needs its native parts.
   const { startNode } = await import('../../shards/primary/primary.js');
   const log = createLogger(config);
+  for (const warning of config.history.map(wildcardWarning))
+    if (warning !== null) log.warn({ setting: 'history' }, warning.message);
   const node = await startNode(config, log, {
     signals: true,
     dedicated: true,

@@ -36,7 +36,7 @@ async function token(agentId: string, options: TokenCommandOptions, output: Outp
   const [secret] = authSecretsOf(
     loadConfig({
       // Where the broker listens does not matter for making a token.
-      flags: { authSecretFile: options.authSecretFile, host: '127.0.0.1' },
+      flags: { authSecretFile: options.authSecretFile, host: '127.0.0.1', meshHost: '127.0.0.1' },
       env: process.env,
       file: options.config,
     }),

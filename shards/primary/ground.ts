@@ -50,8 +50,12 @@ const MACHINE: SharedMemory = {
   remove: removeSegment,
 };
 
-/** The default of `retainedSize` shrinks to this (bytes) before the start fails. */
+/** The default of `retainedSize` shrinks to this (bytes) before shared memory is given up. */
 const MIN_RETAINED = 768 * 1024;
+
+function isFull(error: unknown): error is FlowbusError {
+  return error instanceof FlowbusError && error.code === 'SHARED_MEMORY_FULL';
+}
 
 /** The default of `retainedSize` does not fit into the 64 MB of a plain container. There it is halved until it fits. */
 function createFitting(
@@ -74,8 +78,7 @@ function createFitting(
         );
       return path;
     } catch (error) {
-      const isFull = error instanceof FlowbusError && error.code === 'SHARED_MEMORY_FULL';
-      if (!isFull || retainedBytes <= least) throw error;
+      if (!isFull(error) || retainedBytes <= least) throw error;
     }
   }
 }
@@ -90,30 +93,41 @@ export interface Ground {
   remove(): void;
 }
 
-async function chooseLinks(
+/** The segment for links in shared memory; null: the links are Unix sockets. */
+async function segmentFor(
   config: BrokerConfig,
   log: NodeLog,
   sharedMemory: SharedMemory,
-): Promise<LinkKind> {
+  create: () => string,
+): Promise<string | null> {
   if (config.links === 'unix-socket') {
     log.info({ links: 'unix-socket' }, 'links are Unix sockets, as configured');
-    return 'unix-socket';
+    return null;
   }
-  if (await sharedMemory.probe()) {
-    log.info({ links: 'shared-memory' }, 'links are shared memory: the probe between two processes worked');
-    return 'shared-memory';
-  }
-  if (config.links === 'shared-memory') {
-    throw new FlowbusError(
-      'BAD_CONFIG',
-      'links shared-memory: the probe between two processes failed on this machine; use auto or unix-socket (--links, FLOWBUS_LINKS)',
+  if (!(await sharedMemory.probe())) {
+    if (config.links === 'shared-memory')
+      throw new FlowbusError(
+        'BAD_CONFIG',
+        'links shared-memory: the probe between two processes failed on this machine; use auto or unix-socket (--links, FLOWBUS_LINKS)',
+      );
+    log.warn(
+      { links: 'unix-socket' },
+      'links are Unix sockets: the probe of shared memory between two processes failed',
     );
+    return null;
   }
-  log.warn(
-    { links: 'unix-socket' },
-    'links are Unix sockets: the probe of shared memory between two processes failed',
-  );
-  return 'unix-socket';
+  try {
+    const path = create();
+    log.info({ links: 'shared-memory' }, 'links are shared memory: the probe between two processes worked');
+    return path;
+  } catch (error) {
+    if (config.links !== 'auto' || !isFull(error)) throw error;
+    log.warn(
+      { links: 'unix-socket', reason: error.message },
+      'links are Unix sockets, without history and last values: there is too little shared memory',
+    );
+    return null;
+  }
 }
 
 /**
@@ -129,11 +143,11 @@ export async function prepareGround(
 ): Promise<Ground> {
   const stale = [...removeStaleSocketsDirs(), ...sharedMemory.removeStale()];
   if (stale.length > 0) log.info({ removed: stale }, 'removed what dead instances had left');
-  const linkKind = await chooseLinks(config, log, sharedMemory);
-  if (linkKind === 'unix-socket' && config.history.length > 0)
+  const create = (): string => createFitting(config, workers, instance, log, sharedMemory);
+  const segmentPath = await segmentFor(config, log, sharedMemory, create);
+  const linkKind = segmentPath === null ? 'unix-socket' : 'shared-memory';
+  if (segmentPath === null && config.history.length > 0)
     log.warn({ history: config.history }, 'no history is kept: that takes links in shared memory');
-  const segmentPath =
-    linkKind === 'shared-memory' ? createFitting(config, workers, instance, log, sharedMemory) : null;
   let socketsDir = '';
   const remove = () => {
     if (socketsDir !== '') removeSocketsDir(socketsDir);

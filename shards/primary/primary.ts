@@ -25,7 +25,7 @@ export interface StartOptions {
    * that nobody needs again. Default: false.
    */
   dedicated?: boolean;
-  /** Drain at SIGTERM and SIGINT, and end at once at the second (that is no echo of the first). Default: false. */
+  /** Drain at SIGTERM, SIGINT and SIGHUP, and end at once at the second (that is no echo of the first). Default: false. */
   signals?: boolean;
   /** The shards' program. Default: the shard worker beside this file. */
   exec?: string;
@@ -83,6 +83,9 @@ export interface RunningNode {
  */
 const SIGNAL_ECHO = 500;
 
+/** The end by a service manager, Ctrl-C, and the end of the terminal. */
+const SIGNALS = ['SIGTERM', 'SIGINT', 'SIGHUP'] as const;
+
 const DEFAULT_EXEC = fileURLToPath(new URL('../worker.js', import.meta.url));
 
 /** File descriptors that a shard keeps for Node and its journals, and for the link to each worker. */
@@ -125,6 +128,7 @@ class Primary implements RunningNode {
   #lock: DataDirLock | null;
   #stopping: boolean;
   #killing: boolean;
+  #stopTimer: NodeJS.Timeout | undefined;
   #resolveClosed: (code: number) => void;
   #resolveJoined: () => void;
 
@@ -184,15 +188,15 @@ class Primary implements RunningNode {
     let first: { signal: NodeJS.Signals; at: number } | null = null;
     this.#onSignal = (signal) => {
       const now = performance.now();
-      if (first !== null && signal === first.signal && now - first.at < SIGNAL_ECHO) return;
+      // A closing terminal sends SIGHUP more than once, and nobody is there who would not wait.
+      const isEcho = signal === 'SIGHUP' || (signal === first?.signal && now - first.at < SIGNAL_ECHO);
+      if (first !== null && isEcho) return;
+      const isAgain = first !== null || this.#stopping;
       first ??= { signal, at: now };
-      if (this.#stopping) {
+      if (isAgain) {
         log.warn({ signal }, `${signal} again: ending at once`);
         void this.kill();
-      } else {
-        log.info({ signal }, `${signal}: draining, for at most ${config.drainTimeout} ms`);
-        void this.stop();
-      }
+      } else this.#stopAt(signal);
     };
   }
 
@@ -242,10 +246,7 @@ class Primary implements RunningNode {
   /** On failure nothing is left behind. */
   async start(): Promise<void> {
     process.on('exit', this.#onExit);
-    if (this.#options.signals) {
-      process.on('SIGTERM', this.#onSignal);
-      process.on('SIGINT', this.#onSignal);
-    }
+    if (this.#options.signals) for (const signal of SIGNALS) process.on(signal, this.#onSignal);
     try {
       await this.#listen();
       const { dataDir } = this.#config;
@@ -285,6 +286,25 @@ class Primary implements RunningNode {
   /** Throws SHUTTING_DOWN when it was told to end meanwhile. */
   #goOn(): void {
     if (this.#stopping) throw new FlowbusError('SHUTTING_DOWN', 'stopped before it took agents');
+  }
+
+  /** A load balancer must learn of the end before the port closes. Without one there is nobody to wait for. */
+  #stopAt(signal: NodeJS.Signals): void {
+    const { stopDelay, drainTimeout } = this.#config;
+    const drain = (): void => {
+      this.#log.info({ signal }, `${signal}: draining, for at most ${drainTimeout} ms`);
+      void this.stop();
+    };
+    if (signal !== 'SIGTERM' || stopDelay === 0 || !this.#acceptor.isWatched || !this.#acceptor.isOpen) {
+      drain();
+      return;
+    }
+    this.#log.info(
+      { signal },
+      `${signal}: /readyz says 503 for ${stopDelay} ms (stopDelay), then the node drains`,
+    );
+    this.#supervisor.tell({ type: 'stopping' });
+    this.#stopTimer = setTimeout(drain, stopDelay);
   }
 
   async stop(): Promise<void> {
@@ -339,8 +359,8 @@ class Primary implements RunningNode {
 
   #finish(code: number): void {
     process.off('exit', this.#onExit);
-    process.off('SIGTERM', this.#onSignal);
-    process.off('SIGINT', this.#onSignal);
+    for (const signal of SIGNALS) process.off(signal, this.#onSignal);
+    clearTimeout(this.#stopTimer);
     this.#ground?.remove();
     this.#lock?.release();
     this.#resolveClosed(code);

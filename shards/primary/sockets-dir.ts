@@ -3,6 +3,8 @@
  * may have 107 bytes; a file in it says whose it is, so that the next start can remove what a killed primary left.
  */
 import {
+  accessSync,
+  constants,
   lstatSync,
   mkdtempSync,
   readdirSync,
@@ -13,8 +15,10 @@ import {
 } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
+import { FlowbusError } from '../../lib/errors.js';
 import { hasEnded, hold, letGo } from '../../lib/memory/hold.js';
 import { type Owner, thisProcess } from '../../lib/memory/owner.js';
+import { SHARED_MEMORY_DIR } from '../../lib/memory/segment.js';
 
 const PREFIX = 'flowbus-run-';
 const NAME = /^flowbus-run-[A-Za-z0-9]{6}$/;
@@ -43,9 +47,24 @@ function isStale(directory: string, stat: Stats): boolean {
   return hasEnded(found.owner, join(directory, OWNER_FILE), found.isHeld);
 }
 
+function isWritable(directory: string): boolean {
+  try {
+    accessSync(directory, constants.R_OK | constants.W_OK | constants.X_OK);
+    return true;
+  } catch {
+    return false;
+  }
+}
+
+/** A container with a read-only root file system can still write to its shared memory. Throws BAD_CONFIG. */
 function baseDirectory(): string {
-  const base = tmpdir();
-  return Buffer.byteLength(base) <= MAX_BASE ? base : '/tmp';
+  const places = [...new Set([tmpdir(), '/tmp', SHARED_MEMORY_DIR])];
+  const base = places.find((place) => Buffer.byteLength(place) <= MAX_BASE && isWritable(place));
+  if (base !== undefined) return base;
+  throw new FlowbusError(
+    'BAD_CONFIG',
+    `the workers need a directory for their sockets, and ${places.join(', ')} cannot be written; set TMPDIR to one that can, with a path of at most ${MAX_BASE} bytes`,
+  );
 }
 
 /** Makes the directory, for this process. Mode 0700. */

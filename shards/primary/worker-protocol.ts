@@ -75,6 +75,8 @@ export type PrimaryMessage =
   | { type: 'peer-down'; slot: number; incarnation: number }
   /** Secrets that replace those of the boot data. */
   | { type: 'secrets'; secrets: Secrets }
+  /** A drain follows in some seconds. Go on as before, but tell `/readyz`. */
+  | { type: 'stopping' }
   /** No connection follows. Say goaway to the agents, flush, send `drained`, exit; killed after `timeoutMs`. */
   | { type: 'drain'; timeoutMs: number };
 
@@ -107,7 +109,15 @@ const WORKER_MESSAGES = new Set([
   'move',
   'drained',
 ]);
-const PRIMARY_MESSAGES = new Set(['connection', 'ping', 'peer-up', 'peer-down', 'secrets', 'drain']);
+const PRIMARY_MESSAGES = new Set([
+  'connection',
+  'ping',
+  'peer-up',
+  'peer-down',
+  'secrets',
+  'stopping',
+  'drain',
+]);
 
 function typeOf(value: unknown): string {
   if (typeof value !== 'object' || value === null) return '';

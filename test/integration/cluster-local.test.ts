@@ -49,6 +49,15 @@ describe('npm run cluster', function () {
     assert.deepEqual(nodes.map(({ pid }) => pid).filter(isAlive), []);
   });
 
+  it('ends its nodes when the terminal is closed', async () => {
+    const run = clusterLocal('2', '--port', '0', '--json');
+    await run.until('ready line', () => run.out.includes('\n'));
+    const { nodes } = JSON.parse(run.lines[0]) as { nodes: { pid: number }[] };
+    run.child.kill('SIGHUP');
+    assert.equal(await run.exit(), 0, run.err);
+    assert.deepEqual(nodes.map(({ pid }) => pid).filter(isAlive), []);
+  });
+
   it('says what is wrong, and leaves nothing running', async () => {
     for (const args of [
       ['1'],

@@ -1,9 +1,10 @@
 import assert from 'node:assert/strict';
 import { mkdtempSync, rmSync, writeFileSync } from 'node:fs';
-import { availableParallelism, tmpdir } from 'node:os';
+import { tmpdir } from 'node:os';
 import { join, resolve } from 'node:path';
 import fc from 'fast-check';
 import {
+  authSecretsOf,
   type BrokerConfig,
   CONFIG_KEYS,
   ConfigError,
@@ -19,6 +20,7 @@ import {
   secretFilesOf,
 } from '../../../../lib/config/index.js';
 import { FlowbusError } from '../../../../lib/errors.js';
+import { usableCores } from '../../../../lib/memory/cgroup.js';
 
 const SECRET = 'a secret of thirty-two bytes ....';
 
@@ -38,6 +40,19 @@ describe('configuration', () => {
     writeFileSync(path, content);
     return path;
   }
+
+  it('takes words in any case, and a file that PowerShell has saved', () => {
+    const path = join(dir, 'utf16.yaml');
+    writeFileSync(path, '\uFEFFlogLevel: WARN\r\nfsync: Always\r\n', 'utf16le');
+    const { logLevel, fsync, mdns } = loadConfig({ file: path, env: { FLOWBUS_MDNS: 'True' } });
+    assert.deepEqual([logLevel, fsync, mdns], ['warn', 'always', true]);
+    assert.equal(loadConfig({ flags: { logLevel: 'Warning' } }).logLevel, 'warn');
+  });
+
+  it('takes a secret without the blank lines around it, and as the first release took it', () => {
+    const config = loadConfig({ flags: { authSecretFile: file(`\r\n${SECRET} \r\n\r\n`, 'padded') } });
+    assert.deepEqual(authSecretsOf(config), [SECRET, `\r\n${SECRET} \r\n`]);
+  });
 
   /** The message of the error that these sources cause; it is one line. */
   function refused(sources: ConfigSources, code = 'BAD_CONFIG'): string {
@@ -67,7 +82,7 @@ describe('configuration', () => {
     const config = loadConfig({});
     assert.equal(config.host, '127.0.0.1');
     assert.equal(config.port, 8081);
-    assert.equal(config.shards, Math.min(60, availableParallelism()));
+    assert.equal(config.shards, Math.min(60, usableCores()));
     assert.match(config.node, /^node-[0-9a-z]{6}$/);
     assert.equal(config.maxPayload, 65_536);
     assert.equal(config.window, 1_048_576);

@@ -45,6 +45,20 @@ describe('the ground', () => {
     return prepareGround(makeConfig({ links, shards: 3 }), 3, 'i1', log, sharedMemory);
   }
 
+  it('is Unix sockets and a warning where shared memory is too small, unless that was asked for', async () => {
+    const small: SharedMemory = {
+      ...memory(true),
+      create() {
+        throw new FlowbusError('SHARED_MEMORY_FULL');
+      },
+    };
+    const ground = await prepare('auto', small);
+    ground.remove();
+    assert.equal(ground.linkKind, 'unix-socket');
+    assert.match(messages.join('\n'), /too little shared memory/);
+    await assert.rejects(prepare('shared-memory', small), { code: 'SHARED_MEMORY_FULL' });
+  });
+
   it('is shared memory where the probe works, after stale segments are removed; all of it can be removed', async () => {
     const calls: string[] = [];
     const ground = await prepare('auto', memory(true, calls));
