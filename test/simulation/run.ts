@@ -1,5 +1,5 @@
 /** Carries out a plan in a world of its own, and compares what agents hear with the model. */
-import { closeSync, existsSync, fstatSync, mkdtempSync, readdirSync, readlinkSync, rmSync } from 'node:fs';
+import { closeSync, existsSync, mkdtempSync, readdirSync, readlinkSync, rmSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { makeConfig } from '../../lib/config/index.js';
@@ -304,9 +304,7 @@ function closeFiles(dataDir: string): void {
   if (!existsSync(OPEN_FILES)) return;
   for (const file of readdirSync(OPEN_FILES)) {
     try {
-      // Folders are closed when the disk has answered, which takes as long as it likes.
-      if (readlinkSync(join(OPEN_FILES, file)).startsWith(dataDir) && !fstatSync(Number(file)).isDirectory())
-        closeSync(Number(file));
+      if (readlinkSync(join(OPEN_FILES, file)).startsWith(dataDir)) closeSync(Number(file));
     } catch {
       // The one that has read the folder is closed by now.
     }
