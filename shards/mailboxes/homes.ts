@@ -93,7 +93,7 @@ export class Homes {
   /** A number that no home has, the longest unused first: somebody may still hold one that was given up lately. Throws LIMIT_REACHED. */
   allot(): number {
     if (this.#table.size >= MAX_MAILBOXES)
-      throw new FlowbusError('LIMIT_REACHED', `A node may have ${MAX_MAILBOXES} mailboxes.`);
+      throw new FlowbusError('LIMIT_REACHED', `A node may have ${MAX_MAILBOXES} mailboxes, copies included.`);
     do this.#last = this.#last === MAX_MAILBOX_NUMBER ? 1 : this.#last + 1;
     while (this.#byNumber.has(this.#last));
     return this.#last;

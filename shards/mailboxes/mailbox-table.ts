@@ -4,8 +4,8 @@ import type { Exchange } from '../exchange.js';
 import type { Home } from './home.js';
 import { type MailboxNotice, MailboxRef, mailboxName, slotOfHandle } from './mailbox-ref.js';
 
-/** Mailboxes of a node. */
-export const MAX_MAILBOXES = 65_536;
+/** Mailboxes that a node knows, with their copies: a cluster with `replicas: 2` has room for half as many. */
+export const MAX_MAILBOXES = 131_072;
 /** Why something is refused while `isWhole` does not hold. */
 export const NOT_WHOLE =
   'A worker of this node has not said yet which mailboxes there are: it is down, reads its journal, or joins the cluster.';

@@ -2,13 +2,17 @@
  * Mailboxes that live on other nodes. To the shards here they are the gateway's: each has a handle of its slot, which stands for the node and
  * the handle there. They are known for as long as their node may come back with them, so that nobody makes them anew meanwhile.
  */
-import { handleOf, type MailboxNotice } from '../mailboxes/mailbox-ref.js';
+import { handleOf, MAX_MAILBOX_NUMBER, type MailboxNotice } from '../mailboxes/mailbox-ref.js';
 
 /** A node that had no link for so long (ms) is not waited for any more: whoever needs its mailboxes may make them anew, elsewhere. */
 const GIVEN_UP_AFTER = 3_600_000;
 
+/** Of the 24 bits that a handle has for its number, these count mailboxes. */
+const COUNT_BITS = 17;
+const COUNT_MASK = 2 ** COUNT_BITS - 1;
+
 /** Mailboxes that are known here: with one more there might be no handle for somebody who asks for another. */
-export const MAX_KNOWN = 0xfffe;
+export const MAX_KNOWN: number = COUNT_MASK - 1;
 
 /** Where a mailbox lives. */
 export interface ForeignPlace {
@@ -57,7 +61,7 @@ class Book {
 
 export class ForeignMailboxes {
   readonly #slot: number;
-  /** A later process of the gateway must give no handle another meaning, while somebody may still know it: 8 of 24 bits are its incarnation. */
+  /** A later process of the gateway must give no handle another meaning, while somebody may still know it: the other bits are its incarnation. */
   readonly #family: number;
   #last: number;
   /** By handle here. */
@@ -66,7 +70,7 @@ export class ForeignMailboxes {
 
   constructor(slot: number, incarnation: number) {
     this.#slot = slot;
-    this.#family = (incarnation & 0xff) << 16;
+    this.#family = (incarnation << COUNT_BITS) & MAX_MAILBOX_NUMBER;
     this.#last = 0;
     this.#places = new Map();
     this.#books = new Map();
@@ -94,7 +98,7 @@ export class ForeignMailboxes {
 
   /** A handle that nobody knows: see MAX_KNOWN. */
   allot(): number {
-    do this.#last = (this.#last + 1) & 0xffff;
+    do this.#last = (this.#last + 1) & COUNT_MASK;
     while (this.#last === 0 || this.#places.has(handleOf(this.#slot, this.#family | this.#last)));
     return handleOf(this.#slot, this.#family | this.#last);
   }
