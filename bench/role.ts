@@ -5,6 +5,7 @@ import { type Answer, type Operations, READY } from './roles/serve.js';
 
 export type RoleName =
   | 'broker'
+  | 'crowd'
   | 'publisher'
   | 'subscriber'
   | 'swarm'

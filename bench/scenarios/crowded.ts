@@ -2,8 +2,10 @@
 import { availableParallelism } from 'node:os';
 import { Option } from 'commander';
 import { now, sleep } from '../clock.js';
-import { Crowd, type CrowdSize } from '../crowd.js';
+import type { CrowdSize } from '../crowd.js';
 import { integer } from '../flags.js';
+import type { Role } from '../role.js';
+import type { CrowdOperations } from '../roles/crowd.js';
 import {
   accountOf,
   type CommonOptions,
@@ -28,7 +30,10 @@ const JOURNAL_SLACK = 64 * 1024 * 1024;
 /** Of the stored messages, this part is added and expires at one moment. Storing one takes at most so long (ms). */
 const EXPIRING_PART = 0.1;
 const STORING_TIME = 0.1;
-const VISITS_PER_SECOND = 10;
+/** Milliseconds between two returning agents. */
+const VISIT_INTERVAL = 100;
+/** Milliseconds that the crowd may take to fill a broker. */
+const FILLING = 600_000;
 
 const FIGURES: readonly FigureShape[] = [
   { name: 'p50', unit: 'us' },
@@ -111,27 +116,32 @@ async function moving(
   }
 }
 
+async function filled(
+  stage: Stage,
+  { messages, mailboxes, values }: CrowdSize,
+): Promise<Role<CrowdOperations>> {
+  const crowd = await stage.role<CrowdOperations>('crowd');
+  await crowd.ask('fill', { url: stage.url, size: { messages, mailboxes, values } }, FILLING);
+  return crowd;
+}
+
 async function onNode(stage: Stage, measure: Measure, options: CrowdedOptions): Promise<void> {
-  const crowd = new Crowd(stage.url, options);
   await measure('empty');
-  await crowd.fill();
+  const crowd = await filled(stage, options);
   await measure('full');
 
-  const visits = Math.ceil((lengthOf(options) * VISITS_PER_SECOND) / 1000);
-  const visit = (_: unknown, i: number): Promise<void> =>
-    sleep((1000 * i) / VISITS_PER_SECOND).then(() => crowd.visit(i));
-  await measure('returning agents', () => Promise.all(Array.from({ length: visits }, visit)));
+  const visits = { count: Math.ceil(lengthOf(options) / VISIT_INTERVAL), every: VISIT_INTERVAL };
+  await measure('returning agents', () => crowd.ask('visit', visits, FILLING));
 
   const expiring = Math.ceil(options.messages * EXPIRING_PART);
   const begin = now() + 1000 + expiring * STORING_TIME;
-  await crowd.addExpiring(expiring, begin + 4 * AHEAD - now());
+  await crowd.ask('addExpiring', { count: expiring, ms: begin + 4 * AHEAD - now() }, FILLING);
   await sleep(begin - now());
   await moving(stage, 'flowbus_mailbox_expired_total', 1, () => measure('expiry'));
 
   const [bytes] = await stage.counters('flowbus_journal_bytes');
-  const paths = await crowd.addBallast(
-    2 * (bytes + JOURNAL_SLACK * (options.shards ?? availableParallelism())),
-  );
+  const ballast = 2 * (bytes + JOURNAL_SLACK * (options.shards ?? availableParallelism()));
+  const paths = await crowd.ask('addBallast', ballast, FILLING);
   const removeBallast = async (): Promise<void> => {
     for (const path of paths) {
       const response = await fetch(stage.url.replace(/^ws/, 'http') + path, { method: 'DELETE' });
@@ -144,7 +154,7 @@ async function onNode(stage: Stage, measure: Measure, options: CrowdedOptions): 
 
 async function onCluster(stage: Stage, measure: Measure, options: CrowdedOptions): Promise<void> {
   await measure('empty cluster');
-  await new Crowd(stage.url, options).fill();
+  await filled(stage, options);
   await moving(stage, 'flowbus_mailboxes', 1, () =>
     measure('lost node', async () => stage.killFar(), GIVEN_UP),
   );
