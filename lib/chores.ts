@@ -9,12 +9,22 @@ export const LONG_STEP = true;
 
 /** Milliseconds of a turn for the chores of one queue. A message that comes meanwhile waits so long. */
 const SLICE = 0.2;
-/** Milliseconds between two slices of background chores. They leave most of the core to other processes. */
-const REST = 1;
+/**
+ * Milliseconds between two slices of paced and of background chores, on a quiet worker and while messages pass. A worker that never sleeps loses its claim to
+ * a core, and then messages wait for whole time slices of the system.
+ */
+const PACED: Rests = { quiet: 0, busy: 1 };
+const BACKGROUND: Rests = { quiet: 1, busy: 4 };
+const NO_RESTS: Rests = { quiet: 0, busy: 0 };
 /** Steps that run in the call that starts a chore. So small work ends at once, however busy the machine is. */
 const FIRST_STEPS = 64;
 /** Items in one step of `inPieces`, by default. */
 const PIECE = 64;
+
+interface Rests {
+  readonly quiet: number;
+  readonly busy: number;
+}
 
 interface Chore {
   readonly name: string;
@@ -24,17 +34,24 @@ interface Chore {
 /** Says who has the turn from now on, see `Exchange.tick`. */
 type Tick = (name: string) => void;
 
+/** A count that rises with each message that passes the worker. */
+type Traffic = () => number;
+
 /** Chores that get a slice each, in turn. Their callers bound how many there are. */
 class ChoreQueue {
   readonly #chores: Set<Chore>;
   readonly #tick: Tick;
-  readonly #schedule: (slice: () => void) => void;
+  readonly #traffic: Traffic;
+  readonly #rests: Rests;
+  #lastTraffic: number;
   #isScheduled: boolean;
 
-  constructor(tick: Tick, schedule: (slice: () => void) => void) {
+  constructor(tick: Tick, traffic: Traffic, rests: Rests) {
     this.#chores = new Set();
     this.#tick = tick;
-    this.#schedule = schedule;
+    this.#traffic = traffic;
+    this.#rests = rests;
+    this.#lastTraffic = 0;
     this.#isScheduled = false;
   }
 
@@ -59,7 +76,11 @@ class ChoreQueue {
   #goOn(): void {
     if (this.#isScheduled || this.#chores.size === 0) return;
     this.#isScheduled = true;
-    this.#schedule(() => this.#slice());
+    const traffic = this.#traffic();
+    const rest = traffic === this.#lastTraffic ? this.#rests.quiet : this.#rests.busy;
+    this.#lastTraffic = traffic;
+    if (rest === 0) setImmediate(() => this.#slice());
+    else setTimeout(() => this.#slice(), rest);
   }
 
   #slice(): void {
@@ -80,17 +101,19 @@ class ChoreQueue {
 /** The `name` of a chore stands in the log when one of its steps takes long. */
 export class Chores {
   readonly #awaited: ChoreQueue;
+  readonly #paced: ChoreQueue;
   readonly #background: ChoreQueue;
   readonly #inBackground: Set<string>;
 
-  constructor(tick: Tick = () => {}) {
-    this.#awaited = new ChoreQueue(tick, (slice) => setImmediate(slice));
-    this.#background = new ChoreQueue(tick, (slice) => setTimeout(slice, REST));
+  constructor(tick: Tick = () => {}, traffic: Traffic = () => 0) {
+    this.#awaited = new ChoreQueue(tick, traffic, NO_RESTS);
+    this.#paced = new ChoreQueue(tick, traffic, PACED);
+    this.#background = new ChoreQueue(tick, traffic, BACKGROUND);
     this.#inBackground = new Set();
   }
 
   get isIdle(): boolean {
-    return this.#awaited.size + this.#background.size === 0;
+    return this.#awaited.size + this.#paced.size + this.#background.size === 0;
   }
 
   /** Work that somebody waits for: it has a slice in each turn. */
@@ -108,6 +131,11 @@ export class Chores {
     return this.run(name, endOfSlice());
   }
 
+  /** Work that somebody waits for, but that grows with all that is stored: it rests while messages pass. */
+  paced(name: string, steps: Steps<unknown>): void {
+    this.#paced.start(name, steps);
+  }
+
   /** Work that nobody waits for. It does not begin while a background chore of this name is running. */
   background(name: string, steps: Steps<unknown>): void {
     if (!this.#inBackground.has(name)) this.#background.start(name, this.#alone(name, steps));
@@ -116,6 +144,7 @@ export class Chores {
   /** The worker ends: no chore goes on. */
   stop(): void {
     this.#awaited.clear();
+    this.#paced.clear();
     this.#background.clear();
   }
 

@@ -140,7 +140,10 @@ export class Exchange implements ExchangeView<Session, Peer> {
     this.now = 0;
     this.clock = 0;
     this.wall = new WallClock();
-    this.chores = new Chores((name) => this.tick(name));
+    this.chores = new Chores(
+      (name) => this.tick(name),
+      () => this.counters[C.publishesIn] + this.counters[C.linkFramesIn] + this.counters[C.nodeFramesIn],
+    );
     this.turns = new TurnMeter(this.counters);
     this.#scheduled = false;
     this.#unsettled = false;

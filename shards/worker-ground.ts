@@ -1,4 +1,5 @@
 /** What a worker stands on: its links and its telemetry, in shared memory or in sockets and a file. */
+
 import { RecordKind } from '../lib/links.js';
 import { type AttachedSegment, attachSegment } from '../lib/memory/segment.js';
 import {
@@ -9,6 +10,7 @@ import {
 } from '../lib/telemetry/block.js';
 import { CounterFile, CounterFileReader } from '../lib/telemetry/counter-file.js';
 import { Reason } from '../lib/telemetry/ledger.js';
+import { tuneCollector } from './collector.js';
 import type { GaugedLinks, OnPoison } from './links/gauged-links.js';
 import { openLinks } from './links/open-links.js';
 import type { BootData } from './primary/worker-protocol.js';
@@ -26,6 +28,7 @@ export interface WorkerGround {
 }
 
 export async function openGround(boot: BootData): Promise<WorkerGround> {
+  tuneCollector();
   const { linkKind: kind, slot, workers, socketsDir, segmentPath, counterFile, config } = boot;
   const names = Array.from({ length: workers }, (_, worker) =>
     worker < config.shards ? String(worker) : 'mesh',

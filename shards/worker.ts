@@ -1,7 +1,6 @@
 /** The process of one shard, put together: links, exchange, sessions and doors. */
 import type { Server } from 'node:http';
 import type { Socket } from 'node:net';
-import { setFlagsFromString } from 'node:v8';
 import { authSecretsOf } from '../lib/config/secrets.js';
 import { FlowbusError } from '../lib/errors.js';
 import type { verifyToken } from '../lib/security/token.js';
@@ -9,6 +8,7 @@ import { slowAgentsOf } from '../lib/telemetry/block.js';
 import { createLogger, type Logger } from '../lib/telemetry/log.js';
 import { startProcessGauges } from '../lib/telemetry/process-gauges.js';
 import { budgetInFiles } from './budget.js';
+import { inLittleMemory } from './collector.js';
 import { openDoors } from './doors/open-doors.js';
 import type { WebSocketDoor } from './doors/websocket.js';
 import { farMachineAnswers } from './far-machine.js';
@@ -125,10 +125,7 @@ class Worker {
 
   async start(): Promise<void> {
     const boot = this.#boot;
-    // By default the heap may grow to four times its living part. Then a start would need more memory than the run before it.
-    setFlagsFromString('--heap-growing-percent=15');
-    this.#recover(boot);
-    setFlagsFromString('--heap-growing-percent=0');
+    inLittleMemory(() => this.#recover(boot));
     // The mesh worker tells what it knows when it comes to it: nobody here waits for other nodes.
     const shards = boot.epochs.slice(0, boot.config.shards);
     await this.#shard.start(shards.flatMap((epoch, slot) => (epoch > 0 && slot !== boot.slot ? [slot] : [])));

@@ -96,7 +96,7 @@ export class Snapshots {
     }
     if (snapshot.wildcards.length === 0) return this.#send(snapshot);
     this.#next.push(snapshot);
-    if (!this.#isWalking) this.#chores.start('search for last values', this.#walk());
+    if (!this.#isWalking) this.#chores.paced('search for last values', this.#walk());
   }
 
   /** Drops the snapshots of sessions that ended during a pause. */

@@ -63,11 +63,13 @@ export interface SupervisorOptions {
   listener: SupervisorListener;
 }
 
+/** A worker has one core. V8's four helper threads would take those of the other workers. */
+const WORKER_OPTIONS = ['--v8-pool-size=1'];
 /**
  * A shard allocates next to nothing per message, so a small young generation costs it no speed; the default of 16 MiB would
  * only keep garbage of connections that come and go in memory. The mesh worker, where libraries allocate, has that.
  */
-const SHARD_OPTIONS = ['--max-semi-space-size=2'];
+const SHARD_OPTIONS = [...WORKER_OPTIONS, '--max-semi-space-size=2'];
 /** Of the time to drain, what the shards have when there is a mesh worker behind them, which carries their last messages. */
 const SHARDS_PART = 0.8;
 
@@ -135,7 +137,7 @@ export class Supervisor {
     this.#shards = Array.from({ length: options.shards }, (_, index) =>
       slotOf(index, `shard ${index}`, { shard: index }, shard),
     );
-    const mesh = options.mesh === null ? null : { exec: options.mesh, nodeOptions: [] };
+    const mesh = options.mesh === null ? null : { exec: options.mesh, nodeOptions: WORKER_OPTIONS };
     this.#mesh = mesh && slotOf(options.shards, 'the mesh worker', { worker: 'mesh' }, mesh);
     this.#slots = this.#mesh === null ? [...this.#shards] : [...this.#shards, this.#mesh];
   }

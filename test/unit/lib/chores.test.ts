@@ -1,4 +1,5 @@
 import assert from 'node:assert/strict';
+import { mock } from 'node:test';
 import { setImmediate as nextTurn } from 'node:timers/promises';
 import { atOnce, Chores, LONG_STEP, type Steps } from '../../../lib/chores.js';
 
@@ -35,6 +36,24 @@ describe('Chores', () => {
     for (const expected of ['ab', 'aba', 'abab']) {
       assert.equal(done.join(''), expected);
       await nextTurn();
+    }
+  });
+
+  it('lets paced work rest only while messages pass', async () => {
+    let messages = 0;
+    chores = new Chores(undefined, () => messages);
+    mock.timers.enable({ apis: ['setTimeout'] });
+    try {
+      chores.paced('walk', count('w', 9, LONG_STEP));
+      await nextTurn();
+      messages++;
+      for (let turn = 0; turn < 5; turn++) await nextTurn();
+      assert.equal(done.length, 3);
+      mock.timers.tick(1);
+      await nextTurn();
+      assert.equal(done.length, 5);
+    } finally {
+      mock.timers.reset();
     }
   });
 
