@@ -42,6 +42,19 @@ export class FlowbusError extends Error {
   }
 }
 
+/**
+ * A process can hold two copies of the SDK, such as the CommonJS build beside the ES modules. All copies share this
+ * mark, so `instanceof FlowbusError` also holds for the errors of another copy. Subclasses keep the usual test.
+ */
+const MARK = Symbol.for('flowbus.error');
+Object.defineProperty(FlowbusError.prototype, MARK, { value: true });
+Object.defineProperty(FlowbusError, Symbol.hasInstance, {
+  value(this: unknown, value: unknown): boolean {
+    if (this !== FlowbusError) return Function.prototype[Symbol.hasInstance].call(this, value);
+    return typeof value === 'object' && value !== null && MARK in value;
+  },
+});
+
 /** What was thrown, as one line. Never throws itself, whatever it was. */
 export function describe(thrown: unknown): string {
   try {

@@ -5,6 +5,21 @@ import { ERRORS, type ErrorCode, FlowbusError, isErrorCode } from '../../../lib/
 const CODES = Object.keys(ERRORS) as ErrorCode[];
 
 describe('errors', () => {
+  it('recognises the errors of another copy with instanceof, and keeps subclasses apart', async () => {
+    const url = new URL('../../../lib/errors.js?copy', import.meta.url);
+    const copy = (await import(url.href)) as { FlowbusError: typeof FlowbusError };
+    assert.notEqual(copy.FlowbusError, FlowbusError);
+    assert.ok(new copy.FlowbusError('TIMEOUT') instanceof FlowbusError);
+    for (const other of [new Error('other'), { code: 'TIMEOUT' }, 'TIMEOUT', null] as unknown[])
+      assert.ok(!(other instanceof FlowbusError));
+    class Special extends FlowbusError {}
+    const errors = [new Special('TIMEOUT'), new FlowbusError('TIMEOUT')];
+    assert.deepEqual(
+      errors.map((error) => error instanceof Special),
+      [true, false],
+    );
+  });
+
   it('has the same table as PROTOCOL.md', () => {
     // From the compiled test, test/unit/lib/ in the output folder, to the sources.
     const protocol = readFileSync(new URL('../../../../lib/wire/PROTOCOL.md', import.meta.url), 'utf8');
