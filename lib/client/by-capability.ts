@@ -1,6 +1,8 @@
 /** Live messages and requests to any agent that has a capability. They wait here while the directory is asked. */
+
 import { FlowbusError } from '../errors.js';
 import { extensionsSize } from '../wire/outgoing-extensions.js';
+import { isBytes } from '../wire/text.js';
 import { GRAIN } from '../wire/transit.js';
 import { asFlowbusError } from './checks.js';
 import type { Message } from './message.js';
@@ -143,7 +145,7 @@ function copyOf<T extends AssuredOptions>(options: T): T {
   return {
     ...options,
     ...(headers !== undefined && { headers: { ...headers } }),
-    ...(messageId instanceof Uint8Array && { messageId: new Uint8Array(messageId) }),
+    ...(isBytes(messageId) && { messageId: new Uint8Array(messageId) }),
   };
 }
 

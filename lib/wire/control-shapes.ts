@@ -54,7 +54,7 @@ import { Fields } from './fields.js';
 import { Encoding, HEADER_SIZE, LANE_COUNT, LANE_NORMAL, MAX_SENDER, MAX_TOPIC_BYTES } from './frame.js';
 import { MAX_CURSOR } from './past.js';
 import { MAX_ATTEMPTS, MAX_RETRY_BASE, MAX_RETRY_CAP } from './retry.js';
-import { readUtf8, toHex, utf8 } from './text.js';
+import { isBytes, readUtf8, toHex, utf8 } from './text.js';
 
 const MAX_INT = 0x7fffffff;
 
@@ -266,7 +266,7 @@ export function checkAgentRecord(value: unknown): AgentRecord {
 }
 
 function bytesAsHex(_name: string, value: unknown): unknown {
-  return value instanceof Uint8Array ? toHex(value) : value;
+  return isBytes(value) ? toHex(value) : value;
 }
 
 class JsonControl implements ControlCodec {

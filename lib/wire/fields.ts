@@ -3,7 +3,7 @@
  * throws an error that names the field. Fields nobody asks for are ignored, so that newer peers may add some.
  */
 import { type ErrorCode, FlowbusError } from '../errors.js';
-import { fromHex, utf8Size } from './text.js';
+import { fromHex, isBytes, utf8Size } from './text.js';
 
 /** Sizes of texts are in bytes of UTF-8. A field with a fallback may be absent. */
 export class Fields {
@@ -101,8 +101,7 @@ export class Fields {
   bytesOrNull(name: string, least: number, greatest: number): Uint8Array | null {
     const value = this.any(name) ?? null;
     if (value === null) return null;
-    const bytes =
-      value instanceof Uint8Array ? new Uint8Array(value) : typeof value === 'string' ? fromHex(value) : null;
+    const bytes = isBytes(value) ? new Uint8Array(value) : typeof value === 'string' ? fromHex(value) : null;
     if (bytes === null || bytes.length < least || bytes.length > greatest) {
       this.refuse(name, `hexadecimal of ${least} to ${greatest} bytes`);
     }

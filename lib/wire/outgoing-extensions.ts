@@ -15,7 +15,7 @@ import {
 } from './extensions.js';
 import { Flag, writeU32 } from './frame.js';
 import { checkRetry, RETRY_SIZE, type Retry, writeRetry } from './retry.js';
-import { utf8Size, writeUtf8 } from './text.js';
+import { isBytes, utf8Size, writeUtf8 } from './text.js';
 
 /** What a sender attaches. Absent and undefined mean the same. */
 export interface OutgoingExtensions {
@@ -54,7 +54,7 @@ function refuse(name: string, least: number, greatest: number): never {
 function sizeOf(value: string | Uint8Array | undefined, name: string, type: Extension): number {
   if (value === undefined) return 0;
   // Callers may be without types, and a size that is no number would spoil all that waits to be sent.
-  const size = typeof value === 'string' ? utf8Size(value) : value instanceof Uint8Array ? value.length : -1;
+  const size = typeof value === 'string' ? utf8Size(value) : isBytes(value) ? value.length : -1;
   if (size < LEAST_SIZE[type] || size > GREATEST_SIZE[type])
     refuse(name, LEAST_SIZE[type], GREATEST_SIZE[type]);
   return EXTENSION_PREFIX + size;

@@ -153,3 +153,8 @@ export function fromBase64(text: string): Uint8Array | null {
   for (let i = 0; i < bytes.length; i++) bytes[i] = binary.charCodeAt(i);
   return bytes;
 }
+
+/** Also true for a Uint8Array of another realm, which fails `instanceof`: under jest with jsdom, every Buffer is one. */
+export function isBytes(value: unknown): value is Uint8Array {
+  return ArrayBuffer.isView(value) && (value as Uint8Array)[Symbol.toStringTag] === 'Uint8Array';
+}
