@@ -1,7 +1,7 @@
 /** The transport of Node: the `ws` package. */
 
 import { markAsUntransferable } from 'node:worker_threads';
-import { WebSocket } from 'ws';
+import { WebSocket } from '#ws';
 import { describe } from '../errors.js';
 import {
   FailedTransport,

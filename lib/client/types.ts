@@ -23,3 +23,10 @@ export type { ConnectOptions, ReconnectOptions } from './options.js';
 export type { Payload } from './payload.js';
 export type { Stored } from './requests.js';
 export type { ServeOptions, SubscribeOptions, Subscription } from './subscriptions.js';
+
+declare global {
+  /** The type of `msg.signal`. It merges with the DOM's and Node's, and stands in where a project has neither. */
+  interface AbortSignal {
+    readonly aborted: boolean;
+  }
+}

@@ -1,9 +1,9 @@
 /** Agents as nodes tell each other of them: schemas/agent.avsc. Whose record it is, and of which agent, stands beside it. */
-import { readFileSync } from 'node:fs';
 import type { AgentRecord } from '../directory.js';
 import { FlowbusError } from '../errors.js';
 import { agentIdProblem } from '../topics/topic.js';
 import { type AvroSchema, avroPayload } from './avro.js';
+import { SCHEMAS } from './avro-schemas.js';
 import {
   MAX_AGENT_ID,
   MAX_CAPABILITIES,
@@ -15,9 +15,7 @@ import {
 import { Fields } from './fields.js';
 import { MAX_SENDER } from './frame.js';
 
-/** Seen from the compiled file, dist/lib/wire/. */
-const SCHEMA = new URL('../../../lib/wire/schemas/agent.avsc', import.meta.url);
-const payload = avroPayload(JSON.parse(readFileSync(SCHEMA, 'utf8')) as AvroSchema);
+const payload = avroPayload(SCHEMAS.agent as AvroSchema);
 
 /** The agent is not offline: those that are have no record. */
 export function encodeAgent(record: AgentRecord): Uint8Array {

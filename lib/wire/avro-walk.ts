@@ -4,7 +4,7 @@
  * byte once, makes no values, and refuses what does not lie inside the bytes.
  */
 import { isUtf8 } from 'node:buffer';
-import avsc from 'avsc';
+import avsc from '#avsc';
 import { FlowbusError } from '../errors.js';
 
 /** Nested records, arrays and unions in one value: keeps a recursive schema off the end of the stack. */

@@ -1,11 +1,13 @@
 /** Control payloads and users' payloads as Avro. Node only: avsc needs Buffer, and compiles with `new Function`. */
-import { readFileSync } from 'node:fs';
-import avsc from 'avsc';
+
+import avsc from '#avsc';
 import { FlowbusError } from '../errors.js';
+import { SCHEMAS } from './avro-schemas.js';
 import { avroCheck, exactLong } from './avro-walk.js';
 import type { ControlCodec, ControlKind, ControlPayloads } from './control.js';
 import { checkControl } from './control-shapes.js';
 import { Encoding } from './frame.js';
+import { isBytes } from './text.js';
 
 /** One Avro schema, given as its JSON, parsed: what a `.avsc` file holds. */
 export type AvroSchema = Parameters<typeof avsc.Type.forSchema>[0];
@@ -68,14 +70,8 @@ export function avroPayload(schema: AvroSchema): AvroPayload {
   return new AvroSchemaPayload(schema);
 }
 
-/**
- * The schemas stand beside the contract in lib/wire/, which is published as it is. From the compiled file that
- * is three folders up (dist/lib/wire/) and down again.
- */
-const SCHEMAS = new URL('../../../lib/wire/schemas/', import.meta.url);
-
 function load(name: string): AvroPayload {
-  return avroPayload(JSON.parse(readFileSync(new URL(`${name}.avsc`, SCHEMAS), 'utf8')) as AvroSchema);
+  return avroPayload(SCHEMAS[name] as AvroSchema);
 }
 
 const patterns = load('patterns');
@@ -99,7 +95,7 @@ const PAYLOADS: Readonly<Record<ControlKind, AvroPayload>> = {
 
 /** avsc takes bytes only as Buffer. */
 function asBuffer(value: unknown): unknown {
-  return value instanceof Uint8Array ? Buffer.from(value.buffer, value.byteOffset, value.length) : value;
+  return isBytes(value) ? Buffer.from(value.buffer, value.byteOffset, value.length) : value;
 }
 
 class AvroControl implements ControlCodec {

@@ -64,8 +64,20 @@ export const MAX_DELAY = 604_800_000;
 export const EXTENSION_FLAGS = Flag.expires | Flag.wantsReply | Flag.signed;
 
 // By type: the least and the greatest size of a value, and whether it is text.
-export const LEAST_SIZE = Uint16Array.of(0, 1, 1, 1, 4, 1, TRACEPARENT_SIZE, 1, 0, RETRY_SIZE, 4);
-export const GREATEST_SIZE = Uint16Array.of(
+export const LEAST_SIZE: Uint16Array = Uint16Array.of(
+  0,
+  1,
+  1,
+  1,
+  4,
+  1,
+  TRACEPARENT_SIZE,
+  1,
+  0,
+  RETRY_SIZE,
+  4,
+);
+export const GREATEST_SIZE: Uint16Array = Uint16Array.of(
   0,
   MAX_TOPIC_BYTES,
   MAX_CORRELATION,

@@ -1,63 +1,160 @@
+/** The packed package in a user's project, with each way to load the SDK. */
 import assert from 'node:assert/strict';
-import { execFileSync, spawn } from 'node:child_process';
-import { once } from 'node:events';
-import { mkdtempSync, rmSync, writeFileSync } from 'node:fs';
-import { tmpdir } from 'node:os';
-import { dirname, join, resolve } from 'node:path';
-import { createInterface } from 'node:readline';
-import { fileURLToPath } from 'node:url';
+import { existsSync, readdirSync, readFileSync } from 'node:fs';
+import { join } from 'node:path';
+import { buildSync } from 'esbuild';
+import type { Member } from '../integration/member.js';
+import { EXCHANGE, EXCHANGED, Project, program, ROOT } from './project.js';
 
-/** dist/test/package/install.package.js → the checkout. */
-const ROOT = resolve(dirname(fileURLToPath(import.meta.url)), '../../..');
+const TOOLS = [
+  'jest@30',
+  'jest-environment-jsdom@30',
+  'oldest-typescript@npm:typescript@5.4',
+  '@types/node@20',
+];
+const OLDEST_TSC = 'node_modules/oldest-typescript/bin/tsc';
+const NEWEST_TSC = join(ROOT, 'node_modules/typescript/bin/tsc');
 
-const PROGRAM = `
-import { connect } from 'flowbus';
-const agent = await connect(process.argv[2], { agentId: 'guest' });
-const got = new Promise((resolve) => agent.subscribe('hello.*', (msg) => resolve(msg.json())).then(() => agent.publish('hello.world', { n: 42 })));
-console.log(JSON.stringify(await got));
-await agent.close();
+const BOTH = `import * as imported from 'flowbus';
+import required from './required.cjs';`;
+
+const TYPED = `
+import { type Agent, connect, FlowbusError } from 'flowbus';
+import { connect as connectInBrowser } from 'flowbus/browser';
+export const ways: ((url: string) => Promise<Agent>)[] = [connect, connectInBrowser];
+export const codeOf = (error: unknown) => error instanceof FlowbusError && error.code;
+export const listen = (agent: Agent) => agent.subscribe('a', (msg) => msg.signal.aborted);
+// @ts-expect-error
+connect('ws://host', { agentId: 7 });
 `;
 
-/** Needs the npm registry: a test of its own, `npm run test:package`. */
-describe('the package', () => {
-  let folder: string;
+describe('the package', function () {
+  this.timeout(240_000);
+  let project: Project;
+  let broker: Member;
 
-  before(function () {
-    this.timeout(240_000);
-    folder = mkdtempSync(join(tmpdir(), 'flowbus-package-'));
-    const packed = execFileSync('npm', ['pack', '--json', '--ignore-scripts', '--pack-destination', folder], {
-      cwd: ROOT,
-      encoding: 'utf8',
-      stdio: ['ignore', 'pipe', 'ignore'],
-    });
+  before(async () => {
+    project = new Project();
+    const packed = project.run('npm', 'pack', '--json', '--ignore-scripts', ROOT);
     const [{ filename }] = JSON.parse(packed) as [{ filename: string }];
-    writeFileSync(join(folder, 'package.json'), '{"name":"empty","version":"1.0.0","type":"module"}');
-    execFileSync('npm', ['install', '--ignore-scripts', '--no-fund', '--no-audit', `./${filename}`], {
-      cwd: folder,
-      stdio: 'ignore',
-    });
+    project.install('--ignore-scripts', `./${filename}`, ...TOOLS);
+    broker = await project.startBroker('--mesh-port', '0');
+    project.write('main.mjs', program("import * as sdk from 'flowbus';"));
+    project.write('main.cjs', program("const sdk = require('flowbus');"));
+    project.write('required.cjs', "module.exports = { ...require('flowbus') };");
+    project.write(
+      'mixed.mjs',
+      program(`${BOTH}\nconst sdk = { connect: required.connect, FlowbusError: imported.FlowbusError };`),
+    );
+    project.write('same.mjs', `${BOTH}\nconsole.log(imported.Agent === required.Agent);`);
+  });
+  after(() => project.remove());
+
+  it('installs without scripts, starts a broker and connects to it from an empty project', () => {
+    assert.match(project.run('npx', '--no-install', 'flowbus', '--version'), /^\d+\.\d+\.\d+/);
+    assert.ok(broker.address, 'other nodes can join it');
+    project.assertExchanges('main.mjs', broker.url);
   });
 
-  after(function () {
-    this.timeout(60_000);
-    rmSync(folder, { recursive: true, force: true });
-  });
-
-  it('installs without scripts, starts a broker and connects to it from an empty project', async function () {
-    this.timeout(60_000);
-    const args = ['start', '--port', '0', '--mesh-port', '0', '--json', '--log-level', 'error'];
-    const broker = spawn('npx', ['flowbus', ...args], { cwd: folder, stdio: ['ignore', 'pipe', 'inherit'] });
-    try {
-      const [line] = (await once(createInterface(broker.stdout), 'line')) as [string];
-      const { url, pid, mesh } = JSON.parse(line) as { url: string; pid: number; mesh: string[] };
-      assert.equal(mesh.length, 1, 'other nodes can join it');
-      writeFileSync(join(folder, 'program.mjs'), PROGRAM);
-      const output = execFileSync('node', ['program.mjs', url], { cwd: folder, encoding: 'utf8' });
-      assert.deepEqual(JSON.parse(output), { n: 42 });
-      process.kill(pid, 'SIGTERM');
-      await once(broker, 'exit');
-    } finally {
-      broker.kill();
+  it('holds each source map that a file names, with its sources, and the schemas', () => {
+    const folder = join(project.path, 'node_modules/flowbus');
+    assert.ok(existsSync(join(folder, 'lib/wire/schemas/hello.avsc')));
+    for (const file of readdirSync(join(folder, 'dist'), { recursive: true, encoding: 'utf8' })) {
+      if (!/\.(js|m?ts|map)$/.test(file)) continue;
+      const path = join(folder, 'dist', file);
+      const text = readFileSync(path, 'utf8');
+      if (file.endsWith('.map')) {
+        const { sources, sourcesContent } = JSON.parse(text) as Record<string, string[] | undefined>;
+        assert.equal(sourcesContent?.length, sources!.length, file);
+      } else {
+        const [, map] = /^\/\/# sourceMappingURL=(.*)/m.exec(text) ?? [];
+        assert.ok(map === undefined || existsSync(join(path, '..', map)), file);
+      }
     }
   });
+
+  it('gives `require` and `import` the same classes', () => {
+    project.assertExchanges('main.cjs', broker.url);
+    assert.equal(project.run(process.execPath, 'same.mjs'), 'true\n');
+  });
+
+  it('has a CommonJS build for a Node that cannot require ES modules, with errors that `import` recognises', () => {
+    project.assertExchanges('--no-experimental-require-module', 'mixed.mjs', broker.url);
+  });
+
+  for (const format of ['cjs', 'esm'] as const) {
+    it(`works in a bundle of the format ${format}, far from node_modules`, async () => {
+      const elsewhere = new Project();
+      const bundle = (entry: string, minify = false): string => {
+        const outfile = join(elsewhere.path, format === 'cjs' ? 'out.cjs' : 'out.mjs');
+        const entryPoints = [join(project.path, entry)];
+        const { warnings } = buildSync({
+          entryPoints,
+          outfile,
+          format,
+          minify,
+          bundle: true,
+          platform: 'node',
+        });
+        assert.deepEqual(warnings, []);
+        return outfile;
+      };
+      try {
+        elsewhere.assertExchanges(bundle('main.mjs'), broker.url);
+        elsewhere.assertExchanges(bundle('main.cjs', true), broker.url);
+        assert.equal(elsewhere.run(process.execPath, bundle('same.mjs')), 'true\n');
+      } finally {
+        await elsewhere.remove();
+      }
+    });
+  }
+
+  it("works in jest's environments node and jsdom, without configuration", () => {
+    const cases = [
+      ['flowbus', '@jest-environment node'],
+      ['flowbus', '@jest-environment jsdom'],
+      ['flowbus/browser', '@jest-environment jsdom'],
+      [
+        'flowbus',
+        '@jest-environment jsdom\n * @jest-environment-options {"customExportConditions": ["node"]}',
+      ],
+    ];
+    for (const [i, [entry, pragma]] of cases.entries()) {
+      const result = `exchange(require('${entry}'), '${broker.url}')`;
+      const test = `test('exchanges', () => expect(${result}).resolves.toEqual(${JSON.stringify(EXCHANGED)}), 60000);`;
+      project.write(`case-${i}.test.js`, `/**\n * ${pragma}\n */\n${EXCHANGE}\n${test}`);
+    }
+    const report = project.run(
+      'node_modules/.bin/jest',
+      '--runInBand',
+      '--json',
+      '--cacheDirectory',
+      'cache',
+    );
+    assert.equal(JSON.parse(report).numPassedTests, cases.length);
+  });
+
+  const node16 = { module: 'node16', target: 'es2022' };
+  const bundler = { module: 'esnext', moduleResolution: 'bundler', target: 'es2020' };
+  for (const [title, tsc, options] of [
+    ['5.4: node10, @types/node and the default target', OLDEST_TSC, { module: 'commonjs', types: ['node'] }],
+    ['5.4: node16, neither @types/node nor the DOM', OLDEST_TSC, { ...node16, lib: ['es2020'] }],
+    ['5.4: bundler, for browsers', OLDEST_TSC, { ...bundler, customConditions: ['browser'] }],
+    [
+      'of this checkout: node16, @types/node and no DOM',
+      NEWEST_TSC,
+      { ...node16, lib: ['es2022'], types: ['node'] },
+    ],
+    ['of this checkout: bundler', NEWEST_TSC, bundler],
+  ] as const) {
+    it(`has declarations that pass without skipLibCheck in TypeScript ${title}`, () => {
+      project.write('typed.cts', TYPED);
+      // An agent from a CommonJS file is an agent in an ES module.
+      const mixed = "import { ways as theirs } from './typed.cjs';\nways.push(...theirs);";
+      project.write('typed.mts', TYPED + mixed);
+      const compilerOptions = { strict: true, noEmit: true, types: [], ...options };
+      project.write('tsconfig.json', JSON.stringify({ compilerOptions, files: ['typed.cts', 'typed.mts'] }));
+      project.run(process.execPath, tsc);
+    });
+  }
 });

@@ -1,5 +1,5 @@
 import assert from 'node:assert/strict';
-import { readdirSync, readFileSync } from 'node:fs';
+import { existsSync, readdirSync, readFileSync } from 'node:fs';
 import { dirname, join, relative, resolve } from 'node:path';
 import { fileURLToPath } from 'node:url';
 
@@ -44,7 +44,9 @@ function importsOfFile(file: string): string[] {
 
 /** The file of the checkout that a relative import in `file` names. */
 function target(file: string, specifier: string): string {
-  return relative(ROOT, resolve(ROOT, dirname(file), specifier)).replace(/\.js$/, '.ts');
+  const name = relative(ROOT, resolve(ROOT, dirname(file), specifier)).replace(/\.js$/, '');
+  // A module that the build writes has only a declaration.
+  return existsSync(join(ROOT, `${name}.d.ts`)) ? `${name}.d.ts` : `${name}.ts`;
 }
 
 /** From `entry` on: every file of the checkout, and whatever is imported from elsewhere. */
@@ -59,7 +61,8 @@ function reached(
     files.add(file);
     for (const specifier of imports(readFileSync(join(ROOT, file), 'utf8'))) {
       if (specifier.startsWith('.')) visit(target(file, specifier));
-      else packages.add(specifier);
+      // The `imports` of package.json map `#ws` to `ws`.
+      else packages.add(specifier.replace(/^#/, ''));
     }
   };
   visit(entry);

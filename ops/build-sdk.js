@@ -1,0 +1,108 @@
+/** Runs after tsc, and adds the files that bundlers and CommonJS projects need. lib/README.md lists them under "Module systems". */
+import { existsSync, mkdirSync, readdirSync, readFileSync, renameSync, writeFileSync } from 'node:fs';
+import { isBuiltin } from 'node:module';
+import { basename, dirname, join } from 'node:path';
+import { build } from 'esbuild';
+
+const ENTRIES = ['index', 'browser'];
+
+const read = (path) => readFileSync(path, 'utf8');
+
+/** A broker may start from dist/ during a build, so a file changes in one step. */
+function write(path, text) {
+  if (existsSync(path) && read(path) === text) return;
+  mkdirSync(dirname(path), { recursive: true });
+  writeFileSync(`${path}.${process.pid}`, text);
+  renameSync(`${path}.${process.pid}`, path);
+}
+
+async function bundle(path, options) {
+  const { outputFiles } = await build({
+    bundle: true,
+    platform: 'node',
+    target: 'node20.19',
+    write: false,
+    ...options,
+  });
+  write(path, outputFiles[0].text);
+}
+
+/** Writes the module that lib/wire/avro-schemas.d.ts declares. */
+function embedSchemas() {
+  const folder = 'lib/wire/schemas';
+  const files = readdirSync(folder).filter((file) => file.endsWith('.avsc'));
+  const schemas = files.map((file) => [basename(file, '.avsc'), JSON.parse(read(join(folder, file)))]);
+  write(
+    'dist/lib/wire/avro-schemas.js',
+    `export const SCHEMAS = ${JSON.stringify(Object.fromEntries(schemas))};\n`,
+  );
+}
+
+/**
+ * `ws` and `avsc` load Node's modules with `require`, which throws in a bundle that is an ES module. Bundlers get
+ * these copies for `#ws` and `#avsc`, in which each such `require` has become an `import`.
+ */
+function bundleDependency(name, exported) {
+  const importBuiltins = ({ onResolve, onLoad }) => {
+    onResolve({ filter: /^[^.]/ }, ({ path, kind }) =>
+      kind === 'require-call' && isBuiltin(path) ? { path, namespace: 'builtin' } : undefined,
+    );
+    onLoad({ filter: /./, namespace: 'builtin' }, ({ path }) => ({
+      contents: `import builtin from '${path}'; module.exports = builtin;`,
+    }));
+  };
+  return bundle(`dist/bundled/${name}.js`, {
+    stdin: { contents: `export ${exported} from '${name}';`, resolveDir: '.' },
+    format: 'esm',
+    banner: { js: `/*! ${name}\n${read(`node_modules/${name}/LICENSE`)}*/` },
+    // A bundle cannot hold the optional native add-ons of `ws`.
+    define: { 'process.env.WS_NO_BUFFER_UTIL': 'true', 'process.env.WS_NO_UTF_8_VALIDATE': 'true' },
+    plugins: [{ name: 'import-builtins', setup: importBuiltins }],
+  });
+}
+
+/** jest's jsdom environment hides these globals of Node. The SDK gets them in local variables. */
+const HIDDEN_GLOBALS = `'use strict';
+const fromNode = (module, name) => globalThis[name] ?? globalThis.process?.getBuiltinModule?.(module)[name];
+const TextEncoder = fromNode('util', 'TextEncoder');
+const TextDecoder = fromNode('util', 'TextDecoder');
+const setImmediate = fromNode('timers', 'setImmediate');`;
+
+function bundleCommonJs(entry) {
+  // `#ws` becomes `require('ws')`, because dist/cjs/package.json hides the `imports` of the package.
+  const requirePackages = ({ onResolve }) =>
+    onResolve({ filter: /^#/ }, ({ path }) => ({ path: path.slice(1), external: true }));
+  return bundle(`dist/cjs/lib/client/${entry}.js`, {
+    entryPoints: [`dist/lib/client/${entry}.js`],
+    format: 'cjs',
+    packages: 'external',
+    banner: { js: HIDDEN_GLOBALS },
+    plugins: [{ name: 'require-packages', setup: requirePackages }],
+  });
+}
+
+/**
+ * Before version 5.8, TypeScript refuses the declarations of an ES module in a CommonJS file, so dist/cjs/ gets a
+ * copy. ES modules use that copy too. With two copies, the `Agent` of one would not be assignable to the other's.
+ */
+function copyDeclarations() {
+  write('dist/cjs/package.json', '{ "type": "commonjs" }\n');
+  const files = new Set(ENTRIES.map((entry) => `lib/client/${entry}.d.ts`));
+  for (const file of files) {
+    // TypeScript 5 refuses `#private` under its default target, ES5.
+    const text = read(join('dist', file)).replace(/^ *#private;\n/gm, '');
+    write(join('dist/cjs', file), text);
+    for (const [, path] of text.matchAll(/(?:from |import[ (])['"](\.[^'"]+)\.js['"]/g))
+      files.add(join(dirname(file), `${path}.d.ts`));
+  }
+  for (const entry of ENTRIES)
+    write(`dist/cjs/lib/client/${entry}.d.mts`, `export * from './${entry}.js';\n`);
+}
+
+embedSchemas();
+copyDeclarations();
+await Promise.all([
+  bundleDependency('ws', '*'),
+  bundleDependency('avsc', '{ default }'),
+  ...ENTRIES.map(bundleCommonJs),
+]);

@@ -1,0 +1,16 @@
+#!/usr/bin/env node
+/**
+ * The `bin` of the package. npx links the program of a checkout once, and never again if the file was missing then.
+ * So this file exists before the first build.
+ */
+import { existsSync } from 'node:fs';
+
+const main = new URL('../dist/ops/cli/main.js', import.meta.url);
+
+if (existsSync(main)) await import(main.href);
+else {
+  console.error(
+    'flowbus is not built yet. Run "npm ci && npm run build" in its checkout, or wait for that build.',
+  );
+  process.exitCode = 1;
+}
