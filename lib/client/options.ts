@@ -230,12 +230,21 @@ export function checkOptions(options: ConnectOptions): Settings {
   };
 }
 
+/** Returns null for a text that is no URL. The jsdom of jest 29 lacks `URL.canParse`. */
+function parseUrl(text: string): URL | null {
+  try {
+    return new URL(text);
+  } catch {
+    return null;
+  }
+}
+
 /** The URLs to try, in order, each with the agentId that helps the broker place the connection. */
 export function checkUrls(urls: string | readonly string[], agentId: string): string[] {
   const list: readonly unknown[] = Array.isArray(urls) ? urls : [urls];
   if (list.length === 0 || list.length > 64) throw badOption('url', urls, 'one to 64 URLs');
   return list.map((text) => {
-    const url = typeof text === 'string' && URL.canParse(text) ? new URL(text) : null;
+    const url = typeof text === 'string' ? parseUrl(text) : null;
     if (url === null || (url.protocol !== 'ws:' && url.protocol !== 'wss:') || url.hash !== '') {
       throw badOption('url', text, 'a WebSocket URL such as ws://127.0.0.1:8081');
     }
