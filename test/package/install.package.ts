@@ -2,16 +2,17 @@
 import assert from 'node:assert/strict';
 import { existsSync, readdirSync, readFileSync } from 'node:fs';
 import { join } from 'node:path';
-import { buildSync } from 'esbuild';
 import type { Member } from '../integration/member.js';
 import { EXCHANGE, EXCHANGED, Project, program, ROOT } from './project.js';
 
 const TOOLS = [
   'jest@30',
   'jest-environment-jsdom@30',
+  'jest-environment-jsdom29@npm:jest-environment-jsdom@29',
   'oldest-typescript@npm:typescript@5.4',
   '@types/node@20',
 ];
+const ESBUILD = join(ROOT, 'node_modules/.bin/esbuild');
 const OLDEST_TSC = 'node_modules/oldest-typescript/bin/tsc';
 const NEWEST_TSC = join(ROOT, 'node_modules/typescript/bin/tsc');
 
@@ -85,23 +86,22 @@ describe('the package', function () {
   for (const format of ['cjs', 'esm'] as const) {
     it(`works in a bundle of the format ${format}, far from node_modules`, async () => {
       const elsewhere = new Project();
-      const bundle = (entry: string, minify = false): string => {
+      const bundle = (entry: string, ...flags: string[]): string => {
         const outfile = join(elsewhere.path, format === 'cjs' ? 'out.cjs' : 'out.mjs');
-        const entryPoints = [join(project.path, entry)];
-        const { warnings } = buildSync({
-          entryPoints,
-          outfile,
-          format,
-          minify,
-          bundle: true,
-          platform: 'node',
-        });
-        assert.deepEqual(warnings, []);
+        project.run(
+          ESBUILD,
+          entry,
+          '--bundle',
+          '--platform=node',
+          `--format=${format}`,
+          `--outfile=${outfile}`,
+          ...flags,
+        );
         return outfile;
       };
       try {
         elsewhere.assertExchanges(bundle('main.mjs'), broker.url);
-        elsewhere.assertExchanges(bundle('main.cjs', true), broker.url);
+        elsewhere.assertExchanges(bundle('main.cjs', '--minify'), broker.url);
         assert.equal(elsewhere.run(process.execPath, bundle('same.mjs')), 'true\n');
       } finally {
         await elsewhere.remove();
@@ -113,6 +113,7 @@ describe('the package', function () {
     const cases = [
       ['flowbus', '@jest-environment node'],
       ['flowbus', '@jest-environment jsdom'],
+      ['flowbus', '@jest-environment jsdom29'],
       ['flowbus/browser', '@jest-environment jsdom'],
       [
         'flowbus',
