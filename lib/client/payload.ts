@@ -75,7 +75,7 @@ export class Body {
       this.loss = payload.loss;
       return this.setBytes(payload.bytes, payload.encoding);
     }
-    if (payload instanceof ArrayBuffer) return this.setBytes(new Uint8Array(payload), Encoding.bytes);
+    if (isArrayBuffer(payload)) return this.setBytes(new Uint8Array(payload), Encoding.bytes);
     if (ArrayBuffer.isView(payload)) {
       return this.setBytes(
         new Uint8Array(payload.buffer, payload.byteOffset, payload.byteLength),
@@ -135,6 +135,11 @@ export function encodePayload(payload: Payload): EncodedPayload {
   return new EncodedPayload(bytes, body.encoding, body.loss);
 }
 
+/** Also true for one of another realm, as under jest. */
+function isArrayBuffer(value: unknown): value is ArrayBuffer {
+  return (value as ArrayBuffer | null | undefined)?.[Symbol.toStringTag] === 'ArrayBuffer';
+}
+
 /** What JSON would silently make `{}` or null of; null when it would not. */
 function opaque(payload: unknown): string | null {
   if (typeof payload === 'number') return Number.isFinite(payload) ? null : String(payload);
@@ -170,7 +175,7 @@ function lossIn(value: unknown): string | null {
 }
 
 function lossyClass(value: object): string | null {
-  if (ArrayBuffer.isView(value) || value instanceof ArrayBuffer) return 'bytes';
+  if (ArrayBuffer.isView(value) || isArrayBuffer(value)) return 'bytes';
   if (value instanceof Date) return Number.isNaN(value.getTime()) ? 'an invalid Date' : null;
   return value instanceof RegExp ? 'of the class RegExp' : opaque(value);
 }

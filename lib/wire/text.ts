@@ -169,3 +169,8 @@ export function utf16Of(b: Uint8Array): 'utf-16le' | 'utf-16be' | null {
 export function textOfFile(b: Uint8Array): string {
   return new TextDecoder(utf16Of(b) ?? 'utf-8').decode(b);
 }
+
+/** Also true for a Uint8Array of another realm, which fails `instanceof`: under jest with jsdom, every Buffer is one. */
+export function isBytes(value: unknown): value is Uint8Array {
+  return ArrayBuffer.isView(value) && (value as Uint8Array)[Symbol.toStringTag] === 'Uint8Array';
+}
