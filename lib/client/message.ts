@@ -337,12 +337,8 @@ export class Message {
   toJSON(): MessageData {
     const { topic, from, timestamp, sequence, priority, messageId, headers, key, replyTo, redelivered } =
       this;
-    const { data, encoding } = dataOf(
-      ENCODINGS.indexOf(this.encoding),
-      this.bytes,
-      this.end - this.payloadSize,
-      this.end,
-    );
+    const { payload } = this;
+    const { data, encoding } = dataOf(ENCODINGS.indexOf(this.encoding), payload, 0, payload.length);
     return {
       topic,
       from,

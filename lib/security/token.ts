@@ -62,13 +62,11 @@ function reasonOf(error: unknown): string {
   return 'the token is malformed';
 }
 
-/** The bearer of a good token may know its subject. HTTP takes any subject, such as an e-mail address, but an agent needs a name. */
+/** HTTP takes any subject, such as an e-mail address, but an agent needs a name. Only then is the subject quoted: no agentId would ever fit. */
 function adviceFor(subject: unknown): string {
-  if (typeof subject !== 'string') return '';
-  const problem = agentIdProblem(subject);
-  const name = JSON.stringify(subject.slice(0, 80));
-  if (problem === null) return `: connect with the agentId ${name}`;
-  return `, and its sub ${name} cannot be an agentId: ${problem}. Make a token with such a name as its sub, and connect with that name`;
+  const problem = typeof subject === 'string' ? agentIdProblem(subject) : null;
+  if (problem === null) return '';
+  return `. Its sub cannot be an agentId: ${problem}. Make a token with such a name as its sub, and connect with that name`;
 }
 
 /** Rejects with what is wrong for the last secret when all fail: no other one has signed it. */

@@ -46,6 +46,8 @@ import { fromBase64, readUtf8, toBase64, utf8 } from './text.js';
 const MAX_REF = 0xffffffff;
 /** The JSON parsers of many languages run out of stack at some thousand levels. */
 const MAX_JSON_DEPTH = 512;
+/** No subscriber in JavaScript could write deeper data again. */
+const MAX_TAKEN_DEPTH = 8192;
 /** Milliseconds that a request may wait: one day. */
 export const MAX_REQUEST_TIMEOUT = 86_400_000;
 
@@ -165,14 +167,17 @@ function payloadOf(text: string, data: unknown, base64: boolean): JsonPayload {
     return { encoding: Encoding.bytes, bytes };
   }
   if (typeof data === 'string') return { encoding: Encoding.text, bytes: utf8(data) };
-  return { encoding: Encoding.json, bytes: utf8(memberText(text, 'data')!) };
+  const bytes = utf8(memberText(text, 'data')!);
+  if (nestsDeeper(MAX_TAKEN_DEPTH, bytes, 0, bytes.length))
+    throw new FlowbusError('BAD_JSON', 'data is nested too deep.');
+  return { encoding: Encoding.json, bytes };
 }
 
 const QUOTE = 0x22;
 const BACKSLASH = 0x5c;
 
-/** Whether brackets outside of strings nest deeper than a reader may bear. */
-function tooDeep(b: Uint8Array, start: number, end: number): boolean {
+/** Whether brackets outside of strings nest deeper than `most`. */
+function nestsDeeper(most: number, b: Uint8Array, start: number, end: number): boolean {
   let depth = 0;
   let inString = false;
   for (let i = start; i < end; i++) {
@@ -182,7 +187,7 @@ function tooDeep(b: Uint8Array, start: number, end: number): boolean {
       else if (c === QUOTE) inString = false;
     } else if (c === QUOTE) inString = true;
     // Setting bit 5 makes [ and ] the same as { and }.
-    else if ((c | 0x20) === 0x7b && ++depth > MAX_JSON_DEPTH) return true;
+    else if ((c | 0x20) === 0x7b && ++depth > most) return true;
     else if ((c | 0x20) === 0x7d) depth--;
   }
   return false;
@@ -200,7 +205,7 @@ export function dataOf(
 ): { data: string | JsonText; encoding?: 'base64' } {
   try {
     if (encoding === Encoding.text) return { data: readUtf8(b, start, end) };
-    if (encoding === Encoding.json && !tooDeep(b, start, end)) {
+    if (encoding === Encoding.json && !nestsDeeper(MAX_JSON_DEPTH, b, start, end)) {
       return { data: new JsonText(readUtf8(b, start, end)) };
     }
   } catch {
@@ -212,7 +217,7 @@ export function dataOf(
 /** A record for readers of JSON. Its metadata is JSON, as the hello was checked; nested deeper than 512 levels it stays a text. */
 export function jsonRecord(record: AgentRecord): JsonAgentRecord {
   const text = utf8(record.metadata);
-  if (tooDeep(text, 0, text.length)) return record;
+  if (nestsDeeper(MAX_JSON_DEPTH, text, 0, text.length)) return record;
   return { ...record, metadata: new JsonText(record.metadata) };
 }
 

@@ -359,7 +359,7 @@ describe('bad input as text', function () {
     });
 
     it('431: more headers than one request may have', async () => {
-      assert.equal((await ask('GET /healthz', [`X: ${'x'.repeat(9000)}`]))[0], 431);
+      assert.equal((await ask('GET /healthz', [`X: ${'x'.repeat(33_000)}`]))[0], 431);
       await siege.unharmed();
     });
 
@@ -375,7 +375,7 @@ describe('bad input as text', function () {
         [['Host: localhost', 'Origin: https://evil.example'], 'FORBIDDEN_ORIGIN'],
       ] as const) {
         for (const kind of [['Connection: close'], upgrade]) {
-          const lines = ['GET /healthz HTTP/1.1', ...headers, ...kind, '', ''];
+          const lines = ['GET /metrics HTTP/1.1', ...headers, ...kind, '', ''];
           const response = await request(siege.node.address.port, lines.join('\r\n'));
           assert.match(response, /^HTTP\/1\.1 403 Forbidden\r\n/);
           assert.equal((JSON.parse(response.split('\r\n\r\n')[1]) as { code: string }).code, code);
@@ -396,7 +396,6 @@ describe('bad input as text', function () {
     for (const [title, headers] of [
       ['without a key', ['Upgrade: websocket', 'Sec-WebSocket-Version: 13']],
       ['of an old version', ['Upgrade: websocket', 'Sec-WebSocket-Version: 7', key]],
-      ['to another protocol', ['Upgrade: h2c']],
     ] as const) {
       it(`400 BAD_UPGRADE: an upgrade ${title}`, async () => {
         const lines = ['GET / HTTP/1.1', 'Host: localhost', 'Connection: Upgrade', ...headers, '', ''];

@@ -92,7 +92,7 @@ describe('common mistakes', () => {
     assert.deepEqual(JSON.parse(heard[0].json<{ metadata: string }>().metadata), { room: 7 });
   });
 
-  it('says which name to use when a token was made for an e-mail address, or for another agent', async () => {
+  it('says which name to use when a token was made for an e-mail address', async () => {
     const authSecret = 'x'.repeat(32);
     const secured = await startBroker({ shards: 1, authSecret });
     try {
@@ -103,7 +103,6 @@ describe('common mistakes', () => {
       });
       await assert.rejects(join(secured.url, { token, agentId: 'ann@example.com' }), /'ann@example-com'/);
       const named = `${await issueToken(authSecret, 'ann@example-com')}\r\n`;
-      await assert.rejects(join(secured.url, { token: named }), /connect with the agentId "ann@example-com"/);
       await (await join(secured.url, { token: named, agentId: 'ann@example-com' })).close();
     } finally {
       await secured.stop();

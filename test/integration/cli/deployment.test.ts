@@ -19,7 +19,7 @@ describe('a deployed broker', () => {
 
   async function started(run: Run): Promise<Ready & { address: Ready }> {
     runs.push(run);
-    await run.until('ready line', () => /"event":"ready".*\n/.test(run.out));
+    await run.until('ready line', () => run.lines.some((line) => line.includes('"event":"ready"')));
     const ready = JSON.parse(run.lines.find((line) => line.includes('"event":"ready"'))!);
     return { ...ready, address: ready };
   }

@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict';
 import fc from 'fast-check';
-import type { Message } from '../../../lib/client/index.js';
+import { Message } from '../../../lib/client/index.js';
 import { columns, escapeControl, messageLine, oneLineJson, showPayload } from '../../../ops/cli/text.js';
 
 function message(payload: Uint8Array | string, encoding: Message['encoding'], more: object = {}): Message {
@@ -21,6 +21,7 @@ function message(payload: Uint8Array | string, encoding: Message['encoding'], mo
     replayed: false,
     retained: false,
     text: () => Buffer.from(bytes).toString('utf8'),
+    toJSON: Message.prototype.toJSON,
     ...more,
   } as unknown as Message;
 }

@@ -448,9 +448,12 @@ describe('configuration', () => {
   });
 
   it('does not let nodes from beyond this machine in without a secret', () => {
-    const message = refused({ flags: { meshHost: '0.0.0.0' } });
+    const message = refused({ flags: { meshHost: '0.0.0.0', mdns: true } });
     assert.match(message, /^--mesh-host "0\.0\.0\.0": .* could join the cluster; set --mesh-secret-file/);
-    assert.match(refused({ env: { FLOWBUS_MESH_HOST: 'node-a' } }), /^FLOWBUS_MESH_HOST "node-a": /);
+    assert.match(
+      refused({ env: { FLOWBUS_MESH_HOST: 'node-a', FLOWBUS_MESH_PORT: '0' } }),
+      /^FLOWBUS_MESH_HOST "node-a": /,
+    );
     const path = file(`${SECRET}\n`, 'mesh-secret');
     const config = loadConfig({ flags: { meshHost: '::', meshSecretFile: path } });
     assert.deepEqual([config.meshSecret, config.meshSecretFile], [SECRET, undefined]);

@@ -58,7 +58,7 @@ describe('metrics page', () => {
     const lines = await linesOf(page);
     assert.ok(lines.includes('flowbus_dropped_total{root="agent",reason="shed"} 7'));
     assert.ok(lines.includes('flowbus_dropped_total{root="a\\"b\\\\",reason="node-down"} 1'));
-    assert.equal(lines.filter((line) => line.startsWith('flowbus_dropped_total')).length, 2);
+    assert.equal(lines.filter((line) => /^flowbus_dropped_total.* [1-9]/.test(line)).length, 2);
   });
 
   it('names the slow agents of all workers and whom they hold, each once', async () => {
@@ -89,7 +89,7 @@ describe('metrics page', () => {
     blocks[1].countError('BAD_TOPIC');
     const lines = await linesOf(page);
     assert.deepEqual(
-      lines.filter((line) => line.startsWith('flowbus_errors_total')),
+      lines.filter((line) => /^flowbus_errors_total.* [1-9]/.test(line)),
       ['flowbus_errors_total{code="BAD_TOPIC"} 2'],
     );
   });

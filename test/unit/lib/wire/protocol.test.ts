@@ -176,6 +176,7 @@ describe('PROTOCOL.md', () => {
       'pressure',
       'reply',
       'stored',
+      'warning',
       'welcome',
     ]);
   });

@@ -77,11 +77,11 @@ describe('Gate', () => {
     assert.equal(from('same-origin', 'cors'), null);
   });
 
-  it('stands before every route', async () => {
+  it('stands before every route but the health checks', async () => {
     const port = new FakePort();
     const server = await DoorServer.open(port);
     for (const request of [
-      'GET /healthz HTTP/1.0\r\n',
+      'GET /v1/agents HTTP/1.0\r\n',
       'GET /metrics HTTP/1.1\r\nHost: evil.example\r\n',
       'GET /v1/subscribe?pattern=a HTTP/1.1\r\nHost: evil.example\r\n',
       'POST /v1/publish/a HTTP/1.1\r\nHost: evil.example\r\nContent-Length: 0\r\n',

@@ -122,9 +122,9 @@ describe('HTTP server of a shard', () => {
     );
   });
 
-  it('refuses headers of more than 8 KiB', async () => {
+  it('refuses headers of more than 32 KiB', async () => {
     const socket = server.connect();
-    socket.write(`GET /healthz HTTP/1.1\r\nHost: localhost\r\nA: ${'a'.repeat(9000)}\r\n\r\n`);
+    socket.write(`GET /healthz HTTP/1.1\r\nHost: localhost\r\nA: ${'a'.repeat(33_000)}\r\n\r\n`);
     assert.match(await readAll(socket), /^HTTP\/1\.1 431 [\s\S]*"code":"UPGRADE_TOO_LARGE"/);
   });
 });

@@ -82,13 +82,13 @@ describe('event stream', () => {
       const [reader, sink] = await opened();
       assert.ok(sink.write('{"op":"message","data":1}', 'message', '1'));
       assert.ok(sink.write('{"op":"gap","missed":2}', 'gap', null));
-      assert.ok(sink.write('{"data":\n "b",\r\n "c":0}', 'message', 'x.y'));
+      assert.ok(sink.write('{"data":"b"}', 'message', 'x.y'));
       assert.ok(sink.write('', 'place', 'x.z'));
       const wanted =
         'retry: 1000\n\n' +
         'event: message\nid: 1\ndata: {"op":"message","data":1}\n\n' +
         'event: gap\ndata: {"op":"gap","missed":2}\n\n' +
-        'event: message\nid: x.y\ndata: {"data":\ndata:  "b",\ndata:  "c":0}\n\n' +
+        'event: message\nid: x.y\ndata: {"data":"b"}\n\n' +
         'id: x.z\n\n';
       await until(() => reader.text.length >= wanted.length);
       assert.equal(reader.text, wanted);

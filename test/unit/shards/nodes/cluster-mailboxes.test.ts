@@ -308,7 +308,7 @@ describe('mailboxes of a cluster', () => {
     };
     let known = 0;
     while (mailboxes.learn(node, noticeOf(known + 1)) !== null) known++;
-    assert.equal(known, 65_534);
+    assert.equal(known, 131_070);
     assert.ok(mailboxes.learn(node, noticeOf(1))! > 0);
     // One that is to be made on the other node cannot be called anything here.
     await assert.rejects(groupOn('b', open(a, 0, 'late')), { code: 'LIMIT_REACHED' });

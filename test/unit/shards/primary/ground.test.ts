@@ -1,8 +1,10 @@
 import assert from 'node:assert/strict';
 import { once } from 'node:events';
 import { existsSync, mkdtempSync, readdirSync, rmSync, watch } from 'node:fs';
-import { tmpdir } from 'node:os';
+import { syncBuiltinESMExports } from 'node:module';
+import os, { tmpdir } from 'node:os';
 import { basename, join } from 'node:path';
+import { mock } from 'node:test';
 import { type BrokerConfig, makeConfig } from '../../../../lib/config/index.js';
 import { FlowbusError } from '../../../../lib/errors.js';
 import { sizeSegment } from '../../../../lib/memory/layout.js';
@@ -107,7 +109,9 @@ describe('the ground', () => {
     assert.equal(ground.segmentPath, String(24 * 2 ** 20));
     assert.match(messages.join(), /retainedSize was lowered/);
     const config = makeConfig({ retainedSize: 2 ** 26 });
-    await assert.rejects(prepareGround(config, 3, 'i1', log, small), { code: 'SHARED_MEMORY_FULL' });
+    await assert.rejects(prepareGround({ ...config, links: 'shared-memory' }, 3, 'i1', log, small), {
+      code: 'SHARED_MEMORY_FULL',
+    });
   });
 
   it('passes on that shared memory is full, and leaves nothing behind', async () => {
@@ -118,7 +122,7 @@ describe('the ground', () => {
         throw full;
       },
     };
-    await assert.rejects(prepare('auto', sharedMemory), full);
+    await assert.rejects(prepare('shared-memory', sharedMemory), full);
     assert.deepEqual(readdirSync(tmp), []);
   });
 
@@ -144,15 +148,16 @@ describe('the ground', () => {
 
   it('is measured against what is free on this machine', async function () {
     if (!existsSync('/dev/shm')) this.skip();
-    const { availableMemory } = process;
-    process.availableMemory = () => 1_000_000;
+    mock.method(os, 'freemem', () => 1_000_000);
+    syncBuiltinESMExports();
     try {
       await assert.rejects(prepareGround(makeConfig({ links: 'shared-memory', shards: 3 }), 3, 'i1', log), {
         code: 'SHARED_MEMORY_FULL',
         message: /: \d+ bytes are needed, 1000000 are free\./,
       });
     } finally {
-      process.availableMemory = availableMemory;
+      mock.restoreAll();
+      syncBuiltinESMExports();
     }
     assert.deepEqual(readdirSync(tmp), []);
   });
