@@ -63,7 +63,6 @@ async function tunnel(proxy: URL, url: URL, signal: AbortSignal): Promise<Socket
 
 /** IPv6 and IPv4 take turns, because a broken network fails all addresses of one family. */
 async function addressesOf(host: string): Promise<string[]> {
-  if (isIP(host) !== 0) return [host];
   const found = await new Promise<LookupAddress[]>((resolve, reject) =>
     dns.lookup(host, { all: true }, (error, all) => (error ? reject(error) : resolve(all))),
   );
@@ -74,7 +73,8 @@ async function addressesOf(host: string): Promise<string[]> {
 
 /** Node's own `autoSelectFamily` drops an attempt when it begins the next. A broker that is more than 250 ms away would never be reached. */
 async function firstToAnswer(url: URL, signal: AbortSignal): Promise<Socket> {
-  const addresses = await addressesOf(hostOf(url));
+  const host = hostOf(url);
+  const addresses = isIP(host) === 0 ? await addressesOf(host) : [host];
   signal.throwIfAborted();
   return new Promise((resolve, reject) => {
     const attempts: Socket[] = [];

@@ -163,7 +163,7 @@ export class Network {
     this.#open.add(near);
     near.once('close', () => this.#open.delete(near));
     accept(far);
-    void Promise.resolve().then(() => near.emit('connect'));
+    world.after(0, () => near.emit('connect'));
     return near;
   }
 
