@@ -19,8 +19,9 @@ ENV FLOWBUS_HOST=0.0.0.0 \
   FLOWBUS_LOG_FORMAT=json
 VOLUME /data
 EXPOSE 8081 9081
+# The port is that of --port in the container's command, or FLOWBUS_PORT. The check reads no configuration file.
 HEALTHCHECK --interval=10s --timeout=3s --start-period=20s \
-  CMD ["node", "-e", "fetch('http://127.0.0.1:8081/readyz').then(({ ok }) => process.exit(ok ? 0 : 1), () => process.exit(1))"]
+  CMD ["node", "-e", "const port = /\\0start\\0(?:.*\\0)?--port[=\\0](\\d+)/.exec(fs.readFileSync('/proc/1/cmdline'))?.[1] ?? (process.env.FLOWBUS_PORT || 8081); fetch(`http://127.0.0.1:${port}/readyz`).then(({ ok }) => process.exit(ok ? 0 : 1), () => process.exit(1))"]
 STOPSIGNAL SIGTERM
 ENTRYPOINT ["flowbus"]
 CMD ["start"]

@@ -3,6 +3,8 @@
 #   mkdir -p secrets && for name in auth mesh; do [ -e secrets/$name ] || openssl rand -base64 48 > secrets/$name; done
 #   docker compose -p flowbus up --build --wait
 #   docker compose -p flowbus exec node-1 sh -c 'flowbus cluster --token "$(flowbus token me)"'
+#
+# ../rolling-upgrade --help shows how to move them to a new image one by one.
 
 x-node: &node
   build:
@@ -11,7 +13,7 @@ x-node: &node
   image: flowbus
   init: true
   restart: unless-stopped
-  # drainTimeout is 10 s.
+  # Covers stopDelay (5 s) and drainTimeout (10 s).
   stop_grace_period: 30s
   # Links, history and last values. With Docker's default of 64 MB a node has less room for last values.
   shm_size: 512mb
@@ -21,6 +23,8 @@ x-node: &node
 
 x-environment: &environment
   FLOWBUS_SHARDS: '2'
+  # Each mailbox has a copy on a second node, so one node may be away.
+  FLOWBUS_REPLICAS: '2'
   FLOWBUS_AUTH_SECRET_FILE: /run/secrets/auth
   FLOWBUS_MESH_SECRET_FILE: /run/secrets/mesh
   # All of them, for all of them: a node passes over its own name.

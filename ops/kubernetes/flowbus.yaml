@@ -3,7 +3,7 @@
 #   kubectl create secret generic flowbus --from-literal=auth="$(openssl rand -base64 48)" --from-literal=mesh="$(openssl rand -base64 48)"
 #   kubectl apply -f flowbus.yaml
 #
-# The image is what ops/docker/Dockerfile builds, from a registry that the cluster can reach.
+# The image is what ops/docker/Dockerfile builds, from a registry that the cluster can reach. prometheus.yaml adds the scraping of metrics.
 apiVersion: v1
 kind: Service
 metadata:
@@ -55,13 +55,10 @@ spec:
   template:
     metadata:
       labels: { app.kubernetes.io/name: flowbus }
-      annotations:
-        prometheus.io/port: '8081'
-        prometheus.io/path: /metrics
     spec:
       enableServiceLinks: false
       automountServiceAccountToken: false
-      # drainTimeout is 10 s.
+      # Covers preStop (5 s), stopDelay (5 s) and drainTimeout (10 s).
       terminationGracePeriodSeconds: 30
       securityContext:
         runAsNonRoot: true
@@ -84,6 +81,8 @@ spec:
             - name: FLOWBUS_NODE
               valueFrom: { fieldRef: { fieldPath: metadata.name } }
             - { name: FLOWBUS_SHARDS, value: '2' }
+            # Each mailbox has a copy on a second node, so one pod may be away.
+            - { name: FLOWBUS_REPLICAS, value: '2' }
             - { name: FLOWBUS_AUTH_SECRET_FILE, value: /etc/flowbus/secrets/auth }
             - { name: FLOWBUS_MESH_SECRET_FILE, value: /etc/flowbus/secrets/mesh }
             # There while a secret is changed: see "Change a secret" in ops/README.md.
@@ -109,6 +108,10 @@ spec:
             httpGet: { path: /readyz, port: agents }
             periodSeconds: 3
             timeoutSeconds: 3
+          # The service goes on sending connections to a pod for a moment after the pod is told to end.
+          lifecycle:
+            preStop:
+              exec: { command: [sleep, '5'] }
           resources:
             requests: { cpu: '1', memory: 1Gi }
             limits: { memory: 3Gi }

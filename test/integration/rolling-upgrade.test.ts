@@ -22,6 +22,9 @@ class FakeNode {
   seen = true;
   /** Never comes back from a restart. */
   broken = false;
+  /** The one token that it accepts; null: it asks for none. */
+  token: string | null = null;
+  uncopied = 0;
   tokens: (string | undefined)[] = [];
   onRestart: (host: string) => void = () => {};
 
@@ -42,12 +45,16 @@ class FakeNode {
             }, UNSEEN);
           }, DOWN);
       } else if (url === '/readyz') response.statusCode = this.up ? 200 : 503;
+      else if (this.token !== null && headers.authorization !== `Bearer ${this.token}`)
+        response.statusCode = 401;
       else {
         this.tokens.push(headers.authorization);
         const nodes = [this, ...this.#cluster.filter((node) => node !== this)].map(
-          ({ seen, incarnation }) => ({
+          ({ seen, incarnation, uncopied }) => ({
             state: seen ? 'alive' : 'suspect',
             incarnation,
+            version: `${incarnation}.0.0`,
+            uncopied,
           }),
         );
         response.write(JSON.stringify({ nodes }));
@@ -103,6 +110,7 @@ describe('ops/rolling-upgrade', function () {
     const run = upgrade('--restart', RESTART, '--token', 'a.b.c');
     assert.equal(await run.exit(), 0, run.err);
     assert.deepEqual(restarts, [0, 1, 2]);
+    assert.match(run.out, / is back with version 2\.0\.0, /);
     assert.match(run.out, /: all 3 nodes were restarted\n$/);
     for (const { tokens } of nodes) assert.ok(tokens.every((token) => token === 'Bearer a.b.c'));
   });
@@ -128,10 +136,43 @@ describe('ops/rolling-upgrade', function () {
       /the cluster is not complete, so no node is restarted: .* sees 2 of 3 nodes\n$/,
     );
     nodes[2].seen = true;
+    nodes[1].uncopied = 7;
+    const uncopied = upgrade('--restart', RESTART);
+    assert.equal(await uncopied.exit(), 1);
+    assert.ok(uncopied.err.endsWith(`${nodes[1].url} has no copies of 7 mailboxes\n`), uncopied.err);
+    nodes[1].uncopied = 0;
     const failing = upgrade('--restart', 'false');
     assert.equal(await failing.exit(), 1);
     assert.match(failing.err, /the command that restarts http:\/\/127\S+ failed\n$/);
     assert.deepEqual(restarts, []);
+  });
+
+  it('names a token that is missing or refused', async () => {
+    nodes[1].token = 'right';
+    const [missing, refused] = [
+      upgrade('--restart', RESTART),
+      upgrade('--restart', RESTART, '--token', 'wrong'),
+    ];
+    assert.deepEqual([await missing.exit(), await refused.exit(), restarts], [1, 1, []]);
+    assert.ok(missing.err.includes(`${nodes[1].url} asks for a token`), missing.err);
+    assert.ok(refused.err.includes(`${nodes[1].url} refuses the token`), refused.err);
+  });
+
+  it('shows a command for compose that replaces one container with the new image', async () => {
+    const help = new Run(['--help'], {}, undefined, SCRIPT);
+    await help.exit();
+    const [, command] = /--restart '(docker .*)'/.exec(help.out) ?? [];
+    const shell = new Run(
+      ['-c', `docker() { echo "$@"; }; ${command}`],
+      { NODE_URL: 'http://localhost:8082' },
+      undefined,
+      'sh',
+    );
+    await shell.exit();
+    assert.match(
+      shell.out,
+      /^compose -p flowbus -f ops\/docker\/compose\.yaml up .*--build --no-deps .* node-2\n$/,
+    );
   });
 
   it('says what is wrong with its arguments', async () => {

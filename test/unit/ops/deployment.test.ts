@@ -1,6 +1,6 @@
 /** What is in ops/ for machines, containers and Kubernetes, held against the schemas of those and against the broker itself. */
 import assert from 'node:assert/strict';
-import { spawnSync } from 'node:child_process';
+import { execFile, spawnSync } from 'node:child_process';
 import { mkdtempSync, readdirSync, readFileSync, rmSync, statSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
@@ -25,6 +25,7 @@ interface Compose {
     string,
     {
       readonly environment: Record<string, string>;
+      readonly stop_grace_period: string;
       readonly ports: string[];
       readonly volumes: string[];
       readonly secrets: string[];
@@ -37,6 +38,11 @@ interface Compose {
 
 function read(path: string): string {
   return readFileSync(new URL(path, ROOT), 'utf8');
+}
+
+/** The longest time from SIGTERM to the end of a node (ms). */
+function stopTimeOf(config: BrokerConfig & { stopDelay?: number }): number {
+  return (config.stopDelay ?? 5000) + config.drainTimeout;
 }
 
 function hasProgram(name: string, ...args: string[]): boolean {
@@ -83,11 +89,13 @@ describe('what deploys a cluster', () => {
   function assertCluster(configs: readonly BrokerConfig[], hostOf: (config: BrokerConfig) => string): void {
     assert.equal(configs.length, 3);
     assert.equal(new Set(configs.map(({ node }) => node)).size, 3);
+    for (const { replicas } of configs) assert.equal(replicas, 2);
     const addresses = configs.map((config) => `${hostOf(config)}:${meshPortOf(config)}`);
     for (const { join: joined } of configs) assert.deepEqual(joined, addresses);
   }
 
-  it('is an image that tells its ports, and looks at a page that there is', async () => {
+  it('is an image that tells its ports, and checks its health on the port that it was given', async function () {
+    this.timeout(30_000);
     const text = read('ops/docker/Dockerfile');
     const config = await configOf(
       { ...imageEnv(), FLOWBUS_AUTH_SECRET_FILE: 'x', FLOWBUS_MESH_SECRET_FILE: 'x', FLOWBUS_MDNS: 'true' },
@@ -95,10 +103,23 @@ describe('what deploys a cluster', () => {
     );
     assert.match(text, new RegExp(`^EXPOSE ${config.port} ${meshPortOf(config)}$`, 'm'));
     assert.equal(config.host, '0.0.0.0');
-    const [, page] = /fetch\('http:\/\/127\.0\.0\.1:8081(\/\w+)'\)/.exec(text) ?? [];
+    const [, , script]: string[] = JSON.parse(/^HEALTHCHECK.*\n +CMD (.*)$/m.exec(text)?.[1] ?? '');
+    assert.ok(script.includes(`|| ${config.port}`));
     const server = await DoorServer.open(new FakePort());
+    const { port } = new URL(server.url('/'));
+    const isHealthy = (FLOWBUS_PORT: string, ...flags: string[]): Promise<boolean> => {
+      const cmdline = join(dir, 'cmdline');
+      writeFileSync(cmdline, ['node', 'flowbus', 'start', ...flags, ''].join('\0'));
+      const args = ['-e', script.replace('/proc/1/cmdline', cmdline)];
+      return new Promise((resolve) =>
+        execFile(process.execPath, args, { env: { FLOWBUS_PORT } }, (error) => resolve(error === null)),
+      );
+    };
     try {
-      assert.equal((await fetch(server.url(page))).status, 200);
+      assert.ok(await isHealthy(port));
+      assert.ok(await isHealthy('0', '--mesh-port', '0', '--port', port));
+      server.port.readiness = { ready: false, reasons: ['so'] };
+      assert.ok(!(await isHealthy(port)));
     } finally {
       await server.close();
     }
@@ -120,6 +141,7 @@ describe('what deploys a cluster', () => {
       const { environment, ports, volumes, secrets, build } = service;
       const config = await configOf({ ...imageEnv(), ...environment }, ['start']);
       assert.equal(config.node, name);
+      assert.ok(Number.parseInt(service.stop_grace_period, 10) * 1000 > stopTimeOf(config));
       assert.deepEqual(
         ports.map((port) => Number(port.split(':')[1])),
         [config.port],
@@ -152,6 +174,16 @@ describe('what deploys a cluster', () => {
       assert.throws(() =>
         new StatefulSet({ ...named('StatefulSet'), spec: { ...spec, replicas: 'x' } }).validate(),
       );
+    });
+
+    it('lets Prometheus scrape the pods with a token', () => {
+      const text = read('ops/kubernetes/prometheus.yaml');
+      const { selector, podMetricsEndpoints } = parse(text).spec;
+      const [{ port, path, authorization }] = podMetricsEndpoints;
+      assert.deepEqual(selector.matchLabels, named('StatefulSet').spec.template.metadata.labels);
+      assert.deepEqual([port, path, authorization.type], ['agents', '/metrics', 'Bearer']);
+      const { name, key } = authorization.credentials;
+      assert.ok(text.includes(`create secret generic ${name} --from-literal=${key}=`));
     });
 
     it('has ports, probes and a budget that fit the broker', async () => {
@@ -192,7 +224,9 @@ describe('what deploys a cluster', () => {
       } finally {
         await server.close();
       }
-      assert.ok(terminationGracePeriodSeconds * 1000 > config.drainTimeout);
+      const [program, seconds] = container.lifecycle.preStop.exec.command;
+      assert.equal(program, 'sleep');
+      assert.ok((terminationGracePeriodSeconds - Number(seconds)) * 1000 > stopTimeOf(config));
       const labels = spec.template.metadata.labels;
       for (const name of ['flowbus', spec.serviceName]) {
         const service = named('Service', name).spec;
@@ -231,7 +265,9 @@ describe('what deploys a cluster', () => {
     assert.equal(config.dataDir, `/var/lib/${/^StateDirectory=(.*)$/m.exec(unit)?.[1]}`);
     const credentials = [...unit.matchAll(/^LoadCredential=([^:]+):/gm)].map(([, name]) => `%d/${name}`);
     assert.deepEqual([env.FLOWBUS_AUTH_SECRET_FILE, env.FLOWBUS_MESH_SECRET_FILE], credentials);
-    assert.ok(Number(/^TimeoutStopSec=(\d+)$/m.exec(unit)?.[1]) * 1000 > config.drainTimeout);
+    assert.ok(Number(/^TimeoutStopSec=(\d+)$/m.exec(unit)?.[1]) * 1000 > stopTimeOf(config));
+    assert.equal(config.replicas, 2);
+    assert.match(unit.slice(0, unit.indexOf('[Service]')), /^StartLimitIntervalSec=0$/m);
   });
 
   it('is a unit that systemd takes', function () {

@@ -1,0 +1,20 @@
+# Lets the Prometheus Operator scrape the nodes of flowbus.yaml. /metrics asks for a token, which annotations of a pod cannot carry.
+#
+#   kubectl create secret generic flowbus-prometheus --from-literal=token="$(kubectl exec flowbus-0 -- flowbus token prometheus --expires 365d)"
+#   kubectl apply -f prometheus.yaml
+#
+# Make a new token before this one ends, and when the auth secret changes.
+apiVersion: monitoring.coreos.com/v1
+kind: PodMonitor
+metadata:
+  name: flowbus
+  labels: { app.kubernetes.io/name: flowbus }
+spec:
+  selector:
+    matchLabels: { app.kubernetes.io/name: flowbus }
+  podMetricsEndpoints:
+    - port: agents
+      path: /metrics
+      authorization:
+        type: Bearer
+        credentials: { name: flowbus-prometheus, key: token }
