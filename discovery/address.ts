@@ -16,6 +16,12 @@ export function addressOf(host: string, port: number): string {
   return isIPv6(host) ? `/ip6/${host}/tcp/${port}` : `/dns/${host}/tcp/${port}`;
 }
 
+/** The host and port of an address that `parseAddress` has returned. */
+export function hostAndPort(address: string): { host: string; port: number } {
+  const [, , host, , port] = address.split('/');
+  return { host, port: Number(port) };
+}
+
 /** `host:port`, `[ipv6]:port` or a multiaddr over TCP, as a multiaddr without the peer. Throws BAD_NODE_ADDRESS. */
 export function parseAddress(text: string): string {
   const [, bracketed, plain, digits] = HOST_PORT.exec(text) ?? [];

@@ -10,14 +10,18 @@ import { hkdfSync, randomBytes } from 'node:crypto';
 import type { AbortOptions, ConnectionProtector, MultiaddrConnection } from '@libp2p/interface';
 import { AbstractMultiaddrConnection, byteStream, type SendResult } from '@libp2p/utils';
 import xsalsa20, { type Cipher } from 'xsalsa20';
+import type { DialProgress } from './sealed.js';
 
-const NONCE_BYTES = 24;
+export const NONCE_BYTES = 24;
 /** libp2p begins with these bytes in both directions: the length and name of the protocol in which it chooses protocols. */
-const GREETING = Buffer.from('\x13/multistream/1.0.0\n');
+export const GREETING = Buffer.from('\x13/multistream/1.0.0\n');
 /** The cipher has room for 640 KiB. Past that it takes new memory with each call until there is none. */
 const MAX_CHUNK = 64 * 1024;
 /** Addresses for which the right secret is remembered. */
 const MAX_REMEMBERED = 8192;
+
+/** The event of a dial's `onProgress` which says that the dialled node has the same secret. */
+export const SECRET_ACCEPTED = 'flowbus:secret-accepted';
 
 type Key = Buffer;
 
@@ -46,7 +50,10 @@ export class ClusterSecrets implements ConnectionProtector {
     this.#keys = secrets.map(keyOf);
   }
 
-  async protect(wire: MultiaddrConnection, options?: AbortOptions): Promise<MultiaddrConnection> {
+  async protect(
+    wire: MultiaddrConnection,
+    options?: AbortOptions & DialProgress,
+  ): Promise<MultiaddrConnection> {
     const bytes = byteStream(wire);
     const nonce = randomBytes(NONCE_BYTES);
     const [answer] = await Promise.all([
@@ -57,7 +64,10 @@ export class ClusterSecrets implements ConnectionProtector {
     if (wire.direction === 'outbound') {
       const address = wire.remoteAddr.toString();
       const key = this.#guess(address);
-      const onAnswer = (): void => this.#remember(address, key);
+      const onAnswer = (): void => {
+        this.#remember(address, key);
+        options?.onProgress?.(new CustomEvent(SECRET_ACCEPTED));
+      };
       return new SecretConnection(bytes.unwrap(), xsalsa20(nonce, key), xsalsa20(otherNonce, key), onAnswer);
     }
     const greeting = (await bytes.read({ ...options, bytes: GREETING.length })).subarray();

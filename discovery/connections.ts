@@ -4,17 +4,24 @@
  */
 import type { Connection } from '@libp2p/interface';
 import type { Host } from './host.js';
+import type { Conversation } from './link/conversation.js';
+import { FrameType, frameOf } from './link/frame.js';
 import type { Links } from './link/links.js';
 import { LinkStream } from './stream.js';
+import { Twins } from './twins.js';
 
 interface Known {
   readonly connection: Connection;
   readonly since: number;
+  readonly process: string;
+  conversation: Conversation | null;
 }
 
 export interface ConnectionsObserver {
   /** The last connection with this peer is gone. */
   onDisconnected(peer: string): void;
+  /** Two running processes have the key of this peer. The later one is refused. */
+  onTwins(peer: string): void;
 }
 
 export class Connections {
@@ -24,6 +31,7 @@ export class Connections {
   readonly #observer: ConnectionsObserver;
   readonly #clock: () => number;
   readonly #known: Map<string, Known>;
+  readonly #twins: Twins;
 
   constructor(host: Host, links: Links, observer: ConnectionsObserver, clock: () => number) {
     this.#host = host;
@@ -32,6 +40,7 @@ export class Connections {
     this.#observer = observer;
     this.#clock = clock;
     this.#known = new Map();
+    this.#twins = new Twins();
   }
 
   start(): void {
@@ -52,6 +61,19 @@ export class Connections {
     return [...this.#known.keys()];
   }
 
+  /** Whether some peer has accepted this node. */
+  get isAccepted(): boolean {
+    for (const { conversation } of this.#known.values()) if (conversation?.isAccepted) return true;
+    return false;
+  }
+
+  /** Some times a second. */
+  tick(): void {
+    for (const [peer, { process, conversation }] of this.#known)
+      if (conversation !== null) this.#twins.heard(peer, process, conversation.heardAt);
+    this.#twins.forget(this.#clock());
+  }
+
   hangUp(peer: string, reason: Error): void {
     this.#known.get(peer)?.connection.abort(reason);
   }
@@ -59,15 +81,27 @@ export class Connections {
   #opened(connection: Connection): void {
     if (connection.status !== 'open') return;
     const peer = connection.remotePeer.toString();
+    const stream = new LinkStream(connection);
+    const { process } = stream;
+    const now = this.#clock();
+    this.#twins.heard(peer, process, now);
+    if (this.#twins.isCopy(peer, process, now)) {
+      this.#observer.onTwins(peer);
+      stream.write(frameOf(FrameType.refusal, 0, Buffer.from('MESH_KEY_SHARED')));
+      stream.end();
+      return;
+    }
     const before = this.#known.get(peer);
-    if (before !== undefined && this.#isByLower(before.connection) && !this.#isByLower(connection)) {
+    if (before !== undefined && this.#twins.isCopy(peer, before.process, now)) this.#observer.onTwins(peer);
+    else if (before !== undefined && this.#isByLower(before.connection) && !this.#isByLower(connection)) {
       connection.abort(new Error('There is another connection.'));
       return;
     }
-    this.#known.set(peer, { connection, since: this.#clock() });
+    const known: Known = { connection, since: now, process, conversation: null };
+    this.#known.set(peer, known);
     before?.connection.abort(new Error('There is another connection.'));
-    const stream = new LinkStream(connection);
-    stream.carry(this.#links.converse(stream));
+    known.conversation = this.#links.converse(stream);
+    stream.carry(known.conversation);
   }
 
   #closed(connection: Connection): void {

@@ -3,8 +3,21 @@
  * the directory, and those of its last life. It goes on for ever, and is quiet about it. It does no input or output of its own.
  */
 
-/** `join`: from the configuration, and never forgotten; the others go with the node. */
-export type Source = 'join' | 'learned';
+/** `join`: from the configuration, and never forgotten; the others go with the node. `lan`: found by mDNS, so it may be of another cluster. */
+export type Source = 'join' | 'learned' | 'lan';
+
+/** A dial has reached a node that does not let this one in. The message says why, and names the cure. */
+export class Refusal extends Error {
+  readonly code: 'MESH_REFUSED' | 'MESH_KEY_SHARED';
+  /** False: a passing fault looks the same, so the refusal counts only when it is repeated. */
+  readonly isSure: boolean;
+
+  constructor(code: Refusal['code'], message: string, isSure: boolean) {
+    super(message);
+    this.code = code;
+    this.isSure = isSure;
+  }
+}
 
 interface Candidate {
   readonly address: string;
@@ -12,6 +25,9 @@ interface Candidate {
   /** Who answered there, or is said to; null: nobody knows. */
   peer: string | null;
   failures: number;
+  /** Of the last attempt, and how many attempts in a row were refused. */
+  refusal: Refusal | null;
+  refusals: number;
   dueAt: number;
   /** When it last answered; null: never. */
   answeredAt: number | null;
@@ -37,6 +53,8 @@ export interface Telephone {
   /** The first attempt at an address that was to be joined has failed, or one has worked after that. */
   onUnreachable(address: string, reason: Error): void;
   onReachable(address: string): void;
+  /** The node at this address has begun to refuse this one. */
+  onRefusal(address: string, refusal: Refusal): void;
 }
 
 /** Addresses that are known at a time; more are not taken in. */
@@ -70,7 +88,7 @@ export class Dialer {
     if (peer === this.#own) return;
     const known = this.#candidates.get(address);
     if (known !== undefined) {
-      if (source === 'join') known.source = source;
+      if (source === 'join' || known.source === 'lan') known.source = source;
       if (peer !== null) known.peer = peer;
       return;
     }
@@ -80,6 +98,8 @@ export class Dialer {
       source,
       peer,
       failures: 0,
+      refusal: null,
+      refusals: 0,
       dueAt: peer === null ? now : now + this.#courtesy(peer),
       answeredAt: null,
       isDialling: false,
@@ -89,8 +109,7 @@ export class Dialer {
   /** It has left, or is forgotten. Where it was to be joined it is still dialled. */
   forget(peer: string): void {
     for (const candidate of this.#candidates.values())
-      if (candidate.peer === peer && candidate.source === 'learned')
-        this.#candidates.delete(candidate.address);
+      if (candidate.peer === peer && candidate.source !== 'join') this.#candidates.delete(candidate.address);
   }
 
   /** The last connection with it was lost. One that has not lasted counts as a failure: whoever is there is of no use, or has trouble. */
@@ -120,6 +139,18 @@ export class Dialer {
     return found;
   }
 
+  /** The refusals of nodes of this node's own cluster, one for each node. `repeated`: only those of two attempts in a row. */
+  refusals(repeated: boolean): Refusal[] {
+    const joined = new Map<string, Refusal>();
+    const learned = new Map<string, Refusal>();
+    for (const { address, source, peer, refusal, refusals } of this.#candidates.values()) {
+      if (refusal === null || source === 'lan' || refusals < (repeated || !refusal.isSure ? 2 : 1)) continue;
+      (source === 'join' ? joined : learned).set(peer ?? address, refusal);
+    }
+    // One node may be in both, under its name and under its IP address.
+    return [...(joined.size >= learned.size ? joined : learned).values()];
+  }
+
   /** Whether somebody whom it knows may still answer: has not yet, and has not failed to again and again. */
   get isSeeking(): boolean {
     for (const { answeredAt, failures, peer } of this.#candidates.values()) {
@@ -141,9 +172,18 @@ export class Dialer {
 
   /** Whoever was to be joined may have dialled first: then nobody will answer there, and need not. */
   #met(candidate: Candidate, now: number): void {
+    this.#noteRefusal(candidate, null);
     if (candidate.source !== 'join' || candidate.answeredAt !== null) return;
     candidate.answeredAt = now;
     this.#telephone.onReachable(candidate.address);
+  }
+
+  #noteRefusal(candidate: Candidate, refusal: Refusal | null): void {
+    const isSame = refusal?.message === candidate.refusal?.message;
+    candidate.refusal = refusal;
+    candidate.refusals = refusal === null ? 0 : isSame ? candidate.refusals + 1 : 1;
+    if (refusal !== null && candidate.refusals === (refusal.isSure ? 1 : 2))
+      this.#telephone.onRefusal(candidate.address, refusal);
   }
 
   /** Two that learn of each other, or lose each other, do so at the same time. */
@@ -168,13 +208,17 @@ export class Dialer {
         this.#candidates.delete(candidate.address);
         return;
       }
+      this.#noteRefusal(candidate, null);
       candidate.peer = peer;
       candidate.answeredAt = now;
       if (isNew) this.#telephone.onReachable(candidate.address);
     } catch (error) {
-      if (isNew && candidate.failures === 0) this.#telephone.onUnreachable(candidate.address, error as Error);
+      const refusal = error instanceof Refusal ? error : null;
+      this.#noteRefusal(candidate, refusal);
+      if (isNew && candidate.failures === 0 && refusal === null)
+        this.#telephone.onUnreachable(candidate.address, error as Error);
       candidate.failures++;
-      if (candidate.source === 'learned' && candidate.failures >= ABANDON)
+      if (candidate.source !== 'join' && candidate.failures >= ABANDON)
         this.#candidates.delete(candidate.address);
     } finally {
       candidate.isDialling = false;

@@ -4,6 +4,7 @@ import { type GossipSub, gossipsub } from '@libp2p/gossipsub';
 import { type Identify, identify } from '@libp2p/identify';
 import type { ConnectionGater, Libp2p, PrivateKey } from '@libp2p/interface';
 import { mdns } from '@libp2p/mdns';
+import type { NoiseComponents } from '@libp2p/noise';
 import { tcp } from '@libp2p/tcp';
 import { yamux } from '@libp2p/yamux';
 import { createLibp2p } from 'libp2p';
@@ -26,7 +27,16 @@ export interface HostOptions {
 /** `secrets`: null when there are none. */
 export type Host = Libp2p<{ identify: Identify; gossip: GossipSub }> & {
   readonly secrets: ClusterSecrets | null;
+  readonly visits: Visits;
 };
+
+/** Listeners for connections that libp2p does not report, because they fail. The user of the host sets them. */
+export interface Visits {
+  /** Somebody has connected, and has yet to show a secret. */
+  onInbound(): void;
+  /** Another process with the key of this one has shaken hands. */
+  onTwin(): void;
+}
 
 /** The one topic: the directory's. */
 export const GOSSIP_TOPIC = 'flowbus/directory/1';
@@ -56,14 +66,19 @@ function gaterOf(allow: readonly string[] | undefined): ConnectionGater {
 export async function createHost(options: HostOptions): Promise<Host> {
   const { key, listen, announce, allow } = options;
   const secrets = options.secrets.length === 0 ? null : new ClusterSecrets(options.secrets);
+  const visits: Visits = { onInbound: () => {}, onTwin: () => {} };
+  const denyInboundConnection = (): boolean => {
+    visits.onInbound();
+    return false;
+  };
   const host = await createLibp2p({
     privateKey: key,
     addresses: { listen: [listen], announce: [...announce] },
     transports: [tcp()],
-    connectionEncrypters: [sealed],
+    connectionEncrypters: [(components: NoiseComponents) => sealed(components, () => visits.onTwin())],
     streamMuxers: [yamux()],
     ...(secrets !== null && { connectionProtector: () => secrets }),
-    connectionGater: gaterOf(allow),
+    connectionGater: { ...gaterOf(allow), denyInboundConnection },
     connectionManager: {
       maxConnections: MAX_CONNECTIONS,
       inboundConnectionThreshold: CONNECTIONS_PER_SECOND,
@@ -103,5 +118,5 @@ export async function createHost(options: HostOptions): Promise<Host> {
       },
     );
   }
-  return Object.assign(host, { secrets });
+  return Object.assign(host, { secrets, visits });
 }

@@ -1,11 +1,12 @@
 /** This node in the mesh: connections, links, gossip, directory and dialer, put together. */
-import { multiaddr } from '@multiformats/multiaddr';
 import { type ClusterNode, MAX_NODE_RECORD, type MeshGateway } from '../lib/mesh.js';
 import { parseAddress } from './address.js';
+import { Admission } from './admission.js';
 import { decodeMessage, encodeMessage } from './codec.js';
 import { Connections } from './connections.js';
 import { CONTACT_KEY, type Contact, decodeContact, encodeContact, MAX_ADDRESSES } from './contact.js';
-import { Dialer } from './dialer.js';
+import { CURE_FOR_TWINS, dial, isUnreachable } from './dial.js';
+import { Dialer, type Refusal, type Source } from './dialer.js';
 import { Gossip } from './gossip.js';
 import type { Host } from './host.js';
 import type { Identity } from './identity.js';
@@ -22,7 +23,6 @@ const CURE_TICK = 1000;
 const GOSSIP_BEGINS = 3000;
 /** Acknowledgements of so long go together. */
 const ACK_DELAY = 20;
-const DIAL_TIMEOUT = 6000;
 /** Who is on the LAN has answered by mDNS within so long. */
 const SEARCH = 1000;
 /** Peers that are remembered for the next life. */
@@ -44,6 +44,7 @@ export class MeshNode implements RunningMesh {
   readonly #gossip: Gossip;
   readonly #replica: Replica;
   readonly #dialer: Dialer;
+  readonly #admission: Admission;
   readonly #startedAt: number;
   /** By node: since when it is in its state (ms since the Unix epoch), and where it can be reached. As many as the directory has members. */
   readonly #since: Map<string, number>;
@@ -94,6 +95,9 @@ export class MeshNode implements RunningMesh {
     );
     this.#replica = new Replica(name, identity.incarnation, this, this, clock(), timing.replica);
     this.#dialer = new Dialer(this.peerId, this, timing.dialer);
+    this.#admission = new Admission(this.#dialer, log, clock());
+    host.visits.onInbound = () => this.#admission.visited(clock());
+    host.visits.onTwin = () => this.onTwins(this.peerId);
   }
 
   async start(join: readonly string[], mdns: boolean): Promise<void> {
@@ -104,7 +108,10 @@ export class MeshNode implements RunningMesh {
     if (mdns) {
       this.#searchEnds = clock() + SEARCH;
       this.#host.addEventListener('peer:discovery', ({ detail: { id, multiaddrs } }) =>
-        this.#learn({ peer: id.toString(), addresses: multiaddrs.map(String).slice(0, MAX_ADDRESSES) }),
+        this.#learn(
+          { peer: id.toString(), addresses: multiaddrs.map(String).slice(0, MAX_ADDRESSES) },
+          'lan',
+        ),
       );
     }
     this.#connections.start();
@@ -159,6 +166,11 @@ export class MeshNode implements RunningMesh {
     // Whoever is reached may know of others.
     if (this.#connections.peers().some((peer) => !this.#links.isAttached(peer))) return false;
     return this.neighbours().every((node) => this.#replica.members.get(node)?.hasTold);
+  }
+
+  get refusal(): string | null {
+    if (!this.#isClosing) this.#checkAdmission();
+    return this.#admission.refusal;
   }
 
   async close(): Promise<void> {
@@ -253,14 +265,21 @@ export class MeshNode implements RunningMesh {
 
   onRefused(peer: string, node: string, code: string, byUs: boolean): void {
     this.#dialer.refused(peer, clock());
-    const key = `${peer} ${node} ${code}`;
-    if (this.#refusals.has(key)) return;
-    if (this.#refusals.size >= MAX_REFUSALS) this.#refusals.clear();
-    this.#refusals.add(key);
+    const sharesKey = code === 'MESH_KEY_SHARED';
+    const taken = `another one is called ${node} too: give each node a name of its own`;
+    const reason = sharesKey ? `another running node has its mesh key: ${CURE_FOR_TWINS}` : taken;
+    // Two nodes of one name that meet directly refuse each other.
+    if (!byUs || node === this.#name) this.#admission.told(reason, byUs, clock());
     const message = byUs
       ? `mesh: refused a peer that calls itself ${node}, as another node does: give each node a name of its own`
-      : `mesh: the cluster refuses this node, since another one is called ${node} too: give each node a name of its own`;
-    this.#log.error({ code, peer, other: node }, message);
+      : `mesh: the cluster refuses this node, since ${reason}`;
+    this.#logOnce({ code, peer, other: node }, message);
+  }
+
+  onTwins(peer: string): void {
+    const other = this.#links.nodeOf(peer);
+    const message = `mesh: two running nodes have the same mesh key${other === undefined ? '' : `, that of ${other}`}: ${CURE_FOR_TWINS}`;
+    this.#logOnce({ code: 'MESH_KEY_SHARED', peer, other }, message);
   }
 
   onDisconnected(peer: string): void {
@@ -269,19 +288,8 @@ export class MeshNode implements RunningMesh {
 
   // What the dialer asks and tells.
 
-  async dial(address: string): Promise<string> {
-    const attempts = this.#host.secrets?.count ?? 1;
-    for (let attempt = 1; ; attempt++) {
-      try {
-        const signal = AbortSignal.timeout(DIAL_TIMEOUT / attempts);
-        const { remotePeer } = await this.#host.dial(multiaddr(address), { signal });
-        return remotePeer.toString();
-      } catch (error) {
-        if ((error as Error).message.includes('Can not dial self')) return this.peerId;
-        // Each attempt takes another secret, which is of no use where nobody is.
-        if (attempt === attempts || isUnreachable(error as Error)) throw error;
-      }
-    }
+  dial(address: string): Promise<string> {
+    return dial(this.#host, address, (peer) => this.#connections.has(peer));
   }
 
   isConnected(peer: string): boolean {
@@ -289,8 +297,7 @@ export class MeshNode implements RunningMesh {
   }
 
   onUnreachable(address: string, error: Error): void {
-    // libp2p's reason does not tell what to do: with another secret it is a time-out, or a length.
-    const hint = isUnreachable(error) ? '' : '; if a node runs there, see whether both have the same secret';
+    const hint = isUnreachable(error) ? '' : '; see whether that is the meshPort of a node';
     this.#log.info(
       { address, reason: error.message },
       `mesh: cannot be reached yet, and is tried again until it can${hint}`,
@@ -299,6 +306,18 @@ export class MeshNode implements RunningMesh {
 
   onReachable(address: string): void {
     this.#log.info({ address }, 'mesh: joined');
+  }
+
+  onRefusal(address: string, { code, message }: Refusal): void {
+    this.#log.warn({ code, address }, `mesh: ${message}`);
+  }
+
+  #logOnce(fields: object, message: string): void {
+    const key = `${JSON.stringify(fields)} ${message}`;
+    if (this.#refusals.has(key)) return;
+    if (this.#refusals.size >= MAX_REFUSALS) this.#refusals.clear();
+    this.#refusals.add(key);
+    this.#log.error(fields, message);
   }
 
   /** Whether all are linked with this node, those included that it holds for dead and others may not. */
@@ -334,10 +353,10 @@ export class MeshNode implements RunningMesh {
     }
   }
 
-  #learn({ peer, addresses }: Contact): void {
+  #learn({ peer, addresses }: Contact, source: Source = 'learned'): void {
     for (const address of addresses) {
       try {
-        this.#dialer.know(parseAddress(address), peer, 'learned', clock());
+        this.#dialer.know(parseAddress(address), peer, source, clock());
       } catch {
         // Another kind of address than TCP: of no use here.
       }
@@ -370,10 +389,17 @@ export class MeshNode implements RunningMesh {
 
   #tick(): void {
     this.#replica.tick(clock());
+    this.#connections.tick();
     this.#links.tick();
     // Who speaks on a link lives, whatever has become of gossip.
     for (const { node, heardAt } of this.#links.attached()) this.#replica.heard(node, heardAt);
-    if (!this.#isClosing) this.#dialer.tick(clock());
+    if (this.#isClosing) return;
+    this.#dialer.tick(clock());
+    this.#checkAdmission();
+  }
+
+  #checkAdmission(): void {
+    this.#admission.check(this.#connections.isAccepted, () => this.hasJoined, clock());
   }
 
   #cureTick(): void {
@@ -413,11 +439,6 @@ export class MeshNode implements RunningMesh {
       this.#log.error({ err: error }, 'mesh: the known nodes cannot be kept');
     }
   }
-}
-
-/** TCP found nobody there. */
-function isUnreachable({ message }: Error): boolean {
-  return message.startsWith('connection error');
 }
 
 /** What others can dial: loopback only where there is nothing else, since there they would meet another node, or themselves. */

@@ -58,6 +58,8 @@ export interface RunningMesh extends Mesh {
   readonly peerId: string;
   /** Where it can be joined, as multiaddrs: what is announced, or where it listens. */
   readonly addresses: readonly string[];
+  /** Why the cluster refuses this node, with the cure; null: it does not. */
+  readonly refusal: string | null;
   /** New connections use these secrets. Open ones stay. Only for a mesh that began with a secret. */
   replaceSecrets(secrets: readonly string[]): void;
   /** Says goodbye, when what it has sent was acknowledged or some time has passed. The gateway hears of the end of each link. */

@@ -32,15 +32,27 @@ const LINK = 1;
 /** What the other side may say on the link before this one listens, its greeting: bytes as they came, so that empty records count, too. */
 const MAX_EARLY = 4096;
 
+/** Noise signs this text and its own key, which is new in each process. */
+const SIGNED_PREFIX = Buffer.from('noise-libp2p-static-key:');
+
+/** The event of a dial's `onProgress` after the handshake. Its `detail` is the SealedConnection. */
+export const HANDSHAKE_DONE = 'flowbus:handshake-done';
+
+/** libp2p hands the options of a dial to each step of it. Its types leave `onProgress` out. */
+export interface DialProgress {
+  onProgress?(event: CustomEvent): void;
+}
+
 /** What two that have shaken hands have in common. */
 interface Secrets {
-  payload: { identityKey: Uint8Array; extensions?: { streamMuxers?: string[] } };
+  payload: { identityKey: Uint8Array; identitySig: Uint8Array; extensions?: { streamMuxers?: string[] } };
   encrypt(plain: Uint8Array): Uint8Array;
   decrypt(sealed: Uint8Array): Uint8Array;
 }
 
 /** As libp2p's noise has it: its type leaves these out. */
 interface Inside {
+  staticKey: { publicKey: Uint8Array };
   performHandshakeInitiator: Handshake;
   performHandshakeResponder: Handshake;
   getStreamMuxer(protocols: string[] | undefined): StreamMuxerFactory | undefined;
@@ -58,6 +70,13 @@ type Handshake = (
 export type OnLinkBytes = (bytes: Uint8Array) => void;
 
 export class SealedConnection extends AbstractMessageStream {
+  readonly peer: string;
+  /** Tells two processes with one key apart. It is the signature in their handshakes, so nodes of every release have one. */
+  readonly process: string;
+  /** The other side is another process with the key of this one. */
+  isTwin: boolean;
+  /** The other side has sent something after the handshake, so it has let this side in. */
+  hasSpoken: boolean;
   readonly #wire: MessageStream;
   readonly #secrets: Secrets;
   /** A record that came in pieces, and how much of it. */
@@ -67,9 +86,13 @@ export class SealedConnection extends AbstractMessageStream {
   #early: Uint8Array[];
   #earlyBytes: number;
 
-  constructor(wire: MessageStream, secrets: Secrets) {
+  constructor(wire: MessageStream, secrets: Secrets, peer: string) {
     const { log, inactivityTimeout, maxReadBufferLength, direction } = wire;
     super({ log, inactivityTimeout, maxReadBufferLength, direction });
+    this.peer = peer;
+    this.process = Buffer.from(secrets.payload.identitySig).toString('base64');
+    this.isTwin = false;
+    this.hasSpoken = false;
     this.#wire = wire;
     this.#secrets = secrets;
     this.#record = Buffer.allocUnsafeSlow(LENGTH + MAX_SEALED);
@@ -162,6 +185,7 @@ export class SealedConnection extends AbstractMessageStream {
   #open(sealed: Uint8Array): void {
     const plain = this.#secrets.decrypt(sealed);
     const bytes = plain.subarray(1);
+    this.hasSpoken = true;
     if (plain[0] === LIBP2P) this.onData(bytes);
     else if (this.#onLinkBytes !== null) this.#onLinkBytes(bytes);
     else {
@@ -214,8 +238,8 @@ const LENGTHS = {
   maxDataLength: MAX_SEALED,
 };
 
-/** Shakes hands as noise does, and gives libp2p a SealedConnection. */
-export function sealed(components: NoiseComponents): ConnectionEncrypter {
+/** Shakes hands as noise does, and gives libp2p a SealedConnection. `onTwin`: the other side is another process with the same key. */
+export function sealed(components: NoiseComponents, onTwin: () => void = () => {}): ConnectionEncrypter {
   const inside = noise()(components) as unknown as Inside;
   const secure = async (
     handshake: Handshake,
@@ -225,12 +249,19 @@ export function sealed(components: NoiseComponents): ConnectionEncrypter {
     const stream = lpStream(wire, LENGTHS);
     const peer = options?.remotePeer?.publicKey;
     const secrets = await handshake.call(inside, stream, components.privateKey, wire.log, peer, options);
-    const { identityKey, extensions } = secrets.payload;
-    return {
-      connection: new SealedConnection(stream.unwrap(), secrets),
-      remotePeer: peerIdFromPublicKey(publicKeyFromProtobuf(identityKey)),
-      streamMuxer: inside.getStreamMuxer(extensions?.streamMuxers),
-    };
+    const { identityKey, identitySig, extensions } = secrets.payload;
+    const key = publicKeyFromProtobuf(identityKey);
+    const remotePeer = peerIdFromPublicKey(key);
+    const isTwin =
+      key.equals(components.privateKey.publicKey) &&
+      !(await key.verify(Buffer.concat([SIGNED_PREFIX, inside.staticKey.publicKey]), identitySig));
+    const connection = new SealedConnection(stream.unwrap(), secrets, remotePeer.toString());
+    connection.isTwin = isTwin;
+    if (isTwin) onTwin();
+    (options as DialProgress | undefined)?.onProgress?.(
+      new CustomEvent(HANDSHAKE_DONE, { detail: connection }),
+    );
+    return { connection, remotePeer, streamMuxer: inside.getStreamMuxer(extensions?.streamMuxers) };
   };
   return {
     protocol: '/flowbus/sealed/1',

@@ -22,6 +22,11 @@ export class LinkStream implements PeerStream {
     this.#sealed = (connection as unknown as Inside).muxer.maConn;
   }
 
+  /** See `SealedConnection.process`. */
+  get process(): string {
+    return this.#sealed.process;
+  }
+
   get isFull(): boolean {
     return this.#sealed.isFull;
   }

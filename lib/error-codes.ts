@@ -271,6 +271,14 @@ export const ERRORS = {
     'Two nodes of the cluster have the same name.',
     'Give each node a name of its own (node).',
   ),
+  MESH_KEY_SHARED: start.failsForNow(
+    'Two running nodes have the same mesh key, because one has a copy of the data directory of the other.',
+    'Stop the copy, and start it with an empty data directory and a name of its own.',
+  ),
+  MESH_REFUSED: start.failsForNow(
+    'A node of the cluster does not let this one in.',
+    'Give all nodes the same meshSecret, and list the peer id of each node in every meshAllow.',
+  ),
   MESH_LISTEN_FAILED: start.endsForNow(
     'The mesh cannot listen on its address.',
     'Stop what listens there, or choose another address or port for the mesh.',
@@ -327,6 +335,11 @@ export const ERRORS = {
     'The mesh worker of this node is down, or does not answer.',
     'Try again: it is started again by itself, and the log of the node says why it ended.',
     503,
+  ),
+  CANNOT_RETIRE: http.fails(
+    'No other node can take the mailboxes of this one.',
+    'Add a node with --data-dir first, or wait until "flowbus cluster" shows enough such nodes alive and not retiring.',
+    409,
   ),
   OVERLOADED: http.failsForNow(
     'The broker has too much to do right now.',

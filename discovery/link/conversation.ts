@@ -35,6 +35,8 @@ export class Conversation implements FrameReceiver, Wire {
   readonly greeting: Greeting;
   /** Null until both have greeted. */
   link: Link | null;
+  /** The other side has sent more than its greeting, so it has not refused this side. */
+  isAccepted: boolean;
   isOver: boolean;
   /** Milliseconds of a clock that only goes forward. */
   readonly begunAt: number;
@@ -55,6 +57,7 @@ export class Conversation implements FrameReceiver, Wire {
     this.stream = stream;
     this.greeting = greeting;
     this.link = null;
+    this.isAccepted = false;
     this.isOver = false;
     this.begunAt = clock();
     this.heardAt = this.begunAt;
@@ -123,6 +126,7 @@ export class Conversation implements FrameReceiver, Wire {
   }
 
   #linkFrame(link: Link, type: number, number: number, bytes: Uint8Array): void {
+    this.isAccepted = true;
     switch (type) {
       case FrameType.batch:
         link.accept(number, bytes.length);

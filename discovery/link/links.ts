@@ -109,6 +109,10 @@ export class Links implements LinkKeeper {
     return this.#attached(peer) !== null;
   }
 
+  nodeOf(peer: string): string | undefined {
+    return this.#links.get(peer)?.node;
+  }
+
   /** Nodes whose link has a stream, and when something came on it last. */
   *attached(): Generator<{ node: string; heardAt: number }> {
     for (const { link, heardAt } of this.#conversations.values())

@@ -2,8 +2,8 @@ import assert from 'node:assert/strict';
 import { randomBytes, randomInt } from 'node:crypto';
 import { createSocket } from 'node:dgram';
 import { once } from 'node:events';
-import { mkdtempSync, rmSync, writeFileSync } from 'node:fs';
-import { createConnection, createServer } from 'node:net';
+import { cpSync, mkdtempSync, rmSync, writeFileSync } from 'node:fs';
+import { type AddressInfo, createConnection, createServer } from 'node:net';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { mock } from 'node:test';
@@ -180,6 +180,7 @@ describe('mesh', function () {
     }).listen(port, '127.0.0.1');
     await until('more attempts', () => attempts > 5);
     assert.equal(one.lines.length, 2, one.lines.join('\n'));
+    assert.equal(one.mesh.refusal, null);
     refusing.close();
     await once(refusing, 'close');
     const seed = await startMember('seed', { port });
@@ -259,9 +260,12 @@ describe('mesh', function () {
     const target = [a.mesh.addresses[0]];
     const wrong = await startMember('wrong', { secrets: ['another text'], join: target });
     const none = await startMember('none', { join: target });
-    await until('they were refused, and say what may be wrong', () =>
-      [wrong, none].every(({ lines }) => lines.some((line) => line.includes('have the same secret'))),
+    await until('both know that they are refused', () =>
+      [wrong, none].every(({ mesh }) => mesh.refusal !== null),
     );
+    assert.match(wrong.mesh.refusal!, /has another mesh secret: give all nodes the same meshSecret/);
+    assert.match(none.mesh.refusal!, /asks for a mesh secret/);
+    assert.ok(wrong.lines.some((line) => line.startsWith('MESH_REFUSED mesh: not ready')));
     const port = Number(target[0].split('/').at(-1));
     for (const bytes of [Buffer.from('GET / HTTP/1.1\r\n\r\n'), Buffer.alloc(100_000, 7)]) {
       const socket = createConnection({ port, host: '127.0.0.1' });
@@ -273,12 +277,38 @@ describe('mesh', function () {
     await until('the one with the secret is there', () => isWhole([a, b]));
     const closed = await startMember('closed', { secrets, allow: [a.mesh.peerId] });
     const c = await startMember('c', { secrets, join: [closed.mesh.addresses[0]] });
+    const picky = await startMember('picky', { secrets, allow: [closed.mesh.peerId], join: target });
+    await until('both know of meshAllow', () => [c, picky].every(({ mesh }) => mesh.refusal !== null));
+    assert.ok(c.mesh.refusal!.endsWith(`add ${c.mesh.peerId} to its meshAllow`), c.mesh.refusal!);
+    assert.ok(picky.mesh.refusal!.endsWith(`add ${a.mesh.peerId} here`), picky.mesh.refusal!);
+    for (const { mesh } of [a, b, closed]) assert.equal(mesh.refusal, null);
     await exchange([a, b]);
     assert.deepEqual(
       [wrong, none, closed, c].map(({ gateway }) => gateway.linked),
       [0, 0, 0, 0],
     );
-    assert.equal(a.gateway.linked, 1);
+    assert.equal(a.gateway.life('wrong') ?? a.gateway.life('none') ?? a.gateway.life('picky'), null);
+  });
+
+  it('tells a node without a secret from a program that is no node', async () => {
+    const answers = [['\x13', '/multistream/1.0.0\n'], ['HTTP/1.1 400 Bad Request\r\n\r\n']];
+    const lines: string[] = [];
+    for (const [first, rest = ''] of answers) {
+      const server = createServer({ noDelay: true }, (socket) => {
+        socket
+          .on('error', () => {})
+          .once('data', () => socket.write(first, () => setImmediate(() => socket.end(rest))));
+      }).listen(0, '127.0.0.1');
+      await once(server, 'listening');
+      const { port } = server.address() as AddressInfo;
+      const member = await startMember('a', { secrets: ['a secret'], join: [`127.0.0.1:${port}`] });
+      await until('the first attempt has failed', () => member.lines.length > 1).finally(() =>
+        server.close(),
+      );
+      lines.push(member.lines[1]);
+    }
+    assert.match(lines[0], /^MESH_REFUSED .* has no mesh secret/);
+    assert.match(lines[1], /cannot be reached yet/);
   });
 
   it('changes its secret node by node, without a node that is cut off', async () => {
@@ -298,6 +328,7 @@ describe('mesh', function () {
     await until('a node with the new secret is in', () => isWhole([a, b, c, d]));
     await exchange([a, b, c, d]);
     assert.equal(late.gateway.linked, 0);
+    for (const { lines } of [a, b, c, d]) assert.ok(!lines.join().includes('MESH_REFUSED'), lines.join());
     for (const [from, to] of [
       [a, b],
       [b, a],
@@ -316,10 +347,49 @@ describe('mesh', function () {
     await until('both have said it', () => says(a) === 1 && says(twin) === 1);
     await exchange([a, b]);
     assert.equal(twin.gateway.linked, 0);
+    assert.match(twin.mesh.refusal!, /another one is called b too/);
     assert.equal(a.gateway.records.get('b record'), 'of b');
     // The name is free again when the first one has gone.
     await stopMember(b);
     await until('the twin has its place', () => isWhole([a, twin]), 30_000);
+  });
+
+  describe('with a copy of a data directory', () => {
+    const saysCure = ({ lines }: Member) =>
+      lines.some((line) => /^MESH_KEY_SHARED.*empty data directory/.test(line));
+
+    function copyOf(dir: string): string {
+      const copy = identityDir();
+      cpSync(dir, copy, { recursive: true });
+      return copy;
+    }
+
+    it('says so on both nodes when the copy joins the original', async () => {
+      const [port] = await freePorts(1);
+      const dir = identityDir();
+      const join = [`127.0.0.1:${port}`];
+      const original = await startMember('a', { identityDir: dir, port, join });
+      await until('it has passed over its own address', () => original.mesh.hasJoined);
+      assert.ok(!saysCure(original));
+      const copy = await startMember('b', { identityDir: copyOf(dir), join });
+      await until('both say it', () => saysCure(original) && saysCure(copy));
+      assert.match(copy.mesh.refusal!, /same mesh key/);
+      assert.equal(original.mesh.refusal, null);
+    });
+
+    for (const name of ['b', 'c'])
+      it(`lets a third node refuse the copy of b that is called ${name}, and keep the original`, async () => {
+        const third = await startMember('a');
+        const dir = identityDir();
+        const join = [third.mesh.addresses[0]];
+        const original = await startMember('b', { identityDir: dir, join });
+        await until('they are linked', () => isWhole([third, original]));
+        const copy = await startMember(name, { identityDir: copyOf(dir), join });
+        await until('both say it', () => saysCure(third) && saysCure(copy), 30_000);
+        await until('the copy is refused', () => copy.mesh.refusal?.includes('mesh key') === true);
+        await until('the original is linked', () => isWhole([third, original]));
+        assert.deepEqual([third.mesh.refusal, original.mesh.refusal], [null, null]);
+      });
   });
 
   it('gossip that has fallen silent on a live connection is cured', async () => {

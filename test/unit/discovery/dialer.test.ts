@@ -24,6 +24,8 @@ class Switchboard implements Telephone {
     this.told.push(`${address}: ${reason.message}`);
   }
 
+  onRefusal(): void {}
+
   onReachable(address: string): void {
     this.told.push(`${address}: joined`);
   }

@@ -170,8 +170,8 @@ describe('a sealed connection', () => {
     const encrypt = (): never => {
       throw new Error('a new handshake must be performed');
     };
-    const payload = { identityKey: new Uint8Array(0) };
-    const connection = new SealedConnection(near, { payload, encrypt, decrypt: (sealed) => sealed });
+    const payload = { identityKey: new Uint8Array(0), identitySig: new Uint8Array(0) };
+    const connection = new SealedConnection(near, { payload, encrypt, decrypt: (sealed) => sealed }, 'peer');
     assert.throws(() => connection.sendOnLink(Buffer.from('x')), /new handshake/);
     assert.deepEqual([connection.status, near.status], ['aborted', 'aborted']);
   });

@@ -1,0 +1,71 @@
+/**
+ * Decides whether the cluster refuses this node, which then is not ready. This class reads no clock.
+ *
+ * Two nodes with different secrets refuse each other, and neither can tell which one is wrong. So a node with a link is never refused,
+ * and a node that runs already needs more evidence than one that starts.
+ */
+import type { Dialer } from './dialer.js';
+import type { MeshLog } from './options.js';
+
+/** A start ends after so long, also while some address is slow to fail (ms). */
+const LONGEST_START = 10_000;
+/** A node that goes on dialling is heard again within so long (ms). */
+const RECENT = 20_000;
+
+export class Admission {
+  /** Why the cluster refuses this node, with the cure; null: it does not. */
+  refusal: string | null;
+  readonly #dialer: Pick<Dialer, 'refusals'>;
+  readonly #log: Pick<MeshLog, 'info' | 'error'>;
+  readonly #startedAt: number;
+  /** `starting` lasts while the node is refused. `alone`: it has started, and has had no link yet. */
+  #stage: 'starting' | 'alone' | 'member';
+  #visitedAt: number;
+  #verdict: { readonly reason: string; readonly at: number } | null;
+
+  constructor(dialer: Pick<Dialer, 'refusals'>, log: Pick<MeshLog, 'info' | 'error'>, now: number) {
+    this.refusal = null;
+    this.#dialer = dialer;
+    this.#log = log;
+    this.#startedAt = now;
+    this.#stage = 'starting';
+    this.#visitedAt = Number.NEGATIVE_INFINITY;
+    this.#verdict = null;
+  }
+
+  /** Somebody has tried to connect to this node. */
+  visited(now: number): void {
+    this.#visitedAt = now;
+  }
+
+  /** Another node has the name or key of this one. `isMutual`: that node itself says so, not a third one. */
+  told(reason: string, isMutual: boolean, now: number): void {
+    if (!isMutual || this.#stage === 'starting') this.#verdict = { reason, at: now };
+  }
+
+  /** `isAccepted`: some node has a link with this one. */
+  check(isAccepted: boolean, hasJoined: () => boolean, now: number): void {
+    if (isAccepted) {
+      this.#stage = 'member';
+      this.#verdict = null;
+    }
+    const reason = isAccepted ? null : this.#reason(now);
+    const isStartOver = this.#stage === 'starting' && (now - this.#startedAt > LONGEST_START || hasJoined());
+    if (reason === null && isStartOver) this.#stage = 'alone';
+    const refusal = reason === null ? null : `the cluster refuses this node: ${reason}`;
+    if (refusal !== null && this.refusal === null)
+      this.#log.error({ code: 'MESH_REFUSED' }, `mesh: not ready, because ${refusal}`);
+    if (refusal === null && this.refusal !== null)
+      this.#log.info({}, 'mesh: this node is not refused any more');
+    this.refusal = refusal;
+  }
+
+  #reason(now: number): string | null {
+    if (this.#verdict !== null && now - this.#verdict.at < RECENT) return this.#verdict.reason;
+    const refusals = this.#dialer.refusals(this.#stage !== 'starting');
+    // A node that nobody tries to join is not the first one of a cluster.
+    const isOutsider = this.#stage === 'alone' && (this.refusal !== null || now - this.#visitedAt > RECENT);
+    const needed = this.#stage === 'starting' || isOutsider ? 1 : 2;
+    return refusals.length >= needed ? refusals[0].message : null;
+  }
+}

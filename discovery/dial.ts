@@ -1,0 +1,117 @@
+/** One attempt to connect to a node. libp2p reports a refusal as a time-out or a reset, so this file finds out the reason. */
+import { createConnection } from 'node:net';
+import { setTimeout } from 'node:timers/promises';
+import { multiaddr } from '@multiformats/multiaddr';
+import { hostAndPort } from './address.js';
+import { GREETING, NONCE_BYTES, SECRET_ACCEPTED } from './cluster-secrets.js';
+import { Refusal } from './dialer.js';
+import type { Host } from './host.js';
+import { HANDSHAKE_DONE, type SealedConnection } from './sealed.js';
+
+/** Milliseconds. */
+const DIAL_TIMEOUT = 6000;
+const PROBE_TIMEOUT = 1000;
+const LOOK_INTERVAL = 5;
+
+export const CURE_FOR_TWINS =
+  'one has a copy of the data directory of the other. Stop the copy, and start it with an empty data directory and a name of its own';
+
+/** How far the attempts at an address have come. */
+interface Progress {
+  isSecretAccepted: boolean;
+  connection: SealedConnection | null;
+}
+
+/** Resolves with the peer that is there, which may be this one itself. Rejects with a Refusal, or with the error of libp2p. */
+export async function dial(
+  host: Host,
+  address: string,
+  isConnected: (peer: string) => boolean,
+): Promise<string> {
+  const progress: Progress = { isSecretAccepted: false, connection: null };
+  const error = await connect(host, address, progress);
+  const { connection } = progress;
+  const { host: name, port } = hostAndPort(address);
+  const other = `the node at ${name.includes(':') ? `[${name}]` : name}:${port}`;
+  if (connection === null) {
+    if (error === null) throw new Error('There was no handshake.');
+    if (isUnreachable(error) || progress.isSecretAccepted) throw error;
+    const cause = secretProblem(host.secrets !== null, await hasSecret(name, port));
+    if (cause === null) throw error;
+    throw new Refusal('MESH_REFUSED', `${other} ${cause}: give all nodes the same meshSecret`, true);
+  }
+  const own = host.peerId.toString();
+  const { peer } = connection;
+  if (connection.isTwin)
+    throw new Refusal('MESH_KEY_SHARED', `${other} has the same mesh key: ${CURE_FOR_TWINS}`, true);
+  if (peer === own) return own;
+  if (error?.name === 'ConnectionInterceptedError')
+    throw new Refusal(
+      'MESH_REFUSED',
+      `${other} is not in the meshAllow of this node: add ${peer} here`,
+      true,
+    );
+  // A node looks at its meshAllow after the handshake, and then greets or hangs up.
+  while (error === null && !connection.hasSpoken && connection.status === 'open')
+    await setTimeout(LOOK_INTERVAL);
+  if (connection.hasSpoken || isConnected(peer)) return peer;
+  throw new Refusal(
+    'MESH_REFUSED',
+    `${other} hangs up after the handshake: add ${own} to its meshAllow`,
+    false,
+  );
+}
+
+/** Tries each secret in turn. Returns the last error; null: it has connected. */
+async function connect(host: Host, address: string, progress: Progress): Promise<Error | null> {
+  const onProgress = ({ type, detail }: { type: string; detail: unknown }): void => {
+    if (type === SECRET_ACCEPTED) progress.isSecretAccepted = true;
+    if (type === HANDSHAKE_DONE) progress.connection = detail as SealedConnection;
+  };
+  const attempts = host.secrets?.count ?? 1;
+  for (let attempt = 1; ; attempt++) {
+    try {
+      const signal = AbortSignal.timeout(DIAL_TIMEOUT / attempts);
+      await host.dial(multiaddr(address), { signal, onProgress });
+      return null;
+    } catch (error) {
+      if (attempt === attempts || progress.connection !== null || isUnreachable(error as Error))
+        return error as Error;
+    }
+  }
+}
+
+/** TCP found nobody there. */
+export function isUnreachable({ message }: Error): boolean {
+  return message.startsWith('connection error');
+}
+
+/** Why a dial that got no handshake has failed; null: not because of a secret. */
+function secretProblem(isSecretHere: boolean, isSecretThere: boolean | null): string | null {
+  if (isSecretThere === null) return null;
+  if (isSecretThere)
+    return isSecretHere ? 'has another mesh secret' : 'asks for a mesh secret, and this node has none';
+  return isSecretHere ? 'has no mesh secret' : null;
+}
+
+/**
+ * A node with a secret begins with a nonce, and one without answers libp2p's greeting. Null: no node answers,
+ * as behind a proxy whose node is down.
+ */
+function hasSecret(host: string, port: number): Promise<boolean | null> {
+  return new Promise((resolve) => {
+    const socket = createConnection({ host, port, timeout: PROBE_TIMEOUT });
+    socket.write(GREETING);
+    let answer = Buffer.alloc(0);
+    socket.on('data', (bytes: Buffer) => {
+      answer = Buffer.concat([answer, bytes]);
+      const isGreeting = answer.equals(GREETING);
+      if (!isGreeting && answer.length < NONCE_BYTES) return;
+      resolve(isGreeting ? false : answer.length === NONCE_BYTES || null);
+      socket.destroy();
+    });
+    socket.on('timeout', () => socket.destroy());
+    socket.on('error', () => {});
+    socket.on('close', () => resolve(null));
+  });
+}

@@ -1,0 +1,49 @@
+/**
+ * Finds two running processes with one key, as after a data directory was copied. A restart also brings a new process for a known key.
+ * But then the earlier process is never heard again. This class reads no clock.
+ */
+
+/** The earlier process must be heard so long after the later one appeared (ms). Its last words may be read late. */
+const OVERLAP = 1000;
+/** A process that is not heard for so long has ended, and a later one may have its key (ms). */
+const SILENCE = 5000;
+/** A process is remembered for longer than a refused one waits between two attempts (ms). */
+const MEMORY = 60_000;
+/** Processes that are remembered for one key, and keys. */
+const MAX_PROCESSES = 8;
+const MAX_PEERS = 4096;
+
+interface Life {
+  readonly first: number;
+  last: number;
+}
+
+export class Twins {
+  /** By peer and process. */
+  readonly #lives = new Map<string, Map<string, Life>>();
+
+  heard(peer: string, process: string, at: number): void {
+    const lives = this.#lives.get(peer) ?? new Map<string, Life>();
+    if (this.#lives.size < MAX_PEERS) this.#lives.set(peer, lives);
+    const life = lives.get(process);
+    if (life !== undefined) life.last = Math.max(life.last, at);
+    else if (lives.size < MAX_PROCESSES) lives.set(process, { first: at, last: at });
+  }
+
+  /** Whether an earlier process with the same key runs beside this one. */
+  isCopy(peer: string, process: string, now: number): boolean {
+    const lives = this.#lives.get(peer);
+    const own = lives?.get(process);
+    if (lives === undefined || own === undefined) return false;
+    for (const { first, last } of lives.values())
+      if (first < own.first && last > own.first + OVERLAP && now - last < SILENCE) return true;
+    return false;
+  }
+
+  forget(now: number): void {
+    for (const [peer, lives] of this.#lives) {
+      for (const [process, { last }] of lives) if (now - last > MEMORY) lives.delete(process);
+      if (lives.size === 0) this.#lives.delete(peer);
+    }
+  }
+}

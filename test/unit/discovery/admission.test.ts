@@ -1,0 +1,108 @@
+import assert from 'node:assert/strict';
+import { Admission } from '../../../discovery/admission.js';
+import { DIALER_TIMING, Dialer, Refusal, type Source } from '../../../discovery/dialer.js';
+import { Twins } from '../../../discovery/twins.js';
+
+describe('the admission of a node', () => {
+  /** Addresses whose nodes refuse. Nobody listens at the others. */
+  let refusing: Set<string>;
+  let dialer: Dialer;
+  let admission: Admission;
+  let errors: string[];
+  let now: number;
+
+  function begin(source: Source, ...addresses: string[]): void {
+    const dial = async (address: string): Promise<string> => {
+      throw refusing.has(address)
+        ? new Refusal('MESH_REFUSED', `${address} says no`, true)
+        : new Error('down');
+    };
+    const ignore = (): void => {};
+    const telephone = {
+      dial,
+      isConnected: () => false,
+      onUnreachable: ignore,
+      onReachable: ignore,
+      onRefusal: ignore,
+    };
+    dialer = new Dialer('a', telephone, DIALER_TIMING, () => 0.5);
+    admission = new Admission(dialer, { info: ignore, error: (_, line) => errors.push(line) }, now);
+    for (const address of addresses) dialer.know(address, source === 'join' ? null : address, source, now);
+  }
+
+  /** Lets half a minute pass, and returns the refusal. */
+  async function pass({ isLinked = false, isVisited = false } = {}): Promise<string | null> {
+    for (const end = now + 30_000; now < end; now += 250) {
+      dialer.tick(now);
+      await new Promise(setImmediate);
+      if (isVisited) admission.visited(now);
+      admission.check(isLinked, () => !dialer.isSeeking, now);
+    }
+    return admission.refusal;
+  }
+
+  beforeEach(() => {
+    refusing = new Set();
+    errors = [];
+    now = 0;
+  });
+
+  for (const source of ['join', 'learned'] as const)
+    it(`fails at the start when one node refuses (${source}), until the node has a link`, async () => {
+      refusing.add('b');
+      begin(source, 'b', 'c');
+      assert.equal(await pass({ isVisited: true }), 'the cluster refuses this node: b says no');
+      assert.equal(await pass({ isLinked: true }), null);
+      assert.deepEqual(errors, ['mesh: not ready, because the cluster refuses this node: b says no']);
+    });
+
+  it('holds beside another cluster on the LAN', async () => {
+    refusing = new Set(['b', 'c']);
+    begin('lan', 'b', 'c');
+    assert.equal(await pass(), null);
+  });
+
+  it('holds for a first node that one misconfigured node tries to join', async () => {
+    begin('join', 'b', 'c');
+    assert.equal(await pass(), null);
+    refusing.add('b');
+    assert.equal(await pass({ isVisited: true }), null);
+    assert.deepEqual(errors, []);
+  });
+
+  it('fails when its seed comes up later and refuses it', async () => {
+    begin('join', 'b');
+    assert.equal(await pass(), null);
+    refusing.add('b');
+    assert.notEqual(await pass(), null);
+  });
+
+  it('fails for a member only when it has no link, and two nodes refuse it', async () => {
+    begin('join', 'b', 'c');
+    dialer.know('address of b', 'b', 'learned', now);
+    await pass({ isLinked: true });
+    refusing = new Set(['b', 'address of b']);
+    assert.equal(await pass(), null);
+    refusing.add('c');
+    assert.equal(await pass({ isLinked: true }), null);
+    assert.notEqual(await pass(), null);
+  });
+});
+
+describe('processes with one key', () => {
+  it('are twins only while the earlier one is heard beside the later one', () => {
+    const twins = new Twins();
+    twins.heard('key', 'first', 0);
+    twins.heard('key', 'second', 1000);
+    // The last words of a process that was restarted.
+    twins.heard('key', 'first', 1200);
+    assert.equal(twins.isCopy('key', 'second', 1300), false);
+    twins.heard('key', 'first', 3000);
+    twins.heard('key', 'second', 3000);
+    assert.deepEqual(
+      [twins.isCopy('key', 'first', 3000), twins.isCopy('key', 'second', 3000)],
+      [false, true],
+    );
+    assert.equal(twins.isCopy('key', 'second', 9000), false);
+  });
+});
