@@ -12,8 +12,31 @@
  */
 export type NodeState = 'joining' | 'alive' | 'suspect' | 'dead' | 'left';
 
-/** What `flowbus cluster` shows of a node; of this one too. */
-export interface ClusterNode {
+/** A node's report of itself. */
+export interface NodeStatus {
+  /** Of its flowbus package. */
+  readonly version: string;
+  /** Its setting `replicas`. */
+  readonly replicas: number;
+  readonly retiring: boolean;
+  /** Mailboxes that live on the node, and copies that it keeps for other nodes. */
+  readonly mailboxes: number;
+  readonly copies: number;
+  /** Its mailboxes that lack the whole copy which `replicas: 2` asks for. */
+  readonly uncopied: number;
+}
+
+/** The answer of `/v1/cluster/retire`. */
+export interface Retirement {
+  /** Mailboxes and copies on the node. */
+  readonly left: number;
+  readonly retiring: boolean;
+  /** Too few other nodes can take mailboxes at the moment. */
+  readonly paused: boolean;
+}
+
+/** What `flowbus cluster` shows of a node; of this one too. The status is missing for a node of the first release, and for one without a link. */
+export interface ClusterNode extends Partial<NodeStatus> {
   readonly node: string;
   readonly state: NodeState;
   /** When it entered this state (milliseconds since the Unix epoch, by this node's clock). */

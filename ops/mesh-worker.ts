@@ -18,6 +18,7 @@ import type { BootData } from '../shards/primary/worker-protocol.js';
 import { joinPrimary, type PrimaryChannel, readBootData, reportFailure } from '../shards/primary-channel.js';
 import { openGround, type WorkerGround } from '../shards/worker-ground.js';
 import { plainAddress } from './address.js';
+import { version } from './cli/version.js';
 
 /** Between two looks at time-outs and backlogs (ms). */
 const CHECK_INTERVAL = 250;
@@ -42,7 +43,14 @@ class MeshWorker {
     this.#mesh = null;
     const history = new History(boot.slot, historyName(boot.instance), ground.segment, boot.config.history);
     const retained = new Retained(boot.slot, ground.segment, boot.clockOffset, true);
-    this.#gateway = new Gateway(boot, ground.links, ground.block, log, history, retained);
+    this.#gateway = new Gateway(
+      { ...boot, version: version() },
+      ground.links,
+      ground.block,
+      log,
+      history,
+      retained,
+    );
     startProcessGauges(ground.block);
     this.#channel = joinPrimary({
       // There is none: connections are placed on shards.
@@ -91,15 +99,16 @@ class MeshWorker {
     });
     await this.#gateway.start();
     setInterval(() => {
+      this.#gateway.setRefusal(mesh.refusal);
       this.#gateway.check();
       this.#gateway.exchange.turns.report(performance.now(), this.#log);
     }, CHECK_INTERVAL);
     this.#channel.ready(0, mesh.addresses.map(plainAddress));
-    await this.#join();
+    await this.#join(mesh);
   }
 
   /** Agents may come once the cluster is known, or is slow to answer. What is stored must not miss a mailbox, so that waits for longer. */
-  async #join(): Promise<void> {
+  async #join(mesh: RunningMesh): Promise<void> {
     const begun = performance.now();
     const knows = await this.#knowsCluster(begun + JOIN_PATIENCE);
     while (!this.#gateway.knowsHistory && performance.now() < begun + JOIN_PATIENCE)
@@ -114,6 +123,7 @@ class MeshWorker {
           'some of the cluster does not answer: what is stored may miss mailboxes that were made there meanwhile',
         );
     }
+    this.#gateway.setRefusal(mesh.refusal);
     this.#gateway.joined();
     await this.#gateway.settled();
     this.#channel.joined();

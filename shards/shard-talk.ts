@@ -76,7 +76,13 @@ export class ShardTalk implements WorkerTalk {
         } else this.#sessions.presence.nodeSuspect(talk.node);
         break;
       case 'retire':
-        mailboxes.relocation.retiring?.begin();
+        mailboxes.relocation.retiring?.heardRound(talk.round);
+        break;
+      case 'hosts':
+        mailboxes.relocation.retiring?.heardHosts(talk.count);
+        break;
+      case 'refused':
+        cluster.refusal = talk.reason;
         break;
       case 'again':
         for (const topic of talk.topics) this.#office.retained.again.add(topic);
@@ -155,6 +161,7 @@ export class ShardTalk implements WorkerTalk {
 
   *sync(peer: Peer): Steps {
     const { mailboxes } = this.#office;
+    mailboxes.relocation.sync(peer);
     yield* mailboxes.sync(peer);
     yield* this.#sessions.sync((bytes) => peer.tell(bytes));
   }

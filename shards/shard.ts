@@ -2,6 +2,7 @@
 import type { BrokerConfig } from '../lib/config/index.js';
 import { type ErrorCode, FlowbusError } from '../lib/errors.js';
 import type { Links } from '../lib/links.js';
+import type { Retirement } from '../lib/mesh.js';
 import type { TelemetryBlock } from '../lib/telemetry/block.js';
 import { C } from '../lib/telemetry/counters.js';
 import type { BreakerChange } from '../lib/wire/control.js';
@@ -32,6 +33,7 @@ import { Replays } from './past/replays.js';
 import { Retained } from './past/retained.js';
 import { Peer } from './peer.js';
 import { Publishing } from './publishing.js';
+import type { Retiring } from './relocation/retiring.js';
 import type { Route } from './route.js';
 import type { SenderId } from './sender-ids.js';
 import type { Session } from './session.js';
@@ -258,18 +260,33 @@ export class Shard implements ExchangePort, MailboxPort, MailboxOffice {
   }
 
   /**
-   * This node is to leave the cluster: its mailboxes go to others. Returns how many mailboxes, and copies of others, it still has. Throws MESH_OFF,
-   * NO_JOURNAL.
+   * Begins to move the mailboxes of this node to others, or goes on. Returns how many mailboxes and copies it still has. Throws MESH_OFF, NO_JOURNAL,
+   * CANNOT_RETIRE.
    */
   retire(): number {
-    const { retiring } = this.mailboxes.relocation;
-    if (retiring === null) throw new FlowbusError('MESH_OFF');
+    const retiring = this.#retiring;
     if (!this.mailboxes.isOpen) throw new FlowbusError('NO_JOURNAL');
-    retiring.tell();
+    retiring.begin();
     return retiring.left;
   }
 
+  /** Resolves when all workers of the node know of the change. Rejects as `retire` throws. */
+  async retirement(change: 'begin' | 'cancel' | null): Promise<Retirement> {
+    const retiring = this.#retiring;
+    if (change === 'begin') this.retire();
+    if (change === 'cancel') retiring.cancel();
+    if (change !== null) await this.interest.settled();
+    return { left: retiring.left, retiring: retiring.isOn, paused: retiring.isPaused };
+  }
+
+  get #retiring(): Retiring {
+    const { retiring } = this.mailboxes.relocation;
+    if (retiring === null) throw new FlowbusError('MESH_OFF');
+    return retiring;
+  }
+
   notReady(): string[] {
+    if (this.cluster.refusal !== null) return [this.cluster.refusal];
     const unstarted = this.mailboxes.isOpen ? this.inbound.unstarted() : [];
     if (unstarted.length > 0)
       return unstarted.map(

@@ -3,7 +3,7 @@
  * it is per message. Nearly everything is told in order on the urgent path; a worker knows no more of a peer than that.
  */
 import type { AgentRecord } from '../lib/directory.js';
-import type { ClusterNode } from '../lib/mesh.js';
+import type { ClusterNode, NodeStatus } from '../lib/mesh.js';
 import type { BreakerChange } from '../lib/wire/control.js';
 import type { Recall } from '../lib/wire/delivery.js';
 import type { PressureNotice } from './mailboxes/backpressure.js';
@@ -11,6 +11,8 @@ import type { ConsumeSpec } from './mailboxes/consume-spec.js';
 import type { Leaving } from './mailboxes/leaving.js';
 import type { MailboxNotice } from './mailboxes/mailbox-ref.js';
 import type { Post } from './survey/question.js';
+
+export type MailboxCounts = Pick<NodeStatus, 'mailboxes' | 'copies' | 'uncopied'>;
 
 export type Talk =
   /** Patterns that have got their first, or lost their last, subscriber there. */
@@ -47,8 +49,14 @@ export type Talk =
   /** Please answer when everything before this is applied. */
   | { t: 'barrier'; n: number }
   | { t: 'applied'; n: number }
-  /** The node is to leave its cluster: mailboxes are not made here any more, and those that are go elsewhere. */
-  | { t: 'retire' }
+  /** Each start and each cancellation of a retirement raises the round by one. All workers keep the highest, and tell it to a new worker. */
+  | { t: 'retire'; round: number }
+  /** From the gateway: so many other nodes can take mailboxes. */
+  | { t: 'hosts'; count: number }
+  /** From the gateway: why the cluster refuses this node; null: it does not. */
+  | { t: 'refused'; reason: string | null }
+  /** To the gateway: the counts of that shard have changed. */
+  | { t: 'counts'; counts: MailboxCounts }
   /** To the gateway: please answer when every node has applied what was told before. */
   | { t: 'reach'; n: number }
   | { t: 'reached'; n: number }
@@ -69,6 +77,11 @@ export type Talk =
 export interface Reset {
   incarnation: number;
   answer: boolean;
+}
+
+/** A node retires in odd rounds, see the talk `retire`. */
+export function isRetiringIn(round: number): boolean {
+  return round % 2 === 1;
 }
 
 export function encodeTalk(talk: Talk | Reset): Uint8Array {

@@ -109,7 +109,7 @@ const SIGNALS = ['SIGINT', 'SIGTERM', 'SIGHUP'] as const;
 /** GNU `timeout` and some service managers send a signal twice, to the process and to its group (ms). */
 const ECHO = 500;
 
-function signalled(onAgain: () => void): { arrived: Promise<null>; forget(): void } {
+export function signalled(onAgain: () => void): { arrived: Promise<null>; forget(): void } {
   let forget = (): void => {};
   const arrived = new Promise<null>((resolve) => {
     let first = Number.NaN;

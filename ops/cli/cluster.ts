@@ -1,37 +1,65 @@
 import { setTimeout } from 'node:timers/promises';
 import type { Command } from 'commander';
 import { FlowbusError } from '../../lib/errors.js';
-import type { ClusterNode } from '../../lib/mesh.js';
-import { EXIT_HELP, Exit } from './exit.js';
+import type { ClusterNode, Retirement } from '../../lib/mesh.js';
+import { signalled } from './client.js';
+import { CommandError, EXIT_HELP, Exit } from './exit.js';
 import { HttpClient } from './http-client.js';
 import type { ClientOptions } from './options.js';
 import type { Output } from './output.js';
 import { columns, escapeControl } from './text.js';
 
 const EXAMPLES = `
-This node first: its name, its state and since when, the round trip to it, its agents, the bytes that came from it and went to it, and
-where it can be joined. A node that is "joining" is an address that nobody has answered at yet.
+This node comes first. The columns:
+  STATE      alive, suspect, dead or left. "joining": an address that nobody has answered at yet.
+             "retiring": the node moves its mailboxes away. "retired": it has none left.
+  RTT        the round trip to the node
+  IN, OUT    the bytes that came from it and went to it
+  VERSION    "unknown" for a node of the first release, and for one without a link
+  MAILBOXES  the mailboxes that live on it
+  COPIES     with replicas 2: "ok" when each of these has a whole copy on another node, or how many are missing.
+             "off" with replicas 1.
+  ADDRESSES  where it can be joined
 
 Examples:
   flowbus cluster
   flowbus cluster --url ws://node-b:8081
-  flowbus cluster --json | jq -r 'select(.state != "alive").node'
+  flowbus cluster --json | jq -r 'select(.state != "alive" or .uncopied > 0).node'
 ${EXIT_HELP}`;
 
 const RETIRE_EXAMPLES = `
-It waits until the node has none left, which takes another one that keeps a journal (--data-dir). Consumers and publishers go on meanwhile; none are made there
-until it is started again. To stop and start a node, as for an upgrade, this is not needed.
+The command waits until the node has no mailboxes left. Consumers and publishers go on meanwhile.
+It needs another node with --data-dir that does not retire, and two such nodes with replicas 2. Without them it is refused.
+Ctrl-C cancels the retirement, and so does --cancel from anywhere. Mailboxes that have moved stay where they are.
+A node need not retire to be stopped and started, as for an upgrade.
 
 Examples:
   flowbus cluster retire --url ws://node-b:8081
+  flowbus cluster retire --cancel --url ws://node-b:8081
 ${EXIT_HELP}`;
 
+const RETIRE = '/v1/cluster/retire';
 /** Between two questions how far it is (ms). */
 const ASKED_EACH = 500;
 /** Without one mailbox less for so long somebody may have to do something (ms). */
 const STANDSTILL = 5000;
 
-const HEAD = ['NODE', 'STATE', 'SINCE (UTC)', 'RTT', 'AGENTS', 'IN', 'OUT', 'ADDRESSES'];
+const HEAD = [
+  'NODE',
+  'STATE',
+  'SINCE (UTC)',
+  'RTT',
+  'AGENTS',
+  'IN',
+  'OUT',
+  'VERSION',
+  'MAILBOXES',
+  'COPIES',
+  'ADDRESSES',
+];
+
+/** A node of the first release answers only `left`. */
+type Progress = Pick<Retirement, 'left'> & Partial<Retirement>;
 
 const UNITS = ['B', 'KiB', 'MiB', 'GiB', 'TiB'];
 
@@ -43,15 +71,30 @@ function showBytes(bytes: number): string {
   return `${unit === 0 ? value : value.toPrecision(3)} ${UNITS[unit]}`;
 }
 
-function row({ node, state, since, roundTrip, agents, bytesIn, bytesOut, addresses }: ClusterNode): string[] {
+function showState({ state, retiring, mailboxes, copies }: ClusterNode): string {
+  if (state !== 'alive' || !retiring) return state;
+  return mailboxes === 0 && copies === 0 ? 'retired' : 'retiring';
+}
+
+function showCopies({ replicas, uncopied }: ClusterNode): string {
+  if (replicas === undefined) return '-';
+  if (replicas === 1) return 'off';
+  return uncopied === 0 ? 'ok' : `${uncopied} missing`;
+}
+
+function row(one: ClusterNode): string[] {
+  const { node, since, roundTrip, agents, bytesIn, bytesOut, version, mailboxes, addresses } = one;
   return [
     node,
-    state,
+    showState(one),
     new Date(since).toISOString().slice(0, 19).replace('T', ' '),
     roundTrip === null ? '-' : `${roundTrip.toFixed(roundTrip < 10 ? 2 : 0)} ms`,
     String(agents),
     showBytes(bytesIn),
     showBytes(bytesOut),
+    version ?? 'unknown',
+    String(mailboxes ?? '-'),
+    showCopies(one),
     addresses.join(' '),
   ].map(escapeControl);
 }
@@ -67,29 +110,78 @@ async function cluster(options: ClientOptions, output: Output): Promise<Exit> {
   return Exit.ok;
 }
 
-/** Asks again and again, which the node takes for one wish. */
-async function retire(options: ClientOptions, output: Output): Promise<Exit> {
+async function retire(options: ClientOptions & { cancel?: boolean }, output: Output): Promise<Exit> {
   // The next one would be asked as soon as the first does not answer, and retire too.
   if (options.url !== undefined && options.url.length > 1)
     throw new FlowbusError('BAD_OPTION', 'one node retires at a time: name it by a single --url');
   const client = new HttpClient(options);
+  const json = options.json === true;
+  if (options.cancel) {
+    await cancel(client, output, json);
+    return Exit.ok;
+  }
+  // No signal is caught during --wait, because there is nothing to cancel yet.
+  if (options.wait) await client.ask('GET', '/v1/cluster');
+  const signal = signalled(() => {});
+  const interrupted = new AbortController();
+  void signal.arrived.then(() => interrupted.abort());
+  try {
+    if (await moveAll(client, output, json, interrupted.signal)) return Exit.ok;
+    await cancel(client, output, json);
+    return Exit.interrupted;
+  } finally {
+    signal.forget();
+  }
+}
+
+/** Begins the retirement, and reports its progress. False: `signal` came before the end. */
+async function moveAll(
+  client: HttpClient,
+  output: Output,
+  json: boolean,
+  signal: AbortSignal,
+): Promise<boolean> {
+  let progress = await client.ask<Progress>('POST', RETIRE);
+  // A second POST would undo a cancellation from elsewhere. The first release knows neither that nor GET.
+  const method = progress.retiring === undefined ? 'POST' : 'GET';
   let movedAt = performance.now();
-  for (let before = -1; ; ) {
-    const { left } = await client.ask<{ left: number }>('POST', '/v1/cluster/retire');
+  for (let before = -1; ; progress = await client.ask<Progress>(method, RETIRE)) {
+    const { left, retiring, paused } = progress;
+    if (retiring === false)
+      throw new CommandError(
+        Exit.failed,
+        'RETIRE_CANCELLED',
+        'the retirement was cancelled, or the node was restarted',
+        'Run the command again if the node is to leave.',
+      );
     if (left !== before) {
-      if (options.json) output.line(JSON.stringify({ event: 'retiring', left }));
+      if (json) output.line(JSON.stringify({ event: 'retiring', left }));
       else if (left > 0) output.notice(`flowbus: ${left} ${left === 1 ? 'mailbox' : 'mailboxes'} left`);
       else output.line('it has no mailboxes any more: stop it, and it is gone');
       movedAt = performance.now();
     } else if (performance.now() - movedAt >= STANDSTILL) {
-      output.notice(
-        'flowbus: nothing moves: is there another node that keeps a journal (--data-dir), and does not retire itself?',
-      );
+      const why = paused
+        ? 'too few other nodes can take mailboxes, see "flowbus cluster"'
+        : 'a large mailbox is on its way, or the other nodes have no room';
+      output.notice(`flowbus: nothing moves: ${why}. Ctrl-C cancels the retirement`);
       movedAt = Number.POSITIVE_INFINITY;
     }
-    if (left === 0) return Exit.ok;
+    if (left === 0) return true;
     before = left;
-    await setTimeout(ASKED_EACH);
+    await setTimeout(ASKED_EACH, undefined, { signal }).catch(() => {});
+    if (signal.aborted) return false;
+  }
+}
+
+async function cancel(client: HttpClient, output: Output, json: boolean): Promise<void> {
+  try {
+    const { left } = await client.ask<Retirement>('DELETE', RETIRE);
+    if (json) output.line(JSON.stringify({ event: 'cancelled', left }));
+    else output.line('the node does not retire: it keeps its mailboxes, and takes new ones');
+  } catch (error) {
+    if (!(error instanceof FlowbusError) || error.code !== 'METHOD_NOT_ALLOWED') throw error;
+    const what = 'the release of this node cannot cancel a retirement';
+    throw new CommandError(Exit.failed, error.code, what, 'Restart the node.');
   }
 }
 
@@ -108,6 +200,7 @@ export function addCluster(program: Command, output: Output, done: (exit: Exit) 
     .description(
       'Move all mailboxes of the node with this --url to other nodes, before it leaves the cluster for good.',
     )
+    .option('--cancel', 'end the retirement: the node keeps its mailboxes, and takes new ones')
     .addHelpText('after', RETIRE_EXAMPLES)
     .action(async (_options: unknown, self: Command) => {
       done(await retire(self.optsWithGlobals<ClientOptions>(), output));

@@ -15,6 +15,7 @@ import type { Retained } from '../past/retained.js';
 import type { MoveMessage } from '../primary/worker-protocol.js';
 import type { Publishing } from '../publishing.js';
 import type { Sessions } from '../sessions.js';
+import type { Shard } from '../shard.js';
 import type { Survey } from '../survey/survey.js';
 import type { TurnShare } from './turn-share.js';
 
@@ -42,8 +43,7 @@ export interface DoorContext {
   readonly mailboxDesk: MailboxDesk;
   readonly cluster: ClusterView;
   readonly survey: Survey;
-  /** See `Shard.retire`. */
-  readonly retire: () => number;
+  readonly retirement: Shard['retirement'];
   readonly replays: Replays;
   readonly retained: Retained;
   /** Avro control payloads; the codec for JSON ones is in lib/wire/control.ts. */

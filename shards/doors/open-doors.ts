@@ -59,7 +59,7 @@ export function doorContext(
     mailboxDesk: shard.mailboxDesk,
     cluster: shard.cluster,
     survey: shard.survey,
-    retire: () => shard.retire(),
+    retirement: (change) => shard.retirement(change),
     replays: shard.replays,
     retained: shard.retained,
     avro: avroControl,

@@ -11,7 +11,7 @@
  *   GET  /v1/mailboxes?kind=&cursor=&limit=                             JSON                       200
  *   DELETE /v1/mailboxes/<name>?force=                                  JSON                       200
  *   GET  /v1/cluster                                                    JSON                       200
- *   POST /v1/cluster/retire                                             JSON                       200
+ *   GET, POST, DELETE /v1/cluster/retire                                JSON                       200
  *   GET  /metrics                                                       Prometheus                 200
  *   GET  /healthz                                                       the event loop runs        200
  *   GET  /readyz                                                        takes traffic              200 or 503
@@ -104,7 +104,10 @@ class HttpDoor<Caller> {
       ['/v1/subscribe', { methods: READ, forPages: true, answer: (visit) => this.#subscribe(visit) }],
       ['/v1/agents', { methods: READ, forPages: true, answer: (visit) => this.#agents(visit) }],
       ['/v1/cluster', { methods: READ, forPages: true, answer: (visit) => this.#cluster(visit) }],
-      ['/v1/cluster/retire', { methods: WRITE, answer: (visit) => this.#retire(visit) }],
+      [
+        '/v1/cluster/retire',
+        { methods: [...READ, ...WRITE, 'DELETE'], answer: (visit) => this.#retire(visit) },
+      ],
       ['/metrics', { methods: READ, answer: (visit) => this.#metrics(visit) }],
       ['/healthz', { methods: READ, answer: async (visit) => answerJson(visit, 200, { status: 'ok' }) }],
       ['/readyz', { methods: READ, answer: async (visit) => this.#ready(visit) }],
@@ -233,7 +236,9 @@ class HttpDoor<Caller> {
   async #retire(visit: RoutedVisit): Promise<void> {
     await this.#port.authorise(bearerOf(visit.req.headers));
     checkNames(visit.query, NO_PARAMETERS);
-    answerJson(visit, 200, { left: this.#port.retire() });
+    const { method } = visit.req;
+    const change = method === 'POST' ? 'begin' : method === 'DELETE' ? 'cancel' : null;
+    answerJson(visit, 200, await this.#port.retirement(change));
   }
 
   async #metrics(visit: RoutedVisit): Promise<void> {

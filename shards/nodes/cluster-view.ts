@@ -20,6 +20,8 @@ interface Asked {
 }
 
 export class ClusterView {
+  /** Why the cluster refuses this node; null: it does not. */
+  refusal: string | null;
   readonly #exchange: Exchange;
   readonly #slot: number | null;
   readonly #asked: Map<number, Asked>;
@@ -27,6 +29,7 @@ export class ClusterView {
 
   /** `slot`: the mesh worker's; null: there is none. */
   constructor(exchange: Exchange, slot: number | null) {
+    this.refusal = null;
     this.#exchange = exchange;
     this.#slot = slot;
     this.#asked = new Map();

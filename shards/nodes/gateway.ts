@@ -5,7 +5,7 @@
 import type { Steps } from '../../lib/chores.js';
 import type { BrokerConfig } from '../../lib/config/index.js';
 import type { Links, RecordKind } from '../../lib/links.js';
-import type { Mesh, MeshGateway, NodeLink, NodeState } from '../../lib/mesh.js';
+import type { ClusterNode, Mesh, MeshGateway, NodeLink, NodeState } from '../../lib/mesh.js';
 import type { TelemetryBlock } from '../../lib/telemetry/block.js';
 import { C } from '../../lib/telemetry/counters.js';
 import { Reason } from '../../lib/telemetry/ledger.js';
@@ -42,6 +42,8 @@ export interface GatewayBoot {
   incarnation: number;
   node: string;
   config: BrokerConfig;
+  /** Of the package, for `flowbus cluster`. */
+  version?: string;
 }
 
 /** Bytes that may wait for one node before those who feed it are held, and for all nodes together. */
@@ -70,6 +72,7 @@ export class Gateway implements MeshGateway, ExchangePort, WorkerTalk, LinkedNod
   readonly #linked: Map<string, LinkedNode>;
   #talkative: LinkedNode[];
   #hasJoined: boolean;
+  #refusal: string | null;
 
   constructor(
     boot: GatewayBoot,
@@ -79,7 +82,7 @@ export class Gateway implements MeshGateway, ExchangePort, WorkerTalk, LinkedNod
     history: History = NO_HISTORY,
     retained: Retained = new Retained(0, null),
   ) {
-    const { slot, workers, incarnation, node, config } = boot;
+    const { slot, workers, incarnation, node, config, version = '' } = boot;
     this.links = links;
     this.#node = node;
     this.#log = log;
@@ -88,6 +91,7 @@ export class Gateway implements MeshGateway, ExchangePort, WorkerTalk, LinkedNod
     this.#linked = new Map();
     this.#talkative = [];
     this.#hasJoined = false;
+    this.#refusal = null;
     this.#barriers = new NodeBarriers();
     this.exchange = new Exchange(
       {
@@ -118,7 +122,7 @@ export class Gateway implements MeshGateway, ExchangePort, WorkerTalk, LinkedNod
       this.interest,
       this.#senders,
       this.#linked,
-      config.dataDir,
+      { version, replicas: config.replicas, dataDir: config.dataDir },
       () => this.knowsCluster,
     );
     this.values = new NodeValues(this.exchange, retained, this.#linked, log);
@@ -217,6 +221,14 @@ export class Gateway implements MeshGateway, ExchangePort, WorkerTalk, LinkedNod
     this.exchange.tick();
   }
 
+  /** Why the cluster refuses this node; null: it does not. The shards are not ready while it does. */
+  setRefusal(reason: string | null): void {
+    if (reason === this.#refusal) return;
+    this.#refusal = reason;
+    for (const peer of this.exchange.peers) peer?.tell(encodeTalk({ t: 'refused', reason }));
+    this.exchange.tick();
+  }
+
   /** Resolves when the shards have heard all that they were told so far. */
   settled(): Promise<void> {
     return this.interest.settled();
@@ -281,8 +293,20 @@ export class Gateway implements MeshGateway, ExchangePort, WorkerTalk, LinkedNod
     this.exchange.tick('the state of another node');
     this.agents.onNode(node, state);
     this.mailboxes.onNode(node, state);
-    if (state !== 'joining')
-      this.#log.info({ peer: node, state }, `node ${node} ${state === 'left' ? 'has' : 'is'} ${state}`);
+    if (state === 'joining') return;
+    const level = state === 'dead' ? 'warn' : 'info';
+    this.#log[level]({ peer: node, state }, `node ${node} ${state === 'left' ? 'has' : 'is'} ${state}`);
+  }
+
+  /** The nodes that the mesh knows, each with its status. */
+  #nodes(): ClusterNode[] {
+    return this.agents.nodes().map((one) => {
+      const status = this.mailboxes.statusOf(one.node);
+      if (status === null) return one;
+      // A later release may send more fields.
+      const { version, replicas, retiring, mailboxes, copies, uncopied } = status;
+      return { ...one, version, replicas, retiring, mailboxes, copies, uncopied };
+    });
   }
 
   #nodeOf(link: NodeLink): LinkedNode | null {
@@ -320,7 +344,7 @@ export class Gateway implements MeshGateway, ExchangePort, WorkerTalk, LinkedNod
     if (talk.t === 'agent') this.agents.heard(talk.record);
     else if (talk.t === 'reach') this.#barriers.asked(peer, talk.n, this.#linked.values());
     else if (talk.t === 'cluster')
-      for (const piece of nodesTalk(talk.ref, this.agents.nodes())) peer.tell(encodeTalk(piece));
+      for (const piece of nodesTalk(talk.ref, this.#nodes())) peer.tell(encodeTalk(piece));
     else this.mailboxes.heard(peer, talk);
   }
 
@@ -346,6 +370,7 @@ export class Gateway implements MeshGateway, ExchangePort, WorkerTalk, LinkedNod
   }
 
   *sync(peer: Peer): Steps {
+    peer.tell(encodeTalk({ t: 'refused', reason: this.#refusal }));
     yield* this.mailboxes.sync(peer);
     if (this.#hasJoined) peer.tell(encodeTalk({ t: 'joined' }));
     yield* this.agents.sync((bytes) => peer.tell(bytes));

@@ -35,6 +35,14 @@ export class HomeNodes {
     return others.length === 0 ? null : heaviest(name, others);
   }
 
+  /** Other nodes that can take the mailboxes of this one for good. */
+  countHosts(): number {
+    let count = 0;
+    for (const { name, status, isSuspect } of this.#linked.values())
+      if (this.#foreign.hosts(name) && !isSuspect && !status?.retiring) count++;
+    return count;
+  }
+
   #others(): string[] {
     return [...this.#linked.keys()].filter((node) => this.#foreign.hosts(node));
   }

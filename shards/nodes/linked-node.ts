@@ -2,7 +2,7 @@
  * Another node, as the gateway sees it while there is a link: a session like that of an agent, whose connection is the link, whose
  * patterns are those of the node's agents, and which is told what this node's agents want.
  */
-import type { NodeLink } from '../../lib/mesh.js';
+import type { NodeLink, NodeStatus } from '../../lib/mesh.js';
 import type { Chunk } from '../../lib/queues/chunks.js';
 import { Reason } from '../../lib/telemetry/ledger.js';
 import { avroControl } from '../../lib/wire/avro.js';
@@ -68,6 +68,10 @@ export class LinkedNode implements Sink {
   looked: Promise<unknown>;
   /** Its abilities, as bits of `Ability`. */
   abilities: number;
+  /** Its last report of itself; null: it has sent none. */
+  status: NodeStatus | null;
+  /** The mesh has not heard of it for a while. */
+  isSuspect: boolean;
   /** Waits to be asked to `say`. */
   talks: boolean;
   /** When the link began (monotonic ms). */
@@ -105,6 +109,8 @@ export class LinkedNode implements Sink {
     this.versions = new Places();
     this.holding = new Holds(exchange);
     this.synced = false;
+    this.status = null;
+    this.isSuspect = false;
     this.raised = 0;
     this.answers = true;
     this.hasAnswered = false;

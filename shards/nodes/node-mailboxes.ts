@@ -3,10 +3,11 @@
  * gateway's, and they have to do with it as with any other; to another node's gateway an agent, or a publisher, here is one of this node.
  */
 
+import { isDeepStrictEqual } from 'node:util';
 import { atOnce, inPieces, type Steps } from '../../lib/chores.js';
 import { FlowbusError } from '../../lib/errors.js';
 import { RecordKind } from '../../lib/links.js';
-import type { NodeState } from '../../lib/mesh.js';
+import type { NodeState, NodeStatus } from '../../lib/mesh.js';
 import type { BatchReader } from '../../lib/wire/batch.js';
 import { HEADER_SIZE } from '../../lib/wire/frame.js';
 import type { Exchange } from '../exchange.js';
@@ -28,6 +29,7 @@ import { HomeNodes } from './home-nodes.js';
 import type { LinkedNode } from './linked-node.js';
 import { RelayWriter } from './node-relay.js';
 import { type AbsentNotice, type NodeTalk, readNodeTalk } from './node-talk.js';
+import { OwnStatus, type StatusSettings } from './own-status.js';
 import { PressureRelay } from './pressure-relay.js';
 import { SurveyRelay } from './survey-relay.js';
 
@@ -60,17 +62,22 @@ export class NodeMailboxes implements ConsumerRelayPort {
   readonly #knowsCluster: () => boolean;
   readonly #departures: Departures;
   readonly #absent: AbsentMailboxes;
+  readonly #own: OwnStatus;
+  #toldStatus: NodeStatus;
 
   constructor(
     exchange: Exchange,
     interest: Interest,
     senders: ForeignSenders,
     linked: ReadonlyMap<string, LinkedNode>,
-    dataDir: string | undefined,
+    settings: StatusSettings,
     knowsCluster: () => boolean,
   ) {
     const { node, slot, incarnation, shards } = exchange.settings;
+    const { dataDir } = settings;
     this.table = new MailboxTable(exchange);
+    this.#own = new OwnStatus(settings);
+    this.#toldStatus = this.#own.status;
     this.#exchange = exchange;
     this.#interest = interest;
     this.#senders = senders;
@@ -106,6 +113,12 @@ export class NodeMailboxes implements ConsumerRelayPort {
     return this.#foreign.knowsAll(node);
   }
 
+  /** Null: the node has no link, or is of the first release. */
+  statusOf(node: string): NodeStatus | null {
+    if (node === this.#exchange.settings.node) return this.#own.status;
+    return this.#linkedNodes.get(node)?.status ?? null;
+  }
+
   /** The end of a turn. */
   flush(): void {
     this.#assured.flush();
@@ -119,6 +132,7 @@ export class NodeMailboxes implements ConsumerRelayPort {
       inPieces(this.#foreign.check(clock), (gone) => this.#remove(gone)),
     );
     this.#forget();
+    this.#tellStatus();
     chores.background('saving the mailboxes of other nodes', this.#absent.keep(clock));
     if (this.#settled || !hasJoined || clock - this.#since < SETTLED_AFTER) return;
     this.#settled = true;
@@ -149,8 +163,11 @@ export class NodeMailboxes implements ConsumerRelayPort {
         this.#consumers.leave(talk);
         break;
       case 'retire':
-        this.#nodes.hostsHere = false;
-        for (const node of this.#linkedNodes.values()) this.tellOf(node, [], false, false);
+        this.#own.round = Math.max(this.#own.round, talk.round);
+        this.#tellStatus();
+        break;
+      case 'counts':
+        this.#own.counts.set(peer.slot, talk.counts);
         break;
       case 'breaker':
         this.#consumers.breaker(talk);
@@ -181,6 +198,8 @@ export class NodeMailboxes implements ConsumerRelayPort {
   *sync(peer: Peer): Steps {
     const tell = (add: MailboxNotice[], { renew = false, last = false } = {}): void =>
       peer.tell(encodeTalk({ t: 'mailboxes', add, remove: [], renew, last }));
+    peer.tell(encodeTalk({ t: 'hosts', count: this.#own.otherHosts }));
+    peer.tell(encodeTalk({ t: 'retire', round: this.#own.round }));
     this.#survey.sync(peer.slot);
     this.#synced.delete(peer);
     tell([], { renew: true });
@@ -210,6 +229,9 @@ export class NodeMailboxes implements ConsumerRelayPort {
   onNode(name: string, state: NodeState): void {
     this.#foreign.setSilent(name, state === 'suspect');
     if (state === 'dead' || state === 'left') this.#foreign.giveUp(name);
+    const linked = this.#linkedNodes.get(name);
+    if (linked !== undefined) linked.isSuspect = state === 'suspect';
+    this.#countHosts();
     if (state !== 'suspect') return;
     const { clock } = this.#exchange;
     for (const node of this.#linkedNodes.values())
@@ -231,6 +253,7 @@ export class NodeMailboxes implements ConsumerRelayPort {
       hosts: this.#nodes.hostsHere,
       absent,
       moved,
+      status: this.#own.status,
     });
     if (last) this.#pressure.sync(node);
   }
@@ -240,6 +263,7 @@ export class NodeMailboxes implements ConsumerRelayPort {
     this.#assured.nodeLost(node);
     this.#consumers.nodeLost(node);
     this.#pressure.nodeLost(node);
+    this.#countHosts();
   }
 
   /** A relay frame of another node. It may be written to. */
@@ -295,6 +319,25 @@ export class NodeMailboxes implements ConsumerRelayPort {
 
   settled(): Promise<void> {
     return this.#interest.settled();
+  }
+
+  /** Tells the shards when the number of nodes that can take mailboxes has changed. */
+  #countHosts(): void {
+    const count = this.#nodes.countHosts();
+    if (count === this.#own.otherHosts) return;
+    this.#own.otherHosts = count;
+    for (const peer of this.#exchange.peers) peer?.tell(encodeTalk({ t: 'hosts', count }));
+    this.#exchange.tick();
+    if (this.#toldStatus.retiring) this.#tellStatus();
+  }
+
+  /** Tells the other nodes when the status has changed, or whether mailboxes may be made here. */
+  #tellStatus(): void {
+    const { status, hosts } = this.#own;
+    if (hosts === this.#nodes.hostsHere && isDeepStrictEqual(status, this.#toldStatus)) return;
+    this.#nodes.hostsHere = hosts;
+    this.#toldStatus = status;
+    for (const node of this.#linkedNodes.values()) this.tellOf(node, [], false, false);
   }
 
   /** The handles that a new link is told of. */
@@ -423,6 +466,8 @@ export class NodeMailboxes implements ConsumerRelayPort {
     const { add, remove, first, last, hosts, absent = [], moved = [] } = talk;
     if (first) this.#foreign.begin(node.name);
     this.#foreign.setHosts(node.name, hosts);
+    node.status = talk.status ?? null;
+    this.#countHosts();
     const here = add.flatMap((notice) => this.#learn(node.name, notice) ?? []);
     here.push(...this.#learnAbsent(absent));
     for (const handle of remove) this.#forgetOne(node.name, handle, moved.includes(handle));

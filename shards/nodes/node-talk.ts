@@ -3,6 +3,7 @@
  * piece is looked at before it goes on.
  */
 import { FlowbusError } from '../../lib/errors.js';
+import type { NodeStatus } from '../../lib/mesh.js';
 import type { ConsumeSpec, CopyWish } from '../mailboxes/consume-spec.js';
 import type { MailboxWish } from '../mailboxes/mailbox-policy.js';
 import type { MailboxNotice } from '../mailboxes/mailbox-ref.js';
@@ -32,7 +33,7 @@ export type NodeTalk =
   /**
    * Mailboxes that live there, or have ceased to. `first`: these, and what follows until `last`, are all. `hosts`: that node keeps a
    * journal, so mailboxes may be made there. `absent`: what it knows of nodes that the other one may not have heard. `moved`: those of `remove` that
-   * have another home.
+   * have another home. `status`: the first release neither sends nor reads it.
    */
   | {
       t: 'mailboxes';
@@ -43,6 +44,7 @@ export type NodeTalk =
       hosts: boolean;
       absent?: AbsentNotice[];
       moved?: number[];
+      status?: NodeStatus;
     }
   | { t: 'consume'; ref: number; session: number; tag: number; spec: ConsumeSpec }
   | { t: 'consuming'; ref: number; notice: MailboxNotice | null; code: string | null; message: string }
@@ -98,6 +100,16 @@ const SHAPES: { readonly [T in NodeTalk['t']]: Shape<Omit<Extract<NodeTalk, { t:
     hosts: flag,
     absent: orNothing(absent),
     moved: orNothing(list(count)),
+    status: orNothing(
+      shape<NodeStatus>({
+        version: text,
+        replicas: count,
+        retiring: flag,
+        mailboxes: count,
+        copies: count,
+        uncopied: count,
+      }),
+    ),
   },
   consume: {
     ref: count,

@@ -241,17 +241,18 @@ export class Copies {
     return this.#all.size;
   }
 
-  /** This node is to leave: whoever has a copy here is to look for another place. It stays until there is one. */
-  retire(): void {
-    this.isRetired = true;
+  /** A retired node hides its copies from other nodes, so their homes look for another place. Each copy stays until there is one. */
+  setRetired(isRetired: boolean): void {
+    if (isRetired === this.isRetired) return;
+    this.isRetired = isRetired;
     // The other shards keep them in their tables, to count how many are left.
-    const withdraw = (some: Copy[]): void => {
-      const remove = some.map(({ notice }) => notice.handle);
-      this.#exchange.gateway?.tell(
-        encodeTalk({ t: 'mailboxes', add: [], remove, renew: false, last: false }),
-      );
+    const tell = (some: Copy[]): void => {
+      const notices = some.map(({ notice }) => notice);
+      const add = this.isRetired ? [] : notices;
+      const remove = this.isRetired ? notices.map(({ handle }) => handle) : [];
+      this.#exchange.gateway?.tell(encodeTalk({ t: 'mailboxes', add, remove, renew: false, last: false }));
     };
-    this.#exchange.chores.start('retiring', inPieces(this.all(), withdraw));
+    this.#exchange.chores.start('retiring', inPieces(this.all(), tell));
   }
 
   /** One that the journal held. */
@@ -280,6 +281,7 @@ export class Copies {
       return null;
     }
     if (copy === undefined) {
+      if (this.isRetired) throw new FlowbusError('MAILBOX_UNAVAILABLE');
       copy = this.#add(this.#port.allot(), record, new RecentIds(this.#ids));
       this.#port.announce([copy.notice], []);
     }

@@ -13,6 +13,8 @@ import type { Intake } from '../mailboxes/intake.js';
 import type { Integrity } from '../mailboxes/integrity.js';
 import type { MailboxNotice, MailboxRef } from '../mailboxes/mailbox-ref.js';
 import type { MailboxTable } from '../mailboxes/mailbox-table.js';
+import type { Peer } from '../peer.js';
+import { encodeTalk } from '../talk.js';
 import { Copies, type CopiesPort, type Copy } from './copies.js';
 import { Moving, type MovingPort } from './moving.js';
 import type { Passage } from './passage.js';
@@ -41,6 +43,7 @@ export class Relocation implements MovingPort, CopiesPort, ReplicationPort {
   #moving: Moving | null;
   /** All messages here are to be on another node, too. */
   #isReplicated: boolean;
+  #toldCounts: string;
   readonly #exchange: Exchange;
   readonly #table: MailboxTable;
   readonly #homes: Homes;
@@ -65,6 +68,7 @@ export class Relocation implements MovingPort, CopiesPort, ReplicationPort {
     this.retiring = null;
     this.#moving = null;
     this.#isReplicated = false;
+    this.#toldCounts = '';
   }
 
   /** To be called once, before the journal is read. Also two shards of one node may have a home each: one may have been closing when the node was killed. */
@@ -83,7 +87,27 @@ export class Relocation implements MovingPort, CopiesPort, ReplicationPort {
       this.copies,
       this.replication,
       this.#port,
+      isReplicated,
     );
+  }
+
+  /** Tells a new worker whether the node retires, and a new gateway the counts. */
+  sync(peer: Peer): void {
+    if (this.retiring === null) return;
+    peer.tell(encodeTalk({ t: 'retire', round: this.retiring.round }));
+    if (peer === this.#exchange.gateway) this.#tellCounts(true);
+  }
+
+  #tellCounts(isForNewGateway: boolean): void {
+    const counts = {
+      mailboxes: this.#homes.size,
+      copies: this.copies.size,
+      uncopied: this.#isReplicated ? this.replication!.lacking : 0,
+    };
+    const text = Object.values(counts).join();
+    if (text === this.#toldCounts && !isForNewGateway) return;
+    this.#toldCounts = text;
+    this.#exchange.gateway?.tell(encodeTalk({ t: 'counts', counts }));
   }
 
   /** A home begins, or its mailbox has no other one any more. `wasThere`: somebody may have a copy that an earlier process knew of. */
@@ -125,6 +149,7 @@ export class Relocation implements MovingPort, CopiesPort, ReplicationPort {
     this.replication?.check();
     this.#moving?.check();
     this.retiring?.check();
+    if (this.retiring !== null) this.#tellCounts(false);
   }
 
   /** Nothing is handed out any more, and nothing comes in. */

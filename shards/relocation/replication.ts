@@ -56,6 +56,8 @@ export class Replication {
   readonly #port: ReplicationPort;
   /** By name of the copy. */
   readonly #replicas: Map<string, Replica>;
+  /** The names of the copies that are not whole. */
+  readonly #lacking: Set<string>;
   readonly #questions: Map<number, Replica>;
   /** Copies that are not needed any more, by name: the node that had one may not have heard of it. */
   readonly #ended: Map<string, HomeRecord>;
@@ -79,6 +81,7 @@ export class Replication {
     this.#passage = passage;
     this.#port = port;
     this.#replicas = new Map();
+    this.#lacking = new Set();
     this.#questions = new Map();
     this.#ended = new Map();
     this.#watched = new Set();
@@ -96,6 +99,11 @@ export class Replication {
     this.#record = new Uint8Array(SESSION_PREFIX + MAX_GONE * ACK_SIZE);
   }
 
+  /** Mailboxes that are to have a copy, and have no whole one. */
+  get lacking(): number {
+    return this.#lacking.size;
+  }
+
   /** `wasThere`: there may be a copy somewhere of which nobody here knows. */
   begin(home: Home, wasThere = false): void {
     const name = this.#nameOf(home);
@@ -110,6 +118,7 @@ export class Replication {
     const replica = new Replica(home, this.#exchange.clock, wasThere, this.#withGone);
     home.replica = replica;
     this.#replicas.set(name, replica);
+    this.#lacking.add(name);
     this.#askOrQueue(replica);
   }
 
@@ -122,12 +131,15 @@ export class Replication {
     replica.held.clear();
     for (const entry of held) if (entry.state !== EntryState.gone) this.#port.hasCopy(home, entry);
     const name = this.#nameOf(home);
-    if (this.#replicas.get(name) === replica) this.#replicas.delete(name);
+    if (this.#replicas.get(name) === replica) {
+      this.#replicas.delete(name);
+      this.#lacking.delete(name);
+    }
     this.#queued.delete(replica);
     this.#filling.delete(replica);
   }
 
-  /** The home is closed: its copy is not needed any more. */
+  /** The copy is not needed any more: the home is closed, or its transfer is dropped. */
   end(home: Home): void {
     const { replica } = home;
     if (replica === null) return;
@@ -475,7 +487,7 @@ export class Replication {
     stretch.isSending = false;
     if (!isCurrent() || stretch.underway !== 0) return;
     this.#filling.delete(replica);
-    replica.isWhole = true;
+    this.#setWhole(replica, true);
     replica.isWanted = false;
     if (replica.isNew) this.#port.raise(replica.home);
     replica.isNew = false;
@@ -532,8 +544,16 @@ export class Replication {
     this.#filling.delete(replica);
     this.#watched.add(replica);
     if (!replica.isWhole) return;
-    replica.isWhole = false;
+    this.#setWhole(replica, false);
     replica.brokenSince = this.#exchange.clock;
+  }
+
+  #setWhole(replica: Replica, isWhole: boolean): void {
+    replica.isWhole = isWhole;
+    const name = this.#nameOf(replica.home);
+    if (this.#replicas.get(name) !== replica) return;
+    if (isWhole) this.#lacking.delete(name);
+    else this.#lacking.add(name);
   }
 
   /** Nobody can have been promised anything: publishers may repeat what is held. */

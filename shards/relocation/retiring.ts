@@ -1,32 +1,48 @@
 /**
- * A node that is to leave its cluster for good: the mailboxes that live here go to other nodes, each as a whole copy that takes over. Meanwhile a mailbox hands
- * out nothing, so that nobody gets again what he is at work on, and what comes is refused for the moment in which it changes its home.
+ * A node that leaves its cluster for good moves its mailboxes to other nodes. Each mailbox gets a whole copy there, and the copy takes over.
+ * Just before that the mailbox delivers nothing, so no consumer gets a message twice.
+ *
+ * A retirement that cannot go on must not stop publishing. It pauses while too few nodes can take mailboxes, and a mailbox drops a transfer that stands still.
  */
 
 import type { Steps } from '../../lib/chores.js';
+import { FlowbusError } from '../../lib/errors.js';
 import type { Exchange } from '../exchange.js';
 import type { Home, HomeOffice } from '../mailboxes/home.js';
 import type { Homes } from '../mailboxes/homes.js';
 import type { MailboxTable } from '../mailboxes/mailbox-table.js';
-import { encodeTalk } from '../talk.js';
+import { encodeTalk, isRetiringIn } from '../talk.js';
 import type { Copies } from './copies.js';
 import type { Replication } from './replication.js';
 
-/** So long a mailbox waits for acks of what its consumers have (ms); then they get it again, flagged, from its next home. */
+/** A mailbox waits so long for the acks of its consumers (ms). Then its next home delivers those messages again, flagged. */
 const PATIENCE = 5000;
+/** A transfer that no node accepts is dropped after so long, before publishes would be refused. It is tried again after `RETRY` (ms). */
+const STANDSTILL = 2500;
+const RETRY = 10_000;
 /** Mailboxes on their way at a time. */
 const MOST = 64;
 
+/** Times are monotonic milliseconds. */
+interface Transfer {
+  /** Since when the mailbox delivers nothing; null: it delivers. */
+  restingSince: number | null;
+  retryAt: number;
+}
+
 export class Retiring {
+  /** See the talk `retire`. */
+  round: number;
   readonly #exchange: Exchange;
   readonly #table: MailboxTable;
   readonly #office: Pick<HomeOffice, 'touch'>;
   readonly #homes: Homes;
   readonly #copies: Copies;
   readonly #replication: Replication;
-  #isOn: boolean;
-  /** Since when they hand out nothing (monotonic ms). */
-  readonly #resting: WeakMap<Home, number>;
+  /** With `replicas: 2` a mailbox needs two other nodes, and keeps its copy when it stays. */
+  readonly #isReplicated: boolean;
+  #otherHosts: number;
+  readonly #transfers: Map<Home, Transfer>;
 
   constructor(
     exchange: Exchange,
@@ -35,15 +51,27 @@ export class Retiring {
     copies: Copies,
     replication: Replication,
     office: Pick<HomeOffice, 'touch'>,
+    isReplicated: boolean,
   ) {
+    this.round = 0;
     this.#exchange = exchange;
     this.#table = table;
     this.#office = office;
     this.#homes = homes;
     this.#copies = copies;
     this.#replication = replication;
-    this.#isOn = false;
-    this.#resting = new WeakMap();
+    this.#isReplicated = isReplicated;
+    this.#otherHosts = 0;
+    this.#transfers = new Map();
+  }
+
+  get isOn(): boolean {
+    return isRetiringIn(this.round);
+  }
+
+  /** The node retires, and too few other nodes can take its mailboxes. */
+  get isPaused(): boolean {
+    return this.isOn && this.#lacksHosts;
   }
 
   /** Mailboxes and copies on all shards of this node. It is at least 1 while a shard has not told of its own. */
@@ -55,30 +83,70 @@ export class Retiring {
     return left;
   }
 
-  /** Somebody asks this shard: so it tells all workers of the node. */
-  tell(): void {
-    const bytes = encodeTalk({ t: 'retire' });
-    for (const peer of this.#exchange.peers) peer?.tell(bytes);
-    this.begin();
+  /** Begins the retirement on all workers of the node, unless it has begun. Throws CANNOT_RETIRE. */
+  begin(): void {
+    if (this.isOn) return;
+    if (this.#otherHosts === 0 && this.left > 0) throw new FlowbusError('CANNOT_RETIRE');
+    if (this.#otherHosts > 0 && this.#lacksHosts)
+      throw new FlowbusError(
+        'CANNOT_RETIRE',
+        'With replicas 2 each mailbox needs two other nodes, and only one can take mailboxes.',
+      );
+    this.#nextRound();
   }
 
-  begin(): void {
-    if (this.#isOn) return;
-    this.#isOn = true;
-    this.#copies.retire();
-    this.#exchange.tick();
+  /** Ends the retirement on all workers of the node. Mailboxes that have moved stay where they are. */
+  cancel(): void {
+    if (this.isOn) this.#nextRound();
+  }
+
+  heardRound(round: number): void {
+    this.round = Math.max(this.round, round);
+    this.#copies.setRetired(this.#isMoving);
+  }
+
+  /** The gateway says how many other nodes can take mailboxes. */
+  heardHosts(count: number): void {
+    this.#otherHosts = count;
+    this.#copies.setRetired(this.#isMoving);
   }
 
   /** Now and then. */
   check(): void {
-    if (this.#isOn) this.#exchange.chores.background('retiring', this.#handOverSome());
+    if (this.#isMoving || this.#transfers.size > 0)
+      this.#exchange.chores.background('retiring', this.#moveSome());
   }
 
-  *#handOverSome(): Steps {
+  get #lacksHosts(): boolean {
+    return this.#otherHosts < (this.#isReplicated ? 2 : 1);
+  }
+
+  get #isMoving(): boolean {
+    return this.isOn && !this.#lacksHosts;
+  }
+
+  #nextRound(): void {
+    const round = this.round + 1;
+    const bytes = encodeTalk({ t: 'retire', round });
+    for (const peer of this.#exchange.peers) peer?.tell(bytes);
+    this.heardRound(round);
+    this.#exchange.tick();
+  }
+
+  *#moveSome(): Steps {
+    for (const home of this.#transfers.keys()) {
+      const isLeaving = home.isOutranked || (home.isHandedOver && home.replica !== null);
+      if (home.isShut) this.#transfers.delete(home);
+      else if (!this.#isMoving && !isLeaving) {
+        this.#keep(home);
+        this.#transfers.delete(home);
+      }
+      yield;
+    }
     let left = MOST;
     for (const home of this.#homes.all()) {
-      if (home.isOutranked) this.#resting.delete(home);
-      else if (!home.isRestoring && !home.isShut) {
+      if (!this.#isMoving) return;
+      if (!home.isOutranked && !home.isRestoring && !home.isShut) {
         this.#step(home);
         if (--left === 0) return;
       }
@@ -88,19 +156,34 @@ export class Retiring {
 
   #step(home: Home): void {
     const { replica, mailbox } = home;
-    if (replica === null) this.#replication.begin(home);
+    const { clock } = this.#exchange;
+    const transfer = this.#transfers.get(home) ?? { restingSince: null, retryAt: clock };
+    this.#transfers.set(home, transfer);
+    if (replica === null && clock >= transfer.retryAt) this.#replication.begin(home);
     if (replica === null || home.isHandedOver) return;
-    if (!replica.isWhole) {
-      // The node that was to have it may be gone for good.
-      if (home.isResting) this.#office.touch(home);
-      home.isResting = false;
-      this.#resting.delete(home);
+    if (replica.isWhole) {
+      transfer.restingSince ??= clock;
+      home.isResting = true;
+      if (mailbox.inFlight === 0 || clock - transfer.restingSince > PATIENCE)
+        this.#replication.handOver(replica);
       return;
     }
-    const { clock } = this.#exchange;
-    const since = this.#resting.get(home) ?? clock;
-    this.#resting.set(home, since);
-    home.isResting = true;
-    if (mailbox.inFlight === 0 || clock - since > PATIENCE) this.#replication.handOver(replica);
+    transfer.restingSince = null;
+    this.#deliverAgain(home);
+    if (replica.stretch !== null || clock - replica.brokenSince < STANDSTILL) return;
+    transfer.retryAt = clock + RETRY;
+    this.#keep(home);
+  }
+
+  /** The mailbox goes on here as before the retirement. */
+  #keep(home: Home): void {
+    home.isHandedOver = false;
+    this.#deliverAgain(home);
+    if (!this.#isReplicated) this.#replication.end(home);
+  }
+
+  #deliverAgain(home: Home): void {
+    if (home.isResting) this.#office.touch(home);
+    home.isResting = false;
   }
 }

@@ -8,6 +8,7 @@ import type { LetterDetail, LetterPage, LetterSummary } from '../../lib/dead-let
 import type { FlowbusError } from '../../lib/errors.js';
 import type { MailboxSummary } from '../../lib/mailbox.js';
 import type { ClusterNode } from '../../lib/mesh.js';
+import { version } from '../../ops/cli/version.js';
 import { closeAgents, join, until } from './broker/node.js';
 import { Command, endAll, Run } from './cli/run.js';
 import { freePort, Member, untilComplete } from './member.js';
@@ -86,10 +87,17 @@ describe('a cluster', function () {
       ['node-b', 'node-a', 'node-c'],
     );
     assert.equal(nodes[0].roundTrip, null);
+    for (const node of nodes) assert.equal(node.version, version());
     const shown = new Command(['cluster'], c.url);
     assert.equal(await shown.exit(), 0, shown.err);
-    assert.match(shown.lines[0], /^NODE +STATE +SINCE \(UTC\) +RTT +AGENTS +IN +OUT +ADDRESSES$/);
-    assert.match(shown.lines[2], /^node-a +alive +[\d-]+ [\d:]+ +\d.* ms +\d+ .*127\.0\.0\.1/);
+    assert.match(
+      shown.lines[0],
+      /^NODE +STATE +SINCE \(UTC\) +RTT +AGENTS +IN +OUT +VERSION +MAILBOXES +COPIES +ADDRESSES$/,
+    );
+    assert.match(
+      shown.lines[2],
+      /^node-a +alive +[\d-]+ [\d:]+ +\d.* ms +\d+ .* \d+\.\d+\.\d+ +0 +off +127\.0\.0\.1/,
+    );
   });
 
   it('brings what is published on one node to the subscribers of all, once and in order', async () => {
@@ -420,9 +428,36 @@ describe('a cluster', function () {
     assert.match(first.out, /^it has no mailboxes any more/);
     assert.deepEqual(await member.publish('leave.x', 'x', { assured: true }), { stored: GROUPS });
     await until('all groups', () => got.length === GROUPS);
-    const last = retire(a);
-    await last.until('a reason', () => last.err.includes('nothing moves'));
-    last.child.kill('SIGINT');
-    await last.exit();
+    const last = new Command(['cluster', 'retire'], a.url);
+    assert.equal(await last.exit(), 1);
+    assert.match(last.err, /No other node can take .*CANNOT_RETIRE/);
+    const list = new Command(['cluster'], a.url);
+    await list.exit();
+    assert.match(list.out, /^node-b +retir(ed|ing) /m);
+    assert.equal(await new Command(['cluster', 'retire', '--cancel'], b.url).exit(), 0);
+    await until('the cancellation', async () => (await a.nodes()).every(({ retiring }) => !retiring));
+  });
+
+  it('leaves out a node whose meshAllow lacks it, and that node answers 503 with the reason', async () => {
+    const allow = ['--mesh-allow', '12D3KooWQsH9bmGtARS92NZ9uGtqtcLTxJAh66P1FfvkhjGTQqvE'];
+    const stranger = new Member(
+      dir,
+      runs,
+      'stranger',
+      '--shards',
+      '1',
+      '--mesh-port',
+      '0',
+      ...allow,
+      '--join',
+      a.address,
+    );
+    await stranger.start();
+    const ready = ({ url }: Member) => fetch(`${url.replace('ws', 'http')}/readyz`);
+    const answer = await ready(stranger);
+    assert.equal(answer.status, 503);
+    assert.match(await answer.text(), /the cluster refuses this node: .* is not in the meshAllow/);
+    assert.match(stranger.run!.err, /not ready, because the cluster refuses this node/);
+    assert.equal((await ready(a)).status, 200);
   });
 });

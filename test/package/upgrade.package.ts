@@ -122,6 +122,12 @@ describe('a cluster of the first release', function () {
       member.program = undefined;
       await member.start();
       await untilComplete(members);
+      const upgraded = members.slice(0, members.indexOf(member) + 1).map(({ name }) => name);
+      await until('the versions of the upgraded nodes alone', async () =>
+        (await member.nodes()).every(
+          ({ node, version }) => upgraded.includes(node) === (version !== undefined),
+        ),
+      );
       await until('all agents', async () => {
         const here = await agents[0].agents({ online: true });
         return here.length === agents.length;

@@ -284,6 +284,8 @@ export class Node implements Mesh {
   /** Keys of the other nodes' parts. */
   readonly known = new Map<string, Set<string>>();
   readonly budget = new Map<string, Float64Array>();
+  /** Of the log of its gateway. */
+  readonly warnings: unknown[] = [];
   readonly #cluster: Cluster;
   readonly #config: BrokerConfig;
   /** As shared memory would be. */
@@ -335,7 +337,7 @@ export class Node implements Mesh {
     const slot = this.shards.length;
     const config = this.#config;
     const boot = { slot, workers: slot + 1, incarnation: ++this.#gateways, node: this.name, config };
-    const log = { info: () => {}, warn: () => {} };
+    const log = { info: () => {}, warn: (_: unknown, line?: string) => void this.warnings.push(line) };
     const history = this.#history(slot);
     const retained = new Retained(slot, this.#segment, this.#clockOffset, true);
     const gateway = new Gateway(boot, this.wires.linksOf(slot), this.blocks[slot], log, history, retained);

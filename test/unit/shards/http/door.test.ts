@@ -292,9 +292,16 @@ describe('HTTP door', () => {
     const post = { method: 'POST' };
     assert.deepEqual(await errorOf(await get('/v1/cluster/retire', post)), [501, 'MESH_OFF']);
     port.nodes = [];
-    const response = await get('/v1/cluster/retire', post);
-    assert.deepEqual([response.status, await response.json()], [200, { left: 3 }]);
-    assert.equal((await get('/v1/cluster/retire')).status, 405);
+    const answers = [];
+    for (const method of ['GET', 'POST', 'GET', 'DELETE', 'GET'])
+      answers.push(await (await get('/v1/cluster/retire', { method })).json());
+    const expected = [false, true, true, false, false].map((retiring) => ({
+      left: 3,
+      retiring,
+      paused: false,
+    }));
+    assert.deepEqual(answers, expected);
+    assert.equal((await get('/v1/cluster/retire', { method: 'PUT' })).status, 405);
     port.token = 'secret';
     assert.deepEqual(await errorOf(await get('/v1/cluster/retire', post)), [401, 'UNAUTHORIZED']);
   });

@@ -156,9 +156,12 @@ export class FakePort implements HttpDoorPort<string> {
     return this.nodes;
   }
 
-  retire(): number {
+  #isRetiring = false;
+
+  async retirement(change: 'begin' | 'cancel' | null) {
     if (this.nodes === null) throw new FlowbusError('MESH_OFF');
-    return 3;
+    if (change !== null) this.#isRetiring = change === 'begin';
+    return { left: 3, retiring: this.#isRetiring, paused: false };
   }
 
   readonly letterCalls: unknown[][] = [];

@@ -111,10 +111,13 @@ describe('large and many copies of mailboxes', () => {
   it('count on every shard of a node that retires', async () => {
     const [a, b] = await twoNodes();
     await makeMailboxes(a, 20);
-    const copies = homesOf(a).length;
+    const copies = homesOf(a).length + homesOf(b).length;
+    await cluster.add('c', 4, copiedSettingsOf('c'));
+    cluster.link('b', 'c');
+    await cluster.run();
     b.shards[0].retire();
-    await until(() => homesOf(b).length === 0);
-    assert.ok(copies > 0);
+    await cluster.run();
+    assert.equal(copies, 20);
     assert.deepEqual(
       b.shards.map((shard) => shard.retire()),
       [copies, copies, copies, copies],

@@ -33,6 +33,16 @@ export interface Living {
   readonly views: Map<string, { state: NodeState; heardAt: number; disk: number }>;
 }
 
+/** Begins the retirement as soon as the node allows it. */
+function hasRetired({ shards }: Node): boolean {
+  try {
+    return shards[0].retire() === 0;
+  } catch (error) {
+    if ((error as { code?: string }).code === 'CANNOT_RETIRE') return false;
+    throw error;
+  }
+}
+
 export class LivingCluster {
   readonly nodes = new Map<string, Living>();
   /** Pairs that do not reach each other. */
@@ -185,7 +195,7 @@ export class LivingCluster {
         living.hasJoined = living.isOpen = true;
         node.gateway.joined();
       }
-      if (living.retires && deadShards.size === 0 && node.shards[0].retire() === 0) this.#leave(name);
+      if (living.retires && deadShards.size === 0 && hasRetired(node)) this.#leave(name);
     }
   }
 

@@ -1,0 +1,61 @@
+/** `flowbus cluster retire` before a node whose mailboxes never move. */
+import assert from 'node:assert/strict';
+import { DoorServer, FakePort } from '../../unit/shards/http/fake-port.js';
+import { Command, Run } from './run.js';
+
+describe('flowbus cluster', function () {
+  this.timeout(60_000);
+  let port: FakePort;
+  let server: DoorServer;
+  const isRetiring = async () => (await port.retirement(null)).retiring;
+
+  beforeEach(async () => {
+    port = new FakePort();
+    port.nodes = [];
+    server = await DoorServer.open(port);
+  });
+  afterEach(() => server.close());
+
+  it('cancels a retirement at Ctrl-C', async () => {
+    const run = new Run(['cluster', 'retire', '--url', server.url('/')]);
+    await run.until('progress', () => run.err.includes('3 mailboxes left'));
+    assert.ok(await isRetiring());
+    run.child.kill('SIGINT');
+    assert.equal(await run.exit(), 130, run.err);
+    assert.match(run.out, /^the node does not retire/);
+    assert.ok(!(await isRetiring()));
+  });
+
+  it('does not begin a retirement again that --cancel has ended', async () => {
+    const waiting = new Command(['cluster', 'retire'], server.url('/'));
+    await waiting.until('progress', () => waiting.err.includes('3 mailboxes left'));
+    const cancel = new Command(['cluster', 'retire', '--cancel', '--json'], server.url('/'));
+    assert.deepEqual([await cancel.exit(), cancel.lines], [0, ['{"event":"cancelled","left":3}']]);
+    assert.equal(await waiting.exit(), 1);
+    assert.match(waiting.err, /RETIRE_CANCELLED/);
+    assert.ok(!(await isRetiring()));
+  });
+
+  it('shows versions, missing copies and retirements', async () => {
+    const traffic = { roundTrip: null, agents: 0, bytesIn: 0, bytesOut: 0 };
+    const old = {
+      node: 'old',
+      state: 'alive',
+      since: 0,
+      incarnation: 1,
+      addresses: ['x:1'],
+      ...traffic,
+    } as const;
+    const status = { version: '1.2.3', replicas: 2, retiring: false, mailboxes: 5, copies: 0, uncopied: 0 };
+    port.nodes = [
+      { ...old, ...status, node: 'a' },
+      { ...old, ...status, node: 'b', retiring: true, uncopied: 2 },
+      old,
+    ];
+    const list = new Command(['cluster'], server.url('/'));
+    assert.equal(await list.exit(), 0, list.err);
+    assert.match(list.lines[1], /^a +alive .* 1\.2\.3 +5 +ok +x:1$/);
+    assert.match(list.lines[2], /^b +retiring .* 1\.2\.3 +5 +2 missing +x:1$/);
+    assert.match(list.lines[3], /^old +alive .* unknown +- +- +x:1$/);
+  });
+});

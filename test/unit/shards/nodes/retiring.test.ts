@@ -1,0 +1,256 @@
+import assert from 'node:assert/strict';
+import type { Node } from '../cluster.js';
+import {
+  ack,
+  answered,
+  assured,
+  cluster,
+  consume,
+  copiedSettingsOf,
+  copiesOf,
+  eachWithCluster,
+  groupOn,
+  kill,
+  open,
+  settingsOf,
+  until,
+} from './mailbox-cluster.js';
+import { OwnTime } from './own-time.js';
+
+/** Linked nodes with four shards each. */
+async function begin(names: string, settings: typeof settingsOf = settingsOf): Promise<Node[]> {
+  for (const name of names) await cluster.add(name, 4, settings(name));
+  for (const [i, name] of [...names].entries())
+    for (const other of names.slice(i + 1)) cluster.link(name, other);
+  await cluster.run();
+  return [...cluster.nodes];
+}
+
+/** A group with its home, consumer and publisher on `node`. The consumer has one message in flight, which holds up a move. */
+async function busyGroup(node: Node) {
+  const consumer = open(node, 1, `consumer-${node.name}`);
+  const publisher = open(node, 0, `publisher-${node.name}`);
+  const { name, tag, topic } = await groupOn(node.name, consumer, { prefetch: 1 });
+  await assured(publisher, topic, 'first');
+  const [home] = node.shards.flatMap(({ table }) => table.find(tag)?.home ?? []);
+  const assertWorks = async (): Promise<void> => {
+    await assured(publisher, topic, 'second');
+    await ack(consumer, tag, consumer.sink.got[0].offset);
+    await until(() => consumer.sink.got.length > 1 || publisher.sink.refused.length > 0);
+    assert.deepEqual([consumer.sink.texts, publisher.sink.refused], [['first', 'second'], []]);
+  };
+  return { name, home, assertWorks };
+}
+
+async function assertAllShards({ shards }: Node, retiring: boolean, paused = false): Promise<void> {
+  await cluster.run();
+  for (const shard of shards) {
+    const state = await shard.retirement(null);
+    assert.deepEqual([state.retiring, state.paused], [retiring, paused]);
+  }
+}
+
+/** The node `name` as `GET /v1/cluster` on `viewer` shows it after the next periodic checks. */
+async function shown(viewer: Node, name: string) {
+  for (const { shards } of cluster.nodes) for (const shard of shards) shard.check(0);
+  await cluster.run();
+  for (const { gateway } of cluster.nodes) gateway.check();
+  await cluster.run();
+  return (await answered(viewer.shards[3].cluster.nodes())).find(({ node }) => node === name)!;
+}
+
+describe('a retirement', () => {
+  eachWithCluster();
+
+  const obstacles: Record<string, () => Promise<unknown>> = {
+    'there is no other node': async () => {},
+    'the other node keeps no journal': async () => {
+      await cluster.add('b', 1);
+      cluster.link('a', 'b');
+    },
+    'the other node is suspect': async () => {
+      await cluster.add('b', 1, settingsOf('b'));
+      cluster.link('a', 'b');
+      cluster.tellState('b', 'suspect');
+    },
+    'the other node has retired': async () => {
+      const b = await cluster.add('b', 1, settingsOf('b'));
+      cluster.link('a', 'b');
+      await cluster.run();
+      b.shards[0].retire();
+    },
+  };
+  for (const [when, arrange] of Object.entries(obstacles))
+    it(`is refused by every shard when ${when}`, async () => {
+      const [a] = await begin('a');
+      const { assertWorks } = await busyGroup(a);
+      await arrange();
+      await cluster.run();
+      for (const shard of a.shards) assert.throws(() => shard.retire(), { code: 'CANNOT_RETIRE' });
+      await assertAllShards(a, false);
+      await assertWorks();
+    });
+
+  it('is refused with replicas 2 when only one node would remain', async () => {
+    const [, b] = await begin('ab', copiedSettingsOf);
+    assert.throws(() => b.shards[0].retire(), { code: 'CANNOT_RETIRE', message: /replicas 2/ });
+    const { assertWorks } = await busyGroup(b);
+    for (const shard of b.shards) assert.throws(() => shard.retire(), { code: 'CANNOT_RETIRE' });
+    await assertWorks();
+  });
+
+  it('is cancelled on any shard, and the node hosts mailboxes as before', async () => {
+    const [a, b] = await begin('ab');
+    const { name, home, assertWorks } = await busyGroup(b);
+    await answered(b.shards[0].retirement('begin'));
+    await assertAllShards(b, true);
+    await until(() => home.isResting);
+    assert.equal((await shown(a, 'b')).retiring, true);
+    await answered(b.shards[2].retirement('cancel'));
+    await assertAllShards(b, false);
+    assert.equal((await shown(a, 'b')).retiring, false);
+    assert.deepEqual([home.replica, copiesOf(a, name)], [null, []]);
+    await assertWorks();
+    const late = open(a, 0, 'late');
+    for (let n = 0; n < 10; n++) await consume(late, `late${n}`, 'late.*');
+    assert.ok((await shown(a, 'b')).mailboxes! > 1);
+    b.shards[3].retire();
+    await until(() => home.isResting);
+  });
+
+  it('with replicas 2 keeps the copies when it is cancelled', async () => {
+    const [a, b] = await begin('abc', copiedSettingsOf);
+    const { home, assertWorks } = await busyGroup(b);
+    b.shards[0].retire();
+    await until(() => home.isResting);
+    await answered(b.shards[1].retirement('cancel'));
+    await until(() => !home.isResting);
+    assert.ok(b.shards.every(({ mailboxes }) => !mailboxes.relocation.copies.isRetired));
+    assert.equal((await shown(a, 'b')).uncopied, 0);
+    assert.ok(home.replica?.isWhole);
+    await assertWorks();
+  });
+
+  it('reaches a shard and a gateway that start later, and so does its cancellation', async () => {
+    const [a, b] = await begin('ab');
+    await answered(b.shards[0].retirement('begin'));
+    b.killShard(0);
+    await b.restartShard(0);
+    b.killGateway();
+    await b.restartGateway();
+    cluster.link('a', 'b');
+    await assertAllShards(b, true);
+    assert.equal((await shown(a, 'b')).retiring, true);
+    b.killShard(1);
+    await answered(b.shards[0].retirement('cancel'));
+    await b.restartShard(1);
+    await assertAllShards(b, false);
+  });
+
+  it('pauses when the other node dies, takes messages meanwhile, and ends when a node joins', async () => {
+    const [, b] = await begin('ab');
+    const { home, assertWorks } = await busyGroup(b);
+    b.shards[0].retire();
+    await until(() => home.isResting);
+    await kill('a');
+    await assertAllShards(b, true, true);
+    await shown(b, 'b');
+    await assertWorks();
+    await cluster.add('c', 1, settingsOf('c'));
+    cluster.link('b', 'c');
+    await assertAllShards(b, true);
+    await until(() => home.isResting);
+  });
+
+  it('with replicas 2 keeps copies for the last other node while it pauses', async () => {
+    const [a, b] = await begin('abc', copiedSettingsOf);
+    await busyGroup(b);
+    await shown(a, 'b');
+    await answered(b.shards[0].retirement('begin'));
+    await kill('c');
+    await assertAllShards(b, true, true);
+    assert.equal(a.gateway.mailboxes.statusOf('b')?.retiring, true);
+    const consumer = open(a, 0, 'late');
+    for (let n = 0; n < 6; n++) await consume(consumer, `late${n}`, 'late.*');
+    await assured(consumer, 'late.x', '1');
+    assert.deepEqual(consumer.sink.stored, ['1=6']);
+  });
+
+  it('pauses on two nodes that begin at the same moment', async () => {
+    const [a, b] = await begin('ab');
+    const { assertWorks } = await busyGroup(b);
+    for (const { shards } of [a, b]) shards[0].retire();
+    for (const node of [a, b]) await assertAllShards(node, true, true);
+    await shown(a, 'b');
+    await assertWorks();
+  });
+
+  it('drops a transfer to a node whose disk is full, and takes messages again', async () => {
+    const time = new OwnTime(1);
+    try {
+      const [a, b] = await begin('ab');
+      const { home, assertWorks } = await busyGroup(b);
+      a.isFull = true;
+      b.shards[0].retire();
+      await until(() => home.replica !== null);
+      for (let i = 0; i < 16; i++) {
+        time.pass(250);
+        await shown(b, 'b');
+      }
+      assert.equal(home.replica, null);
+      await assertWorks();
+    } finally {
+      time.end();
+    }
+  });
+});
+
+describe('the status of a node', () => {
+  eachWithCluster();
+
+  it('counts the mailboxes of all shards, and those that lack their copy', async () => {
+    const [a] = await begin('ab', copiedSettingsOf);
+    const consumer = open(a, 0, 'consumer');
+    for (let n = 0; n < 12; n++) await consume(consumer, `g${n}`, 'work.*');
+    const [own, other] = [await shown(a, 'a'), await shown(a, 'b')];
+    assert.deepEqual([own.replicas, own.uncopied, other.uncopied], [2, 0, 0]);
+    assert.deepEqual([own.mailboxes! + other.mailboxes!, own.copies], [12, other.mailboxes]);
+    await kill('b');
+    assert.equal((await shown(a, 'a')).uncopied, 12);
+    assert.equal((await shown(a, 'b')).mailboxes, undefined);
+    const c = await cluster.add('c', 4, copiedSettingsOf('c'));
+    cluster.link('a', 'c');
+    while ((await shown(c, 'a')).uncopied !== 0);
+    assert.equal((await shown(a, 'c')).copies, 12);
+  });
+
+  it('is missing for a node that sends none, which still takes mailboxes', async () => {
+    cluster.onBatch = (from, _to, batch) => {
+      const bytes = Buffer.from(batch.buffer, batch.byteOffset, batch.length);
+      for (let at = bytes.indexOf('"status"'); from === 'b' && at >= 0; at = bytes.indexOf('"status"'))
+        bytes.write('"absurd"', at);
+    };
+    const [a] = await begin('ab');
+    await groupOn('a', open(a, 0, 'consumer'));
+    assert.equal((await shown(a, 'b')).version, undefined);
+    await until(() => a.shards[0].retire() === 0);
+  });
+
+  it('is not ready on any shard while its cluster refuses it', async () => {
+    const [a] = await begin('a');
+    a.gateway.setRefusal('no');
+    a.killShard(2);
+    await a.restartShard(2);
+    await cluster.run();
+    for (const shard of a.shards) assert.deepEqual(shard.notReady(), ['no']);
+    a.gateway.setRefusal(null);
+    await cluster.run();
+    for (const shard of a.shards) assert.deepEqual(shard.notReady(), []);
+  });
+
+  it('is logged as a warning when it is dead', async () => {
+    const [a] = await begin('ab');
+    for (const state of ['suspect', 'alive', 'left', 'dead'] as const) cluster.tellState('b', state);
+    assert.deepEqual(a.warnings, ['node b is dead']);
+  });
+});
