@@ -35,7 +35,7 @@ export interface Retirement {
   readonly paused: boolean;
 }
 
-/** What `flowbus cluster` shows of a node; of this one too. The status is missing for a node of the first release, and for one without a link. */
+/** A line of `flowbus cluster`. The status is missing for a node of the first release, and for one without a link. */
 export interface ClusterNode extends Partial<NodeStatus> {
   readonly node: string;
   readonly state: NodeState;
