@@ -1,7 +1,6 @@
 /** The process of one shard, put together: links, exchange, sessions and doors. */
 import type { Server } from 'node:http';
 import type { Socket } from 'node:net';
-import { setFlagsFromString } from 'node:v8';
 import { authSecretsOf } from '../lib/config/secrets.js';
 import { FlowbusError } from '../lib/errors.js';
 import type { verifyToken } from '../lib/security/token.js';
@@ -9,6 +8,7 @@ import { slowAgentsOf } from '../lib/telemetry/block.js';
 import { createLogger, type Logger } from '../lib/telemetry/log.js';
 import { startProcessGauges } from '../lib/telemetry/process-gauges.js';
 import { budgetInFiles } from './budget.js';
+import { inLittleMemory } from './collector.js';
 import { openDoors } from './doors/open-doors.js';
 import type { WebSocketDoor } from './doors/websocket.js';
 import { farMachineAnswers } from './far-machine.js';
@@ -30,7 +30,7 @@ const CHECK_INTERVAL = 250;
 const DRAIN_INTERVAL = 20;
 const QUIET = 60;
 
-/** Lost messages, and the state of the disk, are logged so often (ms). */
+/** Lost messages, replaced agents and the state of the disk are logged so often (ms). */
 const REPORT_INTERVAL = 10_000;
 
 class Worker {
@@ -53,6 +53,7 @@ class Worker {
   /** What the log was last told of the disk, and when. */
   #diskTrouble: string | null;
   #diskReportedAt: number;
+  #replacedReportedAt: number;
 
   constructor(boot: BootData, log: Logger, ground: WorkerGround, verify: typeof verifyToken | null) {
     const { config } = boot;
@@ -66,6 +67,7 @@ class Worker {
     this.#reportedAt = Number.NEGATIVE_INFINITY;
     this.#diskTrouble = null;
     this.#diskReportedAt = Number.NEGATIVE_INFINITY;
+    this.#replacedReportedAt = Number.NEGATIVE_INFINITY;
     this.#shard = new Shard(
       { ...boot, budget: budgetInFiles(boot.socketsDir, boot.slot, config.shards) },
       ground.links,
@@ -80,6 +82,7 @@ class Worker {
       new Retained(boot.slot, ground.segment, boot.clockOffset),
     );
     this.#shard.survey.slowAgents = () => slowAgentsOf(ground.reader);
+    this.#shard.sessions.onReplaced = ({ agentId }, winner) => this.#reportReplaced(agentId, winner.node);
     this.#slow = new SlowWatch(this.#shard.exchange, ground.block, log);
     const doors = openDoors(boot, this.#shard, {
       telemetry: ground.reader,
@@ -125,10 +128,7 @@ class Worker {
 
   async start(): Promise<void> {
     const boot = this.#boot;
-    // By default the heap may grow to four times its living part. Then a start would need more memory than the run before it.
-    setFlagsFromString('--heap-growing-percent=15');
-    this.#recover(boot);
-    setFlagsFromString('--heap-growing-percent=0');
+    inLittleMemory(() => this.#recover(boot));
     // The mesh worker tells what it knows when it comes to it: nobody here waits for other nodes.
     const shards = boot.epochs.slice(0, boot.config.shards);
     await this.#shard.start(shards.flatMap((epoch, slot) => (epoch > 0 && slot !== boot.slot ? [slot] : [])));
@@ -191,6 +191,16 @@ class Worker {
     this.#reportDisk();
   }
 
+  #reportReplaced(agentId: string, by: string): void {
+    const now = performance.now();
+    if (now - this.#replacedReportedAt < REPORT_INTERVAL) return;
+    this.#replacedReportedAt = now;
+    this.#log.warn(
+      { agentId, code: 'AGENT_REPLACED', newerOn: by },
+      `two agents have the name ${agentId}, and the newer one has ended the older: give each its own agentId`,
+    );
+  }
+
   #reportDisk(): void {
     const now = performance.now();
     const { diskTrouble } = this.#shard.mailboxes;
@@ -221,7 +231,7 @@ class Worker {
   }
 
   #notReady(): string[] {
-    return this.#draining ? ['this shard is shutting down'] : this.#shard.notReady();
+    return this.#channel.isStopping ? ['this shard is shutting down'] : this.#shard.notReady();
   }
 
   /** No more is read from agents; what they have sent is delivered, then they are told to go elsewhere. */

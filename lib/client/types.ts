@@ -17,9 +17,16 @@ export type {
   Warning,
 } from './events.js';
 export type { BreakerOptions, MailboxOptions } from './mailbox-options.js';
-export { type Handler, Message, type ReplyOptions } from './message.js';
+export { type Handler, Message, type MessageData, type ReplyOptions } from './message.js';
 export type { AssuredOptions, PublishOptions, RequestOptions, SendOptions } from './message-options.js';
 export type { ConnectOptions, ReconnectOptions } from './options.js';
 export type { Payload } from './payload.js';
 export type { Stored } from './requests.js';
 export type { ServeOptions, SubscribeOptions, Subscription } from './subscriptions.js';
+
+declare global {
+  /** The type of `msg.signal`. It merges with the DOM's and Node's, and stands in where a project has neither. */
+  interface AbortSignal {
+    readonly aborted: boolean;
+  }
+}

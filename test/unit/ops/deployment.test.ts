@@ -41,8 +41,8 @@ function read(path: string): string {
 }
 
 /** The longest time from SIGTERM to the end of a node (ms). */
-function stopTimeOf(config: BrokerConfig & { stopDelay?: number }): number {
-  return (config.stopDelay ?? 5000) + config.drainTimeout;
+function stopTimeOf(config: BrokerConfig): number {
+  return config.stopDelay + config.drainTimeout;
 }
 
 function hasProgram(name: string, ...args: string[]): boolean {

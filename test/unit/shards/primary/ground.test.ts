@@ -1,8 +1,10 @@
 import assert from 'node:assert/strict';
 import { once } from 'node:events';
 import { existsSync, mkdtempSync, readdirSync, rmSync, watch } from 'node:fs';
-import { tmpdir } from 'node:os';
+import { syncBuiltinESMExports } from 'node:module';
+import os, { tmpdir } from 'node:os';
 import { basename, join } from 'node:path';
+import { mock } from 'node:test';
 import { type BrokerConfig, makeConfig } from '../../../../lib/config/index.js';
 import { FlowbusError } from '../../../../lib/errors.js';
 import { sizeSegment } from '../../../../lib/memory/layout.js';
@@ -44,6 +46,20 @@ describe('the ground', () => {
   function prepare(links: BrokerConfig['links'], sharedMemory: SharedMemory): Promise<Ground> {
     return prepareGround(makeConfig({ links, shards: 3 }), 3, 'i1', log, sharedMemory);
   }
+
+  it('is Unix sockets and a warning where shared memory is too small, unless that was asked for', async () => {
+    const small: SharedMemory = {
+      ...memory(true),
+      create() {
+        throw new FlowbusError('SHARED_MEMORY_FULL');
+      },
+    };
+    const ground = await prepare('auto', small);
+    ground.remove();
+    assert.equal(ground.linkKind, 'unix-socket');
+    assert.match(messages.join('\n'), /too little shared memory/);
+    await assert.rejects(prepare('shared-memory', small), { code: 'SHARED_MEMORY_FULL' });
+  });
 
   it('is shared memory where the probe works, after stale segments are removed; all of it can be removed', async () => {
     const calls: string[] = [];
@@ -93,7 +109,9 @@ describe('the ground', () => {
     assert.equal(ground.segmentPath, String(24 * 2 ** 20));
     assert.match(messages.join(), /retainedSize was lowered/);
     const config = makeConfig({ retainedSize: 2 ** 26 });
-    await assert.rejects(prepareGround(config, 3, 'i1', log, small), { code: 'SHARED_MEMORY_FULL' });
+    await assert.rejects(prepareGround({ ...config, links: 'shared-memory' }, 3, 'i1', log, small), {
+      code: 'SHARED_MEMORY_FULL',
+    });
   });
 
   it('passes on that shared memory is full, and leaves nothing behind', async () => {
@@ -104,7 +122,7 @@ describe('the ground', () => {
         throw full;
       },
     };
-    await assert.rejects(prepare('auto', sharedMemory), full);
+    await assert.rejects(prepare('shared-memory', sharedMemory), full);
     assert.deepEqual(readdirSync(tmp), []);
   });
 
@@ -130,15 +148,16 @@ describe('the ground', () => {
 
   it('is measured against what is free on this machine', async function () {
     if (!existsSync('/dev/shm')) this.skip();
-    const { availableMemory } = process;
-    process.availableMemory = () => 1_000_000;
+    mock.method(os, 'freemem', () => 1_000_000);
+    syncBuiltinESMExports();
     try {
       await assert.rejects(prepareGround(makeConfig({ links: 'shared-memory', shards: 3 }), 3, 'i1', log), {
         code: 'SHARED_MEMORY_FULL',
         message: /: \d+ bytes are needed, 1000000 are free\./,
       });
     } finally {
-      process.availableMemory = availableMemory;
+      mock.restoreAll();
+      syncBuiltinESMExports();
     }
     assert.deepEqual(readdirSync(tmp), []);
   });
