@@ -10,8 +10,8 @@ export const LONG_STEP = true;
 /** Milliseconds of a turn for the chores of one queue. A message that comes meanwhile waits so long. */
 const SLICE = 0.2;
 /**
- * Milliseconds between two slices of paced and of background chores, on a quiet worker and while messages pass. A worker that never sleeps loses its claim to
- * a core, and then messages wait for whole time slices of the system.
+ * Milliseconds between two slices of paced and of background chores, on a quiet worker and while messages pass. The kernel preempts a worker that never sleeps,
+ * and then messages wait for a whole time slice.
  */
 const PACED: Rests = { quiet: 0, busy: 1 };
 const BACKGROUND: Rests = { quiet: 1, busy: 4 };

@@ -8,7 +8,7 @@ import { setFlagsFromString } from 'node:v8';
 
 /** Percent by which the heap may grow before it is marked again. For a heap that grows slowly V8 would choose 10, and mark it every few seconds. */
 const GROWTH = 50;
-/** While a journal is read. With more, a start would need more memory than the run before it. */
+/** The same percentage while a journal is read. With more, a start would need more memory than the run before it. */
 const STARTING_GROWTH = 15;
 
 export function tuneCollector(): void {

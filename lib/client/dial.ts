@@ -55,7 +55,7 @@ async function tunnel(proxy: URL, url: URL, signal: AbortSignal): Promise<Socket
     return socket;
   } catch (cause) {
     throw new Error(
-      `the proxy ${proxy.host} gave no tunnel: ${(cause as Error).message}; to go past it, add ${hostOf(url)} to NO_PROXY`,
+      `the proxy ${proxy.host} did not open a tunnel: ${(cause as Error).message}; to bypass it, add ${hostOf(url)} to NO_PROXY`,
       { cause },
     );
   }

@@ -46,7 +46,7 @@ export interface ReconnectFailure {
   message: string;
 }
 
-/** The program does something that it hardly means to. The agent goes on. */
+/** A likely mistake in the program. The agent keeps running. */
 export interface Warning {
   /**
    * `HANDLER_HANGS`: a handler has not ended within `warnAfter`. `FOREIGN_WILDCARD`: a pattern has a wildcard of NATS or MQTT.

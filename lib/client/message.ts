@@ -335,9 +335,8 @@ export class Message {
 
   /** For `JSON.stringify`. The fields are those of a message at the JSON door. */
   toJSON(): MessageData {
-    const { topic, from, timestamp, sequence, priority, messageId, headers, key, replyTo, redelivered } =
-      this;
-    const { payload } = this;
+    const { topic, from, payload, timestamp, sequence, priority } = this;
+    const { messageId, headers, key, replyTo, redelivered } = this;
     const { data, encoding } = dataOf(ENCODINGS.indexOf(this.encoding), payload, 0, payload.length);
     return {
       topic,

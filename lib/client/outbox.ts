@@ -94,8 +94,8 @@ export interface OutboxOwner {
   onStalled(): void;
   /** Messages with a time to live are sent next. */
   onExpiring(): void;
-  /** A payload holds a value that JSON cannot express: see `Body.loss`. Called in the midst of `write`. */
-  onLoss(topic: string, loss: string): void;
+  /** A payload holds a value that JSON cannot express: see `Body.lossyValue`. Called in the midst of `write`. */
+  onLossyJson(topic: string, value: string): void;
   /** Whether somebody waits for the answer to the assured message with the id `b[start, end)`. */
   isAwaited(b: Uint8Array, start: number, end: number): boolean;
 }
@@ -268,8 +268,8 @@ export class Outbox {
     }
     if (extensions !== null && extensionSize > 0) at = writeExtensions(b, at, extensions);
     this.body.write(b, at);
-    if (this.body.encoding === Encoding.json && this.body.loss !== null)
-      this.owner.onLoss(topic.text, this.body.loss);
+    if (this.body.encoding === Encoding.json && this.body.lossyValue !== null)
+      this.owner.onLossyJson(topic.text, this.body.lossyValue);
     writeHeader(
       batch.view,
       o,

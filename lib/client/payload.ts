@@ -39,13 +39,13 @@ const encoder = new TextEncoder();
 export class EncodedPayload {
   readonly bytes: Uint8Array;
   readonly encoding: Encoding;
-  /** As `Body.loss`. */
-  readonly loss: string | null;
+  /** As `Body.lossyValue`. */
+  readonly lossyValue: string | null;
 
-  constructor(bytes: Uint8Array, encoding: Encoding, loss: string | null = null) {
+  constructor(bytes: Uint8Array, encoding: Encoding, lossyValue: string | null = null) {
     this.bytes = bytes;
     this.encoding = encoding;
-    this.loss = loss;
+    this.lossyValue = lossyValue;
   }
 }
 
@@ -53,7 +53,7 @@ export class EncodedPayload {
 export class Body {
   encoding: Encoding;
   /** Of a JSON payload: the first value in it that JSON cannot express, such as `.rows[2] is NaN`; null: there is none. */
-  loss: string | null;
+  lossyValue: string | null;
   private size: number;
   private text: string;
   /** Null: `text` is to be written. */
@@ -61,7 +61,7 @@ export class Body {
 
   constructor() {
     this.encoding = Encoding.bytes;
-    this.loss = null;
+    this.lossyValue = null;
     this.size = 0;
     this.text = '';
     this.bytes = null;
@@ -72,7 +72,7 @@ export class Body {
     if (payload instanceof Uint8Array) return this.setBytes(payload, Encoding.bytes);
     if (typeof payload === 'string') return this.setText(payload, Encoding.text);
     if (payload instanceof EncodedPayload) {
-      this.loss = payload.loss;
+      this.lossyValue = payload.lossyValue;
       return this.setBytes(payload.bytes, payload.encoding);
     }
     if (isArrayBuffer(payload)) return this.setBytes(new Uint8Array(payload), Encoding.bytes);
@@ -83,7 +83,7 @@ export class Body {
       );
     }
     const text = toJson(payload);
-    this.loss = lossIn(payload);
+    this.lossyValue = lossyValueIn(payload);
     return this.setText(text, Encoding.json);
   }
 
@@ -132,7 +132,7 @@ export function encodePayload(payload: Payload): EncodedPayload {
   const body = new Body();
   const bytes = new Uint8Array(body.measure(payload));
   body.write(bytes, 0);
-  return new EncodedPayload(bytes, body.encoding, body.loss);
+  return new EncodedPayload(bytes, body.encoding, body.lossyValue);
 }
 
 /** Also true for one of another realm, as under jest. */
@@ -153,14 +153,14 @@ function opaque(payload: unknown): string | null {
   return kind === undefined ? null : `of the class ${kind.name}`;
 }
 
-/** Of a value that `JSON.stringify` has accepted, so it has no cycle. It allocates nothing unless it finds a loss. */
-function lossIn(value: unknown): string | null {
+/** Finds the first value that JSON cannot express, and allocates only then. Call it after `JSON.stringify`, which rules out cycles. */
+function lossyValueIn(value: unknown): string | null {
   if (typeof value === 'number') return Number.isFinite(value) ? null : ` is ${value}`;
   if (typeof value !== 'object' || value === null) return null;
   if (Array.isArray(value)) {
     for (let i = 0; i < value.length; i++) {
-      const loss = lossIn(value[i]);
-      if (loss !== null) return `[${i}]${loss}`;
+      const found = lossyValueIn(value[i]);
+      if (found !== null) return `[${i}]${found}`;
     }
     return null;
   }
@@ -168,8 +168,8 @@ function lossIn(value: unknown): string | null {
   if (what !== null) return ` is ${what}`;
   if (typeof (value as { toJSON?: unknown }).toJSON === 'function') return null;
   for (const name in value) {
-    const loss = Object.hasOwn(value, name) ? lossIn((value as Record<string, unknown>)[name]) : null;
-    if (loss !== null) return `.${name}${loss}`;
+    const found = Object.hasOwn(value, name) ? lossyValueIn((value as Record<string, unknown>)[name]) : null;
+    if (found !== null) return `.${name}${found}`;
   }
   return null;
 }

@@ -1,4 +1,4 @@
-/** Which proxy the environment names for a broker. The variables mean what they mean to curl. */
+/** Picks the proxy for a broker from HTTPS_PROXY, HTTP_PROXY and NO_PROXY. */
 import { BlockList, isIP } from 'node:net';
 import { isLoopback } from '../config/loopback.js';
 
@@ -30,7 +30,9 @@ export function proxyFor(url: URL, env: Environment): URL | null {
   const text = value.includes('://') ? value : `http://${value}`;
   if (/^https?:/i.test(text) && URL.canParse(text)) return new URL(text);
   // The value stays out of the message: it may hold a password.
-  throw new Error(`${name} must be such as http://proxy.example.com:3128; or add ${host} to NO_PROXY`);
+  throw new Error(
+    `${name} must be an HTTP proxy such as http://proxy.example.com:3128; correct it, or add ${host} to NO_PROXY`,
+  );
 }
 
 /** `entry`: `*`, a domain, an address or a range such as 10.0.0.0/8. A domain or an address may have a port. */

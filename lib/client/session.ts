@@ -325,10 +325,10 @@ export class Session
     this.dispatch.listen();
   }
 
-  onLoss(topic: string, loss: string): void {
+  onLossyJson(topic: string, value: string): void {
     if (this.lossyTopics.has(topic) || this.lossyTopics.size === MAX_LOSSY_TOPICS) return;
     this.lossyTopics.add(topic);
-    const message = `In a message on ${topic}, payload${loss}. JSON cannot express that, so it does not arrive as it was. Make it a plain value before you publish it.`;
+    const message = `In a message on ${topic}, payload${value}. JSON cannot express that, so it does not arrive as it was. Make it a plain value before you publish it.`;
     // Later, because a listener may publish.
     queueMicrotask(() => this.events.warning({ code: 'LOSSY_JSON', message, topic }, true));
   }

@@ -47,7 +47,7 @@ const DEPTH = 3;
 const OWN_ENTRY = /^(?:format|lock|disk|node|mesh|mailboxes|resharding|slot-\d+)$/;
 
 /** The first file in or below `directory` that this process may not write; null: there is none. */
-function foreignFile(directory: string, depth = 1): string | null {
+function unwritableFile(directory: string, depth = 1): string | null {
   for (const entry of readdirSync(directory, { withFileTypes: true })) {
     if (depth === 1 && !OWN_ENTRY.test(entry.name)) continue;
     const path = join(directory, entry.name);
@@ -57,7 +57,7 @@ function foreignFile(directory: string, depth = 1): string | null {
       // Another broker that runs here may just have removed it.
       if ((error as NodeJS.ErrnoException).code === 'EACCES') return path;
     }
-    const below = entry.isDirectory() && depth < DEPTH ? foreignFile(path, depth + 1) : null;
+    const below = entry.isDirectory() && depth < DEPTH ? unwritableFile(path, depth + 1) : null;
     if (below !== null) return below;
   }
   return null;
@@ -83,11 +83,11 @@ export function prepareDataDir(dataDir: string): string {
     makeDirectory(path);
     if (!statSync(path).isDirectory()) throw Object.assign(new Error('not a directory'), { code: 'ENOTDIR' });
     accessSync(path, constants.R_OK | constants.W_OK | constants.X_OK);
-    const foreign = foreignFile(path);
-    if (foreign !== null) throw new Error(ownerProblem(path, foreign));
+    const unwritable = unwritableFile(path);
+    if (unwritable !== null) throw new Error(ownerProblem(path, unwritable));
   } catch (cause) {
-    const isForeign = (cause as NodeJS.ErrnoException).code === 'EACCES' && existsSync(path);
-    const reason = isForeign ? ownerProblem(path, path) : reasonOf(cause);
+    const isDenied = (cause as NodeJS.ErrnoException).code === 'EACCES' && existsSync(path);
+    const reason = isDenied ? ownerProblem(path, path) : reasonOf(cause);
     throw new FlowbusError('DATA_DIR_UNWRITABLE', `data directory ${JSON.stringify(path)}: ${reason}`, {
       cause,
     });

@@ -276,7 +276,7 @@ const SETTINGS = {
   stopDelay: setting(
     kind.duration(0, 10 * MINUTE),
     5 * SECOND,
-    'how long /readyz says 503 at SIGTERM while the node still serves, so that load balancers turn away; only if /readyz was ever asked',
+    'how long the node keeps serving after SIGTERM while /readyz says 503, so that load balancers stop sending to it; skipped if nobody has asked for /readyz',
   ),
   drainTimeout: setting(
     kind.duration(0, 60 * MINUTE),

@@ -62,7 +62,7 @@ function reasonOf(error: unknown): string {
   return 'the token is malformed';
 }
 
-/** HTTP takes any subject, such as an e-mail address, but an agent needs a name. Only then is the subject quoted: no agentId would ever fit. */
+/** Advice for a token whose subject can never be an agentId, such as an e-mail address; '' for other tokens. */
 function adviceFor(subject: unknown): string {
   const problem = typeof subject === 'string' ? agentIdProblem(subject) : null;
   if (problem === null) return '';

@@ -104,7 +104,7 @@ export function wildcardWarning(pattern: string): WildcardWarning | null {
   const slashes = pattern.includes('/')
     ? ' Levels are separated by dots, also in the topics that you publish on.'
     : '';
-  const message = `In '${pattern}', the signs '>', '#' and '+' are no wildcards: they match only themselves. Write '${instead}' instead.${slashes}`;
+  const message = `In '${pattern}', '>', '#' and '+' are not wildcards: they match only themselves. Write '${instead}' instead.${slashes}`;
   return { code: 'FOREIGN_WILDCARD', message, pattern, instead };
 }
 

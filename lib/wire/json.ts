@@ -44,10 +44,10 @@ import { MAX_RETRY_CAP, type Retry, retryFrom } from './retry.js';
 import { fromBase64, readUtf8, toBase64, utf8 } from './text.js';
 
 const MAX_REF = 0xffffffff;
-/** The JSON parsers of many languages run out of stack at some thousand levels. */
-const MAX_JSON_DEPTH = 512;
-/** No subscriber in JavaScript could write deeper data again. */
-const MAX_TAKEN_DEPTH = 8192;
+/** Deeper JSON goes to clients as base64: the parsers of many languages run out of stack at a few thousand levels. */
+const MAX_SENT_DEPTH = 512;
+/** Deeper `data` is refused: `JSON.stringify` would overflow the stack of a subscriber. */
+const MAX_ACCEPTED_DEPTH = 8192;
 /** Milliseconds that a request may wait: one day. */
 export const MAX_REQUEST_TIMEOUT = 86_400_000;
 
@@ -168,7 +168,7 @@ function payloadOf(text: string, data: unknown, base64: boolean): JsonPayload {
   }
   if (typeof data === 'string') return { encoding: Encoding.text, bytes: utf8(data) };
   const bytes = utf8(memberText(text, 'data')!);
-  if (nestsDeeper(MAX_TAKEN_DEPTH, bytes, 0, bytes.length))
+  if (nestsDeeper(MAX_ACCEPTED_DEPTH, bytes, 0, bytes.length))
     throw new FlowbusError('BAD_JSON', 'data is nested too deep.');
   return { encoding: Encoding.json, bytes };
 }
@@ -205,7 +205,7 @@ export function dataOf(
 ): { data: string | JsonText; encoding?: 'base64' } {
   try {
     if (encoding === Encoding.text) return { data: readUtf8(b, start, end) };
-    if (encoding === Encoding.json && !nestsDeeper(MAX_JSON_DEPTH, b, start, end)) {
+    if (encoding === Encoding.json && !nestsDeeper(MAX_SENT_DEPTH, b, start, end)) {
       return { data: new JsonText(readUtf8(b, start, end)) };
     }
   } catch {
@@ -217,7 +217,7 @@ export function dataOf(
 /** A record for readers of JSON. Its metadata is JSON, as the hello was checked; nested deeper than 512 levels it stays a text. */
 export function jsonRecord(record: AgentRecord): JsonAgentRecord {
   const text = utf8(record.metadata);
-  if (nestsDeeper(MAX_JSON_DEPTH, text, 0, text.length)) return record;
+  if (nestsDeeper(MAX_SENT_DEPTH, text, 0, text.length)) return record;
   return { ...record, metadata: new JsonText(record.metadata) };
 }
 

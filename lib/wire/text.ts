@@ -1,4 +1,4 @@
-/** Texts as bytes (UTF-8) and bytes as texts (hexadecimal, base64). Browsers load it, and have no Buffer. */
+/** Texts as bytes (UTF-8), bytes as texts (hexadecimal, base64), and byte order marks. Browsers load it, and have no Buffer. */
 import { FlowbusError } from '../errors.js';
 import { copyOf } from './frame.js';
 
@@ -154,8 +154,8 @@ export function fromBase64(text: string): Uint8Array | null {
   return bytes;
 }
 
-/** The bytes behind a byte order mark of UTF-8; all of them when there is none. */
-export function withoutMark(b: Uint8Array): Uint8Array {
+/** Strips a UTF-8 byte order mark. Returns the same array when there is none. */
+export function withoutBom(b: Uint8Array): Uint8Array {
   return b[0] === 0xef && b[1] === 0xbb && b[2] === 0xbf ? b.subarray(3) : b;
 }
 

@@ -178,13 +178,12 @@ export function inputEncoder(
   output: Output,
   { encoding, json = false }: { readonly encoding: EncodingChoice; readonly json?: boolean },
 ): (bytes: Uint8Array) => EncodedPayload {
-  let isChecked = encoding === 'auto';
+  let mayWarn = encoding === 'auto';
   return (bytes) => {
     const payload = encodeInput(bytes, encoding);
-    const message =
-      isChecked && payload.encoding === Encoding.text ? nearJsonProblem(textOfFile(bytes)) : null;
+    const message = mayWarn && payload.encoding === Encoding.text ? nearJsonProblem(textOfFile(bytes)) : null;
     if (message === null) return payload;
-    isChecked = false;
+    mayWarn = false;
     note(
       output,
       json,

@@ -43,7 +43,7 @@ export class HttpClient {
       try {
         const { status, body } = await send(url, { method, headers: this.#headers, signal });
         const answer = objectIn(body);
-        if (answer === null) throw new Error(`status ${status}, and no answer of flowbus`);
+        if (answer === null) throw new Error(`status ${status}, and the answer is not from flowbus`);
         if (status < 300) return body;
         const { code, message } = answer;
         throw new FlowbusError(

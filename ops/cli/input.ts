@@ -3,7 +3,7 @@ import { isUtf8 } from 'node:buffer';
 import { EncodedPayload } from '../../lib/client/payload.js';
 import { FlowbusError } from '../../lib/errors.js';
 import { DEFAULT_MAX_PAYLOAD, Encoding } from '../../lib/wire/frame.js';
-import { textOfFile, utf16Of, withoutMark } from '../../lib/wire/text.js';
+import { textOfFile, utf16Of, withoutBom } from '../../lib/wire/text.js';
 import { oneLineJson } from './text.js';
 
 /** No broker takes a payload of this size or more, so nothing longer has to be held. */
@@ -43,7 +43,7 @@ async function* asUtf8(stream: AsyncIterable<Uint8Array>): AsyncGenerator<Uint8A
     const utf16 = utf16Of(chunk);
     if (isFirst) decoder = utf16 && new TextDecoder(utf16);
     if (decoder) yield Buffer.from(decoder.decode(chunk, { stream: true }));
-    else yield isFirst ? withoutMark(chunk) : chunk;
+    else yield isFirst ? withoutBom(chunk) : chunk;
   }
 }
 
@@ -90,7 +90,7 @@ export type EncodingChoice = (typeof ENCODINGS)[number];
  */
 export function encodeInput(bytes: Uint8Array, choice: EncodingChoice): EncodedPayload {
   if (choice === 'bytes') return new EncodedPayload(bytes, Encoding.bytes);
-  if (choice !== 'text' && (utf16Of(bytes) !== null || withoutMark(bytes) !== bytes)) {
+  if (choice !== 'text' && (utf16Of(bytes) !== null || withoutBom(bytes) !== bytes)) {
     const text = textOfFile(bytes);
     if (isJson(text, choice)) return new EncodedPayload(Buffer.from(text), Encoding.json);
   }

@@ -29,7 +29,7 @@ const MESH_WORKER = fileURLToPath(new URL('../mesh-worker.js', import.meta.url))
 const EXAMPLES = `
 Each setting is a flag, a variable, or a line of the file; a flag goes before a variable, a variable before the file.
 Sizes are bytes or such as 64KiB, durations milliseconds or such as 5s. The log goes to standard error.
-SIGTERM, SIGINT and SIGHUP drain; a second one ends at once (the same signal within half a second counts as one).
+SIGTERM, SIGINT and SIGHUP drain. A further SIGTERM or SIGINT ends the broker at once (the same signal within half a second counts as one).
 
 Examples:
   flowbus start
@@ -186,7 +186,7 @@ async function start(options: StartOptions, output: Output): Promise<number> {
 
 export function describeStart(command: Command, output: Output, done: (exit: number) => void): void {
   command
-    .description('Run a broker on this machine until SIGTERM or SIGINT.')
+    .description('Run a broker on this machine until SIGTERM, SIGINT or SIGHUP.')
     .configureHelp({ showGlobalOptions: false })
     .addOption(new Option('--config <file>', 'YAML file with settings (env: FLOWBUS_CONFIG)'))
     .addOption(new Option('--json', 'one JSON line on standard output when ready, for scripts'));

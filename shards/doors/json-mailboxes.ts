@@ -19,8 +19,8 @@ export interface JsonTeller {
   /** `answer` gets the reference, if there is one. */
   tell(answer: JsonAnswer, reference: number): void;
   fail(code: ErrorCode, message: string, reference: number, id?: string): void;
-  /** Warns of a mistake in the pattern of a group. */
-  subscribed(pattern: string): void;
+  /** Warns when the pattern of a group has a wildcard of NATS or MQTT. */
+  warnOfWildcard(pattern: string): void;
   /** Says that a request was carried out, once every live shard knows. */
   acknowledge(session: Session, reference: number): void;
 }
@@ -72,7 +72,7 @@ export class JsonMailboxes {
       (mailbox) => {
         if (!teller.isOf(session)) return;
         teller.tell({ op: 'consuming', mailbox }, reference);
-        if (wish.pattern !== null) teller.subscribed(wish.pattern);
+        if (wish.pattern !== null) teller.warnOfWildcard(wish.pattern);
       },
       (error: unknown) => {
         if (!(error instanceof FlowbusError)) throw error;

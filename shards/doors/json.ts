@@ -79,7 +79,7 @@ export class JsonConnection implements Sink {
       isOf: (session) => session.sink === this,
       tell: (answer, reference) => this.#answer({ ...answer, ...refOf(reference) }),
       fail: (code, message, reference, id) => this.#fail(code, message, reference, id),
-      subscribed: (pattern) => this.#subscribed([pattern]),
+      warnOfWildcard: (pattern) => this.#subscribed([pattern]),
       acknowledge: (session, reference) => this.#acknowledge(session, reference),
     });
     this.#reader = new BatchReader();
@@ -229,7 +229,7 @@ export class JsonConnection implements Sink {
     );
   }
 
-  /** Warnings come behind the answer, because a client may take the next message for that. */
+  /** Sends the ack, then any warnings: a client may take the first message after its request for the answer. */
   #subscribed(patterns: Iterable<string>, reference = 0): void {
     if (reference !== 0) this.#answer({ op: 'ack', ref: reference });
     for (const pattern of patterns) {

@@ -36,7 +36,7 @@ import {
   startOf,
   whenSlowOf,
 } from './query.js';
-import { COME_BACK, comeBackHeaders, EVENT_STREAM, EventStreams } from './stream.js';
+import { comeBackHeaders, EVENT_STREAM, EventStreams, RETRY_FIELD } from './stream.js';
 import { bearerOf, streamTokenOf } from './token.js';
 
 export interface HttpDoorOptions {
@@ -222,7 +222,7 @@ class HttpDoor<Caller> {
     // The client may have gone while it was authorised, and then nothing would ever end the stream.
     if (res.destroyed) return;
     if (this.#streams.isFull && req.headers.accept?.toLowerCase().includes(EVENT_STREAM)) {
-      answer(visit, 200, EVENT_STREAM, COME_BACK, comeBackHeaders('LIMIT_REACHED'));
+      answer(visit, 200, EVENT_STREAM, RETRY_FIELD, comeBackHeaders('LIMIT_REACHED'));
       return;
     }
     await this.#streams.open(res, visit.answered, (sink) =>

@@ -13,7 +13,7 @@ import {
   TTL_RULE,
 } from '../../lib/wire/outgoing-extensions.js';
 import { checkRetry, type Retry } from '../../lib/wire/retry.js';
-import { withoutMark } from '../../lib/wire/text.js';
+import { withoutBom } from '../../lib/wire/text.js';
 import type { PublishOptions } from './port.js';
 import { checkNames } from './query.js';
 
@@ -189,7 +189,7 @@ export interface Posted {
 export function payloadOf(contentType: string | undefined, body: Uint8Array): Posted {
   const type = (contentType ?? '').split(';', 1)[0].trim().toLowerCase();
   // JSON files of Windows programs begin with a byte order mark, which JSON parsers refuse.
-  const unmarked = withoutMark(body);
+  const unmarked = withoutBom(body);
   const encoding = encodingOf(type, unmarked);
   if (encoding === Encoding.bytes) return { payload: body, encoding };
   if (!isUtf8(body)) throw new FlowbusError('BAD_UTF8', 'The body is not valid UTF-8.');

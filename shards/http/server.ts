@@ -18,7 +18,7 @@ import type { Occupant } from '../turn-meter.js';
 import { statusOf } from './answer.js';
 
 /** Of one request (bytes). Cookies and the tokens of a single sign-on proxy can take 16 KiB by themselves. */
-const MAX_HEADER = 32 * 1024;
+export const MAX_HEADER_BYTES = 32 * 1024;
 /** Milliseconds without a byte in either direction. Event streams send a comment more often than that. */
 const SILENCE = 30_000;
 /** Milliseconds that clients are told. Load balancers keep a connection for 60 s, and must let go first: a request that meets a closing socket gets 502. */
@@ -175,7 +175,7 @@ class Connections {
     if (socket.writable && connection?.requests === 0 && code === 'HPE_HEADER_OVERFLOW') {
       connection.refuse(
         'UPGRADE_TOO_LARGE',
-        `the headers are longer than ${MAX_HEADER} bytes: send fewer or shorter ones`,
+        `the headers are longer than ${MAX_HEADER_BYTES} bytes: send fewer or shorter ones`,
       );
       return;
     }
@@ -235,7 +235,7 @@ export function createHttpServer(
   const connections = new Connections(options);
   const server = createServer<typeof IncomingMessage>({
     IncomingMessage: Request,
-    maxHeaderSize: MAX_HEADER,
+    maxHeaderSize: MAX_HEADER_BYTES,
     keepAliveTimeout: KEEP_ALIVE,
     // The gate looks at the host, and health checks need none.
     requireHostHeader: false,

@@ -11,10 +11,10 @@ const RETRY = 1000;
 const STALLED_BEATS = 4;
 
 export const EVENT_STREAM = 'text/event-stream';
-/** Any status but 200 ends an EventSource for good. So a node that cannot serve one now sends this as a whole stream. */
-export const COME_BACK: string = `retry: ${RETRY}\n\n`;
+/** Begins every stream. A node that cannot serve a stream sends only this, because any status but 200 ends an EventSource for good. */
+export const RETRY_FIELD: string = `retry: ${RETRY}\n\n`;
 
-/** Headers for `COME_BACK`. */
+/** Headers of a stream that ends at once, for the reason `code`. */
 export function comeBackHeaders(code: ErrorCode): Record<string, string> {
   return { 'Content-Type': EVENT_STREAM, 'Cache-Control': 'no-store', 'Flowbus-Error': code };
 }
@@ -47,7 +47,7 @@ class EventStream implements StreamSink {
       'X-Accel-Buffering': 'no',
     });
     this.#begun(200);
-    res.write(COME_BACK);
+    res.write(RETRY_FIELD);
     this.#drained();
   }
 

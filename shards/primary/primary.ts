@@ -25,7 +25,7 @@ export interface StartOptions {
    * that nobody needs again. Default: false.
    */
   dedicated?: boolean;
-  /** Drain at SIGTERM, SIGINT and SIGHUP, and end at once at the second (that is no echo of the first). Default: false. */
+  /** Drain at SIGTERM, SIGINT and SIGHUP. A further SIGTERM or SIGINT ends the node at once, unless it echoes the first. Default: false. */
   signals?: boolean;
   /** The shards' program. Default: the shard worker beside this file. */
   exec?: string;
@@ -83,7 +83,7 @@ export interface RunningNode {
  */
 const SIGNAL_ECHO = 500;
 
-/** The end by a service manager, Ctrl-C, and the end of the terminal. */
+/** Sent by a service manager, by Ctrl-C, and by a terminal that closes. */
 const SIGNALS = ['SIGTERM', 'SIGINT', 'SIGHUP'] as const;
 
 const DEFAULT_EXEC = fileURLToPath(new URL('../worker.js', import.meta.url));
@@ -188,7 +188,7 @@ class Primary implements RunningNode {
     let first: { signal: NodeJS.Signals; at: number } | null = null;
     this.#onSignal = (signal) => {
       const now = performance.now();
-      // A closing terminal sends SIGHUP more than once, and nobody is there who would not wait.
+      // A closing terminal sends SIGHUP more than once, so a further SIGHUP never cuts the drain short.
       const isEcho = signal === 'SIGHUP' || (signal === first?.signal && now - first.at < SIGNAL_ECHO);
       if (first !== null && isEcho) return;
       const isAgain = first !== null || this.#stopping;

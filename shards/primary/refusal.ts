@@ -2,7 +2,8 @@
 import { STATUS_CODES } from 'node:http';
 import type { Socket } from 'node:net';
 import { ERRORS, type ErrorCode } from '../../lib/errors.js';
-import { COME_BACK, comeBackHeaders, EVENT_STREAM } from '../http/stream.js';
+import { MAX_HEADER_BYTES } from '../http/server.js';
+import { comeBackHeaders, EVENT_STREAM, RETRY_FIELD } from '../http/stream.js';
 import { handleOf } from './arrival.js';
 
 /** How long, and for how many bytes, a refused connection is read to its end. */
@@ -12,8 +13,6 @@ const LINGER_BYTES = 256 * 1024;
 const MAX_LINGERING = 1024;
 /** Seconds, for codes that are worth a second attempt. */
 const RETRY_AFTER = 1;
-/** Bytes of a request that are searched for its `Accept` header. */
-const MAX_HEADERS = 32 * 1024;
 
 const END_OF_HEADERS = /\n\r?\n/;
 const ACCEPTS_EVENTS = new RegExp(`^accept:.*${EVENT_STREAM}`, 'im');
@@ -28,7 +27,7 @@ function answerTo(request: string, code: ErrorCode, message: string): string {
   const status = ERRORS[code].httpStatus ?? 500;
   // The primary knows no allowed origins, and the answer tells a page nothing but to come back.
   if (status === 503 && ACCEPTS_EVENTS.test(request))
-    return response(200, { ...comeBackHeaders(code), 'Access-Control-Allow-Origin': '*' }, COME_BACK);
+    return response(200, { ...comeBackHeaders(code), 'Access-Control-Allow-Origin': '*' }, RETRY_FIELD);
   const headers = {
     'Content-Type': 'application/json',
     ...(status === 503 && { 'Retry-After': RETRY_AFTER }),
@@ -39,7 +38,9 @@ function answerTo(request: string, code: ErrorCode, message: string): string {
 /** The answer to a request for an event stream depends on its headers, which may still be on their way. */
 function awaitsHeaders(request: string): boolean {
   return (
-    /^\s*GET \/v1\/subscribe\b/.test(request) && !END_OF_HEADERS.test(request) && request.length < MAX_HEADERS
+    /^\s*GET \/v1\/subscribe\b/.test(request) &&
+    !END_OF_HEADERS.test(request) &&
+    request.length < MAX_HEADER_BYTES
   );
 }
 

@@ -63,7 +63,7 @@ export interface SupervisorOptions {
   listener: SupervisorListener;
 }
 
-/** A worker has one core. V8's four helper threads would take those of the other workers. */
+/** A worker has one core. V8's four helper threads would take the cores of the other workers. */
 const WORKER_OPTIONS = ['--v8-pool-size=1'];
 /**
  * A shard allocates next to nothing per message, so a small young generation costs it no speed; the default of 16 MiB would

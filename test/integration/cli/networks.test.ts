@@ -89,12 +89,12 @@ describe('ways to a broker', () => {
     assert.deepEqual(targets, Array(3).fill('bus.test:81'));
   });
 
-  it('names the proxy that refuses, without its password, and goes past it with NO_PROXY', async () => {
+  it('names the proxy that refuses, without its password, and bypasses it with NO_PROXY', async () => {
     const targets = await companyProxy('hunter2');
     resolveTo('127.0.0.1');
     const command = new Command(['dlq', 'ls'], `ws://bus.test:${port}`);
     assert.equal(await command.exit(), 3);
-    assert.match(command.err, /the proxy 127\.0\.0\.1:\d+ gave no tunnel: 407.*NO_PROXY/);
+    assert.match(command.err, /the proxy 127\.0\.0\.1:\d+ did not open a tunnel: 407.*NO_PROXY/);
     assert.ok(!command.err.includes('hunter2'));
     process.env.NO_PROXY = '.test';
     await join(`ws://bus.test:${port}`);
