@@ -44,6 +44,8 @@ export interface PrimaryChannel {
   ready(recovered: number, addresses?: readonly string[]): void;
   /** Of the mesh worker: the node may take agents. */
   joined(): void;
+  /** Somebody asks for `/readyz`. */
+  watched(): void;
   /** Not ready yet, and still at work on what its journal holds. */
   recovering(): void;
   /** Gives a connection that is not read any more to another shard. False: too many are on their way, or it is closed. */
@@ -92,6 +94,7 @@ export function reportFailure(code: string, message: string): void {
 /** Begins to listen to the primary. Call it once, first thing; signals are the primary's business from then on. */
 export function joinPrimary(listener: PrimaryListener): PrimaryChannel {
   let adopted = 0;
+  let isWatched = false;
   let isStopping = false;
   let draining = false;
   let moving = 0;
@@ -150,6 +153,10 @@ export function joinPrimary(listener: PrimaryListener): PrimaryChannel {
     },
     joined() {
       send({ type: 'joined' });
+    },
+    watched() {
+      if (!isWatched) send({ type: 'watched' });
+      isWatched = true;
     },
     recovering() {
       send({ type: 'recovering' });

@@ -82,7 +82,7 @@ export class Sessions {
   /** Called at each check with the sessions whose connections are not read. */
   onUnread: (session: Session) => void = () => {};
   /** A connected agent has lost its name to another one. */
-  onReplaced: (loser: AgentRecord, winner: AgentRecord) => void = () => {};
+  onReplaced: (agentId: string) => void = () => {};
   readonly #exchange: Exchange;
   readonly #interest: Interest;
   readonly #settings: SessionSettings;
@@ -461,7 +461,7 @@ export class Sessions {
     // Without a connection it is the same agent, started again.
     if (session.sink !== null) {
       this.#exchange.counters[C.agentsReplaced]++;
-      this.onReplaced(loser, winner);
+      this.onReplaced(loser.agentId);
     }
     this.end(
       session,

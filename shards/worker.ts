@@ -32,6 +32,8 @@ const QUIET = 60;
 
 /** Lost messages, replaced agents and the state of the disk are logged so often (ms). */
 const REPORT_INTERVAL = 10_000;
+/** Replaced agents in one report. */
+const MAX_NAMED = 10;
 
 class Worker {
   readonly #boot: BootData;
@@ -53,6 +55,8 @@ class Worker {
   /** What the log was last told of the disk, and when. */
   #diskTrouble: string | null;
   #diskReportedAt: number;
+  /** Names that agents have lost to others since the last report. */
+  readonly #replaced: Set<string>;
   #replacedReportedAt: number;
 
   constructor(boot: BootData, log: Logger, ground: WorkerGround, verify: typeof verifyToken | null) {
@@ -67,6 +71,7 @@ class Worker {
     this.#reportedAt = Number.NEGATIVE_INFINITY;
     this.#diskTrouble = null;
     this.#diskReportedAt = Number.NEGATIVE_INFINITY;
+    this.#replaced = new Set();
     this.#replacedReportedAt = Number.NEGATIVE_INFINITY;
     this.#shard = new Shard(
       { ...boot, budget: budgetInFiles(boot.socketsDir, boot.slot, config.shards) },
@@ -82,7 +87,9 @@ class Worker {
       new Retained(boot.slot, ground.segment, boot.clockOffset),
     );
     this.#shard.survey.slowAgents = () => slowAgentsOf(ground.reader);
-    this.#shard.sessions.onReplaced = ({ agentId }, winner) => this.#reportReplaced(agentId, winner.node);
+    this.#shard.sessions.onReplaced = (agentId) => {
+      if (this.#replaced.size < MAX_NAMED) this.#replaced.add(agentId);
+    };
     this.#slow = new SlowWatch(this.#shard.exchange, ground.block, log);
     const doors = openDoors(boot, this.#shard, {
       telemetry: ground.reader,
@@ -188,17 +195,20 @@ class Worker {
     this.#webSocket.check();
     this.#shard.exchange.turns.report(performance.now(), this.#log);
     this.#reportLost();
+    this.#reportReplaced();
     this.#reportDisk();
   }
 
-  #reportReplaced(agentId: string, by: string): void {
+  #reportReplaced(): void {
     const now = performance.now();
-    if (now - this.#replacedReportedAt < REPORT_INTERVAL) return;
+    if (this.#replaced.size === 0 || now - this.#replacedReportedAt < REPORT_INTERVAL) return;
     this.#replacedReportedAt = now;
-    this.#log.warn(
-      { agentId, code: 'AGENT_REPLACED', newerOn: by },
-      `two agents have the name ${agentId}, and the newer one has ended the older: give each its own agentId`,
-    );
+    for (const agentId of this.#replaced)
+      this.#log.warn(
+        { agentId, code: 'AGENT_REPLACED' },
+        `two agents have the name ${agentId}, and the newer one has ended the older: give each its own agentId`,
+      );
+    this.#replaced.clear();
   }
 
   #reportDisk(): void {
@@ -231,6 +241,7 @@ class Worker {
   }
 
   #notReady(): string[] {
+    this.#channel.watched();
     return this.#channel.isStopping ? ['this shard is shutting down'] : this.#shard.notReady();
   }
 

@@ -2,6 +2,7 @@
 import dns, { type LookupAddress } from 'node:dns';
 import { request } from 'node:http';
 import { isIP, connect as openTcp, type Socket } from 'node:net';
+import { unescape as percentDecoded } from 'node:querystring';
 import { connect as openTls } from 'node:tls';
 import { hostOf, portOf, proxyFor } from './proxy.js';
 
@@ -35,7 +36,7 @@ function secured(url: URL, socket: Socket): Socket {
 
 async function tunnel(proxy: URL, url: URL, signal: AbortSignal): Promise<Socket> {
   const target = `${url.hostname}:${portOf(url)}`;
-  const user = `${decodeURIComponent(proxy.username)}:${decodeURIComponent(proxy.password)}`;
+  const user = percentDecoded(`${proxy.username}:${proxy.password}`);
   const headers = {
     host: target,
     ...(proxy.username !== '' && { 'proxy-authorization': `Basic ${Buffer.from(user).toString('base64')}` }),

@@ -108,7 +108,7 @@ export interface AgentEvents {
   /** The agent is connected again, and all its subscriptions are in force. */
   reconnect: (reconnect: Reconnect) => void;
   reconnectFailed: (failure: ReconnectFailure) => void;
-  /** Without a listener the first warning about each handler, pattern or topic goes to `console.warn`. */
+  /** Without a listener the first warning about each handler or pattern, and about 16 topics, goes to `console.warn`. */
   warning: (warning: Warning) => void;
   pressure: (pressure: Pressure) => void;
   breaker: (change: BreakerEvent) => void;
@@ -121,9 +121,6 @@ export interface AgentEvents {
 
 /** Skipped messages are counted for so long (ms) before a gap event tells of them. */
 const GATHER_SKIPPED = 500;
-
-/** Warnings that go to the console. A program with a topic for each device would flood it. */
-const MAX_PRINTED = 64;
 
 interface Registration<F> {
   readonly listener: F;
@@ -140,7 +137,6 @@ export class Emitter {
   private readonly onListening: (isListening: boolean) => void;
   /** By pattern, how many messages were skipped since the last gap event. Bounded by the subscriptions. */
   private readonly skips: Map<string | undefined, number>;
-  private printed: number;
   private timer: ReturnType<typeof setTimeout> | undefined;
 
   /** `onListening`: called when the first listener for `message` has come, and when the last has gone. */
@@ -159,7 +155,6 @@ export class Emitter {
     this.warned = new Set();
     this.onListening = onListening;
     this.skips = new Map();
-    this.printed = 0;
     this.timer = undefined;
   }
 
@@ -237,10 +232,10 @@ export class Emitter {
     for (const { listener } of this.take('reconnectFailed')) this.guard('reconnectFailed', listener, failure);
   }
 
-  /** `isFirst`: there was no such warning about this handler, pattern or topic before. */
-  warning(warning: Warning, isFirst: boolean): void {
+  /** `isPrinted`: it goes to the console when nobody listens. */
+  warning(warning: Warning, isPrinted: boolean): void {
     const list = this.take('warning');
-    if (list.length === 0 && isFirst && this.printed++ < MAX_PRINTED)
+    if (list.length === 0 && isPrinted)
       console.warn(`flowbus: ${warning.message} (Listen to 'warning' to see every one.)`);
     for (const { listener } of list) this.guard('warning', listener, warning);
   }

@@ -153,22 +153,27 @@ function opaque(payload: unknown): string | null {
   return kind === undefined ? null : `of the class ${kind.name}`;
 }
 
+/** Levels of a payload that are searched. A getter may lead in a circle although `JSON.stringify` has met none. */
+const SEARCHED_DEPTH = 32;
+
 /** Finds the first value that JSON cannot express, and allocates only then. Call it after `JSON.stringify`, which rules out cycles. */
-function lossyValueIn(value: unknown): string | null {
+function lossyValueIn(value: unknown, depth = 0): string | null {
   if (typeof value === 'number') return Number.isFinite(value) ? null : ` is ${value}`;
-  if (typeof value !== 'object' || value === null) return null;
-  if (Array.isArray(value)) {
+  if (typeof value !== 'object' || value === null || depth === SEARCHED_DEPTH) return null;
+  const isArray = Array.isArray(value);
+  const what = isArray || Object.getPrototypeOf(value) === Object.prototype ? null : lossyClass(value);
+  if (what !== null) return ` is ${what}`;
+  if (typeof (value as { toJSON?: unknown }).toJSON === 'function') return null;
+  if (isArray) {
     for (let i = 0; i < value.length; i++) {
-      const found = lossyValueIn(value[i]);
+      const found = lossyValueIn(value[i], depth + 1);
       if (found !== null) return `[${i}]${found}`;
     }
     return null;
   }
-  const what = Object.getPrototypeOf(value) === Object.prototype ? null : lossyClass(value);
-  if (what !== null) return ` is ${what}`;
-  if (typeof (value as { toJSON?: unknown }).toJSON === 'function') return null;
   for (const name in value) {
-    const found = Object.hasOwn(value, name) ? lossyValueIn((value as Record<string, unknown>)[name]) : null;
+    if (!Object.hasOwn(value, name)) continue;
+    const found = lossyValueIn((value as Record<string, unknown>)[name], depth + 1);
     if (found !== null) return `.${name}${found}`;
   }
   return null;
@@ -177,7 +182,9 @@ function lossyValueIn(value: unknown): string | null {
 function lossyClass(value: object): string | null {
   if (ArrayBuffer.isView(value) || isArrayBuffer(value)) return 'bytes';
   if (value instanceof Date) return Number.isNaN(value.getTime()) ? 'an invalid Date' : null;
-  return value instanceof RegExp ? 'of the class RegExp' : opaque(value);
+  // Such as Headers and iterators: JSON would see none of their items.
+  const hidesItems = value instanceof RegExp || (Symbol.iterator in value && !('toJSON' in value));
+  return hidesItems ? `of the class ${value.constructor?.name || 'Iterator'}` : opaque(value);
 }
 
 const OPAQUE = [Map, Set, Error, Blob];

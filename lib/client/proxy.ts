@@ -22,7 +22,7 @@ export function proxyFor(url: URL, env: Environment): URL | null {
   const value = read(name);
   const host = hostOf(url);
   // To a proxy, the loopback is its own machine.
-  if (value === '' || isLoopback(host)) return null;
+  if (value === '' || isLoopback(host) || host === '0.0.0.0' || host === '::') return null;
   const exceptions = read('NO_PROXY')
     .toLowerCase()
     .split(/[\s,]+/);

@@ -61,6 +61,8 @@ const FLUSH_POLL = 5;
 
 /** Topics whose payloads get a warning, one each. */
 const MAX_LOSSY_TOPICS = 10_000;
+/** So many of them reach the console. A program with a topic for each device would flood it. */
+const PRINTED_TOPICS = 16;
 
 interface Attempt {
   resolve(): void;
@@ -329,8 +331,9 @@ export class Session
     if (this.lossyTopics.has(topic) || this.lossyTopics.size === MAX_LOSSY_TOPICS) return;
     this.lossyTopics.add(topic);
     const message = `In a message on ${topic}, payload${value}. JSON cannot express that, so it does not arrive as it was. Make it a plain value before you publish it.`;
+    const isPrinted = this.lossyTopics.size <= PRINTED_TOPICS;
     // Later, because a listener may publish.
-    queueMicrotask(() => this.events.warning({ code: 'LOSSY_JSON', message, topic }, true));
+    queueMicrotask(() => this.events.warning({ code: 'LOSSY_JSON', message, topic }, isPrinted));
   }
 
   onExpiring(): void {

@@ -43,21 +43,28 @@ function makeDirectory(path: string): void {
 
 /** Levels of directories that flowbus makes: slot-0/dead-letters/0000000001.journal. */
 const DEPTH = 3;
-/** The files and directories that flowbus makes in a data directory. Others, such as lost+found, may belong to anybody. */
-const OWN_ENTRY = /^(?:format|lock|disk|node|mesh|mailboxes|resharding|slot-\d+)$/;
+const { R_OK, W_OK } = constants;
 
-/** The first file in or below `directory` that this process may not write; null: there is none. */
-function unwritableFile(directory: string, depth = 1): string | null {
+/** What the broker must be allowed to do with an entry of a data directory, and all below it. Others, such as lost+found, may belong to anybody. */
+function rightsFor(name: string): number | null {
+  if (/^(?:format|lock|resharding|slot-\d+)$/.test(name)) return R_OK | W_OK;
+  // An operator may have made the key and the name read-only.
+  return /^(?:disk|node|mesh|mailboxes)$/.test(name) ? R_OK : null;
+}
+
+/** The first file in or below `directory` that is denied to this process; null: there is none. */
+function deniedFile(directory: string, depth = 1, inherited: number | null = null): string | null {
   for (const entry of readdirSync(directory, { withFileTypes: true })) {
-    if (depth === 1 && !OWN_ENTRY.test(entry.name)) continue;
+    const rights = inherited ?? rightsFor(entry.name);
+    if (rights === null) continue;
     const path = join(directory, entry.name);
     try {
-      accessSync(path, constants.R_OK | constants.W_OK);
+      accessSync(path, rights);
     } catch (error) {
       // Another broker that runs here may just have removed it.
       if ((error as NodeJS.ErrnoException).code === 'EACCES') return path;
     }
-    const below = entry.isDirectory() && depth < DEPTH ? unwritableFile(path, depth + 1) : null;
+    const below = entry.isDirectory() && depth < DEPTH ? deniedFile(path, depth + 1, rights) : null;
     if (below !== null) return below;
   }
   return null;
@@ -67,7 +74,7 @@ function unwritableFile(directory: string, depth = 1): string | null {
 function ownerProblem(dataDir: string, file: string): string {
   const { uid } = statSync(file);
   const user = process.getuid?.();
-  if (uid === user) return `this user may not write ${file}; run: chmod -R u+rwX ${JSON.stringify(dataDir)}`;
+  if (uid === user) return `this user may not use ${file}; run: chmod -R u+rwX ${JSON.stringify(dataDir)}`;
   const owner = uid === 0 ? 'root' : `user ${uid}`;
   return `${file} belongs to ${owner}; run: sudo chown -R ${user}:${process.getgid?.()} ${JSON.stringify(dataDir)}`;
 }
@@ -82,9 +89,9 @@ export function prepareDataDir(dataDir: string): string {
   try {
     makeDirectory(path);
     if (!statSync(path).isDirectory()) throw Object.assign(new Error('not a directory'), { code: 'ENOTDIR' });
-    accessSync(path, constants.R_OK | constants.W_OK | constants.X_OK);
-    const unwritable = unwritableFile(path);
-    if (unwritable !== null) throw new Error(ownerProblem(path, unwritable));
+    accessSync(path, R_OK | W_OK | constants.X_OK);
+    const denied = deniedFile(path);
+    if (denied !== null) throw new Error(ownerProblem(path, denied));
   } catch (cause) {
     const isDenied = (cause as NodeJS.ErrnoException).code === 'EACCES' && existsSync(path);
     const reason = isDenied ? ownerProblem(path, path) : reasonOf(cause);

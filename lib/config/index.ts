@@ -6,7 +6,6 @@ export {
   type ConfigKey,
   type ConfigName,
   MAX_SHARDS,
-  MIN_SECRET_BYTES,
 } from './keys.js';
 export {
   type ConfigSources,
@@ -21,5 +20,5 @@ export { isInMesh, meshPortOf } from './mesh.js';
 export { nearest } from './nearest.js';
 export { ConfigError } from './problems.js';
 export { SecretFiles } from './secret-files.js';
-export { authSecretsOf, meshSecretsOf, SECRET_NAMES, type Secrets } from './secrets.js';
+export { authSecretsOf, MIN_SECRET_BYTES, meshSecretsOf, SECRET_NAMES, type Secrets } from './secrets.js';
 export { formatDuration, formatSize, parseDuration, parseSize } from './units.js';

@@ -7,6 +7,7 @@ import { usableCores } from '../memory/cgroup.js';
 import { DEFAULT_SHARES } from '../queues/entry-lanes.js';
 import type { Kind } from './kinds.js';
 import * as kind from './kinds.js';
+import { MIN_SECRET_BYTES } from './secrets.js';
 
 const KiB = 1024;
 const MiB = 1024 * KiB;
@@ -21,8 +22,6 @@ const DAY = 24 * 60 * MINUTE;
 export const MAX_SHARDS = 60;
 /** Enough to make two nodes of one cluster with the same random name unlikely: 36^6 = 2.2 thousand million. */
 const NODE_NAME_SPACE = 36 ** 6;
-/** HS256 wants a key as long as its hash (RFC 7518, 3.2). */
-export const MIN_SECRET_BYTES = 32;
 
 interface Setting<V, T extends V | undefined> {
   readonly kind: Kind<V>;

@@ -6,7 +6,7 @@ import { isIP } from 'node:net';
 import { z } from 'zod';
 import { isReserved, patternProblem } from '../topics/topic.js';
 import { LANE_COUNT } from '../wire/frame.js';
-import { spellingsOf } from './secrets.js';
+import { withoutWindowsMark } from './secrets.js';
 import { formatDuration, formatSize, parseDuration, parseSize } from './units.js';
 
 export interface Kind<T> {
@@ -149,7 +149,7 @@ export function secret(min: number): Kind<string> {
   return text(
     `a text of ${min} to 1,024 bytes`,
     'text',
-    z.string().refine((value) => byteLength(spellingsOf(value)[0]) >= min && byteLength(value) <= 1024),
+    z.string().refine((value) => byteLength(withoutWindowsMark(value)) >= min && byteLength(value) <= 1024),
   );
 }
 

@@ -13,16 +13,23 @@ export type Secrets = Pick<BrokerConfig, SecretName>;
 /** The files that secrets come from. */
 export type SecretPaths = Readonly<Partial<Record<SecretName, string>>>;
 
+/** HS256 wants a key as long as its hash (RFC 7518, 3.2). */
+export const MIN_SECRET_BYTES = 32;
+
 /** A byte order mark, and that of UTF-16 when it is read as UTF-8. */
 const WINDOWS_MARK = /^(?:\uFEFF|\uFFFD\uFFFD)/;
+
+export function withoutWindowsMark(secret: string): string {
+  return WINDOWS_MARK.test(secret) ? secret.replace(WINDOWS_MARK, '').replaceAll('\0', '').trimEnd() : secret;
+}
 
 /**
  * The texts that a secret may stand for, the likeliest first. Editors add blank lines and spaces, put a mark in front of a text, or save it as UTF-16. The first
  * release took all of that for the secret, so nodes of a cluster and tokens may depend on it.
  */
 export function spellingsOf(secret: string): string[] {
-  const plain = secret.replace(WINDOWS_MARK, '').replaceAll('\0', '').trim();
-  return plain === secret ? [secret] : [plain, secret];
+  const plain = withoutWindowsMark(secret).trim();
+  return plain === secret || Buffer.byteLength(plain) < MIN_SECRET_BYTES ? [secret] : [plain, secret];
 }
 
 function accepted(...secrets: readonly (string | undefined)[]): string[] {

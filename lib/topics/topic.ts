@@ -90,7 +90,7 @@ export interface WildcardWarning {
   readonly instead: string;
 }
 
-const FOREIGN_WILDCARD = /(?:^|[./])(?:\+(?:[./]|$)|[>#]$)/;
+const FOREIGN_WILDCARD = /(?:^|[./])(?:[+#](?:[./]|$)|>$)/;
 const OWN_WILDCARDS: Readonly<Record<string, string>> = { '+': '*', '>': '**', '#': '**' };
 
 /** Null: the pattern has no wildcard of NATS or MQTT. */

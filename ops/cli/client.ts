@@ -23,6 +23,8 @@ export interface Work {
   readonly reconnect: boolean;
   /** Messages in hand at a time; default: the SDK's. */
   readonly maxInFlight?: number;
+  /** Milliseconds for a connection; default: the SDK's. */
+  readonly connectTimeout?: number;
   /** What the agent can do. Default: nothing. */
   readonly capabilities?: readonly string[];
   /** Of the agent; none unless said. */
@@ -36,7 +38,7 @@ export interface Work {
 
 function connectOptions(
   options: ClientOptions,
-  { reconnect, maxInFlight, capabilities, mailbox }: Work,
+  { reconnect, maxInFlight, connectTimeout, capabilities, mailbox }: Work,
 ): ConnectOptions {
   return {
     agentId: agentIdOf(options) ?? `cli-${randomBytes(4).toString('hex')}`,
@@ -44,6 +46,7 @@ function connectOptions(
     token: options.token,
     waitForBroker: options.wait,
     warnAfter: WARN_AFTER,
+    connectTimeout,
     ...(reconnect ? {} : { reconnect: false }),
     ...(maxInFlight !== undefined && { maxInFlight }),
     ...(capabilities !== undefined && { capabilities }),

@@ -9,6 +9,7 @@ import { type ClientOptions, DEFAULT_URL } from './options.js';
 
 /** How long an answer may take (ms): longer than a shard waits for the others. */
 const PATIENCE = 15_000;
+const MAX_REDIRECTS = 5;
 /** Milliseconds between two attempts with --wait. */
 const RETRY = 250;
 
@@ -90,6 +91,7 @@ function below(base: URL, path: string): URL {
 async function send(
   url: URL,
   options: RequestOptions & { signal: AbortSignal },
+  redirects = 0,
 ): Promise<{ status: number; body: string }> {
   const { request } = url.protocol === 'https:' ? https : http;
   const defaultPort = url.protocol === 'https:' ? 443 : 80;
@@ -97,7 +99,13 @@ async function send(
   const response = await new Promise<IncomingMessage>((resolve, reject) =>
     asking.on('response', resolve).on('error', reject).end(),
   );
-  return { status: response.statusCode ?? 0, body: await text(response) };
+  const body = await text(response);
+  const { statusCode: status = 0, headers } = response;
+  if (![301, 302, 307, 308].includes(status) || headers.location === undefined || redirects === MAX_REDIRECTS)
+    return { status, body };
+  const next = new URL(headers.location, url);
+  // The token is for the broker that was named.
+  return send(next, next.origin === url.origin ? options : { ...options, headers: {} }, redirects + 1);
 }
 
 /** Null: it is no JSON object, such as the error page of a proxy. */

@@ -20,10 +20,13 @@ function tooLarge(what: string): FlowbusError {
  * The lines of a text file, however it was saved. Empty lines at its end do not count, unless it has no others: `echo | flowbus pub` publishes one empty
  * message. Throws PAYLOAD_TOO_LARGE, naming the line.
  */
-export async function* readLines(stream: AsyncIterable<Uint8Array>): AsyncGenerator<Uint8Array> {
+export async function* readLines(
+  stream: AsyncIterable<Uint8Array>,
+  choice: EncodingChoice = 'auto',
+): AsyncGenerator<Uint8Array> {
   let empty = 0;
   let hasText = false;
-  for await (const line of splitLines(asUtf8(stream))) {
+  for await (const line of splitLines(choice === 'bytes' ? stream : asUtf8(stream))) {
     if (line.length === 0) {
       empty++;
       continue;

@@ -68,10 +68,13 @@ function retryOptions({ assured, maxAttempts, retryBase: base, retryCap: cap }: 
   return { retry: { maxAttempts, base, cap } };
 }
 
-async function* payloads(argument: string | undefined, whole: boolean): AsyncGenerator<Uint8Array> {
+async function* payloads(
+  argument: string | undefined,
+  { whole, encoding }: PubOptions,
+): AsyncGenerator<Uint8Array> {
   if (argument !== undefined && argument !== '-') yield Buffer.from(argument, 'utf8');
   else if (whole) yield await readWhole(process.stdin);
-  else yield* readLines(process.stdin);
+  else yield* readLines(process.stdin, encoding);
 }
 
 /** Resolves when there is a connection, or will be none any more. */
@@ -183,7 +186,7 @@ async function pub(args: readonly string[], options: PubOptions, output: Output)
       let published = 0;
       let stored = 0;
       try {
-        for await (const bytes of payloads(argument, options.whole === true)) {
+        for await (const bytes of payloads(argument, options)) {
           const payload = encode(bytes);
           published++;
           if (options.assured) {

@@ -28,6 +28,10 @@ interface SubOptions extends ClientOptions {
 
 const DEFAULT_GRACE = 30_000;
 
+/** Milliseconds that connecting may take, however short or long --timeout is. */
+const LEAST_CONNECT_TIME = 2000;
+const MOST_CONNECT_TIME = 10_000;
+
 const EXAMPLES = `
 Prints a line for each message: topic, sender, payload; with --json an object. "subscribed" on standard error says
 that every message published from now on will come. Requests are refused: "flowbus reply" answers them.
@@ -161,6 +165,7 @@ async function sub(
       return count === undefined ? Exit.ok : Exit.interrupted;
     },
     killed: () => worker?.kill(),
+    connectTimeout: timeout && Math.min(Math.max(timeout, LEAST_CONNECT_TIME), MOST_CONNECT_TIME),
     run: async (agent) => {
       const where = [
         ...patterns,
@@ -269,7 +274,7 @@ export function addSub(
     .addOption(
       new Option(
         '--timeout <duration>',
-        'end after this long; with --count and too few messages as exit code 4',
+        'end so long after connecting; with --count and too few messages as exit code 4',
       ).argParser(parseWait),
     )
     .option(

@@ -1,5 +1,5 @@
 /** The body of a request, bounded in size and time. */
-import type { IncomingMessage } from 'node:http';
+import type { IncomingHttpHeaders, IncomingMessage } from 'node:http';
 import { unzipSync } from 'node:zlib';
 import { FlowbusError } from '../../lib/errors.js';
 
@@ -69,8 +69,10 @@ export function readBody(req: IncomingMessage, limit: number, time: number): Pro
 }
 
 /** The body without its `Content-Encoding`, at most `limit` bytes. Throws FlowbusError BAD_CONTENT_ENCODING or PAYLOAD_TOO_LARGE. */
-export function unpacked(body: Uint8Array, contentEncoding: string | undefined, limit: number): Uint8Array {
-  const coding = contentEncoding?.trim().toLowerCase() || 'identity';
+export function unpacked(body: Uint8Array, headers: IncomingHttpHeaders, limit: number): Uint8Array {
+  // Node takes `Transfer-Encoding: gzip, chunked`, and undoes only the chunks.
+  if (headers['transfer-encoding']?.includes(',')) throw new FlowbusError('BAD_CONTENT_ENCODING');
+  const coding = headers['content-encoding']?.trim().toLowerCase() || 'identity';
   if (coding === 'identity') return body;
   if (!['gzip', 'x-gzip', 'deflate'].includes(coding)) throw new FlowbusError('BAD_CONTENT_ENCODING');
   try {

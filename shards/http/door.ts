@@ -203,7 +203,7 @@ class HttpDoor<Caller> {
     if (this.#bodies >= this.#maxBodies) throw new FlowbusError('OVERLOADED');
     this.#bodies++;
     try {
-      return unpacked(await readBody(req, room, this.#bodyTime), req.headers['content-encoding'], room);
+      return unpacked(await readBody(req, room, this.#bodyTime), req.headers, room);
     } finally {
       this.#bodies--;
     }

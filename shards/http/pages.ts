@@ -7,6 +7,7 @@ import { PUBLISH_PARAMETERS } from './publish.js';
 
 const HEADERS = [
   'Authorization',
+  'Content-Encoding',
   'Content-Type',
   'Last-Event-ID',
   ...PUBLISH_PARAMETERS.map((name) => `flowbus-${name}`),

@@ -16,7 +16,6 @@ const RESERVED = 64;
 const RESERVED_FILES = 4;
 const LOOKS_AFTER =
   /^(?:GET|HEAD|OPTIONS) \/(?:healthz|readyz|metrics|v1\/(?:agents|cluster|dead-letters|mailboxes))[/? ]/;
-const ASKS_READINESS = /^\w+ \/readyz[? ]/;
 /** Refusals are logged as sums, so often (ms). */
 const REPORT_INTERVAL = 1000;
 
@@ -77,8 +76,6 @@ export function listenError(error: NodeJS.ErrnoException, host: string, port: nu
 }
 
 export class Acceptor {
-  /** Somebody has asked for `/readyz`, as a load balancer does. */
-  isWatched: boolean;
   readonly #options: AcceptorOptions;
   readonly #server: Server;
   readonly #refusals: Refusals;
@@ -95,7 +92,6 @@ export class Acceptor {
   #closed: boolean;
 
   constructor(options: AcceptorOptions) {
-    this.isWatched = false;
     this.#options = options;
     this.#refusals = new Refusals();
     this.#peeks = new Map();
@@ -119,10 +115,6 @@ export class Acceptor {
       { allowHalfOpen: true, keepAlive: true, keepAliveInitialDelay: KEEP_ALIVE },
       (socket) => this.#accept(socket),
     );
-  }
-
-  get isOpen(): boolean {
-    return this.#open;
   }
 
   /** Begins to accept. Rejects as `listenError` says. `canHandOver`: sockets can be stopped in the way that takes. */
@@ -208,7 +200,6 @@ export class Acceptor {
     stopReading(socket);
     this.#forget(socket);
     const { requestLine, head } = peek;
-    this.isWatched ||= ASKS_READINESS.test(requestLine);
     if (progress === 'too-large')
       this.#refuse(
         socket,

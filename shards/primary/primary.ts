@@ -128,6 +128,7 @@ class Primary implements RunningNode {
   #lock: DataDirLock | null;
   #stopping: boolean;
   #killing: boolean;
+  #isWatched: boolean;
   #stopTimer: NodeJS.Timeout | undefined;
   #resolveClosed: (code: number) => void;
   #resolveJoined: () => void;
@@ -145,6 +146,7 @@ class Primary implements RunningNode {
     this.#lock = null;
     this.#stopping = false;
     this.#killing = false;
+    this.#isWatched = false;
     this.#resolveClosed = () => {};
     this.closed = new Promise((resolve) => {
       this.#resolveClosed = resolve;
@@ -163,6 +165,9 @@ class Primary implements RunningNode {
       boot: (slot, incarnation, epochs) => this.#boot(slot, incarnation, epochs),
       listener: {
         onLive: () => this.#acceptor.onLive(),
+        onWatched: () => {
+          this.#isWatched = true;
+        },
         onMesh: () => this.#resolveJoined(),
         onReturned: (arrivals: Arrival[]) => this.#acceptor.onReturned(arrivals),
         onMove: (arrival: Arrival, slot: number) => this.#acceptor.onMove(arrival, slot),
@@ -188,15 +193,15 @@ class Primary implements RunningNode {
     let first: { signal: NodeJS.Signals; at: number } | null = null;
     this.#onSignal = (signal) => {
       const now = performance.now();
-      // A closing terminal sends SIGHUP more than once, so a further SIGHUP never cuts the drain short.
-      const isEcho = signal === 'SIGHUP' || (signal === first?.signal && now - first.at < SIGNAL_ECHO);
-      if (first !== null && isEcho) return;
-      const isAgain = first !== null || this.#stopping;
-      first ??= { signal, at: now };
-      if (isAgain) {
+      // A closing terminal sends SIGHUP more than once, so SIGHUP never counts towards cutting the drain short.
+      if (signal === 'SIGHUP') this.#stopAt(signal);
+      else if (first === null) {
+        first = { signal, at: now };
+        this.#stopAt(signal);
+      } else if (signal !== first.signal || now - first.at >= SIGNAL_ECHO) {
         log.warn({ signal }, `${signal} again: ending at once`);
         void this.kill();
-      } else this.#stopAt(signal);
+      }
     };
   }
 
@@ -290,12 +295,13 @@ class Primary implements RunningNode {
 
   /** A load balancer must learn of the end before the port closes. Without one there is nobody to wait for. */
   #stopAt(signal: NodeJS.Signals): void {
+    if (this.#stopping || this.#stopTimer !== undefined) return;
     const { stopDelay, drainTimeout } = this.#config;
     const drain = (): void => {
       this.#log.info({ signal }, `${signal}: draining, for at most ${drainTimeout} ms`);
       void this.stop();
     };
-    if (signal !== 'SIGTERM' || stopDelay === 0 || !this.#acceptor.isWatched || !this.#acceptor.isOpen) {
+    if (signal !== 'SIGTERM' || stopDelay === 0 || !this.#isWatched) {
       drain();
       return;
     }

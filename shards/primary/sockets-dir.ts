@@ -2,9 +2,9 @@
  * The private directory for the Unix sockets of one run of the primary. Its name is short, for a socket's path
  * may have 107 bytes; a file in it says whose it is, so that the next start can remove what a killed primary left.
  */
+import { randomUUID } from 'node:crypto';
 import {
-  accessSync,
-  constants,
+  existsSync,
   lstatSync,
   mkdtempSync,
   readdirSync,
@@ -47,12 +47,16 @@ function isStale(directory: string, stat: Stats): boolean {
   return hasEnded(found.owner, join(directory, OWNER_FILE), found.isHeld);
 }
 
+/** Tries it, because a full file system also grants the right to write. */
 function isWritable(directory: string): boolean {
+  const path = join(directory, `.${PREFIX}probe-${randomUUID()}`);
   try {
-    accessSync(directory, constants.R_OK | constants.W_OK | constants.X_OK);
+    writeFileSync(path, 'probe', { flag: 'wx' });
     return true;
   } catch {
     return false;
+  } finally {
+    if (existsSync(path)) rmSync(path);
   }
 }
 

@@ -44,6 +44,8 @@ export interface SupervisorListener {
   onLive(): void;
   /** The mesh worker has joined the cluster, as far as it can be reached, or has ended. */
   onMesh(): void;
+  /** A shard has answered `/readyz`. */
+  onWatched(): void;
   /** These have to go to another shard than the one they were placed on. */
   onReturned(arrivals: Arrival[]): void;
   /** This one has its session on shard `slot`. */
@@ -267,6 +269,7 @@ export class Supervisor {
       const boot = this.#options.boot(slot.index, slot.incarnation, epochs);
       process = new WorkerProcess(slot.program, boot, {
         onReady: (worker) => this.#onReady(slot, worker),
+        onWatched: () => this.#options.listener.onWatched(),
         onJoined: () => this.#options.listener.onMesh(),
         onRecovering: (worker) => this.#onRecovering(slot, worker),
         onEnd: (worker, reason, returned) => this.#onEnd(slot, worker, reason, returned),

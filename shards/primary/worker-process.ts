@@ -23,6 +23,7 @@ export interface WorkerListener {
   onReady(worker: WorkerProcess): void;
   /** The mesh worker's node may take agents. */
   onJoined(): void;
+  onWatched(): void;
   /** It is not ready, but gets on. */
   onRecovering(worker: WorkerProcess): void;
   /** Once for each process, whatever ended it. `returned`: connections that did not get to it. */
@@ -218,6 +219,9 @@ export class WorkerProcess {
         break;
       case 'joined':
         this.#listener.onJoined();
+        break;
+      case 'watched':
+        this.#listener.onWatched();
         break;
       case 'recovering':
         if (this.readyAt === 0) this.#listener.onRecovering(this);

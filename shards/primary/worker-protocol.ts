@@ -90,6 +90,8 @@ export type WorkerMessage =
   /** Cannot start, or cannot go on; exits next. `code` is an error code of lib/errors. */
   | { type: 'failed'; code: string; message: string }
   | { type: 'pong' }
+  /** Has answered `/readyz` for the first time, so a load balancer may be watching. */
+  | { type: 'watched' }
   /**
    * About once a second, and when connections have closed. `connections`: open now. `adopted`: the serial of the last `connection` message;
    * what the primary has sent beyond that is on its way and counts as open.
@@ -105,6 +107,7 @@ const WORKER_MESSAGES = new Set([
   'recovering',
   'failed',
   'pong',
+  'watched',
   'load',
   'move',
   'drained',

@@ -42,6 +42,7 @@ describe('common mistakes', () => {
       Number.NaN,
       new Map(),
       new Set(),
+      new Headers(),
       new Error('x'),
       Buffer.from('x'),
       Promise.resolve(),
@@ -49,7 +50,10 @@ describe('common mistakes', () => {
     ];
     for (const [i, value] of [...lossy, ...lossy].entries())
       agent.publish(`t.${i % lossy.length}`, { rows: [0, { value }] });
+    const family: object[] = Object.assign([], { toJSON: () => [] });
+    family.push({ family, age: Number.NaN });
     agent.publish('t.fine', {
+      family,
       at: new Date(),
       none: null,
       empty: {},

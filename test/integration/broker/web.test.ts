@@ -114,6 +114,8 @@ describe('web clients and proxies', () => {
     assert.equal(await send(Buffer.from('[1]'), 'br'), 415);
     assert.equal(await send(Buffer.from('[1]'), 'gzip'), 415);
     assert.equal(await send(gzipSync(Buffer.alloc(20_000_000)), 'gzip'), 413);
+    const chunked = 'POST /v1/publish/packed HTTP/1.1\r\nHost: localhost\r\nTransfer-Encoding: gzip, chunked';
+    assert.match((await ask(node, '}', `${chunked}\r\n\r\n0\r\n\r\n`))(), /^HTTP\/1.1 415/);
     await until('three', () => heard.length === 3);
     assert.deepEqual(
       heard.map((message) => message.text()),

@@ -3,6 +3,7 @@ import assert from 'node:assert/strict';
 import { spawnSync } from 'node:child_process';
 import { once } from 'node:events';
 import { chmodSync, existsSync, mkdirSync, mkdtempSync, rmSync, writeFileSync } from 'node:fs';
+import { connect } from 'node:net';
 import { join as joinPath } from 'node:path';
 import { closeAgents, fetchPage, isAlive, join, metric, until } from '../broker/node.js';
 import { endAll, MAIN, type Ready, Run, SCRIPT, TerminalRun } from './run.js';
@@ -27,7 +28,13 @@ describe('a deployed broker', () => {
   it('says 503 at /readyz after SIGTERM and goes on serving, until stopDelay is over', async () => {
     const run = new Run([...START, '--stop-delay', '3s']);
     const node = await started(run);
-    assert.equal((await fetchPage(node, '/readyz')).status, 200);
+    // A proxy asks over a connection that it has used before.
+    const proxy = connect(node.port, node.host).on('error', () => {});
+    for (const path of ['/healthz', '/readyz']) {
+      proxy.write(`GET ${path} HTTP/1.1\r\n\r\n`);
+      assert.match(String(await once(proxy, 'data')), /^HTTP\/1.1 200/);
+    }
+    proxy.destroy();
     run.child.kill('SIGTERM');
     await until('503', async () => (await fetchPage(node, '/readyz')).status === 503);
     const agent = await join(node.url, { reconnect: false });
@@ -100,6 +107,7 @@ describe('a deployed broker', () => {
     mkdirSync(joinPath(dataDir, 'slot-0'));
     for (const directory of [dataDir, joinPath(dataDir, 'slot-0')]) chmodSync(directory, 0o777);
     mkdirSync(joinPath(dataDir, 'lost+found'), 0o700);
+    writeFileSync(joinPath(dataDir, 'node'), 'bus-1', { mode: 0o444 });
     writeFileSync(journal, '', { mode: 0o600 });
     // The module is loaded as root, because another user may not be able to read the checkout.
     const module = new URL('../../../lib/config/data-dir.js', import.meta.url);

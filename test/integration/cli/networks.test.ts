@@ -136,6 +136,21 @@ describe('ways to a broker', () => {
     assert.ok(paths.includes('/bus/v1/cluster') && paths.includes('/bus/readyz'));
   });
 
+  it('follows a redirect with a command that asks over HTTP', async () => {
+    const moved = createServer(({ url }, response) =>
+      response.writeHead(308, { location: `http://127.0.0.1:${port}${url}` }).end(),
+    );
+    const command = new Command(['dlq', 'ls'], `ws://127.0.0.1:${await listen(moved)}`);
+    assert.equal(await command.exit(), 0, command.err);
+  });
+
+  it('lets sub --timeout bound the wait for a broker that stays silent', async () => {
+    const silent = net.createServer((socket) => endings.push(() => socket.destroy()));
+    const command = new Command(['sub', 'a', '--timeout', '1s'], `ws://127.0.0.1:${await listen(silent)}`);
+    assert.equal(await command.exit(), 3);
+    assert.match(command.err, /within (?:2000|19\d\d) ms/);
+  });
+
   it('says why each address of a name has failed', async () => {
     resolveTo('127.0.0.2', '127.0.0.3');
     const both = /ECONNREFUSED 127\.0\.0\.2.*ECONNREFUSED 127\.0\.0\.3/;

@@ -31,6 +31,13 @@ describe('cli input', () => {
     assert.deepEqual(await linesOf(Buffer.from(utf16).swap16()), ['ä', 'b']);
   });
 
+  it('leaves lines of bytes as they are, whatever they begin with', async () => {
+    const lines: number[][] = [];
+    for await (const line of readLines(chunks(Uint8Array.of(255, 254, 1, 10, 2)), 'bytes'))
+      lines.push([...line]);
+    assert.deepEqual(lines, [[255, 254, 1], [2]]);
+  });
+
   it('takes a JSON file of Windows for JSON, and leaves other bytes as they are', () => {
     for (const encoding of ['utf8', 'utf16le'] as const) {
       const json = encodeInput(Buffer.from('\uFEFF{"a":"ä"}', encoding), 'auto');

@@ -54,6 +54,11 @@ describe('configuration', () => {
     assert.deepEqual(authSecretsOf(config), [SECRET, `\r\n${SECRET} \r\n`]);
   });
 
+  it('keeps the spaces of a secret that would be too short without them', () => {
+    const secret = `${'x'.repeat(31)} `;
+    assert.deepEqual(authSecretsOf(loadConfig({ flags: { authSecret: secret } })), [secret]);
+  });
+
   /** The message of the error that these sources cause; it is one line. */
   function refused(sources: ConfigSources, code = 'BAD_CONFIG'): string {
     let message = '';
