@@ -364,6 +364,10 @@ export class NodeMailboxes implements ConsumerRelayPort {
 
   /** An agent here asks for a mailbox that does not live here, as far as its shard knows. */
   #consume(peer: Peer, { ref, session, tag, spec }: Talk & { t: 'consume' }): void {
+    // A retiring node hides its copies and is never chosen below, but it must hear that one has ended.
+    if (spec.of?.keeps === null)
+      for (const other of this.#linkedNodes.keys())
+        if (!this.#foreign.hosts(other)) this.#consumers.consume(peer, 0, session, 0, spec, other);
     const name = nameOf(spec);
     const known = this.table.named(name);
     const node =

@@ -118,6 +118,23 @@ describe('a retirement', () => {
     await until(() => home.isResting);
   });
 
+  it('ends on a node that holds a copy from the cancelled retirement of another', async () => {
+    const [a, b] = await begin('ab');
+    const { name, home, assertWorks } = await busyGroup(b);
+    b.shards[0].retire();
+    await until(() => home.isResting);
+    await answered(b.shards[0].retirement('cancel'));
+    await cluster.run();
+    await answered(a.shards[0].retirement('begin'));
+    await cluster.run();
+    assert.equal(copiesOf(a, name).length, 1);
+    await until(() => home.replica === null);
+    await cluster.run();
+    assert.deepEqual(copiesOf(a, name), []);
+    await assertWorks();
+    await until(() => a.shards[0].retire() === 0);
+  });
+
   it('with replicas 2 keeps the copies when it is cancelled', async () => {
     const [a, b] = await begin('abc', copiedSettingsOf);
     const { home, assertWorks } = await busyGroup(b);
