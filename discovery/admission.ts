@@ -11,6 +11,7 @@ import type { MeshLog } from './options.js';
 const LONGEST_START = 10_000;
 /** A node that goes on dialling is heard again within so long (ms). */
 const RECENT = 20_000;
+const PREFIX = 'the cluster refuses this node: ';
 
 export class Admission {
   /** Why the cluster refuses this node, with the cure; null: it does not. */
@@ -18,8 +19,8 @@ export class Admission {
   readonly #dialer: Pick<Dialer, 'refusals'>;
   readonly #log: Pick<MeshLog, 'info' | 'error'>;
   readonly #startedAt: number;
-  /** `starting` lasts while the node is refused. `alone`: it has started, and has had no link yet. */
-  #stage: 'starting' | 'alone' | 'member';
+  /** `doubted`: it was refused, and has had no link since. `alone`: it has started, and has had no link yet. */
+  #stage: 'starting' | 'doubted' | 'alone' | 'member';
   #visitedAt: number;
   #verdict: { readonly reason: string; readonly at: number } | null;
 
@@ -33,6 +34,12 @@ export class Admission {
     this.#verdict = null;
   }
 
+  /** The node runs already, and this process follows one that ended with `refusal`. */
+  resume(refusal: string | null, now: number): void {
+    this.#stage = refusal === null ? 'member' : 'doubted';
+    if (refusal !== null) this.#verdict = { reason: refusal.replace(PREFIX, ''), at: now };
+  }
+
   /** Somebody has tried to connect to this node. */
   visited(now: number): void {
     this.#visitedAt = now;
@@ -40,7 +47,7 @@ export class Admission {
 
   /** Another node has the name or key of this one. `isMutual`: that node itself says so, not a third one. */
   told(reason: string, isMutual: boolean, now: number): void {
-    if (!isMutual || this.#stage === 'starting') this.#verdict = { reason, at: now };
+    if (!isMutual || this.#isNew) this.#verdict = { reason, at: now };
   }
 
   /** `isAccepted`: some node has a link with this one. */
@@ -50,9 +57,10 @@ export class Admission {
       this.#verdict = null;
     }
     const reason = isAccepted ? null : this.#reason(now);
-    const isStartOver = this.#stage === 'starting' && (now - this.#startedAt > LONGEST_START || hasJoined());
-    if (reason === null && isStartOver) this.#stage = 'alone';
-    const refusal = reason === null ? null : `the cluster refuses this node: ${reason}`;
+    if (reason !== null && this.#stage !== 'member') this.#stage = 'doubted';
+    if (this.#stage === 'starting' && (now - this.#startedAt > LONGEST_START || hasJoined()))
+      this.#stage = 'alone';
+    const refusal = reason === null ? null : PREFIX + reason;
     if (refusal !== null && this.refusal === null)
       this.#log.error({ code: 'MESH_REFUSED' }, `mesh: not ready, because ${refusal}`);
     if (refusal === null && this.refusal !== null)
@@ -60,12 +68,16 @@ export class Admission {
     this.refusal = refusal;
   }
 
+  get #isNew(): boolean {
+    return this.#stage === 'starting' || this.#stage === 'doubted';
+  }
+
   #reason(now: number): string | null {
     if (this.#verdict !== null && now - this.#verdict.at < RECENT) return this.#verdict.reason;
-    const refusals = this.#dialer.refusals(this.#stage !== 'starting');
+    const refusals = this.#dialer.refusals(!this.#isNew);
     // A node that nobody tries to join is not the first one of a cluster.
-    const isOutsider = this.#stage === 'alone' && (this.refusal !== null || now - this.#visitedAt > RECENT);
-    const needed = this.#stage === 'starting' || isOutsider ? 1 : 2;
+    const isOutsider = this.#stage === 'alone' && now - this.#visitedAt > RECENT;
+    const needed = this.#isNew || isOutsider ? 1 : 2;
     return refusals.length >= needed ? refusals[0].message : null;
   }
 }

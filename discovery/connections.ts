@@ -10,6 +10,9 @@ import type { Links } from './link/links.js';
 import { LinkStream } from './stream.js';
 import { Twins } from './twins.js';
 
+/** Milliseconds. */
+const REFUSAL_PATIENCE = 1000;
+
 interface Known {
   readonly connection: Connection;
   readonly since: number;
@@ -88,7 +91,8 @@ export class Connections {
     if (this.#twins.isCopy(peer, process, now)) {
       this.#observer.onTwins(peer);
       stream.write(frameOf(FrameType.refusal, 0, Buffer.from('MESH_KEY_SHARED')));
-      stream.end();
+      // The copy hangs up when it has read that. An end from this side could take the refusal along, unread.
+      setTimeout(() => stream.end(), REFUSAL_PATIENCE).unref();
       return;
     }
     const before = this.#known.get(peer);

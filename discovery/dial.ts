@@ -19,6 +19,7 @@ export const CURE_FOR_TWINS =
 /** How far the attempts at an address have come. */
 interface Progress {
   isSecretAccepted: boolean;
+  hasTimedOut: boolean;
   connection: SealedConnection | null;
 }
 
@@ -28,7 +29,7 @@ export async function dial(
   address: string,
   isConnected: (peer: string) => boolean,
 ): Promise<string> {
-  const progress: Progress = { isSecretAccepted: false, connection: null };
+  const progress: Progress = { isSecretAccepted: false, hasTimedOut: false, connection: null };
   const error = await connect(host, address, progress);
   const { connection } = progress;
   const { host: name, port } = hostAndPort(address);
@@ -36,7 +37,7 @@ export async function dial(
   if (connection === null) {
     if (error === null) throw new Error('There was no handshake.');
     if (isUnreachable(error) || progress.isSecretAccepted) throw error;
-    const cause = secretProblem(host.secrets !== null, await hasSecret(name, port));
+    const cause = secretProblem(host.secrets !== null, await hasSecret(name, port), progress.hasTimedOut);
     if (cause === null) throw error;
     throw new Refusal('MESH_REFUSED', `${other} ${cause}: give all nodes the same meshSecret`, true);
   }
@@ -70,11 +71,12 @@ async function connect(host: Host, address: string, progress: Progress): Promise
   };
   const attempts = host.secrets?.count ?? 1;
   for (let attempt = 1; ; attempt++) {
+    const signal = AbortSignal.timeout(DIAL_TIMEOUT / attempts);
     try {
-      const signal = AbortSignal.timeout(DIAL_TIMEOUT / attempts);
       await host.dial(multiaddr(address), { signal, onProgress });
       return null;
     } catch (error) {
+      progress.hasTimedOut ||= signal.aborted;
       if (attempt === attempts || progress.connection !== null || isUnreachable(error as Error))
         return error as Error;
     }
@@ -87,11 +89,16 @@ export function isUnreachable({ message }: Error): boolean {
 }
 
 /** Why a dial that got no handshake has failed; null: not because of a secret. */
-function secretProblem(isSecretHere: boolean, isSecretThere: boolean | null): string | null {
+function secretProblem(
+  isSecretHere: boolean,
+  isSecretThere: boolean | null,
+  hasTimedOut: boolean,
+): string | null {
   if (isSecretThere === null) return null;
-  if (isSecretThere)
-    return isSecretHere ? 'has another mesh secret' : 'asks for a mesh secret, and this node has none';
-  return isSecretHere ? 'has no mesh secret' : null;
+  if (isSecretHere !== isSecretThere)
+    return isSecretHere ? 'has no mesh secret' : 'asks for a mesh secret, and this node has none';
+  // A node with another secret hangs up at once. A time-out means that one of the two stood still.
+  return isSecretHere && !hasTimedOut ? 'has another mesh secret' : null;
 }
 
 /**

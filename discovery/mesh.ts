@@ -19,6 +19,6 @@ export async function startMesh(options: MeshOptions, gateway: MeshGateway): Pro
   const listen = addressOf(host, port);
   const libp2p = await createHost({ key: identity.key, listen, announce, mdns, secrets, allow });
   const node = new MeshNode(options.node, libp2p, identity, gateway, timing, options.log, randomInt);
-  await node.start(join, mdns);
+  await node.start(join, mdns, options.lastRefusal);
   return node;
 }

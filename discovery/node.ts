@@ -100,7 +100,8 @@ export class MeshNode implements RunningMesh {
     host.visits.onTwin = () => this.onTwins(this.peerId);
   }
 
-  async start(join: readonly string[], mdns: boolean): Promise<void> {
+  async start(join: readonly string[], mdns: boolean, lastRefusal?: string | null): Promise<void> {
+    if (lastRefusal !== undefined) this.#admission.resume(lastRefusal, clock());
     const own: Contact = { peer: this.peerId, addresses: reachable(this.addresses).slice(0, MAX_ADDRESSES) };
     this.#replica.write(CONTACT_KEY, encodeContact(own), clock());
     for (const address of join) this.#dialer.know(address, null, 'join', clock());

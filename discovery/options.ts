@@ -49,6 +49,8 @@ export interface MeshOptions {
   secrets: readonly string[];
   /** Peer ids that may take part; undefined: all. */
   allow?: readonly string[];
+  /** For a mesh that starts again in a running node: its last `refusal`. Undefined: the node starts. */
+  lastRefusal?: string | null;
   log: MeshLog;
   timing?: MeshTiming;
 }

@@ -16,6 +16,8 @@ const MAX_PEERS = 4096;
 interface Life {
   readonly first: number;
   last: number;
+  /** It was found to be the copy, so it also yields to later processes, as when the original restarts. */
+  isCopy: boolean;
 }
 
 export class Twins {
@@ -27,22 +29,26 @@ export class Twins {
     if (this.#lives.size < MAX_PEERS) this.#lives.set(peer, lives);
     const life = lives.get(process);
     if (life !== undefined) life.last = Math.max(life.last, at);
-    else if (lives.size < MAX_PROCESSES) lives.set(process, { first: at, last: at });
+    else if (lives.size < MAX_PROCESSES) lives.set(process, { first: at, last: at, isCopy: false });
   }
 
-  /** Whether an earlier process with the same key runs beside this one. */
+  /** Whether the original with the same key runs beside this process. */
   isCopy(peer: string, process: string, now: number): boolean {
     const lives = this.#lives.get(peer);
     const own = lives?.get(process);
     if (lives === undefined || own === undefined) return false;
-    for (const { first, last } of lives.values())
-      if (first < own.first && last > own.first + OVERLAP && now - last < SILENCE) return true;
+    for (const { first, last, isCopy } of lives.values()) {
+      if (isCopy || now - last >= SILENCE) continue;
+      own.isCopy ||= first < own.first && last > own.first + OVERLAP;
+      if (own.isCopy) return true;
+    }
     return false;
   }
 
   forget(now: number): void {
     for (const [peer, lives] of this.#lives) {
       for (const [process, { last }] of lives) if (now - last > MEMORY) lives.delete(process);
+      if (lives.size === 1) for (const life of lives.values()) life.isCopy = false;
       if (lives.size === 0) this.#lives.delete(peer);
     }
   }

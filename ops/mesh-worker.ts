@@ -1,5 +1,6 @@
 /** The process of the mesh worker, put together: the gateway to the shards of this node, and the mesh of the other nodes. */
 import { lookup } from 'node:dns/promises';
+import { existsSync, readFileSync, writeFileSync } from 'node:fs';
 import { isIP } from 'node:net';
 import { join } from 'node:path';
 import { setTimeout } from 'node:timers/promises';
@@ -35,12 +36,17 @@ class MeshWorker {
   readonly #gateway: Gateway;
   readonly #channel: PrimaryChannel;
   #mesh: RunningMesh | null;
+  /** Holds the last refusal for the next mesh worker of this run. Empty: there was none. */
+  readonly #refusalFile: string;
+  #refusal: string | null | undefined;
 
   constructor(boot: BootData, log: Logger, ground: WorkerGround) {
     this.#boot = boot;
     this.#log = log;
     this.#ground = ground;
     this.#mesh = null;
+    this.#refusalFile = join(boot.socketsDir, 'mesh-refusal');
+    if (existsSync(this.#refusalFile)) this.#refusal = readFileSync(this.#refusalFile, 'utf8') || null;
     const history = new History(boot.slot, historyName(boot.instance), ground.segment, boot.config.history);
     const retained = new Retained(boot.slot, ground.segment, boot.clockOffset, true);
     this.#gateway = new Gateway(
@@ -51,6 +57,7 @@ class MeshWorker {
       history,
       retained,
     );
+    this.#gateway.setRefusal(this.#refusal ?? null);
     startProcessGauges(ground.block);
     this.#channel = joinPrimary({
       // There is none: connections are placed on shards.
@@ -83,6 +90,7 @@ class MeshWorker {
         mdns,
         secrets: meshSecretsOf(config),
         allow: meshAllow.length === 0 ? undefined : meshAllow,
+        lastRefusal: this.#refusal,
         log: this.#log,
       },
       this.#gateway,
@@ -99,7 +107,7 @@ class MeshWorker {
     });
     await this.#gateway.start();
     setInterval(() => {
-      this.#gateway.setRefusal(mesh.refusal);
+      this.#tellRefusal(mesh);
       this.#gateway.check();
       this.#gateway.exchange.turns.report(performance.now(), this.#log);
     }, CHECK_INTERVAL);
@@ -123,10 +131,21 @@ class MeshWorker {
           'some of the cluster does not answer: what is stored may miss mailboxes that were made there meanwhile',
         );
     }
-    this.#gateway.setRefusal(mesh.refusal);
+    this.#tellRefusal(mesh);
     this.#gateway.joined();
     await this.#gateway.settled();
     this.#channel.joined();
+  }
+
+  #tellRefusal({ refusal }: RunningMesh): void {
+    if (refusal === this.#refusal) return;
+    this.#refusal = refusal;
+    this.#gateway.setRefusal(refusal);
+    try {
+      writeFileSync(this.#refusalFile, refusal ?? '');
+    } catch (error) {
+      this.#log.debug({ err: error }, 'mesh: the refusal cannot be kept');
+    }
   }
 
   /** False: not before `end`. */

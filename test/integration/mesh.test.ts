@@ -3,6 +3,7 @@ import assert from 'node:assert/strict';
 import { mkdtempSync, readdirSync, readFileSync, rmSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join as joinPath } from 'node:path';
+import { setTimeout } from 'node:timers/promises';
 import type { Agent, Message } from '../../lib/client/index.js';
 import type { LetterDetail, LetterPage, LetterSummary } from '../../lib/dead-letter.js';
 import type { FlowbusError } from '../../lib/errors.js';
@@ -26,6 +27,21 @@ async function persisting<T>(ask: () => Promise<T>): Promise<T> {
     }
   });
   return answers[0];
+}
+
+/** On Linux. */
+function pidOfMesh(member: Member): string | undefined {
+  return readdirSync('/proc').find((pid) => {
+    try {
+      const parent = / (\d+) /.exec(readFileSync(`/proc/${pid}/stat`, 'latin1').replace(/^.*\) \S/, ''))?.[1];
+      return (
+        Number(parent) === member.pid &&
+        readFileSync(`/proc/${pid}/cmdline`, 'latin1').includes('mesh-worker')
+      );
+    } catch {
+      return false;
+    }
+  });
 }
 
 describe('a cluster', function () {
@@ -372,19 +388,6 @@ describe('a cluster', function () {
   });
 
   it('gets over the end of a mesh worker, of which agents of the node notice nothing', async () => {
-    const pidOfMesh = () =>
-      readdirSync('/proc').find((pid) => {
-        try {
-          const parent = / (\d+) /.exec(
-            readFileSync(`/proc/${pid}/stat`, 'latin1').replace(/^.*\) \S/, ''),
-          )?.[1];
-          return (
-            Number(parent) === a.pid && readFileSync(`/proc/${pid}/cmdline`, 'latin1').includes('mesh-worker')
-          );
-        } catch {
-          return false;
-        }
-      });
     if (process.platform !== 'linux') return;
     const [giver, near, far] = await Promise.all([
       join(a.url, 'giver'),
@@ -398,12 +401,12 @@ describe('a cluster', function () {
       await (
         await agent.subscribe('both', (message) => void got[agent.agentId].push(message.text()))
       ).everywhere();
-    const before = pidOfMesh();
+    const before = pidOfMesh(a);
     assert.ok(before !== undefined);
     process.kill(Number(before), 'SIGKILL');
     giver.publish('both', 'at once');
     await until('the near one', () => got.near.length === 1);
-    await until('another mesh worker', () => ![undefined, before].includes(pidOfMesh()));
+    await until('another mesh worker', () => ![undefined, before].includes(pidOfMesh(a)));
     await untilComplete([a, b, c]);
     await until('the far one', () => {
       giver.publish('both', 'again');
@@ -459,5 +462,29 @@ describe('a cluster', function () {
     assert.match(await answer.text(), /the cluster refuses this node: .* is not in the meshAllow/);
     assert.match(stranger.run!.err, /not ready, because the cluster refuses this node/);
     assert.equal((await ready(a)).status, 200);
+  });
+
+  it('keeps a ready node ready, and a refused one refused, when their mesh workers restart', async () => {
+    if (process.platform !== 'linux') return;
+    const ports = [await freePort(), await freePort()];
+    const seeds = ports.map((port) => `127.0.0.1:${port}`).join();
+    const pair = ['right', 'wrong'].map((name, i) => {
+      const flags = ['--mesh-port', `${ports[i]}`, '--join', seeds, '--mesh-secret', name.repeat(8)];
+      return new Member(dir, runs, name, '--shards', '1', ...flags);
+    });
+    for (const member of pair) await member.start();
+    const status = async ({ url }: Member) => (await fetch(`${url.replace('ws', 'http')}/readyz`)).status;
+    for (const member of pair) {
+      const from = member.run!.err.length;
+      process.kill(Number(pidOfMesh(member)), 'SIGKILL');
+      await until(
+        'the new worker has dialled',
+        () => member.run!.err.includes('another mesh secret', from),
+        30_000,
+      );
+      await setTimeout(3000);
+      await until('the verdict', async () => (await status(pair[1])) === 503, 30_000);
+      assert.equal(await status(pair[0]), 200);
+    }
   });
 });

@@ -6,6 +6,7 @@ import { cpSync, mkdtempSync, rmSync, writeFileSync } from 'node:fs';
 import { type AddressInfo, createConnection, createServer } from 'node:net';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
+import { pipeline } from 'node:stream';
 import { mock } from 'node:test';
 import { createHost, GOSSIP_TOPIC } from '../../../discovery/host.js';
 import { loadIdentity } from '../../../discovery/identity.js';
@@ -309,6 +310,24 @@ describe('mesh', function () {
     }
     assert.match(lines[0], /^MESH_REFUSED .* has no mesh secret/);
     assert.match(lines[1], /cannot be reached yet/);
+  });
+
+  it('does not take a node that stands still for one with another secret', async () => {
+    const secrets = ['a secret'];
+    const [port] = await freePorts(1);
+    const a = await startMember('a', { secrets, port });
+    let connections = 0;
+    // The first connection gets no answer.
+    const front = createServer((socket) => {
+      socket.on('error', () => {});
+      if (++connections === 1) socket.resume();
+      else pipeline(socket, createConnection({ port, host: '127.0.0.1' }), socket, () => {});
+    }).listen(0, '127.0.0.1');
+    await once(front, 'listening');
+    const join = [`127.0.0.1:${(front.address() as AddressInfo).port}`];
+    const b = await startMember('b', { secrets, join });
+    await until('they are linked', () => isWhole([a, b]), 30_000).finally(() => front.close());
+    assert.doesNotMatch(b.lines.join(), /MESH_REFUSED/);
   });
 
   it('changes its secret node by node, without a node that is cut off', async () => {

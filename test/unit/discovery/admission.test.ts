@@ -56,6 +56,16 @@ describe('the admission of a node', () => {
       assert.deepEqual(errors, ['mesh: not ready, because the cluster refuses this node: b says no']);
     });
 
+  it('fails again when the seed that refused it comes back', async () => {
+    refusing.add('b');
+    begin('join', 'b');
+    assert.notEqual(await pass(), null);
+    refusing.clear();
+    assert.equal(await pass(), null);
+    refusing.add('b');
+    assert.notEqual(await pass({ isVisited: true }), null);
+  });
+
   it('holds beside another cluster on the LAN', async () => {
     refusing = new Set(['b', 'c']);
     begin('lan', 'b', 'c');
@@ -104,5 +114,25 @@ describe('processes with one key', () => {
       [false, true],
     );
     assert.equal(twins.isCopy('key', 'second', 9000), false);
+  });
+
+  it('keep their roles when the original restarts', () => {
+    const twins = new Twins();
+    const isCopyAt = (process: string, now: number): boolean => {
+      twins.heard('key', process, now);
+      return twins.isCopy('key', process, now);
+    };
+    isCopyAt('original', 0);
+    isCopyAt('copy', 1000);
+    isCopyAt('original', 3000);
+    assert.equal(isCopyAt('copy', 3000), true);
+    assert.equal(isCopyAt('restarted', 10_000), false);
+    assert.equal(isCopyAt('copy', 13_000), true);
+    assert.equal(isCopyAt('restarted', 14_000), false);
+    // The copy has been alone for long, so it is the original now.
+    assert.equal(isCopyAt('copy', 80_000), false);
+    twins.forget(80_000);
+    isCopyAt('third', 80_500);
+    assert.deepEqual([isCopyAt('copy', 82_000), isCopyAt('third', 82_000)], [false, true]);
   });
 });
