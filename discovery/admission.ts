@@ -45,7 +45,10 @@ export class Admission {
     this.#visitedAt = now;
   }
 
-  /** Another node has the name or key of this one. `isMutual`: that node itself says so, not a third one. */
+  /**
+   * Another node has the name or key of this one.
+   * `isMutual`: the two have met, and refuse each other. Then only a new node gives way.
+   */
   told(reason: string, isMutual: boolean, now: number): void {
     if (!isMutual || this.#isNew) this.#verdict = { reason, at: now };
   }

@@ -27,7 +27,7 @@ interface Candidate {
   failures: number;
   /** Of the last attempt, and how many attempts in a row were refused. */
   refusal: Refusal | null;
-  refusals: number;
+  timesRefused: number;
   dueAt: number;
   /** When it last answered; null: never. */
   answeredAt: number | null;
@@ -99,7 +99,7 @@ export class Dialer {
       peer,
       failures: 0,
       refusal: null,
-      refusals: 0,
+      timesRefused: 0,
       dueAt: peer === null ? now : now + this.#courtesy(peer),
       answeredAt: null,
       isDialling: false,
@@ -143,8 +143,9 @@ export class Dialer {
   refusals(repeated: boolean): Refusal[] {
     const joined = new Map<string, Refusal>();
     const learned = new Map<string, Refusal>();
-    for (const { address, source, peer, refusal, refusals } of this.#candidates.values()) {
-      if (refusal === null || source === 'lan' || refusals < (repeated || !refusal.isSure ? 2 : 1)) continue;
+    for (const { address, source, peer, refusal, timesRefused } of this.#candidates.values()) {
+      if (refusal === null || source === 'lan' || timesRefused < (repeated || !refusal.isSure ? 2 : 1))
+        continue;
       (source === 'join' ? joined : learned).set(peer ?? address, refusal);
     }
     // One node may be in both, under its name and under its IP address.
@@ -181,8 +182,8 @@ export class Dialer {
   #noteRefusal(candidate: Candidate, refusal: Refusal | null): void {
     const isSame = refusal?.message === candidate.refusal?.message;
     candidate.refusal = refusal;
-    candidate.refusals = refusal === null ? 0 : isSame ? candidate.refusals + 1 : 1;
-    if (refusal !== null && candidate.refusals === (refusal.isSure ? 1 : 2))
+    candidate.timesRefused = refusal === null ? 0 : isSame ? candidate.timesRefused + 1 : 1;
+    if (refusal !== null && candidate.timesRefused === (refusal.isSure ? 1 : 2))
       this.#telephone.onRefusal(candidate.address, refusal);
   }
 

@@ -28,7 +28,7 @@ const SEARCH = 1000;
 /** Peers that are remembered for the next life. */
 const REMEMBERED = 256;
 /** Refusals that were logged; then they may be logged again. */
-const MAX_REFUSALS = 256;
+const MAX_LOGGED = 256;
 
 export class MeshNode implements RunningMesh {
   readonly peerId: string;
@@ -49,7 +49,7 @@ export class MeshNode implements RunningMesh {
   /** By node: since when it is in its state (ms since the Unix epoch), and where it can be reached. As many as the directory has members. */
   readonly #since: Map<string, number>;
   readonly #contacts: Map<string, Contact>;
-  readonly #refusals: Set<string>;
+  readonly #logged: Set<string>;
   #searchEnds: number;
   #contactsChanged: boolean;
   #isClosing: boolean;
@@ -78,7 +78,7 @@ export class MeshNode implements RunningMesh {
     this.#startedAt = Date.now();
     this.#since = new Map();
     this.#contacts = new Map();
-    this.#refusals = new Set();
+    this.#logged = new Set();
     this.#searchEnds = 0;
     this.#contactsChanged = false;
     this.#isClosing = false;
@@ -315,9 +315,9 @@ export class MeshNode implements RunningMesh {
 
   #logOnce(fields: object, message: string): void {
     const key = `${JSON.stringify(fields)} ${message}`;
-    if (this.#refusals.has(key)) return;
-    if (this.#refusals.size >= MAX_REFUSALS) this.#refusals.clear();
-    this.#refusals.add(key);
+    if (this.#logged.has(key)) return;
+    if (this.#logged.size >= MAX_LOGGED) this.#logged.clear();
+    this.#logged.add(key);
     this.#log.error(fields, message);
   }
 

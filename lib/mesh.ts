@@ -26,8 +26,13 @@ export interface NodeStatus {
   readonly uncopied: number;
 }
 
+/** What a request does to a retirement; null: it only asks. */
+export type RetirementChange = 'begin' | 'cancel' | null;
+
 /** The answer of `/v1/cluster/retire`. */
 export interface Retirement {
+  /** The node that answers. */
+  readonly node: string;
   /** Mailboxes and copies on the node. */
   readonly left: number;
   readonly retiring: boolean;

@@ -2,7 +2,7 @@
 import type { BrokerConfig } from '../lib/config/index.js';
 import { type ErrorCode, FlowbusError } from '../lib/errors.js';
 import type { Links } from '../lib/links.js';
-import type { Retirement } from '../lib/mesh.js';
+import type { Retirement, RetirementChange } from '../lib/mesh.js';
 import type { TelemetryBlock } from '../lib/telemetry/block.js';
 import { C } from '../lib/telemetry/counters.js';
 import type { BreakerChange } from '../lib/wire/control.js';
@@ -83,6 +83,7 @@ export class Shard implements ExchangePort, MailboxPort, MailboxOffice {
   readonly #history: History;
   readonly links: Links;
   readonly inbound: Inbound;
+  readonly #node: string;
   readonly #counters: Float64Array;
   readonly #onBreaker: (agentId: string, change: BreakerChange) => void;
   #waitingFor: Set<number>;
@@ -98,6 +99,7 @@ export class Shard implements ExchangePort, MailboxPort, MailboxOffice {
     retained: Retained = new Retained(0, null),
   ) {
     const { config, slot, workers, incarnation, clockOffset, node } = boot;
+    this.#node = node;
     this.links = links;
     this.#counters = block.counters;
     this.#onBreaker = onBreaker;
@@ -271,12 +273,12 @@ export class Shard implements ExchangePort, MailboxPort, MailboxOffice {
   }
 
   /** Resolves when all workers of the node know of the change. Rejects as `retire` throws. */
-  async retirement(change: 'begin' | 'cancel' | null): Promise<Retirement> {
+  async retirement(change: RetirementChange): Promise<Retirement> {
     const retiring = this.#retiring;
     if (change === 'begin') this.retire();
     if (change === 'cancel') retiring.cancel();
     if (change !== null) await this.interest.settled();
-    return { left: retiring.left, retiring: retiring.isOn, paused: retiring.isPaused };
+    return { node: this.#node, left: retiring.left, retiring: retiring.isOn, paused: retiring.isPaused };
   }
 
   get #retiring(): Retiring {

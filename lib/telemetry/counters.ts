@@ -111,10 +111,11 @@ export const C = {
   turnLongest: 92,
   longTurns: 93,
   agentsReplaced: 94,
+  tokensRefused: 95,
 } as const;
 export type CounterName = keyof typeof C;
 
-/** More than there are, so that the layout need not move with each new one. */
+/** Grows in steps of eight, so that the layout need not move with each new counter. */
 export const COUNTER_CELLS = 96;
 
 export interface MetricEntry {
@@ -179,6 +180,7 @@ export const METRICS: Readonly<Record<CounterName, MetricEntry>> = {
     'agents_replaced',
     'Connected agents that were ended because another one took their agentId.',
   ),
+  tokensRefused: counter('tokens_refused', 'Connections and HTTP requests without a valid token.'),
   longTurns: counter('long_turns', 'Turns of the event loop that took more than 10 ms.'),
   rss: gauge('resident_memory_bytes', 'Resident memory.'),
   heapUsed: gauge('heap_used_bytes', 'Used part of the JavaScript heap.'),

@@ -29,8 +29,9 @@ ${EXIT_HELP}`;
 
 const RETIRE_EXAMPLES = `
 The command waits until the node has no mailboxes left. Consumers and publishers go on meanwhile.
-It needs another node with --data-dir that does not retire, and two such nodes with replicas 2. Without them it is refused.
-Ctrl-C cancels the retirement, and so does --cancel from anywhere. Mailboxes that have moved stay where they are.
+It needs another node with --data-dir that is not retiring, and two such nodes with replicas 2. Without them it is refused.
+--url must be the node's own address, not that of a load balancer.
+Ctrl-C cancels the retirement, and so does --cancel in another terminal. Mailboxes that have moved stay where they are.
 A node need not retire to be stopped and started, as for an upgrade.
 
 Examples:
@@ -144,9 +145,17 @@ async function moveAll(
   let progress = await client.ask<Progress>('POST', RETIRE);
   // A second POST would undo a cancellation from elsewhere. The first release knows neither that nor GET.
   const method = progress.retiring === undefined ? 'POST' : 'GET';
+  const retiree = progress.node;
   let movedAt = performance.now();
   for (let before = -1; ; progress = await client.ask<Progress>(method, RETIRE)) {
-    const { left, retiring, paused } = progress;
+    const { node, left, retiring, paused } = progress;
+    if (node !== retiree)
+      throw new CommandError(
+        Exit.failed,
+        'SEVERAL_NODES',
+        `${retiree} is retiring, but now ${node} answers at this URL`,
+        `Run the command with the own address of ${retiree}, to go on or to --cancel.`,
+      );
     if (retiring === false)
       throw new CommandError(
         Exit.failed,
@@ -155,8 +164,11 @@ async function moveAll(
         'Run the command again if the node is to leave.',
       );
     if (left !== before) {
-      if (json) output.line(JSON.stringify({ event: 'retiring', left }));
-      else if (left > 0) output.notice(`flowbus: ${left} ${left === 1 ? 'mailbox' : 'mailboxes'} left`);
+      if (json) output.line(JSON.stringify({ event: 'retiring', node, left }));
+      else if (left > 0)
+        output.notice(
+          `flowbus: ${left} ${left === 1 ? 'mailbox' : 'mailboxes'} left on ${escapeControl(node ?? 'the node')}`,
+        );
       else output.line('it has no mailboxes any more: stop it, and it is gone');
       movedAt = performance.now();
     } else if (performance.now() - movedAt >= STANDSTILL) {
@@ -175,9 +187,9 @@ async function moveAll(
 
 async function cancel(client: HttpClient, output: Output, json: boolean): Promise<void> {
   try {
-    const { left } = await client.ask<Retirement>('DELETE', RETIRE);
-    if (json) output.line(JSON.stringify({ event: 'cancelled', left }));
-    else output.line('the node does not retire: it keeps its mailboxes, and takes new ones');
+    const { node, left } = await client.ask<Retirement>('DELETE', RETIRE);
+    if (json) output.line(JSON.stringify({ event: 'cancelled', node, left }));
+    else output.line(`${escapeControl(node)} is not retiring: it keeps its mailboxes, and takes new ones`);
   } catch (error) {
     if (!(error instanceof FlowbusError) || error.code !== 'METHOD_NOT_ALLOWED') throw error;
     const what = 'the release of this node cannot cancel a retirement';

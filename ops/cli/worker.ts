@@ -41,6 +41,8 @@ function variablesOf(message: Message): NodeJS.ProcessEnv {
   );
 }
 
+const commands = (count: number): string => (count === 1 ? '1 command' : `${count} commands`);
+
 export class CommandWorker {
   readonly #command: ShellCommand;
   readonly #executions: Executions;
@@ -48,6 +50,7 @@ export class CommandWorker {
   readonly #json: boolean;
   readonly #env: NodeJS.ProcessEnv;
   #isEnding: boolean;
+  #isKilled: boolean;
   /** Rejects when the command cannot run any more. */
   readonly broken: Promise<never>;
   #break: (error: unknown) => void;
@@ -66,6 +69,7 @@ export class CommandWorker {
       FLOWBUS_TOKEN: agentIdOf({ token: options.token }) === undefined ? options.token : undefined,
     };
     this.#isEnding = false;
+    this.#isKilled = false;
     this.#break = () => {};
     this.broken = new Promise((_, reject) => {
       this.#break = reject;
@@ -104,8 +108,7 @@ export class CommandWorker {
     this.#isEnding = true;
     const { count } = this.#executions;
     if (count > 0) {
-      const commands = count === 1 ? '1 command' : `${count} commands`;
-      const text = `waiting for ${commands}, ${grace} ms at most; a second signal ends them at once`;
+      const text = `waiting for ${commands(count)}, ${grace} ms at most; a second signal ends them at once`;
       note(this.#output, this.#json, 'ending', { commands: count, grace }, text);
     }
     const timer = setTimeout(() => this.#executions.stop(), grace);
@@ -119,6 +122,10 @@ export class CommandWorker {
 
   /** Ends all commands at once. */
   kill(): void {
+    const { count } = this.#executions;
+    if (count > 0 && !this.#isKilled)
+      note(this.#output, this.#json, 'killed', { commands: count }, `stopping ${commands(count)} at once`);
+    this.#isKilled = true;
     this.#executions.kill();
   }
 

@@ -1,5 +1,6 @@
 /** What every door of a shard works with. */
 import type { Socket } from 'node:net';
+import type { Retirement, RetirementChange } from '../../lib/mesh.js';
 import type { ControlCodec } from '../../lib/wire/control.js';
 import type { DeadLetterDesk } from '../dead-letters/dead-letter-desk.js';
 import type { Exchange } from '../exchange.js';
@@ -15,7 +16,6 @@ import type { Retained } from '../past/retained.js';
 import type { MoveMessage } from '../primary/worker-protocol.js';
 import type { Publishing } from '../publishing.js';
 import type { Sessions } from '../sessions.js';
-import type { Shard } from '../shard.js';
 import type { Survey } from '../survey/survey.js';
 import type { TurnShare } from './turn-share.js';
 
@@ -43,7 +43,7 @@ export interface DoorContext {
   readonly mailboxDesk: MailboxDesk;
   readonly cluster: ClusterView;
   readonly survey: Survey;
-  readonly retirement: Shard['retirement'];
+  readonly retirement: (change: RetirementChange) => Promise<Retirement>;
   readonly replays: Replays;
   readonly retained: Retained;
   /** Avro control payloads; the codec for JSON ones is in lib/wire/control.ts. */

@@ -1,7 +1,7 @@
 /** The shard as the HTTP door sees it. */
 import { randomUUID } from 'node:crypto';
 import { type ErrorCode, FlowbusError } from '../../lib/errors.js';
-import type { ClusterNode, Retirement } from '../../lib/mesh.js';
+import type { ClusterNode, Retirement, RetirementChange } from '../../lib/mesh.js';
 import { readBlock, type TelemetryReader } from '../../lib/telemetry/block.js';
 import { C } from '../../lib/telemetry/counters.js';
 import { MetricsPage, type RenderedMetrics } from '../../lib/telemetry/prometheus.js';
@@ -182,7 +182,7 @@ export class HttpPort implements HttpDoorPort {
     return this.#context.cluster.nodes();
   }
 
-  retirement(change: 'begin' | 'cancel' | null): Promise<Retirement> {
+  retirement(change: RetirementChange): Promise<Retirement> {
     return this.#context.retirement(change);
   }
 

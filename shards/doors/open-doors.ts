@@ -1,6 +1,7 @@
 /** Joins a shard with its clients: one HTTP server, whose requests may become WebSockets. */
 import type { Server } from 'node:http';
 import type { TelemetryReader } from '../../lib/telemetry/block.js';
+import { C } from '../../lib/telemetry/counters.js';
 import { avroControl } from '../../lib/wire/avro.js';
 import { createHttpDoor } from '../http/door.js';
 import { Gate } from '../http/gate.js';
@@ -65,8 +66,16 @@ export function doorContext(
     avro: avroControl,
     move,
     farMachineAnswers,
-    authorise,
+    authorise: authorise && counted(authorise, exchange.counters),
   };
+}
+
+function counted(check: TokenCheck, counters: Float64Array): TokenCheck {
+  return (token, agentId) =>
+    check(token, agentId).catch((error) => {
+      counters[C.tokensRefused]++;
+      throw error;
+    });
 }
 
 export function openDoors(boot: ShardBoot, shard: Shard, options: DoorOptions): Doors {

@@ -8,7 +8,7 @@ import type {
 } from '../../lib/dead-letter.js';
 import type { ErrorCode } from '../../lib/errors.js';
 import type { MailboxPage, MailboxRemoval } from '../../lib/mailbox.js';
-import type { ClusterNode, Retirement } from '../../lib/mesh.js';
+import type { ClusterNode, Retirement, RetirementChange } from '../../lib/mesh.js';
 import type { SlowPage } from '../../lib/telemetry/slow-agents.js';
 import type { WhenSlow } from '../../lib/wire/control.js';
 import type { Encoding } from '../../lib/wire/frame.js';
@@ -166,7 +166,7 @@ export interface HttpDoorPort<Caller = void> {
   /** This node first, then the others by name. Rejects with MESH_OFF, MESH_DOWN. */
   cluster(): Promise<readonly ClusterNode[]>;
   /** Begins or cancels the move of this node's mailboxes to others; null: only looks. Rejects with MESH_OFF, NO_JOURNAL, CANNOT_RETIRE. */
-  retirement(change: 'begin' | 'cancel' | null): Promise<Retirement>;
+  retirement(change: RetirementChange): Promise<Retirement>;
   ready(): Readiness;
   /** The metrics page, see lib/telemetry/prometheus.ts. */
   metrics(): Promise<{ readonly contentType: string; readonly body: string }>;

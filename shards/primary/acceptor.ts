@@ -286,7 +286,8 @@ export class Acceptor {
 
   #refuse(socket: Socket, head: Uint8Array | null, code: ErrorCode, message: string): void {
     this.#refusals.refuse(socket, code, message, head);
-    if (this.#closed) return;
+    // Health checks are refused at each start and stop, which is no reason for a warning.
+    if (!this.#open || this.#closed) return;
     this.#refused.set(code, (this.#refused.get(code) ?? 0) + 1);
     this.#report ??= setTimeout(() => this.#reportRefusals(), REPORT_INTERVAL);
   }

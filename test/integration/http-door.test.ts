@@ -52,7 +52,7 @@ describe('HTTP door of a node', function () {
   const routes = [...SECTION.matchAll(/^\| (GET|POST|DELETE) +\| `(\S+)` +\| (.*?) *\| (\d+)/gm)];
 
   it('has routes in PROTOCOL.md', () => {
-    assert.equal(routes.length, 16);
+    assert.equal(routes.length, 18);
   });
 
   for (const [, method, path, parameters, status] of routes) {

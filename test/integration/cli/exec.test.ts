@@ -216,6 +216,16 @@ describe('flowbus sub --exec', function () {
     assert.equal(read('tidy'), 'clean\n');
   });
 
+  it('says that it stops a command when its agent has ended for good', async () => {
+    const work = script('ousted.sh', 'echo begun > ousted; sleep 50');
+    const run = await start('ousted', '--group', 'crew', '--agent-id', 'ousted', '--exec', work);
+    await publish('ousted', 'x');
+    await until('the command', () => read('ousted') !== '');
+    await join(node.url, 'ousted');
+    await run.exit();
+    assert.match(run.err, /stopping 1 command at once/);
+  });
+
   it('gives the message back and ends when the command is gone', async () => {
     const work = script('gone.sh', 'true');
     const run = await start('gone.*', '--group', 'crew', '--exec', work);

@@ -22,7 +22,7 @@ describe('flowbus cluster', function () {
     assert.ok(await isRetiring());
     run.child.kill('SIGINT');
     assert.equal(await run.exit(), 130, run.err);
-    assert.match(run.out, /^the node does not retire/);
+    assert.match(run.out, /^bus-1 is not retiring/);
     assert.ok(!(await isRetiring()));
   });
 
@@ -30,10 +30,21 @@ describe('flowbus cluster', function () {
     const waiting = new Command(['cluster', 'retire'], server.url('/'));
     await waiting.until('progress', () => waiting.err.includes('3 mailboxes left'));
     const cancel = new Command(['cluster', 'retire', '--cancel', '--json'], server.url('/'));
-    assert.deepEqual([await cancel.exit(), cancel.lines], [0, ['{"event":"cancelled","left":3}']]);
+    assert.deepEqual(
+      [await cancel.exit(), cancel.lines],
+      [0, ['{"event":"cancelled","node":"bus-1","left":3}']],
+    );
     assert.equal(await waiting.exit(), 1);
     assert.match(waiting.err, /RETIRE_CANCELLED/);
     assert.ok(!(await isRetiring()));
+  });
+
+  it('says which node retires when a load balancer brings the answer of another', async () => {
+    const run = new Command(['cluster', 'retire'], server.url('/'));
+    await run.until('progress', () => run.err.includes('3 mailboxes left on bus-1'));
+    port.name = 'bus-2';
+    assert.equal(await run.exit(), 1);
+    assert.match(run.err, /bus-1 is retiring, but now bus-2 answers .*SEVERAL_NODES/);
   });
 
   it('shows versions, missing copies and retirements', async () => {

@@ -48,7 +48,7 @@ describe('the admission of a node', () => {
   });
 
   for (const source of ['join', 'learned'] as const)
-    it(`fails at the start when one node refuses (${source}), until the node has a link`, async () => {
+    it(`is denied at the start when one node refuses (${source}), until the node has a link`, async () => {
       refusing.add('b');
       begin(source, 'b', 'c');
       assert.equal(await pass({ isVisited: true }), 'the cluster refuses this node: b says no');
@@ -56,7 +56,7 @@ describe('the admission of a node', () => {
       assert.deepEqual(errors, ['mesh: not ready, because the cluster refuses this node: b says no']);
     });
 
-  it('fails again when the seed that refused it comes back', async () => {
+  it('is denied again when the seed that refused it comes back', async () => {
     refusing.add('b');
     begin('join', 'b');
     assert.notEqual(await pass(), null);
@@ -66,13 +66,13 @@ describe('the admission of a node', () => {
     assert.notEqual(await pass({ isVisited: true }), null);
   });
 
-  it('holds beside another cluster on the LAN', async () => {
+  it('is granted beside another cluster on the LAN', async () => {
     refusing = new Set(['b', 'c']);
     begin('lan', 'b', 'c');
     assert.equal(await pass(), null);
   });
 
-  it('holds for a first node that one misconfigured node tries to join', async () => {
+  it('is granted for a first node that one misconfigured node tries to join', async () => {
     begin('join', 'b', 'c');
     assert.equal(await pass(), null);
     refusing.add('b');
@@ -80,14 +80,14 @@ describe('the admission of a node', () => {
     assert.deepEqual(errors, []);
   });
 
-  it('fails when its seed comes up later and refuses it', async () => {
+  it('is denied when its seed comes up later and refuses it', async () => {
     begin('join', 'b');
     assert.equal(await pass(), null);
     refusing.add('b');
     assert.notEqual(await pass(), null);
   });
 
-  it('fails for a member only when it has no link, and two nodes refuse it', async () => {
+  it('is denied for a member only when it has no link, and two nodes refuse it', async () => {
     begin('join', 'b', 'c');
     dialer.know('address of b', 'b', 'learned', now);
     await pass({ isLinked: true });

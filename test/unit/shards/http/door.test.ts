@@ -296,6 +296,7 @@ describe('HTTP door', () => {
     for (const method of ['GET', 'POST', 'GET', 'DELETE', 'GET'])
       answers.push(await (await get('/v1/cluster/retire', { method })).json());
     const expected = [false, true, true, false, false].map((retiring) => ({
+      node: 'bus-1',
       left: 3,
       retiring,
       paused: false,

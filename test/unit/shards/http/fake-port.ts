@@ -158,10 +158,11 @@ export class FakePort implements HttpDoorPort<string> {
 
   #isRetiring = false;
 
+  name = 'bus-1';
   async retirement(change: 'begin' | 'cancel' | null) {
     if (this.nodes === null) throw new FlowbusError('MESH_OFF');
     if (change !== null) this.#isRetiring = change === 'begin';
-    return { left: 3, retiring: this.#isRetiring, paused: false };
+    return { node: this.name, left: 3, retiring: this.#isRetiring, paused: false };
   }
 
   readonly letterCalls: unknown[][] = [];
