@@ -332,7 +332,7 @@ export class Member {
     const { maxInFlight, speaks, work } = this.#plan;
     const { process } = world;
     const { id, time = work, task } = heard.body;
-    const begun = model.work.onBegun(presence, heard);
+    const begun = model.work.onBegun(presence, heard, speaks === 'frames');
     if (++presence.atWork > maxInFlight && speaks === 'frames')
       model.found('too-many-at-once', `${this.name} works on ${presence.atWork} messages, order ${id} too`);
     try {

@@ -164,6 +164,12 @@ export class SimulatedMesh {
     return this.#losses.some(({ to }) => to > at);
   }
 
+  /** Whether two nodes were parted at both times, give or take `loose` ms. What one had sent the other waited meanwhile. */
+  wasPartedAt(one: number, other: number, loose: number): boolean {
+    const [first, last] = [Math.min(one, other), Math.max(one, other)];
+    return this.#partings.some(({ from, to }) => from < first + loose && to > last - loose);
+  }
+
   /** When one node knows of a subscription that was made on the other one at this time. */
   knows(a: string, b: string, at: number): number {
     const parting = this.#partings.find(

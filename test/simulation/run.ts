@@ -137,11 +137,13 @@ class Run {
         return this.#set(node, action);
       case 'crash':
         this.#endSessions(node);
+        this.#stage.model.work.onKill();
         return node.crash(action.slot % node.size);
       case 'pause':
         return node.pause(action.slot % node.size, action.time);
       case 'fall':
         this.#endSessions(node);
+        this.#stage.model.work.onKill();
         this.#stage.model.work.onPowerLost();
         return node.fall(action.time);
       case 'disk':

@@ -28,6 +28,7 @@ interface Order {
 /** A worker has begun with a message. */
 export interface Begun {
   readonly by: Presence;
+  readonly hasSdk: boolean;
   readonly at: number;
   /** When it said last that it was at work, or got it (ms). */
   heardAt: number;
@@ -56,6 +57,8 @@ export class Work {
   readonly #resumeWindow: number;
   /** When a process of a node was killed, or a connection broke (ms). */
   readonly #breaks: number[];
+  /** When a process of a node was killed (ms). */
+  readonly #kills: number[];
   #hasLostPower: boolean;
 
   constructor(world: World, mesh: SimulatedMesh, lease: number, resumeWindow: number, judge: Judge) {
@@ -66,6 +69,7 @@ export class Work {
     this.#resumeWindow = resumeWindow;
     this.#judge = judge;
     this.#breaks = [];
+    this.#kills = [];
     this.#hasLostPower = false;
   }
 
@@ -106,8 +110,13 @@ export class Work {
     this.#breaks.push(this.#world.now);
   }
 
-  /** A worker begins with it. */
-  onBegun(by: Presence, { topic, body: { id }, redelivered }: Heard): Begun {
+  /** A mailbox may have forgotten who has its messages. */
+  onKill(): void {
+    this.#kills.push(this.#world.now);
+  }
+
+  /** A worker begins with it. `hasSdk`: its client recognises a repeat of what it has in hand. */
+  onBegun(by: Presence, { topic, body: { id }, redelivered }: Heard, hasSdk: boolean): Begun {
     const order = this.#orders[id];
     const { now } = this.#world;
     const { name } = by;
@@ -137,6 +146,7 @@ export class Work {
     }
     const begun = {
       by,
+      hasSdk,
       at: now,
       heardAt,
       doneAt: Number.POSITIVE_INFINITY,
@@ -169,13 +179,20 @@ export class Work {
   }
 
   /** Whether the broker may give the message to somebody else, or again to the same worker. */
-  #isLost({ by, at, heardAt, doneAt, hasFailed, hasOutlived }: Begun): boolean {
+  #isLost({ by, hasSdk, at, heardAt, doneAt, hasFailed, hasOutlived }: Begun): boolean {
     const { now } = this.#world;
     if (hasFailed || hasOutlived || by.hasLeft || now - heardAt > this.#lease - LOOSE) return true;
     if (this.#breaks.some((time) => time > doneAt - LOOSE && time < doneAt + SETTLING)) return true;
+    if (!hasSdk && this.#kills.some((time) => this.#wasUnacked(at, doneAt, time))) return true;
     // The mailbox may be on another node, and give up this one.
     if (this.#mesh.hasLostSince(at - LOOSE)) return true;
     return by.wasAwayFor(this.#resumeWindow - LOOSE, at, now);
+  }
+
+  /** Whether a mailbox waited for the ack at `time`. Parted nodes hold back deliveries and acks. */
+  #wasUnacked(begunAt: number, doneAt: number, time: number): boolean {
+    if (time >= begunAt && time <= doneAt) return true;
+    return this.#mesh.wasPartedAt(time, time < begunAt ? begunAt : doneAt, SETTLING);
   }
 
   /** To be called when no message is under way any more. `dead`: the numbers of those that became dead letters, and of what kind. */
