@@ -1,20 +1,6 @@
 import assert from 'node:assert/strict';
-import { spawn } from 'node:child_process';
-import { fileURLToPath } from 'node:url';
-import { draw } from './plan.js';
 import { putBack, RELAPSES } from './relapses.js';
-
-const MAIN = fileURLToPath(new URL('./main.js', import.meta.url));
-
-/** The simulator replaces globals of its process. */
-function simulate(...options: string[]): Promise<{ status: number | null; text: string }> {
-  const child = spawn(process.execPath, [MAIN, ...options], { stdio: ['ignore', 'pipe', 'inherit'] });
-  let text = '';
-  child.stdout.on('data', (part) => {
-    text += part;
-  });
-  return new Promise((resolve) => child.once('close', (status) => resolve({ status, text })));
-}
+import { simulate } from './simulate.js';
 
 describe('the simulator', function () {
   this.timeout(180_000);
@@ -23,19 +9,6 @@ describe('the simulator', function () {
   it('finds nothing in 60 runs', async () => {
     const { status, text } = await simulate('--from', '1', '--runs', '60');
     assert.equal(status, 0, text);
-  });
-
-  it('sees 40 workers on four shards do 2,000 tasks, while workers, shards and a node die', async () => {
-    const { agents, actions } = draw(1, { scenario: 'crew' });
-    assert.ok(agents.filter(({ work }) => work > 0).length >= 40);
-    for (const fault of ['die', 'cut', 'crash', 'fall'])
-      assert.ok(
-        actions.some((action) => action.do === fault),
-        fault,
-      );
-    const { status, text } = await simulate('--scenario', 'crew', '--from', '1', '--runs', '1');
-    assert.equal(status, 0, text);
-    assert.ok(Number(/(\d+) messages published/.exec(text)?.[1]) >= 2000, text);
   });
 
   it('repeats a run, whatever fails in it', async () => {

@@ -9,7 +9,7 @@ import { connect } from '../../lib/client/index.js';
 import { CAPABILITY } from '../../ops/demo/coordinator.js';
 import { countWords, toPayload } from '../../ops/demo/count.js';
 import type { DemoReport } from '../../ops/demo/report.js';
-import { isAlive } from './broker/node.js';
+import { isAlive } from '../integration/broker/node.js';
 
 const MAIN = fileURLToPath(new URL('../../ops/demo/main.js', import.meta.url));
 const DEADLINE = 50_000;

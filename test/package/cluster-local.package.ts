@@ -4,8 +4,8 @@ import { tmpdir } from 'node:os';
 import { join as joinPath } from 'node:path';
 import { fileURLToPath } from 'node:url';
 import type { ClusterNode } from '../../lib/mesh.js';
-import { isAlive, until } from './broker/node.js';
-import { Run } from './cli/run.js';
+import { isAlive, until } from '../integration/broker/node.js';
+import { Run } from '../integration/cli/run.js';
 
 const PROGRAM = fileURLToPath(new URL('../../ops/cluster-local.js', import.meta.url));
 

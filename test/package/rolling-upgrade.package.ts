@@ -4,7 +4,7 @@ import { once } from 'node:events';
 import { createServer, type Server } from 'node:http';
 import type { AddressInfo } from 'node:net';
 import { fileURLToPath } from 'node:url';
-import { Run } from './cli/run.js';
+import { Run } from '../integration/cli/run.js';
 
 /** dist/test/integration → the checkout. */
 const SCRIPT = fileURLToPath(new URL('../../../ops/rolling-upgrade', import.meta.url));

@@ -1,0 +1,20 @@
+import assert from 'node:assert/strict';
+import { draw } from '../simulation/plan.js';
+import { simulate } from '../simulation/simulate.js';
+
+describe('the simulator', function () {
+  this.timeout(180_000);
+
+  it('sees 40 workers on four shards do 2,000 tasks, while workers, shards and a node die', async () => {
+    const { agents, actions } = draw(1, { scenario: 'crew' });
+    assert.ok(agents.filter(({ work }) => work > 0).length >= 40);
+    for (const fault of ['die', 'cut', 'crash', 'fall'])
+      assert.ok(
+        actions.some((action) => action.do === fault),
+        fault,
+      );
+    const { status, text } = await simulate('--scenario', 'crew', '--from', '1', '--runs', '1');
+    assert.equal(status, 0, text);
+    assert.ok(Number(/(\d+) messages published/.exec(text)?.[1]) >= 2000, text);
+  });
+});
