@@ -2,27 +2,20 @@
  * Runs after tsc, and adds the files that bundlers and CommonJS projects need. See "Module systems" in
  * docs/sdk.md.
  */
-import { existsSync, mkdirSync, readdirSync, readFileSync, renameSync, writeFileSync } from 'node:fs';
+import { readdirSync, readFileSync } from 'node:fs';
 import { isBuiltin } from 'node:module';
 import { basename, dirname, join } from 'node:path';
 import { build, transform } from 'esbuild';
+import { replaceFile } from './replace-file.js';
 
 const ENTRIES = ['index', 'browser'];
 const FOR_NODE = { platform: 'node', target: 'node20.19' };
 
 const read = (path) => readFileSync(path, 'utf8');
 
-/** A broker may start from dist/ during a build, so a file changes in one step. */
-function write(path, text) {
-  if (existsSync(path) && read(path) === text) return;
-  mkdirSync(dirname(path), { recursive: true });
-  writeFileSync(`${path}.${process.pid}`, text);
-  renameSync(`${path}.${process.pid}`, path);
-}
-
 async function bundle(path, options) {
   const { outputFiles } = await build({ ...FOR_NODE, bundle: true, write: false, ...options });
-  write(path, outputFiles[0].text);
+  replaceFile(path, outputFiles[0].text);
 }
 
 /** Writes the module that lib/wire/avro-schemas.d.ts declares. */
@@ -30,7 +23,7 @@ function embedSchemas() {
   const folder = 'lib/wire/schemas';
   const files = readdirSync(folder).filter((file) => file.endsWith('.avsc'));
   const schemas = files.map((file) => [basename(file, '.avsc'), JSON.parse(read(join(folder, file)))]);
-  write(
+  replaceFile(
     'dist/lib/wire/avro-schemas.js',
     `export const SCHEMAS = ${JSON.stringify(Object.fromEntries(schemas))};\n`,
   );
@@ -104,7 +97,7 @@ async function bundleCommonJs() {
     banner: HIDDEN_GLOBALS,
     supported: { 'dynamic-import': false },
   };
-  for (const { path, text } of outputFiles) write(path, (await transform(text, options)).code);
+  for (const { path, text } of outputFiles) replaceFile(path, (await transform(text, options)).code);
 }
 
 /**
@@ -112,17 +105,17 @@ async function bundleCommonJs() {
  * copy. ES modules use that copy too. With two copies, the `Agent` of one would not be assignable to the other's.
  */
 function copyDeclarations() {
-  write('dist/cjs/package.json', '{ "type": "commonjs" }\n');
+  replaceFile('dist/cjs/package.json', '{ "type": "commonjs" }\n');
   const files = new Set(ENTRIES.map((entry) => `lib/client/${entry}.d.ts`));
   for (const file of files) {
     // TypeScript 5 refuses `#private` under its default target, ES5.
     const text = read(join('dist', file)).replace(/^ *#private;\n/gm, '');
-    write(join('dist/cjs', file), text);
+    replaceFile(join('dist/cjs', file), text);
     for (const [, path] of text.matchAll(/(?:from |import[ (])['"](\.[^'"]+)\.js['"]/g))
       files.add(join(dirname(file), `${path}.d.ts`));
   }
   for (const entry of ENTRIES)
-    write(`dist/cjs/lib/client/${entry}.d.mts`, `export * from './${entry}.js';\n`);
+    replaceFile(`dist/cjs/lib/client/${entry}.d.mts`, `export * from './${entry}.js';\n`);
 }
 
 embedSchemas();

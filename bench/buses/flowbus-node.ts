@@ -11,7 +11,7 @@ import { SECRET } from './tokens.js';
 /** The broker's drain timeout (ms). It is short, so that an interrupted bench ends quickly. */
 const DRAIN_TIMEOUT = 2000;
 
-const MESH_WORKER = fileURLToPath(new URL('../../ops/mesh-worker.js', import.meta.url));
+const MESH_WORKER = fileURLToPath(new URL('../../programs/mesh-worker/main.js', import.meta.url));
 
 /** Limits that no measurement reaches, so that a full mailbox never affects the speed. */
 const MAX_BYTES = 16 * 1024 * 1024 * 1024;

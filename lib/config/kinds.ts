@@ -8,7 +8,7 @@ import { isReserved, patternProblem } from '../topics/topic.js';
 import { LANE_COUNT } from '../wire/frame.js';
 import { isLoopback } from './loopback.js';
 import { withoutWindowsMark } from './secrets.js';
-import { formatDuration, formatSize, parseDuration, parseSize } from './units.js';
+import { formatCount, formatDuration, formatSize, parseDuration, parseSize } from './units.js';
 
 export interface Kind<T> {
   readonly schema: z.ZodType<T>;
@@ -21,8 +21,6 @@ export interface Kind<T> {
   /** True for lists, whose flag may be repeated. */
   readonly repeats?: true;
 }
-
-const grouped = (value: number): string => value.toLocaleString('en-US');
 
 function amount(parse: (text: string) => number | undefined, min: number, max: number): z.ZodType<number> {
   return z
@@ -37,7 +35,7 @@ function parseInteger(text: string): number | undefined {
 export function integer(min: number, max: number): Kind<number> {
   return {
     schema: amount(parseInteger, min, max),
-    allowed: `a whole number from ${grouped(min)} to ${grouped(max)}`,
+    allowed: `a whole number from ${formatCount(min)} to ${formatCount(max)}`,
     placeholder: 'number',
     format: String,
   };
@@ -239,7 +237,7 @@ export function weights(max: number): Kind<readonly number[]> {
     schema: z
       .union([z.array(z.number()), z.string().transform(split)])
       .pipe(z.array(z.int().min(1).max(max)).length(LANE_COUNT)),
-    allowed: `${LANE_COUNT} whole numbers from 1 to ${grouped(max)}, separated by commas, most urgent lane first`,
+    allowed: `${LANE_COUNT} whole numbers from 1 to ${formatCount(max)}, separated by commas, most urgent lane first`,
     placeholder: 'list',
     format: (value) => value.join(','),
   };

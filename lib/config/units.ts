@@ -56,3 +56,8 @@ export function formatSize(bytes: number): string {
 export function formatDuration(milliseconds: number): string {
   return format(milliseconds, DURATION_UNITS, 'ms');
 }
+
+/** Writes 1234567 as 1,234,567. `toLocaleString` would load 4 MiB of locale data into the broker. */
+export function formatCount(count: number): string {
+  return String(count).replace(/\B(?=(\d{3})+$)/g, ',');
+}

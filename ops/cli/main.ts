@@ -1,13 +1,3 @@
 #!/usr/bin/env node
-import { Exit } from './exit.js';
-import { Output } from './output.js';
-import { runCli } from './program.js';
-
-// EPIPE means that the reader has seen enough, as in `flowbus sub … | head -1`. Errors of standard error are
-// ignored.
-process.stdout.on('error', (error: NodeJS.ErrnoException) => {
-  process.exit(error.code === 'EPIPE' ? Exit.ok : Exit.failed);
-});
-process.stderr.on('error', () => {});
-
-process.exit(await runCli(process.argv.slice(2), new Output()));
+/** The command line. It runs process.ts from the bundle that ops/build-programs.js makes. */
+await import(new URL('../../programs/cli/main.js', import.meta.url).href);

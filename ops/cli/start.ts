@@ -16,6 +16,7 @@ import {
   SecretFiles,
   secretFilesOf,
 } from '../../lib/config/index.js';
+import { formatCount } from '../../lib/config/units.js';
 import { FlowbusError } from '../../lib/errors.js';
 import { createLogger } from '../../lib/telemetry/log.js';
 import { wildcardWarning } from '../../lib/topics/topic.js';
@@ -27,7 +28,7 @@ import type { Output } from './output.js';
 import { shellWord } from './text.js';
 import { version } from './version.js';
 
-const MESH_WORKER = fileURLToPath(new URL('../mesh-worker.js', import.meta.url));
+const MESH_WORKER = fileURLToPath(new URL('../../programs/mesh-worker/main.js', import.meta.url));
 
 const EXAMPLES = `
 Each setting is a flag, a variable, or a key in the file. A flag overrides a variable, and a variable overrides
@@ -143,7 +144,7 @@ export function banner(
     `  links   ${node.linkKind}`,
     ...(config.dataDir === undefined
       ? []
-      : [`  journal ${node.recovered.toLocaleString('en-US')} messages recovered from ${config.dataDir}`]),
+      : [`  journal ${formatCount(node.recovered)} messages recovered from ${config.dataDir}`]),
     ...tlsLines(node, config),
     ...meshLines(node, config),
     ...(secured || !isLoopback(config.host) ? [] : [LOCAL_ONLY]),

@@ -1,6 +1,7 @@
 /** Runs after tsc. Bundles page/ with its libraries, and writes the module that bundle.d.ts declares. */
-import { readFileSync, renameSync, writeFileSync } from 'node:fs';
+import { readFileSync } from 'node:fs';
 import { build } from 'esbuild';
+import { replaceFile } from '../replace-file.js';
 
 const TARGET = 'dist/ops/dashboard/bundle.js';
 
@@ -20,7 +21,4 @@ const { outputFiles } = await build({
 });
 const literal = (ending) => JSON.stringify(outputFiles.find(({ path }) => path.endsWith(ending)).text);
 
-// A running broker may load the module during a build, so the file changes in one step.
-const draft = `${TARGET}.${process.pid}`;
-writeFileSync(draft, `export const SCRIPT = ${literal('.js')};\nexport const STYLE = ${literal('.css')};\n`);
-renameSync(draft, TARGET);
+replaceFile(TARGET, `export const SCRIPT = ${literal('.js')};\nexport const STYLE = ${literal('.css')};\n`);

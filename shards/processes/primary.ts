@@ -115,7 +115,7 @@ const SIGNAL_ECHO = 500;
 /** Sent by a service manager, by Ctrl-C, and by a terminal that closes. */
 const SIGNALS = ['SIGTERM', 'SIGINT', 'SIGHUP'] as const;
 
-const DEFAULT_EXEC = fileURLToPath(new URL('../worker.js', import.meta.url));
+const DEFAULT_EXEC = fileURLToPath(new URL('../../programs/shard/main.js', import.meta.url));
 
 /** File descriptors that a shard keeps for Node and its journals, and for the link to each worker. */
 const OWN_FILES = 64;

@@ -58,10 +58,11 @@ export interface WorkerError {
  * Node allocates 64 KiB for each read from a socket, and frees most of it at once. By default glibc returns
  * the end of its heap to the kernel whenever 128 KiB are free there. Touching these pages again causes 18,000
  * page faults a second in a busy shard. Huge pages cut the faults for a journal's messages by a factor of
- * 512.
+ * 512. A second arena, for V8's helper thread, would keep 3 MiB that the worker cannot use.
  */
 const MALLOC = [
   'glibc.malloc.hugetlb=1',
+  'glibc.malloc.arena_max=1',
   `glibc.malloc.trim_threshold=${64 * 1024 * 1024}`,
   `glibc.malloc.mmap_threshold=${4 * 1024 * 1024}`,
 ];

@@ -48,7 +48,7 @@ describe('the gate', function () {
     assert.equal(code, 0, lastError);
     symlinkSync(join(ROOT, 'node_modules'), join(tree, 'node_modules'));
     cpSync(join(ROOT, 'dist'), join(tree, 'dist'), { recursive: true });
-    appendFileSync(join(tree, 'dist', 'shards', 'worker.js'), BRAKE);
+    appendFileSync(join(tree, 'dist', 'programs', 'shard', 'main.js'), BRAKE);
   });
 
   it('exits with 3 for a slower broker, and with 0 if the tolerance allows it', async () => {

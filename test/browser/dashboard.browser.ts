@@ -23,7 +23,7 @@ import { tempDir } from '../support/temp-dir.js';
 import { until } from '../support/until.js';
 import { eventually, FAR_HOST, PHONE, type Tab, untilCount, useBrowser } from './dashboard.js';
 
-const MESH_WORKER = fileURLToPath(new URL('../../ops/mesh-worker.js', import.meta.url));
+const MESH_WORKER = fileURLToPath(new URL('../../programs/mesh-worker/main.js', import.meta.url));
 const MANUAL = new URL('../../../docs/monitoring.md', import.meta.url);
 const OPERATOR: Grant = { admin: true, publish: ['**'], subscribe: ['**', '_agent.*'] };
 const RELEASE = 'Give its work to others';

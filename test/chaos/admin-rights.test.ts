@@ -14,7 +14,7 @@ import { ChangingFile, call, joinWith, startSecured, tokenFor } from '../integra
 import { tempDir } from '../support/temp-dir.js';
 import { until } from '../support/until.js';
 
-const mesh = fileURLToPath(new URL('../../ops/mesh-worker.js', import.meta.url));
+const mesh = fileURLToPath(new URL('../../programs/mesh-worker/main.js', import.meta.url));
 /** With this many groups, each team has mailboxes on several shards and on both nodes. */
 const JOBS = [0, 1, 2, 3, 4, 5, 6, 7];
 const FILE = {

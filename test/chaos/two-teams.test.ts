@@ -18,7 +18,7 @@ import {
 import { tempDir } from '../support/temp-dir.js';
 import { until } from '../support/until.js';
 
-const mesh = fileURLToPath(new URL('../../ops/mesh-worker.js', import.meta.url));
+const mesh = fileURLToPath(new URL('../../programs/mesh-worker/main.js', import.meta.url));
 const rightsFile = fileURLToPath(new URL('../../../docs/examples/rights.yaml', import.meta.url));
 /** A claim that leaves all rights to the file. */
 const MEMBER = { type: 'member' };

@@ -18,7 +18,7 @@ import { JsonClient } from '../support/json-client.js';
 import { tempDir } from '../support/temp-dir.js';
 import { until } from '../support/until.js';
 
-const mesh = fileURLToPath(new URL('../../ops/mesh-worker.js', import.meta.url));
+const mesh = fileURLToPath(new URL('../../programs/mesh-worker/main.js', import.meta.url));
 /** Serves as `stallLimit`, as `stuckAfter` and as `warnAfter`. */
 const LIMIT = 1000;
 

@@ -23,7 +23,7 @@ import { LostSample, TapReader } from '../support/tap-reader.js';
 import { tempDir } from '../support/temp-dir.js';
 import { until } from '../support/until.js';
 
-const mesh = fileURLToPath(new URL('../../ops/mesh-worker.js', import.meta.url));
+const mesh = fileURLToPath(new URL('../../programs/mesh-worker/main.js', import.meta.url));
 const TRACE = '4bf92f3577b34da6a3ce929d0e0e4736';
 const traceparent = `00-${TRACE}-00f067aa0ba902b7-01`;
 const RIGHTS = { agents: { filed: { admin: ['red.**'] } } };

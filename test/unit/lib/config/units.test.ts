@@ -1,6 +1,7 @@
 import assert from 'node:assert/strict';
 import fc from 'fast-check';
 import { formatDuration, formatSize, parseDuration, parseSize } from '../../../../lib/config/index.js';
+import { formatCount } from '../../../../lib/config/units.js';
 
 describe('sizes and durations', () => {
   it('reads sizes with and without units', () => {
@@ -67,6 +68,10 @@ describe('sizes and durations', () => {
     assert.equal(formatSize(0), '0B');
     assert.equal(formatDuration(90_000), '90s');
     assert.equal(formatDuration(3_600_000), '1h');
+  });
+
+  it('writes counts with commas between the thousands', () => {
+    fc.assert(fc.property(fc.nat(), (count) => formatCount(count) === count.toLocaleString('en-US')));
   });
 
   it('survives any text', () => {

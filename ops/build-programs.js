@@ -1,0 +1,56 @@
+/**
+ * Runs after tsc, and bundles each program of a node into a folder of dist/programs/. Node spends about a
+ * millisecond on each module that it loads, and a shard has 270. Bundled, it starts in 60 % of the time.
+ *
+ * Packages stay outside the bundles, so that users can update them.
+ */
+import { readdirSync, readFileSync, rmSync } from 'node:fs';
+import { join, relative, resolve } from 'node:path';
+import { build } from 'esbuild';
+import { replaceFile } from './replace-file.js';
+
+const PROGRAMS = {
+  shard: 'dist/shards/worker.js',
+  'mesh-worker': 'dist/ops/mesh-worker.js',
+  cli: 'dist/ops/cli/process.js',
+};
+
+/** A module finds other files from its own place. In a bundle it must still get that place. */
+const keepPlaces = (folder) => ({
+  name: 'keep-places',
+  setup: ({ onLoad }) =>
+    onLoad({ filter: /\.js$/ }, ({ path }) => {
+      const place = `new URL(${JSON.stringify(relative(folder, path))}, import.meta.url).href`;
+      return { contents: readFileSync(path, 'utf8').replaceAll('import.meta.url', place) };
+    }),
+});
+
+async function bundle(name, entry) {
+  const folder = resolve('dist/programs', name);
+  const { outputFiles } = await build({
+    entryPoints: { main: entry },
+    outdir: folder,
+    platform: 'node',
+    target: 'node20.19',
+    format: 'esm',
+    bundle: true,
+    // A module that is loaded on demand stays in a file of its own.
+    splitting: true,
+    packages: 'external',
+    external: ['#*'],
+    // This folds constants into the code, and keeps the names of functions for stack traces.
+    minifySyntax: true,
+    minifyWhitespace: true,
+    lineLimit: 200,
+    sourcemap: true,
+    write: false,
+    plugins: [keepPlaces(folder)],
+  });
+  for (const { path, text } of outputFiles) replaceFile(path, text);
+  const current = new Set(outputFiles.map(({ path }) => path));
+  for (const file of readdirSync(folder))
+    if (/\.(js|map)$/.test(file) && !current.has(join(folder, file)))
+      rmSync(join(folder, file), { force: true });
+}
+
+await Promise.all(Object.entries(PROGRAMS).map(([name, entry]) => bundle(name, entry)));
