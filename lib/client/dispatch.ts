@@ -126,6 +126,7 @@ export class Dispatch implements HandlerSlot {
   private kept: number;
   /** No handler starts, see `suspend`. */
   private isSuspended: boolean;
+  private isStopped: boolean;
   /** The backlog continues in the next turn of the event loop. */
   private scheduled: boolean;
   /** While draining, direct messages are accepted until this time (monotonic ms). */
@@ -175,6 +176,7 @@ export class Dispatch implements HandlerSlot {
     this.inFlight = 0;
     this.kept = 0;
     this.isSuspended = false;
+    this.isStopped = false;
     this.scheduled = false;
     this.directUntil = 0;
     this.directAt = Number.NEGATIVE_INFINITY;
@@ -209,6 +211,7 @@ export class Dispatch implements HandlerSlot {
 
   /** Calls the handlers of a live message, or puts it into the backlog if they cannot start now. */
   deliver(message: Message, topic: IncomingTopic): void {
+    if (this.isStopped) return;
     if (topic.kind === RouteKind.own) this.directAt = this.batchBegan;
     if (this.isDraining && !this.accept(message, topic)) return;
     let deadline = NO_DEADLINE;
@@ -361,8 +364,9 @@ export class Dispatch implements HandlerSlot {
     });
   }
 
-  /** Drops all waiting messages. Running handlers may finish. */
+  /** Drops all waiting messages, and live messages that arrive later. Running handlers may finish. */
   stop(): void {
+    this.isStopped = true;
     this.slots.stop();
     clearTimeout(this.leaseTimer);
     this.backlog.clear();
