@@ -6,7 +6,7 @@ import type { Socket } from 'node:net';
 import { TLSSocket } from 'node:tls';
 import type { WebSocket } from 'ws';
 import type { MovedAgent } from '../routing/sink.js';
-import { isLent, owned, stopReading } from '../runtime/socket-handle.js';
+import { isLent, isParked, owned, park, stopReading } from '../runtime/socket-handle.js';
 import type { JsonRequestsState } from './json-requests.js';
 
 export const PARSER_FIELDS = [
@@ -90,9 +90,19 @@ export function restoreParser(ws: WebSocket, state: ParserState): void {
 /** Replaces the lent bytes of an unfinished message with copies. */
 export function keepUnparsed(ws: WebSocket): void {
   const { _receiver: parser } = ws as unknown as WithParser;
-  keepNewest(parser._buffers);
+  const { _buffers: pieces } = parser;
+  if (pieces.length === 1 && isLent(pieces[0])) pieces[0] = park(pieces[0]);
+  else keepNewest(pieces);
   keepNewest(parser._fragments);
   if (parser._mask !== undefined) parser._mask = owned(parser._mask);
+}
+
+/** Removes the start of a message that `keepUnparsed` has parked. */
+export function takeParked(ws: WebSocket): Buffer | null {
+  const { _receiver: parser } = ws as unknown as WithParser;
+  if (parser._buffers.length !== 1 || !isParked(parser._buffers[0])) return null;
+  parser._bufferedBytes = 0;
+  return parser._buffers.pop()!;
 }
 
 /** Only the pieces of the last read can be lent, and they are at the end. */

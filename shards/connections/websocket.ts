@@ -20,6 +20,7 @@ import {
   type MovedSocket,
   parserStateOf,
   restoreParser,
+  takeParked,
   takeUnread,
   type WaitingMessage,
 } from './moved-socket.js';
@@ -127,6 +128,10 @@ class PacedSocket extends WebSocket implements ClientSocket, Borrower {
     this[kConnection] = connection;
     if (connection instanceof BinaryConnection && this._socket instanceof AdoptedSocket)
       this._socket.borrower = this;
+  }
+
+  takeParked(): Buffer | null {
+    return takeParked(this);
   }
 
   keepUnfinished(): void {

@@ -35,8 +35,17 @@ export function socketUnder(secure: TLSSocket): Socket {
   return (secure as TLSSocket & { _parent: Socket })._parent;
 }
 
+/** The most bytes of an unfinished message that fit in front of a read. */
+const HEADROOM = 64 * 1024;
+const memory = Buffer.allocUnsafeSlow(HEADROOM + 256 * 1024);
 /** All adopted sockets of the process read into this buffer. */
-const readBuffer = Buffer.allocUnsafeSlow(256 * 1024);
+const readBuffer = memory.subarray(HEADROOM);
+
+/** Smaller copies come from Node's own pool. */
+const LEAST_PARKED = 8 * 1024;
+const MAX_SPARE = 16;
+const parking = new WeakSet<ArrayBufferLike>();
+const spare: Buffer[] = [];
 
 /** Whether the bytes are only lent, so that the next read of any socket overwrites them. */
 export function isLent(bytes: Uint8Array): boolean {
@@ -48,8 +57,33 @@ export function owned(bytes: Buffer): Buffer {
   return isLent(bytes) ? Buffer.from(bytes) : bytes;
 }
 
+/**
+ * Copies the lent start of a message, until the next read of its socket brings more. The memory is used again.
+ * With a new buffer for each such message, V8 marked the whole heap twice a second during a flood.
+ */
+export function park(bytes: Buffer): Buffer {
+  if (bytes.length < LEAST_PARKED || bytes.length > HEADROOM) return Buffer.from(bytes);
+  const place = spare.pop() ?? Buffer.allocUnsafeSlow(HEADROOM);
+  parking.add(place.buffer);
+  return place.subarray(0, bytes.copy(place));
+}
+
+export function isParked(bytes: Buffer): boolean {
+  return parking.has(bytes.buffer);
+}
+
+/** Moves parked bytes in front of the read of `size` bytes, and returns both as one. */
+function rejoin(parked: Buffer, size: number): Buffer {
+  const start = HEADROOM - parked.length;
+  memory.set(parked, start);
+  if (spare.length < MAX_SPARE) spare.push(Buffer.from(parked.buffer));
+  return memory.subarray(start, HEADROOM + size);
+}
+
 /** A reader of a socket that can do with lent bytes. */
 export interface Borrower {
+  /** Gives up the unfinished input if all of it is parked. It comes again with the next `data` event. */
+  takeParked(): Buffer | null;
   /** Called after each `data` event with lent bytes. Copies the ones that are still needed. */
   keepUnfinished(): void;
 }
@@ -64,11 +98,11 @@ export class AdoptedSocket extends Socket {
 
   /** Passes on the first `size` bytes of the read buffer. Returns false if reading should stop. */
   onRead(size: number): boolean {
-    const bytes = readBuffer.subarray(0, size);
     const { borrower } = this;
     if (borrower === null || !this.readableFlowing || this.readableLength !== 0)
-      return this.push(Buffer.from(bytes));
-    this.emit('data', bytes);
+      return this.push(Buffer.from(readBuffer.subarray(0, size)));
+    const parked = borrower.takeParked();
+    this.emit('data', parked === null ? readBuffer.subarray(0, size) : rejoin(parked, size));
     borrower.keepUnfinished();
     return true;
   }

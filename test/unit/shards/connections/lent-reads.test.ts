@@ -29,7 +29,9 @@ const HELLO = encodeControl(avroControl, 'hello', 1, {
 
 function masked(first: number, payload: Uint8Array): Buffer {
   const body = Uint8Array.from(payload, (byte, i) => byte ^ MASK[i % 4]);
-  return Buffer.concat([Buffer.of(first, 0x80 | payload.length), MASK, body]);
+  const { length } = payload;
+  const size = length < 126 ? [0x80 | length] : [0x80 | 126, length >> 8, length & 255];
+  return Buffer.concat([Buffer.of(first, ...size), MASK, body]);
 }
 
 /** The shard answers it with the same text. */
@@ -114,6 +116,39 @@ describe('the shared read buffer', () => {
       await send(pair, message.subarray(cut));
       await answer(pair, `cut at ${cut}`);
     }
+  });
+
+  it('keeps the large messages of two sockets that are cut again and again', async () => {
+    const agents = [
+      { name: 'one', ...(await agent()) },
+      { name: 'two', ...(await agent()) },
+    ];
+    for (const round of [1, 2]) {
+      const textsOf = (name: string): string[] =>
+        Array.from({ length: 800 }, (_, i) => `${name} ${round} ${i};`);
+      const messages = agents.map(({ name }) => masked(First.binary, Buffer.concat(textsOf(name).map(ping))));
+      for (let at = 0; at < messages[0].length; at += 10_000)
+        for (const [i, { pair }] of agents.entries()) await send(pair, messages[i].subarray(at, at + 10_000));
+      for (const { name, pair } of agents) {
+        await answer(pair, textsOf(name).at(-1)!);
+        assert.deepEqual(
+          textsOf(name).filter((text) => !pair.answers.includes(text)),
+          [],
+        );
+      }
+    }
+  });
+
+  it('lends a large message that came in two reads, instead of allocating for it', async () => {
+    const { pair } = await agent();
+    const message = masked(First.binary, Buffer.concat(Array.from({ length: 400 }, () => ping('large'))));
+    await sendAndOverwrite(pair, message.subarray(0, -1));
+    const read = once(pair.adopted, 'data');
+    await send(pair, message.subarray(-1));
+    const [bytes] = (await read) as [Buffer];
+    const header = 8;
+    assert.deepEqual([isLent(bytes), bytes.length], [true, message.length - header]);
+    await answer(pair, 'large');
   });
 
   it('keeps the fragments of a message', async () => {
