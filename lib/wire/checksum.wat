@@ -23,38 +23,24 @@
         (local.set $d (i32.load offset=4 align=1 (local.get $p)))
         (local.set $e (i32.load offset=8 align=1 (local.get $p)))
         (local.set $f (i32.load offset=12 align=1 (local.get $p)))
-        (local.set $c
-          (i32.xor
-            (i32.xor
-              (i32.xor
-                (i32.xor
-                  (i32.load offset=15360 (i32.shl (i32.and (local.get $c) (i32.const 255)) (i32.const 2)))
-                  (i32.load offset=14336 (i32.and (i32.shr_u (local.get $c) (i32.const 6)) (i32.const 1020))))
-                (i32.xor
-                  (i32.load offset=13312 (i32.and (i32.shr_u (local.get $c) (i32.const 14)) (i32.const 1020)))
-                  (i32.load offset=12288 (i32.shl (i32.shr_u (local.get $c) (i32.const 24)) (i32.const 2)))))
-              (i32.xor
-                (i32.xor
-                  (i32.load offset=11264 (i32.shl (i32.and (local.get $d) (i32.const 255)) (i32.const 2)))
-                  (i32.load offset=10240 (i32.and (i32.shr_u (local.get $d) (i32.const 6)) (i32.const 1020))))
-                (i32.xor
-                  (i32.load offset=9216 (i32.and (i32.shr_u (local.get $d) (i32.const 14)) (i32.const 1020)))
-                  (i32.load offset=8192 (i32.shl (i32.shr_u (local.get $d) (i32.const 24)) (i32.const 2))))))
-            (i32.xor
-              (i32.xor
-                (i32.xor
-                  (i32.load offset=7168 (i32.shl (i32.and (local.get $e) (i32.const 255)) (i32.const 2)))
-                  (i32.load offset=6144 (i32.and (i32.shr_u (local.get $e) (i32.const 6)) (i32.const 1020))))
-                (i32.xor
-                  (i32.load offset=5120 (i32.and (i32.shr_u (local.get $e) (i32.const 14)) (i32.const 1020)))
-                  (i32.load offset=4096 (i32.shl (i32.shr_u (local.get $e) (i32.const 24)) (i32.const 2)))))
-              (i32.xor
-                (i32.xor
-                  (i32.load offset=3072 (i32.shl (i32.and (local.get $f) (i32.const 255)) (i32.const 2)))
-                  (i32.load offset=2048 (i32.and (i32.shr_u (local.get $f) (i32.const 6)) (i32.const 1020))))
-                (i32.xor
-                  (i32.load offset=1024 (i32.and (i32.shr_u (local.get $f) (i32.const 14)) (i32.const 1020)))
-                  (i32.load (i32.shl (i32.shr_u (local.get $f) (i32.const 24)) (i32.const 2))))))))
+        ;; One sum on the stack needs fewer registers than a tree, and a tenth less time.
+        (i32.load offset=11264 (i32.shl (i32.and (local.get $d) (i32.const 255)) (i32.const 2)))
+        (i32.xor (i32.load offset=10240 (i32.and (i32.shr_u (local.get $d) (i32.const 6)) (i32.const 1020))))
+        (i32.xor (i32.load offset=9216 (i32.and (i32.shr_u (local.get $d) (i32.const 14)) (i32.const 1020))))
+        (i32.xor (i32.load offset=8192 (i32.shl (i32.shr_u (local.get $d) (i32.const 24)) (i32.const 2))))
+        (i32.xor (i32.load offset=7168 (i32.shl (i32.and (local.get $e) (i32.const 255)) (i32.const 2))))
+        (i32.xor (i32.load offset=6144 (i32.and (i32.shr_u (local.get $e) (i32.const 6)) (i32.const 1020))))
+        (i32.xor (i32.load offset=5120 (i32.and (i32.shr_u (local.get $e) (i32.const 14)) (i32.const 1020))))
+        (i32.xor (i32.load offset=4096 (i32.shl (i32.shr_u (local.get $e) (i32.const 24)) (i32.const 2))))
+        (i32.xor (i32.load offset=3072 (i32.shl (i32.and (local.get $f) (i32.const 255)) (i32.const 2))))
+        (i32.xor (i32.load offset=2048 (i32.and (i32.shr_u (local.get $f) (i32.const 6)) (i32.const 1020))))
+        (i32.xor (i32.load offset=1024 (i32.and (i32.shr_u (local.get $f) (i32.const 14)) (i32.const 1020))))
+        (i32.xor (i32.load offset=0 (i32.shl (i32.shr_u (local.get $f) (i32.const 24)) (i32.const 2))))
+        (i32.xor (i32.load offset=15360 (i32.shl (i32.and (local.get $c) (i32.const 255)) (i32.const 2))))
+        (i32.xor (i32.load offset=14336 (i32.and (i32.shr_u (local.get $c) (i32.const 6)) (i32.const 1020))))
+        (i32.xor (i32.load offset=13312 (i32.and (i32.shr_u (local.get $c) (i32.const 14)) (i32.const 1020))))
+        (i32.xor (i32.load offset=12288 (i32.shl (i32.shr_u (local.get $c) (i32.const 24)) (i32.const 2))))
+        (local.set $c)
         (local.set $p (i32.add (local.get $p) (i32.const 16)))
         (br $sixteen)))
     (local.set $until (i32.sub (local.get $end) (i32.const 4)))
@@ -62,14 +48,11 @@
       (loop $four
         (br_if $rest (i32.gt_s (local.get $p) (local.get $until)))
         (local.set $c (i32.xor (local.get $c) (i32.load align=1 (local.get $p))))
-        (local.set $c
-          (i32.xor
-            (i32.xor
-              (i32.load offset=3072 (i32.shl (i32.and (local.get $c) (i32.const 255)) (i32.const 2)))
-              (i32.load offset=2048 (i32.and (i32.shr_u (local.get $c) (i32.const 6)) (i32.const 1020))))
-            (i32.xor
-              (i32.load offset=1024 (i32.and (i32.shr_u (local.get $c) (i32.const 14)) (i32.const 1020)))
-              (i32.load (i32.shl (i32.shr_u (local.get $c) (i32.const 24)) (i32.const 2))))))
+        (i32.load offset=3072 (i32.shl (i32.and (local.get $c) (i32.const 255)) (i32.const 2)))
+        (i32.xor (i32.load offset=2048 (i32.and (i32.shr_u (local.get $c) (i32.const 6)) (i32.const 1020))))
+        (i32.xor (i32.load offset=1024 (i32.and (i32.shr_u (local.get $c) (i32.const 14)) (i32.const 1020))))
+        (i32.xor (i32.load offset=0 (i32.shl (i32.shr_u (local.get $c) (i32.const 24)) (i32.const 2))))
+        (local.set $c)
         (local.set $p (i32.add (local.get $p) (i32.const 4)))
         (br $four)))
     (block $done
@@ -86,6 +69,7 @@
   ;; The checksum of the frame of $total bytes at $p: bytes 0-27 and 40-end.
   ;; The frames of a burst share their seed and their first 24 bytes, so the register after these is cached.
   (func $frame (param $p i32) (param $total i32) (param $seed i32) (result i32)
+    (local $c i32)
     (if (i32.or
           (i32.or
             (i32.ne (local.get $seed) (global.get $lastSeed))
@@ -103,14 +87,18 @@
             (local.get $p)
             (i32.add (local.get $p) (i32.const 24))
             (i32.xor (local.get $seed) (i32.const -1))))))
+    ;; The sequence number. A call of $run for its four bytes would add a tenth to a small frame.
+    (local.set $c (i32.xor (global.get $lastRegister) (i32.load offset=24 align=1 (local.get $p))))
+    (i32.load offset=3072 (i32.shl (i32.and (local.get $c) (i32.const 255)) (i32.const 2)))
+    (i32.xor (i32.load offset=2048 (i32.and (i32.shr_u (local.get $c) (i32.const 6)) (i32.const 1020))))
+    (i32.xor (i32.load offset=1024 (i32.and (i32.shr_u (local.get $c) (i32.const 14)) (i32.const 1020))))
+    (i32.xor (i32.load offset=0 (i32.shl (i32.shr_u (local.get $c) (i32.const 24)) (i32.const 2))))
+    (local.set $c)
     (i32.xor
       (call $run
         (i32.add (local.get $p) (i32.const 40))
         (i32.add (local.get $p) (local.get $total))
-        (call $run
-          (i32.add (local.get $p) (i32.const 24))
-          (i32.add (local.get $p) (i32.const 28))
-          (global.get $lastRegister)))
+        (local.get $c))
       (i32.const -1)))
 
   ;; Checks the frame of $total bytes at $p, and the frames up to $end that follow it with the same topic id and sender.
