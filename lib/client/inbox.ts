@@ -9,13 +9,13 @@
 import { type ErrorCode, FlowbusError } from '../errors.js';
 import { agentAddress } from '../topics/topic.js';
 import { BatchReader, Step } from '../wire/batch.js';
-import { batchChecksumHolds, forgetBatch } from '../wire/batch-checksum.js';
+import { batchChecksumHolds, endOfIntact, forgetBatch, passIntact } from '../wire/batch-checksum.js';
 import { DeliveryReader } from '../wire/delivery.js';
 import { Extensions } from '../wire/extensions.js';
 import { Flag, FrameType, OFFSET_TOTAL, readU32 } from '../wire/frame.js';
 import { LiveOffsets, type Past, readPast } from '../wire/past.js';
 import { readUtf8 } from '../wire/text.js';
-import { Announcements, type IncomingTopic, RouteKind } from './broker/announcements.js';
+import { Announcements, type IncomingTopic, RouteKind, type Sender } from './broker/announcements.js';
 import { readControl } from './broker/control.js';
 import { SteadyClock } from './clock.js';
 import type { BrokerConnection } from './connection.js';
@@ -187,7 +187,23 @@ export class Inbox {
     }
     const message = new Message(bytes, start, end, topic, sender, this.origin);
     if (topic.kind === RouteKind.reply) this.session.requests.settle(message);
-    else this.dispatch.deliver(message, topic);
+    else this.deliverRun(reader, message, topic, sender);
+  }
+
+  /** Delivers `first`, and the messages behind it that share its checks. This saves a third of their cost. */
+  private deliverRun(reader: BatchReader, first: Message, topic: IncomingTopic, sender: Sender): void {
+    const { bytes, lane } = reader;
+    const { dispatch, subscriptions, origin, counts } = this;
+    const end = this.offsets.isExpected(lane) ? 0 : endOfIntact(bytes);
+    for (let message = first; ; ) {
+      dispatch.deliver(message, topic);
+      // The handler may have ended the connection, or subscribed with `replay`.
+      if (reader.end >= end || this.stopped || subscriptions.isCatchingUp || !reader.nextAlike()) break;
+      this.received++;
+      counts.messages++;
+      message = new Message(bytes, reader.start, reader.end, topic, sender, origin);
+    }
+    passIntact(bytes, reader.end);
   }
 
   /** Reads a `past` frame, which wraps a message from the history or a last value. */

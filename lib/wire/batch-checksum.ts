@@ -69,6 +69,19 @@ export function batchChecksumHolds(batch: Uint8Array, start: number, total: numb
 }
 
 /**
+ * The end of the frames that the last `batchChecksumHolds` on `batch` found intact. The frames behind the one that
+ * was asked for have its topic id and sender.
+ */
+export function endOfIntact(batch: Uint8Array): number {
+  return batch === copied ? intactEnd : 0;
+}
+
+/** The caller has read on to `at`, within `endOfIntact`. The frames from there on need no second check. */
+export function passIntact(batch: Uint8Array, at: number): void {
+  if (batch === copied) nextIntact = at;
+}
+
+/**
  * Writes the checksums of the frames in `batch[start, end)`. Each checksum field must hold its frame's seed.
  */
 export function sealFrames(batch: Uint8Array, start: number, end: number): void {

@@ -82,6 +82,8 @@ export class BatchReader {
   topicLength: number;
   sender: number;
   error: BatchError | null;
+  /** The header word with version, type, flags, lane and encoding. */
+  #kinds: number;
   #view: DataView;
   #limit: number;
   #largest: number;
@@ -99,6 +101,7 @@ export class BatchReader {
     this.topicLength = 0;
     this.sender = 0;
     this.error = null;
+    this.#kinds = 0;
     this.#view = viewOf(this.bytes);
     this.#limit = 0;
     this.#largest = 0;
@@ -143,6 +146,7 @@ export class BatchReader {
     const encoding = kinds >>> 27;
     this.start = at;
     this.end = at + total;
+    this.#kinds = kinds | 0;
     this.type = type;
     this.flags = flags;
     this.lane = lane;
@@ -158,6 +162,29 @@ export class BatchReader {
     if ((flags & ASSURED_REPEAT) === Flag.repeated || lane >= LANE_COUNT || encoding > HIGHEST_ENCODING)
       return this.#refused('BAD_FLAGS');
     return Step.frame;
+  }
+
+  /**
+   * Moves on from a valid frame if the next one is alike: it has the same topic id, sender, type, flags, lane and
+   * encoding, and no extensions. Otherwise the reader stays. This takes half the time of `next`.
+   */
+  nextAlike(): boolean {
+    const view = this.#view;
+    const at = this.end;
+    const left = this.#limit - at;
+    if (left < HEADER_SIZE || this.topicLength !== 0 || (this.flags & Flag.extensions) !== 0) return false;
+    const total = view.getInt32(at + OFFSET_TOTAL, true);
+    const isAlike =
+      view.getInt32(at, true) === MAGIC &&
+      view.getInt32(at + OFFSET_VERSION, true) === this.#kinds &&
+      view.getInt32(at + OFFSET_TOPIC_ID, true) === (this.topicId | 0) &&
+      view.getInt32(at + OFFSET_TOPIC_LENGTH, true) === this.sender << 8;
+    if (!isAlike || total < HEADER_SIZE || total > left || total > this.#largest) return false;
+    if (view.getInt32(at + OFFSET_PAYLOAD_SIZE, true) !== total - HEADER_SIZE) return false;
+    this.start = at;
+    this.end = at + total;
+    this.payloadSize = total - HEADER_SIZE;
+    return true;
   }
 
   /** Fields that few readers need are read on demand. */

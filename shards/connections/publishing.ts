@@ -102,6 +102,7 @@ export class Publishing {
   #gather(session: Session, reader: BatchReader, run: Run): Step {
     let { id } = run.topicId!;
     for (;;) {
+      while (reader.nextAlike()) run.extend(reader.end);
       const step = reader.next();
       if (!isPublishOf(session, reader, step)) return step;
       if (reader.lane !== run.lane || reader.topicLength !== 0 || (reader.flags & SINGLE) !== 0) return step;

@@ -46,7 +46,8 @@ export interface Waiting {
 }
 
 export class Backlog {
-  /** The total size of the waiting frames. */
+  /** How many messages wait, and the total size of their frames. */
+  length: number;
   bytes: number;
   private readonly most: number;
   /** Critical live messages. They may start while all slots are taken. */
@@ -75,6 +76,7 @@ export class Backlog {
    * its lease ends although no handler saw it.
    */
   constructor(most: number) {
+    this.length = 0;
     this.bytes = 0;
     this.most = most;
     this.critical = new Fifo();
@@ -88,10 +90,6 @@ export class Backlog {
     this.barriers = new Map();
     this.tasks = 0;
     this.returnable = 0;
-  }
-
-  get length(): number {
-    return this.ahead.length + this.critical.length + this.urgent.length + this.bulk.length;
   }
 
   /** Returns false if there is no room. */
@@ -168,6 +166,7 @@ export class Backlog {
   }
 
   private count({ consumer }: Waiting, change: 1 | -1): void {
+    this.length += change;
     if (consumer === null) return;
     this.tasks += change;
     if (!consumer.settings.mayWait) this.returnable += change;
@@ -229,6 +228,7 @@ export class Backlog {
     this.ahead.clear();
     this.values.clear();
     this.barriers.clear();
+    this.length = 0;
     this.bytes = 0;
     this.inOrder = 0;
     this.tasks = 0;

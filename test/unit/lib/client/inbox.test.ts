@@ -7,10 +7,12 @@ import {
   RouteKind,
   Sender,
 } from '../../../../lib/client/broker/announcements.js';
+import type { Agent, Message } from '../../../../lib/client/index.js';
 import { checksumSeed } from '../../../../lib/wire/checksum.js';
+import { HEADER_SIZE } from '../../../../lib/wire/frame.js';
 import { utf8 } from '../../../../lib/wire/text.js';
-import { until } from '../../../support/until.js';
-import { FakeBroker, message } from './fake-broker.js';
+import { byId } from '../../../support/by-id.js';
+import { FakeBroker, message, settle } from './fake-broker.js';
 
 describe('Inbox', () => {
   it('property: never throws, whatever the bytes', async () => {
@@ -46,22 +48,49 @@ describe('Inbox', () => {
     );
   });
 
-  it('stops in the middle of a batch when a handler closes the agent', async () => {
+  /** An agent that subscribes to `a`, and a batch of 30 alike messages for it. */
+  async function withRun(handler: (message: Message, agent: Agent) => void) {
     const broker = new FakeBroker();
     const agent = await broker.connect();
-    let heard = 0;
-    await agent.subscribe('a', () => {
-      heard++;
-      void agent.close();
-    });
+    await agent.subscribe('a', (message) => handler(message, agent));
+    await settle();
     broker.last.announceSender(9, 'other');
-    const frame = message('a', 'other', 9);
-    await until('released', () => {
-      if (heard === 0) broker.last.push(frame, frame, frame);
-      return heard > 0;
+    broker.last.announceTopic(5, 'a');
+    const frames = Array.from({ length: 30 }, (_, i) =>
+      byId(message('a', 'other', 9, { payload: `${i}` }), 5, 'other'),
+    );
+    return { agent, frames, push: () => broker.last.push(...frames) };
+  }
+
+  it('stops in the middle of a batch when a handler closes the agent', async () => {
+    const heard: string[] = [];
+    const { agent, push } = await withRun((message, agent) => {
+      if (heard.push(message.text()) === 3) void agent.close();
     });
+    push();
     await agent.close();
-    assert.equal(agent.connected, false);
+    assert.deepEqual(heard, ['0', '1', '2']);
+  });
+
+  it('skips only the damaged messages of a run', async () => {
+    const heard: number[] = [];
+    const errors: string[] = [];
+    const { agent, frames, push } = await withRun((message) => void heard.push(Number(message.text())));
+    agent.on('error', ({ code }) => errors.push(code));
+    const damaged = [1, 17, 18, 29];
+    for (const index of damaged) frames[index][HEADER_SIZE] ^= 1;
+    push();
+    await settle();
+    assert.deepEqual(
+      heard,
+      [...frames.keys()].filter((index) => !damaged.includes(index)),
+    );
+    assert.deepEqual(
+      errors,
+      damaged.map(() => 'CHECKSUM_MISMATCH'),
+    );
+    assert.equal(agent.counts.received, heard.length);
+    await agent.close();
   });
 });
 

@@ -15,6 +15,7 @@ import {
   writeU32,
 } from '../../../../lib/wire/frame.js';
 import { FrameWriter } from '../../../../lib/wire/writer.js';
+import { byId } from '../../../support/by-id.js';
 
 const LARGEST = 64 * 1024;
 const writer = new FrameWriter(LARGEST);
@@ -102,6 +103,38 @@ describe('BatchReader', () => {
     ] as const) {
       assert.deepEqual(outcome(Buffer.concat([bad, frame()])), [`refused ${code}`, 'frame']);
     }
+  });
+
+  it('reads the same frames with `nextAlike` as with `next` alone, whatever the headers', () => {
+    const sized = (size: number): Uint8Array => byId(frame('a.b', new Uint8Array(size)), 0x8000_0001, 'me');
+    let alike = 0;
+    const read = (batch: Uint8Array, takesShortcut: boolean): unknown[] => {
+      const reader = new BatchReader();
+      reader.open(batch, 0, batch.length, 60);
+      const seen = [];
+      for (let step = reader.next(); step !== Step.end; step = reader.next()) {
+        seen.push({ ...reader, step });
+        for (; step === Step.frame && takesShortcut && reader.nextAlike(); alike++)
+          seen.push({ ...reader, step });
+      }
+      return seen;
+    };
+    const change = fc.tuple(fc.nat(), fc.nat(7));
+    fc.assert(
+      fc.property(
+        fc.array(fc.nat(21)),
+        fc.array(change, { maxLength: 2 }),
+        fc.nat(2),
+        (sizes, changes, cut) => {
+          const whole = Buffer.concat([0, ...sizes].map(sized));
+          for (const [at, bit] of changes) whole[at % whole.length] ^= 1 << bit;
+          const batch = whole.subarray(0, whole.length - cut);
+          assert.deepEqual(read(batch, true), read(batch, false));
+        },
+      ),
+      { numRuns: 2000 },
+    );
+    assert.ok(alike > 1000, `only ${alike} frames were alike`);
   });
 
   it('never leaves the batch, never throws and always ends, whatever the bytes', () => {
