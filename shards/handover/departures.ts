@@ -19,6 +19,7 @@ import type { WhenSlow } from '../../lib/wire/control.js';
 import type { Sessions } from '../agents/sessions.js';
 import { encodeControlMessage, type Offer } from '../control/messages.js';
 import { PendingRequests } from '../control/pending-requests.js';
+import type { Retained } from '../history/retained.js';
 import type { Assured } from '../mailboxes/assured.js';
 import type { Backpressure } from '../mailboxes/backpressure.js';
 import type { Consuming } from '../mailboxes/consuming.js';
@@ -53,6 +54,7 @@ export interface DepartureParts {
   readonly consuming: Consuming;
   readonly assured: Assured;
   readonly backpressure: Backpressure;
+  readonly retained: Retained;
 }
 
 interface Departure {
@@ -115,7 +117,7 @@ export class Departures {
   }
 
   async #handOver(batch: readonly Departure[]): Promise<void> {
-    const { exchange, cuts, interest, assured } = this.#parts;
+    const { exchange, cuts, interest, assured, retained } = this.#parts;
     const id = `${exchange.settings.slot}.${exchange.settings.incarnation}.${++this.#serial}`;
     const slots = this.#runningPeers().map(({ slot }) => slot);
     const roster = this.#roster();
@@ -156,6 +158,7 @@ export class Departures {
     // Some acks wait for a barrier. They must be in the frozen output before it leaves.
     await Promise.all([cut.complete, interest.settled()]);
     cuts.open.delete(id);
+    await exchange.chores.run('handing agents over', retained.giveOwed(exchange));
     await Promise.all(going.map((departure) => this.#send(departure)));
     clearTimeout(timer);
   }

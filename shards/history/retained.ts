@@ -71,7 +71,8 @@ export class Retained {
   #snapshots: Snapshots | null;
   /** Late values up to this serial number were given to local subscribers, or are being given. */
   #lateSerial: number;
-  #isGivingLate: boolean;
+  /** The late values up to this one were all given. */
+  #givenLateSerial: number;
   #lastTime: number;
 
   /**
@@ -89,7 +90,7 @@ export class Retained {
     this.#given = new Int32Array(this.#shared?.store.cellCount ?? 0);
     this.#snapshots = null;
     this.#lateSerial = this.#shared?.store.lateSerial ?? 0;
-    this.#isGivingLate = false;
+    this.#givenLateSerial = this.#lateSerial;
     this.#lastTime = 0;
   }
 
@@ -439,7 +440,7 @@ export class Retained {
     chores.background('lost last values', this.#giveLost(exchange));
     if (this.#isGateway) return;
     this.#startLate(exchange);
-    chores.background('overtaken last values', this.#giveAgain(exchange));
+    chores.background('overtaken last values', this.#giveAgain(exchange, this.again));
     if (this.#snapshots !== null) chores.background('paused last values', this.#snapshots.check());
     if (this.#slot === 0) chores.background('expiry of last values', this.#sweep(exchange.clock));
   }
@@ -463,23 +464,36 @@ export class Retained {
   }
 
   /** Gives the last value again if an older one was delivered after it. */
-  *#giveAgain(exchange: Exchange): Steps {
-    for (const topic of this.again) {
-      this.again.delete(topic);
+  *#giveAgain(exchange: Exchange, topics: Iterable<string>): Steps {
+    for (const topic of topics) {
       const value = this.find(topic);
       if (value !== undefined) yield* this.#giveToAll(exchange, value);
+      // The topic stays until now, so that `giveOwed` sees it. It also stays if a newer value came meanwhile.
+      if (value === undefined || this.isStored(value)) this.again.delete(topic);
       yield;
     }
   }
 
+  /**
+   * Gives the overtaken and the late values now, instead of at the next check. A session that is handed over
+   * would miss them: its new shard may have given them before it knew the session.
+   */
+  *giveOwed(exchange: Exchange): Steps {
+    if (this.#shared === null) return;
+    const { lateSerial } = this.#shared.store;
+    this.#startLate(exchange);
+    yield* this.#giveAgain(exchange, [...this.again]);
+    while (this.#givenLateSerial < lateSerial) yield LONG_STEP;
+  }
+
   #startLate(exchange: Exchange): void {
-    if (!this.#isGivingLate) exchange.chores.start('last values of other nodes', this.#giveLate(exchange));
+    if (this.#givenLateSerial === this.#lateSerial)
+      exchange.chores.start('last values of other nodes', this.#giveLate(exchange));
   }
 
   /** Gives the values that came late to the sessions that had subscribed before. */
   *#giveLate(exchange: Exchange): Steps {
     const { store } = this.#shared!;
-    this.#isGivingLate = true;
     while (this.#lateSerial < store.lateSerial) {
       const after = this.#lateSerial;
       this.#lateSerial = store.lateSerial;
@@ -487,8 +501,8 @@ export class Retained {
         if (value?.isLate && !value.isEmpty) yield* this.#giveToAll(exchange, value);
         yield;
       }
+      this.#givenLateSerial = this.#lateSerial;
     }
-    this.#isGivingLate = false;
   }
 
   *#giveToAll(exchange: Exchange, value: RetainedValue): Steps {

@@ -90,6 +90,15 @@ export const RELAPSES: Record<string, Relapse> = {
     right: 'return !isBefore;',
     wrong: 'return true;',
   },
+  /** A session is handed over while its old shard still owes it an overtaken last value. */
+  'owed-value-stays-behind': {
+    finding: 'old-value-stays',
+    scenario: 'values',
+    seed: 759405137,
+    file: 'shards/handover/departures.js',
+    right: 'retained.giveOwed(exchange)',
+    wrong: '[].values()',
+  },
   /** Bytes are not written again after a failed flush, and the next flush reports success. */
   'flush-forgotten': {
     finding: 'work-lost',
