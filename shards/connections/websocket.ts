@@ -63,8 +63,8 @@ const NOTHING = Buffer.alloc(0);
 const kConnection = Symbol('connection');
 const kContext = Symbol('context');
 
-/** A waiting message, or the close code that came behind the waiting messages. */
-type WaitingInput = WaitingMessage | number;
+/** A waiting message, or a step of closing that came behind the waiting messages. */
+type WaitingInput = WaitingMessage | (() => void);
 
 /**
  * A WebSocket that keeps its connection within its share of a turn. Input beyond the share, or for a busy
@@ -78,10 +78,13 @@ class PacedSocket extends WebSocket implements ClientSocket, Borrower {
   declare [kContext]: ConnectionContext;
   /** Set by `ws`. */
   declare readonly _socket: Socket;
+  declare readonly _closeFrameReceived: boolean;
   #waiting: WaitingInput[] | null = null;
   #paused = false;
   #isDeferred = false;
   #isFrozen = false;
+  /** The client's close frame has come, and its answer waits. */
+  #isLeaving = false;
 
   override pause(): void {
     this.#paused = true;
@@ -115,7 +118,7 @@ class PacedSocket extends WebSocket implements ClientSocket, Borrower {
       case 'close':
         if (this.#waiting === null && !this.#isSpent()) this[kConnection].closed(first as number);
         else {
-          this.#wait().push(first as number);
+          this.#wait().push(() => this[kConnection].closed(first as number));
           this.proceed();
         }
         break;
@@ -183,7 +186,7 @@ class PacedSocket extends WebSocket implements ClientSocket, Borrower {
     const waiting = this.#waiting;
     if (waiting === null || this.#isFrozen) return;
     const [first] = waiting;
-    if (this[kConnection] instanceof Greeting && waiting.length === 1 && typeof first !== 'number') {
+    if (this[kConnection] instanceof Greeting && waiting.length === 1 && typeof first !== 'function') {
       // The hello may move the connection to another shard, and a paused socket cannot move.
       this.#waiting = null;
       super.resume();
@@ -193,7 +196,7 @@ class PacedSocket extends WebSocket implements ClientSocket, Borrower {
     while (waiting.length > 0) {
       if (this[kConnection].isBusy) return;
       const next = waiting[0];
-      if (typeof next === 'number') this[kConnection].closed(next);
+      if (typeof next === 'function') next();
       else {
         const rest = this.#pass(next.data, next.binary);
         if (rest !== null) {
@@ -212,7 +215,12 @@ class PacedSocket extends WebSocket implements ClientSocket, Borrower {
     if (this.#isFrozen) this.terminate();
     else if (code === TOO_BIG_MESSAGE && reason === undefined && this.readyState === WebSocket.OPEN)
       this[kConnection].oversized();
-    else {
+    else if (this._closeFrameReceived && this.#waiting !== null && !this.#isLeaving) {
+      // The answer tells the client that its messages are handled. With an earlier answer, its next connection
+      // could replace this one while they still wait.
+      this.#isLeaving = true;
+      this.#waiting.push(() => this.close(code, reason));
+    } else {
       super.close(code, reason);
       // Keep reading and dropping input. Unread input would keep the client from learning the reason.
       this.resume();
@@ -221,7 +229,7 @@ class PacedSocket extends WebSocket implements ClientSocket, Borrower {
 
   /** A socket with a pending write stays: Node does not say how much of it has reached the kernel. */
   get canMove(): boolean {
-    return this.readyState === WebSocket.OPEN && this._socket.writableLength === 0;
+    return this.readyState === WebSocket.OPEN && !this.#isLeaving && this._socket.writableLength === 0;
   }
 
   freeze(): void {
@@ -233,7 +241,7 @@ class PacedSocket extends WebSocket implements ClientSocket, Borrower {
 
   handOver(slot: number, agent: MovedAgent, protocol: MovedSocket['protocol']): Promise<void> {
     const socket = this._socket;
-    // Only a closed socket has a close code among its input.
+    // A socket that is closing does not move, so only messages wait.
     const waiting = (this.#waiting ?? []) as WaitingMessage[];
     const carried = { agent, protocol, waiting, parser: parserStateOf(this), output: corkedOutput(socket) };
     const head = Buffer.concat(takeUnread(socket));

@@ -13,7 +13,7 @@ import { aloneShard } from '../fake-client.js';
 
 const MASK = Buffer.of(1, 2, 3, 4);
 /** The first byte of a WebSocket frame. */
-const First = { binary: 0x82, firstFragment: 0x02, lastFragment: 0x80, ping: 0x89 } as const;
+const First = { binary: 0x82, firstFragment: 0x02, lastFragment: 0x80, close: 0x88, ping: 0x89 } as const;
 
 const HELLO = encodeControl(avroControl, 'hello', 1, {
   agentId: 'a',
@@ -169,6 +169,22 @@ describe('the shared read buffer', () => {
     share.isSpent = () => false;
     deferred[0]();
     await answer(pair, 'deferred');
+  });
+
+  it('answers a close frame only after the messages that wait before it', async () => {
+    const { pair, share } = await agent();
+    const deferred: (() => void)[] = [];
+    share.isSpent = () => true;
+    share.defer = (work) => deferred.push(work);
+    const written = pair.adopted.bytesWritten;
+    await send(
+      pair,
+      Buffer.concat([masked(First.binary, ping('last')), masked(First.close, Buffer.of(3, 232))]),
+    );
+    assert.equal(pair.adopted.bytesWritten, written);
+    share.isSpent = () => false;
+    deferred[0]();
+    await answer(pair, String.fromCharCode(First.close, 2, 3, 232));
   });
 
   it('keeps a pong that waits in the socket', async () => {
