@@ -12,7 +12,8 @@ import { checksumSeed } from '../../../../lib/wire/checksum.js';
 import { HEADER_SIZE } from '../../../../lib/wire/frame.js';
 import { utf8 } from '../../../../lib/wire/text.js';
 import { byId } from '../../../support/by-id.js';
-import { FakeBroker, message, settle } from './fake-broker.js';
+import { until } from '../../../support/until.js';
+import { FakeBroker, message } from './fake-broker.js';
 
 describe('Inbox', () => {
   it('property: never throws, whatever the bytes', async () => {
@@ -53,7 +54,8 @@ describe('Inbox', () => {
     const broker = new FakeBroker();
     const agent = await broker.connect();
     await agent.subscribe('a', (message) => handler(message, agent));
-    await settle();
+    // The SDK holds messages back until a timer after `connect()`. Later ones go straight to the handler.
+    await new Promise((resolve) => setTimeout(resolve));
     broker.last.announceSender(9, 'other');
     broker.last.announceTopic(5, 'a');
     const frames = Array.from({ length: 30 }, (_, i) =>
@@ -68,6 +70,7 @@ describe('Inbox', () => {
       if (heard.push(message.text()) === 3) void agent.close();
     });
     push();
+    await until('the close', () => heard.length >= 3);
     await agent.close();
     assert.deepEqual(heard, ['0', '1', '2']);
   });
@@ -80,7 +83,7 @@ describe('Inbox', () => {
     const damaged = [1, 17, 18, 29];
     for (const index of damaged) frames[index][HEADER_SIZE] ^= 1;
     push();
-    await settle();
+    await until('the messages', () => heard.length >= frames.length - damaged.length);
     assert.deepEqual(
       heard,
       [...frames.keys()].filter((index) => !damaged.includes(index)),
