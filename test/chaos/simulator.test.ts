@@ -1,5 +1,6 @@
 import assert from 'node:assert/strict';
 import { draw } from '../simulation/plan.js';
+import { RELAPSES } from '../simulation/relapses.js';
 import { simulate } from '../simulation/simulate.js';
 
 describe('the simulator', function () {
@@ -9,6 +10,13 @@ describe('the simulator', function () {
     const { status, text } = await simulate('--from', '31', '--runs', '30');
     assert.equal(status, 0, text);
   });
+
+  for (const [name, { seed }] of Object.entries(RELAPSES)) {
+    it(`finds ${name}`, async () => {
+      const { status, text } = await simulate('--relapse', name, '--seed', String(seed));
+      assert.equal(status, 1, text);
+    });
+  }
 
   it('sees 40 workers on four shards do 2,000 tasks, while workers, shards and a node die', async () => {
     const { agents, actions } = draw(1, { scenario: 'crew' });

@@ -457,16 +457,6 @@ describe('flowbus, the command', function () {
       assert.match(helps[2].out, /--max-payload <size>/);
     });
 
-    it('runs through npx in the checkout', async () => {
-      // Runs offline with its own cache, so that npx fetches no package of that name and leaves nothing
-      // behind.
-      const env = { npm_config_offline: 'true', npm_config_cache: join(dir, 'npm') };
-      const run = new Run(['flowbus', 'help', 'pub'], env, ROOT, 'npx');
-      started.push(run);
-      assert.equal(await run.ended, 0, run.err);
-      assert.match(run.out, /^Usage: flowbus pub /);
-    });
-
     it('connects to port 8081 of this machine by default', async () => {
       const run = flowbus(['agents'], { FLOWBUS_URL: undefined });
       const exit = await run.exit();

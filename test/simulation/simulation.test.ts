@@ -1,11 +1,11 @@
 import assert from 'node:assert/strict';
-import { putBack, RELAPSES } from './relapses.js';
+import { putBack } from './relapses.js';
 import { simulate } from './simulate.js';
 
 describe('the simulator', function () {
   this.timeout(180_000);
 
-  // Each scenario runs twice. `chaos/simulator.test.ts` runs the next 30 seeds.
+  // Each scenario runs twice. `chaos/simulator.test.ts` runs the next 30 seeds, and the relapses.
   it('finds nothing in 30 runs', async () => {
     const { status, text } = await simulate('--from', '1', '--runs', '30');
     assert.equal(status, 0, text);
@@ -17,13 +17,6 @@ describe('the simulator', function () {
     assert.match(first.text, /^seed 7, .* fingerprint [0-9a-f]{8}$/m);
     assert.equal(first.text, second.text);
   });
-
-  for (const [name, { seed }] of Object.entries(RELAPSES)) {
-    it(`finds ${name}`, async () => {
-      const { status, text } = await simulate('--relapse', name, '--seed', String(seed));
-      assert.equal(status, 1, text);
-    });
-  }
 
   it('refuses to put back a fault whose place has changed', () => {
     const replacement = { file: 'test/simulation/random.js', right: 'no such text', wrong: '' };

@@ -2,13 +2,13 @@
 import assert from 'node:assert/strict';
 import { existsSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
 import { join as path } from 'node:path';
-import type { Agent } from '../../../lib/client/index.js';
-import type { RunningNode } from '../../../shards/processes/primary.js';
-import { tempDir } from '../../support/temp-dir.js';
-import { until } from '../../support/until.js';
-import { closeAgents, fetchPage, isAlive, join, startBroker } from '../broker/node.js';
-import { TcpProxy } from '../broker/proxy.js';
-import { endAll, Run } from './run.js';
+import type { Agent } from '../../lib/client/index.js';
+import type { RunningNode } from '../../shards/processes/primary.js';
+import { closeAgents, fetchPage, isAlive, join, startBroker } from '../integration/broker/node.js';
+import { TcpProxy } from '../integration/broker/proxy.js';
+import { endAll, Run } from '../integration/cli/run.js';
+import { tempDir } from '../support/temp-dir.js';
+import { until } from '../support/until.js';
 
 describe('flowbus sub --exec', function () {
   this.timeout(60_000);
@@ -189,6 +189,8 @@ describe('flowbus sub --exec', function () {
       const work = script(
         'deaf.sh',
         'exec >/dev/null 2>&1',
+        // The input comes after the watchdog has heard of the command.
+        'cat',
         `trap 'echo asked > ${signal}.log' TERM`,
         `echo $$ > ${signal}.pid`,
         'for second in $(seq 50); do sleep 1 & wait; done',

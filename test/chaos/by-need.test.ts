@@ -1,14 +1,23 @@
 /** A node begins with one shard, adds more under load, and hands its agents over while they talk. */
 import assert from 'node:assert/strict';
 import { Agent as HttpAgent, request } from 'node:http';
-import type { Agent, Message } from '../../../lib/client/index.js';
-import type { BrokerConfig } from '../../../lib/config/index.js';
-import type { RunningNode, StartOptions } from '../../../shards/processes/primary.js';
-import { JsonClient } from '../../support/json-client.js';
-import { tempDir } from '../../support/temp-dir.js';
-import { until } from '../../support/until.js';
-import { ChangingFile } from '../security/secured.js';
-import { closeAgents, fetchPage, isLive, join, metric, nameOn, pidOf, startBroker } from './node.js';
+import type { Agent, Message } from '../../lib/client/index.js';
+import type { BrokerConfig } from '../../lib/config/index.js';
+import type { RunningNode, StartOptions } from '../../shards/processes/primary.js';
+import {
+  closeAgents,
+  fetchPage,
+  isLive,
+  join,
+  metric,
+  nameOn,
+  pidOf,
+  startBroker,
+} from '../integration/broker/node.js';
+import { ChangingFile } from '../integration/security/secured.js';
+import { JsonClient } from '../support/json-client.js';
+import { tempDir } from '../support/temp-dir.js';
+import { until } from '../support/until.js';
 
 const SHARDS = 4;
 const SLOTS = [0, 1, 2, 3];
