@@ -12,16 +12,16 @@ import { replaceFile } from './replace-file.js';
 const PROGRAMS = {
   shard: 'dist/shards/worker.js',
   'mesh-worker': 'dist/ops/mesh-worker.js',
-  cli: 'dist/ops/cli/process.js',
+  cli: 'dist/ops/cli/bundle-entry.js',
 };
 
-/** A module finds other files from its own place. In a bundle it must still get that place. */
-const keepPlaces = (folder) => ({
-  name: 'keep-places',
+/** Modules find other files through import.meta.url. In a bundle, each module keeps the URL of its own file. */
+const keepModuleUrls = (folder) => ({
+  name: 'keep-module-urls',
   setup: ({ onLoad }) =>
     onLoad({ filter: /\.js$/ }, ({ path }) => {
-      const place = `new URL(${JSON.stringify(relative(folder, path))}, import.meta.url).href`;
-      return { contents: readFileSync(path, 'utf8').replaceAll('import.meta.url', place) };
+      const url = `new URL(${JSON.stringify(relative(folder, path))}, import.meta.url).href`;
+      return { contents: readFileSync(path, 'utf8').replaceAll('import.meta.url', url) };
     }),
 });
 
@@ -38,15 +38,16 @@ async function bundle(name, entry) {
     splitting: true,
     packages: 'external',
     external: ['#*'],
-    // This folds constants into the code, and keeps the names of functions for stack traces.
+    // minifySyntax folds constants into the code. Identifiers stay, for stack traces.
     minifySyntax: true,
     minifyWhitespace: true,
     lineLimit: 200,
     sourcemap: true,
     write: false,
-    plugins: [keepPlaces(folder)],
+    plugins: [keepModuleUrls(folder)],
   });
   for (const { path, text } of outputFiles) replaceFile(path, text);
+  // Chunks have hashes in their names, so those of earlier builds would pile up.
   const current = new Set(outputFiles.map(({ path }) => path));
   for (const file of readdirSync(folder))
     if (/\.(js|map)$/.test(file) && !current.has(join(folder, file)))

@@ -1,5 +1,5 @@
 /**
- * With this variable, Node reads all root certificates at its start, which takes four times as long then. These
- * tests start hundreds of processes, and reach no host outside.
+ * With NODE_EXTRA_CA_CERTS, Node reads all root certificates and takes three times as long to start. The tests
+ * start hundreds of processes, and need no outside host.
  */
 delete process.env.NODE_EXTRA_CA_CERTS;

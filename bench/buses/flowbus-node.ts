@@ -1,17 +1,15 @@
 /** A flowbus node, as `flowbus start` runs it. */
 import { readFileSync } from 'node:fs';
-import { fileURLToPath } from 'node:url';
 import { makeConfig } from '../../lib/config/index.js';
 import type { ClusterNode } from '../../lib/mesh.js';
 import { createLogger } from '../../lib/telemetry/log.js';
+import { MESH_WORKER } from '../../ops/programs.js';
 import { type RunningNode, startNode } from '../../shards/processes/primary.js';
 import type { BusServer, Member, ServerOptions } from './bus.js';
 import { SECRET } from './tokens.js';
 
 /** The broker's drain timeout (ms). It is short, so that an interrupted bench ends quickly. */
 const DRAIN_TIMEOUT = 2000;
-
-const MESH_WORKER = fileURLToPath(new URL('../../programs/mesh-worker/main.js', import.meta.url));
 
 /** Limits that no measurement reaches, so that a full mailbox never affects the speed. */
 const MAX_BYTES = 16 * 1024 * 1024 * 1024;

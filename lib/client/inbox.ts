@@ -9,7 +9,7 @@
 import { type ErrorCode, FlowbusError } from '../errors.js';
 import { agentAddress } from '../topics/topic.js';
 import { BatchReader, Step } from '../wire/batch.js';
-import { batchChecksumHolds, endOfIntact, forgetBatch, passIntact } from '../wire/batch-checksum.js';
+import { batchChecksumHolds, endOfIntact, forgetBatch, skipIntact } from '../wire/batch-checksum.js';
 import { DeliveryReader } from '../wire/delivery.js';
 import { Extensions } from '../wire/extensions.js';
 import { Flag, FrameType, OFFSET_TOTAL, readU32 } from '../wire/frame.js';
@@ -190,20 +190,21 @@ export class Inbox {
     else this.deliverRun(reader, message, topic, sender);
   }
 
-  /** Delivers `first`, and the messages behind it that share its checks. This saves a third of their cost. */
+  /** Delivers `first` and the alike frames behind it. They share its checks, which saves a third of their cost. */
   private deliverRun(reader: BatchReader, first: Message, topic: IncomingTopic, sender: Sender): void {
     const { bytes, lane } = reader;
     const { dispatch, subscriptions, origin, counts } = this;
-    const end = this.offsets.isExpected(lane) ? 0 : endOfIntact(bytes);
+    // A message with an offset needs `readMessage`, so the run ends after `first`.
+    const intactEnd = this.offsets.isExpected(lane) ? 0 : endOfIntact(bytes);
     for (let message = first; ; ) {
       dispatch.deliver(message, topic);
       // The handler may have ended the connection, or subscribed with `replay`.
-      if (reader.end >= end || this.stopped || subscriptions.isCatchingUp || !reader.nextAlike()) break;
+      if (reader.end >= intactEnd || this.stopped || subscriptions.isCatchingUp || !reader.nextAlike()) break;
       this.received++;
       counts.messages++;
       message = new Message(bytes, reader.start, reader.end, topic, sender, origin);
     }
-    passIntact(bytes, reader.end);
+    skipIntact(bytes, reader.end);
   }
 
   /** Reads a `past` frame, which wraps a message from the history or a last value. */

@@ -57,7 +57,7 @@ export function formatDuration(milliseconds: number): string {
   return format(milliseconds, DURATION_UNITS, 'ms');
 }
 
-/** Writes 1234567 as 1,234,567. `toLocaleString` would load 4 MiB of locale data into the broker. */
+/** Writes a whole number as 1,234,567. `toLocaleString` would load 4 MiB of locale data into the broker. */
 export function formatCount(count: number): string {
   return String(count).replace(/\B(?=(\d{3})+$)/g, ',');
 }

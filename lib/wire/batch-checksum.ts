@@ -69,15 +69,15 @@ export function batchChecksumHolds(batch: Uint8Array, start: number, total: numb
 }
 
 /**
- * The end of the frames that the last `batchChecksumHolds` on `batch` found intact. The frames behind the one that
- * was asked for have its topic id and sender.
+ * `batchChecksumHolds` also checks the following frames with the same topic id and sender. Returns where the
+ * intact ones end, or 0 if it checked only one frame.
  */
 export function endOfIntact(batch: Uint8Array): number {
   return batch === copied ? intactEnd : 0;
 }
 
-/** The caller has read on to `at`, within `endOfIntact`. The frames from there on need no second check. */
-export function passIntact(batch: Uint8Array, at: number): void {
+/** Skips the intact frames before `at`, so that `batchChecksumHolds` does not check the rest again. */
+export function skipIntact(batch: Uint8Array, at: number): void {
   if (batch === copied) nextIntact = at;
 }
 

@@ -1,4 +1,3 @@
-import { fileURLToPath } from 'node:url';
 import { type Command, Option } from 'commander';
 import {
   type BrokerConfig,
@@ -21,14 +20,13 @@ import { FlowbusError } from '../../lib/errors.js';
 import { createLogger } from '../../lib/telemetry/log.js';
 import { wildcardWarning } from '../../lib/topics/topic.js';
 import type { RunningNode } from '../../shards/processes/primary.js';
+import { MESH_WORKER } from '../programs.js';
 import { dashboardUrl, OPS_ROUTES } from '../routes.js';
 import { EXIT_HELP, Exit } from './exit.js';
 import { DEFAULT_URL, refuseClientOptions } from './options.js';
 import type { Output } from './output.js';
 import { shellWord } from './text.js';
 import { version } from './version.js';
-
-const MESH_WORKER = fileURLToPath(new URL('../../programs/mesh-worker/main.js', import.meta.url));
 
 const EXAMPLES = `
 Each setting is a flag, a variable, or a key in the file. A flag overrides a variable, and a variable overrides

@@ -6,7 +6,8 @@ import type { Socket } from 'node:net';
 import { TLSSocket } from 'node:tls';
 import type { WebSocket } from 'ws';
 import type { MovedAgent } from '../routing/sink.js';
-import { isLent, isParked, owned, park, stopReading } from '../runtime/socket-handle.js';
+import { isLent, isStashed, owned, stash } from '../runtime/read-buffer.js';
+import { stopReading } from '../runtime/socket-handle.js';
 import type { JsonRequestsState } from './json-requests.js';
 
 export const PARSER_FIELDS = [
@@ -91,16 +92,16 @@ export function restoreParser(ws: WebSocket, state: ParserState): void {
 export function keepUnparsed(ws: WebSocket): void {
   const { _receiver: parser } = ws as unknown as WithParser;
   const { _buffers: pieces } = parser;
-  if (pieces.length === 1 && isLent(pieces[0])) pieces[0] = park(pieces[0]);
+  if (pieces.length === 1 && isLent(pieces[0])) pieces[0] = stash(pieces[0]);
   else keepNewest(pieces);
   keepNewest(parser._fragments);
   if (parser._mask !== undefined) parser._mask = owned(parser._mask);
 }
 
-/** Removes the start of a message that `keepUnparsed` has parked. */
-export function takeParked(ws: WebSocket): Buffer | null {
+/** Removes the start of a message that `keepUnparsed` has stashed. */
+export function takeStashed(ws: WebSocket): Buffer | null {
   const { _receiver: parser } = ws as unknown as WithParser;
-  if (parser._buffers.length !== 1 || !isParked(parser._buffers[0])) return null;
+  if (parser._buffers.length !== 1 || !isStashed(parser._buffers[0])) return null;
   parser._bufferedBytes = 0;
   return parser._buffers.pop()!;
 }

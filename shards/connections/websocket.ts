@@ -10,7 +10,8 @@ import { type ServerOptions, WebSocket, WebSocketServer } from 'ws';
 import { ERRORS, type ErrorCode } from '../../lib/errors.js';
 import { C } from '../../lib/telemetry/counters.js';
 import type { MovedAgent } from '../routing/sink.js';
-import { AdoptedSocket, type Borrower, owned, stopReading } from '../runtime/socket-handle.js';
+import { AdoptedSocket, type Borrower, owned } from '../runtime/read-buffer.js';
+import { stopReading } from '../runtime/socket-handle.js';
 import { BinaryConnection } from './binary.js';
 import type { ConnectionContext } from './context.js';
 import { JsonConnection } from './json.js';
@@ -20,7 +21,7 @@ import {
   type MovedSocket,
   parserStateOf,
   restoreParser,
-  takeParked,
+  takeStashed,
   takeUnread,
   type WaitingMessage,
 } from './moved-socket.js';
@@ -70,8 +71,8 @@ type WaitingInput = WaitingMessage | (() => void);
  * A WebSocket that keeps its connection within its share of a turn. Input beyond the share, or for a busy
  * connection, waits here while the socket is paused. So at most one read of the socket ever waits.
  *
- * It overrides `emit` to save the memory of five listeners per connection. It overrides `close` because `ws`
- * would close on an oversized message without saying why.
+ * It overrides `emit` to save the memory of five listeners per connection. It overrides `close` to say why it
+ * closes on an oversized message, and to answer a close frame only after the waiting messages.
  */
 class PacedSocket extends WebSocket implements ClientSocket, Borrower {
   declare [kConnection]: Connection;
@@ -84,7 +85,7 @@ class PacedSocket extends WebSocket implements ClientSocket, Borrower {
   #isDeferred = false;
   #isFrozen = false;
   /** The client's close frame has come, and its answer waits. */
-  #isLeaving = false;
+  #isCloseQueued = false;
 
   override pause(): void {
     this.#paused = true;
@@ -133,8 +134,8 @@ class PacedSocket extends WebSocket implements ClientSocket, Borrower {
       this._socket.borrower = this;
   }
 
-  takeParked(): Buffer | null {
-    return takeParked(this);
+  takeStashed(): Buffer | null {
+    return takeStashed(this);
   }
 
   keepUnfinished(): void {
@@ -215,10 +216,10 @@ class PacedSocket extends WebSocket implements ClientSocket, Borrower {
     if (this.#isFrozen) this.terminate();
     else if (code === TOO_BIG_MESSAGE && reason === undefined && this.readyState === WebSocket.OPEN)
       this[kConnection].oversized();
-    else if (this._closeFrameReceived && this.#waiting !== null && !this.#isLeaving) {
-      // The answer tells the client that its messages are handled. With an earlier answer, its next connection
-      // could replace this one while they still wait.
-      this.#isLeaving = true;
+    else if (this._closeFrameReceived && this.#waiting !== null && !this.#isCloseQueued) {
+      // The answer tells the client that its messages are handled. If it came earlier, the client's next
+      // connection could replace the session while they still wait.
+      this.#isCloseQueued = true;
       this.#waiting.push(() => this.close(code, reason));
     } else {
       super.close(code, reason);
@@ -229,7 +230,7 @@ class PacedSocket extends WebSocket implements ClientSocket, Borrower {
 
   /** A socket with a pending write stays: Node does not say how much of it has reached the kernel. */
   get canMove(): boolean {
-    return this.readyState === WebSocket.OPEN && !this.#isLeaving && this._socket.writableLength === 0;
+    return this.readyState === WebSocket.OPEN && !this.#isCloseQueued && this._socket.writableLength === 0;
   }
 
   freeze(): void {

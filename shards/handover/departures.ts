@@ -5,7 +5,8 @@
  *   1. Offer.   The new shard opens a twin of the session, and subscribes it (arrivals.ts).
  *   2. Freeze.  This shard stops reading the socket, and keeps further output in memory.
  *   3. Cut.     Each worker switches to the new shard at one marked point (routing/cut.ts).
- *   4. Send.    The socket goes to the new shard, with the output from before the cut.
+ *   4. Send.    This shard adds the last values that it still owes. The socket then goes to the new shard,
+ *               with the output from before the cut.
  *
  * Until step 2 the session works as usual, and the offer can be withdrawn. If one of the two shards dies
  * later, the session ends as it would with any dead shard.
@@ -158,6 +159,7 @@ export class Departures {
     // Some acks wait for a barrier. They must be in the frozen output before it leaves.
     await Promise.all([cut.complete, interest.settled()]);
     cuts.open.delete(id);
+    // The new shard may have repeated these last values before it knew the session.
     await exchange.chores.run('handing agents over', retained.giveOwed(exchange));
     await Promise.all(going.map((departure) => this.#send(departure)));
     clearTimeout(timer);

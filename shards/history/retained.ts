@@ -69,9 +69,9 @@ export class Retained {
   /** By cell of the store, the low bits of the serial number of the value that local sessions have had. */
   readonly #given: Int32Array;
   #snapshots: Snapshots | null;
-  /** Late values up to this serial number were given to local subscribers, or are being given. */
-  #lateSerial: number;
-  /** The late values up to this one were all given. */
+  /** `#giveLate` has started on the late values up to this serial number. */
+  #startedLateSerial: number;
+  /** `#giveLate` has finished the late values up to this serial number. */
   #givenLateSerial: number;
   #lastTime: number;
 
@@ -89,8 +89,8 @@ export class Retained {
     this.#shared = segment === null || segment.sizes.retainedBytes === 0 ? null : this.#attach(segment);
     this.#given = new Int32Array(this.#shared?.store.cellCount ?? 0);
     this.#snapshots = null;
-    this.#lateSerial = this.#shared?.store.lateSerial ?? 0;
-    this.#givenLateSerial = this.#lateSerial;
+    this.#startedLateSerial = this.#shared?.store.lateSerial ?? 0;
+    this.#givenLateSerial = this.#startedLateSerial;
     this.#lastTime = 0;
   }
 
@@ -311,7 +311,7 @@ export class Retained {
    * successors are queued. It resolves sooner if the session must read some first, or after PATIENCE.
    */
   give(exchange: Exchange, session: Session, patterns: readonly string[]): Promise<void> {
-    const lateSerial = this.#lateSerial;
+    const lateSerial = this.#startedLateSerial;
     const { serial } = this;
     const until = exchange.clock + PATIENCE;
     session.unfinished++;
@@ -468,40 +468,38 @@ export class Retained {
     for (const topic of topics) {
       const value = this.find(topic);
       if (value !== undefined) yield* this.#giveToAll(exchange, value);
-      // The topic stays until now, so that `giveOwed` sees it. It also stays if a newer value came meanwhile.
+      // Remove the topic only now, so that `giveOwed` finds it meanwhile. A newer value waits for the next check.
       if (value === undefined || this.isStored(value)) this.again.delete(topic);
       yield;
     }
   }
 
-  /**
-   * Gives the overtaken and the late values now, instead of at the next check. A session that is handed over
-   * would miss them: its new shard may have given them before it knew the session.
-   */
+  /** Gives the overtaken and the late values now, instead of at the next check. */
   *giveOwed(exchange: Exchange): Steps {
     if (this.#shared === null) return;
     const { lateSerial } = this.#shared.store;
     this.#startLate(exchange);
     yield* this.#giveAgain(exchange, [...this.again]);
+    // Another chore gives the late values. Wait for it, one turn at a time.
     while (this.#givenLateSerial < lateSerial) yield LONG_STEP;
   }
 
   #startLate(exchange: Exchange): void {
-    if (this.#givenLateSerial === this.#lateSerial)
-      exchange.chores.start('last values of other nodes', this.#giveLate(exchange));
+    const isGivingLate = this.#givenLateSerial < this.#startedLateSerial;
+    if (!isGivingLate) exchange.chores.start('last values of other nodes', this.#giveLate(exchange));
   }
 
   /** Gives the values that came late to the sessions that had subscribed before. */
   *#giveLate(exchange: Exchange): Steps {
     const { store } = this.#shared!;
-    while (this.#lateSerial < store.lateSerial) {
-      const after = this.#lateSerial;
-      this.#lateSerial = store.lateSerial;
-      for (const value of this.values(after, this.#lateSerial)) {
+    while (this.#startedLateSerial < store.lateSerial) {
+      const after = this.#startedLateSerial;
+      this.#startedLateSerial = store.lateSerial;
+      for (const value of this.values(after, this.#startedLateSerial)) {
         if (value?.isLate && !value.isEmpty) yield* this.#giveToAll(exchange, value);
         yield;
       }
-      this.#givenLateSerial = this.#lateSerial;
+      this.#givenLateSerial = this.#startedLateSerial;
     }
   }
 

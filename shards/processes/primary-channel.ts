@@ -15,7 +15,8 @@ import type { MoveMessage } from '../connections/moved-socket.js';
 import { PendingRequests } from '../control/pending-requests.js';
 import type { Answer, FiguresQuery } from '../control/query.js';
 import { linuxCall } from '../runtime/libc.js';
-import { handleOf, socketOf } from '../runtime/socket-handle.js';
+import { socketOf } from '../runtime/read-buffer.js';
+import { handleOf } from '../runtime/socket-handle.js';
 import { BusyWatch } from './busy-watch.js';
 import { receiveSockets, SOCKET_PIPE_FD } from './socket-pipe.js';
 import {

@@ -41,7 +41,7 @@ export interface StartOptions {
    * the first. Default: false.
    */
   signals?: boolean;
-  /** The program that each shard runs. Default: shards/worker.js. */
+  /** The program that each shard runs. Default: the bundle of shards/worker.ts in dist/programs/. */
   exec?: string;
   /** The program of the mesh worker, which makes this node part of a cluster. Default: no mesh worker. */
   mesh?: string;

@@ -7,7 +7,8 @@ import type { FlowbusError } from '../../lib/errors.js';
 import type { Revocation } from '../../lib/security/revocations.js';
 import type { MoveMessage } from '../connections/moved-socket.js';
 import type { Answer, FiguresQuery } from '../control/query.js';
-import { handleOf, type PendingConnection, socketOf, stopReading } from '../runtime/socket-handle.js';
+import { socketOf } from '../runtime/read-buffer.js';
+import { handleOf, type PendingConnection, stopReading } from '../runtime/socket-handle.js';
 import { MAX_SOCKETS, SOCKET_PIPE_FD, sendSockets } from './socket-pipe.js';
 import {
   BOOT_VARIABLE,

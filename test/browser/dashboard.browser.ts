@@ -1,12 +1,12 @@
 import assert from 'node:assert/strict';
 import { randomBytes } from 'node:crypto';
 import { readFileSync } from 'node:fs';
-import { fileURLToPath } from 'node:url';
 import type { BrowserContextOptions } from 'playwright-core';
 import type { Agent, Message } from '../../lib/client/index.js';
 import type { LetterSummary } from '../../lib/dead-letter.js';
 import type { Grant } from '../../lib/security/grant.js';
 import type { ActivityPage } from '../../lib/telemetry/activity.js';
+import { MESH_WORKER } from '../../ops/programs.js';
 import { OPS_ROUTES } from '../../ops/routes.js';
 import type { RunningNode } from '../../shards/processes/primary.js';
 import { closeAgents } from '../integration/broker/node.js';
@@ -23,7 +23,6 @@ import { tempDir } from '../support/temp-dir.js';
 import { until } from '../support/until.js';
 import { eventually, FAR_HOST, PHONE, type Tab, untilCount, useBrowser } from './dashboard.js';
 
-const MESH_WORKER = fileURLToPath(new URL('../../programs/mesh-worker/main.js', import.meta.url));
 const MANUAL = new URL('../../../docs/monitoring.md', import.meta.url);
 const OPERATOR: Grant = { admin: true, publish: ['**'], subscribe: ['**', '_agent.*'] };
 const RELEASE = 'Give its work to others';

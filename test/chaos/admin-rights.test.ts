@@ -1,11 +1,11 @@
 /** Two teams have dead letters and mailboxes on one bus. Their admins must not reach each other's. */
 import assert from 'node:assert/strict';
-import { fileURLToPath } from 'node:url';
 import type { Agent } from '../../lib/client/index.js';
 import type { BrokerConfig } from '../../lib/config/index.js';
 import type { LetterPage, LetterSummary } from '../../lib/dead-letter.js';
 import type { MailboxPage } from '../../lib/mailbox.js';
 import type { Grant } from '../../lib/security/grant.js';
+import { MESH_WORKER as mesh } from '../../ops/programs.js';
 import { ROUTES } from '../../shards/connections/http/routes.js';
 import type { RunningNode } from '../../shards/processes/primary.js';
 import { closeAgents, nameOn } from '../integration/broker/node.js';
@@ -14,7 +14,6 @@ import { ChangingFile, call, joinWith, startSecured, tokenFor } from '../integra
 import { tempDir } from '../support/temp-dir.js';
 import { until } from '../support/until.js';
 
-const mesh = fileURLToPath(new URL('../../programs/mesh-worker/main.js', import.meta.url));
 /** With this many groups, each team has mailboxes on several shards and on both nodes. */
 const JOBS = [0, 1, 2, 3, 4, 5, 6, 7];
 const FILE = {

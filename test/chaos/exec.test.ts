@@ -189,7 +189,7 @@ describe('flowbus sub --exec', function () {
       const work = script(
         'deaf.sh',
         'exec >/dev/null 2>&1',
-        // The input comes after the watchdog has heard of the command.
+        // Wait for the input: it arrives only after the watchdog knows the command.
         'cat',
         `trap 'echo asked > ${signal}.log' TERM`,
         `echo $$ > ${signal}.pid`,

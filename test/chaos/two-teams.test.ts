@@ -4,6 +4,7 @@ import { fileURLToPath } from 'node:url';
 import type { Agent, ConnectOptions, Message } from '../../lib/client/index.js';
 import type { LetterPage } from '../../lib/dead-letter.js';
 import type { MailboxPage } from '../../lib/mailbox.js';
+import { MESH_WORKER as mesh } from '../../ops/programs.js';
 import type { RunningNode } from '../../shards/processes/primary.js';
 import { closeAgents } from '../integration/broker/node.js';
 import { type Attempt, DOORS } from '../integration/security/doors.js';
@@ -18,7 +19,6 @@ import {
 import { tempDir } from '../support/temp-dir.js';
 import { until } from '../support/until.js';
 
-const mesh = fileURLToPath(new URL('../../programs/mesh-worker/main.js', import.meta.url));
 const rightsFile = fileURLToPath(new URL('../../../docs/examples/rights.yaml', import.meta.url));
 /** A claim that leaves all rights to the file. */
 const MEMBER = { type: 'member' };

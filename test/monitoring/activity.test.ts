@@ -1,7 +1,6 @@
 /** Mailboxes and agents lie on two nodes. Every question goes to the first, and most agents join the second. */
 import assert from 'node:assert/strict';
 import { once } from 'node:events';
-import { fileURLToPath } from 'node:url';
 import { Worker } from 'node:worker_threads';
 import type { Agent, ConnectOptions, Message } from '../../lib/client/index.js';
 import type { MailboxPage } from '../../lib/mailbox.js';
@@ -11,6 +10,7 @@ import {
   describeTrouble,
   type Release,
 } from '../../lib/telemetry/activity.js';
+import { MESH_WORKER as mesh } from '../../ops/programs.js';
 import type { RunningNode } from '../../shards/processes/primary.js';
 import { closeAgents, fetchPage, join, startBroker } from '../integration/broker/node.js';
 import { Command, endAll, type Ready, Run } from '../integration/cli/run.js';
@@ -18,7 +18,6 @@ import { JsonClient } from '../support/json-client.js';
 import { tempDir } from '../support/temp-dir.js';
 import { until } from '../support/until.js';
 
-const mesh = fileURLToPath(new URL('../../programs/mesh-worker/main.js', import.meta.url));
 /** Serves as `stallLimit`, as `stuckAfter` and as `warnAfter`. */
 const LIMIT = 1000;
 

@@ -1,11 +1,11 @@
 import assert from 'node:assert/strict';
 import { get, type IncomingMessage } from 'node:http';
 import { Readable } from 'node:stream';
-import { fileURLToPath } from 'node:url';
 import type { Agent } from '../../lib/client/index.js';
 import type { Grant } from '../../lib/security/grant.js';
 import { conversationOf, type TappedMessage } from '../../lib/telemetry/tap.js';
 import { readTap } from '../../ops/dashboard/page/read-tap.js';
+import { MESH_WORKER as mesh } from '../../ops/programs.js';
 import type { RunningNode } from '../../shards/processes/primary.js';
 import { closeAgents, join, nameOn, pidOf, startBroker } from '../integration/broker/node.js';
 import {
@@ -23,7 +23,6 @@ import { LostSample, TapReader } from '../support/tap-reader.js';
 import { tempDir } from '../support/temp-dir.js';
 import { until } from '../support/until.js';
 
-const mesh = fileURLToPath(new URL('../../programs/mesh-worker/main.js', import.meta.url));
 const TRACE = '4bf92f3577b34da6a3ce929d0e0e4736';
 const traceparent = `00-${TRACE}-00f067aa0ba902b7-01`;
 const RIGHTS = { agents: { filed: { admin: ['red.**'] } } };

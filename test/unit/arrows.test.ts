@@ -155,7 +155,7 @@ describe('import arrows', () => {
   });
 
   it('the command line begins with the parser alone: what a command needs is loaded for it', () => {
-    const { packages } = reached('ops/cli/process.ts', loadedBy);
+    const { packages } = reached('ops/cli/bundle-entry.ts', loadedBy);
     assert.deepEqual(
       [...packages].filter((name) => !name.startsWith('node:')),
       ['commander'],

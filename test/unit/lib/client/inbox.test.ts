@@ -54,7 +54,7 @@ describe('Inbox', () => {
     const broker = new FakeBroker();
     const agent = await broker.connect();
     await agent.subscribe('a', (message) => handler(message, agent));
-    // The SDK holds messages back until a timer after `connect()`. Later ones go straight to the handler.
+    // `connect()` holds messages back until a timer fires. Wait for it, so that the batch skips the backlog.
     await new Promise((resolve) => setTimeout(resolve));
     broker.last.announceSender(9, 'other');
     broker.last.announceTopic(5, 'a');

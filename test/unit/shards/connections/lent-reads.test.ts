@@ -7,11 +7,14 @@ import { Encoding, FrameType } from '../../../../lib/wire/frame.js';
 import { controlFrame, encodeControl } from '../../../../lib/wire/writer.js';
 import { TurnShare } from '../../../../shards/connections/turn-share.js';
 import { WebSocketAcceptor } from '../../../../shards/connections/websocket.js';
-import { handleOf, isLent, socketOf, stopReading } from '../../../../shards/runtime/socket-handle.js';
+import { isLent, socketOf } from '../../../../shards/runtime/read-buffer.js';
+import { handleOf, stopReading } from '../../../../shards/runtime/socket-handle.js';
 import { until } from '../../../support/until.js';
 import { aloneShard } from '../fake-client.js';
 
 const MASK = Buffer.of(1, 2, 3, 4);
+/** The close code 1000. */
+const NORMAL_CLOSURE = Buffer.of(3, 232);
 /** The first byte of a WebSocket frame. */
 const First = { binary: 0x82, firstFragment: 0x02, lastFragment: 0x80, close: 0x88, ping: 0x89 } as const;
 
@@ -46,7 +49,7 @@ interface Pair {
   answers: string;
 }
 
-describe('the shared read buffer', () => {
+describe('a socket that reads into the shared buffer', () => {
   let server: Server;
   let pairs: Pair[];
   let other: Pair;
@@ -98,7 +101,7 @@ describe('the shared read buffer', () => {
     server.close();
   });
 
-  it('is lent to a binary connection, and copied for other readers', async () => {
+  it('lends the bytes to a binary connection, and copies them for other readers', async () => {
     const { pair } = await agent();
     const lent: boolean[] = [];
     for (const one of [pair, other]) {
@@ -179,12 +182,12 @@ describe('the shared read buffer', () => {
     const written = pair.adopted.bytesWritten;
     await send(
       pair,
-      Buffer.concat([masked(First.binary, ping('last')), masked(First.close, Buffer.of(3, 232))]),
+      Buffer.concat([masked(First.binary, ping('last')), masked(First.close, NORMAL_CLOSURE)]),
     );
     assert.equal(pair.adopted.bytesWritten, written);
     share.isSpent = () => false;
     deferred[0]();
-    await answer(pair, String.fromCharCode(First.close, 2, 3, 232));
+    await answer(pair, String.fromCharCode(First.close, 2, ...NORMAL_CLOSURE));
   });
 
   it('keeps a pong that waits in the socket', async () => {

@@ -1,0 +1,99 @@
+/** The sockets of a shard read into one buffer, and lend its bytes to their readers. */
+import { type OnReadOpts, Socket, type SocketConstructorOpts } from 'node:net';
+import { Duplex } from 'node:stream';
+
+/** The most bytes of an unfinished message that fit in front of a read. */
+const HEADROOM = 64 * 1024;
+const memory = Buffer.allocUnsafeSlow(HEADROOM + 256 * 1024);
+/** All adopted sockets of the process read into this buffer. */
+const readBuffer = memory.subarray(HEADROOM);
+
+/** A smaller copy is cheap without a stash. */
+const MIN_STASHED = 8 * 1024;
+/** Unused stashes beyond this number go to the garbage collector. */
+const MAX_SPARE = 16;
+/** The memory of all stashes, by which `isStashed` knows them. */
+const stashes = new WeakSet<ArrayBufferLike>();
+const spare: Buffer[] = [];
+
+/** Whether the bytes are only lent, so that the next read of any socket overwrites them. */
+export function isLent(bytes: Uint8Array): boolean {
+  return bytes.buffer === readBuffer.buffer;
+}
+
+/** The bytes themselves, or a copy if they are lent. */
+export function owned(bytes: Buffer): Buffer {
+  return isLent(bytes) ? Buffer.from(bytes) : bytes;
+}
+
+/**
+ * Copies the lent start of a message into a reused buffer, where it waits for the socket's next read.
+ * With a new buffer for each message, V8 marked the whole heap twice a second during a flood.
+ */
+export function stash(bytes: Buffer): Buffer {
+  if (bytes.length < MIN_STASHED || bytes.length > HEADROOM) return Buffer.from(bytes);
+  const buffer = spare.pop() ?? Buffer.allocUnsafeSlow(HEADROOM);
+  stashes.add(buffer.buffer);
+  return buffer.subarray(0, bytes.copy(buffer));
+}
+
+export function isStashed(bytes: Buffer): boolean {
+  return stashes.has(bytes.buffer);
+}
+
+/** Moves stashed bytes in front of the read of `size` bytes, and returns both as one. */
+function rejoin(stashed: Buffer, size: number): Buffer {
+  const start = HEADROOM - stashed.length;
+  memory.set(stashed, start);
+  if (spare.length < MAX_SPARE) spare.push(Buffer.from(stashed.buffer));
+  return memory.subarray(start, HEADROOM + size);
+}
+
+/** A reader of a socket that can do with lent bytes. */
+export interface Borrower {
+  /** Gives up the unfinished input if all of it is stashed. It comes again with the next `data` event. */
+  takeStashed(): Buffer | null;
+  /** Called after each `data` event with lent bytes. Copies the ones that are still needed. */
+  keepUnfinished(): void;
+}
+
+/**
+ * A socket whose handle came from another process. Node would allocate a buffer for each read. In a flood,
+ * collecting those buffers took two fifths of a shard's processor time.
+ */
+export class AdoptedSocket extends Socket {
+  /** Without a borrower, each `data` event has its own copy. */
+  borrower: Borrower | null = null;
+
+  /** Passes on the first `size` bytes of the read buffer. Returns false if reading should stop. */
+  onRead(size: number): boolean {
+    const { borrower } = this;
+    if (borrower === null || !this.readableFlowing || this.readableLength !== 0)
+      return this.push(Buffer.from(readBuffer.subarray(0, size)));
+    const stashed = borrower.takeStashed();
+    this.emit('data', stashed === null ? readBuffer.subarray(0, size) : rejoin(stashed, size));
+    borrower.keepUnfinished();
+    return true;
+  }
+
+  static {
+    // With `onread`, these methods of Socket start and stop the handle however much is buffered. A paused
+    // socket would miss its end, and `read` would undo `stopReading`.
+    const { pause, resume, read } = Duplex.prototype;
+    Object.assign(AdoptedSocket.prototype, { pause, resume, read });
+  }
+}
+
+/** Wraps a handle or a descriptor from another process in a socket, which starts to read. */
+export function socketOf(handle: unknown): Socket {
+  // Half-open, like the sockets of http.Server: a client may end its side and still await the response.
+  const options: SocketConstructorOpts & { handle?: unknown; onread: OnReadOpts } = {
+    ...(typeof handle === 'number' ? { fd: handle } : { handle }),
+    readable: true,
+    writable: true,
+    allowHalfOpen: true,
+    onread: { buffer: readBuffer, callback: (size) => socket.onRead(size) },
+  };
+  const socket: AdoptedSocket = new AdoptedSocket(options);
+  return socket;
+}
