@@ -86,6 +86,8 @@ const FROM_HISTORY = new IncomingTopic('', RouteKind.history);
 export class Dispatch implements HandlerSlot {
   readonly runs: RunningHandlers;
   isDraining: boolean;
+  /** The agent was closed, so no handler may start. */
+  isStopped: boolean;
   /** Live messages accepted since the agent began to drain. */
   accepted: number;
   /** Bytes by which the broker's credit is cut. */
@@ -126,7 +128,6 @@ export class Dispatch implements HandlerSlot {
   private kept: number;
   /** No handler starts, see `suspend`. */
   private isSuspended: boolean;
-  private isStopped: boolean;
   /** The backlog continues in the next turn of the event loop. */
   private scheduled: boolean;
   /** While draining, direct messages are accepted until this time (monotonic ms). */
@@ -565,7 +566,7 @@ export class Dispatch implements HandlerSlot {
   }
 
   private call(subscription: ActiveSubscription, message: Message): void {
-    if (!subscription.active) return;
+    if (!subscription.active || this.isStopped) return;
     try {
       const result = subscription.handler(message);
       if (isPromise(result)) this.awaitIn(subscription, message, result);

@@ -37,6 +37,7 @@ export class OwnAddress {
     else {
       const { dispatch } = this;
       for (const { listener } of this.events.take('message')) {
+        if (dispatch.isStopped) return;
         try {
           const result = listener(message);
           if (isPromise(result)) dispatch.await(OWN_HANDLER, message, result, dispatch.occupy());
@@ -60,6 +61,7 @@ export class OwnAddress {
       dispatch.failed(message, cause);
     };
     for (const { listener } of listeners) {
+      if (dispatch.isStopped) return;
       try {
         const result = listener(message);
         if (isPromise(result))

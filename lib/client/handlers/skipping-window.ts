@@ -103,6 +103,7 @@ export class SkippingWindow implements HandlerSlot {
   }
 
   private call(message: Message): void {
+    if (this.dispatch.isStopped) return;
     const began = performance.now();
     try {
       const result = this.handler(message);

@@ -347,4 +347,23 @@ describe('The option whenSlow', () => {
     await finish();
     await drained;
   });
+
+  it('starts no handler for a kept message after close(), nor another handler of the same message', async () => {
+    await start({ maxInFlight: 1 });
+    const started: string[] = [];
+    let finish = nothing;
+    const slow = (): Promise<void> =>
+      new Promise((resolve) => {
+        started.push('latest');
+        finish = resolve;
+      });
+    await agent.subscribe('state', slow, LATEST);
+    await agent.subscribe('end', () => void agent.close());
+    await agent.subscribe('end', () => void started.push('second'));
+    broker.last.push(...['state', 'state', 'end'].map((topic) => message(topic, 'other', 9)));
+    finish();
+    await agent.close();
+    await settle();
+    assert.deepEqual(started, ['latest']);
+  });
 });
