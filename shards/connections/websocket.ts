@@ -220,7 +220,10 @@ class PacedSocket extends WebSocket implements ClientSocket, Borrower {
       // The answer tells the client that its messages are handled. If it came earlier, the client's next
       // connection could replace the session while they still wait.
       this.#isCloseQueued = true;
-      this.#waiting.push(() => this.close(code, reason));
+      const answer = (): void => this.close(code, reason);
+      this.#waiting.push(answer);
+      // A client that ends its side without waiting gets the answer now, because `ws` then ends the socket.
+      this._socket.prependOnceListener('end', answer);
     } else {
       super.close(code, reason);
       // Keep reading and dropping input. Unread input would keep the client from learning the reason.
