@@ -46,7 +46,9 @@ async function bundle(name, entry) {
     write: false,
     plugins: [keepModuleUrls(folder)],
   });
-  for (const { path, text } of outputFiles) replaceFile(path, text);
+  // The entry comes last, so that a process that starts meanwhile finds its chunks.
+  const isEntry = ({ path }) => Number(path === join(folder, 'main.js'));
+  for (const { path, text } of outputFiles.sort((a, b) => isEntry(a) - isEntry(b))) replaceFile(path, text);
   // Chunks have hashes in their names, so those of earlier builds would pile up.
   const current = new Set(outputFiles.map(({ path }) => path));
   for (const file of readdirSync(folder))

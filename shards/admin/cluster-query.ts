@@ -6,7 +6,7 @@
  * or node that did not reply.
  */
 
-import { FlowbusError } from '../../lib/errors.js';
+import { describe, FlowbusError } from '../../lib/errors.js';
 import { MAX_RECORD } from '../../lib/links.js';
 import type { ClusterNode } from '../../lib/mesh.js';
 import type { SlowAgent } from '../../lib/telemetry/slow-agents.js';
@@ -141,7 +141,8 @@ export class ClusterQuery {
     const answering = envelope.node === null ? this.#own(envelope.ask) : this.#ofNode(envelope.ask);
     const encode = (answer: Answer): Uint8Array =>
       encodeControlMessage({ t: 'query', envelope: { ...envelope, ask: null, answer } });
-    answering.then((answer) => {
+    // An update of the package may have removed a module that loads on demand. That must not end the shard.
+    answering.catch(unexpected).then((answer) => {
       const bytes = encode(answer);
       peer.tell(bytes.length <= MAX_ENVELOPE ? bytes : encode(failed(new FlowbusError('PAYLOAD_TOO_LARGE'))));
       this.#exchange.tick();
@@ -264,4 +265,9 @@ function silent(source: string): Answer {
   return failed(
     new FlowbusError('MAILBOX_UNAVAILABLE', `${source} has the data, but is down or does not answer.`),
   );
+}
+
+function unexpected(error: unknown): Answer {
+  const text = `A shard failed to answer: ${describe(error)}. If flowbus was updated or built, restart the node.`;
+  return failed(new FlowbusError('INTERNAL', text));
 }
