@@ -12,6 +12,8 @@
 const AHEAD = 16;
 /** The smallest window (bytes), so that even slow handlers have a few messages ready. */
 const LEAST = 8 * 1024;
+/** The most bytes by which one report of progress raises the limit of an oversized window. */
+const MOST_TRICKLE = 64 * 1024;
 /**
  * The broker considers a subscriber stuck if it stays silent for some seconds while messages wait. So
  * progress is reported at least this often (ms), even if the window is still open.
@@ -142,7 +144,10 @@ export class ReceiveWindow {
       this.weighed = this.done;
       this.work = 0;
     }
-    const limit = Math.max(this.limit, this.done + this.size);
+    // While messages wait, an oversized window shrinks at half the pace of the handlers. At their full pace the
+    // broker could send nothing for minutes, and its held publishers would stand still.
+    const trickle = this.isUntold ? Math.min(Math.floor(bytes / 2), MOST_TRICKLE) : 0;
+    const limit = Math.max(this.limit + trickle, this.done + this.size);
     if (limit === this.limit && !this.isUntold) return;
     this.limit = limit;
     this.isUntold = false;

@@ -126,6 +126,12 @@ describe('ReceiveWindow', () => {
       assert.ok(limits.length >= 4 && limits.length <= 6, `${limits.length} times in 5 s`);
     });
 
+    it('lets the broker send half as much as the handlers finish, until it has shrunk', () => {
+      for (let i = 0; i < 50; i++) finish(100);
+      const steps = limits.slice(1).map((limit, i) => limit - limits[i]);
+      assert.deepEqual(new Set(steps), new Set([5 * KIB]));
+    });
+
     it('reports nothing without progress', () => {
       for (let i = 0; i < 50; i++) {
         now += 100;
