@@ -24,6 +24,8 @@ export interface SoughtTopic {
   readonly keys: readonly number[];
   /** Whether the publish or past frame at `bytes[start…]` has this topic. */
   isOne(bytes: Uint8Array, start: number): boolean;
+  /** All its messages advance, also those behind its newest last value. */
+  readonly isWhole?: boolean;
 }
 
 /** A message of the topic. */
@@ -44,7 +46,7 @@ const MAX_CUTS = 16;
  */
 export function advance(lane: Lane, to: Lane, topic: SoughtTopic, hasOffsets: boolean): void {
   const found = search(lane, topic, hasOffsets);
-  found.length = found.findLastIndex(({ chunk, at }) => isValue(chunk.bytes, at)) + 1;
+  if (!topic.isWhole) found.length = found.findLastIndex(({ chunk, at }) => isValue(chunk.bytes, at)) + 1;
   if (found.length === 0) return;
   const { since } = lane.head!;
   if (found.length <= MAX_CUTS && found.every(({ from }) => from >= 0)) cutOut(lane, to, found);

@@ -190,7 +190,7 @@ export const METRICS: Readonly<Record<CounterName, MetricEntry>> = {
   streams: gauge('streams', 'Open event streams over HTTP.'),
   taps: gauge('taps', 'Taps that sample the messages of this shard.'),
   isActive: gauge('shard_active', '1 for a shard that serves agents, 0 for any other worker.'),
-  holdsActive: gauge('holds', 'Connections whose reading is paused because their subscribers are slow.'),
+  holdsActive: gauge('holds', 'Publishers that a slow subscriber holds back, on one topic or more.'),
   loopDelayMax: gauge('loop_delay_max_seconds', 'Longest delay of the event loop in the last second.'),
   loopDelayMean: gauge('loop_delay_mean_seconds', 'Mean delay of the event loop in the last second.'),
   turnLongest: gauge(

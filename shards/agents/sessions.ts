@@ -391,6 +391,7 @@ export class Sessions {
       if (lostAt !== 0) {
         if (((now - lostAt) | 0) > this.#settings.resumeWindow) this.end(session, null, '');
       } else if (sink !== null && session.cut === null) {
+        session.skipping?.passBacklog();
         session.skipping?.tell();
         session.access?.trim(now);
         if (pings < PINGS_PER_CHECK && session.roundTrip?.isDue(this.#exchange.clock, this.#byId.size)) {

@@ -5,6 +5,7 @@
 
 import { LONG_STEP, type Steps } from '../../lib/chores.js';
 import type { AgentRecord } from '../../lib/directory.js';
+import type { SoughtTopic } from '../../lib/queues/advance.js';
 import { Bits } from '../../lib/queues/bits.js';
 import type { Chunk } from '../../lib/queues/chunks.js';
 import { Lane } from '../../lib/queues/lane.js';
@@ -288,8 +289,11 @@ export class Session implements LanesOwner {
     return (this.cut === null || this.cut.admits(run)) && (this.access === null || this.access.takes(run));
   }
 
-  /** Queues a run for the agent. If the backlog is full, less urgent messages are shed, or else the run. */
-  offer(run: Run): void {
+  /**
+   * Queues a run for the agent. If the backlog is full, less urgent messages are shed, or else the run.
+   * `mayHold`: a large backlog holds the run's publisher.
+   */
+  offer(run: Run, mayHold = true): void {
     const exchange = this.#exchange;
     const { from, bytes, start, end, frames, lane, topicId } = run;
     const size = end - start;
@@ -303,7 +307,7 @@ export class Session implements LanesOwner {
       exchange.dropped(bytes, start, full ? Reason.shed : Reason.backlogGlobal, frames);
       // A backlog that may not grow counts as full. Otherwise its subscriber would never be found stuck, and
       // would keep its memory.
-      if (!full && this.lanes.bytes > SMALL_BACKLOG)
+      if (mayHold && !full && this.lanes.bytes > SMALL_BACKLOG)
         pressure.onQueued(Math.max(this.lanes.bytes, pressure.high), run);
       return;
     }
@@ -316,7 +320,7 @@ export class Session implements LanesOwner {
     else this.lanes.append(lane, bytes, start, end, frames, run.expires, run.stamp);
     if (run.weight !== 0) this.lanes.lanes[lane].tail!.time(run.origin, run.weight);
     this.touch();
-    if (pressure.state === PressureState.holding || this.lanes.bytes >= pressure.high)
+    if (mayHold && (pressure.state === PressureState.holding || this.lanes.bytes >= pressure.high))
       pressure.onQueued(this.lanes.bytes, run);
   }
 
@@ -415,7 +419,8 @@ export class Session implements LanesOwner {
    * connection.
    */
   setSendLimit(sendLimit: number): void {
-    this.sendLimit = sendLimit;
+    // More may have left before the first limit came. That must not use up the allowance of critical messages.
+    this.sendLimit = Math.max(sendLimit, Math.min(this.sendLimit, this.handed));
     this.pressure.progress(this.#exchange.now);
     if (!this.lanes.empty) this.touch();
   }
@@ -529,15 +534,28 @@ export class Session implements LanesOwner {
     if (lanes.bytes === 0) known.clear();
     const before = known.get(topic);
     if (before !== lane && (before !== undefined || known.size === MAX_VALUE_LANES)) {
-      const text = utf8(topic);
-      const isOne = (bytes: Uint8Array, start: number): boolean => this.#isOn(topic, text, bytes, start);
-      const id = this.#exchange.topics.get(topic)?.id ?? 0;
-      const keys = id === 0 ? [topicKey(text)] : [topicKey(text), id];
+      const sought = this.#sought(topic, false);
       for (let other = 0; other < LANE_COUNT; other++)
         if (other !== lane && (before === undefined || before === other))
-          lanes.advance(other, { keys, isOne }, this.wantsOffsets);
+          lanes.advance(other, sought, this.wantsOffsets);
     }
     if (before !== undefined || known.size < MAX_VALUE_LANES) known.set(topic, lane);
+  }
+
+  /** Like `offer`, but the run and all older messages of its topic leave before the rest of the backlog. */
+  offerAhead(run: Run): void {
+    const sought = this.#sought(run.topic, true);
+    for (let lane = 0; lane < LANE_COUNT; lane++)
+      if (lane !== run.lane) this.lanes.advance(lane, sought, this.wantsOffsets);
+    this.offer(run, false);
+    this.lanes.advance(run.lane, sought, this.wantsOffsets);
+  }
+
+  #sought(topic: string, isWhole: boolean): SoughtTopic {
+    const text = utf8(topic);
+    const id = this.#exchange.topics.get(topic)?.id ?? 0;
+    const keys = id === 0 ? [topicKey(text)] : [topicKey(text), id];
+    return { keys, isOne: (bytes, start) => this.#isOn(topic, text, bytes, start), isWhole };
   }
 
   /**

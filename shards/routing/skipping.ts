@@ -4,7 +4,7 @@
  */
 
 import type { WhenSlow } from '../../lib/wire/control.js';
-import { copyBytes, OFFSET_TOTAL, readU32 } from '../../lib/wire/frame.js';
+import { copyBytes, OFFSET_TOTAL, readU32, URGENT_ALLOWANCE } from '../../lib/wire/frame.js';
 import type { Exchange } from './exchange.js';
 import { Run } from './run.js';
 import type { Session } from './session.js';
@@ -13,6 +13,9 @@ import type { Session } from './session.js';
  * A session with more queued bytes counts as behind. The limit is low, since newer messages wait behind them.
  */
 const ROOM = 128 * 1024;
+/** The most topics and bytes that pass the backlog of other subscriptions in one check. */
+const PASSING_TOPICS = 32;
+const PASSING_BYTES = 16 * 1024;
 
 /** One skipping pattern of a session. Routes list it in place of the session. */
 export class SkippingSubscription {
@@ -44,6 +47,11 @@ export class Skipping {
   readonly #latest: Map<string, Latest>;
   #bytes: number;
   #missed: number;
+  /** How many messages `passBacklog` has sent ahead, and how many others were delivered at its last call. */
+  #passed: number;
+  #others: number;
+  /** When `#others` last changed (monotonic ms, low 32 bits). */
+  #othersMovedAt: number;
 
   constructor(session: Session, exchange: Exchange) {
     this.subscriptions = new Map();
@@ -52,6 +60,9 @@ export class Skipping {
     this.#latest = new Map();
     this.#bytes = 0;
     this.#missed = 0;
+    this.#passed = 0;
+    this.#others = -1;
+    this.#othersMovedAt = 0;
   }
 
   /** Like `Session.offer`, for a run of one topic. */
@@ -64,7 +75,7 @@ export class Skipping {
     }
     this.#missed += run.frames;
     // Last values are kept in both modes, so every subscriber ends up with the newest one.
-    if (keepsLatest || run.isRetained) this.#keepLast(run);
+    if (keepsLatest || run.isRetained || this.#isCrowdedOut) this.#keepLast(run);
   }
 
   /** Queues kept messages until more than `most` bytes wait for the session. */
@@ -77,6 +88,44 @@ export class Skipping {
       if (run.isRetained) session.valueComes(text, run.lane);
       session.offer(run);
     }
+  }
+
+  /** Skipping subscriptions never queue this much, so a subscription that holds is behind. */
+  get #isCrowdedOut(): boolean {
+    const { lanes } = this.#session;
+    return lanes.bytes > ROOM + lanes.largest;
+  }
+
+  /**
+   * Called periodically. Sends kept messages ahead of the backlog of other subscriptions, which may take minutes
+   * to drain.
+   */
+  passBacklog(): void {
+    const session = this.#session;
+    const { lanes } = session;
+    if (!this.#isCrowdedOut || lanes.ahead.bytes > 0 || !this.#isBacklogMoving()) return;
+    // Messages that go ahead may exceed the send limit. Half of that allowance stays for critical messages.
+    if (session.handed - session.sendLimit > URGENT_ALLOWANCE / 2) return;
+    let topics = 0;
+    for (const [text, { run }] of this.#latest) {
+      if (topics++ === PASSING_TOPICS || lanes.ahead.bytes >= PASSING_BYTES) break;
+      this.#forget(text);
+      this.#missed--;
+      session.offerAhead(run);
+    }
+    this.#passed += lanes.ahead.frames;
+  }
+
+  /**
+   * A handled message counts as progress. Kept messages must therefore stop passing when the backlog stands
+   * still. Otherwise an agent with a hung handler would hold its publishers for ever.
+   */
+  #isBacklogMoving(): boolean {
+    const { now, settings } = this.#exchange;
+    const others = this.#session.delivered - this.#passed;
+    if (others !== this.#others) this.#othersMovedAt = now;
+    this.#others = others;
+    return ((now - this.#othersMovedAt) | 0) < settings.stallLimit;
   }
 
   /** Called periodically. Tells the agent how many messages it has missed. */

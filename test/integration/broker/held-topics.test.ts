@@ -68,6 +68,29 @@ describe('a slow subscriber', () => {
     }
   }
 
+  for (const whenSlow of ['skip', 'latest'] as const)
+    it(`keeps its own subscription with ${whenSlow} current, while another one is far behind`, async () => {
+      const board = await join(node.url, { agentId: on(3, 'board'), maxInFlight: 1 });
+      const robot = await joinOn(0, 'robot');
+      let logs = 0;
+      let isSlow = true;
+      const states: number[] = [];
+      await board.subscribe('logs.robot', async () => {
+        logs++;
+        if (isSlow) await pause(2000);
+      });
+      await board.subscribe('state', (message) => states.push(message.json<number>()), { whenSlow });
+      const count = await fill(robot, 'logs.robot');
+      for (let state = 0; state < 9; ) {
+        for (const end = state + 3; state < end; ) assert.equal(robot.publish('state', ++state), true);
+        await until('the newest state', () => states.at(-1) === state);
+      }
+      assert.ok(logs < count / 2, `${logs} of ${count} logs came first`);
+      assert.deepEqual(states, [...new Set(states)].sort());
+      isSlow = false;
+      await until('all logs', () => logs === count);
+    });
+
   it('holds its topic, while other topics, requests and critical messages of the publisher go on', async () => {
     const { texts, free } = await slowOn('logs.robot');
     const robot = await joinOn(0, 'robot');

@@ -57,6 +57,16 @@ describe('holds by topic', () => {
         .trim(),
     );
 
+  it('let a critical message pass, even if much was sent before the first limit came', async () => {
+    const late = await FakeClient.join(context, 'late', ['log']);
+    const { publish } = await publisher(true);
+    for (let i = 0; i < 10; i++) publish('log', 'early');
+    handles(late, 1);
+    publish('log', 'waits');
+    publish('log', 'alarm', 0);
+    assert.deepEqual(texts(late).slice(9), ['early', 'alarm']);
+  });
+
   it('reach a client that obeys them, which may go on with all other topics', async () => {
     const other = await FakeClient.join(context, 'other', ['quiet']);
     const { client, publish } = await publisher(true);
@@ -192,6 +202,31 @@ describe('holds by topic', () => {
         assert.equal(texts(logger).at(-1), 'next');
       });
     }
+
+    it('and its newest message passes the backlog of another one, until that stands still', async () => {
+      ask(slow, 'state', 'latest');
+      const { client, publish } = await publisher(true);
+      const check = (): void => {
+        context.sessions.check();
+        context.exchange.endTurn();
+      };
+      const states = (): string[] => texts(slow).filter((text) => text !== '');
+      publish('busy');
+      publish('busy');
+      publish('state', 'queued');
+      for (let i = 0; i < MANY && client.held.size === 0; i++) publish('busy');
+      for (const text of ['replaced', 'newest']) publish('state', text);
+      check();
+      assert.deepEqual([states(), [...client.held]], [['queued', 'newest'], ['busy']]);
+
+      // The agent has handled the two, and nothing else.
+      const { settings } = context.exchange;
+      handles(slow, texts(slow).length * SIZE);
+      publish('state', 'too late');
+      settings.stallLimit = 0;
+      check();
+      assert.deepEqual(states(), ['queued', 'newest']);
+    });
 
     for (const pattern of ['log.*', 'log.a'])
       it(`and kept messages stay in order when the agent subscribes fully to ${pattern}`, async () => {
