@@ -291,6 +291,10 @@ export class BinaryConnection implements Sink {
 
   // To the client.
 
+  get isClosing(): boolean {
+    return this.#ws.isClosing;
+  }
+
   get unsent(): number {
     return this.#socket.writableLength;
   }

@@ -504,6 +504,10 @@ export class JsonConnection implements Sink, PacedClient {
 
   // To the client
 
+  get isClosing(): boolean {
+    return this.#ws.isClosing;
+  }
+
   get unsent(): number {
     return this.#socket.writableLength;
   }

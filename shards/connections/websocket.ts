@@ -53,6 +53,8 @@ export interface Connection {
 export interface ClientSocket extends WebSocket {
   /** Resumes passing messages to the connection, beginning with those that have waited. */
   proceed(): void;
+  /** One side has begun to close, or the socket has ended. Its `close` event takes some more turns. */
+  readonly isClosing: boolean;
   /** These three do the socket's part of `Movable`. */
   readonly canMove: boolean;
   freeze(): void;
@@ -229,6 +231,10 @@ class PacedSocket extends WebSocket implements ClientSocket, Borrower {
       // Keep reading and dropping input. Unread input would keep the client from learning the reason.
       this.resume();
     }
+  }
+
+  get isClosing(): boolean {
+    return this.readyState !== WebSocket.OPEN;
   }
 
   /** A socket with a pending write stays: Node does not say how much of it has reached the kernel. */

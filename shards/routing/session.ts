@@ -335,7 +335,7 @@ export class Session implements LanesOwner {
   flush(now: number): void {
     this.dirty = false;
     const sink = this.sink;
-    if (sink === null) return;
+    if (sink === null || sink.isClosing) return;
     if (this.missed !== 0 && this.pressure.state !== PressureState.shedding) this.#reportGap();
     this.#drain(sink, now);
     if (this.replays !== null && !this.#isReplaying && this.lanes.empty)

@@ -48,6 +48,8 @@ export interface Sink extends Partial<Movable> {
   readonly turnBytes?: number;
   /** Bytes that were sent here, and that the kernel has not taken yet. */
   readonly unsent: number;
+  /** The connection is closing, and can deliver nothing more. Messages then wait for a resume. */
+  readonly isClosing?: boolean;
   /** Like `Session.isBehind`, for connections that queue their answers outside the session's lanes. */
   readonly isBehind?: boolean;
   /** Writes the chunk, then returns it to the pool. */

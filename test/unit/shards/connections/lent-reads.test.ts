@@ -4,13 +4,14 @@ import { once } from 'node:events';
 import { type AddressInfo, connect, createServer, type Server, type Socket } from 'node:net';
 import { avroControl } from '../../../../lib/wire/avro.js';
 import { Encoding, FrameType } from '../../../../lib/wire/frame.js';
-import { controlFrame, encodeControl } from '../../../../lib/wire/writer.js';
+import { controlFrame, encodeControl, FrameWriter } from '../../../../lib/wire/writer.js';
+import type { ConnectionContext } from '../../../../shards/connections/context.js';
 import { TurnShare } from '../../../../shards/connections/turn-share.js';
 import { WebSocketAcceptor } from '../../../../shards/connections/websocket.js';
 import { isLent, socketOf } from '../../../../shards/runtime/read-buffer.js';
 import { handleOf, stopReading } from '../../../../shards/runtime/socket-handle.js';
 import { until } from '../../../support/until.js';
-import { aloneShard } from '../fake-client.js';
+import { aloneShard, FakeClient } from '../fake-client.js';
 
 const MASK = Buffer.of(1, 2, 3, 4);
 /** The close code 1000. */
@@ -75,13 +76,13 @@ describe('a socket that reads into the shared buffer', () => {
     await send(other, Buffer.alloc(1000, 0xff));
   }
 
-  async function agent(): Promise<{ pair: Pair; share: TurnShare }> {
+  async function agent(): Promise<{ pair: Pair; share: TurnShare; context: ConnectionContext }> {
     const { context } = aloneShard();
     const pair = await open();
     const share = new TurnShare(context.exchange);
     new WebSocketAcceptor({ ...context, share }).adopt(pair.adopted, HELLO);
     await until('the welcome', () => pair.answers !== '');
-    return { pair, share };
+    return { pair, share, context };
   }
 
   function answer(pair: Pair, text: string): Promise<unknown> {
@@ -188,6 +189,18 @@ describe('a socket that reads into the shared buffer', () => {
     share.isSpent = () => false;
     deferred[0]();
     await answer(pair, String.fromCharCode(First.close, 2, ...NORMAL_CLOSURE));
+  });
+
+  it('gets no more messages once it has ended, so that they wait for a resume', async () => {
+    const { pair, context } = await agent();
+    const session = [...context.sessions.all()][0];
+    const publisher = await FakeClient.join(context, 'publisher');
+    const fields = { topic: '_agent.a', from: 'publisher', sender: publisher.welcome!.sender, lane: 2 };
+    const frame = new FrameWriter(1000).publish({ ...fields, encoding: Encoding.bytes, payload: MASK });
+    pair.adopted.once('end', () => publisher.receive(frame));
+    pair.client.end();
+    await until('the loss of the connection', () => session.sink === null);
+    assert.deepEqual([session.delivered, session.lanes.frames], [0, 1]);
   });
 
   it('keeps a pong that waits in the socket', async () => {
