@@ -3,8 +3,8 @@ import { generateKeyPairSync } from 'node:crypto';
 import { mkdirSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
-import { tempDir } from '../../support/temp-dir.js';
-import { endAll, MAIN, Run } from './run.js';
+import { endAll, MAIN, Run } from '../integration/cli/run.js';
+import { tempDir } from '../support/temp-dir.js';
 
 describe('the banner of flowbus start', function () {
   this.timeout(60_000);

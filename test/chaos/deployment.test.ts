@@ -5,10 +5,10 @@ import { once } from 'node:events';
 import { chmodSync, existsSync, mkdirSync, writeFileSync } from 'node:fs';
 import { connect } from 'node:net';
 import { join as joinPath } from 'node:path';
-import { tempDir } from '../../support/temp-dir.js';
-import { until } from '../../support/until.js';
-import { closeAgents, fetchPage, isAlive, join, metric } from '../broker/node.js';
-import { endAll, MAIN, type Ready, Run, SCRIPT, TerminalRun } from './run.js';
+import { closeAgents, fetchPage, isAlive, join, metric } from '../integration/broker/node.js';
+import { endAll, MAIN, type Ready, Run, SCRIPT, TerminalRun } from '../integration/cli/run.js';
+import { tempDir } from '../support/temp-dir.js';
+import { until } from '../support/until.js';
 
 const START = ['start', '--json', '--port', '0', '--shards', '1'];
 const NOBODY = 65_534;
@@ -112,7 +112,7 @@ describe('a deployed broker', () => {
     writeFileSync(joinPath(dataDir, 'node'), 'bus-1', { mode: 0o444 });
     writeFileSync(journal, '', { mode: 0o600 });
     // The module is loaded as root, because another user may not be able to read the checkout.
-    const module = new URL('../../../lib/config/data-dir.js', import.meta.url);
+    const module = new URL('../../lib/config/data-dir.js', import.meta.url);
     const program = `const { prepareDataDir } = await import('${module}'); process.setuid(${NOBODY}); prepareDataDir(process.argv[1]);`;
     const { stderr } = spawnSync(process.execPath, ['--input-type=module', '-e', program, dataDir]);
     assert.match(

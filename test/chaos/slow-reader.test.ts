@@ -1,12 +1,12 @@
 /** Slow readers of `flowbus sub`: a program gets every message, and a person on a terminal holds nobody. */
 import assert from 'node:assert/strict';
 import { existsSync } from 'node:fs';
-import type { Agent } from '../../../lib/client/index.js';
-import type { RunningNode } from '../../../shards/processes/primary.js';
-import { tempDir } from '../../support/temp-dir.js';
-import { until } from '../../support/until.js';
-import { closeAgents, join, metric, nameOn, startBroker } from '../broker/node.js';
-import { endAll, Run, SCRIPT, TerminalRun } from './run.js';
+import type { Agent } from '../../lib/client/index.js';
+import type { RunningNode } from '../../shards/processes/primary.js';
+import { closeAgents, join, metric, nameOn, startBroker } from '../integration/broker/node.js';
+import { endAll, Run, SCRIPT, TerminalRun } from '../integration/cli/run.js';
+import { tempDir } from '../support/temp-dir.js';
+import { until } from '../support/until.js';
 
 const SHARDS = 4;
 const KIB = 1024;
