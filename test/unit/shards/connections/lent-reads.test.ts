@@ -191,6 +191,14 @@ describe('a socket that reads into the shared buffer', () => {
     await answer(pair, String.fromCharCode(First.close, 2, ...NORMAL_CLOSURE));
   });
 
+  it('answers a close frame at once if the client ends its side', async () => {
+    const { pair, share } = await agent();
+    share.isSpent = () => true;
+    share.defer = () => {};
+    pair.client.end(Buffer.concat([masked(First.binary, ping('last')), masked(First.close, NORMAL_CLOSURE)]));
+    await answer(pair, String.fromCharCode(First.close, 2, ...NORMAL_CLOSURE));
+  });
+
   it('gets no more messages once it has ended, so that they wait for a resume', async () => {
     const { pair, context } = await agent();
     const session = [...context.sessions.all()][0];

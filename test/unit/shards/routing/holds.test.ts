@@ -7,6 +7,7 @@ import { Encoding, FrameType, HEADER_SIZE, writeU64 } from '../../../../lib/wire
 import { controlFrame, encodeControl, FrameWriter } from '../../../../lib/wire/writer.js';
 import type { ConnectionContext } from '../../../../shards/connections/context.js';
 import { HttpPublisher } from '../../../../shards/connections/http/publish.js';
+import { until } from '../../../support/until.js';
 import { aloneShard, FakeClient, turn } from '../fake-client.js';
 
 const SIZE = 16 * 1024;
@@ -219,13 +220,16 @@ describe('holds by topic', () => {
       check();
       assert.deepEqual([states(), [...client.held]], [['queued', 'newest'], ['busy']]);
 
-      // The agent has handled the two, and nothing else.
-      const { settings } = context.exchange;
-      handles(slow, texts(slow).length * SIZE);
-      publish('state', 'too late');
-      settings.stallLimit = 0;
-      check();
-      assert.deepEqual(states(), ['queued', 'newest']);
+      // The agent handles each state at once, and nothing else.
+      const session = [...context.sessions.all()].find(({ agent }) => agent.agentId === 'slow')!;
+      context.exchange.settings.stallLimit = 100;
+      await until('the states to stop', () => {
+        const before = states().length;
+        handles(slow, session.handed);
+        publish('state', 'more');
+        check();
+        return states().length === before;
+      });
     });
 
     for (const pattern of ['log.*', 'log.a'])
