@@ -39,6 +39,11 @@ export interface SegmentSettings {
 
 export const SEGMENT_BYTES = 16 * 1024 * 1024;
 const SYNC_INTERVAL = 1000;
+/**
+ * With `fsync: always`, records that no publisher waits for are flushed after this time (ms). Most are acks of
+ * consumers. Without a flush, a power cut would bring back work that was done long ago.
+ */
+const UNAWAITED_DELAY = 100;
 /** With more unflushed bytes than this, the journal refuses writes as on a full disk. */
 const MAX_UNFLUSHED = 256 * 1024 * 1024;
 
@@ -86,7 +91,8 @@ export class Segments {
   liveBytes: number;
   /** The last segment read ends in a torn write. */
   #isTorn: boolean;
-  readonly #timer: NodeJS.Timeout | null;
+  /** Starts the next flush: periodically with `interval`, and after a commit with `always`. */
+  #timer: NodeJS.Timeout | null;
 
   constructor({ dir, fsync: policy, segmentBytes, write, sync, cutOff }: SegmentSettings) {
     this.#dir = dir;
@@ -210,6 +216,14 @@ export class Segments {
     if (segment.bytes === this.#committed) return;
     this.#committed = segment.bytes;
     this.#flusher?.commit(this.#committed);
+    if (this.#fsync === 'always')
+      this.#timer ??= setTimeout(() => this.#flushUnawaited(), UNAWAITED_DELAY).unref();
+  }
+
+  #flushUnawaited(): void {
+    this.#timer = null;
+    // Unlike `flush`, this starts another flush if an older one is still running.
+    this.settled(() => {});
   }
 
   /** Cuts off the uncommitted bytes. A reader would take a half-written block for damage or for the end. */

@@ -17,6 +17,7 @@ import { Journal, RESERVE_BYTES } from '../../../../shards/journal/journal.js';
 import { BLOCK_HEADER } from '../../../../shards/journal/records.js';
 import { type RecoveredMailbox, Recovery } from '../../../../shards/mailboxes/recovery.js';
 import { tempDir } from '../../../support/temp-dir.js';
+import { until } from '../../../support/until.js';
 
 const RECORD = {
   name: 'agent:a',
@@ -561,6 +562,23 @@ describe('Journal', () => {
       atOnce = true;
     });
     assert.ok(atOnce);
+  });
+
+  it('flushes with fsync always even if nobody waits, as for the acks of consumers', async () => {
+    let flushes = 0;
+    const sync = (_fd: number, done: (error: Error | null) => void) => {
+      flushes++;
+      done(null);
+    };
+    const journal = new Journal({ dir, fsync: 'always', maxBytes: 1_000_000, sync });
+    open.push(journal);
+    journal.open(new Recovery(), () => {});
+    for (const offset of [1, 2]) {
+      const before = flushes;
+      put(journal, offset, 'a');
+      journal.flush();
+      await until('the flush', () => flushes > before);
+    }
   });
 
   it('rewrites the bytes of a failed flush before it reports them safe', () => {
