@@ -116,17 +116,6 @@ describe('a node that stops', () => {
       await slow.subscribe('last.*', () => (count++ === 0 ? gate : undefined));
       const json = await JsonClient.join(url, { agentId: 'json' });
       const address = { host: '127.0.0.1', port: Number(new URL(url).port) };
-      // A draining node accepts no connections, so the readiness probe connects now. It uses the shard of the
-      // slow agent, because the other shard may exit at once.
-      const kept = new HttpAgent({ keepAlive: true, maxSockets: 1 });
-      const path = `/readyz?agentId=${slow.agentId}`;
-      const readiness = (): Promise<number | undefined> =>
-        new Promise((resolve, reject) => {
-          get({ ...address, path, agent: kept }, (answer) => {
-            answer.resume().once('end', () => resolve(answer.statusCode));
-          }).once('error', reject);
-        });
-      assert.equal(await readiness(), 200);
       const stream = get({ ...address, path: '/v1/subscribe?pattern=last.*', agent: false });
       const [response] = (await once(stream, 'response')) as [IncomingMessage];
       let events = '';
@@ -150,8 +139,6 @@ describe('a node that stops', () => {
           () => true,
         ),
       );
-      await until('the end of being ready', async () => (await readiness()) === 503);
-      kept.destroy();
       open();
       await until('the goodbyes', () => ends.length === 2);
       await until('all to be handled', () => count === total);
@@ -168,7 +155,7 @@ describe('a node that stops', () => {
       assert.deepEqual(pids.filter(isAlive), []);
     });
 
-    it('waits at most drainTimeout for a stuck agent, and says goodbye to the others', async function () {
+    it('waits at most drainTimeout for a stuck agent, is not ready meanwhile, and says goodbye to the others', async function () {
       this.timeout(60_000);
       const node = await startBroker({ drainTimeout: 5000, stallLimit: 60_000, backlog: 64 * KIB * KIB });
       const stuckId = nameOn(1, 'stuck');
@@ -190,7 +177,21 @@ describe('a node that stops', () => {
         if (!publisher.publish('last.x', new Uint8Array(KIB))) await publisher.drained();
       }
       await until('all to be taken', async () => (await metric(node, 'flowbus_publishes_total')) === total);
-      await node.stop();
+      // A draining node accepts no connections, so the readiness probe connects now. It uses the shard of the
+      // stuck agent, because the other shard may exit at once.
+      const kept = new HttpAgent({ keepAlive: true, maxSockets: 1 });
+      const path = `/readyz?agentId=${stuckId}`;
+      const readiness = (): Promise<number | undefined> =>
+        new Promise((resolve, reject) => {
+          get({ ...node.address, path, agent: kept }, (answer) => {
+            answer.resume().once('end', () => resolve(answer.statusCode));
+          }).once('error', reject);
+        });
+      assert.equal(await readiness(), 200);
+      const stopped = node.stop();
+      await until('the end of being ready', async () => (await readiness()) === 503);
+      kept.destroy();
+      await stopped;
       // The exit code would be 1 if the primary had to kill a shard.
       assert.equal(await node.closed, 0);
       await until('the goodbyes', () => ends.length === 2);
