@@ -559,7 +559,7 @@ describe('ClientSession', () => {
       await until('ended', () => last.ending === 'abort');
       // A process that was paused, as on a busy machine, gives up after one ping.
       await until('the event', () => disconnects.length > 0);
-      assert.ok(last.of(FrameType.ping).length >= (/stood still/.test(disconnects[0].message) ? 1 : 2));
+      assert.ok(last.of(FrameType.ping).length >= (/was paused/.test(disconnects[0].message) ? 1 : 2));
       assert.ok(last.of(FrameType.ping).every(({ ref }) => ref > 0));
       await until('reconnect', () => reconnects.length === 1);
       assert.match(disconnects[0].message, /no answer from the broker/);
