@@ -479,10 +479,11 @@ export class Sessions {
   #resume(hello: Hello): Opened | null {
     const { session: id, received } = hello.resume!;
     const session = this.#byId.get(id);
-    if (session === undefined || session.agent.agentId !== hello.agentId || received > session.delivered)
-      return null;
+    if (session?.agent.agentId !== hello.agentId) return null;
+    // This check comes first, because a twin learns its count of messages only with its socket.
     if (session.cut !== null || session.isArriving)
       throw new FlowbusError('OVERLOADED', 'The session is moving to another shard: try again.');
+    if (received > session.delivered) return null;
     this.checkRoom(session, hello.subscriptions);
     // The old connection may not know yet that it is dead. The resume window must not end during the hello.
     session.replace();
