@@ -260,16 +260,17 @@ export class BrokerConnection implements TransportReader, ReceiveWindowOwner {
       this.sendFrame(FrameType.handlers, Encoding.bytes, handlersPayload(report), 0);
   }
 
-  grant(limit: number): void {
+  grant(limit: number, isProgress: boolean): void {
     if (!this.isLive) return;
     const payload = new Uint8Array(8);
     writeU64(payload, 0, limit);
-    this.sendFrame(FrameType.credit, Encoding.bytes, payload, 0);
+    const isRoom = !isProgress && ((this.abilities ?? 0) & Ability.room) !== 0;
+    this.sendFrame(isRoom ? FrameType.room : FrameType.credit, Encoding.bytes, payload, 0);
   }
 
   /** `waiting` received bytes still wait for handlers. They are deducted from the broker's credit. */
-  progress(waiting: number): void {
-    this.window?.progress(waiting);
+  progress(waiting: number, standsStill: boolean): void {
+    this.window?.progress(waiting, standsStill);
   }
 
   /** Records why the connection is about to close. The first reason wins. */

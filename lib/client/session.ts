@@ -365,8 +365,8 @@ export class ClientSession implements CallSender {
   }
 
   /** `waiting`: received bytes that still wait for their handlers. */
-  onProgress(waiting: number): void {
-    this.connection?.progress(waiting);
+  onProgress(waiting: number, standsStill: boolean): void {
+    this.connection?.progress(waiting, standsStill);
   }
 
   /** How long (ms) a live message that arrives now has spent at the broker and in the network. */

@@ -1,5 +1,6 @@
 /**
- * Moves queued last values ahead, so that a newer value of their topic in another lane cannot overtake them.
+ * Moves the queued messages of one topic ahead, or only its last values. A newer message of that topic can then
+ * leave early without overtaking them.
  */
 import {
   Flag,

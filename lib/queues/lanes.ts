@@ -93,7 +93,7 @@ export class Lanes {
     this.control.append(src, 0, src.length, 0, false, 0);
   }
 
-  /** Lets the topic's last values in `lane` leave before all other messages. See `advance` for `hasOffsets`. */
+  /** Lets the sought messages in `lane` leave before all other messages. See `advance` for `hasOffsets`. */
   advance(lane: number, topic: SoughtTopic, hasOffsets: boolean): void {
     const queue = this.lanes[lane];
     if (queue.bytes === 0) return;

@@ -41,6 +41,8 @@ export const Ability = {
   updates: 65_536,
   /** The broker accepts `route`, and the node answers that query. */
   routes: 131_072,
+  /** The broker accepts `room`. */
+  room: 262_144,
 } as const;
 
 const NO_TOPIC = new Uint8Array(0);

@@ -83,6 +83,7 @@ export const FrameType = {
   timing: 41,
   checkup: 42,
   handlers: 43,
+  room: 44,
   update: 46,
   search: 47,
   route: 48,

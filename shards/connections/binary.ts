@@ -43,6 +43,7 @@ const ABILITIES = abilitiesFrame(
     Ability.checkups |
     Ability.updates |
     Ability.routes |
+    Ability.room |
     Ability.renewal,
 );
 /**

@@ -51,9 +51,10 @@ export class ControlFrames {
           );
           break;
         case FrameType.credit:
+        case FrameType.room:
           if (reader.payloadSize !== 8)
             throw new FlowbusError('BAD_CONTROL', 'A credit frame must have 8 bytes.');
-          session.setSendLimit(readU64(bytes, reader.payloadStart));
+          session.setSendLimit(readU64(bytes, reader.payloadStart), reader.type === FrameType.credit);
           break;
         case FrameType.abilities:
           this.#connection.understands(session, readAbilities(bytes, reader.payloadStart, end));

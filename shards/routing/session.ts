@@ -415,13 +415,13 @@ export class Session implements LanesOwner {
   }
 
   /**
-   * The agent has finished some messages. It accepts more until `sendLimit` bytes were sent on this
-   * connection.
+   * The agent accepts messages until `sendLimit` bytes were sent on this connection. Without `isProgress`, it
+   * has only handled bytes that passed its waiting messages.
    */
-  setSendLimit(sendLimit: number): void {
+  setSendLimit(sendLimit: number, isProgress = true): void {
     // More may have left before the first limit came. That must not use up the allowance of critical messages.
     this.sendLimit = Math.max(sendLimit, Math.min(this.sendLimit, this.handed));
-    this.pressure.progress(this.#exchange.now);
+    if (isProgress) this.pressure.progress(this.#exchange.now);
     if (!this.lanes.empty) this.touch();
   }
 

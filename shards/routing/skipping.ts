@@ -3,6 +3,7 @@
  * the newest one of each topic. See `subscribeAs` in docs/protocol.md.
  */
 
+import { PressureState } from '../../lib/queues/pressure.js';
 import type { WhenSlow } from '../../lib/wire/control.js';
 import { copyBytes, OFFSET_TOTAL, readU32, URGENT_ALLOWANCE } from '../../lib/wire/frame.js';
 import type { Exchange } from './exchange.js';
@@ -33,8 +34,8 @@ export class SkippingSubscription {
 interface Latest {
   /** One frame, in a buffer of its own. */
   readonly run: Run;
-  /** When it was kept (monotonic ms, low 32 bits). */
-  since: number;
+  /** When the topic began to wait (monotonic ms, low 32 bits). */
+  readonly since: number;
 }
 
 /** The skipping subscriptions of one session, and the messages that they keep. */
@@ -43,15 +44,10 @@ export class Skipping {
   readonly subscriptions: Map<string, SkippingSubscription>;
   readonly #session: Session;
   readonly #exchange: Exchange;
-  /** By topic, oldest first. */
+  /** By topic. The topic that has waited longest comes first. */
   readonly #latest: Map<string, Latest>;
   #bytes: number;
   #missed: number;
-  /** How many messages `passBacklog` has sent ahead, and how many others were delivered at its last call. */
-  #passed: number;
-  #others: number;
-  /** When `#others` last changed (monotonic ms, low 32 bits). */
-  #othersMovedAt: number;
 
   constructor(session: Session, exchange: Exchange) {
     this.subscriptions = new Map();
@@ -60,9 +56,6 @@ export class Skipping {
     this.#latest = new Map();
     this.#bytes = 0;
     this.#missed = 0;
-    this.#passed = 0;
-    this.#others = -1;
-    this.#othersMovedAt = 0;
   }
 
   /** Like `Session.offer`, for a run of one topic. */
@@ -103,7 +96,9 @@ export class Skipping {
   passBacklog(): void {
     const session = this.#session;
     const { lanes } = session;
-    if (!this.#isCrowdedOut || lanes.ahead.bytes > 0 || !this.#isBacklogMoving()) return;
+    if (!this.#isCrowdedOut || lanes.ahead.bytes > 0) return;
+    // A backlog that sheds could refuse a kept message.
+    if (session.pressure.state === PressureState.shedding) return;
     // Messages that go ahead may exceed the send limit. Half of that allowance stays for critical messages.
     if (session.handed - session.sendLimit > URGENT_ALLOWANCE / 2) return;
     let topics = 0;
@@ -113,19 +108,6 @@ export class Skipping {
       this.#missed--;
       session.offerAhead(run);
     }
-    this.#passed += lanes.ahead.frames;
-  }
-
-  /**
-   * A handled message counts as progress. Kept messages must therefore stop passing when the backlog stands
-   * still. Otherwise an agent with a hung handler would hold its publishers for ever.
-   */
-  #isBacklogMoving(): boolean {
-    const { now, settings } = this.#exchange;
-    const others = this.#session.delivered - this.#passed;
-    if (others !== this.#others) this.#othersMovedAt = now;
-    this.#others = others;
-    return ((now - this.#othersMovedAt) | 0) < settings.stallLimit;
   }
 
   /** Called periodically. Tells the agent how many messages it has missed. */
@@ -136,7 +118,7 @@ export class Skipping {
     this.#session.sink.gap(missed, 'skipped');
   }
 
-  /** When the oldest kept message was kept. Null if there is none. */
+  /** No kept message is older than this. Null if there is none. */
   get since(): number | null {
     for (const { since } of this.#latest.values()) return since;
     return null;
@@ -152,15 +134,16 @@ export class Skipping {
     let last = run.start;
     for (let at = last; at < end; at += readU32(src, at + OFFSET_TOTAL)) last = at;
     const size = end - last;
-    const kept = this.#latest.get(topic)?.run ?? new Run();
-    // Deleting the entry first moves the topic to the end of the map.
-    this.#forget(topic);
+    // The topic keeps its place in the queue. Otherwise a topic that changes often would never get its turn.
+    const latest = this.#latest.get(topic) ?? { run: new Run(), since: this.#exchange.now };
+    const { run: kept } = latest;
+    this.#add(-kept.bytes.length);
     const bytes = kept.bytes.length >= size ? kept.bytes : new Uint8Array(size);
     copyBytes(src, last, end, bytes, 0);
     kept.open(run.from, bytes, 0, size).setTopic(topic, run.entry, run.topicId);
     kept.stamp = run.stamp;
     kept.offset = run.offset;
-    this.#latest.set(topic, { run: kept, since: this.#exchange.now });
+    this.#latest.set(topic, latest);
     this.#add(bytes.length);
     for (const oldest of this.#latest.keys()) {
       if (this.#bytes <= this.#exchange.settings.backlog) break;

@@ -34,8 +34,8 @@ const SLOW = 16 * 1024;
 export interface ReceiveWindowOwner {
   /** The shortest round trip seen (ms), which approximates the network alone. */
   readonly roundTrip: number;
-  /** Lets the broker send up to `limit` bytes in total on this connection. */
-  grant(limit: number): void;
+  /** Lets the broker send up to `limit` bytes in total. It takes the agent for stuck unless `isProgress` comes in time. */
+  grant(limit: number, isProgress: boolean): void;
 }
 
 export class ReceiveWindow {
@@ -63,6 +63,8 @@ export class ReceiveWindow {
   private handled: number;
   /** There is progress that the broker has not heard of since `saidAt`. */
   private isUntold: boolean;
+  /** Since the last grant, the window has had room or its waiting messages have moved. */
+  private hasMoved: boolean;
   private saidAt: number;
   private timer: ReturnType<typeof setTimeout> | undefined;
 
@@ -81,6 +83,7 @@ export class ReceiveWindow {
     this.isAtWork = false;
     this.handled = 0;
     this.isUntold = false;
+    this.hasMoved = true;
     this.saidAt = 0;
     this.timer = undefined;
   }
@@ -103,10 +106,13 @@ export class ReceiveWindow {
     this.begun = performance.now();
   }
 
-  /** `waiting` of the received bytes still wait for their handlers. */
-  progress(waiting: number): void {
+  /** `waiting` of the received bytes still wait for their handlers. `standsStill`: none of them has started since the last call. */
+  progress(waiting: number, standsStill = false): void {
     const handled = this.received - waiting;
-    this.isUntold = waiting > 0 && (this.isUntold || handled > this.handled);
+    // Control frames and the messages of skipping subscriptions pass a full window, even if its handler hangs.
+    const moves = !standsStill || waiting < this.size;
+    this.hasMoved ||= moves;
+    this.isUntold = waiting > 0 && (this.isUntold || (moves && handled > this.handled));
     this.handled = handled;
     this.done = Math.max(this.done, handled);
     let worked = 0;
@@ -152,6 +158,7 @@ export class ReceiveWindow {
     this.limit = limit;
     this.isUntold = false;
     this.saidAt = performance.now();
-    this.owner.grant(limit);
+    this.owner.grant(limit, this.hasMoved);
+    this.hasMoved = false;
   }
 }

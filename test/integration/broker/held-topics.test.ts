@@ -91,6 +91,20 @@ describe('a slow subscriber', () => {
       await until('all logs', () => logs === count);
     });
 
+  it('lets the topics of a subscription with latest take turns in passing the backlog', async () => {
+    const board = await join(node.url, { agentId: on(3, 'board'), maxInFlight: 1 });
+    const robot = await joinOn(0, 'robot');
+    const topics = Array.from({ length: 40 }, (_, i) => `state.${i}`);
+    const seen = new Set<string>();
+    await board.subscribe('logs.robot', () => pause(2000));
+    await board.subscribe('state.*', ({ topic }) => seen.add(topic), { whenSlow: 'latest' });
+    await fill(robot, 'logs.robot');
+    await until('every topic', () => {
+      for (const topic of topics) robot.publish(topic, 'here');
+      return seen.size === topics.length;
+    });
+  });
+
   it('holds its topic, while other topics, requests and critical messages of the publisher go on', async () => {
     const { texts, free } = await slowOn('logs.robot');
     const robot = await joinOn(0, 'robot');

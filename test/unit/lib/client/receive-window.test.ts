@@ -43,6 +43,25 @@ describe('ReceiveWindow', () => {
     assert.equal(limits.length, 1);
   });
 
+  it('reports no progress for bytes that pass a full window', () => {
+    const grants: boolean[] = [];
+    const window = new ReceiveWindow(MOST, {
+      roundTrip: 1,
+      grant: (_, isProgress) => void grants.push(isProgress),
+    });
+    window.begin(64 * KIB);
+    for (let i = 0; i < 3; i++) {
+      now += 1000;
+      window.begin(8 * KIB);
+      window.progress(64 * KIB, true);
+    }
+    window.progress(63 * KIB, false);
+    window.stop();
+    now += 1000;
+    window.progress(62 * KIB, false);
+    assert.deepEqual(grants, [true, false, false, false, true]);
+  });
+
   it('sets a limit before it handles a first large batch', () => {
     const window = windowFor(1);
     window.begin(64 * KIB);

@@ -204,7 +204,7 @@ describe('holds by topic', () => {
       });
     }
 
-    it('and its newest message passes the backlog of another one, until that stands still', async () => {
+    it('and its newest message passes the backlog of another one, until the agent is stuck', async () => {
       ask(slow, 'state', 'latest');
       const { client, publish } = await publisher(true);
       const check = (): void => {
@@ -220,16 +220,14 @@ describe('holds by topic', () => {
       check();
       assert.deepEqual([states(), [...client.held]], [['queued', 'newest'], ['busy']]);
 
-      // The agent handles each state at once, and nothing else.
-      const session = [...context.sessions.all()].find(({ agent }) => agent.agentId === 'slow')!;
-      context.exchange.settings.stallLimit = 100;
-      await until('the states to stop', () => {
-        const before = states().length;
-        handles(slow, session.handed);
-        publish('state', 'more');
+      context.exchange.settings.stallLimit = 0;
+      await until('the release', () => {
         check();
-        return states().length === before;
+        return client.held.size === 0;
       });
+      publish('state', 'too late');
+      check();
+      assert.deepEqual(states(), ['queued', 'newest']);
     });
 
     for (const pattern of ['log.*', 'log.a'])
