@@ -141,6 +141,21 @@ describe('flow control', () => {
     assert.equal(await shedOf(node, 'jam'), missed());
   });
 
+  it('releases the publishers of a hung handler, while a skipping subscription of its agent goes on', async () => {
+    // The SDK reports progress each second.
+    await start({ shards: 4, backlog: 256 * KIB, stallLimit: 1500 });
+    const board = await join(node.url, { agentId: 'board', maxInFlight: 1 });
+    board.on('gap', () => {});
+    await board.subscribe('jam.*', () => new Promise(() => {}));
+    await board.subscribe('state', () => {}, { whenSlow: 'latest' });
+    const [logger, robot] = await Promise.all([join(node.url, 'logger'), join(node.url, 'robot')]);
+    await until('shedding', async () => {
+      for (let i = 0; i < 100 && logger.publish('jam.x', new Uint8Array(KIB)); i++) robot.publish('state', i);
+      robot.publish('state', 'here');
+      return (await shedOf(node, 'jam')) > 0;
+    });
+  });
+
   it('sheds the least urgent lanes first', async () => {
     await start({ backlog: 512 * KIB, stallLimit: 100 });
     const stuckId = nameOn(1, 'stuck');

@@ -7,7 +7,6 @@ import { Encoding, FrameType, HEADER_SIZE, writeU64 } from '../../../../lib/wire
 import { controlFrame, encodeControl, FrameWriter } from '../../../../lib/wire/writer.js';
 import type { ConnectionContext } from '../../../../shards/connections/context.js';
 import { HttpPublisher } from '../../../../shards/connections/http/publish.js';
-import { until } from '../../../support/until.js';
 import { aloneShard, FakeClient, turn } from '../fake-client.js';
 
 const SIZE = 16 * 1024;
@@ -220,11 +219,7 @@ describe('holds by topic', () => {
       check();
       assert.deepEqual([states(), [...client.held]], [['queued', 'newest'], ['busy']]);
 
-      context.exchange.settings.stallLimit = 0;
-      await until('the release', () => {
-        check();
-        return client.held.size === 0;
-      });
+      for (const pressure of context.exchange.underPressure) pressure.shed();
       publish('state', 'too late');
       check();
       assert.deepEqual(states(), ['queued', 'newest']);
