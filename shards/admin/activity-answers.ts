@@ -1,7 +1,12 @@
 /** Answers the queries behind `GET /v1/activity` for one shard. A shard loads this file at the first of them. */
 import type { Steps } from '../../lib/chores.js';
-import { type AgentActivity, byTrouble, type HeldTasks } from '../../lib/telemetry/activity.js';
-import { activityOf } from '../agents/session-activity.js';
+import {
+  type ActivityPage,
+  type AgentActivity,
+  byTrouble,
+  type HeldTasks,
+} from '../../lib/telemetry/activity.js';
+import { activityOf, type Verdict, verdictOn } from '../agents/session-activity.js';
 import type { Sessions } from '../agents/sessions.js';
 import type { ActivityQuery, Answer } from '../control/query.js';
 import type { MailboxTable } from '../mailboxes/mailbox-table.js';
@@ -9,6 +14,22 @@ import type { Exchange } from '../routing/exchange.js';
 import type { Session } from '../routing/session.js';
 import { byHolder, MAX_HOLDINGS, noAgents, Shortlist } from './activity-pages.js';
 import { Checkups } from './checkups.js';
+
+/** This many agents in trouble get a checkup even if the search leaves them out, because the totals count them. */
+const MAX_TROUBLED = 100;
+
+type AgentsQuery = ActivityQuery & { op: 'activity' };
+
+interface Ranked extends Verdict {
+  readonly agentId: string;
+  readonly session: Session;
+}
+
+interface Ranking extends Pick<ActivityPage, 'totals' | 'matched'> {
+  /** The worst sessions that match the search. */
+  readonly listed: readonly Session[];
+  readonly troubled: readonly Session[];
+}
 
 export class ActivityAnswers {
   readonly #exchange: Exchange;
@@ -31,38 +52,63 @@ export class ActivityAnswers {
   async answer(query: ActivityQuery): Promise<Answer> {
     const { chores } = this.#exchange;
     if (query.op === 'tasks') return chores.run('listing held tasks', this.#tasks(query.agents));
-    await this.#checkups.refresh();
-    this.#exchange.tick();
-    return chores.run('listing the activity of agents', this.#agents(query));
+    const overdue = new Set(query.overdue);
+    const rank = (): Promise<Ranking> => chores.run('ranking agents', this.#rank(query, overdue));
+    await this.#checkups.refresh(async () => {
+      const { listed, troubled } = await rank();
+      return [...troubled, ...listed];
+    });
+    return chores.run('listing the activity of agents', this.#list(await rank(), overdue));
   }
 
-  *#agents({ search, limit, overdue }: ActivityQuery & { op: 'activity' }): Steps<Answer> {
-    const late = new Set(overdue);
-    const worst = new Shortlist<AgentActivity>(limit, byTrouble);
+  /** Builds no rows, because most agents of a crowd are not listed. */
+  *#rank({ search, limit }: AgentsQuery, overdue: ReadonlySet<string>): Steps<Ranking> {
+    this.#exchange.tick();
+    const worst = new Shortlist<Ranked>(limit, byTrouble);
+    const troubled: Session[] = [];
     const totals = noAgents();
     let matched = 0;
     for (const session of this.#sessions.all()) {
-      const row = this.#rowOf(session, late);
-      if (row !== null) totals[row.state]++;
-      if (row !== null && matches(row, search)) {
-        matched++;
-        worst.add(row);
+      const { state, trouble } = verdictOn(session, this.#exchange, isAmong(session, overdue));
+      // The old shard still lists a session that is on its way here.
+      if (!session.isArriving && (trouble !== null || !isStream(session))) {
+        const agentId = this.#nameOf(session);
+        totals[state]++;
+        if (trouble !== null && troubled.length < MAX_TROUBLED) troubled.push(session);
+        if (this.#matches(agentId, session, search)) {
+          matched++;
+          worst.add({ agentId, state, trouble, session });
+        }
       }
       yield;
     }
-    return { op: 'activity', page: { agents: worst.page(), totals, matched, missing: [] } };
+    return { listed: worst.items.map(({ session }) => session), troubled, totals, matched };
   }
 
-  #rowOf(session: Session, overdue: ReadonlySet<string>): AgentActivity | null {
-    // The old shard still lists a session that is on its way here.
-    if (session.isArriving) return null;
-    const { agentId, epoch } = session.agent;
-    const isStream = epoch === 0;
-    const row = activityOf(session, this.#exchange, !isStream && overdue.has(agentId));
-    if (!isStream) return row;
-    if (row.trouble === null) return null;
+  *#list({ listed, totals, matched }: Ranking, overdue: ReadonlySet<string>): Steps<Answer> {
+    // An agent's state may have changed since the ranking.
+    const rows = new Shortlist<AgentActivity>(listed.length, byTrouble);
+    for (const session of listed) {
+      const row = activityOf(session, this.#exchange, isAmong(session, overdue));
+      rows.add({ ...row, agentId: this.#nameOf(session) });
+      yield;
+    }
+    return { op: 'activity', page: { agents: rows.page(), totals, matched, missing: [] } };
+  }
+
+  #nameOf(session: Session): string {
+    if (!isStream(session)) return session.agent.agentId;
     if (!this.#streams.has(session)) this.#streams.set(session, ++this.#lastStream);
-    return { ...row, agentId: `${agentId}#${row.shard}.${this.#streams.get(session)}@${row.node}` };
+    const { slot, node } = this.#exchange.settings;
+    return `${session.agent.agentId}#${slot}.${this.#streams.get(session)}@${node}`;
+  }
+
+  /** `search` is in lower case. */
+  #matches(name: string, { agent }: Session, search: string): boolean {
+    if (search === '') return true;
+    return [name, agent.agentType, this.#exchange.settings.node].some((text) =>
+      text.toLowerCase().includes(search),
+    );
   }
 
   *#tasks(agents: readonly string[] | null): Steps<Answer> {
@@ -87,7 +133,10 @@ export class ActivityAnswers {
   }
 }
 
-/** `search` is in lower case. */
-function matches({ agentId, agentType, node }: AgentActivity, search: string): boolean {
-  return search === '' || [agentId, agentType, node].some((text) => text.toLowerCase().includes(search));
+function isStream({ agent }: Session): boolean {
+  return agent.epoch === 0;
+}
+
+function isAmong(session: Session, agentIds: ReadonlySet<string>): boolean {
+  return !isStream(session) && agentIds.has(session.agent.agentId);
 }

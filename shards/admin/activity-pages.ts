@@ -25,6 +25,10 @@ export class Shortlist<Item> {
     this.#compare = compare;
   }
 
+  get items(): readonly Item[] {
+    return this.#items;
+  }
+
   add(item: Item): void {
     const items = this.#items;
     if (items.length >= this.#limit && this.#compare(item, items.at(-1) ?? item) >= 0) return;

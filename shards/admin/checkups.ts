@@ -1,17 +1,25 @@
 /**
- * Asks the agents of this shard for a sign of life and for the state of their handlers. A round begins only when
+ * Asks agents of this shard for a sign of life and for the state of their handlers. A round begins only when
  * somebody asks for the activity. All who ask meanwhile share it.
+ *
+ * Each checkup wakes an agent, so a round does not reach all of a crowd. It reaches those that the answer is about,
+ * and some others in turn. An agent warns of a hanging handler by itself, and heartbeats find a blocked one.
  */
 import { setTimeout as sleep } from 'node:timers/promises';
 import type { Steps } from '../../lib/chores.js';
 import { SLOW_ANSWER } from '../agents/session-activity.js';
 import type { Sessions } from '../agents/sessions.js';
 import type { Exchange } from '../routing/exchange.js';
+import type { Session } from '../routing/session.js';
 import type { Tally } from '../routing/tally.js';
 
-/** Rounds begin this many milliseconds apart, or further. So a shard sends 2,000 checkups a second at most. */
+/** The agents that a round reaches in turn. */
+export const IN_TURN = 200;
+/** Rounds begin this many milliseconds apart, or further. So a shard sends 250 checkups a second at most. */
 const MIN_INTERVAL = 250;
-const INTERVAL_PER_AGENT = 0.5;
+const INTERVAL_PER_CHECKUP = 4;
+/** Checkups between two rests of a millisecond. The answers to a burst would come as a burst, ahead of messages. */
+const AT_ONCE = 2;
 /** A round waits this long for answers (ms). The first query then already shows a blocked agent as slow. */
 const PATIENCE = SLOW_ANSWER + 100;
 const POLL = 10;
@@ -21,47 +29,59 @@ export class Checkups {
   readonly #sessions: Sessions;
   #round: Promise<void>;
   #nextAt: number;
-  #isSending: boolean;
+  /** The position among the sessions at which the next turn begins. */
+  #position: number;
 
   constructor(exchange: Exchange, sessions: Sessions) {
     this.#exchange = exchange;
     this.#sessions = sessions;
     this.#round = Promise.resolve();
     this.#nextAt = 0;
-    this.#isSending = false;
+    this.#position = 0;
   }
 
-  /** Resolves when the agents have answered a recent checkup, or have had the time to. */
-  refresh(): Promise<void> {
-    const now = performance.now();
-    if (now >= this.#nextAt && !this.#isSending) {
-      this.#nextAt = now + Math.max(MIN_INTERVAL, this.#sessions.size * INTERVAL_PER_AGENT);
-      this.#round = this.#run(now + PATIENCE);
+  /** Resolves when agents have answered a recent checkup, or have had the time to. A new round asks `wanted` first. */
+  refresh(wanted: () => Promise<readonly Session[]>): Promise<void> {
+    if (performance.now() >= this.#nextAt) {
+      this.#nextAt = Number.POSITIVE_INFINITY;
+      this.#round = this.#run(wanted);
     }
     return this.#round;
   }
 
-  async #run(end: number): Promise<void> {
+  async #run(wanted: () => Promise<readonly Session[]>): Promise<void> {
+    const began = performance.now();
     const open: Tally[] = [];
-    this.#exchange.tick();
-    this.#exchange.chores.paced('checkups', this.#send(open));
-    while ((this.#isSending || open.length > 0) && performance.now() < end) {
-      await sleep(POLL);
-      while (open.at(-1)?.checkedAt === 0) open.pop();
+    try {
+      const first = await wanted();
+      const others = await this.#exchange.chores.run('choosing agents for checkups', this.#nextInTurn());
+      for (const session of new Set([...first, ...others]))
+        if (this.#send(session) && open.push(session.tally) % AT_ONCE === 0) await sleep(1);
+    } finally {
+      this.#nextAt = began + Math.max(MIN_INTERVAL, open.length * INTERVAL_PER_CHECKUP);
     }
+    const end = performance.now() + PATIENCE;
+    while (open.some(({ checkedAt }) => checkedAt !== 0) && performance.now() < end) await sleep(POLL);
   }
 
-  *#send(open: Tally[]): Steps {
-    this.#isSending = true;
-    for (const { sink, tally, cut } of this.#sessions.all()) {
-      // An agent gets no second checkup before it has answered, so none pile up in its socket.
-      if (sink?.checkUp !== undefined && cut === null && tally.checkedAt === 0) {
-        tally.checkedAt = this.#exchange.clock;
-        sink.checkUp();
-        open.push(tally);
-      }
+  *#nextInTurn(): Steps<Session[]> {
+    const { size } = this.#sessions;
+    const chosen: Session[] = [];
+    let index = 0;
+    for (const session of this.#sessions.all()) {
+      if ((index++ + size - (this.#position % size)) % size < IN_TURN) chosen.push(session);
       yield;
     }
-    this.#isSending = false;
+    this.#position = (this.#position + IN_TURN) % Math.max(1, size);
+    return chosen;
+  }
+
+  #send({ sink, tally, cut }: Session): boolean {
+    // An agent gets no second checkup before it has answered, so none pile up in its socket.
+    if (sink?.checkUp === undefined || cut !== null || tally.checkedAt !== 0) return false;
+    this.#exchange.tick();
+    tally.checkedAt = this.#exchange.clock;
+    sink.checkUp();
+    return true;
   }
 }

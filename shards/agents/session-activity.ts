@@ -13,8 +13,13 @@ export const SLOW_ANSWER = 1000;
 const MAX_HELD = 4;
 const MAX_TOPICS = 2;
 
-type Figures = Omit<AgentActivity, 'state' | 'trouble'>;
-type Verdict = Pick<AgentActivity, 'state' | 'trouble'>;
+export type Verdict = Pick<AgentActivity, 'state' | 'trouble'>;
+type Surroundings = Pick<Exchange, 'now' | 'clock' | 'settings'>;
+
+const OK: Verdict = { state: 'ok', trouble: null };
+const AWAY: Verdict = { state: 'away', trouble: null };
+const stuck = (trouble: Trouble): Verdict => ({ state: 'stuck', trouble });
+const slow = (trouble: Trouble): Verdict => ({ state: 'slow', trouble });
 
 /** The time without progress after which an agent is stuck (ms). Only the agent knows how long its work may take. */
 function limitOf({ tally }: Session, { settings }: Pick<Exchange, 'settings'>): number {
@@ -28,16 +33,12 @@ export function hangs(session: Session, exchange: Exchange): boolean {
   return tally.hasWarned || waited >= limitOf(session, exchange);
 }
 
-/** `isOverdue`: a mailbox has found that the agent holds a task for `stuckAfter`. The row lists no tasks yet. */
-export function activityOf(
-  session: Session,
-  exchange: Pick<Exchange, 'now' | 'clock' | 'settings'>,
-  isOverdue: boolean,
-): AgentActivity {
+/** The row lists no tasks yet. */
+export function activityOf(session: Session, exchange: Surroundings, isOverdue: boolean): AgentActivity {
   const { agent, tally, pressure } = session;
   const { now, settings } = exchange;
   const holds = heldBy(pressure.held);
-  const figures: Figures = {
+  return {
     agentId: agent.agentId,
     agentType: agent.agentType,
     node: settings.node,
@@ -54,20 +55,16 @@ export function activityOf(
     holds,
     moreHeld: pressure.held.size - holds.length,
     tasks: [],
+    ...verdictOn(session, exchange, isOverdue),
   };
-  return Object.assign(figures, verdictOn(session, figures, isOverdue, exchange));
 }
 
-function verdictOn(
-  session: Session,
-  { handlers, silentFor, unansweredFor, waitingBytes }: Figures,
-  isOverdue: boolean,
-  exchange: Pick<Exchange, 'settings'>,
-): Verdict {
+/** `isOverdue`: a mailbox has found that the agent holds a task for `stuckAfter`. */
+export function verdictOn(session: Session, exchange: Surroundings, isOverdue: boolean): Verdict {
   const { sink, pressure, tally } = session;
-  if (sink === null) return { state: 'away', trouble: null };
-  const stuck = (trouble: Trouble): Verdict => ({ state: 'stuck', trouble });
-  const slow = (trouble: Trouble): Verdict => ({ state: 'slow', trouble });
+  if (sink === null) return AWAY;
+  const { handlers } = tally;
+  const silentFor = silenceOf(session, exchange);
   const limit = limitOf(session, exchange);
   const longest = handlers?.longest ?? 0;
   // A mailbox cannot tell whether a task has started. So its view counts only if the agent reports nothing.
@@ -75,12 +72,12 @@ function verdictOn(
   if (silentFor >= limit) return stuck('silent');
   if (longest >= limit) return stuck('handler');
   if (pressure.state === PressureState.shedding) return stuck('shedding');
-  if (unansweredFor >= limit) return stuck('requests');
+  if (tally.unansweredFor(exchange.now) >= limit) return stuck('requests');
   if (pressure.state === PressureState.holding) return slow('holding');
   if (silentFor >= SLOW_ANSWER) return slow('silent');
-  const isInTheWay = waitingBytes > 0 || (handlers?.queued ?? 0) > 0;
+  const isInTheWay = session.lanes.bytes > 0 || (handlers?.queued ?? 0) > 0;
   if (isInTheWay && longest >= Math.max(exchange.settings.stallLimit, SLOW_ANSWER)) return slow('handler');
-  return { state: 'ok', trouble: null };
+  return OK;
 }
 
 /** Silence counts only while the agent owes an answer: to its heartbeats, or to a checkup. */
