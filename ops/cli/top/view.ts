@@ -1,4 +1,5 @@
 /** Decides what `flowbus top` shows, and which lines matter most. */
+import sparkly from 'sparkly';
 import type { AgentRecord } from '../../../lib/client/index.js';
 import type { LetterSummary } from '../../../lib/dead-letter.js';
 import {
@@ -51,7 +52,6 @@ const RANK = {
 };
 const ROW = 2;
 
-const BARS = '▁▂▃▄▅▆▇█';
 export const MAX_BARS = 60;
 /** The labels and the peaks beside the two charts of a line take this many characters. */
 const CHART_MARGINS = 32;
@@ -347,8 +347,9 @@ function highest(samples: readonly Sample[]): Sample {
 /** The newest sample is on the right, and the scale goes from 0 to the highest one. A dot is a gap. */
 function sparkline(all: readonly Sample[], bars: number): string {
   const samples = all.slice(-bars);
-  const top = highest(samples) || 1;
-  const bar = (sample: Sample): string =>
-    typeof sample === 'number' ? BARS[Math.round((sample / top) * (BARS.length - 1))] : '·';
-  return samples.map(bar).join('').padStart(bars, '·');
+  const chart = sparkly(
+    samples.map((sample) => sample ?? Number.NaN),
+    { minimum: 0, maximum: highest(samples) || 1 },
+  );
+  return chart.padStart(bars).replaceAll(' ', '·');
 }
