@@ -4,6 +4,8 @@ import { build } from 'esbuild';
 import { replaceFile } from '../replace-file.js';
 
 const TARGET = 'dist/ops/dashboard/bundle.js';
+const TANSTACK = ['preact-table', 'table-core', 'preact-store', 'store'];
+const LIBRARIES = ['preact', 'uplot', ...TANSTACK.map((name) => `@tanstack/${name}`)];
 
 // A browser turns CRLF into LF before it compares the script with its hash.
 const licence = (name) =>
@@ -17,7 +19,7 @@ const { outputFiles } = await build({
   minify: true,
   format: 'esm',
   target: ['chrome120', 'firefox124', 'safari17.5'],
-  banner: { js: ['preact', 'uplot'].map(licence).join('\n') },
+  banner: { js: LIBRARIES.map(licence).join('\n') },
 });
 const literal = (ending) => JSON.stringify(outputFiles.find(({ path }) => path.endsWith(ending)).text);
 

@@ -266,7 +266,16 @@ describe('the dashboard of a cluster with tokens', function () {
       await untilCount(rows, 100);
     }
     await tab.button('Look further back').click();
-    await untilCount(rows, 121);
+    await tab.sees('1 to 100 of 121');
+    await tab.press(tab.button('Next'));
+    await untilCount(rows, 21);
+    await tab.sees('old.letter', rows.last());
+    // Sorting returns to the first page, and counts the digits of a name as a number.
+    await tab.press(tab.button('Topic'));
+    await tab.sees('bulk.10', rows.nth(10));
+    await tab.button('Topic').click();
+    await tab.sees('old.letter', rows.first());
+    await tab.picture('sorted');
     await tab.page.getByLabel('Kind').selectOption('network-timeout');
     await tab.sees('No dead letter matches.');
     await tab.page.getByLabel('Kind').selectOption('poison-message');
@@ -458,7 +467,15 @@ describe('the dashboard of a cluster with tokens', function () {
     const tab = await visit('mailboxes');
     await tab.search('Search by name', ':left.');
     await untilCount(tab.rows('Mailboxes'), 2);
-    await tab.sees('no consumer', tab.rows('Mailboxes', 'group:z:left.z').and(tab.rows('Mailboxes').first()));
+    const isFirst = (name: string) => tab.sees(name, tab.rows('Mailboxes').first());
+    await tab.sees('no consumer', tab.rows('Mailboxes', 'group:z:left.z'));
+    await isFirst('group:z:left.z');
+    // A third click on a title restores that order.
+    for (const name of ['group:a:left.a', 'group:z:left.z', 'group:z:left.z']) {
+      await tab.button('Consumers').click();
+      await isFirst(name);
+    }
+    await untilCount(tab.page.locator('[aria-sort]'), 0);
   });
 
   it('asks for nothing while the tab is hidden, and taps only while the messages are shown', async () => {

@@ -59,8 +59,8 @@ describe('the package', function () {
 
   it('serves the dashboard, with its libraries and their licences inside', async () => {
     const page = await (await fetch(broker.url.replace('ws', 'http'))).text();
-    for (const text of ['Give its work to others', '/*! preact\nThe MIT', '/*! uplot\nThe MIT'])
-      assert.ok(page.includes(text), text);
+    const licences = ['/*! preact\nThe MIT', '/*! uplot\nThe MIT', '/*! @tanstack/table-core\nMIT'];
+    for (const text of ['Give its work to others', ...licences]) assert.ok(page.includes(text), text);
   });
 
   it('holds each source map that a file names, with its sources, and the schemas', () => {

@@ -68,49 +68,6 @@ export function Loaded<T extends object>(props: {
   );
 }
 
-export interface Column<Row> {
-  readonly title: string;
-  readonly cell: (row: Row) => ComponentChildren;
-  /** Any of: `number` aligns right, `wide` takes the spare room, `minor` is left out on a phone. */
-  readonly class?: string;
-}
-
-export function Table<Row>(props: {
-  columns: readonly Column<Row>[];
-  rows: readonly Row[];
-  keyOf: (row: Row) => string | number;
-  empty: string;
-}) {
-  const { columns, rows, keyOf } = props;
-  if (rows.length === 0) return <p class="empty">{props.empty}</p>;
-  return (
-    <div class="scroller">
-      <table>
-        <thead>
-          <tr>
-            {columns.map((column) => (
-              <th key={column.title} scope="col" class={column.class}>
-                {column.title}
-              </th>
-            ))}
-          </tr>
-        </thead>
-        <tbody>
-          {rows.map((row) => (
-            <tr key={keyOf(row)}>
-              {columns.map((column) => (
-                <td key={column.title} class={column.class}>
-                  {column.cell(row)}
-                </td>
-              ))}
-            </tr>
-          ))}
-        </tbody>
-      </table>
-    </div>
-  );
-}
-
 /** A name that opens its details. */
 export function Opener({ name, onOpen }: { name: string; onOpen: () => void }) {
   return (

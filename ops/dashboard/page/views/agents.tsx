@@ -20,20 +20,9 @@ import {
 import { ask } from '../api.js';
 import { linkTo, usePoll, useSettled } from '../hooks.js';
 import { usePageState } from '../page-state.js';
-import {
-  Badge,
-  type Column,
-  Dialog,
-  Facts,
-  Loaded,
-  Note,
-  Opener,
-  Panel,
-  Search,
-  Table,
-  type Tone,
-} from '../parts.js';
+import { Badge, Dialog, Facts, Loaded, Note, Opener, Panel, Search, type Tone } from '../parts.js';
 import { HeldWork } from '../release.js';
+import { type Column, Table, textColumn } from '../table.js';
 
 const INTERVAL = 2000;
 const MAX_ROWS = 100;
@@ -159,18 +148,24 @@ function AgentDialog({ agentId, agent, onClose }: { agentId: string; agent?: Age
   );
 }
 
-const FIGURES: Readonly<Record<string, (agent: Agent) => string | false>> = {
-  Received: ({ inRate }) => !!inRate && showRate(inRate),
-  Sent: ({ outRate }) => !!outRate && showRate(outRate),
-  Waiting: describeWaiting,
-  Shed: ({ shed }) => shed > 0 && showCount(shed),
-  // The SDK times a handler only from the first time that it looks.
-  Handlers: ({ handlers }) =>
-    !!handlers?.running &&
-    `${handlers.running}${handlers.longest ? ` for ${showDuration(handlers.longest)}` : ''}`,
-  Unanswered: ({ unanswered }) => unanswered > 0 && showCount(unanswered),
-  'Round trip': ({ roundTrip }) => roundTrip !== null && showDuration(roundTrip),
-};
+/** A dash for zero lets the figures that matter stand out. */
+function figure(
+  title: string,
+  byNumber: (agent: Agent) => number | null | undefined,
+  show: (value: number, agent: Agent) => string,
+  look = 'number minor',
+): Column<Agent> {
+  const cell = (agent: Agent) => {
+    const value = byNumber(agent);
+    return value ? show(value, agent) : <span class="dim">-</span>;
+  };
+  return { title, class: look, cell, byNumber };
+}
+
+/** The SDK times a handler only from the first time that it looks. */
+function showHandlers(running: number, { handlers }: Agent): string {
+  return `${running}${handlers?.longest ? ` for ${showDuration(handlers.longest)}` : ''}`;
+}
 
 function columnsOf(open: (agentId: string) => void): Column<Agent>[] {
   return [
@@ -178,16 +173,22 @@ function columnsOf(open: (agentId: string) => void): Column<Agent>[] {
       title: 'Agent',
       class: 'wide',
       cell: ({ agentId }) => <Opener name={agentId} onOpen={() => open(agentId)} />,
+      byText: ({ agentId }) => agentId,
     },
     { title: 'State', cell: ({ state }) => <Badge tone={TONES[state]}>{state}</Badge> },
-    { title: 'Type', class: 'minor', cell: ({ agentType }) => agentType },
-    { title: 'Node', class: 'minor', cell: ({ node }) => node },
-    ...Object.entries(FIGURES).map(([title, show], index) => ({
-      title,
-      class: index < 2 ? 'number' : 'number minor',
-      // A dash for zero lets the figures that matter stand out.
-      cell: (agent: Agent) => show(agent) || <span class="dim">-</span>,
-    })),
+    textColumn('Type', 'minor', ({ agentType }) => agentType),
+    textColumn('Node', 'minor', ({ node }) => node),
+    figure('Received', ({ inRate }) => inRate, showRate, 'number'),
+    figure('Sent', ({ outRate }) => outRate, showRate, 'number'),
+    {
+      title: 'Waiting',
+      class: 'number minor',
+      cell: (agent) => describeWaiting(agent) || <span class="dim">-</span>,
+    },
+    figure('Shed', ({ shed }) => shed, showCount),
+    figure('Handlers', ({ handlers }) => handlers?.running, showHandlers),
+    figure('Unanswered', ({ unanswered }) => unanswered, showCount),
+    figure('Round trip', ({ roundTrip }) => roundTrip, showDuration),
   ];
 }
 
@@ -235,8 +236,8 @@ export function Agents() {
               />
               {matched > agents.length && (
                 <Note>
-                  These are the first {agents.length} of {counted(matched, 'agent')}, the worst on top. Search
-                  to find another.
+                  These are the first {agents.length} of {counted(matched, 'agent')}, the worst on top. A
+                  column sorts only these. Search to find another.
                 </Note>
               )}
             </>

@@ -13,19 +13,8 @@ import {
   type Selection,
 } from '../letters.js';
 import { usePageState } from '../page-state.js';
-import {
-  ChangeButton,
-  Choice,
-  type Column,
-  Dialog,
-  Facts,
-  Loaded,
-  Note,
-  Opener,
-  Panel,
-  Search,
-  Table,
-} from '../parts.js';
+import { ChangeButton, Choice, Dialog, Facts, Loaded, Note, Opener, Panel, Search } from '../parts.js';
+import { type Column, numberColumn, Table, textColumn } from '../table.js';
 import { showAge } from '../text.js';
 import { HiddenPayload } from '../tokens.js';
 
@@ -146,15 +135,19 @@ function LetterDialog({
 function columnsOf(open: (id: string) => void): Column<LetterSummary>[] {
   return [
     { title: 'Died', class: 'dim', cell: ({ diedAt }) => `${showAge(diedAt)} ago` },
-    { title: 'Topic', cell: ({ id, topic }) => <Opener name={topic} onOpen={() => open(id)} /> },
-    { title: 'Mailbox', class: 'minor', cell: ({ mailbox }) => mailbox },
-    { title: 'Kind', class: 'minor', cell: ({ kind }) => kind },
+    {
+      title: 'Topic',
+      cell: ({ id, topic }) => <Opener name={topic} onOpen={() => open(id)} />,
+      byText: ({ topic }) => topic,
+    },
+    textColumn('Mailbox', 'minor', ({ mailbox }) => mailbox),
+    textColumn('Kind', 'minor', ({ kind }) => kind),
     {
       title: 'Reason',
       class: 'wide',
       cell: ({ hidden, reason }) => (hidden ? <span class="dim">hidden</span> : reason),
     },
-    { title: 'Failures', class: 'number minor', cell: ({ failures }) => failures },
+    numberColumn('Failures', 'minor', ({ failures }) => failures, String),
   ];
 }
 

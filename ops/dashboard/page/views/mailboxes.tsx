@@ -1,7 +1,7 @@
 /** The mailboxes, with those in trouble on top. */
 import { useState } from 'preact/hooks';
 import type { ActivityPage, HeldTasks } from '../../../../lib/telemetry/activity.js';
-import { counted, exactly, showBytes } from '../../../../lib/telemetry/format.js';
+import { exactly, showBytes } from '../../../../lib/telemetry/format.js';
 import {
   type JudgedMailbox,
   judgeMailboxes,
@@ -11,12 +11,12 @@ import {
 import { ask, brokerTime } from '../api.js';
 import { linkTo, usePoll } from '../hooks.js';
 import { usePageState } from '../page-state.js';
-import { Badge, type Column, Loaded, Note, Panel, Search, Table, type Tone } from '../parts.js';
+import { Badge, Loaded, Note, Panel, Search, type Tone } from '../parts.js';
 import { HeldWork } from '../release.js';
+import { type Column, numberColumn, Table, textColumn } from '../table.js';
 import { contains, showAge } from '../text.js';
 
 const INTERVAL = 3000;
-const MAX_ROWS = 100;
 
 const TONES: Readonly<Record<MailboxState, Tone>> = {
   'stuck consumer': 'bad',
@@ -42,14 +42,19 @@ async function load(seesAgents: boolean, signal: AbortSignal) {
 }
 
 const COLUMNS: readonly Column<JudgedMailbox>[] = [
-  { title: 'Mailbox', class: 'wide wrap', cell: ({ name }) => name },
+  textColumn('Mailbox', 'wide wrap', ({ name }) => name),
   { title: 'State', cell: ({ state }) => <Badge tone={TONES[state]}>{state}</Badge> },
-  { title: 'Waiting', class: 'number', cell: ({ waiting }) => exactly(waiting) },
-  { title: 'In flight', class: 'number minor', cell: ({ unacked }) => exactly(unacked) },
-  { title: 'Oldest', class: 'number minor', cell: ({ oldest }) => showAge(oldest) },
-  { title: 'Size', class: 'number minor', cell: ({ bytes }) => showBytes(bytes) },
-  { title: 'Consumers', class: 'number minor', cell: ({ consumers }) => exactly(consumers) },
-  { title: 'Node', class: 'minor', cell: ({ node }) => node },
+  numberColumn('Waiting', '', ({ waiting }) => waiting, exactly),
+  numberColumn('In flight', 'minor', ({ unacked }) => unacked, exactly),
+  {
+    title: 'Oldest',
+    class: 'number minor',
+    cell: ({ oldest }) => showAge(oldest),
+    byNumber: ({ oldest }) => oldest && -oldest,
+  },
+  numberColumn('Size', 'minor', ({ bytes }) => bytes, showBytes),
+  numberColumn('Consumers', 'minor', ({ consumers }) => consumers, exactly),
+  textColumn('Node', 'minor', ({ node }) => node),
   {
     title: 'See',
     class: 'minor',
@@ -71,7 +76,7 @@ export function Mailboxes() {
             <>
               <Table
                 columns={COLUMNS}
-                rows={found.slice(0, MAX_ROWS)}
+                rows={found}
                 keyOf={({ name, node }) => `${name} ${node}`}
                 empty={
                   mailboxes.length > 0
@@ -79,12 +84,6 @@ export function Mailboxes() {
                     : 'There are no mailboxes. The first consumer of a group creates one.'
                 }
               />
-              {found.length > MAX_ROWS && (
-                <Note>
-                  These are the first {MAX_ROWS} of {counted(found.length, 'mailbox', 'mailboxes')}, the worst
-                  on top.
-                </Note>
-              )}
               {!isComplete && (
                 <Note>The page has read only the first {exactly(mailboxes.length)} by name.</Note>
               )}

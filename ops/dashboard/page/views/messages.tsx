@@ -4,18 +4,8 @@ import { showBytes, showCount, showPercent } from '../../../../lib/telemetry/for
 import { REPLY_PREFIX } from '../../../../lib/topics/topic.js';
 import { LANES } from '../../../../lib/wire/frame.js';
 import { useSettled } from '../hooks.js';
-import {
-  Badge,
-  Choice,
-  type Column,
-  Missing,
-  Note,
-  Opener,
-  Panel,
-  Problem,
-  Search,
-  Table,
-} from '../parts.js';
+import { Badge, Choice, Missing, Note, Opener, Panel, Problem, Search } from '../parts.js';
+import { type Column, Table } from '../table.js';
 import { type Seen, useTap } from '../tap.js';
 import { showClock } from '../text.js';
 import { Conversation, type Followed, followedFrom } from './conversation.js';

@@ -12,7 +12,8 @@ import {
 import { ask } from '../api.js';
 import { usePoll } from '../hooks.js';
 import { usePageState } from '../page-state.js';
-import { Badge, type Column, Loaded, Note, Panel, Problem, Table, type Tone } from '../parts.js';
+import { Badge, Loaded, Note, Panel, Problem, type Tone } from '../parts.js';
+import { type Column, numberColumn, Table, textColumn } from '../table.js';
 import { showAge } from '../text.js';
 
 const INTERVAL = 2000;
@@ -36,28 +37,35 @@ interface Row extends Figures {
   readonly state?: ShardState;
 }
 
-const figure = (title: string, show: (row: Figures) => string, look = 'number minor'): Column<Row> => ({
-  title,
-  class: look,
-  cell: (row) => (row.state === 'sleeping' ? '' : show(row)),
-});
+/** A sleeping shard has no figures. */
+function figure<Value extends number | null>(
+  title: string,
+  value: (row: Figures) => Value,
+  show: (value: Value) => string,
+  look = 'minor',
+): Column<Row> {
+  return {
+    ...numberColumn(title, look, value, show),
+    cell: (row) => (row.state === 'sleeping' ? '' : show(value(row))),
+  };
+}
 
 const SHARD_COLUMNS: readonly Column<Row>[] = [
   { title: 'Shard', cell: ({ name, state }) => (state ? name : <strong>{name}</strong>) },
   { title: 'State', class: 'wide', cell: ({ state }) => state && <Badge tone={TONES[state]}>{state}</Badge> },
-  figure('Connections', ({ resource }) => exactly(resource.connectionCount)),
-  figure('Messages', ({ throughput }) => showRate(throughput.messagesPerSecond), 'number'),
-  figure('Peak', ({ throughput }) => showRate(throughput.peakThroughput)),
-  figure('Network', ({ resource }) => showByteRate(resource.networkUtilization)),
-  figure('P50', ({ latency }) => showDuration(latency.p50)),
-  figure('P99', ({ latency }) => showDuration(latency.p99)),
-  figure('Errors', ({ reliability }) => showPercent(reliability.errorRate)),
-  figure('CPU', ({ resource }) => showPercent(resource.cpuUtilization), 'number'),
-  figure('Memory', ({ resource }) => showBytes(resource.memoryUsage)),
+  figure('Connections', ({ resource }) => resource.connectionCount, exactly),
+  figure('Messages', ({ throughput }) => throughput.messagesPerSecond, showRate, ''),
+  figure('Peak', ({ throughput }) => throughput.peakThroughput, showRate),
+  figure('Network', ({ resource }) => resource.networkUtilization, showByteRate),
+  figure('P50', ({ latency }) => latency.p50, showDuration),
+  figure('P99', ({ latency }) => latency.p99, showDuration),
+  figure('Errors', ({ reliability }) => reliability.errorRate, showPercent),
+  figure('CPU', ({ resource }) => resource.cpuUtilization, showPercent, ''),
+  figure('Memory', ({ resource }) => resource.memoryUsage, showBytes),
 ];
 
 const NODE_COLUMNS: readonly Column<ClusterNode>[] = [
-  { title: 'Node', class: 'wide', cell: ({ node }) => node },
+  textColumn('Node', 'wide', ({ node }) => node),
   {
     title: 'State',
     cell: ({ state, retiring }) => (
@@ -65,10 +73,10 @@ const NODE_COLUMNS: readonly Column<ClusterNode>[] = [
     ),
   },
   { title: 'For', class: 'number minor', cell: ({ since }) => showAge(since) },
-  { title: 'Agents', class: 'number', cell: ({ agents }) => exactly(agents) },
+  numberColumn('Agents', '', ({ agents }) => agents, exactly),
   { title: 'Mailboxes', class: 'number minor', cell: ({ mailboxes }) => mailboxes ?? '-' },
   { title: 'Without a copy', class: 'number minor', cell: ({ uncopied }) => uncopied || '-' },
-  { title: 'Round trip', class: 'number minor', cell: ({ roundTrip }) => showDuration(roundTrip) },
+  numberColumn('Round trip', 'minor', ({ roundTrip }) => roundTrip, showDuration),
   { title: 'Version', class: 'number minor', cell: ({ version }) => version ?? '-' },
 ];
 

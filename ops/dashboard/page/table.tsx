@@ -1,0 +1,132 @@
+/** The table of all views. TanStack Table sorts its rows and divides them into pages. */
+import {
+  type ColumnDef,
+  createPaginatedRowModel,
+  createSortedRowModel,
+  rowPaginationFeature,
+  rowSortingFeature,
+  sortFn_alphanumeric,
+  sortFn_basic,
+  tableFeatures,
+  useTable,
+} from '@tanstack/preact-table';
+import type { ComponentChildren } from 'preact';
+import { useLayoutEffect } from 'preact/hooks';
+import { exactly } from '../../../lib/telemetry/format.js';
+
+const PAGE_SIZE = 100;
+const DIRECTIONS = { asc: 'ascending', desc: 'descending' } as const;
+
+const features = tableFeatures({
+  rowSortingFeature,
+  sortedRowModel: createSortedRowModel(),
+  rowPaginationFeature,
+  paginatedRowModel: createPaginatedRowModel(),
+});
+
+export interface Column<Row> {
+  readonly title: string;
+  readonly cell: (row: Row) => ComponentChildren;
+  /** Any of: `number` aligns right, `wide` takes the spare room, `minor` is left out on a phone. */
+  readonly class?: string;
+  /** With one of these, a click on the title sorts the rows. Numbers sort the highest first. */
+  readonly byText?: (row: Row) => string;
+  readonly byNumber?: (row: Row) => number | null | undefined;
+}
+
+export function textColumn<Row>(title: string, look: string, text: (row: Row) => string): Column<Row> {
+  return { title, class: look, cell: text, byText: text };
+}
+
+export function numberColumn<Row, Value extends number | null | undefined>(
+  title: string,
+  look: string,
+  byNumber: (row: Row) => Value,
+  show: (value: Value) => ComponentChildren,
+): Column<Row> {
+  return { title, class: `number ${look}`, cell: (row) => show(byNumber(row)), byNumber };
+}
+
+function definitionOf<Row extends object>(column: Column<Row>): ColumnDef<typeof features, Row> {
+  const { title: id, byText, byNumber } = column;
+  if (byText) return { id, accessorFn: byText, sortFn: sortFn_alphanumeric, sortDescFirst: false };
+  if (!byNumber) return { id };
+  const accessorFn = (row: Row): number | undefined => byNumber(row) ?? undefined;
+  return { id, accessorFn, sortFn: sortFn_basic, sortDescFirst: true, sortUndefined: 'last' };
+}
+
+export function Table<Row extends object>(props: {
+  columns: readonly Column<Row>[];
+  rows: readonly Row[];
+  keyOf: (row: Row) => string | number;
+  empty: string;
+}) {
+  const { columns, rows, keyOf } = props;
+  const table = useTable({
+    features,
+    data: rows,
+    columns: columns.map(definitionOf),
+    initialState: { pagination: { pageIndex: 0, pageSize: PAGE_SIZE } },
+    // Each poll brings new rows, and the reader must stay on the page.
+    autoResetPageIndex: false,
+  });
+  const { pagination, sorting } = table.state;
+  const first = pagination.pageIndex * PAGE_SIZE;
+  const isPastEnd = first >= rows.length;
+  useLayoutEffect(() => table.firstPage(), [sorting, isPastEnd]);
+  if (rows.length === 0) return <p class="empty">{props.empty}</p>;
+
+  const heading = ({ title, class: look }: Column<Row>) => {
+    const column = table.getColumn(title)!;
+    const sorted = column.getIsSorted();
+    return (
+      <th key={title} scope="col" class={look} aria-sort={sorted ? DIRECTIONS[sorted] : undefined}>
+        {column.getCanSort() ? (
+          <button type="button" onClick={column.getToggleSortingHandler()}>
+            {title}
+          </button>
+        ) : (
+          title
+        )}
+      </th>
+    );
+  };
+  // A disabled button would drop the keyboard's focus.
+  const turner = (name: string, can: boolean, turn: () => void) => (
+    <button type="button" aria-disabled={!can} onClick={can ? turn : undefined}>
+      {name}
+    </button>
+  );
+  const shown = table.getRowModel().rows.map(({ original }) => original);
+  return (
+    <>
+      {rows.length > PAGE_SIZE && (
+        <div class="tools bar">
+          {turner('Previous', table.getCanPreviousPage(), () => table.previousPage())}
+          {turner('Next', table.getCanNextPage(), () => table.nextPage())}
+          <span class="dim">
+            {exactly(first + 1)} to {exactly(first + shown.length)} of {exactly(rows.length)}
+          </span>
+        </div>
+      )}
+      <div class="scroller">
+        <table>
+          <thead>
+            <tr>{columns.map(heading)}</tr>
+          </thead>
+          <tbody>
+            {shown.map((row) => (
+              <tr key={keyOf(row)}>
+                {columns.map((column) => (
+                  <td key={column.title} class={column.class}>
+                    {column.cell(row)}
+                  </td>
+                ))}
+              </tr>
+            ))}
+          </tbody>
+        </table>
+      </div>
+    </>
+  );
+}
