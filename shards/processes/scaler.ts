@@ -97,9 +97,8 @@ export class Scaler {
     // shard between them halves their rate of requests. So they part only when their shard is saturated.
     const least = busy < SATURATED ? 3 : 2;
     if (slot >= this.#active || connections < least || begin < this.#settledAt) return;
-    // Shards beyond the cores only help a saturated shard to a larger part of them.
-    const most = busy < SATURATED ? cores : Math.max(cores, this.#active + 1);
-    const wanted = this.#wake(Math.min(most, this.#active + (busy < SATURATED ? 1 : connections - 1)));
+    // A shard that waits for a core looks busy too. Shards beyond the cores would only add wake-ups.
+    const wanted = this.#wake(Math.min(cores, this.#active + (busy < SATURATED ? 1 : connections - 1)));
     const ready = this.#readyAt(begin, wanted);
     // Waiting for all saves agents a second move, but a shard that does not start must not stop the others.
     if (ready === wanted || this.#readyAt(begin - timing.checkInterval, wanted) > this.#active)

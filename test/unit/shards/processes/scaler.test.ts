@@ -94,12 +94,10 @@ describe('Scaler', () => {
     assert.deepEqual(turns.slice(0, 3), [`0 begins for ${MOST}`, '0 ends', `1 begins for ${MOST}`]);
   });
 
-  it('goes beyond the cores only for a saturated shard, and one shard at a time', () => {
+  it('starts no shard beyond the cores, even for a saturated one', () => {
     begin(2, { cores: 2 });
-    scaler.onBusy(0, 0.8, 0);
+    for (const busy of [0.8, 1]) scaler.onBusy(0, busy, 0);
     assert.deepEqual(woken, []);
-    scaler.onBusy(0, 1, 0);
-    assert.deepEqual(woken, [2]);
   });
 
   it('keeps two agents together until their shard is saturated', () => {
