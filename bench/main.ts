@@ -28,6 +28,7 @@ import { priority } from './scenarios/priority.js';
 import { request } from './scenarios/request.js';
 import { soak } from './scenarios/soak.js';
 import { throughput } from './scenarios/throughput.js';
+import { watched } from './scenarios/watched.js';
 import { commitOf } from './worktree.js';
 
 /** Scenarios run in this order. */
@@ -46,6 +47,7 @@ const SCENARIOS: readonly Scenario[] = [
   soak,
   crowded,
   flood,
+  watched,
   directory,
   peers,
   assured,

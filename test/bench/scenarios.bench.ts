@@ -340,6 +340,15 @@ describe('the bench', function () {
       checkResult(results[i], 'flood', name, ['p50', 'p99', 'max', 'longTurns', 'attempts']);
   });
 
+  it('watched: measures live messages beside idle agents, without and with a dashboard', async () => {
+    const times = ['--seconds', '0.5', '--warmup', '0.2', '--runs', '1'];
+    const { code, out, err } = await run(['watched', '--rate', '500', '--agents', '50', ...times, '--json']);
+    assert.equal(code, 0, err);
+    const { results } = JSON.parse(out) as Report;
+    for (const [i, name] of ['nobody looks', 'dashboard open'].entries())
+      checkResult(results[i], 'watched', name, ['p50', 'p99', 'max', 'longTurns']);
+  });
+
   it('soak: samples each second while agents come and go', async () => {
     const { code, out, err } = await run([
       'soak',
