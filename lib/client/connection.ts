@@ -269,8 +269,8 @@ export class BrokerConnection implements TransportReader, ReceiveWindowOwner {
   }
 
   /** `waiting` received bytes still wait for handlers. They are deducted from the broker's credit. */
-  progress(waiting: number, standsStill: boolean): void {
-    this.window?.progress(waiting, standsStill);
+  progress(waiting: number, hasStarted: boolean): void {
+    this.window?.progress(waiting, hasStarted);
   }
 
   /** Records why the connection is about to close. The first reason wins. */

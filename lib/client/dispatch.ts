@@ -94,8 +94,8 @@ export class Dispatch implements HandlerSlot {
   withheld: number;
   private readonly windows: HandlerWindows;
   private isWindowNext: boolean;
-  /** No waiting message has started since the last report. */
-  private standsStill: boolean;
+  /** A waiting message has started since the last report. */
+  private hasStarted: boolean;
   private readonly own: OwnAddress;
   /** Handlers are slow, so messages wait until the whole batch is read. */
   private looksAhead: boolean;
@@ -157,7 +157,7 @@ export class Dispatch implements HandlerSlot {
     this.withheld = 0;
     this.windows = new HandlerWindows(maxBuffered, () => this.report());
     this.isWindowNext = false;
-    this.standsStill = true;
+    this.hasStarted = false;
     this.own = new OwnAddress(this, events, replies);
     this.looksAhead = false;
     this.direct = 0;
@@ -699,14 +699,14 @@ export class Dispatch implements HandlerSlot {
     // A draining agent fetches the messages that wait for it at the broker.
     const uncounted = this.isDraining ? this.maxKept >>> 2 : 0;
     this.withheld = mayWaitForBroker ? 0 : Math.max(0, this.backlog.bytes + inWindows - uncounted);
-    this.session.onProgress(this.withheld, this.standsStill);
-    this.standsStill = true;
+    this.session.onProgress(this.withheld, this.hasStarted);
+    this.hasStarted = false;
   }
 
   private workOff(): void {
     const began = performance.now();
     while (this.begun < this.mostBegun && !this.isSuspended && this.runNext(began)) {
-      this.standsStill = false;
+      this.hasStarted = true;
       if (this.hasWaiting && performance.now() >= began + SLICE) {
         this.awaitTurn();
         break;

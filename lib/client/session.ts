@@ -365,8 +365,8 @@ export class ClientSession implements CallSender {
   }
 
   /** `waiting`: received bytes that still wait for their handlers. */
-  onProgress(waiting: number, standsStill: boolean): void {
-    this.connection?.progress(waiting, standsStill);
+  onProgress(waiting: number, hasStarted: boolean): void {
+    this.connection?.progress(waiting, hasStarted);
   }
 
   /** How long (ms) a live message that arrives now has spent at the broker and in the network. */

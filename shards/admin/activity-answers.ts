@@ -53,6 +53,7 @@ export class ActivityAnswers {
     const { chores } = this.#exchange;
     if (query.op === 'tasks') return chores.run('listing held tasks', this.#tasks(query.agents));
     const overdue = new Set(query.overdue);
+    // The first ranking chooses agents for checkups, and the second one has their answers.
     const rank = (): Promise<Ranking> => chores.run('ranking agents', this.#rank(query, overdue));
     await this.#checkups.refresh(async () => {
       const { listed, troubled } = await rank();
@@ -69,7 +70,7 @@ export class ActivityAnswers {
     const totals = noAgents();
     let matched = 0;
     for (const session of this.#sessions.all()) {
-      const { state, trouble } = verdictOn(session, this.#exchange, isAmong(session, overdue));
+      const { state, trouble } = verdictOn(session, this.#exchange, isOverdue(session, overdue));
       // The old shard still lists a session that is on its way here.
       if (!session.isArriving && (trouble !== null || !isStream(session))) {
         const agentId = this.#nameOf(session);
@@ -89,7 +90,7 @@ export class ActivityAnswers {
     // An agent's state may have changed since the ranking.
     const rows = new Shortlist<AgentActivity>(listed.length, byTrouble);
     for (const session of listed) {
-      const row = activityOf(session, this.#exchange, isAmong(session, overdue));
+      const row = activityOf(session, this.#exchange, isOverdue(session, overdue));
       rows.add({ ...row, agentId: this.#nameOf(session) });
       yield;
     }
@@ -137,6 +138,6 @@ function isStream({ agent }: Session): boolean {
   return agent.epoch === 0;
 }
 
-function isAmong(session: Session, agentIds: ReadonlySet<string>): boolean {
+function isOverdue(session: Session, agentIds: ReadonlySet<string>): boolean {
   return !isStream(session) && agentIds.has(session.agent.agentId);
 }

@@ -3,7 +3,7 @@
  * somebody asks for the activity. All who ask meanwhile share it.
  *
  * Each checkup wakes an agent, so a round does not reach all of a crowd. It reaches those that the answer is about,
- * and some others in turn. An agent warns of a hanging handler by itself, and heartbeats find a blocked one.
+ * and some others in rotation. An agent warns of a hanging handler by itself, and heartbeats find a blocked one.
  */
 import { setTimeout as sleep } from 'node:timers/promises';
 import type { Steps } from '../../lib/chores.js';
@@ -13,10 +13,11 @@ import type { Exchange } from '../routing/exchange.js';
 import type { Session } from '../routing/session.js';
 import type { Tally } from '../routing/tally.js';
 
-/** The agents that a round reaches in turn. */
-export const IN_TURN = 200;
-/** Rounds begin this many milliseconds apart, or further. So a shard sends 250 checkups a second at most. */
+/** Each round also reaches this many agents, the next ones of the whole shard. */
+export const ROTATION_SIZE = 200;
+/** Rounds begin this many milliseconds apart, or further. */
 const MIN_INTERVAL = 250;
+/** Each checkup delays the next round by this long (ms), which allows 250 a second. */
 const INTERVAL_PER_CHECKUP = 4;
 /** Checkups between two rests of a millisecond. The answers to a burst would come as a burst, ahead of messages. */
 const AT_ONCE = 2;
@@ -29,7 +30,7 @@ export class Checkups {
   readonly #sessions: Sessions;
   #round: Promise<void>;
   #nextAt: number;
-  /** The position among the sessions at which the next turn begins. */
+  /** The position among the sessions at which the rotation goes on. */
   #position: number;
 
   constructor(exchange: Exchange, sessions: Sessions) {
@@ -43,6 +44,7 @@ export class Checkups {
   /** Resolves when agents have answered a recent checkup, or have had the time to. A new round asks `wanted` first. */
   refresh(wanted: () => Promise<readonly Session[]>): Promise<void> {
     if (performance.now() >= this.#nextAt) {
+      // No round begins until this one has sent its checkups.
       this.#nextAt = Number.POSITIVE_INFINITY;
       this.#round = this.#run(wanted);
     }
@@ -54,9 +56,12 @@ export class Checkups {
     const open: Tally[] = [];
     try {
       const first = await wanted();
-      const others = await this.#exchange.chores.run('choosing agents for checkups', this.#nextInTurn());
-      for (const session of new Set([...first, ...others]))
-        if (this.#send(session) && open.push(session.tally) % AT_ONCE === 0) await sleep(1);
+      const others = await this.#exchange.chores.run('choosing agents for checkups', this.#rotate());
+      for (const session of new Set([...first, ...others])) {
+        if (!this.#send(session)) continue;
+        open.push(session.tally);
+        if (open.length % AT_ONCE === 0) await sleep(1);
+      }
     } finally {
       this.#nextAt = began + Math.max(MIN_INTERVAL, open.length * INTERVAL_PER_CHECKUP);
     }
@@ -64,15 +69,15 @@ export class Checkups {
     while (open.some(({ checkedAt }) => checkedAt !== 0) && performance.now() < end) await sleep(POLL);
   }
 
-  *#nextInTurn(): Steps<Session[]> {
+  *#rotate(): Steps<Session[]> {
     const { size } = this.#sessions;
     const chosen: Session[] = [];
     let index = 0;
     for (const session of this.#sessions.all()) {
-      if ((index++ + size - (this.#position % size)) % size < IN_TURN) chosen.push(session);
+      if ((index++ + size - (this.#position % size)) % size < ROTATION_SIZE) chosen.push(session);
       yield;
     }
-    this.#position = (this.#position + IN_TURN) % Math.max(1, size);
+    this.#position = (this.#position + ROTATION_SIZE) % Math.max(1, size);
     return chosen;
   }
 

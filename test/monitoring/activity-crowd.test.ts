@@ -1,6 +1,6 @@
 /** One shard in this process. The clock is replaced, so the length of a turn does not depend on the machine. */
 import assert from 'node:assert/strict';
-import { IN_TURN } from '../../shards/admin/checkups.js';
+import { ROTATION_SIZE } from '../../shards/admin/checkups.js';
 import { activityPage } from '../../shards/connections/http/activity.js';
 import type { Session } from '../../shards/routing/session.js';
 import { aloneShard, turn } from '../unit/shards/fake-client.js';
@@ -61,7 +61,8 @@ describe('the activity of a crowd', () => {
       assert.ok(checked.length - before.checkups <= 2, 'the checkups came as a burst');
     }
     const [large, small] = await asking;
-    assert.ok(checked.length <= 500 + IN_TURN, `${checked.length} checkups`);
+    assert.ok(steps >= 2 * all.length, 'the verdicts were not counted');
+    assert.ok(checked.length <= 500 + ROTATION_SIZE, `${checked.length} checkups`);
     assert.deepEqual(
       small.agents.map(({ agentId }) => agentId),
       ['agent-9995', 'agent-1', 'agent-10'],
@@ -72,7 +73,7 @@ describe('the activity of a crowd', () => {
   });
 
   it('asks the agent of a search and a stuck one each time, and all others in turn', async () => {
-    const { all, ask } = await crowdOf(3 * IN_TURN);
+    const { all, ask } = await crowdOf(3 * ROTATION_SIZE);
     all.at(-1)!.tally.handlers = HANGING;
     for (let round = 0; round < 3; round++) {
       const before = checked.length;

@@ -34,7 +34,7 @@ const SLOW = 16 * 1024;
 export interface ReceiveWindowOwner {
   /** The shortest round trip seen (ms), which approximates the network alone. */
   readonly roundTrip: number;
-  /** Lets the broker send up to `limit` bytes in total. It takes the agent for stuck unless `isProgress` comes in time. */
+  /** Lets the broker send up to `limit` bytes in total. Only a grant with `isProgress` restarts its stall timer. */
   grant(limit: number, isProgress: boolean): void;
 }
 
@@ -64,7 +64,7 @@ export class ReceiveWindow {
   /** There is progress that the broker has not heard of since `saidAt`. */
   private isUntold: boolean;
   /** Since the last grant, the window has had room or its waiting messages have moved. */
-  private hasMoved: boolean;
+  private hasProgressed: boolean;
   private saidAt: number;
   private timer: ReturnType<typeof setTimeout> | undefined;
 
@@ -83,7 +83,7 @@ export class ReceiveWindow {
     this.isAtWork = false;
     this.handled = 0;
     this.isUntold = false;
-    this.hasMoved = true;
+    this.hasProgressed = true;
     this.saidAt = 0;
     this.timer = undefined;
   }
@@ -106,13 +106,13 @@ export class ReceiveWindow {
     this.begun = performance.now();
   }
 
-  /** `waiting` of the received bytes still wait for their handlers. `standsStill`: none of them has started since the last call. */
-  progress(waiting: number, standsStill = false): void {
+  /** `waiting` of the received bytes still wait for their handlers. `hasStarted`: a waiting message has started since the last call. */
+  progress(waiting: number, hasStarted = true): void {
     const handled = this.received - waiting;
     // Control frames and the messages of skipping subscriptions pass a full window, even if its handler hangs.
-    const moves = !standsStill || waiting < this.size;
-    this.hasMoved ||= moves;
-    this.isUntold = waiting > 0 && (this.isUntold || (moves && handled > this.handled));
+    const isProgress = hasStarted || waiting < this.size;
+    this.hasProgressed ||= isProgress;
+    this.isUntold = waiting > 0 && (this.isUntold || (isProgress && handled > this.handled));
     this.handled = handled;
     this.done = Math.max(this.done, handled);
     let worked = 0;
@@ -158,7 +158,7 @@ export class ReceiveWindow {
     this.limit = limit;
     this.isUntold = false;
     this.saidAt = performance.now();
-    this.owner.grant(limit, this.hasMoved);
-    this.hasMoved = false;
+    this.owner.grant(limit, this.hasProgressed);
+    this.hasProgressed = false;
   }
 }

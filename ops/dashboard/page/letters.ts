@@ -109,7 +109,7 @@ export function describeSelection(selection: Selection): string {
   if ('ids' in selection)
     return selection.ids.length === 1
       ? `the dead letter ${selection.ids[0]}`
-      : `the ${exactly(selection.ids.length)} listed dead letters`;
+      : `the ${exactly(selection.ids.length)} dead letters that were found`;
   const conditions = Object.entries(selection.filter).flatMap(([name, value]) =>
     value ? `${name} ${value}` : [],
   );

@@ -73,6 +73,7 @@ export function Table<Row extends object>(props: {
   const { pagination, sorting } = table.state;
   const first = pagination.pageIndex * PAGE_SIZE;
   const isPastEnd = first >= rows.length;
+  // Return to the first page after sorting, or when this page has no rows left.
   useLayoutEffect(() => table.firstPage(), [sorting, isPastEnd]);
   if (rows.length === 0) return <p class="empty">{props.empty}</p>;
 
@@ -92,9 +93,9 @@ export function Table<Row extends object>(props: {
     );
   };
   // A disabled button would drop the keyboard's focus.
-  const turner = (name: string, can: boolean, turn: () => void) => (
-    <button type="button" aria-disabled={!can} onClick={can ? turn : undefined}>
-      {name}
+  const pageButton = (label: string, isEnabled: boolean, onClick: () => void) => (
+    <button type="button" aria-disabled={!isEnabled} onClick={isEnabled ? onClick : undefined}>
+      {label}
     </button>
   );
   const shown = table.getRowModel().rows.map(({ original }) => original);
@@ -102,8 +103,8 @@ export function Table<Row extends object>(props: {
     <>
       {rows.length > PAGE_SIZE && (
         <div class="tools bar">
-          {turner('Previous', table.getCanPreviousPage(), () => table.previousPage())}
-          {turner('Next', table.getCanNextPage(), () => table.nextPage())}
+          {pageButton('Previous', table.getCanPreviousPage(), () => table.previousPage())}
+          {pageButton('Next', table.getCanNextPage(), () => table.nextPage())}
           <span class="dim">
             {exactly(first + 1)} to {exactly(first + shown.length)} of {exactly(rows.length)}
           </span>

@@ -147,13 +147,16 @@ describe('flow control', () => {
     const board = await join(node.url, { agentId: 'board', maxInFlight: 1 });
     board.on('gap', () => {});
     await board.subscribe('jam.*', () => new Promise(() => {}));
-    await board.subscribe('state', () => {}, { whenSlow: 'latest' });
+    let states = 0;
+    await board.subscribe('state', () => states++, { whenSlow: 'latest' });
     const [logger, robot] = await Promise.all([join(node.url, 'logger'), join(node.url, 'robot')]);
     await until('shedding', async () => {
       for (let i = 0; i < 100 && logger.publish('jam.x', new Uint8Array(KIB)); i++) robot.publish('state', i);
       robot.publish('state', 'here');
       return (await shedOf(node, 'jam')) > 0;
     });
+    await logger.drained('jam.x');
+    assert.ok(states > 0);
   });
 
   it('sheds the least urgent lanes first', async () => {

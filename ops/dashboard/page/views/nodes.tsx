@@ -13,7 +13,7 @@ import { ask } from '../api.js';
 import { usePoll } from '../hooks.js';
 import { usePageState } from '../page-state.js';
 import { Badge, Loaded, Note, Panel, Problem, type Tone } from '../parts.js';
-import { type Column, numberColumn, Table, textColumn } from '../table.js';
+import { type Column, Table } from '../table.js';
 import { showAge } from '../text.js';
 
 const INTERVAL = 2000;
@@ -37,35 +37,28 @@ interface Row extends Figures {
   readonly state?: ShardState;
 }
 
-/** A sleeping shard has no figures. */
-function figure<Value extends number | null>(
-  title: string,
-  value: (row: Figures) => Value,
-  show: (value: Value) => string,
-  look = 'minor',
-): Column<Row> {
-  return {
-    ...numberColumn(title, look, value, show),
-    cell: (row) => (row.state === 'sleeping' ? '' : show(value(row))),
-  };
-}
+const figure = (title: string, show: (row: Figures) => string, look = 'number minor'): Column<Row> => ({
+  title,
+  class: look,
+  cell: (row) => (row.state === 'sleeping' ? '' : show(row)),
+});
 
 const SHARD_COLUMNS: readonly Column<Row>[] = [
   { title: 'Shard', cell: ({ name, state }) => (state ? name : <strong>{name}</strong>) },
   { title: 'State', class: 'wide', cell: ({ state }) => state && <Badge tone={TONES[state]}>{state}</Badge> },
-  figure('Connections', ({ resource }) => resource.connectionCount, exactly),
-  figure('Messages', ({ throughput }) => throughput.messagesPerSecond, showRate, ''),
-  figure('Peak', ({ throughput }) => throughput.peakThroughput, showRate),
-  figure('Network', ({ resource }) => resource.networkUtilization, showByteRate),
-  figure('P50', ({ latency }) => latency.p50, showDuration),
-  figure('P99', ({ latency }) => latency.p99, showDuration),
-  figure('Errors', ({ reliability }) => reliability.errorRate, showPercent),
-  figure('CPU', ({ resource }) => resource.cpuUtilization, showPercent, ''),
-  figure('Memory', ({ resource }) => resource.memoryUsage, showBytes),
+  figure('Connections', ({ resource }) => exactly(resource.connectionCount)),
+  figure('Messages', ({ throughput }) => showRate(throughput.messagesPerSecond), 'number'),
+  figure('Peak', ({ throughput }) => showRate(throughput.peakThroughput)),
+  figure('Network', ({ resource }) => showByteRate(resource.networkUtilization)),
+  figure('P50', ({ latency }) => showDuration(latency.p50)),
+  figure('P99', ({ latency }) => showDuration(latency.p99)),
+  figure('Errors', ({ reliability }) => showPercent(reliability.errorRate)),
+  figure('CPU', ({ resource }) => showPercent(resource.cpuUtilization), 'number'),
+  figure('Memory', ({ resource }) => showBytes(resource.memoryUsage)),
 ];
 
 const NODE_COLUMNS: readonly Column<ClusterNode>[] = [
-  textColumn('Node', 'wide', ({ node }) => node),
+  { title: 'Node', class: 'wide', cell: ({ node }) => node },
   {
     title: 'State',
     cell: ({ state, retiring }) => (
@@ -73,10 +66,10 @@ const NODE_COLUMNS: readonly Column<ClusterNode>[] = [
     ),
   },
   { title: 'For', class: 'number minor', cell: ({ since }) => showAge(since) },
-  numberColumn('Agents', '', ({ agents }) => agents, exactly),
+  { title: 'Agents', class: 'number', cell: ({ agents }) => exactly(agents) },
   { title: 'Mailboxes', class: 'number minor', cell: ({ mailboxes }) => mailboxes ?? '-' },
   { title: 'Without a copy', class: 'number minor', cell: ({ uncopied }) => uncopied || '-' },
-  numberColumn('Round trip', 'minor', ({ roundTrip }) => roundTrip, showDuration),
+  { title: 'Round trip', class: 'number minor', cell: ({ roundTrip }) => showDuration(roundTrip) },
   { title: 'Version', class: 'number minor', cell: ({ version }) => version ?? '-' },
 ];
 

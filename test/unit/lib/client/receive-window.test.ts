@@ -53,12 +53,10 @@ describe('ReceiveWindow', () => {
     for (let i = 0; i < 3; i++) {
       now += 1000;
       window.begin(8 * KIB);
-      window.progress(64 * KIB, true);
+      window.progress(64 * KIB, false);
     }
-    window.progress(63 * KIB, false);
-    window.stop();
     now += 1000;
-    window.progress(62 * KIB, false);
+    window.progress(63 * KIB, true);
     assert.deepEqual(grants, [true, false, false, false, true]);
   });
 
