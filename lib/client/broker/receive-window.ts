@@ -157,7 +157,7 @@ export class ReceiveWindow {
     if (limit === this.limit && !this.isUntold) return;
     this.limit = limit;
     this.isUntold = false;
-    this.saidAt = performance.now();
+    if (this.hasProgressed) this.saidAt = performance.now();
     this.owner.grant(limit, this.hasProgressed);
     this.hasProgressed = false;
   }

@@ -55,7 +55,8 @@ describe('ReceiveWindow', () => {
       window.begin(8 * KIB);
       window.progress(64 * KIB, false);
     }
-    now += 1000;
+    // Those grants do not delay the report of real progress.
+    now += 1;
     window.progress(63 * KIB, true);
     assert.deepEqual(grants, [true, false, false, false, true]);
   });
