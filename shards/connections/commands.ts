@@ -22,6 +22,7 @@ import { type ConsumeSpec, nameOf } from '../control/consume-spec.js';
 import { NO_SETTINGS } from '../mailboxes/home-record.js';
 import type { Session } from '../routing/session.js';
 import type { ConnectionContext } from './context.js';
+import { shardOfSession } from './sockets.js';
 
 /** Checks an untrusted pattern. Throws BAD_PATTERN or FORBIDDEN_TOPIC. */
 function checkPattern(pattern: string): void {
@@ -106,6 +107,9 @@ interface Admitted {
 }
 
 function openSession(context: ConnectionContext, hello: Hello, identity: Identity): Admitted {
+  // The session may have been handed over while the token was checked. A new session would replace it.
+  if (shardOfSession(context, hello) >= 0)
+    throw new FlowbusError('OVERLOADED', 'The session has moved to another shard: try again.');
   const rights = context.guard.rightsOf(identity);
   const { allowed, withdrawn } = permitted(hello, rights);
   context.limiter.admit(rights, allowed.subscriptions, 'websocket');

@@ -337,7 +337,7 @@ export class WebSocketAcceptor {
 
   constructor(context: ConnectionContext) {
     this.#context = context;
-    this.#settled = { ...context, move: null };
+    this.#settled = { ...context, move: context.move && (() => false) };
     this.#greetings = new Set();
     this.#server = new WebSocketServer({
       WebSocket: PacedSocket,
@@ -367,8 +367,8 @@ export class WebSocketAcceptor {
   }
 
   /**
-   * Takes over a WebSocket from another shard. One that carries a hello stays here even if its session is
-   * gone.
+   * Takes over a WebSocket from another shard. One that carries a hello does not move again. If its session
+   * has moved on meanwhile, the agent is told to try again.
    */
   adopt(socket: Socket, carried: Uint8Array | MovedSocket): void {
     if (carried instanceof Uint8Array) {

@@ -1,10 +1,13 @@
 import assert from 'node:assert/strict';
+import { makeConfig } from '../../../lib/config/index.js';
+import { withoutToken } from '../../../lib/security/identity.js';
 import { BatchReader } from '../../../lib/wire/batch.js';
 import { mergeReports } from '../../../shards/admin/route-reports.js';
 import { searchRoute } from '../../../shards/admin/route-search.js';
 import type { Session } from '../../../shards/routing/session.js';
 import type { Movable, MovedAgent, Refusal } from '../../../shards/routing/sink.js';
 import { nameOn } from '../../integration/broker/node.js';
+import { until } from '../../support/until.js';
 import {
   type Agent,
   answered,
@@ -18,6 +21,7 @@ import {
   settingsOf,
 } from './cluster/mailbox-cluster.js';
 import { frameOf, type Node, Reader } from './cluster.js';
+import { contextOf, FakeClient } from './fake-client.js';
 import { Subscriber } from './two-shards.js';
 
 const SHARDS = 3;
@@ -81,6 +85,20 @@ describe('an agent that is handed over', () => {
       const { shard, capabilities, metadata, busy } = sessions.directory.get(mover.session.agent.agentId)!;
       assert.deepEqual([shard, capabilities, metadata, busy], [1, ['ocr'], '7', true]);
     }
+  });
+
+  it('keeps its session if it moves while the token of a resume is checked', async () => {
+    const { a, mover } = await begin();
+    const { agentId, session } = mover.session.agent;
+    const client = FakeClient.binary({
+      ...contextOf(a.shards[0], 0, makeConfig({})),
+      node: 'a',
+      move: () => false,
+      authorise: () => move(mover).then(() => withoutToken(agentId)),
+    });
+    client.greet(agentId, [], { session, received: 0 });
+    await until('the answer', () => client.errors.length > 0 || client.welcome !== null);
+    assert.deepEqual([client.errors[0]?.code, mover.slot, mover.session.ended], ['OVERLOADED', 1, false]);
   });
 
   it('is listed once as a receiver at each step', async () => {
