@@ -70,6 +70,13 @@ export function Mailboxes() {
   const found = polled.data?.mailboxes.filter(({ name }) => contains(name, search.trim())) ?? [];
   return (
     <>
+      {held.length > 0 && (
+        <Panel title="Work that stuck agents hold">
+          {held.map((tasks) => (
+            <HeldWork key={`${tasks.agentId} ${tasks.mailbox}`} tasks={tasks} />
+          ))}
+        </Panel>
+      )}
       <Panel title="Mailboxes" tools={<Search label="Search by name" value={search} onChange={setSearch} />}>
         <Loaded polled={polled}>
           {({ mailboxes, isComplete }) => (
@@ -91,13 +98,6 @@ export function Mailboxes() {
           )}
         </Loaded>
       </Panel>
-      {held.length > 0 && (
-        <Panel title="Work that stuck agents hold">
-          {held.map((tasks) => (
-            <HeldWork key={`${tasks.agentId} ${tasks.mailbox}`} tasks={tasks} />
-          ))}
-        </Panel>
-      )}
     </>
   );
 }
