@@ -292,6 +292,7 @@ export class Shard implements ExchangeHost, MailboxHost, ShardParts {
     const counters = this.#counters;
     counters[C.connections] = this.sessions.attached + greetings;
     counters[C.agents] = this.sessions.agents;
+    counters[C.agentsStuck] = this.sessions.stuck;
     counters[C.holdsActive] = this.sessions.held;
     counters[C.sessionsHeld] = this.sessions.size - this.sessions.attached;
     counters[C.topics] = exchange.topicIds.size;

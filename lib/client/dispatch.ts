@@ -151,7 +151,7 @@ export class Dispatch implements HandlerSlot {
   constructor(session: ClientSession, { maxInFlight, maxBuffered, warnAfter }: Settings) {
     const { subscriptions, consumers, events, replies } = session;
     this.runs = new RunningHandlers(events, warnAfter, (message, cause) => this.failed(message, cause));
-    this.runs.onHanging = () => session.reportHandlers(true);
+    this.runs.onHanging = (hasBegun) => session.reportHandlers(hasBegun);
     this.isDraining = false;
     this.accepted = 0;
     this.withheld = 0;

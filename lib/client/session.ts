@@ -538,7 +538,7 @@ export class ClientSession implements CallSender {
     }
   }
 
-  /** Answers a checkup, or warns the broker of a hanging handler so that its log can name this agent. */
+  /** Answers a checkup, or tells the broker that a handler hangs or has recovered. A warning reaches its log. */
   reportHandlers(isWarning: boolean): void {
     const { handlers, runs } = this.dispatch;
     this.connection?.reportHandlers({

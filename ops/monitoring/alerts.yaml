@@ -40,6 +40,14 @@ groups:
           summary: 'Worker {{ $labels.worker }} of {{ $labels.instance }} was replaced.'
           description: The process died or froze. The log of the node says why.
 
+      - alert: FlowbusAgentsStuck
+        expr: sum without (worker) (flowbus_agents_stuck) > 0
+        for: 2m
+        labels: { severity: warning }
+        annotations:
+          summary: '{{ $labels.instance }} has stuck agents.'
+          description: '"flowbus agents --slow" names them, and the dashboard can give their tasks to others.'
+
       - alert: FlowbusAgentShedding
         expr: flowbus_slow_agent_bytes{state="stuck"} > 0
         for: 1m

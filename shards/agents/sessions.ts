@@ -25,7 +25,7 @@ import { Session, type SessionState } from '../routing/session.js';
 import type { Sink } from '../routing/sink.js';
 import { PINGS_PER_CHECK } from '../routing/timing.js';
 import { Presence } from './presence.js';
-import { hangs } from './session-activity.js';
+import { hangs, verdictOn } from './session-activity.js';
 
 export interface SessionSettings {
   node: string;
@@ -119,6 +119,7 @@ export class Sessions {
   #attached: number;
   #agents: number;
   #held: number;
+  #stuck: number;
   #backlogged: readonly Session[];
   #hanging: readonly Session[];
   /** When `check` was last called, and when it last began a round. */
@@ -136,6 +137,7 @@ export class Sessions {
     this.#attached = 0;
     this.#agents = 0;
     this.#held = 0;
+    this.#stuck = 0;
     this.#backlogged = [];
     this.#hanging = [];
     this.#checkedAt = exchange.now;
@@ -165,6 +167,11 @@ export class Sessions {
   /** The number of sessions that were held back at the last `check`. */
   get held(): number {
     return this.#held;
+  }
+
+  /** The number of sessions that were stuck at the last `check`. */
+  get stuck(): number {
+    return this.#stuck;
   }
 
   /** The connected sessions that had queued messages at the last `check`. */
@@ -384,6 +391,7 @@ export class Sessions {
     let attached = 0;
     let agents = 0;
     let held = 0;
+    let stuck = 0;
     let pings = 0;
     for (const session of this.#byId.values()) {
       const { sink, lostAt, waitingSince } = session;
@@ -402,6 +410,7 @@ export class Sessions {
         attached++;
         if (session.sender.number !== 0) agents++;
         if (session.credit.holds.size !== 0) held++;
+        if (verdictOn(session, this.#exchange, false).state === 'stuck') stuck++;
         if (waitingSince !== null) backlogged.push(session);
         if (hangs(session, this.#exchange)) hanging.push(session);
         // A paused connection is not read, so its silence says nothing about the agent.
@@ -419,6 +428,7 @@ export class Sessions {
     this.#attached = attached;
     this.#agents = agents;
     this.#held = held;
+    this.#stuck = stuck;
     this.#backlogged = backlogged;
     this.#hanging = hanging;
     this.#exchange.senders.settled(oldest);

@@ -12,7 +12,7 @@ import {
 } from '../../lib/telemetry/activity.js';
 import { MESH_WORKER as mesh } from '../../ops/programs.js';
 import type { RunningNode } from '../../shards/processes/primary.js';
-import { closeAgents, fetchPage, join, startBroker } from '../integration/broker/node.js';
+import { closeAgents, fetchPage, join, metric, startBroker } from '../integration/broker/node.js';
 import { Command, endAll, type Ready, Run } from '../integration/cli/run.js';
 import { JsonClient } from '../support/json-client.js';
 import { tempDir } from '../support/temp-dir.js';
@@ -87,6 +87,16 @@ describe('the activity of agents on two nodes', function () {
   async function mailboxNamed(name: string) {
     return (await get<MailboxPage>('/v1/mailboxes')).mailboxes.find((one) => one.name === name)!;
   }
+
+  it('counts a hanging handler in the metrics until it ends, although nobody asks for the activity', async () => {
+    const worker = await joinImpatient(there, { agentId: 'unwatched' });
+    let finish = (): void => {};
+    await worker.subscribe('work', () => new Promise<void>((resolve) => (finish = resolve)));
+    boss.publish('work', 1);
+    await until('the stuck agent', async () => (await metric(there, 'flowbus_agents_stuck')) === 1);
+    finish();
+    await until('its recovery', async () => (await metric(there, 'flowbus_agents_stuck')) === 0);
+  });
 
   it('counts the messages of a healthy agent, and measures its round trip', async () => {
     const worker = await join(there.url, { agentId: 'worker', agentType: 'Painter' });

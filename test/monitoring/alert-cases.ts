@@ -49,6 +49,11 @@ export const CASES: Record<string, AlertCase> = {
     // The restart is long ago, and a restart of the whole node resets the counter.
     quiet: { 'flowbus_restarts_total{worker="1"}': '0x4 1x10 0x4' },
   },
+  FlowbusAgentsStuck: {
+    fires: { 'flowbus_agents_stuck{worker="1"}': '0x17 2x2' },
+    labels: {},
+    quiet: { 'flowbus_agents_stuck{worker="1"}': '0x19 1' },
+  },
   FlowbusAgentShedding: {
     fires: { 'flowbus_slow_agent_bytes{agent="frozen",state="stuck"}': '_x18 4096x2' },
     labels: { agent: 'frozen', state: 'stuck' },

@@ -72,8 +72,8 @@ export class RunningHandler {
 
 export class RunningHandlers {
   readonly onFailed: (message: Message, cause: unknown) => void;
-  /** Called when a handler has begun to hang. */
-  onHanging: () => void;
+  /** Called when a handler has begun to hang, and with false when one has stopped. */
+  onHanging: (hasBegun: boolean) => void;
   private readonly spare: RunningHandler[];
   private readonly events: Emitter;
   private readonly warnAfter: number;
@@ -195,6 +195,7 @@ export class RunningHandlers {
     const hanging = new Map<string, Message>();
     for (const run of this.all) if (ageOf(run, now) >= this.warnAfter) hanging.set(run.handler, run.message!);
     for (const [handler, message] of hanging) if (!this.hanging.has(handler)) this.warn(handler, message);
+    if ([...this.hanging].some((handler) => !hanging.has(handler))) this.onHanging(false);
     this.hanging = new Set(hanging.keys());
     this.timer = undefined;
     if (this.all.length > 0) this.lookLater();
@@ -205,7 +206,7 @@ export class RunningHandlers {
     if (isFirst) this.warned.add(handler);
     const message = `The handler of '${handler}' has not ended after ${this.warnAfter} ms with a message on ${topic} from ${from}, and counts against maxInFlight. Give its work a time limit, or raise warnAfter.`;
     this.events.warning({ code: 'HANDLER_HANGS', message, handler, topic, from }, isFirst);
-    this.onHanging();
+    this.onHanging(true);
   }
 }
 
