@@ -355,6 +355,7 @@ export class SimulatedAgent {
       }
       await this.#takeTime(end - world.now);
       if (task === 'kills') {
+        model.work.onKilledBy(begun);
         network.kill(process);
         this.#restart(presence);
         await new Promise(() => {});

@@ -167,6 +167,11 @@ export class Work {
     begun.heardAt = this.#world.now;
   }
 
+  /** A handler ends its process. Past its lease, it may have run beside a suspect that counts as alone. */
+  onKilledBy(begun: Begun): void {
+    if (this.#hasOutlived(begun)) begun.by.wasKilled = true;
+  }
+
   onDone(id: number, begun: Begun): void {
     this.#judge.activity++;
     this.#orders[id].done++;
