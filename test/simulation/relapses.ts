@@ -99,15 +99,6 @@ export const RELAPSES: Record<string, Relapse> = {
     right: 'retained.giveOwed(exchange)',
     wrong: '[].values()',
   },
-  /** A resume that meets the twin of its session opens a new session. */
-  'twin-not-resumed': {
-    finding: 'needless-gap',
-    scenario: 'breaks',
-    seed: 176358920,
-    file: 'shards/agents/sessions.js',
-    right: 'session.cut !== null || session.isArriving',
-    wrong: 'received <= session.delivered && (session.cut !== null || session.isArriving)',
-  },
   /** Bytes are not written again after a failed flush, and the next flush reports success. */
   'flush-forgotten': {
     finding: 'work-lost',

@@ -87,6 +87,23 @@ describe('an agent that is handed over', () => {
     }
   });
 
+  it('keeps its session if a resume reaches the new shard before the socket', async () => {
+    const { a, mover } = await begin();
+    const { agentId, session } = mover.session.agent;
+    const clients: FakeClient[] = [];
+    mover.session.delivered = 3;
+    mover.onStep = () => {
+      const client = FakeClient.binary(contextOf(a.shards[1], 1, makeConfig({})));
+      client.greet(agentId, [], { session, received: 3 });
+      clients.push(client);
+    };
+    await move(mover);
+    assert.deepEqual(
+      [...clients.map(({ errors }) => errors[0]?.code), mover.session.ended],
+      ['OVERLOADED', 'OVERLOADED', false],
+    );
+  });
+
   it('keeps its session if it moves while the token of a resume is checked', async () => {
     const { a, mover } = await begin();
     const { agentId, session } = mover.session.agent;
