@@ -139,6 +139,11 @@ export class Chores {
     this.#paced.start(name, steps);
   }
 
+  /** As `paced`. Resolves with the result of the steps, and rejects with their error. */
+  runPaced<T>(name: string, steps: Steps<T>): Promise<T> {
+    return new Promise((resolve, reject) => this.paced(name, settling(steps, resolve, reject)));
+  }
+
   /** Starts work that no caller waits for, unless a background chore of this name is running. */
   background(name: string, steps: Steps<unknown>): void {
     if (!this.#inBackground.has(name)) this.#background.start(name, this.#alone(name, steps));

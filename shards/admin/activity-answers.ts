@@ -54,12 +54,12 @@ export class ActivityAnswers {
     if (query.op === 'tasks') return chores.run('listing held tasks', this.#tasks(query.agents));
     const overdue = new Set(query.overdue);
     // The first ranking chooses agents for checkups, and the second one has their answers.
-    const rank = (): Promise<Ranking> => chores.run('ranking agents', this.#rank(query, overdue));
+    const rank = (): Promise<Ranking> => chores.runPaced('ranking agents', this.#rank(query, overdue));
     await this.#checkups.refresh(async () => {
       const { listed, troubled } = await rank();
       return [...troubled, ...listed];
     });
-    return chores.run('listing the activity of agents', this.#list(await rank(), overdue));
+    return chores.runPaced('listing the activity of agents', this.#list(await rank(), overdue));
   }
 
   /** Builds no rows, because most agents of a crowd are not listed. */

@@ -56,7 +56,7 @@ export class Checkups {
     const open: Tally[] = [];
     try {
       const first = await wanted();
-      const others = await this.#exchange.chores.run('choosing agents for checkups', this.#rotate());
+      const others = await this.#exchange.chores.runPaced('choosing agents for checkups', this.#rotate());
       for (const session of new Set([...first, ...others])) {
         if (!this.#send(session)) continue;
         open.push(session.tally);
