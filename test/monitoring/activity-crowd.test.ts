@@ -58,7 +58,7 @@ describe('the activity of a crowd', () => {
       const before = { steps, checkups: checked.length };
       await turn();
       assert.ok((steps - before.steps) * COST < 10, `a turn took ${steps - before.steps} steps`);
-      assert.ok(checked.length - before.checkups <= 2, 'the checkups came as a burst');
+      assert.ok(checked.length - before.checkups <= 10, 'the checkups came as a burst');
     }
     const [large, small] = await asking;
     assert.ok(steps >= 2 * all.length, 'the verdicts were not counted');

@@ -106,7 +106,10 @@ export class ReceiveWindow {
     this.begun = performance.now();
   }
 
-  /** `waiting` of the received bytes still wait for their handlers. `hasStarted`: a waiting message has started since the last call. */
+  /**
+   * `waiting` of the received bytes still wait for their handlers. `hasStarted` says whether the handler of a
+   * waiting message has started since the last call.
+   */
   progress(waiting: number, hasStarted = true): void {
     const handled = this.received - waiting;
     // Control frames and the messages of skipping subscriptions pass a full window, even if its handler hangs.
