@@ -84,6 +84,21 @@ describe('Outbox', () => {
       assert.deepEqual(await batchesOf(64, 0.1), [10, 10, 10, 10]);
     });
 
+    it('sends a message that follows another at once, and joins those of a longer series', async () => {
+      await batchesOf(64, 1);
+      const before = broker.last.published.length;
+      const sent: number[] = [];
+      now += 1;
+      for (let i = 0; i < 6; i++) {
+        agent.publish('t', 'text');
+        for (let pass = 0; pass < 4; pass++) await null;
+        sent.push(broker.last.published.length - before);
+      }
+      now += 1;
+      assert.deepEqual(sent, [1, 2, 3, 4, 4, 4]);
+      await until('the rest', () => broker.last.published.length === before + 6);
+    });
+
     it('sends urgent bursts at once', async () => {
       assert.deepEqual(await batchesOf(KIB, 0.1, 'high'), [10, 10, 10, 10]);
     });
