@@ -12,17 +12,20 @@ export const SATURATED = 0.85;
 const LEAST_WORK = 100;
 
 export class BusyWatch {
-  /** The samples in a row that were busy, and their processor time (ms). */
-  #samples = 0;
+  /** The processor time of the samples in a row that were busy (ms). */
   #work = 0;
+  #lastBusy = 0;
 
   /**
    * Takes the share of a period in which the loop did not sleep, and the processor time of the process in it
-   * (ms). Returns whether the loop needs help.
+   * (ms). Returns the share that has lasted for two samples, or null if the loop needs no help.
+   *
+   * A single sample would let one pause, such as a compilation, part two agents for good.
    */
-  sample(busy: number, work: number): boolean {
-    this.#samples = busy < BUSY ? 0 : this.#samples + 1;
+  sample(busy: number, work: number): number | null {
+    const lasting = Math.min(busy, this.#lastBusy);
+    this.#lastBusy = busy;
     this.#work = busy < BUSY ? 0 : this.#work + work;
-    return this.#samples >= 2 && this.#work >= LEAST_WORK;
+    return lasting >= BUSY && this.#work >= LEAST_WORK ? lasting : null;
   }
 }

@@ -269,11 +269,11 @@ export function joinPrimary(listener: PrimaryListener): PrimaryChannel {
       let before = processorTime();
       sampleLoop(BUSY_INTERVAL, (awake, period) => {
         const now = processorTime();
-        const needsHelp = watch.sample(awake, now - before);
+        const lasting = watch.sample(awake, now - before);
         before = now;
-        if (!needsHelp) return;
+        if (lasting === null) return;
         reportLoad();
-        send({ type: 'busy', busy: awake, period });
+        send({ type: 'busy', busy: lasting, period });
       });
     },
     wake(slot) {
