@@ -6,6 +6,8 @@ import type { SecureContext } from 'node:tls';
 import { markAsUntransferable } from 'node:worker_threads';
 import { WebSocket } from '#ws';
 import { describe, type ErrorCode } from '../errors.js';
+import { FIN_BINARY, LENGTH_16, MASK_SIZE, MASKED } from '../wire/websocket.js';
+import { writeAtOnce } from '../write-at-once.js';
 import { dialer } from './broker/dial.js';
 import { WholeFrames } from './broker/whole-frames.js';
 import {
@@ -42,17 +44,21 @@ function zeroMask(key: Uint8Array): void {
  */
 const SMALL_BATCH = 2048;
 
-/** RFC 6455, 5.2: a binary message in one frame, with a masking key of zero. */
-function smallMessage(batch: Uint8Array): Buffer {
+/** All sockets of the process frame their small batches here. */
+const message = Buffer.allocUnsafeSlow(8 + SMALL_BATCH);
+
+/** Writes the batch as one message, with a masking key of zero. */
+function writeSmall(tcp: Socket, batch: Uint8Array): void {
   const { length } = batch;
-  const start = length < 126 ? 6 : 8;
-  const message = Buffer.allocUnsafe(start + length);
-  message[0] = 0x82;
-  message[1] = 0x80 | Math.min(length, 126);
-  if (length >= 126) message.writeUInt16BE(length, 2);
-  message.writeUInt32BE(0, start - 4);
+  const start = (length < LENGTH_16 ? 2 : 4) + MASK_SIZE;
+  message[0] = FIN_BINARY;
+  message[1] = MASKED | Math.min(length, LENGTH_16);
+  if (length >= LENGTH_16) message.writeUInt16BE(length, 2);
+  message.writeUInt32BE(0, start - MASK_SIZE);
   message.set(batch, start);
-  return message;
+  const end = start + length;
+  const written = writeAtOnce(tcp, message, 0, end);
+  if (written < end) tcp.write(Buffer.from(message.subarray(written, end)));
 }
 
 /** Adds the broker's reason to the status of a refused upgrade. A limit also keeps its code. */
@@ -96,7 +102,12 @@ class WsTransport implements Transport {
     this.closeTimer = undefined;
     this.onSent = () => this.sent();
     this.dialing = new AbortController();
-    const frames = new WholeFrames(MAX_MESSAGE);
+    const onMessage = ({ buffer, byteOffset, length }: Buffer, start: number): void => {
+      // All messages of a batch share this buffer. Transferring one to another thread would detach them all.
+      markAsUntransferable(buffer);
+      reader.onMessage(new Uint8Array(buffer, byteOffset + start, length - start));
+    };
+    const frames = new WholeFrames(MAX_MESSAGE, onMessage);
     this.socket = new WebSocket(url, SUBPROTOCOL, {
       // The types of `ws` lack the form with a callback.
       createConnection: dialer(new URL(url), { signal: this.dialing.signal, trust, frames }) as never,
@@ -120,12 +131,7 @@ class WsTransport implements Transport {
     });
     // A text message means that the broker took this for a JSON client. Read as a batch, it fails with
     // BAD_MAGIC.
-    this.socket.on('message', (data: Uint8Array) => {
-      // All messages of a batch share this buffer. Transferring one to another thread would detach them all.
-      const { buffer } = data;
-      markAsUntransferable(buffer);
-      reader.onMessage(new Uint8Array(buffer, data.byteOffset, data.byteLength));
-    });
+    this.socket.on('message', (data: Buffer) => onMessage(data, 0));
     this.socket.on('error', (error) => {
       this.failure ||= error.message;
     });
@@ -148,7 +154,7 @@ class WsTransport implements Transport {
       this.socket.readyState === WebSocket.OPEN &&
       tcp?.writableLength === 0
     ) {
-      tcp.write(smallMessage(bytes));
+      writeSmall(tcp, bytes);
       done?.();
       return;
     }

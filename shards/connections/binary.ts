@@ -19,7 +19,9 @@ import { Ability, abilitiesFrame, holdFrame } from '../../lib/wire/flow.js';
 import { ANSWERED_FLAGS, Encoding, Flag, FrameType, writeU32, writeU64 } from '../../lib/wire/frame.js';
 import { utf8 } from '../../lib/wire/text.js';
 import { Transit } from '../../lib/wire/transit.js';
+import { FIN_BINARY, LENGTH_16, LENGTH_64 } from '../../lib/wire/websocket.js';
 import { controlFrame, encodeControl } from '../../lib/wire/writer.js';
+import { writeAtOnce } from '../../lib/write-at-once.js';
 import type { Opened } from '../agents/sessions.js';
 import type { Session } from '../routing/session.js';
 import type { MovedAgent, Refusal, Sink } from '../routing/sink.js';
@@ -30,9 +32,6 @@ import type { BinaryState } from './moved-socket.js';
 import { PacedFrames } from './paced-frames.js';
 import { closeWith, LEAVING, moveConnection, NO_CODE, occupantOf, shardOfSession } from './sockets.js';
 import type { ClientSocket } from './websocket.js';
-
-/** RFC 6455, 5.2: FIN and opcode "binary". */
-const FIN_BINARY = 0x82;
 
 const ABILITIES = abilitiesFrame(
   Ability.topicHolds |
@@ -308,8 +307,16 @@ export class BinaryConnection implements Sink {
       lanes.newestStamp = 0;
       this.transit?.mark(since);
     }
+    let start = writeMessageHeader(chunk);
+    // A replay goes on in the callback of its last write.
+    if (!this.#session?.replays) start = writeAtOnce(this.#socket, chunk.bytes, start, chunk.end);
+    if (start === chunk.end) {
+      this.#context.exchange.pool.give(chunk);
+      this.#ws.proceed();
+      return;
+    }
     this.#writing.push(chunk);
-    this.#socket.write(chunk.bytes.subarray(writeMessageHeader(chunk), chunk.end), this.#written);
+    this.#socket.write(chunk.bytes.subarray(start, chunk.end), this.#written);
   }
 
   #onWritten(): void {
@@ -587,21 +594,21 @@ function defaultMessage(code: ErrorCode): string {
 function writeMessageHeader(chunk: Chunk): number {
   const { bytes, start } = chunk;
   const size = chunk.size;
-  if (size < 126) {
+  if (size < LENGTH_16) {
     bytes[start - 2] = FIN_BINARY;
     bytes[start - 1] = size;
     return start - 2;
   }
   if (size < 65536) {
     bytes[start - 4] = FIN_BINARY;
-    bytes[start - 3] = 126;
+    bytes[start - 3] = LENGTH_16;
     bytes[start - 2] = size >>> 8;
     bytes[start - 1] = size;
     return start - 4;
   }
   const head = start - HEADROOM;
   bytes[head] = FIN_BINARY;
-  bytes[head + 1] = 127;
+  bytes[head + 1] = LENGTH_64;
   bytes.writeUInt32BE(0, head + 2);
   bytes.writeUInt32BE(size, head + 6);
   return head;

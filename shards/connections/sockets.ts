@@ -7,7 +7,8 @@ import type { ErrorCode } from '../../lib/errors.js';
 import type { Hello } from '../../lib/wire/control.js';
 import type { Session } from '../routing/session.js';
 import type { ConnectionContext } from './context.js';
-import { takeUnparsed, takeUnread } from './moved-socket.js';
+import { takeUnread } from './moved-socket.js';
+import { takeUnparsed } from './ws-parser.js';
 
 /** Close codes (RFC 6455, 7.4.1). */
 const POLICY_VIOLATION = 1008;

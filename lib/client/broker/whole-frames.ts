@@ -1,37 +1,44 @@
 /**
- * Reads a TCP socket so that `ws` gets each WebSocket frame in one buffer.
+ * Reads each WebSocket frame of a TCP socket into one buffer. Binary messages go straight to the SDK, and all
+ * other frames to `ws`.
  *
  * Node allocates a buffer for each read, and `ws` another for each frame that spans two reads. That much
  * memory outside the heap makes V8 mark the whole heap several times a second. Ten subscribers on two cores
  * lost a third of their throughput to it.
  */
 import type { OnReadOpts, Socket } from 'node:net';
+import { FIN_BINARY, LENGTH_16, LENGTH_64, MASKED } from '../../wire/websocket.js';
 
 /** All sockets of the process read into this buffer. Each read is copied out before the next begins. */
 const readBuffer = Buffer.allocUnsafeSlow(256 * 1024);
 
-/** RFC 6455, 5.2: these values of the length field say that 2 or 8 more bytes hold the length. */
-const LENGTH_16 = 126;
-const LENGTH_64 = 127;
 const LONGEST_HEADER = 10;
 
-type Target = Pick<Socket, 'push' | 'emit' | 'readableFlowing' | 'readableLength' | 'destroyed'>;
+type Target = Pick<Socket, 'push' | 'readableFlowing' | 'readableLength' | 'destroyed'>;
+
+/** Gets the message `frame[start, frame.length)`. */
+type OnBinary = (frame: Buffer, start: number) => void;
 
 export class WholeFrames {
   /** False while the HTTP response arrives. A broker sends no frame before it has the hello. */
   isUpgraded: boolean;
   private readonly maxPayload: number;
+  private readonly onBinary: OnBinary;
   private readonly header: Buffer;
   /** The frame that is being filled; null while its header is incomplete. */
   private frame: Buffer | null;
   private filled: number;
+  /** Where the payload of `frame` begins. Zero if the frame is for `ws`. */
+  private start: number;
 
-  constructor(maxPayload: number) {
+  constructor(maxPayload: number, onBinary: OnBinary) {
     this.isUpgraded = false;
     this.maxPayload = maxPayload;
+    this.onBinary = onBinary;
     this.header = Buffer.alloc(LONGEST_HEADER);
     this.frame = null;
     this.filled = 0;
+    this.start = 0;
   }
 
   /** The option `onread` for the socket that `socket` returns. */
@@ -60,9 +67,9 @@ export class WholeFrames {
       if (this.filled < frame.length) return;
       this.frame = null;
       this.filled = 0;
-      // `push` would emit the frame too, but also queue a tick. That adds about 4 % to a request.
-      if (socket.readableFlowing && socket.readableLength === 0 && !socket.destroyed)
-        socket.emit('data', frame);
+      // A message must not overtake the frames that wait for `ws`.
+      if (this.start !== 0 && socket.readableFlowing && socket.readableLength === 0 && !socket.destroyed)
+        this.onBinary(frame, this.start);
       else socket.push(frame);
     }
   }
@@ -73,7 +80,9 @@ export class WholeFrames {
     const payload = payloadLength(header, filled);
     if (payload === null) return null;
     // `ws` refuses a frame that is too large by its header alone.
-    const frame = Buffer.allocUnsafe(filled + (payload > this.maxPayload ? 0 : payload));
+    const fits = payload <= this.maxPayload;
+    this.start = fits && header[0] === FIN_BINARY && header[1] < MASKED ? filled : 0;
+    const frame = Buffer.allocUnsafe(filled + (fits ? payload : 0));
     for (let i = 0; i < filled; i++) frame[i] = header[i];
     return frame;
   }
@@ -82,7 +91,7 @@ export class WholeFrames {
 /** Null unless the first `size` bytes are the whole header. */
 function payloadLength(header: Buffer, size: number): number | null {
   if (size < 2) return null;
-  const length = header[1] & 0x7f;
+  const length = header[1] & ~MASKED;
   if (length === LENGTH_16) return size === 4 ? header.readUInt16BE(2) : null;
   if (length === LENGTH_64) return size === LONGEST_HEADER ? Number(header.readBigUInt64BE(2)) : null;
   return length;

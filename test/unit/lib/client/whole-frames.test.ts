@@ -13,38 +13,45 @@ function header(size: number): Buffer {
   return bytes;
 }
 
-/** The buffers that `ws` gets when the socket reads `reads`. */
-function pushedFor(reads: readonly Buffer[], isUpgraded = true): Buffer[] {
+/** When the socket reads `reads`: the frames that `ws` gets, and the messages that the SDK gets. */
+function passedOn(reads: readonly Buffer[], isUpgraded = true): { pushed: Buffer[]; messages: Buffer[] } {
   const pushed: Buffer[] = [];
-  const frames = new WholeFrames(MAX_PAYLOAD);
+  const messages: Buffer[] = [];
+  const frames = new WholeFrames(MAX_PAYLOAD, (frame, start) => messages.push(frame.subarray(start)));
   frames.isUpgraded = isUpgraded;
-  const socket = new Readable({ read() {} });
+  const socket = new Readable({ read() {} }).resume();
   socket.push = (chunk) => pushed.push(chunk) > 0;
   const { buffer, callback } = frames.onread(() => socket);
   for (const read of reads) callback(read.copy(buffer as Buffer), buffer as Buffer);
-  return pushed;
+  return { pushed, messages };
 }
 
 describe('WholeFrames', () => {
-  it('passes each frame on in one buffer, wherever the reads cut the stream', () => {
+  it('passes each message on in one buffer, wherever the reads cut the stream', () => {
     const size = fc.oneof(fc.nat(200), fc.constantFrom(0, 125, 126, 65535, 65536, MAX_PAYLOAD));
     const cut = fc.oneof(fc.integer({ min: 1, max: 12 }), fc.integer({ min: 1, max: 200_000 }));
     fc.assert(
       fc.property(fc.array(size, { maxLength: 6 }), fc.array(cut, { maxLength: 30 }), (sizes, cuts) => {
-        const frames = sizes.map((size, i) => Buffer.concat([header(size), Buffer.alloc(size, i + 1)]));
-        const stream = Buffer.concat(frames);
+        const messages = sizes.map((size, i) => Buffer.alloc(size, i + 1));
+        const stream = Buffer.concat(messages.flatMap((message) => [header(message.length), message]));
         const reads: Buffer[] = [];
         for (let at = 0; at < stream.length; at += reads.at(-1)!.length)
           reads.push(stream.subarray(at, at + (cuts[reads.length] ?? 65536)));
-        assert.deepEqual(pushedFor(reads), frames);
+        assert.deepEqual(passedOn(reads), { pushed: [], messages });
       }),
     );
   });
 
-  it('emits a frame at once only if the socket flows, has no earlier one and is not destroyed', () => {
-    const frames = new WholeFrames(MAX_PAYLOAD);
-    frames.isUpgraded = true;
+  it('leaves text, fragments, pings and masked frames to ws', () => {
+    const pushed = [0x81, 0x02, 0x80, 0x89].map((first) => Buffer.of(first, 1, 7));
+    pushed.push(Buffer.of(0x82, 0x81, 7));
+    assert.deepEqual(passedOn([Buffer.concat(pushed)]), { pushed, messages: [] });
+  });
+
+  it('passes a message on at once only if the socket flows, has no earlier one and is not destroyed', () => {
     const seen: number[] = [];
+    const frames = new WholeFrames(MAX_PAYLOAD, (frame, start) => seen.push(frame[start]));
+    frames.isUpgraded = true;
     const socket = new Readable({ read() {} }).on('data', (frame: Buffer) => seen.push(frame[2]));
     const { buffer, callback } = frames.onread(() => socket);
     const read = (byte: number) =>
@@ -62,11 +69,11 @@ describe('WholeFrames', () => {
   });
 
   it('passes on only the header of a frame that is too large', () => {
-    assert.deepEqual(pushedFor([header(2 ** 50)]), [header(2 ** 50)]);
+    assert.deepEqual(passedOn([header(2 ** 50)]).pushed, [header(2 ** 50)]);
   });
 
   it('passes on the HTTP response as it comes', () => {
     const reads = [Buffer.from('HTTP/1.1 101 Swi'), Buffer.from('tching Protocols\r\n\r\n')];
-    assert.deepEqual(pushedFor(reads, false), reads);
+    assert.deepEqual(passedOn(reads, false).pushed, reads);
   });
 });

@@ -14,6 +14,8 @@ import { until } from '../../../support/until.js';
 import { aloneShard, FakeClient } from '../fake-client.js';
 
 const MASK = Buffer.of(1, 2, 3, 4);
+/** The key of the SDK. */
+const ZERO_MASK = Buffer.alloc(4);
 /** The close code 1000. */
 const NORMAL_CLOSURE = Buffer.of(3, 232);
 /** The first byte of a WebSocket frame. */
@@ -31,11 +33,11 @@ const HELLO = encodeControl(avroControl, 'hello', 1, {
   resume: null,
 });
 
-function masked(first: number, payload: Uint8Array): Buffer {
-  const body = Uint8Array.from(payload, (byte, i) => byte ^ MASK[i % 4]);
+function masked(first: number, payload: Uint8Array, mask = MASK): Buffer {
+  const body = Uint8Array.from(payload, (byte, i) => byte ^ mask[i % 4]);
   const { length } = payload;
   const size = length < 126 ? [0x80 | length] : [0x80 | 126, length >> 8, length & 255];
-  return Buffer.concat([Buffer.of(first, ...size), MASK, body]);
+  return Buffer.concat([Buffer.of(first, ...size), mask, body]);
 }
 
 /** The shard answers it with the same text. */
@@ -112,6 +114,31 @@ describe('a socket that reads into the shared buffer', () => {
     assert.deepEqual(lent, [true, false]);
   });
 
+  it('reads a sole message with a key of zero past the parser of ws', async () => {
+    const { pair } = await agent();
+    pair.adopted.on('data', () => assert.fail('the parser got the message'));
+    for (const texts of [['short'], ['long', 'enough', 'for', '16 bits']]) {
+      await send(pair, masked(First.binary, Buffer.concat(texts.map(ping)), ZERO_MASK));
+      await answer(pair, texts.at(-1)!);
+    }
+  });
+
+  it('does not take the end of a payload for a sole message', async () => {
+    const { pair } = await agent();
+    const inner = masked(First.binary, Buffer.from('inside a payload'), ZERO_MASK);
+    const message = masked(First.binary, controlFrame(FrameType.ping, 1, Encoding.bytes, inner), ZERO_MASK);
+    await sendAndOverwrite(pair, message.subarray(0, -inner.length));
+    await send(pair, inner);
+    await answer(pair, 'inside a payload');
+  });
+
+  it('closes with 1002 if a sole message comes between two fragments', async () => {
+    const { pair } = await agent();
+    await send(pair, masked(First.firstFragment, ping('first')));
+    await send(pair, masked(First.binary, ping('between'), ZERO_MASK));
+    await answer(pair, String.fromCharCode(First.close, 2, 3, 234));
+  });
+
   it('keeps a message that is cut in its header, its mask or its payload', async () => {
     const { pair } = await agent();
     for (const cut of [1, 2, 4, 6, 30]) {
@@ -169,7 +196,7 @@ describe('a socket that reads into the shared buffer', () => {
     const deferred: (() => void)[] = [];
     share.isSpent = () => true;
     share.defer = (work) => deferred.push(work);
-    await sendAndOverwrite(pair, masked(First.binary, ping('deferred')));
+    await sendAndOverwrite(pair, masked(First.binary, ping('deferred'), ZERO_MASK));
     share.isSpent = () => false;
     deferred[0]();
     await answer(pair, 'deferred');

@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict';
 import * as ws from 'ws';
-import { PARSER_FIELDS } from '../../../../shards/connections/moved-socket.js';
+import { PARSER_FIELDS } from '../../../../shards/connections/ws-parser.js';
 
 /** These are options, or the same between any two reads of a healthy connection without compression. */
 const NOT_COPIED =
