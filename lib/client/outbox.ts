@@ -730,7 +730,9 @@ export class Outbox {
       void RESOLVED.then(this.onTick);
       return;
     }
-    this.hastyTicks = performance.now() - this.flushedAt < PAUSE ? this.hastyTicks + 1 : 0;
+    const isHasty = performance.now() - this.flushedAt < PAUSE;
+    // One late tick does not end a long series.
+    this.hastyTicks = isHasty ? Math.min(this.hastyTicks + 1, 2 * HASTY_TICKS) : this.hastyTicks >> 1;
     this.turn();
   }
 
