@@ -25,6 +25,26 @@ const keepModuleUrls = (folder) => ({
     }),
 });
 
+/** Node's own modules, and the CommonJS packages that a shard loads at its start. */
+const COMMON_JS = /^(node:.*|#avsc|hashring|pino|ws)$/;
+const REQUIRE = "const require = process.getBuiltinModule('module').createRequire(import.meta.url);";
+
+/**
+ * Turns their imports into calls of `require`. For an import, Node first lists the module's exports: it parses
+ * a package twice, and loads all the lazy parts of its own modules. That takes a tenth of a shard's start.
+ */
+const requireCommonJs = {
+  name: 'require-common-js',
+  setup: ({ onResolve, onLoad }) => {
+    onResolve({ filter: COMMON_JS }, ({ path, kind }) =>
+      kind === 'import-statement' ? { path, namespace: 'required' } : { path, external: true },
+    );
+    onLoad({ filter: /./, namespace: 'required' }, ({ path }) => ({
+      contents: `module.exports = require('${path}');`,
+    }));
+  },
+};
+
 async function bundle(name, entry) {
   const folder = resolve('dist/programs', name);
   const { outputFiles } = await build({
@@ -44,7 +64,8 @@ async function bundle(name, entry) {
     lineLimit: 200,
     sourcemap: true,
     write: false,
-    plugins: [keepModuleUrls(folder)],
+    banner: { js: REQUIRE },
+    plugins: [requireCommonJs, keepModuleUrls(folder)],
   });
   // The entry comes last, so that a process that starts meanwhile finds its chunks.
   const isEntry = ({ path }) => Number(path === join(folder, 'main.js'));
