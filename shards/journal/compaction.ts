@@ -41,8 +41,9 @@ export interface MailboxKeeper extends Keeper<MailboxEntry> {
 
 /**
  * The work of one step, in bytes written. Each record, and each look at a mailbox or a few messages, costs extra.
+ * A step takes about a third of a millisecond. Steps of 64 KiB nearly doubled the P99 of live messages.
  */
-const STEP_WORK = 64 * 1024;
+const STEP_WORK = 24 * 1024;
 const MESSAGE_WORK = 512;
 const MAILBOX_WORK = 2048;
 const LOOK_WORK = 256;
@@ -50,9 +51,9 @@ const LOOK_WORK = 256;
  * Compaction must keep up with publishers. A step grows by `STEP_WORK` each time the files grow by this many
  * bytes. The growth from copying one segment does not count.
  */
-const GROWTH_PER_STEP = 8 * 1024 * 1024;
+const GROWTH_PER_STEP = 3 * 1024 * 1024;
 const EXPECTED_GROWTH = 16 * 1024 * 1024;
-const MAX_WORK = 16 * STEP_WORK;
+const MAX_WORK = 1024 * 1024;
 
 /** A rewritten message and its old location. */
 interface Move extends Pick<KeptMessage, 'bytes' | 'start' | 'end' | 'stored'> {
