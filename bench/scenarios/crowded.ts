@@ -1,15 +1,29 @@
 /** Compares live latency on a full broker that does its chores with the same broker when empty. */
 import { availableParallelism } from 'node:os';
 import { Option } from 'commander';
-import { LEAD_TIME, lengthOf, type Measure, meterOn, SECONDS, TIMEOUT } from '../bystanders.js';
+import {
+  Cases,
+  LEAD_TIME,
+  lengthOf,
+  type Measure,
+  meterOn,
+  SECONDS,
+  steadySetup,
+  TIMEOUT,
+} from '../bystanders.js';
 import { now, sleep } from '../clock.js';
 import type { CrowdSize } from '../crowd.js';
 import { integer } from '../flags.js';
 import type { Role } from '../role.js';
 import type { CrowdOperations } from '../roles/crowd.js';
-import { type CommonOptions, type FigureShape, type Run, resultOf, type Scenario } from '../scenario.js';
-import { onStage, type Stage, setupOf, withData } from '../stage.js';
+import type { CommonOptions, FigureShape, Scenario } from '../scenario.js';
+import { onStage, type Stage, withData } from '../stage.js';
 
+/**
+ * V8 shrinks the heap of a new process once, 8 to 16 s after its start. That can quadruple the P99 of the empty
+ * broker, and would flatter every ratio. So the warm-up lasts this long (s).
+ */
+const WARMUP = 20;
 /** A silent node is declared dead after about 8 s. That case runs this much longer (ms). */
 const FAILURE_DETECTION = 8000;
 /** A journal is compacted when it holds twice its live bytes plus this slack. */
@@ -113,15 +127,15 @@ export const crowded: Scenario = {
     ]),
   ],
   async run(options: CrowdedOptions, log) {
-    const cases = new Map<string, Run[]>();
-    const keep = (name: string, run: Run): void => {
-      cases.set(name, [...(cases.get(name) ?? []), run]);
-      log(`crowded ${name}: run ${cases.get(name)?.length} of ${options.runs}`);
-    };
+    const cases = new Cases('crowded', options, log);
     const play = (cluster: { secret: null } | null, script: typeof onNode): Promise<void> =>
       withData((data) =>
-        onStage({ ...setupOf('flowbus', options, data), cluster }, async (stage) =>
-          script(stage, await meterOn(stage, options, keep), options),
+        onStage({ ...steadySetup(options, data), cluster }, async (stage) =>
+          script(
+            stage,
+            await meterOn(stage, { ...options, warmup: options.warmup ?? WARMUP }, cases.keep),
+            options,
+          ),
         ),
       );
     for (let index = 0; index < options.runs; index++) {
@@ -136,8 +150,6 @@ export const crowded: Scenario = {
       'measured s': options.seconds ?? SECONDS,
       shards: options.shards ?? 'one per core',
     };
-    return [...cases].map(([name, runs]) =>
-      resultOf({ bus: 'flowbus', scenario: 'crowded', case: name, conditions, figures: FIGURES }, runs),
-    );
+    return cases.results(conditions, FIGURES);
   },
 };

@@ -2,13 +2,12 @@
 import { writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { Option } from 'commander';
-import { MAX_SHARDS } from '../../lib/config/keys.js';
-import { lengthOf, meterOn, SECONDS, TIMEOUT } from '../bystanders.js';
+import { Cases, lengthOf, meterOn, SECONDS, steadySetup, TIMEOUT } from '../bystanders.js';
 import { now, sleep } from '../clock.js';
 import { integer } from '../flags.js';
 import type { FlooderOperations, FloodName } from '../roles/flooder.js';
-import { type CommonOptions, type FigureShape, type Run, resultOf, type Scenario } from '../scenario.js';
-import { onStage, type Stage, setupOf, withData } from '../stage.js';
+import type { CommonOptions, FigureShape, Run, Scenario } from '../scenario.js';
+import { onStage, type Stage, withData } from '../stage.js';
 
 /** Messages come last, because those that wait for the rate outlast their flood. */
 const FLOODS: readonly FloodName[] = ['connections', 'hellos', 'subscriptions', 'messages'];
@@ -61,14 +60,9 @@ export const flood: Scenario = {
     new Option('--only <flood>', 'one of the floods').choices(FLOODS),
   ],
   async run(options: FloodOptions, log) {
-    const cases = new Map<string, Run[]>();
-    const keepAs = (suffix: string) => (flood: string, run: Run) => {
-      const name = flood + suffix;
-      cases.set(name, [...(cases.get(name) ?? []), run]);
-      log(`flood ${name}: run ${cases.get(name)?.length} of ${options.runs}`);
-    };
-    // A shard that started during a case would disturb it, and would move the agents.
-    const setup = setupOf('flowbus', { ...options, minShards: options.minShards ?? MAX_SHARDS });
+    const cases = new Cases('flood', options, log);
+    const keepAs = (suffix: string) => (flood: string, run: Run) => cases.keep(flood + suffix, run);
+    const setup = steadySetup(options);
     for (let index = 0; index < options.runs; index++) {
       await onStage({ ...setup, secured: {} }, (stage) => play(stage, options, keepAs('')));
       await withData((folder) => {
@@ -83,8 +77,6 @@ export const flood: Scenario = {
       'measured s': options.seconds ?? SECONDS,
       shards: options.shards ?? 'one per core',
     };
-    return [...cases].map(([name, runs]) =>
-      resultOf({ bus: 'flowbus', scenario: 'flood', case: name, conditions, figures: FIGURES }, runs),
-    );
+    return cases.results(conditions, FIGURES);
   },
 };

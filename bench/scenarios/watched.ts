@@ -1,12 +1,11 @@
 /** Measures the live latency of two agents among 10,000, while nobody looks and while a dashboard is open. */
 import { Option } from 'commander';
-import { MAX_SHARDS } from '../../lib/config/keys.js';
-import { lengthOf, meterOn, SECONDS, TIMEOUT } from '../bystanders.js';
+import { Cases, lengthOf, meterOn, SECONDS, steadySetup, TIMEOUT } from '../bystanders.js';
 import { now, sleep } from '../clock.js';
 import { integer } from '../flags.js';
 import type { SwarmOperations } from '../roles/swarm.js';
-import { type CommonOptions, type FigureShape, type Run, resultOf, type Scenario } from '../scenario.js';
-import { onStage, type Stage, setupOf } from '../stage.js';
+import type { CommonOptions, FigureShape, Run, Scenario } from '../scenario.js';
+import { onStage, type Stage } from '../stage.js';
 
 /** The Agents view of the dashboard asks for these every INTERVAL (ms). */
 const PATHS = ['/v1/activity?limit=100', '/v1/stats?window=10s'];
@@ -63,23 +62,16 @@ export const watched: Scenario = {
     new Option('--rate <n>', 'live messages per second').argParser(integer(1, 1_000_000)).default(10_000),
   ],
   async run(options: WatchedOptions, log) {
-    const cases = new Map<string, Run[]>();
-    const keep = (name: string, run: Run): void => {
-      cases.set(name, [...(cases.get(name) ?? []), run]);
-      log(`watched ${name}: run ${cases.get(name)?.length} of ${options.runs}`);
-    };
-    // A shard that started during a case would disturb it, and would move the agents.
-    const setup = setupOf('flowbus', { ...options, minShards: options.minShards ?? MAX_SHARDS });
+    const cases = new Cases('watched', options, log);
+    const setup = steadySetup(options);
     for (let index = 0; index < options.runs; index++)
-      await onStage(setup, (stage) => play(stage, options, keep));
+      await onStage(setup, (stage) => play(stage, options, cases.keep));
     const conditions = {
       agents: options.agents,
       'live messages per s': options.rate,
       'measured s': options.seconds ?? SECONDS,
       shards: options.shards ?? 'one per core',
     };
-    return [...cases].map(([name, runs]) =>
-      resultOf({ bus: 'flowbus', scenario: 'watched', case: name, conditions, figures: FIGURES }, runs),
-    );
+    return cases.results(conditions, FIGURES);
   },
 };
