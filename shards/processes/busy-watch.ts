@@ -6,26 +6,37 @@ export const BUSY = 0.5;
 export const SATURATED = 0.85;
 
 /**
- * A load must have lasted for two samples, and have used this much processor time (ms). On a crowded machine
- * a loop looks busy while it only waits for a core.
+ * The samples in a row for which a loop must be busy, or saturated. Agents that were spread over two shards
+ * stay there, and each message then costs up to twice as much. So a short peak must not count.
+ */
+const BUSY_SAMPLES = 4;
+const SATURATED_SAMPLES = 2;
+/**
+ * The load must also have used this much processor time (ms). On a crowded machine a loop looks busy while it
+ * only waits for a core.
  */
 const LEAST_WORK = 100;
 
 export class BusyWatch {
-  /** The processor time of the samples in a row that were busy (ms). */
+  /** The last samples in a row that were busy, and the processor time of the whole row (ms). */
+  readonly #samples: number[] = [];
   #work = 0;
-  #lastBusy = 0;
 
   /**
    * Takes the share of a period in which the loop did not sleep, and the processor time of the process in it
-   * (ms). Returns the share that has lasted for two samples, or null if the loop needs no help.
-   *
-   * A single sample would let one pause, such as a compilation, part two agents for good.
+   * (ms). Returns the share that has lasted, or null if the loop needs no help.
    */
   sample(busy: number, work: number): number | null {
-    const lasting = Math.min(busy, this.#lastBusy);
-    this.#lastBusy = busy;
-    this.#work = busy < BUSY ? 0 : this.#work + work;
-    return lasting >= BUSY && this.#work >= LEAST_WORK ? lasting : null;
+    const samples = this.#samples;
+    if (busy < BUSY) {
+      samples.length = 0;
+      this.#work = 0;
+      return null;
+    }
+    if (samples.push(busy) > BUSY_SAMPLES) samples.shift();
+    this.#work += work;
+    const lasting = Math.min(...samples.slice(-SATURATED_SAMPLES));
+    const needed = lasting < SATURATED ? BUSY_SAMPLES : SATURATED_SAMPLES;
+    return samples.length >= needed && this.#work >= LEAST_WORK ? lasting : null;
   }
 }
