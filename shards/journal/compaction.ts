@@ -41,7 +41,7 @@ export interface MailboxKeeper extends Keeper<MailboxEntry> {
 
 /**
  * The work of one step, in bytes written. Each record, and each look at a mailbox or a few messages, costs extra.
- * A step takes about a third of a millisecond. Steps of 64 KiB nearly doubled the P99 of live messages.
+ * Live messages wait for a step, and one of 64 KiB takes 0.9 ms.
  */
 const STEP_WORK = 24 * 1024;
 const MESSAGE_WORK = 512;
