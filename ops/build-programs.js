@@ -27,10 +27,12 @@ const keepModuleUrls = (folder) => ({
 
 /** Node's own modules, and the CommonJS packages that a shard loads at its start. */
 const COMMON_JS = /^(node:.*|#avsc|hashring|pino|ws)$/;
-const REQUIRE = "const require = process.getBuiltinModule('module').createRequire(import.meta.url);";
+/** The other name avoids a clash with the bundled code. Node 21 to 22.2 lack `process.getBuiltinModule`. */
+const REQUIRE =
+  "import { createRequire as requireAt } from 'node:module'; const require = requireAt(import.meta.url);";
 
 /**
- * Turns their imports into calls of `require`. For an import, Node first lists the module's exports: it parses
+ * Turns imports of COMMON_JS into calls of `require`. For an import, Node first lists the exports: it parses
  * a package twice, and loads all the lazy parts of its own modules. That takes a tenth of a shard's start.
  */
 const requireCommonJs = {
