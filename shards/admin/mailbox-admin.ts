@@ -181,7 +181,7 @@ export class MailboxAnswers {
     // The mailbox may hold the only copy of a dead letter. If so, it closes once the letters are on disk.
     const closes = letters.unsafe === 0;
     if (closes) relocation.movedAway(home);
-    const purged = await this.#exchange.chores.runPaced('purging a mailbox', home.purge(closes));
+    const purged = await this.#exchange.chores.run('purging a mailbox', home.purge(closes));
     this.#mailboxes.turn();
     this.#exchange.counters[C.mailboxPurged] += purged;
     await this.#interest.settled();
