@@ -71,6 +71,7 @@ export class Scaler {
 
   start(): void {
     const { least, most, timing } = this.#options;
+    this.#settledAt = performance.now();
     if (least < most) this.#timer = setInterval(() => this.#check(), timing.checkInterval);
   }
 
@@ -86,7 +87,7 @@ export class Scaler {
   }
 
   /**
-   * A shard has worked for the share `busy` of the last `period` ms. Further shards start at once, but get
+   * A shard has worked for at least the share `busy` of the last `period` ms. Further shards start at once, but get
    * agents only if the load outlasts their start. A load is much lighter once V8 has compiled its code.
    */
   onBusy(slot: number, busy: number, period: number): void {
@@ -97,6 +98,13 @@ export class Scaler {
     // shard between them halves their rate of requests. So they part only when their shard is saturated.
     const least = busy < SATURATED ? 3 : 2;
     if (slot >= this.#active || connections < least || begin < this.#settledAt) return;
+    // The agents of a dead shard have reconnected to the others. They return only for a load, because they
+    // would lose their connections again if that shard kept crashing.
+    const restarted = this.#activeShards().find(({ live, readyAt }) => live && readyAt > this.#settledAt);
+    if (restarted !== undefined) {
+      this.#activate(this.#active, `shard ${restarted.slot} has restarted`);
+      return;
+    }
     // A shard that waits for a core looks busy too. Shards beyond the cores would only add wake-ups.
     const wanted = this.#wake(Math.min(cores, this.#active + (busy < SATURATED ? 1 : connections - 1)));
     const ready = this.#readyAt(begin, wanted);

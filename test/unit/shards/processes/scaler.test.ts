@@ -100,6 +100,16 @@ describe('Scaler', () => {
     assert.deepEqual(woken, []);
   });
 
+  it('returns agents to a restarted shard once another one is busy', async () => {
+    begin(2, { cores: 2 });
+    ready(1);
+    assert.deepEqual(turns, []);
+    scaler.onBusy(0, 0.6, 0);
+    await until('the turns of both shards', () => turns.length === 4);
+    scaler.onBusy(0, 0.6, 0);
+    assert.deepEqual([turns.length, scaler.active], [4, 2]);
+  });
+
   it('keeps two agents together until their shard is saturated', () => {
     begin(1);
     shards[0].connections = 2;
