@@ -2,14 +2,7 @@
 import { MAX_SHARDS } from '../lib/config/keys.js';
 import type { ClientName } from './buses/bus.js';
 import { now, sleep } from './clock.js';
-import {
-  accountOf,
-  type CommonOptions,
-  type FigureShape,
-  type Result,
-  type Run,
-  resultOf,
-} from './scenario.js';
+import { accountOf, type CommonOptions, type Run } from './scenario.js';
 import { arrivals, type Setup, type Stage, setupOf } from './stage.js';
 
 const TOPIC = 'bench.live';
@@ -22,32 +15,6 @@ export const TIMEOUT = 60_000;
 
 /** Measures one case while `meanwhile` runs. `longer` extends the measurement (ms). */
 export type Measure = (name: string, meanwhile?: () => Promise<unknown>, longer?: number) => Promise<void>;
-
-/** Collects the runs of a scenario whose one stage measures several cases. */
-export class Cases {
-  readonly #scenario: string;
-  readonly #runsOfEach: number;
-  readonly #log: (line: string) => void;
-  readonly #runs = new Map<string, Run[]>();
-
-  constructor(scenario: string, { runs }: CommonOptions, log: (line: string) => void) {
-    this.#scenario = scenario;
-    this.#runsOfEach = runs;
-    this.#log = log;
-  }
-
-  readonly keep = (name: string, run: Run): void => {
-    const runs = [...(this.#runs.get(name) ?? []), run];
-    this.#runs.set(name, runs);
-    this.#log(`${this.#scenario} ${name}: run ${runs.length} of ${this.#runsOfEach}`);
-  };
-
-  results(conditions: Result['conditions'], figures: readonly FigureShape[]): Result[] {
-    return [...this.#runs].map(([name, runs]) =>
-      resultOf({ bus: 'flowbus', scenario: this.#scenario, case: name, conditions, figures }, runs),
-    );
-  }
-}
 
 /** Runs all shards from the start. A shard that started during a case would disturb it, and move the agents. */
 export function steadySetup(options: CommonOptions, data: string | null = null): Setup {

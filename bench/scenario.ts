@@ -205,3 +205,29 @@ export async function repeat(
   }
   return resultOf({ bus: 'flowbus', ...what }, done);
 }
+
+/** Collects the runs of a scenario whose one stage measures several cases. */
+export class Cases {
+  readonly #scenario: string;
+  readonly #runsOfEach: number;
+  readonly #log: (line: string) => void;
+  readonly #runs = new Map<string, Run[]>();
+
+  constructor(scenario: string, { runs }: CommonOptions, log: (line: string) => void) {
+    this.#scenario = scenario;
+    this.#runsOfEach = runs;
+    this.#log = log;
+  }
+
+  readonly keep = (name: string, run: Run): void => {
+    const runs = [...(this.#runs.get(name) ?? []), run];
+    this.#runs.set(name, runs);
+    this.#log(`${this.#scenario} ${name}: run ${runs.length} of ${this.#runsOfEach}`);
+  };
+
+  results(conditions: Result['conditions'], figures: readonly FigureShape[]): Result[] {
+    return [...this.#runs].map(([name, runs]) =>
+      resultOf({ bus: 'flowbus', scenario: this.#scenario, case: name, conditions, figures }, runs),
+    );
+  }
+}

@@ -1,4 +1,4 @@
-/** Writes to a socket's descriptor, past Node's stream. */
+/** Writes to a socket's descriptor, bypassing Node's stream. */
 import { writeSync } from 'node:fs';
 import type { Socket } from 'node:net';
 
@@ -12,7 +12,7 @@ interface Internals {
  * Gives the kernel as much of `bytes[start, end)` as it takes now, and returns where the rest begins. The
  * caller writes the rest to the stream, which waits for room and reports errors.
  *
- * A write to the stream allocates a request and queues a tick, also if the kernel takes all bytes.
+ * A write to the stream allocates a request and queues a tick, even if the kernel takes all bytes.
  */
 export function writeAtOnce(socket: Socket, bytes: Uint8Array, start: number, end: number): number {
   const { _handle: handle, encrypted } = socket as Internals;

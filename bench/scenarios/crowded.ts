@@ -1,29 +1,20 @@
 /** Compares live latency on a full broker that does its chores with the same broker when empty. */
 import { availableParallelism } from 'node:os';
 import { Option } from 'commander';
-import {
-  Cases,
-  LEAD_TIME,
-  lengthOf,
-  type Measure,
-  meterOn,
-  SECONDS,
-  steadySetup,
-  TIMEOUT,
-} from '../bystanders.js';
+import { LEAD_TIME, lengthOf, type Measure, meterOn, SECONDS, steadySetup, TIMEOUT } from '../bystanders.js';
 import { now, sleep } from '../clock.js';
 import type { CrowdSize } from '../crowd.js';
 import { integer } from '../flags.js';
 import type { Role } from '../role.js';
 import type { CrowdOperations } from '../roles/crowd.js';
-import type { CommonOptions, FigureShape, Scenario } from '../scenario.js';
+import { Cases, type CommonOptions, type FigureShape, type Scenario } from '../scenario.js';
 import { onStage, type Stage, withData } from '../stage.js';
 
 /**
  * V8 shrinks the heap of a new process once, 8 to 16 s after its start. That can quadruple the P99 of the empty
  * broker, and would flatter every ratio. So the warm-up lasts this long (s).
  */
-const WARMUP = 20;
+const SETTLING = 20;
 /** A silent node is declared dead after about 8 s. That case runs this much longer (ms). */
 const FAILURE_DETECTION = 8000;
 /** A journal is compacted when it holds twice its live bytes plus this slack. */
@@ -133,7 +124,7 @@ export const crowded: Scenario = {
         onStage({ ...steadySetup(options, data), cluster }, async (stage) =>
           script(
             stage,
-            await meterOn(stage, { ...options, warmup: options.warmup ?? WARMUP }, cases.keep),
+            await meterOn(stage, { ...options, warmup: options.warmup ?? SETTLING }, cases.keep),
             options,
           ),
         ),

@@ -2,11 +2,11 @@
 import { writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { Option } from 'commander';
-import { Cases, lengthOf, meterOn, SECONDS, steadySetup, TIMEOUT } from '../bystanders.js';
+import { lengthOf, meterOn, SECONDS, steadySetup, TIMEOUT } from '../bystanders.js';
 import { now, sleep } from '../clock.js';
 import { integer } from '../flags.js';
 import type { FlooderOperations, FloodName } from '../roles/flooder.js';
-import type { CommonOptions, FigureShape, Run, Scenario } from '../scenario.js';
+import { Cases, type CommonOptions, type FigureShape, type Run, type Scenario } from '../scenario.js';
 import { onStage, type Stage, withData } from '../stage.js';
 
 /** Messages come last, because those that wait for the rate outlast their flood. */

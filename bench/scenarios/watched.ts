@@ -1,10 +1,11 @@
 /** Measures the live latency of two agents among 10,000, while nobody looks and while a dashboard is open. */
+
 import { Option } from 'commander';
-import { Cases, lengthOf, meterOn, SECONDS, steadySetup, TIMEOUT } from '../bystanders.js';
+import { lengthOf, meterOn, SECONDS, steadySetup, TIMEOUT } from '../bystanders.js';
 import { now, sleep } from '../clock.js';
 import { integer } from '../flags.js';
 import type { SwarmOperations } from '../roles/swarm.js';
-import type { CommonOptions, FigureShape, Run, Scenario } from '../scenario.js';
+import { Cases, type CommonOptions, type FigureShape, type Run, type Scenario } from '../scenario.js';
 import { onStage, type Stage } from '../stage.js';
 
 /** The Agents view of the dashboard asks for these every INTERVAL (ms). */

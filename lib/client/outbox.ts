@@ -91,16 +91,16 @@ const MAX_PASSES = 8;
 const RESOLVED = Promise.resolve();
 
 /**
- * The least time between two flushes (ms). Messages published faster leave together, which is quicker than a
+ * The least time between two flushes of a series (ms). Its messages leave together, which is quicker than a
  * system call for each. A pause of 40 or 80 µs would add 30 µs to the median latency. In browsers a turn
  * takes longer anyway.
  */
 const PAUSE = 0.02;
 /**
- * The pause applies once this many ticks in a row have published within it. A batch that waits for the next
- * turn also waits for the program's other work. At 10,000 messages a second, that added 70 µs to the median.
+ * A series begins after this many quick ticks. Earlier messages leave at once, because a waiting batch also
+ * waits for the program's other work. At 10,000 messages a second, that added 70 µs to the median latency.
  */
-const HASTY_TICKS = 4;
+const SERIES_TICKS = 4;
 /**
  * An agent floods if it publishes this many bytes within FLOOD_PAUSE (ms) of the last flush. Its batch then
  * stays open while each turn adds to it. Bursts of 256 messages need half the writes, and go a quarter faster.
@@ -171,8 +171,8 @@ export class Outbox {
   /** The time of the last flush (ms), and `spent` after it. */
   private flushedAt: number;
   private spentAtFlush: number;
-  /** How many ticks in a row have published within PAUSE of the last flush. */
-  private hastyTicks: number;
+  /** Counts the ticks that came within PAUSE of the last flush. A later tick halves the count. */
+  private quickTicks: number;
   /** `published` at the last `turn`. */
   private seenAtTurn: number;
   private readonly onTick: () => void;
@@ -217,7 +217,7 @@ export class Outbox {
     this.seen = 0;
     this.flushedAt = 0;
     this.spentAtFlush = 0;
-    this.hastyTicks = 0;
+    this.quickTicks = 0;
     this.seenAtTurn = 0;
     this.onTick = () => this.tick();
     this.onTurn = () => this.turn();
@@ -730,15 +730,15 @@ export class Outbox {
       void RESOLVED.then(this.onTick);
       return;
     }
-    const isHasty = performance.now() - this.flushedAt < PAUSE;
+    const isQuick = performance.now() - this.flushedAt < PAUSE;
     // One late tick does not end a long series.
-    this.hastyTicks = isHasty ? Math.min(this.hastyTicks + 1, 2 * HASTY_TICKS) : this.hastyTicks >> 1;
+    this.quickTicks = isQuick ? Math.min(this.quickTicks + 1, 2 * SERIES_TICKS) : this.quickTicks >> 1;
     this.turn();
   }
 
-  /** Flushes, or waits for the next turn of the event loop if the last flush was only a moment ago. */
+  /** Flushes, or waits for the next turn of the event loop during a series or a flood. */
   private turn(): void {
-    const pause = this.isFlooding ? FLOOD_PAUSE : this.hastyTicks >= HASTY_TICKS ? PAUSE : 0;
+    const pause = this.isFlooding ? FLOOD_PAUSE : this.quickTicks >= SERIES_TICKS ? PAUSE : 0;
     this.seenAtTurn = this.published;
     if (canWait && performance.now() - this.flushedAt < pause) {
       setImmediate(this.onTurn);

@@ -6,7 +6,7 @@ import type { SecureContext } from 'node:tls';
 import { markAsUntransferable } from 'node:worker_threads';
 import { WebSocket } from '#ws';
 import { describe, type ErrorCode } from '../errors.js';
-import { FIN_BINARY, LENGTH_16, MASK_SIZE, MASKED } from '../wire/websocket.js';
+import { LONGEST_HEADER, writeClientHeader } from '../wire/websocket.js';
 import { writeAtOnce } from '../write-at-once.js';
 import { dialer } from './broker/dial.js';
 import { WholeFrames } from './broker/whole-frames.js';
@@ -44,21 +44,16 @@ function zeroMask(key: Uint8Array): void {
  */
 const SMALL_BATCH = 2048;
 
-/** All sockets of the process frame their small batches here. */
-const message = Buffer.allocUnsafeSlow(8 + SMALL_BATCH);
+/** All sockets of the process build their small messages in this buffer. */
+const writeBuffer = Buffer.allocUnsafeSlow(LONGEST_HEADER + SMALL_BATCH);
 
-/** Writes the batch as one message, with a masking key of zero. */
 function writeSmall(tcp: Socket, batch: Uint8Array): void {
-  const { length } = batch;
-  const start = (length < LENGTH_16 ? 2 : 4) + MASK_SIZE;
-  message[0] = FIN_BINARY;
-  message[1] = MASKED | Math.min(length, LENGTH_16);
-  if (length >= LENGTH_16) message.writeUInt16BE(length, 2);
-  message.writeUInt32BE(0, start - MASK_SIZE);
-  message.set(batch, start);
-  const end = start + length;
-  const written = writeAtOnce(tcp, message, 0, end);
-  if (written < end) tcp.write(Buffer.from(message.subarray(written, end)));
+  const start = writeClientHeader(writeBuffer, batch.length);
+  writeBuffer.set(batch, start);
+  const end = start + batch.length;
+  const written = writeAtOnce(tcp, writeBuffer, 0, end);
+  // The stream keeps the bytes, so it needs a copy.
+  if (written < end) tcp.write(Buffer.from(writeBuffer.subarray(written, end)));
 }
 
 /** Adds the broker's reason to the status of a refused upgrade. A limit also keeps its code. */

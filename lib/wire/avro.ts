@@ -1,5 +1,6 @@
 /** Avro codecs for control and user payloads. Node only: avsc needs Buffer and `new Function`. */
 
+// `#avsc` is the part of avsc that has the types. It loads faster than the whole package.
 import avsc from '#avsc';
 import { FlowbusError } from '../errors.js';
 import { SCHEMAS } from './avro-schemas.js';

@@ -1,26 +1,47 @@
 /**
- * The header of a binary WebSocket message in one frame (RFC 6455, 5.2). Nearly all traffic has this form, so
- * the broker and the SDK write and read it themselves. All other frames are left to `ws`.
+ * The header of a WebSocket frame (RFC 6455, 5.2). Nearly all traffic is binary messages of one frame each, so
+ * the broker and the SDK write and read those themselves. All other frames are left to `ws`.
  */
 
 /** The first byte: FIN, and the opcode "binary". */
 export const FIN_BINARY = 0x82;
 /** A client sets this bit of the second byte, and ends its header with a masking key. */
 export const MASKED = 0x80;
-export const MASK_SIZE = 4;
+const KEY_SIZE = 4;
 /** These values of the second byte say that 2 or 8 more bytes hold the length. */
 export const LENGTH_16 = 126;
 export const LENGTH_64 = 127;
+/** This holds for a server's frames, and for a client's frames below 64 KiB. */
+export const LONGEST_HEADER = 10;
+
+/** The payload length of a server's frame. Null unless the first `size` bytes are the whole header. */
+export function payloadLength(header: Buffer, size: number): number | null {
+  if (size < 2) return null;
+  const length = header[1] & ~MASKED;
+  if (length === LENGTH_16) return size === 4 ? header.readUInt16BE(2) : null;
+  if (length === LENGTH_64) return size === LONGEST_HEADER ? Number(header.readBigUInt64BE(2)) : null;
+  return length;
+}
 
 /**
- * If `bytes[0, size)` is exactly one message of a client, with a masking key of zero and less than 64 KiB,
- * returns where its payload begins. Otherwise returns 0.
+ * Writes the header of a client's message below 64 KiB, with a masking key of zero. Returns where the payload
+ * begins.
  */
-export function startOfSolePayload(bytes: Uint8Array, size: number): number {
-  const field = bytes[1] - MASKED;
-  if (bytes[0] !== FIN_BINARY || field < 0 || field === LENGTH_64) return 0;
-  const key = field === LENGTH_16 ? 4 : 2;
-  const length = field === LENGTH_16 ? (bytes[2] << 8) | bytes[3] : field;
-  const isUnmasked = (bytes[key] | bytes[key + 1] | bytes[key + 2] | bytes[key + 3]) === 0;
-  return isUnmasked && key + MASK_SIZE + length === size ? key + MASK_SIZE : 0;
+export function writeClientHeader(bytes: Buffer, length: number): number {
+  bytes[0] = FIN_BINARY;
+  bytes[1] = MASKED | Math.min(length, LENGTH_16);
+  return bytes.writeUInt32BE(0, length < LENGTH_16 ? 2 : bytes.writeUInt16BE(length, 2));
+}
+
+/**
+ * Returns where the payload begins if `bytes[0, size)` is exactly one message with a header like that of
+ * `writeClientHeader`. Otherwise returns 0.
+ */
+export function startOfWholePayload(bytes: Uint8Array, size: number): number {
+  const lengthField = bytes[1] - MASKED;
+  if (bytes[0] !== FIN_BINARY || lengthField < 0 || lengthField === LENGTH_64) return 0;
+  const length = lengthField === LENGTH_16 ? (bytes[2] << 8) | bytes[3] : lengthField;
+  const start = (lengthField === LENGTH_16 ? 4 : 2) + KEY_SIZE;
+  const hasZeroKey = (bytes[start - 4] | bytes[start - 3] | bytes[start - 2] | bytes[start - 1]) === 0;
+  return hasZeroKey && start + length === size ? start : 0;
 }

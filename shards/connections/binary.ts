@@ -308,7 +308,7 @@ export class BinaryConnection implements Sink {
       this.transit?.mark(since);
     }
     let start = writeMessageHeader(chunk);
-    // A replay goes on in the callback of its last write.
+    // A replay continues in the callback of a write, so its chunks must go through the stream.
     if (!this.#session?.replays) start = writeAtOnce(this.#socket, chunk.bytes, start, chunk.end);
     if (start === chunk.end) {
       this.#context.exchange.pool.give(chunk);

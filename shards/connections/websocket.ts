@@ -1,7 +1,7 @@
 /**
  * Accepts WebSockets, and passes their messages to a connection. The first message picks the protocol: a
- * binary hello or a JSON one. The `ws` package does the reading, except for `takeSole`. The binary protocol
- * writes straight to the socket, with the WebSocket header already in the chunk.
+ * binary hello or a JSON one. The `ws` package parses the input, unless a read is one binary message.
+ * The binary protocol writes straight to the socket, with the WebSocket header already in the chunk.
  */
 import { type IncomingMessage, STATUS_CODES } from 'node:http';
 import type { Socket } from 'node:net';
@@ -9,7 +9,7 @@ import type { Duplex } from 'node:stream';
 import { type ServerOptions, WebSocket, WebSocketServer } from 'ws';
 import { ERRORS, type ErrorCode } from '../../lib/errors.js';
 import { C } from '../../lib/telemetry/counters.js';
-import { startOfSolePayload } from '../../lib/wire/websocket.js';
+import { startOfWholePayload } from '../../lib/wire/websocket.js';
 import type { MovedAgent } from '../routing/sink.js';
 import { AdoptedSocket, type Borrower, owned } from '../runtime/read-buffer.js';
 import { stopReading } from '../runtime/socket-handle.js';
@@ -130,8 +130,8 @@ class PacedSocket extends WebSocket implements ClientSocket, Borrower {
   }
 
   /** Most reads hold one message. The parser of `ws` would allocate five objects for it. */
-  takeSole(bytes: Buffer, size: number): boolean {
-    const start = startOfSolePayload(bytes, size);
+  receiveWhole(bytes: Buffer, size: number): boolean {
+    const start = startOfWholePayload(bytes, size);
     if (start === 0 || size - start > this[kContext].maxPayload) return false;
     if (this._closeFrameReceived || !isBetweenMessages(this)) return false;
     return this.emit('message', bytes.subarray(start, size), true);

@@ -24,7 +24,7 @@ export class BusyWatch {
 
   /**
    * Takes the share of a period in which the loop did not sleep, and the processor time of the process in it
-   * (ms). Returns the share that has lasted, or null if the loop needs no help.
+   * (ms). Returns the lower share of the last two samples, or null if the loop needs no help.
    */
   sample(busy: number, work: number): number | null {
     const samples = this.#samples;

@@ -52,7 +52,7 @@ export interface SupervisorListener {
   /** A shard has seen a token with an unknown key. */
   onUnknownKey(): void;
   onFigures(query: FiguresQuery): Answer | null;
-  /** A shard has worked for the share `busy` of the last `period` ms. */
+  /** A shard has worked for at least the share `busy` of the last `period` ms. */
   onBusy(slot: number, busy: number, period: number): void;
   /** These connections did not reach their shard, and need another one. */
   onReturned(connections: PendingConnection[]): void;

@@ -143,7 +143,7 @@ export type WorkerMessage =
    * `busy` is the share of the last second that the event loop worked.
    */
   | { type: 'load'; connections: number; adopted: number; busy: number }
-  /** The event loop has worked for the share `busy` of the last `period` ms, and needs help. */
+  /** The event loop has worked for at least the share `busy` of the last `period` ms, and needs help. */
   | { type: 'busy'; busy: number; period: number }
   /** A new mailbox needs this sleeping shard. */
   | { type: 'wake'; slot: number }

@@ -7,12 +7,10 @@
  * lost a third of their throughput to it.
  */
 import type { OnReadOpts, Socket } from 'node:net';
-import { FIN_BINARY, LENGTH_16, LENGTH_64, MASKED } from '../../wire/websocket.js';
+import { FIN_BINARY, LONGEST_HEADER, MASKED, payloadLength } from '../../wire/websocket.js';
 
 /** All sockets of the process read into this buffer. Each read is copied out before the next begins. */
 const readBuffer = Buffer.allocUnsafeSlow(256 * 1024);
-
-const LONGEST_HEADER = 10;
 
 type Target = Pick<Socket, 'push' | 'readableFlowing' | 'readableLength' | 'destroyed'>;
 
@@ -86,13 +84,4 @@ export class WholeFrames {
     for (let i = 0; i < filled; i++) frame[i] = header[i];
     return frame;
   }
-}
-
-/** Null unless the first `size` bytes are the whole header. */
-function payloadLength(header: Buffer, size: number): number | null {
-  if (size < 2) return null;
-  const length = header[1] & ~MASKED;
-  if (length === LENGTH_16) return size === 4 ? header.readUInt16BE(2) : null;
-  if (length === LENGTH_64) return size === LONGEST_HEADER ? Number(header.readBigUInt64BE(2)) : null;
-  return length;
 }

@@ -84,7 +84,7 @@ describe('Outbox', () => {
       assert.deepEqual(await batchesOf(64, 0.1), [10, 10, 10, 10]);
     });
 
-    it('sends a message that follows another at once, and joins those of a longer series', async () => {
+    it('sends the first four messages of a series at once, and joins the rest', async () => {
       await batchesOf(64, 1);
       const before = broker.last.published.length;
       const sent: number[] = [];

@@ -48,7 +48,7 @@ describe('WholeFrames', () => {
     assert.deepEqual(passedOn([Buffer.concat(pushed)]), { pushed, messages: [] });
   });
 
-  it('passes a message on at once only if the socket flows, has no earlier one and is not destroyed', () => {
+  it('passes a message on at once only if the socket flows, has no waiting frame and is not destroyed', () => {
     const seen: number[] = [];
     const frames = new WholeFrames(MAX_PAYLOAD, (frame, start) => seen.push(frame[start]));
     frames.isUpgraded = true;

@@ -114,7 +114,7 @@ describe('a socket that reads into the shared buffer', () => {
     assert.deepEqual(lent, [true, false]);
   });
 
-  it('reads a sole message with a key of zero past the parser of ws', async () => {
+  it('bypasses the parser of ws when a read is one message with a masking key of zero', async () => {
     const { pair } = await agent();
     pair.adopted.on('data', () => assert.fail('the parser got the message'));
     for (const texts of [['short'], ['long', 'enough', 'for', '16 bits']]) {
@@ -123,7 +123,7 @@ describe('a socket that reads into the shared buffer', () => {
     }
   });
 
-  it('does not take the end of a payload for a sole message', async () => {
+  it('does not take the end of a payload for a whole message', async () => {
     const { pair } = await agent();
     const inner = masked(First.binary, Buffer.from('inside a payload'), ZERO_MASK);
     const message = masked(First.binary, controlFrame(FrameType.ping, 1, Encoding.bytes, inner), ZERO_MASK);
@@ -132,7 +132,7 @@ describe('a socket that reads into the shared buffer', () => {
     await answer(pair, 'inside a payload');
   });
 
-  it('closes with 1002 if a sole message comes between two fragments', async () => {
+  it('closes with 1002 if a whole message comes between two fragments', async () => {
     const { pair } = await agent();
     await send(pair, masked(First.firstFragment, ping('first')));
     await send(pair, masked(First.binary, ping('between'), ZERO_MASK));
