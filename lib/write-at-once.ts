@@ -20,7 +20,8 @@ export function writeAtOnce(socket: Socket, bytes: Uint8Array, start: number, en
   if (fd < 0 || encrypted || !socket.writable || socket.writableLength > 0 || socket.writableCorked > 0)
     return start;
   try {
-    return start + writeSync(fd, bytes, start, end - start);
+    // In an application's tests, `fs` may be a mock that returns nothing.
+    return start + (writeSync(fd, bytes, start, end - start) ?? 0);
   } catch {
     return start;
   }

@@ -1,5 +1,4 @@
 /** Measures the live latency of two agents among 10,000, while nobody looks and while a dashboard is open. */
-
 import { Option } from 'commander';
 import { lengthOf, meterOn, SECONDS, steadySetup, TIMEOUT } from '../bystanders.js';
 import { now, sleep } from '../clock.js';

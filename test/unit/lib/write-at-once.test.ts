@@ -1,5 +1,7 @@
 import assert from 'node:assert/strict';
 import { once } from 'node:events';
+import fs from 'node:fs';
+import { syncBuiltinESMExports } from 'node:module';
 import { type AddressInfo, connect, createServer, type Server, type Socket } from 'node:net';
 import { TLSSocket } from 'node:tls';
 import { writeAtOnce } from '../../../lib/write-at-once.js';
@@ -34,6 +36,18 @@ describe('writeAtOnce', () => {
     let at = 0;
     for (let before = -1; at !== before; at = writeAtOnce(near, TOO_MUCH, at, TOO_MUCH.length)) before = at;
     assert.ok(at > 0 && at < TOO_MUCH.length, `${at} bytes`);
+  });
+
+  it('leaves the bytes to the stream if fs is an empty mock', () => {
+    const { writeSync } = fs;
+    Object.assign(fs, { writeSync: () => {} });
+    syncBuiltinESMExports();
+    try {
+      assert.equal(writeAtOnce(near, TEXT, 1, 5), 1);
+    } finally {
+      Object.assign(fs, { writeSync });
+      syncBuiltinESMExports();
+    }
   });
 
   const unfit: Record<string, () => Socket> = {
