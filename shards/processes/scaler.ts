@@ -87,8 +87,8 @@ export class Scaler {
   }
 
   /**
-   * A shard has worked for at least the share `busy` of the last `period` ms. Further shards start at once, but get
-   * agents only if the load outlasts their start. A load is much lighter once V8 has compiled its code.
+   * A shard has worked for at least the share `busy` of the last `period` ms. Further shards start at once,
+   * but get agents only if the load outlasts their start. A load is much lighter once V8 has compiled its code.
    */
   onBusy(slot: number, busy: number, period: number): void {
     const { supervisor, cores, timing } = this.#options;
