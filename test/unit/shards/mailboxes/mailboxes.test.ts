@@ -415,7 +415,7 @@ describe('mailboxes of two shards', () => {
         throw Object.assign(new Error('no space left on device'), { code: 'ENOSPC' });
       }
       // Only compaction writes these messages while the disk is full.
-      torn = full && length > 5000 && Buffer.from(b.subarray(at, at + length)).includes('work.x');
+      torn = full && length > 1000 && Buffer.from(b.subarray(at, at + length)).includes('work.x');
       return writeSync(fd, b, at, torn ? length >> 1 : length);
     }) as typeof writeSync;
     await restart({ write, segmentBytes: 50_000, maxBytes: 10_000_000 });
