@@ -1,10 +1,10 @@
 import assert from 'node:assert/strict';
 import { Reason } from '../../../lib/telemetry/ledger.js';
-import { FrameType, OFFSET_LANE, OFFSET_TYPE } from '../../../lib/wire/frame.js';
+import { OFFSET_LANE } from '../../../lib/wire/frame.js';
 import { encodeControlMessage } from '../../../shards/control/messages.js';
 import type { Session } from '../../../shards/routing/session.js';
 import type { Shard } from '../../../shards/shard.js';
-import { Counter, drops, HELLO, makeBlock, makeShard, publish, Wires } from './wires.js';
+import { Counter, drops, HELLO, hasMessages, makeBlock, makeShard, publish, Wires } from './wires.js';
 
 describe('two shards', () => {
   // The two paths of a link have no common order.
@@ -82,9 +82,7 @@ describe('two shards', () => {
     wires.run([0, 1]);
     for (let lane = 0; lane < 5; lane++) publish(shards[0], session, 'x', lane);
     const lanes = wires.queues[1].map((path) =>
-      path
-        .filter(({ bytes }) => bytes[OFFSET_TYPE] === FrameType.publish)
-        .map(({ bytes }) => bytes[OFFSET_LANE] & 7),
+      path.filter(hasMessages).map(({ bytes }) => bytes[OFFSET_LANE] & 7),
     );
     assert.deepEqual(lanes, [
       [0, 1],

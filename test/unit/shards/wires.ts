@@ -1,12 +1,12 @@
 /** Shards without their processes, and links between two of them that the test drives. */
 
 import { type BrokerConfig, makeConfig } from '../../../lib/config/index.js';
-import type { LinkOut, LinkReader, Links, RecordKind } from '../../../lib/links.js';
+import { type LinkOut, type LinkReader, type Links, RecordKind } from '../../../lib/links.js';
 import { attachBlock, TELEMETRY_BYTES, type TelemetryBlock } from '../../../lib/telemetry/block.js';
 import type { Reason } from '../../../lib/telemetry/ledger.js';
 import { BatchReader, Step } from '../../../lib/wire/batch.js';
 import type { BreakerChange, Hello } from '../../../lib/wire/control.js';
-import { copyOf, Encoding } from '../../../lib/wire/frame.js';
+import { copyOf, Encoding, FrameType, OFFSET_TYPE } from '../../../lib/wire/frame.js';
 import { FrameWriter } from '../../../lib/wire/writer.js';
 import { Run } from '../../../shards/routing/run.js';
 import type { Session } from '../../../shards/routing/session.js';
@@ -201,4 +201,9 @@ export function publishFrames(shard: Shard, session: Session, bytes: Uint8Array)
   while (step === Step.frame) step = shard.publishing.publishRun(session, reader, sink);
   if (step !== Step.end) throw new Error(`The batch has a bad frame: ${reader.error}`);
   return refusals;
+}
+
+/** The kind matters: for 8 s in 35 minutes, the clock in a timing record looks like a frame's type. */
+export function hasMessages({ kind, bytes }: Item): boolean {
+  return kind === RecordKind.frames && bytes[OFFSET_TYPE] === FrameType.publish;
 }

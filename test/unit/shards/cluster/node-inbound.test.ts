@@ -2,12 +2,13 @@ import assert from 'node:assert/strict';
 import fc from 'fast-check';
 import { C } from '../../../../lib/telemetry/counters.js';
 import { Ability } from '../../../../lib/wire/flow.js';
-import { Encoding, FrameType, OFFSET_TYPE, writeU24 } from '../../../../lib/wire/frame.js';
+import { Encoding, FrameType, writeU24 } from '../../../../lib/wire/frame.js';
 import { utf8 } from '../../../../lib/wire/text.js';
 import { TIMING_FRAME } from '../../../../lib/wire/timing.js';
 import { FrameWriter, senderAnnouncement, topicAnnouncement } from '../../../../lib/wire/writer.js';
 import type { LinkedNode } from '../../../../shards/cluster/linked-node.js';
 import { Cluster, frameOf, type Got, type Node, type Reader } from '../cluster.js';
+import { hasMessages } from '../wires.js';
 
 const TOPICS = ['to.a', 'to.b', '_agent.subscriber', 'nobody.wants'];
 const SENDERS = ['one', 'two', 'thrée'];
@@ -133,7 +134,7 @@ describe('batches of another node', () => {
     const run = [0, 1, 0].map((topic) => frame({ ...WHOLE, topic, payload: `${topic}` }));
     take(Buffer.concat([...announcements, ...run]));
     b.gateway.exchange.endTurn();
-    const records = b.wires.queues[1].filter(({ bytes }) => bytes[OFFSET_TYPE] === FrameType.publish);
+    const records = b.wires.queues[1].filter(hasMessages);
     assert.equal(records.length, 1);
     await cluster.run();
     assert.deepEqual(byOrder(sink.got), ['to.a one 0', 'to.b one 1', 'to.a one 0']);

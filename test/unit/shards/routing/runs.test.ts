@@ -2,18 +2,11 @@ import assert from 'node:assert/strict';
 import { Reason } from '../../../../lib/telemetry/ledger.js';
 import { topicRoot } from '../../../../lib/topics/topic.js';
 import { BatchReader, Step } from '../../../../lib/wire/batch.js';
-import {
-  Encoding,
-  FrameType,
-  HEADER_SIZE,
-  OFFSET_TYPE,
-  viewOf,
-  writeHeader,
-} from '../../../../lib/wire/frame.js';
+import { Encoding, FrameType, HEADER_SIZE, viewOf, writeHeader } from '../../../../lib/wire/frame.js';
 import type { Session } from '../../../../shards/routing/session.js';
 import type { Sink } from '../../../../shards/routing/sink.js';
 import type { Shard } from '../../../../shards/shard.js';
-import { HELLO, makeBlock, makeShard, publishFrames, Wires } from '../wires.js';
+import { HELLO, hasMessages, makeBlock, makeShard, publishFrames, Wires } from '../wires.js';
 
 /** Reads frames as an agent does, using the announcements on the same connection. */
 class Reader implements Sink {
@@ -142,7 +135,7 @@ describe('runs of several topics', () => {
     wires.run([0, 1]);
     const records = (topics: string[]) => {
       batch(shards[0], session, topics);
-      const messages = wires.queues[1][1].filter(({ bytes }) => bytes[OFFSET_TYPE] === FrameType.publish);
+      const messages = wires.queues[1][1].filter(hasMessages);
       wires.run([0, 1]);
       return messages.length;
     };
