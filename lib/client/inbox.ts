@@ -196,13 +196,12 @@ export class Inbox {
     const { dispatch, subscriptions, origin, counts } = this;
     // A message with an offset needs `readMessage`, so the run ends after `first`.
     const intactEnd = this.offsets.isExpected(lane) ? 0 : endOfIntact(bytes);
-    for (let message = first; ; ) {
-      dispatch.deliver(message, topic);
-      // The handler may have ended the connection, or subscribed with `replay`.
-      if (reader.end >= intactEnd || this.stopped || subscriptions.isCatchingUp || !reader.nextAlike()) break;
+    dispatch.deliver(first, topic);
+    // A handler may have ended the connection, or subscribed with `replay`.
+    while (reader.end < intactEnd && !this.stopped && !subscriptions.isCatchingUp && reader.nextAlike()) {
       this.received++;
       counts.messages++;
-      message = new Message(bytes, reader.start, reader.end, topic, sender, origin);
+      dispatch.deliverPlain(new Message(bytes, reader.start, reader.end, topic, sender, origin), topic);
     }
     skipIntact(bytes, reader.end);
   }

@@ -116,6 +116,10 @@ export class ActiveSubscription implements Subscription {
     this.owner = owner;
   }
 
+  get isPlain(): boolean {
+    return this.whenSlow === 'hold' && this.replaying === null && this.limit === null;
+  }
+
   unsubscribe(): Promise<void> {
     return this.owner.remove(this);
   }
@@ -164,6 +168,8 @@ export interface MatchedTopic {
   /** The matching subscriptions as of `version`: `hold` in `targets`, `skip` and `latest` in `windowed`. */
   targets: readonly ActiveSubscription[];
   windowed: readonly ActiveSubscription[];
+  /** The matching subscription, if there is only one and it has no options that concern each message. */
+  sole: ActiveSubscription | null;
   version: number;
 }
 
@@ -239,6 +245,7 @@ export class Subscriptions {
       found.sort((a, b) => a.order - b.order);
       topic.targets = found.filter(({ whenSlow }) => whenSlow === 'hold');
       topic.windowed = found.filter(({ whenSlow }) => whenSlow !== 'hold');
+      topic.sole = found.length === 1 && found[0].isPlain ? found[0] : null;
       topic.version = this.version;
     }
     return topic.targets;

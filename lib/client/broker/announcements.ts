@@ -53,6 +53,7 @@ export class IncomingTopic implements MatchedTopic {
   readonly kind: RouteKind;
   targets: readonly ActiveSubscription[];
   windowed: readonly ActiveSubscription[];
+  sole: ActiveSubscription | null;
   version: number;
   /**
    * The sender of the last message, and the checksum seed of that pair. The seed is signed, so that V8 passes
@@ -67,6 +68,7 @@ export class IncomingTopic implements MatchedTopic {
     this.kind = kind;
     this.targets = [];
     this.windowed = [];
+    this.sole = null;
     this.version = -1;
     this.sender = null;
     this.seed = 0;

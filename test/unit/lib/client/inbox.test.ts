@@ -75,6 +75,18 @@ describe('Inbox', () => {
     assert.deepEqual(heard, ['0', '1', '2']);
   });
 
+  it('gives the rest of a run to a subscription that a handler adds', async () => {
+    const late: number[] = [];
+    let heard = 0;
+    const { agent, frames, push } = await withRun((_, agent) => {
+      if (++heard === 3) void agent.subscribe('a', (message) => void late.push(Number(message.text())));
+    });
+    push();
+    await until('the messages', () => heard === frames.length);
+    assert.deepEqual(late, [...frames.keys()].slice(3));
+    await agent.close();
+  });
+
   it('skips only the damaged messages of a run', async () => {
     const heard: number[] = [];
     const errors: string[] = [];
