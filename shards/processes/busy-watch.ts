@@ -17,26 +17,38 @@ const SATURATED_SAMPLES = 2;
  */
 const LEAST_WORK = 100;
 
+export interface BusyReport {
+  /** The loop has worked for at least this share of the last `period` ms. */
+  busy: number;
+  period: number;
+  /** How long the loop has been at least BUSY (ms). */
+  lasted: number;
+}
+
 export class BusyWatch {
-  /** The last samples in a row that were busy, and the processor time of the whole row (ms). */
+  /** The last samples in a row that were busy, and the length and processor time of the whole row (ms). */
   readonly #samples: number[] = [];
+  #lasted = 0;
   #work = 0;
 
   /**
    * Takes the share of a period in which the loop did not sleep, and the processor time of the process in it
-   * (ms). Returns the lower share of the last two samples, or null if the loop needs no help.
+   * (ms). Reports the lower share of the last two samples. Returns null if the loop needs no help.
    */
-  sample(busy: number, work: number): number | null {
+  sample(busy: number, period: number, work: number): BusyReport | null {
     const samples = this.#samples;
     if (busy < BUSY) {
       samples.length = 0;
+      this.#lasted = 0;
       this.#work = 0;
       return null;
     }
     if (samples.push(busy) > BUSY_SAMPLES) samples.shift();
+    this.#lasted += period;
     this.#work += work;
     const lasting = Math.min(...samples.slice(-SATURATED_SAMPLES));
     const needed = lasting < SATURATED ? BUSY_SAMPLES : SATURATED_SAMPLES;
-    return samples.length >= needed && this.#work >= LEAST_WORK ? lasting : null;
+    if (samples.length < needed || this.#work < LEAST_WORK) return null;
+    return { busy: lasting, period, lasted: this.#lasted };
   }
 }

@@ -269,11 +269,11 @@ export function joinPrimary(listener: PrimaryListener): PrimaryChannel {
       let before = processorTime();
       sampleLoop(BUSY_INTERVAL, (awake, period) => {
         const now = processorTime();
-        const lasting = watch.sample(awake, now - before);
+        const report = watch.sample(awake, period, now - before);
         before = now;
-        if (lasting === null) return;
+        if (report === null) return;
         reportLoad();
-        send({ type: 'busy', busy: lasting, period });
+        send({ type: 'busy', report });
       });
     },
     wake(slot) {

@@ -229,7 +229,7 @@ class Primary implements RunningNode {
           this.#scaler?.onConnection();
           this.#acceptor.onLive();
         },
-        onBusy: (slot, busy, period) => this.#scaler?.onBusy(slot, busy, period),
+        onBusy: (slot, report) => this.#scaler?.onBusy(slot, report),
         onWatched: () => {
           this.#isWatched = true;
         },

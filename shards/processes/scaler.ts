@@ -5,7 +5,7 @@
  * When the number changes, one shard after the other hands its misplaced agents over (shards/handover/).
  */
 import type { NodeLog } from '../../lib/telemetry/log.js';
-import { BUSY, SATURATED } from './busy-watch.js';
+import { BUSY, type BusyReport, SATURATED } from './busy-watch.js';
 import type { Supervisor } from './supervisor.js';
 import type { WorkerProcess } from './worker-process.js';
 
@@ -13,6 +13,13 @@ import type { WorkerProcess } from './worker-process.js';
 const CALM = BUSY / 2;
 /** One more shard starts when the active ones have this many connections each. */
 const MANY_CONNECTIONS = 8192;
+/**
+ * From this many connections on, a spare shard waits beside the active ones. It takes 35 MiB, and halves the
+ * time until a sudden load has a second shard.
+ */
+const SPARE_FROM = 16;
+/** Agents move only for a load that lasts this long (ms). A load is much lighter once V8 has compiled its code. */
+const LASTING = 600;
 /** The pause before agents that could not move are tried again (ms). It doubles from the first to the last. */
 const FIRST_RETRY = 20;
 const LAST_RETRY = 2000;
@@ -87,10 +94,10 @@ export class Scaler {
   }
 
   /**
-   * A shard has worked for at least the share `busy` of the last `period` ms. Further shards start at once,
-   * but get agents only if the load outlasts their start. A load is much lighter once V8 has compiled its code.
+   * A shard needs help. Further shards start at once, but get agents only if the load is LASTING and outlasts
+   * their start.
    */
-  onBusy(slot: number, busy: number, period: number): void {
+  onBusy(slot: number, { busy, period, lasted }: BusyReport): void {
     const { supervisor, cores, timing } = this.#options;
     const connections = supervisor.live(slot)?.connections ?? 0;
     const begin = performance.now() - period;
@@ -107,6 +114,7 @@ export class Scaler {
     }
     // A shard that waits for a core looks busy too. Shards beyond the cores would only add wake-ups.
     const wanted = this.#wake(Math.min(cores, this.#active + (busy < SATURATED ? 1 : connections - 1)));
+    if (lasted < LASTING) return;
     const ready = this.#readyAt(begin, wanted);
     // Waiting for all saves agents a second move, but a shard that does not start must not stop the others.
     if (ready === wanted || this.#readyAt(begin - timing.checkInterval, wanted) > this.#active)
@@ -115,8 +123,10 @@ export class Scaler {
 
   /** Call this before a connection is placed, and when a shard has started. */
   onConnection(): void {
-    const connections = this.#options.supervisor.connections();
+    const { supervisor, cores } = this.#options;
+    const connections = supervisor.connections();
     this.#need(this.#shardsFor(connections), `the node has ${connections} connections`);
+    if (connections >= SPARE_FROM) this.#wake(Math.min(cores, this.#active + 1));
   }
 
   #shardsFor(connections: number): number {

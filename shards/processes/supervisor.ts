@@ -13,6 +13,7 @@ import type { NodeLog } from '../../lib/telemetry/log.js';
 import type { Answer, FiguresQuery } from '../control/query.js';
 import type { PendingConnection } from '../runtime/socket-handle.js';
 import type { RevocationStore } from '../security/revocation-store.js';
+import type { BusyReport } from './busy-watch.js';
 import { activityOf } from './procfs.js';
 import { WorkerProcess, type WorkerProgram } from './worker-process.js';
 import type { BootData, PrimaryMessage } from './worker-protocol.js';
@@ -52,8 +53,8 @@ export interface SupervisorListener {
   /** A shard has seen a token with an unknown key. */
   onUnknownKey(): void;
   onFigures(query: FiguresQuery): Answer | null;
-  /** A shard has worked for at least the share `busy` of the last `period` ms. */
-  onBusy(slot: number, busy: number, period: number): void;
+  /** A shard needs help. */
+  onBusy(slot: number, report: BusyReport): void;
   /** These connections did not reach their shard, and need another one. */
   onReturned(connections: PendingConnection[]): void;
   /** This connection must move to shard `slot`, which has its session. */
@@ -320,7 +321,7 @@ export class Supervisor {
         onReady: (worker) => this.#onReady(slot, worker),
         onWatched: () => this.#options.listener.onWatched(),
         onUnknownKey: () => this.#options.listener.onUnknownKey(),
-        onBusy: (worker, busy, period) => this.#options.listener.onBusy(worker.slot, busy, period),
+        onBusy: (worker, report) => this.#options.listener.onBusy(worker.slot, report),
         onWake: (index) => this.wake(index),
         onFigures: (query) => this.#options.listener.onFigures(query),
         onRevoke: (revocations) => this.#options.revocations.add(revocations),

@@ -9,6 +9,7 @@ import type { MoveMessage } from '../connections/moved-socket.js';
 import type { Answer, FiguresQuery } from '../control/query.js';
 import { socketOf } from '../runtime/read-buffer.js';
 import { handleOf, type PendingConnection, stopReading } from '../runtime/socket-handle.js';
+import type { BusyReport } from './busy-watch.js';
 import { MAX_SOCKETS, SOCKET_PIPE_FD, sendSockets } from './socket-pipe.js';
 import {
   BOOT_VARIABLE,
@@ -39,7 +40,7 @@ export interface WorkerListener {
   /** These connections could not be sent to the worker. */
   onReturned(connections: PendingConnection[]): void;
   /** See the messages `busy` and `wake`. */
-  onBusy(worker: WorkerProcess, busy: number, period: number): void;
+  onBusy(worker: WorkerProcess, report: BusyReport): void;
   onWake(slot: number): void;
   /** See `RevocationStore.add`. */
   onRevoke(revocations: readonly Revocation[]): Promise<boolean>;
@@ -348,7 +349,7 @@ export class WorkerProcess {
         this.#pump();
         break;
       case 'busy':
-        this.#listener.onBusy(this, message.busy, message.period);
+        this.#listener.onBusy(this, message.report);
         break;
       case 'wake':
         this.#listener.onWake(message.slot);

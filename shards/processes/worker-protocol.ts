@@ -12,6 +12,7 @@ import type { RightsFile } from '../../lib/security/rights-file.js';
 import type { AddedRoute } from '../connections/http/added-routes.js';
 import type { MoveMessage } from '../connections/moved-socket.js';
 import type { Answer, FiguresQuery } from '../control/query.js';
+import type { BusyReport } from './busy-watch.js';
 
 /** The environment variable that holds the boot data, as JSON. */
 export const BOOT_VARIABLE = 'FLOWBUS_BOOT';
@@ -143,8 +144,8 @@ export type WorkerMessage =
    * `busy` is the share of the last second that the event loop worked.
    */
   | { type: 'load'; connections: number; adopted: number; busy: number }
-  /** The event loop has worked for at least the share `busy` of the last `period` ms, and needs help. */
-  | { type: 'busy'; busy: number; period: number }
+  /** The event loop needs help. */
+  | { type: 'busy'; report: BusyReport }
   /** A new mailbox needs this sleeping shard. */
   | { type: 'wake'; slot: number }
   /** `left` counts the misplaced agents that could not be handed over now. */

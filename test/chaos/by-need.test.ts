@@ -124,6 +124,15 @@ describe('shards by need', () => {
     assert.equal((await fetchPage(node, '/readyz')).status, 200);
   });
 
+  it('starts one spare shard for many idle agents, and leaves them on the first', async () => {
+    await start();
+    const agents: Agent[] = [];
+    for (let i = 0; i < 20; i++) agents.push(await joinFor(i % SHARDS, `many-${i}`));
+    await until('the spare shard', () => node.processes().some(({ slot, live }) => slot === 1 && live));
+    assert.deepEqual(new Set(await shardsOf(idsOf(agents))), new Set([0]));
+    assert.deepEqual([running(), node.activeShards], [[0, 1], 1]);
+  });
+
   it('runs minShards from the start, and never more than shards', async () => {
     await start({ shards: 3, minShards: 2 });
     assert.deepEqual([running(), node.activeShards], [[0, 1], 2]);

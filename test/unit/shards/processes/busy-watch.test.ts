@@ -4,7 +4,7 @@ import { BusyWatch } from '../../../../shards/processes/busy-watch.js';
 /** The verdicts on samples of 100 ms. The process gets `speed` of a core while its loop is awake. */
 function verdicts(awake: number[], speed = 1): (number | null)[] {
   const watch = new BusyWatch();
-  return awake.map((share) => watch.sample(share, 100 * share * speed));
+  return awake.map((share) => watch.sample(share, 100, 100 * share * speed)?.busy ?? null);
 }
 
 describe('BusyWatch', () => {
@@ -16,6 +16,12 @@ describe('BusyWatch', () => {
   it('reports a loop as saturated only if two samples in a row are', () => {
     assert.deepEqual(verdicts([1, 0.9]), [null, 0.9]);
     assert.deepEqual(verdicts([0.6, 1, 0.6, 1, 0.9]), [null, null, null, 0.6, 0.9]);
+  });
+
+  it('tells how long the loop has been busy without a break', () => {
+    const watch = new BusyWatch();
+    const lasted = [1, 1, 0.6, 0.6, 0.1, 1, 1].map((share) => watch.sample(share, 100, 100)?.lasted);
+    assert.deepEqual([lasted[3], lasted[6]], [400, 200]);
   });
 
   it('waits until a loop that gets little of a core has done some work', () => {

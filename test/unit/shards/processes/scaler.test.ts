@@ -38,7 +38,7 @@ describe('Scaler', () => {
     turns = [];
     woken = [];
     shards = Array.from({ length: least }, (_, slot) => new FakeShard(slot, turns));
-    shards[0].connections = 100;
+    shards[0].connections = 10;
     const supervisor = {
       live: (slot: number) => (shards[slot]?.live ? (shards[slot] as unknown as WorkerProcess) : null),
       wake: (slot: number) => void (woken.includes(slot) || woken.push(slot)),
@@ -69,21 +69,46 @@ describe('Scaler', () => {
 
   afterEach(() => scaler.stop());
 
+  function report(busy: number, { period = 0, lasted = 1000 } = {}): void {
+    scaler.onBusy(0, { busy, period, lasted });
+  }
+
   /** Reports a load, starts the shards that it wakes, and reports the load again. */
   function growFor(busy: number): void {
-    scaler.onBusy(0, busy, 0);
+    report(busy);
     ready(...woken);
-    scaler.onBusy(0, busy, 0);
+    report(busy);
   }
 
   it('starts one shard when one is half busy, and uses it only if the load outlasts its start', () => {
     begin(1);
-    scaler.onBusy(0, 0.55, 0);
+    report(0.55);
     ready(1);
-    scaler.onBusy(0, 0.55, 100);
+    report(0.55, { period: 100 });
     assert.deepEqual([woken, scaler.active], [[1], 1]);
-    scaler.onBusy(0, 0.55, 0);
+    report(0.55);
     assert.equal(scaler.active, 2);
+  });
+
+  it('keeps a spare shard from 16 connections on, and gives it agents only for a lasting load', () => {
+    begin(1);
+    shards[0].connections = 15;
+    scaler.onConnection();
+    assert.deepEqual(woken, []);
+    shards[0].connections++;
+    scaler.onConnection();
+    ready(1);
+    report(0.6, { lasted: 500 });
+    assert.deepEqual([woken, scaler.active], [[1], 1]);
+    report(0.6, { lasted: 600 });
+    assert.equal(scaler.active, 2);
+  });
+
+  it('keeps no spare shard beyond the cores', () => {
+    begin(2, { cores: 2 });
+    shards[0].connections = 100;
+    scaler.onConnection();
+    assert.deepEqual(woken, []);
   });
 
   it('starts all shards at once when one is saturated, and moves agents once', async () => {
@@ -96,7 +121,7 @@ describe('Scaler', () => {
 
   it('starts no shard beyond the cores, even for a saturated one', () => {
     begin(2, { cores: 2 });
-    for (const busy of [0.8, 1]) scaler.onBusy(0, busy, 0);
+    for (const busy of [0.8, 1]) report(busy);
     assert.deepEqual(woken, []);
   });
 
@@ -104,50 +129,50 @@ describe('Scaler', () => {
     begin(2, { cores: 2 });
     ready(1);
     assert.deepEqual(turns, []);
-    scaler.onBusy(0, 0.6, 0);
+    report(0.6);
     await until('the turns of both shards', () => turns.length === 4);
-    scaler.onBusy(0, 0.6, 0);
+    report(0.6);
     assert.deepEqual([turns.length, scaler.active], [4, 2]);
   });
 
   it('keeps two agents together until their shard is saturated', () => {
     begin(1);
     shards[0].connections = 2;
-    scaler.onBusy(0, 0.8, 0);
+    report(0.8);
     assert.deepEqual(woken, []);
-    scaler.onBusy(0, 0.9, 0);
+    report(0.9);
     assert.deepEqual(woken, [1]);
   });
 
   it('starts no more shards than the busy one has connections', () => {
     begin(1);
     shards[0].connections = 1;
-    scaler.onBusy(0, 1, 0);
+    report(1);
     assert.deepEqual(woken, []);
     shards[0].connections = 3;
-    scaler.onBusy(0, 1, 0);
+    report(1);
     assert.deepEqual(woken, [1, 2]);
   });
 
   it('ignores a load that was measured before the last agents moved', async () => {
     begin(1);
     growFor(0.6);
-    scaler.onBusy(0, 0.6, 0);
+    report(0.6);
     await until('the turns of both shards', () => turns.length === 4);
-    scaler.onBusy(0, 0.6, 60_000);
+    report(0.6, { period: 60_000 });
     assert.deepEqual(woken, [1]);
     await until('a later load to count', () => {
-      scaler.onBusy(0, 0.6, 0);
+      report(0.6);
       return woken.length === 2;
     });
   });
 
   it('does not wait for a shard that never gets ready', async () => {
     begin(1);
-    scaler.onBusy(0, 1, 0);
+    report(1);
     ready(1, 2, 4);
     await until('the shards before it', () => {
-      scaler.onBusy(0, 1, 0);
+      report(1);
       return scaler.active === 3;
     });
   });
@@ -162,7 +187,7 @@ describe('Scaler', () => {
   });
 
   it('adds a shard before the active ones run out of file descriptors', () => {
-    begin(1, { maxPerShard: 200 });
+    begin(1, { maxPerShard: 20 });
     scaler.onConnection();
     assert.deepEqual(woken, []);
     shards[0].connections++;
