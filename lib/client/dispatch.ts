@@ -230,24 +230,25 @@ export class Dispatch implements HandlerSlot {
       return;
     }
     this.run(message, topic, this.subscriptions.made, deadline);
-    if (++this.direct >= this.nextClockCheck) this.checkBatch();
+    if (++this.direct >= this.nextClockCheck) this.checkClockAndBackOff();
   }
 
   /**
-   * Like `deliver`, for a message without a time to live. Most messages go straight to one plain subscription,
-   * and this short way to it saves a fifth of their cost.
+   * Like `deliver`, for the later messages of a run, which have no time to live. Most topics have one plain
+   * subscription. Calling it directly saves a sixth of a message's cost.
    */
-  deliverPlain(message: Message, topic: IncomingTopic): void {
+  deliverAlike(message: Message, topic: IncomingTopic): void {
     const sole = topic.version === this.subscriptions.version ? topic.sole : null;
     if (sole === null || this.isDraining || this.mustWait || this.free <= 0) {
       this.deliver(message, topic);
       return;
     }
     this.call(sole, message);
-    if (++this.direct >= this.nextClockCheck) this.checkBatch();
+    if (++this.direct >= this.nextClockCheck) this.checkClockAndBackOff();
   }
 
-  private checkBatch(): void {
+  /** Checks the clock at growing intervals. */
+  private checkClockAndBackOff(): void {
     this.nextClockCheck += Math.min(this.nextClockCheck, CLOCK_EVERY);
     this.checkClock();
   }

@@ -201,7 +201,7 @@ export class Inbox {
     while (reader.end < intactEnd && !this.stopped && !subscriptions.isCatchingUp && reader.nextAlike()) {
       this.received++;
       counts.messages++;
-      dispatch.deliverPlain(new Message(bytes, reader.start, reader.end, topic, sender, origin), topic);
+      dispatch.deliverAlike(new Message(bytes, reader.start, reader.end, topic, sender, origin), topic);
     }
     skipIntact(bytes, reader.end);
   }

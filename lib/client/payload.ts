@@ -34,7 +34,7 @@ const SCRATCH_TEXT = 4096;
 const scratch = new Uint8Array(3 * SCRATCH_TEXT);
 const encoder = new TextEncoder();
 
-/** V8 looks up a method of a typed array at each call. That costs a thirtieth of a `publish()`. */
+/** V8 looks up `set` on a typed array at each call. Looking it up once saves a thirtieth of a `publish()`. */
 const { set: copyInto } = Uint8Array.prototype;
 
 /** A payload that is already encoded, to be sent later. */

@@ -116,6 +116,7 @@ export class ActiveSubscription implements Subscription {
     this.owner = owner;
   }
 
+  /** It has no `replay` and no `maxInFlight`, and holds when slow. */
   get isPlain(): boolean {
     return this.whenSlow === 'hold' && this.replaying === null && this.limit === null;
   }
@@ -168,7 +169,7 @@ export interface MatchedTopic {
   /** The matching subscriptions as of `version`: `hold` in `targets`, `skip` and `latest` in `windowed`. */
   targets: readonly ActiveSubscription[];
   windowed: readonly ActiveSubscription[];
-  /** The matching subscription, if there is only one and it has no options that concern each message. */
+  /** The only matching subscription, if it is plain. Otherwise null. */
   sole: ActiveSubscription | null;
   version: number;
 }

@@ -189,8 +189,10 @@ export function viewOf(b: Uint8Array): DataView {
  * have checked that the whole frame fits.
  *
  * The parameters are positional because this runs once per message. An options object would cost an
- * allocation, or a second store of every field. The offsets are literals, because V8 loads and checks an
- * exported constant at each use. That saves a twentieth of a `publish()`.
+ * allocation, or a second store of every field.
+ *
+ * The offsets are literals from the table at the top of this file. V8 loads and checks an exported constant
+ * at each use, so literals save a twentieth of a `publish()`.
  */
 export function writeHeader(
   view: DataView,
@@ -211,7 +213,7 @@ export function writeHeader(
   view.setUint32(o + 4, VERSION | (type << 8) | (flags << 16) | ((lane | (encoding << 3)) << 24), true);
   view.setUint32(o + 8, total, true);
   view.setUint32(o + 12, payloadSize, true);
-  // `setUint32` drops the fraction and the bits above 32.
+  // The timestamp's low and high half. `setUint32` drops any fraction, and keeps the low 32 bits.
   view.setUint32(o + 16, timestamp, true);
   view.setUint32(o + 20, timestamp / 0x1_0000_0000, true);
   view.setUint32(o + 24, sequence, true);

@@ -22,13 +22,14 @@ export interface BusyReport {
   busy: number;
   period: number;
   /** How long the loop has been at least BUSY (ms). */
-  lasted: number;
+  duration: number;
 }
 
 export class BusyWatch {
-  /** The last samples in a row that were busy, and the length and processor time of the whole row (ms). */
+  /** The last samples in a row that were busy. */
   readonly #samples: number[] = [];
-  #lasted = 0;
+  /** The duration and the processor time of the whole row (ms). */
+  #duration = 0;
   #work = 0;
 
   /**
@@ -39,16 +40,16 @@ export class BusyWatch {
     const samples = this.#samples;
     if (busy < BUSY) {
       samples.length = 0;
-      this.#lasted = 0;
+      this.#duration = 0;
       this.#work = 0;
       return null;
     }
     if (samples.push(busy) > BUSY_SAMPLES) samples.shift();
-    this.#lasted += period;
+    this.#duration += period;
     this.#work += work;
-    const lasting = Math.min(...samples.slice(-SATURATED_SAMPLES));
-    const needed = lasting < SATURATED ? BUSY_SAMPLES : SATURATED_SAMPLES;
+    const share = Math.min(...samples.slice(-SATURATED_SAMPLES));
+    const needed = share < SATURATED ? BUSY_SAMPLES : SATURATED_SAMPLES;
     if (samples.length < needed || this.#work < LEAST_WORK) return null;
-    return { busy: lasting, period, lasted: this.#lasted };
+    return { busy: share, period, duration: this.#duration };
   }
 }

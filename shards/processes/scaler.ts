@@ -14,12 +14,12 @@ const CALM = BUSY / 2;
 /** One more shard starts when the active ones have this many connections each. */
 const MANY_CONNECTIONS = 8192;
 /**
- * From this many connections on, a spare shard waits beside the active ones. It takes 35 MiB, and halves the
- * time until a sudden load has a second shard.
+ * From this many connections on, a spare shard runs beside the active ones. It takes 35 MiB. A sudden load
+ * then gets a second shard after 0.7 s instead of 1.2 s.
  */
 const SPARE_FROM = 16;
 /** Agents move only for a load that lasts this long (ms). A load is much lighter once V8 has compiled its code. */
-const LASTING = 600;
+const LEAST_DURATION = 600;
 /** The pause before agents that could not move are tried again (ms). It doubles from the first to the last. */
 const FIRST_RETRY = 20;
 const LAST_RETRY = 2000;
@@ -94,10 +94,10 @@ export class Scaler {
   }
 
   /**
-   * A shard needs help. Further shards start at once, but get agents only if the load is LASTING and outlasts
-   * their start.
+   * A shard needs help, so further shards start at once. They get agents only if the load outlasts both
+   * LEAST_DURATION and their start.
    */
-  onBusy(slot: number, { busy, period, lasted }: BusyReport): void {
+  onBusy(slot: number, { busy, period, duration }: BusyReport): void {
     const { supervisor, cores, timing } = this.#options;
     const connections = supervisor.live(slot)?.connections ?? 0;
     const begin = performance.now() - period;
@@ -114,7 +114,7 @@ export class Scaler {
     }
     // A shard that waits for a core looks busy too. Shards beyond the cores would only add wake-ups.
     const wanted = this.#wake(Math.min(cores, this.#active + (busy < SATURATED ? 1 : connections - 1)));
-    if (lasted < LASTING) return;
+    if (duration < LEAST_DURATION) return;
     const ready = this.#readyAt(begin, wanted);
     // Waiting for all saves agents a second move, but a shard that does not start must not stop the others.
     if (ready === wanted || this.#readyAt(begin - timing.checkInterval, wanted) > this.#active)

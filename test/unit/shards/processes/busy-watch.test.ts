@@ -20,8 +20,8 @@ describe('BusyWatch', () => {
 
   it('tells how long the loop has been busy without a break', () => {
     const watch = new BusyWatch();
-    const lasted = [1, 1, 0.6, 0.6, 0.1, 1, 1].map((share) => watch.sample(share, 100, 100)?.lasted);
-    assert.deepEqual([lasted[3], lasted[6]], [400, 200]);
+    const durations = [1, 1, 0.6, 0.6, 0.1, 1, 1].map((share) => watch.sample(share, 100, 100)?.duration);
+    assert.deepEqual([durations[3], durations[6]], [400, 200]);
   });
 
   it('waits until a loop that gets little of a core has done some work', () => {

@@ -69,8 +69,8 @@ describe('Scaler', () => {
 
   afterEach(() => scaler.stop());
 
-  function report(busy: number, { period = 0, lasted = 1000 } = {}): void {
-    scaler.onBusy(0, { busy, period, lasted });
+  function report(busy: number, { period = 0, duration = 1000 } = {}): void {
+    scaler.onBusy(0, { busy, period, duration });
   }
 
   /** Reports a load, starts the shards that it wakes, and reports the load again. */
@@ -98,9 +98,9 @@ describe('Scaler', () => {
     shards[0].connections++;
     scaler.onConnection();
     ready(1);
-    report(0.6, { lasted: 500 });
+    report(0.6, { duration: 500 });
     assert.deepEqual([woken, scaler.active], [[1], 1]);
-    report(0.6, { lasted: 600 });
+    report(0.6, { duration: 600 });
     assert.equal(scaler.active, 2);
   });
 
