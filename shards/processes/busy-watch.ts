@@ -21,16 +21,16 @@ export interface BusyReport {
   /** The loop has worked for at least this share of the last `period` ms. */
   busy: number;
   period: number;
-  /** How long the loop has been at least BUSY (ms). */
+  /** How long the loop has been BUSY (ms). A calm sample halves this, so a load in pulses adds up too. */
   duration: number;
 }
 
 export class BusyWatch {
   /** The last samples in a row that were busy. */
   readonly #samples: number[] = [];
-  /** The duration and the processor time of the whole row (ms). */
-  #duration = 0;
+  /** The processor time of the whole row (ms). */
   #work = 0;
+  #duration = 0;
 
   /**
    * Takes the share of a period in which the loop did not sleep, and the processor time of the process in it
@@ -40,7 +40,7 @@ export class BusyWatch {
     const samples = this.#samples;
     if (busy < BUSY) {
       samples.length = 0;
-      this.#duration = 0;
+      this.#duration /= 2;
       this.#work = 0;
       return null;
     }

@@ -18,10 +18,10 @@ describe('BusyWatch', () => {
     assert.deepEqual(verdicts([0.6, 1, 0.6, 1, 0.9]), [null, null, null, 0.6, 0.9]);
   });
 
-  it('tells how long the loop has been busy without a break', () => {
+  it('tells how long the loop has been busy, and a calm sample halves that time', () => {
     const watch = new BusyWatch();
     const durations = [1, 1, 0.6, 0.6, 0.1, 1, 1].map((share) => watch.sample(share, 100, 100)?.duration);
-    assert.deepEqual([durations[3], durations[6]], [400, 200]);
+    assert.deepEqual([durations[3], durations[6]], [400, 400]);
   });
 
   it('waits until a loop that gets little of a core has done some work', () => {
