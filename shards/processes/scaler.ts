@@ -18,8 +18,11 @@ const MANY_CONNECTIONS = 8192;
  * then gets a second shard after 0.7 s instead of 1.2 s.
  */
 const SPARE_FROM = 16;
-/** Agents move only for a load that lasts this long (ms). A load is much lighter once V8 has compiled its code. */
-const LEAST_DURATION = 600;
+/**
+ * Agents move only for a load that lasts this long (ms). A load is much lighter once V8 has compiled its code.
+ * A shard that is not saturated keeps up, so it can wait longer.
+ */
+const LEAST_DURATION = { busy: 1500, saturated: 600 };
 /** The pause before agents that could not move are tried again (ms). It doubles from the first to the last. */
 const FIRST_RETRY = 20;
 const LAST_RETRY = 2000;
@@ -114,7 +117,7 @@ export class Scaler {
     }
     // A shard that waits for a core looks busy too. Shards beyond the cores would only add wake-ups.
     const wanted = this.#wake(Math.min(cores, this.#active + (busy < SATURATED ? 1 : connections - 1)));
-    if (duration < LEAST_DURATION) return;
+    if (duration < (busy < SATURATED ? LEAST_DURATION.busy : LEAST_DURATION.saturated)) return;
     const ready = this.#readyAt(begin, wanted);
     // Waiting for all saves agents a second move, but a shard that does not start must not stop the others.
     if (ready === wanted || this.#readyAt(begin - timing.checkInterval, wanted) > this.#active)

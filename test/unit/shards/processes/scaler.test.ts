@@ -69,7 +69,7 @@ describe('Scaler', () => {
 
   afterEach(() => scaler.stop());
 
-  function report(busy: number, { period = 0, duration = 1000 } = {}): void {
+  function report(busy: number, { period = 0, duration = 2000 } = {}): void {
     scaler.onBusy(0, { busy, period, duration });
   }
 
@@ -98,10 +98,14 @@ describe('Scaler', () => {
     shards[0].connections++;
     scaler.onConnection();
     ready(1);
-    report(0.6, { duration: 500 });
+    report(0.6, { duration: 1400 });
     assert.deepEqual([woken, scaler.active], [[1], 1]);
-    report(0.6, { duration: 600 });
-    assert.equal(scaler.active, 2);
+    report(1, { duration: 500 });
+    ready(...woken);
+    report(1, { duration: 500 });
+    assert.equal(scaler.active, 1);
+    report(1, { duration: 600 });
+    assert.equal(scaler.active, MOST);
   });
 
   it('keeps no spare shard beyond the cores', () => {
