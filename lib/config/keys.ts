@@ -180,7 +180,7 @@ const SETTINGS = {
   retainedSize: setting(
     kind.size(256 * KiB, 256 * MiB),
     DEFAULT_RETAINED_SIZE,
-    'shared memory for last values (published with retain), in one pool for all shards; three quarters of it hold values; they are lost when the node stops, unless another node has them',
+    'shared memory for last values (published with retain), in one pool for all shards; seven tenths of it hold values; they are lost when the node stops, unless another node has them',
   ),
   links: setting(
     kind.choice(['auto', 'shared-memory', 'unix-socket']),

@@ -135,7 +135,7 @@ export class Snapshots {
 
   *#search(patterns: PatternMatcher<Snapshot>): Steps {
     const store = this.#store;
-    for (const cell of store.walk(0, store.serial, (at) => store.mayMatch(at, patterns))) {
+    for (const cell of store.candidates(patterns)) {
       const topic = cell < 0 ? null : store.topicAt(cell);
       const matching = patterns.match(topic);
       for (const snapshot of matching) {

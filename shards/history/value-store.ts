@@ -14,6 +14,7 @@ import { crc32 } from '../../lib/wire/checksum.js';
 import { writeUtf8 } from '../../lib/wire/text.js';
 import type { PatternMatcher } from './pattern-matcher.js';
 import { newBytes, RetainedValue } from './retained-value.js';
+import { signatureOf } from './signature.js';
 
 // The first cell of a value, as doubles, words and bytes. Topic, sender and frame follow.
 const VERSION = 0;
@@ -47,8 +48,10 @@ const CONTROL_BYTES = 1024;
 
 /** Cells that a walk looks at, or skips, together. */
 const GROUP = 128;
-/** A cell has a link, a serial number and an entry of the index. A group has two doubles. */
-const GROUP_BYTES = GROUP * (LINKED_CELL + 8 + 4) + 16;
+/** Groups that `candidates` searches in one step. */
+const SEARCHED_GROUPS = 8;
+/** A cell has a link, a serial number, a signature and an entry of the index. A group has two doubles. */
+const GROUP_BYTES = GROUP * (LINKED_CELL + 8 + 4 + 4) + 16;
 /** A topic's entry lies within this many entries after its hash. At most half of the index is in use. */
 const WINDOW = 128;
 /** An entry holds its cell + 1 in these bits, and a part of the hash in the others. */
@@ -75,6 +78,8 @@ export class ValueStore {
   readonly #newest: Float64Array;
   /** By group, when its next value may be forgotten. 0 means never. */
   readonly #due: Float64Array;
+  /** By cell, the signature of the last topic that began there. */
+  readonly #signatures: Int32Array;
   readonly #index: Int32Array;
   /** The chain that this worker holds for its next value. */
   #reserved: number;
@@ -97,7 +102,8 @@ export class ValueStore {
     this.#serials = new Float64Array(buffer, offset + CONTROL_BYTES + count * LINKED_CELL + 8, count);
     this.#newest = new Float64Array(buffer, endOf(this.#serials), groups);
     this.#due = new Float64Array(buffer, endOf(this.#newest), groups);
-    this.#index = new Int32Array(buffer, endOf(this.#due), count + WINDOW);
+    this.#signatures = new Int32Array(buffer, endOf(this.#due), count);
+    this.#index = new Int32Array(buffer, endOf(this.#signatures), count + WINDOW);
     this.#reserved = -1;
     this.#reservedLength = 0;
     this.#entry = -1;
@@ -184,11 +190,6 @@ export class ValueStore {
     return this.#load(cell, false) === 0 ? null : decodeTopic(BYTES, HEADER, HEADER + BYTES[TOPIC_SIZE]);
   }
 
-  /** A quick filter that reads only `cell`. Returns false if none of `patterns` can match its topic. */
-  mayMatch(cell: number, patterns: PatternMatcher<object>): boolean {
-    return patterns.mayMatch(this.#cells.bytes, cell * CELL + HEADER, (cell + 1) * CELL);
-  }
-
   /**
    * Yields the cells of the wanted values with serial numbers above `after`, up to `upTo`.
    * It yields -1 after each group, so that a chore can pause. Values never move, so the walk finds each
@@ -202,6 +203,28 @@ export class ValueStore {
       }
       yield -1;
     }
+  }
+
+  /** As `walk`, for all present values whose topics may match one of `patterns`. */
+  *candidates(patterns: PatternMatcher<object>): Generator<number> {
+    const upTo = this.serial;
+    for (let group = this.#nextGroup(0, 0); group >= 0; group = this.#nextGroup(group + SEARCHED_GROUPS, 0)) {
+      const end = Math.min(this.#cells.count, (group + SEARCHED_GROUPS) * GROUP);
+      let cell = this.#nextCandidate(group * GROUP, end, patterns);
+      for (; cell >= 0; cell = this.#nextCandidate(cell + 1, end, patterns))
+        if (this.#serials[cell] <= upTo) yield cell;
+      yield -1;
+    }
+  }
+
+  /** Signatures are tested first because they lie side by side. Each look at a cell misses the cache. */
+  #nextCandidate(from: number, end: number, patterns: PatternMatcher<object>): number {
+    const signatures = this.#signatures;
+    for (let cell = from; cell < end; cell++) {
+      if (!patterns.admits(signatures[cell]) || this.#serials[cell] === 0) continue;
+      if (patterns.mayMatch(this.#cells.bytes, cell * CELL + HEADER, (cell + 1) * CELL)) return cell;
+    }
+    return -1;
   }
 
   #nextGroup(from: number, after: number): number {
@@ -260,6 +283,7 @@ export class ValueStore {
     encode(value, this.#entry);
     this.#cells.write(cell, length, WORDS);
     this.#count(cell, 1);
+    this.#signatures[cell] = signatureOf(bytes, senderEnd, topicEnd);
     this.#serials[cell] = value.serial;
     const group = Math.floor(cell / GROUP);
     this.#newest[group] = Math.max(this.#newest[group], value.serial);

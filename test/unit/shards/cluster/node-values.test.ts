@@ -256,7 +256,7 @@ describe('last values of a cluster', () => {
     // Each node fills its store during the partition.
     cluster.cut('a', 'b');
     for (let i = 0; i < 3; i++) retain(b, `other.${i}`, 'x'.repeat(40_000));
-    for (let i = 0; i < 8; i++) retain(a, `s.${i}`, 'x'.repeat(39_000), i % 2);
+    for (let i = 0; i < 8; i++) retain(a, `s.${i}`, 'x'.repeat(37_000), i % 2);
     await cluster.run();
     cluster.link('a', 'b');
     await cluster.run();
@@ -274,7 +274,7 @@ describe('last values of a cluster', () => {
   it('are sent in pieces that delay no live message', async () => {
     const a = await cluster.add('a');
     const b = await cluster.add('b');
-    for (let i = 0; i < 300; i++) retain(a, `s.${i}`, 'x'.repeat(900), i % 2);
+    for (let i = 0; i < 300; i++) retain(a, `s.${i}`, 'x'.repeat(840), i % 2);
     const { sink } = b.agent('subscriber', 0, ['live']);
     await cluster.run();
     cluster.link('a', 'b');
@@ -322,7 +322,7 @@ describe('last values of a cluster', () => {
     const b = await cluster.add('b', 4);
     cluster.link('a', 'b');
     await cluster.run();
-    for (let i = 0; i < 8; i++) retain(a, `s.${i}`, 'x'.repeat(39_000), i % 4);
+    for (let i = 0; i < 8; i++) retain(a, `s.${i}`, 'x'.repeat(37_000), i % 4);
     assert.throws(() => retain(a, 's.more', 'x'.repeat(40_000)), /RETAINED_FULL/);
     await check();
     assert.equal((await join(b, 3, 's.*')).replayed.length, 8);

@@ -2,6 +2,7 @@ import assert from 'node:assert/strict';
 import fc from 'fast-check';
 import { utf8 } from '../../../../lib/wire/text.js';
 import { PatternMatcher } from '../../../../shards/history/pattern-matcher.js';
+import { signatureOf } from '../../../../shards/history/signature.js';
 
 function matcherOf(patterns: readonly string[]): PatternMatcher<string> {
   const matcher = new PatternMatcher<string>();
@@ -27,7 +28,9 @@ describe('PatternMatcher', () => {
         const bytes = utf8(`${topic}${'~'.repeat(12)}`);
         for (const some of [all.slice(0, 1), all.filter((pattern) => pattern.startsWith('a')), all]) {
           const matcher = matcherOf(some);
-          assert.ok(matcher.match(topic).length === 0 || matcher.mayMatch(bytes, 0, known));
+          if (matcher.match(topic).length === 0) continue;
+          assert.ok(matcher.mayMatch(bytes, 0, known));
+          assert.ok(matcher.admits(signatureOf(bytes, 0, utf8(topic).length)));
         }
       }),
       { numRuns: 500 },

@@ -1,6 +1,8 @@
 import assert from 'node:assert/strict';
 import { Worker } from 'node:worker_threads';
 import { OFFSET_FLAGS } from '../../../../lib/wire/frame.js';
+import { PatternMatcher } from '../../../../shards/history/pattern-matcher.js';
+import { RetainedValue } from '../../../../shards/history/retained-value.js';
 import { ValueStore } from '../../../../shards/history/value-store.js';
 
 describe('the store of last values', () => {
@@ -32,4 +34,28 @@ describe('the store of last values', () => {
     );
     assert.deepEqual(stored.sort(), topics.sort());
   }).timeout(60_000);
+
+  for (const pattern of ['a-root-that-fills-the-first-cell.7.*', '*.7.**'])
+    it(`finds the values of ${pattern} without reading most others`, () => {
+      const store = new ValueStore(new ArrayBuffer(4 * 1024 * 1024), 0, 4 * 1024 * 1024);
+      const frame = new Uint8Array(60).fill(1);
+      frame[OFFSET_FLAGS] = 0;
+      const topics = Array.from(
+        { length: 10_000 },
+        (_, i) => `a-root-that-fills-the-first-cell.${i % 1000}.${i}`,
+      );
+      // The second round moves the values into cells that other topics have used.
+      for (const topic of [...topics, ...topics]) {
+        assert.ok(store.reserve(topic, frame.length));
+        store.put(RetainedValue.of(0, 1, new Uint8Array(0), topic, frame));
+      }
+      const matcher = new PatternMatcher<object>();
+      matcher.add(pattern, {});
+
+      const read = [...store.candidates(matcher)].filter((cell) => cell >= 0).map((at) => store.topicAt(at));
+
+      const isWanted = (topic: string | null) => topic!.includes('.7.');
+      assert.deepEqual(read.filter(isWanted).sort(), topics.filter(isWanted).sort());
+      assert.ok(read.length < topics.length / 20, `${read.length} values were read`);
+    });
 });
