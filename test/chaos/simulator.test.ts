@@ -6,9 +6,16 @@ import { simulate } from '../simulation/simulate.js';
 describe('the simulator', function () {
   this.timeout(180_000);
 
-  it('finds no broken promise in seeds 31 to 60', async () => {
-    const { status, text } = await simulate('--from', '31', '--runs', '30');
+  it('finds no broken promise in seeds 16 to 60', async () => {
+    const { status, text } = await simulate('--from', '16', '--runs', '45');
     assert.equal(status, 0, text);
+  });
+
+  it('repeats a run, whatever fails in it', async () => {
+    const options = ['--seed', '7', '--scenario', 'work', '--nodes', '2'];
+    const [first, second] = await Promise.all([simulate(...options), simulate(...options)]);
+    assert.match(first.text, /^seed 7, .* fingerprint [0-9a-f]{8}$/m);
+    assert.equal(first.text, second.text);
   });
 
   for (const [name, { seed }] of Object.entries(RELAPSES)) {

@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict';
 import type { Ready } from '../integration/cli/run.js';
-import { read, UserProject } from '../integration/docs/project.js';
+import { read, UserProject } from '../manual/project.js';
 import { until } from '../support/until.js';
 
 describe('the first example of docs/cluster.md', function () {

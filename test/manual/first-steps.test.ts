@@ -3,7 +3,7 @@ import assert from 'node:assert/strict';
 import { execFileSync } from 'node:child_process';
 import { writeFileSync } from 'node:fs';
 import { join } from 'node:path';
-import { read, UserProject } from '../docs/project.js';
+import { read, UserProject } from './project.js';
 
 const TOUR = read('docs/getting-started.md');
 

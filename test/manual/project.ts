@@ -2,10 +2,10 @@
 import { mkdirSync, readFileSync, rmSync, symlinkSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { fileURLToPath } from 'node:url';
-import { tempDir } from '../../support/temp-dir.js';
-import { endAll, type Ready, Run } from '../cli/run.js';
+import { endAll, type Ready, Run } from '../integration/cli/run.js';
+import { tempDir } from '../support/temp-dir.js';
 
-export const ROOT = fileURLToPath(new URL('../../../../', import.meta.url));
+export const ROOT = fileURLToPath(new URL('../../../', import.meta.url));
 
 /** Returns the text of a file of the checkout. */
 export const read = (path: string): string => readFileSync(join(ROOT, path), 'utf8');

@@ -5,12 +5,12 @@ import { createServer, type Server } from 'node:net';
 import { join } from 'node:path';
 import { fileURLToPath } from 'node:url';
 import { connect } from '../../lib/client/index.js';
+import { nameOn } from '../integration/broker/node.js';
+import { Command, endAll, MAIN, type Ready, Run } from '../integration/cli/run.js';
 import { tempDir } from '../support/temp-dir.js';
 import { until } from '../support/until.js';
-import { nameOn } from './broker/node.js';
-import { Command, endAll, MAIN, type Ready, Run } from './cli/run.js';
 
-/** dist/test/integration → the checkout. */
+/** dist/test/chaos → the checkout. */
 const ROOT = fileURLToPath(new URL('../../../', import.meta.url));
 
 describe('flowbus, the command', function () {
