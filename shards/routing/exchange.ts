@@ -134,6 +134,11 @@ function monotonic(): number {
   return t[0] * 1000 + t[1] / 1e6;
 }
 
+/** Setting the length to 0 would free the list's memory, and each turn would allocate it again. */
+function empty(list: unknown[]): void {
+  while (list.length > 0) list.pop();
+}
+
 export class Exchange {
   readonly settings: ExchangeSettings;
   readonly pool: ChunkPool;
@@ -313,7 +318,7 @@ export class Exchange {
       if (count >= SURE_FLUSHES && monotonic() - sending > SENDING) break;
       dirty[count].flush(this.now);
     }
-    if (dirty.length === count) dirty.length = 0;
+    if (dirty.length === count) empty(dirty);
     else {
       // Some sessions had more than a turn's share, or became dirty during the flush.
       dirty.splice(0, count);
@@ -329,7 +334,7 @@ export class Exchange {
   flushPeers(): void {
     const peers = this.dirtyPeers;
     for (let i = 0; i < peers.length; i++) peers[i].flush(this.now);
-    peers.length = 0;
+    empty(peers);
   }
 
   /** Asks for a call of the host's `settle` at the end of this turn. */
