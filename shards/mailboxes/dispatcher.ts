@@ -3,7 +3,7 @@
  * starts a lease. Consecutive frames for the same consumer and lane are sent together.
  */
 
-import type { Steps } from '../../lib/chores.js';
+import { LONG_STEP, type Steps } from '../../lib/chores.js';
 import { isSuspect } from '../../lib/queues/attempts.js';
 import type { Consumer } from '../../lib/queues/consumer.js';
 import { findSurplus } from '../../lib/queues/consumer.js';
@@ -276,6 +276,8 @@ export class Expiry {
   }
 
   *#expire(): Steps {
+    // The first steps of a chore have no time limit. They would take 7 ms until V8 has compiled this code.
+    yield LONG_STEP;
     for (const home of this.#due) {
       let count = 0;
       for (; count < IN_A_ROW && home.expire(this.#exchange.wall.now(), 1) > 0; count++) {

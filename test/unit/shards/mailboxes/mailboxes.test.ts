@@ -297,7 +297,7 @@ describe('mailboxes of two shards', () => {
     const stored = Date.now();
     await runUntil(() => Date.now() > stored + 1);
     shards[0].mailboxes.check();
-    assert.ok(home!.mailbox.messages > 2400);
+    assert.equal(home!.mailbox.messages, 2501);
     publish(shards[0], publisher.session, 'work.x', 2);
     await runUntil(() => home!.mailbox.messages === 2);
     await consume(0, consumer.session, group, 'work.*');
