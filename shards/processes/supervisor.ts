@@ -15,7 +15,7 @@ import type { PendingConnection } from '../runtime/socket-handle.js';
 import type { RevocationStore } from '../security/revocation-store.js';
 import type { BusyReport } from './busy-watch.js';
 import { activityOf } from './procfs.js';
-import { WorkerProcess, type WorkerProgram } from './worker-process.js';
+import { WorkerProcess } from './worker-process.js';
 import type { BootData, PrimaryMessage } from './worker-protocol.js';
 
 /** All values are milliseconds. */
@@ -75,14 +75,6 @@ export interface SupervisorOptions {
   listener: SupervisorListener;
 }
 
-/** A worker has one core. V8's four helper threads would take the cores of the other workers. */
-const WORKER_OPTIONS = ['--v8-pool-size=1'];
-/**
- * A shard allocates almost nothing per message, so a small young generation costs it no speed. The default of
- * 16 MiB would only hold the garbage of closed connections. The mesh worker keeps the default, because its
- * libraries allocate a lot.
- */
-const SHARD_OPTIONS = [...WORKER_OPTIONS, '--max-semi-space-size=2'];
 /** The shards' share of the drain time. The mesh worker needs the rest to forward their last messages. */
 const SHARDS_PART = 0.8;
 
@@ -109,7 +101,7 @@ interface Slot {
   /** The name that the log uses. */
   readonly name: string;
   readonly fields: object;
-  readonly program: WorkerProgram;
+  readonly exec: string;
   process: WorkerProcess | null;
   incarnation: number;
   /** Consecutive processes that ended before they had been ready for `backoffReset`. */
@@ -152,12 +144,11 @@ export class Supervisor {
     this.#settleStart = null;
     this.#awaited = new Set();
     this.#lost = false;
-    const shard = { exec: options.exec, nodeOptions: SHARD_OPTIONS };
+    const { exec, mesh } = options;
     this.#shards = Array.from({ length: options.shards }, (_, index) =>
-      slotOf(index, `shard ${index}`, { shard: index }, shard),
+      slotOf(index, `shard ${index}`, { shard: index }, exec),
     );
-    const mesh = options.mesh === null ? null : { exec: options.mesh, nodeOptions: WORKER_OPTIONS };
-    this.#mesh = mesh && slotOf(options.shards, 'the mesh worker', { worker: 'mesh' }, mesh);
+    this.#mesh = mesh === null ? null : slotOf(options.shards, 'the mesh worker', { worker: 'mesh' }, mesh);
     this.#slots = this.#mesh === null ? [...this.#shards] : [...this.#shards, this.#mesh];
   }
 
@@ -317,7 +308,7 @@ export class Supervisor {
     let process: WorkerProcess;
     try {
       const boot = this.#options.boot(slot.index, slot.incarnation, epochs, asleep, isWoken);
-      process = new WorkerProcess(slot.program, boot, {
+      process = new WorkerProcess(slot.exec, boot, {
         onReady: (worker) => this.#onReady(slot, worker),
         onWatched: () => this.#options.listener.onWatched(),
         onUnknownKey: () => this.#options.listener.onUnknownKey(),
@@ -461,12 +452,12 @@ export class Supervisor {
   }
 }
 
-function slotOf(index: number, name: string, fields: object, program: WorkerProgram): Slot {
+function slotOf(index: number, name: string, fields: object, exec: string): Slot {
   return {
     index,
     name,
     fields,
-    program,
+    exec,
     process: null,
     incarnation: 0,
     failures: 0,

@@ -21,12 +21,6 @@ import {
   type WorkerMessage,
 } from './worker-protocol.js';
 
-export interface WorkerProgram {
-  readonly exec: string;
-  /** Options for Node, in addition to the primary's own. */
-  readonly nodeOptions: readonly string[];
-}
-
 export interface WorkerListener {
   onReady(worker: WorkerProcess): void;
   /** The mesh worker reports that the node may accept agents. */
@@ -54,6 +48,13 @@ export interface WorkerError {
   message: string;
 }
 
+/** Options for Node, in addition to the primary's own. */
+const NODE_OPTIONS = [
+  // A worker has one core. V8's four helper threads would take the cores of the other workers.
+  '--v8-pool-size=1',
+  // Collecting a young generation of the default 16 MiB can stop a worker for 40 ms.
+  '--max-semi-space-size=2',
+];
 /**
  * Tunes glibc's allocator. Other systems ignore these settings.
  *
@@ -128,8 +129,8 @@ export class WorkerProcess {
   /** One callback for each `revocations` message that the worker has not answered yet. */
   readonly #onHasRevocations: (() => void)[] = [];
 
-  /** Forks the process. Throws if the system refuses at once. */
-  constructor({ exec, nodeOptions }: WorkerProgram, boot: BootData, listener: WorkerListener) {
+  /** Forks the program `exec`. Throws if the system refuses at once. */
+  constructor(exec: string, boot: BootData, listener: WorkerListener) {
     this.slot = boot.slot;
     this.incarnation = boot.incarnation;
     this.forkedAt = performance.now();
@@ -153,7 +154,7 @@ export class WorkerProcess {
     this.#open = 0;
     this.#ended = false;
     this.#killReason = '';
-    const execArgv = [...process.execArgv, ...nodeOptions];
+    const execArgv = [...process.execArgv, ...NODE_OPTIONS];
     const stdio = ['inherit', 'inherit', 'inherit', 'ipc', 'pipe'];
     // These settings are global, so another node in this process may have changed them.
     cluster.setupPrimary({ exec, args: [], execArgv, serialization: 'advanced', stdio });
