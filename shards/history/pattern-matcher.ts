@@ -26,7 +26,7 @@ export class PatternMatcher<T extends NonNullable<unknown>> {
   }
 
   /** False if no pattern matches a topic with this signature. */
-  admits(signature: number): boolean {
+  mayMatchSignature(signature: number): boolean {
     const signatures = this.#signatures;
     for (let i = 0; i < signatures.length; i++) if ((signatures[i] & ~signature) === 0) return true;
     return false;
@@ -36,7 +36,7 @@ export class PatternMatcher<T extends NonNullable<unknown>> {
    * False if no pattern matches a topic that begins with `bytes[start, end)`. It allocates nothing, while
    * decoding and matching a topic leaves half a KiB of garbage.
    */
-  mayMatch(bytes: Uint8Array, start: number, end: number): boolean {
+  mayMatchPrefix(bytes: Uint8Array, start: number, end: number): boolean {
     for (const prefix of this.#prefixes) {
       const length = Math.min(prefix.length, end - start);
       let same = 0;

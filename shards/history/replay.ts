@@ -89,7 +89,7 @@ export class Replay {
     for (const pattern of patterns) matcher.add(pattern, true);
     this.#merge = new HistoryMerge(history.readers(), {
       matches: (bytes, start, end) =>
-        matcher.mayMatch(bytes, start, end) && matcher.match(decodeTopic(bytes, start, end)).length > 0,
+        matcher.mayMatchPrefix(bytes, start, end) && matcher.match(decodeTopic(bytes, start, end)).length > 0,
       last: cursor !== null || last === null ? Number.POSITIVE_INFINITY : last,
       // A cursor of another history is useless. Then only the time since the agent was last heard counts.
       since: askedAt - (age ?? Number.POSITIVE_INFINITY) - (resumes ? MAX_IN_FLIGHT : 0),

@@ -18,7 +18,7 @@ export function signatureOf(bytes: Uint8Array, start: number, end: number): numb
     let hash = mix(level);
     for (; at < end && bytes[at] !== DOT; at++) hash = mix(hash + bytes[at]);
     if (isWildcard) continue;
-    for (let i = 0; i < BITS_PER_LEVEL; i++) signature |= 1 << (hash >>> (5 * i));
+    for (let i = 0; i < BITS_PER_LEVEL; i++) signature |= 1 << ((hash >>> (5 * i)) & 31);
   }
   return signature;
 }

@@ -49,7 +49,7 @@ const CONTROL_BYTES = 1024;
 /** Cells that a walk looks at, or skips, together. */
 const GROUP = 128;
 /** Groups that `candidates` searches in one step. */
-const SEARCHED_GROUPS = 8;
+const GROUPS_PER_STEP = 8;
 /** A cell has a link, a serial number, a signature and an entry of the index. A group has two doubles. */
 const GROUP_BYTES = GROUP * (LINKED_CELL + 8 + 4 + 4) + 16;
 /** A topic's entry lies within this many entries after its hash. At most half of the index is in use. */
@@ -78,7 +78,7 @@ export class ValueStore {
   readonly #newest: Float64Array;
   /** By group, when its next value may be forgotten. 0 means never. */
   readonly #due: Float64Array;
-  /** By cell, the signature of the last topic that began there. */
+  /** By cell, the signature of the most recent topic there. */
   readonly #signatures: Int32Array;
   readonly #index: Int32Array;
   /** The chain that this worker holds for its next value. */
@@ -205,11 +205,14 @@ export class ValueStore {
     }
   }
 
-  /** As `walk`, for all present values whose topics may match one of `patterns`. */
+  /**
+   * Yields the cells whose topics may match one of `patterns`, cleared topics included. It yields -1 where a
+   * chore may pause.
+   */
   *candidates(patterns: PatternMatcher<object>): Generator<number> {
     const upTo = this.serial;
-    for (let group = this.#nextGroup(0, 0); group >= 0; group = this.#nextGroup(group + SEARCHED_GROUPS, 0)) {
-      const end = Math.min(this.#cells.count, (group + SEARCHED_GROUPS) * GROUP);
+    for (let group = this.#nextGroup(0, 0); group >= 0; group = this.#nextGroup(group + GROUPS_PER_STEP, 0)) {
+      const end = Math.min(this.#cells.count, (group + GROUPS_PER_STEP) * GROUP);
       let cell = this.#nextCandidate(group * GROUP, end, patterns);
       for (; cell >= 0; cell = this.#nextCandidate(cell + 1, end, patterns))
         if (this.#serials[cell] <= upTo) yield cell;
@@ -221,8 +224,8 @@ export class ValueStore {
   #nextCandidate(from: number, end: number, patterns: PatternMatcher<object>): number {
     const signatures = this.#signatures;
     for (let cell = from; cell < end; cell++) {
-      if (!patterns.admits(signatures[cell]) || this.#serials[cell] === 0) continue;
-      if (patterns.mayMatch(this.#cells.bytes, cell * CELL + HEADER, (cell + 1) * CELL)) return cell;
+      if (!patterns.mayMatchSignature(signatures[cell]) || this.#serials[cell] === 0) continue;
+      if (patterns.mayMatchPrefix(this.#cells.bytes, cell * CELL + HEADER, (cell + 1) * CELL)) return cell;
     }
     return -1;
   }

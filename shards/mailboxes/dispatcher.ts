@@ -276,7 +276,8 @@ export class Expiry {
   }
 
   *#expire(): Steps {
-    // The first steps of a chore have no time limit. They would take 7 ms until V8 has compiled this code.
+    // Leave the periodic check first. The first steps of a chore would run inside it, without a time limit.
+    // They take 7 ms until V8 has compiled this code.
     yield LONG_STEP;
     for (const home of this.#due) {
       let count = 0;

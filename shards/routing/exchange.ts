@@ -135,7 +135,7 @@ function monotonic(): number {
 }
 
 /** Setting the length to 0 would free the list's memory, and each turn would allocate it again. */
-function empty(list: unknown[]): void {
+function clearInPlace(list: unknown[]): void {
   while (list.length > 0) list.pop();
 }
 
@@ -318,7 +318,7 @@ export class Exchange {
       if (count >= SURE_FLUSHES && monotonic() - sending > SENDING) break;
       dirty[count].flush(this.now);
     }
-    if (dirty.length === count) empty(dirty);
+    if (dirty.length === count) clearInPlace(dirty);
     else {
       // Some sessions had more than a turn's share, or became dirty during the flush.
       dirty.splice(0, count);
@@ -334,7 +334,7 @@ export class Exchange {
   flushPeers(): void {
     const peers = this.dirtyPeers;
     for (let i = 0; i < peers.length; i++) peers[i].flush(this.now);
-    empty(peers);
+    clearInPlace(peers);
   }
 
   /** Asks for a call of the host's `settle` at the end of this turn. */

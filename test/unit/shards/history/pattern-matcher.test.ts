@@ -14,13 +14,13 @@ describe('PatternMatcher', () => {
   it('rules out the topics between its patterns by their bytes', () => {
     const matcher = matcherOf(['state.1.*', 'state.7.*']);
     const topics = ['state.1.a', 'state.12.a', 'state.3.a', 'state.7.a'];
-    const left = topics.filter((topic) => matcher.mayMatch(utf8(topic), 0, topic.length));
+    const left = topics.filter((topic) => matcher.mayMatchPrefix(utf8(topic), 0, topic.length));
     assert.deepEqual(left, ['state.1.a', 'state.7.a']);
   });
 
   it('never rules out a matching topic, however little of it is known', () => {
     const joined = (...levels: string[]) =>
-      fc.array(fc.constantFrom(...levels), { minLength: 1, maxLength: 3 }).map((all) => all.join('.'));
+      fc.array(fc.constantFrom(...levels), { minLength: 1, maxLength: 4 }).map((all) => all.join('.'));
     const patterns = fc.array(joined('a', 'a', 'ab', 'ä', '*', '**'), { maxLength: 40, size: 'max' });
     fc.assert(
       fc.property(patterns, joined('a', 'ab', 'ä'), fc.nat(12), (all, topic, known) => {
@@ -29,8 +29,8 @@ describe('PatternMatcher', () => {
         for (const some of [all.slice(0, 1), all.filter((pattern) => pattern.startsWith('a')), all]) {
           const matcher = matcherOf(some);
           if (matcher.match(topic).length === 0) continue;
-          assert.ok(matcher.mayMatch(bytes, 0, known));
-          assert.ok(matcher.admits(signatureOf(bytes, 0, utf8(topic).length)));
+          assert.ok(matcher.mayMatchPrefix(bytes, 0, known));
+          assert.ok(matcher.mayMatchSignature(signatureOf(bytes, 0, utf8(topic).length)));
         }
       }),
       { numRuns: 500 },
