@@ -1,13 +1,13 @@
 /** A slow subscriber holds the topics on which it is behind, and nothing else that their publishers do. */
 import assert from 'node:assert/strict';
 import { setTimeout as pause } from 'node:timers/promises';
-import type { Agent, Gap } from '../../../lib/client/index.js';
-import type { RunningNode } from '../../../shards/processes/primary.js';
-import { JsonClient } from '../../support/json-client.js';
-import { tempDir } from '../../support/temp-dir.js';
-import { until } from '../../support/until.js';
-import { closeAgents, join, metric, nameOn, startBroker } from './node.js';
-import { TcpProxy } from './proxy.js';
+import type { Agent, Gap } from '../../lib/client/index.js';
+import type { RunningNode } from '../../shards/processes/primary.js';
+import { closeAgents, join, metric, nameOn, startBroker } from '../integration/broker/node.js';
+import { TcpProxy } from '../integration/broker/proxy.js';
+import { JsonClient } from '../support/json-client.js';
+import { tempDir } from '../support/temp-dir.js';
+import { until } from '../support/until.js';
 
 const SHARDS = 4;
 const KIB = 1024;

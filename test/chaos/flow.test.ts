@@ -2,12 +2,12 @@ import assert from 'node:assert/strict';
 import { once } from 'node:events';
 import { get, type IncomingMessage } from 'node:http';
 import { setImmediate as turn } from 'node:timers/promises';
-import type { Agent, Gap, Priority } from '../../../lib/client/index.js';
-import type { RunningNode } from '../../../shards/processes/primary.js';
-import { closeSockets } from '../../support/sockets.js';
-import { until } from '../../support/until.js';
-import { closeAgents, join, metric, nameOn, startBroker } from './node.js';
-import { RawAgent } from './raw-agent.js';
+import type { Agent, Gap, Priority } from '../../lib/client/index.js';
+import type { RunningNode } from '../../shards/processes/primary.js';
+import { closeAgents, join, metric, nameOn, startBroker } from '../integration/broker/node.js';
+import { RawAgent } from '../integration/broker/raw-agent.js';
+import { closeSockets } from '../support/sockets.js';
+import { until } from '../support/until.js';
 
 const KIB = 1024;
 const MIB = 1024 * KIB;
