@@ -48,8 +48,6 @@ const CONTROL_BYTES = 1024;
 
 /** Cells that a walk looks at, or skips, together. */
 const GROUP = 128;
-/** Groups that `candidates` searches in one step. */
-const GROUPS_PER_STEP = 8;
 /** A cell has a link, a serial number, a signature and an entry of the index. A group has two doubles. */
 const GROUP_BYTES = GROUP * (LINKED_CELL + 8 + 4 + 4) + 16;
 /** A topic's entry lies within this many entries after its hash. At most half of the index is in use. */
@@ -206,13 +204,13 @@ export class ValueStore {
   }
 
   /**
-   * Yields the cells whose topics may match one of `patterns`, cleared topics included. It yields -1 where a
-   * chore may pause.
+   * Yields the cells whose topics may match one of `patterns`, cleared topics included. It yields -1 after
+   * each group, like `walk`.
    */
   *candidates(patterns: PatternMatcher<object>): Generator<number> {
     const upTo = this.serial;
-    for (let group = this.#nextGroup(0, 0); group >= 0; group = this.#nextGroup(group + GROUPS_PER_STEP, 0)) {
-      const end = Math.min(this.#cells.count, (group + GROUPS_PER_STEP) * GROUP);
+    for (let group = this.#nextGroup(0, 0); group >= 0; group = this.#nextGroup(group + 1, 0)) {
+      const end = (group + 1) * GROUP;
       let cell = this.#nextCandidate(group * GROUP, end, patterns);
       for (; cell >= 0; cell = this.#nextCandidate(cell + 1, end, patterns))
         if (this.#serials[cell] <= upTo) yield cell;
