@@ -1,34 +1,34 @@
 /** Tests many stored topics against the patterns of a subscription. */
 import { PatternTrie } from '../../lib/topics/trie.js';
 import { utf8 } from '../../lib/wire/text.js';
-import { signatureOf } from './signature.js';
+import { fingerprintOf } from './fingerprint.js';
 
-/** More prefixes or signatures than this are merged into their common part, so that the filters stay quick. */
+/** More prefixes or fingerprints than this are merged into their common part, to keep the filters quick. */
 const MAX_FILTERS = 16;
 
 export class PatternMatcher<T extends NonNullable<unknown>> {
   /** Every matching topic begins with one of these. */
   #prefixes: Uint8Array[] = [];
   /** Every matching topic has all bits of one of these. */
-  #signatures: number[] = [];
+  #fingerprints: number[] = [];
   readonly #trie: PatternTrie<T> = new PatternTrie();
 
   add(pattern: string, value: T): void {
     // The dot before `**` is left out, because `a.**` matches `a`.
     this.#prefixes.push(utf8(pattern.split(/\.?\*\*|\*/, 1)[0]));
     const bytes = utf8(pattern);
-    this.#signatures.push(signatureOf(bytes, 0, bytes.length));
+    this.#fingerprints.push(fingerprintOf(bytes, 0, bytes.length));
     if (this.#prefixes.length > MAX_FILTERS) {
       this.#prefixes = [this.#prefixes.reduce(commonPrefix)];
-      this.#signatures = [this.#signatures.reduce((a, b) => a & b)];
+      this.#fingerprints = [this.#fingerprints.reduce((a, b) => a & b)];
     }
     this.#trie.add(pattern, value);
   }
 
-  /** False if no pattern matches a topic with this signature. */
-  mayMatchSignature(signature: number): boolean {
-    const signatures = this.#signatures;
-    for (let i = 0; i < signatures.length; i++) if ((signatures[i] & ~signature) === 0) return true;
+  /** False if no pattern matches a topic with this fingerprint. */
+  mayMatchFingerprint(fingerprint: number): boolean {
+    const fingerprints = this.#fingerprints;
+    for (let i = 0; i < fingerprints.length; i++) if ((fingerprints[i] & ~fingerprint) === 0) return true;
     return false;
   }
 

@@ -12,9 +12,9 @@ import { fence } from '../../lib/queues/history-ring.js';
 import { decodeTopic } from '../../lib/topics/topic.js';
 import { crc32 } from '../../lib/wire/checksum.js';
 import { writeUtf8 } from '../../lib/wire/text.js';
+import { fingerprintOf } from './fingerprint.js';
 import type { PatternMatcher } from './pattern-matcher.js';
 import { newBytes, RetainedValue } from './retained-value.js';
-import { signatureOf } from './signature.js';
 
 // The first cell of a value, as doubles, words and bytes. Topic, sender and frame follow.
 const VERSION = 0;
@@ -48,7 +48,7 @@ const CONTROL_BYTES = 1024;
 
 /** Cells that a walk looks at, or skips, together. */
 const GROUP = 128;
-/** A cell has a link, a serial number, a signature and an entry of the index. A group has two doubles. */
+/** A cell has a link, a serial number, a fingerprint and an entry of the index. A group has two doubles. */
 const GROUP_BYTES = GROUP * (LINKED_CELL + 8 + 4 + 4) + 16;
 /** A topic's entry lies within this many entries after its hash. At most half of the index is in use. */
 const WINDOW = 128;
@@ -76,8 +76,8 @@ export class ValueStore {
   readonly #newest: Float64Array;
   /** By group, when its next value may be forgotten. 0 means never. */
   readonly #due: Float64Array;
-  /** By cell, the signature of the most recent topic there. */
-  readonly #signatures: Int32Array;
+  /** By cell, the fingerprint of the most recent topic there. */
+  readonly #fingerprints: Int32Array;
   readonly #index: Int32Array;
   /** The chain that this worker holds for its next value. */
   #reserved: number;
@@ -100,8 +100,8 @@ export class ValueStore {
     this.#serials = new Float64Array(buffer, offset + CONTROL_BYTES + count * LINKED_CELL + 8, count);
     this.#newest = new Float64Array(buffer, endOf(this.#serials), groups);
     this.#due = new Float64Array(buffer, endOf(this.#newest), groups);
-    this.#signatures = new Int32Array(buffer, endOf(this.#due), count);
-    this.#index = new Int32Array(buffer, endOf(this.#signatures), count + WINDOW);
+    this.#fingerprints = new Int32Array(buffer, endOf(this.#due), count);
+    this.#index = new Int32Array(buffer, endOf(this.#fingerprints), count + WINDOW);
     this.#reserved = -1;
     this.#reservedLength = 0;
     this.#entry = -1;
@@ -218,11 +218,11 @@ export class ValueStore {
     }
   }
 
-  /** Signatures are tested first because they lie side by side. Each look at a cell misses the cache. */
+  /** Fingerprints are tested first because they lie side by side. Each look at a cell misses the cache. */
   #nextCandidate(from: number, end: number, patterns: PatternMatcher<object>): number {
-    const signatures = this.#signatures;
+    const fingerprints = this.#fingerprints;
     for (let cell = from; cell < end; cell++) {
-      if (!patterns.mayMatchSignature(signatures[cell]) || this.#serials[cell] === 0) continue;
+      if (!patterns.mayMatchFingerprint(fingerprints[cell]) || this.#serials[cell] === 0) continue;
       if (patterns.mayMatchPrefix(this.#cells.bytes, cell * CELL + HEADER, (cell + 1) * CELL)) return cell;
     }
     return -1;
@@ -284,7 +284,7 @@ export class ValueStore {
     encode(value, this.#entry);
     this.#cells.write(cell, length, WORDS);
     this.#count(cell, 1);
-    this.#signatures[cell] = signatureOf(bytes, senderEnd, topicEnd);
+    this.#fingerprints[cell] = fingerprintOf(bytes, senderEnd, topicEnd);
     this.#serials[cell] = value.serial;
     const group = Math.floor(cell / GROUP);
     this.#newest[group] = Math.max(this.#newest[group], value.serial);

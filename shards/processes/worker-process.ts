@@ -52,8 +52,8 @@ export interface WorkerError {
 const NODE_OPTIONS = [
   // A worker has one core. V8's four helper threads would take the cores of the other workers.
   '--v8-pool-size=1',
-  // A message allocates almost nothing, so a small young generation costs no speed. With the default of
-  // 16 MiB, one collection can stop a worker for 30 ms.
+  // A small young generation costs no measurable speed. With the default of 16 MiB, one collection can stop
+  // a worker for 30 ms.
   '--max-semi-space-size=2',
 ];
 /**

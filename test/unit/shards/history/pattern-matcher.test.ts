@@ -1,8 +1,8 @@
 import assert from 'node:assert/strict';
 import fc from 'fast-check';
 import { utf8 } from '../../../../lib/wire/text.js';
+import { fingerprintOf } from '../../../../shards/history/fingerprint.js';
 import { PatternMatcher } from '../../../../shards/history/pattern-matcher.js';
-import { signatureOf } from '../../../../shards/history/signature.js';
 
 function matcherOf(patterns: readonly string[]): PatternMatcher<string> {
   const matcher = new PatternMatcher<string>();
@@ -30,7 +30,7 @@ describe('PatternMatcher', () => {
           const matcher = matcherOf(some);
           if (matcher.match(topic).length === 0) continue;
           assert.ok(matcher.mayMatchPrefix(bytes, 0, known));
-          assert.ok(matcher.mayMatchSignature(signatureOf(bytes, 0, utf8(topic).length)));
+          assert.ok(matcher.mayMatchFingerprint(fingerprintOf(bytes, 0, utf8(topic).length)));
         }
       }),
       { numRuns: 500 },
