@@ -58,8 +58,9 @@ export class Histogram {
 
   /** Counts the values below `micros`. Exact at the edge of a cell, such as 125 × 2^n, else rounded down. */
   below(micros: number): number {
+    const end = micros > MAX_MICROS ? CELLS : cellOf(Math.floor(micros));
     let seen = 0;
-    for (let i = 0; i < CELLS && upperEdge(i) <= micros; i++) seen += this.cells[i];
+    for (let i = 0; i < end; i++) seen += this.cells[i];
     return seen;
   }
 }
