@@ -163,19 +163,19 @@ export function subscribe(
   patterns: readonly string[],
   whenSlow: WhenSlow = 'hold',
 ): Promise<void> {
-  const { sessions, interest, retained, exchange } = context;
+  const { sessions, interest, retained, exchange, share } = context;
   const { sink } = session;
   const fresh = patterns.filter((pattern) => !session.patterns.has(pattern));
   sessions.subscribe(session, patterns, whenSlow);
-  const subscribed = interest.settled().then(() => {
+  const giveValues = (): Promise<void> | undefined => {
     if (session.sink !== sink || session.ended) return;
-    exchange.tick();
     const given = retained.give(exchange, session, fresh);
     // A JSON client may take the next frame for its answer, so it must not wait for the values. The SDK
     // expects them before `subscribe()` resolves.
     return session.announces ? given : undefined;
-  });
-  return session.stayUntil(subscribed);
+  };
+  // One answer of a slow shard may release thousands of subscriptions, so they take turns.
+  return session.stayUntil(interest.settled().then(() => share.run(giveValues)));
 }
 
 /** Shortens and quotes untrusted text for an error message. */

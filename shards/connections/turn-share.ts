@@ -68,7 +68,7 @@ export class TurnShare {
    * Does `work` now if the turn has time left and the queue is empty, otherwise later. Calls keep their
    * order.
    */
-  run<T>(work: () => T): Promise<T> {
+  run<T>(work: () => T | Promise<T>): Promise<T> {
     return new Promise((resolve, reject) => {
       const settle = (): void => {
         try {

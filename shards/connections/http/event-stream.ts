@@ -140,11 +140,11 @@ export class EventStream implements Sink {
 
   /** Resolves when every live shard knows the session's patterns, and starts sending their last values. */
   async subscribed(patterns: readonly string[]): Promise<void> {
-    const { interest, exchange, retained } = this.#context;
+    const { interest, exchange, retained, share } = this.#context;
     await interest.settled();
-    if (this.session.ended) return;
-    exchange.tick();
-    retained.give(exchange, this.session, patterns);
+    await share.run(() => {
+      if (!this.session.ended) retained.give(exchange, this.session, patterns);
+    });
   }
 
   /** Begins in the history. Resolves when every live shard knows the patterns. */

@@ -4,10 +4,12 @@ import { type AddressInfo, connect } from 'node:net';
 import { makeConfig } from '../../../lib/config/index.js';
 import { Encoding, FrameType } from '../../../lib/wire/frame.js';
 import { controlFrame, FrameWriter } from '../../../lib/wire/writer.js';
+import { subscribe } from '../../../shards/connections/commands.js';
+import { TurnShare } from '../../../shards/connections/turn-share.js';
 import { openConnections } from '../../../shards/open-connections.js';
 import type { Session } from '../../../shards/routing/session.js';
 import type { Shard } from '../../../shards/shard.js';
-import { aloneShard, FakeClient, turn } from './fake-client.js';
+import { aloneShard, contextOf, FakeClient, turn } from './fake-client.js';
 import { Counter, HELLO, makeShard, publish, Wires } from './wires.js';
 
 const MANY = 500;
@@ -70,6 +72,26 @@ describe('a shard with many agents and patterns', () => {
     assert.equal(exchange.routeOf(topic).empty, true);
     await settle();
     assert.deepEqual([exchange.trie.size, shards[1].exchange.trie.size], [0, 0]);
+  });
+
+  it('spreads the last values of many subscriptions over turns, when one answer releases them all', async () => {
+    const context = contextOf(shards[0], 0, makeConfig({}));
+    const sessions = crowd();
+    await settle();
+    let served = 0;
+    context.retained.give = async () => {
+      served++;
+    };
+    const share = new TurnShare(context.exchange);
+    // The first subscription uses up the turn.
+    share.isSpent = () => served > 0;
+    const subscribed = sessions.map((session) => subscribe({ ...context, share }, session, ['state']));
+    await turn();
+    wires.run([0, 1]);
+    await subscribed[0];
+    assert.equal(served, 1);
+    await Promise.all(subscribed);
+    assert.equal(served, MANY);
   });
 
   it('syncs a restarted shard in slices, including changes that come meanwhile', async () => {
