@@ -125,8 +125,14 @@ class PacedSocket extends WebSocket implements ClientSocket, Borrower {
   /** Passes further messages to `connection`. */
   attach(connection: Connection): void {
     this[kConnection] = connection;
-    if (connection instanceof BinaryConnection && this._socket instanceof AdoptedSocket)
-      this._socket.borrower = this;
+    if (!(this._socket instanceof AdoptedSocket)) return;
+    this._socket.pacer = this;
+    if (connection instanceof BinaryConnection) this._socket.borrower = this;
+  }
+
+  /** `ws` parses a read to its end, and a read may hold thousands of messages. Many sockets would add up. */
+  beforeParsing(): void {
+    if (this.readyState === WebSocket.OPEN && this.#isSpent()) this.#wait();
   }
 
   /** Most reads hold one message. The parser of `ws` would allocate five objects for it. */
@@ -212,7 +218,10 @@ class PacedSocket extends WebSocket implements ClientSocket, Borrower {
       waiting.shift();
     }
     this.#waiting = null;
-    if (!this.#paused) super.resume();
+    if (this.#paused) return;
+    super.resume();
+    // The socket would pass a waiting read on in the next tick, outside of this connection's share.
+    if (this._socket.readableFlowing && this._socket.readableLength > 0) this._socket.read();
   }
 
   override close(code?: number, reason?: string | Buffer): void {

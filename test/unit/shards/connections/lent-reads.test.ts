@@ -2,6 +2,7 @@
 import assert from 'node:assert/strict';
 import { once } from 'node:events';
 import { type AddressInfo, connect, createServer, type Server, type Socket } from 'node:net';
+import { C } from '../../../../lib/telemetry/counters.js';
 import { avroControl } from '../../../../lib/wire/avro.js';
 import { Encoding, FrameType } from '../../../../lib/wire/frame.js';
 import { controlFrame, encodeControl, FrameWriter } from '../../../../lib/wire/writer.js';
@@ -43,6 +44,15 @@ function masked(first: number, payload: Uint8Array, mask = MASK): Buffer {
 /** The shard answers it with the same text. */
 function ping(text: string): Uint8Array {
   return controlFrame(FrameType.ping, 1, Encoding.bytes, Buffer.from(text));
+}
+
+/** Uses up the turn after `checks` more checks of it. Returns the work that then has to wait. */
+function spend(share: TurnShare, checks: number): (() => void)[] {
+  const deferred: (() => void)[] = [];
+  let left = checks;
+  share.isSpent = () => left-- <= 0;
+  share.defer = (work) => deferred.push(work);
+  return deferred;
 }
 
 /** Both ends of a connection. */
@@ -193,20 +203,47 @@ describe('a socket that reads into the shared buffer', () => {
 
   it('keeps a message that waits for a later turn', async () => {
     const { pair, share } = await agent();
-    const deferred: (() => void)[] = [];
-    share.isSpent = () => true;
-    share.defer = (work) => deferred.push(work);
+    const deferred = spend(share, 0);
     await sendAndOverwrite(pair, masked(First.binary, ping('deferred'), ZERO_MASK));
     share.isSpent = () => false;
     deferred[0]();
     await answer(pair, 'deferred');
   });
 
+  it('leaves a read unparsed while the turn is used up, and parses it within a later share', async () => {
+    const { pair, share, context } = await agent();
+    const { counters } = context.exchange;
+    const before = counters[C.batchesIn];
+    const deferred = spend(share, 0);
+    const messages = ['one', 'two', 'three'].map((text) => masked(First.binary, ping(text), ZERO_MASK));
+    await sendAndOverwrite(pair, Buffer.concat(messages));
+    assert.equal(counters[C.batchesIn], before);
+    share.isSpent = () => false;
+    deferred[0]();
+    assert.equal(counters[C.batchesIn], before + messages.length);
+    await answer(pair, 'three');
+  });
+
+  it('handles an unparsed read before the end of its socket', async () => {
+    const { pair, share, context } = await agent();
+    const { counters } = context.exchange;
+    const before = counters[C.batchesIn];
+    const deferred = spend(share, 0);
+    await send(
+      pair,
+      Buffer.concat([masked(First.binary, ping('last')), masked(First.close, NORMAL_CLOSURE)]),
+    );
+    pair.client.end();
+    await send(other, Buffer.of(1));
+    share.isSpent = () => false;
+    deferred[0]();
+    await answer(pair, String.fromCharCode(First.close, 2, ...NORMAL_CLOSURE));
+    assert.equal(counters[C.batchesIn], before + 1);
+  });
+
   it('answers a close frame only after the messages that wait before it', async () => {
     const { pair, share } = await agent();
-    const deferred: (() => void)[] = [];
-    share.isSpent = () => true;
-    share.defer = (work) => deferred.push(work);
+    const deferred = spend(share, 1);
     const written = pair.adopted.bytesWritten;
     await send(
       pair,
@@ -220,8 +257,7 @@ describe('a socket that reads into the shared buffer', () => {
 
   it('answers a close frame at once if the client ends its side', async () => {
     const { pair, share } = await agent();
-    share.isSpent = () => true;
-    share.defer = () => {};
+    spend(share, 1);
     pair.client.end(Buffer.concat([masked(First.binary, ping('last')), masked(First.close, NORMAL_CLOSURE)]));
     await answer(pair, String.fromCharCode(First.close, 2, ...NORMAL_CLOSURE));
   });
