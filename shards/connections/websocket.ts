@@ -125,14 +125,8 @@ class PacedSocket extends WebSocket implements ClientSocket, Borrower {
   /** Passes further messages to `connection`. */
   attach(connection: Connection): void {
     this[kConnection] = connection;
-    if (!(this._socket instanceof AdoptedSocket)) return;
-    this._socket.pacer = this;
-    if (connection instanceof BinaryConnection) this._socket.borrower = this;
-  }
-
-  /** `ws` parses a read to its end, and a read may hold thousands of messages. Many sockets would add up. */
-  beforeParsing(): void {
-    if (this.readyState === WebSocket.OPEN && this.#isSpent()) this.#wait();
+    if (connection instanceof BinaryConnection && this._socket instanceof AdoptedSocket)
+      this._socket.borrower = this;
   }
 
   /** Most reads hold one message. The parser of `ws` would allocate five objects for it. */
@@ -218,10 +212,7 @@ class PacedSocket extends WebSocket implements ClientSocket, Borrower {
       waiting.shift();
     }
     this.#waiting = null;
-    if (this.#paused) return;
-    super.resume();
-    // The socket would pass a waiting read on in the next tick, outside of this connection's share.
-    if (this._socket.readableFlowing && this._socket.readableLength > 0) this._socket.read();
+    if (!this.#paused) super.resume();
   }
 
   override close(code?: number, reason?: string | Buffer): void {

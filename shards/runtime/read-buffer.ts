@@ -66,25 +66,17 @@ export interface Borrower {
 export class AdoptedSocket extends Socket {
   /** Without a borrower, each `data` event has its own copy. */
   borrower: Borrower | null = null;
-  /** May pause the socket before a read is parsed. The read then waits in the socket. */
-  pacer: { beforeParsing(): void } | null = null;
 
   /** Passes on the first `size` bytes of the read buffer. Returns false if reading should stop. */
   onRead(size: number): boolean {
     const { borrower } = this;
-    if (this.#passesAtOnce) {
-      if (borrower?.receiveWhole(readBuffer, size)) return true;
-      this.pacer?.beforeParsing();
-    }
-    if (borrower === null || !this.#passesAtOnce) return this.push(Buffer.from(readBuffer.subarray(0, size)));
+    if (borrower === null || !this.readableFlowing || this.readableLength !== 0)
+      return this.push(Buffer.from(readBuffer.subarray(0, size)));
+    if (borrower.receiveWhole(readBuffer, size)) return true;
     const stashed = borrower.takeStashed();
     this.emit('data', stashed === null ? readBuffer.subarray(0, size) : rejoin(stashed, size));
     borrower.keepUnfinished();
     return true;
-  }
-
-  get #passesAtOnce(): boolean {
-    return this.readableFlowing === true && this.readableLength === 0;
   }
 
   static {

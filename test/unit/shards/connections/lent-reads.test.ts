@@ -2,7 +2,6 @@
 import assert from 'node:assert/strict';
 import { once } from 'node:events';
 import { type AddressInfo, connect, createServer, type Server, type Socket } from 'node:net';
-import { C } from '../../../../lib/telemetry/counters.js';
 import { avroControl } from '../../../../lib/wire/avro.js';
 import { Encoding, FrameType } from '../../../../lib/wire/frame.js';
 import { controlFrame, encodeControl, FrameWriter } from '../../../../lib/wire/writer.js';
@@ -44,15 +43,6 @@ function masked(first: number, payload: Uint8Array, mask = MASK): Buffer {
 /** The shard answers it with the same text. */
 function ping(text: string): Uint8Array {
   return controlFrame(FrameType.ping, 1, Encoding.bytes, Buffer.from(text));
-}
-
-/** Uses up the turn after `checks` more checks of it. Returns the work that then has to wait. */
-function spend(share: TurnShare, checks: number): (() => void)[] {
-  const deferred: (() => void)[] = [];
-  let left = checks;
-  share.isSpent = () => left-- <= 0;
-  share.defer = (work) => deferred.push(work);
-  return deferred;
 }
 
 /** Both ends of a connection. */
@@ -203,47 +193,37 @@ describe('a socket that reads into the shared buffer', () => {
 
   it('keeps a message that waits for a later turn', async () => {
     const { pair, share } = await agent();
-    const deferred = spend(share, 0);
+    const deferred: (() => void)[] = [];
+    share.isSpent = () => true;
+    share.defer = (work) => deferred.push(work);
     await sendAndOverwrite(pair, masked(First.binary, ping('deferred'), ZERO_MASK));
     share.isSpent = () => false;
     deferred[0]();
     await answer(pair, 'deferred');
   });
 
-  it('leaves a read unparsed while the turn is used up, and parses it within a later share', async () => {
+  it('handles the messages that wait for a later turn, although their socket has broken', async () => {
     const { pair, share, context } = await agent();
-    const { counters } = context.exchange;
-    const before = counters[C.batchesIn];
-    const deferred = spend(share, 0);
-    const messages = ['one', 'two', 'three'].map((text) => masked(First.binary, ping(text), ZERO_MASK));
-    await sendAndOverwrite(pair, Buffer.concat(messages));
-    assert.equal(counters[C.batchesIn], before);
+    const subscriber = await FakeClient.join(context, 'subscriber', ['news']);
+    const [{ sender }] = context.sessions.all();
+    const fields = { topic: 'news', from: 'a', sender: sender.number, lane: 2, encoding: Encoding.bytes };
+    const message = masked(First.binary, new FrameWriter(1000).publish({ ...fields, payload: MASK }));
+    const deferred: (() => void)[] = [];
+    share.isSpent = () => true;
+    share.defer = (work) => deferred.push(work);
+    await send(pair, Buffer.concat([message, message]));
+    pair.adopted.destroy();
+    await once(pair.adopted, 'close');
     share.isSpent = () => false;
     deferred[0]();
-    assert.equal(counters[C.batchesIn], before + messages.length);
-    await answer(pair, 'three');
-  });
-
-  it('handles an unparsed read before the end of its socket', async () => {
-    const { pair, share, context } = await agent();
-    const { counters } = context.exchange;
-    const before = counters[C.batchesIn];
-    const deferred = spend(share, 0);
-    await send(
-      pair,
-      Buffer.concat([masked(First.binary, ping('last')), masked(First.close, NORMAL_CLOSURE)]),
-    );
-    pair.client.end();
-    await send(other, Buffer.of(1));
-    share.isSpent = () => false;
-    deferred[0]();
-    await answer(pair, String.fromCharCode(First.close, 2, ...NORMAL_CLOSURE));
-    assert.equal(counters[C.batchesIn], before + 1);
+    await until('both messages', () => subscriber.messages.length === 2);
   });
 
   it('answers a close frame only after the messages that wait before it', async () => {
     const { pair, share } = await agent();
-    const deferred = spend(share, 1);
+    const deferred: (() => void)[] = [];
+    share.isSpent = () => true;
+    share.defer = (work) => deferred.push(work);
     const written = pair.adopted.bytesWritten;
     await send(
       pair,
@@ -257,7 +237,8 @@ describe('a socket that reads into the shared buffer', () => {
 
   it('answers a close frame at once if the client ends its side', async () => {
     const { pair, share } = await agent();
-    spend(share, 1);
+    share.isSpent = () => true;
+    share.defer = () => {};
     pair.client.end(Buffer.concat([masked(First.binary, ping('last')), masked(First.close, NORMAL_CLOSURE)]));
     await answer(pair, String.fromCharCode(First.close, 2, ...NORMAL_CLOSURE));
   });
