@@ -48,6 +48,13 @@ export function contextOf(shard: Shard, slot: number, config: BrokerConfig): Con
   });
 }
 
+/** A context whose turns are never used up, so that a slow machine cannot change the order of events. */
+export function unhurried(shard: Shard): ConnectionContext {
+  const context = contextOf(shard, shard.exchange.settings.slot, makeConfig({}));
+  context.share.isSpent = () => false;
+  return context;
+}
+
 /** The client's end of a connection. Every write completes at once, as with a fast reader. */
 export class FakeClient {
   readonly connection: Connection;

@@ -5,9 +5,9 @@ import { checksumSeed, sealFrame } from '../../../../lib/wire/checksum.js';
 import type { WhenSlow } from '../../../../lib/wire/control.js';
 import { Flag, FrameType, OFFSET_FLAGS, OFFSET_TOTAL, readU32 } from '../../../../lib/wire/frame.js';
 import { subscribe } from '../../../../shards/connections/commands.js';
-import type { ConnectionContext } from '../../../../shards/connections/context.js';
 import type { Session } from '../../../../shards/routing/session.js';
 import { Cluster, frameOf, type Node, type Reader } from '../cluster.js';
+import { unhurried } from '../fake-client.js';
 import { publishFrames } from '../wires.js';
 
 /** Finds the start of each frame of this type. */
@@ -69,7 +69,7 @@ describe('last values of a cluster', () => {
     whenSlow: WhenSlow = 'hold',
   ): Promise<Reader> {
     const { session, sink } = node.agent(`subscriber-${++serial}`, slot);
-    const done = subscribe(node.shards[slot] as unknown as ConnectionContext, session, [pattern], whenSlow);
+    const done = subscribe(unhurried(node.shards[slot]), session, [pattern], whenSlow);
     await cluster.run();
     await done;
     await cluster.run();

@@ -3,10 +3,10 @@ import fc from 'fast-check';
 import { checksumSeed, sealFrame } from '../../../../lib/wire/checksum.js';
 import { Flag, OFFSET_FLAGS } from '../../../../lib/wire/frame.js';
 import { subscribe } from '../../../../shards/connections/commands.js';
-import type { ConnectionContext } from '../../../../shards/connections/context.js';
 import type { Session } from '../../../../shards/routing/session.js';
 import { OwnTime } from '../cluster/own-time.js';
 import { Cluster, frameOf, type Node, type Reader } from '../cluster.js';
+import { unhurried } from '../fake-client.js';
 import { publishFrames } from '../wires.js';
 
 const SHARDS = 4;
@@ -45,7 +45,7 @@ class Bench {
     for (const [slot, shard] of node.shards.entries()) {
       this.#publishers.push(node.agent(`publisher-${slot}`, slot).session);
       const { session, sink } = node.agent(`reader-${slot}`, slot);
-      const done = subscribe(shard as unknown as ConnectionContext, session, ['s.*']);
+      const done = subscribe(unhurried(shard), session, ['s.*']);
       await this.#cluster.run();
       await done;
       this.readers.push(sink);
@@ -183,7 +183,7 @@ describe('last values of one topic, published on four shards', () => {
     const bench = await Bench.open();
     for (const [slot, whenSlow] of (['skip', 'latest'] as const).entries()) {
       const { session, sink } = bench.node.agent(`slow-${whenSlow}`, slot);
-      const context = bench.node.shards[slot] as unknown as ConnectionContext;
+      const context = unhurried(bench.node.shards[slot]);
       const done = subscribe(context, session, ['s.*'], whenSlow);
       await bench.settle();
       await done;
@@ -204,7 +204,7 @@ describe('last values of one topic, published on four shards', () => {
     const bench = await Bench.open();
     const { session, sink } = bench.node.agent('newcomer', 2);
     const shard = bench.node.shards[2];
-    const done = subscribe(shard as unknown as ConnectionContext, session, ['s.a']);
+    const done = subscribe(unhurried(shard), session, ['s.a']);
     await bench.settle();
     await done;
     bench.publish(0, 's.a', 2, true);
