@@ -12,13 +12,21 @@ import { C } from '../../lib/telemetry/counters.js';
 import { startOfWholePayload } from '../../lib/wire/websocket.js';
 import type { MovedAgent } from '../routing/sink.js';
 import { AdoptedSocket, type Borrower, owned } from '../runtime/read-buffer.js';
+import { paceEnd } from '../runtime/socket-ends.js';
 import { stopReading } from '../runtime/socket-handle.js';
 import { BinaryConnection } from './binary.js';
 import type { ConnectionContext } from './context.js';
 import { JsonConnection } from './json.js';
 import { corkedOutput, type MovedSocket, takeUnread, type WaitingMessage } from './moved-socket.js';
 import { closeWith, TOO_BIG_MESSAGE } from './sockets.js';
-import { isBetweenMessages, keepUnparsed, parserStateOf, restoreParser, takeStashed } from './ws-parser.js';
+import {
+  isBetweenMessages,
+  keepUnparsed,
+  parserStateOf,
+  restoreParser,
+  takeStashed,
+  takeUnparsed,
+} from './ws-parser.js';
 
 export const SUBPROTOCOL = 'agent-protocol-v1';
 
@@ -59,15 +67,15 @@ const NOTHING = Buffer.alloc(0);
 const kConnection = Symbol('connection');
 const kContext = Symbol('context');
 
-/** A waiting message, or a step of closing that came behind the waiting messages. */
+/** A waiting message, or the end of the connection behind it. */
 type WaitingInput = WaitingMessage | (() => void);
 
 /**
- * A WebSocket that keeps its connection within its share of a turn. Input beyond the share, or for a busy
- * connection, waits here while the socket is paused. So at most one read of the socket ever waits.
+ * A WebSocket that keeps its connection within its share of a turn. A message beyond the share, or for a busy
+ * connection, waits here. The bytes behind it wait unparsed in the paused socket.
  *
  * It overrides `emit` to save the memory of five listeners per connection. It overrides `close` to say why it
- * closes on an oversized message, and to answer a close frame only after the waiting messages.
+ * closes on an oversized message, and to spread the answers to many close frames over several turns.
  */
 class PacedSocket extends WebSocket implements ClientSocket, Borrower {
   declare [kConnection]: Connection;
@@ -79,8 +87,8 @@ class PacedSocket extends WebSocket implements ClientSocket, Borrower {
   #paused = false;
   #isDeferred = false;
   #isFrozen = false;
-  /** The client's close frame has come, and its answer waits. */
-  #isCloseQueued = false;
+  /** This side has begun to close. A broken socket is no reason to ignore the messages that it has read. */
+  #ignoresMessages = false;
 
   override pause(): void {
     this.#paused = true;
@@ -90,22 +98,22 @@ class PacedSocket extends WebSocket implements ClientSocket, Borrower {
   override resume(): void {
     if (this.#isFrozen) return;
     this.#paused = false;
-    if (this.#waiting === null) super.resume();
-    else this.proceed();
+    if (this.#waiting !== null) this.proceed();
+    // A destroyed socket would discard its bytes. `ws` parses them when the socket closes.
+    else if (!this._socket.destroyed) super.resume();
   }
 
   override emit(event: string | symbol, first?: unknown, second?: unknown): boolean {
     switch (event) {
       case 'message':
-        // The close is on its way, so ignore messages behind a fatal error, and a hello that came just too
-        // late.
-        if (this.readyState !== WebSocket.OPEN) return true;
+        // Ignore messages behind a fatal error, and a hello that came just too late.
+        if (this.#ignoresMessages || this.#isFrozen) return true;
         this[kContext].exchange.counters[C.batchesIn]++;
         this.#take(first as Buffer, second as boolean);
         return true;
       case 'ping':
       case 'pong':
-        if (this.#isSpent()) this.#wait();
+        if (this.#isSpent()) this.#stopParsing();
         if (event === 'pong') this[kConnection].ponged?.(first as Buffer);
         return true;
       case 'error':
@@ -159,7 +167,16 @@ class PacedSocket extends WebSocket implements ClientSocket, Borrower {
   /** Passes a message to the connection, or queues it behind the input that is already waiting. */
   #take(data: Buffer, binary: boolean): void {
     const rest = this.#waiting === null && !this[kConnection].isBusy ? this.#pass(data, binary) : data;
-    if (rest !== null) this.#wait().push({ data: owned(rest), binary });
+    if (rest === null) return;
+    this.#wait().push({ data: owned(rest), binary });
+    this.#stopParsing();
+  }
+
+  /** Puts the rest of the read back into the socket. `ws` would parse all of it, often thousands of messages. */
+  #stopParsing(): void {
+    this.#wait();
+    if (this.readyState !== WebSocket.OPEN || this._socket.destroyed) return;
+    for (const bytes of takeUnparsed(this).reverse()) this._socket.unshift(owned(bytes));
   }
 
   /** Returns the part that did not fit into this turn's share, or null. */
@@ -212,35 +229,37 @@ class PacedSocket extends WebSocket implements ClientSocket, Borrower {
       waiting.shift();
     }
     this.#waiting = null;
-    if (!this.#paused) super.resume();
+    if (!this.#paused) this.#readOn();
+  }
+
+  /** Parses the bytes that wait in the socket. By itself it would pass them on after this connection's share. */
+  #readOn(): void {
+    const socket = this._socket;
+    this.resume();
+    while (socket.readableFlowing && socket.readableLength > 0 && !socket.destroyed) socket.read();
   }
 
   override close(code?: number, reason?: string | Buffer): void {
     if (this.#isFrozen) this.terminate();
     else if (code === TOO_BIG_MESSAGE && reason === undefined && this.readyState === WebSocket.OPEN)
       this[kConnection].oversized();
-    else if (this._closeFrameReceived && this.#waiting !== null && !this.#isCloseQueued) {
-      // The answer tells the client that its messages are handled. If it came earlier, the client's next
-      // connection could replace the session while they still wait.
-      this.#isCloseQueued = true;
-      const answer = (): void => this.close(code, reason);
-      this.#waiting.push(answer);
-      // A client that ends its side without waiting gets the answer now, because `ws` then ends the socket.
-      this._socket.prependOnceListener('end', answer);
-    } else {
-      super.close(code, reason);
+    else {
+      this.#ignoresMessages = true;
+      if (this._closeFrameReceived) paceEnd(() => super.close(code, reason));
+      else super.close(code, reason);
       // Keep reading and dropping input. Unread input would keep the client from learning the reason.
       this.resume();
     }
   }
 
   get isClosing(): boolean {
-    return this.readyState !== WebSocket.OPEN;
+    const hasEnded = this._socket instanceof AdoptedSocket && this._socket.hasEnded;
+    return hasEnded || this._closeFrameReceived || this.readyState !== WebSocket.OPEN;
   }
 
   /** A socket with a pending write stays: Node does not say how much of it has reached the kernel. */
   get canMove(): boolean {
-    return this.readyState === WebSocket.OPEN && !this.#isCloseQueued && this._socket.writableLength === 0;
+    return !this.isClosing && this._socket.writableLength === 0;
   }
 
   freeze(): void {

@@ -1,6 +1,7 @@
 /** The sockets of a shard read into one buffer, and lend its bytes to their readers. */
 import { type OnReadOpts, Socket, type SocketConstructorOpts } from 'node:net';
 import { Duplex } from 'node:stream';
+import { paceEnd } from './socket-ends.js';
 
 /** The most bytes of an unfinished message that fit in front of a read. */
 const HEADROOM = 64 * 1024;
@@ -66,6 +67,8 @@ export interface Borrower {
 export class AdoptedSocket extends Socket {
   /** Without a borrower, each `data` event has its own copy. */
   borrower: Borrower | null = null;
+  /** The peer has ended or reset the connection. The events for that may wait for a later turn. */
+  hasEnded = false;
 
   /** Passes on the first `size` bytes of the read buffer. Returns false if reading should stop. */
   onRead(size: number): boolean {
@@ -77,6 +80,24 @@ export class AdoptedSocket extends Socket {
     this.emit('data', stashed === null ? readBuffer.subarray(0, size) : rejoin(stashed, size));
     borrower.keepUnfinished();
     return true;
+  }
+
+  /** Node pushes null at the end of the input. */
+  override push(bytes: Buffer | null): boolean {
+    if (bytes !== null) return super.push(bytes);
+    this.hasEnded = true;
+    paceEnd(() => {
+      super.push(null);
+      // A paused socket emits `end` only when it is read.
+      this.read(0);
+    });
+    return false;
+  }
+
+  override _destroy(error: Error | null, done: (error?: Error | null) => void): void {
+    this.hasEnded ||= error !== null;
+    if (error === null) super._destroy(error, done);
+    else paceEnd(() => super._destroy(error, done));
   }
 
   static {

@@ -2,16 +2,17 @@
 import assert from 'node:assert/strict';
 import { once } from 'node:events';
 import { type AddressInfo, connect, createServer, type Server, type Socket } from 'node:net';
+import { C } from '../../../../lib/telemetry/counters.js';
 import { avroControl } from '../../../../lib/wire/avro.js';
 import { Encoding, FrameType } from '../../../../lib/wire/frame.js';
 import { controlFrame, encodeControl, FrameWriter } from '../../../../lib/wire/writer.js';
 import type { ConnectionContext } from '../../../../shards/connections/context.js';
 import { TurnShare } from '../../../../shards/connections/turn-share.js';
 import { WebSocketAcceptor } from '../../../../shards/connections/websocket.js';
-import { isLent, socketOf } from '../../../../shards/runtime/read-buffer.js';
+import { type AdoptedSocket, isLent, socketOf } from '../../../../shards/runtime/read-buffer.js';
 import { handleOf, stopReading } from '../../../../shards/runtime/socket-handle.js';
 import { until } from '../../../support/until.js';
-import { aloneShard, FakeClient } from '../fake-client.js';
+import { aloneShard, FakeClient, turn } from '../fake-client.js';
 
 const MASK = Buffer.of(1, 2, 3, 4);
 /** The key of the SDK. */
@@ -235,11 +236,45 @@ describe('a socket that reads into the shared buffer', () => {
     await answer(pair, String.fromCharCode(First.close, 2, ...NORMAL_CLOSURE));
   });
 
-  it('answers a close frame at once if the client ends its side', async () => {
+  it('leaves the rest of a read unparsed behind a message that waits', async () => {
+    const { pair, share, context } = await agent();
+    const parsed = (): number => context.exchange.counters[C.batchesIn];
+    const before = parsed();
+    const texts = Array.from({ length: 100 }, (_, i) => `<${i}>`);
+    share.isSpent = () => true;
+    await sendAndOverwrite(pair, Buffer.concat(texts.map((text) => masked(First.binary, ping(text)))));
+    assert.equal(parsed() - before, 1);
+    let calls = 0;
+    share.isSpent = () => ++calls % 7 === 0;
+    await answer(pair, texts.at(-1)!);
+    assert.deepEqual(pair.answers.match(/<\d+>/g), texts);
+  });
+
+  const endings: Record<string, (client: Socket) => void> = {
+    'an end of input': (client) => client.end(),
+    'a reset': (client) => client.resetAndDestroy(),
+    'a close frame': (client) => client.write(masked(First.close, NORMAL_CLOSURE)),
+  };
+  for (const [name, end] of Object.entries(endings))
+    it(`takes several turns to close, if many sockets get ${name} at once`, async () => {
+      const all: Pair[] = [];
+      while (all.length < 50) all.push((await agent()).pair);
+      const closing = (): number =>
+        all.filter(({ adopted }) => adopted.writableEnded || adopted.closed).length;
+      for (const { client } of all) end(client);
+      for (let before = 0; before < all.length; ) {
+        await turn();
+        assert.ok(closing() - before <= 32, `${closing() - before} sockets closed in one turn`);
+        before = closing();
+      }
+    });
+
+  it('answers the close frame of a client that ends its side while its messages wait', async () => {
     const { pair, share } = await agent();
     share.isSpent = () => true;
-    share.defer = () => {};
     pair.client.end(Buffer.concat([masked(First.binary, ping('last')), masked(First.close, NORMAL_CLOSURE)]));
+    await until('the end of input', () => (pair.adopted as AdoptedSocket).hasEnded);
+    share.isSpent = () => false;
     await answer(pair, String.fromCharCode(First.close, 2, ...NORMAL_CLOSURE));
   });
 
