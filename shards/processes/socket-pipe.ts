@@ -10,7 +10,7 @@ import { linuxCall } from '../runtime/libc.js';
 /** The worker's end of the pipe. It follows the three standard streams and Node's channel. */
 export const SOCKET_PIPE_FD = 4;
 /** Sockets in one call. A shard upgrades this many within one short turn. */
-export const MAX_SOCKETS = 32;
+export const MAX_SOCKETS = 16;
 
 const SOL_SOCKET = 1;
 const SCM_RIGHTS = 1;
