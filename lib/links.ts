@@ -64,6 +64,8 @@ export interface LinkReader {
     start: number,
     end: number,
   ): void;
+  /** Asked after each record. True if the records were costly, so that the caller should check its time. */
+  isClockDue?(): boolean;
   /**
    * Called in the same turn after each bounded batch of records, so the reader can flush their effects. It is
    * also called when a full path has room again, and sometimes for no reason.

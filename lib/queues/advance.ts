@@ -50,7 +50,9 @@ export function advance(lane: Lane, to: Lane, topic: SoughtTopic, hasOffsets: bo
   if (!topic.isWhole) found.length = found.findLastIndex(({ chunk, at }) => isValue(chunk.bytes, at)) + 1;
   if (found.length === 0) return;
   const { since } = lane.head!;
-  if (found.length <= MAX_CUTS && found.every(({ from }) => from >= 0)) cutOut(lane, to, found);
+  const mayCut =
+    found.length <= MAX_CUTS && found.every(({ chunk, from }) => from >= 0 && chunk.shared === null);
+  if (mayCut) cutOut(lane, to, found);
   else rewrite(lane, to, found, hasOffsets);
   // No chunk may look younger than a message in it.
   for (const { head } of [lane, to])

@@ -1,6 +1,8 @@
 /**
  * Chunks are the buffers in which frames wait for a socket. A chunk is filled once and passed to the socket
  * without a copy. It returns to the pool when the write is done.
+ *
+ * Many lanes can share one chunk, each through a view. A view has its own position in the shared bytes.
  */
 import type { TopicFilter } from './topic-filter.js';
 
@@ -9,9 +11,13 @@ import type { TopicFilter } from './topic-filter.js';
  */
 export const HEADROOM = 10;
 
+/** The memory of a view without the bytes that it shares. */
+const VIEW_MEMORY = 128;
+const NO_BYTES = Buffer.alloc(0);
+
 /** One piece of a lane: whole frames, back to back, in `bytes[start, end)`. */
 export class Chunk {
-  readonly bytes: Buffer;
+  bytes: Buffer;
   start: number;
   end: number;
   /**
@@ -34,6 +40,10 @@ export class Chunk {
   weight: number;
   origin: number;
   next: Chunk | null;
+  /** The shared chunk, if this is a view. Nothing may change its frames. */
+  shared: Chunk | null;
+  /** For a shared chunk: its views, and its creator until `release`. */
+  users: number;
 
   constructor(bytes: Buffer, sizeClass: number) {
     this.bytes = bytes;
@@ -47,6 +57,8 @@ export class Chunk {
     this.weight = 0;
     this.origin = 0;
     this.next = null;
+    this.shared = null;
+    this.users = 0;
   }
 
   /** Notes that the chunk holds a timed frame. */
@@ -60,7 +72,28 @@ export class Chunk {
   }
 
   get room(): number {
-    return this.bytes.length - this.end;
+    return this.shared === null ? this.bytes.length - this.end : 0;
+  }
+
+  /** The bytes that it adds to `ChunkPool.held` while it is in a lane. */
+  get memory(): number {
+    return this.shared === null ? this.bytes.length : VIEW_MEMORY;
+  }
+
+  /** Whether a socket may write its header in front of the frames. Other views may still need that place. */
+  get hasHeadroom(): boolean {
+    return this.shared === null || this.start === HEADROOM;
+  }
+
+  /** Appends a copy of `src[start, end)`, see `Lane.append`. */
+  append(src: Uint8Array, start: number, end: number, frames: number, expires: boolean, stamp: number): void {
+    if (expires) {
+      if (this.marks === null) this.marks = [this.end, stamp];
+      else if (this.marks[this.marks.length - 1] !== stamp) this.marks.push(this.end, stamp);
+    }
+    this.bytes.set(end - start === src.length ? src : src.subarray(start, end), this.end);
+    this.end += end - start;
+    this.frames += frames;
   }
 }
 
@@ -72,21 +105,28 @@ const SMALL = 2 * 1024;
 const MEDIUM = 16 * 1024;
 /** Free chunks that `surplus` leaves for reuse, per size class: 2 MiB + 4 MiB + 16 MiB at the most. */
 const KEPT = [1024, 256, 256];
+/** Free views beyond this number go to the garbage collector. */
+const KEPT_VIEWS = 16_384;
 
 export class ChunkPool {
   readonly #sizes: number[];
   readonly #free: Chunk[][];
+  readonly #freeViews: Chunk[];
   /** Per size class, the number of free chunks that went unused since the last `surplus`. */
   readonly #idle: number[];
   /** The current time (monotonic ms, low 32 bits). The pool's owner updates it. */
   now: number;
-  /** Bytes of memory that backlogs take. A chunk in a lane counts whole, however little of it is filled. */
+  /**
+   * Bytes of memory that backlogs take. A chunk in a lane counts whole, however little of it is filled. A
+   * shared chunk counts once.
+   */
   held: number;
 
   /** `largest`: bytes of the largest chunk; nothing longer can be stored in one piece. */
   constructor(largest: number) {
     this.#sizes = [Math.min(SMALL, largest), Math.min(MEDIUM, largest), largest];
     this.#free = [[], [], []];
+    this.#freeViews = [];
     this.#idle = [0, 0, 0];
     this.now = 0;
     this.held = 0;
@@ -109,6 +149,33 @@ export class ChunkPool {
     return chunk;
   }
 
+  /** An empty chunk to share. The caller fills it, makes its views, and then calls `release`. */
+  takeShared(atLeast: number): Chunk {
+    const chunk = this.take(atLeast, 0);
+    chunk.users = 1;
+    this.held += chunk.memory;
+    return chunk;
+  }
+
+  viewOf(shared: Chunk): Chunk {
+    const view = this.#freeViews.pop() ?? new Chunk(NO_BYTES, 0);
+    shared.users++;
+    view.shared = shared;
+    view.bytes = shared.bytes;
+    view.end = shared.end;
+    view.frames = shared.frames;
+    view.marks = shared.marks;
+    view.since = this.now;
+    return view;
+  }
+
+  /** The last user returns a shared chunk to the pool. */
+  release(shared: Chunk): void {
+    if (--shared.users > 0) return;
+    this.held -= shared.memory;
+    this.give(shared);
+  }
+
   /** Takes a chunk back. The caller must not use its bytes afterwards. */
   give(chunk: Chunk): void {
     chunk.start = HEADROOM;
@@ -118,7 +185,14 @@ export class ChunkPool {
     chunk.marks = null;
     chunk.filter = null;
     chunk.next = null;
-    this.#free[chunk.sizeClass].push(chunk);
+    if (chunk.shared === null) {
+      this.#free[chunk.sizeClass].push(chunk);
+      return;
+    }
+    this.release(chunk.shared);
+    chunk.shared = null;
+    chunk.bytes = NO_BYTES;
+    if (this.#freeViews.length < KEPT_VIEWS) this.#freeViews.push(chunk);
   }
 
   /**

@@ -32,21 +32,16 @@ export class Lane {
     let chunk = this.tail;
     if (chunk === null || chunk.room < size) {
       // A lane that already fills a chunk is busy: the next one may be larger.
-      const fresh = this.#pool.take(size, chunk === null ? 0 : Math.min(2, chunk.sizeClass + 1));
-      this.#pool.held += fresh.bytes.length;
+      const isBusy = chunk !== null && chunk.shared === null;
+      const fresh = this.#pool.take(size, isBusy ? Math.min(2, chunk!.sizeClass + 1) : 0);
+      this.#pool.held += fresh.memory;
       if (chunk === null) this.head = fresh;
       else chunk.next = fresh;
       this.tail = fresh;
       chunk = fresh;
     }
-    if (expires) {
-      this.expiring = true;
-      if (chunk.marks === null) chunk.marks = [chunk.end, stamp];
-      else if (chunk.marks[chunk.marks.length - 1] !== stamp) chunk.marks.push(chunk.end, stamp);
-    }
-    chunk.bytes.set(src.subarray(start, end), chunk.end);
-    chunk.end += size;
-    chunk.frames += frames;
+    if (expires) this.expiring = true;
+    chunk.append(src, start, end, frames, expires, stamp);
     this.bytes += size;
     this.frames += frames;
   }
@@ -61,18 +56,18 @@ export class Lane {
       this.expiring = false;
     }
     chunk.next = null;
-    this.#pool.held -= chunk.bytes.length;
+    this.#pool.held -= chunk.memory;
     this.bytes -= chunk.size;
     this.frames -= chunk.frames;
     return chunk;
   }
 
-  /** Appends a whole chunk that `shiftChunk` returned. */
+  /** Appends a view, or a whole chunk that `shiftChunk` returned. */
   put(chunk: Chunk): void {
     if (this.tail === null) this.head = chunk;
     else this.tail.next = chunk;
     this.tail = chunk;
-    this.#pool.held += chunk.bytes.length;
+    this.#pool.held += chunk.memory;
     this.bytes += chunk.size;
     this.frames += chunk.frames;
     if (chunk.marks !== null) this.expiring = true;
@@ -117,14 +112,14 @@ export class Lane {
       this.tail = null;
       this.expiring = false;
     }
-    this.#pool.held -= chunk.bytes.length;
+    this.#pool.held -= chunk.memory;
     this.#pool.give(chunk);
   }
 
   clear(): void {
     for (let chunk = this.head; chunk !== null; ) {
       const next = chunk.next;
-      this.#pool.held -= chunk.bytes.length;
+      this.#pool.held -= chunk.memory;
       this.#pool.give(chunk);
       chunk = next;
     }

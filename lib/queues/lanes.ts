@@ -81,11 +81,16 @@ export class Lanes {
     expires: boolean,
     stamp: number,
   ) {
-    let queue = this.lanes[lane];
-    if (queue === UNUSED_LANE) queue = this.#begin(lane);
-    queue.append(src, start, end, frames, expires, stamp);
+    this.#own(lane).append(src, start, end, frames, expires, stamp);
     this.bytes += end - start;
     this.frames += frames;
+  }
+
+  /** Queues the messages of a shared chunk in `lane`, without a copy. */
+  share(lane: number, shared: Chunk): void {
+    this.#own(lane).put(this.#pool.viewOf(shared));
+    this.bytes += shared.size;
+    this.frames += shared.frames;
   }
 
   appendControl(src: Uint8Array): void {
@@ -112,7 +117,7 @@ export class Lanes {
   take(budget: number, now: number, most = budget): Chunk | null {
     if (this.control.bytes === 0) {
       const only = this.#onlyLane();
-      if (only !== null && !only.expiring && only.head !== null && only.head.size <= budget)
+      if (only !== null && !only.expiring && only.head!.hasHeadroom && only.head!.size <= budget)
         return this.#shift(only);
     }
     this.#unfit = 0;
@@ -152,7 +157,9 @@ export class Lanes {
     this.frames = 0;
   }
 
-  #begin(lane: number): Lane {
+  /** Creates the lane at its first use. */
+  #own(lane: number): Lane {
+    if (this.lanes[lane] !== UNUSED_LANE) return this.lanes[lane];
     const begun = new Lane(this.#pool);
     this.lanes = this.lanes.with(lane, begun);
     return begun;

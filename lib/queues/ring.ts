@@ -172,6 +172,8 @@ export class RingWriter {
 export interface RingSink {
   /** One record. `src` is the whole ring's memory, valid during the call only. */
   onRecord(kind: number, stamp: number, src: Uint8Array, start: number, end: number): void;
+  /** True if the last record should end the current `read`. */
+  readonly wantsBreak?: boolean;
   /** There is room again, and the writer has been waiting for it. */
   onRoom(): void;
 }
@@ -273,6 +275,7 @@ export class RingReader {
           control[CURRENT] = next;
         }
         handled = next;
+        if (kind !== PADDING && sink.wantsBreak) break;
       }
     } finally {
       this.giveBack(handled, sink);

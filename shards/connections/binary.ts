@@ -52,10 +52,7 @@ const MAX_UNREAD_GAPS = 256;
 const CHECKUP = controlFrame(FrameType.checkup, 0, Encoding.bytes);
 const PING = controlFrame(FrameType.ping, 0, Encoding.bytes);
 
-/**
- * How many runs of a batch are handled between two reads of the clock. A run's cost grows with its
- * subscribers.
- */
+/** The most runs of a batch between two reads of the clock. */
 const RUNS_PER_CLOCK_READ = 16;
 
 const TOO_EARLY = 'Wait for the welcome before sending more.';
@@ -146,7 +143,7 @@ export class BinaryConnection implements Sink {
           step = this.#paced.take(reader, rate, this.transit?.waited(exchange.clock) ?? 0);
         }
         published += (step === Step.end ? data.length : reader.start) - start;
-        if (++runs % RUNS_PER_CLOCK_READ !== 0 && rate === null) continue;
+        if (++runs % RUNS_PER_CLOCK_READ !== 0 && rate === null && !exchange.isClockDue()) continue;
       } else {
         if (step === Step.frame) this.#control.handle(session, reader);
         else this.fail(reader.error!, null, step === Step.refused ? referenceOf(reader) : 0);

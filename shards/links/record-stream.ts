@@ -64,7 +64,11 @@ function readU32(from: Uint8Array, at: number): number {
 export interface RecordSink {
   /** One record. `src` is only valid during the call. */
   onRecord(kind: number, stamp: number, src: Uint8Array, start: number, end: number): void;
+  /** True if the last record should end the current `push`. */
+  readonly wantsBreak?: boolean;
 }
+
+export const CORRUPT = -1;
 
 /** Cuts a stream into records. It buffers at most one incomplete record: 128 KiB and a header. */
 export class RecordParser {
@@ -79,14 +83,14 @@ export class RecordParser {
     this.#heldBytes = 0;
   }
 
-  /** Returns false if the stream is corrupt. Nothing behind that point can be read. */
-  push(chunk: Uint8Array, from: number): boolean {
-    let at = from;
+  /** Returns the number of bytes taken, or CORRUPT. Nothing behind a corrupt point can be read. */
+  push(chunk: Uint8Array): number {
+    let at = 0;
     while (this.#heldBytes > 0 && at < chunk.length) {
       const wanted = this.#heldBytes < RECORD_HEADER ? RECORD_HEADER : readU32(this.#held, 0);
       at += this.#hold(chunk, at, wanted - this.#heldBytes);
-      if (this.#heldBytes < wanted) return true;
-      if (wanted === RECORD_HEADER && !isLength(readU32(this.#held, 0))) return false;
+      if (this.#heldBytes < wanted) return at;
+      if (wanted === RECORD_HEADER && !isLength(readU32(this.#held, 0))) return CORRUPT;
       if (this.#heldBytes === readU32(this.#held, 0)) {
         this.#heldBytes = 0;
         this.#handOver(this.#held, 0, wanted);
@@ -94,13 +98,14 @@ export class RecordParser {
     }
     while (chunk.length - at >= RECORD_HEADER) {
       const length = readU32(chunk, at);
-      if (!isLength(length)) return false;
+      if (!isLength(length)) return CORRUPT;
       if (length > chunk.length - at) break;
       this.#handOver(chunk, at, length);
       at += length;
+      if (this.#sink.wantsBreak) return at;
     }
     this.#hold(chunk, at, chunk.length - at);
-    return true;
+    return chunk.length;
   }
 
   #handOver(src: Uint8Array, at: number, length: number): void {

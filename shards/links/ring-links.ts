@@ -14,7 +14,7 @@ import { checkRecord, type GaugedLinks, type OnPoison } from './gauged-links.js'
 const BATCH_LIMIT = 256 * 1024;
 /** The time per turn for all urgent rings (ms). The bulk rings get the same again. */
 const READING = 1.5;
-/** How many bytes are read between two checks of the clock. */
+/** The most bytes that are read between two checks of the clock. */
 const PIECE = 4096;
 /**
  * A record is poison after this many readers died on it. After two more deaths, even `onPoison` is skipped.
@@ -77,6 +77,7 @@ class RingPath implements RingSink {
   readonly from: number;
   readonly urgent: boolean;
   readonly ring: RingReader;
+  wantsBreak: boolean;
   readonly #reader: LinkReader;
   readonly #ringer: Ringer;
 
@@ -84,12 +85,14 @@ class RingPath implements RingSink {
     this.from = from;
     this.urgent = urgent;
     this.ring = ring;
+    this.wantsBreak = false;
     this.#reader = reader;
     this.#ringer = ringer;
   }
 
   onRecord(kind: number, stamp: number, src: Uint8Array, start: number, end: number): void {
     this.#reader.onRecord(this.from, this.urgent, kind as RecordKind, stamp, src, start, end);
+    this.wantsBreak = this.#reader.isClockDue?.() ?? false;
   }
 
   onRoom(): void {
@@ -296,7 +299,7 @@ export class RingLinks implements GaugedLinks {
           return true;
         }
         // Stop once the ring was empty, so that a trickle of new records does not delay the flush.
-        left = bytes < PIECE ? 0 : left - bytes;
+        left = bytes < PIECE && !path.wantsBreak ? 0 : left - bytes;
       }
     }
     return busy;

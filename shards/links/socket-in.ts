@@ -5,6 +5,7 @@
 import type { Socket } from 'node:net';
 import type { LinkReader, RecordKind } from '../../lib/links.js';
 import {
+  CORRUPT,
   decodeGreeting,
   GREETING_BYTES,
   type Greeting,
@@ -14,13 +15,14 @@ import {
 
 /** How long a new connection may take to send its greeting (ms). */
 const GREETING_LIMIT = 5000;
-/** How many bytes are read between two checks of the clock. */
+/** The most bytes that are read between two checks of the clock. */
 const PIECE = 16 * 1024;
 
 /** One path. It reads one connection, and one more may wait for that to end. */
 export class SocketPath implements RecordSink {
   readonly from: number;
   readonly urgent: boolean;
+  wantsBreak: boolean;
   readonly #reader: LinkReader;
   /** If it returns false, it has paused the socket until a later turn. */
   readonly #hasTime: (socket: Socket) => boolean;
@@ -39,6 +41,7 @@ export class SocketPath implements RecordSink {
   ) {
     this.from = from;
     this.urgent = urgent;
+    this.wantsBreak = false;
     this.#reader = reader;
     this.#hasTime = hasTime;
     this.#onCorrupt = onCorrupt;
@@ -50,6 +53,7 @@ export class SocketPath implements RecordSink {
 
   onRecord(kind: number, stamp: number, src: Uint8Array, start: number, end: number): void {
     this.#reader.onRecord(this.from, this.urgent, kind as RecordKind, stamp, src, start, end);
+    this.wantsBreak = this.#reader.isClockDue?.() ?? false;
   }
 
   /** `rest` has the bytes that came behind the greeting. */
@@ -74,16 +78,18 @@ export class SocketPath implements RecordSink {
   }
 
   #push(socket: Socket, bytes: Uint8Array): void {
-    for (let at = 0; at < bytes.length; at += PIECE) {
+    for (let at = 0; at < bytes.length; ) {
       if (!this.#hasTime(socket)) {
         socket.unshift(bytes.subarray(at));
         return;
       }
-      if (!this.#parser.push(bytes.subarray(at, at + PIECE), 0)) {
+      const taken = this.#parser.push(bytes.subarray(at, at + PIECE));
+      if (taken === CORRUPT) {
         this.#onCorrupt();
         socket.destroy();
         return;
       }
+      at += taken;
     }
   }
 

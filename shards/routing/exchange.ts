@@ -127,6 +127,15 @@ const SEEN_BEFORE_ID = 2;
  */
 const SURE_FLUSHES = 8;
 const SENDING = 3;
+/**
+ * Subscribers share one copy of a run if their own copies would exceed this size together (bytes). Copying
+ * 64 KiB for each of 1,000 subscribers takes 50 ms.
+ */
+const MAX_COPIED = 1024 * 1024;
+/** A smaller run is always copied (bytes). Each shared run costs a write of its own to every socket. */
+const MIN_SHARED = 4096;
+/** Queueing runs for this many subscribers takes some 0.1 ms, and a millisecond in code that is not compiled. */
+const OFFERS_PER_CLOCK_READ = 512;
 
 /** Milliseconds on a clock that all processes of the machine share. */
 function monotonic(): number {
@@ -176,6 +185,8 @@ export class Exchange {
   readonly #turnLatency: Histogram;
   readonly #host: ExchangeHost;
   readonly #router: Router;
+  /** Counts towards `isClockDue`. */
+  #offers: number;
   #scheduled: boolean;
   #unsettled: boolean;
   readonly #turn: () => void;
@@ -219,6 +230,7 @@ export class Exchange {
     );
     this.turns = new TurnMeter(this.counters);
     this.sampler = new LatencySampler();
+    this.#offers = 0;
     this.#scheduled = false;
     this.#unsettled = false;
     this.#turn = () => this.endTurn();
@@ -272,11 +284,23 @@ export class Exchange {
 
   /** Gives a run to the route's sessions alone. */
   offer({ sessions, skipping }: Route, run: Run): void {
+    const subscribers = sessions.length + skipping.length;
+    const isShared = run.size >= MIN_SHARED && run.size * subscribers > MAX_COPIED;
+    this.#offers += subscribers;
+    if (isShared) run.beginSharing(this.pool);
     for (let i = 0; i < sessions.length; i++) if (sessions[i].takes(run)) sessions[i].offer(run);
     for (let i = 0; i < skipping.length; i++) {
       const { session, keepsLatest } = skipping[i];
       if (session.takes(run)) session.skipping?.offer(run, keepsLatest);
     }
+    if (isShared) run.endSharing(this.pool);
+  }
+
+  /** True once after runs have gone to many subscribers. A loop over runs should then check its time. */
+  isClockDue(): boolean {
+    if (this.#offers < OFFERS_PER_CLOCK_READ) return false;
+    this.#offers = 0;
+    return true;
   }
 
   /** Sends a run to other workers. Only the worker where the run entered the node does this. */

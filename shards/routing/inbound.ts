@@ -168,6 +168,10 @@ export class Inbound implements LinkReader {
     else this.#handler.record(peer, kind, src, start, end);
   }
 
+  isClockDue(): boolean {
+    return this.#exchange.isClockDue();
+  }
+
   /** The next record is the first of its batch. */
   begin(): void {
     this.#begins = true;

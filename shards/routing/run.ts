@@ -1,11 +1,13 @@
 /**
  * A run is a stretch of publish frames that lie back to back and have the same sender, lane and subscribers.
- * It is the unit of the live path: it is routed once, and copied once for each subscriber.
+ * It is the unit of the live path: it is routed once, and queued once for each subscriber.
  *
  * Each source of messages owns one Run and refills it, so the live path allocates nothing. Sources must not
  * share one, because delivering a run can make another source deliver too. A receiver must copy the bytes and
  * fields that it wants to keep.
  */
+import type { Chunk, ChunkPool } from '../../lib/queues/chunks.js';
+import type { Lanes } from '../../lib/queues/lanes.js';
 import type { Topic } from '../../lib/topics/table.js';
 import { Flag, OFFSET_FLAGS, OFFSET_LANE } from '../../lib/wire/frame.js';
 import type { Route } from './route.js';
@@ -52,6 +54,12 @@ export class Run {
   /** 0 unless the run is timed, see timing.ts. The source clears it after the delivery. */
   weight: number;
   origin: number;
+  /** The copy that many subscribers share. Null unless `beginSharing` was called. */
+  shared: Chunk | null;
+  /** The same with a `place` frame in front. The first subscriber that wants offsets creates it. */
+  sharedWithOffset: Chunk | null;
+  /** `bytes[start, end)`, made once for all subscribers. Null until the first one needs it. */
+  #slice: Uint8Array | null;
 
   constructor(source = FROM_HERE) {
     this.source = source;
@@ -66,6 +74,9 @@ export class Run {
     this.entry = null;
     this.topicId = null;
     this.weight = 0;
+    this.shared = null;
+    this.sharedWithOffset = null;
+    this.#slice = null;
     // These outgrow small integers. V8 overwrites a number field in place as long as it never holds
     // anything but numbers.
     this.stamp = 0;
@@ -83,6 +94,7 @@ export class Run {
     this.lane = bytes[start + OFFSET_LANE] & LANE_BITS;
     this.flags = bytes[start + OFFSET_FLAGS];
     this.offset = 0;
+    this.#slice = null;
     return this;
   }
 
@@ -101,6 +113,29 @@ export class Run {
   extend(end: number): void {
     this.end = end;
     this.frames++;
+    this.#slice = null;
+  }
+
+  /** Makes one copy of the frames. All lanes share it until `endSharing`. */
+  beginSharing(pool: ChunkPool): void {
+    this.shared = pool.takeShared(this.size);
+    this.shared.append(this.bytes, this.start, this.end, this.frames, this.expires, this.stamp);
+  }
+
+  endSharing(pool: ChunkPool): void {
+    pool.release(this.shared!);
+    if (this.sharedWithOffset !== null) pool.release(this.sharedWithOffset);
+    this.shared = null;
+    this.sharedWithOffset = null;
+  }
+
+  appendTo(lanes: Lanes): void {
+    if (this.shared !== null) {
+      lanes.share(this.lane, this.shared);
+      return;
+    }
+    this.#slice ??= this.bytes.subarray(this.start, this.end);
+    lanes.append(this.lane, this.#slice, 0, this.size, this.frames, this.expires, this.stamp);
   }
 
   get size(): number {

@@ -316,8 +316,8 @@ export class Session implements LanesOwner {
       if (topicId !== null) this.note(topicId);
       if (!this.knownSenders.has(from.index)) this.announceSender(from);
     }
-    if (this.wantsOffsets) appendWithOffset(this.lanes, run);
-    else this.lanes.append(lane, bytes, start, end, frames, run.expires, run.stamp);
+    if (this.wantsOffsets) appendWithOffset(this.lanes, run, exchange.pool);
+    else run.appendTo(this.lanes);
     if (run.weight !== 0) this.lanes.lanes[lane].tail!.time(run.origin, run.weight);
     this.touch();
     if (mayHold && (pressure.state === PressureState.holding || this.lanes.bytes >= pressure.high))

@@ -46,6 +46,23 @@ describe('on four shards', () => {
     return heard;
   }
 
+  it('a burst of broadcasts reaches 100 subscribers whole and in order', async () => {
+    const agents = await Promise.all(
+      Array.from({ length: 100 }, (_, i) => joinOn(i % SHARDS, `listener${i}`)),
+    );
+    // Subscribers share the large messages, and get copies of the small ones.
+    const texts = Array.from({ length: 30 }, (_, i) => `${i};`.repeat(i % 3 === 0 ? 1 : 20_000));
+    const counts = agents.map(() => 0);
+    for (const [i, agent] of agents.entries())
+      await agent.subscribe('all', (message) => {
+        if (message.text() !== texts[counts[i]++]) errors.push(`${agent.agentId}: message ${counts[i]}`);
+      });
+    const publisher = await joinOn(0, 'speaker');
+    for (const [i, text] of texts.entries())
+      if (!publisher.publish('all', text, i % 5 === 0 ? { ttl: 60_000 } : {})) await publisher.drained();
+    await until('all messages', () => counts.every((count) => count === texts.length));
+  });
+
   it('a late subscriber hears all publishers', async () => {
     const agents: Agent[] = [];
     const heard: string[][] = [];

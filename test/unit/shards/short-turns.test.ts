@@ -2,6 +2,7 @@ import assert from 'node:assert/strict';
 import { once } from 'node:events';
 import { type AddressInfo, connect } from 'node:net';
 import { makeConfig } from '../../../lib/config/index.js';
+import type { Chunk } from '../../../lib/queues/chunks.js';
 import { Encoding, FrameType } from '../../../lib/wire/frame.js';
 import { controlFrame, FrameWriter } from '../../../lib/wire/writer.js';
 import { subscribe } from '../../../shards/connections/commands.js';
@@ -140,6 +141,34 @@ describe('a shard with many agents and patterns', () => {
     while (sent < 20) await turn();
   });
 
+  it('keeps one copy of a large broadcast for all its subscribers', async () => {
+    const sinks = Array.from({ length: MANY }, () => Object.assign(new Counter(), { unsent: 1e9 }));
+    const sessions = sinks.map((sink, i) => open(shards[0], `a${i}`, ['t'], sink));
+    for (const session of sessions.slice(MANY / 2)) session.wantsOffsets = true;
+    const { pool } = shards[0].exchange;
+    const size = 60_000;
+    publish(shards[0], open(shards[0], 'publisher'), 't', 2, size);
+    assert.ok(pool.held < 4 * size, `${pool.held} bytes`);
+    for (const [i, sink] of sinks.entries()) {
+      sink.unsent = 0;
+      sink.send = (chunk) => {
+        sink.frames += chunk.frames;
+        pool.give(chunk as Chunk);
+      };
+      sessions[i].flush(0);
+    }
+    assert.deepEqual([sinks.filter(({ frames }) => frames === 1).length, pool.held], [MANY, 0]);
+  });
+
+  it('has its links check their time after a broadcast', async () => {
+    for (let i = 0; i < 2 * MANY; i++) open(shards[1], `a${i}`, ['t']);
+    await settle();
+    assert.equal(shards[1].inbound.isClockDue(), false);
+    publish(shards[0], open(shards[0], 'publisher'), 't', 2);
+    wires.run([0, 1]);
+    assert.deepEqual([shards[1].inbound.isClockDue(), shards[1].inbound.isClockDue()], [true, false]);
+  });
+
   it('distinguishes a shard that cannot start from one that restarts', () => {
     assert.deepEqual(makeShard(new Wires(), 0, 1).inbound.missingShards(), [1]);
     shards[0].peerDown(1, 1);
@@ -174,6 +203,21 @@ describe('the connections of a shard', () => {
     publisher.receive(Buffer.concat(new Array(15).fill(frame)));
     assert.ok(reader.texts.length < 5);
     while (reader.texts.length < 16) await turn();
+  });
+
+  it('check their share of the turn after each broadcast', async () => {
+    const { shard, context } = aloneShard();
+    const publisher = await FakeClient.join(context, 'p');
+    for (let i = 0; i < 2 * MANY; i++) open(shard, `a${i}`, ['t']);
+    const fields = { topic: 't', sender: publisher.welcome!.sender, from: 'p', lane: 2 };
+    const frame = new FrameWriter(1000).publish({
+      ...fields,
+      encoding: Encoding.bytes,
+      payload: Buffer.of(1),
+    });
+    context.share.isSpent = () => true;
+    const rest = publisher.connection.receive(Buffer.concat(new Array(10).fill(frame)), true);
+    assert.equal(rest?.length, 9 * frame.length);
   });
 
   it('tell the turn meter which client they serve', async () => {

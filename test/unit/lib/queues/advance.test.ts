@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict';
 import fc from 'fast-check';
 import type { SoughtTopic } from '../../../../lib/queues/advance.js';
-import { ChunkPool } from '../../../../lib/queues/chunks.js';
+import { ChunkPool, HEADROOM } from '../../../../lib/queues/chunks.js';
 import { Lanes } from '../../../../lib/queues/lanes.js';
 import { topicKey } from '../../../../lib/queues/topic-filter.js';
 import { BatchReader, Step } from '../../../../lib/wire/batch.js';
@@ -22,6 +22,7 @@ import { Run } from '../../../../shards/routing/run.js';
 const LARGEST = 64 * 1024;
 const SLOT = 3;
 const TOPICS = ['a', 'b', 'c'];
+const OWNER = { onExpired: () => assert.fail('nothing expires') };
 const writer = new FrameWriter(LARGEST);
 const reader = new BatchReader();
 
@@ -37,7 +38,11 @@ interface Sent {
 class Line {
   readonly sent: Sent[] = [];
   readonly came: number[] = [];
-  readonly #lanes = new Lanes(new ChunkPool(LARGEST), { onExpired: () => assert.fail('nothing expires') });
+  readonly #pool = new ChunkPool(LARGEST);
+  readonly #lanes = new Lanes(this.#pool, OWNER);
+  /** Another subscriber of the shared runs, which reads nothing until the end. */
+  readonly #other = new Lanes(this.#pool, OWNER);
+  readonly #sharedBytes: Buffer[] = [];
   readonly #isPlaced: boolean;
   readonly #places = new LiveOffsets();
   #place = 1;
@@ -69,8 +74,15 @@ class Line {
     const placed = new Run();
     placed.open(placed.from, run, 0, run.length, messages.length);
     placed.offset = place === 0 ? 0 : packOffset(SLOT, place);
-    if (this.#isPlaced) appendWithOffset(this.#lanes, placed);
-    else this.#lanes.append(lane, run, 0, run.length, messages.length, false, 0);
+    const isShared = this.sent.length % 3 === 0;
+    if (isShared) placed.beginSharing(this.#pool);
+    if (this.#isPlaced) appendWithOffset(this.#lanes, placed, this.#pool);
+    else placed.appendTo(this.#lanes);
+    if (!isShared) return;
+    const shared = placed.sharedWithOffset ?? placed.shared!;
+    this.#other.share(0, shared);
+    this.#sharedBytes.push(Buffer.from(shared.bytes.subarray(shared.start, shared.end)));
+    placed.endSharing(this.#pool);
   }
 
   /** Sends some of the queue. Returns false when it is empty. */
@@ -92,10 +104,19 @@ class Line {
       messages++;
     }
     assert.equal(chunk.frames, messages);
+    // A socket writes its header there.
+    chunk.bytes.fill(0xff, chunk.start - HEADROOM, chunk.start);
+    this.#pool.give(chunk);
     return true;
   }
 
   check(): void {
+    for (const expected of this.#sharedBytes) {
+      const view = this.#other.take(LARGEST, 0)!;
+      assert.deepEqual(view.bytes.subarray(view.start, view.end), expected, 'a shared run was changed');
+      this.#pool.give(view);
+    }
+    assert.equal(this.#pool.held, 0);
     assert.deepEqual([this.#lanes.bytes, this.#lanes.frames, this.#lanes.since], [0, 0, null]);
     assert.deepEqual(
       [...this.came].sort((a, b) => a - b),

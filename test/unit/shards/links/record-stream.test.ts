@@ -3,6 +3,7 @@ import fc from 'fast-check';
 import { MAX_RECORD } from '../../../../lib/links.js';
 import { RECORD_HEADER } from '../../../../lib/queues/ring.js';
 import {
+  CORRUPT,
   decodeGreeting,
   encodeGreeting,
   GREETING_BYTES,
@@ -71,7 +72,7 @@ describe('record stream', () => {
           const { parser, got } = collect();
           for (let at = 0, i = 0; at < bytes.length; i++) {
             const next = at + (cuts[i % Math.max(cuts.length, 1)] ?? 70_000);
-            assert.equal(parser.push(bytes.slice(at, next), 0), true);
+            assert.equal(parser.push(bytes.slice(at, next)), bytes.slice(at, next).length);
             at = next;
           }
           assert.deepEqual(got, records);
@@ -87,7 +88,7 @@ describe('record stream', () => {
       { kind: 2, stamp: 3, payload: Uint8Array.of(4) },
     ];
     const { parser, got } = collect();
-    for (const byte of encode(records)) assert.equal(parser.push(Uint8Array.of(byte), 0), true);
+    for (const byte of encode(records)) assert.equal(parser.push(Uint8Array.of(byte)), 1);
     assert.deepEqual(got, records);
   });
 
@@ -95,10 +96,10 @@ describe('record stream', () => {
     for (const length of [0, RECORD_HEADER - 1, RECORD_HEADER + MAX_RECORD + 1, 0x7fffffff, 0xffffffff]) {
       const bytes = new Uint8Array(RECORD_HEADER);
       writeRecordHeader(bytes, 0, length, 0, 0);
-      assert.equal(collect().parser.push(bytes, 0), false);
+      assert.equal(collect().parser.push(bytes), CORRUPT);
       const { parser } = collect();
-      assert.equal(parser.push(bytes.subarray(0, 5), 0), true);
-      assert.equal(parser.push(bytes.subarray(5), 0), false);
+      assert.equal(parser.push(bytes.subarray(0, 5)), 5);
+      assert.equal(parser.push(bytes.subarray(5)), CORRUPT);
     }
   });
 
@@ -106,7 +107,7 @@ describe('record stream', () => {
     fc.assert(
       fc.property(fc.array(fc.uint8Array({ minLength: 1, maxLength: 300 }), { maxLength: 20 }), (chunks) => {
         const { parser } = collect();
-        for (const chunk of chunks) if (!parser.push(chunk, 0)) break;
+        for (const chunk of chunks) if (parser.push(chunk) === CORRUPT) break;
       }),
     );
   });

@@ -8,8 +8,13 @@ const RINGS = { urgentBytes: 4096, bulkBytes: 1 << 18, historyBytes: 0, retained
 const EACH = [0, 1, 2, 3, 4, 5, 6, 7];
 
 describe('full links whose records take a millisecond each', () => {
-  for (const kind of ['shared-memory', 'unix-socket'] as const)
-    it(`are read in short turns and in order: ${kind}`, async () => {
+  const cases = (['shared-memory', 'unix-socket'] as const).flatMap((kind) => [
+    { kind, size: 16_384, isClockDue: () => false },
+    // A small broadcast to many subscribers.
+    { kind, size: 64, isClockDue: () => true },
+  ]);
+  for (const { kind, size, isClockDue } of cases)
+    it(`are read in short turns and in order: ${kind}, ${size} bytes each`, async () => {
       const dir = tempDir('links');
       const sizes = { workers: 4, metricsBytes: 0, ...RINGS };
       const segment = await attachSegment(createSegment({ sizes, instance: 'turns', dir }));
@@ -25,9 +30,10 @@ describe('full links whose records take a millisecond each', () => {
             got[from - 1].push(stamp);
             batches[0]++;
           },
+          isClockDue,
           onBatchEnd: () => batches.unshift(0),
         });
-        const bytes = new Uint8Array(16_384);
+        const bytes = new Uint8Array(size);
         for (const links of all.slice(1)) {
           for (const stamp of EACH)
             links.to(0).write(false, RecordKind.frames, stamp, bytes, 0, bytes.length);
