@@ -11,6 +11,9 @@ import { TurnShare } from './connections/turn-share.js';
 import { WebSocketAcceptor } from './connections/websocket.js';
 import type { Shard, ShardBoot } from './shard.js';
 
+/** The usual time for an HTTP request (ms). Most of it passes in callbacks of Node's streams. */
+const REQUEST_TIME = 0.1;
+
 /** Like `TokenCheck`, but it resolves with the token's claims. */
 type Verify = (...args: Parameters<TokenCheck>) => Promise<TokenClaims>;
 
@@ -99,6 +102,7 @@ export function openConnections(boot: ShardBoot, shard: Shard, options: Connecti
         exchange.tick();
         return share.isSpent(socket);
       },
+      defer: (work) => share.defer(work, REQUEST_TIME),
     },
   );
   return { http, webSocket };

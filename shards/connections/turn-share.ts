@@ -24,7 +24,7 @@ export class TurnShare {
   readonly #turns: Turns;
   readonly #share: number;
   /** At most two entries for each connection, and one for each subscribe that has no answer yet. */
-  readonly #queue: Fifo<() => void>;
+  readonly #queue: Fifo<{ readonly work: () => void; readonly aftermath: number }>;
   #isServing: boolean;
   /** The connection being read. One is enough to remember, since a socket is read without a break. */
   #connection: object | null;
@@ -58,10 +58,10 @@ export class TurnShare {
     return clock >= this.#endOfAll && !this.#isServing;
   }
 
-  /** Does `work` in a later turn. */
-  defer(work: () => void): void {
+  /** Does `work` in a later turn. `aftermath` estimates the time of the callbacks that it causes (ms). */
+  defer(work: () => void, aftermath = 0): void {
     if (this.#queue.length === 0 && !this.#isServing) setImmediate(() => this.#serve());
-    this.#queue.push(work);
+    this.#queue.push({ work, aftermath });
   }
 
   /**
@@ -86,11 +86,13 @@ export class TurnShare {
   #serve(): void {
     const turns = this.#turns;
     turns.tick();
-    const end = turns.clock + ALL_SHARES;
+    let end = turns.clock + ALL_SHARES;
     this.#turn = -1;
     this.#isServing = true;
     for (let left = this.#queue.length; left > 0 && turns.clock < end; left--) {
-      this.#queue.shift()!();
+      const { work, aftermath } = this.#queue.shift()!;
+      work();
+      end -= aftermath;
       turns.tick();
     }
     this.#isServing = false;

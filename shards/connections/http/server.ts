@@ -50,8 +50,10 @@ export interface HttpServerOptions {
   first?: number;
   /** Milliseconds for each further request to arrive; default 80,000. */
   idle?: number;
-  /** Whether a connection has used its share of this turn. If so, its next request waits. Default: never. */
+  /** Whether a connection has used its share of this turn. If so, its input waits. Default: never. */
   isSpent?: (socket: Duplex) => boolean;
+  /** Does the work of such a connection in a later turn. */
+  defer?: (work: () => void) => void;
   /** Called before the server works for a client. */
   occupy?: (client: Occupant) => void;
 }
@@ -88,6 +90,8 @@ class HttpConnection {
   pipelines = false;
   /** The next response closes the connection. */
   closesAfterResponse = false;
+  /** Its input waits for a later turn. Once that has come, the next piece passes even if the turn is used up. */
+  turn: 'none' | 'awaited' | 'granted' = 'none';
   /** The first request has not arrived yet. */
   first = true;
   idleSince = performance.now();
@@ -142,26 +146,53 @@ class HttpConnections {
   readonly #first: number;
   readonly #idle: number;
   readonly #isSpent: (socket: Duplex) => boolean;
+  readonly #defer: (work: () => void) => void;
   readonly #occupy: (client: Occupant) => void;
   // All connections share these listeners. `this` is the socket.
   readonly #onData: (this: Duplex, bytes: Buffer) => void;
   readonly #onClose: (this: Duplex) => void;
   #timer: NodeJS.Timeout | null = null;
 
-  constructor({ idle = IDLE, first = idle, isSpent = () => false, occupy = () => {} }: HttpServerOptions) {
+  constructor(options: HttpServerOptions) {
+    const {
+      idle = IDLE,
+      first = idle,
+      isSpent = () => false,
+      defer = setImmediate,
+      occupy = () => {},
+    } = options;
     this.#first = first;
     this.#idle = idle;
     this.#isSpent = isSpent;
+    this.#defer = defer;
     this.#occupy = occupy;
     const connections = this;
     this.#onData = function (bytes) {
       const connection = connections.#connections.get(this)!;
       occupy(connection);
-      connection.read(bytes);
+      connections.#readInTurn(connection, bytes);
     };
     this.#onClose = function () {
       connections.remove(this);
     };
+  }
+
+  /** The bytes wait unparsed, so that the end of a client that has sent its request cannot overtake them. */
+  #readInTurn(connection: HttpConnection, bytes: Buffer): void {
+    const { socket, turn } = connection;
+    if (turn === 'granted' || (turn === 'none' && !this.#isSpent(socket))) {
+      connection.turn = 'none';
+      connection.read(bytes);
+      return;
+    }
+    socket.pause();
+    socket.unshift(bytes);
+    if (turn === 'awaited') return;
+    connection.turn = 'awaited';
+    this.#defer(() => {
+      connection.turn = 'granted';
+      socket.resume();
+    });
   }
 
   add(socket: Socket): void {
@@ -229,7 +260,7 @@ class HttpConnections {
     const { waiting } = connection;
     const next = waiting.shift();
     if (next === undefined) return;
-    if (this.#isSpent(socket)) setImmediate(next);
+    if (this.#isSpent(socket)) this.#defer(next);
     else next();
     if (waiting.length === 0) socket.resume();
   }

@@ -21,6 +21,16 @@ describe('TurnShare', () => {
     assert.equal(share.isSpent(other), false);
   });
 
+  it('counts the time that deferred work will take in later callbacks', async () => {
+    const share = new TurnShare({ clock: 1000, turnBegan: 1, tick: () => 0 });
+    let served = 0;
+    for (let i = 0; i < 6; i++) share.defer(() => served++, 0.5);
+    await new Promise(setImmediate);
+    assert.equal(served, 4);
+    await new Promise(setImmediate);
+    assert.equal(served, 6);
+  });
+
   it('bounds all connections together, serves them in order, and lets a quiet one pass the queue', async () => {
     const turns = { clock: 1000, turnBegan: 1, tick: () => 0 };
     const share = new TurnShare(turns);

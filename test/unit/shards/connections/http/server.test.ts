@@ -4,6 +4,7 @@ import type { Server } from 'node:http';
 import { type AddressInfo, connect, Socket } from 'node:net';
 import { setTimeout as sleep } from 'node:timers/promises';
 import { createHttpServer } from '../../../../../shards/connections/http/server.js';
+import { until } from '../../../../support/until.js';
 import { readAll, TestApi } from './test-api.js';
 
 const IDLE = 200;
@@ -53,6 +54,23 @@ describe('HTTP server of a shard', () => {
     assert.ok(performance.now() - begun >= IDLE);
     assert.match(text, late);
     assert.deepEqual(server.answered, [0, 0, 0]);
+  });
+
+  it('lets a request wait while the turn is used up, and serves it although its client has ended', async () => {
+    const deferred: (() => void)[] = [];
+    const busy = await TestApi.open({}, { isSpent: () => true, defer: (work) => deferred.push(work) });
+    try {
+      const socket = busy.connect(true);
+      const answer = readAll(socket);
+      socket.end('POST /v1/publish/a HTTP/1.1\r\nHost: localhost\r\nContent-Length: 2\r\n\r\nhi');
+      await until('the wait', () => deferred.length === 1);
+      assert.deepEqual(busy.published, []);
+      deferred[0]();
+      assert.match(await answer, /^HTTP\/1\.1 202 /);
+      assert.equal(busy.published.length, 1);
+    } finally {
+      await busy.close();
+    }
   });
 
   it('closes an idle connection', async () => {
