@@ -16,6 +16,7 @@ import { connections } from './scenarios/connections.js';
 import { cores } from './scenarios/cores.js';
 import { crowded } from './scenarios/crowded.js';
 import { directory } from './scenarios/directory.js';
+import { fleet } from './scenarios/fleet.js';
 import { flood } from './scenarios/flood.js';
 import { growth } from './scenarios/growth.js';
 import { http } from './scenarios/http.js';
@@ -47,6 +48,7 @@ const SCENARIOS: readonly Scenario[] = [
   soak,
   crowded,
   flood,
+  fleet,
   watched,
   directory,
   peers,

@@ -6,6 +6,7 @@ import { type Answer, type Operations, READY } from './roles/serve.js';
 export type RoleName =
   | 'broker'
   | 'crowd'
+  | 'fleet'
   | 'flooder'
   | 'pairs'
   | 'publisher'

@@ -349,6 +349,15 @@ describe('the bench', function () {
       checkResult(results[i], 'watched', name, ['p50', 'p99', 'max', 'longTurns']);
   });
 
+  it('fleet: measures live messages beside agents that act at once', async () => {
+    const times = ['--seconds', '0.5', '--warmup', '0.2', '--runs', '1'];
+    const { code, out, err } = await run(['fleet', '--agents', '100', ...times, '--json']);
+    assert.equal(code, 0, err);
+    const { results } = JSON.parse(out) as Report;
+    for (const [i, name] of ['no fleet', 'connect', 'subscribe', 'broadcast', 'groups', 'leave'].entries())
+      checkResult(results[i], 'fleet', name, ['p50', 'p99', 'max', 'longTurns']);
+  });
+
   it('soak: samples each second while agents come and go', async () => {
     const { code, out, err } = await run([
       'soak',
