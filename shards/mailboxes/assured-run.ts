@@ -48,6 +48,8 @@ export class AssuredRun {
   /** The end of the first message's last extension. */
   #extensionsEnd: number;
   #flags: number;
+  /** The most messages. */
+  #longest: number;
 
   constructor() {
     this.isOpen = false;
@@ -67,6 +69,7 @@ export class AssuredRun {
     this.idEnd = 0;
     this.#extensionsEnd = 0;
     this.#flags = 0;
+    this.#longest = 0;
   }
 
   /** Begins a run with the current message of `reader`. `source` gives its topic. */
@@ -90,6 +93,7 @@ export class AssuredRun {
     this.idEnd = extensions.endOf(Extension.messageId);
     this.#extensionsEnd = reader.payloadStart;
     this.#flags = reader.flags;
+    this.#longest = Math.min(MAX_RUN, route.longestRun);
     this.isOpen =
       delay === null &&
       id !== null &&
@@ -106,7 +110,7 @@ export class AssuredRun {
     const own = idStart - EXTENSION_HEADER;
     if (
       !this.isOpen ||
-      this.frames === MAX_RUN ||
+      this.frames === this.#longest ||
       reader.start !== this.end ||
       reader.end - this.start > RUN_BYTES ||
       reader.bytes !== bytes ||

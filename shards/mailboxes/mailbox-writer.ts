@@ -46,6 +46,8 @@ import type { Relocation } from './relocation/relocation.js';
 const MAX_SPARE = 4096;
 /** The most mailboxes that one log line names. */
 const MAX_MISSED = 100;
+/** The cost of storing one message, see `Exchange.work`. */
+const STORE_WORK = 8;
 
 /** A dead letter, and the mailbox to replay it into. */
 export interface LetterReplay {
@@ -149,6 +151,7 @@ export class MailboxWriter {
 
   /** Stores a message in the mailbox or copy `number`. The result is noted in `write`. */
   store(write: PendingWrite, number: number): void {
+    this.#exchange.work += STORE_WORK;
     const home = this.#homes.find(number);
     const journal = this.#journal;
     if (home === undefined || journal === null) {

@@ -11,6 +11,7 @@ import { Chores } from '../../lib/chores.js';
 import type { ErrorCode } from '../../lib/errors.js';
 import type { Links } from '../../lib/links.js';
 import { type Chunk, ChunkPool } from '../../lib/queues/chunks.js';
+import { Fifo } from '../../lib/queues/fifo.js';
 import type { Pressure } from '../../lib/queues/pressure.js';
 import type { TelemetryBlock } from '../../lib/telemetry/block.js';
 import { C } from '../../lib/telemetry/counters.js';
@@ -23,6 +24,7 @@ import { topicRuns } from '../../lib/wire/batch.js';
 import {
   FrameType,
   HEADER_SIZE,
+  LANE_CRITICAL,
   OFFSET_LANE,
   OFFSET_SENDER,
   OFFSET_TOPIC_ID,
@@ -128,6 +130,13 @@ const SEEN_BEFORE_ID = 2;
 const SURE_FLUSHES = 8;
 const SENDING = 3;
 /**
+ * A run for this many subscribers is a broadcast, unless it is critical. Its sessions are flushed after the
+ * others, for `BROADCASTING` ms in each turn. So other agents do not wait behind a thousand writes, and each
+ * write of a burst carries more messages.
+ */
+const BROADCAST = 64;
+const BROADCASTING = 0.5;
+/**
  * Subscribers share one copy of a run if their own copies would exceed this size together (bytes). Copying
  * 64 KiB for each of 1,000 subscribers takes 50 ms.
  */
@@ -135,7 +144,7 @@ const MAX_COPIED = 1024 * 1024;
 /** A smaller run is always copied (bytes). Each shared run costs a write of its own to every socket. */
 const MIN_SHARED = 4096;
 /** Queueing runs for this many subscribers takes some 0.1 ms, and a millisecond in code that is not compiled. */
-const OFFERS_PER_CLOCK_READ = 512;
+const WORK_PER_CLOCK_READ = 512;
 
 /** Milliseconds on a clock that all processes of the machine share. */
 function monotonic(): number {
@@ -162,6 +171,8 @@ export class Exchange {
   /** The sessions and peers to flush at the end of this turn. */
   readonly dirty: Session[];
   readonly dirtyPeers: Peer[];
+  /** The sessions that wait for a flush because of a broadcast. */
+  readonly #audience: Fifo<Session>;
   /** The subscribers that are behind, and may hold publishers. */
   readonly underPressure: Set<Pressure>;
   readonly counters: Float64Array;
@@ -177,6 +188,8 @@ export class Exchange {
   readonly sampler: LatencySampler;
   /** When this turn began (monotonic µs). It also identifies the turn. */
   turnBegan: number;
+  /** The work since `isClockDue` was last true. Queueing a run for one subscriber counts 1. */
+  work: number;
   /** Sees each run that a client of this shard publishes. Null unless somebody reads a tap. */
   taps: { see(run: Run): void } | null;
   readonly #telemetry: TelemetryBlock;
@@ -185,9 +198,9 @@ export class Exchange {
   readonly #turnLatency: Histogram;
   readonly #host: ExchangeHost;
   readonly #router: Router;
-  /** Counts towards `isClockDue`. */
-  #offers: number;
-  #scheduled: boolean;
+  #isInTurn: boolean;
+  /** Links end a turn themselves. Each further call of `#turn` that waited would take a share of its own. */
+  #isEndScheduled: boolean;
   #unsettled: boolean;
   readonly #turn: () => void;
 
@@ -219,6 +232,7 @@ export class Exchange {
     this.trie = this.#router.trie;
     this.dirty = [];
     this.dirtyPeers = [];
+    this.#audience = new Fifo();
     this.underPressure = new Set();
     this.backlogs = new Backlogs(settings.totalBacklog, settings.budget ?? budgetInMemory(), this.pool);
     this.now = 0;
@@ -230,10 +244,14 @@ export class Exchange {
     );
     this.turns = new TurnMeter(this.counters);
     this.sampler = new LatencySampler();
-    this.#offers = 0;
-    this.#scheduled = false;
+    this.work = 0;
+    this.#isInTurn = false;
+    this.#isEndScheduled = false;
     this.#unsettled = false;
-    this.#turn = () => this.endTurn();
+    this.#turn = () => {
+      this.#isEndScheduled = false;
+      this.endTurn();
+    };
     this.tick();
   }
 
@@ -286,7 +304,8 @@ export class Exchange {
   offer({ sessions, skipping }: Route, run: Run): void {
     const subscribers = sessions.length + skipping.length;
     const isShared = run.size >= MIN_SHARED && run.size * subscribers > MAX_COPIED;
-    this.#offers += subscribers;
+    const dirtyBefore = this.dirty.length;
+    this.work += subscribers;
     if (isShared) run.beginSharing(this.pool);
     for (let i = 0; i < sessions.length; i++) if (sessions[i].takes(run)) sessions[i].offer(run);
     for (let i = 0; i < skipping.length; i++) {
@@ -294,12 +313,14 @@ export class Exchange {
       if (session.takes(run)) session.skipping?.offer(run, keepsLatest);
     }
     if (isShared) run.endSharing(this.pool);
+    if (subscribers < BROADCAST || run.lane === LANE_CRITICAL) return;
+    while (this.dirty.length > dirtyBefore) this.#audience.push(this.dirty.pop()!);
   }
 
-  /** True once after runs have gone to many subscribers. A loop over runs should then check its time. */
+  /** True once after runs have gone to many subscribers or mailboxes. A loop over runs should then check its time. */
   isClockDue(): boolean {
-    if (this.#offers < OFFERS_PER_CLOCK_READ) return false;
-    this.#offers = 0;
+    if (this.work < WORK_PER_CLOCK_READ) return false;
+    this.work = 0;
     return true;
   }
 
@@ -316,17 +337,18 @@ export class Exchange {
     this.turns.note(this.clock, occupant);
     this.now = Math.floor(this.clock) >>> 0;
     this.pool.now = this.now;
-    if (!this.#scheduled) {
-      this.#scheduled = true;
+    if (!this.#isInTurn) {
+      this.#isInTurn = true;
       this.turnBegan = this.clock * 1000;
-      setImmediate(this.#turn);
+      if (!this.#isEndScheduled) setImmediate(this.#turn);
+      this.#isEndScheduled = true;
     }
     return this.now;
   }
 
   /** Flushes everything that this turn has queued. */
   endTurn(): void {
-    this.#scheduled = false;
+    this.#isInTurn = false;
     if (this.#unsettled) {
       this.#unsettled = false;
       this.turns.note(monotonic(), 'writing the journal and handing out tasks');
@@ -348,10 +370,24 @@ export class Exchange {
       dirty.splice(0, count);
       this.tick();
     }
+    if (this.#audience.length !== 0) count += this.#flushAudience();
     this.flushPeers();
     const ended = monotonic();
     if (count !== 0) this.#turnLatency.record(ended * 1000 - this.turnBegan);
     this.turns.end(ended);
+  }
+
+  /** Returns the number of sessions that it has flushed. */
+  #flushAudience(): number {
+    const audience = this.#audience;
+    const end = monotonic() + BROADCASTING;
+    let count = 0;
+    do {
+      audience.shift()!.flush(this.now);
+      count++;
+    } while (audience.length !== 0 && monotonic() < end);
+    if (audience.length !== 0 || this.dirty.length !== 0) this.tick();
+    return count;
   }
 
   /** Lets other workers read the messages that were queued for them. */
@@ -364,7 +400,7 @@ export class Exchange {
   /** Asks for a call of the host's `settle` at the end of this turn. */
   unsettle(): void {
     this.#unsettled = true;
-    if (!this.#scheduled) this.tick();
+    if (!this.#isInTurn) this.tick();
   }
 
   /** A link has room again. Retries the waiting records at the end of this turn. */

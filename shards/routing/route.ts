@@ -41,6 +41,10 @@ const NONE: MailboxSubscriber[] = [];
 const NONE_SKIPS: SkippingSubscription[] = [];
 /** The most shared routes that one session or peer caches. */
 const MAX_SHARED = 4;
+/** A worker stores a run in one step. Storing this many messages takes it about a millisecond. */
+const STORES_PER_RUN = 256;
+/** More than any batch holds, and still a small integer for V8. */
+const UNLIMITED = 2 ** 20;
 
 export class Route {
   readonly sessions: Session[];
@@ -73,6 +77,12 @@ export class Route {
 
   get empty(): boolean {
     return this.sessions.length === 0 && this.skipping.length === 0 && this.peers.length === 0;
+  }
+
+  /** The most messages that one run may carry. */
+  get longestRun(): number {
+    const { length } = this.mailboxes;
+    return length === 0 ? UNLIMITED : Math.ceil(STORES_PER_RUN / length);
   }
 
   /** Every session on the route, including those that may skip messages. */

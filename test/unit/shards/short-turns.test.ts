@@ -1,6 +1,7 @@
 import assert from 'node:assert/strict';
 import { once } from 'node:events';
 import { type AddressInfo, connect } from 'node:net';
+import { mock } from 'node:test';
 import { makeConfig } from '../../../lib/config/index.js';
 import type { Chunk } from '../../../lib/queues/chunks.js';
 import { Encoding, FrameType } from '../../../lib/wire/frame.js';
@@ -158,6 +159,42 @@ describe('a shard with many agents and patterns', () => {
       sessions[i].flush(0);
     }
     assert.deepEqual([sinks.filter(({ frames }) => frames === 1).length, pool.held], [MANY, 0]);
+  });
+
+  it('writes a direct message before the sockets of a broadcast, unless that is critical', async () => {
+    const publisher = open(shards[0], 'publisher');
+    const order: string[] = [];
+    const noting = (name: string): Counter =>
+      Object.assign(new Counter(), {
+        send: () => {
+          for (const end = performance.now() + 0.1; performance.now() < end; );
+          order.push(name);
+        },
+      });
+    for (let i = 0; i < 100; i++) open(shards[0], `a${i}`, ['all'], noting('all'));
+    open(shards[0], 'bystander', ['one'], noting('one'));
+    for (const [lane, isBefore] of [
+      [2, true],
+      [0, false],
+    ] as const) {
+      order.length = 0;
+      publish(shards[0], publisher, 'all', lane);
+      publish(shards[0], publisher, 'one', 2);
+      while (order.length < 101) await turn();
+      assert.equal(order.indexOf('one') < 100, isBefore, `lane ${lane}`);
+    }
+  });
+
+  it('ends a turn once in each pass of the event loop, however often its links have ended one', async () => {
+    const { exchange } = shards[0];
+    await turn();
+    for (let i = 0; i < 5; i++) {
+      exchange.tick();
+      exchange.endTurn();
+    }
+    const ends = mock.method(exchange, 'endTurn').mock;
+    await turn();
+    assert.equal(ends.callCount(), 1);
   });
 
   it('has its links check their time after a broadcast', async () => {

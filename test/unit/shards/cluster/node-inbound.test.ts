@@ -7,6 +7,7 @@ import { utf8 } from '../../../../lib/wire/text.js';
 import { TIMING_FRAME } from '../../../../lib/wire/timing.js';
 import { FrameWriter, senderAnnouncement, topicAnnouncement } from '../../../../lib/wire/writer.js';
 import type { LinkedNode } from '../../../../shards/cluster/linked-node.js';
+import { handleOf } from '../../../../shards/control/mailbox-notice.js';
 import { Cluster, frameOf, type Got, type Node, type Reader } from '../cluster.js';
 import { hasMessages } from '../wires.js';
 
@@ -127,6 +128,15 @@ describe('batches of another node', () => {
       }),
       { numRuns: 100 },
     );
+  });
+
+  it('travel in short runs to a mailbox', async () => {
+    const { b, take } = await setUp();
+    const notice = { handle: handleOf(1, 1), name: 'group:g:to.a', pattern: 'to.a', epoch: 1, node: 'b' };
+    b.gateway.mailboxes.table.add({ ...notice, kind: 'group' }, null);
+    take(Buffer.concat([...announcements, ...Array.from({ length: 600 }, () => frame(WHOLE))]));
+    b.gateway.exchange.endTurn();
+    assert.equal(b.wires.queues[1].filter(hasMessages).length, 3);
   });
 
   it('travel as one run across topics with the same subscribers, who learn all the topics', async () => {

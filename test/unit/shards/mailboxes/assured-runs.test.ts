@@ -3,7 +3,9 @@ import { mock } from 'node:test';
 import { RecordKind } from '../../../../lib/links.js';
 import { takeAlone } from '../../../../shards/mailboxes/mailbox-writer.js';
 import { acks, counts, Publisher, publishBatch, texts } from '../assured-batch.js';
+import { frameOf } from '../cluster.js';
 import { type TestAgent, twoShards } from '../two-shards.js';
+import { hasMessages, publishFrames } from '../wires.js';
 
 describe('runs of assured messages', () => {
   const rig = twoShards();
@@ -11,6 +13,28 @@ describe('runs of assured messages', () => {
 
   const batch = ({ session, subscriber }: TestAgent, messages: Parameters<typeof publishBatch>[3]): void =>
     publishBatch(shards[0], session, subscriber, messages);
+
+  it('are shorter if several groups store them, and so are runs of live messages', async () => {
+    const publisher = open(0, 'p', new Publisher());
+    const consumer = open(0, 'c');
+    for (const pattern of ['work.x', 'work.*', '*.x', 'work.**'])
+      await groupOn(1, 0, consumer.session, { prefetch: 1000 }, pattern);
+    const all = counts(0, 3 * 64);
+    batch(
+      publisher,
+      all.map((count) => ({ count })),
+    );
+    const { sender } = publisher.session;
+    const { id } = shards[0].exchange.topic('work.x')!;
+    const live = all.map((count) => frameOf(id, 'work.x', sender.number, sender.text, 2, `live ${count}`));
+    assert.deepEqual(publishFrames(shards[0], publisher.session, Buffer.concat(live)), []);
+    const records = wires.queues[1].flat();
+    assert.equal(records.filter(({ kind }) => kind === RecordKind.assured).length, 3);
+    assert.equal(records.filter(hasMessages).length, 3);
+    shards[1].inbound.isClockDue();
+    await runUntil(() => consumer.subscriber.texts.length === 4 * 2 * all.length);
+    assert.equal(shards[1].inbound.isClockDue(), true);
+  });
 
   for (const home of [0, 1]) {
     describe(`into a mailbox on shard ${home}`, () => {
