@@ -80,7 +80,10 @@ export class Chunk {
     return this.shared === null ? this.bytes.length : VIEW_MEMORY;
   }
 
-  /** Whether a socket may write its header in front of the frames. Other views may still need that place. */
+  /**
+   * Whether a socket may write its header in front of the frames. A partly read view has no headroom, because
+   * other views still need the frames before its `start`.
+   */
   get hasHeadroom(): boolean {
     return this.shared === null || this.start === HEADROOM;
   }

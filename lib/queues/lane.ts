@@ -31,9 +31,9 @@ export class Lane {
     const size = end - start;
     let chunk = this.tail;
     if (chunk === null || chunk.room < size) {
-      // A lane that already fills a chunk is busy: the next one may be larger.
-      const isBusy = chunk !== null && chunk.shared === null;
-      const fresh = this.#pool.take(size, isBusy ? Math.min(2, chunk!.sizeClass + 1) : 0);
+      // A lane that already fills a chunk is busy: the next one may be larger. A view does not count.
+      const sizeClass = chunk === null || chunk.shared !== null ? 0 : Math.min(2, chunk.sizeClass + 1);
+      const fresh = this.#pool.take(size, sizeClass);
       this.#pool.held += fresh.memory;
       if (chunk === null) this.head = fresh;
       else chunk.next = fresh;

@@ -230,7 +230,7 @@ export class RingReader {
 
   /**
    * Passes records to the sink until `limit` bytes are read, and at least one record. Returns the bytes read,
-   * padding included, or 0 for an empty ring. The sink must not call this method.
+   * padding included, or 0 for an empty ring. The sink can end the read earlier, but must not call this method.
    *
    * If `sink.onRecord` throws, the writer gets back the space of the earlier records. This reader continues
    * after the failed record, but a successor starts with it.

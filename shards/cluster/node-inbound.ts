@@ -49,7 +49,7 @@ export class NodeInbound {
   #sender: ForeignSender | null;
   #topicId: number;
   #seed: number;
-  #longestRun: number;
+  #maxRunFrames: number;
   /** The version if the run is a last value, otherwise 0. */
   #version: number;
 
@@ -76,7 +76,7 @@ export class NodeInbound {
     this.#sender = null;
     this.#topicId = 0;
     this.#seed = 0;
-    this.#longestRun = 0;
+    this.#maxRunFrames = 0;
     this.#version = 0;
   }
 
@@ -129,7 +129,7 @@ export class NodeInbound {
       reader.start !== run.end ||
       (reader.flags & SINGLE) !== 0 ||
       reader.end - run.start > this.#exchange.settings.maxPayload ||
-      run.frames >= this.#longestRun
+      run.frames >= this.#maxRunFrames
     )
       return false;
     const same = reader.topicId === this.#topicId;
@@ -186,7 +186,7 @@ export class NodeInbound {
     else {
       writeU32(this.#copy, reader.start + OFFSET_TOPIC_ID, topic.id.id);
       this.#topic = topic;
-      this.#longestRun = topic.route(this.#exchange).longestRun;
+      this.#maxRunFrames = topic.route(this.#exchange).maxRunFrames;
       this.#sender = sender;
       this.#topicId = reader.topicId;
       this.#seed = seed;

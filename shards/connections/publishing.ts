@@ -101,11 +101,12 @@ export class Publishing {
   /** Adds frames to the run until one does not fit. Returns the reader's step for that frame. */
   #gather(session: Session, reader: BatchReader, run: Run): Step {
     let { id } = run.topicId!;
-    const { longestRun } = run.entry!.route ?? this.#exchange.routeOf(run.entry!);
+    // `routeOf` would count a hit of the cache, and `send` counts that.
+    const { maxRunFrames } = run.entry!.route ?? this.#exchange.routeOf(run.entry!);
     for (;;) {
-      while (run.frames < longestRun && reader.nextAlike()) run.extend(reader.end);
+      while (run.frames < maxRunFrames && reader.nextAlike()) run.extend(reader.end);
       const step = reader.next();
-      if (run.frames === longestRun || !isPublishOf(session, reader, step)) return step;
+      if (run.frames === maxRunFrames || !isPublishOf(session, reader, step)) return step;
       if (reader.lane !== run.lane || reader.topicLength !== 0 || (reader.flags & SINGLE) !== 0) return step;
       if (reader.topicId !== id && !this.#changeTopic(session, run, reader.topicId)) return step;
       id = reader.topicId;

@@ -24,7 +24,7 @@ export class TurnShare {
   readonly #turns: Turns;
   readonly #share: number;
   /** At most two entries for each connection, and one for each subscribe that has no answer yet. */
-  readonly #queue: Fifo<{ readonly work: () => void; readonly aftermath: number }>;
+  readonly #queue: Fifo<{ readonly work: () => void; readonly callbackTime: number }>;
   #isServing: boolean;
   /** The connection being read. One is enough to remember, since a socket is read without a break. */
   #connection: object | null;
@@ -58,10 +58,10 @@ export class TurnShare {
     return clock >= this.#endOfAll && !this.#isServing;
   }
 
-  /** Does `work` in a later turn. `aftermath` estimates the time of the callbacks that it causes (ms). */
-  defer(work: () => void, aftermath = 0): void {
+  /** Does `work` in a later turn. Its callbacks run after the clock is read, so `callbackTime` estimates them (ms). */
+  defer(work: () => void, callbackTime = 0): void {
     if (this.#queue.length === 0 && !this.#isServing) setImmediate(() => this.#serve());
-    this.#queue.push({ work, aftermath });
+    this.#queue.push({ work, callbackTime });
   }
 
   /**
@@ -90,9 +90,9 @@ export class TurnShare {
     this.#turn = -1;
     this.#isServing = true;
     for (let left = this.#queue.length; left > 0 && turns.clock < end; left--) {
-      const { work, aftermath } = this.#queue.shift()!;
+      const { work, callbackTime } = this.#queue.shift()!;
       work();
-      end -= aftermath;
+      end -= callbackTime;
       turns.tick();
     }
     this.#isServing = false;

@@ -87,7 +87,7 @@ class PacedSocket extends WebSocket implements ClientSocket, Borrower {
   #paused = false;
   #isDeferred = false;
   #isFrozen = false;
-  /** This side has begun to close. A broken socket is no reason to ignore the messages that it has read. */
+  /** Set by `close`. `readyState` also changes when the socket breaks, but its messages must still be handled. */
   #ignoresMessages = false;
 
   override pause(): void {
@@ -229,11 +229,11 @@ class PacedSocket extends WebSocket implements ClientSocket, Borrower {
       waiting.shift();
     }
     this.#waiting = null;
-    if (!this.#paused) this.#readOn();
+    if (!this.#paused) this.#parseBuffered();
   }
 
-  /** Parses the bytes that wait in the socket. By itself it would pass them on after this connection's share. */
-  #readOn(): void {
+  /** Parses the socket's buffered bytes now. Node would emit them in a later tick, outside this share. */
+  #parseBuffered(): void {
     const socket = this._socket;
     this.resume();
     while (socket.readableFlowing && socket.readableLength > 0 && !socket.destroyed) socket.read();
@@ -245,6 +245,7 @@ class PacedSocket extends WebSocket implements ClientSocket, Borrower {
       this[kConnection].oversized();
     else {
       this.#ignoresMessages = true;
+      // `ws` parses a close frame only after the waiting messages. So the answer says that they are handled.
       if (this._closeFrameReceived) paceEnd(() => super.close(code, reason));
       else super.close(code, reason);
       // Keep reading and dropping input. Unread input would keep the client from learning the reason.

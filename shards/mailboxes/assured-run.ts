@@ -48,8 +48,7 @@ export class AssuredRun {
   /** The end of the first message's last extension. */
   #extensionsEnd: number;
   #flags: number;
-  /** The most messages. */
-  #longest: number;
+  #maxFrames: number;
 
   constructor() {
     this.isOpen = false;
@@ -69,7 +68,7 @@ export class AssuredRun {
     this.idEnd = 0;
     this.#extensionsEnd = 0;
     this.#flags = 0;
-    this.#longest = 0;
+    this.#maxFrames = 0;
   }
 
   /** Begins a run with the current message of `reader`. `source` gives its topic. */
@@ -93,7 +92,7 @@ export class AssuredRun {
     this.idEnd = extensions.endOf(Extension.messageId);
     this.#extensionsEnd = reader.payloadStart;
     this.#flags = reader.flags;
-    this.#longest = Math.min(MAX_RUN, route.longestRun);
+    this.#maxFrames = Math.min(MAX_RUN, route.maxRunFrames);
     this.isOpen =
       delay === null &&
       id !== null &&
@@ -110,7 +109,7 @@ export class AssuredRun {
     const own = idStart - EXTENSION_HEADER;
     if (
       !this.isOpen ||
-      this.frames === this.#longest ||
+      this.frames === this.#maxFrames ||
       reader.start !== this.end ||
       reader.end - this.start > RUN_BYTES ||
       reader.bytes !== bytes ||

@@ -172,7 +172,7 @@ export class Exchange {
   readonly dirty: Session[];
   readonly dirtyPeers: Peer[];
   /** The sessions that wait for a flush because of a broadcast. */
-  readonly #audience: Fifo<Session>;
+  readonly #dirtyByBroadcast: Fifo<Session>;
   /** The subscribers that are behind, and may hold publishers. */
   readonly underPressure: Set<Pressure>;
   readonly counters: Float64Array;
@@ -199,10 +199,13 @@ export class Exchange {
   readonly #host: ExchangeHost;
   readonly #router: Router;
   #isInTurn: boolean;
-  /** Links end a turn themselves. Each further call of `#turn` that waited would take a share of its own. */
+  /**
+   * `#onImmediate` waits in `setImmediate`. Links call `endTurn` directly, so the next turn can begin before it
+   * runs. A second one would double the time for sending.
+   */
   #isEndScheduled: boolean;
   #unsettled: boolean;
-  readonly #turn: () => void;
+  readonly #onImmediate: () => void;
 
   constructor(settings: ExchangeSettings, host: ExchangeHost, telemetry: TelemetryBlock) {
     this.settings = settings;
@@ -232,7 +235,7 @@ export class Exchange {
     this.trie = this.#router.trie;
     this.dirty = [];
     this.dirtyPeers = [];
-    this.#audience = new Fifo();
+    this.#dirtyByBroadcast = new Fifo();
     this.underPressure = new Set();
     this.backlogs = new Backlogs(settings.totalBacklog, settings.budget ?? budgetInMemory(), this.pool);
     this.now = 0;
@@ -248,7 +251,7 @@ export class Exchange {
     this.#isInTurn = false;
     this.#isEndScheduled = false;
     this.#unsettled = false;
-    this.#turn = () => {
+    this.#onImmediate = () => {
       this.#isEndScheduled = false;
       this.endTurn();
     };
@@ -314,7 +317,7 @@ export class Exchange {
     }
     if (isShared) run.endSharing(this.pool);
     if (subscribers < BROADCAST || run.lane === LANE_CRITICAL) return;
-    while (this.dirty.length > dirtyBefore) this.#audience.push(this.dirty.pop()!);
+    while (this.dirty.length > dirtyBefore) this.#dirtyByBroadcast.push(this.dirty.pop()!);
   }
 
   /** True once after runs have gone to many subscribers or mailboxes. A loop over runs should then check its time. */
@@ -340,13 +343,13 @@ export class Exchange {
     if (!this.#isInTurn) {
       this.#isInTurn = true;
       this.turnBegan = this.clock * 1000;
-      if (!this.#isEndScheduled) setImmediate(this.#turn);
+      if (!this.#isEndScheduled) setImmediate(this.#onImmediate);
       this.#isEndScheduled = true;
     }
     return this.now;
   }
 
-  /** Flushes everything that this turn has queued. */
+  /** Flushes the queues. Sessions beyond this turn's share wait for the next. */
   endTurn(): void {
     this.#isInTurn = false;
     if (this.#unsettled) {
@@ -370,7 +373,7 @@ export class Exchange {
       dirty.splice(0, count);
       this.tick();
     }
-    if (this.#audience.length !== 0) count += this.#flushAudience();
+    if (this.#dirtyByBroadcast.length !== 0) count += this.#flushBroadcasts();
     this.flushPeers();
     const ended = monotonic();
     if (count !== 0) this.#turnLatency.record(ended * 1000 - this.turnBegan);
@@ -378,15 +381,15 @@ export class Exchange {
   }
 
   /** Returns the number of sessions that it has flushed. */
-  #flushAudience(): number {
-    const audience = this.#audience;
+  #flushBroadcasts(): number {
+    const sessions = this.#dirtyByBroadcast;
     const end = monotonic() + BROADCASTING;
     let count = 0;
     do {
-      audience.shift()!.flush(this.now);
+      sessions.shift()!.flush(this.now);
       count++;
-    } while (audience.length !== 0 && monotonic() < end);
-    if (audience.length !== 0 || this.dirty.length !== 0) this.tick();
+    } while (sessions.length !== 0 && monotonic() < end);
+    if (sessions.length !== 0 || this.dirty.length !== 0) this.tick();
     return count;
   }
 

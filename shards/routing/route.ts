@@ -80,7 +80,7 @@ export class Route {
   }
 
   /** The most messages that one run may carry. */
-  get longestRun(): number {
+  get maxRunFrames(): number {
     const { length } = this.mailboxes;
     return length === 0 ? UNLIMITED : Math.ceil(STORES_PER_RUN / length);
   }

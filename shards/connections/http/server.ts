@@ -52,7 +52,7 @@ export interface HttpServerOptions {
   idle?: number;
   /** Whether a connection has used its share of this turn. If so, its input waits. Default: never. */
   isSpent?: (socket: Duplex) => boolean;
-  /** Does the work of such a connection in a later turn. */
+  /** Runs `work` in a later turn. Default: `setImmediate`. */
   defer?: (work: () => void) => void;
   /** Called before the server works for a client. */
   occupy?: (client: Occupant) => void;
@@ -90,8 +90,8 @@ class HttpConnection {
   pipelines = false;
   /** The next response closes the connection. */
   closesAfterResponse = false;
-  /** Its input waits for a later turn. Once that has come, the next piece passes even if the turn is used up. */
-  turn: 'none' | 'awaited' | 'granted' = 'none';
+  /** `due`: the input has waited, so its next piece passes even if the turn is used up. */
+  input: 'flowing' | 'deferred' | 'due' = 'flowing';
   /** The first request has not arrived yet. */
   first = true;
   idleSince = performance.now();
@@ -177,20 +177,20 @@ class HttpConnections {
     };
   }
 
-  /** The bytes wait unparsed, so that the end of a client that has sent its request cannot overtake them. */
+  /** Parses the bytes, or puts them back for a later turn. In the socket, its `end` cannot overtake them. */
   #readInTurn(connection: HttpConnection, bytes: Buffer): void {
-    const { socket, turn } = connection;
-    if (turn === 'granted' || (turn === 'none' && !this.#isSpent(socket))) {
-      connection.turn = 'none';
+    const { socket, input } = connection;
+    if (input === 'due' || (input === 'flowing' && !this.#isSpent(socket))) {
+      connection.input = 'flowing';
       connection.read(bytes);
       return;
     }
     socket.pause();
     socket.unshift(bytes);
-    if (turn === 'awaited') return;
-    connection.turn = 'awaited';
+    if (input === 'deferred') return;
+    connection.input = 'deferred';
     this.#defer(() => {
-      connection.turn = 'granted';
+      connection.input = 'due';
       socket.resume();
     });
   }
