@@ -30,6 +30,8 @@ export class ReplayHandover {
   #stage: number | null = null;
   /** The first offset of the replay, by slot. */
   #start: readonly number[] = [];
+  /** The first offset behind the replay, by slot. */
+  #end: readonly number[] = [];
 
   get hasCaughtUp(): boolean {
     return this.#stage === Stage.caughtUp;
@@ -41,6 +43,7 @@ export class ReplayHandover {
     this.history = history;
     this.#stage = stage;
     if (stage === Stage.begins) this.#start = offsets;
+    else this.#end = offsets;
     for (const [slot, offset] of offsets.entries()) this.cursor.advanceAll(slot, offset);
   }
 
@@ -49,15 +52,16 @@ export class ReplayHandover {
     this.#stage = null;
   }
 
-  positionOf(slot: number, lane: number, offset: number): Position {
+  positionOf(slot: number, offset: number): Position {
     if (this.#stage === null) return Position.unknown;
-    if (this.hasCaughtUp && this.cursor.wants(slot, lane, offset)) return Position.after;
+    // The cursor may be ahead of a new message: a last value can overtake the older messages of its lane.
+    if (this.hasCaughtUp && offset >= (this.#end[slot] ?? 0)) return Position.after;
     return offset < (this.#start[slot] ?? 0) ? Position.before : Position.within;
   }
 
   /** Whether a live message is new to the reader. If so, the cursor moves past it. */
   acceptLive(slot: number, lane: number, offset: number): boolean {
-    if (this.positionOf(slot, lane, offset) !== Position.after) return false;
+    if (this.positionOf(slot, offset) !== Position.after) return false;
     // Live messages of different lanes overtake each other, so only this lane advances.
     this.cursor.advance(slot, lane, offset + 1);
     return true;

@@ -113,7 +113,7 @@ export class JsonReplays {
     const matching: JsonReplay[] = [];
     this.#trie.collect(topic, matching);
     for (const replay of matching) {
-      const position = replay.handover.positionOf(slot, lane, offset);
+      const position = replay.handover.positionOf(slot, offset);
       if (position === Position.within) {
         replay.owe(slot, lane, offset);
         return false;
