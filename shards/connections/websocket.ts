@@ -99,8 +99,17 @@ class PacedSocket extends WebSocket implements ClientSocket, Borrower {
     if (this.#isFrozen) return;
     this.#paused = false;
     if (this.#waiting !== null) this.proceed();
-    // A destroyed socket would discard its bytes. `ws` parses them when the socket closes.
-    else if (!this._socket.destroyed) super.resume();
+    else if (!this.#isBroken) super.resume();
+  }
+
+  /** A broken socket discards bytes that it gets back or passes on. `ws` parses its buffer when it closes. */
+  get #isBroken(): boolean {
+    // A failed write sets `errored` a tick before `destroyed`.
+    return this._socket.destroyed || Boolean(this._socket.errored);
+  }
+
+  get #hasEnded(): boolean {
+    return this._socket instanceof AdoptedSocket && this._socket.hasEnded;
   }
 
   override emit(event: string | symbol, first?: unknown, second?: unknown): boolean {
@@ -175,7 +184,7 @@ class PacedSocket extends WebSocket implements ClientSocket, Borrower {
   /** Puts the rest of the read back into the socket. `ws` would parse all of it, often thousands of messages. */
   #stopParsing(): void {
     this.#wait();
-    if (this.readyState !== WebSocket.OPEN || this._socket.destroyed) return;
+    if (this.readyState !== WebSocket.OPEN || this.#isBroken) return;
     for (const bytes of takeUnparsed(this).reverse()) this._socket.unshift(owned(bytes));
   }
 
@@ -236,7 +245,7 @@ class PacedSocket extends WebSocket implements ClientSocket, Borrower {
   #parseBuffered(): void {
     const socket = this._socket;
     this.resume();
-    while (socket.readableFlowing && socket.readableLength > 0 && !socket.destroyed) socket.read();
+    while (socket.readableFlowing && socket.readableLength > 0 && !this.#isBroken) socket.read();
   }
 
   override close(code?: number, reason?: string | Buffer): void {
@@ -254,13 +263,14 @@ class PacedSocket extends WebSocket implements ClientSocket, Borrower {
   }
 
   get isClosing(): boolean {
-    const hasEnded = this._socket instanceof AdoptedSocket && this._socket.hasEnded;
-    return hasEnded || this._closeFrameReceived || this.readyState !== WebSocket.OPEN;
+    if (this.readyState !== WebSocket.OPEN || this._closeFrameReceived || this._socket.destroyed) return true;
+    // Buffered input may wait until the answers to earlier input are written.
+    return this.#hasEnded && this._socket.readableLength === 0;
   }
 
   /** A socket with a pending write stays: Node does not say how much of it has reached the kernel. */
   get canMove(): boolean {
-    return !this.isClosing && this._socket.writableLength === 0;
+    return !this.isClosing && !this.#hasEnded && this._socket.writableLength === 0;
   }
 
   freeze(): void {

@@ -67,7 +67,7 @@ export interface Borrower {
 export class AdoptedSocket extends Socket {
   /** Without a borrower, each `data` event has its own copy. */
   borrower: Borrower | null = null;
-  /** The peer has ended or reset the connection. The events for that may wait for a later turn. */
+  /** The peer has ended its side. The `end` event may wait for a later turn. */
   hasEnded = false;
 
   /** Passes on the first `size` bytes of the read buffer. Returns false if reading should stop. */
@@ -95,7 +95,6 @@ export class AdoptedSocket extends Socket {
   }
 
   override _destroy(error: Error | null, done: (error?: Error | null) => void): void {
-    this.hasEnded ||= error !== null;
     if (error === null) super._destroy(error, done);
     else paceEnd(() => super._destroy(error, done));
   }

@@ -20,6 +20,8 @@ export interface PendingConnection {
 export interface StreamHandle {
   readStop?: () => number;
   readStart?: () => number;
+  /** Node wants the handle to read. `stopReading` leaves this as it is. */
+  readonly reading?: boolean;
   /** −1 if the handle has no file descriptor. */
   readonly fd?: number;
 }
@@ -38,4 +40,11 @@ export function socketUnder(secure: TLSSocket): Socket {
 export function stopReading(socket: Socket): void {
   handleOf(socket)?.readStop?.();
   socket.pause();
+}
+
+/** Undoes `stopReading`. */
+export function resumeReading(socket: Socket): void {
+  const handle = handleOf(socket);
+  if (handle?.reading) handle.readStart?.();
+  socket.resume();
 }

@@ -14,6 +14,7 @@ import {
 import type { Socket } from 'node:net';
 import type { Duplex } from 'node:stream';
 import type { ErrorCode } from '../../../lib/errors.js';
+import { resumeReading, stopReading } from '../../runtime/socket-handle.js';
 import type { Occupant } from '../../runtime/turn-meter.js';
 import { statusOf } from './answer.js';
 
@@ -177,7 +178,7 @@ class HttpConnections {
     };
   }
 
-  /** Parses the bytes, or puts them back for a later turn. In the socket, its `end` cannot overtake them. */
+  /** Parses the bytes, or puts them back for a later turn. */
   #readInTurn(connection: HttpConnection, bytes: Buffer): void {
     const { socket, input } = connection;
     if (input === 'due' || (input === 'flowing' && !this.#isSpent(socket))) {
@@ -185,13 +186,14 @@ class HttpConnections {
       connection.read(bytes);
       return;
     }
-    socket.pause();
+    // Node aborts a request once it reads the client's end or reset, so these must stay in the kernel.
+    stopReading(socket);
     socket.unshift(bytes);
     if (input === 'deferred') return;
     connection.input = 'deferred';
     this.#defer(() => {
       connection.input = 'due';
-      socket.resume();
+      resumeReading(socket);
     });
   }
 
@@ -272,7 +274,8 @@ class HttpConnections {
   #sweep(): void {
     const now = performance.now();
     for (const [socket, connection] of this.#connections) {
-      if (connection.requests > 0 || now - connection.idleSince <= connection.limit) continue;
+      const isIdle = connection.requests === 0 && connection.input !== 'deferred';
+      if (!isIdle || now - connection.idleSince <= connection.limit) continue;
       if (connection.first) connection.refuse('UPGRADE_TIMEOUT', `no whole request within ${this.#first} ms`);
       else socket.destroy();
     }

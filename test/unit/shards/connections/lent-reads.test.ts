@@ -220,6 +220,32 @@ describe('a socket that reads into the shared buffer', () => {
     await until('both messages', () => subscriber.messages.length === 2);
   });
 
+  it('handles the rest of a read after a write has failed', async () => {
+    const { pair, share, context } = await agent();
+    const parsed = (): number => context.exchange.counters[C.batchesIn];
+    const before = parsed();
+    share.isSpent = () => {
+      share.isSpent = () => false;
+      pair.adopted._write = (_bytes, _encoding, done) => done(new Error('EPIPE'));
+      pair.adopted.write('an answer');
+      return true;
+    };
+    await send(pair, Buffer.concat(Array.from({ length: 3 }, () => masked(First.binary, ping('text')))));
+    await until('all three messages', () => parsed() - before === 3);
+  });
+
+  it('goes on writing answers while the input of an ended client waits', async () => {
+    const { pair, share, context } = await agent();
+    const [session] = context.sessions.all();
+    share.isSpent = () => true;
+    pair.client.end(Buffer.concat([masked(First.binary, ping('one')), masked(First.binary, ping('two'))]));
+    await until('the end of input', () => (pair.adopted as AdoptedSocket).hasEnded);
+    const { isClosing } = session.sink!;
+    share.isSpent = () => false;
+    assert.equal(isClosing, false);
+    await until('the loss of the connection', () => session.sink === null);
+  });
+
   it('answers a close frame only after the messages that wait before it', async () => {
     const { pair, share } = await agent();
     const deferred: (() => void)[] = [];

@@ -64,6 +64,8 @@ describe('HTTP server of a shard', () => {
       const answer = readAll(socket);
       socket.end('POST /v1/publish/a HTTP/1.1\r\nHost: localhost\r\nContent-Length: 2\r\n\r\nhi');
       await until('the wait', () => deferred.length === 1);
+      // The server could read the client's end meanwhile.
+      for (let i = 0; i < 3; i++) await new Promise(setImmediate);
       assert.deepEqual(busy.published, []);
       deferred[0]();
       assert.match(await answer, /^HTTP\/1\.1 202 /);
