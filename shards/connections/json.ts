@@ -217,7 +217,7 @@ export class JsonConnection implements Sink, PacedClient {
         this.#renew(session, operation);
         break;
       case 'ping':
-        this.#answer({ op: 'pong', ...refOf(reference) });
+        this.#answerLast(session, { op: 'pong', ...refOf(reference) });
         break;
       case 'store':
         this.#store(session, operation);
@@ -498,8 +498,14 @@ export class JsonConnection implements Sink, PacedClient {
   #acknowledge(session: Session, reference: number, done = this.#context.interest.settled()): void {
     if (reference === 0) return;
     done.then(() => {
-      if (session.sink === this) this.#answer({ op: 'ack', ref: reference });
+      if (session.sink === this) this.#answerLast(session, { op: 'ack', ref: reference });
     });
+  }
+
+  /** A client may leave at this answer, so a broadcast that waits for its turn goes first. */
+  #answerLast(session: Session, answer: JsonAnswer): void {
+    if (session.hasBroadcast) session.flush(this.#context.exchange.tick());
+    this.#answer(answer);
   }
 
   // To the client

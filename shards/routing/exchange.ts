@@ -316,8 +316,17 @@ export class Exchange {
       if (session.takes(run)) session.skipping?.offer(run, keepsLatest);
     }
     if (isShared) run.endSharing(this.pool);
-    if (subscribers < BROADCAST || run.lane === LANE_CRITICAL) return;
-    while (this.dirty.length > dirtyBefore) this.#dirtyByBroadcast.push(this.dirty.pop()!);
+    if (subscribers >= BROADCAST && run.lane !== LANE_CRITICAL) this.#flushLater(dirtyBefore);
+  }
+
+  /** Moves the sessions from `dirty[first]` on behind the others. Any other message makes a session dirty again. */
+  #flushLater(first: number): void {
+    while (this.dirty.length > first) {
+      const session = this.dirty.pop()!;
+      session.dirty = false;
+      if (!session.hasBroadcast) this.#dirtyByBroadcast.push(session);
+      session.hasBroadcast = true;
+    }
   }
 
   /** True once after runs have gone to many subscribers or mailboxes. A loop over runs should then check its time. */
@@ -386,7 +395,9 @@ export class Exchange {
     const end = monotonic() + BROADCASTING;
     let count = 0;
     do {
-      sessions.shift()!.flush(this.now);
+      const session = sessions.shift()!;
+      session.hasBroadcast = false;
+      session.flush(this.now);
       count++;
     } while (sessions.length !== 0 && monotonic() < end);
     if (sessions.length !== 0 || this.dirty.length !== 0) this.tick();

@@ -139,6 +139,8 @@ export class Session implements LanesOwner {
   announces: boolean;
   /** Whether the session is in the exchange's list to flush. */
   dirty: boolean;
+  /** It waits in the exchange's second list, for the sessions of a broadcast. */
+  hasBroadcast: boolean;
   /** The default lane of the agent's publishes. */
   lane: number;
   heartbeatInterval: number;
@@ -243,6 +245,7 @@ export class Session implements LanesOwner {
     this.hearsOfDuplicates = false;
     this.confirms = false;
     this.dirty = false;
+    this.hasBroadcast = false;
     this.lane = lane;
     this.heartbeatInterval = heartbeat;
     this.heard = exchange.now;

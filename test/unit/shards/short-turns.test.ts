@@ -185,6 +185,21 @@ describe('a shard with many agents and patterns', () => {
     }
   });
 
+  it('writes to a subscriber of a broadcast at once if it also gets another message', async () => {
+    const publisher = open(shards[0], 'publisher');
+    const slow = Object.assign(new Counter(), {
+      send: () => {
+        for (const end = performance.now() + 1; performance.now() < end; );
+      },
+    });
+    const sink = new Counter();
+    for (let i = 0; i < 100; i++)
+      open(shards[0], `a${i}`, i === 50 ? ['all', 'one'] : ['all'], i === 50 ? sink : slow);
+    publish(shards[0], publisher, 'all', 2);
+    publish(shards[0], publisher, 'one', 2);
+    assert.equal(sink.frames, 2);
+  });
+
   it('ends a turn once in each pass of the event loop, however often its links have ended one', async () => {
     const { exchange } = shards[0];
     await turn();
@@ -255,6 +270,26 @@ describe('the connections of a shard', () => {
     context.share.isSpent = () => true;
     const rest = publisher.connection.receive(Buffer.concat(new Array(10).fill(frame)), true);
     assert.equal(rest?.length, 9 * frame.length);
+  });
+
+  it('write a waiting broadcast to a JSON client before its pong', async () => {
+    const { shard, context } = aloneShard();
+    const reader = FakeClient.json(context);
+    reader.receive(Buffer.from('{"op":"hello","subscriptions":["t"]}'), false);
+    while (reader.texts.length === 0) await turn();
+    const slow = Object.assign(new Counter(), {
+      send: () => {
+        for (const end = performance.now() + 1; performance.now() < end; );
+      },
+    });
+    for (let i = 0; i < 70; i++) open(shard, `a${i}`, ['t'], slow);
+    publish(shard, open(shard, 'publisher'), 't', 2);
+    assert.equal(reader.texts.length, 1);
+    reader.receive(Buffer.from('{"op":"ping"}'), false);
+    assert.deepEqual(
+      reader.texts.map((text) => JSON.parse(text).op),
+      ['welcome', 'message', 'pong'],
+    );
   });
 
   it('tell the turn meter which client they serve', async () => {
