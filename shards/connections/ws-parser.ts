@@ -30,6 +30,8 @@ interface WithParser {
   readonly _receiver: ParserState & {
     _buffers: Buffer[];
     _bufferedBytes: number;
+    /** Newer versions of `ws` keep this many consumed buffers at the front, until the read is parsed. */
+    _headIndex?: number;
     _fragments: Buffer[];
     _mask: Buffer | undefined;
   };
@@ -77,5 +79,5 @@ function keepNewest(pieces: Buffer[]): void {
 export function takeUnparsed(ws: WebSocket): Buffer[] {
   const { _receiver: parser } = ws as unknown as WithParser;
   parser._bufferedBytes = 0;
-  return parser._buffers.splice(0);
+  return parser._buffers.splice(parser._headIndex ?? 0);
 }
