@@ -56,7 +56,7 @@ export class Run {
   origin: number;
   /** The copy that many subscribers share. Null unless `beginSharing` was called. */
   shared: Chunk | null;
-  /** The same with a `place` frame in front. The first subscriber that wants offsets creates it. */
+  /** A second shared copy, behind a `place` frame. The first subscriber that wants offsets creates it. */
   sharedWithOffset: Chunk | null;
   /** `bytes[start, end)`, made once for all subscribers. Null until the first one needs it. */
   #slice: Uint8Array | null;
