@@ -356,7 +356,8 @@ export class Shard implements ExchangeHost, MailboxHost, ShardParts {
   quiet(quiet: number): boolean {
     const { exchange } = this;
     if ((exchange.now - this.inbound.lastFrames) >>> 0 < quiet || !this.assured.isAnswered) return false;
-    if (!this.departures.isEmpty || !this.arrivals.isEmpty) return false;
+    if (!this.departures.isEmpty || !this.arrivals.isEmpty || !this.mailboxes.writer.fanOut.isEmpty)
+      return false;
     for (const peer of exchange.peers) {
       if (peer === null) continue;
       if (peer.backlog !== 0 || (peer.listening && peer.unfinished > 0 && peer !== exchange.gateway))
@@ -409,10 +410,11 @@ export class Shard implements ExchangeHost, MailboxHost, ShardParts {
     return this.table.of(kind, name);
   }
 
-  storeLive(route: Route, { from, bytes, start, end, flags }: Run): void {
+  storeLive(route: Route, run: Run): void {
+    const { from, bytes, start, flags } = run;
     // An assured message reaches its mailboxes separately. This is only the copy for live subscribers.
     if ((flags & Flag.assured) !== 0) return;
-    this.mailboxes.writer.storeLive(route, from.text, bytes, start, end);
+    this.mailboxes.writer.storeLive(route, run);
     for (const { pressure, isGroup } of mailboxesOf(route))
       if (pressure !== null && isGroup)
         this.backpressure.live(pressure, from, this.exchange.topicTextOf(bytes, start));

@@ -376,21 +376,19 @@ export class Assured {
     const mailboxes = mailboxesOf(route!);
     const from = session!.sender.text;
     const topic = id === null ? '' : text;
+    const numbers: number[] = [];
+    for (let i = first; i < mailboxes.length; i++)
+      if (mailboxes[i].slot === slot) numbers.push(numberOf(mailboxes[i]));
     if (slot === this.#slot) {
       for (let frame = start, index = 0; frame < end; index++) {
         const next = frame + readU32(bytes, frame + OFFSET_TOTAL);
         const pendingWrite = this.#writer.beginWrite(slot, token, index);
         pendingWrite.setMessage(from, topic, ttl, bytes, frame, next);
-        for (let i = first; i < mailboxes.length; i++)
-          if (mailboxes[i].slot === slot) this.#writer.store(pendingWrite, numberOf(mailboxes[i]));
-        this.#writer.settle(pendingWrite);
+        this.#writer.storeAll(pendingWrite, numbers);
         frame = next;
       }
       return;
     }
-    const numbers: number[] = [];
-    for (let i = first; i < mailboxes.length; i++)
-      if (mailboxes[i].slot === slot) numbers.push(numberOf(mailboxes[i]));
     const peer = this.#exchange.peers[slot];
     const urgent = lane < FIRST_BULK_LANE;
     // Each record gets its own answer.

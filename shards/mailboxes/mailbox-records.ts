@@ -165,8 +165,8 @@ export function copyAssuredHeader(
 /** A reusable reader of `assured` records. */
 export class AssuredReader {
   token: number;
-  /** The number of mailboxes, see `numberAt`. */
-  count: number;
+  /** The numbers of its mailboxes. Each record gets a new list, so a message that waits can keep it. */
+  mailboxes: number[];
   from: string;
   topic: string;
   ttl: number;
@@ -175,14 +175,12 @@ export class AssuredReader {
   offset: number;
   /** The position of the first frame. */
   start: number;
-  #src: Uint8Array;
-  #numbers: number;
   readonly #from: LastText;
   readonly #topic: LastText;
 
   constructor() {
     this.token = 0;
-    this.count = 0;
+    this.mailboxes = [];
     this.from = '';
     this.topic = '';
     this.ttl = 0;
@@ -190,32 +188,25 @@ export class AssuredReader {
     this.age = 0;
     this.offset = 0;
     this.start = 0;
-    this.#src = new Uint8Array(0);
-    this.#numbers = 0;
     this.#from = new LastText();
     this.#topic = new LastText();
   }
 
   /** Trusts `src[start…]` to come from `writeAssuredHeader` of the same build. */
   read(src: Uint8Array, start: number): void {
-    this.#src = src;
     this.token = readU32(src, start);
-    this.count = src[start + 4];
+    this.mailboxes = new Array(mailboxesOfAssured(src, start));
+    for (let i = 0; i < this.mailboxes.length; i++) this.mailboxes[i] = mailboxOfAssured(src, start, i);
     this.ttl = readU32(src, start + 8);
     this.repeated = src[start + 7] !== 0;
     this.age = readU32(src, start + 12);
     this.offset = readU64(src, start + 16);
-    this.#numbers = start + ASSURED_HEADER;
-    const from = this.#numbers + 4 * this.count;
+    const from = namesOfAssured(src, start);
     const topic = from + src[start + 5];
     this.start = topic + src[start + 6];
     this.from = this.#from.read(src, from, topic)!;
     // An empty topic bypasses the cache, so that it does not evict the last real topic.
     this.topic = topic === this.start ? '' : this.#topic.read(src, topic, this.start)!;
-  }
-
-  numberAt(index: number): number {
-    return readU32(this.#src, this.#numbers + 4 * index);
   }
 }
 

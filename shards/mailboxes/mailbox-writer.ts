@@ -20,7 +20,6 @@ import {
   Flag,
   HEADER_SIZE,
   OFFSET_FLAGS,
-  OFFSET_LANE,
   OFFSET_TOPIC_LENGTH,
   OFFSET_TOTAL,
   readU32,
@@ -32,11 +31,13 @@ import type { StoredMessage } from '../journal/records.js';
 import type { CrashCount } from '../links/gauged-links.js';
 import type { Exchange } from '../routing/exchange.js';
 import type { Route } from '../routing/route.js';
+import type { Run } from '../routing/run.js';
 import type { Dispatcher } from './dispatcher.js';
+import { FanOut, workOf } from './fan-out.js';
 import type { Home } from './home.js';
 import type { Homes } from './homes.js';
 import { AssuredReader, KNOWN } from './mailbox-records.js';
-import { mailboxesOf } from './mailbox-ref.js';
+import { type MailboxRef, mailboxesOf } from './mailbox-ref.js';
 import type { Mailboxes, MailboxHost } from './mailboxes.js';
 import { NOBODY, PendingWrite } from './pending-write.js';
 import type { Copy } from './relocation/copies.js';
@@ -46,7 +47,7 @@ import type { Relocation } from './relocation/relocation.js';
 const MAX_SPARE = 4096;
 /** The most mailboxes that one log line names. */
 const MAX_MISSED = 100;
-/** The cost of storing one message, see `Exchange.work`. */
+/** The cost of storing one small message, see `Exchange.work`. */
 const STORE_WORK = 8;
 
 /** A dead letter, and the mailbox to replay it into. */
@@ -58,6 +59,7 @@ export interface LetterReplay {
 export class MailboxWriter {
   /** By mailbox name: messages that a full, abandoned group has missed since the last log line. */
   readonly missed: Map<string, number>;
+  readonly fanOut: FanOut;
   readonly #exchange: Exchange;
   readonly #host: MailboxHost;
   readonly #homes: Homes;
@@ -96,6 +98,7 @@ export class MailboxWriter {
     this.#spare = [];
     this.#toPack = new Set();
     this.missed = new Map();
+    this.fanOut = new FanOut(exchange, this);
     this.#message = {
       mailbox: 0,
       offset: 0,
@@ -124,7 +127,7 @@ export class MailboxWriter {
     return this.#journal !== null;
   }
 
-  /** Begins the write of a message. Call `setMessage`, then `store` for each mailbox, then `settle`. */
+  /** Begins the write of a message. Call `setMessage`, then `storeAll`, or `store` and `settle`. */
   beginWrite(slot: number, token: number, index = 0): PendingWrite {
     const write = this.#spare.pop() ?? new PendingWrite();
     write.begin(slot, token, index);
@@ -145,13 +148,24 @@ export class MailboxWriter {
     write.repeated = reader.repeated;
     write.age = reader.age;
     write.offset = reader.offset;
-    for (let i = 0; i < reader.count; i++) this.store(write, reader.numberAt(i));
+    this.storeAll(write, reader.mailboxes);
+  }
+
+  /** Stores an assured message in the mailboxes with these numbers, and answers it. */
+  storeAll(write: PendingWrite, mailboxes: readonly number[]): void {
+    const { from, lane, start, end, offset } = write;
+    // Only a message for a copy has an offset. It must not wait, because its home may report its ack next.
+    if (offset === 0 && this.fanOut.takes(from, lane, end - start, mailboxes.length)) {
+      this.fanOut.add(write, mailboxes);
+      return;
+    }
+    for (let i = 0; i < mailboxes.length; i++) this.store(write, mailboxes[i]);
     this.settle(write);
   }
 
   /** Stores a message in the mailbox or copy `number`. The result is noted in `write`. */
   store(write: PendingWrite, number: number): void {
-    this.#exchange.work += STORE_WORK;
+    this.#exchange.work += STORE_WORK * workOf(write.end - write.start);
     const home = this.#homes.find(number);
     const journal = this.#journal;
     if (home === undefined || journal === null) {
@@ -175,7 +189,8 @@ export class MailboxWriter {
       return;
     }
     // An assured message from a connection of this shard was verified on arrival.
-    if (write.slot !== this.#slot && !this.#integrity.holds(from, topic, bytes, start, end)) {
+    write.isVerified ||= write.slot === this.#slot || this.#integrity.holds(from, topic, bytes, start, end);
+    if (!write.isVerified) {
       write.code = 'CHECKSUM_MISMATCH';
       home.addDeadLetter(from, topic, bytes, start, end, 'checksum');
       return;
@@ -274,7 +289,7 @@ export class MailboxWriter {
     const message = this.#message;
     message.mailbox = number;
     message.offset = offset;
-    message.lane = bytes[start + OFFSET_LANE] & 7;
+    message.lane = write.lane;
     message.from = from;
     message.topic = topic;
     message.storedAt = storedAt;
@@ -312,8 +327,8 @@ export class MailboxWriter {
   poisoned(reader: AssuredReader, src: Uint8Array, start: number, end: number): void {
     const { from, topic } = reader;
     const id = idOfFrame(src, start, end);
-    for (let i = 0; i < reader.count; i++) {
-      const home = this.#homes.find(reader.numberAt(i));
+    for (const number of reader.mailboxes) {
+      const home = this.#homes.find(number);
       // The message may have reached the journal before the crash.
       if (home === undefined || (id >= 0 && home.recent.has(from, src, id, endOfExtension(src, id))))
         continue;
@@ -333,27 +348,48 @@ export class MailboxWriter {
    * Stores live messages in the groups of `route` that live here. They get no ack, so refusals count as
    * drops.
    */
-  storeLive(route: Route, from: string, src: Uint8Array, start: number, end: number): void {
-    for (const { home, isGroup } of mailboxesOf(route)) {
-      if (home === null || !isGroup) continue;
-      for (let at = start; at < end; ) {
-        const total = readU32(src, at + OFFSET_TOTAL);
-        const spelled = src[at + OFFSET_TOPIC_LENGTH] !== 0;
-        const topic = spelled ? '' : (this.#exchange.topicTextOf(src, at) ?? '');
-        const ttl = (src[at + OFFSET_FLAGS] & Flag.expires) === 0 ? 0 : readTimeToLive(src, at);
-        const write = this.beginWrite(NOBODY, 0);
-        write.setMessage(from, topic, ttl, src, at, at + total);
-        if (total > this.#largest) write.code = 'PAYLOAD_TOO_LARGE';
-        else if (home.takesLive) this.store(write, home.number);
-        else {
-          write.code = 'MAILBOX_FULL';
-          this.#homes.wake(home);
-        }
-        if (write.code === null) this.settle(write);
-        else this.#exchange.dropped(src, at, reasonOf(write.code), 1);
-        at += total;
+  storeLive(route: Route, { from, bytes, start, end, lane, frames }: Run): void {
+    const mailboxes = mailboxesOf(route);
+    let groups = 0;
+    for (const mailbox of mailboxes) if (isLocalGroup(mailbox)) groups++;
+    if (groups === 0) return;
+    if (this.fanOut.takes(from.text, lane, (end - start) / frames, groups)) {
+      const numbers = mailboxes.filter(isLocalGroup).map(({ home }) => home!.number);
+      for (let at = start; at < end; at += readU32(bytes, at + OFFSET_TOTAL))
+        this.fanOut.add(this.#beginLive(from.text, bytes, at), numbers);
+      return;
+    }
+    for (const mailbox of mailboxes) {
+      if (!isLocalGroup(mailbox)) continue;
+      for (let at = start; at < end; at += readU32(bytes, at + OFFSET_TOTAL)) {
+        const write = this.#beginLive(from.text, bytes, at);
+        this.storeOrDrop(write, mailbox.home!.number);
+        if (write.taken > 0) this.settle(write);
       }
     }
+  }
+
+  #beginLive(from: string, src: Uint8Array, at: number): PendingWrite {
+    const spelled = src[at + OFFSET_TOPIC_LENGTH] !== 0;
+    const topic = spelled ? '' : (this.#exchange.topicTextOf(src, at) ?? '');
+    const ttl = (src[at + OFFSET_FLAGS] & Flag.expires) === 0 ? 0 : readTimeToLive(src, at);
+    const write = this.beginWrite(NOBODY, 0);
+    write.setMessage(from, topic, ttl, src, at, at + readU32(src, at + OFFSET_TOTAL));
+    return write;
+  }
+
+  /** Like `store`, for a live message. It counts a refusal as a drop, and leaves no code in `write`. */
+  storeOrDrop(write: PendingWrite, number: number): void {
+    const home = this.#homes.find(number);
+    if (home === undefined || home.isShut) write.code = 'MAILBOX_UNAVAILABLE';
+    else if (write.end - write.start > this.#largest) write.code = 'PAYLOAD_TOO_LARGE';
+    else if (home.takesLive) this.store(write, number);
+    else {
+      write.code = 'MAILBOX_FULL';
+      this.#homes.wake(home);
+    }
+    if (write.code !== null) this.#exchange.dropped(write.bytes, write.start, reasonOf(write.code), 1);
+    write.code = null;
   }
 
   /** Handles the result of the turn's journal write. If it failed, all messages of the turn are withdrawn. */
@@ -400,10 +436,11 @@ export class MailboxWriter {
     }
   }
 
-  /** A copy that `write` waits for has stored the message, or has failed with `code`. */
-  release(write: PendingWrite, code: ErrorCode | null): void {
+  /** `count` copies or mailboxes that `write` waits for have stored the message, or have failed with `code`. */
+  release(write: PendingWrite, code: ErrorCode | null, count = 1): void {
     write.code ??= code;
-    if (--write.awaits === 0 && write.isWritten) this.#answer(write);
+    write.awaits -= count;
+    if (write.awaits === 0 && write.isWritten) this.#answer(write);
   }
 
   #answer(write: PendingWrite): void {
@@ -416,6 +453,10 @@ export class MailboxWriter {
     write.begin(NOBODY, 0, 0);
     this.#spare.push(write);
   }
+}
+
+function isLocalGroup({ home, isGroup }: MailboxRef): boolean {
+  return home !== null && isGroup;
 }
 
 function lackOfRoom({ mailbox }: Home, journal: Journal, size: number): ErrorCode | null {
@@ -478,6 +519,7 @@ export function takeAlone(
       crashCount.step = isPoison ? trial + 1 : trial;
       if (isPoison) writer.poisoned(reader, src, frame, next);
       else writer.take(reader, slot, index, src, frame, next);
+      writer.fanOut.finish();
       mailboxes.turn();
     }
     frame = next;

@@ -3,6 +3,7 @@
  *
  *   assured.ts         sends a publish to every matching mailbox, and acks it when all have answered
  *   mailbox-writer.ts  writes it to the journal and puts it into the mailbox
+ *   fan-out.ts         spreads that over several turns, if the message goes to many mailboxes
  *   dispatcher.ts      leases it to a consumer
  *   delivery.ts        carries it to the consumer's session, and carries the ack or nack back
  *   home.ts            removes it after the ack, or has it retried or made a dead letter
@@ -490,6 +491,7 @@ export class Mailboxes {
   }
 
   close(): void {
+    this.writer.fanOut.finish();
     this.turn();
     // Chores would write to closed journals.
     this.#exchange.chores.stop();

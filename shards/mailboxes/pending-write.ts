@@ -2,9 +2,11 @@
  * A message on its way into the mailboxes of this slot, and the state of its answer. These objects are
  * reused.
  */
+
 import type { ErrorCode } from '../../lib/errors.js';
 import type { MailboxEntry } from '../../lib/queues/mailbox-entry.js';
 import type { RecentIds } from '../../lib/queues/recent-ids.js';
+import { OFFSET_LANE } from '../../lib/wire/frame.js';
 
 /** A mailbox or a copy that stores messages. */
 export interface Destination {
@@ -31,6 +33,8 @@ export class PendingWrite {
   bytes: Uint8Array;
   start: number;
   end: number;
+  /** Its checksum has been verified, so further mailboxes need not do that. */
+  isVerified: boolean;
   /** Mailboxes that have the message, and how many knew its id: see `KNOWN`. */
   stored: number;
   code: ErrorCode | null;
@@ -42,11 +46,11 @@ export class PendingWrite {
   repeated: boolean;
   age: number;
   offset: number;
-  /** The number of copies that it waits for, and whether the journal here has written and flushed it. */
+  /** The number of copies or mailboxes that it waits for, and whether the journal here has written and flushed it. */
   awaits: number;
   isWritten: boolean;
   isSafe: boolean;
-  /** The callback of a dead letter's replay, otherwise null. */
+  /** If set, it gets the result instead of the worker in `slot`. */
   onStored: ((code: ErrorCode | null) => void) | null;
   // Most messages have one mailbox, so the first needs no list.
   #destination: Destination | null;
@@ -63,6 +67,7 @@ export class PendingWrite {
     this.bytes = NOTHING;
     this.start = 0;
     this.end = 0;
+    this.isVerified = false;
     this.stored = 0;
     this.code = null;
     this.taken = 0;
@@ -83,6 +88,7 @@ export class PendingWrite {
     this.slot = slot;
     this.token = token;
     this.index = index;
+    this.isVerified = false;
     this.stored = 0;
     this.code = null;
     this.taken = 0;
@@ -105,6 +111,27 @@ export class PendingWrite {
     this.bytes = bytes;
     this.start = start;
     this.end = end;
+  }
+
+  get lane(): number {
+    return this.bytes[this.start + OFFSET_LANE] & 7;
+  }
+
+  /** Other writes will store the message in this many mailboxes. This one only waits for their results. */
+  awaitParts(mailboxes: number): void {
+    this.awaits = mailboxes;
+    this.isWritten = true;
+    this.isSafe = true;
+  }
+
+  /** Takes the message of `whole`, which has waited for `waited` ms. */
+  beginPart(whole: PendingWrite, waited: number): void {
+    // A time to live that has just run out must not become 0, which means none.
+    const ttl = whole.ttl === 0 ? 0 : whole.ttl - waited || -1;
+    this.setMessage(whole.from, whole.topic, ttl, whole.bytes, whole.start, whole.end);
+    this.isVerified = whole.isVerified;
+    this.repeated = whole.repeated;
+    this.age = whole.age + waited;
   }
 
   /** Call this after the last `store`, so that a waiting write does not keep the receive buffer alive. */

@@ -135,14 +135,14 @@ describe('assured publishes on two shards', () => {
     await runUntil(() => handles.length === count);
     for (const home of [0, 1]) assert.ok(handles.filter((mailbox) => mailbox >>> 24 === home).length > 300);
     assured(0, publisher.session, 'work.x', 'a');
-    run();
+    await runUntil(() => publisher.subscriber.stored.length > 0);
     assert.deepEqual(publisher.subscriber.stored, [`a=${count}`]);
     assured(0, publisher.session, 'work.x', 'b');
     lose(1);
     run();
     wires.full = true;
     assured(0, publisher.session, 'work.x', 'c');
-    run();
+    await runUntil(() => publisher.subscriber.refused.length === 2);
     assert.deepEqual(publisher.subscriber.refused, ['b: MAILBOX_UNAVAILABLE', 'c: MAILBOX_UNAVAILABLE']);
   });
 
