@@ -177,10 +177,15 @@ export class EntryLanes {
     return urgent ?? this.#inTurn();
   }
 
-  /** Packs messages far from the front, at the end of a turn. Invalidates references to ready entries. */
-  pack(): void {
-    for (let lane = 0; lane < LANE_COUNT; lane++)
-      if (this.#lanes[lane]?.pack() && this.#restored !== null) this.#restored[lane] = null;
+  /** See `ReadyLane.pack`. */
+  pack(): number {
+    let sum = 0;
+    for (let lane = 0; lane < LANE_COUNT; lane++) {
+      const work = this.#lanes[lane]?.pack() ?? 0;
+      if (work > 0 && this.#restored !== null) this.#restored[lane] = null;
+      sum += work;
+    }
+    return sum;
   }
 
   /** The earliest deadline, as `Deadlines` counts time; Infinity: there is none. */

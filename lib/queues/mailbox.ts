@@ -594,10 +594,11 @@ export class Mailbox {
 
   /**
    * Packs the messages far from the front of their lanes, which invalidates their entry objects. Call it at
-   * the end of a turn, when all new messages are journaled and cannot be withdrawn.
+   * the end of a turn, when all new messages are journaled and cannot be withdrawn. Returns the work that
+   * this took, counted in messages.
    */
-  pack(): void {
-    if (!this.#isWatched) this.#lanes.pack();
+  pack(): number {
+    return this.#isWatched ? 0 : this.#lanes.pack();
   }
 
   /** Turns packing and reuse off, for a caller that keeps references to entries across turns. */

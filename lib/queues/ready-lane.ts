@@ -16,6 +16,8 @@ const KEPT = 1024;
 const MAX_SKIPPED = 1000;
 /** Messages unpacked at a time. */
 const UNPACK_BATCH = 64;
+/** A new block takes about as long as packing this many messages. */
+const BLOCK_WORK = 256;
 
 export class ReadyLane {
   readonly #kept: number;
@@ -85,26 +87,27 @@ export class ReadyLane {
   }
 
   /**
-   * Packs the messages far from the front, and returns whether it did. Invalidates references to ready
-   * entries.
+   * Packs the messages far from the front. Returns the work that this took, counted in messages. Invalidates
+   * references to ready entries.
    */
-  pack(): boolean {
+  pack(): number {
     if (this.#seam === null) {
-      if (this.#length <= 2 * this.#kept) return false;
+      if (this.#length <= 2 * this.#kept) return 0;
       let next = this.#list.head;
       for (let i = 0; i < this.#kept; i++) next = next!.next;
       this.#seam = new MailboxEntry();
       this.#list.insert(this.#seam, next);
     }
-    let packed = false;
+    const { blocks } = this.#packed;
+    let packed = 0;
     for (let entry = this.#seam.next; entry !== null; entry = this.#seam.next) {
       this.#length--;
       this.#list.remove(entry);
       this.#packed.push(entry);
       spareEntry(entry);
-      packed = true;
+      packed++;
     }
-    return packed;
+    return packed + BLOCK_WORK * (this.#packed.blocks - blocks);
   }
 
   #unpack(): void {
@@ -136,6 +139,10 @@ export class PackedEntries {
   constructor(index: EntryIndex = new OffsetIndex()) {
     this.#blocks = [];
     this.#index = index;
+  }
+
+  get blocks(): number {
+    return this.#blocks.length;
   }
 
   /** Appends a ready message. The object of a plain message may be reused afterwards. */

@@ -22,9 +22,13 @@ const DELETED = 1;
  * bytes in its heap. A larger table has a buffer outside, which each full collection must sweep.
  */
 const MIN_SLOTS = 8;
+/** A table grows when a share of its slots is taken that lies between these two. */
+const LOW_LOAD = 0.5;
+const HIGH_LOAD = 0.625;
+const GOLDEN_RATIO = (1 + Math.sqrt(5)) / 2;
 
 class Generation {
-  /** High and low word of each slot; at most half of the slots are taken. */
+  /** High and low word of each slot. */
   words: Uint32Array;
   count: number;
 
@@ -44,8 +48,9 @@ class Generation {
     }
   }
 
-  add(high: number, low: number): void {
-    if (4 * (this.count + 1) > this.words.length) this.#grow();
+  /** Grows first if more than the share `maxLoad` of the slots would be taken. */
+  add(high: number, low: number, maxLoad: number): void {
+    if (2 * (this.count + 1) > maxLoad * this.words.length) this.#grow();
     const slot = this.find(high, low);
     if (slot >= 0) return;
     this.words[2 * (-1 - slot)] = high;
@@ -62,7 +67,7 @@ class Generation {
     const old = this.words;
     this.words = new Uint32Array(2 * old.length);
     this.count = 0;
-    for (let i = 0; i < old.length; i += 2) if (old[i + 1] > DELETED) this.add(old[i], old[i + 1]);
+    for (let i = 0; i < old.length; i += 2) if (old[i + 1] > DELETED) this.add(old[i], old[i + 1], 1);
   }
 }
 
@@ -73,12 +78,22 @@ export class IdBudget {
   bytes: number;
   /** The users of the budget, with the one that grew most recently last. */
   readonly #holders: Set<RecentIds>;
+  #loads: number;
 
   constructor(most = KNOWN_IDS_BYTES) {
     this.seed = crypto.getRandomValues(new Uint32Array(2));
     this.#most = most;
     this.bytes = 0;
     this.#holders = new Set();
+    this.#loads = 0;
+  }
+
+  /**
+   * Returns the load at which the tables of a new mailbox grow. Growing takes up to 5 ms, so the groups of a
+   * topic must not all do it at the same message. Multiples of the golden ratio spread them evenly.
+   */
+  nextMaxLoad(): number {
+    return LOW_LOAD + (HIGH_LOAD - LOW_LOAD) * ((this.#loads++ * GOLDEN_RATIO) % 1);
   }
 
   /** Charges `bytes` more to `ids`. Clears other holders if that exceeds the budget. */
@@ -107,6 +122,7 @@ const MIN_BYTES = NO_IDS.words.byteLength;
 
 export class RecentIds {
   readonly #capacity: number;
+  readonly #maxLoad: number;
   readonly #budget: IdBudget;
   /** Bytes charged to the budget. */
   #bytes: number;
@@ -118,6 +134,7 @@ export class RecentIds {
 
   constructor(budget = new IdBudget(), capacity = KNOWN_IDS) {
     this.#capacity = capacity;
+    this.#maxLoad = budget.nextMaxLoad();
     this.#budget = budget;
     this.#bytes = 0;
     this.#seed = budget.seed;
@@ -146,7 +163,7 @@ export class RecentIds {
     }
     const young = this.#young;
     const { words } = young;
-    young.add(this.#high, this.#low);
+    young.add(this.#high, this.#low, this.#maxLoad);
     if (young.words !== words || young.count === 1) this.#weigh();
   }
 

@@ -43,6 +43,8 @@ const LETTER_WORK = 16;
 /** This many bytes count as one more message, and so do this many consumers to choose from. */
 const BYTES_PER_WORK = 1024;
 const CONSUMERS_PER_WORK = 64;
+/** A turn stops packing after this many messages. The groups of a topic all begin to pack at the same message. */
+const PACKED_PER_TURN = 2048;
 
 /** Reused for every deliver frame, so that a delivery allocates nothing. */
 const header: DeliveryFields = {
@@ -109,6 +111,7 @@ export class Dispatcher {
     if (count === 0) return;
     const now = performance.now();
     const wall = this.#exchange.wall.now();
+    let packed = 0;
     for (let i = 0; i < count && this.#work > 0; i++) {
       const home = dirty.shift()!;
       home.dirty = false;
@@ -116,7 +119,8 @@ export class Dispatcher {
       if (this.#work <= 0) this.touch(home);
       this.#work -= MAILBOX_WORK;
       if (home.isShared) this.share(home, now);
-      home.mailbox.pack();
+      if (packed < PACKED_PER_TURN) packed += home.mailbox.pack();
+      else this.touch(home);
       if (home.weigh(this.#exchange.now)) this.#host.onPressure(home.pressure);
     }
     this.#work = TURN_WORK;

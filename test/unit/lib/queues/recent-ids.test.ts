@@ -102,4 +102,16 @@ describe('RecentIds', () => {
       assert.deepEqual([budget.bytes, ids.size], [0, 0]);
     });
   });
+
+  it('grows the tables of mailboxes with the same messages at different moments', () => {
+    const budget = new IdBudget();
+    const mailboxes = Array.from({ length: 20 }, () => new RecentIds(budget));
+    let mostBytes = 0;
+    for (let i = 0; i < 6000; i++) {
+      const { bytes } = budget;
+      for (const ids of mailboxes) ids.add('p', ...id(`${i}`));
+      mostBytes = Math.max(mostBytes, budget.bytes - bytes);
+    }
+    assert.ok(mostBytes < budget.bytes / mailboxes.length, `${mostBytes} of ${budget.bytes} bytes at once`);
+  });
 });

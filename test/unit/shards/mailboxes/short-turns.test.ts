@@ -1,6 +1,7 @@
 import assert from 'node:assert/strict';
 import { writeSync } from 'node:fs';
 import { mock } from 'node:test';
+import { EntryBlock } from '../../../../lib/queues/entry-block.js';
 import { C } from '../../../../lib/telemetry/counters.js';
 import { SEVERED } from '../../../../shards/control/leaving.js';
 import { Home } from '../../../../shards/mailboxes/home.js';
@@ -144,5 +145,18 @@ describe('shards with many mailboxes or messages', () => {
     await restart(ROOMY, CONFIG);
     const entries = [0, 1].flatMap(homesOf).flatMap(({ mailbox }) => [...mailbox.entries()]);
     assert.equal(entries.filter(({ storedAt }) => Math.abs(Date.now() - storedAt) < 1e6).length, 800);
+  });
+
+  it('pack the backlogs of many groups over several turns', async () => {
+    const { session } = open(0, 'c');
+    for (let i = 0; i < 20; i++) await consume(0, session, `g${i}`, 'work', { prefetch: 0 });
+    for (let i = 0; i < 2048; i++) assured(0, session, 'work', `${i}`);
+    run();
+    const blocks = mock.method(EntryBlock, 'take').mock;
+    assured(0, session, 'work', 'one too many');
+    shards[0].exchange.endTurn();
+    // The 1,025 messages behind the front of a mailbox take two blocks.
+    assert.equal(blocks.callCount(), 2 * 2);
+    await runUntil(() => blocks.callCount() === 20 * 2);
   });
 });
