@@ -144,7 +144,7 @@ const MAX_COPIED = 1024 * 1024;
 /** A smaller run is always copied (bytes). Each shared run costs a write of its own to every socket. */
 const MIN_SHARED = 4096;
 /** Queueing runs for this many subscribers takes some 0.1 ms, and a millisecond in code that is not compiled. */
-const WORK_PER_CLOCK_READ = 512;
+export const WORK_PER_CLOCK_READ = 512;
 
 /** Milliseconds on a clock that all processes of the machine share. */
 function monotonic(): number {
@@ -329,7 +329,7 @@ export class Exchange {
     }
   }
 
-  /** True once after runs have gone to many subscribers or mailboxes. A loop over runs should then check its time. */
+  /** True once after much `work`. A loop over runs or records should then check its time. */
   isClockDue(): boolean {
     if (this.work < WORK_PER_CLOCK_READ) return false;
     this.work = 0;

@@ -29,7 +29,7 @@ import {
   type Reset,
 } from '../control/messages.js';
 import type { Cuts } from './cut.js';
-import type { Exchange } from './exchange.js';
+import { type Exchange, WORK_PER_CLOCK_READ } from './exchange.js';
 import { HeardIds } from './heard-ids.js';
 import type { Interest } from './interest.js';
 import { OFFSET_STEP } from './offsets.js';
@@ -360,6 +360,8 @@ export class Inbound implements LinkReader {
   // Control messages.
 
   #onControl(peer: Peer, urgent: boolean, message: ControlMessage): void {
+    // A message of a hundred bytes can start a chore, whose first steps take a millisecond.
+    this.#exchange.work += WORK_PER_CLOCK_READ;
     switch (message.t) {
       case 'agent':
         if (peer !== this.#exchange.gateway) this.#exchange.whereabouts.note(message.record);

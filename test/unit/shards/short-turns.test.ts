@@ -214,9 +214,10 @@ describe('a shard with many agents and patterns', () => {
 
   it('has its links check their time after a broadcast', async () => {
     for (let i = 0; i < 2 * MANY; i++) open(shards[1], `a${i}`, ['t']);
+    const publisher = open(shards[0], 'publisher');
     await settle();
-    assert.equal(shards[1].inbound.isClockDue(), false);
-    publish(shards[0], open(shards[0], 'publisher'), 't', 2);
+    shards[1].exchange.work = 0;
+    publish(shards[0], publisher, 't', 2);
     wires.run([0, 1]);
     assert.deepEqual([shards[1].inbound.isClockDue(), shards[1].inbound.isClockDue()], [true, false]);
   });
@@ -234,6 +235,13 @@ describe('a shard with many agents and patterns', () => {
     open(shards[0], 'a');
     await settle();
     assert.ok(names.has('reading from other workers'));
+  });
+
+  it('has its links check their time after a control message', () => {
+    shards[1].exchange.work = 0;
+    open(shards[0], 'a');
+    wires.run([0, 1]);
+    assert.equal(shards[1].inbound.isClockDue(), true);
   });
 });
 
