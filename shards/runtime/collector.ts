@@ -5,7 +5,7 @@
  *
  * The flags are set at run time, because Node refuses to start with an unknown flag on its command line.
  */
-import { setFlagsFromString } from 'node:v8';
+import { getHeapStatistics, setFlagsFromString } from 'node:v8';
 
 /**
  * How much the heap may grow before it is marked again (percent). For a slowly growing heap V8 would choose
@@ -16,6 +16,10 @@ const GROWTH = 50;
  * The growth while a journal is read. A higher value would make a restart need more memory than the last run.
  */
 const STARTING_GROWTH = 15;
+/** From this size on, a heap is compacted only if most of it is unused (bytes). */
+const LARGE_HEAP = 48 * 1024 * 1024;
+/** Milliseconds between two looks at the heap. */
+const HEAP_CHECK_INTERVAL = 2000;
 
 export function tuneCollector(): void {
   // A parallel scavenge would wait for helper threads, which wait for a core.
@@ -23,6 +27,21 @@ export function tuneCollector(): void {
   // Leave marking to the helper thread. Otherwise the worker would mark between turns and never sleep.
   setFlagsFromString('--no-incremental-marking-task');
   setFlagsFromString(`--heap-growing-percent=${GROWTH}`);
+  limitCompaction();
+}
+
+/**
+ * V8 compacts the heap of a worker that allocates little. With 100 MB, that stops the worker for 30 to 70 ms.
+ * Without compaction V8 still reuses the holes, but cannot give their memory back.
+ */
+function limitCompaction(): void {
+  let compacts = true;
+  setInterval(() => {
+    const { used_heap_size: used, total_heap_size: total } = getHeapStatistics();
+    const shouldCompact = used < LARGE_HEAP || used < total / 2;
+    if (shouldCompact !== compacts) setFlagsFromString(shouldCompact ? '--compact' : '--no-compact');
+    compacts = shouldCompact;
+  }, HEAP_CHECK_INTERVAL).unref();
 }
 
 export function inLittleMemory(work: () => void): void {

@@ -1,0 +1,35 @@
+import assert from 'node:assert/strict';
+import { syncBuiltinESMExports } from 'node:module';
+import { mock } from 'node:test';
+import v8 from 'node:v8';
+import { tuneCollector } from '../../../../shards/runtime/collector.js';
+
+const MIB = 1024 * 1024;
+
+describe('the garbage collector of a worker', () => {
+  afterEach(() => {
+    mock.restoreAll();
+    syncBuiltinESMExports();
+  });
+
+  it('compacts only a heap that is small or mostly unused', () => {
+    const heap = { used_heap_size: 0, total_heap_size: 0 };
+    const flags: string[] = [];
+    mock.method(v8, 'getHeapStatistics', () => heap);
+    mock.method(v8, 'setFlagsFromString', (flag: string) => flags.push(flag));
+    syncBuiltinESMExports();
+    const timers = mock.method(globalThis, 'setInterval').mock;
+    tuneCollector();
+    clearInterval(timers.calls[0].result);
+    const flagsAt = (used: number, total: number) => {
+      flags.length = 0;
+      Object.assign(heap, { used_heap_size: used * MIB, total_heap_size: total * MIB });
+      timers.calls[0].arguments[0]();
+      return flags.join();
+    };
+    assert.deepEqual(
+      [flagsAt(20, 22), flagsAt(200, 220), flagsAt(150, 220), flagsAt(100, 220)],
+      ['', '--no-compact', '', '--compact'],
+    );
+  });
+});
