@@ -7,6 +7,8 @@ import { fingerprintOf } from './fingerprint.js';
 const MAX_FILTERS = 16;
 
 export class PatternMatcher<T extends NonNullable<unknown>> {
+  /** The fingerprint of every matching topic has these bits. */
+  commonBits: number = ~0;
   /** Every matching topic begins with one of these. */
   #prefixes: Uint8Array[] = [];
   /** Every matching topic has all bits of one of these. */
@@ -17,10 +19,12 @@ export class PatternMatcher<T extends NonNullable<unknown>> {
     // The dot before `**` is left out, because `a.**` matches `a`.
     this.#prefixes.push(utf8(pattern.split(/\.?\*\*|\*/, 1)[0]));
     const bytes = utf8(pattern);
-    this.#fingerprints.push(fingerprintOf(bytes, 0, bytes.length));
+    const fingerprint = fingerprintOf(bytes, 0, bytes.length);
+    this.#fingerprints.push(fingerprint);
+    this.commonBits &= fingerprint;
     if (this.#prefixes.length > MAX_FILTERS) {
       this.#prefixes = [this.#prefixes.reduce(commonPrefix)];
-      this.#fingerprints = [this.#fingerprints.reduce((a, b) => a & b)];
+      this.#fingerprints = [this.commonBits];
     }
     this.#trie.add(pattern, value);
   }

@@ -137,13 +137,16 @@ export class Snapshots {
     const store = this.#store;
     for (const cell of store.candidates(patterns)) {
       const topic = cell < 0 ? null : store.topicAt(cell);
-      const matching = patterns.match(topic);
-      for (const snapshot of matching) {
-        if (snapshot.lastCell !== cell && !snapshot.exact.has(topic!)) this.#add(snapshot, cell);
-        snapshot.lastCell = cell;
-        if (matching.length > 1) yield;
-      }
+      if (topic !== null) yield* this.#addToAll(patterns.match(topic), topic, cell);
       yield;
+    }
+  }
+
+  *#addToAll(matching: readonly Snapshot[], topic: string, cell: number): Steps {
+    for (const snapshot of matching) {
+      if (snapshot.lastCell !== cell && !snapshot.exact.has(topic)) this.#add(snapshot, cell);
+      snapshot.lastCell = cell;
+      if (matching.length > 1) yield;
     }
   }
 

@@ -221,7 +221,9 @@ export class ValueStore {
   /** Fingerprints are tested first because they lie side by side. Each look at a cell misses the cache. */
   #nextCandidate(from: number, end: number, patterns: PatternMatcher<object>): number {
     const fingerprints = this.#fingerprints;
+    const { commonBits } = patterns;
     for (let cell = from; cell < end; cell++) {
+      if ((fingerprints[cell] & commonBits) !== commonBits) continue;
       if (!patterns.mayMatchFingerprint(fingerprints[cell]) || this.#serials[cell] === 0) continue;
       if (patterns.mayMatchPrefix(this.#cells.bytes, cell * CELL + HEADER, (cell + 1) * CELL)) return cell;
     }
