@@ -6,7 +6,9 @@
  * valid on any node and after any change. An agent that exists from the first page to the last appears
  * exactly once.
  */
+
 import type { Steps } from './chores.js';
+import { LargeMap } from './large-map.js';
 import { partition } from './queues/partition.js';
 
 export type AgentState = 'online' | 'suspect' | 'offline';
@@ -183,7 +185,7 @@ export class Directory {
   private readonly offlineCapacity: number;
   private readonly offlineAge: number;
   private readonly onLost: ((loser: AgentRecord, winner: AgentRecord) => void) | null;
-  private readonly agents = new Map<string, Entry>();
+  private readonly agents = new LargeMap<string, Entry>();
   private readonly all = new AgentList();
   private readonly byType = new Map<string, AgentList>();
   private readonly byCapability = new Map<string, AgentList>();

@@ -6,6 +6,7 @@
  * queue by age for second-chance eviction (the clock algorithm, Corbató 1968). Pinned topics stay out of that
  * queue, so eviction never has to skip them.
  */
+import { LargeMap } from '../large-map.js';
 import { isReserved, isWildcard, MAX_TOPIC_LEVELS } from './topic.js';
 
 const encoder = new TextEncoder();
@@ -15,6 +16,8 @@ const encoder = new TextEncoder();
  * again.
  */
 const MAX_WALK = 128;
+/** One eviction spares at most this many topics. If all were used, a pass through the table would take 10 ms. */
+const MAX_SKIPPED = 1024;
 
 /** The routes of one table. A route of an older generation does not count. */
 interface Routes {
@@ -79,7 +82,7 @@ export class Topic<R> {
 class LevelNode<R> {
   readonly level: string;
   readonly parent: LevelNode<R> | null;
-  children: Map<string, LevelNode<R>> | null = null;
+  children: LargeMap<string, LevelNode<R>> | null = null;
   topic: Topic<R> | null = null;
 
   constructor(level: string, parent: LevelNode<R> | null) {
@@ -152,7 +155,7 @@ export class TopicTable<R> {
   /** The most topics it holds. */
   readonly capacity: number;
   private readonly onEvict: (topic: Topic<R>) => void;
-  private readonly byText = new Map<string, Topic<R>>();
+  private readonly byText = new LargeMap<string, Topic<R>>();
   private readonly routes: Routes = { generation: 0, count: 0 };
   /** Nodes that the present walk has visited. */
   private walked = 0;
@@ -269,11 +272,11 @@ export class TopicTable<R> {
     return cleared;
   }
 
-  /** Each skipped topic was used since the last pass, so the cost is constant per use. */
+  /** Skips the topics that were used since the last pass. */
   private nextVictim(): Topic<R> | null {
-    for (;;) {
+    for (let skipped = 0; ; skipped++) {
       const topic = this.oldest;
-      if (topic === null) return null;
+      if (topic === null || skipped === MAX_SKIPPED) return topic;
       if (!topic.touched && topic.hits === topic.hitsSeen) return topic;
       topic.touched = false;
       topic.hitsSeen = topic.hits;
@@ -294,7 +297,7 @@ export class TopicTable<R> {
   private grow(text: string): LevelNode<R> {
     let node = this.root;
     for (const level of text.split('.')) {
-      node.children ??= new Map();
+      node.children ??= new LargeMap();
       let child = node.children.get(level);
       if (child === undefined) {
         child = new LevelNode(level, node);

@@ -8,6 +8,7 @@
  *
  * The trie has no bound of its own. Its caller limits the patterns of each connection.
  */
+import { LargeMap } from '../large-map.js';
 import { isReserved, isWildcard, MAX_TOPIC_LEVELS } from './topic.js';
 
 /** Above this many values a map replaces the linear search, because all subscribers may leave at once. */
@@ -76,7 +77,7 @@ function append<T>(values: Values<T>, into: T[]): void {
 }
 
 class PatternNode<T> {
-  children: Map<string, PatternNode<T>> | null = null;
+  children: LargeMap<string, PatternNode<T>> | null = null;
   /** The child for `*`. */
   star: PatternNode<T> | null = null;
   /** The child for `**`. */
@@ -103,7 +104,7 @@ class PatternNode<T> {
     } else if (level === '**') {
       this.deep = node;
     } else {
-      this.children ??= new Map();
+      this.children ??= new LargeMap();
       this.children.set(level, node);
     }
     return node;
@@ -130,7 +131,7 @@ class PatternNode<T> {
  * given to it must be valid (`patternProblem`, `topicProblem`).
  */
 export class PatternTrie<T extends NonNullable<unknown>> {
-  private readonly exact = new Map<string, Values<T>>();
+  private readonly exact = new LargeMap<string, Values<T>>();
   private root = new PatternNode<T>();
   private wildcards = 0;
   private pairs = 0;

@@ -3,9 +3,11 @@
  * part of the directory, and reports remote agents to the shards. If an agent appears on two nodes, the
  * higher epoch wins.
  */
+
 import type { Steps } from '../../lib/chores.js';
 import { type AgentRecord, Directory } from '../../lib/directory.js';
 import { FlowbusError } from '../../lib/errors.js';
+import { LargeMap } from '../../lib/large-map.js';
 import type { ClusterNode, Mesh, NodeState } from '../../lib/mesh.js';
 import { agentAddress, agentIdProblem } from '../../lib/topics/topic.js';
 import { type AvroSchema, avroPayload } from '../../lib/wire/avro.js';
@@ -29,11 +31,11 @@ import { BusyAgents } from './busy-agents.js';
 class NodePart {
   state: NodeState;
   /** The mesh holds the same records and bounds their number. */
-  readonly records: Map<string, AgentRecord>;
+  readonly records: LargeMap<string, AgentRecord>;
 
   constructor() {
     this.state = 'alive';
-    this.records = new Map();
+    this.records = new LargeMap();
   }
 
   get isGone(): boolean {
@@ -55,7 +57,7 @@ export class ClusterAgents {
   readonly #exchange: Exchange;
   readonly #node: string;
   /** The local agents that are not offline. These are the records written to the mesh. */
-  readonly #own: Map<string, AgentRecord>;
+  readonly #own: LargeMap<string, AgentRecord>;
   readonly #parts: Map<string, NodePart>;
   #mesh: Mesh | null;
   /** Agents whose record may have overtaken a message between shards. The next check sends it again. */
@@ -66,7 +68,7 @@ export class ClusterAgents {
     this.newcomers = new Newcomers(exchange);
     this.busy = new BusyAgents((node, agentIds) => this.#busyChanged(node, agentIds));
     this.#node = exchange.settings.node;
-    this.#own = new Map();
+    this.#own = new LargeMap();
     this.#parts = new Map();
     this.#mesh = null;
     this.#again = new Set();

@@ -194,6 +194,7 @@ export class ConsumerRelay {
       if (consumer !== null) this.#forgetIdle(consumer);
       return;
     }
+    consumer.isAgent ||= spec.of === undefined;
     if (handle !== 0) consumer.mailboxes.set(tag, handle);
     const question = this.#questions.add(home, { ref, tag, from: consumer });
     home.tell(encodeControlMessage({ t: 'consume', ref: question, session: consumer.id.number, tag, spec }));

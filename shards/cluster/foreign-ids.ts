@@ -3,6 +3,7 @@
  * tables that map them to local ids. A remote sender gets one of the gateway's sender numbers with its first
  * message.
  */
+import { LargeMap } from '../../lib/large-map.js';
 import { senderSeed } from '../../lib/wire/checksum.js';
 import type { Exchange, Publisher } from '../routing/exchange.js';
 import { TopicCounts } from '../routing/holds.js';
@@ -113,7 +114,7 @@ export class ForeignIds {
   readonly #exchange: Exchange;
   readonly #numbers: ForeignSenders;
   readonly #onHold: (sender: ForeignSender) => void;
-  readonly #topics: Map<number, HeardTopic>;
+  #topics: LargeMap<number, HeardTopic>;
   readonly #senders: Map<number, ForeignSender>;
 
   /** `onHold` is called when a hold on a sender begins or ends. */
@@ -121,7 +122,7 @@ export class ForeignIds {
     this.#exchange = exchange;
     this.#numbers = numbers;
     this.#onHold = onHold;
-    this.#topics = new Map();
+    this.#topics = new LargeMap();
     this.#senders = new Map();
   }
 
@@ -137,7 +138,7 @@ export class ForeignIds {
   learnTopic(id: number, text: string): void {
     if (this.#topics.get(id)?.text === text) return;
     // The node is asked to announce its ids again when it uses a forgotten one.
-    if (this.#topics.size >= MAX_FOREIGN_IDS) this.#topics.clear();
+    if (this.#topics.size >= MAX_FOREIGN_IDS) this.#topics = new LargeMap();
     this.#topics.set(id, new HeardTopic(text, this.#exchange));
   }
 

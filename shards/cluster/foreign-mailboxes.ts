@@ -3,6 +3,7 @@
  * handle in the gateway's slot, which maps to a node and a handle on that node. A mailbox stays known while
  * its node may come back, so that nobody creates it a second time.
  */
+import { LargeMap } from '../../lib/large-map.js';
 import { handleOf, MAX_MAILBOX_NUMBER, type MailboxNotice } from '../control/mailbox-notice.js';
 
 /** After this long without a link (ms), a node's mailboxes are forgotten and may be created elsewhere. */
@@ -29,7 +30,7 @@ export interface ForeignLocation {
 /** The facts that another node has reported about its mailboxes. */
 class KnownNode {
   /** Maps the node's handles to local handles. */
-  readonly handles: Map<number, number>;
+  readonly handles: LargeMap<number, number>;
   /** How often the node has started a complete list of its mailboxes. */
   round: number;
   /**
@@ -50,7 +51,7 @@ class KnownNode {
   isSilent: boolean;
 
   constructor() {
-    this.handles = new Map();
+    this.handles = new LargeMap();
     this.round = 0;
     this.life = 0;
     this.isComplete = false;
@@ -71,14 +72,14 @@ export class ForeignMailboxes {
   readonly #incarnationBits: number;
   #last: number;
   /** Keyed by local handle. */
-  readonly #locations: Map<number, ForeignLocation>;
+  readonly #locations: LargeMap<number, ForeignLocation>;
   readonly #nodes: Map<string, KnownNode>;
 
   constructor(slot: number, incarnation: number) {
     this.#slot = slot;
     this.#incarnationBits = (incarnation << COUNT_BITS) & MAX_MAILBOX_NUMBER;
     this.#last = 0;
-    this.#locations = new Map();
+    this.#locations = new LargeMap();
     this.#nodes = new Map();
   }
 
@@ -87,8 +88,8 @@ export class ForeignMailboxes {
   }
 
   /** Lists the locations with their local handles. */
-  locations(): IterableIterator<[number, ForeignLocation]> {
-    return this.#locations.entries();
+  locations(): Iterable<[number, ForeignLocation]> {
+    return this.#locations;
   }
 
   /** Returns where to send messages for a mailbox, or undefined if its node has not confirmed the handle. */

@@ -269,7 +269,7 @@ export class Gateway implements MeshGateway, ExchangeHost, ControlHandler {
     // The addresses of that node's agents now have a route.
     this.exchange.topics.invalidateAll();
     this.#nodeHistory.ask(node);
-    node.changed(this.#wanted());
+    node.tellAllPatterns(this.#wanted());
     this.mailboxes.onLink(node);
     this.values.tellAll(node);
     // The first barrier follows all subscriptions of this node.
@@ -361,11 +361,11 @@ export class Gateway implements MeshGateway, ExchangeHost, ControlHandler {
       if (reader.type === FrameType.publish) this.exchange.dropped(batch, reader.start, Reason.nodeDown, 1);
   }
 
-  #wanted(): Set<string> {
+  /** A pattern comes once for each shard that wants it. */
+  *#wanted(): Generator<string> {
     // The history needs its patterns even if no agent subscribes to them.
-    const wanted = new Set<string>(this.#history.patterns);
-    for (const peer of this.exchange.peers) for (const pattern of peer?.interest ?? []) wanted.add(pattern);
-    return wanted;
+    yield* this.#history.patterns;
+    for (const peer of this.exchange.peers) yield* peer?.interest ?? [];
   }
 
   // Messages from the shards.

@@ -4,6 +4,7 @@
  * local agents subscribe to.
  */
 
+import { LargeSet } from '../../lib/large-map.js';
 import { MAX_NODE_BATCH, type NodeLink, type NodeStatus } from '../../lib/mesh.js';
 import type { Chunk } from '../../lib/queues/chunks.js';
 import { Reason } from '../../lib/telemetry/ledger.js';
@@ -33,6 +34,8 @@ const CONTROL_ROOM = 128 * 1024;
  */
 const PATTERN_UNITS = 4 * 1024;
 const PER_PATTERN = 8;
+/** A new link reads this many of the node's patterns in a turn. */
+const PATTERNS_PER_TURN = 512;
 
 /** This many notices, of at most half a KiB each, fit into the smallest `maxPayload`. */
 const MAILBOXES_PER_FRAME = 16;
@@ -77,8 +80,10 @@ export class LinkedNode implements Sink {
   readonly #exchange: Exchange;
   readonly #gateway: Gateway;
   /** The local patterns that the node knows of, and the patterns that may have changed since. */
-  readonly #told: Set<string>;
+  readonly #told: LargeSet<string>;
   readonly #changed: Set<string>;
+  /** The rest of the list from `tellAllPatterns`, or null. */
+  #unreadPatterns: Iterator<string> | null;
   /** The holds on its senders that the node knows of, and the senders whose holds may have changed since. */
   readonly #heldThere: Map<ForeignSender, ReadonlySet<string>>;
   readonly #holds: Set<ForeignSender>;
@@ -118,8 +123,9 @@ export class LinkedNode implements Sink {
     this.abilities = 0;
     this.isFlushScheduled = false;
     this.begunAt = exchange.clock;
-    this.#told = new Set();
+    this.#told = new LargeSet();
     this.#changed = new Set();
+    this.#unreadPatterns = null;
     this.#heldThere = new Map();
     this.#holds = new Set();
     this.#mailboxes = new Set();
@@ -176,6 +182,22 @@ export class LinkedNode implements Sink {
   changed(patterns: Iterable<string>): void {
     for (const pattern of patterns) this.#changed.add(pattern);
     this.#scheduleFlush();
+  }
+
+  /** Reports the patterns that the link begins with. The list is read only as fast as the link takes it. */
+  tellAllPatterns(patterns: Iterator<string>): void {
+    this.#unreadPatterns = patterns;
+    this.#scheduleFlush();
+  }
+
+  #readPatterns(): void {
+    for (let i = 0; i < PATTERNS_PER_TURN && this.#unreadPatterns !== null; i++) {
+      const next = this.#unreadPatterns.next();
+      if (next.done) this.#unreadPatterns = null;
+      else this.#changed.add(next.value);
+    }
+    // The node may know all these patterns already. Then no write would lead to the next flush.
+    if (this.#unreadPatterns !== null) this.#scheduleFlush();
   }
 
   /** These local mailboxes were created, removed or restarted. */
@@ -256,6 +278,7 @@ export class LinkedNode implements Sink {
 
   /** Returns false if more patterns remain. */
   #flushPatterns(): boolean {
+    if (this.#hasRoom) this.#readPatterns();
     const told = this.#told;
     let add: string[] = [];
     let remove: string[] = [];
@@ -276,7 +299,11 @@ export class LinkedNode implements Sink {
       units = 0;
     }
     this.#sendPatterns(add, remove);
-    return this.#changed.size === 0;
+    return !this.#hasPatterns;
+  }
+
+  get #hasPatterns(): boolean {
+    return this.#changed.size !== 0 || this.#unreadPatterns !== null;
   }
 
   /** Returns false if more mailboxes remain. */
@@ -310,9 +337,7 @@ export class LinkedNode implements Sink {
   }
 
   get #hasMore(): boolean {
-    return (
-      this.#changed.size !== 0 || this.#holds.size !== 0 || this.#mailboxes.size !== 0 || this.awaitsValues
-    );
+    return this.#hasPatterns || this.#holds.size !== 0 || this.#mailboxes.size !== 0 || this.awaitsValues;
   }
 
   #control<K extends ControlKind>(kind: K, value: Parameters<typeof encodeControl<K>>[3]): void {

@@ -4,6 +4,7 @@
  */
 
 import type { Steps } from '../../lib/chores.js';
+import { LargeMap } from '../../lib/large-map.js';
 import { ADRIFT, type Leaving } from '../control/leaving.js';
 import { slotOfHandle } from '../control/mailbox-notice.js';
 import { encodeControlMessage } from '../control/messages.js';
@@ -15,13 +16,13 @@ import type { LinkedNode } from './linked-node.js';
 /** The mailboxes of a remote consumer. A shard that keeps copies here is one consumer with thousands. */
 class RemoteConsumerMailboxes {
   /** Maps consumer tags to handles. */
-  readonly #handles: Map<number, number>;
+  readonly #handles: LargeMap<number, number>;
   /** Maps handles to tags. A consumer may have used several tags for one mailbox. */
-  readonly #tags: Map<number, number[]>;
+  readonly #tags: LargeMap<number, number[]>;
 
   constructor() {
-    this.#handles = new Map();
-    this.#tags = new Map();
+    this.#handles = new LargeMap();
+    this.#tags = new LargeMap();
   }
 
   get size(): number {
@@ -64,6 +65,8 @@ export interface RemoteConsumer {
   readonly session: number;
   readonly id: SenderId;
   readonly mailboxes: RemoteConsumerMailboxes;
+  /** False for a shard that only keeps copies here. It holds no messages, so no copy needs to hear that it left. */
+  isAgent: boolean;
 }
 
 export class RemoteConsumers {
@@ -102,7 +105,7 @@ export class RemoteConsumers {
     if (before !== undefined) this.forget(before);
     const id = this.#senders.allot(name);
     if (id === null) return null;
-    const consumer = { node, session, id, mailboxes: new RemoteConsumerMailboxes() };
+    const consumer = { node, session, id, mailboxes: new RemoteConsumerMailboxes(), isAgent: false };
     known.set(session, consumer);
     this.#all.set(id.number, consumer);
     return consumer;
@@ -132,7 +135,7 @@ export class RemoteConsumers {
 
   *#leaveAll(): Steps {
     for (const consumer of this.#leaving) {
-      for (const handle of consumer.mailboxes.handles()) {
+      for (const handle of consumer.isAgent ? consumer.mailboxes.handles() : []) {
         this.leave(consumer, handle, ADRIFT);
         yield;
       }

@@ -9,6 +9,8 @@ import { LANE_COUNT, OFFSET_LANE } from '../../lib/wire/frame.js';
 import { LiveOffsets, type Past, readReplaying } from '../../lib/wire/past.js';
 import { Position, ReplayHandover } from '../../lib/wire/replay-handover.js';
 
+type SessionPatterns = Iterable<string> & { has(pattern: string): boolean };
+
 class JsonReplay {
   readonly stream: number;
   readonly pattern: string;
@@ -65,7 +67,7 @@ export class JsonReplays {
   }
 
   /** Registers a replay and returns its stream number. `patterns` are the session's current subscriptions. */
-  begin(pattern: string, patterns: ReadonlySet<string>): number {
+  begin(pattern: string, patterns: SessionPatterns): number {
     const before = this.#byPattern.get(pattern);
     if (before !== undefined) this.#remove(before);
     for (const left of this.#left) if (left.handover.hasCaughtUp) this.#remove(left);
@@ -105,7 +107,7 @@ export class JsonReplays {
   }
 
   /** Whether to show the live message that just arrived on `lane`. Call it once for every live message. */
-  takes(lane: number, topic: string, patterns: ReadonlySet<string>): boolean {
+  takes(lane: number, topic: string, patterns: SessionPatterns): boolean {
     const offset = this.#offsets.next(lane, 0);
     if (offset === 0) return true;
     const { slot } = this.#offsets;
@@ -127,7 +129,7 @@ export class JsonReplays {
   /**
    * Whether to show a message of the history. An unsubscribed replay shows only the messages that it owes.
    */
-  takesPast(bytes: Uint8Array, past: Past, patterns: ReadonlySet<string>): boolean {
+  takesPast(bytes: Uint8Array, past: Past, patterns: SessionPatterns): boolean {
     const { stream, slot, offset, topic, start } = past;
     const replay = this.#byStream.get(stream);
     if (replay === undefined || !this.#left.has(replay)) return true;
@@ -137,7 +139,7 @@ export class JsonReplays {
 }
 
 /** Whether one of `patterns` matches the topic, other than those in `except`. */
-function isSubscribed(patterns: ReadonlySet<string>, topic: string, except: readonly string[]): boolean {
+function isSubscribed(patterns: SessionPatterns, topic: string, except: readonly string[]): boolean {
   for (const pattern of patterns)
     if ((isWildcard(pattern) ? matches(pattern, topic) : pattern === topic) && !except.includes(pattern))
       return true;

@@ -8,6 +8,7 @@
 
 import type { LONG_STEP, Steps } from '../../lib/chores.js';
 import { FlowbusError, isErrorCode } from '../../lib/errors.js';
+import { LargeMap } from '../../lib/large-map.js';
 import { type BreakerChange, MAX_CONSUMED } from '../../lib/wire/control.js';
 import type { Recall } from '../../lib/wire/delivery.js';
 import { type ConsumeSpec, type MailboxSettings, nameOf } from '../control/consume-spec.js';
@@ -462,10 +463,10 @@ function keyOf({ sender }: Session, mailbox: string): string {
  */
 class ConsumerTags {
   /** By mailbox name: its consumers, each with its tag. */
-  readonly #byName: Map<string, Map<Session, number>>;
+  readonly #byName: LargeMap<string, Map<Session, number>>;
 
   constructor() {
-    this.#byName = new Map();
+    this.#byName = new LargeMap();
   }
 
   of(name: string): Iterable<Session> {

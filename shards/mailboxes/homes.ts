@@ -1,6 +1,8 @@
 /** All homes of a slot: creates, finds, checks and removes them, and keeps their metrics. */
+
 import type { Steps } from '../../lib/chores.js';
 import { FlowbusError } from '../../lib/errors.js';
+import { LargeMap } from '../../lib/large-map.js';
 import { DeadlineHeap } from '../../lib/queues/deadline-heap.js';
 import { FullnessState } from '../../lib/queues/fullness.js';
 import type { RecentIds } from '../../lib/queues/recent-ids.js';
@@ -21,7 +23,7 @@ export class Homes {
   readonly #table: MailboxTable;
   readonly #host: MailboxHost;
   /** Bounded by MAX_MAILBOXES. */
-  readonly #byNumber: Map<number, Home>;
+  readonly #byNumber: LargeMap<number, Home>;
   /**
    * The next check looks at these. Other mailboxes sleep until they are used or due. Due times leave out
    * clock changes.
@@ -36,7 +38,7 @@ export class Homes {
     this.#exchange = exchange;
     this.#table = table;
     this.#host = host;
-    this.#byNumber = new Map();
+    this.#byNumber = new LargeMap();
     this.#awake = [];
     this.#sleeping = new DeadlineHeap();
     this.#last = 0;

@@ -4,7 +4,9 @@
  * A mailbox can briefly have several homes, for example after a partition. Only the highest-ranking home gets
  * messages, and the others move their messages there (see relocation/).
  */
+
 import type { Steps } from '../../lib/chores.js';
+import { LargeMap } from '../../lib/large-map.js';
 import { type MailboxNotice, mailboxName, slotOfHandle } from '../control/mailbox-notice.js';
 import type { Exchange } from '../routing/exchange.js';
 import type { Home } from './home.js';
@@ -21,7 +23,7 @@ export const TABLE_INCOMPLETE =
 
 /** The mailboxes of one worker. */
 interface Slot {
-  readonly byHandle: Map<number, MailboxRef>;
+  readonly byHandle: LargeMap<number, MailboxRef>;
   /** How many syncs the worker has begun, and whether one is running. */
   round: number;
   isSyncing: boolean;
@@ -31,7 +33,7 @@ export class MailboxTable {
   onRemoved: (notice: MailboxNotice) => void;
   readonly #exchange: Exchange;
   /** The highest-ranking home of each name. The others follow through `MailboxRef.rival`. */
-  readonly #byName: Map<string, MailboxRef>;
+  readonly #byName: LargeMap<string, MailboxRef>;
   readonly #slots: readonly Slot[];
   /** Workers that may have mailboxes, and have not sent their full list since this process began. */
   readonly #unheard: Set<number>;
@@ -40,11 +42,11 @@ export class MailboxTable {
   /** `onAnnounced` is called whenever the highest-ranking home of a mailbox changes or is announced again. */
   constructor(exchange: Exchange, onAnnounced: (ref: MailboxRef) => void = () => {}) {
     this.#exchange = exchange;
-    this.#byName = new Map();
+    this.#byName = new LargeMap();
     this.onRemoved = () => {};
     const { workers, slot } = exchange.settings;
     this.#slots = Array.from({ length: workers }, () => ({
-      byHandle: new Map(),
+      byHandle: new LargeMap(),
       round: 0,
       isSyncing: false,
     }));

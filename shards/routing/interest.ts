@@ -4,6 +4,7 @@
  */
 
 import { inPieces, type Steps } from '../../lib/chores.js';
+import { LargeMap, LargeSet } from '../../lib/large-map.js';
 import type { WhenSlow } from '../../lib/wire/control.js';
 import { type ControlMessage, encodeControlMessage, TEXTS_PER_MESSAGE } from '../control/messages.js';
 import { PendingRequests } from '../control/pending-requests.js';
@@ -31,7 +32,7 @@ interface Barrier {
 export class Interest {
   readonly #exchange: Exchange;
   /** The number of local subscribers of each pattern. The subscription limit of each session bounds it. */
-  readonly #counts: Map<string, number>;
+  readonly #counts: LargeMap<string, number>;
   readonly #barriers: PendingRequests<Barrier>;
   /** Peers that have not been sent all patterns yet. */
   readonly #unsynced: Set<Peer>;
@@ -44,7 +45,7 @@ export class Interest {
   constructor(exchange: Exchange, onHeard: (patterns: readonly string[]) => void = noop) {
     this.#exchange = exchange;
     this.#onHeard = onHeard;
-    this.#counts = new Map();
+    this.#counts = new LargeMap();
     this.#barriers = new PendingRequests((barrier, reason, slot) => {
       if (reason === 'timeout') exchange.peers[slot]!.answers = false;
       pass(barrier);
@@ -150,7 +151,7 @@ export class Interest {
   forget(peer: Peer): void {
     const { trie, topics, chores } = this.#exchange;
     const stale = peer.interest;
-    peer.interest = new Set();
+    peer.interest = new LargeSet();
     this.#unsynced.delete(peer);
     const remove = (patterns: string[]): void => {
       // Its next process may want a pattern again by now.

@@ -1,5 +1,6 @@
 /** Another worker of this node: the link to it, its subscriptions, and the ids that it knows from us. */
 
+import { LargeSet } from '../../lib/large-map.js';
 import { type LinkOut, RecordKind } from '../../lib/links.js';
 import { Bits } from '../../lib/queues/bits.js';
 import { PressureState } from '../../lib/queues/pressure.js';
@@ -59,7 +60,7 @@ class OutboundPath {
 export class Peer {
   readonly slot: number;
   /** The patterns that the peer's subscribers want. */
-  interest: Set<string>;
+  interest: LargeSet<string>;
   readonly pressure: SubscriberPressure;
   /** The peer's incarnation that last greeted or answered. 0 before that. */
   incarnation: number;
@@ -95,7 +96,7 @@ export class Peer {
   constructor(exchange: Exchange, slot: number, out: LinkOut) {
     this.#exchange = exchange;
     this.slot = slot;
-    this.interest = new Set();
+    this.interest = new LargeSet();
     this.pressure = new SubscriberPressure(exchange, BACKLOG);
     this.incarnation = 0;
     this.listening = false;

@@ -5,6 +5,7 @@
 
 import { LONG_STEP, type Steps } from '../../lib/chores.js';
 import type { AgentRecord } from '../../lib/directory.js';
+import { LargeSet } from '../../lib/large-map.js';
 import type { SoughtTopic } from '../../lib/queues/advance.js';
 import { Bits } from '../../lib/queues/bits.js';
 import type { Chunk } from '../../lib/queues/chunks.js';
@@ -128,7 +129,7 @@ export class Session implements LanesOwner {
   access: Access | null;
   /** Null if the agent may publish as fast as it can. */
   rate: Rate | null;
-  readonly patterns: Set<string>;
+  readonly patterns: LargeSet<string>;
   readonly lanes: Lanes;
   readonly pressure: SubscriberPressure;
   /** The topic ids and senders that were announced on this connection. */
@@ -235,7 +236,7 @@ export class Session implements LanesOwner {
     this.identity = null;
     this.access = null;
     this.rate = null;
-    this.patterns = new Set();
+    this.patterns = new LargeSet();
     this.lanes = new Lanes(exchange.pool, this);
     this.pressure = new SubscriberPressure(exchange, exchange.settings.backlog);
     this.knownTopics = new Bits();

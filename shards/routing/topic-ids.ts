@@ -7,6 +7,7 @@
  * No two workers give out the same id. So an agent that was handed over may go on publishing with the ids of
  * its former shard, which the new shard calls *former ids*.
  */
+import { LargeMap } from '../../lib/large-map.js';
 import type { Topic } from '../../lib/topics/table.js';
 import { utf8 } from '../../lib/wire/text.js';
 import { topicAnnouncement } from '../../lib/wire/writer.js';
@@ -49,7 +50,7 @@ export class TopicIds<R = unknown> {
   /** By index. An id is never revoked, because agents may publish with it as long as they are connected. */
   readonly #ids: (TopicId<R> | undefined)[];
   /** The ids of the shards that have handed agents over to this one. */
-  readonly #former: Map<number, string>;
+  readonly #former: LargeMap<number, string>;
   /** Own and former ids. The list only grows, so a count says which of them a peer has got. */
   readonly #all: number[];
 
@@ -57,7 +58,7 @@ export class TopicIds<R = unknown> {
     this.#limit = limit;
     this.#base = ((slot << INCARNATION_BITS) | ((incarnation - 1) % (1 << INCARNATION_BITS))) << INDEX_BITS;
     this.#ids = [undefined];
-    this.#former = new Map();
+    this.#former = new LargeMap();
     this.#all = [];
   }
 

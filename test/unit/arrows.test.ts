@@ -21,7 +21,7 @@ const ROOMS: Record<string, string> = {
   shards: `worker processes figures open-connections shard shard-control connections handover security cluster admin resharding
     mailboxes dead-letters history agents routing control journal links runtime`,
   lib: `client telemetry config security memory mesh links dead-letter directory queues wire mailbox
-    topics write-at-once chores errors error-codes`,
+    topics write-at-once large-map chores errors error-codes`,
   discovery: 'mesh node admission options network link directory schemas',
 };
 

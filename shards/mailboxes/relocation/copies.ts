@@ -7,6 +7,7 @@
 
 import { inPieces, LONG_STEP, type Steps } from '../../../lib/chores.js';
 import { FlowbusError } from '../../../lib/errors.js';
+import { LargeMap } from '../../../lib/large-map.js';
 import { CopiedEntries } from '../../../lib/queues/copied-entries.js';
 import { Fifo } from '../../../lib/queues/fifo.js';
 import { EntryState, type MailboxEntry } from '../../../lib/queues/mailbox-entry.js';
@@ -191,9 +192,9 @@ export class Copies {
   readonly #relocation: Relocation;
   readonly #ids: IdBudget;
   /** By number; bounded by MAX_MAILBOXES. */
-  readonly #all: Map<number, Copy>;
+  readonly #all: LargeMap<number, Copy>;
   /** By the name of the copy, which includes the node of its home. */
-  readonly #byName: Map<string, Copy>;
+  readonly #byName: LargeMap<string, Copy>;
   #journal: Journal | null;
   isRetired: boolean;
   /** The number of requests that homes have sent. */
@@ -208,8 +209,8 @@ export class Copies {
     this.#exchange = exchange;
     this.#relocation = relocation;
     this.#ids = ids;
-    this.#all = new Map();
-    this.#byName = new Map();
+    this.#all = new LargeMap();
+    this.#byName = new LargeMap();
     this.#journal = null;
     this.isRetired = false;
     this.#questions = 0;

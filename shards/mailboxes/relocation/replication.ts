@@ -7,6 +7,7 @@
  */
 
 import type { Steps } from '../../../lib/chores.js';
+import { LargeMap, LargeSet } from '../../../lib/large-map.js';
 import { RecordKind } from '../../../lib/links.js';
 import { EntryState, type MailboxEntry } from '../../../lib/queues/mailbox-entry.js';
 import { ACK_SIZE, nackPayload, writeAck } from '../../../lib/wire/delivery.js';
@@ -51,9 +52,9 @@ export class Replication {
   readonly #assured: Assured;
   readonly #relocation: Relocation;
   /** By name of the copy. */
-  readonly #replicas: Map<string, MailboxReplica>;
+  readonly #replicas: LargeMap<string, MailboxReplica>;
   /** The names of the copies that are not whole. */
-  readonly #lacking: Set<string>;
+  readonly #lacking: LargeSet<string>;
   readonly #questions: PendingRequests<MailboxReplica>;
   /** Ended copies by name. Their nodes may have missed the request to end them. */
   readonly #ended: Map<string, HomeRecord>;
@@ -64,6 +65,8 @@ export class Replication {
   readonly #filling: Set<MailboxReplica>;
   /** Replicas that must tell their copies about finished messages. */
   readonly #withGone: Set<MailboxReplica>;
+  /** The last request for a copy was refused. */
+  #wasRefused: boolean;
   #lastCopyId: number;
   #checkedAt: number;
   /** The sender id by which other nodes know this shard. */
@@ -75,8 +78,8 @@ export class Replication {
     this.#table = table;
     this.#assured = assured;
     this.#relocation = relocation;
-    this.#replicas = new Map();
-    this.#lacking = new Set();
+    this.#replicas = new LargeMap();
+    this.#lacking = new LargeSet();
     this.#questions = new PendingRequests((replica) => {
       replica.asking = 0;
       if (replica.home.isHandedOver) this.#keep(replica);
@@ -86,6 +89,7 @@ export class Replication {
     this.#queued = new Set();
     this.#filling = new Set();
     this.#withGone = new Set();
+    this.#wasRefused = false;
     this.#lastCopyId = 0;
     table.onRemoved = ({ name }) => {
       const replica = this.#replicas.get(name);
@@ -229,6 +233,7 @@ export class Replication {
       if (code !== null) this.#keep(replica);
       return;
     }
+    this.#wasRefused = code !== null;
     const place = code === null ? this.#table.find(handle) : undefined;
     if (place === undefined) return;
     if (replica.home.replica !== replica) {
@@ -300,7 +305,8 @@ export class Replication {
       if (isIdle || !isCurrent) this.#watched.delete(replica);
       yield;
     }
-    for (let i = 0; i < AT_A_TIME && this.#queued.size > 0; i++) {
+    // One request is enough to learn whether a node takes copies again.
+    for (let i = 0; i < (this.#wasRefused ? 1 : AT_A_TIME) && this.#queued.size > 0; i++) {
       this.#askQueued();
       yield;
     }

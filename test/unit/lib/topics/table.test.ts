@@ -229,4 +229,13 @@ describe('TopicTable', () => {
     );
     assert.equal(topics.invalidate('a.0'), 1);
   });
+
+  it('does not pass through the whole table to evict a topic, when all were used', () => {
+    const { topics, evicted } = table(5000);
+    const all = Array.from({ length: 5000 }, (_, i) => topics.add(`t.${i}`)!);
+    for (const { text } of all) topics.get(text);
+    topics.add('new');
+    assert.equal(evicted.length, 1);
+    assert.ok(all.filter(({ touched }) => touched).length > 3000);
+  });
 });

@@ -1,4 +1,5 @@
 import assert from 'node:assert/strict';
+import { mock } from 'node:test';
 import fc from 'fast-check';
 import { Cluster, type Node } from '../cluster.js';
 
@@ -70,5 +71,24 @@ describe('subscriptions between nodes', () => {
       }),
       { numRuns: 100, interruptAfterTimeLimit: 4000 },
     );
+  });
+
+  it('reach a new node over several turns, with the changes that come meanwhile', async () => {
+    const cluster = new Cluster();
+    const [a, b] = [await cluster.add('a', 4), await cluster.add('b', 4)];
+    const patterns = Array.from({ length: 3000 }, (_, i) => `t.${i}`);
+    const sessions = a.shards.map((_, slot) => a.agent(`a${slot}`, slot).session);
+    for (const slot of [0, 1]) a.shards[slot].interest.subscribe(sessions[slot], patterns);
+    a.shards[3].interest.subscribe(sessions[3], ['last', 'leaves']);
+    await cluster.run();
+    const looks = mock.method(a.gateway, 'wants').mock;
+    cluster.link('a', 'b');
+    a.gateway.exchange.endTurn();
+    assert.ok(looks.callCount() <= 1024, `${looks.callCount()} patterns in a turn`);
+    looks.restore();
+    a.shards[0].interest.subscribe(sessions[0], ['comes']);
+    a.shards[3].interest.unsubscribe(sessions[3], ['leaves']);
+    while (!a.gateway.isBriefed) await cluster.step();
+    assert.deepEqual([...b.gateway.nextHopTo('a')!.patterns].sort(), wantedOn(a));
   });
 });

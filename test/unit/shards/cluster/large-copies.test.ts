@@ -146,7 +146,7 @@ describe('large and many copies of mailboxes', () => {
     assert.ok(got.every(({ repeated }) => !repeated));
   });
 
-  it('are requested a few at a time, and are all created once a node joins', async () => {
+  it('are requested one at a time while no node takes them, and are all created once a node joins', async () => {
     const [a] = await twoNodes();
     await makeMailboxes(a, 500);
     await kill('b');
@@ -160,7 +160,7 @@ describe('large and many copies of mailboxes', () => {
     const questions = mock.method(MailboxReplica.prototype, 'keeps');
     for (const shard of a.shards) shard.check(0);
     await idle();
-    assert.ok(questions.mock.callCount() <= 4 * 64, `${questions.mock.callCount()} questions`);
+    assert.ok(questions.mock.callCount() <= a.shards.length, `${questions.mock.callCount()} questions`);
     await cluster.add('c', 4, copiedSettingsOf('c'));
     cluster.link('a', 'c');
     await runUntil(() => homesOf(a).every(({ replica }) => replica!.isWhole));
@@ -180,5 +180,14 @@ describe('large and many copies of mailboxes', () => {
       b.shards.map((shard) => shard.retire()),
       [copies, copies, copies, copies],
     );
+  });
+
+  it('are not told one by one that the link to their homes has ended', async () => {
+    const [a] = await twoNodes();
+    await makeMailboxes(a, 20);
+    const leaves = a.shards.map(({ mailboxes }) => mock.method(mailboxes, 'leave').mock);
+    await kill('b');
+    await runUntil(() => homesOf(a).length === 20);
+    assert.ok(leaves.every((leave) => leave.callCount() === 0));
   });
 });

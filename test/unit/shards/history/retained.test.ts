@@ -206,7 +206,7 @@ describe('100,000 last values with default settings', () => {
   it('stop coming when their pattern is unsubscribed', async () => {
     const { session, sink, give } = node.subscriber(topics.slice(0, 1000));
     give();
-    session.patterns.clear();
+    for (const pattern of session.patterns) session.patterns.delete(pattern);
     await node.settle();
     assert.deepEqual(sink.topics, []);
   });

@@ -1,0 +1,37 @@
+/** V8 copies a whole Map when it grows. The simulator cannot see that cost, because it counts only our steps. */
+import assert from 'node:assert/strict';
+import { FIRST_KEYS } from '../../../../lib/large-map.js';
+import { largestCollection } from '../../../support/largest-collection.js';
+import { spec } from '../two-shards.js';
+import { answered, cluster, copiedSettingsOf, eachWithCluster, kill, open } from './mailbox-cluster.js';
+
+const AGENTS = 10;
+const EACH = 500;
+
+describe('nodes with many mailboxes, patterns and topics', () => {
+  eachWithCluster();
+
+  it('keep none of them in one large Map or Set', async () => {
+    // With a single shard, fewer mailboxes fill the tables.
+    for (const name of 'ab') await cluster.add(name, 1, copiedSettingsOf(name));
+    cluster.link('a', 'b');
+    await cluster.run();
+    const a = cluster.named('a');
+    const [{ consuming, interest, exchange, table }] = a.shards;
+    const largest = await largestCollection(async () => {
+      for (let agent = 0; agent < AGENTS; agent++) {
+        const { session } = open(a, 0, `agent-${agent}`);
+        const topics = Array.from({ length: EACH }, (_, i) => `job.${agent}-${i}`);
+        for (const topic of topics) {
+          exchange.topic(topic);
+          interest.subscribe(session, [`${topic}.*`]);
+        }
+        await answered(
+          Promise.all(topics.map((topic) => consuming.consume(session, spec(session, 'g', topic)))),
+        );
+      }
+      await kill('b');
+    });
+    assert.deepEqual([table.countIn(0), largest], [AGENTS * EACH, FIRST_KEYS]);
+  });
+});
