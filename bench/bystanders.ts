@@ -21,17 +21,20 @@ export function steadySetup(options: CommonOptions, data: string | null = null):
   return setupOf('flowbus', { ...options, minShards: options.minShards ?? MAX_SHARDS }, data);
 }
 
-/** Connects a publisher and a subscriber to the first node. The first case must be the one without load. */
+/**
+ * Connects a publisher and a subscriber to the first node. The first case must be the one without load.
+ * Before each case, messages flow unmeasured for `runUp` ms.
+ */
 export async function meterOn(
   stage: Stage,
-  options: CommonOptions & { rate: number },
+  options: CommonOptions & { rate: number; runUp?: number },
   keep: (name: string, run: Run) => void,
   speaks: ClientName = stage.bus,
 ): Promise<Measure> {
   const { role: publisher } = await stage.publisher('publisher', speaks);
   const { role: subscriber } = await stage.subscriber('subscriber', speaks, stage.url);
   await subscriber.ask('subscribe', { pattern: TOPIC, timed: true });
-  const { rate } = options;
+  const { rate, runUp = 0 } = options;
   let published = 0;
   const pace = async (length: number): Promise<Run['account']> => {
     const start = now() + LEAD_TIME;
@@ -55,6 +58,7 @@ export async function meterOn(
   await pace((options.warmup ?? WARMUP) * 1000);
   let emptyP99: number | null = null;
   return async (name, meanwhile, longer = 0) => {
+    if (runUp > 0) await pace(runUp);
     const before = await longTurns();
     const [account] = await Promise.all([
       pace(lengthOf(options) + longer),

@@ -10,6 +10,11 @@ const SUBSCRIPTIONS_EACH = 5;
 const BROADCASTS = 1000;
 const GROUPS = 10;
 const TASKS = 20_000;
+const ORDERS = 20;
+/** This share of the agents has a group that takes nothing. Each gets so many messages that it packs them. */
+const BACKLOG_SHARE = 0.1;
+const BACKLOG = 2200;
+const IN_FLIGHT = 20;
 
 export interface Fleet {
   url: string;
@@ -50,6 +55,16 @@ const ACTS = {
   broadcast: ({ size }: Fleet) => burst('fleet.all', BROADCASTS, size, false),
 
   groups: () => burst('fleet.tasks', TASKS, GROUPS, true),
+
+  'own groups': ({ size }: Fleet) => burst('fleet.orders', ORDERS, size, true),
+
+  async backlogs({ size }: Fleet): Promise<void> {
+    const join = (i: number) =>
+      agents[i].subscribe('fleet.log', () => {}, { group: `log-${i}`, prefetch: 0 });
+    await each(Math.ceil(size * BACKLOG_SHARE), join);
+    for (let i = 0; i < BACKLOG; i += IN_FLIGHT)
+      await each(IN_FLIGHT, () => agents[0].publish('fleet.log', PAYLOAD, { assured: true }));
+  },
 
   leave: ({ size }: Fleet) => each(size, (i) => agents[i].close()),
 } satisfies Record<string, (fleet: Fleet) => Promise<unknown>>;

@@ -15,6 +15,11 @@ import { onStage, type Stage, withData } from '../stage.js';
  * broker, and would flatter every ratio. So the warm-up lasts this long (s).
  */
 const SETTLING = 20;
+/**
+ * The two agents rest while a case is prepared, and V8 then compiles their code again. So each case gets
+ * this share of the warm-up first.
+ */
+const RUN_UP_SHARE = 0.1;
 /** A silent node is declared dead after about 8 s. That case runs this much longer (ms). */
 const FAILURE_DETECTION = 8000;
 /** A journal is compacted when it holds twice its live bytes plus this slack. */
@@ -59,6 +64,12 @@ async function expectChange(
   }
 }
 
+/** The warm-up of a run (s), and that of each case (ms). */
+function warmupsOf(options: CrowdedOptions): { warmup: number; runUp: number } {
+  const warmup = options.warmup ?? SETTLING;
+  return { warmup, runUp: 1000 * warmup * RUN_UP_SHARE };
+}
+
 async function filled(
   stage: Stage,
   { messages, mailboxes, values }: CrowdSize,
@@ -78,7 +89,8 @@ async function onNode(stage: Stage, measure: Measure, options: CrowdedOptions): 
 
   const expiring = Math.ceil(options.messages * EXPIRING_PART);
   const begin = now() + 1000 + expiring * STORE_TIME;
-  await crowd.ask('addExpiring', { count: expiring, ms: begin + 4 * LEAD_TIME - now() }, FILL_TIMEOUT);
+  const expiresAt = begin + warmupsOf(options).runUp + 8 * LEAD_TIME;
+  await crowd.ask('addExpiring', { count: expiring, ms: expiresAt - now() }, FILL_TIMEOUT);
   await sleep(begin - now());
   await expectChange(stage, 'flowbus_mailbox_expired_total', 1, () => measure('expiry'));
 
@@ -122,11 +134,7 @@ export const crowded: Scenario = {
     const play = (cluster: { secret: null } | null, script: typeof onNode): Promise<void> =>
       withData((data) =>
         onStage({ ...steadySetup(options, data), cluster }, async (stage) =>
-          script(
-            stage,
-            await meterOn(stage, { ...options, warmup: options.warmup ?? SETTLING }, cases.keep),
-            options,
-          ),
+          script(stage, await meterOn(stage, { ...options, ...warmupsOf(options) }, cases.keep), options),
         ),
       );
     for (let index = 0; index < options.runs; index++) {

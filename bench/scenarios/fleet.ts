@@ -6,7 +6,15 @@ import type { Act, FleetOperations } from '../roles/fleet.js';
 import { Cases, type CommonOptions, type FigureShape, type Scenario } from '../scenario.js';
 import { onStage, withData } from '../stage.js';
 
-const ACTS: readonly Act[] = ['connect', 'subscribe', 'broadcast', 'groups', 'leave'];
+const ACTS: readonly Act[] = [
+  'connect',
+  'subscribe',
+  'broadcast',
+  'groups',
+  'own groups',
+  'backlogs',
+  'leave',
+];
 
 const FIGURES: readonly FigureShape[] = [
   { name: 'p50', unit: 'us' },
