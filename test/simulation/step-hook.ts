@@ -7,8 +7,8 @@ import { type Node, parse } from 'acorn';
 import { simple } from 'acorn-walk';
 
 const ROOT = new URL('../../', import.meta.url).href;
-/** Leaves out the SDK, and lib/wire, which works on one frame of bounded size. */
-const COUNTED = /^(shards|lib\/(?!wire|client))/;
+/** Leaves out the SDK, and code whose work is bounded: lib/wire handles one frame, and a large map hashes one key. */
+const COUNTED = /^(shards|lib\/(?!wire|client|large-map))/;
 const STEP = 'simulatedSteps.count++';
 
 function counting(source: string): string {
