@@ -97,6 +97,8 @@ export class LargeSet<K extends Key> {
   }
 }
 
+export type ReadonlyLargeSet<K extends Key> = Omit<LargeSet<K>, 'add' | 'delete'>;
+
 /** 2^32 divided by the golden ratio. The high bits of a product with it depend on all bits of the other factor. */
 const SPREAD = 0x9e37_79b1;
 

@@ -11,8 +11,9 @@ const BROADCASTS = 1000;
 const GROUPS = 10;
 const TASKS = 20_000;
 const ORDERS = 20;
-/** This share of the agents has a group that takes nothing. Each gets so many messages that it packs them. */
+/** This share of the agents has a group that takes nothing. */
 const BACKLOG_SHARE = 0.1;
+/** Enough messages to make each such mailbox pack them. */
 const BACKLOG = 2200;
 const IN_FLIGHT = 20;
 

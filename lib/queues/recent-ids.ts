@@ -22,7 +22,7 @@ const DELETED = 1;
  * bytes in its heap. A larger table has a buffer outside, which each full collection must sweep.
  */
 const MIN_SLOTS = 8;
-/** A table grows when a share of its slots is taken that lies between these two. */
+/** Each mailbox grows its tables at a load factor between these two. */
 const LOW_LOAD = 0.5;
 const HIGH_LOAD = 0.625;
 const GOLDEN_RATIO = (1 + Math.sqrt(5)) / 2;
@@ -78,22 +78,22 @@ export class IdBudget {
   bytes: number;
   /** The users of the budget, with the one that grew most recently last. */
   readonly #holders: Set<RecentIds>;
-  #loads: number;
+  #mailboxCount: number;
 
   constructor(most = KNOWN_IDS_BYTES) {
     this.seed = crypto.getRandomValues(new Uint32Array(2));
     this.#most = most;
     this.bytes = 0;
     this.#holders = new Set();
-    this.#loads = 0;
+    this.#mailboxCount = 0;
   }
 
   /**
-   * Returns the load at which the tables of a new mailbox grow. Growing takes up to 5 ms, so the groups of a
+   * Returns the load factor at which the tables of a new mailbox grow. Growing takes up to 5 ms, so the groups of a
    * topic must not all do it at the same message. Multiples of the golden ratio spread them evenly.
    */
   nextMaxLoad(): number {
-    return LOW_LOAD + (HIGH_LOAD - LOW_LOAD) * ((this.#loads++ * GOLDEN_RATIO) % 1);
+    return LOW_LOAD + (HIGH_LOAD - LOW_LOAD) * ((this.#mailboxCount++ * GOLDEN_RATIO) % 1);
   }
 
   /** Charges `bytes` more to `ids`. Clears other holders if that exceeds the budget. */

@@ -7,7 +7,7 @@ import { randomFillSync } from 'node:crypto';
 import type { Steps } from '../../lib/chores.js';
 import type { AgentRecord, AgentState, Directory } from '../../lib/directory.js';
 import { FlowbusError } from '../../lib/errors.js';
-import { LargeSet } from '../../lib/large-map.js';
+import type { ReadonlyLargeSet } from '../../lib/large-map.js';
 import { C } from '../../lib/telemetry/counters.js';
 import { Reason } from '../../lib/telemetry/ledger.js';
 import { agentAddress } from '../../lib/topics/topic.js';
@@ -95,7 +95,7 @@ const LEAVES: Readonly<Record<GoawayCode, Leaving>> = {
  */
 const EPOCHS_PER_MS = 1024;
 
-const NO_PATTERNS = new LargeSet<string>();
+const NO_PATTERNS: ReadonlySet<string> = new Set();
 
 export interface Opened {
   session: Session;
@@ -541,7 +541,7 @@ export class Sessions {
     return sender;
   }
 
-  #checkCount(had: LargeSet<string>, patterns: readonly string[]): void {
+  #checkCount(had: ReadonlyLargeSet<string>, patterns: readonly string[]): void {
     const most = this.#settings.maxSubscriptions;
     if (had.size + patterns.length <= most) return;
     const fresh = new Set(patterns.filter((pattern) => !had.has(pattern)));

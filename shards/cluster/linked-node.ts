@@ -34,7 +34,7 @@ const CONTROL_ROOM = 128 * 1024;
  */
 const PATTERN_UNITS = 4 * 1024;
 const PER_PATTERN = 8;
-/** A new link reads this many of the node's patterns in a turn. */
+/** A new link is told this many local patterns in a turn. */
 const PATTERNS_PER_TURN = 512;
 
 /** This many notices, of at most half a KiB each, fit into the smallest `maxPayload`. */
@@ -82,7 +82,7 @@ export class LinkedNode implements Sink {
   /** The local patterns that the node knows of, and the patterns that may have changed since. */
   readonly #told: LargeSet<string>;
   readonly #changed: Set<string>;
-  /** The rest of the list from `tellAllPatterns`, or null. */
+  /** Null once the list from `tellAllPatterns` has been read. */
   #unreadPatterns: Iterator<string> | null;
   /** The holds on its senders that the node knows of, and the senders whose holds may have changed since. */
   readonly #heldThere: Map<ForeignSender, ReadonlySet<string>>;
@@ -299,10 +299,10 @@ export class LinkedNode implements Sink {
       units = 0;
     }
     this.#sendPatterns(add, remove);
-    return !this.#hasPatterns;
+    return !this.#hasUntoldPatterns;
   }
 
-  get #hasPatterns(): boolean {
+  get #hasUntoldPatterns(): boolean {
     return this.#changed.size !== 0 || this.#unreadPatterns !== null;
   }
 
@@ -337,7 +337,9 @@ export class LinkedNode implements Sink {
   }
 
   get #hasMore(): boolean {
-    return this.#hasPatterns || this.#holds.size !== 0 || this.#mailboxes.size !== 0 || this.awaitsValues;
+    return (
+      this.#hasUntoldPatterns || this.#holds.size !== 0 || this.#mailboxes.size !== 0 || this.awaitsValues
+    );
   }
 
   #control<K extends ControlKind>(kind: K, value: Parameters<typeof encodeControl<K>>[3]): void {

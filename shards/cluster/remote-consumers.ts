@@ -65,7 +65,7 @@ export interface RemoteConsumer {
   readonly session: number;
   readonly id: SenderId;
   readonly mailboxes: RemoteConsumerMailboxes;
-  /** False for a shard that only keeps copies here. It holds no messages, so no copy needs to hear that it left. */
+  /** False for a shard whose mailboxes have copies here. It leases no messages, so it need not leave them. */
   isAgent: boolean;
 }
 
@@ -135,10 +135,11 @@ export class RemoteConsumers {
 
   *#leaveAll(): Steps {
     for (const consumer of this.#leaving) {
-      for (const handle of consumer.isAgent ? consumer.mailboxes.handles() : []) {
-        this.leave(consumer, handle, ADRIFT);
-        yield;
-      }
+      if (consumer.isAgent)
+        for (const handle of consumer.mailboxes.handles()) {
+          this.leave(consumer, handle, ADRIFT);
+          yield;
+        }
       this.#exchange.senders.giveBack(consumer.id, this.#exchange.now);
       yield;
       this.#leaving.delete(consumer);

@@ -2,14 +2,13 @@
  * The replays of one JSON connection. A JSON message names no subscription, so the connection must show each
  * message once for all its subscriptions together. It drops a live message if any replay brings it too.
  */
+import type { ReadonlyLargeSet } from '../../lib/large-map.js';
 import { isWildcard, matches } from '../../lib/topics/topic.js';
 import { PatternTrie } from '../../lib/topics/trie.js';
 import type { BatchReader } from '../../lib/wire/batch.js';
 import { LANE_COUNT, OFFSET_LANE } from '../../lib/wire/frame.js';
 import { LiveOffsets, type Past, readReplaying } from '../../lib/wire/past.js';
 import { Position, ReplayHandover } from '../../lib/wire/replay-handover.js';
-
-type SessionPatterns = Iterable<string> & { has(pattern: string): boolean };
 
 class JsonReplay {
   readonly stream: number;
@@ -67,7 +66,7 @@ export class JsonReplays {
   }
 
   /** Registers a replay and returns its stream number. `patterns` are the session's current subscriptions. */
-  begin(pattern: string, patterns: SessionPatterns): number {
+  begin(pattern: string, patterns: ReadonlyLargeSet<string>): number {
     const before = this.#byPattern.get(pattern);
     if (before !== undefined) this.#remove(before);
     for (const left of this.#left) if (left.handover.hasCaughtUp) this.#remove(left);
@@ -107,7 +106,7 @@ export class JsonReplays {
   }
 
   /** Whether to show the live message that just arrived on `lane`. Call it once for every live message. */
-  takes(lane: number, topic: string, patterns: SessionPatterns): boolean {
+  takes(lane: number, topic: string, patterns: ReadonlyLargeSet<string>): boolean {
     const offset = this.#offsets.next(lane, 0);
     if (offset === 0) return true;
     const { slot } = this.#offsets;
@@ -129,7 +128,7 @@ export class JsonReplays {
   /**
    * Whether to show a message of the history. An unsubscribed replay shows only the messages that it owes.
    */
-  takesPast(bytes: Uint8Array, past: Past, patterns: SessionPatterns): boolean {
+  takesPast(bytes: Uint8Array, past: Past, patterns: ReadonlyLargeSet<string>): boolean {
     const { stream, slot, offset, topic, start } = past;
     const replay = this.#byStream.get(stream);
     if (replay === undefined || !this.#left.has(replay)) return true;
@@ -139,7 +138,7 @@ export class JsonReplays {
 }
 
 /** Whether one of `patterns` matches the topic, other than those in `except`. */
-function isSubscribed(patterns: SessionPatterns, topic: string, except: readonly string[]): boolean {
+function isSubscribed(patterns: ReadonlyLargeSet<string>, topic: string, except: readonly string[]): boolean {
   for (const pattern of patterns)
     if ((isWildcard(pattern) ? matches(pattern, topic) : pattern === topic) && !except.includes(pattern))
       return true;

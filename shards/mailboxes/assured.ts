@@ -384,7 +384,7 @@ export class Assured {
         const next = frame + readU32(bytes, frame + OFFSET_TOTAL);
         const pendingWrite = this.#writer.beginWrite(slot, token, index);
         pendingWrite.setMessage(from, topic, ttl, bytes, frame, next);
-        this.#writer.storeAll(pendingWrite, numbers);
+        this.#writer.storeAndAnswer(pendingWrite, numbers);
         frame = next;
       }
       return;

@@ -1,5 +1,5 @@
 /**
- * Stores a message for many mailboxes over several turns. Storing it for 5,000 groups takes about 50 ms.
+ * Stores a message for many mailboxes over several turns. In one turn, 5,000 groups would take about 50 ms.
  *
  * Later messages of the same publisher and lane wait behind it, which keeps their order. Other messages do not
  * wait. The publisher gets its answer when all mailboxes have the message.
@@ -31,7 +31,7 @@ interface WaitingMessage {
   readonly mailboxes: readonly number[];
   next: number;
   /** When it came (monotonic ms). */
-  readonly since: number;
+  readonly queuedAt: number;
   /** The incarnation of the worker that sent it. Undefined if no other worker waits for an answer. */
   readonly incarnation: number | undefined;
 }
@@ -62,7 +62,7 @@ export class FanOut {
   }
 
   /** Whether a message of `size` bytes for this many mailboxes must go through `add`. */
-  takes(from: string, lane: number, size: number, mailboxes: number): boolean {
+  mustQueue(from: string, lane: number, size: number, mailboxes: number): boolean {
     return mailboxes * workOf(size) > STEP_WORK || (!this.isEmpty && this.#queues.has(keyOf(from, lane)));
   }
 
@@ -75,22 +75,22 @@ export class FanOut {
     const key = keyOf(write.from, write.lane);
     const queue = this.#queues.get(key) ?? new Fifo();
     this.#queues.set(key, queue);
-    queue.push({ write, mailboxes, next: 0, since: clock, incarnation: peers[write.slot]?.incarnation });
+    queue.push({ write, mailboxes, next: 0, queuedAt: clock, incarnation: peers[write.slot]?.incarnation });
     const work = mailboxes.length * workOf(frame.length);
-    this.#weight += work + weightOf(frame);
-    // A small message does twice its own work at once. Otherwise a fast publisher would never empty its queue.
+    this.#weight += work + memoryWeightOf(frame);
+    // Advance by twice the added work, up to one step. So the queue of a fast publisher still empties.
     this.#advance(key, Math.min(2 * work, STEP_WORK));
-    // At the bound, the turn gets long. That slows the publisher down, and loses nothing.
+    // Beyond the bound, store at once. That delays the whole shard, but loses nothing.
     while (this.#weight > MAX_WEIGHT && queue.length > 0) this.#advance(key, STEP_WORK);
-    if (!this.#isRunning) chores.start('storing a message in many mailboxes', this.#storeAll());
+    if (!this.#isRunning) chores.start('storing a message in many mailboxes', this.#drain());
   }
 
   /** Stores all waiting messages at once. Call it before the journal closes. */
   finish(): void {
-    atOnce(this.#storeAll());
+    atOnce(this.#drain());
   }
 
-  *#storeAll(): Steps {
+  *#drain(): Steps {
     this.#isRunning = true;
     // `add` has done the step of this turn.
     yield LONG_STEP;
@@ -114,7 +114,7 @@ export class FanOut {
       left -= some.length * workOfEach;
       this.#weight -= some.length * workOfEach;
       if (message.next < mailboxes.length) break;
-      this.#weight -= weightOf(write.bytes);
+      this.#weight -= memoryWeightOf(write.bytes);
       write.releaseFrame();
       queue.shift();
     }
@@ -123,10 +123,10 @@ export class FanOut {
   }
 
   /** Each part is a write of its own, because the journal takes or refuses the records of one turn. */
-  #storePart({ write, since, incarnation }: WaitingMessage, mailboxes: readonly number[]): void {
+  #storePart({ write, queuedAt, incarnation }: WaitingMessage, mailboxes: readonly number[]): void {
     const writer = this.#writer;
     const part = writer.beginWrite(write.slot, write.token);
-    part.beginPart(write, Math.floor(this.#exchange.clock - since));
+    part.setMessageFrom(write, Math.floor(this.#exchange.clock - queuedAt));
     if (write.slot === NOBODY) for (const number of mailboxes) writer.storeOrDrop(part, number);
     else {
       for (const number of mailboxes) writer.store(part, number);
@@ -146,6 +146,6 @@ function keyOf(from: string, lane: number): string {
   return `${lane} ${from}`;
 }
 
-function weightOf(frame: Uint8Array): number {
+function memoryWeightOf(frame: Uint8Array): number {
   return Math.ceil((frame.length + OVERHEAD) / BYTES_PER_WEIGHT);
 }

@@ -127,7 +127,7 @@ export class MailboxWriter {
     return this.#journal !== null;
   }
 
-  /** Begins the write of a message. Call `setMessage`, then `storeAll`, or `store` and `settle`. */
+  /** Begins the write of a message. Call `setMessage`, then `storeAndAnswer`, or `store` and `settle`. */
   beginWrite(slot: number, token: number, index = 0): PendingWrite {
     const write = this.#spare.pop() ?? new PendingWrite();
     write.begin(slot, token, index);
@@ -148,14 +148,15 @@ export class MailboxWriter {
     write.repeated = reader.repeated;
     write.age = reader.age;
     write.offset = reader.offset;
-    this.storeAll(write, reader.mailboxes);
+    this.storeAndAnswer(write, reader.mailboxes);
   }
 
   /** Stores an assured message in the mailboxes with these numbers, and answers it. */
-  storeAll(write: PendingWrite, mailboxes: readonly number[]): void {
+  storeAndAnswer(write: PendingWrite, mailboxes: readonly number[]): void {
     const { from, lane, start, end, offset } = write;
-    // Only a message for a copy has an offset. It must not wait, because its home may report its ack next.
-    if (offset === 0 && this.fanOut.takes(from, lane, end - start, mailboxes.length)) {
+    // A copy must store at once, because the next record of its home may remove this message.
+    const isForCopy = offset !== 0;
+    if (!isForCopy && this.fanOut.mustQueue(from, lane, end - start, mailboxes.length)) {
       this.fanOut.add(write, mailboxes);
       return;
     }
@@ -353,7 +354,7 @@ export class MailboxWriter {
     let groups = 0;
     for (const mailbox of mailboxes) if (isLocalGroup(mailbox)) groups++;
     if (groups === 0) return;
-    if (this.fanOut.takes(from.text, lane, (end - start) / frames, groups)) {
+    if (this.fanOut.mustQueue(from.text, lane, (end - start) / frames, groups)) {
       const numbers = mailboxes.filter(isLocalGroup).map(({ home }) => home!.number);
       for (let at = start; at < end; at += readU32(bytes, at + OFFSET_TOTAL))
         this.fanOut.add(this.#beginLive(from.text, bytes, at), numbers);

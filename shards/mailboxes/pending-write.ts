@@ -17,6 +17,8 @@ export interface Destination {
 
 /** The slot of a write that no worker waits for, such as a live message. It is not checked for duplicates. */
 export const NOBODY = -1;
+/** A time to live that has run out. 0 would mean none. */
+const EXPIRED = -1;
 const NOTHING = new Uint8Array(0);
 
 export class PendingWrite {
@@ -125,9 +127,9 @@ export class PendingWrite {
   }
 
   /** Takes the message of `whole`, which has waited for `waited` ms. */
-  beginPart(whole: PendingWrite, waited: number): void {
-    // A time to live that has just run out must not become 0, which means none.
-    const ttl = whole.ttl === 0 ? 0 : whole.ttl - waited || -1;
+  setMessageFrom(whole: PendingWrite, waited: number): void {
+    const left = waited < whole.ttl ? whole.ttl - waited : EXPIRED;
+    const ttl = whole.ttl === 0 ? 0 : left;
     this.setMessage(whole.from, whole.topic, ttl, whole.bytes, whole.start, whole.end);
     this.isVerified = whole.isVerified;
     this.repeated = whole.repeated;

@@ -230,7 +230,7 @@ describe('TopicTable', () => {
     assert.equal(topics.invalidate('a.0'), 1);
   });
 
-  it('does not pass through the whole table to evict a topic, when all were used', () => {
+  it('evicts without a full scan when every topic was recently used', () => {
     const { topics, evicted } = table(5000);
     const all = Array.from({ length: 5000 }, (_, i) => topics.add(`t.${i}`)!);
     for (const { text } of all) topics.get(text);

@@ -74,7 +74,7 @@ describe('a message for many mailboxes', () => {
       assert.deepEqual(subscriber.texts.slice(2), ['first', 'second']);
     });
 
-  it('lets a publisher of small messages catch up', async () => {
+  it("is finished by its publisher's later messages, so the queue empties", async () => {
     await groupOn(0, 0, open(0, 'c').session, { prefetch: 0 });
     assured(0, publisher.session, 'work.all', 'first');
     for (let i = 0; i < GROUPS; i++) assured(0, publisher.session, 'work.one', `${i}`);
@@ -118,7 +118,7 @@ describe('a message for many mailboxes', () => {
     assert.equal(heldOn(0) + heldOn(1), GROUPS);
   });
 
-  it("is not answered to the next process of its publisher's shard", async () => {
+  it("gets no ack after its publisher's shard has restarted", async () => {
     assured(0, publisher.session, 'work.all', 'a');
     run();
     lose(0);
@@ -128,7 +128,7 @@ describe('a message for many mailboxes', () => {
     assert.deepEqual([heldOn(1), answers.callCount()], [homesOf(1).length, 0]);
   });
 
-  it('is stored at once when too much work waits', () => {
+  it('is stored at once until the queue is within its bound', () => {
     const { writer } = shards[0].mailboxes;
     let stores = 0;
     writer.storeOrDrop = () => stores++;
