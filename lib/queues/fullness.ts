@@ -18,7 +18,7 @@ export const FullnessState = { open: 0, underPressure: 1, emergency: 2 } as cons
 export type FullnessState = (typeof FullnessState)[keyof typeof FullnessState];
 
 /** Shares of the capacity. */
-const HIGH = 0.8;
+export const HIGH = 0.8;
 export const EMERGENCY = 0.95;
 /** The size of a full mailbox for `Pressure`, which counts in integers. */
 const WHOLE = 1_000_000;

@@ -176,7 +176,15 @@ export class Mailbox {
 
   /** How full it is, from 0 to 1. */
   get part(): number {
-    return Math.max(this.messages / this.policy.maxMessages, this.bytes / Math.max(1, this.#maxBytes));
+    return this.partWith(0, 0);
+  }
+
+  /** How full it would be with this many further messages and bytes. */
+  partWith(messages: number, bytes: number): number {
+    return Math.max(
+      (this.messages + messages) / this.policy.maxMessages,
+      (this.bytes + bytes) / Math.max(1, this.#maxBytes),
+    );
   }
 
   /** Whether any of its messages may have been delivered. */

@@ -164,6 +164,7 @@ export class MailboxAnswers {
   async #remove({ mailbox: name, force }: MailboxQuery & { op: 'remove' }): Promise<Answer> {
     const home = this.#homeOf(name);
     // Finish pending writes first. Their publishers get their acks, and the messages count as purged.
+    this.#mailboxes.writer.fanOut.finishFor(home.number);
     this.#mailboxes.turn();
     const { mailbox, consumers } = home;
     if (consumers.size > 0)

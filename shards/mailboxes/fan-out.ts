@@ -8,6 +8,7 @@ import { atOnce, LONG_STEP, type Steps } from '../../lib/chores.js';
 import { Fifo } from '../../lib/queues/fifo.js';
 import { copyOf } from '../../lib/wire/frame.js';
 import type { Exchange } from '../routing/exchange.js';
+import type { Homes } from './homes.js';
 import type { MailboxWriter } from './mailbox-writer.js';
 import { NOBODY, type PendingWrite } from './pending-write.js';
 
@@ -27,9 +28,9 @@ const OVERHEAD = 512;
 interface WaitingMessage {
   /** Has a copy of the frame, and sums up the results of all steps. */
   readonly write: PendingWrite;
-  /** The numbers of its mailboxes. Those from `next` on do not have it yet. */
-  readonly mailboxes: readonly number[];
-  next: number;
+  readonly size: number;
+  /** The numbers of the mailboxes that do not have it yet. */
+  readonly mailboxes: number[];
   /** When it came (monotonic ms). */
   readonly queuedAt: number;
   /** The incarnation of the worker that sent it. Undefined if no other worker waits for an answer. */
@@ -43,14 +44,16 @@ export function workOf(size: number): number {
 
 export class FanOut {
   readonly #exchange: Exchange;
+  readonly #homes: Homes;
   readonly #writer: MailboxWriter;
   /** By publisher and lane, in the order of their next steps. No queue is empty. */
   readonly #queues: Map<string, Fifo<WaitingMessage>>;
   #weight: number;
   #isRunning: boolean;
 
-  constructor(exchange: Exchange, writer: MailboxWriter) {
+  constructor(exchange: Exchange, homes: Homes, writer: MailboxWriter) {
     this.#exchange = exchange;
+    this.#homes = homes;
     this.#writer = writer;
     this.#queues = new Map();
     this.#weight = 0;
@@ -70,14 +73,22 @@ export class FanOut {
   add(write: PendingWrite, mailboxes: readonly number[]): void {
     const { peers, clock, chores } = this.#exchange;
     const frame = copyOf(write.bytes, write.start, write.end);
-    write.setMessage(write.from, write.topic, write.ttl, frame, 0, frame.length);
+    const size = frame.length;
+    write.setMessage(write.from, write.topic, write.ttl, frame, 0, size);
     write.awaitParts(mailboxes.length);
     const key = keyOf(write.from, write.lane);
     const queue = this.#queues.get(key) ?? new Fifo();
     this.#queues.set(key, queue);
-    queue.push({ write, mailboxes, next: 0, queuedAt: clock, incarnation: peers[write.slot]?.incarnation });
-    const work = mailboxes.length * workOf(frame.length);
-    this.#weight += work + memoryWeightOf(frame);
+    queue.push({
+      write,
+      size,
+      mailboxes: [...mailboxes],
+      queuedAt: clock,
+      incarnation: peers[write.slot]?.incarnation,
+    });
+    const work = mailboxes.length * workOf(size);
+    this.#weight += work + memoryWeightOf(size);
+    if (write.slot === NOBODY) for (const number of mailboxes) this.#homes.find(number)?.expect(1, size);
     // Advance by twice the added work, up to one step. So the queue of a fast publisher still empties.
     this.#advance(key, Math.min(2 * work, STEP_WORK));
     // Beyond the bound, store at once. That delays the whole shard, but loses nothing.
@@ -88,6 +99,15 @@ export class FanOut {
   /** Stores all waiting messages at once. Call it before the journal closes. */
   finish(): void {
     atOnce(this.#drain());
+  }
+
+  /** Stores the messages that wait for one mailbox. Call it before that mailbox closes or moves. */
+  finishFor(number: number): void {
+    for (const queue of this.#queues.values())
+      for (const message of queue.values()) {
+        const at = message.mailboxes.indexOf(number);
+        if (at >= 0) this.#storePart(message, message.mailboxes.splice(at, 1));
+      }
   }
 
   *#drain(): Steps {
@@ -106,16 +126,12 @@ export class FanOut {
     const queue = this.#queues.get(key)!;
     for (let left = work; left > 0 && queue.length > 0; ) {
       const message = queue.first()!;
-      const { write, mailboxes, next } = message;
-      const workOfEach = workOf(write.bytes.length);
-      const some = mailboxes.slice(next, next + Math.ceil(left / workOfEach));
-      this.#storePart(message, some);
-      message.next += some.length;
-      left -= some.length * workOfEach;
-      this.#weight -= some.length * workOfEach;
-      if (message.next < mailboxes.length) break;
-      this.#weight -= memoryWeightOf(write.bytes);
-      write.releaseFrame();
+      const { mailboxes, size } = message;
+      const some = mailboxes.splice(0, Math.ceil(left / workOf(size)));
+      if (some.length > 0) this.#storePart(message, some);
+      left -= some.length * workOf(size);
+      if (mailboxes.length > 0) break;
+      this.#weight -= memoryWeightOf(size);
       queue.shift();
     }
     this.#queues.delete(key);
@@ -123,11 +139,16 @@ export class FanOut {
   }
 
   /** Each part is a write of its own, because the journal takes or refuses the records of one turn. */
-  #storePart({ write, queuedAt, incarnation }: WaitingMessage, mailboxes: readonly number[]): void {
+  #storePart(message: WaitingMessage, mailboxes: readonly number[]): void {
+    const { write, size, queuedAt, incarnation } = message;
     const writer = this.#writer;
     const part = writer.beginWrite(write.slot, write.token);
     part.setMessageFrom(write, Math.floor(this.#exchange.clock - queuedAt));
-    if (write.slot === NOBODY) for (const number of mailboxes) writer.storeOrDrop(part, number);
+    if (write.slot === NOBODY)
+      for (const number of mailboxes) {
+        this.#homes.find(number)?.expect(-1, size);
+        writer.storeOrDrop(part, number);
+      }
     else {
       for (const number of mailboxes) writer.store(part, number);
       part.onStored = (code) => {
@@ -139,6 +160,8 @@ export class FanOut {
     }
     write.isVerified = part.isVerified;
     writer.settle(part);
+    this.#weight -= mailboxes.length * workOf(size);
+    if (message.mailboxes.length === 0) write.releaseFrame();
   }
 }
 
@@ -146,6 +169,6 @@ function keyOf(from: string, lane: number): string {
   return `${lane} ${from}`;
 }
 
-function memoryWeightOf(frame: Uint8Array): number {
-  return Math.ceil((frame.length + OVERHEAD) / BYTES_PER_WEIGHT);
+function memoryWeightOf(size: number): number {
+  return Math.ceil((size + OVERHEAD) / BYTES_PER_WEIGHT);
 }

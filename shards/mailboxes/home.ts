@@ -22,7 +22,7 @@ import { type Cause, restOf } from '../../lib/queues/attempts.js';
 import { Breaker } from '../../lib/queues/breaker.js';
 import { Consumer } from '../../lib/queues/consumer.js';
 import type { Shares } from '../../lib/queues/entry-lanes.js';
-import { EMERGENCY, Fullness, FullnessState } from '../../lib/queues/fullness.js';
+import { EMERGENCY, Fullness, FullnessState, HIGH } from '../../lib/queues/fullness.js';
 import { Mailbox, type MailboxOwner, type MailboxPolicy } from '../../lib/queues/mailbox.js';
 import { EntryState, MailboxEntry } from '../../lib/queues/mailbox-entry.js';
 import { type IdBudget, RecentIds } from '../../lib/queues/recent-ids.js';
@@ -133,6 +133,9 @@ export class Home implements MailboxOwner, Destination, MailboxKeeper {
   takenOverBy: number | null;
   /** Messages have left since the last `weigh`. */
   #progress: boolean;
+  /** The live messages that wait for it in the `FanOut`, and their bytes. */
+  #expected: number;
+  #expectedBytes: number;
   /**
    * The position of the mailbox's first record in `segment`, and whether a second one lies far enough from
    * it.
@@ -194,6 +197,8 @@ export class Home implements MailboxOwner, Destination, MailboxKeeper {
     this.isHandedOver = false;
     this.takenOverBy = null;
     this.#progress = false;
+    this.#expected = 0;
+    this.#expectedBytes = 0;
     this.#recordAt = 0;
     this.#overhead = 0;
     this.#hasSecondRecord = false;
@@ -265,12 +270,22 @@ export class Home implements MailboxOwner, Destination, MailboxKeeper {
     return this.notice.kind === 'group' && this.consumers.size === 0 && wall - this.awaySince > ABANDONED;
   }
 
+  /** A live message of `size` bytes begins (1) or ends (-1) to wait for this mailbox. */
+  expect(change: 1 | -1, size: number): void {
+    this.#expected += change;
+    this.#expectedBytes += change * size;
+  }
+
   /**
    * Updates the pressure after messages came or left, and returns whether it changed. `now` is the exchange's
    * time.
    */
   weigh(now: number): boolean {
-    const changed = this.fullness.weigh(this.mailbox.part, this.#progress, now);
+    let { part } = this.mailbox;
+    // Expected messages must hold their publisher in time. They cause no emergency, because consumers may keep up.
+    if (this.#expected > 0)
+      part = Math.max(part, Math.min(HIGH, this.mailbox.partWith(this.#expected, this.#expectedBytes)));
+    const changed = this.fullness.weigh(part, this.#progress, now);
     this.#progress = false;
     if (changed) this.mailbox.boosted = this.fullness.state !== FullnessState.open;
     return changed;

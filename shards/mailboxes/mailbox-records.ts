@@ -165,7 +165,7 @@ export function copyAssuredHeader(
 /** A reusable reader of `assured` records. */
 export class AssuredReader {
   token: number;
-  /** The numbers of its mailboxes. Each record gets a new list, so a message that waits can keep it. */
+  /** The numbers of its mailboxes. */
   mailboxes: number[];
   from: string;
   topic: string;

@@ -98,7 +98,7 @@ export class MailboxWriter {
     this.#spare = [];
     this.#toPack = new Set();
     this.missed = new Map();
-    this.fanOut = new FanOut(exchange, this);
+    this.fanOut = new FanOut(exchange, homes, this);
     this.#message = {
       mailbox: 0,
       offset: 0,
@@ -382,7 +382,7 @@ export class MailboxWriter {
   /** Like `store`, for a live message. It counts a refusal as a drop, and leaves no code in `write`. */
   storeOrDrop(write: PendingWrite, number: number): void {
     const home = this.#homes.find(number);
-    if (home === undefined || home.isShut) write.code = 'MAILBOX_UNAVAILABLE';
+    if (home === undefined) write.code = 'MAILBOX_UNAVAILABLE';
     else if (write.end - write.start > this.#largest) write.code = 'PAYLOAD_TOO_LARGE';
     else if (home.takesLive) this.store(write, number);
     else {

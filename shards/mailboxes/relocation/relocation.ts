@@ -163,6 +163,7 @@ export class Relocation {
         home.takenOverBy = home.replica?.copyId ?? null;
         home.replica = null;
       }
+      this.#mailboxes.writer.fanOut.finishFor(home.number);
     }
     this.#mover?.begin(home);
   }
@@ -235,6 +236,7 @@ export class Relocation {
 
   /** Unlists a home that is about to be closed. Its remaining messages need no copy. */
   shut(home: Home): void {
+    this.#mailboxes.writer.fanOut.finishFor(home.number);
     this.replication?.end(home);
     this.#homes.shut(home);
   }

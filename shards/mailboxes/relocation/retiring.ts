@@ -175,8 +175,10 @@ export class Retiring {
     if (replica.isWhole) {
       transfer.suspendedSince ??= clock;
       home.isSuspended = true;
-      if (mailbox.inFlight === 0 || clock - transfer.suspendedSince > ACK_WAIT)
+      if (mailbox.inFlight === 0 || clock - transfer.suspendedSince > ACK_WAIT) {
+        this.#mailboxes.writer.fanOut.finishFor(home.number);
         this.#replication.handOver(replica);
+      }
       return;
     }
     transfer.suspendedSince = null;

@@ -166,6 +166,24 @@ describe('large and many copies of mailboxes', () => {
     await runUntil(() => homesOf(a).every(({ replica }) => replica!.isWhole));
   });
 
+  it('carry away the messages that still wait to be stored when their node retires', async () => {
+    const b = await cluster.add('b', 1, settingsOf('b'));
+    await cluster.run();
+    const { session } = open(b, 0, 'agent');
+    const join = (_: unknown, i: number) =>
+      b.shards[0].consuming.consume(session, spec(session, `g${i}`, 'work', { prefetch: 0 }));
+    await answered(Promise.all(Array.from({ length: 150 }, join)));
+    const a = await cluster.add('a', 4, settingsOf('a'));
+    cluster.link('a', 'b');
+    await cluster.run();
+    // Without its chore, the message waits for as long as the retirement takes.
+    mock.method(b.shards[0].exchange.chores, 'start', () => {}, { times: 1 });
+    publish(b.shards[0], session, 'work', 2);
+    assert.ok(homesOf(b).some(({ mailbox }) => mailbox.messages === 0));
+    await runUntil(() => b.shards[0].retire() === 0);
+    assert.equal(homesOf(a).filter(({ mailbox }) => mailbox.messages > 0).length, 150);
+  });
+
   it('are counted on every shard of a node that retires', async () => {
     const [a, b] = await twoNodes();
     await makeMailboxes(a, 20);

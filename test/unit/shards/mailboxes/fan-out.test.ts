@@ -94,12 +94,22 @@ describe('a message for many mailboxes', () => {
     assert.deepEqual([heldOn(0) + heldOn(1), publisher.subscriber.stored], [GROUPS, [`a=${GROUPS}`]]);
   });
 
-  it('is counted as dropped for a mailbox that was closed meanwhile', async () => {
-    publish(shards[0], publisher.session, 'work.all', NORMAL);
+  it('is acked although one of its mailboxes is removed meanwhile', async () => {
+    for (const id of ['a', 'b']) assured(0, publisher.session, 'work.all', id);
     const late = homesOf(0).find(({ mailbox }) => mailbox.messages === 0)!;
     shards[0].mailboxes.relocation.shut(late);
+    shards[0].mailboxes.relocation.movedAway(late);
     await idle();
-    assert.deepEqual([late.mailbox.messages, drops(blocks[0], Reason.shed)], [0, 1]);
+    assert.deepEqual(publisher.subscriber.stored, [`a=${GROUPS}`, `b=${GROUPS}`]);
+  });
+
+  it('counts towards the pressure of its mailboxes while it waits, so that none drops it', async () => {
+    const homes = homesOf(0);
+    for (const { mailbox } of homes) mailbox.policy = { ...mailbox.policy, maxMessages: 20 };
+    while (!homes.some(({ pressure }) => pressure.holds))
+      publish(shards[0], publisher.session, 'work.all', NORMAL);
+    await idle();
+    assert.deepEqual([heldOn(0), drops(blocks[0], Reason.shed)], [16 * homes.length, 0]);
   });
 
   it('spends its time to live while it waits', () => {
