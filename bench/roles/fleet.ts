@@ -47,7 +47,8 @@ async function burst(topic: string, count: number, receivers: number, hasGroups:
 /** The acts in their order. Each needs the agents that the first one connects. */
 const ACTS = {
   async connect({ url, size }: Fleet): Promise<void> {
-    agents = await each(size, () => connect(url));
+    // Fixed names put the publisher of the bursts on the same shard in each run.
+    agents = await each(size, (i) => connect(url, { agentId: `fleet-${i}` }));
   },
 
   subscribe: ({ size }: Fleet) =>
