@@ -67,7 +67,7 @@ function search(lane: Lane, { keys, isOne }: SoughtTopic, hasOffsets: boolean): 
   let isBehindPlace = false;
   for (let chunk = lane.head; chunk !== null; chunk = chunk.next) {
     const { bytes, start, end } = chunk;
-    chunk.filter ??= new TopicFilter(bytes.length);
+    chunk.filter ??= new TopicFilter(chunk.size + chunk.room);
     const { filter } = chunk;
     filter.update(bytes, start, end);
     const first = keys.some((key) => filter.mayHave(key)) ? start : end;
@@ -129,7 +129,10 @@ function copy(queue: Lane, chunk: Chunk, at: number, from: number): void {
   const type = bytes[at + OFFSET_TYPE];
   const expires = type === FrameType.publish && (bytes[at + OFFSET_FLAGS] & Flag.expires) !== 0;
   const end = at + readU32(bytes, at + OFFSET_TOTAL);
-  queue.append(bytes, from, end, isMessage(type) ? 1 : 0, expires, expires ? stampOf(chunk, at) : 0);
+  const frames = isMessage(type) ? 1 : 0;
+  const stamp = expires ? stampOf(chunk, at) : 0;
+  if (chunk.shared === null) queue.append(bytes, from, end, frames, expires, stamp);
+  else queue.share(chunk.shared, from, end, frames, expires, stamp);
 }
 
 /**

@@ -2,7 +2,8 @@
  * Chunks are the buffers in which frames wait for a socket. A chunk is filled once and passed to the socket
  * without a copy. It returns to the pool when the write is done.
  *
- * Many lanes can share one chunk, each through a view. A view has its own position in the shared bytes.
+ * Many lanes can share one chunk, each through a view. A view has its own range of the shared bytes. It has
+ * no headroom, so it is copied when it leaves its lane.
  */
 import type { TopicFilter } from './topic-filter.js';
 
@@ -42,8 +43,10 @@ export class Chunk {
   next: Chunk | null;
   /** The shared chunk, if this is a view. Nothing may change its frames. */
   shared: Chunk | null;
-  /** For a shared chunk: its views, and its creator until `release`. */
-  users: number;
+  /** For a shared chunk: the number of its views, and the `SharedFrames` and lane that may append to it. */
+  views: number;
+  writer: object | null;
+  lane: number;
 
   constructor(bytes: Buffer, sizeClass: number) {
     this.bytes = bytes;
@@ -58,7 +61,9 @@ export class Chunk {
     this.origin = 0;
     this.next = null;
     this.shared = null;
-    this.users = 0;
+    this.views = 0;
+    this.writer = null;
+    this.lane = 0;
   }
 
   /** Notes that the chunk holds a timed frame. */
@@ -80,30 +85,24 @@ export class Chunk {
     return this.shared === null ? this.bytes.length : VIEW_MEMORY;
   }
 
-  /**
-   * Whether a socket may write its header in front of the frames. A partly read view has no headroom, because
-   * other views still need the frames before its `start`.
-   */
-  get hasHeadroom(): boolean {
-    return this.shared === null || this.start === HEADROOM;
-  }
-
   /** Appends a copy of `src[start, end)`, see `Lane.append`. */
   append(src: Uint8Array, start: number, end: number, frames: number, expires: boolean, stamp: number): void {
+    this.bytes.set(end - start === src.length ? src : src.subarray(start, end), this.end);
+    this.extend(end - start, frames, expires, stamp);
+  }
+
+  /** Takes in the `size` bytes that lie behind its end. */
+  extend(size: number, frames: number, expires: boolean, stamp: number): void {
     if (expires) {
       if (this.marks === null) this.marks = [this.end, stamp];
       else if (this.marks[this.marks.length - 1] !== stamp) this.marks.push(this.end, stamp);
     }
-    this.bytes.set(end - start === src.length ? src : src.subarray(start, end), this.end);
-    this.end += end - start;
+    this.end += size;
     this.frames += frames;
   }
 }
 
-/**
- * An idle connection holds no chunk and a quiet one a small chunk. A broadcast to 10,000 takes 20 MB, not
- * 640.
- */
+/** An idle connection holds no chunk and a quiet one a small chunk. So 10,000 of them take 20 MB, not 640. */
 const SMALL = 2 * 1024;
 const MEDIUM = 16 * 1024;
 /** Free chunks that `surplus` leaves for reuse, per size class: 2 MiB + 4 MiB + 16 MiB at the most. */
@@ -152,29 +151,25 @@ export class ChunkPool {
     return chunk;
   }
 
-  /** An empty chunk to share. The caller fills it, makes its views, and then calls `release`. */
-  takeShared(atLeast: number): Chunk {
-    const chunk = this.take(atLeast, 0);
-    chunk.users = 1;
-    this.held += chunk.memory;
-    return chunk;
+  /** The chunk that follows `full`. A queue that fills a chunk is busy, so it gets a larger one. */
+  takeAfter(full: Chunk | null, atLeast: number): Chunk {
+    return this.take(atLeast, full === null || full.shared !== null ? 0 : Math.min(2, full.sizeClass + 1));
   }
 
-  viewOf(shared: Chunk): Chunk {
+  /** An empty view that begins at `start`. The shared chunk returns to the pool with its last view. */
+  viewOf(shared: Chunk, start: number): Chunk {
     const view = this.#freeViews.pop() ?? new Chunk(NO_BYTES, 0);
-    shared.users++;
+    if (shared.views++ === 0) this.held += shared.memory;
     view.shared = shared;
     view.bytes = shared.bytes;
-    view.end = shared.end;
-    view.frames = shared.frames;
-    view.marks = shared.marks;
+    view.start = start;
+    view.end = start;
     view.since = this.now;
     return view;
   }
 
-  /** The last user returns a shared chunk to the pool. */
-  release(shared: Chunk): void {
-    if (--shared.users > 0) return;
+  #release(shared: Chunk): void {
+    if (--shared.views > 0) return;
     this.held -= shared.memory;
     this.give(shared);
   }
@@ -188,11 +183,12 @@ export class ChunkPool {
     chunk.marks = null;
     chunk.filter = null;
     chunk.next = null;
+    chunk.writer = null;
     if (chunk.shared === null) {
       this.#free[chunk.sizeClass].push(chunk);
       return;
     }
-    this.release(chunk.shared);
+    this.#release(chunk.shared);
     chunk.shared = null;
     chunk.bytes = NO_BYTES;
     if (this.#freeViews.length < KEPT_VIEWS) this.#freeViews.push(chunk);

@@ -2,6 +2,13 @@
 import { Flag, FrameType, OFFSET_FLAGS, OFFSET_TOTAL, OFFSET_TYPE, readU32 } from '../wire/frame.js';
 import { type Chunk, ChunkPool } from './chunks.js';
 
+/**
+ * A lane may hold FREE_VIEWS views, and one more for each BYTES_PER_VIEW of its frames. Views are objects, and a
+ * stuck subscriber of two interleaved streams would fill the heap with one for each message.
+ */
+const FREE_VIEWS = 16;
+const BYTES_PER_VIEW = 1024;
+
 export class Lane {
   head: Chunk | null;
   tail: Chunk | null;
@@ -11,6 +18,7 @@ export class Lane {
   expiring: boolean;
   /** Bytes that it may still send in this round. */
   deficit: number;
+  #views: number;
   readonly #pool: ChunkPool;
 
   constructor(pool: ChunkPool) {
@@ -20,6 +28,7 @@ export class Lane {
     this.frames = 0;
     this.expiring = false;
     this.deficit = 0;
+    this.#views = 0;
     this.#pool = pool;
   }
 
@@ -29,19 +38,30 @@ export class Lane {
    */
   append(src: Uint8Array, start: number, end: number, frames: number, expires: boolean, stamp: number): void {
     const size = end - start;
-    let chunk = this.tail;
-    if (chunk === null || chunk.room < size) {
-      // A lane that already fills a chunk is busy: the next one may be larger. A view does not count.
-      const sizeClass = chunk === null || chunk.shared !== null ? 0 : Math.min(2, chunk.sizeClass + 1);
-      const fresh = this.#pool.take(size, sizeClass);
-      this.#pool.held += fresh.memory;
-      if (chunk === null) this.head = fresh;
-      else chunk.next = fresh;
-      this.tail = fresh;
-      chunk = fresh;
+    if (this.tail === null || this.tail.room < size) this.put(this.#pool.takeAfter(this.tail, size));
+    this.tail!.append(src, start, end, frames, expires, stamp);
+    this.#count(size, frames, expires);
+  }
+
+  /** Like `append` for frames in a shared chunk, but mostly without a copy. */
+  share(shared: Chunk, start: number, end: number, frames: number, expires: boolean, stamp: number): void {
+    const { tail } = this;
+    const size = end - start;
+    if (tail === null || tail.shared !== shared || tail.end !== start) {
+      // A view would leave the room in the lane's own chunk unused.
+      const fits = tail !== null && tail.room >= size;
+      if (fits || this.#views >= FREE_VIEWS + this.bytes / BYTES_PER_VIEW) {
+        this.append(shared.bytes, start, end, frames, expires, stamp);
+        return;
+      }
+      this.put(this.#pool.viewOf(shared, start));
     }
+    this.tail!.extend(size, frames, expires, stamp);
+    this.#count(size, frames, expires);
+  }
+
+  #count(size: number, frames: number, expires: boolean): void {
     if (expires) this.expiring = true;
-    chunk.append(src, start, end, frames, expires, stamp);
     this.bytes += size;
     this.frames += frames;
   }
@@ -56,17 +76,19 @@ export class Lane {
       this.expiring = false;
     }
     chunk.next = null;
+    if (chunk.shared !== null) this.#views--;
     this.#pool.held -= chunk.memory;
     this.bytes -= chunk.size;
     this.frames -= chunk.frames;
     return chunk;
   }
 
-  /** Appends a view, or a whole chunk that `shiftChunk` returned. */
+  /** Appends a whole chunk that is in no lane. */
   put(chunk: Chunk): void {
     if (this.tail === null) this.head = chunk;
     else this.tail.next = chunk;
     this.tail = chunk;
+    if (chunk.shared !== null) this.#views++;
     this.#pool.held += chunk.memory;
     this.bytes += chunk.size;
     this.frames += chunk.frames;
@@ -106,28 +128,11 @@ export class Lane {
       chunk.frames--;
       this.frames--;
     }
-    if (chunk.start < chunk.end) return;
-    this.head = chunk.next;
-    if (this.head === null) {
-      this.tail = null;
-      this.expiring = false;
-    }
-    this.#pool.held -= chunk.memory;
-    this.#pool.give(chunk);
+    if (chunk.size === 0) this.give(this.shiftChunk()!);
   }
 
   clear(): void {
-    for (let chunk = this.head; chunk !== null; ) {
-      const next = chunk.next;
-      this.#pool.held -= chunk.memory;
-      this.#pool.give(chunk);
-      chunk = next;
-    }
-    this.head = null;
-    this.tail = null;
-    this.bytes = 0;
-    this.frames = 0;
-    this.expiring = false;
+    while (this.head !== null) this.give(this.shiftChunk()!);
   }
 }
 

@@ -86,11 +86,11 @@ export class Lanes {
     this.frames += frames;
   }
 
-  /** Queues the messages of a shared chunk in `lane`, without a copy. */
-  share(lane: number, shared: Chunk): void {
-    this.#own(lane).put(this.#pool.viewOf(shared));
-    this.bytes += shared.size;
-    this.frames += shared.frames;
+  /** Like `append`, for a view from `SharedFrames`. */
+  share(lane: number, view: Chunk, expires: boolean, stamp: number): void {
+    this.#own(lane).share(view.shared!, view.start, view.end, view.frames, expires, stamp);
+    this.bytes += view.size;
+    this.frames += view.frames;
   }
 
   appendControl(src: Uint8Array): void {
@@ -117,8 +117,8 @@ export class Lanes {
   take(budget: number, now: number, most = budget): Chunk | null {
     if (this.control.bytes === 0) {
       const only = this.#onlyLane();
-      if (only !== null && !only.expiring && only.head!.hasHeadroom && only.head!.size <= budget)
-        return this.#shift(only);
+      if (only !== null && !only.expiring && only.head!.size <= budget)
+        return only.head!.shared === null ? this.#shift(only) : this.#join(only, budget);
     }
     this.#unfit = 0;
     const chunk = this.#gather(Math.min(budget, this.#pool.largest), now, false);
@@ -147,6 +147,19 @@ export class Lanes {
     this.bytes -= chunk.size;
     this.frames -= chunk.frames;
     return chunk;
+  }
+
+  /** Copies the first chunks of `lane` into one, as many as fit into `budget`. */
+  #join(lane: Lane, budget: number): Chunk {
+    const most = Math.min(budget, lane.bytes, this.#pool.largest);
+    const out = this.#pool.take(most, 0);
+    while (lane.head !== null && out.size + lane.head.size <= most) {
+      const chunk = this.#shift(lane)!;
+      out.append(chunk.bytes, chunk.start, chunk.end, chunk.frames, false, 0);
+      if (chunk.weight !== 0) out.time(chunk.origin, chunk.weight);
+      this.#pool.give(chunk);
+    }
+    return out;
   }
 
   clear(): void {

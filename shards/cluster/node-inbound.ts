@@ -25,6 +25,9 @@ import type { ForeignSender, ForeignSenders } from './foreign-ids.js';
 import type { LinkedNode } from './linked-node.js';
 import type { NodeValues } from './node-values.js';
 
+/** The most changes of topic in a run. A shard reads a run in one step, and each topic may have a large route there. */
+const MAX_TOPIC_CHANGES = 32;
+
 /** Handles a frame that is not a published message. */
 export type OnControl = (node: LinkedNode, frame: BatchReader) => void;
 
@@ -50,6 +53,7 @@ export class NodeInbound {
   #topicId: number;
   #seed: number;
   #maxRunFrames: number;
+  #topicChanges: number;
   /** The version if the run is a last value, otherwise 0. */
   #version: number;
 
@@ -77,6 +81,7 @@ export class NodeInbound {
     this.#topicId = 0;
     this.#seed = 0;
     this.#maxRunFrames = 0;
+    this.#topicChanges = 0;
     this.#version = 0;
   }
 
@@ -133,6 +138,7 @@ export class NodeInbound {
     )
       return false;
     const same = reader.topicId === this.#topicId;
+    if (!same && ++this.#topicChanges > MAX_TOPIC_CHANGES) return false;
     const topic = same ? this.#topic : this.#topicOnSameRoute(node, reader.topicId);
     if (topic === null) return false;
     const seed = same ? this.#seed : seedOn(this.#sender!.seed, topic.bytes);
@@ -187,6 +193,7 @@ export class NodeInbound {
       writeU32(this.#copy, reader.start + OFFSET_TOPIC_ID, topic.id.id);
       this.#topic = topic;
       this.#maxRunFrames = topic.route(this.#exchange).maxRunFrames;
+      this.#topicChanges = 0;
       this.#sender = sender;
       this.#topicId = reader.topicId;
       this.#seed = seed;

@@ -136,13 +136,6 @@ const SENDING = 3;
  */
 const BROADCAST = 64;
 const BROADCASTING = 0.5;
-/**
- * Subscribers share one copy of a run if their own copies would exceed this size together (bytes). Copying
- * 64 KiB for each of 1,000 subscribers takes 50 ms.
- */
-const MAX_COPIED = 1024 * 1024;
-/** A smaller run is always copied (bytes). Each shared run costs a write of its own to every socket. */
-const MIN_SHARED = 4096;
 /** Queueing runs for this many subscribers takes some 0.1 ms, and a millisecond in code that is not compiled. */
 export const WORK_PER_CLOCK_READ = 512;
 
@@ -284,13 +277,16 @@ export class Exchange {
 
   /**
    * Whether the topics `before` and `next` have the same route, so that one run may carry both. Delivering a
-   * run announces only the id of its last topic. So on true, this announces `before` to the route's sessions,
-   * and with `onward` to its peers too.
+   * run announces only the id of its last topic. So on true, this announces `before` to the sessions of a small
+   * route, and with `onward` to its peers too.
    */
   joins(before: TopicId<Route>, next: TopicId<Route>, lane: number, onward: boolean): boolean {
     const route = this.routeOf(before.topic);
+    // Finding a large route takes up to a millisecond. A new run lets the caller check its time first.
+    if (route.isLarge && next.topic.route === null) return false;
     if (!route.shared || this.routeOf(next.topic) !== route) return false;
-    for (let i = 0; i < route.sessions.length; i++) route.sessions[i].note(before);
+    if (route.isLarge) route.mixesTopics = true;
+    else for (let i = 0; i < route.sessions.length; i++) route.sessions[i].note(before);
     if (onward) for (let i = 0; i < route.peers.length; i++) route.peers[i].note(lane, before, this.now);
     return true;
   }
@@ -304,18 +300,18 @@ export class Exchange {
   }
 
   /** Gives a run to the route's sessions alone. */
-  offer({ sessions, skipping }: Route, run: Run): void {
+  offer(route: Route, run: Run): void {
+    const { sessions, skipping } = route;
     const subscribers = sessions.length + skipping.length;
-    const isShared = run.size >= MIN_SHARED && run.size * subscribers > MAX_COPIED;
     const dirtyBefore = this.dirty.length;
     this.work += subscribers;
-    if (isShared) run.beginSharing(this.pool);
+    if (route.isLarge) run.beginSharing(route, this.pool);
     for (let i = 0; i < sessions.length; i++) if (sessions[i].takes(run)) sessions[i].offer(run);
     for (let i = 0; i < skipping.length; i++) {
       const { session, keepsLatest } = skipping[i];
       if (session.takes(run)) session.skipping?.offer(run, keepsLatest);
     }
-    if (isShared) run.endSharing(this.pool);
+    if (run.copies !== null) run.endSharing(route);
     if (subscribers >= BROADCAST && run.lane !== LANE_CRITICAL) this.#flushLater(dirtyBefore);
   }
 

@@ -2,7 +2,7 @@
  * Offsets say where a message stands in the history. Each shard numbers the messages that it keeps, from 1.
  * A session that asked for offsets gets a `place` frame before each run, so it can resume from there later.
  */
-import type { ChunkPool } from '../../lib/queues/chunks.js';
+
 import type { Lanes } from '../../lib/queues/lanes.js';
 import { MAX_SLOTS, PLACE_FRAME, writePlace } from '../../lib/wire/past.js';
 import type { Run } from './run.js';
@@ -36,10 +36,11 @@ const SCRATCH_VIEW = new DataView(SCRATCH.buffer);
  * Queues a run behind a `place` frame with its offset. A run without an offset gets such a frame too.
  * Otherwise, if part of the previous run is dropped, the reader would give its unused offsets to this one.
  */
-export function appendWithOffset(lanes: Lanes, run: Run, pool: ChunkPool): void {
-  const { bytes, start, end, frames, lane, expires, stamp, offset } = run;
-  if (run.sharedWithOffset !== null) {
-    lanes.share(lane, run.sharedWithOffset);
+export function appendWithOffset(lanes: Lanes, run: Run): void {
+  const { bytes, start, end, frames, lane, expires, stamp, offset, copies } = run;
+  const copy = copies?.withOffsets.current ?? null;
+  if (copy !== null) {
+    lanes.share(lane, copy, expires, stamp);
     return;
   }
   writePlace(SCRATCH, SCRATCH_VIEW, 0, lane, slotOf(offset), numberOf(offset), offset === 0 ? 0 : frames);
@@ -50,11 +51,6 @@ export function appendWithOffset(lanes: Lanes, run: Run, pool: ChunkPool): void 
     return;
   }
   SCRATCH.set(bytes.subarray(start, end), PLACE_FRAME);
-  if (run.shared === null) {
-    lanes.append(lane, SCRATCH, 0, size, frames, expires, stamp);
-    return;
-  }
-  run.sharedWithOffset = pool.takeShared(size);
-  run.sharedWithOffset.append(SCRATCH, 0, size, frames, expires, stamp);
-  lanes.share(lane, run.sharedWithOffset);
+  if (copies === null) lanes.append(lane, SCRATCH, 0, size, frames, expires, stamp);
+  else lanes.share(lane, copies.withOffsets.add(lane, SCRATCH, 0, size, frames), expires, stamp);
 }

@@ -1,7 +1,9 @@
 /**
  * A route lists the subscribers of one topic. It is cached with the topic until a subscription changes it.
  */
+
 import type { Peer } from './peer.js';
+import type { RouteCopies } from './route-copies.js';
 import type { Session } from './session.js';
 import type { SkippingSubscription } from './skipping.js';
 
@@ -41,6 +43,8 @@ const NONE: MailboxSubscriber[] = [];
 const NONE_SKIPS: SkippingSubscription[] = [];
 /** The most shared routes that one session or peer caches. */
 const MAX_SHARED = 4;
+/** The subscribers that make a route large. Their own copies of the largest run would take 1 MiB. */
+const LARGE = 16;
 /** A worker stores a run in one step. Storing this many messages takes it about a millisecond. */
 const STORES_PER_RUN = 256;
 /** More than any batch holds, and still a small integer for V8. */
@@ -59,6 +63,10 @@ export class Route {
   kept: boolean;
   /** All topics with these subscribers use this same object, so their messages may travel in one run. */
   shared: boolean;
+  /** A run with several topics has taken this large route. */
+  mixesTopics: boolean;
+  /** Null until a run takes this large route. */
+  copies: RouteCopies | null;
 
   constructor(
     sessions: Session[],
@@ -73,10 +81,17 @@ export class Route {
     this.skipping = NONE_SKIPS;
     this.kept = false;
     this.shared = false;
+    this.mixesTopics = false;
+    this.copies = null;
   }
 
   get empty(): boolean {
     return this.sessions.length === 0 && this.skipping.length === 0 && this.peers.length === 0;
+  }
+
+  /** The subscribers of a large route share one copy of a run, and learn its ids only when it is sent. */
+  get isLarge(): boolean {
+    return this.sessions.length + this.skipping.length >= LARGE;
   }
 
   /** The most messages that one run may carry. */

@@ -6,11 +6,13 @@
  * share one, because delivering a run can make another source deliver too. A receiver must copy the bytes and
  * fields that it wants to keep.
  */
-import type { Chunk, ChunkPool } from '../../lib/queues/chunks.js';
+
+import type { ChunkPool } from '../../lib/queues/chunks.js';
 import type { Lanes } from '../../lib/queues/lanes.js';
 import type { Topic } from '../../lib/topics/table.js';
 import { Flag, OFFSET_FLAGS, OFFSET_LANE } from '../../lib/wire/frame.js';
 import type { Route } from './route.js';
+import { RouteCopies } from './route-copies.js';
 import { SenderId } from './sender-ids.js';
 import type { TopicId } from './topic-ids.js';
 
@@ -54,10 +56,10 @@ export class Run {
   /** 0 unless the run is timed, see timing.ts. The source clears it after the delivery. */
   weight: number;
   origin: number;
-  /** The copy that many subscribers share. Null unless `beginSharing` was called. */
-  shared: Chunk | null;
-  /** A second shared copy, behind a `place` frame. The first subscriber that wants offsets creates it. */
-  sharedWithOffset: Chunk | null;
+  /** Set while the run is queued for the subscribers of a large route. */
+  copies: RouteCopies | null;
+  /** `mixesTopics` of that route. */
+  mayMixTopics: boolean;
   /** `bytes[start, end)`, made once for all subscribers. Null until the first one needs it. */
   #slice: Uint8Array | null;
 
@@ -74,8 +76,8 @@ export class Run {
     this.entry = null;
     this.topicId = null;
     this.weight = 0;
-    this.shared = null;
-    this.sharedWithOffset = null;
+    this.copies = null;
+    this.mayMixTopics = false;
     this.#slice = null;
     // These outgrow small integers. V8 overwrites a number field in place as long as it never holds
     // anything but numbers.
@@ -116,26 +118,28 @@ export class Run {
     this.#slice = null;
   }
 
-  /** Makes one copy of the frames. All lanes share it until `endSharing`. */
-  beginSharing(pool: ChunkPool): void {
-    this.shared = pool.takeShared(this.size);
-    this.shared.append(this.bytes, this.start, this.end, this.frames, this.expires, this.stamp);
+  /** Borrows the copies of `route`. A presence event may take the same route meanwhile, and must get its own. */
+  beginSharing(route: Route, pool: ChunkPool): void {
+    this.copies = route.copies ?? new RouteCopies(pool);
+    route.copies = null;
+    this.mayMixTopics = route.mixesTopics;
   }
 
-  endSharing(pool: ChunkPool): void {
-    pool.release(this.shared!);
-    if (this.sharedWithOffset !== null) pool.release(this.sharedWithOffset);
-    this.shared = null;
-    this.sharedWithOffset = null;
+  endSharing(route: Route): void {
+    this.copies!.release();
+    route.copies = this.copies;
+    this.copies = null;
   }
 
   appendTo(lanes: Lanes): void {
-    if (this.shared !== null) {
-      lanes.share(this.lane, this.shared);
+    const { copies, lane, bytes, start, end, frames, expires, stamp } = this;
+    if (copies !== null) {
+      const { plain } = copies;
+      lanes.share(lane, plain.current ?? plain.add(lane, bytes, start, end, frames), expires, stamp);
       return;
     }
-    this.#slice ??= this.bytes.subarray(this.start, this.end);
-    lanes.append(this.lane, this.#slice, 0, this.size, this.frames, this.expires, this.stamp);
+    this.#slice ??= bytes.subarray(start, end);
+    lanes.append(lane, this.#slice, 0, this.size, frames, expires, stamp);
   }
 
   get size(): number {

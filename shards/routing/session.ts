@@ -219,6 +219,8 @@ export class Session implements LanesOwner {
   #valueLanes: Map<string, number> | null;
   /** An upper bound of the queued answers (bytes). Other control frames share their queue. */
   #answers: number;
+  /** Queued messages may have ids that the connection does not know. Each chunk is then checked as it leaves. */
+  #mayLackIds: boolean;
   readonly #exchange: Exchange;
 
   constructor(
@@ -284,6 +286,7 @@ export class Session implements LanesOwner {
     this.notices = null;
     this.#valueLanes = null;
     this.#answers = 0;
+    this.#mayLackIds = false;
   }
 
   // Live messages, into the lanes and out to the connection.
@@ -299,7 +302,7 @@ export class Session implements LanesOwner {
    */
   offer(run: Run, mayHold = true): void {
     const exchange = this.#exchange;
-    const { from, bytes, start, end, frames, lane, topicId } = run;
+    const { bytes, start, end, frames, lane } = run;
     const size = end - start;
     const pressure = this.pressure;
     // A fast check first: no bound is lower than `shedAt`, and most backlogs are far below it.
@@ -316,11 +319,8 @@ export class Session implements LanesOwner {
       return;
     }
     if ((run.flags & Flag.wantsReply) !== 0) this.tally.asked(run, exchange.now);
-    if (this.announces) {
-      if (topicId !== null) this.note(topicId);
-      if (!this.knownSenders.has(from.index)) this.announceSender(from);
-    }
-    if (this.wantsOffsets) appendWithOffset(this.lanes, run, exchange.pool);
+    if (this.announces) this.#noteIds(run);
+    if (this.wantsOffsets) appendWithOffset(this.lanes, run);
     else run.appendTo(this.lanes);
     if (run.weight !== 0) this.lanes.lanes[lane].tail!.time(run.origin, run.weight);
     this.touch();
@@ -378,6 +378,7 @@ export class Session implements LanesOwner {
   }
 
   #send(sink: Sink, chunk: Chunk): void {
+    if (this.#mayLackIds && chunk.frames !== 0) this.#announceIdsOf(chunk, sink);
     this.handed += chunk.size;
     this.delivered += chunk.frames;
     this.#exchange.countOut(chunk.frames, chunk.size);
@@ -403,6 +404,8 @@ export class Session implements LanesOwner {
   #next(room: number, now: number): Chunk | null {
     const { lanes } = this;
     const answers = lanes.control.bytes;
+    // These go alone. An old announcement among them must not override one of `#announceIdsOf`.
+    if (this.#mayLackIds && answers !== 0) return lanes.take(Math.min(room, answers), now);
     const ahead = Math.min(this.sendLimit - this.handed - answers, this.sink?.turnBytes ?? room);
     if (ahead >= room) return lanes.take(room, now);
     if (ahead > 0) return lanes.take(Math.min(room, answers + ahead), now, room);
@@ -437,6 +440,17 @@ export class Session implements LanesOwner {
 
   // Announcements of ids.
 
+  /** The sessions of a large route announce later. Together they could queue a million announcements in one turn. */
+  #noteIds({ topicId, from, copies, mayMixTopics }: Run): void {
+    const isNewTopic = topicId !== null && !this.knownTopics.has(topicId.index);
+    const isNewSender = !this.knownSenders.has(from.index);
+    if (copies !== null) this.#mayLackIds ||= isNewTopic || isNewSender || mayMixTopics;
+    else {
+      if (isNewTopic) this.announceTopic(topicId);
+      if (isNewSender) this.announceSender(from);
+    }
+  }
+
   /** Announces the topic's id, unless the connection knows it. */
   note(topic: TopicId): void {
     if (this.announces && !this.knownTopics.has(topic.index)) this.announceTopic(topic);
@@ -458,18 +472,19 @@ export class Session implements LanesOwner {
     this.touch();
   }
 
-  /** Announces the ids in the queued messages to a new connection. */
-  #announceWaiting(): void {
-    for (const lane of [this.lanes.ahead, ...this.lanes.lanes]) {
-      for (let chunk = lane.head; chunk !== null; chunk = chunk.next) {
-        for (let at = chunk.start; at < chunk.end; at += readU32(chunk.bytes, at + OFFSET_TOTAL)) {
-          const topic = this.#exchange.topicIds.find(readU32(chunk.bytes, at + OFFSET_TOPIC_ID));
-          if (topic !== undefined && !this.knownTopics.has(topic.index)) this.announceTopic(topic);
-          const sender = this.#exchange.senders.find(readU24(chunk.bytes, at + OFFSET_SENDER));
-          if (sender !== undefined && !this.knownSenders.has(sender.index)) this.announceSender(sender);
-        }
-      }
+  /** Sends the announcements that the chunk needs. The control lane is empty whenever messages leave. */
+  #announceIdsOf({ bytes, start, end }: Chunk, sink: Sink): void {
+    const { topicIds, senders } = this.#exchange;
+    const { lanes, knownTopics, knownSenders } = this;
+    for (let at = start; at < end; at += readU32(bytes, at + OFFSET_TOTAL)) {
+      if (bytes[at + OFFSET_TYPE] !== FrameType.publish) continue;
+      const topic = topicIds.find(readU32(bytes, at + OFFSET_TOPIC_ID));
+      if (topic !== undefined && !knownTopics.has(topic.index)) this.announceTopic(topic);
+      const sender = senders.find(readU24(bytes, at + OFFSET_SENDER));
+      if (sender !== undefined && !knownSenders.has(sender.index)) this.announceSender(sender);
     }
+    while (lanes.control.bytes !== 0) this.#send(sink, lanes.control.shiftChunk()!);
+    this.#mayLackIds = lanes.bytes !== 0;
   }
 
   // Other traffic, from mailboxes, the history and the connection itself.
@@ -727,7 +742,7 @@ export class Session implements LanesOwner {
     this.knownTopics.clear();
     this.knownSenders.clear();
     this.pressure.drained(0);
-    if (this.announces && this.lanes.bytes !== 0) this.#announceWaiting();
+    this.#mayLackIds = this.announces && this.lanes.bytes !== 0;
     if (!this.lanes.empty) this.touch();
   }
 
@@ -763,7 +778,8 @@ export class Session implements LanesOwner {
     this.skipping?.tell();
     const { largest } = this.#exchange.pool;
     while (this.sink !== null && !this.lanes.empty) {
-      const chunk = this.lanes.take(this.sink.turnBytes ?? largest, this.#exchange.now, largest);
+      const budget = this.lanes.control.bytes || (this.sink.turnBytes ?? largest);
+      const chunk = this.lanes.take(budget, this.#exchange.now, largest);
       if (chunk !== null) this.#send(this.sink, chunk);
       if (!this.lanes.empty) yield LONG_STEP;
     }

@@ -5,7 +5,7 @@
 
 import { PressureState } from '../../lib/queues/pressure.js';
 import type { WhenSlow } from '../../lib/wire/control.js';
-import { copyBytes, OFFSET_TOTAL, readU32, URGENT_ALLOWANCE } from '../../lib/wire/frame.js';
+import { copyBytes, copyOf, OFFSET_TOTAL, readU32, URGENT_ALLOWANCE } from '../../lib/wire/frame.js';
 import type { Exchange } from './exchange.js';
 import { Run } from './run.js';
 import type { Session } from './session.js';
@@ -32,8 +32,10 @@ export class SkippingSubscription {
 
 /** The newest message of a topic. */
 interface Latest {
-  /** One frame, in a buffer of its own. */
+  /** One frame, at the start of its buffer. */
   readonly run: Run;
+  /** Other sessions keep the same buffer, so it must not be overwritten. */
+  isShared: boolean;
   /** When the topic began to wait (monotonic ms, low 32 bits). */
   readonly since: number;
 }
@@ -130,17 +132,14 @@ export class Skipping {
 
   /** Keeps the run's last frame in place of the topic's previous one. */
   #keepLast(run: Run): void {
-    const { bytes: src, end, topic } = run;
-    let last = run.start;
-    for (let at = last; at < end; at += readU32(src, at + OFFSET_TOTAL)) last = at;
-    const size = end - last;
+    const { topic } = run;
     // The topic keeps its place in the queue. Otherwise a topic that changes often would never get its turn.
-    const latest = this.#latest.get(topic) ?? { run: new Run(), since: this.#exchange.now };
+    const latest = this.#latest.get(topic) ?? { run: new Run(), isShared: false, since: this.#exchange.now };
     const { run: kept } = latest;
     this.#add(-kept.bytes.length);
-    const bytes = kept.bytes.length >= size ? kept.bytes : new Uint8Array(size);
-    copyBytes(src, last, end, bytes, 0);
-    kept.open(run.from, bytes, 0, size).setTopic(topic, run.entry, run.topicId);
+    const bytes = copyLastFrame(run, latest.isShared ? null : kept.bytes);
+    latest.isShared = run.copies !== null;
+    kept.open(run.from, bytes, 0, readU32(bytes, OFFSET_TOTAL)).setTopic(topic, run.entry, run.topicId);
     kept.stamp = run.stamp;
     kept.offset = run.offset;
     this.#latest.set(topic, latest);
@@ -162,4 +161,18 @@ export class Skipping {
     this.#bytes += bytes;
     this.#exchange.pool.held += bytes;
   }
+}
+
+/** Returns a buffer that begins with the run's last frame. A small route reuses `spare` if the frame fits. */
+function copyLastFrame({ bytes, start, end, copies }: Run, spare: Uint8Array | null): Uint8Array {
+  if (copies?.lastFrame != null) return copies.lastFrame;
+  let last = start;
+  for (let at = start; at < end; at += readU32(bytes, at + OFFSET_TOTAL)) last = at;
+  if (copies !== null) {
+    copies.lastFrame = copyOf(bytes, last, end);
+    return copies.lastFrame;
+  }
+  if (spare === null || spare.length < end - last) return copyOf(bytes, last, end);
+  copyBytes(bytes, last, end, spare, 0);
+  return spare;
 }

@@ -50,7 +50,6 @@ describe('on four shards', () => {
     const agents = await Promise.all(
       Array.from({ length: 100 }, (_, i) => joinOn(i % SHARDS, `listener${i}`)),
     );
-    // Subscribers share the large messages, and get copies of the small ones.
     const texts = Array.from({ length: 30 }, (_, i) => `${i};`.repeat(i % 3 === 0 ? 1 : 20_000));
     const counts = agents.map(() => 0);
     for (const [i, agent] of agents.entries())

@@ -161,6 +161,43 @@ describe('a shard with many agents and patterns', () => {
     assert.deepEqual([sinks.filter(({ frames }) => frames === 1).length, pool.held], [MANY, 0]);
   });
 
+  it('keeps one copy of a burst of small broadcasts', () => {
+    const stuck = Object.assign(new Counter(), { unsent: 1e9, announces: true });
+    for (let i = 0; i < MANY; i++) open(shards[0], `a${i}`, ['t'], stuck);
+    const publisher = open(shards[0], 'publisher');
+    for (let i = 0; i < 20; i++) publish(shards[0], publisher, 't', 2, 3000);
+    const { held } = shards[0].exchange.pool;
+    assert.ok(held < MANY * 1000, `${held} bytes`);
+  });
+
+  it('keeps one copy of the newest message for slow subscribers, and lets none overwrite it', () => {
+    const stuck = Object.assign(new Counter(), { unsent: 1e9 });
+    const sessions = Array.from({ length: 20 }, (_, i) => open(shards[0], `a${i}`, [], stuck));
+    for (const session of sessions) shards[0].interest.subscribe(session, ['t'], 'latest');
+    const publisher = open(shards[0], 'publisher');
+    for (let i = 0; i < 3; i++) publish(shards[0], publisher, 't', 2, 60_000);
+    for (const session of sessions.slice(1)) shards[0].interest.unsubscribe(session, ['t']);
+    publish(shards[0], publisher, 't', 2, 50_000);
+    const kept = new Set<Uint8Array>();
+    for (const session of sessions) {
+      session.offer = ({ bytes }) => kept.add(bytes);
+      session.skipping!.catchUp(Number.POSITIVE_INFINITY);
+    }
+    assert.equal(kept.size, 2);
+  });
+
+  it('keeps two runs apart if one takes a large route while the other is being queued', () => {
+    const stuck = Object.assign(new Counter(), { unsent: 1e9 });
+    const sessions = Array.from({ length: 20 }, (_, i) => open(shards[0], `a${i}`, ['t'], stuck));
+    const publisher = open(shards[0], 'publisher');
+    const publishInner = () => publish(shards[0], publisher, 't', 2, 5000);
+    publish(shards[0], publisher, 't', 2);
+    mock.method(sessions[10], 'touch', publishInner, { times: 1 });
+    publish(shards[0], publisher, 't', 2);
+    for (const { lanes } of sessions)
+      assert.ok(lanes.frames === 3 && lanes.bytes > 5000 && lanes.bytes < 6000);
+  });
+
   it('writes a direct message before the sockets of a broadcast, unless that is critical', async () => {
     const publisher = open(shards[0], 'publisher');
     const order: string[] = [];

@@ -17,6 +17,7 @@ import {
 import { LiveOffsets } from '../../../../lib/wire/past.js';
 import { FrameWriter } from '../../../../lib/wire/writer.js';
 import { appendWithOffset, packOffset } from '../../../../shards/routing/offsets.js';
+import { RouteCopies } from '../../../../shards/routing/route-copies.js';
 import { Run } from '../../../../shards/routing/run.js';
 
 const LARGEST = 64 * 1024;
@@ -43,6 +44,7 @@ class Line {
   /** Another subscriber of the shared runs, which reads nothing until the end. */
   readonly #other = new Lanes(this.#pool, OWNER);
   readonly #sharedBytes: Buffer[] = [];
+  readonly #copies = new RouteCopies(this.#pool);
   readonly #isPlaced: boolean;
   readonly #places = new LiveOffsets();
   #place = 1;
@@ -74,15 +76,15 @@ class Line {
     const placed = new Run();
     placed.open(placed.from, run, 0, run.length, messages.length);
     placed.offset = place === 0 ? 0 : packOffset(SLOT, place);
-    const isShared = this.sent.length % 3 === 0;
-    if (isShared) placed.beginSharing(this.#pool);
-    if (this.#isPlaced) appendWithOffset(this.#lanes, placed, this.#pool);
+    const isShared = this.sent.length % 6 > 2;
+    if (isShared) placed.copies = this.#copies;
+    if (this.#isPlaced) appendWithOffset(this.#lanes, placed);
     else placed.appendTo(this.#lanes);
     if (!isShared) return;
-    const shared = placed.sharedWithOffset ?? placed.shared!;
-    this.#other.share(0, shared);
+    const shared = this.#copies.withOffsets.current ?? this.#copies.plain.current!;
+    this.#other.share(0, shared, false, 0);
     this.#sharedBytes.push(Buffer.from(shared.bytes.subarray(shared.start, shared.end)));
-    placed.endSharing(this.#pool);
+    this.#copies.release();
   }
 
   /** Sends some of the queue. Returns false when it is empty. */
@@ -112,7 +114,7 @@ class Line {
 
   check(): void {
     for (const expected of this.#sharedBytes) {
-      const view = this.#other.take(LARGEST, 0)!;
+      const view = this.#other.take(expected.length, 0)!;
       assert.deepEqual(view.bytes.subarray(view.start, view.end), expected, 'a shared run was changed');
       this.#pool.give(view);
     }

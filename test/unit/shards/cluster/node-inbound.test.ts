@@ -155,6 +155,16 @@ describe('batches of another node', () => {
     assert.deepEqual(byOrder(sink.got), ['to.a one 0', 'to.a one 0']);
   });
 
+  it('travel as several runs if their topic changes often', async () => {
+    const { cluster, b, sink, take } = await setUp();
+    const run = Array.from({ length: 90 }, (_, i) => frame({ ...WHOLE, topic: i % 2, payload: `${i}` }));
+    take(Buffer.concat([...announcements, ...run]));
+    b.gateway.exchange.endTurn();
+    assert.equal(b.wires.queues[1].filter(hasMessages).length, 3);
+    await cluster.run();
+    assert.equal(sink.got.length, 90);
+  });
+
   it('do no harm if they are random bytes', async () => {
     const { cluster, sink, take } = await setUp();
     await fc.assert(

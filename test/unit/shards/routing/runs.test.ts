@@ -128,6 +128,55 @@ describe('runs of several topics', () => {
     }
   });
 
+  it('announce their topics to many subscribers only when they are sent', async () => {
+    const { wires, shards, open } = await two();
+    const readers = Array.from({ length: 40 }, (_, i) => open(i % 2, 'a.*'));
+    const sessions = shards.flatMap(({ sessions }) => [...sessions.all()]);
+    const { session } = shards[0].sessions.open({ ...HELLO, agentId: 'publisher' });
+    wires.run([0, 1]);
+    // The last topic of the second run is known, and the others are new.
+    for (const topics of [['a.0'], ['a.1', 'a.2', 'a.0']]) {
+      for (const { exchange } of shards) for (const topic of topics) exchange.routeOf(exchange.topic(topic)!);
+      for (const reader of readers) reader.unsent = 1e9;
+      batch(shards[0], session, topics);
+      wires.run([0, 1]);
+      assert.ok(sessions.every(({ lanes }) => lanes.control.bytes === 0));
+      for (const reader of readers) reader.unsent = 0;
+      for (const subscriber of sessions) subscriber.flush(0);
+      for (const { got } of readers)
+        assert.deepEqual(
+          got.splice(0),
+          expected(topics, () => true),
+        );
+    }
+  });
+
+  it('announce the topics of a backlog to a new connection only when they are sent', async () => {
+    const { shards, open } = await two();
+    open(0, '*.*').unsent = 1e9;
+    const [subscriber] = shards[0].sessions.all();
+    batch(shards[0], shards[0].sessions.open({ ...HELLO, agentId: 'publisher' }).session, TOPICS);
+    const reader = new Reader();
+    subscriber.attach(reader);
+    assert.equal(subscriber.lanes.control.bytes, 0);
+    subscriber.flush(0);
+    assert.deepEqual(
+      reader.got,
+      expected(TOPICS, () => true),
+    );
+  });
+
+  it('end before each topic whose large route is not known yet', async () => {
+    const { wires, shards, open } = await two();
+    for (let i = 0; i < 40; i++) open(i % 2, 'a.*');
+    const { session } = shards[0].sessions.open({ ...HELLO, agentId: 'publisher' });
+    for (const records of [3, 1]) {
+      wires.run([0, 1]);
+      batch(shards[0], session, ['a.1', 'a.2', 'a.3']);
+      assert.equal(wires.queues[1].flat().filter(hasMessages).length, records);
+    }
+  });
+
   it('travel as one record if their subscribers are the same, otherwise as several', async () => {
     const { wires, shards, open } = await two();
     open(1, 'a.*', 'b.*');

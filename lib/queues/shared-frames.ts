@@ -1,0 +1,50 @@
+/**
+ * One copy of a stream of runs, for the lanes of many subscribers. Consecutive runs lie in the same chunk, so a
+ * lane that gets them all only lengthens its view. With a copy in each lane, a burst to 1,500 subscribers takes 100 MB.
+ */
+import { LANE_COUNT } from '../wire/frame.js';
+import type { Chunk, ChunkPool } from './chunks.js';
+
+export class SharedFrames {
+  /** A view of the current run, from `add` until `release`. */
+  current: Chunk | null;
+  readonly #pool: ChunkPool;
+  /**
+   * By lane, the chunk that got the last run. With one chunk for all lanes, a few waiting critical messages would
+   * keep all other messages in memory.
+   */
+  readonly #chunks: (Chunk | null)[];
+
+  constructor(pool: ChunkPool) {
+    this.current = null;
+    this.#pool = pool;
+    this.#chunks = new Array<Chunk | null>(LANE_COUNT).fill(null);
+  }
+
+  /** Copies the run `src[start, end)`, and returns `current`. */
+  add(lane: number, src: Uint8Array, start: number, end: number, frames: number): Chunk {
+    const chunk = this.#chunkFor(lane, end - start);
+    this.current = this.#pool.viewOf(chunk, chunk.end);
+    this.current.extend(end - start, frames, false, 0);
+    chunk.append(src, start, end, frames, false, 0);
+    return this.current;
+  }
+
+  /** Call it when all lanes have the current run. */
+  release(): void {
+    if (this.current !== null) this.#pool.give(this.current);
+    this.current = null;
+  }
+
+  #chunkFor(lane: number, size: number): Chunk {
+    const last = this.#chunks[lane];
+    // The chunk may have returned to the pool with its last view, and serve others by now.
+    const isOwn = last?.writer === this && last.lane === lane;
+    if (isOwn && last.room >= size) return last;
+    const chunk = this.#pool.takeAfter(isOwn ? last : null, size);
+    chunk.writer = this;
+    chunk.lane = lane;
+    this.#chunks[lane] = chunk;
+    return chunk;
+  }
+}
