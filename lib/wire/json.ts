@@ -229,6 +229,9 @@ function nestsDeeper(most: number, b: Uint8Array, start: number, end: number): b
   return false;
 }
 
+/** The last valid JSON payload. Checking 30 KB takes a millisecond, and a broadcast needs it for each subscriber. */
+let lastJson: { readonly text: string; readonly data: JsonText } | null = null;
+
 /**
  * Turns the payload `b[start, end)` into the `data` of a message. Bytes and Avro become base64. So do invalid
  * text, invalid JSON, and JSON that is nested deeper than 512 levels.
@@ -241,8 +244,11 @@ export function dataOf(
 ): { data: string | JsonText; encoding?: 'base64' } {
   try {
     if (encoding === Encoding.text) return { data: readUtf8(b, start, end) };
-    if (encoding === Encoding.json && !nestsDeeper(MAX_SENT_DEPTH, b, start, end)) {
-      return { data: new JsonText(readUtf8(b, start, end)) };
+    if (encoding === Encoding.json) {
+      const text = readUtf8(b, start, end);
+      if (text !== lastJson?.text)
+        lastJson = nestsDeeper(MAX_SENT_DEPTH, b, start, end) ? null : { text, data: new JsonText(text) };
+      if (lastJson !== null) return { data: lastJson.data };
     }
   } catch {
     // The payload does not match its declared encoding. Deliver it as base64.

@@ -376,3 +376,12 @@ describe('JSON protocol', () => {
     );
   });
 });
+
+describe('the JSON payload of a broadcast', () => {
+  const dataIn = (text: string) => dataOf(Encoding.json, Buffer.from(text), 0, text.length).data;
+
+  it('is checked once for all subscribers, and never stands in for another', () => {
+    assert.equal(dataIn('[1]'), dataIn('[1]'));
+    assert.equal(writeJson(['[2]', '[2[', '[1]'].map(dataIn)), '[[2],"WzJb",[1]]');
+  });
+});
