@@ -38,6 +38,9 @@ const FRAMES_ROOM = 256 * 1024;
  */
 const TURN_WORK = 1024;
 const MAX_WORK = 8 * TURN_WORK;
+/** The work also ends after this time (ms). Code that V8 has not compiled yet takes 30 ms for TURN_WORK. */
+const TURN_TIME = 3;
+const WORK_PER_CLOCK_READ = 64;
 const MAILBOX_WORK = 8;
 const LETTER_WORK = 16;
 /** This many bytes count as one more message, and so do this many consumers to choose from. */
@@ -66,6 +69,9 @@ export class Dispatcher {
   readonly #homes: Homes;
   /** The work that this turn may still do. */
   #work: number;
+  /** When this turn's time is up, and the value of `#work` at which the clock is read next. */
+  #deadline: number;
+  #nextClockRead: number;
   readonly #frames: Uint8Array;
   readonly #view: DataView;
   /** `#frames[0, #end)` is for `#consumer`, in `#lane`. */
@@ -79,6 +85,8 @@ export class Dispatcher {
     this.#dirty = new Fifo();
     this.#homes = homes;
     this.#work = TURN_WORK;
+    this.#deadline = 0;
+    this.#nextClockRead = 0;
     this.#frames = new Uint8Array(FRAMES_ROOM);
     this.#view = viewOf(this.#frames);
     this.#end = 0;
@@ -111,13 +119,15 @@ export class Dispatcher {
     if (count === 0) return;
     const now = performance.now();
     const wall = this.#exchange.wall.now();
+    this.#deadline = now + TURN_TIME;
+    this.#nextClockRead = this.#work - WORK_PER_CLOCK_READ;
     let packed = 0;
     for (let i = 0; i < count && this.#work > 0; i++) {
       const home = dirty.shift()!;
       home.dirty = false;
       this.#dispatchFrom(home, now, wall);
       if (this.#work <= 0) this.touch(home);
-      this.#work -= MAILBOX_WORK;
+      this.#spend(MAILBOX_WORK);
       if (home.isShared) this.share(home, now);
       if (packed < PACKED_PER_TURN) packed += home.mailbox.pack();
       else this.touch(home);
@@ -138,6 +148,13 @@ export class Dispatcher {
     this.#host.recall(consumer.id, { mailbox: consumer.tag, offset: NO_OFFSET, count });
   }
 
+  #spend(work: number): void {
+    this.#work -= work;
+    if (this.#work > this.#nextClockRead) return;
+    this.#nextClockRead = this.#work - WORK_PER_CLOCK_READ;
+    if (performance.now() > this.#deadline) this.#work = 0;
+  }
+
   #dispatchFrom(home: Home, now: number, wall: number): void {
     if (home.isSuspended) return;
     // Messages that were given back may go to another consumer.
@@ -156,7 +173,7 @@ export class Dispatcher {
       const { expired } = home;
       const next = mailbox.nextConsumer(now);
       const entry = next === null ? null : mailbox.take(next, now, wall);
-      this.#work -= LETTER_WORK * (home.expired - expired);
+      this.#spend(LETTER_WORK * (home.expired - expired));
       if (entry === null) return;
       if (!entry.repeated && entry.failures === 0) this.#time(entry, wall);
       this.#write(home, entry);
@@ -176,7 +193,7 @@ export class Dispatcher {
   #write(home: Home, entry: MailboxEntry): void {
     const { mailbox } = home;
     const consumer = entry.consumer!;
-    this.#work -= workOf(home, entry);
+    this.#spend(workOf(home, entry));
     this.#begin(home, consumer, entry.lane, entry.size + DELIVERY_MARGIN);
     if (consumer.blocked) {
       // `#begin` has just given back earlier messages of this consumer, and this one must not overtake them.

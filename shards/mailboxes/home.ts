@@ -556,14 +556,20 @@ export class Home implements MailboxOwner, Destination, MailboxKeeper {
     this.#journal.failed(this.number, entry);
   }
 
+  /** Like `returned`, with one record for each range of offsets. */
   onReturned(entries: readonly MailboxEntry[]): void {
-    for (const entry of entries) this.returned(entry);
+    const waiting = entries.filter(isWaiting);
+    for (let i = 0, count = 1; i < waiting.length; i++, count++) {
+      const { offset } = waiting[i];
+      if (waiting[i + 1]?.offset === offset - 1) continue;
+      this.#journal.taken(this.number, offset, count, NOBODY);
+      count = 0;
+    }
   }
 
   /** Journals that a message was given back, so that it does not wait for that consumer after a restart. */
-  returned({ offset, state }: MailboxEntry): void {
-    if (state !== EntryState.leased && state !== EntryState.gone)
-      this.#journal.taken(this.number, offset, 1, NOBODY);
+  returned(entry: MailboxEntry): void {
+    if (isWaiting(entry)) this.#journal.taken(this.number, entry.offset, 1, NOBODY);
   }
 
   onDue(): void {
@@ -574,4 +580,8 @@ export class Home implements MailboxOwner, Destination, MailboxKeeper {
     this.broken = 0;
     for (const { breaker } of this.consumers.values()) if (breaker.state !== 'closed') this.broken++;
   }
+}
+
+function isWaiting({ state }: MailboxEntry): boolean {
+  return state !== EntryState.leased && state !== EntryState.gone;
 }

@@ -59,6 +59,8 @@ import { Relocation } from './relocation/relocation.js';
 const DUE_PER_STEP = 2;
 /** Giving back more messages than this is a long step. */
 const FEW_IN_FLIGHT = 32;
+/** The cost of one acked message, see `Exchange.work`. */
+const ACK_WORK = 4;
 
 /**
  * After a restart, messages wait this many resume windows for their consumers. Agents reconnect within 10 s,
@@ -394,6 +396,7 @@ export class Mailboxes {
     consumer.ban?.settled(offset, count === NOT_BEGUN ? 1 : count);
     // The limit is not the consumer's prefetch, which may have been larger at delivery.
     const most = Math.min(count, MAX_PREFETCH);
+    this.#exchange.work += ACK_WORK * most;
     for (let i = 0; i < most && (consumer.inFlight > 0 || home.mailbox.overdue > 0); i++) {
       const entry = home.mailbox.ack(consumer, offset + i, now);
       if (entry === null) continue;

@@ -4,6 +4,7 @@ import { mock } from 'node:test';
 import { EntryBlock } from '../../../../lib/queues/entry-block.js';
 import { C } from '../../../../lib/telemetry/counters.js';
 import { SEVERED } from '../../../../shards/control/leaving.js';
+import { Journal } from '../../../../shards/journal/journal.js';
 import { Home } from '../../../../shards/mailboxes/home.js';
 import type { Session } from '../../../../shards/routing/session.js';
 import { spec, twoShards } from '../two-shards.js';
@@ -70,6 +71,36 @@ describe('shards with many mailboxes or messages', () => {
     await answered(joined);
     await runUntil(() => subscriber.got.length === 3000);
     assert.deepEqual(subscriber.texts, ids);
+  });
+
+  it('deliver less in a turn if the code is slow', async () => {
+    const { group, ids, home } = await backlog('work', 500);
+    const { session, subscriber } = open(0, 'c');
+    const take = home.mailbox.take.bind(home.mailbox);
+    home.mailbox.take = (...args) => {
+      for (const end = performance.now() + 0.1; performance.now() < end; );
+      return take(...args);
+    };
+    const joined = shards[0].consuming.consume(session, spec(session, group, 'work', { prefetch: 500 }));
+    shards[0].exchange.endTurn();
+    assert.ok(home.mailbox.inFlight < 100);
+    await answered(joined);
+    await runUntil(() => subscriber.got.length === 500);
+    assert.deepEqual(subscriber.texts, ids);
+  });
+
+  it('journal the messages that a consumer gives back in ranges, and check the time after many acks', async () => {
+    const { group, mailbox, home } = await backlog('work', 500);
+    const { session } = open(0, 'c');
+    await answered(shards[0].consuming.consume(session, spec(session, group, 'work', { prefetch: 500 })));
+    await runUntil(() => home.mailbox.inFlight === 500);
+    shards[0].exchange.work = 0;
+    shards[0].mailboxes.ack(session.sender.number, home.number, 101, 200);
+    assert.ok(shards[0].inbound.isClockDue());
+    const taken = mock.method(Journal.prototype, 'taken').mock;
+    shards[0].consuming.leave(session, mailbox);
+    const ranges = taken.calls.map(({ arguments: [, first, count] }) => `${first} + ${count}`);
+    assert.deepEqual(ranges, ['301 + 200', '1 + 100']);
   });
 
   it('purge and compact in small steps, while a consumer works', async () => {
