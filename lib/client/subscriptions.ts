@@ -6,6 +6,7 @@ import { PatternTrie } from '../topics/trie.js';
 import { type Replay, WHEN_SLOW, type WhenSlow } from '../wire/control.js';
 import type { StageNotice } from '../wire/past.js';
 import type { Calls } from './broker/calls.js';
+import { groupPatterns } from './broker/greeting.js';
 import { badOption, checkInteger, checkNames } from './checks.js';
 import { HandlerWindow } from './handlers/handler-windows.js';
 import type { SkippingWindow } from './handlers/skipping-window.js';
@@ -286,7 +287,7 @@ export class Subscriptions {
     if (this.isWithdrawn) return;
     try {
       if (this.isKnown(subscription.pattern)) await this.adjust(subscription.pattern);
-      else await this.calls.unsubscribe(subscription.pattern);
+      else await this.calls.unsubscribe([subscription.pattern]);
     } catch (error) {
       // The end of the agent has ended the subscription, too.
       if (!this.isWithdrawn) throw error;
@@ -373,7 +374,7 @@ export class Subscriptions {
   async withdraw(): Promise<void> {
     this.stop(new FlowbusError('CLOSED', 'The agent is draining: it takes no new subscriptions.'));
     const patterns = new Set(this.all().map(({ pattern }) => pattern));
-    await Promise.all([...patterns].map((pattern) => this.calls.unsubscribe(pattern)));
+    await Promise.all(groupPatterns(patterns).map((some) => this.calls.unsubscribe(some)));
   }
 
   /** Stops sending subscriptions to the broker. */

@@ -147,8 +147,8 @@ export class Calls {
     await this.open('replay', request);
   }
 
-  async unsubscribe(pattern: string): Promise<void> {
-    if (this.ended === null) await this.open('unsubscribe', { patterns: [pattern] });
+  async unsubscribe(patterns: string[]): Promise<void> {
+    if (this.ended === null) await this.open('unsubscribe', { patterns });
   }
 
   /** Resolves when every reachable node knows the subscriptions made so far. */

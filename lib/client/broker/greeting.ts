@@ -15,23 +15,29 @@ import type { Rewriter } from '../sending/requeue.js';
 import type { ClientSession } from '../session.js';
 import type { Calls } from './calls.js';
 
-/** The most patterns in one control frame. The protocol allows 1024. */
-const MAX_PATTERNS = 1000;
+/** The most patterns in a hello. The protocol allows 1024. */
+const PATTERNS_PER_HELLO = 1000;
+/** The most patterns in another frame. The broker applies a frame in one step, while its other agents wait. */
+const PATTERNS_PER_CALL = 128;
 
 /** The most bytes of patterns in one control frame. */
 const MAX_PATTERN_BYTES = 16 * 1024;
 /** The bytes that a control frame other than the hello needs besides its patterns. */
 const MARGIN = 256;
 
-/** Splits the patterns, in order, into groups that fit into `room` bytes in both Avro and JSON. */
-function groupPatterns(patterns: readonly string[], room: number = MAX_PATTERN_BYTES): string[][] {
+/** Splits the patterns, in order, into groups of at most `count` that fit into `room` bytes in both Avro and JSON. */
+export function groupPatterns(
+  patterns: Iterable<string>,
+  room: number = MAX_PATTERN_BYTES,
+  count: number = PATTERNS_PER_CALL,
+): string[][] {
   const most = Math.min(room - MARGIN, MAX_PATTERN_BYTES);
   const groups: string[][] = [];
   let group: string[] = [];
   let bytes = 0;
   for (const pattern of patterns) {
     const size = utf8Size(JSON.stringify(pattern)) + 1;
-    if (group.length === MAX_PATTERNS || bytes + size > most) {
+    if (group.length === count || bytes + size > most) {
       groups.push(group);
       group = [];
       bytes = 0;
@@ -62,7 +68,8 @@ export function makeHello(
     token,
     resume,
   };
-  hello.subscriptions = groupPatterns(patterns, maxPayload - utf8Size(JSON.stringify(hello)))[0] ?? [];
+  const room = maxPayload - utf8Size(JSON.stringify(hello));
+  hello.subscriptions = groupPatterns(patterns, room, PATTERNS_PER_HELLO)[0] ?? [];
   return hello;
 }
 

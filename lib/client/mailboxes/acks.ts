@@ -7,8 +7,8 @@ import { FrameType } from '../../wire/frame.js';
 
 import { nextTurn } from '../clock.js';
 
-/** Runs in one frame. That is 32 KiB, which every broker accepts. */
-const MAX_RUNS = 2048;
+/** The most runs, and the most acked messages, in one frame. The broker handles a frame in one step. */
+const MAX_PER_FRAME = 512;
 /** How long an ack waits for others (ms). */
 const HOLD = 1;
 /** The share of the prefetch whose acks may be delayed. */
@@ -41,7 +41,7 @@ export class Acks {
     this.connection = 0;
     this.sendFrame = sendFrame;
     this.prefetchOf = prefetchOf;
-    this.runs = new Uint8Array(MAX_RUNS * ACK_SIZE);
+    this.runs = new Uint8Array(MAX_PER_FRAME * ACK_SIZE);
     this.count = 0;
     this.mailbox = 0;
     this.first = 0;
@@ -54,6 +54,7 @@ export class Acks {
 
   /** `ordered`: the message has a key, and later messages with that key wait for this ack. */
   ack(mailbox: number, offset: number, ordered: boolean): void {
+    if (this.gathered === MAX_PER_FRAME) this.flush();
     this.gathered++;
     // The next message with the key waits for this one.
     if (ordered || this.gathered >= this.prefetchOf(mailbox) * HELD_PART) this.schedule();
@@ -124,7 +125,7 @@ export class Acks {
   }
 
   private write(mailbox: number, offset: number, count: number): void {
-    if (this.count === MAX_RUNS) this.send();
+    if (this.count === MAX_PER_FRAME) this.send();
     writeAck(this.runs, this.count * ACK_SIZE, mailbox, offset, count);
     this.count++;
   }

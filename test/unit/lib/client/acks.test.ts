@@ -49,6 +49,15 @@ describe('Acks', () => {
     });
   }
 
+  it('acks at most 512 messages in a frame', () => {
+    for (let offset = 1; offset <= 1200; offset++) acks.ack(1, offset, false);
+    acks.flush();
+    assert.deepEqual(
+      sent.map(({ runs }) => runs.join()),
+      ['1: 1 + 512', '1: 513 + 512', '1: 1025 + 176'],
+    );
+  });
+
   it('are sent together as runs, without a flush', async () => {
     for (const offset of [5, 6, 7, 9]) acks.ack(1, offset, false);
     assert.equal(sent.length, 0);

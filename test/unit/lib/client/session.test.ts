@@ -128,6 +128,17 @@ describe('ClientSession', () => {
     });
   });
 
+  it('drains with one unsubscribe for many patterns', async () => {
+    await start();
+    const patterns = Array.from({ length: 200 }, (_, i) => `p.${i}`);
+    await Promise.all(patterns.map((pattern) => agent.subscribe(pattern, () => undefined)));
+    await agent.drain();
+    assert.deepEqual(
+      broker.last.of(FrameType.unsubscribe).map((control) => control.patterns),
+      [patterns.slice(0, 128), patterns.slice(128)],
+    );
+  });
+
   describe('a lost connection', () => {
     it('resumes its session, with the message count of all its connections', async () => {
       await start();
@@ -196,7 +207,7 @@ describe('ClientSession', () => {
       assert.deepEqual(hello?.subscriptions, patterns.slice(0, 1000));
       assert.deepEqual(
         broker.last.of(FrameType.subscribe).map((control) => control.patterns),
-        [patterns.slice(1000)],
+        [1000, 1128, 1256, 1384].map((first) => patterns.slice(first, first + 128)),
       );
     });
 
