@@ -48,6 +48,8 @@ const CONTROL_BYTES = 1024;
 
 /** Cells that a walk looks at, or skips, together. */
 const GROUP = 128;
+/** Groups in one step of a search. A step costs more than the fingerprints of one group. */
+const SEARCHED_GROUPS = 8;
 /** A cell has a link, a serial number, a fingerprint and an entry of the index. A group has two doubles. */
 const GROUP_BYTES = GROUP * (LINKED_CELL + 8 + 4 + 4) + 16;
 /** A topic's entry lies within this many entries after its hash. At most half of the index is in use. */
@@ -209,8 +211,8 @@ export class ValueStore {
    */
   *candidates(patterns: PatternMatcher<object>): Generator<number> {
     const upTo = this.serial;
-    for (let group = this.#nextGroup(0, 0); group >= 0; group = this.#nextGroup(group + 1, 0)) {
-      const end = (group + 1) * GROUP;
+    for (let group = this.#nextGroup(0, 0); group >= 0; group = this.#nextGroup(group + SEARCHED_GROUPS, 0)) {
+      const end = Math.min(this.cellCount, (group + SEARCHED_GROUPS) * GROUP);
       let cell = this.#nextCandidate(group * GROUP, end, patterns);
       for (; cell >= 0; cell = this.#nextCandidate(cell + 1, end, patterns))
         if (this.#serials[cell] <= upTo) yield cell;
