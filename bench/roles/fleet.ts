@@ -8,6 +8,11 @@ lowerPriority();
 const PAYLOAD = new Uint8Array(64);
 const SUBSCRIPTIONS_EACH = 5;
 const BROADCASTS = 1000;
+const PROMPT = new Uint8Array(3000);
+const PROMPTS = 20;
+const SENSORS = 100;
+/** A topic gets an id when it is used again. */
+const READINGS = 3;
 const GROUPS = 10;
 const TASKS = 20_000;
 const ORDERS = 20;
@@ -28,8 +33,20 @@ function each<T>(count: number, call: (index: number) => Promise<T>): Promise<T[
   return Promise.all(Array.from({ length: count }, (_, index) => call(index)));
 }
 
-/** Publishes `count` messages at full speed, and resolves when each of `receivers` subscriptions has them all. */
-async function burst(topic: string, count: number, receivers: number, hasGroups: boolean): Promise<void> {
+interface Burst {
+  topic: string;
+  count: number;
+  receivers: number;
+  payload?: Uint8Array;
+  /** Each receiver has a group of its own. */
+  hasGroups?: boolean;
+}
+
+/**
+ * Publishes `count` messages at full speed, and resolves when each receiver has them all. Each message has its
+ * number in place of a `*` in the topic.
+ */
+async function burst({ topic, count, receivers, payload = PAYLOAD, hasGroups }: Burst): Promise<void> {
   let left = count * receivers;
   let onLast = (): void => {};
   const arrived = new Promise<void>((resolve) => {
@@ -40,7 +57,8 @@ async function burst(topic: string, count: number, receivers: number, hasGroups:
   };
   await each(receivers, (i) => agents[i].subscribe(topic, handler, hasGroups ? { group: `group-${i}` } : {}));
   const [publisher] = agents;
-  for (let i = 0; i < count; i++) if (!publisher.publish(topic, PAYLOAD)) await publisher.drained();
+  for (let i = 0; i < count; i++)
+    if (!publisher.publish(topic.replace('*', String(i)), payload)) await publisher.drained();
   await arrived;
 }
 
@@ -54,11 +72,22 @@ const ACTS = {
   subscribe: ({ size }: Fleet) =>
     each(size * SUBSCRIPTIONS_EACH, (i) => agents[i % size].subscribe(`fleet.own.${i}`, () => {})),
 
-  broadcast: ({ size }: Fleet) => burst('fleet.all', BROADCASTS, size, false),
+  broadcast: ({ size }: Fleet) => burst({ topic: 'fleet.all', count: BROADCASTS, receivers: size }),
 
-  groups: () => burst('fleet.tasks', TASKS, GROUPS, true),
+  prompts: ({ size }: Fleet) =>
+    burst({ topic: 'fleet.prompt', count: PROMPTS, receivers: size, payload: PROMPT }),
 
-  'own groups': ({ size }: Fleet) => burst('fleet.orders', ORDERS, size, true),
+  async sensors({ size }: Fleet): Promise<void> {
+    // The sensors have been running when the fleet subscribes.
+    for (let i = 0; i < READINGS * SENSORS; i++) agents[0].publish(`fleet.sensor.${i % SENSORS}`, PAYLOAD);
+    await burst({ topic: 'fleet.sensor.ready', count: 1, receivers: 1 });
+    await burst({ topic: 'fleet.sensor.*', count: SENSORS, receivers: size });
+  },
+
+  groups: () => burst({ topic: 'fleet.tasks', count: TASKS, receivers: GROUPS, hasGroups: true }),
+
+  'own groups': ({ size }: Fleet) =>
+    burst({ topic: 'fleet.orders', count: ORDERS, receivers: size, hasGroups: true }),
 
   async backlogs({ size }: Fleet): Promise<void> {
     const join = (i: number) =>

@@ -10,6 +10,8 @@ const ACTS: readonly Act[] = [
   'connect',
   'subscribe',
   'broadcast',
+  'prompts',
+  'sensors',
   'groups',
   'own groups',
   'backlogs',

@@ -354,7 +354,17 @@ describe('the bench', function () {
     const { code, out, err } = await run(['fleet', '--agents', '100', ...times, '--json']);
     assert.equal(code, 0, err);
     const { results } = JSON.parse(out) as Report;
-    const acts = ['connect', 'subscribe', 'broadcast', 'groups', 'own groups', 'backlogs', 'leave'];
+    const acts = [
+      'connect',
+      'subscribe',
+      'broadcast',
+      'prompts',
+      'sensors',
+      'groups',
+      'own groups',
+      'backlogs',
+      'leave',
+    ];
     for (const [i, name] of ['no fleet', ...acts].entries())
       checkResult(results[i], 'fleet', name, ['p50', 'p99', 'max', 'longTurns']);
   });
