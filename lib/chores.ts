@@ -21,6 +21,8 @@ const BACKGROUND: Rests = { quiet: 1, busy: 4 };
 const NO_RESTS: Rests = { quiet: 0, busy: 0 };
 /** Steps that run in the call that starts a chore. So small work ends at once, however busy the machine is. */
 const FIRST_STEPS = 64;
+/** A step that starts another chore counts as this many, plus the first steps of that chore. */
+const START_STEPS = 4;
 /** Items in one step of `inPieces`, by default. */
 const PIECE = 64;
 
@@ -39,6 +41,9 @@ type Tick = (name: string) => void;
 
 /** A count that rises with each message that passes the worker. */
 type Traffic = () => number;
+
+/** Counts the first steps of all chores in this process. */
+let firstSteps = 0;
 
 /** Chores that get a slice each, in turn. Their callers bound how many there are. */
 class ChoreQueue {
@@ -63,10 +68,11 @@ class ChoreQueue {
   }
 
   start(name: string, steps: Steps<unknown>): void {
-    for (let i = 0; i < FIRST_STEPS; i++) {
+    firstSteps += START_STEPS;
+    for (const end = firstSteps + FIRST_STEPS; firstSteps < end; ) {
       const { done, value } = steps.next();
       if (done) return;
-      if (value === LONG_STEP) break;
+      firstSteps += value === LONG_STEP ? FIRST_STEPS : 1;
     }
     this.#chores.add({ name, steps });
     this.#goOn();

@@ -12,6 +12,8 @@ import type { ValueStore } from './value-store.js';
 
 /** Bytes in the queue of a session at which its last values pause. */
 const WINDOW = 2 * 1024 * 1024;
+/** Giving a larger value is a long step (bytes). Its checksum is computed again. */
+const SMALL_VALUE = 8 * 1024;
 /**
  * Values that may wait for one session, and for all sessions of a shard, at 16 bytes each. A gap reports
  * further ones.
@@ -183,8 +185,7 @@ export class Snapshots {
       while (snapshot.found.size > 0 && !session.ended) {
         if (receiver.given - session.handed > windowOf(session) && session.lanes.bytes > windowOf(session))
           return this.#pause(session, receiver);
-        this.#giveNext(snapshot);
-        yield;
+        yield this.#giveNext(snapshot) > SMALL_VALUE ? LONG_STEP : undefined;
       }
       this.#waiting -= snapshot.found.size;
       snapshot.request.onEnd();
@@ -192,18 +193,21 @@ export class Snapshots {
     }
   }
 
-  #giveNext({ request, receiver, found, serial, exact, matcher }: Snapshot): void {
+  /** Returns the bytes that it has queued. */
+  #giveNext({ request, receiver, found, serial, exact, matcher }: Snapshot): number {
     receiver.waiting--;
     this.#waiting--;
     const value = this.#store.at(found.pop());
-    if (value === undefined || value.serial > serial) return;
+    if (value === undefined || value.serial > serial) return 0;
     const patterns = request.patterns.length === 1 ? [...request.patterns] : matcher.match(value.topic);
     if (exact.has(value.topic)) patterns.push(value.topic);
-    if (!patterns.some(request.isSubscribed)) return;
+    if (!patterns.some(request.isSubscribed)) return 0;
     const { lanes, handed } = request.session;
     const before = lanes.bytes;
     request.give(value);
-    receiver.given = Math.max(receiver.given, handed) + lanes.bytes - before;
+    const size = lanes.bytes - before;
+    receiver.given = Math.max(receiver.given, handed) + size;
+    return size;
   }
 
   #pause(session: Session, receiver: Receiver): void {

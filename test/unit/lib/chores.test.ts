@@ -26,6 +26,19 @@ describe('Chores', () => {
     assert.ok(chores.isIdle);
   });
 
+  it('counts the first steps of inner chores against the chore that starts them', () => {
+    function* outer(steps: number, size?: typeof LONG_STEP): Steps {
+      for (;;) {
+        chores.start('inner', count('inner', steps, size));
+        yield;
+      }
+    }
+    chores.start('outer', outer(40));
+    assert.equal(done.splice(0).length, 80);
+    chores.start('outer', outer(2, LONG_STEP));
+    assert.equal(done.length, 1);
+  });
+
   it('lets the event loop and other chores go on beside endless work', async () => {
     chores.start('endless', count('endless', Number.POSITIVE_INFINITY));
     assert.equal(await chores.run('other', count('other', 10_000)), 10_000);
