@@ -3,6 +3,7 @@
  * from another node to a local shard. The answers travel back the same way. Every message gets exactly one
  * answer, even if a link or a process is lost.
  */
+import type { Steps } from '../../lib/chores.js';
 import type { ErrorCode } from '../../lib/errors.js';
 import { RecordKind } from '../../lib/links.js';
 import { decodeTopic, publishProblem } from '../../lib/topics/topic.js';
@@ -213,9 +214,16 @@ export class AssuredRelay {
 
   /** The link is gone. Unanswered messages may or may not be stored. */
   nodeLost(node: LinkedNode): void {
-    for (const [token, sent] of this.#sent) if (sent.node === node) this.#refused(token);
+    this.#exchange.chores.start('refusing publishes for a lost node', this.#refuseAll(node));
     for (const [token, received] of this.#received) if (received.node === node) this.#received.delete(token);
     this.#toNodes.delete(node);
+  }
+
+  *#refuseAll(node: LinkedNode): Steps {
+    for (const token of [...this.#sent.keys()]) {
+      if (this.#sent.get(token)?.node === node) this.#refused(token);
+      yield;
+    }
   }
 
   shardLost(slot: number): void {

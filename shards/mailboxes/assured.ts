@@ -7,6 +7,7 @@
  * recognizes the message id.
  */
 
+import { LONG_STEP, type Steps } from '../../lib/chores.js';
 import { ERRORS, type ErrorCode, FlowbusError } from '../../lib/errors.js';
 import { RecordKind } from '../../lib/links.js';
 import type { MailboxEntry } from '../../lib/queues/mailbox-entry.js';
@@ -45,6 +46,8 @@ import { PublisherAcks } from './publisher-acks.js';
 const MAX_PENDING = 262_144;
 /** If a live worker has not answered after this time (ms), its answer was lost on a full link. */
 const ANSWER_LIMIT = 30_000;
+/** Refusing a longer run is a long step of a chore. */
+const SHORT_RUN = 16;
 const RECORD_ROOM = 128 * 1024;
 
 /** The most `PendingPublish` objects kept for reuse. */
@@ -348,16 +351,32 @@ export class Assured {
 
   /** Fails the publishes that wait for a lost worker. Their messages may or may not be stored. */
   peerLost(slot: number): void {
-    for (const [token, { slots }] of this.#pending)
-      while (slots.includes(slot)) this.settle(slot, token, 0, 'MAILBOX_UNAVAILABLE');
+    // Later publishes may go to the next process of that worker.
+    this.#exchange.chores.start(
+      'refusing publishes for a lost worker',
+      this.#fail([...this.#pending.keys()], slot),
+    );
+  }
+
+  *#fail(tokens: readonly number[], slot: number): Steps {
+    for (const token of tokens) {
+      const frames = this.#pending.get(token)?.frames ?? 0;
+      while (this.#pending.get(token)?.slots.includes(slot))
+        this.settle(slot, token, 0, 'MAILBOX_UNAVAILABLE');
+      yield frames > SHORT_RUN ? LONG_STEP : undefined;
+    }
   }
 
   /** Called periodically. Fails publishes whose answers are overdue. */
   check(now: number): void {
+    this.#exchange.chores.background('refusing overdue publishes', this.#failOverdue(now));
+  }
+
+  *#failOverdue(now: number): Steps {
     for (const [token, { since, slots }] of this.#pending) {
       // The oldest publishes come first. `| 0` allows for the clock wrapping around.
       if (((now - since) | 0) < ANSWER_LIMIT) return;
-      for (const slot of [...slots]) this.settle(slot, token, 0, 'MAILBOX_UNAVAILABLE');
+      for (const slot of [...slots]) yield* this.#fail([token], slot);
     }
   }
 

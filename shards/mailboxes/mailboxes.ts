@@ -59,8 +59,9 @@ import { Relocation } from './relocation/relocation.js';
 const DUE_PER_STEP = 2;
 /** Giving back more messages than this is a long step. */
 const FEW_IN_FLIGHT = 32;
-/** The cost of one acked message, see `Exchange.work`. */
+/** The cost of one acked message, and of one that fails or is declined. See `Exchange.work`. */
 const ACK_WORK = 4;
+const NACK_WORK = 64;
 
 /**
  * After a restart, messages wait this many resume windows for their consumers. Agents reconnect within 10 s,
@@ -390,6 +391,7 @@ export class Mailboxes {
       consumer.surplus.answered();
       home.isShared = true;
     } else if (count === NOT_BEGUN) {
+      this.#exchange.work += NACK_WORK;
       const entry = home.mailbox.decline(consumer, offset, now);
       if (entry !== null) home.returned(entry);
     }
@@ -431,6 +433,7 @@ export class Mailboxes {
     }
     const consumer = home.consumers.get(session);
     if (consumer === undefined) return;
+    this.#exchange.work += NACK_WORK;
     consumer.ban?.settled(offset, 1);
     const wall = this.#exchange.wall.now();
     if (home.mailbox.nack(consumer, offset, reason, performance.now(), wall, retry) !== null)

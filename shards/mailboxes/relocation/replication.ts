@@ -6,7 +6,7 @@
  * one. Meanwhile publishes wait for `COPY_WAIT`, and are then refused.
  */
 
-import type { Steps } from '../../../lib/chores.js';
+import { atOnce, type Steps } from '../../../lib/chores.js';
 import { LargeMap, LargeSet } from '../../../lib/large-map.js';
 import { RecordKind } from '../../../lib/links.js';
 import { EntryState, type MailboxEntry } from '../../../lib/queues/mailbox-entry.js';
@@ -126,7 +126,7 @@ export class Replication {
   release(home: Home): void {
     const { replica } = home;
     if (replica === null) return;
-    this.#giveUp(replica);
+    atOnce(this.#giveUp(replica));
     const held = [...replica.held.keys()];
     replica.held.clear();
     for (const entry of held) if (entry.state !== EntryState.gone) this.#relocation.hasCopy(home, entry);
@@ -330,7 +330,8 @@ export class Replication {
       if (replica.isAwaited) this.#ask(replica);
       else this.#queued.add(replica);
     }
-    if (!this.#mayWait(replica)) this.#giveUp(replica);
+    if (!this.#mayWait(replica))
+      this.#exchange.chores.start('refusing publishes without a copy', this.#giveUp(replica));
   }
 
   /**
@@ -565,16 +566,23 @@ export class Replication {
   }
 
   /** Fails all publishes that wait for the copy. The messages stay held, and their publishers may retry. */
-  #giveUp(replica: MailboxReplica): void {
-    for (const ready of replica.ready.splice(0)) ready();
-    for (const { pendingWrite } of replica.waiting.splice(0))
+  *#giveUp({ home, ready, waiting, held }: MailboxReplica): Steps {
+    const end = home.mailbox.nextOffset;
+    for (const resolve of ready.splice(0)) resolve();
+    for (const { pendingWrite } of waiting.splice(0)) {
       this.#relocation.release(pendingWrite, 'MAILBOX_UNAVAILABLE');
-    for (const [entry, pendingWrite] of replica.held) {
-      if (pendingWrite === null) continue;
-      // A retry may reach another home behind a partition, so this message may be a repeat.
-      entry.repeated = true;
-      replica.held.set(entry, null);
-      this.#relocation.release(pendingWrite, 'MAILBOX_UNAVAILABLE');
+      yield;
+    }
+    for (const [entry, pendingWrite] of held) {
+      // Later messages wait for a copy that has come meanwhile.
+      if (entry.offset >= end) return;
+      if (pendingWrite !== null) {
+        // A retry may reach another home behind a partition, so this message may be a repeat.
+        entry.repeated = true;
+        held.set(entry, null);
+        this.#relocation.release(pendingWrite, 'MAILBOX_UNAVAILABLE');
+      }
+      yield;
     }
   }
 }

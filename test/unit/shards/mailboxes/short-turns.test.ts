@@ -3,6 +3,7 @@ import { writeSync } from 'node:fs';
 import { mock } from 'node:test';
 import { EntryBlock } from '../../../../lib/queues/entry-block.js';
 import { C } from '../../../../lib/telemetry/counters.js';
+import { NOT_BEGUN, RETRY_AS_USUAL } from '../../../../lib/wire/delivery.js';
 import { SEVERED } from '../../../../shards/control/leaving.js';
 import { Journal } from '../../../../shards/journal/journal.js';
 import { Home } from '../../../../shards/mailboxes/home.js';
@@ -13,8 +14,21 @@ const ROOMY = { maxBytes: 100_000_000 };
 const CONFIG = { lease: 600_000, backlog: 8 * 1024 * 1024 };
 
 describe('shards with many mailboxes or messages', () => {
-  const { shards, restart, run, runUntil, answered, open, consume, groupOn, assured, ack, lose, revive } =
-    twoShards();
+  const {
+    shards,
+    wires,
+    restart,
+    run,
+    runUntil,
+    answered,
+    open,
+    consume,
+    groupOn,
+    assured,
+    ack,
+    lose,
+    revive,
+  } = twoShards();
   beforeEach(() => restart(ROOMY, CONFIG));
   afterEach(() => mock.restoreAll());
 
@@ -102,6 +116,34 @@ describe('shards with many mailboxes or messages', () => {
     const ranges = taken.calls.map(({ arguments: [, first, count] }) => `${first} + ${count}`);
     assert.deepEqual(ranges, ['301 + 200', '1 + 100']);
   });
+
+  it('check the time after a few messages were nacked or declined', async () => {
+    const { group, home } = await backlog('work', 16);
+    const { session } = open(0, 'c');
+    await answered(shards[0].consuming.consume(session, spec(session, group, 'work', { prefetch: 16 })));
+    const { exchange, mailboxes, inbound } = shards[0];
+    const { number } = session.sender;
+    exchange.work = 0;
+    for (let offset = 1; offset <= 8; offset++)
+      mailboxes.nack(number, home.number, offset, '', RETRY_AS_USUAL);
+    assert.ok(inbound.isClockDue());
+    for (let offset = 9; offset <= 16; offset++) mailboxes.ack(number, home.number, offset, NOT_BEGUN);
+    assert.ok(inbound.isClockDue());
+  });
+
+  for (const [reason, fail] of [
+    ['lost', () => lose(1)],
+    ['silent', () => shards[0].assured.check(shards[0].exchange.now + 60_000)],
+  ] as const)
+    it(`refuse the publishes for a ${reason} shard over several turns`, async () => {
+      const { session, subscriber } = open(0, 'p');
+      await groupOn(1, 0, session);
+      wires.full = true;
+      for (let i = 0; i < 300; i++) assured(0, session, 'work.x', `${i}`);
+      fail();
+      assert.ok(subscriber.refused.length < 100);
+      await runUntil(() => subscriber.refused.length === 300);
+    });
 
   it('purge and compact in small steps, while a consumer works', async () => {
     let largest = 0;
