@@ -120,7 +120,8 @@ export class Dispatcher {
     const now = performance.now();
     const wall = this.#exchange.wall.now();
     this.#deadline = now + TURN_TIME;
-    this.#nextClockRead = this.#work - WORK_PER_CLOCK_READ;
+    // The work that `stored` has allowed comes first, and has no time limit.
+    this.#nextClockRead = TURN_WORK - WORK_PER_CLOCK_READ;
     let packed = 0;
     for (let i = 0; i < count && this.#work > 0; i++) {
       const home = dirty.shift()!;

@@ -42,6 +42,15 @@ describe('shards with many mailboxes or messages', () => {
     await idle();
   }
 
+  /** Ends a turn of shard 0, in which `ms` pass between two reads of the clock. */
+  function endTurnAtPace(ms: number): void {
+    const start = performance.now();
+    let reads = 0;
+    const clock = mock.method(performance, 'now', () => start + ms * reads++);
+    shards[0].exchange.endTurn();
+    clock.mock.restore();
+  }
+
   function joinMany(session: Session): Promise<number[]> {
     const join = (_: unknown, i: number) =>
       shards[0].consuming.consume(session, spec(session, 'g', `job.${i}`));
@@ -80,8 +89,8 @@ describe('shards with many mailboxes or messages', () => {
     const { group, ids, home } = await backlog('work', 3000);
     const { session, subscriber } = open(0, 'c');
     const joined = shards[0].consuming.consume(session, spec(session, group, 'work', { prefetch: 3000 }));
-    shards[0].exchange.endTurn();
-    assert.ok(home.mailbox.inFlight < 1500);
+    endTurnAtPace(0);
+    assert.ok(home.mailbox.inFlight > 1000 && home.mailbox.inFlight < 1500);
     await answered(joined);
     await runUntil(() => subscriber.got.length === 3000);
     assert.deepEqual(subscriber.texts, ids);
@@ -90,34 +99,35 @@ describe('shards with many mailboxes or messages', () => {
   it('deliver less in a turn if the code is slow', async () => {
     const { group, ids, home } = await backlog('work', 500);
     const { session, subscriber } = open(0, 'c');
-    const take = home.mailbox.take.bind(home.mailbox);
-    home.mailbox.take = (...args) => {
-      for (const end = performance.now() + 0.1; performance.now() < end; );
-      return take(...args);
-    };
     const joined = shards[0].consuming.consume(session, spec(session, group, 'work', { prefetch: 500 }));
-    shards[0].exchange.endTurn();
-    assert.ok(home.mailbox.inFlight < 100);
+    endTurnAtPace(5);
+    assert.ok(home.mailbox.inFlight > 0 && home.mailbox.inFlight < 100);
     await answered(joined);
     await runUntil(() => subscriber.got.length === 500);
     assert.deepEqual(subscriber.texts, ids);
   });
 
-  it('journal the messages that a consumer gives back in ranges, and check the time after many acks', async () => {
+  it('deliver as much as a turn has stored, however slow the code is', async () => {
+    const { session, subscriber } = open(0, 'c');
+    await groupOn(0, 0, session, { prefetch: 500 });
+    for (let i = 0; i < 500; i++) assured(0, session, 'work.x', `${i}`);
+    endTurnAtPace(5);
+    assert.equal(subscriber.got.length, 500);
+  });
+
+  it('journal returned messages as ranges', async () => {
     const { group, mailbox, home } = await backlog('work', 500);
     const { session } = open(0, 'c');
     await answered(shards[0].consuming.consume(session, spec(session, group, 'work', { prefetch: 500 })));
     await runUntil(() => home.mailbox.inFlight === 500);
-    shards[0].exchange.work = 0;
     shards[0].mailboxes.ack(session.sender.number, home.number, 101, 200);
-    assert.ok(shards[0].inbound.isClockDue());
     const taken = mock.method(Journal.prototype, 'taken').mock;
     shards[0].consuming.leave(session, mailbox);
     const ranges = taken.calls.map(({ arguments: [, first, count] }) => `${first} + ${count}`);
     assert.deepEqual(ranges, ['301 + 200', '1 + 100']);
   });
 
-  it('check the time after a few messages were nacked or declined', async () => {
+  it('check the time after a few nacks, a few declined messages or many acks', async () => {
     const { group, home } = await backlog('work', 16);
     const { session } = open(0, 'c');
     await answered(shards[0].consuming.consume(session, spec(session, group, 'work', { prefetch: 16 })));
@@ -128,6 +138,8 @@ describe('shards with many mailboxes or messages', () => {
       mailboxes.nack(number, home.number, offset, '', RETRY_AS_USUAL);
     assert.ok(inbound.isClockDue());
     for (let offset = 9; offset <= 16; offset++) mailboxes.ack(number, home.number, offset, NOT_BEGUN);
+    assert.ok(inbound.isClockDue());
+    mailboxes.ack(number, home.number, 1, 200);
     assert.ok(inbound.isClockDue());
   });
 
