@@ -22,7 +22,7 @@ const NO_RESTS: Rests = { quiet: 0, busy: 0 };
 /** Steps that run in the call that starts a chore. So small work ends at once, however busy the machine is. */
 const FIRST_STEPS = 64;
 /** A step that starts another chore counts as this many, plus the first steps of that chore. */
-const START_STEPS = 4;
+const START_COST = 4;
 /** Items in one step of `inPieces`, by default. */
 const PIECE = 64;
 
@@ -42,8 +42,8 @@ type Tick = (name: string) => void;
 /** A count that rises with each message that passes the worker. */
 type Traffic = () => number;
 
-/** Counts the first steps of all chores in this process. */
-let firstSteps = 0;
+/** Only rises. All queues share it, so an inner chore also spends the first steps of the chore that starts it. */
+let stepsSpent = 0;
 
 /** Chores that get a slice each, in turn. Their callers bound how many there are. */
 class ChoreQueue {
@@ -68,11 +68,11 @@ class ChoreQueue {
   }
 
   start(name: string, steps: Steps<unknown>): void {
-    firstSteps += START_STEPS;
-    for (const end = firstSteps + FIRST_STEPS; firstSteps < end; ) {
+    stepsSpent += START_COST;
+    for (const end = stepsSpent + FIRST_STEPS; stepsSpent < end; ) {
       const { done, value } = steps.next();
       if (done) return;
-      firstSteps += value === LONG_STEP ? FIRST_STEPS : 1;
+      stepsSpent += value === LONG_STEP ? FIRST_STEPS : 1;
     }
     this.#chores.add({ name, steps });
     this.#goOn();
@@ -169,7 +169,7 @@ export class Chores {
   }
 }
 
-/** Runs all steps at once: for a worker that serves no agents yet. */
+/** Runs all steps in this call, for a caller that cannot wait. Agents wait meanwhile. */
 export function atOnce<T>(steps: Steps<T>): T {
   for (;;) {
     const step = steps.next();

@@ -43,10 +43,11 @@ export class Chunk {
   next: Chunk | null;
   /** The shared chunk, if this is a view. Nothing may change its frames. */
   shared: Chunk | null;
-  /** For a shared chunk: the number of its views, and the `SharedFrames` and lane that may append to it. */
+  /** The number of views of this chunk. */
   views: number;
+  /** Only this `SharedFrames` may append to a shared chunk, and only for `writerLane`. */
   writer: object | null;
-  lane: number;
+  writerLane: number;
 
   constructor(bytes: Buffer, sizeClass: number) {
     this.bytes = bytes;
@@ -63,7 +64,7 @@ export class Chunk {
     this.shared = null;
     this.views = 0;
     this.writer = null;
-    this.lane = 0;
+    this.writerLane = 0;
   }
 
   /** Notes that the chunk holds a timed frame. */
@@ -91,7 +92,7 @@ export class Chunk {
     this.extend(end - start, frames, expires, stamp);
   }
 
-  /** Takes in the `size` bytes that lie behind its end. */
+  /** Includes the next `size` bytes of the buffer, without writing them. */
   extend(size: number, frames: number, expires: boolean, stamp: number): void {
     if (expires) {
       if (this.marks === null) this.marks = [this.end, stamp];
@@ -102,7 +103,7 @@ export class Chunk {
   }
 }
 
-/** An idle connection holds no chunk and a quiet one a small chunk. So 10,000 of them take 20 MB, not 640. */
+/** An idle connection holds no chunk and a quiet one a small chunk. So 10,000 quiet connections take 20 MB, not 640. */
 const SMALL = 2 * 1024;
 const MEDIUM = 16 * 1024;
 /** Free chunks that `surplus` leaves for reuse, per size class: 2 MiB + 4 MiB + 16 MiB at the most. */

@@ -43,7 +43,7 @@ export class Lane {
     this.#count(size, frames, expires);
   }
 
-  /** Like `append` for frames in a shared chunk, but mostly without a copy. */
+  /** Like `append`, for frames in a shared chunk. It copies them only if its own chunk has room, or it has too many views. */
   share(shared: Chunk, start: number, end: number, frames: number, expires: boolean, stamp: number): void {
     const { tail } = this;
     const size = end - start;

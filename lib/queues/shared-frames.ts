@@ -39,11 +39,11 @@ export class SharedFrames {
   #chunkFor(lane: number, size: number): Chunk {
     const last = this.#chunks[lane];
     // The chunk may have returned to the pool with its last view, and serve others by now.
-    const isOwn = last?.writer === this && last.lane === lane;
+    const isOwn = last?.writer === this && last.writerLane === lane;
     if (isOwn && last.room >= size) return last;
     const chunk = this.#pool.takeAfter(isOwn ? last : null, size);
     chunk.writer = this;
-    chunk.lane = lane;
+    chunk.writerLane = lane;
     this.#chunks[lane] = chunk;
     return chunk;
   }

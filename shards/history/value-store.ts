@@ -207,7 +207,7 @@ export class ValueStore {
 
   /**
    * Yields the cells whose topics may match one of `patterns`, cleared topics included. It yields -1 after
-   * each group, like `walk`.
+   * every SEARCHED_GROUPS groups.
    */
   *candidates(patterns: PatternMatcher<object>): Generator<number> {
     const upTo = this.serial;

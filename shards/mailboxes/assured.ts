@@ -351,14 +351,14 @@ export class Assured {
 
   /** Fails the publishes that wait for a lost worker. Their messages may or may not be stored. */
   peerLost(slot: number): void {
-    // Later publishes may go to the next process of that worker.
+    // Copy the tokens now, because later publishes may go to the next process of that worker.
     this.#exchange.chores.start(
       'refusing publishes for a lost worker',
-      this.#fail([...this.#pending.keys()], slot),
+      this.#refuseTokens([...this.#pending.keys()], slot),
     );
   }
 
-  *#fail(tokens: readonly number[], slot: number): Steps {
+  *#refuseTokens(tokens: readonly number[], slot: number): Steps {
     for (const token of tokens) {
       const frames = this.#pending.get(token)?.frames ?? 0;
       while (this.#pending.get(token)?.slots.includes(slot))
@@ -369,14 +369,14 @@ export class Assured {
 
   /** Called periodically. Fails publishes whose answers are overdue. */
   check(now: number): void {
-    this.#exchange.chores.background('refusing overdue publishes', this.#failOverdue(now));
+    this.#exchange.chores.background('refusing overdue publishes', this.#refuseOverdue(now));
   }
 
-  *#failOverdue(now: number): Steps {
+  *#refuseOverdue(now: number): Steps {
     for (const [token, { since, slots }] of this.#pending) {
       // The oldest publishes come first. `| 0` allows for the clock wrapping around.
       if (((now - since) | 0) < ANSWER_LIMIT) return;
-      for (const slot of [...slots]) yield* this.#fail([token], slot);
+      for (const slot of [...slots]) yield* this.#refuseTokens([token], slot);
     }
   }
 

@@ -559,11 +559,12 @@ export class Home implements MailboxOwner, Destination, MailboxKeeper {
   /** Like `returned`, with one record for each range of offsets. */
   onReturned(entries: readonly MailboxEntry[]): void {
     const waiting = entries.filter(isWaiting);
-    for (let i = 0, count = 1; i < waiting.length; i++, count++) {
+    // The offsets descend, so each range ends with its lowest offset.
+    for (let i = 0, first = 0; i < waiting.length; i++) {
       const { offset } = waiting[i];
       if (waiting[i + 1]?.offset === offset - 1) continue;
-      this.#journal.taken(this.number, offset, count, NOBODY);
-      count = 0;
+      this.#journal.taken(this.number, offset, i + 1 - first, NOBODY);
+      first = i + 1;
     }
   }
 

@@ -285,7 +285,7 @@ export class Exchange {
     // Finding a large route takes up to a millisecond. A new run lets the caller check its time first.
     if (route.isLarge && next.topic.route === null) return false;
     if (!route.shared || this.routeOf(next.topic) !== route) return false;
-    if (route.isLarge) route.mixesTopics = true;
+    if (route.isLarge) route.mayMixTopics = true;
     else for (let i = 0; i < route.sessions.length; i++) route.sessions[i].note(before);
     if (onward) for (let i = 0; i < route.peers.length; i++) route.peers[i].note(lane, before, this.now);
     return true;

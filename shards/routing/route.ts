@@ -63,9 +63,9 @@ export class Route {
   kept: boolean;
   /** All topics with these subscribers use this same object, so their messages may travel in one run. */
   shared: boolean;
-  /** A run with several topics has taken this large route. */
-  mixesTopics: boolean;
-  /** Null until a run takes this large route. */
+  /** Set for good once a run of this large route had several topics. `Run.topicId` names only the last one. */
+  mayMixTopics: boolean;
+  /** Null before the first run of a large route, and while a run borrows them. */
   copies: RouteCopies | null;
 
   constructor(
@@ -81,7 +81,7 @@ export class Route {
     this.skipping = NONE_SKIPS;
     this.kept = false;
     this.shared = false;
-    this.mixesTopics = false;
+    this.mayMixTopics = false;
     this.copies = null;
   }
 

@@ -58,7 +58,7 @@ export class Run {
   origin: number;
   /** Set while the run is queued for the subscribers of a large route. */
   copies: RouteCopies | null;
-  /** `mixesTopics` of that route. */
+  /** Copied from that route. */
   mayMixTopics: boolean;
   /** `bytes[start, end)`, made once for all subscribers. Null until the first one needs it. */
   #slice: Uint8Array | null;
@@ -122,7 +122,7 @@ export class Run {
   beginSharing(route: Route, pool: ChunkPool): void {
     this.copies = route.copies ?? new RouteCopies(pool);
     route.copies = null;
-    this.mayMixTopics = route.mixesTopics;
+    this.mayMixTopics = route.mayMixTopics;
   }
 
   endSharing(route: Route): void {

@@ -404,7 +404,7 @@ export class Session implements LanesOwner {
   #next(room: number, now: number): Chunk | null {
     const { lanes } = this;
     const answers = lanes.control.bytes;
-    // These go alone. An old announcement among them must not override one of `#announceIdsOf`.
+    // Control frames leave alone. Otherwise an old announcement could follow and override one of `#announceIdsOf`.
     if (this.#mayLackIds && answers !== 0) return lanes.take(Math.min(room, answers), now);
     const ahead = Math.min(this.sendLimit - this.handed - answers, this.sink?.turnBytes ?? room);
     if (ahead >= room) return lanes.take(room, now);
@@ -472,7 +472,7 @@ export class Session implements LanesOwner {
     this.touch();
   }
 
-  /** Sends the announcements that the chunk needs. The control lane is empty whenever messages leave. */
+  /** Sends the announcements that the chunk needs. The caller has emptied the control lane. */
   #announceIdsOf({ bytes, start, end }: Chunk, sink: Sink): void {
     const { topicIds, senders } = this.#exchange;
     const { lanes, knownTopics, knownSenders } = this;
@@ -778,6 +778,7 @@ export class Session implements LanesOwner {
     this.skipping?.tell();
     const { largest } = this.#exchange.pool;
     while (this.sink !== null && !this.lanes.empty) {
+      // Control frames leave alone, see `#next`.
       const budget = this.lanes.control.bytes || (this.sink.turnBytes ?? largest);
       const chunk = this.lanes.take(budget, this.#exchange.now, largest);
       if (chunk !== null) this.#send(this.sink, chunk);

@@ -574,7 +574,7 @@ export class Replication {
       yield;
     }
     for (const [entry, pendingWrite] of held) {
-      // Later messages wait for a copy that has come meanwhile.
+      // Messages stored since these steps began may still get a copy.
       if (entry.offset >= end) return;
       if (pendingWrite !== null) {
         // A retry may reach another home behind a partition, so this message may be a repeat.
