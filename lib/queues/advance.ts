@@ -54,16 +54,14 @@ export function advance(lane: Lane, to: Lane, topic: SoughtTopic, hasOffsets: bo
     found.length <= MAX_CUTS && found.every(({ chunk, from }) => from >= 0 && chunk.shared === null);
   if (mayCut) cutOut(lane, to, found);
   else rewrite(lane, to, found, hasOffsets);
-  // No chunk may look younger than a message in it.
-  for (const { head } of [lane, to])
-    for (let chunk = head; chunk !== null; chunk = chunk.next)
-      if (((chunk.since - since) | 0) > 0) chunk.since = since;
+  lane.backdate(since);
+  to.backdate(since);
 }
 
 function search(lane: Lane, { keys, isOne }: SoughtTopic, hasOffsets: boolean): Found[] {
   const found: Found[] = [];
   // The first message's place frame may be sent already. A frame that moves ahead would be mistaken for it.
-  const mayPlace = lane.head?.bytes[lane.head.start + OFFSET_TYPE] !== FrameType.publish;
+  const mayPlace = !beginsWithPublish(lane);
   let isBehindPlace = false;
   for (let chunk = lane.head; chunk !== null; chunk = chunk.next) {
     const { bytes, start, end } = chunk;
@@ -142,7 +140,7 @@ function copy(queue: Lane, chunk: Chunk, at: number, from: number): void {
 function rewrite(lane: Lane, to: Lane, found: readonly Found[], hasOffsets: boolean): void {
   const places = new PlaceFrameSplitter();
   // The first messages' place frame may be sent already. The next one would override it, so they move too.
-  let isHeadless = true;
+  let isHeadless = hasOffsets && beginsWithPublish(lane);
   let next = 0;
   for (const chunk of shiftAll(lane)) {
     const isUnrelated = found[next]?.chunk !== chunk && !chunk.filter!.endsInPlace && !isHeadless;
@@ -163,10 +161,13 @@ function rewrite(lane: Lane, to: Lane, found: readonly Found[], hasOffsets: bool
       const queue = isFound || isHeadless ? to : lane;
       if (type === FrameType.publish) places.write(queue, bytes[at + OFFSET_LANE] & 7);
       copy(queue, chunk, at, at);
-      isHeadless &&= hasOffsets;
     }
     lane.give(chunk);
   }
+}
+
+function beginsWithPublish({ head }: Lane): boolean {
+  return head?.bytes[head.start + OFFSET_TYPE] === FrameType.publish;
 }
 
 function isMessage(type: number): boolean {

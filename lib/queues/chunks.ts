@@ -16,6 +16,14 @@ export const HEADROOM = 10;
 const VIEW_MEMORY = 128;
 const NO_BYTES = Buffer.alloc(0);
 
+/** A sequence of shared chunks, see `SharedFrames`. */
+export interface SharedStream {
+  /** The number of lanes that get its frames. */
+  readonly readers: number;
+  /** The chunk that is being filled. Null once its last view is gone. */
+  chunk: Chunk | null;
+}
+
 /** One piece of a lane: whole frames, back to back, in `bytes[start, end)`. */
 export class Chunk {
   bytes: Buffer;
@@ -45,9 +53,8 @@ export class Chunk {
   shared: Chunk | null;
   /** The number of views of this chunk. */
   views: number;
-  /** Only this `SharedFrames` may append to a shared chunk, and only for `writerLane`. */
-  writer: object | null;
-  writerLane: number;
+  /** The stream that has filled it, if it is shared. */
+  stream: SharedStream | null;
 
   constructor(bytes: Buffer, sizeClass: number) {
     this.bytes = bytes;
@@ -63,8 +70,7 @@ export class Chunk {
     this.next = null;
     this.shared = null;
     this.views = 0;
-    this.writer = null;
-    this.writerLane = 0;
+    this.stream = null;
   }
 
   /** Notes that the chunk holds a timed frame. */
@@ -171,6 +177,8 @@ export class ChunkPool {
 
   #release(shared: Chunk): void {
     if (--shared.views > 0) return;
+    if (shared.stream?.chunk === shared) shared.stream.chunk = null;
+    shared.stream = null;
     this.held -= shared.memory;
     this.give(shared);
   }
@@ -184,7 +192,6 @@ export class ChunkPool {
     chunk.marks = null;
     chunk.filter = null;
     chunk.next = null;
-    chunk.writer = null;
     if (chunk.shared === null) {
       this.#free[chunk.sizeClass].push(chunk);
       return;

@@ -3,11 +3,14 @@ import { Flag, FrameType, OFFSET_FLAGS, OFFSET_TOTAL, OFFSET_TYPE, readU32 } fro
 import { type Chunk, ChunkPool } from './chunks.js';
 
 /**
- * A lane may hold FREE_VIEWS views, and one more for each BYTES_PER_VIEW of its frames. Views are objects, and a
- * stuck subscriber of two interleaved streams would fill the heap with one for each message.
+ * A view keeps its whole chunk in memory, even for one small message. So a lane takes views only while its chunks
+ * cost at most this many bytes more than its frames.
  */
-const FREE_VIEWS = 16;
-const BYTES_PER_VIEW = 1024;
+const FREE_COST = 1024 * 1024;
+/** The cost of a shared chunk assumes that one of this many readers falls behind, and that these split it. */
+const READERS_PER_LAGGARD = 16;
+/** Views are objects on the heap. This least cost bounds their number. */
+const MIN_COST = 2048;
 
 export class Lane {
   head: Chunk | null;
@@ -18,7 +21,8 @@ export class Lane {
   expiring: boolean;
   /** Bytes that it may still send in this round. */
   deficit: number;
-  #views: number;
+  /** The sum of `costOf` over its chunks. */
+  #cost: number;
   readonly #pool: ChunkPool;
 
   constructor(pool: ChunkPool) {
@@ -28,7 +32,7 @@ export class Lane {
     this.frames = 0;
     this.expiring = false;
     this.deficit = 0;
-    this.#views = 0;
+    this.#cost = 0;
     this.#pool = pool;
   }
 
@@ -43,14 +47,14 @@ export class Lane {
     this.#count(size, frames, expires);
   }
 
-  /** Like `append`, for frames in a shared chunk. It copies them only if its own chunk has room, or it has too many views. */
+  /** Like `append`, for frames in a shared chunk. It copies them only if its own chunk has room, or its views cost too much. */
   share(shared: Chunk, start: number, end: number, frames: number, expires: boolean, stamp: number): void {
     const { tail } = this;
     const size = end - start;
     if (tail === null || tail.shared !== shared || tail.end !== start) {
       // A view would leave the room in the lane's own chunk unused.
       const fits = tail !== null && tail.room >= size;
-      if (fits || this.#views >= FREE_VIEWS + this.bytes / BYTES_PER_VIEW) {
+      if (fits || this.#cost > FREE_COST + this.bytes) {
         this.append(shared.bytes, start, end, frames, expires, stamp);
         return;
       }
@@ -76,7 +80,7 @@ export class Lane {
       this.expiring = false;
     }
     chunk.next = null;
-    if (chunk.shared !== null) this.#views--;
+    this.#cost -= costOf(chunk);
     this.#pool.held -= chunk.memory;
     this.bytes -= chunk.size;
     this.frames -= chunk.frames;
@@ -88,11 +92,17 @@ export class Lane {
     if (this.tail === null) this.head = chunk;
     else this.tail.next = chunk;
     this.tail = chunk;
-    if (chunk.shared !== null) this.#views++;
+    this.#cost += costOf(chunk);
     this.#pool.held += chunk.memory;
     this.bytes += chunk.size;
     this.frames += chunk.frames;
     if (chunk.marks !== null) this.expiring = true;
+  }
+
+  /** Notes that it has a message from the time `since`. No chunk may look younger than a message in or behind it. */
+  backdate(since: number): void {
+    for (let chunk = this.head; chunk !== null; chunk = chunk.next)
+      if (((chunk.since - since) | 0) > 0) chunk.since = since;
   }
 
   /** Returns a chunk from `shiftChunk` to the pool. */
@@ -138,6 +148,12 @@ export class Lane {
 
 /** A shared placeholder for lanes that were never used, which is most of them. It must stay empty. */
 export const UNUSED_LANE = new Lane(new ChunkPool(0));
+
+/** The memory that one lane is to blame for (bytes). */
+function costOf({ bytes, shared }: Chunk): number {
+  if (shared === null) return bytes.length;
+  return Math.max(MIN_COST, Math.ceil((bytes.length * READERS_PER_LAGGARD) / shared.stream!.readers));
+}
 
 /** Mailbox deliveries do not count, because a lost one is redelivered. */
 function countsAsMessage(type: number): boolean {

@@ -3,22 +3,22 @@
  * lane that gets them all only lengthens its view. With a copy in each lane, a burst to 1,500 subscribers takes 100 MB.
  */
 import { LANE_COUNT } from '../wire/frame.js';
-import type { Chunk, ChunkPool } from './chunks.js';
+import type { Chunk, ChunkPool, SharedStream } from './chunks.js';
 
 export class SharedFrames {
   /** A view of the current run, from `add` until `release`. */
   current: Chunk | null;
   readonly #pool: ChunkPool;
   /**
-   * By lane, the chunk that got the last run. With one chunk for all lanes, a few waiting critical messages would
+   * By priority. With one stream for all, a few waiting critical messages would
    * keep all other messages in memory.
    */
-  readonly #chunks: (Chunk | null)[];
+  readonly #streams: SharedStream[];
 
-  constructor(pool: ChunkPool) {
+  constructor(pool: ChunkPool, readers: number) {
     this.current = null;
     this.#pool = pool;
-    this.#chunks = new Array<Chunk | null>(LANE_COUNT).fill(null);
+    this.#streams = Array.from({ length: LANE_COUNT }, () => ({ readers, chunk: null }));
   }
 
   /** Copies the run `src[start, end)`, and returns `current`. */
@@ -37,14 +37,11 @@ export class SharedFrames {
   }
 
   #chunkFor(lane: number, size: number): Chunk {
-    const last = this.#chunks[lane];
-    // The chunk may have returned to the pool with its last view, and serve others by now.
-    const isOwn = last?.writer === this && last.writerLane === lane;
-    if (isOwn && last.room >= size) return last;
-    const chunk = this.#pool.takeAfter(isOwn ? last : null, size);
-    chunk.writer = this;
-    chunk.writerLane = lane;
-    this.#chunks[lane] = chunk;
-    return chunk;
+    const stream = this.#streams[lane];
+    if (stream.chunk === null || stream.chunk.room < size) {
+      stream.chunk = this.#pool.takeAfter(stream.chunk, size);
+      stream.chunk.stream = stream;
+    }
+    return stream.chunk;
   }
 }

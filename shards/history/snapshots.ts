@@ -12,8 +12,8 @@ import type { ValueStore } from './value-store.js';
 
 /** Bytes in the queue of a session at which its last values pause. */
 const WINDOW = 2 * 1024 * 1024;
-/** Giving a larger value is a long step (bytes). Its checksum is computed again. */
-const SMALL_VALUE = 8 * 1024;
+/** Giving this many bytes of values counts as a long step, because their checksums are computed again. */
+const LONG_STEP_BYTES = 256 * 1024;
 /**
  * Values that may wait for one session, and for all sessions of a shard, at 16 bytes each. A gap reports
  * further ones.
@@ -181,11 +181,13 @@ export class Snapshots {
     if (wasPaused) yield LONG_STEP;
     const receiver = this.#receivers.get(session)!;
     if (wasPaused) receiver.given = session.handed + windowOf(session) / 2;
+    let bytes = 0;
     for (const snapshot of receiver.ready) {
       while (snapshot.found.size > 0 && !session.ended) {
         if (receiver.given - session.handed > windowOf(session) && session.lanes.bytes > windowOf(session))
           return this.#pause(session, receiver);
-        yield this.#giveNext(snapshot) > SMALL_VALUE ? LONG_STEP : undefined;
+        bytes = (bytes % LONG_STEP_BYTES) + this.#giveNext(snapshot);
+        yield bytes >= LONG_STEP_BYTES ? LONG_STEP : undefined;
       }
       this.#waiting -= snapshot.found.size;
       snapshot.request.onEnd();

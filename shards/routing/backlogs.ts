@@ -53,7 +53,7 @@ export class Backlogs {
     }
   }
 
-  /** While memory is tight, stuck sessions drop one chunk each, in rounds. */
+  /** While memory is tight, stuck sessions drop a little each, in rounds. */
   *#shedding(sessions: Sessions): Steps {
     for (let hasShed = true; hasShed; ) {
       hasShed = false;

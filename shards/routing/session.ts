@@ -662,12 +662,17 @@ export class Session implements LanesOwner {
     this.#exchange.droppedChunk(chunk, Reason.shed, this.sender.number);
   }
 
-  /** Frees memory for the node: a stuck session drops its least urgent chunk. Returns whether it did. */
+  /** Frees memory for the node: a stuck session drops some of its least urgent messages. Returns whether it did. */
   shedIfStuck(): boolean {
     if (this.pressure.state !== PressureState.shedding || this.lanes.bytes <= SMALL_BACKLOG) return false;
-    const chunk = this.lanes.shed(LANE_CRITICAL);
-    if (chunk !== null) this.#shed(chunk);
-    return chunk !== null;
+    const before = this.lanes.bytes;
+    // A view may hold a single message.
+    while (this.lanes.bytes > Math.max(SMALL_BACKLOG, before - SMALL_BACKLOG / 2)) {
+      const chunk = this.lanes.shed(LANE_CRITICAL);
+      if (chunk === null) break;
+      this.#shed(chunk);
+    }
+    return this.lanes.bytes < before;
   }
 
   /** Drops the whole backlog if any of it has waited since `time`. A gap notice tells the agent. */

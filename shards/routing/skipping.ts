@@ -76,13 +76,17 @@ export class Skipping {
   /** Queues kept messages until more than `most` bytes wait for the session. */
   catchUp(most = ROOM / 2): void {
     const session = this.#session;
+    const { since } = this;
+    if (since === null || session.lanes.bytes > most) return;
     for (const [text, { run }] of this.#latest) {
-      if (session.lanes.bytes > most) return;
+      if (session.lanes.bytes > most) break;
       this.#forget(text);
       this.#missed--;
       if (run.isRetained) session.valueComes(text, run.lane);
       session.offer(run);
     }
+    // The age keeps the numbers of departed senders from being reused.
+    for (const lane of [session.lanes.ahead, ...session.lanes.lanes]) lane.backdate(since);
   }
 
   /** Skipping subscriptions never queue this much, so a subscription that holds is behind. */
@@ -104,11 +108,12 @@ export class Skipping {
     // Messages that go ahead may exceed the send limit. Half of that allowance stays for critical messages.
     if (session.handed - session.sendLimit > URGENT_ALLOWANCE / 2) return;
     let topics = 0;
-    for (const [text, { run }] of this.#latest) {
+    for (const [text, { run, since }] of this.#latest) {
       if (topics++ === PASSING_TOPICS || lanes.ahead.bytes >= PASSING_BYTES) break;
       this.#forget(text);
       this.#missed--;
       session.offerAhead(run);
+      lanes.ahead.backdate(since);
     }
   }
 

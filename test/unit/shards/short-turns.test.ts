@@ -186,6 +186,19 @@ describe('a shard with many agents and patterns', () => {
     assert.equal(kept.size, 2);
   });
 
+  it('keeps the age of the newest message when it enters the backlog', () => {
+    const { exchange, interest } = shards[0];
+    const session = open(shards[0], 'a', [], Object.assign(new Counter(), { unsent: 1e9 }));
+    interest.subscribe(session, ['t'], 'latest');
+    const publisher = open(shards[0], 'publisher');
+    for (let i = 0; i < 3; i++) publish(shards[0], publisher, 't', 2, 60_000);
+    session.lanes.clear();
+    const since = session.waitingSince;
+    exchange.pool.now += 20_000;
+    session.skipping!.catchUp();
+    assert.deepEqual([session.lanes.frames, session.waitingSince], [1, since]);
+  });
+
   it('keeps two runs apart if one takes a large route while the other is being queued', () => {
     const stuck = Object.assign(new Counter(), { unsent: 1e9 });
     const sessions = Array.from({ length: 20 }, (_, i) => open(shards[0], `a${i}`, ['t'], stuck));

@@ -44,7 +44,7 @@ class Line {
   /** Another subscriber of the shared runs, which reads nothing until the end. */
   readonly #other = new Lanes(this.#pool, OWNER);
   readonly #sharedBytes: Buffer[] = [];
-  readonly #copies = new RouteCopies(this.#pool);
+  readonly #copies = new RouteCopies(this.#pool, 10_000);
   readonly #isPlaced: boolean;
   readonly #places = new LiveOffsets();
   #place = 1;
@@ -76,7 +76,7 @@ class Line {
     const placed = new Run();
     placed.open(placed.from, run, 0, run.length, messages.length);
     placed.offset = place === 0 ? 0 : packOffset(SLOT, place);
-    const isShared = this.sent.length % 6 > 2;
+    const isShared = this.sent.length % 6 < 3;
     if (isShared) placed.copies = this.#copies;
     if (this.#isPlaced) appendWithOffset(this.#lanes, placed);
     else placed.appendTo(this.#lanes);

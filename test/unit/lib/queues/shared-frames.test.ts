@@ -47,7 +47,7 @@ describe('SharedFrames', () => {
 
   beforeEach(() => {
     pool = new ChunkPool(LARGEST);
-    streams = [new SharedFrames(pool), new SharedFrames(pool)];
+    streams = [new SharedFrames(pool, 1000), new SharedFrames(pool, 1000)];
   });
 
   it('gives each lane its frames in order, however the lanes are filled and read', () => {
@@ -99,6 +99,18 @@ describe('SharedFrames', () => {
     const lanes = newLanes();
     for (let i = 0; i < 10_000; i++) share(streams[i % 2], [lanes], message(10));
     assert.ok(chunksIn(lanes.lanes[NORMAL]) < 1000);
+  });
+
+  it('bounds the memory of a stuck lane with one message from each of many streams', () => {
+    const lanes = newLanes();
+    for (let i = 0; i < 1000; i++) share(new SharedFrames(pool, 16), [lanes], message(2100));
+    assert.ok(pool.held < 2 * lanes.bytes, `${pool.held} bytes`);
+  });
+
+  it('shares interleaved streams that have many readers', () => {
+    const all = Array.from({ length: 20 }, newLanes);
+    for (let i = 0; i < 100; i++) share(streams[i % 2], all, message(10_000));
+    assert.ok(pool.held < 2 * all[0].bytes, `${pool.held} bytes`);
   });
 
   it('keeps no other messages in memory for waiting critical ones', () => {

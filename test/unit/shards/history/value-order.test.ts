@@ -217,15 +217,16 @@ describe('last values of one topic, published on four shards', () => {
 
   it('reach a new subscriber over several turns if they are large', async () => {
     const bench = await Bench.open();
-    for (const topic of TOPICS) bench.publish(0, topic, 2, true, 30_000);
+    const topics = Array.from({ length: 10 }, (_, i) => `s.${i}`);
+    for (const topic of topics) bench.publish(0, topic, 2, true, 30_000);
     await bench.settle();
-    const { session, sink } = bench.node.agent('newcomer', 2, TOPICS);
+    const { session, sink } = bench.node.agent('newcomer', 2, topics);
     const { exchange, retained } = bench.node.shards[2];
-    const given = retained.give(exchange, session, TOPICS);
-    assert.equal(session.lanes.frames, 1);
+    const given = retained.give(exchange, session, topics);
+    assert.equal(session.lanes.frames, 9);
     await given;
     await bench.settle();
-    assert.deepEqual(sink.heard.map(Number), [0, 1]);
+    assert.deepEqual(sink.heard.map(Number), [...topics.keys()]);
   });
 
   it('cause a search of the lanes only if their topic has a value queued', async () => {
