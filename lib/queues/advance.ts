@@ -139,8 +139,10 @@ function copy(queue: Lane, chunk: Chunk, at: number, from: number): void {
  */
 function rewrite(lane: Lane, to: Lane, found: readonly Found[], hasOffsets: boolean): void {
   const places = new PlaceFrameSplitter();
+  // A link to a node has no offsets, but a place frame before each last value.
+  const movesPlace = found.some(({ at, from }) => from !== at);
   // The first messages' place frame may be sent already. The next one would override it, so they move too.
-  let isHeadless = hasOffsets && beginsWithPublish(lane);
+  let isHeadless = beginsWithPublish(lane) && (hasOffsets || movesPlace);
   let next = 0;
   for (const chunk of shiftAll(lane)) {
     const isUnrelated = found[next]?.chunk !== chunk && !chunk.filter!.endsInPlace && !isHeadless;
@@ -161,6 +163,7 @@ function rewrite(lane: Lane, to: Lane, found: readonly Found[], hasOffsets: bool
       const queue = isFound || isHeadless ? to : lane;
       if (type === FrameType.publish) places.write(queue, bytes[at + OFFSET_LANE] & 7);
       copy(queue, chunk, at, at);
+      isHeadless &&= hasOffsets;
     }
     lane.give(chunk);
   }

@@ -18,8 +18,6 @@ const NO_BYTES = Buffer.alloc(0);
 
 /** A sequence of shared chunks, see `SharedFrames`. */
 export interface SharedStream {
-  /** The number of lanes that get its frames. */
-  readonly readers: number;
   /** The chunk that is being filled. Null once its last view is gone. */
   chunk: Chunk | null;
 }

@@ -3,14 +3,10 @@ import { Flag, FrameType, OFFSET_FLAGS, OFFSET_TOTAL, OFFSET_TYPE, readU32 } fro
 import { type Chunk, ChunkPool } from './chunks.js';
 
 /**
- * A view keeps its whole chunk in memory, even for one small message. So a lane takes views only while its chunks
- * cost at most this many bytes more than its frames.
+ * A view keeps its whole chunk in memory, even for one small message. So a lane with this many views takes another
+ * only if it is likely to fill half of its chunk.
  */
-const FREE_COST = 1024 * 1024;
-/** The cost of a shared chunk assumes that one of this many readers falls behind, and that these split it. */
-const READERS_PER_LAGGARD = 16;
-/** Views are objects on the heap. This least cost bounds their number. */
-const MIN_COST = 2048;
+const MANY_VIEWS = 128;
 
 export class Lane {
   head: Chunk | null;
@@ -21,8 +17,7 @@ export class Lane {
   expiring: boolean;
   /** Bytes that it may still send in this round. */
   deficit: number;
-  /** The sum of `costOf` over its chunks. */
-  #cost: number;
+  #views: number;
   readonly #pool: ChunkPool;
 
   constructor(pool: ChunkPool) {
@@ -32,7 +27,7 @@ export class Lane {
     this.frames = 0;
     this.expiring = false;
     this.deficit = 0;
-    this.#cost = 0;
+    this.#views = 0;
     this.#pool = pool;
   }
 
@@ -47,14 +42,12 @@ export class Lane {
     this.#count(size, frames, expires);
   }
 
-  /** Like `append`, for frames in a shared chunk. It copies them only if its own chunk has room, or its views cost too much. */
+  /** Like `append`, for frames in a shared chunk. It copies them only if a view would waste memory. */
   share(shared: Chunk, start: number, end: number, frames: number, expires: boolean, stamp: number): void {
     const { tail } = this;
     const size = end - start;
     if (tail === null || tail.shared !== shared || tail.end !== start) {
-      // A view would leave the room in the lane's own chunk unused.
-      const fits = tail !== null && tail.room >= size;
-      if (fits || this.#cost > FREE_COST + this.bytes) {
+      if (!this.#isViewWorthwhile(shared, size)) {
         this.append(shared.bytes, start, end, frames, expires, stamp);
         return;
       }
@@ -62,6 +55,15 @@ export class Lane {
     }
     this.tail!.extend(size, frames, expires, stamp);
     this.#count(size, frames, expires);
+  }
+
+  #isViewWorthwhile(shared: Chunk, size: number): boolean {
+    const { tail } = this;
+    // A view would leave the room in the lane's own chunk unused.
+    if (tail !== null && tail.room >= size) return false;
+    if (this.#views < MANY_VIEWS) return true;
+    const expected = tail?.shared?.stream === shared.stream ? Math.max(size, tail.size) : size;
+    return 2 * expected >= shared.bytes.length;
   }
 
   #count(size: number, frames: number, expires: boolean): void {
@@ -80,7 +82,7 @@ export class Lane {
       this.expiring = false;
     }
     chunk.next = null;
-    this.#cost -= costOf(chunk);
+    if (chunk.shared !== null) this.#views--;
     this.#pool.held -= chunk.memory;
     this.bytes -= chunk.size;
     this.frames -= chunk.frames;
@@ -92,7 +94,7 @@ export class Lane {
     if (this.tail === null) this.head = chunk;
     else this.tail.next = chunk;
     this.tail = chunk;
-    this.#cost += costOf(chunk);
+    if (chunk.shared !== null) this.#views++;
     this.#pool.held += chunk.memory;
     this.bytes += chunk.size;
     this.frames += chunk.frames;
@@ -148,12 +150,6 @@ export class Lane {
 
 /** A shared placeholder for lanes that were never used, which is most of them. It must stay empty. */
 export const UNUSED_LANE = new Lane(new ChunkPool(0));
-
-/** The memory that one lane is to blame for (bytes). */
-function costOf({ bytes, shared }: Chunk): number {
-  if (shared === null) return bytes.length;
-  return Math.max(MIN_COST, Math.ceil((bytes.length * READERS_PER_LAGGARD) / shared.stream!.readers));
-}
 
 /** Mailbox deliveries do not count, because a lost one is redelivered. */
 function countsAsMessage(type: number): boolean {

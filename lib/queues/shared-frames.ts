@@ -9,16 +9,13 @@ export class SharedFrames {
   /** A view of the current run, from `add` until `release`. */
   current: Chunk | null;
   readonly #pool: ChunkPool;
-  /**
-   * By priority. With one stream for all, a few waiting critical messages would
-   * keep all other messages in memory.
-   */
+  /** By priority. With one stream for all, a few waiting critical messages would keep all others in memory. */
   readonly #streams: SharedStream[];
 
-  constructor(pool: ChunkPool, readers: number) {
+  constructor(pool: ChunkPool) {
     this.current = null;
     this.#pool = pool;
-    this.#streams = Array.from({ length: LANE_COUNT }, () => ({ readers, chunk: null }));
+    this.#streams = Array.from({ length: LANE_COUNT }, () => ({ chunk: null }));
   }
 
   /** Copies the run `src[start, end)`, and returns `current`. */

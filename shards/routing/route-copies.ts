@@ -12,9 +12,9 @@ export class RouteCopies {
   /** The run's last frame, for the slow subscribers that keep only the newest message. */
   lastFrame: Uint8Array | null;
 
-  constructor(pool: ChunkPool, subscribers: number) {
-    this.plain = new SharedFrames(pool, subscribers);
-    this.withOffsets = new SharedFrames(pool, subscribers);
+  constructor(pool: ChunkPool) {
+    this.plain = new SharedFrames(pool);
+    this.withOffsets = new SharedFrames(pool);
     this.lastFrame = null;
   }
 

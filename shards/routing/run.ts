@@ -120,7 +120,7 @@ export class Run {
 
   /** Borrows the copies of `route`. A presence event may take the same route meanwhile, and must get its own. */
   beginSharing(route: Route, pool: ChunkPool): void {
-    this.copies = route.copies ?? new RouteCopies(pool, route.sessions.length + route.skipping.length);
+    this.copies = route.copies ?? new RouteCopies(pool);
     route.copies = null;
     this.mayMixTopics = route.mayMixTopics;
   }

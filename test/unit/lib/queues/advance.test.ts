@@ -14,7 +14,7 @@ import {
   OFFSET_TOTAL,
   readU32,
 } from '../../../../lib/wire/frame.js';
-import { LiveOffsets } from '../../../../lib/wire/past.js';
+import { LiveOffsets, PLACE_FRAME } from '../../../../lib/wire/past.js';
 import { FrameWriter } from '../../../../lib/wire/writer.js';
 import { appendWithOffset, packOffset } from '../../../../shards/routing/offsets.js';
 import { RouteCopies } from '../../../../shards/routing/route-copies.js';
@@ -44,7 +44,7 @@ class Line {
   /** Another subscriber of the shared runs, which reads nothing until the end. */
   readonly #other = new Lanes(this.#pool, OWNER);
   readonly #sharedBytes: Buffer[] = [];
-  readonly #copies = new RouteCopies(this.#pool, 10_000);
+  readonly #copies = new RouteCopies(this.#pool);
   readonly #isPlaced: boolean;
   readonly #places = new LiveOffsets();
   #place = 1;
@@ -178,6 +178,23 @@ describe('last values that move ahead of a later value in another lane', () => {
       ),
       { numRuns: 2000, seed: 7 },
     );
+  });
+
+  it('do not pass a value whose version has left on a link to a node', () => {
+    const lanes = new Lanes(new ChunkPool(LARGEST), { onExpired: () => {} });
+    const [first] = ['first', 'second'].map((topic) => {
+      const fields = { topic, sender: 1, from: 'me', lane: 2, encoding: Encoding.bytes };
+      const frame = writer.publish({ ...fields, payload: new Uint8Array(1) }).slice();
+      frame[OFFSET_FLAGS] |= Flag.retain;
+      const run = new Run();
+      run.open(run.from, frame, 0, frame.length).offset = packOffset(SLOT, 1);
+      appendWithOffset(lanes, run);
+      return Buffer.from(frame);
+    });
+    lanes.take(PLACE_FRAME, 0);
+    lanes.advance(2, sought('second'), false);
+    const { bytes, start } = lanes.take(LARGEST, 0)!;
+    assert.deepEqual(bytes.subarray(start, start + first.length), first);
   });
 
   it('leave messages on other topics behind', () => {

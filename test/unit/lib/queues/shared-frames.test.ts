@@ -47,7 +47,7 @@ describe('SharedFrames', () => {
 
   beforeEach(() => {
     pool = new ChunkPool(LARGEST);
-    streams = [new SharedFrames(pool, 1000), new SharedFrames(pool, 1000)];
+    streams = [new SharedFrames(pool), new SharedFrames(pool)];
   });
 
   it('gives each lane its frames in order, however the lanes are filled and read', () => {
@@ -103,11 +103,17 @@ describe('SharedFrames', () => {
 
   it('bounds the memory of a stuck lane with one message from each of many streams', () => {
     const lanes = newLanes();
-    for (let i = 0; i < 1000; i++) share(new SharedFrames(pool, 16), [lanes], message(2100));
+    for (let i = 0; i < 2000; i++) share(new SharedFrames(pool), [lanes], message(2100));
     assert.ok(pool.held < 2 * lanes.bytes, `${pool.held} bytes`);
   });
 
-  it('shares interleaved streams that have many readers', () => {
+  it('shares a long backlog of one stream', () => {
+    const all = Array.from({ length: 20 }, newLanes);
+    for (let i = 0; i < 4000; i++) share(streams[0], all, message(3000));
+    assert.ok(pool.held < 2 * all[0].bytes, `${pool.held} bytes`);
+  });
+
+  it('shares a burst on two interleaved streams', () => {
     const all = Array.from({ length: 20 }, newLanes);
     for (let i = 0; i < 100; i++) share(streams[i % 2], all, message(10_000));
     assert.ok(pool.held < 2 * all[0].bytes, `${pool.held} bytes`);
