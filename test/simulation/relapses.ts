@@ -85,7 +85,7 @@ export const RELAPSES: Record<string, Relapse> = {
   'both-shards-deliver': {
     finding: 'heard-twice',
     scenario: 'talk',
-    seed: 1,
+    seed: 4,
     file: 'shards/routing/cut.js',
     right: 'return !isBefore;',
     wrong: 'return true;',
