@@ -378,6 +378,7 @@ export class Outbox {
   lose(rewriter: Rewriter): void {
     this.detach();
     // The broker announces its holds again on the next connection.
+    this.unsifted.clear();
     for (const held of this.holds) {
       this.enqueueHeld(held, held.size);
       this.release(held);
@@ -589,14 +590,18 @@ export class Outbox {
    */
   private letOlderFirst(topic: OutgoingTopic): void {
     if (this.unsifted.size > 0) this.sift();
-    if (this.mayWaitInBulk(topic)) {
-      this.inBulk.delete(topic.seed);
-      const older = new HeldTopic(topic);
-      this.unsifted.set(topic.seed, older);
-      this.sift([this.bulk]);
-      this.enqueueHeld(older, older.size, this.urgent);
-    }
+    this.advance(topic);
     if (topic.held !== null) this.enqueueHeld(topic.held, topic.held.size, this.urgent);
+  }
+
+  /** Moves the topic's messages from the bulk queue to the urgent one. `unsifted` must be empty. */
+  private advance(topic: OutgoingTopic): void {
+    if (!this.mayWaitInBulk(topic)) return;
+    this.inBulk.delete(topic.seed);
+    const older = new HeldTopic(topic);
+    this.unsifted.set(topic.seed, older);
+    this.sift([this.bulk]);
+    this.enqueueHeld(older, older.size, this.urgent);
   }
 
   private mayWaitInBulk({ seed }: OutgoingTopic): boolean {
@@ -638,9 +643,15 @@ export class Outbox {
    */
   private enqueueHeld(held: HeldTopic, most: number, into: SendQueue | null = null): void {
     const { topic } = held;
+    let target = into;
     held.take(most, (bytes, start, end) => {
       const lane = bytes[start + OFFSET_LANE] & 7;
-      const queue = into ?? (lane < FIRST_BULK_LANE ? this.urgent : this.bulk);
+      // An urgent last value must not overtake older ones. The rest follows it, so the queue is searched once.
+      if (target === null && lane < FIRST_BULK_LANE && bytes[start + OFFSET_FLAGS] & Flag.retain) {
+        this.advance(topic);
+        target = this.urgent;
+      }
+      const queue = target ?? (lane < FIRST_BULK_LANE ? this.urgent : this.bulk);
       const size = end - start;
       const batch = this.openFor(queue, size);
       batch.bytes.set(bytes.subarray(start, end), batch.used);

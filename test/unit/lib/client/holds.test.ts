@@ -141,6 +141,26 @@ describe('A held topic', () => {
     assert.deepEqual(fresh(), ['last']);
   });
 
+  it('property: keeps last values in order, whatever their priorities and the holds', async () => {
+    const step = fc.constantFrom('critical', 'high', 'normal', 'low', 'hold', 'lift', 'credit', 'pause');
+    const property = fc.asyncProperty(fc.array(step, { maxLength: 60, size: 'max' }), async (steps) => {
+      await start({ window: 0 });
+      const { last } = broker;
+      let count = 0;
+      for (const [i, step] of steps.entries()) {
+        if (step === 'hold' || step === 'lift') last.hold('door', step === 'hold');
+        else if (step === 'credit') last.credit(i * 4 * KIB);
+        else if (step === 'pause') await settle();
+        else agent.publish('door', `${count++}`.padEnd(20 * KIB), { retain: true, priority: step });
+      }
+      last.hold('door', false);
+      last.credit(100_000_000);
+      await agent.close();
+      assert.deepEqual(last.texts().map(Number), [...Array(count).keys()]);
+    });
+    await fc.assert(property, { numRuns: 200, seed: 1 });
+  });
+
   it('lets critical messages, requests and replies pass', async () => {
     await start();
     await wait(0);
