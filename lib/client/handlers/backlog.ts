@@ -175,7 +175,7 @@ export class Backlog {
   private next(): Waiting | undefined {
     const { ahead, critical, urgent, bulk } = this;
     if (ahead.length > 0) return ahead.shift();
-    if (critical.length + urgent.length === 0 || (bulk.length > 0 && this.overtaken >= IN_A_ROW)) {
+    if (critical.length + urgent.length === 0 || (this.overtaken >= IN_A_ROW && this.mayBulkGo())) {
       this.overtaken = 0;
       return this.nextOf(bulk);
     }
@@ -183,6 +183,17 @@ export class Backlog {
     const isCriticalNext = critical.length > 0 && (urgent.length === 0 || this.criticalInARow < IN_A_ROW);
     this.criticalInARow = isCriticalNext && urgent.length > 0 ? this.criticalInARow + 1 : 0;
     return this.nextOf(isCriticalNext ? critical : urgent);
+  }
+
+  /** An urgent message waits in `bulk` behind a replay. It must not overtake older messages of its lane. */
+  private mayBulkGo(): boolean {
+    const first = this.bulk.first();
+    if (first === undefined) return false;
+    if (!isUrgent(first)) return true;
+    if (this.urgent.length > 0) return false;
+    if (first.message.lane !== LANE_CRITICAL) return true;
+    for (const { message } of this.critical.values()) if (message.topic === first.message.topic) return false;
+    return true;
   }
 
   private nextOf(line: Fifo<Waiting>): Waiting | undefined {

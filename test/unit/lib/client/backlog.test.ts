@@ -130,6 +130,17 @@ describe('Backlog', () => {
     assert.deepEqual([backlog.shift(), backlog.shift()], [urgent, bulk]);
   });
 
+  for (const lane of [0, 1])
+    it(`keeps the order of lane ${lane} when a replay begins while messages wait`, () => {
+      const backlog = new Backlog(10_000);
+      const all = Array.from({ length: 20 }, (_, i) => waiting(lane, 40 + i, i >= 10));
+      for (const one of all) backlog.push(one);
+      assert.deepEqual(
+        all.map(() => backlog.shift()),
+        all,
+      );
+    });
+
   it('is empty after clear()', () => {
     const backlog = new Backlog(100);
     assert.equal(backlog.push(waiting(0, 50)) && backlog.push(waiting(4, 50)), true);
