@@ -180,7 +180,7 @@ export class Inbox {
         this.offsets.slot,
         lane,
         offset,
-        isKept,
+        isKept || (this.offsets.mayBeLost(lane) ? null : false),
       );
       this.dispatch.deliver(message, topic);
       return;

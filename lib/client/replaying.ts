@@ -97,11 +97,11 @@ export class Replaying {
   /**
    * Whether it accepts a live message. `offset` is 0 if the message has none. `isKept` says that other
    * messages on the topic had offsets. Then one without was queued for an earlier connection, and the replay
-   * brings it too.
+   * brings it too. With null, the offset may be lost, and the topic is judged like the subscription's others.
    */
-  takesLive(slot: number, lane: number, offset: number, isKept: boolean): boolean {
+  takesLive(slot: number, lane: number, offset: number, isKept: boolean | null): boolean {
     if (offset !== 0) return this.#handover.acceptLive(slot, lane, offset);
-    const isUnkept = this.#handover.history !== null && !isKept;
+    const isUnkept = this.#handover.history !== null && (isKept === null ? this.hasUnkept : !isKept);
     this.hasUnkept ||= isUnkept;
     return this.isOpen || isUnkept;
   }
@@ -113,7 +113,7 @@ export function acceptingReplays(
   slot: number,
   lane: number,
   offset: number,
-  isKept: boolean,
+  isKept: boolean | null,
 ): readonly Replaying[] {
   const accepting: Replaying[] = [];
   for (const { replaying } of targets)

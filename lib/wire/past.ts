@@ -200,6 +200,8 @@ const MAX_DELAY = 60_000;
 export class LiveOffsets {
   /** The slot of the message that was last passed to `next`. */
   slot: number;
+  /** One bit for each lane that has had a place frame on this connection. */
+  private placed: number;
   private readonly slots: Uint8Array;
   private readonly left: Uint32Array;
   private readonly offsets: Float64Array;
@@ -208,6 +210,7 @@ export class LiveOffsets {
 
   constructor() {
     this.slot = 0;
+    this.placed = 0;
     this.slots = new Uint8Array(LANE_COUNT);
     this.left = new Uint32Array(LANE_COUNT);
     this.offsets = new Float64Array(LANE_COUNT);
@@ -222,10 +225,16 @@ export class LiveOffsets {
   /** Reads the payload `b[start, end)` of a `place` frame on `lane`. Returns false if it is malformed. */
   note(lane: number, b: Uint8Array, start: number, end: number): boolean {
     if (end - start !== 16 || b[start] >= MAX_SLOTS) return false;
+    this.placed |= 1 << lane;
     this.slots[lane] = b[start];
     this.left[lane] = readU32(b, start + 4);
     this.offsets[lane] = readU64(b, start + 8);
     return true;
+  }
+
+  /** Whether the place frame for the next message of `lane` may have gone to the previous connection. */
+  mayBeLost(lane: number): boolean {
+    return (this.placed & (1 << lane)) === 0;
   }
 
   /** Whether the next live message of `lane` has an offset. */
@@ -252,6 +261,7 @@ export class LiveOffsets {
 
   /** Call when a new connection begins. */
   clear(): void {
+    this.placed = 0;
     this.left.fill(0);
   }
 }

@@ -610,8 +610,8 @@ describe('ClientSession', () => {
       }
     }
 
-    async function subscribe(pattern: string): Promise<void> {
-      const subscribed = agent.subscribe(pattern, () => undefined, { replay: 0 });
+    async function subscribe(pattern: string, onTopic = (_: string) => {}): Promise<void> {
+      const subscribed = agent.subscribe(pattern, ({ topic }) => onTopic(topic), { replay: 0 });
       replay(requests().at(-1)!);
       await subscribed;
     }
@@ -648,6 +648,20 @@ describe('ClientSession', () => {
       deliver(message('a', 'other', 7), 2);
       await comeBack();
       await until('the request', () => requests().length === 1);
+    });
+
+    it('leave a message on a new topic to the replay if its offset was lost with the connection', async () => {
+      await start();
+      const heard: string[] = [];
+      await subscribe('a.*', (topic) => heard.push(topic));
+      Object.assign(broker.welcome, { resumed: true, missed: 1 });
+      await comeBack();
+      await until('the request', () => requests().length === 1);
+      broker.last.deliver('a.kept', 'other', 7);
+      deliver(message('a.unkept', 'other', 7), 0);
+      replay(requests()[0]);
+      await until('a message', () => heard.length > 0);
+      assert.deepEqual(heard, ['a.unkept']);
     });
 
     it('report how long messages may have waited at the broker', async () => {
