@@ -207,11 +207,13 @@ export class Shard implements ExchangeHost, MailboxHost, ShardParts {
     this.delivery = new Delivery(this.exchange, this.mailboxes, sessionOf);
     this.sessions.onUnread = (session) => this.delivery.renewAll(session);
     this.cluster = new ClusterView(this.exchange, workers > config.shards ? config.shards : null);
+    this.barrier = new SubscriptionBarrier(this.exchange, this.interest, (home) =>
+      this.queries.one(home, { op: 'barrier' }),
+    );
     this.queries = new ClusterQuery(this);
     this.deadLetterAdmin = new DeadLetterAdmin(this.queries, node);
     this.mailboxAdmin = new MailboxAdmin(this.queries, this.table);
     this.publishing = new Publishing(this.exchange, this.assured, history, retained, config.verifyChecksums);
-    this.barrier = new SubscriptionBarrier(this.exchange, this.interest);
     const numbers = boot.numbers ?? new NumbersInMemory();
     this.limiter = new Limiter(this.exchange, this.table, numbers, config.rightsFile !== undefined);
     this.sessions.onSubscribing = (session, patterns) => this.limiter.subscribing(session, patterns);

@@ -136,11 +136,13 @@ class SharedSubscription implements Subscription {
   readonly pattern: string;
   private readonly consumer: ClientConsumer;
   private readonly owner: ClientConsumers;
+  private readonly calls: Calls;
 
-  constructor(pattern: string, consumer: ClientConsumer, owner: ClientConsumers) {
+  constructor(pattern: string, consumer: ClientConsumer, owner: ClientConsumers, calls: Calls) {
     this.pattern = pattern;
     this.consumer = consumer;
     this.owner = owner;
+    this.calls = calls;
   }
 
   /** Running handlers may still ack their messages. The rest goes to other members. */
@@ -149,9 +151,8 @@ class SharedSubscription implements Subscription {
     return Promise.resolve();
   }
 
-  /** The mailbox subscribes on the agent's behalf, so there is nothing to wait for. */
   everywhere(): Promise<void> {
-    return Promise.resolve();
+    return this.calls.everywhere();
   }
 }
 
@@ -500,7 +501,7 @@ export class Subscriptions {
         ? settings
         : { ...settings, prefetch: Math.min(settings.prefetch, limit), maxInFlight: limit };
     const consumer = await this.consumers.add(limited, handler);
-    return new SharedSubscription(pattern, consumer, this.consumers);
+    return new SharedSubscription(pattern, consumer, this.consumers, this.calls);
   }
 
   everywhere(subscription: ActiveSubscription): Promise<void> {

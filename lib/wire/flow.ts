@@ -43,6 +43,8 @@ export const Ability = {
   routes: 131_072,
   /** The broker accepts `room`. */
   room: 262_144,
+  /** The node answers the query `barrier`. */
+  barriers: 524_288,
 } as const;
 
 const NO_TOPIC = new Uint8Array(0);

@@ -11,6 +11,7 @@ import { MAX_RECORD } from '../../lib/links.js';
 import type { ClusterNode } from '../../lib/mesh.js';
 import type { SlowAgent } from '../../lib/telemetry/slow-agents.js';
 import type { Sessions } from '../agents/sessions.js';
+import type { SubscriptionBarrier } from '../cluster/subscription-barrier.js';
 import { encodeControlMessage } from '../control/messages.js';
 import { PendingRequests } from '../control/pending-requests.js';
 import {
@@ -39,8 +40,8 @@ import type { Taps } from './taps.js';
 
 /**
  * How long another shard may take to answer (ms). The short limit applies to storing a replayed letter, to
- * listing slow agents or held tasks, and to taps. Another node gets twice as long, because it must ask its own
- * shards.
+ * listing slow agents or held tasks, to taps and to barriers. Another node gets twice as long, because it must
+ * ask its own shards.
  */
 const TIMEOUT = 5000;
 const SHORT_TIMEOUT = 1500;
@@ -49,6 +50,7 @@ const TIMEOUTS: { readonly [Op in Query['op']]?: number } = {
   slow: SHORT_TIMEOUT,
   tasks: SHORT_TIMEOUT,
   tap: SHORT_TIMEOUT,
+  barrier: SHORT_TIMEOUT,
   // Twice this is still less than the time that the SDK waits for an answer.
   route: 4000,
 };
@@ -63,6 +65,7 @@ export interface QueryParts {
   readonly table: MailboxTable;
   readonly mailboxes: Mailboxes;
   readonly cluster: ClusterView;
+  readonly barrier: SubscriptionBarrier;
 }
 
 export class ClusterQuery {
@@ -79,6 +82,7 @@ export class ClusterQuery {
   readonly #table: MailboxTable;
   readonly #mailboxes: Mailboxes;
   readonly #cluster: ClusterView;
+  readonly #barrier: SubscriptionBarrier;
   readonly #letterAnswers: LetterAnswers;
   readonly #mailboxAnswers: MailboxAnswers;
   #activityAnswers: Promise<ActivityAnswers> | undefined;
@@ -86,7 +90,7 @@ export class ClusterQuery {
   /** Loaded at the first poll of a tap. */
   #taps: Promise<Taps> | undefined;
 
-  constructor({ exchange, interest, sessions, table, mailboxes, cluster }: QueryParts) {
+  constructor({ exchange, interest, sessions, table, mailboxes, cluster, barrier }: QueryParts) {
     const { node, workers, shards, incarnation } = exchange.settings;
     this.node = workers > shards ? node : '';
     this.slowAgents = () => [];
@@ -96,6 +100,7 @@ export class ClusterQuery {
     this.#table = table;
     this.#mailboxes = mailboxes;
     this.#cluster = cluster;
+    this.#barrier = barrier;
     this.#letterAnswers = new LetterAnswers(exchange, table, mailboxes, this.node, (mailbox, letter) =>
       this.#askHome(mailbox, { op: 'put', mailbox: mailbox.notice.name, letter: packed(letter) }),
     );
@@ -165,6 +170,7 @@ export class ClusterQuery {
   /** Answers from the data of this shard. An expected error becomes a `failed` answer. */
   async #own(query: Query): Promise<Answer> {
     if (isForFigures(query)) return (await this.figures(query)) ?? silent('The primary');
+    if (query.op === 'barrier') return this.#barrier.everywhere().then(() => ({ op: 'passed' }));
     if (query.op === 'slow') return { op: 'slow', page: { slow: this.slowAgents(), missing: [] } };
     if (query.op === 'activity' || query.op === 'tasks') return (await this.#loadActivity()).answer(query);
     if (query.op === 'grant') return grantAnswer(this.#sessions, query.agentId);
@@ -197,7 +203,7 @@ export class ClusterQuery {
 
   /** Answers from the data of this whole node. */
   async #ofNode(query: Query): Promise<Answer> {
-    if (isForFigures(query)) return this.#own(query);
+    if (isForFigures(query) || query.op === 'barrier') return this.#own(query);
     const { settings, sleepers } = this.#exchange;
     const { shards, node } = settings;
     const slots = Array.from({ length: shards }, (_, slot) => slot).filter((slot) => !sleepers.has(slot));

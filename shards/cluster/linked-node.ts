@@ -149,7 +149,8 @@ export class LinkedNode implements Sink {
           Ability.taps |
           Ability.activity |
           Ability.updates |
-          Ability.routes,
+          Ability.routes |
+          Ability.barriers,
       ),
     );
   }

@@ -200,6 +200,7 @@ const QUERIES: { readonly [Op in Query['op']]: Check } = {
   activity: shape({ search: text, limit: count, overdue: list(text) }),
   tasks: shape({ agents: orNull(list(text)) }),
   slow: shape({}),
+  barrier: shape({}),
   tap: shape({ id: text, wanted: orNull(tapFilter), scope, replyPrefix: orNull(text) }),
   stats: shape({ window: count }),
   history: shape({ first: count, count: (value) => count(value) && (value as number) <= MINUTES_PER_PAGE }),
@@ -234,6 +235,7 @@ const ANSWERS: { readonly [Op in Answer['op']]: Check } = {
   stats: shape({ nodes: list(shape({ node: text, reading, shards: list(shardStats) })), missing }),
   history: shape({ nodes: list(shape({ node: text, minutes: list(orNull(reading)) })), missing }),
   route: shape({ report: routeReport }),
+  passed: shape({}),
   failed: shape({ code: text, message: long }),
 };
 

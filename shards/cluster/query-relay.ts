@@ -50,7 +50,9 @@ export class QueryRelay {
     const { ask, node: name } = envelope;
     const node = this.#linked.get(name ?? '');
     const isTooOld = node !== undefined && ask !== null && !understands(node, ask);
-    if (node !== undefined && !isTooOld && node.session.lanes.control.bytes < MAX_WAITING)
+    // A node that has missed a barrier is not waited for again.
+    const isPassedOver = ask?.op === 'barrier' && node?.answers === false;
+    if (node !== undefined && !isTooOld && !isPassedOver && node.session.lanes.control.bytes < MAX_WAITING)
       this.#sendToNode(node, envelope);
     else if (ask !== null) {
       let answer = this.#hasNone(name ?? '', ask) ? failed(new FlowbusError('NO_JOURNAL')) : null;
@@ -128,6 +130,7 @@ function understands({ abilities, status }: LinkedNode, ask: Query): boolean {
   if (ask.op === 'activity' || ask.op === 'tasks' || ask.op === 'release')
     return (abilities & Ability.activity) !== 0;
   if (ask.op === 'route') return (abilities & Ability.routes) !== 0;
+  if (ask.op === 'barrier') return (abilities & Ability.barriers) !== 0;
   const isAboutRights = ask.op === 'grant' || ('scope' in ask && ask.scope !== undefined);
   return !isAboutRights || status?.rights !== undefined;
 }

@@ -3,6 +3,8 @@
  *
  * A shard asks the gateway, which has already queued the subscriptions on each link. The gateway sends a
  * barrier after them. Each node answers once all its shards have applied everything before the barrier.
+ *
+ * A mailbox is announced by its home node. So that node must send a barrier too.
  */
 
 import { encodeControlMessage } from '../control/messages.js';
@@ -20,8 +22,13 @@ const GATEWAY_LIMIT = { checks: 12 };
 class Wait {
   readonly done: Promise<void>;
   resolve: () => void;
+  /** The nodes that are to send a barrier too, and their answers once they were asked. */
+  readonly homes: Set<string>;
+  answers: Promise<unknown>[];
 
   constructor() {
+    this.homes = new Set();
+    this.answers = [];
     this.resolve = () => {};
     this.done = new Promise((resolve) => {
       this.resolve = resolve;
@@ -33,27 +40,32 @@ class Wait {
 export class SubscriptionBarrier {
   readonly #exchange: Exchange;
   readonly #interest: Interest;
+  readonly #askHome: (node: string) => Promise<unknown>;
   readonly #pending: PendingRequests<Wait>;
   #next: Wait | null;
 
-  constructor(exchange: Exchange, interest: Interest) {
+  constructor(exchange: Exchange, interest: Interest, askHome: (node: string) => Promise<unknown>) {
     this.#exchange = exchange;
     this.#interest = interest;
+    this.#askHome = askHome;
     this.#pending = new PendingRequests((wait) => this.#finish(wait));
     this.#next = null;
   }
 
   /**
    * Resolves when all local shards and all linked nodes have applied every subscription made so far. It does
-   * not wait for a stalled shard or node.
+   * not wait for a stalled shard or node. The mailboxes of the nodes in `homes` are then known everywhere too.
    */
-  async everywhere(): Promise<void> {
+  async everywhere(homes: readonly string[] = []): Promise<void> {
     const near = this.#interest.settled();
     if (this.#exchange.gateway?.up) {
       this.#next ??= new Wait();
-      const { done } = this.#next;
-      if (this.#pending.size === 0) this.#ask(this.#next);
-      await done;
+      const wait = this.#next;
+      for (const node of homes) wait.homes.add(node);
+      if (this.#pending.size === 0) this.#ask(wait);
+      await wait.done;
+      // A home names no homes itself. Otherwise two nodes could wait for each other.
+      if (homes.length > 0) await Promise.all(wait.answers);
     }
     await near;
   }
@@ -84,6 +96,7 @@ export class SubscriptionBarrier {
   #ask(wait: Wait): void {
     const gateway = this.#exchange.gateway!;
     this.#next = null;
+    wait.answers = [...wait.homes].map(this.#askHome);
     gateway.tell(
       encodeControlMessage({ t: 'cluster-barrier', n: this.#pending.add(gateway.slot, wait, GATEWAY_LIMIT) }),
     );

@@ -310,3 +310,11 @@ export function jsonPage(directory: Directory, query: Filter, maxBytes: number, 
 function mutable(record: ReturnType<typeof publicRecord>): ListedAgent {
   return { ...record, capabilities: [...record.capabilities] };
 }
+
+/** Resolves when every reachable node knows the session's subscriptions, and the mailboxes that it shares. */
+export function everywhere(
+  { barrier, consuming }: Pick<ConnectionContext, 'barrier' | 'consuming'>,
+  session: Session,
+): Promise<void> {
+  return session.stayUntil(barrier.everywhere(consuming.farHomesOf(session)));
+}

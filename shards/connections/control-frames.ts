@@ -13,7 +13,7 @@ import { readUtf8 } from '../../lib/wire/text.js';
 import { controlFrame, encodeControl } from '../../lib/wire/writer.js';
 import type { Session } from '../routing/session.js';
 import type { BinaryConnection } from './binary.js';
-import { agentPage, checkSubscribing, consume, searchPage, subscribe } from './commands.js';
+import { agentPage, checkSubscribing, consume, everywhere, searchPage, subscribe } from './commands.js';
 import type { ConnectionContext } from './context.js';
 import { renew } from './renewal.js';
 import { routeOf } from './route-question.js';
@@ -84,7 +84,7 @@ export class ControlFrames {
           break;
         }
         case FrameType.everywhere:
-          this.#acknowledge(session, reference, session.stayUntil(this.#context.barrier.everywhere()));
+          this.#acknowledge(session, reference, everywhere(this.#context, session));
           break;
         case FrameType.unsubscribe: {
           const { patterns } = this.codec.decode('unsubscribe', bytes, reader.payloadStart, end);

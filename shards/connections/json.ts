@@ -2,6 +2,7 @@
  * One connection that speaks the JSON protocol. Each WebSocket text message holds one operation, one answer or
  * one delivered message. docs/json.md is the contract.
  */
+
 import { randomUUID } from 'node:crypto';
 import type { Socket } from 'node:net';
 import { ERRORS, type ErrorCode, FlowbusError } from '../../lib/errors.js';
@@ -27,7 +28,7 @@ import type { Opened } from '../agents/sessions.js';
 import { LOST } from '../control/leaving.js';
 import type { Session } from '../routing/session.js';
 import type { MovedAgent, Sink } from '../routing/sink.js';
-import { admit, checkSubscribing, consume, jsonPage, specOf, subscribe } from './commands.js';
+import { admit, checkSubscribing, consume, everywhere, jsonPage, specOf, subscribe } from './commands.js';
 import type { ConnectionContext } from './context.js';
 import { FramingPublisher, type UnframedMessage } from './framing-publisher.js';
 import { type HeldPublish, HeldPublishes } from './held-publishes.js';
@@ -211,7 +212,7 @@ export class JsonConnection implements Sink, PacedClient {
         break;
       }
       case 'everywhere':
-        this.#acknowledge(session, reference, session.stayUntil(this.#context.barrier.everywhere()));
+        this.#acknowledge(session, reference, everywhere(this.#context, session));
         break;
       case 'renew':
         this.#renew(session, operation);

@@ -107,7 +107,11 @@ export interface Viewer {
 /** Asks who would get a message. With a viewer, a shard answers as if the receivers hidden from it did not exist. */
 export type RouteQuery = { op: 'route'; topic: string; viewer?: Viewer | undefined };
 
+/** Asks a node to answer once all other nodes know its mailboxes. */
+export type BarrierQuery = { op: 'barrier' };
+
 export type Query =
+  | BarrierQuery
   | FiguresQuery
   | LetterQuery
   | MailboxQuery
@@ -132,6 +136,7 @@ export type Answer =
   | { op: 'stats'; nodes: NodeWindow[]; missing: string[] }
   | { op: 'history'; nodes: NodeMinutes[]; missing: string[] }
   | { op: 'route'; report: RouteReport }
+  | { op: 'passed' }
   | { op: 'failed'; code: string; message: string };
 
 /** Carries a query, or its answer, between two shards. In an answer, `ask` is null. */

@@ -242,6 +242,17 @@ export class Consuming {
     return this.#exchange.peers[this.#exchange.whereabouts.workerOf(session)] ?? null;
   }
 
+  /** The other nodes on which the session's groups and capabilities have their mailboxes. */
+  farHomesOf(session: Session): string[] {
+    const nodes = new Set<string>();
+    for (const { name, spec } of session.consumes?.values() ?? []) {
+      const node = this.#table.named(name)?.notice.node;
+      if (spec.kind !== 'agent' && node !== undefined) nodes.add(node);
+    }
+    nodes.delete(this.#exchange.settings.node);
+    return [...nodes];
+  }
+
   /** Whether mailboxes keep tasks for the session until it asks for them on its new connection. */
   isAwaited(session: Session): boolean {
     return this.#absences.has(session) || this.#pendingLeaves.has(session.sender.number);

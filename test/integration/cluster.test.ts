@@ -99,6 +99,21 @@ describe('a cluster', function () {
     for (const numbers of got) assert.deepEqual(numbers, expected);
   });
 
+  it('gives a new group the messages of every node after everywhere()', async () => {
+    const worker = await join(a.url, 'worker');
+    const publishers = await Promise.all([b, c].map(({ url }) => join(url)));
+    let count = 0;
+    for (let i = 0; i < 20; i++) {
+      const subscription = await worker.subscribe(`fresh.${i}`, () => void count++, { group: 'crew' });
+      await subscription.everywhere();
+      for (const publisher of publishers) publisher.publish(`fresh.${i}`, '');
+    }
+    await until(
+      () => `40 messages, but ${count}`,
+      () => count === 40,
+    );
+  });
+
   it('stops sending to a node where nobody subscribes any more', async () => {
     const subscriber = await join(b.url, 'subscriber');
     const subscription = await subscriber.subscribe('gone.x', () => {});

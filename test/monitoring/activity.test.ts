@@ -223,10 +223,15 @@ describe('the activity of agents on two nodes', function () {
     const topics: string[] = [];
     while (homes.size < 2) {
       const topic = `jobs.${topics.length}`;
-      await stuck.subscribe(topic, (message) => (held.push(message) ? forever() : null), {
-        group: 'crew',
-        maxAttempts: 1,
-      });
+      const subscription = await stuck.subscribe(
+        topic,
+        (message) => (held.push(message) ? forever() : null),
+        {
+          group: 'crew',
+          maxAttempts: 1,
+        },
+      );
+      await subscription.everywhere();
       const { node } = await mailboxNamed(`group:crew:${topic}`);
       topics.push(homes.has(node) ? '' : topic);
       homes.add(node);
@@ -273,7 +278,7 @@ describe('the activity of agents on two nodes', function () {
       // The ack that follows this return must not settle the task.
       if (seen.push(redelivered) === 1) await once(signal, 'abort');
     };
-    await only.subscribe('solo', work, { group: 'crew', maxAttempts: 1 });
+    await (await only.subscribe('solo', work, { group: 'crew', maxAttempts: 1 })).everywhere();
     await boss.publish('solo', 'job', { assured: true });
     await until('the task', () => seen.length === 1);
     assert.equal((await release('group:crew:solo', 'only')).body.others, 0);
@@ -293,10 +298,10 @@ describe('the activity of agents on two nodes', function () {
       await untilRow('only', ({ handlers }) => handlers?.running === 1);
       throw new Error('The database is down.');
     };
-    await only.subscribe('pair', work, { group: 'crew', retryBase: 10 });
+    await (await only.subscribe('pair', work, { group: 'crew', retryBase: 10 })).everywhere();
     for (const job of ['a', 'b']) await boss.publish('pair', job, { assured: true });
     await until('both tasks', () => runs.length === 2);
-    await release('group:crew:pair', 'only');
+    assert.equal((await release('group:crew:pair', 'only')).body.released, 2);
     await until('the retry', () => runs.length === 5);
     assert.deepEqual(runs, ['a', 'b', 'a', 'b', 'b']);
   });
