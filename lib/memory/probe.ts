@@ -20,7 +20,8 @@ export interface ProbeOptions {
   /** Default: /dev/shm. */
   dir?: string;
   /**
-   * Milliseconds for the child to start, map and swap. Default: 5000 (a cold start on a busy core takes 1 s).
+   * Milliseconds for the child to start, map and swap. Default: 20,000. A starved machine can need over 5 s, and
+   * a failed probe leaves the node without history and last values until its next start.
    */
   timeLimit?: number;
   /** The program that the child runs. Default: probe-child. */
@@ -29,7 +30,7 @@ export interface ProbeOptions {
 
 /** Whether segments can be used. If not, links use Unix sockets. Never rejects. */
 export async function probeSharedMemory(options: ProbeOptions = {}): Promise<boolean> {
-  const { dir = SHARED_MEMORY_DIR, timeLimit = 5000 } = options;
+  const { dir = SHARED_MEMORY_DIR, timeLimit = 20_000 } = options;
   const program = options.program ?? fileURLToPath(new URL('./probe-child.js', import.meta.url));
   const path = join(dir, `flowbus-probe-${process.pid}-${Date.now().toString(36)}`);
   try {
