@@ -146,11 +146,13 @@ describe('messages', () => {
       const client = await join(node.url, nameOn(0, 'client'));
       const errors: string[] = [];
       client.on('error', (error) => errors.push(error.code));
-      await assert.rejects(client.request(server.agentId, 'x', { timeout: 50 }), { code: 'TIMEOUT' });
+      // On a busy machine a request may expire before it reaches the handler.
+      while (requests.length === 0)
+        await assert.rejects(client.request(server.agentId, 'x', { timeout: 50 }), { code: 'TIMEOUT' });
       const second = client.request(server.agentId, 'y');
-      await until('both', () => requests.length === 2);
+      await until('the second', () => requests.at(-1)!.text() === 'y');
       requests[0].reply('too late');
-      requests[1].reply('in time');
+      requests.at(-1)!.reply('in time');
       assert.equal((await second).text(), 'in time');
       assert.deepEqual(errors, []);
     });
