@@ -11,7 +11,6 @@ import { MAX_RECORD } from '../../lib/links.js';
 import type { ClusterNode } from '../../lib/mesh.js';
 import type { SlowAgent } from '../../lib/telemetry/slow-agents.js';
 import type { Sessions } from '../agents/sessions.js';
-import type { SubscriptionBarrier } from '../cluster/subscription-barrier.js';
 import { encodeControlMessage } from '../control/messages.js';
 import { PendingRequests } from '../control/pending-requests.js';
 import {
@@ -28,6 +27,7 @@ import type { Mailboxes } from '../mailboxes/mailboxes.js';
 import type { Exchange } from '../routing/exchange.js';
 import type { Interest } from '../routing/interest.js';
 import type { Peer } from '../routing/peer.js';
+import type { SubscriptionBarrier } from '../routing/subscription-barrier.js';
 import type { ActivityAnswers } from './activity-answers.js';
 import { type Answered, failed, mergeAnswers } from './answers.js';
 import type { ClusterView } from './cluster-view.js';

@@ -33,13 +33,13 @@ import type { Session } from '../routing/session.js';
 import { ClusterAgents } from './cluster-agents.js';
 import { ForeignSenders } from './foreign-ids.js';
 import { LinkedNode } from './linked-node.js';
+import { NodeBarriers } from './node-barriers.js';
 import { NodeControl } from './node-control.js';
 import { NodeHistory } from './node-history.js';
 import { NodeInbound } from './node-inbound.js';
 import { NodeMailboxes } from './node-mailboxes.js';
 import { knowsRevocations, NodeRevocations } from './node-revocations.js';
 import { NodeValues } from './node-values.js';
-import { NodeBarriers } from './subscription-barrier.js';
 
 export interface GatewayBoot {
   /** The gateway's slot follows the slots of the shards. */

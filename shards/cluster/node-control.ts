@@ -18,11 +18,11 @@ import type { Exchange } from '../routing/exchange.js';
 import type { Interest } from '../routing/interest.js';
 import type { ClusterAgents } from './cluster-agents.js';
 import type { LinkedNode } from './linked-node.js';
+import type { NodeBarriers } from './node-barriers.js';
 import type { NodeHistory } from './node-history.js';
 import type { NodeMailboxes } from './node-mailboxes.js';
 import type { NodeRevocations } from './node-revocations.js';
 import type { NodeValues } from './node-values.js';
-import type { NodeBarriers } from './subscription-barrier.js';
 
 /** The limit on the patterns of one node. A shard reports fewer than this. */
 const MAX_NODE_PATTERNS = 1_048_576;
