@@ -8,7 +8,6 @@ import { OFFSET_LANE } from '../lib/wire/frame.js';
 import type { ClusterQuery } from './admin/cluster-query.js';
 import type { ClusterView } from './admin/cluster-view.js';
 import type { Sessions } from './agents/sessions.js';
-import type { SubscriptionBarrier } from './cluster/subscription-barrier.js';
 import { numberOfHandle } from './control/mailbox-notice.js';
 import type { ControlMessage } from './control/messages.js';
 import type { Arrivals } from './handover/arrivals.js';
@@ -27,6 +26,7 @@ import type { Exchange } from './routing/exchange.js';
 import type { ControlHandler } from './routing/inbound.js';
 import type { Peer } from './routing/peer.js';
 import type { SenderId } from './routing/sender-ids.js';
+import type { SubscriptionBarrier } from './routing/subscription-barrier.js';
 
 /** The parts of a shard that other workers address. `Shard` implements this. */
 export interface ShardParts {

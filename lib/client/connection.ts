@@ -7,6 +7,7 @@ import { type HandlersReport, handlersPayload, isCheckupBatch } from '../wire/ch
 import type { ControlCodec, ControlKind, ControlPayloads, Welcome } from '../wire/control.js';
 import { Ability, abilitiesPayload } from '../wire/flow.js';
 import { Encoding, FrameType, writeU64 } from '../wire/frame.js';
+import { utf8 } from '../wire/text.js';
 import { isClockBatch, Transit } from '../wire/transit.js';
 import { controlFrame } from '../wire/writer.js';
 import { ReceiveWindow, type ReceiveWindowOwner } from './broker/receive-window.js';
@@ -90,6 +91,8 @@ export class BrokerConnection implements TransportReader, ReceiveWindowOwner {
   private onPong: (() => void)[];
   /** Null if the broker sends no clock frames. */
   transit: Transit | null;
+  /** The broker sends replies past the credit. */
+  isExpediting: boolean;
   private timer: ReturnType<typeof setTimeout> | undefined;
 
   /** `timeout`: how long to wait for the welcome (ms). */
@@ -121,6 +124,7 @@ export class BrokerConnection implements TransportReader, ReceiveWindowOwner {
     this.isWaking = false;
     this.onPong = [];
     this.transit = null;
+    this.isExpediting = false;
     this.timer = setTimeout(() => {
       this.fail('CONNECT_FAILED', `no welcome within ${Math.round(timeout)} ms`);
     }, timeout);
@@ -266,6 +270,15 @@ export class BrokerConnection implements TransportReader, ReceiveWindowOwner {
     writeU64(payload, 0, limit);
     const isRoom = !isProgress && ((this.abilities ?? 0) & Ability.room) !== 0;
     this.sendFrame(isRoom ? FrameType.room : FrameType.credit, Encoding.bytes, payload, 0);
+  }
+
+  /** Asks the broker, once, to send replies to `address` past the credit. Returns false if it cannot. */
+  expedite(address: string): boolean {
+    if (!this.isExpediting && this.isLive && ((this.abilities ?? 0) & Ability.expedite) !== 0) {
+      this.isExpediting = true;
+      this.sendFrame(FrameType.expedite, Encoding.bytes, utf8(address), 0);
+    }
+    return this.isExpediting;
   }
 
   /** `waiting` received bytes still wait for handlers. They are deducted from the broker's credit. */

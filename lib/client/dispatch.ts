@@ -23,7 +23,7 @@ import { nextTurn } from './clock.js';
 import type { Emitter } from './events.js';
 import { Backlog, isOver, NO_DEADLINE, type Task, type Waiting } from './handlers/backlog.js';
 import { HandlerSlots, Isolation } from './handlers/handler-slots.js';
-import { HandlerWindows } from './handlers/handler-windows.js';
+import { HandlerWindows, UNCOUNTED_PART } from './handlers/handler-windows.js';
 import { OwnAddress } from './handlers/own-address.js';
 import {
   extraForCritical,
@@ -74,6 +74,8 @@ const DIRECT_GRACE = USABLE_FOR + 500;
  * After this long (ms) without a direct message, a draining agent assumes that senders choose other agents.
  */
 const DIRECT_QUIET = 300;
+/** The share of `maxBuffered` that messages may fill while handlers await the broker. The rest is for those in transit. */
+const READ_AHEAD_PART = 0.75;
 /** No limit on the tasks taken from the backlog. */
 const MAX_TASKS = Number.POSITIVE_INFINITY;
 
@@ -711,14 +713,23 @@ export class Dispatch implements HandlerSlot {
 
   /** Tells the connection by how many bytes to cut the broker's credit. */
   private report(): void {
-    const inWindows = this.windows.withheld();
-    const mayWaitForBroker =
-      this.isSuspended || ((this.free <= 0 || inWindows > 0) && this.session.awaitsBroker());
-    // A draining agent fetches the messages that wait for it at the broker.
-    const uncounted = this.isDraining ? this.maxKept >>> 2 : 0;
-    this.withheld = mayWaitForBroker ? 0 : Math.max(0, this.backlog.bytes + inWindows - uncounted);
+    this.withheld = this.toWithhold();
     this.session.onProgress(this.withheld, this.hasStarted);
     this.hasStarted = false;
+  }
+
+  private toWithhold(): number {
+    const inWindows = this.windows.withheld();
+    const waiting = this.backlog.bytes + inWindows;
+    if (this.isSuspended) return 0;
+    if ((this.free <= 0 || inWindows > 0) && this.session.awaitsBroker()) {
+      // The handlers may await a reply that is queued behind other messages. So the agent reads on while it has room.
+      const part = inWindows > 0 ? READ_AHEAD_PART - UNCOUNTED_PART : READ_AHEAD_PART;
+      const excess = waiting - Math.floor(this.maxKept * part);
+      return excess > 0 && this.session.expediteAnswers() ? excess : 0;
+    }
+    // A draining agent fetches the messages that wait for it at the broker.
+    return Math.max(0, waiting - (this.isDraining ? this.maxKept >>> 2 : 0));
   }
 
   private workOff(): void {

@@ -144,7 +144,11 @@ export class ClientSession implements CallSender {
     this.mailboxPressure = new MailboxesUnderPressure(this.events);
     this.directory = new DirectoryClient(this.calls, () => this.isConnected);
     this.profile = new Profile(this);
-    this.watch = new RequestWatch(this.requests, this.directory, () => this.dispatch.withheld > 0);
+    this.watch = new RequestWatch(
+      this.requests,
+      this.directory,
+      () => this.dispatch.withheld > 0 && !this.connection?.isExpediting,
+    );
     this.losses = new Losses(this.events);
     this.onEnded = () => {};
     this.ended = new Promise((_, reject) => {
@@ -362,6 +366,12 @@ export class ClientSession implements CallSender {
       this.outbox.isStalled ||
       !this.subscriptions.replays.isEmpty
     );
+  }
+
+  /** Makes the broker's answers pass its backlog, and returns whether all do. A replay begins only behind it. */
+  expediteAnswers(): boolean {
+    if (!this.subscriptions.replays.isEmpty || this.calls.has('replay')) return false;
+    return this.connection?.expedite(this.replyAddress) === true;
   }
 
   /** `waiting`: received bytes that still wait for their handlers. */

@@ -45,6 +45,8 @@ export const Ability = {
   room: 262_144,
   /** The node answers the query `barrier`. */
   barriers: 524_288,
+  /** The broker accepts `expedite`. */
+  expedite: 1_048_576,
 } as const;
 
 const NO_TOPIC = new Uint8Array(0);

@@ -90,9 +90,10 @@ export const FrameType = {
   report: 49,
   changed: 50,
   busy: 51,
+  expedite: 52,
 } as const;
 export type FrameType = (typeof FrameType)[keyof typeof FrameType];
-export const LAST_FRAME_TYPE = FrameType.busy;
+export const LAST_FRAME_TYPE = FrameType.expedite;
 
 export const Flag = {
   assured: 1,

@@ -43,6 +43,7 @@ const ABILITIES = abilitiesFrame(
     Ability.updates |
     Ability.routes |
     Ability.room |
+    Ability.expedite |
     Ability.renewal,
 );
 /**

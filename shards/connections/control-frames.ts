@@ -1,7 +1,7 @@
 /** Handles the control frames of the binary protocol, with one case for each type. */
 
 import { FlowbusError } from '../../lib/errors.js';
-import { MAX_TOPIC_BYTES } from '../../lib/topics/topic.js';
+import { MAX_TOPIC_BYTES, REPLY_PREFIX } from '../../lib/topics/topic.js';
 import type { BatchReader } from '../../lib/wire/batch.js';
 import { checksumHolds } from '../../lib/wire/checksum.js';
 import { readHandlers } from '../../lib/wire/checkup.js';
@@ -56,6 +56,13 @@ export class ControlFrames {
             throw new FlowbusError('BAD_CONTROL', 'A credit frame must have 8 bytes.');
           session.setSendLimit(readU64(bytes, reader.payloadStart), reader.type === FrameType.credit);
           break;
+        case FrameType.expedite: {
+          const address = readUtf8(bytes, reader.payloadStart, end);
+          if (reader.payloadSize > MAX_TOPIC_BYTES || !address.startsWith(REPLY_PREFIX))
+            throw new FlowbusError('BAD_CONTROL', 'An expedite frame must hold a reply address.');
+          session.expedite(address);
+          break;
+        }
         case FrameType.abilities:
           this.#connection.understands(session, readAbilities(bytes, reader.payloadStart, end));
           break;

@@ -40,7 +40,7 @@ class RunningReplay implements SessionReplay {
     this.reading = null;
     this.after = [];
     this.isInterrupted = false;
-    this.feed = () => Feed.waits;
+    this.feed = () => Feed.joins;
     this.finish = () => {};
   }
 }

@@ -81,6 +81,7 @@ const CARRIED = [
   'unread',
   'handed',
   'sendLimit',
+  'expedited',
   'isDraining',
   'isBack',
   'hearsOfDuplicates',
@@ -98,8 +99,8 @@ export interface SessionState {
   readonly access: AccessState | undefined;
 }
 
-/** The result of `feed`: nothing is ready yet, more will follow, or the replay has caught up. */
-export const Feed = { waits: 0, goesOn: 1, caughtUp: 2 } as const;
+/** The result of `feed`: other shards must answer first, nothing is ready, more follows, or it has caught up. */
+export const Feed = { joins: 0, waits: 1, goesOn: 2, caughtUp: 3 } as const;
 export type Feed = (typeof Feed)[keyof typeof Feed];
 
 /** The most unsent bytes in a socket. Further bytes wait in the lanes, where urgent messages can overtake. */
@@ -116,6 +117,8 @@ const MANY_ANSWERS = 256 * 1024;
  * A client with more bytes of queued answers is cut off. There is room to refuse all its pending publishes.
  */
 const MAX_ANSWERS = 32 * 1024 * 1024;
+/** This many bytes of expedited replies may wait beyond a full backlog. */
+const MAX_EXPEDITED = 1024 * 1024;
 /** How many messages of a discarded backlog are counted in one step. */
 const LOST_PER_STEP = 500;
 
@@ -181,6 +184,10 @@ export class Session implements LanesOwner {
   /** Bytes handed to this connection, and the limit for them. The agent raises the limit as it works. */
   handed: number;
   sendLimit: number;
+  /** Replies to this address pass the send limit. Null until the connection asks for that. */
+  expedited: string | null;
+  /** Bytes of such replies that came or stayed since `#advanceReplies`. Null if the backlog has none. */
+  #expeditedBytes: number | null;
   ended: boolean;
   /** The agent had a connection or a session before, and may still be working on tasks from it. */
   isBack: boolean;
@@ -269,6 +276,8 @@ export class Session implements LanesOwner {
     this.tally = new Tally();
     this.handed = 0;
     this.sendLimit = Number.POSITIVE_INFINITY;
+    this.expedited = null;
+    this.#expeditedBytes = null;
     this.ended = false;
     this.isBack = false;
     this.consumes = null;
@@ -305,9 +314,10 @@ export class Session implements LanesOwner {
     const { bytes, start, end, frames, lane } = run;
     const size = end - start;
     const pressure = this.pressure;
+    const isExpedited = run.topic === this.expedited && this.#admitReply(size);
     // A fast check first: no bound is lower than `shedAt`, and most backlogs are far below it.
     const mayBeFull = this.lanes.bytes + size > pressure.shedAt || !this.#hasMemory(size);
-    if (mayBeFull && !this.#makeRoom(lane, size)) {
+    if (mayBeFull && !isExpedited && !this.#makeRoom(lane, size)) {
       this.missing(frames);
       this.tally.shed += frames;
       const full = this.lanes.bytes + size > this.#bound;
@@ -324,8 +334,18 @@ export class Session implements LanesOwner {
     else run.appendTo(this.lanes);
     if (run.weight !== 0) this.lanes.lanes[lane].tail!.time(run.origin, run.weight);
     this.touch();
-    if (mayHold && (pressure.state === PressureState.holding || this.lanes.bytes >= pressure.high))
+    if (
+      mayHold &&
+      !isExpedited &&
+      (pressure.state === PressureState.holding || this.lanes.bytes >= pressure.high)
+    )
       pressure.onQueued(this.lanes.bytes, run);
+  }
+
+  /** Counts an expedited reply, and returns whether it may exceed the bound of the backlog. */
+  #admitReply(size: number): boolean {
+    this.#expeditedBytes = (this.#expeditedBytes ?? 0) + size;
+    return this.#expeditedBytes <= MAX_EXPEDITED;
   }
 
   /** Asks to be flushed at the end of this turn. */
@@ -409,7 +429,24 @@ export class Session implements LanesOwner {
     const ahead = Math.min(this.sendLimit - this.handed - answers, this.sink?.turnBytes ?? room);
     if (ahead >= room) return lanes.take(room, now);
     if (ahead > 0) return lanes.take(Math.min(room, answers + ahead), now, room);
-    return lanes.takeUrgent(Math.min(room, answers + Math.max(0, ahead + URGENT_ALLOWANCE)), now);
+    const beyond = Math.max(this.#advanceReplies(), ahead + URGENT_ALLOWANCE);
+    return lanes.takeUrgent(Math.min(room, answers + beyond), now);
+  }
+
+  /** Moves expedited replies ahead of the backlog. Returns the bytes that must leave for them to arrive. */
+  #advanceReplies(): number {
+    if (this.expedited === null || this.#expeditedBytes === null) return 0;
+    const sought = this.#sought(this.expedited, true);
+    for (let lane = 0; lane < LANE_COUNT; lane++) this.lanes.advance(lane, sought, this.wantsOffsets);
+    this.#expeditedBytes = this.lanes.ahead.bytes || null;
+    return this.lanes.ahead.bytes;
+  }
+
+  /** The agent has no room for its backlog, but its handlers await replies to `address`. */
+  expedite(address: string): void {
+    this.expedited = address;
+    this.#expeditedBytes ??= 0;
+    this.touch();
   }
 
   /** Updates the pressure after bytes have left. Returns true if the pressure has just ended. */
@@ -613,6 +650,8 @@ export class Session implements LanesOwner {
     if (replays === null || !this.lanes.empty || room < MIN_ROOM) return false;
     for (const replay of replays) {
       const feed = replay.feed(room, unsent === 0);
+      // The SDK reads without a limit until a new replay begins. Older replays would overfill it meanwhile.
+      if (feed === Feed.joins) return false;
       if (feed === Feed.waits) continue;
       // Move it to the back. A client that asked for another replay may handle nothing until that one begins.
       replays.delete(replay);
@@ -744,6 +783,7 @@ export class Session implements LanesOwner {
     this.tally.checkedAt = 0;
     this.handed = 0;
     this.sendLimit = Number.POSITIVE_INFINITY;
+    this.expedited = null;
     this.knownTopics.clear();
     this.knownSenders.clear();
     this.pressure.drained(0);
@@ -809,6 +849,7 @@ export class Session implements LanesOwner {
   takeOver(sink: Sink, { carried, missed, tasks, credit, tally }: SessionState): void {
     this.attach(sink);
     Object.assign(this, carried);
+    if (this.expedited !== null) this.expedite(this.expedited);
     this.credit.takeOver(credit);
     this.tally.takeOver(tally);
     this.missing(missed);

@@ -175,6 +175,11 @@ export class Calls {
     );
   }
 
+  has(kind: CallKind): boolean {
+    for (const call of this.pending.values()) if (call.kind === kind) return true;
+    return false;
+  }
+
   /** The patterns of the pending plain subscribes. */
   subscribing(): Set<string> {
     const calls = [...this.pending.values()].filter(({ kind }) => kind === 'subscribe');

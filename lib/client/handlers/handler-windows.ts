@@ -11,7 +11,8 @@ import type { ActiveSubscription } from '../subscriptions.js';
 import { Backlog, type Waiting } from './backlog.js';
 import { extraForCritical, type HandlerSlot } from './running-handlers.js';
 
-const UNCOUNTED_PART = 0.25;
+/** The share of `maxBuffered` that does not reduce the credit. */
+export const UNCOUNTED_PART = 0.25;
 /**
  * A full window is stuck when its handler has finished nothing for this long (ms). This is the broker's
  * default `stallLimit`.

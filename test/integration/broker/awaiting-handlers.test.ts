@@ -1,0 +1,120 @@
+/** A worker gets three times as much as it can buffer, while its handler awaits the bus. */
+import assert from 'node:assert/strict';
+import { setTimeout as pause } from 'node:timers/promises';
+import type { Agent, ConnectOptions } from '../../../lib/client/index.js';
+import type { RunningNode } from '../../../shards/processes/primary.js';
+import { tempDir } from '../../support/temp-dir.js';
+import { until } from '../../support/until.js';
+import { closeAgents, fetchPage, join, nameOn, pidOf, startBroker } from './node.js';
+
+const SHARDS = 4;
+const KIB = 1024;
+const NUMBERS = [...Array(100).keys()];
+const LARGE = 'x'.repeat(60 * KIB);
+
+describe('a handler that awaits the bus', function () {
+  this.timeout(60_000);
+  let node: RunningNode;
+  let helper: Agent;
+  let missed: number;
+
+  before(async () => {
+    node = await startBroker({
+      shards: SHARDS,
+      dataDir: tempDir('awaiting'),
+      history: ['past.*'],
+      backlog: 256 * KIB,
+    });
+    await (await flood('past.pages')).drain();
+    await closeAgents();
+  });
+  beforeEach(async () => {
+    missed = 0;
+    helper = await joinOn(1, 'helper', { maxInFlight: 1 });
+  });
+  afterEach(closeAgents);
+  after(() => node.stop());
+
+  async function joinOn(slot: number, name: string, options: ConnectOptions = {}): Promise<Agent> {
+    const agent = await join(node.url, {
+      agentId: nameOn(slot, name, SHARDS),
+      maxBuffered: 1024 * KIB,
+      ...options,
+    });
+    return agent.on('gap', (gap) => (missed += gap.missed ?? 1));
+  }
+
+  async function flood(topic: string): Promise<Agent> {
+    const publisher = await joinOn(2, 'publisher');
+    for (const number of NUMBERS)
+      if (!publisher.publish(topic, `${number}`.padEnd(30 * KIB))) await publisher.drained();
+    return publisher;
+  }
+
+  const awaited: Record<string, (worker: Agent) => unknown> = {
+    'a reply': (worker) => worker.request(helper.agentId, ''),
+    'an assured publish': (worker) => worker.publish('stored', '', { assured: true }),
+    'the directory': (worker) => worker.agents({ limit: 1 }),
+    'a slower subscriber': (worker) => worker.publish('next', LARGE) || worker.drained(),
+  };
+  const ways = [
+    { name: 'live message', topic: 'pages', agent: { maxInFlight: 1 }, subscription: {} },
+    { name: 'message within its own limit', topic: 'pages', agent: {}, subscription: { maxInFlight: 1 } },
+    {
+      name: 'replayed message',
+      topic: 'past.pages',
+      agent: { maxInFlight: 1 },
+      subscription: { replay: 100 },
+    },
+  ];
+
+  for (const [what, call] of Object.entries(awaited))
+    for (const { name, topic, agent, subscription } of ways)
+      it(`loses no ${name} while it awaits ${what}`, async () => {
+        helper.on('message', () => pause(2, LARGE));
+        await helper.subscribe('next', () => pause(2));
+        await helper.subscribe('stored', () => {}, { group: 'crew', prefetch: 0 });
+        const worker = await joinOn(0, 'worker', agent);
+        const done: number[] = [];
+        await worker.subscribe(
+          topic,
+          async (message) => {
+            await call(worker);
+            done.push(Number(message.text()));
+          },
+          subscription,
+        );
+        if (topic === 'pages') await flood(topic);
+        await until('all messages', () => done.length + missed >= NUMBERS.length);
+        assert.deepEqual(done, NUMBERS);
+      });
+
+  it('gets its reply after it was found stuck, with a full backlog', async () => {
+    const worker = await joinOn(0, 'worker', { maxInFlight: 1 });
+    const isShedding = async () => (await fetchPage(node, '/v1/activity')).body.includes('"shedding"');
+    helper.on('message', () => until('the verdict', isShedding).then(() => LARGE));
+    let reply: string | undefined;
+    await worker.subscribe('pages', async () => {
+      reply ??= (await worker.request(helper.agentId, '', { timeout: 60_000 })).text();
+    });
+    await flood('pages');
+    await until('the reply', () => reply === LARGE);
+  });
+
+  it('loses no replayed message while a second replay waits for a frozen shard', async () => {
+    const worker = await joinOn(0, 'worker', { maxInFlight: 1 });
+    let isSubscribed = false;
+    let count = 0;
+    await worker.subscribe(
+      'past.pages',
+      () => until('the second replay', () => isSubscribed).then(() => count++),
+      { replay: 100 },
+    );
+    const pid = pidOf(node, 3);
+    process.kill(pid, 'SIGSTOP');
+    await worker.subscribe('past.other', () => {}, { replay: 1 }).finally(() => process.kill(pid, 'SIGCONT'));
+    isSubscribed = true;
+    await until('all messages', () => count + missed >= NUMBERS.length);
+    assert.equal(missed, 0);
+  });
+});
