@@ -91,7 +91,7 @@ export class BrokerConnection implements TransportReader, ReceiveWindowOwner {
   private onPong: (() => void)[];
   /** Null if the broker sends no clock frames. */
   transit: Transit | null;
-  /** The broker sends replies past the credit. */
+  /** The broker sends replies and tasks past the credit. */
   isExpediting: boolean;
   private timer: ReturnType<typeof setTimeout> | undefined;
 
@@ -272,7 +272,7 @@ export class BrokerConnection implements TransportReader, ReceiveWindowOwner {
     this.sendFrame(isRoom ? FrameType.room : FrameType.credit, Encoding.bytes, payload, 0);
   }
 
-  /** Asks the broker, once, to send replies to `address` past the credit. Returns false if it cannot. */
+  /** Asks the broker, once, to send tasks and replies to `address` past the credit. Returns false if it cannot. */
   expedite(address: string): boolean {
     if (!this.isExpediting && this.isLive && ((this.abilities ?? 0) & Ability.expedite) !== 0) {
       this.isExpediting = true;

@@ -23,8 +23,9 @@ import { nextTurn } from './clock.js';
 import type { Emitter } from './events.js';
 import { Backlog, isOver, NO_DEADLINE, type Task, type Waiting } from './handlers/backlog.js';
 import { HandlerSlots, Isolation } from './handlers/handler-slots.js';
-import { HandlerWindows, UNCOUNTED_PART } from './handlers/handler-windows.js';
+import { HandlerWindows } from './handlers/handler-windows.js';
 import { OwnAddress } from './handlers/own-address.js';
+import { OVERRUN, ReadAhead } from './handlers/read-ahead.js';
 import {
   extraForCritical,
   type HandlerSlot,
@@ -74,8 +75,6 @@ const DIRECT_GRACE = USABLE_FOR + 500;
  * After this long (ms) without a direct message, a draining agent assumes that senders choose other agents.
  */
 const DIRECT_QUIET = 300;
-/** The share of `maxBuffered` that messages may fill while handlers await the broker. The rest is for those in transit. */
-const READ_AHEAD_PART = 0.75;
 /** No limit on the tasks taken from the backlog. */
 const MAX_TASKS = Number.POSITIVE_INFINITY;
 
@@ -126,6 +125,7 @@ export class Dispatch implements HandlerSlot {
   private readonly slots: HandlerSlots;
   private readonly isolation: Isolation;
   private readonly backlog: Backlog;
+  private readonly readAhead: ReadAhead;
   private readonly maxKept: number;
   private inFlight: number;
   /** Bytes kept for subscriptions with `whenSlow`. */
@@ -154,6 +154,7 @@ export class Dispatch implements HandlerSlot {
     const { subscriptions, consumers, events, replies } = session;
     this.runs = new RunningHandlers(events, warnAfter, (message, cause) => this.failed(message, cause));
     this.runs.onHanging = (hasBegun) => session.reportHandlers(hasBegun);
+    this.runs.onLook = () => this.excuseHold();
     this.isDraining = false;
     this.accepted = 0;
     this.withheld = 0;
@@ -177,7 +178,8 @@ export class Dispatch implements HandlerSlot {
     this.maxInFlight = maxInFlight;
     this.slots = new HandlerSlots(consumers, this);
     this.isolation = new Isolation(consumers, () => this.slots.freed());
-    this.backlog = new Backlog(maxBuffered);
+    this.backlog = new Backlog(maxBuffered * OVERRUN);
+    this.readAhead = new ReadAhead(session, maxBuffered);
     this.maxKept = maxBuffered;
     this.inFlight = 0;
     this.kept = 0;
@@ -719,17 +721,32 @@ export class Dispatch implements HandlerSlot {
   }
 
   private toWithhold(): number {
-    const inWindows = this.windows.withheld();
-    const waiting = this.backlog.bytes + inWindows;
+    const { backlog, windows, readAhead, session } = this;
+    const inWindows = windows.withheld();
+    const hangsOnHold = this.runs.hasHanging && session.outbox.isStalled;
+    readAhead.update(backlog.bytes + windows.bytes, hangsOnHold || windows.hasStuck);
     if (this.isSuspended) return 0;
-    if ((this.free <= 0 || inWindows > 0) && this.session.awaitsBroker()) {
-      // The handlers may await a reply that is queued behind other messages. So the agent reads on while it has room.
-      const part = inWindows > 0 ? READ_AHEAD_PART - UNCOUNTED_PART : READ_AHEAD_PART;
-      const excess = waiting - Math.floor(this.maxKept * part);
-      return excess > 0 && this.session.expediteAnswers() ? excess : 0;
+    if (this.free <= 0 || inWindows > 0) {
+      if (session.awaitsBroker()) return readAhead.withheld();
+      // Behind live messages at the broker, a task could neither start nor return to its mailbox.
+      if ((inWindows > 0 || backlog.length > backlog.tasks) && !this.consumers.isEmpty) session.expedite();
     }
     // A draining agent fetches the messages that wait for it at the broker.
-    return Math.max(0, waiting - (this.isDraining ? this.maxKept >>> 2 : 0));
+    const uncounted = this.isDraining ? this.maxKept >>> 2 : 0;
+    return Math.max(0, backlog.bytes + inWindows - uncounted);
+  }
+
+  /**
+   * Handlers that wait for a slow subscriber are not stuck, so the wait counts as progress. That ends at
+   * `warnAfter`, because agents in a circle would hold each other for ever.
+   */
+  private excuseHold(): void {
+    if (!this.hasWaiting || !this.session.outbox.isStalled) return;
+    if (!this.runs.hasHanging) {
+      this.windows.excuse();
+      this.hasStarted = true;
+    }
+    this.report();
   }
 
   private workOff(): void {

@@ -689,7 +689,7 @@ export class Outbox {
       const { text } = held.topic;
       throw new FlowbusError(
         'BUFFER_FULL',
-        `A subscriber of ${text} is behind, and ${held.size} bytes wait for it: "flowbus agents" names it. When publish() returns false, await drained('${text}') before the next.`,
+        `A subscriber of ${text} is behind, and ${held.size} bytes wait for it: "flowbus agents" names it. When publish() returns false, await drained('${text}') before the next. If many handlers publish at once, lower maxInFlight or raise maxBuffered.`,
       );
     }
     return held.batchFor(total, this.maxPayload);

@@ -368,9 +368,12 @@ export class ClientSession implements CallSender {
     );
   }
 
-  /** Makes the broker's answers pass its backlog, and returns whether all do. A replay begins only behind it. */
-  expediteAnswers(): boolean {
-    if (!this.subscriptions.replays.isEmpty || this.calls.has('replay')) return false;
+  awaitsReplay(): boolean {
+    return !this.subscriptions.replays.isEmpty || this.calls.has('replay');
+  }
+
+  /** Makes replies and tasks pass the backlog at the broker. Returns false if the broker cannot do that. */
+  expedite(): boolean {
     return this.connection?.expedite(this.replyAddress) === true;
   }
 

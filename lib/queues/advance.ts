@@ -21,9 +21,9 @@ import { keyAt, TopicFilter } from './topic-filter.js';
 
 /** The topic whose last values advance. */
 export interface SoughtTopic {
-  /** The topic's `topicKey`, and its id if it has one. */
+  /** The topic's `topicKey`, and its id if it has one. TASK_KEY finds deliver frames too. */
   readonly keys: readonly number[];
-  /** Whether the publish or past frame at `bytes[start…]` has this topic. */
+  /** Whether the frame at `bytes[start…]`, which has one of the keys, is sought. */
   isOne(bytes: Uint8Array, start: number): boolean;
   /** All its messages advance, also those behind its newest last value. */
   readonly isWhole?: boolean;
@@ -71,8 +71,8 @@ function search(lane: Lane, { keys, isOne }: SoughtTopic, hasOffsets: boolean): 
     const first = keys.some((key) => filter.mayHave(key)) ? start : end;
     for (let at = first; at < end; at += readU32(bytes, at + OFFSET_TOTAL)) {
       const type = bytes[at + OFFSET_TYPE];
-      if (isMessage(type) && keys.includes(keyAt(bytes, at)) && isOne(bytes, at)) {
-        const hasNoPlace = !isBehindPlace && (!hasOffsets || type === FrameType.past);
+      if (type !== FrameType.place && keys.includes(keyAt(bytes, at)) && isOne(bytes, at)) {
+        const hasNoPlace = !isBehindPlace && (!hasOffsets || type !== FrameType.publish);
         found.push({
           chunk,
           at,
@@ -108,9 +108,9 @@ function cutOut(lane: Lane, to: Lane, found: Found[]): void {
   for (const { chunk, at, from } of found.reverse()) {
     const { bytes, marks } = chunk;
     const size = at - from + readU32(bytes, at + OFFSET_TOTAL);
+    if (isMessage(bytes[at + OFFSET_TYPE])) chunk.frames--;
     bytes.copyWithin(from, from + size, chunk.end);
     chunk.end -= size;
-    chunk.frames--;
     chunk.filter!.end = chunk.end;
     for (let i = 0; marks !== null && i < marks.length; i += 2)
       if (marks[i] > from) marks[i] = Math.max(from, marks[i] - size);

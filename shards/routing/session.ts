@@ -12,7 +12,7 @@ import type { Chunk } from '../../lib/queues/chunks.js';
 import { Lane } from '../../lib/queues/lane.js';
 import { Lanes, type LanesOwner } from '../../lib/queues/lanes.js';
 import { PressureState } from '../../lib/queues/pressure.js';
-import { topicKey } from '../../lib/queues/topic-filter.js';
+import { TASK_KEY, topicKey } from '../../lib/queues/topic-filter.js';
 import type { Identity } from '../../lib/security/identity.js';
 import { Reason } from '../../lib/telemetry/ledger.js';
 import { leaseOf } from '../../lib/wire/delivery.js';
@@ -184,9 +184,9 @@ export class Session implements LanesOwner {
   /** Bytes handed to this connection, and the limit for them. The agent raises the limit as it works. */
   handed: number;
   sendLimit: number;
-  /** Replies to this address pass the send limit. Null until the connection asks for that. */
+  /** Tasks, and replies to this address, pass the send limit. Null until the connection asks for that. */
   expedited: string | null;
-  /** Bytes of such replies that came or stayed since `#advanceReplies`. Null if the backlog has none. */
+  /** Bytes of such replies that came or stayed since `#advanceExpedited`. Null if nothing is left to expedite. */
   #expeditedBytes: number | null;
   ended: boolean;
   /** The agent had a connection or a session before, and may still be working on tasks from it. */
@@ -429,20 +429,25 @@ export class Session implements LanesOwner {
     const ahead = Math.min(this.sendLimit - this.handed - answers, this.sink?.turnBytes ?? room);
     if (ahead >= room) return lanes.take(room, now);
     if (ahead > 0) return lanes.take(Math.min(room, answers + ahead), now, room);
-    const beyond = Math.max(this.#advanceReplies(), ahead + URGENT_ALLOWANCE);
+    const beyond = Math.max(this.#advanceExpedited(), ahead + URGENT_ALLOWANCE);
     return lanes.takeUrgent(Math.min(room, answers + beyond), now);
   }
 
-  /** Moves expedited replies ahead of the backlog. Returns the bytes that must leave for them to arrive. */
-  #advanceReplies(): number {
+  /** Moves replies and tasks ahead of the backlog. Returns the bytes that must leave for them to arrive. */
+  #advanceExpedited(): number {
     if (this.expedited === null || this.#expeditedBytes === null) return 0;
-    const sought = this.#sought(this.expedited, true);
+    const { keys, isOne } = this.#sought(this.expedited, true);
+    const sought: SoughtTopic = {
+      keys: [...keys, TASK_KEY],
+      isOne: (bytes, start) => bytes[start + OFFSET_TYPE] === FrameType.deliver || isOne(bytes, start),
+      isWhole: true,
+    };
     for (let lane = 0; lane < LANE_COUNT; lane++) this.lanes.advance(lane, sought, this.wantsOffsets);
     this.#expeditedBytes = this.lanes.ahead.bytes || null;
     return this.lanes.ahead.bytes;
   }
 
-  /** The agent has no room for its backlog, but its handlers await replies to `address`. */
+  /** The agent is behind on live messages, but wants its tasks and the replies to `address` now. */
   expedite(address: string): void {
     this.expedited = address;
     this.#expeditedBytes ??= 0;
@@ -538,6 +543,7 @@ export class Session implements LanesOwner {
     this.lanes.append(lane, src, start, end, frames, false, 0);
     if (src[start + OFFSET_TYPE] === FrameType.deliver) {
       this.taskedAt = exchange.now;
+      this.#expeditedBytes ??= 0;
       for (let at = start; at < end; at += readU32(src, at + OFFSET_TOTAL)) this.tally.tasks++;
       this.#noteTask(readU32(src, start + HEADER_SIZE), leaseOf(src, start + HEADER_SIZE));
     }

@@ -115,7 +115,7 @@ export class ReceiveWindow {
     // Control frames and the messages of skipping subscriptions pass a full window, even if its handler hangs.
     const isProgress = hasStarted || waiting < this.size;
     this.hasProgressed ||= isProgress;
-    this.isUntold = waiting > 0 && (this.isUntold || (isProgress && handled > this.handled));
+    this.isUntold = waiting > 0 && (this.isUntold || hasStarted || (isProgress && handled > this.handled));
     this.handled = handled;
     this.done = Math.max(this.done, handled);
     let worked = 0;

@@ -5,14 +5,16 @@
  * Credit belongs to the whole connection, so these messages reduce it only beyond a quarter of `maxBuffered`.
  * A stuck handler then loses further messages instead, as a stuck agent does at the broker.
  */
+
 import { LANE_CRITICAL } from '../../wire/frame.js';
 import type { Message } from '../message.js';
 import type { ActiveSubscription } from '../subscriptions.js';
 import { Backlog, type Waiting } from './backlog.js';
+import { OVERRUN } from './read-ahead.js';
 import { extraForCritical, type HandlerSlot } from './running-handlers.js';
 
 /** The share of `maxBuffered` that does not reduce the credit. */
-export const UNCOUNTED_PART = 0.25;
+const UNCOUNTED_PART = 0.25;
 /**
  * A full window is stuck when its handler has finished nothing for this long (ms). This is the broker's
  * default `stallLimit`.
@@ -78,7 +80,7 @@ export class HandlerWindows {
   private readonly onStuck: () => void;
   private timer: ReturnType<typeof setTimeout> | undefined;
 
-  /** `most`: the most bytes that may wait. `onStuck` is called when `withheld` may have dropped. */
+  /** `most` is `maxBuffered`. `onStuck` is called when `withheld` may have dropped. */
   constructor(most: number, onStuck: () => void) {
     this.busy = new Set();
     this.most = most;
@@ -88,6 +90,17 @@ export class HandlerWindows {
 
   get isEmpty(): boolean {
     return this.busy.size === 0;
+  }
+
+  get hasStuck(): boolean {
+    if (this.isEmpty) return false;
+    for (const window of this.busy) if (window.isStuck) return true;
+    return false;
+  }
+
+  /** Restarts the time after which a window is stuck, unless it is stuck already. */
+  excuse(): void {
+    for (const window of this.busy) if (!window.isStuck) window.movedAt = performance.now();
   }
 
   /** Bytes by which the broker's credit is cut. */
@@ -108,7 +121,7 @@ export class HandlerWindows {
     const { message } = waiting;
     if (window.waiting.length === 0) window.movedAt = performance.now();
     const bytes = this.bytes + message.frameSize;
-    if (bytes > this.most) return false;
+    if (bytes > this.most * OVERRUN) return false;
     if (bytes > this.most * UNCOUNTED_PART && window.isStuck && message.lane !== LANE_CRITICAL) return false;
     // Otherwise the message would keep its whole batch in memory.
     message.copyOut();
@@ -136,7 +149,8 @@ export class HandlerWindows {
     this.busy.clear();
   }
 
-  private get bytes(): number {
+  get bytes(): number {
+    if (this.isEmpty) return 0;
     let bytes = 0;
     for (const { waiting } of this.busy) bytes += waiting.bytes;
     return bytes;

@@ -74,6 +74,8 @@ export class RunningHandlers {
   readonly onFailed: (message: Message, cause: unknown) => void;
   /** Called when a handler has begun to hang, and with false when one has stopped. */
   onHanging: (hasBegun: boolean) => void;
+  /** Called after each check, so at least once a second while handlers run. */
+  onLook: () => void;
   private readonly spare: RunningHandler[];
   private readonly events: Emitter;
   private readonly warnAfter: number;
@@ -88,6 +90,7 @@ export class RunningHandlers {
   constructor(events: Emitter, warnAfter: number, onFailed: (message: Message, cause: unknown) => void) {
     this.onFailed = onFailed;
     this.onHanging = () => {};
+    this.onLook = () => {};
     this.spare = [];
     this.events = events;
     this.warnAfter = warnAfter;
@@ -100,6 +103,11 @@ export class RunningHandlers {
 
   get size(): number {
     return this.all.length;
+  }
+
+  /** Whether a handler had exceeded `warnAfter` at the last check. */
+  get hasHanging(): boolean {
+    return this.hanging.size > 0;
   }
 
   /** Names a few of the running handlers. */
@@ -199,6 +207,7 @@ export class RunningHandlers {
     this.hanging = new Set(hanging.keys());
     this.timer = undefined;
     if (this.all.length > 0) this.lookLater();
+    this.onLook();
   }
 
   private warn(handler: string, { topic, from }: Message): void {

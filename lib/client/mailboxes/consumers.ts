@@ -186,6 +186,10 @@ export class ClientConsumers {
     if (consumer.isLeaving && consumer.isAtRest) this.end(consumer);
   }
 
+  get isEmpty(): boolean {
+    return this.all.size === 0;
+  }
+
   get hasUnsentAcks(): boolean {
     return [...this.all].some(({ inFlight }) => inFlight.hasUnsentAcks);
   }

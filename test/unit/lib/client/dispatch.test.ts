@@ -111,15 +111,15 @@ describe('Dispatch', () => {
   it('holds a bounded backlog meanwhile, and reports what it drops', async () => {
     await start(1, { maxBuffered: 256 * 1024 });
     const reply = agent.request('w', 'x');
-    deliver(20, 16 * 1024 - 260);
+    deliver(36, 16 * 1024 - 260);
     await settle();
     assert.deepEqual(gaps, [{ missed: 3, reason: 'shed' }]);
-    for (let i = 0; i < 17; i++) {
+    for (let i = 0; i < 33; i++) {
       await until('begun', () => open.length === i + 1);
       open[i]();
     }
     await settle();
-    assert.equal(begun, 17);
+    assert.equal(begun, 33);
     broker.last.reply(broker.last.published[0], 'y');
     await reply;
   });
@@ -129,9 +129,9 @@ describe('Dispatch', () => {
     const got: string[] = [];
     await agent.subscribe('a.*', (msg) => got.push(msg.text()), { group: 'g', prefetch: 16 });
     const reply = agent.request('w', 'x');
-    deliver(17, 16 * 1024 - 260);
+    deliver(33, 16 * 1024 - 260);
     // Until there is no room for one more.
-    deliver(40, 100);
+    deliver(80, 100);
     broker.last.mailbox('a.b', 'assured', 1);
     await settle();
     assert.equal(gaps.length, 1);

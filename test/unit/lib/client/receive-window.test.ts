@@ -127,7 +127,7 @@ describe('ReceiveWindow', () => {
       for (let i = 0; i < 1000; i++) take(window, 10 * KIB, 0.1);
       waiting = 100 * KIB;
       window.begin(waiting);
-      window.progress(waiting);
+      window.progress(waiting, false);
       limits = [];
     });
     afterEach(() => window.stop());
@@ -153,9 +153,15 @@ describe('ReceiveWindow', () => {
     it('reports nothing without progress', () => {
       for (let i = 0; i < 50; i++) {
         now += 100;
-        window.progress(waiting);
+        window.progress(waiting, false);
       }
       assert.deepEqual(limits, []);
+    });
+
+    it('reports the start of a handler that has already reported its bytes', () => {
+      now += 1000;
+      window.progress(waiting, true);
+      assert.equal(limits.length, 1);
     });
 
     it('reports progress at once after a handler blocked the process', () => {

@@ -1,15 +1,15 @@
-/** A worker gets three times as much as it can buffer, while its handler awaits the bus. */
+/** A worker gets over twice as much as it can buffer, while its handler awaits the bus. */
 import assert from 'node:assert/strict';
 import { setTimeout as pause } from 'node:timers/promises';
-import type { Agent, ConnectOptions } from '../../../lib/client/index.js';
-import type { RunningNode } from '../../../shards/processes/primary.js';
-import { tempDir } from '../../support/temp-dir.js';
-import { until } from '../../support/until.js';
-import { closeAgents, fetchPage, join, nameOn, pidOf, startBroker } from './node.js';
+import type { Agent, ConnectOptions } from '../../lib/client/index.js';
+import type { RunningNode } from '../../shards/processes/primary.js';
+import { closeAgents, fetchPage, join, nameOn, pidOf, startBroker } from '../integration/broker/node.js';
+import { tempDir } from '../support/temp-dir.js';
+import { until } from '../support/until.js';
 
 const SHARDS = 4;
 const KIB = 1024;
-const NUMBERS = [...Array(100).keys()];
+const NUMBERS = [...Array(150).keys()];
 const LARGE = 'x'.repeat(60 * KIB);
 
 describe('a handler that awaits the bus', function () {
@@ -64,7 +64,7 @@ describe('a handler that awaits the bus', function () {
       name: 'replayed message',
       topic: 'past.pages',
       agent: { maxInFlight: 1 },
-      subscription: { replay: 100 },
+      subscription: { replay: NUMBERS.length },
     },
   ];
 
@@ -108,7 +108,7 @@ describe('a handler that awaits the bus', function () {
     await worker.subscribe(
       'past.pages',
       () => until('the second replay', () => isSubscribed).then(() => count++),
-      { replay: 100 },
+      { replay: NUMBERS.length },
     );
     const pid = pidOf(node, 3);
     process.kill(pid, 'SIGSTOP');
@@ -116,5 +116,55 @@ describe('a handler that awaits the bus', function () {
     isSubscribed = true;
     await until('all messages', () => count + missed >= NUMBERS.length);
     assert.equal(missed, 0);
+  });
+
+  for (const { name, agent, subscription } of ways.slice(0, 2))
+    it(`leaves no task behind a waiting ${name}`, async () => {
+      const worker = await joinOn(0, 'worker', agent);
+      let done = 0;
+      for (const member of [worker, helper])
+        await member.subscribe('jobs', () => pause(2).then(() => done++), { group: 'crew' });
+      await worker.subscribe('pages', () => pause(3000), subscription);
+      const publisher = await joinOn(2, 'publisher');
+      await until('a hold', () => pause(1, !publisher.publish('pages', LARGE)));
+      for (let i = 0; i < 20; i++) await publisher.publish('jobs', i, { assured: true });
+      await until('all tasks', () => done === 20, { limit: 15_000 });
+    });
+
+  it('is not stuck while a slow subscriber holds it for longer than the stall limit', async () => {
+    const slowUntil = performance.now() + 7000;
+    await helper.subscribe('next.*', () => performance.now() < slowUntil && pause(500));
+    let done = 0;
+    for (const [i, { agent, subscription }] of ways.slice(0, 2).entries()) {
+      const worker = await joinOn(0, `worker${i}`, agent);
+      await worker.subscribe(
+        'pages',
+        async () => {
+          while (performance.now() < slowUntil)
+            await (worker.publish(`next.${i}`, LARGE) ? pause(1) : worker.drained());
+          done++;
+        },
+        subscription,
+      );
+    }
+    await flood('pages');
+    await until('all messages', () => done + missed >= 2 * NUMBERS.length);
+    assert.equal(missed, 0);
+  });
+
+  it('goes on after warnAfter if it waits for its own backlog', async () => {
+    const worker = (await joinOn(0, 'worker', { maxInFlight: 1, warnAfter: 500 })).on('warning', () => {});
+    let done = 0;
+    await worker.subscribe('links', async () => {
+      for (let i = 0; i < 2 && done < 200; i++)
+        await (worker.publish('links', LARGE) ? pause(1) : worker.drained());
+      done++;
+    });
+    helper.publish('links', '');
+    await until(
+      () => `200 messages, but ${done}`,
+      () => done >= 200,
+    );
+    assert.ok(missed > 0);
   });
 });
