@@ -7,10 +7,9 @@
  * When handlers are slow, the dispatch reads all input before calling them, and again after each millisecond
  * of work. Urgent messages can then overtake the backlog, as they do at the broker.
  *
- * Without credit the broker sends no replies and no history, and an agent that publishes to itself stalls. A
- * handler that waits for one of those would deadlock. So the broker always gets credit while handlers may be
- * waiting for it. The backlog then grows up to its limit. Further live messages are dropped and reported as a
- * gap. Messages from mailboxes are never dropped.
+ * A handler that awaits the broker could deadlock without credit. `ReadAhead` decides how far the agent reads
+ * meanwhile. Live messages beyond the backlog's limit are dropped and reported as a gap. Messages from mailboxes
+ * are never dropped.
  */
 
 import { describe, FlowbusError } from '../errors.js';
@@ -95,7 +94,7 @@ export class Dispatch implements HandlerSlot {
   withheld: number;
   private readonly windows: HandlerWindows;
   private isWindowNext: boolean;
-  /** A waiting message has started since the last report. */
+  /** Since the last report, a waiting message has started or a hold has counted as progress. */
   private hasStarted: boolean;
   private readonly own: OwnAddress;
   /** Handlers are slow, so messages wait until the whole batch is read. */
@@ -154,7 +153,7 @@ export class Dispatch implements HandlerSlot {
     const { subscriptions, consumers, events, replies } = session;
     this.runs = new RunningHandlers(events, warnAfter, (message, cause) => this.failed(message, cause));
     this.runs.onHanging = (hasBegun) => session.reportHandlers(hasBegun);
-    this.runs.onLook = () => this.excuseHold();
+    this.runs.onCheck = () => this.countHoldAsProgress();
     this.isDraining = false;
     this.accepted = 0;
     this.withheld = 0;
@@ -740,10 +739,10 @@ export class Dispatch implements HandlerSlot {
    * Handlers that wait for a slow subscriber are not stuck, so the wait counts as progress. That ends at
    * `warnAfter`, because agents in a circle would hold each other for ever.
    */
-  private excuseHold(): void {
+  private countHoldAsProgress(): void {
     if (!this.hasWaiting || !this.session.outbox.isStalled) return;
     if (!this.runs.hasHanging) {
-      this.windows.excuse();
+      this.windows.noteProgress();
       this.hasStarted = true;
     }
     this.report();

@@ -72,15 +72,18 @@ export interface ConnectOptions {
    * 0, which tries each URL once.
    */
   waitForBroker?: number | undefined;
-  /** A handler that runs longer than this triggers a `warning` event, 10 to 86,400,000 ms. Default 30,000. */
+  /**
+   * A handler that runs longer than this triggers a `warning` event, 10 to 86,400,000 ms. Default 30,000.
+   * After a longer wait for a slow subscriber, the agent can lose messages.
+   */
   warnAfter?: number | undefined;
   /** How to reconnect after a lost connection. With false, the agent closes instead. */
   reconnect?: ReconnectOptions | false | undefined;
   /**
    * The limit for unsent messages in bytes, 256 KiB to 1 GiB. Default 16 MiB.
    *
-   * `publish()` returns false from 80 % on, and throws BUFFER_FULL beyond the limit. The same limit applies
-   * to received messages that wait for handlers, plus 1 MiB for each mailbox.
+   * `publish()` returns false from 80 % on, and throws BUFFER_FULL beyond the limit. The agent also reads this far
+   * ahead while its handlers await the bus. Received messages may take twice as much, plus 1 MiB for each mailbox.
    */
   maxBuffered?: number | undefined;
   /**

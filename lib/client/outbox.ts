@@ -646,7 +646,7 @@ export class Outbox {
     let target = into;
     held.take(most, (bytes, start, end) => {
       const lane = bytes[start + OFFSET_LANE] & 7;
-      // An urgent last value must not overtake older ones. The rest follows it, so the queue is searched once.
+      // An urgent last value must not overtake older ones. Later frames go urgent too, so bulk is searched once.
       if (target === null && lane < FIRST_BULK_LANE && bytes[start + OFFSET_FLAGS] & Flag.retain) {
         this.advance(topic);
         target = this.urgent;

@@ -97,7 +97,8 @@ export class Replaying {
   /**
    * Whether it accepts a live message. `offset` is 0 if the message has none. `isKept` says that other
    * messages on the topic had offsets. Then one without was queued for an earlier connection, and the replay
-   * brings it too. With null, the offset may be lost, and the topic is judged like the subscription's others.
+   * brings it too. `isKept` is null if the offset may have gone to the previous connection. The message then counts
+   * as unkept only if an earlier one did.
    */
   takesLive(slot: number, lane: number, offset: number, isKept: boolean | null): boolean {
     if (offset !== 0) return this.#handover.acceptLive(slot, lane, offset);

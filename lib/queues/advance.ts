@@ -1,6 +1,6 @@
 /**
  * Moves the queued messages of one topic ahead, or only its last values. A newer message of that topic can then
- * leave early without overtaking them.
+ * leave early without overtaking them. Expedited replies and tasks advance in the same way.
  */
 import {
   Flag,
@@ -19,7 +19,7 @@ import type { Chunk } from './chunks.js';
 import type { Lane } from './lane.js';
 import { keyAt, TopicFilter } from './topic-filter.js';
 
-/** The topic whose last values advance. */
+/** Selects the frames that advance. */
 export interface SoughtTopic {
   /** The topic's `topicKey`, and its id if it has one. TASK_KEY finds deliver frames too. */
   readonly keys: readonly number[];

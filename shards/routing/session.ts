@@ -99,8 +99,15 @@ export interface SessionState {
   readonly access: AccessState | undefined;
 }
 
-/** The result of `feed`: other shards must answer first, nothing is ready, more follows, or it has caught up. */
-export const Feed = { joins: 0, waits: 1, goesOn: 2, caughtUp: 3 } as const;
+/** The result of `feed`. */
+export const Feed = {
+  /** Other shards must answer before the replay begins. */
+  joins: 0,
+  /** Nothing is ready yet. */
+  waits: 1,
+  goesOn: 2,
+  caughtUp: 3,
+} as const;
 export type Feed = (typeof Feed)[keyof typeof Feed];
 
 /** The most unsent bytes in a socket. Further bytes wait in the lanes, where urgent messages can overtake. */
@@ -186,7 +193,7 @@ export class Session implements LanesOwner {
   sendLimit: number;
   /** Tasks, and replies to this address, pass the send limit. Null until the connection asks for that. */
   expedited: string | null;
-  /** Bytes of such replies that came or stayed since `#advanceExpedited`. Null if nothing is left to expedite. */
+  /** Bytes counted against MAX_EXPEDITED. 0 still asks for a search, as for a new task. Null skips it. */
   #expeditedBytes: number | null;
   ended: boolean;
   /** The agent had a connection or a session before, and may still be working on tasks from it. */

@@ -12,7 +12,7 @@ import { PendingRequests } from '../control/pending-requests.js';
 import type { Exchange } from './exchange.js';
 import type { Interest } from './interest.js';
 
-/** A shard waits a little longer for its gateway than that waits for a node. */
+/** A little longer than the gateway waits for a node. */
 const GATEWAY_LIMIT = { checks: 12 };
 
 class Wait {
@@ -60,7 +60,7 @@ export class SubscriptionBarrier {
       for (const node of homes) wait.homes.add(node);
       if (this.#pending.size === 0) this.#ask(wait);
       await wait.done;
-      // A home names no homes itself. Otherwise two nodes could wait for each other.
+      // A barrier that another node asked for has no homes. It skips this wait, or two nodes could deadlock.
       if (homes.length > 0) await Promise.all(wait.answers);
     }
     await near;

@@ -59,7 +59,12 @@ describe('a handler that awaits the bus', function () {
   };
   const ways = [
     { name: 'live message', topic: 'pages', agent: { maxInFlight: 1 }, subscription: {} },
-    { name: 'message within its own limit', topic: 'pages', agent: {}, subscription: { maxInFlight: 1 } },
+    {
+      name: 'message of a limited subscription',
+      topic: 'pages',
+      agent: {},
+      subscription: { maxInFlight: 1 },
+    },
     {
       name: 'replayed message',
       topic: 'past.pages',
@@ -132,7 +137,7 @@ describe('a handler that awaits the bus', function () {
     });
 
   it('is not stuck while a slow subscriber holds it for longer than the stall limit', async () => {
-    const slowUntil = performance.now() + 7000;
+    let slowUntil = Number.POSITIVE_INFINITY;
     await helper.subscribe('next.*', () => performance.now() < slowUntil && pause(500));
     let done = 0;
     for (const [i, { agent, subscription }] of ways.slice(0, 2).entries()) {
@@ -147,6 +152,7 @@ describe('a handler that awaits the bus', function () {
         subscription,
       );
     }
+    slowUntil = performance.now() + 7000;
     await flood('pages');
     await until('all messages', () => done + missed >= 2 * NUMBERS.length);
     assert.equal(missed, 0);

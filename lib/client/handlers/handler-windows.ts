@@ -99,7 +99,7 @@ export class HandlerWindows {
   }
 
   /** Restarts the time after which a window is stuck, unless it is stuck already. */
-  excuse(): void {
+  noteProgress(): void {
     for (const window of this.busy) if (!window.isStuck) window.movedAt = performance.now();
   }
 

@@ -75,7 +75,7 @@ export class RunningHandlers {
   /** Called when a handler has begun to hang, and with false when one has stopped. */
   onHanging: (hasBegun: boolean) => void;
   /** Called after each check, so at least once a second while handlers run. */
-  onLook: () => void;
+  onCheck: () => void;
   private readonly spare: RunningHandler[];
   private readonly events: Emitter;
   private readonly warnAfter: number;
@@ -90,7 +90,7 @@ export class RunningHandlers {
   constructor(events: Emitter, warnAfter: number, onFailed: (message: Message, cause: unknown) => void) {
     this.onFailed = onFailed;
     this.onHanging = () => {};
-    this.onLook = () => {};
+    this.onCheck = () => {};
     this.spare = [];
     this.events = events;
     this.warnAfter = warnAfter;
@@ -207,7 +207,7 @@ export class RunningHandlers {
     this.hanging = new Set(hanging.keys());
     this.timer = undefined;
     if (this.all.length > 0) this.lookLater();
-    this.onLook();
+    this.onCheck();
   }
 
   private warn(handler: string, { topic, from }: Message): void {

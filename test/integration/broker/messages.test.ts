@@ -147,8 +147,10 @@ describe('messages', () => {
       const errors: string[] = [];
       client.on('error', (error) => errors.push(error.code));
       // On a busy machine a request may expire before it reaches the handler.
-      while (requests.length === 0)
+      await until('a request that arrives in time', async () => {
         await assert.rejects(client.request(server.agentId, 'x', { timeout: 50 }), { code: 'TIMEOUT' });
+        return requests.length > 0;
+      });
       const second = client.request(server.agentId, 'y');
       await until('the second', () => requests.at(-1)!.text() === 'y');
       requests[0].reply('too late');

@@ -3,7 +3,7 @@ import fc from 'fast-check';
 import type { SoughtTopic } from '../../../../lib/queues/advance.js';
 import { ChunkPool, HEADROOM } from '../../../../lib/queues/chunks.js';
 import { Lanes } from '../../../../lib/queues/lanes.js';
-import { topicKey } from '../../../../lib/queues/topic-filter.js';
+import { TASK_KEY, topicKey } from '../../../../lib/queues/topic-filter.js';
 import { BatchReader, Step } from '../../../../lib/wire/batch.js';
 import {
   Encoding,
@@ -15,7 +15,7 @@ import {
   readU32,
 } from '../../../../lib/wire/frame.js';
 import { LiveOffsets, PLACE_FRAME } from '../../../../lib/wire/past.js';
-import { FrameWriter } from '../../../../lib/wire/writer.js';
+import { controlFrame, FrameWriter } from '../../../../lib/wire/writer.js';
 import { appendWithOffset, packOffset } from '../../../../shards/routing/offsets.js';
 import { RouteCopies } from '../../../../shards/routing/route-copies.js';
 import { Run } from '../../../../shards/routing/run.js';
@@ -87,6 +87,17 @@ class Line {
     this.#copies.release();
   }
 
+  /** Queues a deliver frame. `passes`: the tasks of its lane then move ahead. */
+  putTask(lane: number, passes: boolean): void {
+    const number = this.sent.push({ topic: 'task', lane, isValue: false, place: 0 }) - 1;
+    const frame = controlFrame(FrameType.deliver, number, Encoding.bytes);
+    this.#lanes.append(lane, frame, 0, frame.length, 0, false, 0);
+    if (!passes) return;
+    this.#lanes.advance(lane, { keys: [TASK_KEY], isOne: () => true, isWhole: true }, this.#isPlaced);
+    const { bytes, end } = this.#lanes.ahead.tail!;
+    assert.deepEqual([...bytes.subarray(end - frame.length, end)], [...frame]);
+  }
+
   /** Sends some of the queue. Returns false when it is empty. */
   take(budget: number): boolean {
     const chunk = this.#lanes.take(budget, 0, LARGEST);
@@ -97,6 +108,10 @@ class Line {
       const { bytes, payloadStart, end, lane } = reader;
       if (reader.type === FrameType.place) {
         assert.ok(this.#places.note(lane, bytes, payloadStart, end));
+        continue;
+      }
+      if (reader.type === FrameType.deliver) {
+        this.came.push(reader.sequence);
         continue;
       }
       const number = readU32(bytes, payloadStart);
@@ -124,7 +139,7 @@ class Line {
       [...this.came].sort((a, b) => a - b),
       [...this.sent.keys()],
     );
-    for (const topic of TOPICS) {
+    for (const topic of [...TOPICS, 'task']) {
       this.#assertOrder((one) => one.topic === topic && one.isValue);
       for (let lane = 0; lane < LANE_COUNT; lane++)
         this.#assertOrder((one) => one.topic === topic && one.lane === lane);
@@ -159,17 +174,19 @@ describe('last values that move ahead of a later value in another lane', () => {
     isKept: fc.boolean(),
     size: fc.oneof(fc.nat(50), fc.nat(9000)),
   });
+  const task = fc.record({ lane: fc.nat(LANE_COUNT - 1), passes: fc.boolean() });
   const take = fc.record({ budget: fc.integer({ min: 50, max: 20_000 }) });
 
-  it('take earlier messages of their topic along, and keep all history offsets', () => {
+  it('take earlier messages of their topic along, and keep all history offsets beside tasks that pass', () => {
     fc.assert(
       fc.property(
         fc.boolean(),
-        fc.array(fc.oneof({ weight: 3, arbitrary: put }, { weight: 1, arbitrary: take }), { maxLength: 80 }),
+        fc.array(fc.oneof({ weight: 3, arbitrary: put }, take, task), { maxLength: 80 }),
         (isPlaced, steps) => {
           const line = new Line(isPlaced);
           for (const step of steps) {
             if ('budget' in step) line.take(step.budget);
+            else if ('passes' in step) line.putTask(step.lane, step.passes);
             else line.put(step.lane, step.topics, step.isValue, step.isKept, step.size);
           }
           while (line.take(LARGEST));
