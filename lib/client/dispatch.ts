@@ -96,6 +96,8 @@ export class Dispatch implements HandlerSlot {
   private isWindowNext: boolean;
   /** Since the last report, a waiting message has started or a hold has counted as progress. */
   private hasStarted: boolean;
+  /** Since when its publishes have been held, and no waiting message has started (monotonic ms). */
+  private heldSince: number | null;
   private readonly own: OwnAddress;
   /** Handlers are slow, so messages wait until the whole batch is read. */
   private looksAhead: boolean;
@@ -160,6 +162,7 @@ export class Dispatch implements HandlerSlot {
     this.windows = new HandlerWindows(maxBuffered, () => this.report());
     this.isWindowNext = false;
     this.hasStarted = false;
+    this.heldSince = null;
     this.own = new OwnAddress(this, events, replies);
     this.looksAhead = false;
     this.direct = 0;
@@ -722,8 +725,9 @@ export class Dispatch implements HandlerSlot {
   private toWithhold(): number {
     const { backlog, windows, readAhead, session } = this;
     const inWindows = windows.withheld();
-    const hangsOnHold = this.runs.hasHanging && session.outbox.isStalled;
-    readAhead.update(backlog.bytes + windows.bytes, hangsOnHold || windows.hasStuck);
+    // Tasks that pass the credit must not use it up, or no live message would ever come.
+    const inBacklog = session.isExpediting ? backlog.bytes - backlog.taskBytes : backlog.bytes;
+    readAhead.update(inBacklog + windows.bytes, this.isHeldTooLong || windows.hasStuck);
     if (this.isSuspended) return 0;
     if (this.free <= 0 || inWindows > 0) {
       if (session.awaitsBroker()) return readAhead.withheld();
@@ -732,7 +736,7 @@ export class Dispatch implements HandlerSlot {
     }
     // A draining agent fetches the messages that wait for it at the broker.
     const uncounted = this.isDraining ? this.maxKept >>> 2 : 0;
-    return Math.max(0, backlog.bytes + inWindows - uncounted);
+    return Math.max(0, inBacklog + inWindows - uncounted);
   }
 
   /**
@@ -740,18 +744,29 @@ export class Dispatch implements HandlerSlot {
    * `warnAfter`, because agents in a circle would hold each other for ever.
    */
   private countHoldAsProgress(): void {
-    if (!this.hasWaiting || !this.session.outbox.isStalled) return;
-    if (!this.runs.hasHanging) {
+    if (!this.hasWaiting || !this.session.outbox.isStalled) {
+      this.heldSince = null;
+      return;
+    }
+    this.heldSince ??= performance.now();
+    if (!this.isHeldTooLong) {
       this.windows.noteProgress();
       this.hasStarted = true;
     }
     this.report();
   }
 
+  /** A task that calls `working()` never hangs, so the hold has a clock of its own too. */
+  private get isHeldTooLong(): boolean {
+    if (this.heldSince === null) return false;
+    return this.runs.hasHanging || performance.now() - this.heldSince >= this.session.settings.warnAfter;
+  }
+
   private workOff(): void {
     const began = performance.now();
     while (this.begun < this.mostBegun && !this.isSuspended && this.runNext(began)) {
       this.hasStarted = true;
+      this.heldSince = null;
       if (this.hasWaiting && performance.now() >= began + SLICE) {
         this.awaitTurn();
         break;

@@ -147,7 +147,7 @@ export class ClientSession implements CallSender {
     this.watch = new RequestWatch(
       this.requests,
       this.directory,
-      () => this.dispatch.withheld > 0 && !this.connection?.isExpediting,
+      () => this.dispatch.withheld > 0 && !this.isExpediting,
     );
     this.losses = new Losses(this.events);
     this.onEnded = () => {};
@@ -370,6 +370,10 @@ export class ClientSession implements CallSender {
 
   awaitsReplay(): boolean {
     return !this.subscriptions.replays.isEmpty || this.calls.has('replay');
+  }
+
+  get isExpediting(): boolean {
+    return this.connection?.isExpediting === true;
   }
 
   /** Makes replies and tasks pass the backlog at the broker. Returns false if the broker cannot do that. */

@@ -173,4 +173,34 @@ describe('a handler that awaits the bus', function () {
     );
     assert.ok(missed > 0);
   });
+
+  it('goes on after warnAfter in a task that keeps calling working()', async () => {
+    const worker = await joinOn(0, 'worker', { maxInFlight: 1, warnAfter: 500 });
+    let sent = 0;
+    await worker.subscribe('links', () => {});
+    await worker.subscribe(
+      'crawl',
+      async (task) => {
+        const timer = setInterval(() => task.working(), 50).unref();
+        for (; sent < 200; sent++) await (worker.publish('links', LARGE) ? pause(1) : worker.drained());
+        clearInterval(timer);
+      },
+      { group: 'crew' },
+    );
+    await helper.publish('crawl', '', { assured: true });
+    await until('all links', () => sent === 200);
+  });
+
+  it('gets live messages between an endless supply of prefetched tasks', async () => {
+    const worker = await joinOn(0, 'worker', { maxInFlight: 1 });
+    const addTask = () => helper.publish('endless', LARGE, { assured: true }).catch(() => {});
+    let heard = 0;
+    await worker.subscribe('endless', () => pause(5).then(addTask), { group: 'crew', prefetch: 8 });
+    await worker.subscribe('news', () => void heard++);
+    await Promise.all(Array.from({ length: 20 }, addTask));
+    for (let i = 1; i <= 10; i++) {
+      helper.publish('news', '');
+      await until(`message ${i}`, () => heard === i);
+    }
+  });
 });

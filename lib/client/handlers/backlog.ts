@@ -69,6 +69,8 @@ export class Backlog {
   /** How many tasks wait, and how many of them are returned when no slot is free. */
   tasks: number;
   returnable: number;
+  /** The part of `bytes` that tasks take. */
+  taskBytes: number;
 
   /**
    * `most` limits the bytes of waiting frames. The smallest frame has 40 bytes and needs about 130 more here.
@@ -90,6 +92,7 @@ export class Backlog {
     this.barriers = new Map();
     this.tasks = 0;
     this.returnable = 0;
+    this.taskBytes = 0;
   }
 
   /** Returns false if there is no room. */
@@ -165,10 +168,11 @@ export class Backlog {
       for (const waiting of line.values()) if (isTask(waiting)) yield waiting;
   }
 
-  private count({ consumer }: Waiting, change: 1 | -1): void {
+  private count({ consumer, message }: Waiting, change: 1 | -1): void {
     this.length += change;
     if (consumer === null) return;
     this.tasks += change;
+    this.taskBytes += change * message.frameSize;
     if (!consumer.settings.mayWait) this.returnable += change;
   }
 
@@ -244,6 +248,7 @@ export class Backlog {
     this.inOrder = 0;
     this.tasks = 0;
     this.returnable = 0;
+    this.taskBytes = 0;
   }
 }
 
