@@ -94,6 +94,8 @@ const writer = new FrameWriter(1024 * 1024);
 const extensions = new Extensions();
 
 export class FakeConnection implements Transport {
+  /** The lease of the next messages from a mailbox (ms). */
+  lease = 1000;
   readonly url: string;
   readonly published: Published[] = [];
   readonly controls: Control[] = [];
@@ -226,7 +228,7 @@ export class FakeConnection implements Transport {
       frame,
       viewOf(frame),
       0,
-      { lane: 2, mailbox, offset, attempt, flags, lease: 1000, from: 'other', topic: '' },
+      { lane: 2, mailbox, offset, attempt, flags, lease: this.lease, from: 'other', topic: '' },
       message,
       0,
       message.length,
