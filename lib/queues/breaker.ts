@@ -39,6 +39,9 @@ interface Failure {
   readonly at: number;
 }
 
+/** Called after each change of a breaker's state. */
+type OnChange = (reason: BreakerReason, before: BreakerState) => void;
+
 const STAYS_CLOSED: BreakerPolicy = { failures: 0, window: 0, coolDown: 0, slowAck: 0 };
 
 export class Breaker {
@@ -46,7 +49,7 @@ export class Breaker {
   /** Milliseconds of the current or last cool-down. */
   coolDown: number;
   #policy: BreakerPolicy;
-  readonly #onChange: (reason: BreakerReason) => void;
+  readonly #onChange: OnChange;
   /** The number of outcomes so far. */
   #outcomes: number;
   /** The latest failures, at most `policy.failures` of them. */
@@ -57,8 +60,7 @@ export class Breaker {
   /** The offset of the probe message, or 0. */
   #probe: number;
 
-  /** `onChange` is called after each change of `state`. */
-  constructor(policy = STAYS_CLOSED, onChange: (reason: BreakerReason) => void = () => {}) {
+  constructor(policy = STAYS_CLOSED, onChange: OnChange = () => {}) {
     this.#policy = policy;
     this.state = 'closed';
     this.coolDown = 0;
@@ -137,7 +139,8 @@ export class Breaker {
   }
 
   #become(state: BreakerState, reason: BreakerReason): void {
+    const before = this.state;
     this.state = state;
-    this.#onChange(reason);
+    this.#onChange(reason, before);
   }
 }

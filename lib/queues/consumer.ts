@@ -27,6 +27,8 @@ export class Consumer {
   inFlightBytes: number;
   /** The consumer has left. Its messages in flight wait for its process to come back. */
   left: boolean;
+  /** It has lost its messages in flight, but some are not back in their lanes yet. */
+  isGivenUp: boolean;
   /** The failure to record on its oldest message in flight if it does not come back, or null. */
   failure: 'left' | 'timeout' | null;
   /** Its process consumed from the mailbox before, and may still be working on messages from then. */
@@ -78,6 +80,7 @@ export class Consumer {
     this.inFlight = 0;
     this.inFlightBytes = 0;
     this.left = false;
+    this.isGivenUp = false;
     this.failure = null;
     this.isBack = false;
     this.hasMixedTasks = false;
@@ -126,6 +129,16 @@ export class Consumer {
     this.#allowance--;
     this.hasBegunAlone = false;
     this.surplus.gave();
+  }
+
+  /** Takes over the messages in flight of `before`, which is the same process on an earlier connection. */
+  inherit(before: Consumer): void {
+    this.gave();
+    this.leases.takeAll(before.leases);
+    this.inFlight += before.inFlight;
+    this.inFlightBytes += before.inFlightBytes;
+    before.inFlight = 0;
+    before.inFlightBytes = 0;
   }
 
   /** A message did not reach it, because the path was full. */

@@ -18,6 +18,17 @@ export class EntryList {
     this.tail = entry;
   }
 
+  /** Moves all entries of `other` to the end of this list. */
+  takeAll(other: EntryList): void {
+    if (other.head === null) return;
+    other.head.previous = this.tail;
+    if (this.tail === null) this.head = other.head;
+    else this.tail.next = other.head;
+    this.tail = other.tail;
+    other.head = null;
+    other.tail = null;
+  }
+
   prepend(entry: MailboxEntry): void {
     entry.previous = null;
     entry.next = this.head;

@@ -1,8 +1,10 @@
 /**
  * A mailbox's messages in flight, each leased for a limited time, and the messages whose lease has expired.
  */
+
 import type { Consumer } from './consumer.js';
 import { CountedMap } from './counted-map.js';
+import type { Fifo } from './fifo.js';
 import { EntryState, type MailboxEntry } from './mailbox-entry.js';
 import type { TimingWheel } from './timing-wheel.js';
 
@@ -32,7 +34,7 @@ export class Leases {
   /** The message at `offset`, if `consumer` has it. */
   held(consumer: Consumer, offset: number): MailboxEntry | null {
     const entry = this.#held?.get(offset);
-    return entry?.consumer === consumer ? entry : null;
+    return entry?.consumer === consumer && !consumer.isGivenUp ? entry : null;
   }
 
   /**
@@ -65,16 +67,30 @@ export class Leases {
     this.#wheel.add(entry, due);
   }
 
-  /** Moves the lease to `consumer`, which has reconnected. `entry.heir` records that until the lease ends. */
-  pass(entry: MailboxEntry, consumer: Consumer): void {
-    this.end(entry);
-    this.begin(entry, consumer, entry.due);
-    entry.heir = consumer;
+  /**
+   * Moves all leases of `before` to `consumer`, which has reconnected, and adds their messages to `owed`.
+   * `entry.heir` records the move until the lease ends. The timers stay, because 10,000 new ones would take 10 ms.
+   */
+  pass(before: Consumer, consumer: Consumer, owed: Fifo<MailboxEntry>): void {
+    for (let entry = before.leases.head; entry !== null; entry = entry.next) {
+      entry.consumer = consumer;
+      entry.heir = consumer;
+      entry.repeated = true;
+      entry.isConfirmed = false;
+      owed.push(entry);
+    }
+    consumer.inherit(before);
   }
 
   renew(entry: MailboxEntry, due: number): void {
     this.#wheel.cancel(entry);
     this.#wheel.add(entry, due);
+  }
+
+  /** Lets no lease of `consumer` end before `due`. Its oldest lease ends exactly then. */
+  extendAll({ leases }: Consumer, due: number): void {
+    for (let entry = leases.head; entry !== null; entry = entry.next) if (entry.due < due) entry.due = due;
+    if (leases.head !== null) this.renew(leases.head, due);
   }
 
   /** Ends the lease, and marks the message ready for another consumer. */

@@ -22,6 +22,7 @@
  * some are parked, the consumer that acks one gets the next, so it can reuse its state for that key.
  */
 
+import { atOnce, LONG_STEP, type Steps } from '../chores.js';
 import type { Balance } from '../wire/control.js';
 import { NO_RETRY, RETRY_AS_USUAL } from '../wire/delivery.js';
 import { LANE_COUNT } from '../wire/frame.js';
@@ -70,6 +71,8 @@ const MAX_SKIPPED_PER_TAKE = 64;
  * Only this many messages of a crashed consumer become suspects, oldest first. It has hardly started more.
  */
 const MAX_SUSPECTS = 256;
+/** Requeueing this many messages takes about half a millisecond. */
+const REQUEUED_PER_STEP = 256;
 /**
  * A mailbox may hold this many times the free bytes of its journal. A single mailbox thus gets three quarters
  * of the journal, and the next one still finds room. These are the dynamic thresholds of Choudhury and Hahne
@@ -97,8 +100,10 @@ export interface MailboxOwner {
    * These messages are no longer in flight, and other consumers may get them. The highest offset comes first.
    */
   onReturned(entries: readonly MailboxEntry[]): void;
-  /** There may be messages to hand out: a timer fired, or `take` stopped at its skip limit. */
+  /** There may be messages to hand out: a timer fired, messages came back, or `take` stopped at its skip limit. */
   onDue(): void;
+  /** Runs the first step at once, and further long steps in later turns. */
+  startChore(name: string, steps: Steps): void;
 }
 
 export class Mailbox {
@@ -123,6 +128,8 @@ export class Mailbox {
   #away: Map<string, Consumer> | null;
   /** Messages to send again to their consumers, which came back. */
   readonly #owed: Fifo<MailboxEntry>;
+  /** The running calls of `#requeue`, or null. Nothing is delivered meanwhile, or it would overtake their messages. */
+  #requeues: Map<Consumer, Steps> | null;
   readonly #suspects: Suspects;
   readonly #jitter: () => number;
 
@@ -152,6 +159,7 @@ export class Mailbox {
     this.#balancer = new Balancer();
     this.#away = null;
     this.#owed = new Fifo();
+    this.#requeues = null;
     this.#suspects = new Suspects();
     this.#jitter = jitter;
   }
@@ -304,13 +312,13 @@ export class Mailbox {
     consumer.left = true;
     consumer.failure = failure;
     const { name, inFlight } = consumer;
-    if (inFlight === 0) return;
+    if (inFlight === 0 || consumer.isGivenUp) return;
     const successor = until === 0 ? undefined : this.consumers.find((other) => other.name === name);
     if (successor !== undefined) this.#handOver(consumer, successor, wall);
     else if (until === 0 || this.#away?.has(name)) this.#giveUp(consumer, wall);
     else {
       this.#await(consumer);
-      this.#extendLeases(consumer, until);
+      this.#leases.extendAll(consumer, until);
     }
   }
 
@@ -325,12 +333,13 @@ export class Mailbox {
     return false;
   }
 
-  /** Stops waiting for all absent consumers, without counting a failure. */
+  /** Stops waiting for all absent consumers, without counting a failure. Their messages are ready afterwards. */
   forsakeAll(wall: number): void {
     for (const consumer of [...(this.#away?.values() ?? [])]) {
       consumer.failure = null;
       this.#giveUp(consumer, wall);
     }
+    this.#requeues?.forEach(atOnce);
   }
 
   /** The consumers with this agentId, including one that has left and is awaited. */
@@ -351,7 +360,7 @@ export class Mailbox {
   takeAway(consumer: Consumer, now: number, wall: number): number {
     const offsets: number[] = [];
     for (let entry = consumer.leases.head; entry !== null; entry = entry.next) offsets.push(entry.offset);
-    if (offsets.length === 0) return 0;
+    if (offsets.length === 0 || consumer.isGivenUp) return 0;
     consumer.failure = null;
     consumer.ban = new Ban(offsets, now + this.policy.lease);
     this.#giveUp(consumer, wall);
@@ -372,7 +381,7 @@ export class Mailbox {
 
   /** Waits for all absent consumers until `until`. */
   awaitAll(until: number): void {
-    for (const consumer of this.#away?.values() ?? []) this.#extendLeases(consumer, until);
+    for (const consumer of this.#away?.values() ?? []) this.#leases.extendAll(consumer, until);
   }
 
   /** Whether messages wait to be sent again to a consumer that came back. */
@@ -387,7 +396,7 @@ export class Mailbox {
     for (let left = this.#owed.length; left > 0; left--) {
       const entry = this.#owed.shift()!;
       const { consumer, heir } = entry;
-      if (consumer === null || consumer !== heir) continue;
+      if (consumer === null || consumer !== heir || consumer.isGivenUp) continue;
       if (consumer.blocked) this.#owed.push(entry);
       else {
         this.#leases.renew(entry, now + this.policy.lease);
@@ -399,7 +408,7 @@ export class Mailbox {
 
   /** The consumer for the next message, by the balance policy. Null: no consumer can take one now. */
   nextConsumer(now: number): Consumer | null {
-    return this.#balancer.pick(this.policy.balance, now);
+    return this.#requeues === null ? this.#balancer.pick(this.policy.balance, now) : null;
   }
 
   /**
@@ -545,11 +554,12 @@ export class Mailbox {
   }
 
   renewAll(consumer: Consumer, now: number): void {
-    this.#extendLeases(consumer, now + this.policy.lease);
+    this.#leases.extendAll(consumer, now + this.policy.lease);
   }
 
   /** The timer of `entry` has fired: its lease, its delay or its wait for a retry is over. */
   due(entry: MailboxEntry, now: number, wall: number): void {
+    if (entry.consumer?.isGivenUp) return;
     if (entry.consumer?.left) this.#giveUp(entry.consumer, wall);
     else if (isUnstarted(entry)) this.#takeBack(entry);
     else if (entry.state === EntryState.leased) this.#fail(entry, 'timeout', '', RETRY_AS_USUAL, now, wall);
@@ -697,10 +707,7 @@ export class Mailbox {
       this.#giveUp(before, wall);
       return;
     }
-    for (let entry = before.leases.head; entry !== null; entry = before.leases.head) {
-      this.#leases.pass(entry, consumer);
-      this.#owed.push(entry);
-    }
+    this.#leases.pass(before, consumer, this.#owed);
     this.#owner.onDue();
   }
 
@@ -709,29 +716,39 @@ export class Mailbox {
     this.#away.set(consumer.name, consumer);
   }
 
-  #extendLeases({ leases }: Consumer, until: number): void {
-    for (let entry = leases.head; entry !== null; entry = entry.next) this.#leases.renew(entry, until);
-  }
-
-  /**
-   * Requeues the messages that `consumer` had in flight, in order and at once. A crash counts against the
-   * oldest.
-   */
+  /** Takes all messages in flight from `consumer`, and requeues them. A crash counts against the oldest. */
   #giveUp(consumer: Consumer, wall: number): void {
     if (this.#away?.get(consumer.name) === consumer) this.#away?.delete(consumer.name);
     const back: MailboxEntry[] = [];
     for (let entry = consumer.leases.head; entry !== null; entry = entry.next) back.push(entry);
     if (consumer.failure !== null) this.#blame(consumer, back, consumer.failure, wall);
-    back.sort((a, b) => b.offset - a.offset);
-    for (const entry of back) {
-      if (entry.isDone) this.#doneLate(entry);
-      else {
-        this.#leases.end(entry);
-        this.markRepeated(entry);
-        this.#lanes.prepend(entry);
+    back.sort((a, b) => a.offset - b.offset);
+    const steps = this.#requeue(consumer, back);
+    this.#requeues ??= new Map();
+    this.#requeues.set(consumer, steps);
+    this.#owner.startChore('requeueing the tasks of a consumer', steps);
+  }
+
+  /** Puts the messages back at the front of their lanes, newest first. */
+  *#requeue(consumer: Consumer, back: MailboxEntry[]): Steps {
+    consumer.isGivenUp = true;
+    while (back.length > 0) {
+      const some = back.splice(-REQUEUED_PER_STEP).reverse();
+      for (const entry of some) {
+        if (entry.isDone) this.#doneLate(entry);
+        else {
+          this.#leases.end(entry);
+          this.markRepeated(entry);
+          this.#lanes.prepend(entry);
+        }
       }
+      this.#owner.onReturned(some);
+      if (back.length > 0) yield LONG_STEP;
     }
-    this.#owner.onReturned(back);
+    consumer.isGivenUp = false;
+    this.#requeues!.delete(consumer);
+    if (this.#requeues!.size === 0) this.#requeues = null;
+    this.#owner.onDue();
   }
 
   /**

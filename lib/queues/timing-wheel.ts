@@ -13,9 +13,9 @@
  * reaches its slot, the timer moves to a finer wheel. That happens at most four times.
  */
 
-/** The fields that the wheel needs in a timer. Only the wheel writes them. */
+/** The fields that the wheel needs in a timer. Only the wheel writes them, except for `due`. */
 export interface Timer<T> {
-  /** When it is due, on the wheel's clock (ms). */
+  /** When it is due, on the wheel's clock (ms). Raise it to postpone the timer cheaply. */
   due: number;
   /** -1 when it is in no slot. */
   timerSlot: number;

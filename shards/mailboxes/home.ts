@@ -458,8 +458,9 @@ export class Home implements MailboxOwner, Destination, MailboxKeeper {
       known.tag = tag;
       return;
     }
-    const breaker = new Breaker(this.mailbox.policy.breaker, (reason) => {
-      this.#recount();
+    const breaker = new Breaker(this.mailbox.policy.breaker, (reason, before) => {
+      if (before === 'closed') this.broken++;
+      else if (breaker.state === 'closed') this.broken--;
       this.#mailboxes.onBreaker(this, consumer, reason);
     });
     const consumer = new Consumer(session, name, prefetch, breaker);
@@ -487,7 +488,7 @@ export class Home implements MailboxOwner, Destination, MailboxKeeper {
     const until =
       awaited && this.#resumeWindow > 0 ? performance.now() + this.#resumeWindow + RESUME_MARGIN : 0;
     this.mailbox.detach(consumer, failure, wall, until);
-    if (this.broken > 0) this.#recount();
+    if (consumer.breaker.state !== 'closed') this.broken--;
     if (this.consumers.size === 0) {
       this.awaySince = wall;
       this.write();
@@ -577,9 +578,8 @@ export class Home implements MailboxOwner, Destination, MailboxKeeper {
     this.#mailboxes.touch(this);
   }
 
-  #recount(): void {
-    this.broken = 0;
-    for (const { breaker } of this.consumers.values()) if (breaker.state !== 'closed') this.broken++;
+  startChore(name: string, steps: Steps): void {
+    this.#mailboxes.chores.start(name, steps);
   }
 }
 

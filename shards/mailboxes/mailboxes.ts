@@ -19,7 +19,7 @@
  */
 
 import { dirname } from 'node:path';
-import { inPieces, LONG_STEP, type Steps } from '../../lib/chores.js';
+import { type Chores, inPieces, LONG_STEP, type Steps } from '../../lib/chores.js';
 import { type ErrorCode, FlowbusError } from '../../lib/errors.js';
 import type { Consumer } from '../../lib/queues/consumer.js';
 import type { Shares } from '../../lib/queues/entry-lanes.js';
@@ -130,6 +130,7 @@ export class Mailboxes {
   /** How many times another worker was lost. */
   #losses: number;
   readonly wall: WallClock;
+  readonly chores: Chores;
 
   constructor(
     exchange: Exchange,
@@ -147,6 +148,7 @@ export class Mailboxes {
     this.#mayCompact = true;
     this.#losses = 0;
     this.wall = exchange.wall;
+    this.chores = exchange.chores;
     this.#exchange = exchange;
     this.#table = table;
     this.host = host;

@@ -1,5 +1,7 @@
 /** The shared setup of the mailbox tests. */
+
 import assert from 'node:assert/strict';
+import { atOnce, type Steps } from '../../../../lib/chores.js';
 import type { Cause } from '../../../../lib/queues/attempts.js';
 import { Breaker } from '../../../../lib/queues/breaker.js';
 import { Consumer } from '../../../../lib/queues/consumer.js';
@@ -45,6 +47,7 @@ export class Rig {
     onReturned: (entries: readonly MailboxEntry[]) =>
       this.returned.push(...entries.map(({ offset }) => offset)),
     onDue: () => this.dues++,
+    startChore: (_name: string, steps: Steps) => atOnce(steps),
   };
   readonly mailbox: Mailbox;
   readonly wheel: TimingWheel<MailboxEntry>;

@@ -2,9 +2,10 @@ import assert from 'node:assert/strict';
 import { writeSync } from 'node:fs';
 import { mock } from 'node:test';
 import { EntryBlock } from '../../../../lib/queues/entry-block.js';
+import { TimingWheel } from '../../../../lib/queues/timing-wheel.js';
 import { C } from '../../../../lib/telemetry/counters.js';
 import { NOT_BEGUN, RETRY_AS_USUAL } from '../../../../lib/wire/delivery.js';
-import { SEVERED } from '../../../../shards/control/leaving.js';
+import { LOST, SEVERED } from '../../../../shards/control/leaving.js';
 import { Journal } from '../../../../shards/journal/journal.js';
 import { Home } from '../../../../shards/mailboxes/home.js';
 import type { Session } from '../../../../shards/routing/session.js';
@@ -120,11 +121,63 @@ describe('shards with many mailboxes or messages', () => {
     const { session } = open(0, 'c');
     await answered(shards[0].consuming.consume(session, spec(session, group, 'work', { prefetch: 500 })));
     await runUntil(() => home.mailbox.inFlight === 500);
-    shards[0].mailboxes.ack(session.sender.number, home.number, 101, 200);
+    shards[0].mailboxes.ack(session.sender.number, home.number, 101, 300);
     const taken = mock.method(Journal.prototype, 'taken').mock;
     shards[0].consuming.leave(session, mailbox);
     const ranges = taken.calls.map(({ arguments: [, first, count] }) => `${first} + ${count}`);
-    assert.deepEqual(ranges, ['301 + 200', '1 + 100']);
+    assert.deepEqual(ranges, ['401 + 100', '1 + 100']);
+  });
+
+  /** A consumer on shard 0 that holds the first 1,000 of 1,100 messages. */
+  async function holder() {
+    const made = await backlog('work', 1100);
+    const { session } = open(0, 'holder');
+    await consume(0, session, made.group, 'work', { prefetch: 1000 });
+    await runUntil(() => made.home.mailbox.inFlight === 1000);
+    return { ...made, session };
+  }
+
+  it('requeue the messages of a consumer over several turns, and let none overtake them', async () => {
+    const { group, mailbox, ids, home, session } = await holder();
+    shards[0].consuming.leave(session, mailbox);
+    assert.ok(home.mailbox.inFlight > 500);
+    const next = open(0, 'next');
+    await consume(0, next.session, group, 'work', { prefetch: 1100 });
+    await runUntil(() => next.subscriber.got.length === 1100);
+    assert.deepEqual(next.subscriber.texts, ids);
+  });
+
+  it('count no failure for a released message that is not requeued yet', async () => {
+    const { home, session } = await holder();
+    const { mailboxes } = shards[0];
+    const consumer = home.consumers.get(session.sender.number)!;
+    assert.deepEqual([mailboxes.takeAway(home, consumer), mailboxes.takeAway(home, consumer)], [1000, 0]);
+    mailboxes.nack(consumer.id, home.number, 1, 'aborted', RETRY_AS_USUAL);
+    home.mailbox.due(consumer.leases.head!, performance.now(), Date.now());
+    mailboxes.leave(consumer.id, home.number, LOST);
+    await idle();
+    assert.equal(home.mailbox.inFlight, 0);
+    assert.equal([...home.mailbox.entries()].filter(({ failures }) => failures === 0).length, 1100);
+  });
+
+  it('purge the messages that are not requeued yet', async () => {
+    const { mailbox, home, session } = await holder();
+    shards[0].consuming.leave(session, mailbox);
+    const removal = shards[0].mailboxAdmin.remove(home.notice.name, true);
+    assert.equal(home.mailbox.inFlight, 0);
+    assert.equal((await answered(removal)).purged, 1100);
+    await check();
+    assert.deepEqual([home.mailbox.messages, total(C.mailboxMessages)], [0, 0]);
+  });
+
+  it('set only one timer when a consumer reconnects with many messages', async () => {
+    const { group, home, session } = await holder();
+    const { mailboxes } = shards[0];
+    const { number } = session.sender;
+    const timers = mock.method(TimingWheel.prototype, 'add').mock;
+    mailboxes.leave(number, home.number, SEVERED);
+    mailboxes.consume(number, spec(session, group, 'work', { prefetch: 1000 }));
+    assert.deepEqual([timers.callCount(), home.consumers.get(number)!.inFlight], [1, 1000]);
   });
 
   it('check the time after a few nacks, a few declined messages or many acks', async () => {
@@ -243,5 +296,19 @@ describe('shards with many mailboxes or messages', () => {
     // The 1,025 messages behind the front of a mailbox take two blocks.
     assert.equal(blocks.callCount(), 2 * 2);
     await runUntil(() => blocks.callCount() === 20 * 2);
+  });
+
+  it('count open circuit breakers without looking at other consumers', async () => {
+    const { group, home } = await backlog('work', 0);
+    for (const name of ['a', 'b']) await consume(0, open(0, name).session, group, 'work');
+    const [{ breaker }, other] = home.consumers.values();
+    Object.defineProperty(other.breaker, 'state', { get: () => assert.fail('looked') });
+    while (breaker.state === 'closed') breaker.failed(1, 'nack', false, 0);
+    breaker.admits(Number.POSITIVE_INFINITY);
+    assert.deepEqual([breaker.state, home.broken], ['half-open', 1]);
+    breaker.gave(2);
+    breaker.succeeded(2);
+    assert.equal(home.broken, 0);
+    Object.defineProperty(other.breaker, 'state', { value: 'closed' });
   });
 });
