@@ -52,3 +52,11 @@ export class MailboxRef extends MailboxSubscriber {
 export function mailboxesOf(route: Route): readonly MailboxRef[] {
   return route.mailboxes as MailboxRef[];
 }
+
+/** The numbers of a route's groups on this worker. The route keeps them, because a search of 10,000 takes 5 ms. */
+export function localGroupsOf(route: Route): readonly number[] {
+  route.localGroups ??= mailboxesOf(route)
+    .filter((ref) => ref.isLocal && ref.isGroup)
+    .map(({ home }) => home!.number);
+  return route.localGroups;
+}

@@ -37,7 +37,7 @@ import { FanOut, workOf } from './fan-out.js';
 import type { Home } from './home.js';
 import type { Homes } from './homes.js';
 import { AssuredReader, KNOWN } from './mailbox-records.js';
-import { type MailboxRef, mailboxesOf } from './mailbox-ref.js';
+import { localGroupsOf } from './mailbox-ref.js';
 import type { Mailboxes, MailboxHost } from './mailboxes.js';
 import { NOBODY, PendingWrite } from './pending-write.js';
 import type { Copy } from './relocation/copies.js';
@@ -350,21 +350,17 @@ export class MailboxWriter {
    * drops.
    */
   storeLive(route: Route, { from, bytes, start, end, lane, frames }: Run): void {
-    const mailboxes = mailboxesOf(route);
-    let groups = 0;
-    for (const mailbox of mailboxes) if (isLocalGroup(mailbox)) groups++;
-    if (groups === 0) return;
-    if (this.fanOut.mustQueue(from.text, lane, (end - start) / frames, groups)) {
-      const numbers = mailboxes.filter(isLocalGroup).map(({ home }) => home!.number);
+    const groups = localGroupsOf(route);
+    if (groups.length === 0) return;
+    if (this.fanOut.mustQueue(from.text, lane, (end - start) / frames, groups.length)) {
       for (let at = start; at < end; at += readU32(bytes, at + OFFSET_TOTAL))
-        this.fanOut.add(this.#beginLive(from.text, bytes, at), numbers);
+        this.fanOut.add(this.#beginLive(from.text, bytes, at), groups);
       return;
     }
-    for (const mailbox of mailboxes) {
-      if (!isLocalGroup(mailbox)) continue;
+    for (const number of groups) {
       for (let at = start; at < end; at += readU32(bytes, at + OFFSET_TOTAL)) {
         const write = this.#beginLive(from.text, bytes, at);
-        this.storeOrDrop(write, mailbox.home!.number);
+        this.storeOrDrop(write, number);
         if (write.taken > 0) this.settle(write);
       }
     }
@@ -454,10 +450,6 @@ export class MailboxWriter {
     write.begin(NOBODY, 0, 0);
     this.#spare.push(write);
   }
-}
-
-function isLocalGroup({ home, isGroup }: MailboxRef): boolean {
-  return home !== null && isGroup;
 }
 
 function lackOfRoom({ mailbox }: Home, journal: Journal, size: number): ErrorCode | null {

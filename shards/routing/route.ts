@@ -55,6 +55,8 @@ export class Route {
   /** The workers that get a live message. */
   readonly peers: Peer[];
   readonly mailboxes: MailboxSubscriber[];
+  /** The numbers of the groups that this worker holds. Null before the first live message. */
+  localGroups: readonly number[] | null;
   /** The peers that have subscribed sessions. The other peers only hold matching mailboxes. */
   readonly watchers: Peer[];
   /** One skipping subscription for each session that is not in `sessions`. */
@@ -77,6 +79,7 @@ export class Route {
     this.sessions = sessions;
     this.peers = peers;
     this.mailboxes = mailboxes;
+    this.localGroups = null;
     this.watchers = watchers;
     this.skipping = NONE_SKIPS;
     this.kept = false;

@@ -161,12 +161,24 @@ export class MailboxReplica {
    * messages are included too, because the copy needs a message to find the id that it must forget.
    */
   keeps(): number[] {
-    const held: OffsetRange[] = [];
-    for (const { offset } of this.held.keys()) addRange(held, offset, offset + 1);
+    const held = this.#heldRanges();
     const refused = Array.from(this.refused, ({ offset }): OffsetRange => [offset, offset + 1]);
     const all = [...this.home.mailbox.ranges(MAX_RUNS), ...held, ...refused].sort((a, b) => a[0] - b[0]);
     const ranges: OffsetRange[] = [];
     for (const [from, to] of all) addRange(ranges, ranges.length < MAX_RUNS ? from : 0, to);
     return ranges.flatMap(([from, to], i) => [from - (i === 0 ? 0 : ranges[i - 1][1]), to - from]);
+  }
+
+  #heldRanges(): OffsetRange[] {
+    const { nextOffset } = this.home.mailbox;
+    const ranges: OffsetRange[] = [];
+    let left = this.held.size;
+    for (const { offset } of this.held.keys()) {
+      // Usually all newer messages are held too, and there may be 100,000.
+      const end = offset + left-- === nextOffset ? nextOffset : offset + 1;
+      addRange(ranges, offset, end);
+      if (end === nextOffset) break;
+    }
+    return ranges;
   }
 }

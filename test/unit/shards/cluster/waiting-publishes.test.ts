@@ -36,4 +36,19 @@ describe('many publishes that wait for another node', () => {
     await runUntil(() => refused.length === IDS.length);
     assert.deepEqual(refused, REFUSALS);
   });
+
+  it('are named in the request for a copy without a look at each', async () => {
+    const { name, topic } = await replicated();
+    const b = cluster.named('b');
+    const replica = b.shards.flatMap(({ table }) => table.named(name)!.home?.replica ?? [])[0];
+    for (const other of ['a', 'c']) cluster.cut('b', other);
+    await assured(open(b, 0, 'own'), topic, ...IDS);
+    const [first, second] = replica.held.keys();
+    replica.withdraw(second);
+    replica.refused.clear();
+    const unread = replica.held.keys();
+    mock.method(replica.held, 'keys', () => unread);
+    assert.deepEqual(replica.keeps(), [first.offset, 1, 1, IDS.length - 2]);
+    assert.equal([...unread].length, IDS.length - 3);
+  });
 });

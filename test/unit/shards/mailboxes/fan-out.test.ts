@@ -3,6 +3,7 @@ import { writeSync } from 'node:fs';
 import { mock } from 'node:test';
 import { Reason } from '../../../../lib/telemetry/ledger.js';
 import { STEP_WORK } from '../../../../shards/mailboxes/fan-out.js';
+import { localGroupsOf } from '../../../../shards/mailboxes/mailbox-ref.js';
 import { Integrity } from '../../../../shards/mailboxes/mailbox-writer.js';
 import { spec, type TestAgent, twoShards } from '../two-shards.js';
 import { drops, publish } from '../wires.js';
@@ -50,6 +51,12 @@ describe('a message for many mailboxes', () => {
     assert.deepEqual([heldOn(0), heldOn(1)], [STEP_WORK, STEP_WORK]);
     await idle();
     assert.equal(heldOn(0) + heldOn(1), GROUPS);
+  });
+
+  it('searches its route for local groups only once', () => {
+    const route = shards[0].exchange.route('work.all');
+    assert.equal(localGroupsOf(route).length, homesOf(0).length);
+    assert.equal(localGroupsOf(route), localGroupsOf(route));
   });
 
   it('reaches fewer mailboxes in a turn if it is large, and is verified once on each shard', async () => {
