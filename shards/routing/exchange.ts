@@ -450,6 +450,12 @@ export class Exchange {
     return this.topicIds.find(readU32(bytes, start + OFFSET_TOPIC_ID))?.topic.text ?? null;
   }
 
+  /** Whether the history keeps the topic of the publish frame at `bytes[start]`. */
+  isKept(bytes: Uint8Array, start: number): boolean {
+    const topic = this.topicTextOf(bytes, start);
+    return topic !== null && this.#host.keeps(topic);
+  }
+
   senderTextOf(bytes: Uint8Array, start: number): string | null {
     return this.senders.find(readU24(bytes, start + OFFSET_SENDER))?.text ?? null;
   }

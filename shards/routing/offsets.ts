@@ -4,6 +4,7 @@
  */
 
 import type { Lanes } from '../../lib/queues/lanes.js';
+import { FrameType, OFFSET_LANE, OFFSET_TYPE } from '../../lib/wire/frame.js';
 import { MAX_SLOTS, PLACE_FRAME, writePlace } from '../../lib/wire/past.js';
 import type { Run } from './run.js';
 
@@ -53,4 +54,17 @@ export function appendWithOffset(lanes: Lanes, run: Run): void {
   SCRATCH.set(bytes.subarray(start, end), PLACE_FRAME);
   if (copies === null) lanes.append(lane, SCRATCH, 0, size, frames, expires, stamp);
   else lanes.share(lane, copies.withOffsets.add(lane, SCRATCH, 0, size, frames), expires, stamp);
+}
+
+/**
+ * Call this for a new connection. The old one may have got the `place` frame of the run with which a lane begins.
+ * The reader would leave the rest of that run to its replay. So a run outside the history gets its frame again.
+ */
+export function repeatLostPlaces(lanes: Lanes, isKept: (bytes: Uint8Array, start: number) => boolean): void {
+  for (const { head } of [lanes.ahead, ...lanes.lanes]) {
+    if (head?.bytes[head.start + OFFSET_TYPE] !== FrameType.publish || isKept(head.bytes, head.start))
+      continue;
+    writePlace(SCRATCH, SCRATCH_VIEW, 0, head.bytes[head.start + OFFSET_LANE] & 7, 0, 0, 0);
+    lanes.appendControl(SCRATCH.subarray(0, PLACE_FRAME));
+  }
 }

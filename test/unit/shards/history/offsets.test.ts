@@ -14,7 +14,7 @@ const SIZE = 4000;
 /** Records the offset announced for each message, and the true one from its payload. */
 class Reader extends Counter {
   readonly seen: [number, number][] = [];
-  readonly #offsets = new LiveOffsets();
+  readonly offsets = new LiveOffsets();
 
   override send(chunk: { frames: number }): void {
     super.send(chunk);
@@ -23,9 +23,9 @@ class Reader extends Counter {
     reader.open(bytes, start, end, 1 << 20);
     while (reader.next() === Step.frame) {
       const { type, lane, payloadStart } = reader;
-      if (type === FrameType.place) this.#offsets.note(lane, bytes, payloadStart, reader.end);
+      if (type === FrameType.place) this.offsets.note(lane, bytes, payloadStart, reader.end);
       else if (type === FrameType.publish)
-        this.seen.push([this.#offsets.next(lane, 0), Buffer.from(bytes).readUInt32LE(payloadStart)]);
+        this.seen.push([this.offsets.next(lane, 0), Buffer.from(bytes).readUInt32LE(payloadStart)]);
     }
   }
 }
@@ -80,4 +80,24 @@ describe('the offsets of live messages', () => {
       }),
     );
   });
+
+  for (const isKept of [false, true])
+    it(`are ${isKept ? 'left to the replay' : 'known to be absent'} after a cut within a run`, () => {
+      const shard = makeShard(new Wires(), 0, 1);
+      shard.keeps = () => isKept;
+      const { exchange, sessions } = shard;
+      const { session } = sessions.open(HELLO);
+      const from = exchange.senders.allot('b', 0)!;
+      const fields = { topic: 't', sender: from.number, from: from.text, encoding: Encoding.bytes, lane: 3 };
+      const frame = new FrameWriter(65_536).publish({ ...fields, payload: Buffer.alloc(SIZE) });
+      const run = new Run().open(from, Buffer.concat([frame, frame]), 0, 2 * frame.length, 2);
+      run.offset = isKept ? packOffset(1, 1) : 0;
+      session.wantsOffsets = true;
+      session.offer(run);
+      session.lanes.take(1.5 * SIZE, exchange.now);
+      const reader = Object.assign(new Reader(), { announces: true });
+      sessions.attach(session, reader);
+      session.flush(exchange.now);
+      assert.deepEqual([reader.seen.length, reader.offsets.mayBeLost(3)], [1, isKept]);
+    });
 });
