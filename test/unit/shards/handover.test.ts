@@ -171,6 +171,16 @@ describe('an agent that is handed over', () => {
     );
   });
 
+  it('still gets expedited tasks beyond its send limit', async () => {
+    const { a, mover } = await begin();
+    const { topic } = await groupOn('a', mover);
+    mover.session.setSendLimit(0);
+    mover.session.expedite('_reply.a.1.x');
+    await move(mover);
+    await assured(open(a, 2, 'publisher'), topic, 'task');
+    assert.deepEqual(mover.texts, ['task']);
+  });
+
   it('keeps the counts of its activity', async () => {
     const { mover } = await begin();
     const counts = {

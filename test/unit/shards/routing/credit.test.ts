@@ -213,4 +213,13 @@ describe('the send limit', () => {
     publish(10);
     assert.equal(got(2), 10);
   });
+
+  it('refuses to expedite a topic that is no reply address', () => {
+    for (const topic of ['news', `_reply.${'x'.repeat(300)}`])
+      subscriber.receive(controlFrame(FrameType.expedite, 0, Encoding.bytes, Buffer.from(topic)));
+    assert.deepEqual(
+      subscriber.errors.map(({ code }) => code),
+      ['BAD_CONTROL', 'BAD_CONTROL'],
+    );
+  });
 });
