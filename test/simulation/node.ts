@@ -93,6 +93,8 @@ export class SimulatedNode {
   #segment: AttachedSegment;
   readonly #disk: SimulatedDisk;
   #diskFault: DiskFault | null;
+  /** When the disk became full (ms). Infinity while it has room. */
+  fullSince: number;
 
   constructor(
     world: World,
@@ -119,6 +121,7 @@ export class SimulatedNode {
     this.#segment = this.#newSegment();
     this.#disk = new SimulatedDisk(this.#config.dataDir!, new Random(world.seed, `disk of ${name}`));
     this.#diskFault = null;
+    this.fullSince = Number.POSITIVE_INFINITY;
   }
 
   get resumeWindow(): number {
@@ -225,8 +228,10 @@ export class SimulatedNode {
   async spoilDisk(fault: DiskFault, time: number): Promise<void> {
     if (this.#diskFault !== null) return;
     this.#diskFault = fault;
+    if (fault === 'full') this.fullSince = this.#world.now;
     await this.#world.sleep(time);
     this.#diskFault = null;
+    this.fullSince = Number.POSITIVE_INFINITY;
   }
 
   /** Accepts a connection as the primary does: the request line decides which shard gets it. */

@@ -140,13 +140,13 @@ class Run {
         return node.spread(action.active);
       case 'crash':
         this.#endSessions(node);
-        this.#stage.model.work.onKill();
+        this.#stage.model.work.onKill(node.fullSince);
         return node.crash(action.slot % node.size);
       case 'pause':
         return node.pause(action.slot % node.size, action.time);
       case 'fall':
         this.#endSessions(node);
-        this.#stage.model.work.onKill();
+        this.#stage.model.work.onKill(node.fullSince);
         this.#stage.model.work.onPowerLost();
         return node.fall(action.time);
       case 'disk':

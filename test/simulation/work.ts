@@ -59,8 +59,8 @@ export class Work {
   readonly #resumeWindow: number;
   /** When a process of a node was killed, or a connection broke (ms). */
   readonly #breaks: number[];
-  /** When a process of a node was killed (ms). */
-  readonly #kills: number[];
+  /** When a process of a node was killed, and since when its disk had been full (ms). */
+  readonly #kills: { time: number; fullSince: number }[];
   #hasLostPower: boolean;
 
   constructor(world: World, mesh: SimulatedMesh, lease: number, resumeWindow: number, judge: Judge) {
@@ -112,9 +112,9 @@ export class Work {
     this.#breaks.push(this.#world.now);
   }
 
-  /** A mailbox may have forgotten which consumers hold its messages. */
-  onKill(): void {
-    this.#kills.push(this.#world.now);
+  /** A mailbox may have forgotten which consumers hold its messages, and the acks since `fullSince`. */
+  onKill(fullSince: number): void {
+    this.#kills.push({ time: this.#world.now, fullSince });
   }
 
   /**
@@ -193,7 +193,8 @@ export class Work {
     const { now } = this.#world;
     if (hasFailed || hasOutlived || by.hasLeft || now - heardAt > this.#lease - TOLERANCE) return true;
     if (this.#breaks.some((time) => time > doneAt - TOLERANCE && time < doneAt + SETTLING)) return true;
-    if (!hasSdk && this.#kills.some((time) => this.#wasUnacked(at, doneAt, time))) return true;
+    if (this.#kills.some(({ time, fullSince }) => doneAt > fullSince && doneAt < time)) return true;
+    if (!hasSdk && this.#kills.some(({ time }) => this.#wasUnacked(at, doneAt, time))) return true;
     // The mailbox may be on another node, which may have declared this node dead.
     if (this.#mesh.hasLostSince(at - TOLERANCE)) return true;
     return by.wasAwayFor(this.#resumeWindow - TOLERANCE, at, now);
