@@ -57,6 +57,9 @@ const CLOCK_EVERY = 16;
 const FIRST_BEGUN = 4;
 const MOST_BEGUN = 64;
 
+/** Synchronous handlers take no slots. Their agent asks for its tasks once it has been behind this long (ms). */
+const LONG_BEHIND = 1000;
+
 /** The leases of waiting tasks are renewed this many times per lease. */
 const LEASE_PARTS = 3;
 
@@ -98,6 +101,8 @@ export class Dispatch implements HandlerSlot {
   private hasStarted: boolean;
   /** Since when its publishes have been held, and no waiting message has started (monotonic ms). */
   private heldSince: number | null;
+  /** Since when each slice has left live messages in the backlog (monotonic ms). */
+  private behindSince: number | null;
   private readonly own: OwnAddress;
   /** Handlers are slow, so messages wait until the whole batch is read. */
   private looksAhead: boolean;
@@ -163,6 +168,7 @@ export class Dispatch implements HandlerSlot {
     this.isWindowNext = false;
     this.hasStarted = false;
     this.heldSince = null;
+    this.behindSince = null;
     this.own = new OwnAddress(this, events, replies);
     this.looksAhead = false;
     this.direct = 0;
@@ -198,6 +204,7 @@ export class Dispatch implements HandlerSlot {
     this.onTurn = () => {
       this.scheduled = false;
       this.proceed();
+      this.slots.freed();
     };
     this.onBegunTurn = () => this.begunTurnOver();
     this.callWaiting = (subscription, { message, deadline }) => {
@@ -288,7 +295,8 @@ export class Dispatch implements HandlerSlot {
   }
 
   get freeForTasks(): number {
-    return this.isolation.isOn ? 0 : this.free;
+    const awaitsTurn = this.scheduled || this.begun >= this.mostBegun;
+    return this.isolation.isOn || (awaitsTurn && this.slots.isBacklogFirst) ? 0 : this.free;
   }
 
   private get mustWait(): boolean {
@@ -349,6 +357,7 @@ export class Dispatch implements HandlerSlot {
     this.mostBegun = Math.min(Math.max(1, fitting), MOST_BEGUN);
     this.begun = 0;
     if (this.hasWaiting) this.proceed();
+    this.slots.freed();
   }
 
   /** Makes messages wait until `resume`, because the user has had no chance to add listeners yet. */
@@ -479,6 +488,8 @@ export class Dispatch implements HandlerSlot {
       this.slots.began(consumer);
       this.awaitTurn();
     }
+    // An invited task passes the backlog, but must not pass older tasks of its mailbox.
+    if (this.slots.isInvited(consumer) && this.backlog.hasTaskOf(consumer)) this.slots.began(consumer);
     const isInvited = this.slots.isInvited(consumer);
     const free = isInvited ? this.free + 1 : this.free;
     if (this.isolation.isOn || this.isDraining || (free <= 0 && !consumer.settings.mayWait))
@@ -496,7 +507,7 @@ export class Dispatch implements HandlerSlot {
     }
   }
 
-  /** Returns tasks that found no slot. Other consumers may have room. */
+  /** Returns tasks that found no slot. Their mailboxes pause, or later tasks would come and overtake them. */
   private sendBack(tasks: readonly Task[]): void {
     for (const consumer of new Set(tasks.map((task) => task.consumer))) this.slots.refused(consumer);
     this.returnTasks(tasks);
@@ -548,7 +559,11 @@ export class Dispatch implements HandlerSlot {
     if (shortest === Number.POSITIVE_INFINITY) return;
     this.leaseTimer = setTimeout(() => {
       if (this.finished !== finished) for (const { message } of this.backlog.allTasks()) message.working();
-      else this.returnTasks(this.backlog.takeTasks(MAX_TASKS, () => true));
+      else {
+        this.sendBack(this.backlog.takeTasks(MAX_TASKS, () => true));
+        // Synchronous handlers take no slot, so their end invites no mailbox.
+        this.slots.freed();
+      }
       this.keepLeases();
       this.checkIdle();
     }, shortest / LEASE_PARTS);
@@ -633,6 +648,7 @@ export class Dispatch implements HandlerSlot {
       const result = message.isSuspect ? this.handleAlone(consumer, message) : this.handle(consumer, message);
       if (isPromise(result)) {
         const run = this.runs.begin(consumer.name, message, this.occupy());
+        run.since = Math.ceil(performance.now());
         consumer.inFlight.add(message);
         run.outcome = Promise.resolve(result).then(
           (value) => this.doneAssured(consumer, message, value, run),
@@ -671,8 +687,7 @@ export class Dispatch implements HandlerSlot {
   ): void {
     if (message.replyTo !== null && value !== undefined) this.session.replies.answer(message, value);
     void message.ack();
-    this.finished++;
-    this.consumers.finished(consumer);
+    this.noteFinished(consumer, run);
     run?.onDone();
   }
 
@@ -683,10 +698,17 @@ export class Dispatch implements HandlerSlot {
     run: RunningHandler | null,
   ): void {
     void message.nack(describe(cause));
-    this.finished++;
-    this.consumers.finished(consumer);
+    this.noteFinished(consumer, run);
     if (!message.isLost) this.failed(message, cause);
     run?.onDone();
+  }
+
+  private noteFinished(consumer: ClientConsumer, run: RunningHandler | null): void {
+    this.finished++;
+    this.consumers.finished(consumer);
+    // A task that may wait has had its turn in the backlog.
+    if (run !== null && this.hasWaiting && !consumer.settings.mayWait)
+      this.slots.oweBacklog(Math.max(SLICE, performance.now() - run.since) / this.maxInFlight);
   }
 
   /** Keeps the slot taken until the promise of the handler settles. */
@@ -704,6 +726,7 @@ export class Dispatch implements HandlerSlot {
   /** An async handler has ended, so its slot is free. */
   vacate(): void {
     this.inFlight--;
+    if (this.hasWaiting && this.slots.isBacklogFirst) this.proceed();
     this.slots.freed();
     if (this.hasWaiting) this.proceed();
     else this.checkIdle();
@@ -772,9 +795,16 @@ export class Dispatch implements HandlerSlot {
         break;
       }
     }
+    this.expediteIfBehind(began);
     if (this.backlog.returnable > 0 && this.free <= 0 && !this.isSuspended)
       this.sendBack(this.backlog.takeTasks(MAX_TASKS, isReturnable));
     this.checkIdle();
+  }
+
+  private expediteIfBehind(now: number): void {
+    if (this.backlog.length === this.backlog.tasks) this.behindSince = null;
+    else if (this.behindSince === null) this.behindSince = now;
+    else if (now - this.behindSince > LONG_BEHIND && !this.consumers.isEmpty) this.session.expedite();
   }
 
   /** Returns false if no waiting message may start. */

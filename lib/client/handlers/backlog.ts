@@ -168,6 +168,12 @@ export class Backlog {
       for (const waiting of line.values()) if (isTask(waiting)) yield waiting;
   }
 
+  hasTaskOf(consumer: ClientConsumer): boolean {
+    if (this.tasks === 0) return false;
+    for (const task of this.allTasks()) if (task.consumer === consumer) return true;
+    return false;
+  }
+
   private count({ consumer, message }: Waiting, change: 1 | -1): void {
     this.length += change;
     if (consumer === null) return;

@@ -4,6 +4,9 @@
  * A task that finds no slot is returned, and its mailbox's prefetch drops to the number of its running tasks.
  * When a slot frees up, that mailbox gets a turn and may deliver as much as fits. The slot is reserved for
  * its message, because other mailboxes might be quicker every time.
+ *
+ * Waiting live messages get as much time in the slots as tasks have had. Otherwise two busy mailboxes would
+ * pass a slot between them for ever.
  */
 
 import type { Dispatch } from '../dispatch.js';
@@ -25,6 +28,8 @@ export class HandlerSlots {
   /** The mailbox whose turn it is, until its message arrives. */
   private invited: ClientConsumer | null;
   private timer: ReturnType<typeof setTimeout> | undefined;
+  /** Until this time (monotonic ms), the backlog gets a free slot before any mailbox. */
+  private backlogFirstUntil: number;
 
   constructor(consumers: ClientConsumers, dispatch: Dispatch) {
     this.consumers = consumers;
@@ -32,6 +37,7 @@ export class HandlerSlots {
     this.limited = new Set();
     this.invited = null;
     this.timer = undefined;
+    this.backlogFirstUntil = 0;
   }
 
   /** The number of reserved slots. */
@@ -55,7 +61,16 @@ export class HandlerSlots {
     this.limited.add(consumer);
   }
 
-  /** A handler has finished. */
+  get isBacklogFirst(): boolean {
+    return this.limited.size > 0 && performance.now() < this.backlogFirstUntil;
+  }
+
+  /** Lets the backlog go first for `ms` longer. */
+  oweBacklog(ms: number): void {
+    this.backlogFirstUntil = Math.max(this.backlogFirstUntil, performance.now()) + ms;
+  }
+
+  /** A slot may have become free. */
   freed(): void {
     if (this.limited.size > 0 && this.timer === undefined) this.invite();
   }
@@ -72,8 +87,8 @@ export class HandlerSlots {
     const free = this.dispatch.freeForTasks;
     if (free <= 0) return;
     for (const consumer of this.limited) {
-      const { most, prefetch, inFlight } = consumer;
-      const allowed = Math.min(most, inFlight.owed + Math.min(free, consumer.room));
+      const { most, prefetch, inFlight, room, settings } = consumer;
+      const allowed = Math.min(most, inFlight.owed + (settings.mayWait ? room : Math.min(free, room)));
       if (prefetch >= most) this.limited.delete(consumer);
       if (allowed <= prefetch) continue;
       this.limited.delete(consumer);
