@@ -1,6 +1,6 @@
 /**
- * Tells the askers of a capability when one of its agents becomes busy or free, or gains or drops it. The SDK
- * caches the list of those agents for a second, and would go on choosing a busy one meanwhile.
+ * Tells the askers of a capability when one of its agents becomes busy or free, gains or drops it, or leaves.
+ * The SDK caches the list of those agents for a second, and would go on choosing a busy one meanwhile.
  *
  * A search earns a few notices for a short time. So notices cost no more than searches do, however often agents
  * change. An asker that gets no notice learns of the change from its next search.
@@ -44,7 +44,7 @@ export class CapabilityWatch {
 
   /** The directory has replaced a record with another one of the same session. */
   updated(before: AgentRecord, after: AgentRecord): void {
-    if (this.#size === 0 || before.state !== after.state) return;
+    if (this.#size === 0) return;
     for (const capability of new Set([...before.capabilities, ...after.capabilities])) {
       const watches = this.#byCapability.get(capability);
       if (watches !== undefined && availabilityOf(before, capability) !== availabilityOf(after, capability))
@@ -81,6 +81,8 @@ export class CapabilityWatch {
 }
 
 function availabilityOf(record: AgentRecord | null, capability: string): Availability {
-  if (record?.state !== 'online' || !record.capabilities.includes(capability)) return 'gone';
-  return record.busy ? 'busy' : 'free';
+  if (record === null || record.state === 'offline' || !record.capabilities.includes(capability))
+    return 'gone';
+  // A draining or disconnected agent may still take messages, so it stays as the last choice.
+  return record.busy || record.state === 'suspect' ? 'busy' : 'free';
 }

@@ -620,11 +620,12 @@ export class Sessions {
 
   #setState(session: Session, state: AgentState): void {
     if (session.agent.state === state) return;
-    const before = session.agent.state;
+    const before = session.agent;
     session.agent = { ...session.agent, state, since: Date.now() * 1000 };
     this.directory.put(session.agent, Date.now());
-    if (state === 'offline' || before === 'offline') this.presence.announce(session.agent);
+    if (state === 'offline' || before.state === 'offline') this.presence.announce(session.agent);
     else this.presence.tell(session.agent);
+    this.presence.watch.updated(before, session.agent);
   }
 }
 
