@@ -64,7 +64,7 @@ export class Agent {
   /** Internal. Use `connect()`. */
   constructor(session: ClientSession) {
     this.session = session;
-    this.byCapability = new ByCapability(session, this);
+    this.byCapability = new ByCapability(session, this, (...request) => this.ask(...request));
     this.draining = null;
   }
 
@@ -132,9 +132,10 @@ export class Agent {
     this.session.checkOpen();
     if (this.draining !== null)
       throw new FlowbusError('CLOSED', 'The agent is draining: it takes no new subscriptions.');
-    const { subscriptions, events } = this.session;
+    const { subscriptions, events, dispatch } = this.session;
     if (typeof target === 'object' && target !== null)
       return subscriptions.serve(target.capability, handler, options);
+    if (options?.group === undefined) dispatch.runs.noteSubscribe();
     const subscribing = subscriptions.add(target, handler, options);
     const warning = typeof target === 'string' ? wildcardWarning(target) : null;
     if (warning !== null) events.warning(warning, true);
@@ -287,8 +288,9 @@ export class Agent {
     this.session.checkOpen();
     checkCallOptions(options, REQUEST_OPTIONS);
     const timeout = timeoutOf(options);
-    if (typeof target === 'string') return this.ask(target, payload, options, timeout);
-    return this.byCapability.request(capabilityOf(target), payload, options, timeout);
+    const { stragglers } = this.session;
+    if (!stragglers.areExpected) return this.requestOnce(target, payload, options, timeout);
+    return stragglers.retry((...request) => this.requestOnce(target, ...request), payload, options, timeout);
   }
 
   /**
@@ -448,6 +450,16 @@ export class Agent {
     this.session.checkOpen();
     checkCallOptions(options, TO_ALL_OPTIONS);
     return this.byCapability.sendToAll(kind, payload, options);
+  }
+
+  private requestOnce(
+    target: string | CapabilityTarget,
+    payload: Payload,
+    options: RequestOptions,
+    timeout: number,
+  ): Promise<Message> {
+    if (typeof target === 'string') return this.ask(target, payload, options, timeout);
+    return this.byCapability.request(capabilityOf(target), payload, options, timeout);
   }
 
   private ask(agentId: string, payload: Payload, options: RequestOptions, timeout: number): Promise<Message> {

@@ -25,6 +25,8 @@ export async function finishWork(
   consumers.removeAll();
   dispatch.beginDrain();
   session.sayDraining();
+  const { runs } = dispatch;
+  if (runs.mayAwaitSubscription) await session.waitWhile(() => runs.mayAwaitSubscription);
   // A handler may block the process for longer than a call waits. The pings below follow the calls in any
   // case.
   await subscriptions.withdraw().catch(() => session.checkOpen());
@@ -41,6 +43,7 @@ export async function finishWork(
   subscriptions.clear();
   dispatch.endDrain();
   await session.waitWhile(() => consumers.hasUnsentAcks, MAILBOX_WAIT);
+  await session.waitWhile(() => session.stragglers.requests > 0);
   await byCapability.settled();
   await requests.empty();
   session.checkOpen();

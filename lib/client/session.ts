@@ -47,6 +47,7 @@ import { Profile } from './profile.js';
 import { DirectoryClient } from './requests/directory.js';
 import { Replies } from './requests/replies.js';
 import { Requests, RequestWatch, Unsent } from './requests/requests.js';
+import { Stragglers } from './requests/stragglers.js';
 import { Losses } from './sending/losses.js';
 import { OutgoingTopics } from './sending/outgoing-topics.js';
 import { Pace } from './sending/pace.js';
@@ -95,6 +96,7 @@ export class ClientSession implements CallSender {
   readonly directory: DirectoryClient;
   readonly profile: Profile;
   readonly watch: RequestWatch;
+  readonly stragglers: Stragglers;
   readonly losses: Losses;
   readonly renewal: Renewal;
   /** Rejects when the agent ends. */
@@ -142,13 +144,14 @@ export class ClientSession implements CallSender {
     this.dispatch = new Dispatch(this, settings);
     this.requests = new Requests(this.pace);
     this.mailboxPressure = new MailboxesUnderPressure(this.events);
-    this.directory = new DirectoryClient(this.calls, () => this.isConnected);
+    this.directory = new DirectoryClient(this.calls, this);
     this.profile = new Profile(this);
     this.watch = new RequestWatch(
       this.requests,
       this.directory,
       () => this.dispatch.withheld > 0 && !this.isExpediting,
     );
+    this.stragglers = new Stragglers(() => this.isConnected);
     this.losses = new Losses(this.events);
     this.onEnded = () => {};
     this.ended = new Promise((_, reject) => {
@@ -517,7 +520,10 @@ export class ClientSession implements CallSender {
     this.inbox.lacksOffsets = false;
     this.subscriptions.reconnected(isWhole, this.inbox.silence);
     this.consumers.reconnected();
-    if (fresh) this.profile.restore();
+    if (fresh) {
+      this.profile.restore();
+      this.stragglers.expect();
+    }
     if (this.dispatch.isDraining) this.sayDraining();
     const subscribed = this.calls.subscribed();
     if (subscribed === null) this.emitReconnect(connection, welcome);

@@ -50,9 +50,11 @@ export class RunningHandler {
   outcome: PromiseLike<unknown> | null;
   /** Its position among the running handlers, or -1 after it has ended. */
   index: number;
-  /** When a check first saw it (ms), or 0. This saves reading the clock for each call. */
+  /** When its task began or a check first saw it (ms), or 0. This saves reading the clock for each live message. */
   since: number;
   label: string | null;
+  /** The value of `RunningHandlers.subscribes` when it began. */
+  subscribesBefore: number;
 
   constructor(runs: RunningHandlers) {
     this.handler = '';
@@ -67,6 +69,7 @@ export class RunningHandler {
     this.index = -1;
     this.since = 0;
     this.label = null;
+    this.subscribesBefore = 0;
   }
 }
 
@@ -86,6 +89,8 @@ export class RunningHandlers {
   private readonly warned: Set<string>;
   private timer: ReturnType<typeof setTimeout> | undefined;
   private isStopped: boolean;
+  /** Counts the agent's live subscriptions so far. */
+  private subscribes: number;
 
   constructor(events: Emitter, warnAfter: number, onFailed: (message: Message, cause: unknown) => void) {
     this.onFailed = onFailed;
@@ -99,6 +104,7 @@ export class RunningHandlers {
     this.warned = new Set();
     this.timer = undefined;
     this.isStopped = false;
+    this.subscribes = 0;
   }
 
   get size(): number {
@@ -108,6 +114,16 @@ export class RunningHandlers {
   /** Whether a handler had exceeded `warnAfter` at the last check. */
   get hasHanging(): boolean {
     return this.hanging.size > 0;
+  }
+
+  /** Whether the agent has subscribed since a running handler began. That handler may await the messages. */
+  get mayAwaitSubscription(): boolean {
+    return this.all.some(({ subscribesBefore }) => subscribesBefore < this.subscribes);
+  }
+
+  noteSubscribe(): void {
+    // A calling handler counts as running only once it has returned its promise.
+    queueMicrotask(() => this.subscribes++);
   }
 
   /** Names a few of the running handlers. */
@@ -138,6 +154,7 @@ export class RunningHandlers {
     run.handler = handler;
     run.message = message;
     run.slot = slot;
+    run.subscribesBefore = this.subscribes;
     run.index = this.all.length;
     this.all.push(run);
     if (this.timer === undefined) this.lookLater();

@@ -7,8 +7,6 @@ import { FlowbusError } from '../../errors.js';
 import { agentAddress } from '../../topics/topic.js';
 import type { Search } from '../../wire/directory-frames.js';
 import { extensionsSize } from '../../wire/outgoing-extensions.js';
-import { isBytes } from '../../wire/text.js';
-import { GRAIN } from '../../wire/transit.js';
 import type { Agent } from '../agent.js';
 import { asFlowbusError, badOption, checkNames } from '../checks.js';
 import { endsWithin } from '../clock.js';
@@ -16,6 +14,7 @@ import type { Message } from '../message.js';
 import type { AssuredOptions, RequestOptions, SendOptions } from '../message-options.js';
 import { encodePayload, type Payload } from '../payload.js';
 import type { ClientSession } from '../session.js';
+import { copyOf, leftOf } from './deferred.js';
 import { type AgentKind, searchFor } from './directory.js';
 
 /** The result of `sendTo(…, { all: true })`. */
@@ -29,19 +28,24 @@ export interface Reached {
 /** Bytes counted for a waiting message besides payload and extensions: its header and the longest address. */
 const OVERHEAD = 112;
 
+/** Sends one request to one agent. */
+type Ask = (agentId: string, payload: Payload, options: RequestOptions, timeout: number) => Promise<Message>;
+
 export class ByCapability {
   /** Bytes of messages that wait for the directory. They count against maxBuffered. */
   waiting: number;
   private readonly session: ClientSession;
   private readonly agent: Agent;
+  private readonly ask: Ask;
   /** One for each waiting message, until it is sent or has failed. */
   private readonly lookUps: Set<Promise<unknown>>;
   private readonly requests: Set<Promise<void>>;
 
-  constructor(session: ClientSession, agent: Agent) {
+  constructor(session: ClientSession, agent: Agent, ask: Ask) {
     this.waiting = 0;
     this.session = session;
     this.agent = agent;
+    this.ask = ask;
     this.lookUps = new Set();
     this.requests = new Set();
   }
@@ -108,7 +112,7 @@ export class ByCapability {
       const candidate = directory.pick(capability, true);
       const request = candidate.begin();
       try {
-        const reply = await this.agent.request(candidate.agentId, payload, rest);
+        const reply = await this.ask(candidate.agentId, payload, rest, rest.timeout);
         candidate.end(request, null);
         return reply;
       } catch (error) {
@@ -204,21 +208,4 @@ function searchForKind(kind: AgentKind): Search {
   const search = searchFor(kind);
   if (search.type === null && search.capability === null) throw badOption('The receiver', kind, expected);
   return search;
-}
-
-/** Copies the options, because the caller may change them after the call returns. Throws BAD_OPTION. */
-function copyOf<T extends AssuredOptions>(options: T): T {
-  extensionsSize(options);
-  const { headers, messageId } = options;
-  return {
-    ...options,
-    ...(headers !== undefined && { headers: { ...headers } }),
-    ...(isBytes(messageId) && { messageId: new Uint8Array(messageId) }),
-  };
-}
-
-/** Whole milliseconds that are left of `limit`. */
-function leftOf(limit: number, began: number): number {
-  const waited = Math.floor(performance.now() - began);
-  return waited <= GRAIN ? limit : Math.max(0, limit - waited);
 }

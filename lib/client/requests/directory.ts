@@ -6,7 +6,7 @@ import { MAX_AGENT_ID, MAX_CAPABILITY } from '../../wire/control.js';
 import type { Changed, Found, ListedAgent, Search } from '../../wire/directory-frames.js';
 import { utf8Size } from '../../wire/text.js';
 import type { Calls } from '../broker/calls.js';
-import { badOption, checkInteger, checkNames } from '../checks.js';
+import { asFlowbusError, badOption, checkInteger, checkNames } from '../checks.js';
 import { checkCapabilities } from '../options.js';
 
 /** An agent's entry in the directory. `since` is in microseconds since the Unix epoch. */
@@ -83,13 +83,20 @@ class Choice {
   }
 }
 
+/** The session. */
+interface DirectoryOwner {
+  readonly isConnected: boolean;
+  /** Resolves once the agent is connected. Rejects if it ends first. */
+  ping(): Promise<void>;
+}
+
 export class DirectoryClient {
   private readonly calls: Calls;
-  private readonly isConnected: () => boolean;
+  private readonly owner: DirectoryOwner;
   private readonly choices: Map<string, Choice>;
 
-  constructor(calls: Calls, isConnected: () => boolean) {
-    this.isConnected = isConnected;
+  constructor(calls: Calls, owner: DirectoryOwner) {
+    this.owner = owner;
     this.calls = calls;
     this.choices = new Map();
   }
@@ -135,13 +142,14 @@ export class DirectoryClient {
     const choice = this.choice(capability);
     const age = performance.now() - choice.asked;
     if (age <= FRESH_FOR) return true;
-    if (choice.agents.isEmpty || age > (this.isConnected() ? USABLE_FOR : USABLE_OFFLINE_FOR)) return false;
+    if (choice.agents.isEmpty || age > (this.owner.isConnected ? USABLE_FOR : USABLE_OFFLINE_FOR))
+      return false;
     // Use the old answer meanwhile. If the query keeps failing, a later caller sees the error.
     if (choice.query === null) this.ask(capability, choice).catch(() => undefined);
     return true;
   }
 
-  /** Rejects with DISCONNECTED, TIMEOUT. */
+  /** Waits for a connection. Rejects with TIMEOUT, or if the agent ends. */
   renew(capability: string): Promise<void> {
     const choice = this.choice(capability);
     return choice.query ?? this.ask(capability, choice);
@@ -186,7 +194,7 @@ export class DirectoryClient {
   }
 
   private ask(capability: string, choice: Choice): Promise<void> {
-    choice.query = this.candidates(capability)
+    choice.query = this.candidatesWhenConnected(capability)
       .then((records) => {
         choice.agents.replace(records.filter(({ state }) => state === 'online'));
         for (const change of choice.changes) choice.apply(change);
@@ -197,6 +205,16 @@ export class DirectoryClient {
         choice.changes = [];
       });
     return choice.query;
+  }
+
+  private async candidatesWhenConnected(capability: string): Promise<ListedAgent[]> {
+    for (; ; await this.owner.ping()) {
+      try {
+        return await this.candidates(capability);
+      } catch (error) {
+        if (asFlowbusError(error).code !== 'DISCONNECTED') throw error;
+      }
+    }
   }
 
   private async candidates(capability: string): Promise<ListedAgent[]> {

@@ -10,7 +10,7 @@ import { closeSockets } from '../../support/sockets.js';
 import { tempDir } from '../../support/temp-dir.js';
 import { until } from '../../support/until.js';
 import { Command } from '../cli/run.js';
-import { closeAgents, join, startBroker } from './node.js';
+import { closeAgents, join, nameOn, startBroker } from './node.js';
 import { TcpProxy } from './proxy.js';
 
 const PATIENT = { timeout: 50_000 };
@@ -165,6 +165,56 @@ describe('endings and time limits on four shards', () => {
       assert.deepEqual(done, ['before', 'after']);
     });
   }
+
+  it('drain() lets a task finish the stream that it has subscribed to', async () => {
+    const worker = await join(node.url);
+    const writer = await join(node.url);
+    let isSubscribed = false;
+    const follow = () =>
+      new Promise((resolve) => worker.subscribe('story', resolve).then(() => (isSubscribed = true)));
+    await worker.subscribe('read', follow, { group: 'readers' });
+    await writer.publish('read', '', { assured: true });
+    await until('the subscription', () => isSubscribed);
+    const drained = worker.drain({ timeout: 20_000 });
+    await roundTrip(worker);
+    writer.publish('story', 'The end');
+    await drained;
+  });
+
+  for (const slot of [0, 1])
+    it(`sendTo() passes over an agent that has just left shard ${slot}`, async () => {
+      const capability = `deployed${slot}`;
+      const old = await join(node.url, { agentId: nameOn(slot, 'old', 4), capabilities: [capability] });
+      const sender = await join(node.url, { agentId: nameOn(0, `sender${slot}`, 4) });
+      const outcomes: string[] = [];
+      sender.on('error', ({ code }) => outcomes.push(code));
+      old.on('message', () => 'here');
+      await sender.request({ capability }, '', PATIENT);
+      (await join(node.url, { capabilities: [capability] })).on(
+        'message',
+        () => void outcomes.push('arrived'),
+      );
+      await old.close();
+      await until('its end', async () => (await sender.agents({ capability, online: true })).length === 1);
+      sender.sendTo({ capability }, '');
+      await until('an outcome', () => outcomes.length > 0);
+      assert.deepEqual(outcomes, ['arrived']);
+    });
+
+  it('calls by capability wait for the connection, although nothing is cached', async () => {
+    const heard: string[] = [];
+    (await join(node.url, { capabilities: ['cold'] })).on('message', (message) => heard.push(message.text()));
+    const asker = await join(proxy.url);
+    await new Promise((resolve) => {
+      asker.once('disconnect', resolve);
+      proxy.cut();
+    });
+    asker.sendTo({ capability: 'cold' }, 'message');
+    const reply = asker.request({ capability: 'cold' }, 'request', PATIENT);
+    proxy.release();
+    await reply;
+    assert.deepEqual(heard, ['message', 'request']);
+  });
 
   it('a request fails when its agent leaves, in the SDK and over JSON', async () => {
     const worker = await join(node.url);
