@@ -28,7 +28,7 @@ export class Consumer {
   /** The consumer has left. Its messages in flight wait for its process to come back. */
   left: boolean;
   /** It has lost its messages in flight, but some are not back in their lanes yet. */
-  isGivenUp: boolean;
+  isRequeueing: boolean;
   /** The failure to record on its oldest message in flight if it does not come back, or null. */
   failure: 'left' | 'timeout' | null;
   /** Its process consumed from the mailbox before, and may still be working on messages from then. */
@@ -80,7 +80,7 @@ export class Consumer {
     this.inFlight = 0;
     this.inFlightBytes = 0;
     this.left = false;
-    this.isGivenUp = false;
+    this.isRequeueing = false;
     this.failure = null;
     this.isBack = false;
     this.hasMixedTasks = false;

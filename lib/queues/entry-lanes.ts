@@ -89,7 +89,7 @@ export class EntryLanes {
   /** Lanes and deadlines are made when they are first used: most mailboxes need one lane and no deadline. */
   readonly #lanes: (ReadyLane | null)[];
   /**
-   * The entry restored last in each lane. Entries mostly return in order, so the next search starts there.
+   * The entry restored last in each lane. Entries mostly return in rising or falling order, so the next search starts there.
    */
   #restored: (MailboxEntry | null)[] | null;
   /** Messages that each lane may still hand out in this round. Null before the first round. */
@@ -138,9 +138,7 @@ export class EntryLanes {
   restore(entry: MailboxEntry): void {
     const lane = this.#laneOf(entry);
     this.#restored ??= new Array<MailboxEntry | null>(LANE_COUNT).fill(null);
-    const last = this.#restored[entry.lane];
-    const isBehind = last !== null && last.offset < entry.offset;
-    lane.restore(entry, isBehind ? last.next : lane.head);
+    lane.restore(entry, this.#restored[entry.lane] ?? lane.head);
     this.#restored[entry.lane] = entry;
   }
 

@@ -34,7 +34,7 @@ export class Leases {
   /** The message at `offset`, if `consumer` has it. */
   held(consumer: Consumer, offset: number): MailboxEntry | null {
     const entry = this.#held?.get(offset);
-    return entry?.consumer === consumer && !consumer.isGivenUp ? entry : null;
+    return entry?.consumer === consumer && !consumer.isRequeueing ? entry : null;
   }
 
   /**

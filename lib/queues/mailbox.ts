@@ -312,7 +312,7 @@ export class Mailbox {
     consumer.left = true;
     consumer.failure = failure;
     const { name, inFlight } = consumer;
-    if (inFlight === 0 || consumer.isGivenUp) return;
+    if (inFlight === 0 || consumer.isRequeueing) return;
     const successor = until === 0 ? undefined : this.consumers.find((other) => other.name === name);
     if (successor !== undefined) this.#handOver(consumer, successor, wall);
     else if (until === 0 || this.#away?.has(name)) this.#giveUp(consumer, wall);
@@ -339,6 +339,11 @@ export class Mailbox {
       consumer.failure = null;
       this.#giveUp(consumer, wall);
     }
+    this.finishRequeues();
+  }
+
+  /** Call this before the journal closes. Otherwise the next start would wait for consumers that have left. */
+  finishRequeues(): void {
     this.#requeues?.forEach(atOnce);
   }
 
@@ -360,7 +365,7 @@ export class Mailbox {
   takeAway(consumer: Consumer, now: number, wall: number): number {
     const offsets: number[] = [];
     for (let entry = consumer.leases.head; entry !== null; entry = entry.next) offsets.push(entry.offset);
-    if (offsets.length === 0 || consumer.isGivenUp) return 0;
+    if (offsets.length === 0 || consumer.isRequeueing) return 0;
     consumer.failure = null;
     consumer.ban = new Ban(offsets, now + this.policy.lease);
     this.#giveUp(consumer, wall);
@@ -396,7 +401,7 @@ export class Mailbox {
     for (let left = this.#owed.length; left > 0; left--) {
       const entry = this.#owed.shift()!;
       const { consumer, heir } = entry;
-      if (consumer === null || consumer !== heir || consumer.isGivenUp) continue;
+      if (consumer === null || consumer !== heir || consumer.isRequeueing) continue;
       if (consumer.blocked) this.#owed.push(entry);
       else {
         this.#leases.renew(entry, now + this.policy.lease);
@@ -559,7 +564,7 @@ export class Mailbox {
 
   /** The timer of `entry` has fired: its lease, its delay or its wait for a retry is over. */
   due(entry: MailboxEntry, now: number, wall: number): void {
-    if (entry.consumer?.isGivenUp) return;
+    if (entry.consumer?.isRequeueing) return;
     if (entry.consumer?.left) this.#giveUp(entry.consumer, wall);
     else if (isUnstarted(entry)) this.#takeBack(entry);
     else if (entry.state === EntryState.leased) this.#fail(entry, 'timeout', '', RETRY_AS_USUAL, now, wall);
@@ -722,7 +727,6 @@ export class Mailbox {
     const back: MailboxEntry[] = [];
     for (let entry = consumer.leases.head; entry !== null; entry = entry.next) back.push(entry);
     if (consumer.failure !== null) this.#blame(consumer, back, consumer.failure, wall);
-    back.sort((a, b) => a.offset - b.offset);
     const steps = this.#requeue(consumer, back);
     this.#requeues ??= new Map();
     this.#requeues.set(consumer, steps);
@@ -731,7 +735,9 @@ export class Mailbox {
 
   /** Puts the messages back at the front of their lanes, newest first. */
   *#requeue(consumer: Consumer, back: MailboxEntry[]): Steps {
-    consumer.isGivenUp = true;
+    consumer.isRequeueing = true;
+    if (back.length > REQUEUED_PER_STEP) yield LONG_STEP;
+    back.sort((a, b) => a.offset - b.offset);
     while (back.length > 0) {
       const some = back.splice(-REQUEUED_PER_STEP).reverse();
       for (const entry of some) {
@@ -745,7 +751,7 @@ export class Mailbox {
       this.#owner.onReturned(some);
       if (back.length > 0) yield LONG_STEP;
     }
-    consumer.isGivenUp = false;
+    consumer.isRequeueing = false;
     this.#requeues!.delete(consumer);
     if (this.#requeues!.size === 0) this.#requeues = null;
     this.#owner.onDue();

@@ -72,9 +72,10 @@ export class ReadyLane {
     this.#list.prepend(entry);
   }
 
-  /** Inserts `entry` in offset order, searching from `first`, but before all packed messages. */
+  /** Inserts `entry` in offset order, searching both ways from `first`, but before all packed messages. */
   restore(entry: MailboxEntry, first: MailboxEntry | null): void {
     let next = first;
+    while (next?.previous != null && next.offset > entry.offset) next = next.previous;
     while (next !== null && next !== this.#seam && next.offset < entry.offset) next = next.next;
     this.#length++;
     this.#list.insert(entry, next);

@@ -500,6 +500,7 @@ export class Mailboxes {
 
   close(): void {
     this.writer.fanOut.finish();
+    for (const { mailbox } of this.#homes.all()) mailbox.finishRequeues();
     this.turn();
     // Chores would write to closed journals.
     this.#exchange.chores.stop();

@@ -60,7 +60,7 @@ export function appendWithOffset(lanes: Lanes, run: Run): void {
  * Call this for a new connection. The old one may have got the `place` frame of the run with which a lane begins.
  * The reader would leave the rest of that run to its replay. So a run outside the history gets its frame again.
  */
-export function repeatLostPlaces(lanes: Lanes, isKept: (bytes: Uint8Array, start: number) => boolean): void {
+export function markUnkeptRuns(lanes: Lanes, isKept: (bytes: Uint8Array, start: number) => boolean): void {
   for (const { head } of [lanes.ahead, ...lanes.lanes]) {
     if (head?.bytes[head.start + OFFSET_TYPE] !== FrameType.publish || isKept(head.bytes, head.start))
       continue;

@@ -87,8 +87,9 @@ export class Router {
 
   /** On the gateway, adds the nodes that hold one of the mailboxes to `sessions`. */
   #withNodes(sessions: Session[], mailboxes: MailboxSubscriber[], mark: number): Session[] {
-    for (const { slot, isLocal, node: name } of mailboxes) {
-      const node = slot === this.#slot && !isLocal ? this.#host.nextHopTo(name) : null;
+    for (const mailbox of mailboxes) {
+      if (mailbox.slot !== this.#slot || mailbox.isLocal) continue;
+      const node = this.#host.nextHopTo(mailbox.node);
       if (!(node instanceof Session) || node.routeMark === mark) continue;
       node.routeMark = mark;
       sessions.push(node);

@@ -40,7 +40,7 @@ import { SMALL_BACKLOG } from './backlogs.js';
 import { Credit, type CreditState } from './credit.js';
 import type { Cut } from './cut.js';
 import type { Exchange } from './exchange.js';
-import { appendWithOffset, repeatLostPlaces } from './offsets.js';
+import { appendWithOffset, markUnkeptRuns } from './offsets.js';
 import type { Rate } from './rate.js';
 import type { Route } from './route.js';
 import type { Run } from './run.js';
@@ -802,7 +802,7 @@ export class Session implements LanesOwner {
     this.pressure.drained(0);
     this.#mayLackIds = this.announces && this.lanes.bytes !== 0;
     if (this.wantsOffsets && this.announces)
-      repeatLostPlaces(this.lanes, (bytes, start) => this.#exchange.isKept(bytes, start));
+      markUnkeptRuns(this.lanes, (bytes, start) => this.#exchange.isKept(bytes, start));
     if (!this.lanes.empty) this.touch();
   }
 

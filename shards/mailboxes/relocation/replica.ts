@@ -175,9 +175,10 @@ export class MailboxReplica {
     let left = this.held.size;
     for (const { offset } of this.held.keys()) {
       // Usually all newer messages are held too, and there may be 100,000.
-      const end = offset + left-- === nextOffset ? nextOffset : offset + 1;
+      const end = offset + left === nextOffset ? nextOffset : offset + 1;
       addRange(ranges, offset, end);
       if (end === nextOffset) break;
+      left--;
     }
     return ranges;
   }

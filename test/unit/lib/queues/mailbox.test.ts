@@ -484,4 +484,19 @@ describe('Mailbox', () => {
       { numRuns: 100 },
     );
   });
+
+  it('restores messages that come back newest first without a search from the front', () => {
+    const rig = new Rig();
+    const consumer = rig.consumer();
+    const entries = Array.from({ length: 6 }, () => rig.put());
+    for (const _ of entries) rig.take(consumer);
+    for (const offset of [1, 2, 6]) rig.mailbox.release(consumer, offset);
+    Object.defineProperty(entries[0], 'offset', { get: () => assert.fail('searched') });
+    for (const offset of [5, 4, 3]) rig.mailbox.release(consumer, offset);
+    Object.defineProperty(entries[0], 'offset', { value: 1 });
+    assert.deepEqual(
+      entries.map(() => rig.take(consumer)),
+      [1, 2, 3, 4, 5, 6],
+    );
+  });
 });

@@ -147,6 +147,13 @@ describe('shards with many mailboxes or messages', () => {
     assert.deepEqual(next.subscriber.texts, ids);
   });
 
+  it('finish a requeue before the journal closes', async () => {
+    const { mailbox, session } = await holder();
+    shards[0].consuming.leave(session, mailbox);
+    await restart(ROOMY, CONFIG);
+    assert.deepEqual([C.mailboxMessages, C.mailboxInFlight].map(total), [1100, 0]);
+  });
+
   it('count no failure for a released message that is not requeued yet', async () => {
     const { home, session } = await holder();
     const { mailboxes } = shards[0];
