@@ -376,7 +376,8 @@ export class Agent {
    * `drain()` first to lose nothing.
    */
   async close(): Promise<void> {
-    if (this.byCapability.waiting > 0) await endsWithin(this.byCapability.sent(), CLOSE_LIMIT);
+    if (this.byCapability.waiting > 0 && this.session.isConnected)
+      await endsWithin(this.byCapability.sent(), CLOSE_LIMIT);
     await this.session.close();
   }
 

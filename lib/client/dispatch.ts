@@ -32,6 +32,7 @@ import {
   RunningHandlers,
 } from './handlers/running-handlers.js';
 import { SkippingWindow } from './handlers/skipping-window.js';
+import { TimeShare } from './handlers/time-share.js';
 import type { AssuredMessage } from './mailboxes/assured-message.js';
 import type { ClientConsumer, ClientConsumers } from './mailboxes/consumers.js';
 import { type HistoryMessage, isPromise, type Message } from './message.js';
@@ -56,9 +57,6 @@ const CLOCK_EVERY = 16;
  */
 const FIRST_BEGUN = 4;
 const MOST_BEGUN = 64;
-
-/** Synchronous handlers take no slots. Their agent asks for its tasks once it has been behind this long (ms). */
-const LONG_BEHIND = 1000;
 
 /** The leases of waiting tasks are renewed this many times per lease. */
 const LEASE_PARTS = 3;
@@ -101,8 +99,7 @@ export class Dispatch implements HandlerSlot {
   private hasStarted: boolean;
   /** Since when its publishes have been held, and no waiting message has started (monotonic ms). */
   private heldSince: number | null;
-  /** Since when each slice has left live messages in the backlog (monotonic ms). */
-  private behindSince: number | null;
+  private readonly share: TimeShare;
   private readonly own: OwnAddress;
   /** Handlers are slow, so messages wait until the whole batch is read. */
   private looksAhead: boolean;
@@ -168,7 +165,7 @@ export class Dispatch implements HandlerSlot {
     this.isWindowNext = false;
     this.hasStarted = false;
     this.heldSince = null;
-    this.behindSince = null;
+    this.share = new TimeShare();
     this.own = new OwnAddress(this, events, replies);
     this.looksAhead = false;
     this.direct = 0;
@@ -185,7 +182,7 @@ export class Dispatch implements HandlerSlot {
     this.session = session;
     this.maxInFlight = maxInFlight;
     this.slots = new HandlerSlots(consumers, this);
-    this.isolation = new Isolation(consumers, () => this.slots.freed());
+    this.isolation = new Isolation(consumers, () => this.slots.inviteNext());
     this.backlog = new Backlog(maxBuffered * OVERRUN);
     this.readAhead = new ReadAhead(session, maxBuffered);
     this.maxKept = maxBuffered;
@@ -204,7 +201,7 @@ export class Dispatch implements HandlerSlot {
     this.onTurn = () => {
       this.scheduled = false;
       this.proceed();
-      this.slots.freed();
+      this.slots.inviteNext();
     };
     this.onBegunTurn = () => this.begunTurnOver();
     this.callWaiting = (subscription, { message, deadline }) => {
@@ -296,7 +293,11 @@ export class Dispatch implements HandlerSlot {
 
   get freeForTasks(): number {
     const awaitsTurn = this.scheduled || this.begun >= this.mostBegun;
-    return this.isolation.isOn || (awaitsTurn && this.slots.isBacklogFirst) ? 0 : this.free;
+    return this.isolation.isOn || (awaitsTurn && this.isBacklogFirst) ? 0 : this.free;
+  }
+
+  private get isBacklogFirst(): boolean {
+    return this.slots.isContested && this.share.isBacklogFirst;
   }
 
   private get mustWait(): boolean {
@@ -357,7 +358,7 @@ export class Dispatch implements HandlerSlot {
     this.mostBegun = Math.min(Math.max(1, fitting), MOST_BEGUN);
     this.begun = 0;
     if (this.hasWaiting) this.proceed();
-    this.slots.freed();
+    this.slots.inviteNext();
   }
 
   /** Makes messages wait until `resume`, because the user has had no chance to add listeners yet. */
@@ -434,7 +435,7 @@ export class Dispatch implements HandlerSlot {
     return this.runs.size === 0 && this.kept === 0 && !this.hasWaiting;
   }
 
-  private get hasWaiting(): boolean {
+  get hasWaiting(): boolean {
     return this.backlog.length > 0 || !this.windows.isEmpty;
   }
 
@@ -485,15 +486,16 @@ export class Dispatch implements HandlerSlot {
     if (consumer === null) return;
     if (this.pause > message.lease * (1 - SPENT_PART)) {
       // The lease may have expired. If so, a recall follows the message, so read on first.
-      this.slots.began(consumer);
+      this.slots.endReservation(consumer);
       this.awaitTurn();
     }
     // An invited task passes the backlog, but must not pass older tasks of its mailbox.
-    if (this.slots.isInvited(consumer) && this.backlog.hasTaskOf(consumer)) this.slots.began(consumer);
+    if (this.slots.isInvited(consumer) && this.backlog.hasTaskOf(consumer))
+      this.slots.endReservation(consumer);
     const isInvited = this.slots.isInvited(consumer);
     const free = isInvited ? this.free + 1 : this.free;
-    if (this.isolation.isOn || this.isDraining || (free <= 0 && !consumer.settings.mayWait))
-      this.sendBack([{ consumer, message }]);
+    if (this.isolation.isOn || this.isDraining || (free <= 0 && !consumer.takesWaiting))
+      this.refuseTasks([{ consumer, message }]);
     else if (free <= 0 || (this.mustWait && !isInvited))
       this.wait(
         message,
@@ -508,7 +510,7 @@ export class Dispatch implements HandlerSlot {
   }
 
   /** Returns tasks that found no slot. Their mailboxes pause, or later tasks would come and overtake them. */
-  private sendBack(tasks: readonly Task[]): void {
+  private refuseTasks(tasks: readonly Task[]): void {
     for (const consumer of new Set(tasks.map((task) => task.consumer))) this.slots.refused(consumer);
     this.returnTasks(tasks);
   }
@@ -560,9 +562,9 @@ export class Dispatch implements HandlerSlot {
     this.leaseTimer = setTimeout(() => {
       if (this.finished !== finished) for (const { message } of this.backlog.allTasks()) message.working();
       else {
-        this.sendBack(this.backlog.takeTasks(MAX_TASKS, () => true));
+        this.refuseTasks(this.backlog.takeTasks(MAX_TASKS, () => true));
         // Synchronous handlers take no slot, so their end invites no mailbox.
-        this.slots.freed();
+        this.slots.inviteNext();
       }
       this.keepLeases();
       this.checkIdle();
@@ -635,20 +637,20 @@ export class Dispatch implements HandlerSlot {
       return;
     }
     if (consumer.room <= 0) {
-      this.sendBack([{ consumer, message }]);
+      this.refuseTasks([{ consumer, message }]);
       return;
     }
     // Give the handler a whole lease. A retry counts as an attempt only once the broker knows that it has
     // started.
     if (waited > message.lease * SPENT_PART || message.attempt > 1) message.working();
     message.holder = consumer.inFlight;
-    this.slots.began(consumer);
+    message.startedAt = performance.now();
+    this.slots.endReservation(consumer);
     consumer.running++;
     try {
       const result = message.isSuspect ? this.handleAlone(consumer, message) : this.handle(consumer, message);
       if (isPromise(result)) {
         const run = this.runs.begin(consumer.name, message, this.occupy());
-        run.since = Math.ceil(performance.now());
         consumer.inFlight.add(message);
         run.outcome = Promise.resolve(result).then(
           (value) => this.doneAssured(consumer, message, value, run),
@@ -667,7 +669,7 @@ export class Dispatch implements HandlerSlot {
   private handleAlone(consumer: ClientConsumer, message: AssuredMessage): Promise<unknown> {
     // After a broker crash, a second copy of the suspect may be waiting here. That copy must not be returned.
     consumer.inFlight.add(message);
-    this.sendBack(this.backlog.takeTasks(MAX_TASKS, () => true));
+    this.refuseTasks(this.backlog.takeTasks(MAX_TASKS, () => true));
     return this.isolation.run(consumer, message, () => this.handle(consumer, message));
   }
 
@@ -687,7 +689,7 @@ export class Dispatch implements HandlerSlot {
   ): void {
     if (message.replyTo !== null && value !== undefined) this.session.replies.answer(message, value);
     void message.ack();
-    this.noteFinished(consumer, run);
+    this.noteFinished(consumer, message, run);
     run?.onDone();
   }
 
@@ -698,17 +700,18 @@ export class Dispatch implements HandlerSlot {
     run: RunningHandler | null,
   ): void {
     void message.nack(describe(cause));
-    this.noteFinished(consumer, run);
+    this.noteFinished(consumer, message, run);
     if (!message.isLost) this.failed(message, cause);
     run?.onDone();
   }
 
-  private noteFinished(consumer: ClientConsumer, run: RunningHandler | null): void {
+  private noteFinished(consumer: ClientConsumer, message: AssuredMessage, run: RunningHandler | null): void {
     this.finished++;
     this.consumers.finished(consumer);
-    // A task that may wait has had its turn in the backlog.
-    if (run !== null && this.hasWaiting && !consumer.settings.mayWait)
-      this.slots.oweBacklog(Math.max(SLICE, performance.now() - run.since) / this.maxInFlight);
+    if (!this.hasWaiting) return;
+    // A synchronous handler blocks all slots.
+    const part = run === null ? 1 : 1 / this.maxInFlight;
+    this.share.taskEnded(part * (performance.now() - message.startedAt), consumer.settings.mayWait);
   }
 
   /** Keeps the slot taken until the promise of the handler settles. */
@@ -726,8 +729,8 @@ export class Dispatch implements HandlerSlot {
   /** An async handler has ended, so its slot is free. */
   vacate(): void {
     this.inFlight--;
-    if (this.hasWaiting && this.slots.isBacklogFirst) this.proceed();
-    this.slots.freed();
+    if (this.hasWaiting && this.isBacklogFirst) this.proceed();
+    this.slots.inviteNext();
     if (this.hasWaiting) this.proceed();
     else this.checkIdle();
   }
@@ -795,16 +798,9 @@ export class Dispatch implements HandlerSlot {
         break;
       }
     }
-    this.expediteIfBehind(began);
     if (this.backlog.returnable > 0 && this.free <= 0 && !this.isSuspended)
-      this.sendBack(this.backlog.takeTasks(MAX_TASKS, isReturnable));
+      this.refuseTasks(this.backlog.takeTasks(MAX_TASKS, isReturnable));
     this.checkIdle();
-  }
-
-  private expediteIfBehind(now: number): void {
-    if (this.backlog.length === this.backlog.tasks) this.behindSince = null;
-    else if (this.behindSince === null) this.behindSince = now;
-    else if (now - this.behindSince > LONG_BEHIND && !this.consumers.isEmpty) this.session.expedite();
   }
 
   /** Returns false if no waiting message may start. */
@@ -818,9 +814,17 @@ export class Dispatch implements HandlerSlot {
     const next = onlyCritical ? backlog.shiftCritical() : backlog.shift();
     if (next === undefined) return windows.next(onlyCritical, this.callWaiting);
     const { message, topic, subscribed, consumer, since, deadline } = next;
+    if (consumer === null && this.share.liveStarted(now, backlog.length === backlog.tasks))
+      this.advanceTasks();
     if (consumer !== null) this.runWaiting(message as AssuredMessage, now - since, deadline);
     else if (!isOver(deadline)) this.run(message, topic, subscribed, deadline);
     return true;
+  }
+
+  /** Lets tasks pass the live messages, here and at the broker. */
+  private advanceTasks(): void {
+    if (!this.consumers.isEmpty) this.session.expedite();
+    this.backlog.advanceTasks();
   }
 }
 

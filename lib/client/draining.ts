@@ -14,6 +14,8 @@ export interface DrainOptions {
  * proves nothing.
  */
 const QUIET_ROUNDS = 2;
+/** An agent is falling behind if messages have waited without a break for this long (ms). */
+const BEHIND = 1000;
 
 /** Rejects if the agent ends first. `timeout` is that of `drain()`. */
 export async function finishWork(
@@ -25,8 +27,7 @@ export async function finishWork(
   consumers.removeAll();
   dispatch.beginDrain();
   session.sayDraining();
-  const { runs } = dispatch;
-  if (runs.mayAwaitSubscription) await session.waitWhile(() => runs.mayAwaitSubscription);
+  if (dispatch.runs.mayAwaitSubscription) await finishStreams(session);
   // A handler may block the process for longer than a call waits. The pings below follow the calls in any
   // case.
   await subscriptions.withdraw().catch(() => session.checkOpen());
@@ -43,7 +44,7 @@ export async function finishWork(
   subscriptions.clear();
   dispatch.endDrain();
   await session.waitWhile(() => consumers.hasUnsentAcks, MAILBOX_WAIT);
-  await session.waitWhile(() => session.stragglers.requests > 0);
+  await session.waitWhile(() => session.stragglers.requestCount > 0);
   await byCapability.settled();
   await requests.empty();
   session.checkOpen();
@@ -60,14 +61,25 @@ export async function finishWork(
   await arrived();
 }
 
+/** Waits for handlers that may need their subscriptions. It stops if the agent falls behind, or the backlog would grow. */
+function finishStreams(session: ClientSession): Promise<void> {
+  const { dispatch } = session;
+  let caughtUpAt = performance.now();
+  return session.waitWhile(() => {
+    if (!dispatch.hasWaiting) caughtUpAt = performance.now();
+    return dispatch.runs.mayAwaitSubscription && performance.now() - caughtUpAt < BEHIND;
+  });
+}
+
 /** The TIMEOUT error of `drain()`, which lists what the agent still waits for. */
 export function drainTimeout(
-  { dispatch, requests, outbox, pace, isConnected }: ClientSession,
+  { dispatch, requests, stragglers, outbox, pace, isConnected }: ClientSession,
   timeout: number,
 ): FlowbusError {
   const left = [
     ...dispatch.runs.handlers().map((handler) => `the handler of ${handler}`),
     ...(requests.size > 0 ? [`${requests.size} replies or acks`] : []),
+    ...(stragglers.requestCount > requests.size ? ['the agents that it has asked'] : []),
     ...(outbox.waiting > 0 ? [`${outbox.waiting} unsent bytes`] : []),
     ...(pace.isWaiting ? ["messages beyond the agent's rate"] : []),
     ...(isConnected ? [] : ['a connection']),

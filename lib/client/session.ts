@@ -144,14 +144,14 @@ export class ClientSession implements CallSender {
     this.dispatch = new Dispatch(this, settings);
     this.requests = new Requests(this.pace);
     this.mailboxPressure = new MailboxesUnderPressure(this.events);
-    this.directory = new DirectoryClient(this.calls, this);
+    this.directory = new DirectoryClient(this);
     this.profile = new Profile(this);
     this.watch = new RequestWatch(
       this.requests,
       this.directory,
       () => this.dispatch.withheld > 0 && !this.isExpediting,
     );
-    this.stragglers = new Stragglers(() => this.isConnected);
+    this.stragglers = new Stragglers(settings.maxBuffered, () => this.isConnected);
     this.losses = new Losses(this.events);
     this.onEnded = () => {};
     this.ended = new Promise((_, reject) => {

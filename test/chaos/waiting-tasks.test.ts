@@ -63,13 +63,16 @@ describe('tasks that wait for a slot', function () {
       let heard = 0;
       const begun: number[] = [];
       await worker.subscribe('news', () => ++heard && handler());
-      await worker.subscribe(kind, (task) => void begun.push(Number(task.text())), OPTIONS);
+      await worker.subscribe(kind, (task) => void begun.push(Number(task.text())), {
+        ...OPTIONS,
+        lease: 600_000,
+      });
       for (let i = 0; i < 300; i++) publisher.publish('news', '');
       await until('the first live message', () => heard > 0);
       await publishAll(kind);
-      await until('two tasks', () => begun.length >= 2);
+      await until('all tasks', () => begun.length >= NUMBERS.length);
       assert.ok(heard < 200, `${heard} live messages came first`);
-      assert.deepEqual(begun.slice(0, 2), [0, 1]);
+      assert.deepEqual(begun, NUMBERS);
     });
 
   it('of two busy mailboxes share it with a flood of live messages', async () => {

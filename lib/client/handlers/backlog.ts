@@ -168,6 +168,14 @@ export class Backlog {
       for (const waiting of line.values()) if (isTask(waiting)) yield waiting;
   }
 
+  /** Moves the tasks of the bulk lanes ahead of their live messages, unless a replay keeps the order. */
+  advanceTasks(): void {
+    if (this.tasks === 0 || this.inOrder > 0) return;
+    const all = this.bulk.takeAll();
+    for (const waiting of all) if (isTask(waiting)) this.bulk.push(waiting);
+    for (const waiting of all) if (!isTask(waiting)) this.bulk.push(waiting);
+  }
+
   hasTaskOf(consumer: ClientConsumer): boolean {
     if (this.tasks === 0) return false;
     for (const task of this.allTasks()) if (task.consumer === consumer) return true;

@@ -4,9 +4,6 @@
  * A task that finds no slot is returned, and its mailbox's prefetch drops to the number of its running tasks.
  * When a slot frees up, that mailbox gets a turn and may deliver as much as fits. The slot is reserved for
  * its message, because other mailboxes might be quicker every time.
- *
- * Waiting live messages get as much time in the slots as tasks have had. Otherwise two busy mailboxes would
- * pass a slot between them for ever.
  */
 
 import type { Dispatch } from '../dispatch.js';
@@ -28,8 +25,6 @@ export class HandlerSlots {
   /** The mailbox whose turn it is, until its message arrives. */
   private invited: ClientConsumer | null;
   private timer: ReturnType<typeof setTimeout> | undefined;
-  /** Until this time (monotonic ms), the backlog gets a free slot before any mailbox. */
-  private backlogFirstUntil: number;
 
   constructor(consumers: ClientConsumers, dispatch: Dispatch) {
     this.consumers = consumers;
@@ -37,7 +32,6 @@ export class HandlerSlots {
     this.limited = new Set();
     this.invited = null;
     this.timer = undefined;
-    this.backlogFirstUntil = 0;
   }
 
   /** The number of reserved slots. */
@@ -50,8 +44,8 @@ export class HandlerSlots {
     return this.invited === consumer;
   }
 
-  /** A handler starts a message of `consumer`. */
-  began(consumer: ClientConsumer): void {
+  /** A message of `consumer` has come, so no slot stays reserved for it. */
+  endReservation(consumer: ClientConsumer): void {
     if (this.invited === consumer) this.invited = null;
   }
 
@@ -61,17 +55,13 @@ export class HandlerSlots {
     this.limited.add(consumer);
   }
 
-  get isBacklogFirst(): boolean {
-    return this.limited.size > 0 && performance.now() < this.backlogFirstUntil;
+  /** Whether a mailbox waits for its turn. */
+  get isContested(): boolean {
+    return this.limited.size > 0;
   }
 
-  /** Lets the backlog go first for `ms` longer. */
-  oweBacklog(ms: number): void {
-    this.backlogFirstUntil = Math.max(this.backlogFirstUntil, performance.now()) + ms;
-  }
-
-  /** A slot may have become free. */
-  freed(): void {
+  /** Gives the next mailbox its turn, if a slot is free and no turn is running. */
+  inviteNext(): void {
     if (this.limited.size > 0 && this.timer === undefined) this.invite();
   }
 
@@ -108,7 +98,7 @@ export class HandlerSlots {
       this.timer = undefined;
       this.invited = null;
       this.dispatch.proceed();
-      this.freed();
+      this.inviteNext();
     }, wait);
   }
 }

@@ -50,10 +50,10 @@ export class RunningHandler {
   outcome: PromiseLike<unknown> | null;
   /** Its position among the running handlers, or -1 after it has ended. */
   index: number;
-  /** When its task began or a check first saw it (ms), or 0. This saves reading the clock for each live message. */
+  /** When a check first saw it (ms), or 0. This saves reading the clock for each call. */
   since: number;
   label: string | null;
-  /** The value of `RunningHandlers.subscribes` when it began. */
+  /** The value of `RunningHandlers.subscribeCount` when it began. */
   subscribesBefore: number;
 
   constructor(runs: RunningHandlers) {
@@ -89,8 +89,8 @@ export class RunningHandlers {
   private readonly warned: Set<string>;
   private timer: ReturnType<typeof setTimeout> | undefined;
   private isStopped: boolean;
-  /** Counts the agent's live subscriptions so far. */
-  private subscribes: number;
+  /** Counts the calls of `subscribe()` for live messages. */
+  private subscribeCount: number;
 
   constructor(events: Emitter, warnAfter: number, onFailed: (message: Message, cause: unknown) => void) {
     this.onFailed = onFailed;
@@ -104,7 +104,7 @@ export class RunningHandlers {
     this.warned = new Set();
     this.timer = undefined;
     this.isStopped = false;
-    this.subscribes = 0;
+    this.subscribeCount = 0;
   }
 
   get size(): number {
@@ -118,12 +118,12 @@ export class RunningHandlers {
 
   /** Whether the agent has subscribed since a running handler began. That handler may await the messages. */
   get mayAwaitSubscription(): boolean {
-    return this.all.some(({ subscribesBefore }) => subscribesBefore < this.subscribes);
+    return this.all.some(({ subscribesBefore }) => subscribesBefore < this.subscribeCount);
   }
 
   noteSubscribe(): void {
     // A calling handler counts as running only once it has returned its promise.
-    queueMicrotask(() => this.subscribes++);
+    queueMicrotask(() => this.subscribeCount++);
   }
 
   /** Names a few of the running handlers. */
@@ -154,7 +154,7 @@ export class RunningHandlers {
     run.handler = handler;
     run.message = message;
     run.slot = slot;
-    run.subscribesBefore = this.subscribes;
+    run.subscribesBefore = this.subscribeCount;
     run.index = this.all.length;
     this.all.push(run);
     if (this.timer === undefined) this.lookLater();

@@ -29,6 +29,8 @@ export class AssuredMessage extends Message {
   private open: boolean;
   /** Internal: when `working()` was last called (monotonic ms). */
   renewedAt: number;
+  /** Internal: when its handler started (monotonic ms). */
+  startedAt: number;
   /** The reason of the nack, or null without one. */
   private reason: string | null;
   private retry: number;
@@ -63,6 +65,7 @@ export class AssuredMessage extends Message {
     this.latest = this.attempt;
     this.open = true;
     this.renewedAt = -MIN_RENEW_INTERVAL;
+    this.startedAt = 0;
     this.reason = null;
     this.retry = RETRY_AS_USUAL;
     this.released = false;

@@ -83,6 +83,11 @@ export class ClientConsumer {
         : capabilityAddress(settings.capability);
   }
 
+  /** Whether a new task may wait for a slot. While the mailbox pauses, it would overtake the returned tasks. */
+  get takesWaiting(): boolean {
+    return this.settings.mayWait && (this.prefetch === this.most || this.prefetch > this.inFlight.owed);
+  }
+
   /** No handler is running, and no ack waits for a connection. */
   get isAtRest(): boolean {
     return this.running === 0 && !this.inFlight.hasUnsentAcks;

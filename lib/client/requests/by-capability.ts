@@ -12,7 +12,7 @@ import { asFlowbusError, badOption, checkNames } from '../checks.js';
 import { endsWithin } from '../clock.js';
 import type { Message } from '../message.js';
 import type { AssuredOptions, RequestOptions, SendOptions } from '../message-options.js';
-import { encodePayload, type Payload } from '../payload.js';
+import { type EncodedPayload, encodePayload, type Payload } from '../payload.js';
 import type { ClientSession } from '../session.js';
 import { copyOf, leftOf } from './deferred.js';
 import { type AgentKind, searchFor } from './directory.js';
@@ -86,7 +86,7 @@ export class ByCapability {
    */
   private async askUntilTaken(
     capability: string,
-    payload: Payload,
+    payload: EncodedPayload,
     options: RequestOptions,
     timeout: number,
   ): Promise<Message> {
@@ -96,13 +96,17 @@ export class ByCapability {
     const forbidden = new Set<string>();
     for (;;) {
       const isKnown =
-        directory.knows(capability) ||
-        (await endsWithin(directory.renew(capability), leftOf(timeout, began)));
+        directory.knows(capability) || (await this.lookUp(capability, payload, leftOf(timeout, began)));
       const rest = {
         ...options,
         timeout: leftOf(timeout, began),
         ttl: leftOf(options.ttl ?? timeout, began),
       };
+      if (!isKnown && !this.session.isConnected)
+        throw new FlowbusError(
+          'DISCONNECTED',
+          `The request was not sent: no connection came within ${timeout} ms.`,
+        );
       if (!isKnown || rest.timeout === 0 || rest.ttl === 0)
         throw new FlowbusError(
           'TIMEOUT',
@@ -128,6 +132,12 @@ export class ByCapability {
         directory.forget(candidate.agentId);
       }
     }
+  }
+
+  /** Resolves with false after `limit` ms. In an outage the request waits long, so it counts against maxBuffered. */
+  private lookUp(capability: string, { bytes }: EncodedPayload, limit: number): Promise<boolean> {
+    const renew = (): Promise<boolean> => endsWithin(this.session.directory.renew(capability), limit);
+    return this.session.isConnected ? renew() : this.keep(bytes.length, renew);
   }
 
   private sendLater(capability: string, payload: Payload, options: AssuredOptions): boolean {

@@ -5,9 +5,9 @@ import { Breaker, type BreakerPolicy } from '../../queues/breaker.js';
 import { MAX_AGENT_ID, MAX_CAPABILITY } from '../../wire/control.js';
 import type { Changed, Found, ListedAgent, Search } from '../../wire/directory-frames.js';
 import { utf8Size } from '../../wire/text.js';
-import type { Calls } from '../broker/calls.js';
 import { asFlowbusError, badOption, checkInteger, checkNames } from '../checks.js';
 import { checkCapabilities } from '../options.js';
+import type { ClientSession } from '../session.js';
 
 /** An agent's entry in the directory. `since` is in microseconds since the Unix epoch. */
 export interface AgentRecord extends Omit<ListedAgent, 'metadata'> {
@@ -83,21 +83,12 @@ class Choice {
   }
 }
 
-/** The session. */
-interface DirectoryOwner {
-  readonly isConnected: boolean;
-  /** Resolves once the agent is connected. Rejects if it ends first. */
-  ping(): Promise<void>;
-}
-
 export class DirectoryClient {
-  private readonly calls: Calls;
-  private readonly owner: DirectoryOwner;
+  private readonly session: ClientSession;
   private readonly choices: Map<string, Choice>;
 
-  constructor(calls: Calls, owner: DirectoryOwner) {
-    this.owner = owner;
-    this.calls = calls;
+  constructor(session: ClientSession) {
+    this.session = session;
     this.choices = new Map();
   }
 
@@ -125,7 +116,7 @@ export class DirectoryClient {
     const forbidden = new Set<string>();
     let cursor: string | null = null;
     for (let pages = 0; pages < MAX_PAGES && records.length < limit; pages++) {
-      const page: Found = await this.calls.open('search', { ...search, cursor });
+      const page: Found = await this.session.calls.open('search', { ...search, cursor });
       records.push(...page.records.filter((record) => passesNewFilters(record, search)));
       for (const agentId of page.forbidden ?? []) forbidden.add(agentId);
       cursor = page.cursor;
@@ -142,7 +133,7 @@ export class DirectoryClient {
     const choice = this.choice(capability);
     const age = performance.now() - choice.asked;
     if (age <= FRESH_FOR) return true;
-    if (choice.agents.isEmpty || age > (this.owner.isConnected ? USABLE_FOR : USABLE_OFFLINE_FOR))
+    if (choice.agents.isEmpty || age > (this.session.isConnected ? USABLE_FOR : USABLE_OFFLINE_FOR))
       return false;
     // Use the old answer meanwhile. If the query keeps failing, a later caller sees the error.
     if (choice.query === null) this.ask(capability, choice).catch(() => undefined);
@@ -208,11 +199,12 @@ export class DirectoryClient {
   }
 
   private async candidatesWhenConnected(capability: string): Promise<ListedAgent[]> {
-    for (; ; await this.owner.ping()) {
+    for (;;) {
       try {
         return await this.candidates(capability);
       } catch (error) {
         if (asFlowbusError(error).code !== 'DISCONNECTED') throw error;
+        await this.session.ping();
       }
     }
   }

@@ -2,29 +2,34 @@
  * After a broker has restarted, its agents come back within seconds of each other. A request to a straggler would
  * fail at once, and its task would soon be a dead letter. So requests try again for that time.
  */
-import { FlowbusError } from '../../errors.js';
 import { asFlowbusError } from '../checks.js';
 import type { Message } from '../message.js';
 import type { RequestOptions } from '../message-options.js';
 import { encodePayload, type Payload } from '../payload.js';
 import { copyOf, leftOf } from './deferred.js';
-import { MAX_PENDING } from './requests.js';
 
 /** The default `maxDelay` between two attempts to reconnect, and a second for the attempt (ms). */
 const BACK_WITHIN = 11_000;
 /** The pause between two tries (ms). The last try gets at least as long for its reply. */
 const PAUSE = 250;
+/** About the memory of a request besides its payload (bytes). */
+const OVERHEAD = 1024;
 
 type Attempt = (payload: Payload, options: RequestOptions, timeout: number) => Promise<Message>;
 
 export class Stragglers {
   /** How many requests may still be tried again. */
-  requests: number;
+  requestCount: number;
+  /** The memory of those requests. Beyond `maxBytes`, a new request gets only one try. */
+  private bytes: number;
+  private readonly maxBytes: number;
   private readonly isConnected: () => boolean;
   private expectedUntil: number;
 
-  constructor(isConnected: () => boolean) {
-    this.requests = 0;
+  constructor(maxBytes: number, isConnected: () => boolean) {
+    this.requestCount = 0;
+    this.bytes = 0;
+    this.maxBytes = maxBytes;
     this.isConnected = isConnected;
     this.expectedUntil = 0;
   }
@@ -45,14 +50,15 @@ export class Stragglers {
     options: RequestOptions,
     timeout: number,
   ): Promise<Message> {
-    if (this.requests >= MAX_PENDING)
-      throw new FlowbusError('LIMIT_REACHED', `${MAX_PENDING} requests are pending already.`);
+    if (this.bytes >= this.maxBytes) return attempt(payload, options, timeout);
     const body = encodePayload(payload);
-    const kept = copyOf(options);
-    const { ttl = timeout } = kept;
+    const ttl = options.ttl ?? timeout;
+    const kept = copyOf({ ...options, ttl });
+    const size = body.bytes.length + OVERHEAD;
     const began = performance.now();
     const hasTime = (ms: number): boolean => leftOf(Math.min(timeout, ttl), began) > ms;
-    this.requests++;
+    this.requestCount++;
+    this.bytes += size;
     try {
       for (;;) {
         try {
@@ -65,7 +71,8 @@ export class Stragglers {
         }
       }
     } finally {
-      this.requests--;
+      this.requestCount--;
+      this.bytes -= size;
     }
   }
 }

@@ -181,6 +181,19 @@ describe('endings and time limits on four shards', () => {
     await drained;
   });
 
+  it('drain() ends the subscriptions of an agent that is behind, although a task may need one', async () => {
+    const worker = await join(node.url);
+    const writer = await join(node.url);
+    const listeners = async () => (await writer.route('torrent')).agents.length;
+    const follow = () => worker.subscribe('torrent', never, { maxInFlight: 1 }).then(never);
+    await worker.subscribe('watch', follow, { group: 'readers' });
+    await writer.publish('watch', '', { assured: true });
+    await until('the subscription', async () => (await listeners()) === 1);
+    for (let i = 0; i < 2; i++) writer.publish('torrent', '');
+    worker.drain().catch(() => {});
+    await until('its end', async () => (await listeners()) === 0);
+  });
+
   for (const slot of [0, 1])
     it(`sendTo() passes over an agent that has just left shard ${slot}`, async () => {
       const capability = `deployed${slot}`;
@@ -214,6 +227,22 @@ describe('endings and time limits on four shards', () => {
     proxy.release();
     await reply;
     assert.deepEqual(heard, ['message', 'request']);
+  });
+
+  it('calls by capability in an outage keep maxBuffered, and do not delay close()', async () => {
+    const asker = await join(proxy.url, { maxBuffered: 1024 * 1024 });
+    await new Promise((resolve) => {
+      asker.once('disconnect', resolve);
+      proxy.cut();
+    });
+    const ask = (timeout: number) =>
+      asker.request({ capability: 'cold' }, 'x'.repeat(60_000), { timeout }).catch(({ code }) => code);
+    assert.equal(await ask(50), 'DISCONNECTED');
+    const codes = Array.from({ length: 20 }, () => ask(PATIENT.timeout));
+    assert.equal(await codes[19], 'BUFFER_FULL');
+    void asker.close();
+    assert.throws(() => asker.publish('late', ''), { code: 'CLOSED' });
+    assert.equal(await codes[0], 'CLOSED');
   });
 
   it('a request fails when its agent leaves, in the SDK and over JSON', async () => {
