@@ -139,7 +139,7 @@ export class BrokerDialer {
     if (refusal !== null) throw new FlowbusError(refusal.code, refusal.message);
     throw new FlowbusError(
       'CONNECT_FAILED',
-      `No broker could be reached: ${causes.join(', ')}. Check the URLs, and that the broker runs and listens there.`,
+      `No broker could be reached: ${causes.join(', ')}. Check the URLs, and that a broker is listening there.`,
     );
   }
 
