@@ -346,14 +346,15 @@ export class Shard implements ExchangeHost, MailboxHost, ShardParts {
   drain(): void {
     this.sessions.pause();
     this.limiter.pacer.lift();
+    this.mailboxes.stopTimers();
     const finished = encodeControlMessage({ t: 'finished' });
     for (const peer of this.exchange.peers) peer?.tellBothPaths(finished);
     this.exchange.endTurn();
   }
 
   /**
-   * Whether draining is done: all queues are empty, the other shards have finished, and the links have
-   * carried no message for `quiet` ms.
+   * Whether a draining shard has all messages of this node: the other shards have finished, and have sent no
+   * message for `quiet` ms.
    */
   quiet(quiet: number): boolean {
     const { exchange } = this;
@@ -365,16 +366,27 @@ export class Shard implements ExchangeHost, MailboxHost, ShardParts {
       if (peer.backlog !== 0 || (peer.listening && peer.unfinished > 0 && peer !== exchange.gateway))
         return false;
     }
-    for (const session of this.sessions.all()) {
-      if (session.sink !== null && (!session.lanes.empty || session.sink.unsent !== 0)) return false;
-    }
     return true;
+  }
+
+  /**
+   * Says goodbye to the agents that have all their messages, and returns whether no other is connected. They must
+   * not wait for a slow agent, because this shard no longer reads their publishes.
+   */
+  dismissServed(): boolean {
+    const connected = [...this.sessions.all()].filter(({ sink }) => sink !== null);
+    const served = connected.filter(({ lanes, sink }) => lanes.empty && sink!.unsent === 0);
+    for (const session of served) this.#dismiss(session);
+    return served.length === connected.length;
+  }
+
+  #dismiss(session: Session): void {
+    this.sessions.end(session, 'SHUTTING_DOWN', 'This node is shutting down: connect to another, or wait.');
   }
 
   /** Says goodbye to all agents. */
   close(): void {
-    for (const session of [...this.sessions.all()])
-      this.sessions.end(session, 'SHUTTING_DOWN', 'This node is shutting down: connect to another, or wait.');
+    for (const session of [...this.sessions.all()]) this.#dismiss(session);
     this.exchange.endTurn();
     this.mailboxes.close();
     if (this.mailboxes.letters.size > 0) return;

@@ -35,7 +35,7 @@ import { Shard } from './shard.js';
 
 /** The interval for checking timeouts, heartbeats and backlogs (ms). */
 const CHECK_INTERVAL = 250;
-/** A drain polls at this interval, and ends when nothing has arrived for QUIET (both ms). */
+/** A drain polls at this interval, and ends when no shard has sent a message for QUIET (both ms). */
 const DRAIN_INTERVAL = 20;
 const QUIET = 60;
 
@@ -321,7 +321,8 @@ class Worker {
     this.#shard.drain();
     const poll = setInterval(() => {
       this.#shard.exchange.tick();
-      if (!this.#shard.quiet(QUIET) && performance.now() < deadline) return;
+      const isDone = this.#shard.quiet(QUIET) && this.#shard.dismissServed();
+      if (!isDone && performance.now() < deadline) return;
       clearInterval(poll);
       this.#shard.close();
       this.#tls?.close();

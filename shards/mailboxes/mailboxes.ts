@@ -498,13 +498,18 @@ export class Mailboxes {
     this.#exchange.unsettle();
   }
 
+  /** The node drains, so consumers can neither ack nor come back. Their tasks must wait for them until the next start. */
+  stopTimers(): void {
+    this.#alarm.stop();
+  }
+
   close(): void {
     this.writer.fanOut.finish();
     for (const { mailbox } of this.#homes.all()) mailbox.finishRequeues();
     this.turn();
     // Chores would write to closed journals.
     this.#exchange.chores.stop();
-    this.#alarm.clear();
+    this.stopTimers();
     this.letters.close();
     this.writer.close();
     this.#journal?.close();
@@ -618,7 +623,7 @@ class Alarm {
     this.#timer = null;
     this.#at = Number.POSITIVE_INFINITY;
     this.#ring = () => {
-      this.clear();
+      this.#clear();
       ring();
     };
   }
@@ -626,13 +631,19 @@ class Alarm {
   /** Rings at `at`, on the clock of `performance.now()`. An earlier alarm stays. */
   set(at: number): void {
     if (at >= this.#at) return;
-    this.clear();
+    this.#clear();
     const wait = Math.min(LONGEST, Math.ceil(at - performance.now()));
     this.#at = at;
     this.#timer = setTimeout(this.#ring, Math.max(0, wait)).unref();
   }
 
-  clear(): void {
+  /** It never rings again. */
+  stop(): void {
+    this.#clear();
+    this.#at = Number.NEGATIVE_INFINITY;
+  }
+
+  #clear(): void {
     if (this.#timer !== null) clearTimeout(this.#timer);
     this.#timer = null;
     this.#at = Number.POSITIVE_INFINITY;

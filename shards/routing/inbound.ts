@@ -109,7 +109,7 @@ export class Inbound implements LinkReader {
   readonly #spelled: Uint8Array;
   /** The next record is the first of its batch. */
   #begins: boolean;
-  /** When messages were last read (monotonic ms). */
+  /** When messages of another shard were last read (monotonic ms). Other nodes keep sending during a drain. */
   lastFrames: number;
 
   constructor(exchange: Exchange, interest: Interest, handler: ControlHandler, incarnation: number) {
@@ -192,7 +192,7 @@ export class Inbound implements LinkReader {
     const reader = this.#reader;
     const path = this.#path(slot, urgent);
     exchange.counters[C.linkBytesIn] += end - start;
-    this.lastFrames = exchange.now;
+    if (slot < exchange.settings.shards) this.lastFrames = exchange.now;
     reader.open(src, start, end, end - start);
     if (reader.next() !== Step.frame) exchange.counters[C.protocolErrors]++;
     else if (reader.type === FrameType.publish) this.#readMessages(path, src, start, end);

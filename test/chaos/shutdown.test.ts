@@ -155,7 +155,7 @@ describe('a node that stops', () => {
       assert.deepEqual(pids.filter(isAlive), []);
     });
 
-    it('waits at most drainTimeout for a stuck agent, is not ready meanwhile, and says goodbye to the others', async function () {
+    it('waits at most drainTimeout for a stuck agent, is not ready meanwhile, and says goodbye to the others first', async function () {
       this.timeout(60_000);
       const node = await startBroker({ drainTimeout: 5000, stallLimit: 60_000, backlog: 64 * KIB * KIB });
       const stuckId = nameOn(1, 'stuck');
@@ -190,11 +190,12 @@ describe('a node that stops', () => {
       assert.equal(await readiness(), 200);
       const stopped = node.stop();
       await until('the end of being ready', async () => (await readiness()) === 503);
+      await until('the goodbyes', () => ends.length === 2);
+      assert.equal(await readiness(), 503, 'the shard still waits for the stuck agent');
       kept.destroy();
       await stopped;
       // The exit code would be 1 if the primary had to kill a shard.
       assert.equal(await node.closed, 0);
-      await until('the goodbyes', () => ends.length === 2);
       assert.deepEqual(
         ends.map(({ code }) => code),
         ['SHUTTING_DOWN', 'SHUTTING_DOWN'],

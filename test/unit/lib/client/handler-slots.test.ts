@@ -173,6 +173,16 @@ describe('An agent with several mailboxes', () => {
     await until('the next', () => begun.length === 2);
   });
 
+  it('returns a task that was on its way when the older ones went back', async () => {
+    await start({ maxInFlight: 1 }, { prefetch: 3 });
+    give(TS, 1, 2);
+    await hears(`${TS}:2 back`);
+    broker.last.lease = 600_000;
+    give(TS, 3);
+    await hears(`${TS}:3 back`);
+    assert.deepEqual(texts(), [`${TS}:1`]);
+  });
+
   it('returns its newest waiting tasks on a recall, and says when it has finished', async () => {
     await start({ maxInFlight: 1 }, { prefetch: 5 });
     give(TS, 1, 2, 3, 4);
