@@ -387,6 +387,7 @@ export class Shard implements ExchangeHost, MailboxHost, ShardParts {
   /** Says goodbye to all agents. */
   close(): void {
     for (const session of [...this.sessions.all()]) this.#dismiss(session);
+    this.mailboxes.relocation.replication?.passLeases();
     this.exchange.endTurn();
     this.mailboxes.close();
     if (this.mailboxes.letters.size > 0) return;

@@ -347,9 +347,14 @@ export class Mailbox {
     this.#requeues?.forEach(atOnce);
   }
 
+  /** All consumers, including those that have left and are awaited. */
+  get holders(): Consumer[] {
+    return [...this.consumers, ...(this.#away?.values() ?? [])];
+  }
+
   /** The consumers with this agentId, including one that has left and is awaited. */
   consumersNamed(name: string): Consumer[] {
-    return [...this.consumers, ...(this.#away?.values() ?? [])].filter((consumer) => consumer.name === name);
+    return this.holders.filter((consumer) => consumer.name === name);
   }
 
   /** How long a consumer has shown no progress on its oldest message (ms). A renewed lease is progress. */

@@ -7,7 +7,7 @@ import { FlowbusError } from '../../lib/errors.js';
 import type { NodeRights, NodeStatus } from '../../lib/mesh.js';
 import { sealFrame } from '../../lib/wire/checksum.js';
 import { Encoding, FrameType, HEADER_SIZE, viewOf, writeHeader } from '../../lib/wire/frame.js';
-import type { ConsumeSpec, CopyRequest, MailboxSettings } from '../control/consume-spec.js';
+import type { ConsumeSpec, CopyRequest, Lease, MailboxSettings } from '../control/consume-spec.js';
 import type { MailboxNotice } from '../control/mailbox-notice.js';
 import type { ControlMessage } from '../control/messages.js';
 import {
@@ -141,6 +141,7 @@ const SHAPES: { readonly [T in NodeMessage['t']]: Shape<Omit<Extract<NodeMessage
           takesOver: orNothing(flag),
           whole: orNothing(count),
           isFresh: orNothing(flag),
+          leases: orNothing(list(shape<Lease>({ offset: count, consumer: text }))),
         }),
       ),
     }),

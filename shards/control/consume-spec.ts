@@ -73,8 +73,16 @@ export interface CopyRequest {
   readonly whole?: number;
   /** With `takesOver`: no consumer has received any of the messages yet. */
   readonly isFresh?: boolean;
+  /** The home's node is stopping with these tasks in flight. They add to those of the requests just before. */
+  readonly leases?: readonly Lease[];
   /** A node that did not answer or was full. The copy goes to another node, if there is one. */
   readonly avoid: string | null;
+}
+
+/** A task in flight, and the agentId of its consumer. */
+export interface Lease {
+  readonly offset: number;
+  readonly consumer: string;
 }
 
 /** Returns the name of the mailbox that the request refers to. */

@@ -425,6 +425,11 @@ export class Home implements MailboxOwner, Destination, MailboxKeeper {
     else this.put(entry, wall);
   }
 
+  /** Begins the wait for the consumers of the messages that `takeBack` found in flight. */
+  awaitConsumers(): void {
+    this.mailbox.awaitAll(performance.now() + this.#resumeWindow);
+  }
+
   /** Journals that `consumer` got `count` messages from offset `first` on. */
   took(consumer: Consumer, first: number, count: number): void {
     this.#journal.taken(this.number, first, count, consumer.nameBytes);

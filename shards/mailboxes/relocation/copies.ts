@@ -25,6 +25,7 @@ import type { ClockChange } from '../../runtime/wall-clock.js';
 import type { MailboxRef } from '../mailbox-ref.js';
 import type { Destination } from '../pending-write.js';
 import type { RecoveredMailbox } from '../recovery.js';
+import { PassedLeases } from './passed-leases.js';
 import type { Relocation } from './relocation.js';
 
 /** A copy takes over if its home stays silent this long (ms) after this process or the gateway started. */
@@ -47,6 +48,8 @@ export class Copy implements MailboxKeeper, Destination {
   isEnded: boolean;
   /** Resolves when all messages that have left the mailbox are removed here. */
   trimmed: Promise<void> | null;
+  /** Null unless its home has stopped with tasks in flight. */
+  leases: PassedLeases | null;
   /** Offsets that still have to be removed. */
   readonly #unwanted: Fifo<OffsetRange>;
   /** The last clock change written to the journal for this copy. */
@@ -74,6 +77,7 @@ export class Copy implements MailboxKeeper, Destination {
     this.lastQuestion = 0;
     this.isEnded = false;
     this.trimmed = null;
+    this.leases = null;
     this.#unwanted = new Fifo();
     this.#writtenChange = exchange.wall.lastChange;
     this.#exchange = exchange;
@@ -275,7 +279,7 @@ export class Copies {
    * null for an ended copy. Throws MAILBOX_UNAVAILABLE or LIMIT_REACHED.
    */
   begin(
-    { record, keeps, takesOver = false, whole, isFresh = false }: CopyRequest,
+    { record, keeps, takesOver = false, whole, isFresh = false, leases }: CopyRequest,
     home: number,
   ): number | null {
     let copy = this.#byName.get(nameOf(record));
@@ -290,6 +294,12 @@ export class Copies {
       if (copy !== undefined) this.#end(copy);
       return null;
     }
+    if (leases !== undefined) {
+      if (copy === undefined) throw new FlowbusError('MAILBOX_UNAVAILABLE');
+      copy.leases ??= new PassedLeases();
+      copy.leases.add(leases);
+      return copy.notice.handle;
+    }
     if (copy === undefined) {
       if (this.isRetired) throw new FlowbusError('MAILBOX_UNAVAILABLE');
       copy = this.#add(this.#relocation.allot(), record, new RecentIds(this.#ids));
@@ -298,6 +308,7 @@ export class Copies {
     copy.record = record;
     copy.lastQuestion = ++this.#questions;
     copy.home = home;
+    copy.leases = null;
     copy.keep(keeps);
     copy.write();
     if (takesOver) this.#promote(copy, isFresh);

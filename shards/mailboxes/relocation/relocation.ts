@@ -195,11 +195,13 @@ export class Relocation {
     for (const entry of copy.drain()) {
       // The old home may have delivered it.
       if (!isFresh) entry.repeated = true;
+      entry.heir = copy.leases?.holderOf(entry.offset) ?? null;
       home.takeBack(entry, this.#exchange.wall.now(), this.#integrity);
       this.#mailboxes.touch(home);
       yield;
     }
     home.isRestoring = false;
+    home.awaitConsumers();
     this.#table.add(home.notice, home);
     this.#mailboxes.host.announce([home.notice], []);
     this.#mailboxes.touch(home);

@@ -25,6 +25,7 @@ import { SESSION_PREFIX } from '../mailbox-records.js';
 import type { MailboxRef } from '../mailbox-ref.js';
 import type { MailboxTable } from '../mailbox-table.js';
 import type { PendingWrite } from '../pending-write.js';
+import { LEASES_PER_REQUEST, leasesOf, MAX_LEASE_REQUESTS } from './passed-leases.js';
 import type { Relocation } from './relocation.js';
 import { CopyStream, MailboxReplica, SILENCE } from './replica.js';
 
@@ -155,6 +156,19 @@ export class Replication {
     if (!replica.isWhole || replica.held.size !== 0 || replica.asking !== 0) return;
     replica.home.isHandedOver = true;
     this.#ask(replica);
+  }
+
+  /** Call this when the node stops. See passed-leases.ts. */
+  passLeases(): void {
+    let left = MAX_LEASE_REQUESTS;
+    for (const replica of this.#replicas.values()) {
+      const { home, isWhole } = replica;
+      if (!isWhole || home.mailbox.inFlight === 0) continue;
+      // An older node ignores `leases`, so the rest must be a valid request.
+      const request = { record: this.#recordOf(home), keeps: replica.keeps(), avoid: null };
+      for (const leases = leasesOf(home.mailbox); leases.length > 0 && left > 0; left--)
+        this.#tell(0, { ...request, leases: leases.splice(0, LEASES_PER_REQUEST) });
+    }
   }
 
   /** Resolves when the copy is whole, or when the wait for it has timed out. */

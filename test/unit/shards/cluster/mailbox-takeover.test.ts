@@ -3,6 +3,7 @@ import { rmSync } from 'node:fs';
 import { mock } from 'node:test';
 import { nackPayload } from '../../../../lib/wire/delivery.js';
 import type { PendingWrite } from '../../../../shards/mailboxes/pending-write.js';
+import { until } from '../../../support/until.js';
 import type { Node } from '../cluster.js';
 import { noticesOf } from '../notices.js';
 import { spec } from '../two-shards.js';
@@ -43,6 +44,27 @@ describe('mailboxes whose copy takes over', () => {
       [false, true],
     );
   });
+
+  for (const isHolderGone of [false, true])
+    it(`give the tasks of a stopped node to ${isHolderGone ? 'others if their consumer is gone' : 'their consumer'}`, async () => {
+      const { nodes, consumer, publisher, topic } = await replicated();
+      const pattern = topic.replace(/x$/, '*');
+      const ids = Array.from({ length: 200 }, (_, i) => `${i}`);
+      await consume(consumer, 'g', pattern, { prefetch: ids.length });
+      await assured(publisher, topic, ...ids);
+      await runUntil(() => consumer.sink.got.length === ids.length);
+      const rivals = [open(nodes[0], 0, 'near'), open(nodes[2], 0, 'far')];
+      for (const rival of rivals) await consume(rival, 'g', pattern, { prefetch: ids.length });
+      for (const shard of nodes[1].shards) shard.close();
+      await cluster.run();
+      cluster.way('a', 'b').stuck = true;
+      if (isHolderGone) nodes[0].shards[1].sessions.end(consumer.session, null, '');
+      await kill('b');
+      const byRivals = () => rivals.flatMap(({ sink }) => sink.got).length;
+      const redelivered = () => consumer.sink.got.length - ids.length + byRivals();
+      await until('all tasks', () => cluster.run().then(() => redelivered() >= ids.length));
+      assert.equal(byRivals(), isHolderGone ? ids.length : 0);
+    });
 
   it('keep all acked messages when their node dies, and flag possible repeats', async () => {
     const { consumer, publisher, topic, tag } = await replicated();
