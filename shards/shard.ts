@@ -370,8 +370,8 @@ export class Shard implements ExchangeHost, MailboxHost, ShardParts {
   }
 
   /**
-   * Says goodbye to the agents that have all their messages, and returns whether no other is connected. They must
-   * not wait for a slow agent, because this shard no longer reads their publishes.
+   * Says goodbye to the agents that have all their messages. They must not wait for a slow agent, because this
+   * shard no longer reads their publishes. Returns true if no agent is left.
    */
   dismissServed(): boolean {
     const connected = [...this.sessions.all()].filter(({ sink }) => sink !== null);

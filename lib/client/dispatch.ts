@@ -814,17 +814,18 @@ export class Dispatch implements HandlerSlot {
     const next = onlyCritical ? backlog.shiftCritical() : backlog.shift();
     if (next === undefined) return windows.next(onlyCritical, this.callWaiting);
     const { message, topic, subscribed, consumer, since, deadline } = next;
-    if (consumer === null && this.share.liveStarted(now, backlog.length === backlog.tasks))
-      this.advanceTasks();
+    if (consumer === null) this.advanceTasksIfDue(now);
     if (consumer !== null) this.runWaiting(message as AssuredMessage, now - since, deadline);
     else if (!isOver(deadline)) this.run(message, topic, subscribed, deadline);
     return true;
   }
 
   /** Lets tasks pass the live messages, here and at the broker. */
-  private advanceTasks(): void {
+  private advanceTasksIfDue(now: number): void {
+    const count = this.share.tasksToAdvance(now, this.backlog.length === this.backlog.tasks);
+    if (count === 0) return;
     if (!this.consumers.isEmpty) this.session.expedite();
-    this.backlog.advanceTasks();
+    this.backlog.advanceTasks(count);
   }
 }
 

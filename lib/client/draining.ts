@@ -61,7 +61,7 @@ export async function finishWork(
   await arrived();
 }
 
-/** Waits for handlers that may need their subscriptions. It stops if the agent falls behind, or the backlog would grow. */
+/** Waits for handlers that may need their subscriptions. An agent that falls behind stops waiting. */
 function finishStreams(session: ClientSession): Promise<void> {
   const { dispatch } = session;
   let caughtUpAt = performance.now();

@@ -27,7 +27,7 @@ export class Consumer {
   inFlightBytes: number;
   /** The consumer has left. Its messages in flight wait for its process to come back. */
   left: boolean;
-  /** It has lost its messages in flight, but some are not back in their lanes yet. */
+  /** The consumer has lost its messages in flight, but some are not back in their lanes yet. */
   isRequeueing: boolean;
   /** The failure to record on its oldest message in flight if it does not come back, or null. */
   failure: 'left' | 'timeout' | null;

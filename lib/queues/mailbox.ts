@@ -348,13 +348,13 @@ export class Mailbox {
   }
 
   /** All consumers, including those that have left and are awaited. */
-  get holders(): Consumer[] {
+  get knownConsumers(): Consumer[] {
     return [...this.consumers, ...(this.#away?.values() ?? [])];
   }
 
   /** The consumers with this agentId, including one that has left and is awaited. */
   consumersNamed(name: string): Consumer[] {
-    return this.holders.filter((consumer) => consumer.name === name);
+    return this.knownConsumers.filter((consumer) => consumer.name === name);
   }
 
   /** How long a consumer has shown no progress on its oldest message (ms). A renewed lease is progress. */

@@ -637,7 +637,7 @@ class Alarm {
     this.#timer = setTimeout(this.#ring, Math.max(0, wait)).unref();
   }
 
-  /** It never rings again. */
+  /** The alarm never rings again. */
   stop(): void {
     this.#clear();
     this.#at = Number.NEGATIVE_INFINITY;

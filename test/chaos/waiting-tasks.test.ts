@@ -75,6 +75,17 @@ describe('tasks that wait for a slot', function () {
       assert.deepEqual(begun, NUMBERS);
     });
 
+  it('pass older live messages only a few at a time', async () => {
+    const begun: string[] = [];
+    await worker.subscribe('news', () => pause(100, begun.push('live')));
+    await worker.subscribe('many', () => pause(100, begun.push('task')), { group: 'crew', prefetch: 50 });
+    for (let i = 0; i < 35; i++) publisher.publish('news', '');
+    await until('the first live message', () => begun.length > 0);
+    for (let i = 0; i < 4; i++) await publishAll('many');
+    await until('all live messages', () => begun.filter((kind) => kind === 'live').length === 35);
+    assert.doesNotMatch(begun.join(' '), /(task ){15}live/);
+  });
+
   it('of two busy mailboxes share it with a flood of live messages', async () => {
     const done = { left: 0, right: 0, news: 0 };
     for (const topic of ['left', 'right'] as const) {

@@ -168,12 +168,13 @@ export class Backlog {
       for (const waiting of line.values()) if (isTask(waiting)) yield waiting;
   }
 
-  /** Moves the tasks of the bulk lanes ahead of their live messages, unless a replay keeps the order. */
-  advanceTasks(): void {
+  /** Moves the oldest `count` tasks of the bulk lanes ahead of their live messages, unless a replay keeps the order. */
+  advanceTasks(count: number): void {
     if (this.tasks === 0 || this.inOrder > 0) return;
     const all = this.bulk.takeAll();
-    for (const waiting of all) if (isTask(waiting)) this.bulk.push(waiting);
-    for (const waiting of all) if (!isTask(waiting)) this.bulk.push(waiting);
+    const first = new Set<Waiting>(all.filter(isTask).slice(0, count));
+    for (const waiting of first) this.bulk.push(waiting);
+    for (const waiting of all) if (!first.has(waiting)) this.bulk.push(waiting);
   }
 
   hasTaskOf(consumer: ClientConsumer): boolean {

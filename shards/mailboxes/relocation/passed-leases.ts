@@ -10,9 +10,9 @@ import type { Lease } from '../../control/consume-spec.js';
 export const MAX_LEASE_REQUESTS = 1024;
 export const LEASES_PER_REQUEST = 128;
 
-export function leasesOf({ holders }: Mailbox): Lease[] {
+export function leasesOf({ knownConsumers }: Mailbox): Lease[] {
   const found: Lease[] = [];
-  for (const { name, leases } of holders)
+  for (const { name, leases } of knownConsumers)
     for (let entry = leases.head; entry !== null; entry = entry.next)
       found.push({ offset: entry.offset, consumer: name });
   return found;
