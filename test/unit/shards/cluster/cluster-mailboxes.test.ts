@@ -310,6 +310,8 @@ describe('mailboxes of a cluster', () => {
     while (mailboxes.learn(node, noticeOf(known + 1)) !== null) known++;
     assert.equal(known, 131_070);
     assert.ok(mailboxes.learn(node, noticeOf(1))! > 0);
+    // The shards must read all notices first. On a busy machine that outlasts the time limit of a request.
+    await cluster.run();
     // No local handle is left for a new mailbox on the other node.
     await assert.rejects(groupOn('b', open(a, 0, 'late')), { code: 'LIMIT_REACHED' });
   });
