@@ -9,7 +9,6 @@ import type { Search } from '../../wire/directory-frames.js';
 import { extensionsSize } from '../../wire/outgoing-extensions.js';
 import type { Agent } from '../agent.js';
 import { asFlowbusError, badOption, checkNames } from '../checks.js';
-import { endsWithin } from '../clock.js';
 import type { Message } from '../message.js';
 import type { AssuredOptions, RequestOptions, SendOptions } from '../message-options.js';
 import { type EncodedPayload, encodePayload, type Payload } from '../payload.js';
@@ -136,7 +135,7 @@ export class ByCapability {
 
   /** Resolves with false after `limit` ms. In an outage the request waits long, so it counts against maxBuffered. */
   private lookUp(capability: string, { bytes }: EncodedPayload, limit: number): Promise<boolean> {
-    const renew = (): Promise<boolean> => endsWithin(this.session.directory.renew(capability), limit);
+    const renew = (): Promise<boolean> => this.session.directory.renewWithin(capability, limit);
     return this.session.isConnected ? renew() : this.keep(bytes.length, renew);
   }
 

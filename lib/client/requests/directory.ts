@@ -6,6 +6,7 @@ import { MAX_AGENT_ID, MAX_CAPABILITY } from '../../wire/control.js';
 import type { Changed, Found, ListedAgent, Search } from '../../wire/directory-frames.js';
 import { utf8Size } from '../../wire/text.js';
 import { asFlowbusError, badOption, checkInteger, checkNames } from '../checks.js';
+import { endsWithin } from '../clock.js';
 import { checkCapabilities } from '../options.js';
 import type { ClientSession } from '../session.js';
 
@@ -64,12 +65,15 @@ class Choice {
   query: Promise<void> | null;
   /** The changes since that query began. Its answer may be older than they are. */
   changes: Changed[];
+  /** Called with the query as it ends. Unlike a `then`, a waiter can be removed during a long outage. */
+  readonly waiters: Set<(query: Promise<void>) => void>;
 
   constructor() {
     this.agents = new Candidates();
     this.asked = Number.NEGATIVE_INFINITY;
     this.query = null;
     this.changes = [];
+    this.waiters = new Set();
   }
 
   apply({ agentId, availability }: Changed): void {
@@ -146,6 +150,18 @@ export class DirectoryClient {
     return choice.query ?? this.ask(capability, choice);
   }
 
+  /** As `renew`. Resolves with true, or with false after `limit` milliseconds. */
+  renewWithin(capability: string, limit: number): Promise<boolean> {
+    const choice = this.choice(capability);
+    if (choice.query === null) this.ask(capability, choice).catch(() => undefined);
+    let waiter: (query: Promise<void>) => void;
+    const renewed = new Promise<void>((resolve) => {
+      waiter = resolve;
+      choice.waiters.add(waiter);
+    });
+    return endsWithin(renewed, limit).finally(() => choice.waiters.delete(waiter));
+  }
+
   /** Picks an online agent that has the capability: see `Candidates.take`. Throws UNKNOWN_AGENT. */
   pick(capability: string, byLoad: boolean): Candidate {
     const { agents } = this.choice(capability);
@@ -192,6 +208,7 @@ export class DirectoryClient {
         choice.asked = performance.now();
       })
       .finally(() => {
+        for (const waiter of choice.waiters) waiter(choice.query!);
         choice.query = null;
         choice.changes = [];
       });
