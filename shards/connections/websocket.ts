@@ -304,6 +304,7 @@ class PacedSocket extends WebSocket implements ClientSocket, Borrower {
 class Greeting implements Connection {
   readonly isBusy = false;
   readonly since: number;
+  isLate = false;
   readonly #context: ConnectionContext;
   readonly #ws: PacedSocket;
   readonly #socket: Socket;
@@ -440,7 +441,9 @@ export class WebSocketAcceptor {
   check(): void {
     const { exchange, helloTimeout } = this.#context;
     for (const greeting of this.#greetings) {
-      if ((exchange.now - greeting.since) >>> 0 > helloTimeout) greeting.expire();
+      // After a stall of this process, the hello may still wait in its socket. So the next check decides.
+      if (greeting.isLate) greeting.expire();
+      else greeting.isLate = (exchange.now - greeting.since) >>> 0 > helloTimeout;
     }
   }
 

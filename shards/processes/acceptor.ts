@@ -2,9 +2,11 @@
  * Accepts the node's connections, reads the request line of each, and hands the socket to a shard. With TLS it
  * reads nothing.
  */
+
 import { type AddressInfo, createServer, type Server, type Socket } from 'node:net';
 import { type ErrorCode, FlowbusError } from '../../lib/errors.js';
 import type { NodeLog } from '../../lib/telemetry/log.js';
+import { InputTimeout } from '../runtime/input-timeout.js';
 import { handleOf, type PendingConnection, stopReading } from '../runtime/socket-handle.js';
 import { AddressLimit } from './address-limit.js';
 import type { Handshakes } from './handshakes.js';
@@ -93,11 +95,10 @@ export class Acceptor {
   readonly #server: Server;
   readonly #refusals: Refusals;
   readonly #addresses: AddressLimit | null;
-  readonly #reading: Map<Socket, { readonly line: RequestLine; readonly timer: NodeJS.Timeout }>;
+  readonly #reading: Map<Socket, { readonly line: RequestLine; readonly timeout: InputTimeout }>;
   // All sockets in `#reading` share these listeners. `this` is the socket.
   readonly #onData: (this: Socket, chunk: Buffer) => void;
   readonly #onClose: (this: Socket) => void;
-  readonly #onLate: (socket: Socket) => void;
   readonly #waiting: Map<PendingConnection, NodeJS.Timeout>;
   readonly #refused: Map<ErrorCode, number>;
   #report: NodeJS.Timeout | undefined;
@@ -120,10 +121,6 @@ export class Acceptor {
     };
     this.#onClose = function () {
       acceptor.#forget(this);
-    };
-    this.#onLate = (socket) => {
-      const head = this.#forget(socket);
-      this.#refuse(socket, head, 'UPGRADE_TIMEOUT', `no request line within ${options.upgradeTimeout} ms`);
     };
     // The shard sets `noDelay` itself. The primary writes at most one refusal to a socket.
     this.#server = createServer({ ...SERVER_OPTIONS, pauseOnConnect: options.tls !== null }, (socket) =>
@@ -214,8 +211,11 @@ export class Acceptor {
       this.#refuse(socket, null, 'OVERLOADED', 'too many connections have not finished their request line');
       return;
     }
-    const timer = setTimeout(this.#onLate, upgradeTimeout, socket);
-    this.#reading.set(socket, { line: new RequestLine(), timer });
+    const timeout = new InputTimeout(upgradeTimeout, () => {
+      const head = this.#forget(socket);
+      this.#refuse(socket, head, 'UPGRADE_TIMEOUT', `no request line within ${upgradeTimeout} ms`);
+    });
+    this.#reading.set(socket, { line: new RequestLine(), timeout });
     socket.on('close', this.#onClose);
     socket.on('end', destroy);
     socket.on('data', this.#onData);
@@ -265,7 +265,7 @@ export class Acceptor {
   /** Stops waiting for the request line, and returns the bytes read so far. */
   #forget(socket: Socket): Uint8Array | null {
     const entry = this.#reading.get(socket);
-    clearTimeout(entry?.timer);
+    entry?.timeout.clear();
     this.#reading.delete(socket);
     socket.off('data', this.#onData);
     socket.off('end', destroy);

@@ -1,9 +1,11 @@
 /** Turns accepted sockets into TLS connections. Shards do so to serve them, and the primary to refuse them. */
+
 import { constants } from 'node:crypto';
 import type { Socket } from 'node:net';
 import { createServer, type Server, type TLSSocket } from 'node:tls';
 import type { Certificate } from '../../lib/config/certificate-files.js';
 import type { ErrorCode } from '../../lib/errors.js';
+import { InputTimeout } from '../runtime/input-timeout.js';
 import { socketUnder } from '../runtime/socket-handle.js';
 import { Refusals } from './refusal.js';
 
@@ -21,7 +23,7 @@ const USE_TLS = 'this port speaks TLS: use wss:// or https://';
 interface Handshake {
   readonly onSecure: (socket: TLSSocket) => void;
   /** Runs while the broker waits for the client. */
-  timer: NodeJS.Timeout;
+  timeout: InputTimeout;
 }
 
 export class Handshakes {
@@ -83,7 +85,7 @@ export class Handshakes {
       socket.destroy();
       return;
     }
-    this.#open.set(socket, { onSecure, timer: this.#limit(socket) });
+    this.#open.set(socket, { onSecure, timeout: this.#limit(socket) });
     socket.on('error', destroy).on('end', destroy);
     socket.once('close', () => this.#forget(socket));
     socket.once('data', (first: Buffer) => this.#onFirst(socket, first));
@@ -99,11 +101,11 @@ export class Handshakes {
     else this.begin(socket, (secure) => this.#refusals.refuse(secure, code, message, null));
   }
 
-  #limit(socket: Socket): NodeJS.Timeout {
-    return setTimeout(() => {
+  #limit(socket: Socket): InputTimeout {
+    return new InputTimeout(this.#timeout, () => {
       this.onFailure(`the client took more than ${this.#timeout} ms (upgradeTimeout)`);
       socket.destroy();
-    }, this.#timeout);
+    });
   }
 
   #onFirst(socket: Socket, first: Buffer): void {
@@ -114,7 +116,7 @@ export class Handshakes {
     }
     // The TLS socket begins with the bytes that wait in this one.
     socket.pause().unshift(first);
-    clearTimeout(this.#open.get(socket)?.timer);
+    this.#open.get(socket)?.timeout.clear();
     this.#due.add(socket);
     if (!this.#isScheduled) this.#schedule();
   }
@@ -133,7 +135,7 @@ export class Handshakes {
     this.#due.delete(socket);
     if (!socket.destroyed) {
       this.onWork();
-      this.#open.get(socket)!.timer = this.#limit(socket);
+      this.#open.get(socket)!.timeout = this.#limit(socket);
       this.#server.emit('connection', socket);
     }
     // Node answers the first bytes in its next tick. Only then does the clock show what they have cost.
@@ -142,7 +144,7 @@ export class Handshakes {
 
   #forget(socket: Socket): Handshake | undefined {
     const handshake = this.#open.get(socket);
-    clearTimeout(handshake?.timer);
+    handshake?.timeout.clear();
     this.#open.delete(socket);
     this.#due.delete(socket);
     socket.off('end', destroy);

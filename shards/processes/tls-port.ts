@@ -1,10 +1,12 @@
 /** A shard's part of a port with TLS. It ends the TLS of its connections, and passes them to the HTTP server. */
+
 import { once } from 'node:events';
 import { createServer, type Server, type Socket } from 'node:net';
 import type { Certificate } from '../../lib/config/certificate-files.js';
 import type { Logger } from '../../lib/telemetry/log.js';
 import { Relays } from '../connections/relays.js';
 import type { Exchange } from '../routing/exchange.js';
+import { InputTimeout } from '../runtime/input-timeout.js';
 import { SERVER_OPTIONS } from './acceptor.js';
 import { Handshakes } from './handshakes.js';
 import { Refusals } from './refusal.js';
@@ -70,10 +72,10 @@ export class TlsPort {
 
   #admitMonitoring(socket: Socket, overload: string): void {
     const line = new RequestLine();
-    const timer = setTimeout(() => socket.destroy(), this.#boot.config.upgradeTimeout);
+    const timeout = new InputTimeout(this.#boot.config.upgradeTimeout, () => socket.destroy());
     const read = (chunk: Buffer): void => {
       if (line.push(chunk) === 'more') return;
-      clearTimeout(timer);
+      timeout.clear();
       socket.off('data', read);
       if (isMonitoring(line.requestLine)) {
         socket.unshift(line.head);

@@ -203,7 +203,10 @@ class HttpConnections {
     socket.on('data', this.#onData);
     socket.off('data', connection.parse);
     socket.on('close', this.#onClose);
-    this.#timer ??= setInterval(() => this.#sweep(), Math.min(this.#first, this.#idle) / 4).unref();
+    this.#timer ??= setInterval(
+      () => this.#sweepAfterReading(),
+      Math.min(this.#first, this.#idle) / 4,
+    ).unref();
   }
 
   remove(socket: Duplex): void {
@@ -271,8 +274,13 @@ class HttpConnections {
     for (const connection of this.#connections.values()) connection.closesAfterResponse = true;
   }
 
-  #sweep(): void {
+  /** After a stall of this process, requests that came in time still wait in their sockets. */
+  #sweepAfterReading(): void {
     const now = performance.now();
+    setImmediate(() => this.#sweep(now));
+  }
+
+  #sweep(now: number): void {
     for (const [socket, connection] of this.#connections) {
       const isIdle = connection.requests === 0 && connection.input !== 'deferred';
       if (!isIdle || now - connection.idleSince <= connection.limit) continue;
