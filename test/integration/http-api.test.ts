@@ -1,4 +1,5 @@
 /** The HTTP API of a real node, as docs/http.md describes it. */
+
 import assert from 'node:assert/strict';
 import { readFileSync } from 'node:fs';
 import { connect } from 'node:net';
@@ -6,6 +7,7 @@ import type { Message } from '../../lib/client/index.js';
 import { OPS_ROUTES } from '../../ops/routes.js';
 import type { AddedRoute } from '../../shards/connections/http/added-routes.js';
 import type { RunningNode } from '../../shards/processes/primary.js';
+import { fetchStream } from '../support/fetch-stream.js';
 import { tempDir } from '../support/temp-dir.js';
 import { until } from '../support/until.js';
 import { closeAgents, join, startBroker } from './broker/node.js';
@@ -70,7 +72,9 @@ describe('the HTTP API of a node', function () {
       const names = (parameters.match(/[A-Za-z_]+/g) ?? []).filter((name) => name in SAMPLES);
       const query = new URLSearchParams(names.map((name) => [name, SAMPLES[name]]));
       const target = `${path.replace('<topic>', 'api.x').replace('<agentId>', 'member')}?${query}`;
-      const response = await fetch(url(target), { method, ...(method === 'POST' && { body: 'x' }) });
+      const response = await (method === 'GET'
+        ? fetchStream(url(target))
+        : fetch(url(target), { method, ...(method === 'POST' && { body: 'x' }) }));
       // This node has no dead letters to show, replay or purge, and no mailbox with such a name.
       const absent = /<(id|name)>/.test(path) || parameters.startsWith('id, or all');
       // This node is not in a cluster either.

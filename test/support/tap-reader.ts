@@ -1,8 +1,10 @@
 /** Reads `GET /v1/tap` as a page does, and keeps all that it shows. */
+
 import assert from 'node:assert/strict';
 import type { FlowbusError } from '../../lib/errors.js';
 import type { TappedMessage, TapSample } from '../../lib/telemetry/tap.js';
 import { readTap } from '../../ops/dashboard/page/read-tap.js';
+import { fetchStream } from './fetch-stream.js';
 import { until } from './until.js';
 
 /** A shard that stalls for 1.5 s loses its sample, so the counts of the tap are too low. */
@@ -25,7 +27,7 @@ export class TapReader {
   /** Resolves with the first sample. `url` is the broker's WebSocket URL. */
   static async open(url: string, token: string, query = ''): Promise<TapReader> {
     const abort = new AbortController();
-    const response = await fetch(`${url.replace('ws', 'http')}/v1/tap?${query}`, {
+    const response = await fetchStream(`${url.replace('ws', 'http')}/v1/tap?${query}`, {
       headers: { Authorization: `Bearer ${token}` },
       signal: abort.signal,
     });

@@ -1,6 +1,8 @@
 /** Each way into the bus, behind one interface. An attempt resolves with `ok` or with the code of the refusal. */
+
 import { randomUUID } from 'node:crypto';
 import { type Agent, connect } from '../../../lib/client/index.js';
+import { fetchStream } from '../../support/fetch-stream.js';
 import { JsonClient } from '../../support/json-client.js';
 import { type Bus, call, outcomeOf } from './secured.js';
 
@@ -84,7 +86,7 @@ const http: Door = async ({ bus, agentId, token }, attempt) => {
 const eventStream: Door = async ({ bus, token }, attempt) => {
   if (!('subscribe' in attempt) || attempt.group !== undefined) return null;
   const query = `pattern=${attempt.subscribe}&access_token=${token}${attempt.replay ? '&replay=1' : ''}`;
-  const response = await fetch(`${bus.url.replace('ws', 'http')}/v1/subscribe?${query}`);
+  const response = await fetchStream(`${bus.url.replace('ws', 'http')}/v1/subscribe?${query}`);
   if (!response.ok) return ((await response.json()) as { code: string }).code;
   await response.body?.cancel();
   return 'ok';
