@@ -23,6 +23,7 @@ import type {
 import { type NoiseComponents, noise } from '@libp2p/noise';
 import { peerIdFromPublicKey } from '@libp2p/peer-id';
 import { AbstractMessageStream, type LengthPrefixedStream, lpStream, type SendResult } from '@libp2p/utils';
+import { PacedInput } from './paced-input.js';
 
 const LENGTH = 2;
 const TAG = 16;
@@ -106,17 +107,26 @@ export class SealedConnection extends AbstractMessageStream {
     this.#onLinkBytes = null;
     this.#early = [];
     this.#earlyBytes = 0;
-    wire.addEventListener('message', ({ data }) => {
+    const input = new PacedInput((bytes) => {
       try {
-        if (data instanceof Uint8Array) this.#read(data);
-        else for (const chunk of data) this.#read(chunk);
+        this.#read(bytes);
       } catch (error) {
+        input.clear();
         this.abort(error as Error);
       }
     });
+    wire.addEventListener('message', ({ data }) => {
+      if (data instanceof Uint8Array) input.push(data);
+      else for (const chunk of data) input.push(chunk);
+    });
     wire.addEventListener('drain', () => this.safeDispatchEvent('drain'));
-    wire.addEventListener('remoteCloseWrite', () => this.onRemoteCloseWrite());
+    wire.addEventListener('remoteCloseWrite', () => {
+      input.finish();
+      this.onRemoteCloseWrite();
+    });
     wire.addEventListener('close', ({ error, local }) => {
+      if (local) input.clear();
+      else input.finish();
       if (error === undefined) this.onTransportClosed();
       else if (local) this.abort(error);
       else this.onRemoteReset();

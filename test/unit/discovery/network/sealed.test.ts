@@ -1,4 +1,5 @@
 import assert from 'node:assert/strict';
+import { mock } from 'node:test';
 import { generateKeyPair } from '@libp2p/crypto/keys';
 import type { Logger, MessageStream } from '@libp2p/interface';
 import type { NoiseComponents } from '@libp2p/noise';
@@ -89,6 +90,25 @@ const turns = async (count: number): Promise<void> => {
 };
 
 describe('a sealed connection', () => {
+  let now = 0;
+  // A slow machine must not spread the input over more turns.
+  beforeEach(() => void mock.method(performance, 'now', () => now));
+  afterEach(() => mock.reset());
+
+  it('lets slow input wait for later turns, and handles the rest when the peer closes', async () => {
+    const { wire, from, to } = await pair();
+    const came: number[] = [];
+    to.listen(([first]) => {
+      now += 10;
+      came.push(first);
+    });
+    for (const byte of [1, 2, 3]) from.sendOnLink(Uint8Array.of(byte));
+    await turns(1);
+    assert.deepEqual(came, [1]);
+    await wire.other.close();
+    assert.deepEqual(came, [1, 2, 3]);
+  });
+
   it('delivers both channels in order, however the wire splits the bytes', async () => {
     const { wire, from, to } = await pair();
     const came = collect(to);
