@@ -23,6 +23,8 @@ const NO_RESTS: Rests = { quiet: 0, busy: 0 };
 const FIRST_STEPS = 64;
 /** A step that starts another chore counts as this many, plus the first steps of that chore. */
 const START_COST = 4;
+/** Visiting this many agents in a loop takes about as long as a step. */
+const VISITS_PER_STEP = 16;
 /** Items in one step of `inPieces`, by default. */
 const PIECE = 64;
 
@@ -44,6 +46,14 @@ type Traffic = () => number;
 
 /** Only rises. All queues share it, so an inner chore also spends the first steps of the chore that starts it. */
 let stepsSpent = 0;
+
+/**
+ * Reports that the current step has visited `count` agents. No clock limits the first steps of a chore, so such a
+ * step must count as several.
+ */
+export function countVisits(count: number): void {
+  stepsSpent += Math.floor(count / VISITS_PER_STEP);
+}
 
 /** Chores that get a slice each, in turn. Their callers bound how many there are. */
 class ChoreQueue {

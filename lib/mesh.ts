@@ -107,7 +107,7 @@ export interface MeshGateway {
   onRoom(link: NodeLink): void;
   /** A batch from the other side. `bytes` are valid during the call only. */
   onBatch(link: NodeLink, bytes: Uint8Array): void;
-  /** A record of another node's part of the directory came, changed, or went (null). */
+  /** A record of another node's part of the directory came, changed, or went (null). `value` stays valid. */
   onRecord(node: string, key: string, value: Uint8Array | null): void;
   onNode(node: string, state: NodeState): void;
 }

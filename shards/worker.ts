@@ -154,9 +154,12 @@ class Worker {
     resources.onPoison = (from, _urgent, _kind, _stamp, src, start, end, crashCount) =>
       takeAlone(this.#shard.mailboxes, from, src, start, end, crashCount);
     startProcessGauges(resources.block);
-    const { sleepers } = this.#shard.exchange;
+    const { sleepers, bursts } = this.#shard.exchange;
     sleepers.wake = (slot) => this.#channel.wake(slot);
-    if (verifier !== null) verifier.askForKeys = () => this.#channel.unknownKey();
+    if (verifier !== null) {
+      verifier.askForKeys = () => this.#channel.unknownKey();
+      verifier.awaitTurn = () => bursts.turn();
+    }
     this.#shard.tokens.store = (revocation) => this.#channel.revoke([revocation]);
     this.#channel = joinPrimary({
       onConnection: (socket, carried, overload) => {

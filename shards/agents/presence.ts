@@ -7,6 +7,7 @@
  * directory. A subscriber that reads the event can therefore find the agent.
  */
 
+import { countVisits } from '../../lib/chores.js';
 import { type AgentRecord, Directory, publicRecord } from '../../lib/directory.js';
 import { agentAddress } from '../../lib/topics/topic.js';
 import { Encoding, LANE_NORMAL } from '../../lib/wire/frame.js';
@@ -135,6 +136,7 @@ export class Presence {
     });
     const run = new Run(source).open(bus, frame, 0, frame.length).setTopic(topic, null);
     run.stamp = exchange.tick();
+    countVisits(route.sessions.length + route.skipping.length);
     exchange.deliver(route, run);
     exchange.forward(route.peers, run);
   }

@@ -2,6 +2,7 @@
  * Tells other nodes which agents are busy. The records of the directory cannot, because their Avro schema must not
  * gain a field. A node sends its busy agents on each new link, and each later change on all links.
  */
+import { type Chores, LONG_STEP, type Steps } from '../../lib/chores.js';
 import { MAX_AGENT_ID } from '../../lib/wire/control.js';
 import { jsonFields, jsonFrame } from '../../lib/wire/directory-frames.js';
 import { Ability } from '../../lib/wire/flow.js';
@@ -26,10 +27,13 @@ export class BusyAgents {
   readonly #own = new Set<string>();
   /** The linked nodes that know these frames, by name. */
   readonly #partners = new Map<string, Partner>();
+  readonly #chores: Chores;
   readonly #onChange: (node: string, agentIds: Iterable<string>) => void;
+  #isSending = false;
 
   /** `onChange` is called with remote agents that have become busy or free. */
-  constructor(onChange: (node: string, agentIds: Iterable<string>) => void) {
+  constructor(chores: Chores, onChange: (node: string, agentIds: Iterable<string>) => void) {
+    this.#chores = chores;
     this.#onChange = onChange;
   }
 
@@ -49,6 +53,11 @@ export class BusyAgents {
 
   /** Sends the changes that the links have room for. Also called periodically. */
   flush(): void {
+    if (!this.#isSending) this.#chores.start('telling nodes which agents are busy', this.#send());
+  }
+
+  *#send(): Steps {
+    this.#isSending = true;
     for (const { link, untold } of this.#partners.values())
       while (untold.size > 0 && link.session.lanes.control.bytes < MAX_WAITING) {
         const busy: string[] = [];
@@ -59,7 +68,9 @@ export class BusyAgents {
           if (busy.length + free.length === PER_FRAME) break;
         }
         link.tell(jsonFrame('busy', 0, { busy, free }));
+        if (untold.size > 0) yield LONG_STEP;
       }
+    this.#isSending = false;
   }
 
   /** Call this when the node has announced its abilities. An older node would count the frames as errors. */
@@ -72,6 +83,7 @@ export class BusyAgents {
   unlinked({ name }: LinkedNode): void {
     const partner = this.#partners.get(name);
     this.#partners.delete(name);
+    partner?.untold.clear();
     if (partner !== undefined) this.#onChange(name, partner.busy);
   }
 

@@ -22,6 +22,7 @@ import {
 } from '../../lib/wire/control.js';
 import { Fields } from '../../lib/wire/fields.js';
 import { MAX_SENDER } from '../../lib/wire/frame.js';
+import { WorkQueue } from '../../lib/work-queue.js';
 import { Newcomers } from '../agents/presence.js';
 import { type ControlMessage, encodeControlMessage } from '../control/messages.js';
 import type { Exchange } from '../routing/exchange.js';
@@ -59,6 +60,8 @@ export class ClusterAgents {
   /** The local agents that are not offline. These are the records written to the mesh. */
   readonly #own: LargeMap<string, AgentRecord>;
   readonly #parts: Map<string, NodePart>;
+  /** Events from the mesh. It reports all agents of a node at once when that node joins or restarts. */
+  readonly #events: WorkQueue;
   #mesh: Mesh | null;
   /** Agents whose record may have overtaken a message between shards. The next check sends it again. */
   #again: Set<string>;
@@ -66,10 +69,11 @@ export class ClusterAgents {
   constructor(exchange: Exchange) {
     this.#exchange = exchange;
     this.newcomers = new Newcomers(exchange);
-    this.busy = new BusyAgents((node, agentIds) => this.#busyChanged(node, agentIds));
+    this.busy = new BusyAgents(exchange.chores, (node, agentIds) => this.#busyChanged(node, agentIds));
     this.#node = exchange.settings.node;
     this.#own = new LargeMap();
     this.#parts = new Map();
+    this.#events = new WorkQueue(exchange.chores, 'agents of other nodes');
     this.#mesh = null;
     this.#again = new Set();
     this.directory = new Directory({
@@ -139,7 +143,16 @@ export class ClusterAgents {
 
   // Events from the mesh.
 
+  /** Whether the directory shows all that the mesh has reported. */
+  get isUpToDate(): boolean {
+    return this.#events.isEmpty;
+  }
+
   onRecord(node: string, agentId: string, value: Uint8Array | null): void {
+    this.#events.add(() => this.#recordChanged(node, agentId, value));
+  }
+
+  #recordChanged(node: string, agentId: string, value: Uint8Array | null): void {
     const part = this.#partOf(node);
     if (value !== null) {
       const record = this.#decode(node, agentId, value);
@@ -169,7 +182,10 @@ export class ClusterAgents {
   }
 
   onNode(node: string, state: NodeState): void {
-    if (state === 'joining') return;
+    if (state !== 'joining') this.#events.add(() => this.#nodeChanged(node, state));
+  }
+
+  #nodeChanged(node: string, state: NodeState): void {
     const part = this.#partOf(node);
     const { state: before, isGone: wasGone } = part;
     part.state = state;
@@ -189,12 +205,11 @@ export class ClusterAgents {
 
   /** The agents of a silent node stay suspect. `#nodeBack` reports them again. */
   #busyChanged(node: string, agentIds: Iterable<string>): void {
-    const steps = each(agentIds, (agentId) => {
+    this.#events.addEach(agentIds, (agentId) => {
       const part = this.#parts.get(node);
       const record = part?.state === 'alive' ? part.records.get(agentId) : undefined;
       if (record !== undefined) this.#apply(record);
     });
-    this.#exchange.chores.start('agents of other nodes', steps);
   }
 
   #withBusy(record: AgentRecord): AgentRecord {

@@ -197,6 +197,7 @@ export class ConsumerRelay {
     consumer.isAgent ||= spec.of === undefined;
     if (handle !== 0) consumer.mailboxes.set(tag, handle);
     const question = this.#questions.add(home, { ref, tag, from: consumer });
+    consumer.questions++;
     home.tell(encodeControlMessage({ t: 'consume', ref: question, session: consumer.id.number, tag, spec }));
   }
 
@@ -209,6 +210,7 @@ export class ConsumerRelay {
       from.tell(encodeControlMessage({ t: 'consuming', ref: question.ref, handle, tag, code, message }));
       return;
     }
+    from.questions--;
     if (this.#remote.find(from.id.number) !== from) {
       // The consumer's node or shard was lost in the meantime.
       if (code === null) this.#remote.leave(from, handle, GOODBYE);
@@ -323,9 +325,7 @@ export class ConsumerRelay {
   }
 
   #forgetIdle(consumer: RemoteConsumer): void {
-    if (consumer.mailboxes.size !== 0) return;
-    for (const [, { from }] of this.#questions) if (from === consumer) return;
-    this.#remote.forget(consumer);
+    if (consumer.mailboxes.size === 0 && consumer.questions === 0) this.#remote.forget(consumer);
   }
 
   /**
@@ -359,6 +359,7 @@ export class ConsumerRelay {
         : "The mailbox's shard is down.";
     if ('tell' in from) this.refuse(from, theirs, 'MAILBOX_UNAVAILABLE', message);
     else {
+      from.questions--;
       this.#answerNode(from.node, theirs, null, 'MAILBOX_UNAVAILABLE', message);
       this.#forgetIdle(from);
     }

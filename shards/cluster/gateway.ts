@@ -202,11 +202,11 @@ export class Gateway implements MeshGateway, ExchangeHost, ControlHandler {
   }
 
   /**
-   * Whether this node knows all mailboxes of the cluster. It accepts no agents before that. An earlier
+   * Whether this node knows all agents and mailboxes of the cluster. It accepts no agents before that. An earlier
    * publish could get its ack although a remote mailbox missed the message.
    */
   get knowsCluster(): boolean {
-    if (!this.#mesh?.hasJoined || !this.mailboxes.knowsAll) return false;
+    if (!this.#mesh?.hasJoined || !this.mailboxes.knowsAll || !this.agents.isUpToDate) return false;
     for (const { node, state } of this.#mesh.nodes())
       if (
         node !== this.#node &&
@@ -281,7 +281,7 @@ export class Gateway implements MeshGateway, ExchangeHost, ControlHandler {
     const node = this.#nodeOf(link);
     if (node === null) return;
     this.exchange.tick('the loss of a link to a node');
-    for (const batch of unacknowledged) this.#lose(batch);
+    this.exchange.chores.start('counting the messages of a lost link', this.#lose(unacknowledged));
     this.#unlink(node);
     this.#log.info({ peer: link.node }, `the link with node ${link.node} has ended`);
   }
@@ -303,7 +303,8 @@ export class Gateway implements MeshGateway, ExchangeHost, ControlHandler {
   }
 
   onRecord(node: string, key: string, value: Uint8Array | null): void {
-    this.exchange.tick('agents of other nodes');
+    // A record that has to wait costs less than reading the clock.
+    if (this.agents.isUpToDate) this.exchange.tick('agents of other nodes');
     this.agents.onRecord(node, key, value);
   }
 
@@ -353,12 +354,16 @@ export class Gateway implements MeshGateway, ExchangeHost, ControlHandler {
     this.interest.leave(node.session);
   }
 
-  /** Counts the messages of an unacknowledged batch as dropped. They may or may not have arrived. */
-  #lose(batch: Uint8Array): void {
+  /** Counts the messages of unacknowledged batches as dropped. They may or may not have arrived. */
+  *#lose(batches: readonly Uint8Array[]): Steps {
     const reader = new BatchReader();
-    reader.open(batch, 0, batch.length, batch.length);
-    while (reader.next() === Step.frame)
-      if (reader.type === FrameType.publish) this.exchange.dropped(batch, reader.start, Reason.nodeDown, 1);
+    for (const batch of batches) {
+      reader.open(batch, 0, batch.length, batch.length);
+      while (reader.next() === Step.frame) {
+        if (reader.type === FrameType.publish) this.exchange.dropped(batch, reader.start, Reason.nodeDown, 1);
+        yield;
+      }
+    }
   }
 
   /** A pattern comes once for each shard that wants it. */

@@ -67,6 +67,8 @@ export interface RemoteConsumer {
   readonly mailboxes: RemoteConsumerMailboxes;
   /** False for a shard whose mailboxes have copies here. It leases no messages, so it need not leave them. */
   isAgent: boolean;
+  /** Its consume requests that no shard has answered yet. */
+  questions: number;
 }
 
 export class RemoteConsumers {
@@ -105,7 +107,14 @@ export class RemoteConsumers {
     if (before !== undefined) this.forget(before);
     const id = this.#senders.allot(name);
     if (id === null) return null;
-    const consumer = { node, session, id, mailboxes: new RemoteConsumerMailboxes(), isAgent: false };
+    const consumer = {
+      node,
+      session,
+      id,
+      mailboxes: new RemoteConsumerMailboxes(),
+      isAgent: false,
+      questions: 0,
+    };
     known.set(session, consumer);
     this.#all.set(id.number, consumer);
     return consumer;

@@ -3,6 +3,7 @@
  * the messages wait here while acks, pings, requests and other topics go on. When too many wait, the client
  * gets no more credit and the broker stops reading it.
  */
+import { Fifo } from '../../lib/queues/fifo.js';
 import type { Credit } from '../routing/credit.js';
 import { ALL_TOPICS } from '../routing/holds.js';
 import type { UnframedMessage } from './framing-publisher.js';
@@ -19,13 +20,16 @@ export interface HeldPublish {
 
 export class HeldPublishes {
   readonly #credit: Credit;
-  readonly #byTopic: Map<string, HeldPublish[]>;
+  readonly #byTopic: Map<string, Fifo<HeldPublish>>;
+  /** Topics whose hold has ended. New publishes still queue behind the waiting ones. */
+  readonly #resumed: Set<string>;
   #bytes: number;
   #isFull: boolean;
 
   constructor(credit: Credit) {
     this.#credit = credit;
     this.#byTopic = new Map();
+    this.#resumed = new Set();
     this.#bytes = 0;
     this.#isFull = false;
   }
@@ -35,7 +39,29 @@ export class HeldPublishes {
   }
 
   hold(topic: string): void {
-    if (!this.#byTopic.has(topic)) this.#byTopic.set(topic, []);
+    if (!this.#byTopic.has(topic)) this.#byTopic.set(topic, new Fifo());
+    this.#resumed.delete(topic);
+  }
+
+  /** Lets `next` return the publishes of a topic. */
+  resume(topic: string): void {
+    if (this.#byTopic.has(topic)) this.#resumed.add(topic);
+  }
+
+  /** Takes the oldest publish of a topic that is no longer held. Such topics take turns. */
+  next(): HeldPublish | undefined {
+    for (const topic of this.#resumed) {
+      const publish = this.#byTopic.get(topic)!.shift();
+      this.#resumed.delete(topic);
+      if (publish === undefined) {
+        this.#byTopic.delete(topic);
+        continue;
+      }
+      this.#resumed.add(topic);
+      this.#free(publish);
+      return publish;
+    }
+    return undefined;
   }
 
   /** Queues the message and returns true if its topic is held. */
@@ -55,14 +81,19 @@ export class HeldPublishes {
 
   /** Ends the hold on a topic. Returns the publishes that waited, oldest first. */
   release(topic: string): readonly HeldPublish[] {
-    const waiting = this.#byTopic.get(topic) ?? [];
+    const waiting = this.#byTopic.get(topic)?.takeAll() ?? [];
     this.#byTopic.delete(topic);
-    for (const publish of waiting) this.#bytes -= sizeOf(publish);
+    this.#resumed.delete(topic);
+    for (const publish of waiting) this.#free(publish);
+    return waiting;
+  }
+
+  #free(publish: HeldPublish): void {
+    this.#bytes -= sizeOf(publish);
     if (this.#isFull && this.#bytes <= MAX_WAITING_BYTES / 2) {
       this.#isFull = false;
       this.#credit.unhold(ALL_TOPICS);
     }
-    return waiting;
   }
 
   /** Ends all holds. Call it when the client has left, so that its publishes still go out. */

@@ -2,11 +2,13 @@
  * The open requests of a JSON connection. The broker makes their reply address and their correlation ids. Both
  * are random, because sender numbers are reused: the next agent must not get a late reply to the previous one.
  */
+
 import { randomBytes } from 'node:crypto';
 import { type ErrorCode, FlowbusError } from '../../lib/errors.js';
 import { REPLY_PREFIX } from '../../lib/topics/topic.js';
 import { ERROR_HEADER, NOTE_HEADER, ReplyNote } from '../../lib/wire/extensions.js';
 import type { JsonAnswer } from '../../lib/wire/json.js';
+import type { WorkQueue } from '../../lib/work-queue.js';
 import type { JsonMessageOut } from './json-message.js';
 
 /** Requests that one connection may have open. */
@@ -51,9 +53,11 @@ export class JsonRequests {
   #makesAddresses: boolean;
   readonly #isThere: (agentId: string) => boolean;
   readonly #onFailure: OnFailure;
+  readonly #bursts: WorkQueue;
   #nextCheck: NodeJS.Timeout | undefined;
 
-  constructor(isThere: (agentId: string) => boolean, onFailure: OnFailure) {
+  constructor(isThere: (agentId: string) => boolean, onFailure: OnFailure, bursts: WorkQueue) {
+    this.#bursts = bursts;
     this.#isThere = isThere;
     this.#onFailure = onFailure;
     this.#nextCheck = undefined;
@@ -91,10 +95,10 @@ export class JsonRequests {
   }
 
   #await({ correlation, reference, to, timeout, left }: JsonRequestsState['open'][number]): void {
-    const timer = setTimeout(() => {
-      this.#open.delete(correlation);
-      this.#onFailure('TIMEOUT', `No reply from ${to} within ${timeout} ms.`, reference);
-    }, left);
+    const timer = setTimeout(
+      () => this.#fail(correlation, 'TIMEOUT', `No reply from ${to} within ${timeout} ms.`),
+      left,
+    );
     this.#open.set(correlation, {
       reference,
       timer,
@@ -146,17 +150,24 @@ export class JsonRequests {
 
   #check(): void {
     for (const [correlation, request] of this.#open) {
-      const { to, wasGone, reference } = request;
+      const { to, wasGone } = request;
       request.wasGone = !this.#isThere(to);
-      if (!wasGone || !request.wasGone) continue;
-      this.#take(correlation);
-      this.#onFailure(
-        'DISCONNECTED',
-        `${to} has left without a reply. It may have begun with the request.`,
-        reference,
-      );
+      if (wasGone && request.wasGone)
+        this.#fail(
+          correlation,
+          'DISCONNECTED',
+          `${to} has left without a reply. It may have begun with the request.`,
+        );
     }
     this.#nextCheck = this.#open.size === 0 ? undefined : setTimeout(() => this.#check(), CHECK_INTERVAL);
+  }
+
+  /** Thousands of requests may fail together. Each stays open until its turn, so a handover takes it along. */
+  #fail(correlation: string, code: ErrorCode, message: string): void {
+    this.#bursts.add(() => {
+      const request = this.#take(correlation);
+      if (request !== undefined) this.#onFailure(code, message, request.reference);
+    });
   }
 
   #take(correlation: string): OpenRequest | undefined {

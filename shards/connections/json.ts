@@ -80,6 +80,8 @@ export class JsonConnection implements Sink, PacedClient {
   #replays: JsonReplays | null;
   /** Null until the welcome. */
   #held: HeldPublishes | null;
+  /** `#publishHeld` waits for its turn. */
+  #isResuming: boolean;
   /** Null until a message has to wait for the agent's rate. */
   #paced: PacedMessages | null;
   /** The size of the operation that is being carried out (bytes). */
@@ -97,10 +99,12 @@ export class JsonConnection implements Sink, PacedClient {
     this.#requests = new JsonRequests(
       (agentId) => context.sessions.locate(agentId) !== null,
       (code, message, ref) => this.#fail(code, message, ref),
+      context.exchange.bursts,
     );
     this.#sequence = 0;
     this.#replays = null;
     this.#held = null;
+    this.#isResuming = false;
     this.#paced = null;
     this.#operationBytes = 0;
     this.#session = null;
@@ -571,18 +575,34 @@ export class JsonConnection implements Sink, PacedClient {
 
   hold(topic: string, held: boolean): void {
     if (held) this.#held!.hold(topic);
-    // Wait for the next turn, because the subscriber's lanes are being flushed right now.
-    else setImmediate(() => this.#publishHeld(topic));
+    else {
+      this.#held!.resume(topic);
+      // Wait for the next turn, because the subscriber's lanes are being flushed right now.
+      this.#publishHeldSoon();
+    }
   }
 
-  /** Publishes the messages that waited while the topic was held. */
-  #publishHeld(topic: string): void {
-    const session = this.#session;
-    if (session === null || session.credit.holds.has(topic)) return;
-    for (const publish of this.#held!.release(topic)) {
-      // The first ones may have filled the subscriber's backlog again.
-      if (!this.#held!.keeps(publish)) this.#publishLater(session, publish);
+  #publishHeldSoon(): void {
+    if (!this.#isResuming) this.#context.share.defer(() => this.#publishHeld());
+    this.#isResuming = true;
+  }
+
+  /** Publishes the messages whose hold has ended, for one share of a turn. */
+  #publishHeld(): void {
+    this.#isResuming = false;
+    const { exchange, share } = this.#context;
+    // One system call for all acks.
+    this.#socket.cork();
+    while (this.#session !== null) {
+      const publish = this.#held!.next();
+      if (publish === undefined) break;
+      exchange.tick(this);
+      this.#publishLater(this.#session, publish);
+      if (!share.isSpent(this)) continue;
+      this.#publishHeldSoon();
+      break;
     }
+    this.#socket.uncork();
   }
 
   #publishLater(session: Session, publish: HeldPublish): void {

@@ -23,7 +23,7 @@ interface Turns {
 export class TurnShare {
   readonly #turns: Turns;
   readonly #share: number;
-  /** At most two entries for each connection, and one for each subscribe that has no answer yet. */
+  /** At most three entries for each connection, and one for each subscribe that has no answer yet. */
   readonly #queue: Fifo<{ readonly work: () => void; readonly callbackTime: number }>;
   #isServing: boolean;
   /** The connection being read. One is enough to remember, since a socket is read without a break. */

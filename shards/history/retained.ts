@@ -6,7 +6,7 @@
  * which are on their way to this worker. So sessions get all values of a topic in the order of their
  * versions.
  */
-import { LONG_STEP, type Steps } from '../../lib/chores.js';
+import { countVisits, LONG_STEP, type Steps } from '../../lib/chores.js';
 import type { ErrorCode } from '../../lib/errors.js';
 import { retainedOffset, VALUES_LOCK, valueLogLayout, valueLogOffset } from '../../lib/memory/layout.js';
 import { Lock } from '../../lib/memory/lock.js';
@@ -351,6 +351,8 @@ export class Retained {
       (await exchange.chores.run(name, this.#lacks(exchange, session, after, upTo)))
     ) {
       await new Promise((resolve) => setTimeout(resolve, CHECK_INTERVAL));
+      // The timers of a whole fleet may fire together.
+      await exchange.bursts.turn();
       exchange.tick(name);
     }
   }
@@ -507,7 +509,9 @@ export class Retained {
     if (value.hasExpired(exchange.clock)) return;
     yield* this.#readLog(value.serial);
     this.#giveMissing(exchange, value.topic, value);
-    for (const session of exchange.route(value.topic).listeners) this.#put(exchange, session, value, 0);
+    const { listeners } = exchange.route(value.topic);
+    countVisits(listeners.length);
+    for (const session of listeners) this.#put(exchange, session, value, 0);
   }
 
   *#sweep(now: number): Steps {

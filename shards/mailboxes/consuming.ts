@@ -7,10 +7,11 @@
  */
 
 import type { LONG_STEP, Steps } from '../../lib/chores.js';
-import { FlowbusError, isErrorCode } from '../../lib/errors.js';
+import { type ErrorCode, FlowbusError, isErrorCode } from '../../lib/errors.js';
 import { LargeMap } from '../../lib/large-map.js';
 import { type BreakerChange, MAX_CONSUMED } from '../../lib/wire/control.js';
 import type { Recall } from '../../lib/wire/delivery.js';
+import { WorkQueue } from '../../lib/work-queue.js';
 import { type ConsumeSpec, type MailboxSettings, nameOf } from '../control/consume-spec.js';
 import { ADRIFT, GOODBYE, type Leaving } from '../control/leaving.js';
 import { numberOfHandle, slotOfHandle } from '../control/mailbox-notice.js';
@@ -75,6 +76,7 @@ export class Consuming {
   readonly #askedFor: Map<string, Set<PendingConsume>>;
   /** By sender number and handle: leave notices that mailboxes have not got yet. */
   readonly #pendingLeaves: Map<number, Map<number, Leaving>>;
+  readonly #following: WorkQueue;
 
   constructor(
     exchange: Exchange,
@@ -96,6 +98,7 @@ export class Consuming {
     this.#absences = new Map();
     this.#askedFor = new Map();
     this.#pendingLeaves = new Map();
+    this.#following = new WorkQueue(exchange.chores, 'consumers that follow their mailbox');
   }
 
   /**
@@ -128,8 +131,12 @@ export class Consuming {
    * Attaches the consumers here to a home that was just announced. A new or restarted home does not know
    * them.
    */
-  announced(ref: MailboxRef): void {
-    for (const session of this.#consumers.of(ref.notice.name)) this.#follow(session, ref);
+  announced({ notice: { name } }: MailboxRef): void {
+    this.#following.addEach(this.#consumers.of(name), (session) => {
+      // The mailbox may have moved again since.
+      const ref = this.#table.named(name);
+      if (ref !== undefined) this.#follow(session, ref);
+    });
   }
 
   /**
@@ -137,10 +144,10 @@ export class Consuming {
    * down. If that fails, they resume when another consumer creates it.
    */
   gone(name: string): void {
-    for (const session of [...this.#consumers.of(name)]) {
+    this.#following.addEach(this.#consumers.of(name), (session) => {
       const consumed = session.consumes?.get(this.#consumers.tagOf(session, name));
       if (consumed !== undefined) this.consume(session, consumed.spec).catch(() => {});
-    }
+    });
   }
 
   /** `settings` replace those of the session's request. */
@@ -324,12 +331,12 @@ export class Consuming {
   }
 
   #finish(asked: PendingConsume, handle: number, tag: number, code: string | null, message: string): void {
-    const { session, spec, sink, isLate, isLeft, resolve, reject } = asked;
+    const { session, spec, sink, isLate, isLeft, resolve } = asked;
     const same = this.#askedFor.get(asked.key)!;
     same.delete(asked);
     if (same.size === 0) this.#askedFor.delete(asked.key);
     if (code !== null) {
-      if (!isLate) reject(new FlowbusError(isErrorCode(code) ? code : 'MAILBOX_UNAVAILABLE', message));
+      if (!isLate) this.#refuse(asked, isErrorCode(code) ? code : 'MAILBOX_UNAVAILABLE', message);
       return;
     }
     // The mailbox has attached the session. Undo that if the session no longer wants it.
@@ -414,7 +421,12 @@ export class Consuming {
       return;
     }
     asked.isLate = true;
-    asked.reject(new FlowbusError('MAILBOX_UNAVAILABLE', 'The shard of the mailbox does not answer.'));
+    this.#refuse(asked, 'MAILBOX_UNAVAILABLE', 'The shard of the mailbox does not answer.');
+  }
+
+  /** The requests of a whole fleet fail together when a shard dies. */
+  #refuse({ reject }: PendingConsume, code: ErrorCode, message: string): void {
+    this.#exchange.bursts.add(() => reject(new FlowbusError(code, message)));
   }
 
   /** Marks the session's open requests for a mailbox as no longer wanted. */

@@ -19,7 +19,7 @@
  */
 
 import { dirname } from 'node:path';
-import { type Chores, inPieces, LONG_STEP, type Steps } from '../../lib/chores.js';
+import { type Chores, countVisits, inPieces, LONG_STEP, type Steps } from '../../lib/chores.js';
 import { type ErrorCode, FlowbusError } from '../../lib/errors.js';
 import type { Consumer } from '../../lib/queues/consumer.js';
 import type { Shares } from '../../lib/queues/entry-lanes.js';
@@ -345,6 +345,7 @@ export class Mailboxes {
     const home = this.#homes.find(number);
     if (home === undefined) return undefined;
     const { inFlight } = home.consumers.get(session) ?? home.mailbox;
+    countVisits(home.consumers.size);
     if (home.detach(session, leaving, this.#exchange.wall.now())) this.touch(home);
     return inFlight > FEW_IN_FLIGHT ? LONG_STEP : undefined;
   }
@@ -555,6 +556,7 @@ export class Mailboxes {
   #look(home: Home, wall: number): void {
     const { mailbox, fullness } = home;
     const { now } = this.#exchange;
+    countVisits(home.consumers.size);
     this.#expiry.look(home, wall);
     if (home.isStalled) this.touch(home);
     mailbox.retry();

@@ -34,6 +34,7 @@ import {
   readU24,
   readU32,
 } from '../../lib/wire/frame.js';
+import { WorkQueue } from '../../lib/work-queue.js';
 import type { Leaving } from '../control/leaving.js';
 import { encodeControlMessage } from '../control/messages.js';
 import { type Budget, budgetInMemory } from '../runtime/budget.js';
@@ -177,6 +178,8 @@ export class Exchange {
   /** The clock for ages and times to live. */
   readonly wall: WallClock;
   readonly chores: Chores;
+  /** For the agents that one event sets going, such as the end of a hold. */
+  readonly bursts: WorkQueue;
   readonly turns: TurnMeter;
   readonly sampler: LatencySampler;
   /** When this turn began (monotonic µs). It also identifies the turn. */
@@ -223,7 +226,6 @@ export class Exchange {
       hasMoved: (number) => this.whereabouts.hasMoved(number),
     });
     this.peers = [];
-    this.sleepers = new Sleepers(settings.asleep ?? [], this.peers);
     this.#router = new Router(this, host);
     this.trie = this.#router.trie;
     this.dirty = [];
@@ -238,6 +240,8 @@ export class Exchange {
       (name) => this.tick(name),
       () => this.counters[C.publishesIn] + this.counters[C.linkFramesIn] + this.counters[C.nodeFramesIn],
     );
+    this.bursts = new WorkQueue(this.chores, 'agents that have waited together');
+    this.sleepers = new Sleepers(settings.asleep ?? [], this.peers, this.chores);
     this.turns = new TurnMeter(this.counters);
     this.sampler = new LatencySampler();
     this.work = 0;

@@ -48,7 +48,7 @@ export class TopicCounts {
 /** The holds of one subscriber, worker, node or mailbox. */
 export class Holds {
   readonly #exchange: Exchange;
-  readonly #held: Map<SenderId, TopicCounts>;
+  #held: Map<SenderId, TopicCounts>;
 
   constructor(exchange: Exchange) {
     this.#exchange = exchange;
@@ -84,11 +84,19 @@ export class Holds {
     const topics = this.#held.get(from);
     if (topics === undefined) return;
     this.#held.delete(from);
-    for (const topic of topics.keys()) this.#exchange.unhold(from, topic);
+    this.#exchange.bursts.add(() => this.#unhold(from, topics));
   }
 
   releaseAll(): void {
-    for (const from of [...this.#held.keys()]) this.release(from);
+    const held = this.#held;
+    if (held.size === 0) return;
+    this.#held = new Map();
+    this.#exchange.bursts.addEach(held, ([from, topics]) => this.#unhold(from, topics));
+  }
+
+  /** A publisher counts its holds, so a new hold may come before this call. */
+  #unhold(from: SenderId, topics: TopicCounts): void {
+    for (const topic of topics.keys()) this.#exchange.unhold(from, topic);
   }
 
   /** Each sender that is held, with its topics. */

@@ -64,7 +64,7 @@ export class Interest {
    */
   subscribe(session: Session, patterns: readonly string[], whenSlow: WhenSlow = 'hold'): void {
     // Queue the kept messages first, or newer ones would overtake them.
-    if (whenSlow === 'hold') session.skipping?.catchUp(Number.POSITIVE_INFINITY);
+    if (whenSlow === 'hold' && patterns.length > 0) session.skipping?.catchUp(Number.POSITIVE_INFINITY);
     const first: string[] = [];
     for (const pattern of patterns) {
       const isNew = !session.patterns.has(pattern);

@@ -1,5 +1,6 @@
 /** Another worker of this node: the link to it, its subscriptions, and the ids that it knows from us. */
 
+import type { Steps } from '../../lib/chores.js';
 import { LargeSet } from '../../lib/large-map.js';
 import { type LinkOut, RecordKind } from '../../lib/links.js';
 import { Bits } from '../../lib/queues/bits.js';
@@ -217,10 +218,8 @@ export class Peer {
     this.unfinished = PATHS;
     this.listening = false;
     for (const path of this.#paths) {
-      for (let i = path.waitingHead; i < path.waiting.length; i++) {
-        const record = path.waiting[i];
-        if (record.frames > 0) this.#exchange.dropped(record.bytes, 0, Reason.shardDown, record.frames);
-      }
+      const records = path.waiting.slice(path.waitingHead);
+      this.#exchange.chores.start('discarding the backlog of a lost worker', this.#discard(records));
       path.waiting.length = 0;
       path.waitingHead = 0;
       path.knownTopics.clear();
@@ -231,6 +230,13 @@ export class Peer {
     this.#lost.clear();
     this.pressure.drained(0);
     this.holding.releaseAll();
+  }
+
+  *#discard(records: readonly Waiting[]): Steps {
+    for (const { bytes, frames } of records) {
+      if (frames > 0) this.#exchange.dropped(bytes, 0, Reason.shardDown, frames);
+      yield;
+    }
   }
 
   #countLost(src: Uint8Array, start: number, frames: number): void {

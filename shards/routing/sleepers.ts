@@ -2,6 +2,8 @@
  * The shards of the node that have no process yet. The primary starts one when the load needs it, or when a
  * new mailbox hashes to it. A sleeping shard has no agents, mailboxes or dead letters.
  */
+import type { Chores } from '../../lib/chores.js';
+import { WorkQueue } from '../../lib/work-queue.js';
 import type { Peer } from './peer.js';
 
 /** How long a callback waits for a shard to start (ms). It then runs anyway, and finds the shard down. */
@@ -17,13 +19,15 @@ export class Sleepers {
   readonly #unready: Set<number>;
   /** By slot. Each callback is a consume request, so the limits on those bound the lists. */
   readonly #waiting: Map<number, { callbacks: (() => void)[]; timer: NodeJS.Timeout }>;
+  readonly #due: WorkQueue;
 
-  constructor(slots: readonly number[], peers: readonly (Peer | null)[]) {
+  constructor(slots: readonly number[], peers: readonly (Peer | null)[], chores: Chores) {
     this.wake = () => {};
     this.#peers = peers;
     this.#asleep = new Set(slots);
     this.#unready = new Set(slots);
     this.#waiting = new Map();
+    this.#due = new WorkQueue(chores, 'requests for a shard that has started');
   }
 
   get size(): number {
@@ -43,12 +47,12 @@ export class Sleepers {
   whenAwake(slot: number, callback: () => void): void {
     const waiting = this.#waiting.get(slot);
     if (waiting !== undefined) waiting.callbacks.push(callback);
-    else if (!this.mustWaitFor(slot)) callback();
-    else {
+    else if (this.mustWaitFor(slot)) {
       const timer = setTimeout(() => this.#run(slot), START_LIMIT).unref();
       this.#waiting.set(slot, { callbacks: [callback], timer });
       this.wake(slot);
-    }
+    } else if (this.#due.isEmpty) callback();
+    else this.#due.add(callback);
   }
 
   /** The shard has greeted this worker. Returns true if it slept until now. */
@@ -72,6 +76,6 @@ export class Sleepers {
     if (waiting === undefined) return;
     this.#waiting.delete(slot);
     clearTimeout(waiting.timer);
-    for (const callback of waiting.callbacks) callback();
+    this.#due.addEach(waiting.callbacks, (callback) => callback());
   }
 }

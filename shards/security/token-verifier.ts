@@ -13,6 +13,8 @@ const MAX_VERIFIED = 1024;
 export class TokenVerifier {
   /** Asks the primary to fetch the keys again. It answers with `setKeys`. */
   askForKeys: () => void = () => {};
+  /** Spreads the tokens that have waited for the same keys over several turns. */
+  awaitTurn: () => Promise<void> = async () => {};
   readonly #config: BrokerConfig;
   #secrets: readonly string[];
   #keys: readonly PublicKey[] = [];
@@ -61,7 +63,7 @@ export class TokenVerifier {
     const { jwksUrl, tokenAudience: audience, tokenIssuer: issuer } = this.#config;
     if (hasPublicKeys(this.#config) && namesUnknownKey(token, this.#keys)) {
       if (jwksUrl !== undefined) this.#refresh();
-      await this.#expected;
+      if (this.#expected !== null) await this.#expected.then(this.awaitTurn);
       // Unlike UNAUTHORIZED, this code makes an agent try again.
       if (this.#keys.length === 0)
         throw new FlowbusError(

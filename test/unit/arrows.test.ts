@@ -20,7 +20,7 @@ const ARROWS: Record<string, string[]> = {
 const ROOMS: Record<string, string> = {
   shards: `worker processes figures open-connections shard shard-control connections handover security cluster admin resharding
     mailboxes dead-letters history agents routing control journal links runtime`,
-  lib: `client telemetry config security memory mesh links dead-letter directory queues wire mailbox
+  lib: `client telemetry config security memory mesh links dead-letter directory work-queue queues wire mailbox
     topics write-at-once large-map chores errors error-codes`,
   discovery: 'mesh node admission options network link directory schemas',
 };

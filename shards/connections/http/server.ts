@@ -3,6 +3,7 @@
  * `connection`. Node enforces headersTimeout and requestTimeout only on servers that listen, so this file sets
  * its own limits on idle and slow connections.
  */
+
 import {
   createServer,
   IncomingMessage,
@@ -14,6 +15,7 @@ import {
 import type { Socket } from 'node:net';
 import type { Duplex } from 'node:stream';
 import type { ErrorCode } from '../../../lib/errors.js';
+import { paceEnd } from '../../runtime/socket-ends.js';
 import { resumeReading, stopReading } from '../../runtime/socket-handle.js';
 import type { Occupant } from '../../runtime/turn-meter.js';
 import { statusOf } from './answer.js';
@@ -107,6 +109,10 @@ class HttpConnection {
 
   get occupant(): string {
     return `an HTTP client at ${this.socket.remoteAddress ?? 'a closed socket'}`;
+  }
+
+  isOverdue(now: number): boolean {
+    return this.requests === 0 && this.input !== 'deferred' && now - this.idleSince > this.limit;
   }
 
   /**
@@ -282,10 +288,13 @@ class HttpConnections {
 
   #sweep(now: number): void {
     for (const [socket, connection] of this.#connections) {
-      const isIdle = connection.requests === 0 && connection.input !== 'deferred';
-      if (!isIdle || now - connection.idleSince <= connection.limit) continue;
-      if (connection.first) connection.refuse('UPGRADE_TIMEOUT', `no whole request within ${this.#first} ms`);
-      else socket.destroy();
+      if (!connection.isOverdue(now)) continue;
+      paceEnd(() => {
+        if (!this.#connections.has(socket) || !connection.isOverdue(now)) return;
+        if (connection.first)
+          connection.refuse('UPGRADE_TIMEOUT', `no whole request within ${this.#first} ms`);
+        else socket.destroy();
+      });
     }
   }
 }

@@ -173,8 +173,12 @@ export class Replication {
 
   /** Resolves when the copy is whole, or when the wait for it has timed out. */
   async ready({ replica }: Home): Promise<void> {
-    if (replica === null || replica.isWhole || !this.takes(replica)) return;
-    await new Promise<void>((resolve) => replica.ready.push(resolve));
+    if (replica === null) return;
+    const { bursts } = this.#exchange;
+    if (!replica.isWhole && this.takes(replica))
+      await new Promise<void>((resolve) => replica.ready.push(resolve));
+    // An earlier request of the same consumer may still wait there.
+    else if (!bursts.isEmpty) await bursts.turn();
   }
 
   /** Whether the mailbox accepts messages. An incomplete copy is requested at once. */
@@ -509,7 +513,7 @@ export class Replication {
     replica.isWanted = false;
     if (replica.isNew) this.#relocation.raise(replica.home);
     replica.isNew = false;
-    for (const ready of replica.ready.splice(0)) ready();
+    this.#exchange.bursts.addEach(replica.ready.splice(0), (resolve) => resolve());
     this.#askQueued();
   }
 
@@ -582,7 +586,7 @@ export class Replication {
   /** Fails all publishes that wait for the copy. The messages stay held, and their publishers may retry. */
   *#giveUp({ home, ready, waiting, held }: MailboxReplica): Steps {
     const end = home.mailbox.nextOffset;
-    for (const resolve of ready.splice(0)) resolve();
+    this.#exchange.bursts.addEach(ready.splice(0), (resolve) => resolve());
     for (const { pendingWrite } of waiting.splice(0)) {
       this.#relocation.release(pendingWrite, 'MAILBOX_UNAVAILABLE');
       yield;

@@ -1,7 +1,9 @@
 import assert from 'node:assert/strict';
+import { Chores } from '../../../../lib/chores.js';
 import { PressureState } from '../../../../lib/queues/pressure.js';
 import { Encoding } from '../../../../lib/wire/frame.js';
 import { FrameWriter } from '../../../../lib/wire/writer.js';
+import { WorkQueue } from '../../../../lib/work-queue.js';
 import type { Exchange } from '../../../../shards/routing/exchange.js';
 import { Run } from '../../../../shards/routing/run.js';
 import { type SenderId, SenderIds } from '../../../../shards/routing/sender-ids.js';
@@ -23,6 +25,7 @@ function rig(limit = LIMIT) {
     settings: { stallLimit: 5000 },
     underPressure: new Set<SubscriberPressure>(),
     now: 0,
+    bursts: new WorkQueue(new Chores(), 'holds'),
     topicTextOf: (bytes: Uint8Array) => Buffer.from(bytes.subarray(40, 40 + bytes[36])).toString(),
     hold: (from: SenderId, topic: string) => calls.push(`hold ${from.text} ${topic}`),
     unhold: (from: SenderId, topic: string) => calls.push(`let go ${from.text} ${topic}`),

@@ -1,0 +1,80 @@
+/**
+ * Spreads a burst of small jobs over several turns, and keeps their order. A chore for each job would not help,
+ * because each would end within its first steps. Jobs are counted, since no clock sees the promises they settle.
+ */
+import { type Chores, LONG_STEP, type Steps } from './chores.js';
+import { Fifo } from './queues/fifo.js';
+
+/** A job may take some 50 µs. */
+export const JOBS_PER_TURN = 32;
+/** Beyond this many waiting entries, the oldest one runs at once. That delays the worker, but loses nothing. */
+export const MAX_ENTRIES = 2 ** 17;
+
+/** It must not throw. */
+type Job = () => void;
+
+export class WorkQueue {
+  readonly #chores: Chores;
+  readonly #name: string;
+  readonly #waiting = new Fifo<Job | Iterator<Job>>();
+  #startedInTurn = 0;
+  #hasChore = false;
+  #isServing = false;
+
+  /** `name` is that of its chore. */
+  constructor(chores: Chores, name: string) {
+    this.#chores = chores;
+    this.#name = name;
+  }
+
+  get isEmpty(): boolean {
+    return this.#waiting.length === 0;
+  }
+
+  /** Runs `job` in this call, unless this turn has had its jobs. */
+  add(job: Job): void {
+    this.#waiting.push(job);
+    this.#serve();
+  }
+
+  /** Adds a job for each item. It reads an item only when that job is due. */
+  addEach<T>(items: Iterable<T>, use: (item: T) => void): void {
+    this.#waiting.push(jobsFor(items, use));
+    this.#serve();
+  }
+
+  /** Resolves as a job, for work that awaits promises. */
+  turn(): Promise<void> {
+    return new Promise((resolve) => this.add(resolve));
+  }
+
+  #serve(): void {
+    if (this.#isServing) return;
+    this.#isServing = true;
+    const waiting = this.#waiting;
+    while (waiting.length > (this.#startedInTurn < JOBS_PER_TURN ? 0 : MAX_ENTRIES)) {
+      const first = waiting.first()!;
+      const job: Job | undefined = typeof first === 'function' ? first : first.next().value;
+      if (job === first || job === undefined) waiting.shift();
+      if (job === undefined) continue;
+      this.#startedInTurn++;
+      if (!this.#hasChore) this.#chores.start(this.#name, this.#laterTurns());
+      job();
+    }
+    this.#isServing = false;
+  }
+
+  *#laterTurns(): Steps {
+    this.#hasChore = true;
+    while (this.#startedInTurn > 0) {
+      yield LONG_STEP;
+      this.#startedInTurn = 0;
+      this.#serve();
+    }
+    this.#hasChore = false;
+  }
+}
+
+function* jobsFor<T>(items: Iterable<T>, use: (item: T) => void): Iterator<Job> {
+  for (const item of items) yield () => use(item);
+}
