@@ -14,6 +14,8 @@ export interface DrainOptions {
  * proves nothing.
  */
 const QUIET_ROUNDS = 2;
+/** An agent is falling behind if messages have waited without a break for this long (ms). */
+const BEHIND = 1000;
 
 /** Rejects if the agent ends first. `timeout` is that of `drain()`. */
 export async function finishWork(
@@ -25,13 +27,16 @@ export async function finishWork(
   consumers.removeAll();
   dispatch.beginDrain();
   session.sayDraining();
-  await withdrawUnneeded(session);
+  if (dispatch.runs.mayAwaitSubscription) await finishStreams(session);
+  // A handler may block the process for longer than a call waits. The pings below follow the calls in any
+  // case.
+  await subscriptions.withdraw().catch(() => session.checkOpen());
   // Senders choose from a cached directory answer. A message that crosses `close()` would be lost.
   if (session.profile.capabilities.length > 0)
     await session.waitWhile(() => dispatch.isStillChosen, timeout === null ? undefined : timeout / 2);
   // Earlier messages may still wait at the broker.
   for (let quiet = 0; quiet < QUIET_ROUNDS; ) {
-    await finishHandlers(session);
+    await dispatch.idle();
     const { accepted } = dispatch;
     await session.ping();
     quiet = dispatch.accepted === accepted ? quiet + 1 : 0;
@@ -56,21 +61,14 @@ export async function finishWork(
   await arrived();
 }
 
-/** Ends the subscriptions that are older than every running handler. A handler may be reading a newer one. */
-async function withdrawUnneeded(session: ClientSession): Promise<void> {
-  // A handler may block the process for longer than a call waits. Pings follow the calls in any case.
-  await session.subscriptions.withdraw(session.dispatch.runs.firstNeeded).catch(() => session.checkOpen());
-}
-
-/** Resolves when no handler runs, no message waits, and all subscriptions are withdrawn. */
-async function finishHandlers(session: ClientSession): Promise<void> {
-  const { dispatch, subscriptions } = session;
-  const hasUnneeded = (): boolean => subscriptions.withdrawn < dispatch.runs.firstNeeded;
-  for (;;) {
-    await session.waitWhile(() => !dispatch.isIdle && !hasUnneeded());
-    if (!hasUnneeded()) return;
-    await withdrawUnneeded(session);
-  }
+/** Waits for handlers that may need their subscriptions. An agent that falls behind stops waiting. */
+function finishStreams(session: ClientSession): Promise<void> {
+  const { dispatch } = session;
+  let caughtUpAt = performance.now();
+  return session.waitWhile(() => {
+    if (!dispatch.hasWaiting) caughtUpAt = performance.now();
+    return dispatch.runs.mayAwaitSubscription && performance.now() - caughtUpAt < BEHIND;
+  });
 }
 
 /** The TIMEOUT error of `drain()`, which lists what the agent still waits for. */

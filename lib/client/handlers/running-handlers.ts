@@ -1,5 +1,5 @@
 /**
- * Tracks running async handlers. It warns about handlers that hang, and finds the one that awaits a call.
+ * Tracks running async handlers. It warns about handlers that hang, and finds the one that awaits `drain()`.
  */
 
 import type { Emitter } from '../events.js';
@@ -89,7 +89,7 @@ export class RunningHandlers {
   private readonly warned: Set<string>;
   private timer: ReturnType<typeof setTimeout> | undefined;
   private isStopped: boolean;
-  /** How many live subscriptions the agent has made. */
+  /** Counts the calls of `subscribe()` for live messages. */
   private subscribeCount: number;
 
   constructor(events: Emitter, warnAfter: number, onFailed: (message: Message, cause: unknown) => void) {
@@ -116,17 +116,14 @@ export class RunningHandlers {
     return this.hanging.size > 0;
   }
 
-  /** The `order` of the first subscription that a running handler may have made. */
-  get firstNeeded(): number {
-    return this.all.reduce((first, run) => Math.min(first, run.subscribesBefore), this.subscribeCount);
+  /** Whether the agent has subscribed since a running handler began. That handler may await the messages. */
+  get mayAwaitSubscription(): boolean {
+    return this.all.some(({ subscribesBefore }) => subscribesBefore < this.subscribeCount);
   }
 
-  /** The agent has now made `count` live subscriptions. */
-  noteSubscribe(count: number): void {
+  noteSubscribe(): void {
     // A calling handler counts as running only once it has returned its promise.
-    queueMicrotask(() => {
-      this.subscribeCount = count;
-    });
+    queueMicrotask(() => this.subscribeCount++);
   }
 
   /** Names a few of the running handlers. */
@@ -190,20 +187,15 @@ export class RunningHandlers {
     clearTimeout(this.timer);
   }
 
-  /** Stops counting the handler that awaits the caller. One that awaits `drain()` would wait for itself. */
-  async excuseCaller(): Promise<void> {
-    const caller = await this.caller();
-    if (caller !== undefined) this.end(caller);
-  }
-
   /**
-   * Finds the handler that awaits the caller, if any.
+   * Stops counting the handler that awaits the caller, if any. A handler that awaits `drain()` would wait for
+   * itself.
    *
    * A V8 stack trace lists the async functions that await the current one. So a uniquely named function
    * awaits each handler, and the trace shows which one is the caller. AsyncLocalStorage would slow every
    * promise of the process, and could not tell whether a call is awaited.
    */
-  async caller(): Promise<RunningHandler | undefined> {
+  async excuseCaller(): Promise<void> {
     // Lets the handler return its promise. An async function that returns another promise follows it one step
     // later.
     await null;
@@ -213,7 +205,8 @@ export class RunningHandlers {
     Reflect.set(Error, 'stackTraceLimit', STACK_DEPTH);
     const stack = String(new Error().stack);
     Reflect.set(Error, 'stackTraceLimit', stackTraceLimit);
-    return this.all.find(({ label }) => stack.includes(label!));
+    const caller = this.all.find(({ label }) => stack.includes(label!));
+    if (caller !== undefined) this.end(caller);
   }
 
   private lookLater(): void {

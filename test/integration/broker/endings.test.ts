@@ -2,14 +2,7 @@
 
 import assert from 'node:assert/strict';
 import { setTimeout as sleep } from 'node:timers/promises';
-import type {
-  Agent,
-  ConnectOptions,
-  FlowbusError,
-  Gap,
-  Handler,
-  Message,
-} from '../../../lib/client/index.js';
+import type { Agent, ConnectOptions, FlowbusError, Gap, Handler } from '../../../lib/client/index.js';
 import type { ClientSession } from '../../../lib/client/session.js';
 import type { RunningNode } from '../../../shards/processes/primary.js';
 import { JsonClient } from '../../support/json-client.js';
@@ -188,54 +181,17 @@ describe('endings and time limits on four shards', () => {
     await drained;
   });
 
-  it('drain() ends the older subscriptions at once, and a stream when its task has ended', async () => {
+  it('drain() ends the subscriptions of an agent that is behind, although a task may need one', async () => {
     const worker = await join(node.url);
     const writer = await join(node.url);
-    const isHeard = async (topic: string) => (await writer.route(topic)).agents.length > 0;
-    await worker.subscribe('torrent', () => {});
-    // The handler of the stream never ends. It is younger than the stream, so it must not keep it.
-    const follow = () =>
-      new Promise((done) =>
-        worker.subscribe('saga', (end) => {
-          done(end);
-          return never();
-        }),
-      );
+    const listeners = async () => (await writer.route('torrent')).agents.length;
+    const follow = () => worker.subscribe('torrent', never, { maxInFlight: 1 }).then(never);
     await worker.subscribe('watch', follow, { group: 'readers' });
     await writer.publish('watch', '', { assured: true });
-    await until('the stream', () => isHeard('saga'));
+    await until('the subscription', async () => (await listeners()) === 1);
+    for (let i = 0; i < 2; i++) writer.publish('torrent', '');
     worker.drain().catch(() => {});
-    await until('the end of the older one', async () => !(await isHeard('torrent')));
-    assert.ok(await isHeard('saga'));
-    writer.publish('saga', 'The end');
-    await until('the end of the stream', async () => !(await isHeard('saga')));
-  });
-
-  it('drain() lets running and waiting handlers subscribe, but not join a group', async () => {
-    const worker = await join(node.url);
-    const writer = await join(node.url);
-    await writer.subscribe('prompt', (prompt) => writer.publish('tokens', prompt.text()));
-    const answers: string[] = [];
-    let isDraining = false;
-    async function answer(question: Message): Promise<void> {
-      if (!isDraining) await until('the drain', () => isDraining);
-      // The subscription stays, so the next call meets a pattern that the drain may have withdrawn.
-      const tokens: string[] = [];
-      await worker.subscribe('tokens', (token) => tokens.push(token.text()));
-      worker.publish('prompt', question.text());
-      await until('a token', () => tokens.length > 0);
-      await assert.rejects(worker.subscribe('more', never, { group: 'g' }), { code: 'CLOSED' });
-      answers.push(...tokens);
-    }
-    await worker.subscribe('tokens', () => {});
-    await worker.subscribe('question', answer, { maxInFlight: 1 });
-    for (const text of ['a', 'b']) worker.publish('question', text);
-    await roundTrip(worker);
-    const drained = worker.drain({ timeout: 20_000 });
-    isDraining = true;
-    await drained;
-    assert.deepEqual(answers, ['a', 'b']);
-    await assert.rejects(worker.subscribe('tokens', never), { code: 'CLOSED' });
+    await until('its end', async () => (await listeners()) === 0);
   });
 
   for (const slot of [0, 1])
