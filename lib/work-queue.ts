@@ -10,7 +10,7 @@ export const JOBS_PER_TURN = 32;
 /** Beyond this many waiting entries, the oldest one runs at once. That delays the worker, but loses nothing. */
 export const MAX_ENTRIES = 2 ** 17;
 
-/** It must not throw. */
+/** A job should not throw, because no caller is there to catch the error in a later turn. */
 type Job = () => void;
 
 export class WorkQueue {
@@ -21,7 +21,7 @@ export class WorkQueue {
   #hasChore = false;
   #isServing = false;
 
-  /** `name` is that of its chore. */
+  /** `name` appears in the log when the jobs make a turn long. */
   constructor(chores: Chores, name: string) {
     this.#chores = chores;
     this.#name = name;
@@ -43,7 +43,7 @@ export class WorkQueue {
     this.#serve();
   }
 
-  /** Resolves as a job, for work that awaits promises. */
+  /** Resolves when a job added now would run. Async functions await it. */
   turn(): Promise<void> {
     return new Promise((resolve) => this.add(resolve));
   }
@@ -51,17 +51,27 @@ export class WorkQueue {
   #serve(): void {
     if (this.#isServing) return;
     this.#isServing = true;
-    const waiting = this.#waiting;
-    while (waiting.length > (this.#startedInTurn < JOBS_PER_TURN ? 0 : MAX_ENTRIES)) {
-      const first = waiting.first()!;
-      const job: Job | undefined = typeof first === 'function' ? first : first.next().value;
-      if (job === first || job === undefined) waiting.shift();
-      if (job === undefined) continue;
-      this.#startedInTurn++;
-      if (!this.#hasChore) this.#chores.start(this.#name, this.#laterTurns());
-      job();
+    try {
+      while (this.#startedInTurn < JOBS_PER_TURN || this.#waiting.length > MAX_ENTRIES) {
+        const job = this.#takeJob();
+        if (job === undefined) return;
+        this.#startedInTurn++;
+        if (!this.#hasChore) this.#chores.start(this.#name, this.#laterTurns());
+        job();
+      }
+    } finally {
+      this.#isServing = false;
     }
-    this.#isServing = false;
+  }
+
+  #takeJob(): Job | undefined {
+    for (let first = this.#waiting.first(); first !== undefined; first = this.#waiting.first()) {
+      if (typeof first === 'function') return this.#waiting.shift() as Job;
+      const { done, value } = first.next();
+      if (!done) return value;
+      this.#waiting.shift();
+    }
+    return undefined;
   }
 
   *#laterTurns(): Steps {

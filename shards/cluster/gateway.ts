@@ -303,7 +303,7 @@ export class Gateway implements MeshGateway, ExchangeHost, ControlHandler {
   }
 
   onRecord(node: string, key: string, value: Uint8Array | null): void {
-    // A record that has to wait costs less than reading the clock.
+    // Skip the clock while records are only queued. Thousands may come in one turn.
     if (this.agents.isUpToDate) this.exchange.tick('agents of other nodes');
     this.agents.onRecord(node, key, value);
   }

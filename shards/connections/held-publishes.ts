@@ -48,7 +48,7 @@ export class HeldPublishes {
     if (this.#byTopic.has(topic)) this.#resumed.add(topic);
   }
 
-  /** Takes the oldest publish of a topic that is no longer held. Such topics take turns. */
+  /** Takes the oldest publish of a topic that is no longer held. The resumed topics take turns. */
   next(): HeldPublish | undefined {
     for (const topic of this.#resumed) {
       const publish = this.#byTopic.get(topic)!.shift();

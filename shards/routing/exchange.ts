@@ -178,7 +178,7 @@ export class Exchange {
   /** The clock for ages and times to live. */
   readonly wall: WallClock;
   readonly chores: Chores;
-  /** For the agents that one event sets going, such as the end of a hold. */
+  /** Spreads the work over turns when one event, such as the end of a hold, concerns many agents. */
   readonly bursts: WorkQueue;
   readonly turns: TurnMeter;
   readonly sampler: LatencySampler;

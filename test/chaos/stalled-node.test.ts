@@ -63,7 +63,7 @@ describe('a node that stalls', () => {
       await start();
       const socket = await open();
       socket.write(before);
-      // The node takes connections in order. So it has the socket once a later one is served.
+      // The node takes connections in order. A later welcome proves that it has taken this socket.
       await join(url.href);
       const answer = await stalledDuring(() => {
         socket.write(during);

@@ -177,7 +177,7 @@ export class Replication {
     const { bursts } = this.#exchange;
     if (!replica.isWhole && this.takes(replica))
       await new Promise<void>((resolve) => replica.ready.push(resolve));
-    // An earlier request of the same consumer may still wait there.
+    // This answer must not overtake the consumer's earlier one, which may still wait in `bursts`.
     else if (!bursts.isEmpty) await bursts.turn();
   }
 

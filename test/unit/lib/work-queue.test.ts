@@ -34,6 +34,12 @@ describe('WorkQueue', () => {
     assert.deepEqual(done, upTo(4));
   });
 
+  it('goes on after a job has thrown to its caller', () => {
+    assert.throws(() => queue.add(() => assert.fail('broken')), /broken/);
+    queue.add(() => done.push(0));
+    assert.deepEqual(done, [0]);
+  });
+
   it('runs the oldest job at once when it is full', () => {
     for (const i of upTo(MAX_ENTRIES + 100)) queue.add(() => done.push(i));
     assert.deepEqual(done, upTo(100));

@@ -16,7 +16,9 @@ const NAMES = Array.from({ length: MANY }, (_, i) => `agent-${i}`);
 
 /** Runs the cluster until `count` has risen from 0 to MANY, and fails if one step does half of that. */
 async function assertSpread(count: () => number): Promise<void> {
+  const deadline = performance.now() + 20_000;
   for (let before = 0; before < MANY; await cluster.step()) {
+    assert.ok(performance.now() < deadline, `stuck at ${before}`);
     assert.ok(count() - before < MANY / 2, `${count() - before} in one step`);
     before = count();
   }
