@@ -2,7 +2,12 @@
  * Tracks last values that other workers have sent to this one, but that have not arrived yet. The `ValueLog`
  * announces them. A later value of the same topic may arrive first, over another link or the other path of
  * the same link. This table then says which earlier values are missing.
+ *
+ * One topic may have tens of thousands of values in flight, so no lookup walks them.
  */
+
+import { Fifo } from '../../lib/queues/fifo.js';
+import { OFFSET_CHECKSUM, OFFSET_SEQUENCE, readU32 } from '../../lib/wire/frame.js';
 import type { RetainedValue } from './retained-value.js';
 
 /** Beyond this many bytes the table is cleared: messages arrive faster than they can be put in order. */
@@ -13,93 +18,116 @@ const LOST_AFTER = 2000;
 /** A lost message may still arrive. After this time (ms) it counts as a new one. */
 const REMEMBERED = 60_000;
 
-interface InFlight {
-  readonly value: RetainedValue;
-  /** Local sessions have received it from the log. */
-  isGiven: boolean;
-}
-
 export class InFlightValues {
-  /** By topic, oldest value first. */
-  readonly #topics: Map<string, InFlight[]>;
-  #bytes: number;
-
-  constructor() {
-    this.#topics = new Map();
-    this.#bytes = 0;
-  }
+  /** All values, by `keyOf` their frame. Equal frames keep their order. */
+  readonly #byFrame = new Map<number, RetainedValue[]>();
+  /** The values that local sessions have not received from the log either. */
+  readonly #missing = new Set<RetainedValue>();
+  /** By topic, a queue for each worker, because each logs its values in order. Each begins with a missing one. */
+  readonly #queues = new Map<string, Fifo<RetainedValue>[]>();
+  #bytes = 0;
 
   add(value: RetainedValue): void {
-    const { topic } = value;
-    if (this.#bytes > MAX_BYTES) this.clear();
-    const values = this.#topics.get(topic) ?? [];
-    let at = values.length;
-    while (at > 0 && values[at - 1].value.isAfter(value)) at--;
-    values.splice(at, 0, { value, isGiven: false });
-    this.#topics.set(topic, values);
+    if (this.#bytes > MAX_BYTES) this.#clear();
+    const key = keyOf(value.bytes, value.topicEnd);
+    const alike = this.#byFrame.get(key);
+    if (alike === undefined) this.#byFrame.set(key, [value]);
+    else alike.push(value);
+    this.#missing.add(value);
+    this.#queueFor(value).push(value);
     this.#bytes += value.bytes.length + OVERHEAD;
+  }
+
+  #queueFor({ topic, slot }: RetainedValue): Fifo<RetainedValue> {
+    const queues = this.#queues.get(topic) ?? [];
+    let queue = queues.find((one) => one.first()!.slot === slot);
+    if (queue === undefined) {
+      queue = new Fifo();
+      this.#queues.set(topic, [...queues, queue]);
+    }
+    return queue;
   }
 
   /** The oldest value that local sessions lack, or null. With `than`, only an older value counts. */
   missing(topic: string, than: RetainedValue | null): RetainedValue | null {
-    const first = this.#topics.get(topic)?.find(({ isGiven }) => !isGiven);
-    return first === undefined || (than !== null && !than.isAfter(first.value)) ? null : first.value;
+    let oldest = than;
+    for (const queue of this.#queues.get(topic) ?? []) {
+      const first = queue.first()!;
+      if (oldest === null || (oldest !== first && oldest.isAfter(first))) oldest = first;
+    }
+    return oldest === than ? null : oldest;
   }
 
-  isMissing(topic: string, value: RetainedValue): boolean {
-    return this.#topics.get(topic)?.some((one) => one.value === value && !one.isGiven) === true;
+  isMissing(value: RetainedValue): boolean {
+    return this.#missing.has(value);
   }
 
   /** The in-flight value that matches the publish frame at `src[start…]` of this sender, or null. */
   find(topic: string, sender: Uint8Array, src: Uint8Array, start: number): RetainedValue | null {
-    return this.#topics.get(topic)?.find(({ value }) => value.isOf(sender, src, start))?.value ?? null;
+    const alike = this.#byFrame.get(keyOf(src, start));
+    return alike?.find((value) => value.topic === topic && value.isOf(sender, src, start)) ?? null;
   }
 
   /** Call when the message of the value has arrived. */
-  remove(topic: string, value: RetainedValue): void {
-    const values = this.#topics.get(topic);
-    const at = values?.findIndex((one) => one.value === value) ?? -1;
-    if (values === undefined || at < 0) return;
-    values.splice(at, 1);
+  remove(value: RetainedValue): void {
+    const key = keyOf(value.bytes, value.topicEnd);
+    const alike = this.#byFrame.get(key);
+    if (!alike?.includes(value)) return;
+    if (alike.length === 1) this.#byFrame.delete(key);
+    else alike.splice(alike.indexOf(value), 1);
+    this.given(value);
     this.#bytes -= value.bytes.length + OVERHEAD;
-    if (values.length === 0) this.#topics.delete(topic);
   }
 
   /** Call when local sessions were given the value from the log. */
-  given(topic: string, value: RetainedValue): void {
-    const inFlight = this.#topics.get(topic)?.find((one) => one.value === value);
-    if (inFlight !== undefined) inFlight.isGiven = true;
+  given(value: RetainedValue): void {
+    if (!this.#missing.delete(value)) return;
+    const queue = this.#queueFor(value);
+    while (queue.length > 0 && !this.#missing.has(queue.first()!)) queue.shift();
+    if (queue.length > 0) return;
+    const queues = this.#queues.get(value.topic)!;
+    if (queues.length === 1) this.#queues.delete(value.topic);
+    else queues.splice(queues.indexOf(queue), 1);
   }
 
   /**
-   * Yields each topic that lacks a value with a serial number above `after`, up to `upTo`, and null for the
-   * other topics.
+   * Yields the topic of each missing value with a serial number above `after`, up to `upTo`, and null for the
+   * other missing values.
    */
   *between(after: number, upTo: number): Generator<string | null> {
-    const isLacking = ({ value, isGiven }: InFlight): boolean =>
-      !isGiven && value.serial > after && value.serial <= upTo;
-    let left = this.#topics.size;
-    for (const [topic, values] of this.#topics) {
+    let left = this.#missing.size;
+    for (const { topic, serial } of this.#missing) {
       if (left-- === 0) return;
-      yield values.some(isLacking) ? topic : null;
+      yield serial > after && serial <= upTo ? topic : null;
     }
   }
 
-  /** Yields the topic of each lost value, and null for the other values. `now` is in monotonic ms. */
-  *lost(now: number): Generator<string | null> {
-    let left = this.#topics.size;
-    for (const [topic, values] of this.#topics) {
+  /**
+   * Yields the lost values, oldest of each topic first, and null where a chore may pause. Call `given` for each
+   * before the next step. `now` is in monotonic ms.
+   */
+  *lost(now: number): Generator<RetainedValue | null> {
+    let left = this.#byFrame.size;
+    for (const alike of this.#byFrame.values()) {
       if (left-- === 0) return;
-      for (const { value, isGiven } of values.slice()) {
+      for (const value of alike.slice()) {
         const age = now - value.time;
-        if (age > REMEMBERED) this.remove(topic, value);
-        yield !isGiven && age > LOST_AFTER ? topic : null;
+        if (age > REMEMBERED) this.remove(value);
+        while (age > LOST_AFTER && this.#missing.has(value)) yield this.missing(value.topic, null);
+        yield null;
       }
     }
   }
 
-  clear(): void {
-    this.#topics.clear();
+  #clear(): void {
+    this.#byFrame.clear();
+    this.#missing.clear();
+    this.#queues.clear();
     this.#bytes = 0;
   }
+}
+
+/** A hash of the frame at `src[start…]`. A client may send any checksum with a live message. */
+function keyOf(src: Uint8Array, start: number): number {
+  return readU32(src, start + OFFSET_CHECKSUM) ^ readU32(src, start + OFFSET_SEQUENCE);
 }

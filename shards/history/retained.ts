@@ -239,8 +239,8 @@ export class Retained {
     this.#readMissing(exchange, topic, value);
     this.#giveMissing(exchange, topic, value);
     this.arrived = value;
-    const isMissing = logged === null || this.#inFlight.isMissing(topic, value);
-    this.#inFlight.remove(topic, value);
+    const isMissing = logged === null || this.#inFlight.isMissing(value);
+    this.#inFlight.remove(value);
     if (isMissing) this.#gives(value, last);
     return isMissing;
   }
@@ -268,7 +268,7 @@ export class Retained {
     for (let next = inFlight.missing(topic, value); next !== null; ) {
       const { slot, isUrgent } = next;
       const wanted = next;
-      exchange.readAhead(slot, isUrgent, () => !inFlight.isMissing(topic, wanted));
+      exchange.readAhead(slot, isUrgent, () => !inFlight.isMissing(wanted));
       next = inFlight.missing(topic, value);
       if (next === wanted) return;
     }
@@ -450,8 +450,7 @@ export class Retained {
   /** Delivers values from the log when their messages were lost between two workers. */
   *#giveLost(exchange: Exchange): Steps {
     yield* this.#readLog(this.serial);
-    for (const topic of this.#inFlight.lost(exchange.clock)) {
-      const value = topic === null ? null : this.#inFlight.missing(topic, null);
+    for (const value of this.#inFlight.lost(exchange.clock)) {
       if (value !== null) this.#giveEarly(exchange, value);
       yield;
     }
@@ -459,7 +458,7 @@ export class Retained {
 
   #giveEarly(exchange: Exchange, value: RetainedValue): void {
     const { topic } = value;
-    this.#inFlight.given(topic, value);
+    this.#inFlight.given(value);
     this.#gives(value, this.find(topic));
     this.arrived = value;
     exchange.deliverEarly(topic, value);

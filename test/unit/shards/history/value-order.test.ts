@@ -1,8 +1,10 @@
 import assert from 'node:assert/strict';
+import { mock } from 'node:test';
 import fc from 'fast-check';
 import { checksumSeed, sealFrame } from '../../../../lib/wire/checksum.js';
 import { Flag, OFFSET_FLAGS } from '../../../../lib/wire/frame.js';
 import { subscribe } from '../../../../shards/connections/commands.js';
+import { RetainedValue } from '../../../../shards/history/retained-value.js';
 import type { Session } from '../../../../shards/routing/session.js';
 import { OwnTime } from '../cluster/own-time.js';
 import { Cluster, frameOf, type Node, type Reader } from '../cluster.js';
@@ -253,6 +255,28 @@ describe('last values of one topic, published on four shards', () => {
     bench.flush(2);
     assert.deepEqual(bench.readers[2].heard, ['0', '1']);
     await bench.settle();
+    bench.check();
+  });
+
+  it('cost a few comparisons each, however many are in flight', async () => {
+    const count = 600;
+    const bench = await Bench.open();
+    const spies = (['isOf', 'isAfter'] as const).map(
+      (name) => mock.method(RetainedValue.prototype, name).mock,
+    );
+    try {
+      // Shard 2 gets the values of shard 0 from the log, and keeps them until their messages arrive.
+      for (let slot = 0; slot < SHARDS; slot++) bench.node.wires.full.add(slot);
+      for (let i = 0; i < count / 2; i++) bench.publish(0, 's.a', 2, true);
+      bench.node.wires.full.clear();
+      for (let i = 0; i < count / 2; i++) bench.publish(1, 's.a', 2, true);
+      bench.node.wires.deliverPath(2, 1, false, 2 * count);
+      await bench.settle();
+      const each = (spies[0].callCount() + spies[1].callCount()) / count / SHARDS;
+      assert.ok(each < 10, `${each} comparisons for each value and shard`);
+    } finally {
+      mock.reset();
+    }
     bench.check();
   });
 
