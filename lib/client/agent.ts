@@ -39,6 +39,7 @@ import type { OutgoingTopic } from './sending/outgoing-topics.js';
 import { CLOSE_LIMIT, ClientSession } from './session.js';
 import { type LoadEd25519, NO_KEYS, openKeyring } from './signing/keyring.js';
 import type { ServeOptions, SubscribeOptions, Subscription } from './subscriptions.js';
+import { drainingError } from './subscriptions.js';
 import { trace } from './tracing.js';
 import type { OpenTransport } from './transport.js';
 
@@ -130,13 +131,17 @@ export class Agent {
     options?: SubscribeOptions,
   ): Promise<Subscription> {
     this.session.checkOpen();
-    if (this.draining !== null)
-      throw new FlowbusError('CLOSED', 'The agent is draining: it takes no new subscriptions.');
     const { subscriptions, events, dispatch } = this.session;
+    if (this.draining !== null) {
+      const isLive = typeof target === 'string' && options?.group === undefined;
+      // If later handlers could subscribe too, each message could cause the next, and the drain would never end.
+      if (!isLive || !(await dispatch.runs.caller())?.predatesDrain) throw drainingError();
+      this.session.checkOpen();
+    }
     if (typeof target === 'object' && target !== null)
       return subscriptions.serve(target.capability, handler, options);
-    if (options?.group === undefined) dispatch.runs.noteSubscribe();
     const subscribing = subscriptions.add(target, handler, options);
+    dispatch.runs.noteSubscribe(subscriptions.made);
     const warning = typeof target === 'string' ? wildcardWarning(target) : null;
     if (warning !== null) events.warning(warning, true);
     return subscribing;

@@ -143,7 +143,6 @@ export class Dispatch implements HandlerSlot {
   private directAt: number;
   /** Dropped messages that no gap has reported yet, by reason. */
   private readonly dropped: { shed: number; draining: number };
-  private idleWaiters: (() => void)[];
   /** How many tasks the handlers have finished. */
   private finished: number;
   /** The shortest lease among the waiting tasks (ms). */
@@ -194,7 +193,6 @@ export class Dispatch implements HandlerSlot {
     this.directUntil = 0;
     this.directAt = Number.NEGATIVE_INFINITY;
     this.dropped = { shed: 0, draining: 0 };
-    this.idleWaiters = [];
     this.finished = 0;
     this.shortestLease = Number.POSITIVE_INFINITY;
     this.leaseTimer = undefined;
@@ -379,6 +377,7 @@ export class Dispatch implements HandlerSlot {
   /** Returns waiting tasks to their mailboxes, and refuses further requests. */
   beginDrain(): void {
     this.isDraining = true;
+    this.runs.beginDrain();
     this.directUntil = performance.now() + DIRECT_GRACE;
     this.returnTasks(this.backlog.takeTasks(MAX_TASKS, () => true));
     this.listen();
@@ -392,14 +391,6 @@ export class Dispatch implements HandlerSlot {
   /** Stops accepting direct messages. */
   endDrain(): void {
     this.directUntil = 0;
-  }
-
-  /** Resolves when no handler is running and no message waits. */
-  idle(): Promise<void> {
-    if (this.isIdle) return Promise.resolve();
-    return new Promise((resolve) => {
-      this.idleWaiters.push(resolve);
-    });
   }
 
   /** Drops all waiting messages, and live messages that arrive later. Running handlers may finish. */
@@ -422,16 +413,16 @@ export class Dispatch implements HandlerSlot {
     return true;
   }
 
-  checkIdle(): void {
-    if (this.idleWaiters.length > 0 && this.isIdle)
-      for (const resolve of this.idleWaiters.splice(0)) resolve();
-  }
-
   missed(pattern: string): void {
     this.events.skipped(pattern, 1);
   }
 
-  private get isIdle(): boolean {
+  get waitingBytes(): number {
+    return this.backlog.bytes + this.windows.bytes;
+  }
+
+  /** No handler is running, and no message waits. */
+  get isIdle(): boolean {
     return this.runs.size === 0 && this.kept === 0 && !this.hasWaiting;
   }
 
@@ -545,7 +536,6 @@ export class Dispatch implements HandlerSlot {
     const isGone = ({ message }: Task): boolean =>
       message.mailbox === mailbox && message.offset >= offset && message.offset < offset + count;
     this.backlog.takeTasks(count, isGone);
-    this.checkIdle();
   }
 
   /**
@@ -567,7 +557,6 @@ export class Dispatch implements HandlerSlot {
         this.slots.inviteNext();
       }
       this.keepLeases();
-      this.checkIdle();
     }, shortest / LEASE_PARTS);
   }
 
@@ -732,7 +721,6 @@ export class Dispatch implements HandlerSlot {
     if (this.hasWaiting && this.isBacklogFirst) this.proceed();
     this.slots.inviteNext();
     if (this.hasWaiting) this.proceed();
-    else this.checkIdle();
   }
 
   /** Works on the backlog for one time slice, and reports how much is left. */
@@ -800,7 +788,6 @@ export class Dispatch implements HandlerSlot {
     }
     if (this.backlog.returnable > 0 && this.free <= 0 && !this.isSuspended)
       this.refuseTasks(this.backlog.takeTasks(MAX_TASKS, isReturnable));
-    this.checkIdle();
   }
 
   /** Returns false if no waiting message may start. */

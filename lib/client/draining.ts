@@ -27,16 +27,13 @@ export async function finishWork(
   consumers.removeAll();
   dispatch.beginDrain();
   session.sayDraining();
-  if (dispatch.runs.mayAwaitSubscription) await finishStreams(session);
-  // A handler may block the process for longer than a call waits. The pings below follow the calls in any
-  // case.
-  await subscriptions.withdraw().catch(() => session.checkOpen());
+  await endSubscriptions(session);
   // Senders choose from a cached directory answer. A message that crosses `close()` would be lost.
   if (session.profile.capabilities.length > 0)
     await session.waitWhile(() => dispatch.isStillChosen, timeout === null ? undefined : timeout / 2);
   // Earlier messages may still wait at the broker.
   for (let quiet = 0; quiet < QUIET_ROUNDS; ) {
-    await dispatch.idle();
+    await finishHandlers(session);
     const { accepted } = dispatch;
     await session.ping();
     quiet = dispatch.accepted === accepted ? quiet + 1 : 0;
@@ -61,14 +58,44 @@ export async function finishWork(
   await arrived();
 }
 
-/** Waits for handlers that may need their subscriptions. An agent that falls behind stops waiting. */
-function finishStreams(session: ClientSession): Promise<void> {
-  const { dispatch } = session;
+/**
+ * Ends the subscriptions once no handler may be reading a stream. An agent that is behind first ends those that
+ * are older than its handlers. If its backlog still grows, it ends the others too.
+ */
+async function endSubscriptions(session: ClientSession): Promise<void> {
+  const { dispatch, subscriptions } = session;
+  const { runs } = dispatch;
+  // A handler may block the process for longer than a call waits. Pings follow the calls in any case.
+  const withdraw = (before: number): Promise<void> =>
+    subscriptions.withdraw(before).catch(() => session.checkOpen());
+  if (runs.mayAwaitSubscription) {
+    const { firstNeeded } = runs;
+    await finishStreams(session, () => dispatch.hasWaiting);
+    await withdraw(firstNeeded);
+    const { waitingBytes } = dispatch;
+    await finishStreams(session, () => dispatch.waitingBytes > waitingBytes);
+  }
+  await withdraw(subscriptions.made);
+}
+
+/** Waits for handlers that may need their subscriptions, until `isBehind` has held for BEHIND. */
+function finishStreams(session: ClientSession, isBehind: () => boolean): Promise<void> {
   let caughtUpAt = performance.now();
   return session.waitWhile(() => {
-    if (!dispatch.hasWaiting) caughtUpAt = performance.now();
-    return dispatch.runs.mayAwaitSubscription && performance.now() - caughtUpAt < BEHIND;
+    if (!isBehind()) caughtUpAt = performance.now();
+    return session.dispatch.runs.mayAwaitSubscription && performance.now() - caughtUpAt < BEHIND;
   });
+}
+
+/** Resolves when no handler runs and no message waits. Ends the subscriptions that handlers make meanwhile. */
+async function finishHandlers(session: ClientSession): Promise<void> {
+  const { dispatch, subscriptions } = session;
+  const hasSubscribed = (): boolean => subscriptions.withdrawn < subscriptions.made;
+  for (;;) {
+    await session.waitWhile(() => !dispatch.isIdle && !hasSubscribed());
+    if (!hasSubscribed()) return;
+    await endSubscriptions(session);
+  }
 }
 
 /** The TIMEOUT error of `drain()`, which lists what the agent still waits for. */

@@ -56,6 +56,13 @@ export class ReplayQueue {
     }
   }
 
+  /** Rejects the replay if it still waits. `proceed` must follow. */
+  fail(replaying: Replaying, error: FlowbusError): void {
+    this.waiting.get(replaying)?.reject(error);
+    this.waiting.delete(replaying);
+    this.underWay.delete(replaying);
+  }
+
   failAll(error: FlowbusError): void {
     for (const { reject } of this.waiting.values()) reject(error);
     this.waiting.clear();

@@ -181,6 +181,8 @@ export class Subscriptions {
   version: number;
   /** How many subscriptions were ever made. */
   made: number;
+  /** A draining agent has ended the subscriptions below this `order` at the broker. Infinite after its end. */
+  withdrawn: number;
   /** How many subscriptions use `skip` or `latest`. */
   windowed: number;
   private readonly calls: Calls;
@@ -192,8 +194,6 @@ export class Subscriptions {
   private readonly streams: Map<number, ActiveSubscription>;
   readonly replays: ReplayQueue;
   private readonly onError: (error: FlowbusError) => void;
-  /** The agent is draining or has ended, so no more subscriptions are sent to the broker. */
-  private isWithdrawn: boolean;
   /** Topics whose messages came with history offsets. */
   private readonly kept: Set<string>;
   private lastStream: number;
@@ -214,7 +214,7 @@ export class Subscriptions {
     this.streams = new Map();
     this.replays = new ReplayQueue((replaying) => this.ask(replaying));
     this.onError = onError;
-    this.isWithdrawn = false;
+    this.withdrawn = 0;
     this.kept = new Set();
     this.made = 0;
     this.windowed = 0;
@@ -224,8 +224,8 @@ export class Subscriptions {
   /** The patterns with this `whenSlow` that the broker must know, oldest first. */
   patterns(whenSlow: WhenSlow): string[] {
     const patterns: string[] = [];
-    if (this.isWithdrawn) return patterns;
-    for (const [pattern, use] of this.uses) if (use.whenSlow === whenSlow) patterns.push(pattern);
+    for (const [pattern, use] of this.uses)
+      if (use.whenSlow === whenSlow && this.wantsAny(use.members)) patterns.push(pattern);
     return patterns;
   }
 
@@ -271,9 +271,10 @@ export class Subscriptions {
     this.version++;
     if (whenSlow !== 'hold') this.windowed++;
     const use = this.uses.get(pattern);
-    use?.members.add(subscription);
+    const isUsed = use !== undefined && this.wantsAny(use.members);
+    const members = (use?.members ?? new Set<ActiveSubscription>()).add(subscription);
     try {
-      await (use === undefined ? this.use(pattern, subscription) : (this.adjust(pattern) ?? use.applied));
+      await (isUsed ? (this.adjust(pattern) ?? use.applied) : this.use(pattern, members));
     } catch (error) {
       this.end(subscription);
       this.adjust(pattern)?.catch(() => undefined);
@@ -285,28 +286,28 @@ export class Subscriptions {
   async remove(subscription: ActiveSubscription): Promise<void> {
     if (!subscription.active) return;
     this.end(subscription);
-    if (this.isWithdrawn) return;
+    if (!this.wants(subscription)) return;
     try {
       if (this.isKnown(subscription.pattern)) await this.adjust(subscription.pattern);
       else await this.calls.unsubscribe([subscription.pattern]);
     } catch (error) {
       // The end of the agent has ended the subscription, too.
-      if (!this.isWithdrawn) throw error;
+      if (this.wants(subscription)) throw error;
     }
   }
 
-  private use(pattern: string, first: ActiveSubscription): Promise<void> {
-    const whenSlow = this.isReplayed(pattern) ? 'hold' : first.whenSlow;
+  private use(pattern: string, members: Set<ActiveSubscription>): Promise<void> {
+    const whenSlow = this.isReplayed(pattern) ? 'hold' : strongest(members);
     const applied =
       whenSlow === 'hold' ? this.calls.subscribe(pattern) : this.calls.subscribeAs(pattern, whenSlow);
-    this.uses.set(pattern, { members: new Set([first]), whenSlow, applied });
+    this.uses.set(pattern, { members, whenSlow, applied });
     return applied;
   }
 
   /** Tells the broker if the strongest `whenSlow` of a pattern has changed. Returns null if it has not. */
   private adjust(pattern: string): Promise<void> | null {
     const use = this.uses.get(pattern);
-    if (use === undefined || this.isWithdrawn) return null;
+    if (use === undefined || !this.isKnown(pattern)) return null;
     const whenSlow = this.isReplayed(pattern) ? 'hold' : strongest(use.members);
     if (whenSlow === use.whenSlow) return null;
     use.whenSlow = whenSlow;
@@ -325,12 +326,13 @@ export class Subscriptions {
    * missed.
    */
   reconnected(whole: boolean, silence: number): void {
-    if (this.isWithdrawn) return;
-    for (const { replaying } of this.streams.values()) {
+    for (const subscription of this.streams.values()) {
+      if (!this.wants(subscription)) continue;
+      const { replaying } = subscription;
       if (replaying!.asking || this.replays.has(replaying!) || (whole && replaying!.isOpen)) continue;
       replaying!.interrupt(silence);
       this.replays.add(replaying!).catch((error: FlowbusError) => {
-        if (!this.isWithdrawn) this.onError(error);
+        if (this.wants(subscription)) this.onError(error);
       });
     }
     this.replays.proceed();
@@ -369,18 +371,23 @@ export class Subscriptions {
   }
 
   /**
-   * Unsubscribes all patterns at the broker, but leaves no mailbox. Handlers still get the messages that are
-   * on their way.
+   * Ends the subscriptions below the order `before` at the broker, but leaves no mailbox. Handlers still get
+   * the messages that are on their way.
    */
-  async withdraw(): Promise<void> {
-    this.stop(new FlowbusError('CLOSED', 'The agent is draining: it takes no new subscriptions.'));
-    const patterns = new Set(this.all().map(({ pattern }) => pattern));
-    await Promise.all(groupPatterns(patterns).map((some) => this.calls.unsubscribe(some)));
+  async withdraw(before: number): Promise<void> {
+    const ending = this.all().filter((one) => this.wants(one) && one.order < before);
+    this.withdrawn = Math.max(this.withdrawn, before);
+    for (const { replaying } of ending) if (replaying !== null) this.replays.fail(replaying, drainingError());
+    const patterns = new Set(ending.map(({ pattern }) => pattern));
+    for (const one of this.all()) if (this.wants(one)) patterns.delete(one.pattern);
+    const calls = groupPatterns(patterns).map((some) => this.calls.unsubscribe(some));
+    this.replays.proceed();
+    await Promise.all(calls);
   }
 
   /** Stops sending subscriptions to the broker. */
   stop(error: FlowbusError): void {
-    this.isWithdrawn = true;
+    this.withdrawn = Number.POSITIVE_INFINITY;
     this.replays.failAll(error);
   }
 
@@ -449,12 +456,22 @@ export class Subscriptions {
     if (members.size === 0) this.uses.delete(pattern);
   }
 
+  /** Whether the broker is to send the messages of this subscription. */
+  private wants({ order }: ActiveSubscription): boolean {
+    return order >= this.withdrawn;
+  }
+
+  private wantsAny(subscriptions: Iterable<ActiveSubscription>): boolean {
+    for (const one of subscriptions) if (this.wants(one)) return true;
+    return false;
+  }
+
   private isKnown(pattern: string): boolean {
-    return this.uses.has(pattern) || this.isReplayed(pattern);
+    return this.wantsAny(this.uses.get(pattern)?.members ?? []) || this.isReplayed(pattern);
   }
 
   private isReplayed(pattern: string): boolean {
-    for (const { pattern: other } of this.streams.values()) if (other === pattern) return true;
+    for (const one of this.streams.values()) if (one.pattern === pattern && this.wants(one)) return true;
     return false;
   }
 
@@ -510,6 +527,13 @@ export class Subscriptions {
       new FlowbusError('CLOSED', `The subscription to ${subscription.pattern} has ended.`),
     );
   }
+}
+
+export function drainingError(): FlowbusError {
+  return new FlowbusError(
+    'CLOSED',
+    'The agent is draining: it takes no new subscriptions, except live ones for handlers that began before drain().',
+  );
 }
 
 /** The `whenSlow` that gives every handler all the messages it wants. The SDK filters for the others. */

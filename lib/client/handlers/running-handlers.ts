@@ -1,5 +1,5 @@
 /**
- * Tracks running async handlers. It warns about handlers that hang, and finds the one that awaits `drain()`.
+ * Tracks running async handlers. It warns about handlers that hang, and finds the one that awaits a call.
  */
 
 import type { Emitter } from '../events.js';
@@ -55,6 +55,8 @@ export class RunningHandler {
   label: string | null;
   /** The value of `RunningHandlers.subscribeCount` when it began. */
   subscribesBefore: number;
+  /** It was running when `drain()` began. */
+  predatesDrain: boolean;
 
   constructor(runs: RunningHandlers) {
     this.handler = '';
@@ -70,6 +72,7 @@ export class RunningHandler {
     this.since = 0;
     this.label = null;
     this.subscribesBefore = 0;
+    this.predatesDrain = false;
   }
 }
 
@@ -89,7 +92,7 @@ export class RunningHandlers {
   private readonly warned: Set<string>;
   private timer: ReturnType<typeof setTimeout> | undefined;
   private isStopped: boolean;
-  /** Counts the calls of `subscribe()` for live messages. */
+  /** How many live subscriptions the agent has made. */
   private subscribeCount: number;
 
   constructor(events: Emitter, warnAfter: number, onFailed: (message: Message, cause: unknown) => void) {
@@ -118,12 +121,24 @@ export class RunningHandlers {
 
   /** Whether the agent has subscribed since a running handler began. That handler may await the messages. */
   get mayAwaitSubscription(): boolean {
-    return this.all.some(({ subscribesBefore }) => subscribesBefore < this.subscribeCount);
+    return this.firstNeeded < this.subscribeCount;
   }
 
-  noteSubscribe(): void {
+  /** The `order` of the first subscription that a running handler may have made. */
+  get firstNeeded(): number {
+    return this.all.reduce((first, run) => Math.min(first, run.subscribesBefore), this.subscribeCount);
+  }
+
+  /** The agent has now made `count` live subscriptions. */
+  noteSubscribe(count: number): void {
     // A calling handler counts as running only once it has returned its promise.
-    queueMicrotask(() => this.subscribeCount++);
+    queueMicrotask(() => {
+      this.subscribeCount = count;
+    });
+  }
+
+  beginDrain(): void {
+    for (const run of this.all) run.predatesDrain = true;
   }
 
   /** Names a few of the running handlers. */
@@ -168,6 +183,7 @@ export class RunningHandlers {
     run.outcome = null;
     run.since = 0;
     run.label = null;
+    run.predatesDrain = false;
     if (this.spare.length < MAX_SPARE) this.spare.push(run);
   }
 
@@ -187,15 +203,20 @@ export class RunningHandlers {
     clearTimeout(this.timer);
   }
 
+  /** Stops counting the handler that awaits the caller. One that awaits `drain()` would wait for itself. */
+  async excuseCaller(): Promise<void> {
+    const caller = await this.caller();
+    if (caller !== undefined) this.end(caller);
+  }
+
   /**
-   * Stops counting the handler that awaits the caller, if any. A handler that awaits `drain()` would wait for
-   * itself.
+   * Finds the handler that awaits the caller, if any.
    *
    * A V8 stack trace lists the async functions that await the current one. So a uniquely named function
    * awaits each handler, and the trace shows which one is the caller. AsyncLocalStorage would slow every
    * promise of the process, and could not tell whether a call is awaited.
    */
-  async excuseCaller(): Promise<void> {
+  async caller(): Promise<RunningHandler | undefined> {
     // Lets the handler return its promise. An async function that returns another promise follows it one step
     // later.
     await null;
@@ -205,8 +226,7 @@ export class RunningHandlers {
     Reflect.set(Error, 'stackTraceLimit', STACK_DEPTH);
     const stack = String(new Error().stack);
     Reflect.set(Error, 'stackTraceLimit', stackTraceLimit);
-    const caller = this.all.find(({ label }) => stack.includes(label!));
-    if (caller !== undefined) this.end(caller);
+    return this.all.find(({ label }) => stack.includes(label!));
   }
 
   private lookLater(): void {

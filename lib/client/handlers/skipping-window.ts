@@ -118,7 +118,6 @@ export class SkippingWindow implements HandlerSlot {
       this.awaitsTurn = false;
       this.blocked = 0;
       this.handOver();
-      this.dispatch.checkIdle();
     });
   }
 
@@ -132,7 +131,6 @@ export class SkippingWindow implements HandlerSlot {
     this.pending--;
     this.running.delete(topic);
     this.handOver();
-    this.dispatch.checkIdle();
   }
 
   private handOver(): void {

@@ -2,7 +2,14 @@
 
 import assert from 'node:assert/strict';
 import { setTimeout as sleep } from 'node:timers/promises';
-import type { Agent, ConnectOptions, FlowbusError, Gap, Handler } from '../../../lib/client/index.js';
+import type {
+  Agent,
+  ConnectOptions,
+  FlowbusError,
+  Gap,
+  Handler,
+  Message,
+} from '../../../lib/client/index.js';
 import type { ClientSession } from '../../../lib/client/session.js';
 import type { RunningNode } from '../../../shards/processes/primary.js';
 import { JsonClient } from '../../support/json-client.js';
@@ -181,17 +188,72 @@ describe('endings and time limits on four shards', () => {
     await drained;
   });
 
-  it('drain() ends the subscriptions of an agent that is behind, although a task may need one', async () => {
+  it('drain() ends the older subscriptions of an agent that is behind, and a stream when its task has ended', async () => {
     const worker = await join(node.url);
     const writer = await join(node.url);
-    const listeners = async () => (await writer.route('torrent')).agents.length;
-    const follow = () => worker.subscribe('torrent', never, { maxInFlight: 1 }).then(never);
+    const isHeard = async (topic: string) => (await writer.route(topic)).agents.length > 0;
+    await worker.subscribe('torrent', never, { maxInFlight: 1 });
+    // The handler of the stream never ends. It is younger than the stream, so it must not keep it.
+    const follow = () =>
+      new Promise((done) =>
+        worker.subscribe('saga', (end) => {
+          done(end);
+          return never();
+        }),
+      );
     await worker.subscribe('watch', follow, { group: 'readers' });
     await writer.publish('watch', '', { assured: true });
-    await until('the subscription', async () => (await listeners()) === 1);
+    await until('the stream', () => isHeard('saga'));
     for (let i = 0; i < 2; i++) writer.publish('torrent', '');
     worker.drain().catch(() => {});
-    await until('its end', async () => (await listeners()) === 0);
+    await until('the end of the older one', async () => !(await isHeard('torrent')));
+    assert.ok(await isHeard('saga'));
+    writer.publish('saga', 'The end');
+    await until('the end of the stream', async () => !(await isHeard('saga')));
+  });
+
+  it('drain() ends a subscription whose backlog keeps growing, although a task may need it', async () => {
+    const worker = await join(node.url);
+    const writer = await join(node.url);
+    const listeners = async () => (await writer.route('deluge')).agents.length;
+    const follow = () => worker.subscribe('deluge', never, { maxInFlight: 1 }).then(never);
+    await worker.subscribe('wade', follow, { group: 'waders' });
+    await writer.publish('wade', '', { assured: true });
+    await until('the subscription', async () => (await listeners()) === 1);
+    worker.drain().catch(() => {});
+    await until('its end', async () => {
+      writer.publish('deluge', '');
+      return (await listeners()) === 0;
+    });
+  });
+
+  it('drain() lets only the handlers that began before it subscribe, and only to live messages', async () => {
+    const worker = await join(node.url);
+    const writer = await join(node.url);
+    await writer.subscribe('prompt', (prompt) => writer.publish('tokens', prompt.text()));
+    const answers: string[] = [];
+    let hasBegun = false;
+    let isDraining = false;
+    async function answer(question: Message): Promise<void> {
+      hasBegun = true;
+      if (!isDraining) await until('the drain', () => isDraining);
+      const tokens: string[] = [];
+      await worker.subscribe('tokens', (token) => tokens.push(token.text()));
+      worker.publish('prompt', question.text());
+      await until('a token', () => tokens.length > 0);
+      await assert.rejects(worker.subscribe('more', never, { group: 'g' }), { code: 'CLOSED' });
+      answers.push(...tokens);
+    }
+    await worker.subscribe('tokens', () => {});
+    const tryAnswer = (question: Message) => answer(question).catch(({ code }) => answers.push(code));
+    await worker.subscribe('question', tryAnswer, { maxInFlight: 1 });
+    for (const text of ['a', 'b']) worker.publish('question', text);
+    await until('the first handler', () => hasBegun);
+    const drained = worker.drain({ timeout: 20_000 });
+    isDraining = true;
+    await drained;
+    assert.deepEqual(answers, ['a', 'CLOSED']);
+    await assert.rejects(worker.subscribe('tokens', never), { code: 'CLOSED' });
   });
 
   for (const slot of [0, 1])
