@@ -110,7 +110,7 @@ function partOf(key: Key): number {
   return Math.floor((PARTS * share * (2 + share)) / 3);
 }
 
-function hashOf(key: Key): number {
+export function hashOf(key: Key): number {
   if (typeof key === 'number') return Math.imul(key, SPREAD);
   let hash = 0;
   for (let i = 0; i < key.length; i++) hash = Math.imul(hash ^ (hash >>> 15) ^ key.charCodeAt(i), SPREAD);

@@ -6,6 +6,7 @@
  * One topic may have tens of thousands of values in flight, so no lookup walks them.
  */
 
+import { hashOf } from '../../lib/large-map.js';
 import { Fifo } from '../../lib/queues/fifo.js';
 import { OFFSET_CHECKSUM, OFFSET_SEQUENCE, readU32 } from '../../lib/wire/frame.js';
 import type { RetainedValue } from './retained-value.js';
@@ -23,13 +24,13 @@ export class InFlightValues {
   readonly #byFrame = new Map<number, RetainedValue[]>();
   /** The values that local sessions have not received from the log either. */
   readonly #missing = new Set<RetainedValue>();
-  /** By topic, a queue for each worker, because each logs its values in order. Each begins with a missing one. */
+  /** By topic, one queue per worker, since a worker logs in order. The first value of each queue is missing. */
   readonly #queues = new Map<string, Fifo<RetainedValue>[]>();
   #bytes = 0;
 
   add(value: RetainedValue): void {
     if (this.#bytes > MAX_BYTES) this.#clear();
-    const key = keyOf(value.bytes, value.topicEnd);
+    const key = keyOf(value.topic, value.bytes, value.topicEnd);
     const alike = this.#byFrame.get(key);
     if (alike === undefined) this.#byFrame.set(key, [value]);
     else alike.push(value);
@@ -64,13 +65,13 @@ export class InFlightValues {
 
   /** The in-flight value that matches the publish frame at `src[start…]` of this sender, or null. */
   find(topic: string, sender: Uint8Array, src: Uint8Array, start: number): RetainedValue | null {
-    const alike = this.#byFrame.get(keyOf(src, start));
+    const alike = this.#byFrame.get(keyOf(topic, src, start));
     return alike?.find((value) => value.topic === topic && value.isOf(sender, src, start)) ?? null;
   }
 
   /** Call when the message of the value has arrived. */
   remove(value: RetainedValue): void {
-    const key = keyOf(value.bytes, value.topicEnd);
+    const key = keyOf(value.topic, value.bytes, value.topicEnd);
     const alike = this.#byFrame.get(key);
     if (!alike?.includes(value)) return;
     if (alike.length === 1) this.#byFrame.delete(key);
@@ -103,8 +104,8 @@ export class InFlightValues {
   }
 
   /**
-   * Yields the lost values, oldest of each topic first, and null where a chore may pause. Call `given` for each
-   * before the next step. `now` is in monotonic ms.
+   * Yields the lost values, oldest of each topic first, and null where a chore may pause. A value repeats until
+   * the caller passes it to `given`. `now` is in monotonic ms.
    */
   *lost(now: number): Generator<RetainedValue | null> {
     let left = this.#byFrame.size;
@@ -127,7 +128,7 @@ export class InFlightValues {
   }
 }
 
-/** A hash of the frame at `src[start…]`. A client may send any checksum with a live message. */
-function keyOf(src: Uint8Array, start: number): number {
-  return readU32(src, start + OFFSET_CHECKSUM) ^ readU32(src, start + OFFSET_SEQUENCE);
+/** A hash of the frame at `src[start…]`. The checksum is not enough, because a live message may carry any. */
+function keyOf(topic: string, src: Uint8Array, start: number): number {
+  return hashOf(topic) ^ readU32(src, start + OFFSET_CHECKSUM) ^ readU32(src, start + OFFSET_SEQUENCE);
 }
