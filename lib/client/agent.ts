@@ -38,8 +38,12 @@ import type { Stored } from './requests/requests.js';
 import type { OutgoingTopic } from './sending/outgoing-topics.js';
 import { CLOSE_LIMIT, ClientSession } from './session.js';
 import { type LoadEd25519, NO_KEYS, openKeyring } from './signing/keyring.js';
-import type { ServeOptions, SubscribeOptions, Subscription } from './subscriptions.js';
-import { drainingError } from './subscriptions.js';
+import {
+  drainingError,
+  type ServeOptions,
+  type SubscribeOptions,
+  type Subscription,
+} from './subscriptions.js';
 import { trace } from './tracing.js';
 import type { OpenTransport } from './transport.js';
 

@@ -421,6 +421,16 @@ export class Dispatch implements HandlerSlot {
     return this.backlog.bytes + this.windows.bytes;
   }
 
+  /** So much waits that further messages stay at the broker, where `waitingBytes` cannot count them. */
+  get isFarBehind(): boolean {
+    return this.waitingBytes > this.fetchedInDrain;
+  }
+
+  /** A draining agent fetches this many bytes of the messages that wait for it at the broker. */
+  private get fetchedInDrain(): number {
+    return this.maxKept >>> 2;
+  }
+
   /** No handler is running, and no message waits. */
   get isIdle(): boolean {
     return this.runs.size === 0 && this.kept === 0 && !this.hasWaiting;
@@ -748,8 +758,7 @@ export class Dispatch implements HandlerSlot {
       // Behind live messages at the broker, a task could neither start nor return to its mailbox.
       if ((inWindows > 0 || backlog.length > backlog.tasks) && !this.consumers.isEmpty) session.expedite();
     }
-    // A draining agent fetches the messages that wait for it at the broker.
-    const uncounted = this.isDraining ? this.maxKept >>> 2 : 0;
+    const uncounted = this.isDraining ? this.fetchedInDrain : 0;
     return Math.max(0, inBacklog + inWindows - uncounted);
   }
 

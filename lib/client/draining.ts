@@ -65,17 +65,18 @@ export async function finishWork(
 async function endSubscriptions(session: ClientSession): Promise<void> {
   const { dispatch, subscriptions } = session;
   const { runs } = dispatch;
+  // A later subscription must not end with these. `finishHandlers` calls again for it.
+  const { made } = subscriptions;
   // A handler may block the process for longer than a call waits. Pings follow the calls in any case.
   const withdraw = (before: number): Promise<void> =>
     subscriptions.withdraw(before).catch(() => session.checkOpen());
   if (runs.mayAwaitSubscription) {
-    const { firstNeeded } = runs;
     await finishStreams(session, () => dispatch.hasWaiting);
-    await withdraw(firstNeeded);
+    await withdraw(runs.firstNeeded);
     const { waitingBytes } = dispatch;
-    await finishStreams(session, () => dispatch.waitingBytes > waitingBytes);
+    await finishStreams(session, () => dispatch.waitingBytes > waitingBytes || dispatch.isFarBehind);
   }
-  await withdraw(subscriptions.made);
+  await withdraw(made);
 }
 
 /** Waits for handlers that may need their subscriptions, until `isBehind` has held for BEHIND. */
@@ -90,7 +91,7 @@ function finishStreams(session: ClientSession, isBehind: () => boolean): Promise
 /** Resolves when no handler runs and no message waits. Ends the subscriptions that handlers make meanwhile. */
 async function finishHandlers(session: ClientSession): Promise<void> {
   const { dispatch, subscriptions } = session;
-  const hasSubscribed = (): boolean => subscriptions.withdrawn < subscriptions.made;
+  const hasSubscribed = (): boolean => subscriptions.withdrawnBelow < subscriptions.made;
   for (;;) {
     await session.waitWhile(() => !dispatch.isIdle && !hasSubscribed());
     if (!hasSubscribed()) return;

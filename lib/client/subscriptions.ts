@@ -181,8 +181,8 @@ export class Subscriptions {
   version: number;
   /** How many subscriptions were ever made. */
   made: number;
-  /** A draining agent has ended the subscriptions below this `order` at the broker. Infinite after its end. */
-  withdrawn: number;
+  /** A drain has ended the subscriptions below this `order` at the broker. Infinite once the agent has ended. */
+  withdrawnBelow: number;
   /** How many subscriptions use `skip` or `latest`. */
   windowed: number;
   private readonly calls: Calls;
@@ -214,7 +214,7 @@ export class Subscriptions {
     this.streams = new Map();
     this.replays = new ReplayQueue((replaying) => this.ask(replaying));
     this.onError = onError;
-    this.withdrawn = 0;
+    this.withdrawnBelow = 0;
     this.kept = new Set();
     this.made = 0;
     this.windowed = 0;
@@ -376,7 +376,7 @@ export class Subscriptions {
    */
   async withdraw(before: number): Promise<void> {
     const ending = this.all().filter((one) => this.wants(one) && one.order < before);
-    this.withdrawn = Math.max(this.withdrawn, before);
+    this.withdrawnBelow = Math.max(this.withdrawnBelow, before);
     for (const { replaying } of ending) if (replaying !== null) this.replays.fail(replaying, drainingError());
     const patterns = new Set(ending.map(({ pattern }) => pattern));
     for (const one of this.all()) if (this.wants(one)) patterns.delete(one.pattern);
@@ -387,7 +387,7 @@ export class Subscriptions {
 
   /** Stops sending subscriptions to the broker. */
   stop(error: FlowbusError): void {
-    this.withdrawn = Number.POSITIVE_INFINITY;
+    this.withdrawnBelow = Number.POSITIVE_INFINITY;
     this.replays.failAll(error);
   }
 
@@ -458,7 +458,7 @@ export class Subscriptions {
 
   /** Whether the broker is to send the messages of this subscription. */
   private wants({ order }: ActiveSubscription): boolean {
-    return order >= this.withdrawn;
+    return order >= this.withdrawnBelow;
   }
 
   private wantsAny(subscriptions: Iterable<ActiveSubscription>): boolean {
@@ -532,7 +532,7 @@ export class Subscriptions {
 export function drainingError(): FlowbusError {
   return new FlowbusError(
     'CLOSED',
-    'The agent is draining: it takes no new subscriptions, except live ones for handlers that began before drain().',
+    'The agent is draining: it takes no new subscriptions. Only a handler that began before drain() may await a live one.',
   );
 }
 

@@ -192,24 +192,28 @@ describe('endings and time limits on four shards', () => {
     const worker = await join(node.url);
     const writer = await join(node.url);
     const isHeard = async (topic: string) => (await writer.route(topic)).agents.length > 0;
-    await worker.subscribe('torrent', never, { maxInFlight: 1 });
-    // The handler of the stream never ends. It is younger than the stream, so it must not keep it.
+    let isOver = false;
+    const linger = () => until('the end of the test', () => isOver);
+    await worker.subscribe('torrent', linger, { maxInFlight: 1 });
+    // The handler of the stream outlasts the task. It began later than the stream, so it must not keep it.
     const follow = () =>
       new Promise((done) =>
         worker.subscribe('saga', (end) => {
           done(end);
-          return never();
+          return linger();
         }),
       );
     await worker.subscribe('watch', follow, { group: 'readers' });
     await writer.publish('watch', '', { assured: true });
     await until('the stream', () => isHeard('saga'));
     for (let i = 0; i < 2; i++) writer.publish('torrent', '');
-    worker.drain().catch(() => {});
+    const drained = worker.drain();
     await until('the end of the older one', async () => !(await isHeard('torrent')));
     assert.ok(await isHeard('saga'));
     writer.publish('saga', 'The end');
     await until('the end of the stream', async () => !(await isHeard('saga')));
+    isOver = true;
+    await drained;
   });
 
   it('drain() ends a subscription whose backlog keeps growing, although a task may need it', async () => {
@@ -225,6 +229,19 @@ describe('endings and time limits on four shards', () => {
       writer.publish('deluge', '');
       return (await listeners()) === 0;
     });
+  });
+
+  it('drain() ends a subscription whose backlog has reached the broker', async () => {
+    const worker = await join(node.url, { maxBuffered: 1024 * 1024 });
+    const writer = await join(node.url);
+    const listeners = async () => (await writer.route('flood')).agents.length;
+    const follow = () => worker.subscribe('flood', never, { maxInFlight: 1 }).then(never);
+    await worker.subscribe('swim', follow, { group: 'swimmers' });
+    await writer.publish('swim', '', { assured: true });
+    await until('the subscription', async () => (await listeners()) === 1);
+    for (let i = 0; i < 40; i++) writer.publish('flood', new Uint8Array(50_000));
+    worker.drain().catch(() => {});
+    await until('its end', async () => (await listeners()) === 0);
   });
 
   it('drain() lets only the handlers that began before it subscribe, and only to live messages', async () => {
