@@ -54,7 +54,10 @@ export interface LinkOut {
 }
 
 export interface LinkReader {
-  /** Handles one record, and must not throw. `src` is only valid during the call. */
+  /**
+   * Handles one record, and must not throw. `src` is only valid during the call. Returns false if the record is
+   * a last value that must wait for older ones. The link then offers it again, and each offer brings it closer.
+   */
   onRecord(
     from: number,
     urgent: boolean,
@@ -63,7 +66,7 @@ export interface LinkReader {
     src: Uint8Array,
     start: number,
     end: number,
-  ): void;
+  ): boolean;
   /** Asked after each record. True if the records were costly, so that the caller should check its time. */
   isClockDue?(): boolean;
   /**
@@ -91,10 +94,10 @@ export interface Links {
    */
   drain(slot: number): void;
   /**
-   * Reads one path from worker `slot` until `isDone` or until it is empty. It may be called from `onRecord`,
-   * but then does nothing for a path whose record is being handled.
+   * Offers the next record of one path from worker `slot` to the reader. It may be called from `onRecord`.
+   * Returns false if the path is empty, or if its record is being handled.
    */
-  readAhead(slot: number, urgent: boolean, isDone: () => boolean): void;
+  readAhead(slot: number, urgent: boolean): boolean;
   /** Flushes, stops reading and removes this worker's socket. Sockets get one second to send the rest. */
   close(): Promise<void>;
 }

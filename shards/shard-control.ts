@@ -23,7 +23,7 @@ import type { Mailboxes } from './mailboxes/mailboxes.js';
 import { FIRST_COPY_REF } from './mailboxes/relocation/replication.js';
 import type { Cuts } from './routing/cut.js';
 import type { Exchange } from './routing/exchange.js';
-import type { ControlHandler } from './routing/inbound.js';
+import type { ControlHandler, ValueState } from './routing/inbound.js';
 import type { Peer } from './routing/peer.js';
 import type { SenderId } from './routing/sender-ids.js';
 import type { SubscriptionBarrier } from './routing/subscription-barrier.js';
@@ -65,7 +65,7 @@ export class ShardControl implements ControlHandler {
     this.#onUp = onUp;
   }
 
-  arrives(topic: string, from: SenderId, src: Uint8Array, start: number): boolean {
+  arrives(topic: string, from: SenderId, src: Uint8Array, start: number): ValueState {
     const { retained, exchange } = this.#parts;
     return retained.arrives(exchange, topic, from, src, start);
   }

@@ -174,6 +174,8 @@ export interface RingSink {
   onRecord(kind: number, stamp: number, src: Uint8Array, start: number, end: number): void;
   /** True if the last record should end the current `read`. */
   readonly wantsBreak?: boolean;
+  /** True if the last record should stay in the ring. The next `read` begins with it. */
+  readonly wantsRepeat?: boolean;
   /** There is room again, and the writer has been waiting for it. */
   onRoom(): void;
 }
@@ -272,6 +274,10 @@ export class RingReader {
         if (kind !== PADDING) {
           control[CURRENT] = handled | IN_PROGRESS;
           sink.onRecord(kind, words[word + 2] >>> 0, bytes, offset + RECORD_HEADER, offset + length);
+          if (sink.wantsRepeat) {
+            this.head = control[CURRENT] = handled;
+            break;
+          }
           control[CURRENT] = next;
         }
         handled = next;

@@ -24,7 +24,7 @@ import { type History, NO_HISTORY } from '../history/history.js';
 import { Retained } from '../history/retained.js';
 import { Cuts } from '../routing/cut.js';
 import { Exchange, type ExchangeHost, type Publisher } from '../routing/exchange.js';
-import { type ControlHandler, Inbound } from '../routing/inbound.js';
+import { type ControlHandler, Inbound, type ValueState } from '../routing/inbound.js';
 import { Interest } from '../routing/interest.js';
 import { Peer } from '../routing/peer.js';
 import type { Run } from '../routing/run.js';
@@ -389,7 +389,7 @@ export class Gateway implements MeshGateway, ExchangeHost, ControlHandler {
     this.mailboxes.record(peer, kind, src, start, end);
   }
 
-  arrives(topic: string, from: SenderId, src: Uint8Array, start: number): boolean {
+  arrives(topic: string, from: SenderId, src: Uint8Array, start: number): ValueState {
     return this.values.arrives(topic, from, src, start);
   }
 

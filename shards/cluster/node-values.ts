@@ -17,6 +17,7 @@ import { encodeControlMessage, TEXTS_PER_MESSAGE } from '../control/messages.js'
 import type { Retained } from '../history/retained.js';
 import type { RetainedValue } from '../history/retained-value.js';
 import type { Exchange } from '../routing/exchange.js';
+import type { ValueState } from '../routing/inbound.js';
 import type { Peer } from '../routing/peer.js';
 import type { Run } from '../routing/run.js';
 import type { SenderId } from '../routing/sender-ids.js';
@@ -158,7 +159,7 @@ export class NodeValues {
   }
 
   /** See `Retained.arrives`. */
-  arrives(topic: string, from: SenderId, src: Uint8Array, start: number): boolean {
+  arrives(topic: string, from: SenderId, src: Uint8Array, start: number): ValueState {
     return this.#retained.arrives(this.#exchange, topic, from, src, start);
   }
 

@@ -122,7 +122,7 @@ export class BinaryConnection implements Sink {
     return this.#readBatch(session, reader, data);
   }
 
-  /** Handles the runs and control frames of a batch. Returns the rest if its share of the turn runs out. */
+  /** Handles the runs and control frames of a batch. Returns the part that must wait for a later turn. */
   #readBatch(session: Session, reader: BatchReader, data: Buffer): Buffer | null {
     const { exchange, publishing, share } = this.#context;
     let published = 0;
@@ -136,6 +136,10 @@ export class BinaryConnection implements Sink {
           break;
         }
         const { start } = reader;
+        if (publishing.mustWait(data, start) || this.#state !== State.open) {
+          rest = data.subarray(start);
+          break;
+        }
         const { rate } = session;
         if (this.#dropExpired(session, reader)) step = reader.next();
         else if (rate === null) step = publishing.publishRun(session, reader, this);

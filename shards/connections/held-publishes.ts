@@ -48,20 +48,23 @@ export class HeldPublishes {
     if (this.#byTopic.has(topic)) this.#resumed.add(topic);
   }
 
-  /** Takes the oldest publish of a topic that is no longer held. The resumed topics take turns. */
+  /** The oldest publish of a topic that is no longer held. It stays queued until `remove`. */
   next(): HeldPublish | undefined {
     for (const topic of this.#resumed) {
-      const publish = this.#byTopic.get(topic)!.shift();
+      const publish = this.#byTopic.get(topic)!.first();
+      if (publish !== undefined) return publish;
       this.#resumed.delete(topic);
-      if (publish === undefined) {
-        this.#byTopic.delete(topic);
-        continue;
-      }
-      this.#resumed.add(topic);
-      this.#free(publish);
-      return publish;
+      this.#byTopic.delete(topic);
     }
     return undefined;
+  }
+
+  /** Removes the publish that `next` has returned. Its topic goes to the back, so that the topics take turns. */
+  remove(publish: HeldPublish): void {
+    const { topic } = publish.message;
+    this.#byTopic.get(topic)!.shift();
+    if (this.#resumed.delete(topic)) this.#resumed.add(topic);
+    this.#free(publish);
   }
 
   /** Queues the message and returns true if its topic is held. */

@@ -122,7 +122,7 @@ export class JsonConnection implements Sink, PacedClient {
     return this.#socket.writableLength > MANY_UNREAD;
   }
 
-  receive(data: Buffer, binary: boolean): null {
+  receive(data: Buffer, binary: boolean): Buffer | null {
     if (this.#state === State.closed) return null;
     if (binary) {
       this.#fail('BAD_TYPE', 'This connection speaks JSON: send text messages.', 0);
@@ -133,6 +133,11 @@ export class JsonConnection implements Sink, PacedClient {
     let operation: JsonOp | null = null;
     try {
       operation = parseOp(text);
+      if (
+        (operation.op === 'publish' || operation.op === 'store') &&
+        this.#mustWait(operation.topic, operation.message.retain)
+      )
+        return data;
       this.#carryOut(operation);
     } catch (error) {
       if (!(error instanceof FlowbusError)) throw error;
@@ -352,6 +357,13 @@ export class JsonConnection implements Sink, PacedClient {
   #publish(session: Session, topic: string, message: JsonMessage, reference: number): void {
     const publish = { message: this.#unframed(session, topic, message), reference };
     if (!this.#waitsForRate(session, publish)) this.#offer(session, publish);
+  }
+
+  /** See `Retained.mustWait`. */
+  #mustWait(topic: string, retain = false): boolean {
+    const { retained, exchange } = this.#context;
+    if (!retain || this.#session === null) return false;
+    return retained.mustWait(exchange, topic) || this.#session === null;
   }
 
   /** Queues the message if it is beyond the agent's rate, and returns whether it did. */
@@ -597,8 +609,11 @@ export class JsonConnection implements Sink, PacedClient {
       const publish = this.#held!.next();
       if (publish === undefined) break;
       exchange.tick(this);
-      this.#publishLater(this.#session, publish);
-      if (!share.isSpent(this)) continue;
+      if (!this.#mustWait(publish.message.topic, publish.message.retain)) {
+        this.#held!.remove(publish);
+        this.#publishLater(this.#session, publish);
+        if (!share.isSpent(this)) continue;
+      }
       this.#publishHeldSoon();
       break;
     }

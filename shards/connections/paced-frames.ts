@@ -78,7 +78,8 @@ export class PacedFrames extends WaitingPublishes {
       step === Step.frame &&
       reader.type === FrameType.publish &&
       reader.sender === sender.number &&
-      // The connection must see this frame first, because it may have expired in the network.
+      // The connection must see these frames first. They may have to wait, or have expired in the network.
+      (reader.flags & Flag.retain) === 0 &&
       (inTransit === 0 || !expires(reader.flags))
     );
     this.#publish(bytes, start, paidEnd);
@@ -102,7 +103,7 @@ export class PacedFrames extends WaitingPublishes {
   }
 
   protected publishOldest(rate: Rate): number {
-    const { exchange } = this.context;
+    const { exchange, publishing } = this.context;
     const block = this.#blocks.first()!;
     const { bytes, start } = block;
     let from = start;
@@ -113,7 +114,7 @@ export class PacedFrames extends WaitingPublishes {
       const size = readU32(bytes, at + OFFSET_TOTAL);
       const flags = bytes[at + OFFSET_FLAGS];
       const left = expires(flags) ? this.#timeLeft(bytes, at, size) : Number.POSITIVE_INFINITY;
-      if (left > 0 && !rate.admit(size, exchange.clock)) break;
+      if (left > 0 && (publishing.mustWait(bytes, at) || !rate.admit(size, exchange.clock))) break;
       block.start += size;
       if (expires(flags)) this.#sentAt.shift();
       if (left > 0) {

@@ -43,11 +43,12 @@ export class PacedMessages extends WaitingPublishes {
   }
 
   protected publishOldest(rate: Rate): number {
-    const { exchange } = this.context;
+    const { exchange, retained } = this.context;
     let released = 0;
     for (let count = 0; count < MESSAGES_PER_STEP && this.#queue.length > 0; count++) {
       const { publish, bytes, sentAt } = this.#queue.first()!;
       const { message, reference } = publish;
+      if (message.retain && retained.mustWait(exchange, message.topic)) break;
       const { ttl, messageId } = message.extensions;
       // The time to live of an assured message begins in its mailbox.
       const left =

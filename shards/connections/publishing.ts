@@ -19,7 +19,7 @@ import { BatchReader, Step } from '../../lib/wire/batch.js';
 import { batchChecksumHolds } from '../../lib/wire/batch-checksum.js';
 import { checksumHolds, Seeds } from '../../lib/wire/checksum.js';
 import { EXTENSION_FLAGS, Extension, Extensions, SINGLE } from '../../lib/wire/extensions.js';
-import { ANSWERED_FLAGS, Flag, FrameType } from '../../lib/wire/frame.js';
+import { ANSWERED_FLAGS, Flag, FrameType, OFFSET_FLAGS } from '../../lib/wire/frame.js';
 import { utf8 } from '../../lib/wire/text.js';
 import { spellOut } from '../../lib/wire/writer.js';
 import type { History } from '../history/history.js';
@@ -132,7 +132,7 @@ export class Publishing {
     if (isRetained) {
       const problem = this.#retained.problem(exchange, run.from, run.topic, run.bytes, run.start, run.end);
       if (problem !== null) return problem;
-      this.#retained.awaitOlder(exchange, run.topic);
+      this.#retained.giveOlderNow(exchange, run.topic);
     }
     exchange.taps?.see(run);
     const route = exchange.routeFor(run);
@@ -300,7 +300,7 @@ export class Publishing {
       );
     const problem = this.#retained.problem(exchange, from, topic, bytes, start, end);
     if (problem !== null) throw new FlowbusError(problem);
-    this.#retained.awaitOlder(exchange, topic);
+    this.#retained.giveOlderNow(exchange, topic);
     this.#assured.take(session, reader, extensions, run, onStored, (offset, route, peers) =>
       this.#retain(run, offset, route, peers),
     );
@@ -330,6 +330,13 @@ export class Publishing {
   }
 
   // Last values.
+
+  /** Whether the publish frame at `bytes[start]` is a last value that must wait. See `Retained.mustWait`. */
+  mustWait(bytes: Uint8Array, start: number): boolean {
+    if ((bytes[start + OFFSET_FLAGS] & Flag.retain) === 0) return false;
+    const topic = this.#exchange.topicTextOf(bytes, start);
+    return topic !== null && this.#retained.mustWait(this.#exchange, topic);
+  }
 
   /** Stores the run's frame as its topic's last value. The caller then delivers it, also to `peers`. */
   #retain(run: Run, offset: number, route: Route, peers: readonly Peer[]): void {

@@ -16,6 +16,7 @@ import { C } from '../../lib/telemetry/counters.js';
 import { isReserved } from '../../lib/topics/topic.js';
 import { LANE_NORMAL, OFFSET_PAYLOAD_SIZE, readU32 } from '../../lib/wire/frame.js';
 import type { Exchange } from '../routing/exchange.js';
+import type { ValueState } from '../routing/inbound.js';
 import type { Peer } from '../routing/peer.js';
 import type { Run } from '../routing/run.js';
 import type { SenderId } from '../routing/sender-ids.js';
@@ -30,6 +31,8 @@ import { ValueStore } from './value-store.js';
 const MARGIN = 512;
 /** Records of the log that are read in one step. */
 const LOG_STEP = 4;
+/** One call of `mustWait` delivers older values for this long (ms). */
+const CATCHING_UP = 0.5;
 /** The values of one turn get times this far apart (ms), so that the times keep their order. */
 const TIME_STEP = 0.0001;
 /** The answer to a subscribe waits this long for its last values (ms). Clients give up after some seconds. */
@@ -174,7 +177,7 @@ export class Retained {
       return serial;
     });
     log.readAll(older);
-    this.#giveMissing(exchange, topic, value);
+    this.#giveMissing(exchange, value);
     this.#markGiven(value);
   }
 
@@ -209,77 +212,83 @@ export class Retained {
     return true;
   }
 
-  /** Call before a local agent publishes a value of `topic`. Values that other workers have sent go first. */
-  awaitOlder(exchange: Exchange, topic: string): void {
-    const { store, log } = this.#shared!;
-    log.readAll(store.serialOf(topic));
-    this.#readMissing(exchange, topic, null);
+  /**
+   * Whether a local agent's value of `topic` must wait for a later turn, because older ones are in flight. Each
+   * call delivers some of them. It handles other workers' records on the way, and so may end a session.
+   */
+  mustWait(exchange: Exchange, topic: string): boolean {
+    if (this.#shared === null || !this.#advance(exchange, topic, null)) return false;
+    const end = performance.now() + CATCHING_UP;
+    while (this.#advance(exchange, topic, null)) if (performance.now() >= end) return true;
+    return false;
+  }
+
+  /** Delivers the values of `topic` that are in flight: those before `value`, or all if that is null. */
+  *giveOlder(exchange: Exchange, topic: string, value: RetainedValue | null = null): Steps {
+    if (this.#knowsOlder(topic, value) && this.#inFlight.missing(topic, value) === null) return;
+    // The first steps of a chore have no time limit, and one record of a link can take a millisecond.
+    yield LONG_STEP;
+    while (this.#advance(exchange, topic, value)) yield;
+  }
+
+  /** Call right before a local agent publishes a value. It takes long unless `mustWait` has returned false. */
+  giveOlderNow(exchange: Exchange, topic: string): void {
+    while (this.#advance(exchange, topic, null));
   }
 
   /**
-   * Call when the last value in the publish frame at `src[start…]` arrives from another worker. Delivers
-   * older values of its topic first. Returns false if local sessions already got this one from the log.
+   * Call when the last value in the publish frame at `src[start…]` arrives from another worker. Call it again
+   * as long as the value waits: each call takes a step towards the older values of its topic.
    */
-  arrives(exchange: Exchange, topic: string, from: SenderId, src: Uint8Array, start: number): boolean {
-    if (this.#shared === null) return true;
+  arrives(exchange: Exchange, topic: string, from: SenderId, src: Uint8Array, start: number): ValueState {
+    if (this.#shared === null) return 'due';
     const { store, log } = this.#shared;
     const serial = store.serialOf(topic);
-    const logged = this.#findLogged(topic, from, src, start, serial);
-    const last = logged?.serial === serial ? logged : store.find(topic);
+    // Each message reads a little ahead, because a link holds more messages than the log.
+    log.read(from.worker, Number.POSITIVE_INFINITY, LOG_STEP);
+    const logged = this.#inFlight.find(topic, from.bytes, src, start);
+    if (logged === null && log.read(from.worker, serial, LOG_STEP) > 0) return 'waits';
     // The log may have dropped the record before it was read here.
-    const value = logged ?? (last?.isOf(from.bytes, src, start) ? last : null);
-    if (value === null) {
+    const value = logged ?? store.find(topic);
+    if (value === undefined || (logged === null && !value.isOf(from.bytes, src, start))) {
       this.arrived = null;
       // The gateway reports its own overtaken values.
       const isOfShard = from.worker !== exchange.settings.shards;
-      if (isOfShard && last !== undefined && this.#isGiven(last)) this.again.add(topic);
-      return true;
+      if (isOfShard && value !== undefined && this.#isGiven(value)) this.again.add(topic);
+      return 'due';
     }
-    log.readAll(value.serial);
-    this.#readMissing(exchange, topic, value);
-    this.#giveMissing(exchange, topic, value);
+    if (this.#advance(exchange, topic, value)) return 'waits';
     this.arrived = value;
     const isMissing = logged === null || this.#inFlight.isMissing(value);
     this.#inFlight.remove(value);
-    if (isMissing) this.#gives(value, last);
-    return isMissing;
-  }
-
-  /** Reads the log of the sender's worker until it finds the message, but not beyond `serial`. */
-  #findLogged(
-    topic: string,
-    from: SenderId,
-    src: Uint8Array,
-    start: number,
-    serial: number,
-  ): RetainedValue | null {
-    const { log } = this.#shared!;
-    // Each message reads a little ahead, because a link holds more messages than the log.
-    log.read(from.worker, Number.POSITIVE_INFINITY, LOG_STEP);
-    for (let most = LOG_STEP; ; most *= 2) {
-      const value = this.#inFlight.find(topic, from.bytes, src, start);
-      if (value !== null || log.read(from.worker, serial, most) === 0) return value;
-    }
-  }
-
-  /** Reads ahead in the links for the values of `topic` before `value`, or for all if that is null. */
-  #readMissing(exchange: Exchange, topic: string, value: RetainedValue | null): void {
-    const inFlight = this.#inFlight;
-    for (let next = inFlight.missing(topic, value); next !== null; ) {
-      const { slot, isUrgent } = next;
-      const wanted = next;
-      exchange.readAhead(slot, isUrgent, () => !inFlight.isMissing(wanted));
-      next = inFlight.missing(topic, value);
-      if (next === wanted) return;
-    }
+    if (!isMissing) return 'given';
+    this.#gives(value, value.serial === serial ? value : store.find(topic));
+    return 'due';
   }
 
   /**
-   * Gives local sessions the missing values of `topic` from the log: all before `value`, or all if that is
-   * null. Their messages are held up by a full link or a stalled worker.
+   * Takes one step towards delivering the values of `topic` before `value`, or all if that is null. Returns
+   * false if none is missing.
    */
-  #giveMissing(exchange: Exchange, topic: string, value: RetainedValue | null): void {
+  #advance(exchange: Exchange, topic: string, value: RetainedValue | null): boolean {
+    if (!this.#knowsOlder(topic, value)) return true;
+    const next = this.#inFlight.missing(topic, value);
+    if (next === null) return false;
+    // A message that is not in its link is held up by a full link or a stalled worker.
+    if (!exchange.readAhead(next.slot, next.isUrgent)) this.#giveEarly(exchange, next);
+    return true;
+  }
+
+  /** Reads a piece of the log. Returns true once it is read up to `value`, or else to the stored value of `topic`. */
+  #knowsOlder(topic: string, value: RetainedValue | null): boolean {
+    const { store, log } = this.#shared!;
+    return log.readAll(value?.serial ?? store.serialOf(topic), 4 * LOG_STEP);
+  }
+
+  /** Gives the values before `value` from the log. Other workers stored them while this one waited for the lock. */
+  #giveMissing(exchange: Exchange, value: RetainedValue): void {
     const inFlight = this.#inFlight;
+    const { topic } = value;
     for (let next = inFlight.missing(topic, value); next !== null; next = inFlight.missing(topic, value))
       this.#giveEarly(exchange, next);
   }
@@ -403,7 +412,9 @@ export class Retained {
     const { serial } = this;
     this.#startLate(exchange);
     yield* this.#readLog(serial);
-    this.#snapshots ??= new Snapshots(this.#shared!.store, exchange.chores);
+    this.#snapshots ??= new Snapshots(this.#shared!.store, exchange.chores, (value) =>
+      this.giveOlder(exchange, value.topic, value),
+    );
     yield* this.#snapshots.begin(request, serial);
   }
 
@@ -411,14 +422,8 @@ export class Retained {
     while (!this.#shared!.log.readAll(serial, LOG_STEP)) yield;
   }
 
-  /**
-   * The session already gets live messages. Older values of the topic may be in flight, and must go first.
-   */
   #giveStored(exchange: Exchange, session: Session, value: RetainedValue, stream: number): void {
-    if (value.isEmpty || value.hasExpired(exchange.clock)) return;
-    this.#readMissing(exchange, value.topic, value);
-    this.#giveMissing(exchange, value.topic, value);
-    this.#put(exchange, session, value, stream);
+    if (!value.isEmpty && !value.hasExpired(exchange.clock)) this.#put(exchange, session, value, stream);
   }
 
   /** A value that was replaced meanwhile is left out, because the session may have had its successor. */
@@ -506,8 +511,7 @@ export class Retained {
 
   *#giveToAll(exchange: Exchange, value: RetainedValue): Steps {
     if (value.hasExpired(exchange.clock)) return;
-    yield* this.#readLog(value.serial);
-    this.#giveMissing(exchange, value.topic, value);
+    yield* this.giveOlder(exchange, value.topic, value);
     const { listeners } = exchange.route(value.topic);
     countVisits(listeners.length);
     for (const session of listeners) this.#put(exchange, session, value, 0);

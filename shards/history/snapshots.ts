@@ -61,6 +61,7 @@ interface Receiver {
 export class Snapshots {
   readonly #store: ValueStore;
   readonly #chores: Chores;
+  readonly #giveOlder: (value: RetainedValue) => Steps;
   readonly #receivers: WeakMap<Session, Receiver>;
   readonly #paused: Set<Session>;
   /** Snapshots that wait for the next walk. */
@@ -68,9 +69,11 @@ export class Snapshots {
   #isWalking: boolean;
   #waiting: number;
 
-  constructor(store: ValueStore, chores: Chores) {
+  /** `giveOlder` delivers the predecessors of a value that are still in flight. */
+  constructor(store: ValueStore, chores: Chores, giveOlder: (value: RetainedValue) => Steps) {
     this.#store = store;
     this.#chores = chores;
+    this.#giveOlder = giveOlder;
     this.#receivers = new WeakMap();
     this.#paused = new Set();
     this.#next = [];
@@ -186,7 +189,7 @@ export class Snapshots {
       while (snapshot.found.size > 0 && !session.ended) {
         if (receiver.given - session.handed > windowOf(session) && session.lanes.bytes > windowOf(session))
           return this.#pause(session, receiver);
-        bytes = (bytes % LONG_STEP_BYTES) + this.#giveNext(snapshot);
+        bytes = (bytes % LONG_STEP_BYTES) + (yield* this.#giveNext(snapshot));
         yield bytes >= LONG_STEP_BYTES ? LONG_STEP : undefined;
       }
       this.#waiting -= snapshot.found.size;
@@ -196,11 +199,13 @@ export class Snapshots {
   }
 
   /** Returns the bytes that it has queued. */
-  #giveNext({ request, receiver, found, serial, exact, matcher }: Snapshot): number {
+  *#giveNext({ request, receiver, found, serial, exact, matcher }: Snapshot): Steps<number> {
     receiver.waiting--;
     this.#waiting--;
     const value = this.#store.at(found.pop());
     if (value === undefined || value.serial > serial) return 0;
+    // The session already gets live messages, so older values must not come after this one.
+    yield* this.#giveOlder(value);
     const patterns = request.patterns.length === 1 ? [...request.patterns] : matcher.match(value.topic);
     if (exact.has(value.topic)) patterns.push(value.topic);
     if (!patterns.some(request.isSubscribed)) return 0;

@@ -21,6 +21,7 @@ const PIECE = 4096;
  */
 const POISON_CRASHES = 2;
 const GIVEN_UP_CRASHES = 4;
+const EMPTY = -1;
 
 /** The writing end of the link to one peer. The peer sees new records once their ring is published. */
 class RingOut implements LinkOut {
@@ -78,6 +79,7 @@ class RingPath implements RingSink {
   readonly urgent: boolean;
   readonly ring: RingReader;
   wantsBreak: boolean;
+  wantsRepeat: boolean;
   readonly #reader: LinkReader;
   readonly #ringer: Ringer;
 
@@ -86,13 +88,22 @@ class RingPath implements RingSink {
     this.urgent = urgent;
     this.ring = ring;
     this.wantsBreak = false;
+    this.wantsRepeat = false;
     this.#reader = reader;
     this.#ringer = ringer;
   }
 
+  /** Like `RingReader.read`, but returns EMPTY for an empty ring. 0 means that the first record must wait. */
+  read(limit: number): number {
+    this.wantsRepeat = false;
+    const bytes = this.ring.read(this, limit);
+    return bytes === 0 && !this.wantsRepeat ? EMPTY : bytes;
+  }
+
   onRecord(kind: number, stamp: number, src: Uint8Array, start: number, end: number): void {
-    this.#reader.onRecord(this.from, this.urgent, kind as RecordKind, stamp, src, start, end);
-    this.wantsBreak = this.#reader.isClockDue?.() ?? false;
+    const reader = this.#reader;
+    this.wantsRepeat = !reader.onRecord(this.from, this.urgent, kind as RecordKind, stamp, src, start, end);
+    this.wantsBreak = this.wantsRepeat || (reader.isClockDue?.() ?? false);
   }
 
   onRoom(): void {
@@ -196,8 +207,8 @@ export class RingLinks implements GaugedLinks {
       // A dead writer leaves one full ring at most. A live successor must not keep this loop going.
       let left = path.ring.capacity;
       while (left > 0) {
-        const bytes = path.ring.read(path, left);
-        if (bytes === 0) break;
+        const bytes = path.read(left);
+        if (bytes === EMPTY) break;
         left -= bytes;
       }
     }
@@ -206,10 +217,9 @@ export class RingLinks implements GaugedLinks {
     this.#onRing();
   }
 
-  readAhead(slot: number, urgent: boolean, isDone: () => boolean): void {
+  readAhead(slot: number, urgent: boolean): boolean {
     const path = this.#paths.find((one) => one.from === slot && one.urgent === urgent);
-    if (this.#closed || path === undefined || path.ring.isInProgress) return;
-    for (let bytes = 1; bytes > 0 && !isDone(); ) bytes = path.ring.read(path, 1);
+    return !this.#closed && path !== undefined && !path.ring.isInProgress && path.read(1) !== EMPTY;
   }
 
   async close(): Promise<void> {
@@ -291,8 +301,8 @@ export class RingLinks implements GaugedLinks {
       const at = (this.#first[half] + i) % count;
       const path = this.#paths[half * count + at];
       for (let left = BATCH_LIMIT; left > 0; ) {
-        const bytes = path.ring.read(path, Math.min(left, PIECE));
-        if (bytes === 0) break;
+        const bytes = path.read(Math.min(left, PIECE));
+        if (bytes === EMPTY) break;
         busy = true;
         if (performance.now() >= end) {
           this.#first[half] = at + 1;

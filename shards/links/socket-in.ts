@@ -52,6 +52,7 @@ export class SocketPath implements RecordSink {
   }
 
   onRecord(kind: number, stamp: number, src: Uint8Array, start: number, end: number): void {
+    // The reader takes every record. Only last values can wait, and they require shared memory.
     this.#reader.onRecord(this.from, this.urgent, kind as RecordKind, stamp, src, start, end);
     this.wantsBreak = this.#reader.isClockDue?.() ?? false;
   }

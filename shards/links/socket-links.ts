@@ -138,7 +138,9 @@ export class SocketLinks implements GaugedLinks {
   }
 
   /** Only last values need it, and they require shared memory. */
-  readAhead(): void {}
+  readAhead(): boolean {
+    return false;
+  }
 
   /** Nothing to do: a dead worker's connections are always read to the end before its successor's. */
   drain(_slot: number): void {}

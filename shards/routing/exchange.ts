@@ -481,11 +481,12 @@ export class Exchange {
     for (const { session } of route.skipping) session.valueComes(topic, lane);
   }
 
-  /** Reads a path from another worker at once, see `Links.readAhead`. */
-  readAhead(slot: number, urgent: boolean, isDone: () => boolean): void {
+  /** See `Links.readAhead`. */
+  readAhead(slot: number, urgent: boolean): boolean {
     const { links, inbound } = this.#host;
-    links.readAhead(slot, urgent, isDone);
+    const hasRead = links.readAhead(slot, urgent);
     inbound.begin();
+    return hasRead;
   }
 
   /** Delivers a last value before its link brings it. */

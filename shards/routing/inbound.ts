@@ -39,6 +39,9 @@ import { pathOf, Run } from './run.js';
 import type { SenderId } from './sender-ids.js';
 import type { HeardTopic } from './topic-ids.js';
 
+/** An arriving last value is `due` for delivery, `waits` for older ones, or was `given` from the log before. */
+export type ValueState = 'due' | 'waits' | 'given';
+
 /** The input that a shard and the gateway handle differently. */
 export interface ControlHandler {
   readonly cuts: Cuts;
@@ -46,7 +49,7 @@ export interface ControlHandler {
   /** Handles a record about mailboxes. */
   record(peer: Peer, kind: RecordKind, src: Uint8Array, start: number, end: number): void;
   /** See `Retained.arrives`. */
-  arrives(topic: string, from: SenderId, src: Uint8Array, start: number): boolean;
+  arrives(topic: string, from: SenderId, src: Uint8Array, start: number): ValueState;
   /** A last value has arrived. Returns true if the worker has passed it on itself. */
   retained(run: Run): boolean;
   /** Sends a newly started peer all it must know, other than subscriptions. */
@@ -139,9 +142,9 @@ export class Inbound implements LinkReader {
     src: Uint8Array,
     start: number,
     end: number,
-  ): void {
+  ): boolean {
     const peer = this.#exchange.peers[from];
-    if (peer == null) return;
+    if (peer == null) return true;
     if (this.#begins) {
       this.#begins = false;
       this.#exchange.tick('reading from other workers');
@@ -149,7 +152,8 @@ export class Inbound implements LinkReader {
     const path = this.#path(from, urgent);
     if (kind === RecordKind.frames) {
       path.run.stamp = stamp;
-      this.#readFrames(from, urgent, src, start, end);
+      if (!this.#readFrames(from, urgent, src, start, end)) return false;
+      this.#exchange.counters[C.linkBytesIn] += end - start;
       path.run.weight = 0;
     } else if (kind === RecordKind.timing) {
       NUMBER_BYTES.set(src.subarray(start, end));
@@ -162,10 +166,11 @@ export class Inbound implements LinkReader {
     } else if (kind === RecordKind.reset)
       this.#reset(peer, urgent, decodeControlMessage<Reset>(src, start, end));
     // Until the peer has noticed this process, its records are meant for the predecessor and out of date.
-    else if (!path.isLive) return;
+    else if (!path.isLive) return true;
     else if (kind === RecordKind.control)
       this.#onControl(peer, urgent, decodeControlMessage<ControlMessage>(src, start, end));
     else this.#handler.record(peer, kind, src, start, end);
+    return true;
   }
 
   isClockDue(): boolean {
@@ -185,17 +190,16 @@ export class Inbound implements LinkReader {
 
   /**
    * Reads a record that holds one announcement, or messages of one lane and sender. The messages have one
-   * topic, unless all their topics have ids.
+   * topic, unless all their topics have ids. Returns false if the record must wait.
    */
-  #readFrames(slot: number, urgent: boolean, src: Uint8Array, start: number, end: number): void {
+  #readFrames(slot: number, urgent: boolean, src: Uint8Array, start: number, end: number): boolean {
     const exchange = this.#exchange;
     const reader = this.#reader;
     const path = this.#path(slot, urgent);
-    exchange.counters[C.linkBytesIn] += end - start;
     if (slot < exchange.settings.shards) this.lastFrames = exchange.now;
     reader.open(src, start, end, end - start);
     if (reader.next() !== Step.frame) exchange.counters[C.protocolErrors]++;
-    else if (reader.type === FrameType.publish) this.#readMessages(path, src, start, end);
+    else if (reader.type === FrameType.publish) return this.#readMessages(path, src, start, end);
     else if (reader.type === FrameType.topic) {
       const text = decodeTopic(src, reader.topicStart, reader.extensionsStart);
       if (text !== null) path.ids.learnTopic(reader.topicId, text);
@@ -203,19 +207,22 @@ export class Inbound implements LinkReader {
       const text = decodeTopic(src, reader.payloadStart, reader.end);
       if (text !== null) path.ids.learnSender(reader.sender, text, this.#path(slot, !urgent).ids);
     }
+    return true;
   }
 
-  #readMessages(path: InboundPath, src: Uint8Array, start: number, end: number): void {
-    const { ids, run, nextOffset } = path;
-    path.nextOffset = 0;
+  #readMessages(path: InboundPath, src: Uint8Array, start: number, end: number): boolean {
+    const { ids, run } = path;
     const from = ids.sender(this.#reader.sender);
-    if (!path.isLive || from === undefined) {
+    if (!path.isLive || from === undefined)
       this.#drop(ids, path.isLive ? Reason.invalid : Reason.shardDown, src, start, end);
-      return;
+    else {
+      run.open(from, src, start, end).offset = path.nextOffset;
+      const state = run.isRetained ? this.#valueArrives(ids, run) : 'due';
+      if (state === 'waits') return false;
+      if (state === 'due') this.#route(ids, run);
     }
-    run.open(from, src, start, end).offset = nextOffset;
-    if (run.isRetained && !this.#isNewValue(ids, run)) return;
-    this.#route(ids, run);
+    path.nextOffset = 0;
+    return true;
   }
 
   /**
@@ -311,11 +318,10 @@ export class Inbound implements LinkReader {
     this.#deliverSpelled(run);
   }
 
-  /** Delivers older last values of the run's topic first. Returns false if this value was delivered early. */
-  #isNewValue(ids: HeardIds, { from, bytes, start }: Run): boolean {
+  #valueArrives(ids: HeardIds, { from, bytes, start }: Run): ValueState {
     const id = readU32(bytes, start + OFFSET_TOPIC_ID);
     const topic = id === 0 ? spelledTopic(bytes, start) : (ids.topic(id)?.text ?? null);
-    return topic === null || this.#handler.arrives(topic, from, bytes, start);
+    return topic === null ? 'due' : this.#handler.arrives(topic, from, bytes, start);
   }
 
   /** Delivers a last value that another worker has sent, before its link brings it. */

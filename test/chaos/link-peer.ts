@@ -86,7 +86,7 @@ export class LinkPeer implements LinkReader {
     src: Uint8Array,
     start: number,
     end: number,
-  ): void {
+  ): boolean {
     if (kind === RecordKind.control) {
       if (src[start] === DEADLY[0]) {
         this.onDeadly();
@@ -94,12 +94,12 @@ export class LinkPeer implements LinkReader {
         this.links.to(from).write(true, RecordKind.reset, 0, src, start, end);
         this.#answered.add(from);
       }
-      return;
+      return true;
     }
     if (kind === RecordKind.reset) {
       this.pongs++;
       this.onPong();
-      return;
+      return true;
     }
     const view = new DataView(src.buffer, src.byteOffset + start, HEAD_BYTES);
     const generation = view.getUint32(0, true);
@@ -118,6 +118,7 @@ export class LinkPeer implements LinkReader {
     stats.generation = generation;
     stats.last = number;
     stats.count++;
+    return true;
   }
 
   onBatchEnd(): void {

@@ -148,8 +148,9 @@ class Keeper implements LinkReader {
     src: Uint8Array,
     start: number,
     end: number,
-  ): void {
+  ): boolean {
     this.got.push({ from, urgent, kind, stamp, bytes: Buffer.from(src.slice(start, end)) });
+    return true;
   }
 
   onBatchEnd(): void {

@@ -31,7 +31,7 @@ else if (fault === 'never-ready') setInterval(() => {}, 1000);
 else {
   const resources = await openWorkerResources(boot);
   startProcessGauges(resources.block);
-  await resources.links.start({ onRecord() {}, onBatchEnd() {} });
+  await resources.links.start({ onRecord: () => true, onBatchEnd() {} });
   channel.ready(0, ['127.0.0.1:1']);
   if (fault !== 'never-joins') channel.joined();
 }

@@ -74,8 +74,7 @@ export class NodeLinks {
         for (const urgent of [true, false])
           this.#read(this.#path(from, slot, urgent), Number.POSITIVE_INFINITY);
       },
-      readAhead: (from, urgent, isDone) =>
-        this.#take(this.#path(from, slot, urgent), Number.POSITIVE_INFINITY, isDone),
+      readAhead: (from, urgent) => this.#offer(this.#path(from, slot, urgent)),
       close: async () => {},
     };
   }
@@ -153,7 +152,7 @@ export class NodeLinks {
   #read(path: Path, most: number): void {
     const reading = this.#readings[path.to];
     if (reading === null) return;
-    this.#take(path, most);
+    for (let left = most; left > 0 && this.#offer(path); left--);
     reading.reader.onBatchEnd();
     if (!path.wasFull) return;
     path.wasFull = false;
@@ -161,17 +160,19 @@ export class NodeLinks {
     if (writing !== null) this.#world.after(0, () => writing.reader.onBatchEnd(), writing.process);
   }
 
-  /** Passes up to `most` records to the reader, in order. */
-  #take(path: Path, most: number, isDone = (): boolean => false): void {
+  /** Offers the next record to the reader. Returns false if there is none to offer. */
+  #offer(path: Path): boolean {
     const reading = this.#readings[path.to];
-    if (reading === null || path.isBeingRead) return;
-    for (let left = most; left > 0 && path.flushed > 0 && !isDone(); left--) {
-      const { kind, stamp, bytes } = path.records.shift()!;
+    if (reading === null || path.isBeingRead || path.flushed === 0) return false;
+    const { kind, stamp, bytes } = path.records[0];
+    path.isBeingRead = true;
+    const isTaken = reading.reader.onRecord(path.from, path.urgent, kind, stamp, bytes, 0, bytes.length);
+    path.isBeingRead = false;
+    if (isTaken) {
+      path.records.shift();
       path.flushed--;
       path.bytes -= bytes.length;
-      path.isBeingRead = true;
-      reading.reader.onRecord(path.from, path.urgent, kind, stamp, bytes, 0, bytes.length);
-      path.isBeingRead = false;
     }
+    return true;
   }
 }

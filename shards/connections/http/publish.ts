@@ -63,6 +63,8 @@ export class HttpPublishers {
   readonly #shared: HttpPublisher;
   /** The shard's sender numbers bound this table. */
   readonly #named = new Map<string, HttpPublisher>();
+  /** By topic, the chore that requests wait for. They share it, and so keep their order. */
+  readonly #catchingUp = new Map<string, Promise<void>>();
   #timer: NodeJS.Timeout | null = null;
 
   constructor(context: ConnectionContext) {
@@ -79,6 +81,19 @@ export class HttpPublishers {
     this.#named.set(key, publisher);
     this.#closeIdleSoon();
     return publisher;
+  }
+
+  /** Resolves when a message on `topic` may go. Returns undefined if it may go now. See `Retained.mustWait`. */
+  olderValues(topic: string, retain: boolean): Promise<void> | undefined {
+    const { retained, exchange } = this.#context;
+    if (retain && !this.#catchingUp.has(topic) && retained.mustWait(exchange, topic)) {
+      const given = exchange.chores.run('older last values', retained.giveOlder(exchange, topic));
+      this.#catchingUp.set(
+        topic,
+        given.finally(() => this.#catchingUp.delete(topic)),
+      );
+    }
+    return this.#catchingUp.get(topic);
   }
 
   #closeIdleSoon(): void {

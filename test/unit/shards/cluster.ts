@@ -92,9 +92,7 @@ class NodeWires {
       start: async (reader) => {
         this.readers[slot] = reader;
       },
-      readAhead: (from, urgent, isDone) => {
-        while (!isDone() && this.deliverPath(slot, from, urgent, 1) > 0);
-      },
+      readAhead: (from, urgent) => this.deliverPath(slot, from, urgent, 1) > 0,
       drain: () => {},
       close: async () => {},
     };
@@ -109,7 +107,7 @@ class NodeWires {
       const { length } = queue;
       for (let i = 0; i < length; i++) {
         some = true;
-        if (!queue[i].isTaken) this.#deliver(slot, queue[i]);
+        while (!queue[i].isTaken) this.#deliver(slot, queue[i]);
       }
       queue.splice(0, length);
       reader.onBatchEnd();
@@ -117,7 +115,7 @@ class NodeWires {
     return some;
   }
 
-  /** Delivers up to `most` flushed records of one path, unless it is being read. Returns how many. */
+  /** Makes up to `most` offers of one path's flushed records, unless it is being read. Returns how many. */
   deliverPath(to: number, from: number, urgent: boolean, most: number): number {
     const isOfPath = (item: Item): boolean => item.from === from && item.urgent === urgent;
     let count = 0;
@@ -132,9 +130,8 @@ class NodeWires {
 
   #deliver(to: number, item: Item): void {
     const { from, urgent, kind, stamp, bytes } = item;
-    item.isTaken = true;
     this.#beingRead.push(item);
-    this.readers[to]?.onRecord(from, urgent, kind, stamp, bytes, 0, bytes.length);
+    item.isTaken = this.readers[to]?.onRecord(from, urgent, kind, stamp, bytes, 0, bytes.length) ?? true;
     this.#beingRead.pop();
   }
 }

@@ -22,7 +22,7 @@ const noLinks: Links = {
   kind: 'unix-socket',
   to: () => assert.fail('there is nobody to link to'),
   start: async () => {},
-  readAhead: () => {},
+  readAhead: () => false,
   drain: () => {},
   close: async () => {},
 };

@@ -134,7 +134,7 @@ const shards = wires.map((out, slot) => {
     start: async (reader) => {
       wires[1 - slot].reader = reader;
     },
-    readAhead: () => {},
+    readAhead: () => false,
     drain: () => {},
     close: async () => {},
   };

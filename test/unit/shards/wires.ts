@@ -57,9 +57,10 @@ export class Wires {
       start: async (reader) => {
         this.readers[slot] = reader;
       },
-      readAhead: (_from, urgent, isDone) => {
-        const items = this.queues[slot][urgent ? 0 : 1];
-        while (items.length > 0 && !isDone()) this.#deliver(slot, items.shift()!);
+      readAhead: (_from, urgent) => {
+        const item = this.queues[slot][urgent ? 0 : 1].shift();
+        if (item !== undefined) this.#deliver(slot, item);
+        return item !== undefined;
       },
       drain: () => {},
       close: async () => {},
@@ -67,7 +68,7 @@ export class Wires {
   }
 
   #deliver(slot: number, { from, urgent, kind, stamp, bytes }: Item): void {
-    this.readers[slot]?.onRecord(from, urgent, kind, stamp, bytes, 0, bytes.length);
+    while (this.readers[slot]?.onRecord(from, urgent, kind, stamp, bytes, 0, bytes.length) === false);
   }
 
   /** Resets all links. */

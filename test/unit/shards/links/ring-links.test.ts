@@ -65,7 +65,7 @@ describe('links of a successor', () => {
 });
 
 describe('links that are read ahead', () => {
-  it('read the other path during a record, but never the same path', async () => {
+  it('read the other path while a record waits, and then offer that record again', async () => {
     const dir = tempDir('rings');
     const sizes = { workers: 2, metricsBytes: 0, ...RINGS };
     const segment = await attachSegment(createSegment({ sizes, instance: 'ahead', dir }));
@@ -75,11 +75,12 @@ describe('links that are read ahead', () => {
     const reader: LinkReader = {
       onRecord: (from, urgent, _kind, _stamp, src, start) => {
         const name = `${urgent ? 'urgent' : 'bulk'} ${src[start]}`;
-        if (name === 'urgent 1') {
-          receiver.readAhead(from, true, () => false);
-          receiver.readAhead(from, false, () => got.includes('bulk 2'));
+        if (name === 'urgent 1' && !got.includes('bulk 2')) {
+          assert.deepEqual([receiver.readAhead(from, true), receiver.readAhead(from, false)], [false, true]);
+          return false;
         }
         got.push(name);
+        return true;
       },
       onBatchEnd: () => {},
     };

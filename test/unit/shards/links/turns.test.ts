@@ -29,6 +29,7 @@ describe('full links whose records take a millisecond each', () => {
             for (const end = performance.now() + 1; performance.now() < end; );
             got[from - 1].push(stamp);
             batches[0]++;
+            return true;
           },
           isClockDue,
           onBatchEnd: () => batches.unshift(0),
