@@ -15,7 +15,7 @@ import { HistoryPool } from '../../lib/queues/history-pool.js';
 import { C } from '../../lib/telemetry/counters.js';
 import { isReserved } from '../../lib/topics/topic.js';
 import { LANE_NORMAL, OFFSET_PAYLOAD_SIZE, readU32 } from '../../lib/wire/frame.js';
-import type { Exchange } from '../routing/exchange.js';
+import { type Exchange, WORK_PER_CLOCK_READ } from '../routing/exchange.js';
 import type { ValueState } from '../routing/inbound.js';
 import type { Peer } from '../routing/peer.js';
 import type { Run } from '../routing/run.js';
@@ -24,6 +24,7 @@ import type { Session } from '../routing/session.js';
 import { InFlightValues } from './in-flight-values.js';
 import { RetainedValue } from './retained-value.js';
 import { type SnapshotRequest, Snapshots } from './snapshots.js';
+import { ValueHolds } from './value-holds.js';
 import { ValueLog } from './value-log.js';
 import { ValueStore } from './value-store.js';
 
@@ -33,6 +34,8 @@ const MARGIN = 512;
 const LOG_STEP = 4;
 /** One call of `mustWait` delivers older values for this long (ms). */
 const CATCHING_UP = 0.5;
+/** The `Exchange.work` of one value. A worker's first values take a millisecond each. */
+const VALUE_WORK = WORK_PER_CLOCK_READ / 4;
 /** The values of one turn get times this far apart (ms), so that the times keep their order. */
 const TIME_STEP = 0.0001;
 /** The answer to a subscribe waits this long for its last values (ms). Clients give up after some seconds. */
@@ -69,6 +72,7 @@ export class Retained {
   readonly #isGateway: boolean;
   readonly #shared: Shared | null;
   readonly #inFlight: InFlightValues;
+  readonly #holds: ValueHolds;
   /** By cell of the store, the low bits of the serial number of the value that local sessions have had. */
   readonly #given: Int32Array;
   #snapshots: Snapshots | null;
@@ -89,6 +93,7 @@ export class Retained {
     this.#clockOffset = clockOffset;
     this.#isGateway = isGateway;
     this.#inFlight = new InFlightValues();
+    this.#holds = new ValueHolds();
     this.#shared = segment === null || segment.sizes.retainedBytes === 0 ? null : this.#attach(segment);
     this.#given = new Int32Array(this.#shared?.store.cellCount ?? 0);
     this.#snapshots = null;
@@ -168,6 +173,7 @@ export class Retained {
     if (gateway?.up) slots.push(gateway.slot);
     const value = this.newValue(clock, 0, from.bytes, topic, bytes.subarray(start, end));
     value.offset = offset;
+    exchange.work += VALUE_WORK;
     const older = lock.hold(() => {
       const serial = store.serialOf(topic);
       const least = store.versionOf(topic) + 1;
@@ -234,6 +240,7 @@ export class Retained {
   /** Call right before a local agent publishes a value. It takes long unless `mustWait` has returned false. */
   giveOlderNow(exchange: Exchange, topic: string): void {
     while (this.#advance(exchange, topic, null));
+    this.#holds.release(topic);
   }
 
   /**
@@ -243,6 +250,8 @@ export class Retained {
   arrives(exchange: Exchange, topic: string, from: SenderId, src: Uint8Array, start: number): ValueState {
     if (this.#shared === null) return 'due';
     const { store, log } = this.#shared;
+    exchange.work += VALUE_WORK;
+    this.#holds.arrives(topic, from, exchange.clock);
     const serial = store.serialOf(topic);
     // Each message reads a little ahead, because a link holds more messages than the log.
     log.read(from.worker, Number.POSITIVE_INFINITY, LOG_STEP);
@@ -271,11 +280,13 @@ export class Retained {
    * false if none is missing.
    */
   #advance(exchange: Exchange, topic: string, value: RetainedValue | null): boolean {
-    if (!this.#knowsOlder(topic, value)) return true;
-    const next = this.#inFlight.missing(topic, value);
-    if (next === null) return false;
-    // A message that is not in its link is held up by a full link or a stalled worker.
-    if (!exchange.readAhead(next.slot, next.isUrgent)) this.#giveEarly(exchange, next);
+    if (this.#knowsOlder(topic, value)) {
+      const next = this.#inFlight.missing(topic, value);
+      if (next === null) return false;
+      // A message that is not in its link is held up by a full link or a stalled worker.
+      if (!exchange.readAhead(next.slot, next.isUrgent)) this.#giveEarly(exchange, next);
+    }
+    if (value === null) this.#holds.waits(exchange, topic);
     return true;
   }
 
@@ -441,6 +452,7 @@ export class Retained {
     const { store } = this.#shared;
     const { counters, chores } = exchange;
     store.release();
+    this.#holds.check();
     counters[C.retained] = store.countOf(this.#slot);
     counters[C.retainedBytes] = store.bytesOf(this.#slot);
     if (store.serial === 0) return;

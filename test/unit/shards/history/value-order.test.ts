@@ -2,13 +2,17 @@ import assert from 'node:assert/strict';
 import { mock } from 'node:test';
 import fc from 'fast-check';
 import { checksumSeed, sealFrame } from '../../../../lib/wire/checksum.js';
-import { Flag, OFFSET_FLAGS } from '../../../../lib/wire/frame.js';
+import { Encoding, Flag, OFFSET_FLAGS } from '../../../../lib/wire/frame.js';
+import { FrameWriter } from '../../../../lib/wire/writer.js';
 import { subscribe } from '../../../../shards/connections/commands.js';
+import type { ConnectionContext } from '../../../../shards/connections/context.js';
+import { HttpPublisher, HttpPublishers } from '../../../../shards/connections/http/publish.js';
 import { RetainedValue } from '../../../../shards/history/retained-value.js';
+import { Rate } from '../../../../shards/routing/rate.js';
 import type { Session } from '../../../../shards/routing/session.js';
 import { OwnTime } from '../cluster/own-time.js';
 import { Cluster, frameOf, type Node, type Reader } from '../cluster.js';
-import { unhurried } from '../fake-client.js';
+import { FakeClient, turn, unhurried } from '../fake-client.js';
 import { publishFrames } from '../wires.js';
 
 const SHARDS = 4;
@@ -28,7 +32,7 @@ class Bench {
   readonly node: Node;
   readonly readers: Reader[] = [];
   readonly sent: Sent[] = [];
-  readonly #publishers: Session[] = [];
+  readonly publishers: Session[] = [];
   readonly #cluster: Cluster;
 
   static async open(): Promise<Bench> {
@@ -45,7 +49,7 @@ class Bench {
     const { node } = this;
     await this.#cluster.run();
     for (const [slot, shard] of node.shards.entries()) {
-      this.#publishers.push(node.agent(`publisher-${slot}`, slot).session);
+      this.publishers.push(node.agent(`publisher-${slot}`, slot).session);
       const { session, sink } = node.agent(`reader-${slot}`, slot);
       const done = subscribe(unhurried(shard), session, ['s.*']);
       await this.#cluster.run();
@@ -62,7 +66,7 @@ class Bench {
     const { exchange } = shard;
     exchange.tick();
     const id = exchange.idOf(exchange.topic(topic)!)!;
-    const session = this.#publishers[slot];
+    const session = this.publishers[slot];
     session.knownTopics.add(id.index);
     const { sender } = session;
     const frame = frameOf(
@@ -334,4 +338,143 @@ describe('last values of one topic, published on four shards', () => {
       time.end();
     }
   });
+});
+
+describe('a last value behind many older ones in a link', () => {
+  const OLDER = 200;
+  const NEWEST = String(OLDER);
+  const ALL = Array.from({ length: OLDER + 1 }, (_, i) => String(i));
+  let time: OwnTime;
+  let bench: Bench;
+  let context: ConnectionContext;
+  /** The records that shard 2 was offered in each turn, newest first. Each takes 0.1 ms. */
+  let offers: number[];
+
+  beforeEach(async () => {
+    time = new OwnTime(1);
+    bench = await Bench.open();
+    context = unhurried(bench.node.shards[2]);
+  });
+  afterEach(() => time.end());
+
+  /** Every other message is no value. The values must not overtake those. */
+  function fillLink() {
+    for (let i = 0; i < OLDER; i++) bench.publish(0, 's.a', 2, i % 2 === 1);
+    const { inbound } = bench.node.shards[2];
+    const onRecord = inbound.onRecord.bind(inbound);
+    offers = [0];
+    inbound.onRecord = (...record) => {
+      offers[0]++;
+      time.now += 0.1;
+      return onRecord(...record);
+    };
+  }
+
+  /** Runs turns in which no link delivers by itself, until the reader on shard 2 has everything. */
+  async function assertShortTurns(eachTurn = () => {}) {
+    while (bench.readers[2].heard.length < ALL.length && offers.length < 10 * OLDER) {
+      offers.unshift(0);
+      eachTurn();
+      time.pass(1);
+      await turn();
+    }
+    assert.deepEqual(bench.readers[2].heard, ALL);
+    assert.ok(Math.max(...offers) <= 20, String(offers));
+  }
+
+  /** Connects an agent to shard 2. `send` passes its value to the shard, until the shard has taken it. */
+  async function connect(protocol: 'binary' | 'json') {
+    const client = FakeClient[protocol](context);
+    const isBinary = protocol === 'binary';
+    if (isBinary) client.greet('local', [], null);
+    else client.receive(Buffer.from('{"op":"hello","agentId":"local"}'), false);
+    await bench.settle();
+    const session = context.sessions.locate('local') as Session;
+    const value = { topic: 's.a', retain: true };
+    const header = {
+      sender: session.sender.number,
+      from: 'local',
+      lane: 2,
+      sequence: 1,
+      encoding: Encoding.text,
+    };
+    let rest: Buffer | null = isBinary
+      ? Buffer.from(new FrameWriter(1024).publish({ ...value, ...header, payload: Buffer.from(NEWEST) }))
+      : Buffer.from(JSON.stringify({ op: 'publish', ...value, data: OLDER }));
+    const send = () => {
+      client.connection.alive();
+      rest &&= client.connection.receive(rest, isBinary);
+    };
+    return { session, send };
+  }
+
+  it('waits in its own link', async () => {
+    fillLink();
+    bench.publish(1, 's.a', 2, true);
+    await assertShortTurns(() => bench.node.wires.deliverPath(2, 1, false, 1));
+  });
+
+  for (const protocol of ['binary', 'json'] as const) {
+    it(`waits in a ${protocol} connection`, async () => {
+      const { send } = await connect(protocol);
+      fillLink();
+      await assertShortTurns(send);
+    });
+
+    it(`waits in the queue for the rate of a ${protocol} connection`, async () => {
+      const { session, send } = await connect(protocol);
+      session.rate = new Rate([]);
+      mock.method(session.rate, 'admit', () => false, { times: 1 });
+      send();
+      fillLink();
+      await assertShortTurns();
+    });
+  }
+
+  it('waits among the held messages of a JSON connection', async () => {
+    const { session, send } = await connect('json');
+    session.credit.hold('s.a');
+    send();
+    fillLink();
+    session.credit.unhold('s.a');
+    await assertShortTurns();
+  });
+
+  it('waits in an HTTP request', async () => {
+    const options = { lane: 2, retain: true, ttl: null, key: null, delay: null, retry: null };
+    fillLink();
+    new HttpPublishers(context)
+      .olderValues('s.a', true)
+      ?.then(() =>
+        new HttpPublisher(context, 'http').publish('s.a', Buffer.from(NEWEST), Encoding.text, options),
+      );
+    await assertShortTurns();
+  });
+
+  it('waits in the snapshot of a subscriber', async () => {
+    fillLink();
+    bench.publish(1, 's.a', 2, true);
+    context.retained.give(context.exchange, context.sessions.locate('reader-2') as Session, ['s.*']);
+    await assertShortTurns();
+  });
+
+  for (const ending of ['is published', 'is abandoned'])
+    it(`holds the other publisher after 100 ms, until it ${ending}`, async () => {
+      const { send } = await connect('binary');
+      const isHeld = () => {
+        bench.flush(2);
+        bench.node.wires.deliverPath(0, 2, true, 9);
+        return bench.publishers[0].credit.holds.has('s.a');
+      };
+      fillLink();
+      send();
+      assert.equal(isHeld(), false);
+      time.pass(100);
+      send();
+      assert.equal(isHeld(), true);
+      if (ending === 'is published') await assertShortTurns(send);
+      else for (let i = 0; i < 2; i++) context.retained.check(context.exchange);
+      await turn();
+      assert.equal(isHeld(), false);
+    });
 });
