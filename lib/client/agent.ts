@@ -145,9 +145,9 @@ export class Agent {
     if (typeof target === 'object' && target !== null)
       return subscriptions.serve(target.capability, handler, options);
     const subscribing = subscriptions.add(target, handler, options);
-    dispatch.runs.noteSubscribe(subscriptions.made);
     const warning = typeof target === 'string' ? wildcardWarning(target) : null;
     if (warning !== null) events.warning(warning, true);
+    await dispatch.runs.noteSubscribe(subscriptions.made);
     return subscribing;
   }
 

@@ -60,12 +60,13 @@ export async function finishWork(
 
 /**
  * Ends the subscriptions once no handler may be reading a stream. An agent that is behind first ends those that
- * are older than its handlers. If its backlog still grows, it ends the others too.
+ * are older than its handlers. If its backlog still grows, it ends the others too, unless a running handler has
+ * subscribed itself. That handler would wait for ever.
  */
 async function endSubscriptions(session: ClientSession): Promise<void> {
   const { dispatch, subscriptions } = session;
   const { runs } = dispatch;
-  // A later subscription must not end with these. `finishHandlers` calls again for it.
+  // A handler may subscribe while this function waits. `finishHandlers` ends that subscription later.
   const { made } = subscriptions;
   // A handler may block the process for longer than a call waits. Pings follow the calls in any case.
   const withdraw = (before: number): Promise<void> =>
@@ -74,7 +75,8 @@ async function endSubscriptions(session: ClientSession): Promise<void> {
     await finishStreams(session, () => dispatch.hasWaiting);
     await withdraw(runs.firstNeeded);
     const { waitingBytes } = dispatch;
-    await finishStreams(session, () => dispatch.waitingBytes > waitingBytes || dispatch.isFarBehind);
+    const isGrowing = (): boolean => dispatch.waitingBytes > waitingBytes || dispatch.isFarBehind;
+    await finishStreams(session, () => isGrowing() && !runs.hasSubscriber);
   }
   await withdraw(made);
 }

@@ -57,6 +57,8 @@ export class RunningHandler {
   subscribesBefore: number;
   /** It was running when `drain()` began. */
   predatesDrain: boolean;
+  /** It has awaited `subscribe()` itself. */
+  hasSubscribed: boolean;
 
   constructor(runs: RunningHandlers) {
     this.handler = '';
@@ -73,6 +75,7 @@ export class RunningHandler {
     this.label = null;
     this.subscribesBefore = 0;
     this.predatesDrain = false;
+    this.hasSubscribed = false;
   }
 }
 
@@ -129,12 +132,19 @@ export class RunningHandlers {
     return this.all.reduce((first, run) => Math.min(first, run.subscribesBefore), this.subscribeCount);
   }
 
-  /** The agent has now made `count` live subscriptions. */
-  noteSubscribe(count: number): void {
+  /** Whether a running handler has awaited `subscribe()` itself. */
+  get hasSubscriber(): boolean {
+    return this.all.some((run) => run.hasSubscribed);
+  }
+
+  /** The agent has now made `count` live subscriptions. Await this, or the calling handler is not found. */
+  async noteSubscribe(count: number): Promise<void> {
     // A calling handler counts as running only once it has returned its promise.
-    queueMicrotask(() => {
-      this.subscribeCount = count;
-    });
+    await null;
+    this.subscribeCount = count;
+    if (this.all.length === 0) return;
+    const caller = await this.caller();
+    if (caller !== undefined) caller.hasSubscribed = true;
   }
 
   beginDrain(): void {
@@ -184,6 +194,7 @@ export class RunningHandlers {
     run.since = 0;
     run.label = null;
     run.predatesDrain = false;
+    run.hasSubscribed = false;
     if (this.spare.length < MAX_SPARE) this.spare.push(run);
   }
 

@@ -216,35 +216,57 @@ describe('endings and time limits on four shards', () => {
     await drained;
   });
 
-  it('drain() ends a subscription whose backlog keeps growing, although a task may need it', async () => {
+  it('drain() lets a task finish a stream that comes faster than it is read', async () => {
     const worker = await join(node.url);
     const writer = await join(node.url);
-    const listeners = async () => (await writer.route('deluge')).agents.length;
-    const follow = () => worker.subscribe('deluge', never, { maxInFlight: 1 }).then(never);
-    await worker.subscribe('wade', follow, { group: 'waders' });
-    await writer.publish('wade', '', { assured: true });
-    await until('the subscription', async () => (await listeners()) === 1);
-    worker.drain().catch(() => {});
-    await until('its end', async () => {
-      writer.publish('deluge', '');
-      return (await listeners()) === 0;
+    let isWritten = false;
+    let isRead = false;
+    async function read(word: Message) {
+      await until('the last word', () => isWritten);
+      isRead = word.text() === 'The end';
+    }
+    async function follow() {
+      await worker.subscribe('epic', read, { maxInFlight: 1 });
+      await until('the end of the stream', () => isRead);
+    }
+    await worker.subscribe('study', follow, { group: 'scholars' });
+    await writer.publish('study', '', { assured: true });
+    await until('the stream', async () => (await writer.route('epic')).agents.length > 0);
+    const drained = worker.drain();
+    // A drain bears a growing backlog for two seconds, unless a task has subscribed itself.
+    for (const end = performance.now() + 3000; performance.now() < end; await roundTrip(worker))
+      writer.publish('epic', 'and');
+    writer.publish('epic', 'The end');
+    isWritten = true;
+    await drained;
+    assert.ok(isRead);
+  });
+
+  for (const [backlog, topic, burst] of [
+    ['keeps growing', 'deluge', 0],
+    ['has reached the broker', 'flood', 40],
+  ] as const)
+    it(`drain() ends a subscription that is newer than a task, if its backlog ${backlog}`, async () => {
+      const worker = await join(node.url, { maxBuffered: 1024 * 1024 });
+      const writer = await join(node.url);
+      let hasBegun = false;
+      const work = () => {
+        hasBegun = true;
+        return never();
+      };
+      await worker.subscribe(`${topic}.task`, work, { group: topic });
+      await writer.publish(`${topic}.task`, '', { assured: true });
+      await until('the task', () => hasBegun);
+      await worker.subscribe(topic, never, { maxInFlight: 1 });
+      for (let i = 0; i < burst; i++) writer.publish(topic, new Uint8Array(50_000));
+      worker.drain().catch(() => {});
+      await until('the end of the subscription', async () => {
+        if (burst === 0) writer.publish(topic, '');
+        return (await writer.route(topic)).agents.length === 0;
+      });
     });
-  });
 
-  it('drain() ends a subscription whose backlog has reached the broker', async () => {
-    const worker = await join(node.url, { maxBuffered: 1024 * 1024 });
-    const writer = await join(node.url);
-    const listeners = async () => (await writer.route('flood')).agents.length;
-    const follow = () => worker.subscribe('flood', never, { maxInFlight: 1 }).then(never);
-    await worker.subscribe('swim', follow, { group: 'swimmers' });
-    await writer.publish('swim', '', { assured: true });
-    await until('the subscription', async () => (await listeners()) === 1);
-    for (let i = 0; i < 40; i++) writer.publish('flood', new Uint8Array(50_000));
-    worker.drain().catch(() => {});
-    await until('its end', async () => (await listeners()) === 0);
-  });
-
-  it('drain() lets only the handlers that began before it subscribe, and only to live messages', async () => {
+  it('a draining agent refuses subscribe(), except for live messages in a handler that was running', async () => {
     const worker = await join(node.url);
     const writer = await join(node.url);
     await writer.subscribe('prompt', (prompt) => writer.publish('tokens', prompt.text()));
