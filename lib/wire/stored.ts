@@ -22,10 +22,13 @@ const COUNTER = 4;
 export const DUPLICATE = 2 ** 31;
 /** The most messages in a run, so that one entry cannot keep the reader busy for long. */
 const MAX_RUN = 65_536;
+/** One flush of a journal may answer thousands of publishers, most with a single entry (bytes). */
+const FIRST_ROOM = 64;
 
 /** Collects acks, and merges consecutive ids into runs. */
 export class StoredWriter {
-  readonly bytes: Uint8Array;
+  /** Grows as needed, so the caller must bound `size`. */
+  bytes: Uint8Array;
   size: number;
   /** The start of the last entry (-1 if there is none), and its number of messages. */
   #last: number;
@@ -34,8 +37,8 @@ export class StoredWriter {
   #next: number;
   #stored: number;
 
-  constructor(room: number) {
-    this.bytes = new Uint8Array(room);
+  constructor() {
+    this.bytes = new Uint8Array(FIRST_ROOM);
     this.size = 0;
     this.#last = -1;
     this.#count = 0;
@@ -48,10 +51,11 @@ export class StoredWriter {
     this.#last = -1;
   }
 
-  /** Adds an ack for the id `id[start, end)`, of 1 to 64 bytes. An entry takes up to 73 bytes. */
+  /** Adds an ack for the id `id[start, end)`, of 1 to 64 bytes. */
   add(id: Uint8Array, start: number, end: number, stored: number): void {
-    const b = this.bytes;
     const size = end - start;
+    if (this.size + 5 + size > this.bytes.length) this.#grow();
+    const b = this.bytes;
     if (this.#continuesRun(id, start, size, stored)) {
       const counts = this.#last + 1 + size;
       if (this.#count++ === 1) {
@@ -71,6 +75,12 @@ export class StoredWriter {
       this.#stored = stored;
     }
     if (size >= COUNTER) this.#next = (readU32(id, end - COUNTER) + 1) >>> 0;
+  }
+
+  #grow(): void {
+    const larger = new Uint8Array(4 * this.bytes.length);
+    larger.set(this.bytes);
+    this.bytes = larger;
   }
 
   #continuesRun(id: Uint8Array, start: number, size: number, stored: number): boolean {

@@ -6,9 +6,8 @@ import type { Exchange } from '../routing/exchange.js';
 import type { Session } from '../routing/session.js';
 import { isDuplicate, mailboxCount } from './mailbox-records.js';
 
-/** An ack frame is sent at this size. The buffer has room for one more ack. */
+/** An ack frame is sent at this size. */
 const ACK_BYTES = 32 * 1024;
-const ACK_ROOM = ACK_BYTES + 128;
 
 /**
  * Acks are held this long (ms) while their publisher has more publishes pending. A socket write in each turn
@@ -84,7 +83,7 @@ export class PublisherAcks {
   /** Queues the ack for the message id `id[0, size)`. `stored` holds two counts, see `KNOWN`. */
   owe(account: Account, id: Uint8Array, size: number, stored: number): void {
     if (account.acks === null) {
-      account.acks = this.#spare.pop() ?? new StoredWriter(ACK_ROOM);
+      account.acks = this.#spare.pop() ?? new StoredWriter();
       account.since = performance.now();
       this.#owed.push(account);
     }

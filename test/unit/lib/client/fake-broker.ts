@@ -201,7 +201,7 @@ export class FakeConnection implements Transport {
 
   /** The ack of an assured publish, which carries its message id. */
   stored(id: Uint8Array, count: number): void {
-    const acks = new StoredWriter(128);
+    const acks = new StoredWriter();
     acks.add(id, 0, id.length, count);
     this.push(controlFrame(FrameType.ack, 0, Encoding.bytes, acks.bytes.slice(0, acks.size)));
   }

@@ -5,7 +5,7 @@ import { readStored, StoredWriter } from '../../../../lib/wire/stored.js';
 type Ack = [id: string, stored: number];
 
 function write(acks: readonly Ack[]): Uint8Array {
-  const writer = new StoredWriter(80 * acks.length + 80);
+  const writer = new StoredWriter();
   for (const [id, stored] of acks) {
     const bytes = Buffer.from(`<${id}>`, 'latin1');
     writer.add(bytes, 1, bytes.length - 1, stored);
@@ -78,7 +78,7 @@ describe('the acks of assured publishes', () => {
   });
 
   it('start a new entry after the writer is cleared', () => {
-    const writer = new StoredWriter(200);
+    const writer = new StoredWriter();
     writer.add(Buffer.from(counted('a', 1), 'latin1'), 0, 5, 1);
     writer.clear();
     writer.add(Buffer.from(counted('a', 2), 'latin1'), 0, 5, 1);

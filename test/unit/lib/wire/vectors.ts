@@ -170,7 +170,7 @@ function ackRuns(): Uint8Array {
 }
 
 function storedAck(): Uint8Array {
-  const acks = new StoredWriter(64);
+  const acks = new StoredWriter();
   const id = (text: string) => new TextEncoder().encode(text);
   for (const [text, mailboxes] of [
     ['m-1', 1],
