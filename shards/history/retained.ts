@@ -442,6 +442,7 @@ export class Retained {
     if (session.ended || !this.isStored(value)) return;
     this.#markGiven(value);
     const size = value.toPast(OUT, stream, 0, exchange.clock);
+    session.skipping?.release(value.topic);
     if (stream === 0) session.valueComes(value.topic, LANE_NORMAL);
     if (!session.deliver(LANE_NORMAL, OUT, 0, size, 1)) session.missing(1);
   }

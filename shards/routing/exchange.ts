@@ -310,7 +310,12 @@ export class Exchange {
     const dirtyBefore = this.dirty.length;
     this.work += subscribers;
     if (route.isLarge) run.beginSharing(route, this.pool);
-    for (let i = 0; i < sessions.length; i++) if (sessions[i].takes(run)) sessions[i].offer(run);
+    for (let i = 0; i < sessions.length; i++) {
+      const session = sessions[i];
+      if (!session.takes(run)) continue;
+      session.skipping?.precede(run);
+      session.offer(run);
+    }
     for (let i = 0; i < skipping.length; i++) {
       const { session, keepsLatest } = skipping[i];
       if (session.takes(run)) session.skipping?.offer(run, keepsLatest);

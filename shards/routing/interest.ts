@@ -63,8 +63,6 @@ export class Interest {
    * mode.
    */
   subscribe(session: Session, patterns: readonly string[], whenSlow: WhenSlow = 'hold'): void {
-    // Queue the kept messages first, or newer ones would overtake them.
-    if (whenSlow === 'hold' && patterns.length > 0) session.skipping?.catchUp(Number.POSITIVE_INFINITY);
     const first: string[] = [];
     for (const pattern of patterns) {
       const isNew = !session.patterns.has(pattern);
@@ -114,8 +112,7 @@ export class Interest {
 
   /** Registers a session that replays a pattern before it subscribes. `unjoin` undoes it. */
   join(joining: JoiningSession): void {
-    const { pattern, session } = joining;
-    session.skipping?.catchUp(Number.POSITIVE_INFINITY);
+    const { pattern } = joining;
     this.#exchange.trie.add(pattern, joining);
     this.#exchange.topics.invalidate(pattern);
     const count = this.#counts.get(pattern) ?? 0;

@@ -834,7 +834,7 @@ export class Session implements LanesOwner {
 
   /** Gives the connection all that is queued, however much it has not sent yet. */
   *spill(): Steps {
-    this.skipping?.catchUp(Number.POSITIVE_INFINITY);
+    this.skipping?.catchUp();
     this.skipping?.tell();
     const { largest } = this.#exchange.pool;
     while (this.sink !== null && !this.lanes.empty) {
@@ -842,6 +842,7 @@ export class Session implements LanesOwner {
       const budget = this.lanes.control.bytes || (this.sink.turnBytes ?? largest);
       const chunk = this.lanes.take(budget, this.#exchange.now, largest);
       if (chunk !== null) this.#send(this.sink, chunk);
+      this.skipping?.catchUp();
       if (!this.lanes.empty) yield LONG_STEP;
     }
   }

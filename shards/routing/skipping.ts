@@ -5,15 +5,18 @@
 
 import { PressureState } from '../../lib/queues/pressure.js';
 import type { WhenSlow } from '../../lib/wire/control.js';
-import { copyBytes, copyOf, OFFSET_TOTAL, readU32, URGENT_ALLOWANCE } from '../../lib/wire/frame.js';
+import { OFFSET_TOTAL, readU32, URGENT_ALLOWANCE } from '../../lib/wire/frame.js';
 import type { Exchange } from './exchange.js';
-import { Run } from './run.js';
+import { type Latest, LatestMessages } from './latest-messages.js';
+import type { Run } from './run.js';
 import type { Session } from './session.js';
 
 /**
  * A session with more queued bytes counts as behind. The limit is low, since newer messages wait behind them.
  */
 const ROOM = 128 * 1024;
+/** The most kept messages that one flush queues. */
+const CATCHING_UP = 256;
 /** The most topics and bytes that pass the backlog of other subscriptions in one check. */
 const PASSING_TOPICS = 32;
 const PASSING_BYTES = 16 * 1024;
@@ -30,63 +33,71 @@ export class SkippingSubscription {
   }
 }
 
-/** The newest message of a topic. */
-interface Latest {
-  /** One frame, at the start of its buffer. */
-  readonly run: Run;
-  /** Other sessions keep the same buffer, so it must not be overwritten. */
-  isShared: boolean;
-  /** When the topic began to wait (monotonic ms, low 32 bits). */
-  readonly since: number;
-}
-
 /** The skipping subscriptions of one session, and the messages that they keep. */
 export class Skipping {
   /** By pattern. */
   readonly subscriptions: Map<string, SkippingSubscription>;
   readonly #session: Session;
   readonly #exchange: Exchange;
-  /** By topic. The topic that has waited longest comes first. */
-  readonly #latest: Map<string, Latest>;
-  #bytes: number;
+  readonly #latest: LatestMessages;
   #missed: number;
 
   constructor(session: Session, exchange: Exchange) {
     this.subscriptions = new Map();
     this.#session = session;
     this.#exchange = exchange;
-    this.#latest = new Map();
-    this.#bytes = 0;
+    this.#latest = new LatestMessages(exchange.pool);
     this.#missed = 0;
   }
 
   /** Like `Session.offer`, for a run of one topic. */
   offer(run: Run, keepsLatest: boolean): void {
     const session = this.#session;
-    const isKept = this.#latest.size !== 0 && this.#latest.has(run.topic);
-    if (!isKept && session.lanes.bytes + run.size <= ROOM) {
+    const latest = this.#latest;
+    if (session.lanes.bytes + run.size <= ROOM && latest.get(run.topic) === undefined) {
       session.offer(run);
       return;
     }
     this.#missed += run.frames;
     // Last values are kept in both modes, so every subscriber ends up with the newest one.
-    if (keepsLatest || run.isRetained || this.#isCrowdedOut) this.#keepLast(run);
+    if (keepsLatest || run.isRetained || this.#isCrowdedOut) latest.keep(run, this.#exchange.now);
+    while (latest.bytes > this.#exchange.settings.backlog) latest.remove(latest.oldest!);
   }
 
-  /** Queues kept messages until more than `most` bytes wait for the session. */
-  catchUp(most = ROOM / 2): void {
-    const session = this.#session;
-    const { since } = this;
-    if (since === null || session.lanes.bytes > most) return;
-    for (const [text, { run }] of this.#latest) {
-      if (session.lanes.bytes > most) break;
-      this.#forget(text);
-      this.#missed--;
-      if (run.isRetained) session.valueComes(text, run.lane);
-      session.offer(run);
+  /** Queues some kept messages, if the session has room. Their flush must call this again. */
+  catchUp(): void {
+    const { lanes } = this.#session;
+    const latest = this.#latest;
+    const most = lanes.frames + CATCHING_UP;
+    while (latest.oldest !== null && lanes.bytes <= ROOM / 2 && lanes.frames < most)
+      this.#queue(latest.oldest);
+  }
+
+  /** Queues the kept messages on the topics of a run. A newer subscription that holds is about to get the run. */
+  precede({ bytes, start, end, lane, isRetained }: Run): void {
+    for (let at = start; at < end && this.#latest.size > 0; at += readU32(bytes, at + OFFSET_TOTAL)) {
+      const topic = this.#exchange.topicTextOf(bytes, at);
+      // The kept value may have gone to another lane.
+      if (topic !== null && this.release(topic) && isRetained) this.#session.valueComes(topic, lane);
     }
+  }
+
+  /** Queues the kept message of `topic`, so that no newer one overtakes it. Returns false if there is none. */
+  release(topic: string): boolean {
+    const latest = this.#latest.get(topic);
+    if (latest !== undefined) this.#queue(latest);
+    return latest !== undefined;
+  }
+
+  #queue(latest: Latest): void {
+    const session = this.#session;
+    const { run, since } = latest;
+    this.#latest.remove(latest);
+    this.#missed--;
+    if (run.isRetained) session.valueComes(run.topic, run.lane);
+    session.offer(run);
     // The age keeps the numbers of departed senders from being reused.
-    for (const lane of [session.lanes.ahead, ...session.lanes.lanes]) lane.backdate(since);
+    session.lanes.lanes[run.lane].backdate(since);
   }
 
   /** Skipping subscriptions never queue this much, so a subscription that holds is behind. */
@@ -107,13 +118,13 @@ export class Skipping {
     if (session.pressure.state === PressureState.shedding) return;
     // Messages that go ahead may exceed the send limit. Half of that allowance stays for critical messages.
     if (session.handed - session.sendLimit > URGENT_ALLOWANCE / 2) return;
-    let topics = 0;
-    for (const [text, { run, since }] of this.#latest) {
-      if (topics++ === PASSING_TOPICS || lanes.ahead.bytes >= PASSING_BYTES) break;
-      this.#forget(text);
+    for (let topics = 0; topics < PASSING_TOPICS && lanes.ahead.bytes < PASSING_BYTES; topics++) {
+      const { oldest } = this.#latest;
+      if (oldest === null) return;
+      this.#latest.remove(oldest);
       this.#missed--;
-      session.offerAhead(run);
-      lanes.ahead.backdate(since);
+      session.offerAhead(oldest.run);
+      lanes.ahead.backdate(oldest.since);
     }
   }
 
@@ -127,57 +138,10 @@ export class Skipping {
 
   /** No kept message is older than this. Null if there is none. */
   get since(): number | null {
-    for (const { since } of this.#latest.values()) return since;
-    return null;
+    return this.#latest.oldest?.since ?? null;
   }
 
   clear(): void {
-    for (const text of this.#latest.keys()) this.#forget(text);
+    this.#latest.clear();
   }
-
-  /** Keeps the run's last frame in place of the topic's previous one. */
-  #keepLast(run: Run): void {
-    const { topic } = run;
-    // The topic keeps its place in the queue. Otherwise a topic that changes often would never get its turn.
-    const latest = this.#latest.get(topic) ?? { run: new Run(), isShared: false, since: this.#exchange.now };
-    const { run: kept } = latest;
-    this.#add(-kept.bytes.length);
-    const bytes = copyLastFrame(run, latest.isShared ? null : kept.bytes);
-    latest.isShared = run.copies !== null;
-    kept.open(run.from, bytes, 0, readU32(bytes, OFFSET_TOTAL)).setTopic(topic, run.entry, run.topicId);
-    kept.stamp = run.stamp;
-    kept.offset = run.offset;
-    this.#latest.set(topic, latest);
-    this.#add(bytes.length);
-    for (const oldest of this.#latest.keys()) {
-      if (this.#bytes <= this.#exchange.settings.backlog) break;
-      this.#forget(oldest);
-    }
-  }
-
-  #forget(text: string): void {
-    const latest = this.#latest.get(text);
-    if (latest === undefined) return;
-    this.#latest.delete(text);
-    this.#add(-latest.run.bytes.length);
-  }
-
-  #add(bytes: number): void {
-    this.#bytes += bytes;
-    this.#exchange.pool.held += bytes;
-  }
-}
-
-/** Returns a buffer that begins with the run's last frame. A small route reuses `spare` if the frame fits. */
-function copyLastFrame({ bytes, start, end, copies }: Run, spare: Uint8Array | null): Uint8Array {
-  if (copies?.lastFrame != null) return copies.lastFrame;
-  let last = start;
-  for (let at = start; at < end; at += readU32(bytes, at + OFFSET_TOTAL)) last = at;
-  if (copies !== null) {
-    copies.lastFrame = copyOf(bytes, last, end);
-    return copies.lastFrame;
-  }
-  if (spare === null || spare.length < end - last) return copyOf(bytes, last, end);
-  copyBytes(bytes, last, end, spare, 0);
-  return spare;
 }

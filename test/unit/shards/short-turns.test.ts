@@ -181,10 +181,33 @@ describe('a shard with many agents and patterns', () => {
     const kept = new Set<Uint8Array>();
     for (const session of sessions) {
       session.offer = ({ bytes }) => kept.add(bytes);
-      session.skipping!.catchUp(Number.POSITIVE_INFINITY);
+      session.skipping!.release('t');
     }
     assert.equal(kept.size, 2);
   });
+
+  for (const way of ['flushes', 'a handover'])
+    it(`leaves the newest messages of many topics alone at a subscribe, and sends them in steps of ${way}`, () => {
+      const { exchange, interest } = shards[0];
+      const sink = Object.assign(new Counter(), { unsent: 1e9 });
+      const session = open(shards[0], 'a', [], sink);
+      interest.subscribe(session, ['t.*'], 'latest');
+      const publisher = open(shards[0], 'publisher');
+      for (let i = 0; i < 10_000; i++) publish(shards[0], publisher, `t.${i}`, 2, 8);
+      const { frames } = session.lanes;
+      const offers = mock.method(session, 'offer').mock;
+      interest.subscribe(session, ['t.**']);
+      assert.equal(offers.callCount(), 0);
+      sink.unsent = 0;
+      const spill = session.spill();
+      while (!session.lanes.empty) {
+        const before = offers.callCount();
+        if (way === 'flushes') session.flush(exchange.now);
+        else spill.next();
+        assert.ok(offers.callCount() - before <= 256);
+      }
+      assert.equal(frames + offers.callCount(), 10_000);
+    });
 
   it('keeps the age of the newest message when it enters the backlog', () => {
     const { exchange, interest } = shards[0];

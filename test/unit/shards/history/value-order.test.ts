@@ -221,6 +221,20 @@ describe('last values of one topic, published on four shards', () => {
     bench.check();
   });
 
+  it('reach a new subscription in order while the shard keeps an older value for the same agent', async () => {
+    const bench = await Bench.open();
+    const { exchange, interest, retained, sessions } = bench.node.shards[2];
+    const session = sessions.locate('reader-2') as Session;
+    interest.subscribe(session, ['s.*'], 'latest');
+    bench.stall(2, true);
+    for (let i = 0; i < 3; i++) bench.publish(2, 's.a', 2, true, 60_000);
+    bench.publish(0, 's.a', 4, true);
+    interest.subscribe(session, ['s.a']);
+    retained.give(exchange, session, ['s.a']);
+    await bench.settle();
+    assert.deepEqual(bench.readers[2].heard.map(Number), [0, 1, 2, 3, 3]);
+  });
+
   it('reach a new subscriber over several turns if they are large', async () => {
     const bench = await Bench.open();
     const topics = Array.from({ length: 10 }, (_, i) => `s.${i}`);
