@@ -39,6 +39,7 @@ import type { OutgoingTopic } from './sending/outgoing-topics.js';
 import { CLOSE_LIMIT, ClientSession } from './session.js';
 import { type LoadEd25519, NO_KEYS, openKeyring } from './signing/keyring.js';
 import {
+  ActiveSubscription,
   drainingError,
   type ServeOptions,
   type SubscribeOptions,
@@ -147,8 +148,10 @@ export class Agent {
     const subscribing = subscriptions.add(target, handler, options);
     const warning = typeof target === 'string' ? wildcardWarning(target) : null;
     if (warning !== null) events.warning(warning, true);
-    await dispatch.runs.noteSubscribe(subscriptions.made);
-    return subscribing;
+    const caller = await dispatch.runs.noteSubscribe(subscriptions.made);
+    const subscription = await subscribing;
+    if (subscription instanceof ActiveSubscription) caller?.addStream(subscription);
+    return subscription;
   }
 
   /**

@@ -60,8 +60,8 @@ export async function finishWork(
 
 /**
  * Ends the subscriptions once no handler may be reading a stream. An agent that is behind first ends those that
- * are older than its handlers. If its backlog still grows, it ends the others too, unless a running handler has
- * subscribed itself. That handler would wait for ever.
+ * are older than its handlers. If its backlog still grows, it ends the others too, unless a running handler
+ * made one of them. That handler would wait for ever.
  */
 async function endSubscriptions(session: ClientSession): Promise<void> {
   const { dispatch, subscriptions } = session;
@@ -76,7 +76,7 @@ async function endSubscriptions(session: ClientSession): Promise<void> {
     await withdraw(runs.firstNeeded);
     const { waitingBytes } = dispatch;
     const isGrowing = (): boolean => dispatch.waitingBytes > waitingBytes || dispatch.isFarBehind;
-    await finishStreams(session, () => isGrowing() && !runs.hasSubscriber);
+    await finishStreams(session, () => isGrowing() && !runs.hasOpenStream);
   }
   await withdraw(made);
 }

@@ -35,6 +35,12 @@ export interface HandlerSlot {
   vacate(message: Message): void;
 }
 
+/** A subscription, as far as a running handler needs to know it. */
+interface Stream {
+  readonly active: boolean;
+}
+const NO_STREAMS: readonly Stream[] = [];
+
 /**
  * One call of a handler, until its promise settles. The object is then reused, so a call allocates no object
  * or closure.
@@ -57,8 +63,8 @@ export class RunningHandler {
   subscribesBefore: number;
   /** It was running when `drain()` began. */
   predatesDrain: boolean;
-  /** It has awaited `subscribe()` itself. */
-  hasSubscribed: boolean;
+  /** The live subscriptions whose `subscribe()` it has awaited. */
+  streams: readonly Stream[];
 
   constructor(runs: RunningHandlers) {
     this.handler = '';
@@ -75,7 +81,11 @@ export class RunningHandler {
     this.label = null;
     this.subscribesBefore = 0;
     this.predatesDrain = false;
-    this.hasSubscribed = false;
+    this.streams = NO_STREAMS;
+  }
+
+  addStream(stream: Stream): void {
+    this.streams = [...this.streams.filter(({ active }) => active), stream];
   }
 }
 
@@ -132,19 +142,17 @@ export class RunningHandlers {
     return this.all.reduce((first, run) => Math.min(first, run.subscribesBefore), this.subscribeCount);
   }
 
-  /** Whether a running handler has awaited `subscribe()` itself. */
-  get hasSubscriber(): boolean {
-    return this.all.some((run) => run.hasSubscribed);
+  /** Whether a running handler still has a subscription that it made. */
+  get hasOpenStream(): boolean {
+    return this.all.some(({ streams }) => streams.some(({ active }) => active));
   }
 
-  /** The agent has now made `count` live subscriptions. Await this, or the calling handler is not found. */
-  async noteSubscribe(count: number): Promise<void> {
+  /** The agent has now made `count` live subscriptions. Resolves with the handler that awaits the last one. */
+  async noteSubscribe(count: number): Promise<RunningHandler | undefined> {
     // A calling handler counts as running only once it has returned its promise.
     await null;
     this.subscribeCount = count;
-    if (this.all.length === 0) return;
-    const caller = await this.caller();
-    if (caller !== undefined) caller.hasSubscribed = true;
+    return this.all.length === 0 ? undefined : await this.caller();
   }
 
   beginDrain(): void {
@@ -194,7 +202,7 @@ export class RunningHandlers {
     run.since = 0;
     run.label = null;
     run.predatesDrain = false;
-    run.hasSubscribed = false;
+    run.streams = NO_STREAMS;
     if (this.spare.length < MAX_SPARE) this.spare.push(run);
   }
 

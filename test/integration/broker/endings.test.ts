@@ -233,7 +233,7 @@ describe('endings and time limits on four shards', () => {
     await writer.publish('study', '', { assured: true });
     await until('the stream', async () => (await writer.route('epic')).agents.length > 0);
     const drained = worker.drain();
-    // A drain bears a growing backlog for two seconds, unless a task has subscribed itself.
+    // A drain would end any other subscription after two seconds of this.
     for (const end = performance.now() + 3000; performance.now() < end; await roundTrip(worker))
       writer.publish('epic', 'and');
     writer.publish('epic', 'The end');
@@ -250,7 +250,9 @@ describe('endings and time limits on four shards', () => {
       const worker = await join(node.url, { maxBuffered: 1024 * 1024 });
       const writer = await join(node.url);
       let hasBegun = false;
-      const work = () => {
+      const work = async () => {
+        // A stream that has ended keeps nothing alive.
+        await (await worker.subscribe('brook', never)).unsubscribe();
         hasBegun = true;
         return never();
       };
