@@ -56,7 +56,7 @@ export interface LinkOut {
 export interface LinkReader {
   /**
    * Handles one record, and must not throw. `src` is only valid during the call. Returns false if the record is
-   * a last value that must wait for older ones. The link then offers it again, and each offer brings it closer.
+   * a last value that must wait for older ones. The link then offers it again. Each offer reads more of them.
    */
   onRecord(
     from: number,

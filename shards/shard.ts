@@ -1,5 +1,6 @@
 /** Puts one shard together: everything between its connections and its links, but not its process. */
 
+import { LONG_STEP, type Steps } from '../lib/chores.js';
 import type { BrokerConfig } from '../lib/config/index.js';
 import { type ErrorCode, FlowbusError } from '../lib/errors.js';
 import type { Links } from '../lib/links.js';
@@ -347,9 +348,15 @@ export class Shard implements ExchangeHost, MailboxHost, ShardParts {
     this.sessions.pause();
     this.limiter.pacer.lift();
     this.mailboxes.stopTimers();
+    this.exchange.chores.start('the last publishes', this.#sayFinished());
+    this.exchange.endTurn();
+  }
+
+  /** The other shards dismiss their subscribers after `finished`, so the last values that wait go first. */
+  *#sayFinished(): Steps {
+    while (this.retained.hasWaiting) yield LONG_STEP;
     const finished = encodeControlMessage({ t: 'finished' });
     for (const peer of this.exchange.peers) peer?.tellBothPaths(finished);
-    this.exchange.endTurn();
   }
 
   /**

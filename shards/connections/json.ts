@@ -400,13 +400,15 @@ export class JsonConnection implements Sink, PacedClient {
     const isCall = extensions.replyTo !== undefined || extensions.correlation !== undefined;
     const passes = isCall || lane === LANE_CRITICAL;
     if (!passes && this.#held!.keeps(publish)) return;
-    // A last value must not overtake older messages of its topic that are held.
-    if (retain) {
-      const older = this.#held!.release(topic);
-      if (session.credit.holds.has(topic)) this.#held!.hold(topic);
-      for (const one of older) this.#publishLater(session, one);
-    }
+    if (retain) this.#publishHeldOn(session, topic);
     this.#publishNow(session, publish);
+  }
+
+  /** Call before a last value passes a hold. It must not overtake the older messages of its topic. */
+  #publishHeldOn(session: Session, topic: string): void {
+    const older = this.#held!.release(topic);
+    if (session.credit.holds.has(topic)) this.#held!.hold(topic);
+    for (const one of older) this.#publishLater(session, one);
   }
 
   #publishNow(session: Session, { message, reference }: HeldPublish): void {
@@ -443,6 +445,7 @@ export class JsonConnection implements Sink, PacedClient {
 
   /** Publishes an assured message, and answers when the mailboxes have stored or refused it. */
   #storeNow(session: Session, { message, reference: ref }: HeldPublish, id: string): void {
+    if (message.retain) this.#publishHeldOn(session, message.topic);
     try {
       const bytes = this.#publisher.store(session, message, (stored, code, text, isDuplicate) => {
         if (session.sink !== this) return;

@@ -19,7 +19,14 @@ import { BatchReader, Step } from '../../lib/wire/batch.js';
 import { batchChecksumHolds } from '../../lib/wire/batch-checksum.js';
 import { checksumHolds, Seeds } from '../../lib/wire/checksum.js';
 import { EXTENSION_FLAGS, Extension, Extensions, SINGLE } from '../../lib/wire/extensions.js';
-import { ANSWERED_FLAGS, Flag, FrameType, OFFSET_FLAGS } from '../../lib/wire/frame.js';
+import {
+  ANSWERED_FLAGS,
+  Flag,
+  FrameType,
+  OFFSET_FLAGS,
+  OFFSET_TOPIC_ID,
+  readU32,
+} from '../../lib/wire/frame.js';
 import { utf8 } from '../../lib/wire/text.js';
 import { spellOut } from '../../lib/wire/writer.js';
 import type { History } from '../history/history.js';
@@ -334,8 +341,11 @@ export class Publishing {
   /** Whether the publish frame at `bytes[start]` is a last value that must wait. See `Retained.mustWait`. */
   mustWait(bytes: Uint8Array, start: number): boolean {
     if ((bytes[start + OFFSET_FLAGS] & Flag.retain) === 0) return false;
-    const topic = this.#exchange.topicTextOf(bytes, start);
-    return topic !== null && this.#retained.mustWait(this.#exchange, topic);
+    const exchange = this.#exchange;
+    // An agent that was handed over may use the id of its former shard.
+    const topic =
+      exchange.topicTextOf(bytes, start) ?? exchange.topicIds.textOf(readU32(bytes, start + OFFSET_TOPIC_ID));
+    return topic !== undefined && this.#retained.mustWait(exchange, topic);
   }
 
   /** Stores the run's frame as its topic's last value. The caller then delivers it, also to `peers`. */

@@ -37,7 +37,7 @@ export interface Connection {
    */
   readonly isBusy: boolean;
   /**
-   * Handles one WebSocket message. Returns the part that did not fit into this turn's share, or null. A binary
+   * Handles one WebSocket message. Returns the part that must wait for a later turn, or null. A binary
    * connection must copy the bytes that it keeps, because the next read overwrites them.
    */
   receive(data: Buffer, binary: boolean): Buffer | null;
@@ -188,7 +188,7 @@ class PacedSocket extends WebSocket implements ClientSocket, Borrower {
     for (const bytes of takeUnparsed(this).reverse()) this._socket.unshift(owned(bytes));
   }
 
-  /** Returns the part that did not fit into this turn's share, or null. */
+  /** Returns the part that must wait for a later turn, or null. */
   #pass(data: Buffer, binary: boolean): Buffer | null {
     return this.#isSpent() ? data : this[kConnection].receive(data, binary);
   }

@@ -13,7 +13,7 @@ import type { RetainedValue } from './retained-value.js';
 
 /** Beyond this many bytes the table is cleared: messages arrive faster than they can be put in order. */
 const MAX_BYTES = 16 * 1024 * 1024;
-/** Each value counts this many bytes more, which bounds their number. Its objects take several times as much. */
+/** Bytes added per value, to bound the number of values. The heap needs several times as much. */
 const OVERHEAD = 64;
 /** A message that has not arrived after this time (ms) is lost: its worker died, or had no room for it. */
 const LOST_AFTER = 2000;

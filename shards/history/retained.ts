@@ -33,7 +33,7 @@ const MARGIN = 512;
 /** Records of the log that are read in one step. */
 const LOG_STEP = 4;
 /** One call of `mustWait` delivers older values for this long (ms). */
-const CATCHING_UP = 0.5;
+const CATCH_UP_TIME = 0.5;
 /** The `Exchange.work` of one value. A worker's first values take a millisecond each. */
 const VALUE_WORK = WORK_PER_CLOCK_READ / 4;
 /** The values of one turn get times this far apart (ms), so that the times keep their order. */
@@ -223,24 +223,26 @@ export class Retained {
    * call delivers some of them. It handles other workers' records on the way, and so may end a session.
    */
   mustWait(exchange: Exchange, topic: string): boolean {
-    if (this.#shared === null || !this.#advance(exchange, topic, null)) return false;
-    const end = performance.now() + CATCHING_UP;
-    while (this.#advance(exchange, topic, null)) if (performance.now() >= end) return true;
+    if (this.#shared === null || !this.#advanceLocal(exchange, topic)) return false;
+    const end = performance.now() + CATCH_UP_TIME;
+    while (this.#advanceLocal(exchange, topic)) if (performance.now() >= end) return true;
     return false;
   }
 
-  /** Delivers the values of `topic` that are in flight: those before `value`, or all if that is null. */
-  *giveOlder(exchange: Exchange, topic: string, value: RetainedValue | null = null): Steps {
-    if (this.#knowsOlder(topic, value) && this.#inFlight.missing(topic, value) === null) return;
-    // The first steps of a chore have no time limit, and one record of a link can take a millisecond.
-    yield LONG_STEP;
-    while (this.#advance(exchange, topic, value)) yield;
+  /** Ends when a local agent may publish a value of `topic`. Start it after `mustWait` has returned true. */
+  *catchUp(exchange: Exchange, topic: string): Steps {
+    do yield LONG_STEP;
+    while (this.mustWait(exchange, topic));
+  }
+
+  /** Whether a local agent's value waits for older ones. */
+  get hasWaiting(): boolean {
+    return !this.#holds.isEmpty;
   }
 
   /** Call right before a local agent publishes a value. It takes long unless `mustWait` has returned false. */
   giveOlderNow(exchange: Exchange, topic: string): void {
-    while (this.#advance(exchange, topic, null));
-    this.#holds.release(topic);
+    while (this.#advanceLocal(exchange, topic));
   }
 
   /**
@@ -275,23 +277,38 @@ export class Retained {
     return 'due';
   }
 
+  /** Delivers the predecessors of `value` that are in flight. */
+  *#giveOlder(exchange: Exchange, value: RetainedValue): Steps {
+    const { topic } = value;
+    if (this.#readLogStep(topic, value) && this.#inFlight.missing(topic, value) === null) return;
+    // The first steps of a chore have no time limit, and one record of a link can take a millisecond.
+    yield LONG_STEP;
+    while (this.#advance(exchange, topic, value)) yield;
+  }
+
+  /** `#advance` for a value that a local agent wants to publish. */
+  #advanceLocal(exchange: Exchange, topic: string): boolean {
+    const waits = this.#advance(exchange, topic, null);
+    if (waits) this.#holds.waits(exchange, topic);
+    else this.#holds.release(topic);
+    return waits;
+  }
+
   /**
    * Takes one step towards delivering the values of `topic` before `value`, or all if that is null. Returns
    * false if none is missing.
    */
   #advance(exchange: Exchange, topic: string, value: RetainedValue | null): boolean {
-    if (this.#knowsOlder(topic, value)) {
-      const next = this.#inFlight.missing(topic, value);
-      if (next === null) return false;
-      // A message that is not in its link is held up by a full link or a stalled worker.
-      if (!exchange.readAhead(next.slot, next.isUrgent)) this.#giveEarly(exchange, next);
-    }
-    if (value === null) this.#holds.waits(exchange, topic);
+    if (!this.#readLogStep(topic, value)) return true;
+    const next = this.#inFlight.missing(topic, value);
+    if (next === null) return false;
+    // A message that is not in its link is held up by a full link or a stalled worker.
+    if (!exchange.readAhead(next.slot, next.isUrgent)) this.#giveEarly(exchange, next);
     return true;
   }
 
   /** Reads a piece of the log. Returns true once it is read up to `value`, or else to the stored value of `topic`. */
-  #knowsOlder(topic: string, value: RetainedValue | null): boolean {
+  #readLogStep(topic: string, value: RetainedValue | null): boolean {
     const { store, log } = this.#shared!;
     return log.readAll(value?.serial ?? store.serialOf(topic), 4 * LOG_STEP);
   }
@@ -424,7 +441,7 @@ export class Retained {
     this.#startLate(exchange);
     yield* this.#readLog(serial);
     this.#snapshots ??= new Snapshots(this.#shared!.store, exchange.chores, (value) =>
-      this.giveOlder(exchange, value.topic, value),
+      this.#giveOlder(exchange, value),
     );
     yield* this.#snapshots.begin(request, serial);
   }
@@ -442,7 +459,7 @@ export class Retained {
     if (session.ended || !this.isStored(value)) return;
     this.#markGiven(value);
     const size = value.toPast(OUT, stream, 0, exchange.clock);
-    session.skipping?.release(value.topic);
+    session.skipping?.queueKeptValue(value.topic);
     if (stream === 0) session.valueComes(value.topic, LANE_NORMAL);
     if (!session.deliver(LANE_NORMAL, OUT, 0, size, 1)) session.missing(1);
   }
@@ -524,7 +541,7 @@ export class Retained {
 
   *#giveToAll(exchange: Exchange, value: RetainedValue): Steps {
     if (value.hasExpired(exchange.clock)) return;
-    yield* this.giveOlder(exchange, value.topic, value);
+    yield* this.#giveOlder(exchange, value);
     const { listeners } = exchange.route(value.topic);
     countVisits(listeners.length);
     for (const session of listeners) this.#put(exchange, session, value, 0);

@@ -20,6 +20,10 @@ export class ValueHolds {
   /** By topic. A connection waits for one topic at a time. */
   readonly #waits = new Map<string, Wait>();
 
+  get isEmpty(): boolean {
+    return this.#waits.size === 0;
+  }
+
   /** Call each time that a local value has to wait. */
   waits(exchange: Exchange, topic: string): void {
     const wait = this.#waits.get(topic);
@@ -39,7 +43,7 @@ export class ValueHolds {
     this.#waits.delete(topic);
   }
 
-  /** Call periodically. Ends the waits of values that were refused, or whose agents have left. */
+  /** Call periodically. Ends the waits of values whose agents have left. */
   check(): void {
     for (const [topic, wait] of this.#waits) {
       if (!wait.isRecent) this.release(topic);

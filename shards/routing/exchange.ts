@@ -313,7 +313,7 @@ export class Exchange {
     for (let i = 0; i < sessions.length; i++) {
       const session = sessions[i];
       if (!session.takes(run)) continue;
-      session.skipping?.precede(run);
+      session.skipping?.queueKeptBefore(run);
       session.offer(run);
     }
     for (let i = 0; i < skipping.length; i++) {

@@ -16,7 +16,7 @@ import type { Session } from './session.js';
  */
 const ROOM = 128 * 1024;
 /** The most kept messages that one flush queues. */
-const CATCHING_UP = 256;
+const KEPT_PER_FLUSH = 256;
 /** The most topics and bytes that pass the backlog of other subscriptions in one check. */
 const PASSING_TOPICS = 32;
 const PASSING_BYTES = 16 * 1024;
@@ -68,25 +68,26 @@ export class Skipping {
   catchUp(): void {
     const { lanes } = this.#session;
     const latest = this.#latest;
-    const most = lanes.frames + CATCHING_UP;
+    const most = lanes.frames + KEPT_PER_FLUSH;
     while (latest.oldest !== null && lanes.bytes <= ROOM / 2 && lanes.frames < most)
       this.#queue(latest.oldest);
   }
 
-  /** Queues the kept messages on the topics of a run. A newer subscription that holds is about to get the run. */
-  precede({ bytes, start, end, lane, isRetained }: Run): void {
+  /** Call before a `hold` subscription gets the run. The run must not overtake kept messages of its topics. */
+  queueKeptBefore({ bytes, start, end, lane, isRetained }: Run): void {
     for (let at = start; at < end && this.#latest.size > 0; at += readU32(bytes, at + OFFSET_TOTAL)) {
-      const topic = this.#exchange.topicTextOf(bytes, at);
+      const latest = this.#latest.get(this.#exchange.topicTextOf(bytes, at) ?? '');
+      if (latest === undefined) continue;
+      this.#queue(latest);
       // The kept value may have gone to another lane.
-      if (topic !== null && this.release(topic) && isRetained) this.#session.valueComes(topic, lane);
+      if (isRetained) this.#session.valueComes(latest.run.topic, lane);
     }
   }
 
-  /** Queues the kept message of `topic`, so that no newer one overtakes it. Returns false if there is none. */
-  release(topic: string): boolean {
+  /** Call before the session gets the stored value of `topic`. A kept value may be older. */
+  queueKeptValue(topic: string): void {
     const latest = this.#latest.get(topic);
-    if (latest !== undefined) this.#queue(latest);
-    return latest !== undefined;
+    if (latest?.run.isRetained) this.#queue(latest);
   }
 
   #queue(latest: Latest): void {

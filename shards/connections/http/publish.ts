@@ -84,10 +84,10 @@ export class HttpPublishers {
   }
 
   /** Resolves when a message on `topic` may go. Returns undefined if it may go now. See `Retained.mustWait`. */
-  olderValues(topic: string, retain: boolean): Promise<void> | undefined {
+  awaitOlderValues(topic: string, retain: boolean): Promise<void> | undefined {
     const { retained, exchange } = this.#context;
     if (retain && !this.#catchingUp.has(topic) && retained.mustWait(exchange, topic)) {
-      const given = exchange.chores.run('older last values', retained.giveOlder(exchange, topic));
+      const given = exchange.chores.run('older last values', retained.catchUp(exchange, topic));
       this.#catchingUp.set(
         topic,
         given.finally(() => this.#catchingUp.delete(topic)),

@@ -121,7 +121,7 @@ async function publish(call: AuthorisedCall, { context, bodies, publishers }: Ht
   const body = await bodies.read(req, roomFor(topic, options, context.maxPayload));
   context.limiter.charge(rights, 'bytes', body.length);
   const { payload, encoding, warning } = payloadOf(req.headers['content-type'], body);
-  await publishers.olderValues(topic, options.retain);
+  await publishers.awaitOlderValues(topic, options.retain);
   const publisher = publishers.of(rights);
   if (assured) return { ...(await publisher.store(topic, payload, encoding, options, id)), warning };
 

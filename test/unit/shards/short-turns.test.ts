@@ -181,7 +181,8 @@ describe('a shard with many agents and patterns', () => {
     const kept = new Set<Uint8Array>();
     for (const session of sessions) {
       session.offer = ({ bytes }) => kept.add(bytes);
-      session.skipping!.release('t');
+      session.lanes.clear();
+      session.skipping!.catchUp();
     }
     assert.equal(kept.size, 2);
   });

@@ -419,7 +419,7 @@ describe('a last value behind many older ones in a link', () => {
       client.connection.alive();
       rest &&= client.connection.receive(rest, isBinary);
     };
-    return { session, send };
+    return { client, session, send };
   }
 
   it('waits in its own link', async () => {
@@ -458,7 +458,7 @@ describe('a last value behind many older ones in a link', () => {
     const options = { lane: 2, retain: true, ttl: null, key: null, delay: null, retry: null };
     fillLink();
     new HttpPublishers(context)
-      .olderValues('s.a', true)
+      .awaitOlderValues('s.a', true)
       ?.then(() =>
         new HttpPublisher(context, 'http').publish('s.a', Buffer.from(NEWEST), Encoding.text, options),
       );
@@ -470,6 +470,35 @@ describe('a last value behind many older ones in a link', () => {
     bench.publish(1, 's.a', 2, true);
     context.retained.give(context.exchange, context.sessions.locate('reader-2') as Session, ['s.*']);
     await assertShortTurns();
+  });
+
+  it('leaves before a stopping shard tells the others that it has finished', async () => {
+    const { send } = await connect('binary');
+    const { shards, wires } = bench.node;
+    const peer = shards[3].exchange.peers[2]!;
+    fillLink();
+    send();
+    shards[2].drain();
+    await assertShortTurns(() => {
+      for (const urgent of [true, false]) wires.deliverPath(3, 2, urgent, 9);
+      if (context.retained.hasWaiting) assert.equal(peer.unfinished, 2);
+      send();
+    });
+    await bench.settle();
+    assert.equal(peer.unfinished, 0);
+  });
+
+  it('holds nobody once it waits only for a hold of its own, and no assured value overtakes it', async () => {
+    const { client, session, send } = await connect('json');
+    session.credit.hold('s.a');
+    bench.publish(0, 's.a', 2, true);
+    send();
+    assert.equal(context.retained.hasWaiting, false);
+    client.receive(
+      Buffer.from('{"op":"publish","assured":true,"topic":"s.a","retain":true,"data":1}'),
+      false,
+    );
+    assert.deepEqual(bench.readers[2].heard.slice(0, 2), ['0', NEWEST]);
   });
 
   for (const ending of ['is published', 'is abandoned'])

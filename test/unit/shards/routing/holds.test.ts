@@ -133,6 +133,8 @@ describe('holds by topic', () => {
       ],
     );
     assert.equal(other.messages.length, 1);
+    // On a busy machine, the held messages would need more than one turn.
+    context.share.isSpent = () => false;
     handles(slow, Number.MAX_SAFE_INTEGER);
     await turn();
     handles(slow, Number.MAX_SAFE_INTEGER);
