@@ -6,7 +6,7 @@
  * One topic may have tens of thousands of values in flight, so no lookup walks them.
  */
 
-import { hashOf } from '../../lib/large-map.js';
+import { hashOf, LargeMap } from '../../lib/large-map.js';
 import { Fifo } from '../../lib/queues/fifo.js';
 import { OFFSET_CHECKSUM, OFFSET_SEQUENCE, readU32 } from '../../lib/wire/frame.js';
 import type { RetainedValue } from './retained-value.js';
@@ -22,11 +22,11 @@ const REMEMBERED = 60_000;
 
 export class InFlightValues {
   /** All values, by `keyOf` their frame. Equal frames keep their order. */
-  readonly #byFrame = new Map<number, RetainedValue[]>();
+  #byFrame = new LargeMap<number, RetainedValue[]>();
   /** The values that local sessions have not received from the log either. */
   readonly #missing = new Set<RetainedValue>();
   /** By topic, one queue per worker, since a worker logs in order. The first value of each queue is missing. */
-  readonly #queues = new Map<string, Fifo<RetainedValue>[]>();
+  #queues = new LargeMap<string, Fifo<RetainedValue>[]>();
   #bytes = 0;
 
   add(value: RetainedValue): void {
@@ -122,9 +122,9 @@ export class InFlightValues {
   }
 
   #clear(): void {
-    this.#byFrame.clear();
+    this.#byFrame = new LargeMap();
     this.#missing.clear();
-    this.#queues.clear();
+    this.#queues = new LargeMap();
     this.#bytes = 0;
   }
 }
