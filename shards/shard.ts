@@ -352,8 +352,9 @@ export class Shard implements ExchangeHost, MailboxHost, ShardParts {
     this.exchange.endTurn();
   }
 
-  /** The other shards dismiss their subscribers after `finished`, so the last values that wait go first. */
+  /** The other shards dismiss their subscribers after `finished`, so the publishes that wait go first. */
   *#sayFinished(): Steps {
+    for (const session of this.sessions.all()) while (session.sink?.hasWaitingInput) yield LONG_STEP;
     while (this.retained.hasWaiting) yield LONG_STEP;
     const finished = encodeControlMessage({ t: 'finished' });
     for (const peer of this.exchange.peers) peer?.tellBothPaths(finished);

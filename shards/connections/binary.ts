@@ -103,6 +103,10 @@ export class BinaryConnection implements Sink {
     return this.#session?.isBehind === true && !this.#socket.destroyed;
   }
 
+  get hasWaitingInput(): boolean {
+    return this.#ws.hasWaitingInput;
+  }
+
   receive(data: Buffer, binary: boolean): Buffer | null {
     if (this.#state === State.closed) return null;
     if (!binary) {

@@ -1,5 +1,6 @@
 /** The commands that the binary protocol, the JSON protocol and the HTTP API share, with their checks. */
 
+import { LONG_STEP, type Steps } from '../../lib/chores.js';
 import type { AgentRecord } from '../../lib/directory.js';
 import { type Directory, publicRecord } from '../../lib/directory.js';
 import { FlowbusError } from '../../lib/errors.js';
@@ -20,7 +21,7 @@ import { type JsonAgentRecord, jsonRecord } from '../../lib/wire/json.js';
 import type { Opened } from '../agents/sessions.js';
 import { type ConsumeSpec, nameOf } from '../control/consume-spec.js';
 import { NO_SETTINGS } from '../mailboxes/home-record.js';
-import type { Session } from '../routing/session.js';
+import { Session } from '../routing/session.js';
 import type { ConnectionContext } from './context.js';
 import { shardOfSession } from './sockets.js';
 
@@ -120,6 +121,16 @@ function openSession(context: ConnectionContext, hello: Hello, identity: Identit
   return { opened, rights, withdrawn };
 }
 
+/** The longest wait of a hello for the agent's earlier input (ms). The SDK gives up after 10 s. */
+const EARLIER_INPUT_LIMIT = 8000;
+
+/** A new connection ends the agent's old one, whose input may still wait behind older last values. */
+function* awaitEarlierInput({ sessions, exchange }: ConnectionContext, agentId: string): Steps {
+  const old = sessions.locate(agentId);
+  const end = exchange.clock + EARLIER_INPUT_LIMIT;
+  while (old instanceof Session && old.sink?.hasWaitingInput && exchange.clock < end) yield LONG_STEP;
+}
+
 /**
  * Admits an agent: checks and authorises its hello, opens its session, and waits until all live shards know
  * it. If it rejects, nothing of the agent is left behind. `gone` says whether the connection was lost
@@ -132,10 +143,12 @@ export async function admit(
   welcome: (opened: Opened | null) => void,
 ): Promise<void> {
   checkHello(hello, context.maxPayload);
-  const { authorise, guard } = context;
+  const { authorise, guard, retained, exchange } = context;
   const identity =
     authorise === null ? withoutToken(hello.agentId) : await authorise(hello.token, hello.agentId);
   if (guard.awaitedFile !== null) await guard.awaitedFile;
+  if (retained.hasWaiting)
+    await exchange.chores.run('a returning agent', awaitEarlierInput(context, hello.agentId));
   const open = (): Admitted | null => (gone() ? null : openSession(context, hello, identity));
   // Many tokens may be verified at the same moment, so spread their sessions over several turns.
   const admitted = authorise === null ? open() : await context.share.run(open);

@@ -122,6 +122,10 @@ export class JsonConnection implements Sink, PacedClient {
     return this.#socket.writableLength > MANY_UNREAD;
   }
 
+  get hasWaitingInput(): boolean {
+    return this.#ws.hasWaitingInput;
+  }
+
   receive(data: Buffer, binary: boolean): Buffer | null {
     if (this.#state === State.closed) return null;
     if (binary) {

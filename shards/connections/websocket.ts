@@ -56,6 +56,8 @@ export interface ClientSocket extends WebSocket {
   proceed(): void;
   /** One side has begun to close, or the socket has ended. Its `close` event takes some more turns. */
   readonly isClosing: boolean;
+  /** See `Sink.hasWaitingInput`. */
+  readonly hasWaitingInput: boolean;
   /** These three do the socket's part of `Movable`. */
   readonly canMove: boolean;
   freeze(): void;
@@ -260,6 +262,10 @@ class PacedSocket extends WebSocket implements ClientSocket, Borrower {
       // Keep reading and dropping input. Unread input would keep the client from learning the reason.
       this.resume();
     }
+  }
+
+  get hasWaitingInput(): boolean {
+    return this.#waiting !== null && !this.#isFrozen && !this[kConnection].isBusy;
   }
 
   get isClosing(): boolean {

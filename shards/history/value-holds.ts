@@ -6,8 +6,8 @@ import type { Exchange } from '../routing/exchange.js';
 import { Holds } from '../routing/holds.js';
 import type { SenderId } from '../routing/sender-ids.js';
 
-/** How long a value waits before the other publishers are held (ms). */
-const HOLD_AFTER = 100;
+/** How long a value waits before the other publishers are held (ms). A hold refuses HTTP requests. */
+const HOLD_AFTER = 1000;
 
 interface Wait {
   readonly since: number;

@@ -50,6 +50,8 @@ export interface Sink extends Partial<Movable> {
   readonly unsent: number;
   /** The connection is closing, and can deliver nothing more. Messages then wait for a resume. */
   readonly isClosing?: boolean;
+  /** The shard has read input from the client, and will handle it in a later turn. */
+  readonly hasWaitingInput?: boolean;
   /** Like `Session.isBehind`, for connections that queue their answers outside the session's lanes. */
   readonly isBehind?: boolean;
   /** Writes the chunk, then returns it to the pool. */

@@ -5,7 +5,7 @@ import type { RunningNode } from '../../../shards/processes/primary.js';
 import { JsonClient } from '../../support/json-client.js';
 import { closeSockets } from '../../support/sockets.js';
 import { until } from '../../support/until.js';
-import { closeAgents, join, metric, nameOn, startBroker } from './node.js';
+import { closeAgents, join, metric, nameOn, pidOf, startBroker } from './node.js';
 import { RawAgent } from './raw-agent.js';
 
 const SHARDS = 4;
@@ -171,5 +171,57 @@ describe('last values that several programs publish', () => {
     await until('all values', () => client.messages.length === 1000);
     client.end();
     assert.equal(client.received[1].op, 'ack');
+  });
+});
+
+describe('last values that wait behind a backlog of their shard', () => {
+  const BACKLOG = 8000;
+  const WAITING = Array.from({ length: 50 }, (_, i) => String(i));
+  const writerId = nameOn(0, 'writer', SHARDS);
+  let node: RunningNode;
+  /** The writer's values, as an agent on another shard has heard them. */
+  let heard: string[];
+
+  beforeEach(async () => {
+    node = await startBroker({ shards: SHARDS });
+    const writer = await join(node.url, { agentId: writerId, reconnect: false });
+    writer.on('disconnect', () => {}).on('error', () => {});
+    const [near, busy, far] = await Promise.all(
+      [0, 1, 2].map((slot) => join(node.url, nameOn(slot, 'other', SHARDS))),
+    );
+    heard = [];
+    await near.subscribe('gate', () => {});
+    await far.subscribe('gate', (message) => heard.push(message.text()));
+    let rings = 0;
+    await far.subscribe('bell', () => rings++);
+    process.kill(pidOf(node, 0), 'SIGSTOP');
+    try {
+      for (let i = 0; i < BACKLOG; i++) busy.publish('gate', 'old', { retain: true });
+      await until('the backlog', () => heard.length === BACKLOG);
+      heard = [];
+      // This message shares a batch with the values, and shows when the shard has read them.
+      writer.publish('bell', '');
+      for (const value of WAITING) writer.publish('gate', value, { retain: true });
+      await far.agents({ limit: 1 });
+    } finally {
+      process.kill(pidOf(node, 0), 'SIGCONT');
+    }
+    await until('the batch', () => rings === 1);
+  });
+  afterEach(async () => {
+    await closeAgents();
+    await node.stop();
+  });
+
+  it('leave before a new connection replaces their publisher', async () => {
+    (await join(node.url, writerId)).publish('gate', 'new', { retain: true });
+    await until('the new value', () => heard.includes('new'));
+    assert.deepEqual(heard, [...WAITING, 'new']);
+  });
+
+  it('leave before the node stops', async () => {
+    await node.stop();
+    await until('all values', () => heard.length === WAITING.length);
+    assert.deepEqual(heard, WAITING);
   });
 });

@@ -502,7 +502,7 @@ describe('a last value behind many older ones in a link', () => {
   });
 
   for (const ending of ['is published', 'is abandoned'])
-    it(`holds the other publisher after 100 ms, until it ${ending}`, async () => {
+    it(`holds the other publisher after a second, until it ${ending}`, async () => {
       const { send } = await connect('binary');
       const isHeld = () => {
         bench.flush(2);
@@ -512,7 +512,7 @@ describe('a last value behind many older ones in a link', () => {
       fillLink();
       send();
       assert.equal(isHeld(), false);
-      time.pass(100);
+      time.pass(1000);
       send();
       assert.equal(isHeld(), true);
       if (ending === 'is published') await assertShortTurns(send);
