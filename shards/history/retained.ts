@@ -254,18 +254,17 @@ export class Retained {
     const { store, log } = this.#shared;
     exchange.work += VALUE_WORK;
     this.#holds.arrives(topic, from, exchange.clock);
-    const serial = store.serialOf(topic);
     // Each message reads a little ahead, because a link holds more messages than the log.
     log.read(from.worker, Number.POSITIVE_INFINITY, LOG_STEP);
     const logged = this.#inFlight.find(topic, from.bytes, src, start);
-    if (logged === null && log.read(from.worker, serial, LOG_STEP) > 0) return 'waits';
+    if (logged === null && log.read(from.worker, store.serialOf(topic), LOG_STEP) > 0) return 'waits';
     // The log may have dropped the record before it was read here.
     const value = logged ?? store.find(topic);
     if (value === undefined || (logged === null && !value.isOf(from.bytes, src, start))) {
       this.arrived = null;
       // The gateway reports its own overtaken values.
       const isOfShard = from.worker !== exchange.settings.shards;
-      if (isOfShard && value !== undefined && this.#isGiven(value)) this.again.add(topic);
+      if (isOfShard && this.#isGiven(topic)) this.again.add(topic);
       return 'due';
     }
     if (this.#advance(exchange, topic, value)) return 'waits';
@@ -273,7 +272,7 @@ export class Retained {
     const isMissing = logged === null || this.#inFlight.isMissing(value);
     this.#inFlight.remove(value);
     if (!isMissing) return 'given';
-    this.#gives(value, value.serial === serial ? value : store.find(topic));
+    this.#gives(value);
     return 'due';
   }
 
@@ -310,7 +309,10 @@ export class Retained {
   /** Reads a piece of the log. Returns true once it is read up to `value`, or else to the stored value of `topic`. */
   #readLogStep(topic: string, value: RetainedValue | null): boolean {
     const { store, log } = this.#shared!;
-    return log.readAll(value?.serial ?? store.serialOf(topic), 4 * LOG_STEP);
+    const most = 4 * LOG_STEP;
+    if (value !== null) return log.readAll(value.serial, most);
+    // The whole log is usually read at once, which saves looking the topic up.
+    return log.readAll(store.serial, most) || log.readAll(store.serialOf(topic), most);
   }
 
   /** Gives the values before `value` from the log. Other workers stored them while this one waited for the lock. */
@@ -322,16 +324,21 @@ export class Retained {
   }
 
   /**
-   * Records that local sessions get `value` now. They may already have had the later value `last`, if the
+   * Records that local sessions get `value` now. They may already have had a later value, if the
    * worker of `value` stalled and lost the lock.
    */
-  #gives(value: RetainedValue, last: RetainedValue | undefined): void {
-    if (last !== undefined && this.#isGiven(last) && last.isAfter(value)) this.again.add(value.topic);
-    this.#markGiven(value);
+  #gives(value: RetainedValue): void {
+    const { topic } = value;
+    if (this.isStored(value)) this.#markGiven(value);
+    else if (this.#isGiven(topic) && this.find(topic)?.isAfter(value)) this.again.add(topic);
   }
 
-  #isGiven({ cell, serial }: RetainedValue): boolean {
-    return this.#given[cell] === (serial | 0);
+  /** Whether local sessions have had the stored value of `topic`. */
+  #isGiven(topic: string): boolean {
+    const { store } = this.#shared!;
+    const cell = store.cellOf(topic);
+    const serial = cell < 0 ? 0 : store.serialAt(cell);
+    return serial !== 0 && this.#given[cell] === (serial | 0);
   }
 
   /** Whether it is still the value of its topic. */
@@ -494,7 +501,7 @@ export class Retained {
   #giveEarly(exchange: Exchange, value: RetainedValue): void {
     const { topic } = value;
     this.#inFlight.given(value);
-    this.#gives(value, this.find(topic));
+    this.#gives(value);
     this.arrived = value;
     exchange.deliverEarly(topic, value);
   }
