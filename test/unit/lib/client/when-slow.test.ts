@@ -1,4 +1,5 @@
 import assert from 'node:assert/strict';
+import { mock } from 'node:test';
 import { setTimeout as wait } from 'node:timers/promises';
 import type { Agent } from '../../../../lib/client/agent.js';
 import type { Gap } from '../../../../lib/client/events.js';
@@ -47,12 +48,14 @@ describe('The option whenSlow', () => {
   const send = (topic: string, ...texts: string[]): void =>
     broker.last.push(...texts.map((payload) => message(topic, 'other', 9, { payload })));
 
-  /** Work that blocks the process for 60 ms. */
+  /** Work that blocks the process for 60 ms. The clock is the test's own, or a busy machine would add to that. */
   function blocking() {
+    let now = performance.now();
+    mock.method(performance, 'now', () => now);
     const got: string[] = [];
     const work = (text: string): void => {
       got.push(text);
-      for (const end = performance.now() + 60; performance.now() < end; );
+      now += 60;
     };
     return { got, work };
   }
@@ -76,7 +79,10 @@ describe('The option whenSlow', () => {
     return { begun, finish, subscription };
   }
 
-  afterEach(() => agent?.close());
+  afterEach(() => {
+    mock.reset();
+    return agent?.close();
+  });
 
   describe('at the broker', () => {
     it('is sent with subscribeAs, and hold with a plain subscribe', async () => {
