@@ -67,10 +67,10 @@ export const RELAPSES: Record<string, Relapse> = {
   'scripts-last-word': {
     finding: 'old-value-stays',
     scenario: 'values',
-    seed: 164,
+    seed: 3,
     file: 'shards/routing/inbound.js',
-    right: 'run.isRetained && !this.#isNewValue(ids, run)',
-    wrong: 'false',
+    right: 'this.#valueArrives(ids, run)',
+    wrong: `'due'`,
   },
   /** All connections have the same reply address and correlation. */
   'foreign-reply': {
