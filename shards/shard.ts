@@ -114,6 +114,8 @@ export class Shard implements ExchangeHost, MailboxHost, ShardParts {
   readonly #onBreaker: (agentId: string, change: BreakerChange) => void;
   readonly #waitingFor: Set<number>;
   #synced: () => void;
+  /** The shard drains, and still has input of its own agents to publish. */
+  #isFinishing = false;
 
   constructor(
     boot: ShardBoot,
@@ -354,8 +356,10 @@ export class Shard implements ExchangeHost, MailboxHost, ShardParts {
 
   /** The other shards dismiss their subscribers after `finished`, so the publishes that wait go first. */
   *#sayFinished(): Steps {
+    this.#isFinishing = true;
     for (const session of this.sessions.all()) while (session.sink?.hasWaitingInput) yield LONG_STEP;
     while (this.retained.hasWaiting) yield LONG_STEP;
+    this.#isFinishing = false;
     const finished = encodeControlMessage({ t: 'finished' });
     for (const peer of this.exchange.peers) peer?.tellBothPaths(finished);
   }
@@ -366,6 +370,7 @@ export class Shard implements ExchangeHost, MailboxHost, ShardParts {
    */
   quiet(quiet: number): boolean {
     const { exchange } = this;
+    if (this.#isFinishing) return false;
     if ((exchange.now - this.inbound.lastFrames) >>> 0 < quiet || !this.assured.isAnswered) return false;
     if (!this.departures.isEmpty || !this.arrivals.isEmpty || !this.mailboxes.writer.fanOut.isEmpty)
       return false;

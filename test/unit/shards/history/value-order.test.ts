@@ -479,6 +479,8 @@ describe('a last value behind many older ones in a link', () => {
     fillLink();
     send();
     shards[2].drain();
+    for (const other of context.exchange.peers) if (other !== null) other.unfinished = 0;
+    assert.equal(shards[2].quiet(0), false);
     await assertShortTurns(() => {
       for (const urgent of [true, false]) wires.deliverPath(3, 2, urgent, 9);
       if (context.retained.hasWaiting) assert.equal(peer.unfinished, 2);
@@ -486,6 +488,7 @@ describe('a last value behind many older ones in a link', () => {
     });
     await bench.settle();
     assert.equal(peer.unfinished, 0);
+    assert.ok(shards[2].quiet(0));
   });
 
   it('holds nobody once it waits only for a hold of its own, and no assured value overtakes it', async () => {
