@@ -192,8 +192,8 @@ describe('last values that wait behind a backlog of their shard', () => {
     heard = [];
     await near.subscribe('gate', () => {});
     await far.subscribe('gate', (message) => heard.push(message.text()));
-    let rings = 0;
-    await far.subscribe('bell', () => rings++);
+    let bells = 0;
+    await far.subscribe('bell', () => bells++);
     process.kill(pidOf(node, 0), 'SIGSTOP');
     try {
       for (let i = 0; i < BACKLOG; i++) busy.publish('gate', 'old', { retain: true });
@@ -206,7 +206,7 @@ describe('last values that wait behind a backlog of their shard', () => {
     } finally {
       process.kill(pidOf(node, 0), 'SIGCONT');
     }
-    await until('the batch', () => rings === 1);
+    await until('the batch', () => bells === 1);
   });
   afterEach(async () => {
     await closeAgents();

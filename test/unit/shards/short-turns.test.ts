@@ -188,7 +188,7 @@ describe('a shard with many agents and patterns', () => {
   });
 
   for (const way of ['flushes', 'a handover'])
-    it(`leaves the newest messages of many topics alone at a subscribe, and sends them in steps of ${way}`, () => {
+    it(`queues no kept message at a subscribe, and at most 256 at a time during ${way}`, () => {
       const { exchange, interest } = shards[0];
       const sink = Object.assign(new Counter(), { unsent: 1e9 });
       const session = open(shards[0], 'a', [], sink);

@@ -491,7 +491,7 @@ describe('a last value behind many older ones in a link', () => {
     assert.ok(shards[2].quiet(0));
   });
 
-  it('holds nobody once it waits only for a hold of its own, and no assured value overtakes it', async () => {
+  it('stops waiting for older values on a held topic, and leaves before a later assured value', async () => {
     const { client, session, send } = await connect('json');
     session.credit.hold('s.a');
     bench.publish(0, 's.a', 2, true);
