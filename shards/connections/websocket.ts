@@ -1,15 +1,16 @@
 /**
  * Accepts WebSockets, and passes their messages to a connection. The first message picks the protocol: a
- * binary hello or a JSON one. The `ws` package parses the input, unless a read is one binary message.
+ * binary hello or a JSON one. The `ws` package parses the input, unless a read is one whole message.
  * The binary protocol writes straight to the socket, with the WebSocket header already in the chunk.
  */
+import { isUtf8 } from 'node:buffer';
 import { type IncomingMessage, STATUS_CODES } from 'node:http';
 import type { Socket } from 'node:net';
 import type { Duplex } from 'node:stream';
 import { type ServerOptions, WebSocket, WebSocketServer } from 'ws';
 import { ERRORS, type ErrorCode } from '../../lib/errors.js';
 import { C } from '../../lib/telemetry/counters.js';
-import { startOfWholePayload } from '../../lib/wire/websocket.js';
+import { FIN_BINARY, startOfWholePayload, unmask } from '../../lib/wire/websocket.js';
 import type { MovedAgent } from '../routing/sink.js';
 import { AdoptedSocket, type Borrower, owned } from '../runtime/read-buffer.js';
 import { paceEnd } from '../runtime/socket-ends.js';
@@ -37,7 +38,7 @@ export interface Connection {
    */
   readonly isBusy: boolean;
   /**
-   * Handles one WebSocket message. Returns the part that must wait for a later turn, or null. A binary
+   * Handles one WebSocket message. Returns the part that must wait for a later turn, or null. The
    * connection must copy the bytes that it keeps, because the next read overwrites them.
    */
   receive(data: Buffer, binary: boolean): Buffer | null;
@@ -144,8 +145,7 @@ class PacedSocket extends WebSocket implements ClientSocket, Borrower {
   /** Passes further messages to `connection`. */
   attach(connection: Connection): void {
     this[kConnection] = connection;
-    if (connection instanceof BinaryConnection && this._socket instanceof AdoptedSocket)
-      this._socket.borrower = this;
+    if (this._socket instanceof AdoptedSocket) this._socket.borrower = this;
   }
 
   /** Most reads hold one message. The parser of `ws` would allocate five objects for it. */
@@ -153,7 +153,11 @@ class PacedSocket extends WebSocket implements ClientSocket, Borrower {
     const start = startOfWholePayload(bytes, size);
     if (start === 0 || size - start > this[kContext].maxPayload) return false;
     if (this._closeFrameReceived || !isBetweenMessages(this)) return false;
-    return this.emit('message', bytes.subarray(start, size), true);
+    unmask(bytes, start, size);
+    const payload = bytes.subarray(start, size);
+    const binary = bytes[0] === FIN_BINARY;
+    // `ws` closes the connection on invalid text.
+    return (binary || isUtf8(payload)) && this.emit('message', payload, binary);
   }
 
   takeStashed(): Buffer | null {
@@ -256,9 +260,11 @@ class PacedSocket extends WebSocket implements ClientSocket, Borrower {
       this[kConnection].oversized();
     else {
       this.#ignoresMessages = true;
+      // `ws` echoes the client's reason. By a later turn, those lent bytes would hold another client's input.
+      const text = reason?.toString();
       // `ws` parses a close frame only after the waiting messages. So the answer says that they are handled.
-      if (this._closeFrameReceived) paceEnd(() => super.close(code, reason));
-      else super.close(code, reason);
+      if (this._closeFrameReceived) paceEnd(() => super.close(code, text));
+      else super.close(code, text);
       // Keep reading and dropping input. Unread input would keep the client from learning the reason.
       this.resume();
     }

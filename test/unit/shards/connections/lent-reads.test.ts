@@ -1,6 +1,7 @@
 /** A shard's sockets share one read buffer, so every byte that waits for a later turn must be a copy. */
 import assert from 'node:assert/strict';
 import { once } from 'node:events';
+import type { IncomingMessage } from 'node:http';
 import { type AddressInfo, connect, createServer, type Server, type Socket } from 'node:net';
 import { C } from '../../../../lib/telemetry/counters.js';
 import { avroControl } from '../../../../lib/wire/avro.js';
@@ -20,7 +21,14 @@ const ZERO_MASK = Buffer.alloc(4);
 /** The close code 1000. */
 const NORMAL_CLOSURE = Buffer.of(3, 232);
 /** The first byte of a WebSocket frame. */
-const First = { binary: 0x82, firstFragment: 0x02, lastFragment: 0x80, close: 0x88, ping: 0x89 } as const;
+const First = {
+  text: 0x81,
+  binary: 0x82,
+  firstFragment: 0x02,
+  lastFragment: 0x80,
+  close: 0x88,
+  ping: 0x89,
+} as const;
 
 const HELLO = encodeControl(avroControl, 'hello', 1, {
   agentId: 'a',
@@ -88,6 +96,25 @@ describe('a socket that reads into the shared buffer', () => {
     return { pair, share, context };
   }
 
+  async function jsonAgent(): Promise<{ pair: Pair; share: TurnShare }> {
+    const { context } = aloneShard();
+    const pair = await open();
+    const headers = {
+      host: 'localhost',
+      upgrade: 'websocket',
+      'sec-websocket-key': Buffer.alloc(16).toString('base64'),
+      'sec-websocket-version': '13',
+    };
+    const hello = masked(First.text, Buffer.from('{"op":"hello"}'));
+    new WebSocketAcceptor(context).upgrade(
+      { method: 'GET', headers } as IncomingMessage,
+      pair.adopted,
+      hello,
+    );
+    await answer(pair, 'welcome');
+    return { pair, share: context.share };
+  }
+
   function answer(pair: Pair, text: string): Promise<unknown> {
     return until(`the answer "${text}"`, () => pair.answers.includes(text));
   }
@@ -105,23 +132,48 @@ describe('a socket that reads into the shared buffer', () => {
     server.close();
   });
 
-  it('lends the bytes to a binary connection, and copies them for other readers', async () => {
+  it('lends the bytes to a WebSocket, and copies them for other readers', async () => {
     const { pair } = await agent();
     const lent: boolean[] = [];
     for (const one of [pair, other]) {
       one.adopted.on('data', (bytes: Buffer) => lent.push(isLent(bytes)));
-      await send(one, masked(First.binary, ping('text')));
+      await send(one, masked(First.firstFragment, ping('text')));
     }
     assert.deepEqual(lent, [true, false]);
   });
 
-  it('bypasses the parser of ws when a read is one message with a masking key of zero', async () => {
+  it('bypasses the parser of ws when a read is one message', async () => {
     const { pair } = await agent();
     pair.adopted.on('data', () => assert.fail('the parser got the message'));
-    for (const texts of [['short'], ['long', 'enough', 'for', '16 bits']]) {
-      await send(pair, masked(First.binary, Buffer.concat(texts.map(ping)), ZERO_MASK));
-      await answer(pair, texts.at(-1)!);
-    }
+    for (const mask of [ZERO_MASK, MASK])
+      for (const texts of [['short'], ['long', 'enough', 'for', '16 bits']]) {
+        pair.answers = '';
+        await send(pair, masked(First.binary, Buffer.concat(texts.map(ping)), mask));
+        await answer(pair, texts.at(-1)!);
+      }
+  });
+
+  it('bypasses the parser for the text of a JSON client, and keeps it for a later turn', async () => {
+    const { pair, share } = await jsonAgent();
+    pair.adopted.on('data', () => assert.fail('the parser got the message'));
+    share.isSpent = () => true;
+    await sendAndOverwrite(pair, masked(First.text, Buffer.from('{"op":"ping","ref":7}')));
+    share.isSpent = () => false;
+    await answer(pair, '{"op":"pong","ref":7}');
+  });
+
+  it('closes with 1007 if a text is not UTF-8', async () => {
+    const { pair } = await jsonAgent();
+    await send(pair, masked(First.text, Buffer.of(0xff), Buffer.of(0xbe, 0, 0, 0)));
+    await answer(pair, String.fromCharCode(First.close, 2, 3, 239));
+  });
+
+  it('answers each of many close frames with its own reason', async () => {
+    const all: Pair[] = [];
+    while (all.length < 50) all.push((await agent()).pair);
+    for (const [i, { client }] of all.entries())
+      client.write(masked(First.close, Buffer.concat([NORMAL_CLOSURE, Buffer.from(`reason ${i};`)])));
+    for (const [i, pair] of all.entries()) await answer(pair, `reason ${i};`);
   });
 
   it('does not take the end of a payload for a whole message', async () => {
