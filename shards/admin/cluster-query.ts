@@ -53,6 +53,8 @@ const TIMEOUTS: { readonly [Op in Query['op']]?: number } = {
   barrier: SHORT_TIMEOUT,
   // Twice this is still less than the time that the SDK waits for an answer.
   route: 4000,
+  // A hello waits this long for a stalled shard, and then again for its barrier.
+  input: 3000,
 };
 const MAX_PENDING = 1024;
 /** The size limit of a query or an answer (bytes). It leaves room for gateways to add a node name. */
@@ -171,6 +173,8 @@ export class ClusterQuery {
   async #own(query: Query): Promise<Answer> {
     if (isForFigures(query)) return (await this.figures(query)) ?? silent('The primary');
     if (query.op === 'barrier') return this.#barrier.everywhere().then(() => ({ op: 'passed' }));
+    if (query.op === 'input')
+      return this.#sessions.awaitInputOf(query.agentId).then(() => ({ op: 'passed' }));
     if (query.op === 'slow') return { op: 'slow', page: { slow: this.slowAgents(), missing: [] } };
     if (query.op === 'activity' || query.op === 'tasks') return (await this.#loadActivity()).answer(query);
     if (query.op === 'grant') return grantAnswer(this.#sessions, query.agentId);
@@ -209,7 +213,7 @@ export class ClusterQuery {
     const slots = Array.from({ length: shards }, (_, slot) => slot).filter((slot) => !sleepers.has(slot));
     // Slow agents are in shared memory, so one shard can answer for all.
     if (query.op === 'slow') return this.#own(query);
-    if (query.op === 'grant')
+    if (query.op === 'grant' || query.op === 'input')
       return slots.includes(query.shard)
         ? this.#askShard(query.shard, query)
         : silent(`Shard ${query.shard}`);

@@ -25,6 +25,7 @@ import type { SenderId } from '../routing/sender-ids.js';
 import { Session, type SessionState } from '../routing/session.js';
 import type { Sink } from '../routing/sink.js';
 import { PINGS_PER_CHECK } from '../routing/timing.js';
+import { awaitInput } from './earlier-input.js';
 import { Presence } from './presence.js';
 import { hangs, verdictOn } from './session-activity.js';
 
@@ -200,6 +201,12 @@ export class Sessions {
 
   locate(agentId: string): Session | Peer | null {
     return this.#byAgent.get(agentId) ?? this.presence.locate(agentId);
+  }
+
+  /** Resolves when this shard has handled the input of the agent's connection, if it has one. */
+  async awaitInputOf(agentId: string): Promise<void> {
+    const session = this.#byAgent.get(agentId);
+    if (session !== undefined) await awaitInput(this.#exchange, session);
   }
 
   /**
@@ -593,7 +600,20 @@ export class Sessions {
     if (loser.node !== this.#settings.node || loser.shard !== this.#settings.slot) return;
     const session = this.byNumber(loser.sender);
     // The connection of an expected session must come first, to learn why it ends.
-    if (session?.id === loser.session && !session.isArriving) this.#replace(session, winner);
+    if (session?.id !== loser.session || session.isArriving) return;
+    // A hello on this shard has waited for the input already.
+    const isHere = winner.node === loser.node && winner.shard === loser.shard;
+    if (isHere || !session.sink?.hasWaitingInput) this.#replace(session, winner);
+    else if (this.#byAgent.get(loser.agentId) === session) this.#replaceAfterInput(session, winner);
+  }
+
+  /** Messages for the agent go to the winner meanwhile. */
+  async #replaceAfterInput(session: Session, winner: AgentRecord): Promise<void> {
+    const exchange = this.#exchange;
+    this.#byAgent.delete(winner.agentId);
+    exchange.topics.invalidate(agentAddress(winner.agentId));
+    await session.stayUntil(awaitInput(exchange, session));
+    exchange.bursts.add(() => this.#replace(session, winner));
   }
 
   #replace(session: Session, winner: AgentRecord): void {

@@ -205,6 +205,8 @@ const QUERIES: { readonly [Op in Query['op']]: Check } = {
   stats: shape({ window: count }),
   history: shape({ first: count, count: (value) => count(value) && (value as number) <= MINUTES_PER_PAGE }),
   grant: shape({ agentId: text, shard: count }),
+  // Only a shard of the same node asks this.
+  input: () => false,
   route: shape({ topic: pattern, viewer: orNothing(viewer) }),
 };
 const ANSWERS: { readonly [Op in Answer['op']]: Check } = {

@@ -1,6 +1,5 @@
 /** The commands that the binary protocol, the JSON protocol and the HTTP API share, with their checks. */
 
-import { LONG_STEP, type Steps } from '../../lib/chores.js';
 import type { AgentRecord } from '../../lib/directory.js';
 import { type Directory, publicRecord } from '../../lib/directory.js';
 import { FlowbusError } from '../../lib/errors.js';
@@ -121,14 +120,11 @@ function openSession(context: ConnectionContext, hello: Hello, identity: Identit
   return { opened, rights, withdrawn };
 }
 
-/** The longest wait of a hello for the agent's earlier input (ms). The SDK gives up after 10 s. */
-const EARLIER_INPUT_LIMIT = 8000;
-
-/** A new connection ends the agent's old one, whose input may still wait behind older last values. */
-function* awaitEarlierInput({ sessions, exchange }: ConnectionContext, agentId: string): Steps {
-  const old = sessions.locate(agentId);
-  const end = exchange.clock + EARLIER_INPUT_LIMIT;
-  while (old instanceof Session && old.sink?.hasWaitingInput && exchange.clock < end) yield LONG_STEP;
+/** The shard of this node that may still have input from an earlier connection of the agent, or null. */
+function earlierShardOf({ sessions, exchange, slot }: ConnectionContext, agentId: string): number | null {
+  const found = sessions.locate(agentId);
+  if (found instanceof Session) return found.sink === null ? null : slot;
+  return found?.answers && found !== exchange.gateway ? found.slot : null;
 }
 
 /**
@@ -143,15 +139,15 @@ export async function admit(
   welcome: (opened: Opened | null) => void,
 ): Promise<void> {
   checkHello(hello, context.maxPayload);
-  const { authorise, guard, retained, exchange } = context;
+  const { authorise, guard, queries } = context;
   const identity =
     authorise === null ? withoutToken(hello.agentId) : await authorise(hello.token, hello.agentId);
   if (guard.awaitedFile !== null) await guard.awaitedFile;
-  if (retained.hasWaiting)
-    await exchange.chores.run('a returning agent', awaitEarlierInput(context, hello.agentId));
+  const shard = earlierShardOf(context, hello.agentId);
+  if (shard !== null) await queries.one(queries.node, { op: 'input', agentId: hello.agentId, shard });
   const open = (): Admitted | null => (gone() ? null : openSession(context, hello, identity));
-  // Many tokens may be verified at the same moment, so spread their sessions over several turns.
-  const admitted = authorise === null ? open() : await context.share.run(open);
+  // Many of these waits may end at the same moment, so spread their sessions over several turns.
+  const admitted = authorise === null && shard === null ? open() : await context.share.run(open);
   if (admitted === null) return welcome(null);
   const { opened, rights, withdrawn } = admitted;
   const { session } = opened;

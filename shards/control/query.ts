@@ -110,7 +110,11 @@ export type RouteQuery = { op: 'route'; topic: string; viewer?: Viewer | undefin
 /** Asks a node to answer once all other nodes know its mailboxes. */
 export type BarrierQuery = { op: 'barrier' };
 
+/** Asks a shard of this node to answer once it has handled the input of an agent's connection. */
+export type InputQuery = { op: 'input'; agentId: string; shard: number };
+
 export type Query =
+  | InputQuery
   | BarrierQuery
   | FiguresQuery
   | LetterQuery

@@ -2,6 +2,8 @@
 import assert from 'node:assert/strict';
 import type { Agent } from '../../../lib/client/index.js';
 import type { RunningNode } from '../../../shards/processes/primary.js';
+import { JsonClient } from '../../support/json-client.js';
+import { closeSockets } from '../../support/sockets.js';
 import { until } from '../../support/until.js';
 import { closeAgents, isLive, join, metric, nameOn, pidOf, startBroker } from './node.js';
 
@@ -17,6 +19,7 @@ describe('on four shards', () => {
   });
   after(() => node.stop());
   afterEach(async () => {
+    closeSockets();
     await closeAgents();
     assert.deepEqual(errors.splice(0), []);
   });
@@ -45,6 +48,29 @@ describe('on four shards', () => {
     });
     return heard;
   }
+
+  for (const [where, slot] of [
+    ['the same shard', 1],
+    ['another shard', 2],
+  ] as const)
+    it(`a JSON client loses nothing if it closes, and at once says hello on ${where}`, async () => {
+      const COUNT = 2000;
+      const heard: unknown[] = [];
+      await (await joinOn(1, 'reader')).subscribe('report', (message) => heard.push(message.json()));
+      const agentId = nameOn(1, `script${slot}`, SHARDS);
+      const first = await JsonClient.joinAs(node.url, agentId);
+      const second = await JsonClient.open(node.url, nameOn(slot, 'any', SHARDS));
+      // The shard finds the whole burst in its socket.
+      process.kill(pidOf(node, 1), 'SIGSTOP');
+      for (let data = 0; data < COUNT; data++) first.send({ op: 'publish', topic: 'report', data });
+      first.socket.close();
+      const welcome = second.ask({ op: 'hello', agentId }, 'welcome');
+      process.kill(pidOf(node, 1), 'SIGCONT');
+      assert.equal((await welcome).shard, slot);
+      second.send({ op: 'publish', topic: 'report', data: COUNT });
+      await until('the last message', () => heard.includes(COUNT));
+      assert.deepEqual(heard, [...Array(COUNT + 1).keys()]);
+    });
 
   it('a burst of broadcasts reaches 100 subscribers whole and in order', async () => {
     const agents = await Promise.all(
