@@ -48,6 +48,10 @@ export class HeldPublishes {
     if (this.#byTopic.has(topic)) this.#resumed.add(topic);
   }
 
+  resumeAll(): void {
+    for (const topic of this.#byTopic.keys()) this.#resumed.add(topic);
+  }
+
   /** The oldest publish of a topic that is no longer held. It stays queued until `remove`. */
   next(): HeldPublish | undefined {
     for (const topic of this.#resumed) {
@@ -99,7 +103,7 @@ export class HeldPublishes {
     }
   }
 
-  /** Ends all holds. Call it when the client has left, so that its publishes still go out. */
+  /** Ends all holds. Call it when the session ends, so that its publishes still go out. */
   releaseAll(): readonly HeldPublish[] {
     return [...this.#byTopic.keys()].flatMap((topic) => this.release(topic));
   }

@@ -82,6 +82,8 @@ export class JsonConnection implements Sink, PacedClient {
   #held: HeldPublishes | null;
   /** `#publishHeld` waits for its turn. */
   #isResuming: boolean;
+  /** The code of a WebSocket that has closed while publishes were held. Its session ends after them. */
+  #closeCode: number | null;
   /** Null until a message has to wait for the agent's rate. */
   #paced: PacedMessages | null;
   /** The size of the operation that is being carried out (bytes). */
@@ -105,6 +107,7 @@ export class JsonConnection implements Sink, PacedClient {
     this.#replays = null;
     this.#held = null;
     this.#isResuming = false;
+    this.#closeCode = null;
     this.#paced = null;
     this.#operationBytes = 0;
     this.#session = null;
@@ -123,7 +126,7 @@ export class JsonConnection implements Sink, PacedClient {
   }
 
   get hasWaitingInput(): boolean {
-    return this.#ws.hasWaitingInput;
+    return this.#ws.hasWaitingInput || this.#isResuming;
   }
 
   receive(data: Buffer, binary: boolean): Buffer | null {
@@ -169,6 +172,12 @@ export class JsonConnection implements Sink, PacedClient {
   }
 
   closed(code: number): void {
+    this.#held?.resumeAll();
+    if (this.#held?.next() !== undefined) {
+      this.#closeCode = code;
+      this.#publishHeldSoon();
+      return;
+    }
     const session = this.#end();
     if (session === null || session.sink !== this) return;
     this.#context.exchange.counters[C.disconnects]++;
@@ -593,6 +602,7 @@ export class JsonConnection implements Sink, PacedClient {
   credit(): void {}
 
   hold(topic: string, held: boolean): void {
+    if (this.#closeCode !== null) return;
     if (held) this.#held!.hold(topic);
     else {
       this.#held!.resume(topic);
@@ -625,6 +635,7 @@ export class JsonConnection implements Sink, PacedClient {
       break;
     }
     this.#socket.uncork();
+    if (this.#closeCode !== null && !this.#isResuming) this.closed(this.#closeCode);
   }
 
   #publishLater(session: Session, publish: HeldPublish): void {
@@ -740,7 +751,7 @@ export class JsonConnection implements Sink, PacedClient {
   }
 
   #write(answer: JsonAnswer): void {
-    this.#ws.send(writeJson(answer), this.#written);
+    if (this.#closeCode === null) this.#ws.send(writeJson(answer), this.#written);
   }
 
   // To and from another shard

@@ -47,7 +47,7 @@ const LETTER_WORK = 16;
 const BYTES_PER_WORK = 1024;
 const CONSUMERS_PER_WORK = 64;
 /** A turn stops packing after this many messages. The groups of a topic all begin to pack at the same message. */
-const PACKED_PER_TURN = 2048;
+const PACKED_PER_TURN = 1024;
 
 /** Reused for every deliver frame, so that a delivery allocates nothing. */
 const header: DeliveryFields = {

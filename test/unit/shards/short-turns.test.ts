@@ -6,9 +6,11 @@ import { makeConfig } from '../../../lib/config/index.js';
 import type { Chunk } from '../../../lib/queues/chunks.js';
 import { Encoding, FrameType } from '../../../lib/wire/frame.js';
 import { controlFrame, FrameWriter } from '../../../lib/wire/writer.js';
+import { JOBS_PER_TURN } from '../../../lib/work-queue.js';
 import { subscribe } from '../../../shards/connections/commands.js';
 import { TurnShare } from '../../../shards/connections/turn-share.js';
 import { openConnections } from '../../../shards/open-connections.js';
+import { UNLIMITED } from '../../../shards/routing/rate.js';
 import type { Session } from '../../../shards/routing/session.js';
 import type { Shard } from '../../../shards/shard.js';
 import { aloneShard, contextOf, FakeClient, turn } from './fake-client.js';
@@ -127,6 +129,34 @@ describe('a shard with many agents and patterns', () => {
     assert.equal(shards[0].sessions.agents, 0);
     await settle();
     assert.equal(shards[0].sessions.agents, MANY);
+  });
+
+  it('says goodbye to its agents over several turns', async () => {
+    crowd();
+    await settle();
+    assert.equal(shards[0].dismissServed(), false);
+    assert.equal(shards[0].sessions.size, MANY - JOBS_PER_TURN);
+    await settle();
+    assert.equal(shards[0].dismissServed(), true);
+  });
+
+  it('publishes the messages beyond a rate over several turns when it stops, and lets none overtake', async () => {
+    const { pacer } = shards[0].limiter;
+    const peer = shards[1].exchange.peers[0]!;
+    let left = MANY;
+    pacer.add('a', UNLIMITED, {
+      get isEmpty() {
+        return left === 0;
+      },
+      release: () => left--,
+    });
+    shards[0].drain();
+    wires.run([0, 1]);
+    assert.deepEqual([left, pacer.admit('a', UNLIMITED, 1), peer.unfinished], [MANY - 1, false, 2]);
+    await settle();
+    shards[0].exchange.endTurn();
+    wires.run([0, 1]);
+    assert.deepEqual([left, pacer.admit('a', UNLIMITED, 1), peer.unfinished], [0, true, 0]);
   });
 
   it('writes to many subscribers in several turns', async () => {
@@ -337,6 +367,26 @@ describe('the connections of a shard', () => {
     publisher.receive(Buffer.concat(new Array(15).fill(frame)));
     assert.ok(reader.texts.length < 5);
     while (reader.texts.length < 16) await turn();
+  });
+
+  it('publish the held messages of a JSON client that has left over several turns', async () => {
+    const { shard, context } = aloneShard();
+    const reader = new Counter();
+    open(shard, 'reader', ['t'], reader);
+    const client = FakeClient.json(context);
+    client.receive(Buffer.from('{"op":"hello","agentId":"p"}'), false);
+    while (client.texts.length === 0) await turn();
+    const session = shard.sessions.locate('p') as Session;
+    session.credit.hold('t');
+    for (let i = 0; i < MANY; i++)
+      client.receive(Buffer.from('{"op":"publish","topic":"t","data":1}'), false);
+    context.share.isSpent = () => true;
+    client.leave();
+    await turn();
+    assert.ok(reader.frames <= 1 && session.sink?.hasWaitingInput);
+    while (!session.ended) await turn();
+    shard.exchange.endTurn();
+    assert.equal(reader.frames, MANY);
   });
 
   it('check their share of the turn after each broadcast', async () => {

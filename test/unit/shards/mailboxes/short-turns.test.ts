@@ -301,7 +301,7 @@ describe('shards with many mailboxes or messages', () => {
     assured(0, session, 'work', 'one too many');
     shards[0].exchange.endTurn();
     // The 1,025 messages behind the front of a mailbox take two blocks.
-    assert.equal(blocks.callCount(), 2 * 2);
+    assert.equal(blocks.callCount(), 2);
     await runUntil(() => blocks.callCount() === 20 * 2);
   });
 
