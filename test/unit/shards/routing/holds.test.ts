@@ -157,9 +157,10 @@ describe('holds by topic', () => {
           false,
         );
       assert.equal(client.paused, true);
+      const session = context.sessions.locate('publisher');
       if (how === 'leaves') client.leave();
       else FakeClient.json(context).receive(hello, false);
-      await turn();
+      while (context.sessions.locate('publisher') === session) await turn();
       handles(slow, Number.MAX_SAFE_INTEGER);
       assert.equal(slow.messages.length, sent);
     });
