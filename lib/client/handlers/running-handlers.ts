@@ -156,7 +156,10 @@ export class RunningHandlers {
   }
 
   beginDrain(): void {
-    for (const run of this.all) run.predatesDrain = true;
+    // A handler that calls `drain()` counts as running only once it has returned its promise.
+    queueMicrotask(() => {
+      for (const run of this.all) run.predatesDrain = true;
+    });
   }
 
   /** Names a few of the running handlers. */

@@ -268,6 +268,22 @@ describe('endings and time limits on four shards', () => {
       });
     });
 
+  it('a handler that begins with drain() may still subscribe to its stream', async () => {
+    const worker = await join(node.url);
+    let outcome = '';
+    async function lastTask(): Promise<void> {
+      worker.drain();
+      await worker.subscribe('epilogue', (message) => (outcome = message.text()));
+      worker.publish('epilogue', 'heard');
+      await until('the stream', () => outcome !== '');
+    }
+    await worker.subscribe('finale', () => lastTask().catch(({ code }) => (outcome = code)));
+    worker.publish('finale', '');
+    await until('the handler', () => outcome !== '');
+    await worker.drain();
+    assert.equal(outcome, 'heard');
+  });
+
   it('a draining agent refuses subscribe(), except for live messages in a handler that was running', async () => {
     const worker = await join(node.url);
     const writer = await join(node.url);
