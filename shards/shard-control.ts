@@ -67,7 +67,7 @@ export class ShardControl implements ControlHandler {
 
   arrives(topic: string, from: SenderId, src: Uint8Array, start: number): ValueState {
     const { retained, exchange } = this.#parts;
-    return retained.arrives(exchange, topic, from, src, start);
+    return retained.order?.arrives(exchange, topic, from, src, start) ?? 'due';
   }
 
   /** A shard delivers a retained message like any other. */
@@ -102,7 +102,7 @@ export class ShardControl implements ControlHandler {
         cluster.refusal = message.reason;
         break;
       case 'again':
-        for (const topic of message.topics) this.#parts.retained.again.add(topic);
+        for (const topic of message.topics) this.#parts.retained.order?.again.add(topic);
         break;
       case 'cluster-applied':
         this.#barrier.applied(message.n);

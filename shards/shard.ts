@@ -358,7 +358,7 @@ export class Shard implements ExchangeHost, MailboxHost, ShardParts {
     this.#isFinishing = true;
     yield* this.limiter.pacer.lift();
     for (const session of this.sessions.all()) while (session.sink?.hasWaitingInput) yield LONG_STEP;
-    while (this.retained.hasWaiting) yield LONG_STEP;
+    while (this.retained.order?.hasWaiting) yield LONG_STEP;
     this.#isFinishing = false;
     const finished = encodeControlMessage({ t: 'finished' });
     for (const peer of this.exchange.peers) peer?.tellBothPaths(finished);

@@ -372,11 +372,11 @@ export class JsonConnection implements Sink, PacedClient {
     if (!this.#waitsForRate(session, publish)) this.#offer(session, publish);
   }
 
-  /** See `Retained.mustWait`. */
+  /** See `ValueOrder.mustWait`. */
   #mustWait(topic: string, retain = false): boolean {
     const { retained, exchange } = this.#context;
     if (!retain || this.#session === null) return false;
-    return retained.mustWait(exchange, topic) || this.#session === null;
+    return retained.order?.mustWait(exchange, topic) || this.#session === null;
   }
 
   /** Queues the message if it is beyond the agent's rate, and returns whether it did. */

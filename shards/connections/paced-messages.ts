@@ -48,7 +48,7 @@ export class PacedMessages extends WaitingPublishes {
     for (let count = 0; count < MESSAGES_PER_STEP && this.#queue.length > 0; count++) {
       const { publish, bytes, sentAt } = this.#queue.first()!;
       const { message, reference } = publish;
-      if (message.retain && retained.mustWait(exchange, message.topic)) break;
+      if (message.retain && retained.order?.mustWait(exchange, message.topic)) break;
       const { ttl, messageId } = message.extensions;
       // The time to live of an assured message begins in its mailbox.
       const left =

@@ -139,7 +139,7 @@ export class Publishing {
     if (isRetained) {
       const problem = this.#retained.problem(exchange, run.from, run.topic, run.bytes, run.start, run.end);
       if (problem !== null) return problem;
-      this.#retained.giveOlderNow(exchange, run.topic);
+      this.#retained.order?.giveOlderNow(exchange, run.topic);
     }
     exchange.taps?.see(run);
     const route = exchange.routeFor(run);
@@ -307,7 +307,7 @@ export class Publishing {
       );
     const problem = this.#retained.problem(exchange, from, topic, bytes, start, end);
     if (problem !== null) throw new FlowbusError(problem);
-    this.#retained.giveOlderNow(exchange, topic);
+    this.#retained.order?.giveOlderNow(exchange, topic);
     this.#assured.take(session, reader, extensions, run, onStored, (offset, route, peers) =>
       this.#retain(run, offset, route, peers),
     );
@@ -338,14 +338,14 @@ export class Publishing {
 
   // Last values.
 
-  /** Whether the publish frame at `bytes[start]` is a last value that must wait. See `Retained.mustWait`. */
+  /** Whether the publish frame at `bytes[start]` is a last value that must wait. See `ValueOrder.mustWait`. */
   mustWait(bytes: Uint8Array, start: number): boolean {
     if ((bytes[start + OFFSET_FLAGS] & Flag.retain) === 0) return false;
     const exchange = this.#exchange;
     // An agent that was handed over may use the id of its former shard.
     const topic =
       exchange.topicTextOf(bytes, start) ?? exchange.topicIds.textOf(readU32(bytes, start + OFFSET_TOPIC_ID));
-    return topic !== undefined && this.#retained.mustWait(exchange, topic);
+    return topic !== undefined && this.#retained.order?.mustWait(exchange, topic) === true;
   }
 
   /** Stores the run's frame as its topic's last value. The caller then delivers it, also to `peers`. */

@@ -1,10 +1,6 @@
 /**
  * Keeps the last value of each topic that was published with `retain`, for later subscribers. All workers
  * share one store, so the values outlive any shard.
- *
- * The messages themselves travel over the links, and several of one topic may be in flight. A shared log says
- * which are on their way to this worker. So sessions get all values of a topic in the order of their
- * versions.
  */
 import { countVisits, LONG_STEP, type Steps } from '../../lib/chores.js';
 import type { ErrorCode } from '../../lib/errors.js';
@@ -15,27 +11,18 @@ import { HistoryPool } from '../../lib/queues/history-pool.js';
 import { C } from '../../lib/telemetry/counters.js';
 import { isReserved } from '../../lib/topics/topic.js';
 import { LANE_NORMAL, OFFSET_PAYLOAD_SIZE, readU32 } from '../../lib/wire/frame.js';
-import { type Exchange, WORK_PER_CLOCK_READ } from '../routing/exchange.js';
-import type { ValueState } from '../routing/inbound.js';
+import type { Exchange } from '../routing/exchange.js';
 import type { Peer } from '../routing/peer.js';
 import type { Run } from '../routing/run.js';
 import type { SenderId } from '../routing/sender-ids.js';
 import type { Session } from '../routing/session.js';
-import { InFlightValues } from './in-flight-values.js';
 import { RetainedValue } from './retained-value.js';
 import { type SnapshotRequest, Snapshots } from './snapshots.js';
-import { ValueHolds } from './value-holds.js';
-import { ValueLog } from './value-log.js';
+import { ValueOrder } from './value-order.js';
 import { ValueStore } from './value-store.js';
 
 /** The most bytes that a `past` frame adds to its message. */
 const MARGIN = 512;
-/** Records of the log that are read in one step. */
-const LOG_STEP = 4;
-/** One call of `mustWait` delivers older values for this long (ms). */
-const CATCH_UP_TIME = 0.5;
-/** The `Exchange.work` of one value. A worker's first values take a millisecond each. */
-const VALUE_WORK = WORK_PER_CLOCK_READ / 4;
 /** The values of one turn get times this far apart (ms), so that the times keep their order. */
 const TIME_STEP = 0.0001;
 /** The answer to a subscribe waits this long for its last values (ms). Clients give up after some seconds. */
@@ -55,7 +42,7 @@ export interface ValuesOfReplay {
 
 interface Shared {
   readonly store: ValueStore;
-  readonly log: ValueLog;
+  readonly order: ValueOrder;
   /**
    * Held from choosing a version until it is stored and logged, so a topic's versions are written in order.
    */
@@ -63,18 +50,10 @@ interface Shared {
 }
 
 export class Retained {
-  /** Topics on which an older value was delivered after the last one. Sessions get the last one again. */
-  readonly again: Set<string>;
-  /** The value whose message is being routed. Null if the message is not known as a value. */
-  arrived: RetainedValue | null;
   readonly #slot: number;
   readonly #clockOffset: number;
   readonly #isGateway: boolean;
   readonly #shared: Shared | null;
-  readonly #inFlight: InFlightValues;
-  readonly #holds: ValueHolds;
-  /** By cell of the store, the low bits of the serial number of the value that local sessions have had. */
-  readonly #given: Int32Array;
   #snapshots: Snapshots | null;
   /** `#giveLate` has started on the late values up to this serial number. */
   #startedLateSerial: number;
@@ -87,15 +66,10 @@ export class Retained {
    * monotonic clock (ms).
    */
   constructor(slot: number, segment: AttachedSegment | null, clockOffset = 0, isGateway = false) {
-    this.again = new Set();
-    this.arrived = null;
     this.#slot = slot;
     this.#clockOffset = clockOffset;
     this.#isGateway = isGateway;
-    this.#inFlight = new InFlightValues();
-    this.#holds = new ValueHolds();
     this.#shared = segment === null || segment.sizes.retainedBytes === 0 ? null : this.#attach(segment);
-    this.#given = new Int32Array(this.#shared?.store.cellCount ?? 0);
     this.#snapshots = null;
     this.#startedLateSerial = this.#shared?.store.lateSerial ?? 0;
     this.#givenLateSerial = this.#startedLateSerial;
@@ -104,11 +78,13 @@ export class Retained {
 
   #attach({ buffer, sizes }: AttachedSegment): Shared {
     const pool = new HistoryPool(buffer, valueLogOffset(sizes), valueLogLayout(sizes));
-    return {
-      store: new ValueStore(buffer, retainedOffset(sizes), sizes.retainedBytes),
-      log: new ValueLog(pool, this.#slot, this.#inFlight),
-      lock: new Lock(buffer, VALUES_LOCK),
-    };
+    const store = new ValueStore(buffer, retainedOffset(sizes), sizes.retainedBytes);
+    return { store, order: new ValueOrder(store, pool, this.#slot), lock: new Lock(buffer, VALUES_LOCK) };
+  }
+
+  /** Null if nothing is retained. */
+  get order(): ValueOrder | null {
+    return this.#shared?.order ?? null;
   }
 
   /** The serial number of the node's newest value. */
@@ -126,9 +102,8 @@ export class Retained {
    */
   *values(after: number, upTo: number, isMissedOnly = false): Generator<RetainedValue | undefined, void> {
     if (this.#shared === null) return;
-    const { store } = this.#shared;
-    const isWanted = (cell: number): boolean =>
-      !isMissedOnly || this.#given[cell] !== (store.serialAt(cell) | 0);
+    const { store, order } = this.#shared;
+    const isWanted = (cell: number): boolean => !isMissedOnly || !order.isGivenAt(cell);
     for (const cell of store.walk(after, upTo, isWanted)) yield cell < 0 ? undefined : store.at(cell);
   }
 
@@ -167,24 +142,21 @@ export class Retained {
     offset: number,
     peers: readonly Peer[],
   ): void {
-    const { store, log, lock } = this.#shared!;
+    const { store, order, lock } = this.#shared!;
     const { clock, gateway } = exchange;
     const slots = peers.map(({ slot }) => slot);
     if (gateway?.up) slots.push(gateway.slot);
     const value = this.newValue(clock, 0, from.bytes, topic, bytes.subarray(start, end));
     value.offset = offset;
-    exchange.work += VALUE_WORK;
     const older = lock.hold(() => {
       const serial = store.serialOf(topic);
       const least = store.versionOf(topic) + 1;
       value.version = Math.max(Math.floor((clock + this.#clockOffset) * 1000), least);
       store.put(value);
-      log.write(value, slots);
+      order.announce(value, slots);
       return serial;
     });
-    log.readAll(older);
-    this.#giveMissing(exchange, value);
-    this.#markGiven(value);
+    order.published(exchange, value, older);
   }
 
   /** A value for this worker to store. It was published `age` ms before `now`. */
@@ -199,7 +171,7 @@ export class Retained {
    */
   keep(exchange: Exchange, value: RetainedValue, peers: readonly Peer[]): boolean {
     if (this.#shared === null) return true;
-    const { store, log, lock } = this.#shared;
+    const { store, order, lock } = this.#shared;
     const frameSize = value.bytes.length - value.topicEnd;
     const slots = peers.map(({ slot }) => slot);
     const isKnown = (): boolean =>
@@ -212,142 +184,10 @@ export class Retained {
     lock.hold(() => {
       if (isKnown()) return;
       store.put(value);
-      log.write(value, slots);
+      order.announce(value, slots);
     });
-    this.#markGiven(value);
+    order.markGiven(value);
     return true;
-  }
-
-  /**
-   * Whether a local agent's value of `topic` must wait for a later turn, because older ones are in flight. Each
-   * call delivers some of them. It handles other workers' records on the way, and so may end a session.
-   */
-  mustWait(exchange: Exchange, topic: string): boolean {
-    if (this.#shared === null || !this.#advanceLocal(exchange, topic)) return false;
-    const end = performance.now() + CATCH_UP_TIME;
-    while (this.#advanceLocal(exchange, topic)) if (performance.now() >= end) return true;
-    return false;
-  }
-
-  /** Ends when a local agent may publish a value of `topic`. Start it after `mustWait` has returned true. */
-  *catchUp(exchange: Exchange, topic: string): Steps {
-    do yield LONG_STEP;
-    while (this.mustWait(exchange, topic));
-  }
-
-  /** Whether a local agent's value waits for older ones. */
-  get hasWaiting(): boolean {
-    return !this.#holds.isEmpty;
-  }
-
-  /** Call right before a local agent publishes a value. It takes long unless `mustWait` has returned false. */
-  giveOlderNow(exchange: Exchange, topic: string): void {
-    while (this.#advanceLocal(exchange, topic));
-  }
-
-  /**
-   * Call when the last value in the publish frame at `src[start…]` arrives from another worker. Call it again
-   * as long as the value waits: each call takes a step towards the older values of its topic.
-   */
-  arrives(exchange: Exchange, topic: string, from: SenderId, src: Uint8Array, start: number): ValueState {
-    if (this.#shared === null) return 'due';
-    const { store, log } = this.#shared;
-    exchange.work += VALUE_WORK;
-    this.#holds.arrives(topic, from, exchange.clock);
-    // Each message reads a little ahead, because a link holds more messages than the log.
-    log.read(from.worker, Number.POSITIVE_INFINITY, LOG_STEP);
-    const logged = this.#inFlight.find(topic, from.bytes, src, start);
-    if (logged === null && log.read(from.worker, store.serialOf(topic), LOG_STEP) > 0) return 'waits';
-    // The log may have dropped the record before it was read here.
-    const value = logged ?? store.find(topic);
-    if (value === undefined || (logged === null && !value.isOf(from.bytes, src, start))) {
-      this.arrived = null;
-      // The gateway reports its own overtaken values.
-      const isOfShard = from.worker !== exchange.settings.shards;
-      if (isOfShard && this.#isGiven(topic)) this.again.add(topic);
-      return 'due';
-    }
-    if (this.#advance(exchange, topic, value)) return 'waits';
-    this.arrived = value;
-    const isMissing = logged === null || this.#inFlight.isMissing(value);
-    this.#inFlight.remove(value);
-    if (!isMissing) return 'given';
-    this.#gives(value);
-    return 'due';
-  }
-
-  /** Delivers the predecessors of `value` that are in flight. */
-  *#giveOlder(exchange: Exchange, value: RetainedValue): Steps {
-    const { topic } = value;
-    if (this.#readLogStep(topic, value) && this.#inFlight.missing(topic, value) === null) return;
-    // The first steps of a chore have no time limit, and one record of a link can take a millisecond.
-    yield LONG_STEP;
-    while (this.#advance(exchange, topic, value)) yield;
-  }
-
-  /** `#advance` for a value that a local agent wants to publish. */
-  #advanceLocal(exchange: Exchange, topic: string): boolean {
-    const waits = this.#advance(exchange, topic, null);
-    if (waits) this.#holds.waits(exchange, topic);
-    else this.#holds.release(topic);
-    return waits;
-  }
-
-  /**
-   * Takes one step towards delivering the values of `topic` before `value`, or all if that is null. Returns
-   * false if none is missing.
-   */
-  #advance(exchange: Exchange, topic: string, value: RetainedValue | null): boolean {
-    if (!this.#readLogStep(topic, value)) return true;
-    const next = this.#inFlight.missing(topic, value);
-    if (next === null) return false;
-    // A message that is not in its link is held up by a full link or a stalled worker.
-    if (!exchange.readAhead(next.slot, next.isUrgent)) this.#giveEarly(exchange, next);
-    return true;
-  }
-
-  /** Reads a piece of the log. Returns true once it is read up to `value`, or else to the stored value of `topic`. */
-  #readLogStep(topic: string, value: RetainedValue | null): boolean {
-    const { store, log } = this.#shared!;
-    const most = 4 * LOG_STEP;
-    if (value !== null) return log.readAll(value.serial, most);
-    // The whole log is usually read at once, which saves looking the topic up.
-    return log.readAll(store.serial, most) || log.readAll(store.serialOf(topic), most);
-  }
-
-  /** Gives the values before `value` from the log. Other workers stored them while this one waited for the lock. */
-  #giveMissing(exchange: Exchange, value: RetainedValue): void {
-    const inFlight = this.#inFlight;
-    const { topic } = value;
-    for (let next = inFlight.missing(topic, value); next !== null; next = inFlight.missing(topic, value))
-      this.#giveEarly(exchange, next);
-  }
-
-  /**
-   * Records that local sessions get `value` now. They may already have had a later value, if the
-   * worker of `value` stalled and lost the lock.
-   */
-  #gives(value: RetainedValue): void {
-    const { topic } = value;
-    if (this.isStored(value)) this.#markGiven(value);
-    else if (this.#isGiven(topic) && this.find(topic)?.isAfter(value)) this.again.add(topic);
-  }
-
-  /** Whether local sessions have had the stored value of `topic`. */
-  #isGiven(topic: string): boolean {
-    const { store } = this.#shared!;
-    const cell = store.cellOf(topic);
-    const serial = cell < 0 ? 0 : store.serialAt(cell);
-    return serial !== 0 && this.#given[cell] === (serial | 0);
-  }
-
-  /** Whether it is still the value of its topic. */
-  isStored({ cell, serial }: RetainedValue): boolean {
-    return cell >= 0 && this.#shared!.store.serialAt(cell) === serial;
-  }
-
-  #markGiven(value: RetainedValue): void {
-    if (this.isStored(value)) this.#given[value.cell] = value.serial;
   }
 
   /**
@@ -392,23 +232,13 @@ export class Retained {
     const upTo = this.serial;
     while (
       exchange.clock < until &&
-      (await exchange.chores.run(name, this.#lacks(exchange, session, after, upTo)))
+      (await exchange.chores.run(name, this.order!.lacks(exchange, session, after, upTo)))
     ) {
       await new Promise((resolve) => setTimeout(resolve, CHECK_INTERVAL));
       // The timers of a whole fleet may fire together.
       await exchange.bursts.turn();
       exchange.tick(name);
     }
-  }
-
-  /** Whether a value with a serial number above `after`, up to `upTo`, is on its way to the session. */
-  *#lacks(exchange: Exchange, session: Session, after: number, upTo: number): Steps<boolean> {
-    yield* this.#readLog(upTo);
-    for (const topic of this.#inFlight.between(after, upTo)) {
-      if (topic !== null && exchange.route(topic).listeners.includes(session)) return true;
-      yield;
-    }
-    return false;
   }
 
   /** Like `give`, for a session that subscribes with replay. */
@@ -446,15 +276,11 @@ export class Retained {
   *#begin(exchange: Exchange, request: SnapshotRequest): Steps {
     const { serial } = this;
     this.#startLate(exchange);
-    yield* this.#readLog(serial);
+    yield* this.order!.readLog(serial);
     this.#snapshots ??= new Snapshots(this.#shared!.store, exchange.chores, (value) =>
-      this.#giveOlder(exchange, value),
+      this.order!.giveOlder(exchange, value),
     );
     yield* this.#snapshots.begin(request, serial);
-  }
-
-  *#readLog(serial: number): Steps {
-    while (!this.#shared!.log.readAll(serial, LOG_STEP)) yield;
   }
 
   #giveStored(exchange: Exchange, session: Session, value: RetainedValue, stream: number): void {
@@ -463,8 +289,9 @@ export class Retained {
 
   /** A value that was replaced meanwhile is left out, because the session may have had its successor. */
   #put(exchange: Exchange, session: Session, value: RetainedValue, stream: number): void {
-    if (session.ended || !this.isStored(value)) return;
-    this.#markGiven(value);
+    const { order } = this.#shared!;
+    if (session.ended || !order.isStored(value)) return;
+    order.markGiven(value);
     const size = value.toPast(OUT, stream, 0, exchange.clock);
     session.skipping?.queueKeptValue(value.topic);
     if (stream === 0) session.valueComes(value.topic, LANE_NORMAL);
@@ -474,45 +301,27 @@ export class Retained {
   /** Call several times a second. */
   check(exchange: Exchange): void {
     if (this.#shared === null) return;
-    const { store } = this.#shared;
+    const { store, order } = this.#shared;
     const { counters, chores } = exchange;
     store.release();
-    this.#holds.check();
     counters[C.retained] = store.countOf(this.#slot);
     counters[C.retainedBytes] = store.bytesOf(this.#slot);
-    if (store.serial === 0) return;
-    chores.background('lost last values', this.#giveLost(exchange));
-    if (this.#isGateway) return;
+    order.check(exchange);
+    if (store.serial === 0 || this.#isGateway) return;
     this.#startLate(exchange);
-    chores.background('overtaken last values', this.#giveAgain(exchange, this.again));
+    chores.background('overtaken last values', this.#giveAgain(exchange, order.again));
     if (this.#snapshots !== null) chores.background('paused last values', this.#snapshots.check());
     if (this.#slot === 0) chores.background('expiry of last values', this.#sweep(exchange.clock));
   }
 
-  /** Delivers values from the log when their messages were lost between two workers. */
-  *#giveLost(exchange: Exchange): Steps {
-    yield* this.#readLog(this.serial);
-    for (const value of this.#inFlight.lost(exchange.clock)) {
-      if (value !== null) this.#giveEarly(exchange, value);
-      yield;
-    }
-  }
-
-  #giveEarly(exchange: Exchange, value: RetainedValue): void {
-    const { topic } = value;
-    this.#inFlight.given(value);
-    this.#gives(value);
-    this.arrived = value;
-    exchange.deliverEarly(topic, value);
-  }
-
   /** Gives the last value again if an older one was delivered after it. */
   *#giveAgain(exchange: Exchange, topics: Iterable<string>): Steps {
+    const { order } = this.#shared!;
     for (const topic of topics) {
       const value = this.find(topic);
       if (value !== undefined) yield* this.#giveToAll(exchange, value);
       // Remove the topic only now, so that `giveOwed` finds it meanwhile. A newer value waits for the next check.
-      if (value === undefined || this.isStored(value)) this.again.delete(topic);
+      if (value === undefined || order.isStored(value)) order.again.delete(topic);
       yield;
     }
   }
@@ -522,7 +331,7 @@ export class Retained {
     if (this.#shared === null) return;
     const { lateSerial } = this.#shared.store;
     this.#startLate(exchange);
-    yield* this.#giveAgain(exchange, [...this.again]);
+    yield* this.#giveAgain(exchange, [...this.#shared.order.again]);
     // Another chore gives the late values. Wait for it, one turn at a time.
     while (this.#givenLateSerial < lateSerial) yield LONG_STEP;
   }
@@ -548,7 +357,7 @@ export class Retained {
 
   *#giveToAll(exchange: Exchange, value: RetainedValue): Steps {
     if (value.hasExpired(exchange.clock)) return;
-    yield* this.#giveOlder(exchange, value);
+    yield* this.order!.giveOlder(exchange, value);
     const { listeners } = exchange.route(value.topic);
     countVisits(listeners.length);
     for (const session of listeners) this.#put(exchange, session, value, 0);

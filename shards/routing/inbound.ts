@@ -48,7 +48,7 @@ export interface ControlHandler {
   heard(peer: Peer, message: ControlMessage): void;
   /** Handles a record about mailboxes. */
   record(peer: Peer, kind: RecordKind, src: Uint8Array, start: number, end: number): void;
-  /** See `Retained.arrives`. */
+  /** See `ValueOrder.arrives`. */
   arrives(topic: string, from: SenderId, src: Uint8Array, start: number): ValueState;
   /** A last value has arrived. Returns true if the worker has passed it on itself. */
   retained(run: Run): boolean;

@@ -83,11 +83,11 @@ export class HttpPublishers {
     return publisher;
   }
 
-  /** Resolves when a message on `topic` may go. Returns undefined if it may go now. See `Retained.mustWait`. */
+  /** Resolves when a message on `topic` may go. Returns undefined if it may go now. See `ValueOrder.mustWait`. */
   awaitOlderValues(topic: string, retain: boolean): Promise<void> | undefined {
     const { retained, exchange } = this.#context;
-    if (retain && !this.#catchingUp.has(topic) && retained.mustWait(exchange, topic)) {
-      const given = exchange.chores.run('older last values', retained.catchUp(exchange, topic));
+    if (retain && !this.#catchingUp.has(topic) && retained.order?.mustWait(exchange, topic)) {
+      const given = exchange.chores.run('older last values', retained.order.catchUp(exchange, topic));
       this.#catchingUp.set(
         topic,
         given.finally(() => this.#catchingUp.delete(topic)),
