@@ -348,6 +348,7 @@ export class Shard implements ExchangeHost, MailboxHost, ShardParts {
   /** Stops reading from agents. Messages that they have sent are still delivered. */
   drain(): void {
     this.sessions.pause();
+    this.limiter.pacer.lift();
     this.mailboxes.stopTimers();
     this.exchange.chores.start('the last publishes', this.#sayFinished());
     this.exchange.endTurn();
@@ -356,7 +357,6 @@ export class Shard implements ExchangeHost, MailboxHost, ShardParts {
   /** The other shards dismiss their subscribers after `finished`, so the publishes that wait go first. */
   *#sayFinished(): Steps {
     this.#isFinishing = true;
-    yield* this.limiter.pacer.lift();
     for (const session of this.sessions.all()) while (session.sink?.hasWaitingInput) yield LONG_STEP;
     while (this.retained.order?.hasWaiting) yield LONG_STEP;
     this.#isFinishing = false;
@@ -384,16 +384,15 @@ export class Shard implements ExchangeHost, MailboxHost, ShardParts {
 
   /**
    * Says goodbye to the agents that have all their messages. They must not wait for a slow agent, because this
-   * shard no longer reads their publishes. Call it until it returns true, which means that no agent is left.
+   * shard no longer reads their publishes. Returns true if no agent is left.
+   *
+   * It takes one turn. Otherwise the remaining agents would get a presence event for each goodbye.
    */
   dismissServed(): boolean {
-    const { bursts } = this.exchange;
-    if (bursts.isEmpty)
-      bursts.addEach(this.sessions.all(), (session) => {
-        if (session.lanes.empty && session.sink?.unsent === 0) this.#dismiss(session);
-      });
-    for (const { sink } of this.sessions.all()) if (sink !== null) return false;
-    return true;
+    const connected = [...this.sessions.all()].filter(({ sink }) => sink !== null);
+    const served = connected.filter(({ lanes, sink }) => lanes.empty && sink!.unsent === 0);
+    for (const session of served) this.#dismiss(session);
+    return served.length === connected.length;
   }
 
   #dismiss(session: Session): void {

@@ -52,7 +52,7 @@ export class Pacer {
 
   /** Whether a new message of the agent may go at once. If so, it has been paid for. */
   admit(agentId: string, rate: Rate, bytes: number): boolean {
-    return !this.#lines.has(agentId) && (this.#isLifted || rate.admit(bytes, this.#exchange.clock));
+    return this.#isLifted || (!this.#lines.has(agentId) && rate.admit(bytes, this.#exchange.clock));
   }
 
   /** Call this when a queue gets its first message. It leaves the line once it is empty. */
@@ -85,14 +85,12 @@ export class Pacer {
   }
 
   /** Publishes all waiting messages, and lets later ones pass. A node that shuts down must not lose them. */
-  *lift(): Steps {
+  lift(): void {
     this.#isLifted = true;
-    for (const line of this.#lines.values())
-      while (line.queues.length > 0) {
-        line.rate = UNLIMITED;
-        this.#release(line);
-        yield LONG_STEP;
-      }
+    for (const line of this.#lines.values()) {
+      line.rate = UNLIMITED;
+      while (line.queues.length > 0) this.#release(line);
+    }
   }
 
   #park(line: Line): void {

@@ -6,11 +6,9 @@ import { makeConfig } from '../../../lib/config/index.js';
 import type { Chunk } from '../../../lib/queues/chunks.js';
 import { Encoding, FrameType } from '../../../lib/wire/frame.js';
 import { controlFrame, FrameWriter } from '../../../lib/wire/writer.js';
-import { JOBS_PER_TURN } from '../../../lib/work-queue.js';
 import { subscribe } from '../../../shards/connections/commands.js';
 import { TurnShare } from '../../../shards/connections/turn-share.js';
 import { openConnections } from '../../../shards/open-connections.js';
-import { UNLIMITED } from '../../../shards/routing/rate.js';
 import type { Session } from '../../../shards/routing/session.js';
 import type { Shard } from '../../../shards/shard.js';
 import { aloneShard, contextOf, FakeClient, turn } from './fake-client.js';
@@ -131,32 +129,14 @@ describe('a shard with many agents and patterns', () => {
     assert.equal(shards[0].sessions.agents, MANY);
   });
 
-  it('says goodbye to its agents over several turns', async () => {
+  it('says goodbye to all agents at once, so that none hears of the others leaving', async () => {
     crowd();
-    await settle();
-    assert.equal(shards[0].dismissServed(), false);
-    assert.equal(shards[0].sessions.size, MANY - JOBS_PER_TURN);
+    const watcher = new Counter();
+    open(shards[0], 'watcher', ['system.agent.*.offline'], watcher);
     await settle();
     assert.equal(shards[0].dismissServed(), true);
-  });
-
-  it('publishes the messages beyond a rate over several turns when it stops, and lets none overtake', async () => {
-    const { pacer } = shards[0].limiter;
-    const peer = shards[1].exchange.peers[0]!;
-    let left = MANY;
-    pacer.add('a', UNLIMITED, {
-      get isEmpty() {
-        return left === 0;
-      },
-      release: () => left--,
-    });
-    shards[0].drain();
-    wires.run([0, 1]);
-    assert.deepEqual([left, pacer.admit('a', UNLIMITED, 1), peer.unfinished], [MANY - 1, false, 2]);
     await settle();
-    shards[0].exchange.endTurn();
-    wires.run([0, 1]);
-    assert.deepEqual([left, pacer.admit('a', UNLIMITED, 1), peer.unfinished], [0, true, 0]);
+    assert.deepEqual([watcher.closed, watcher.frames], [true, 0]);
   });
 
   it('writes to many subscribers in several turns', async () => {
