@@ -357,6 +357,7 @@ export class Shard implements ExchangeHost, MailboxHost, ShardParts {
   /** The other shards dismiss their subscribers after `finished`, so the publishes that wait go first. */
   *#sayFinished(): Steps {
     this.#isFinishing = true;
+    while (this.sessions.isStillReading) yield LONG_STEP;
     for (const session of this.sessions.all()) while (session.sink?.hasWaitingInput) yield LONG_STEP;
     while (this.retained.order?.hasWaiting) yield LONG_STEP;
     this.#isFinishing = false;

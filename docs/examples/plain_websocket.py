@@ -67,3 +67,6 @@ def connect(url):
         ws = WebSocket(stream)
         yield ws
         ws.write(CLOSE, struct.pack("!H", 1000))
+        # Wait for the broker's close frame. Unread input would reset the connection, and lose the last messages.
+        for _ in ws:
+            pass

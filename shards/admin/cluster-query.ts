@@ -10,6 +10,7 @@ import { describe, FlowbusError } from '../../lib/errors.js';
 import { MAX_RECORD } from '../../lib/links.js';
 import type { ClusterNode } from '../../lib/mesh.js';
 import type { SlowAgent } from '../../lib/telemetry/slow-agents.js';
+import { LIMIT_AT_HELLO } from '../agents/earlier-input.js';
 import type { Sessions } from '../agents/sessions.js';
 import { encodeControlMessage } from '../control/messages.js';
 import { PendingRequests } from '../control/pending-requests.js';
@@ -53,8 +54,7 @@ const TIMEOUTS: { readonly [Op in Query['op']]?: number } = {
   barrier: SHORT_TIMEOUT,
   // Twice this is still less than the time that the SDK waits for an answer.
   route: 4000,
-  // A hello waits this long for a stalled shard, and then again for its barrier.
-  input: 3000,
+  input: LIMIT_AT_HELLO,
 };
 const MAX_PENDING = 1024;
 /** The size limit of a query or an answer (bytes). It leaves room for gateways to add a node name. */

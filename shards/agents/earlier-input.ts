@@ -1,19 +1,21 @@
 /**
- * A new connection of an agent ends the old one. The old one's input may still wait for its share of a turn, or
- * behind older last values. Ending it at once would lose messages that the agent has sent.
+ * Input may wait for its share of a turn, or behind older last values. A shard lets it finish before it replaces the
+ * connection or stops. Otherwise it would lose messages that the agent has sent.
  */
 import type { Exchange } from '../routing/exchange.js';
 import type { Session } from '../routing/session.js';
 
 /** An old connection that never stops sending is ended after this time (ms). The SDK waits 10 s for a welcome. */
-const EARLIER_INPUT_LIMIT = 8000;
+export const LIMIT_AT_HELLO = 8000;
+/** A stopping shard needs the rest of its time to deliver (ms). */
+export const LIMIT_AT_STOP = 1000;
 /** Between two passes the event loop reads the sockets. So after two without input, the kernel has none either. */
 const QUIET_PASSES = 2;
 
-/** Resolves when the shard has handled the input of the session's present connection. */
-export async function awaitInput(exchange: Exchange, session: Session): Promise<void> {
+/** Resolves when the shard has handled the input of the session's present connection, or after `limit` ms. */
+export async function awaitInput(exchange: Exchange, session: Session, limit: number): Promise<void> {
   const { sink } = session;
-  const end = exchange.clock + EARLIER_INPUT_LIMIT;
+  const end = exchange.clock + limit;
   for (
     let quiet = 0;
     quiet < QUIET_PASSES && sink !== null && session.sink === sink && exchange.clock < end;

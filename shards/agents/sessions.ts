@@ -25,7 +25,7 @@ import type { SenderId } from '../routing/sender-ids.js';
 import { Session, type SessionState } from '../routing/session.js';
 import type { Sink } from '../routing/sink.js';
 import { PINGS_PER_CHECK } from '../routing/timing.js';
-import { awaitInput } from './earlier-input.js';
+import { awaitInput, LIMIT_AT_HELLO, LIMIT_AT_STOP } from './earlier-input.js';
 import { Presence } from './presence.js';
 import { hangs, verdictOn } from './session-activity.js';
 
@@ -128,6 +128,8 @@ export class Sessions {
   #checkedAt: number;
   #roundAt: number;
   #paused: boolean;
+  /** The connections that are still read after `pause`. */
+  #stillRead: number;
 
   constructor(exchange: Exchange, interest: Interest, settings: SessionSettings) {
     this.#exchange = exchange;
@@ -145,6 +147,7 @@ export class Sessions {
     this.#checkedAt = exchange.now;
     this.#roundAt = exchange.now;
     this.#paused = false;
+    this.#stillRead = 0;
     this.presence = new Presence(exchange, (loser, winner) => this.#onOutranked(loser, winner));
   }
 
@@ -191,6 +194,11 @@ export class Sessions {
     return this.#paused;
   }
 
+  /** Whether a connection is still read after `pause`, because its input was waiting. */
+  get isStillReading(): boolean {
+    return this.#stillRead > 0;
+  }
+
   all(): IterableIterator<Session> {
     return this.#byId.values();
   }
@@ -206,14 +214,15 @@ export class Sessions {
   /** Resolves when this shard has handled the input of the agent's connection, if it has one. */
   async awaitInputOf(agentId: string): Promise<void> {
     const session = this.#byAgent.get(agentId);
-    if (session !== undefined) await awaitInput(this.#exchange, session);
+    if (session !== undefined) await awaitInput(this.#exchange, session, LIMIT_AT_HELLO);
   }
 
   /**
    * Opens or resumes the session for a validated hello. The session queues messages from now on, and sends
    * them once a sink is attached. Throws LIMIT_REACHED, or OVERLOADED while the session is being handed over.
+   * `cameAt` is when the hello came (monotonic ms).
    */
-  open(hello: Hello): Opened {
+  open(hello: Hello, cameAt = this.#exchange.clock): Opened {
     const resumed = hello.resume === null ? null : this.#resume(hello);
     if (resumed !== null) return resumed;
     this.#checkCount(NO_PATTERNS, hello.subscriptions);
@@ -223,7 +232,7 @@ export class Sessions {
     const session = new Session(
       exchange,
       id,
-      this.#recordFor(hello, id, sender),
+      this.#recordFor(hello, id, sender, cameAt),
       sender,
       hello.priority,
       hello.heartbeatInterval || this.#settings.heartbeatInterval,
@@ -478,13 +487,23 @@ export class Sessions {
   /** Stops reading from all agents. From now on, no agent counts as dead for its silence. */
   pause(): void {
     this.#paused = true;
-    for (const session of this.#byId.values()) this.#silence(session);
+    for (const session of this.#byId.values()) {
+      if (session.sink?.hasWaitingInput) this.#silenceAfterInput(session);
+      else this.#silence(session);
+    }
   }
 
   #silence(session: Session): void {
     // This hold is never released. Without it, reading would resume when slow subscribers release theirs.
     session.credit.hold(ALL_TOPICS);
     session.pause();
+  }
+
+  async #silenceAfterInput(session: Session): Promise<void> {
+    this.#stillRead++;
+    await awaitInput(this.#exchange, session, LIMIT_AT_STOP);
+    this.#stillRead--;
+    if (!session.ended) this.#silence(session);
   }
 
   attach(session: Session, sink: Sink): void {
@@ -574,7 +593,7 @@ export class Sessions {
     return new Session(this.#exchange, id, record, sender, LANE_NORMAL, Number.POSITIVE_INFINITY);
   }
 
-  #recordFor(hello: Hello, session: string, sender: SenderId): AgentRecord {
+  #recordFor(hello: Hello, session: string, sender: SenderId, cameAt: number): AgentRecord {
     return {
       agentId: hello.agentId,
       agentType: hello.agentType,
@@ -585,13 +604,14 @@ export class Sessions {
       since: Date.now() * 1000,
       metadata: hello.metadata,
       session,
-      epoch: this.#epochFor(hello.agentId),
+      epoch: this.epochFor(hello.agentId, cameAt),
       sender: sender.number,
     };
   }
 
-  #epochFor(agentId: string): number {
-    const time = Math.floor((this.#settings.clockOffset + this.#exchange.clock) * EPOCHS_PER_MS);
+  /** The epoch for a hello that came at `clock` (monotonic ms). */
+  epochFor(agentId: string, clock: number): number {
+    const time = Math.floor((this.#settings.clockOffset + clock) * EPOCHS_PER_MS);
     return Math.max(this.directory.get(agentId)?.epoch ?? 0, time) + 1;
   }
 
@@ -600,20 +620,7 @@ export class Sessions {
     if (loser.node !== this.#settings.node || loser.shard !== this.#settings.slot) return;
     const session = this.byNumber(loser.sender);
     // The connection of an expected session must come first, to learn why it ends.
-    if (session?.id !== loser.session || session.isArriving) return;
-    // A hello on this shard has waited for the input already.
-    const isHere = winner.node === loser.node && winner.shard === loser.shard;
-    if (isHere || !session.sink?.hasWaitingInput) this.#replace(session, winner);
-    else if (this.#byAgent.get(loser.agentId) === session) this.#replaceAfterInput(session, winner);
-  }
-
-  /** Messages for the agent go to the winner meanwhile. */
-  async #replaceAfterInput(session: Session, winner: AgentRecord): Promise<void> {
-    const exchange = this.#exchange;
-    this.#byAgent.delete(winner.agentId);
-    exchange.topics.invalidate(agentAddress(winner.agentId));
-    await session.stayUntil(awaitInput(exchange, session));
-    exchange.bursts.add(() => this.#replace(session, winner));
+    if (session?.id === loser.session && !session.isArriving) this.#replace(session, winner);
   }
 
   #replace(session: Session, winner: AgentRecord): void {

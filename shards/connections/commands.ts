@@ -106,7 +106,7 @@ interface Admitted {
   readonly withdrawn: readonly string[];
 }
 
-function openSession(context: ConnectionContext, hello: Hello, identity: Identity): Admitted {
+function openSession(context: ConnectionContext, hello: Hello, identity: Identity, cameAt: number): Admitted {
   // The session may have been handed over while the token was checked. A new session would replace it.
   if (shardOfSession(context, hello) >= 0)
     throw new FlowbusError('OVERLOADED', 'The session has moved to another shard: try again.');
@@ -114,7 +114,7 @@ function openSession(context: ConnectionContext, hello: Hello, identity: Identit
   const { allowed, withdrawn } = permitted(hello, rights);
   context.limiter.admit(rights, allowed.subscriptions, 'websocket');
   if (hello.resume !== null) context.tokens.resuming(rights);
-  const opened = context.sessions.open(allowed);
+  const opened = context.sessions.open(allowed, cameAt);
   context.guard.grant(opened.session, rights);
   if (withdrawn.length > 0) context.interest.unsubscribe(opened.session, withdrawn);
   return { opened, rights, withdrawn };
@@ -125,6 +125,14 @@ function earlierShardOf({ sessions, exchange, slot }: ConnectionContext, agentId
   const found = sessions.locate(agentId);
   if (found instanceof Session) return found.sink === null ? null : slot;
   return found?.answers && found !== exchange.gateway ? found.slot : null;
+}
+
+async function awaitEarlierInput(context: ConnectionContext, agentId: string): Promise<void> {
+  const { queries, interest, slot } = context;
+  // A barrier detects a stalled shard much sooner than the query would.
+  if (earlierShardOf(context, agentId) !== slot) await interest.settled();
+  const shard = earlierShardOf(context, agentId);
+  if (shard !== null) await queries.one(queries.node, { op: 'input', agentId, shard });
 }
 
 /**
@@ -139,22 +147,28 @@ export async function admit(
   welcome: (opened: Opened | null) => void,
 ): Promise<void> {
   checkHello(hello, context.maxPayload);
-  const { authorise, guard, queries } = context;
+  const { authorise, guard, sessions, exchange } = context;
   const identity =
     authorise === null ? withoutToken(hello.agentId) : await authorise(hello.token, hello.agentId);
   if (guard.awaitedFile !== null) await guard.awaitedFile;
-  const shard = earlierShardOf(context, hello.agentId);
-  if (shard !== null) await queries.one(queries.node, { op: 'input', agentId: hello.agentId, shard });
-  const open = (): Admitted | null => (gone() ? null : openSession(context, hello, identity));
+  exchange.tick();
+  const cameAt = exchange.clock;
+  const epoch = sessions.epochFor(hello.agentId, cameAt);
+  const hasEarlier = earlierShardOf(context, hello.agentId) !== null;
+  if (hasEarlier) await awaitEarlierInput(context, hello.agentId);
+  const open = (): Admitted | null => {
+    const isOvertaken = (sessions.directory.get(hello.agentId)?.epoch ?? 0) > epoch;
+    return gone() || isOvertaken ? null : openSession(context, hello, identity, cameAt);
+  };
   // Many of these waits may end at the same moment, so spread their sessions over several turns.
-  const admitted = authorise === null && shard === null ? open() : await context.share.run(open);
+  const admitted = authorise === null && !hasEarlier ? open() : await context.share.run(open);
   if (admitted === null) return welcome(null);
   const { opened, rights, withdrawn } = admitted;
   const { session } = opened;
   await context.interest.settled();
   // Thousands of hellos may have waited for the same shard, so spread their welcomes over several turns.
   await context.share.run(() => {
-    if (gone()) context.sessions.lost(session, opened.resumed);
+    if (gone()) sessions.lost(session, opened.resumed);
     welcome(gone() || session.ended ? null : opened);
     context.tokens.watch(session);
     for (const pattern of withdrawn)

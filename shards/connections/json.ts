@@ -84,6 +84,8 @@ export class JsonConnection implements Sink, PacedClient {
   #isResuming: boolean;
   /** The code of a WebSocket that has closed while publishes were held. Its session ends after them. */
   #closeCode: number | null;
+  /** The client has been sent more than its welcome. */
+  #mustRead: boolean;
   /** Null until a message has to wait for the agent's rate. */
   #paced: PacedMessages | null;
   /** The size of the operation that is being carried out (bytes). */
@@ -108,6 +110,7 @@ export class JsonConnection implements Sink, PacedClient {
     this.#held = null;
     this.#isResuming = false;
     this.#closeCode = null;
+    this.#mustRead = false;
     this.#paced = null;
     this.#operationBytes = 0;
     this.#session = null;
@@ -319,8 +322,7 @@ export class JsonConnection implements Sink, PacedClient {
 
   #welcome(opened: Opened | null, reference: number): void {
     if (opened === null) {
-      if (this.#state === State.opening) closeWith(this.#ws, 'AGENT_REPLACED');
-      this.#state = State.closed;
+      if (this.#state === State.opening) this.close('AGENT_REPLACED', ERRORS.AGENT_REPLACED.summary, false);
       return;
     }
     const { session } = opened;
@@ -698,8 +700,9 @@ export class JsonConnection implements Sink, PacedClient {
     this.#ws.ping();
   }
 
+  /** A client that only sends may never read. An unread ping turns its close into a reset, which loses input. */
   ping(payload: Uint8Array): void {
-    this.#ws.ping(payload);
+    if (this.#mustRead) this.#ws.ping(payload);
   }
 
   checkUp(): void {
@@ -751,6 +754,7 @@ export class JsonConnection implements Sink, PacedClient {
   }
 
   #write(answer: JsonAnswer): void {
+    this.#mustRead = answer.op !== 'welcome';
     if (this.#closeCode === null) this.#ws.send(writeJson(answer), this.#written);
   }
 

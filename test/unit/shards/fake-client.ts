@@ -66,6 +66,8 @@ export class FakeClient {
   readonly held = new Set<string>();
   /** The missed messages in its gap notices, by reason. */
   readonly missed: Record<string, number> = {};
+  /** The number of WebSocket pings that it got. */
+  pings = 0;
   welcome: Welcome | null = null;
   closeReason: string | null = null;
   /** Whether the shard has stopped reading from it. */
@@ -83,7 +85,7 @@ export class FakeClient {
       },
       terminate: () => {},
       once: () => {},
-      ping: () => {},
+      ping: () => this.pings++,
       pause: () => {
         this.paused = true;
       },

@@ -384,6 +384,19 @@ describe('the connections of a shard', () => {
     assert.equal(rest?.length, 9 * frame.length);
   });
 
+  it('measure no round trip to a JSON client until it has something to read', async () => {
+    const { shard, context } = aloneShard();
+    const client = FakeClient.json(context);
+    client.receive(Buffer.from('{"op":"hello","agentId":"p"}'), false);
+    while (client.texts.length === 0) await turn();
+    const { sink } = shard.sessions.locate('p') as Session;
+    for (const ref of [undefined, 1]) {
+      client.receive(Buffer.from(JSON.stringify({ op: 'publish', topic: 't', data: 1, ref })), false);
+      sink!.ping!(new Uint8Array(8));
+      assert.equal(client.pings, ref === undefined ? 0 : 1);
+    }
+  });
+
   it('write a waiting broadcast to a JSON client before its pong', async () => {
     const { shard, context } = aloneShard();
     const reader = FakeClient.json(context);
