@@ -271,9 +271,18 @@ class HttpConnections {
     const { waiting } = connection;
     const next = waiting.shift();
     if (next === undefined) return;
-    if (this.#isSpent(socket)) this.#defer(next);
+    if (this.#isSpent(socket)) this.#serveLater(connection, next);
     else next();
     if (waiting.length === 0) socket.resume();
+  }
+
+  /** The client's end stays in the kernel meanwhile, as in `#readInTurn`. */
+  #serveLater(connection: HttpConnection, serve: () => void): void {
+    stopReading(connection.socket);
+    this.#defer(() => {
+      if (connection.input !== 'deferred') resumeReading(connection.socket);
+      serve();
+    });
   }
 
   closeAfterResponse(): void {

@@ -75,6 +75,18 @@ describe('HTTP server of a shard', () => {
     }
   });
 
+  it('serves pipelined requests in later turns, although their client has ended', async () => {
+    const busy: TestApi = await TestApi.open({}, { isSpent: () => busy.published.length > 0 });
+    try {
+      const socket = busy.connect(true);
+      socket.end('POST /v1/publish/a HTTP/1.1\r\nHost: localhost\r\nContent-Length: 2\r\n\r\nhi'.repeat(10));
+      await readAll(socket);
+      assert.equal(busy.published.length, 10);
+    } finally {
+      await busy.close();
+    }
+  });
+
   it('closes an idle connection', async () => {
     const socket = server.connect();
     socket.write('GET /healthz HTTP/1.1\r\nHost: localhost\r\n\r\n');
