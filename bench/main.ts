@@ -228,4 +228,8 @@ async function main(): Promise<number> {
   }
 }
 
+// A reader such as `head` may leave early. The bench must still end its processes.
+process.stdout.on('error', (error: NodeJS.ErrnoException) => {
+  if (error.code !== 'EPIPE') throw error;
+});
 process.exitCode = await main();
