@@ -345,9 +345,9 @@ export class Shard implements ExchangeHost, MailboxHost, ShardParts {
     return [...this.#waitingFor].map((slot) => `worker ${slot} has not sent its list of agents yet`);
   }
 
-  /** Stops reading from agents. Messages that they have sent are still delivered. */
-  drain(): void {
-    this.sessions.pause();
+  /** Stops reading from agents within `grace` ms. Messages that they have sent are still delivered. */
+  drain(grace = 0): void {
+    this.sessions.pause(grace);
     this.limiter.pacer.lift();
     this.mailboxes.stopTimers();
     this.exchange.chores.start('the last publishes', this.#sayFinished());
@@ -387,7 +387,7 @@ export class Shard implements ExchangeHost, MailboxHost, ShardParts {
    * Says goodbye to the agents that have all their messages. They must not wait for a slow agent, because this
    * shard no longer reads their publishes. Returns true if no agent is left.
    *
-   * It takes one turn. Otherwise the remaining agents would get a presence event for each goodbye.
+   * All goodbyes go out in one turn. Otherwise the remaining agents would get a presence event for each goodbye.
    */
   dismissServed(): boolean {
     const connected = [...this.sessions.all()].filter(({ sink }) => sink !== null);

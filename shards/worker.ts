@@ -321,7 +321,7 @@ class Worker {
     this.#draining = true;
     const deadline = performance.now() + timeout * DRAIN_SHARE;
     const exitAt = performance.now() + timeout * RELAY_SHARE;
-    this.#shard.drain();
+    this.#shard.drain(timeout * READING_SHARE);
     const poll = setInterval(() => {
       this.#shard.exchange.tick();
       const isDone = this.#shard.quiet(QUIET) && this.#shard.dismissServed();
@@ -346,6 +346,8 @@ class Worker {
   }
 }
 
+/** The share of the drain time in which a shard still reads the bursts that agents have begun. */
+const READING_SHARE = 0.1;
 /** The share of the drain time for delivering. The rest is for goaways and for exiting before the timeout. */
 const DRAIN_SHARE = 0.8;
 /** The share of the drain time after which a shard no longer waits for its relays. */

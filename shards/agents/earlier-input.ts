@@ -7,20 +7,17 @@ import type { Session } from '../routing/session.js';
 
 /** An old connection that never stops sending is ended after this time (ms). The SDK waits 10 s for a welcome. */
 export const LIMIT_AT_HELLO = 8000;
-/** A stopping shard needs the rest of its time to deliver (ms). */
-export const LIMIT_AT_STOP = 1000;
 /** Between two passes the event loop reads the sockets. So after two without input, the kernel has none either. */
 const QUIET_PASSES = 2;
 
 /** Resolves when the shard has handled the input of the session's present connection, or after `limit` ms. */
 export async function awaitInput(exchange: Exchange, session: Session, limit: number): Promise<void> {
   const { sink } = session;
+  if (sink === null) return;
   const end = exchange.clock + limit;
-  for (
-    let quiet = 0;
-    quiet < QUIET_PASSES && sink !== null && session.sink === sink && exchange.clock < end;
-  ) {
-    // As chores, a thousand such waits would take a turn each.
+  let quiet = 0;
+  while (quiet < QUIET_PASSES && session.sink === sink && exchange.clock < end) {
+    // This is no chore, because a thousand chores would need a thousand turns.
     await new Promise((resolve) => setImmediate(resolve));
     quiet = sink.hasWaitingInput ? 0 : quiet + 1;
   }

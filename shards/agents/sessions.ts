@@ -25,7 +25,7 @@ import type { SenderId } from '../routing/sender-ids.js';
 import { Session, type SessionState } from '../routing/session.js';
 import type { Sink } from '../routing/sink.js';
 import { PINGS_PER_CHECK } from '../routing/timing.js';
-import { awaitInput, LIMIT_AT_HELLO, LIMIT_AT_STOP } from './earlier-input.js';
+import { awaitInput, LIMIT_AT_HELLO } from './earlier-input.js';
 import { Presence } from './presence.js';
 import { hangs, verdictOn } from './session-activity.js';
 
@@ -128,7 +128,7 @@ export class Sessions {
   #checkedAt: number;
   #roundAt: number;
   #paused: boolean;
-  /** The connections that are still read after `pause`. */
+  /** How many connections are still read after `pause`. */
   #stillRead: number;
 
   constructor(exchange: Exchange, interest: Interest, settings: SessionSettings) {
@@ -189,7 +189,7 @@ export class Sessions {
     return this.#hanging;
   }
 
-  /** True after `pause`. Publishing has ended, because the other shards expect no more messages. */
+  /** True after `pause`. No new publisher may begin, because the other shards soon expect no more messages. */
   get isPaused(): boolean {
     return this.#paused;
   }
@@ -220,7 +220,7 @@ export class Sessions {
   /**
    * Opens or resumes the session for a validated hello. The session queues messages from now on, and sends
    * them once a sink is attached. Throws LIMIT_REACHED, or OVERLOADED while the session is being handed over.
-   * `cameAt` is when the hello came (monotonic ms).
+   * `cameAt` is when the hello was authorised (monotonic ms).
    */
   open(hello: Hello, cameAt = this.#exchange.clock): Opened {
     const resumed = hello.resume === null ? null : this.#resume(hello);
@@ -484,11 +484,14 @@ export class Sessions {
     }
   }
 
-  /** Stops reading from all agents. From now on, no agent counts as dead for its silence. */
-  pause(): void {
+  /**
+   * Stops reading from each agent once it has no input waiting, or after `grace` ms. From now on, no agent counts as
+   * dead for its silence.
+   */
+  pause(grace = 0): void {
     this.#paused = true;
     for (const session of this.#byId.values()) {
-      if (session.sink?.hasWaitingInput) this.#silenceAfterInput(session);
+      if (grace > 0) this.#silenceAfterInput(session, grace);
       else this.#silence(session);
     }
   }
@@ -499,9 +502,9 @@ export class Sessions {
     session.pause();
   }
 
-  async #silenceAfterInput(session: Session): Promise<void> {
+  async #silenceAfterInput(session: Session, grace: number): Promise<void> {
     this.#stillRead++;
-    await awaitInput(this.#exchange, session, LIMIT_AT_STOP);
+    await awaitInput(this.#exchange, session, grace);
     this.#stillRead--;
     if (!session.ended) this.#silence(session);
   }

@@ -138,7 +138,7 @@ async function awaitEarlierInput(context: ConnectionContext, agentId: string): P
 /**
  * Admits an agent: checks and authorises its hello, opens its session, and waits until all live shards know
  * it. If it rejects, nothing of the agent is left behind. `gone` says whether the connection was lost
- * meanwhile. `welcome` gets null if the connection or the session has ended by then.
+ * meanwhile. `welcome` gets null if the connection or the session has ended by then, or a later hello has won.
  */
 export async function admit(
   context: ConnectionContext,
@@ -160,7 +160,7 @@ export async function admit(
     const isOvertaken = (sessions.directory.get(hello.agentId)?.epoch ?? 0) > epoch;
     return gone() || isOvertaken ? null : openSession(context, hello, identity, cameAt);
   };
-  // Many of these waits may end at the same moment, so spread their sessions over several turns.
+  // Many waits for tokens or earlier input may end together, so spread their sessions over several turns.
   const admitted = authorise === null && !hasEarlier ? open() : await context.share.run(open);
   if (admitted === null) return welcome(null);
   const { opened, rights, withdrawn } = admitted;

@@ -271,7 +271,8 @@ class PacedSocket extends WebSocket implements ClientSocket, Borrower {
   }
 
   get hasWaitingInput(): boolean {
-    return this.#waiting !== null && !this.#isFrozen && !this[kConnection].isBusy;
+    const waits = this.#waiting !== null || (this.#isBroken && this._socket.readableLength > 0);
+    return waits && !this.#isFrozen && !this[kConnection].isBusy;
   }
 
   get isClosing(): boolean {

@@ -82,7 +82,7 @@ export class Retained {
     return { store, order: new ValueOrder(store, pool, this.#slot), lock: new Lock(buffer, VALUES_LOCK) };
   }
 
-  /** Null if nothing is retained. */
+  /** Null if last values are turned off. */
   get order(): ValueOrder | null {
     return this.#shared?.order ?? null;
   }

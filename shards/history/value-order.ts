@@ -174,7 +174,8 @@ export class ValueOrder {
   /** Whether local sessions have had the stored value of `topic`. */
   #isGiven(topic: string): boolean {
     const cell = this.#store.cellOf(topic);
-    return cell >= 0 && this.#store.serialAt(cell) !== 0 && this.isGivenAt(cell);
+    const serial = cell < 0 ? 0 : this.#store.serialAt(cell);
+    return serial !== 0 && this.#given[cell] === (serial | 0);
   }
 
   /** Whether local sessions have had the value in this cell of the store. */

@@ -15,6 +15,7 @@ import {
   leftoversOf,
   metric,
   nameOn,
+  pidOf,
   startBroker,
 } from '../integration/broker/node.js';
 import { joinNoting } from '../integration/broker/noting.js';
@@ -51,6 +52,22 @@ describe('a node that stops', () => {
     await closeSockets();
     await closeAgents();
     for (const node of nodes.splice(0)) await stop(node);
+  });
+
+  it('delivers a burst that was sent before the signal', async () => {
+    const COUNT = 1000;
+    const node = await startBroker({ shards: 4, drainTimeout: 60_000 });
+    const reader = await JsonClient.joinAs(node.url, nameOn(0, 'reader', 4));
+    await reader.ask({ op: 'subscribe', pattern: 'report' });
+    const writer = await JsonClient.joinAs(node.url, nameOn(1, 'writer', 4));
+    // The shard finds the whole burst in its socket.
+    const pid = pidOf(node, 1);
+    process.kill(pid, 'SIGSTOP');
+    for (let data = 0; data < COUNT; data++) writer.send({ op: 'publish', topic: 'report', data });
+    process.kill(pid, 'SIGCONT');
+    await stop(node);
+    await reader.ended();
+    assert.equal(reader.messages.length, COUNT);
   });
 
   describe('several nodes', () => {

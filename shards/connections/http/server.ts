@@ -272,8 +272,10 @@ class HttpConnections {
     const next = waiting.shift();
     if (next === undefined) return;
     if (this.#isSpent(socket)) this.#serveLater(connection, next);
-    else next();
-    if (waiting.length === 0) socket.resume();
+    else {
+      next();
+      if (waiting.length === 0) socket.resume();
+    }
   }
 
   /** The client's end stays in the kernel meanwhile, as in `#readInTurn`. */

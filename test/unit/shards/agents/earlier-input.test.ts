@@ -40,7 +40,7 @@ describe('a connection with waiting input', () => {
 
   it('is still read by a stopping shard', async () => {
     const { shard, sink } = sendingAgent();
-    shard.drain();
+    shard.drain(60_000);
     await turn();
     assert.deepEqual([sink.pause.mock.callCount(), shard.quiet(0)], [0, false]);
     sink.hasWaitingInput = false;
