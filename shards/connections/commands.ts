@@ -154,7 +154,8 @@ export async function admit(
   exchange.tick();
   const cameAt = exchange.clock;
   const epoch = sessions.epochFor(hello.agentId, cameAt);
-  const hasEarlier = earlierShardOf(context, hello.agentId) !== null;
+  // A resume whose session has moved is refused, so it need not wait.
+  const hasEarlier = shardOfSession(context, hello) < 0 && earlierShardOf(context, hello.agentId) !== null;
   if (hasEarlier) await awaitEarlierInput(context, hello.agentId);
   const open = (): Admitted | null => {
     const isOvertaken = (sessions.directory.get(hello.agentId)?.epoch ?? 0) > epoch;
