@@ -56,6 +56,11 @@ export class Lanes {
     return this.bytes === 0 && this.control.bytes === 0;
   }
 
+  /** Whether control frames, critical messages or messages that go ahead of them wait. */
+  get hasUrgent(): boolean {
+    return this.control.bytes + this.ahead.bytes + this.lanes[LANE_CRITICAL].bytes !== 0;
+  }
+
   /**
    * A lower bound on the arrival times of waiting messages (monotonic ms, low 32 bits). Null if none waits.
    */

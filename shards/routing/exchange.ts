@@ -6,12 +6,10 @@
  * Nothing here waits, and nothing is allocated per message.
  */
 
-import { hrtime } from 'node:process';
 import { Chores } from '../../lib/chores.js';
 import type { ErrorCode } from '../../lib/errors.js';
 import type { Links } from '../../lib/links.js';
 import { type Chunk, ChunkPool } from '../../lib/queues/chunks.js';
-import { Fifo } from '../../lib/queues/fifo.js';
 import type { Pressure } from '../../lib/queues/pressure.js';
 import type { TelemetryBlock } from '../../lib/telemetry/block.js';
 import { C } from '../../lib/telemetry/counters.js';
@@ -38,9 +36,11 @@ import { WorkQueue } from '../../lib/work-queue.js';
 import type { Leaving } from '../control/leaving.js';
 import { encodeControlMessage } from '../control/messages.js';
 import { type Budget, budgetInMemory } from '../runtime/budget.js';
+import { monotonic } from '../runtime/monotonic.js';
 import { type Occupant, TurnMeter } from '../runtime/turn-meter.js';
 import { WallClock } from '../runtime/wall-clock.js';
 import { Backlogs } from './backlogs.js';
+import { Flushes } from './flushes.js';
 import type { EarlyValue, Inbound } from './inbound.js';
 import type { Peer } from './peer.js';
 import type { MailboxSubscriber, Route, Subscriber } from './route.js';
@@ -125,31 +125,12 @@ export interface ExchangeHost {
 /** A topic gets an id when it was spelled out this often. So topics that are used once take no id. */
 const SEEN_BEFORE_ID = 2;
 /**
- * A turn always flushes this many sessions, and more until `SENDING` ms have passed. The remaining sessions
- * go first in the next turn.
- */
-const SURE_FLUSHES = 8;
-const SENDING = 3;
-/**
  * A run for this many subscribers is a broadcast, unless it is critical. Its sessions are flushed after the
- * others, for `BROADCASTING` ms in each turn. So other agents do not wait behind a thousand writes, and each
- * write of a burst carries more messages.
+ * others. So other agents do not wait behind a thousand writes, and each write of a burst carries more messages.
  */
 const BROADCAST = 64;
-const BROADCASTING = 0.5;
 /** Queueing runs for this many subscribers takes some 0.1 ms, and a millisecond in code that is not compiled. */
 export const WORK_PER_CLOCK_READ = 512;
-
-/** Milliseconds on a clock that all processes of the machine share. */
-function monotonic(): number {
-  const t = hrtime();
-  return t[0] * 1000 + t[1] / 1e6;
-}
-
-/** Setting the length to 0 would free the list's memory, and each turn would allocate it again. */
-function clearInPlace(list: unknown[]): void {
-  while (list.length > 0) list.pop();
-}
 
 export class Exchange {
   readonly settings: ExchangeSettings;
@@ -162,11 +143,9 @@ export class Exchange {
   readonly peers: (Peer | null)[];
   readonly sleepers: Sleepers;
   readonly whereabouts: Whereabouts;
-  /** The sessions and peers to flush at the end of this turn. */
-  readonly dirty: Session[];
+  /** The sessions and the peers to flush. */
+  readonly flushes: Flushes;
   readonly dirtyPeers: Peer[];
-  /** The sessions that wait for a flush because of a broadcast. */
-  readonly #dirtyByBroadcast: Fifo<Session>;
   /** The subscribers that are behind, and may hold publishers. */
   readonly underPressure: Set<Pressure>;
   readonly counters: Float64Array;
@@ -228,9 +207,8 @@ export class Exchange {
     this.peers = [];
     this.#router = new Router(this, host);
     this.trie = this.#router.trie;
-    this.dirty = [];
+    this.flushes = new Flushes();
     this.dirtyPeers = [];
-    this.#dirtyByBroadcast = new Fifo();
     this.underPressure = new Set();
     this.backlogs = new Backlogs(settings.totalBacklog, settings.budget ?? budgetInMemory(), this.pool);
     this.now = 0;
@@ -251,6 +229,7 @@ export class Exchange {
     this.#onImmediate = () => {
       this.#isEndScheduled = false;
       this.endTurn();
+      this.flushes.renewShares();
     };
     this.tick();
   }
@@ -307,7 +286,7 @@ export class Exchange {
   offer(route: Route, run: Run): void {
     const { sessions, skipping } = route;
     const subscribers = sessions.length + skipping.length;
-    const dirtyBefore = this.dirty.length;
+    const { mark } = this.flushes;
     this.work += subscribers;
     if (route.isLarge) run.beginSharing(route, this.pool);
     for (let i = 0; i < sessions.length; i++) {
@@ -321,17 +300,7 @@ export class Exchange {
       if (session.takes(run)) session.skipping?.offer(run, keepsLatest);
     }
     if (run.copies !== null) run.endSharing(route);
-    if (subscribers >= BROADCAST && run.lane !== LANE_CRITICAL) this.#flushLater(dirtyBefore);
-  }
-
-  /** Moves the sessions from `dirty[first]` on behind the others. Any other message makes a session dirty again. */
-  #flushLater(first: number): void {
-    while (this.dirty.length > first) {
-      const session = this.dirty.pop()!;
-      session.dirty = false;
-      if (!session.hasBroadcast) this.#dirtyByBroadcast.push(session);
-      session.hasBroadcast = true;
-    }
+    if (subscribers >= BROADCAST && run.lane !== LANE_CRITICAL) this.flushes.postponeFrom(mark);
   }
 
   /** True once after much `work`. A loop over runs or records should then check its time. */
@@ -371,49 +340,24 @@ export class Exchange {
       this.turns.note(monotonic(), 'writing the journal and handing out tasks');
       this.#host.settle();
     }
-    const sending = monotonic();
-    this.turns.note(sending, 'sending');
+    this.turns.note(monotonic(), 'sending');
     // Messages for other workers have the longest way to go, so wake those workers before writing to sockets.
     this.flushPeers();
-    const dirty = this.dirty;
-    let count = 0;
-    for (const all = dirty.length; count < all; count++) {
-      if (count >= SURE_FLUSHES && monotonic() - sending > SENDING) break;
-      dirty[count].flush(this.now);
-    }
-    if (dirty.length === count) clearInPlace(dirty);
-    else {
-      // Some sessions had more than a turn's share, or became dirty during the flush.
-      dirty.splice(0, count);
-      this.tick();
-    }
-    if (this.#dirtyByBroadcast.length !== 0) count += this.#flushBroadcasts();
+    const { turnBegan } = this;
+    const count = this.flushes.run(this.now, turnBegan / 1000);
+    if (!this.flushes.isEmpty) this.tick();
     this.flushPeers();
     const ended = monotonic();
-    if (count !== 0) this.#turnLatency.record(ended * 1000 - this.turnBegan);
+    if (count !== 0) this.#turnLatency.record(ended * 1000 - turnBegan);
     this.turns.end(ended);
-  }
-
-  /** Returns the number of sessions that it has flushed. */
-  #flushBroadcasts(): number {
-    const sessions = this.#dirtyByBroadcast;
-    const end = monotonic() + BROADCASTING;
-    let count = 0;
-    do {
-      const session = sessions.shift()!;
-      session.hasBroadcast = false;
-      session.flush(this.now);
-      count++;
-    } while (sessions.length !== 0 && monotonic() < end);
-    if (sessions.length !== 0 || this.dirty.length !== 0) this.tick();
-    return count;
   }
 
   /** Lets other workers read the messages that were queued for them. */
   flushPeers(): void {
     const peers = this.dirtyPeers;
     for (let i = 0; i < peers.length; i++) peers[i].flush(this.now);
-    clearInPlace(peers);
+    // Setting the length to 0 would free the array's memory, and each turn would allocate it again.
+    while (peers.length > 0) peers.pop();
   }
 
   /** Asks for a call of the host's `settle` at the end of this turn. */

@@ -40,6 +40,7 @@ import { SMALL_BACKLOG } from './backlogs.js';
 import { Credit, type CreditState } from './credit.js';
 import type { Cut } from './cut.js';
 import type { Exchange } from './exchange.js';
+import type { Flushable } from './flushes.js';
 import { appendWithOffset, markUnkeptRuns } from './offsets.js';
 import type { Rate } from './rate.js';
 import type { Route } from './route.js';
@@ -129,7 +130,7 @@ const MAX_EXPEDITED = 1024 * 1024;
 /** How many messages of a discarded backlog are counted in one step. */
 const LOST_PER_STEP = 500;
 
-export class Session implements LanesOwner {
+export class Session implements LanesOwner, Flushable {
   readonly id: string;
   readonly sender: SenderId;
   agent: AgentRecord;
@@ -148,10 +149,9 @@ export class Session implements LanesOwner {
   sink: Sink | null;
   /** Whether the connection needs those announcements. False while there is no connection. */
   announces: boolean;
-  /** Whether the session is in the exchange's list to flush. */
-  dirty: boolean;
-  /** It waits in the exchange's second list, for the sessions of a broadcast. */
-  hasBroadcast: boolean;
+  /** Whether the session waits in each queue of `Flushes`. */
+  flushesSoon: boolean;
+  flushesLater: boolean;
   /** The default lane of the agent's publishes. */
   lane: number;
   heartbeatInterval: number;
@@ -261,8 +261,8 @@ export class Session implements LanesOwner {
     this.announces = false;
     this.hearsOfDuplicates = false;
     this.confirms = false;
-    this.dirty = false;
-    this.hasBroadcast = false;
+    this.flushesSoon = false;
+    this.flushesLater = false;
     this.lane = lane;
     this.heartbeatInterval = heartbeat;
     this.heard = exchange.now;
@@ -357,14 +357,17 @@ export class Session implements LanesOwner {
 
   /** Asks to be flushed at the end of this turn. */
   touch(): void {
-    if (this.dirty) return;
-    this.dirty = true;
-    this.#exchange.dirty.push(this);
+    this.#exchange.flushes.soon(this);
+  }
+
+  /** The connection has room for more of the backlog. New messages of other sessions go first, unless it is urgent. */
+  goOn(): void {
+    if (this.lanes.hasUrgent) this.touch();
+    else this.#exchange.flushes.later(this);
   }
 
   /** Writes as much as the connection has room for. */
   flush(now: number): void {
-    this.dirty = false;
     const sink = this.sink;
     if (sink === null || sink.isClosing) return;
     if (this.missed !== 0 && this.pressure.state !== PressureState.shedding) this.#reportGap();
@@ -400,7 +403,7 @@ export class Session implements LanesOwner {
     }
     // The next flush comes when the socket has room, or when the agent raises its send limit. If both have
     // room already, flush again in the next turn.
-    if (left <= 0 && !lanes.empty && sink.unsent === 0) this.touch();
+    if (left <= 0 && !lanes.empty && sink.unsent === 0) this.goOn();
     this.onFlushed?.();
   }
 
@@ -478,7 +481,7 @@ export class Session implements LanesOwner {
     // More may have left before the first limit came. That must not use up the allowance of critical messages.
     this.sendLimit = Math.max(sendLimit, Math.min(this.sendLimit, this.handed));
     if (isProgress) this.pressure.progress(this.#exchange.now);
-    if (!this.lanes.empty) this.touch();
+    if (!this.lanes.empty) this.goOn();
   }
 
   /** Stops reading the connection. That lifts the send limit, because the agent could no longer raise it. */

@@ -51,7 +51,7 @@ function makeNode(retainedBytes = 262_144, workers = 2) {
   /** Waits for the end of all chores. */
   const settle = async () => {
     do await new Promise(setImmediate);
-    while (!exchange.chores.isIdle || exchange.dirty.length > 0);
+    while (!exchange.chores.isIdle || !exchange.flushes.isEmpty);
   };
   let agents = 0;
   const subscriber = (patterns: string[]) => {

@@ -171,7 +171,7 @@ describe('the send limit', () => {
     const urgent = got(0);
     assert.ok(urgent >= 55 && urgent <= 64, `${urgent} came`);
     // The session is not flushed again until it raises the limit.
-    assert.equal(context.exchange.dirty.length, 0);
+    assert.ok(context.exchange.flushes.isEmpty);
     want(1024 * KIB);
     assert.deepEqual([got(0), got(1), got(2)], [100, 100, 100]);
   });
