@@ -51,6 +51,7 @@ import type { Session } from './session.js';
 import { Sleepers } from './sleepers.js';
 import { LatencySampler } from './timing.js';
 import { type TopicId, TopicIds } from './topic-ids.js';
+import { TopicSearches } from './topic-searches.js';
 import { Whereabouts } from './whereabouts.js';
 
 export interface ExchangeSettings {
@@ -138,6 +139,7 @@ export class Exchange {
   readonly topics: TopicTable<Route>;
   readonly topicIds: TopicIds<Route>;
   readonly senders: SenderIds;
+  readonly searches: TopicSearches;
   readonly trie: PatternTrie<Subscriber>;
   /** Indexed by worker slot. Null at this worker's own slot. */
   readonly peers: (Peer | null)[];
@@ -204,6 +206,7 @@ export class Exchange {
       forgetAll: () => host.forgetSenders(),
       hasMoved: (number) => this.whereabouts.hasMoved(number),
     });
+    this.searches = new TopicSearches(this);
     this.peers = [];
     this.#router = new Router(this, host);
     this.trie = this.#router.trie;

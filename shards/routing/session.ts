@@ -12,7 +12,7 @@ import type { Chunk } from '../../lib/queues/chunks.js';
 import { Lane } from '../../lib/queues/lane.js';
 import { Lanes, type LanesOwner } from '../../lib/queues/lanes.js';
 import { PressureState } from '../../lib/queues/pressure.js';
-import { TASK_KEY, topicKey } from '../../lib/queues/topic-filter.js';
+import { TASK_KEY } from '../../lib/queues/topic-filter.js';
 import type { Identity } from '../../lib/security/identity.js';
 import { Reason } from '../../lib/telemetry/ledger.js';
 import { leaseOf } from '../../lib/wire/delivery.js';
@@ -24,15 +24,12 @@ import {
   LANE_CRITICAL,
   OFFSET_SENDER,
   OFFSET_TOPIC_ID,
-  OFFSET_TOPIC_LENGTH,
   OFFSET_TOTAL,
   OFFSET_TYPE,
   readU24,
   readU32,
   URGENT_ALLOWANCE,
 } from '../../lib/wire/frame.js';
-import { PastKind, readPast } from '../../lib/wire/past.js';
-import { equals, utf8 } from '../../lib/wire/text.js';
 import type { ConsumeSpec } from '../control/consume-spec.js';
 import { ADRIFT, SEVERED } from '../control/leaving.js';
 import type { Access, AccessState } from './access.js';
@@ -446,7 +443,7 @@ export class Session implements LanesOwner, Flushable {
   /** Moves replies and tasks ahead of the backlog. Returns the bytes that must leave for them to arrive. */
   #advanceExpedited(): number {
     if (this.expedited === null || this.#expeditedBytes === null) return 0;
-    const { keys, isOne } = this.#sought(this.expedited, true);
+    const { keys, isOne } = this.#exchange.searches.of(this.expedited, true);
     const sought: SoughtTopic = {
       keys: [...keys, TASK_KEY],
       isOne: (bytes, start) => bytes[start + OFFSET_TYPE] === FrameType.deliver || isOne(bytes, start),
@@ -606,7 +603,7 @@ export class Session implements LanesOwner, Flushable {
     if (lanes.bytes === 0) known.clear();
     const before = known.get(topic);
     if (before !== lane && (before !== undefined || known.size === MAX_VALUE_LANES)) {
-      const sought = this.#sought(topic, false);
+      const sought = this.#exchange.searches.of(topic, false);
       for (let other = 0; other < LANE_COUNT; other++)
         if (other !== lane && (before === undefined || before === other))
           lanes.advance(other, sought, this.wantsOffsets);
@@ -616,33 +613,11 @@ export class Session implements LanesOwner, Flushable {
 
   /** Like `offer`, but the run and all older messages of its topic leave before the rest of the backlog. */
   offerAhead(run: Run): void {
-    const sought = this.#sought(run.topic, true);
+    const sought = this.#exchange.searches.of(run.topic, true);
     for (let lane = 0; lane < LANE_COUNT; lane++)
       if (lane !== run.lane) this.lanes.advance(lane, sought, this.wantsOffsets);
     this.offer(run, false);
     this.lanes.advance(run.lane, sought, this.wantsOffsets);
-  }
-
-  #sought(topic: string, isWhole: boolean): SoughtTopic {
-    const text = utf8(topic);
-    const id = this.#exchange.topics.get(topic)?.id ?? 0;
-    const keys = id === 0 ? [topicKey(text)] : [topicKey(text), id];
-    return { keys, isOne: (bytes, start) => this.#isOn(topic, text, bytes, start), isWhole };
-  }
-
-  /**
-   * Whether the message at `bytes[start]` is on `topic`, which is `text` in UTF-8. Replayed messages never
-   * count.
-   */
-  #isOn(topic: string, text: Uint8Array, bytes: Uint8Array, start: number): boolean {
-    const payload = start + HEADER_SIZE;
-    if (bytes[start + OFFSET_TYPE] === FrameType.past) {
-      const past = readPast(bytes, payload, start + readU32(bytes, start + OFFSET_TOTAL));
-      return past?.kind === PastKind.retained && past.stream === 0 && past.topic === topic;
-    }
-    const length = bytes[start + OFFSET_TOPIC_LENGTH];
-    if (length !== 0) return equals(text, bytes, payload, payload + length);
-    return this.#exchange.topicIds.find(readU32(bytes, start + OFFSET_TOPIC_ID))?.topic.text === topic;
   }
 
   /** Ends when the replays have to wait. The next flush starts it again. */
