@@ -88,11 +88,11 @@ export interface Links {
   /** Reads until `close()`. An idle worker never polls: a peer rings its doorbell. */
   start(reader: LinkReader): Promise<void>;
   /**
-   * Reads the records that worker `slot` left behind when its process ended. Rings are read at once, sockets
-   * over the next turns. Either way these records come before those of its successor. Do not call it from
-   * `onRecord`.
+   * Reads the records that worker `slot` left behind when its process ended. They come before those of its
+   * successor. Rings call `onDrained` after them, perhaps in a later turn. Sockets call it at once, and read on
+   * afterwards. Do not call this from `onRecord`.
    */
-  drain(slot: number): void;
+  drain(slot: number, onDrained: () => void): void;
   /**
    * Offers the next record of one path from worker `slot` to the reader. It may be called from `onRecord`.
    * Returns false if the path is empty, or if its record is being handled.

@@ -272,11 +272,7 @@ export class Shard implements ExchangeHost, MailboxHost, ShardParts {
   /** The primary reports that another worker's process has ended. */
   peerDown(slot: number, incarnation: number): void {
     const peer = this.exchange.peers[slot];
-    if (peer == null) return;
-    this.exchange.tick('the loss of a worker');
-    this.links.drain(slot);
-    this.inbound.peerDown(peer, incarnation);
-    this.#told(slot);
+    if (peer != null) this.inbound.peerDown(this.links, peer, incarnation, () => this.#told(slot));
   }
 
   /** Called periodically. `greetings` is the number of WebSockets that have not said hello. */

@@ -171,10 +171,7 @@ export class Gateway implements MeshGateway, ExchangeHost, ControlHandler {
   /** The primary reports that a worker process has ended. */
   peerDown(slot: number, incarnation: number): void {
     const peer = this.exchange.peers[slot];
-    if (peer == null) return;
-    this.exchange.tick();
-    this.links.drain(slot);
-    this.inbound.peerDown(peer, incarnation);
+    if (peer != null) this.inbound.peerDown(this.links, peer, incarnation);
   }
 
   /** Called several times a second. */

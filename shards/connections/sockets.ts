@@ -6,6 +6,7 @@ import type { WebSocket } from 'ws';
 import type { ErrorCode } from '../../lib/errors.js';
 import type { Hello } from '../../lib/wire/control.js';
 import type { Session } from '../routing/session.js';
+import { resumeReading } from '../runtime/socket-handle.js';
 import type { ConnectionContext } from './context.js';
 import { takeUnread } from './moved-socket.js';
 import { takeUnparsed } from './ws-parser.js';
@@ -50,7 +51,8 @@ export function shardOfSession(context: ConnectionContext, { agentId, resume }: 
   if (context.move === null || resume === null) return -1;
   const record = context.sessions.directory.get(agentId);
   if (record === null || record.session !== resume.session || record.state === 'offline') return -1;
-  return record.node === context.node && record.shard !== context.slot ? record.shard : -1;
+  if (record.node !== context.node || record.shard === context.slot) return -1;
+  return context.exchange.peers[record.shard]?.isDead ? -1 : record.shard;
 }
 
 /**
@@ -70,5 +72,9 @@ export function moveConnection(
   // Unwritten answers would be lost, unless the socket stays here for a relay.
   if (socket.writableLength > 0 && !(socket instanceof TLSSocket)) return false;
   const head = Buffer.concat([...takeUnparsed(ws), ...takeUnread(socket)]);
-  return context.move(socket, { type: 'move', slot, agentId, carried: bytes, head, heartbeatInterval });
+  if (context.move(socket, { type: 'move', slot, agentId, carried: bytes, head, heartbeatInterval }))
+    return true;
+  // The shard must see the client's end after the refusal. Otherwise the client would wait for CLOSE_TIMEOUT.
+  resumeReading(socket);
+  return false;
 }

@@ -123,6 +123,15 @@ class RingPath implements RingSink {
   }
 }
 
+/** A path of a dead worker that is read to its end. */
+interface Drain {
+  readonly path: RingPath;
+  /** A dead writer leaves one full ring at most. A live successor must not keep the drain going (bytes). */
+  left: number;
+  /** Set for the worker's last path. */
+  readonly onDrained: (() => void) | null;
+}
+
 export interface RingLinksOptions {
   slot: number;
   segment: AttachedSegment;
@@ -143,6 +152,7 @@ export class RingLinks implements GaugedLinks {
   #paths: RingPath[];
   /** The path to read first among the urgent paths, and among the bulk ones. */
   readonly #first: [number, number];
+  readonly #drains: Drain[];
   #reader: LinkReader | null;
   readonly #onTurn: () => void;
   #immediate: NodeJS.Immediate | null;
@@ -170,6 +180,7 @@ export class RingLinks implements GaugedLinks {
     }
     this.#paths = [];
     this.#first = [0, 0];
+    this.#drains = [];
     this.#reader = null;
     this.#onTurn = () => this.#turn();
     this.#immediate = null;
@@ -200,18 +211,15 @@ export class RingLinks implements GaugedLinks {
     this.#schedule();
   }
 
-  drain(slot: number): void {
-    if (this.#reader === null || this.#closed) return;
-    for (const path of this.#paths) {
-      if (path.from !== slot) continue;
-      // A dead writer leaves one full ring at most. A live successor must not keep this loop going.
-      let left = path.ring.capacity;
-      while (left > 0) {
-        const bytes = path.read(left);
-        if (bytes === EMPTY) break;
-        left -= bytes;
-      }
+  drain(slot: number, onDrained: () => void): void {
+    if (this.#reader === null || this.#closed) {
+      onDrained();
+      return;
     }
+    for (const path of this.#paths)
+      if (path.from === slot)
+        this.#drains.push({ path, left: path.ring.capacity, onDrained: path.urgent ? null : onDrained });
+    this.#readDrains();
     this.#reader.onBatchEnd();
     // The dead writer may have cleared the mark without writing the byte.
     this.#onRing();
@@ -280,13 +288,34 @@ export class RingLinks implements GaugedLinks {
   }
 
   #readBatch(): void {
-    let busy = this.#readHalf(0);
-    if (this.#readHalf(1)) busy = true;
+    let busy = this.#drains.length !== 0;
+    // The other rings wait for the drains. An agent of the dead worker may have returned on another one, and its
+    // new messages must not overtake its old ones.
+    if (busy) this.#readDrains();
+    else {
+      busy = this.#readHalf(0);
+      if (this.#readHalf(1)) busy = true;
+    }
     const outs = this.#outs;
     for (let i = 0; i < outs.length; i++) {
       if (outs[i]?.roomMade()) busy = true;
     }
     if (busy) this.#reader!.onBatchEnd();
+  }
+
+  /** Reads the paths of dead workers, one after the other, for the time of both halves. */
+  #readDrains(): void {
+    const drains = this.#drains;
+    const end = performance.now() + 2 * READING;
+    while (drains.length !== 0) {
+      const [drain] = drains;
+      const bytes = drain.left > 0 ? drain.path.read(PIECE) : EMPTY;
+      if (bytes === EMPTY) drains.shift()!.onDrained?.();
+      else {
+        drain.left -= bytes;
+        if (performance.now() >= end) return;
+      }
+    }
   }
 
   /**
@@ -328,6 +357,7 @@ export class RingLinks implements GaugedLinks {
   }
 
   #nothingToDo(): boolean {
+    if (this.#drains.length !== 0) return false;
     for (const path of this.#paths) {
       if (!path.ring.empty) return false;
     }

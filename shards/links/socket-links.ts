@@ -142,8 +142,10 @@ export class SocketLinks implements GaugedLinks {
     return false;
   }
 
-  /** Nothing to do: a dead worker's connections are always read to the end before its successor's. */
-  drain(_slot: number): void {}
+  /** A dead worker's connections are always read to the end before its successor's. */
+  drain(_slot: number, onDrained: () => void): void {
+    onDrained();
+  }
 
   async close(): Promise<void> {
     if (this.#closed) return;

@@ -1,7 +1,7 @@
 /** Reads the links from other workers: messages for this worker's subscribers, and control messages. */
 
 import type { Steps } from '../../lib/chores.js';
-import { type LinkReader, RecordKind } from '../../lib/links.js';
+import { type LinkReader, type Links, RecordKind } from '../../lib/links.js';
 import { C } from '../../lib/telemetry/counters.js';
 import { Reason } from '../../lib/telemetry/ledger.js';
 import { decodeTopic, isAddress, REPLY_PREFIX } from '../../lib/topics/topic.js';
@@ -430,12 +430,20 @@ export class Inbound implements LinkReader {
     }
   }
 
-  /** This incarnation of the peer has ended. Its rings were read to the end. */
-  peerDown(peer: Peer, incarnation: number): void {
-    // Its successor may have greeted already.
-    if (incarnation < peer.incarnation) return;
-    this.#ended[peer.slot] = incarnation;
-    this.#forget(peer);
+  /** This incarnation of the peer has ended. Reads its last records from `links`, and then forgets it. */
+  peerDown(links: Links, peer: Peer, incarnation: number, onForgotten?: () => void): void {
+    // Its successor may have greeted already, or may do so among these records.
+    const isCurrent = (): boolean => incarnation >= peer.incarnation;
+    peer.isDead = isCurrent();
+    links.drain(peer.slot, () => {
+      this.#exchange.tick('the loss of a worker');
+      peer.isDead = false;
+      if (isCurrent()) {
+        this.#ended[peer.slot] = incarnation;
+        this.#forget(peer);
+      }
+      onForgotten?.();
+    });
   }
 
   /**

@@ -71,6 +71,8 @@ export class Peer {
   answers: boolean;
   /** The peer has sent all its subscriptions and agents, so replies can be routed to it. */
   up: boolean;
+  /** Its process has ended, but its last records are still being read. Its agents are listed until then. */
+  isDead: boolean;
   /** The number of paths on which the peer has not sent `finished`. Messages may still come on those. */
   unfinished: number;
   /** Whether the peer is in the exchange's list to flush. */
@@ -103,6 +105,7 @@ export class Peer {
     this.listening = false;
     this.answers = true;
     this.up = false;
+    this.isDead = false;
     this.unfinished = PATHS;
     this.dirty = false;
     this.backlog = 0;

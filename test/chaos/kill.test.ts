@@ -168,6 +168,49 @@ describe('kill -9 of a shard', function () {
     });
   }
 
+  it('keeps the order of a publisher whose messages fill the rings, and serves the successor', async () => {
+    node = await startBroker({ shards: 4, links: 'shared-memory' }, { timing });
+    const reconnect = { minDelay: 20 };
+    const subscriber = await join(node.url, nameOn(0, 'subscriber', 4));
+    const witness = await join(node.url, nameOn(2, 'witness', 4));
+    const publisher = await join(node.url, { agentId: nameOn(1, 'publisher', 4), reconnect });
+    const refusals: string[] = [];
+    publisher.on('reconnectFailed', ({ code }) => refusals.push(code));
+    const numbers: number[] = [];
+    await subscriber.subscribe('n.*', (message) => numbers.push(message.json<number>()));
+    let isSent = false;
+    await witness.subscribe('sent', () => (isSent = true));
+
+    // A topic of its own makes each message costly to read.
+    const count = 40_000;
+    process.kill(pidOf(node, 0), 'SIGSTOP');
+    try {
+      for (let i = 0; i < count; i++) if (!publisher.publish(`n.${i}`, i)) await publisher.drained();
+      publisher.publish('sent', '');
+      await until('the messages to be in the ring', () => isSent);
+      const isDown = new Promise((resolve) => publisher.on('disconnect', resolve));
+      process.kill(pidOf(node, 1), 'SIGKILL');
+      await isDown;
+    } finally {
+      process.kill(pidOf(node, 0), 'SIGCONT');
+    }
+    publisher.publish('n.0', count);
+    await until('the message after the crash', () => numbers.includes(count));
+    assert.deepEqual(
+      numbers,
+      numbers.toSorted((a, b) => a - b),
+    );
+    assert.ok(!refusals.includes('OVERLOADED'));
+
+    await until('the shard', () => isLive(node, 1) && incarnation(node, 1) === 2);
+    const own = new Traffic(subscriber, 'own.x');
+    traffic = own;
+    await own.listen(await join(node.url, nameOn(1, 'on-successor', 4)), 'own.x');
+    await until('traffic', () => own.received > 100);
+    await own.stop();
+    assert.deepEqual(own.wrong, []);
+  });
+
   it('resolves a subscribe() that waited for the shard, and fails requests to its agents', async () => {
     node = await startBroker({}, { timing });
     const near = await join(node.url, nameOn(0, 'near'));

@@ -319,7 +319,7 @@ for (const kind of ['shared-memory', 'unix-socket'] as const) {
         const enough = stats.count + 1000;
         await until('records', () => stats.generation === generation && stats.count > enough);
         await program.end('SIGKILL');
-        here.links.drain(1);
+        await new Promise<void>((resolve) => here.links.drain(1, resolve));
         if (kind === 'shared-memory') {
           const { count } = stats;
           await new Promise(setImmediate);
@@ -370,7 +370,7 @@ for (const kind of ['shared-memory', 'unix-socket'] as const) {
           });
         }
         await program.end('SIGKILL');
-        here.links.drain(1);
+        await new Promise<void>((resolve) => here.links.drain(1, resolve));
       }
     });
 

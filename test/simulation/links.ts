@@ -70,9 +70,10 @@ export class NodeLinks {
         this.#readings[slot] = { reader, process };
         for (const path of this.#paths.values()) if (path.to === slot) this.#ring(path);
       },
-      drain: (from) => {
+      drain: (from, onDrained) => {
         for (const urgent of [true, false])
           this.#read(this.#path(from, slot, urgent), Number.POSITIVE_INFINITY);
+        onDrained();
       },
       readAhead: (from, urgent) => this.#offer(this.#path(from, slot, urgent)),
       close: async () => {},

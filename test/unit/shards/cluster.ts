@@ -93,7 +93,7 @@ class NodeWires {
         this.readers[slot] = reader;
       },
       readAhead: (from, urgent) => this.deliverPath(slot, from, urgent, 1) > 0,
-      drain: () => {},
+      drain: (_slot, onDrained) => onDrained(),
       close: async () => {},
     };
   }

@@ -23,7 +23,7 @@ const noLinks: Links = {
   to: () => assert.fail('there is nobody to link to'),
   start: async () => {},
   readAhead: () => false,
-  drain: () => {},
+  drain: (_slot, onDrained) => onDrained(),
   close: async () => {},
 };
 

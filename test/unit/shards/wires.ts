@@ -62,7 +62,7 @@ export class Wires {
         if (item !== undefined) this.#deliver(slot, item);
         return item !== undefined;
       },
-      drain: () => {},
+      drain: (_slot, onDrained) => onDrained(),
       close: async () => {},
     };
   }

@@ -3,6 +3,7 @@ import { type LinkReader, RecordKind } from '../../../../lib/links.js';
 import { type AttachedSegment, attachSegment, createSegment } from '../../../../lib/memory/segment.js';
 import { RingLinks } from '../../../../shards/links/ring-links.js';
 import { tempDir } from '../../../support/temp-dir.js';
+import { until } from '../../../support/until.js';
 
 const RINGS = { urgentBytes: 4096, bulkBytes: 4096, historyBytes: 0, retainedBytes: 0 };
 
@@ -45,7 +46,7 @@ describe('links of a successor', () => {
       try {
         await links.start(reader);
         // Read it here, before the event loop does.
-        links.drain(0);
+        links.drain(0, () => {});
       } catch (error) {
         assert.match(String(error), /it dies/);
       }
@@ -61,6 +62,38 @@ describe('links of a successor', () => {
 
   it('report any other record as poison after two crashes', async () => {
     assert.deepEqual(await lives(RecordKind.frames, 6), [[], [], [7, 0], [7, 1], [], []]);
+  });
+});
+
+describe('the rings of a dead worker', () => {
+  it('are read over several turns, while the rings of other workers wait', async () => {
+    const dir = tempDir('rings');
+    const sizes = { workers: 3, metricsBytes: 0, ...RINGS };
+    const segment = await attachSegment(createSegment({ sizes, instance: 'drain', dir }));
+    const all = [0, 1, 2].map((slot) => new RingLinks({ slot, segment, socketsDir: dir }));
+    const [receiver, dead, other] = all;
+    const got: string[] = [];
+    const reader: LinkReader = {
+      onRecord: (from) => {
+        for (const end = performance.now() + 1; performance.now() < end; );
+        got.push(`from ${from}`);
+        return true;
+      },
+      isClockDue: () => true,
+      onBatchEnd: () => {},
+    };
+    try {
+      for (let i = 0; i < 20; i++) dead.to(0).write(i < 5, RecordKind.frames, 0, Uint8Array.of(i), 0, 1);
+      other.to(0).write(true, RecordKind.frames, 0, Uint8Array.of(0), 0, 1);
+      for (const writer of [dead, other]) writer.to(0).flush();
+      await receiver.start(reader);
+      receiver.drain(1, () => got.push('drained'));
+      assert.ok(got.length <= 4);
+      await until('all records', () => got.length === 22);
+      assert.deepEqual(got, [...new Array(20).fill('from 1'), 'drained', 'from 2']);
+    } finally {
+      await Promise.all(all.map((links) => links.close()));
+    }
   });
 });
 
@@ -89,7 +122,7 @@ describe('links that are read ahead', () => {
         for (let i = 1; i <= 3; i++) sender.to(1).write(urgent, RecordKind.frames, 0, Uint8Array.of(i), 0, 1);
       sender.to(1).flush();
       await receiver.start(reader);
-      receiver.drain(0);
+      await new Promise<void>((resolve) => receiver.drain(0, resolve));
       assert.deepEqual(got, ['bulk 1', 'bulk 2', 'urgent 1', 'urgent 2', 'urgent 3', 'bulk 3']);
     } finally {
       await Promise.all([sender.close(), receiver.close()]);
