@@ -1,6 +1,6 @@
 /**
  * Measures the turns of a worker, and names the chore or client that made one long. It allocates nothing
- * while turns are short.
+ * for a short turn.
  */
 import { C } from '../../lib/telemetry/counters.js';
 
@@ -19,7 +19,15 @@ const LOGGED_TURN = 50;
 const SPAN = 60_000;
 /** The least time between two log lines (ms). */
 const LOG_INTERVAL = 10_000;
+/** A turn reads the processor time if the last reading is older than this (ms). Each reading is a system call. */
+const CPU_INTERVAL = 10;
 const UNNAMED = 'other work';
+
+/** The processor time of this process so far (ms). */
+function cpuTime(): number {
+  const { user, system } = process.cpuUsage();
+  return (user + system) / 1000;
+}
 
 /** All times are monotonic milliseconds. */
 export class TurnMeter {
@@ -33,8 +41,11 @@ export class TurnMeter {
   #longestPart: number;
   #spanBegan: number;
   #longestOfSpan: number;
+  /** The processor time shortly before this turn, and when it was read. */
+  #cpuBefore: number;
+  #cpuReadAt: number;
   /** The longest turn that has not been logged yet. */
-  #unlogged: { ms: number; by: string; byMs: number } | null;
+  #unlogged: { ms: number; by: string; byMs: number; cpuMs: number } | null;
   #loggedAt: number;
 
   constructor(counters: Float64Array) {
@@ -46,13 +57,15 @@ export class TurnMeter {
     this.#longestPart = 0;
     this.#spanBegan = 0;
     this.#longestOfSpan = 0;
+    this.#cpuBefore = 0;
+    this.#cpuReadAt = Number.NEGATIVE_INFINITY;
     this.#unlogged = null;
     this.#loggedAt = Number.NEGATIVE_INFINITY;
   }
 
   /** Charges the time from now on to `occupant`. Without one, the last occupant continues. */
   note(now: number, occupant?: Occupant): void {
-    if (this.#occupant === null) this.#began = now;
+    if (this.#occupant === null) this.#begin(now);
     else if (occupant === undefined || occupant === this.#occupant) return;
     else this.#endPart(now, this.#occupant);
     this.#occupant = occupant ?? UNNAMED;
@@ -70,7 +83,8 @@ export class TurnMeter {
     if (ms > LONG_TURN) this.#counters[C.longTurns]++;
     if (ms > (this.#unlogged?.ms ?? LOGGED_TURN)) {
       const by = typeof this.#greediest === 'string' ? this.#greediest : this.#greediest.occupant;
-      this.#unlogged = { ms: Math.round(ms), by, byMs: Math.round(this.#longestPart) };
+      const cpuMs = Math.ceil(Math.min(ms, cpuTime() - this.#cpuBefore));
+      this.#unlogged = { ms: Math.round(ms), by, byMs: Math.round(this.#longestPart), cpuMs };
     }
     this.forget();
   }
@@ -90,10 +104,24 @@ export class TurnMeter {
       this.#spanBegan = now;
     }
     if (this.#unlogged === null || now - this.#loggedAt < LOG_INTERVAL) return;
-    const { ms, by, byMs } = this.#unlogged;
-    log.warn(this.#unlogged, `a turn took ${ms} ms, ${byMs} of them for ${by}`);
+    const { ms, by, byMs, cpuMs } = this.#unlogged;
+    // A limit on processor time stops a worker in any turn. The client of that turn is not to blame.
+    const hasWaited = cpuMs < ms / 2;
+    log.warn(
+      this.#unlogged,
+      hasWaited
+        ? `a turn took ${ms} ms, but ran for only ${cpuMs}: it waited for a core or the disk while it served ${by}`
+        : `a turn took ${ms} ms, ${byMs} of them for ${by}`,
+    );
     this.#unlogged = null;
     this.#loggedAt = now;
+  }
+
+  #begin(now: number): void {
+    this.#began = now;
+    if (now - this.#cpuReadAt < CPU_INTERVAL) return;
+    this.#cpuReadAt = now;
+    this.#cpuBefore = cpuTime();
   }
 
   #endPart(now: number, occupant: Occupant): void {

@@ -1,4 +1,5 @@
 import assert from 'node:assert/strict';
+import { mock } from 'node:test';
 import { C, COUNTER_CELLS } from '../../../../lib/telemetry/counters.js';
 import { TurnMeter } from '../../../../shards/runtime/turn-meter.js';
 
@@ -6,15 +7,21 @@ describe('TurnMeter', () => {
   let counters: Float64Array;
   let meter: TurnMeter;
   let lines: string[];
+  /** The processor time so far (ms). */
+  let cpu: number;
   const log = { warn: (_fields: object, message: string) => lines.push(message) };
   beforeEach(() => {
     counters = new Float64Array(COUNTER_CELLS);
     meter = new TurnMeter(counters);
     lines = [];
+    cpu = 0;
+    mock.method(process, 'cpuUsage', () => ({ user: 1000 * cpu, system: 0 }));
   });
+  afterEach(() => mock.restoreAll());
 
-  function turn(at: number, ms: number, occupant = 'compaction'): void {
+  function turn(at: number, ms: number, occupant = 'compaction', ran = ms): void {
     meter.note(at, occupant);
+    cpu += ran;
     meter.end(at + ms);
     meter.report(at + ms, log);
   }
@@ -28,8 +35,17 @@ describe('TurnMeter', () => {
     meter.note(0, 'expiry');
     meter.note(5, { occupant: 'agent greedy' });
     meter.note(30);
+    cpu += 65;
     turn(65, 10);
     assert.deepEqual(lines, ['a turn took 75 ms, 60 of them for agent greedy']);
+  });
+
+  it('blames no client for a turn in which the worker hardly ran', () => {
+    turn(0, 40);
+    turn(50, 100, 'agent innocent', 2);
+    assert.deepEqual(lines, [
+      'a turn took 100 ms, but ran for only 2: it waited for a core or the disk while it served agent innocent',
+    ]);
   });
 
   it('logs the longest turn of each ten seconds', () => {
