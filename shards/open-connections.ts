@@ -102,7 +102,7 @@ export function openConnections(boot: ShardBoot, shard: Shard, options: Connecti
         exchange.tick();
         return share.isSpent(socket);
       },
-      defer: (work) => share.defer(work, REQUEST_TIME),
+      defer: (work) => share.defer(work, { callbackTime: REQUEST_TIME }),
     },
   );
   return { http, webSocket };

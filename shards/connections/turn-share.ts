@@ -1,16 +1,19 @@
 /**
  * Shares a shard's turns among its connections. The event loop reads a busy socket up to 32 times before it
- * looks at another, and a query of forty bytes can cost a millisecond. Work beyond a connection's share waits
- * in one queue, oldest first.
+ * looks at another, and a query of forty bytes can cost a millisecond. Work beyond the share waits for a later turn.
+ *
+ * A round through 500 busy connections takes half a second, and a quiet one must not wait for it. So a waiting
+ * connection first gets a short visit. It joins the busy ones only if that was not enough, and much input is left.
  */
 import { Fifo } from '../../lib/queues/fifo.js';
 
 /** One connection's share of a turn (ms). */
 const SHARE = 1;
-/**
- * The share of a turn for all new input (ms). The queue gets the same again, so a quiet client does not wait
- * behind busy ones.
- */
+/** A short visit is this part of a share. It is enough for a few messages. */
+const SHORT_PART = 0.2;
+/** A connection with less waiting input keeps getting short visits, so that it catches up (bytes). */
+const LITTLE_INPUT = 16 * 1024;
+/** The share of a turn for all new input (ms). The waiting work gets the same again. */
 const ALL_SHARES = 2;
 
 /** The shard's clock and turns, see `Exchange`. */
@@ -20,14 +23,24 @@ interface Turns {
   tick(): number;
 }
 
+type Queue = Fifo<{ readonly work: () => void; readonly callbackTime: number }>;
+
 export class TurnShare {
   readonly #turns: Turns;
   readonly #share: number;
-  /** At most three entries for each connection, and one for each subscribe that has no answer yet. */
-  readonly #queue: Fifo<{ readonly work: () => void; readonly callbackTime: number }>;
-  #isServing: boolean;
-  /** The connection being read. One is enough to remember, since a socket is read without a break. */
+  /** These two have at most three entries for each connection. */
+  readonly #quiet: Queue;
+  readonly #busy: Queue;
+  /** The calls of `run`. There is one for each hello or subscribe that has no answer yet. */
+  readonly #calls: Queue;
+  #isScheduled: boolean;
+  /** The queue being served, or null. */
+  #serving: Queue | null;
+  /** The connection being read, and since when. One is enough to remember, since a socket is read without a break. */
   #connection: object | null;
+  #since: number;
+  /** That connection was stopped after more than a short visit. */
+  #isBusy: boolean;
   #turn: number;
   /** When that connection's share ends, and when the share of all connections ends. */
   #end: number;
@@ -37,9 +50,14 @@ export class TurnShare {
   constructor(turns: Turns, share = SHARE) {
     this.#turns = turns;
     this.#share = share;
-    this.#queue = new Fifo();
-    this.#isServing = false;
+    this.#quiet = new Fifo();
+    this.#busy = new Fifo();
+    this.#calls = new Fifo();
+    this.#isScheduled = false;
+    this.#serving = null;
     this.#connection = null;
+    this.#since = 0;
+    this.#isBusy = false;
     this.#turn = -1;
     this.#end = 0;
     this.#endOfAll = 0;
@@ -48,26 +66,37 @@ export class TurnShare {
   /** Whether `connection` has to wait for a later turn. Call it right after `tick`. */
   isSpent(connection: object): boolean {
     const { clock, turnBegan } = this.#turns;
+    const short = this.#share * SHORT_PART;
     if (turnBegan !== this.#turn) {
       this.#turn = turnBegan;
       this.#endOfAll = clock + ALL_SHARES;
-    } else if (connection === this.#connection) return clock >= this.#end;
+    } else if (connection === this.#connection) {
+      this.#isBusy = clock >= this.#end && clock >= this.#since + short;
+      return clock >= this.#end;
+    }
     this.#connection = connection;
-    this.#end = Math.min(clock + this.#share, this.#endOfAll);
-    // A connection that has waited gets at least one message through.
-    return clock >= this.#endOfAll && !this.#isServing;
-  }
-
-  /** Does `work` in a later turn. Its callbacks run after the clock is read, so `callbackTime` estimates them (ms). */
-  defer(work: () => void, callbackTime = 0): void {
-    if (this.#queue.length === 0 && !this.#isServing) setImmediate(() => this.#serve());
-    this.#queue.push({ work, callbackTime });
+    this.#since = clock;
+    this.#isBusy = false;
+    if (this.#serving === null) {
+      this.#end = Math.min(clock + this.#share, this.#endOfAll);
+      return clock >= this.#endOfAll;
+    }
+    // A connection that has waited gets its whole visit, and at least one message.
+    this.#end = clock + (this.#serving === this.#quiet ? short : this.#share);
+    return false;
   }
 
   /**
-   * Does `work` now if the turn has time left and the queue is empty, otherwise later. Calls keep their
-   * order.
+   * Handles a connection's input of `bytes` in a later turn. Call it right after `isSpent`, if that is the reason.
+   * The callbacks of `work` run after the clock is read, so `callbackTime` estimates them (ms).
    */
+  defer(work: () => void, { bytes = LITTLE_INPUT, callbackTime = 0 } = {}): void {
+    (this.#isBusy && bytes >= LITTLE_INPUT ? this.#busy : this.#quiet).push({ work, callbackTime });
+    this.#isBusy = false;
+    this.#schedule();
+  }
+
+  /** Does `work` now if the turn has time left and no earlier call waits, otherwise later. Calls keep their order. */
   run<T>(work: () => T | Promise<T>): Promise<T> {
     return new Promise((resolve, reject) => {
       const settle = (): void => {
@@ -78,25 +107,40 @@ export class TurnShare {
         }
       };
       this.#turns.tick();
-      if (this.#queue.length > 0 || this.isSpent(work)) this.defer(settle);
-      else settle();
+      if (this.#calls.length === 0 && !this.isSpent(work)) return settle();
+      this.#calls.push({ work: settle, callbackTime: 0 });
+      this.#schedule();
     });
   }
 
+  #schedule(): void {
+    if (this.#isScheduled) return;
+    this.#isScheduled = true;
+    setImmediate(() => this.#serve());
+  }
+
+  /** Divides the time among the queues that have work. Each may use the time that the earlier ones have left. */
   #serve(): void {
     const turns = this.#turns;
     turns.tick();
+    const queues = [this.#quiet, this.#calls, this.#busy].filter(({ length }) => length > 0);
+    const counts = queues.map(({ length }) => length);
     let end = turns.clock + ALL_SHARES;
+    this.#isScheduled = false;
     this.#turn = -1;
-    this.#isServing = true;
-    for (let left = this.#queue.length; left > 0 && turns.clock < end; left--) {
-      const { work, callbackTime } = this.#queue.shift()!;
-      work();
-      end -= callbackTime;
-      turns.tick();
+    for (const [index, queue] of queues.entries()) {
+      this.#serving = queue;
+      const kept = ((end - turns.clock) * (queues.length - index - 1)) / (queues.length - index);
+      let left = counts[index];
+      do {
+        const { work, callbackTime } = queue.shift()!;
+        work();
+        end -= callbackTime;
+        turns.tick();
+      } while (--left > 0 && turns.clock < end - Math.max(0, kept));
+      if (queue.length > 0) this.#schedule();
     }
-    this.#isServing = false;
+    this.#serving = null;
     this.#turn = -1;
-    if (this.#queue.length > 0) setImmediate(() => this.#serve());
   }
 }

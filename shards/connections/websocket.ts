@@ -176,7 +176,9 @@ class PacedSocket extends WebSocket implements ClientSocket, Borrower {
   proceed(): void {
     if (this.#waiting === null || this.#isDeferred) return;
     this.#isDeferred = true;
-    this[kContext].share.defer(() => this.#handleWaiting());
+    const [first] = this.#waiting;
+    const bytes = this._socket.readableLength + (typeof first === 'object' ? first.data.length : 0);
+    this[kContext].share.defer(() => this.#handleWaiting(), { bytes });
   }
 
   /** Passes a message to the connection, or queues it behind the input that is already waiting. */
@@ -190,8 +192,9 @@ class PacedSocket extends WebSocket implements ClientSocket, Borrower {
   /** Puts the rest of the read back into the socket. `ws` would parse all of it, often thousands of messages. */
   #stopParsing(): void {
     this.#wait();
-    if (this.readyState !== WebSocket.OPEN || this.#isBroken) return;
-    for (const bytes of takeUnparsed(this).reverse()) this._socket.unshift(owned(bytes));
+    if (this.readyState === WebSocket.OPEN && !this.#isBroken)
+      for (const bytes of takeUnparsed(this).reverse()) this._socket.unshift(owned(bytes));
+    this.proceed();
   }
 
   /** Returns the part that must wait for a later turn, or null. */
@@ -206,12 +209,11 @@ class PacedSocket extends WebSocket implements ClientSocket, Borrower {
     return this[kContext].share.isSpent(connection);
   }
 
-  /** Stops reading for this turn. Returns the list of input that waits for the next one. */
+  /** Stops reading for this turn. Returns the list of waiting input. Call `proceed` after adding to it. */
   #wait(): WaitingInput[] {
     if (this.#waiting === null) {
       this.#waiting = [];
       super.pause();
-      this.proceed();
     }
     return this.#waiting;
   }
@@ -310,6 +312,7 @@ class PacedSocket extends WebSocket implements ClientSocket, Borrower {
   takeOver({ waiting, parser }: MovedSocket): void {
     restoreParser(this, parser);
     if (waiting.length > 0) this.#wait().push(...waiting);
+    this.proceed();
   }
 }
 

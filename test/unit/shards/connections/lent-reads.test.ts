@@ -3,6 +3,7 @@ import assert from 'node:assert/strict';
 import { once } from 'node:events';
 import type { IncomingMessage } from 'node:http';
 import { type AddressInfo, connect, createServer, type Server, type Socket } from 'node:net';
+import { mock } from 'node:test';
 import { C } from '../../../../lib/telemetry/counters.js';
 import { avroControl } from '../../../../lib/wire/avro.js';
 import { Encoding, FrameType } from '../../../../lib/wire/frame.js';
@@ -14,6 +15,7 @@ import { type AdoptedSocket, isLent, socketOf } from '../../../../shards/runtime
 import { handleOf, stopReading } from '../../../../shards/runtime/socket-handle.js';
 import { until } from '../../../support/until.js';
 import { aloneShard, FakeClient, turn } from '../fake-client.js';
+import { HELLO as PLAIN_HELLO } from '../wires.js';
 
 const MASK = Buffer.of(1, 2, 3, 4);
 /** The key of the SDK. */
@@ -30,17 +32,7 @@ const First = {
   ping: 0x89,
 } as const;
 
-const HELLO = encodeControl(avroControl, 'hello', 1, {
-  agentId: 'a',
-  agentType: 'agent',
-  capabilities: [],
-  subscriptions: [],
-  priority: 2,
-  heartbeatInterval: 0,
-  metadata: '{}',
-  token: null,
-  resume: null,
-});
+const HELLO = encodeControl(avroControl, 'hello', 1, PLAIN_HELLO);
 
 function masked(first: number, payload: Uint8Array, mask = MASK): Buffer {
   const body = Uint8Array.from(payload, (byte, i) => byte ^ mask[i % 4]);
@@ -160,6 +152,32 @@ describe('a socket that reads into the shared buffer', () => {
     await sendAndOverwrite(pair, masked(First.text, Buffer.from('{"op":"ping","ref":7}')));
     share.isSpent = () => false;
     await answer(pair, '{"op":"pong","ref":7}');
+  });
+
+  it('tells the share of turns how much of its input waits', async () => {
+    const { pair, share } = await jsonAgent();
+    const deferred = mock.method(share, 'defer', () => {}).mock;
+    share.isSpent = () => true;
+    const text = Buffer.from('{"op":"ping"}');
+    const message = masked(First.text, text);
+    await send(pair, Buffer.concat(new Array(100).fill(message)));
+    assert.deepEqual(deferred.calls[0].arguments[1], { bytes: text.length + 99 * message.length });
+  });
+
+  it('sees the end of a client whose connection could not move to its session', async () => {
+    const { context } = aloneShard();
+    const pair = await open();
+    const { agent } = context.sessions.open({ ...PLAIN_HELLO, agentId: 'other' }).session;
+    context.sessions.directory.put({ ...agent, agentId: 'a', shard: 1 }, Date.now());
+    const resume = { session: agent.session, received: 0 };
+    const hello = encodeControl(avroControl, 'hello', 1, { ...PLAIN_HELLO, resume });
+    new WebSocketAcceptor({ ...context, move: () => false }).adopt(pair.adopted, hello);
+    await answer(pair, 'OVERLOADED');
+    pair.client.end();
+    // Without reading, the socket would be destroyed after a timeout.
+    const socket = pair.adopted as AdoptedSocket;
+    await until('the end', () => socket.hasEnded || socket.destroyed);
+    assert.ok(socket.hasEnded);
   });
 
   it('closes with 1007 if a text is not UTF-8', async () => {
