@@ -111,7 +111,8 @@ export class MailboxEntry implements Timer<MailboxEntry>, HeapItem {
     this.state = EntryState.ready;
     this.consumer = null;
     this.mailbox = null;
-    this.due = 0;
+    // With an integer here, the first lease would make V8 convert every waiting entry, at 2 µs each.
+    this.due = Number.POSITIVE_INFINITY;
     this.timerSlot = -1;
     this.timerPrevious = null;
     this.timerNext = null;

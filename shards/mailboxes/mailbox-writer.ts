@@ -301,8 +301,10 @@ export class MailboxWriter {
     message.idStart = Math.max(0, id);
     message.idEnd = id < 0 ? 0 : endOfExtension(bytes, id);
     const location = journal.message(message);
+    // Do not read the offset from `message`. It shares its V8 layout with the records of dead letters, whose
+    // numbers are boxed. One boxed offset would make V8 convert every mailbox, and compile their code again.
     const entry = blankEntry().fill(
-      message.offset,
+      offset,
       message.lane,
       from,
       topic,
