@@ -28,7 +28,8 @@ export function deliveredOf(reader: BatchReader): JsonMessageOut | null {
     delivery.topic === '' ? readUtf8(bytes, inner.topicStart, inner.extensionsStart) : delivery.topic;
   const { mailbox, offset, attempt, repeated, lease } = delivery;
   const redelivered = Math.max(attempt - 1, repeated ? 1 : 0);
-  return { ...toJson(topic, delivery.from, inner), mailbox, offset, attempt, redelivered, lease };
+  // A spread of the message would take three times as long.
+  return Object.assign(toJson(topic, delivery.from, inner), { mailbox, offset, attempt, redelivered, lease });
 }
 
 /** The live message at `reader`, or null if this shard has forgotten its topic or sender. */

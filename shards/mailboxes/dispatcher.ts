@@ -46,6 +46,8 @@ const LETTER_WORK = 16;
 /** This many bytes count as one more message, and so do this many consumers to choose from. */
 const BYTES_PER_WORK = 1024;
 const CONSUMERS_PER_WORK = 64;
+/** A mailbox with at most this many waiting messages is short. */
+const SHORT = 16;
 /** A turn stops packing after this many messages. The groups of a topic all begin to pack at the same message. */
 const PACKED_PER_TURN = 1024;
 
@@ -64,11 +66,22 @@ const header: DeliveryFields = {
 export class Dispatcher {
   readonly #exchange: Exchange;
   readonly #host: MailboxHost;
-  /** Mailboxes that may have messages to deliver. */
-  readonly #dirty: Fifo<Home>;
+  /**
+   * Mailboxes that may have messages to deliver. A round through a thousand long ones can take a second, so the
+   * short ones have a queue of their own.
+   */
+  readonly #short: Fifo<Home>;
+  readonly #long: Fifo<Home>;
+  /** The short mailboxes have used up the last turn, so the long ones go first in the next. */
+  #isLongFirst: boolean;
   readonly #homes: Homes;
   /** The work that this turn may still do. */
   #work: number;
+  /** The messages that this turn has packed. */
+  #packed: number;
+  /** The last `Exchange.pass` that left work undone, and the time that it had left (ms). */
+  #busyPass: number;
+  #timeLeft: number;
   /** When this turn's time is up, and the value of `#work` at which the clock is read next. */
   #deadline: number;
   #nextClockRead: number;
@@ -82,9 +95,14 @@ export class Dispatcher {
   constructor(exchange: Exchange, host: MailboxHost, homes: Homes) {
     this.#exchange = exchange;
     this.#host = host;
-    this.#dirty = new Fifo();
+    this.#short = new Fifo();
+    this.#long = new Fifo();
+    this.#isLongFirst = false;
     this.#homes = homes;
     this.#work = TURN_WORK;
+    this.#packed = 0;
+    this.#busyPass = -1;
+    this.#timeLeft = 0;
     this.#deadline = 0;
     this.#nextClockRead = 0;
     this.#frames = new Uint8Array(FRAMES_ROOM);
@@ -99,7 +117,7 @@ export class Dispatcher {
     if (home.dirty) return;
     home.dirty = true;
     this.#homes.wake(home);
-    this.#dirty.push(home);
+    (home.mailbox.waiting > SHORT ? this.#long : this.#short).push(home);
     this.#exchange.unsettle();
   }
 
@@ -114,28 +132,41 @@ export class Dispatcher {
 
   /** Delivers messages. Call this only after the journal was flushed. */
   dispatch(): void {
-    const dirty = this.#dirty;
-    const count = dirty.length;
-    if (count === 0) return;
+    const short = this.#short.length;
+    const long = this.#long.length;
+    if (short + long === 0) return;
+    const { pass } = this.#exchange;
     const now = performance.now();
     const wall = this.#exchange.wall.now();
-    this.#deadline = now + TURN_TIME;
+    this.#deadline = now + (pass === this.#busyPass ? this.#timeLeft : TURN_TIME);
     // The work that `stored` has allowed comes first, and has no time limit.
     this.#nextClockRead = TURN_WORK - WORK_PER_CLOCK_READ;
-    let packed = 0;
+    this.#packed = 0;
+    const isLongFirst = this.#isLongFirst;
+    if (isLongFirst) this.#serve(this.#long, long, now, wall);
+    this.#serve(this.#short, short, now, wall);
+    this.#isLongFirst = !isLongFirst && this.#work <= 0;
+    if (!isLongFirst) this.#serve(this.#long, long, now, wall);
+    this.#work = TURN_WORK;
+    if (this.#short.length + this.#long.length === 0) return;
+    this.#busyPass = pass;
+    this.#timeLeft = this.#deadline - performance.now();
+    this.#exchange.unsettle();
+  }
+
+  /** Serves the first `count` mailboxes of a queue, as far as the turn's work goes. */
+  #serve(queue: Fifo<Home>, count: number, now: number, wall: number): void {
     for (let i = 0; i < count && this.#work > 0; i++) {
-      const home = dirty.shift()!;
+      const home = queue.shift()!;
       home.dirty = false;
       this.#dispatchFrom(home, now, wall);
       if (this.#work <= 0) this.touch(home);
       this.#spend(MAILBOX_WORK);
       if (home.isShared) this.share(home, now);
-      if (packed < PACKED_PER_TURN) packed += home.mailbox.pack();
+      if (this.#packed < PACKED_PER_TURN) this.#packed += home.mailbox.pack();
       else this.touch(home);
       if (home.weigh(this.#exchange.now)) this.#host.onPressure(home.pressure);
     }
-    this.#work = TURN_WORK;
-    if (dirty.length > 0) this.#exchange.unsettle();
   }
 
   /** Asks a consumer to give back messages that it has not started, if other consumers are idle. */

@@ -165,6 +165,11 @@ export class Exchange {
   readonly sampler: LatencySampler;
   /** When this turn began (monotonic µs). It also identifies the turn. */
   turnBegan: number;
+  /**
+   * Counts the passes of the event loop. Links end turns too, so one pass may have three turns. They share the time
+   * for sending and for handing out tasks, because no socket is read in between.
+   */
+  pass: number;
   /** The work since `isClockDue` was last true. Queueing a run for one subscriber counts 1. */
   work: number;
   /** Sees each run that a client of this shard publishes. Null unless somebody reads a tap. */
@@ -192,6 +197,7 @@ export class Exchange {
     this.#ledger = telemetry.ledger;
     this.#turnLatency = telemetry.doorToSocket;
     this.turnBegan = 0;
+    this.pass = 0;
     this.taps = null;
     this.pool = new ChunkPool(settings.maxPayload);
     this.topics = new TopicTable<Route>(settings.maxTopics, () => {});
@@ -232,7 +238,7 @@ export class Exchange {
     this.#onImmediate = () => {
       this.#isEndScheduled = false;
       this.endTurn();
-      this.flushes.renewShares();
+      this.pass++;
     };
     this.tick();
   }
@@ -347,7 +353,7 @@ export class Exchange {
     // Messages for other workers have the longest way to go, so wake those workers before writing to sockets.
     this.flushPeers();
     const { turnBegan } = this;
-    const count = this.flushes.run(this.now, turnBegan / 1000);
+    const count = this.flushes.run(this.now, turnBegan / 1000, this.pass);
     if (!this.flushes.isEmpty) this.tick();
     this.flushPeers();
     const ended = monotonic();

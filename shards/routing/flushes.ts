@@ -31,15 +31,15 @@ export class Flushes {
   /** Not a `Fifo`, which allocates a new array each time it runs empty. */
   readonly #soon: Flushable[];
   readonly #later: Fifo<Flushable>;
-  /** The queue has used up its time since `renewShares`. */
-  #isSoonSpent: boolean;
-  #isLaterSpent: boolean;
+  /** The last pass in which each queue used up its time. It gets only one flush in further turns of that pass. */
+  #soonSpentIn: number;
+  #laterSpentIn: number;
 
   constructor() {
     this.#soon = [];
     this.#later = new Fifo();
-    this.#isSoonSpent = false;
-    this.#isLaterSpent = false;
+    this.#soonSpentIn = -1;
+    this.#laterSpentIn = -1;
   }
 
   get isEmpty(): boolean {
@@ -72,39 +72,37 @@ export class Flushes {
     }
   }
 
-  /** Flushes both queues for their shares, and returns the number of flushes. `turnBegan` is in monotonic ms. */
-  run(now: number, turnBegan: number): number {
-    return this.#runSoon(now) + this.#runLater(now, turnBegan);
-  }
-
   /**
-   * Call this once in each pass of the event loop. Links end turns too, so one pass may call `run` three times. A
-   * queue that has used up its time gets only one flush in the further calls.
+   * Flushes both queues for their shares, and returns the number of flushes. `turnBegan` is in monotonic ms. For
+   * `pass` see `Exchange.pass`.
    */
-  renewShares(): void {
-    this.#isSoonSpent = false;
-    this.#isLaterSpent = false;
+  run(now: number, turnBegan: number, pass: number): number {
+    // A flush may queue its session again, for the next turn.
+    const soon = pass === this.#soonSpentIn ? Math.min(1, this.#soon.length) : this.#soon.length;
+    const later = pass === this.#laterSpentIn ? Math.min(1, this.#later.length) : this.#later.length;
+    const first = this.#runSoon(soon, now);
+    const second = this.#runLater(later, now, turnBegan);
+    if (first < soon) this.#soonSpentIn = pass;
+    if (second < later) this.#laterSpentIn = pass;
+    return first + second;
   }
 
-  #runSoon(now: number): number {
+  #runSoon(all: number, now: number): number {
     const soon = this.#soon;
-    const all = this.#isSoonSpent ? Math.min(1, soon.length) : soon.length;
     const end = all > SURE_FLUSHES ? monotonic() + SOON_TIME : 0;
     let count = 0;
     for (; count < all && (count < SURE_FLUSHES || monotonic() < end); count++) {
       soon[count].flushesSoon = false;
       soon[count].flush(now);
     }
-    this.#isSoonSpent ||= count < all;
     if (soon.length > count) soon.splice(0, count);
     // Setting the length to 0 would free the array's memory, and each turn would allocate it again.
     else while (soon.length > 0) soon.pop();
     return count;
   }
 
-  #runLater(now: number, turnBegan: number): number {
+  #runLater(all: number, now: number, turnBegan: number): number {
     const later = this.#later;
-    const all = this.#isLaterSpent ? Math.min(1, later.length) : later.length;
     if (all === 0) return 0;
     const began = monotonic();
     const end =
@@ -115,7 +113,6 @@ export class Flushes {
       session.flushesLater = false;
       session.flush(now);
     } while (++count < all && monotonic() < end);
-    this.#isLaterSpent ||= count < all;
     return count;
   }
 }

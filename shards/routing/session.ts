@@ -114,6 +114,8 @@ const MAX_UNSENT = 64 * 1024;
 const MIN_ROOM = 16 * 1024;
 /** The most bytes written to one connection in one turn. */
 const TURN_BYTES = 256 * 1024;
+/** A delivery of more tasks than this counts as a backlog, see `goOn`. */
+const FEW_TASKS = 16;
 /** The most topics in `#valueLanes`. For further topics, all lanes are searched. */
 const MAX_VALUE_LANES = 65_536;
 /** While more bytes of answers than this are queued, the client's next requests are not read. */
@@ -357,7 +359,7 @@ export class Session implements LanesOwner, Flushable {
     this.#exchange.flushes.soon(this);
   }
 
-  /** The connection has room for more of the backlog. New messages of other sessions go first, unless it is urgent. */
+  /** Asks for a flush of the backlog. New messages of other sessions go first, unless something urgent waits here. */
   goOn(): void {
     if (this.lanes.hasUrgent) this.touch();
     else this.#exchange.flushes.later(this);
@@ -548,13 +550,15 @@ export class Session implements LanesOwner, Flushable {
     const size = end - start;
     if (this.lanes.bytes + size > this.#bound || !this.#hasMemory(size)) return false;
     this.lanes.append(lane, src, start, end, frames, false, 0);
+    const { tasks } = this.tally;
     if (src[start + OFFSET_TYPE] === FrameType.deliver) {
       this.taskedAt = exchange.now;
       this.#expeditedBytes ??= 0;
       for (let at = start; at < end; at += readU32(src, at + OFFSET_TOTAL)) this.tally.tasks++;
       this.#noteTask(readU32(src, start + HEADER_SIZE), leaseOf(src, start + HEADER_SIZE));
     }
-    this.touch();
+    if (this.tally.tasks - tasks > FEW_TASKS) this.goOn();
+    else this.touch();
     return true;
   }
 

@@ -7,6 +7,8 @@ import type { Chunk } from '../../../lib/queues/chunks.js';
 import { Encoding, FrameType } from '../../../lib/wire/frame.js';
 import { controlFrame, FrameWriter } from '../../../lib/wire/writer.js';
 import { subscribe } from '../../../shards/connections/commands.js';
+import type { JsonConnection } from '../../../shards/connections/json.js';
+import { shardOfSession } from '../../../shards/connections/sockets.js';
 import { TurnShare } from '../../../shards/connections/turn-share.js';
 import { openConnections } from '../../../shards/open-connections.js';
 import type { Session } from '../../../shards/routing/session.js';
@@ -108,6 +110,17 @@ describe('a shard with many agents and patterns', () => {
     assert.ok(peer.interest.has('t.400'));
     await settle();
     assert.deepEqual([peer.up, online().length, peer.interest.size], [true, MANY - 1, MANY - 2]);
+  });
+
+  it('sends no resuming agent to a dead shard whose last records it still reads', async () => {
+    const { id } = open(shards[1], 'a');
+    await settle();
+    const context = { ...contextOf(shards[0], 0, makeConfig({})), move: () => true };
+    const hello = { ...HELLO, resume: { session: id, received: 0 } };
+    assert.equal(shardOfSession(context, hello), 1);
+    shards[0].links.drain = () => {};
+    shards[0].peerDown(1, 1);
+    assert.equal(shardOfSession(context, hello), -1);
   });
 
   it('forgets a lost shard in slices, and keeps the agents and patterns of its next process', async () => {
@@ -284,6 +297,50 @@ describe('a shard with many agents and patterns', () => {
     assert.equal(sink.frames, 2);
   });
 
+  it('writes a new message before the backlogs of other sessions, unless those are critical', async () => {
+    const publisher = open(shards[0], 'publisher');
+    let writes = 0;
+    const send = (): void => {
+      for (const end = performance.now() + 0.1; performance.now() < end; );
+      writes++;
+    };
+    for (let i = 0; i < 200; i++)
+      open(shards[0], `a${i}`, ['all'], Object.assign(new Counter(), { turnBytes: 1000, send }));
+    const bystander = new Counter();
+    open(shards[0], 'bystander', ['one'], bystander);
+    for (const [lane, passes] of [
+      [2, true],
+      [0, false],
+    ] as const) {
+      writes = bystander.frames = 0;
+      for (let i = 0; i < 15; i++) publish(shards[0], publisher, 'all', lane, 1000);
+      while (writes < 1500) await turn();
+      publish(shards[0], publisher, 'one', 2);
+      assert.equal(bystander.frames === 1, passes, `lane ${lane}`);
+      while (writes < 15 * 200 || bystander.frames === 0) await turn();
+    }
+  });
+
+  it('shares the time for sending among the turns of one pass of the event loop', async () => {
+    const { exchange } = shards[0];
+    let writes = 0;
+    const send = (): void => {
+      for (const end = performance.now() + 1; performance.now() < end; );
+      writes++;
+    };
+    const sessions = Array.from({ length: 30 }, (_, i) => open(shards[0], `a${i}`));
+    await settle();
+    for (const session of sessions) {
+      session.sink!.send = send;
+      session.control(controlFrame(FrameType.ping, 0, Encoding.bytes));
+    }
+    for (let i = 0; i < 4; i++) exchange.endTurn();
+    assert.equal(writes, 8 + 3);
+    await turn();
+    await turn();
+    assert.equal(writes, 8 + 3 + 1 + 8);
+  });
+
   it('ends a turn once in each pass of the event loop, however often its links have ended one', async () => {
     const { exchange } = shards[0];
     await turn();
@@ -394,6 +451,24 @@ describe('the connections of a shard', () => {
       client.receive(Buffer.from(JSON.stringify({ op: 'publish', topic: 't', data: 1, ref })), false);
       sink!.ping!(new Uint8Array(8));
       assert.equal(client.pings, ref === undefined ? 0 : 1);
+    }
+  });
+
+  it('let other sessions go first when their socket has room for more of a backlog', async () => {
+    const { shard, context } = aloneShard();
+    const json = FakeClient.json(context);
+    json.receive(Buffer.from('{"op":"hello","agentId":"texted"}'), false);
+    const binary = await FakeClient.join(context, 'framed');
+    while (json.texts.length === 0 || !shard.exchange.flushes.isEmpty) await turn();
+    for (const [agentId, { connection }] of [
+      ['texted', json],
+      ['framed', binary],
+    ] as const) {
+      const session = shard.sessions.locate(agentId) as Session;
+      session.lanes.append(2, new Uint8Array(40), 0, 40, 1, false, 0);
+      (connection as JsonConnection).onRoom();
+      assert.deepEqual([session.flushesSoon, session.flushesLater], [false, true], agentId);
+      session.lanes.clear();
     }
   });
 

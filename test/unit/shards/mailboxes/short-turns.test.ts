@@ -116,6 +116,71 @@ describe('shards with many mailboxes or messages', () => {
     assert.equal(subscriber.got.length, 500);
   });
 
+  it('share the time for deliveries among the turns of one pass of the event loop', async () => {
+    const { group, home } = await backlog('work', 3000);
+    const { session } = open(0, 'c');
+    const joined = shards[0].consuming.consume(session, spec(session, group, 'work', { prefetch: 3000 }));
+    const delivered = (): number => {
+      const before = home.mailbox.inFlight;
+      endTurnAtPace(0.5);
+      return home.mailbox.inFlight - before;
+    };
+    const [first, second] = [delivered(), delivered()];
+    shards[0].exchange.pass++;
+    assert.deepEqual([first > 200, second < 100, delivered() > 200], [true, true, true]);
+    await answered(joined);
+  });
+
+  it('deliver from a short mailbox before a round through the long ones', async () => {
+    const { session, subscriber } = open(0, 'bystander');
+    await groupOn(0, 0, session, {}, 'quick');
+    const long = [];
+    for (let i = 0; i < 5; i++) long.push(await backlog(`work${i}`, 1100));
+    const worker = open(0, 'c').session;
+    const joined = long.map(({ group }, i) =>
+      shards[0].consuming.consume(worker, spec(worker, group, `work${i}`, { prefetch: 1100 })),
+    );
+    assured(0, session, 'quick', 'now');
+    endTurnAtPace(0);
+    assert.deepEqual(subscriber.texts, ['now']);
+    await answered(Promise.all(joined));
+  });
+
+  it('deliver from a long mailbox while short ones use up each turn', async () => {
+    const { group, home } = await backlog('work', 100);
+    const { session } = open(0, 'c');
+    await joinMany(session);
+    const joined = shards[0].consuming.consume(session, spec(session, group, 'work', { prefetch: 100 }));
+    for (let turn = 0; turn < 2; turn++) {
+      for (const other of homesOf(0)) shards[0].mailboxes.touch(other);
+      endTurnAtPace(0);
+    }
+    assert.equal(home.mailbox.inFlight, 100);
+    await answered(joined);
+  });
+
+  it('write a few tasks at once, and many behind the new messages of other sessions', async () => {
+    const { session } = open(0, 'c');
+    await groupOn(0, 0, session, { prefetch: 100 });
+    const queues = (['soon', 'later'] as const).map(
+      (name) => mock.method(shards[0].exchange.flushes, name).mock,
+    );
+    const publisher = open(1, 'p').session;
+    const queuesFor = (count: number): boolean[] => {
+      for (const queue of queues) queue.resetCalls();
+      for (let i = 0; i < count; i++) assured(1, publisher, 'work.x', `${count}-${i}`);
+      run();
+      return queues.map(({ calls }) => calls.some((call) => call.arguments[0] === session));
+    };
+    assert.deepEqual(
+      [queuesFor(3), queuesFor(50)],
+      [
+        [true, false],
+        [false, true],
+      ],
+    );
+  });
+
   it('journal returned messages as ranges', async () => {
     const { group, mailbox, home } = await backlog('work', 500);
     const { session } = open(0, 'c');
