@@ -13,6 +13,13 @@ const WARMUP = 2;
 export const LEAD_TIME = 50;
 export const TIMEOUT = 60_000;
 
+/**
+ * An empty broker with a higher P99 (µs) shows that the host pauses this machine. Its pauses would hide the delays
+ * of every case, so that each ratio would meet its goal.
+ */
+export const NOISY_P99 = 10_000;
+const NOISY = 'The P99 without load exceeds 10 ms, so this machine is too noisy to compare cases.';
+
 /** Measures one case while `meanwhile` runs. `longer` extends the measurement (ms). */
 export type Measure = (name: string, meanwhile?: () => Promise<unknown>, longer?: number) => Promise<void>;
 
@@ -66,8 +73,11 @@ export async function meterOn(
     ]);
     const { p50, p99, max } = await subscriber.ask('latencies', null);
     emptyP99 ??= p99;
-    const values = { p50, p99, max, p99OverEmpty: p99 / emptyP99, longTurns: (await longTurns()) - before };
-    keep(name, { values, account, notes: [...(await subscriber.ask('notes', null))] });
+    const isNoisy = emptyP99 > NOISY_P99;
+    const p99OverEmpty = isNoisy ? null : p99 / emptyP99;
+    const values = { p50, p99, max, p99OverEmpty, longTurns: (await longTurns()) - before };
+    const notes = [...(await subscriber.ask('notes', null)), ...(isNoisy ? [NOISY] : [])];
+    keep(name, { values, account, notes });
   };
 }
 

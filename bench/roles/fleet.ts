@@ -1,5 +1,6 @@
 /** The role whose agents all act at once, for `fleet`. They stand for other machines, at the lowest priority. */
 import { type Agent, connect } from '../../lib/client/index.js';
+import { JsonClient } from '../buses/json-client.js';
 import { lowerPriority } from './low-priority.js';
 import { serve } from './serve.js';
 
@@ -21,6 +22,9 @@ const BACKLOG_SHARE = 0.1;
 /** Enough messages to make each such mailbox pack them. */
 const BACKLOG = 2200;
 const IN_FLIGHT = 20;
+/** This share of the fleet's size speaks JSON. */
+const JSON_SHARE = 0.25;
+const JSON_BURST = 1000;
 
 export interface Fleet {
   url: string;
@@ -28,9 +32,23 @@ export interface Fleet {
 }
 
 let agents: Agent[] = [];
+let jsonClients: JsonClient[] = [];
 
 function each<T>(count: number, call: (index: number) => Promise<T>): Promise<T[]> {
   return Promise.all(Array.from({ length: count }, (_, index) => call(index)));
+}
+
+/** `arrived` resolves when `handler` has been called `count` times. */
+function countdown(count: number): { handler: () => void; arrived: Promise<void> } {
+  let left = count;
+  let onLast = (): void => {};
+  const arrived = new Promise<void>((resolve) => {
+    onLast = resolve;
+  });
+  const handler = (): void => {
+    if (--left === 0) onLast();
+  };
+  return { handler, arrived };
 }
 
 interface Burst {
@@ -47,14 +65,7 @@ interface Burst {
  * number in place of a `*` in the topic.
  */
 async function burst({ topic, count, receivers, payload = PAYLOAD, hasGroups }: Burst): Promise<void> {
-  let left = count * receivers;
-  let onLast = (): void => {};
-  const arrived = new Promise<void>((resolve) => {
-    onLast = resolve;
-  });
-  const handler = (): void => {
-    if (--left === 0) onLast();
-  };
+  const { handler, arrived } = countdown(count * receivers);
   await each(receivers, (i) => agents[i].subscribe(topic, handler, hasGroups ? { group: `group-${i}` } : {}));
   const [publisher] = agents;
   for (let i = 0; i < count; i++)
@@ -97,7 +108,19 @@ const ACTS = {
       await each(IN_FLIGHT, () => agents[0].publish('fleet.log', PAYLOAD, { assured: true }));
   },
 
-  leave: ({ size }: Fleet) => each(size, (i) => agents[i].close()),
+  async 'JSON in'({ url, size }: Fleet): Promise<void> {
+    jsonClients = await each(Math.ceil(size * JSON_SHARE), (i) => JsonClient.connect(url, `json-${i}`));
+    await Promise.all(jsonClients.map((client) => client.burst('fleet.report', 'ok', JSON_BURST)));
+  },
+
+  async 'JSON out'(): Promise<void> {
+    const { handler, arrived } = countdown(jsonClients.length * JSON_BURST);
+    await Promise.all(jsonClients.map((client) => client.count('fleet.news', handler)));
+    for (let i = 0; i < JSON_BURST; i++) agents[0].publish('fleet.news', { number: i });
+    await arrived;
+  },
+
+  leave: () => Promise.all([...agents, ...jsonClients].map((client) => client.close())),
 } satisfies Record<string, (fleet: Fleet) => Promise<unknown>>;
 
 export type Act = keyof typeof ACTS;

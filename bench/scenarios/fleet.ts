@@ -15,6 +15,8 @@ const ACTS: readonly Act[] = [
   'groups',
   'own groups',
   'backlogs',
+  'JSON in',
+  'JSON out',
   'leave',
 ];
 

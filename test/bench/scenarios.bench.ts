@@ -4,6 +4,7 @@ import { once } from 'node:events';
 import { existsSync, readdirSync, readFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { fileURLToPath } from 'node:url';
+import { NOISY_P99 } from '../../bench/bystanders.js';
 import type { Report } from '../../bench/report.js';
 import type { Result } from '../../bench/scenario.js';
 import { tempDir } from '../support/temp-dir.js';
@@ -325,8 +326,16 @@ describe('the bench', function () {
     assert.equal(code, 0, err);
     const { results } = JSON.parse(out) as Report;
     const cases = ['empty', 'full', 'returning agents', 'expiry', 'compaction', 'empty cluster', 'lost node'];
-    for (const [i, name] of cases.entries())
-      checkResult(results[i], 'crowded', name, ['p50', 'p99', 'max', 'p99OverEmpty', 'longTurns']);
+    for (const [i, name] of cases.entries()) {
+      const figures = results[i].figures.filter((one) => one.name !== 'p99OverEmpty');
+      checkResult({ ...results[i], figures }, 'crowded', name, ['p50', 'p99', 'max', 'longTurns']);
+      const empty = figure(
+        results[cases.findLastIndex((one, at) => at <= i && one.startsWith('empty'))],
+        'p99',
+      );
+      const ratio = results[i].figures.find((one) => one.name === 'p99OverEmpty')!.median;
+      assert.equal(ratio, empty > NOISY_P99 ? null : figure(results[i], 'p99') / empty, name);
+    }
   });
 
   it('flood: measures live messages beside each flood, and loses none', async function () {
@@ -363,6 +372,8 @@ describe('the bench', function () {
       'groups',
       'own groups',
       'backlogs',
+      'JSON in',
+      'JSON out',
       'leave',
     ];
     for (const [i, name] of ['no fleet', ...acts].entries())
