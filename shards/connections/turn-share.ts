@@ -2,8 +2,9 @@
  * Shares a shard's turns among its connections. The event loop reads a busy socket up to 32 times before it
  * looks at another, and a query of forty bytes can cost a millisecond. Work beyond the share waits for a later turn.
  *
- * A round through 500 busy connections takes half a second, and a quiet one must not wait for it. So a waiting
- * connection first gets a short visit. It joins the busy ones only if that was not enough, and much input is left.
+ * A round through 500 busy connections takes half a second, and a quiet one must not wait for it. So the two kinds
+ * wait in different queues. A connection with much input may have only one large message. It first gets a short visit
+ * among the quiet ones, and counts as busy if that was not enough.
  */
 import { Fifo } from '../../lib/queues/fifo.js';
 
@@ -11,8 +12,8 @@ import { Fifo } from '../../lib/queues/fifo.js';
 const SHARE = 1;
 /** A short visit is this part of a share. It is enough for a few messages. */
 const SHORT_PART = 0.2;
-/** A connection with less waiting input keeps getting short visits, so that it catches up (bytes). */
-const LITTLE_INPUT = 16 * 1024;
+/** A connection with less waiting input is quiet (bytes). */
+const MUCH_INPUT = 16 * 1024;
 /** The share of a turn for all new input (ms). The waiting work gets the same again. */
 const ALL_SHARES = 2;
 
@@ -23,19 +24,24 @@ interface Turns {
   tick(): number;
 }
 
-type Queue = Fifo<{ readonly work: () => void; readonly callbackTime: number }>;
+interface Visit {
+  readonly work: () => void;
+  /** The connection's share, and the time that the callbacks of `work` will take (ms). */
+  readonly share: number;
+  readonly callbackTime: number;
+}
 
 export class TurnShare {
   readonly #turns: Turns;
   readonly #share: number;
   /** These two have at most three entries for each connection. */
-  readonly #quiet: Queue;
-  readonly #busy: Queue;
+  readonly #quiet: Fifo<Visit>;
+  readonly #busy: Fifo<Visit>;
   /** The calls of `run`. There is one for each hello or subscribe that has no answer yet. */
-  readonly #calls: Queue;
+  readonly #calls: Fifo<Visit>;
   #isScheduled: boolean;
-  /** The queue being served, or null. */
-  #serving: Queue | null;
+  /** The visit being made. Null while new input is read. */
+  #visit: Visit | null;
   /** The connection being read, and since when. One is enough to remember, since a socket is read without a break. */
   #connection: object | null;
   #since: number;
@@ -54,7 +60,7 @@ export class TurnShare {
     this.#busy = new Fifo();
     this.#calls = new Fifo();
     this.#isScheduled = false;
-    this.#serving = null;
+    this.#visit = null;
     this.#connection = null;
     this.#since = 0;
     this.#isBusy = false;
@@ -66,23 +72,22 @@ export class TurnShare {
   /** Whether `connection` has to wait for a later turn. Call it right after `tick`. */
   isSpent(connection: object): boolean {
     const { clock, turnBegan } = this.#turns;
-    const short = this.#share * SHORT_PART;
     if (turnBegan !== this.#turn) {
       this.#turn = turnBegan;
       this.#endOfAll = clock + ALL_SHARES;
     } else if (connection === this.#connection) {
-      this.#isBusy = clock >= this.#end && clock >= this.#since + short;
+      this.#isBusy = clock >= this.#end && clock >= this.#since + this.#share * SHORT_PART;
       return clock >= this.#end;
     }
     this.#connection = connection;
     this.#since = clock;
     this.#isBusy = false;
-    if (this.#serving === null) {
+    if (this.#visit === null) {
       this.#end = Math.min(clock + this.#share, this.#endOfAll);
       return clock >= this.#endOfAll;
     }
     // A connection that has waited gets its whole visit, and at least one message.
-    this.#end = clock + (this.#serving === this.#quiet ? short : this.#share);
+    this.#end = clock + this.#visit.share;
     return false;
   }
 
@@ -90,8 +95,11 @@ export class TurnShare {
    * Handles a connection's input of `bytes` in a later turn. Call it right after `isSpent`, if that is the reason.
    * The callbacks of `work` run after the clock is read, so `callbackTime` estimates them (ms).
    */
-  defer(work: () => void, { bytes = LITTLE_INPUT, callbackTime = 0 } = {}): void {
-    (this.#isBusy && bytes >= LITTLE_INPUT ? this.#busy : this.#quiet).push({ work, callbackTime });
+  defer(work: () => void, { bytes = MUCH_INPUT, callbackTime = 0 } = {}): void {
+    const share = this.#share;
+    if (bytes < MUCH_INPUT) this.#quiet.push({ work, share, callbackTime });
+    else if (this.#isBusy) this.#busy.push({ work, share, callbackTime });
+    else this.#quiet.push({ work, share: share * SHORT_PART, callbackTime });
     this.#isBusy = false;
     this.#schedule();
   }
@@ -108,7 +116,7 @@ export class TurnShare {
       };
       this.#turns.tick();
       if (this.#calls.length === 0 && !this.isSpent(work)) return settle();
-      this.#calls.push({ work: settle, callbackTime: 0 });
+      this.#calls.push({ work: settle, share: this.#share, callbackTime: 0 });
       this.#schedule();
     });
   }
@@ -129,18 +137,18 @@ export class TurnShare {
     this.#isScheduled = false;
     this.#turn = -1;
     for (const [index, queue] of queues.entries()) {
-      this.#serving = queue;
       const kept = ((end - turns.clock) * (queues.length - index - 1)) / (queues.length - index);
       let left = counts[index];
       do {
-        const { work, callbackTime } = queue.shift()!;
-        work();
-        end -= callbackTime;
+        const visit = queue.shift()!;
+        this.#visit = visit;
+        visit.work();
+        end -= visit.callbackTime;
         turns.tick();
       } while (--left > 0 && turns.clock < end - Math.max(0, kept));
       if (queue.length > 0) this.#schedule();
     }
-    this.#serving = null;
+    this.#visit = null;
     this.#turn = -1;
   }
 }

@@ -53,6 +53,7 @@ describe('TurnShare', () => {
     let turns: { clock: number; turnBegan: number; tick(): number };
     let share: TurnShare;
     let isOver: boolean;
+    let floods: Promise<number>[];
 
     /** Reads a connection whose `messages` take 0.1 ms each. Resolves with the time that they have waited. */
     function read(messages: number, bytesEach: number): Promise<number> {
@@ -79,13 +80,14 @@ describe('TurnShare', () => {
       turns = { clock: 1000, turnBegan: 1, tick: () => 0 };
       share = new TurnShare(turns);
       isOver = false;
-      for (let i = 0; i < 100; i++) void read(10_000, 100);
+      floods = Array.from({ length: 100 }, () => read(10_000, 100));
       // A round takes 100 ms. By now each connection has had its short visit.
       while (turns.clock < 1200) await new Promise(setImmediate);
     });
 
-    afterEach(() => {
+    afterEach(async () => {
       isOver = true;
+      await Promise.all(floods);
     });
 
     it('serves a quiet connection in the next turn', async () => {
@@ -93,9 +95,14 @@ describe('TurnShare', () => {
       assert.ok((await read(1, 100)) < 3);
     });
 
+    it('serves one large message in the next turn', async () => {
+      spendTurn();
+      assert.ok((await read(1, 60_000)) < 3);
+    });
+
     it('lets a connection with little input catch up', async () => {
       spendTurn();
-      assert.ok((await read(20, 100)) < 50);
+      assert.ok((await read(20, 100)) < 10);
     });
 
     it('lets a connection with much input wait its turn', async () => {
