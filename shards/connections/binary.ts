@@ -337,7 +337,7 @@ export class BinaryConnection implements Sink {
     const session = this.#session;
     if (session === null || (session.lanes.empty && session.replays === null)) return;
     this.#context.exchange.tick();
-    session.goOn();
+    session.touchBacklog();
   }
 
   credit(limit: number): void {

@@ -539,7 +539,7 @@ export class JsonConnection implements Sink, PacedClient {
 
   /** A client may leave at this answer, so a broadcast that waits for its turn goes first. */
   #answerLast(session: Session, answer: JsonAnswer): void {
-    if (session.flushesLater) session.flush(this.#context.exchange.tick());
+    if (session.hasBroadcast) session.flush(this.#context.exchange.tick());
     this.#answer(answer);
   }
 
@@ -597,7 +597,7 @@ export class JsonConnection implements Sink, PacedClient {
     if (session !== null && this.isBehind) session.heard = this.#context.exchange.tick();
     if (session === null || (session.lanes.empty && session.replays === null)) return;
     this.#context.exchange.tick();
-    session.goOn();
+    session.touchBacklog();
   }
 
   /** The JSON protocol has no credit. The broker stops reading the client instead. */

@@ -71,10 +71,12 @@ export function moveConnection(
   if (context.move === null || socket.isPaused()) return false;
   // Unwritten answers would be lost, unless the socket stays here for a relay.
   if (socket.writableLength > 0 && !(socket instanceof TLSSocket)) return false;
+  const parsers = socket.listeners('data') as ((bytes: Buffer) => void)[];
   const head = Buffer.concat([...takeUnparsed(ws), ...takeUnread(socket)]);
   if (context.move(socket, { type: 'move', slot, agentId, carried: bytes, head, heartbeatInterval }))
     return true;
-  // The shard must see the client's end after the refusal. Otherwise the client would wait for CLOSE_TIMEOUT.
+  // `ws` must see the close frame that answers the refusal. Otherwise the client would wait for CLOSE_TIMEOUT.
+  for (const parser of parsers) socket.on('data', parser);
   resumeReading(socket);
   return false;
 }

@@ -29,6 +29,7 @@ interface Visit {
   /** The connection's share, and the time that the callbacks of `work` will take (ms). */
   readonly share: number;
   readonly callbackTime: number;
+  readonly isBusy: boolean;
 }
 
 export class TurnShare {
@@ -46,7 +47,7 @@ export class TurnShare {
   #connection: object | null;
   #since: number;
   /** That connection was stopped after more than a short visit. */
-  #isBusy: boolean;
+  #hasUsedVisit: boolean;
   #turn: number;
   /** When that connection's share ends, and when the share of all connections ends. */
   #end: number;
@@ -63,7 +64,7 @@ export class TurnShare {
     this.#visit = null;
     this.#connection = null;
     this.#since = 0;
-    this.#isBusy = false;
+    this.#hasUsedVisit = false;
     this.#turn = -1;
     this.#end = 0;
     this.#endOfAll = 0;
@@ -76,12 +77,12 @@ export class TurnShare {
       this.#turn = turnBegan;
       this.#endOfAll = clock + ALL_SHARES;
     } else if (connection === this.#connection) {
-      this.#isBusy = clock >= this.#end && clock >= this.#since + this.#share * SHORT_PART;
+      this.#hasUsedVisit = clock >= this.#end && clock >= this.#since + this.#share * SHORT_PART;
       return clock >= this.#end;
     }
     this.#connection = connection;
     this.#since = clock;
-    this.#isBusy = false;
+    this.#hasUsedVisit = false;
     if (this.#visit === null) {
       this.#end = Math.min(clock + this.#share, this.#endOfAll);
       return clock >= this.#endOfAll;
@@ -92,15 +93,17 @@ export class TurnShare {
   }
 
   /**
-   * Handles a connection's input of `bytes` in a later turn. Call it right after `isSpent`, if that is the reason.
-   * The callbacks of `work` run after the clock is read, so `callbackTime` estimates them (ms).
+   * Handles a connection's waiting input in a later turn. Call it right after `isSpent`, if that is the reason. Input
+   * of unknown size counts as much. The callbacks of `work` run after the clock is read, so `callbackTime` estimates
+   * them (ms).
    */
   defer(work: () => void, { bytes = MUCH_INPUT, callbackTime = 0 } = {}): void {
-    const share = this.#share;
-    if (bytes < MUCH_INPUT) this.#quiet.push({ work, share, callbackTime });
-    else if (this.#isBusy) this.#busy.push({ work, share, callbackTime });
-    else this.#quiet.push({ work, share: share * SHORT_PART, callbackTime });
-    this.#isBusy = false;
+    // A busy connection stays so. Otherwise the ends of many bursts would fill the quiet queue together.
+    const hasMuch = bytes >= MUCH_INPUT || this.#visit?.isBusy === true;
+    const isBusy = hasMuch && this.#hasUsedVisit;
+    const share = hasMuch && !isBusy ? this.#share * SHORT_PART : this.#share;
+    (isBusy ? this.#busy : this.#quiet).push({ work, share, callbackTime, isBusy });
+    this.#hasUsedVisit = false;
     this.#schedule();
   }
 
@@ -116,7 +119,7 @@ export class TurnShare {
       };
       this.#turns.tick();
       if (this.#calls.length === 0 && !this.isSpent(work)) return settle();
-      this.#calls.push({ work: settle, share: this.#share, callbackTime: 0 });
+      this.#calls.push({ work: settle, share: this.#share, callbackTime: 0, isBusy: false });
       this.#schedule();
     });
   }
@@ -137,7 +140,7 @@ export class TurnShare {
     this.#isScheduled = false;
     this.#turn = -1;
     for (const [index, queue] of queues.entries()) {
-      const kept = ((end - turns.clock) * (queues.length - index - 1)) / (queues.length - index);
+      const forLaterQueues = ((end - turns.clock) * (queues.length - index - 1)) / (queues.length - index);
       let left = counts[index];
       do {
         const visit = queue.shift()!;
@@ -145,7 +148,7 @@ export class TurnShare {
         visit.work();
         end -= visit.callbackTime;
         turns.tick();
-      } while (--left > 0 && turns.clock < end - Math.max(0, kept));
+      } while (--left > 0 && turns.clock < end - Math.max(0, forLaterQueues));
       if (queue.length > 0) this.#schedule();
     }
     this.#visit = null;

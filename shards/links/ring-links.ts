@@ -14,6 +14,11 @@ import { checkRecord, type GaugedLinks, type OnPoison } from './gauged-links.js'
 const BATCH_LIMIT = 256 * 1024;
 /** The time per turn for all urgent rings (ms). The bulk rings get the same again. */
 const READING = 1.5;
+/**
+ * After this time (ms), the rest of a dead worker's rings is read at once. The barriers of all workers wait for that,
+ * and give up after 2 s.
+ */
+const LONGEST_DRAIN = 1000;
 /** The most bytes that are read between two checks of the clock. */
 const PIECE = 4096;
 /**
@@ -123,13 +128,13 @@ class RingPath implements RingSink {
   }
 }
 
-/** A path of a dead worker that is read to its end. */
+/** The paths of a dead worker that are not read to their end yet, the urgent one first. */
 interface Drain {
-  readonly path: RingPath;
-  /** A dead writer leaves one full ring at most. A live successor must not keep the drain going (bytes). */
-  left: number;
-  /** Set for the worker's last path. */
-  readonly onDrained: (() => void) | null;
+  readonly paths: RingPath[];
+  /** The bytes read from the first path. A dead writer leaves one ring at most, but a successor may go on writing. */
+  read: number;
+  readonly hurryAt: number;
+  readonly onDrained: () => void;
 }
 
 export interface RingLinksOptions {
@@ -216,9 +221,8 @@ export class RingLinks implements GaugedLinks {
       onDrained();
       return;
     }
-    for (const path of this.#paths)
-      if (path.from === slot)
-        this.#drains.push({ path, left: path.ring.capacity, onDrained: path.urgent ? null : onDrained });
+    const paths = this.#paths.filter(({ from }) => from === slot);
+    this.#drains.push({ paths, read: 0, hurryAt: performance.now() + LONGEST_DRAIN, onDrained });
     this.#readDrains();
     this.#reader.onBatchEnd();
     // The dead writer may have cleared the mark without writing the byte.
@@ -303,18 +307,23 @@ export class RingLinks implements GaugedLinks {
     if (busy) this.#reader!.onBatchEnd();
   }
 
-  /** Reads the paths of dead workers, one after the other, for the time of both halves. */
+  /** Reads the paths of dead workers, one after the other. They get the turn's whole time for rings. */
   #readDrains(): void {
     const drains = this.#drains;
     const end = performance.now() + 2 * READING;
     while (drains.length !== 0) {
       const [drain] = drains;
-      const bytes = drain.left > 0 ? drain.path.read(PIECE) : EMPTY;
-      if (bytes === EMPTY) drains.shift()!.onDrained?.();
-      else {
-        drain.left -= bytes;
-        if (performance.now() >= end) return;
+      const [path] = drain.paths;
+      const bytes = drain.read < path.ring.capacity ? path.read(PIECE) : EMPTY;
+      if (bytes === EMPTY) {
+        drain.read = 0;
+        drain.paths.shift();
+        if (drain.paths.length === 0) drains.shift()!.onDrained();
+        continue;
       }
+      drain.read += bytes;
+      const now = performance.now();
+      if (now >= end && now < drain.hurryAt) return;
     }
   }
 

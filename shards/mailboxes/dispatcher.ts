@@ -72,7 +72,7 @@ export class Dispatcher {
    */
   readonly #short: Fifo<Home>;
   readonly #long: Fifo<Home>;
-  /** The short mailboxes have used up the last turn, so the long ones go first in the next. */
+  /** The short mailboxes have used up the last pass, so the long ones go first in the next. */
   #isLongFirst: boolean;
   readonly #homes: Homes;
   /** The work that this turn may still do. */
@@ -145,7 +145,8 @@ export class Dispatcher {
     const isLongFirst = this.#isLongFirst;
     if (isLongFirst) this.#serve(this.#long, long, now, wall);
     this.#serve(this.#short, short, now, wall);
-    this.#isLongFirst = !isLongFirst && this.#work <= 0;
+    // Further turns of a busy pass have little time left, so they must not count.
+    if (pass !== this.#busyPass) this.#isLongFirst = !isLongFirst && this.#work <= 0;
     if (!isLongFirst) this.#serve(this.#long, long, now, wall);
     this.#work = TURN_WORK;
     if (this.#short.length + this.#long.length === 0) return;

@@ -24,6 +24,7 @@ const MOST_LATER_TIME = 2;
 export interface Flushable {
   flushesSoon: boolean;
   flushesLater: boolean;
+  hasBroadcast: boolean;
   flush(now: number): void;
 }
 
@@ -63,11 +64,12 @@ export class Flushes {
     this.#later.push(session);
   }
 
-  /** Moves the sessions that have joined the first queue since `mark` to the second. */
+  /** Moves the sessions that have joined the first queue since `mark` to the second. They have a broadcast. */
   postponeFrom(mark: number): void {
     while (this.#soon.length > mark) {
       const session = this.#soon.pop()!;
       session.flushesSoon = false;
+      session.hasBroadcast = true;
       this.later(session);
     }
   }

@@ -114,7 +114,7 @@ const MAX_UNSENT = 64 * 1024;
 const MIN_ROOM = 16 * 1024;
 /** The most bytes written to one connection in one turn. */
 const TURN_BYTES = 256 * 1024;
-/** A delivery of more tasks than this counts as a backlog, see `goOn`. */
+/** A delivery of more tasks than this counts as a backlog, see `touchBacklog`. */
 const FEW_TASKS = 16;
 /** The most topics in `#valueLanes`. For further topics, all lanes are searched. */
 const MAX_VALUE_LANES = 65_536;
@@ -151,6 +151,8 @@ export class Session implements LanesOwner, Flushable {
   /** Whether the session waits in each queue of `Flushes`. */
   flushesSoon: boolean;
   flushesLater: boolean;
+  /** A broadcast was queued after the last flush. */
+  hasBroadcast: boolean;
   /** The default lane of the agent's publishes. */
   lane: number;
   heartbeatInterval: number;
@@ -262,6 +264,7 @@ export class Session implements LanesOwner, Flushable {
     this.confirms = false;
     this.flushesSoon = false;
     this.flushesLater = false;
+    this.hasBroadcast = false;
     this.lane = lane;
     this.heartbeatInterval = heartbeat;
     this.heard = exchange.now;
@@ -360,13 +363,14 @@ export class Session implements LanesOwner, Flushable {
   }
 
   /** Asks for a flush of the backlog. New messages of other sessions go first, unless something urgent waits here. */
-  goOn(): void {
+  touchBacklog(): void {
     if (this.lanes.hasUrgent) this.touch();
     else this.#exchange.flushes.later(this);
   }
 
   /** Writes as much as the connection has room for. */
   flush(now: number): void {
+    this.hasBroadcast = false;
     const sink = this.sink;
     if (sink === null || sink.isClosing) return;
     if (this.missed !== 0 && this.pressure.state !== PressureState.shedding) this.#reportGap();
@@ -402,7 +406,7 @@ export class Session implements LanesOwner, Flushable {
     }
     // The next flush comes when the socket has room, or when the agent raises its send limit. If both have
     // room already, flush again in the next turn.
-    if (left <= 0 && !lanes.empty && sink.unsent === 0) this.goOn();
+    if (left <= 0 && !lanes.empty && sink.unsent === 0) this.touchBacklog();
     this.onFlushed?.();
   }
 
@@ -480,7 +484,7 @@ export class Session implements LanesOwner, Flushable {
     // More may have left before the first limit came. That must not use up the allowance of critical messages.
     this.sendLimit = Math.max(sendLimit, Math.min(this.sendLimit, this.handed));
     if (isProgress) this.pressure.progress(this.#exchange.now);
-    if (!this.lanes.empty) this.goOn();
+    if (!this.lanes.empty) this.touchBacklog();
   }
 
   /** Stops reading the connection. That lifts the send limit, because the agent could no longer raise it. */
@@ -557,7 +561,7 @@ export class Session implements LanesOwner, Flushable {
       for (let at = start; at < end; at += readU32(src, at + OFFSET_TOTAL)) this.tally.tasks++;
       this.#noteTask(readU32(src, start + HEADER_SIZE), leaseOf(src, start + HEADER_SIZE));
     }
-    if (this.tally.tasks - tasks > FEW_TASKS) this.goOn();
+    if (this.tally.tasks - tasks > FEW_TASKS) this.touchBacklog();
     else this.touch();
     return true;
   }

@@ -254,6 +254,6 @@ export class EventStream implements Sink {
     this.#held.splice(0, taken);
     if (this.#held.length > 0) return;
     this.#context.exchange.tick();
-    this.session.goOn();
+    this.session.touchBacklog();
   }
 }

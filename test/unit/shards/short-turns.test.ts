@@ -472,6 +472,18 @@ describe('the connections of a shard', () => {
     }
   });
 
+  it("write no piece of a JSON client's backlog for each pong", async () => {
+    const { shard, context } = aloneShard();
+    const reader = FakeClient.json(context);
+    reader.receive(Buffer.from('{"op":"hello","subscriptions":["t"]}'), false);
+    while (reader.texts.length === 0) await turn();
+    const session = shard.sessions.locate(JSON.parse(reader.texts[0]).agentId) as Session;
+    session.touchBacklog();
+    const flushes = mock.method(session, 'flush').mock;
+    reader.connection.receive(Buffer.from('{"op":"ping"}'), false);
+    assert.deepEqual([JSON.parse(reader.texts[1]).op, flushes.callCount()], ['pong', 0]);
+  });
+
   it('write a waiting broadcast to a JSON client before its pong', async () => {
     const { shard, context } = aloneShard();
     const reader = FakeClient.json(context);

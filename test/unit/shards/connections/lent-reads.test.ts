@@ -154,7 +154,7 @@ describe('a socket that reads into the shared buffer', () => {
     await answer(pair, '{"op":"pong","ref":7}');
   });
 
-  it('tells the share of turns how much of its input waits', async () => {
+  it('tells `TurnShare` how much of its input waits', async () => {
     const { pair, share } = await jsonAgent();
     const deferred = mock.method(share, 'defer', () => {}).mock;
     share.isSpent = () => true;
@@ -164,7 +164,7 @@ describe('a socket that reads into the shared buffer', () => {
     assert.deepEqual(deferred.calls[0].arguments[1], { bytes: text.length + 99 * message.length });
   });
 
-  it('sees the end of a client whose connection could not move to its session', async () => {
+  it('completes the close of a client whose connection could not move to its session', async () => {
     const { context } = aloneShard();
     const pair = await open();
     const { agent } = context.sessions.open({ ...PLAIN_HELLO, agentId: 'other' }).session;
@@ -173,11 +173,10 @@ describe('a socket that reads into the shared buffer', () => {
     const hello = encodeControl(avroControl, 'hello', 1, { ...PLAIN_HELLO, resume });
     new WebSocketAcceptor({ ...context, move: () => false }).adopt(pair.adopted, hello);
     await answer(pair, 'OVERLOADED');
-    pair.client.end();
-    // Without reading, the socket would be destroyed after a timeout.
-    const socket = pair.adopted as AdoptedSocket;
-    await until('the end', () => socket.hasEnded || socket.destroyed);
-    assert.ok(socket.hasEnded);
+    pair.client.write(masked(First.close, NORMAL_CLOSURE));
+    // Without the close frame, the socket would be destroyed after a timeout.
+    await until('the end', () => pair.adopted.writableEnded || pair.adopted.destroyed);
+    assert.ok(pair.adopted.writableEnded);
   });
 
   it('closes with 1007 if a text is not UTF-8', async () => {

@@ -110,6 +110,12 @@ describe('TurnShare', () => {
       assert.ok((await read(20, 10_000)) > 100);
     });
 
+    it('keeps a busy connection out of the quiet queue until its burst ends', async () => {
+      spendTurn();
+      // After two visits, less than 16 KiB are left.
+      assert.ok((await read(25, 1000)) > 150);
+    });
+
     it('runs a call in the next turn', async () => {
       spendTurn();
       const began = turns.clock;

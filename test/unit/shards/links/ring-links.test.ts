@@ -1,4 +1,5 @@
 import assert from 'node:assert/strict';
+import { mock } from 'node:test';
 import { type LinkReader, RecordKind } from '../../../../lib/links.js';
 import { type AttachedSegment, attachSegment, createSegment } from '../../../../lib/memory/segment.js';
 import { RingLinks } from '../../../../shards/links/ring-links.js';
@@ -66,7 +67,11 @@ describe('links of a successor', () => {
 });
 
 describe('the rings of a dead worker', () => {
-  it('are read over several turns, while the rings of other workers wait', async () => {
+  afterEach(() => mock.restoreAll());
+
+  /** Each record takes `ms` of a clock of its own. Returns the records, and `turn` after each batch. */
+  async function drain(ms: number): Promise<string[]> {
+    let now = 0;
     const dir = tempDir('rings');
     const sizes = { workers: 3, metricsBytes: 0, ...RINGS };
     const segment = await attachSegment(createSegment({ sizes, instance: 'drain', dir }));
@@ -75,25 +80,41 @@ describe('the rings of a dead worker', () => {
     const got: string[] = [];
     const reader: LinkReader = {
       onRecord: (from) => {
-        for (const end = performance.now() + 1; performance.now() < end; );
+        now += ms;
         got.push(`from ${from}`);
         return true;
       },
       isClockDue: () => true,
-      onBatchEnd: () => {},
+      onBatchEnd: () => got.push('turn'),
     };
     try {
       for (let i = 0; i < 20; i++) dead.to(0).write(i < 5, RecordKind.frames, 0, Uint8Array.of(i), 0, 1);
       other.to(0).write(true, RecordKind.frames, 0, Uint8Array.of(0), 0, 1);
       for (const writer of [dead, other]) writer.to(0).flush();
       await receiver.start(reader);
+      mock.method(performance, 'now', () => now);
       receiver.drain(1, () => got.push('drained'));
-      assert.ok(got.length <= 4);
-      await until('all records', () => got.length === 22);
-      assert.deepEqual(got, [...new Array(20).fill('from 1'), 'drained', 'from 2']);
+      await until('all records', () => got.includes('from 2'));
+      return got;
     } finally {
       await Promise.all(all.map((links) => links.close()));
     }
+  }
+
+  const fromDead = (count: number): string[] => new Array(count).fill('from 1');
+
+  it('are read over several turns, while the rings of other workers wait', async () => {
+    const got = await drain(1);
+    assert.deepEqual(got.slice(0, 8), [...fromDead(3), 'turn', ...fromDead(3), 'turn']);
+    assert.deepEqual(
+      got.filter((one) => one !== 'turn'),
+      [...fromDead(20), 'drained', 'from 2'],
+    );
+  });
+
+  it('are read at once after a second, before barriers give up', async () => {
+    const got = await drain(500);
+    assert.deepEqual(got.slice(0, 22), ['from 1', 'turn', ...fromDead(19), 'drained']);
   });
 });
 

@@ -127,7 +127,8 @@ describe('shards with many mailboxes or messages', () => {
     };
     const [first, second] = [delivered(), delivered()];
     shards[0].exchange.pass++;
-    assert.deepEqual([first > 200, second < 100, delivered() > 200], [true, true, true]);
+    const third = delivered();
+    assert.ok(first > 200 && second < 100 && third > 200, `${[first, second, third]}`);
     await answered(joined);
   });
 
@@ -151,9 +152,13 @@ describe('shards with many mailboxes or messages', () => {
     const { session } = open(0, 'c');
     await joinMany(session);
     const joined = shards[0].consuming.consume(session, spec(session, group, 'work', { prefetch: 100 }));
-    for (let turn = 0; turn < 2; turn++) {
-      for (const other of homesOf(0)) shards[0].mailboxes.touch(other);
-      endTurnAtPace(0);
+    // Each pass has two turns, and the first one uses up its time.
+    for (let pass = 0; pass < 2; pass++) {
+      shards[0].exchange.pass++;
+      for (let turn = 0; turn < 2; turn++) {
+        for (const other of homesOf(0)) shards[0].mailboxes.touch(other);
+        endTurnAtPace(0.5);
+      }
     }
     assert.equal(home.mailbox.inFlight, 100);
     await answered(joined);
