@@ -28,7 +28,7 @@ export function deliveredOf(reader: BatchReader): JsonMessageOut | null {
     delivery.topic === '' ? readUtf8(bytes, inner.topicStart, inner.extensionsStart) : delivery.topic;
   const { mailbox, offset, attempt, repeated, lease } = delivery;
   const redelivered = Math.max(attempt - 1, repeated ? 1 : 0);
-  // A spread of the message would take three times as long.
+  // A spread of the message would take several times as long.
   return Object.assign(toJson(topic, delivery.from, inner), { mailbox, offset, attempt, redelivered, lease });
 }
 

@@ -166,8 +166,8 @@ export class Exchange {
   /** When this turn began (monotonic µs). It also identifies the turn. */
   turnBegan: number;
   /**
-   * Counts the passes of the event loop. Links end turns too, so one pass may have three turns. They share the time
-   * for sending and for handing out tasks, because no socket is read in between.
+   * Counts the passes of the event loop. Links end turns too, so one pass may have three turns. No socket is read
+   * between them. So work that has used up its time in one turn waits for the next pass.
    */
   pass: number;
   /** The work since `isClockDue` was last true. Queueing a run for one subscriber counts 1. */

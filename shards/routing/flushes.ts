@@ -8,13 +8,13 @@
 import { Fifo } from '../../lib/queues/fifo.js';
 import { monotonic } from '../runtime/monotonic.js';
 
-/** The first queue gets this time in each turn (ms). */
+/** The first queue gets this time in a turn (ms). */
 const SOON_TIME = 2;
 /** It gets at least this many flushes, so that a small turn ends in the same way on a slow machine. */
 const SURE_FLUSHES = 8;
 /**
- * The second queue gets this share of the time that the turn has taken before, within these bounds (ms). So it adds
- * little to a short turn, and a busy shard still serves it.
+ * The second queue gets this share of the time that the turn has taken before, within these bounds (ms). The
+ * share adds little to a short turn. A busy shard still serves the queue.
  */
 const LATER_SHARE = 1 / 3;
 const LEAST_LATER_TIME = 0.5;
