@@ -151,7 +151,7 @@ export class Session implements LanesOwner, Flushable {
   /** Whether the session waits in each queue of `Flushes`. */
   flushesSoon: boolean;
   flushesLater: boolean;
-  /** A broadcast was queued after the last flush. */
+  /** A broadcast was queued, and no flush has emptied the lanes since. */
   hasBroadcast: boolean;
   /** The default lane of the agent's publishes. */
   lane: number;
@@ -370,11 +370,11 @@ export class Session implements LanesOwner, Flushable {
 
   /** Writes as much as the connection has room for. */
   flush(now: number): void {
-    this.hasBroadcast = false;
     const sink = this.sink;
     if (sink === null || sink.isClosing) return;
     if (this.missed !== 0 && this.pressure.state !== PressureState.shedding) this.#reportGap();
     this.#drain(sink, now);
+    if (this.lanes.empty) this.hasBroadcast = false;
     if (this.replays !== null && !this.#isReplaying && this.lanes.empty)
       this.#exchange.chores.start(`replay for ${this.agent.agentId}`, this.#feedReplays());
   }

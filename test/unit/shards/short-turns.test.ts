@@ -504,6 +504,23 @@ describe('the connections of a shard', () => {
     );
   });
 
+  it('write a further piece of a long broadcast before each pong', async () => {
+    const { shard, context } = aloneShard();
+    const reader = FakeClient.json(context);
+    reader.receive(Buffer.from('{"op":"hello","subscriptions":["t"]}'), false);
+    while (reader.texts.length === 0) await turn();
+    const slow = Object.assign(new Counter(), {
+      send: () => {
+        for (const end = performance.now() + 1; performance.now() < end; );
+      },
+    });
+    for (let i = 0; i < 70; i++) open(shard, `a${i}`, ['t'], slow);
+    const publisher = open(shard, 'publisher');
+    for (let i = 0; i < 3; i++) publish(shard, publisher, 't', 2, 5000);
+    for (let i = 0; i < 3; i++) reader.receive(Buffer.from('{"op":"ping"}'), false);
+    assert.equal(reader.texts.filter((text) => JSON.parse(text).op === 'message').length, 3);
+  });
+
   it('tell the turn meter which client they serve', async () => {
     const { shard, context } = aloneShard();
     const binary = await FakeClient.join(context, 'framed');
