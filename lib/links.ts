@@ -89,8 +89,7 @@ export interface Links {
   start(reader: LinkReader): Promise<void>;
   /**
    * Reads the records that worker `slot` left behind when its process ended. They come before those of its
-   * successor. Rings call `onDrained` after them, perhaps in a later turn. Sockets call it at once, and read on
-   * afterwards. Do not call this from `onRecord`.
+   * successor. `onDrained` is called after them, perhaps in a later turn. Do not call this from `onRecord`.
    */
   drain(slot: number, onDrained: () => void): void;
   /**

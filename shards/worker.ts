@@ -324,7 +324,8 @@ class Worker {
     this.#shard.drain(timeout * READING_SHARE);
     const poll = setInterval(() => {
       this.#shard.exchange.tick();
-      const isDone = this.#shard.quiet(QUIET) && this.#shard.dismissServed();
+      const isDone =
+        this.#shard.quiet(QUIET) && this.#shard.dismissServed() && !this.#resources.links.isSending;
       if (!isDone && performance.now() < deadline) return;
       clearInterval(poll);
       this.#shard.close();

@@ -4,6 +4,8 @@ import type { Links, RecordKind } from '../../lib/links.js';
 export interface GaugedLinks extends Links {
   /** How full the path to worker `slot` is, from 0 to 1. It counts unread or unsent bytes. */
   occupancy(slot: number, urgent: boolean): number;
+  /** Records for a living peer are still in this process. They would be lost if it ended now. */
+  readonly isSending: boolean;
   /** How often this worker has skipped input that it could not parse. */
   readonly corrupt: number;
 }

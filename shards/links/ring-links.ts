@@ -146,6 +146,7 @@ export interface RingLinksOptions {
 
 export class RingLinks implements GaugedLinks {
   readonly kind = 'shared-memory';
+  readonly isSending = false;
   readonly #slot: number;
   readonly #segment: AttachedSegment;
   readonly #onPoison: OnPoison | undefined;

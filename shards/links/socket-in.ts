@@ -69,6 +69,14 @@ export class SocketPath implements RecordSink {
     this.#waitingBytes = rest;
   }
 
+  /** Resolves when the connection that is being read has ended. */
+  ended(): Promise<void> {
+    const socket = this.#current;
+    return socket === null
+      ? Promise.resolve()
+      : new Promise((resolve) => socket.once('close', () => resolve()));
+  }
+
   #read(socket: Socket, rest: Uint8Array): void {
     this.#current = socket;
     this.#parser = new RecordParser(this);

@@ -4,6 +4,7 @@
  * queue behind bulk ones, but they have no further priority.
  */
 import type { Socket } from 'node:net';
+import { setTimeout as delay } from 'node:timers/promises';
 import type { LinkOut, LinkReader, RecordKind } from '../../lib/links.js';
 import type { GaugedLinks } from './gauged-links.js';
 import { Listener, socketPath } from './listener.js';
@@ -16,6 +17,8 @@ const BULK_BOUND = 4 * 1024 * 1024;
 const URGENT_BOUND = 1024 * 1024;
 /** The time per turn for all paths (ms). */
 const READING = 2;
+/** The longest wait for the end of a dead worker's connections (ms). They may be its successor's already. */
+const DRAIN_LIMIT = 1000;
 
 class SocketLink implements LinkOut {
   readonly urgent: SocketOut;
@@ -114,6 +117,10 @@ export class SocketLinks implements GaugedLinks {
     return this.#corrupt;
   }
 
+  get isSending(): boolean {
+    return this.#links.some((link) => link !== null && (link.urgent.isSending || link.bulk.isSending));
+  }
+
   to(slot: number): LinkOut {
     return this.#link(slot);
   }
@@ -142,9 +149,11 @@ export class SocketLinks implements GaugedLinks {
     return false;
   }
 
-  /** A dead worker's connections are always read to the end before its successor's. */
-  drain(_slot: number, onDrained: () => void): void {
-    onDrained();
+  drain(slot: number, onDrained: () => void): void {
+    const ends = Promise.all(this.#paths.slice(2 * slot, 2 * slot + 2).map((path) => path?.ended()));
+    void Promise.race([ends, delay(DRAIN_LIMIT, null, { ref: false })]).then(() => {
+      if (!this.#closed) onDrained();
+    });
   }
 
   async close(): Promise<void> {

@@ -79,6 +79,10 @@ export class SocketOut {
     return this.#filled + this.#underway;
   }
 
+  get isSending(): boolean {
+    return this.#connected && this.unsent > 0;
+  }
+
   write(kind: number, stamp: number, src: Uint8Array, start: number, end: number): boolean {
     checkRecord(start, end, MAX_RECORD);
     const length = RECORD_HEADER + end - start;

@@ -320,11 +320,9 @@ for (const kind of ['shared-memory', 'unix-socket'] as const) {
         await until('records', () => stats.generation === generation && stats.count > enough);
         await program.end('SIGKILL');
         await new Promise<void>((resolve) => here.links.drain(1, resolve));
-        if (kind === 'shared-memory') {
-          const { count } = stats;
-          await new Promise(setImmediate);
-          assert.equal(stats.count, count);
-        }
+        const { count } = stats;
+        for (let turns = 0; turns < 3; turns++) await new Promise(setImmediate);
+        assert.equal(stats.count, count);
       }
       const last = await resources.program(1);
       last.send({ op: 'flood', to: 0, urgent: false, generation: 4, count: 10 });
