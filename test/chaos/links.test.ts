@@ -344,10 +344,14 @@ for (const kind of ['shared-memory', 'unix-socket'] as const) {
         await reader.end('SIGKILL');
         reader = await resources.program(1);
       }
+      // A killed reader may have read the whole flood, so its successor gets a few records of its own.
+      await until('the flood', () => !here.flooding);
+      here.flood(1, false, 1, 10);
       let answer: Answer = {};
       await until('the end', async () => {
         answer = await reader.ask({ op: 'stats' });
-        return !here.flooding && answer.stats?.['0 bulk']?.last === count - 1;
+        const stats = answer.stats?.['0 bulk'];
+        return stats?.generation === 1 && stats.last === 9;
       });
       assert.equal(answer.stats?.['0 bulk'].errors, 0);
       // Its first record is not number 0. Over sockets, records sent while nobody listened are lost too.
