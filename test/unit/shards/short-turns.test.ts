@@ -484,27 +484,7 @@ describe('the connections of a shard', () => {
     assert.deepEqual([JSON.parse(reader.texts[1]).op, flushes.callCount()], ['pong', 0]);
   });
 
-  it('write a waiting broadcast to a JSON client before its pong', async () => {
-    const { shard, context } = aloneShard();
-    const reader = FakeClient.json(context);
-    reader.receive(Buffer.from('{"op":"hello","subscriptions":["t"]}'), false);
-    while (reader.texts.length === 0) await turn();
-    const slow = Object.assign(new Counter(), {
-      send: () => {
-        for (const end = performance.now() + 1; performance.now() < end; );
-      },
-    });
-    for (let i = 0; i < 70; i++) open(shard, `a${i}`, ['t'], slow);
-    publish(shard, open(shard, 'publisher'), 't', 2);
-    assert.equal(reader.texts.length, 1);
-    reader.receive(Buffer.from('{"op":"ping"}'), false);
-    assert.deepEqual(
-      reader.texts.map((text) => JSON.parse(text).op),
-      ['welcome', 'message', 'pong'],
-    );
-  });
-
-  it('write a further piece of a long broadcast before each pong', async () => {
+  it('write a piece of a waiting broadcast to a JSON client before each pong', async () => {
     const { shard, context } = aloneShard();
     const reader = FakeClient.json(context);
     reader.receive(Buffer.from('{"op":"hello","subscriptions":["t"]}'), false);
@@ -516,9 +496,13 @@ describe('the connections of a shard', () => {
     });
     for (let i = 0; i < 70; i++) open(shard, `a${i}`, ['t'], slow);
     const publisher = open(shard, 'publisher');
-    for (let i = 0; i < 3; i++) publish(shard, publisher, 't', 2, 5000);
-    for (let i = 0; i < 3; i++) reader.receive(Buffer.from('{"op":"ping"}'), false);
-    assert.equal(reader.texts.filter((text) => JSON.parse(text).op === 'message').length, 3);
+    for (let i = 0; i < 2; i++) publish(shard, publisher, 't', 2, 5000);
+    assert.equal(reader.texts.length, 1);
+    for (let i = 0; i < 2; i++) reader.receive(Buffer.from('{"op":"ping"}'), false);
+    assert.deepEqual(
+      reader.texts.map((text) => JSON.parse(text).op),
+      ['welcome', 'message', 'pong', 'message', 'pong'],
+    );
   });
 
   it('tell the turn meter which client they serve', async () => {
