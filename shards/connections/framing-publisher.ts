@@ -80,4 +80,14 @@ export class FramingPublisher {
     tally.published(run);
     return { code: publishing.send(run), message: null, bytes: frame.length };
   }
+
+  /** Publishes or stores a message of a connection that has ended. No client is left to hear of a refusal. */
+  publishUnanswered(session: Session, message: UnframedMessage): void {
+    try {
+      if (message.extensions.messageId === undefined) this.publish(session, message);
+      else this.store(session, message, () => {});
+    } catch (error) {
+      if (!(error instanceof FlowbusError)) throw error;
+    }
+  }
 }

@@ -653,7 +653,7 @@ export class JsonConnection implements Sink, PacedClient {
   #end(): Session | null {
     const session = this.#session;
     if (session !== null)
-      for (const { message } of this.#held!.releaseAll()) this.#publisher.publish(session, message);
+      for (const { message } of this.#held!.releaseAll()) this.#publisher.publishUnanswered(session, message);
     this.#session = null;
     this.#state = State.closed;
     if (session !== null) this.#paced?.outlive();

@@ -113,6 +113,12 @@ export class PacedFrames extends WaitingPublishes {
       const at = block.start;
       const size = readU32(bytes, at + OFFSET_TOTAL);
       const flags = bytes[at + OFFSET_FLAGS];
+      if ((flags & Flag.retain) !== 0) {
+        // `mustWait` may end the session, and the heir takes over only the frames from `block.start` on.
+        this.#publish(bytes, from, at);
+        forgetBatch();
+        from = at;
+      }
       const left = expires(flags) ? this.#timeLeft(bytes, at, size) : Number.POSITIVE_INFINITY;
       if (left > 0 && (publishing.mustWait(bytes, at) || !rate.admit(size, exchange.clock))) break;
       block.start += size;

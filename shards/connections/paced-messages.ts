@@ -1,11 +1,10 @@
 /** The messages of a JSON connection that wait for its agent's rate. */
-import { FlowbusError } from '../../lib/errors.js';
 import { Fifo } from '../../lib/queues/fifo.js';
 import { Reason } from '../../lib/telemetry/ledger.js';
 import type { Rate } from '../routing/rate.js';
 import type { Session } from '../routing/session.js';
 import type { ConnectionContext } from './context.js';
-import { FramingPublisher, type UnframedMessage } from './framing-publisher.js';
+import { FramingPublisher } from './framing-publisher.js';
 import { type HeldPublish, MAX_WAITING_BYTES, MESSAGE_OVERHEAD } from './held-publishes.js';
 import { MESSAGES_PER_STEP, WaitingPublishes } from './waiting-publishes.js';
 
@@ -61,19 +60,10 @@ export class PacedMessages extends WaitingPublishes {
       if (isExpired) {
         exchange.droppedOn(message.topic, Reason.expired, 1);
         if (!this.isLeftover) this.#client.onAccepted(reference);
-      } else if (this.isLeftover) this.#publishUnanswered(message);
+      } else if (this.isLeftover) this.#publisher!.publishUnanswered(this.session, message);
       else this.#client.onDue(this.session, publish);
     }
     return released;
-  }
-
-  #publishUnanswered(message: UnframedMessage): void {
-    try {
-      if (message.extensions.messageId === undefined) this.#publisher!.publish(this.session, message);
-      else this.#publisher!.store(this.session, message, () => {});
-    } catch (error) {
-      if (!(error instanceof FlowbusError)) throw error;
-    }
   }
 
   protected bequeath(): void {

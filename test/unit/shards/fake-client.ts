@@ -134,6 +134,14 @@ export class FakeClient {
     return client;
   }
 
+  /** Connects a JSON client to a shard without peers, and waits for its welcome. */
+  static async joinJson(context: ConnectionContext, hello: object): Promise<FakeClient> {
+    const client = FakeClient.json(context);
+    client.receive(Buffer.from(JSON.stringify({ op: 'hello', ...hello })), false);
+    while (client.texts.length === 0) await turn();
+    return client;
+  }
+
   greet(agentId: string, subscriptions: string[], resume: Hello['resume']): void {
     const hello = { agentId, agentType: 'agent', capabilities: [], subscriptions, priority: 2 };
     const rest = { heartbeatInterval: 0, metadata: '{}', token: null, resume };
