@@ -57,20 +57,17 @@ export function countVisits(count: number): void {
 
 /** Chores that get a slice each, in turn. Their callers bound how many there are. */
 class ChoreQueue {
-  readonly #chores: Set<Chore>;
+  readonly #chores = new Set<Chore>();
   readonly #tick: Tick;
   readonly #traffic: Traffic;
   readonly #rests: Rests;
-  #lastTraffic: number;
-  #isScheduled: boolean;
+  #lastTraffic = 0;
+  #isScheduled = false;
 
   constructor(tick: Tick, traffic: Traffic, rests: Rests) {
-    this.#chores = new Set();
     this.#tick = tick;
     this.#traffic = traffic;
     this.#rests = rests;
-    this.#lastTraffic = 0;
-    this.#isScheduled = false;
   }
 
   get size(): number {
@@ -122,13 +119,12 @@ export class Chores {
   readonly #awaited: ChoreQueue;
   readonly #paced: ChoreQueue;
   readonly #background: ChoreQueue;
-  readonly #inBackground: Set<string>;
+  readonly #inBackground = new Set<string>();
 
   constructor(tick: Tick = () => {}, traffic: Traffic = () => 0) {
     this.#awaited = new ChoreQueue(tick, traffic, NO_RESTS);
     this.#paced = new ChoreQueue(tick, traffic, PACED);
     this.#background = new ChoreQueue(tick, traffic, BACKGROUND);
-    this.#inBackground = new Set();
   }
 
   get isIdle(): boolean {

@@ -16,15 +16,17 @@ type Job = () => void;
 export class WorkQueue {
   readonly #chores: Chores;
   readonly #name: string;
+  readonly #jobsPerTurn: number;
   readonly #waiting = new Fifo<Job | Iterator<Job>>();
   #startedInTurn = 0;
   #hasChore = false;
   #isServing = false;
 
   /** `name` appears in the log when the jobs make a turn long. */
-  constructor(chores: Chores, name: string) {
+  constructor(chores: Chores, name: string, jobsPerTurn = JOBS_PER_TURN) {
     this.#chores = chores;
     this.#name = name;
+    this.#jobsPerTurn = jobsPerTurn;
   }
 
   get isEmpty(): boolean {
@@ -52,7 +54,7 @@ export class WorkQueue {
     if (this.#isServing) return;
     this.#isServing = true;
     try {
-      while (this.#startedInTurn < JOBS_PER_TURN || this.#waiting.length > MAX_ENTRIES) {
+      while (this.#startedInTurn < this.#jobsPerTurn || this.#waiting.length > MAX_ENTRIES) {
         const job = this.#takeJob();
         if (job === undefined) return;
         this.#startedInTurn++;

@@ -16,7 +16,7 @@ import { jsonControl } from '../../lib/wire/control-shapes.js';
 import { type Recall, recallPayload } from '../../lib/wire/delivery.js';
 import { Extensions, readTimeToLive } from '../../lib/wire/extensions.js';
 import { Ability, abilitiesFrame, holdFrame } from '../../lib/wire/flow.js';
-import { ANSWERED_FLAGS, Encoding, Flag, FrameType, writeU32, writeU64 } from '../../lib/wire/frame.js';
+import { ANSWERED_FLAGS, Encoding, FrameType, writeU32, writeU64 } from '../../lib/wire/frame.js';
 import { utf8 } from '../../lib/wire/text.js';
 import { Transit } from '../../lib/wire/transit.js';
 import { FIN_BINARY, LENGTH_16, LENGTH_64 } from '../../lib/wire/websocket.js';
@@ -30,6 +30,7 @@ import type { ConnectionContext } from './context.js';
 import { ControlFrames } from './control-frames.js';
 import type { BinaryState } from './moved-socket.js';
 import { PacedFrames } from './paced-frames.js';
+import { expires } from './publishing.js';
 import { closeWith, LEAVING, moveConnection, NO_CODE, occupantOf, shardOfSession } from './sockets.js';
 import type { ClientSocket } from './websocket.js';
 
@@ -169,7 +170,7 @@ export class BinaryConnection implements Sink {
 
   /** Drops the live message that `reader` stands on if its time to live ran out in the network. */
   #dropExpired(session: Session, reader: BatchReader): boolean {
-    if ((reader.flags & (Flag.expires | Flag.assured)) !== Flag.expires) return false;
+    if (!expires(reader.flags)) return false;
     const { bytes, start, extensionsStart, payloadStart } = reader;
     const { exchange } = this.#context;
     const waited = this.transit?.waited(exchange.clock) ?? 0;

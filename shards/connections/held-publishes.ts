@@ -20,18 +20,14 @@ export interface HeldPublish {
 
 export class HeldPublishes {
   readonly #credit: Credit;
-  readonly #byTopic: Map<string, Fifo<HeldPublish>>;
+  readonly #byTopic = new Map<string, Fifo<HeldPublish>>();
   /** Topics whose hold has ended. New publishes still queue behind the waiting ones. */
-  readonly #resumed: Set<string>;
-  #bytes: number;
-  #isFull: boolean;
+  readonly #resumed = new Set<string>();
+  #bytes = 0;
+  #isFull = false;
 
   constructor(credit: Credit) {
     this.#credit = credit;
-    this.#byTopic = new Map();
-    this.#resumed = new Set();
-    this.#bytes = 0;
-    this.#isFull = false;
   }
 
   get isEmpty(): boolean {

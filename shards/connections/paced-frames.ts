@@ -8,7 +8,6 @@ import { Extension, Extensions, findExtension, readTimeToLive } from '../../lib/
 import {
   ANSWERED_FLAGS,
   Flag,
-  FrameType,
   OFFSET_CHECKSUM,
   OFFSET_FLAGS,
   OFFSET_SENDER,
@@ -21,6 +20,7 @@ import type { Rate } from '../routing/rate.js';
 import type { Session } from '../routing/session.js';
 import type { Sink } from '../routing/sink.js';
 import type { ConnectionContext } from './context.js';
+import { expires, isPublishOf } from './publishing.js';
 import { MESSAGES_PER_STEP, WaitingPublishes } from './waiting-publishes.js';
 
 /** A block has at least this many bytes, so that small messages share an allocation. */
@@ -62,7 +62,7 @@ export class PacedFrames extends WaitingPublishes {
    * it. `inTransit` is the time that the batch has spent in the network (ms).
    */
   take(reader: BatchReader, rate: Rate, inTransit: number): Step {
-    const { agent, sender } = this.session;
+    const { agent } = this.session;
     const { pacer } = this.context.limiter;
     const { bytes, start } = reader;
     let paidEnd = start;
@@ -75,9 +75,7 @@ export class PacedFrames extends WaitingPublishes {
       step = reader.next();
     } while (
       ++frames < MESSAGES_PER_STEP &&
-      step === Step.frame &&
-      reader.type === FrameType.publish &&
-      reader.sender === sender.number &&
+      isPublishOf(this.session, reader, step) &&
       // The connection must see these frames first. They may have to wait, or have expired in the network.
       (reader.flags & Flag.retain) === 0 &&
       (inTransit === 0 || !expires(reader.flags))
@@ -170,11 +168,6 @@ export class PacedFrames extends WaitingPublishes {
       for (let at = start; at < end; at += readU32(bytes, at + OFFSET_TOTAL))
         this.context.exchange.dropped(bytes, at, reason, 1);
   }
-}
-
-/** Whether the wait counts against the frame's time to live. That of an assured message begins in its mailbox. */
-function expires(flags: number): boolean {
-  return (flags & (Flag.expires | Flag.assured)) === Flag.expires;
 }
 
 /** A CRC is linear, so the checksum can follow the change without its seed. A wrong checksum stays wrong. */

@@ -32,7 +32,6 @@ import { spellOut } from '../../lib/wire/writer.js';
 import type { History } from '../history/history.js';
 import type { Retained } from '../history/retained.js';
 import type { Assured, OnStored } from '../mailboxes/assured.js';
-import type { Access } from '../routing/access.js';
 import type { Exchange } from '../routing/exchange.js';
 import type { Peer } from '../routing/peer.js';
 import type { MailboxSubscriber, Route } from '../routing/route.js';
@@ -97,12 +96,12 @@ export class Publishing {
     if (id === undefined || !session.knownTopics.has(id.index) || reader.topicLength !== 0)
       return unknownId(reader.topicId);
     run.setTopicId(id);
-    return session.access === null ? null : this.#forbidden(session.access, run);
+    return this.#forbidden(session, run);
   }
 
-  #forbidden(access: Access, run: Run): Refusal | null {
-    const why = access.refusal(run, this.#exchange.now);
-    return why === null ? null : refusal('FORBIDDEN_TOPIC', why, run.topic, null);
+  #forbidden({ access }: Session, run: Run): Refusal | null {
+    const why = access === null ? null : access.refusal(run, this.#exchange.now);
+    return why === null ? null : refusal('FORBIDDEN_TOPIC', why, run.topic);
   }
 
   /** Adds frames to the run until one does not fit. Returns the reader's step for that frame. */
@@ -198,9 +197,9 @@ export class Publishing {
       this.#ownReader.open(copy, 0, copy.length, copy.length);
       this.#ownReader.next();
       this.publishRun(session, this.#ownReader, sink);
-    } else if (isIntact) sink.refuse?.(refusal('PAYLOAD_TOO_LARGE', null, topic, null));
+    } else if (isIntact) sink.refuse?.(refusal('PAYLOAD_TOO_LARGE', null, topic));
     // The agent may have guessed the id, so it must not learn the topic.
-    else sink.refuse?.(refusal('CHECKSUM_MISMATCH', null, null, null));
+    else sink.refuse?.(refusal('CHECKSUM_MISMATCH'));
     return true;
   }
 
@@ -209,9 +208,9 @@ export class Publishing {
     const { bytes, start, end, flags } = reader;
     const extensions = this.#extensions;
     const wrong = extensions.read(bytes, reader.extensionsStart, reader.payloadStart);
-    if (wrong !== null) return refusal(wrong, null, null, null);
+    if (wrong !== null) return refusal(wrong);
     if ((flags & EXTENSION_FLAGS) !== extensions.flags)
-      return refusal('BAD_FLAGS', 'The flags do not match the extensions.', null, null);
+      return refusal('BAD_FLAGS', 'The flags do not match the extensions.');
     const unknown =
       reader.topicId === 0
         ? this.#findSpelledTopic(session, reader, run)
@@ -234,16 +233,16 @@ export class Publishing {
 
   #findSpelledTopic(session: Session, reader: BatchReader, run: Run): Refusal | null {
     const text = decodeTopic(reader.bytes, reader.topicStart, reader.extensionsStart);
-    if (text === null) return refusal('BAD_UTF8', 'The topic is not UTF-8.', null, null);
+    if (text === null) return refusal('BAD_UTF8', 'The topic is not UTF-8.');
     const known = this.#exchange.topics.get(text) ?? null;
     // A known topic was checked when it entered the table, unless the bus itself publishes on it.
     if (known === null || text.startsWith(PRESENCE_PREFIX)) {
       const problem = publishProblem(text);
-      if (problem !== null) return refusal(problem.code, problem.message, text, null);
+      if (problem !== null) return refusal(problem.code, problem.message, text);
     }
     run.setTopic(text, known);
     // Check the right first, or refused topics would fill the table.
-    const forbidden = session.access === null ? null : this.#forbidden(session.access, run);
+    const forbidden = this.#forbidden(session, run);
     if (forbidden === null && !text.startsWith(REPLY_PREFIX)) run.entry = this.#offerId(session, text, known);
     return forbidden;
   }
@@ -361,7 +360,12 @@ export class Publishing {
   }
 }
 
-function isPublishOf(session: Session, reader: BatchReader, step: Step): boolean {
+/** Whether a wait counts against a frame's time to live. That of an assured message begins in its mailbox. */
+export function expires(flags: number): boolean {
+  return (flags & (Flag.expires | Flag.assured)) === Flag.expires;
+}
+
+export function isPublishOf(session: Session, reader: BatchReader, step: Step): boolean {
   return step === Step.frame && reader.type === FrameType.publish && reader.sender === session.sender.number;
 }
 
@@ -371,14 +375,14 @@ function storesLiveHere(mailbox: MailboxSubscriber): boolean {
 }
 
 function unknownId(id: number): Refusal {
-  return refusal('UNKNOWN_TOPIC_ID', `Topic id ${id} was not announced on this connection.`, null, null);
+  return refusal('UNKNOWN_TOPIC_ID', `Topic id ${id} was not announced on this connection.`);
 }
 
 function refusal(
   code: ErrorCode,
-  message: string | null,
-  topic: string | null,
-  correlation: Uint8Array | null,
+  message: string | null = null,
+  topic: string | null = null,
+  correlation: Uint8Array | null = null,
 ): Refusal {
   return { code, message, topic, correlation };
 }

@@ -10,8 +10,8 @@ import { Fifo } from '../../lib/queues/fifo.js';
 
 /** One connection's share of a turn (ms). */
 const SHARE = 1;
-/** A short visit is this part of a share. It is enough for a few messages. */
-const SHORT_PART = 0.2;
+/** A short visit is enough for a few messages (ms). */
+const SHORT_VISIT = 0.2;
 /** A connection with less waiting input is quiet (bytes). */
 const MUCH_INPUT = 16 * 1024;
 /** The share of a turn for all new input (ms). The waiting work gets the same again. */
@@ -34,40 +34,26 @@ interface Visit {
 
 export class TurnShare {
   readonly #turns: Turns;
-  readonly #share: number;
   /** These two have at most three entries for each connection. */
-  readonly #quiet: Fifo<Visit>;
-  readonly #busy: Fifo<Visit>;
+  readonly #quiet = new Fifo<Visit>();
+  readonly #busy = new Fifo<Visit>();
   /** The calls of `run`. There is one for each hello or subscribe that has no answer yet. */
-  readonly #calls: Fifo<Visit>;
-  #isScheduled: boolean;
+  readonly #calls = new Fifo<Visit>();
+  #isScheduled = false;
   /** The visit being made. Null while new input is read. */
-  #visit: Visit | null;
+  #visit: Visit | null = null;
   /** The connection being read, and since when. One is enough to remember, since a socket is read without a break. */
-  #connection: object | null;
-  #since: number;
+  #connection: object | null = null;
+  #since = 0;
   /** That connection was stopped after more than a short visit. */
-  #hasUsedVisit: boolean;
-  #turn: number;
+  #hasUsedVisit = false;
+  #turn = -1;
   /** When that connection's share ends, and when the share of all connections ends. */
-  #end: number;
-  #endOfAll: number;
+  #end = 0;
+  #endOfAll = 0;
 
-  /** `share` is in milliseconds. */
-  constructor(turns: Turns, share = SHARE) {
+  constructor(turns: Turns) {
     this.#turns = turns;
-    this.#share = share;
-    this.#quiet = new Fifo();
-    this.#busy = new Fifo();
-    this.#calls = new Fifo();
-    this.#isScheduled = false;
-    this.#visit = null;
-    this.#connection = null;
-    this.#since = 0;
-    this.#hasUsedVisit = false;
-    this.#turn = -1;
-    this.#end = 0;
-    this.#endOfAll = 0;
   }
 
   /** Whether `connection` has to wait for a later turn. Call it right after `tick`. */
@@ -77,14 +63,14 @@ export class TurnShare {
       this.#turn = turnBegan;
       this.#endOfAll = clock + ALL_SHARES;
     } else if (connection === this.#connection) {
-      this.#hasUsedVisit = clock >= this.#end && clock >= this.#since + this.#share * SHORT_PART;
+      this.#hasUsedVisit = clock >= this.#end && clock >= this.#since + SHORT_VISIT;
       return clock >= this.#end;
     }
     this.#connection = connection;
     this.#since = clock;
     this.#hasUsedVisit = false;
     if (this.#visit === null) {
-      this.#end = Math.min(clock + this.#share, this.#endOfAll);
+      this.#end = Math.min(clock + SHARE, this.#endOfAll);
       return clock >= this.#endOfAll;
     }
     // A connection that has waited gets its whole visit, and at least one message.
@@ -101,7 +87,7 @@ export class TurnShare {
     // A busy connection stays so. Otherwise the ends of many bursts would fill the quiet queue together.
     const hasMuch = bytes >= MUCH_INPUT || this.#visit?.isBusy === true;
     const isBusy = hasMuch && this.#hasUsedVisit;
-    const share = hasMuch && !isBusy ? this.#share * SHORT_PART : this.#share;
+    const share = hasMuch && !isBusy ? SHORT_VISIT : SHARE;
     (isBusy ? this.#busy : this.#quiet).push({ work, share, callbackTime, isBusy });
     this.#hasUsedVisit = false;
     this.#schedule();
@@ -119,7 +105,7 @@ export class TurnShare {
       };
       this.#turns.tick();
       if (this.#calls.length === 0 && !this.isSpent(work)) return settle();
-      this.#calls.push({ work: settle, share: this.#share, callbackTime: 0, isBusy: false });
+      this.#calls.push({ work: settle, share: SHARE, callbackTime: 0, isBusy: false });
       this.#schedule();
     });
   }

@@ -13,7 +13,7 @@ import { C } from '../../lib/telemetry/counters.js';
 import { FIN_BINARY, startOfWholePayload, unmask } from '../../lib/wire/websocket.js';
 import type { MovedAgent } from '../routing/sink.js';
 import { AdoptedSocket, type Borrower, owned } from '../runtime/read-buffer.js';
-import { paceEnd } from '../runtime/socket-ends.js';
+import { socketEnds } from '../runtime/socket-ends.js';
 import { stopReading } from '../runtime/socket-handle.js';
 import { BinaryConnection } from './binary.js';
 import type { ConnectionContext } from './context.js';
@@ -265,7 +265,7 @@ class PacedSocket extends WebSocket implements ClientSocket, Borrower {
       // `ws` echoes the client's reason. By a later turn, those lent bytes would hold another client's input.
       const text = reason?.toString();
       // `ws` parses a close frame only after the waiting messages. So the answer says that they are handled.
-      if (this._closeFrameReceived) paceEnd(() => super.close(code, text));
+      if (this._closeFrameReceived) socketEnds.add(() => super.close(code, text));
       else super.close(code, text);
       // Keep reading and dropping input. Unread input would keep the client from learning the reason.
       this.resume();

@@ -14,8 +14,10 @@ import { ValueHolds } from './value-holds.js';
 import { ValueLog } from './value-log.js';
 import type { ValueStore } from './value-store.js';
 
-/** Records of the log that are read in one step. */
+/** Records of the log that are read with each message, and in a step of a chore. */
 const LOG_STEP = 4;
+/** Records that are read at a time while a value waits for them. */
+const LOG_PIECE = 16;
 /** One call of `mustWait` delivers older values for this long (ms). */
 const CATCH_UP_TIME = 0.5;
 /** The `Exchange.work` of one value. A worker's first values take a millisecond each. */
@@ -54,6 +56,7 @@ export class ValueOrder {
    * call delivers some of them. It handles other workers' records on the way, and so may end a session.
    */
   mustWait(exchange: Exchange, topic: string): boolean {
+    // The usual case reads no clock.
     if (!this.#advanceLocal(exchange, topic)) return false;
     const end = performance.now() + CATCH_UP_TIME;
     while (this.#advanceLocal(exchange, topic)) if (performance.now() >= end) return true;
@@ -141,10 +144,9 @@ export class ValueOrder {
   #readLogStep(topic: string, value: RetainedValue | null): boolean {
     const store = this.#store;
     const log = this.#log;
-    const most = 4 * LOG_STEP;
-    if (value !== null) return log.readAll(value.serial, most);
+    if (value !== null) return log.readAll(value.serial, LOG_PIECE);
     // The whole log is usually read at once, which saves looking the topic up.
-    return log.readAll(store.serial, most) || log.readAll(store.serialOf(topic), most);
+    return log.readAll(store.serial, LOG_PIECE) || log.readAll(store.serialOf(topic), LOG_PIECE);
   }
 
   /**
@@ -174,6 +176,7 @@ export class ValueOrder {
   /** Whether local sessions have had the stored value of `topic`. */
   #isGiven(topic: string): boolean {
     const cell = this.#store.cellOf(topic);
+    // Another worker may change the cell, so its serial number is read only once.
     const serial = cell < 0 ? 0 : this.#store.serialAt(cell);
     return serial !== 0 && this.#given[cell] === (serial | 0);
   }

@@ -219,7 +219,7 @@ export class Dispatcher {
     const weight = exchange.sampler.take(1);
     if (weight === 0) return;
     // A mailbox keeps whole milliseconds. For a message that came in this turn, the turn's age is more exact.
-    const waited = Math.max(wall - entry.readyAt, exchange.ageOf(exchange.turnBegan / 1000));
+    const waited = Math.max(wall - entry.readyAt, exchange.ageOf(exchange.turnBegan));
     exchange.recordLatency(waited, weight);
   }
 

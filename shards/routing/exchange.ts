@@ -1,7 +1,6 @@
 /**
  * The centre of a worker's live path. For each run of messages the exchange finds the route and queues the
- * run for the route's sessions and peers. At the end of each turn of the event loop it flushes those queues
- * to sockets and rings.
+ * run for the route's sessions and peers. At the end of each turn it flushes those queues to sockets and rings.
  *
  * Nothing here waits, and nothing is allocated per message.
  */
@@ -13,8 +12,7 @@ import { type Chunk, ChunkPool } from '../../lib/queues/chunks.js';
 import type { Pressure } from '../../lib/queues/pressure.js';
 import type { TelemetryBlock } from '../../lib/telemetry/block.js';
 import { C } from '../../lib/telemetry/counters.js';
-import type { Histogram } from '../../lib/telemetry/histogram.js';
-import { type Ledger, Reason } from '../../lib/telemetry/ledger.js';
+import { Reason } from '../../lib/telemetry/ledger.js';
 import { type Topic, TopicTable } from '../../lib/topics/table.js';
 import { decodeTopic, topicRoot } from '../../lib/topics/topic.js';
 import type { PatternTrie } from '../../lib/topics/trie.js';
@@ -142,51 +140,48 @@ export class Exchange {
   readonly searches: TopicSearches;
   readonly trie: PatternTrie<Subscriber>;
   /** Indexed by worker slot. Null at this worker's own slot. */
-  readonly peers: (Peer | null)[];
+  readonly peers: (Peer | null)[] = [];
   readonly sleepers: Sleepers;
   readonly whereabouts: Whereabouts;
   /** The sessions and the peers to flush. */
-  readonly flushes: Flushes;
-  readonly dirtyPeers: Peer[];
+  readonly flushes = new Flushes();
+  readonly dirtyPeers: Peer[] = [];
   /** The subscribers that are behind, and may hold publishers. */
-  readonly underPressure: Set<Pressure>;
+  readonly underPressure = new Set<Pressure>();
   readonly counters: Float64Array;
   readonly backlogs: Backlogs;
   /** The machine's monotonic clock (ms, low 32 bits), as of the last `tick`. */
-  now: number;
+  now = 0;
   /** The monotonic clock in full, with fractions. */
-  clock: number;
+  clock = 0;
   /** The clock for ages and times to live. */
-  readonly wall: WallClock;
+  readonly wall = new WallClock();
   readonly chores: Chores;
   /** Spreads the work over turns when one event, such as the end of a hold, concerns many agents. */
   readonly bursts: WorkQueue;
   readonly turns: TurnMeter;
-  readonly sampler: LatencySampler;
-  /** When this turn began (monotonic µs). It also identifies the turn. */
-  turnBegan: number;
+  readonly sampler = new LatencySampler();
+  /** When this turn began (monotonic ms). It also identifies the turn. */
+  turnBegan = 0;
   /**
    * Counts the passes of the event loop. Links end turns too, so one pass may have three turns. No socket is read
    * between them. So work that has used up its time in one turn waits for the next pass.
    */
-  pass: number;
+  pass = 0;
   /** The work since `isClockDue` was last true. Queueing a run for one subscriber counts 1. */
-  work: number;
+  work = 0;
   /** Sees each run that a client of this shard publishes. Null unless somebody reads a tap. */
-  taps: { see(run: Run): void } | null;
+  taps: { see(run: Run): void } | null = null;
   readonly #telemetry: TelemetryBlock;
-  readonly #ledger: Ledger;
-  /** One sample per turn: the time from the first input to the last write to a socket. */
-  readonly #turnLatency: Histogram;
   readonly #host: ExchangeHost;
   readonly #router: Router;
-  #isInTurn: boolean;
+  #isInTurn = false;
   /**
    * `#onImmediate` waits in `setImmediate`. Links call `endTurn` directly, so the next turn can begin before it
    * runs. A second one would double the time for sending.
    */
-  #isEndScheduled: boolean;
-  #unsettled: boolean;
+  #isEndScheduled = false;
+  #unsettled = false;
   readonly #onImmediate: () => void;
 
   constructor(settings: ExchangeSettings, host: ExchangeHost, telemetry: TelemetryBlock) {
@@ -194,11 +189,6 @@ export class Exchange {
     this.#host = host;
     this.#telemetry = telemetry;
     this.counters = telemetry.counters;
-    this.#ledger = telemetry.ledger;
-    this.#turnLatency = telemetry.doorToSocket;
-    this.turnBegan = 0;
-    this.pass = 0;
-    this.taps = null;
     this.pool = new ChunkPool(settings.maxPayload);
     this.topics = new TopicTable<Route>(settings.maxTopics, () => {});
     // Topics with ids never leave the table. They may fill half of it, so that other topics always find room.
@@ -213,16 +203,9 @@ export class Exchange {
       hasMoved: (number) => this.whereabouts.hasMoved(number),
     });
     this.searches = new TopicSearches(this);
-    this.peers = [];
     this.#router = new Router(this, host);
     this.trie = this.#router.trie;
-    this.flushes = new Flushes();
-    this.dirtyPeers = [];
-    this.underPressure = new Set();
     this.backlogs = new Backlogs(settings.totalBacklog, settings.budget ?? budgetInMemory(), this.pool);
-    this.now = 0;
-    this.clock = 0;
-    this.wall = new WallClock();
     this.chores = new Chores(
       (name) => this.tick(name),
       () => this.counters[C.publishesIn] + this.counters[C.linkFramesIn] + this.counters[C.nodeFramesIn],
@@ -230,11 +213,6 @@ export class Exchange {
     this.bursts = new WorkQueue(this.chores, 'agents that have waited together');
     this.sleepers = new Sleepers(settings.asleep ?? [], this.peers, this.chores);
     this.turns = new TurnMeter(this.counters);
-    this.sampler = new LatencySampler();
-    this.work = 0;
-    this.#isInTurn = false;
-    this.#isEndScheduled = false;
-    this.#unsettled = false;
     this.#onImmediate = () => {
       this.#isEndScheduled = false;
       this.endTurn();
@@ -334,7 +312,7 @@ export class Exchange {
     this.pool.now = this.now;
     if (!this.#isInTurn) {
       this.#isInTurn = true;
-      this.turnBegan = this.clock * 1000;
+      this.turnBegan = this.clock;
       if (!this.#isEndScheduled) setImmediate(this.#onImmediate);
       this.#isEndScheduled = true;
     }
@@ -353,11 +331,12 @@ export class Exchange {
     // Messages for other workers have the longest way to go, so wake those workers before writing to sockets.
     this.flushPeers();
     const { turnBegan } = this;
-    const count = this.flushes.run(this.now, turnBegan / 1000, this.pass);
+    const count = this.flushes.run(this.now, turnBegan, this.pass);
     if (!this.flushes.isEmpty) this.tick();
     this.flushPeers();
     const ended = monotonic();
-    if (count !== 0) this.#turnLatency.record(ended * 1000 - turnBegan);
+    // One sample per turn: the time from the first input to the last write to a socket.
+    if (count !== 0) this.#telemetry.doorToSocket.record((ended - turnBegan) * 1000);
     this.turns.end(ended);
   }
 
@@ -514,15 +493,6 @@ export class Exchange {
     this.counters[out.batches]++;
   }
 
-  countToLink(frames: number, bytes: number): void {
-    this.counters[C.linkFramesOut] += frames;
-    this.counters[C.linkBytesOut] += bytes;
-  }
-
-  countLinkStall(): void {
-    this.counters[C.linkStalls]++;
-  }
-
   /** Counts an error that was sent to an agent. */
   countError(code: ErrorCode): void {
     this.counters[C.protocolErrors]++;
@@ -546,8 +516,8 @@ export class Exchange {
     if (bytes[start + OFFSET_TOPIC_LENGTH] === 0) {
       const id = this.topicIds.find(readU32(bytes, start + OFFSET_TOPIC_ID));
       if (id !== undefined) {
-        if (id.ledgerRow < 0) id.ledgerRow = this.#ledger.row(topicRoot(id.topic.text));
-        this.#ledger.add(id.ledgerRow, reason, frames);
+        if (id.ledgerRow < 0) id.ledgerRow = this.#telemetry.ledger.row(topicRoot(id.topic.text));
+        this.#telemetry.ledger.add(id.ledgerRow, reason, frames);
         return;
       }
     }
@@ -556,7 +526,7 @@ export class Exchange {
 
   /** Like `dropped`, for messages on the topic `text`. It is empty if the topic is unknown. */
   droppedOn(text: string, reason: Reason, frames: number): void {
-    this.#ledger.count(topicRoot(text), reason, frames);
+    this.#telemetry.ledger.count(topicRoot(text), reason, frames);
   }
 
   /**

@@ -30,18 +30,11 @@ export interface Flushable {
 
 export class Flushes {
   /** Not a `Fifo`, which allocates a new array each time it runs empty. */
-  readonly #soon: Flushable[];
-  readonly #later: Fifo<Flushable>;
+  readonly #soon: Flushable[] = [];
+  readonly #later = new Fifo<Flushable>();
   /** The last pass in which each queue used up its time. It gets only one flush in further turns of that pass. */
-  #soonSpentIn: number;
-  #laterSpentIn: number;
-
-  constructor() {
-    this.#soon = [];
-    this.#later = new Fifo();
-    this.#soonSpentIn = -1;
-    this.#laterSpentIn = -1;
-  }
+  #soonSpentIn = -1;
+  #laterSpentIn = -1;
 
   get isEmpty(): boolean {
     return this.#soon.length === 0 && this.#later.length === 0;
@@ -74,10 +67,7 @@ export class Flushes {
     }
   }
 
-  /**
-   * Flushes both queues for their shares, and returns the number of flushes. `turnBegan` is in monotonic ms. For
-   * `pass` see `Exchange.pass`.
-   */
+  /** Flushes both queues for their shares, and returns the number of flushes. The arguments are those of `Exchange`. */
   run(now: number, turnBegan: number, pass: number): number {
     // A flush may queue its session again, for the next turn.
     const soon = pass === this.#soonSpentIn ? Math.min(1, this.#soon.length) : this.#soon.length;

@@ -5,6 +5,7 @@ import { LargeSet } from '../../lib/large-map.js';
 import { type LinkOut, RecordKind } from '../../lib/links.js';
 import { Bits } from '../../lib/queues/bits.js';
 import { PressureState } from '../../lib/queues/pressure.js';
+import { C } from '../../lib/telemetry/counters.js';
 import { Reason } from '../../lib/telemetry/ledger.js';
 import { topicRuns } from '../../lib/wire/batch.js';
 import { copyOf, FIRST_BULK_LANE } from '../../lib/wire/frame.js';
@@ -271,15 +272,21 @@ export class Peer {
   ): void {
     this.touch();
     if (path.waiting.length === 0 && this.#out.write(path.urgent, kind, stamp, src, start, end)) {
-      this.#exchange.countToLink(frames, end - start);
+      this.#countWritten(frames, end - start);
       return;
     }
-    if (path.waiting.length === 0) this.#exchange.countLinkStall();
+    if (path.waiting.length === 0) this.#exchange.counters[C.linkStalls]++;
     // The peer has not read for a long time and is about to be restarted. Its successor gets the whole state.
     if (this.backlog > MAX_BACKLOG) return;
     const bytes = copyOf(src, start, end);
     path.waiting.push({ kind, stamp, bytes, frames });
     this.backlog += end - start;
+  }
+
+  #countWritten(frames: number, bytes: number): void {
+    const { counters } = this.#exchange;
+    counters[C.linkFramesOut] += frames;
+    counters[C.linkBytesOut] += bytes;
   }
 
   #retry(path: OutboundPath): void {
@@ -289,7 +296,7 @@ export class Peer {
       const { kind, stamp, bytes, frames } = waiting[i];
       if (!this.#out.write(path.urgent, kind, stamp, bytes, 0, bytes.length)) break;
       this.backlog -= bytes.length;
-      this.#exchange.countToLink(frames, bytes.length);
+      this.#countWritten(frames, bytes.length);
     }
     path.waitingHead = i;
     if (i === waiting.length) {

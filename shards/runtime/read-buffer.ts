@@ -1,7 +1,7 @@
 /** The sockets of a shard read into one buffer, and lend its bytes to their readers. */
 import { type OnReadOpts, Socket, type SocketConstructorOpts } from 'node:net';
 import { Duplex } from 'node:stream';
-import { paceEnd } from './socket-ends.js';
+import { socketEnds } from './socket-ends.js';
 
 /** The most bytes of an unfinished message that fit in front of a read. */
 const HEADROOM = 64 * 1024;
@@ -86,7 +86,7 @@ export class AdoptedSocket extends Socket {
   override push(bytes: Buffer | null): boolean {
     if (bytes !== null) return super.push(bytes);
     this.hasEnded = true;
-    paceEnd(() => {
+    socketEnds.add(() => {
       super.push(null);
       // A paused socket emits `end` only when it is read.
       this.read(0);
@@ -96,7 +96,7 @@ export class AdoptedSocket extends Socket {
 
   override _destroy(error: Error | null, done: (error?: Error | null) => void): void {
     if (error === null) super._destroy(error, done);
-    else paceEnd(() => super._destroy(error, done));
+    else socketEnds.add(() => super._destroy(error, done));
   }
 
   static {

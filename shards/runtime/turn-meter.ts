@@ -32,35 +32,24 @@ function cpuTime(): number {
 /** All times are monotonic milliseconds. */
 export class TurnMeter {
   readonly #counters: Float64Array;
-  #began: number;
+  #began = 0;
   /** Null between two turns. */
-  #occupant: Occupant | null;
-  #occupiedAt: number;
+  #occupant: Occupant | null = null;
+  #occupiedAt = 0;
   /** The occupant with the longest part of this turn, and the length of that part. */
-  #greediest: Occupant;
-  #longestPart: number;
-  #spanBegan: number;
-  #longestOfSpan: number;
+  #greediest: Occupant = UNNAMED;
+  #longestPart = 0;
+  #spanBegan = 0;
+  #longestOfSpan = 0;
   /** The processor time shortly before this turn, and when it was read. */
-  #cpuBefore: number;
-  #cpuReadAt: number;
+  #cpuBefore = 0;
+  #cpuReadAt = Number.NEGATIVE_INFINITY;
   /** The longest turn that has not been logged yet. */
-  #unlogged: { ms: number; by: string; byMs: number; cpuMs: number } | null;
-  #loggedAt: number;
+  #unlogged: { ms: number; by: string; byMs: number; cpuMs: number } | null = null;
+  #loggedAt = Number.NEGATIVE_INFINITY;
 
   constructor(counters: Float64Array) {
     this.#counters = counters;
-    this.#began = 0;
-    this.#occupant = null;
-    this.#occupiedAt = 0;
-    this.#greediest = UNNAMED;
-    this.#longestPart = 0;
-    this.#spanBegan = 0;
-    this.#longestOfSpan = 0;
-    this.#cpuBefore = 0;
-    this.#cpuReadAt = Number.NEGATIVE_INFINITY;
-    this.#unlogged = null;
-    this.#loggedAt = Number.NEGATIVE_INFINITY;
   }
 
   /** Charges the time from now on to `occupant`. Without one, the last occupant continues. */

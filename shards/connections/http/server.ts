@@ -15,7 +15,7 @@ import {
 import type { Socket } from 'node:net';
 import type { Duplex } from 'node:stream';
 import type { ErrorCode } from '../../../lib/errors.js';
-import { paceEnd } from '../../runtime/socket-ends.js';
+import { socketEnds } from '../../runtime/socket-ends.js';
 import { resumeReading, stopReading } from '../../runtime/socket-handle.js';
 import type { Occupant } from '../../runtime/turn-meter.js';
 import { statusOf } from './answer.js';
@@ -300,7 +300,7 @@ class HttpConnections {
   #sweep(now: number): void {
     for (const [socket, connection] of this.#connections) {
       if (!connection.isOverdue(now)) continue;
-      paceEnd(() => {
+      socketEnds.add(() => {
         if (!this.#connections.has(socket) || !connection.isOverdue(now)) return;
         if (connection.first)
           connection.refuse('UPGRADE_TIMEOUT', `no whole request within ${this.#first} ms`);

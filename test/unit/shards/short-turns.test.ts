@@ -24,6 +24,15 @@ function open(shard: Shard, agentId: string, subscriptions: string[] = [], sink 
   return session;
 }
 
+/** A sink whose socket takes nothing. */
+function stuck(): Counter {
+  return Object.assign(new Counter(), { unsent: 1e9 });
+}
+
+function spin(ms: number): void {
+  for (const end = performance.now() + ms; performance.now() < end; );
+}
+
 /** Collects the names that the turn meter is given from now on. */
 function occupantsOf({ exchange }: Shard): Set<string> {
   const names = new Set<string>();
@@ -156,7 +165,7 @@ describe('a shard with many agents and patterns', () => {
     let sent = 0;
     const sink = new Counter();
     sink.send = () => {
-      for (const end = performance.now() + 1; performance.now() < end; );
+      spin(1);
       sent++;
     };
     for (let i = 0; i < 20; i++) open(shards[0], `a${i}`, ['t'], sink);
@@ -166,7 +175,7 @@ describe('a shard with many agents and patterns', () => {
   });
 
   it('keeps one copy of a large broadcast for all its subscribers', async () => {
-    const sinks = Array.from({ length: MANY }, () => Object.assign(new Counter(), { unsent: 1e9 }));
+    const sinks = Array.from({ length: MANY }, stuck);
     const sessions = sinks.map((sink, i) => open(shards[0], `a${i}`, ['t'], sink));
     for (const session of sessions.slice(MANY / 2)) session.wantsOffsets = true;
     const { pool } = shards[0].exchange;
@@ -185,8 +194,8 @@ describe('a shard with many agents and patterns', () => {
   });
 
   it('keeps one copy of a burst of small broadcasts', () => {
-    const stuck = Object.assign(new Counter(), { unsent: 1e9, announces: true });
-    for (let i = 0; i < MANY; i++) open(shards[0], `a${i}`, ['t'], stuck);
+    const sink = Object.assign(stuck(), { announces: true });
+    for (let i = 0; i < MANY; i++) open(shards[0], `a${i}`, ['t'], sink);
     const publisher = open(shards[0], 'publisher');
     for (let i = 0; i < 20; i++) publish(shards[0], publisher, 't', 2, 3000);
     const { held } = shards[0].exchange.pool;
@@ -194,8 +203,7 @@ describe('a shard with many agents and patterns', () => {
   });
 
   it('keeps one copy of the newest message for slow subscribers, and lets none overwrite it', () => {
-    const stuck = Object.assign(new Counter(), { unsent: 1e9 });
-    const sessions = Array.from({ length: 20 }, (_, i) => open(shards[0], `a${i}`, [], stuck));
+    const sessions = Array.from({ length: 20 }, (_, i) => open(shards[0], `a${i}`, [], stuck()));
     for (const session of sessions) shards[0].interest.subscribe(session, ['t'], 'latest');
     const publisher = open(shards[0], 'publisher');
     for (let i = 0; i < 3; i++) publish(shards[0], publisher, 't', 2, 60_000);
@@ -213,7 +221,7 @@ describe('a shard with many agents and patterns', () => {
   for (const way of ['flushes', 'a handover'])
     it(`queues no kept message at a subscribe, and at most 256 at a time during ${way}`, () => {
       const { exchange, interest } = shards[0];
-      const sink = Object.assign(new Counter(), { unsent: 1e9 });
+      const sink = stuck();
       const session = open(shards[0], 'a', [], sink);
       interest.subscribe(session, ['t.*'], 'latest');
       const publisher = open(shards[0], 'publisher');
@@ -235,7 +243,7 @@ describe('a shard with many agents and patterns', () => {
 
   it('keeps the age of the newest message when it enters the backlog', () => {
     const { exchange, interest } = shards[0];
-    const session = open(shards[0], 'a', [], Object.assign(new Counter(), { unsent: 1e9 }));
+    const session = open(shards[0], 'a', [], stuck());
     interest.subscribe(session, ['t'], 'latest');
     const publisher = open(shards[0], 'publisher');
     for (let i = 0; i < 3; i++) publish(shards[0], publisher, 't', 2, 60_000);
@@ -247,8 +255,7 @@ describe('a shard with many agents and patterns', () => {
   });
 
   it('keeps two runs apart if one takes a large route while the other is being queued', () => {
-    const stuck = Object.assign(new Counter(), { unsent: 1e9 });
-    const sessions = Array.from({ length: 20 }, (_, i) => open(shards[0], `a${i}`, ['t'], stuck));
+    const sessions = Array.from({ length: 20 }, (_, i) => open(shards[0], `a${i}`, ['t'], stuck()));
     const publisher = open(shards[0], 'publisher');
     const publishInner = () => publish(shards[0], publisher, 't', 2, 5000);
     publish(shards[0], publisher, 't', 2);
@@ -264,7 +271,7 @@ describe('a shard with many agents and patterns', () => {
     const noting = (name: string): Counter =>
       Object.assign(new Counter(), {
         send: () => {
-          for (const end = performance.now() + 0.1; performance.now() < end; );
+          spin(0.1);
           order.push(name);
         },
       });
@@ -284,11 +291,7 @@ describe('a shard with many agents and patterns', () => {
 
   it('writes to a subscriber of a broadcast at once if it also gets another message', async () => {
     const publisher = open(shards[0], 'publisher');
-    const slow = Object.assign(new Counter(), {
-      send: () => {
-        for (const end = performance.now() + 1; performance.now() < end; );
-      },
-    });
+    const slow = Object.assign(new Counter(), { send: () => spin(1) });
     const sink = new Counter();
     for (let i = 0; i < 100; i++)
       open(shards[0], `a${i}`, i === 50 ? ['all', 'one'] : ['all'], i === 50 ? sink : slow);
@@ -301,7 +304,7 @@ describe('a shard with many agents and patterns', () => {
     const publisher = open(shards[0], 'publisher');
     let writes = 0;
     const send = (): void => {
-      for (const end = performance.now() + 0.1; performance.now() < end; );
+      spin(0.1);
       writes++;
     };
     for (let i = 0; i < 200; i++)
@@ -325,7 +328,7 @@ describe('a shard with many agents and patterns', () => {
     const { exchange } = shards[0];
     let writes = 0;
     const send = (): void => {
-      for (const end = performance.now() + 1; performance.now() < end; );
+      spin(1);
       writes++;
     };
     const sessions = Array.from({ length: 30 }, (_, i) => open(shards[0], `a${i}`));
@@ -390,9 +393,7 @@ describe('the connections of a shard', () => {
   it('turn a burst into JSON over several turns', async () => {
     const { context } = aloneShard();
     const publisher = await FakeClient.join(context, 'p');
-    const reader = FakeClient.json(context);
-    reader.receive(Buffer.from('{"op":"hello","subscriptions":["t"]}'), false);
-    while (reader.texts.length === 0) await turn();
+    const reader = await FakeClient.joinJson(context, { subscriptions: ['t'] });
     const fields = {
       topic: 't',
       sender: publisher.welcome!.sender,
@@ -410,9 +411,7 @@ describe('the connections of a shard', () => {
     const { shard, context } = aloneShard();
     const reader = new Counter();
     open(shard, 'reader', ['t'], reader);
-    const client = FakeClient.json(context);
-    client.receive(Buffer.from('{"op":"hello","agentId":"p"}'), false);
-    while (client.texts.length === 0) await turn();
+    const client = await FakeClient.joinJson(context, { agentId: 'p' });
     const session = shard.sessions.locate('p') as Session;
     session.credit.hold('t');
     for (let i = 0; i < MANY; i++)
@@ -443,9 +442,7 @@ describe('the connections of a shard', () => {
 
   it('measure no round trip to a JSON client until it has something to read', async () => {
     const { shard, context } = aloneShard();
-    const client = FakeClient.json(context);
-    client.receive(Buffer.from('{"op":"hello","agentId":"p"}'), false);
-    while (client.texts.length === 0) await turn();
+    const client = await FakeClient.joinJson(context, { agentId: 'p' });
     const { sink } = shard.sessions.locate('p') as Session;
     for (const ref of [undefined, 1]) {
       client.receive(Buffer.from(JSON.stringify({ op: 'publish', topic: 't', data: 1, ref })), false);
@@ -456,10 +453,9 @@ describe('the connections of a shard', () => {
 
   it('let other sessions go first when their socket has room for more of a backlog', async () => {
     const { shard, context } = aloneShard();
-    const json = FakeClient.json(context);
-    json.receive(Buffer.from('{"op":"hello","agentId":"texted"}'), false);
+    const json = await FakeClient.joinJson(context, { agentId: 'texted' });
     const binary = await FakeClient.join(context, 'framed');
-    while (json.texts.length === 0 || !shard.exchange.flushes.isEmpty) await turn();
+    while (!shard.exchange.flushes.isEmpty) await turn();
     for (const [agentId, { connection }] of [
       ['texted', json],
       ['framed', binary],
@@ -474,9 +470,7 @@ describe('the connections of a shard', () => {
 
   it("write no piece of a JSON client's backlog for each pong", async () => {
     const { shard, context } = aloneShard();
-    const reader = FakeClient.json(context);
-    reader.receive(Buffer.from('{"op":"hello","subscriptions":["t"]}'), false);
-    while (reader.texts.length === 0) await turn();
+    const reader = await FakeClient.joinJson(context, { subscriptions: ['t'] });
     const session = shard.sessions.locate(JSON.parse(reader.texts[0]).agentId) as Session;
     session.touchBacklog();
     const flushes = mock.method(session, 'flush').mock;
@@ -486,14 +480,8 @@ describe('the connections of a shard', () => {
 
   it('write a piece of a waiting broadcast to a JSON client before each pong', async () => {
     const { shard, context } = aloneShard();
-    const reader = FakeClient.json(context);
-    reader.receive(Buffer.from('{"op":"hello","subscriptions":["t"]}'), false);
-    while (reader.texts.length === 0) await turn();
-    const slow = Object.assign(new Counter(), {
-      send: () => {
-        for (const end = performance.now() + 1; performance.now() < end; );
-      },
-    });
+    const reader = await FakeClient.joinJson(context, { subscriptions: ['t'] });
+    const slow = Object.assign(new Counter(), { send: () => spin(1) });
     for (let i = 0; i < 70; i++) open(shard, `a${i}`, ['t'], slow);
     const publisher = open(shard, 'publisher');
     for (let i = 0; i < 2; i++) publish(shard, publisher, 't', 2, 5000);
@@ -508,9 +496,7 @@ describe('the connections of a shard', () => {
   it('tell the turn meter which client they serve', async () => {
     const { shard, context } = aloneShard();
     const binary = await FakeClient.join(context, 'framed');
-    const json = FakeClient.json(context);
-    json.receive(Buffer.from('{"op":"hello","agentId":"texted"}'), false);
-    while (json.texts.length === 0) await turn();
+    const json = await FakeClient.joinJson(context, { agentId: 'texted' });
     const names = occupantsOf(shard);
     binary.receive(controlFrame(FrameType.ping, 1, Encoding.bytes));
     json.receive(Buffer.from('{"op":"ping"}'), false);

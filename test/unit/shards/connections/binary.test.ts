@@ -1,16 +1,13 @@
 import assert from 'node:assert/strict';
 import { avroControl } from '../../../../lib/wire/avro.js';
 import { encodeControl } from '../../../../lib/wire/writer.js';
-import { TurnShare } from '../../../../shards/connections/turn-share.js';
 import { aloneShard, FakeClient } from '../fake-client.js';
 
 describe('BinaryConnection', () => {
   it('defers the queries of a batch that exceed its share of a turn', async () => {
     const { context } = aloneShard();
-    const { connection } = await FakeClient.join(
-      { ...context, share: new TurnShare(context.exchange, 0) },
-      'asker',
-    );
+    const { connection } = await FakeClient.join(context, 'asker');
+    context.share.isSpent = () => true;
     const none = { id: null, type: null, capability: null, online: null, cursor: null };
     const question = encodeControl(avroControl, 'query', 1, { kind: 'agents', ...none });
     const left: number[] = [];
@@ -20,7 +17,6 @@ describe('BinaryConnection', () => {
       context.exchange.endTurn();
       left.push((batch?.length ?? 0) / question.length);
     }
-    // The first query starts the share.
-    assert.deepEqual(left, [3, 1, 0]);
+    assert.deepEqual(left, [4, 3, 2, 1, 0]);
   });
 });
