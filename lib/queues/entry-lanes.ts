@@ -94,7 +94,6 @@ export class EntryLanes {
   #restored: (MailboxEntry | null)[] | null;
   /** Messages that each lane may still hand out in this round. Null before the first round. */
   #left: number[] | null;
-  #turn: number;
   #deadlines: Deadlines | null;
   /** The last message went ahead of its turn. */
   #jumped: boolean;
@@ -106,7 +105,6 @@ export class EntryLanes {
     this.#index = index;
     this.#restored = null;
     this.#left = null;
-    this.#turn = 0;
     this.#deadlines = null;
     this.#jumped = false;
   }
@@ -196,20 +194,24 @@ export class EntryLanes {
     return this.#lanes[lane];
   }
 
-  /** The first message of the lane whose turn it is; lanes without messages lose their turn. */
+  /** A round ends when the lanes with messages have used up their weights. */
   #inTurn(): MailboxEntry | null {
     this.#left ??= [...this.#shares.weights];
-    for (let tried = 0; tried <= LANE_COUNT; ) {
-      const turn = this.#turn;
-      const first = this.first(turn);
-      if (first !== null && this.#left[turn] > 0) {
-        this.#left[turn]--;
-        return first;
-      }
-      const { weights, boost } = this.#shares;
-      this.#left[turn] = this.boosted && turn >= FIRST_BOOSTED ? weights[turn] * boost : weights[turn];
-      this.#turn = turn === LANE_COUNT - 1 ? 0 : turn + 1;
-      tried++;
+    const entry = this.#inRound(this.#left);
+    if (entry !== null) return entry;
+    const { weights, boost } = this.#shares;
+    for (let lane = 0; lane < LANE_COUNT; lane++)
+      this.#left[lane] = this.boosted && lane >= FIRST_BOOSTED ? weights[lane] * boost : weights[lane];
+    return this.#inRound(this.#left);
+  }
+
+  /** Takes from the most urgent lane with weight `left`, so that a new urgent message waits for no round. */
+  #inRound(left: number[]): MailboxEntry | null {
+    for (let lane = 0; lane < LANE_COUNT; lane++) {
+      const first = left[lane] > 0 ? this.first(lane) : null;
+      if (first === null) continue;
+      left[lane]--;
+      return first;
     }
     return null;
   }

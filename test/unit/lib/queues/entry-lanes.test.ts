@@ -11,6 +11,17 @@ describe('Mailbox, with lanes and deadlines', () => {
     assert.deepEqual(counts, [160, 80, 40, 20, 10]);
   });
 
+  it('hands out a new critical message next, at any point of a round', () => {
+    for (let before = 0; before < 15; before++) {
+      const rig = new Rig({ maxMessages: 1000, maxBytes: 1_000_000 });
+      for (let i = 0; i < 20; i++) for (let lane = 1; lane < 5; lane++) rig.put(lane);
+      const consumer = rig.consumer(1000);
+      for (let i = 0; i < before; i++) rig.take(consumer);
+      const { offset } = rig.put(0);
+      assert.equal(rig.take(consumer), offset, `after ${before}`);
+    }
+  });
+
   it('shares by the configured weights, and boosts less urgent lanes under pressure', () => {
     const rig = new Rig(
       { maxMessages: 1_000_000, maxBytes: 100_000_000 },
