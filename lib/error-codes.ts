@@ -169,7 +169,7 @@ export const ERRORS = {
   ),
   MAILBOX_FULL: wire.retriable(
     'A mailbox for this assured message is full.',
-    'Retry with the same message id once its consumers catch up, or raise the limits of the mailbox.',
+    'Retry with the same message id once consumers catch up, or raise the limits of the mailbox. A nearly full journalSize lowers them.',
     429,
   ),
   JOURNAL_FULL: wire.retriable(

@@ -388,8 +388,11 @@ export class Agent {
    * `drain()` first to lose nothing.
    */
   async close(): Promise<void> {
-    if (this.byCapability.waiting > 0 && this.session.isConnected)
+    if (this.byCapability.waiting > 0 && this.session.isConnected) {
+      this.session.dispatch.stop();
+      this.session.consumers.removeAll();
       await endsWithin(this.byCapability.sent(), CLOSE_LIMIT);
+    }
     await this.session.close();
   }
 

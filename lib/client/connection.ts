@@ -252,6 +252,11 @@ export class BrokerConnection implements TransportReader, ReceiveWindowOwner {
     return this.isLive && !this.isWaking && this.clock.now() - this.lastBeat <= this.interval * 2;
   }
 
+  /** The least time that a task with a time to live has spent in the network, if it arrives now (ms). */
+  taskUnderWay(now: number): number {
+    return ((this.abilities ?? 0) & Ability.taskClocks) === 0 ? 0 : (this.transit?.waited(now) ?? 0);
+  }
+
   private know(abilities: number): void {
     this.abilities = abilities;
     const waiting = this.onAbilities;

@@ -71,6 +71,8 @@ const CATCHING_UP = 50;
  * directory again.
  */
 const DIRECT_GRACE = USABLE_FOR + 500;
+/** A timer counts the grace down in such steps (ms). So a process that was blocked can still read what has come. */
+const GRACE_STEP = 500;
 /**
  * After this long (ms) without a direct message, a draining agent assumes that senders choose other agents.
  */
@@ -137,8 +139,9 @@ export class Dispatch implements HandlerSlot {
   private isSuspended: boolean;
   /** The backlog continues in the next turn of the event loop. */
   private scheduled: boolean;
-  /** While draining, direct messages are accepted until this time (monotonic ms). */
-  private directUntil: number;
+  /** While draining, direct messages are accepted for this much longer (ms). */
+  private graceLeft: number;
+  private graceTimer: ReturnType<typeof setTimeout> | undefined;
   /** When the last direct live message arrived (monotonic ms). */
   private directAt: number;
   /** Dropped messages that no gap has reported yet, by reason. */
@@ -190,7 +193,8 @@ export class Dispatch implements HandlerSlot {
     this.isSuspended = false;
     this.isStopped = false;
     this.scheduled = false;
-    this.directUntil = 0;
+    this.graceLeft = 0;
+    this.graceTimer = undefined;
     this.directAt = Number.NEGATIVE_INFINITY;
     this.dropped = { shed: 0, draining: 0 };
     this.finished = 0;
@@ -228,7 +232,7 @@ export class Dispatch implements HandlerSlot {
     if (this.isDraining && !this.accept(message, topic)) return;
     let deadline = NO_DEADLINE;
     if (message.expires) {
-      deadline = this.deadlineOf(message, topic);
+      deadline = this.deadlineOf(message);
       if (isOver(deadline)) return;
     }
     const mayHaveWindows = this.subscriptions.windowed > 0 && topic.kind === RouteKind.subscriptions;
@@ -261,16 +265,28 @@ export class Dispatch implements HandlerSlot {
     this.checkClock();
   }
 
-  private deadlineOf(message: Message, { kind }: IncomingTopic): number {
-    let waited = 0;
-    if (kind === RouteKind.history) waited = (message as HistoryMessage).age;
-    else if (kind !== RouteKind.mailbox) waited = this.session.timeUnderWay(this.batchBegan);
-    return Math.max(1, Math.ceil(this.batchBegan + message.timeToLive - waited));
+  private deadlineOf(message: Message): number {
+    const waited = message.isPast
+      ? (message as HistoryMessage).age
+      : this.session.timeUnderWay(this.batchBegan);
+    return this.deadlineIn(message.timeToLive - waited);
+  }
+
+  private deadlineOfTask(message: AssuredMessage): number {
+    if (!message.expires) return NO_DEADLINE;
+    const { timeLeft, timeToLive } = message;
+    return this.deadlineIn(
+      timeLeft === 0 ? timeToLive : timeLeft - this.session.taskUnderWay(this.batchBegan),
+    );
+  }
+
+  private deadlineIn(ms: number): number {
+    return Math.max(1, Math.ceil(this.batchBegan + ms));
   }
 
   /** Whether a draining agent still handles this live message. */
   private accept(message: Message, { kind }: IncomingTopic): boolean {
-    if (kind !== RouteKind.own || (!message.awaitsReply && this.batchBegan < this.directUntil)) {
+    if (kind !== RouteKind.own || (!message.awaitsReply && this.graceLeft > 0)) {
       this.accepted++;
       return true;
     }
@@ -378,19 +394,27 @@ export class Dispatch implements HandlerSlot {
   beginDrain(): void {
     this.isDraining = true;
     this.runs.beginDrain();
-    this.directUntil = performance.now() + DIRECT_GRACE;
+    this.setGrace(DIRECT_GRACE);
     this.returnTasks(this.backlog.takeTasks(MAX_TASKS, () => true));
     this.listen();
   }
 
   /** Senders may not know yet that this agent is draining. */
   get isStillChosen(): boolean {
-    return performance.now() < Math.min(this.directAt + DIRECT_QUIET, this.directUntil);
+    return this.graceLeft > 0 && performance.now() < this.directAt + DIRECT_QUIET;
   }
 
   /** Stops accepting direct messages. */
   endDrain(): void {
-    this.directUntil = 0;
+    this.setGrace(0);
+  }
+
+  private setGrace(left: number): void {
+    this.graceLeft = left;
+    clearTimeout(this.graceTimer);
+    if (left <= 0) return;
+    this.graceTimer = setTimeout(() => this.setGrace(left - GRACE_STEP), GRACE_STEP);
+    this.graceTimer.unref?.();
   }
 
   /** Drops all waiting messages, and live messages that arrive later. Running handlers may finish. */
@@ -460,7 +484,19 @@ export class Dispatch implements HandlerSlot {
     const since = this.batchBegan - this.pause;
     const passesHistory = message.lane === LANE_CRITICAL && !message.isPast && this.isLiveOnly(topic);
     const subscribed = this.subscriptions.made;
-    return { message, topic, subscribed, isInOrder, passesHistory, consumer, since, deadline };
+    const isReturnable = consumer?.settings.mayWait === false;
+    return {
+      message,
+      topic,
+      subscribed,
+      first: 0,
+      isInOrder,
+      passesHistory,
+      consumer,
+      isReturnable,
+      since,
+      deadline,
+    };
   }
 
   private isLiveOnly(topic: IncomingTopic): boolean {
@@ -495,17 +531,12 @@ export class Dispatch implements HandlerSlot {
       this.slots.endReservation(consumer);
     const isInvited = this.slots.isInvited(consumer);
     const free = isInvited ? this.free + 1 : this.free;
+    const deadline = this.deadlineOfTask(message);
     if (this.isolation.isOn || this.isDraining || (free <= 0 && !consumer.takesWaiting))
       this.refuseTasks([{ consumer, message }]);
-    else if (free <= 0 || (this.mustWait && !isInvited))
-      this.wait(
-        message,
-        FROM_MAILBOX,
-        consumer,
-        message.expires ? this.deadlineOf(message, FROM_MAILBOX) : NO_DEADLINE,
-      );
+    else if (free <= 0 || (this.mustWait && !isInvited)) this.wait(message, FROM_MAILBOX, consumer, deadline);
     else {
-      this.runAssured(message, this.pause);
+      this.runAssured(message, this.pause, deadline);
       this.checkClock();
     }
   }
@@ -575,8 +606,8 @@ export class Dispatch implements HandlerSlot {
     this.deliver(message, FROM_HISTORY);
   }
 
-  /** `subscribed`: how many subscriptions had been made when the message arrived. */
-  private run(message: Message, topic: IncomingTopic, subscribed: number, deadline: number): void {
+  /** For `subscribed` and `first`, see `Waiting`. */
+  private run(message: Message, topic: IncomingTopic, subscribed: number, deadline: number, first = 0): void {
     if (topic.kind === RouteKind.history) {
       const subscription = this.subscriptions.ofStream((message as HistoryMessage).stream);
       if (subscription !== undefined) this.admit(subscription, message, topic, deadline);
@@ -587,8 +618,15 @@ export class Dispatch implements HandlerSlot {
       return;
     }
     const targets = this.subscriptions.targets(topic);
+    // A critical message in an extra slot goes to all its handlers at once.
+    const hasSlot = this.free > 0;
     for (let i = 0; i < targets.length; i++) {
       const { replaying, order, limit } = targets[i];
+      if (order < first) continue;
+      if (hasSlot && this.free <= 0 && !this.isStopped) {
+        this.backlog.putBack({ ...this.entryOf(message, topic, null, deadline), subscribed, first: order });
+        return;
+      }
       // A message that arrived before the subscription was made belongs to its history, and may be replayed.
       if (replaying !== null && !(order < subscribed && message.isFor(replaying))) continue;
       if (limit === null) this.call(targets[i], message);
@@ -628,10 +666,11 @@ export class Dispatch implements HandlerSlot {
   }
 
   /** `waited`: how much of the lease may have passed (ms). */
-  private runAssured(message: AssuredMessage, waited: number): void {
+  private runAssured(message: AssuredMessage, waited: number, deadline: number): void {
     const consumer = this.consumers.of(message);
     if (consumer === null) return;
-    if (consumer.most === 0) {
+    // The mailbox makes a dead letter of an expired task.
+    if (consumer.most === 0 || isOver(deadline)) {
       message.release();
       return;
     }
@@ -670,14 +709,6 @@ export class Dispatch implements HandlerSlot {
     consumer.inFlight.add(message);
     this.refuseTasks(this.backlog.takeTasks(MAX_TASKS, () => true));
     return this.isolation.run(consumer, message, () => this.handle(consumer, message));
-  }
-
-  private runWaiting(message: AssuredMessage, waited: number, deadline: number): void {
-    // The task may have arrived a second time while it waited.
-    if (this.consumers.isInFlight(message)) return;
-    // The mailbox makes a dead letter of an expired task.
-    if (isOver(deadline)) void message.release();
-    else this.runAssured(message, waited);
   }
 
   private doneAssured(
@@ -796,7 +827,7 @@ export class Dispatch implements HandlerSlot {
       }
     }
     if (this.backlog.returnable > 0 && this.free <= 0 && !this.isSuspended)
-      this.refuseTasks(this.backlog.takeTasks(MAX_TASKS, isReturnable));
+      this.refuseTasks(this.backlog.takeTasks(MAX_TASKS, ({ isReturnable }) => isReturnable));
   }
 
   /** Returns false if no waiting message may start. */
@@ -809,10 +840,15 @@ export class Dispatch implements HandlerSlot {
     if (this.isWindowNext && !windows.isEmpty && windows.next(onlyCritical, this.callWaiting)) return true;
     const next = onlyCritical ? backlog.shiftCritical() : backlog.shift();
     if (next === undefined) return windows.next(onlyCritical, this.callWaiting);
-    const { message, topic, subscribed, consumer, since, deadline } = next;
-    if (consumer === null) this.advanceTasksIfDue(now);
-    if (consumer !== null) this.runWaiting(message as AssuredMessage, now - since, deadline);
-    else if (!isOver(deadline)) this.run(message, topic, subscribed, deadline);
+    const { message, topic, subscribed, first, consumer, since, deadline } = next;
+    if (consumer === null) {
+      this.advanceTasksIfDue(now);
+      if (!isOver(deadline)) this.run(message, topic, subscribed, deadline, first);
+      return true;
+    }
+    const task = message as AssuredMessage;
+    // The task may have arrived a second time while it waited.
+    if (!this.consumers.isInFlight(task)) this.runAssured(task, now - since, deadline);
     return true;
   }
 
@@ -828,9 +864,4 @@ export class Dispatch implements HandlerSlot {
 /** Identifies a message on this connection. */
 function idOf({ mailbox, offset }: AssuredMessage): string {
   return `${mailbox} ${offset}`;
-}
-
-/** Whether the task is returned when no slot is free. */
-function isReturnable({ consumer }: Task): boolean {
-  return !consumer.settings.mayWait;
 }

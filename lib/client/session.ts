@@ -394,6 +394,11 @@ export class ClientSession implements CallSender {
     return this.connection?.transit?.waited(now) ?? 0;
   }
 
+  /** The same for a task. */
+  taskUnderWay(now: number): number {
+    return this.connection?.taskUnderWay(now) ?? 0;
+  }
+
   // --- For the calls
 
   sendCall<K extends CallKind>(kind: K, payload: CallPayload<K>, ref: number): boolean {

@@ -135,19 +135,22 @@ export class ActiveSubscription implements Subscription {
 class SharedSubscription implements Subscription {
   readonly pattern: string;
   private readonly consumer: ClientConsumer;
+  /** A later subscription to the same mailbox may take the consumer over, with settings of its own. */
+  private readonly settings: ConsumeSettings;
   private readonly owner: ClientConsumers;
   private readonly calls: Calls;
 
   constructor(pattern: string, consumer: ClientConsumer, owner: ClientConsumers, calls: Calls) {
     this.pattern = pattern;
     this.consumer = consumer;
+    this.settings = consumer.settings;
     this.owner = owner;
     this.calls = calls;
   }
 
   /** Running handlers may still ack their messages. The rest goes to other members. */
   unsubscribe(): Promise<void> {
-    this.owner.remove(this.consumer);
+    if (this.consumer.settings === this.settings) this.owner.remove(this.consumer);
     return Promise.resolve();
   }
 

@@ -5,7 +5,7 @@
  * The payload of a deliver frame:
  *
  *    0  mailbox (u32)      14  flags                 20  size of the topic; 0: see the inner frame
- *    4  offset (u64)       15  size of the sender    21  zero
+ *    4  offset (u64)       15  size of the sender    21  time left (u24, ms); 0: not told
  *   12  attempt (u16)      16  lease (u32, ms)       24  sender · topic · the publish frame
  */
 
@@ -16,9 +16,11 @@ import {
   Encoding,
   FrameType,
   HEADER_SIZE,
+  readU24,
   readU32,
   readU64,
   writeHeader,
+  writeU24,
   writeU32,
   writeU64,
 } from './frame.js';
@@ -62,6 +64,8 @@ export const SUSPECT = 2;
  * Delivery flag: the consumer got the message before a connection or shard was lost, and may still hold it.
  */
 export const KEPT = 4;
+/** A deliver frame tells the rest of a time to live up to this (ms), about 4.7 hours. */
+const MAX_TIME_LEFT = 0xffffff;
 /** Nack reasons are only shown to people, so invalid UTF-8 becomes U+FFFD. */
 const lenient = new TextDecoder('utf-8', { ignoreBOM: true });
 
@@ -75,6 +79,8 @@ export interface DeliveryFields {
   flags: number;
   /** Milliseconds. */
   lease: number;
+  /** The rest of the time to live (ms), at least 1. Infinity without one. */
+  timeLeft: number;
   from: string;
   /** Empty if the publish frame spells out its topic. */
   topic: string;
@@ -93,7 +99,7 @@ export function writeDelivery(
   start: number,
   end: number,
 ): number {
-  const { lane, mailbox, offset, attempt, flags, lease, from, topic } = fields;
+  const { lane, mailbox, offset, attempt, flags, lease, timeLeft, from, topic } = fields;
   const p = o + HEADER_SIZE;
   let at = writeUtf8(b, p + DELIVERY_HEADER, from);
   const fromSize = at - p - DELIVERY_HEADER;
@@ -112,9 +118,7 @@ export function writeDelivery(
   b[p + 15] = fromSize;
   writeU32(b, p + 16, lease);
   b[p + 20] = topicSize;
-  b[p + 21] = 0;
-  b[p + 22] = 0;
-  b[p + 23] = 0;
+  writeU24(b, p + 21, timeLeft > MAX_TIME_LEFT ? 0 : timeLeft);
   // The message has a checksum of its own.
   sealFrame(b, o, messageStart - o, 0);
   return at;
@@ -161,6 +165,8 @@ export class DeliveryReader {
   isSuspect: boolean;
   isKept: boolean;
   lease: number;
+  /** The rest of the time to live (ms), or 0 if the broker has not told it. */
+  timeLeft: number;
   from: string;
   /** Empty if the publish frame spells out its topic. */
   topic: string;
@@ -177,6 +183,7 @@ export class DeliveryReader {
     this.isSuspect = false;
     this.isKept = false;
     this.lease = 0;
+    this.timeLeft = 0;
     this.from = '';
     this.topic = '';
     this.start = 0;
@@ -201,6 +208,7 @@ export class DeliveryReader {
     this.isSuspect = (b[start + 14] & SUSPECT) !== 0;
     this.isKept = (b[start + 14] & KEPT) !== 0;
     this.lease = readU32(b, start + 16);
+    this.timeLeft = readU24(b, start + 21);
     this.from = fromText;
     this.topic = topicText;
     this.start = frame;
@@ -221,6 +229,11 @@ export function leaseOf(b: Uint8Array, o: number): number {
 /** Whether the deliver payload at `o` has the flag REPEATED. */
 export function isRepeated(b: Uint8Array, o: number): boolean {
   return (b[o + 14] & REPEATED) !== 0;
+}
+
+/** Whether the deliver frame whose payload begins at `b[o]` tells the rest of a time to live. */
+export function hasTimeLeft(b: Uint8Array, o: number): boolean {
+  return readU24(b, o + 21) !== 0;
 }
 
 /** A mailbox takes messages back from a consumer. */

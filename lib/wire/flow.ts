@@ -47,6 +47,8 @@ export const Ability = {
   barriers: 524_288,
   /** The broker accepts `expedite`. */
   expedite: 1_048_576,
+  /** The broker also sends `clock` frames ahead of tasks with a time to live. */
+  taskClocks: 2_097_152,
 } as const;
 
 const NO_TOPIC = new Uint8Array(0);

@@ -179,7 +179,7 @@ async function sub(
       agent.on('error', (error) => noteError(output, json, error));
       let seen = 0;
       let done = 0;
-      let last: Message | undefined;
+      const known = new WeakSet<Message>();
       let finish = (): void => {};
       const complete = new Promise<void>((resolve) => {
         finish = resolve;
@@ -189,9 +189,9 @@ async function sub(
       };
       // The returned promise tells the broker that the reader or the command is still working.
       const take = (message: Message): unknown => {
-        // The SDK calls this once for each matching pattern, back to back.
-        if (message === last || seen === count) return undefined;
-        last = message;
+        // The SDK calls this once for each matching pattern.
+        if (known.has(message) || seen === count) return undefined;
+        if (patterns.length > 1) known.add(message);
         seen++;
         if (worker === null) printMessage(output, json, message);
         const taken = worker === null ? output.taken() : worker.take(message);

@@ -45,6 +45,7 @@ const ABILITIES = abilitiesFrame(
     Ability.routes |
     Ability.room |
     Ability.expedite |
+    Ability.taskClocks |
     Ability.renewal,
 );
 /**
@@ -308,12 +309,7 @@ export class BinaryConnection implements Sink {
 
   /** Writes a chunk as one WebSocket message. The chunk returns to the pool once it is written. */
   send(chunk: Chunk): void {
-    const lanes = this.#session?.lanes;
-    if (lanes !== undefined && lanes.newestStamp !== 0) {
-      const since = lanes.newestStamp;
-      lanes.newestStamp = 0;
-      this.transit?.mark(since);
-    }
+    if (this.#session !== null) this.#markTime(this.#session);
     let start = writeMessageHeader(chunk);
     // A replay continues in the callback of a write, so its chunks must go through the stream.
     if (!this.#session?.replays) start = writeAtOnce(this.#socket, chunk.bytes, start, chunk.end);
@@ -324,6 +320,13 @@ export class BinaryConnection implements Sink {
     }
     this.#writing.push(chunk);
     this.#socket.write(chunk.bytes.subarray(start, chunk.end), this.#written);
+  }
+
+  /** Tells the client since when the times to live in the next chunk run. A mark may be late, but never early. */
+  #markTime({ lanes, hasTimedTasks }: Session): void {
+    if (hasTimedTasks) this.transit?.mark();
+    else if (lanes.newestStamp !== 0) this.transit?.mark(lanes.newestStamp);
+    lanes.newestStamp = 0;
   }
 
   #onWritten(): void {

@@ -59,6 +59,7 @@ const header: DeliveryFields = {
   attempt: 0,
   flags: 0,
   lease: 0,
+  timeLeft: 0,
   from: '',
   topic: '',
 };
@@ -200,7 +201,7 @@ export class Dispatcher {
     while (this.#work > 0) {
       const entry = mailbox.again(now);
       if (entry === null) break;
-      this.#write(home, entry);
+      this.#write(home, entry, wall);
     }
     while (mailbox.waiting > 0 && this.#work > 0) {
       const { expired } = home;
@@ -209,7 +210,7 @@ export class Dispatcher {
       this.#spend(LETTER_WORK * (home.expired - expired));
       if (entry === null) return;
       if (!entry.repeated && entry.failures === 0) this.#time(entry, wall);
-      this.#write(home, entry);
+      this.#write(home, entry, wall);
     }
   }
 
@@ -223,7 +224,7 @@ export class Dispatcher {
     exchange.recordLatency(waited, weight);
   }
 
-  #write(home: Home, entry: MailboxEntry): void {
+  #write(home: Home, entry: MailboxEntry, wall: number): void {
     const { mailbox } = home;
     const consumer = entry.consumer!;
     this.#spend(workOf(home, entry));
@@ -243,6 +244,7 @@ export class Dispatcher {
       (isSuspect(entry) ? SUSPECT : 0) |
       (entry.heir === consumer ? KEPT : 0);
     header.lease = mailbox.policy.lease;
+    header.timeLeft = Math.max(1, Math.ceil(entry.followClock(this.#exchange.wall.shift).deadline - wall));
     header.from = entry.from;
     header.topic = entry.topic;
     this.#end = writeDelivery(

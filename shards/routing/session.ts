@@ -15,7 +15,7 @@ import { PressureState } from '../../lib/queues/pressure.js';
 import { TASK_KEY } from '../../lib/queues/topic-filter.js';
 import type { Identity } from '../../lib/security/identity.js';
 import { Reason } from '../../lib/telemetry/ledger.js';
-import { leaseOf } from '../../lib/wire/delivery.js';
+import { hasTimeLeft, leaseOf } from '../../lib/wire/delivery.js';
 import {
   Flag,
   FrameType,
@@ -153,6 +153,8 @@ export class Session implements LanesOwner, Flushable {
   flushesLater: boolean;
   /** A broadcast was queued, and no flush has emptied the lanes since. */
   hasBroadcast: boolean;
+  /** The same for a task with a time to live. */
+  hasTimedTasks: boolean;
   /** The default lane of the agent's publishes. */
   lane: number;
   heartbeatInterval: number;
@@ -265,6 +267,7 @@ export class Session implements LanesOwner, Flushable {
     this.flushesSoon = false;
     this.flushesLater = false;
     this.hasBroadcast = false;
+    this.hasTimedTasks = false;
     this.lane = lane;
     this.heartbeatInterval = heartbeat;
     this.heard = exchange.now;
@@ -374,7 +377,10 @@ export class Session implements LanesOwner, Flushable {
     if (sink === null || sink.isClosing) return;
     if (this.missed !== 0 && this.pressure.state !== PressureState.shedding) this.#reportGap();
     this.#drain(sink, now);
-    if (this.lanes.empty) this.hasBroadcast = false;
+    if (this.lanes.empty) {
+      this.hasBroadcast = false;
+      this.hasTimedTasks = false;
+    }
     if (this.replays !== null && !this.#isReplaying && this.lanes.empty)
       this.#exchange.chores.start(`replay for ${this.agent.agentId}`, this.#feedReplays());
   }
@@ -558,7 +564,10 @@ export class Session implements LanesOwner, Flushable {
     if (src[start + OFFSET_TYPE] === FrameType.deliver) {
       this.taskedAt = exchange.now;
       this.#expeditedBytes ??= 0;
-      for (let at = start; at < end; at += readU32(src, at + OFFSET_TOTAL)) this.tally.tasks++;
+      for (let at = start; at < end; at += readU32(src, at + OFFSET_TOTAL)) {
+        this.tally.tasks++;
+        this.hasTimedTasks ||= hasTimeLeft(src, at + HEADER_SIZE);
+      }
       this.#noteTask(readU32(src, start + HEADER_SIZE), leaseOf(src, start + HEADER_SIZE));
     }
     if (this.tally.tasks - tasks > FEW_TASKS) this.touchBacklog();

@@ -19,6 +19,8 @@ const SIGNED = /^[\w-]+\.[\w-]+\.[\w-]+$/;
  * agents flood the token service.
  */
 const FRESH = 60_000;
+/** This many attempts wait for one call of the user's function. A call that takes longer may never end. */
+const ATTEMPTS_PER_CALL = 3;
 
 export function endsToken({ code }: Ending): boolean {
   return code === 'TOKEN_EXPIRED' || code === 'TOKEN_REVOKED';
@@ -38,6 +40,8 @@ export class Tokens {
   private readonly mostRefusals: number;
   /** The pending call of the user's function. An attempt that times out leaves it to the next attempt. */
   private asked: Promise<string> | null;
+  /** The attempts that have timed out on that call. */
+  private timeouts: number;
   private refusals: number;
 
   /** `urls`: the number of brokers. Each gets a chance to accept a token. */
@@ -50,6 +54,7 @@ export class Tokens {
     this.source = source;
     this.mostRefusals = Math.max(MOST_REFUSALS, urls);
     this.asked = null;
+    this.timeouts = 0;
     this.refusals = 0;
   }
 
@@ -61,9 +66,11 @@ export class Tokens {
       timer = setTimeout(resolve, timeout, null);
     });
     try {
+      if (this.asked === null) this.timeouts = 0;
       this.asked ??= this.ask();
       const token = await Promise.race([this.asked, late]);
       if (token === null) {
+        if (++this.timeouts === ATTEMPTS_PER_CALL) this.asked = null;
         const message = `no token within ${Math.round(timeout)} ms`;
         return { code: 'CONNECT_FAILED', message, reconnect: true };
       }

@@ -30,6 +30,8 @@ export interface Waiting {
   readonly topic: IncomingTopic;
   /** How many subscriptions had been made when the message arrived. */
   readonly subscribed: number;
+  /** Subscriptions with a lower `order` have had the message. */
+  readonly first: number;
   /** The message is part of a replay or follows one, so nothing may overtake it. */
   readonly isInOrder: boolean;
   /**
@@ -39,6 +41,8 @@ export interface Waiting {
   readonly passesHistory: boolean;
   /** The consumer of its mailbox, or null for a live message. */
   readonly consumer: ClientConsumer | null;
+  /** It is a task that goes back when no slot is free. */
+  readonly isReturnable: boolean;
   /** When its batch arrived (ms). */
   readonly since: number;
   /** When its time to live ends (monotonic ms), or `NO_DEADLINE`. */
@@ -54,7 +58,9 @@ export class Backlog {
   private readonly critical: Fifo<Waiting>;
   private readonly urgent: Fifo<Waiting>;
   private readonly bulk: Fifo<Waiting>;
-  /** Served first: last values that a newer one would overtake, and the earlier messages on their topics. */
+  /** A message whose first handlers have taken the last slots. It goes before all others. */
+  private unfinished: Waiting | undefined;
+  /** Served next: last values that a newer one would overtake, and the earlier messages on their topics. */
   private readonly ahead: Fifo<Waiting>;
   /** By topic, the queue in which its last values wait, and their number. */
   private readonly values: Map<string, { line: Fifo<Waiting>; count: number }>;
@@ -84,6 +90,7 @@ export class Backlog {
     this.critical = new Fifo();
     this.urgent = new Fifo();
     this.bulk = new Fifo();
+    this.unfinished = undefined;
     this.ahead = new Fifo();
     this.values = new Map();
     this.criticalInARow = 0;
@@ -108,6 +115,13 @@ export class Backlog {
     return true;
   }
 
+  /** Keeps the message that has just been handled in part. */
+  putBack(waiting: Waiting): void {
+    this.unfinished = waiting;
+    this.bytes += waiting.message.frameSize;
+    this.count(waiting, 1);
+  }
+
   private lineFor(waiting: Waiting): Fifo<Waiting> {
     if (!isUrgent(waiting)) return this.bulk;
     const isCritical = waiting.message.lane === LANE_CRITICAL && waiting.consumer === null;
@@ -125,17 +139,18 @@ export class Backlog {
   }
 
   shift(): Waiting | undefined {
-    return this.taken(this.next());
+    return this.taken(this.unfinished ?? this.next());
   }
 
   /** The first critical live message, or a message that has to go before it. */
   shiftCritical(): Waiting | undefined {
     if (this.critical.length === 0) return undefined;
-    return this.taken(this.ahead.shift() ?? this.nextOf(this.critical));
+    return this.taken(this.unfinished ?? this.ahead.shift() ?? this.nextOf(this.critical));
   }
 
   private taken(waiting: Waiting | undefined): Waiting | undefined {
     if (waiting !== undefined) {
+      this.unfinished = undefined;
       this.bytes -= waiting.message.frameSize;
       this.count(waiting, -1);
     }
@@ -143,7 +158,7 @@ export class Backlog {
   }
 
   /** Removes up to `most` tasks for which `isWanted` is true, newest first. */
-  takeTasks(most: number, isWanted: (task: Task) => boolean): Task[] {
+  takeTasks(most: number, isWanted: (task: Waiting & Task) => boolean): Task[] {
     const taken: Task[] = [];
     for (const line of [this.bulk, this.urgent]) {
       const all = line.takeAll();
@@ -183,12 +198,12 @@ export class Backlog {
     return false;
   }
 
-  private count({ consumer, message }: Waiting, change: 1 | -1): void {
+  private count({ consumer, message, isReturnable }: Waiting, change: 1 | -1): void {
     this.length += change;
     if (consumer === null) return;
     this.tasks += change;
     this.taskBytes += change * message.frameSize;
-    if (!consumer.settings.mayWait) this.returnable += change;
+    if (isReturnable) this.returnable += change;
   }
 
   private next(): Waiting | undefined {
@@ -255,6 +270,7 @@ export class Backlog {
     this.critical.clear();
     this.urgent.clear();
     this.bulk.clear();
+    this.unfinished = undefined;
     this.ahead.clear();
     this.values.clear();
     this.barriers.clear();

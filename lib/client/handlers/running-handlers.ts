@@ -281,7 +281,7 @@ export class RunningHandlers {
 /** Milliseconds since the handler was first seen here, or since its last `working()`. */
 function ageOf(run: RunningHandler, now: number): number {
   run.since ||= now;
-  return now - Math.max(run.since, run.message instanceof AssuredMessage ? run.message.renewedAt : 0);
+  return now - Math.max(run.since, run.message instanceof AssuredMessage ? run.message.workedAt : 0);
 }
 
 /** Returns the name of a new function that awaits `outcome`. */

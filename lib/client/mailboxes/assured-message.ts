@@ -19,6 +19,8 @@ export class AssuredMessage extends Message {
   readonly attempt: number;
   /** Milliseconds after delivery at which an unacked message goes to another consumer. */
   readonly lease: number;
+  /** Internal: see `DeliveryReader.timeLeft`. */
+  readonly timeLeft: number;
   /** Internal: the message may have crashed other workers. */
   readonly isSuspect: boolean;
   private readonly repeated: boolean;
@@ -28,7 +30,9 @@ export class AssuredMessage extends Message {
   private latest: number;
   private open: boolean;
   /** Internal: when `working()` was last called (monotonic ms). */
-  renewedAt: number;
+  workedAt: number;
+  /** When the lease was last renewed. That needs a connection. */
+  private renewedAt: number;
   /** Internal: when its handler started (monotonic ms). */
   startedAt: number;
   /** The reason of the nack, or null without one. */
@@ -50,7 +54,10 @@ export class AssuredMessage extends Message {
     route: Named,
     sender: Named,
     origin: MessageOrigin,
-    delivery: Pick<DeliveryReader, 'mailbox' | 'offset' | 'attempt' | 'repeated' | 'isSuspect' | 'lease'>,
+    delivery: Pick<
+      DeliveryReader,
+      'mailbox' | 'offset' | 'attempt' | 'repeated' | 'isSuspect' | 'lease' | 'timeLeft'
+    >,
     acks: Acks,
   ) {
     super(bytes, start, end, route, sender, origin);
@@ -58,12 +65,14 @@ export class AssuredMessage extends Message {
     this.offset = delivery.offset;
     this.attempt = delivery.attempt;
     this.lease = delivery.lease;
+    this.timeLeft = delivery.timeLeft;
     this.repeated = delivery.repeated;
     this.isSuspect = delivery.isSuspect;
     this.acks = acks;
     this.connection = acks.connection;
     this.latest = this.attempt;
     this.open = true;
+    this.workedAt = 0;
     this.renewedAt = -MIN_RENEW_INTERVAL;
     this.startedAt = 0;
     this.reason = null;
@@ -166,9 +175,10 @@ export class AssuredMessage extends Message {
   }
 
   override working(): void {
-    const now = performance.now();
-    if (!this.open || this.isOutdated || now - this.renewedAt < MIN_RENEW_INTERVAL) return;
-    this.renewedAt = Math.floor(now);
+    if (!this.open) return;
+    this.workedAt = Math.floor(performance.now());
+    if (this.isOutdated || this.workedAt - this.renewedAt < MIN_RENEW_INTERVAL) return;
+    this.renewedAt = this.workedAt;
     this.acks.renew(this.mailbox, this.offset);
   }
 

@@ -41,7 +41,7 @@ const REDELIVERED_WITHIN = 3000;
 
 /** This agent's side of one mailbox. */
 export class ClientConsumer {
-  readonly settings: ConsumeSettings;
+  settings: ConsumeSettings;
   /** Names its handler in a warning. */
   readonly name: string;
   /**
@@ -54,7 +54,7 @@ export class ClientConsumer {
   /** The last `prefetch` sent to the broker. */
   told: number;
   /** Null for the agent's own mailbox, whose messages become `message` events. */
-  readonly handler: Handler | null;
+  handler: Handler | null;
   /** The number of the mailbox on this connection, or 0 until the broker has answered. */
   mailbox: number;
   /** How many consume calls are pending or about to be sent. */
@@ -81,6 +81,17 @@ export class ClientConsumer {
       settings.capability === null
         ? (settings.pattern ?? OWN_HANDLER)
         : capabilityAddress(settings.capability);
+  }
+
+  /** Serves a new subscription to the same mailbox. The running tasks of the old one still count. */
+  rejoin(settings: ConsumeSettings, handler: Handler | null, most: number): void {
+    this.settings = settings;
+    this.handler = handler;
+    this.most = most;
+    this.prefetch = most;
+    this.told = UNTOLD;
+    this.isLeaving = false;
+    this.inFlight.acked.widen(settings.prefetch);
   }
 
   /** Whether a new task may wait for a slot. While the mailbox pauses, it would overtake the returned tasks. */
@@ -147,8 +158,7 @@ export class ClientConsumers {
       throw new FlowbusError('LIMIT_REACHED', `An agent consumes from at most ${MAX_CONSUMED} mailboxes.`);
     }
     const same = this.find(settings);
-    if (same?.isLeaving) this.forget(same);
-    else if (same !== undefined) {
+    if (same?.isLeaving === false) {
       throw new FlowbusError(
         'BAD_OPTION',
         settings.capability === null
@@ -156,17 +166,13 @@ export class ClientConsumers {
           : `This agent consumes for the capability ${settings.capability} already.`,
       );
     }
-    const consumer = new ClientConsumer(settings, handler, most);
+    same?.rejoin(settings, handler, most);
+    const consumer = same ?? new ClientConsumer(settings, handler, most);
     this.all.add(consumer);
-    // The broker never saw this consumer leave, so it will not redeliver the messages that wait here.
-    if (same !== undefined && same.mailbox !== 0) {
-      consumer.mailbox = same.mailbox;
-      this.byMailbox.set(same.mailbox, consumer);
-    }
     try {
       await this.askWithRetries(consumer);
     } catch (error) {
-      this.end(consumer);
+      this.remove(consumer);
       throw error;
     }
     return consumer;

@@ -9,7 +9,7 @@ import type { AssuredMessage } from './assured-message.js';
 
 export class InFlight {
   private readonly byOffset: CountedMap<number, AssuredMessage>;
-  private readonly acked: Acked;
+  readonly acked: Acked;
   /** Messages from connections before this one are not expected again. */
   private oldest: number;
 
@@ -91,7 +91,7 @@ export class InFlight {
  */
 export class Acked {
   /** The broker awaits at most this many acks. */
-  private readonly most: number;
+  private most: number;
   private readonly offsets: number[];
   private readonly timestamps: number[];
   private readonly senders: string[];
@@ -103,6 +103,10 @@ export class Acked {
     this.timestamps = [];
     this.senders = [];
     this.next = 0;
+  }
+
+  widen(most: number): void {
+    this.most = Math.max(this.most, most);
   }
 
   add({ offset, timestamp, from }: AssuredMessage): void {

@@ -68,8 +68,8 @@ class Choice {
   /** Called with the query as it ends. Unlike a `then`, a waiter can be removed during a long outage. */
   readonly waiters: Set<(query: Promise<void>) => void>;
 
-  constructor() {
-    this.agents = new Candidates();
+  constructor(unanswered: Unanswered) {
+    this.agents = new Candidates(unanswered);
     this.asked = Number.NEGATIVE_INFINITY;
     this.query = null;
     this.changes = [];
@@ -90,10 +90,12 @@ class Choice {
 export class DirectoryClient {
   private readonly session: ClientSession;
   private readonly choices: Map<string, Choice>;
+  private readonly unanswered: Unanswered;
 
   constructor(session: ClientSession) {
     this.session = session;
     this.choices = new Map();
+    this.unanswered = new Map();
   }
 
   /** Throws BAD_OPTION, DISCONNECTED, TIMEOUT. */
@@ -194,7 +196,7 @@ export class DirectoryClient {
       textOrNull('capability', capability, MAX_CAPABILITY);
       if (this.choices.size >= MAX_CHOICES)
         for (const [name, { query }] of this.choices) if (query === null) this.choices.delete(name);
-      choice = new Choice();
+      choice = new Choice(this.unanswered);
       this.choices.set(capability, choice);
     }
     return choice;
@@ -293,26 +295,35 @@ const OPEN = 1 << 20;
 const FORBIDDEN = 2 * OPEN;
 /** After this time (ms) a request tries such an agent again, because rights can change. */
 const FORBIDDEN_FOR = 60_000;
+/** The first pick is a random number below this, modulo the number of agents. */
+const FIRST_PICKS = 1 << 30;
+
+/** The number of pending requests to each agent that has any, over all its capabilities. */
+type Unanswered = Map<string, number>;
 
 export class Candidate {
   readonly agentId: string;
   isBusy: boolean;
   private readonly breaker: Breaker;
   private asked: number;
-  private pending: number;
+  private readonly unanswered: Unanswered;
   /** A request that timed out counts as unanswered until this time, or until the next reply. */
   private owesUntil: number;
   /** When the broker refused a message to this agent. Null if it never did, or a reply has come since. */
   private forbiddenAt: number | null;
 
-  constructor(agentId: string) {
+  constructor(agentId: string, unanswered: Unanswered) {
     this.agentId = agentId;
     this.isBusy = false;
     this.breaker = new Breaker(POLICY);
     this.asked = 0;
-    this.pending = 0;
+    this.unanswered = unanswered;
     this.owesUntil = 0;
     this.forbiddenAt = null;
+  }
+
+  private get pending(): number {
+    return this.unanswered.get(this.agentId) ?? 0;
   }
 
   forbid(): void {
@@ -329,7 +340,7 @@ export class Candidate {
 
   /** Counts a new request. Returns the number to pass to `end`. */
   begin(): number {
-    this.pending++;
+    this.unanswered.set(this.agentId, this.pending + 1);
     this.asked++;
     // While all breakers are open, further requests follow a probe. They must not replace it.
     if (this.breaker.admits(performance.now())) this.breaker.gave(this.asked);
@@ -338,7 +349,8 @@ export class Candidate {
 
   /** `code`: why the request failed, or null if it was answered. */
   end(request: number, code: ErrorCode | null): void {
-    this.pending--;
+    if (this.pending === 1) this.unanswered.delete(this.agentId);
+    else this.unanswered.set(this.agentId, this.pending - 1);
     if (code === null) {
       this.owesUntil = 0;
       this.forbiddenAt = null;
@@ -355,10 +367,13 @@ export class Candidate {
 export class Candidates {
   private all: Candidate[];
   private last: number;
+  private readonly unanswered: Unanswered;
 
-  constructor() {
+  constructor(unanswered: Unanswered) {
     this.all = [];
-    this.last = 0;
+    // All askers get the same list. With a fixed start, those that ask only once would all pick the same agent.
+    this.last = Math.floor(Math.random() * FIRST_PICKS);
+    this.unanswered = unanswered;
   }
 
   get isEmpty(): boolean {
@@ -368,7 +383,7 @@ export class Candidates {
   replace(agents: readonly Pick<ListedAgent, 'agentId' | 'busy'>[]): void {
     const known = new Map(this.all.map((candidate) => [candidate.agentId, candidate]));
     this.all = agents.map(({ agentId, busy = false }) => {
-      const candidate = known.get(agentId) ?? new Candidate(agentId);
+      const candidate = known.get(agentId) ?? new Candidate(agentId, this.unanswered);
       candidate.isBusy = busy;
       return candidate;
     });
@@ -377,7 +392,7 @@ export class Candidates {
   /** Adds the agent, if it is new. */
   set(agentId: string, isBusy: boolean): void {
     const known = this.find(agentId);
-    const candidate = known ?? new Candidate(agentId);
+    const candidate = known ?? new Candidate(agentId, this.unanswered);
     candidate.isBusy = isBusy;
     if (known === undefined) this.all.push(candidate);
   }

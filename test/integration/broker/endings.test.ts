@@ -173,6 +173,96 @@ describe('endings and time limits on four shards', () => {
     });
   }
 
+  it('a task does not start after it has expired in the network, and becomes a dead letter', async () => {
+    const worker = await joinAt(proxy.url);
+    const publisher = await join(node.url);
+    const done: string[] = [];
+    await worker.subscribe('delayed', (message) => void done.push(message.text()), { group: 'g' });
+    const thaw = proxy.freeze();
+    await publisher.publish('delayed', 'late', { assured: true, ttl: 300 });
+    await publisher.publish('delayed', 'patient', { assured: true, ttl: 60_000 });
+    // The length of the outage.
+    await sleep(1000);
+    thaw();
+    await until('the second task', () => done.includes('patient'));
+    assert.deepEqual(done, ['patient']);
+    const letters = `${node.url.replace(/^ws/, 'http')}/v1/dead-letters?topic=delayed`;
+    await until('the dead letter', async () => (await (await fetch(letters)).text()).includes('"expired"'));
+  });
+
+  /** A worker whose only slot is taken until `open` is called. */
+  async function occupied(topic: string): Promise<{ worker: Agent; open(): void }> {
+    const worker = await join(node.url, { maxInFlight: 1 });
+    let open: (() => void) | undefined;
+    await worker.subscribe(topic, () => new Promise<void>((resolve) => (open = resolve)));
+    worker.publish(topic, '');
+    await until('the handler', () => open !== undefined);
+    return { worker, open: open! };
+  }
+
+  for (const kind of ['task', 'last value'])
+    it(`a ${kind} is not handled after it has spent its ttl at the broker and in the agent`, async () => {
+      const TTL = 1500;
+      const topic = `spent.${kind.replace(' ', '-')}`;
+      const { worker, open } = await occupied(`busy.${topic}`);
+      const isTask = kind === 'task';
+      const options = isTask ? { group: 'g', prefetch: 2 } : {};
+      const publisher = await join(node.url);
+      if (isTask) await publisher.subscribe(`${topic}.*`, () => {}, { group: 'g', prefetch: 0 });
+      const publish = (level: string, ttl?: number) =>
+        publisher.publish(`${topic}.${level}`, level, { ttl, assured: isTask, retain: !isTask });
+      await Promise.all([publish('late', TTL), publish('plain')]);
+      await roundTrip(publisher);
+      // Each of the two waits is shorter than the time to live.
+      await sleep(0.6 * TTL);
+      const got: string[] = [];
+      await worker.subscribe(`${topic}.*`, (message) => void got.push(message.text()), options);
+      await sleep(0.6 * TTL);
+      open();
+      await until('the other message', () => got.includes('plain'));
+      assert.deepEqual(got, ['plain']);
+    });
+
+  it('drain() finishes a task that began before the agent left its group and joined it again', async () => {
+    const [worker, other] = await Promise.all([join(node.url), join(node.url)]);
+    const runs: string[] = [];
+    let finish = (): void => {};
+    const work = (): Promise<void> => {
+      runs.push('worker');
+      return new Promise((resolve) => (finish = resolve));
+    };
+    const first = await worker.subscribe('rejoined', work, { group: 'g' });
+    await other.publish('rejoined', 'first', { assured: true });
+    await until('the task', () => runs.length === 1);
+    await first.unsubscribe();
+    await worker.subscribe('rejoined', work, { group: 'g' });
+    const drained = worker.drain();
+    await roundTrip(worker);
+    await other.subscribe('rejoined', (message) => void runs.push(message.text()), { group: 'g' });
+    await other.publish('rejoined', 'second', { assured: true });
+    await until('the second task', () => runs.includes('second'));
+    finish();
+    await drained;
+    assert.deepEqual(runs, ['worker', 'second']);
+  });
+
+  it('an ended subscription to a group cannot end its successor', async () => {
+    const worker = await join(node.url);
+    const got: string[] = [];
+    const work = (message: Message): Promise<never> => {
+      got.push(message.text());
+      return never();
+    };
+    const first = await worker.subscribe('succeeded', work, { group: 'g' });
+    await worker.publish('succeeded', '1', { assured: true });
+    await until('the task', () => got.length === 1);
+    await first.unsubscribe();
+    await worker.subscribe('succeeded', work, { group: 'g' });
+    await first.unsubscribe();
+    await worker.publish('succeeded', '2', { assured: true });
+    await until('the second task', () => got.includes('2'));
+  });
+
   it('drain() lets a task finish the stream that it has subscribed to', async () => {
     const worker = await join(node.url);
     const writer = await join(node.url);

@@ -1,4 +1,5 @@
 import assert from 'node:assert/strict';
+import { mock } from 'node:test';
 import { setTimeout as wait } from 'node:timers/promises';
 import type { Agent } from '../../../../lib/client/agent.js';
 import type { Message } from '../../../../lib/client/message.js';
@@ -717,8 +718,9 @@ describe('Agent', () => {
       finish();
       await settle();
       last.reply(last.published[0], 'r');
+      const refusals = mock.method(Reflect.get(agent, 'session').outbox, 'refuseWrites').mock;
       await reply;
-      await settle();
+      await until('the last step of the drain', () => refusals.callCount() > 0);
       assert.equal(drained, false);
       assert.throws(() => agent.publish('a', 'x'), { code: 'CLOSED' });
       assert.equal(last.of(FrameType.everywhere).length, 0);

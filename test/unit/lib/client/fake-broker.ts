@@ -228,7 +228,7 @@ export class FakeConnection implements Transport {
       frame,
       viewOf(frame),
       0,
-      { lane: 2, mailbox, offset, attempt, flags, lease: this.lease, from: 'other', topic: '' },
+      { lane: 2, mailbox, offset, attempt, flags, lease: this.lease, timeLeft: 0, from: 'other', topic: '' },
       message,
       0,
       message.length,

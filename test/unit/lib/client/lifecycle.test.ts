@@ -120,6 +120,38 @@ describe('the lifecycle of an agent', () => {
     }
   });
 
+  describe('maxInFlight with overlapping patterns', () => {
+    async function subscribeAll(): Promise<void> {
+      for (const pattern of ['a.b', 'a.*', '**'])
+        await agent.subscribe(pattern, (message) => {
+          begun.push(`${pattern}:${message.text()}`);
+          return new Promise<void>((resolve) => finish.push(resolve));
+        });
+    }
+
+    it('runs the handlers of one message in turn, before those of the next', async () => {
+      await start({ maxInFlight: 1 });
+      await subscribeAll();
+      await send('a.b', ['1', '2']);
+      while (begun.length < 6) {
+        assert.equal(finish.length, 1);
+        finish.shift()!();
+        await until('the next handler', () => finish.length > 0);
+      }
+      assert.equal(begun.join(' '), 'a.b:1 a.*:1 **:1 a.b:2 a.*:2 **:2');
+    });
+
+    it('gives a message to its last handler before a critical one starts', async () => {
+      await start({ maxInFlight: 2 });
+      await subscribeAll();
+      await send('a.b', ['1']);
+      assert.equal(begun.length, 2);
+      await send('a.b', ['c'], CRITICAL);
+      await until('all handlers', () => begun.length === 6);
+      assert.equal(begun.join(' '), 'a.b:1 a.*:1 **:1 a.b:c a.*:c **:c');
+    });
+  });
+
   describe('maxInFlight of a subscription', () => {
     it('stays within the limit of the agent, keeps the order, and does not block other handlers', async () => {
       await start({ maxInFlight: 3 });
@@ -186,6 +218,25 @@ describe('the lifecycle of an agent', () => {
       });
     }
 
+    it('do not include a task that calls working() without a connection', async () => {
+      await start({ warnAfter: 60_000 });
+      let task: Message;
+      const take = (message: Message): Promise<void> => {
+        task = message;
+        return slow(message);
+      };
+      await agent.subscribe('a', take, { group: 'g' });
+      broker.last.mailbox('a', '1', 1);
+      await until('the task', () => begun.length === 1);
+      const { runs } = Reflect.get(agent, 'session').dispatch;
+      assert.equal(runs.hangsOnTask, false);
+      broker.last.end();
+      await until('the loss', () => Reflect.get(task, 'isOutdated'));
+      skipped = 100_000;
+      task!.working();
+      assert.equal(runs.hangsOnTask, false);
+    });
+
     it('are named on the console, or by the event warning', async () => {
       const { mock: lines } = mock.method(console, 'warn', () => {});
       await start({ warnAfter: 10 });
@@ -200,8 +251,29 @@ describe('the lifecycle of an agent', () => {
       assert.deepEqual([warnings.map(({ handler }) => handler), lines.callCount()], [['message'], 1]);
     });
 
+    it('count against an agent for all its capabilities', () => {
+      const unanswered = new Map();
+      const [ocr, scan] = [new Candidates(unanswered), new Candidates(unanswered)];
+      ocr.replace([{ agentId: 'a' }]);
+      scan.replace([{ agentId: 'a' }, { agentId: 'b' }]);
+      const asked = ocr.take(true);
+      const request = asked.begin();
+      assert.deepEqual([scan.take(true).agentId, scan.take(true).agentId], ['b', 'b']);
+      asked.end(request, null);
+      assert.deepEqual([scan.take(true).agentId, unanswered.size], ['a', 0]);
+    });
+
+    it('do not get the first request of every asker', () => {
+      const firstPicks = Array.from({ length: 200 }, () => {
+        const candidates = new Candidates(new Map());
+        candidates.replace([{ agentId: 'a' }, { agentId: 'b' }, { agentId: 'c' }]);
+        return candidates.take(true).agentId;
+      });
+      assert.equal(new Set(firstPicks).size, 3);
+    });
+
     it('are skipped while all breakers are open, and the probe of another agent still counts', () => {
-      const candidates = new Candidates();
+      const candidates = new Candidates(new Map());
       candidates.replace([{ agentId: 'a' }, { agentId: 'b' }]);
       const [hung, good] = [candidates.take(true), candidates.take(true)];
       for (const one of [hung, good]) for (let i = 0; i < 5; i++) one.end(one.begin(), 'HANDLER_FAILED');
@@ -217,7 +289,7 @@ describe('the lifecycle of an agent', () => {
     });
 
     it('open the breaker of their agent until a probe is answered', () => {
-      const candidates = new Candidates();
+      const candidates = new Candidates(new Map());
       candidates.replace([{ agentId: 'a' }, { agentId: 'b' }]);
       const hung = candidates.take(true);
       for (let i = 0; i < 5; i++) hung.end(hung.begin(), 'TIMEOUT');
@@ -236,6 +308,18 @@ describe('the lifecycle of an agent', () => {
   });
 
   describe('drain()', () => {
+    it('accepts a direct message that it reads only after the process was blocked', async () => {
+      await start();
+      agent.on('message', slow);
+      await send('_agent.me', ['first']);
+      const drained = agent.drain();
+      skipped = 100_000;
+      await send('_agent.me', ['second']);
+      await finishAll();
+      await drained;
+      assert.deepEqual(begun, ['first', 'second']);
+    });
+
     it('does not wait for the handler that awaits it, but for all others', async () => {
       await start({ maxInFlight: 1 });
       await agent.subscribe('a', slow);
@@ -299,6 +383,20 @@ describe('the lifecycle of an agent', () => {
   });
 
   describe('close()', () => {
+    it('lets no handler start, although a message waits for the directory', async () => {
+      await start();
+      await agent.subscribe('a', slow);
+      await agent.subscribe('b', slow, { group: 'g' });
+      broker.answers = false;
+      agent.sendTo(OCR, 'bye');
+      const closed = agent.close();
+      broker.last.mailbox('b', 'task', 1);
+      await send('a', ['live']);
+      await list('w');
+      await closed;
+      assert.deepEqual([begun, broker.last.texts()], [[], ['bye']]);
+    });
+
     it('sends waiting messages as credit comes, and counts the rest', async () => {
       broker.welcome.window = 1;
       await start();

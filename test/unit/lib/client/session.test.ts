@@ -118,6 +118,14 @@ describe('ClientSession', () => {
       await assert.rejects(refused, { code: 'BAD_HELLO' });
     });
 
+    it('calls a token function again if its last call hangs', async () => {
+      let calls = 0;
+      const token = () => (++calls === 1 ? new Promise<string>(() => {}) : 'a.good.one');
+      const agent = await broker.connect({ ...QUICK, token, connectTimeout: 100, waitForBroker: 30_000 });
+      await agent.close();
+      assert.deepEqual([calls, broker.last.hello?.token], [2, 'a.good.one']);
+    });
+
     it('reports a token function that fails, or returns nonsense', async () => {
       const fails = (): Promise<string> => Promise.reject(new Error('vault is sealed'));
       await assert.rejects(broker.connect({ token: fails }), {

@@ -152,6 +152,7 @@ function delivery(): Uint8Array {
       attempt: 2,
       flags: REPEATED,
       lease: 30_000,
+      timeLeft: Number.POSITIVE_INFINITY,
       from: AGENT,
       topic: ORDER_TOPIC,
     },
