@@ -1,5 +1,6 @@
 /** Measures the latency between a publisher and a subscriber while the broker does other work. */
 import { MAX_SHARDS } from '../lib/config/keys.js';
+import { stolenTime } from './accounting.js';
 import type { ClientName } from './buses/bus.js';
 import { now, sleep } from './clock.js';
 import { accountOf, type CommonOptions, type Run } from './scenario.js';
@@ -14,11 +15,12 @@ export const LEAD_TIME = 50;
 export const TIMEOUT = 60_000;
 
 /**
- * An empty broker with a higher P99 (µs) shows that the host pauses this machine. Its pauses would hide the delays
- * of every case, so that each ratio would meet its goal.
+ * Pauses of the machine would hide the delays of every case, so that each ratio would meet its goal. They show as
+ * stolen time (percent of a case). A container's limit on processor time shows only in the empty broker's P99 (µs).
  */
+export const MOST_STOLEN = 0.5;
 export const NOISY_P99 = 10_000;
-const NOISY = 'The P99 without load exceeds 10 ms, so this machine is too noisy to compare cases.';
+const NOISY = 'This machine paused during this case or the one without load, so the two cannot be compared.';
 
 /** Measures one case while `meanwhile` runs. `longer` extends the measurement (ms). */
 export type Measure = (name: string, meanwhile?: () => Promise<unknown>, longer?: number) => Promise<void>;
@@ -63,19 +65,21 @@ export async function meterOn(
   // The first request for metrics loads code, so it belongs to the warm-up.
   await longTurns();
   await pace((options.warmup ?? WARMUP) * 1000);
-  let emptyP99: number | null = null;
+  let empty: { p99: number; stolen: number } | null = null;
   return async (name, meanwhile, longer = 0) => {
     if (runUp > 0) await pace(runUp);
     const before = await longTurns();
+    const stolenBefore = stolenTime() ?? 0;
     const [account] = await Promise.all([
       pace(lengthOf(options) + longer),
       sleep(2 * LEAD_TIME).then(meanwhile),
     ]);
+    const stolen = (100 * ((stolenTime() ?? 0) - stolenBefore)) / (lengthOf(options) + longer);
     const { p50, p99, max } = await subscriber.ask('latencies', null);
-    emptyP99 ??= p99;
-    const isNoisy = emptyP99 > NOISY_P99;
-    const p99OverEmpty = isNoisy ? null : p99 / emptyP99;
-    const values = { p50, p99, max, p99OverEmpty, longTurns: (await longTurns()) - before };
+    empty ??= { p99, stolen };
+    const isNoisy = empty.p99 > NOISY_P99 || Math.max(empty.stolen, stolen) > MOST_STOLEN;
+    const p99OverEmpty = isNoisy ? null : p99 / empty.p99;
+    const values = { p50, p99, max, p99OverEmpty, longTurns: (await longTurns()) - before, stolen };
     const notes = [...(await subscriber.ask('notes', null)), ...(isNoisy ? [NOISY] : [])];
     keep(name, { values, account, notes });
   };

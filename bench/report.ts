@@ -65,6 +65,7 @@ const LABELS: Readonly<Record<string, string>> = {
   p999: 'latency P99.9',
   p99OverEmpty: 'P99 against the empty broker',
   longTurns: 'turns of more than 10 ms',
+  stolen: 'time that the host withheld a core',
   max: 'latency max',
   jitter: 'jitter (mean change from one to the next)',
   requests: 'answers',

@@ -2,7 +2,7 @@
  * The role that loads a broker for `crowded`. Its agents stand for programs on other machines, so it runs at
  * the lowest priority.
  */
-import { sleep } from '../clock.js';
+import { now, sleep } from '../clock.js';
 import { Crowd, type CrowdSize } from '../crowd.js';
 import { lowerPriority } from './low-priority.js';
 import { serve } from './serve.js';
@@ -12,6 +12,11 @@ lowerPriority();
 let crowd: Crowd;
 
 const operations = {
+  /** Keeps a core busy, and leaves the broker alone. */
+  spin(ms: number): void {
+    for (const end = now() + ms; now() < end; );
+  },
+
   fill({ url, size }: { url: string; size: CrowdSize }): Promise<void> {
     crowd = new Crowd(url, size);
     return crowd.fill();

@@ -38,6 +38,7 @@ const FIGURES: readonly FigureShape[] = [
   { name: 'max', unit: 'us' },
   { name: 'p99OverEmpty', unit: 'ratio', goal: { value: 1.5, at: 'most' } },
   { name: 'longTurns', unit: 'count', goal: { value: 0, at: 'most' } },
+  { name: 'stolen', unit: 'percent' },
 ];
 
 interface CrowdedOptions extends CommonOptions, CrowdSize {
@@ -70,18 +71,20 @@ function warmupsOf(options: CrowdedOptions): { warmup: number; runUp: number } {
   return { warmup, runUp: 1000 * warmup * RUN_UP_SHARE };
 }
 
-async function filled(
-  stage: Stage,
+function fill(
+  crowd: Role<CrowdOperations>,
+  { url }: Stage,
   { messages, mailboxes, values }: CrowdSize,
-): Promise<Role<CrowdOperations>> {
-  const crowd = await stage.role<CrowdOperations>('crowd');
-  await crowd.ask('fill', { url: stage.url, size: { messages, mailboxes, values } }, FILL_TIMEOUT);
-  return crowd;
+): Promise<void> {
+  return crowd.ask('fill', { url, size: { messages, mailboxes, values } }, FILL_TIMEOUT);
 }
 
 async function onNode(stage: Stage, measure: Measure, options: CrowdedOptions): Promise<void> {
   await measure('empty');
-  const crowd = await filled(stage, options);
+  const crowd = await stage.role<CrowdOperations>('crowd');
+  // The broker is still empty. If this case misses the goal, so will a chore that needs a core, such as a takeover.
+  await measure('busy neighbour', () => crowd.ask('spin', lengthOf(options), FILL_TIMEOUT));
+  await fill(crowd, stage, options);
   await measure('full');
 
   const visits = { count: Math.ceil(lengthOf(options) / VISIT_INTERVAL), every: VISIT_INTERVAL };
@@ -109,7 +112,7 @@ async function onNode(stage: Stage, measure: Measure, options: CrowdedOptions): 
 
 async function onCluster(stage: Stage, measure: Measure, options: CrowdedOptions): Promise<void> {
   await measure('empty cluster');
-  await filled(stage, options);
+  await fill(await stage.role<CrowdOperations>('crowd'), stage, options);
   await expectChange(stage, 'flowbus_mailboxes', 1, () =>
     measure('lost node', async () => stage.killFar(), FAILURE_DETECTION),
   );

@@ -4,7 +4,7 @@ import { once } from 'node:events';
 import { existsSync, readdirSync, readFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { fileURLToPath } from 'node:url';
-import { NOISY_P99 } from '../../bench/bystanders.js';
+import { MOST_STOLEN, NOISY_P99 } from '../../bench/bystanders.js';
 import type { Report } from '../../bench/report.js';
 import type { Result } from '../../bench/scenario.js';
 import { tempDir } from '../support/temp-dir.js';
@@ -325,16 +325,16 @@ describe('the bench', function () {
     const { code, out, err } = await run(['crowded', ...size, ...times, '--shards', '1', '--json']);
     assert.equal(code, 0, err);
     const { results } = JSON.parse(out) as Report;
-    const cases = ['empty', 'full', 'returning agents', 'expiry', 'compaction', 'empty cluster', 'lost node'];
-    for (const [i, name] of cases.entries()) {
+    const onNode = ['empty', 'busy neighbour', 'full', 'returning agents', 'expiry', 'compaction'];
+    for (const [i, name] of [...onNode, 'empty cluster', 'lost node'].entries()) {
       const figures = results[i].figures.filter((one) => one.name !== 'p99OverEmpty');
-      checkResult({ ...results[i], figures }, 'crowded', name, ['p50', 'p99', 'max', 'longTurns']);
-      const empty = figure(
-        results[cases.findLastIndex((one, at) => at <= i && one.startsWith('empty'))],
-        'p99',
-      );
+      checkResult({ ...results[i], figures }, 'crowded', name, ['p50', 'p99', 'max', 'longTurns', 'stolen']);
+      const empty = results[i < onNode.length ? 0 : onNode.length];
+      const isNoisy =
+        figure(empty, 'p99') > NOISY_P99 ||
+        [empty, results[i]].some((one) => figure(one, 'stolen') > MOST_STOLEN);
       const ratio = results[i].figures.find((one) => one.name === 'p99OverEmpty')!.median;
-      assert.equal(ratio, empty > NOISY_P99 ? null : figure(results[i], 'p99') / empty, name);
+      assert.equal(ratio, isNoisy ? null : figure(results[i], 'p99') / figure(empty, 'p99'), name);
     }
   });
 
