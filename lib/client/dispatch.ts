@@ -489,7 +489,7 @@ export class Dispatch implements HandlerSlot {
       message,
       topic,
       subscribed,
-      first: 0,
+      rest: null,
       isInOrder,
       passesHistory,
       consumer,
@@ -606,8 +606,14 @@ export class Dispatch implements HandlerSlot {
     this.deliver(message, FROM_HISTORY);
   }
 
-  /** For `subscribed` and `first`, see `Waiting`. */
-  private run(message: Message, topic: IncomingTopic, subscribed: number, deadline: number, first = 0): void {
+  /** For `subscribed` and `rest`, see `Waiting`. */
+  private run(
+    message: Message,
+    topic: IncomingTopic,
+    subscribed: number,
+    deadline: number,
+    rest: Waiting['rest'] = null,
+  ): void {
     if (topic.kind === RouteKind.history) {
       const subscription = this.subscriptions.ofStream((message as HistoryMessage).stream);
       if (subscription !== undefined) this.admit(subscription, message, topic, deadline);
@@ -617,16 +623,20 @@ export class Dispatch implements HandlerSlot {
       this.own.handleLive(message, deadline);
       return;
     }
-    const targets = this.subscriptions.targets(topic);
-    // A critical message in an extra slot goes to all its handlers at once.
-    const hasSlot = this.free > 0;
+    const targets = rest ?? this.subscriptions.targets(topic);
+    // In the extra slots, all handlers of a message start at once.
+    const mayWait =
+      targets.length > 1 && this.free > 0 && (message.lane !== LANE_CRITICAL || this.maxInFlight === 1);
     for (let i = 0; i < targets.length; i++) {
-      const { replaying, order, limit } = targets[i];
-      if (order < first) continue;
-      if (hasSlot && this.free <= 0 && !this.isStopped) {
-        this.backlog.putBack({ ...this.entryOf(message, topic, null, deadline), subscribed, first: order });
+      if (mayWait && this.free <= 0 && !this.isStopped) {
+        this.backlog.putBack({
+          ...this.entryOf(message, topic, null, deadline),
+          subscribed,
+          rest: targets.slice(i),
+        });
         return;
       }
+      const { replaying, order, limit } = targets[i];
       // A message that arrived before the subscription was made belongs to its history, and may be replayed.
       if (replaying !== null && !(order < subscribed && message.isFor(replaying))) continue;
       if (limit === null) this.call(targets[i], message);
@@ -737,7 +747,7 @@ export class Dispatch implements HandlerSlot {
 
   private noteFinished(consumer: ClientConsumer, message: AssuredMessage, run: RunningHandler | null): void {
     this.finished++;
-    this.consumers.finished(consumer);
+    this.consumers.finished(consumer, message);
     if (!this.hasWaiting) return;
     // A synchronous handler blocks all slots.
     const part = run === null ? 1 : 1 / this.maxInFlight;
@@ -840,10 +850,10 @@ export class Dispatch implements HandlerSlot {
     if (this.isWindowNext && !windows.isEmpty && windows.next(onlyCritical, this.callWaiting)) return true;
     const next = onlyCritical ? backlog.shiftCritical() : backlog.shift();
     if (next === undefined) return windows.next(onlyCritical, this.callWaiting);
-    const { message, topic, subscribed, first, consumer, since, deadline } = next;
+    const { message, topic, subscribed, rest, consumer, since, deadline } = next;
     if (consumer === null) {
       this.advanceTasksIfDue(now);
-      if (!isOver(deadline)) this.run(message, topic, subscribed, deadline, first);
+      if (!isOver(deadline)) this.run(message, topic, subscribed, deadline, rest);
       return true;
     }
     const task = message as AssuredMessage;

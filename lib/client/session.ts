@@ -394,7 +394,7 @@ export class ClientSession implements CallSender {
     return this.connection?.transit?.waited(now) ?? 0;
   }
 
-  /** The same for a task. */
+  /** How long (ms) a task that arrives now has spent in the network. */
   taskUnderWay(now: number): number {
     return this.connection?.taskUnderWay(now) ?? 0;
   }

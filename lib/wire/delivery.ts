@@ -16,6 +16,8 @@ import {
   Encoding,
   FrameType,
   HEADER_SIZE,
+  OFFSET_TOTAL,
+  OFFSET_TYPE,
   readU24,
   readU32,
   readU64,
@@ -231,9 +233,11 @@ export function isRepeated(b: Uint8Array, o: number): boolean {
   return (b[o + 14] & REPEATED) !== 0;
 }
 
-/** Whether the deliver frame whose payload begins at `b[o]` tells the rest of a time to live. */
-export function hasTimeLeft(b: Uint8Array, o: number): boolean {
-  return readU24(b, o + 21) !== 0;
+/** Whether one of the frames `b[start, end)` is a deliver frame that tells the rest of a time to live. */
+export function hasTimedTask(b: Uint8Array, start: number, end: number): boolean {
+  for (let at = start; at < end; at += readU32(b, at + OFFSET_TOTAL))
+    if (b[at + OFFSET_TYPE] === FrameType.deliver && readU24(b, at + HEADER_SIZE + 21) !== 0) return true;
+  return false;
 }
 
 /** A mailbox takes messages back from a consumer. */

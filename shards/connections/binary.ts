@@ -13,7 +13,7 @@ import { forgetBatch } from '../../lib/wire/batch-checksum.js';
 import { checksumHolds } from '../../lib/wire/checksum.js';
 import type { BreakerChange, Hello, MailboxPressure } from '../../lib/wire/control.js';
 import { jsonControl } from '../../lib/wire/control-shapes.js';
-import { type Recall, recallPayload } from '../../lib/wire/delivery.js';
+import { hasTimedTask, type Recall, recallPayload } from '../../lib/wire/delivery.js';
 import { Extensions, readTimeToLive } from '../../lib/wire/extensions.js';
 import { Ability, abilitiesFrame, holdFrame } from '../../lib/wire/flow.js';
 import { ANSWERED_FLAGS, Encoding, FrameType, writeU32, writeU64 } from '../../lib/wire/frame.js';
@@ -309,7 +309,7 @@ export class BinaryConnection implements Sink {
 
   /** Writes a chunk as one WebSocket message. The chunk returns to the pool once it is written. */
   send(chunk: Chunk): void {
-    if (this.#session !== null) this.#markTime(this.#session);
+    if (this.#session !== null) this.#markTime(this.#session, chunk);
     let start = writeMessageHeader(chunk);
     // A replay continues in the callback of a write, so its chunks must go through the stream.
     if (!this.#session?.replays) start = writeAtOnce(this.#socket, chunk.bytes, start, chunk.end);
@@ -322,9 +322,9 @@ export class BinaryConnection implements Sink {
     this.#socket.write(chunk.bytes.subarray(start, chunk.end), this.#written);
   }
 
-  /** Tells the client since when the times to live in the next chunk run. A mark may be late, but never early. */
-  #markTime({ lanes, hasTimedTasks }: Session): void {
-    if (hasTimedTasks) this.transit?.mark();
+  /** Tells the client since when the times to live in a chunk run. A mark may be late, but never early. */
+  #markTime({ lanes, hasTimedTasks }: Session, { bytes, start, end }: Chunk): void {
+    if (hasTimedTasks && hasTimedTask(bytes, start, end)) this.transit?.mark();
     else if (lanes.newestStamp !== 0) this.transit?.mark(lanes.newestStamp);
     lanes.newestStamp = 0;
   }

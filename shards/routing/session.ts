@@ -15,7 +15,7 @@ import { PressureState } from '../../lib/queues/pressure.js';
 import { TASK_KEY } from '../../lib/queues/topic-filter.js';
 import type { Identity } from '../../lib/security/identity.js';
 import { Reason } from '../../lib/telemetry/ledger.js';
-import { hasTimeLeft, leaseOf } from '../../lib/wire/delivery.js';
+import { hasTimedTask, leaseOf } from '../../lib/wire/delivery.js';
 import {
   Flag,
   FrameType,
@@ -153,7 +153,7 @@ export class Session implements LanesOwner, Flushable {
   flushesLater: boolean;
   /** A broadcast was queued, and no flush has emptied the lanes since. */
   hasBroadcast: boolean;
-  /** The same for a task with a time to live. */
+  /** A task with a time to live was queued, and no flush has emptied the lanes since. */
   hasTimedTasks: boolean;
   /** The default lane of the agent's publishes. */
   lane: number;
@@ -564,10 +564,8 @@ export class Session implements LanesOwner, Flushable {
     if (src[start + OFFSET_TYPE] === FrameType.deliver) {
       this.taskedAt = exchange.now;
       this.#expeditedBytes ??= 0;
-      for (let at = start; at < end; at += readU32(src, at + OFFSET_TOTAL)) {
-        this.tally.tasks++;
-        this.hasTimedTasks ||= hasTimeLeft(src, at + HEADER_SIZE);
-      }
+      for (let at = start; at < end; at += readU32(src, at + OFFSET_TOTAL)) this.tally.tasks++;
+      this.hasTimedTasks ||= hasTimedTask(src, start, end);
       this.#noteTask(readU32(src, start + HEADER_SIZE), leaseOf(src, start + HEADER_SIZE));
     }
     if (this.tally.tasks - tasks > FEW_TASKS) this.touchBacklog();

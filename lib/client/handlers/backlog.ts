@@ -9,6 +9,7 @@ import { type IncomingTopic, RouteKind } from '../broker/announcements.js';
 import type { AssuredMessage } from '../mailboxes/assured-message.js';
 import type { ClientConsumer } from '../mailboxes/consumers.js';
 import type { Message } from '../message.js';
+import type { ActiveSubscription } from '../subscriptions.js';
 
 /** A message from a mailbox. */
 export interface Task {
@@ -30,8 +31,8 @@ export interface Waiting {
   readonly topic: IncomingTopic;
   /** How many subscriptions had been made when the message arrived. */
   readonly subscribed: number;
-  /** Subscriptions with a lower `order` have had the message. */
-  readonly first: number;
+  /** The subscriptions that still lack a message which was handled in part. Otherwise null. */
+  readonly rest: readonly ActiveSubscription[] | null;
   /** The message is part of a replay or follows one, so nothing may overtake it. */
   readonly isInOrder: boolean;
   /**
@@ -58,7 +59,7 @@ export class Backlog {
   private readonly critical: Fifo<Waiting>;
   private readonly urgent: Fifo<Waiting>;
   private readonly bulk: Fifo<Waiting>;
-  /** A message whose first handlers have taken the last slots. It goes before all others. */
+  /** A message whose first handlers have taken the last slots. Only critical messages may overtake it. */
   private unfinished: Waiting | undefined;
   /** Served next: last values that a newer one would overtake, and the earlier messages on their topics. */
   private readonly ahead: Fifo<Waiting>;
@@ -144,13 +145,18 @@ export class Backlog {
 
   /** The first critical live message, or a message that has to go before it. */
   shiftCritical(): Waiting | undefined {
-    if (this.critical.length === 0) return undefined;
-    return this.taken(this.unfinished ?? this.ahead.shift() ?? this.nextOf(this.critical));
+    const first = this.critical.first();
+    if (first === undefined) return undefined;
+    // A newer value must not overtake the unfinished message of its topic.
+    const mustFinish = this.ahead.length > 0 || this.unfinished?.message.topic === first.message.topic;
+    return this.taken(
+      (mustFinish ? this.unfinished : undefined) ?? this.ahead.shift() ?? this.nextOf(this.critical),
+    );
   }
 
   private taken(waiting: Waiting | undefined): Waiting | undefined {
     if (waiting !== undefined) {
-      this.unfinished = undefined;
+      if (waiting === this.unfinished) this.unfinished = undefined;
       this.bytes -= waiting.message.frameSize;
       this.count(waiting, -1);
     }

@@ -62,6 +62,9 @@ export class ClientConsumer {
   readonly inFlight: InFlight;
   /** How many handler calls are running. */
   running: number;
+  /** How many of them began before the last `rejoin`, and when that was. They may hang, so they take no `room`. */
+  inherited: number;
+  rejoinedAt: number;
   /** The agent leaves the mailbox once those calls have ended. */
   isLeaving: boolean;
 
@@ -76,6 +79,8 @@ export class ClientConsumer {
     this.asking = 0;
     this.inFlight = new InFlight(settings.prefetch);
     this.running = 0;
+    this.inherited = 0;
+    this.rejoinedAt = 0;
     this.isLeaving = false;
     this.name =
       settings.capability === null
@@ -83,7 +88,7 @@ export class ClientConsumer {
         : capabilityAddress(settings.capability);
   }
 
-  /** Serves a new subscription to the same mailbox. The running tasks of the old one still count. */
+  /** Serves a new subscription to the same mailbox. The agent keeps the running tasks of the old one. */
   rejoin(settings: ConsumeSettings, handler: Handler | null, most: number): void {
     this.settings = settings;
     this.handler = handler;
@@ -91,6 +96,8 @@ export class ClientConsumer {
     this.prefetch = most;
     this.told = UNTOLD;
     this.isLeaving = false;
+    this.inherited = this.running;
+    this.rejoinedAt = performance.now();
     this.inFlight.acked.widen(settings.prefetch);
   }
 
@@ -109,7 +116,7 @@ export class ClientConsumer {
    * lease.
    */
   get room(): number {
-    return (this.settings.maxInFlight ?? Number.POSITIVE_INFINITY) - this.running;
+    return (this.settings.maxInFlight ?? Number.POSITIVE_INFINITY) - this.running + this.inherited;
   }
 }
 
@@ -188,8 +195,9 @@ export class ClientConsumers {
   }
 
   /** A handler of `consumer` has ended. */
-  finished(consumer: ClientConsumer): void {
+  finished(consumer: ClientConsumer, { startedAt }: AssuredMessage): void {
     consumer.running--;
+    if (consumer.inherited > 0 && startedAt <= consumer.rejoinedAt) consumer.inherited--;
     this.endIfLeaving(consumer);
   }
 

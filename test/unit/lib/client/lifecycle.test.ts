@@ -141,7 +141,39 @@ describe('the lifecycle of an agent', () => {
       assert.equal(begun.join(' '), 'a.b:1 a.*:1 **:1 a.b:2 a.*:2 **:2');
     });
 
-    it('gives a message to its last handler before a critical one starts', async () => {
+    it('gives a waiting message to no subscription that its first handler has made', async () => {
+      await start({ maxInFlight: 1 });
+      const subscribeOnce = (message: Message): Promise<void> => {
+        void agent.subscribe('**', slow);
+        return slow(message);
+      };
+      await agent.subscribe('a', subscribeOnce);
+      await agent.subscribe('*', slow);
+      await send('a', ['1']);
+      await finishAll();
+      assert.deepEqual(begun, ['1', '1']);
+    });
+
+    it('starts all handlers of a critical message, although only one slot is free', async () => {
+      await start({ maxInFlight: 2 });
+      await subscribeAll();
+      await send('other', ['1']);
+      await send('a.b', ['c'], CRITICAL);
+      assert.equal(begun.join(' '), '**:1 a.b:c a.*:c **:c');
+    });
+
+    it('lets a critical message of another topic pass the last handler of a message', async () => {
+      await start({ maxInFlight: 2 });
+      await subscribeAll();
+      await send('a.b', ['1']);
+      await send('other', ['c'], CRITICAL);
+      await until('the critical message', () => begun.length > 2);
+      assert.equal(begun.join(' '), 'a.b:1 a.*:1 **:c');
+      await finishAll();
+      assert.equal(begun.at(-1), '**:1');
+    });
+
+    it('gives a message to its last handler before a critical one of its topic starts', async () => {
       await start({ maxInFlight: 2 });
       await subscribeAll();
       await send('a.b', ['1']);
@@ -194,6 +226,23 @@ describe('the lifecycle of an agent', () => {
       broker.last.mailbox('a', '2', 2);
       await settle();
       assert.deepEqual(begun, ['1']);
+    });
+
+    it('counts no hanging task of an earlier subscription to the group', async () => {
+      await start();
+      const options = { group: 'g', maxInFlight: 1 };
+      const first = await agent.subscribe('a', slow, options);
+      broker.last.mailbox('a', '1', 1);
+      await settle();
+      await first.unsubscribe();
+      await agent.subscribe('a', slow, options);
+      broker.last.mailbox('a', '2', 2);
+      await until('the second task', () => begun.length === 2);
+      finish.shift()!();
+      await settle();
+      broker.last.mailbox('a', '3', 3);
+      await settle();
+      assert.deepEqual(begun, ['1', '2']);
     });
 
     it('is checked', async () => {

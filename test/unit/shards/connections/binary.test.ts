@@ -1,9 +1,23 @@
 import assert from 'node:assert/strict';
 import { avroControl } from '../../../../lib/wire/avro.js';
 import { encodeControl } from '../../../../lib/wire/writer.js';
+import type { Session } from '../../../../shards/routing/session.js';
 import { aloneShard, FakeClient } from '../fake-client.js';
+import { publish } from '../wires.js';
 
 describe('BinaryConnection', () => {
+  it('marks live messages with their arrival, although a task with a time to live waits too', async () => {
+    const { shard, context } = aloneShard();
+    const client = await FakeClient.join(context, 'worker', ['t']);
+    const marks: (number | undefined)[] = [];
+    Object.assign(client.connection, { transit: { mark: (since?: number) => marks.push(since) } });
+    const session = shard.sessions.locate('worker') as Session;
+    session.hasTimedTasks = true;
+    const { now } = shard.exchange;
+    publish(shard, session, 't', 2, 1, 60_000);
+    assert.deepEqual(marks, [now]);
+  });
+
   it('defers the queries of a batch that exceed its share of a turn', async () => {
     const { context } = aloneShard();
     const { connection } = await FakeClient.join(context, 'asker');
