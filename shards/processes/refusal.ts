@@ -3,7 +3,7 @@ import { STATUS_CODES } from 'node:http';
 import type { Socket } from 'node:net';
 import { ERRORS, type ErrorCode } from '../../lib/errors.js';
 import { comeBackHeaders, EVENT_STREAM, RETRY_FIELD } from '../connections/http/event-writer.js';
-import { MAX_HEADER_BYTES } from '../connections/http/server.js';
+import { MAX_HEADER_BYTES } from '../connections/http/header-limit.js';
 import { handleOf } from '../runtime/socket-handle.js';
 
 /** A refused connection is still read for this long (ms), and up to this many bytes. */

@@ -383,7 +383,8 @@ describe('the primary', function () {
 
     it('fills all shards up to their file descriptors, then refuses newcomers and stays healthy', async function () {
       if (process.platform !== 'linux') this.skip();
-      const { child, url, pids } = await runProgram('', 'ulimit -n 100');
+      // This primary is not bundled, and Node opens about a hundred of its modules at once.
+      const { child, url, pids } = await runProgram('', 'ulimit -n 160');
       const port = Number(new URL(url).port);
       const isTaken = (): Promise<boolean> =>
         new Promise((resolve) =>
@@ -393,7 +394,7 @@ describe('the primary', function () {
         );
       let taken = 0;
       while (await isTaken()) taken++;
-      assert.equal(taken, 52);
+      assert.equal(taken, 172);
       assert.match(await request(port, 'GET / HTTP/1.1\r\n\r\n'), /^HTTP\/1\.1 503 [\s\S]*ulimit -n/);
       assert.match(await request(port, 'GET /healthz HTTP/1.0\r\n\r\n'), /^HTTP\/1\.1 200 /);
       assert.ok(pids.every(isAlive));

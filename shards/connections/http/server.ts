@@ -19,9 +19,8 @@ import { socketEnds } from '../../runtime/socket-ends.js';
 import { resumeReading, stopReading } from '../../runtime/socket-handle.js';
 import type { Occupant } from '../../runtime/turn-meter.js';
 import { statusOf } from './answer.js';
+import { MAX_HEADER_BYTES } from './header-limit.js';
 
-/** The limit for one request's headers. Cookies and single sign-on tokens alone can take 16 KiB. */
-export const MAX_HEADER_BYTES = 32 * 1024;
 /**
  * Milliseconds that may pass without a byte in either direction. Event streams send heartbeats more often.
  */
