@@ -624,7 +624,7 @@ export class Dispatch implements HandlerSlot {
       return;
     }
     const targets = rest ?? this.subscriptions.targets(topic);
-    // A critical message has extra slots, so it does not wait between two handlers. Nor does one that it pushes ahead.
+    // A critical message has extra slots, so all its handlers start at once. So do those of a message in such a slot.
     const mayWait =
       targets.length > 1 && this.free > 0 && (message.lane !== LANE_CRITICAL || this.maxInFlight === 1);
     for (let i = 0; i < targets.length; i++) {

@@ -66,7 +66,7 @@ export const SUSPECT = 2;
  * Delivery flag: the consumer got the message before a connection or shard was lost, and may still hold it.
  */
 export const KEPT = 4;
-/** A deliver frame tells the rest of a time to live up to this (ms), about 4.7 hours. */
+/** A deliver frame tells the rest of a time to live up to this (ms), a little over 4.6 hours. */
 const MAX_TIME_LEFT = 0xffffff;
 /** Nack reasons are only shown to people, so invalid UTF-8 becomes U+FFFD. */
 const lenient = new TextDecoder('utf-8', { ignoreBOM: true });

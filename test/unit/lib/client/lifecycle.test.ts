@@ -141,7 +141,7 @@ describe('the lifecycle of an agent', () => {
       assert.equal(begun.join(' '), 'a.b:1 a.*:1 **:1 a.b:2 a.*:2 **:2');
     });
 
-    it('gives a waiting message to no subscription that its first handler has made', async () => {
+    it('keeps a message from a subscription that its first handler makes', async () => {
       await start({ maxInFlight: 1 });
       const subscribeOnce = (message: Message): Promise<void> => {
         void agent.subscribe('**', slow);
