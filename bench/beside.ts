@@ -4,7 +4,6 @@ import {
   type Case,
   type CommonOptions,
   type FigureShape,
-  type Goal,
   type Result,
   type Run,
   resultOf,
@@ -19,8 +18,6 @@ interface Compared {
   better: 'more' | 'less';
   /** Reports flowbus divided by the other bus instead, under this name. */
   multiple?: string;
-  /** The goal for the ratio, by bus. */
-  goals?: Partial<Record<BusName, Goal>>;
 }
 
 /** One piece of work that several buses can do. */
@@ -94,11 +91,7 @@ function ratios(scenario: string, task: Task, ours: Done, theirs: Done): Result 
     return { values, account: { expected: 0, received: 0, lost: 0, repeated: 0 }, notes: [] };
   });
   const figures = task.compared.map(
-    ({ name, multiple, goals }): FigureShape => ({
-      name: multiple ?? name,
-      unit: 'ratio',
-      goal: goals?.[theirs.setup.bus] ?? null,
-    }),
+    ({ name, multiple }): FigureShape => ({ name: multiple ?? name, unit: 'ratio' }),
   );
   return resultOf(
     {
@@ -134,10 +127,9 @@ export async function runBeside(
   const results = done.map(({ setup, version, runs: runsOf }) => {
     const { bus } = setup;
     const conditions = { version, ...task.conditions, ...(bus === 'flowbus' ? shardConditions(setup) : {}) };
-    // Not every bus has every figure, and the goals apply only to flowbus.
+    // Not every bus has every figure.
     const known = figures.filter((shape) => runsOf.some(({ values }) => shape.name in values));
-    const shapes = bus === 'flowbus' ? known : known.map((shape) => ({ ...shape, goal: null }));
-    return resultOf({ bus, scenario, case: name, conditions, figures: shapes }, runsOf);
+    return resultOf({ bus, scenario, case: name, conditions, figures: known }, runsOf);
   });
   const others = done.filter(({ setup }) => setup.bus !== 'flowbus');
   for (const ours of done.filter(({ setup }) => setup.bus === 'flowbus'))

@@ -15,7 +15,7 @@ export const LEAD_TIME = 50;
 export const TIMEOUT = 60_000;
 
 /**
- * Pauses of the machine would hide the delays of every case, so that each ratio would meet its goal. They show as
+ * Pauses of the machine would hide the delays of every case, so that each ratio would be near 1. They show as
  * stolen time (percent of a case). A container's limit on processor time shows only in the empty broker's P99 (µs).
  */
 export const MOST_STOLEN = 0.5;

@@ -6,7 +6,7 @@ import {
   type XAXisComponentOption,
   type YAXisComponentOption,
 } from 'echarts';
-import { formatGoal, formatValue, labelOf, machineLines, type Report } from './report.js';
+import { formatValue, labelOf, machineLines, type Report } from './report.js';
 import type { Figure, Result, Unit } from './scenario.js';
 
 export interface Chart {
@@ -24,7 +24,7 @@ const LINE_HEIGHT = 18;
 const ROW_HEIGHT = 32;
 const PLOT_HEIGHT = 200;
 
-const COLOURS = { flowbus: '#2f80d0', other: '#93a1b0', text: '#1f2933', note: '#66727f', goal: '#c2410c' };
+const COLOURS = { flowbus: '#2f80d0', other: '#93a1b0', text: '#1f2933', note: '#66727f' };
 
 const PERCENTILES = { p50: 'P50', p95: 'P95', p99: 'P99', p999: 'P99.9' };
 
@@ -56,13 +56,13 @@ interface Panel {
   legend: string[];
 }
 
-/** The median and the range of the runs, and the goal on a second line. */
-function describe({ median, min, max, unit, goal, met }: Figure): string {
+/** The median and the range of the runs. */
+function describe({ median, min, max, unit }: Figure): string {
   const range = min === max ? '' : ` (${formatValue(min, unit)} – ${formatValue(max, unit)})`;
-  return formatValue(median, unit) + range + (goal === null ? '' : `\ngoal ${formatGoal(goal, unit, met)}`);
+  return formatValue(median, unit) + range;
 }
 
-/** Each bar is a median. A dot marks each run, and a red stroke marks the goal. */
+/** Each bar is a median. A dot marks each run. */
 function barPanel(title: string, bars: readonly Bar[]): Panel {
   const axis = (data: string[], width: number): YAXisComponentOption => ({
     type: 'category',
@@ -75,7 +75,6 @@ function barPanel(title: string, bars: readonly Bar[]): Panel {
   const labels = bars.map(({ label }) => label);
   const values = bars.map(({ figure }) => describe(figure));
   const runs = bars.flatMap(({ figure }, row) => figure.runs.map((value) => [value, row]));
-  const goals = bars.flatMap(({ figure: { goal } }, row) => (goal === null ? [] : [[goal.value, row]]));
   return {
     title,
     height: bars.length * ROW_HEIGHT,
@@ -88,7 +87,6 @@ function barPanel(title: string, bars: readonly Bar[]): Panel {
         data: bars.map(({ figure, colour }) => ({ value: figure.median, itemStyle: { color: colour } })),
       },
       { type: 'scatter', symbolSize: 5, color: COLOURS.text, data: runs },
-      { type: 'scatter', symbol: 'rect', symbolSize: [3, 24], color: COLOURS.goal, data: goals },
     ],
     legend: [],
   };

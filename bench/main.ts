@@ -70,7 +70,7 @@ Examples:
   npm run bench -- gate --base main
 
 Exit codes: 0 no message was lost · 1 messages were lost, or a scenario could not be run · 2 wrong arguments ·
-3 the gate found a figure worse · 130 interrupted. A missed goal is printed, but is not a failure.`;
+3 the gate found a figure worse · 130 interrupted.`;
 
 function note(line: string): void {
   process.stderr.write(`${line}\n`);

@@ -1,12 +1,12 @@
 /** Formats results as a table, and defines the JSON report. */
 import type { Machine } from './machine.js';
-import type { Figure, Goal, Result, Unit } from './scenario.js';
+import type { Figure, Result, Unit } from './scenario.js';
 
 /** The exit codes of the bench. `bench/README.md` explains them. */
 export const Exit = { ok: 0, failed: 1, usage: 2, slower: 3, interrupted: 130 } as const;
 
 /** Increase it when the shape of the JSON changes. */
-export const REPORT_VERSION = 1;
+export const REPORT_VERSION = 2;
 
 export interface Report {
   version: typeof REPORT_VERSION;
@@ -31,7 +31,7 @@ export function makeReport(machine: Machine, results: Result[], refused: string[
   };
 }
 
-/** True if messages were lost or repeated, or a scenario could not run. A missed goal is not a failure. */
+/** True if messages were lost or repeated, or a scenario could not run. */
 export function isFailure({ lost, repeated, refused }: Report): boolean {
   return lost + repeated + refused.length > 0;
 }
@@ -169,34 +169,17 @@ export function formatValue(value: number | null, unit: Unit): string {
   }
 }
 
-export function formatGoal(goal: Goal | null, unit: Unit, met: boolean | null): string {
-  if (goal === null) return '';
-  const verdict = met === null ? 'unknown' : met ? 'met' : 'NOT MET';
-  return `${goal.at === 'least' ? '≥' : '≤'} ${formatValue(goal.value, unit)}  ${verdict}`;
+function rowOf({ name, unit, median, min, max }: Figure): string[] {
+  return [labelOf(name), ...[median, min, max].map((value) => formatValue(value, unit))];
 }
 
-function rowOf({ name, unit, median, min, max, goal, met }: Figure): string[] {
-  return [
-    labelOf(name),
-    formatValue(median, unit),
-    formatValue(min, unit),
-    formatValue(max, unit),
-    formatGoal(goal, unit, met),
-  ];
-}
-
-/** Aligns the first and the last column to the left, and the numbers between them to the right. */
+/** Aligns the labels to the left, and the numbers to the right. */
 function aligned(rows: readonly string[][]): string[] {
   const widths = rows[0].map((_, column) => Math.max(...rows.map((row) => row[column].length)));
   return rows.map((row) =>
     row
-      .map((cell, column) =>
-        column === 0 || column === row.length - 1
-          ? cell.padEnd(widths[column])
-          : cell.padStart(widths[column]),
-      )
-      .join('   ')
-      .trimEnd(),
+      .map((cell, column) => (column === 0 ? cell.padEnd(widths[column]) : cell.padStart(widths[column])))
+      .join('   '),
   );
 }
 
@@ -216,9 +199,7 @@ export function resultLines(result: Result): string[] {
   return [
     `${result.scenario} ${result.case}${result.bus === 'flowbus' ? '' : ` · ${result.bus}`}`.trim(),
     `  ${[...conditions, `runs: ${runs}`].join(' · ')}`,
-    ...aligned([['', 'median', 'min', 'max', 'goal'], ...result.figures.map(rowOf)]).map(
-      (line) => `  ${line}`,
-    ),
+    ...aligned([['', 'median', 'min', 'max'], ...result.figures.map(rowOf)]).map((line) => `  ${line}`),
     ...(account.expected === 0
       ? []
       : [

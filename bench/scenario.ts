@@ -23,11 +23,6 @@ export type Unit =
   | 'bytes per minute'
   | 'cores';
 
-export interface Goal {
-  value: number;
-  at: 'least' | 'most';
-}
-
 /** One measured quantity over all runs. */
 export interface Figure {
   name: string;
@@ -37,9 +32,6 @@ export interface Figure {
   median: number | null;
   min: number | null;
   max: number | null;
-  goal: Goal | null;
-  /** Whether the median meets the goal; null without a goal or a median. */
-  met: boolean | null;
 }
 
 /** One quantity over the time of a run. */
@@ -87,7 +79,6 @@ export interface Run {
 export interface FigureShape {
   name: string;
   unit: Unit;
-  goal?: Goal | null;
 }
 
 export interface Scenario {
@@ -109,32 +100,25 @@ export function shardConditions({ shards, minShards }: StartOptions): Result['co
   return { shards: shards ?? 'one per core', ...(minShards === null ? {} : { 'min shards': minShards }) };
 }
 
-function meets(value: number, goal: Goal): boolean {
-  return goal.at === 'least' ? value >= goal.value : value <= goal.value;
-}
-
 export function median(values: readonly number[]): number {
   const sorted = [...values].sort((a, b) => a - b);
   const middle = sorted.length >> 1;
   return sorted.length % 2 === 1 ? sorted[middle] : (sorted[middle - 1] + sorted[middle]) / 2;
 }
 
-function figureOf({ name, unit, goal = null }: FigureShape, runs: readonly Run[]): Figure {
+function figureOf({ name, unit }: FigureShape, runs: readonly Run[]): Figure {
   const values = runs.map((run) => run.values[name] ?? null);
   const known = values.filter((value) => value !== null);
   // A median of only the known values would hide that some runs have none.
   if (known.length === 0 || known.length < values.length)
-    return { name, unit, runs: values, median: null, min: null, max: null, goal, met: null };
-  const middle = median(known);
+    return { name, unit, runs: values, median: null, min: null, max: null };
   return {
     name,
     unit,
     runs: values,
-    median: middle,
+    median: median(known),
     min: Math.min(...known),
     max: Math.max(...known),
-    goal,
-    met: goal === null ? null : meets(middle, goal),
   };
 }
 

@@ -13,7 +13,6 @@ import {
   accountOf,
   type CommonOptions,
   type FigureShape,
-  type Goal,
   type Result,
   type Run,
   repeat,
@@ -36,13 +35,8 @@ const LEAD_TIME = 50;
 /** How long the last acks may take after the run (ms). */
 const TIMEOUT = 120_000;
 
-/** The goals apply to this payload size. */
-const GOAL_PAYLOAD = 64;
-const GOAL_RATE = 20_000;
+const RATE = 20_000;
 const LIVE = { publishers: 1, subscribers: 1, burst: 256, topics: 1 };
-const ALLOWED_SLOWDOWN = 0.03;
-/** The goal for a restart (ms). */
-const RECOVERY_GOAL = 10_000;
 
 const TASK_NAMES = ['publish', 'consume', 'pace', 'live', 'recover'] as const;
 type TaskName = (typeof TASK_NAMES)[number];
@@ -58,10 +52,6 @@ interface AssuredOptions extends CommonOptions {
 }
 
 type Publisher = Role<PublisherOperations>;
-
-function goalFor(payload: number, value: number, at: Goal['at']): Goal | null {
-  return payload === GOAL_PAYLOAD ? { value, at } : null;
-}
 
 /** Stores `messages` messages at full speed. */
 async function fill(publisher: Publisher, messages: number, payload: number): Promise<void> {
@@ -91,12 +81,11 @@ function publishTask(outstanding: number, options: AssuredOptions): Task {
   const { payload } = options;
   const seconds = options.seconds ?? SECONDS;
   const warmup = options.warmup ?? WARMUP;
-  const goal = outstanding === MANY_IN_FLIGHT ? 300_000 : outstanding === 1 ? 20_000 : null;
   return {
     name: outstanding === 1 ? 'publish, one at a time' : `publish, ${outstanding} in flight`,
     conditions: { 'payload bytes': payload, 'warm-up s': warmup, 'measured s': seconds },
     figures: [
-      { name: 'stored', unit: 'per second', goal: goal === null ? null : goalFor(payload, goal, 'least') },
+      { name: 'stored', unit: 'per second' },
       ...['storedP50', 'storedP95', 'storedP99'].map((name): FigureShape => ({ name, unit: 'us' })),
       { name: 'cpuPerPublish', unit: 'ns' },
     ],
@@ -141,7 +130,7 @@ function consumeTask(options: AssuredOptions): Task {
     name: `consume a backlog of ${backlog}, each acked`,
     conditions: { 'payload bytes': payload, 'warm-up': `${WARMUP_PART * 100} % of the backlog` },
     figures: [
-      { name: 'consumed', unit: 'per second', goal: goalFor(payload, 500_000, 'least') },
+      { name: 'consumed', unit: 'per second' },
       { name: 'cpuPerConsume', unit: 'ns' },
     ],
     compared: [
@@ -167,7 +156,6 @@ function paceTask(options: AssuredOptions): Task {
   const { payload, rate } = options;
   const seconds = options.seconds ?? SECONDS;
   const warmup = options.warmup ?? WARMUP;
-  const goal = rate <= GOAL_RATE ? goalFor(payload, 2000, 'most') : null;
   const latencies = [
     'p50',
     'p95',
@@ -183,7 +171,7 @@ function paceTask(options: AssuredOptions): Task {
     name: `${rate}/s`,
     conditions: { 'payload bytes': payload, 'warm-up s': warmup, 'measured s': seconds },
     figures: [
-      ...latencies.map((name): FigureShape => ({ name, unit: 'us', goal: name === 'p95' ? goal : null })),
+      ...latencies.map((name): FigureShape => ({ name, unit: 'us' })),
       { name: 'cpuPerDelivery', unit: 'ns' },
     ],
     compared: [
@@ -249,7 +237,7 @@ function recoverTask(options: AssuredOptions): Task {
     name: `recover ${recover} messages`,
     conditions: { 'payload bytes': payload },
     figures: [
-      { name: 'start', unit: 'ms', goal: goalFor(payload, RECOVERY_GOAL, 'most') },
+      { name: 'start', unit: 'ms' },
       { name: 'startEmpty', unit: 'ms' },
       { name: 'memoryFull', unit: 'bytes' },
     ],
@@ -293,7 +281,7 @@ async function live(options: AssuredOptions, log: (line: string) => void): Promi
     figures: [
       { name: 'delivered', unit: 'per second' },
       { name: 'deliveredWithout', unit: 'per second' },
-      { name: 'withMailboxes', unit: 'ratio', goal: { value: 1 - ALLOWED_SLOWDOWN, at: 'least' } },
+      { name: 'withMailboxes', unit: 'ratio' },
     ] as const,
   };
   return repeat(what, options.runs, log, async (index) => {
@@ -334,7 +322,7 @@ export const assured: Scenario = {
       .default(500_000),
     new Option('--rate <n>', 'messages per second in open loop')
       .argParser(integer(1, 1_000_000))
-      .default(GOAL_RATE),
+      .default(RATE),
     new Option('--recover <n>', 'messages that are stored when the broker is restarted')
       .argParser(integer(10, 10_000_000))
       .default(1_000_000),

@@ -53,10 +53,6 @@ const OTHER_FILES = 200;
 /** Hashing is uneven, so a shard may get this many times its share of the agents. */
 const UNEVEN = 1.5;
 
-const GOAL_AGENTS = 10_000;
-const GOAL_BYTES = 8 * 1024;
-const GOAL_CONNECTS = 5000;
-
 interface ConnectionsOptions extends CommonOptions {
   agents: number;
   swarms: number;
@@ -250,23 +246,20 @@ async function run(stage: Stage, options: ConnectionsOptions): Promise<Run> {
   };
 }
 
-function figuresOf(options: ConnectionsOptions): FigureShape[] {
-  const asGoal = options.agents >= GOAL_AGENTS;
-  return [
-    { name: 'memoryEach', unit: 'bytes', goal: asGoal ? { value: GOAL_BYTES, at: 'most' } : null },
-    { name: 'memoryBefore', unit: 'bytes' },
-    { name: 'connects', unit: 'per second', goal: asGoal ? { value: GOAL_CONNECTS, at: 'least' } : null },
-    { name: 'cpuPerConnect', unit: 'us' },
-    { name: 'broadcast', unit: 'ms' },
-    { name: 'broadcastRate', unit: 'per second' },
-    { name: 'heartbeat', unit: 'ms' },
-    { name: 'heartbeatP50', unit: 'us' },
-    { name: 'heartbeatP99', unit: 'us' },
-    { name: 'cpuPerHeartbeat', unit: 'us' },
-    { name: 'silentCores', unit: 'cores' },
-    { name: 'heartbeatCores', unit: 'cores' },
-  ];
-}
+const FIGURES: readonly FigureShape[] = [
+  { name: 'memoryEach', unit: 'bytes' },
+  { name: 'memoryBefore', unit: 'bytes' },
+  { name: 'connects', unit: 'per second' },
+  { name: 'cpuPerConnect', unit: 'us' },
+  { name: 'broadcast', unit: 'ms' },
+  { name: 'broadcastRate', unit: 'per second' },
+  { name: 'heartbeat', unit: 'ms' },
+  { name: 'heartbeatP50', unit: 'us' },
+  { name: 'heartbeatP99', unit: 'us' },
+  { name: 'cpuPerHeartbeat', unit: 'us' },
+  { name: 'silentCores', unit: 'cores' },
+  { name: 'heartbeatCores', unit: 'cores' },
+];
 
 export const connections: Scenario = {
   name: 'connections',
@@ -289,7 +282,7 @@ export const connections: Scenario = {
         'broadcasts per run': BROADCASTS - 1,
         ...shardConditions(options),
       },
-      figures: figuresOf(options),
+      figures: FIGURES,
     };
     const result = await repeat(what, options.runs, log, () =>
       onStage(setupOf('flowbus', options), (stage) => run(stage, options)),

@@ -22,9 +22,6 @@ const TIMEOUT = 60_000;
 /** A run gets a note if its delivered rate is off by more than this fraction. */
 const RATE_TOLERANCE = 0.05;
 
-const GOAL_MEMORY = 100 * 1024 * 1024;
-const GOAL_MULTIPLE = 1.5;
-
 interface CoresOptions extends Omit<BesideOptions, 'shards'> {
   shards: readonly number[];
   rate: readonly number[];
@@ -93,17 +90,10 @@ function taskOf(rate: number, options: CoresOptions): Task {
     figures: [
       { name: 'cpuPerDelivery', unit: 'ns' },
       { name: 'delivered', unit: 'per second' },
-      { name: 'memoryBefore', unit: 'bytes', goal: { value: GOAL_MEMORY, at: 'most' } },
+      { name: 'memoryBefore', unit: 'bytes' },
       { name: 'shards', unit: 'count' },
     ],
-    compared: [
-      {
-        name: 'cpuPerDelivery',
-        better: 'less',
-        multiple: 'cpuMultiple',
-        goals: { nats: { value: GOAL_MULTIPLE, at: 'most' } },
-      },
-    ],
+    compared: [{ name: 'cpuPerDelivery', better: 'less', multiple: 'cpuMultiple' }],
     without: [],
     run: (setup, index) => onStage(setup, (stage) => run(stage, rate, lengths, index)),
   };

@@ -36,8 +36,8 @@ const FIGURES: readonly FigureShape[] = [
   { name: 'p50', unit: 'us' },
   { name: 'p99', unit: 'us' },
   { name: 'max', unit: 'us' },
-  { name: 'p99OverEmpty', unit: 'ratio', goal: { value: 1.5, at: 'most' } },
-  { name: 'longTurns', unit: 'count', goal: { value: 0, at: 'most' } },
+  { name: 'p99OverEmpty', unit: 'ratio' },
+  { name: 'longTurns', unit: 'count' },
   { name: 'stolen', unit: 'percent' },
 ];
 
@@ -82,7 +82,7 @@ function fill(
 async function onNode(stage: Stage, measure: Measure, options: CrowdedOptions): Promise<void> {
   await measure('empty');
   const crowd = await stage.role<CrowdOperations>('crowd');
-  // The broker is still empty. If this case misses the goal, so will a chore that needs a core, such as a takeover.
+  // The broker is still empty. So this case shows what any use of a core costs on this machine.
   await measure('busy neighbour', () => crowd.ask('spin', lengthOf(options), FILL_TIMEOUT));
   await fill(crowd, stage, options);
   await measure('full');

@@ -102,11 +102,11 @@ function simulate(count: number, options: DirectoryOptions, index: number): Run 
 }
 
 const FIGURES: readonly FigureShape[] = [
-  { name: 'join', unit: 'ms', goal: { value: 5000, at: 'most' } },
-  { name: 'settle', unit: 'ms', goal: { value: 5000, at: 'most' } },
+  { name: 'join', unit: 'ms' },
+  { name: 'settle', unit: 'ms' },
   { name: 'dead', unit: 'ms' },
-  { name: 'back', unit: 'ms', goal: { value: 5000, at: 'most' } },
-  { name: 'heal', unit: 'ms', goal: { value: 5000, at: 'most' } },
+  { name: 'back', unit: 'ms' },
+  { name: 'heal', unit: 'ms' },
   { name: 'quiet', unit: 'bytes' },
   { name: 'busy', unit: 'bytes' },
   { name: 'cut', unit: 'bytes' },

@@ -24,7 +24,7 @@ const FIGURES: readonly FigureShape[] = [
   { name: 'p50', unit: 'us' },
   { name: 'p99', unit: 'us' },
   { name: 'max', unit: 'us' },
-  { name: 'longTurns', unit: 'count', goal: { value: 0, at: 'most' } },
+  { name: 'longTurns', unit: 'count' },
 ];
 
 interface FleetOptions extends CommonOptions {

@@ -18,7 +18,7 @@ const PAUSE = 100;
 
 const FIGURES: readonly FigureShape[] = [
   { name: 'p50', unit: 'us' },
-  { name: 'p99', unit: 'us', goal: { value: 10_000, at: 'most' } },
+  { name: 'p99', unit: 'us' },
   { name: 'max', unit: 'us' },
   { name: 'longTurns', unit: 'count' },
   { name: 'attempts', unit: 'per second' },

@@ -28,7 +28,7 @@ const POLL_INTERVAL = 25;
 const TIMEOUT = 60_000;
 
 const FIGURES: readonly FigureShape[] = [
-  { name: 'spreadAfter', unit: 'us', goal: { value: 1_000_000, at: 'most' } },
+  { name: 'spreadAfter', unit: 'us' },
   { name: 'p50', unit: 'us' },
   { name: 'p99', unit: 'us' },
   { name: 'max', unit: 'us' },

@@ -6,7 +6,6 @@ import {
   accountOf,
   type CommonOptions,
   type FigureShape,
-  type Goal,
   type Run,
   repeat,
   type Scenario,
@@ -24,11 +23,6 @@ const LEAD_TIME = 50;
 
 /** How long the publisher may overrun its schedule (ms). */
 const TIMEOUT = 60_000;
-
-/** The goals (µs) apply to this payload size, up to this rate. */
-const GOAL_PAYLOAD = 64;
-const GOAL_RATE = 100_000;
-const GOALS: Readonly<Record<string, number>> = { p50: 150, p95: 500, p99: 1000, jitter: 100 };
 
 export interface LatencyOptions extends CommonOptions {
   rate: readonly number[];
@@ -103,19 +97,14 @@ export async function runPace(
   };
 }
 
-function figuresOf({ rate, payload, load }: Pace): FigureShape[] {
-  const asGoal = rate <= GOAL_RATE && payload === GOAL_PAYLOAD && load === 0;
-  const goalOf = (name: string): Goal | null =>
-    asGoal && name in GOALS ? { value: GOALS[name], at: 'most' } : null;
-  return [
-    ...['p50', 'p95', 'p99', 'p999', 'max', 'jitter', 'latenessP50', 'latenessP99'].map(
-      (name): FigureShape => ({ name, unit: 'us', goal: goalOf(name) }),
-    ),
-    { name: 'cpuPerDelivery', unit: 'ns' },
-    { name: 'batch', unit: 'count' },
-    { name: 'acrossShards', unit: 'count' },
-  ];
-}
+const FIGURES: readonly FigureShape[] = [
+  ...['p50', 'p95', 'p99', 'p999', 'max', 'jitter', 'latenessP50', 'latenessP99'].map(
+    (name): FigureShape => ({ name, unit: 'us' }),
+  ),
+  { name: 'cpuPerDelivery', unit: 'ns' },
+  { name: 'batch', unit: 'count' },
+  { name: 'acrossShards', unit: 'count' },
+];
 
 export const latency: Scenario = {
   name: 'latency',
@@ -145,7 +134,7 @@ export const latency: Scenario = {
           'measured s': options.seconds ?? SECONDS,
           ...shardConditions(options),
         },
-        figures: figuresOf(pace),
+        figures: FIGURES,
       };
       results.push(
         await repeat(what, options.runs, log, (index) =>

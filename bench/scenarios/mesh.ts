@@ -3,7 +3,7 @@ import { randomBytes } from 'node:crypto';
 import { Option } from 'commander';
 import { type BesideOptions, installedBuses, runBeside, type Task } from '../beside.js';
 import { integer, names, natsServersFlag, payloadFlag } from '../flags.js';
-import type { FigureShape, Goal, Result, Scenario } from '../scenario.js';
+import type { FigureShape, Result, Scenario } from '../scenario.js';
 import { onStage, type Setup } from '../stage.js';
 import { runPace } from './latency.js';
 import { runLoad } from './throughput.js';
@@ -11,10 +11,8 @@ import { runLoad } from './throughput.js';
 const TASK_NAMES = ['throughput', 'latency'] as const;
 type TaskName = (typeof TASK_NAMES)[number];
 
-/** The goals apply to this payload size, burst and rate. */
-const GOAL_PAYLOAD = 64;
-const GOAL_BURST = 256;
-const GOAL_RATE = 10_000;
+const BURST = 256;
+const RATE = 10_000;
 
 /** Seconds. The JIT compilers must settle. For latency, the garbage of the start must be collected too. */
 const WARMUP: Readonly<Record<TaskName, number>> = { throughput: 5, latency: 10 };
@@ -55,15 +53,10 @@ function conditionsOf(options: MeshOptions): Task['conditions'] {
 
 function throughputTask(options: MeshOptions): Task {
   const { payload, burst } = options;
-  const asGoal = payload === GOAL_PAYLOAD && burst === GOAL_BURST;
   return {
     name: 'throughput',
     conditions: { ...conditionsOf(options), 'messages per burst': burst },
-    figures: [
-      { name: 'delivered', unit: 'per second', goal: asGoal ? { value: 500_000, at: 'least' } : null },
-      { name: 'published', unit: 'per second' },
-      ...COSTS,
-    ],
+    figures: [{ name: 'delivered', unit: 'per second' }, { name: 'published', unit: 'per second' }, ...COSTS],
     compared: [
       { name: 'delivered', better: 'more' },
       { name: 'cpuPerDelivery', better: 'less' },
@@ -79,9 +72,6 @@ function throughputTask(options: MeshOptions): Task {
 /** Measures on one node and on two, in alternating order. The difference is the added latency. */
 function latencyTask(options: MeshOptions): Task {
   const { payload, rate } = options;
-  const asGoal = payload === GOAL_PAYLOAD && rate <= GOAL_RATE;
-  const asQuick: Goal = { value: 1, at: 'least' };
-  const goals = asGoal ? { nats: asQuick } : {};
   const pace = { rate, payload, load: 0 };
   return {
     name: `latency at ${rate}/s`,
@@ -96,8 +86,8 @@ function latencyTask(options: MeshOptions): Task {
       ...COSTS,
     ],
     compared: [
-      { name: 'p50', better: 'less', goals },
-      { name: 'p99', better: 'less', goals },
+      { name: 'p50', better: 'less' },
+      { name: 'p99', better: 'less' },
       { name: 'cpuPerDelivery', better: 'less' },
     ],
     without: [],
@@ -142,10 +132,10 @@ export const mesh: Scenario = {
     payloadFlag(),
     new Option('--burst <n>', 'messages published per turn of the event loop')
       .argParser(integer(1, 100_000))
-      .default(GOAL_BURST),
+      .default(BURST),
     new Option('--rate <n>', 'messages per second in open loop')
       .argParser(integer(1, 1_000_000))
-      .default(GOAL_RATE),
+      .default(RATE),
     new Option('--secret', 'give the flowbus nodes a mesh secret, which adds a second encryption').default(
       false,
     ),

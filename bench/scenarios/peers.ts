@@ -2,8 +2,8 @@
 import { Option } from 'commander';
 import { type BesideOptions, installedBuses, runBeside, type Task } from '../beside.js';
 import { BUS_NAMES, type BusName } from '../buses/bus.js';
-import { names, natsServersFlag } from '../flags.js';
-import type { CommonOptions, Goal, Result, Run, Scenario } from '../scenario.js';
+import { names, natsServersFlag, payloadFlag } from '../flags.js';
+import type { Result, Run, Scenario } from '../scenario.js';
 import { onStage, type Stage } from '../stage.js';
 import { runPace } from './latency.js';
 import { runRequests } from './request.js';
@@ -12,22 +12,18 @@ import { runLoad } from './throughput.js';
 interface PeersOptions extends BesideOptions {
   buses: readonly BusName[];
   tasks: readonly string[];
+  payload: number;
 }
 
 /** A task that needs one stage per run. */
 interface PeersTask extends Omit<Task, 'run' | 'conditions'> {
-  run(stage: Stage, options: CommonOptions, index: number): Promise<Run>;
+  run(stage: Stage, options: PeersOptions, index: number): Promise<Run>;
 }
 
-const PAYLOAD = 64;
 /** Messages per turn of the publisher's event loop. */
 const BURST = 256;
 /** A rate that most buses can sustain on a small machine (messages per second). */
 const RATE = 10_000;
-
-function atLeast(value: number): Goal {
-  return { value, at: 'least' };
-}
 
 function load(publishers: number, subscribers: number, burst: number): PeersTask {
   return {
@@ -39,13 +35,13 @@ function load(publishers: number, subscribers: number, burst: number): PeersTask
       { name: 'shards', unit: 'count' },
     ],
     compared: [
-      { name: 'delivered', better: 'more', goals: { 'nats-go': atLeast(2) } },
+      { name: 'delivered', better: 'more' },
       { name: 'cpuPerDelivery', better: 'less' },
     ],
     // The Go client batches by itself, and has no event loop to set the size of a burst.
     without: burst === 1 ? ['nats-go'] : [],
     run: (stage, options, index) =>
-      runLoad(stage, { publishers, subscribers, payload: PAYLOAD, burst, topics: 1 }, options, index),
+      runLoad(stage, { publishers, subscribers, payload: options.payload, burst, topics: 1 }, options, index),
   };
 }
 
@@ -57,11 +53,12 @@ const TASKS: readonly PeersTask[] = [
     name: `latency at ${RATE}/s`,
     figures: ['p50', 'p95', 'p99', 'p999', 'jitter'].map((name) => ({ name, unit: 'us' })),
     compared: [
-      { name: 'p50', better: 'less', goals: { nats: atLeast(1.3) } },
-      { name: 'p99', better: 'less', goals: { nats: atLeast(1) } },
+      { name: 'p50', better: 'less' },
+      { name: 'p99', better: 'less' },
     ],
     without: ['nats-go'],
-    run: (stage, options, index) => runPace(stage, { rate: RATE, payload: PAYLOAD, load: 0 }, options, index),
+    run: (stage, options, index) =>
+      runPace(stage, { rate: RATE, payload: options.payload, load: 0 }, options, index),
   },
   {
     name: 'request',
@@ -72,10 +69,11 @@ const TASKS: readonly PeersTask[] = [
     ],
     compared: [
       { name: 'requests', better: 'more' },
-      { name: 'p50', better: 'less', goals: { nats: atLeast(1.3) } },
+      { name: 'p50', better: 'less' },
     ],
     without: ['nats-go', 'redis', 'mosquitto', 'aedes'],
-    run: (stage, options, index) => runRequests(stage, { outstanding: 1, payload: PAYLOAD }, options, index),
+    run: (stage, options, index) =>
+      runRequests(stage, { outstanding: 1, payload: options.payload }, options, index),
   },
 ];
 
@@ -92,6 +90,7 @@ export const peers: Scenario = {
     new Option('--tasks <list>', `tasks to run: ${TASK_NAMES.join(', ')}`)
       .argParser(names(TASK_NAMES))
       .default(TASK_NAMES, 'all'),
+    payloadFlag(),
     natsServersFlag(),
   ],
   async run(options: PeersOptions, log) {
@@ -101,7 +100,7 @@ export const peers: Scenario = {
     for (const task of TASKS.filter(({ name }) => options.tasks.includes(name))) {
       const whole: Task = {
         ...task,
-        conditions: { 'payload bytes': PAYLOAD },
+        conditions: { 'payload bytes': options.payload },
         run: (setup, index) => onStage(setup, (stage) => task.run(stage, options, index)),
       };
       results.push(...(await runBeside('peers', whole, buses, options.runs, log)));

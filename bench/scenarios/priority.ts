@@ -31,8 +31,6 @@ const TIMEOUT = 60_000;
 /** Messages per turn of a flooder's event loop. */
 const BURST = 256;
 
-const GOAL_P99 = 2000;
-
 interface PriorityOptions extends CommonOptions {
   rate: number;
   payload: number;
@@ -161,9 +159,7 @@ async function run(stage: Stage, flood: Flood, options: PriorityOptions, index: 
 
 function figuresOf(flooded: boolean): FigureShape[] {
   return [
-    { name: 'p50', unit: 'us' },
-    { name: 'p99', unit: 'us', goal: flooded ? { value: GOAL_P99, at: 'most' } : null },
-    ...['p999', 'max', 'latenessP99'].map((name): FigureShape => ({ name, unit: 'us' })),
+    ...['p50', 'p99', 'p999', 'max', 'latenessP99'].map((name): FigureShape => ({ name, unit: 'us' })),
     ...(flooded
       ? ([
           { name: 'background', unit: 'per second' },

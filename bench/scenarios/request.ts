@@ -18,8 +18,6 @@ const WARMUP = 1;
 /** How long the last answers may take after the run (ms). */
 const TIMEOUT = 60_000;
 
-const GOAL_P50 = 120;
-
 export interface RequestOptions extends CommonOptions {
   outstanding: readonly number[];
   payload: number;
@@ -67,14 +65,11 @@ export async function runRequests(
   };
 }
 
-function figuresOf(outstanding: number): FigureShape[] {
-  return [
-    { name: 'requests', unit: 'per second' },
-    { name: 'p50', unit: 'us', goal: outstanding === 1 ? { value: GOAL_P50, at: 'most' } : null },
-    ...['p95', 'p99', 'p999', 'max', 'cpuPerRequest'].map((name): FigureShape => ({ name, unit: 'us' })),
-    { name: 'acrossShards', unit: 'count' },
-  ];
-}
+const FIGURES: readonly FigureShape[] = [
+  { name: 'requests', unit: 'per second' },
+  ...['p50', 'p95', 'p99', 'p999', 'max', 'cpuPerRequest'].map((name): FigureShape => ({ name, unit: 'us' })),
+  { name: 'acrossShards', unit: 'count' },
+];
 
 export const request: Scenario = {
   name: 'request',
@@ -99,7 +94,7 @@ export const request: Scenario = {
           'measured s': options.seconds ?? SECONDS,
           ...shardConditions(options),
         },
-        figures: figuresOf(outstanding),
+        figures: FIGURES,
       };
       results.push(
         await repeat(what, options.runs, log, (index) =>

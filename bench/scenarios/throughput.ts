@@ -10,7 +10,6 @@ import {
   accountOf,
   type CommonOptions,
   type FigureShape,
-  type Goal,
   type Run,
   repeat,
   type Scenario,
@@ -23,9 +22,7 @@ const SECONDS = 4;
 /** Long enough for the JIT compilers of all processes to settle (s). */
 const WARMUP = 5;
 
-/** The goals apply to this payload size and this burst. */
-const GOAL_PAYLOAD = 64;
-const GOAL_BURST = 256;
+const BURST = 256;
 
 /** One case: how many publishers send which messages to how many subscribers. */
 export interface Load {
@@ -124,31 +121,14 @@ export async function runLoad(stage: Stage, load: Load, options: CommonOptions, 
   };
 }
 
-/** The goals for this load, if it has any. */
-function goalsOf({ publishers, subscribers, payload, burst, topics }: Load): Record<string, Goal> {
-  if (publishers !== 1 || payload !== GOAL_PAYLOAD || burst !== GOAL_BURST) return {};
-  const rate = (value: number): Goal => ({ value, at: 'least' });
-  const cost = (value: number): Goal => ({ value, at: 'most' });
-  if (topics === 10_000 && subscribers === 1) return { delivered: rate(1_500_000) };
-  if (topics !== 1) return {};
-  if (subscribers === 1) return { delivered: rate(3_500_000), cpuPerDelivery: cost(150) };
-  if (subscribers === 10) return { delivered: rate(10_000_000), cpuPerDelivery: cost(60) };
-  return {};
-}
-
-function figuresOf(load: Load): FigureShape[] {
-  const goals = goalsOf(load);
-  return (
-    [
-      ['delivered', 'per second'],
-      ['published', 'per second'],
-      ['cpuPerDelivery', 'ns'],
-      ['batch', 'count'],
-      ['acrossShards', 'count'],
-      ['shards', 'count'],
-    ] as const
-  ).map(([name, unit]) => ({ name, unit, goal: goals[name] ?? null }));
-}
+const FIGURES: readonly FigureShape[] = [
+  { name: 'delivered', unit: 'per second' },
+  { name: 'published', unit: 'per second' },
+  { name: 'cpuPerDelivery', unit: 'ns' },
+  { name: 'batch', unit: 'count' },
+  { name: 'acrossShards', unit: 'count' },
+  { name: 'shards', unit: 'count' },
+];
 
 function conditionsOf(load: Load, options: CommonOptions): Record<string, string | number> {
   return {
@@ -191,7 +171,7 @@ export const throughput: Scenario = {
       'messages published per turn of the event loop, a case for each; 1: no batching',
     )
       .argParser(integers(1, 100_000))
-      .default([GOAL_BURST], String(GOAL_BURST)),
+      .default([BURST], String(BURST)),
     new Option('--topics <n>', 'number of topics, used in random order')
       .argParser(integer(1, 1_000_000))
       .default(1),
@@ -203,7 +183,7 @@ export const throughput: Scenario = {
         scenario: 'throughput',
         case: `${load.publishers}→${load.subscribers}`,
         conditions: conditionsOf(load, options),
-        figures: figuresOf(load),
+        figures: FIGURES,
       };
       results.push(
         await repeat(what, options.runs, log, (index) =>

@@ -97,7 +97,6 @@ describe('the bench', function () {
     assert.ok(figure(report.results[0], 'batch') > 1);
     assert.match(out, /throughput 1→3\n.*payload bytes: 64/);
     assert.match(out, /messages lost: 0 of \d+/);
-    assert.match(out, /NOT MET|met/);
     const chart = join(own, 'throughput-throughput.svg');
     assert.ok(out.includes(`chart: ${chart}\n`));
     assert.match(readFileSync(chart, 'utf8'), /^<svg [\s\S]*1→3[\s\S]*<\/svg>\n$/);
@@ -200,17 +199,18 @@ describe('the bench', function () {
   it('peers: counts the messages of the Go client on each nats-server', async function () {
     if (NATS_SERVER === '') this.skip();
     const servers = ['--buses', 'nats-go', '--nats-servers', NATS_SERVER];
-    const { code, out, err } = await run(['peers', ...TINY, ...servers, '--tasks', '1→1', '--json']);
+    const task = ['--tasks', '1→1', '--payload', '4096'];
+    const { code, out, err } = await run(['peers', ...TINY, ...servers, ...task, '--json']);
     assert.equal(code, 0, err);
     if (err.includes('nats-go is skipped')) this.skip();
     const [, first, second, ...ratios] = (JSON.parse(out) as Report).results;
     for (const result of [first, second]) {
       checkResult(result, 'peers', '1→1', ['delivered', 'published', 'cpuPerDelivery']);
       assert.match(String(result.conditions.version), /^\d\S+ \(nats\.go \d\S+\)$/);
+      assert.equal(result.conditions['payload bytes'], 4096);
     }
     assert.equal(ratios.length, 2);
     assert.equal(ratios[1].case, `1→1: flowbus against nats-go ${second.conditions.version}`);
-    assert.deepEqual(ratios[1].figures[0].goal, { value: 2, at: 'least' });
   });
 
   it('growth: measures a node that starts shards by need, and one that has them all', async () => {
@@ -235,7 +235,6 @@ describe('the bench', function () {
     // CPU time grows in steps of 10 ms, so a run this short may read zero.
     const [ours, theirs] = [two, nats].map((result) => figure(result, 'cpuPerDelivery'));
     assert.equal(ratio.figures[0].median, ours * theirs === 0 ? null : ours / theirs);
-    assert.deepEqual(ratio.figures[0].goal, { value: 1.5, at: 'most' });
   });
 
   it('kills: kills a shard in each period, and accounts for every request', async () => {

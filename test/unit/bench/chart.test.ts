@@ -14,7 +14,7 @@ const MACHINE = {
   changed: true,
 };
 
-function figure(name: string, unit: FigureShape['unit'], runs: (number | null)[], goal?: number): Figure {
+function figure(name: string, unit: FigureShape['unit'], runs: (number | null)[]): Figure {
   const known = runs.filter((value) => value !== null).sort((a, b) => a - b);
   const unknown = known.length < runs.length;
   return {
@@ -24,8 +24,6 @@ function figure(name: string, unit: FigureShape['unit'], runs: (number | null)[]
     median: unknown ? null : known[known.length >> 1],
     min: unknown ? null : known[0],
     max: unknown ? null : known[known.length - 1],
-    goal: goal === undefined ? null : { value: goal, at: 'most' },
-    met: goal === undefined || unknown ? null : known[known.length >> 1] <= goal,
   };
 }
 
@@ -44,12 +42,12 @@ function result(scenario: string, of: string, figures: Figure[], more: Partial<R
 
 function percentiles(factor: number): Figure[] {
   return ['p50', 'p95', 'p99', 'p999'].map((name, index) =>
-    figure(name, 'us', [factor * 10 ** index, factor * 20 * 10 ** index], name === 'p50' ? 100 : undefined),
+    figure(name, 'us', [factor * 10 ** index, factor * 20 * 10 ** index]),
   );
 }
 
 const RESULTS: readonly Result[] = [
-  result('throughput', '1→1', [figure('delivered', 'per second', [3e6, 4e6, 5e6], 3.5e6)]),
+  result('throughput', '1→1', [figure('delivered', 'per second', [3e6, 4e6, 5e6])]),
   result('throughput', '1→10', [
     figure('delivered', 'per second', [9e6]),
     figure('batch', 'count', [null, 2]),
@@ -128,11 +126,10 @@ describe('the charts', () => {
     assert.match(svgOf('latency'), /P50.*P95.*P99.*P99\.9/s);
   });
 
-  it('mark goals and spread, and report lost messages', () => {
-    assert.equal(svgOf('throughput').match(/fill="#c2410c"/g)?.length, 1);
+  it('mark the spread, and report lost messages', () => {
     // One dot for each run that has a value.
     assert.equal(svgOf('throughput').match(/<path[^>]* fill="#1f2933"/g)?.length, 3 + 1 + 1);
-    assert.match(svgOf('throughput'), /3\.00 M\/s – 5\.00 M\/s.*≤ 3\.50 M\/s {2}NOT MET/s);
+    assert.match(svgOf('throughput'), /3\.00 M\/s – 5\.00 M\/s/);
     assert.match(svgOf('peers-1-to-1'), /socket\.io[^<]*: 12 of 100 messages lost, 0 repeated/);
     assert.doesNotMatch(svgOf('throughput'), /messages lost/);
   });

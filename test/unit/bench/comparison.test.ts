@@ -33,8 +33,6 @@ function reportOf(values: Record<string, number | null>): Report {
     median: value,
     min: value,
     max: value,
-    goal: null,
-    met: null,
   }));
   const account = { expected: 1, received: 1, lost: 0, repeated: 0 };
   const result = { scenario: 'throughput', case: '1→1', conditions: {}, figures, account, notes: [] };

@@ -26,8 +26,6 @@ const RESULT: Result = {
       median: 500,
       min: 400,
       max: 600,
-      goal: { value: 450, at: 'most' },
-      met: false,
     },
     {
       name: 'batch',
@@ -36,8 +34,6 @@ const RESULT: Result = {
       median: null,
       min: null,
       max: null,
-      goal: null,
-      met: null,
     },
   ],
   account: { expected: 100, received: 99, lost: 1, repeated: 0 },
@@ -57,10 +53,10 @@ describe('the report', () => {
     assert.equal(formatValue(null, 'ms'), 'unknown');
   });
 
-  it('reports a missed goal and lost messages', () => {
+  it('reports the spread and lost messages', () => {
     const lines = resultLines(RESULT);
     assert.equal(lines[1], '  messages per s: 20000 · runs: 2');
-    assert.match(lines[3], /^ {2}latency P50 +500 µs +400 µs +600 µs +≤ 450 µs {2}NOT MET$/);
+    assert.match(lines[3], /^ {2}latency P50 +500 µs +400 µs +600 µs$/);
     assert.match(lines[4], /^ {2}frames per batch from agents +unknown +unknown +unknown$/);
     assert.equal(lines[5], '  messages lost: 1 of 100');
     assert.equal(lines[6], '  note: something to know');
@@ -74,11 +70,11 @@ describe('the report', () => {
     assert.match(machineLines({ ...MACHINE, commit: null })[1], /commit unknown$/);
   });
 
-  it('fails for lost or repeated messages and refused scenarios, but not for missed goals', () => {
+  it('fails for lost or repeated messages and refused scenarios', () => {
     const complete = { expected: 100, received: 100, lost: 0, repeated: 0 };
-    const missed = { ...RESULT, account: complete };
-    assert.equal(isFailure(makeReport(MACHINE, [missed], [])), false);
-    assert.equal(isFailure(makeReport(MACHINE, [missed], ['no files'])), true);
+    const whole = { ...RESULT, account: complete };
+    assert.equal(isFailure(makeReport(MACHINE, [whole], [])), false);
+    assert.equal(isFailure(makeReport(MACHINE, [whole], ['no files'])), true);
     const twice = { ...RESULT, account: { ...complete, repeated: 1 } };
     assert.equal(isFailure(makeReport(MACHINE, [twice], [])), true);
   });

@@ -6,8 +6,8 @@ const CASE = {
   case: '1→2',
   conditions: { 'payload bytes': 64 },
   figures: [
-    { name: 'fast', unit: 'per second' as const, goal: { value: 20, at: 'least' as const } },
-    { name: 'slow', unit: 'us' as const, goal: { value: 19, at: 'most' as const } },
+    { name: 'fast', unit: 'per second' as const },
+    { name: 'slow', unit: 'us' as const },
     { name: 'free', unit: 'count' as const },
   ],
 };
@@ -29,11 +29,9 @@ describe('a scenario', () => {
       (line) => told.push(line),
       async (index) => runWith([30, 10, 20][index], index, 0),
     );
-    const [fast, slow, free] = result.figures;
+    const [fast] = result.figures;
     assert.deepEqual(fast.runs, [30, 10, 20]);
-    assert.deepEqual([fast.median, fast.min, fast.max, fast.met], [20, 10, 30, true]);
-    assert.equal(slow.met, false);
-    assert.equal(free.met, null);
+    assert.deepEqual([fast.median, fast.min, fast.max], [20, 10, 30]);
     assert.deepEqual(told, ['example 1→2: run 1 of 3', 'example 1→2: run 2 of 3', 'example 1→2: run 3 of 3']);
     assert.deepEqual(result.notes, ['the same note']);
   });
