@@ -190,7 +190,6 @@ export class Dispatcher {
   }
 
   #dispatchFrom(home: Home, now: number, wall: number): void {
-    if (home.isSuspended) return;
     // Messages that were given back may go to another consumer.
     do this.#fill(home, now, wall);
     while (!this.#handOver(home));
@@ -203,6 +202,8 @@ export class Dispatcher {
       if (entry === null) break;
       this.#write(home, entry, wall);
     }
+    // A consumer that came back gets its own tasks even during a move, or it could not ack them.
+    if (home.isSuspended) return;
     while (mailbox.waiting > 0 && this.#work > 0) {
       const { expired } = home;
       const next = mailbox.nextConsumer(now);

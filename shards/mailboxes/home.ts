@@ -45,6 +45,7 @@ import { withDefaults } from './home-record.js';
 import type { Integrity } from './mailbox-writer.js';
 import type { Mailboxes } from './mailboxes.js';
 import type { Destination } from './pending-write.js';
+import { FOLLOW_WAIT } from './relocation/passed-leases.js';
 import type { MailboxReplica } from './relocation/replica.js';
 
 /**
@@ -420,14 +421,14 @@ export class Home implements MailboxOwner, Destination, MailboxKeeper {
     const { from, topic, bytes, start, end } = entry;
     if (!integrity.holds(from, topic, bytes, start, end)) this.onDead(entry, 'checksum');
     else if (entry.size > this.#largest) this.onDead(entry, 'too-large');
-    else if (entry.heir !== null && this.#resumeWindow > 0)
+    else if (entry.heir !== null && (this.isRestoring || this.#resumeWindow > 0))
       this.mailbox.putTaken(entry, Number.POSITIVE_INFINITY);
     else this.put(entry, wall);
   }
 
-  /** Begins the wait for the consumers of the messages that `takeBack` found in flight. */
+  /** After a takeover, begins the wait for the consumers of the messages that `takeBack` found in flight. */
   awaitConsumers(): void {
-    this.mailbox.awaitAll(performance.now() + this.#resumeWindow);
+    this.mailbox.awaitAll(performance.now() + Math.max(this.#resumeWindow, FOLLOW_WAIT));
   }
 
   /** Journals that `consumer` got `count` messages from offset `first` on. */

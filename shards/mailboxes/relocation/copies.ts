@@ -48,7 +48,7 @@ export class Copy implements MailboxKeeper, Destination {
   isEnded: boolean;
   /** Resolves when all messages that have left the mailbox are removed here. */
   trimmed: Promise<void> | null;
-  /** Null unless its home has stopped with tasks in flight. */
+  /** Null unless its home stops or retires with tasks in flight. */
   leases: PassedLeases | null;
   /** Offsets that still have to be removed. */
   readonly #unwanted: Fifo<OffsetRange>;
@@ -308,7 +308,8 @@ export class Copies {
     copy.record = record;
     copy.lastQuestion = ++this.#questions;
     copy.home = home;
-    copy.leases = null;
+    // A home that goes on serving has outdated the leases that it sent.
+    if (!takesOver) copy.leases = null;
     copy.keep(keeps);
     copy.write();
     if (takesOver) this.#promote(copy, isFresh);

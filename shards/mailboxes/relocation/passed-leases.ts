@@ -1,14 +1,30 @@
 /**
- * A stopping home tells its copy which consumers hold its tasks. When the copy takes over, those tasks wait for
- * their consumers. Otherwise each restart of a node would run them twice.
+ * A home whose node stops or retires tells its copy which consumers hold its tasks. When the copy takes over,
+ * those tasks wait for their consumers. Otherwise they would start on a second consumer.
  */
 import { Consumer } from '../../../lib/queues/consumer.js';
 import type { Mailbox } from '../../../lib/queues/mailbox.js';
 import type { Lease } from '../../control/consume-spec.js';
 
-/** A stopping shard sends at most this many requests, with this many leases each. Further tasks are redelivered. */
+/**
+ * A copy takes at most this many requests, with this many leases each. A stopping shard sends no more than that
+ * for all its mailboxes, and further tasks are redelivered.
+ */
 export const MAX_LEASE_REQUESTS = 1024;
 export const LEASES_PER_REQUEST = 128;
+/** Connected consumers follow a mailbox to its new node within this time (ms). */
+export const FOLLOW_WAIT = 5000;
+
+/**
+ * Whether all tasks in flight can move without running twice. The new home sends each to its consumer again. The
+ * SDK recognises such a repeat, but a JSON client may not.
+ */
+export function canPassLeases({ inFlight, knownConsumers }: Mailbox): boolean {
+  return (
+    inFlight <= MAX_LEASE_REQUESTS * LEASES_PER_REQUEST &&
+    knownConsumers.every((consumer) => consumer.confirms || consumer.inFlight === 0)
+  );
+}
 
 export function leasesOf({ knownConsumers }: Mailbox): Lease[] {
   const found: Lease[] = [];

@@ -155,20 +155,26 @@ export class Replication {
   handOver(replica: MailboxReplica): void {
     if (!replica.isWhole || replica.held.size !== 0 || replica.asking !== 0) return;
     replica.home.isHandedOver = true;
+    this.#passLeasesOf(replica, MAX_LEASE_REQUESTS);
     this.#ask(replica);
   }
 
   /** Call this when the node stops. See passed-leases.ts. */
   passLeases(): void {
     let left = MAX_LEASE_REQUESTS;
-    for (const replica of this.#replicas.values()) {
-      const { home, isWhole } = replica;
-      if (!isWhole || home.mailbox.inFlight === 0) continue;
-      // An older node ignores `leases`, so the rest must be a valid request.
-      const request = { record: this.#recordOf(home), keeps: replica.keeps(), avoid: null };
-      for (const leases = leasesOf(home.mailbox); leases.length > 0 && left > 0; left--)
-        this.#tell(0, { ...request, leases: leases.splice(0, LEASES_PER_REQUEST) });
-    }
+    for (const replica of this.#replicas.values()) left -= this.#passLeasesOf(replica, left);
+  }
+
+  /** Sends at most `most` requests, and returns their number. */
+  #passLeasesOf(replica: MailboxReplica, most: number): number {
+    const { home, isWhole } = replica;
+    if (!isWhole || home.mailbox.inFlight === 0) return 0;
+    // An older node ignores `leases`, so the rest must be a valid request.
+    const request = { record: this.#recordOf(home), keeps: replica.keeps(), avoid: null };
+    let sent = 0;
+    for (const leases = leasesOf(home.mailbox); leases.length > 0 && sent < most; sent++)
+      this.#tell(0, { ...request, leases: leases.splice(0, LEASES_PER_REQUEST) });
+    return sent;
   }
 
   /** Resolves when the copy is whole, or when the wait for it has timed out. */

@@ -1,7 +1,7 @@
 /**
  * A node that leaves its cluster for good moves its mailboxes to other nodes. Each mailbox gets a whole copy
- * there, and the copy takes over. Just before that the mailbox stops delivering, so no consumer gets a
- * message twice.
+ * there, and the copy takes over. Just before that the mailbox stops delivering. Tasks that still run then stay
+ * with their consumers, see passed-leases.ts.
  *
  * A stuck retirement must not stop publishing. It pauses while too few nodes can take mailboxes, and a
  * mailbox drops a transfer that makes no progress.
@@ -16,11 +16,12 @@ import type { Homes } from '../homes.js';
 import type { MailboxTable } from '../mailbox-table.js';
 import type { Mailboxes } from '../mailboxes.js';
 import type { Copies } from './copies.js';
+import { canPassLeases } from './passed-leases.js';
 import type { Replication } from './replication.js';
 
 /**
- * How long a mailbox waits for its consumers' acks (ms). Its next home redelivers the rest, flagged as
- * repeats.
+ * How long a mailbox waits for its consumers' acks (ms). If tasks are in flight when it moves, its next home
+ * must flag all messages as repeats.
  */
 const ACK_WAIT = 5000;
 /**
@@ -175,7 +176,8 @@ export class Retiring {
     if (replica.isWhole) {
       transfer.suspendedSince ??= clock;
       home.isSuspended = true;
-      if (mailbox.inFlight === 0 || clock - transfer.suspendedSince > ACK_WAIT) {
+      const hasWaited = clock - transfer.suspendedSince > ACK_WAIT;
+      if (mailbox.inFlight === 0 || (hasWaited && canPassLeases(mailbox))) {
         this.#mailboxes.writer.fanOut.finishFor(home.number);
         this.#replication.handOver(replica);
       }

@@ -1,5 +1,7 @@
 import assert from 'node:assert/strict';
+import { NO_OFFSET } from '../../../../lib/wire/delivery.js';
 import type { Node } from '../cluster.js';
+import { publishAssured } from '../two-shards.js';
 import {
   ack,
   answered,
@@ -14,6 +16,7 @@ import {
   open,
   runUntil,
   settingsOf,
+  total,
 } from './mailbox-cluster.js';
 import { OwnTime } from './own-time.js';
 
@@ -219,6 +222,64 @@ describe('a retirement', () => {
     } finally {
       time.end();
     }
+  });
+});
+
+describe('a task that runs while its node retires', () => {
+  eachWithCluster();
+  let time: OwnTime;
+  beforeEach(() => {
+    time = new OwnTime(1);
+  });
+  afterEach(() => time.end());
+
+  /** Ann runs the first task of a key, and Bob is idle. Their mailbox lives on the retiring node `b`. */
+  async function retireUnderAnn(nodes: Node[], confirms: boolean) {
+    const [a, b] = nodes;
+    const [ann, bob] = [open(b, 1, 'ann'), open(a, 2, 'bob')];
+    ann.session.confirms = confirms;
+    const { name, tag, topic } = await groupOn('b', ann);
+    for (const id of ['first', 'second'])
+      publishAssured(b.shards[1], ann.session, topic, id, 0, { key: 'k' });
+    await runUntil(() => ann.sink.got.length === 1);
+    await consume(bob, 'g', name.slice('group:g:'.length));
+    b.shards[0].retire();
+    await pass(20_000);
+    const finish = () => ack(ann, tag, ann.sink.got[0].offset);
+    return { ann, bob, finish, home: () => a.gateway.mailboxes.table.named(name)!.notice.node };
+  }
+
+  async function pass(ms: number): Promise<void> {
+    for (let passed = 0; passed < ms; passed += 1000) {
+      time.pass(1000);
+      await shown(cluster.nodes[0], 'b');
+    }
+  }
+
+  const clusters: Record<string, () => Promise<Node[]>> = {
+    'one replica': () => begin('ab'),
+    'two replicas': () => begin('abc', copiedSettingsOf),
+    'no resumeWindow': () => begin('ab', (name) => ({ ...settingsOf(name), resumeWindow: 0 })),
+  };
+  for (const [what, start] of Object.entries(clusters))
+    it(`stays with its worker and keeps its key, with ${what}`, async () => {
+      const { ann, bob, finish, home } = await retireUnderAnn(await start(), true);
+      assert.notEqual(home(), 'b');
+      assert.deepEqual(
+        [ann.sink.texts, bob.sink.texts, ann.sink.recalls.filter(({ offset }) => offset !== NO_OFFSET)],
+        [['first', 'first'], [], []],
+      );
+      assert.equal(ann.sink.got[1].offset, ann.sink.got[0].offset);
+      await finish();
+      assert.deepEqual([ann.sink.texts.at(-1), total()], ['second', 1]);
+    });
+
+  it('delays the move if its worker would not recognise a repeat', async () => {
+    const { ann, bob, finish, home } = await retireUnderAnn(await begin('ab'), false);
+    assert.equal(home(), 'b');
+    await finish();
+    await pass(2000);
+    assert.deepEqual([home(), [...ann.sink.texts, ...bob.sink.texts]], ['a', ['first', 'second']]);
   });
 });
 
