@@ -182,7 +182,7 @@ function isValue(bytes: Uint8Array, at: number): boolean {
 }
 
 /** The arrival time of the expiring frame at `at`. */
-function stampOf({ marks }: Chunk, at: number): number {
+export function stampOf({ marks }: Chunk, at: number): number {
   let stamp = 0;
   for (let i = 0; marks !== null && i < marks.length && marks[i] <= at; i += 2) stamp = marks[i + 1];
   return stamp;

@@ -12,6 +12,7 @@ import type { Session } from '../routing/session.js';
 import type { MovedAgent, Sink } from '../routing/sink.js';
 import type { Guard } from '../security/guard.js';
 import type { TokenWatch } from '../security/token-watch.js';
+import { restoreBacklog } from './backlog.js';
 
 /**
  * A session ends if its socket has not moved this long after the cut (ms). By then the primary has replaced
@@ -98,6 +99,7 @@ export class Arrivals {
     exchange.counters[C.handovers]++;
     exchange.topicIds.learn(agent.ids);
     batch.expected.delete(session);
+    if (agent.backlog !== null) restoreBacklog(exchange, session, agent.backlog, batch.from);
     consuming.takeOver(session);
     const { identity, access } = agent.session;
     if (identity !== null) guard.grant(session, guard.rightsOf(identity), access);

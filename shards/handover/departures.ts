@@ -6,7 +6,7 @@
  *   2. Freeze.  This shard stops reading the socket, and keeps further output in memory.
  *   3. Cut.     Each worker switches to the new shard at one marked point (routing/cut.ts).
  *   4. Send.    This shard adds the last values that it still owes. The socket then goes to the new shard,
- *               with the output from before the cut.
+ *               with the output and the backlog from before the cut.
  *
  * Until step 2 the session works as usual, and the offer can be withdrawn. If one of the two shards dies
  * later, the session ends as it would with any dead shard.
@@ -30,8 +30,9 @@ import type { Interest } from '../routing/interest.js';
 import type { Peer } from '../routing/peer.js';
 import { Placement } from '../routing/placement.js';
 import type { Session } from '../routing/session.js';
-import type { Movable } from '../routing/sink.js';
+import type { Movable, Sink } from '../routing/sink.js';
 import { HANDOVER_LIMIT } from './arrivals.js';
+import { takeBacklog } from './backlog.js';
 
 /** Sessions in one cut. Their sockets travel one by one, so more would make the last one wait longer. */
 const SESSIONS_PER_CUT = 32;
@@ -238,13 +239,17 @@ export class Departures {
     while (session.sink !== null && assured.owes(session))
       await new Promise((resolve) => setTimeout(resolve, ACK_POLL));
     backpressure.moved(session);
-    do await exchange.chores.run('handing agents over', session.spill());
-    while (session.sink !== null && !session.lanes.empty);
-    const sink = session.sink as Movable | null;
+    while (session.skipping?.since != null)
+      await exchange.chores.run('handing agents over', session.skipping.queueAll());
+    session.skipping?.tell();
+    const sink = session.sink as (Sink & Movable) | null;
     if (sink === null) return this.#giveUp(departure);
     this.#frozen.delete(departure);
     const { agentId, sender } = session.agent;
-    const agent = { agentId, sender, session: session.state(), ids: exchange.topicIds.listFrom(to.toldIds) };
+    session.spillAnswers(sink);
+    const backlog = takeBacklog(exchange, session);
+    const ids = exchange.topicIds.listFrom(to.toldIds);
+    const agent = { agentId, sender, session: session.state(), backlog, ids };
     consuming.moved(session);
     sessions.forgetMoved(session);
     await sink.handOver(to.slot, agent);

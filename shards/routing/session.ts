@@ -84,6 +84,7 @@ const CARRIED = [
   'isBack',
   'hearsOfDuplicates',
   'confirms',
+  'hasTimedTasks',
 ] as const;
 
 /** The part of a session that travels with its connection when it is handed over. */
@@ -544,7 +545,7 @@ export class Session implements LanesOwner, Flushable {
       const sender = senders.find(readU24(bytes, at + OFFSET_SENDER));
       if (sender !== undefined && !knownSenders.has(sender.index)) this.announceSender(sender);
     }
-    while (lanes.control.bytes !== 0) this.#send(sink, lanes.control.shiftChunk()!);
+    this.spillAnswers(sink);
     this.#mayLackIds = lanes.bytes !== 0;
   }
 
@@ -825,19 +826,10 @@ export class Session implements LanesOwner, Flushable {
 
   // Handing over.
 
-  /** Gives the connection all that is queued, however much it has not sent yet. */
-  *spill(): Steps {
-    this.skipping?.catchUp();
-    this.skipping?.tell();
-    const { largest } = this.#exchange.pool;
-    while (this.sink !== null && !this.lanes.empty) {
-      // Control frames leave alone, see `#next`.
-      const budget = this.lanes.control.bytes || (this.sink.turnBytes ?? largest);
-      const chunk = this.lanes.take(budget, this.#exchange.now, largest);
-      if (chunk !== null) this.#send(this.sink, chunk);
-      this.skipping?.catchUp();
-      if (!this.lanes.empty) yield LONG_STEP;
-    }
+  /** Gives the connection all queued control frames, however much it has not sent yet. */
+  spillAnswers(sink: Sink): void {
+    const { lanes } = this;
+    while (lanes.control.bytes !== 0) this.#send(sink, lanes.control.shiftChunk()!);
   }
 
   /** All that the new shard must know of the session's past. */
@@ -857,7 +849,7 @@ export class Session implements LanesOwner, Flushable {
   /** Goes on where the old shard stopped. Messages and tasks may have come here meanwhile. */
   takeOver(sink: Sink, { carried, missed, tasks, credit, tally }: SessionState): void {
     this.attach(sink);
-    Object.assign(this, carried);
+    Object.assign(this, carried, { hasTimedTasks: this.hasTimedTasks || carried.hasTimedTasks });
     if (this.expedited !== null) this.expedite(this.expedited);
     this.credit.takeOver(credit);
     this.tally.takeOver(tally);

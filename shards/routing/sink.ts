@@ -26,11 +26,25 @@ export interface Movable {
   handOver(slot: number, agent: MovedAgent): Promise<void>;
 }
 
+/** The queued messages of a session, see handover/backlog.ts. */
+export interface Backlog {
+  /** The frames of one lane after the other. */
+  readonly bytes: Uint8Array;
+  /** No frame is older than this (monotonic ms, low 32 bits). */
+  readonly since: number;
+  /** The arrival time of each frame that expires. */
+  readonly stamps: number[];
+  /** The topic ids and sender numbers in the frames. */
+  readonly topics: Map<number, string>;
+  readonly senders: Map<number, string>;
+}
+
 /** The session's state, which travels with its socket. The primary passes it on unread. */
 export interface MovedAgent {
   readonly agentId: string;
   readonly sender: number;
   readonly session: SessionState;
+  readonly backlog: Backlog | null;
   /** The topic ids that the old shard gave out after it had sent the new one its list. */
   readonly ids: readonly NamedId[];
 }

@@ -3,6 +3,7 @@
  * the newest one of each topic. See `subscribeAs` in docs/protocol.md.
  */
 
+import { LONG_STEP, type Steps } from '../../lib/chores.js';
 import { PressureState } from '../../lib/queues/pressure.js';
 import type { WhenSlow } from '../../lib/wire/control.js';
 import { OFFSET_TOTAL, readU32, URGENT_ALLOWANCE } from '../../lib/wire/frame.js';
@@ -71,6 +72,16 @@ export class Skipping {
     const most = lanes.frames + KEPT_PER_FLUSH;
     while (latest.oldest !== null && lanes.bytes <= ROOM / 2 && lanes.frames < most)
       this.#queue(latest.oldest);
+  }
+
+  /** Queues all kept messages, because only the lanes go along in a handover. */
+  *queueAll(): Steps {
+    const latest = this.#latest;
+    this.passBacklog();
+    for (let queued = 1; latest.oldest !== null; queued++) {
+      this.#queue(latest.oldest);
+      if (queued % KEPT_PER_FLUSH === 0) yield LONG_STEP;
+    }
   }
 
   /** Call before a `hold` subscription gets the run. The run must not overtake kept messages of its topics. */

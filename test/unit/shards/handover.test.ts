@@ -1,7 +1,11 @@
 import assert from 'node:assert/strict';
 import { makeConfig } from '../../../lib/config/index.js';
+import type { Chunk } from '../../../lib/queues/chunks.js';
 import { withoutToken } from '../../../lib/security/identity.js';
 import { BatchReader } from '../../../lib/wire/batch.js';
+import { Encoding, LANES, type Priority } from '../../../lib/wire/frame.js';
+import { utf8 } from '../../../lib/wire/text.js';
+import { FrameWriter } from '../../../lib/wire/writer.js';
 import { mergeReports } from '../../../shards/admin/route-reports.js';
 import { searchRoute } from '../../../shards/admin/route-search.js';
 import type { Session } from '../../../shards/routing/session.js';
@@ -23,6 +27,7 @@ import {
 import { frameOf, type Node, Reader } from './cluster.js';
 import { contextOf, FakeClient } from './fake-client.js';
 import { Subscriber } from './two-shards.js';
+import { publishFrames } from './wires.js';
 
 const SHARDS = 3;
 
@@ -31,6 +36,9 @@ class Mover extends Subscriber implements Movable, Agent {
   readonly canMove = true;
   readonly node: Node;
   readonly sink = this;
+  /** Reads the live messages. */
+  readonly reader = new Reader();
+  override announces = true;
   slot = 0;
   session: Session;
   isFrozen = false;
@@ -41,6 +49,11 @@ class Mover extends Subscriber implements Movable, Agent {
     super();
     this.node = node;
     this.session = node.agentWith(this, nameOn(1, 'mover'), 0).session;
+  }
+
+  override send(chunk: Chunk): void {
+    super.send(chunk);
+    this.reader.send(chunk);
   }
 
   freeze(): void {
@@ -179,6 +192,97 @@ describe('an agent that is handed over', () => {
     await move(mover);
     await assured(open(a, 2, 'publisher'), topic, 'task');
     assert.deepEqual(mover.texts, ['task']);
+  });
+
+  describe('with a backlog beyond its send limit', () => {
+    const DOCS = Array.from({ length: 240 }, (_, i) => String(i).padEnd(1000));
+
+    /** Three shards have sent documents to the mover, which takes none. */
+    async function behind(): Promise<{ a: Node; mover: Mover; boss: Agent }> {
+      const a = await cluster.add('a', SHARDS, settingsOf('a'));
+      const mover = new Mover(a);
+      a.shards[0].sessions.subscribe(mover.session, ['doc.*', 'control']);
+      a.shards[0].sessions.subscribe(mover.session, ['position'], 'latest');
+      mover.session.setSendLimit(0);
+      const writers = [0, 1, 2].map((slot) => open(a, slot, nameOn(slot % 2, `writer${slot}`)));
+      for (const { slot, session } of writers) {
+        a.publish(slot, session, `doc.${slot}`, 2, DOCS.slice(slot * 80, slot * 80 + 80));
+        await cluster.run();
+      }
+      return { a, mover, boss: writers[2] };
+    }
+
+    function say(
+      { node, slot, session }: Agent,
+      topic: string,
+      text: string,
+      { priority = 'normal', retain, ttl }: { priority?: Priority; retain?: boolean; ttl?: number } = {},
+    ): void {
+      node.shards[slot].exchange.tick();
+      const frame = new FrameWriter(65_536).publish({
+        topic,
+        sender: session.sender.number,
+        from: session.sender.text,
+        lane: LANES.indexOf(priority),
+        encoding: Encoding.text,
+        payload: utf8(text),
+        retain,
+        extensions: ttl === undefined ? undefined : { ttl },
+      });
+      assert.deepEqual(publishFrames(node.shards[slot], session, frame), []);
+    }
+
+    async function allow(mover: Mover, bytes: number): Promise<string[]> {
+      mover.session.setSendLimit(mover.session.handed + bytes);
+      await cluster.run();
+      return mover.reader.heard;
+    }
+
+    it('gets critical, latest and high messages ahead of that backlog', async () => {
+      const { a, mover, boss } = await behind();
+      await move(mover);
+      say(boss, 'control', 'stop', { priority: 'critical' });
+      say(boss, 'position', 'here');
+      say(boss, 'control', 'soon', { priority: 'high' });
+      await cluster.run();
+      a.shards[1].sessions.check();
+      await cluster.run();
+      assert.deepEqual([mover.slot, mover.reader.heard], [1, ['stop', 'here']]);
+      assert.ok((await allow(mover, 8192)).includes('soon'));
+    });
+
+    it('gets each message once and in order, with its topic and sender', async () => {
+      const { mover, boss } = await behind();
+      mover.onStep = () => say(boss, 'doc.2', 'meanwhile');
+      await move(mover);
+      assert.deepEqual(await allow(mover, 1 << 20), [...DOCS, 'meanwhile', 'meanwhile']);
+      for (const { topic, from, whole } of mover.reader.got)
+        assert.ok(whole && from.startsWith(`writer${topic.at(-1)}`), `${topic} from ${from}`);
+    });
+
+    it('ends with the newest last value, although that one is more urgent', async () => {
+      const { a, mover } = await behind();
+      const boss = open(a, 1, nameOn(1, 'boss'));
+      say(boss, 'control', 'old', { priority: 'low', retain: true });
+      await cluster.run();
+      mover.onStep = () => {
+        if (mover.session.ended) say(boss, 'control', 'new', { priority: 'high', retain: true });
+      };
+      await move(mover);
+      const values = (await allow(mover, 1 << 20)).filter((text) => !DOCS.includes(text));
+      assert.deepEqual(values, ['old', 'new']);
+    });
+
+    it('does not get a message whose time to live ends after the move', async () => {
+      const { a, mover, boss } = await behind();
+      say(boss, 'control', 'brief', { ttl: 20 });
+      say(boss, 'control', 'lasting', { ttl: 60_000 });
+      const sent = performance.now();
+      await move(mover);
+      await until('the time to live has passed', () => performance.now() > sent + 22);
+      a.shards[1].exchange.tick();
+      assert.deepEqual(await allow(mover, 1 << 20), [...DOCS, 'lasting']);
+    });
   });
 
   it('keeps the counts of its activity', async () => {

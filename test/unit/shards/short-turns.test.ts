@@ -231,11 +231,11 @@ describe('a shard with many agents and patterns', () => {
       interest.subscribe(session, ['t.**']);
       assert.equal(offers.callCount(), 0);
       sink.unsent = 0;
-      const spill = session.spill();
-      while (!session.lanes.empty) {
+      const steps = session.skipping!.queueAll();
+      while (session.skipping!.since !== null) {
         const before = offers.callCount();
         if (way === 'flushes') session.flush(exchange.now);
-        else spill.next();
+        else steps.next();
         assert.ok(offers.callCount() - before <= 256);
       }
       assert.equal(frames + offers.callCount(), 10_000);
