@@ -206,7 +206,8 @@ describe('an agent that is handed over', () => {
       mover.session.setSendLimit(0);
       const writers = [0, 1, 2].map((slot) => open(a, slot, nameOn(slot % 2, `writer${slot}`)));
       for (const { slot, session } of writers) {
-        a.publish(slot, session, `doc.${slot}`, 2, DOCS.slice(slot * 80, slot * 80 + 80));
+        for (const doc of DOCS.slice(slot * 80, slot * 80 + 80))
+          a.publish(slot, session, `doc.${slot}`, 2, [doc]);
         await cluster.run();
       }
       return { a, mover, boss: writers[2] };
