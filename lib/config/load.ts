@@ -3,7 +3,6 @@
  * loader keeps going after a problem, so that it can report all problems at once.
  */
 import { existsSync, readFileSync, statSync } from 'node:fs';
-import { createRequire } from 'node:module';
 import { resolve } from 'node:path';
 import { FlowbusError } from '../errors.js';
 import { textOfFile } from '../wire/text.js';
@@ -14,6 +13,7 @@ import { isInMesh } from './mesh.js';
 import { nearest } from './nearest.js';
 import { Problems } from './problems.js';
 import { isOld, needsTokens, SECRET_NAMES, type SecretName, type SecretPaths } from './secrets.js';
+import { parseYaml, YamlError } from './yaml-file.js';
 
 export interface ConfigSources {
   /** Values of command line flags, by setting name. Undefined means not given. */
@@ -44,10 +44,13 @@ const MESSAGE_HEADER = 'FLOWBUS_HEADER_';
 
 /** A configuration or secret file with more bytes than this must be the wrong file. */
 export const MAX_FILE = 1024 * 1024;
-/** Limits the lines and list items of a file, because the YAML parser takes quadratic time in the keys. */
+/** A file with more lines and list items than this must be the wrong file too. */
 const MAX_ENTRIES = 5000;
 /** At most this many unknown keys of a file are reported individually. */
 const MAX_UNKNOWN = 20;
+
+/** As a secret, the unreplaced name of a variable would be easy to guess. */
+const VARIABLE = /\$\{[A-Za-z_]\w*(?::?[-?].*)?\}/;
 
 /** Matches the variables that Kubernetes and Docker set for a service named flowbus or flowbus-something. */
 const SERVICE_LINK =
@@ -170,21 +173,12 @@ function fromFile(path: string, spelled: string, problems: Problems): Found[] {
     throw bad(
       `${spelled} ${show(path)}: must be a file of settings, but it has more than ${MAX_ENTRIES} entries`,
     );
-  // Loaded lazily, because most brokers start without a file.
-  const { parseDocument } = createRequire(import.meta.url)('yaml') as typeof import('yaml');
-  const document = parseDocument(text, { prettyErrors: true });
-  const [problem] = document.errors;
-  if (problem !== undefined) {
-    const line = problem.linePos?.[0].line;
-    // The rest of the parser's message is an excerpt, which may contain a secret.
-    const [what] = problem.message.split(/ at line |\n/);
-    throw bad(`${path}${line === undefined ? '' : ` line ${line}`}: must be YAML: ${what}`);
-  }
   let content: unknown;
   try {
-    content = document.toJS({ mapAsMap: true });
+    content = parseYaml(text).toJS({ mapAsMap: true });
   } catch (error) {
-    throw bad(`${path}: must be YAML: ${reasonOf(error)}`);
+    const line = error instanceof YamlError ? ` line ${error.line}` : '';
+    throw bad(`${path}${line}: must be YAML: ${reasonOf(error)}`);
   }
   if (content === null || content === undefined) return [];
   if (!(content instanceof Map))
@@ -197,7 +191,9 @@ function fromFile(path: string, spelled: string, problems: Problems): Found[] {
       if (++unknowns > MAX_UNKNOWN) continue;
       const guess = nearest(String(name).replace(/[-_]/g, ''), KEYS_BY_NAME.keys());
       problems.add(unknown(`${path}: ${show(name)}`, guess, 'see docs/settings.md for all settings'));
-    } else found.push({ key, value, spelled: `${path}: ${key.name}` });
+    } else if (typeof value === 'string' && VARIABLE.test(value))
+      problems.add(bad(`${path}: ${key.name}: variables are not replaced in a file; set ${key.env} instead`));
+    else found.push({ key, value, spelled: `${path}: ${key.name}` });
   }
   if (unknowns > MAX_UNKNOWN)
     problems.add(bad(`${path}: ${unknowns - MAX_UNKNOWN} more keys are not settings`));

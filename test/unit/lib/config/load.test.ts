@@ -350,7 +350,10 @@ describe('configuration', () => {
     const message = refused({ file: file(`port: 1\nauthSecret: "${SECRET}\n`) });
     assert.match(message, /flowbus\.yaml line \d+: must be YAML: /);
     assert.ok(!message.includes('thirty'), message);
-    assert.match(refused({ file: file('port: 1\nport: 2\n') }), /must be YAML: Map keys must be unique/);
+    assert.match(
+      refused({ file: file('port: 1\nport: 2\n') }),
+      /line 2: must be YAML: its key is there twice/,
+    );
     assert.match(refused({ file: file('- 1\n') }), /must be a mapping from settings to values, not a list/);
     assert.match(refused({ file: file('text') }), /must be a mapping/);
     assert.match(refused({ file: file('shards: [1]\n') }), /shards a list: must be/);
@@ -358,6 +361,26 @@ describe('configuration', () => {
     assert.match(refused({ file: file('node: 12\n') }), /node 12: must be .*, in quotes$/);
     assert.match(refused({ file: file('a: &a [1]\nb: *c\n') }), /must be YAML/);
     assert.equal(loadConfig({ file: file('# nothing\n') }).port, 8081);
+  });
+
+  it('refuses a file that YAML would read as something else than meant', () => {
+    for (const [text, expected] of [
+      [`authSecret: !vault ${SECRET}`, /line 1: .*start of a tag/],
+      [`authSecret: !${SECRET.replaceAll(' ', '-')}`, /line 1: .*start of a tag/],
+      [`authSecret: *${SECRET.replaceAll(' ', '-')}`, /line 1: .*names no anchor/],
+      [`authSecret: “${SECRET}”`, /line 1: .*curly quotes/],
+      [`authSecret: \${THE_SECRET_OF_THE_BUS_IN_PRODUCTION}`, /not replaced .* set FLOWBUS_AUTH_SECRET/],
+      ['port: 1\n---\nadminNeedsClaim: true', /line 2: .*second document/],
+      ['<<: { port: 1 }', /line 1: .*merge keys/],
+    ] as const) {
+      const message = refused({ file: file(text) });
+      assert.match(message, expected);
+      assert.ok(!message.includes(SECRET.slice(-8).trim()), message);
+    }
+  });
+
+  it('ends a comment at a lone carriage return', () => {
+    assert.equal(loadConfig({ file: file('# bus\radminNeedsClaim: true\r') }).adminNeedsClaim, true);
   });
 
   it('explains why a file cannot be read', () => {
