@@ -1,5 +1,5 @@
 /** Fetches the public keys from a URL, and keeps them fresh. While the URL fails, the last keys stay in force. */
-import { type PublicKey, parsePublicKeys } from '../security/public-keys.js';
+import { NO_USABLE_KEY, type PublicKey, parsePublicKeys } from '../security/public-keys.js';
 import { textOfFile } from '../wire/text.js';
 import type { WatchLog } from './file-watcher.js';
 import { MAX_FILE, reasonOf } from './load.js';
@@ -30,8 +30,8 @@ export class KeyFetcher {
   /** The URL without its query, which may hold a secret. */
   readonly #shown: string;
   readonly #log: WatchLog;
-  readonly #onKeys: (keys: readonly PublicKey[]) => void;
-  #keys: readonly PublicKey[] = [];
+  readonly #onKeys: (keys: readonly PublicKey[] | null) => void;
+  #keys: readonly PublicKey[] | null = null;
   /** The last failure that was logged. */
   #failure: string | null = null;
   #askedAt = Number.NEGATIVE_INFINITY;
@@ -39,8 +39,8 @@ export class KeyFetcher {
   #timer: NodeJS.Timeout | undefined;
   #isStopped = false;
 
-  /** `onKeys` is called after each attempt, with no keys until one has succeeded. */
-  constructor(url: string, log: WatchLog, onKeys: (keys: readonly PublicKey[]) => void) {
+  /** `onKeys` is called after each attempt, with null until one has succeeded. */
+  constructor(url: string, log: WatchLog, onKeys: (keys: readonly PublicKey[] | null) => void) {
     const { origin, pathname } = new URL(url);
     this.#url = url;
     this.#shown = origin + pathname;
@@ -75,13 +75,15 @@ export class KeyFetcher {
     clearTimeout(this.#timer);
     try {
       const keys = parsePublicKeys(await download(this.#url));
-      if (this.#failure !== null || JSON.stringify(keys) !== JSON.stringify(this.#keys))
-        this.#log.info({ url, keys: keys.length }, `the keys at ${url} are in force`);
+      if (this.#failure !== null || JSON.stringify(keys) !== JSON.stringify(this.#keys)) {
+        if (keys.length > 0) this.#log.info({ url, keys: keys.length }, `the keys at ${url} are in force`);
+        else this.#log.error({ url }, `the tokens of ${url} are refused: ${NO_USABLE_KEY}`);
+      }
       this.#keys = keys;
       this.#failure = null;
     } catch (error) {
       const reason = reasonOf((error as Error).cause ?? error);
-      const result = this.#keys.length === 0 ? 'their tokens are refused' : 'the old keys stay in force';
+      const result = this.#keys?.length ? 'the old keys stay in force' : 'their tokens are refused';
       if (reason !== this.#failure)
         this.#log.error({ url }, `the keys at ${url} cannot be used: ${reason}; ${result}`);
       this.#failure = reason;

@@ -20,6 +20,7 @@ const MIN_RSA_BITS = 2048;
 
 const PRIVATE = 'it holds a private or secret key; give the broker only public keys';
 const KINDS = `EdDSA (Ed25519), ES256, or RS256 with at least ${MIN_RSA_BITS} bits`;
+export const NO_USABLE_KEY = `it has no key for ${KINDS}`;
 /** `>>` can append a key in another encoding. UTF-16 read as UTF-8 has zeros, and "--" read as UTF-16 is U+2D2D. */
 const MIXED_ENCODINGS = ['\0', '\u2d2d'];
 
@@ -75,6 +76,7 @@ function fromPem(text: string): PublicKey[] {
   if (MIXED_ENCODINGS.some((sign) => text.includes(sign)))
     throw new Error('it mixes UTF-16 with UTF-8; save all keys in one encoding');
   const blocks = pemBlocks(text, '');
+  if (blocks.length === 0) throw new Error(NO_USABLE_KEY);
   if (blocks.length > MAX_KEYS) throw new Error(`it has more than ${MAX_KEYS} keys`);
   return blocks.map((block, index) => {
     const [key] = usable(block, null);
@@ -83,9 +85,10 @@ function fromPem(text: string): PublicKey[] {
   });
 }
 
-/** Reads a JSON Web Key Set (RFC 7517), or public keys in PEM. Throws an error that quotes no key. */
+/**
+ * Reads a JSON Web Key Set (RFC 7517), or public keys in PEM. Throws an error that quotes no key. A set without a
+ * usable key is no mistake, because that is how a provider withdraws its last one.
+ */
 export function parsePublicKeys(text: string): PublicKey[] {
-  const keys = /^\s*-----BEGIN /m.test(text) ? fromPem(text) : fromKeySet(text);
-  if (keys.length > 0) return keys;
-  throw new Error(`it has no key for ${KINDS}`);
+  return /^\s*-----BEGIN /m.test(text) ? fromPem(text) : fromKeySet(text);
 }

@@ -25,7 +25,7 @@ export interface TokenClaims extends JWTPayload {
   readonly sub?: string;
   /** The required expiry, in seconds since the Unix epoch. The broker allows 5 s more for clock skew. */
   readonly exp: number;
-  /** The agent's rights, not checked yet: see `parseGrant`. */
+  /** The agent's rights, not checked yet: see `grantIn`. */
   readonly flowbus?: unknown;
 }
 
@@ -141,7 +141,7 @@ function claimsOf(
   ]);
   throw new FlowbusError(
     'UNAUTHORIZED',
-    accepted.has(algorithmNamed(header.alg))
+    accepted.size === 0 || accepted.has(algorithmNamed(header.alg))
       ? 'the token is signed with a key (kid) that this broker does not know'
       : `the token is not signed with ${[...accepted].join(' or ')}`,
   );

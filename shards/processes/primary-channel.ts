@@ -59,7 +59,7 @@ export interface PrimaryListener {
   /** The rights file was read. This comes before the first connection, and after each change. */
   onRights?(file: RightsFile): void;
   /** Like `onRights`, for the public keys. */
-  onKeys?(keys: readonly PublicKey[]): void;
+  onKeys?(keys: readonly PublicKey[] | null): void;
   /** Tokens were revoked. The first call has all earlier revocations. */
   onRevocations?(revocations: readonly Revocation[]): void;
   /** Like `onRights`, for the certificate of a port with TLS. */

@@ -4,11 +4,27 @@ import { FileWatcher } from '../../lib/config/file-watcher.js';
 import { KeyFetcher } from '../../lib/config/key-fetcher.js';
 import type { BrokerConfig } from '../../lib/config/keys.js';
 import { RIGHTS_FORMAT } from '../../lib/config/rights-format.js';
-import { type PublicKey, parsePublicKeys } from '../../lib/security/public-keys.js';
+import { NO_USABLE_KEY, type PublicKey, parsePublicKeys } from '../../lib/security/public-keys.js';
 import type { NodeLog } from '../../lib/telemetry/log.js';
 import type { PrimaryMessage } from './worker-protocol.js';
 
-const KEYS_FORMAT = { holds: 'keys', parse: parsePublicKeys };
+/** A node does not start with a file that has no key. Later, such a file withdraws the keys. */
+function keysWatcher(
+  path: string,
+  log: NodeLog,
+  onKeys: (keys: PublicKey[]) => void,
+): FileWatcher<PublicKey[]> {
+  let hasStarted = false;
+  return new FileWatcher(path, { holds: 'keys', parse }, log, onKeys);
+
+  function parse(text: string): PublicKey[] {
+    const keys = parsePublicKeys(text);
+    if (keys.length === 0 && !hasStarted) throw new Error(NO_USABLE_KEY);
+    if (keys.length === 0) log.error({ path }, `the tokens of ${path} are refused: ${NO_USABLE_KEY}`);
+    hasStarted = true;
+    return keys;
+  }
+}
 
 export class SecuritySources {
   readonly #sources: { start(): Promise<void>; stop(): void }[] = [];
@@ -20,12 +36,12 @@ export class SecuritySources {
     log: NodeLog,
     keep: (message: PrimaryMessage) => void,
   ) {
-    const onKeys = (keys: readonly PublicKey[]): void => keep({ type: 'keys', keys });
+    const onKeys = (keys: readonly PublicKey[] | null): void => keep({ type: 'keys', keys });
     if (rightsFile !== undefined)
       this.#sources.push(
         new FileWatcher(rightsFile, RIGHTS_FORMAT, log, (file) => keep({ type: 'rights', file })),
       );
-    if (jwksFile !== undefined) this.#sources.push(new FileWatcher(jwksFile, KEYS_FORMAT, log, onKeys));
+    if (jwksFile !== undefined) this.#sources.push(keysWatcher(jwksFile, log, onKeys));
     if (tlsCertFile !== undefined && tlsKeyFile !== undefined)
       this.#sources.push(
         certificateWatcher(tlsCertFile, tlsKeyFile, log, (certificate) =>

@@ -100,8 +100,8 @@ export type PrimaryMessage =
   | { type: 'peer-down'; slot: number; incarnation: number }
   /** Secrets that replace those of the boot data. */
   | { type: 'secrets'; secrets: Secrets }
-  /** The public keys that verify tokens. */
-  | { type: 'keys'; keys: readonly PublicKey[] }
+  /** The public keys that verify tokens. Null while they have never been fetched. */
+  | { type: 'keys'; keys: readonly PublicKey[] | null }
   /** The contents of the rights file. */
   | { type: 'rights'; file: RightsFile }
   /** The primary has refused connections because of `connectRate`. One shard counts them. */

@@ -17,7 +17,8 @@ export class TokenVerifier {
   awaitTurn: () => Promise<void> = async () => {};
   readonly #config: BrokerConfig;
   #secrets: readonly string[];
-  #keys: readonly PublicKey[] = [];
+  /** Null while the keys have never been fetched. */
+  #keys: readonly PublicKey[] | null = null;
   /** Resolves at the next `setKeys`. Null if no keys are expected. */
   #expected: Promise<void> | null = null;
   #onKeys: () => void = () => {};
@@ -39,7 +40,7 @@ export class TokenVerifier {
     this.#verified = new Map();
   }
 
-  setKeys(keys: readonly PublicKey[]): void {
+  setKeys(keys: readonly PublicKey[] | null): void {
     this.#keys = keys;
     this.#verified = new Map();
     this.#expected = null;
@@ -61,17 +62,17 @@ export class TokenVerifier {
 
   async #verifyAnew(token: string | null | undefined, agentId: string | null): Promise<TokenClaims> {
     const { jwksUrl, tokenAudience: audience, tokenIssuer: issuer } = this.#config;
-    if (hasPublicKeys(this.#config) && namesUnknownKey(token, this.#keys)) {
+    if (hasPublicKeys(this.#config) && namesUnknownKey(token, this.#keys ?? [])) {
       if (jwksUrl !== undefined) this.#refresh();
       if (this.#expected !== null) await this.#expected.then(this.awaitTurn);
       // Unlike UNAUTHORIZED, this code makes an agent try again.
-      if (this.#keys.length === 0)
+      if (this.#keys === null)
         throw new FlowbusError(
           'OVERLOADED',
           'The broker could not fetch the keys for tokens yet: see its log.',
         );
     }
-    return verifyToken(this.#secrets, token, agentId, { keys: this.#keys, audience, issuer });
+    return verifyToken(this.#secrets, token, agentId, { keys: this.#keys ?? [], audience, issuer });
   }
 
   #refresh(): void {

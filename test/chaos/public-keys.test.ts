@@ -57,6 +57,12 @@ describe('public keys', () => {
     await until('the new key', async () => (await statusWith(signed('second', second, claims))) === 200);
     await until('the old key to end', async () => (await statusWith(signed('first', first, claims))) === 401);
     await agent.subscribe('a', () => {});
+
+    file.write(keySet({}));
+    await until(
+      'the last key to end',
+      async () => (await statusWith(signed('second', second, claims))) === 401,
+    );
   });
 
   it('verify what `flowbus token` signs with a private key of each kind', async () => {
@@ -107,6 +113,13 @@ describe('public keys', () => {
       assert.deepEqual(new Set(await Promise.all(strangers)), new Set([401]));
       assert.ok(fetches - before < 5, `${fetches - before} fetches`);
       assert.equal(await statusWith(signed('first', first)), 200);
+
+      published = keySet({});
+      await until('the last keys to end', async () => {
+        // An unknown key makes the node fetch before the minute is over.
+        await statusWith(signed('made-up', first));
+        return (await statusWith(signed('first', first))) === 401;
+      });
     } finally {
       provider.closeAllConnections();
       provider.close();

@@ -125,7 +125,7 @@ describe('public keys', () => {
       'text',
     ];
     assert.equal(parsePublicKeys(setOf(...others, jwkOf(PAIRS.EdDSA.publicKey))).length, 1);
-    assert.throws(() => parsePublicKeys(setOf(...others)), /no key for EdDSA/);
+    assert.deepEqual(parsePublicKeys(setOf(...others)), []);
   });
 
   it('must not be private or secret, and no error quotes the text', () => {
