@@ -1,6 +1,15 @@
 /** A grant lists an agent's rights. It is the claim `flowbus` of a token, or an entry of the rights file. */
-import { agentIdProblem, isAddress, isReserved, patternProblem } from '../topics/topic.js';
-import { OWN_NAME } from './pattern-sets.js';
+import {
+  AGENT_PREFIX,
+  agentIdProblem,
+  CAPABILITY_PREFIX,
+  HTTP_SENDER,
+  isAddress,
+  isReserved,
+  patternProblem,
+  wildcardWarning,
+} from '../topics/topic.js';
+import { isDenial, OWN_NAME } from './pattern-sets.js';
 
 /** Each list holds patterns. A missing list grants nothing. */
 export interface Grant {
@@ -23,13 +32,23 @@ export interface Grant {
 /** A mistake in a grant. The message names its place, such as `send.agents`. */
 export class GrantError extends Error {}
 
-const FIELDS = ['publish', 'subscribe', 'groups', 'send', 'capabilities', 'type', 'admin', 'rate'];
+export const GRANT_FIELDS = [
+  'publish',
+  'subscribe',
+  'groups',
+  'send',
+  'capabilities',
+  'type',
+  'admin',
+  'rate',
+];
 const SEND_FIELDS = ['agents', 'capabilities'];
 const MAX_PATTERNS = 256;
 const MAX_NAME_PATTERN = 128;
 const MAX_RATE = 1e9;
 
-function shown(value: unknown): string {
+/** A value as an error quotes it. */
+export function shown(value: unknown): string {
   const text = JSON.stringify(value) ?? String(value);
   return text.length > 80 ? `${text.slice(0, 80)}…` : text;
 }
@@ -64,15 +83,50 @@ function publishPatternProblem(pattern: string): string | null {
     : topicPatternProblem(pattern);
 }
 
+/** Why no agent or group can have a name that fits `pattern`, or null if one can. */
+export function unmatchedName(pattern: string): string | null {
+  // The shortest name that fits may be empty or reserved, while one with a letter more is not.
+  const shortest = pattern.replaceAll('*', '');
+  if (shortest === HTTP_SENDER || agentIdProblem(shortest) === null) return null;
+  if (pattern.startsWith(AGENT_PREFIX)) return `write the name without ${AGENT_PREFIX}`;
+  if (pattern.includes('.')) return 'no name has a dot, so write "*" for it';
+  const problem = agentIdProblem(pattern.replace('*', 'a').replaceAll('*', ''));
+  return problem && `no name can match it, because ${problem}`;
+}
+
+function unmatchedCapability(pattern: string): string | null {
+  if (pattern.startsWith(CAPABILITY_PREFIX)) return `write the capability without ${CAPABILITY_PREFIX}`;
+  return /^\s|,\s|\s$/.test(pattern) ? 'it has a stray space; give each pattern as an item of a list' : null;
+}
+
+function unmatchedTopic(pattern: string): string | null {
+  if (pattern.startsWith(AGENT_PREFIX)) return unmatchedName(pattern.slice(AGENT_PREFIX.length));
+  const warning = wildcardWarning(pattern);
+  return warning && `">", "#" and "+" are no wildcards; write "!${warning.instead}"`;
+}
+
+/** What a list may hold. A denial that matches nothing would allow what it was meant to forbid, so it is refused. */
+interface ListKind {
+  readonly pattern: PatternCheck;
+  readonly denial: PatternCheck;
+}
+
+const TOPICS: ListKind = { pattern: topicPatternProblem, denial: unmatchedTopic };
+const PUBLISHED_TOPICS: ListKind = { pattern: publishPatternProblem, denial: unmatchedTopic };
+const NAMES: ListKind = { pattern: namePatternProblem, denial: unmatchedName };
+const CAPABILITIES: ListKind = { pattern: namePatternProblem, denial: unmatchedCapability };
+
 /** A single pattern may stand without a list. */
-function listOf(value: unknown, place: string, check: PatternCheck): string[] | undefined {
+function listOf(value: unknown, place: string, kind: ListKind): string[] | undefined {
   if (value === undefined) return undefined;
   const list = typeof value === 'string' ? [value] : value;
   if (!Array.isArray(list) || list.length > MAX_PATTERNS || list.some((one) => typeof one !== 'string'))
     throw new GrantError(`${place} must be a list of at most ${MAX_PATTERNS} patterns, not ${shown(value)}`);
   for (const pattern of list as string[]) {
     const sample = pattern.replace(/^!/, '').replaceAll(OWN_NAME, 'a');
-    const problem = sample.includes('${') ? `only ${OWN_NAME} is replaced` : check(sample);
+    const problem = sample.includes('${')
+      ? `only ${OWN_NAME} is replaced`
+      : (kind.pattern(sample) ?? (isDenial(pattern) ? kind.denial(sample) : null));
     if (problem !== null)
       throw new GrantError(`${place} has the invalid pattern ${shown(pattern)}: ${problem}`);
   }
@@ -83,8 +137,8 @@ function sendOf(value: unknown, place: string): Grant['send'] {
   if (value === undefined) return undefined;
   const { agents, capabilities } = fieldsOf(value, place, SEND_FIELDS);
   return {
-    agents: listOf(agents, `${place}.agents`, namePatternProblem),
-    capabilities: listOf(capabilities, `${place}.capabilities`, namePatternProblem),
+    agents: listOf(agents, `${place}.agents`, NAMES),
+    capabilities: listOf(capabilities, `${place}.capabilities`, CAPABILITIES),
   };
 }
 
@@ -98,7 +152,7 @@ function typeOf(value: unknown, place: string): string | undefined {
 function adminOf(value: unknown, place: string): Grant['admin'] {
   if (value === undefined || typeof value === 'boolean' || value === 'read') return value;
   // A single text is refused here, or a mistyped "read" would become a pattern.
-  if (Array.isArray(value)) return listOf(value, place, topicPatternProblem);
+  if (Array.isArray(value)) return listOf(value, place, TOPICS);
   throw new GrantError(`${place} must be true, "read" or a list of patterns, not ${shown(value)}`);
 }
 
@@ -112,13 +166,13 @@ export function rateOf(value: unknown, place: string): number | undefined {
 
 /** Checks an untrusted grant. `place` is its name in an error. Throws GrantError. */
 export function parseGrant(value: unknown, place: string): Grant {
-  const given = fieldsOf(value, place, FIELDS);
+  const given = fieldsOf(value, place, GRANT_FIELDS);
   return {
-    publish: listOf(given.publish, `${place}.publish`, publishPatternProblem),
-    subscribe: listOf(given.subscribe, `${place}.subscribe`, topicPatternProblem),
-    groups: listOf(given.groups, `${place}.groups`, namePatternProblem),
+    publish: listOf(given.publish, `${place}.publish`, PUBLISHED_TOPICS),
+    subscribe: listOf(given.subscribe, `${place}.subscribe`, TOPICS),
+    groups: listOf(given.groups, `${place}.groups`, NAMES),
     send: sendOf(given.send, `${place}.send`),
-    capabilities: listOf(given.capabilities, `${place}.capabilities`, namePatternProblem),
+    capabilities: listOf(given.capabilities, `${place}.capabilities`, CAPABILITIES),
     type: typeOf(given.type, `${place}.type`),
     admin: adminOf(given.admin, `${place}.admin`),
     rate: rateOf(given.rate, `${place}.rate`),

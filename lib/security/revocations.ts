@@ -2,6 +2,7 @@
  * A revocation is a name and a time. It voids the tokens that were issued for that name before that time. Of two
  * revocations of one name the later counts, so nodes can merge their tables in any order.
  */
+import { hash } from 'node:crypto';
 import { agentIdProblem, HTTP_SENDER } from '../topics/topic.js';
 import { CLOCK_TOLERANCE, type Identity } from './identity.js';
 
@@ -34,14 +35,29 @@ export interface RevocationResult extends RevocationSummary {
 }
 
 /** Over HTTP, a token that names no agent has the name `http`. So that name can be revoked too. */
+function isStorable(name: string): boolean {
+  return name === HTTP_SENDER || agentIdProblem(name) === null;
+}
+
+/** Why `name` cannot be revoked, or null if it can. Any `sub` can, unless it looks like a pattern or a slip. */
 export function revokedNameProblem(name: string): string | null {
-  return name === HTTP_SENDER ? null : agentIdProblem(name);
+  if (name.includes('*')) return "the name has '*'; revoke each name by itself";
+  return name === '' || name !== name.trim() ? 'the name is empty, or has a space at one end' : null;
+}
+
+/**
+ * The name under which a revocation is stored. Older nodes refuse a whole table for one name that is no agentId.
+ * So any other `sub` becomes an agentId: its start, and a digest of all of it.
+ */
+export function storedNameOf(name: string): string {
+  if (isStorable(name)) return name;
+  return `${name.slice(0, 40).replace(/^_|[^\w@:-]/g, '-')}~${hash('sha256', name, 'hex').slice(0, 16)}`;
 }
 
 function isRevocation(value: unknown): value is Revocation {
   if (!Array.isArray(value)) return false;
   const [name, before] = value as unknown[];
-  if (typeof name !== 'string' || revokedNameProblem(name) !== null) return false;
+  if (typeof name !== 'string' || !isStorable(name)) return false;
   return typeof before === 'number' && Number.isInteger(before) && before > 0 && before <= LAST_SECOND;
 }
 
@@ -90,7 +106,12 @@ export class RevocationTable implements Iterable<Revocation> {
   }
 
   /** Why the client's token is void, or null if it is not. */
-  refusal({ name, issuedAt }: Identity): string | null {
+  refusal({ name, subject, issuedAt }: Identity): string | null {
+    const ofName = this.#refusal(name, issuedAt);
+    return ofName ?? (subject === undefined ? null : this.#refusal(storedNameOf(subject), issuedAt));
+  }
+
+  #refusal(name: string, issuedAt: number | null): string | null {
     const before = this.before(name);
     if (before === 0) return null;
     const revoked = `The tokens of ${name} from before ${new Date(before * 1000).toISOString()} are revoked`;

@@ -70,9 +70,9 @@ export class RightsSource {
   }
 }
 
-/** Whether a token only says which type its agent has, and leaves the rights to the file. */
-function namesOnlyType({ type, rate: _, ...rights }: Grant): boolean {
-  return type !== undefined && Object.values(rights).every((right) => right === undefined);
+/** Whether a token only gives its agent a type or a rate, and leaves the rights to the file. */
+function leavesRightsToFile({ type, rate, ...rights }: Grant): boolean {
+  return (type ?? rate) !== undefined && Object.values(rights).every((right) => right === undefined);
 }
 
 export class Rights {
@@ -87,9 +87,9 @@ export class Rights {
 
   constructor(identity: Identity, file: RightsFile) {
     const { name, grant } = identity;
-    const filed = grantsIn(file, name, grant?.type);
+    const filed = grantsIn(file, identity, grant?.type);
     const sources: RightsSource[] = [];
-    if (grant !== null && !(namesOnlyType(grant) && filed.length > 0))
+    if (grant !== null && !(leavesRightsToFile(grant) && filed.length > 0))
       sources.push(new RightsSource('token', [grant], name));
     if (filed.length > 0) sources.push(new RightsSource('file', filed, name));
     this.identity = identity;

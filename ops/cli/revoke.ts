@@ -77,7 +77,7 @@ export function addRevoke(program: Command, output: Output, done: (exit: Exit) =
     .command('revoke')
     .summary('revoke the tokens of an agent')
     .description('Disconnect an agent, and refuse the tokens that it has now.')
-    .argument('[agent]', 'agentId whose tokens end')
+    .argument('[agent]', 'agentId or other sub whose tokens end')
     .option('--list', 'list the revocations instead')
     .addOption(
       new Option('--limit <number>', `list at most this many (default: ${DEFAULT_LIMIT})`).argParser(

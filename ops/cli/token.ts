@@ -60,10 +60,10 @@ The token is signed with the broker's secret, which must have at least 32 bytes.
 For a broker with public keys, give the private key with --signing-key-file instead.
 The token goes to standard output, alone on its line.
 
-Without rights, the token allows everything that the broker's rights file allows. With any right, --rate
-included, it allows only what it names. A token with only --type and --rate gets the rights that the file has
-for its agent or type. Repeat a flag for several patterns. "!pattern" denies, and \${agentId} stands for the
-name of the agent. Put such patterns in single quotes.
+Without rights, the token allows everything that the broker's rights file allows. With any right,
+it allows only what it names. A token with only --type, --rate or both gets the rights that the file has for
+its agent or type, and else none. Repeat a flag for several patterns. "!pattern" denies, and \${agentId}
+stands for the name of the agent. Put such patterns in single quotes.
 
 Examples:
   openssl rand -hex 32 > secret

@@ -195,7 +195,7 @@ export class Limiter {
   }
 
   #accountsOf({ identity, type }: Rights): Account[] {
-    return accountsOf(this.section, identity.name, type);
+    return accountsOf(this.section, identity, type);
   }
 
   // Rates.

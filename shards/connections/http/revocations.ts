@@ -7,6 +7,7 @@ import {
   type RevocationResult,
   type RevocationSummary,
   revokedNameProblem,
+  storedNameOf,
 } from '../../../lib/security/revocations.js';
 import { quoted } from '../commands.js';
 import type { ConnectionContext } from '../context.js';
@@ -29,10 +30,11 @@ export async function revoke({ query, rest }: HttpCall, { context }: HttpApi): P
   // A token's `iat` has whole seconds. So the revocation covers all of this second, and the answer waits for the
   // next one. A token that is made after the answer is then valid.
   const before = Math.floor(Date.now() / SECOND) + 1;
-  const stored = await context.tokens.store([name, before]);
+  const storedName = storedNameOf(name);
+  const stored = await context.tokens.store([storedName, before]);
   const missing = await unconfirmedNodes(context);
   await reach(before * SECOND);
-  return { ...summaryOf([name, context.tokens.revocations.before(name)]), stored, missing };
+  return { ...summaryOf([name, context.tokens.revocations.before(storedName)]), stored, missing };
 }
 
 /** The gateway has queued the revocation on all links. A node passes the barrier once it has applied it. */

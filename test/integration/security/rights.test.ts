@@ -224,6 +224,19 @@ describe('rights', () => {
       assert.equal((await call(node, await tokenFor(sub, GRANT), 'POST /v1/publish/open.who')).status, 401);
   });
 
+  it('from the file hold over HTTP for a sub that is no agentId', async () => {
+    for (const sub of ['filed-ann@example.com', `filed-${'x'.repeat(64)}`]) {
+      const token = await tokenFor(sub);
+      const statuses = [
+        'POST /v1/publish/open.a',
+        'POST /v1/publish/closed.a',
+        'GET /v1/subscribe?pattern=closed.a',
+        'DELETE /v1/dead-letters?all=true',
+      ].map(async (request) => (await call(node, token, request)).status);
+      assert.deepEqual(await Promise.all(statuses), [202, 403, 403, 403]);
+    }
+  });
+
   it('to send by capability pass over an agent that may not be sent to', async () => {
     const got: string[] = [];
     for (const name of ['ours', 'theirs'])

@@ -256,6 +256,19 @@ describe('tokens that end', () => {
     assert.match(can.out, new RegExp(`note +its tokens from before ${when} UTC are revoked`));
   });
 
+  it('revokes a sub that is no agentId, and no other sub', async () => {
+    const [ann, other] = await Promise.all(
+      ['ann@example.com', 'ann@example-com.'].map((sub) => tokenFor(sub)),
+    );
+    const page = await stream(ann);
+    assert.equal((await call(node, admin, 'POST /v1/revocations/ann%40example.com')).status, 200);
+    assert.deepEqual(await page.events, ['goaway TOKEN_REVOKED']);
+    assert.equal((await call(node, ann, 'GET /v1/agents')).body.code, 'TOKEN_REVOKED');
+    assert.equal((await call(node, other, 'GET /v1/agents')).status, 200);
+    const { body } = await call(node, admin, 'GET /v1/revocations');
+    assert.match(JSON.stringify(body), /"ann@example-com~[0-9a-f]{16}"/);
+  });
+
   it('refuses a revocation without full admin rights, or without a valid name', async () => {
     for (const grant of [READER, { admin: 'read' }, { admin: ['**'] }] as const) {
       const token = await tokenFor('curious', grant);
@@ -268,12 +281,12 @@ describe('tokens that end', () => {
       'ok',
     );
     for (const request of [
-      'POST /v1/revocations/a.b',
+      'POST /v1/revocations/worker-*',
       'POST /v1/revocations/%ff',
       'GET /v1/revocations?cursor=x',
     ])
       assert.equal((await call(node, admin, request)).body.code, 'BAD_OPTION', request);
-    for (const args of [[], ['a', '--list'], ['a.b']])
+    for (const args of [[], ['a', '--list'], ['worker-*']])
       assert.equal(await new Command(['revoke', ...args, '--token', admin], node.url).exit(), 2);
   });
 });

@@ -14,24 +14,25 @@ describe('limits in the rights file', () => {
   });
 
   it('gives an agent the lowest value of each field', () => {
-    assert.deepEqual(accountsOf(file.limits, 'worker-7', null), [
+    assert.deepEqual(accountsOf(file.limits, { name: 'worker-7' }, null), [
       {
         kind: 'agent',
         name: 'worker-7',
         limits: { messages: 500, bytes: 2048, connections: 4, mailboxes: 0 },
       },
     ]);
-    assert.equal(accountsOf(file.limits, 'boss', null)[0].limits.bytes, 1.5 * 1024 * 1024);
+    assert.equal(accountsOf(file.limits, { name: 'boss' }, null)[0].limits.bytes, 1.5 * 1024 * 1024);
   });
 
   it('adds the account of a fixed type', () => {
-    const names = (type: string): string[] => accountsOf(file.limits, 'a', type).map(({ name }) => name);
+    const names = (type: string): string[] =>
+      accountsOf(file.limits, { name: 'a' }, type).map(({ name }) => name);
     assert.deepEqual(names('crawler'), ['a', 'crawler']);
     assert.deepEqual(names('other'), ['a']);
   });
 
   it('grants and denies no rights', () => {
-    assert.deepEqual(grantsIn(file, 'worker-7', 'crawler'), []);
+    assert.deepEqual(grantsIn(file, { name: 'worker-7' }, 'crawler'), []);
   });
 
   it('names the place of a mistake', () => {

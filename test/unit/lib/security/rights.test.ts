@@ -1,10 +1,10 @@
 import assert from 'node:assert/strict';
 import fc from 'fast-check';
 import { type Grant, parseGrant } from '../../../../lib/security/grant.js';
-import { withoutToken } from '../../../../lib/security/identity.js';
+import { identityOf, withoutToken } from '../../../../lib/security/identity.js';
 import { NameSet, OWN_NAME, TopicSet } from '../../../../lib/security/pattern-sets.js';
 import { Rights } from '../../../../lib/security/rights.js';
-import { parseRightsFile } from '../../../../lib/security/rights-file.js';
+import { accountsOf, parseRightsFile } from '../../../../lib/security/rights-file.js';
 import { matches } from '../../../../lib/topics/topic.js';
 
 const NOBODY = { get: () => null };
@@ -95,6 +95,13 @@ describe('a grant', () => {
       [{ subscribe: [`a.\${agent}`] }, /only \$\{agentId\} is replaced/],
       [{ send: ['bob'] }, /^flowbus.send must be an object/],
       [{ send: { agents: [''] } }, /^flowbus.send.agents has the invalid pattern/],
+      [{ send: { agents: ['*', '!_agent.boss'] } }, /without _agent\./],
+      [{ send: { agents: ['*', '!boss, !cfo'] } }, /no name can match it/],
+      [{ send: { capabilities: ['*', '!_capability.pay'] } }, /without _capability\./],
+      [{ capabilities: ['*', '! pay'] }, /stray space/],
+      [{ groups: ['*', '!pay.*'] }, /no name has a dot/],
+      [{ admin: ['_agent.*', '!_agent.red.*'] }, /no name has a dot/],
+      [{ subscribe: ['**', '!pay.>'] }, /no wildcards; write "!pay\.\*\*"/],
       [{ type: 'a.b' }, /^flowbus.type cannot be an agentType/],
       [{ admin: 'raed' }, /^flowbus.admin must be true, "read" or a list/],
       [{ rate: 0 }, /^flowbus.rate must be/],
@@ -106,6 +113,70 @@ describe('a grant', () => {
   it('takes a single pattern without a list, and a rate with its unit', () => {
     const { publish, rate } = parseGrant({ publish: 'a.*', rate: '0.5/s' }, 'flowbus');
     assert.deepEqual([publish, rate], [['a.*'], 0.5]);
+  });
+});
+
+describe('the claims of a token', () => {
+  const rights = { publish: ['lobby.*'] };
+  const text = JSON.stringify(rights);
+  const grantOf = (claims: object): Grant | null => identityOf({ sub: 'a', exp: 1, ...claims }, null).grant;
+
+  it('may hold the rights as JSON text, and a copy under another name', () => {
+    for (const claims of [{ flowbus: text }, { flowbus: rights, 'custom:flowbus': text }])
+      assert.deepEqual(grantOf(claims)?.publish, rights.publish);
+  });
+
+  it('are refused if they seem to hold rights that are not understood', () => {
+    for (const claims of [
+      { 'https://example.com/flowbus': rights },
+      { 'https://flowbus.example.com/bus': rights },
+      { 'custom:flowbus': text },
+      { extension_flowbus: 'publish lobby.*' },
+      { FlowBus: {} },
+      { 'flowbus.publish': ['lobby.*'] },
+      { flowbus_acl: text },
+      { ext: { flowbus: rights } },
+      { flowbus: { type: 'guest' }, 'custom:flowbus': rights },
+      { flowbus: text.slice(0, -1) },
+      { flowbus: [text] },
+      { flowbus: null },
+    ])
+      assert.throws(() => grantOf(claims), { code: 'UNAUTHORIZED' }, JSON.stringify(claims));
+  });
+
+  it('may mention flowbus for other reasons', () => {
+    for (const claims of [
+      { aud: 'flowbus', scope: 'flowbus', flowbus_team: 'red' },
+      { 'https://flowbus.example.com/groups': ['staff'] },
+      { resource_access: { flowbus: { roles: ['user'] } } },
+    ])
+      assert.equal(grantOf(claims), null);
+  });
+});
+
+describe('an entry of the rights file', () => {
+  it('is refused if no name can match its key', () => {
+    for (const key of ['worker.1', 'red.*', 'a, b', '_*', 'flowbus', `${'x'.repeat(65)}*`, OWN_NAME])
+      for (const file of [{ agents: { [key]: {} } }, { limits: { agents: { [key]: {} } } }])
+        assert.throws(() => parseRightsFile(file), /has the invalid key/, key);
+    for (const key of ['*', '**', '*_bot', '*@example.com', 'http', 'flowbus*', `${'x'.repeat(64)}*`])
+      assert.equal(parseRightsFile({ agents: { [key]: {} } }).agents.length, 1);
+  });
+
+  it('holds for a sub that is no agentId, which otherwise counts as http', () => {
+    const file = parseRightsFile({
+      agents: { '*': { publish: 'all' }, http: { publish: 'web' }, 'guest@*': { publish: 'lobby' }, 7: {} },
+      limits: { agents: { 'guest@*': { messages: 5 } } },
+    });
+    const holder = (sub: unknown) => identityOf({ sub: sub as string, exp: 1 }, null);
+    const allowed = (sub: unknown) => publishes(new Rights(holder(sub), file), 'all', 'web', 'lobby').join();
+    assert.deepEqual(['guest@example.com', `guest@${'x'.repeat(64)}`, 7, 'ann@example.com'].map(allowed), [
+      'all,lobby',
+      'all,lobby',
+      'all',
+      'all,web',
+    ]);
+    assert.equal(accountsOf(file.limits, holder('guest@example.com'), null)[0].limits.messages, 5);
   });
 });
 
@@ -144,6 +215,13 @@ describe('the rights of a client', () => {
       publishes(rightsOf('a', { type: 'cook', publish: ['hall'] }, byType), 'kitchen', 'hall'),
       [],
     );
+  });
+
+  it('come from the file if the token names only a rate, and are none with an empty claim', () => {
+    const slow = rightsOf('blue', { rate: 5 }, file);
+    assert.deepEqual([publishes(slow, 'all', 'red.x'), slow.rate], [['all'], 5]);
+    assert.deepEqual(publishes(rightsOf('blue', { rate: 5 }), 'all'), []);
+    assert.deepEqual(publishes(rightsOf('blue', {}, file), 'all'), []);
   });
 
   it('allow no type when the token and the file fix different ones', () => {

@@ -1,0 +1,50 @@
+/**
+ * Finds the rights among the claims of a token. A token without the claim `flowbus` may have all rights. So rights
+ * that an identity provider has put under another name must not pass for none.
+ */
+import { isDeepStrictEqual } from 'node:util';
+import { GRANT_FIELDS, type Grant, GrantError, parseGrant, shown } from './grant.js';
+
+const OUR_NAME = /flow[-_]?bus/i;
+/** Matches `custom:flowbus`, `https://example.com/flowbus`, `FlowBus` and `flowbus.publish`, but not `flowbus_team`. */
+const OUR_CLAIM = new RegExp(
+  `${OUR_NAME.source}(?:[\\W_]*(?:rights|permissions|${GRANT_FIELDS.join('|')})(?:[\\W_].*)?)?[\\W_]*$`,
+  'i',
+);
+/** Providers want a URL before each custom claim, and the host in it may well be called flowbus. */
+const ORIGIN = /^\w+:\/\/[^/]*/;
+
+/** Some providers can write a claim only as text. */
+function decoded(value: unknown): unknown {
+  if (typeof value !== 'string' || !/^\s*[{[]/.test(value)) return value;
+  try {
+    return JSON.parse(value);
+  } catch {
+    return value;
+  }
+}
+
+/** The names and values of all claims that seem to hold rights. `path` names the claim that contains `claims`. */
+function* lookalikes(claims: object, path: string): Generator<[name: string, value: unknown]> {
+  for (const [key, given] of Object.entries(claims)) {
+    const name = path + key;
+    const value = decoded(given);
+    const isObject = typeof value === 'object' && value !== null;
+    // Inside another claim only the value counts. Keycloak lists the roles of a client named flowbus there.
+    const isByName = path === '' && OUR_CLAIM.test(key.replace(ORIGIN, ''));
+    if (isByName || (isObject && OUR_NAME.test(name) && GRANT_FIELDS.some((field) => field in value)))
+      yield [name, value];
+    else if (isObject) yield* lookalikes(value, `${name}.`);
+  }
+}
+
+/** The grant in the claims of a token, or null if they have none. Throws GrantError. */
+export function grantIn(claims: { readonly flowbus?: unknown }): Grant | null {
+  const own = decoded(claims.flowbus);
+  for (const [name, value] of lookalikes(claims, ''))
+    if (!isDeepStrictEqual(value, own))
+      throw new GrantError(
+        `the claim ${shown(name)} is not understood; rights belong in the claim "flowbus"`,
+      );
+  return own === undefined ? null : parseGrant(own, 'flowbus');
+}
