@@ -67,13 +67,59 @@ function byMessages(): (task: () => void) => void {
 export const nextTurn: (task: () => void) => void =
   typeof setImmediate === 'function' ? setImmediate : byMessages();
 
+/** After the process was blocked, an answer gets at most this much extra time (ms). */
+const MAX_GRACE = 1000;
+
+/**
+ * A time limit for something that comes over the network.
+ *
+ * When a blocked process goes on, its timers fire before it reads its sockets. The answer may be waiting there, or
+ * the question may not have left yet. So a late timer lets pending output leave, waits once more for as long as
+ * it was late, and lets input be read. Only then is the time over.
+ */
+export class TimeLimit {
+  private timer: ReturnType<typeof setTimeout>;
+  private isCancelled = false;
+  private holdsProcess = true;
+
+  /** `onOver` gets the moment at which the timer first fired (monotonic ms). */
+  constructor(limit: number, onOver: (firedAt: number) => void) {
+    const due = performance.now() + limit;
+    this.timer = setTimeout(() => {
+      const firedAt = performance.now();
+      const grace = Math.min(Math.max(0, firedAt - due), MAX_GRACE);
+      this.afterTurn(() => {
+        this.timer = setTimeout(() => this.afterTurn(() => onOver(firedAt)), grace);
+        if (!this.holdsProcess) this.unref();
+      });
+    }, limit);
+  }
+
+  cancel(): void {
+    this.isCancelled = true;
+    clearTimeout(this.timer);
+  }
+
+  /** The limit no longer keeps a Node process alive. */
+  unref(): void {
+    this.holdsProcess = false;
+    this.timer.unref?.();
+  }
+
+  private afterTurn(task: () => void): void {
+    nextTurn(() => {
+      if (!this.isCancelled) task();
+    });
+  }
+}
+
 /**
  * Resolves with true if `work` resolves within `limit` milliseconds, otherwise with false. Rejects if `work`
  * rejects in time.
  */
 export function endsWithin(work: Promise<unknown>, limit: number): Promise<boolean> {
   return new Promise((resolve, reject) => {
-    const timer = setTimeout(resolve, limit, false);
-    work.then(() => resolve(true), reject).finally(() => clearTimeout(timer));
+    const timer = new TimeLimit(limit, () => resolve(false));
+    work.then(() => resolve(true), reject).finally(() => timer.cancel());
   });
 }

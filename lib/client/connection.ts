@@ -11,7 +11,7 @@ import { utf8 } from '../wire/text.js';
 import { isClockBatch, Transit } from '../wire/transit.js';
 import { controlFrame } from '../wire/writer.js';
 import { ReceiveWindow, type ReceiveWindowOwner } from './broker/receive-window.js';
-import { nextTurn, SteadyClock } from './clock.js';
+import { nextTurn, SteadyClock, TimeLimit } from './clock.js';
 import type { ClientSession } from './session.js';
 import type { OpenTransport, Transport, TransportReader } from './transport.js';
 
@@ -93,7 +93,8 @@ export class BrokerConnection implements TransportReader, ReceiveWindowOwner {
   transit: Transit | null;
   /** The broker sends replies and tasks past the credit. */
   isExpediting: boolean;
-  private timer: ReturnType<typeof setTimeout> | undefined;
+  private readonly welcomeLimit: TimeLimit;
+  private heartbeat: ReturnType<typeof setTimeout> | undefined;
 
   /** `timeout`: how long to wait for the welcome (ms). */
   constructor(
@@ -125,9 +126,9 @@ export class BrokerConnection implements TransportReader, ReceiveWindowOwner {
     this.onPong = [];
     this.transit = null;
     this.isExpediting = false;
-    this.timer = setTimeout(() => {
+    this.welcomeLimit = new TimeLimit(timeout, () => {
       this.fail('CONNECT_FAILED', `no welcome within ${Math.round(timeout)} ms`);
-    }, timeout);
+    });
     this.transport = open(url, this);
   }
 
@@ -160,7 +161,7 @@ export class BrokerConnection implements TransportReader, ReceiveWindowOwner {
     if (this.state === State.ended) return;
     if (cause !== undefined) this.farewell(cause, reason, true);
     this.state = State.ended;
-    clearTimeout(this.timer);
+    this.stopTimers();
     this.window?.stop();
     for (const resolve of this.onPong) resolve();
     this.session.onEnd(this, this.ending ?? this.endingOf(code, reason));
@@ -172,7 +173,7 @@ export class BrokerConnection implements TransportReader, ReceiveWindowOwner {
   welcomed(welcome: Welcome, maxAhead: number): void {
     this.state = State.live;
     this.greeted = true;
-    clearTimeout(this.timer);
+    this.stopTimers();
     this.lastBeat = this.clock.now();
     this.interval = welcome.heartbeatInterval;
     this.window = new ReceiveWindow(maxAhead, this);
@@ -305,7 +306,7 @@ export class BrokerConnection implements TransportReader, ReceiveWindowOwner {
     if (this.state >= State.failed) return;
     this.farewell(code, message, true);
     this.state = State.failed;
-    clearTimeout(this.timer);
+    this.stopTimers();
     this.session.onLeaving(this);
     this.transport.abort();
   }
@@ -314,7 +315,7 @@ export class BrokerConnection implements TransportReader, ReceiveWindowOwner {
   close(): void {
     if (this.state >= State.leaving) return;
     this.state = State.leaving;
-    clearTimeout(this.timer);
+    this.stopTimers();
     this.session.onLeaving(this);
     this.transport.close();
   }
@@ -328,8 +329,13 @@ export class BrokerConnection implements TransportReader, ReceiveWindowOwner {
     return { code: 'DISCONNECTED', message: code === 1006 ? what : `${what} (${code})`, reconnect: true };
   }
 
+  private stopTimers(): void {
+    this.welcomeLimit.cancel();
+    clearTimeout(this.heartbeat);
+  }
+
   private beatIn(wait: number): void {
-    this.timer = setTimeout(() => {
+    this.heartbeat = setTimeout(() => {
       // A late timer means that the process was paused or its tab is hidden. Read pending input first.
       if (this.clock.now() - this.lastBeat > wait + this.interval) {
         this.isWaking = true;

@@ -34,6 +34,7 @@ import { makeHello, restorePatterns, SessionIdentity } from './broker/greeting.j
 import { BrokerDialer, isFinal, plain } from './broker/reconnect.js';
 import { Renewal } from './broker/renewal.js';
 import { endsToken, Tokens } from './broker/tokens.js';
+import { TimeLimit } from './clock.js';
 import { BrokerConnection, type Ending } from './connection.js';
 import { Dispatch } from './dispatch.js';
 import { Emitter } from './events.js';
@@ -231,8 +232,7 @@ export class ClientSession implements CallSender {
       this.onGone = resolve;
     });
     this.end(new FlowbusError('CLOSED', 'The agent was closed.'));
-    const end = performance.now() + CLOSE_LIMIT;
-    while (this.isConnected && outbox.plainWaiting > 0 && performance.now() < end) await pause();
+    await poll(() => this.isConnected && outbox.plainWaiting > 0, CLOSE_LIMIT);
     connection?.close();
     this.losses.unsent(outbox.plainWaiting);
     if (connection !== null) await gone;
@@ -245,12 +245,12 @@ export class ClientSession implements CallSender {
   }
 
   /** Resolves when `holds` returns false, or after `limit` milliseconds. Rejects if the agent ends first. */
-  async waitWhile(holds: () => boolean, limit: number = Number.POSITIVE_INFINITY): Promise<void> {
-    const end = performance.now() + limit;
-    while (holds() && performance.now() < end) {
+  waitWhile(holds: () => boolean, limit?: number): Promise<void> {
+    return poll(() => {
+      if (!holds()) return false;
       this.checkOpen();
-      await pause();
-    }
+      return true;
+    }, limit);
   }
 
   /**
@@ -671,6 +671,22 @@ export class ClientSession implements CallSender {
 
   private rewriter(unsent: Unsent | null, oldAddress: string | null, renumber: boolean): Rewriter {
     return this.identity.rewriter(this, unsent, oldAddress, renumber);
+  }
+}
+
+/** Resolves when `holds` returns false, or after `limit` milliseconds. */
+async function poll(holds: () => boolean, limit?: number): Promise<void> {
+  let isOver = false;
+  const timer =
+    limit === undefined
+      ? null
+      : new TimeLimit(limit, () => {
+          isOver = true;
+        });
+  try {
+    while (!isOver && holds()) await pause();
+  } finally {
+    timer?.cancel();
   }
 }
 

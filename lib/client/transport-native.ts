@@ -1,5 +1,7 @@
 /** The transport in browsers, built on the platform's WebSocket. */
+
 import { describe } from '../errors.js';
+import { TimeLimit } from './clock.js';
 import {
   FailedTransport,
   MAX_IN_TRANSPORT,
@@ -18,7 +20,7 @@ class NativeTransport implements Transport {
   private readonly socket: WebSocket;
   private readonly reader: TransportReader;
   private poll: ReturnType<typeof setTimeout> | undefined;
-  private closeTimer: ReturnType<typeof setTimeout> | undefined;
+  private closeTimer: TimeLimit | undefined;
   private ended: boolean;
 
   constructor(url: string, reader: TransportReader) {
@@ -52,9 +54,8 @@ class NativeTransport implements Transport {
 
   close(): void {
     this.socket.close(1000);
-    this.closeTimer ??= setTimeout(
-      () => this.end(1006, 'the broker did not answer the close'),
-      CLOSE_TIMEOUT,
+    this.closeTimer ??= new TimeLimit(CLOSE_TIMEOUT, () =>
+      this.end(1006, 'the broker did not answer the close'),
     );
   }
 
@@ -77,7 +78,7 @@ class NativeTransport implements Transport {
     if (this.ended) return;
     this.ended = true;
     clearTimeout(this.poll);
-    clearTimeout(this.closeTimer);
+    this.closeTimer?.cancel();
     this.reader.onClose(code, reason);
   }
 }

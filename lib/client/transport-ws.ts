@@ -10,6 +10,7 @@ import { LONGEST_HEADER, writeClientHeader } from '../wire/websocket.js';
 import { writeAtOnce } from '../write-at-once.js';
 import { dialer } from './broker/dial.js';
 import { WholeFrames } from './broker/whole-frames.js';
+import { TimeLimit } from './clock.js';
 import {
   FailedTransport,
   MAX_IN_TRANSPORT,
@@ -84,7 +85,7 @@ class WsTransport implements Transport {
   private congested: boolean;
   private failure: string;
   private cause: ErrorCode | undefined;
-  private closeTimer: ReturnType<typeof setTimeout> | undefined;
+  private closeTimer: TimeLimit | undefined;
   private readonly dialing: AbortController;
   private readonly onSent: () => void;
 
@@ -131,7 +132,7 @@ class WsTransport implements Transport {
       this.failure ||= error.message;
     });
     this.socket.on('close', (code, reason) => {
-      clearTimeout(this.closeTimer);
+      this.closeTimer?.cancel();
       this.dialing.abort();
       reader.onClose(code, reason.length > 0 ? reason.toString() : this.failure, this.cause);
     });
@@ -165,7 +166,7 @@ class WsTransport implements Transport {
 
   close(): void {
     this.socket.close(1000);
-    this.closeTimer ??= setTimeout(() => this.socket.terminate(), CLOSE_TIMEOUT);
+    this.closeTimer ??= new TimeLimit(CLOSE_TIMEOUT, () => this.socket.terminate());
   }
 
   abort(): void {

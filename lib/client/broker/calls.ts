@@ -3,6 +3,7 @@ import { FlowbusError } from '../../errors.js';
 import type { RouteReport } from '../../topics/route-report.js';
 import type { Consume, Consuming, ControlPayloads, Replay, WhenSlow } from '../../wire/control.js';
 import type { Found, Search, Update } from '../../wire/directory-frames.js';
+import { TimeLimit } from '../clock.js';
 
 /** Calls that may be pending at a time. */
 const MAX_CALLS = 65_536;
@@ -51,7 +52,7 @@ class Call {
   readonly payload: CallPayload<CallKind>;
   readonly resolve: (result: Answer) => void;
   readonly reject: (error: FlowbusError) => void;
-  timer: ReturnType<typeof setTimeout> | undefined;
+  timer: TimeLimit | undefined;
   onEnd: (() => void) | null;
 
   constructor(
@@ -198,7 +199,7 @@ export class Calls {
    */
   disconnected(error: FlowbusError): void {
     for (const [ref, call] of [...this.pending]) {
-      clearTimeout(call.timer);
+      call.timer?.cancel();
       call.onEnd?.();
       if (isQuery(call.kind) || call.kind === 'renew') this.fail(ref, error);
     }
@@ -226,12 +227,12 @@ export class Calls {
     this.pending.set(ref, call);
     if (this.sender.sendCall(call.kind, call.payload, ref)) {
       this.sender.onCall();
-      call.timer = setTimeout(() => {
+      call.timer = new TimeLimit(CALL_TIMEOUT, () => {
         this.fail(
           ref,
           new FlowbusError('TIMEOUT', `The broker did not answer ${call.kind} within ${CALL_TIMEOUT} ms.`),
         );
-      }, CALL_TIMEOUT);
+      });
     } else if (isQuery(call.kind)) {
       this.fail(
         ref,
@@ -247,7 +248,7 @@ export class Calls {
     const call = this.pending.get(ref);
     if (call === undefined) return undefined;
     this.pending.delete(ref);
-    clearTimeout(call.timer);
+    call.timer?.cancel();
     call.onEnd?.();
     return call;
   }

@@ -1,5 +1,7 @@
 /** Renews the agent's token over the standing connection, when the broker warns that it will expire. */
+
 import { describe } from '../../errors.js';
+import { TimeLimit } from '../clock.js';
 import type { BrokerConnection } from '../connection.js';
 import type { Emitter } from '../events.js';
 import type { Calls } from './calls.js';
@@ -79,12 +81,12 @@ export class Renewal {
 
   /** Waits for `work` if there is any. Resolves with null after `limit` milliseconds, or at `stop`. */
   private within(limit: number, work: Promise<string> | null): Promise<string | null> {
-    let timer: ReturnType<typeof setTimeout> | undefined;
+    let timer: TimeLimit | undefined;
     return new Promise<string | null>((resolve, reject) => {
       this.wake = () => resolve(null);
-      timer = setTimeout(this.wake, limit);
+      timer = new TimeLimit(limit, this.wake);
       work?.then(resolve, reject);
-    }).finally(() => clearTimeout(timer));
+    }).finally(() => timer?.cancel());
   }
 
   private warn(message: string): void {

@@ -1,5 +1,7 @@
 /** Gets the tokens of an agent, and decides when a refused token is worth another attempt. */
+
 import { describe, FlowbusError } from '../../errors.js';
+import { TimeLimit } from '../clock.js';
 import type { Ending } from '../connection.js';
 import { checkToken, type Settings } from '../options.js';
 
@@ -61,9 +63,9 @@ export class Tokens {
   /** Gets a token within `timeout` milliseconds. Resolves with the failure, or with null on success. */
   async fetch(timeout: number): Promise<Ending | null> {
     if (!this.isUsed && performance.now() - this.fetchedAt < FRESH) return null;
-    let timer: ReturnType<typeof setTimeout> | undefined;
+    let timer: TimeLimit | undefined;
     const late = new Promise<null>((resolve) => {
-      timer = setTimeout(resolve, timeout, null);
+      timer = new TimeLimit(timeout, () => resolve(null));
     });
     try {
       if (this.asked === null) this.timeouts = 0;
@@ -86,7 +88,7 @@ export class Tokens {
       const code = cause instanceof FlowbusError ? cause.code : 'CONNECT_FAILED';
       return { code, message: describe(cause), reconnect: true };
     } finally {
-      clearTimeout(timer);
+      timer?.cancel();
     }
   }
 

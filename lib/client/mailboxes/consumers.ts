@@ -4,6 +4,7 @@ import { FlowbusError } from '../../errors.js';
 import { capabilityAddress } from '../../topics/topic.js';
 import { type Consume, MAX_CONSUMED, MAX_PREFETCH } from '../../wire/control.js';
 import type { Recall } from '../../wire/delivery.js';
+import { TimeLimit } from '../clock.js';
 import { OWN_HANDLER } from '../handlers/running-handlers.js';
 import type { ConsumeSettings } from '../mailbox-options.js';
 import type { Handler } from '../message.js';
@@ -408,10 +409,10 @@ export class ClientConsumers {
         this.byMailbox.set(mailbox, consumer);
         if (!isKnown && (consumer.isLeaving || !consumer.isAtRest)) {
           const { connections } = this.session;
-          setTimeout(() => {
+          new TimeLimit(REDELIVERED_WITHIN, () => {
             consumer.inFlight.loseOlder(connections);
             this.endIfLeaving(consumer);
-          }, REDELIVERED_WITHIN).unref?.();
+          }).unref();
         }
         const early = this.early.get(mailbox);
         this.early.delete(mailbox);

@@ -3,6 +3,7 @@
 import { FlowbusError } from '../../errors.js';
 import { CountedMap } from '../../queues/counted-map.js';
 import { Fifo } from '../../queues/fifo.js';
+import { TimeLimit } from '../clock.js';
 import type { Pace } from '../sending/pace.js';
 
 /** A topic whose hold may keep a message from being sent. */
@@ -156,7 +157,7 @@ const SLACK = 1024;
 
 class Line<T extends Timed> {
   readonly waiting: Fifo<T>;
-  timer: ReturnType<typeof setTimeout> | undefined;
+  timer: TimeLimit | undefined;
 
   constructor() {
     this.waiting = new Fifo();
@@ -200,7 +201,7 @@ export class Timeouts<T extends Timed> {
 
   /** Drops all items, so that no timer keeps the process alive. */
   clear(): void {
-    for (const { timer } of this.lines.values()) clearTimeout(timer);
+    for (const { timer } of this.lines.values()) timer?.cancel();
     this.lines.clear();
   }
 
@@ -208,23 +209,24 @@ export class Timeouts<T extends Timed> {
     for (const [timeout, { waiting, timer }] of this.lines) {
       while (waiting.first()?.done) waiting.shift();
       if (waiting.length > 0) continue;
-      clearTimeout(timer);
+      timer?.cancel();
       this.lines.delete(timeout);
     }
     this.sweepAt = 2 * this.lines.size + SLACK;
   }
 
   private arm(line: Line<T>, timeout: number, wait: number): void {
-    line.timer = setTimeout(() => this.check(line, timeout), wait);
+    line.timer?.cancel();
+    line.timer = new TimeLimit(wait, (firedAt) => this.check(line, timeout, firedAt));
   }
 
-  private check(line: Line<T>, timeout: number): void {
+  /** An item that was due only after `firedAt` needs a timer of its own, because the process may have blocked since. */
+  private check(line: Line<T>, timeout: number, firedAt: number): void {
     const { waiting } = line;
-    const now = performance.now();
     line.timer = undefined;
     for (let first = waiting.first(); first !== undefined; first = waiting.first()) {
-      if (!first.done && first.deadline > now) {
-        this.arm(line, timeout, Math.ceil(first.deadline - now));
+      if (!first.done && first.deadline > firedAt) {
+        this.arm(line, timeout, Math.max(0, Math.ceil(first.deadline - performance.now())));
         return;
       }
       waiting.shift();
