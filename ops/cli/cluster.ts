@@ -90,7 +90,7 @@ function row(one: ClusterNode): string[] {
     showState(one),
     new Date(since).toISOString().slice(0, 19).replace('T', ' '),
     showDuration(roundTrip),
-    String(agents),
+    one.state === 'dead' || one.state === 'joining' ? '-' : String(agents),
     showBytes(bytesIn),
     showBytes(bytesOut),
     version ?? 'unknown',

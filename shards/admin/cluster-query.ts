@@ -114,12 +114,14 @@ export class ClusterQuery {
   /** Asks all nodes and merges their answers. */
   async all(query: Query): Promise<Answer> {
     if (this.node === '') return this.#ofNode(query);
-    // A node that has left takes its figures with it, so they are not missing.
-    const others = (await this.#others()).filter(({ state }) => state !== 'left' || !isForFigures(query));
+    const others = (await this.#others()).filter(({ state }) => state !== 'left' || isAboutDisks(query));
     const answers = await Promise.all([
       this.#ofNode(query),
-      // The gateway answers for a node that is down, if that node is known to have nothing to list.
-      ...others.map(({ node, state }) => (state === 'suspect' ? null : this.#ask(node, query))),
+      // A node that seems dead may only be cut off, so nothing is known about it. The gateway answers for a node
+      // that has left with an empty disk.
+      ...others.map(({ node, state }) =>
+        state === 'suspect' || state === 'dead' ? null : this.#ask(node, query),
+      ),
     ]);
     return mergeAnswers(
       query,
@@ -269,6 +271,11 @@ export class ClusterQuery {
       this.#exchange.tick();
     });
   }
+}
+
+/** A node that leaves takes its agents and figures with it. Only its mailboxes and dead letters can be missing. */
+function isAboutDisks(query: Query): boolean {
+  return query.op === 'mailboxes' || query.op === 'route' || 'filter' in query;
 }
 
 function silent(source: string): Answer {

@@ -62,11 +62,10 @@ export class QueryRelay {
     }
   }
 
-  /** Whether a node that cannot be asked is known to have no results for the query. */
+  /** Whether a node that has left is known to have no results for the query. Shards do not ask a dead node. */
   #hasNone(node: string, ask: Query): boolean {
-    if (ask.op === 'slow' || ask.op === 'activity' || ask.op === 'tasks') return !this.#linked.has(node);
-    if (ask.op === 'route') return !this.#linked.has(node) && this.#foreign.isEmpty(node);
-    if (ask.op === 'mailboxes') return this.#foreign.isEmpty(node);
+    if (ask.op === 'route' || ask.op === 'mailboxes')
+      return this.#foreign.wasGivenUp(node) && this.#foreign.isEmpty(node);
     return 'filter' in ask && this.#foreign.hasNoLetters(node);
   }
 

@@ -8,7 +8,7 @@ import type { Agent } from '../../lib/client/index.js';
 import type { Figures, Stats, StatsHistory } from '../../lib/telemetry/figures.js';
 import type { RunningNode } from '../../shards/processes/primary.js';
 import { closeAgents, join, nameOn, pidOf, startBroker } from '../integration/broker/node.js';
-import { endAll, type Run } from '../integration/cli/run.js';
+import { Command, endAll, type Run } from '../integration/cli/run.js';
 import { freePort, Member, publishNumbers, untilComplete } from '../integration/member.js';
 import { JsonClient } from '../support/json-client.js';
 import { closeSockets } from '../support/sockets.js';
@@ -348,5 +348,14 @@ describe('the figures of a cluster', () => {
       const { nodes, missing } = await get<Stats | StatsHistory>(b, path);
       assert.deepEqual([nodes.length, missing], [1, ['node-a']]);
     }
+  });
+
+  it('name a dead node as missing in every other route, and count none of its agents', async () => {
+    await until('a dead node', async () => (await b.stateOf('node-a')) === 'dead');
+    for (const path of ['activity', 'agents?slow=true', 'route/news', 'mailboxes', 'dead-letters'])
+      assert.deepEqual((await get<Stats>(b, `/v1/${path}`)).missing, ['node-a'], path);
+    const command = new Command(['cluster'], b.url);
+    assert.equal(await command.exit(), 0);
+    assert.match(command.out, /^node-a +dead +\S+ \S+ +(-|[\d.]+ m?s) +- /m);
   });
 });

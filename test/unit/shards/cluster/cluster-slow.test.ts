@@ -3,6 +3,7 @@ import type { SlowAgent, SlowPage } from '../../../../lib/telemetry/slow-agents.
 import { Ability } from '../../../../lib/wire/flow.js';
 import { expectAnswer } from '../../../../shards/admin/answers.js';
 import type { LinkedNode } from '../../../../shards/cluster/linked-node.js';
+import type { Answer, Query } from '../../../../shards/control/query.js';
 import { Cluster } from '../cluster.js';
 
 describe('the slow agents of a cluster', () => {
@@ -57,9 +58,29 @@ describe('the slow agents of a cluster', () => {
     assert.match(JSON.stringify(await release), /MAILBOX_UNAVAILABLE.*too old to release/);
   });
 
-  it('are not reported missing for a node that was given up', async () => {
-    cluster.cut('a', 'c');
-    cluster.tellState('c', 'dead');
-    assert.deepEqual(await askA(), { slow: ['a', 'b'].map(slowOn), missing: [] });
-  });
+  const QUERIES: Query[] = [
+    { op: 'slow' },
+    { op: 'tasks', agents: null },
+    { op: 'activity', search: '', limit: 10, overdue: [] },
+    { op: 'route', topic: 'news' },
+    { op: 'mailboxes', kind: null, cursor: null, limit: 10 },
+    { op: 'tap', id: 'tap', wanted: null, replyPrefix: null },
+  ];
+  for (const [state, missing] of [
+    ['alive', true],
+    ['suspect', true],
+    ['dead', true],
+    ['left', false],
+  ] as const)
+    it(`${missing ? 'are' : 'are not'} missing, like all its data, for a node without a link that is ${state}`, async () => {
+      cluster.cut('a', 'c');
+      cluster.tellState('c', state);
+      for (const query of QUERIES) {
+        let answer: Answer | undefined;
+        const asked = cluster.named('a').shards[1].queries.all(query);
+        void asked.then((given) => (answer = given));
+        while (answer === undefined) await cluster.step();
+        assert.equal(JSON.stringify(answer).includes('"missing":["c"]'), missing, JSON.stringify(answer));
+      }
+    });
 });
