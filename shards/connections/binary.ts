@@ -192,7 +192,7 @@ export class BinaryConnection implements Sink {
   }
 
   ponged(payload: Buffer): void {
-    this.#session?.ponged(payload);
+    this.#session?.ponged(payload, this.#ws.greeting);
   }
 
   oversized(): void {

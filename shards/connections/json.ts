@@ -167,7 +167,7 @@ export class JsonConnection implements Sink, PacedClient {
   }
 
   ponged(payload: Buffer): void {
-    this.#session?.ponged(payload);
+    this.#session?.ponged(payload, this.#ws.greeting);
   }
 
   oversized(): void {

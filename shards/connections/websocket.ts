@@ -57,6 +57,8 @@ export interface ClientSocket extends WebSocket {
   proceed(): void;
   /** One side has begun to close, or the socket has ended. Its `close` event takes some more turns. */
   readonly isClosing: boolean;
+  /** The time from the upgrade to the first message (ms), see `RoundTrip`. Infinite if it is not known. */
+  readonly greeting: number;
   /** See `Sink.hasWaitingInput`. */
   readonly hasWaitingInput: boolean;
   /** These three do the socket's part of `Movable`. */
@@ -86,6 +88,7 @@ class PacedSocket extends WebSocket implements ClientSocket, Borrower {
   /** Set by `ws`. */
   declare readonly _socket: Socket;
   declare readonly _closeFrameReceived: boolean;
+  greeting = Number.POSITIVE_INFINITY;
   #waiting: WaitingInput[] | null = null;
   #paused = false;
   #isDeferred = false;
@@ -299,7 +302,14 @@ class PacedSocket extends WebSocket implements ClientSocket, Borrower {
     const socket = this._socket;
     // A socket that is closing does not move, so only messages wait.
     const waiting = (this.#waiting ?? []) as WaitingMessage[];
-    const carried = { agent, protocol, waiting, parser: parserStateOf(this), output: corkedOutput(socket) };
+    const carried = {
+      agent,
+      protocol,
+      waiting,
+      greeting: this.greeting,
+      parser: parserStateOf(this),
+      output: corkedOutput(socket),
+    };
     const head = Buffer.concat(takeUnread(socket));
     return new Promise((resolve) => {
       socket.once('close', () => resolve());
@@ -309,7 +319,8 @@ class PacedSocket extends WebSocket implements ClientSocket, Borrower {
   }
 
   /** Goes on with the input where another shard stopped. */
-  takeOver({ waiting, parser }: MovedSocket): void {
+  takeOver({ waiting, parser, greeting }: MovedSocket): void {
+    this.greeting = greeting;
     restoreParser(this, parser);
     if (waiting.length > 0) this.#wait().push(...waiting);
     this.proceed();
@@ -319,6 +330,7 @@ class PacedSocket extends WebSocket implements ClientSocket, Borrower {
 /** A connection whose first message has not arrived yet. */
 class Greeting implements Connection {
   readonly isBusy = false;
+  /** On the exchange's `clock`. */
   readonly since: number;
   isLate = false;
   readonly #context: ConnectionContext;
@@ -332,7 +344,7 @@ class Greeting implements Connection {
     socket: Socket,
     over: (greeting: Greeting) => void,
   ) {
-    this.since = context.exchange.now;
+    this.since = context.exchange.clock;
     this.#context = context;
     this.#ws = ws;
     this.#socket = socket;
@@ -341,6 +353,7 @@ class Greeting implements Connection {
 
   receive(data: Buffer, binary: boolean): Buffer | null {
     this.#over(this);
+    this.#ws.greeting = this.#context.exchange.ageOf(this.since);
     const connection = binary
       ? new BinaryConnection(this.#context, this.#ws, this.#socket)
       : new JsonConnection(this.#context, this.#ws, this.#socket);
@@ -423,6 +436,8 @@ export class WebSocketAcceptor {
       const ws = this.#wrap(socket);
       this.#open(ws, socket, this.#settled);
       ws.emit('message', Buffer.from(carried), true);
+      // This hello has not crossed the network on its way here.
+      ws.greeting = Number.POSITIVE_INFINITY;
     } else this.#takeOver(socket, carried);
   }
 
@@ -459,7 +474,7 @@ export class WebSocketAcceptor {
     for (const greeting of this.#greetings) {
       // After a stall of this process, the hello may still wait in its socket. So the next check decides.
       if (greeting.isLate) greeting.expire();
-      else greeting.isLate = (exchange.now - greeting.since) >>> 0 > helloTimeout;
+      else greeting.isLate = exchange.clock - greeting.since > helloTimeout;
     }
   }
 

@@ -429,9 +429,9 @@ export class Session implements LanesOwner, Flushable {
   }
 
   /** Handles a WebSocket pong. Only the pings of `roundTrip` have a payload. */
-  ponged(payload: Buffer): void {
+  ponged(payload: Buffer, greeting: number): void {
     if (payload.length === 0) this.tally.answered(this.#exchange.clock);
-    else this.roundTrip?.onPong(payload, this.#exchange.clock);
+    else this.roundTrip?.onPong(payload, this.#exchange.clock, greeting);
   }
 
   /** The estimated time of a message between the agent and this shard (ms). */

@@ -48,9 +48,11 @@ const STAMP_BYTES = 8;
 /**
  * The round trip to an agent whose messages were timed. A WebSocket ping measures it, because every client
  * answers one, and proxies pass it on. The ping carries its own time, which the pong repeats.
+ *
+ * A pong also waits for the agent's process, and that wait is no time in the network. So the shortest round trip of
+ * the connection counts. A worker that computes all the time may delay every pong, but it has not delayed its hello.
  */
 export class RoundTrip {
-  #last = 0;
   #oneWay = 0;
   #pingedAt = Number.NEGATIVE_INFINITY;
   #isUsed = false;
@@ -74,11 +76,10 @@ export class RoundTrip {
     sink.ping?.(stamp);
   }
 
-  onPong(stamp: Buffer, clock: number): void {
+  /** `greeting` is the time from the upgrade to the hello (ms), which includes one round trip. */
+  onPong(stamp: Buffer, clock: number, greeting: number): void {
     const time = stamp.length === STAMP_BYTES ? clock - stamp.readDoubleLE() : 0;
     if (!(time > 0 && time <= MAX_ROUND_TRIP)) return;
-    // The smaller of two measurements counts. One pause of the agent must not be added to all its messages.
-    this.#oneWay = Math.min(time, this.#last || time) / 2;
-    this.#last = time;
+    this.#oneWay = Math.min(time / 2, greeting / 2, this.#oneWay || time);
   }
 }

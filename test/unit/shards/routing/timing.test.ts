@@ -14,8 +14,8 @@ describe('the sampler of latencies', () => {
 });
 
 describe('the round trip to an agent', () => {
-  function measure(roundTrip: RoundTrip, time: number): void {
-    const sink = { ping: (stamp: Buffer) => roundTrip.onPong(stamp, 5000 + time) };
+  function measure(roundTrip: RoundTrip, time: number, greeting = 1000): void {
+    const sink = { ping: (stamp: Buffer) => roundTrip.onPong(stamp, 5000 + time, greeting) };
     roundTrip.ping(sink as unknown as Sink, 5000);
   }
 
@@ -32,19 +32,25 @@ describe('the round trip to an agent', () => {
     );
   });
 
-  it('grows only after two long measurements', () => {
+  it('is the shortest one, because a busy agent answers late', () => {
     const roundTrip = new RoundTrip();
-    const halves = [10, 900, 10, 80, 80].map((time) => {
+    const halves = [900, 10, 80, 3000, 3000].map((time) => {
       measure(roundTrip, time);
       return roundTrip.oneWay();
     });
-    assert.deepEqual(halves, [5, 5, 5, 5, 40]);
+    assert.deepEqual(halves, [450, 5, 5, 5, 5]);
+  });
+
+  it('is no longer than the wait for the hello, even if every pong is late', () => {
+    const roundTrip = new RoundTrip();
+    measure(roundTrip, 3000, 4);
+    assert.equal(roundTrip.oneWay(), 2);
   });
 
   it('ignores pongs that it has not asked for', () => {
     const roundTrip = new RoundTrip();
     for (const stamp of [Buffer.alloc(0), Buffer.alloc(8, 0xff), Buffer.alloc(8), Buffer.from('12345678')])
-      roundTrip.onPong(stamp, 1e6);
+      roundTrip.onPong(stamp, 1e6, 1000);
     assert.equal(roundTrip.oneWay(), 0);
   });
 });
