@@ -24,7 +24,7 @@ import { LEDGER_BYTES, Ledger, REASON_NAMES } from './ledger.js';
 import { SLOW_BYTES, type SlowAgent, SlowTable, worstOf } from './slow-agents.js';
 
 /** The histograms, in the order of the layout. */
-export const HISTOGRAM_NAMES = ['doorToSocket', 'loopDelay', 'latency'] as const;
+export const HISTOGRAM_NAMES = ['doorToSocket', 'loopDelay', 'latency', 'liveLatency'] as const;
 export type HistogramName = (typeof HISTOGRAM_NAMES)[number];
 
 /** The error codes, in the order of their cells. */
@@ -39,7 +39,7 @@ const ERRORS_OFFSET = COUNTERS_OFFSET + COUNTER_CELLS * 8;
 const HISTOGRAMS_OFFSET = ERRORS_OFFSET + ERROR_CELLS * 8;
 const LEDGER_OFFSET = HISTOGRAMS_OFFSET + HISTOGRAM_NAMES.length * HISTOGRAM_CELLS * 8;
 const SLOW_OFFSET = LEDGER_OFFSET + LEDGER_BYTES;
-/** Bytes of one block: 84 KiB. */
+/** Bytes of one block: 92 KiB. */
 export const TELEMETRY_BYTES = Math.ceil((SLOW_OFFSET + SLOW_BYTES) / PAGE) * PAGE;
 
 const STAMP = 0;
@@ -91,6 +91,8 @@ export class TelemetryBlock {
   readonly loopDelay: Histogram;
   /** The time from publisher to subscriber. Each sample counts for the messages that it stands for. */
   readonly latency: Histogram;
+  /** The samples of `latency` that are not a wait in a mailbox. */
+  readonly liveLatency: Histogram;
   readonly ledger: Ledger;
   readonly slow: SlowTable;
 
@@ -100,6 +102,7 @@ export class TelemetryBlock {
     this.doorToSocket = new Histogram(histogramCells(buffer, offset, 'doorToSocket'));
     this.loopDelay = new Histogram(histogramCells(buffer, offset, 'loopDelay'));
     this.latency = new Histogram(histogramCells(buffer, offset, 'latency'));
+    this.liveLatency = new Histogram(histogramCells(buffer, offset, 'liveLatency'));
     this.ledger = new Ledger(buffer, offset + LEDGER_OFFSET);
     this.slow = new SlowTable(buffer, offset + SLOW_OFFSET);
   }

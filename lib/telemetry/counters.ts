@@ -127,6 +127,8 @@ export const C = {
   latencySamples: 107,
   assuredAccepted: 108,
   agentsStuck: 109,
+  liveLatencySamples: 110,
+  mailboxBacklog: 111,
 } as const;
 export type CounterName = keyof typeof C;
 
@@ -217,6 +219,10 @@ export const METRICS: Readonly<Record<CounterName, MetricEntry>> = {
     'Assured messages that all their mailboxes have stored, counted on the shard of their publisher.',
   ),
   latencySamples: counter('latency_samples', 'Deliveries that were timed for flowbus_latency_seconds.'),
+  liveLatencySamples: counter(
+    'live_latency_samples',
+    'Deliveries that were timed for flowbus_live_latency_seconds.',
+  ),
   limitedMessages: limited('messages'),
   limitedBytes: limited('bytes'),
   limitedConnections: limited('connections'),
@@ -277,6 +283,10 @@ export const METRICS: Readonly<Record<CounterName, MetricEntry>> = {
     'Messages returned to their mailbox because the path to their consumer was full.',
   ),
   mailboxDelayed: gauge('mailbox_delayed', 'Messages in mailboxes that are still delayed.'),
+  mailboxBacklog: gauge(
+    'mailbox_backlog',
+    'Messages in mailboxes that are due and not in flight. Copies do not count.',
+  ),
   journalBytes: gauge('journal_bytes', 'Bytes in the files of the journals.'),
   mailboxStored: counter('mailbox_stored', 'Messages journaled, once for each mailbox.'),
   mailboxDeliveries: counter('mailbox_deliveries', 'Messages handed from mailboxes to consumers.'),

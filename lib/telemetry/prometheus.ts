@@ -47,6 +47,10 @@ const HISTOGRAM_METRICS: Readonly<Record<HistogramName, { name: string; help: st
     name: 'flowbus_latency_seconds',
     help: 'Time from publisher to subscriber, with half the round trips of agents and links. Estimated from samples.',
   },
+  liveLatency: {
+    name: 'flowbus_live_latency_seconds',
+    help: 'Like flowbus_latency_seconds, but without the messages that wait in mailboxes.',
+  },
 };
 
 interface AttachedBlock {

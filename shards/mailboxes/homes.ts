@@ -176,6 +176,10 @@ const GAUGES: [cell: number, of: (home: Home) => number][] = [
   [C.mailboxBytes, ({ mailbox }) => mailbox.bytes],
   [C.mailboxInFlight, ({ mailbox }) => mailbox.inFlight],
   [C.mailboxDelayed, ({ mailbox }) => mailbox.delayed],
+  [
+    C.mailboxBacklog,
+    ({ mailbox, notice }) => (notice.kind === 'copy' ? 0 : mailbox.waiting - mailbox.delayed),
+  ],
   [C.breakersOpen, ({ broken }) => broken],
   [C.mailboxesUnderPressure, ({ fullness }) => Number(fullness.state === FullnessState.underPressure)],
   [C.mailboxesEmergency, ({ fullness }) => Number(fullness.state === FullnessState.emergency)],

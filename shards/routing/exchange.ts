@@ -484,6 +484,12 @@ export class Exchange {
     this.counters[C.latencySamples]++;
   }
 
+  recordLiveLatency(ms: number, weight: number): void {
+    this.recordLatency(ms, weight);
+    this.#telemetry.liveLatency.record(ms * 1000, weight);
+    this.counters[C.liveLatencySamples]++;
+  }
+
   // Counters and the ledger of lost messages.
 
   countOut(frames: number, bytes: number): void {

@@ -424,7 +424,7 @@ export class Session implements LanesOwner, Flushable {
     this.#exchange.countOut(chunk.frames, chunk.size);
     this.access?.sending(chunk, this.#exchange.now);
     if (chunk.weight !== 0 && !sink.isNode)
-      this.#exchange.recordLatency(this.#exchange.ageOf(chunk.origin) + this.oneWay(), chunk.weight);
+      this.#exchange.recordLiveLatency(this.#exchange.ageOf(chunk.origin) + this.oneWay(), chunk.weight);
     sink.send(chunk);
   }
 
