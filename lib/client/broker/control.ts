@@ -13,7 +13,6 @@ import { readStored } from '../../wire/stored.js';
 import { readUtf8 } from '../../wire/text.js';
 import type { BrokerConnection } from '../connection.js';
 import type { Emitter } from '../events.js';
-import { DEFAULT_WARN_AFTER } from '../options.js';
 import type { ClientSession } from '../session.js';
 
 const ADDRESS_PREFIX = agentAddress('');
@@ -76,8 +75,9 @@ export function readControl(
       return;
     case FrameType.abilities:
       connection.onAbilitiesFrame(readAbilities(bytes, payloadStart, end));
-      // The broker's log must know the agent's own limit, even if nobody ever asks for a checkup.
-      if (session.settings.warnAfter !== DEFAULT_WARN_AFTER) session.reportHandlers(false);
+      // Nobody may ever ask for a checkup. The broker still needs the agent's own limit, and must learn of handlers
+      // that began or ceased to hang before this connection.
+      session.reportHandlers(session.dispatch.runs.hasHanging);
       return;
     case FrameType.hold: {
       const topic = readUtf8(bytes, frame.topicStart, frame.extensionsStart);
