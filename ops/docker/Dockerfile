@@ -2,15 +2,17 @@
 # docker build -f ops/docker/Dockerfile -t flowbus .
 FROM node:22-bookworm-slim AS build
 WORKDIR /src
-COPY package.json npm-shrinkwrap.json .npmrc ./
-RUN npm ci --ignore-scripts --no-audit --no-fund
+COPY package.json package-lock.json .npmrc ./
+RUN npm ci --ignore-scripts
 COPY . .
-RUN npm run build && npm pack --ignore-scripts --pack-destination /
+RUN npm run build && npm pack --ignore-scripts
+# "npm install" of the archive would ignore the lock file. This way every package has its tested version.
+RUN tar -xzf flowbus-*.tgz && cp package-lock.json .npmrc package/ \
+  && cd package && npm ci --omit=dev --ignore-scripts --prefer-offline && rm .npmrc
 
 FROM node:22-bookworm-slim
-COPY --from=build /flowbus-*.tgz /tmp/
-RUN npm install --global --ignore-scripts --no-audit --no-fund /tmp/flowbus-*.tgz \
-  && rm -rf /tmp/flowbus-*.tgz /root/.npm \
+COPY --from=build /src/package /usr/local/lib/node_modules/flowbus
+RUN ln -s ../lib/node_modules/flowbus/ops/flowbus.js /usr/local/bin/flowbus \
   && install -d -o node -g node -m 0700 /data
 USER node
 # Listening beyond the container requires FLOWBUS_AUTH_SECRET_FILE, and in a cluster FLOWBUS_MESH_SECRET_FILE.

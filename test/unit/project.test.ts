@@ -19,6 +19,16 @@ describe('the project', () => {
     assert.ok(text('CHANGELOG.md').includes(String(manifest.version)));
   });
 
+  it('pins each dependency to its version in the lock file, because an archive carries no lock', () => {
+    const { packages } = JSON.parse(text('package-lock.json'));
+    for (const [name, version] of Object.entries(manifest.dependencies as Record<string, string>))
+      assert.equal(version, packages[`node_modules/${name}`].version, name);
+  });
+
+  it('has a lock file that names no registry', () => {
+    assert.ok(!text('package-lock.json').includes('"resolved"'));
+  });
+
   it('compiles in strict mode', () => {
     const { compilerOptions } = JSON.parse(text('tsconfig.json')) as {
       compilerOptions: Record<string, unknown>;

@@ -22,11 +22,11 @@ describe('a worktree', function () {
     return execFileSync('git', [...as, ...args], { cwd: root, encoding: 'utf8' }).trim();
   }
 
-  function commit(content: string, build: string): string {
+  function commit(content: string, build: string, lock = 'package-lock.json'): string {
     writeFileSync(join(root, 'package.json'), JSON.stringify({ scripts: { build } }));
-    writeFileSync(join(root, 'npm-shrinkwrap.json'), '{}');
+    writeFileSync(join(root, lock), '{}');
     writeFileSync(join(root, 'content'), content);
-    git('add', '--force', 'package.json', 'npm-shrinkwrap.json', 'content');
+    git('add', '--force', 'package.json', lock, 'content');
     git('commit', '--quiet', '--message', content);
     return git('rev-parse', 'HEAD');
   }
@@ -63,6 +63,15 @@ describe('a worktree', function () {
     assertNothingLeft();
     // Removing the worktree must not follow the link to node_modules.
     assert.ok(existsSync(join(root, 'node_modules', 'installed')));
+  });
+
+  it('gives the lock file of an older commit the name that npm 12 reads', async () => {
+    const old = commit('old', BUILD, 'npm-shrinkwrap.json');
+    commit('new', BUILD);
+    const worktree = await Worktree.build(root, old, NEVER, () => {});
+    const locks = readdirSync(worktree.path).filter((name) => /lock|shrinkwrap/.test(name));
+    await worktree.remove();
+    assert.deepEqual(locks, ['package-lock.json']);
   });
 
   it('leaves nothing when the build fails, or is interrupted', async () => {
