@@ -7,10 +7,11 @@
 # ../rolling-upgrade --help shows how to move them to a new image one by one.
 
 x-node: &node
+  # No `image`: services that build one tag at the same time collide. Each gets its own tag, and they share
+  # all layers.
   build:
     context: ../..
     dockerfile: ops/docker/Dockerfile
-  image: flowbus
   init: true
   restart: unless-stopped
   # Covers stopDelay (5 s) and drainTimeout (10 s).

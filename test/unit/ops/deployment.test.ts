@@ -29,6 +29,7 @@ interface Compose {
       readonly ports: string[];
       readonly volumes: string[];
       readonly secrets: string[];
+      readonly image?: string;
       readonly build: { readonly context: string; readonly dockerfile: string };
     }
   >;
@@ -152,6 +153,7 @@ describe('the deployment files', () => {
           secrets.some((one) => environment[variable] === `/run/secrets/${one}` && one in compose.secrets),
         );
       read(join('ops/docker', build.context, build.dockerfile));
+      assert.equal(service.image, undefined, 'services that build the same tag collide');
       configs.push(config);
     }
     assertCluster(configs, ({ node }) => node);
@@ -250,20 +252,25 @@ describe('the deployment files', () => {
 
   it('define a systemd unit whose arguments and variables the broker accepts', async () => {
     const unit = read('ops/systemd/flowbus.service');
-    const [, words] = /^ExecStart=\/usr\/bin\/env flowbus (.*)$/m.exec(unit) ?? [];
-    const env = Object.fromEntries(
-      [...unit.matchAll(/^Environment=(\w+)=(.*)$/gm)].map(([, name, value]) => [name, value]),
-    );
+    const [, line] = /^ExecStart=\/usr\/bin\/env flowbus ((?:.*\\\n)*.*)$/m.exec(unit) ?? [];
+    assert.doesNotMatch(unit, /^[^#\n]*%d/m, '%d needs systemd 251');
+    // Does what systemd does with credentials. Each file holds its own name.
+    const credentials = tempDir('credentials');
+    for (const [, name] of unit.matchAll(/^LoadCredential=([^:]+):/gm))
+      writeFileSync(join(credentials, name), name.repeat(4));
+    const words = line.replaceAll('\\\n', ' ').replace(/\$\{CREDENTIALS_DIRECTORY\}/g, credentials);
     // Uses the sample file from the manual.
     const [, text] = /### Machines with systemd\n.*?```yaml\n(.*?)```/s.exec(read('docs/cluster.md')) ?? [];
     const file = join(dir, 'flowbus.yaml');
     writeFileSync(file, text);
-    const config = await configOf(env, words.split(' '), file);
+    const config = await configOf({}, words.split(/ +/), file);
     assert.match(words, /--config \/etc\/flowbus\/flowbus\.yaml /);
     assert.ok(config.join.includes(`${config.meshHost}:${meshPortOf(config)}`));
     assert.equal(config.dataDir, `/var/lib/${/^StateDirectory=(.*)$/m.exec(unit)?.[1]}`);
-    const credentials = [...unit.matchAll(/^LoadCredential=([^:]+):/gm)].map(([, name]) => `%d/${name}`);
-    assert.deepEqual([env.FLOWBUS_AUTH_SECRET_FILE, env.FLOWBUS_MESH_SECRET_FILE], credentials);
+    assert.deepEqual(
+      [config.authSecret, config.meshSecret],
+      ['auth-secret'.repeat(4), 'mesh-secret'.repeat(4)],
+    );
     assert.ok(Number(/^TimeoutStopSec=(\d+)$/m.exec(unit)?.[1]) * 1000 > stopTimeOf(config));
     assert.equal(config.replicas, 2);
     assert.match(unit.slice(0, unit.indexOf('[Service]')), /^StartLimitIntervalSec=0$/m);
