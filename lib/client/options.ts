@@ -165,7 +165,8 @@ const RANDOM_ID_BITS = 64;
 
 function randomAgentId(): string {
   const words = crypto.getRandomValues(new Uint32Array(RANDOM_ID_BITS / 32));
-  return `agent-${Array.from(words, (word) => word.toString(36)).join('')}`;
+  // Tracing knows a generated name by its fixed length.
+  return `agent-${Array.from(words, (word) => word.toString(36).padStart(7, '0')).join('')}`;
 }
 
 export function checkCapabilities(value: unknown): string[] {

@@ -5,7 +5,7 @@
  * agents run without a single check for it.
  */
 import { describe, FlowbusError } from '../errors.js';
-import { agentAddress, capabilityAddress } from '../topics/topic.js';
+import { agentAddress, capabilityAddress, REPLY_PREFIX } from '../topics/topic.js';
 import { textOrHex, toHex } from '../wire/text.js';
 import type { Agent } from './agent.js';
 import { AssuredMessage } from './mailboxes/assured-message.js';
@@ -57,6 +57,8 @@ export interface OpenTelemetryApi {
 }
 
 const TRACEPARENT = /^(?!ff)[0-9a-f]{2}-([0-9a-f]{32})-([0-9a-f]{16})-([0-9a-f]{2})$/;
+/** The names that the SDK, the command line and the JSON protocol give to an agent without one. */
+const GENERATED_NAME = /^(?:agent-(?:[01][0-9a-z]{6}){2}|cli-[0-9a-f]{8}|guest-\d+-[0-9a-z]+-[0-9a-z]+)$/;
 /** A handler remembers its last attempt at this many unfinished messages. */
 const MAX_ATTEMPTS_KEPT = 1024;
 
@@ -127,7 +129,7 @@ class Spans {
       'messaging.operation.name': operation,
       'messaging.destination.name': topic,
     };
-    const name = topic === undefined ? operation : `${operation} ${topic}`;
+    const name = topic === undefined ? operation : `${operation} ${templateOf(topic)}`;
     const span = this.tracer.startSpan(name, { kind: SpanKind.PRODUCER, attributes }, context.active());
     const own = span.spanContext();
     return this.during(span, () => send(trace.isSpanContextValid(own) ? traceparentOf(own) : undefined));
@@ -137,11 +139,12 @@ class Spans {
   around(handler: Handler, pattern: string | undefined, group?: string): Handler {
     const { trace, context, ROOT_CONTEXT, SpanKind } = this.api;
     const attempts = new Attempts();
+    const template = pattern && templateOf(pattern);
     const ofHandler = {
       ...this.common,
       'messaging.operation.type': 'process',
       'messaging.operation.name': 'process',
-      'messaging.destination.template': pattern,
+      'messaging.destination.template': template,
       'messaging.consumer.group.name': group,
     };
     return (message) => {
@@ -152,7 +155,7 @@ class Spans {
       const parent = isChild ? trace.setSpanContext(ROOT_CONTEXT, producer) : ROOT_CONTEXT;
       const attributes = { ...ofHandler, ...attributesOf(message) };
       const span = this.tracer.startSpan(
-        `process ${pattern}`,
+        `process ${template}`,
         { kind: SpanKind.CONSUMER, attributes, links },
         parent,
       );
@@ -243,6 +246,12 @@ function attributesOf(message: Message): Attributes {
     'messaging.flowbus.priority': message.priority,
     'messaging.flowbus.redelivered': message instanceof AssuredMessage ? message.redelivered : undefined,
   };
+}
+
+/** Tracing tools group spans by name. So a name leaves out the levels that are new in each run. */
+function templateOf(topic: string): string {
+  if (topic.startsWith(REPLY_PREFIX)) return `${REPLY_PREFIX}**`;
+  return topic.replace(/[^.]+/g, (level) => (GENERATED_NAME.test(level) ? '*' : level));
 }
 
 function traceparentOf({ traceId, spanId, traceFlags }: SpanContext): string {

@@ -105,6 +105,21 @@ describe('OpenTelemetry spans', () => {
     });
   });
 
+  it('leave generated agentIds out of their names', async () => {
+    const worker = await join(node.url, { openTelemetry: api });
+    worker.on('message', () => {
+      worker.publish(`status.${worker.agentId}.done`, '');
+      return 'done';
+    });
+    await alice.request(worker.agentId, '');
+    await spans('publish status.*.done');
+    for (const name of ['request _agent.*', 'process _agent.*'])
+      assert.equal(
+        (await spans(name))[0].attributes['messaging.destination.name'],
+        `_agent.${worker.agentId}`,
+      );
+  });
+
   it('give each call one producer span, also when it looks up a capability', async () => {
     const capability = `ocr${agents - 1}`;
     bob.on('message', (message) => (message.replyTo === null ? undefined : 'answer'));
