@@ -7,6 +7,7 @@
  */
 import { FlowbusError } from '../../lib/errors.js';
 import { insideOf } from '../../lib/security/admin-rights.js';
+import { OWN_NAME } from '../../lib/security/pattern-sets.js';
 import { C } from '../../lib/telemetry/counters.js';
 import {
   TAP_PAYLOAD_BYTES,
@@ -40,6 +41,10 @@ import { TapSampler } from './tap-sampler.js';
 
 /** Every tap is on every shard, so this is the limit of the whole cluster. */
 const MAX_TAPS = 16;
+/** No reader may take them all. Admins of some topics also leave four to those who watch the whole bus. */
+const MAX_OF_READER = 8;
+const MAX_OF_SCOPE = 4;
+const MAX_SCOPED = 12;
 /** A tap closes after this time without a poll (ms). A poll that waits for silent nodes takes up to 6 s. */
 const LEASE = 10_000;
 /** A tap remembers its decision for this many topics. */
@@ -71,10 +76,9 @@ export class Taps {
       return { op: 'tap', sample: NOTHING, replyPrefix: null };
     }
     if (tap === undefined) {
-      if (this.#open.length >= MAX_TAPS)
-        return failed(
-          new FlowbusError('LIMIT_REACHED', `The cluster has ${MAX_TAPS} open taps. Close one of them.`),
-        );
+      const refusal = this.#refusal(query);
+      if (refusal !== null)
+        return failed(new FlowbusError('LIMIT_REACHED', `${refusal}. Close one of them.`));
       tap = new Tap(this.#exchange, query, query.wanted, () => this.#close(query.id));
       this.#use([...this.#open, tap]);
     }
@@ -86,6 +90,20 @@ export class Taps {
 
   see(run: Run): void {
     for (let i = 0; i < this.#open.length; i++) this.#open[i].see(run);
+  }
+
+  /** Why there is no room for a new tap, or null. */
+  #refusal(query: TapQuery): string | null {
+    const { reader } = query;
+    const topics = topicsOf(query);
+    const count = (test: (tap: Tap) => boolean): number => this.#open.filter(test).length;
+    if (reader !== undefined && count((tap) => tap.reader === reader) >= MAX_OF_READER)
+      return `${reader} has ${MAX_OF_READER} open taps`;
+    if (topics !== null && count((tap) => tap.topics === topics) >= MAX_OF_SCOPE)
+      return `The admins of these topics have ${MAX_OF_SCOPE} open taps`;
+    if (topics !== null && count((tap) => tap.topics !== null) >= MAX_SCOPED)
+      return `Admins of only some topics have ${MAX_SCOPED} open taps`;
+    return this.#open.length >= MAX_TAPS ? `The cluster has ${MAX_TAPS} open taps` : null;
   }
 
   #close(id: string): void {
@@ -107,9 +125,16 @@ export class Taps {
   }
 }
 
+/** The reader's scope as text, which the admins of one team share. Null if it may see the whole bus. */
+function topicsOf({ scope }: TapQuery): string | null {
+  return scope === undefined ? null : JSON.stringify(scope.lists).replaceAll(OWN_NAME, () => scope.agentId);
+}
+
 /** One reader's filter, and the sample since its last poll. A message that is left out allocates nothing. */
 class Tap {
   readonly id: string;
+  readonly reader: string | undefined;
+  readonly topics: string | null;
   readonly lease: NodeJS.Timeout;
   /** How the reply addresses of the filter's agent begin. */
   replyPrefix: string | null = null;
@@ -127,15 +152,17 @@ class Tap {
   #sampler = new TapSampler();
   #seen = 0;
 
-  constructor(exchange: Exchange, { id, scope }: TapQuery, filter: TapFilter, onExpiry: () => void) {
-    this.id = id;
+  constructor(exchange: Exchange, query: TapQuery, filter: TapFilter, onExpiry: () => void) {
+    this.id = query.id;
+    this.reader = query.reader;
+    this.topics = topicsOf(query);
     this.lease = setTimeout(onExpiry, LEASE).unref();
     this.#exchange = exchange;
     this.#filter = filter;
     this.#address = filter.agent === null ? null : agentAddress(filter.agent);
     this.#conversation =
       filter.conversation?.map((hex) => ({ correlation: fromHex(hex)!, trace: utf8(hex) })) ?? null;
-    this.#isInScope = insideOf(scope);
+    this.#isInScope = insideOf(query.scope);
   }
 
   take(): TapSample {

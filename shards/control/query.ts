@@ -82,6 +82,8 @@ export type GrantQuery = { op: 'grant'; agentId: string; shard: number };
 export type TapQuery = Scoped & {
   op: 'tap';
   id: string;
+  /** The name in the reader's token. It is missing without tokens, and from an older node. */
+  reader?: string;
   /** Null closes the tap. */
   wanted: TapFilter | null;
   /** From the previous answer. */

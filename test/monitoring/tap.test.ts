@@ -81,6 +81,15 @@ describe('the tap of two nodes', function () {
     return tap;
   }
 
+  const openMany = (length: number, token: string) =>
+    Promise.all(Array.from({ length }, () => open('', token)));
+
+  /** Asks the other node, so that the limits must hold across the cluster. */
+  async function refusalOf(token: string): Promise<string> {
+    const { body } = await call(b, token, 'GET /v1/tap');
+    return `${body.code} ${body.message}`;
+  }
+
   /** A test with exact counts. It runs again only if the tap itself has reported a lost sample. */
   function itCounts(title: string, test: () => Promise<void>): void {
     it(title, async () => {
@@ -325,9 +334,24 @@ describe('the tap of two nodes', function () {
 
   it('exists only while it is read, and at most 16 times', async () => {
     await untilOpenTaps(0);
-    await Promise.all(Array.from({ length: 16 }, () => open()));
+    await openMany(8, root);
+    assert.match(await refusalOf(root), /^LIMIT_REACHED root has 8 open taps/);
+    await openMany(8, await tokenFor('second'));
     await untilOpenTaps(16);
-    assert.equal((await call(b, root, 'GET /v1/tap')).body.code, 'LIMIT_REACHED');
+    assert.match(await refusalOf(await tokenFor('third')), /^LIMIT_REACHED The cluster has 16/);
+    await closeTaps();
+    await untilOpenTaps(0);
+  });
+
+  it('is kept from no operator by the admins of teams', async () => {
+    const adminOf = (team: string, number: number) =>
+      tokenFor(`${team}-${number}`, { admin: [`${team}.**`] });
+    for (const team of ['red', 'blue', 'green']) {
+      await openMany(4, await adminOf(team, 1));
+      assert.match(await refusalOf(await adminOf(team, 2)), /^LIMIT_REACHED .* these topics have 4/);
+    }
+    assert.match(await refusalOf(await adminOf('pink', 1)), /^LIMIT_REACHED .* some topics have 12/);
+    await openMany(4, root);
     await closeTaps();
     await untilOpenTaps(0);
   });

@@ -89,6 +89,8 @@ class TapStream {
       await this.#context.queries.all({
         op: 'tap',
         id: this.#id,
+        reader:
+          this.#context.authorise === null ? undefined : (this.#identity.subject ?? this.#identity.name),
         wanted: this.#filter,
         scope: this.#scope,
         replyPrefix: this.#replyPrefix,
