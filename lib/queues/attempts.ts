@@ -29,6 +29,8 @@ export interface Attempt {
    * The consumer had just failed another message too, perhaps in an outage. This failure then proves little.
    */
   ailing?: true;
+  /** The nack said when to try again. Its consumer expects the message to succeed then. */
+  putOff?: true;
   /**
    * Set for a crash: the number of other messages that the consumer had from this mailbox. 0: it had only
    * tasks of other mailboxes. Absent: the message was alone.
@@ -69,7 +71,7 @@ export interface RetryPolicy {
   retryCap: number;
   /**
    * A message is poison once this many different consumers have nacked it or crashed with it. Ailing
-   * consumers do not count. 0 turns the rule off.
+   * consumers do not count, nor do those that put it off. 0 turns the rule off.
    */
   poisonAfter: number;
 }
@@ -138,15 +140,17 @@ export function causeOfDeath(entry: MailboxEntry, policy: RetryPolicy): Cause | 
 
 /**
  * Whether enough different consumers have failed the message. An expired lease shows only that the work is
- * slow. Crashes with several messages in flight count once the message was alone in two crashes. One such
- * crash is not enough, because the consumer may have been killed.
+ * slow, and a consumer that puts a message off does not blame it. Crashes with several messages in flight count
+ * once the message was alone in two crashes. One such crash is not enough, because the consumer may have been
+ * killed.
  */
 function isPoison(attempts: readonly Attempt[], poisonAfter: number): boolean {
   if (poisonAfter === 0 || attempts.length < poisonAfter) return false;
   const isGuilty =
     attempts.filter(({ outcome, others }) => outcome === 'left' && others === undefined).length > 1;
   const failed = attempts.filter(
-    ({ ailing, outcome, others }) => !ailing && outcome !== 'timeout' && (isGuilty || others === undefined),
+    ({ ailing, putOff, outcome, others }) =>
+      !ailing && !putOff && outcome !== 'timeout' && (isGuilty || others === undefined),
   );
   return new Set(failed.map(({ consumer }) => consumer)).size >= poisonAfter;
 }

@@ -851,6 +851,7 @@ export class Mailbox {
     others?: number,
   ): number | null {
     const attempt = noteFailure(entry, entry.consumer!, outcome, reason, wall, others);
+    if (retry !== RETRY_AS_USUAL && retry !== NO_RETRY) attempt.putOff = true;
     this.#suspects.look(entry);
     const cause = retry === NO_RETRY ? 'rejected' : causeOfDeath(entry, this.policy);
     if (cause !== null) {

@@ -121,6 +121,19 @@ describe('Mailbox, with messages that fail', () => {
       assert.deepEqual(rig.died, [[1, 'consumers']]);
     });
 
+    it('does not call a message poison when its consumers put it off, but counts the attempts', () => {
+      const rig = new Rig({ poisonAfter: 2, maxAttempts: 4 });
+      rig.put();
+      for (const name of ['a', 'b', 'c']) {
+        const consumer = rig.consumer(1, false, name);
+        assert.equal(rig.take(consumer), 1);
+        rig.mailbox.nack(consumer, 1, '429', rig.now, rig.wall, TICK);
+        rig.pass(TICK);
+      }
+      failWith(rig, [rig.consumer(1, false, 'd')]);
+      assert.deepEqual(rig.died, [[1, 'attempts']]);
+    });
+
     it('does not call a message poison when its consumers fail everything', () => {
       const rig = new Rig({ poisonAfter: 3 });
       const consumers = ['a', 'b', 'c', 'd'].map((name) => rig.consumer(1, false, name));
