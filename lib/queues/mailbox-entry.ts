@@ -72,6 +72,8 @@ export class MailboxEntry implements Timer<MailboxEntry>, HeapItem {
   consumer: Consumer | null;
   /** Null until it is put into one. */
   mailbox: Mailbox | null;
+  /** The length of its running lease (ms). The mailbox's setting may have changed since the lease began. */
+  lease = 0;
   /** When its lease, its wait for the next attempt, or its delay ends. */
   due: number;
   timerSlot: number;

@@ -287,6 +287,7 @@ export class Mailbox {
     }
     consumer.left = true;
     this.#await(consumer);
+    entry.lease = this.policy.lease;
     this.#leases.begin(entry, consumer, due);
   }
 
@@ -360,7 +361,7 @@ export class Mailbox {
   /** How long a consumer has shown no progress on its oldest message (ms). A renewed lease is progress. */
   heldFor({ leases, advancedAt }: Consumer, now: number): number {
     if (leases.head === null) return 0;
-    return Math.max(0, now - Math.max(leases.head.due - this.policy.lease, advancedAt));
+    return Math.max(0, now - Math.max(leases.head.due - leases.head.lease, advancedAt));
   }
 
   /**
@@ -409,7 +410,7 @@ export class Mailbox {
       if (consumer === null || consumer !== heir || consumer.isRequeueing) continue;
       if (consumer.blocked) this.#owed.push(entry);
       else {
-        this.#leases.renew(entry, now + this.policy.lease);
+        this.#restartLease(entry, now);
         return entry;
       }
     }
@@ -450,7 +451,8 @@ export class Mailbox {
       entry.mailbox = this;
       if (entry.offset < this.#repeatedBelow) entry.repeated = true;
       this.#balancer.gave(consumer);
-      this.#leases.begin(entry, consumer, now + this.policy.lease);
+      entry.lease = this.policy.lease;
+      this.#leases.begin(entry, consumer, now + entry.lease);
       return entry;
     }
   }
@@ -559,12 +561,14 @@ export class Mailbox {
     const entry = this.#leases.held(consumer, offset);
     if (entry === null) return null;
     entry.isConfirmed = true;
-    this.#leases.renew(entry, now + this.policy.lease);
+    this.#restartLease(entry, now);
     return entry;
   }
 
-  renewAll(consumer: Consumer, now: number): void {
-    this.#leases.extendAll(consumer, now + this.policy.lease);
+  renewAll({ leases }: Consumer, now: number): void {
+    // The wheel follows a timer that is postponed.
+    for (let entry = leases.head; entry !== null; entry = entry.next)
+      entry.due = Math.max(entry.due, now + entry.lease);
   }
 
   /** The timer of `entry` has fired: its lease, its delay or its wait for a retry is over. */
@@ -807,10 +811,15 @@ export class Mailbox {
     return Math.min(deadline, readyAt + this.policy.maxAge);
   }
 
+  /** The lease never gets shorter, because its consumer renews it at the pace that the delivery named. */
+  #restartLease(entry: MailboxEntry, now: number): void {
+    entry.lease = Math.max(entry.lease, this.policy.lease);
+    this.#leases.renew(entry, now + entry.lease);
+  }
+
   /** Whether an ack now is late enough to count against the consumer. */
-  #isSlow(entry: MailboxEntry, now: number): boolean {
-    const { lease, breaker } = this.policy;
-    return now > entry.due - lease + (breaker.slowAck || lease * SLOW_SHARE);
+  #isSlow({ due, lease }: MailboxEntry, now: number): boolean {
+    return now > due - lease + (this.policy.breaker.slowAck || lease * SLOW_SHARE);
   }
 
   #fail(

@@ -61,6 +61,25 @@ describe('Mailbox, with circuit breakers', () => {
     assert.equal(consumer.breaker.state, 'closed');
   });
 
+  for (const [what, factor] of [
+    ['longer', 100],
+    ['shorter', 0.1],
+  ] as const)
+    it(`judges a running task by its own lease after the mailbox got a ${what} one`, () => {
+      const rig = new Rig({ breaker: { ...POLICY.breaker, failures: 1 } });
+      const consumer = rig.consumer(2, true);
+      for (let i = 0; i < 2; i++) rig.put();
+      for (let i = 0; i < 2; i++) rig.take(consumer);
+      rig.mailbox.policy = { ...rig.mailbox.policy, lease: factor * lease };
+      rig.pass(lease / 2);
+      assert.equal(rig.mailbox.heldFor(consumer, rig.now), lease / 2);
+      rig.mailbox.ack(consumer, 1, rig.now);
+      rig.mailbox.renew(consumer, 2, rig.now);
+      rig.pass(0.7 * lease);
+      assert.notEqual(rig.mailbox.ack(consumer, 2, rig.now), null);
+      assert.equal(consumer.breaker.state, 'closed');
+    });
+
   it('counts an ack as slow after the configured time, or after 80 % of the lease', () => {
     for (const [slowAck, wait, state] of [
       [0, 0.75 * lease, 'closed'],
