@@ -145,9 +145,10 @@ export class DeadLetters implements Keeper<DeadLetter> {
   }
 
   /**
-   * Makes a letter of a dead message. Calls `done` when the letter is safe, or was dropped for lack of room.
+   * Makes a letter of a dead message, and returns its number. Calls `done` when the letter is safe, or was
+   * dropped for lack of room.
    */
-  add(entry: MailboxEntry, mailbox: string, kind: LetterKind, cause: Cause, done: () => void): void {
+  add(entry: MailboxEntry, mailbox: string, kind: LetterKind, cause: Cause, done: () => void): number {
     const { failures, attempts, lives } = entry;
     const diedAt = this.#wall.now();
     const note: LetterNote = {
@@ -173,6 +174,7 @@ export class DeadLetters implements Keeper<DeadLetter> {
     this.#waiting.push({ letter, done });
     this.#unsafe++;
     this.#changed();
+    return letter.offset;
   }
 
   find(number: number): DeadLetter | null {

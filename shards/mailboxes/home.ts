@@ -513,9 +513,10 @@ export class Home implements MailboxOwner, Destination, MailboxKeeper {
     if (cause === 'expired') this.expired++;
     const kind = kindOf(cause, entry.attempts, this.breakersOpen);
     // The message stays in the journal until its letter is safe.
-    this.#letters.add(entry.followClock(this.clockShift), this.notice.name, kind, cause, () =>
+    const letter = this.#letters.add(entry.followClock(this.clockShift), this.notice.name, kind, cause, () =>
       this.left(entry),
     );
+    this.#mailboxes.lateAcks.died(this.mailbox, entry, letter);
   }
 
   /** Expires old messages, or all messages of a shut mailbox. Returns the steps taken, at most `most`. */

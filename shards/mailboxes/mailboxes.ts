@@ -48,6 +48,7 @@ import { Dispatcher, Expiry } from './dispatcher.js';
 import type { Home } from './home.js';
 import { NO_SETTINGS, withDefaults } from './home-record.js';
 import { gauge, Homes } from './homes.js';
+import { LateAcks } from './late-acks.js';
 import { type MailboxTable, TABLE_INCOMPLETE } from './mailbox-table.js';
 import { Integrity, type LetterReplay, MailboxWriter } from './mailbox-writer.js';
 import type { RecoveryProgress } from './recovery.js';
@@ -106,6 +107,7 @@ export class Mailboxes {
   readonly host: MailboxHost;
   readonly #policy: MailboxPolicy;
   readonly letters: DeadLetters;
+  readonly lateAcks: LateAcks;
   readonly #shares: Shares;
   #journal: Journal | null;
   readonly #homes: Homes;
@@ -155,6 +157,7 @@ export class Mailboxes {
     this.#policy = policy;
     this.#shares = shares;
     this.letters = letters;
+    this.lateAcks = new LateAcks(letters);
     this.#integrity = new Integrity();
     this.#ids = new IdBudget();
     this.#journal = null;
@@ -402,6 +405,7 @@ export class Mailboxes {
     // The limit is not the consumer's prefetch, which may have been larger at delivery.
     const most = Math.min(count, MAX_PREFETCH);
     this.#exchange.work += ACK_WORK * most;
+    this.#exchange.counters[C.mailboxAcks] += this.lateAcks.acked(consumer, offset, most);
     for (let i = 0; i < most && (consumer.inFlight > 0 || home.mailbox.overdue > 0); i++) {
       const entry = home.mailbox.ack(consumer, offset + i, now);
       if (entry === null) continue;

@@ -113,6 +113,23 @@ describe('dead letters', function () {
     await until('it', () => got.length === 1);
   });
 
+  it('are removed when the work is finished after the last lease, and stay when it fails', async () => {
+    const agentId = fresh(1);
+    const running: Message[] = [];
+    await worker(agentId, (message) => new Promise(() => running.push(message)), {
+      lease: 100,
+      maxAttempts: 1,
+    });
+    const sender = await join(node.url, fresh(0));
+    for (const text of ['fails', 'is finished']) await sender.send(agentId, text, { assured: true });
+    const count = async () => (await letters(`mailbox=agent:${agentId}`)).length;
+    await until('both letters', async () => running.length === 2 && (await count()) === 2);
+    await running[0].nack('no');
+    await running[1].ack();
+    await until('the removal', async () => (await count()) < 2);
+    assert.equal((await letterOf(agentId)).data, 'fails');
+  });
+
   it('are made at once for a final rejection, and otherwise when the handler says', async () => {
     const agentId = fresh(1);
     const tries: string[] = [];

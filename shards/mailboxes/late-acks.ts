@@ -1,0 +1,49 @@
+/**
+ * A message may become a dead letter while a consumer whose lease has ended still works on it. If that consumer
+ * acks it, the work is done and the letter goes. Otherwise a replay would do the work again.
+ */
+import type { Consumer } from '../../lib/queues/consumer.js';
+import type { Mailbox } from '../../lib/queues/mailbox.js';
+import type { MailboxEntry } from '../../lib/queues/mailbox-entry.js';
+import type { DeadLetters } from '../dead-letters/dead-letters.js';
+
+/** A consumer that never acks may leave any number of letters. Only its latest ones are remembered. */
+const MAX_PER_CONSUMER = 1024;
+
+export class LateAcks {
+  readonly #letters: DeadLetters;
+  /** For each consumer, the numbers of its letters by the offsets that their messages had. */
+  readonly #awaited = new WeakMap<Consumer, Map<number, number>>();
+
+  constructor(letters: DeadLetters) {
+    this.#letters = letters;
+  }
+
+  /** Notes that a message of `mailbox` has become the letter with this number. */
+  died(mailbox: Mailbox, { offset, attempts }: MailboxEntry, letter: number): void {
+    for (const { outcome, consumer: name } of attempts ?? []) {
+      if (outcome !== 'timeout') continue;
+      for (const consumer of mailbox.consumersNamed(name)) {
+        const letters = this.#awaited.get(consumer) ?? new Map<number, number>();
+        this.#awaited.set(consumer, letters.set(offset, letter));
+        if (letters.size > MAX_PER_CONSUMER) letters.delete(letters.keys().next().value!);
+      }
+    }
+  }
+
+  /** Removes the letters among `count` acked messages from `offset` on, and returns their number. */
+  acked(consumer: Consumer, offset: number, count: number): number {
+    const letters = this.#awaited.get(consumer);
+    if (letters === undefined) return 0;
+    let removed = 0;
+    for (let at = offset; at < offset + count; at++) {
+      const number = letters.get(at);
+      if (number === undefined) continue;
+      letters.delete(at);
+      // The letter may have been replayed, purged or dropped.
+      const letter = this.#letters.find(number);
+      if (letter !== null && this.#letters.remove(letter)) removed++;
+    }
+    return removed;
+  }
+}
