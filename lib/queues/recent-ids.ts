@@ -11,7 +11,7 @@
  */
 
 /** A duplicate is recognised within at least this many messages. */
-const KNOWN_IDS = 65_536;
+export const KNOWN_IDS = 65_536;
 /** Bytes for all mailboxes of a shard: enough for the full window of 64 busy ones. */
 const KNOWN_IDS_BYTES = 128 * 1024 * 1024;
 const EMPTY = 0;
@@ -177,6 +177,14 @@ export class RecentIds {
   add(from: string, b: Uint8Array, start: number, end: number): void {
     this.#hash(from, b, start, end);
     this.addAsked();
+  }
+
+  /** Like `add`, for an id that must not push a newer one out. The caller limits the number of such ids. */
+  addOlder(from: string, b: Uint8Array, start: number, end: number): void {
+    if (this.has(from, b, start, end)) return;
+    if (this.#old === NO_IDS) this.addAsked();
+    else this.#old.add(this.#high, this.#low, this.#maxLoad);
+    this.#weigh();
   }
 
   delete(from: string, b: Uint8Array, start: number, end: number): void {

@@ -10,8 +10,10 @@ import { Consumer } from '../../lib/queues/consumer.js';
 import { EntriesByOffset } from '../../lib/queues/entries-by-offset.js';
 import type { MailboxEntry } from '../../lib/queues/mailbox-entry.js';
 import { blankEntry } from '../../lib/queues/mailbox-entry.js';
-import { IdBudget, RecentIds } from '../../lib/queues/recent-ids.js';
-import { delayOfFrame, keyOfFrame } from '../../lib/wire/delivery.js';
+import { IdBudget, KNOWN_IDS, RecentIds } from '../../lib/queues/recent-ids.js';
+import { delayOfFrame, idOfFrame, keyOfFrame } from '../../lib/wire/delivery.js';
+import { endOfExtension } from '../../lib/wire/extensions.js';
+import { Flag, OFFSET_FLAGS } from '../../lib/wire/frame.js';
 import type { HomeRecord } from '../control/consume-spec.js';
 import { MAX_MAILBOX_NUMBER } from '../control/mailbox-notice.js';
 import type { JournalVisitor, ReadMessage } from '../journal/records.js';
@@ -26,7 +28,7 @@ export interface RecoveredMailbox {
   readonly segment: number;
   /** In the order of their offsets. They can be iterated only once. */
   readonly entries: Iterable<MailboxEntry>;
-  /** The ids of the latest messages, including ones that have left. */
+  /** The ids of the latest messages, including ones that have left. Iterating `entries` completes them. */
   readonly recent: RecentIds;
 }
 
@@ -78,6 +80,13 @@ function keyOf(bytes: Uint8Array, start: number, end: number): string {
   }
 }
 
+/** Compaction, resharding and a replay write a message's record without its id. Its frame still has the id. */
+function restoreId(recent: RecentIds, { from, bytes, start, end }: MailboxEntry): void {
+  if ((bytes[start + OFFSET_FLAGS] & Flag.assured) === 0) return;
+  const id = idOfFrame(bytes, start, end);
+  if (id >= 0) recent.addOlder(from, bytes, id, Math.min(end, endOfExtension(bytes, id)));
+}
+
 export class Recovery implements JournalVisitor {
   readonly #found: Map<number, FoundMailbox>;
   #segment: number;
@@ -104,20 +113,21 @@ export class Recovery implements JournalVisitor {
 
   /** Yields each mailbox once, and forgets it. */
   *mailboxes(): Generator<RecoveredMailbox> {
-    for (const [number, { record, nextOffset, segment, entries, recent }] of this.#found) {
+    for (const [number, found] of this.#found) {
+      const { record, nextOffset, segment, recent } = found;
       this.#found.delete(number);
       if (record === null) recent.clear();
-      else
-        yield { number, record: { ...record, nextOffset }, segment, entries: this.#taken(entries), recent };
+      else yield { number, record: { ...record, nextOffset }, segment, entries: this.#taken(found), recent };
     }
   }
 
   /**
    * The clock may have been set back. Messages from the future are moved to now, so that they do not wait.
    */
-  *#taken(entries: EntriesByOffset): Generator<MailboxEntry> {
+  *#taken({ entries, recent, nextOffset }: FoundMailbox): Generator<MailboxEntry> {
     for (const entry of entries.drain()) {
       if (entry.storedAt > this.#wall) entry.moveTimes(this.#wall - entry.storedAt);
+      if (entry.offset >= nextOffset - KNOWN_IDS || recent.size < KNOWN_IDS) restoreId(recent, entry);
       yield entry;
     }
   }

@@ -19,6 +19,17 @@ describe('RecentIds', () => {
     assert.ok(!ids.has('p', ...id('0')));
   });
 
+  it('takes older ids without forgetting the last ones', () => {
+    for (const count of [0, 50, 100, 150]) {
+      const ids = new RecentIds(new IdBudget(), 100);
+      const names = (prefix: string, length: number) => Array.from({ length }, (_, i) => `${prefix}${i}`);
+      const [last, older] = [names('last', count), names('older', 200)];
+      for (const name of last) ids.add('p', ...id(name));
+      for (const name of older) ids.addOlder('p', ...id(name));
+      for (const name of [...last, ...older]) assert.ok(ids.has('p', ...id(name)), `${name} of ${count}`);
+    }
+  });
+
   it('does not confuse different ids, or equal ids of different senders', () => {
     const ids = new RecentIds();
     for (let i = 0; i < 65_536; i++) ids.add(`sender-${i % 7}`, ...id(`${i}`));

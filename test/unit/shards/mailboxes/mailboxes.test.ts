@@ -473,6 +473,29 @@ describe('mailboxes of two shards', () => {
     assert.deepEqual(texts(), ids);
   });
 
+  it('know the id of a waiting message after compaction and a restart', async () => {
+    await restart({ segmentBytes: 50_000, maxBytes: 10_000_000 });
+    const { session } = open(0, 'p');
+    const { group } = await groupOn(0, 0, session, { prefetch: 0 });
+    const busy = open(0, 'busy');
+    const { mailbox } = await groupOn(0, 0, busy.session, {}, 'busy.*');
+    const messages = () => [...shards[0].table.named(`group:${group}:work.*`)!.home!.mailbox.entries()];
+    assured(0, session, 'work.x', 'waits');
+    run();
+    const [{ segment }] = messages();
+    for (let n = 0; messages()[0].segment === segment; n++) {
+      assured(0, session, 'busy.x', `x${n}`, 10_000);
+      await runUntil(() => busy.subscriber.got.length > n);
+      ack(0, busy.session, mailbox, busy.subscriber.got[n].offset);
+    }
+    await runUntil(() => shards[0].exchange.chores.isIdle);
+    await restart();
+    const again = open(0, 'p');
+    assured(0, again.session, 'work.x', 'waits');
+    run();
+    assert.deepEqual([again.subscriber.stored.length, messages().length], [1, 1]);
+  });
+
   it('accept and count an ack after the lease, and keep it across a restart', async () => {
     const publisher = open(0, 'p');
     const slow = open(0, 'slow');
