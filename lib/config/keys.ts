@@ -159,7 +159,7 @@ const SETTINGS = {
   poisonAfter: setting(
     kind.integer(0, 10),
     3,
-    'a message becomes a dead letter at once when this many different consumers nack it, or crash while holding only this message; consumers that also fail on other messages do not count; 0 disables this',
+    'a message becomes a dead letter at once when this many different consumers nack it, or crash while holding only this message; consumers that also fail on other messages, or whose nack says when to retry, do not count; 0 disables this',
   ),
   deadLetterSize: setting(
     kind.size(16 * MiB, 64 * 1024 * MiB),
