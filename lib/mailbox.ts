@@ -18,7 +18,7 @@ export interface MailboxSummary {
   /** The size of both together. */
   readonly bytes: number;
   readonly consumers: number;
-  /** When the oldest waiting message was stored. Null if none waits. */
+  /** Since when the oldest waiting message is due. Null if none is due. */
   readonly oldest: number | null;
   /** Since when the mailbox has had no consumer. Null while it has one. */
   readonly unusedSince: number | null;

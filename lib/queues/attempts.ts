@@ -175,6 +175,12 @@ export function restOf({ attempts }: MailboxEntry, wall: number): number {
   return last?.wait === undefined ? 0 : Math.min(last.at, wall) + last.wait - wall;
 }
 
+/** When `entry` became due: when it was stored, or at the end of the time for which it was delayed or put off. */
+export function dueSince({ attempts, readyAt }: MailboxEntry): number {
+  const last = attempts?.at(-1);
+  return last?.putOff ? last.at + (last.wait ?? 0) : readyAt;
+}
+
 /**
  * Messages that were in flight beside others in two or more consumer crashes. Any of them may be the cause.
  * So a consumer gets a suspect alone, and nothing else until it is done. If it crashes then, the cause is

@@ -5,20 +5,26 @@ import type { TimingWheel } from './timing-wheel.js';
 
 /** Messages that wait for a timer: delayed messages, and failed messages that rest before a retry. */
 export class Pauses {
-  /** How many are delayed. */
-  delayed: number;
-  readonly #list: EntryList;
+  /** How many their publishers have delayed. */
+  delayed = 0;
+  /** How many are not due yet: the delayed ones, and those that a consumer has put off. */
+  notDue = 0;
+  readonly #notDue = new EntryList();
+  readonly #resting = new EntryList();
   readonly #wheel: TimingWheel<MailboxEntry>;
 
   constructor(wheel: TimingWheel<MailboxEntry>) {
-    this.delayed = 0;
-    this.#list = new EntryList();
     this.#wheel = wheel;
   }
 
-  /** The message whose pause began first, or null. */
-  get first(): MailboxEntry | null {
-    return this.#list.head;
+  /** Any of the messages, or null. */
+  get any(): MailboxEntry | null {
+    return this.#resting.head ?? this.#notDue.head;
+  }
+
+  /** Of the messages that are due, the one whose pause began first. */
+  get firstDue(): MailboxEntry | null {
+    return this.#resting.head;
   }
 
   begin(
@@ -28,15 +34,23 @@ export class Pauses {
   ): void {
     entry.state = state;
     if (state === EntryState.delayed) this.delayed++;
-    this.#list.append(entry);
+    const list = this.#listOf(entry);
+    if (list === this.#notDue) this.notDue++;
+    list.append(entry);
     this.#wheel.add(entry, due);
   }
 
   end(entry: MailboxEntry): void {
     if (entry.state === EntryState.delayed) this.delayed--;
+    const list = this.#listOf(entry);
+    if (list === this.#notDue) this.notDue--;
+    list.remove(entry);
     entry.state = EntryState.ready;
-    this.#list.remove(entry);
     this.#wheel.cancel(entry);
+  }
+
+  #listOf({ state, attempts }: MailboxEntry): EntryList {
+    return state === EntryState.delayed || attempts?.at(-1)?.putOff ? this.#notDue : this.#resting;
   }
 }
 

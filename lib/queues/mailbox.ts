@@ -29,6 +29,7 @@ import { LANE_COUNT } from '../wire/frame.js';
 import {
   type Cause,
   causeOfDeath,
+  dueSince,
   isSuspect,
   isUnstarted,
   noteFailure,
@@ -216,17 +217,23 @@ export class Mailbox {
     return this.#pauses.delayed;
   }
 
+  /** The waiting messages that are delayed, or that a consumer has put off. */
+  get notDue(): number {
+    return this.#pauses.notDue;
+  }
+
   get waiting(): number {
     return this.messages - this.#leases.size;
   }
 
-  /** When the oldest waiting message was stored (ms since the epoch). Null if none waits. */
+  /** Since when the oldest waiting message is due (ms since the epoch). Null if none is due. */
   get oldest(): number | null {
     const { clockShift } = this.#owner;
-    let oldest = this.#pauses.first?.followClock(clockShift).storedAt ?? Number.POSITIVE_INFINITY;
+    const since = (entry: MailboxEntry | null): number =>
+      entry === null ? Number.POSITIVE_INFINITY : dueSince(entry.followClock(clockShift));
+    let oldest = since(this.#pauses.firstDue);
     // Each lane has its oldest message first, except for returned messages.
-    for (let lane = 0; lane < LANE_COUNT; lane++)
-      oldest = Math.min(oldest, this.#lanes.first(lane)?.followClock(clockShift).storedAt ?? oldest);
+    for (let lane = 0; lane < LANE_COUNT; lane++) oldest = Math.min(oldest, since(this.#lanes.first(lane)));
     return oldest === Number.POSITIVE_INFINITY ? null : oldest;
   }
 
@@ -618,7 +625,7 @@ export class Mailbox {
    * Removes and returns any message that is not in flight, even one that is not due. Null if there is none.
    */
   evict(): MailboxEntry | null {
-    let entry = this.#pauses.first;
+    let entry = this.#pauses.any;
     for (let lane = 0; entry === null && lane < LANE_COUNT; lane++) entry = this.#lanes.first(lane);
     if (entry !== null) this.#remove(entry);
     return entry;

@@ -37,7 +37,7 @@ ${EXIT_HELP}`;
 
 const LIST_EXAMPLES = `
 Lists the mailboxes of all nodes by name. Each line has the location, the waiting and the unacked messages,
-their total bytes, and the consumers. OLDEST is when the oldest waiting message was stored. UNUSED SINCE is
+their total bytes, and the consumers. OLDEST is when the oldest waiting message became due. UNUSED SINCE is
 when the last consumer left.
 
 Examples:

@@ -125,7 +125,8 @@ export class ActivityAnswers {
         const heldFor = Math.floor(mailbox.heldFor(consumer, performance.now()));
         if (held > 0 && heldFor >= least && wanted?.has(agentId) !== false) {
           const others = consumers.size - 1;
-          found.add({ agentId, mailbox: notice.name, held, heldFor, waiting: mailbox.waiting, others });
+          const waiting = mailbox.waiting - mailbox.notDue;
+          found.add({ agentId, mailbox: notice.name, held, heldFor, waiting, others });
         }
         yield;
       }

@@ -337,6 +337,23 @@ describe('Mailbox', () => {
     }
   });
 
+  it('counts a message as the oldest only from when it is due', () => {
+    const rig = new Rig();
+    const { mailbox } = rig;
+    const start = rig.wall;
+    const consumer = rig.consumer();
+    rig.put(2, undefined, '', 20 * TICK);
+    rig.put();
+    assert.deepEqual([mailbox.oldest, mailbox.notDue], [start, 1]);
+    mailbox.nack(consumer, rig.take(consumer)!, 'later', rig.now, rig.wall, 10 * TICK);
+    assert.deepEqual([mailbox.oldest, mailbox.notDue, mailbox.delayed, mailbox.waiting], [null, 2, 1, 2]);
+    rig.pass(20 * TICK);
+    assert.deepEqual([mailbox.oldest, mailbox.notDue], [start + 10 * TICK, 0]);
+    mailbox.ack(consumer, rig.take(consumer)!, rig.now);
+    mailbox.nack(consumer, rig.take(consumer)!, 'failed', rig.now, rig.wall);
+    assert.deepEqual([mailbox.oldest, mailbox.notDue], [start + 20 * TICK, 0]);
+  });
+
   it('holds back a delayed message, and counts its age from the end of the delay', () => {
     const rig = new Rig();
     const delay = 20_000;
