@@ -4,6 +4,7 @@
  */
 import type { Handlers } from '../../lib/telemetry/activity.js';
 import { AGENT_PREFIX, REPLY_PREFIX } from '../../lib/topics/topic.js';
+import { crc32 } from '../../lib/wire/checksum.js';
 import type { HandlersReport } from '../../lib/wire/checkup.js';
 import {
   Extension,
@@ -12,8 +13,15 @@ import {
   ReplyNote,
   readTimeToLive,
 } from '../../lib/wire/extensions.js';
-import { Flag, OFFSET_PAYLOAD_SIZE, readU32 } from '../../lib/wire/frame.js';
+import {
+  Flag,
+  HEADER_SIZE,
+  OFFSET_PAYLOAD_SIZE,
+  OFFSET_TOPIC_LENGTH,
+  readU32,
+} from '../../lib/wire/frame.js';
 import { equals, utf8 } from '../../lib/wire/text.js';
+import { OwedReplies } from './owed-replies.js';
 import type { Run } from './run.js';
 
 /** A requester is assumed to wait this long if its request has no time to live (ms). */
@@ -25,18 +33,15 @@ const NO_REPLY_YET = utf8(ReplyNote.unanswered);
 /** The part that moves with a session to another shard. */
 export type TallyState = Pick<
   Tally,
-  'sent' | 'tasks' | 'shed' | 'requests' | 'askedAt' | 'awaitedFor' | 'owesSince' | 'warnAfter'
->;
+  'sent' | 'tasks' | 'shed' | 'owesSince' | 'handlers' | 'warnAfter' | 'hangsOnTask'
+> & { readonly owed: Int32Array | null };
 
 export class Tally {
   sent = 0;
   tasks = 0;
   shed = 0;
-  /** Requests less replies, and the time of the last request. */
-  requests = 0;
-  askedAt = 0;
-  /** How long after `askedAt` some requester still waits. An agent drops a request whose time is over. */
-  awaitedFor = 0;
+  /** Null until the first request, because most agents never get one. */
+  #owed: OwedReplies | null = null;
   /** The time of the first request since the last reply, or 0. */
   owesSince = 0;
   /** When the open checkup was sent, on the exchange's `clock`. 0 while none is open. */
@@ -52,36 +57,32 @@ export class Tally {
   /** The agent has published a run. */
   published(run: Run): void {
     this.sent += run.frames;
-    if (this.requests === 0 || !run.topic.startsWith(REPLY_PREFIX) || isNoReplyYet(run)) return;
-    this.requests--;
+    if (this.#owed === null || !run.topic.startsWith(REPLY_PREFIX) || isNoReplyYet(run)) return;
+    const topic = run.start + HEADER_SIZE;
+    this.#owed.answer(hashOf(run, topic, topic + run.bytes[run.start + OFFSET_TOPIC_LENGTH]));
     this.owesSince = 0;
   }
 
   /** A run with a reply address is queued for the agent. A mere subscriber of its topic owes no reply. */
-  asked({ topic, bytes, start, end }: Run, now: number): void {
+  asked(run: Run, now: number): void {
+    const { topic, bytes, start, end } = run;
     if (!topic.startsWith(AGENT_PREFIX)) return;
     // A reply to any other address looks like an ordinary message.
     const replyTo = findExtension(bytes, start, end, Extension.replyTo);
     if (!equals(REPLY_ADDRESS, bytes, replyTo, replyTo + REPLY_ADDRESS.length)) return;
-    if (this.unanswered(now) === 0) {
-      this.requests = 0;
-      this.owesSince = 0;
-      this.awaitedFor = 0;
-    }
+    this.#owed ??= new OwedReplies();
+    if (this.owesSince === 0 || !this.#owed.isAwaited(now)) this.owesSince = now;
     const ttl = readTimeToLive(bytes, start);
-    const left = this.awaitedFor - ((now - this.askedAt) >>> 0);
-    this.awaitedFor = Math.max(left, Number.isFinite(ttl) ? ttl : USUAL_WAIT);
-    this.requests++;
-    this.askedAt = now;
-    this.owesSince ||= now;
+    const hash = hashOf(run, replyTo, endOfExtension(bytes, replyTo));
+    this.#owed.add(hash, now, Number.isFinite(ttl) ? ttl : USUAL_WAIT);
   }
 
   unanswered(now: number): number {
-    return (now - this.askedAt) >>> 0 > this.awaitedFor ? 0 : this.requests;
+    return this.#owed?.count(now) ?? 0;
   }
 
   unansweredFor(now: number): number {
-    return this.owesSince === 0 || this.unanswered(now) === 0 ? 0 : (now - this.owesSince) >>> 0;
+    return this.unanswered(now) === 0 || this.owesSince === 0 ? 0 : (now - this.owesSince) >>> 0;
   }
 
   /** The agent has answered a ping or a checkup. */
@@ -101,21 +102,39 @@ export class Tally {
   }
 
   state(): TallyState {
-    const { sent, tasks, shed, requests, askedAt, awaitedFor, owesSince, warnAfter } = this;
-    return { sent, tasks, shed, requests, askedAt, awaitedFor, owesSince, warnAfter };
+    const { sent, tasks, shed, owesSince, handlers, warnAfter, hangsOnTask } = this;
+    return {
+      sent,
+      tasks,
+      shed,
+      owesSince,
+      handlers,
+      warnAfter,
+      hangsOnTask,
+      owed: this.#owed?.state() ?? null,
+    };
   }
 
   /** Adds the figures of the old shard. Messages may have come here during the handover. */
-  takeOver({ sent, tasks, shed, requests, askedAt, awaitedFor, owesSince, warnAfter }: TallyState): void {
+  takeOver({ sent, tasks, shed, owesSince, handlers, warnAfter, hangsOnTask, owed }: TallyState): void {
     this.sent += sent;
     this.tasks += tasks;
     this.shed += shed;
-    this.requests += requests;
-    this.askedAt ||= askedAt;
-    this.awaitedFor = Math.max(this.awaitedFor, awaitedFor);
-    this.warnAfter ||= warnAfter;
     this.owesSince = owesSince || this.owesSince;
+    this.handlers = handlers;
+    this.warnAfter = warnAfter;
+    this.hangsOnTask = hangsOnTask;
+    if (owed === null) return;
+    this.#owed ??= new OwedReplies();
+    this.#owed.addAll(owed);
   }
+}
+
+/** A request and its reply have the same correlation, and the same reply address `bytes[from, to)`. */
+function hashOf({ bytes, start, end }: Run, from: number, to: number): number {
+  const hash = crc32(bytes, from, to, 0);
+  const correlation = findExtension(bytes, start, end, Extension.correlation);
+  return (correlation < 0 ? hash : crc32(bytes, correlation, endOfExtension(bytes, correlation), hash)) | 0;
 }
 
 /** The SDK sends this empty note when a listener has ended without a reply. */

@@ -2,7 +2,7 @@
 import assert from 'node:assert/strict';
 import { once } from 'node:events';
 import { Worker } from 'node:worker_threads';
-import type { Agent, ConnectOptions, Message } from '../../lib/client/index.js';
+import { type Agent, type ConnectOptions, connect, type Message } from '../../lib/client/index.js';
 import type { MailboxPage } from '../../lib/mailbox.js';
 import {
   type ActivityPage,
@@ -180,6 +180,17 @@ describe('the activity of agents on two nodes', function () {
     await Promise.all(replies.slice(0, 2));
     await untilRow('mute', ({ state, unanswered }) => state === 'ok' && unanswered === 0);
     await script.leave();
+  });
+
+  it('forgets requests that have timed out, while the agent answers others', async () => {
+    const picky = await join(there.url, 'picky');
+    picky.on('message', (message) => (message.text() === 'hard' ? forever() : 'done'));
+    await boss.request('picky', 'easy');
+    boss.request('picky', 'hard', { timeout: 600_000 }).catch(() => {});
+    const lost = boss.request('picky', 'hard', { timeout: LIMIT });
+    await assert.rejects(lost, { code: 'TIMEOUT' });
+    await boss.request('picky', 'easy', { timeout: 600_000 });
+    await untilRow('picky', ({ unanswered }) => unanswered === 1);
   });
 
   it('finds an agent whose event loop is blocked', async () => {
@@ -375,12 +386,31 @@ describe('the log of a broker', () => {
     await endAll(runs);
   });
 
-  it('names an agent whose handler hangs although nobody asks, and none that may take its time', async () => {
+  async function start(): Promise<{ broker: Run; url: string }> {
     const broker = new Run(['start', '--port', '0', '--shards', '1', '--stuck-after', '1s', '--json']);
     runs.push(broker);
     await broker.until('address', () => broker.lines.length > 0);
-    const { url } = JSON.parse(broker.lines[0]) as Ready;
-    const thinker = await join(url, { agentId: 'thinker', warnAfter: 600_000 });
+    return { broker, url: (JSON.parse(broker.lines[0]) as Ready).url };
+  }
+
+  it('names an agent whose handler began to hang on another broker', async () => {
+    const [first, second] = await Promise.all([start(), start()]);
+    const agent = await connect([first.url, second.url], { agentId: 'mover', warnAfter: LIMIT });
+    try {
+      await agent.subscribe('nap', forever);
+      await new Promise((resolve) => agent.on('warning', resolve).publish('nap', ''));
+      await endAll([first.broker]);
+      const { broker } = second;
+      await broker.until('warning', () => /mover.*has run a handler on nap/.test(broker.out + broker.err));
+    } finally {
+      await agent.close();
+    }
+  });
+
+  it('names an agent whose handler hangs although nobody asks, and none that may take its time', async () => {
+    const { broker, url } = await start();
+    // Its default warnAfter counts, not the broker's shorter stuckAfter.
+    const thinker = await join(url, 'thinker');
     await thinker.subscribe('news', () => {});
     thinker.on('message', forever);
     const agent = await join(url, { agentId: 'sleeper', warnAfter: 3000 });

@@ -292,15 +292,14 @@ describe('an agent that is handed over', () => {
       sent: 1,
       tasks: 2,
       shed: 3,
-      requests: 4,
-      askedAt: 5,
       owesSince: 6,
-      awaitedFor: 8,
+      handlers: { running: 1, longest: 8000, topic: 'job', queued: 0 },
+      hangsOnTask: true,
       warnAfter: 7000,
     };
     Object.assign(mover.session.tally, counts);
     await move(mover);
-    assert.deepEqual([mover.slot, mover.session.tally.state()], [1, counts]);
+    assert.deepEqual([mover.slot, mover.session.tally.state()], [1, { ...counts, owed: null }]);
   });
 
   it('leaves its mailbox the options that another consumer has set since', async () => {

@@ -4,7 +4,7 @@ import { FrameWriter } from '../../../../lib/wire/writer.js';
 import { Run } from '../../../../shards/routing/run.js';
 import { Tally } from '../../../../shards/routing/tally.js';
 
-function runOn(topic: string, replyTo?: string, ttl?: number): Run {
+function runOn(topic: string, replyTo?: string, ttl?: number, correlation?: string): Run {
   const message = {
     topic,
     sender: 1,
@@ -13,7 +13,14 @@ function runOn(topic: string, replyTo?: string, ttl?: number): Run {
     encoding: Encoding.bytes,
     payload: new Uint8Array(0),
   };
-  const frame = new FrameWriter(1024).publish({ ...message, extensions: { replyTo, ttl } });
+  const frame = new FrameWriter(1024).publish({
+    ...message,
+    extensions: {
+      replyTo,
+      ttl,
+      correlation: correlation === undefined ? undefined : Buffer.from(correlation),
+    },
+  });
   const run = new Run();
   return run.open(run.from, frame, 0, frame.length).setTopic(topic, null);
 }
@@ -45,6 +52,43 @@ describe('the tally of a session', () => {
     askAt(40_000, 300_000);
     askAt(41_000, 5000);
     assert.deepEqual([tally.unanswered(340_000), tally.unansweredFor(340_000)], [2, 300_000]);
+  });
+
+  const ask = (tally: Tally, id: string, now: number, ttl: number): void =>
+    tally.asked(runOn('_agent.a', '_reply.n.1.x', ttl, id), now);
+  const reply = (tally: Tally, id: string): void =>
+    tally.published(runOn('_reply.n.1.x', undefined, undefined, id));
+
+  it('forgets a request at its own timeout, while later ones come and go', () => {
+    const tally = new Tally();
+    ask(tally, 'lost', 1000, 5000);
+    const counts = [2000, 6000, 6001].map((now) => {
+      ask(tally, 'quick', now, 5000);
+      reply(tally, 'quick');
+      return tally.unanswered(now);
+    });
+    assert.deepEqual(counts, [1, 1, 0]);
+  });
+
+  it('takes no late or second reply for the reply to another request', () => {
+    const tally = new Tally();
+    ask(tally, 'late', 1000, 1000);
+    for (const id of ['twice', 'open']) ask(tally, id, 3000, 5000);
+    assert.equal(tally.unanswered(3000), 2);
+    for (const id of ['late', 'twice', 'twice']) reply(tally, id);
+    assert.equal(tally.unanswered(3000), 1);
+  });
+
+  it('takes open requests and a hanging handler along to another shard', () => {
+    const [old, next] = [new Tally(), new Tally()];
+    const handlers = { running: 1, longest: 31_000, topic: 'job', queued: 0 };
+    old.reported({ handlers, warnAfter: 30_000, hangsOnTask: true, isWarning: true }, 0);
+    for (const id of ['a', 'b']) ask(old, id, 1000, 5000);
+    ask(next, 'c', 2000, 5000);
+    next.takeOver(structuredClone(old.state()));
+    reply(next, 'a');
+    assert.deepEqual([next.unanswered(3000), next.unanswered(6500)], [2, 1]);
+    assert.deepEqual([next.handlers, next.hangsOnTask], [handlers, true]);
   });
 
   it('forgets requests without a time to live a minute after the last one', () => {
