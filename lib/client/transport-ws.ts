@@ -28,6 +28,12 @@ const CLOSE_TIMEOUT = 2000;
 /** The part of a refused upgrade's body that is read (characters). The page of a proxy can have any size. */
 const MAX_REFUSAL = 4096;
 
+/**
+ * Pings pile up while a handler blocks the process, and older brokers send four a second. By default `ws` ends
+ * the connection when it reads more than 60 at once.
+ */
+const ANSWER_ALL_PINGS = { maxPendingAutoPongs: 0 };
+
 const SEND_OPTIONS = { binary: true, compress: false, fin: true };
 
 /**
@@ -111,6 +117,7 @@ class WsTransport implements Transport {
       generateMask: zeroMask,
       maxPayload: MAX_MESSAGE,
       followRedirects: false,
+      ...ANSWER_ALL_PINGS,
     });
     this.socket.on('upgrade', (response) => {
       this.tcp = response.socket;

@@ -67,6 +67,17 @@ export interface ClientSocket extends WebSocket {
   handOver(slot: number, agent: MovedAgent, protocol: MovedSocket['protocol']): Promise<void>;
 }
 
+/**
+ * The most pings that a client gets without answering one. They pile up while its process is blocked, and `ws`
+ * ends a connection when it reads 61 at once. Pings that measure the round trip take at most half.
+ */
+const MAX_UNANSWERED_PINGS = 8;
+/**
+ * A client's pings pile up too, while the broker does not read it. So only a flood ends its connection. The
+ * types of `ws` lack this option.
+ */
+const PONG_LIMIT = { maxPendingAutoPongs: 4096 };
+
 const NOTHING = Buffer.alloc(0);
 /** `ws` constructs each socket itself, so the connection and the context are attached to it afterwards. */
 const kConnection = Symbol('connection');
@@ -95,6 +106,7 @@ class PacedSocket extends WebSocket implements ClientSocket, Borrower {
   #isFrozen = false;
   /** Set by `close`. `readyState` also changes when the socket breaks, but its messages must still be handled. */
   #ignoresMessages = false;
+  #unansweredPings = 0;
 
   override pause(): void {
     this.#paused = true;
@@ -129,7 +141,9 @@ class PacedSocket extends WebSocket implements ClientSocket, Borrower {
       case 'ping':
       case 'pong':
         if (this.#isSpent()) this.#stopParsing();
-        if (event === 'pong') this[kConnection].ponged?.(first as Buffer);
+        if (event === 'ping') return true;
+        this.#unansweredPings = 0;
+        this[kConnection].ponged?.(first as Buffer);
         return true;
       case 'error':
         // `ws` closes the connection itself, with the fitting code of RFC 6455. A `close` event follows.
@@ -169,6 +183,15 @@ class PacedSocket extends WebSocket implements ClientSocket, Borrower {
 
   keepUnfinished(): void {
     keepUnparsed(this);
+  }
+
+  override ping(stamp?: Uint8Array): void {
+    if (this.#unansweredPings < (stamp === undefined ? MAX_UNANSWERED_PINGS : MAX_UNANSWERED_PINGS / 2)) {
+      this.#unansweredPings++;
+      super.ping(stamp);
+    }
+    // A pong asks for no answer (RFC 6455, 5.5.3). The client's machine still acks it, see `isMachineAlive`.
+    else if (stamp === undefined) super.pong();
   }
 
   /** `ws` answers a ping with the ping's own bytes, and the answer may have to wait in the socket. */
@@ -407,6 +430,7 @@ export class WebSocketAcceptor {
       perMessageDeflate: false,
       maxPayload: context.maxPayload,
       handleProtocols: (offered) => (offered.has(SUBPROTOCOL) ? SUBPROTOCOL : false),
+      ...PONG_LIMIT,
     });
     this.#server.on('wsClientError', (_error, socket) => refuse(socket, 'BAD_UPGRADE'));
   }
@@ -492,5 +516,7 @@ function refuse(socket: Duplex, code: ErrorCode): void {
   const { summary, remedy, httpStatus } = ERRORS[code];
   const body = `${JSON.stringify({ code, message: `${summary} ${remedy}` })}\n`;
   const head = `HTTP/1.1 ${httpStatus} ${STATUS_CODES[httpStatus!]}\r\nContent-Type: application/json\r\n`;
-  socket.end(`${head}Content-Length: ${body.length}\r\nConnection: close\r\n\r\n${body}`);
+  // RFC 6455, 4.2.2: a client whose version is refused learns which one to use.
+  const version = code === 'BAD_UPGRADE' ? 'Sec-WebSocket-Version: 13\r\n' : '';
+  socket.end(`${head}${version}Content-Length: ${body.length}\r\nConnection: close\r\n\r\n${body}`);
 }

@@ -319,6 +319,7 @@ describe('bad input over JSON and HTTP', function () {
         assert.match(response, /^HTTP\/1\.1 400 Bad Request\r\n/);
         const { code } = JSON.parse(response.split('\r\n\r\n')[1]) as { code: string };
         assert.equal(code, 'BAD_UPGRADE');
+        assert.match(response, /\r\nSec-WebSocket-Version: 13\r\n/);
         await siege.unharmed();
       });
     }
