@@ -107,6 +107,14 @@ export class ClientConsumer {
     return this.settings.mayWait && (this.prefetch === this.most || this.prefetch > this.inFlight.owed);
   }
 
+  /**
+   * The prefetch to ask for. After a long outage the mailbox has taken its tasks back, and they can be acked only
+   * when they come again. So a leaving consumer keeps room for them.
+   */
+  get wanted(): number {
+    return this.isLeaving ? this.inFlight.roomForRepeats : this.prefetch;
+  }
+
   /** No handler is running, and no ack waits for a connection. */
   get isAtRest(): boolean {
     return this.running === 0 && !this.inFlight.hasUnsentAcks;
@@ -203,7 +211,10 @@ export class ClientConsumers {
   }
 
   private endIfLeaving(consumer: ClientConsumer): void {
-    if (consumer.isLeaving && consumer.isAtRest) this.end(consumer);
+    if (!consumer.isLeaving) return;
+    if (consumer.isAtRest) this.end(consumer);
+    else if (consumer.asking === 0 && consumer.told > 0 && consumer.wanted === 0)
+      void this.askAgain(consumer);
   }
 
   get isEmpty(): boolean {
@@ -392,7 +403,7 @@ export class ClientConsumers {
     this.lastLeft = 0;
     try {
       do {
-        const { settings, prefetch, told } = consumer;
+        const { settings, wanted: prefetch, told } = consumer;
         // The mailbox knows the other options. Another agent may have set them since.
         const isKnown = told !== UNTOLD;
         consumer.told = prefetch;
@@ -417,7 +428,7 @@ export class ClientConsumers {
         const early = this.early.get(mailbox);
         this.early.delete(mailbox);
         if (early !== undefined) this.session.deliver(early);
-      } while (consumer.told !== consumer.prefetch && this.all.has(consumer));
+      } while (consumer.told !== consumer.wanted && this.all.has(consumer));
     } finally {
       if (--this.asking === 0) {
         for (const mailbox of this.early.keys()) this.leave(mailbox);

@@ -5,6 +5,7 @@
  */
 
 import { CountedMap } from '../../queues/counted-map.js';
+import { MAX_PREFETCH } from '../../wire/control.js';
 import type { AssuredMessage } from './assured-message.js';
 
 export class InFlight {
@@ -46,6 +47,15 @@ export class InFlight {
       const message = this.byOffset.get(offset)!;
       return !message.isOpen && !message.isLost && !message.isOlderThan(this.oldest);
     });
+  }
+
+  /** The prefetch that lets the messages of a lost connection come again. It is 0 if none is expected. */
+  get roomForRepeats(): number {
+    const isExpected = (offset: number): boolean => {
+      const message = this.byOffset.get(offset)!;
+      return message.isOutdated && !message.isLost && !message.isOlderThan(this.oldest);
+    };
+    return this.byOffset.keys().some(isExpected) ? Math.min(this.byOffset.size, MAX_PREFETCH) : 0;
   }
 
   /** The message at `offset` no longer belongs to this agent. */
