@@ -35,6 +35,7 @@ import type { AgentUpdate } from './profile.js';
 import { ByCapability, type Reached } from './requests/by-capability.js';
 import type { AgentFilter, AgentKind, AgentRecord, CapabilityTarget } from './requests/directory.js';
 import type { Stored } from './requests/requests.js';
+import { type FlushOptions, flushOutbox, flushTimeout } from './sending/flushing.js';
 import type { OutgoingTopic } from './sending/outgoing-topics.js';
 import { CLOSE_LIMIT, ClientSession } from './session.js';
 import { type LoadEd25519, NO_KEYS, openKeyring } from './signing/keyring.js';
@@ -356,6 +357,31 @@ export class Agent {
     const { outbox, topics } = this.session;
     if (topic === undefined && this.byCapability.waiting > 0) await this.byCapability.sent();
     await outbox.drained(topic === undefined ? null : topics.get(topic));
+  }
+
+  /**
+   * Resolves when the broker has every message that was published before this call. It waits for held topics, for
+   * the agent's rate, and for a connection. The agent stays usable.
+   *
+   * Rejects with MESSAGES_LOST if a connection broke since the last `flush()` and live messages may be lost. Also
+   * rejects with TIMEOUT, or if the agent ends first.
+   *
+   * @example
+   * agent.publish('order.placed', order);
+   * await agent.flush({ timeout: 5000 });
+   */
+  async flush(options: FlushOptions = {}): Promise<void> {
+    const { session, byCapability } = this;
+    session.checkOpen();
+    checkCallOptions(options, ['timeout']);
+    const timeout = options.timeout === undefined ? null : timeoutOf(options);
+    let isWanted = true;
+    const flush = (): Promise<void> => flushOutbox(session, () => isWanted);
+    const flushing = byCapability.waiting > 0 ? byCapability.sent().then(flush) : flush();
+    if (timeout === null) return flushing;
+    if (await endsWithin(flushing, timeout)) return;
+    isWanted = false;
+    throw flushTimeout(session, timeout);
   }
 
   /**

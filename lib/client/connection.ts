@@ -53,6 +53,13 @@ export interface Ending {
   readonly reconnect: boolean;
 }
 
+interface Ping {
+  /** How many live messages the pong confirms. */
+  readonly sent: number;
+  /** Gets true at the pong, or false if the connection ends first. */
+  readonly onEnd: ((isAnswered: boolean) => void) | null;
+}
+
 /** A `leaving` connection still reads but does not send. A `failed` one does neither. */
 const State = { greeting: 0, live: 1, leaving: 2, failed: 3, ended: 4 } as const;
 type State = (typeof State)[keyof typeof State];
@@ -88,7 +95,8 @@ export class BrokerConnection implements TransportReader, ReceiveWindowOwner {
   private readonly clock: SteadyClock;
   /** This process was paused, and the broker has answered no ping since. */
   private isWaking: boolean;
-  private onPong: (() => void)[];
+  /** The unanswered pings, oldest first. The broker answers them in this order. */
+  private readonly pings: Ping[];
   /** Null if the broker sends no clock frames. */
   transit: Transit | null;
   /** The broker sends replies and tasks past the credit. */
@@ -123,7 +131,7 @@ export class BrokerConnection implements TransportReader, ReceiveWindowOwner {
     this.interval = 0;
     this.clock = new SteadyClock();
     this.isWaking = false;
-    this.onPong = [];
+    this.pings = [];
     this.transit = null;
     this.isExpediting = false;
     this.welcomeLimit = new TimeLimit(timeout, () => {
@@ -163,7 +171,7 @@ export class BrokerConnection implements TransportReader, ReceiveWindowOwner {
     this.state = State.ended;
     this.stopTimers();
     this.window?.stop();
-    for (const resolve of this.onPong) resolve();
+    for (const { onEnd } of this.pings.splice(0)) onEnd?.(false);
     this.session.onEnd(this, this.ending ?? this.endingOf(code, reason));
   }
 
@@ -179,7 +187,7 @@ export class BrokerConnection implements TransportReader, ReceiveWindowOwner {
     this.window = new ReceiveWindow(maxAhead, this);
     this.beatIn(this.interval);
     // Confirm the welcome. Otherwise the broker would report the same gap again if this connection broke too.
-    if (welcome.missed > 0) this.sendFrame(FrameType.ping, Encoding.bytes, EMPTY, PING_REF);
+    if (welcome.missed > 0) this.sendPing(null);
   }
 
   /** Sends a control frame as a message of its own. */
@@ -217,7 +225,7 @@ export class BrokerConnection implements TransportReader, ReceiveWindowOwner {
       then(this.abilities);
       return;
     }
-    if (this.onAbilities.length === 0) this.sendFrame(FrameType.ping, Encoding.bytes, EMPTY, PING_REF);
+    if (this.onAbilities.length === 0) this.sendPing(null);
     this.onAbilities.push(then);
   }
 
@@ -238,14 +246,27 @@ export class BrokerConnection implements TransportReader, ReceiveWindowOwner {
   answered(): void {
     if (this.abilities === null) this.know(0);
     this.isWaking = false;
-    for (const resolve of this.onPong.splice(0)) resolve();
+    const ping = this.pings.shift();
+    if (ping === undefined) return;
+    this.session.losses.confirm(ping.sent);
+    ping.onEnd?.(true);
   }
 
-  /** Resolves when the broker has answered a ping, or the connection has ended. */
-  async ping(): Promise<void> {
-    if (!this.isLive) return;
+  /** Resolves with true when the broker has read all that was sent so far, or with false if the connection ends. */
+  ping(): Promise<boolean> {
+    return this.isLive ? new Promise((resolve) => this.sendPing(resolve)) : Promise.resolve(false);
+  }
+
+  /** Like `ping`. The frames `taken` and `paced` have arrived by then too, which follow the exchange of abilities. */
+  async confirm(): Promise<boolean> {
+    return (this.abilities !== null || (await this.ping())) && this.ping();
+  }
+
+  private sendPing(onEnd: Ping['onEnd']): void {
+    const { outbox } = this.session;
+    // `plainSent` would include the messages on held topics.
+    this.pings.push({ sent: outbox.waiting === 0 ? outbox.plainSent : 0, onEnd });
     this.sendFrame(FrameType.ping, Encoding.bytes, EMPTY, PING_REF);
-    await new Promise<void>((resolve) => this.onPong.push(resolve));
   }
 
   /** False if the last batch may have waited in the socket while this process was paused. */
@@ -358,7 +379,7 @@ export class BrokerConnection implements TransportReader, ReceiveWindowOwner {
     if (wasPaused) this.silent = SILENT_INTERVALS - 1;
     const quiet = !this.sent || !this.received || wasPaused;
     this.received = false;
-    if (quiet) this.sendFrame(FrameType.ping, Encoding.bytes, EMPTY, PING_REF);
+    if (quiet) this.sendPing(null);
     this.transit?.ask(performance.now());
     // Reset after a ping too: the next one is due an interval from now.
     this.sent = false;

@@ -143,7 +143,7 @@ export class Outbox {
   private readonly unsifted: Map<number, HeldTopic>;
   /** Holds for which `write` has returned false since the last `drained()`. */
   private readonly refused: Set<HeldTopic>;
-  /** How many holds a `drained()` call is waiting for. */
+  /** How many holds a `drained()` call is waiting for, and how many calls of `flush()` wait. */
   private awaited: number;
   /** Above this many queued bytes publishers are asked to wait. */
   private mark: number;
@@ -487,6 +487,40 @@ export class Outbox {
     const ended = Promise.all([pressureEnded, ...holds.map((held) => held.ended())]);
     this.session.dispatch.listen();
     return ended.then(() => undefined);
+  }
+
+  /**
+   * Sends what it can, and returns the timestamp of the newest message that still waits, or -1. Messages leave in
+   * no single order, so only their timestamps can tell them from later ones.
+   */
+  newestWaiting(): number {
+    this.flush();
+    let newest = -1;
+    for (const timestamp of this.timestamps()) newest = Math.max(newest, timestamp);
+    return newest;
+  }
+
+  /** Whether a message with this timestamp, or an earlier one, still waits. */
+  hasWaitingUpTo(newest: number): boolean {
+    for (const timestamp of this.timestamps()) if (timestamp <= newest) return true;
+    return false;
+  }
+
+  private *timestamps(): Generator<number> {
+    for (const { batches } of this.holds) for (const batch of batches) yield* batch.timestamps();
+    for (const queue of [this.bulk, this.urgent])
+      for (const batch of queue.batches()) yield* batch.timestamps();
+  }
+
+  /** Counts as stalled during `wait`. The caller may be a handler, and its agent must then read ahead. */
+  async awaitedDuring(wait: Promise<void>): Promise<void> {
+    this.awaited++;
+    this.session.dispatch.listen();
+    try {
+      await wait;
+    } finally {
+      this.awaited--;
+    }
   }
 
   private pressureEnded(): Promise<void> {

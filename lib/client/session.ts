@@ -265,6 +265,13 @@ export class ClientSession implements CallSender {
     }
   }
 
+  /** Resolves with true when the broker has read all that was sent, or with false if the connection ends first. */
+  async confirm(): Promise<boolean> {
+    const { connection } = this;
+    this.acks.flush();
+    return connection !== null && (await connection.confirm());
+  }
+
   /** Asks the broker not to list this agent as online, so that nobody chooses it for its capabilities. */
   sayDraining(): void {
     if (!this.isConnected || this.profile.capabilities.length === 0) return;

@@ -32,6 +32,7 @@ export type { AgentUpdate } from './profile.js';
 export type { Reached } from './requests/by-capability.js';
 export type { AgentFilter, AgentKind, AgentRecord, CapabilityTarget } from './requests/directory.js';
 export type { Stored } from './requests/requests.js';
+export type { FlushOptions } from './sending/flushing.js';
 export type { TrustedKeys } from './signing/keyring.js';
 export type { Key } from './signing/keys.js';
 export type { ServeOptions, SubscribeOptions, Subscription } from './subscriptions.js';

@@ -46,7 +46,7 @@ export class HeldTopic {
   moved: number;
   /** `publish()` has returned false for this topic. */
   hasRefused: boolean;
-  private batches: OutgoingBatch[];
+  batches: OutgoingBatch[];
   /**
    * How many of the topic's messages were seen in the send queue. The first `followed` of them end with a
    * critical last value, and stay queued.

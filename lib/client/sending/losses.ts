@@ -6,29 +6,62 @@ import { FlowbusError } from '../../errors.js';
 import type { Emitter } from '../events.js';
 
 export class Losses {
+  /** The value of `incidents` when a `flush()` last ended. */
+  flushed = 0;
   private readonly events: Emitter;
   /** Messages sent before this connection. */
-  private sent: number;
+  private sent = 0;
   /** Of `sent`, the messages that belong to earlier sessions or were reported as lost. */
-  private settled: number;
+  private settled = 0;
+  /** Messages that were sent before a ping which the broker has answered, or on an earlier connection. */
+  private confirmed = 0;
+  /** How often messages were lost, or may have been. */
+  private incidents = 0;
+  /** A connection broke with unconfirmed messages, and the broker has not said how many it got. */
+  private isInDoubt = false;
 
   constructor(events: Emitter) {
     this.events = events;
-    this.sent = 0;
-    this.settled = 0;
+  }
+
+  /** The broker has read the first `sent` messages. */
+  confirm(sent: number): void {
+    this.confirmed = Math.max(this.confirmed, sent);
   }
 
   /** A connection begins after `sent` messages. */
   welcomed(sent: number, resumed: boolean): void {
+    this.isInDoubt ||= sent > this.confirmed;
+    this.confirmed = sent;
     this.sent = sent;
-    if (!resumed) this.settled = sent;
+    if (resumed) return;
+    this.settled = sent;
+    this.giveUpDoubt();
   }
 
   /** The broker received `count` messages in this session before this connection. */
   taken(count: number): void {
     const lost = this.sent - this.settled - count;
     this.settled += lost;
+    this.isInDoubt = false;
+    if (lost > 0) this.incidents++;
     this.report(lost, 'the connection broke. Use assured: true for messages that must not be lost');
+  }
+
+  /**
+   * Ends a `flush()` that began when `flushed` had this value. Returns whether it must report a loss. A broker
+   * that counts messages has sent its count by now.
+   */
+  hasLostSince(flushed: number): boolean {
+    this.giveUpDoubt();
+    this.flushed = this.incidents;
+    return this.incidents > flushed;
+  }
+
+  /** No count will come, so the unconfirmed messages may be lost. */
+  private giveUpDoubt(): void {
+    if (this.isInDoubt) this.incidents++;
+    this.isInDoubt = false;
   }
 
   /** The agent has ended with `count` unsent messages. */

@@ -34,9 +34,15 @@ export class SendQueue {
 
   /** Counts the waiting messages that await no answer. */
   countPlain(): number {
-    let count = this.open?.countPlain() ?? 0;
-    for (const batch of this.full.values()) count += batch.countPlain();
+    let count = 0;
+    for (const batch of this.batches()) count += batch.countPlain();
     return count;
+  }
+
+  /** The waiting batches, in order. */
+  *batches(): Generator<OutgoingBatch> {
+    yield* this.full.values();
+    if (this.open !== null) yield this.open;
   }
 
   /** Removes and returns all waiting batches, in order. */
@@ -99,6 +105,13 @@ export class OutgoingBatch {
       if (next - this.sent > room) return end;
       end = next;
     }
+  }
+
+  /** The timestamps of the messages that wait. */
+  *timestamps(): Generator<number> {
+    const { bytes } = this;
+    for (let at = this.sent; at < this.used; at += readU32(bytes, at + OFFSET_TOTAL))
+      yield readU64(bytes, at + OFFSET_TIMESTAMP);
   }
 
   /** Counts the messages from `sent` to `end` that await no answer. */

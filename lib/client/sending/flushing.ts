@@ -1,0 +1,50 @@
+/** The steps of `Agent.flush()`. */
+import { FlowbusError } from '../../errors.js';
+import type { ClientSession } from '../session.js';
+
+export interface FlushOptions {
+  /** Milliseconds after which `flush()` rejects with TIMEOUT, 1 to 86,400,000. Default: no limit. */
+  timeout?: number | undefined;
+}
+
+type Parts = Pick<
+  ClientSession,
+  'outbox' | 'losses' | 'pace' | 'isConnected' | 'checkOpen' | 'confirm' | 'waitWhile'
+>;
+
+/**
+ * Resolves when the broker has read all that the outbox was given so far. Rejects with MESSAGES_LOST, or if the
+ * agent ends first. `isWanted` returns false once the caller has stopped waiting.
+ */
+export async function flushOutbox(session: Parts, isWanted: () => boolean): Promise<void> {
+  const { outbox, losses, pace } = session;
+  const { flushed } = losses;
+  session.checkOpen();
+  // An agent that has published nothing needs no connection.
+  if (outbox.published === 0 && !session.isConnected) return;
+  do {
+    const newest = outbox.newestWaiting();
+    const mustWait = (): boolean => isWanted() && (!session.isConnected || outbox.hasWaitingUpTo(newest));
+    if (mustWait()) await outbox.awaitedDuring(session.waitWhile(mustWait));
+  } while (isWanted() && !(await session.confirm()));
+  // The pong has passed the messages that wait for the rate. They can still be refused.
+  const { waits } = pace;
+  await session.waitWhile(() => isWanted() && pace.isWaiting && pace.waits === waits);
+  if (isWanted() && losses.hasLostSince(flushed))
+    throw new FlowbusError(
+      'MESSAGES_LOST',
+      'A connection broke, and some live messages may not have reached the broker. Publish them again if they matter, or use assured: true.',
+    );
+}
+
+/** The TIMEOUT error of `flush()`, which says what it was waiting for. */
+export function flushTimeout({ outbox, pace, isConnected }: Parts, timeout: number): FlowbusError {
+  let obstacle = 'the broker';
+  if (!isConnected) obstacle = 'a connection';
+  else if (pace.isWaiting) obstacle = "the agent's rate";
+  else if (outbox.waiting > 0) obstacle = `room for ${outbox.waiting} unsent bytes`;
+  return new FlowbusError(
+    'TIMEOUT',
+    `After ${timeout} ms flush() still waits for ${obstacle}. The agent keeps sending until close().`,
+  );
+}
