@@ -31,7 +31,8 @@ export class HeardIds {
 
   sender(number: number): SenderId | undefined {
     if (number === this.#lastNumber) return this.#lastSender;
-    const sender = this.#senders.get(number);
+    // The bus has number 0 on every worker.
+    const sender = number === 0 ? this.#exchange.senders.bus : this.#senders.get(number);
     if (sender === undefined) return undefined;
     this.#lastNumber = number;
     this.#lastSender = sender;
