@@ -6,7 +6,8 @@ try:
 except ImportError:
     from plain_websocket import connect  # a small stand-in, next to this file
 
-with connect(os.environ.get("FLOWBUS_URL", "ws://127.0.0.1:8081")) as ws:
+# Without max_queue=None, websockets stops reading at 16 waiting messages, misses its own pong and disconnects.
+with connect(os.environ.get("FLOWBUS_URL", "ws://127.0.0.1:8081"), max_queue=None) as ws:
 
     def send(op, **fields):
         ws.send(json.dumps({"op": op, **fields}))

@@ -50,7 +50,7 @@ def dial(address):
 
 
 @contextlib.contextmanager
-def connect(url):
+def connect(url, max_queue=None):  # it reads one message at a time, so it has no queue
     address = urlsplit(url)
     with dial(address) as sock, sock.makefile("rwb") as stream:
         key = base64.b64encode(os.urandom(16)).decode()
