@@ -151,13 +151,13 @@ export class ShardControl implements ControlHandler {
         );
         break;
       case 'topic-ids':
-        if (exchange.topicIds.hasRoom) exchange.topicIds.learn(message.ids);
+        exchange.topicIds.former.learn(message.ids);
         break;
       case 'offer':
         arrivals.offered(peer, message);
         break;
       case 'offered':
-        departures.answered(message.ref, message.isTaken);
+        departures.answered(message.ref, message.known);
         break;
       case 'withdraw':
         arrivals.withdrawn(peer, message.sender);

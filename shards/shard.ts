@@ -287,6 +287,7 @@ export class Shard implements ExchangeHost, MailboxHost, ShardParts {
     this.tokens.check();
     this.interest.check();
     this.barrier.check();
+    this.arrivals.check();
     this.consuming.check(exchange.clock);
     this.mailboxes.check();
     this.assured.check(exchange.now);

@@ -76,6 +76,8 @@ export abstract class WaitingPublishes implements Waiting {
     heir.identity = this.session.identity;
     heir.access = this.session.access;
     heir.hasMoved = this.session.hasMoved;
+    const { former } = this.context.exchange.topicIds;
+    former.keep(heir, former.originsOf(this.session));
     this.bequeath(heir);
     this.session = heir;
     this.isLeftover = true;

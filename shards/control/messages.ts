@@ -21,7 +21,12 @@ export interface Move {
   readonly to: number;
 }
 
-export type NamedId = readonly [id: number, topic: string];
+/** The topics of consecutive ids of one process, without its `first` ids. See routing/former-ids.ts. */
+export interface IdList {
+  readonly origin: number;
+  readonly first: number;
+  readonly topics: readonly string[];
+}
 
 /** All that a shard needs to queue messages for a session whose connection is still elsewhere. */
 export interface Offer {
@@ -92,13 +97,14 @@ export type ControlMessage =
   | { t: 'hold'; sender: number; topic: string }
   | { t: 'release'; sender: number; topic: string }
   /** The topic ids of the sending shard. The agents that it hands over may publish with them. */
-  | { t: 'topic-ids'; ids: NamedId[] }
+  | { t: 'topic-ids'; ids: IdList }
   /**
    * The old shard wants to hand a session over in cut `id`, in which the workers `peers` take part. The
    * answer is `offered`. With `withdraw`, the old shard keeps the session after all, or has ended it.
    */
-  | { t: 'offer'; ref: number; id: string; peers: number[]; offer: Offer }
-  | { t: 'offered'; ref: number; isTaken: boolean }
+  | { t: 'offer'; ref: number; id: string; peers: number[]; offer: Offer; origins: number[] }
+  /** `known` counts the ids that the new shard has of each origin. It is null if the offer is refused. */
+  | { t: 'offered'; ref: number; known: number[] | null }
   | { t: 'withdraw'; sender: number }
   /** The worker has made cut `id` at this place of the path. Only the old shard's marks have `moves`. */
   | { t: 'mark'; id: string; moves?: readonly Move[] }

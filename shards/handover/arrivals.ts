@@ -20,6 +20,14 @@ import { restoreBacklog } from './backlog.js';
  */
 export const HANDOVER_LIMIT = 15_000;
 
+/**
+ * A shard keeps the topic ids of this many processes for each shard of the node. One is the running process. The
+ * other leaves room for agents that have outlived a former shard.
+ */
+const ORIGINS_PER_SHARD = 2;
+/** Former ids are swept at one check in this many, because a sweep visits every session that has moved here. */
+const CHECKS_PER_SWEEP = 20;
+
 export interface ArrivalParts {
   readonly exchange: Exchange;
   readonly interest: Interest;
@@ -43,6 +51,7 @@ interface Batch {
 export class Arrivals {
   readonly #parts: ArrivalParts;
   readonly #batches: Map<string, Batch>;
+  #checks = 0;
 
   constructor(parts: ArrivalParts) {
     this.#parts = parts;
@@ -54,22 +63,26 @@ export class Arrivals {
   }
 
   /** Opens the twin of a session. The answer waits until all workers send its messages here too. */
-  offered(peer: Peer, { ref, id, peers, offer }: ControlMessage & { t: 'offer' }): void {
+  offered(peer: Peer, { ref, id, peers, offer, origins }: ControlMessage & { t: 'offer' }): void {
     const { exchange, sessions, interest } = this.#parts;
+    const { topicIds, settings } = exchange;
     const answer = (isTaken: boolean): void => {
-      peer.tell(encodeControlMessage({ t: 'offered', ref, isTaken }));
+      const known = isTaken ? origins.map((origin) => topicIds.countOf(origin)) : null;
+      peer.tell(encodeControlMessage({ t: 'offered', ref, known }));
       exchange.tick();
     };
     // The barrier below reaches only the workers that this shard knows, and that answer.
-    const others = [peer.slot, ...peers.filter((slot) => slot !== exchange.settings.slot)];
+    const others = [peer.slot, ...peers.filter((slot) => slot !== settings.slot)];
     const doAllAnswer = (): boolean => others.every((slot) => isAnswering(exchange.peers[slot]));
     const batch = this.#batches.get(id) ?? this.#begin(id, peer.slot, others);
-    const session = doAllAnswer() && exchange.topicIds.hasRoom ? sessions.openTwin(offer, batch.cut) : null;
+    const hasRoom = topicIds.former.admits(origins, ORIGINS_PER_SHARD * settings.shards);
+    const session = doAllAnswer() && hasRoom ? sessions.openTwin(offer, batch.cut) : null;
     if (session === null) {
       this.#endIfEmpty(batch);
       answer(false);
       return;
     }
+    topicIds.former.keep(session, origins);
     session.consumes = offer.consumes.length === 0 ? null : new Map(offer.consumes);
     batch.expected.add(session);
     void interest.settled().then(() => answer(doAllAnswer()));
@@ -97,7 +110,7 @@ export class Arrivals {
     const batch = this.#batchOf(session)!;
     exchange.tick('taking agents over');
     exchange.counters[C.handovers]++;
-    exchange.topicIds.learn(agent.ids);
+    exchange.topicIds.former.learn(agent.ids);
     batch.expected.delete(session);
     if (agent.backlog !== null) restoreBacklog(exchange, session, agent.backlog, batch.from);
     consuming.takeOver(session);
@@ -112,6 +125,13 @@ export class Arrivals {
       session.cut = null;
       exchange.topics.invalidate(agentAddress(agent.agentId));
     });
+  }
+
+  /** Called periodically. */
+  check(): void {
+    const { chores, topicIds } = this.#parts.exchange;
+    if (++this.#checks % CHECKS_PER_SWEEP === 0)
+      chores.background('former topic ids', topicIds.former.sweep());
   }
 
   /** The sockets of a dead shard will not come. */

@@ -2,7 +2,8 @@
  * Hands live sessions over to the shards that their agentIds hash to. The agent notices nothing: it keeps its
  * connection, sender number, reply address and tasks, and no message is lost, repeated or overtaken.
  *
- *   1. Offer.   The new shard opens a twin of the session, and subscribes it (arrivals.ts).
+ *   1. Offer.   The new shard opens a twin of the session, and subscribes it (arrivals.ts). It gets the
+ *               topic ids that the agent may know (routing/former-ids.ts).
  *   2. Freeze.  This shard stops reading the socket, and keeps further output in memory.
  *   3. Cut.     Each worker switches to the new shard at one marked point (routing/cut.ts).
  *   4. Send.    This shard adds the last values that it still owes. The socket then goes to the new shard,
@@ -41,7 +42,7 @@ const MAX_BACKLOG = 512 * 1024;
 /** Agents that were heard this recently (ms) go first, because they are the load. */
 const RECENT = 1000;
 const OFFER_LIMIT = { ms: 3000 };
-/** This many topics of 255 bytes fit into one record with their ids, even if every byte needs an escape. */
+/** This many topics of 255 bytes fit into one record, even if every byte needs an escape. */
 const IDS_PER_MESSAGE = 200;
 /** How often a frozen session checks whether its assured publishes have their acks (ms). */
 const ACK_POLL = 1;
@@ -62,11 +63,13 @@ export interface DepartureParts {
 interface Departure {
   readonly session: Session;
   readonly to: Peer;
+  /** By origin, the number of topic ids that the new shard has. Empty until it has taken the offer. */
+  readonly knownIds: Map<number, number>;
 }
 
 export class Departures {
   readonly #parts: DepartureParts;
-  readonly #offers: PendingRequests<(isTaken: boolean) => void>;
+  readonly #offers: PendingRequests<(known: readonly number[] | null) => void>;
   /** The sessions between steps 2 and 4. */
   readonly #frozen: Set<Departure>;
   /** Numbers this shard's cuts. */
@@ -74,7 +77,7 @@ export class Departures {
 
   constructor(parts: DepartureParts) {
     this.#parts = parts;
-    this.#offers = new PendingRequests((resolve) => resolve(false));
+    this.#offers = new PendingRequests((resolve) => resolve(null));
     this.#frozen = new Set();
     this.#serial = 0;
   }
@@ -95,8 +98,8 @@ export class Departures {
   }
 
   /** The answer of a new shard to an offer. */
-  answered(ref: number, isTaken: boolean): void {
-    this.#offers.take(ref)?.(isTaken);
+  answered(ref: number, known: readonly number[] | null): void {
+    this.#offers.take(ref)?.(known);
   }
 
   peerLost(slot: number): void {
@@ -112,7 +115,12 @@ export class Departures {
     for (const session of sessions.all()) {
       // Event streams have no agentId, and stay. A session that belongs here has no peer to go to.
       const to = session.sender.number === 0 ? null : exchange.peers[placement.place(session.agent.agentId)];
-      if (to !== null) ((exchange.now - session.heard) >>> 0 < RECENT ? recent : quiet).push({ session, to });
+      if (to !== null)
+        ((exchange.now - session.heard) >>> 0 < RECENT ? recent : quiet).push({
+          session,
+          to,
+          knownIds: new Map(),
+        });
       yield;
     }
     return recent.concat(quiet);
@@ -127,10 +135,10 @@ export class Departures {
     const late = assured.owedFor(LATE_ACK);
     const movable = batch.filter((departure) => !late.has(departure.session) && this.#canGo(departure));
     if (roster === null || movable.length === 0) return;
-    for (const to of new Set(movable.map((departure) => departure.to)))
-      await exchange.chores.run('listing topic ids', this.#tellIds(to));
 
     const terms = await Promise.all(movable.map((departure) => this.#offer(departure, id, slots)));
+    // The sockets take another way than the ids, and must not overtake them.
+    if (await exchange.chores.run('listing topic ids', this.#tellIds(movable))) await interest.settled();
     exchange.tick('handing agents over');
     // A worker that has started since would be missing from the cut. A twin with other terms is out of date.
     const isSameRoster = this.#roster() === roster;
@@ -192,31 +200,45 @@ export class Departures {
     );
   }
 
-  /** The agents will go on publishing with this shard's topic ids. */
-  *#tellIds(to: Peer): Steps {
-    const { exchange } = this.#parts;
-    while (to.listening) {
-      const ids = exchange.topicIds.listFrom(to.toldIds, IDS_PER_MESSAGE);
-      if (ids.length === 0) return;
-      to.toldIds += ids.length;
-      to.tell(encodeControlMessage({ t: 'topic-ids', ids }));
-      yield;
+  /** Sends each new shard the topic ids that it lacks. Returns false if there were none. */
+  *#tellIds(departures: readonly Departure[]): Steps<boolean> {
+    const { topicIds } = this.#parts.exchange;
+    /** By slot and origin, so that no id is sent twice. */
+    const sent = new Map<string, number>();
+    for (const { to, knownIds } of departures) {
+      for (const [origin, known] of knownIds) {
+        const key = `${to.slot} ${origin}`;
+        let count = Math.max(known, sent.get(key) ?? 0);
+        while (to.listening && count < topicIds.countOf(origin)) {
+          const ids = topicIds.listOf(origin, count, IDS_PER_MESSAGE);
+          to.tell(encodeControlMessage({ t: 'topic-ids', ids }));
+          count += ids.topics.length;
+          sent.set(key, count);
+          yield;
+        }
+        knownIds.set(origin, count);
+      }
     }
+    return sent.size > 0;
   }
 
   /** Resolves with the terms on which the new shard has taken the session, or with null. */
   async #offer(departure: Departure, id: string, peers: number[]): Promise<string | null> {
-    const { to, session } = departure;
+    const { to, session, knownIds } = departure;
+    const { topicIds } = this.#parts.exchange;
     const offer = offerOf(session);
-    const isTaken = await new Promise<boolean>((resolve) => {
+    const origins = session.announces ? [...topicIds.former.originsOf(session), topicIds.origin] : [];
+    const known = await new Promise<readonly number[] | null>((resolve) => {
       const ref = this.#offers.add(to.slot, resolve, OFFER_LIMIT);
-      const bytes = encodeControlMessage({ t: 'offer', ref, id, peers, offer });
+      const bytes = encodeControlMessage({ t: 'offer', ref, id, peers, offer, origins });
       // An agent with thousands of subscriptions stays where it is.
-      if (bytes.length > MAX_RECORD || !to.listening) this.answered(ref, false);
+      if (bytes.length > MAX_RECORD || !to.listening) this.answered(ref, null);
       else to.tell(bytes);
       this.#parts.exchange.tick();
     });
-    return isTaken ? termsOf(offer) : null;
+    if (known === null) return null;
+    for (const [index, origin] of origins.entries()) knownIds.set(origin, known[index]);
+    return termsOf(offer);
   }
 
   #withdraw({ session, to }: Departure): void {
@@ -248,7 +270,8 @@ export class Departures {
     const { agentId, sender } = session.agent;
     session.spillAnswers(sink);
     const backlog = takeBacklog(exchange, session);
-    const ids = exchange.topicIds.listFrom(to.toldIds);
+    const { topicIds } = exchange;
+    const ids = topicIds.listOf(topicIds.origin, departure.knownIds.get(topicIds.origin) ?? topicIds.size);
     const agent = { agentId, sender, session: session.state(), backlog, ids };
     consuming.moved(session);
     sessions.forgetMoved(session);

@@ -80,8 +80,6 @@ export class Peer {
   dirty: boolean;
   /** Bytes of records that wait for room in the link. */
   backlog: number;
-  /** How many of this worker's topic ids the peer has got for the agents that it takes over. */
-  toldIds: number;
   /** The publishers here that the peer's subscribers hold. */
   readonly holding: Holds;
   /** See `Session.routeMark`. */
@@ -110,7 +108,6 @@ export class Peer {
     this.unfinished = PATHS;
     this.dirty = false;
     this.backlog = 0;
-    this.toldIds = 0;
     this.holding = new Holds(exchange);
     this.routeMark = 0;
     this.routes = null;
@@ -230,7 +227,6 @@ export class Peer {
       path.knownSenders.clear();
     }
     this.backlog = 0;
-    this.toldIds = 0;
     this.#lost.clear();
     this.pressure.drained(0);
     this.holding.releaseAll();

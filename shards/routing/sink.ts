@@ -2,7 +2,7 @@ import type { ErrorCode } from '../../lib/errors.js';
 import type { Chunk } from '../../lib/queues/chunks.js';
 import type { BreakerChange, MailboxPressure } from '../../lib/wire/control.js';
 import type { Recall } from '../../lib/wire/delivery.js';
-import type { NamedId } from '../control/messages.js';
+import type { IdList } from '../control/messages.js';
 import type { SessionState } from './session.js';
 
 /** A refused publish. Later frames of its batch are still handled. */
@@ -46,7 +46,7 @@ export interface MovedAgent {
   readonly session: SessionState;
   readonly backlog: Backlog | null;
   /** The topic ids that the old shard gave out after it had sent the new one its list. */
-  readonly ids: readonly NamedId[];
+  readonly ids: IdList;
 }
 
 /**

@@ -5,20 +5,15 @@
  *   slot (6 bits) | incarnation (5 bits) | index (20 bits)
  *
  * No two workers give out the same id. So an agent that was handed over may go on publishing with the ids of
- * its former shard, which the new shard calls *former ids*.
+ * its former shard, which the new shard calls *former ids* (former-ids.ts).
  */
-import { LargeMap } from '../../lib/large-map.js';
 import type { Topic } from '../../lib/topics/table.js';
 import { utf8 } from '../../lib/wire/text.js';
 import { topicAnnouncement } from '../../lib/wire/writer.js';
-import type { NamedId } from '../control/messages.js';
+import type { IdList } from '../control/messages.js';
 import type { Exchange } from './exchange.js';
+import { FormerIds, INDEX_BITS, originOf, rangeOf } from './former-ids.js';
 import type { Route } from './route.js';
-
-const INDEX_BITS = 20;
-const INCARNATION_BITS = 5;
-/** A shard with this many former ids takes no more agents over. */
-const MAX_FORMER = 1 << 20;
 
 /** The part of an id that counts up from 1. */
 export function indexOfId(id: number): number {
@@ -45,21 +40,20 @@ export class TopicId<R = unknown> {
 }
 
 export class TopicIds<R = unknown> {
+  /** Names this process among those that give out ids. */
+  readonly origin: number;
+  readonly former: FormerIds;
   readonly #limit: number;
   readonly #base: number;
   /** By index. An id is never revoked, because agents may publish with it as long as they are connected. */
   readonly #ids: (TopicId<R> | undefined)[];
-  /** The ids of the shards that have handed agents over to this one. */
-  readonly #former: LargeMap<number, string>;
-  /** Own and former ids. The list only grows, so a count says which of them a peer has got. */
-  readonly #all: number[];
 
   constructor(limit: number, slot = 0, incarnation = 1) {
     this.#limit = limit;
-    this.#base = ((slot << INCARNATION_BITS) | ((incarnation - 1) % (1 << INCARNATION_BITS))) << INDEX_BITS;
+    this.origin = originOf(slot, incarnation);
+    this.former = new FormerIds(this.origin);
+    this.#base = rangeOf(this.origin) << INDEX_BITS;
     this.#ids = [undefined];
-    this.#former = new LargeMap();
-    this.#all = [];
   }
 
   get size(): number {
@@ -76,33 +70,27 @@ export class TopicIds<R = unknown> {
     if (this.size >= this.#limit) return null;
     const entry = new TopicId<R>(this.#base + this.#ids.length, topic);
     this.#ids.push(entry);
-    this.#all.push(entry.id);
     topic.id = entry.id;
     return entry;
   }
 
-  // The ids that agents take along when they are handed over.
-
-  /** Whether this shard can remember more former ids. */
-  get hasRoom(): boolean {
-    return this.#former.size < MAX_FORMER;
-  }
-
   /** The topic of an own or a former id. */
   textOf(id: number): string | undefined {
-    return this.find(id)?.topic.text ?? this.#former.get(id);
+    return this.find(id)?.topic.text ?? this.former.textOf(id >>> INDEX_BITS, indexOfId(id));
   }
 
-  /** Lists up to `most` own and former ids, from position `first` on. */
-  listFrom(first: number, most = Number.POSITIVE_INFINITY): NamedId[] {
-    return this.#all.slice(first, first + most).map((id) => [id, this.textOf(id)!]);
+  /** How many ids of an origin this shard knows. */
+  countOf(origin: number): number {
+    return origin === this.origin ? this.size : this.former.topicsOf(origin).length;
   }
 
-  learn(ids: readonly NamedId[]): void {
-    for (const [id, text] of ids) {
-      if (this.textOf(id) === undefined) this.#all.push(id);
-      if (this.find(id) === undefined) this.#former.set(id, text);
-    }
+  /** Lists up to `most` ids of an origin, leaving out the `first` ones. */
+  listOf(origin: number, first: number, most = Number.POSITIVE_INFINITY): IdList {
+    const topics =
+      origin === this.origin
+        ? this.#ids.slice(1 + first, 1 + first + most).map((entry) => entry!.topic.text)
+        : this.former.topicsOf(origin).slice(first, first + most);
+    return { origin, first, topics };
   }
 }
 
