@@ -77,6 +77,7 @@ class MeshWorker {
       // The primary hands connections only to shards, so this never happens.
       onConnection: (socket) => socket.destroy(),
       onPeerUp: (slot) => sleepers.ready(slot),
+      onNoRoom: (slots) => sleepers.noRoom(slots),
       onPeerDown: (slot, incarnation) => this.#gateway.peerDown(slot, incarnation),
       onSecrets: (secrets) => {
         this.#boot.config = { ...this.#boot.config, ...secrets };

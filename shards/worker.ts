@@ -176,6 +176,7 @@ class Worker {
         resources.block.counters[C.limitedAddress] += connections;
       },
       onPeerUp: (slot) => sleepers.ready(slot),
+      onNoRoom: (slots) => sleepers.noRoom(slots),
       onPeerDown: (slot, incarnation) => this.#shard.peerDown(slot, incarnation),
       onSecrets: (secrets) => verifier?.setSecrets(secrets),
       onKeys: (keys) => verifier?.setKeys(keys),

@@ -1,6 +1,6 @@
 /**
  * The layout of a segment, as pure arithmetic. A segment is one file per node instance, which all its workers
- * map.
+ * map. Its `commonSpans` have pages from the start, and each worker adds its `workerSpans` when it starts.
  *
  *        0 ┌──────────────────────────────┐
  *          │ header                       │ one line: magic, version, sizes, owner
@@ -57,7 +57,7 @@ const MIN_RING = 256 * KIB;
  */
 export const LARGE_SEGMENT = 1024 * MIB;
 /** The share of free memory that a segment may take. Journals, sockets and heaps need the rest. */
-const SHARE = 1 / 2;
+export const SHARE = 1 / 2;
 
 export interface SegmentSizes {
   /** Workers, 1 to 64; their slots are 0 to workers - 1. */
@@ -81,6 +81,9 @@ export interface SegmentNeeds {
   /** Free bytes on the machine, see `freeSharedMemory`. */
   free: number;
 }
+
+/** A range of a segment's bytes, without `end`. */
+export type Span = readonly [start: number, end: number];
 
 function metricsStride(sizes: SegmentSizes): number {
   return Math.ceil(sizes.metricsBytes / LINE) * LINE;
@@ -135,6 +138,59 @@ export function ringOffset(sizes: SegmentSizes, from: number, to: number, urgent
   }
   const pair = from * (workers - 1) + (to < from ? to : to - 1);
   return ringsOffset(sizes) + pair * pairBytes(sizes) + (urgent ? 0 : ringSize(sizes.urgentBytes));
+}
+
+function slotsOf({ workers }: SegmentSizes): number[] {
+  return Array.from({ length: workers }, (_, slot) => slot);
+}
+
+/** The offsets and layouts of the pools that are not turned off. */
+function poolsOf(sizes: SegmentSizes): [offset: number, layout: PoolLayout][] {
+  const pools: [number, PoolLayout][] = [
+    [historyOffset(sizes), historyLayout(sizes)],
+    [valueLogOffset(sizes), valueLogLayout(sizes)],
+  ];
+  return pools.filter(([, { bytes }]) => bytes > 0);
+}
+
+/** Where the block begins that a worker brings into a pool. These blocks are the pool's last. */
+function firstBlockAt({ blocksAt, queued, blockBytes }: PoolLayout, slot: number): number {
+  return blocksAt + (queued + slot) * blockBytes;
+}
+
+/** What any worker may touch behind the header, whichever other workers have started. */
+export function commonSpans(sizes: SegmentSizes): Span[] {
+  // A reader of metrics learns from a block's first line that its worker has never run.
+  const firstLine = Math.min(LINE, sizes.metricsBytes);
+  return [
+    [HEADER_BYTES, asleepOffset(sizes.workers)],
+    ...slotsOf(sizes).map(
+      (slot): Span => [metricsOffset(sizes, slot), metricsOffset(sizes, slot) + firstLine],
+    ),
+    ...poolsOf(sizes).map(([offset, pool]): Span => [offset, offset + firstBlockAt(pool, 0)]),
+    [retainedOffset(sizes), segmentBytes(sizes)],
+  ];
+}
+
+/**
+ * What comes into use when worker `slot` joins the `started` ones. No process has written there yet.
+ *
+ * A worker looks at the positions of all its rings, but writes records only to workers that have started. So the
+ * first worker of a pair brings the positions, and the second one the room for records.
+ */
+export function workerSpans(sizes: SegmentSizes, slot: number, started: ReadonlySet<number>): Span[] {
+  const spans: Span[] = [[metricsOffset(sizes, slot), metricsOffset(sizes, slot + 1)]];
+  for (const [offset, pool] of poolsOf(sizes))
+    spans.push([offset + firstBlockAt(pool, slot), offset + firstBlockAt(pool, slot + 1)]);
+  for (const peer of slotsOf(sizes)) {
+    if (peer === slot) continue;
+    for (const urgent of [true, false]) {
+      const size = ringSize(urgent ? sizes.urgentBytes : sizes.bulkBytes);
+      for (const ring of [ringOffset(sizes, slot, peer, urgent), ringOffset(sizes, peer, slot, urgent)])
+        spans.push(started.has(peer) ? [ring + ringSize(0), ring + size] : [ring, ring + ringSize(0)]);
+    }
+  }
+  return spans;
 }
 
 /**

@@ -4,7 +4,7 @@
  * spares this process.
  */
 import { spawn } from 'node:child_process';
-import { readFileSync, rmSync, writeFileSync } from 'node:fs';
+import { closeSync, openSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { fileURLToPath } from 'node:url';
 import { SHARED_MEMORY_DIR } from './segment.js';
@@ -38,14 +38,23 @@ export async function probeSharedMemory(options: ProbeOptions = {}): Promise<boo
     first[0] = PROBE_START;
     writeFileSync(path, new Uint8Array(first.buffer), { flag: 'wx', mode: 0o600 });
     if (!(await childSwaps(program, path, timeLimit))) return false;
-    const { mapFile } = await import('./mmap.js');
-    const words = new Int32Array(mapFile(path, PROBE_BYTES));
+    const words = await mapProbe(path);
     if (Atomics.compareExchange(words, 0, PROBE_CHILD, PROBE_PARENT) !== PROBE_CHILD) return false;
     return readFileSync(path).readInt32LE(0) === PROBE_PARENT;
   } catch {
     return false;
   } finally {
     rmSync(path, { force: true });
+  }
+}
+
+async function mapProbe(path: string): Promise<Int32Array> {
+  const { mapFile } = await import('./mmap.js');
+  const fd = openSync(path, 'r+');
+  try {
+    return new Int32Array(mapFile(fd, PROBE_BYTES));
+  } finally {
+    closeSync(fd);
   }
 }
 

@@ -4,6 +4,7 @@
 import {
   closeSync,
   fstatSync,
+  ftruncateSync,
   openSync,
   readdirSync,
   readSync,
@@ -17,6 +18,7 @@ import { usableMemory } from './cgroup.js';
 import { hasEnded, hold, letGo } from './hold.js';
 import {
   asleepOffset,
+  commonSpans,
   HEADER_BYTES,
   HELD,
   metricsOffset,
@@ -30,7 +32,7 @@ import { type Owner, thisProcess } from './owner.js';
 export const SHARED_MEMORY_DIR = '/dev/shm';
 const PREFIX = 'flowbus-';
 const INSTANCE = /^[A-Za-z0-9_-]{1,64}$/;
-const FILL = new Uint8Array(1024 * 1024);
+export const ZEROS = new Uint8Array(1024 * 1024);
 /** A file without a valid header may still be under construction for this long (ms). */
 const CREATION_TIME = 10_000;
 
@@ -61,9 +63,9 @@ export function freeSharedMemory(dir = SHARED_MEMORY_DIR): number {
 }
 
 /**
- * Creates the segment `flowbus-<instance>`, owned by this process, every byte of it zero and backed by
- * memory. Returns its path. Throws SHARED_MEMORY_FULL when the file system has no room (nothing is left
- * behind then), and an EEXIST of `fs` when the instance has a segment already.
+ * Creates the segment `flowbus-<instance>`, owned by this process and full of zeros. Only its common spans are
+ * backed by memory: see pages.ts for the rest. Returns its path. Throws SHARED_MEMORY_FULL when the file system
+ * has no room (nothing is left behind then), and an EEXIST of `fs` when the instance has a segment already.
  */
 export function createSegment(options: SegmentOptions): string {
   const { sizes, instance, dir = SHARED_MEMORY_DIR, write = writeSync } = options;
@@ -78,13 +80,15 @@ export function createSegment(options: SegmentOptions): string {
   const isHeld = hold(path) === true;
   try {
     writeAll(write, fd, headerBytes(sizes, isHeld, false), 0);
-    for (let at = HEADER_BYTES; at < total; at += FILL.length) {
-      writeAll(write, fd, FILL.subarray(0, Math.min(FILL.length, total - at)), at);
+    ftruncateSync(fd, total);
+    for (const [start, end] of commonSpans(sizes)) {
+      for (let at = start; at < end; at += ZEROS.length)
+        writeAll(write, fd, ZEROS.subarray(0, Math.min(ZEROS.length, end - at)), at);
     }
     writeAll(write, fd, headerBytes(sizes, isHeld, true), 0);
   } catch (error) {
     removeSegment(path);
-    if (!(error instanceof Error && 'code' in error && error.code === 'ENOSPC')) throw error;
+    if (!isNoSpace(error)) throw error;
     throw new FlowbusError(
       'SHARED_MEMORY_FULL',
       `The segment takes ${total} bytes of ${dir}, where ${free} are free. Provide more (containers: --shm-size), ` +
@@ -95,6 +99,10 @@ export function createSegment(options: SegmentOptions): string {
     closeSync(fd);
   }
   return path;
+}
+
+export function isNoSpace(error: unknown): boolean {
+  return error instanceof Error && 'code' in error && error.code === 'ENOSPC';
 }
 
 /**
@@ -122,27 +130,29 @@ export function removeStaleSegments(dir = SHARED_MEMORY_DIR): string[] {
   return removed;
 }
 
-/** Maps a segment. Throws when the file is not a segment, has another version or is truncated. */
-export async function attachSegment(path: string): Promise<AttachedSegment> {
-  const header = headerOf(path);
-  const { mapFile } = await import('./mmap.js');
-  return new AttachedSegment(path, header.sizes, header.owner, mapFile(path, segmentBytes(header.sizes)));
-}
-
-/** Where the metrics of the first worker begin in a segment's file. Throws like `attachSegment`. */
-export function metricsStart(path: string): number {
-  return metricsOffset(headerOf(path).sizes, 0);
-}
-
-function headerOf(path: string): SegmentHeader {
-  const fd = openSync(path, 'r');
+/**
+ * Maps a segment, and closes `fd`. Throws when the file is not a segment, has another version or is truncated.
+ * With `fd`, the file need not have its name any more.
+ */
+export async function attachSegment(path: string, fd = openSync(path, 'r+')): Promise<AttachedSegment> {
   try {
-    const header = readHeader(fd);
-    if (header === null) throw new Error(`${path} is not a segment of this version of flowbus`);
-    return header;
+    const { sizes, owner } = headerOf(fd, path);
+    const { mapFile } = await import('./mmap.js');
+    return new AttachedSegment(path, sizes, owner, mapFile(fd, segmentBytes(sizes)));
   } finally {
     closeSync(fd);
   }
+}
+
+/** The sizes of an open segment. Throws like `attachSegment`. */
+export function sizesOf(fd: number): SegmentSizes {
+  return headerOf(fd, `descriptor ${fd}`).sizes;
+}
+
+function headerOf(fd: number, name: string): SegmentHeader {
+  const header = readHeader(fd);
+  if (header === null) throw new Error(`${name} is not a segment of this version of flowbus`);
+  return header;
 }
 
 export class AttachedSegment {

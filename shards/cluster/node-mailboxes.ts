@@ -389,12 +389,12 @@ export class NodeMailboxes {
     }
     if (node === this.#exchange.settings.node) {
       const { peers, sleepers } = this.#exchange;
-      const slot = known?.slot ?? this.#homes.place(spec);
+      const slot = known?.slot ?? sleepers.hostFor(this.#homes.place(spec));
       const { incarnation } = peer;
-      sleepers.whenAwake(slot, () => {
+      sleepers.whenAwake(slot, (host) => {
         this.#exchange.tick();
         if (peer.listening && peer.incarnation === incarnation)
-          this.#consumers.consumeHere(peer, ref, session, tag, spec, peers[slot]!);
+          this.#consumers.consumeHere(peer, ref, session, tag, spec, peers[host]!);
       });
       return;
     }
@@ -418,12 +418,12 @@ export class NodeMailboxes {
         const own = known?.notice.node === this.#exchange.settings.node ? known : undefined;
         // A second copy may exist on another node, but a second mailbox must not.
         const mayBeMade = known === undefined || message.spec.of !== undefined;
-        const slot = own?.slot ?? (mayBeMade ? this.#homes.place(message.spec) : -1);
         const { peers, sleepers } = this.#exchange;
-        sleepers.whenAwake(slot, () => {
+        const slot = own?.slot ?? (mayBeMade ? sleepers.hostFor(this.#homes.place(message.spec)) : -1);
+        sleepers.whenAwake(slot, (host) => {
           this.#exchange.tick();
           if (this.linked(node.name) === node)
-            this.#consumers.welcome(node, message, peers[slot] ?? null, own?.notice.handle ?? 0);
+            this.#consumers.welcome(node, message, peers[host] ?? null, own?.notice.handle ?? 0);
         });
         break;
       }

@@ -1,7 +1,8 @@
 /** Turns the ever-growing counters of a worker into what it has counted since the last look. */
 import { closeSync, openSync, readSync } from 'node:fs';
 import { LETTER_KINDS } from '../../lib/dead-letter.js';
-import { metricsStart } from '../../lib/memory/segment.js';
+import { metricsOffset } from '../../lib/memory/layout.js';
+import { sizesOf } from '../../lib/memory/segment.js';
 import {
   histogramCells,
   readBlock,
@@ -17,7 +18,7 @@ const SILENCE = 3000;
 
 /** A node's telemetry blocks lie end to end in one of these two files. The other one is null. */
 interface BlockFiles {
-  readonly segmentPath: string | null;
+  readonly segmentFd: number | null;
   readonly counterFile: string | null;
 }
 
@@ -97,17 +98,17 @@ export class Meters {
 
   /** Returns a reading for each slot, or null for a worker that has never run. File system errors propagate. */
   read(ms: number): (Reading | null)[] {
-    const { segmentPath, counterFile } = this.#files;
-    this.#offset ??= segmentPath === null ? 0 : metricsStart(segmentPath);
+    const { segmentFd, counterFile } = this.#files;
+    this.#offset ??= segmentFd === null ? 0 : metricsOffset(sizesOf(segmentFd), 0);
     const offset = this.#offset;
-    const file = openSync(segmentPath ?? counterFile!, 'r');
+    const file = segmentFd ?? openSync(counterFile!, 'r');
     try {
       return this.#meters.map((meter, slot) => {
         const size = readSync(file, this.#bytes, 0, TELEMETRY_BYTES, offset + slot * TELEMETRY_BYTES);
         return size === TELEMETRY_BYTES ? meter.read(this.#bytes.buffer, ms) : null;
       });
     } finally {
-      closeSync(file);
+      if (segmentFd === null) closeSync(file);
     }
   }
 }

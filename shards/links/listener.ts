@@ -1,11 +1,13 @@
 /** A Unix socket that a worker listens on for its peers. */
-import { rmSync } from 'node:fs';
+import { existsSync, lstatSync, rmSync } from 'node:fs';
 import { createServer, type Server, type Socket } from 'node:net';
-import { join } from 'node:path';
+import { dirname, join } from 'node:path';
 import { FlowbusError } from '../../lib/errors.js';
 
 /** `sun_path` has 108 bytes and ends with a zero. */
 const MAX_SOCKET_PATH = 107;
+/** How often a listener looks whether its socket still has a name (ms). */
+const CHECK_INTERVAL = 500;
 
 /** The path where worker `slot` listens. Throws BAD_CONFIG if it is too long for a socket. */
 export function socketPath(socketsDir: string, slot: number): string {
@@ -18,9 +20,15 @@ export function socketPath(socketsDir: string, slot: number): string {
   );
 }
 
+/** The user that owns a directory, or null if it is out of reach. */
+function ownerOf(directory: string): number | null {
+  return existsSync(directory) ? (lstatSync(directory, { throwIfNoEntry: false })?.uid ?? null) : null;
+}
+
 export class Listener {
   readonly #server: Server;
   readonly #sockets: Set<Socket>;
+  #timer: NodeJS.Timeout | undefined;
 
   /** Connections beyond `most` are closed. `onSocket` gets each socket with an error handler already set. */
   constructor(most: number, onSocket: (socket: Socket) => void) {
@@ -45,13 +53,28 @@ export class Listener {
         this.#server.off('error', reject);
         // If an accept fails for lack of descriptors, the peer sees its connection close and tries again.
         this.#server.on('error', () => {});
+        this.#keepName(path);
         resolve();
       });
     });
   }
 
+  /**
+   * A cleaner of /tmp may remove the socket, and new workers could then not connect. The primary restores the
+   * directory. Open connections are not affected.
+   */
+  #keepName(path: string): void {
+    const owner = ownerOf(dirname(path));
+    this.#timer = setInterval(() => {
+      if (existsSync(path) || ownerOf(dirname(path)) !== owner) return;
+      this.#server.close();
+      this.#server.listen({ path, exclusive: true });
+    }, CHECK_INTERVAL).unref();
+  }
+
   /** Ends every connection and removes the socket's file. */
   close(): Promise<void> {
+    clearInterval(this.#timer);
     for (const socket of this.#sockets) socket.destroy();
     if (!this.#server.listening) return Promise.resolve();
     return new Promise((resolve) => this.#server.close(() => resolve()));

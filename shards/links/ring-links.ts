@@ -117,6 +117,8 @@ class RingPath implements RingSink {
 
   /** If earlier processes kept dying on the next record, gives it to `onPoison` instead of the reader. */
   takePoison(onPoison: OnPoison | undefined): void {
+    // A ring from a sleeping shard has no pages for records, so even a look at the next one's kind is unsafe.
+    if (this.ring.empty) return;
     const { crashes, kind: next } = this.ring;
     // A record for mailboxes may hold many messages, and the successor has to find the one that caused the
     // crash.

@@ -39,7 +39,7 @@ interface PendingConsume {
   readonly key: string;
   readonly session: Session;
   readonly spec: ConsumeSpec;
-  readonly resolve: (tag: number) => void;
+  readonly resolve: (tag: number | Promise<number>) => void;
   readonly reject: (error: FlowbusError) => void;
   /** The connection that sent the request. */
   readonly sink: Sink | null;
@@ -114,6 +114,10 @@ export class Consuming {
     const tag = this.#consumers.tagOf(session, nameOf(spec));
     if (tag === 0 && (session.consumes?.size ?? 0) + (this.#waiting.get(session) ?? 0) >= MAX_CONSUMED)
       throw new FlowbusError('LIMIT_REACHED', `A connection may consume from ${MAX_CONSUMED} mailboxes.`);
+    return this.#attach(session, spec, tag);
+  }
+
+  async #attach(session: Session, spec: ConsumeSpec, tag: number): Promise<number> {
     // The mailbox must first learn that the previous connection ended.
     const known = this.#table.named(nameOf(spec));
     if (known !== undefined) this.#sendPendingLeave(session.sender.number, known.notice.handle);
@@ -332,9 +336,7 @@ export class Consuming {
 
   #finish(asked: PendingConsume, handle: number, tag: number, code: string | null, message: string): void {
     const { session, spec, sink, isLate, isLeft, resolve } = asked;
-    const same = this.#askedFor.get(asked.key)!;
-    same.delete(asked);
-    if (same.size === 0) this.#askedFor.delete(asked.key);
+    this.#unlist(asked);
     if (code !== null) {
       if (!isLate) this.#refuse(asked, isErrorCode(code) ? code : 'MAILBOX_UNAVAILABLE', message);
       return;
@@ -344,6 +346,12 @@ export class Consuming {
     if (isLate || isLeft || session.sink !== sink || session.ended) this.#undo(asked, handle);
     else ownTag = this.#note(session, handle, spec, tag);
     if (!isLate) resolve(ownTag);
+  }
+
+  #unlist(asked: PendingConsume): void {
+    const same = this.#askedFor.get(asked.key)!;
+    same.delete(asked);
+    if (same.size === 0) this.#askedFor.delete(asked.key);
   }
 
   peerLost(slot: number): void {
@@ -362,10 +370,10 @@ export class Consuming {
     const known = this.#table.named(nameOf(spec));
     if (known !== undefined) return known.slot;
     // In a cluster the gateway decides where a new mailbox is created.
-    const { gateway } = this.#exchange;
+    const { gateway, sleepers } = this.#exchange;
     if (gateway?.up) return gateway.slot;
     // Without a journal every shard refuses, and none needs to wake for that.
-    return this.#mailboxes.isOpen ? this.#homes.place(spec) : this.#slot;
+    return this.#mailboxes.isOpen ? sleepers.hostFor(this.#homes.place(spec)) : this.#slot;
   }
 
   /** Registers a consumer and returns its tag. `tag` is its existing tag, or 0. */
@@ -401,8 +409,9 @@ export class Consuming {
         };
         const ref = this.#asked.add(slot, asked, TIME_LIMIT);
         this.#askedFor.set(key, (this.#askedFor.get(key) ?? new Set<PendingConsume>()).add(asked));
-        sleepers.whenAwake(slot, () => {
+        sleepers.whenAwake(slot, (host) => {
           if (this.#asked.peek(ref) === undefined) return;
+          if (host !== slot) return this.#askElsewhere(ref, tag);
           if (!peer.listening) this.answered(ref, 0, 0, 'MAILBOX_UNAVAILABLE', SHARD_DOWN);
           peer.tell(encodeControlMessage({ t: 'consume', ref, session: session.sender.number, tag, spec }));
           this.#exchange.tick();
@@ -413,6 +422,17 @@ export class Consuming {
       if (left === 0) this.#waiting.delete(session);
       else this.#waiting.set(session, left);
     }
+  }
+
+  /** The shard has found no room, and never got the request. */
+  #askElsewhere(ref: number, tag: number): void {
+    const asked = this.#asked.take(ref)!;
+    const { session, spec, sink, isLate, isLeft } = asked;
+    this.#unlist(asked);
+    this.#exchange.tick();
+    if (isLate || isLeft || session.sink !== sink || session.ended)
+      this.#refuse(asked, 'MAILBOX_UNAVAILABLE', SHARD_DOWN);
+    else asked.resolve(this.#attach(session, spec, tag));
   }
 
   #giveUp(asked: PendingConsume, reason: NoAnswer): void {

@@ -5,6 +5,7 @@ import type { BrokerConfig } from '../../lib/config/index.js';
 import { DEFAULT_RETAINED_SIZE } from '../../lib/config/keys.js';
 import { FlowbusError } from '../../lib/errors.js';
 import { type SegmentNeeds, sizeSegment } from '../../lib/memory/layout.js';
+import { SegmentPages } from '../../lib/memory/pages.js';
 import { probeSharedMemory } from '../../lib/memory/probe.js';
 import {
   createSegment,
@@ -17,6 +18,7 @@ import { TELEMETRY_BYTES } from '../../lib/telemetry/block.js';
 import { createCounterFile } from '../../lib/telemetry/counter-file.js';
 import type { NodeLog } from '../../lib/telemetry/log.js';
 import { createSocketsDir, removeSocketsDir, removeStaleSocketsDirs } from './sockets-dir.js';
+import { SocketsDirKeeper } from './sockets-dir-keeper.js';
 import type { LinkKind } from './worker-protocol.js';
 
 /** The primary's access to shared memory. Tests replace it. */
@@ -30,6 +32,8 @@ export interface SharedMemory {
    * @throws FlowbusError SHARED_MEMORY_FULL with the size that is needed
    */
   create(instance: string, needs: Omit<SegmentNeeds, 'metricsBytes' | 'free'>): string;
+  /** Opens a segment, to give its workers their pages. */
+  open(path: string): Pick<SegmentPages, 'fd' | 'reserve' | 'close'>;
   remove(path: string): void;
 }
 
@@ -47,6 +51,7 @@ const MACHINE: SharedMemory = {
     const free = freeSharedMemory();
     return createSegment({ sizes: sizeSegment({ ...needs, metricsBytes: TELEMETRY_BYTES, free }), instance });
   },
+  open: (path) => new SegmentPages(path),
   remove: removeSegment,
 };
 
@@ -86,9 +91,14 @@ function createFitting(
 export interface IpcResources {
   readonly linkKind: LinkKind;
   readonly segmentPath: string | null;
+  /** The open segment, which workers inherit. Another program may have removed `segmentPath`. */
+  readonly segmentFd: number | null;
   /** Holds the telemetry when there is no segment. */
   readonly counterFile: string | null;
   readonly socketsDir: string;
+  readonly keeper: SocketsDirKeeper;
+  /** Takes the shared memory that a worker needs. Call it before its first start. Rejects with SHARED_MEMORY_FULL. */
+  reserve(slot: number): Promise<void>;
   /** Removes all these resources. Synchronous, so an 'exit' listener can call it. Safe to call twice. */
   remove(): void;
 }
@@ -149,15 +159,23 @@ export async function prepareIpcResources(
   if (segmentPath === null && config.history.length > 0)
     log.warn({ history: config.history }, 'no history is kept: history needs links in shared memory');
   let socketsDir = '';
+  let pages: ReturnType<SharedMemory['open']> | null = null;
+  let keeper: SocketsDirKeeper | null = null;
+  const reserve = async (slot: number): Promise<void> => pages?.reserve(slot);
   const remove = () => {
+    keeper?.close();
+    pages?.close();
     if (socketsDir !== '') removeSocketsDir(socketsDir);
     if (segmentPath !== null) sharedMemory.remove(segmentPath);
   };
   try {
+    if (segmentPath !== null) pages = sharedMemory.open(segmentPath);
     socketsDir = createSocketsDir();
     const counterFile = segmentPath === null ? join(socketsDir, 'counters') : null;
     if (counterFile !== null) createCounterFile(counterFile, workers);
-    return { linkKind, segmentPath, counterFile, socketsDir, remove };
+    keeper = new SocketsDirKeeper(socketsDir, log);
+    const segmentFd = pages?.fd ?? null;
+    return { linkKind, segmentPath, segmentFd, counterFile, socketsDir, keeper, reserve, remove };
   } catch (error) {
     remove();
     throw error;

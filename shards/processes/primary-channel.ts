@@ -54,6 +54,8 @@ export interface PrimaryListener {
   onTooFast?(connections: number): void;
   onPeerUp(slot: number, incarnation: number): void;
   onPeerDown(slot: number, incarnation: number): void;
+  /** See the message `no-room`. */
+  onNoRoom?(slots: readonly number[]): void;
   /** The secrets have been replaced. */
   onSecrets(secrets: Secrets): void;
   /** The rights file was read. This comes before the first connection, and after each change. */
@@ -211,6 +213,9 @@ export function joinPrimary(listener: PrimaryListener): PrimaryChannel {
         break;
       case 'peer-down':
         listener.onPeerDown(message.slot, message.incarnation);
+        break;
+      case 'no-room':
+        listener.onNoRoom?.(message.slots);
         break;
       case 'secrets':
         listener.onSecrets(message.secrets);

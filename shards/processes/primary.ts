@@ -223,9 +223,13 @@ class Primary implements RunningNode {
       timing: { ...SUPERVISOR_TIMING, ...options.timing },
       log,
       revocations: this.#revocations,
+      reserve: (slot) => (this.#ipc as IpcResources).reserve(slot),
+      segmentFd: () => this.#ipc?.segmentFd ?? null,
       boot: (...args) => this.#boot(...args),
       listener: {
         onLive: () => {
+          // The first shard has created most of the files that later workers share.
+          this.#ipc?.keeper.check();
           this.#scaler?.onConnection();
           this.#acceptor.onLive();
         },
@@ -493,6 +497,8 @@ class Primary implements RunningNode {
 
   #boot(slot: number, incarnation: number, epochs: number[], asleep: number[], isWoken: boolean): BootData {
     const ipc = this.#ipc as IpcResources;
+    // A worker would create a missing file anew, and then not share it with the others.
+    ipc.keeper.restore();
     return {
       slot,
       workers: this.#workers,

@@ -23,7 +23,7 @@ import { SHARED_MEMORY_DIR } from '../../lib/memory/segment.js';
 
 const PREFIX = 'flowbus-run-';
 const NAME = /^flowbus-run-[A-Za-z0-9]{6}$/;
-const OWNER_FILE = 'owner.json';
+export const OWNER_FILE = 'owner.json';
 /** The 107 bytes of a socket's path, minus room for the names of the directory and the socket. */
 const MAX_BASE = 107 - 64;
 /** A directory without an owner file counts as being created until it is this old (ms). */
@@ -75,11 +75,16 @@ function baseDirectory(): string {
 /** Creates the directory with mode 0700, and records this process as its owner. */
 export function createSocketsDir(base = baseDirectory()): string {
   const directory = mkdtempSync(join(base, PREFIX));
+  recordOwner(directory);
+  return directory;
+}
+
+export function recordOwner(directory: string): void {
   const path = join(directory, OWNER_FILE);
+  letGo(path);
   writeFileSync(path, '', { mode: 0o600 });
   const isHeld = hold(path) === true;
   writeFileSync(path, JSON.stringify({ ...thisProcess(), isHeld }));
-  return directory;
 }
 
 export function removeSocketsDir(directory: string): void {

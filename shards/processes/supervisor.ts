@@ -70,6 +70,10 @@ export interface SupervisorOptions {
   timing: SupervisorTiming;
   log: NodeLog;
   revocations: RevocationStore;
+  /** Takes the memory that a slot needs before its first process. Rejects if there is no room. */
+  reserve(slot: number): Promise<void>;
+  /** The open segment of the node, or null if it has none. */
+  segmentFd(): number | null;
   /** Returns the boot data for a process that is about to be forked. */
   boot(slot: number, incarnation: number, epochs: number[], asleep: number[], isWoken: boolean): BootData;
   listener: SupervisorListener;
@@ -110,6 +114,8 @@ interface Slot {
   progress: StartProgress;
   /** The shard has no stored messages, and has never run. */
   hasNeverRun: boolean;
+  /** When the node last had no memory to wake this shard (monotonic ms). Null if that never happened. */
+  refusedAt: number | null;
   /** The last process was not ready in time. */
   late: boolean;
   /** The outcome of this slot's first start. A shard is `asleep` until the node needs it. */
@@ -157,7 +163,10 @@ export class Supervisor {
    * least one is ready. Failed shards keep being restarted. If none gets ready, it rejects with the first
    * failure.
    */
-  start(shards: readonly number[]): Promise<void> {
+  async start(shards: readonly number[]): Promise<void> {
+    const first = this.#slots.filter((slot) => slot === this.#mesh || shards.includes(slot.index));
+    for (const { index } of first) await this.#options.reserve(index);
+    if (this.#stopping) throw new FlowbusError('SHUTTING_DOWN', 'stopped before the shards were ready');
     return new Promise((resolve, reject) => {
       this.#settleStart = (error) => {
         this.#settleStart = null;
@@ -165,19 +174,40 @@ export class Supervisor {
         else reject(error);
       };
       this.#pings = setInterval(() => this.#ping(), this.#options.timing.pingInterval);
-      const first = this.#slots.filter((slot) => slot === this.#mesh || shards.includes(slot.index));
       // Any of these may have mailboxes, so the first process must already wait for the last.
       for (const slot of first) Object.assign(slot, { start: 'pending', hasNeverRun: false });
       for (const slot of first) this.#enqueue(slot);
     });
   }
 
-  /** Starts a shard, unless that has happened before. */
+  /** Starts a shard, unless that has happened before. Without memory for it, the shard sleeps on. */
   wake(index: number): void {
     const slot = this.#shards[index];
     if (slot.start !== 'asleep' || this.#stopping) return;
+    // The scaler asks at every connection.
+    if (slot.refusedAt !== null && performance.now() - slot.refusedAt < this.#options.timing.backoffMax)
+      return;
     slot.start = 'pending';
-    this.#enqueue(slot);
+    this.#options.reserve(index).then(
+      () => {
+        if (!this.#stopping) this.#enqueue(slot);
+      },
+      (error: Error) => this.#leaveAsleep(slot, error),
+    );
+  }
+
+  #leaveAsleep(slot: Slot, { message: reason }: Error): void {
+    const isNews = slot.refusedAt === null;
+    slot.start = 'asleep';
+    slot.refusedAt = performance.now();
+    this.#checkStart();
+    if (!isNews) return;
+    this.#options.log.warn(
+      { ...slot.fields, code: 'SHARED_MEMORY_FULL', reason },
+      `${slot.name} cannot start, because there is no room in shared memory: the node goes on with the shards it has`,
+    );
+    const slots = this.#shards.filter(({ refusedAt }) => refusedAt !== null).map(({ index }) => index);
+    this.keep({ type: 'no-room', slots });
   }
 
   /** The number of shards that sleep, or are starting for the first time. */
@@ -308,7 +338,7 @@ export class Supervisor {
     let process: WorkerProcess;
     try {
       const boot = this.#options.boot(slot.index, slot.incarnation, epochs, asleep, isWoken);
-      process = new WorkerProcess(slot.exec, boot, {
+      process = new WorkerProcess(slot.exec, boot, this.#options.segmentFd(), {
         onReady: (worker) => this.#onReady(slot, worker),
         onWatched: () => this.#options.listener.onWatched(),
         onUnknownKey: () => this.#options.listener.onUnknownKey(),
@@ -324,6 +354,7 @@ export class Supervisor {
       });
     } catch (error) {
       // The system is out of memory or processes. Treat it like a process that died at once.
+      this.tell({ type: 'peer-down', slot: slot.index, incarnation: slot.incarnation });
       this.#retry(slot, error instanceof Error ? error.message : String(error), null);
       if (slot === this.#mesh) this.#options.listener.onMesh();
       return;
@@ -379,9 +410,7 @@ export class Supervisor {
   #onEnd(slot: Slot, worker: WorkerProcess, reason: string, returned: PendingConnection[]): void {
     slot.process = null;
     this.#loaded(slot);
-    for (const other of processesOf(this.#slots)) {
-      other.send({ type: 'peer-down', slot: worker.slot, incarnation: worker.incarnation });
-    }
+    this.tell({ type: 'peer-down', slot: worker.slot, incarnation: worker.incarnation });
     this.#options.listener.onReturned(returned);
     if (slot === this.#mesh) this.#options.listener.onMesh();
     if (this.#stopping) {
@@ -464,6 +493,7 @@ function slotOf(index: number, name: string, fields: object, exec: string): Slot
     restart: undefined,
     progress: { idlePings: 0, cpuTime: 0, reportedAt: 0 },
     hasNeverRun: true,
+    refusedAt: null,
     late: false,
     start: 'asleep',
   };

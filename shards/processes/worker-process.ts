@@ -130,8 +130,8 @@ export class WorkerProcess {
   /** One callback for each `revocations` message that the worker has not answered yet. */
   readonly #onHasRevocations: (() => void)[] = [];
 
-  /** Forks the program `exec`. Throws if the system refuses at once. */
-  constructor(exec: string, boot: BootData, listener: WorkerListener) {
+  /** Forks the program `exec`, which inherits `segmentFd` as SEGMENT_FD. Throws if the system refuses at once. */
+  constructor(exec: string, boot: BootData, segmentFd: number | null, listener: WorkerListener) {
     this.slot = boot.slot;
     this.incarnation = boot.incarnation;
     this.forkedAt = performance.now();
@@ -156,7 +156,14 @@ export class WorkerProcess {
     this.#ended = false;
     this.#killReason = '';
     const execArgv = [...process.execArgv, ...NODE_OPTIONS];
-    const stdio = ['inherit', 'inherit', 'inherit', 'ipc', 'pipe'];
+    const stdio = [
+      'inherit',
+      'inherit',
+      'inherit',
+      'ipc',
+      'pipe',
+      ...(segmentFd === null ? [] : [segmentFd]),
+    ];
     // These settings are global, so another node in this process may have changed them.
     cluster.setupPrimary({ exec, args: [], execArgv, serialization: 'advanced', stdio });
     const { GLIBC_TUNABLES: own } = process.env;

@@ -17,6 +17,9 @@ import type { BusyReport } from './busy-watch.js';
 /** The environment variable that holds the boot data, as JSON. */
 export const BOOT_VARIABLE = 'FLOWBUS_BOOT';
 
+/** The descriptor of the segment in a worker. It follows SOCKET_PIPE_FD. */
+export const SEGMENT_FD = 5;
+
 export type LinkKind = 'shared-memory' | 'unix-socket';
 
 /** The data that a worker receives when it is forked. Only the secrets in `config` can change later. */
@@ -32,7 +35,7 @@ export interface BootData {
   /** Unique for each run of the primary. It is part of the names of that run's resources. */
   instance: string;
   linkKind: LinkKind;
-  /** The shared-memory segment, zero-filled by the primary; null when links are Unix sockets. */
+  /** The name that the segment got, which is open as SEGMENT_FD. Null when links are Unix sockets. */
   segmentPath: string | null;
   /** The file that holds the telemetry (see createCounterFile). Null when there is a segment. */
   counterFile: string | null;
@@ -98,6 +101,8 @@ export type PrimaryMessage =
   | { type: 'peer-up'; slot: number; incarnation: number }
   /** Another worker's process has ended, whether or not it had been ready. */
   | { type: 'peer-down'; slot: number; incarnation: number }
+  /** All shards that have found no room in shared memory so far, when they were to be woken. */
+  | { type: 'no-room'; slots: number[] }
   /** Secrets that replace those of the boot data. */
   | { type: 'secrets'; secrets: Secrets }
   /** The public keys that verify tokens. Null while they have never been fetched. */
@@ -182,6 +187,7 @@ const PRIMARY_MESSAGES = new Set([
   'ping',
   'peer-up',
   'peer-down',
+  'no-room',
   'secrets',
   'keys',
   'rights',

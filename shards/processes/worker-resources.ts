@@ -13,7 +13,7 @@ import { Reason } from '../../lib/telemetry/ledger.js';
 import type { GaugedLinks, OnPoison } from '../links/gauged-links.js';
 import { openLinks } from '../links/open-links.js';
 import { tuneCollector } from '../runtime/collector.js';
-import type { BootData } from './worker-protocol.js';
+import { type BootData, SEGMENT_FD } from './worker-protocol.js';
 
 export interface WorkerResources {
   readonly links: GaugedLinks;
@@ -34,7 +34,7 @@ export async function openWorkerResources(boot: BootData): Promise<WorkerResourc
     worker < config.shards ? String(worker) : 'mesh',
   );
   if (segmentPath !== null) {
-    const segment = await attachSegment(segmentPath);
+    const segment = await attachSegment(segmentPath, SEGMENT_FD);
     const own = segment.metrics(slot);
     const block = attachBlock(own.buffer, own.offset);
     const onPoison: OnPoison = (from, urgent, recordKind, ...record) => {

@@ -448,7 +448,7 @@ export class Inbound implements LinkReader {
 
   /**
    * The shards that never greeted, or whose last process ended before it did. A restarting or sleeping
-   * shard is not listed.
+   * shard is not listed. A shard that was woken in vain is.
    */
   missingShards(): number[] {
     const { peers, settings, sleepers } = this.#exchange;
@@ -457,7 +457,7 @@ export class Inbound implements LinkReader {
       .flatMap((peer) =>
         peer !== null && peer.incarnation < (this.#ended[peer.slot] ?? 1) ? [peer.slot] : [],
       )
-      .filter((slot) => !sleepers.has(slot));
+      .filter((slot) => !sleepers.has(slot) || this.#ended[slot] !== undefined);
   }
 
   #reset(peer: Peer, urgent: boolean, { incarnation, answer }: Reset): void {

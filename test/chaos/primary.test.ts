@@ -658,6 +658,7 @@ describe('the primary', function () {
           segments.add(instance);
           return instance;
         },
+        open: () => ({ fd: -1, reserve: () => Promise.resolve(), close() {} }),
         remove: (path: string) => void segments.delete(path),
       };
       const before = runDirectories();

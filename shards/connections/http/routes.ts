@@ -277,11 +277,18 @@ async function health() {
   return { status: 'ok' };
 }
 
-async function readiness(call: HttpCall, { notReady, telemetry }: HttpApi): Promise<undefined> {
+async function readiness(call: HttpCall, { notReady, telemetry, context }: HttpApi): Promise<undefined> {
   const reasons = notReady();
   const ready = reasons.length === 0;
   const recovering = recoveringShards(telemetry);
-  const body = { ready, reasons, ...(recovering.length > 0 && { recovering }) };
+  // The other shards do the work of these, so the node stays ready.
+  const { withoutRoom } = context.exchange.sleepers;
+  const body = {
+    ready,
+    reasons,
+    ...(recovering.length > 0 && { recovering }),
+    ...(withoutRoom.length > 0 && { withoutRoom }),
+  };
   answerJson(call, ready ? 200 : 503, body, ready ? {} : { 'Retry-After': 1 });
 }
 

@@ -99,7 +99,7 @@ describe('segment', () => {
   });
 
   it('says how much space is needed when it runs out, and leaves no file', () => {
-    let room = 5000;
+    let room = 500;
     const write = (
       fd: number,
       bytes: Uint8Array,

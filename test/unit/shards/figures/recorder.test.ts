@@ -48,7 +48,7 @@ describe('the recorder of figures', () => {
     bytes = new Uint8Array(3 * TELEMETRY_BYTES);
     blocks = [0, 1].map((slot) => attachBlock(bytes.buffer, slot * TELEMETRY_BYTES));
     writeFileSync(join(dir, 'counters'), bytes);
-    const meters = new Meters({ segmentPath: null, counterFile: join(dir, 'counters') }, 3);
+    const meters = new Meters({ segmentFd: null, counterFile: join(dir, 'counters') }, 3);
     const history = new Minutes(dir, log);
     recorder = new Recorder({ node: 'a', shards: 3, activeShards: () => 1, meters, history, log });
     recorder.start();

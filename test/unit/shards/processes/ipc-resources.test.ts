@@ -43,6 +43,7 @@ describe('IPC resources', () => {
         calls.push(`create ${instance} ${workers} ${historyBytes} ${retainedBytes}`);
         return '/segment';
       },
+      open: () => ({ fd: -1, reserve: () => Promise.resolve(), close() {} }),
       remove: (path) => calls.push(`remove ${path}`),
     };
   }
