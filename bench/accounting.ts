@@ -1,5 +1,5 @@
 /** Reads the CPU time, memory and limits of processes from /proc. Returns null outside Linux. */
-import { readFileSync } from 'node:fs';
+import { readdirSync, readFileSync, readlinkSync, statSync } from 'node:fs';
 
 /** Milliseconds per tick in /proc. The kernel keeps USER_HZ at 100, whatever its own tick is. */
 const TICK = 10;
@@ -11,13 +11,20 @@ const TICK = 10;
 const TIMES = [11, 12, 13, 14];
 
 const PAGE = 4096;
+/** The unit of `blocks` in stat(2). */
+const BLOCK = 512;
 
-function read(path: string): string | null {
+/** A process may end, or close a file, at any moment. */
+function orNull<T>(look: () => T): T | null {
   try {
-    return readFileSync(path, 'utf8');
+    return look();
   } catch {
     return null;
   }
+}
+
+function read(path: string): string | null {
+  return orNull(() => readFileSync(path, 'utf8'));
 }
 
 /** Sums a value over these processes and their descendants. A broker may start further shards at any time. */
@@ -47,9 +54,22 @@ export function cpuOf(pids: readonly number[]): number | null {
   return sum(pids, cpuOfOne);
 }
 
-function pssOfOne(pid: number): number | null {
-  const line = /^Pss:\s+(\d+) kB$/m.exec(read(`/proc/${pid}/smaps_rollup`) ?? '');
+function rollupOf(pid: number, field: 'Pss' | 'Pss_Shmem'): number | null {
+  const line = new RegExp(`^${field}:\\s+(\\d+) kB$`, 'm').exec(read(`/proc/${pid}/smaps_rollup`) ?? '');
   return line === null ? null : Number(line[1]) * 1024;
+}
+
+/** The memory behind the files in /dev/shm that these processes have open, deleted files included. */
+function sharedFilesOf(pids: readonly number[]): number {
+  const bytesByInode = new Map<number, number>();
+  for (const pid of pids) {
+    for (const fd of orNull(() => readdirSync(`/proc/${pid}/fd`)) ?? []) {
+      const path = `/proc/${pid}/fd/${fd}`;
+      const stats = orNull(() => (readlinkSync(path).startsWith('/dev/shm/') ? statSync(path) : null));
+      if (stats !== null) bytesByInode.set(stats.ino, stats.blocks * BLOCK);
+    }
+  }
+  return [...bytesByInode.values()].reduce((total, bytes) => total + bytes, 0);
 }
 
 function rssOfOne(pid: number): number | null {
@@ -63,12 +83,19 @@ export interface Memory {
   measure: 'Pss' | 'RSS';
 }
 
-/** The memory of these processes and their descendants. It includes shared memory, but not socket buffers. */
+/**
+ * The memory of these processes and their descendants, without socket buffers. It includes all pages of their
+ * shared memory. Both measures alone would miss the pages that no process has touched.
+ */
 export function memoryOf(pids: readonly number[]): Memory | null {
-  const pss = sum(pids, pssOfOne);
-  if (pss !== null) return { bytes: pss, measure: 'Pss' };
+  const shared = sharedFilesOf(pids);
+  const pss = sum(pids, (pid) => rollupOf(pid, 'Pss'));
+  if (pss !== null) {
+    const touched = sum(pids, (pid) => rollupOf(pid, 'Pss_Shmem')) ?? 0;
+    return { bytes: pss + Math.max(0, shared - touched), measure: 'Pss' };
+  }
   const rss = sum(pids, rssOfOne);
-  return rss === null ? null : { bytes: rss, measure: 'RSS' };
+  return rss === null ? null : { bytes: rss + shared, measure: 'RSS' };
 }
 
 /** How many files and sockets a child process may have open. */

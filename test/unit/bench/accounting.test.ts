@@ -13,6 +13,24 @@ const WORKER = `
   process.stdin.once('data', () => process.exit());
   process.stdin.once('end', () => process.exit());`;
 
+/** One step for each line of input: takes 1 MiB of shared memory, takes 63 more, touches all. */
+const SHARER = `
+  import fs from 'node:fs';
+  import { mapFile } from '${new URL('../../../lib/memory/mmap.js', import.meta.url)}';
+  const path = '/dev/shm/accounting-' + process.pid;
+  const fd = fs.openSync(path, 'wx+');
+  fs.rmSync(path);
+  const zeros = Buffer.alloc(${MIB});
+  const steps = [
+    () => fs.writeSync(fd, zeros),
+    () => { for (let i = 1; i < 64; i++) fs.writeSync(fd, zeros); },
+    () => new Uint8Array(mapFile(fd, 64 * ${MIB})).fill(1),
+  ];
+  process.stdin.on('data', () => {
+    steps.shift()();
+    console.log('done');
+  });`;
+
 /** Starts the worker at the first line of input, and reports its end. */
 const PARENT = 'read line; "$0" -e "$1"; echo ended; read line';
 
@@ -36,6 +54,25 @@ const PARENT = 'read line; "$0" -e "$1"; echo ended; read line';
       assert.ok(memoryOf(pids)!.bytes < 16 * MIB);
     } finally {
       parent.stdin.end();
+      await closed;
+    }
+  });
+
+  it('counts shared memory that no process has touched, and touched pages only once', async () => {
+    const child = spawn(process.execPath, ['--input-type=module', '-e', SHARER]);
+    const closed = once(child, 'close');
+    const afterStep = async (): Promise<number> => {
+      child.stdin.write('\n');
+      await once(child.stdout, 'data');
+      return memoryOf([child.pid!])!.bytes / MIB;
+    };
+    try {
+      const [before, taken, touched] = [await afterStep(), await afterStep(), await afterStep()];
+      // The share of Node's own pages changes as other tests start and end.
+      assert.ok(taken - before > 32, `${before} and ${taken} MiB`);
+      assert.ok(touched - taken < 32, `${taken} and ${touched} MiB`);
+    } finally {
+      child.stdin.end();
       await closed;
     }
   });
