@@ -6,7 +6,7 @@ import { type ErrorCode, FlowbusError, isErrorCode } from '../errors.js';
 import { type HandlersReport, handlersPayload, isCheckupBatch } from '../wire/checkup.js';
 import type { ControlCodec, ControlKind, ControlPayloads, Welcome } from '../wire/control.js';
 import { Ability, abilitiesPayload } from '../wire/flow.js';
-import { Encoding, FrameType, writeU64 } from '../wire/frame.js';
+import { Encoding, FrameType, OFFSET_TOTAL, OFFSET_TYPE, readU32, writeU64 } from '../wire/frame.js';
 import { utf8 } from '../wire/text.js';
 import { isClockBatch, Transit } from '../wire/transit.js';
 import { controlFrame } from '../wire/writer.js';
@@ -79,6 +79,7 @@ export class BrokerConnection implements TransportReader, ReceiveWindowOwner {
   roundTrip: number;
   /** The broker's features beyond the first release, as bits of `Ability`. Null while unknown. */
   private abilities: number | null;
+  private hasSentAbilities = false;
   private onAbilities: ((abilities: number) => void)[];
   /**
    * The reference of the last frame that needs an answer, or 0 once answered. Used to measure `roundTrip`.
@@ -157,6 +158,9 @@ export class BrokerConnection implements TransportReader, ReceiveWindowOwner {
   onMessage(bytes: Uint8Array): void {
     if (this.state >= State.failed) return;
     this.received = true;
+    // The welcome sends the messages that wait. Their acks name duplicates only if the abilities go first.
+    if (!this.greeted && bytes[readU32(bytes, OFFSET_TOTAL) + OFFSET_TYPE] === FrameType.abilities)
+      this.sendAbilities();
     if (!isClockBatch(bytes) && !isCheckupBatch(bytes)) this.window?.begin(bytes.length);
     this.session.inbox.receive(this, bytes, this.window?.isSlow ?? false);
   }
@@ -231,7 +235,7 @@ export class BrokerConnection implements TransportReader, ReceiveWindowOwner {
 
   /** The broker has announced its abilities. Answers with those of the SDK. */
   onAbilitiesFrame(abilities: number): void {
-    this.sendFrame(FrameType.abilities, Encoding.bytes, abilitiesPayload(ABILITIES), 0);
+    this.sendAbilities();
     if (abilities & Ability.clocks) {
       const send = (frame: Uint8Array): void => {
         if (this.isLive) this.transport.send(frame, null);
@@ -240,6 +244,12 @@ export class BrokerConnection implements TransportReader, ReceiveWindowOwner {
       this.transit.ask(performance.now());
     }
     this.know(abilities);
+  }
+
+  private sendAbilities(): void {
+    if (this.hasSentAbilities) return;
+    this.hasSentAbilities = true;
+    this.sendFrame(FrameType.abilities, Encoding.bytes, abilitiesPayload(ABILITIES), 0);
   }
 
   /** A pong has arrived. A broker with abilities would have announced them before it. */

@@ -15,9 +15,10 @@ import {
   NOT_BEGUN,
   REPEATED,
 } from '../../../../lib/wire/delivery.js';
-import { Ability } from '../../../../lib/wire/flow.js';
+import { Ability, abilitiesFrame } from '../../../../lib/wire/flow.js';
 import { FrameType, readU32, readU64 } from '../../../../lib/wire/frame.js';
 import { readUtf8 } from '../../../../lib/wire/text.js';
+import { encodeControl } from '../../../../lib/wire/writer.js';
 import { until } from '../../../support/until.js';
 import { FakeBroker, settle } from './fake-broker.js';
 
@@ -60,6 +61,17 @@ describe('an agent that consumes from a mailbox', () => {
     await settle();
     return told();
   }
+
+  it('names its abilities ahead of a message that waited for the connection', async () => {
+    await connect({ reconnect: { minDelay: 1, maxDelay: 1 } });
+    broker.greets = false;
+    broker.last.end();
+    agent.publish('a', 'x', { assured: true }).catch(() => {});
+    await until('the hello', () => broker.connections.length === 2 && broker.last.hello !== null);
+    broker.last.push(encodeControl(jsonControl, 'welcome', 1, broker.welcome), abilitiesFrame(0));
+    assert.deepEqual(broker.last.batches.flat(), [FrameType.hello, FrameType.abilities, FrameType.publish]);
+    broker.last.stored(broker.last.published[0].messageId!, 1);
+  });
 
   it('acks messages whose handler succeeds, and nacks the others', async () => {
     await connect({ agentId: 'me', mailbox: true });
