@@ -14,7 +14,6 @@ import {
   type SubscribeAs,
   type Welcome,
   WHEN_SLOW,
-  type WhenSlow,
 } from '../wire/control.js';
 import { ALL_OFFSETS, NO_OFFSET, type Recall } from '../wire/delivery.js';
 import type { Search } from '../wire/directory-frames.js';
@@ -508,8 +507,7 @@ export class ClientSession implements CallSender {
     // `onRefused` stays silent once the agent has ended, because the end is reported on its own.
     const report = (error: FlowbusError): void => this.onRefused(error);
     this.liveSince = performance.now();
-    const patternsOf = (whenSlow: WhenSlow): string[] => this.subscriptions.patterns(whenSlow);
-    restorePatterns(this.calls, patternsOf, fresh ? this.greeted : null, welcome.maxPayload, report);
+    restorePatterns(this.calls, this.subscriptions, fresh ? this.greeted : null, welcome.maxPayload, report);
     this.helloRoom = welcome.maxPayload;
     this.losses.welcomed(this.outbox.plainSent, welcome.resumed);
     if (fresh) {

@@ -7,6 +7,7 @@ import { type Replay, WHEN_SLOW, type WhenSlow } from '../wire/control.js';
 import type { StageNotice } from '../wire/past.js';
 import type { Calls } from './broker/calls.js';
 import { groupPatterns } from './broker/greeting.js';
+import { asWithdrawn, isForbidden } from './broker/withdrawn.js';
 import { badOption, checkInteger, checkNames } from './checks.js';
 import { HandlerWindow } from './handlers/handler-windows.js';
 import type { SkippingWindow } from './handlers/skipping-window.js';
@@ -335,7 +336,9 @@ export class Subscriptions {
       if (replaying!.asking || this.replays.has(replaying!) || (whole && replaying!.isOpen)) continue;
       replaying!.interrupt(silence);
       this.replays.add(replaying!).catch((error: FlowbusError) => {
-        if (this.wants(subscription)) this.onError(error);
+        if (!this.wants(subscription) || !subscription.active) return;
+        if (isForbidden(error)) this.end(subscription);
+        this.onError(isForbidden(error) ? asWithdrawn(error) : error);
       });
     }
     this.replays.proceed();

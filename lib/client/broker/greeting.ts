@@ -14,6 +14,7 @@ import type { Unsent } from '../requests/requests.js';
 import type { Rewriter } from '../sending/requeue.js';
 import type { ClientSession } from '../session.js';
 import type { Calls } from './calls.js';
+import { asWithdrawn, isForbidden } from './withdrawn.js';
 
 /** The most patterns in a hello. The protocol allows 1024. */
 const PATTERNS_PER_HELLO = 1000;
@@ -73,6 +74,13 @@ export function makeHello(
   return hello;
 }
 
+/** The patterns that the agent subscribes to. */
+interface Patterns {
+  patterns(whenSlow: WhenSlow): readonly string[];
+  /** Ends the subscriptions to a pattern. */
+  forbidden(pattern: string): void;
+}
+
 /**
  * Runs after a welcome. Repeats the pending calls and, in a new session, subscribes to the patterns that did
  * not fit into the hello. `greeted` holds the patterns of the hello, or is null if the session resumed. If
@@ -80,7 +88,7 @@ export function makeHello(
  */
 export function restorePatterns(
   calls: Calls,
-  patternsOf: (whenSlow: WhenSlow) => readonly string[],
+  subscriptions: Patterns,
   greeted: Set<string> | null,
   maxPayload: number,
   report: (error: FlowbusError) => void,
@@ -93,16 +101,20 @@ export function restorePatterns(
         ? calls.open('subscribe', { patterns })
         : calls.open('subscribeAs', { patterns, whenSlow });
     call.catch((error: FlowbusError) => {
-      if (error.code !== 'FORBIDDEN_TOPIC' || patterns.length === 1) return report(error);
+      if (!isForbidden(error)) return report(error);
+      if (patterns.length === 1) {
+        subscriptions.forbidden(patterns[0]);
+        return report(asWithdrawn(error));
+      }
       // The right to one pattern has ended, and the broker has refused the others with it.
-      const wanted = new Set(patternsOf(whenSlow));
+      const wanted = new Set(subscriptions.patterns(whenSlow));
       for (const pattern of patterns) if (wanted.has(pattern)) restore([pattern], whenSlow);
     });
   };
   for (const whenSlow of WHEN_SLOW) {
     // A hello cannot carry `whenSlow`.
     const known = whenSlow === 'hold' ? greeted : said;
-    const rest = patternsOf(whenSlow).filter((pattern) => !known.has(pattern));
+    const rest = subscriptions.patterns(whenSlow).filter((pattern) => !known.has(pattern));
     for (const patterns of groupPatterns(rest, maxPayload)) restore(patterns, whenSlow);
   }
 }

@@ -4,6 +4,7 @@ import { FlowbusError } from '../../errors.js';
 import { capabilityAddress } from '../../topics/topic.js';
 import { type Consume, MAX_CONSUMED, MAX_PREFETCH } from '../../wire/control.js';
 import type { Recall } from '../../wire/delivery.js';
+import { asWithdrawn, isForbidden } from '../broker/withdrawn.js';
 import { TimeLimit } from '../clock.js';
 import { OWN_HANDLER } from '../handlers/running-handlers.js';
 import type { ConsumeSettings } from '../mailbox-options.js';
@@ -372,8 +373,9 @@ export class ClientConsumers {
         else {
           isAnswered = true;
           if (!this.all.has(consumer)) break;
-          if (error.code === 'FORBIDDEN' || error.code === 'FORBIDDEN_TOPIC') this.abandon(consumer);
-          this.session.onRefused(error);
+          if (isForbidden(error)) this.abandon(consumer);
+          const isWithdrawn = isForbidden(error) && consumer.settings.group !== null;
+          this.session.onRefused(isWithdrawn ? asWithdrawn(error) : error);
         }
       }
     }
