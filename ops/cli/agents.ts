@@ -1,9 +1,9 @@
 import { type Command, Option } from 'commander';
-import type { AgentFilter, AgentRecord } from '../../lib/client/index.js';
+import type { AgentRecord } from '../../lib/client/index.js';
 import { FlowbusError } from '../../lib/errors.js';
 import type { SlowAgent, SlowPage } from '../../lib/telemetry/slow-agents.js';
 import { listActivity } from './activity.js';
-import { note, withAgent } from './client.js';
+import { note } from './client.js';
 import { noteMissing } from './cluster-query.js';
 import { EXIT_HELP, Exit, failureOf } from './exit.js';
 import { HttpClient } from './http-client.js';
@@ -23,7 +23,8 @@ interface AgentsOptions extends ClientOptions {
   readonly limit?: number;
 }
 
-const MAX_LIMIT = 1_000_000;
+/** Records in one request. */
+const PAGE = 500;
 
 const EXAMPLES = `
 With --id, the exit code is 1 if no such agent matches the other options. Scripts can test for an agent this way.
@@ -44,24 +45,47 @@ Examples:
   flowbus agents --all --json | jq -r .agentId
 ${EXIT_HELP}`;
 
-function filterOf(options: AgentsOptions): AgentFilter {
-  const { id, type, capability, limit } = options;
+/** The filters that brokers of every release understand. Throws BAD_OPTION. */
+function queryOf(options: AgentsOptions): URLSearchParams {
+  const { id, type, capability = [] } = options;
   if (Number(options.online ?? 0) + Number(options.offline ?? 0) + Number(options.all ?? 0) > 1) {
     throw new FlowbusError('BAD_OPTION', '--online, --offline and --all exclude each other');
   }
   if (options.busy && options.free)
     throw new FlowbusError('BAD_OPTION', '--busy and --free exclude each other');
+  const query = new URLSearchParams({ limit: String(PAGE) });
+  for (const [name, value] of Object.entries({ id, type, capability: capability.at(0) })) {
+    // The broker takes an empty filter for none, and a script with an unset variable would find every agent.
+    if (value === '') throw new FlowbusError('BAD_OPTION', `--${name} is empty`);
+    if (value !== undefined) query.set(name, value);
+  }
   // The directory remembers offline agents for a while. Show them only on request, or for a lookup by id.
   const everyone = options.all || (id !== undefined && !options.online && !options.offline);
-  return {
-    ...(id !== undefined && { id }),
-    ...(type !== undefined && { type }),
-    ...(capability !== undefined && { capabilities: capability }),
-    ...((options.busy || options.free) && { busy: !options.free }),
-    // Ask for two more: one may be this command's own record, and the other reveals a cut list.
-    ...(limit !== undefined && { limit: Math.min(limit + 2, MAX_LIMIT) }),
-    ...(!everyone && { online: !options.offline }),
-  };
+  if (!everyone) query.set('online', String(!options.offline));
+  return query;
+}
+
+/**
+ * Reads the directory until it has more than `limit` records. It uses HTTP, because a connection with the token of
+ * a running agent would replace that agent.
+ */
+async function findAgents(options: AgentsOptions): Promise<AgentRecord[]> {
+  const { capability = [], busy, free, limit = Number.POSITIVE_INFINITY } = options;
+  const query = queryOf(options);
+  const client = new HttpClient(options);
+  const isWanted = (record: AgentRecord): boolean =>
+    capability.every((one) => record.capabilities.includes(one)) && !(record.busy ? free : busy);
+  const found: AgentRecord[] = [];
+  for (;;) {
+    const page = await client.ask<{ records: AgentRecord[]; cursor: string | null }>(
+      'GET',
+      '/v1/agents',
+      query,
+    );
+    found.push(...page.records.filter(isWanted));
+    if (page.cursor === null || found.length > limit) return found;
+    query.set('cursor', page.cursor);
+  }
 }
 
 function row(record: AgentRecord): string[] {
@@ -114,33 +138,22 @@ function withSlow(record: AgentRecord, slow: readonly SlowAgent[]): object {
 }
 
 async function agents(options: AgentsOptions, output: Output): Promise<Exit> {
-  const filter = filterOf(options);
   const { json = false } = options;
-  return withAgent(options, output, {
-    reconnect: false,
-    interrupted: () => Exit.interrupted,
-    run: async (agent) => {
-      const [found, { slow, missing }] = await Promise.all([
-        agent.agents(filter),
-        slowAgents(options, output),
-      ]);
-      // Hide this command's own agent, unless the user named it.
-      const all = found.filter((record) => options.agentId !== undefined || record.agentId !== agent.agentId);
-      const records = all.slice(0, options.limit);
-      if (json) for (const record of records) output.line(JSON.stringify(withSlow(record, slow)));
-      else if (records.length === 0) output.notice('flowbus: no such agents');
-      else
-        output.table(
-          ['AGENT', 'TYPE', 'STATE', 'NODE', 'SHARD', 'SINCE (UTC)', 'CAPABILITIES'],
-          records.map(row),
-        );
-      if (all.length > records.length)
-        note(output, json, 'more', { limit: options.limit }, 'there are more agents: raise --limit');
-      for (const one of slow) note(output, json, 'slow', one, describeSlow(one));
-      noteMissing('slow agents', new Set(missing), json, output);
-      return options.id !== undefined && records.length === 0 ? Exit.failed : Exit.ok;
-    },
-  });
+  const found = await findAgents(options);
+  const { slow, missing } = await slowAgents(options, output);
+  const records = found.slice(0, options.limit);
+  if (json) for (const record of records) output.line(JSON.stringify(withSlow(record, slow)));
+  else if (records.length === 0) output.notice('flowbus: no such agents');
+  else
+    output.table(
+      ['AGENT', 'TYPE', 'STATE', 'NODE', 'SHARD', 'SINCE (UTC)', 'CAPABILITIES'],
+      records.map(row),
+    );
+  if (found.length > records.length)
+    note(output, json, 'more', { limit: options.limit }, 'there are more agents: raise --limit');
+  for (const one of slow) note(output, json, 'slow', one, describeSlow(one));
+  noteMissing('slow agents', new Set(missing), json, output);
+  return options.id !== undefined && records.length === 0 ? Exit.failed : Exit.ok;
 }
 
 export function addAgents(program: Command, output: Output, done: (exit: Exit) => void): void {

@@ -1,6 +1,7 @@
 /** A client of the broker's HTTP API, for commands that do not connect as an agent. */
 import http, { type IncomingMessage, type RequestOptions } from 'node:http';
 import https from 'node:https';
+import { addAbortSignal } from 'node:stream';
 import { text } from 'node:stream/consumers';
 import { setTimeout as sleep } from 'node:timers/promises';
 import type { SecureContext } from 'node:tls';
@@ -38,33 +39,45 @@ export class HttpClient {
   }
 
   /** Like `ask`, but resolves with the unparsed JSON. */
-  async askText(method: string, path: string, query = new URLSearchParams()): Promise<string> {
+  askText(method: string, path: string, query = new URLSearchParams()): Promise<string> {
+    return this.#request(method, path, query, bodyOf);
+  }
+
+  /** Like `ask`, but resolves with an event stream as soon as it begins. `signal` ends the stream. */
+  stream(path: string, query: URLSearchParams, signal: AbortSignal): Promise<IncomingMessage> {
+    return this.#request('GET', path, query, async (response, name) => {
+      if (response.headers['content-type']?.startsWith('text/event-stream'))
+        return addAbortSignal(signal, response);
+      await bodyOf(response, name);
+      throw new Error('the answer is no event stream');
+    });
+  }
+
+  /** `read` gets the response of each broker, until it resolves or throws a FlowbusError. */
+  async #request<T>(
+    method: string,
+    path: string,
+    query: URLSearchParams,
+    read: (response: IncomingMessage, name: string) => Promise<T>,
+  ): Promise<T> {
     await this.#awaitBroker();
     const problems: string[] = [];
     for (const base of this.#urls) {
-      const signal = AbortSignal.timeout(ANSWER_TIMEOUT);
+      const late = new AbortController();
+      const timer = setTimeout(() => late.abort(), ANSWER_TIMEOUT);
       const url = below(base, path);
       url.search = query.toString();
       const name = `${base.origin}${base.pathname}`.replace(/\/$/, '');
       try {
-        const { status, body } = await send(
-          url,
-          { method, headers: this.#headers },
-          { signal, trust: this.#trust },
-        );
-        const answer = objectIn(body);
-        if (answer === null) throw new Error(`status ${status}, and the answer is not from flowbus`);
-        if (status < 300) return body;
-        const { code, message } = answer;
-        throw new FlowbusError(
-          typeof code === 'string' && isErrorCode(code) ? code : 'INTERNAL',
-          typeof message === 'string' ? message : `${name} answered with status ${status}`,
-        );
+        const dial = { signal: late.signal, trust: this.#trust };
+        return await read(await send(url, { method, headers: this.#headers }, dial), name);
       } catch (error) {
         if (error instanceof FlowbusError) throw error;
-        if (signal.aborted)
+        if (late.signal.aborted)
           throw new FlowbusError('TIMEOUT', `${name} did not answer within ${ANSWER_TIMEOUT} ms`);
         problems.push(`${name}: ${describe(error)}`);
+      } finally {
+        clearTimeout(timer);
       }
     }
     throw new FlowbusError('CONNECT_FAILED', problems.join('; '));
@@ -109,7 +122,7 @@ async function send(
   options: RequestOptions,
   dial: DialOptions,
   redirects = 0,
-): Promise<{ status: number; body: string }> {
+): Promise<IncomingMessage> {
   const { request } = url.protocol === 'https:' ? https : http;
   const defaultPort = url.protocol === 'https:' ? 443 : 80;
   const asking = request(url, {
@@ -121,13 +134,27 @@ async function send(
   const response = await new Promise<IncomingMessage>((resolve, reject) =>
     asking.on('response', resolve).on('error', reject).end(),
   );
-  const body = await text(response);
   const { statusCode: status = 0, headers } = response;
   if (![301, 302, 307, 308].includes(status) || headers.location === undefined || redirects === MAX_REDIRECTS)
-    return { status, body };
+    return response;
+  response.resume();
   const next = new URL(headers.location, url);
   // Never send the token to another origin.
   return send(next, next.origin === url.origin ? options : { ...options, headers: {} }, dial, redirects + 1);
+}
+
+/** The JSON of a successful answer. Throws the broker's error, or a plain one if the answer is not from a broker. */
+async function bodyOf(response: IncomingMessage, name: string): Promise<string> {
+  const { statusCode: status = 0 } = response;
+  const body = await text(response);
+  const answer = objectIn(body);
+  if (answer === null) throw new Error(`status ${status}, and the answer is not from flowbus`);
+  if (status < 300) return body;
+  const { code, message } = answer;
+  throw new FlowbusError(
+    typeof code === 'string' && isErrorCode(code) ? code : 'INTERNAL',
+    typeof message === 'string' ? message : `${name} answered with status ${status}`,
+  );
 }
 
 /** Returns null if the body is not a JSON object, such as the error page of a proxy. */
@@ -142,7 +169,7 @@ function objectIn(body: string): Record<string, unknown> | null {
 
 function isReady(base: URL, dial: DialOptions): Promise<boolean> {
   return send(below(base, '/readyz'), {}, dial).then(
-    ({ status }) => status < 500,
+    (response) => response.resume().statusCode! < 500,
     () => false,
   );
 }

@@ -420,7 +420,7 @@ describe('flowbus, the command', function () {
       assert.equal(await good.exit(), 0, good.err);
       const [json] = await Promise.all([
         reads('', 'token', 'me', '--auth-secret-file', secret, '--expires', '1h', '--json'),
-        fails(['agents', '--agent-id', 'other'], 3, /another agent.*\(UNAUTHORIZED\)/, env),
+        fails(['pub', 'a', 'x', '--agent-id', 'other'], 3, /another agent.*\(UNAUTHORIZED\)/, env),
         fails(['agents', '--agent-id', 'me'], 3, /\(UNAUTHORIZED\)/, { FLOWBUS_URL: line.url }),
       ]);
       assert.ok(Math.abs(Date.parse(JSON.parse(json.out).expires) - Date.now() - 3_600_000) < 60_000);
@@ -461,7 +461,7 @@ describe('flowbus, the command', function () {
       const run = flowbus(['agents'], { FLOWBUS_URL: undefined });
       const exit = await run.exit();
       // A broker may run there.
-      if (exit !== 0) assert.match(run.err, /ws:\/\/127\.0\.0\.1:8081\/ .*\(CONNECT_FAILED\)/);
+      if (exit !== 0) assert.match(run.err, /\/\/127\.0\.0\.1:8081: .*\(CONNECT_FAILED\)/);
     });
 
     it('refuses a server that is not a broker', async () => {
