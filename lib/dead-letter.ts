@@ -94,6 +94,8 @@ export interface LetterDetail extends LetterSummary {
   /** The payload as in the JSON protocol. `encoding` is base64 when it is neither text nor JSON. */
   readonly data: unknown;
   readonly encoding?: 'base64';
+  /** The stack of the error in the last nack, if its consumer sent one. */
+  readonly stack?: string;
   /** The latest attempts, oldest first. */
   readonly attempts: readonly Attempt[];
   /** Its lives before each replay, oldest first. */

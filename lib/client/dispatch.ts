@@ -739,7 +739,7 @@ export class Dispatch implements HandlerSlot {
     cause: unknown,
     run: RunningHandler | null,
   ): void {
-    void message.nack(describe(cause));
+    void message.nack(cause ?? describe(cause));
     this.noteFinished(consumer, message, run);
     if (!message.isLost) this.failed(message, cause);
     run?.onDone();

@@ -58,6 +58,9 @@ export const NACK_HEADER = 16;
 export const RETRY_AS_USUAL = 0;
 export const NO_RETRY = 0xffffffff;
 export const MAX_NACK_REASON = 1024;
+const MAX_NACK_STACK = 2048;
+/** Stands between the reason of a nack and its stack. UTF-8 has no such byte. */
+const STACK_MARK = 0xff;
 /** Delivery flag: the message may have been delivered before. */
 export const REPEATED = 1;
 /** Delivery flag: the message may have crashed consumers, so it must run alone. */
@@ -272,28 +275,58 @@ export function writeAck(b: Uint8Array, o: number, mailbox: number, offset: numb
   writeU32(b, o + 12, count);
 }
 
-/** Builds a nack payload, and cuts off a long reason. `retry` is milliseconds, RETRY_AS_USUAL or NO_RETRY. */
+/** The UTF-8 of `text`, cut to at most `most` bytes. */
+function cutUtf8(text: string, most: number): Uint8Array {
+  const bytes = utf8(text.slice(0, most));
+  let size = Math.min(bytes.length, most);
+  // Do not cut in the middle of a character.
+  while (size < bytes.length && (bytes[size] & 0xc0) === 0x80) size--;
+  return bytes.subarray(0, size);
+}
+
+/**
+ * Builds a nack payload, and cuts off a long reason or stack. `retry` is milliseconds, RETRY_AS_USUAL or NO_RETRY.
+ * Give a stack only to a broker with the ability `stacks`.
+ */
 export function nackPayload(
   mailbox: number,
   offset: number,
   reason: string,
   retry: number = RETRY_AS_USUAL,
+  stack = '',
 ): Uint8Array {
-  const text = utf8(reason.slice(0, MAX_NACK_REASON));
-  let size = Math.min(text.length, MAX_NACK_REASON);
-  // Do not cut in the middle of a character.
-  while (size < text.length && (text[size] & 0xc0) === 0x80) size--;
-  const b = new Uint8Array(NACK_HEADER + size);
+  const text = cutUtf8(reason, MAX_NACK_REASON);
+  const tail = stack === '' ? [] : [STACK_MARK, ...cutUtf8(stack, MAX_NACK_STACK)];
+  const b = new Uint8Array(NACK_HEADER + text.length + tail.length);
   writeU32(b, 0, mailbox);
   writeU64(b, 4, offset);
   writeU32(b, 12, retry);
-  b.set(text.subarray(0, size), NACK_HEADER);
+  b.set(text, NACK_HEADER);
+  b.set(tail, NACK_HEADER + text.length);
   return b;
 }
 
-/** Reads the reason from the nack payload `b[start, end)`, as one bounded line without control characters. */
+/** Where the nack payload `b[start, end)` ends without its stack. */
+export function endOfNackReason(b: Uint8Array, start: number, end: number): number {
+  const mark = b.subarray(start + NACK_HEADER, end).indexOf(STACK_MARK);
+  return mark < 0 ? end : start + NACK_HEADER + mark;
+}
+
+/**
+ * Reads the reason from the nack payload `b[start, end)`, as one bounded line without control characters. Further
+ * lines are its stack. They stay in one text, so that a node of any release stores and hides them together.
+ */
 export function nackReason(b: Uint8Array, start: number, end: number): string {
-  const from = start + NACK_HEADER;
-  const text = lenient.decode(b.subarray(from, Math.min(end, from + MAX_NACK_REASON)));
-  return text.replace(/[\p{Cc}\u2028\u2029]+/gu, ' ');
+  const read = (from: number, to: number, most: number): string =>
+    lenient.decode(b.subarray(from, Math.min(to, from + most)));
+  const mark = endOfNackReason(b, start, end);
+  const stack =
+    mark < end
+      ? read(mark + 1, end, MAX_NACK_STACK)
+          .trimEnd()
+          .split(/\r?\n/)
+      : [];
+  return [read(start + NACK_HEADER, mark, MAX_NACK_REASON), ...stack]
+    .map((line) => line.replace(/[\p{Cc}\u2028\u2029]+/gu, ' '))
+    .join('\n');
 }

@@ -49,6 +49,8 @@ export const Ability = {
   expedite: 1_048_576,
   /** The broker also sends `clock` frames ahead of tasks with a time to live. */
   taskClocks: 2_097_152,
+  /** The broker or node reads a stack behind the reason of a nack. */
+  stacks: 4_194_304,
 } as const;
 
 const NO_TOPIC = new Uint8Array(0);

@@ -105,7 +105,15 @@ export type JsonOp =
   | { op: 'consume' | 'leave'; ref: number; request: Consume }
   | { op: 'ack'; ref: number; mailbox: number; offset: number; count: number }
   /** `retry`: as in a nack frame. */
-  | { op: 'nack'; ref: number; mailbox: number; offset: number; reason: string; retry: number }
+  | {
+      op: 'nack';
+      ref: number;
+      mailbox: number;
+      offset: number;
+      reason: string;
+      retry: number;
+      stack?: string;
+    }
   | { op: 'working' | 'release'; ref: number; mailbox: number; offset: number }
   | { op: 'agents'; ref: number; query: Filter }
   | { op: 'update'; ref: number; changes: Update }
@@ -362,10 +370,12 @@ function consumeOf(f: Fields): Consume | null {
   };
 }
 
-function failureOf(f: Fields): { reason: string; retry: number } {
+function failureOf(f: Fields): { reason: string; retry: number; stack?: string } {
   const reason = f.textOrNull('reason', 0, MAX_NACK_REASON) ?? '';
   const retry = f.any('retry') === false ? NO_RETRY : f.integer('retry', 1, MAX_RETRY_CAP, RETRY_AS_USUAL);
-  return { reason, retry };
+  // A long stack is cut later. Refusing it would lose the nack.
+  const stack = f.textOrNull('stack', 0, Number.MAX_SAFE_INTEGER);
+  return { reason, retry, ...(stack !== null && { stack }) };
 }
 
 function subscriptionOf(f: Fields, op: 'subscribe' | 'unsubscribe', ref: number): JsonOp {
@@ -488,6 +498,15 @@ export function referenceIn(text: string): number {
     return new Fields(JSON.parse(text), 'BAD_JSON', 'message').integer('ref', 0, MAX_REF, 0);
   } catch {
     return 0;
+  }
+}
+
+/** Whether a text that `parseOp` has refused was an attempt to send a message. */
+export function meantToPublish(text: string): boolean {
+  try {
+    return ['publish', 'send', 'request', 'reply'].includes(JSON.parse(text).op);
+  } catch {
+    return false;
   }
 }
 

@@ -159,6 +159,8 @@ async function show(id: string, options: ClientOptions, output: Output): Promise
   const rows = fields.flatMap(([name, value]) => (value === null ? [] : [[name, escapeControl(value)]]));
   for (const line of columns(rows)) output.line(line);
   for (const line of attemptLines([...lives, known])) output.line(escapeControl(line));
+  if (known.stack !== undefined) output.line('stack of the last error:');
+  for (const line of known.stack?.split('\n') ?? []) output.line(`  ${escapeControl(line)}`);
   return Exit.ok;
 }
 

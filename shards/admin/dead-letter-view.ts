@@ -8,7 +8,7 @@ import { Encoding, Flag, HEADER_SIZE, LANES, OFFSET_TOPIC_LENGTH } from '../../l
 import { dataOf } from '../../lib/wire/json.js';
 import { textOrHex } from '../../lib/wire/text.js';
 import type { LetterLocation, LetterNote, PackedLetter } from '../control/query.js';
-import type { DeadLetter } from '../dead-letters/dead-letter.js';
+import { type DeadLetter, withoutStack } from '../dead-letters/dead-letter.js';
 
 /** A list cuts each reason to this many UTF-16 units. */
 const MAX_LISTED_REASON = 200;
@@ -54,10 +54,12 @@ export function detailOf(id: string, letter: PackedLetter): LetterDetail {
   const b = Buffer.from(letter.frame, 'base64');
   const at = HEADER_SIZE;
   const topic = letter.topic || (decodeTopic(b, at, at + b[OFFSET_TOPIC_LENGTH]) ?? '');
+  const [, ...stack] = lastNackIn(note);
   const known = {
     ...summarise(id, topic, from, storedAt, note, b.length),
     priority: LANES[lane],
-    attempts: note.attempts,
+    ...(stack.length > 0 && { stack: stack.join('\n') }),
+    attempts: note.attempts.map(withoutStack),
     lives: note.lives,
   };
   const reader = new BatchReader();
@@ -76,14 +78,20 @@ export function detailOf(id: string, letter: PackedLetter): LetterDetail {
   };
 }
 
+/** The reason of the last nack, followed by the lines of its stack. */
+function lastNackIn({ attempts }: LetterNote): string[] {
+  return (attempts.findLast(({ outcome }) => outcome === 'nack')?.reason ?? '').split('\n');
+}
+
 function summarise(
   id: string,
   topic: string,
   from: string,
   storedAt: number,
-  { kind, cause, mailbox, diedAt, failures, attempts }: LetterNote,
+  note: LetterNote,
   size: number,
 ): LetterSummary {
-  const reason = attempts.filter(({ outcome }) => outcome === 'nack').at(-1)?.reason ?? '';
+  const { kind, cause, mailbox, diedAt, failures } = note;
+  const [reason] = lastNackIn(note);
   return { id, kind, cause, mailbox, topic, from, storedAt, diedAt, failures, reason, size };
 }

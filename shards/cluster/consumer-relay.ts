@@ -7,7 +7,13 @@
 import { type ErrorCode, FlowbusError } from '../../lib/errors.js';
 import { RecordKind } from '../../lib/links.js';
 import { BatchReader, Step } from '../../lib/wire/batch.js';
-import { ACK_SIZE, DeliveryReader, isRepeated, NACK_HEADER } from '../../lib/wire/delivery.js';
+import {
+  ACK_SIZE,
+  DeliveryReader,
+  endOfNackReason,
+  isRepeated,
+  NACK_HEADER,
+} from '../../lib/wire/delivery.js';
 import { Ability } from '../../lib/wire/flow.js';
 import {
   copyBytes,
@@ -152,6 +158,9 @@ export class ConsumerRelay {
       }
       const node = location === undefined ? undefined : this.#mailboxes.linked(location.node);
       if (node === undefined) continue;
+      // An older node would take the stack for a part of the reason.
+      if (kind === RecordKind.nack && (node.abilities & Ability.stacks) === 0)
+        to = endOfNackReason(out, HEADER_SIZE + SESSION_PREFIX, to);
       this.#out.seal(kind, 0, to);
       node.relay(out, to, null);
     }

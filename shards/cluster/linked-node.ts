@@ -150,6 +150,7 @@ export class LinkedNode implements Sink {
           Ability.activity |
           Ability.updates |
           Ability.routes |
+          Ability.stacks |
           Ability.barriers,
       ),
     );

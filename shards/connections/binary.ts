@@ -46,6 +46,7 @@ const ABILITIES = abilitiesFrame(
     Ability.room |
     Ability.expedite |
     Ability.taskClocks |
+    Ability.stacks |
     Ability.renewal,
 );
 /**
@@ -156,6 +157,7 @@ export class BinaryConnection implements Sink {
         published += (step === Step.end ? data.length : reader.start) - start;
         if (++runs % RUNS_PER_CLOCK_READ !== 0 && rate === null && !exchange.isClockDue()) continue;
       } else {
+        if (step === Step.refused && reader.type === FrameType.publish) exchange.countRefusal(reader.error!);
         if (step === Step.frame) this.#control.handle(session, reader);
         else this.fail(reader.error!, null, step === Step.refused ? referenceOf(reader) : 0);
         step = reader.next();
@@ -457,6 +459,7 @@ export class BinaryConnection implements Sink {
 
   close(code: ErrorCode | null, message: string, reconnect: boolean): void {
     const session = this.#end();
+    if (session !== null) this.#context.exchange.counters[C.disconnects]++;
     if (session !== null && code !== null)
       this.#write(encodeControl(this.#control.codec, 'goaway', 0, { code, message, reconnect }));
     if (code === null) this.#ws.close(1000);
@@ -466,7 +469,6 @@ export class BinaryConnection implements Sink {
   refuse(refused: Refusal): void {
     const { code, message, topic, correlation } = refused;
     if (code !== 'RIGHT_WITHDRAWN') this.#context.exchange.countRefusal(code);
-    this.#context.exchange.countError(code);
     this.#send(code, message ?? defaultMessage(code), false, 0, topic, correlation);
   }
 
@@ -491,7 +493,6 @@ export class BinaryConnection implements Sink {
    */
   fail(code: ErrorCode, message: string | null, reference: number): void {
     const fatal = ERRORS[code].fatal || this.#session === null;
-    this.#context.exchange.countError(code);
     this.#send(code, message ?? defaultMessage(code), fatal, reference, null, null);
     if (fatal) this.#close(code);
   }
@@ -504,6 +505,7 @@ export class BinaryConnection implements Sink {
     topic: string | null,
     correlation: Uint8Array | null,
   ): void {
+    this.#context.exchange.countError(code);
     this.#context.guard.refusals.note(code, message);
     const frame = encodeControl(this.#control.codec, 'error', reference, {
       code,

@@ -20,6 +20,7 @@ import {
   type JsonMessage,
   type JsonOp,
   type JsonReplayRequest,
+  meantToPublish,
   parseOp,
   referenceIn,
 } from '../../lib/wire/json.js';
@@ -151,7 +152,8 @@ export class JsonConnection implements Sink, PacedClient {
       this.#carryOut(operation);
     } catch (error) {
       if (!(error instanceof FlowbusError)) throw error;
-      if (operation !== null && 'message' in operation) this.#context.exchange.countRefusal(error.code);
+      if (operation === null ? meantToPublish(text) : 'message' in operation)
+        this.#context.exchange.countRefusal(error.code);
       this.#fail(error.code, error.message, operation === null ? referenceIn(text) : operation.ref);
     }
     return null;
@@ -518,7 +520,7 @@ export class JsonConnection implements Sink, PacedClient {
     const { mailbox, offset, ref } = operation;
     exchange.tick();
     if (operation.op === 'nack') {
-      const payload = nackPayload(mailbox, offset, operation.reason, operation.retry);
+      const payload = nackPayload(mailbox, offset, operation.reason, operation.retry, operation.stack);
       delivery.nack(session, payload, 0, payload.length);
     } else {
       const ack = new Uint8Array(ACK_SIZE);
@@ -714,7 +716,7 @@ export class JsonConnection implements Sink, PacedClient {
   }
 
   close(code: ErrorCode | null, message: string, reconnect: boolean): void {
-    this.#end();
+    if (this.#end() !== null) this.#context.exchange.counters[C.disconnects]++;
     if (code === null) this.#ws.close(1000);
     else {
       this.#write({ op: 'goaway', code, message, reconnect });

@@ -183,7 +183,14 @@ export function entryOfLetter(
   return entry;
 }
 
+/** The first line of a stored reason is the reason itself. The other lines are its stack, see `nackReason`. */
+export function withoutStack(attempt: Attempt): Attempt {
+  return { ...attempt, reason: attempt.reason.split('\n', 1)[0] };
+}
+
+/** Earlier lives keep no stack, because a letter must fit into one link record. */
 function livesOf({ storedAt, note }: PackedLetter): Life[] {
-  const { diedAt, cause, failures, attempts, lives } = note;
+  const { diedAt, cause, failures, lives } = note;
+  const attempts = note.attempts.map(withoutStack);
   return [...lives, { storedAt, diedAt, cause, failures, attempts }].slice(-MAX_LIVES_KEPT);
 }

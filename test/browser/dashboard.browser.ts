@@ -324,9 +324,10 @@ describe('the dashboard of a cluster with tokens', function () {
     assert.deepEqual(await letters(), ['bills.a']);
   });
 
-  it('shows the numbers in a dead letter as they were sent', async () => {
+  it('shows the stack of a dead letter, and its numbers as they were sent', async () => {
     const agent = await joinWith(node, 'rejecter');
-    await agent.subscribe('ids.*', (message) => message.nack('no', { retry: false }), { group: 'ids' });
+    const refuseId = (message: Message) => message.nack(new RangeError('no'), { retry: false });
+    await agent.subscribe('ids.*', refuseId, { group: 'ids' });
     const tab = await visit('charts');
     await tab.button('Send a message').click();
     await tab.dialog.getByLabel('Topic').fill('ids.long');
@@ -338,6 +339,7 @@ describe('the dashboard of a cluster with tokens', function () {
     await tab.go('Dead letters');
     await tab.button('ids.long').click();
     await tab.sees('"id": 12345678901234567891');
+    await tab.sees('refuseId');
   });
 
   it('sends a message, and shows why the broker refuses one', async () => {

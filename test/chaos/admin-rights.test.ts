@@ -2,7 +2,7 @@
 import assert from 'node:assert/strict';
 import type { Agent } from '../../lib/client/index.js';
 import type { BrokerConfig } from '../../lib/config/index.js';
-import type { LetterPage, LetterSummary } from '../../lib/dead-letter.js';
+import type { LetterDetail, LetterPage, LetterSummary } from '../../lib/dead-letter.js';
 import type { MailboxPage } from '../../lib/mailbox.js';
 import type { Grant } from '../../lib/security/grant.js';
 import { MESH_WORKER as mesh } from '../../ops/programs.js';
@@ -251,6 +251,23 @@ for (const isCluster of [false, true])
       assert.match(out, / red\.1 .* \(hidden\)\n/);
       assert.match(err, /a reason is hidden unless your token may subscribe/);
       assert.match((await flowbus(red, 'dlq', 'show', id)).out, /\npayload +hidden .* may not read red\.1\n/);
+    });
+
+    it('shows the stack of a thrown error only to those who may read the payload', async () => {
+      await bury();
+      const reader = await tokenFor('reader', { admin: 'read', subscribe: ['red.*'] });
+      for (const topic of jobsOf('red')) {
+        const letter = await ask<LetterDetail>(reader, `GET /v1/dead-letters/${await idOf(topic)}`);
+        const reason = `cannot do secret of ${topic}`;
+        assert.deepEqual(
+          [letter.kind, letter.reason, letter.attempts[0].reason],
+          ['unknown-error', reason, reason],
+        );
+        assert.match(letter.stack!, /^Error: cannot do .*\n {4}at .*fail.*admin-rights\.test/);
+      }
+      const id = await idOf('red.1');
+      assert.match((await flowbus(reader, 'dlq', 'show', id)).out, /\n +at .*fail.*admin-rights\.test/);
+      assert.equal((await ask<LetterDetail>(red, `GET /v1/dead-letters/${id}`)).stack, undefined);
     });
 
     it('lists and removes only mailboxes that lie wholly inside the topics', async () => {

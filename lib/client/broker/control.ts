@@ -6,7 +6,7 @@ import type { BatchReader } from '../../wire/batch.js';
 import type { ControlCodec, ErrorPayload } from '../../wire/control.js';
 import { readRecall } from '../../wire/delivery.js';
 import { changedFrom, jsonFields, reportFrom } from '../../wire/directory-frames.js';
-import { readAbilities } from '../../wire/flow.js';
+import { Ability, readAbilities } from '../../wire/flow.js';
 import { copyOf, Encoding, FrameType, readU32, readU64 } from '../../wire/frame.js';
 import { readReplaying } from '../../wire/past.js';
 import { readStored } from '../../wire/stored.js';
@@ -75,6 +75,9 @@ export function readControl(
       return;
     case FrameType.abilities:
       connection.onAbilitiesFrame(readAbilities(bytes, payloadStart, end));
+      connection.whenKnown((abilities) => {
+        session.acks.sendsStacks = (abilities & Ability.stacks) !== 0;
+      });
       // Nobody may ever ask for a checkup. The broker still needs the agent's own limit, and must learn of handlers
       // that began or ceased to hang before this connection.
       session.reportHandlers(session.dispatch.runs.hasHanging);

@@ -22,6 +22,8 @@ export type SendFrame = (type: FrameType, payload: Uint8Array) => void;
 export class Acks {
   /** Counts connections. Each connection has its own mailbox numbers. */
   connection: number;
+  /** The broker of this connection has the ability `stacks`. */
+  sendsStacks = false;
   private readonly sendFrame: SendFrame;
   private readonly prefetchOf: (mailbox: number) => number;
   private readonly runs: Uint8Array;
@@ -70,9 +72,12 @@ export class Acks {
   }
 
   /** `retry`: as in a nack frame. */
-  nack(mailbox: number, offset: number, reason: string, retry: number): void {
+  nack(mailbox: number, offset: number, reason: string, retry: number, stack = ''): void {
     this.flush();
-    this.sendFrame(FrameType.nack, nackPayload(mailbox, offset, reason, retry));
+    this.sendFrame(
+      FrameType.nack,
+      nackPayload(mailbox, offset, reason, retry, this.sendsStacks ? stack : ''),
+    );
   }
 
   /** Returns a message that no handler has started. That does not count as a failure. */
@@ -92,6 +97,7 @@ export class Acks {
   /** Drops the collected acks, because their mailbox numbers belong to the lost connection. */
   disconnected(): void {
     this.connection++;
+    this.sendsStacks = false;
     this.count = 0;
     this.length = 0;
   }

@@ -10,6 +10,8 @@ import type { InFlight } from './in-flight.js';
 
 /** A handler may call `working()` in a tight loop. The lease is renewed at most once in this time (ms). */
 const MIN_RENEW_INTERVAL = 10;
+/** A stack repeats the error's message. Only this much of it stays, so that there is room for the calls. */
+const MAX_MESSAGE_IN_STACK = 200;
 
 export class AssuredMessage extends Message {
   /** The number of the mailbox on this connection. `offset` is the message's position in it. */
@@ -37,6 +39,8 @@ export class AssuredMessage extends Message {
   startedAt: number;
   /** The reason of the nack, or null without one. */
   private reason: string | null;
+  /** The stack of the error that was the reason, or ''. */
+  private stack = '';
   private retry: number;
   /** The message was released for another consumer. */
   private released: boolean;
@@ -153,7 +157,10 @@ export class AssuredMessage extends Message {
    */
   override nack(reason: unknown = '', options: NackOptions = {}): Promise<void> {
     const retry = retryOf(options);
-    if (this.open) this.retry = retry;
+    if (this.open) {
+      this.retry = retry;
+      this.stack = stackOf(reason);
+    }
     return this.close(describe(reason));
   }
 
@@ -171,7 +178,7 @@ export class AssuredMessage extends Message {
     if (this.isSuperseded && !this.isAcked) return;
     if (this.released) this.acks.release(this.mailbox, this.offset);
     else if (this.reason === null) this.acks.ack(this.mailbox, this.offset, this.hasKey);
-    else this.acks.nack(this.mailbox, this.offset, this.reason, this.retry);
+    else this.acks.nack(this.mailbox, this.offset, this.reason, this.retry, this.stack);
   }
 
   override working(): void {
@@ -217,6 +224,16 @@ export class AssuredMessage extends Message {
   /** Internal: the message arrived before that connection, and was not redelivered since. */
   isOlderThan(connection: number): boolean {
     return this.connection < connection;
+  }
+}
+
+/** The stack of an error, or '' for anything else. Never throws. */
+function stackOf(thrown: unknown): string {
+  try {
+    const { stack, message } = thrown as Error;
+    return stack?.replace(message, () => message.slice(0, MAX_MESSAGE_IN_STACK)) ?? '';
+  } catch {
+    return '';
   }
 }
 

@@ -75,8 +75,9 @@ export class HttpApi {
     const call: HttpCall = { req, res, rest, query, answered: (status) => this.#count(status) };
     this.#dispatch(call, route, search)
       .catch((error: unknown) => {
-        if (route?.publishes && req.method === 'POST')
-          this.context.exchange.countRefusal(error instanceof FlowbusError ? error.code : 'INTERNAL');
+        const code = error instanceof FlowbusError ? error.code : 'INTERNAL';
+        if (route?.publishes && req.method === 'POST') this.context.exchange.countRefusal(code);
+        this.context.exchange.countError(code);
         this.#fail(call, error);
       })
       // Reporting the error has failed too.
@@ -97,6 +98,7 @@ export class HttpApi {
     }
     const handler = handlerOf(route, req.method);
     if (handler === undefined) {
+      this.context.exchange.countError('METHOD_NOT_ALLOWED');
       answerError(call, new FlowbusError('METHOD_NOT_ALLOWED'), { headers: { Allow: methodsOf(route) } });
       return;
     }

@@ -5,7 +5,7 @@ import type { RunningNode } from '../../../shards/processes/primary.js';
 import { type JsonAnswer, JsonClient } from '../../support/json-client.js';
 import { tempDir } from '../../support/temp-dir.js';
 import { until } from '../../support/until.js';
-import { closeAgents, join, nameOn, startBroker } from './node.js';
+import { closeAgents, fetchPage, join, nameOn, startBroker } from './node.js';
 
 describe('mailboxes by JSON and HTTP', () => {
   let dataDir: string;
@@ -128,6 +128,22 @@ describe('mailboxes by JSON and HTTP', () => {
       assert.equal(member.messages.length, 4);
     });
   }
+
+  it('keep the stack of a nack apart from its reason, in lines and bounded', async () => {
+    const member = await text(0);
+    await member.ask({ op: 'subscribe', pattern: 'traced', group: 'crew' });
+    const failure = {
+      reason: 'two\nlines',
+      stack: `Traceback:\r\n  in \u001bscan\n${'é'.repeat(5000)}`,
+      retry: false,
+    };
+    member.onMessage = ({ mailbox, offset }) => member.send({ op: 'nack', mailbox, offset, ...failure });
+    await member.ask({ op: 'publish', topic: 'traced', data: 1, assured: true });
+    const get = async (path: string) => JSON.parse((await fetchPage(node, `/v1/dead-letters${path}`)).body);
+    await until('the letter', async () => (await get('?topic=traced')).letters.length === 1);
+    const { reason, stack } = await get(`/${(await get('?topic=traced')).letters[0].id}`);
+    assert.deepEqual([reason, stack], ['two lines', `Traceback:\n  in  scan\n${'é'.repeat(1012)}`]);
+  });
 
   it('run operations that a script sends before the welcome', async () => {
     const agentId = fresh(1);

@@ -86,6 +86,12 @@ function LetterFacts({ letter }: { letter: Letter }) {
         <pre>{typeof data === 'string' ? data : JSON.stringify(data, null, 2)}</pre>
       )}
       {letter.encoding && <Note>The payload is not text. This is its base64.</Note>}
+      {letter.stack && (
+        <>
+          <Note>The stack of the last error:</Note>
+          <pre>{letter.stack}</pre>
+        </>
+      )}
       <Table
         columns={ATTEMPT_COLUMNS}
         rows={attempts}
