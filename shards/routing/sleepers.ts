@@ -56,7 +56,7 @@ export class Sleepers {
 
   /** The shards that sleep on for want of shared memory. */
   get withoutRoom(): number[] {
-    return [...this.#refused].filter((slot) => this.#asleep.has(slot));
+    return [...this.#refused].filter((slot) => this.#asleep.has(slot)).sort((a, b) => a - b);
   }
 
   /** The shard that creates the mailboxes which hash to `slot`. */

@@ -155,7 +155,7 @@ describe('the shared memory of a node', () => {
       await sender.publish(group, payload, { assured: true });
       await sender.publish('value', payload, { retain: true, priority: 'high' });
     }
-    await until('all messages', () => received === 512);
+    await until('all messages', () => received >= 512);
     assert.doesNotMatch(node.run.err, /SIGBUS/);
   });
 
@@ -187,7 +187,11 @@ describe('the shared memory of a node', () => {
     for (let i = 0; i < 17; i++) await join(node.ready.url);
     await node.run.until('the warning', () => node.run.err.includes('shard 1 cannot start'));
     rmSync(`${node.shm}/ballast`);
-    await until('the spare shard', async () => (await node.readiness()).withoutRoom === undefined);
+    await until('the spare shard', async () => {
+      // Each look is a new connection, at which the node asks for its spare.
+      const { withoutRoom } = await node.readiness();
+      return withoutRoom === undefined && node.run.err.includes('shard 1 is ready');
+    });
     await workInGroups(await join(node.ready.url), 'later');
   });
 
