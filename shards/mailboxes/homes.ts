@@ -178,7 +178,7 @@ const GAUGES: [cell: number, of: (home: Home) => number][] = [
   [C.mailboxDelayed, ({ mailbox }) => mailbox.delayed],
   [
     C.mailboxBacklog,
-    ({ mailbox, notice }) => (notice.kind === 'copy' ? 0 : mailbox.waiting - mailbox.delayed),
+    ({ mailbox, notice }) => (notice.kind === 'copy' ? 0 : mailbox.waiting - mailbox.notDue),
   ],
   [C.breakersOpen, ({ broken }) => broken],
   [C.mailboxesUnderPressure, ({ fullness }) => Number(fullness.state === FullnessState.underPressure)],
