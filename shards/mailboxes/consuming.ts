@@ -489,6 +489,8 @@ export class Consuming {
 
   #sendLeave(session: number, handle: number, leaving: Leaving): typeof LONG_STEP | undefined {
     this.#pendingLeaves.get(session)?.delete(handle);
+    const outranked = this.#mailboxes.relocation.outrankedBy(handle);
+    if (outranked !== null) this.#sendLeave(session, outranked, leaving);
     const slot = slotOfHandle(handle);
     if (slot === this.#slot) return this.#mailboxes.leave(session, numberOfHandle(handle), leaving);
     this.#exchange.peers[slot]?.tell(encodeControlMessage({ t: 'leave', session, handle, ...leaving }));

@@ -157,6 +157,7 @@ export class Delivery {
         const offset = readU64(src, at + 4);
         const count = readU32(src, at + 12);
         if (count === AT_WORK) session.taskedAt = this.#exchange.now;
+        this.#ackOutranked(number, handle, offset, count);
         if (slot === this.#slot) this.#mailboxes.ack(number, numberOfHandle(handle), offset, count);
         else {
           writeAck(acks, size, handle, offset, count);
@@ -165,6 +166,20 @@ export class Delivery {
       }
       if (size > 0) this.#send(slot, RecordKind.acks, number, acks, size);
     }
+  }
+
+  /** Repeats an ack for the homes that the one with `handle` outranks. There are rarely any. */
+  #ackOutranked(session: number, handle: number, offset: number, count: number): void {
+    const other = this.#mailboxes.relocation.outrankedBy(handle);
+    if (other === null) return;
+    const slot = slotOfHandle(other);
+    if (slot === this.#slot) this.#mailboxes.ack(session, numberOfHandle(other), offset, count);
+    else {
+      const ack = new Uint8Array(ACK_SIZE);
+      writeAck(ack, 0, other, offset, count);
+      this.#send(slot, RecordKind.acks, session, ack, ACK_SIZE);
+    }
+    this.#ackOutranked(session, other, offset, count);
   }
 
   /**
@@ -182,13 +197,15 @@ export class Delivery {
   nack(session: Session, src: Uint8Array, start: number, end: number): void {
     if (end - start < NACK_HEADER)
       throw new FlowbusError('BAD_CONTROL', `A nack has ${NACK_HEADER} bytes and a reason.`);
-    const handle = handleOfTag(session, readU32(src, start));
-    const slot = slotOfHandle(handle);
     const { number } = session.sender;
     const nack = copyOf(src, start, end);
-    writeU32(nack, 0, handle);
-    if (slot === this.#slot) this.#nack(number, nack, 0, nack.length);
-    else this.#send(slot, RecordKind.nack, number, nack, nack.length);
+    let handle: number | null = handleOfTag(session, readU32(src, start));
+    for (; handle !== null; handle = this.#mailboxes.relocation.outrankedBy(handle)) {
+      const slot = slotOfHandle(handle);
+      writeU32(nack, 0, handle);
+      if (slot === this.#slot) this.#nack(number, nack, 0, nack.length);
+      else this.#send(slot, RecordKind.nack, number, nack, nack.length);
+    }
   }
 
   /** `src[start, end)` is the payload of a nack frame. */

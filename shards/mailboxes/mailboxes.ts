@@ -327,9 +327,15 @@ export class Mailboxes {
     else await this.relocation.copies.find(numberOfHandle(handle))?.trimmed;
   }
 
-  /** Detaches all consumers of a mailbox, without counting a failure. */
+  /**
+   * Detaches the consumers of an outranked home, without counting a failure. Those with tasks stay to finish them,
+   * unless the copy has taken these over.
+   */
   vacate(home: Home): void {
-    for (const session of [...home.consumers.keys()]) this.leave(session, home.number, GOODBYE);
+    for (const consumer of [...home.consumers.values()]) {
+      if (consumer.inFlight > 0 && !home.isHandedOver) consumer.prefetch = 0;
+      else this.leave(consumer.id, home.number, GOODBYE);
+    }
     home.mailbox.forsakeAll(this.#exchange.wall.now());
     this.touch(home);
   }

@@ -3,6 +3,9 @@
  * moves, or when both sides of a partition create it.
  *
  * Each message leaves this home once the other has journaled it. The empty home is closed.
+ *
+ * A running task stays here until its consumer settles it or its lease ends. The other home would give it to a
+ * second consumer. Later messages with its key stay too.
  */
 
 import type { Chores, Steps } from '../../../lib/chores.js';
@@ -22,8 +25,10 @@ interface Move {
   readonly home: Home;
   /** The messages that were not sent yet. */
   entries: Iterator<MailboxEntry>;
+  /** The keys of the tasks that were running when `entries` began. A key that is freed meanwhile keeps its order. */
+  heldKeys: ReadonlySet<string>;
   inTransit: number;
-  /** A message was refused, so the rest waits for the next check. */
+  /** A message was refused or a task is running, so the rest waits for the next check. */
   waits: boolean;
 }
 
@@ -52,12 +57,12 @@ export class Mover {
   begin(home: Home): void {
     if (this.#moves.has(home)) return;
     home.mailbox.watch();
-    const move: Move = { home, entries: home.mailbox.entries(), inTransit: 0, waits: false };
+    const move: Move = { home, ...startOf(home), inTransit: 0, waits: false };
     this.#moves.set(home, move);
     this.#goOn(move);
   }
 
-  /** Called periodically. Retries refused messages. */
+  /** Called periodically. Retries the messages that were refused or had to stay. */
   check(): void {
     this.#chores.background('the check of moving mailboxes', this.#retry());
   }
@@ -97,15 +102,18 @@ export class Mover {
     if (move.waits || move.inTransit >= Math.max(LEAST_WINDOW, WINDOW / this.#moves.size)) return false;
     const next = move.entries.next();
     if (next.done) return move.inTransit === 0 && this.#beginAgain(move);
-    if (next.value.copiedTo === home.takenOverBy) this.#relocation.passedOn(home, next.value);
-    else this.#send(move, next.value, to);
+    const entry = next.value;
+    if (entry.state === EntryState.leased || move.heldKeys.has(entry.key)) return true;
+    if (entry.copiedTo === home.takenOverBy) this.#relocation.passedOn(home, entry);
+    else this.#send(move, entry, to);
     return true;
   }
 
   /** Starts over with the remaining messages. If there are none, closes the home and returns false. */
   #beginAgain(move: Move): boolean {
     const { home } = move;
-    move.entries = home.mailbox.entries();
+    Object.assign(move, startOf(home));
+    move.waits = home.mailbox.inFlight > 0;
     if (home.mailbox.messages > 0) return true;
     this.#moves.delete(home);
     this.#relocation.movedAway(home);
@@ -120,7 +128,7 @@ export class Mover {
       if (code !== null) {
         // Start over, so that this message and the later ones keep their order.
         move.waits = true;
-        move.entries = home.mailbox.entries();
+        Object.assign(move, startOf(home));
         // The other home may have stored it, so a delivery from here would be a repeat.
         if (code === 'MAILBOX_UNAVAILABLE') home.mailbox.markRepeated(entry);
         return;
@@ -130,4 +138,13 @@ export class Mover {
       if (!move.waits) queueMicrotask(() => this.#goOn(move));
     });
   }
+}
+
+/** The state with which a walk through all messages of a home begins. */
+function startOf({ mailbox }: Home): Pick<Move, 'entries' | 'heldKeys'> {
+  const heldKeys = new Set<string>();
+  for (const { leases } of mailbox.knownConsumers)
+    for (let entry = leases.head; entry !== null; entry = entry.next)
+      if (entry.key !== '') heldKeys.add(entry.key);
+  return { entries: mailbox.entries(), heldKeys };
 }

@@ -138,6 +138,14 @@ export class Relocation {
       if (rival.home !== null) this.#outranked(rival.home);
   }
 
+  /**
+   * The next home in rank below the one with this handle, or null. Consumers must send their acks there too,
+   * because it may still have their running tasks. Its offsets differ from those of other messages.
+   */
+  outrankedBy(handle: number): number | null {
+    return this.#table.find(handle)?.rival?.notice.handle ?? null;
+  }
+
   gatewayLost(): void {
     this.copies.gatewayLost(this.#exchange.clock);
     this.replication?.gatewayLost();

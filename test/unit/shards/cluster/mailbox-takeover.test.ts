@@ -306,7 +306,7 @@ describe('mailboxes whose copy takes over', () => {
     cluster.link('a', 'b');
     await cluster.run();
     const consumer = open(b, 0, 'consumer');
-    const { name, topic, tag } = await groupOn('b', consumer, { maxMessages: 3 });
+    const { name, topic, tag } = await groupOn('b', consumer, { maxMessages: 3, prefetch: 1 });
     await assured(consumer, topic, '1', '2', '3');
     cluster.cut('a', 'b');
     a.gateway.onNode('b', 'dead');
@@ -315,8 +315,8 @@ describe('mailboxes whose copy takes over', () => {
     await cluster.run();
     cluster.link('a', 'b');
     await runUntil(() => copiesOf(b, name).length === 1);
-    // The disk of `a` is full.
-    assert.deepEqual([held(a), held(b)], [3, 1]);
+    // The mailbox on `a` is full, and one task of `b` is still running.
+    assert.deepEqual([held(a), held(b)], [3, 2]);
     cluster.cut('a', 'b');
     b.gateway.onNode('a', 'dead');
     // Even a local publish is refused while no other node can keep a copy.

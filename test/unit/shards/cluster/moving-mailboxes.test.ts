@@ -1,11 +1,13 @@
 import assert from 'node:assert/strict';
 import { mock } from 'node:test';
-import { ACK_SIZE, writeAck } from '../../../../lib/wire/delivery.js';
+import { ACK_SIZE, nackPayload, writeAck } from '../../../../lib/wire/delivery.js';
 import { heaviest } from '../../../../shards/cluster/home-nodes.js';
 import { mailboxName, numberOfHandle } from '../../../../shards/control/mailbox-notice.js';
 import { noticesOf } from '../notices.js';
+import { publishAssured } from '../two-shards.js';
 import { publish } from '../wires.js';
 import {
+  type Agent,
   ack,
   assured,
   begin,
@@ -37,8 +39,7 @@ describe('mailboxes that move to another node', () => {
     cluster.link('a', 'b');
     await cluster.run();
     const homes = () => cluster.nodes.flatMap(({ shards }) => shards.flatMap((shard) => noticesOf(shard)));
-    assert.equal(homes().length, 1);
-    assert.deepEqual([held(a), held(b)].sort(), [0, 3000]);
+    assert.deepEqual([held(a), held(b)], [2, 2998]);
     const got: string[] = [];
     const repeated: string[] = [];
     for (let round = 0; total() > 0; round++) {
@@ -53,10 +54,47 @@ describe('mailboxes that move to another node', () => {
       }
       await cluster.run();
     }
-    // Each message came once unflagged. The two that were in flight on the losing home came again, flagged.
+    await runUntil(() => homes().length === 1);
     assert.deepEqual(got.sort(), publishers.flatMap(({ session }) => ids(session.agent.agentId)).sort());
-    assert.equal(repeated.length, 2);
+    assert.deepEqual(repeated, []);
   });
+
+  /** What Ann does with her task after the merge, and which tasks start afterwards. */
+  const endings: Record<string, [end: (ann: Agent, tag: number) => unknown, starts: string[]]> = {
+    acks: [(ann, tag) => ack(ann, tag, ann.sink.got[0].offset), ['second']],
+    nacks: [
+      ({ node, slot, session, sink }, tag) => {
+        const nack = nackPayload(tag, sink.got[0].offset, 'no');
+        node.shards[slot].delivery.nack(session, nack, 0, nack.length);
+      },
+      ['first'],
+    ],
+    leaves: [({ node, slot, session }, tag) => node.shards[slot].consuming.leave(session, tag), ['first']],
+  };
+  for (const [what, [end, starts]] of Object.entries(endings))
+    for (const where of ['the losing node', 'a third node'])
+      it(`leave a task and its key with a worker on ${where} when they merge, until it ${what}`, async () => {
+        const [a, b] = [
+          await cluster.add('a', 4, settingsOf('a')),
+          await cluster.add('b', 4, settingsOf('b')),
+        ];
+        const c = await cluster.add('c', 4);
+        cluster.link('a', 'c');
+        await cluster.run();
+        const [ann, bob] = [open(where === 'a third node' ? c : a, 1, 'ann'), open(b, 2, 'bob')];
+        const tag = await consume(ann, 'g', 'work.*', { prefetch: 1 });
+        await consume(bob, 'g', 'work.*');
+        for (const id of ['first', 'second'])
+          publishAssured(ann.node.shards[1], ann.session, 'work.x', id, 0, { key: 'k' });
+        await assured(ann, 'work.x', 'without a key');
+        for (const other of ['a', 'c']) cluster.link(other, 'b');
+        const started = () => [...ann.sink.texts, ...bob.sink.texts].sort();
+        await runUntil(() => held(b) > 0 && started().length > 1);
+        assert.deepEqual([started(), held(a)], [['first', 'without a key'], 2]);
+        await end(ann, tag);
+        await runUntil(() => a.shards.every((shard) => noticesOf(shard).length === 0));
+        assert.deepEqual(started(), ['first', 'without a key', ...starts].sort());
+      });
 
   it('are not confused with another mailbox that got their old number', async () => {
     const [a, b] = [await cluster.add('a', 1, settingsOf('a')), await cluster.add('b', 1, settingsOf('b'))];
@@ -91,7 +129,7 @@ describe('mailboxes that move to another node', () => {
   it('release their publishers when they merge while under pressure', async () => {
     const [a] = [await cluster.add('a', 2, settingsOf('a')), await cluster.add('b', 2, settingsOf('b'))];
     await cluster.run();
-    await consume(open(a, 0, 'ca'), 'g', 'work.*', { maxMessages: 20 });
+    await consume(open(a, 0, 'ca'), 'g', 'work.*', { maxMessages: 20, prefetch: 0 });
     await consume(open(cluster.named('b'), 1, 'cb'), 'g', 'work.*');
     const [teller, live] = [open(a, 0, 'teller'), open(a, 0, 'live')];
     for (let i = 0; i < 17; i++) await assured(teller, 'work.x', `${i}`);
