@@ -31,6 +31,8 @@ const DEFAULT_GRACE = 30_000;
 /** The time allowed for connecting stays within these bounds (ms), whatever --timeout is. */
 const LEAST_CONNECT_TIME = 2000;
 const MOST_CONNECT_TIME = 10_000;
+/** Subscribing gets at least this long (ms), whatever --timeout is. A new mailbox may wait for its shard to start. */
+const LEAST_SUBSCRIBE_TIME = 20_000;
 
 const EXAMPLES = `
 Prints the topic, sender and payload of each message, or an object with --json. After "subscribed" on standard
@@ -208,27 +210,29 @@ async function sub(
         group === undefined
           ? agent.subscribe(pattern, take, live)
           : agent.subscribe(pattern, share, { group, ...limits });
-      let isSubscribed = false;
       let timer: NodeJS.Timeout | undefined;
-      const late = new Promise<void>((_, reject) => {
-        if (timeout === undefined) return;
-        timer = setTimeout(() => {
-          if (!isSubscribed)
-            reject(new FlowbusError('TIMEOUT', `no broker has subscribed to ${where} in time`));
-          else if (count === undefined) finish();
-          else reject(new FlowbusError('TIMEOUT', `${seen} of ${count} messages came on ${where} in time`));
-        }, timeout);
-      });
+      /** Resolves after --timeout, but not before `least` ms. A later call cancels the wait. */
+      const timeIsUp = (least = 0): Promise<void> =>
+        new Promise((resolve) => {
+          clearTimeout(timer);
+          if (timeout !== undefined) timer = setTimeout(resolve, Math.max(timeout, least));
+        });
       try {
         const heard = direct || capability !== undefined;
         const unheard = noteDirect(output, json, agent, '--direct prints such messages');
         hearDirect(agent, worker !== null && heard, mailbox ? share : heard ? take : unheard);
         const subscribing = patterns.map(subscribe);
         if (capability !== undefined) subscribing.push(agent.subscribe({ capability }, share, limits));
-        await Promise.race([Promise.all(subscribing), late]);
-        isSubscribed = true;
+        const unanswered = timeIsUp(LEAST_SUBSCRIBE_TIME).then(() => {
+          throw new FlowbusError('TIMEOUT', `no broker has subscribed to ${where} in time`);
+        });
+        await Promise.race([Promise.all(subscribing), unanswered]);
         const { agentId } = agent;
         note(output, json, 'subscribed', { patterns, direct, agentId }, `subscribed to ${where}`);
+        const late = timeIsUp().then(() => {
+          if (count !== undefined)
+            throw new FlowbusError('TIMEOUT', `${seen} of ${count} messages came on ${where} in time`);
+        });
         await Promise.race([complete, late, ...(worker === null ? [] : [worker.broken])]);
       } finally {
         clearTimeout(timer);
@@ -278,7 +282,7 @@ export function addSub(
     .addOption(
       new Option(
         '--timeout <duration>',
-        'end this long after connecting; exit code 4 if fewer than --count messages arrived',
+        'end this long after subscribing; exit code 4 if fewer than --count messages arrived',
       ).argParser(parseWait),
     )
     .option(
