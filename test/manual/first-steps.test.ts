@@ -24,7 +24,12 @@ describe('the first steps of a new user', function () {
     project = new UserProject();
     const [, start] = commandsOf('Getting started');
     assert.match(start, /^npm start -- /);
-    await project.startBroker(`--shards 2 --min-shards 2 ${start.replace('npm start -- ', '')}`);
+    // The first mailbox wakes the second shard. As on a slow machine, each process takes 1.5 s to start.
+    const slow = join(project.dir, 'slow.cjs');
+    writeFileSync(slow, 'Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, 1500);');
+    await project.startBroker(`--shards 2 ${start.replace('npm start -- ', '')}`, {
+      NODE_OPTIONS: `--require ${slow}`,
+    });
   });
 
   after(() => project.remove());
@@ -108,5 +113,28 @@ describe('the first steps of a new user', function () {
       ).trim();
     assert.match(resolved(), /\/dist\/lib\/client\/index\.js$/);
     assert.match(resolved('--conditions=browser'), /\/dist\/lib\/client\/browser\.js$/);
+  });
+});
+
+describe('the first example of the security page', function () {
+  this.timeout(60_000);
+  let project: UserProject;
+
+  before(() => {
+    project = new UserProject();
+  });
+  after(() => project.remove());
+
+  it('gives a worker a token with which it joins its group', async () => {
+    const [, block] = /^```sh\n([\s\S]*?)\n```$/m.exec(read('docs/security.md')) ?? assert.fail('no example');
+    const [secret, start, token] = block.replaceAll('\\\n', '').split('\n');
+    assert.equal(await project.type(secret).exit(), 0);
+    await project.startBroker(`--shards 1 ${start.replace('flowbus start ', '')}`);
+    const made = project.type(token);
+    assert.equal(await made.exit(), 0, made.err);
+    const worker = project.type(`flowbus sub 'task.**' --group workers --timeout 1ms`, {
+      FLOWBUS_TOKEN: made.out.trim(),
+    });
+    assert.equal(await worker.exit(), 0, worker.err);
   });
 });

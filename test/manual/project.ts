@@ -26,14 +26,14 @@ export class UserProject {
     writeFileSync(join(this.bin, 'npx'), '#!/bin/sh\nexec "$@"\n', { mode: 0o755 });
   }
 
-  async startBroker(flags: string): Promise<void> {
-    const broker = this.type(`npx flowbus start --port 0 --json --log-level warn ${flags}`);
+  async startBroker(flags: string, variables: NodeJS.ProcessEnv = {}): Promise<void> {
+    const broker = this.type(`npx flowbus start --port 0 --json --log-level warn ${flags}`, variables);
     await broker.until('address', () => broker.lines.length > 0);
     this.url = (JSON.parse(broker.out) as Ready).url;
   }
 
   /** Runs a command line in the project, with the broker's URL in FLOWBUS_URL. */
-  type(line: string): Run {
+  type(line: string, variables: NodeJS.ProcessEnv = {}): Run {
     const env = {
       PATH: `${this.bin}:${process.env.PATH}`,
       // curl and Python would send even local requests through a configured proxy.
@@ -43,6 +43,7 @@ export class UserProject {
       // Node would colour the numbers that an example prints.
       FORCE_COLOR: undefined,
       FLOWBUS_URL: this.url,
+      ...variables,
     };
     // `exec` replaces the shell, so that a signal reaches the program.
     const run = new Run(['-c', `exec ${line}`], env, this.dir, '/bin/sh');
