@@ -1,10 +1,10 @@
 /** A user's project in a temporary folder. Its installs need the npm registry. */
 import assert from 'node:assert/strict';
 import { spawnSync } from 'node:child_process';
-import { mkdirSync, rmSync, writeFileSync } from 'node:fs';
+import { cpSync, existsSync, mkdirSync, rmSync, writeFileSync } from 'node:fs';
 import { dirname, join } from 'node:path';
 import { fileURLToPath } from 'node:url';
-import { endAll, type Run } from '../integration/cli/run.js';
+import { endAll, type Ready, Run } from '../integration/cli/run.js';
 import { Member } from '../integration/member.js';
 import { tempDir } from '../support/temp-dir.js';
 
@@ -49,8 +49,12 @@ export const program = (head: string): string =>
 export class Project {
   readonly path = tempDir('package');
   readonly #runs: Run[] = [];
+  readonly #env: NodeJS.ProcessEnv;
+  /** The brokers that `serve` has started. */
+  readonly #served: number[] = [];
 
-  constructor() {
+  constructor(env = process.env) {
+    this.#env = env;
     this.write('package.json', '{"name":"empty","version":"1.0.0"}');
   }
 
@@ -64,10 +68,29 @@ export class Project {
     const { status, stdout, stderr } = spawnSync(command, args, {
       cwd: this.path,
       encoding: 'utf8',
-      timeout: 200_000,
+      env: this.#env,
+      timeout: 600_000,
     });
     assert.equal(status, 0, `${command} ${args.join(' ')}\n${stdout}${stderr}`);
     return stdout;
+  }
+
+  shell(line: string): string {
+    return this.run('sh', '-c', line);
+  }
+
+  /** Copies the files that a clone would have, with the changes that are not committed yet. */
+  copyCheckout(): void {
+    const files = this.run('git', '-C', ROOT, 'ls-files', '-z', '--cached', '--others', '--exclude-standard');
+    for (const file of files.split('\0'))
+      if (file !== '' && file !== 'node_modules' && existsSync(join(ROOT, file)))
+        cpSync(join(ROOT, file), join(this.path, file));
+  }
+
+  /** Makes the folder a git repository, with all its files in one commit. */
+  commit(): void {
+    const settings = '-c user.name=test -c user.email=test@example.com -c commit.gpgsign=false';
+    this.shell(`git init && git add . && git ${settings} commit --no-verify -m Test`);
   }
 
   install(...args: string[]): void {
@@ -85,12 +108,26 @@ export class Project {
     return broker;
   }
 
+  /** Starts a broker with a shell command that takes the flags of `flowbus start`. Resolves with its URL. */
+  async serve(command: string): Promise<string> {
+    const flags = `--json --port 0 --shards 1 --data-dir ${tempDir('data')}`;
+    const run = new Run(['-c', `exec ${command} ${flags}`], this.#env, this.path, 'sh');
+    this.#runs.push(run);
+    const readyLine = () => run.lines.find((line) => line.startsWith('{"event":"ready"'));
+    await run.until('ready line', () => readyLine() !== undefined);
+    const { url, pid } = JSON.parse(readyLine()!) as Ready;
+    this.#served.push(pid);
+    return url;
+  }
+
   /** Runs a `program` with Node, and checks its result. */
   assertExchanges(...args: string[]): void {
-    assert.deepEqual(JSON.parse(this.run(process.execPath, ...args)), EXCHANGED);
+    assert.deepEqual(JSON.parse(this.run('node', ...args)), EXCHANGED);
   }
 
   async remove(): Promise<void> {
+    // The shell between npm and its program passes no signal on.
+    for (const pid of this.#served) process.kill(pid, 'SIGTERM');
     await endAll(this.#runs);
     rmSync(this.path, { recursive: true });
   }

@@ -1,0 +1,37 @@
+/** Other versions of npm, from the registry, and the Node.js that each runs on. */
+import assert from 'node:assert/strict';
+import { mkdirSync, symlinkSync } from 'node:fs';
+import { delimiter, join } from 'node:path';
+import { Project } from './project.js';
+
+/**
+ * The program of a Node.js on which npm 12 runs. `NODE_22` names it where the tests run on Node.js 20. Without
+ * one, a suite is skipped, except in CI.
+ */
+export function newNode(suite: Mocha.Context): string {
+  const node = process.env.NODE_22 || (Number.parseInt(process.versions.node, 10) >= 22 && process.execPath);
+  if (node) return node;
+  const missing = 'npm 12 needs Node.js 22.22.2 or later: set NODE_22 to the path of its program';
+  assert.ok(!process.env.CI, missing);
+  console.log(`      ${missing}`);
+  return suite.skip();
+}
+
+/** Returns the environment of a user whose `npm` has this major version, and whose `node` is this program. */
+export function toolchain(major: number, node = process.execPath): NodeJS.ProcessEnv {
+  const tools = new Project();
+  tools.install('--ignore-scripts', `npm@${major}`);
+  const bin = join(tools.path, 'bin');
+  mkdirSync(bin);
+  symlinkSync(node, join(bin, 'node'));
+  for (const name of ['npm', 'npx'])
+    symlinkSync(join(tools.path, 'node_modules/.bin', name), join(bin, name));
+  // `npm run` has added the programs and the settings of this checkout, which a new user does not have.
+  const folders = process.env.PATH!.split(delimiter).filter((folder) => !folder.includes('node_modules'));
+  const env: NodeJS.ProcessEnv = { ...process.env, PATH: [bin, ...folders].join(delimiter) };
+  for (const name of Object.keys(env)) if (/^npm_(?!config_registry$)/.test(name)) env[name] = undefined;
+  // The cache saves time, and changes no result.
+  env.npm_config_prefer_offline = 'true';
+  assert.match(new Project(env).run('npm', '--version'), new RegExp(`^${major}\\.`));
+  return env;
+}
