@@ -1,8 +1,8 @@
-/** Installs that begin with the sources: from a git URL, and in a fresh checkout. */
+/** A fresh checkout that is not built yet, or that cannot be built. */
 import assert from 'node:assert/strict';
-import { cpSync, existsSync, symlinkSync } from 'node:fs';
+import { existsSync, symlinkSync } from 'node:fs';
 import { join } from 'node:path';
-import { Project, program, ROOT } from './project.js';
+import { Project, ROOT } from './project.js';
 
 describe('a fresh checkout', function () {
   this.timeout(240_000);
@@ -10,43 +10,9 @@ describe('a fresh checkout', function () {
 
   beforeEach(() => {
     checkout = new Project();
-    const files = checkout.run(
-      'git',
-      '-C',
-      ROOT,
-      'ls-files',
-      '-z',
-      '--cached',
-      '--others',
-      '--exclude-standard',
-    );
-    for (const file of files.split('\0'))
-      if (file !== '' && file !== 'node_modules' && existsSync(join(ROOT, file)))
-        cpSync(join(ROOT, file), join(checkout.path, file));
+    checkout.copyCheckout();
   });
   afterEach(() => checkout.remove());
-
-  it('installs from a git URL with its program and its SDK', async () => {
-    const settings = ['user.name=test', 'user.email=test@example.com', 'commit.gpgsign=false'];
-    checkout.run('git', 'init');
-    checkout.run('git', 'add', '.');
-    checkout.run(
-      'git',
-      ...settings.flatMap((setting) => ['-c', setting]),
-      'commit',
-      '--no-verify',
-      '-m',
-      'Test',
-    );
-    const project = new Project();
-    try {
-      project.install(`git+file://${checkout.path}`);
-      project.write('main.mjs', program("import * as sdk from 'flowbus';"));
-      project.assertExchanges('main.mjs', (await project.startBroker()).url);
-    } finally {
-      await project.remove();
-    }
-  });
 
   it('tells `npx flowbus` to build first, and runs it after the build', () => {
     const npx = () => checkout.run('npx', '--cache', join(checkout.path, 'cache'), 'flowbus', '--version');

@@ -36,8 +36,7 @@ describe('the package', function () {
 
   before(async () => {
     project = new Project();
-    const packed = project.run('npm', 'pack', '--json', '--ignore-scripts', ROOT);
-    const [{ filename }] = JSON.parse(packed) as [{ filename: string }];
+    const filename = project.run('npm', 'pack', '--silent', '--ignore-scripts', ROOT).trim();
     project.install('--ignore-scripts', `./${filename}`, ...TOOLS);
     broker = await project.startBroker(undefined, ['--mesh-port', '0']);
     project.write('main.mjs', program("import * as sdk from 'flowbus';"));

@@ -64,7 +64,8 @@ describe('the documents of the package', () => {
       encoding: 'utf8',
       stdio: ['ignore', 'pipe', 'ignore'],
     });
-    const [{ files: found }] = JSON.parse(packed) as [{ files: { path: string }[] }];
+    // npm 12 prints an object, and older versions print an array.
+    const [{ files: found }] = Object.values<{ files: { path: string }[] }>(JSON.parse(packed));
     files = found.map(({ path }) => path);
   });
 

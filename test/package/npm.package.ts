@@ -1,0 +1,78 @@
+/** The commands that install flowbus, read from the README and the manual, under each version of npm. */
+import assert from 'node:assert/strict';
+import { readFileSync } from 'node:fs';
+import { join } from 'node:path';
+import { Project, program, ROOT } from './project.js';
+import { newNode, toolchain } from './toolchains.js';
+
+/** Returns the first group of `pattern` in a page. */
+function quoted(page: string, pattern: RegExp): string {
+  return pattern.exec(readFileSync(join(ROOT, page), 'utf8'))?.[1] ?? assert.fail(`${page} lacks ${pattern}`);
+}
+
+const MANUAL = 'docs/getting-started.md';
+const START = quoted('README.md', /^(npm ci && npm start)\b/m);
+const PACK = quoted(MANUAL, /^\| `flowbus` \|[^|]*\| `(.*?)`/m);
+const FROM_ARCHIVE = quoted(MANUAL, /`(npm i \S*flowbus-[\d.]+\.tgz)`/);
+const FROM_GIT = quoted(MANUAL, /^(npm i .*git\+file:\S+)/m);
+
+/**
+ * A clone with its archive takes a minute, and so does a git URL. So by default only the oldest and the newest npm
+ * run. Only the newest installs from git, because it alone restricts that.
+ */
+const IS_EVERY = Boolean(process.env.EVERY_NPM);
+
+for (const major of IS_EVERY ? [10, 11, 12] : [10, 12]) {
+  describe(`npm ${major}`, function () {
+    this.timeout(900_000);
+    let checkout: Project;
+    let project: Project;
+    let env: NodeJS.ProcessEnv;
+
+    before(function () {
+      env = toolchain(major, major === 12 ? newNode(this) : process.execPath);
+      checkout = new Project(env);
+      checkout.copyCheckout();
+      checkout.commit();
+    });
+    beforeEach(() => {
+      project = new Project(env);
+    });
+    afterEach(() => project.remove());
+    after(() => checkout?.remove());
+
+    async function assertInstalled(): Promise<void> {
+      project.write('main.mjs', program("import * as sdk from 'flowbus';"));
+      project.assertExchanges('main.mjs', await project.serve('npx --no-install flowbus start'));
+      const { dependencies } = JSON.parse(readFileSync(join(ROOT, 'package.json'), 'utf8'));
+      const tested = JSON.parse(readFileSync(join(ROOT, 'package-lock.json'), 'utf8')).packages;
+      const { packages } = JSON.parse(readFileSync(join(project.path, 'package-lock.json'), 'utf8'));
+      for (const name of Object.keys(dependencies)) {
+        const path = `node_modules/${name}`;
+        const { version } = packages[`node_modules/flowbus/${path}`] ?? packages[path];
+        assert.equal(version, tested[path].version, name);
+      }
+    }
+
+    it("runs the bus with the README's first command in a fresh clone, and changes no file", async () => {
+      const [install, start] = START.split(' && ');
+      checkout.shell(install);
+      const url = await checkout.serve(`${start} --`);
+      checkout.write('dist/main.mjs', program("import * as sdk from 'flowbus';"));
+      checkout.assertExchanges('dist/main.mjs', url);
+      assert.equal(checkout.run('git', 'status', '--porcelain'), '');
+    });
+
+    it('then packs an archive, which installs with the tested version of each dependency', async () => {
+      checkout.shell(PACK);
+      project.shell(FROM_ARCHIVE.replace('/path/to', checkout.path));
+      await assertInstalled();
+    });
+
+    if (IS_EVERY || major === 12)
+      it('installs from a git URL with its program and its SDK', async () => {
+        project.shell(FROM_GIT.replace('/path/to/flowbus', checkout.path));
+        await assertInstalled();
+      });
+  });
+}
