@@ -64,10 +64,20 @@ export interface Resource {
 }
 
 export interface Figures {
+  /** Of live messages, and of the wait in mailboxes. */
   readonly latency: Latency;
+  /** Of live messages alone, so it describes the bus and not the work of its consumers. */
+  readonly liveLatency: Latency;
   readonly throughput: Throughput;
   readonly reliability: Reliability;
   readonly resource: Resource;
+}
+
+/** These counts hold at the end of the window. */
+export interface Stored {
+  /** Messages in mailboxes that are due, and that no consumer has at the moment. */
+  readonly backlog: number;
+  readonly deadLetters: number;
 }
 
 /**
@@ -88,6 +98,8 @@ export interface NodeStats extends Figures {
   readonly node: string;
   /** The milliseconds that the figures cover. Beyond a minute, the window begins with a whole minute. */
   readonly covered: number;
+  /** Null for a node that is too old to report it. */
+  readonly stored: Stored | null;
   readonly shards: readonly ShardStats[];
 }
 
@@ -95,8 +107,8 @@ export interface NodeStats extends Figures {
 export interface Stats {
   /** The window that was asked for (ms). */
   readonly window: number;
-  /** All of `nodes` together. Outside a cluster, these are the figures of the one node. */
-  readonly cluster: Figures;
+  /** All of `nodes` together. `stored` is null if it is null for one of them. */
+  readonly cluster: Figures & Pick<NodeStats, 'stored'>;
   /** The node that answered comes first. */
   readonly nodes: readonly NodeStats[];
   /** Nodes that are down, silent or too old to have figures. */
@@ -105,6 +117,10 @@ export interface Stats {
 
 /** One minute of the history. The fields mean the same as in `Figures`. */
 export interface MinuteFigures extends Latency, Throughput, Reliability, Resource {
+  /** The percentiles of `liveLatency`. */
+  readonly liveP50: number | null;
+  readonly liveP95: number | null;
+  readonly liveP99: number | null;
   /** The nodes that ran in this minute. */
   readonly nodes: number;
   /** Seconds in which a worker was unresponsive, added up over the workers. */

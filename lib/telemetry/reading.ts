@@ -2,7 +2,7 @@
  * A reading holds what a worker or a node has counted in some span of time. Readings can be added up, unlike the
  * rates and percentiles that `figuresOf` derives from them. They travel between nodes as JSON.
  */
-import type { Figures, Latency, Reliability, ShardStats } from './figures.js';
+import type { Figures, Latency, Reliability, ShardStats, Stored } from './figures.js';
 import { CELLS, upperEdge } from './histogram.js';
 
 /** These add up, over time and over workers. */
@@ -23,23 +23,31 @@ const COUNTS = [
   /** Seconds. */
   'unresponsive',
   'cpuSeconds',
-  'samples',
-  /** The sums of the latencies (ms) and of their squares, weighted like `latency`. */
-  'latencySum',
-  'latencySquares',
 ] as const;
+/** The number of samples, and the sums of the latencies (ms) and of their squares, weighted like the buckets. */
+export const TIMING_NUMBERS = ['samples', 'latencySum', 'latencySquares'] as const;
 /** These hold at the end of the span. */
 const LEVELS = ['memory', 'connections'] as const;
 /** These are rates per second. */
 const PEAKS = ['peakMessages', 'peakBytes'] as const;
 
 /** The order of these names is part of the history file's format. */
-export const READING_NUMBERS = ['ms', ...COUNTS, ...LEVELS, ...PEAKS] as const;
+export const READING_NUMBERS = ['ms', ...COUNTS, ...TIMING_NUMBERS, ...LEVELS, ...PEAKS] as const;
 
-export type Reading = Record<(typeof READING_NUMBERS)[number], number> & {
+type Numbers = Record<(typeof READING_NUMBERS)[number], number>;
+
+export type Timings = Record<(typeof TIMING_NUMBERS)[number], number> & {
   /** Messages by bucket of latency, up to the last bucket that has any. */
   latency: number[];
 };
+
+/** The readings of older nodes lack the optional fields. */
+export interface Reading extends Numbers, Timings {
+  /** The timings of live messages alone. Absent without samples. */
+  live?: Timings;
+  /** The history does not keep this. */
+  stored?: Stored;
+}
 
 /** A bucket joins this many cells of a histogram, and spans at most an eighth of its value. */
 export const CELLS_PER_BUCKET = 8;
@@ -49,7 +57,7 @@ export const BUCKETS = CELLS / CELLS_PER_BUCKET;
 export interface NodeWindow {
   readonly node: string;
   readonly reading: Reading;
-  readonly shards: readonly ShardStats[];
+  readonly shards: readonly (Omit<ShardStats, 'liveLatency'> & Partial<ShardStats>)[];
 }
 
 /** A node's answer to the query `history`. A minute in which it did not run is null. */
@@ -59,22 +67,36 @@ export interface NodeMinutes {
 }
 
 /** One answer holds at most this many minutes. More might not fit into a record of a link. */
-export const MINUTES_PER_PAGE = 40;
+export const MINUTES_PER_PAGE = 30;
+/** Older nodes ask for this many. They fit too, unless nearly every bucket counts millions. */
+export const MAX_MINUTES_ASKED = 40;
 
-const ZEROS = Object.fromEntries(READING_NUMBERS.map((name) => [name, 0])) as Omit<Reading, 'latency'>;
+const ZEROS = Object.fromEntries(READING_NUMBERS.map((name) => [name, 0])) as Numbers;
 
 export function emptyReading(): Reading {
   return { ...ZEROS, latency: [] };
 }
 
-export function addToBucket({ latency }: Reading, bucket: number, messages: number): void {
+export function noTimings(): Timings {
+  return { samples: 0, latencySum: 0, latencySquares: 0, latency: [] };
+}
+
+export function addToBucket({ latency }: Pick<Timings, 'latency'>, bucket: number, messages: number): void {
   while (latency.length <= bucket) latency.push(0);
   latency[bucket] += messages;
 }
 
+function addTimings(sum: Timings, timings: Timings): void {
+  for (const name of TIMING_NUMBERS) sum[name] += timings[name];
+  for (const [bucket, messages] of timings.latency.entries()) addToBucket(sum, bucket, messages);
+}
+
 function addCounts(sum: Reading, reading: Reading): void {
   for (const name of COUNTS) sum[name] += reading[name];
-  for (const [bucket, messages] of reading.latency.entries()) addToBucket(sum, bucket, messages);
+  addTimings(sum, reading);
+  if (reading.live === undefined) return;
+  sum.live ??= noTimings();
+  addTimings(sum.live, reading.live);
 }
 
 /** Extends `sum` by the span that follows it. */
@@ -82,6 +104,7 @@ export function append(sum: Reading, next: Reading): Reading {
   addCounts(sum, next);
   sum.ms += next.ms;
   for (const name of LEVELS) sum[name] = next[name];
+  if (next.stored !== undefined) sum.stored = next.stored;
   for (const name of PEAKS) sum[name] = Math.max(sum[name], next[name]);
   return sum;
 }
@@ -93,6 +116,12 @@ export function sumOf(readings: readonly Reading[]): Reading {
     addCounts(sum, reading);
     sum.ms = Math.max(sum.ms, reading.ms);
     for (const name of [...LEVELS, ...PEAKS]) sum[name] += reading[name];
+    if (reading.stored === undefined) continue;
+    const { backlog, deadLetters } = sum.stored ?? { backlog: 0, deadLetters: 0 };
+    sum.stored = {
+      backlog: backlog + reading.stored.backlog,
+      deadLetters: deadLetters + reading.stored.deadLetters,
+    };
   }
   return sum;
 }
@@ -107,6 +136,7 @@ export function figuresOf(readings: readonly Reading[]): Figures {
     );
   return {
     latency: latencyOf(sum),
+    liveLatency: sum.live === undefined ? NOT_TIMED : latencyOf(sum.live),
     throughput: {
       messagesPerSecond: round(perSecond('published')),
       bytesPerSecond: round(perSecond('publishedBytes')),
@@ -124,9 +154,23 @@ export function figuresOf(readings: readonly Reading[]): Figures {
   };
 }
 
-function latencyOf({ latency, latencySum, latencySquares, samples }: Reading): Latency {
+/** The sum for these nodes. Null if one of them does not report it, because a part would pass for the whole. */
+export function storedOf(readings: readonly Reading[]): Stored | null {
+  return readings.some(({ stored }) => stored === undefined) ? null : (sumOf(readings).stored ?? null);
+}
+
+export const NOT_TIMED: Latency = {
+  p50: null,
+  p95: null,
+  p99: null,
+  average: null,
+  jitter: null,
+  samples: 0,
+};
+
+function latencyOf({ latency, latencySum, latencySquares, samples }: Timings): Latency {
   const messages = latency.reduce((sum, count) => sum + count, 0);
-  if (messages === 0) return { p50: null, p95: null, p99: null, average: null, jitter: null, samples: 0 };
+  if (messages === 0) return NOT_TIMED;
   const average = latencySum / messages;
   return {
     p50: round(latencyAt(latency, 0.5 * messages)),

@@ -12,7 +12,14 @@ import {
   type Release,
   TROUBLES,
 } from '../../lib/telemetry/activity.js';
-import { BUCKETS, figuresOf, MINUTES_PER_PAGE, READING_NUMBERS } from '../../lib/telemetry/reading.js';
+import type { Stored } from '../../lib/telemetry/figures.js';
+import {
+  BUCKETS,
+  figuresOf,
+  MAX_MINUTES_ASKED,
+  READING_NUMBERS,
+  TIMING_NUMBERS,
+} from '../../lib/telemetry/reading.js';
 import type { HeldPublisher, SlowAgent } from '../../lib/telemetry/slow-agents.js';
 import {
   isConversation,
@@ -101,15 +108,22 @@ const slow = shape<SlowAgent>({
   moreHeld: count,
 });
 const amount: Check = (value) => Number.isFinite(value) && (value as number) >= 0;
+const amounts = (names: readonly string[], check = amount): Record<string, Check> =>
+  Object.fromEntries(names.map((name) => [name, check]));
+const latency: Check = (value) => list(amount)(value) && (value as number[]).length <= BUCKETS;
 const reading = shape({
-  ...Object.fromEntries(READING_NUMBERS.map((name) => [name, amount])),
-  latency: (value) => list(amount)(value) && (value as number[]).length <= BUCKETS,
+  ...amounts(READING_NUMBERS),
+  latency,
+  live: orNothing(shape({ ...amounts(TIMING_NUMBERS), latency })),
+  stored: orNothing(shape<Stored>({ backlog: amount, deadLetters: amount })),
 });
-const figures = Object.entries(figuresOf([])).map(([group, values]) => [
-  group,
-  shape(Object.fromEntries(Object.keys(values).map((name) => [name, orNull(amount)]))),
-]);
-const shardStats = shape({ ...Object.fromEntries(figures), shard: count, state: text });
+const figures: Record<string, Check> = Object.fromEntries(
+  Object.entries(figuresOf([])).map(([group, values]) => [
+    group,
+    shape(amounts(Object.keys(values), orNull(amount))),
+  ]),
+);
+const shardStats = shape({ ...figures, liveLatency: orNothing(figures.latency), shard: count, state: text });
 const missing = list(text);
 const tasks = list(
   shape<HeldTasks>({
@@ -203,7 +217,7 @@ const QUERIES: { readonly [Op in Query['op']]: Check } = {
   barrier: shape({}),
   tap: shape({ id: text, wanted: orNull(tapFilter), scope, replyPrefix: orNull(text) }),
   stats: shape({ window: count }),
-  history: shape({ first: count, count: (value) => count(value) && (value as number) <= MINUTES_PER_PAGE }),
+  history: shape({ first: count, count: (value) => count(value) && (value as number) <= MAX_MINUTES_ASKED }),
   grant: shape({ agentId: text, shard: count }),
   // Only a shard of the same node asks this.
   input: () => false,

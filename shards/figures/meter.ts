@@ -11,7 +11,14 @@ import {
 } from '../../lib/telemetry/block.js';
 import { C } from '../../lib/telemetry/counters.js';
 import { CELLS, upperEdge } from '../../lib/telemetry/histogram.js';
-import { addToBucket, CELLS_PER_BUCKET, emptyReading, type Reading } from '../../lib/telemetry/reading.js';
+import {
+  addToBucket,
+  CELLS_PER_BUCKET,
+  emptyReading,
+  noTimings,
+  type Reading,
+  type Timings,
+} from '../../lib/telemetry/reading.js';
 
 /** A worker is unresponsive if its event loop has not run for this long (ms). */
 const SILENCE = 3000;
@@ -38,15 +45,39 @@ function totalsOf({ counters: c, ledger }: TelemetryBlock) {
     deadLetters: LETTER_KINDS.reduce((sum, _, kind) => sum + c[C.diedNetworkTimeout + kind], 0),
     restarts: c[C.restarts],
     cpuSeconds: c[C.cpuUser] + c[C.cpuSystem],
-    samples: c[C.latencySamples],
   } satisfies Partial<Reading>;
 }
 type Totals = ReturnType<typeof totalsOf>;
 
+/** Follows one histogram of latencies. */
+class TimingMeter {
+  #samples = 0;
+  /** The cells at the last reading. Null until the worker has a sample. */
+  #cells: Float64Array | null = null;
+
+  /** Returns the timings since the last call, or null if there are none. Both arguments only grow. */
+  read(samples: number, cells: Float64Array): Timings | null {
+    const timings = { ...noTimings(), samples: samples - this.#samples };
+    this.#samples = samples;
+    if (timings.samples <= 0) return null;
+    this.#cells ??= new Float64Array(cells.length);
+    for (let cell = 0; cell < CELLS; cell++) {
+      const messages = cells[cell] - this.#cells[cell];
+      if (messages <= 0) continue;
+      const middle = (upperEdge(cell - 1) + upperEdge(cell)) / 2 / 1000;
+      timings.latencySum += messages * middle;
+      timings.latencySquares += messages * middle ** 2;
+      addToBucket(timings, Math.floor(cell / CELLS_PER_BUCKET), messages);
+    }
+    this.#cells.set(cells);
+    return timings;
+  }
+}
+
 class Meter {
   #totals: Totals | null = null;
-  /** The cells of the latency histogram at the last reading. Null until the worker has a sample. */
-  #cells: Float64Array | null = null;
+  readonly #latency = new TimingMeter();
+  readonly #liveLatency = new TimingMeter();
 
   /** Returns what the block in `buffer` has counted in the last `ms`. Null if the worker has never run. */
   read(buffer: ArrayBuffer, ms: number): Reading | null {
@@ -57,8 +88,17 @@ class Meter {
     for (const name of Object.keys(totals) as (keyof Totals)[])
       reading[name] = Math.max(0, totals[name] - (this.#totals?.[name] ?? 0));
     this.#totals = totals;
-    if (reading.samples > 0) this.#addLatencies(reading, histogramCells(buffer, 0, 'latency'));
     const { counters } = block;
+    Object.assign(
+      reading,
+      this.#latency.read(counters[C.latencySamples], histogramCells(buffer, 0, 'latency')),
+    );
+    const live = this.#liveLatency.read(
+      counters[C.liveLatencySamples],
+      histogramCells(buffer, 0, 'liveLatency'),
+    );
+    if (live !== null) reading.live = live;
+    reading.stored = { backlog: counters[C.mailboxBacklog], deadLetters: counters[C.deadLetters] };
     reading.ms = ms;
     reading.memory = counters[C.rss];
     reading.connections = counters[C.connections];
@@ -68,19 +108,6 @@ class Meter {
     reading.peakBytes = reading.publishedBytes / seconds;
     if (Date.now() - counters[C.beatAt] * 1000 > SILENCE) reading.unresponsive = ms / 1000;
     return reading;
-  }
-
-  #addLatencies(reading: Reading, cells: Float64Array): void {
-    this.#cells ??= new Float64Array(cells.length);
-    for (let cell = 0; cell < CELLS; cell++) {
-      const messages = cells[cell] - this.#cells[cell];
-      if (messages <= 0) continue;
-      const middle = (upperEdge(cell - 1) + upperEdge(cell)) / 2 / 1000;
-      reading.latencySum += messages * middle;
-      reading.latencySquares += messages * middle ** 2;
-      addToBucket(reading, Math.floor(cell / CELLS_PER_BUCKET), messages);
-    }
-    this.#cells.set(cells);
   }
 }
 

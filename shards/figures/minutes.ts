@@ -1,6 +1,7 @@
 /**
  * A node's readings of the last 24 hours, one for each minute. They lie in a ring of fixed slots, which the
- * file `figures` in the data directory mirrors. So the file never exceeds 1,440 KiB.
+ * file `figures` in the data directory mirrors. So the file never exceeds 1,440 KiB. The timings of live messages
+ * do not fit into a slot. They have a second ring with fewer numbers, and the file `figures-live`.
  *
  *   offset   size
  *        0      4   CRC-32 of the rest of the slot
@@ -20,16 +21,17 @@ import type { NodeLog } from '../../lib/telemetry/log.js';
 import {
   addToBucket,
   BUCKETS,
-  emptyReading,
   READING_NUMBERS,
   type Reading,
+  TIMING_NUMBERS,
 } from '../../lib/telemetry/reading.js';
 import { crc32 } from '../../lib/wire/checksum.js';
 
 const SLOT_BYTES = 1024;
 const MINUTE_OFFSET = 4;
 const NUMBERS_OFFSET = 8;
-const BUCKETS_OFFSET = NUMBERS_OFFSET + READING_NUMBERS.length * 8;
+
+type Entry<Name extends string> = Record<Name, number> & { latency: number[] };
 
 function positionOf(minute: number): number {
   return (minute % HISTORY_MINUTES) * SLOT_BYTES;
@@ -40,6 +42,40 @@ function checksumOf(slot: Buffer): number {
 }
 
 export class Minutes {
+  readonly #readings: Ring<(typeof READING_NUMBERS)[number]>;
+  readonly #live: Ring<(typeof TIMING_NUMBERS)[number]>;
+
+  constructor(dataDir: string | undefined, log: NodeLog) {
+    const pathOf = (name: string): string | null => (dataDir === undefined ? null : join(dataDir, name));
+    this.#readings = new Ring(READING_NUMBERS, pathOf('figures'), log);
+    this.#live = new Ring(TIMING_NUMBERS, pathOf('figures-live'), log);
+  }
+
+  /** Reads the minutes of earlier runs. Never rejects, because a node must start without them too. */
+  async load(): Promise<void> {
+    await Promise.all([this.#readings.load(), this.#live.load()]);
+  }
+
+  get(minute: number): Reading | null {
+    const reading = this.#readings.get(minute);
+    const live = this.#live.get(minute);
+    return reading === null || live === null ? reading : { ...reading, live };
+  }
+
+  set(minute: number, reading: Reading): void {
+    this.#readings.set(minute, reading);
+    if (reading.live !== undefined) this.#live.set(minute, reading.live);
+  }
+
+  /** Writes one minute to the files, after any earlier write. Never rejects. */
+  async save(minute: number): Promise<void> {
+    await Promise.all([this.#readings.save(minute), this.#live.save(minute)]);
+  }
+}
+
+class Ring<Name extends string> {
+  readonly #names: readonly Name[];
+  readonly #bucketsOffset: number;
   /** The system backs these zeros with memory only as slots are written. */
   readonly #ring = Buffer.alloc(HISTORY_MINUTES * SLOT_BYTES);
   /** Null without a data directory. */
@@ -48,12 +84,13 @@ export class Minutes {
   #saving: Promise<void> | null = null;
   #isFailing = false;
 
-  constructor(dataDir: string | undefined, log: NodeLog) {
-    this.#path = dataDir === undefined ? null : join(dataDir, 'figures');
+  constructor(names: readonly Name[], path: string | null, log: NodeLog) {
+    this.#names = names;
+    this.#bucketsOffset = NUMBERS_OFFSET + names.length * 8;
+    this.#path = path;
     this.#log = log;
   }
 
-  /** Reads the minutes of earlier runs. Never rejects, because a node must start without them too. */
   async load(): Promise<void> {
     if (this.#path === null) return;
     try {
@@ -68,33 +105,30 @@ export class Minutes {
     }
   }
 
-  get(minute: number): Reading | null {
+  get(minute: number): Entry<Name> | null {
     const slot = this.#slot(minute);
     if (slot.readUInt32LE(MINUTE_OFFSET) !== minute || slot.readUInt32LE() !== checksumOf(slot)) return null;
-    const reading = emptyReading();
-    for (const [i, name] of READING_NUMBERS.entries())
-      reading[name] = slot.readDoubleLE(NUMBERS_OFFSET + i * 8);
+    const numbers = this.#names.map((name, i) => [name, slot.readDoubleLE(NUMBERS_OFFSET + i * 8)]);
+    const entry: Entry<Name> = { ...Object.fromEntries(numbers), latency: [] };
     for (let bucket = 0; bucket < BUCKETS; bucket++) {
-      const messages = slot.readFloatLE(BUCKETS_OFFSET + bucket * 4);
-      if (messages > 0) addToBucket(reading, bucket, messages);
+      const messages = slot.readFloatLE(this.#bucketsOffset + bucket * 4);
+      if (messages > 0) addToBucket(entry, bucket, messages);
     }
-    return reading;
+    return entry;
   }
 
-  set(minute: number, reading: Reading): void {
+  set(minute: number, entry: Entry<Name>): void {
     const slot = this.#slot(minute).fill(0);
     slot.writeUInt32LE(minute, MINUTE_OFFSET);
-    for (const [i, name] of READING_NUMBERS.entries())
-      slot.writeDoubleLE(reading[name], NUMBERS_OFFSET + i * 8);
-    for (const [bucket, messages] of reading.latency.entries())
-      slot.writeFloatLE(messages, BUCKETS_OFFSET + bucket * 4);
+    for (const [i, name] of this.#names.entries()) slot.writeDoubleLE(entry[name], NUMBERS_OFFSET + i * 8);
+    for (const [bucket, messages] of entry.latency.entries())
+      slot.writeFloatLE(messages, this.#bucketsOffset + bucket * 4);
     slot.writeUInt32LE(checksumOf(slot));
   }
 
-  /** Writes one minute to the file, after any earlier write. Never rejects. */
   save(minute: number): Promise<void> {
     const path = this.#path;
-    if (path === null) return Promise.resolve();
+    if (path === null || this.#slot(minute).readUInt32LE(MINUTE_OFFSET) !== minute) return Promise.resolve();
     this.#saving = Promise.resolve(this.#saving).then(() => this.#write(path, minute));
     return this.#saving;
   }

@@ -1,9 +1,11 @@
 /** `/v1/stats` and its history, on real nodes. */
 import assert from 'node:assert/strict';
+import { once } from 'node:events';
 import { statSync, writeFileSync } from 'node:fs';
 import { join as joinPath } from 'node:path';
 import { setTimeout } from 'node:timers/promises';
 import { isDeepStrictEqual } from 'node:util';
+import { WebSocket } from 'ws';
 import type { Agent } from '../../lib/client/index.js';
 import type { Figures, Stats, StatsHistory } from '../../lib/telemetry/figures.js';
 import type { RunningNode } from '../../shards/processes/primary.js';
@@ -172,13 +174,49 @@ describe('the figures of a node', () => {
     assert.deepEqual(nodes[0].shards[3].latency, nodes[0].latency);
   });
 
-  it('count the wait in a mailbox as latency', async () => {
+  it('count the wait in a mailbox as latency, but not as live latency', async () => {
     const worker = await join(node.url, 'slow-worker');
     await worker.subscribe('chore', () => setTimeout(DELAY), { group: 'slow', prefetch: 1 });
     await Promise.all(Array.from({ length: 6 }, (_, i) => worker.publish('chore', i, { assured: true })));
     await statsWhen(node, '20s', ({ nodes: [{ shards }] }) =>
       shards.some(({ latency }) => (latency.p99 ?? 0) > 4 * DELAY),
     );
+    const chore = () => worker.publish('chore', 0, { assured: true });
+    const hasOnlyWaits = ({ cluster }: Stats): boolean =>
+      cluster.latency.samples > 0 && cluster.liveLatency.samples === 0;
+    assert.equal((await statsWhen(node, '1s', hasOnlyWaits, chore)).cluster.liveLatency.p99, null);
+  });
+
+  it('count a delayed message as backlog only once it is due', async () => {
+    const agent = await join(node.url, 'absent');
+    await (await agent.subscribe('letter', () => {}, { group: 'post' })).everywhere();
+    await agent.close();
+    const writer = await join(node.url, 'writer');
+    const { backlog } = (await statsWhen(node, '1s', ({ cluster }) => cluster.latency.samples === 0)).cluster
+      .stored!;
+    for (const delay of [3_600_000, 1500]) await writer.publish('letter', '', { assured: true, delay });
+    await statsWhen(node, '1s', ({ cluster }) => cluster.stored?.backlog === backlog + 1);
+  });
+
+  it('do not count the time for which a busy agent leaves a ping unanswered', async () => {
+    const busyFor = 2000;
+    const socket = new WebSocket(node.url, { autoPong: false });
+    const send = (operation: object): void => socket.send(JSON.stringify(operation));
+    const publish = (): void => send({ op: 'publish', topic: 'result', data: 1 });
+    try {
+      await once(socket, 'open');
+      send({ op: 'hello', agentId: 'busy' });
+      send({ op: 'subscribe', pattern: 'result' });
+      const pinged = once(socket, 'ping');
+      publish();
+      const [stamp] = await pinged;
+      await setTimeout(busyFor);
+      socket.pong(stamp);
+      await statsWhen(node, '1s', ({ cluster }) => cluster.latency.samples === 0);
+      await statsWhen(node, '1s', ({ cluster }) => (cluster.latency.p50 ?? busyFor) < busyFor / 2, publish);
+    } finally {
+      socket.terminate();
+    }
   });
 
   it('refuse a window that is no duration or out of range', async () => {
@@ -229,7 +267,7 @@ describe('the figures of a node', () => {
     assert.deepEqual([series.deadLetters, series.restarts].map(total), [1, 1]);
     assert.ok(total(series.errors) >= 4);
     assert.ok(total(series.unresponsive) > 0 && total(series.messagesPerSecond) > 0);
-    assert.ok(series.p99.some((p99) => p99 !== null && p99 > 0));
+    for (const column of [series.p99, series.liveP99]) assert.ok(total(column) > 0);
     assert.ok(statSync(joinPath(dataDir, 'figures')).size <= 1440 * 1024);
   });
 });
@@ -312,6 +350,7 @@ describe('the figures of a cluster', () => {
     assert.ok(nodes[0].latency.p50! > 0.9 * DELAY, JSON.stringify(nodes[0].latency));
     // An average of the two nodes' percentiles would be about half of this.
     assert.ok(cluster.latency.p99! > 0.9 * DELAY);
+    assert.deepEqual(cluster.liveLatency, cluster.latency);
     assert.equal(cluster.latency.samples, nodes[0].latency.samples + nodes[1].latency.samples);
     assert.equal(cluster.throughput.messagesPerSecond, nodes[1].throughput.messagesPerSecond);
   });
@@ -328,6 +367,14 @@ describe('the figures of a cluster', () => {
     });
   });
 
+  it('count the backlog and the dead letters once, although two nodes store each task', async () => {
+    const writer = await join(a.url, 'writer');
+    for (let i = 0; i < 7; i++) await writer.publish('job', i, { assured: true });
+    await statsWhen(b, '1s', ({ cluster }) =>
+      isDeepStrictEqual(cluster.stored, { backlog: 7, deadLetters: 1 }),
+    );
+  });
+
   it('have a history of the cluster, and one of each node', async () => {
     const [all, own, other] = await Promise.all(
       ['', 'node-b', 'node-a'].map((name) =>
@@ -338,7 +385,7 @@ describe('the figures of a cluster', () => {
     assert.ok(all.series.nodes.includes(2));
     assert.equal(total(own.series.messagesPerSecond), 0);
     for (const { series } of [all, other]) assert.ok(total(series.messagesPerSecond) > 0);
-    assert.ok(all.series.p99.some((p99) => p99 !== null && p99 > 0.9 * DELAY));
+    assert.ok(all.series.liveP99.some((p99) => p99 !== null && p99 > 0.9 * DELAY));
   });
 
   it('name a node that is down as missing', async () => {
@@ -354,6 +401,8 @@ describe('the figures of a cluster', () => {
     await until('a dead node', async () => (await b.stateOf('node-a')) === 'dead');
     for (const path of ['activity', 'agents?slow=true', 'route/news', 'mailboxes', 'dead-letters'])
       assert.deepEqual((await get<Stats>(b, `/v1/${path}`)).missing, ['node-a'], path);
+    // This node has the mailbox now, be it the original or the copy.
+    await statsWhen(b, '1s', ({ cluster }) => cluster.stored?.backlog === 7);
     const command = new Command(['cluster'], b.url);
     assert.equal(await command.exit(), 0);
     assert.match(command.out, /^node-a +dead +\S+ \S+ +(-|[\d.]+ m?s) +- /m);

@@ -11,7 +11,13 @@ import {
   type Stats,
   type StatsHistory,
 } from '../../../lib/telemetry/figures.js';
-import { figuresOf, MINUTES_PER_PAGE, type Reading } from '../../../lib/telemetry/reading.js';
+import {
+  figuresOf,
+  MINUTES_PER_PAGE,
+  NOT_TIMED,
+  type Reading,
+  storedOf,
+} from '../../../lib/telemetry/reading.js';
 import { expectAnswer, mergeAnswers } from '../../admin/answers.js';
 import type { Answer, Query } from '../../control/query.js';
 import type { ConnectionContext } from '../context.js';
@@ -27,14 +33,16 @@ export async function stats({ query }: HttpCall, { context }: HttpApi): Promise<
   if (!(window >= MIN_WINDOW && window <= MAX_WINDOW))
     throw badWindow('from 1s to 1h, such as 5s or 1m. /v1/stats/history covers 24h');
   const { nodes, missing } = expectAnswer(await ask(context, null, { op: 'stats', window }), 'stats');
+  const readings = nodes.map(({ reading }) => reading);
   return {
     window,
-    cluster: figuresOf(nodes.map(({ reading }) => reading)),
+    cluster: { ...figuresOf(readings), stored: storedOf(readings) },
     nodes: nodes.map(({ node, reading, shards }) => ({
       node,
       covered: Math.round(reading.ms),
       ...figuresOf([reading]),
-      shards,
+      stored: storedOf([reading]),
+      shards: shards.map((shard) => ({ ...shard, liveLatency: shard.liveLatency ?? NOT_TIMED })),
     })),
     missing,
   };
@@ -90,9 +98,18 @@ async function ask(
 }
 
 function minuteOf(readings: readonly Reading[]): MinuteFigures {
-  const { latency, throughput, reliability, resource } = figuresOf(readings);
+  const { latency, liveLatency, throughput, reliability, resource } = figuresOf(readings);
   const unresponsive = Math.round(readings.reduce((sum, reading) => sum + reading.unresponsive, 0));
-  return { ...latency, ...throughput, ...reliability, ...resource, nodes: readings.length, unresponsive };
+  const live = { liveP50: liveLatency.p50, liveP95: liveLatency.p95, liveP99: liveLatency.p99 };
+  return {
+    ...latency,
+    ...live,
+    ...throughput,
+    ...reliability,
+    ...resource,
+    nodes: readings.length,
+    unresponsive,
+  };
 }
 
 const COLUMNS = Object.keys(minuteOf([])) as (keyof MinuteFigures)[];

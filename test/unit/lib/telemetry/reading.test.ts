@@ -7,6 +7,7 @@ import {
   MINUTES_PER_PAGE,
   READING_NUMBERS,
   type Reading,
+  storedOf,
 } from '../../../../lib/telemetry/reading.js';
 
 function reading(values: Partial<Reading>): Reading {
@@ -17,6 +18,11 @@ describe('the figures of readings', () => {
   it('add up the rates of nodes that ran for different times', () => {
     const { throughput } = figuresOf([reading({ published: 100 }), reading({ published: 100, ms: 4000 })]);
     assert.equal(throughput.messagesPerSecond, 125);
+  });
+
+  it('add up what nodes store, unless one of them does not report it', () => {
+    const [a, b] = [1, 10].map((backlog) => reading({ stored: { backlog, deadLetters: 2 } }));
+    assert.deepEqual([storedOf([a, b]), storedOf([a, reading({})])], [{ backlog: 11, deadLetters: 4 }, null]);
   });
 
   const cases: [string, Partial<Reading>, number][] = [
@@ -36,7 +42,10 @@ describe('the figures of readings', () => {
 
   it('fit a page of the fullest minutes into one record of a link', () => {
     const numbers = Object.fromEntries(READING_NUMBERS.map((name) => [name, Math.PI * 1e30]));
-    const minute = JSON.stringify({ ...numbers, latency: Array(BUCKETS).fill(1e10) });
+    // These are 28 million deliveries a second, in the spread that takes the most digits.
+    const latency = Array(BUCKETS).fill(1e7);
+    const live = { samples: 1e6, latencySum: Math.PI * 1e30, latencySquares: Math.PI * 1e30, latency };
+    const minute = JSON.stringify({ ...numbers, latency, live });
     assert.ok(minute.length * MINUTES_PER_PAGE < MAX_RECORD - 4096);
   });
 });

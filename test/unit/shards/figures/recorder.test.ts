@@ -1,5 +1,5 @@
 import assert from 'node:assert/strict';
-import { mkdirSync, readFileSync, writeFileSync } from 'node:fs';
+import { mkdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { mock } from 'node:test';
 import { attachBlock, TELEMETRY_BYTES, type TelemetryBlock } from '../../../../lib/telemetry/block.js';
@@ -133,6 +133,20 @@ describe('the file of minutes', () => {
       [0, 1, 2].map((i) => loaded.get(FIRST_MINUTE + i)),
       [null, reading, null],
     );
+  });
+
+  it('keeps the timings of live messages in a file of their own, which may be missing', async () => {
+    const dir = tempDir('figures');
+    const minutes = new Minutes(dir, log);
+    const withLive = { ...reading, live: { samples: 2, latencySum: 3, latencySquares: 5, latency: [0, 3] } };
+    minutes.set(FIRST_MINUTE, withLive);
+    await minutes.save(FIRST_MINUTE);
+    for (const expected of [withLive, reading]) {
+      const loaded = new Minutes(dir, log);
+      await loaded.load();
+      assert.deepEqual(loaded.get(FIRST_MINUTE), expected);
+      rmSync(join(dir, 'figures-live'), { force: true });
+    }
   });
 
   it('never shows a minute of the day before', () => {
