@@ -74,9 +74,27 @@ export function exactly(count: number): string {
   return String(count).replace(/\B(?=(\d{3})+$)/g, ',');
 }
 
+/** `12,345`, or `12,345 + ?` if it lacks the share of a shard or node that did not answer. */
+export function showTotal(count: Figure, missing: readonly string[]): string {
+  if (!isKnown(count)) return '-';
+  return missing.length === 0 ? exactly(count) : `${exactly(count)} + ?`;
+}
+
 /** `1 task`, `1,200 tasks` */
 export function counted(count: number, noun: string, plural = `${noun}s`): string {
   return `${exactly(count)} ${count === 1 ? noun : plural}`;
+}
+
+/** Takes the `nodes` and the `missing` of the figures: `3`, `2 of 3`, or `1 of ?` while the others are not known. */
+export function showAnswering({
+  nodes,
+  missing,
+}: {
+  nodes: readonly unknown[];
+  missing: readonly string[];
+}): string {
+  if (missing.length === 0) return String(nodes.length);
+  return `${nodes.length} of ${missing.includes('*') ? '?' : nodes.length + missing.length}`;
 }
 
 /** Takes the `missing` of an answer: `shard 2@node-a, node node-b`. The names are users' text. */

@@ -89,6 +89,23 @@ describe('the dashboard of a cluster with tokens', function () {
     return agent;
   }
 
+  const figure = (tab: Tab, name: string) => tab.page.locator('.figures > div').filter({ hasText: name });
+
+  it('shows the nodes, the backlog and the dead letters on its first page', async () => {
+    await kill(['first.a', 'first.b']);
+    await closeAgents();
+    const writer = await joinWith(node, 'writer');
+    for (let i = 0; i < 3; i++) await writer.publish('first.c', i, { assured: true });
+    const tab = await visit('');
+    await tab.sees(/^2$/, figure(tab, 'Nodes'));
+    await tab.sees(/^3$/, figure(tab, 'Backlog'));
+    await figure(tab, 'Dead letters').getByRole('link', { name: '2', exact: true }).click();
+    await untilCount(tab.rows('Dead letters'), 2);
+    await writer.subscribe('first.*', () => {}, { group: 'first' });
+    await tab.go('Agents');
+    await tab.sees(/^0$/, figure(tab, 'Backlog'));
+  });
+
   it('asks for a token, keeps it for one tab, and puts it into no address', async () => {
     const tab = await open(address);
     await tab.sees('This broker needs a token.');
@@ -522,6 +539,12 @@ describe('the dashboard of a cluster with tokens', function () {
     await tab.picture('cluster');
     await nodes[1].kill();
     await tab.sees('No answer from node node-b');
+    await tab.sees('dead', tab.rows('Cluster', 'node-b'));
+    await tab.go('Agents');
+    await tab.sees('No answer from node node-b', tab.page.getByRole('alert'));
+    await tab.sees('1 of 2', figure(tab, 'Nodes'));
+    for (const name of ['Stuck', 'Backlog', 'Dead letters']) await tab.sees(/^\d+ \+ \?$/, figure(tab, name));
+    await tab.picture('dead-node');
     await node.kill();
     await tab.go('Charts');
     await tab.sees('The broker does not answer.');

@@ -64,7 +64,7 @@ describe('flowbus top', function () {
     ticking = setInterval(() => boss.publish('tick', 'now'), 20);
     await until('all the trouble', async () => {
       const { activity, deadLetters, stats } = await snapshot({ admin: 'read' });
-      const isTimed = stats?.cluster.latency.p99 !== null;
+      const isTimed = stats?.cluster.liveLatency.p99 !== null;
       return activity?.agents[0].trouble === 'task' && deadLetters?.letters.length === 1 && isTimed;
     });
   });
@@ -82,6 +82,7 @@ describe('flowbus top', function () {
       /^flowbus {2}1 stuck {2}2 ok .* q quits$/m,
       /^in [\d.]+\/s .* out [\d.]+\/s /m,
       /^latency P50 [\d.]+ m?s .* P99 [\d.]+ m?s /m,
+      /^backlog 3 {2}dead letters 1$/m,
       /^messages +·+[▁-█]+ +[\d.]+\/s +·+[▁-█]+ /m,
       /^AGENT .*\n翻訳者-7 +stuck +3 tasks .*\n {2}has held 1 task of group:crew:red\.translate for \d+ s\nboss +ok /m,
       /^group:crew:red\.translate +stuck consumer +2 .*\ngroup:printers:blue\.print +no consumer +1 /m,
@@ -233,5 +234,12 @@ describe('flowbus top on two nodes without a data directory', function () {
     );
     await a.kill();
     await terminal.shows(/^No answer from node node-a$/m, /^node-a +no answer .*\nnode-b +1\/1 active /m);
+    await until('a dead node', async () => (await b.stateOf('node-a')) === 'dead');
+    await closeAgents();
+    await terminal.shows(
+      /^flowbus {2}1 of 2 nodes /,
+      /^backlog 0 \+ \? {2}dead letters 0 \+ \?$/m,
+      /^No agent is connected, but nothing is known of node node-a$/m,
+    );
   });
 });

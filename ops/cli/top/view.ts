@@ -8,8 +8,9 @@ import {
   describeTrouble,
   describeWaiting,
 } from '../../../lib/telemetry/activity.js';
-import { type Figures, MINUTE } from '../../../lib/telemetry/figures.js';
+import { type Figures, type Latency, MINUTE } from '../../../lib/telemetry/figures.js';
 import {
+  showAnswering,
   showByteRate,
   showBytes,
   showCount,
@@ -17,6 +18,7 @@ import {
   showMissing,
   showPercent,
   showRate,
+  showTotal,
 } from '../../../lib/telemetry/format.js';
 import type { JudgedMailbox } from '../../../lib/telemetry/mailbox-state.js';
 import { timeOf } from '../cluster-query.js';
@@ -98,9 +100,10 @@ class View {
   }
 
   status(): Block {
-    const { at, activity } = this.#snapshot;
+    const { at, activity, stats } = this.#snapshot;
     const pieces = [this.#in('bold', 'flowbus')];
     if (this.#scene.failure) pieces.push(this.#in('red', 'OUT OF DATE'));
+    if (stats?.missing.length) pieces.push(this.#in('red', `${showAnswering(stats)} nodes`));
     for (const state of ACTIVITY_STATES) {
       const count = activity?.totals[state];
       if (count) pieces.push(this.#state(state, `${count} ${state}`));
@@ -112,7 +115,7 @@ class View {
 
   /** Says what the screen lacks, so that an empty table is not taken for good news. */
   notices(): Block[] {
-    const { refused, stats, activity, mailboxes, deadLetters } = this.#snapshot;
+    const { refused, stats, history, activity, mailboxes, deadLetters } = this.#snapshot;
     const byReason = new Map<string, string[]>();
     for (const [part, name] of Object.entries(PART_NAMES)) {
       const code = refused[part as Part]?.code;
@@ -121,7 +124,9 @@ class View {
       byReason.set(reason, [...(byReason.get(reason) ?? []), name]);
     }
     const texts = [...byReason].map(([reason, names]) => `${reason}: ${names.join(', ')}`);
-    const missing = new Set([stats, activity, mailboxes, deadLetters].flatMap((part) => part?.missing ?? []));
+    const missing = new Set(
+      [stats, history, activity, mailboxes, deadLetters].flatMap((part) => part?.missing ?? []),
+    );
     if (missing.size > 0) texts.push(`No answer from ${showMissing(missing)}`);
     if (mailboxes?.complete === false)
       texts.push(`Only the first ${mailboxes.checked} mailboxes are checked`);
@@ -131,7 +136,10 @@ class View {
 
   figures(): Block[] {
     if (this.#snapshot.stats === null) return [];
-    const { throughput, latency, reliability } = this.#snapshot.stats.cluster;
+    const { cluster, missing } = this.#snapshot.stats;
+    const { throughput, reliability, stored } = cluster;
+    const latency = latencyOf(cluster);
+    const letters = `dead letters ${showTotal(stored?.deadLetters, missing)}`;
     return [
       line(
         RANK.figures,
@@ -147,6 +155,11 @@ class View {
         `P95 ${showDuration(latency.p95)}`,
         `P99 ${showDuration(latency.p99)}`,
         `jitter ${showDuration(latency.jitter)}`,
+      ),
+      line(
+        RANK.figures,
+        `backlog ${showTotal(stored?.backlog, missing)}`,
+        stored?.deadLetters ? this.#in('red', letters) : letters,
       ),
     ];
   }
@@ -166,8 +179,8 @@ class View {
     const p99 = {
       name: 'P99',
       show: showDuration,
-      updates: trend?.map((figures) => figures?.latency.p99),
-      minutes: series.p99,
+      updates: trend?.map((figures) => figures && latencyOf(figures).p99),
+      minutes: series.liveP99 ?? series.p99,
     };
     const chart = (source: 'updates' | 'minutes', step: number): Column<typeof p99>[] => [
       { head: `LAST ${showDuration(bars * step)}`, cell: (row) => sparkline(row[source]!, bars) },
@@ -184,7 +197,8 @@ class View {
   agents(): Block[] {
     const { activity } = this.#snapshot;
     if (activity === null) return this.#directory();
-    if (activity.agents.length === 0) return this.#nothing(RANK.otherAgents, 'No agent is connected');
+    if (activity.agents.length === 0)
+      return this.#nothing(RANK.otherAgents, 'No agent is connected', activity.missing);
     const agents = this.#table<AgentActivity>({
       columns: [
         { head: 'AGENT', cell: ({ agentId }) => agentId },
@@ -233,7 +247,8 @@ class View {
     if (refused.mailboxes?.code === 'NO_JOURNAL')
       return this.#nothing(RANK.mailboxes, 'No mailboxes or dead letters: the broker has no --data-dir');
     if (mailboxes === null) return [];
-    if (mailboxes.inTrouble.length === 0) return this.#nothing(RANK.mailboxes, 'No mailbox is in trouble');
+    if (mailboxes.inTrouble.length === 0)
+      return this.#nothing(RANK.mailboxes, 'No mailbox is in trouble', mailboxes.missing);
     const troubled = this.#table<JudgedMailbox>({
       columns: [
         { head: 'MAILBOX', cell: ({ name }) => name },
@@ -259,6 +274,7 @@ class View {
       return this.#nothing(
         RANK.letters,
         deadLetters.cursor === null ? 'No dead letters' : 'No recent dead letters',
+        deadLetters.missing,
       );
     const newest = this.#table<LetterSummary>({
       columns: [
@@ -289,14 +305,19 @@ class View {
       stats.nodes.flatMap(({ node, shards }) =>
         shards
           .filter((one) => one.state === wanted)
-          .map((figures) => ({ name: `${node}/${figures.shard}`, state, figures })),
+          // A shard that does not run counts nothing, which is not the same as having nothing to do.
+          .map((one) => ({
+            name: `${node}/${one.shard}`,
+            state,
+            ...(wanted !== 'unresponsive' && { figures: one }),
+          })),
       );
     const listed = this.#table<NodeRow>({
       columns: [
         { head: 'NODE/SHARD', cell: ({ name }) => name },
         { head: 'STATE', cell: ({ state }) => state },
         number('IN', ({ figures }) => showRate(figures?.throughput.messagesPerSecond)),
-        number('P99', ({ figures }) => showDuration(figures?.latency.p99)),
+        number('P99', ({ figures }) => showDuration(figures && latencyOf(figures).p99)),
         number('CPU', ({ figures }) => showPercent(figures?.resource.cpuUtilization)),
         number('MEMORY', ({ figures }) => showBytes(figures?.resource.memoryUsage)),
         number('CONNECTIONS', ({ figures }) => showCount(figures?.resource.connectionCount)),
@@ -319,8 +340,9 @@ class View {
     return table({ ...content, paintHead: (text) => this.#colours.bold(text) });
   }
 
-  #nothing(rank: number, text: string): Block[] {
-    return [line(rank, this.#in('dim', text))];
+  #nothing(rank: number, text: string, missing: readonly string[] = []): Block[] {
+    const unknown = missing.length === 0 ? '' : `, but nothing is known of ${showMissing(missing)}`;
+    return [line(rank, this.#in('dim', text + unknown))];
   }
 
   #state(state: AgentActivity['state'], text: string = state): Text {
@@ -331,6 +353,11 @@ class View {
   #in(colour: keyof Colours, text: string): Text {
     return { text, paint: (safe) => this.#colours[colour](safe) };
   }
+}
+
+/** An older broker has only the latency that includes the wait in mailboxes. */
+function latencyOf({ liveLatency, latency }: Figures): Latency {
+  return liveLatency ?? latency;
 }
 
 function number<Row>(head: string, cell: (row: Row) => Text): Column<Row> {

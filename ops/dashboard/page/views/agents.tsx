@@ -8,17 +8,10 @@ import {
   describeTrouble,
   describeWaiting,
 } from '../../../../lib/telemetry/activity.js';
-import type { Stats } from '../../../../lib/telemetry/figures.js';
-import {
-  counted,
-  exactly,
-  showCount,
-  showDuration,
-  showPercent,
-  showRate,
-} from '../../../../lib/telemetry/format.js';
+import { counted, exactly, showCount, showDuration, showRate } from '../../../../lib/telemetry/format.js';
 import { ask } from '../api.js';
 import { linkTo, usePoll, useSettled } from '../hooks.js';
+import { Overview } from '../overview.js';
 import { usePageState } from '../page-state.js';
 import { Badge, Dialog, Facts, Loaded, Note, Opener, Panel, Search, type Tone } from '../parts.js';
 import { HeldWork } from '../release.js';
@@ -60,22 +53,6 @@ function withRates(page: ActivityPage, last: Snapshot | null): Snapshot {
     return { ...agent, inRate: rateOf('received'), outRate: rateOf('sent') };
   });
   return { ...page, agents, at };
-}
-
-function Overview({ totals }: { totals?: ActivityPage['totals'] }) {
-  const { data, error } = usePoll((signal) => ask<Stats>('stats', { window: '10s' }, { signal }), INTERVAL);
-  const figures = error ? undefined : data?.cluster;
-  const countOf = (state: ActivityState) =>
-    totals ? <span class={totals[state] > 0 ? TONES[state] : undefined}>{exactly(totals[state])}</span> : '-';
-  const facts = {
-    Agents: totals ? exactly(Object.values(totals).reduce((sum, count) => sum + count)) : '-',
-    Stuck: countOf('stuck'),
-    Slow: countOf('slow'),
-    Messages: showRate(figures?.throughput.messagesPerSecond),
-    'Latency P99': showDuration(figures?.latency.p99),
-    Errors: showPercent(figures?.reliability.errorRate),
-  };
-  return <Facts class="figures" facts={facts} />;
 }
 
 function TroubleCard({ agent }: { agent: Agent }) {
@@ -213,7 +190,7 @@ export function Agents() {
 
   return (
     <>
-      <Overview totals={polled.error ? undefined : polled.data?.totals} />
+      <Overview activity={polled.error ? undefined : polled.data} />
       {troubled.length > 0 && (
         <section class={polled.error ? 'cards stale' : 'cards'} aria-label="Agents in trouble">
           {troubled.slice(0, MAX_CARDS).map((agent) => (
@@ -226,13 +203,13 @@ export function Agents() {
         tools={<Search label="Search by id, type or node" value={text} onChange={setText} />}
       >
         <Loaded polled={polled}>
-          {({ matched }) => (
+          {({ matched, missing }) => (
             <>
               <Table
                 columns={columnsOf(open)}
                 rows={agents}
                 keyOf={({ agentId }) => agentId}
-                empty={search ? 'No agent matches.' : 'No agent is connected.'}
+                empty={`No agent ${search ? 'matches' : 'is connected'}${missing.length > 0 ? ' on the shards that answered' : ''}.`}
               />
               {matched > agents.length && (
                 <Note>

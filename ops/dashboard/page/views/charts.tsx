@@ -32,7 +32,12 @@ const PLOTS: readonly Plot[] = [
     show: showRate,
     floor: 1,
   },
-  { title: 'Latency', lines: { p50: 'P50', p95: 'P95', p99: 'P99' }, show: showDuration, floor: 0.1 },
+  {
+    title: 'Live latency',
+    lines: { liveP50: 'P50', liveP95: 'P95', liveP99: 'P99' },
+    show: showDuration,
+    floor: 0.1,
+  },
   {
     title: 'Failures a minute',
     lines: { errors: 'Errors', deadLetters: 'Dead letters', restarts: 'Restarts' },
@@ -124,7 +129,7 @@ export function Charts() {
   const polled = usePoll(
     async (signal) => {
       const history = await ask<StatsHistory>('stats/history', { window: WINDOWS[period], node }, { signal });
-      if (node === '') setNodes(history.nodes);
+      if (node === '') setNodes([...history.nodes, ...history.missing.filter((name) => name !== '*')]);
       return history;
     },
     INTERVAL,

@@ -40,7 +40,7 @@ interface Row extends Figures {
 const figure = (title: string, show: (row: Figures) => string, look = 'number minor'): Column<Row> => ({
   title,
   class: look,
-  cell: (row) => (row.state === 'sleeping' ? '' : show(row)),
+  cell: (row) => (row.state === 'sleeping' ? '' : row.state === 'unresponsive' ? '-' : show(row)),
 });
 
 const SHARD_COLUMNS: readonly Column<Row>[] = [
@@ -50,8 +50,8 @@ const SHARD_COLUMNS: readonly Column<Row>[] = [
   figure('Messages', ({ throughput }) => showRate(throughput.messagesPerSecond), 'number'),
   figure('Peak', ({ throughput }) => showRate(throughput.peakThroughput)),
   figure('Network', ({ resource }) => showByteRate(resource.networkUtilization)),
-  figure('P50', ({ latency }) => showDuration(latency.p50)),
-  figure('P99', ({ latency }) => showDuration(latency.p99)),
+  figure('Live P50', ({ liveLatency }) => showDuration(liveLatency.p50)),
+  figure('Live P99', ({ liveLatency }) => showDuration(liveLatency.p99)),
   figure('Errors', ({ reliability }) => showPercent(reliability.errorRate)),
   figure('CPU', ({ resource }) => showPercent(resource.cpuUtilization), 'number'),
   figure('Memory', ({ resource }) => showBytes(resource.memoryUsage)),
@@ -66,7 +66,11 @@ const NODE_COLUMNS: readonly Column<ClusterNode>[] = [
     ),
   },
   { title: 'For', class: 'number minor', cell: ({ since }) => showAge(since) },
-  { title: 'Agents', class: 'number', cell: ({ agents }) => exactly(agents) },
+  {
+    title: 'Agents',
+    class: 'number',
+    cell: ({ state, agents }) => (state === 'dead' || state === 'joining' ? '-' : exactly(agents)),
+  },
   { title: 'Mailboxes', class: 'number minor', cell: ({ mailboxes }) => mailboxes ?? '-' },
   { title: 'Without a copy', class: 'number minor', cell: ({ uncopied }) => uncopied || '-' },
   { title: 'Round trip', class: 'number minor', cell: ({ roundTrip }) => showDuration(roundTrip) },

@@ -1,0 +1,57 @@
+/** The figures on top of the first page. They say at one glance whether the cluster is well. */
+import type { ActivityPage } from '../../../lib/telemetry/activity.js';
+import type { Stats } from '../../../lib/telemetry/figures.js';
+import {
+  showAnswering,
+  showDuration,
+  showMissing,
+  showPercent,
+  showRate,
+  showTotal,
+} from '../../../lib/telemetry/format.js';
+import { ask } from './api.js';
+import { linkTo, usePoll } from './hooks.js';
+import { Facts, type Tone } from './parts.js';
+
+const INTERVAL = 2000;
+
+export function Overview({ activity }: { activity?: ActivityPage }) {
+  const { data, error } = usePoll((signal) => ask<Stats>('stats', { window: '10s' }, { signal }), INTERVAL);
+  const stats = error ? undefined : data;
+  const missing = stats?.missing ?? [];
+  const { throughput, liveLatency, reliability, stored } = stats?.cluster ?? {};
+  const agents = (count: number | undefined, tone?: Tone) => (
+    <span class={count ? tone : undefined}>{showTotal(count, activity?.missing ?? [])}</span>
+  );
+  const link = (view: string, text: string, isBad = false) => (
+    <a href={linkTo(view)} class={isBad ? 'bad' : undefined}>
+      {text}
+    </a>
+  );
+  const facts = {
+    Nodes: link('nodes', stats ? showAnswering(stats) : '-', missing.length > 0),
+    Agents: agents(activity && Object.values(activity.totals).reduce((sum, count) => sum + count)),
+    Stuck: agents(activity?.totals.stuck, 'bad'),
+    Slow: agents(activity?.totals.slow, 'warn'),
+    Backlog: link('mailboxes', showTotal(stored?.backlog, missing)),
+    'Dead letters': link(
+      'dead-letters',
+      showTotal(stored?.deadLetters, missing),
+      Boolean(stored?.deadLetters),
+    ),
+    Messages: showRate(throughput?.messagesPerSecond),
+    'Live P99': showDuration(liveLatency?.p99),
+    Errors: showPercent(reliability?.errorRate),
+  };
+  return (
+    <>
+      {missing.length > 0 && (
+        <p class="problem" role="alert">
+          No answer from {showMissing(missing)}. The agents, mailboxes and dead letters there are missing on
+          this page.
+        </p>
+      )}
+      <Facts class="figures" facts={facts} />
+    </>
+  );
+}
