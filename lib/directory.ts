@@ -38,6 +38,11 @@ export interface AgentRecord extends PublicAgentRecord {
   readonly epoch: number;
   /** The sender number on its node. */
   readonly sender: number;
+  /**
+   * When the session began, on its node's monotonic clock (ms). Only that node knows it. It is absent if the agent
+   * had a session before, because such an agent may still answer earlier requests.
+   */
+  readonly startedAt?: number;
 }
 
 /** The part of a record that may be shown to agents. */

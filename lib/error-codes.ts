@@ -240,6 +240,10 @@ export const ERRORS = {
     'Retry if the work is safe to repeat, or allow a longer timeout.',
     504,
   ),
+  ABORTED: client.permanent(
+    'The signal of a request has fired.',
+    "Read the signal's reason in the error's cause.",
+  ),
   CLOSED: client.permanent('The agent was closed.', 'Connect a new agent.'),
   BUFFER_FULL: client.retriable(
     'The buffer for outgoing messages is full.',

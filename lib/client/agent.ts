@@ -18,6 +18,7 @@ import type { Handler, Message } from './message.js';
 import {
   ASSURED_OPTIONS,
   type AssuredOptions,
+  type AttemptOptions,
   checkLive,
   extensionsOf,
   PUBLISH_OPTIONS,
@@ -32,6 +33,7 @@ import {
 import { type ConnectOptions, checkOptions, checkUrls } from './options.js';
 import type { Payload } from './payload.js';
 import type { AgentUpdate } from './profile.js';
+import { checkSignal } from './requests/aborting.js';
 import { ByCapability, type Reached } from './requests/by-capability.js';
 import type { AgentFilter, AgentKind, AgentRecord, CapabilityTarget } from './requests/directory.js';
 import type { Stored } from './requests/requests.js';
@@ -288,7 +290,10 @@ export class Agent {
    * - TIMEOUT: no reply came within `timeout` (default 5 s).
    * - HANDLER_FAILED: the other agent's listener threw. The error includes its message.
    * - DISCONNECTED: the connection broke or the other agent left. The request may have been served.
+   * - ABORTED: `signal` has fired.
    * - LIMIT_REACHED: 65,536 requests are already pending.
+   *
+   * With `retry`, the request goes again after UNKNOWN_AGENT and DISCONNECTED.
    *
    * @example
    * const reply = await agent.request('translator', { text: 'hello' });
@@ -301,9 +306,11 @@ export class Agent {
     this.session.checkOpen();
     checkCallOptions(options, REQUEST_OPTIONS);
     const timeout = timeoutOf(options);
-    const { stragglers } = this.session;
-    if (!stragglers.areExpected) return this.requestOnce(target, payload, options, timeout);
-    return stragglers.retry((...request) => this.requestOnce(target, ...request), payload, options, timeout);
+    if (options.signal !== undefined) checkSignal(options.signal);
+    const { retries } = this.session;
+    if (options.retry === undefined && !retries.expectsStragglers)
+      return this.requestOnce(target, payload, options, timeout);
+    return retries.run((...request) => this.requestOnce(target, ...request), payload, options, timeout);
   }
 
   /**
@@ -497,16 +504,16 @@ export class Agent {
   private requestOnce(
     target: string | CapabilityTarget,
     payload: Payload,
-    options: RequestOptions,
+    options: AttemptOptions,
     timeout: number,
   ): Promise<Message> {
     if (typeof target === 'string') return this.ask(target, payload, options, timeout);
     return this.byCapability.request(capabilityOf(target), payload, options, timeout);
   }
 
-  private ask(agentId: string, payload: Payload, options: RequestOptions, timeout: number): Promise<Message> {
+  private ask(agentId: string, payload: Payload, options: AttemptOptions, timeout: number): Promise<Message> {
     const { outbox, topics, requests, dispatch, replyAddress } = this.session;
-    const { key, reply } = requests.openRequest(agentId, timeout);
+    const { key, reply } = requests.openRequest(agentId, timeout, options.signal);
     this.session.watch.start();
     try {
       const extensions: OutgoingExtensions = {

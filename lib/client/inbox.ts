@@ -10,6 +10,7 @@ import { type ErrorCode, FlowbusError } from '../errors.js';
 import { agentAddress } from '../topics/topic.js';
 import { BatchReader, Step } from '../wire/batch.js';
 import { batchChecksumHolds, endOfIntact, forgetBatch, skipIntact } from '../wire/batch-checksum.js';
+import { isCancelAddress } from '../wire/cancel.js';
 import { DeliveryReader } from '../wire/delivery.js';
 import { Extensions } from '../wire/extensions.js';
 import { Flag, FrameType, OFFSET_TOTAL, readU32 } from '../wire/frame.js';
@@ -73,6 +74,7 @@ export class Inbox {
     this.origin = {
       reply: (message, payload, options) => session.replies.reply(message, payload, options),
       trustedFor: session.keyring.trustedFor,
+      watch: (message, controller) => session.abandoned.watch(message, controller),
     };
     this.clock = new SteadyClock();
     this.heardAt = 0;
@@ -186,8 +188,9 @@ export class Inbox {
       return;
     }
     const message = new Message(bytes, start, end, topic, sender, this.origin);
-    if (topic.kind === RouteKind.reply) this.session.requests.settle(message);
-    else this.deliverRun(reader, message, topic, sender);
+    if (topic.kind !== RouteKind.reply) this.deliverRun(reader, message, topic, sender);
+    else if (isCancelAddress(topic.text)) this.session.abandoned.heard(message);
+    else this.session.requests.settle(message);
   }
 
   /** Delivers `first` and the alike frames behind it. They share its checks, which saves a third of their cost. */

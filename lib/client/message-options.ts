@@ -67,10 +67,20 @@ export interface PublishOptions extends AssuredOptions {
 export interface RequestOptions extends SendOptions {
   /**
    * How long to wait for the reply, 1 to 86,400,000 ms. Default 5000. It is also the time to live, unless you
-   * set `ttl`.
+   * set `ttl`. With `retry`, it limits all attempts together.
    */
   timeout?: number | undefined;
+  /** Gives the request up. It then rejects with ABORTED, and `msg.signal` aborts in its handler. */
+  signal?: AbortSignal | undefined;
+  /**
+   * Sends the request again when its agent is away or leaves without a reply, or when the connection breaks. So
+   * the work may run twice. The defaults are no limit of attempts, a `base` of 100 ms and a `cap` of 2 s.
+   */
+  retry?: boolean | Retry | undefined;
 }
+
+/** The options of one attempt at a request. */
+export type AttemptOptions = Omit<RequestOptions, 'retry'>;
 
 const SEND_OPTIONS: readonly (keyof SendOptions)[] = ['priority', 'ttl', 'key', 'headers', 'traceparent'];
 export const ASSURED_OPTIONS: readonly (keyof AssuredOptions)[] = [
@@ -90,7 +100,12 @@ export const PUBLISH_OPTIONS: readonly (keyof PublishOptions)[] = [
 export const TO_ALL_OPTIONS: readonly string[] = [...SEND_OPTIONS, 'all'];
 /** Options that need a mailbox. */
 const MAILBOX_ONLY = ['delay', 'retry'] as const;
-export const REQUEST_OPTIONS: readonly (keyof RequestOptions)[] = [...SEND_OPTIONS, 'timeout'];
+export const REQUEST_OPTIONS: readonly (keyof RequestOptions)[] = [
+  ...SEND_OPTIONS,
+  'timeout',
+  'signal',
+  'retry',
+];
 
 const DEFAULT_TIMEOUT = 5000;
 const MAX_TIMEOUT = 86_400_000;

@@ -65,6 +65,8 @@ export interface MessageData {
 export interface MessageOrigin {
   reply(message: Message, payload: Payload, options: ReplyOptions | undefined): boolean;
   trustedFor(agentId: string): readonly Verify[];
+  /** The signal of `message` was read for the first time. */
+  watch(message: Message, controller: AbortController): void;
 }
 
 const ENCODINGS = ['bytes', 'text', 'json', 'avro'] as const;
@@ -305,17 +307,24 @@ export class Message {
   }
 
   /**
-   * Aborts when the message no longer belongs to this agent, because its lease ended or another consumer
-   * finished it. The handler may then stop, and any error it throws is not reported. Never aborts for live
-   * messages.
+   * Aborts when the work is no longer wanted. The handler may then stop, and any error it throws is not reported.
+   *
+   * For a task, its lease has ended or another consumer has finished it. For a live request, its asker has given
+   * up or this agent has ended. It never aborts for other live messages.
    */
   get signal(): AbortSignal {
     let controller = controllers.get(this);
     if (controller === undefined) {
       controller = new AbortController();
       controllers.set(this, controller);
+      this.origin.watch(this, controller);
     }
     return controller.signal;
+  }
+
+  /** Internal: `signal` was read, and has aborted. */
+  get hasAborted(): boolean {
+    return controllers.get(this)?.signal.aborted === true;
   }
 
   /** Internal: aborts `signal` if it was ever read. */

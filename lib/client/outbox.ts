@@ -463,6 +463,7 @@ export class Outbox {
       if (held.size > 0) break;
       this.release(held);
     }
+    if (!isStuck) this.session.requests.departed();
     if (isStuck !== this.stalled) {
       this.stalled = isStuck;
       this.setMark();

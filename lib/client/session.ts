@@ -5,6 +5,7 @@
  */
 
 import { FlowbusError } from '../errors.js';
+import { type Cancel, cancelPayload } from '../wire/cancel.js';
 import {
   type Consume,
   type Consuming,
@@ -37,6 +38,7 @@ import { TimeLimit } from './clock.js';
 import { BrokerConnection, type Ending } from './connection.js';
 import { Dispatch } from './dispatch.js';
 import { Emitter } from './events.js';
+import { AbandonedRequests } from './handlers/abandoned-requests.js';
 import { Inbox } from './inbox.js';
 import { Acks } from './mailboxes/acks.js';
 import type { AssuredMessage } from './mailboxes/assured-message.js';
@@ -44,10 +46,12 @@ import { ClientConsumers } from './mailboxes/consumers.js';
 import type { Settings } from './options.js';
 import { Outbox } from './outbox.js';
 import { Profile } from './profile.js';
+import { Cancels } from './requests/cancels.js';
 import { DirectoryClient } from './requests/directory.js';
 import { Replies } from './requests/replies.js';
-import { Requests, RequestWatch, Unsent } from './requests/requests.js';
-import { Stragglers } from './requests/stragglers.js';
+import { Requests, Unsent } from './requests/requests.js';
+import { Retries } from './requests/retries.js';
+import { RequestWatch } from './requests/watch.js';
 import { Losses } from './sending/losses.js';
 import { OutgoingTopics } from './sending/outgoing-topics.js';
 import { Pace } from './sending/pace.js';
@@ -96,7 +100,9 @@ export class ClientSession implements CallSender {
   readonly directory: DirectoryClient;
   readonly profile: Profile;
   readonly watch: RequestWatch;
-  readonly stragglers: Stragglers;
+  readonly retries: Retries;
+  readonly abandoned = new AbandonedRequests();
+  private readonly cancels = new Cancels((notice) => this.sendCancel(notice));
   readonly losses: Losses;
   readonly renewal: Renewal;
   /** Rejects when the agent ends. */
@@ -140,18 +146,19 @@ export class ClientSession implements CallSender {
     this.subscriptions = new Subscriptions(this.calls, this.consumers, settings.maxInFlight, (error) =>
       this.onRefused(error),
     );
-    this.replies = new Replies(this.topics, this.outbox, this.events);
+    this.replies = new Replies(this.topics, this.outbox, this.events, this.abandoned);
     this.dispatch = new Dispatch(this, settings);
-    this.requests = new Requests(this.pace);
+    this.requests = new Requests(this.pace, this.cancels);
     this.mailboxPressure = new MailboxesUnderPressure(this.events);
     this.directory = new DirectoryClient(this);
     this.profile = new Profile(this);
     this.watch = new RequestWatch(
       this.requests,
       this.directory,
+      this.pace,
       () => this.dispatch.withheld > 0 && !this.isExpediting,
     );
-    this.stragglers = new Stragglers(settings.maxBuffered, () => this.isConnected);
+    this.retries = new Retries(settings.maxBuffered, () => this.isConnected);
     this.losses = new Losses(this.events);
     this.onEnded = () => {};
     this.ended = new Promise((_, reject) => {
@@ -277,6 +284,17 @@ export class ClientSession implements CallSender {
     this.connection!.whenKnown((abilities) => {
       if (abilities & Ability.draining) this.sendFrame(FrameType.draining, new Uint8Array(0));
     });
+  }
+
+  /** Returns false without a connection. An older broker cannot pass the notice on, so it gets none. */
+  private sendCancel(notice: Cancel): boolean {
+    const { connection } = this;
+    if (!connection?.isLive) return false;
+    connection.whenKnown((abilities) => {
+      if (abilities & Ability.cancels)
+        connection.sendFrame(FrameType.cancel, Encoding.json, cancelPayload(notice), 0);
+    });
+    return true;
   }
 
   // --- For the connection
@@ -530,9 +548,10 @@ export class ClientSession implements CallSender {
     this.inbox.lacksOffsets = false;
     this.subscriptions.reconnected(isWhole, this.inbox.silence);
     this.consumers.reconnected();
+    this.cancels.reconnected();
     if (fresh) {
       this.profile.restore();
-      this.stragglers.expect();
+      this.retries.expectStragglers();
     }
     if (this.dispatch.isDraining) this.sayDraining();
     const subscribed = this.calls.subscribed();
@@ -670,8 +689,10 @@ export class ClientSession implements CallSender {
     this.dialer.stop();
     this.subscriptions.stop(error);
     this.watch.stop();
+    this.retries.stop(error);
     this.replies.stop();
     this.onEnded(error);
+    this.abandoned.stop();
   }
 
   private rewriter(unsent: Unsent | null, oldAddress: string | null, renumber: boolean): Rewriter {

@@ -40,6 +40,8 @@ export interface Search extends Filter {
   watch?: boolean;
   /** Asks for `forbidden` in the answer. */
   checkSend?: boolean;
+  /** Asks for `age` in the answer. Needs `id`. */
+  withAge?: boolean;
 }
 
 export interface ListedAgent extends AgentRecord {
@@ -52,6 +54,8 @@ export interface Found {
   cursor: string | null;
   /** The agents of this page that the asker may not send to. */
   forbidden?: string[];
+  /** The milliseconds since the agent's first connection, if the broker knows them. */
+  age?: number | undefined;
 }
 
 /** `gone`: the agent has dropped the capability, or is not online. */
@@ -100,7 +104,12 @@ export function filterFrom(f: Fields): Filter {
 }
 
 export function searchFrom(f: Fields): Search {
-  return { ...filterFrom(f), watch: f.boolean('watch', false), checkSend: f.boolean('checkSend', false) };
+  return {
+    ...filterFrom(f),
+    watch: f.boolean('watch', false),
+    checkSend: f.boolean('checkSend', false),
+    withAge: f.boolean('withAge', false),
+  };
 }
 
 /** A report answers a search or a route. The SDK does not read the latter, and hands it to its caller as it is. */
@@ -113,6 +122,7 @@ export function reportFrom(f: Fields): Found | RouteReport {
     })),
     cursor: f.textOrNull('cursor', 1, MAX_OPAQUE),
     forbidden: f.texts('forbidden', MAX_RECORDS, 1, MAX_AGENT_ID, []),
+    age: f.integerOrNull('age', 0, Number.MAX_SAFE_INTEGER) ?? undefined,
   };
 }
 

@@ -51,6 +51,8 @@ export const Ability = {
   taskClocks: 2_097_152,
   /** The broker or node reads a stack behind the reason of a nack. */
   stacks: 4_194_304,
+  /** The broker accepts `cancel`. */
+  cancels: 8_388_608,
 } as const;
 
 const NO_TOPIC = new Uint8Array(0);

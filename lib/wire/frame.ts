@@ -91,9 +91,10 @@ export const FrameType = {
   changed: 50,
   busy: 51,
   expedite: 52,
+  cancel: 53,
 } as const;
 export type FrameType = (typeof FrameType)[keyof typeof FrameType];
-export const LAST_FRAME_TYPE = FrameType.expedite;
+export const LAST_FRAME_TYPE = FrameType.cancel;
 
 export const Flag = {
   assured: 1,

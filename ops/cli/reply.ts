@@ -29,6 +29,7 @@ means that requests can arrive.
 
 The command of --exec reads a request on standard input, and its output is the reply. A final line break is
 removed, unless --encoding is bytes. If the command fails or takes too long, the requester gets an error.
+The command is stopped when its requester gives up.
 
 Examples:
   flowbus reply pong --agent-id echo
@@ -60,8 +61,8 @@ export function replyOf(printed: Uint8Array, encoding: EncodingChoice): EncodedP
 }
 
 function executed(executions: Executions, { encoding, timeout }: ReplyOptions): Answer {
-  return async ({ payload }) => {
-    const { output, reason } = await executions.run({ input: payload, keepsOutput: true, timeout });
+  return async ({ payload, signal }) => {
+    const { output, reason } = await executions.run({ input: payload, keepsOutput: true, signal, timeout });
     if (reason === '') return replyOf(output, encoding);
     throw new CommandError(
       Exit.failed,

@@ -609,6 +609,7 @@ export class Sessions {
       session,
       epoch: this.epochFor(hello.agentId, cameAt),
       sender: sender.number,
+      ...(hello.resume === null && { startedAt: this.#exchange.clock }),
     };
   }
 

@@ -45,6 +45,7 @@ const ABILITIES = abilitiesFrame(
     Ability.routes |
     Ability.room |
     Ability.expedite |
+    Ability.cancels |
     Ability.taskClocks |
     Ability.stacks |
     Ability.renewal,

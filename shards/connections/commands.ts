@@ -21,6 +21,7 @@ import type { Opened } from '../agents/sessions.js';
 import { type ConsumeSpec, nameOf } from '../control/consume-spec.js';
 import { NO_SETTINGS } from '../mailboxes/home-record.js';
 import { Session } from '../routing/session.js';
+import { ageOf } from './agent-ages.js';
 import type { ConnectionContext } from './context.js';
 import { shardOfSession } from './sockets.js';
 
@@ -309,14 +310,13 @@ export function agentPage(directory: Directory, query: Filter, maxBytes: number,
 }
 
 /** The answer to a `search` frame. `RECORD_OVERHEAD` leaves room for the list `forbidden`. */
-export function searchPage(
-  { sessions, maxPayload }: ConnectionContext,
-  session: Session,
-  search: Search,
-): Found {
+export function searchPage(context: ConnectionContext, session: Session, search: Search): Found {
+  const { sessions, maxPayload } = context;
   const { directory, presence } = sessions;
   if (search.watch && search.capability !== null) presence.watch.add(session, search.capability);
-  const page = agentPage(directory, search, maxPayload);
+  const page: Found = agentPage(directory, search, maxPayload);
+  const age = search.withAge && search.id !== null ? ageOf(context, search.id) : null;
+  if (age !== null) page.age = Math.ceil(age);
   const rights = session.access?.rights;
   if (!search.checkSend || rights === undefined) return page;
   const forbidden = page.records.filter(({ agentId, capabilities }) =>

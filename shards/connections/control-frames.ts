@@ -3,6 +3,7 @@
 import { FlowbusError } from '../../lib/errors.js';
 import { MAX_TOPIC_BYTES, REPLY_PREFIX } from '../../lib/topics/topic.js';
 import type { BatchReader } from '../../lib/wire/batch.js';
+import { cancelFrom } from '../../lib/wire/cancel.js';
 import { checksumHolds } from '../../lib/wire/checksum.js';
 import { readHandlers } from '../../lib/wire/checkup.js';
 import type { Consume, ControlCodec, Replay, WhenSlow } from '../../lib/wire/control.js';
@@ -13,6 +14,7 @@ import { readUtf8 } from '../../lib/wire/text.js';
 import { controlFrame, encodeControl } from '../../lib/wire/writer.js';
 import type { Session } from '../routing/session.js';
 import type { BinaryConnection } from './binary.js';
+import { cancel } from './cancels.js';
 import { agentPage, checkSubscribing, consume, everywhere, searchPage, subscribe } from './commands.js';
 import type { ConnectionContext } from './context.js';
 import { renew } from './renewal.js';
@@ -74,6 +76,9 @@ export class ControlFrames {
           break;
         case FrameType.draining:
           session.isDraining = true;
+          break;
+        case FrameType.cancel:
+          cancel(this.#context, session, cancelFrom(jsonFields('cancel', bytes, reader.payloadStart, end)));
           break;
         case FrameType.pong:
           this.#connection.answered();

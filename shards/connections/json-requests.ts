@@ -18,6 +18,17 @@ const MADE_HERE = 'json-';
 const RANDOM_BYTES = 12;
 /** Milliseconds between two checks that the asked agents are still there. */
 const CHECK_INTERVAL = 1000;
+/** The last replies of a replaced agent have this long to arrive (ms). */
+const LAST_REPLIES = 500;
+
+/** What the requests need to know of the asked agents, and to tell them. */
+export interface AskedAgents {
+  isThere(agentId: string): boolean;
+  /** The milliseconds since the agent's first connection, or null if unknown. */
+  ageOf(agentId: string): number | null;
+  /** Tells the agent that the client no longer waits for its reply. */
+  cancel(agentId: string, correlation: Uint8Array): void;
+}
 
 type OnFailure = (code: ErrorCode, message: string, reference: number) => void;
 
@@ -28,6 +39,8 @@ interface OpenRequest {
   /** The time limit, and when it ends by `performance.now()` (ms). */
   timeout: number;
   end: number;
+  /** When the request was published, by `performance.now()`. Infinity while it waits for the rate. */
+  sentAt: number;
   /** The agent was gone at the last check. Its reply may still have been in flight then. */
   wasGone: boolean;
 }
@@ -51,14 +64,14 @@ export class JsonRequests {
   #nonce: string;
   /** The client has made a reply address itself. */
   #makesAddresses: boolean;
-  readonly #isThere: (agentId: string) => boolean;
+  readonly #agents: AskedAgents;
   readonly #onFailure: OnFailure;
   readonly #bursts: WorkQueue;
   #nextCheck: NodeJS.Timeout | undefined;
 
-  constructor(isThere: (agentId: string) => boolean, onFailure: OnFailure, bursts: WorkQueue) {
+  constructor(agents: AskedAgents, onFailure: OnFailure, bursts: WorkQueue) {
     this.#bursts = bursts;
-    this.#isThere = isThere;
+    this.#agents = agents;
     this.#onFailure = onFailure;
     this.#nextCheck = undefined;
     this.#open = new Map();
@@ -84,17 +97,29 @@ export class JsonRequests {
 
   /**
    * Registers a request and returns its correlation id. The request fails after `timeout` milliseconds, or
-   * when the agent `to` is gone. Throws LIMIT_REACHED.
+   * when the agent `to` is gone or replaced. Throws LIMIT_REACHED.
    */
   open(reference: number, to: string, timeout: number): Buffer {
     if (this.#open.size >= MAX_REQUESTS)
       throw new FlowbusError('LIMIT_REACHED', `A connection may have ${MAX_REQUESTS} requests open.`);
     const correlation = randomBytes(RANDOM_BYTES);
-    this.#await({ correlation: correlation.toString('hex'), reference, to, timeout, left: timeout });
+    this.#await(
+      { correlation: correlation.toString('hex'), reference, to, timeout, left: timeout },
+      Number.POSITIVE_INFINITY,
+    );
     return correlation;
   }
 
-  #await({ correlation, reference, to, timeout, left }: JsonRequestsState['open'][number]): void {
+  /** Call when a message with a `replyTo` is published. */
+  sent(correlation: Buffer): void {
+    const request = this.#open.get(correlation.toString('hex'));
+    if (request !== undefined) request.sentAt = performance.now();
+  }
+
+  #await(
+    { correlation, reference, to, timeout, left }: JsonRequestsState['open'][number],
+    sentAt: number,
+  ): void {
     const timer = setTimeout(
       () => this.#fail(correlation, 'TIMEOUT', `No reply from ${to} within ${timeout} ms.`),
       left,
@@ -105,6 +130,7 @@ export class JsonRequests {
       to,
       timeout,
       end: performance.now() + left,
+      sentAt,
       wasGone: false,
     });
     this.#nextCheck ??= setTimeout(() => this.#check(), CHECK_INTERVAL);
@@ -121,12 +147,18 @@ export class JsonRequests {
   takeOver({ nonce, makesAddresses, open }: JsonRequestsState): void {
     this.#nonce = nonce;
     this.#makesAddresses = makesAddresses;
-    for (const request of open) this.#await(request);
+    for (const request of open) this.#await(request, performance.now() - request.timeout + request.left);
   }
 
   /** Returns the reference of the request, if it was open. */
   forget(correlation: Buffer): number | undefined {
     return this.#take(correlation.toString('hex'))?.reference;
+  }
+
+  /** The client has left. */
+  cancelAll(): void {
+    for (const [correlation, { to }] of this.#open) this.#agents.cancel(to, Buffer.from(correlation, 'hex'));
+    this.forgetAll();
   }
 
   forgetAll(): void {
@@ -149,15 +181,21 @@ export class JsonRequests {
   }
 
   #check(): void {
+    const now = performance.now();
+    const ages = new Map<string, number | null>();
     for (const [correlation, request] of this.#open) {
-      const { to, wasGone } = request;
-      request.wasGone = !this.#isThere(to);
-      if (wasGone && request.wasGone)
-        this.#fail(
-          correlation,
-          'DISCONNECTED',
-          `${to} has left without a reply. It may have begun with the request.`,
-        );
+      const { to, wasGone, sentAt } = request;
+      request.wasGone = !this.#agents.isThere(to);
+      if (!ages.has(to)) ages.set(to, this.#agents.ageOf(to));
+      const age = ages.get(to) ?? Number.POSITIVE_INFINITY;
+      const isReplaced = age >= LAST_REPLIES && sentAt < now - age;
+      if (!isReplaced && !(wasGone && request.wasGone)) continue;
+      const what = isReplaced ? 'was restarted' : 'has left';
+      this.#fail(
+        correlation,
+        'DISCONNECTED',
+        `${to} ${what} without a reply. It may have begun with the request.`,
+      );
     }
     this.#nextCheck = this.#open.size === 0 ? undefined : setTimeout(() => this.#check(), CHECK_INTERVAL);
   }
@@ -166,7 +204,9 @@ export class JsonRequests {
   #fail(correlation: string, code: ErrorCode, message: string): void {
     this.#bursts.add(() => {
       const request = this.#take(correlation);
-      if (request !== undefined) this.#onFailure(code, message, request.reference);
+      if (request === undefined) return;
+      this.#agents.cancel(request.to, Buffer.from(correlation, 'hex'));
+      this.#onFailure(code, message, request.reference);
     });
   }
 

@@ -11,6 +11,7 @@ import { C } from '../../lib/telemetry/counters.js';
 import { Reason } from '../../lib/telemetry/ledger.js';
 import { agentAddress, REPLY_PREFIX, wildcardWarning } from '../../lib/topics/topic.js';
 import { BatchReader, Step } from '../../lib/wire/batch.js';
+import { isCancelAddress } from '../../lib/wire/cancel.js';
 import type { BreakerChange, Consume, MailboxPressure, WhenSlow } from '../../lib/wire/control.js';
 import { ACK_SIZE, AT_WORK, NOT_BEGUN, nackPayload, writeAck } from '../../lib/wire/delivery.js';
 import { FrameType, LANE_CRITICAL } from '../../lib/wire/frame.js';
@@ -29,6 +30,8 @@ import type { Opened } from '../agents/sessions.js';
 import { LOST } from '../control/leaving.js';
 import type { Session } from '../routing/session.js';
 import type { MovedAgent, Sink } from '../routing/sink.js';
+import { ageOf } from './agent-ages.js';
+import { cancel } from './cancels.js';
 import { admit, checkSubscribing, consume, everywhere, jsonPage, specOf, subscribe } from './commands.js';
 import type { ConnectionContext } from './context.js';
 import { FramingPublisher, type UnframedMessage } from './framing-publisher.js';
@@ -102,7 +105,11 @@ export class JsonConnection implements Sink, PacedClient {
     this.#reader = new BatchReader();
     this.#written = () => this.onRoom();
     this.#requests = new JsonRequests(
-      (agentId) => context.sessions.locate(agentId) !== null,
+      {
+        isThere: (agentId) => context.sessions.locate(agentId) !== null,
+        ageOf: (agentId) => ageOf(context, agentId),
+        cancel: (to, correlation) => cancel(context, this.#session!, { to, correlation, withdraw: false }),
+      },
       (code, message, ref) => this.#fail(code, message, ref),
       context.exchange.bursts,
     );
@@ -431,6 +438,8 @@ export class JsonConnection implements Sink, PacedClient {
   #publishNow(session: Session, { message, reference }: HeldPublish): void {
     const { code, message: why, bytes } = this.#publisher.publish(session, message);
     if (code !== null) throw new FlowbusError(code, why ?? undefined);
+    const { replyTo, correlation } = message.extensions;
+    if (replyTo !== undefined && correlation instanceof Buffer) this.#requests.sent(correlation);
     session.credit.charge(bytes);
     this.onAccepted(reference);
   }
@@ -587,6 +596,8 @@ export class JsonConnection implements Sink, PacedClient {
   #deliver(message: JsonMessageOut): void {
     const { topic } = message;
     if (!topic.startsWith(REPLY_PREFIX)) this.#write(message);
+    // The JSON protocol has no notice that an asker has given up.
+    else if (isCancelAddress(topic)) return;
     else if (this.#requests.isForeign(topic)) this.#context.exchange.droppedOn(topic, Reason.noAgent, 1);
     else this.#write(this.#requests.answerOf(message));
   }
@@ -656,10 +667,10 @@ export class JsonConnection implements Sink, PacedClient {
     const session = this.#session;
     if (session !== null)
       for (const { message } of this.#held!.releaseAll()) this.#publisher.publishUnanswered(session, message);
+    this.#requests.cancelAll();
     this.#session = null;
     this.#state = State.closed;
     if (session !== null) this.#paced?.outlive();
-    this.#requests.forgetAll();
     return session;
   }
 
@@ -772,6 +783,8 @@ export class JsonConnection implements Sink, PacedClient {
 
   handOver(slot: number, agent: MovedAgent): Promise<void> {
     const state = { speaks: 'json', sequence: this.#sequence, requests: this.#requests.state() } as const;
+    // The requests go on, so their agents must not be told.
+    this.#requests.forgetAll();
     this.#end();
     return this.#ws.handOver(slot, agent, state);
   }

@@ -75,8 +75,11 @@ export interface TasksPage {
   readonly missing: readonly string[];
 }
 
-/** Asks a shard for the claim in the token of a connected agent. */
+/** Asks a shard about the session of a connected agent. */
 export type GrantQuery = { op: 'grant'; agentId: string; shard: number };
+
+/** The claim in the agent's token, and the milliseconds since `AgentRecord.startedAt`. Older nodes send no age. */
+export type GrantAnswer = { op: 'grant'; grant: Grant | null; age?: number | undefined };
 
 /** Takes the sample of a tap from every shard, and opens the tap where it is new. */
 export type TapQuery = Scoped & {
@@ -137,7 +140,7 @@ export type Answer =
   | { op: 'activity'; page: ActivityPage }
   | { op: 'tasks'; page: TasksPage }
   | { op: 'slow'; page: SlowPage }
-  | { op: 'grant'; grant: Grant | null }
+  | GrantAnswer
   | TapAnswer
   | { op: 'stats'; nodes: NodeWindow[]; missing: string[] }
   | { op: 'history'; nodes: NodeMinutes[]; missing: string[] }

@@ -9,6 +9,7 @@ import type { Directory } from '../../lib/directory.js';
 import type { Chunk } from '../../lib/queues/chunks.js';
 import type { Rights } from '../../lib/security/rights.js';
 import { AGENT_PREFIX, agentAddress, REPLY_PREFIX } from '../../lib/topics/topic.js';
+import { cancelAddress } from '../../lib/wire/cancel.js';
 import { messageOfDelivery } from '../../lib/wire/delivery.js';
 import { Extension, endOfExtension, findExtension, MAX_TTL } from '../../lib/wire/extensions.js';
 import {
@@ -45,6 +46,7 @@ export class Access {
   readonly #directory: Directory;
   /** How this session's reply addresses begin. */
   readonly #replyPrefix: Uint8Array;
+  readonly #cancelAddress: string;
   /** The allowed topics. An address may be allowed for a capability, so it holds for one `Directory.revision`. */
   readonly #allowed: Map<string, number>;
   /** The requests that the agent has received. */
@@ -56,6 +58,7 @@ export class Access {
     this.#rights = rights;
     this.#directory = directory;
     this.#replyPrefix = utf8(`${REPLY_PREFIX}${node}.${sender.toString(36)}.`);
+    this.#cancelAddress = cancelAddress(node, sender, rights.identity.name);
     this.#allowed = new Map();
     this.#received = new RequestTable(state?.received);
     this.#asked = new RequestTable(state?.asked);
@@ -135,6 +138,7 @@ export class Access {
    */
   takes({ topicId, topic, bytes, start }: Run): boolean {
     if (topicId !== null || !topic.startsWith(REPLY_PREFIX) || this.rights.sources.length === 0) return true;
+    if (topic === this.#cancelAddress) return true;
     const from = start + HEADER_SIZE;
     return this.#asked.select(bytes, from, from + bytes[start + OFFSET_TOPIC_LENGTH], -1).answer();
   }

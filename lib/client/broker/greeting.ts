@@ -171,6 +171,7 @@ export class SessionIdentity {
       newReply: moved ? utf8(this.address) : null,
       textOf: (id) => inbox.announcements.topic(id)?.text ?? null,
       topic: (text) => topics.get(text),
+      isWithdrawn: (extensions) => requests.isWithdrawn(extensions),
       onKept: (extensions) => {
         if (unsent !== null) requests.note(extensions, unsent);
       },

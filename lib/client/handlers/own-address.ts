@@ -50,6 +50,7 @@ export class OwnAddress {
 
   private serve(message: Message, deadline: number): void {
     const { dispatch, replies } = this;
+    if (replies.refuseIfWithdrawn(message)) return;
     const listeners = this.events.take('message');
     let left = listeners.length;
     const done = (value: unknown): void => {
@@ -58,7 +59,7 @@ export class OwnAddress {
     };
     const failed = (cause: unknown): void => {
       replies.refuse(message, describe(cause));
-      dispatch.failed(message, cause);
+      if (!message.hasAborted) dispatch.failed(message, cause);
     };
     for (const { listener } of listeners) {
       if (dispatch.isStopped) return;

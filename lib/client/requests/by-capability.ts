@@ -10,9 +10,10 @@ import { extensionsSize } from '../../wire/outgoing-extensions.js';
 import type { Agent } from '../agent.js';
 import { asFlowbusError, badOption, checkNames } from '../checks.js';
 import type { Message } from '../message.js';
-import type { AssuredOptions, RequestOptions, SendOptions } from '../message-options.js';
+import type { AssuredOptions, AttemptOptions, SendOptions } from '../message-options.js';
 import { type EncodedPayload, encodePayload, type Payload } from '../payload.js';
 import type { ClientSession } from '../session.js';
+import { unlessAborted } from './aborting.js';
 import { copyOf, leftOf } from './deferred.js';
 import { type AgentKind, searchFor } from './directory.js';
 
@@ -28,7 +29,7 @@ export interface Reached {
 const OVERHEAD = 112;
 
 /** Sends one request to one agent. */
-type Ask = (agentId: string, payload: Payload, options: RequestOptions, timeout: number) => Promise<Message>;
+type Ask = (agentId: string, payload: Payload, options: AttemptOptions, timeout: number) => Promise<Message>;
 
 export class ByCapability {
   /** Bytes of messages that wait for the directory. They count against maxBuffered. */
@@ -71,7 +72,7 @@ export class ByCapability {
     }
   }
 
-  request(capability: string, payload: Payload, options: RequestOptions, timeout: number): Promise<Message> {
+  request(capability: string, payload: Payload, options: AttemptOptions, timeout: number): Promise<Message> {
     const reply = this.askUntilTaken(capability, encodePayload(payload), copyOf(options), timeout);
     const forget = (): void => void this.requests.delete(settled);
     const settled: Promise<void> = reply.then(forget, forget);
@@ -86,7 +87,7 @@ export class ByCapability {
   private async askUntilTaken(
     capability: string,
     payload: EncodedPayload,
-    options: RequestOptions,
+    options: AttemptOptions,
     timeout: number,
   ): Promise<Message> {
     const { directory } = this.session;
@@ -95,7 +96,8 @@ export class ByCapability {
     const forbidden = new Set<string>();
     for (;;) {
       const isKnown =
-        directory.knows(capability) || (await this.lookUp(capability, payload, leftOf(timeout, began)));
+        directory.knows(capability) ||
+        (await unlessAborted(this.lookUp(capability, payload, leftOf(timeout, began)), options.signal));
       const rest = {
         ...options,
         timeout: leftOf(timeout, began),

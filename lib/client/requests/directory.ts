@@ -33,6 +33,13 @@ export interface AgentFilter extends AgentKind {
   limit?: number | undefined;
 }
 
+/** What an asker needs to know of the agent that it waits for. */
+export interface Standing {
+  readonly isOffline: boolean;
+  /** No later than the agent's first connection (monotonic ms). Null if the broker does not know. */
+  readonly startedAt: number | null;
+}
+
 /** Addresses any one agent that has this capability. */
 export interface CapabilityTarget {
   capability: string;
@@ -105,6 +112,16 @@ export class DirectoryClient {
     const limit = filter.limit === undefined ? MAX_LIMIT : checkInteger('limit', filter.limit, 1, MAX_LIMIT);
     const { records } = await this.search(searchFor(filter), limit);
     return records.map((record) => ({ ...record, metadata: parsed(record.metadata) }));
+  }
+
+  /** Rejects with DISCONNECTED, TIMEOUT. */
+  async standingOf(id: string): Promise<Standing> {
+    const askedAt = performance.now();
+    const { records, age } = await this.session.calls.open('search', { ...searchFor({ id }), withAge: true });
+    return {
+      isOffline: (records[0]?.state ?? 'offline') === 'offline',
+      startedAt: age === undefined ? null : askedAt - age,
+    };
   }
 
   /** The online agents of a kind, by whether this agent may send to them. Rejects with DISCONNECTED, TIMEOUT. */

@@ -7,6 +7,7 @@ import type { OutgoingExtensions } from '../../wire/outgoing-extensions.js';
 import { utf8 } from '../../wire/text.js';
 import { checkCallOptions, laneOf } from '../checks.js';
 import type { Emitter } from '../events.js';
+import type { AbandonedRequests } from '../handlers/abandoned-requests.js';
 import type { Message, ReplyOptions } from '../message.js';
 import type { Outbox } from '../outbox.js';
 import type { Payload } from '../payload.js';
@@ -27,22 +28,33 @@ export class Replies {
   private readonly topics: OutgoingTopics;
   private readonly outbox: Outbox;
   private readonly events: Emitter;
+  private readonly abandoned: AbandonedRequests;
   /**
    * Watches one unanswered request at a time. It stays set after a report, so NO_REPLY is reported only once.
    */
   private timer: ReturnType<typeof setTimeout> | undefined;
 
-  constructor(topics: OutgoingTopics, outbox: Outbox, events: Emitter) {
+  constructor(topics: OutgoingTopics, outbox: Outbox, events: Emitter, abandoned: AbandonedRequests) {
     this.topics = topics;
     this.outbox = outbox;
     this.events = events;
+    this.abandoned = abandoned;
     this.timer = undefined;
   }
 
   reply(message: Message, payload: Payload, options: ReplyOptions | undefined): boolean {
     const mayGoOn = this.send(message, payload, options);
     message.markReplied();
+    this.abandoned.replied(message);
     return mayGoOn;
+  }
+
+  /** Answers a request that its asker has aborted before it started. Returns false for any other. */
+  refuseIfWithdrawn(message: Message): boolean {
+    if (!this.abandoned.isWithdrawn(message)) return false;
+    // Without a reply, the broker would count the request as unanswered.
+    this.refuse(message, 'The request was aborted.');
+    return true;
   }
 
   private send(message: Message, payload: Payload, options: ReplyOptions | undefined): boolean {
@@ -96,7 +108,7 @@ export class Replies {
     this.timer ??= setTimeout(
       () => {
         const text = `A listener for 'message' ended without a reply to a request from ${message.from}. Return a value from it, or call msg.reply().`;
-        if (message.awaitsReply) this.events.error(new FlowbusError('NO_REPLY', text));
+        if (message.awaitsReply && !message.hasAborted) this.events.error(new FlowbusError('NO_REPLY', text));
         else this.timer = undefined;
       },
       Math.max(0, left * LATE_SHARE),

@@ -1,6 +1,6 @@
 /** Tracks requests that await a reply, and assured publishes that await an ack. */
 
-import { FlowbusError } from '../../errors.js';
+import { type ErrorCode, FlowbusError } from '../../errors.js';
 import { CountedMap } from '../../queues/counted-map.js';
 import { ERROR_HEADER, type Extensions, NOTE_HEADER, ReplyNote } from '../../wire/extensions.js';
 import { readU32, writeU32 } from '../../wire/frame.js';
@@ -8,7 +8,8 @@ import { DUPLICATE } from '../../wire/stored.js';
 import { fromHex, toHex, utf8 } from '../../wire/text.js';
 import type { Message } from '../message.js';
 import type { Pace } from '../sending/pace.js';
-import type { DirectoryClient } from './directory.js';
+import { abortedBy, onAbort } from './aborting.js';
+import type { Cancels } from './cancels.js';
 import { type Obstacle, PendingTable } from './pending.js';
 
 /** The most requests that may be pending at a time. Assured publishes have the same limit. */
@@ -32,20 +33,39 @@ const COUNT = 8;
 /** The key of an assured publish: the counter of an id that the SDK made, or the user's id in hexadecimal. */
 type AckKey = number | string;
 
+/** A request that fails with one of these may still be running, so its agent is told. */
+const GIVEN_UP: readonly ErrorCode[] = ['ABORTED', 'TIMEOUT', 'CLOSED', 'DISCONNECTED'];
+
+/** The requests that leave the outbox together share this. */
+interface Departure {
+  /** Monotonic milliseconds. Infinity until they have left. */
+  at: number;
+}
+
+export interface Asked {
+  readonly agentId: string;
+  readonly departure: Departure;
+  /** Stops listening to the request's signal. */
+  readonly stopListening: (() => void) | undefined;
+}
+
 export class Requests {
   /** The values for the next frame. They are valid until the next `openRequest` or `openAssured`. */
   readonly correlation: Uint8Array;
   readonly messageId: Uint8Array;
   private readonly replies: PendingTable<number, Message>;
   private readonly acks: PendingTable<AckKey, Stored>;
-  /** The agent that each pending request went to. */
-  private readonly asked: CountedMap<number, string>;
+  private readonly asked: CountedMap<number, Asked>;
+  /** That of the requests in the outbox. Null if there are none. */
+  private departure: Departure | null = null;
+  private readonly cancels: Cancels;
   /** Pending requests whose handler has ended without a reply. */
   private readonly unanswered: Set<number>;
   private readonly nonce: number;
   private count: number;
 
-  constructor(pace: Pace) {
+  constructor(pace: Pace, cancels: Cancels) {
+    this.cancels = cancels;
     this.correlation = crypto.getRandomValues(new Uint8Array(CORRELATION_SIZE));
     this.messageId = crypto.getRandomValues(new Uint8Array(MESSAGE_ID_SIZE));
     this.replies = new PendingTable('requests', MAX_PENDING, (key, error) => this.failed(key, error), pace);
@@ -62,11 +82,18 @@ export class Requests {
     return this.replies.size + this.acks.size;
   }
 
-  /** Waits for the reply to the frame that will carry `correlation`. Throws LIMIT_REACHED. */
-  openRequest(agentId: string, timeout: number): { key: number; reply: Promise<Message> } {
+  /** Waits for the reply to the frame that will carry `correlation`. Throws LIMIT_REACHED or ABORTED. */
+  openRequest(
+    agentId: string,
+    timeout: number,
+    signal: AbortSignal | undefined,
+  ): { key: number; reply: Promise<Message> } {
+    if (signal?.aborted) throw abortedBy(signal);
     const key = this.nextCount();
     const reply = this.replies.open(key, timeout);
-    this.asked.add(key, agentId);
+    this.departure ??= { at: Number.POSITIVE_INFINITY };
+    const stopListening = signal && onAbort(signal, () => this.failRequest(key, abortedBy(signal)));
+    this.asked.add(key, { agentId, departure: this.departure, stopListening });
     writeU32(this.correlation, 4, key);
     return { key, reply };
   }
@@ -96,8 +123,21 @@ export class Requests {
     return { key, ack: this.acks.open(key, timeout, obstacle) };
   }
 
-  /** The pending requests by key, each with the agent that it went to. */
-  pendingRequests(): Map<number, string> {
+  /** The outbox has sent all requests. */
+  departed(): void {
+    if (this.departure === null) return;
+    this.departure.at = performance.now();
+    this.departure = null;
+  }
+
+  /** Whether a frame that has waited in this outage is an aborted request. */
+  isWithdrawn({ correlation }: Extensions): boolean {
+    const key = this.keyOf(correlation);
+    return key !== null && this.cancels.isWithdrawn(key);
+  }
+
+  /** The pending requests by key. */
+  pendingRequests(): Map<number, Asked> {
     return new Map(this.asked.keys().map((key) => [key, this.asked.get(key)!]));
   }
 
@@ -175,11 +215,16 @@ export class Requests {
     if (id !== null) unsent.assured.add(this.ackKey(id, 0, id.length));
   }
 
-  /** Returns the error that the request rejects with. */
+  /** Ends a request, and returns the error that it rejects with. */
   private failed(key: number, error: FlowbusError): FlowbusError {
-    const agentId = this.asked.get(key);
+    const { agentId } = this.asked.get(key)!;
     const hasEnded = error.code === 'TIMEOUT' && this.unanswered.has(key);
     this.forget(key);
+    if (GIVEN_UP.includes(error.code)) {
+      const correlation = this.correlation.slice();
+      writeU32(correlation, 4, key);
+      this.cancels.add(key, { to: agentId, correlation, withdraw: error.code === 'ABORTED' });
+    }
     if (!hasEnded) return error;
     return new FlowbusError(
       'TIMEOUT',
@@ -188,6 +233,7 @@ export class Requests {
   }
 
   private forget(key: number): void {
+    this.asked.get(key)?.stopListening?.();
     this.asked.delete(key);
     this.unanswered.delete(key);
   }
@@ -225,66 +271,5 @@ export class Unsent {
   constructor() {
     this.requests = new Set();
     this.assured = new Set();
-  }
-}
-
-/**
- * The time between two checks (ms). Only a request that was already pending at the last check costs a query.
- */
-const WATCH_INTERVAL = 1000;
-
-/** Fails a request as soon as its agent has left the directory. Its timeout may be minutes away. */
-export class RequestWatch {
-  private readonly requests: Requests;
-  private readonly directory: DirectoryClient;
-  private readonly isBehind: () => boolean;
-  /** The requests that were pending at the last check. */
-  private seen: Map<number, string>;
-  /** The agents that were offline at the last check. They and their replies have until the next one. */
-  private gone: Set<string>;
-  private timer: ReturnType<typeof setTimeout> | undefined;
-
-  /**
-   * `isBehind`: replies may be waiting at the broker, behind messages for which this agent has given no
-   * credit yet.
-   */
-  constructor(requests: Requests, directory: DirectoryClient, isBehind: () => boolean) {
-    this.requests = requests;
-    this.directory = directory;
-    this.isBehind = isBehind;
-    this.seen = new Map();
-    this.gone = new Set();
-    this.timer = undefined;
-  }
-
-  /** A request was sent. */
-  start(): void {
-    this.timer ??= setTimeout(() => void this.look(), WATCH_INTERVAL);
-  }
-
-  stop(): void {
-    clearTimeout(this.timer);
-  }
-
-  private async look(): Promise<void> {
-    const pending = this.requests.pendingRequests();
-    const old = [...pending].filter(([key]) => this.seen.has(key));
-    const gone = new Set<string>();
-    const agents = new Set(old.map(([, agentId]) => agentId));
-    await Promise.allSettled(
-      [...agents].map(async (id) => {
-        const [record] = await this.directory.agents({ id });
-        if ((record?.state ?? 'offline') === 'offline' && !this.isBehind()) gone.add(id);
-      }),
-    );
-    for (const [key, agentId] of old) {
-      if (!gone.has(agentId) || !this.gone.has(agentId)) continue;
-      const text = `${agentId} has left without a reply. It may have begun with the request.`;
-      this.requests.failRequest(key, new FlowbusError('DISCONNECTED', text));
-    }
-    this.seen = pending;
-    this.gone = gone;
-    this.timer = undefined;
-    if (this.requests.size > 0) this.start();
   }
 }

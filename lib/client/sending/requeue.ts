@@ -24,6 +24,8 @@ export interface Rewriter {
   /** The topic that an id in these frames stands for. */
   textOf(id: number): string | null;
   topic(text: string): OutgoingTopic;
+  /** Whether the frame is a request that its asker has aborted. It is dropped. */
+  isWithdrawn(extensions: Extensions): boolean;
   /** Called for each kept frame that awaits an answer. */
   onKept(extensions: Extensions): void;
   /** Called for each frame that has expired or is too large for the new connection. */
@@ -54,6 +56,7 @@ export function rewriteFrames(
         rewriter.onDropped('expired', extensions);
         continue;
       }
+      if (reader.flags & Flag.wantsReply && rewriter.isWithdrawn(extensions)) continue;
       const topic = topicOf(reader, rewriter);
       const reply = replaces(bytes, extensions, rewriter.oldReply) ? rewriter.newReply : null;
       const size = sizeOf(reader, extensions, topic, reply);

@@ -87,6 +87,7 @@ describe('rewriteFrames', () => {
           newReply: utf8(NEW),
           textOf: () => null,
           topic: (text) => topics.get(text),
+          isWithdrawn: () => false,
           onKept: () => kept++,
           onDropped: () => assert.fail('dropped'),
         };
@@ -142,6 +143,7 @@ describe('rewriteFrames', () => {
       newReply: null,
       textOf: () => null,
       topic: (text) => topics.get(text),
+      isWithdrawn: () => false,
       onKept: () => assert.fail('nobody waits for these'),
       onDropped: (reason) => dropped.push(reason),
     };

@@ -1,0 +1,42 @@
+/** The option `signal` of a request. */
+import { FlowbusError } from '../../errors.js';
+import { badOption } from '../checks.js';
+
+/** What waits for each signal. Many requests may share one, and Node warns about more than ten listeners. */
+const waiting = new WeakMap<AbortSignal, Set<() => void>>();
+
+/** Throws BAD_OPTION, or ABORTED if the signal has fired already. */
+export function checkSignal(signal: AbortSignal): void {
+  if (typeof signal?.aborted !== 'boolean' || typeof signal.addEventListener !== 'function')
+    throw badOption('signal', signal, 'an AbortSignal');
+  if (signal.aborted) throw abortedBy(signal);
+}
+
+export function abortedBy({ reason }: AbortSignal): FlowbusError {
+  return new FlowbusError('ABORTED', 'The request was aborted by its signal.', { cause: reason });
+}
+
+/** Calls `task` when the signal fires. Returns a function that ends the wait. */
+export function onAbort(signal: AbortSignal, task: () => void): () => void {
+  const tasks = waiting.get(signal) ?? new Set();
+  waiting.set(signal, tasks);
+  if (tasks.size === 0) signal.addEventListener('abort', runTasks);
+  tasks.add(task);
+  return () => {
+    if (tasks.delete(task) && tasks.size === 0) signal.removeEventListener('abort', runTasks);
+  };
+}
+
+function runTasks(this: AbortSignal): void {
+  for (const task of waiting.get(this) ?? []) task();
+}
+
+/** Settles like `work`, or rejects with ABORTED when the signal fires first. */
+export function unlessAborted<T>(work: Promise<T>, signal: AbortSignal | undefined): Promise<T> {
+  if (signal === undefined) return work;
+  return new Promise((resolve, reject) => {
+    const abort = (): void => reject(abortedBy(signal));
+    work.then(resolve, reject).finally(onAbort(signal, abort));
+    if (signal.aborted) abort();
+  });
+}
