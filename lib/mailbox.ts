@@ -15,7 +15,9 @@ export interface MailboxSummary {
   /** The numbers of waiting messages and of messages in flight. */
   readonly waiting: number;
   readonly unacked: number;
-  /** The size of both together. */
+  /** How many of the waiting ones are not due yet, because they were delayed or put off. Absent if none is. */
+  readonly delayed?: number;
+  /** The size of all its messages. */
   readonly bytes: number;
   readonly consumers: number;
   /** Since when the oldest waiting message is due. Null if none is due. */

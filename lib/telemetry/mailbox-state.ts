@@ -6,7 +6,7 @@ import type { HeldTasks } from './activity.js';
 export const MAILBOX_STATES = ['stuck consumer', 'no consumer', 'behind', 'ok'] as const;
 export type MailboxState = (typeof MAILBOX_STATES)[number];
 
-/** A mailbox is behind if a message has waited this long (ms). */
+/** A mailbox is behind if a message has been due this long (ms). */
 const BEHIND = 30_000;
 
 /** The largest `limit` of the list. */
@@ -46,9 +46,9 @@ export function judgeMailboxes(
   now: number,
 ): JudgedMailbox[] {
   const stuck = new Set(held.map(({ mailbox }) => mailbox));
-  const stateOf = ({ name, waiting, consumers, oldest }: MailboxSummary): MailboxState => {
+  const stateOf = ({ name, waiting, delayed = 0, consumers, oldest }: MailboxSummary): MailboxState => {
     if (stuck.has(name)) return 'stuck consumer';
-    if (waiting > 0 && consumers === 0) return 'no consumer';
+    if (waiting > delayed && consumers === 0) return 'no consumer';
     return oldest !== null && now - oldest > BEHIND ? 'behind' : 'ok';
   };
   return mailboxes

@@ -38,7 +38,7 @@ ${EXIT_HELP}`;
 const LIST_EXAMPLES = `
 Lists the mailboxes of all nodes by name. Each line has the location, the waiting and the unacked messages,
 their total bytes, and the consumers. OLDEST is when the oldest waiting message became due. UNUSED SINCE is
-when the last consumer left.
+when the last consumer left. DELAYED counts the waiting messages that are not due yet.
 
 Examples:
   flowbus mailbox ls
@@ -73,12 +73,13 @@ const HEAD = [
   'CONSUMERS',
   'OLDEST (UTC)',
   'UNUSED SINCE',
+  'DELAYED',
 ];
 
 function row(mailbox: MailboxSummary): string[] {
-  const { name, node, shard, waiting, unacked, bytes, consumers, oldest, unusedSince } = mailbox;
+  const { name, node, shard, waiting, unacked, bytes, consumers, oldest, unusedSince, delayed = 0 } = mailbox;
   const times = [oldest, unusedSince].map((time) => (time === null ? '-' : timeOf(time)));
-  return [name, node, ...[shard, waiting, unacked, bytes, consumers].map(String), ...times];
+  return [name, node, ...[shard, waiting, unacked, bytes, consumers].map(String), ...times, String(delayed)];
 }
 
 async function remove(name: string, options: RemoveOptions, output: Output): Promise<Exit> {

@@ -136,6 +136,7 @@ export class MailboxAnswers {
       shard: this.#exchange.settings.slot,
       waiting: mailbox.waiting,
       unacked: mailbox.inFlight,
+      ...(mailbox.notDue > 0 && { delayed: mailbox.notDue }),
       bytes: mailbox.bytes,
       consumers: consumers.size,
       oldest: mailbox.oldest,

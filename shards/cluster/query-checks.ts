@@ -93,6 +93,7 @@ const mailbox = shape<MailboxSummary>({
   shard: count,
   waiting: count,
   unacked: count,
+  delayed: orNothing(count),
   bytes: count,
   consumers: count,
   oldest: orNull(count),

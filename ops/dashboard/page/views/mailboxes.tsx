@@ -45,6 +45,7 @@ const COLUMNS: readonly Column<JudgedMailbox>[] = [
   textColumn('Mailbox', 'wide wrap', ({ name }) => name),
   { title: 'State', cell: ({ state }) => <Badge tone={TONES[state]}>{state}</Badge> },
   numberColumn('Waiting', '', ({ waiting }) => waiting, exactly),
+  numberColumn('Of them delayed', 'minor', ({ delayed = 0 }) => delayed, exactly),
   numberColumn('In flight', 'minor', ({ unacked }) => unacked, exactly),
   {
     title: 'Oldest',

@@ -10,12 +10,13 @@ describe('the state of mailboxes', () => {
       { name: 'busy', waiting: 900, consumers: 1, oldest: 70_000 },
       { name: 'late', waiting: 1, consumers: 1, oldest: 69_999 },
       { name: 'left', waiting: 1, consumers: 0, oldest: 1 },
+      { name: 'early', waiting: 2, delayed: 2, consumers: 0, oldest: null },
       { name: 'held', waiting: 0, consumers: 1, oldest: null },
     ] as MailboxSummary[];
     const judged = judgeMailboxes(mailboxes, [{ mailbox: 'held' } as HeldTasks], 100_000);
     assert.deepEqual(
       judged.map(({ name, state }) => `${name}: ${state}`),
-      ['held: stuck consumer', 'left: no consumer', 'late: behind', 'unused: ok', 'busy: ok'],
+      ['held: stuck consumer', 'left: no consumer', 'late: behind', 'unused: ok', 'busy: ok', 'early: ok'],
     );
   });
 });

@@ -44,6 +44,19 @@ describe('MailboxAdmin on two shards', () => {
       assert.ok(left.unusedSince !== null && left.unusedSince >= before);
     });
 
+  it('counts messages apart that are not due yet', async () => {
+    const { session, subscriber } = open(0, 'c');
+    const { group, mailbox } = await groupOn(1, 0, session);
+    assured(0, session, 'work.x', 'tomorrow', 0, { delay: 86_400_000 });
+    assured(0, session, 'work.x', 'put off');
+    run();
+    nack(0, session, mailbox, subscriber.got[0].offset, '429', 3_600_000);
+    const [{ waiting, delayed, oldest }] = (await listed(0)).filter(({ name }) =>
+      name.includes(`:${group}:`),
+    );
+    assert.deepEqual([waiting, delayed, oldest], [2, 2, null]);
+  });
+
   it('keeps a mailbox until the disk has room for its dead letters', async () => {
     const write = ((fd: number, b: Uint8Array, at: number, length: number): number => {
       if (Buffer.from(b.buffer, b.byteOffset + at, length).includes('"cause"'))
