@@ -158,7 +158,7 @@ function firstBlockAt({ blocksAt, queued, blockBytes }: PoolLayout, slot: number
   return blocksAt + (queued + slot) * blockBytes;
 }
 
-/** What any worker may touch behind the header, whichever other workers have started. */
+/** The spans that any worker may touch behind the header, whichever other workers have started. */
 export function commonSpans(sizes: SegmentSizes): Span[] {
   // A reader of metrics learns from a block's first line that its worker has never run.
   const firstLine = Math.min(LINE, sizes.metricsBytes);
@@ -173,7 +173,7 @@ export function commonSpans(sizes: SegmentSizes): Span[] {
 }
 
 /**
- * What comes into use when worker `slot` joins the `started` ones. No process has written there yet.
+ * The spans that come into use when worker `slot` joins the `started` ones. No process has written there yet.
  *
  * A worker looks at the positions of all its rings, but writes records only to workers that have started. So the
  * first worker of a pair brings the positions, and the second one the room for records.

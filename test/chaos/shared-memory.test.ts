@@ -3,7 +3,7 @@
  * Skipped where none can be made.
  */
 import assert from 'node:assert/strict';
-import { spawnSync } from 'node:child_process';
+import { execFileSync, spawnSync } from 'node:child_process';
 import { readdirSync, readFileSync, renameSync, rmSync, statfsSync, writeFileSync } from 'node:fs';
 import { dirname } from 'node:path';
 import type { Agent } from '../../lib/client/index.js';
@@ -43,10 +43,20 @@ class IsolatedNode {
     return ((blocks - bfree) * bsize) / MIB;
   }
 
-  /** Takes every free page of /dev/shm. */
-  fill(): void {
-    const { bavail, bsize } = statfsSync(this.shm);
-    writeFileSync(`${this.shm}/ballast`, Buffer.alloc(bavail * bsize));
+  /** Leaves this much free in /dev/shm. With none, a touch of a page that was not reserved ends in SIGBUS. */
+  leaveFree(mib: number): void {
+    const enter = ['--target', `${this.ready.pid}`, '--user', '--mount', '--preserve-credentials'];
+    const size = (this.usedMib + mib) * MIB;
+    execFileSync('nsenter', [
+      ...enter,
+      'mount',
+      '-o',
+      `remount,size=${size}`,
+      '--options-mode',
+      'ignore',
+      '/dev/shm',
+    ]);
+    assert.equal(statfsSync(this.shm).bavail > 0, mib > 0);
   }
 
   /** Kills a shard, and resolves when its next process is ready. */
@@ -128,12 +138,12 @@ describe('the shared memory of a node', () => {
       if (node.ready.links !== 'shared-memory') this.skip();
       const used = node.usedMib;
       assert.ok(used < 6, `${used} MiB`);
-      // A page that a process touches without a reservation would show here.
+      node.leaveFree(0);
       const agent = await join(node.ready.url);
       await agent.publish('a', 'value', { retain: true });
       const replayed = new Promise((resolve) => agent.subscribe('a', resolve, { replay: { last: 1 } }));
       await Promise.all([replayed, fetchPage(node, '/metrics'), fetchPage(node, '/v1/stats')]);
-      assert.equal(node.usedMib, used);
+      assert.doesNotMatch(node.run.err, /SIGBUS/);
     });
 
   it('has every page that its running shards touch, also when the rest is full', async () => {
@@ -144,7 +154,7 @@ describe('the shared memory of a node', () => {
     );
     await workInGroups(sender, 'woken');
     assert.ok(node.usedMib > idle + 10 * 0.5, 'ten more rings of each kind have their pages');
-    node.fill();
+    node.leaveFree(0);
     await node.restart(3);
     let received = 0;
     const group = groupOn(3, 'woken');
@@ -165,7 +175,7 @@ describe('the shared memory of a node', () => {
   ] as const)
     it(`is full: the node serves all mailboxes with the shards it has, and says so (${kind})`, async () => {
       const node = await start(64, withData(...SMALL, ...flags));
-      node.fill();
+      node.leaveFree(0);
       await workInGroups(await join(node.ready.url), 'first');
       await node.restart(0);
       await until('readiness', async () => (await node.readiness().catch(() => null))?.status === 200);
@@ -182,11 +192,11 @@ describe('the shared memory of a node', () => {
   it('has room again: the shard starts when the load asks for it once more', async function () {
     if (usableCores() < 2) this.skip();
     const node = await start(64, withData(...SMALL));
-    node.fill();
+    node.leaveFree(0);
     // So many connections ask for a spare shard.
     for (let i = 0; i < 17; i++) await join(node.ready.url);
     await node.run.until('the warning', () => node.run.err.includes('shard 1 cannot start'));
-    rmSync(`${node.shm}/ballast`);
+    node.leaveFree(64);
     await until('the spare shard', async () => {
       // Each look is a new connection, at which the node asks for its spare.
       const { withoutRoom } = await node.readiness();
