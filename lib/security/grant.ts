@@ -105,7 +105,7 @@ function unmatchedTopic(pattern: string): string | null {
   return warning && `">", "#" and "+" are no wildcards; write "!${warning.instead}"`;
 }
 
-/** What a list may hold. A denial that matches nothing would allow what it was meant to forbid, so it is refused. */
+/** The checks for one kind of list. A denial that matches nothing would allow what it was meant to forbid, so it is refused. */
 interface ListKind {
   readonly pattern: PatternCheck;
   readonly denial: PatternCheck;

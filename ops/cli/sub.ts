@@ -9,6 +9,7 @@ import { CommandError, EXIT_HELP, Exit } from './exit.js';
 import { agentIdOf, type ClientOptions, parseCapability, parseCount, parseWait } from './options.js';
 import type { Output } from './output.js';
 import { escapeControl, messageLine, showPayload } from './text.js';
+import { isRunning, watch } from './watch.js';
 import { CommandWorker } from './worker.js';
 
 interface SubOptions extends ClientOptions {
@@ -157,10 +158,17 @@ async function sub(
     throw new FlowbusError('BAD_OPTION', '--mailbox needs --agent-id');
   checkPatterns(patterns, direct || capability !== undefined);
   const worker = workerOf(options, behind, output);
+  const owner = options.agentId === undefined ? agentIdOf(options) : undefined;
+  const onlyReads = !direct && worker === null && group === undefined && capability === undefined;
+  const waitEnds = performance.now() + (options.wait ?? 0);
+  if (owner !== undefined && onlyReads && (await isRunning(owner, options)))
+    return watch(owner, patterns, maySkip(options, output), options, output);
+  // The look-up has used some of --wait.
+  const wait = options.wait && Math.max(1, Math.ceil(waitEnds - performance.now()));
   const atATime = Math.min(concurrency, count ?? concurrency);
   // With --exec, maxInFlight already limits the messages taken from all mailboxes together.
   const limits = worker === null ? { prefetch: count === undefined ? DEFAULT_PREFETCH : 1 } : {};
-  const ended = withAgent(options, output, {
+  const ended = withAgent({ ...options, wait }, output, {
     reconnect: true,
     // Without a command, one message waits for a slow reader here, and the others at the broker.
     maxInFlight: atATime,

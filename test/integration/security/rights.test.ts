@@ -8,6 +8,7 @@ import type { JsonClient } from '../../support/json-client.js';
 import { tempDir } from '../../support/temp-dir.js';
 import { until } from '../../support/until.js';
 import { closeAgents, nameOn } from '../broker/node.js';
+import { Command } from '../cli/run.js';
 import { type Attempt, DOORS } from './doors.js';
 import { ChangingFile, call, joinWith, jsonWith, outcomeOf, startSecured, tokenFor } from './secured.js';
 
@@ -261,6 +262,51 @@ describe('rights', () => {
       assert.ok(topic < 2000, 'the flood was never held');
     for (let i = 0; i < 8; i++)
       assert.equal((await call(node, other, 'POST /v1/publish/a', 'x')).status, 202);
+  });
+
+  it('let commands read with the token of a running agent, which stays connected', async () => {
+    const grant = { admin: 'read', subscribe: ['seen.*'], publish: ['seen.*'] } as const;
+    const agent = await joinWith(node, 'lead', grant);
+    const ends: string[] = [];
+    agent.on('disconnect', ({ code }) => ends.push(code));
+    const token = await tokenFor('lead', grant);
+    const flowbus = (words: string) => new Command([...words.split(' '), '--token', token], node.url);
+    const list = flowbus('agents --id lead --online');
+    const others = [
+      'agents --slow',
+      'route _agent.lead',
+      'can lead publish seen.a',
+      'mailbox ls',
+      'dlq ls',
+      'revoke --list',
+    ];
+    for (const command of [list, ...others.map(flowbus)])
+      assert.equal(await command.exit(), 0, command.out + command.err);
+    assert.match(list.out, /\nlead +agent +online/);
+
+    const [text, lines] = [flowbus('sub seen.* -n 3'), flowbus('sub seen.* -n 1 --json')];
+    for (const sub of [text, lines])
+      await sub.until('the subscription', () => sub.err.includes('subscribed'));
+    const large = '{"n":12345678901234567890,"timestamp":1}';
+    const headers = { authorization: `Bearer ${token}`, 'content-type': 'application/json' };
+    await fetch(`${node.url.replace('ws', 'http')}/v1/publish/seen.a`, {
+      method: 'POST',
+      headers,
+      body: large,
+    });
+    assert.equal(await lines.exit(), 0, lines.err);
+    assert.ok(lines.out.startsWith(`{"topic":"seen.a","from":"lead","data":${large},`), lines.out);
+    for (const payload of ['two\nlines', Uint8Array.of(255)]) agent.publish('seen.a', payload);
+    assert.equal(await text.exit(), 0, text.err);
+    assert.deepEqual(
+      text.lines,
+      [large, 'two\\nlines', 'base64:/w=='].map((shown) => `seen.a  lead  ${shown}`),
+    );
+    const replayed = flowbus('sub seen.* --replay 1 -n 2 --timeout 300ms');
+    assert.equal(await replayed.exit(), 4, replayed.err);
+    const refused = flowbus('sub closed');
+    assert.match(`${await refused.exit()} ${refused.err}`, /^2 .*FORBIDDEN_TOPIC/);
+    assert.deepEqual(ends, []);
   });
 
   it('refuse a token whose claim is invalid, and say where', async () => {

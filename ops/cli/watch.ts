@@ -1,0 +1,180 @@
+/**
+ * `flowbus sub` beside the running agent whose token it has. A second connection under that name would end the
+ * agent, so the messages come from an event stream.
+ */
+import type { IncomingMessage } from 'node:http';
+import { setTimeout as sleep } from 'node:timers/promises';
+import { describe, FlowbusError, isErrorCode } from '../../lib/errors.js';
+import { note, signalled } from './client.js';
+import { Exit } from './exit.js';
+import { HttpClient } from './http-client.js';
+import type { ClientOptions } from './options.js';
+import type { Output } from './output.js';
+import { escapeControl } from './text.js';
+
+interface WatchOptions extends ClientOptions {
+  readonly count?: number;
+  readonly timeout?: number;
+  readonly replay?: number;
+  readonly since?: number;
+}
+
+/** Milliseconds between two attempts to open a lost stream again. */
+const RETRY = 1000;
+/** After these errors a broker may be back soon. */
+const PASSING: readonly string[] = [
+  'CONNECT_FAILED',
+  'DISCONNECTED',
+  'TIMEOUT',
+  'OVERLOADED',
+  'SHUTTING_DOWN',
+];
+
+/** Whether the directory lists a session of this agent. False if no broker says so. */
+export function isRunning(agentId: string, options: ClientOptions): Promise<boolean> {
+  return new HttpClient(options)
+    .ask<{ records: { state: string }[] }>('GET', '/v1/agents', new URLSearchParams({ id: agentId }))
+    .then(
+      ({ records }) => records.some(({ state }) => state !== 'offline'),
+      () => false,
+    );
+}
+
+/** The lines of a stream. Rejects with DISCONNECTED when it ends. */
+async function* linesOf(response: IncomingMessage): AsyncGenerator<string> {
+  let rest = '';
+  try {
+    for await (const text of response.setEncoding('utf8')) {
+      const lines = (rest + text).split('\n');
+      rest = lines.pop()!;
+      yield* lines;
+    }
+  } catch (error) {
+    throw new FlowbusError('DISCONNECTED', describe(error));
+  }
+  throw new FlowbusError('DISCONNECTED');
+}
+
+/** The data of a message as text. JSON keeps its numbers as written, which parsing would round. */
+function payloadIn(event: string, { data, encoding }: { data: unknown; encoding?: string }): string {
+  if (encoding === 'base64') return `base64:${data}`;
+  if (typeof data === 'string') return data;
+  // Topic and sender are strings, where a quote is escaped. Only the last "timestamp" with a number is ours.
+  return /,"data":(.*),"timestamp":\d/s.exec(event)?.[1] ?? JSON.stringify(data);
+}
+
+class Watch {
+  #seen = 0;
+  readonly #end = new AbortController();
+  readonly #patterns: readonly string[];
+  readonly #options: WatchOptions;
+  readonly #output: Output;
+  readonly #query: URLSearchParams;
+
+  constructor(patterns: readonly string[], maySkip: boolean, options: WatchOptions, output: Output) {
+    this.#patterns = patterns;
+    this.#options = options;
+    this.#output = output;
+    this.#query = new URLSearchParams(patterns.map((pattern): [string, string] => ['pattern', pattern]));
+    if (options.replay !== undefined) this.#query.set('replay', String(options.replay));
+    if (options.since !== undefined) this.#query.set('since', String(options.since));
+    if (maySkip) this.#query.set('whenSlow', 'skip');
+  }
+
+  async run(agentId: string): Promise<Exit> {
+    const { count, timeout } = this.#options;
+    const signal = signalled(() => {});
+    const interrupted = signal.arrived.then(() => {
+      this.#output.abandon();
+      return count === undefined ? Exit.ok : Exit.interrupted;
+    });
+    const ends = [this.#follow(agentId), interrupted];
+    if (timeout !== undefined) ends.push(this.#timeOut(timeout));
+    try {
+      return await Promise.race(ends);
+    } finally {
+      this.#end.abort();
+      signal.forget();
+    }
+  }
+
+  async #timeOut(timeout: number): Promise<Exit> {
+    await sleep(timeout, undefined, { signal: this.#end.signal });
+    const { count } = this.#options;
+    if (count === undefined) return Exit.ok;
+    const where = this.#patterns.join(', ');
+    throw new FlowbusError('TIMEOUT', `${this.#seen} of ${count} messages came on ${where} in time`);
+  }
+
+  /** Resolves after `count` messages. */
+  async #follow(agentId: string): Promise<Exit> {
+    const { signal } = this.#end;
+    const patterns = this.#patterns;
+    const client = new HttpClient(this.#options);
+    const open = () => client.stream('/v1/subscribe', this.#query, signal);
+    let response: IncomingMessage | null = await open();
+    const subscribed = `subscribed to ${patterns.join(', ')}, beside the running agent ${agentId}`;
+    this.#note('subscribed', { patterns, direct: false, agentId }, subscribed);
+    for (;;) {
+      try {
+        if (response === null) {
+          response = await open();
+          this.#note('reconnect', { resumed: false }, 'connected again');
+        }
+        await this.#read(response);
+        return Exit.ok;
+      } catch (error) {
+        if (signal.aborted || !(error instanceof FlowbusError) || !PASSING.includes(error.code)) throw error;
+        const { code, message } = error;
+        if (response !== null)
+          this.#note('disconnect', { code, message }, `connection lost (${code}), trying again`);
+        response = null;
+        await sleep(RETRY, undefined, { signal });
+      }
+    }
+  }
+
+  async #read(response: IncomingMessage): Promise<void> {
+    for await (const line of linesOf(response)) {
+      // Only a stream with a replay resumes at this position. The broker ignores it for the others.
+      if (line.startsWith('id: ')) this.#query.set('lastEventId', line.slice('id: '.length));
+      if (line.startsWith('data: ')) this.#show(line.slice('data: '.length));
+      await this.#output.taken();
+      if (this.#seen === this.#options.count) return;
+    }
+  }
+
+  #show(text: string): void {
+    const output = this.#output;
+    const { op, ...event } = JSON.parse(text);
+    if (op === 'goaway')
+      throw new FlowbusError(
+        !event.reconnect && isErrorCode(event.code) ? event.code : 'DISCONNECTED',
+        event.message,
+      );
+    if (op === 'gap') this.#note('gap', event, `${event.missed} messages missed (${event.reason})`);
+    if (op === 'warning') this.#note('warning', event, event.message);
+    if (op !== 'message') return;
+    this.#seen++;
+    if (this.#options.json) output.line(text.replace('"op":"message",', ''));
+    else {
+      const [topic, from, payload] = [event.topic, event.from, payloadIn(text, event)].map(escapeControl);
+      output.line(`${output.cyan(topic)}  ${output.dim(from)}  ${payload}`);
+    }
+  }
+
+  #note(event: string, fields: object, text: string): void {
+    note(this.#output, this.#options.json === true, event, fields, text);
+  }
+}
+
+/** Prints the messages on `patterns` without connecting as `agentId`. */
+export function watch(
+  agentId: string,
+  patterns: readonly string[],
+  maySkip: boolean,
+  options: WatchOptions,
+  output: Output,
+): Promise<Exit> {
+  return new Watch(patterns, maySkip, options, output).run(agentId);
+}
