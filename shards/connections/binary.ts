@@ -271,22 +271,21 @@ export class BinaryConnection implements Sink {
     this.#session = session;
     const missed = sessions.missedBy(opened, resume);
     if (resumed) this.#takenBefore = session.taken;
-    this.#write(
-      encodeControl(this.#control.codec, 'welcome', reference, {
-        agentId: session.agent.agentId,
-        session: session.id,
-        sender: session.sender.number,
-        node,
-        shard: slot,
-        maxPayload,
-        window: session.credit.window,
-        heartbeatInterval: session.heartbeatInterval,
-        resumed,
-        missed,
-        topicIds: true,
-      }),
-    );
-    this.#write(ABILITIES);
+    const welcome = encodeControl(this.#control.codec, 'welcome', reference, {
+      agentId: session.agent.agentId,
+      session: session.id,
+      sender: session.sender.number,
+      node,
+      shard: slot,
+      maxPayload,
+      window: session.credit.window,
+      heartbeatInterval: session.heartbeatInterval,
+      resumed,
+      missed,
+      topicIds: true,
+    });
+    // In one batch, the client can answer with its abilities before it publishes.
+    this.#write(Buffer.concat([welcome, ABILITIES]));
     sessions.attach(session, this);
     // Last values may have been among the messages lost with the previous connection.
     if (!resumed || missed > 0) this.#context.retained.give(exchange, session, [...session.patterns]);

@@ -102,6 +102,17 @@ describe('mailboxes', () => {
       assert.deepEqual(got, ['once', 'last']);
     });
 
+    it('calls a repeat a duplicate when it is the first thing that a connection sends', async () => {
+      const [agentId, from] = [fresh(1), fresh(0)];
+      await join(node.url, { agentId, mailbox: true });
+      for (let i = 0; i < 20; i++) {
+        const sender = await join(node.url, from);
+        const { duplicate } = await sender.send(agentId, 'once', { assured: true, messageId: 'the-same' });
+        assert.equal(duplicate, i === 0 ? undefined : true);
+        await sender.close();
+      }
+    });
+
     it('redelivers failed and unacked messages with a count', async () => {
       const agentId = fresh(0);
       // An ack that is late on a busy machine must still be in time, or the message comes a third time.
