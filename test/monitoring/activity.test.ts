@@ -193,6 +193,17 @@ describe('the activity of agents on two nodes', function () {
     await untilRow('picky', ({ unanswered }) => unanswered === 1);
   });
 
+  it('forgets an aborted request whose handler ends without a reply', async () => {
+    const quitter = await join(there.url, 'quitter');
+    quitter.on('message', async ({ signal }) => void (await once(signal, 'abort')));
+    const asker = new AbortController();
+    const asked = boss.request('quitter', '', { timeout: 600_000, signal: asker.signal });
+    await untilRow('quitter', ({ unanswered, handlers }) => unanswered === 1 && handlers?.running === 1);
+    asker.abort();
+    await assert.rejects(asked, { code: 'ABORTED' });
+    await untilRow('quitter', ({ unanswered }) => unanswered === 0);
+  });
+
   it('finds an agent whose event loop is blocked', async () => {
     const gate = new Int32Array(new SharedArrayBuffer(4));
     const thread = new Worker(new URL('blocked-program.js', import.meta.url), {

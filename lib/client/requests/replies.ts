@@ -16,6 +16,8 @@ import type { OutgoingTopics } from '../sending/outgoing-topics.js';
 /** At most this much of an error message goes back to the requester (UTF-16 units). */
 const MAX_REASON = 1024;
 
+const ABORTED = 'The request was aborted.';
+
 const OPTIONS: readonly (keyof ReplyOptions)[] = ['priority', 'ttl', 'headers'];
 
 /** A missing reply is reported when this share of the request's time is over. */
@@ -53,7 +55,7 @@ export class Replies {
   refuseIfWithdrawn(message: Message): boolean {
     if (!this.abandoned.isWithdrawn(message)) return false;
     // Without a reply, the broker would count the request as unanswered.
-    this.refuse(message, 'The request was aborted.');
+    this.refuse(message, ABORTED);
     return true;
   }
 
@@ -97,6 +99,11 @@ export class Replies {
    * (monotonic ms).
    */
   unanswered(message: Message, deadline: number): void {
+    if (message.hasAborted) {
+      // The listeners have given up too. Without a reply, the broker would call this agent stuck.
+      this.refuse(message, ABORTED);
+      return;
+    }
     const to = message.replyTo!;
     try {
       if (to.startsWith(TAKES_NOTES, to.lastIndexOf('.') + 1) && to.startsWith(REPLY_PREFIX))
