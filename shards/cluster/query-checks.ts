@@ -244,7 +244,7 @@ const ANSWERS: { readonly [Op in Answer['op']]: Check } = {
   activity: shape({ page: shape<ActivityPage>({ agents: list(agent), totals, matched: count, missing }) }),
   tasks: shape({ page: shape({ tasks, missing }) }),
   slow: shape({ page: shape({ slow: list(slow), missing }) }),
-  grant: shape({ grant: orNull(grant) }),
+  grant: shape({ grant: orNull(grant), age: orNothing(count) }),
   tap: shape({
     sample: shape<TapSample>({ messages: list(tapped), leftOut: count, missing }),
     replyPrefix: orNull(text),

@@ -11,7 +11,7 @@ import { monotonic } from '../runtime/monotonic.js';
 import type { ConnectionContext } from './context.js';
 
 /**
- * A slow question makes the agent seem older. So it is repeated, and the latest start counts. The pause begins
+ * A slow question makes the agent seem older. So the shard asks again, and the latest start counts. The pause begins
  * with this many milliseconds, and doubles.
  */
 const FIRST_PAUSE = 500;

@@ -21,7 +21,7 @@ const CHECK_INTERVAL = 1000;
 /** The last replies of a replaced agent have this long to arrive (ms). */
 const LAST_REPLIES = 500;
 
-/** What the requests need to know of the asked agents, and to tell them. */
+/** The connection's view of the asked agents. */
 export interface AskedAgents {
   isThere(agentId: string): boolean;
   /** The milliseconds since the agent's first connection, or null if unknown. */

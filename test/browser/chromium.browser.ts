@@ -46,6 +46,23 @@ agent.on('message', (msg) => msg.verified);
 agent.publish('page.key', await crypto.subtle.exportKey('jwk', publicKey));
 </script>`;
 
+/** Asks itself, and gives the request up once its handler runs. */
+const abortingPage = (url: string): string => `<!doctype html><script type="module">
+import { connect } from '/lib/client/browser.js';
+const agent = await connect(${JSON.stringify(url)});
+const controller = new AbortController();
+const handlerStopped = new Promise((resolve) => agent.on('message', (msg) => {
+  msg.signal.addEventListener('abort', resolve);
+  controller.abort();
+}));
+const options = { signal: controller.signal, retry: true, timeout: 60000 };
+const code = await agent.request(agent.agentId, 'work', options).catch((error) => error.code);
+await handlerStopped;
+agent.publish('page.outcome', code);
+await agent.flush();
+agent.publish('page.outcome', 'flushed');
+</script>`;
+
 /** Runs the manual's example, and publishes the lines that it prints. */
 const encryptionPage = (url: string): string => `<!doctype html>
 <script type="importmap">{ "imports": { "flowbus": "/lib/client/browser.js" } }</script>
@@ -125,6 +142,15 @@ describe('the SDK in a browser', () => {
     server?.close();
     await agent?.close();
     await node?.stop();
+  });
+
+  it('aborts a request and its handler, and flushes', async function () {
+    this.timeout(60_000);
+    const outcomes: string[] = [];
+    await agent.subscribe('page.outcome', (msg) => outcomes.push(msg.text()));
+    show('aborting', abortingPage(node.url));
+    await until('the outcomes', () => outcomes.length === 2, { limit: 55_000 });
+    assert.deepEqual(outcomes, ['ABORTED', 'flushed']);
   });
 
   it('connects, subscribes, publishes, answers requests, and is in the directory', async function () {

@@ -2,7 +2,7 @@
 import { FlowbusError } from '../../errors.js';
 import { badOption } from '../checks.js';
 
-/** What waits for each signal. Many requests may share one, and Node warns about more than ten listeners. */
+/** Each signal gets one listener for all its requests, because Node warns about more than ten. */
 const waiting = new WeakMap<AbortSignal, Set<() => void>>();
 
 /** Throws BAD_OPTION, or ABORTED if the signal has fired already. */

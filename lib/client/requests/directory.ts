@@ -33,7 +33,7 @@ export interface AgentFilter extends AgentKind {
   limit?: number | undefined;
 }
 
-/** What an asker needs to know of the agent that it waits for. */
+/** Tells an asker whether the agent that it waits for can still reply. */
 export interface Standing {
   readonly isOffline: boolean;
   /** No later than the agent's first connection (monotonic ms). Null if the broker does not know. */
