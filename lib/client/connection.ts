@@ -195,17 +195,17 @@ export class BrokerConnection implements TransportReader, ReceiveWindowOwner {
   }
 
   /** Sends a control frame as a message of its own. */
-  sendControl<K extends ControlKind>(kind: K, payload: ControlPayloads[K], ref: number): void {
-    this.sendFrame(FrameType[kind], this.codec.encoding, this.codec.encode(kind, payload), ref);
+  sendControl<K extends ControlKind>(kind: K, payload: ControlPayloads[K], ref: number, flags = 0): void {
+    this.sendFrame(FrameType[kind], this.codec.encoding, this.codec.encode(kind, payload), ref, flags);
   }
 
-  sendFrame(type: FrameType, encoding: Encoding, payload: Uint8Array, ref: number): void {
+  sendFrame(type: FrameType, encoding: Encoding, payload: Uint8Array, ref: number, flags = 0): void {
     this.sent = true;
     if (ref !== 0) {
       this.asked = ref;
       this.askedAt = performance.now();
     }
-    this.transport.send(controlFrame(type, ref, encoding, payload), null);
+    this.transport.send(controlFrame(type, ref, encoding, payload, flags), null);
   }
 
   /** A control frame has arrived. `ref` names the frame that it answers, or is 0. */

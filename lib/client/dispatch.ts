@@ -330,6 +330,7 @@ export class Dispatch implements HandlerSlot {
     const { windowed } = topic;
     for (let i = 0; i < windowed.length; i++) {
       const subscription = windowed[i];
+      if (message.askedBy !== 0 && message.askedBy !== subscription.reference) continue;
       const { pattern, handler, whenSlow, active, limit } = subscription;
       subscription.window ??= new SkippingWindow(
         pattern,
@@ -636,7 +637,8 @@ export class Dispatch implements HandlerSlot {
         });
         return;
       }
-      const { replaying, order, limit } = targets[i];
+      const { replaying, order, limit, reference } = targets[i];
+      if (message.askedBy !== 0 && message.askedBy !== reference) continue;
       // A message that arrived before the subscription was made belongs to its history, and may be replayed.
       if (replaying !== null && !(order < subscribed && message.isFor(replaying))) continue;
       if (limit === null) this.call(targets[i], message);

@@ -14,7 +14,7 @@ import { isCancelAddress } from '../wire/cancel.js';
 import { DeliveryReader } from '../wire/delivery.js';
 import { Extensions } from '../wire/extensions.js';
 import { Flag, FrameType, OFFSET_TOTAL, readU32 } from '../wire/frame.js';
-import { LiveOffsets, type Past, readPast } from '../wire/past.js';
+import { isOfReplay, LiveOffsets, type Past, readPast } from '../wire/past.js';
 import { readUtf8 } from '../wire/text.js';
 import { Announcements, type IncomingTopic, RouteKind, type Sender } from './broker/announcements.js';
 import { readControl } from './broker/control.js';
@@ -244,7 +244,7 @@ export class Inbox {
   }
 
   private routeHistory(message: HistoryMessage, topic: IncomingTopic, past: Past, lane: number): void {
-    if (past.stream === 0) {
+    if (!isOfReplay(past.kind, past.stream)) {
       this.dispatch.deliver(message, topic);
       return;
     }

@@ -375,6 +375,11 @@ export class Message {
     return false;
   }
 
+  /** Internal: the `reference` of the only subscription that gets this last value. 0 for any other message. */
+  get askedBy(): number {
+    return 0;
+  }
+
   /**
    * Internal: whether a subscription with `replay` takes this live message. It skips messages that it gets
    * from the history.
@@ -471,7 +476,11 @@ export class HistoryMessage extends Message {
   }
 
   override get retained(): boolean {
-    return this.kind === PastKind.retained;
+    return this.kind !== PastKind.replayed;
+  }
+
+  override get askedBy(): number {
+    return this.kind === PastKind.asked ? this.stream : 0;
   }
 }
 

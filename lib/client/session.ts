@@ -425,7 +425,7 @@ export class ClientSession implements CallSender {
 
   // --- For the calls
 
-  sendCall<K extends CallKind>(kind: K, payload: CallPayload<K>, ref: number): boolean {
+  sendCall<K extends CallKind>(kind: K, payload: CallPayload<K>, ref: number, flags: number): boolean {
     const { connection } = this;
     if (connection === null || !connection.isLive) return false;
     const send = (): void => {
@@ -433,7 +433,7 @@ export class ClientSession implements CallSender {
         connection.sendFrame(FrameType.everywhere, Encoding.bytes, new Uint8Array(0), ref);
       else if (typeof payload === 'string')
         connection.sendFrame(FrameType.renew, Encoding.text, utf8(payload), ref);
-      else connection.sendControl(kind as AskingKind, payload as ControlPayloads[AskingKind], ref);
+      else connection.sendControl(kind as AskingKind, payload as ControlPayloads[AskingKind], ref, flags);
     };
     if (kind === 'search' || kind === 'update' || kind === 'route') {
       connection.whenKnown((abilities) => this.sendJsonCall(connection, abilities, kind, payload, ref));

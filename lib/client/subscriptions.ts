@@ -5,7 +5,7 @@ import { agentIdProblem, capabilityAddress, isReserved, patternProblem } from '.
 import { PatternTrie } from '../topics/trie.js';
 import { type Replay, WHEN_SLOW, type WhenSlow } from '../wire/control.js';
 import type { StageNotice } from '../wire/past.js';
-import type { Calls } from './broker/calls.js';
+import type { Calls, ValueAsker } from './broker/calls.js';
 import { groupPatterns } from './broker/greeting.js';
 import { asWithdrawn, isForbidden } from './broker/withdrawn.js';
 import { badOption, checkInteger, checkNames } from './checks.js';
@@ -84,7 +84,7 @@ export interface Subscription {
   everywhere(): Promise<void>;
 }
 
-export class ActiveSubscription implements Subscription {
+export class ActiveSubscription implements Subscription, ValueAsker {
   readonly pattern: string;
   readonly handler: Handler;
   /** Handlers of one message are called in this order. */
@@ -97,6 +97,7 @@ export class ActiveSubscription implements Subscription {
   window: SkippingWindow | null;
   /** Null if it has no `maxInFlight` of its own. */
   limit: HandlerWindow | null;
+  reference = 0;
   private readonly owner: Subscriptions;
 
   constructor(
@@ -165,8 +166,6 @@ interface PatternUse {
   readonly members: Set<ActiveSubscription>;
   /** The strongest choice among the handlers. The broker knows this one. */
   whenSlow: WhenSlow;
-  /** Settles with the broker's answer. */
-  applied: Promise<void>;
 }
 
 /** A topic that caches its matching subscriptions. */
@@ -274,11 +273,8 @@ export class Subscriptions {
     this.trie.add(pattern, subscription);
     this.version++;
     if (whenSlow !== 'hold') this.windowed++;
-    const use = this.uses.get(pattern);
-    const isUsed = use !== undefined && this.wantsAny(use.members);
-    const members = (use?.members ?? new Set<ActiveSubscription>()).add(subscription);
     try {
-      await (isUsed ? (this.adjust(pattern) ?? use.applied) : this.use(pattern, members));
+      await this.use(subscription);
     } catch (error) {
       this.end(subscription);
       this.adjust(pattern)?.catch(() => undefined);
@@ -300,12 +296,15 @@ export class Subscriptions {
     }
   }
 
-  private use(pattern: string, members: Set<ActiveSubscription>): Promise<void> {
+  /** Each subscription makes a call, even if the broker knows its pattern. That call brings its last values. */
+  private use(subscription: ActiveSubscription): Promise<void> {
+    const { pattern } = subscription;
+    const members = (this.uses.get(pattern)?.members ?? new Set<ActiveSubscription>()).add(subscription);
     const whenSlow = this.isReplayed(pattern) ? 'hold' : strongest(members);
-    const applied =
-      whenSlow === 'hold' ? this.calls.subscribe(pattern) : this.calls.subscribeAs(pattern, whenSlow);
-    this.uses.set(pattern, { members, whenSlow, applied });
-    return applied;
+    this.uses.set(pattern, { members, whenSlow });
+    return whenSlow === 'hold'
+      ? this.calls.subscribe(pattern, subscription)
+      : this.calls.subscribeAs(pattern, whenSlow, subscription);
   }
 
   /** Tells the broker if the strongest `whenSlow` of a pattern has changed. Returns null if it has not. */
@@ -315,8 +314,7 @@ export class Subscriptions {
     const whenSlow = this.isReplayed(pattern) ? 'hold' : strongest(use.members);
     if (whenSlow === use.whenSlow) return null;
     use.whenSlow = whenSlow;
-    use.applied = this.calls.subscribeAs(pattern, whenSlow);
-    return use.applied;
+    return this.calls.subscribeAs(pattern, whenSlow);
   }
 
   /** The subscription that a replay stream belongs to. */

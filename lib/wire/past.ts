@@ -4,7 +4,7 @@
  *
  * Each slot of a node numbers the messages of its history from 1. That number is the message's offset.
  *
- *   past       0 stream (u32) · 4 kind (1 replayed, 2 retained) · 5 slot · 6 size of the sender ·
+ *   past       0 stream (u32) · 4 kind (see PastKind) · 5 slot · 6 size of the sender ·
  *              7 size of the topic · 8 offset (u64) · 16 age (u32, ms) · 20 zero ·
  *              24 sender · topic · the publish frame
  *   replaying  0 stream (u32) · 4 stage (1 begins, 2 caught up) · 5 zero · 8 name of the history (8 bytes) ·
@@ -40,9 +40,15 @@ export const MAX_CURSOR = HISTORY_NAME + MAX_SLOTS * LANE_COUNT * CURSOR_ENTRY;
 /** The most messages that a replay may ask for. The broker's memory decides how many it gets. */
 export const MAX_LAST = 0x7fffffff;
 
-export const PastKind = { replayed: 1, retained: 2 } as const;
+/** `asked` is a last value for one subscribe. Its stream is the reference of that frame. */
+export const PastKind = { replayed: 1, retained: 2, asked: 3 } as const;
 export type PastKind = (typeof PastKind)[keyof typeof PastKind];
 export const Stage = { begins: 1, caughtUp: 2 } as const;
+
+/** Whether a `past` frame belongs to a replay. Otherwise it is a last value, which is ordered like a live one. */
+export function isOfReplay(kind: number, stream: number): boolean {
+  return kind !== PastKind.asked && stream !== 0;
+}
 
 export interface Past {
   /** The client's number for the replay. 0 means that the message is for every matching subscription. */

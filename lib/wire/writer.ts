@@ -123,6 +123,7 @@ export function controlFrame(
   reference: number,
   encoding: Encoding,
   payload: Uint8Array = NOTHING,
+  flags = 0,
 ): Uint8Array {
   const total = HEADER_SIZE + payload.length;
   const frame = new Uint8Array(total);
@@ -130,7 +131,7 @@ export function controlFrame(
     viewOf(frame),
     0,
     type,
-    0,
+    flags,
     0,
     encoding,
     total,

@@ -181,20 +181,22 @@ export async function admit(
 
 /**
  * Subscribes, waits until every live shard knows, then sends the matching last values. Throws LIMIT_REACHED.
+ * Patterns that the session has bring no values, unless the subscribe with the reference `asker` asks for them.
  */
 export function subscribe(
   context: ConnectionContext,
   session: Session,
   patterns: readonly string[],
   whenSlow: WhenSlow = 'hold',
+  asker = 0,
 ): Promise<void> {
   const { sessions, interest, retained, exchange, share } = context;
   const { sink } = session;
-  const fresh = patterns.filter((pattern) => !session.patterns.has(pattern));
+  const fresh = patterns.filter((pattern) => asker !== 0 || !session.patterns.has(pattern));
   sessions.subscribe(session, patterns, whenSlow);
   const giveValues = (): Promise<void> | undefined => {
     if (session.sink !== sink || session.ended) return;
-    const given = retained.give(exchange, session, fresh);
+    const given = retained.give(exchange, session, fresh, asker);
     // A JSON client may take the next frame for its answer, so it must not wait for the values. The SDK
     // expects them before `subscribe()` resolves.
     return session.announces ? given : undefined;

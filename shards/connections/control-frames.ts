@@ -9,7 +9,7 @@ import { readHandlers } from '../../lib/wire/checkup.js';
 import type { Consume, ControlCodec, Replay, WhenSlow } from '../../lib/wire/control.js';
 import { jsonFields, jsonFrame, searchFrom, updateFrom } from '../../lib/wire/directory-frames.js';
 import { readAbilities } from '../../lib/wire/flow.js';
-import { Encoding, FrameType, readU32, readU64 } from '../../lib/wire/frame.js';
+import { Encoding, Flag, FrameType, readU32, readU64 } from '../../lib/wire/frame.js';
 import { readUtf8 } from '../../lib/wire/text.js';
 import { controlFrame, encodeControl } from '../../lib/wire/writer.js';
 import type { Session } from '../routing/session.js';
@@ -87,12 +87,12 @@ export class ControlFrames {
           this.#subscribe(
             session,
             this.codec.decode('subscribe', bytes, reader.payloadStart, end).patterns,
-            reference,
+            reader,
           );
           break;
         case FrameType.subscribeAs: {
           const { patterns, whenSlow } = this.codec.decode('subscribeAs', bytes, reader.payloadStart, end);
-          this.#subscribe(session, patterns, reference, whenSlow);
+          this.#subscribe(session, patterns, reader, whenSlow);
           break;
         }
         case FrameType.everywhere:
@@ -171,11 +171,12 @@ export class ControlFrames {
   #subscribe(
     session: Session,
     patterns: readonly string[],
-    reference: number,
+    { sequence: reference, flags }: BatchReader,
     whenSlow: WhenSlow = 'hold',
   ): void {
     checkSubscribing(patterns, session.access?.rights);
-    subscribe(this.#context, session, patterns, whenSlow).then(() => {
+    const asker = (flags & Flag.retain) === 0 ? 0 : reference;
+    subscribe(this.#context, session, patterns, whenSlow, asker).then(() => {
       if (reference !== 0 && this.#connection.isOf(session))
         session.control(controlFrame(FrameType.ack, reference, Encoding.bytes));
     });

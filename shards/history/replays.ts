@@ -137,7 +137,9 @@ export class Replays {
   #prepare(session: Session, replay: RunningReplay, acknowledge: () => void): void {
     const { request, patterns } = replay;
     this.#exchange.counters[C.replays]++;
-    const fresh = patterns.filter((pattern) => !session.patterns.has(pattern));
+    // A binary client tells its replays apart, so each new one gets the last values of its own.
+    const isOwn = session.announces && request.cursor === null;
+    const fresh = patterns.filter((pattern) => isOwn || !session.patterns.has(pattern));
     const askedAt = this.#exchange.clock;
     const onBegin = (offsets: readonly number[]): void => {
       acknowledge();

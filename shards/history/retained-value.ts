@@ -121,11 +121,17 @@ export class RetainedValue {
   }
 
   /** Writes the value as a `past` frame at the start of `out`, and returns the size. */
-  toPast(out: Uint8Array, stream: number, offset: number, now: number): number {
+  toPast(
+    out: Uint8Array,
+    stream: number,
+    offset: number,
+    now: number,
+    kind: PastKind = PastKind.retained,
+  ): number {
     const { bytes, senderEnd, topicEnd, slot, time } = this;
     return writePast(out, viewOf(out), {
       stream,
-      kind: PastKind.retained,
+      kind,
       slot,
       offset: offset,
       age: Math.max(0, now - time),

@@ -11,6 +11,7 @@ import { HistoryPool } from '../../lib/queues/history-pool.js';
 import { C } from '../../lib/telemetry/counters.js';
 import { isReserved } from '../../lib/topics/topic.js';
 import { LANE_NORMAL, OFFSET_PAYLOAD_SIZE, readU32 } from '../../lib/wire/frame.js';
+import { isOfReplay, PastKind } from '../../lib/wire/past.js';
 import type { Exchange } from '../routing/exchange.js';
 import type { Peer } from '../routing/peer.js';
 import type { Run } from '../routing/run.js';
@@ -193,8 +194,10 @@ export class Retained {
   /**
    * Gives a new subscriber the values that match `patterns`, oldest first. Resolves when all values or their
    * successors are queued. It resolves sooner if the session must read some first, or after PATIENCE.
+   * With a `reference`, the values are marked as the answer to that subscribe.
    */
-  give(exchange: Exchange, session: Session, patterns: readonly string[]): Promise<void> {
+  give(exchange: Exchange, session: Session, patterns: readonly string[], reference = 0): Promise<void> {
+    const kind = reference === 0 ? PastKind.retained : PastKind.asked;
     const lateSerial = this.#startedLateSerial;
     const { serial } = this;
     const until = exchange.clock + PATIENCE;
@@ -211,7 +214,8 @@ export class Retained {
         isSubscribed: (pattern) => session.patterns.has(pattern),
         give: (value) => {
           // Newer late values go to all subscribers anyway.
-          if (!value.isLate || value.serial <= lateSerial) this.#giveStored(exchange, session, value, 0);
+          if (!value.isLate || value.serial <= lateSerial)
+            this.#giveStored(exchange, session, value, kind, reference);
         },
         onPause: done,
         onEnd: () => {
@@ -254,7 +258,8 @@ export class Retained {
       patterns,
       isSubscribed: () => true,
       give: (value) => {
-        if (replay.wants(value.offset)) this.#giveStored(exchange, session, value, replay.stream);
+        if (replay.wants(value.offset))
+          this.#giveStored(exchange, session, value, PastKind.retained, replay.stream);
       },
       onPause: () => {},
       onEnd: () => {
@@ -283,18 +288,25 @@ export class Retained {
     yield* this.#snapshots.begin(request, serial);
   }
 
-  #giveStored(exchange: Exchange, session: Session, value: RetainedValue, stream: number): void {
-    if (!value.isEmpty && !value.hasExpired(exchange.clock)) this.#put(exchange, session, value, stream);
+  #giveStored(
+    exchange: Exchange,
+    session: Session,
+    value: RetainedValue,
+    kind: PastKind,
+    stream: number,
+  ): void {
+    if (!value.isEmpty && !value.hasExpired(exchange.clock))
+      this.#put(exchange, session, value, kind, stream);
   }
 
   /** A value that was replaced meanwhile is left out, because the session may have had its successor. */
-  #put(exchange: Exchange, session: Session, value: RetainedValue, stream: number): void {
+  #put(exchange: Exchange, session: Session, value: RetainedValue, kind: PastKind, stream: number): void {
     const { order } = this.#shared!;
     if (session.ended || !order.isStored(value)) return;
     order.markGiven(value);
-    const size = value.toPast(OUT, stream, 0, exchange.clock);
+    const size = value.toPast(OUT, stream, 0, exchange.clock, kind);
     session.skipping?.queueKeptValue(value.topic);
-    if (stream === 0) session.valueComes(value.topic, LANE_NORMAL);
+    if (!isOfReplay(kind, stream)) session.valueComes(value.topic, LANE_NORMAL);
     if (!session.deliver(LANE_NORMAL, OUT, 0, size, 1)) session.missing(1);
   }
 
@@ -360,7 +372,7 @@ export class Retained {
     yield* this.order!.giveOlder(exchange, value);
     const { listeners } = exchange.route(value.topic);
     countVisits(listeners.length);
-    for (const session of listeners) this.#put(exchange, session, value, 0);
+    for (const session of listeners) this.#put(exchange, session, value, PastKind.retained, 0);
   }
 
   *#sweep(now: number): Steps {

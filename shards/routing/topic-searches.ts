@@ -10,7 +10,7 @@ import {
   OFFSET_TYPE,
   readU32,
 } from '../../lib/wire/frame.js';
-import { PastKind, readPast } from '../../lib/wire/past.js';
+import { isOfReplay, readPast } from '../../lib/wire/past.js';
 import { equals, utf8 } from '../../lib/wire/text.js';
 import type { Exchange } from './exchange.js';
 
@@ -47,7 +47,7 @@ export class TopicSearches {
     const payload = start + HEADER_SIZE;
     if (bytes[start + OFFSET_TYPE] === FrameType.past) {
       const past = readPast(bytes, payload, start + readU32(bytes, start + OFFSET_TOTAL));
-      return past?.kind === PastKind.retained && past.stream === 0 && past.topic === topic;
+      return past?.topic === topic && !isOfReplay(past.kind, past.stream);
     }
     const length = bytes[start + OFFSET_TOPIC_LENGTH];
     if (length !== 0) return equals(text, bytes, payload, payload + length);

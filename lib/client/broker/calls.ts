@@ -3,6 +3,7 @@ import { FlowbusError } from '../../errors.js';
 import type { RouteReport } from '../../topics/route-report.js';
 import type { Consume, Consuming, ControlPayloads, Replay, WhenSlow } from '../../wire/control.js';
 import type { Found, Search, Update } from '../../wire/directory-frames.js';
+import { Flag } from '../../wire/frame.js';
 import { TimeLimit } from '../clock.js';
 
 /** Calls that may be pending at a time. */
@@ -42,9 +43,15 @@ type AnswerTo<K> = K extends 'search'
 
 export interface CallSender {
   /** Sends the frame. Returns false without a connection. */
-  sendCall<K extends CallKind>(kind: K, payload: CallPayload<K>, ref: number): boolean;
+  sendCall<K extends CallKind>(kind: K, payload: CallPayload<K>, ref: number, flags: number): boolean;
   /** A call was sent. Its answer may be queued behind messages at the broker. */
   onCall(): void;
+}
+
+/** A new subscription. It asks for last values of its own, so that the other handlers do not get them again. */
+export interface ValueAsker {
+  /** The reference of its subscribe call. The broker labels the values with it. */
+  reference: number;
 }
 
 class Call {
@@ -54,6 +61,7 @@ class Call {
   readonly reject: (error: FlowbusError) => void;
   timer: TimeLimit | undefined;
   onEnd: (() => void) | null;
+  asker: ValueAsker | null = null;
 
   constructor(
     kind: CallKind,
@@ -97,7 +105,11 @@ export class Calls {
    * Sends a call. Without a connection, a query rejects with DISCONNECTED and other calls wait for the next
    * one. Rejects with LIMIT_REACHED, TIMEOUT or the broker's error.
    */
-  open<K extends CallKind>(kind: K, payload: CallPayload<K>): Promise<AnswerTo<K>> {
+  open<K extends CallKind>(
+    kind: K,
+    payload: CallPayload<K>,
+    asker: ValueAsker | null = null,
+  ): Promise<AnswerTo<K>> {
     if (this.ended !== null) return Promise.reject(new FlowbusError(this.ended.code, this.ended.message));
     if (this.pending.size >= MAX_CALLS) {
       return Promise.reject(new FlowbusError('LIMIT_REACHED', `${MAX_CALLS} calls are pending already.`));
@@ -105,7 +117,9 @@ export class Calls {
     return new Promise((resolve, reject) => {
       // `settle` checks that the answer fits the kind of call.
       const take = resolve as (answer: Answer) => void;
-      this.send(new Call(kind, payload, take, reject));
+      const call = new Call(kind, payload, take, reject);
+      call.asker = asker;
+      this.send(call);
     });
   }
 
@@ -130,13 +144,13 @@ export class Calls {
   }
 
   /** Resolves when the broker has applied the pattern. */
-  async subscribe(pattern: string): Promise<void> {
-    await this.open('subscribe', { patterns: [pattern] });
+  async subscribe(pattern: string, asker?: ValueAsker): Promise<void> {
+    await this.open('subscribe', { patterns: [pattern] }, asker);
   }
 
   /** Subscribes with `whenSlow`, or changes `whenSlow` of an existing subscription. */
-  async subscribeAs(pattern: string, whenSlow: WhenSlow): Promise<void> {
-    await this.open('subscribeAs', { patterns: [pattern], whenSlow });
+  async subscribeAs(pattern: string, whenSlow: WhenSlow, asker?: ValueAsker): Promise<void> {
+    await this.open('subscribeAs', { patterns: [pattern], whenSlow }, asker);
   }
 
   consume(request: Consume): Promise<Consuming> {
@@ -215,6 +229,8 @@ export class Calls {
     this.pending.clear();
     const said = new Set<string>();
     for (const call of calls) {
+      // In a new session, all handlers need the last values again.
+      if (known !== null) call.asker = null;
       if (known !== null && settledBy(known, call)) call.resolve(null);
       else this.send(call);
       if (call.kind === 'subscribeAs') for (const pattern of call.patterns) said.add(pattern);
@@ -225,7 +241,8 @@ export class Calls {
   private send(call: Call): void {
     const ref = this.nextRef();
     this.pending.set(ref, call);
-    if (this.sender.sendCall(call.kind, call.payload, ref)) {
+    if (call.asker !== null) call.asker.reference = ref;
+    if (this.sender.sendCall(call.kind, call.payload, ref, call.asker === null ? 0 : Flag.retain)) {
       this.sender.onCall();
       call.timer = new TimeLimit(CALL_TIMEOUT, () => {
         this.fail(

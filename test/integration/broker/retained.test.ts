@@ -1,5 +1,5 @@
 import assert from 'node:assert/strict';
-import type { Message } from '../../../lib/client/index.js';
+import type { Message, SubscribeOptions } from '../../../lib/client/index.js';
 import type { ErrorCode } from '../../../lib/errors.js';
 import type { RunningNode } from '../../../shards/processes/primary.js';
 import { JsonClient } from '../../support/json-client.js';
@@ -68,6 +68,26 @@ describe('retained values', () => {
     await json.ask({ op: 'subscribe', pattern: 'state.*', ref: 1 }, 'ack');
     await until('all', () => json.all('message').filter(({ retained }) => retained === true).length === 3);
     assert.equal((await late('state.e', 1))['state.e'], 'five');
+  });
+
+  it('come once to each handler of an agent, however its patterns repeat or overlap', async () => {
+    await retain(0, { 'robot.a.state': 'docked', 'robot.b.log': 'ready' });
+    await until('both', async () => Object.keys(await late('robot.**', 1)).length === 2);
+    const agent = await join(node.url, fresh(1));
+    const got: Record<string, string[]> = {};
+    const subscribe = (name: string, pattern: string, options?: SubscribeOptions): Promise<unknown> => {
+      got[name] = [];
+      return agent.subscribe(pattern, (m) => void got[name].push(m.retained ? m.text() : 'live'), options);
+    };
+    await Promise.all([subscribe('first', 'robot.*.state'), subscribe('at once', 'robot.*.state')]);
+    await subscribe('latest', 'robot.*.state', { whenSlow: 'latest' });
+    await subscribe('limited', 'robot.*.state', { maxInFlight: 1 });
+    await subscribe('wider', 'robot.**');
+    agent.publish('robot.a.state', 'moving');
+    await until('the live message', () => Object.values(got).every((texts) => texts.includes('live')));
+    const once = ['docked', 'live'];
+    const wider = ['docked', 'ready', 'live'];
+    assert.deepEqual(got, { first: once, 'at once': once, latest: once, limited: once, wider });
   });
 
   it('are kept, cleared and given by HTTP too', async () => {
@@ -233,6 +253,16 @@ describe('retained values of topics with a history', () => {
     await agent.subscribe('kept.slow.*', take, { replay: 1_000 });
     await until('the state', () => states.length > 0);
     assert.deepEqual([...new Set(states)], ['docked']);
+  });
+
+  it('come to a replay on a pattern that its agent has already', async () => {
+    await publish(['kept.known', 'value!'], ['kept.known', 'last']);
+    const agent = await join(node.url, nameOn(0, `old-${++serial}`));
+    const got: string[] = [];
+    await agent.subscribe('kept.known', () => {});
+    await agent.subscribe('kept.known', (message) => void got.push(message.text()), { replay: 1 });
+    await until('the last message', () => got.includes('last'));
+    assert.deepEqual(got, ['value!', 'last']);
   });
 
   it('come for each of 100 patterns of one JSON subscribe with replay', async () => {

@@ -285,7 +285,7 @@ describe('Agent', () => {
       await agent.subscribe('c', () => order.push('never'));
       assert.deepEqual(
         broker.last.of(FrameType.subscribe).map(({ patterns }) => patterns),
-        [['a.b'], ['a.*'], ['c']],
+        [['a.b'], ['a.*'], ['a.b'], ['c']],
       );
       broker.last.deliver('a.b', 'other', 9, {
         payload: '{"n":1}',

@@ -131,7 +131,15 @@ describe('The option whenSlow', () => {
       await hold.unsubscribe();
       await latest.unsubscribe();
       await skip.unsubscribe();
-      assert.deepEqual(said(), ['skip a', 'latest a', 'hold a', 'latest a', 'skip a', 'unsubscribe a']);
+      assert.deepEqual(said(), [
+        'skip a',
+        'latest a',
+        'subscribe a',
+        'subscribe a',
+        'latest a',
+        'skip a',
+        'unsubscribe a',
+      ]);
     });
 
     it('is hold while another subscription replays the same pattern', async () => {
@@ -142,7 +150,7 @@ describe('The option whenSlow', () => {
       const subscription = await replay;
       await agent.subscribe('a', nothing, SKIP);
       await subscription.unsubscribe();
-      assert.deepEqual(said(), ['latest a', 'hold a', 'latest a']);
+      assert.deepEqual(said(), ['latest a', 'hold a', 'subscribe a', 'latest a']);
     });
 
     it('is sent again in a new session, but not in a resumed one', async () => {
