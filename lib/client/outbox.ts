@@ -16,6 +16,7 @@
 import { FlowbusError } from '../errors.js';
 import { REPLY_PREFIX } from '../topics/topic.js';
 import { sealFrames } from '../wire/batch-checksum.js';
+import { passesHolds } from '../wire/flow.js';
 import {
   ANSWERED_FLAGS,
   DEFAULT_MAX_PAYLOAD,
@@ -42,7 +43,7 @@ import {
 import { SIGNED_EXTRA, SIGNED_FLAGS, type Sign, signFrame } from '../wire/signature.js';
 import { Clock } from './clock.js';
 import { Body, type Payload } from './payload.js';
-import { HeldTopic, passesHolds } from './sending/held-topic.js';
+import { HeldTopic } from './sending/held-topic.js';
 import type { OutgoingTopic } from './sending/outgoing-topics.js';
 import { type Rewriter, rewriteFrames } from './sending/requeue.js';
 import { type IsAwaited, type OutgoingBatch, SendQueue, takeBatch } from './sending/send-queue.js';
@@ -281,7 +282,8 @@ export class Outbox {
     if (most > this.maxPayload) throw this.tooLarge(topicSize, extensionSize, payloadSize);
     // This comes before reading `topic.held`, because making room may end the hold.
     if (this.queued + most > this.room) this.makeRoom(most);
-    const held = topic.held === null || passesHolds(lane, extensions) ? null : topic.held;
+    const held =
+      topic.held === null || passesHolds(lane, extensions?.correlation !== undefined) ? null : topic.held;
     if ((flags & Flag.retain) !== 0 && lane < FIRST_BULK_LANE && held === null) this.letOlderFirst(topic);
     const id = held === null ? topic.id : 0;
     const topicLength = id === 0 ? topicSize : 0;

@@ -1,6 +1,15 @@
 /** The `abilities` and `hold` frames. See "Abilities" and "Holds" in docs/protocol.md. */
 import { sealFrame } from './checksum.js';
-import { Encoding, FrameType, HEADER_SIZE, readU32, viewOf, writeHeader, writeU32 } from './frame.js';
+import {
+  Encoding,
+  FrameType,
+  HEADER_SIZE,
+  LANE_CRITICAL,
+  readU32,
+  viewOf,
+  writeHeader,
+  writeU32,
+} from './frame.js';
 import { controlFrame } from './writer.js';
 
 /** Bits of an `abilities` frame. */
@@ -56,6 +65,14 @@ export const Ability = {
 } as const;
 
 const NO_TOPIC = new Uint8Array(0);
+
+/**
+ * Whether a message may be published on a held topic. Critical messages may, and so may requests and replies,
+ * which have a correlation. A `replyTo` alone is not enough, because nothing limits how many of those are sent.
+ */
+export function passesHolds(lane: number, hasCorrelation: boolean): boolean {
+  return lane === LANE_CRITICAL || hasCorrelation;
+}
 
 export function abilitiesPayload(abilities: number): Uint8Array {
   const payload = new Uint8Array(4);

@@ -4,12 +4,18 @@
  * gets no more credit and the broker stops reading it.
  */
 import { Fifo } from '../../lib/queues/fifo.js';
+import type { Backlogs } from '../routing/backlogs.js';
 import type { Credit } from '../routing/credit.js';
 import { ALL_TOPICS } from '../routing/holds.js';
 import type { UnframedMessage } from './framing-publisher.js';
 
-/** Bytes that may wait for one connection. */
+/** Bytes that may always wait for one connection. */
 export const MAX_WAITING_BYTES = 1024 * 1024;
+/**
+ * Held publishes may take this many bytes while the node has memory to lend. A client that is not read gets no
+ * pong, and most libraries then close the connection.
+ */
+export const MAX_HELD_BYTES = 16 * 1024 * 1024;
 /** The approximate memory of a waiting message, apart from its payload (bytes). */
 export const MESSAGE_OVERHEAD = 512;
 
@@ -20,14 +26,22 @@ export interface HeldPublish {
 
 export class HeldPublishes {
   readonly #credit: Credit;
+  readonly #backlogs: Backlogs;
   readonly #byTopic = new Map<string, Fifo<HeldPublish>>();
   /** Topics whose hold has ended. New publishes still queue behind the waiting ones. */
   readonly #resumed = new Set<string>();
   #bytes = 0;
-  #isFull = false;
+  /** The bytes that waited when the client lost its credit. 0 while it has credit. */
+  #fullAt = 0;
 
-  constructor(credit: Credit) {
+  constructor(credit: Credit, backlogs: Backlogs) {
     this.#credit = credit;
+    this.#backlogs = backlogs;
+  }
+
+  /** It uses borrowed memory. */
+  get isLarge(): boolean {
+    return this.#bytes > MAX_WAITING_BYTES;
   }
 
   get isEmpty(): boolean {
@@ -73,9 +87,9 @@ export class HeldPublishes {
     if (waiting === undefined) return false;
     waiting.push(publish);
     const size = sizeOf(publish);
-    this.#bytes += size;
-    if (this.#bytes > MAX_WAITING_BYTES && !this.#isFull) {
-      this.#isFull = true;
+    this.#count(size);
+    if (this.#fullAt === 0 && this.isLarge && (this.#bytes > MAX_HELD_BYTES || !this.#backlogs.canLend)) {
+      this.#fullAt = this.#bytes;
       this.#credit.hold(ALL_TOPICS);
     }
     this.#credit.charge(size);
@@ -91,10 +105,16 @@ export class HeldPublishes {
     return waiting;
   }
 
+  #count(bytes: number): void {
+    const before = Math.max(this.#bytes, MAX_WAITING_BYTES);
+    this.#bytes += bytes;
+    this.#backlogs.lend(Math.max(this.#bytes, MAX_WAITING_BYTES) - before);
+  }
+
   #free(publish: HeldPublish): void {
-    this.#bytes -= sizeOf(publish);
-    if (this.#isFull && this.#bytes <= MAX_WAITING_BYTES / 2) {
-      this.#isFull = false;
+    this.#count(-sizeOf(publish));
+    if (this.#bytes <= this.#fullAt - MAX_WAITING_BYTES / 2) {
+      this.#fullAt = 0;
       this.#credit.unhold(ALL_TOPICS);
     }
   }

@@ -7,7 +7,7 @@ import { isWildcard, matches } from '../../lib/topics/topic.js';
 import { PatternTrie } from '../../lib/topics/trie.js';
 import type { BatchReader } from '../../lib/wire/batch.js';
 import { LANE_COUNT, OFFSET_LANE } from '../../lib/wire/frame.js';
-import { LiveOffsets, type Past, readReplaying } from '../../lib/wire/past.js';
+import { LiveOffsets, type Past, PastKind, readReplaying } from '../../lib/wire/past.js';
 import { Position, ReplayHandover } from '../../lib/wire/replay-handover.js';
 
 class JsonReplay {
@@ -22,7 +22,13 @@ class JsonReplay {
    */
   readonly #owed = new Map<number, number>();
 
-  constructor(stream: number, pattern: string, isNew: boolean) {
+  readonly siblings: Siblings;
+  /** By slot, the offset behind the last message that it has brought while it was subscribed. */
+  readonly brought: number[] = [];
+  isSubscribed = true;
+
+  constructor(stream: number, pattern: string, isNew: boolean, siblings: Siblings) {
+    this.siblings = siblings;
     this.stream = stream;
     this.pattern = pattern;
     this.isNew = isNew;
@@ -40,6 +46,31 @@ class JsonReplay {
 
   owes(slot: number, lane: number, offset: number): boolean {
     return offset >= (this.#owed.get(slot * LANE_COUNT + lane) ?? Number.POSITIVE_INFINITY);
+  }
+}
+
+/** The replays that one subscribe has begun. A message that matches several of their patterns is shown once. */
+export class Siblings {
+  readonly #trie = new PatternTrie<JsonReplay>();
+
+  add(replay: JsonReplay): void {
+    this.#trie.add(replay.pattern, replay);
+  }
+
+  /** Whether a sibling of `replay` shows this message instead. */
+  shows(replay: JsonReplay, { kind, topic, slot, offset }: Past): boolean {
+    if (this.#trie.size === 1) return false;
+    const matching: JsonReplay[] = [];
+    this.#trie.collect(topic, matching);
+    // A last value has no offset. The first new pattern that matches it brings it.
+    if (kind === PastKind.retained)
+      return matching.some(
+        ({ stream, isNew, isSubscribed }) => stream < replay.stream && isNew && isSubscribed,
+      );
+    return matching.some(
+      ({ brought, handover }) =>
+        offset < (brought[slot] ?? 0) && handover.positionOf(slot, offset) !== Position.before,
+    );
   }
 }
 
@@ -66,11 +97,12 @@ export class JsonReplays {
   }
 
   /** Registers a replay and returns its stream number. `patterns` are the session's current subscriptions. */
-  begin(pattern: string, patterns: ReadonlyLargeSet<string>): number {
+  begin(pattern: string, patterns: ReadonlyLargeSet<string>, siblings = new Siblings()): number {
     const before = this.#byPattern.get(pattern);
     if (before !== undefined) this.#remove(before);
     for (const left of this.#left) if (left.handover.hasCaughtUp) this.#remove(left);
-    const replay = new JsonReplay(++this.#lastStream, pattern, !patterns.has(pattern));
+    const replay = new JsonReplay(++this.#lastStream, pattern, !patterns.has(pattern), siblings);
+    siblings.add(replay);
     this.#byStream.set(replay.stream, replay);
     this.#byPattern.set(pattern, replay);
     this.#trie.add(pattern, replay);
@@ -82,8 +114,10 @@ export class JsonReplays {
     for (const pattern of patterns) {
       const replay = this.#byPattern.get(pattern);
       this.#byPattern.delete(pattern);
-      if (replay?.isOwing) this.#left.add(replay);
-      else if (replay !== undefined) this.#remove(replay);
+      if (replay === undefined) continue;
+      replay.isSubscribed = false;
+      if (replay.isOwing) this.#left.add(replay);
+      else this.#remove(replay);
     }
     return [...this.#left].filter(({ isOwing }) => isOwing).map(({ stream }) => stream);
   }
@@ -131,7 +165,12 @@ export class JsonReplays {
   takesPast(bytes: Uint8Array, past: Past, patterns: ReadonlyLargeSet<string>): boolean {
     const { stream, slot, offset, topic, start } = past;
     const replay = this.#byStream.get(stream);
-    if (replay === undefined || !this.#left.has(replay)) return true;
+    if (replay === undefined) return true;
+    if (replay.siblings.shows(replay, past)) return false;
+    if (replay.isSubscribed) {
+      if (past.kind === PastKind.replayed) replay.brought[slot] = offset + 1;
+      return true;
+    }
     const lane = bytes[start + OFFSET_LANE] & 7;
     return replay.owes(slot, lane, offset) && isSubscribed(patterns, topic, []);
   }

@@ -14,7 +14,8 @@ import { BatchReader, Step } from '../../lib/wire/batch.js';
 import { isCancelAddress } from '../../lib/wire/cancel.js';
 import type { BreakerChange, Consume, MailboxPressure, WhenSlow } from '../../lib/wire/control.js';
 import { ACK_SIZE, AT_WORK, NOT_BEGUN, nackPayload, writeAck } from '../../lib/wire/delivery.js';
-import { FrameType, LANE_CRITICAL } from '../../lib/wire/frame.js';
+import { passesHolds } from '../../lib/wire/flow.js';
+import { FrameType } from '../../lib/wire/frame.js';
 import {
   expiryWarning,
   type JsonAnswer,
@@ -44,7 +45,7 @@ import {
   pastOf,
   TEXT_TURN_BYTES,
 } from './json-message.js';
-import { JsonReplays } from './json-replays.js';
+import { JsonReplays, Siblings } from './json-replays.js';
 import { JsonRequests } from './json-requests.js';
 import type { JsonState } from './moved-socket.js';
 import { type PacedClient, PacedMessages } from './paced-messages.js';
@@ -184,10 +185,13 @@ export class JsonConnection implements Sink, PacedClient {
   }
 
   closed(code: number): void {
-    this.#held?.resumeAll();
-    if (this.#held?.next() !== undefined) {
+    const held = this.#held;
+    // A large queue would flood the slow subscriber, so it obeys the holds until it has shrunk.
+    if (held?.isLarge === false) held.resumeAll();
+    const isDue = held?.next() !== undefined;
+    if (isDue || held?.isLarge) {
       this.#closeCode = code;
-      this.#publishHeldSoon();
+      if (isDue) this.#publishHeldSoon();
       return;
     }
     const session = this.#end();
@@ -280,13 +284,15 @@ export class JsonConnection implements Sink, PacedClient {
   #replay(session: Session, patterns: readonly string[], start: JsonReplayRequest, reference: number): void {
     this.#replays ??= new JsonReplays();
     const replays = this.#replays;
-    let waiting = patterns.length;
+    const distinct = [...new Set(patterns)];
+    const siblings = new Siblings();
+    let waiting = distinct.length;
     this.#context.replays.beginEach(
       session,
-      patterns,
+      distinct,
       (pattern) => ({
         patterns: [pattern],
-        stream: replays.begin(pattern, session.patterns),
+        stream: replays.begin(pattern, session.patterns, siblings),
         ...start,
         cursor: null,
       }),
@@ -351,7 +357,7 @@ export class JsonConnection implements Sink, PacedClient {
     });
     this.#subscribed(session.patterns);
     sessions.attach(session, this);
-    this.#held = new HeldPublishes(session.credit);
+    this.#held = new HeldPublishes(session.credit, this.#context.exchange.backlogs);
     session.credit.holdByTopic();
     this.#context.retained.give(this.#context.exchange, session, [...session.patterns]);
   }
@@ -420,10 +426,7 @@ export class JsonConnection implements Sink, PacedClient {
   /** Publishes a live message, unless a slow subscriber holds its topic. */
   #offer(session: Session, publish: HeldPublish): void {
     const { topic, lane, retain, extensions } = publish.message;
-    // Requests and replies pass a hold, as they do in the SDK.
-    const isCall = extensions.replyTo !== undefined || extensions.correlation !== undefined;
-    const passes = isCall || lane === LANE_CRITICAL;
-    if (!passes && this.#held!.keeps(publish)) return;
+    if (!passesHolds(lane, extensions.correlation !== undefined) && this.#held!.keeps(publish)) return;
     if (retain) this.#publishHeldOn(session, topic);
     this.#publishNow(session, publish);
   }
@@ -617,7 +620,7 @@ export class JsonConnection implements Sink, PacedClient {
   credit(): void {}
 
   hold(topic: string, held: boolean): void {
-    if (this.#closeCode !== null) return;
+    if (held && this.#closeCode !== null && !this.#held!.isLarge) return;
     if (held) this.#held!.hold(topic);
     else {
       this.#held!.resume(topic);
@@ -650,7 +653,10 @@ export class JsonConnection implements Sink, PacedClient {
       break;
     }
     this.#socket.uncork();
-    if (this.#closeCode !== null && !this.#isResuming) this.closed(this.#closeCode);
+    if (this.#closeCode === null) return;
+    // The session must outlast its publishes, although no heartbeat comes any more.
+    this.alive();
+    if (!this.#isResuming) this.closed(this.#closeCode);
   }
 
   #publishLater(session: Session, publish: HeldPublish): void {
@@ -792,7 +798,7 @@ export class JsonConnection implements Sink, PacedClient {
   takeOver(session: Session, { sequence, requests }: JsonState): this {
     this.#session = session;
     this.#state = State.open;
-    this.#held = new HeldPublishes(session.credit);
+    this.#held = new HeldPublishes(session.credit, this.#context.exchange.backlogs);
     this.#sequence = sequence;
     this.#requests.takeOver(requests);
     return this;

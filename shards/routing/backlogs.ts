@@ -39,6 +39,16 @@ export class Backlogs {
     return this.#pool.covers(this.#chunks.held + this.#chunks.largest);
   }
 
+  /** Whether other queues may borrow more. Half of the memory stays for subscribers. */
+  get canLend(): boolean {
+    return this.room > this.#pool.size / 2 && this.#pool.covers(this.#chunks.held);
+  }
+
+  /** Counts `bytes` of another queue as used. A negative number returns them. */
+  lend(bytes: number): void {
+    this.#chunks.held += bytes;
+  }
+
   /** Called periodically. Returns unused blocks to the node, and unused chunks to the system. */
   check(chores: Chores, sessions: Sessions = () => []): void {
     this.#settle();

@@ -1,5 +1,6 @@
 /** A slow subscriber holds the topics on which it is behind, and nothing else that their publishers do. */
 import assert from 'node:assert/strict';
+import { once } from 'node:events';
 import { setTimeout as pause } from 'node:timers/promises';
 import type { Agent, Gap } from '../../lib/client/index.js';
 import type { RunningNode } from '../../shards/processes/primary.js';
@@ -165,15 +166,17 @@ describe('a slow subscriber', () => {
     let count = 0;
     for (; (await holds()) === 0; count++)
       worker.send({ op: 'publish', topic: 'results.json', data: PAYLOAD });
-    for (let number = 0; number < 100; number++, count++)
+    for (let number = 0; number < 700; number++, count++)
       worker.send({ op: 'publish', topic: 'results.json', data: PAYLOAD });
     worker.send({ op: 'publish', topic: 'results.other', data: 1 });
     assert.equal((await worker.ask({ op: 'ping' })).op, 'pong');
     assert.equal((await worker.ask({ op: 'request', to: healthy.agentId, data: 'ping' })).data, 'pong');
-    assert.ok(texts.length < count);
+    worker.socket.ping();
+    await once(worker.socket, 'pong');
+    assert.ok(texts.length < 100);
+    await worker.leave();
     free();
     await until('all results', () => texts.length === count);
-    worker.end();
   });
 
   it('costs no lease of a JSON worker whose publishes are held', async () => {
@@ -183,7 +186,7 @@ describe('a slow subscriber', () => {
     await (await joinOn(1, 'boss')).publish('job.new', '', { assured: true });
     await until('the job', () => worker.messages.length === 1);
     const [{ mailbox, offset }] = worker.messages;
-    const results = 1000;
+    const results = 1400;
     for (let i = 0; i < results; i++) worker.send({ op: 'publish', topic: 'results.large', data: PAYLOAD });
     worker.send({ op: 'ack', mailbox, offset });
     // The subscriber needs longer than the lease for these.

@@ -3,9 +3,11 @@
  * and apart from all others.
  */
 import { Extension, findExtension } from '../../wire/extensions.js';
+import { passesHolds } from '../../wire/flow.js';
 import {
   Flag,
   HEADER_SIZE,
+  LANE_CRITICAL,
   OFFSET_FLAGS,
   OFFSET_LANE,
   OFFSET_SEQUENCE,
@@ -14,7 +16,6 @@ import {
   OFFSET_TOTAL,
   readU32,
 } from '../../wire/frame.js';
-import type { OutgoingExtensions } from '../../wire/outgoing-extensions.js';
 import { equals } from '../../wire/text.js';
 import type { OutgoingTopic } from './outgoing-topics.js';
 import { OutgoingBatch } from './send-queue.js';
@@ -25,17 +26,9 @@ import { OutgoingBatch } from './send-queue.js';
  */
 const FIRST_BATCH = 1024;
 
-const LANE_CRITICAL = 0;
-
-/** Critical messages pass a hold. So do requests and replies, which carry a correlation. */
-export function passesHolds(lane: number, extensions: OutgoingExtensions | null): boolean {
-  return lane === LANE_CRITICAL || (extensions !== null && extensions.correlation !== undefined);
-}
-
 /** Whether the frame `b[start, end)` passes a hold. */
 function framePasses(b: Uint8Array, start: number, end: number): boolean {
-  if ((b[start + OFFSET_LANE] & 7) === LANE_CRITICAL) return true;
-  return findExtension(b, start, end, Extension.correlation) >= 0;
+  return passesHolds(b[start + OFFSET_LANE] & 7, findExtension(b, start, end, Extension.correlation) >= 0);
 }
 
 export class HeldTopic {

@@ -7,7 +7,8 @@ import { type ErrorCode, FlowbusError } from '../../../lib/errors.js';
 import type { Rights } from '../../../lib/security/rights.js';
 import { HTTP_SENDER, topicProblem } from '../../../lib/topics/topic.js';
 import { isDelay, isTtl, MAX_KEY, MAX_MESSAGE_ID } from '../../../lib/wire/extensions.js';
-import { Encoding, HEADER_SIZE, LANE_CRITICAL, LANE_NORMAL, LANES } from '../../../lib/wire/frame.js';
+import { passesHolds } from '../../../lib/wire/flow.js';
+import { Encoding, HEADER_SIZE, LANE_NORMAL, LANES } from '../../../lib/wire/frame.js';
 import { nearJsonProblem } from '../../../lib/wire/json-text.js';
 import {
   DELAY_RULE,
@@ -141,7 +142,7 @@ export class HttpPublisher {
     if (this.#context.sessions.isPaused) return 'SHUTTING_DOWN';
     const { credit } = this.#session;
     const isHeld = credit.holds.has(topic) || (credit.isHeld && credit.published >= credit.limit);
-    if (isHeld && options.lane !== LANE_CRITICAL) return 'OVERLOADED';
+    if (isHeld && !passesHolds(options.lane, false)) return 'OVERLOADED';
     const { code, bytes } = this.#publisher.publish(
       this.#session,
       this.#message(topic, payload, encoding, options),

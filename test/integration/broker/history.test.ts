@@ -334,6 +334,24 @@ describe('history', () => {
     assert.equal(refused.code, 'HISTORY_UNAVAILABLE');
   });
 
+  it('reaches a JSON client once, although several patterns of its subscribe match', async () => {
+    const json = await JsonClient.join(node.url, { agentId: fresh(1) });
+    const say = (topic: string, data: string, retain = false) =>
+      json.ask({ op: 'publish', topic, data, retain });
+    await say('kept.both.state', 'value', true);
+    for (const data of ['a', 'b', 'c']) await say('kept.both.new', data);
+    await say('kept.both.old', 'd');
+    const patterns = ['kept.both.*', 'kept.both.new', 'kept.both.**', 'kept.both.*'];
+    await json.ask({ op: 'subscribe', patterns, replay: 3 }, 'ack');
+    const texts = () => json.messages.map(({ data }) => data);
+    await until('a live message', async () => {
+      await say('kept.both.new', String(json.received.length));
+      return json.messages.some(({ replayed, retained }) => !replayed && !retained);
+    });
+    assert.deepEqual(texts(), [...new Set(texts())]);
+    for (const text of ['value', 'a', 'b', 'c', 'd']) assert.ok(texts().includes(text), text);
+  });
+
   it('does not disturb the earlier subscriptions of a JSON client', async () => {
     const all = [await count('kept.both.x', 0), await count('kept.both.x', 1)];
     const json = await JsonClient.join(node.url, { agentId: fresh(0) });

@@ -6,7 +6,13 @@ import { Ability, abilitiesFrame } from '../../../../lib/wire/flow.js';
 import { Encoding, FrameType, HEADER_SIZE, writeU64 } from '../../../../lib/wire/frame.js';
 import { controlFrame, encodeControl, FrameWriter } from '../../../../lib/wire/writer.js';
 import type { ConnectionContext } from '../../../../shards/connections/context.js';
+import {
+  MAX_HELD_BYTES,
+  MAX_WAITING_BYTES,
+  MESSAGE_OVERHEAD,
+} from '../../../../shards/connections/held-publishes.js';
 import { HttpPublisher } from '../../../../shards/connections/http/publish.js';
+import type { Session } from '../../../../shards/routing/session.js';
 import { aloneShard, FakeClient, turn } from '../fake-client.js';
 
 const SIZE = 16 * 1024;
@@ -151,7 +157,7 @@ describe('holds by topic', () => {
       client.receive(hello, false);
       await turn();
       let sent = 0;
-      while (sent < 2 * MANY && !client.paused)
+      while (sent < 4 * MANY && !client.paused)
         client.receive(
           Buffer.from(JSON.stringify({ op: 'publish', topic: 'busy', data: `${sent++}`.padEnd(SIZE) })),
           false,
@@ -160,10 +166,43 @@ describe('holds by topic', () => {
       const session = context.sessions.locate('publisher');
       if (how === 'leaves') client.leave();
       else FakeClient.json(context).receive(hello, false);
+      await turn();
+      if (how === 'leaves') {
+        assert.equal(context.sessions.locate('publisher'), session, 'the publishes still obey the hold');
+        handles(slow, Number.MAX_SAFE_INTEGER);
+      }
       while (context.sessions.locate('publisher') === session) await turn();
       handles(slow, Number.MAX_SAFE_INTEGER);
       assert.equal(slow.messages.length, sent);
+      assert.equal(context.exchange.pool.held, 0);
     });
+
+  for (const [when, most] of [
+    ['16 MiB of its publishes wait', MAX_HELD_BYTES],
+    ['1 MiB waits, if memory is short', MAX_WAITING_BYTES],
+  ] as const)
+    it(`leave a JSON client read until ${when}`, async () => {
+      const { pool, backlogs } = context.exchange;
+      if (most === MAX_WAITING_BYTES) pool.held += backlogs.room / 2;
+      const client = await FakeClient.joinJson(context, { agentId: 'publisher' });
+      const { credit } = context.sessions.locate('publisher') as Session;
+      credit.hold('busy');
+      const publish = Buffer.from(JSON.stringify({ op: 'publish', topic: 'busy', data: 'x'.repeat(SIZE) }));
+      let sent = 0;
+      for (; !credit.isHeld; sent++) client.receive(publish, false);
+      assert.equal(sent, Math.ceil(most / (SIZE + MESSAGE_OVERHEAD)));
+    });
+
+  it('let a JSON message pass with a correlation, and not with a replyTo alone', async () => {
+    const client = await FakeClient.joinJson(context, { agentId: 'publisher' });
+    (context.sessions.locate('publisher') as Session).credit.hold('busy');
+    client.texts.length = 0;
+    for (const fields of [{ ref: 1 }, { ref: 2, correlation: '01' }]) {
+      const publish = { op: 'publish', topic: 'busy', data: 'x', replyTo: 'answers', ...fields };
+      client.receive(Buffer.from(JSON.stringify(publish)), false);
+    }
+    assert.deepEqual(client.texts, ['{"op":"ack","ref":2}']);
+  });
 
   it('refuse HTTP publishes on a held topic, and no others', () => {
     const http = new HttpPublisher(context, 'http');
