@@ -44,6 +44,14 @@ export interface PublishOptions {
   retain: boolean;
 }
 
+/** The options of an assured message that decide when its turn comes. */
+export interface Terms {
+  readonly priority: Priority;
+  readonly key?: string;
+  /** Milliseconds for which its mailbox keeps it back. */
+  readonly delay?: number;
+}
+
 /** Events that a program gets. */
 export interface Listener {
   gap(missed: number | undefined, reason: string): void;
@@ -81,9 +89,9 @@ export interface Speaker extends Client {
   /** Resolves when the program may publish again. */
   publish(topic: string, body: Body, options: PublishOptions): Promise<void>;
   /** Publishes an assured message. Resolves with the number of mailboxes that stored it. */
-  order(topic: string, body: Body, messageId: string): Promise<number>;
+  order(topic: string, body: Body, messageId: string, terms: Terms): Promise<number>;
   /** Sends an assured message to an agent's mailbox. Resolves like `order`. */
-  letter(agentId: string, body: Body, messageId: string): Promise<number>;
+  letter(agentId: string, body: Body, messageId: string, terms: Terms): Promise<number>;
   /** Joins a group, whose members share the messages that match the pattern. */
   work(pattern: string, group: string, onMessage: OnMessage): Promise<void>;
   /** Rejects with an error that has a `code`. */
@@ -166,13 +174,15 @@ export class SdkClient implements Speaker {
     if (!mayGoOn) await this.#as(() => this.#agent.drained(topic));
   }
 
-  async order(topic: string, body: Body, messageId: string): Promise<number> {
-    const { stored } = await this.#as(() => this.#agent.publish(topic, body, { assured: true, messageId }));
+  async order(topic: string, body: Body, messageId: string, terms: Terms): Promise<number> {
+    const options = { ...terms, assured: true, messageId } as const;
+    const { stored } = await this.#as(() => this.#agent.publish(topic, body, options));
     return stored;
   }
 
-  async letter(agentId: string, body: Body, messageId: string): Promise<number> {
-    const { stored } = await this.#as(() => this.#agent.send(agentId, body, { assured: true, messageId }));
+  async letter(agentId: string, body: Body, messageId: string, terms: Terms): Promise<number> {
+    const options = { ...terms, assured: true, messageId } as const;
+    const { stored } = await this.#as(() => this.#agent.send(agentId, body, options));
     return stored;
   }
 
@@ -300,13 +310,13 @@ export class JsonClient implements Speaker {
     await this.#call({ op: 'publish', topic, data, ...options });
   }
 
-  async order(topic: string, data: Body, id: string): Promise<number> {
-    const { stored } = await this.#call({ op: 'publish', topic, data, assured: true, id });
+  async order(topic: string, data: Body, id: string, terms: Terms): Promise<number> {
+    const { stored } = await this.#call({ op: 'publish', topic, data, assured: true, id, ...terms });
     return stored!;
   }
 
-  async letter(to: string, data: Body, id: string): Promise<number> {
-    const { stored } = await this.#call({ op: 'send', to, data, assured: true, id });
+  async letter(to: string, data: Body, id: string, terms: Terms): Promise<number> {
+    const { stored } = await this.#call({ op: 'send', to, data, assured: true, id, ...terms });
     return stored!;
   }
 
@@ -389,9 +399,17 @@ export class JsonClient implements Speaker {
       if (matches(pattern, heard.topic)) onMessage(heard);
   }
 
-  /** Works on a message of a group, and acks it. */
+  /** Works on a message of a group, and acks or nacks it. */
   async #carryOut(heard: Heard, delivery: object): Promise<void> {
-    for (const [pattern, onMessage] of this.#work) if (matches(pattern, heard.topic)) await onMessage(heard);
-    if (this.#socket.readyState === WebSocket.OPEN) this.#send({ op: 'ack', ...delivery });
+    const tell = (operation: object): void => {
+      if (this.#socket.readyState === WebSocket.OPEN) this.#send({ ...operation, ...delivery });
+    };
+    const task = { ...heard, working: () => tell({ op: 'working' }) };
+    try {
+      for (const [pattern, onMessage] of this.#work) if (matches(pattern, task.topic)) await onMessage(task);
+      tell({ op: 'ack' });
+    } catch (error) {
+      tell({ op: 'nack', reason: (error as Error).message });
+    }
   }
 }

@@ -31,6 +31,11 @@ export const RIGHT = {
   'innocent-blamed': 'Only messages that fail by themselves become dead letters.',
   'too-many-at-once': 'An agent works on no more messages at a time than its maxInFlight.',
   'repeat-unmarked': 'A group gets each message at most once without the `redelivered` mark.',
+  'key-shared': 'Only one task of a key runs at a time, as long as its worker keeps its lease.',
+  'key-out-of-order': 'The tasks of one key and priority start in the order in which they were stored.',
+  'delivered-early': 'A delayed message is never delivered early.',
+  'critical-waits': 'A critical message overtakes every backlog, including the one inside a busy agent.',
+  'background-starves': 'At least 1 in 31 deliveries of a mailbox is a background message while any waits.',
   'unexpected-error': 'Every failed call and every error event has a cause.',
   leftovers:
     'After all agents have left, the broker keeps no sessions, subscriptions, holds or waiting messages.',

@@ -10,6 +10,7 @@ import {
   type Speaker,
   type Subscribed,
   type TaskKind,
+  type Terms,
 } from './clients.js';
 import { StreamClient } from './http.js';
 import type { SimulatedMesh } from './mesh.js';
@@ -32,6 +33,7 @@ const USUAL_BUFFER = 16 * 1024 * 1024;
 const RETRY_DELAY = 300;
 const MAX_ATTEMPTS = 100;
 const GROUP = 'workers';
+const ALARM = { do: 'publish', priority: 'critical', count: 1, pause: 0, size: 0 } as const;
 /** The interval between a worker's calls to `working()` (ms). */
 const WORKING_INTERVAL = 10_000;
 /** The time until a dead agent process is restarted (ms). */
@@ -86,6 +88,8 @@ export class SimulatedAgent {
   readonly #work: Set<string>;
   /** Extra time that its next handler takes (ms). */
   #hang: number;
+  /** The bursts that are publishing a message, or waiting until they may go on. */
+  #publishing = 0;
 
   constructor(stage: Stage, plan: AgentPlan) {
     this.#stage = stage;
@@ -226,7 +230,10 @@ export class SimulatedAgent {
         await this.#takeTime(delay);
         return { id };
       },
-      letter: (heard) => this.#fulfil(presence, heard),
+      letter: (heard) => {
+        model.priorities.onLetter(presence, model.work.order(heard.body.id));
+        return this.#fulfil(presence, heard);
+      },
       lateAnswer: (from, { id }) => model.onAnswer(name, from, id),
     };
   }
@@ -242,14 +249,16 @@ export class SimulatedAgent {
         return this.#unsubscribe();
       case 'publish':
         return this.#publish(speaker, action);
+      case 'alarm':
+        return this.#publish(speaker, { ...action, ...ALARM });
       case 'order':
-        return this.#order(presence, action.topic, action.count, action.task, (id) =>
-          speaker.order(action.topic, { id, ...taskOf(action) }, `order-${id}`),
+        return this.#order(presence, action.topic, action, action.task, (id) =>
+          speaker.order(action.topic, { id, ...taskOf(action) }, `order-${id}`, action.terms),
         );
       case 'letter': {
         const { name } = this.#stage.members[action.target];
-        return this.#order(presence, `_agent.${name}`, action.count, 'waits', (id) =>
-          speaker.letter(name, { id }, `order-${id}`),
+        return this.#order(presence, `_agent.${name}`, action, 'waits', (id) =>
+          speaker.letter(name, { id }, `order-${id}`, action.terms),
         );
       }
       case 'work':
@@ -300,11 +309,17 @@ export class SimulatedAgent {
     const pad = size === 0 ? undefined : 'x'.repeat(size);
     for (let left = count; left > 0; left--) {
       const id = model.onPublish(this.name, this.#node.name, topic, priority);
+      this.#publishing++;
       try {
         await client.publish(topic, { id, pad }, { priority, retain: false });
       } catch (error) {
         model.onRefused(id);
+        // Another burst of this agent was told to pause, and this one has not heard of that.
+        const wasWarned = this.#publishing > 1 && priority !== 'critical';
+        if (wasWarned && (error as ClientError).code === 'BUFFER_FULL') return;
         throw error;
+      } finally {
+        this.#publishing--;
       }
       if (pause > 0 && left > 1) await world.sleep(pause);
     }
@@ -314,13 +329,13 @@ export class SimulatedAgent {
   async #order(
     publisher: AgentModel,
     topic: string,
-    count: number,
+    { count, terms }: { count: number; terms: Terms },
     task: TaskKind,
     send: (id: number) => Promise<number>,
   ): Promise<void> {
     const { model } = this.#stage;
     for (let left = count; left > 0; left--) {
-      const id = model.work.onOrder(publisher, topic, task);
+      const id = model.work.onOrder(publisher, topic, task, terms);
       const order = (): Promise<number> => {
         model.work.onAttempt(id);
         return send(id);

@@ -7,6 +7,7 @@ import type { Heard } from './clients.js';
 import type { Finding, FindingKind } from './findings.js';
 import type { SimulatedMesh } from './mesh.js';
 import type { AgentModel, Subscription } from './presence.js';
+import { Priorities } from './priorities.js';
 import { matches, WORK } from './topics.js';
 import { Work } from './work.js';
 import type { World } from './world.js';
@@ -54,6 +55,7 @@ export class Model {
   activity: number;
   heard: number;
   readonly work: Work;
+  readonly priorities: Priorities;
   readonly #world: World;
   readonly #mesh: SimulatedMesh;
   readonly #sent: Sent[];
@@ -65,6 +67,7 @@ export class Model {
   /** All nodes share the config. */
   constructor(world: World, mesh: SimulatedMesh, { lease, resumeWindow }: BrokerConfig) {
     this.work = new Work(world, mesh, lease, resumeWindow, this);
+    this.priorities = new Priorities(world, this);
     this.findings = [];
     this.presences = [];
     this.activity = 0;
@@ -135,6 +138,7 @@ export class Model {
     }
     if (heard.has(id) && !isRetained) this.found('heard-twice', `${who} twice, for its pattern ${pattern}`);
     heard.add(id);
+    this.priorities.onMessage(presence, id, sent.priority, sent.at);
     const series = `${sent.from} ${topic} ${sent.priority}`;
     const before = last.get(series) ?? -1;
     if (before > id) this.found('wrong-order', `${who} after #${before}`);
@@ -175,6 +179,7 @@ export class Model {
     presence.farExcusedUntil = Number.POSITIVE_INFINITY;
     presence.cutAt = now;
     this.work.onBreak();
+    this.priorities.onFault(0);
     for (const sent of this.#sent)
       if (sent.from === presence.name && sent.at > now - IN_FLIGHT) sent.mayBeLost = true;
   }

@@ -2,11 +2,11 @@
 import type { BrokerConfig } from '../../lib/config/index.js';
 import type { WhenSlow } from '../../lib/wire/control.js';
 import type { Priority } from '../../lib/wire/frame.js';
-import type { TaskKind } from './clients.js';
+import type { TaskKind, Terms } from './clients.js';
 import type { LinkSettings } from './links.js';
 import { Random } from './random.js';
 import { DRAWN, SCENARIOS, type Scenario, type ScenarioName } from './scenarios.js';
-import { ALL_VALUES, matches, PATTERNS, TOPICS, VALUES, WORK } from './topics.js';
+import { ALL_VALUES, KEYS, matches, PATTERNS, TOPICS, VALUES, WORK } from './topics.js';
 
 /**
  * Nodes and processes are drawn as numbers below this one, then taken modulo their count. A plan therefore
@@ -16,9 +16,9 @@ const ANY = 60;
 
 /** The prefetch of a group member, except in scenarios with a crew. */
 const PREFETCH = 4;
-/** The share of runs whose shards start by need, and how often their number changes for each other action. */
-const BY_NEED = 0.5;
-const SPREADS = 0.15;
+/** The share of retirements that are cancelled before they end, and the time until then (ms). */
+const CANCELLED = 0.25;
+const PATIENCE = [10, 10_000] as const;
 /** The share of worker deaths in which the whole machine disappears. */
 const UNPLUGGED = 0.3;
 
@@ -50,6 +50,8 @@ export type AgentAction =
       /** Bytes of padding in each message. */
       readonly size: number;
     }
+  /** The agent publishes one small critical message. */
+  | { readonly do: 'alarm'; readonly topic: string }
   /** The agent sends a request, and the target replies after `delay` ms. */
   | { readonly do: 'ask'; readonly target: number; readonly delay: number; readonly timeout: number }
   /** The agent's next handler hangs for `time` ms. */
@@ -61,9 +63,10 @@ export type AgentAction =
       readonly count: number;
       readonly time: number;
       readonly task: TaskKind;
+      readonly terms: Terms;
     }
   /** The agent sends assured messages to another agent's mailbox. */
-  | { readonly do: 'letter'; readonly target: number; readonly count: number }
+  | { readonly do: 'letter'; readonly target: number; readonly count: number; readonly terms: Terms }
   /** The agent joins the group that works on the pattern. */
   | { readonly do: 'work'; readonly pattern: string }
   /** The agent's connection breaks. */
@@ -81,10 +84,12 @@ const DISK_FAULTS = ['full', 'broken'] as const;
 export type DiskFault = (typeof DISK_FAULTS)[number];
 
 export type NodeAction =
-  /** Scripts set a retained value `count` times, each on its own connection. */
+  /** Scripts set a retained value `count` times, each on its own connection and on the next node. */
   | { readonly do: 'set'; readonly topic: string; readonly priority: Priority; readonly count: number }
   /** From now on the agents use `1 + active % shards` shards, and are handed over. */
   | { readonly do: 'spread'; readonly active: number }
+  /** The node moves its mailboxes to other nodes. The operator cancels that after `patience` ms, if given. */
+  | { readonly do: 'retire'; readonly patience?: number }
   /** A process is killed and replaced. */
   | { readonly do: 'crash'; readonly slot: number }
   /** A process is paused for `time` ms. */
@@ -97,7 +102,7 @@ export type NodeAction =
   | { readonly do: 'part'; readonly other: number; readonly time: number };
 
 export type ActionName = Exclude<Action['do'], 'spread'>;
-const SPEAKING: ReadonlySet<ActionName> = new Set(['publish', 'ask', 'order', 'letter', 'work']);
+const SPEAKING: ReadonlySet<ActionName> = new Set(['publish', 'alarm', 'ask', 'order', 'letter', 'work']);
 
 export interface Plan {
   readonly seed: number;
@@ -154,14 +159,14 @@ export function draw(seed: number, choice: Choice = {}): Plan {
     agents,
     actions,
   };
-  return byNeed(plan, new Random(seed, 'shards by need'));
+  return byNeed(plan, shape, new Random(seed, 'shards by need'));
 }
 
 /** Lets some plans begin with one shard, and change the number of shards around their other actions. */
-function byNeed(plan: Plan, random: Random): Plan {
-  if (!random.chance(BY_NEED)) return plan;
+function byNeed(plan: Plan, shape: Scenario, random: Random): Plan {
+  if (!random.chance(shape.byNeedShare)) return plan;
   const spreads = plan.actions
-    .filter(() => random.chance(SPREADS))
+    .filter(() => random.chance(shape.spreads))
     .map(({ at }) => Math.max(0, at + random.between(-3, 3)))
     .map((at): Action => ({ at, node: random.below(ANY), do: 'spread', active: random.below(ANY) }));
   const actions = [...plan.actions, ...spreads].sort((a, b) => a.at - b.at);
@@ -203,8 +208,16 @@ function drawAgent(random: Random, shape: Scenario, index: number): AgentPlan {
 function canDo({ speaks, work }: AgentPlan, name: ActionName, isOfCrew: boolean): boolean {
   if (isOfCrew && name !== 'cut') return work > 0 === (name !== 'order');
   if (name === 'hang') return work > 0;
-  if (work > 0 && (name === 'publish' || name === 'leave')) return false;
+  if (work > 0 && (name === 'publish' || name === 'alarm' || name === 'leave')) return false;
   return speaks !== 'streams' || !SPEAKING.has(name);
+}
+
+function drawTerms(random: Random, shape: Scenario): Terms {
+  return {
+    priority: random.pick(shape.priorities),
+    ...(random.chance(shape.keyShare) && { key: random.pick(KEYS) }),
+    ...(random.chance(shape.delayShare) && { delay: Math.ceil(random.magnitude(...shape.delays)) }),
+  };
 }
 
 function drawAction(random: Random, shape: Scenario, agents: readonly AgentPlan[], at: number): Action {
@@ -218,7 +231,7 @@ function drawAction(random: Random, shape: Scenario, agents: readonly AgentPlan[
     case 'subscribe': {
       const patterns = PATTERNS.filter((pattern) => topics.some((topic) => matches(pattern, topic)));
       const pattern = random.pick(
-        'set' in shape.weights ? [...VALUES, ALL_VALUES] : [...topics, ...patterns],
+        'set' in shape.weights ? [random.pick(VALUES), ALL_VALUES, ALL_VALUES] : [...topics, ...patterns],
       );
       return { at, agent, do: name, pattern, whenSlow: random.pick(shape.whenSlow) };
     }
@@ -233,6 +246,8 @@ function drawAction(random: Random, shape: Scenario, agents: readonly AgentPlan[
         pause: random.between(...shape.pause),
         size: random.integer(...shape.size),
       };
+    case 'alarm':
+      return { at, agent, do: name, topic: random.pick(topics) };
     case 'ask': {
       const timeout = Math.ceil(random.magnitude(10, 2000));
       const target = oneOf((one) => canDo(one, name, false));
@@ -249,10 +264,12 @@ function drawAction(random: Random, shape: Scenario, agents: readonly AgentPlan[
         count: random.integer(...shape.count),
         time: shape.times === null ? 0 : random.magnitude(...shape.times),
         task: random.weighted(shape.tasks),
+        terms: drawTerms(random, shape),
       };
     case 'letter': {
       const target = oneOf(({ hasMailbox }) => hasMailbox);
-      return { at, agent, do: name, target, count: random.integer(...shape.count) };
+      const count = random.integer(...shape.count);
+      return { at, agent, do: name, target, count, terms: drawTerms(random, shape) };
     }
     case 'work':
       return { at, agent, do: name, pattern: random.pick(WORK) };
@@ -273,6 +290,13 @@ function drawAction(random: Random, shape: Scenario, agents: readonly AgentPlan[
         count: random.integer(1, 3),
       };
     }
+    case 'retire':
+      return {
+        at,
+        node,
+        do: name,
+        ...(random.chance(CANCELLED) && { patience: random.magnitude(...PATIENCE) }),
+      };
     case 'crash':
       return { at, node, do: name, slot: random.below(ANY) };
     case 'pause':

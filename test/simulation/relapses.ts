@@ -1,5 +1,5 @@
 /**
- * Fixed bugs. A test puts one back while the compiled product loads, to prove that the simulator finds it.
+ * Bugs that the product had, or could have. A test puts one back while the compiled product loads, to prove that the simulator finds it.
  * Run one with `npm run simulate -- --relapse NAME`.
  */
 import { readFileSync } from 'node:fs';
@@ -19,7 +19,7 @@ export interface Relapse extends Replacement {
   readonly finding: FindingKind;
   /** A scenario in which the fault is frequent. */
   readonly scenario: ScenarioName;
-  /** A seed that shows the fault in that scenario. */
+  /** The test searches from this seed on. It showed the fault when it was chosen, which saves time. */
   readonly seed: number;
 }
 
@@ -94,7 +94,7 @@ export const RELAPSES: Record<string, Relapse> = {
   'owed-value-stays-behind': {
     finding: 'old-value-stays',
     scenario: 'values',
-    seed: 759405137,
+    seed: 4,
     file: 'shards/handover/departures.js',
     right: 'retained.giveOwed(exchange)',
     wrong: '[].values()',
@@ -103,10 +103,59 @@ export const RELAPSES: Record<string, Relapse> = {
   'flush-forgotten': {
     finding: 'work-lost',
     scenario: 'disks',
-    seed: 224,
+    seed: 4,
     file: 'shards/journal/flusher.js',
     right: 'of this.parts)\n',
     wrong: 'of [])\n',
+  },
+  /** A mailbox hands out a message although another one holds its key. */
+  'keys-ignored': {
+    finding: 'key-shared',
+    scenario: 'retirements',
+    seed: 1,
+    file: 'lib/queues/mailbox.js',
+    right: '!entry.holdsKey && !this.#keys.hold(entry)',
+    wrong: 'false',
+  },
+  /** Each delay ends 200 ms too soon. */
+  'delays-cut-short': {
+    finding: 'delivered-early',
+    scenario: 'work',
+    seed: 1,
+    file: 'lib/queues/mailbox.js',
+    right: 'EntryState.delayed, due)',
+    wrong: 'EntryState.delayed, due - 200)',
+  },
+  /** A retiring node does not tell the next home of a mailbox which workers hold its tasks. */
+  'retire-runs-tasks-twice': {
+    finding: 'needless-repeat',
+    scenario: 'retirements',
+    seed: 1,
+    file: 'shards/mailboxes/relocation/replication.js',
+    right: 'this.#passLeasesOf(replica, MAX_LEASE_REQUESTS);',
+    wrong: '',
+  },
+  /** The old shard of a handover writes the whole backlog into the socket, where nothing can overtake it. */
+  'moved-agent-deaf-to-critical': {
+    finding: 'critical-waits',
+    scenario: 'alarms',
+    seed: 2,
+    file: 'shards/handover/departures.js',
+    right: 'session.spillAnswers(sink);',
+    wrong: `const { sendLimit } = session;
+        session.sendLimit = Infinity;
+        Object.defineProperty(sink, 'unsent', { value: 0 });
+        while (!sink.isClosing && !session.lanes.empty) session.flush(exchange.now);
+        session.sendLimit = sendLimit;`,
+  },
+  /** A presence event in the backlog of a moving agent is lost, because the new shard does not know its sender. */
+  'moved-agent-loses-presence': {
+    finding: 'needless-gap',
+    scenario: 'alarms',
+    seed: 1,
+    file: 'shards/routing/heard-ids.js',
+    right: 'number === 0 ? this.#exchange.senders.bus : ',
+    wrong: '',
   },
 };
 

@@ -1,5 +1,5 @@
 /** Formats plans and findings for people to read. */
-import type { TaskKind } from './clients.js';
+import type { TaskKind, Terms } from './clients.js';
 import { type Finding, RIGHT } from './findings.js';
 import type { Action, Plan } from './plan.js';
 
@@ -15,6 +15,8 @@ function describe(plan: Plan, action: Action): string {
       const { topic, priority, count, pause, size } = action;
       return `${name} publishes ${count} messages on ${topic}, ${priority}, ${size} bytes each, one every ${pause.toFixed(1)} ms`;
     }
+    case 'alarm':
+      return `${name} publishes a critical message on ${action.topic}`;
     case 'ask': {
       const { target, delay, timeout } = action;
       return `${name} asks ${plan.agents[target].name}, which answers after ${delay.toFixed(0)} ms; its timeout is ${timeout} ms`;
@@ -22,9 +24,9 @@ function describe(plan: Plan, action: Action): string {
     case 'hang':
       return `the next handler of ${name} hangs for ${action.time.toFixed(0)} ms`;
     case 'order':
-      return `${name} publishes ${action.count} assured messages on ${action.topic}${describeTask(action.time, action.task)}`;
+      return `${name} publishes ${action.count} assured messages on ${action.topic}, ${describeTerms(action.terms)}${describeTask(action.time, action.task)}`;
     case 'letter':
-      return `${name} sends ${action.count} assured messages to ${plan.agents[action.target].name}`;
+      return `${name} sends ${action.count} assured messages to ${plan.agents[action.target].name}, ${describeTerms(action.terms)}`;
     case 'work':
       return `${name} joins the group on ${action.pattern}`;
     case 'die':
@@ -34,6 +36,10 @@ function describe(plan: Plan, action: Action): string {
     case 'leave':
       return `${name} leaves`;
   }
+}
+
+function describeTerms({ priority, key, delay }: Terms): string {
+  return [priority, key && `key ${key}`, delay && `delayed by ${delay} ms`].filter(Boolean).join(', ');
 }
 
 function describeTask(time: number, task: TaskKind): string {
@@ -47,9 +53,11 @@ function describeNode(plan: Plan, action: Extract<Action, { node: number }>): st
     `process ${slot % (config.shards! + (nodes > 1 ? 1 : 0))} of ${node}`;
   switch (action.do) {
     case 'set':
-      return `scripts set ${action.topic} ${action.count} times on ${node}, ${action.priority}, one after the other`;
+      return `scripts set ${action.topic} ${action.count} times from ${node} on, ${action.priority}, one after the other`;
     case 'spread':
       return `${node} hands its agents over to ${1 + (action.active % config.shards!)} shards`;
+    case 'retire':
+      return `${node} retires${action.patience === undefined ? '' : `, for at most ${action.patience.toFixed(0)} ms`}`;
     case 'crash':
       return `${processOf(action.slot)} is killed and restarts`;
     case 'pause':

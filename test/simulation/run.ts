@@ -11,6 +11,7 @@ import { SimulatedAgent, type Stage } from './member.js';
 import { SimulatedMesh } from './mesh.js';
 import { Model } from './model.js';
 import { SimulatedNode } from './node.js';
+import { Operator } from './operator.js';
 import type { Action, NodeAction, Plan } from './plan.js';
 import { Network } from './sockets.js';
 import { ALL_VALUES, TOPICS, WORK } from './topics.js';
@@ -22,12 +23,15 @@ const PORT = 8081;
 const QUIET = 3000;
 /** A call that is still pending after this long (ms) without an event will never settle. */
 const PATIENCE = 60_000;
-/** A task that is not done after this long (ms) counts as lost. */
+/** When no task gets done for this long (ms), the remaining ones count as lost. */
 const LONGEST_WORK = 1_200_000;
 /** On Linux, this folder has a link for each open file of the process. */
 const OPEN_FILES = '/proc/self/fd';
 /** The most scheduler tasks in one run. This many take a few seconds of real time. */
 const MAX_TASKS = 3_000_000;
+
+/** These actions on a node are no faults, so they excuse nothing. */
+const ORDERLY: ReadonlySet<NodeAction['do']> = new Set(['set', 'spread', 'retire']);
 
 /** Gauges that must return to their initial value when all agents have left. */
 const TRANSIENT_GAUGES = new Set([
@@ -50,6 +54,7 @@ export interface Result {
 class Run {
   readonly #plan: Plan;
   readonly #stage: Stage;
+  readonly #operator: Operator;
   /** By topic: the last script that sets its value. */
   readonly #setting: Map<string, Promise<void>>;
   /** Names of the calls that have not settled. */
@@ -82,6 +87,7 @@ class Run {
       working: 0,
     };
     for (const agent of plan.agents) this.#stage.members.push(new SimulatedAgent(this.#stage, agent));
+    this.#operator = new Operator(world);
     this.#setting = new Map();
     this.#calls = new Set();
   }
@@ -132,12 +138,18 @@ class Run {
   }
 
   async #beginOn(node: SimulatedNode, action: NodeAction): Promise<void> {
-    if (action.do !== 'set' && action.do !== 'spread') this.#stage.model.work.onBreak();
+    if (!ORDERLY.has(action.do)) {
+      this.#stage.model.work.onBreak();
+      this.#stage.model.priorities.onFault('time' in action ? action.time : 0);
+    }
     switch (action.do) {
       case 'set':
         return this.#set(node, action);
       case 'spread':
         return node.spread(action.active);
+      case 'retire':
+        // A single node is no cluster.
+        return this.#plan.nodes > 1 ? this.#operator.retire(node.port, action.patience) : undefined;
       case 'crash':
         this.#endSessions(node);
         this.#stage.model.work.onKill(node.fullSince);
@@ -200,8 +212,11 @@ class Run {
   /** Waits for tasks that a dead worker still holds, or that are waiting for a retry. */
   async #untilDone(): Promise<void> {
     const { world, model } = this.#stage;
-    const end = world.now + LONGEST_WORK;
-    while (model.work.undone > 0 && world.now < end) await world.sleep(QUIET);
+    for (let before = -1; model.work.undone > 0 && model.work.undone !== before; ) {
+      before = model.work.undone;
+      const end = world.now + LONGEST_WORK;
+      while (model.work.undone === before && world.now < end) await world.sleep(QUIET);
+    }
   }
 
   /** Returns the kind of each dead letter, by order number. */
@@ -220,13 +235,11 @@ class Run {
   }
 
   /** Sets a retained value over HTTP. Scripts for the same topic run one after another. */
-  #set(
-    { name, port }: SimulatedNode,
-    { topic, priority, count }: Extract<NodeAction, { do: 'set' }>,
-  ): Promise<void> {
-    const { world, model } = this.#stage;
+  #set(first: SimulatedNode, { topic, priority, count }: Extract<NodeAction, { do: 'set' }>): Promise<void> {
+    const { world, model, nodes } = this.#stage;
     const set = async (): Promise<void> => {
-      for (let left = count; left > 0; left--) {
+      for (let i = 0; i < count; i++) {
+        const { name, port } = this.#nodeOf(nodes.indexOf(first) + i);
         const id = model.onSet('http', name, topic, priority);
         const path = `/v1/publish/${topic}?retain=true&priority=${priority}`;
         const { status, text } = await call(world, port, 'POST', path, { id });

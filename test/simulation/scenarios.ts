@@ -12,6 +12,9 @@ export interface Scenario {
   readonly nodes: Range;
   /** Shards per node. */
   readonly shards: Range;
+  /** The share of runs whose shards start by need, and how often their number changes for each other action. */
+  readonly byNeedShare: number;
+  readonly spreads: number;
   readonly agents: Range;
   readonly actions: Range;
   /** The average time between two actions. */
@@ -31,6 +34,10 @@ export interface Scenario {
   /** How long a task takes (null for its worker's usual time), and the frequency of each kind of task. */
   readonly times: Range | null;
   readonly tasks: Partial<Record<TaskKind, number>>;
+  /** Shares of the assured messages that have a key, and that have a delay. */
+  readonly keyShare: number;
+  readonly delayShare: number;
+  readonly delays: Range;
   /** Values for the broker's `lease` setting. */
   readonly lease: readonly number[];
   /** How long agents take to reply to a request. */
@@ -53,6 +60,8 @@ export interface Scenario {
 const CALM: Scenario = {
   nodes: [1, 1],
   shards: [1, 5],
+  byNeedShare: 0.5,
+  spreads: 0.15,
   agents: [4, 12],
   actions: [50, 300],
   pace: [1, 5],
@@ -66,6 +75,9 @@ const CALM: Scenario = {
   size: [0, 100],
   times: null,
   tasks: { waits: 1 },
+  keyShare: 0.3,
+  delayShare: 0.2,
+  delays: [10, 10_000],
   lease: [300_000],
   answers: [0, 5],
   hangs: [0, 0],
@@ -91,7 +103,9 @@ const TASKS: Scenario = {
   slowShare: 0.8,
   times: [10, 180_000],
   tasks: { waits: 10, blocks: 2, renews: 2, fails: 0.3, kills: 0.1 },
+  keyShare: 0.1,
   lease: [60_000, 300_000],
+  priorities: LANES,
   stallLimit: [5000],
 };
 
@@ -105,8 +119,12 @@ export const SCENARIOS = {
     ...CALM,
     priorities: LANES,
     nodes: [1, 3],
+    shards: [2, 4],
+    byNeedShare: 0.7,
+    spreads: 0.4,
     weights: { subscribe: 3, set: 10, leave: 0.3 },
-    actions: [20, 100],
+    actions: [100, 150],
+    pace: [3, 8],
   },
   /** Agents publish long bursts and leave, while slow subscribers are still behind. */
   visits: {
@@ -162,6 +180,7 @@ export const SCENARIOS = {
     nodes: [1, 3],
     weights: { work: 2, order: 10, letter: 5, leave: 1, cut: 1, crash: 0.5, disk: 0.3, part: 0.2, fall: 0.1 },
     pace: [5, 50],
+    priorities: LANES,
     slowShare: 0.5,
   },
   /** Groups share assured messages, while disks fail and machines lose their power. */
@@ -170,7 +189,11 @@ export const SCENARIOS = {
     nodes: [1, 2],
     shards: [1, 2],
     weights: { work: 2, order: 10, crash: 0.3, disk: 0.7, fall: 0.7 },
-    pace: [5, 100],
+    pace: [20, 100],
+    outages: [10, 2000],
+    // Delayed messages are still in their mailboxes when the power fails.
+    delayShare: 0.5,
+    delays: [1000, 20_000],
   },
   tasks: TASKS,
   /** Like `tasks`, with at least 40 workers and 2,000 tasks, on two nodes of four shards. */
@@ -183,6 +206,62 @@ export const SCENARIOS = {
     pace: [1000, 1000],
     // The lease is longer than any task, so every healthy task must get done.
     lease: [300_000],
+    // With so many tasks, the queue of each key would take an hour.
+    keyShare: 0,
+  },
+  /** Nodes retire one after another, while workers are busy with tasks that mostly have keys. */
+  retirements: {
+    ...TASKS,
+    nodes: [2, 3],
+    shards: [1, 2],
+    agents: [10, 14],
+    actions: [30, 40],
+    pace: [1000, 3000],
+    weights: { order: 10, retire: 5, die: 0.3, cut: 0.5, crash: 0.2 },
+    jsonShare: 0.15,
+    count: [1, 3],
+    times: [4000, 20_000],
+    tasks: { waits: 10, renews: 2, fails: 0.3 },
+    keyShare: 0.6,
+    priorities: ['normal', 'normal', 'high'],
+  },
+  /** Agents fill each other's mailboxes in all lanes, faster than slow agents can read them. */
+  letters: {
+    ...CALM,
+    nodes: [1, 2],
+    shards: [1, 2],
+    agents: [3, 4],
+    actions: [30, 40],
+    pace: [20, 100],
+    weights: { letter: 10, leave: 0.5 },
+    slowShare: 1,
+    work: [20, 100],
+    count: [1, 30],
+    jsonShare: 0,
+    streamShare: 0,
+    priorities: LANES,
+  },
+  /** Critical messages must overtake the backlogs of slow subscribers, which move from shard to shard. */
+  alarms: {
+    ...CALM,
+    nodes: [1, 1],
+    shards: [3, 4],
+    byNeedShare: 1,
+    spreads: 0.4,
+    agents: [8, 12],
+    actions: [60, 70],
+    pace: [300, 600],
+    weights: { subscribe: 5, publish: 3, alarm: 5 },
+    jsonShare: 0.1,
+    streamShare: 0,
+    slowShare: 0.7,
+    work: [150, 400],
+    count: [15, 35],
+    pause: [0, 0],
+    size: [2000, 4000],
+    priorities: ['high', 'normal', 'normal', 'low', 'background'],
+    topics: 1,
+    backlog: [4096],
   },
   /** Slow subscribers, some of which skip messages instead of slowing their publishers. */
   skips: {

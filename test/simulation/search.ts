@@ -59,7 +59,8 @@ export async function search(options: RunOptions, limits: SearchOptions): Promis
     const after = `found after ${passed().toFixed(1)} s and ${runs} runs`;
     console.log(`seed ${seed}, scenario ${plan.scenario}, ${after}:`);
     console.log(formatFindings(result.findings));
-    await printShortest(seed, plan, result.findings[0].kind, options, limits.shrink * 1000);
+    if (limits.shrink > 0)
+      await printShortest(seed, plan, result.findings[0].kind, options, limits.shrink * 1000);
     return 1;
   }
   const messages = `${sent} messages published, ${heard} heard`;

@@ -6,8 +6,8 @@ describe('the simulator', function () {
   this.timeout(180_000);
 
   // Each scenario runs once. `chaos/simulator.test.ts` runs the next 45 seeds, and the relapses.
-  it('finds nothing in 15 runs', async () => {
-    const { status, text } = await simulate('--from', '1', '--runs', '15');
+  it('finds nothing in 18 runs', async () => {
+    const { status, text } = await simulate('--from', '1', '--runs', '18');
     assert.equal(status, 0, text);
   });
 

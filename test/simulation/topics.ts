@@ -4,8 +4,10 @@ export const TOPICS = ['chat.room', 'chat.hall', 'jobs.a', 'jobs.b.c', 'news'];
 export const PATTERNS = ['chat.*', 'jobs.**', '**'];
 /** Topics of assured messages; nobody subscribes to them without a group. */
 export const WORK = ['work.build', 'work.test'];
-/** Topics with retained values. */
-export const VALUES = ['state.door', 'state.lamp', 'state.fan'];
+/** Ordering keys of assured messages. */
+export const KEYS = ['red', 'green', 'blue'];
+/** Topics with retained values. The model judges only the last value of each, so there are many. */
+export const VALUES = Array.from({ length: 100 }, (_, i) => `state.lamp-${i}`);
 export const ALL_VALUES = 'state.*';
 
 const expressions = new Map<string, RegExp>();

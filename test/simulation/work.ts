@@ -1,8 +1,9 @@
 /**
  * The model of assured messages. It records who worked on each one, and whether a redelivery was justified.
  */
-import type { Heard, TaskKind } from './clients.js';
+import type { Heard, TaskKind, Terms } from './clients.js';
 import type { FindingKind } from './findings.js';
+import { Keys } from './keys.js';
 import type { SimulatedMesh } from './mesh.js';
 import type { AgentModel } from './presence.js';
 import type { World } from './world.js';
@@ -13,10 +14,14 @@ const SETTLING = 200;
 const TOLERANCE = 500;
 
 /** An assured message. */
-interface Order {
+export interface Order extends Terms {
+  readonly id: number;
   readonly topic: string;
   readonly publisher: AgentModel;
   readonly task: TaskKind;
+  /** When its publisher first sent it, and when the publisher got the ack (ms). */
+  readonly sentAt: number;
+  storedAt: number;
   /** How often its publisher has sent it. */
   attempts: number;
   /** The number of mailboxes that stored it, according to the publisher's ack. */
@@ -51,6 +56,7 @@ export interface Judge {
 
 export class Work {
   readonly #orders: Order[];
+  readonly #keys: Keys;
   readonly #world: World;
   readonly #mesh: SimulatedMesh;
   readonly #judge: Judge;
@@ -65,6 +71,7 @@ export class Work {
 
   constructor(world: World, mesh: SimulatedMesh, lease: number, resumeWindow: number, judge: Judge) {
     this.#orders = [];
+    this.#keys = new Keys(judge, (begun) => this.#isLost(begun));
     this.#world = world;
     this.#mesh = mesh;
     this.#lease = lease;
@@ -84,11 +91,29 @@ export class Work {
     return this.#orders.filter(({ stored, done, task }) => stored > 0 && done === 0 && !isBad(task)).length;
   }
 
+  order(id: number): Order {
+    return this.#orders[id];
+  }
+
   /** An assured message is about to be published. Returns its number. */
-  onOrder(publisher: AgentModel, topic: string, task: TaskKind): number {
-    return (
-      this.#orders.push({ topic, publisher, task, attempts: 0, stored: 0, firsts: 0, done: 0, begun: [] }) - 1
-    );
+  onOrder(publisher: AgentModel, topic: string, task: TaskKind, terms: Terms): number {
+    const order: Order = {
+      ...terms,
+      id: this.#orders.length,
+      topic,
+      publisher,
+      task,
+      sentAt: this.#world.now,
+      storedAt: Number.POSITIVE_INFINITY,
+      attempts: 0,
+      stored: 0,
+      firsts: 0,
+      done: 0,
+      begun: [],
+    };
+    this.#orders.push(order);
+    this.#keys.onOrder(order);
+    return order.id;
   }
 
   /** The publisher sends the message, for the first time or as a retry. */
@@ -101,6 +126,7 @@ export class Work {
   onStored(id: number, stored: number): void {
     this.#judge.activity++;
     this.#orders[id].stored = stored;
+    this.#orders[id].storedAt = this.#world.now;
   }
 
   onPowerLost(): void {
@@ -129,6 +155,12 @@ export class Work {
     this.#world.note(`${name} works on ${id} ${now.toFixed(3)}`);
     if (topic !== order.topic)
       this.#judge.found('wrong-topic', `${name} got order ${id} on ${topic}, not ${order.topic}`);
+    const waited = now - order.sentAt;
+    if (waited < (order.delay ?? 0))
+      this.#judge.found(
+        'delivered-early',
+        `${name} got order ${id} after ${waited.toFixed(1)} ms, but its delay is ${order.delay} ms`,
+      );
     // Partitioned nodes may each have the mailbox, and each may store a retried message. After a power cut, a
     // node forgets the messages that it had not acked.
     const mayComeTwice =
@@ -158,6 +190,7 @@ export class Work {
       hasFailed: false,
       hasOutlived: false,
     };
+    this.#keys.onBegun(order, begun);
     order.begun.push(begun);
     return begun;
   }
