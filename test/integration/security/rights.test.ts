@@ -1,6 +1,6 @@
 /** Every right at every door, from a token and from the rights file. */
 import assert from 'node:assert/strict';
-import type { Agent, Message } from '../../../lib/client/index.js';
+import type { Agent, Message, Subscription } from '../../../lib/client/index.js';
 import type { FlowbusError } from '../../../lib/errors.js';
 import type { Grant } from '../../../lib/security/grant.js';
 import type { RunningNode } from '../../../shards/processes/primary.js';
@@ -453,21 +453,31 @@ describe('rights', () => {
       await until('the task that waited', () => got.includes('waits'));
     });
 
-    it('hold on a restarted shard, where an agent returns without the subscription that it has lost', async () => {
+    it('hold on a restarted shard, where an agent returns without the subscriptions that it has lost', async () => {
       const agentId = nameOn(2, 'back', 4);
-      let grant: Grant = { subscribe: ['back.*'] };
+      let grant: Grant = { subscribe: ['back.*'], groups: ['g'] };
       const agent = await joinWith(node, agentId, undefined, { token: () => tokenFor(agentId, grant) });
       const errors = errorsOf(agent);
       const got: string[] = [];
       for (const pattern of ['back.kept', 'back.lost'])
         await agent.subscribe(pattern, ({ topic }) => void got.push(topic));
+      const others = {
+        replay: { replay: 5 },
+        latest: { whenSlow: 'latest' },
+        group: { group: 'g' },
+      } as const;
+      const lost: Subscription[] = [];
+      for (const [name, options] of Object.entries(others))
+        lost.push(await agent.subscribe(`back.${name}`, () => {}, options));
       const meanwhile = new Promise((resolve) =>
         agent.once('disconnect', () => resolve(outcomeOf(agent.subscribe('closed', () => {})))),
       );
       grant = { subscribe: ['back.kept'] };
       const { pid } = node.processes().find(({ slot }) => slot === 2)!;
       process.kill(pid!, 'SIGKILL');
-      await until('the notice', () => errors.some(({ code }) => code === 'RIGHT_WITHDRAWN'));
+      await until('the notices', () => errors.length === 4);
+      assert.deepEqual(new Set(errors.map(({ code }) => code)), new Set(['RIGHT_WITHDRAWN']));
+      for (const ended of lost.slice(0, 2)) assert.equal(await outcomeOf(ended.everywhere()), 'CLOSED');
       await until(
         'the new shard',
         () => node.liveShards === 4 && node.processes().every((one) => one.pid !== pid),
