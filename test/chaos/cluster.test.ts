@@ -2,6 +2,7 @@
 import assert from 'node:assert/strict';
 import { readdirSync, readFileSync } from 'node:fs';
 import { setTimeout } from 'node:timers/promises';
+import type { Message } from '../../lib/client/index.js';
 import type { LetterPage } from '../../lib/dead-letter.js';
 import type { FlowbusError } from '../../lib/errors.js';
 import type { MailboxSummary } from '../../lib/mailbox.js';
@@ -239,12 +240,19 @@ describe('a cluster that loses nodes', function () {
     assert.equal(disconnects, 0);
   });
 
-  it('moves the mailboxes of a retiring node, and refuses to retire the last node', async () => {
+  it('moves the mailboxes of a retiring node with their running tasks, and refuses to retire the last node', async () => {
     const member = await join(c.url, 'leaver');
     const got: string[] = [];
     const GROUPS = 6;
-    for (let n = 0; n < GROUPS; n++)
-      await member.subscribe('leave.*', (message) => void got.push(message.text()), { group: `leave-${n}` });
+    const finishes: (() => void)[] = [];
+    const work = async (message: Message): Promise<void> => {
+      got.push(message.text());
+      if (message.text() === 'long') await new Promise<void>((resolve) => finishes.push(resolve));
+    };
+    for (const agent of [member, await join(b.url, 'stayer')])
+      for (let n = 0; n < GROUPS; n++) await agent.subscribe('leave.*', work, { group: `leave-${n}` });
+    await member.publish('leave.x', 'long', { assured: true, key: 'k' });
+    await until('the long tasks', () => got.length === GROUPS);
     const retire = ({ url }: Member) => {
       const run = new Run(['cluster', 'retire', '--url', url]);
       runs.push(run);
@@ -254,7 +262,14 @@ describe('a cluster that loses nodes', function () {
     assert.equal(await first.exit(), 0, first.err);
     assert.match(first.out, /^the node has no mailboxes left/);
     assert.deepEqual(await member.publish('leave.x', 'x', { assured: true }), { stored: GROUPS });
-    await until('all groups', () => got.length === GROUPS);
+    await until('all groups', () => got.length >= 2 * GROUPS);
+    await member.publish('leave.x', 'next', { assured: true, key: 'k' });
+    for (const finish of finishes) finish();
+    await until('the next tasks of the key', () => got.filter((text) => text === 'next').length === GROUPS);
+    assert.deepEqual(
+      got,
+      ['long', 'x', 'next'].flatMap((text) => Array(GROUPS).fill(text)),
+    );
     const last = new Command(['cluster', 'retire'], a.url);
     assert.equal(await last.exit(), 1);
     assert.match(last.err, /No other node can take .*CANNOT_RETIRE/);
