@@ -25,6 +25,15 @@ describe('the project', () => {
       assert.equal(version, packages[`node_modules/${name}`].version, name);
   });
 
+  // The parts of libp2p are released together. A newer one would bring a second copy of the others.
+  it('pins the parts of libp2p that it uses only indirectly too', () => {
+    const packages: Record<string, { dev?: true }> = JSON.parse(text('package-lock.json')).packages;
+    for (const [path, { dev }] of Object.entries(packages)) {
+      const name = path.split('node_modules/').at(-1)!;
+      if (name.startsWith('@libp2p/') && !dev) assert.ok(name in (manifest.dependencies as object), name);
+    }
+  });
+
   it('has a lock file that names no registry', () => {
     assert.ok(!text('package-lock.json').includes('"resolved"'));
   });
