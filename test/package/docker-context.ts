@@ -1,4 +1,4 @@
-/** What `docker build` would send, by the rules of .dockerignore. */
+/** Finds the files that `docker build` would send, by the rules of .dockerignore. */
 import assert from 'node:assert/strict';
 import { readdirSync, readFileSync } from 'node:fs';
 import { join, relative } from 'node:path';

@@ -6,7 +6,7 @@ import { contextOf } from './docker-context.js';
 import { Project, program, ROOT } from './project.js';
 import { newNode, toolchain } from './toolchains.js';
 
-/** What the manual and the deployment files leave in a checkout, and other usual names. */
+/** Secrets that the manual and the deployment files leave in a checkout, and some with other usual names. */
 const PRIVATE = [
   'secret',
   'secret.old',

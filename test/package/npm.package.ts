@@ -16,13 +16,10 @@ const PACK = quoted(MANUAL, /^\| `flowbus` \|[^|]*\| `(.*?)`/m);
 const FROM_ARCHIVE = quoted(MANUAL, /`(npm i \S*flowbus-[\d.]+\.tgz)`/);
 const FROM_GIT = quoted(MANUAL, /^(npm i .*git\+file:\S+)/m);
 
-/**
- * A clone with its archive takes a minute, and so does a git URL. So by default only the oldest and the newest npm
- * run. Only the newest installs from git, because it alone restricts that.
- */
-const IS_EVERY = Boolean(process.env.EVERY_NPM);
+/** Each npm takes minutes. By default the image's test stands for npm 10, and the other tests for the machine's npm. */
+const MAJORS = process.env.EVERY_NPM ? [10, 11, 12] : [12];
 
-for (const major of IS_EVERY ? [10, 11, 12] : [10, 12]) {
+for (const major of MAJORS) {
   describe(`npm ${major}`, function () {
     this.timeout(900_000);
     let checkout: Project;
@@ -45,13 +42,14 @@ for (const major of IS_EVERY ? [10, 11, 12] : [10, 12]) {
       project.write('main.mjs', program("import * as sdk from 'flowbus';"));
       project.assertExchanges('main.mjs', await project.serve('npx --no-install flowbus start'));
       const { dependencies } = JSON.parse(readFileSync(join(ROOT, 'package.json'), 'utf8'));
-      const tested = JSON.parse(readFileSync(join(ROOT, 'package-lock.json'), 'utf8')).packages;
-      const { packages } = JSON.parse(readFileSync(join(project.path, 'package-lock.json'), 'utf8'));
-      for (const name of Object.keys(dependencies)) {
-        const path = `node_modules/${name}`;
-        const { version } = packages[`node_modules/flowbus/${path}`] ?? packages[path];
-        assert.equal(version, tested[path].version, name);
+      const lock = readFileSync(join(project.path, 'package-lock.json'), 'utf8');
+      const found = new Set<string>();
+      // Nested copies count too.
+      for (const [path, { version }] of Object.entries<{ version: string }>(JSON.parse(lock).packages)) {
+        const name = path.split('node_modules/').at(-1)!;
+        if (name in dependencies) found.add(`${name}@${version}`);
       }
+      assert.deepEqual(found, new Set(Object.entries(dependencies).map((pair) => pair.join('@'))));
     }
 
     it("runs the bus with the README's first command in a fresh clone, and changes no file", async () => {
@@ -69,10 +67,9 @@ for (const major of IS_EVERY ? [10, 11, 12] : [10, 12]) {
       await assertInstalled();
     });
 
-    if (IS_EVERY || major === 12)
-      it('installs from a git URL with its program and its SDK', async () => {
-        project.shell(FROM_GIT.replace('/path/to/flowbus', checkout.path));
-        await assertInstalled();
-      });
+    it('installs from a git URL with its program and its SDK', async () => {
+      project.shell(FROM_GIT.replace('/path/to/flowbus', checkout.path));
+      await assertInstalled();
+    });
   });
 }
