@@ -2,7 +2,7 @@
 import assert from 'node:assert/strict';
 import { readdirSync, readFileSync } from 'node:fs';
 import { setTimeout } from 'node:timers/promises';
-import type { Message } from '../../lib/client/index.js';
+import type { Agent, Message } from '../../lib/client/index.js';
 import type { LetterPage } from '../../lib/dead-letter.js';
 import type { FlowbusError } from '../../lib/errors.js';
 import type { MailboxSummary } from '../../lib/mailbox.js';
@@ -249,10 +249,14 @@ describe('a cluster that loses nodes', function () {
       got.push(message.text());
       if (message.text() === 'long') await new Promise<void>((resolve) => finishes.push(resolve));
     };
-    for (const agent of [member, await join(b.url, 'stayer')])
+    const joinGroups = async (agent: Agent): Promise<void> => {
       for (let n = 0; n < GROUPS; n++) await agent.subscribe('leave.*', work, { group: `leave-${n}` });
+    };
+    await joinGroups(member);
     await member.publish('leave.x', 'long', { assured: true, key: 'k' });
     await until('the long tasks', () => got.length === GROUPS);
+    // This idle worker reaches the new homes first, because they are on its node.
+    await joinGroups(await join(a.url, 'idler'));
     const retire = ({ url }: Member) => {
       const run = new Run(['cluster', 'retire', '--url', url]);
       runs.push(run);
