@@ -173,6 +173,11 @@ export class EntryLanes {
     return urgent ?? this.#inTurn();
   }
 
+  /** The message from `next` was not handed out, so its lane gets the turn back. */
+  returnTurn({ lane }: MailboxEntry): void {
+    if (this.#left !== null && this.#left[lane] < this.#weightOf(lane)) this.#left[lane]++;
+  }
+
   /** See `ReadyLane.pack`. */
   pack(): number {
     let sum = 0;
@@ -199,10 +204,13 @@ export class EntryLanes {
     this.#left ??= [...this.#shares.weights];
     const entry = this.#inRound(this.#left);
     if (entry !== null) return entry;
-    const { weights, boost } = this.#shares;
-    for (let lane = 0; lane < LANE_COUNT; lane++)
-      this.#left[lane] = this.boosted && lane >= FIRST_BOOSTED ? weights[lane] * boost : weights[lane];
+    for (let lane = 0; lane < LANE_COUNT; lane++) this.#left[lane] = this.#weightOf(lane);
     return this.#inRound(this.#left);
+  }
+
+  #weightOf(lane: number): number {
+    const { weights, boost } = this.#shares;
+    return this.boosted && lane >= FIRST_BOOSTED ? weights[lane] * boost : weights[lane];
   }
 
   /** Takes from the most urgent lane with weight `left`, so that a new urgent message waits for no round. */

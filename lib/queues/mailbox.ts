@@ -449,6 +449,7 @@ export class Mailbox {
       // A returned message that holds its key is at the front, ahead of all others with that key.
       if (entry.key !== '' && !entry.holdsKey && !this.#keys.hold(entry)) {
         entry.state = EntryState.parked;
+        this.#lanes.returnTurn(entry);
         continue;
       }
       const { heir } = entry;

@@ -25,6 +25,18 @@ describe('Mailbox', () => {
     assert.equal(consumer.inFlight, 2);
   });
 
+  it('does not charge a lane for messages that wait for their key', () => {
+    const rig = new Rig();
+    const normal = rig.put(2).offset;
+    const [holder] = Array.from({ length: 20 }, () => rig.put(0, undefined, 'k').offset);
+    const critical = rig.put(0).offset;
+    const consumer = rig.consumer();
+    assert.deepEqual(
+      [rig.take(consumer), rig.take(consumer), rig.take(consumer)],
+      [holder, critical, normal],
+    );
+  });
+
   it('frees an acked message before its time to live ends', async () => {
     const rig = new Rig();
     const entry = new WeakRef(rig.put(2, 3_600_000));
