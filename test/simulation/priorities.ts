@@ -68,7 +68,8 @@ export class Priorities {
     const own = meanwhile.filter(({ priority }) => priority === lane).length;
     const others = meanwhile.length - own;
     // The message may have arrived when its lane had used up the present round.
-    const rounds = 1 + Math.ceil(own / WEIGHTS[lane]);
+    // A background message also waits for the rest of its own round, in which it comes last.
+    const rounds = 1 + Math.ceil(own / WEIGHTS[lane]) + Number(lane === 'background');
     if (others > rounds * (ROUND - WEIGHTS[lane]))
       this.#judge.found(
         FINDINGS[lane],
