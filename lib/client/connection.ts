@@ -60,6 +60,10 @@ interface Ping {
   readonly onEnd: ((isAnswered: boolean) => void) | null;
 }
 
+function typeOfSecondFrame(batch: Uint8Array): number | undefined {
+  return batch[readU32(batch, OFFSET_TOTAL) + OFFSET_TYPE];
+}
+
 /** A `leaving` connection still reads but does not send. A `failed` one does neither. */
 const State = { greeting: 0, live: 1, leaving: 2, failed: 3, ended: 4 } as const;
 type State = (typeof State)[keyof typeof State];
@@ -158,9 +162,8 @@ export class BrokerConnection implements TransportReader, ReceiveWindowOwner {
   onMessage(bytes: Uint8Array): void {
     if (this.state >= State.failed) return;
     this.received = true;
-    // The welcome sends the messages that wait. Their acks name duplicates only if the abilities go first.
-    if (!this.greeted && bytes[readU32(bytes, OFFSET_TOTAL) + OFFSET_TYPE] === FrameType.abilities)
-      this.sendAbilities();
+    // At the welcome, waiting messages leave. Their acks report duplicates only if the abilities went first.
+    if (!this.greeted && typeOfSecondFrame(bytes) === FrameType.abilities) this.sendAbilities();
     if (!isClockBatch(bytes) && !isCheckupBatch(bytes)) this.window?.begin(bytes.length);
     this.session.inbox.receive(this, bytes, this.window?.isSlow ?? false);
   }
@@ -267,14 +270,14 @@ export class BrokerConnection implements TransportReader, ReceiveWindowOwner {
     return this.isLive ? new Promise((resolve) => this.sendPing(resolve)) : Promise.resolve(false);
   }
 
-  /** Like `ping`. The frames `taken` and `paced` have arrived by then too, which follow the exchange of abilities. */
+  /** Like `ping`, but first waits for the exchange of abilities. So the frames `taken` and `paced` have arrived too. */
   async confirm(): Promise<boolean> {
     return (this.abilities !== null || (await this.ping())) && this.ping();
   }
 
   private sendPing(onEnd: Ping['onEnd']): void {
     const { outbox } = this.session;
-    // `plainSent` would include the messages on held topics.
+    // `plainSent` also counts messages that wait on held topics. So the pong confirms nothing while any wait.
     this.pings.push({ sent: outbox.waiting === 0 ? outbox.plainSent : 0, onEnd });
     this.sendFrame(FrameType.ping, Encoding.bytes, EMPTY, PING_REF);
   }

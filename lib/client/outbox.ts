@@ -516,7 +516,7 @@ export class Outbox {
   }
 
   /** Counts as stalled during `wait`. The caller may be a handler, and its agent must then read ahead. */
-  async awaitedDuring(wait: Promise<void>): Promise<void> {
+  async stallDuring(wait: Promise<void>): Promise<void> {
     this.awaited++;
     this.session.dispatch.listen();
     try {

@@ -5,7 +5,7 @@ import { agentIdProblem, capabilityAddress, isReserved, patternProblem } from '.
 import { PatternTrie } from '../topics/trie.js';
 import { type Replay, WHEN_SLOW, type WhenSlow } from '../wire/control.js';
 import type { StageNotice } from '../wire/past.js';
-import type { Calls, ValueAsker } from './broker/calls.js';
+import type { Calls, NewSubscription } from './broker/calls.js';
 import { groupPatterns } from './broker/greeting.js';
 import { asWithdrawn, isForbidden } from './broker/withdrawn.js';
 import { badOption, checkInteger, checkNames } from './checks.js';
@@ -84,7 +84,7 @@ export interface Subscription {
   everywhere(): Promise<void>;
 }
 
-export class ActiveSubscription implements Subscription, ValueAsker {
+export class ActiveSubscription implements Subscription, NewSubscription {
   readonly pattern: string;
   readonly handler: Handler;
   /** Handlers of one message are called in this order. */

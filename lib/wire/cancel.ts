@@ -20,8 +20,8 @@ export interface Cancel {
 export const WITHDRAW = 'withdraw';
 
 /**
- * Every release routes a reply address, and every SDK ignores a reply that it does not await. Older brokers also
- * keep a last level that begins with `json-` from their JSON clients. So a notice is a stray message nowhere.
+ * A notice must not look like a message to older programs. Every release routes a reply address, and every SDK
+ * ignores a reply that it does not await. Older brokers hide a last level that begins with `json-` from JSON clients.
  */
 const LAST_LEVEL = '.json-cancel';
 

@@ -48,8 +48,8 @@ export interface CallSender {
   onCall(): void;
 }
 
-/** A new subscription. It asks for last values of its own, so that the other handlers do not get them again. */
-export interface ValueAsker {
+/** It asks for last values of its own, so that the other handlers do not get them again. */
+export interface NewSubscription {
   /** The reference of its subscribe call. The broker labels the values with it. */
   reference: number;
 }
@@ -61,7 +61,7 @@ class Call {
   readonly reject: (error: FlowbusError) => void;
   timer: TimeLimit | undefined;
   onEnd: (() => void) | null;
-  asker: ValueAsker | null = null;
+  subscription: NewSubscription | null = null;
 
   constructor(
     kind: CallKind,
@@ -108,7 +108,7 @@ export class Calls {
   open<K extends CallKind>(
     kind: K,
     payload: CallPayload<K>,
-    asker: ValueAsker | null = null,
+    subscription: NewSubscription | null = null,
   ): Promise<AnswerTo<K>> {
     if (this.ended !== null) return Promise.reject(new FlowbusError(this.ended.code, this.ended.message));
     if (this.pending.size >= MAX_CALLS) {
@@ -118,7 +118,7 @@ export class Calls {
       // `settle` checks that the answer fits the kind of call.
       const take = resolve as (answer: Answer) => void;
       const call = new Call(kind, payload, take, reject);
-      call.asker = asker;
+      call.subscription = subscription;
       this.send(call);
     });
   }
@@ -144,13 +144,13 @@ export class Calls {
   }
 
   /** Resolves when the broker has applied the pattern. */
-  async subscribe(pattern: string, asker?: ValueAsker): Promise<void> {
-    await this.open('subscribe', { patterns: [pattern] }, asker);
+  async subscribe(pattern: string, subscription?: NewSubscription): Promise<void> {
+    await this.open('subscribe', { patterns: [pattern] }, subscription);
   }
 
   /** Subscribes with `whenSlow`, or changes `whenSlow` of an existing subscription. */
-  async subscribeAs(pattern: string, whenSlow: WhenSlow, asker?: ValueAsker): Promise<void> {
-    await this.open('subscribeAs', { patterns: [pattern], whenSlow }, asker);
+  async subscribeAs(pattern: string, whenSlow: WhenSlow, subscription?: NewSubscription): Promise<void> {
+    await this.open('subscribeAs', { patterns: [pattern], whenSlow }, subscription);
   }
 
   consume(request: Consume): Promise<Consuming> {
@@ -230,7 +230,7 @@ export class Calls {
     const said = new Set<string>();
     for (const call of calls) {
       // In a new session, all handlers need the last values again.
-      if (known !== null) call.asker = null;
+      if (known !== null) call.subscription = null;
       if (known !== null && settledBy(known, call)) call.resolve(null);
       else this.send(call);
       if (call.kind === 'subscribeAs') for (const pattern of call.patterns) said.add(pattern);
@@ -241,8 +241,8 @@ export class Calls {
   private send(call: Call): void {
     const ref = this.nextRef();
     this.pending.set(ref, call);
-    if (call.asker !== null) call.asker.reference = ref;
-    if (this.sender.sendCall(call.kind, call.payload, ref, call.asker === null ? 0 : Flag.retain)) {
+    if (call.subscription !== null) call.subscription.reference = ref;
+    if (this.sender.sendCall(call.kind, call.payload, ref, call.subscription === null ? 0 : Flag.retain)) {
       this.sender.onCall();
       call.timer = new TimeLimit(CALL_TIMEOUT, () => {
         this.fail(

@@ -78,8 +78,8 @@ export function readControl(
       connection.whenKnown((abilities) => {
         session.acks.sendsStacks = (abilities & Ability.stacks) !== 0;
       });
-      // Nobody may ever ask for a checkup. The broker still needs the agent's own limit, and must learn of handlers
-      // that began or ceased to hang before this connection.
+      // A checkup may never come. The broker still needs the agent's `warnAfter`, and must learn of handlers that
+      // began or ceased to hang before this connection.
       session.reportHandlers(session.dispatch.runs.hasHanging);
       return;
     case FrameType.hold: {

@@ -1,8 +1,8 @@
 /**
  * Aborts `msg.signal` of a live request when its asker has given up, or when this agent ends.
  *
- * A request is tracked only once its handler reads the signal. So the notices are remembered instead: the handler
- * may read the signal late, and a notice may overtake its request.
+ * A request is tracked only once its handler reads the signal. The handler may read it late, and a notice may
+ * overtake its request. So the notices are remembered too.
  */
 import { AGENT_PREFIX } from '../../topics/topic.js';
 import { WITHDRAW } from '../../wire/cancel.js';

@@ -112,7 +112,7 @@ export class ClientConsumer {
    * The prefetch to ask for. After a long outage the mailbox has taken its tasks back, and they can be acked only
    * when they come again. So a leaving consumer keeps room for them.
    */
-  get wanted(): number {
+  get wantedPrefetch(): number {
     return this.isLeaving ? this.inFlight.roomForRepeats : this.prefetch;
   }
 
@@ -214,7 +214,7 @@ export class ClientConsumers {
   private endIfLeaving(consumer: ClientConsumer): void {
     if (!consumer.isLeaving) return;
     if (consumer.isAtRest) this.end(consumer);
-    else if (consumer.asking === 0 && consumer.told > 0 && consumer.wanted === 0)
+    else if (consumer.asking === 0 && consumer.told > 0 && consumer.wantedPrefetch === 0)
       void this.askAgain(consumer);
   }
 
@@ -405,7 +405,7 @@ export class ClientConsumers {
     this.lastLeft = 0;
     try {
       do {
-        const { settings, wanted: prefetch, told } = consumer;
+        const { settings, wantedPrefetch: prefetch, told } = consumer;
         // The mailbox knows the other options. Another agent may have set them since.
         const isKnown = told !== UNTOLD;
         consumer.told = prefetch;
@@ -430,7 +430,7 @@ export class ClientConsumers {
         const early = this.early.get(mailbox);
         this.early.delete(mailbox);
         if (early !== undefined) this.session.deliver(early);
-      } while (consumer.told !== consumer.wanted && this.all.has(consumer));
+      } while (consumer.told !== consumer.wantedPrefetch && this.all.has(consumer));
     } finally {
       if (--this.asking === 0) {
         for (const mailbox of this.early.keys()) this.leave(mailbox);

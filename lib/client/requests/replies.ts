@@ -16,7 +16,7 @@ import type { OutgoingTopics } from '../sending/outgoing-topics.js';
 /** At most this much of an error message goes back to the requester (UTF-16 units). */
 const MAX_REASON = 1024;
 
-const ABORTED = 'The request was aborted.';
+const ABORTED_REASON = 'The request was aborted.';
 
 const OPTIONS: readonly (keyof ReplyOptions)[] = ['priority', 'ttl', 'headers'];
 
@@ -55,7 +55,7 @@ export class Replies {
   refuseIfWithdrawn(message: Message): boolean {
     if (!this.abandoned.isWithdrawn(message)) return false;
     // Without a reply, the broker would count the request as unanswered.
-    this.refuse(message, ABORTED);
+    this.refuse(message, ABORTED_REASON);
     return true;
   }
 
@@ -101,7 +101,7 @@ export class Replies {
   unanswered(message: Message, deadline: number): void {
     if (message.hasAborted) {
       // The listeners have given up too. Without a reply, the broker would call this agent stuck.
-      this.refuse(message, ABORTED);
+      this.refuse(message, ABORTED_REASON);
       return;
     }
     const to = message.replyTo!;

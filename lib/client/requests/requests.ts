@@ -36,7 +36,7 @@ type AckKey = number | string;
 /** A request that fails with one of these may still be running, so its agent is told. */
 const GIVEN_UP: readonly ErrorCode[] = ['ABORTED', 'TIMEOUT', 'CLOSED', 'DISCONNECTED'];
 
-/** The requests that leave the outbox together share this. */
+/** When some requests left the outbox. Those that leave together share one object. */
 interface Departure {
   /** Monotonic milliseconds. Infinity until they have left. */
   at: number;
@@ -56,7 +56,7 @@ export class Requests {
   private readonly replies: PendingTable<number, Message>;
   private readonly acks: PendingTable<AckKey, Stored>;
   private readonly asked: CountedMap<number, Asked>;
-  /** That of the requests in the outbox. Null if there are none. */
+  /** Shared by the requests that are still in the outbox. Null if there are none. */
   private departure: Departure | null = null;
   private readonly cancels: Cancels;
   /** Pending requests whose handler has ended without a reply. */

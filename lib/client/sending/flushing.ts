@@ -25,12 +25,14 @@ export async function flushOutbox(session: Parts, isWanted: () => boolean): Prom
   do {
     const newest = outbox.newestWaiting();
     const mustWait = (): boolean => isWanted() && (!session.isConnected || outbox.hasWaitingUpTo(newest));
-    if (mustWait()) await outbox.awaitedDuring(session.waitWhile(mustWait));
+    if (mustWait()) await outbox.stallDuring(session.waitWhile(mustWait));
   } while (isWanted() && !(await session.confirm()));
-  // The pong has passed the messages that wait for the rate. They can still be refused.
+  // The pong overtakes messages that wait at the broker for the rate, and the broker may still refuse those.
   const { waits } = pace;
   await session.waitWhile(() => isWanted() && pace.isWaiting && pace.waits === waits);
-  if (isWanted() && losses.hasLostSince(flushed))
+  if (!isWanted()) return;
+  const hasLost = losses.endFlush(flushed);
+  if (hasLost)
     throw new FlowbusError(
       'MESSAGES_LOST',
       'A connection broke, and some live messages may not have reached the broker. Publish them again if they matter, or use assured: true.',

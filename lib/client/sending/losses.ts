@@ -52,7 +52,7 @@ export class Losses {
    * Ends a `flush()` that began when `flushed` had this value. Returns whether it must report a loss. A broker
    * that counts messages has sent its count by now.
    */
-  hasLostSince(flushed: number): boolean {
+  endFlush(flushed: number): boolean {
     this.giveUpDoubt();
     this.flushed = this.incidents;
     return this.incidents > flushed;
