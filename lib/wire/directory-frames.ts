@@ -58,6 +58,17 @@ export interface Found {
   age?: number | undefined;
 }
 
+/** The last replies of a replaced agent have this long to arrive (ms). */
+const LAST_REPLIES = 500;
+
+/**
+ * Whether a request went to a predecessor of the agent that began at `startedAt`, and will get no reply. All times
+ * are monotonic milliseconds.
+ */
+export function wentToPredecessor(sentAt: number, startedAt: number, now: number): boolean {
+  return sentAt < startedAt && now - startedAt >= LAST_REPLIES;
+}
+
 /** `gone`: the agent has dropped the capability, or is not online. */
 const AVAILABILITIES = ['free', 'busy', 'gone'] as const;
 export type Availability = (typeof AVAILABILITIES)[number];

@@ -6,6 +6,7 @@
 import { randomBytes } from 'node:crypto';
 import { type ErrorCode, FlowbusError } from '../../lib/errors.js';
 import { REPLY_PREFIX } from '../../lib/topics/topic.js';
+import { wentToPredecessor } from '../../lib/wire/directory-frames.js';
 import { ERROR_HEADER, NOTE_HEADER, ReplyNote } from '../../lib/wire/extensions.js';
 import type { JsonAnswer } from '../../lib/wire/json.js';
 import type { WorkQueue } from '../../lib/work-queue.js';
@@ -18,8 +19,6 @@ const MADE_HERE = 'json-';
 const RANDOM_BYTES = 12;
 /** Milliseconds between two checks that the asked agents are still there. */
 const CHECK_INTERVAL = 1000;
-/** The last replies of a replaced agent have this long to arrive (ms). */
-const LAST_REPLIES = 500;
 
 /** The connection's view of the asked agents. */
 export interface AskedAgents {
@@ -188,7 +187,7 @@ export class JsonRequests {
       request.wasGone = !this.#agents.isThere(to);
       if (!ages.has(to)) ages.set(to, this.#agents.ageOf(to));
       const age = ages.get(to) ?? Number.POSITIVE_INFINITY;
-      const isReplaced = age >= LAST_REPLIES && sentAt < now - age;
+      const isReplaced = wentToPredecessor(sentAt, now - age, now);
       if (!isReplaced && !(wasGone && request.wasGone)) continue;
       const what = isReplaced ? 'was restarted' : 'has left';
       this.#fail(

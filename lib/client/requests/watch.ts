@@ -1,5 +1,6 @@
 /** Fails a request as soon as its agent has left or was replaced. Its timeout may be minutes away. */
 import { FlowbusError } from '../../errors.js';
+import { wentToPredecessor } from '../../wire/directory-frames.js';
 import type { Pace } from '../sending/pace.js';
 import type { DirectoryClient, Standing } from './directory.js';
 import type { Asked, Requests } from './requests.js';
@@ -8,8 +9,6 @@ import type { Asked, Requests } from './requests.js';
  * The time between two checks (ms). Only a request that was already pending at the last check costs a query.
  */
 const WATCH_INTERVAL = 1000;
-/** The last replies of a replaced agent have this long to arrive (ms). */
-const LAST_REPLIES = 500;
 
 export class RequestWatch {
   private readonly requests: Requests;
@@ -68,8 +67,9 @@ export class RequestWatch {
   /** Says what happened to the agent that got the request. Null if it may still reply. */
   private fateOf({ agentId, departure }: Asked, { isOffline, startedAt }: Standing): string | null {
     if (isOffline) return this.gone.has(agentId) ? 'has left' : null;
-    if (startedAt === null || performance.now() - startedAt < LAST_REPLIES) return null;
+    if (startedAt === null) return null;
     // The request may have waited at the broker for this agent's rate.
-    return Math.max(departure.at, this.pace.until) < startedAt ? 'was restarted' : null;
+    const sentAt = Math.max(departure.at, this.pace.until);
+    return wentToPredecessor(sentAt, startedAt, performance.now()) ? 'was restarted' : null;
   }
 }
