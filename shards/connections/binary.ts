@@ -195,7 +195,7 @@ export class BinaryConnection implements Sink {
   }
 
   ponged(payload: Buffer): void {
-    this.#session?.ponged(payload, this.#ws.greeting);
+    this.#session?.ponged(payload, this.#ws.helloDelay);
   }
 
   oversized(): void {

@@ -177,7 +177,7 @@ export class JsonConnection implements Sink, PacedClient {
   }
 
   ponged(payload: Buffer): void {
-    this.#session?.ponged(payload, this.#ws.greeting);
+    this.#session?.ponged(payload, this.#ws.helloDelay);
   }
 
   oversized(): void {

@@ -31,7 +31,7 @@ export interface MovedSocket {
   readonly protocol: BinaryState | JsonState;
   readonly waiting: readonly WaitingMessage[];
   readonly parser: ParserState;
-  readonly greeting: number;
+  readonly helloDelay: number;
   /** The bytes that the old shard has not sent. They go out before any of the new shard's. */
   readonly output: Uint8Array;
 }

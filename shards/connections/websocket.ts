@@ -58,7 +58,7 @@ export interface ClientSocket extends WebSocket {
   /** One side has begun to close, or the socket has ended. Its `close` event takes some more turns. */
   readonly isClosing: boolean;
   /** The time from the upgrade to the first message (ms), see `RoundTrip`. Infinite if it is not known. */
-  readonly greeting: number;
+  readonly helloDelay: number;
   /** See `Sink.hasWaitingInput`. */
   readonly hasWaitingInput: boolean;
   /** These three do the socket's part of `Movable`. */
@@ -99,7 +99,7 @@ class PacedSocket extends WebSocket implements ClientSocket, Borrower {
   /** Set by `ws`. */
   declare readonly _socket: Socket;
   declare readonly _closeFrameReceived: boolean;
-  greeting = Number.POSITIVE_INFINITY;
+  helloDelay = Number.POSITIVE_INFINITY;
   #waiting: WaitingInput[] | null = null;
   #paused = false;
   #isDeferred = false;
@@ -329,7 +329,7 @@ class PacedSocket extends WebSocket implements ClientSocket, Borrower {
       agent,
       protocol,
       waiting,
-      greeting: this.greeting,
+      helloDelay: this.helloDelay,
       parser: parserStateOf(this),
       output: corkedOutput(socket),
     };
@@ -342,8 +342,8 @@ class PacedSocket extends WebSocket implements ClientSocket, Borrower {
   }
 
   /** Goes on with the input where another shard stopped. */
-  takeOver({ waiting, parser, greeting }: MovedSocket): void {
-    this.greeting = greeting;
+  takeOver({ waiting, parser, helloDelay }: MovedSocket): void {
+    this.helloDelay = helloDelay;
     restoreParser(this, parser);
     if (waiting.length > 0) this.#wait().push(...waiting);
     this.proceed();
@@ -376,7 +376,7 @@ class Greeting implements Connection {
 
   receive(data: Buffer, binary: boolean): Buffer | null {
     this.#over(this);
-    this.#ws.greeting = this.#context.exchange.ageOf(this.since);
+    this.#ws.helloDelay = this.#context.exchange.ageOf(this.since);
     const connection = binary
       ? new BinaryConnection(this.#context, this.#ws, this.#socket)
       : new JsonConnection(this.#context, this.#ws, this.#socket);
@@ -461,7 +461,7 @@ export class WebSocketAcceptor {
       this.#open(ws, socket, this.#settled);
       ws.emit('message', Buffer.from(carried), true);
       // This hello has not crossed the network on its way here.
-      ws.greeting = Number.POSITIVE_INFINITY;
+      ws.helloDelay = Number.POSITIVE_INFINITY;
     } else this.#takeOver(socket, carried);
   }
 

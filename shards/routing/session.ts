@@ -429,9 +429,9 @@ export class Session implements LanesOwner, Flushable {
   }
 
   /** Handles a WebSocket pong. Only the pings of `roundTrip` have a payload. */
-  ponged(payload: Buffer, greeting: number): void {
+  ponged(payload: Buffer, helloDelay: number): void {
     if (payload.length === 0) this.tally.answered(this.#exchange.clock);
-    else this.roundTrip?.onPong(payload, this.#exchange.clock, greeting);
+    else this.roundTrip?.onPong(payload, this.#exchange.clock, helloDelay);
   }
 
   /** The estimated time of a message between the agent and this shard (ms). */
@@ -849,6 +849,7 @@ export class Session implements LanesOwner, Flushable {
   /** Goes on where the old shard stopped. Messages and tasks may have come here meanwhile. */
   takeOver(sink: Sink, { carried, missed, tasks, credit, tally }: SessionState): void {
     this.attach(sink);
+    // A task with a time to live may have reached the twin already.
     Object.assign(this, carried, { hasTimedTasks: this.hasTimedTasks || carried.hasTimedTasks });
     if (this.expedited !== null) this.expedite(this.expedited);
     this.credit.takeOver(credit);

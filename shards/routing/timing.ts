@@ -76,10 +76,10 @@ export class RoundTrip {
     sink.ping?.(stamp);
   }
 
-  /** `greeting` is the time from the upgrade to the hello (ms), which includes one round trip. */
-  onPong(stamp: Buffer, clock: number, greeting: number): void {
+  /** `helloDelay` is the time from the upgrade to the hello (ms), which includes one round trip. */
+  onPong(stamp: Buffer, clock: number, helloDelay: number): void {
     const time = stamp.length === STAMP_BYTES ? clock - stamp.readDoubleLE() : 0;
     if (!(time > 0 && time <= MAX_ROUND_TRIP)) return;
-    this.#oneWay = Math.min(time / 2, greeting / 2, this.#oneWay || time);
+    this.#oneWay = Math.min(time / 2, helloDelay / 2, this.#oneWay || time);
   }
 }

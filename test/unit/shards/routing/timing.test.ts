@@ -14,8 +14,8 @@ describe('the sampler of latencies', () => {
 });
 
 describe('the round trip to an agent', () => {
-  function measure(roundTrip: RoundTrip, time: number, greeting = 1000): void {
-    const sink = { ping: (stamp: Buffer) => roundTrip.onPong(stamp, 5000 + time, greeting) };
+  function measure(roundTrip: RoundTrip, time: number, helloDelay = 1000): void {
+    const sink = { ping: (stamp: Buffer) => roundTrip.onPong(stamp, 5000 + time, helloDelay) };
     roundTrip.ping(sink as unknown as Sink, 5000);
   }
 
