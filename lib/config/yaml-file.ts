@@ -1,4 +1,4 @@
-/** Reads the YAML of a file of settings or rights. It refuses what a parser would read as something else than meant. */
+/** Reads the YAML of a file of settings or rights. It refuses text that the parser would silently misread. */
 import { createRequire } from 'node:module';
 import type { Document, ErrorCode, Node, Scalar, YAMLMap } from 'yaml';
 
@@ -38,11 +38,11 @@ function scalarProblem({ type, source = '' }: Scalar): string | null {
   return source.includes(UNDECODED) ? 'it is in another encoding; save the file as UTF-8' : null;
 }
 
-/** The first key of a mapping that cannot stand, and why. The parser's own check takes quadratic time. */
-function wrongKey({ items }: YAMLMap<Scalar>): [Scalar, string] | null {
+/** The first key that a mapping has twice, or null. The parser's own check takes quadratic time. */
+function repeatedKey({ items }: YAMLMap<Scalar>): Scalar | null {
   const seen = new Set<unknown>();
   for (const { key } of items) {
-    if (seen.has(key.value)) return [key, 'its key is there twice; merge the two entries'];
+    if (seen.has(key.value)) return key;
     seen.add(key.value);
   }
   return null;
@@ -78,8 +78,8 @@ export function parseYaml(given: string): Document {
         if (place === 'key' && node.value === '<<' && document.directives.yaml.version !== '1.1')
           check(node, 'merge keys ("<<") are not supported; write the fields out');
       } else if (yaml.isMap<Scalar>(node)) {
-        const wrong = wrongKey(node);
-        if (wrong !== null) check(...wrong);
+        const key = repeatedKey(node);
+        if (key !== null) check(key, 'its key is there twice; merge the two entries');
       }
     },
   });

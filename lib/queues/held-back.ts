@@ -9,8 +9,8 @@ export class Pauses {
   delayed = 0;
   /** How many are not due yet: the delayed ones, and those that a consumer has put off. */
   notDue = 0;
-  readonly #notDue = new EntryList();
-  readonly #resting = new EntryList();
+  readonly #notDueList = new EntryList();
+  readonly #restingList = new EntryList();
   readonly #wheel: TimingWheel<MailboxEntry>;
 
   constructor(wheel: TimingWheel<MailboxEntry>) {
@@ -19,12 +19,12 @@ export class Pauses {
 
   /** Any of the messages, or null. */
   get any(): MailboxEntry | null {
-    return this.#resting.head ?? this.#notDue.head;
+    return this.#restingList.head ?? this.#notDueList.head;
   }
 
   /** Of the messages that are due, the one whose pause began first. */
   get firstDue(): MailboxEntry | null {
-    return this.#resting.head;
+    return this.#restingList.head;
   }
 
   begin(
@@ -35,7 +35,7 @@ export class Pauses {
     entry.state = state;
     if (state === EntryState.delayed) this.delayed++;
     const list = this.#listOf(entry);
-    if (list === this.#notDue) this.notDue++;
+    if (list === this.#notDueList) this.notDue++;
     list.append(entry);
     this.#wheel.add(entry, due);
   }
@@ -43,14 +43,14 @@ export class Pauses {
   end(entry: MailboxEntry): void {
     if (entry.state === EntryState.delayed) this.delayed--;
     const list = this.#listOf(entry);
-    if (list === this.#notDue) this.notDue--;
+    if (list === this.#notDueList) this.notDue--;
     list.remove(entry);
     entry.state = EntryState.ready;
     this.#wheel.cancel(entry);
   }
 
   #listOf({ state, attempts }: MailboxEntry): EntryList {
-    return state === EntryState.delayed || attempts?.at(-1)?.putOff ? this.#notDue : this.#resting;
+    return state === EntryState.delayed || attempts?.at(-1)?.putOff ? this.#notDueList : this.#restingList;
   }
 }
 

@@ -1,6 +1,6 @@
 /**
- * Finds the rights among the claims of a token. A token without the claim `flowbus` may have all rights. So rights
- * that an identity provider has put under another name must not pass for none.
+ * Finds the rights among the claims of a token. A token without the claim `flowbus` may have all rights. So a
+ * token is refused if its identity provider has put the rights under another name.
  */
 import { isDeepStrictEqual } from 'node:util';
 import { GRANT_FIELDS, type Grant, GrantError, parseGrant, shown } from './grant.js';

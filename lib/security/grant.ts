@@ -105,9 +105,10 @@ function unmatchedTopic(pattern: string): string | null {
   return warning && `">", "#" and "+" are no wildcards; write "!${warning.instead}"`;
 }
 
-/** The checks for one kind of list. A denial that matches nothing would allow what it was meant to forbid, so it is refused. */
+/** The checks for one kind of list. */
 interface ListKind {
   readonly pattern: PatternCheck;
+  /** Refuses a denial that matches nothing, because it would allow what it was meant to forbid. */
   readonly denial: PatternCheck;
 }
 

@@ -34,12 +34,12 @@ export interface RevocationResult extends RevocationSummary {
   readonly missing: readonly string[];
 }
 
-/** Over HTTP, a token that names no agent has the name `http`. So that name can be revoked too. */
+/** Whether every release accepts `name` in its table. `http` is the name of an HTTP client whose token names no agent. */
 function isStorable(name: string): boolean {
   return name === HTTP_SENDER || agentIdProblem(name) === null;
 }
 
-/** Why `name` cannot be revoked, or null if it can. Any `sub` can, unless it looks like a pattern or a slip. */
+/** Why `name` cannot be revoked, or null if it can. Any `sub` can, unless it looks like a pattern or a typing error. */
 export function revokedNameProblem(name: string): string | null {
   if (name.includes('*')) return "the name has '*'; revoke each name by itself";
   return name === '' || name !== name.trim() ? 'the name is empty, or has a space at one end' : null;

@@ -73,7 +73,7 @@ export interface Figures {
   readonly resource: Resource;
 }
 
-/** These counts hold at the end of the window. */
+/** What mailboxes and dead letters hold at the end of the window. */
 export interface Stored {
   /** Messages in mailboxes that are due, and that no consumer has at the moment. */
   readonly backlog: number;

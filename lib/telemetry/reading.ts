@@ -45,7 +45,7 @@ export type Timings = Record<(typeof TIMING_NUMBERS)[number], number> & {
 export interface Reading extends Numbers, Timings {
   /** The timings of live messages alone. Absent without samples. */
   live?: Timings;
-  /** The history does not keep this. */
+  /** The counts at the end of the span. The history does not keep them. */
   stored?: Stored;
 }
 

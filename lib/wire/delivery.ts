@@ -320,13 +320,8 @@ export function nackReason(b: Uint8Array, start: number, end: number): string {
   const read = (from: number, to: number, most: number): string =>
     lenient.decode(b.subarray(from, Math.min(to, from + most)));
   const mark = endOfNackReason(b, start, end);
-  const stack =
-    mark < end
-      ? read(mark + 1, end, MAX_NACK_STACK)
-          .trimEnd()
-          .split(/\r?\n/)
-      : [];
-  return [read(start + NACK_HEADER, mark, MAX_NACK_REASON), ...stack]
-    .map((line) => line.replace(/[\p{Cc}\u2028\u2029]+/gu, ' '))
-    .join('\n');
+  const reason = read(start + NACK_HEADER, mark, MAX_NACK_REASON);
+  const stack = read(mark + 1, end, MAX_NACK_STACK).trimEnd();
+  const lines = mark < end ? [reason, ...stack.split(/\r?\n/)] : [reason];
+  return lines.map((line) => line.replace(/[\p{Cc}\u2028\u2029]+/gu, ' ')).join('\n');
 }

@@ -41,9 +41,11 @@ import { TapSampler } from './tap-sampler.js';
 
 /** Every tap is on every shard, so this is the limit of the whole cluster. */
 const MAX_TAPS = 16;
-/** No reader may take them all. Admins of some topics also leave four to those who watch the whole bus. */
+/** No reader may take them all. */
 const MAX_OF_READER = 8;
+/** The admins of the same topics share this many. */
 const MAX_OF_SCOPE = 4;
+/** All admins of only some topics share this many. The others stay for admins of the whole bus. */
 const MAX_SCOPED = 12;
 /** A tap closes after this time without a poll (ms). A poll that waits for silent nodes takes up to 6 s. */
 const LEASE = 10_000;

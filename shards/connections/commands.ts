@@ -181,22 +181,22 @@ export async function admit(
 
 /**
  * Subscribes, waits until every live shard knows, then sends the matching last values. Throws LIMIT_REACHED.
- * Patterns that the session has bring no values, unless the subscribe with the reference `asker` asks for them.
+ * Patterns that the session already has bring no values. With a `valuesReference` all do, and the values carry it.
  */
 export function subscribe(
   context: ConnectionContext,
   session: Session,
   patterns: readonly string[],
   whenSlow: WhenSlow = 'hold',
-  asker = 0,
+  valuesReference = 0,
 ): Promise<void> {
   const { sessions, interest, retained, exchange, share } = context;
   const { sink } = session;
-  const fresh = patterns.filter((pattern) => asker !== 0 || !session.patterns.has(pattern));
+  const fresh = patterns.filter((pattern) => valuesReference !== 0 || !session.patterns.has(pattern));
   sessions.subscribe(session, patterns, whenSlow);
   const giveValues = (): Promise<void> | undefined => {
     if (session.sink !== sink || session.ended) return;
-    const given = retained.give(exchange, session, fresh, asker);
+    const given = retained.give(exchange, session, fresh, valuesReference);
     // A JSON client may take the next frame for its answer, so it must not wait for the values. The SDK
     // expects them before `subscribe()` resolves.
     return session.announces ? given : undefined;

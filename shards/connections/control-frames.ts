@@ -175,8 +175,8 @@ export class ControlFrames {
     whenSlow: WhenSlow = 'hold',
   ): void {
     checkSubscribing(patterns, session.access?.rights);
-    const asker = (flags & Flag.retain) === 0 ? 0 : reference;
-    subscribe(this.#context, session, patterns, whenSlow, asker).then(() => {
+    const valuesReference = (flags & Flag.retain) === 0 ? 0 : reference;
+    subscribe(this.#context, session, patterns, whenSlow, valuesReference).then(() => {
       if (reference !== 0 && this.#connection.isOf(session))
         session.control(controlFrame(FrameType.ack, reference, Encoding.bytes));
     });

@@ -39,7 +39,7 @@ export class HeldPublishes {
     this.#backlogs = backlogs;
   }
 
-  /** It uses borrowed memory. */
+  /** So much waits that the queue borrows memory from the subscribers' backlogs. */
   get isLarge(): boolean {
     return this.#bytes > MAX_WAITING_BYTES;
   }
@@ -113,7 +113,7 @@ export class HeldPublishes {
 
   #free(publish: HeldPublish): void {
     this.#count(-sizeOf(publish));
-    if (this.#bytes <= this.#fullAt - MAX_WAITING_BYTES / 2) {
+    if (this.#fullAt !== 0 && this.#bytes <= this.#fullAt - MAX_WAITING_BYTES / 2) {
       this.#fullAt = 0;
       this.#credit.unhold(ALL_TOPICS);
     }

@@ -21,7 +21,7 @@ export interface Move {
   readonly to: number;
 }
 
-/** The topics of consecutive ids of one process, without its `first` ids. See routing/former-ids.ts. */
+/** The topics of consecutive ids that one process gave out. `first` counts its earlier ids. See routing/former-ids.ts. */
 export interface IdList {
   readonly origin: number;
   readonly first: number;

@@ -115,12 +115,8 @@ export class Departures {
     for (const session of sessions.all()) {
       // Event streams have no agentId, and stay. A session that belongs here has no peer to go to.
       const to = session.sender.number === 0 ? null : exchange.peers[placement.place(session.agent.agentId)];
-      if (to !== null)
-        ((exchange.now - session.heard) >>> 0 < RECENT ? recent : quiet).push({
-          session,
-          to,
-          knownIds: new Map(),
-        });
+      const list = (exchange.now - session.heard) >>> 0 < RECENT ? recent : quiet;
+      if (to !== null) list.push({ session, to, knownIds: new Map() });
       yield;
     }
     return recent.concat(quiet);
@@ -137,8 +133,9 @@ export class Departures {
     if (roster === null || movable.length === 0) return;
 
     const terms = await Promise.all(movable.map((departure) => this.#offer(departure, id, slots)));
+    const hasToldIds = await exchange.chores.run('listing topic ids', this.#tellIds(movable));
     // The sockets take another way than the ids, and must not overtake them.
-    if (await exchange.chores.run('listing topic ids', this.#tellIds(movable))) await interest.settled();
+    if (hasToldIds) await interest.settled();
     exchange.tick('handing agents over');
     // A worker that has started since would be missing from the cut. A twin with other terms is out of date.
     const isSameRoster = this.#roster() === roster;

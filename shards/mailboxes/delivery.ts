@@ -170,16 +170,16 @@ export class Delivery {
 
   /** Repeats an ack for the homes that the one with `handle` outranks. There are rarely any. */
   #ackOutranked(session: number, handle: number, offset: number, count: number): void {
-    const other = this.#mailboxes.relocation.outrankedBy(handle);
-    if (other === null) return;
-    const slot = slotOfHandle(other);
-    if (slot === this.#slot) this.#mailboxes.ack(session, numberOfHandle(other), offset, count);
-    else {
-      const ack = new Uint8Array(ACK_SIZE);
-      writeAck(ack, 0, other, offset, count);
-      this.#send(slot, RecordKind.acks, session, ack, ACK_SIZE);
+    const { relocation } = this.#mailboxes;
+    for (let other = relocation.outrankedBy(handle); other !== null; other = relocation.outrankedBy(other)) {
+      const slot = slotOfHandle(other);
+      if (slot === this.#slot) this.#mailboxes.ack(session, numberOfHandle(other), offset, count);
+      else {
+        const ack = new Uint8Array(ACK_SIZE);
+        writeAck(ack, 0, other, offset, count);
+        this.#send(slot, RecordKind.acks, session, ack, ACK_SIZE);
+      }
     }
-    this.#ackOutranked(session, other, offset, count);
   }
 
   /**

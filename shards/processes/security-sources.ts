@@ -15,15 +15,14 @@ function keysWatcher(
   onKeys: (keys: PublicKey[]) => void,
 ): FileWatcher<PublicKey[]> {
   let hasStarted = false;
-  return new FileWatcher(path, { holds: 'keys', parse }, log, onKeys);
-
-  function parse(text: string): PublicKey[] {
+  const parse = (text: string): PublicKey[] => {
     const keys = parsePublicKeys(text);
     if (keys.length === 0 && !hasStarted) throw new Error(NO_USABLE_KEY);
     if (keys.length === 0) log.error({ path }, `the tokens of ${path} are refused: ${NO_USABLE_KEY}`);
     hasStarted = true;
     return keys;
-  }
+  };
+  return new FileWatcher(path, { holds: 'keys', parse }, log, onKeys);
 }
 
 export class SecuritySources {

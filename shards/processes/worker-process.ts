@@ -156,14 +156,8 @@ export class WorkerProcess {
     this.#ended = false;
     this.#killReason = '';
     const execArgv = [...process.execArgv, ...NODE_OPTIONS];
-    const stdio = [
-      'inherit',
-      'inherit',
-      'inherit',
-      'ipc',
-      'pipe',
-      ...(segmentFd === null ? [] : [segmentFd]),
-    ];
+    const stdio: (string | number)[] = ['inherit', 'inherit', 'inherit', 'ipc', 'pipe'];
+    if (segmentFd !== null) stdio.push(segmentFd);
     // These settings are global, so another node in this process may have changed them.
     cluster.setupPrimary({ exec, args: [], execArgv, serialization: 'advanced', stdio });
     const { GLIBC_TUNABLES: own } = process.env;

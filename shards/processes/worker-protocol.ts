@@ -35,7 +35,7 @@ export interface BootData {
   /** Unique for each run of the primary. It is part of the names of that run's resources. */
   instance: string;
   linkKind: LinkKind;
-  /** The name that the segment got, which is open as SEGMENT_FD. Null when links are Unix sockets. */
+  /** The path of the segment, which may be gone: use SEGMENT_FD. Null when links are Unix sockets. */
   segmentPath: string | null;
   /** The file that holds the telemetry (see createCounterFile). Null when there is a segment. */
   counterFile: string | null;

@@ -84,7 +84,7 @@ export class TopicIds<R = unknown> {
     return origin === this.origin ? this.size : this.former.topicsOf(origin).length;
   }
 
-  /** Lists up to `most` ids of an origin, leaving out the `first` ones. */
+  /** Lists up to `most` ids of an origin, from position `first` on. */
   listOf(origin: number, first: number, most = Number.POSITIVE_INFINITY): IdList {
     const topics =
       origin === this.origin
