@@ -206,7 +206,7 @@ describe('the shared memory of a node', () => {
   });
 
   for (const links of ['shared-memory', 'unix-socket'])
-    it(`and the sockets directory are removed: shards still start and restart (${links})`, async () => {
+    it(`may be removed with the sockets directory, and shards still start and restart (${links})`, async () => {
       const node = await start(256, withData('--links', links));
       const agent = await join(node.ready.url);
       for (const prefix of ['woken', 'restarted']) {
@@ -223,7 +223,7 @@ describe('the shared memory of a node', () => {
       assert.deepEqual(readdirSync(tmp), []);
     });
 
-  it('is not enough for a start without the sockets directory: /readyz says 503 until that is back', async () => {
+  it('starts no shard without the sockets directory, and /readyz says 503 until that is back', async () => {
     const node = await start(256, withData());
     const agent = await join(node.ready.url);
     // A file in the directory's place keeps the primary from restoring it.

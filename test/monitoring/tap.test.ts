@@ -343,7 +343,7 @@ describe('the tap of two nodes', function () {
     await untilOpenTaps(0);
   });
 
-  it('is kept from no operator by the admins of teams', async () => {
+  it('stays available to an operator, however many the admins of teams open', async () => {
     const adminOf = (team: string, number: number) =>
       tokenFor(`${team}-${number}`, { admin: [`${team}.**`] });
     for (const team of ['red', 'blue', 'green']) {

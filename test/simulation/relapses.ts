@@ -1,6 +1,6 @@
 /**
- * Bugs that the product had, or could have. A test puts one back while the compiled product loads, to prove that the simulator finds it.
- * Run one with `npm run simulate -- --relapse NAME`.
+ * Bugs that the product had, or could have. A test puts one back while the compiled product loads, to prove that
+ * the simulator finds it. Run one with `npm run simulate -- --relapse NAME`.
  */
 import { readFileSync } from 'node:fs';
 import { register } from 'node:module';

@@ -363,7 +363,7 @@ describe('configuration', () => {
     assert.equal(loadConfig({ file: file('# nothing\n') }).port, 8081);
   });
 
-  it('refuses a file that YAML would read as something else than meant', () => {
+  it('refuses a file that YAML would silently misread', () => {
     for (const [text, expected] of [
       [`authSecret: !vault ${SECRET}`, /line 1: .*start of a tag/],
       [`authSecret: !${SECRET.replaceAll(' ', '-')}`, /line 1: .*start of a tag/],

@@ -44,7 +44,7 @@ describe('MailboxAdmin on two shards', () => {
       assert.ok(left.unusedSince !== null && left.unusedSince >= before);
     });
 
-  it('counts messages apart that are not due yet', async () => {
+  it('reports how many waiting messages are not due yet', async () => {
     const { session, subscriber } = open(0, 'c');
     const { group, mailbox } = await groupOn(1, 0, session);
     assured(0, session, 'work.x', 'tomorrow', 0, { delay: 86_400_000 });

@@ -181,7 +181,7 @@ describe('holds by topic', () => {
     ['16 MiB of its publishes wait', MAX_HELD_BYTES],
     ['1 MiB waits, if memory is short', MAX_WAITING_BYTES],
   ] as const)
-    it(`leave a JSON client read until ${when}`, async () => {
+    it(`do not pause a JSON client until ${when}`, async () => {
       const { pool, backlogs } = context.exchange;
       if (most === MAX_WAITING_BYTES) pool.held += backlogs.room / 2;
       const client = await FakeClient.joinJson(context, { agentId: 'publisher' });

@@ -70,7 +70,7 @@ describe('the tally of a session', () => {
     assert.deepEqual(counts, [1, 1, 0]);
   });
 
-  it('takes no late or second reply for the reply to another request', () => {
+  it('lets no late or second reply settle another request', () => {
     const tally = new Tally();
     ask(tally, 'late', 1000, 1000);
     for (const id of ['twice', 'open']) ask(tally, id, 3000, 5000);
