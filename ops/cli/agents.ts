@@ -69,19 +69,14 @@ function queryOf(options: AgentsOptions): URLSearchParams {
  * Reads the directory until it has more than `limit` records. It uses HTTP, because a connection with the token of
  * a running agent would replace that agent.
  */
-async function findAgents(options: AgentsOptions): Promise<AgentRecord[]> {
+async function findAgents(client: HttpClient, options: AgentsOptions): Promise<AgentRecord[]> {
   const { capability = [], busy, free, limit = Number.POSITIVE_INFINITY } = options;
   const query = queryOf(options);
-  const client = new HttpClient(options);
   const isWanted = (record: AgentRecord): boolean =>
     capability.every((one) => record.capabilities.includes(one)) && !(record.busy ? free : busy);
   const found: AgentRecord[] = [];
   for (;;) {
-    const page = await client.ask<{ records: AgentRecord[]; cursor: string | null }>(
-      'GET',
-      '/v1/agents',
-      query,
-    );
+    const page = await client.agents(query);
     found.push(...page.records.filter(isWanted));
     if (page.cursor === null || found.length > limit) return found;
     query.set('cursor', page.cursor);
@@ -105,10 +100,10 @@ function row(record: AgentRecord): string[] {
  * Fetches the slow agents of all nodes. The first release cannot report them, and a token may lack the right.
  * So a failure is only a notice.
  */
-async function slowAgents(options: AgentsOptions, output: Output): Promise<SlowPage> {
+async function slowAgents(client: HttpClient, options: AgentsOptions, output: Output): Promise<SlowPage> {
   try {
     const query = new URLSearchParams({ slow: 'true', limit: '1' });
-    return await new HttpClient({ ...options, wait: 0 }).ask('GET', '/v1/agents', query);
+    return await client.ask('GET', '/v1/agents', query);
   } catch (error) {
     const { code, what } = failureOf(error);
     const text = `${code === 'FORBIDDEN' ? 'slow agents are not shown' : 'this broker does not report slow agents'}: ${what}`;
@@ -139,8 +134,9 @@ function withSlow(record: AgentRecord, slow: readonly SlowAgent[]): object {
 
 async function agents(options: AgentsOptions, output: Output): Promise<Exit> {
   const { json = false } = options;
-  const found = await findAgents(options);
-  const { slow, missing } = await slowAgents(options, output);
+  const client = new HttpClient(options);
+  const found = await findAgents(client, options);
+  const { slow, missing } = await slowAgents(client, options, output);
   const records = found.slice(0, options.limit);
   if (json) for (const record of records) output.line(JSON.stringify(withSlow(record, slow)));
   else if (records.length === 0) output.notice('flowbus: no such agents');

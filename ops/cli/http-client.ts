@@ -7,6 +7,7 @@ import { setTimeout as sleep } from 'node:timers/promises';
 import type { SecureContext } from 'node:tls';
 import { type DialOptions, dialer } from '../../lib/client/broker/dial.js';
 import { trustIn } from '../../lib/client/broker/trust.js';
+import type { AgentRecord } from '../../lib/client/index.js';
 import { describe, FlowbusError, isErrorCode } from '../../lib/errors.js';
 import { type ClientOptions, caOf, DEFAULT_URL } from './options.js';
 
@@ -15,9 +16,17 @@ const ANSWER_TIMEOUT = 15_000;
 const MAX_REDIRECTS = 5;
 /** Milliseconds between two attempts with --wait. */
 const RETRY = 250;
+/** After these errors another broker may still serve. */
+export const UNAVAILABLE: readonly string[] = ['TIMEOUT', 'OVERLOADED', 'SHUTTING_DOWN'];
+
+interface AgentPage {
+  readonly records: readonly AgentRecord[];
+  readonly cursor: string | null;
+}
 
 export class HttpClient {
-  readonly #urls: readonly URL[];
+  /** The broker that answered last comes first. */
+  #urls: readonly URL[];
   readonly #headers: Record<string, string>;
   readonly #trust: SecureContext | undefined;
   /** Milliseconds that the next request waits for a broker to come up. */
@@ -43,6 +52,19 @@ export class HttpClient {
     return this.#request(method, path, query, bodyOf);
   }
 
+  /**
+   * Reads a page of the directory. `timeout` is in milliseconds, for each broker. A silent broker counts as
+   * unreachable, as it does for the commands that connect as an agent.
+   */
+  async agents(query: URLSearchParams, timeout?: number): Promise<AgentPage> {
+    try {
+      return JSON.parse(await this.#request('GET', '/v1/agents', query, bodyOf, timeout));
+    } catch (error) {
+      if (!(error instanceof FlowbusError) || error.code !== 'TIMEOUT') throw error;
+      throw new FlowbusError('CONNECT_FAILED', error.message, { cause: error });
+    }
+  }
+
   /** Like `ask`, but resolves with an event stream as soon as it begins. `signal` ends the stream. */
   stream(path: string, query: URLSearchParams, signal: AbortSignal): Promise<IncomingMessage> {
     return this.#request('GET', path, query, async (response, name) => {
@@ -53,34 +75,43 @@ export class HttpClient {
     });
   }
 
-  /** `read` gets the response of each broker, until it resolves or throws a FlowbusError. */
+  /**
+   * `read` gets the response of each broker, until it resolves or throws a FlowbusError. Only a GET goes on
+   * from a broker that is silent or unavailable, because that broker may still carry out the request.
+   */
   async #request<T>(
     method: string,
     path: string,
     query: URLSearchParams,
     read: (response: IncomingMessage, name: string) => Promise<T>,
+    timeout = ANSWER_TIMEOUT,
   ): Promise<T> {
     await this.#awaitBroker();
     const problems: string[] = [];
+    let unavailable: FlowbusError | undefined;
     for (const base of this.#urls) {
       const late = new AbortController();
-      const timer = setTimeout(() => late.abort(), ANSWER_TIMEOUT);
+      const timer = setTimeout(() => late.abort(), timeout);
       const url = below(base, path);
       url.search = query.toString();
       const name = `${base.origin}${base.pathname}`.replace(/\/$/, '');
       try {
         const dial = { signal: late.signal, trust: this.#trust };
-        return await read(await send(url, { method, headers: this.#headers }, dial), name);
-      } catch (error) {
-        if (error instanceof FlowbusError) throw error;
-        if (late.signal.aborted)
-          throw new FlowbusError('TIMEOUT', `${name} did not answer within ${ANSWER_TIMEOUT} ms`);
-        problems.push(`${name}: ${describe(error)}`);
+        const answer = await read(await send(url, { method, headers: this.#headers }, dial), name);
+        this.#urls = [base, ...this.#urls.filter((other) => other !== base)];
+        return answer;
+      } catch (thrown) {
+        const error = late.signal.aborted
+          ? new FlowbusError('TIMEOUT', `${name} did not answer within ${timeout} ms`)
+          : thrown;
+        if (!(error instanceof FlowbusError)) problems.push(`${name}: ${describe(error)}`);
+        else if (method === 'GET' && UNAVAILABLE.includes(error.code)) unavailable ??= error;
+        else throw error;
       } finally {
         clearTimeout(timer);
       }
     }
-    throw new FlowbusError('CONNECT_FAILED', problems.join('; '));
+    throw unavailable ?? new FlowbusError('CONNECT_FAILED', problems.join('; '));
   }
 
   /** Polls /readyz, because the real request may change something and must not be repeated. */

@@ -6,6 +6,7 @@ import { DEFAULT_PREFETCH } from '../../lib/wire/control.js';
 import { note, noteDirect, noteError, refuse, withAgent } from './client.js';
 import { shellCommand } from './command-check.js';
 import { CommandError, EXIT_HELP, Exit } from './exit.js';
+import { HttpClient } from './http-client.js';
 import { agentIdOf, type ClientOptions, parseCapability, parseCount, parseWait } from './options.js';
 import type { Output } from './output.js';
 import { escapeControl, messageLine, showPayload } from './text.js';
@@ -161,8 +162,12 @@ async function sub(
   const owner = options.agentId === undefined ? agentIdOf(options) : undefined;
   const onlyReads = !direct && worker === null && group === undefined && capability === undefined;
   const waitEnds = performance.now() + (options.wait ?? 0);
-  if (owner !== undefined && onlyReads && (await isRunning(owner, options)))
-    return watch(owner, patterns, maySkip(options, output), options, output);
+  const connectTimeout = timeout && Math.min(Math.max(timeout, LEAST_CONNECT_TIME), MOST_CONNECT_TIME);
+  if (owner !== undefined && onlyReads) {
+    const client = new HttpClient(options);
+    if (await isRunning(client, owner, connectTimeout || MOST_CONNECT_TIME))
+      return watch(client, owner, patterns, maySkip(options, output), options, output);
+  }
   // The look-up has used some of --wait.
   const wait = options.wait && Math.max(1, Math.ceil(waitEnds - performance.now()));
   const atATime = Math.min(concurrency, count ?? concurrency);
@@ -179,7 +184,7 @@ async function sub(
       return count === undefined ? Exit.ok : Exit.interrupted;
     },
     killed: () => worker?.kill(),
-    connectTimeout: timeout && Math.min(Math.max(timeout, LEAST_CONNECT_TIME), MOST_CONNECT_TIME),
+    connectTimeout,
     run: async (agent) => {
       const where = [
         ...patterns,

@@ -2,12 +2,13 @@
  * `flowbus sub` beside the running agent whose token it has. A second connection under that name would end the
  * agent, so the messages come from an event stream.
  */
+import { isUtf8 } from 'node:buffer';
 import type { IncomingMessage } from 'node:http';
 import { setTimeout as sleep } from 'node:timers/promises';
 import { describe, FlowbusError, isErrorCode } from '../../lib/errors.js';
 import { note, signalled } from './client.js';
 import { Exit } from './exit.js';
-import { HttpClient } from './http-client.js';
+import { type HttpClient, UNAVAILABLE } from './http-client.js';
 import type { ClientOptions } from './options.js';
 import type { Output } from './output.js';
 import { escapeControl } from './text.js';
@@ -22,22 +23,21 @@ interface WatchOptions extends ClientOptions {
 /** Milliseconds between two attempts to open a lost stream again. */
 const RETRY = 1000;
 /** After these errors a broker may be back soon. */
-const PASSING: readonly string[] = [
-  'CONNECT_FAILED',
-  'DISCONNECTED',
-  'TIMEOUT',
-  'OVERLOADED',
-  'SHUTTING_DOWN',
-];
+const PASSING: readonly string[] = ['CONNECT_FAILED', 'DISCONNECTED', ...UNAVAILABLE];
 
-/** Whether the directory lists a session of this agent. False if no broker says so. */
-export function isRunning(agentId: string, options: ClientOptions): Promise<boolean> {
-  return new HttpClient(options)
-    .ask<{ records: { state: string }[] }>('GET', '/v1/agents', new URLSearchParams({ id: agentId }))
-    .then(
-      ({ records }) => records.some(({ state }) => state !== 'offline'),
-      () => false,
-    );
+/**
+ * Whether the directory lists a session of this agent. Rejects if a broker is there but cannot say, because a
+ * wrong "no" ends the agent. Other failures count as "no": a proxy may pass only WebSockets.
+ */
+export async function isRunning(client: HttpClient, agentId: string, timeout: number): Promise<boolean> {
+  try {
+    const { records } = await client.agents(new URLSearchParams({ id: agentId }), timeout);
+    return records.some(({ state }) => state !== 'offline');
+  } catch (error) {
+    const reason = (error as Error).cause ?? error;
+    if (reason instanceof FlowbusError && UNAVAILABLE.includes(reason.code)) throw error;
+    return false;
+  }
 }
 
 /** The lines of a stream. Rejects with DISCONNECTED when it ends. */
@@ -57,7 +57,10 @@ async function* linesOf(response: IncomingMessage): AsyncGenerator<string> {
 
 /** The data of a message as text. JSON keeps its numbers as written, which parsing would round. */
 function payloadIn(event: string, { data, encoding }: { data: unknown; encoding?: string }): string {
-  if (encoding === 'base64') return `base64:${data}`;
+  if (encoding === 'base64') {
+    const bytes = Buffer.from(String(data), 'base64');
+    return isUtf8(bytes) ? bytes.toString() : `base64:${data}`;
+  }
   if (typeof data === 'string') return data;
   // Topic and sender are strings, where a quote is escaped. Only the last "timestamp" with a number is ours.
   return /,"data":(.*),"timestamp":\d/s.exec(event)?.[1] ?? JSON.stringify(data);
@@ -81,17 +84,15 @@ class Watch {
     if (maySkip) this.#query.set('whenSlow', 'skip');
   }
 
-  async run(agentId: string): Promise<Exit> {
-    const { count, timeout } = this.#options;
+  async run(client: HttpClient, agentId: string): Promise<Exit> {
+    const { count } = this.#options;
     const signal = signalled(() => {});
     const interrupted = signal.arrived.then(() => {
       this.#output.abandon();
       return count === undefined ? Exit.ok : Exit.interrupted;
     });
-    const ends = [this.#follow(agentId), interrupted];
-    if (timeout !== undefined) ends.push(this.#timeOut(timeout));
     try {
-      return await Promise.race(ends);
+      return await Promise.race([this.#subscribe(client, agentId), interrupted]);
     } finally {
       this.#end.abort();
       signal.forget();
@@ -106,15 +107,21 @@ class Watch {
     throw new FlowbusError('TIMEOUT', `${this.#seen} of ${count} messages came on ${where} in time`);
   }
 
-  /** Resolves after `count` messages. */
-  async #follow(agentId: string): Promise<Exit> {
-    const { signal } = this.#end;
+  async #subscribe(client: HttpClient, agentId: string): Promise<Exit> {
+    const { timeout } = this.#options;
     const patterns = this.#patterns;
-    const client = new HttpClient(this.#options);
-    const open = () => client.stream('/v1/subscribe', this.#query, signal);
-    let response: IncomingMessage | null = await open();
+    const open = () => client.stream('/v1/subscribe', this.#query, this.#end.signal);
+    const response = await open();
     const subscribed = `subscribed to ${patterns.join(', ')}, beside the running agent ${agentId}`;
     this.#note('subscribed', { patterns, direct: false, agentId }, subscribed);
+    const followed = this.#follow(response, open);
+    return timeout === undefined ? followed : Promise.race([followed, this.#timeOut(timeout)]);
+  }
+
+  /** Resolves after `count` messages. */
+  async #follow(first: IncomingMessage, open: () => Promise<IncomingMessage>): Promise<Exit> {
+    const { signal } = this.#end;
+    let response: IncomingMessage | null = first;
     for (;;) {
       try {
         if (response === null) {
@@ -170,11 +177,12 @@ class Watch {
 
 /** Prints the messages on `patterns` without connecting as `agentId`. */
 export function watch(
+  client: HttpClient,
   agentId: string,
   patterns: readonly string[],
   maySkip: boolean,
   options: WatchOptions,
   output: Output,
 ): Promise<Exit> {
-  return new Watch(patterns, maySkip, options, output).run(agentId);
+  return new Watch(patterns, maySkip, options, output).run(client, agentId);
 }

@@ -1,7 +1,8 @@
 import assert from 'node:assert/strict';
 import { once } from 'node:events';
 import { existsSync, readFileSync, writeFileSync } from 'node:fs';
-import { createServer, type Server } from 'node:net';
+import { createServer as createHttpServer } from 'node:http';
+import { type AddressInfo, createServer, type Server } from 'node:net';
 import { join } from 'node:path';
 import { fileURLToPath } from 'node:url';
 import { connect } from '../../lib/client/index.js';
@@ -294,6 +295,51 @@ describe('flowbus, the command', function () {
         fails(['pub', 'demo.json', '{', '--encoding', 'json'], 2, /the payload is not JSON \(BAD_OPTION\)/),
         fails(['pub', 'demo.id', 'x', '--agent-id', 'a.b'], 2, /\(BAD_OPTION\)/),
       ]);
+    });
+  });
+
+  describe('behind the URL of a broker that cannot serve', () => {
+    /** The broker requires no token, so only the command reads this one. */
+    const token = `e30.${Buffer.from('{"sub":"owner"}').toString('base64url')}.x`;
+    const servers = {
+      paused: createServer((socket) => socket.resume().on('error', () => {})),
+      stopping: createHttpServer((_, response) => response.writeHead(503).end('{"code":"SHUTTING_DOWN"}')),
+    };
+    const urlOf = (server: Server): string => `ws://127.0.0.1:${(server.address() as AddressInfo).port}`;
+
+    before(() =>
+      Promise.all(Object.values(servers).map((server) => once(server.listen(0, '127.0.0.1'), 'listening'))),
+    );
+    after(() => {
+      for (const server of Object.values(servers)) server.close();
+    });
+
+    it('agents asks the next broker', async () => {
+      const list = await succeeds(['agents', '--url', `${urlOf(servers.stopping)},${ready.url}`]);
+      assert.doesNotMatch(list.err, /slow agents/);
+    });
+
+    for (const [kind, server] of Object.entries(servers))
+      it(`sub spares the agent whose token it has, and prints as ever (${kind})`, async () => {
+        const owner = await connect(ready.url, { agentId: 'owner' });
+        const ends: string[] = [];
+        owner.on('disconnect', ({ code }) => ends.push(code));
+        try {
+          const url = `${urlOf(server)},${ready.url}`;
+          const sub = await listener('beside', '-n', '1', '--timeout', '2s', '--token', token, '--url', url);
+          assert.deepEqual(ends, []);
+          owner.publish('beside', Buffer.from('bytes'));
+          assert.equal(await sub.exit(), 0, sub.err);
+          assert.deepEqual(sub.lines, ['beside  owner  bytes']);
+        } finally {
+          await owner.close();
+        }
+      });
+
+    it('sub gives up soon with --timeout, if there is no other broker', async () => {
+      const sub = new Command(['sub', 'a', '--timeout', '1s', '--token', token], urlOf(servers.paused));
+      assert.equal(await sub.exit(), 3, sub.err);
+      assert.match(sub.err, /did not answer within 2000 ms/);
     });
   });
 
