@@ -20,7 +20,9 @@ export function parseRightsText(text: string): RightsFile {
   if (content === null) throw new Error(`the file is empty; ${LIMIT_NOBODY}`);
   const file = parseRightsFile(content);
   const [section, entries] = Object.entries(content as object).at(-1) ?? [];
-  if (entries === null && file.agents.length + file.types.length === 0)
+  const isBare = entries === null && text.trimEnd().endsWith(':');
+  const hasAgents = (content as { agents?: unknown }).agents != null;
+  if (isBare && !hasAgents && file.types.length === 0)
     throw new Error(`the file ends after "${section}:", as if it were cut off; ${LIMIT_NOBODY}`);
   return file;
 }

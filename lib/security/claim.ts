@@ -13,6 +13,8 @@ const OUR_CLAIM = new RegExp(
 );
 /** Providers want a URL before each custom claim, and the host in it may well be called flowbus. */
 const ORIGIN = /^\w+:\/\/[^/]*/;
+/** Behind such a host, only these names are surely ours. A claim `groups` or `type` may have any purpose. */
+const OUR_FIELD = /\/(?:publish|subscribe)$/;
 
 /** Some providers can write a claim only as text. */
 function decoded(value: unknown): unknown {
@@ -24,6 +26,15 @@ function decoded(value: unknown): unknown {
   }
 }
 
+/** An empty grant counts too, because it is meant to allow nothing. */
+function isLikeGrant(key: string, value: object): boolean {
+  return GRANT_FIELDS.some((field) => field in value) || (key === 'flowbus' && isDeepStrictEqual(value, {}));
+}
+
+function isOurClaim(key: string): boolean {
+  return OUR_CLAIM.test(key.replace(ORIGIN, '')) || (OUR_NAME.test(key) && OUR_FIELD.test(key));
+}
+
 /** The names and values of all claims that seem to hold rights. `path` names the claim that contains `claims`. */
 function* lookalikes(claims: object, path: string): Generator<[name: string, value: unknown]> {
   for (const [key, given] of Object.entries(claims)) {
@@ -31,9 +42,8 @@ function* lookalikes(claims: object, path: string): Generator<[name: string, val
     const value = decoded(given);
     const isObject = typeof value === 'object' && value !== null;
     // Inside another claim only the value counts. Keycloak lists the roles of a client named flowbus there.
-    const isByName = path === '' && OUR_CLAIM.test(key.replace(ORIGIN, ''));
-    if (isByName || (isObject && OUR_NAME.test(name) && GRANT_FIELDS.some((field) => field in value)))
-      yield [name, value];
+    const isByName = path === '' && isOurClaim(key);
+    if (isByName || (isObject && OUR_NAME.test(name) && isLikeGrant(key, value))) yield [name, value];
     else if (isObject) yield* lookalikes(value, `${name}.`);
   }
 }

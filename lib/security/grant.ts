@@ -100,7 +100,11 @@ function unmatchedCapability(pattern: string): string | null {
 }
 
 function unmatchedTopic(pattern: string): string | null {
-  if (pattern.startsWith(AGENT_PREFIX)) return unmatchedName(pattern.slice(AGENT_PREFIX.length));
+  if (pattern.startsWith(AGENT_PREFIX)) {
+    // `**` may stand for no level.
+    const levels = pattern.slice(AGENT_PREFIX.length).split('.');
+    return unmatchedName(levels.filter((level) => level !== '**').join('.') || '*');
+  }
   const warning = wildcardWarning(pattern);
   return warning && `">", "#" and "+" are no wildcards; write "!${warning.instead}"`;
 }

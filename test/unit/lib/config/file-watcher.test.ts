@@ -74,6 +74,11 @@ describe('the rights file', () => {
     await assert.rejects(readRightsFile(`${path}.missing`), { code: 'BAD_CONFIG', message: /no such file/ });
   });
 
+  it('may have an empty section, if its end shows that it is whole', () => {
+    for (const text of ['agents:\n  # worker-*: {}\n', 'agents: {}\ntypes:\n'])
+      assert.deepEqual(parseRightsText(text).agents, []);
+  });
+
   it('keeps names that look like numbers or booleans as they were written', () => {
     const names = ['007', '1e3', '0x1F', 'True', 'null', '~', '12345678901234567890'];
     const { agents } = parseRightsText(`# crew\ragents:\r${names.map((name) => `  ${name}: {}\r`).join('')}`);

@@ -136,6 +136,8 @@ describe('the claims of a token', () => {
       { 'flowbus.publish': ['lobby.*'] },
       { flowbus_acl: text },
       { ext: { flowbus: rights } },
+      { ext: { flowbus: {} } },
+      { 'https://flowbus.example.com/publish': ['lobby.*'] },
       { flowbus: { type: 'guest' }, 'custom:flowbus': rights },
       { flowbus: text.slice(0, -1) },
       { flowbus: [text] },
@@ -161,6 +163,14 @@ describe('an entry of the rights file', () => {
         assert.throws(() => parseRightsFile(file), /has the invalid key/, key);
     for (const key of ['*', '**', '*_bot', '*@example.com', 'http', 'flowbus*', `${'x'.repeat(64)}*`])
       assert.equal(parseRightsFile({ agents: { [key]: {} } }).agents.length, 1);
+  });
+
+  it('may deny addresses by a pattern in which ** stands for no level', () => {
+    for (const denial of ['!_agent.boss.**', '!_agent.*.**', '!_agent.**.boss']) {
+      const { agents } = parseRightsFile({ agents: { a: { admin: ['_agent.*', denial] } } });
+      assert.deepEqual(agents[0][1].admin, ['_agent.*', denial]);
+      assert.ok(matches(denial.slice(1), '_agent.boss'));
+    }
   });
 
   it('holds for a sub that is no agentId, which otherwise counts as http', () => {
