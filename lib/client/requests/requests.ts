@@ -182,12 +182,15 @@ export class Requests {
   }
 
   /**
-   * The broker refused the frame with this correlation or message id. Returns false if neither is pending.
+   * The broker refused the frame with this correlation or message id. Returns false if the error still needs
+   * reporting.
    */
   refused(correlation: Uint8Array, error: FlowbusError): boolean {
     const key = this.keyOf(correlation);
-    if (key !== null && this.replies.fail(key, error)) return true;
-    return this.acks.fail(this.ackKey(correlation, 0, correlation.length), error);
+    if (key === null) return this.acks.fail(this.ackKey(correlation, 0, correlation.length), error);
+    // A request that has ended meanwhile has had its error, such as ABORTED.
+    this.replies.fail(key, error);
+    return true;
   }
 
   /** The connection broke. Fails everything except `unsent`, whose frames wait for the next connection. */

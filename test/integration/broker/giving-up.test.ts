@@ -76,6 +76,15 @@ describe('a request that its asker gives up', () => {
     await assert.rejects(asker.request(model.agentId, 'essay', { signal }), { code: 'ABORTED' });
   });
 
+  it('causes no error event if the broker refuses it afterwards', async () => {
+    const controller = new AbortController();
+    const aborted = asker.request('model-absent', 'essay', { signal: controller.signal });
+    controller.abort();
+    await assert.rejects(aborted, { code: 'ABORTED' });
+    await assert.rejects(asker.request('model-absent', 'essay', PATIENT), { code: 'UNKNOWN_AGENT' });
+    assert.deepEqual(errors, []);
+  });
+
   it('aborts its handler at a timeout, also if the signal is read later', async () => {
     const { model, got } = await startModel();
     const reply = asker.request(model.agentId, 'unwatched', { timeout: 1, ttl: 60_000 });
