@@ -28,7 +28,7 @@ import {
 } from '../../lib/wire/json.js';
 import { writeJson } from '../../lib/wire/json-text.js';
 import type { Opened } from '../agents/sessions.js';
-import { LOST } from '../control/leaving.js';
+import { GOODBYE, LOST } from '../control/leaving.js';
 import type { Session } from '../routing/session.js';
 import type { MovedAgent, Sink } from '../routing/sink.js';
 import { ageOf } from './agent-ages.js';
@@ -190,6 +190,7 @@ export class JsonConnection implements Sink, PacedClient {
     if (held?.isLarge === false) held.resumeAll();
     const isDue = held?.next() !== undefined;
     if (isDue || held?.isLarge) {
+      if (this.#closeCode === null) this.#giveUpWork(this.#session!, code);
       this.#closeCode = code;
       if (isDue) this.#publishHeldSoon();
       return;
@@ -200,6 +201,13 @@ export class JsonConnection implements Sink, PacedClient {
     // A JSON client cannot resume, but its mailboxes must still learn that the connection broke.
     if (session.consumes !== null && !LEAVING.has(code)) this.#context.exchange.leave(session, LOST);
     this.#context.sessions.lost(session, false);
+  }
+
+  /** The client is gone, but its session outlasts its publishes. That may take minutes, so no work may wait for it. */
+  #giveUpWork(session: Session, code: number): void {
+    session.isDraining = true;
+    this.#context.consuming.left(session, LEAVING.has(code) ? GOODBYE : LOST);
+    this.#requests.cancelAll();
   }
 
   #carryOut(operation: JsonOp): void {

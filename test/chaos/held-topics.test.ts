@@ -197,6 +197,28 @@ describe('a slow subscriber', () => {
     assert.equal(worker.messages.length, 1);
   });
 
+  it('keeps no work with a JSON worker that dies while its publishes wait', async () => {
+    const { texts, free } = await slowOn('results.last');
+    const id = on(0, 'doomed');
+    const worker = await JsonClient.joinAs(node.url, id, ['sum']);
+    await worker.ask({ op: 'subscribe', pattern: 'sum.*', group: 'summers' });
+    const heir = await joinOn(1, 'heir');
+    await heir.publish('sum.new', '', { assured: true });
+    await until('the job', () => worker.messages.length === 1);
+    const results = 700;
+    for (let i = 0; i < results; i++) worker.send({ op: 'publish', topic: 'results.last', data: PAYLOAD });
+    await worker.settle();
+    worker.end();
+    let jobs = 0;
+    await heir.subscribe('sum.*', () => void jobs++, { group: 'summers' });
+    await until('the job at the heir', () => jobs === 1);
+    await until('its record', async () => (await heir.agents({ id }))[0].state === 'suspect');
+    assert.ok(texts.length < 100);
+    free();
+    await until('all results', () => texts.length === results);
+    await until('its end', async () => (await heir.agents({ id }))[0].state === 'offline');
+  });
+
   it('loses nothing from 250 concurrent publishers that respect backpressure', async () => {
     const { texts, free } = await slowOn('reports.all');
     const publishers = await Promise.all(
