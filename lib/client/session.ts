@@ -101,7 +101,7 @@ export class ClientSession implements CallSender {
   readonly profile: Profile;
   readonly watch: RequestWatch;
   readonly retries: Retries;
-  readonly abandoned = new AbandonedRequests();
+  readonly abandoned = new AbandonedRequests((asker) => this.directory.standingOf(asker, true));
   private readonly cancels = new Cancels((notice) => this.sendCancel(notice));
   readonly losses: Losses;
   readonly renewal: Renewal;
@@ -389,7 +389,7 @@ export class ClientSession implements CallSender {
   awaitsBroker(): boolean {
     return (
       this.requests.size > 0 ||
-      this.calls.size > 0 ||
+      this.calls.isAwaited ||
       this.outbox.isStalled ||
       !this.subscriptions.replays.isEmpty
     );

@@ -123,6 +123,37 @@ describe('requests in a cluster', function () {
     await until('the signal', () => got[0].signal.aborted);
   });
 
+  it('abort their handler when the asker is killed, and only then', async () => {
+    const ask = async (agentId: string, url: string): Promise<{ run: Run; signal: AbortSignal }> => {
+      const { agent, got } = await startSilent(url, { maxInFlight: 1 });
+      const run = new Run([
+        'request',
+        '--url',
+        a.url,
+        agent.agentId,
+        '--agent-id',
+        agentId,
+        '--timeout',
+        '1h',
+      ]);
+      runs.push(run);
+      await until('the request', () => got.length === 1);
+      // The handler has the only slot, and a backlog waits behind it.
+      for (let i = 0; i < 40; i++) asker.send(agent.agentId, 'x'.repeat(10_000));
+      return { run, signal: got[0].signal };
+    };
+    const [living, ...killed] = await Promise.all([
+      ask('living', b.url),
+      ask('near', a.url),
+      ask('far', b.url),
+      ask('reborn', b.url),
+    ]);
+    for (const { run } of killed) run.child.kill('SIGKILL');
+    await join(a.url, { agentId: 'reborn' });
+    await until('the signals', () => killed.every(({ signal }) => signal.aborted));
+    assert.equal(living.signal.aborted, false);
+  });
+
   it('stop the command of "flowbus reply" when "flowbus request" is interrupted', async () => {
     const file = `${dir}/pid`;
     const script = `echo $$ > ${file}; exec sleep 3600`;

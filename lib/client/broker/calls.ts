@@ -54,6 +54,12 @@ export interface NewSubscription {
   reference: number;
 }
 
+interface CallOptions {
+  subscription?: NewSubscription | undefined;
+  /** No handler awaits the answer, so a busy agent does not read ahead for it. */
+  isBackground?: boolean;
+}
+
 class Call {
   readonly kind: CallKind;
   readonly payload: CallPayload<CallKind>;
@@ -62,6 +68,7 @@ class Call {
   timer: TimeLimit | undefined;
   onEnd: (() => void) | null;
   subscription: NewSubscription | null = null;
+  isBackground = false;
 
   constructor(
     kind: CallKind,
@@ -97,8 +104,10 @@ export class Calls {
     this.lastRef = 0;
   }
 
-  get size(): number {
-    return this.pending.size;
+  /** Whether a handler may be waiting for an answer. */
+  get isAwaited(): boolean {
+    for (const call of this.pending.values()) if (!call.isBackground) return true;
+    return false;
   }
 
   /**
@@ -108,7 +117,7 @@ export class Calls {
   open<K extends CallKind>(
     kind: K,
     payload: CallPayload<K>,
-    subscription: NewSubscription | null = null,
+    { subscription, isBackground = false }: CallOptions = {},
   ): Promise<AnswerTo<K>> {
     if (this.ended !== null) return Promise.reject(new FlowbusError(this.ended.code, this.ended.message));
     if (this.pending.size >= MAX_CALLS) {
@@ -118,7 +127,8 @@ export class Calls {
       // `settle` checks that the answer fits the kind of call.
       const take = resolve as (answer: Answer) => void;
       const call = new Call(kind, payload, take, reject);
-      call.subscription = subscription;
+      call.subscription = subscription ?? null;
+      call.isBackground = isBackground;
       this.send(call);
     });
   }
@@ -145,12 +155,12 @@ export class Calls {
 
   /** Resolves when the broker has applied the pattern. */
   async subscribe(pattern: string, subscription?: NewSubscription): Promise<void> {
-    await this.open('subscribe', { patterns: [pattern] }, subscription);
+    await this.open('subscribe', { patterns: [pattern] }, { subscription });
   }
 
   /** Subscribes with `whenSlow`, or changes `whenSlow` of an existing subscription. */
   async subscribeAs(pattern: string, whenSlow: WhenSlow, subscription?: NewSubscription): Promise<void> {
-    await this.open('subscribeAs', { patterns: [pattern], whenSlow }, subscription);
+    await this.open('subscribeAs', { patterns: [pattern], whenSlow }, { subscription });
   }
 
   consume(request: Consume): Promise<Consuming> {

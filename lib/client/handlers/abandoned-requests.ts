@@ -4,11 +4,12 @@
  * A request is tracked only once its handler reads the signal. The handler may read it late, and a notice may
  * overtake its request. So the notices are remembered too.
  */
-import { AGENT_PREFIX } from '../../topics/topic.js';
+import { AGENT_PREFIX, REPLY_PREFIX } from '../../topics/topic.js';
 import { WITHDRAW } from '../../wire/cancel.js';
 import { toHex } from '../../wire/text.js';
 import { AssuredMessage } from '../mailboxes/assured-message.js';
 import type { Message } from '../message.js';
+import { AskerWatch, type StandingOf, type WatchedRequest } from './asker-watch.js';
 
 /** The most entries in each table. A full one forgets its oldest. */
 const MAX_ENTRIES = 16_384;
@@ -19,17 +20,22 @@ export class AbandonedRequests {
   /** Those of them that must not start any more. */
   private readonly withdrawn = new Set<string>();
   /** The unanswered requests whose signal was read. */
-  private readonly watched = new Map<string, AbortController>();
+  private readonly watched = new Map<string, WatchedRequest>();
+  private readonly askers: AskerWatch;
   private hasEnded = false;
+
+  constructor(standingOf: StandingOf) {
+    this.askers = new AskerWatch(this.watched, standingOf);
+  }
 
   /** Handles a message on a cancel address. */
   heard(notice: Message): void {
     const key = keyOf(notice);
     makeRoom(this.abandoned).add(key);
     if (notice.text() === WITHDRAW) makeRoom(this.withdrawn).add(key);
-    const controller = this.watched.get(key);
+    const request = this.watched.get(key);
     this.watched.delete(key);
-    controller?.abort();
+    request?.controller.abort();
   }
 
   /** A handler reads the signal of `message` for the first time. */
@@ -38,7 +44,11 @@ export class AbandonedRequests {
     if (message.correlation === null) return;
     const key = keyOf(message);
     if (this.abandoned.has(key) || (this.hasEnded && message.awaitsReply)) controller.abort();
-    else if (message.awaitsReply) makeRoom(this.watched).set(key, controller);
+    else if (message.awaitsReply) {
+      const asker = message.replyTo?.startsWith(REPLY_PREFIX) ? message.from : null;
+      makeRoom(this.watched).set(key, { asker, since: performance.now(), controller });
+      this.askers.start();
+    }
   }
 
   /** Whether the asker has aborted a request that is about to start. */
@@ -53,9 +63,10 @@ export class AbandonedRequests {
   /** The agent has ended, so no reply can leave any more. */
   stop(): void {
     this.hasEnded = true;
-    const controllers = [...this.watched.values()];
+    this.askers.stop();
+    const requests = [...this.watched.values()];
     this.watched.clear();
-    for (const controller of controllers) controller.abort();
+    for (const { controller } of requests) controller.abort();
   }
 }
 

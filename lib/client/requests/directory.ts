@@ -114,10 +114,11 @@ export class DirectoryClient {
     return records.map((record) => ({ ...record, metadata: parsed(record.metadata) }));
   }
 
-  /** Rejects with DISCONNECTED, TIMEOUT. */
-  async standingOf(id: string): Promise<Standing> {
+  /** For `isBackground`, see `CallOptions`. Rejects with DISCONNECTED, TIMEOUT. */
+  async standingOf(id: string, isBackground = false): Promise<Standing> {
     const askedAt = performance.now();
-    const { records, age } = await this.session.calls.open('search', { ...searchFor({ id }), withAge: true });
+    const search = { ...searchFor({ id }), withAge: true };
+    const { records, age } = await this.session.calls.open('search', search, { isBackground });
     return {
       isOffline: (records[0]?.state ?? 'offline') === 'offline',
       startedAt: age === undefined ? null : askedAt - age,
