@@ -40,7 +40,7 @@ export interface AgentRecord extends PublicAgentRecord {
   readonly sender: number;
   /**
    * When the session began, on its node's monotonic clock (ms). Only that node knows it. It is absent if the agent
-   * had a session before, because such an agent may still answer earlier requests.
+   * may still answer the requests of an earlier session.
    */
   readonly startedAt?: number;
 }

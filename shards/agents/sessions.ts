@@ -220,19 +220,24 @@ export class Sessions {
   /**
    * Opens or resumes the session for a validated hello. The session queues messages from now on, and sends
    * them once a sink is attached. Throws LIMIT_REACHED, or OVERLOADED while the session is being handed over.
-   * `cameAt` is when the hello was authorised (monotonic ms).
+   * `cameAt` is when the hello was authorised (monotonic ms). An agent with limited rights may answer only the
+   * requests of its present session.
    */
-  open(hello: Hello, cameAt = this.#exchange.clock): Opened {
+  open(hello: Hello, cameAt = this.#exchange.clock, hasLimitedRights = false): Opened {
     const resumed = hello.resume === null ? null : this.#resume(hello);
     if (resumed !== null) return resumed;
     this.#checkCount(NO_PATTERNS, hello.subscriptions);
     const exchange = this.#exchange;
     const sender = this.#numberFor(hello.agentId);
     const id = newSessionName();
+    const mayAnswerEarlier = hello.resume !== null && !hasLimitedRights;
     const session = new Session(
       exchange,
       id,
-      this.#recordFor(hello, id, sender, cameAt),
+      {
+        ...this.#recordFor(hello, id, sender, cameAt),
+        ...(!mayAnswerEarlier && { startedAt: exchange.clock }),
+      },
       sender,
       hello.priority,
       hello.heartbeatInterval || this.#settings.heartbeatInterval,
@@ -609,7 +614,6 @@ export class Sessions {
       session,
       epoch: this.epochFor(hello.agentId, cameAt),
       sender: sender.number,
-      ...(hello.resume === null && { startedAt: this.#exchange.clock }),
     };
   }
 

@@ -115,7 +115,7 @@ function openSession(context: ConnectionContext, hello: Hello, identity: Identit
   const { allowed, withdrawn } = permitted(hello, rights);
   context.limiter.admit(rights, allowed.subscriptions, 'websocket');
   if (hello.resume !== null) context.tokens.resuming(rights);
-  const opened = context.sessions.open(allowed, cameAt);
+  const opened = context.sessions.open(allowed, cameAt, rights.sources.length > 0);
   context.guard.grant(opened.session, rights);
   if (withdrawn.length > 0) context.interest.unsubscribe(opened.session, withdrawn);
   return { opened, rights, withdrawn };

@@ -3,10 +3,11 @@ import assert from 'node:assert/strict';
 import { existsSync, readFileSync } from 'node:fs';
 import { setTimeout as sleep } from 'node:timers/promises';
 import type { Agent, ConnectOptions, Message } from '../../lib/client/index.js';
-import { closeAgents, isAlive, join } from '../integration/broker/node.js';
+import { closeAgents, isAlive, join, nameOn } from '../integration/broker/node.js';
 import { TcpProxy } from '../integration/broker/proxy.js';
 import { endAll, Run } from '../integration/cli/run.js';
 import { type Member, startCluster } from '../integration/member.js';
+import { joinWith, startSecured } from '../integration/security/secured.js';
 import { JsonClient } from '../support/json-client.js';
 import { closeSockets } from '../support/sockets.js';
 import { tempDir } from '../support/temp-dir.js';
@@ -175,5 +176,25 @@ describe('requests in a cluster', function () {
     await until('the command', () => existsSync(file) && readFileSync(file, 'utf8').endsWith('\n'));
     client.child.kill('SIGINT');
     await until('the end of the command', () => !isAlive(Number(readFileSync(file, 'utf8'))));
+  });
+});
+
+describe('a request to an agent with limited rights', () => {
+  it('goes again with retry when the agent has lost its session, and with it the right to answer', async () => {
+    const node = await startSecured({ minShards: 4 });
+    try {
+      const asker = await joinWith(node, nameOn(0, 'asker', 4));
+      const worker = await joinWith(node, nameOn(1, 'worker', 4), { subscribe: ['news'] });
+      const signals: AbortSignal[] = [];
+      worker.on('disconnect', () => {});
+      worker.on('message', ({ signal }) => (signals.push(signal) === 1 ? never() : 'done'));
+      const reply = asker.request(worker.agentId, 'work', { ...PATIENT, retry: true });
+      await until('the request', () => signals.length === 1);
+      process.kill(node.processes().find(({ slot }) => slot === 1)!.pid!, 'SIGKILL');
+      assert.equal((await reply).text(), 'done');
+    } finally {
+      await closeAgents();
+      await node.stop();
+    }
   });
 });
