@@ -125,7 +125,7 @@ function mergeFigures({ op }: FiguresQuery, answers: readonly Answered[]): Answe
   const missing: string[] = [];
   for (const [source, answer] of answers) {
     if (answer?.op === op) nodes.push(...answer.nodes);
-    else missing.push(source);
+    else if (answer?.op !== 'failed' || answer.code !== 'NO_JOURNAL') missing.push(source);
   }
   return { op, nodes, missing } as Answer;
 }

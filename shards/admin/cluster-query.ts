@@ -273,9 +273,9 @@ export class ClusterQuery {
   }
 }
 
-/** A node that leaves takes its agents and figures with it. Only its mailboxes and dead letters can be missing. */
+/** A node that leaves takes its agents with it. Only its mailboxes and dead letters can be missing, and their sums. */
 function isAboutDisks(query: Query): boolean {
-  return query.op === 'mailboxes' || query.op === 'route' || 'filter' in query;
+  return query.op === 'mailboxes' || query.op === 'route' || query.op === 'stats' || 'filter' in query;
 }
 
 function silent(source: string): Answer {

@@ -64,8 +64,9 @@ export class QueryRelay {
 
   /** Whether a node that has left is known to have no results for the query. Shards do not ask a dead node. */
   #hasNone(node: string, ask: Query): boolean {
-    if (ask.op === 'route' || ask.op === 'mailboxes')
-      return this.#foreign.wasGivenUp(node) && this.#foreign.isEmpty(node);
+    const hasNoMailboxes = this.#foreign.wasGivenUp(node) && this.#foreign.isEmpty(node);
+    if (ask.op === 'route' || ask.op === 'mailboxes') return hasNoMailboxes;
+    if (ask.op === 'stats') return hasNoMailboxes && this.#foreign.hasNoLetters(node);
     return 'filter' in ask && this.#foreign.hasNoLetters(node);
   }
 

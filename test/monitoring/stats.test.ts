@@ -1,4 +1,5 @@
 /** `/v1/stats` and its history, on real nodes. */
+
 import assert from 'node:assert/strict';
 import { once } from 'node:events';
 import { statSync, writeFileSync } from 'node:fs';
@@ -7,6 +8,7 @@ import { setTimeout } from 'node:timers/promises';
 import { isDeepStrictEqual } from 'node:util';
 import { WebSocket } from 'ws';
 import type { Agent } from '../../lib/client/index.js';
+import type { MailboxPage } from '../../lib/mailbox.js';
 import type { Figures, Stats, StatsHistory } from '../../lib/telemetry/figures.js';
 import type { RunningNode } from '../../shards/processes/primary.js';
 import { closeAgents, join, nameOn, pidOf, startBroker } from '../integration/broker/node.js';
@@ -406,5 +408,42 @@ describe('the figures of a cluster', () => {
     const command = new Command(['cluster'], b.url);
     assert.equal(await command.exit(), 0);
     assert.match(command.out, /^node-a +dead +\S+ \S+ +(-|[\d.]+ m?s) +- /m);
+  });
+});
+
+describe('the figures after a node has stopped', function () {
+  this.timeout(120_000);
+  const runs: Run[] = [];
+
+  after(async () => {
+    await closeAgents();
+    await endAll(runs);
+  });
+
+  it('name it as missing only if its disk has mailboxes or dead letters', async () => {
+    const dir = tempDir('stopped');
+    const flags = ['--shards=1', '--mesh-port=0'];
+    const stays = new Member(dir, runs, 'stays', ...flags, '--data-dir=stays');
+    await stays.start();
+    flags.push(`--join=${stays.address}`);
+    const full = new Member(dir, runs, 'full', ...flags, '--data-dir=full');
+    await full.start();
+    await untilComplete([stays, full]);
+    const worker = await join(stays.url, 'worker');
+    const hasMailbox = async (): Promise<boolean> =>
+      (await get<MailboxPage>(stays, '/v1/mailboxes')).mailboxes.some(({ node }) => node === 'full');
+    for (let i = 0; !(await hasMailbox()); i++)
+      await worker.subscribe('job', () => {}, { group: `crew-${i}` });
+    await worker.close();
+    const empty = new Member(dir, runs, 'empty', ...flags, '--data-dir=empty');
+    const diskless = new Member(dir, runs, 'diskless', ...flags);
+    await Promise.all([empty.start(), diskless.start()]);
+    await untilComplete([stays, full, empty, diskless]);
+
+    for (const [name, member] of Object.entries({ empty, diskless, full })) {
+      member.run!.child.kill('SIGTERM');
+      await until(`the farewell of ${name}`, async () => (await stays.stateOf(name)) === 'left');
+    }
+    await statsWhen(stays, '1s', ({ missing }) => missing.join() === 'full');
   });
 });
