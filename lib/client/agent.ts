@@ -370,8 +370,8 @@ export class Agent {
    * Resolves when the broker has every message that was published before this call. It waits for held topics, for
    * the agent's rate, and for a connection. The agent stays usable.
    *
-   * Rejects with MESSAGES_LOST if a connection broke since the last `flush()` and live messages may be lost. Also
-   * rejects with TIMEOUT, or if the agent ends first.
+   * Rejects with MESSAGES_LOST if a connection broke since the last `flush()` and live messages may be lost, and
+   * with the broker's error if it has refused one. Also rejects with TIMEOUT, or if the agent ends first.
    *
    * @example
    * agent.publish('order.placed', order);

@@ -103,7 +103,7 @@ for (const isCluster of [false, true])
 
     function fail(message: { text(): string }): never {
       got.push(message.text());
-      throw new Error(`cannot do ${message.text()}`);
+      throw new Error(`cannot do ${message.text()}`, { cause: new Error('the port is closed') });
     }
 
     async function ask<T>(token: string, request: string): Promise<T> {
@@ -264,6 +264,7 @@ for (const isCluster of [false, true])
           ['unknown-error', reason, reason],
         );
         assert.match(letter.stack!, /^Error: cannot do .*\n {4}at .*fail.*admin-rights\.test/);
+        assert.match(letter.stack!, /\ncaused by: the port is closed$/);
       }
       const id = await idOf('red.1');
       assert.match((await flowbus(reader, 'dlq', 'show', id)).out, /\n +at .*fail.*admin-rights\.test/);

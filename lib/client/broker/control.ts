@@ -190,7 +190,9 @@ function readError(
   if (ref !== 0 && session.calls.fail(ref, thrown)) return;
   if (error.correlation !== null && session.requests.refused(error.correlation, thrown)) return;
   // The 'disconnect' event reports fatal errors.
-  if (!error.fatal) session.events.error(thrown);
+  if (error.fatal) return;
+  if (error.topic !== null) session.losses.refused(thrown);
+  session.events.error(thrown);
 }
 
 /**

@@ -230,8 +230,10 @@ export class AssuredMessage extends Message {
 /** The stack of an error, or '' for anything else. Never throws. */
 function stackOf(thrown: unknown): string {
   try {
-    const { stack, message } = thrown as Error;
-    return stack?.replace(message, () => message.slice(0, MAX_MESSAGE_IN_STACK)) ?? '';
+    const { stack, message, cause } = thrown as Error;
+    const calls = stack?.replace(message, () => message.slice(0, MAX_MESSAGE_IN_STACK)) ?? '';
+    // A failed `fetch` says only in its cause what went wrong.
+    return cause === undefined ? calls : `${calls}\ncaused by: ${describe(cause)}`;
   } catch {
     return '';
   }

@@ -13,8 +13,8 @@ type Parts = Pick<
 >;
 
 /**
- * Resolves when the broker has read all that the outbox was given so far. Rejects with MESSAGES_LOST, or if the
- * agent ends first. `isWanted` returns false once the caller has stopped waiting.
+ * Resolves when the broker has read all that the outbox was given so far. Rejects if messages were lost or refused,
+ * or if the agent ends first. `isWanted` returns false once the caller has stopped waiting.
  */
 export async function flushOutbox(session: Parts, isWanted: () => boolean): Promise<void> {
   const { outbox, losses, pace } = session;
@@ -30,13 +30,7 @@ export async function flushOutbox(session: Parts, isWanted: () => boolean): Prom
   // The pong overtakes messages that wait at the broker for the rate, and the broker may still refuse those.
   const { waits } = pace;
   await session.waitWhile(() => isWanted() && pace.isWaiting && pace.waits === waits);
-  if (!isWanted()) return;
-  const hasLost = losses.endFlush(flushed);
-  if (hasLost)
-    throw new FlowbusError(
-      'MESSAGES_LOST',
-      'A connection broke, and some live messages may not have reached the broker. Publish them again if they matter, or use assured: true.',
-    );
+  if (isWanted()) losses.endFlush(flushed);
 }
 
 /** The TIMEOUT error of `flush()`, which says what it was waiting for. */

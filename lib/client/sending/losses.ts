@@ -5,6 +5,9 @@
 import { FlowbusError } from '../../errors.js';
 import type { Emitter } from '../events.js';
 
+const BROKEN =
+  'A connection broke, and some live messages may not have reached the broker. Publish them again if they matter, or use assured: true.';
+
 export class Losses {
   /** The value of `incidents` when a `flush()` last ended. */
   flushed = 0;
@@ -15,8 +18,10 @@ export class Losses {
   private settled = 0;
   /** Messages that were sent before a ping which the broker has answered, or on an earlier connection. */
   private confirmed = 0;
-  /** How often messages were lost, or may have been. */
+  /** How often messages were refused or lost, or may have been lost. */
   private incidents = 0;
+  /** The broker's error if the latest incident was a refusal, else null. */
+  private refusal: FlowbusError | null = null;
   /** A connection broke with unconfirmed messages, and the broker has not said how many it got. */
   private isInDoubt = false;
 
@@ -44,23 +49,33 @@ export class Losses {
     const lost = this.sent - this.settled - count;
     this.settled += lost;
     this.isInDoubt = false;
-    if (lost > 0) this.incidents++;
+    if (lost > 0) this.count(null);
     this.report(lost, 'the connection broke. Use assured: true for messages that must not be lost');
   }
 
+  /** The broker has refused a live message. */
+  refused(error: FlowbusError): void {
+    this.count(error);
+  }
+
   /**
-   * Ends a `flush()` that began when `flushed` had this value. Returns whether it must report a loss. A broker
-   * that counts messages has sent its count by now.
+   * Ends a `flush()` that began when `flushed` had this value. Throws the error of the latest incident since then.
+   * A broker that counts messages has sent its count by now.
    */
-  endFlush(flushed: number): boolean {
+  endFlush(flushed: number): void {
     this.giveUpDoubt();
     this.flushed = this.incidents;
-    return this.incidents > flushed;
+    if (this.incidents > flushed) throw this.refusal ?? new FlowbusError('MESSAGES_LOST', BROKEN);
+  }
+
+  private count(refusal: FlowbusError | null): void {
+    this.incidents++;
+    this.refusal = refusal;
   }
 
   /** No count will come, so the unconfirmed messages may be lost. */
   private giveUpDoubt(): void {
-    if (this.isInDoubt) this.incidents++;
+    if (this.isInDoubt) this.count(null);
     this.isInDoubt = false;
   }
 

@@ -141,6 +141,16 @@ describe('flush()', () => {
     await assert.rejects(agent.flush(), { code: 'CLOSED' });
   });
 
+  it('rejects once with the error of a publish that the broker has refused', async () => {
+    await connect(Ability.pace);
+    agent.publish('closed', 'one');
+    const flushed = agent.flush();
+    broker.last.error('FORBIDDEN_TOPIC', { topic: 'closed' });
+    await assert.rejects(flushed, { code: 'FORBIDDEN_TOPIC', message: /topic closed/ });
+    agent.publish('open', 'two');
+    await agent.flush();
+  });
+
   it('refuses unknown options', async () => {
     await connect();
     await assert.rejects(agent.flush({ wait: 1 } as never), { code: 'BAD_OPTION' });
