@@ -69,6 +69,8 @@ export class ClientConsumer {
   rejoinedAt: number;
   /** The agent leaves the mailbox once those calls have ended. */
   isLeaving: boolean;
+  /** The agent has dropped its capability, so the broker refuses any prefetch but 0. */
+  isDropped = false;
 
   /** `most`: the initial prefetch. */
   constructor(settings: ConsumeSettings, handler: Handler | null, most: number) {
@@ -98,6 +100,7 @@ export class ClientConsumer {
     this.prefetch = most;
     this.told = UNTOLD;
     this.isLeaving = false;
+    this.isDropped = false;
     this.inherited = this.running;
     this.rejoinedAt = performance.now();
     this.inFlight.acked.widen(settings.prefetch);
@@ -113,7 +116,7 @@ export class ClientConsumer {
    * when they come again. So a leaving consumer keeps room for them.
    */
   get wantedPrefetch(): number {
-    return this.isLeaving ? this.inFlight.roomForRepeats : this.prefetch;
+    return this.isLeaving && !this.isDropped ? this.inFlight.roomForRepeats : this.prefetch;
   }
 
   /** No handler is running, and no ack waits for a connection. */
@@ -236,7 +239,9 @@ export class ClientConsumers {
   keepCapabilities(kept: readonly string[]): void {
     for (const consumer of [...this.all]) {
       const { capability } = consumer.settings;
-      if (capability !== null && !kept.includes(capability)) this.remove(consumer);
+      if (capability === null || kept.includes(capability)) continue;
+      consumer.isDropped = true;
+      this.remove(consumer);
     }
   }
 
