@@ -45,4 +45,8 @@ declare global {
   interface AbortSignal {
     readonly aborted: boolean;
   }
+  /** Internal declarations name this type, so it needs a stand-in too. */
+  interface AbortController {
+    readonly signal: AbortSignal;
+  }
 }
