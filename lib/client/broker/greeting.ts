@@ -102,13 +102,16 @@ export function restorePatterns(
         : calls.open('subscribeAs', { patterns, whenSlow });
     call.catch((error: FlowbusError) => {
       if (!isForbidden(error)) return report(error);
-      if (patterns.length === 1) {
-        subscriptions.forbidden(patterns[0]);
-        return report(asWithdrawn(error));
-      }
-      // The right to one pattern has ended, and the broker has refused the others with it.
+      // The broker has already reported the patterns that it withdrew from the hello.
       const wanted = new Set(subscriptions.patterns(whenSlow));
-      for (const pattern of patterns) if (wanted.has(pattern)) restore([pattern], whenSlow);
+      for (const pattern of patterns.filter((one) => wanted.has(one))) {
+        // The right to one pattern has ended, and the broker has refused the others with it.
+        if (patterns.length > 1) restore([pattern], whenSlow);
+        else {
+          subscriptions.forbidden(pattern);
+          report(asWithdrawn(error));
+        }
+      }
     });
   };
   for (const whenSlow of WHEN_SLOW) {
