@@ -5,9 +5,9 @@ import { simulate } from './simulate.js';
 describe('the simulator', function () {
   this.timeout(180_000);
 
-  // Each scenario runs once. `chaos/simulator.test.ts` runs the next 45 seeds, and the relapses.
-  it('finds nothing in 18 runs', async () => {
-    const { status, text } = await simulate('--from', '1', '--runs', '18');
+  // `chaos/simulator.test.ts` runs the next seeds, which cover every scenario, and the relapses.
+  it('finds nothing in 6 runs', async () => {
+    const { status, text } = await simulate('--from', '1', '--runs', '6');
     assert.equal(status, 0, text);
   });
 
