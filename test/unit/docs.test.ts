@@ -77,6 +77,29 @@ describe('the Markdown pages', () => {
   });
 });
 
+describe('the figures of speed', () => {
+  const page = read('docs/performance.md');
+  const rowsOf = (text: string): string[][] =>
+    text.split('\n').flatMap((line) => (/^\|.* ×/.test(line) ? [line.slice(2, -2).split(' | ')] : []));
+
+  it('come from one commit, and carry no verdict', () => {
+    assert.equal(page.match(/\b(?=[a-f]*\d)[\da-f]{7,40}\b/g)?.length, 1);
+    for (const text of [page, read('bench/README.md')]) assert.doesNotMatch(text, /\b(goals?|missed|met)\b/i);
+  });
+
+  it('stand in the README as on the performance page', () => {
+    const measured = rowsOf(page).map(([workload, , ours, , ratio]) =>
+      [workload, ours, ratio.split(' (')[0]].join(),
+    );
+    const repeated = rowsOf(read('README.md')).map((row) => row.join());
+    assert.ok(repeated.length > 0);
+    assert.deepEqual(
+      repeated.filter((row) => !measured.includes(row)),
+      [],
+    );
+  });
+});
+
 describe('the path of a live message in the architecture page', () => {
   const [, section] = read(ARCHITECTURE).split(/^## /m);
   const steps = [...section.matchAll(/^\d+\. `([^`]+)`: (.+)$/gm)].map(([, file, text]) => ({ file, text }));
