@@ -47,7 +47,9 @@ describe('a worktree', function () {
   });
 
   function assertNothingLeft(): void {
-    assert.deepEqual(readdirSync(join(own, 'temporary')), []);
+    // On Node 22, npm keeps a cache of its own there.
+    const left = readdirSync(join(own, 'temporary')).filter((name) => name !== 'node-compile-cache');
+    assert.deepEqual(left, []);
     assert.equal(git('worktree', 'list').split('\n').length, 1);
   }
 
