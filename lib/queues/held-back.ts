@@ -69,6 +69,10 @@ export class OrderingKeys {
     this.#parked = null;
   }
 
+  isHeld(key: string): boolean {
+    return this.#parked?.has(key) ?? false;
+  }
+
   /** Gives the key to `entry` and returns true if it was free. Otherwise parks `entry`. */
   hold(entry: MailboxEntry): boolean {
     this.#parked ??= new Map();

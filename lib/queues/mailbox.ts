@@ -275,7 +275,7 @@ export class Mailbox {
     else entry.state = EntryState.parked;
   }
 
-  /** Removes a message that could not be journaled. It must not have been delivered. */
+  /** Removes a message in any state, and tells nobody. The next message of its key may then go out. */
   withdraw(entry: MailboxEntry): void {
     if (entry.state !== EntryState.gone) this.#remove(entry);
   }
@@ -652,11 +652,21 @@ export class Mailbox {
   }
 
   /**
-   * All messages in the order of their offsets, as `#find` returns them. The mailbox may change between two
-   * of them.
+   * All messages from the offset `from` on, in order, as `#find` returns them. The mailbox may change between
+   * two of them.
    */
-  *entries(): Generator<MailboxEntry> {
-    for (const offset of this.#index.keys()) yield this.#find(offset);
+  *entries(from = 0): Generator<MailboxEntry> {
+    for (const offset of this.#index.keys(from)) yield this.#find(offset);
+  }
+
+  /** The message at `offset`, or null. The caller may change or withdraw the object until the turn ends. */
+  find(offset: number): MailboxEntry | null {
+    return this.#index.get(offset) === undefined ? null : this.#find(offset, true);
+  }
+
+  /** Whether another message holds the key of this one. */
+  waitsForKey({ key, holdsKey }: MailboxEntry): boolean {
+    return !holdsKey && this.#keys.isHeld(key);
   }
 
   /** As `entries`, for one segment of the journal. For the nulls see `OffsetIndex.select`. */
@@ -690,11 +700,12 @@ export class Mailbox {
     return this.#index.ranges(most);
   }
 
-  /** A packed message gets a temporary object, unless the mailbox is watched. */
-  #find(offset: number): MailboxEntry {
+  /** A packed message gets a temporary object. With `pins`, the object stays. */
+  #find(offset: number, pins = this.#isWatched): MailboxEntry {
     const found = this.#index.get(offset)!;
     const entry = found instanceof EntryBlock ? found.get(found.rowOf(offset))! : found;
-    if (found instanceof EntryBlock && this.#isWatched) {
+    if (found instanceof EntryBlock && pins) {
+      entry.mailbox = this;
       found.pin(found.rowOf(offset), entry);
       this.#index.set(offset, entry);
     }
@@ -758,6 +769,8 @@ export class Mailbox {
     while (back.length > 0) {
       const some = back.splice(-REQUEUED_PER_STEP).reverse();
       for (const entry of some) {
+        // It was withdrawn between two steps.
+        if (entry.state === EntryState.gone) continue;
         if (entry.isDone) this.#doneLate(entry);
         else {
           this.#leases.end(entry);

@@ -67,9 +67,9 @@ export class OffsetIndex<T> {
     return Number.POSITIVE_INFINITY;
   }
 
-  /** In order. The index may change between two of them. */
-  *keys(): Generator<number> {
-    for (let offset = this.next(0); offset < this.end; offset = this.next(offset + 1)) yield offset;
+  /** In order, beginning at `from`. The index may change between two of them. */
+  *keys(from = 0): Generator<number> {
+    for (let offset = this.next(from); offset < this.end; offset = this.next(offset + 1)) yield offset;
   }
 
   /**

@@ -18,6 +18,7 @@ import {
   type Answer,
   type FiguresQuery,
   isForFigures,
+  isForJobs,
   type Query,
   type QueryEnvelope,
 } from '../control/query.js';
@@ -192,7 +193,8 @@ export class ClusterQuery {
     }
     try {
       if (!this.#mailboxes.isOpen) throw new FlowbusError('NO_JOURNAL');
-      const isOfMailboxes = query.op === 'mailboxes' || query.op === 'remove' || query.op === 'release';
+      const isOfMailboxes =
+        isForJobs(query) || query.op === 'mailboxes' || query.op === 'remove' || query.op === 'release';
       return await (isOfMailboxes ? this.#mailboxAnswers.answer(query) : this.#letterAnswers.answer(query));
     } catch (error) {
       if (!(error instanceof FlowbusError)) throw error;

@@ -1,6 +1,7 @@
 /** The ids, summaries and details under which users see dead letters. */
 import type { LetterDetail, LetterSummary } from '../../lib/dead-letter.js';
 import { FlowbusError } from '../../lib/errors.js';
+import type { Attempt } from '../../lib/queues/attempts.js';
 import { decodeTopic } from '../../lib/topics/topic.js';
 import { BatchReader, Step } from '../../lib/wire/batch.js';
 import { Extensions } from '../../lib/wire/extensions.js';
@@ -46,7 +47,12 @@ export function newestFirst(a: LetterLocation, b: LetterLocation): number {
 export function summaryOf(id: string, letter: DeadLetter): LetterSummary {
   const { topicText: topic, from, storedAt, note, frameStart, end } = letter;
   const summary = summarise(id, topic, from, storedAt, note, end - frameStart);
-  return { ...summary, reason: summary.reason.slice(0, MAX_LISTED_REASON) };
+  return { ...summary, reason: listedReason(note.attempts) };
+}
+
+/** The reason of the last nack, as a list shows it. */
+export function listedReason(attempts: readonly Attempt[]): string {
+  return lastNackIn(attempts)[0].slice(0, MAX_LISTED_REASON);
 }
 
 export function detailOf(id: string, letter: PackedLetter): LetterDetail {
@@ -54,7 +60,7 @@ export function detailOf(id: string, letter: PackedLetter): LetterDetail {
   const b = Buffer.from(letter.frame, 'base64');
   const at = HEADER_SIZE;
   const topic = letter.topic || (decodeTopic(b, at, at + b[OFFSET_TOPIC_LENGTH]) ?? '');
-  const [, ...stack] = lastNackIn(note);
+  const [, ...stack] = lastNackIn(note.attempts);
   const known = {
     ...summarise(id, topic, from, storedAt, note, b.length),
     priority: LANES[lane],
@@ -79,7 +85,7 @@ export function detailOf(id: string, letter: PackedLetter): LetterDetail {
 }
 
 /** The reason of the last nack, followed by the lines of its stack. */
-function lastNackIn({ attempts }: LetterNote): string[] {
+function lastNackIn(attempts: readonly Attempt[]): string[] {
   return (attempts.findLast(({ outcome }) => outcome === 'nack')?.reason ?? '').split('\n');
 }
 
@@ -92,6 +98,6 @@ function summarise(
   size: number,
 ): LetterSummary {
   const { kind, cause, mailbox, diedAt, failures } = note;
-  const [reason] = lastNackIn(note);
+  const [reason] = lastNackIn(note.attempts);
   return { id, kind, cause, mailbox, topic, from, storedAt, diedAt, failures, reason, size };
 }

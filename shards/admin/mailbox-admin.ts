@@ -1,6 +1,6 @@
 /**
- * Lists and removes mailboxes, and releases their tasks. `MailboxAdmin` asks the whole cluster from any shard,
- * and `MailboxAnswers` answers for one shard.
+ * Lists and removes mailboxes and their jobs, and releases jobs. `MailboxAdmin` asks the whole cluster from any
+ * shard, and `MailboxAnswers` answers for one shard.
  *
  * A `scope` limits an admin to the mailboxes whose patterns lie wholly inside it. Others seem not to exist.
  */
@@ -13,6 +13,7 @@ import { partition } from '../../lib/queues/partition.js';
 import { type AdminScope, insideOf } from '../../lib/security/admin-rights.js';
 import type { Release } from '../../lib/telemetry/activity.js';
 import { C } from '../../lib/telemetry/counters.js';
+import type { JobPage, JobRemoval, JobState } from '../../lib/telemetry/jobs.js';
 import type { Answer, MailboxQuery } from '../control/query.js';
 import type { Home } from '../mailboxes/home.js';
 import type { MailboxRef } from '../mailboxes/mailbox-ref.js';
@@ -22,6 +23,7 @@ import type { Exchange } from '../routing/exchange.js';
 import type { Interest } from '../routing/interest.js';
 import { expectAnswer } from './answers.js';
 import type { ClusterQuery } from './cluster-query.js';
+import { listJobs, removeJob } from './job-answers.js';
 import { PageWriter } from './page-writer.js';
 
 export class MailboxAdmin {
@@ -68,6 +70,22 @@ export class MailboxAdmin {
     return expectAnswer(answer, 'released').release;
   }
 
+  /** Lists at most `limit` jobs with offsets above `after`. Rejects with NOT_FOUND or MAILBOX_UNAVAILABLE. */
+  async jobs(
+    name: string,
+    { state, after, limit }: { state: JobState | null; after: number; limit: number },
+    scope?: AdminScope,
+  ): Promise<JobPage> {
+    const query = { op: 'jobs', mailbox: name, state, after, limit } as const;
+    return expectAnswer(await this.#queries.home(this.#find(name, scope), query), 'jobs').page;
+  }
+
+  /** Rejects with NOT_FOUND or MAILBOX_UNAVAILABLE. */
+  async removeJob(name: string, offset: number): Promise<JobRemoval> {
+    const answer = await this.#queries.home(this.#find(name), { op: 'remove-job', mailbox: name, offset });
+    return expectAnswer(answer, 'job-removed').removal;
+  }
+
   #find(name: string, scope?: AdminScope): MailboxRef {
     const mailbox = this.#table.named(name);
     if (mailbox === undefined || mailbox.notice.kind === 'copy' || !insideOf(scope)(mailbox.notice.pattern))
@@ -95,10 +113,22 @@ export class MailboxAnswers {
 
   /** Rejects with a FlowbusError if the query cannot be carried out. */
   async answer(query: MailboxQuery): Promise<Answer> {
-    if (query.op === 'release') return this.#release(query);
-    return query.op === 'mailboxes'
-      ? this.#exchange.chores.run('listing mailboxes', this.#page(query))
-      : this.#remove(query);
+    const { chores, counters } = this.#exchange;
+    switch (query.op) {
+      case 'mailboxes':
+        return chores.run('listing mailboxes', this.#page(query));
+      case 'remove':
+        return this.#remove(query);
+      case 'release':
+        return this.#release(query);
+      case 'jobs':
+        return chores.run('listing jobs', listJobs(this.#mailboxes, this.#homeOf(query.mailbox), query));
+      case 'remove-job': {
+        const answer = removeJob(this.#mailboxes, this.#homeOf(query.mailbox), query.offset);
+        counters[C.mailboxPurged]++;
+        return answer;
+      }
+    }
   }
 
   *#page({ kind, cursor, limit, scope }: MailboxQuery & { op: 'mailboxes' }): Steps<Answer> {

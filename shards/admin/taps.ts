@@ -9,34 +9,27 @@ import { FlowbusError } from '../../lib/errors.js';
 import { insideOf } from '../../lib/security/admin-rights.js';
 import { OWN_NAME } from '../../lib/security/pattern-sets.js';
 import { C } from '../../lib/telemetry/counters.js';
-import {
-  TAP_PAYLOAD_BYTES,
-  type TapFilter,
-  type TappedMessage,
-  type TappedPayload,
-  type TapSample,
-} from '../../lib/telemetry/tap.js';
+import type { TapFilter, TappedMessage, TapSample } from '../../lib/telemetry/tap.js';
 import { agentAddress, matches, REPLY_PREFIX, topicRoot } from '../../lib/topics/topic.js';
 import { Extension, Extensions, endOfExtension, findExtension } from '../../lib/wire/extensions.js';
 import {
-  Encoding,
   Flag,
   HEADER_SIZE,
   LANES,
-  OFFSET_LANE,
   OFFSET_PAYLOAD_SIZE,
   OFFSET_TOPIC_ID,
   OFFSET_TOPIC_LENGTH,
   OFFSET_TOTAL,
   readU32,
 } from '../../lib/wire/frame.js';
-import { equals, fromHex, isUtf8, readUtf8, toBase64, utf8 } from '../../lib/wire/text.js';
+import { equals, fromHex, utf8 } from '../../lib/wire/text.js';
 import type { Sessions } from '../agents/sessions.js';
 import type { Answer, TapQuery } from '../control/query.js';
 import type { Exchange } from '../routing/exchange.js';
 import type { Run } from '../routing/run.js';
 import { Session } from '../routing/session.js';
 import { failed } from './answers.js';
+import { previewOf } from './payload-preview.js';
 import { TapSampler } from './tap-sampler.js';
 
 /** Every tap is on every shard, so this is the limit of the whole cluster. */
@@ -56,7 +49,6 @@ const MAX_DECIDED = 16_384;
 const TRACE_START = 3;
 const TRACE_END = 35;
 const TRACE_ID = /^[0-9a-f]{32}$/;
-const ENCODINGS = Object.keys(Encoding) as TappedPayload['encoding'][];
 const NOTHING: TapSample = { messages: [], leftOut: 0, missing: [] };
 
 const extensions = new Extensions();
@@ -267,17 +259,6 @@ function messageOf(exchange: Exchange, run: Run, topic: string, start: number): 
     correlation: extensions.correlationHex,
     replyTo: extensions.replyTo,
     traceId: TRACE_ID.test(traceId) ? traceId : null,
-    payload: payloadOf(ENCODINGS[bytes[start + OFFSET_LANE] >>> 3], bytes.subarray(end - size, end)),
+    payload: previewOf(bytes, start, end),
   };
-}
-
-function payloadOf(encoding: TappedPayload['encoding'], bytes: Uint8Array): TappedPayload {
-  const cut = bytes.length > TAP_PAYLOAD_BYTES;
-  const end = Math.min(bytes.length, TAP_PAYLOAD_BYTES);
-  // A cut must not split a character. Its further bytes begin with the bits 10.
-  let textEnd = end;
-  while (cut && textEnd > end - 3 && bytes[textEnd] >>> 6 === 0b10) textEnd--;
-  return (encoding === 'text' || encoding === 'json') && isUtf8(bytes, 0, textEnd)
-    ? { encoding, data: readUtf8(bytes, 0, textEnd), base64: false, cut }
-    : { encoding, data: toBase64(bytes, 0, end), base64: true, cut };
 }

@@ -13,6 +13,7 @@ import {
   TROUBLES,
 } from '../../lib/telemetry/activity.js';
 import type { Stored } from '../../lib/telemetry/figures.js';
+import { JOB_STATES, type JobSummary } from '../../lib/telemetry/jobs.js';
 import {
   BUCKETS,
   figuresOf,
@@ -174,6 +175,12 @@ const tapFilter = shape<TapFilter>({
   lane: oneOf(null, ...LANES),
   conversation: orNull((ids) => list(text)(ids) && isConversation(ids as string[])),
 });
+const preview = shape<TappedPayload>({
+  encoding: oneOf(...Object.keys(Encoding)),
+  data: long,
+  base64: flag,
+  cut: flag,
+});
 const tapped = shape<TappedMessage>({
   topic: text,
   from: text,
@@ -185,12 +192,24 @@ const tapped = shape<TappedMessage>({
   correlation: orNull(text),
   replyTo: orNull(text),
   traceId: orNull(text),
-  payload: shape<TappedPayload>({
-    encoding: oneOf(...Object.keys(Encoding)),
-    data: long,
-    base64: flag,
-    cut: flag,
-  }),
+  payload: preview,
+});
+const job = shape<Omit<JobSummary, 'hidden'>>({
+  offset: count,
+  state: oneOf(...JOB_STATES),
+  from: text,
+  topic: text,
+  messageId: orNull(text),
+  key: orNull(text),
+  priority: oneOf(...LANES),
+  storedAt: count,
+  age: count,
+  dueIn: orNull(count),
+  attempts: count,
+  reason: text,
+  consumer: orNull(text),
+  size: count,
+  payload: preview,
 });
 const viewer = shape<Viewer>({ agentId: text, sources: list(list(grant)) });
 const routeReport = shape({
@@ -212,6 +231,8 @@ const QUERIES: { readonly [Op in Query['op']]: Check } = {
   mailboxes: shape({ kind: orNull(text), cursor: orNull(text), limit: count, scope }),
   remove: shape({ mailbox: text, force: flag }),
   release: shape({ mailbox: text, agentId: text }),
+  jobs: shape({ mailbox: text, state: oneOf(null, ...JOB_STATES), after: count, limit: count }),
+  'remove-job': shape({ mailbox: text, offset: count }),
   activity: shape({ search: text, limit: count, overdue: list(text) }),
   tasks: shape({ agents: orNull(list(text)) }),
   slow: shape({}),
@@ -241,6 +262,8 @@ const ANSWERS: { readonly [Op in Answer['op']]: Check } = {
   released: shape({
     release: shape<Release>({ mailbox: text, agentId: text, released: count, others: count }),
   }),
+  jobs: shape({ page: shape({ jobs: list(job), cursor: orNull(text) }) }),
+  'job-removed': shape({ removal: shape({ mailbox: text, job }) }),
   activity: shape({ page: shape<ActivityPage>({ agents: list(agent), totals, matched: count, missing }) }),
   tasks: shape({ page: shape({ tasks, missing }) }),
   slow: shape({ page: shape({ slow: list(slow), missing }) }),

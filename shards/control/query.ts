@@ -5,6 +5,7 @@ import type { Attempt, Cause, Life } from '../../lib/queues/attempts.js';
 import type { AdminScope } from '../../lib/security/admin-rights.js';
 import type { Grant } from '../../lib/security/grant.js';
 import type { ActivityPage, HeldTasks, Release } from '../../lib/telemetry/activity.js';
+import type { JobPage, JobRemoval, JobState } from '../../lib/telemetry/jobs.js';
 import type { NodeMinutes, NodeWindow } from '../../lib/telemetry/reading.js';
 import type { SlowPage } from '../../lib/telemetry/slow-agents.js';
 import type { TapFilter, TapSample } from '../../lib/telemetry/tap.js';
@@ -56,7 +57,17 @@ export type LetterQuery = Scoped &
     | { op: 'put'; mailbox: string; letter: PackedLetter }
   );
 
+export type JobQuery =
+  /** Asks for the jobs with offsets above `after`. A `state` of null matches all. */
+  | { op: 'jobs'; mailbox: string; state: JobState | null; after: number; limit: number }
+  | { op: 'remove-job'; mailbox: string; offset: number };
+
+export function isForJobs(query: Query): query is JobQuery {
+  return query.op === 'jobs' || query.op === 'remove-job';
+}
+
 export type MailboxQuery =
+  | JobQuery
   | (Scoped & { op: 'mailboxes'; kind: string | null; cursor: string | null; limit: number })
   | { op: 'remove'; mailbox: string; force: boolean }
   | { op: 'release'; mailbox: string; agentId: string };
@@ -137,6 +148,8 @@ export type Answer =
   | { op: 'mailboxes'; page: MailboxPage }
   | { op: 'removed'; removal: MailboxRemoval }
   | { op: 'released'; release: Release }
+  | { op: 'jobs'; page: JobPage }
+  | { op: 'job-removed'; removal: JobRemoval }
   | { op: 'activity'; page: ActivityPage }
   | { op: 'tasks'; page: TasksPage }
   | { op: 'slow'; page: SlowPage }

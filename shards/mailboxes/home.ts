@@ -327,10 +327,10 @@ export class Home implements MailboxOwner, Destination, MailboxKeeper {
   }
 
   /**
-   * Forgets the ids of purged dead letters, so that a publisher can send a corrected message with the same
-   * id.
+   * Forgets the ids of purged dead letters and removed jobs, so that a publisher can send a corrected message
+   * with the same id.
    */
-  free(letters: readonly DeadLetter[]): void {
+  free(letters: readonly Pick<DeadLetter, 'from' | 'bytes' | 'frameStart' | 'end'>[]): void {
     for (let i = 0; i < letters.length; i += FREED_AT_ONCE) {
       const freed = letters.slice(i, i + FREED_AT_ONCE).flatMap(({ from, bytes, frameStart, end }) => {
         const id = idOfFrame(bytes, frameStart, end);
@@ -500,6 +500,19 @@ export class Home implements MailboxOwner, Destination, MailboxKeeper {
       this.write();
     }
     return true;
+  }
+
+  /**
+   * Removes a message of the mailbox in any state, without a dead letter. Its consumer is told to stop. Get the
+   * entry from `Mailbox.find`, because a packed message needs its own object.
+   */
+  remove(entry: MailboxEntry): void {
+    if (entry.state === EntryState.gone) return;
+    if (entry.consumer?.left === false) this.onLost(entry);
+    this.mailbox.withdraw(entry);
+    this.left(entry);
+    // Its consumer has room again, and the next message of its key is ready.
+    this.onDue();
   }
 
   /** Removes a finished message from the journal and from the copy. */
