@@ -19,7 +19,7 @@ The SDK of flowbus, a real-time message bus for coordinating agents. It runs in 
 import { connect } from 'flowbus-client';
 
 const agent = await connect('ws://127.0.0.1:8081', { agentId: 'worker-7' });
-await agent.subscribe('task.*', (msg) => console.log(msg.from, msg.text()));
+await agent.subscribe('jobs.*', (msg) => console.log(msg.from, msg.text()));
 \`\`\`
 
 The package \`flowbus\` has the broker, the command line and the manual. \`docs/sdk.md\` there describes this SDK.

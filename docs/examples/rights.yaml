@@ -9,7 +9,7 @@ agents:
   'red-worker-*':
     groups: ['red-*']
     capabilities: ['red-*']
-    publish: ['!red.tasks.**'] # A worker takes tasks, but hands none out.
+    publish: ['!red.jobs.**'] # A worker takes jobs, but hands none out.
   'red-lead':
     admin: ['red.**', '_agent.red-*', '_capability.red-*']
 

@@ -4,7 +4,7 @@ import { connect } from 'flowbus';
 const url = process.env.FLOWBUS_URL ?? 'ws://127.0.0.1:8081';
 
 async function startWorker() {
-  const worker = await connect(url, { maxInFlight: 1 }); // one task at a time
+  const worker = await connect(url, { maxInFlight: 1 }); // one job at a time
   const scan = async (msg) => {
     await sleep(20); // the real work goes here
     worker.publish('scan.done', msg.json());
@@ -16,7 +16,7 @@ const workers = [await startWorker(), await startWorker()];
 
 const planner = await connect(url);
 const pages = [1, 2, 3, 4, 5, 6];
-const done = new Set(); // a set, because a task may run twice
+const done = new Set(); // a set, because a job may run twice
 await planner.subscribe('scan.done', (msg) => done.add(msg.json().page));
 for (const page of pages) await planner.publish('scan.todo', { page }, { assured: true });
 

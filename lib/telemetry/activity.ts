@@ -120,8 +120,8 @@ export function describeTrouble(agent: AgentActivity): string {
   switch (agent.trouble) {
     case 'task':
       return tasks === undefined
-        ? 'holds a task without progress'
-        : `has held ${counted(tasks.held, 'task')} of ${tasks.mailbox} for ${seconds(tasks.heldFor)}`;
+        ? 'holds a job without progress'
+        : `has held ${counted(tasks.held, 'job')} of ${tasks.mailbox} for ${seconds(tasks.heldFor)}`;
     case 'silent':
       return `has not answered the broker for ${seconds(agent.silentFor)}`;
     case 'handler':
@@ -139,11 +139,11 @@ export function describeTrouble(agent: AgentActivity): string {
   }
 }
 
-/** `3 tasks, 1 request, 12 messages, 1.20 MiB`. Empty if nothing waits for the agent. */
+/** `3 jobs, 1 request, 12 messages, 1.20 MiB`. Empty if nothing waits for the agent. */
 export function describeWaiting({ tasks, unanswered, handlers, waitingBytes }: AgentActivity): string {
   // The rest of a mailbox waits for this agent only if nobody else consumes it.
   const own = tasks.reduce((sum, { held, waiting, others }) => sum + held + (others === 0 ? waiting : 0), 0);
-  const counts = Object.entries({ task: own, request: unanswered, message: handlers?.queued ?? 0 });
+  const counts = Object.entries({ job: own, request: unanswered, message: handlers?.queued ?? 0 });
   const parts = counts.filter(([, count]) => count > 0).map(([noun, count]) => counted(count, noun));
   if (waitingBytes > 0) parts.push(showBytes(waitingBytes));
   return parts.join(', ');

@@ -80,7 +80,7 @@ export function showTotal(count: Figure, missing: readonly string[]): string {
   return missing.length === 0 ? exactly(count) : `${exactly(count)} + ?`;
 }
 
-/** `1 task`, `1,200 tasks` */
+/** `1 job`, `1,200 jobs` */
 export function counted(count: number, noun: string, plural = `${noun}s`): string {
   return `${exactly(count)} ${count === 1 ? noun : plural}`;
 }

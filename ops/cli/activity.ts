@@ -48,10 +48,10 @@ function row(agent: AgentActivity): string[] {
 function notesOn(agent: AgentActivity): string[] {
   const { agentId, state, trouble, tasks } = agent;
   if (trouble === null) return [];
-  // A slow agent will finish its tasks, and a release would only repeat them.
+  // A slow agent will finish its jobs, and a release would only repeat them.
   const commands = (state === 'stuck' ? tasks : []).map(
     ({ mailbox }) =>
-      `to give its tasks to others: flowbus mailbox release ${shellWord(mailbox)} --agent ${shellWord(agentId)}`,
+      `to give its jobs to others: flowbus mailbox release ${shellWord(mailbox)} --agent ${shellWord(agentId)}`,
   );
   return [`${agentId} ${describeTrouble(agent)}`, ...commands];
 }

@@ -35,7 +35,7 @@ with whenSlow "skip" or "latest". It then misses messages while it is slow, and 
 A token with rights needs admin "read" to see slow agents.
 
 With --slow, the list shows what each agent does, the worst first.
-Below the list, standard error says why an agent is stuck, and how to release its tasks.
+Below the list, standard error says why an agent is stuck, and how to release its jobs.
 
 Examples:
   flowbus agents

@@ -35,7 +35,7 @@ The exit code is 0 for yes, and 1 for no.
 Examples:
   flowbus can worker-7 publish orders.new
   flowbus can worker-7 group ocr 'page.*'
-  flowbus can worker-7 subscribe 'task.**' --rights-file rights.yaml
+  flowbus can worker-7 subscribe 'jobs.**' --rights-file rights.yaml
   flowbus can worker-7 admin read --agent-token - < worker-7.token
 ${EXIT_HELP}`;
 

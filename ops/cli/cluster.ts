@@ -193,7 +193,7 @@ async function moveAll(
     } else if (performance.now() - movedAt >= STALL_NOTICE_AFTER) {
       const why = paused
         ? 'too few other nodes can take mailboxes, see "flowbus cluster"'
-        : 'a task still runs, a large mailbox is on its way, or the other nodes have no room';
+        : 'a job still runs, a large mailbox is on its way, or the other nodes have no room';
       output.notice(`flowbus: nothing moves: ${why}. Ctrl-C cancels the retirement`);
       movedAt = Number.POSITIVE_INFINITY;
     }

@@ -124,7 +124,7 @@ function attemptLines(lives: LetterDetail['lives']): string[] {
     `stored ${timeOf(storedAt)}, died ${timeOf(diedAt)} (${cause}, ${failures} failed)`,
     ...attempts.map(
       ({ at, consumer, outcome, reason, ailing, others }) =>
-        `  ${timeOf(at)}  ${outcome.padEnd(5)}  ${consumer}${ailing ? ', which had just failed at another' : ''}${others === undefined ? '' : `, which had ${others === 0 ? 'tasks of other mailboxes' : `${others} more in flight`}`}${reason === '' ? '' : `  ${reason}`}`,
+        `  ${timeOf(at)}  ${outcome.padEnd(5)}  ${consumer}${ailing ? ', which had just failed at another' : ''}${others === undefined ? '' : `, which had ${others === 0 ? 'jobs of other mailboxes' : `${others} more in flight`}`}${reason === '' ? '' : `  ${reason}`}`,
     ),
   ]);
 }

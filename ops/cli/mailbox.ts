@@ -55,9 +55,9 @@ Examples:
 ${EXIT_HELP}`;
 
 const RELEASE_EXAMPLES = `
-The tasks go to other consumers at once, and count no failure. The agent's handlers see msg.signal fire.
-The agent gets no tasks of this mailbox until its stuck handler ends, or for one lease at most.
-"flowbus agents --slow" shows which agents hold tasks too long.
+The jobs go to other consumers at once, and count no failure. The agent's handlers see msg.signal fire.
+The agent gets no jobs of this mailbox until its stuck handler ends, or for one lease at most.
+"flowbus agents --slow" shows which agents hold jobs too long.
 
 Examples:
   flowbus mailbox release 'group:ocr:page.*' --agent worker-7
@@ -104,7 +104,7 @@ async function release(name: string, options: ReleaseOptions, output: Output): P
   if (options.json) output.line(JSON.stringify({ event: 'released', ...done }));
   else {
     const { released, agentId, others } = done;
-    output.line(`${counted(released, 'task')} of ${escapeControl(agentId)} released`);
+    output.line(`${counted(released, 'job')} of ${escapeControl(agentId)} released`);
     if (released > 0 && others === 0)
       output.notice('flowbus: the mailbox has no other consumer, so they wait');
     if (released > 0)
@@ -118,7 +118,7 @@ async function release(name: string, options: ReleaseOptions, output: Output): P
 export function addMailbox(program: Command, output: Output, done: (exit: Exit) => void): void {
   const mailbox = program
     .command('mailbox')
-    .summary('list or remove mailboxes, or release their tasks')
+    .summary('list or remove mailboxes, or release their jobs')
     .description('Manage the mailboxes that keep assured messages for agents, groups and capabilities.')
     .addHelpText('after', EXAMPLES);
   mailbox
@@ -139,10 +139,10 @@ export function addMailbox(program: Command, output: Output, done: (exit: Exit) 
     });
   mailbox
     .command('release')
-    .summary("give a stuck agent's tasks to others")
-    .description('Take the tasks of a mailbox away from an agent, and give them to the other consumers.')
+    .summary("give a stuck agent's jobs to others")
+    .description('Take the jobs of a mailbox away from an agent, and give them to the other consumers.')
     .argument('<name>', 'name of the mailbox, as ls shows it')
-    .requiredOption('--agent <id>', 'the agent that holds the tasks')
+    .requiredOption('--agent <id>', 'the agent that holds the jobs')
     .addHelpText('after', RELEASE_EXAMPLES)
     .action(async (name: string, _options: unknown, command: Command) => {
       refuseAgentId(command);

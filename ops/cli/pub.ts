@@ -39,7 +39,7 @@ With --assured, every matching mailbox stores the message. If none matches, the 
 
 Examples:
   flowbus pub demo.hello '{"hi":1}'
-  flowbus pub agent.worker-7.task.assign 'do it' --priority high --ttl 500ms
+  flowbus pub agent.worker-7.job.assign 'do it' --priority high --ttl 500ms
   flowbus pub page.new '{"page":4}' --assured          for a group, see sub --group
   flowbus pub _agent.worker-7 'do it' --assured        for the mailbox of an agent
   flowbus pub --capability ocr '{"page":4}' --assured  for one agent with that capability, see sub --capability

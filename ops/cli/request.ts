@@ -17,7 +17,7 @@ const EXAMPLES = `
 Prints the payload of the reply; with --json the whole message.
 
 Examples:
-  flowbus request worker-7 '{"task":"status"}'
+  flowbus request worker-7 '{"ask":"status"}'
   flowbus request worker-7 --timeout 500ms
   flowbus request worker-7 - < question.json
 ${EXIT_HELP}`;

@@ -69,10 +69,10 @@ Examples:
   openssl rand -hex 32 > secret
   flowbus start --auth-secret-file secret
   flowbus token worker-7 --auth-secret-file secret --expires 30d
-  flowbus token worker-7 --publish 'agent.worker-7.**' --subscribe 'task.**' --rate 500/s
+  flowbus token worker-7 --publish 'agent.worker-7.**' --subscribe 'jobs.**' --rate 500/s
   flowbus token red-ops --admin 'red.**' --admin '_agent.red-*' --subscribe 'red.**'
   flowbus token prometheus --admin read
-  flowbus token worker-7 --signing-key-file signing.pem --subscribe 'task.*' --group workers
+  flowbus token worker-7 --signing-key-file signing.pem --subscribe 'jobs.*' --group workers
   FLOWBUS_TOKEN=$(flowbus token me --auth-secret-file secret) flowbus sub 'demo.**'
 ${EXIT_HELP}`;
 

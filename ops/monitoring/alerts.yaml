@@ -46,7 +46,7 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: '{{ $labels.instance }} has stuck agents.'
-          description: '"flowbus agents --slow" names them, and the dashboard can give their tasks to others.'
+          description: '"flowbus agents --slow" names them, and the dashboard can give their jobs to others.'
 
       - alert: FlowbusAgentShedding
         expr: flowbus_slow_agent_bytes{state="stuck"} > 0

@@ -51,7 +51,7 @@ export class ActivityAnswers {
 
   async answer(query: ActivityQuery): Promise<Answer> {
     const { chores } = this.#exchange;
-    if (query.op === 'tasks') return chores.run('listing held tasks', this.#tasks(query.agents));
+    if (query.op === 'tasks') return chores.run('listing held jobs', this.#tasks(query.agents));
     const overdue = new Set(query.overdue);
     // The first ranking chooses agents for checkups, and the second one has their answers.
     const rank = (): Promise<Ranking> => chores.runPaced('ranking agents', this.#rank(query, overdue));

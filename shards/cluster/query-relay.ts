@@ -138,7 +138,7 @@ function understands({ abilities, status }: LinkedNode, ask: Query): boolean {
 function cannotRelease(node: string): FlowbusError {
   return new FlowbusError(
     'MAILBOX_UNAVAILABLE',
-    `Node ${node} has the mailbox, and is too old to release tasks. Upgrade it, or stop the agent.`,
+    `Node ${node} has the mailbox, and is too old to release jobs. Upgrade it, or stop the agent.`,
   );
 }
 

@@ -324,7 +324,7 @@ export class Exchange {
     this.#isInTurn = false;
     if (this.#unsettled) {
       this.#unsettled = false;
-      this.turns.note(monotonic(), 'writing the journal and handing out tasks');
+      this.turns.note(monotonic(), 'writing the journal and handing out jobs');
       this.#host.settle();
     }
     this.turns.note(monotonic(), 'sending');

@@ -110,7 +110,7 @@ describe('the dashboard of `npm run demo -- --stuck 2 --stay`', function () {
     });
 
     await tab.button(RELEASE, cards(tab).filter({ hasText: 'worker-01' })).click();
-    await tab.sees('Took 3 tasks from worker-01.');
+    await tab.sees('Took 3 jobs from worker-01.');
     await until("the handler's signal", () => printed.includes('worker-01 was released'));
     await untilCount(cards(tab), 1);
     await tab.picture('light-released');

@@ -196,7 +196,7 @@ describe('the dashboard of a cluster with tokens', function () {
     await agent.subscribe('deaf.*', () => new Promise(() => {}), { group: 'deaf', lease: 600_000 });
     await agent.publish('deaf.task', 'task', { assured: true });
     const tab = await visit('agents');
-    await tab.sees(/^1 task$/, tab.rows('Agents', 'deaf'));
+    await tab.sees(/^1 job$/, tab.rows('Agents', 'deaf'));
     await tab.press(tab.button(RELEASE));
     await tab.sees('restart its process', tab.page.getByRole('article', { name: 'deaf' }));
     assert.equal(await tab.page.locator('main:focus').count(), 1);
@@ -474,7 +474,7 @@ describe('the dashboard of a cluster with tokens', function () {
     await tab.button('Close').click();
     await tab.go('Mailboxes');
     await tab.button(RELEASE).click();
-    await check(`Took 1 task from ${markup('id')}.`);
+    await check(`Took 1 job from ${markup('id')}.`);
   });
 
   it('puts a mailbox whose messages have no consumer above the healthy ones', async () => {

@@ -29,12 +29,12 @@ const READING: readonly Attempt[] = [
     { subscribe, replay: true },
     { subscribe, group: 'red-crew' },
   ]),
-  { subscribe: 'blue.tasks.*', group: 'blue-crew' },
+  { subscribe: 'blue.jobs.*', group: 'blue-crew' },
   { subscribe: 'lobby.*', group: 'blue-crew' },
   { hello: { capabilities: ['blue-pay'] } },
 ];
 const WRITING: readonly Attempt[] = [
-  ...['blue.plan', 'blue.tasks.pay', 'lobby.blue-lead', '_agent.blue-worker'].flatMap((publish) => [
+  ...['blue.plan', 'blue.jobs.pay', 'lobby.blue-lead', '_agent.blue-worker'].flatMap((publish) => [
     { publish },
     { publish, assured: true },
   ]),
@@ -95,7 +95,7 @@ describe('two teams on one bus', function () {
     const worker = await member(there, 'blue-worker', { capabilities: ['blue-pay'], mailbox: true });
     worker.on('message', hear);
     for (const pattern of ['blue.**', 'lobby.*']) await worker.subscribe(pattern, hear);
-    await worker.subscribe('blue.tasks.*', hear, { group: 'blue-crew' });
+    await worker.subscribe('blue.jobs.*', hear, { group: 'blue-crew' });
     await worker.subscribe({ capability: 'blue-pay' }, hear);
     blueLead.publish('blue.plan', 'the plan', { retain: true });
     await poison('blue', blueLead, worker);

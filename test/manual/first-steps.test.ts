@@ -82,11 +82,11 @@ describe('the first steps of a new user', function () {
     await echo.until('the request', () => echo.out.includes('ping'));
   });
 
-  it('the tour stores a task, and recovers a failed one from the dead letters', async () => {
+  it('the tour stores a job, and recovers a failed one from the dead letters', async () => {
     const stored = [/^$/, /^$/, /^group:ocr:page\.\* +\S+ +\d+ +1 /m, /^page\.new .*\{"page":4\}$/m];
     await walk(commandsOf('Hand out work that must not get lost'), stored);
     const recovered = [/^$/, /^$/, /poison-message .*exit code 65/, /^1 .*replayed/, /TORN PAGE/, /removed/];
-    await walk(commandsOf('Recover a task that failed'), recovered);
+    await walk(commandsOf('Recover a job that failed'), recovered);
   });
 
   it('the tour replays the history and reads a last value', () =>
@@ -132,7 +132,7 @@ describe('the first example of the security page', function () {
     await project.startBroker(`--shards 1 ${start.replace('flowbus start ', '')}`);
     const made = project.type(token);
     assert.equal(await made.exit(), 0, made.err);
-    const worker = project.type(`flowbus sub 'task.**' --group workers --timeout 1ms`, {
+    const worker = project.type(`flowbus sub 'jobs.**' --group workers --timeout 1ms`, {
       FLOWBUS_TOKEN: made.out.trim(),
     });
     assert.equal(await worker.exit(), 0, worker.err);

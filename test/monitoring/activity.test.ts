@@ -346,10 +346,10 @@ describe('the activity of agents on two nodes', function () {
       list.lines[0],
       /^AGENT +STATE +RECEIVED +SENT +WAITING +SHED +HANDLERS +LONGEST +UNANSWERED +RTT$/,
     );
-    assert.match(list.lines[1], /^script +stuck +1 +0 +2 tasks +0 +- +- +0 /);
+    assert.match(list.lines[1], /^script +stuck +1 +0 +2 jobs +0 +- +- +0 /);
     assert.match(
       list.err,
-      /script has held 1 task of group:crew:pages for \d+ s\n.*mailbox release group:crew:pages --agent script\n/,
+      /script has held 1 job of group:crew:pages for \d+ s\n.*mailbox release group:crew:pages --agent script\n/,
     );
 
     await until('the note on a cut list', async () => {
@@ -361,7 +361,7 @@ describe('the activity of agents on two nodes', function () {
     assert.match(typo.err, /scrpit does not consume .*: "flowbus agents --slow" shows/);
 
     const command = new Command(['mailbox', 'release', mailbox, '--agent', 'script'], here.url);
-    assert.deepEqual([await command.exit(), command.out], [0, '1 task of script released\n']);
+    assert.deepEqual([await command.exit(), command.out], [0, '1 job of script released\n']);
     assert.match(command.err, /no other consumer.*\n.*pauses this mailbox.*restart it/);
     const { waiting, unacked } = await mailboxNamed(mailbox);
     assert.deepEqual([waiting, unacked], [2, 0]);

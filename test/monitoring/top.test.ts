@@ -84,7 +84,7 @@ describe('flowbus top', function () {
       /^latency P50 [\d.]+ m?s .* P99 [\d.]+ m?s /m,
       /^backlog 3 {2}dead letters 1$/m,
       /^messages +·+[▁-█]+ +[\d.]+\/s +·+[▁-█]+ /m,
-      /^AGENT .*\n翻訳者-7 +stuck +3 tasks .*\n {2}has held 1 task of group:crew:red\.translate for \d+ s\nboss +ok /m,
+      /^AGENT .*\n翻訳者-7 +stuck +3 jobs .*\n {2}has held 1 job of group:crew:red\.translate for \d+ s\nboss +ok /m,
       /^group:crew:red\.translate +stuck consumer +2 .*\ngroup:printers:blue\.print +no consumer +1 /m,
       /^red\.parse .* \d+-\d+ /m,
       /^node-a +4\/4 active /m,
@@ -106,7 +106,7 @@ describe('flowbus top', function () {
     await terminal.shows(/^AGENT .* SHARD$/m, /^node-a\/3 /m);
     terminal.resize(30, 5);
     await terminal.shows(
-      /^flowbus {2}\d stuck.*…\nAGENT \(1 of 3\) +STATE\n翻訳者-7 +stuck\n {2}has held 1 task.*…$/,
+      /^flowbus {2}\d stuck.*…\nAGENT \(1 of 3\) +STATE\n翻訳者-7 +stuck\n {2}has held 1 job.*…$/,
     );
     terminal.resize(1, 1);
     terminal.resize(130, 50);

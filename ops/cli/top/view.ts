@@ -220,7 +220,7 @@ class View {
         agent.trouble === null ? undefined : this.#state(agent.state, describeTrouble(agent)),
     });
     if (activity.agents.every(({ tasks }) => tasks.length === 0)) return [agents];
-    const hint = 'To give tasks to others: flowbus mailbox release <mailbox> --agent <id>';
+    const hint = 'To give jobs to others: flowbus mailbox release <mailbox> --agent <id>';
     return [agents, line(RANK.hint, this.#in('dim', hint))];
   }
 

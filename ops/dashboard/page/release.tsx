@@ -8,22 +8,22 @@ import { ChangeButton } from './parts.js';
 async function release({ mailbox, agentId }: HeldTasks): Promise<string> {
   const path = `mailboxes/${encodeURIComponent(mailbox)}/release`;
   const { released, others } = await ask<Release>(path, { agent: agentId }, { method: 'POST' });
-  if (released === 0) return `${agentId} no longer holds a task of ${mailbox}.`;
+  if (released === 0) return `${agentId} no longer holds a job of ${mailbox}.`;
   const next =
     others === 0
       ? 'The mailbox has no other consumer yet'
       : `${counted(others, 'other consumer')} can take over`;
-  return `Took ${counted(released, 'task')} from ${agentId}. ${next}.`;
+  return `Took ${counted(released, 'job')} from ${agentId}. ${next}.`;
 }
 
-/** The tasks that an agent holds from one mailbox, with the button that takes them away. */
+/** The jobs that an agent holds from one mailbox, with the button that takes them away. */
 export function HeldWork({ tasks }: { tasks: HeldTasks }) {
   const { change } = usePageState();
   const description = useId();
   return (
     <div class="held">
       <p id={description}>
-        <bdi>{tasks.agentId}</bdi> holds <strong>{counted(tasks.held, 'task')}</strong> of{' '}
+        <bdi>{tasks.agentId}</bdi> holds <strong>{counted(tasks.held, 'job')}</strong> of{' '}
         <code>{tasks.mailbox}</code>
         <span class="dim">
           {counted(tasks.others, 'other consumer')} · {exactly(tasks.waiting)} more in the mailbox

@@ -253,11 +253,11 @@ export function mailboxQueryOf(query: URLSearchParams): Paging & { kind: string 
   return { kind: kindOf(query, MAILBOX_KINDS), cursor: textOf(query, 'cursor'), limit: limitOf(query) };
 }
 
-/** The agent whose tasks are to be released. */
+/** The agent whose jobs are to be released. */
 export function releasedAgentOf(query: URLSearchParams): string {
   checkNames(query, ['agent']);
   const agentId = nameOf(query, 'agent');
-  if (agentId === '') throw badParameter('agent', 'must name the agent that holds the tasks');
+  if (agentId === '') throw badParameter('agent', 'must name the agent that holds the jobs');
   return agentId;
 }
 

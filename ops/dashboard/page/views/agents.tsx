@@ -82,7 +82,7 @@ function TroubleCard({ agent }: { agent: Agent }) {
       ))}
       {agent.tasks.length === 0 && (
         <Note>
-          It holds no task of a mailbox, so there is no work to give to others.
+          It holds no job of a mailbox, so there is no work to give to others.
           {state === 'stuck' && ' If it stays stuck, restart its process.'}
         </Note>
       )}
