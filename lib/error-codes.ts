@@ -202,6 +202,37 @@ export const ERRORS = {
     'Create the mailbox before you publish: connect the receiver with { mailbox: true }, or subscribe with { group } or to { capability }.',
     404,
   ),
+  UNKNOWN_TASK: wire.permanent(
+    'There is no such task, or it belongs to another agent.',
+    'Check the id, and use the agentId that asked. The record of a finished task stays for taskAge, unless its room is needed.',
+    404,
+  ),
+  AMBIGUOUS_TASK: wire.permanent('Several tasks have this id.', 'Name the task by its address.', 409),
+  TASK_LOST: wire.permanent(
+    'This worker no longer has the task.',
+    'Stop working on it. The task has ended, or another attempt follows.',
+    409,
+  ),
+  TASK_ENDED: wire.permanent(
+    'The task has ended, and takes no more notes.',
+    'Read its result, and ask for a new task.',
+    409,
+  ),
+  NO_QUESTION: wire.permanent(
+    'The task is not waiting for this answer.',
+    'Read the task again. Its question was answered already, or ended with its attempt.',
+    409,
+  ),
+  TASK_NOT_FAILED: wire.permanent(
+    'Only a failed task can be run again.',
+    'Wait for its end, or ask for a task with another id.',
+    409,
+  ),
+  TASK_TOO_DEEP: wire.permanent(
+    'The subtask would lie deeper than taskDepth allows.',
+    'Check whether agents delegate in a circle. If they do not, raise the setting taskDepth.',
+    409,
+  ),
   LIMIT_REACHED: wire.retriable(
     'This connection or node has reached a limit.',
     'Close subscriptions or connections that you do not need, or raise the limit named in the error message.',
@@ -290,6 +321,11 @@ export const ERRORS = {
     'A message handler threw, in this agent or in the agent that was asked.',
     "Read the error's message or cause, and fix the handler.",
   ),
+  TASK_FAILED: client.permanent(
+    'The task has failed.',
+    "Read the error's message, and mend its cause. Then run the task again.",
+  ),
+  TASK_CANCELLED: client.permanent('The task was cancelled.', 'Ask for a task with another id.'),
 
   PORT_IN_USE: start.fatalRetriable(
     'Another process is listening on the port.',

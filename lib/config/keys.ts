@@ -115,6 +115,12 @@ const SETTINGS = {
     7 * DAY,
     'how long a mailbox keeps a message, and how long a mailbox without consumers is kept; the mailbox of an agent or a capability must also be empty to be removed',
   ),
+  taskAge: setting(
+    kind.duration(SECOND, 365 * DAY),
+    DAY,
+    'how long the record and the result of a finished task are kept, unless their room is needed',
+  ),
+  taskDepth: setting(kind.integer(0, 64), 8, 'how many levels of subtasks a task may have below it'),
   lease: setting(
     kind.duration(100, 60 * MINUTE),
     5 * MINUTE,

@@ -62,6 +62,8 @@ export const Ability = {
   stacks: 4_194_304,
   /** The broker accepts `cancel`. */
   cancels: 8_388_608,
+  /** The broker accepts `task`. The node answers the calls of tasks, and can store their steps. */
+  tasks: 16_777_216,
 } as const;
 
 const NO_TOPIC = new Uint8Array(0);

@@ -92,9 +92,10 @@ export const FrameType = {
   busy: 51,
   expedite: 52,
   cancel: 53,
+  task: 54,
 } as const;
 export type FrameType = (typeof FrameType)[keyof typeof FrameType];
-export const LAST_FRAME_TYPE = FrameType.cancel;
+export const LAST_FRAME_TYPE = FrameType.task;
 
 export const Flag = {
   assured: 1,

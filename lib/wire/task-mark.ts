@@ -1,0 +1,29 @@
+/**
+ * How a message in a mailbox shows that it belongs to a task. Only a home writes such a message. It has the bus's
+ * sender number, which no client can use, and an extension that older readers ignore. Browsers load this file, so it
+ * must not import from Node.
+ */
+import { type Extension, endOfExtension, findExtension } from './extensions.js';
+import { OFFSET_SENDER, readU24 } from './frame.js';
+import type { TaskRecord } from './task.js';
+import { readUtf8 } from './text.js';
+
+/** Its value is JSON with the field `task`, the record as it was when the message was written. */
+export const TASK_EXTENSION = 128 as Extension;
+
+/** Whether the publish frame `b[start, end)` is the job or a step of a task. */
+export function isOfTask(b: Uint8Array, start: number, end: number): boolean {
+  return readU24(b, start + OFFSET_SENDER) === 0 && findExtension(b, start, end, TASK_EXTENSION) >= 0;
+}
+
+/** The mark of a publish frame. Null if it has none, or a damaged one. */
+export function markOf<Mark = { task: TaskRecord }>(b: Uint8Array, start: number, end: number): Mark | null {
+  if (!isOfTask(b, start, end)) return null;
+  const value = findExtension(b, start, end, TASK_EXTENSION);
+  try {
+    const mark = JSON.parse(readUtf8(b, value, endOfExtension(b, value)));
+    return typeof mark.task.address === 'string' ? mark : null;
+  } catch {
+    return null;
+  }
+}

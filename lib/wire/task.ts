@@ -1,0 +1,248 @@
+/**
+ * Tasks as all parts see them: the record, the steps, and the calls that every door passes to a task's home. See
+ * "Tasks" in docs/protocol.md. Browsers load this file, so it must not import from Node.
+ *
+ * Every call is safe to repeat. A client repeats it after a retriable error and after a lost connection.
+ */
+import { agentAddress, capabilityAddress } from '../topics/topic.js';
+import type { Encoding } from './frame.js';
+import type { Retry } from './retry.js';
+
+export const TASK_STATES = ['waiting', 'working', 'asking', 'done', 'failed', 'cancelled'] as const;
+export type TaskState = (typeof TASK_STATES)[number];
+
+export function hasEnded(state: TaskState): boolean {
+  return state === 'done' || state === 'failed' || state === 'cancelled';
+}
+
+/**
+ * Why an attempt or a task has failed.
+ * - `error`, `timeout`: the worker says that its handler threw, or ran out of time.
+ * - `lost`: the worker died, fell silent or gave the task back.
+ * - `deadline`: the task's or its parent's deadline has passed.
+ * - `expired`: the task waited longer than its mailbox keeps a message.
+ * - `removed`: an admin removed it from its mailbox.
+ * - `damaged`: its payload can no longer be delivered.
+ */
+export const TASK_CAUSES = ['error', 'timeout', 'lost', 'deadline', 'expired', 'removed', 'damaged'] as const;
+export type TaskCause = (typeof TASK_CAUSES)[number];
+
+export interface TaskFailure {
+  readonly cause: TaskCause;
+  readonly message: string;
+  readonly stack?: string | undefined;
+}
+
+/** Times are milliseconds since the Unix epoch, by the clock of the task's node. */
+export interface TaskRecord {
+  /** Names the task in the whole cluster: `<20 hexadecimal digits>@<to>`. */
+  readonly address: string;
+  /** The name that its asker gave it. */
+  readonly id: string;
+  /** The mailbox: `capability:<capability>` or `agent:<agentId>`. */
+  readonly to: string;
+  /** The agent that asked. A subtask belongs to its `parent`, whichever agent works on that. */
+  readonly asker: string;
+  /** The address of the parent task. */
+  readonly parent: string | null;
+  /** The number of tasks above it. */
+  readonly depth: number;
+  readonly conversation: string | null;
+  readonly state: TaskState;
+  /** The agent that works on it, or did last. */
+  readonly worker: string | null;
+  /** Attempts that have begun. One that ended with `later` does not count. */
+  readonly attempts: number;
+  /** The number of its latest step. */
+  readonly steps: number;
+  /** The number of the step that asks the open question. */
+  readonly question: number | null;
+  readonly createdAt: number;
+  /** When the latest attempt began. */
+  readonly startedAt: number | null;
+  readonly updatedAt: number;
+  readonly endedAt: number | null;
+  readonly deadlineAt: number | null;
+  /** Why it has failed, with a shortened message. The last step has the whole text and the stack. */
+  readonly error: TaskFailure | null;
+}
+
+/** The worker proposes these. */
+export const WORKER_STEPS = ['begin', 'progress', 'text', 'question', 'later', 'done', 'failed'] as const;
+/** The asker proposes these. `retry` runs a failed task again. */
+export const ASKER_STEPS = ['answer', 'note', 'cancelled', 'retry'] as const;
+/** The home adds `child` for a subtask, and `interrupted` for an attempt that has failed before the last one. */
+export const STEP_KINDS = [...WORKER_STEPS, ...ASKER_STEPS, 'child', 'interrupted'] as const;
+export type StepKind = (typeof STEP_KINDS)[number];
+
+/** A payload. Between shards `data` is base64. */
+export interface Body<Data = Uint8Array> {
+  readonly encoding: Encoding;
+  readonly data: Data;
+  /** In hexadecimal. The broker stores it, and does not check it. */
+  readonly signature?: string | undefined;
+}
+
+/**
+ * `failed`, `interrupted` and `retry` carry a `TaskFailure` as JSON, `child` a `ChildLink`, and `later` `{ ms }`.
+ * `done`, `failed` or `cancelled` is always the last step.
+ */
+export interface Step<Data = Uint8Array> extends Body<Data> {
+  /** Counts from 1. A number is missing only if the step has given way, see `MAX_STREAM_BYTES`, or was a `failed`. */
+  readonly n: number;
+  readonly kind: StepKind;
+  readonly at: number;
+  /** The agent that made the step, or `flowbus`. */
+  readonly from: string;
+  /** The attempt that it belongs to. 0 before the first. */
+  readonly attempt: number;
+}
+
+export type ChildLink = Pick<TaskRecord, 'address' | 'id' | 'to'>;
+
+/** The worker of a task acts for it. `run` is the name that the worker chose in `begin`. */
+export interface Parent {
+  readonly task: string;
+  readonly run: string;
+}
+
+/** Creates a task, or finds the one with the same asker, `to` and `id`. The answer comes when it is safe. */
+export interface AskCall<Data = Uint8Array> {
+  readonly call: 'ask';
+  readonly to: string;
+  readonly id: string;
+  /** Its signature is that of a message on the mailbox's address. */
+  readonly body: Body<Data>;
+  readonly lane: number;
+  readonly key?: string | undefined;
+  /** Both are milliseconds from now. */
+  readonly delay?: number | undefined;
+  readonly deadline?: number | undefined;
+  readonly conversation?: string | undefined;
+  readonly headers?: Readonly<Record<string, string>> | undefined;
+  readonly traceparent?: string | undefined;
+  /** Without it, the first `failed` of a worker ends the task. */
+  readonly retry?: Retry | undefined;
+  /** Creates the mailbox if there is none. */
+  readonly waitForWorker?: boolean | undefined;
+  /** Makes it a subtask. */
+  readonly parent?: Parent | undefined;
+}
+
+/** Reads the record and the steps behind `after`, as many as fit into a frame. */
+export interface ReadCall {
+  readonly call: 'read';
+  /** An address, or an id that only one of the caller's tasks has. */
+  readonly task: string;
+  readonly after: number;
+  /** Leaves out other kinds of steps, except for the one that ends the task. */
+  readonly only?: readonly StepKind[] | undefined;
+  /** How long the home waits for a step if the task is open and has none to give (ms), at most `MAX_READ_WAIT`. */
+  readonly wait?: number | undefined;
+  /** A worker names its run. It gets TASK_LOST as soon as the task has ended or is no longer its own. */
+  readonly run?: string | undefined;
+  /** Asks for `input` in place of steps. */
+  readonly input?: boolean | undefined;
+  readonly parent?: Parent | undefined;
+}
+
+/** Adds a step. The answer comes when it is safe. Cancelling a task that has ended changes nothing. */
+export interface StepCall<Data = Uint8Array> {
+  readonly call: 'step';
+  readonly task: string;
+  readonly kind: (typeof WORKER_STEPS)[number] | (typeof ASKER_STEPS)[number];
+  /** A worker's step names its run. `begin` needs the task's job, and a run that is new. Each step renews the lease. */
+  readonly run?: string | undefined;
+  /** Rises with each step of a run. A number that is not above the last one marks a repeat. */
+  readonly seq?: number | undefined;
+  /** An asker's step is a repeat if the task has a step with the same token. */
+  readonly token?: string | undefined;
+  /** For `progress`, `text`, `question`, `done`, `answer` and `note`. */
+  readonly body?: Body<Data> | undefined;
+  /** For `failed`. The cause is `error` or `timeout`. */
+  readonly failure?: TaskFailure | undefined;
+  /** For `later`: the milliseconds until the task is handed out again. */
+  readonly ms?: number | undefined;
+  /** For `answer`: the number of the question. Without it, the open question gets the answer. */
+  readonly question?: number | undefined;
+  readonly parent?: Parent | undefined;
+}
+
+export type TaskCall<Data = Uint8Array> = AskCall<Data> | ReadCall | StepCall<Data>;
+
+export interface TaskAnswer<Data = Uint8Array> {
+  readonly task: TaskRecord;
+  /** Empty unless the call was a read. */
+  readonly steps: readonly Step<Data>[];
+  /**
+   * After a read: the `after` of the next one. The follower has everything when the task has ended and this is
+   * `task.steps`. After a step: its number.
+   */
+  readonly after: number;
+  /** The call had been carried out before, or the task existed already. */
+  readonly isRepeat?: true | undefined;
+  /** After `begin`: the milliseconds until the deadline. */
+  readonly timeLeft?: number | undefined;
+  /** The payload that the task was asked with. Only an open or a failed task still has it. */
+  readonly input?: Body<Data> | undefined;
+  /** The caller is an admin who may not read the payloads of this mailbox, so they are empty. */
+  readonly hidden?: true | undefined;
+}
+
+/** All given fields must match. */
+export interface TaskFilter {
+  readonly states?: readonly TaskState[] | undefined;
+  readonly id?: string | undefined;
+  readonly to?: string | undefined;
+  readonly asker?: string | undefined;
+  readonly worker?: string | undefined;
+  readonly conversation?: string | undefined;
+}
+
+/** Lists tasks, newest first. A client that is no admin sees those that it asked for, without subtasks. */
+export interface ListCall {
+  readonly call: 'list';
+  readonly filter: TaskFilter;
+  readonly cursor: string | null;
+  /** At most `MAX_TASK_PAGE`. */
+  readonly limit: number;
+}
+
+export interface TaskPage {
+  readonly tasks: readonly TaskRecord[];
+  /** Null on the last page. */
+  readonly cursor: string | null;
+  /** The tasks of all pages by state, as if the filter had no `states`. */
+  readonly counts: Readonly<Record<TaskState, number>>;
+  /** The shards and nodes that did not answer. */
+  readonly missing: readonly string[];
+}
+
+/** Bytes of an id, a run and a token, and of a conversation. None of them may have control characters. */
+export const MAX_TASK_ID = 128;
+export const MAX_CONVERSATION = 128;
+/** A body, with the headers of an ask, must be this much smaller than `maxPayload`. The record needs the room. */
+export const TASK_MARGIN = 4096;
+/** Milliseconds. */
+export const MAX_DEADLINE = 30 * 86_400_000;
+export const MAX_LATER = 86_400_000;
+export const MAX_READ_WAIT = 10_000;
+export const MAX_TASK_PAGE = 100;
+/** UTF-16 units of a failure. The home cuts off the rest. */
+export const MAX_FAILURE_MESSAGE = 1000;
+export const MAX_FAILURE_STACK = 2000;
+/** A task keeps this much text and progress. Then the oldest gives way. */
+export const MAX_STREAM_BYTES = 1024 * 1024;
+
+const ADDRESS = /^[0-9a-f]{20}@((?:agent|capability):.+)$/;
+
+/** The mailbox of the task with this address. Null if the text is no address. */
+export function mailboxOfTask(address: string): string | null {
+  return ADDRESS.exec(address)?.[1] ?? null;
+}
+
+/** The topic that rights and signatures use for the mailbox `to`. */
+export function topicOfTarget(to: string): string {
+  const name = to.slice(to.indexOf(':') + 1);
+  return to.startsWith('agent:') ? agentAddress(name) : capabilityAddress(name);
+}
