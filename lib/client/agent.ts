@@ -394,8 +394,8 @@ export class Agent {
   /**
    * Finishes the agent's work, so that `close()` loses nothing.
    *
-   * The agent handles the live messages it has received, finishes the tasks it has started, and returns the
-   * other tasks. Then it awaits pending replies and acks, and sends everything that was published. After
+   * The agent handles the live messages it has received, finishes the jobs it has started, and returns the
+   * other jobs. Then it awaits pending replies and acks, and sends everything that was published. After
    * that, `publish()` throws CLOSED. The connection stays open until `close()`.
    *
    * Without a connection, `drain()` waits for the next one. A handler may await `drain()`, which then does

@@ -53,18 +53,18 @@ export class SteadyClock {
 }
 
 /** Browsers put 4 ms between nested timers, but not between channel messages. */
-function byMessages(): (task: () => void) => void {
+function byMessages(): (callback: () => void) => void {
   const { port1, port2 } = new MessageChannel();
-  const tasks: (() => void)[] = [];
-  port1.onmessage = () => tasks.shift()?.();
-  return (task) => {
-    tasks.push(task);
+  const callbacks: (() => void)[] = [];
+  port1.onmessage = () => callbacks.shift()?.();
+  return (callback) => {
+    callbacks.push(callback);
     port2.postMessage(null);
   };
 }
 
-/** Runs a task in the next turn of the event loop, after new input has been read. */
-export const nextTurn: (task: () => void) => void =
+/** Runs a callback in the next turn of the event loop, after new input has been read. */
+export const nextTurn: (callback: () => void) => void =
   typeof setImmediate === 'function' ? setImmediate : byMessages();
 
 /** After the process was blocked, an answer gets at most this much extra time (ms). */
@@ -106,9 +106,9 @@ export class TimeLimit {
     this.timer.unref?.();
   }
 
-  private afterTurn(task: () => void): void {
+  private afterTurn(callback: () => void): void {
     nextTurn(() => {
-      if (!this.isCancelled) task();
+      if (!this.isCancelled) callback();
     });
   }
 }

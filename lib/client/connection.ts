@@ -104,7 +104,7 @@ export class BrokerConnection implements TransportReader, ReceiveWindowOwner {
   private readonly pings: Ping[];
   /** Null if the broker sends no clock frames. */
   transit: Transit | null;
-  /** The broker sends replies and tasks past the credit. */
+  /** The broker sends replies and jobs past the credit. */
   isExpediting: boolean;
   private readonly welcomeLimit: TimeLimit;
   private heartbeat: ReturnType<typeof setTimeout> | undefined;
@@ -287,8 +287,8 @@ export class BrokerConnection implements TransportReader, ReceiveWindowOwner {
     return this.isLive && !this.isWaking && this.clock.now() - this.lastBeat <= this.interval * 2;
   }
 
-  /** The least time that a task with a time to live has spent in the network, if it arrives now (ms). */
-  taskUnderWay(now: number): number {
+  /** The least time that a job with a time to live has spent in the network, if it arrives now (ms). */
+  jobUnderWay(now: number): number {
     return ((this.abilities ?? 0) & Ability.taskClocks) === 0 ? 0 : (this.transit?.waited(now) ?? 0);
   }
 
@@ -312,7 +312,7 @@ export class BrokerConnection implements TransportReader, ReceiveWindowOwner {
     this.sendFrame(isRoom ? FrameType.room : FrameType.credit, Encoding.bytes, payload, 0);
   }
 
-  /** Asks the broker, once, to send tasks and replies to `address` past the credit. Returns false if it cannot. */
+  /** Asks the broker, once, to send jobs and replies to `address` past the credit. Returns false if it cannot. */
   expedite(address: string): boolean {
     if (!this.isExpediting && this.isLive && ((this.abilities ?? 0) & Ability.expedite) !== 0) {
       this.isExpediting = true;

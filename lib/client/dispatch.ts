@@ -20,7 +20,7 @@ import { LANE_CRITICAL } from '../wire/frame.js';
 import { IncomingTopic, RouteKind } from './broker/announcements.js';
 import { nextTurn } from './clock.js';
 import type { Emitter } from './events.js';
-import { Backlog, isOver, NO_DEADLINE, type Task, type Waiting } from './handlers/backlog.js';
+import { Backlog, isOver, type Job, NO_DEADLINE, type Waiting } from './handlers/backlog.js';
 import { HandlerSlots, Isolation } from './handlers/handler-slots.js';
 import { HandlerWindows } from './handlers/handler-windows.js';
 import { OwnAddress } from './handlers/own-address.js';
@@ -58,10 +58,10 @@ const CLOCK_EVERY = 16;
 const FIRST_BEGUN = 4;
 const MOST_BEGUN = 64;
 
-/** The leases of waiting tasks are renewed this many times per lease. */
+/** The leases of waiting jobs are renewed this many times per lease. */
 const LEASE_PARTS = 3;
 
-/** A task's lease is renewed as its handler starts if this share of it has passed. */
+/** A job's lease is renewed as its handler starts if this share of it has passed. */
 const SPENT_PART = 0.1;
 /** A process that was blocked needs about this long (ms) to read the messages that arrived meanwhile. */
 const CATCHING_UP = 50;
@@ -77,8 +77,8 @@ const GRACE_STEP = 500;
  * After this long (ms) without a direct message, a draining agent assumes that senders choose other agents.
  */
 const DIRECT_QUIET = 300;
-/** No limit on the tasks taken from the backlog. */
-const MAX_TASKS = Number.POSITIVE_INFINITY;
+/** No limit on the jobs taken from the backlog. */
+const MAX_JOBS = Number.POSITIVE_INFINITY;
 
 /** Placeholder topic for messages from a mailbox. Their mailbox decides the handler. */
 const FROM_MAILBOX = new IncomingTopic('', RouteKind.mailbox);
@@ -113,7 +113,7 @@ export class Dispatch implements HandlerSlot {
   private nextClockCheck: number;
   private batchBegan: number;
   /**
-   * The length and the end (ms) of the last pause between two batches. After the process was blocked, tasks
+   * The length and the end (ms) of the last pause between two batches. After the process was blocked, jobs
    * may have waited that long in the socket.
    */
   private pause: number;
@@ -146,9 +146,9 @@ export class Dispatch implements HandlerSlot {
   private directAt: number;
   /** Dropped messages that no gap has reported yet, by reason. */
   private readonly dropped: { shed: number; draining: number };
-  /** How many tasks the handlers have finished. */
+  /** How many jobs the handlers have finished. */
   private finished: number;
-  /** The shortest lease among the waiting tasks (ms). */
+  /** The shortest lease among the waiting jobs (ms). */
   private shortestLease: number;
   private leaseTimer: ReturnType<typeof setTimeout> | undefined;
   private readonly onTurn: () => void;
@@ -272,11 +272,11 @@ export class Dispatch implements HandlerSlot {
     return this.deadlineIn(message.timeToLive - waited);
   }
 
-  private deadlineOfTask(message: AssuredMessage): number {
+  private deadlineOfJob(message: AssuredMessage): number {
     if (!message.expires) return NO_DEADLINE;
     const { timeLeft, timeToLive } = message;
     return this.deadlineIn(
-      timeLeft === 0 ? timeToLive : timeLeft - this.session.taskUnderWay(this.batchBegan),
+      timeLeft === 0 ? timeToLive : timeLeft - this.session.jobUnderWay(this.batchBegan),
     );
   }
 
@@ -305,7 +305,7 @@ export class Dispatch implements HandlerSlot {
     return { running: this.runs.size, ...this.runs.oldest(), queued: this.backlog.length };
   }
 
-  get freeForTasks(): number {
+  get freeForJobs(): number {
     const awaitsTurn = this.scheduled || this.begun >= this.mostBegun;
     return this.isolation.isOn || (awaitsTurn && this.isBacklogFirst) ? 0 : this.free;
   }
@@ -391,12 +391,12 @@ export class Dispatch implements HandlerSlot {
     if (this.hasWaiting) this.report();
   }
 
-  /** Returns waiting tasks to their mailboxes, and refuses further requests. */
+  /** Returns waiting jobs to their mailboxes, and refuses further requests. */
   beginDrain(): void {
     this.isDraining = true;
     this.runs.beginDrain();
     this.setGrace(DIRECT_GRACE);
-    this.returnTasks(this.backlog.takeTasks(MAX_TASKS, () => true));
+    this.returnJobs(this.backlog.takeJobs(MAX_JOBS, () => true));
     this.listen();
   }
 
@@ -527,14 +527,14 @@ export class Dispatch implements HandlerSlot {
       this.slots.endReservation(consumer);
       this.awaitTurn();
     }
-    // An invited task passes the backlog, but must not pass older tasks of its mailbox.
-    if (this.slots.isInvited(consumer) && this.backlog.hasTaskOf(consumer))
+    // An invited job passes the backlog, but must not pass older jobs of its mailbox.
+    if (this.slots.isInvited(consumer) && this.backlog.hasJobOf(consumer))
       this.slots.endReservation(consumer);
     const isInvited = this.slots.isInvited(consumer);
     const free = isInvited ? this.free + 1 : this.free;
-    const deadline = this.deadlineOfTask(message);
+    const deadline = this.deadlineOfJob(message);
     if (this.isolation.isOn || this.isDraining || (free <= 0 && !consumer.takesWaiting))
-      this.refuseTasks([{ consumer, message }]);
+      this.refuseJobs([{ consumer, message }]);
     else if (free <= 0 || (this.mustWait && !isInvited)) this.wait(message, FROM_MAILBOX, consumer, deadline);
     else {
       this.runAssured(message, this.pause, deadline);
@@ -542,20 +542,20 @@ export class Dispatch implements HandlerSlot {
     }
   }
 
-  /** Returns tasks that found no slot. Their mailboxes pause, or later tasks would come and overtake them. */
-  private refuseTasks(tasks: readonly Task[]): void {
-    for (const consumer of new Set(tasks.map((task) => task.consumer))) this.slots.refused(consumer);
-    this.returnTasks(tasks);
+  /** Returns jobs that found no slot. Their mailboxes pause, or later jobs would come and overtake them. */
+  private refuseJobs(jobs: readonly Job[]): void {
+    for (const consumer of new Set(jobs.map((job) => job.consumer))) this.slots.refused(consumer);
+    this.returnJobs(jobs);
   }
 
   /**
-   * Returns tasks to their mailboxes. After a broker crash, a waiting task can arrive a second time. If a
+   * Returns jobs to their mailboxes. After a broker crash, a waiting job can arrive a second time. If a
    * handler is running it, the agent keeps it. Otherwise both copies are removed, or a handler would start a
-   * task that another consumer has.
+   * job that another consumer has.
    */
-  private returnTasks(tasks: readonly Task[]): void {
+  private returnJobs(jobs: readonly Job[]): void {
     const twice = new Set<string>();
-    for (const { message } of tasks) {
+    for (const { message } of jobs) {
       if (message.isOutdated || (twice.size > 0 && twice.has(idOf(message)))) continue;
       if (message.redelivered > 0) {
         if (this.consumers.isInFlight(message)) continue;
@@ -563,38 +563,38 @@ export class Dispatch implements HandlerSlot {
       }
       void message.release();
     }
-    if (twice.size > 0) this.backlog.takeTasks(MAX_TASKS, ({ message }) => twice.has(idOf(message)));
+    if (twice.size > 0) this.backlog.takeJobs(MAX_JOBS, ({ message }) => twice.has(idOf(message)));
   }
 
-  /** Other consumers are idle. Returns up to `count` waiting tasks of a mailbox, newest first. */
+  /** Other consumers are idle. Returns up to `count` waiting jobs of a mailbox, newest first. */
   giveBack(mailbox: number, count: number): void {
-    const isWanted = ({ message }: Task): boolean => message.mailbox === mailbox && !message.isOutdated;
-    this.returnTasks(this.backlog.takeTasks(count, isWanted));
+    const isWanted = ({ message }: Job): boolean => message.mailbox === mailbox && !message.isOutdated;
+    this.returnJobs(this.backlog.takeJobs(count, isWanted));
   }
 
-  /** Drops waiting tasks that the mailbox has taken away from this agent. */
+  /** Drops waiting jobs that the mailbox has taken away from this agent. */
   forget({ mailbox, offset, count }: Recall): void {
-    if (this.backlog.tasks === 0) return;
-    const isGone = ({ message }: Task): boolean =>
+    if (this.backlog.jobs === 0) return;
+    const isGone = ({ message }: Job): boolean =>
       message.mailbox === mailbox && message.offset >= offset && message.offset < offset + count;
-    this.backlog.takeTasks(count, isGone);
+    this.backlog.takeJobs(count, isGone);
   }
 
   /**
-   * Renews the leases of waiting tasks as long as handlers keep finishing. Otherwise it returns the tasks: no
+   * Renews the leases of waiting jobs as long as handlers keep finishing. Otherwise it returns the jobs: no
    * handler has started them, so they must not count as failed.
    */
   private keepLeases(): void {
     const { finished } = this;
     let shortest = Number.POSITIVE_INFINITY;
-    for (const { message } of this.backlog.allTasks()) shortest = Math.min(shortest, message.lease);
+    for (const { message } of this.backlog.allJobs()) shortest = Math.min(shortest, message.lease);
     this.shortestLease = shortest;
     clearTimeout(this.leaseTimer);
     if (shortest === Number.POSITIVE_INFINITY) return;
     this.leaseTimer = setTimeout(() => {
-      if (this.finished !== finished) for (const { message } of this.backlog.allTasks()) message.working();
+      if (this.finished !== finished) for (const { message } of this.backlog.allJobs()) message.working();
       else {
-        this.refuseTasks(this.backlog.takeTasks(MAX_TASKS, () => true));
+        this.refuseJobs(this.backlog.takeJobs(MAX_JOBS, () => true));
         // Synchronous handlers take no slot, so their end invites no mailbox.
         this.slots.inviteNext();
       }
@@ -681,13 +681,13 @@ export class Dispatch implements HandlerSlot {
   private runAssured(message: AssuredMessage, waited: number, deadline: number): void {
     const consumer = this.consumers.of(message);
     if (consumer === null) return;
-    // The mailbox makes a dead letter of an expired task.
+    // The mailbox makes a dead letter of an expired job.
     if (consumer.most === 0 || isOver(deadline)) {
       message.release();
       return;
     }
     if (consumer.room <= 0) {
-      this.refuseTasks([{ consumer, message }]);
+      this.refuseJobs([{ consumer, message }]);
       return;
     }
     // Give the handler a whole lease. A retry counts as an attempt only once the broker knows that it has
@@ -713,13 +713,13 @@ export class Dispatch implements HandlerSlot {
   }
 
   private handle({ handler }: ClientConsumer, message: AssuredMessage): unknown {
-    return handler === null ? this.own.handleTask(message) : handler(message);
+    return handler === null ? this.own.handleJob(message) : handler(message);
   }
 
   private handleAlone(consumer: ClientConsumer, message: AssuredMessage): Promise<unknown> {
     // After a broker crash, a second copy of the suspect may be waiting here. That copy must not be returned.
     consumer.inFlight.add(message);
-    this.refuseTasks(this.backlog.takeTasks(MAX_TASKS, () => true));
+    this.refuseJobs(this.backlog.takeJobs(MAX_JOBS, () => true));
     return this.isolation.run(consumer, message, () => this.handle(consumer, message));
   }
 
@@ -753,7 +753,7 @@ export class Dispatch implements HandlerSlot {
     if (!this.hasWaiting) return;
     // A synchronous handler blocks all slots.
     const part = run === null ? 1 : 1 / this.maxInFlight;
-    this.share.taskEnded(part * (performance.now() - message.startedAt), consumer.settings.mayWait);
+    this.share.jobEnded(part * (performance.now() - message.startedAt), consumer.settings.mayWait);
   }
 
   /** Keeps the slot taken until the promise of the handler settles. */
@@ -792,14 +792,14 @@ export class Dispatch implements HandlerSlot {
   private toWithhold(): number {
     const { backlog, windows, readAhead, session } = this;
     const inWindows = windows.withheld();
-    // Tasks that pass the credit must not use it up, or no live message would ever come.
-    const inBacklog = session.isExpediting ? backlog.bytes - backlog.taskBytes : backlog.bytes;
+    // Jobs that pass the credit must not use it up, or no live message would ever come.
+    const inBacklog = session.isExpediting ? backlog.bytes - backlog.jobBytes : backlog.bytes;
     readAhead.update(inBacklog + windows.bytes, this.isHeldTooLong || windows.hasStuck);
     if (this.isSuspended) return 0;
     if (this.free <= 0 || inWindows > 0) {
       if (session.awaitsBroker()) return readAhead.withheld();
-      // Behind live messages at the broker, a task could neither start nor return to its mailbox.
-      if ((inWindows > 0 || backlog.length > backlog.tasks) && !this.consumers.isEmpty) session.expedite();
+      // Behind live messages at the broker, a job could neither start nor return to its mailbox.
+      if ((inWindows > 0 || backlog.length > backlog.jobs) && !this.consumers.isEmpty) session.expedite();
     }
     const uncounted = this.isDraining ? this.fetchedInDrain : 0;
     return Math.max(0, inBacklog + inWindows - uncounted);
@@ -822,7 +822,7 @@ export class Dispatch implements HandlerSlot {
     this.report();
   }
 
-  /** A task that calls `working()` never hangs, so the hold has a clock of its own too. */
+  /** A job that calls `working()` never hangs, so the hold has a clock of its own too. */
   private get isHeldTooLong(): boolean {
     if (this.heldSince === null) return false;
     return this.runs.hasHanging || performance.now() - this.heldSince >= this.session.settings.warnAfter;
@@ -839,7 +839,7 @@ export class Dispatch implements HandlerSlot {
       }
     }
     if (this.backlog.returnable > 0 && this.free <= 0 && !this.isSuspended)
-      this.refuseTasks(this.backlog.takeTasks(MAX_TASKS, ({ isReturnable }) => isReturnable));
+      this.refuseJobs(this.backlog.takeJobs(MAX_JOBS, ({ isReturnable }) => isReturnable));
   }
 
   /** Returns false if no waiting message may start. */
@@ -854,22 +854,22 @@ export class Dispatch implements HandlerSlot {
     if (next === undefined) return windows.next(onlyCritical, this.callWaiting);
     const { message, topic, subscribed, rest, consumer, since, deadline } = next;
     if (consumer === null) {
-      this.advanceTasksIfDue(now);
+      this.advanceJobsIfDue(now);
       if (!isOver(deadline)) this.run(message, topic, subscribed, deadline, rest);
       return true;
     }
-    const task = message as AssuredMessage;
-    // The task may have arrived a second time while it waited.
-    if (!this.consumers.isInFlight(task)) this.runAssured(task, now - since, deadline);
+    const job = message as AssuredMessage;
+    // The job may have arrived a second time while it waited.
+    if (!this.consumers.isInFlight(job)) this.runAssured(job, now - since, deadline);
     return true;
   }
 
-  /** Lets tasks pass the live messages, here and at the broker. */
-  private advanceTasksIfDue(now: number): void {
-    const count = this.share.tasksToAdvance(now, this.backlog.length === this.backlog.tasks);
+  /** Lets jobs pass the live messages, here and at the broker. */
+  private advanceJobsIfDue(now: number): void {
+    const count = this.share.jobsToAdvance(now, this.backlog.length === this.backlog.jobs);
     if (count === 0) return;
     if (!this.consumers.isEmpty) this.session.expedite();
-    this.backlog.advanceTasks(count);
+    this.backlog.advanceJobs(count);
   }
 }
 

@@ -309,7 +309,7 @@ export class Message {
   /**
    * Aborts when the work is no longer wanted. The handler may then stop, and any error it throws is not reported.
    *
-   * For a task, its lease has ended or another consumer has finished it. For a live request, its asker has given
+   * For a job, its lease has ended or another consumer has finished it. For a live request, its asker has given
    * up or this agent has ended. It never aborts for other live messages.
    */
   get signal(): AbortSignal {

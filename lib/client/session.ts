@@ -232,7 +232,7 @@ export class ClientSession implements CallSender {
   private async shutDown(): Promise<void> {
     const { connection, outbox } = this;
     outbox.finish();
-    // This sends the last acks. A task that arrives later could not be acked, and would run twice.
+    // This sends the last acks. A job that arrives later could not be acked, and would run twice.
     this.consumers.clear();
     const gone = new Promise<void>((resolve) => {
       this.onGone = resolve;
@@ -403,7 +403,7 @@ export class ClientSession implements CallSender {
     return this.connection?.isExpediting === true;
   }
 
-  /** Makes replies and tasks pass the backlog at the broker. Returns false if the broker cannot do that. */
+  /** Makes replies and jobs pass the backlog at the broker. Returns false if the broker cannot do that. */
   expedite(): boolean {
     return this.connection?.expedite(this.replyAddress) === true;
   }
@@ -418,9 +418,9 @@ export class ClientSession implements CallSender {
     return this.connection?.transit?.waited(now) ?? 0;
   }
 
-  /** How long (ms) a task that arrives now has spent in the network. */
-  taskUnderWay(now: number): number {
-    return this.connection?.taskUnderWay(now) ?? 0;
+  /** How long (ms) a job that arrives now has spent in the network. */
+  jobUnderWay(now: number): number {
+    return this.connection?.jobUnderWay(now) ?? 0;
   }
 
   // --- For the calls
@@ -595,7 +595,7 @@ export class ClientSession implements CallSender {
     const { handlers, runs } = this.dispatch;
     this.connection?.reportHandlers({
       handlers,
-      hangsOnTask: runs.hangsOnTask,
+      hangsOnJob: runs.hangsOnJob,
       warnAfter: this.settings.warnAfter,
       isWarning,
     });
@@ -674,7 +674,7 @@ export class ClientSession implements CallSender {
   private leave(ending: Ending): void {
     if (this.closed !== null) return;
     this.end(new FlowbusError(ending.code, ending.message));
-    // Live messages that have arrived still reach their handlers. Tasks from mailboxes now go to other
+    // Live messages that have arrived still reach their handlers. Jobs from mailboxes now go to other
     // consumers.
     this.consumers.clear();
     this.events.disconnect({ code: ending.code, message: ending.message, reconnecting: false });

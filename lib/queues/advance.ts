@@ -1,6 +1,6 @@
 /**
  * Moves the queued messages of one topic ahead, or only its last values. A newer message of that topic can then
- * leave early without overtaking them. Expedited replies and tasks advance in the same way.
+ * leave early without overtaking them. Expedited replies and jobs advance in the same way.
  */
 import {
   Flag,
@@ -21,7 +21,7 @@ import { keyAt, TopicFilter } from './topic-filter.js';
 
 /** Selects the frames that advance. */
 export interface SoughtTopic {
-  /** The topic's `topicKey`, and its id if it has one. TASK_KEY finds deliver frames too. */
+  /** The topic's `topicKey`, and its id if it has one. JOB_KEY finds deliver frames too. */
   readonly keys: readonly number[];
   /** Whether the frame at `bytes[start…]`, which has one of the keys, is sought. */
   isOne(bytes: Uint8Array, start: number): boolean;

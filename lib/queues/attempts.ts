@@ -33,7 +33,7 @@ export interface Attempt {
   putOff?: true;
   /**
    * Set for a crash: the number of other messages that the consumer had from this mailbox. 0: it had only
-   * tasks of other mailboxes. Absent: the message was alone.
+   * jobs of other mailboxes. Absent: the message was alone.
    */
   others?: number;
   /** Milliseconds before the next attempt. Absent: the retry was immediate, or there was none. */
@@ -117,7 +117,7 @@ export function isSuspect({ attempts }: MailboxEntry): boolean {
 
 /**
  * Whether `entry` still waits in its consumer's process, for example behind a blocking handler. Consumers do
- * not confirm first attempts, because that would cost a frame for each task.
+ * not confirm first attempts, because that would cost a frame for each job.
  */
 export function isUnstarted({ consumer, failures, isConfirmed }: MailboxEntry): boolean {
   return consumer?.confirms === true && failures > 0 && !isConfirmed;

@@ -33,11 +33,11 @@ export class Consumer {
   failure: 'left' | 'timeout' | null;
   /** Its process consumed from the mailbox before, and may still be working on messages from then. */
   isBack: boolean;
-  /** Its process got tasks of other mailboxes too, which may have crashed it. Known once it has left. */
+  /** Its process got jobs of other mailboxes too, which may have crashed it. Known once it has left. */
   hasMixedTasks: boolean;
   /** Its process confirms when it starts a retry or a suspect. */
   confirms: boolean;
-  /** It has started its latest message, and runs no other task. */
+  /** It has started its latest message, and runs no other job. */
   hasBegunAlone: boolean;
   /**
    * The path to the consumer was full. It gets nothing until it acks or some time passes. Then it gets one

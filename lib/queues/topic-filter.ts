@@ -17,7 +17,7 @@ const PAST_SENDER_SIZE = HEADER_SIZE + 6;
 const PAST_TOPIC_SIZE = HEADER_SIZE + 7;
 
 /** All deliver frames share this key. */
-export const TASK_KEY = -1;
+export const JOB_KEY = -1;
 
 /** The key of a topic that is spelled out (FNV-1a). The key of a topic id is the id. */
 export function topicKey(bytes: Uint8Array, start: number = 0, end: number = bytes.length): number {
@@ -26,9 +26,9 @@ export function topicKey(bytes: Uint8Array, start: number = 0, end: number = byt
   return hash;
 }
 
-/** The key of the topic of the publish or past frame at `at`, or TASK_KEY. */
+/** The key of the topic of the publish or past frame at `at`, or JOB_KEY. */
 export function keyAt(bytes: Uint8Array, at: number): number {
-  if (bytes[at + OFFSET_TYPE] === FrameType.deliver) return TASK_KEY;
+  if (bytes[at + OFFSET_TYPE] === FrameType.deliver) return JOB_KEY;
   if (bytes[at + OFFSET_TYPE] === FrameType.past) {
     const start = at + HEADER_SIZE + PAST_HEADER + bytes[at + PAST_SENDER_SIZE];
     return topicKey(bytes, start, start + bytes[at + PAST_TOPIC_SIZE]);

@@ -21,7 +21,7 @@ export type ActivityState = (typeof ACTIVITY_STATES)[number];
 /**
  * Worst first. "Too long" is the agent's `warnAfter`, or else the broker's setting `stuckAfter`.
  *
- *   task       it has held a task too long, without an ack or `working()`
+ *   task       it has held a job too long, without an ack or `working()`
  *   silent     it does not answer the broker, so its process is probably blocked
  *   handler    one of its handlers has run too long. It is only slow if messages merely wait for a long handler
  *   shedding   its backlog is full and does not move, so it loses messages
@@ -31,7 +31,7 @@ export type ActivityState = (typeof ACTIVITY_STATES)[number];
 export const TROUBLES = ['task', 'silent', 'handler', 'shedding', 'requests', 'holding'] as const;
 export type Trouble = (typeof TROUBLES)[number];
 
-/** The tasks of one mailbox that an agent has not acked. A release gives them to other consumers. */
+/** The jobs of one mailbox that an agent has not acked. A release gives them to other consumers. */
 export interface HeldTasks {
   readonly agentId: string;
   /** The name for the release route. */
@@ -41,7 +41,7 @@ export interface HeldTasks {
   readonly heldFor: number;
   /** Further messages that wait in the mailbox. */
   readonly waiting: number;
-  /** The other consumers of the mailbox. With 0, released tasks wait for one. */
+  /** The other consumers of the mailbox. With 0, released jobs wait for one. */
   readonly others: number;
 }
 
@@ -57,7 +57,7 @@ export interface AgentActivity {
   readonly trouble: Trouble | null;
   /** Messages that the agent has published. */
   readonly sent: number;
-  /** Live messages and tasks that it got. */
+  /** Live messages and jobs that it got. */
   readonly received: number;
   /** Bytes that wait for it at the broker. */
   readonly waitingBytes: number;
@@ -94,7 +94,7 @@ export interface ActivityPage {
 export interface Release {
   readonly mailbox: string;
   readonly agentId: string;
-  /** The number of tasks taken from the agent. */
+  /** The number of jobs taken from the agent. */
   readonly released: number;
   /** The other consumers that can take them. */
   readonly others: number;

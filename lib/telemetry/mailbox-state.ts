@@ -37,7 +37,7 @@ export interface JudgedMailbox extends MailboxSummary {
 }
 
 /**
- * Adds the state to each mailbox, and puts the worst first. `held` are the tasks of stuck agents. `now` is in
+ * Adds the state to each mailbox, and puts the worst first. `held` are the jobs of stuck agents. `now` is in
  * milliseconds since the Unix epoch.
  */
 export function judgeMailboxes(

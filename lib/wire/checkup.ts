@@ -14,7 +14,7 @@ import { FrameType, HEADER_SIZE, OFFSET_TYPE, readU32, writeU32 } from './frame.
 import { isUtf8, readUtf8, utf8 } from './text.js';
 
 const WARNING = 1;
-const ON_TASK = 2;
+const ON_JOB = 2;
 
 const TOPIC_AT = 17;
 const MAX_TOPIC = 255;
@@ -35,7 +35,7 @@ export interface HandlersReport {
   /** The agent counts a handler as hanging after this many milliseconds. */
   readonly warnAfter: number;
   /** A mailbox waits for a handler that hangs. */
-  readonly hangsOnTask: boolean;
+  readonly hangsOnJob: boolean;
   /** A handler has begun to hang, so this report answers no checkup. */
   readonly isWarning: boolean;
 }
@@ -45,14 +45,14 @@ export function isCheckupBatch(bytes: Uint8Array): boolean {
   return bytes.length === HEADER_SIZE && bytes[OFFSET_TYPE] === FrameType.checkup;
 }
 
-export function handlersPayload({ handlers, warnAfter, hangsOnTask, isWarning }: HandlersReport): Uint8Array {
+export function handlersPayload({ handlers, warnAfter, hangsOnJob, isWarning }: HandlersReport): Uint8Array {
   const topic = utf8(handlers.topic);
   const payload = new Uint8Array(TOPIC_AT + topic.length);
   writeU32(payload, 0, handlers.running);
   writeU32(payload, 4, Math.min(handlers.longest, 0xffff_ffff));
   writeU32(payload, 8, handlers.queued);
   writeU32(payload, 12, warnAfter);
-  payload[16] = (isWarning ? WARNING : 0) | (hangsOnTask ? ON_TASK : 0);
+  payload[16] = (isWarning ? WARNING : 0) | (hangsOnJob ? ON_JOB : 0);
   payload.set(topic, TOPIC_AT);
   return payload;
 }
@@ -72,7 +72,7 @@ export function readHandlers(b: Uint8Array, start: number, end: number): Handler
   return {
     handlers,
     warnAfter: readU32(b, start + 12),
-    hangsOnTask: (flags & ON_TASK) !== 0,
+    hangsOnJob: (flags & ON_JOB) !== 0,
     isWarning: (flags & WARNING) !== 0,
   };
 }

@@ -44,7 +44,7 @@ export const NOT_BEGUN = 0;
 export const AT_WORK = 0xffffffff;
 /**
  * No message has this offset. With `NOT_BEGUN` it ends the answer to a recall. With `AT_WORK` it says that
- * the consumer starts a suspect, with no other task running.
+ * the consumer starts a suspect, with no other job running.
  */
 export const NO_OFFSET = 0;
 /**
@@ -237,7 +237,7 @@ export function isRepeated(b: Uint8Array, o: number): boolean {
 }
 
 /** Whether one of the frames `b[start, end)` is a deliver frame that tells the rest of a time to live. */
-export function hasTimedTask(b: Uint8Array, start: number, end: number): boolean {
+export function hasTimedJob(b: Uint8Array, start: number, end: number): boolean {
   for (let at = start; at < end; at += readU32(b, at + OFFSET_TOTAL))
     if (b[at + OFFSET_TYPE] === FrameType.deliver && readU24(b, at + HEADER_SIZE + 21) !== 0) return true;
   return false;

@@ -51,7 +51,7 @@ export class ActivityAnswers {
 
   async answer(query: ActivityQuery): Promise<Answer> {
     const { chores } = this.#exchange;
-    if (query.op === 'tasks') return chores.run('listing held jobs', this.#tasks(query.agents));
+    if (query.op === 'tasks') return chores.run('listing held jobs', this.#jobs(query.agents));
     const overdue = new Set(query.overdue);
     // The first ranking chooses agents for checkups, and the second one has their answers.
     const rank = (): Promise<Ranking> => chores.runPaced('ranking agents', this.#rank(query, overdue));
@@ -112,7 +112,7 @@ export class ActivityAnswers {
     );
   }
 
-  *#tasks(agents: readonly string[] | null): Steps<Answer> {
+  *#jobs(agents: readonly string[] | null): Steps<Answer> {
     const wanted = agents === null ? null : new Set(agents);
     const least = agents === null ? this.#exchange.settings.stuckAfter : 0;
     const found = new Shortlist<HeldTasks>(MAX_HOLDINGS, byHolder);

@@ -1,4 +1,4 @@
-/** Selects the worst agents and their tasks, and merges the selections of several shards or nodes. */
+/** Selects the worst agents and their jobs, and merges the selections of several shards or nodes. */
 import { partition } from '../../lib/queues/partition.js';
 import {
   ACTIVITY_STATES,
@@ -78,7 +78,7 @@ export function mergeActivity(
   return { agents: worst.page(), totals, matched, missing };
 }
 
-export function mergeTasks(lists: readonly (readonly HeldTasks[])[]): HeldTasks[] {
+export function mergeJobs(lists: readonly (readonly HeldTasks[])[]): HeldTasks[] {
   const first = new Shortlist(MAX_HOLDINGS, byHolder);
   for (const tasks of lists.flat()) first.add(tasks);
   return first.page();

@@ -9,7 +9,7 @@ import {
   type LetterLocation,
   type Query,
 } from '../control/query.js';
-import { mergeActivity, mergeTasks } from './activity-pages.js';
+import { mergeActivity, mergeJobs } from './activity-pages.js';
 import { letterId, newestFirst, parseLetterId } from './dead-letter-view.js';
 import { PageWriter } from './page-writer.js';
 import { mergeReports } from './route-reports.js';
@@ -93,7 +93,7 @@ function mergeParts(query: Query, answers: readonly Answer[], silent: readonly s
     }
     case 'tasks': {
       const pages = withOp('tasks').map(({ page }) => page);
-      const tasks = mergeTasks(pages.map((page) => page.tasks));
+      const tasks = mergeJobs(pages.map((page) => page.tasks));
       return { op: 'tasks', page: { tasks, missing: missingOf(pages) } };
     }
     case 'list': {

@@ -42,7 +42,7 @@ import type { Taps } from './taps.js';
 
 /**
  * How long another shard may take to answer (ms). The short limit applies to storing a replayed letter, to
- * listing slow agents or held tasks, to taps and to barriers. Another node gets twice as long, because it must
+ * listing slow agents or held jobs, to taps and to barriers. Another node gets twice as long, because it must
  * ask its own shards.
  */
 const TIMEOUT = 5000;

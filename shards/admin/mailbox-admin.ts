@@ -64,7 +64,7 @@ export class MailboxAdmin {
       .removal;
   }
 
-  /** Gives the tasks that an agent holds to the other consumers. Rejects with NOT_FOUND or MAILBOX_UNAVAILABLE. */
+  /** Gives the jobs that an agent holds to the other consumers. Rejects with NOT_FOUND or MAILBOX_UNAVAILABLE. */
   async release(name: string, agentId: string): Promise<Release> {
     const answer = await this.#queries.home(this.#find(name), { op: 'release', mailbox: name, agentId });
     return expectAnswer(answer, 'released').release;

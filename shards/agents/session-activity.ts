@@ -33,7 +33,7 @@ export function hangs(session: Session, exchange: Exchange): boolean {
   return tally.hasWarned || waited >= limitOf(session, exchange);
 }
 
-/** The row lists no tasks yet. */
+/** The row lists no jobs yet. */
 export function activityOf(session: Session, exchange: Surroundings, isOverdue: boolean): AgentActivity {
   const { agent, tally, pressure } = session;
   const { now, settings } = exchange;
@@ -44,7 +44,7 @@ export function activityOf(session: Session, exchange: Surroundings, isOverdue: 
     node: settings.node,
     shard: settings.slot,
     sent: tally.sent,
-    received: session.delivered + tally.tasks,
+    received: session.delivered + tally.jobs,
     waitingBytes: session.lanes.bytes,
     shed: tally.shed,
     handlers: tally.handlers,
@@ -59,7 +59,7 @@ export function activityOf(session: Session, exchange: Surroundings, isOverdue: 
   };
 }
 
-/** `isOverdue`: a mailbox has found that the agent holds a task for `stuckAfter`. */
+/** `isOverdue`: a mailbox has found that the agent holds a job for `stuckAfter`. */
 export function verdictOn(session: Session, exchange: Surroundings, isOverdue: boolean): Verdict {
   const { sink, pressure, tally } = session;
   if (sink === null) return AWAY;
@@ -67,8 +67,8 @@ export function verdictOn(session: Session, exchange: Surroundings, isOverdue: b
   const silentFor = silenceOf(session, exchange);
   const limit = limitOf(session, exchange);
   const longest = handlers?.longest ?? 0;
-  // A mailbox cannot tell whether a task has started. So its view counts only if the agent reports nothing.
-  if (handlers === null ? isOverdue : tally.hangsOnTask && longest >= limit) return stuck('task');
+  // A mailbox cannot tell whether a job has started. So its view counts only if the agent reports nothing.
+  if (handlers === null ? isOverdue : tally.hangsOnJob && longest >= limit) return stuck('task');
   if (silentFor >= limit) return stuck('silent');
   if (longest >= limit) return stuck('handler');
   if (pressure.state === PressureState.shedding) return stuck('shedding');

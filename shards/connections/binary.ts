@@ -13,7 +13,7 @@ import { forgetBatch } from '../../lib/wire/batch-checksum.js';
 import { checksumHolds } from '../../lib/wire/checksum.js';
 import type { BreakerChange, Hello, MailboxPressure } from '../../lib/wire/control.js';
 import { jsonControl } from '../../lib/wire/control-shapes.js';
-import { hasTimedTask, type Recall, recallPayload } from '../../lib/wire/delivery.js';
+import { hasTimedJob, type Recall, recallPayload } from '../../lib/wire/delivery.js';
 import { Extensions, readTimeToLive } from '../../lib/wire/extensions.js';
 import { Ability, abilitiesFrame, holdFrame } from '../../lib/wire/flow.js';
 import { ANSWERED_FLAGS, Encoding, FrameType, writeU32, writeU64 } from '../../lib/wire/frame.js';
@@ -325,8 +325,8 @@ export class BinaryConnection implements Sink {
   }
 
   /** Tells the client since when the times to live in a chunk run. A mark may be late, but never early. */
-  #markTime({ lanes, hasTimedTasks }: Session, { bytes, start, end }: Chunk): void {
-    if (hasTimedTasks && hasTimedTask(bytes, start, end)) this.transit?.mark();
+  #markTime({ lanes, hasTimedJobs }: Session, { bytes, start, end }: Chunk): void {
+    if (hasTimedJobs && hasTimedJob(bytes, start, end)) this.transit?.mark();
     else if (lanes.newestStamp !== 0) this.transit?.mark(lanes.newestStamp);
     lanes.newestStamp = 0;
   }

@@ -246,7 +246,7 @@ export function consume(context: ConnectionContext, session: Session, request: C
   }
   if (isDropped(session, spec)) {
     const isConsumer = [...(session.consumes?.values() ?? [])].some(({ name }) => name === nameOf(spec));
-    // After a reconnect, the agent needs the mailbox again to ack the tasks that it is still running.
+    // After a reconnect, the agent needs the mailbox again to ack the jobs that it is still running.
     const isFinishing = spec.prefetch === 0 && !rights?.capabilityRefusal(spec.name);
     if (!isConsumer && !isFinishing)
       throw new FlowbusError(
@@ -271,8 +271,8 @@ function isDropped({ agent }: Session, { kind, name }: ConsumeSpec): boolean {
 }
 
 /**
- * Stops new tasks from the mailboxes of capabilities that the agent has dropped. It stays their consumer, so that
- * it can ack the tasks that it has.
+ * Stops new jobs from the mailboxes of capabilities that the agent has dropped. It stays their consumer, so that
+ * it can ack the jobs that it has.
  */
 export function stopDroppedWork({ consuming }: ConnectionContext, session: Session): Promise<unknown> {
   const dropped = [...(session.consumes ?? [])].filter(([, { spec }]) => isDropped(session, spec));

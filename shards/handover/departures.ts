@@ -1,6 +1,6 @@
 /**
  * Hands live sessions over to the shards that their agentIds hash to. The agent notices nothing: it keeps its
- * connection, sender number, reply address and tasks, and no message is lost, repeated or overtaken.
+ * connection, sender number, reply address and jobs, and no message is lost, repeated or overtaken.
  *
  *   1. Offer.   The new shard opens a twin of the session, and subscribes it (arrivals.ts). It gets the
  *               topic ids that the agent may know (routing/former-ids.ts).

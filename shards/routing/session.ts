@@ -12,10 +12,10 @@ import type { Chunk } from '../../lib/queues/chunks.js';
 import { Lane } from '../../lib/queues/lane.js';
 import { Lanes, type LanesOwner } from '../../lib/queues/lanes.js';
 import { PressureState } from '../../lib/queues/pressure.js';
-import { TASK_KEY } from '../../lib/queues/topic-filter.js';
+import { JOB_KEY } from '../../lib/queues/topic-filter.js';
 import type { Identity } from '../../lib/security/identity.js';
 import { Reason } from '../../lib/telemetry/ledger.js';
-import { hasTimedTask, leaseOf } from '../../lib/wire/delivery.js';
+import { hasTimedJob, leaseOf } from '../../lib/wire/delivery.js';
 import {
   Flag,
   FrameType,
@@ -84,14 +84,14 @@ const CARRIED = [
   'isBack',
   'hearsOfDuplicates',
   'confirms',
-  'hasTimedTasks',
+  'hasTimedJobs',
 ] as const;
 
 /** The part of a session that travels with its connection when it is handed over. */
 export interface SessionState {
   readonly carried: Pick<Session, (typeof CARRIED)[number]>;
   readonly missed: number;
-  readonly tasks: { taskedAt: number; lease: number; first: number; areMixed: boolean };
+  readonly jobs: { taskedAt: number; lease: number; first: number; areMixed: boolean };
   readonly credit: CreditState;
   readonly tally: TallyState;
   readonly identity: Identity | null;
@@ -115,8 +115,8 @@ const MAX_UNSENT = 64 * 1024;
 const MIN_ROOM = 16 * 1024;
 /** The most bytes written to one connection in one turn. */
 const TURN_BYTES = 256 * 1024;
-/** A delivery of more tasks than this counts as a backlog, see `touchBacklog`. */
-const FEW_TASKS = 16;
+/** A delivery of more jobs than this counts as a backlog, see `touchBacklog`. */
+const FEW_JOBS = 16;
 /** The most topics in `#valueLanes`. For further topics, all lanes are searched. */
 const MAX_VALUE_LANES = 65_536;
 /** While more bytes of answers than this are queued, the client's next requests are not read. */
@@ -154,8 +154,8 @@ export class Session implements LanesOwner, Flushable {
   flushesLater: boolean;
   /** A broadcast was queued, and no flush has emptied the lanes since. */
   hasBroadcast: boolean;
-  /** A task with a time to live was queued, and no flush has emptied the lanes since. */
-  hasTimedTasks: boolean;
+  /** A job with a time to live was queued, and no flush has emptied the lanes since. */
+  hasTimedJobs: boolean;
   /** The default lane of the agent's publishes. */
   lane: number;
   heartbeatInterval: number;
@@ -167,10 +167,10 @@ export class Session implements LanesOwner, Flushable {
   lostAt: number;
   /** The agent closed its last connection on purpose. */
   saidGoodbye: boolean;
-  /** When the agent last got a task or renewed a lease (monotonic ms), and the longest lease that it got. */
+  /** When the agent last got a job or renewed a lease (monotonic ms), and the longest lease that it got. */
   taskedAt: number;
   lease: number;
-  /** The tag of the mailbox that sent the first task, and whether other mailboxes sent tasks too. */
+  /** The tag of the mailbox that sent the first job, and whether other mailboxes sent jobs too. */
   #firstMailbox: number;
   hasMixedTasks: boolean;
   /** Messages handed to its connections since the session began. */
@@ -195,12 +195,12 @@ export class Session implements LanesOwner, Flushable {
   /** Bytes handed to this connection, and the limit for them. The agent raises the limit as it works. */
   handed: number;
   sendLimit: number;
-  /** Tasks, and replies to this address, pass the send limit. Null until the connection asks for that. */
+  /** Jobs, and replies to this address, pass the send limit. Null until the connection asks for that. */
   expedited: string | null;
-  /** Bytes counted against MAX_EXPEDITED. 0 still asks for a search, as for a new task. Null skips it. */
+  /** Bytes counted against MAX_EXPEDITED. 0 still asks for a search, as for a new job. Null skips it. */
   #expeditedBytes: number | null;
   ended: boolean;
-  /** The agent had a connection or a session before, and may still be working on tasks from it. */
+  /** The agent had a connection or a session before, and may still be working on jobs from it. */
   isBack: boolean;
   /** The mailboxes that the connection consumes from, by the client's handle. At most MAX_CONSUMED. */
   consumes: Map<number, Consumed> | null;
@@ -268,7 +268,7 @@ export class Session implements LanesOwner, Flushable {
     this.flushesSoon = false;
     this.flushesLater = false;
     this.hasBroadcast = false;
-    this.hasTimedTasks = false;
+    this.hasTimedJobs = false;
     this.lane = lane;
     this.heartbeatInterval = heartbeat;
     this.heard = exchange.now;
@@ -380,7 +380,7 @@ export class Session implements LanesOwner, Flushable {
     this.#drain(sink, now);
     if (this.lanes.empty) {
       this.hasBroadcast = false;
-      this.hasTimedTasks = false;
+      this.hasTimedJobs = false;
     }
     if (this.replays !== null && !this.#isReplaying && this.lanes.empty)
       this.#exchange.chores.start(`replay for ${this.agent.agentId}`, this.#feedReplays());
@@ -453,12 +453,12 @@ export class Session implements LanesOwner, Flushable {
     return lanes.takeUrgent(Math.min(room, answers + beyond), now);
   }
 
-  /** Moves replies and tasks ahead of the backlog. Returns the bytes that must leave for them to arrive. */
+  /** Moves replies and jobs ahead of the backlog. Returns the bytes that must leave for them to arrive. */
   #advanceExpedited(): number {
     if (this.expedited === null || this.#expeditedBytes === null) return 0;
     const { keys, isOne } = this.#exchange.searches.of(this.expedited, true);
     const sought: SoughtTopic = {
-      keys: [...keys, TASK_KEY],
+      keys: [...keys, JOB_KEY],
       isOne: (bytes, start) => bytes[start + OFFSET_TYPE] === FrameType.deliver || isOne(bytes, start),
       isWhole: true,
     };
@@ -467,7 +467,7 @@ export class Session implements LanesOwner, Flushable {
     return this.lanes.ahead.bytes;
   }
 
-  /** The agent is behind on live messages, but wants its tasks and the replies to `address` now. */
+  /** The agent is behind on live messages, but wants its jobs and the replies to `address` now. */
   expedite(address: string): void {
     this.expedited = address;
     this.#expeditedBytes ??= 0;
@@ -561,15 +561,15 @@ export class Session implements LanesOwner, Flushable {
     const size = end - start;
     if (this.lanes.bytes + size > this.#bound || !this.#hasMemory(size)) return false;
     this.lanes.append(lane, src, start, end, frames, false, 0);
-    const { tasks } = this.tally;
+    const { jobs } = this.tally;
     if (src[start + OFFSET_TYPE] === FrameType.deliver) {
       this.taskedAt = exchange.now;
       this.#expeditedBytes ??= 0;
-      for (let at = start; at < end; at += readU32(src, at + OFFSET_TOTAL)) this.tally.tasks++;
-      this.hasTimedTasks ||= hasTimedTask(src, start, end);
-      this.#noteTask(readU32(src, start + HEADER_SIZE), leaseOf(src, start + HEADER_SIZE));
+      for (let at = start; at < end; at += readU32(src, at + OFFSET_TOTAL)) this.tally.jobs++;
+      this.hasTimedJobs ||= hasTimedJob(src, start, end);
+      this.#noteJob(readU32(src, start + HEADER_SIZE), leaseOf(src, start + HEADER_SIZE));
     }
-    if (this.tally.tasks - tasks > FEW_TASKS) this.touchBacklog();
+    if (this.tally.jobs - jobs > FEW_JOBS) this.touchBacklog();
     else this.touch();
     return true;
   }
@@ -838,7 +838,7 @@ export class Session implements LanesOwner, Flushable {
     return {
       carried: Object.fromEntries(CARRIED.map((name) => [name, this[name]])) as SessionState['carried'],
       missed,
-      tasks: { taskedAt, lease, first: this.#firstMailbox, areMixed: this.hasMixedTasks },
+      jobs: { taskedAt, lease, first: this.#firstMailbox, areMixed: this.hasMixedTasks },
       credit: this.credit.state(),
       tally: this.tally.state(),
       identity: this.identity,
@@ -846,23 +846,23 @@ export class Session implements LanesOwner, Flushable {
     };
   }
 
-  /** Goes on where the old shard stopped. Messages and tasks may have come here meanwhile. */
-  takeOver(sink: Sink, { carried, missed, tasks, credit, tally }: SessionState): void {
+  /** Goes on where the old shard stopped. Messages and jobs may have come here meanwhile. */
+  takeOver(sink: Sink, { carried, missed, jobs, credit, tally }: SessionState): void {
     this.attach(sink);
-    // A task with a time to live may have reached the twin already.
-    Object.assign(this, carried, { hasTimedTasks: this.hasTimedTasks || carried.hasTimedTasks });
+    // A job with a time to live may have reached the twin already.
+    Object.assign(this, carried, { hasTimedJobs: this.hasTimedJobs || carried.hasTimedJobs });
     if (this.expedited !== null) this.expedite(this.expedited);
     this.credit.takeOver(credit);
     this.tally.takeOver(tally);
     this.missing(missed);
-    if (this.#firstMailbox === 0) this.taskedAt = tasks.taskedAt;
-    if (tasks.first !== 0) this.#noteTask(tasks.first, tasks.lease);
-    this.hasMixedTasks ||= tasks.areMixed;
+    if (this.#firstMailbox === 0) this.taskedAt = jobs.taskedAt;
+    if (jobs.first !== 0) this.#noteJob(jobs.first, jobs.lease);
+    this.hasMixedTasks ||= jobs.areMixed;
     for (const notice of this.notices ?? []) notice(sink);
     this.notices = null;
   }
 
-  #noteTask(mailbox: number, lease: number): void {
+  #noteJob(mailbox: number, lease: number): void {
     this.lease = Math.max(this.lease, lease);
     this.#firstMailbox ||= mailbox;
     this.hasMixedTasks ||= mailbox !== this.#firstMailbox;

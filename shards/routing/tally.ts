@@ -33,12 +33,12 @@ const NO_REPLY_YET = utf8(ReplyNote.unanswered);
 /** The part that moves with a session to another shard. */
 export type TallyState = Pick<
   Tally,
-  'sent' | 'tasks' | 'shed' | 'owesSince' | 'handlers' | 'warnAfter' | 'hangsOnTask'
+  'sent' | 'jobs' | 'shed' | 'owesSince' | 'handlers' | 'warnAfter' | 'hangsOnJob'
 > & { readonly owed: Int32Array | null };
 
 export class Tally {
   sent = 0;
-  tasks = 0;
+  jobs = 0;
   shed = 0;
   /** Null until the first request, because most agents never get one. */
   #owed: OwedReplies | null = null;
@@ -50,7 +50,7 @@ export class Tally {
   handlers: Handlers | null = null;
   /** From the agent's last report. `warnAfter` is 0 before the first. */
   warnAfter = 0;
-  hangsOnTask = false;
+  hangsOnJob = false;
   /** The agent has warned of a hanging handler, and the log has not named it yet. */
   hasWarned = false;
 
@@ -92,38 +92,38 @@ export class Tally {
     this.checkedAt = 0;
   }
 
-  reported({ handlers, warnAfter, hangsOnTask, isWarning }: HandlersReport, clock: number): void {
+  reported({ handlers, warnAfter, hangsOnJob, isWarning }: HandlersReport, clock: number): void {
     this.handlers = handlers;
     this.warnAfter = warnAfter;
-    this.hangsOnTask = hangsOnTask;
+    this.hangsOnJob = hangsOnJob;
     if (isWarning) this.hasWarned = true;
     else this.answered(clock);
     if (handlers.running === 0) this.hasWarned = false;
   }
 
   state(): TallyState {
-    const { sent, tasks, shed, owesSince, handlers, warnAfter, hangsOnTask } = this;
+    const { sent, jobs, shed, owesSince, handlers, warnAfter, hangsOnJob } = this;
     return {
       sent,
-      tasks,
+      jobs,
       shed,
       owesSince,
       handlers,
       warnAfter,
-      hangsOnTask,
+      hangsOnJob,
       owed: this.#owed?.state() ?? null,
     };
   }
 
   /** Adds the figures of the old shard. Messages may have come here during the handover. */
-  takeOver({ sent, tasks, shed, owesSince, handlers, warnAfter, hangsOnTask, owed }: TallyState): void {
+  takeOver({ sent, jobs, shed, owesSince, handlers, warnAfter, hangsOnJob, owed }: TallyState): void {
     this.sent += sent;
-    this.tasks += tasks;
+    this.jobs += jobs;
     this.shed += shed;
     this.owesSince = owesSince || this.owesSince;
     this.handlers = handlers;
     this.warnAfter = warnAfter;
-    this.hangsOnTask = hangsOnTask;
+    this.hangsOnJob = hangsOnJob;
     if (owed === null) return;
     this.#owed ??= new OwedReplies();
     this.#owed.addAll(owed);

@@ -124,7 +124,7 @@ describe('a handler that awaits the bus', function () {
   });
 
   for (const { name, agent, subscription } of ways.slice(0, 2))
-    it(`leaves no task behind a waiting ${name}`, async () => {
+    it(`leaves no job behind a waiting ${name}`, async () => {
       const worker = await joinOn(0, 'worker', agent);
       let done = 0;
       for (const member of [worker, helper])
@@ -174,7 +174,7 @@ describe('a handler that awaits the bus', function () {
     assert.ok(missed > 0);
   });
 
-  it('goes on after warnAfter in a task that keeps calling working()', async () => {
+  it('goes on after warnAfter in a job that keeps calling working()', async () => {
     const worker = await joinOn(0, 'worker', { maxInFlight: 1, warnAfter: 500 });
     let sent = 0;
     await worker.subscribe('links', () => {});
@@ -191,7 +191,7 @@ describe('a handler that awaits the bus', function () {
     await until('all links', () => sent === 200);
   });
 
-  it('gets live messages between an endless supply of prefetched tasks', async () => {
+  it('gets live messages between an endless supply of prefetched jobs', async () => {
     const worker = await joinOn(0, 'worker', { maxInFlight: 1 });
     const addTask = () => helper.publish('endless', LARGE, { assured: true }).catch(() => {});
     let heard = 0;

@@ -163,7 +163,7 @@ describe('shards by need', () => {
     assert.deepEqual(presence, []);
   });
 
-  it('lets requests and tasks that began on the old shard end on the new one', async () => {
+  it('lets requests and jobs that began on the old shard end on the new one', async () => {
     await start({ dataDir: tempDir('by-need') });
     const [asker, worker] = [await joinFor(1, 'asker'), await joinFor(2, 'worker')];
     const script = await JsonClient.joinAs(node.url, nameOn(3, 'script', SHARDS));

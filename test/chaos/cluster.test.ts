@@ -240,7 +240,7 @@ describe('a cluster that loses nodes', function () {
     assert.equal(disconnects, 0);
   });
 
-  it('moves the mailboxes of a retiring node with their running tasks, and refuses to retire the last node', async () => {
+  it('moves the mailboxes of a retiring node with their running jobs, and refuses to retire the last node', async () => {
     const member = await join(c.url, 'leaver');
     const got: string[] = [];
     const GROUPS = 6;

@@ -39,7 +39,7 @@ describe('an agent whose session ends in an outage', () => {
     });
   }
 
-  it('acks in drain() the tasks that it finished meanwhile, and starts no others', async () => {
+  it('acks in drain() the jobs that it finished meanwhile, and starts no others', async () => {
     const worker = await joinBehindProxy();
     const finishers: (() => void)[] = [];
     await worker.subscribe('job.*', () => new Promise<void>((finish) => finishers.push(finish)), {

@@ -94,7 +94,7 @@ function groupOn(slot: number, prefix: string): string {
     if (slots.ofName(`group:${prefix}${i}:${prefix}${i}`) === slot) return `${prefix}${i}`;
 }
 
-/** Creates a group for each shard, and passes one task through each. */
+/** Creates a group for each shard, and passes one job through each. */
 async function workInGroups(agent: Agent, prefix: string): Promise<void> {
   const done = new Set<string>();
   const groups = Array.from({ length: SHARDS }, (_, slot) => groupOn(slot, prefix));

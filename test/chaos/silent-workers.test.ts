@@ -1,4 +1,4 @@
-/** Workers that fall silent while they hold a task. Skipped without root and iproute2. */
+/** Workers that fall silent while they hold a job. Skipped without root and iproute2. */
 import assert from 'node:assert/strict';
 import { type ChildProcess, spawn } from 'node:child_process';
 import { once } from 'node:events';
@@ -13,8 +13,8 @@ const PORT = 8081;
 /** Milliseconds. An agent is declared dead after three silent intervals. */
 const HEARTBEAT = 300;
 
-describe('workers that fall silent with a task', () => suite('ws'));
-describe('workers that fall silent with a task, behind a relay of TLS', () => suite('wss'));
+describe('workers that fall silent with a job', () => suite('ws'));
+describe('workers that fall silent with a job, behind a relay of TLS', () => suite('wss'));
 
 function suite(scheme: 'ws' | 'wss'): void {
   let network: Network | null;
@@ -44,7 +44,7 @@ function suite(scheme: 'ws' | 'wss'): void {
   }
 
   /**
-   * Gives the task to a worker on another machine than the broker's, while a second worker waits. Resolves
+   * Gives the job to a worker on another machine than the broker's, while a second worker waits. Resolves
    * with both.
    */
   async function employ(crew: string, lease: number): Promise<[ChildProcess, ChildProcess]> {

@@ -27,7 +27,7 @@ describe('the simulator', function () {
     });
   }
 
-  it('sees 40 workers on four shards do 2,000 tasks, while workers, shards and a node die', async () => {
+  it('sees 40 workers on four shards do 2,000 jobs, while workers, shards and a node die', async () => {
     const { agents, actions } = draw(1, { scenario: 'crew' });
     assert.ok(agents.filter(({ work }) => work > 0).length >= 40);
     for (const fault of ['die', 'cut', 'crash', 'fall'])

@@ -135,7 +135,7 @@ describe('two teams on one bus', function () {
     });
   });
 
-  it("cannot read each other's topics, history, last values, tasks or dead letters", async () => {
+  it("cannot read each other's topics, history, last values, jobs or dead letters", async () => {
     await assertRefused(READING);
     const lead = await tokenFor('red-lead', MEMBER);
     const { id } = (await letters(operator)).find(({ topic }) => topic === 'blue.poison')!;

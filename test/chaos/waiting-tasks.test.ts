@@ -1,4 +1,4 @@
-/** Tasks and live messages compete for one slot. The SDK returns tasks that wait for a third of their lease. */
+/** Jobs and live messages compete for one slot. The SDK returns jobs that wait for a third of their lease. */
 import assert from 'node:assert/strict';
 import { setTimeout as pause } from 'node:timers/promises';
 import type { Agent } from '../../lib/client/index.js';
@@ -10,7 +10,7 @@ import { until } from '../support/until.js';
 const NUMBERS = [...Array(12).keys()];
 const OPTIONS = { group: 'crew', prefetch: 4, lease: 3000 };
 
-describe('tasks that wait for a slot', function () {
+describe('jobs that wait for a slot', function () {
   this.timeout(60_000);
   let node: RunningNode;
   let worker: Agent;
@@ -29,7 +29,7 @@ describe('tasks that wait for a slot', function () {
   const publishAll = (topic: string) =>
     Promise.all(NUMBERS.map((number) => publisher.publish(topic, `${number}`, { assured: true })));
 
-  it('keep their order behind a slow task', async () => {
+  it('keep their order behind a slow job', async () => {
     const begun: number[] = [];
     await worker.subscribe(
       'steps',
@@ -41,7 +41,7 @@ describe('tasks that wait for a slot', function () {
     assert.deepEqual(begun, NUMBERS);
   });
 
-  it('are prefetched again after the slow task', async () => {
+  it('are prefetched again after the slow job', async () => {
     const inFlight = async () =>
       JSON.parse((await fetchPage(node, '/v1/mailboxes')).body).mailboxes.find(
         ({ name }: { name: string }) => name === 'group:crew:pages',

@@ -1,5 +1,5 @@
 /**
- * A worker that takes one task and never finishes it. The arguments are the broker's URL, its name, its
+ * A worker that takes one job and never finishes it. The arguments are the broker's URL, its name, its
  * group, the lease and the heartbeat interval. It reports when it has joined and when it has begun. With
  * TLS it first resumes its session once, which leads it through another shard.
  */

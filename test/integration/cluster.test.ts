@@ -161,7 +161,7 @@ describe('a cluster', function () {
     await assert.rejects(asker.request('nobody', ''), { code: 'UNKNOWN_AGENT' });
   });
 
-  it('keeps the signatures of live messages, tasks, requests and replies between nodes', async () => {
+  it('keeps the signatures of live messages, jobs, requests and replies between nodes', async () => {
     const signer = await join(c.url, { agentId: 'signer', ...KEYS });
     const checker = await join(a.url, { agentId: 'checker', ...KEYS });
     const verdicts: boolean[] = [];

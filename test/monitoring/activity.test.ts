@@ -236,7 +236,7 @@ describe('the activity of agents on two nodes', function () {
     assert.ok(row.waitingBytes > 512 * 1024);
   });
 
-  it('releases the tasks of a stuck agent, from mailboxes on either node', async () => {
+  it('releases the jobs of a stuck agent, from mailboxes on either node', async () => {
     const stuck = await joinImpatient(there, { agentId: 'stuck' });
     const helper = await join(here.url, 'helper');
     const held: Message[] = [];
@@ -297,7 +297,7 @@ describe('the activity of agents on two nodes', function () {
     const only = await join(there.url, 'only');
     const seen: number[] = [];
     const work = async ({ signal, redelivered }: Message): Promise<void> => {
-      // The ack that follows this return must not settle the task.
+      // The ack that follows this return must not settle the job.
       if (seen.push(redelivered) === 1) await once(signal, 'abort');
     };
     await (await only.subscribe('solo', work, { group: 'crew', maxAttempts: 1 })).everywhere();
@@ -308,7 +308,7 @@ describe('the activity of agents on two nodes', function () {
     assert.deepEqual(seen, [0, 1]);
   });
 
-  it('keeps a released task whose first handler returns while its second one runs', async () => {
+  it('keeps a released job whose first handler returns while its second one runs', async () => {
     const only = await join(there.url, 'only');
     only.on('error', () => {});
     const runs: string[] = [];

@@ -357,7 +357,7 @@ describe('the figures of a cluster', () => {
     assert.equal(cluster.throughput.messagesPerSecond, nodes[1].throughput.messagesPerSecond);
   });
 
-  it('count a task once, although two nodes store it', async () => {
+  it('count a job once, although two nodes store it', async () => {
     const worker = await join(a.url, 'worker');
     worker.on('error', () => {});
     await worker.subscribe('job', (message) => assert.notEqual(message.json(), 0), { group: 'crew' });
@@ -369,7 +369,7 @@ describe('the figures of a cluster', () => {
     });
   });
 
-  it('count the backlog and the dead letters once, although two nodes store each task', async () => {
+  it('count the backlog and the dead letters once, although two nodes store each job', async () => {
     const writer = await join(a.url, 'writer');
     for (let i = 0; i < 7; i++) await writer.publish('job', i, { assured: true });
     await statsWhen(b, '1s', ({ cluster }) =>

@@ -184,7 +184,7 @@ describe('OpenTelemetry spans', () => {
     );
   });
 
-  it('keep a task in its trace when it passes to another agent', async () => {
+  it('keep a job in its trace when it passes to another agent', async () => {
     await bob.subscribe('tasks', () => new Promise(() => void bob.close()), { group: 'crew' });
     await alice.publish('tasks', '', { assured: true });
     await until('the end of the first worker', () => !bob.connected);

@@ -13,7 +13,7 @@ const LIMITED: readonly ErrorCode[] = ['LIMIT_REACHED', 'RATE_LIMITED'];
 const STABLE_AFTER = 5000;
 
 /**
- * Tasks wait only `resumeWindow` for their worker. So a worker retries at least this often (ms), for this
+ * Jobs wait only `resumeWindow` for their worker. So a worker retries at least this often (ms), for this
  * many attempts.
  */
 const HURRIED_DELAY = 500;
@@ -144,9 +144,9 @@ export class BrokerDialer {
   }
 
   /** Resolves with null once connected or stopped. Otherwise it resolves with the reason for giving up. */
-  async again(hasTasks = false): Promise<Ending | null> {
+  async again(hasJobs = false): Promise<Ending | null> {
     for (this.attempts = 1; ; this.attempts++) {
-      const isHurried = hasTasks && this.attempts <= HURRIED_ATTEMPTS;
+      const isHurried = hasJobs && this.attempts <= HURRIED_ATTEMPTS;
       await this.sleep(this.schedule.delay(isHurried ? HURRIED_DELAY : undefined));
       if (this.stopped) return null;
       const ending = await this.dial(this.schedule.url(), this.settings.connectTimeout);

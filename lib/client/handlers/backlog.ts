@@ -12,7 +12,7 @@ import type { Message } from '../message.js';
 import type { ActiveSubscription } from '../subscriptions.js';
 
 /** A message from a mailbox. */
-export interface Task {
+export interface Job {
   readonly message: AssuredMessage;
   readonly consumer: ClientConsumer;
 }
@@ -42,7 +42,7 @@ export interface Waiting {
   readonly passesHistory: boolean;
   /** The consumer of its mailbox, or null for a live message. */
   readonly consumer: ClientConsumer | null;
-  /** It is a task that goes back when no slot is free. */
+  /** It is a job that goes back when no slot is free. */
   readonly isReturnable: boolean;
   /** When its batch arrived (ms). */
   readonly since: number;
@@ -73,15 +73,15 @@ export class Backlog {
   private inOrder: number;
   /** By topic, the messages in `bulk` that a critical one must follow. */
   private readonly barriers: Map<string, number>;
-  /** How many tasks wait, and how many of them are returned when no slot is free. */
-  tasks: number;
+  /** How many jobs wait, and how many of them are returned when no slot is free. */
+  jobs: number;
   returnable: number;
-  /** The part of `bytes` that tasks take. */
-  taskBytes: number;
+  /** The part of `bytes` that jobs take. */
+  jobBytes: number;
 
   /**
    * `most` limits the bytes of waiting frames. The smallest frame has 40 bytes and needs about 130 more here.
-   * Tasks are accepted beyond the limit. Each mailbox sends at most 1 MiB, and a dropped task would fail when
+   * Jobs are accepted beyond the limit. Each mailbox sends at most 1 MiB, and a dropped job would fail when
    * its lease ends although no handler saw it.
    */
   constructor(most: number) {
@@ -98,9 +98,9 @@ export class Backlog {
     this.overtaken = 0;
     this.inOrder = 0;
     this.barriers = new Map();
-    this.tasks = 0;
+    this.jobs = 0;
     this.returnable = 0;
-    this.taskBytes = 0;
+    this.jobBytes = 0;
   }
 
   /** Returns false if there is no room. */
@@ -163,14 +163,14 @@ export class Backlog {
     return waiting;
   }
 
-  /** Removes up to `most` tasks for which `isWanted` is true, newest first. */
-  takeTasks(most: number, isWanted: (task: Waiting & Task) => boolean): Task[] {
-    const taken: Task[] = [];
+  /** Removes up to `most` jobs for which `isWanted` is true, newest first. */
+  takeJobs(most: number, isWanted: (job: Waiting & Job) => boolean): Job[] {
+    const taken: Job[] = [];
     for (const line of [this.bulk, this.urgent]) {
       const all = line.takeAll();
       const kept: Waiting[] = [];
       for (let waiting = all.pop(); waiting !== undefined; waiting = all.pop()) {
-        if (taken.length === most || !isTask(waiting) || !isWanted(waiting)) {
+        if (taken.length === most || !isJob(waiting) || !isWanted(waiting)) {
           kept.push(waiting);
           continue;
         }
@@ -184,31 +184,31 @@ export class Backlog {
     return taken;
   }
 
-  *allTasks(): Generator<Task> {
+  *allJobs(): Generator<Job> {
     for (const line of [this.ahead, this.urgent, this.bulk])
-      for (const waiting of line.values()) if (isTask(waiting)) yield waiting;
+      for (const waiting of line.values()) if (isJob(waiting)) yield waiting;
   }
 
-  /** Moves the oldest `count` tasks of the bulk lanes ahead of their live messages, unless a replay keeps the order. */
-  advanceTasks(count: number): void {
-    if (this.tasks === 0 || this.inOrder > 0) return;
+  /** Moves the oldest `count` jobs of the bulk lanes ahead of their live messages, unless a replay keeps the order. */
+  advanceJobs(count: number): void {
+    if (this.jobs === 0 || this.inOrder > 0) return;
     const all = this.bulk.takeAll();
-    const first = new Set<Waiting>(all.filter(isTask).slice(0, count));
+    const first = new Set<Waiting>(all.filter(isJob).slice(0, count));
     for (const waiting of first) this.bulk.push(waiting);
     for (const waiting of all) if (!first.has(waiting)) this.bulk.push(waiting);
   }
 
-  hasTaskOf(consumer: ClientConsumer): boolean {
-    if (this.tasks === 0) return false;
-    for (const task of this.allTasks()) if (task.consumer === consumer) return true;
+  hasJobOf(consumer: ClientConsumer): boolean {
+    if (this.jobs === 0) return false;
+    for (const job of this.allJobs()) if (job.consumer === consumer) return true;
     return false;
   }
 
   private count({ consumer, message, isReturnable }: Waiting, change: 1 | -1): void {
     this.length += change;
     if (consumer === null) return;
-    this.tasks += change;
-    this.taskBytes += change * message.frameSize;
+    this.jobs += change;
+    this.jobBytes += change * message.frameSize;
     if (isReturnable) this.returnable += change;
   }
 
@@ -283,13 +283,13 @@ export class Backlog {
     this.length = 0;
     this.bytes = 0;
     this.inOrder = 0;
-    this.tasks = 0;
+    this.jobs = 0;
     this.returnable = 0;
-    this.taskBytes = 0;
+    this.jobBytes = 0;
   }
 }
 
-function isTask(waiting: Waiting): waiting is Waiting & Task {
+function isJob(waiting: Waiting): waiting is Waiting & Job {
   return waiting.consumer !== null;
 }
 

@@ -1,7 +1,7 @@
 /**
  * Shares an agent's handler slots among its mailboxes, each of which delivers as if it were the only one.
  *
- * A task that finds no slot is returned, and its mailbox's prefetch drops to the number of its running tasks.
+ * A job that finds no slot is returned, and its mailbox's prefetch drops to the number of its running jobs.
  * When a slot frees up, that mailbox gets a turn and may deliver as much as fits. The slot is reserved for
  * its message, because other mailboxes might be quicker every time.
  */
@@ -11,7 +11,7 @@ import type { AssuredMessage } from '../mailboxes/assured-message.js';
 import type { ClientConsumer, ClientConsumers } from '../mailboxes/consumers.js';
 
 /**
- * The length of a turn (ms). A mailbox with short tasks runs several in a row, so few messages are returned.
+ * The length of a turn (ms). A mailbox with short jobs runs several in a row, so few messages are returned.
  */
 const TURN = 25;
 /** How long the broker may take to confirm a turn (ms). After that, the slot is free for others. */
@@ -74,7 +74,7 @@ export class HandlerSlots {
   }
 
   private invite(): void {
-    const free = this.dispatch.freeForTasks;
+    const free = this.dispatch.freeForJobs;
     if (free <= 0) return;
     for (const consumer of this.limited) {
       const { most, prefetch, inFlight, room, settings } = consumer;
@@ -104,14 +104,14 @@ export class HandlerSlots {
 }
 
 /**
- * How often to check whether the other tasks have ended (ms). The broker also gets this long to learn that
+ * How often to check whether the other jobs have ended (ms). The broker also gets this long to learn that
  * the suspect starts.
  */
 const ISOLATION_POLL = 50;
 
 /**
- * Runs a task alone if it is suspected of crashing its workers. A mailbox knows only its own tasks, so the
- * agent holds back those of other mailboxes. If the process then crashes, the broker knows which task caused
+ * Runs a job alone if it is suspected of crashing its workers. A mailbox knows only its own jobs, so the
+ * agent holds back those of other mailboxes. If the process then crashes, the broker knows which job caused
  * it.
  */
 export class Isolation {
@@ -119,19 +119,19 @@ export class Isolation {
   private readonly onLost: () => void;
   private suspect: AssuredMessage | null;
 
-  /** `onLost` is called when other tasks may start again, although the suspect's handler has not ended. */
+  /** `onLost` is called when other jobs may start again, although the suspect's handler has not ended. */
   constructor(consumers: ClientConsumers, onLost: () => void) {
     this.consumers = consumers;
     this.onLost = onLost;
     this.suspect = null;
   }
 
-  /** No other task may start. */
+  /** No other job may start. */
   get isOn(): boolean {
     return this.suspect?.isOwed ?? false;
   }
 
-  /** Calls `handle` once all other tasks have ended, and resolves with its result. */
+  /** Calls `handle` once all other jobs have ended, and resolves with its result. */
   async run(consumer: ClientConsumer, message: AssuredMessage, handle: () => unknown): Promise<unknown> {
     this.suspect = message;
     message.signal.addEventListener('abort', this.onLost);

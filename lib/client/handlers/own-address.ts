@@ -25,7 +25,7 @@ export class OwnAddress {
    * Handles a message from the agent's mailbox. Returns the result of the first listener, once all have
    * ended.
    */
-  handleTask(message: Message): unknown {
+  handleJob(message: Message): unknown {
     const listeners = this.events.take('message');
     if (listeners.length === 1) return listeners[0].listener(message);
     return Promise.all(listeners.map(async ({ listener }) => listener(message))).then(([first]) => first);

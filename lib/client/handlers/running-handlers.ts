@@ -176,7 +176,7 @@ export class RunningHandlers {
   }
 
   /** Whether a mailbox waits for a handler that hangs. */
-  get hangsOnTask(): boolean {
+  get hangsOnJob(): boolean {
     const now = Math.ceil(performance.now());
     return this.all.some(
       (run) =>

@@ -189,7 +189,7 @@ export class AssuredMessage extends Message {
     this.acks.renew(this.mailbox, this.offset);
   }
 
-  /** Internal: tells the broker that the handler starts with no other task running. */
+  /** Internal: tells the broker that the handler starts with no other job running. */
   beginAlone(): void {
     if (!this.isOutdated) this.acks.renew(this.mailbox, NO_OFFSET);
   }

@@ -92,7 +92,7 @@ export class ClientConsumer {
         : capabilityAddress(settings.capability);
   }
 
-  /** Serves a new subscription to the same mailbox. The agent keeps the running tasks of the old one. */
+  /** Serves a new subscription to the same mailbox. The agent keeps the running jobs of the old one. */
   rejoin(settings: ConsumeSettings, handler: Handler | null, most: number): void {
     this.settings = settings;
     this.handler = handler;
@@ -106,13 +106,13 @@ export class ClientConsumer {
     this.inFlight.acked.widen(settings.prefetch);
   }
 
-  /** Whether a new task may wait for a slot. While the mailbox pauses, it would overtake the returned tasks. */
+  /** Whether a new job may wait for a slot. While the mailbox pauses, it would overtake the returned jobs. */
   get takesWaiting(): boolean {
     return this.settings.mayWait && (this.prefetch === this.most || this.prefetch > this.inFlight.owed);
   }
 
   /**
-   * The prefetch to ask for. After a long outage the mailbox has taken its tasks back, and they can be acked only
+   * The prefetch to ask for. After a long outage the mailbox has taken its jobs back, and they can be acked only
    * when they come again. So a leaving consumer keeps room for them.
    */
   get wantedPrefetch(): number {
@@ -125,7 +125,7 @@ export class ClientConsumer {
   }
 
   /**
-   * How many more tasks the subscription's `maxInFlight` allows. A handler still counts after its ack or its
+   * How many more jobs the subscription's `maxInFlight` allows. A handler still counts after its ack or its
    * lease.
    */
   get room(): number {
@@ -198,7 +198,7 @@ export class ClientConsumers {
     return consumer;
   }
 
-  /** Stops starting new tasks. Running handlers may still ack theirs. */
+  /** Stops starting new jobs. Running handlers may still ack theirs. */
   remove(consumer: ClientConsumer): void {
     if (consumer.isAtRest) this.end(consumer);
     else if (this.all.has(consumer)) {
@@ -281,7 +281,7 @@ export class ClientConsumers {
     return this.byMailbox.get(message.mailbox) ?? null;
   }
 
-  /** Started tasks that the broker waits for, over all mailboxes. */
+  /** Started jobs that the broker waits for, over all mailboxes. */
   get owed(): number {
     return [...this.all].reduce((sum, { inFlight }) => sum + inFlight.owed, 0);
   }

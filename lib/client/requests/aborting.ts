@@ -16,19 +16,19 @@ export function abortedBy({ reason }: AbortSignal): FlowbusError {
   return new FlowbusError('ABORTED', 'The request was aborted by its signal.', { cause: reason });
 }
 
-/** Calls `task` when the signal fires. Returns a function that ends the wait. */
-export function onAbort(signal: AbortSignal, task: () => void): () => void {
-  const tasks = waiting.get(signal) ?? new Set();
-  waiting.set(signal, tasks);
-  if (tasks.size === 0) signal.addEventListener('abort', runTasks);
-  tasks.add(task);
+/** Calls `callback` when the signal fires. Returns a function that ends the wait. */
+export function onAbort(signal: AbortSignal, callback: () => void): () => void {
+  const callbacks = waiting.get(signal) ?? new Set();
+  waiting.set(signal, callbacks);
+  if (callbacks.size === 0) signal.addEventListener('abort', runCallbacks);
+  callbacks.add(callback);
   return () => {
-    if (tasks.delete(task) && tasks.size === 0) signal.removeEventListener('abort', runTasks);
+    if (callbacks.delete(callback) && callbacks.size === 0) signal.removeEventListener('abort', runCallbacks);
   };
 }
 
-function runTasks(this: AbortSignal): void {
-  for (const task of waiting.get(this) ?? []) task();
+function runCallbacks(this: AbortSignal): void {
+  for (const callback of waiting.get(this) ?? []) callback();
 }
 
 /** Settles like `work`, or rejects with ABORTED when the signal fires first. */

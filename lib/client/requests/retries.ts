@@ -2,7 +2,7 @@
  * Sends a request again when its agent is away or has left. The option `retry` asks for that.
  *
  * After a broker has restarted, its agents come back within seconds of each other. A request to a straggler would
- * fail at once, and its task would soon be a dead letter. So for that time every request waits for an absent agent.
+ * fail at once, and its job would soon be a dead letter. So for that time every request waits for an absent agent.
  * That is safe, because no handler has started it.
  */
 import { type ErrorCode, FlowbusError } from '../../errors.js';

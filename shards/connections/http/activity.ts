@@ -17,7 +17,7 @@ export async function activityPage(
   const tasksOf = async (agents: string[] | null) =>
     expectAnswer(await queries.all({ op: 'tasks', agents }), 'tasks').page;
 
-  // Only a mailbox knows who sits on its tasks, and the shards need that to rank their agents.
+  // Only a mailbox knows who sits on its jobs, and the shards need that to rank their agents.
   const late = await tasksOf(null);
   const overdue = [...new Set(late.tasks.map(({ agentId }) => agentId))];
   const { page } = expectAnswer(await queries.all({ op: 'activity', search, limit, overdue }), 'activity');

@@ -73,7 +73,7 @@ describe('endings and time limits on four shards', () => {
   });
 
   for (const when of ['before', 'after']) {
-    it(`drain() acks a task that ended without a connection, ${when} the call`, async () => {
+    it(`drain() acks a job that ended without a connection, ${when} the call`, async () => {
       const [worker, heir] = [await joinAt(proxy.url), await join(node.url)];
       const finish: (() => void)[] = [];
       await worker.subscribe(when, () => new Promise<void>((resolve) => finish.push(resolve)), {
@@ -120,7 +120,7 @@ describe('endings and time limits on four shards', () => {
     });
   }
 
-  it('tasks reach an agent that is listed as draining, because it needs its own again after a reconnect', async () => {
+  it('jobs reach an agent that is listed as draining, because it needs its own again after a reconnect', async () => {
     const worker = await joinAt(node.url, { capabilities: ['listed'] });
     let got = 0;
     await worker.subscribe('listed', () => got++, { group: 'g' });
@@ -173,7 +173,7 @@ describe('endings and time limits on four shards', () => {
     });
   }
 
-  it('a task does not start after it has expired in the network, and becomes a dead letter', async () => {
+  it('a job does not start after it has expired in the network, and becomes a dead letter', async () => {
     const worker = await joinAt(proxy.url);
     const publisher = await join(node.url);
     const done: string[] = [];
@@ -200,17 +200,17 @@ describe('endings and time limits on four shards', () => {
     return { worker, open: open! };
   }
 
-  for (const kind of ['task', 'last value'])
+  for (const kind of ['job', 'last value'])
     it(`a ${kind} is not handled after it has spent its ttl at the broker and in the agent`, async () => {
       const TTL = 1500;
       const topic = `spent.${kind.replace(' ', '-')}`;
       const { worker, open } = await occupied(`busy.${topic}`);
-      const isTask = kind === 'task';
-      const options = isTask ? { group: 'g', prefetch: 2 } : {};
+      const isJob = kind === 'job';
+      const options = isJob ? { group: 'g', prefetch: 2 } : {};
       const publisher = await join(node.url);
-      if (isTask) await publisher.subscribe(`${topic}.*`, () => {}, { group: 'g', prefetch: 0 });
+      if (isJob) await publisher.subscribe(`${topic}.*`, () => {}, { group: 'g', prefetch: 0 });
       const publish = (level: string, ttl?: number) =>
-        publisher.publish(`${topic}.${level}`, level, { ttl, assured: isTask, retain: !isTask });
+        publisher.publish(`${topic}.${level}`, level, { ttl, assured: isJob, retain: !isJob });
       await Promise.all([publish('late', TTL), publish('plain')]);
       await roundTrip(publisher);
       // Each of the two waits is shorter than the time to live.
@@ -223,7 +223,7 @@ describe('endings and time limits on four shards', () => {
       assert.deepEqual(got, ['plain']);
     });
 
-  it('drain() finishes a task that began before the agent left its group and joined it again', async () => {
+  it('drain() finishes a job that began before the agent left its group and joined it again', async () => {
     const [worker, other] = await Promise.all([join(node.url), join(node.url)]);
     const runs: string[] = [];
     let finish = (): void => {};
@@ -263,7 +263,7 @@ describe('endings and time limits on four shards', () => {
     await until('the second task', () => got.includes('2'));
   });
 
-  it('drain() lets a task finish the stream that it has subscribed to', async () => {
+  it('drain() lets a job finish the stream that it has subscribed to', async () => {
     const worker = await join(node.url);
     const writer = await join(node.url);
     let isSubscribed = false;
@@ -278,14 +278,14 @@ describe('endings and time limits on four shards', () => {
     await drained;
   });
 
-  it('drain() ends the older subscriptions of an agent that is behind, and a stream when its task has ended', async () => {
+  it('drain() ends the older subscriptions of an agent that is behind, and a stream when its job has ended', async () => {
     const worker = await join(node.url);
     const writer = await join(node.url);
     const isHeard = async (topic: string) => (await writer.route(topic)).agents.length > 0;
     let isOver = false;
     const linger = () => until('the end of the test', () => isOver);
     await worker.subscribe('torrent', linger, { maxInFlight: 1 });
-    // The handler of the stream outlasts the task. It began later than the stream, so it must not keep it.
+    // The handler of the stream outlasts the job. It began later than the stream, so it must not keep it.
     const follow = () =>
       new Promise((done) =>
         worker.subscribe('saga', (end) => {
@@ -306,7 +306,7 @@ describe('endings and time limits on four shards', () => {
     await drained;
   });
 
-  it('drain() lets a task finish a stream that comes faster than it is read', async () => {
+  it('drain() lets a job finish a stream that comes faster than it is read', async () => {
     const worker = await join(node.url);
     const writer = await join(node.url);
     let isWritten = false;
@@ -336,7 +336,7 @@ describe('endings and time limits on four shards', () => {
     ['keeps growing', 'deluge', 0],
     ['has reached the broker', 'flood', 40],
   ] as const)
-    it(`drain() ends a subscription that is newer than a task, if its backlog ${backlog}`, async () => {
+    it(`drain() ends a subscription that is newer than a job, if its backlog ${backlog}`, async () => {
       const worker = await join(node.url, { maxBuffered: 1024 * 1024 });
       const writer = await join(node.url);
       let hasBegun = false;

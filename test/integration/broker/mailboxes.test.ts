@@ -359,7 +359,7 @@ describe('mailboxes', () => {
       [1, 0],
       [1, 1],
     ])
-      it(`redelivers no running task when a shard is killed: home ${home}, agent 0, killed ${killed}`, async () => {
+      it(`redelivers no running job when a shard is killed: home ${home}, agent 0, killed ${killed}`, async () => {
         const begun: string[] = [];
         const finish: (() => void)[] = [];
         const handler = (message: Message) => {

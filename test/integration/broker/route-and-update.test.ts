@@ -307,7 +307,7 @@ describe('a broker with four shards', function () {
       await assert.rejects(asker.request(worker.agentId, 'x'), { code: 'FORBIDDEN_TOPIC' });
     });
 
-    it('lets an agent finish its task of a dropped capability, and gives new tasks to others', async () => {
+    it('lets an agent finish its job of a dropped capability, and gives new jobs to others', async () => {
       const [first, second, boss] = await Promise.all([on(0, 'first'), on(1, 'second'), on(2, 'boss')]);
       const errors: unknown[] = [];
       first.on('error', (error) => errors.push(error));
@@ -351,7 +351,7 @@ describe('a broker with four shards', function () {
     });
 
     for (const when of ['before', 'during']) {
-      it(`lets an agent finish its task if it drops the capability ${when} a reconnect`, async () => {
+      it(`lets an agent finish its job if it drops the capability ${when} a reconnect`, async () => {
         const target = { capability: `dig-${when}` };
         const agent = await joinWith(proxy, `digger-${when}`, undefined, {
           capabilities: [target.capability],

@@ -9,14 +9,14 @@ import { closeAgents, join, nameOn, startBroker } from './node.js';
 const SHARDS = 4;
 const SLOTS = [0, 1, 2, 3];
 
-describe('tasks on four shards', () => {
+describe('jobs on four shards', () => {
   let dataDir: string;
   let node: RunningNode;
-  /** Tasks in the order in which their handlers began. */
+  /** Jobs in the order in which their handlers began. */
   let begun: { by: string; task: string; message: Message }[];
-  /** Ends the handlers of tasks. */
+  /** Ends the handlers of jobs. */
   let finish: Map<string, () => void>;
-  /** Most tasks that one agent had at a time. */
+  /** Most jobs that one agent had at a time. */
   let most: number;
 
   before(async () => {
@@ -55,7 +55,7 @@ describe('tasks on four shards', () => {
     finish.get(task)!();
   }
 
-  it('go to an agent that is free, though all have several skills and do one task at a time', async () => {
+  it('go to an agent that is free, though all have several skills and do one job at a time', async () => {
     const capabilities = ['ts', 'py', 'go'];
     const agents: Agent[] = [];
     for (const slot of SLOTS) {

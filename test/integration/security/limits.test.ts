@@ -73,7 +73,7 @@ describe('limits of agents and types', () => {
       const tasks: Message[] = [];
       await agent.subscribe('task', (task) => void tasks.push(task), { group: 'busy', prefetch: 1 });
       await Promise.all(range(5).map((n) => boss.publish('task', { n }, { assured: true })));
-      // With a prefetch of 1, each task needs the ack of the one before.
+      // With a prefetch of 1, each job needs the ack of the one before.
       await until('all tasks', () => tasks.length === 5);
       assert.ok(arrivals.numbers.length < 4000);
     });

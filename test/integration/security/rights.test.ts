@@ -358,7 +358,7 @@ describe('rights', () => {
       );
     });
 
-    it('hold for a task from a mailbox', async () => {
+    it('hold for a job from a mailbox', async () => {
       const asker = await json('asker', { publish: ['ask.task'] });
       const worker = await joinWith(node, 'worker', { subscribe: ['ask.task'], groups: ['answerers'] });
       await worker.subscribe('ask.task', (message) => void message.reply('done'), { group: 'answerers' });

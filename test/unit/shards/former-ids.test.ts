@@ -76,7 +76,7 @@ describe('the topic ids of former shards', () => {
     return exchange.idOf(exchange.topic(topic)!)!.id;
   }
 
-  /** Gives out an id for each of many tasks, and returns the last one. */
+  /** Gives out an id for each of many jobs, and returns the last one. */
   function idsOn(slot: number, prefix: string): [id: number, topic: string] {
     for (let i = 1; i < TOPICS; i++) idOn(slot, `${prefix}.${i}`);
     return [idOn(slot, `${prefix}.last`), `${prefix}.last`];

@@ -184,14 +184,14 @@ describe('an agent that is handed over', () => {
     );
   });
 
-  it('still gets expedited tasks beyond its send limit', async () => {
+  it('still gets expedited jobs beyond its send limit', async () => {
     const { a, mover } = await begin();
     const { topic } = await groupOn('a', mover);
     mover.session.setSendLimit(0);
     mover.session.expedite('_reply.a.1.x');
     await move(mover);
-    await assured(open(a, 2, 'publisher'), topic, 'task');
-    assert.deepEqual(mover.texts, ['task']);
+    await assured(open(a, 2, 'publisher'), topic, 'job');
+    assert.deepEqual(mover.texts, ['job']);
   });
 
   describe('with a backlog beyond its send limit', () => {
@@ -290,11 +290,11 @@ describe('an agent that is handed over', () => {
     const { mover } = await begin();
     const counts = {
       sent: 1,
-      tasks: 2,
+      jobs: 2,
       shed: 3,
       owesSince: 6,
       handlers: { running: 1, longest: 8000, topic: 'job', queued: 0 },
-      hangsOnTask: true,
+      hangsOnJob: true,
       warnAfter: 7000,
     };
     Object.assign(mover.session.tally, counts);

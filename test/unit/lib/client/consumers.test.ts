@@ -221,7 +221,7 @@ describe('an agent that consumes from a mailbox', () => {
     assert.deepEqual(left(), [9, 9]);
   });
 
-  it('acks finished tasks before it closes, and starts none that it could not ack', async () => {
+  it('acks finished jobs before it closes, and starts none that it could not ack', async () => {
     await connect({ agentId: 'me' });
     const got: string[] = [];
     await agent.subscribe('a.*', (message) => got.push(message.text()), { group: 'g' });
@@ -244,7 +244,7 @@ describe('an agent that consumes from a mailbox', () => {
     assert.deepEqual(prefetches, [2, 7]);
   });
 
-  it('accepts no new tasks while it drains', async () => {
+  it('accepts no new jobs while it drains', async () => {
     await connect({ agentId: 'me' });
     let finish: (() => void) | null = null;
     const handler = () => new Promise<void>((resolve) => (finish = resolve));
@@ -376,7 +376,7 @@ describe('an agent that consumes from a mailbox', () => {
     assert.equal(told().length, 2);
   });
 
-  it('does not restart a running task after a reconnect, and acks it on the new connection', async () => {
+  it('does not restart a running job after a reconnect, and acks it on the new connection', async () => {
     await connect({ agentId: 'me', reconnect: { minDelay: 1, maxDelay: 1 } });
     const begun: string[] = [];
     const finish = new Map<string, (error?: Error) => void>();
@@ -468,14 +468,14 @@ describe('an agent that consumes from a mailbox', () => {
       await until('the handler', () => runs === 1);
     });
 
-    it('runs a task once if its late ack crosses the redelivery after a lease', async () => {
+    it('runs a job once if its late ack crosses the redelivery after a lease', async () => {
       broker.last.recall(9, 1, 1);
       await answers(1);
       deliver(2);
       assert.deepEqual([(await answers(2)).length, runs], [2, 1]);
     });
 
-    it('acks no released task, and runs it again even after it has failed elsewhere', async () => {
+    it('acks no released job, and runs it again even after it has failed elsewhere', async () => {
       broker.last.recall(9, ALL_OFFSETS, 1);
       await until('the answer', () => broker.last.of(FrameType.ack).length > 0);
       assert.deepEqual(told(), []);
@@ -503,7 +503,7 @@ describe('an agent that consumes from a mailbox', () => {
     assert.deepEqual(begun, ['m1', 'm2', 'm3']);
   });
 
-  it('does not restart a running task when a replica takes over and resets the attempts', async () => {
+  it('does not restart a running job when a replica takes over and resets the attempts', async () => {
     await connect({ agentId: 'me' });
     let begun = 0;
     await agent.subscribe('a.*', () => new Promise(() => begun++), { group: 'g' });
@@ -522,7 +522,7 @@ describe('an agent that consumes from a mailbox', () => {
     await until('it once more', () => begun === 2);
   });
 
-  it('runs a waiting task once when it is redelivered after a shard was lost', async () => {
+  it('runs a waiting job once when it is redelivered after a shard was lost', async () => {
     await connect({ agentId: 'me', maxInFlight: 2 });
     const begun: string[] = [];
     const finish: (() => void)[] = [];
@@ -549,7 +549,7 @@ describe('an agent that consumes from a mailbox', () => {
     assert.deepEqual(begun, ['a', 'b', 'waits']);
   });
 
-  it('runs a different message that reuses the offset of a running task', async () => {
+  it('runs a different message that reuses the offset of a running job', async () => {
     await connect({ agentId: 'me', reconnect: { minDelay: 1, maxDelay: 1 } });
     const begun: string[] = [];
     await agent.subscribe('a.*', (message) => new Promise(() => begun.push(message.text())), { group: 'g' });
@@ -701,7 +701,7 @@ describe('an agent that consumes from a mailbox', () => {
     assert.deepEqual(said(), [0, 5, 0]);
   });
 
-  it('after unsubscribe, starts no new task and leaves once its handlers have ended', async () => {
+  it('after unsubscribe, starts no new job and leaves once its handlers have ended', async () => {
     await connect({ agentId: 'me' });
     const got: string[] = [];
     let finish = () => {};
@@ -751,7 +751,7 @@ describe('an agent that consumes from a mailbox', () => {
     );
   });
 
-  it('keeps waiting tasks when it resubscribes before its handler has ended', async () => {
+  it('keeps waiting jobs when it resubscribes before its handler has ended', async () => {
     await connect({ agentId: 'me', maxInFlight: 1 });
     const got: string[] = [];
     let finish: (() => void) | undefined;

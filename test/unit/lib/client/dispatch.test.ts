@@ -132,7 +132,7 @@ describe('Dispatch', () => {
     deliver(33, 16 * 1024 - 260);
     // Until there is no room for one more.
     deliver(80, 100);
-    // The SDK returns a task that has waited for a third of its lease.
+    // The SDK returns a job that has waited for a third of its lease.
     broker.last.lease = 600_000;
     broker.last.mailbox('a.b', 'assured', 1);
     await settle();

@@ -1,5 +1,5 @@
 /**
- * Tasks of several mailboxes share the handler slots of their agent. A task that finds no slot is returned.
+ * Jobs of several mailboxes share the handler slots of their agent. A job that finds no slot is returned.
  */
 import assert from 'node:assert/strict';
 import { mock } from 'node:test';
@@ -81,7 +81,7 @@ describe('An agent with several mailboxes', () => {
     await until(what, () => heard().includes(what));
   }
 
-  it('starts no more tasks than it has slots, and pauses a mailbox that found none', async () => {
+  it('starts no more jobs than it has slots, and pauses a mailbox that found none', async () => {
     await start({ maxInFlight: 1 });
     give(TS, 1);
     give(PY, 1);
@@ -155,7 +155,7 @@ describe('An agent with several mailboxes', () => {
     assert.ok(!broker.last.controls.some(({ type }) => type === FrameType.nack));
   });
 
-  it('begins no task whose lease ended while the process was blocked', async () => {
+  it('begins no job whose lease ended while the process was blocked', async () => {
     await start({ maxInFlight: 2 });
     Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, LEASE);
     give(TS, 1, 2);
@@ -164,7 +164,7 @@ describe('An agent with several mailboxes', () => {
     assert.deepEqual(texts(), [`${TS}:2`]);
   });
 
-  it('lets as many tasks wait as prefetch says', async () => {
+  it('lets as many jobs wait as prefetch says', async () => {
     await start({ maxInFlight: 1 }, { prefetch: 3 });
     give(TS, 1, 2, 3);
     await settle();
@@ -173,7 +173,7 @@ describe('An agent with several mailboxes', () => {
     await until('the next', () => begun.length === 2);
   });
 
-  it('returns a task that was on its way when the older ones went back', async () => {
+  it('returns a job that was on its way when the older ones went back', async () => {
     await start({ maxInFlight: 1 }, { prefetch: 3 });
     give(TS, 1, 2);
     await hears(`${TS}:2 back`);
@@ -183,7 +183,7 @@ describe('An agent with several mailboxes', () => {
     assert.deepEqual(texts(), [`${TS}:1`]);
   });
 
-  it('returns its newest waiting tasks on a recall, and says when it has finished', async () => {
+  it('returns its newest waiting jobs on a recall, and says when it has finished', async () => {
     await start({ maxInFlight: 1 }, { prefetch: 5 });
     give(TS, 1, 2, 3, 4);
     broker.last.recall(TS, NO_OFFSET, 2);
@@ -194,7 +194,7 @@ describe('An agent with several mailboxes', () => {
     assert.deepEqual(heard().slice(5), [`${TS}:2 back`, `${TS}:${NO_OFFSET} back`]);
   });
 
-  it('never both starts and returns a task that arrived twice', async () => {
+  it('never both starts and returns a job that arrived twice', async () => {
     await start({ maxInFlight: 1 }, { prefetch: 5 });
     const clock = mock.method(Date, 'now', () => 1e12).mock;
     give(TS, 1, 2, 3);
@@ -214,7 +214,7 @@ describe('An agent with several mailboxes', () => {
     assert.deepEqual(texts(), [`${TS}:1`, `${TS}:2`]);
   });
 
-  it('drops a waiting task that was taken away, and aborts the signal of a running one', async () => {
+  it('drops a waiting job that was taken away, and aborts the signal of a running one', async () => {
     await start({ maxInFlight: 1 }, { prefetch: 5 });
     give(TS, 1, 2, 3);
     const { signal } = begun[0];
@@ -227,7 +227,7 @@ describe('An agent with several mailboxes', () => {
     assert.deepEqual(texts(), [`${TS}:1`, `${TS}:3`]);
   });
 
-  it('reports no error for a handler that stops because it lost its task', async () => {
+  it('reports no error for a handler that stops because it lost its job', async () => {
     await start({});
     const errors: string[] = [];
     agent.on('error', ({ message }) => errors.push(message));
@@ -255,7 +255,7 @@ describe('An agent with several mailboxes', () => {
     );
   });
 
-  it('renews the leases of waiting tasks while handlers finish, and otherwise returns the tasks', async () => {
+  it('renews the leases of waiting jobs while handlers finish, and otherwise returns the jobs', async () => {
     await start({ maxInFlight: 1 }, { prefetch: 5 });
     give(TS, 1, 2, 3);
     // The lease is a second.

@@ -214,7 +214,7 @@ describe('the lifecycle of an agent', () => {
       assert.deepEqual(gaps, [{ missed: 1, reason: 'shed' }]);
     });
 
-    it('bounds the tasks of a group, also when the handler acks early', async () => {
+    it('bounds the jobs of a group, also when the handler acks early', async () => {
       await start();
       await agent.subscribe('a', (message) => message.ack().then(() => slow(message)), {
         group: 'g',
@@ -228,7 +228,7 @@ describe('the lifecycle of an agent', () => {
       assert.deepEqual(begun, ['1']);
     });
 
-    it('counts no hanging task of an earlier subscription to the group', async () => {
+    it('counts no hanging job of an earlier subscription to the group', async () => {
       await start();
       const options = { group: 'g', maxInFlight: 1 };
       const first = await agent.subscribe('a', slow, options);
@@ -267,7 +267,7 @@ describe('the lifecycle of an agent', () => {
       });
     }
 
-    it('do not include a task that calls working() without a connection', async () => {
+    it('do not include a job that calls working() without a connection', async () => {
       await start({ warnAfter: 60_000 });
       let task: Message;
       const take = (message: Message): Promise<void> => {
@@ -278,12 +278,12 @@ describe('the lifecycle of an agent', () => {
       broker.last.mailbox('a', '1', 1);
       await until('the task', () => begun.length === 1);
       const { runs } = Reflect.get(agent, 'session').dispatch;
-      assert.equal(runs.hangsOnTask, false);
+      assert.equal(runs.hangsOnJob, false);
       broker.last.end();
       await until('the loss', () => Reflect.get(task, 'isOutdated'));
       skipped = 100_000;
       task!.working();
-      assert.equal(runs.hangsOnTask, false);
+      assert.equal(runs.hangsOnJob, false);
     });
 
     it('are named on the console, or by the event warning', async () => {

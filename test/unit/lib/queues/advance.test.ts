@@ -3,7 +3,7 @@ import fc from 'fast-check';
 import type { SoughtTopic } from '../../../../lib/queues/advance.js';
 import { ChunkPool, HEADROOM } from '../../../../lib/queues/chunks.js';
 import { Lanes } from '../../../../lib/queues/lanes.js';
-import { TASK_KEY, topicKey } from '../../../../lib/queues/topic-filter.js';
+import { JOB_KEY, topicKey } from '../../../../lib/queues/topic-filter.js';
 import { BatchReader, Step } from '../../../../lib/wire/batch.js';
 import {
   Encoding,
@@ -87,13 +87,13 @@ class Line {
     this.#copies.release();
   }
 
-  /** Queues a deliver frame. `passes`: the tasks of its lane then move ahead. */
+  /** Queues a deliver frame. `passes`: the jobs of its lane then move ahead. */
   putTask(lane: number, passes: boolean): void {
     const number = this.sent.push({ topic: 'task', lane, isValue: false, place: 0 }) - 1;
     const frame = controlFrame(FrameType.deliver, number, Encoding.bytes);
     this.#lanes.append(lane, frame, 0, frame.length, 0, false, 0);
     if (!passes) return;
-    this.#lanes.advance(lane, { keys: [TASK_KEY], isOne: () => true, isWhole: true }, this.#isPlaced);
+    this.#lanes.advance(lane, { keys: [JOB_KEY], isOne: () => true, isWhole: true }, this.#isPlaced);
     const { bytes, end } = this.#lanes.ahead.tail!;
     assert.deepEqual([...bytes.subarray(end - frame.length, end)], [...frame]);
   }
@@ -177,7 +177,7 @@ describe('last values that move ahead of a later value in another lane', () => {
   const task = fc.record({ lane: fc.nat(LANE_COUNT - 1), passes: fc.boolean() });
   const take = fc.record({ budget: fc.integer({ min: 50, max: 20_000 }) });
 
-  it('take earlier messages of their topic along, and keep all history offsets beside tasks that pass', () => {
+  it('take earlier messages of their topic along, and keep all history offsets beside jobs that pass', () => {
     fc.assert(
       fc.property(
         fc.boolean(),

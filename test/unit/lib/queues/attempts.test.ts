@@ -205,7 +205,7 @@ describe('Mailbox, with messages that fail', () => {
       );
     });
 
-    it('blames a message for crashes beside other mailboxes’ tasks only after it ran alone', () => {
+    it('blames a message for crashes beside other mailboxes’ jobs only after it ran alone', () => {
       const rig = new Rig({ poisonAfter: 2 });
       const entry = rig.put();
       const crash = (name: string, hasBegunAlone: boolean): void => {

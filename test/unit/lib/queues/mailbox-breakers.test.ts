@@ -65,7 +65,7 @@ describe('Mailbox, with circuit breakers', () => {
     ['longer', 100],
     ['shorter', 0.1],
   ] as const)
-    it(`judges a running task by its own lease after the mailbox got a ${what} one`, () => {
+    it(`judges a running job by its own lease after the mailbox got a ${what} one`, () => {
       const rig = new Rig({ breaker: { ...POLICY.breaker, failures: 1 } });
       const consumer = rig.consumer(2, true);
       for (let i = 0; i < 2; i++) rig.put();

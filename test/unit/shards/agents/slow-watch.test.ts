@@ -70,7 +70,7 @@ describe('SlowWatch', () => {
         {
           handlers: { running: 1, longest: 30_000, topic: 't', queued: 0 },
           warnAfter: 30_000,
-          hangsOnTask: false,
+          hangsOnJob: false,
           isWarning: true,
         },
         0,

@@ -48,7 +48,7 @@ describe('the slow agents of a cluster', () => {
     assert.equal(asked, 0);
   });
 
-  it('cannot have their tasks listed or released by a node of the first release', async () => {
+  it('cannot have their jobs listed or released by a node of the first release', async () => {
     linked('b').setAbilities(Ability.topicHolds);
     const { queries } = cluster.named('a').shards[1];
     const tasks = queries.one('b', { op: 'tasks', agents: null });

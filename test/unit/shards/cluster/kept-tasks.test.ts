@@ -19,7 +19,7 @@ import {
 const PATTERN = 'edit.*';
 const OPTIONS = { prefetch: 1 };
 
-describe('tasks in flight', () => {
+describe('jobs in flight', () => {
   eachWithCluster();
 
   /** Starts two nodes with four shards each. The mailbox lives on shard `home` of `a`. */

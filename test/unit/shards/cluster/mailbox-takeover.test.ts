@@ -46,7 +46,7 @@ describe('mailboxes whose copy takes over', () => {
   });
 
   for (const isHolderGone of [false, true])
-    it(`give the tasks of a stopped node to ${isHolderGone ? 'others if their consumer is gone' : 'their consumer'}`, async () => {
+    it(`give the jobs of a stopped node to ${isHolderGone ? 'others if their consumer is gone' : 'their consumer'}`, async () => {
       const { nodes, consumer, publisher, topic } = await replicated();
       const pattern = topic.replace(/x$/, '*');
       const ids = Array.from({ length: 200 }, (_, i) => `${i}`);
@@ -315,7 +315,7 @@ describe('mailboxes whose copy takes over', () => {
     await cluster.run();
     cluster.link('a', 'b');
     await runUntil(() => copiesOf(b, name).length === 1);
-    // The mailbox on `a` is full, and one task of `b` is still running.
+    // The mailbox on `a` is full, and one job of `b` is still running.
     assert.deepEqual([held(a), held(b)], [3, 2]);
     cluster.cut('a', 'b');
     b.gateway.onNode('a', 'dead');

@@ -59,7 +59,7 @@ describe('mailboxes that move to another node', () => {
     assert.deepEqual(repeated, []);
   });
 
-  /** What Ann does with her task after the merge, and which tasks start afterwards. */
+  /** What Ann does with her job after the merge, and which jobs start afterwards. */
   const endings: Record<string, [end: (ann: Agent, tag: number) => unknown, starts: string[]]> = {
     acks: [(ann, tag) => ack(ann, tag, ann.sink.got[0].offset), ['second']],
     nacks: [
@@ -73,7 +73,7 @@ describe('mailboxes that move to another node', () => {
   };
   for (const [what, [end, starts]] of Object.entries(endings))
     for (const where of ['the losing node', 'a third node'])
-      it(`leave a task and its key with a worker on ${where} when they merge, until it ${what}`, async () => {
+      it(`leave a job and its key with a worker on ${where} when they merge, until it ${what}`, async () => {
         const [a, b] = [
           await cluster.add('a', 4, settingsOf('a')),
           await cluster.add('b', 4, settingsOf('b')),

@@ -225,7 +225,7 @@ describe('a retirement', () => {
   });
 });
 
-describe('a task that runs while its node retires', () => {
+describe('a job that runs while its node retires', () => {
   eachWithCluster();
   let time: OwnTime;
   beforeEach(() => {
@@ -233,7 +233,7 @@ describe('a task that runs while its node retires', () => {
   });
   afterEach(() => time.end());
 
-  /** Ann runs the first task of a key, and Bob is idle. Their mailbox lives on the retiring node `b`. */
+  /** Ann runs the first job of a key, and Bob is idle. Their mailbox lives on the retiring node `b`. */
   async function retireUnderAnn(nodes: Node[], confirms: boolean) {
     const [a, b] = nodes;
     const [ann, bob] = [open(b, 1, 'ann'), open(a, 2, 'bob')];

@@ -6,13 +6,13 @@ import { aloneShard, FakeClient } from '../fake-client.js';
 import { publish } from '../wires.js';
 
 describe('BinaryConnection', () => {
-  it('marks live messages with their arrival, although a task with a time to live waits too', async () => {
+  it('marks live messages with their arrival, although a job with a time to live waits too', async () => {
     const { shard, context } = aloneShard();
     const client = await FakeClient.join(context, 'worker', ['t']);
     const marks: (number | undefined)[] = [];
     Object.assign(client.connection, { transit: { mark: (since?: number) => marks.push(since) } });
     const session = shard.sessions.locate('worker') as Session;
-    session.hasTimedTasks = true;
+    session.hasTimedJobs = true;
     const { now } = shard.exchange;
     publish(shard, session, 't', 2, 1, 60_000);
     assert.deepEqual(marks, [now]);

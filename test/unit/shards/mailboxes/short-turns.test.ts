@@ -164,7 +164,7 @@ describe('shards with many mailboxes or messages', () => {
     await answered(joined);
   });
 
-  it('write a few tasks at once, and many behind the new messages of other sessions', async () => {
+  it('write a few jobs at once, and many behind the new messages of other sessions', async () => {
     const { session } = open(0, 'c');
     await groupOn(0, 0, session, { prefetch: 100 });
     const queues = (['soon', 'later'] as const).map(

@@ -82,13 +82,13 @@ describe('the tally of a session', () => {
   it('takes open requests and a hanging handler along to another shard', () => {
     const [old, next] = [new Tally(), new Tally()];
     const handlers = { running: 1, longest: 31_000, topic: 'job', queued: 0 };
-    old.reported({ handlers, warnAfter: 30_000, hangsOnTask: true, isWarning: true }, 0);
+    old.reported({ handlers, warnAfter: 30_000, hangsOnJob: true, isWarning: true }, 0);
     for (const id of ['a', 'b']) ask(old, id, 1000, 5000);
     ask(next, 'c', 2000, 5000);
     next.takeOver(structuredClone(old.state()));
     reply(next, 'a');
     assert.deepEqual([next.unanswered(3000), next.unanswered(6500)], [2, 1]);
-    assert.deepEqual([next.handlers, next.hangsOnTask], [handlers, true]);
+    assert.deepEqual([next.handlers, next.hangsOnJob], [handlers, true]);
   });
 
   it('forgets requests without a time to live a minute after the last one', () => {
