@@ -48,6 +48,8 @@ import {
   type SubscribeOptions,
   type Subscription,
 } from './subscriptions.js';
+import type { TaskList, TaskListOptions, TaskOptions } from './tasks/asker.js';
+import type { Task } from './tasks/task.js';
 import { trace } from './tracing.js';
 import type { OpenTransport } from './transport.js';
 
@@ -311,6 +313,33 @@ export class Agent {
     if (options.retry === undefined && !retries.expectsStragglers)
       return this.requestOnce(target, payload, options, timeout);
     return retries.run((...request) => this.requestOnce(target, ...request), payload, options, timeout);
+  }
+
+  /**
+   * Gives a task to an agent, or to any worker of `{ capability }`. Resolves when the broker has stored it. The
+   * same `id` finds the same task again.
+   *
+   * Rejects with BAD_OPTION, NO_MAILBOX, MAILBOX_FULL, JOURNAL_FULL, NO_JOURNAL, FORBIDDEN_TOPIC,
+   * PAYLOAD_TOO_LARGE or BROKER_TOO_OLD. It rejects with TIMEOUT after a minute without a connection or without
+   * the mailbox. The task may then exist, so ask again with the same `id`.
+   *
+   * @example
+   * const task = await agent.task({ capability: 'review' }, { change: 17 }, { id: 'review-17' });
+   * console.log((await task.result()).json());
+   */
+  task(to: string | CapabilityTarget, payload: Payload, options?: TaskOptions): Promise<Task> {
+    return this.session.asker.ask(to, payload, options);
+  }
+
+  /**
+   * Lists one page of the tasks that this agentId has asked for, on all nodes. Rejects with MAILBOX_UNAVAILABLE if
+   * a shard or a node does not answer, unless you pass `partial`.
+   *
+   * @example
+   * for (const task of (await agent.tasks({ state: 'asking' })).tasks) await task.answer('yes');
+   */
+  tasks(options?: TaskListOptions): Promise<TaskList> {
+    return this.session.asker.list(options);
   }
 
   /**

@@ -211,6 +211,13 @@ export class BrokerConnection implements TransportReader, ReceiveWindowOwner {
     this.transport.send(controlFrame(type, ref, encoding, payload, flags), null);
   }
 
+  /** Sends control frames that lie back to back. */
+  sendBatch(batch: Uint8Array): void {
+    if (!this.isLive) return;
+    this.sent = true;
+    this.transport.send(batch, null);
+  }
+
   /** A control frame has arrived. `ref` names the frame that it answers, or is 0. */
   heard(ref: number): void {
     if (ref === 0 || ref !== this.asked) return;

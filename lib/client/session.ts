@@ -58,6 +58,9 @@ import { Pace } from './sending/pace.js';
 import type { Rewriter } from './sending/requeue.js';
 import type { Keyring } from './signing/keyring.js';
 import { Subscriptions } from './subscriptions.js';
+import { Asker } from './tasks/asker.js';
+import { Bodies } from './tasks/bodies.js';
+import { TaskLine } from './tasks/task-line.js';
 import type { OpenTransport } from './transport.js';
 
 /**
@@ -103,6 +106,8 @@ export class ClientSession implements CallSender {
   readonly retries: Retries;
   readonly abandoned = new AbandonedRequests((asker) => this.directory.standingOf(asker, true));
   private readonly cancels = new Cancels((notice) => this.sendCancel(notice));
+  readonly taskLine = new TaskLine(() => this.calls.nextRef());
+  readonly asker: Asker;
   readonly losses: Losses;
   readonly renewal: Renewal;
   /** Rejects when the agent ends. */
@@ -159,6 +164,8 @@ export class ClientSession implements CallSender {
       () => this.dispatch.withheld > 0 && !this.isExpediting,
     );
     this.retries = new Retries(settings.maxBuffered, () => this.isConnected);
+    const bodies = new Bodies(settings.agentId, keyring, (topic, value) => this.onLossyJson(topic, value));
+    this.asker = new Asker(this.taskLine, bodies, settings.lane, (error) => this.onRefused(error));
     this.losses = new Losses(this.events);
     this.onEnded = () => {};
     this.ended = new Promise((_, reject) => {
@@ -332,6 +339,7 @@ export class ClientSession implements CallSender {
     this.outbox.detach();
     this.inbox.stop();
     this.renewal.stop();
+    this.taskLine.disconnected();
     this.pace.heard(false);
     this.onGone?.();
     if (this.closed !== null) return;
@@ -539,6 +547,7 @@ export class ClientSession implements CallSender {
       welcome.window,
       this.rewriter(null, oldAddress, fresh),
     );
+    this.taskLine.connected(connection, welcome.maxPayload);
     this.attempt?.resolve();
     if (session === null) {
       this.inbox.markHeard();
@@ -686,6 +695,7 @@ export class ClientSession implements CallSender {
     this.outbox.abandon(error);
     this.requests.failAll(error);
     this.calls.end(error);
+    this.taskLine.end(error);
     this.dialer.stop();
     this.subscriptions.stop(error);
     this.watch.stop();

@@ -80,7 +80,7 @@ export function trace(agent: Agent, api: OpenTelemetryApi): void {
     Object.assign(agent, { [name]: (...args: never[]) => wrapper(call, ...args) });
   };
 
-  for (const name of ['publish', 'send', 'sendTo', 'request'] as const)
+  for (const name of ['publish', 'send', 'sendTo', 'request', 'task'] as const)
     wrap(name, (call, target: unknown, payload: unknown, options?: SendOptions) => {
       // A message with a traceparent has its span already. That includes the calls that `sendTo` makes.
       if (options !== undefined && (!isObject(options) || options.traceparent !== undefined))

@@ -5,6 +5,7 @@
 import { EXTENSION_PREFIX, Extension, endOfExtension, findExtension } from './extensions.js';
 import { Flag, OFFSET_LANE, OFFSET_PAYLOAD_SIZE, readU32 } from './frame.js';
 import { writePrefix } from './outgoing-extensions.js';
+import type { Body, StepKind } from './task.js';
 import { utf8 } from './text.js';
 
 /** The size of an Ed25519 signature in bytes. */
@@ -15,6 +16,7 @@ export const SIGNED_FLAGS = Flag.signed | Flag.extensions;
 
 /** Keeps a signature that the same key made for another purpose from passing as that of a message. */
 const LABEL = utf8('flowbus-message-v1');
+const STEP_LABEL = utf8('flowbus-step-v1');
 const NONE = new Uint8Array(0);
 
 /** Returns the Ed25519 signature of `data`. */
@@ -45,7 +47,21 @@ export function isSignedBy(frame: Uint8Array, from: string, topic: string, keys:
  */
 function signedBytes(frame: Uint8Array, from: string, topic: string): Uint8Array {
   const fields = [LABEL, utf8(from), utf8(topic), extensionOf(frame, Extension.correlation)];
-  const payload = frame.subarray(payloadStart(frame));
+  // The upper bits of the lane byte hold the encoding.
+  return joined(fields, frame[OFFSET_LANE] >>> 3, frame.subarray(payloadStart(frame)));
+}
+
+/** An ask is signed like a message on the topic of its mailbox, because the worker gets it as one. */
+export function signedBytesOfAsk(from: string, topic: string, { encoding, data }: Body): Uint8Array {
+  return joined([LABEL, utf8(from), utf8(topic), NONE], encoding, data);
+}
+
+/** The address and the kind are signed, so that a step cannot pass as a result, or as a step of another task. */
+export function signedBytesOfStep(from: string, address: string, kind: StepKind, body: Body): Uint8Array {
+  return joined([STEP_LABEL, utf8(from), utf8(address), utf8(kind)], body.encoding, body.data);
+}
+
+function joined(fields: readonly Uint8Array[], encoding: number, payload: Uint8Array): Uint8Array {
   const data = new Uint8Array(fields.reduce((size, field) => size + 1 + field.length, 1 + payload.length));
   let at = 0;
   for (const field of fields) {
@@ -53,8 +69,7 @@ function signedBytes(frame: Uint8Array, from: string, topic: string): Uint8Array
     data.set(field, at + 1);
     at += 1 + field.length;
   }
-  // The upper bits of the lane byte hold the encoding.
-  data[at] = frame[OFFSET_LANE] >>> 3;
+  data[at] = encoding;
   data.set(payload, at + 1);
   return data;
 }

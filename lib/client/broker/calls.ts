@@ -280,8 +280,8 @@ export class Calls {
     return call;
   }
 
-  /** References run from 1 to 2^32 - 1, skipping any that are still in use. */
-  private nextRef(): number {
+  /** References run from 1 to 2^32 - 1, skipping any that are still in use. The calls of tasks draw from them too. */
+  nextRef(): number {
     do this.lastRef = this.lastRef === 0xffffffff ? 1 : this.lastRef + 1;
     while (this.pending.has(this.lastRef));
     return this.lastRef;

@@ -10,6 +10,7 @@ import { Ability, readAbilities } from '../../wire/flow.js';
 import { copyOf, Encoding, FrameType, readU32, readU64 } from '../../wire/frame.js';
 import { readReplaying } from '../../wire/past.js';
 import { readStored } from '../../wire/stored.js';
+import { readTaskAnswer } from '../../wire/task-frames.js';
 import { readUtf8 } from '../../wire/text.js';
 import type { BrokerConnection } from '../connection.js';
 import type { Emitter } from '../events.js';
@@ -95,6 +96,9 @@ export function readControl(
       return;
     case FrameType.report:
       session.calls.settle(frame.sequence, reportFrom(jsonFields('report', bytes, payloadStart, end)));
+      return;
+    case FrameType.task:
+      session.taskLine.settle(frame.sequence, readTaskAnswer(bytes, payloadStart, end));
       return;
     case FrameType.changed:
       session.directory.changed(changedFrom(jsonFields('changed', bytes, payloadStart, end)));
@@ -187,7 +191,7 @@ function readError(
     session.events.error(thrown);
     return;
   }
-  if (ref !== 0 && session.calls.fail(ref, thrown)) return;
+  if (ref !== 0 && (session.taskLine.fail(ref, thrown) || session.calls.fail(ref, thrown))) return;
   if (error.correlation !== null && session.requests.refused(error.correlation, thrown)) return;
   // The 'disconnect' event reports fatal errors.
   if (error.fatal) return;

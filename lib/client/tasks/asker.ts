@@ -1,0 +1,192 @@
+/** Asks for tasks, and lists those that the agent has asked for. */
+import { FlowbusError } from '../../errors.js';
+import { Fields } from '../../wire/fields.js';
+import type { Priority } from '../../wire/frame.js';
+import { checkRetry, type Retry } from '../../wire/retry.js';
+import { TASK_STATES, type TaskState } from '../../wire/task.js';
+import { askCallFrom, listCallFrom, taskFilterFrom } from '../../wire/task-frames.js';
+import { toHex } from '../../wire/text.js';
+import { badOption, checkAgentId, checkCallOptions, laneOf } from '../checks.js';
+import { checkCapability } from '../mailbox-options.js';
+import type { Payload } from '../payload.js';
+import type { CapabilityTarget } from '../requests/directory.js';
+import type { Bodies } from './bodies.js';
+import { type OnQuestion, type Task, type TaskParts, type TaskScope, taskOf } from './task.js';
+
+export interface TaskOptions {
+  /** Names the task, 1 to 128 bytes. The same asker, target and id find the same task. Default: a random id. */
+  id?: string | undefined;
+  /** Tasks with the same key run one at a time, in the order of their calls. 1 to 255 bytes. */
+  key?: string | undefined;
+  /** Default: the `priority` given to `connect()`. */
+  priority?: Priority | undefined;
+  /** No worker gets the task for this long, 0 to 604,800,000 ms. */
+  delay?: number | undefined;
+  /** The task fails unless it has ended by then: a `Date`, or milliseconds from now. At most 30 days. */
+  deadline?: number | Date | undefined;
+  /** Names the conversation that the task belongs to, 1 to 128 bytes. */
+  conversation?: string | undefined;
+  /** Your own headers: at most 64, with names of 1 to 255 bytes. */
+  headers?: Readonly<Record<string, string>> | undefined;
+  /** W3C trace context, 55 bytes. */
+  traceparent?: string | undefined;
+  /** Runs the task again when its handler throws. True takes the mailbox's settings. Default: a throw fails it. */
+  retry?: boolean | Retry | undefined;
+  /** Called once for each open question. If it throws, the task is cancelled. */
+  onQuestion?: OnQuestion | undefined;
+  /** Lets the task wait for the first worker, where it would reject with NO_MAILBOX. */
+  waitForWorker?: boolean | undefined;
+}
+
+/** All given fields must match. */
+export interface TaskListOptions {
+  state?: TaskState | readonly TaskState[] | undefined;
+  id?: string | undefined;
+  to?: string | CapabilityTarget | undefined;
+  worker?: string | undefined;
+  conversation?: string | undefined;
+  /** The size of a page, 1 to 100. Default 100. */
+  limit?: number | undefined;
+  /** The `cursor` of the previous page. */
+  cursor?: string | null | undefined;
+  /** Accepts a page that lacks the tasks of silent shards or nodes, where it would reject. */
+  partial?: boolean | undefined;
+}
+
+export interface TaskList {
+  /** Newest first. */
+  readonly tasks: readonly Task[];
+  /** Null on the last page. */
+  readonly cursor: string | null;
+  /** The tasks of all pages by state, as if no `state` was given. */
+  readonly counts: Readonly<Record<TaskState, number>>;
+  /** With `partial`: the shards and nodes that did not answer. */
+  readonly missing: readonly string[];
+}
+
+const TASK_OPTIONS: readonly (keyof TaskOptions)[] = [
+  'id',
+  'key',
+  'priority',
+  'delay',
+  'deadline',
+  'conversation',
+  'headers',
+  'traceparent',
+  'retry',
+  'onQuestion',
+  'waitForWorker',
+];
+const LIST_OPTIONS: readonly (keyof TaskListOptions)[] = [
+  'state',
+  'id',
+  'to',
+  'worker',
+  'conversation',
+  'limit',
+  'cursor',
+  'partial',
+];
+
+/** How long an ask may fail (ms). A restart of the broker and the takeover of a mailbox take less. */
+const ASK_PATIENCE = 60_000;
+
+export class Asker implements TaskParts {
+  readonly line: TaskParts['line'];
+  readonly bodies: Bodies;
+  readonly report: TaskParts['report'];
+  readonly #lane: number;
+  #prefix: string | undefined;
+  #names = 0;
+
+  /** `lane` is that of a task without `priority`. */
+  constructor(line: TaskParts['line'], bodies: Bodies, lane: number, report: TaskParts['report']) {
+    this.line = line;
+    this.bodies = bodies;
+    this.report = report;
+    this.#lane = lane;
+  }
+
+  newName(): string {
+    this.#prefix ??= toHex(crypto.getRandomValues(new Uint8Array(8)));
+    return `${this.#prefix}-${++this.#names}`;
+  }
+
+  /** `Agent.task()`. With a `scope` it asks for a subtask, and does not give up before the scope's signal fires. */
+  async ask(
+    target: string | CapabilityTarget,
+    payload: Payload,
+    options: TaskOptions = {},
+    scope: TaskScope = {},
+  ): Promise<Task> {
+    checkCallOptions(options, TASK_OPTIONS);
+    const { id = this.newName(), priority, onQuestion } = options;
+    if (onQuestion !== undefined && typeof onQuestion !== 'function')
+      throw badOption('onQuestion', onQuestion, 'a function');
+    const to = mailboxOf(target);
+    const { parent, signal } = scope;
+    const lane = priority === undefined ? this.#lane : laneOf(priority);
+    const given = {
+      ...options,
+      to,
+      id,
+      lane,
+      parent,
+      deadline: deadlineOf(options),
+      retry: retryOf(options),
+    };
+    const call = askCallFrom(new Fields(given, 'BAD_OPTION', 'options'), this.bodies.ofAsk(to, payload));
+    try {
+      const { task } = await this.line.call(call, signal ? { signal } : { patience: ASK_PATIENCE });
+      return taskOf(task, this, scope, onQuestion);
+    } catch (error) {
+      if (!(error instanceof FlowbusError) || error.code !== 'TIMEOUT') throw error;
+      const message = `The task ${id} was not confirmed within ${ASK_PATIENCE} ms, but it may exist. Ask again with the same id. ${error.message}`;
+      throw new FlowbusError('TIMEOUT', message, { cause: error.cause });
+    }
+  }
+
+  /** `Agent.tasks()`. */
+  async list(options: TaskListOptions = {}): Promise<TaskList> {
+    checkCallOptions(options, LIST_OPTIONS);
+    const to = options.to === undefined ? undefined : mailboxOf(options.to);
+    const fields = new Fields({ ...options, to, states: statesOf(options) }, 'BAD_OPTION', 'options');
+    const isPartial = fields.boolean('partial', false);
+    const page = await this.line.list({ ...listCallFrom(fields), filter: taskFilterFrom(fields) });
+    if (page.missing.length > 0 && !isPartial)
+      throw new FlowbusError(
+        'MAILBOX_UNAVAILABLE',
+        `The list may lack tasks, because ${page.missing.join(', ')} did not answer. Ask again, or pass partial: true.`,
+      );
+    return { ...page, tasks: page.tasks.map((record) => taskOf(record, this, {})) };
+  }
+}
+
+function mailboxOf(target: unknown): string {
+  if (typeof target === 'string') return `agent:${checkAgentId('The receiver', target)}`;
+  if (typeof target === 'object' && target !== null && 'capability' in target)
+    return `capability:${checkCapability(target.capability)}`;
+  throw badOption('The receiver', target, 'an agentId or { capability: string }');
+}
+
+/** A date in the past leaves the least time. So an asker that restarts after the deadline still finds its task. */
+function deadlineOf({ deadline, delay = 0 }: TaskOptions): number | undefined {
+  if (!(deadline instanceof Date)) return deadline;
+  if (Number.isNaN(deadline.getTime())) throw badOption('deadline', 'Invalid Date', 'a valid date');
+  const left = deadline.getTime() - Date.now();
+  return left > 0 ? left : delay + 1;
+}
+
+function retryOf({ retry }: TaskOptions): Retry | undefined {
+  if (retry === undefined || retry === false) return undefined;
+  if (retry === true) return {};
+  checkRetry(retry);
+  return retry;
+}
+
+function statesOf({ state }: TaskListOptions): readonly TaskState[] | undefined {
+  if (state === undefined) return undefined;
+  const states = [state].flat();
+  if (states.length > 0 && states.every((one) => TASK_STATES.includes(one))) return states;
+  throw badOption('state', state, `one or several of ${TASK_STATES.join(', ')}`);
+}

@@ -1,0 +1,125 @@
+/** Turns payloads into the bodies of asks and steps, and back. Signs and verifies them with the agent's keys. */
+import { describe, FlowbusError } from '../../errors.js';
+import { SIGNATURE_SIZE, signedBytesOfAsk, signedBytesOfStep } from '../../wire/signature.js';
+import { type Body, type Step, type StepKind, topicOfTarget } from '../../wire/task.js';
+import { fromHex, toHex } from '../../wire/text.js';
+import { encodePayload, type Payload } from '../payload.js';
+import type { Keyring } from '../signing/keyring.js';
+
+const ENCODINGS = ['bytes', 'text', 'json', 'avro'] as const;
+const decoder = new TextDecoder('utf-8', { ignoreBOM: true });
+
+/** A result, a question, an answer or a note. It reads like a message. */
+export class TaskContent {
+  /** The number of its step. */
+  readonly n: number;
+  readonly kind: StepKind;
+  /** The agent that made it, which the broker guarantees. It is `flowbus` for the bus itself. */
+  readonly from: string;
+  /** When the broker took it, in milliseconds since the Unix epoch. */
+  readonly at: number;
+  /** The attempt that it belongs to. 0 before the first. */
+  readonly attempt: number;
+  readonly encoding: (typeof ENCODINGS)[number];
+  readonly payload: Uint8Array;
+  readonly #verify: () => boolean;
+  #verdict: boolean | undefined;
+
+  /** Internal. */
+  constructor(step: Step, verify: () => boolean) {
+    this.n = step.n;
+    this.kind = step.kind;
+    this.from = step.from;
+    this.at = step.at;
+    this.attempt = step.attempt;
+    this.encoding = ENCODINGS[step.encoding];
+    this.payload = step.data;
+    this.#verify = verify;
+  }
+
+  /**
+   * True if one of the agent's `trustedKeys` signed the sender, task, kind, encoding and payload. The first read
+   * checks the signature, so read it before you change the bytes of `payload`.
+   */
+  get verified(): boolean {
+    this.#verdict ??= this.#verify();
+    return this.#verdict;
+  }
+
+  /** Decodes the payload as UTF-8. Malformed bytes become U+FFFD. */
+  text(): string {
+    return decoder.decode(this.payload);
+  }
+
+  /** Parses the payload as JSON. Throws BAD_JSON. */
+  json<T = unknown>(): T {
+    try {
+      return JSON.parse(this.text()) as T;
+    } catch (cause) {
+      const what = `The payload of step ${this.n} (${this.kind}) from ${this.from}`;
+      throw new FlowbusError('BAD_JSON', `${what} is not JSON: ${describe(cause)}`, { cause });
+    }
+  }
+}
+
+/** A step in `for await`. It differs from a `TaskContent` in that `text` is a string. */
+export interface TaskStep extends Omit<TaskContent, 'text'> {
+  /** The payload, decoded as UTF-8. */
+  readonly text: string;
+}
+
+export function asStep(content: TaskContent): TaskStep {
+  return {
+    ...content,
+    text: content.text(),
+    json: () => content.json(),
+    get verified() {
+      return content.verified;
+    },
+  };
+}
+
+export class Bodies {
+  readonly #agentId: string;
+  readonly #keyring: Keyring;
+  readonly #onLossyJson: (topic: string, value: string) => void;
+
+  constructor(agentId: string, keyring: Keyring, onLossyJson: (topic: string, value: string) => void) {
+    this.#agentId = agentId;
+    this.#keyring = keyring;
+    this.#onLossyJson = onLossyJson;
+  }
+
+  /** The body of an ask for the mailbox `to`. It is a copy. Throws BAD_OPTION. */
+  ofAsk(to: string, payload: Payload): Body {
+    const body = this.#encode(to, payload);
+    return this.#signed(body, () => signedBytesOfAsk(this.#agentId, topicOfTarget(to), body));
+  }
+
+  /** The body of a step of the task with this address. It is a copy. Throws BAD_OPTION. */
+  ofStep(address: string, kind: StepKind, payload: Payload): Body {
+    const body = this.#encode(address.slice(address.indexOf('@') + 1), payload);
+    return this.#signed(body, () => signedBytesOfStep(this.#agentId, address, kind, body));
+  }
+
+  /** What a step of the task with this address says. */
+  read(address: string, step: Step): TaskContent {
+    return new TaskContent(step, () => {
+      const signature = fromHex(step.signature ?? '');
+      if (signature?.length !== SIGNATURE_SIZE) return false;
+      const data = signedBytesOfStep(step.from, address, step.kind, step);
+      return this.#keyring.trustedFor(step.from).some((verify) => verify(data, signature));
+    });
+  }
+
+  #encode(to: string, payload: Payload): Body {
+    const { bytes, encoding, lossyValue } = encodePayload(payload);
+    if (lossyValue !== null) this.#onLossyJson(topicOfTarget(to), lossyValue);
+    return { encoding, data: bytes };
+  }
+
+  #signed(body: Body, signedBytes: () => Uint8Array): Body {
+    const { sign } = this.#keyring;
+    return sign === null ? body : { ...body, signature: toHex(sign(signedBytes())) };
+  }
+}

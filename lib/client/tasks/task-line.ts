@@ -1,0 +1,355 @@
+/**
+ * Carries the calls of tasks to the broker, for askers and workers alike. Every call is safe to repeat, so the line
+ * repeats it until it has an answer. Answers are control frames, which arrive however busy the handlers are.
+ */
+import { type ErrorCode, FlowbusError } from '../../errors.js';
+import { Fifo } from '../../queues/fifo.js';
+import { Ability } from '../../wire/flow.js';
+import type { ListCall, TaskAnswer, TaskCall, TaskPage } from '../../wire/task.js';
+import { taskCallFrame } from '../../wire/task-frames.js';
+import { onAbort } from '../requests/aborting.js';
+import { leftOf } from '../requests/deferred.js';
+
+/** The bounds of what is in flight: for asks, and again for the other calls that the broker answers at once. */
+const MAX_IN_FLIGHT = 256;
+const MAX_BYTES_IN_FLIGHT = 1024 * 1024;
+/** The bound of the reads that wait at the broker. */
+const MAX_POLLS = 1024;
+/** Only this many of them wait long. The others wait SHORT_WAIT (ms), so that any number of followers take turns. */
+const LONG_POLLS = 768;
+const SHORT_WAIT = 250;
+/** No ask is taken while this many calls are open. */
+const MAX_OPEN = 262_144;
+
+/** The pause before a repeat doubles from the first to the second (ms). Half of it is random. */
+const FIRST_PAUSE = 25;
+const LONGEST_PAUSE = 2000;
+/** Time limits count ticks of this length (ms). A process that was blocked misses ticks, so no limit ends early. */
+const TICK = 1000;
+/** A call goes again if its answer is this late (ms). */
+const ANSWER_LIMIT = 15_000;
+
+/** After these errors a call keeps its place in flight while it pauses. That slows down the calls behind it. */
+const TOO_FAST: readonly ErrorCode[] = ['RATE_LIMITED', 'LIMIT_REACHED', 'OVERLOADED'];
+const REPEATED: readonly ErrorCode[] = [...TOO_FAST, 'MAILBOX_UNAVAILABLE', 'TIMEOUT', 'DISCONNECTED'];
+
+export interface CallOptions {
+  /** Gives the call up. It rejects with ABORTED, and may still be carried out. */
+  signal?: AbortSignal | undefined;
+  /**
+   * The call rejects with TIMEOUT once it has failed, or lacked a connection, for this long (ms). Waiting for its
+   * turn or for the agent's rate does not count. Default: no limit.
+   */
+  patience?: number | undefined;
+}
+
+/** What the line needs of a connection. */
+export interface TaskLink {
+  whenKnown(then: (abilities: number) => void): void;
+  sendBatch(batch: Uint8Array): void;
+}
+
+/** Calls that share bounds. Asks, polls and all other calls have a window each, so that none starves another. */
+class Window {
+  readonly waiting = new Fifo<Open>();
+  count = 0;
+  bytes = 0;
+  readonly maxCount: number;
+
+  constructor(maxCount: number) {
+    this.maxCount = maxCount;
+  }
+
+  get canSend(): boolean {
+    return this.waiting.length > 0 && this.count < this.maxCount && this.bytes < MAX_BYTES_IN_FLIGHT;
+  }
+}
+
+interface Open {
+  readonly call: TaskCall | ListCall;
+  readonly window: Window;
+  readonly order: string | null;
+  readonly began: number;
+  readonly resolve: (answer: TaskAnswer | TaskPage) => void;
+  readonly reject: (error: FlowbusError) => void;
+  /** The next call of the same `order`. */
+  next: Open | null;
+  /** Its bytes, while it has a place in its window. */
+  size: number;
+  /** The milliseconds that are left of its patience, and of the wait for its answer. */
+  patience: number;
+  answerIn: number;
+  failures: number;
+  lastError: FlowbusError | null;
+  pause: ReturnType<typeof setTimeout> | undefined;
+  stopListening: (() => void) | undefined;
+}
+
+export class TaskLine {
+  readonly #nextRef: () => number;
+  readonly #asks = new Window(MAX_IN_FLIGHT);
+  readonly #polls = new Window(MAX_POLLS);
+  readonly #others = new Window(MAX_IN_FLIGHT);
+  /** The calls whose callers still wait. */
+  readonly #open = new Set<Open>();
+  /** By reference. A call that was given up stays here until its answer, because the broker still counts it. */
+  readonly #sent = new Map<number, Open>();
+  readonly #lastOfOrder = new Map<string, Open>();
+  #link: TaskLink | null = null;
+  #maxPayload = 0;
+  #isFlushDue = false;
+  #ticker: ReturnType<typeof setInterval> | undefined;
+  #ended: FlowbusError | null = null;
+
+  /** `nextRef` gives a reference that no other call of the agent has. */
+  constructor(nextRef: () => number) {
+    this.#nextRef = nextRef;
+  }
+
+  /** Whether an ask or a step waits for its answer. */
+  get isWriting(): boolean {
+    for (const { call } of this.#open) if (call.call === 'ask' || call.call === 'step') return true;
+    return false;
+  }
+
+  /**
+   * Rejects with BROKER_TOO_OLD, PAYLOAD_TOO_LARGE, an error of the broker that a repeat would not mend, or the
+   * error that has ended the agent. A read may come back without steps before its `wait` is over.
+   */
+  call(call: TaskCall, options: CallOptions = {}): Promise<TaskAnswer> {
+    return this.#begin(call, options) as Promise<TaskAnswer>;
+  }
+
+  list(call: ListCall, options: CallOptions = {}): Promise<TaskPage> {
+    return this.#begin(call, options) as Promise<TaskPage>;
+  }
+
+  connected(link: TaskLink, maxPayload: number): void {
+    this.#link = link;
+    this.#maxPayload = maxPayload;
+    this.#flushSoon();
+  }
+
+  disconnected(): void {
+    this.#link = null;
+    for (const open of this.#sent.values()) this.#repeat(open);
+    this.#sent.clear();
+  }
+
+  settle(ref: number, answer: TaskAnswer | TaskPage): void {
+    const open = this.#take(ref);
+    if (open === undefined) return;
+    open.resolve(answer);
+    this.#finish(open);
+  }
+
+  /** Returns false if the reference is none of this line's. */
+  fail(ref: number, error: FlowbusError): boolean {
+    const open = this.#take(ref);
+    if (open === undefined) return false;
+    if (REPEATED.includes(error.code) && this.#open.has(open)) {
+      open.lastError = error;
+      if (!TOO_FAST.includes(error.code)) this.#vacate(open);
+      const pause = Math.min(FIRST_PAUSE * 2 ** open.failures++, LONGEST_PAUSE) * (0.5 + Math.random() / 2);
+      open.pause = setTimeout(() => this.#repeat(open), pause);
+    } else {
+      open.reject(error);
+      this.#finish(open);
+    }
+    return true;
+  }
+
+  /** Rejects all open and future calls. */
+  end(error: FlowbusError): void {
+    this.#ended = error;
+    this.#link = null;
+    for (const open of this.#open) this.#giveUp(open, error);
+    clearInterval(this.#ticker);
+  }
+
+  #begin(call: TaskCall | ListCall, { signal, patience }: CallOptions): Promise<TaskAnswer | TaskPage> {
+    return new Promise((resolve, reject) => {
+      if (this.#ended !== null) throw new FlowbusError(this.#ended.code, this.#ended.message);
+      if (signal?.aborted) throw abortedBy(signal);
+      if (call.call === 'ask' && this.#open.size >= MAX_OPEN)
+        throw new FlowbusError('LIMIT_REACHED', `${MAX_OPEN} calls about tasks are open. Await some first.`);
+      const isPoll = call.call === 'read' && (call.wait ?? 0) > 0;
+      const open: Open = {
+        call,
+        window: call.call === 'ask' ? this.#asks : isPoll ? this.#polls : this.#others,
+        order: orderOf(call),
+        began: performance.now(),
+        resolve,
+        reject,
+        next: null,
+        size: 0,
+        patience: patience ?? Number.POSITIVE_INFINITY,
+        answerIn: 0,
+        failures: 0,
+        lastError: null,
+        pause: undefined,
+        stopListening: signal && onAbort(signal, () => this.#giveUp(open, abortedBy(signal))),
+      };
+      this.#open.add(open);
+      this.#ticker ??= setInterval(() => this.#tick(), TICK);
+      const before = open.order === null ? undefined : this.#lastOfOrder.get(open.order);
+      if (open.order !== null) this.#lastOfOrder.set(open.order, open);
+      if (before === undefined) this.#enqueue(open);
+      else before.next = open;
+    });
+  }
+
+  #enqueue(open: Open): void {
+    open.window.waiting.push(open);
+    this.#flushSoon();
+  }
+
+  #repeat(open: Open): void {
+    open.pause = undefined;
+    this.#vacate(open);
+    this.#enqueue(open);
+  }
+
+  #take(ref: number): Open | undefined {
+    const open = this.#sent.get(ref);
+    this.#sent.delete(ref);
+    return open;
+  }
+
+  #vacate(open: Open): void {
+    if (open.size === 0) return;
+    open.window.count--;
+    open.window.bytes -= open.size;
+    open.size = 0;
+    this.#flushSoon();
+  }
+
+  /** The call leaves the line, and the next of its order may go. */
+  #finish(open: Open): void {
+    this.#open.delete(open);
+    open.stopListening?.();
+    this.#vacate(open);
+    if (open.next !== null) this.#enqueue(open.next);
+    else if (open.order !== null) this.#lastOfOrder.delete(open.order);
+  }
+
+  /** A call that waits or is in flight leaves the line later, when its turn or its answer comes. */
+  #giveUp(open: Open, error: FlowbusError): void {
+    this.#open.delete(open);
+    open.stopListening?.();
+    open.reject(error);
+    if (open.pause === undefined) return;
+    clearTimeout(open.pause);
+    this.#repeat(open);
+  }
+
+  /** The calls of one turn leave in one batch. */
+  #flushSoon(): void {
+    if (this.#isFlushDue) return;
+    this.#isFlushDue = true;
+    queueMicrotask(() => {
+      this.#isFlushDue = false;
+      const link = this.#link;
+      const windows = [this.#others, this.#asks, this.#polls];
+      if (!windows.some((window) => window.canSend)) return;
+      link?.whenKnown((abilities) => {
+        if (link === this.#link) this.#flush(link, windows, abilities);
+      });
+    });
+  }
+
+  #flush(link: TaskLink, windows: readonly Window[], abilities: number): void {
+    let frames: Uint8Array[] = [];
+    let size = 0;
+    for (const window of windows) {
+      while (window.canSend) {
+        const frame = this.#launch(window.waiting.shift()!, abilities);
+        if (frame === null) continue;
+        if (size + frame.length > this.#maxPayload) {
+          link.sendBatch(joined(frames, size));
+          frames = [];
+          size = 0;
+        }
+        frames.push(frame);
+        size += frame.length;
+      }
+    }
+    if (size > 0) link.sendBatch(joined(frames, size));
+  }
+
+  /** Gives the call a place in flight, and returns its frame. Returns null if the call has ended instead. */
+  #launch(open: Open, abilities: number): Uint8Array | null {
+    const { window } = open;
+    if ((abilities & Ability.tasks) === 0)
+      open.reject(new FlowbusError('BROKER_TOO_OLD', 'The broker is too old for tasks. Upgrade it.'));
+    else if (this.#open.has(open)) {
+      const ref = this.#nextRef();
+      const call = asOfNow(open);
+      const frame = taskCallFrame(ref, call);
+      if (frame.length <= this.#maxPayload) {
+        open.size = frame.length;
+        open.answerIn = ANSWER_LIMIT + (call.call === 'read' ? (call.wait ?? 0) : 0);
+        window.count++;
+        window.bytes += frame.length;
+        this.#sent.set(ref, open);
+        return frame;
+      }
+      const why = `The ${call.call} takes ${frame.length} bytes, but the broker's maxPayload is ${this.#maxPayload}.`;
+      open.reject(new FlowbusError('PAYLOAD_TOO_LARGE', `${why} Send less.`));
+    }
+    this.#finish(open);
+    return null;
+  }
+
+  /** The ticker also keeps a Node process alive while a call is open. */
+  #tick(): void {
+    for (const [ref, open] of this.#sent) {
+      open.answerIn -= TICK;
+      if (open.answerIn <= 0) this.fail(ref, new FlowbusError('TIMEOUT', 'The broker did not answer.'));
+    }
+    for (const open of this.#open) {
+      const { lastError } = open;
+      if (this.#link !== null && (lastError === null || lastError.code === 'RATE_LIMITED')) continue;
+      open.patience -= TICK;
+      if (open.patience > 0) continue;
+      const why = this.#link === null ? 'The agent has no connection.' : lastError!.message;
+      const error = new FlowbusError('TIMEOUT', why, { cause: lastError ?? undefined });
+      // The later calls of its order would overtake it, if its caller tries again.
+      for (let one: Open | null = open; one !== null; one = one.next) this.#giveUp(one, error);
+    }
+    if (this.#open.size + this.#sent.size > 0) return;
+    clearInterval(this.#ticker);
+    this.#ticker = undefined;
+  }
+}
+
+/** Calls of the same order go one at a time. Otherwise a later one could overtake one that must be repeated. */
+function orderOf(call: TaskCall | ListCall): string | null {
+  if (call.call === 'ask') return call.key === undefined ? null : `${call.to}\n${call.key}`;
+  return call.call === 'step' ? `${call.task}\n${call.run ?? ''}` : null;
+}
+
+/** The times of an ask count from its call, however long it has waited here. */
+function asOfNow({ call, began, window }: Open): TaskCall | ListCall {
+  if (call.call === 'read' && window.count >= LONG_POLLS)
+    return { ...call, wait: Math.min(call.wait ?? 0, SHORT_WAIT) };
+  if (call.call !== 'ask' || (call.delay ?? call.deadline) === undefined) return call;
+  const delay = call.delay && leftOf(call.delay, began);
+  const deadline = call.deadline && Math.max(leftOf(call.deadline, began), (delay ?? 0) + 1);
+  return { ...call, delay, deadline };
+}
+
+function joined(frames: readonly Uint8Array[], size: number): Uint8Array {
+  if (frames.length === 1) return frames[0];
+  const batch = new Uint8Array(size);
+  let at = 0;
+  for (const frame of frames) {
+    batch.set(frame, at);
+    at += frame.length;
+  }
+  return batch;
+}
+
+function abortedBy({ reason }: AbortSignal): FlowbusError {
+  return new FlowbusError('ABORTED', 'The call about a task was aborted by its signal.', { cause: reason });
+}

@@ -1,0 +1,266 @@
+/** A task as its asker sees it. The handle follows the task by long polls, and only while somebody wants to know. */
+import { describe, FlowbusError } from '../../errors.js';
+import {
+  hasEnded,
+  MAX_READ_WAIT,
+  type Parent,
+  type ReadCall,
+  type StepCall,
+  type StepKind,
+  type TaskAnswer,
+  type TaskFailure,
+  type TaskRecord,
+} from '../../wire/task.js';
+import { checkCallOptions, checkInteger } from '../checks.js';
+import type { Payload } from '../payload.js';
+import { onAbort } from '../requests/aborting.js';
+import { asStep, type Bodies, type TaskContent, type TaskStep } from './bodies.js';
+import type { TaskLine } from './task-line.js';
+
+/**
+ * A task that this agent has asked for. Its fields are the latest record that the handle has seen.
+ *
+ * `for await` gives all steps from the first on, each once and in order. The last one is `done`, `failed` or
+ * `cancelled`. All calls outlast a lost connection.
+ */
+export interface Task extends TaskRecord, AsyncIterable<TaskStep> {
+  /**
+   * Resolves with what the worker has returned. Rejects with TASK_CANCELLED, or with TASK_FAILED, whose `cause`
+   * is a `TaskFailure` with the worker's stack.
+   */
+  result(): Promise<TaskContent>;
+  /**
+   * Answers a question. That is the one with the step number `question`, or else the unanswered one that
+   * `for await` gave last, or else the open one. Rejects with NO_QUESTION if it is not open.
+   */
+  answer(payload: Payload, options?: { question?: number | undefined }): Promise<void>;
+  /** Sends the worker a note. Notes stay in order. Rejects with TASK_ENDED. */
+  send(payload: Payload): Promise<void>;
+  /** Cancels the task and its subtasks. It changes nothing if the task has ended. */
+  cancel(): Promise<void>;
+  /** Runs a failed task again. Rejects with TASK_NOT_FAILED. */
+  retry(): Promise<void>;
+  /** Reads the record anew, and resolves with this handle. */
+  refresh(): Promise<Task>;
+}
+
+/** Returns the answer, or a promise of it. Undefined leaves the question open for `task.answer()`. */
+export type OnQuestion = (question: TaskContent, task: Task) => unknown;
+
+/** The parts of the agent that a handle uses. */
+export interface TaskParts {
+  readonly line: Pick<TaskLine, 'call' | 'list'>;
+  readonly bodies: Bodies;
+  /** A name that no other call of any agent has. */
+  newName(): string;
+  /** Reports an error that has no caller. */
+  report(error: FlowbusError): void;
+}
+
+/** Makes a task the child of one that this agent works on. */
+export interface TaskScope {
+  readonly parent?: Parent | undefined;
+  /** Makes the ask and all calls of the handle reject with ABORTED. */
+  readonly signal?: AbortSignal | undefined;
+  /**
+   * Runs around each wait for the result or for the next steps, and returns the promise that the caller gets. So it
+   * knows when a wait begins and ends, and can hold the caller back afterwards. Waits may overlap.
+   */
+  readonly whileWaiting?: (<T>(wait: Promise<T>) => Promise<T>) | undefined;
+}
+
+export function taskOf(
+  record: TaskRecord,
+  parts: TaskParts,
+  scope: TaskScope,
+  onQuestion?: OnQuestion,
+): Task {
+  return new Handle(record, parts, scope, onQuestion);
+}
+
+/** A handle has the fields of its record as its own, so that `console.log` and `JSON.stringify` show them. */
+const WithRecord = class {} as new () => TaskRecord;
+
+class Handle extends WithRecord implements Task {
+  readonly #parts: TaskParts;
+  readonly #scope: TaskScope;
+  readonly #onQuestion: OnQuestion | undefined;
+  /** The step that has ended the task. The handle keeps it, because a record that was read gives way first. */
+  #last: TaskContent | null = null;
+  /** The one poll that all calls of `result()` and `onQuestion` share. */
+  #ending: Promise<TaskContent> | null = null;
+  /** The numbers of the last questions that `onQuestion` and `for await` have got. */
+  #asked = 0;
+  #shown: number | undefined;
+  /** Why `onQuestion` has cancelled the task. */
+  #thrown: FlowbusError | undefined;
+
+  constructor(record: TaskRecord, parts: TaskParts, scope: TaskScope, onQuestion: OnQuestion | undefined) {
+    super();
+    Object.assign(this, record);
+    this.#parts = parts;
+    this.#scope = scope;
+    this.#onQuestion = onQuestion;
+    this.#listen();
+  }
+
+  result(): Promise<TaskContent> {
+    const last = this.#last?.n === this.steps ? Promise.resolve(this.#last) : this.#wait(this.#end());
+    const result = last.then((step) => this.#outcome(step));
+    // A caller may follow the steps first, and await the result afterwards.
+    result.catch(() => undefined);
+    return result;
+  }
+
+  [Symbol.asyncIterator](): AsyncIterator<TaskStep> {
+    const stop = new AbortController();
+    const steps = this.#follow(stop);
+    return {
+      next: () => steps.next(),
+      // A generator would return only after the step that it waits for.
+      return: () => {
+        stop.abort();
+        return steps.return(undefined);
+      },
+    };
+  }
+
+  async answer(payload: Payload, options: { question?: number | undefined } = {}): Promise<void> {
+    checkCallOptions(options, ['question']);
+    const { question = this.#shown } = options;
+    if (question !== undefined) checkInteger('question', question, 1, Number.MAX_SAFE_INTEGER);
+    const body = this.#parts.bodies.ofStep(this.address, 'answer', payload);
+    try {
+      await this.#step('answer', { body, question });
+    } finally {
+      if (this.#shown === question && this.question !== question) this.#shown = undefined;
+    }
+  }
+
+  async send(payload: Payload): Promise<void> {
+    await this.#step('note', { body: this.#parts.bodies.ofStep(this.address, 'note', payload) });
+  }
+
+  cancel(): Promise<void> {
+    return this.#step('cancelled');
+  }
+
+  async retry(): Promise<void> {
+    await this.#step('retry');
+    // A poll from before may still bring the old failure.
+    this.#ending = null;
+    this.#listen();
+  }
+
+  async refresh(): Promise<Task> {
+    await this.#read({ after: this.steps, only: ['done'] });
+    return this;
+  }
+
+  async *#follow(stop: AbortController): AsyncGenerator<TaskStep, undefined> {
+    const { signal } = this.#scope;
+    const stopListening = signal && onAbort(signal, () => stop.abort(signal.reason));
+    try {
+      for (let after = 0; ; ) {
+        const read = this.#read({ after, wait: MAX_READ_WAIT }, signal?.aborted ? signal : stop.signal);
+        const answer = await this.#wait(read);
+        for (const step of answer.steps) {
+          if (step.kind === 'question') this.#shown = step.n;
+          yield asStep(this.#parts.bodies.read(this.address, step));
+        }
+        if (isComplete(answer)) return;
+        after = answer.after;
+      }
+    } catch (error) {
+      if (!stop.signal.aborted || signal?.aborted) throw error;
+    } finally {
+      stopListening?.();
+    }
+  }
+
+  /** `onQuestion` needs a poll even if nobody waits for the result. */
+  #listen(): void {
+    if (this.#onQuestion !== undefined && !hasEnded(this.state)) this.#end().catch(() => undefined);
+  }
+
+  #end(): Promise<TaskContent> {
+    this.#ending ??= this.#pollToEnd().finally(() => {
+      this.#ending = null;
+    });
+    return this.#ending;
+  }
+
+  async #pollToEnd(): Promise<TaskContent> {
+    const only: StepKind[] = [this.#onQuestion === undefined ? 'done' : 'question'];
+    for (let after = 0; ; ) {
+      const answer = await this.#read({ after, only, wait: MAX_READ_WAIT });
+      if (isComplete(answer)) return this.#last!;
+      const question = answer.steps.find(({ n }) => n === answer.task.question && n > this.#asked);
+      if (question !== undefined) void this.#ask(this.#parts.bodies.read(this.address, question));
+      after = answer.after;
+    }
+  }
+
+  /** Without an answer the worker would wait for ever. So a throw cancels the task, if the question is still open. */
+  async #ask(question: TaskContent): Promise<void> {
+    this.#asked = question.n;
+    try {
+      const answer = await this.#onQuestion!(question, this);
+      if (answer !== undefined) await this.answer(answer as Payload, { question: question.n });
+    } catch (cause) {
+      try {
+        if ((await this.refresh()).question !== question.n) return;
+        const message = `onQuestion of the task ${this.id} has failed, so the task is cancelled: ${describe(cause)}`;
+        this.#thrown = new FlowbusError('HANDLER_FAILED', message, { cause });
+        this.#parts.report(this.#thrown);
+        await this.cancel();
+      } catch {
+        // The agent, the parent or the record is gone. `result()` says so.
+      }
+    }
+  }
+
+  #outcome(last: TaskContent): TaskContent {
+    if (last.kind === 'done') return last;
+    if (last.kind === 'cancelled') {
+      const message = this.#thrown?.message ?? `The task ${this.id} was cancelled by ${last.from}.`;
+      throw new FlowbusError('TASK_CANCELLED', message, this.#thrown && { cause: this.#thrown.cause });
+    }
+    const { cause, message, stack } = last.json<TaskFailure>();
+    // As an Error, the failure shows the worker's stack wherever the asker's error is printed.
+    const failure = Object.assign(new Error(message, { cause }), { stack });
+    throw new FlowbusError('TASK_FAILED', `The task ${this.id} has failed: ${message}`, { cause: failure });
+  }
+
+  #wait<T>(wait: Promise<T>): Promise<T> {
+    return this.#scope.whileWaiting?.(wait) ?? wait;
+  }
+
+  async #read(
+    what: Pick<ReadCall, 'after' | 'only' | 'wait'>,
+    signal = this.#scope.signal,
+  ): Promise<TaskAnswer> {
+    const call: ReadCall = { call: 'read', task: this.address, parent: this.#scope.parent, ...what };
+    const answer = await this.#parts.line.call(call, { signal });
+    this.#see(answer.task);
+    const last = answer.steps.at(-1);
+    if (last !== undefined && isComplete(answer)) this.#last = this.#parts.bodies.read(this.address, last);
+    return answer;
+  }
+
+  async #step(kind: StepCall['kind'], content?: Pick<StepCall, 'body' | 'question'>): Promise<void> {
+    const { parent, signal } = this.#scope;
+    const token = this.#parts.newName();
+    const call: StepCall = { call: 'step', task: this.address, kind, token, parent, ...content };
+    this.#see((await this.#parts.line.call(call, { signal })).task);
+  }
+
+  /** Answers may overtake each other, so an older record is ignored. */
+  #see(record: TaskRecord): void {
+    if (record.steps >= this.steps) Object.assign(this, record);
+  }
+}
+
+function isComplete({ task, after }: TaskAnswer): boolean {
+  return hasEnded(task.state) && after >= task.steps;
+}
