@@ -300,7 +300,7 @@ export const METRICS: Readonly<Record<CounterName, MetricEntry>> = {
   breakersHalfOpened: counter('breaker_changes', BREAKERS, { state: 'half-open' }),
   breakersClosed: counter('breaker_changes', BREAKERS, { state: 'closed' }),
   mailboxExpired: counter('mailbox_expired', 'Messages removed from mailboxes because they expired.'),
-  mailboxPurged: counter('mailbox_purged', 'Messages deleted together with their mailbox.'),
+  mailboxPurged: counter('mailbox_purged', 'Messages that an admin deleted, alone or with their mailbox.'),
   deadLetters: gauge('dead_letters', 'Dead letters that are kept.'),
   deadLetterBytes: gauge('dead_letter_bytes', 'Bytes of the dead letters that are kept.'),
   diedNetworkTimeout: died(0),

@@ -64,6 +64,8 @@ export const Ability = {
   cancels: 8_388_608,
   /** The broker accepts `task`. The node answers the calls of tasks, and can store their steps. */
   tasks: 16_777_216,
+  /** The node can list the jobs of a mailbox, and remove one. */
+  jobs: 33_554_432,
 } as const;
 
 const NO_TOPIC = new Uint8Array(0);

@@ -10,6 +10,7 @@ import { counted } from '../../lib/telemetry/format.js';
 import { adviseOn, DEFAULT_LIMIT, type ListOptions, list, refuseAgentId, timeOf } from './cluster-query.js';
 import { EXIT_HELP, Exit } from './exit.js';
 import { HttpClient } from './http-client.js';
+import { addShow, parseOffset, removeJob } from './jobs.js';
 import { type ClientOptions, parseCount } from './options.js';
 import type { Output } from './output.js';
 import { escapeControl } from './text.js';
@@ -20,6 +21,7 @@ interface MailboxListOptions extends ListOptions {
 
 interface RemoveOptions extends ClientOptions {
   readonly force?: boolean;
+  readonly job?: number;
 }
 
 interface ReleaseOptions extends ClientOptions {
@@ -31,6 +33,7 @@ const PATH = '/v1/mailboxes';
 const EXAMPLES = `
 Examples:
   flowbus mailbox ls --kind group
+  flowbus mailbox show 'group:ocr:page.*'
   flowbus mailbox release 'group:ocr:page.*' --agent worker-7
   flowbus mailbox rm 'group:ocr:page.*'
 ${EXIT_HELP}`;
@@ -49,9 +52,13 @@ const REMOVE_EXAMPLES = `
 A mailbox with consumers cannot be removed, so stop them first. A mailbox with messages needs --force, which
 deletes them permanently. The next consumer creates the mailbox again.
 
+With --job, only that job is deleted, and it leaves no dead letter. If it is running, its handler sees
+msg.signal fire.
+
 Examples:
   flowbus mailbox rm 'group:ocr:page.*'
   flowbus mailbox rm agent:worker-7 --force
+  flowbus mailbox rm agent:worker-7 --job 17
 ${EXIT_HELP}`;
 
 const RELEASE_EXAMPLES = `
@@ -83,6 +90,7 @@ function row(mailbox: MailboxSummary): string[] {
 }
 
 async function remove(name: string, options: RemoveOptions, output: Output): Promise<Exit> {
+  if (options.job !== undefined) return removeJob(name, options.job, options, output);
   const query = new URLSearchParams(options.force ? { force: 'true' } : {});
   const path = `${PATH}/${encodeURIComponent(name)}`;
   const { purged } = await new HttpClient(options)
@@ -118,7 +126,7 @@ async function release(name: string, options: ReleaseOptions, output: Output): P
 export function addMailbox(program: Command, output: Output, done: (exit: Exit) => void): void {
   const mailbox = program
     .command('mailbox')
-    .summary('list or remove mailboxes, or release their jobs')
+    .summary('list, show or remove mailboxes and their jobs')
     .description('Manage the mailboxes that keep assured messages for agents, groups and capabilities.')
     .addHelpText('after', EXAMPLES);
   mailbox
@@ -137,6 +145,7 @@ export function addMailbox(program: Command, output: Output, done: (exit: Exit) 
       const itemsOf = (page: MailboxPage) => page.mailboxes;
       done(await list({ what: 'mailboxes', path: PATH, query, itemsOf, head: HEAD, row }, options, output));
     });
+  addShow(mailbox, output, done);
   mailbox
     .command('release')
     .summary("give a stuck agent's jobs to others")
@@ -150,10 +159,15 @@ export function addMailbox(program: Command, output: Output, done: (exit: Exit) 
     });
   mailbox
     .command('rm')
-    .summary('remove a mailbox')
-    .description('Remove a mailbox that is no longer needed.')
+    .summary('remove a mailbox, or one job')
+    .description('Remove a mailbox that is no longer needed, or one of its jobs.')
     .argument('<name>', 'name of the mailbox, as ls shows it')
     .option('--force', 'also delete its messages')
+    .addOption(
+      new Option('--job <offset>', 'remove only this job, as show lists it')
+        .argParser(parseOffset)
+        .conflicts('force'),
+    )
     .addHelpText('after', REMOVE_EXAMPLES)
     .action(async (name: string, _options: unknown, command: Command) => {
       refuseAgentId(command);

@@ -151,6 +151,7 @@ export class LinkedNode implements Sink {
           Ability.updates |
           Ability.routes |
           Ability.stacks |
+          Ability.jobs |
           Ability.barriers,
       ),
     );

@@ -8,7 +8,7 @@ import { MAX_RECORD } from '../../lib/links.js';
 import { Ability } from '../../lib/wire/flow.js';
 import { failed } from '../admin/answers.js';
 import { encodeControlMessage } from '../control/messages.js';
-import { isForFigures, type Query, type QueryEnvelope } from '../control/query.js';
+import { isForFigures, isForJobs, type Query, type QueryEnvelope } from '../control/query.js';
 import type { Exchange } from '../routing/exchange.js';
 import type { Peer } from '../routing/peer.js';
 import type { ForeignMailboxes } from './foreign-mailboxes.js';
@@ -58,6 +58,7 @@ export class QueryRelay {
       let answer = this.#hasNone(name ?? '', ask) ? failed(new FlowbusError('NO_JOURNAL')) : null;
       if (isTooOld && 'place' in ask) answer = failed(cannotLimit(node.name));
       if (isTooOld && ask.op === 'release') answer = failed(cannotRelease(node.name));
+      if (isTooOld && isForJobs(ask)) answer = failed(cannotShowJobs(node.name));
       this.#sendToShard(peer, { ...envelope, ask: null, answer });
     }
   }
@@ -125,6 +126,7 @@ export class QueryRelay {
  */
 function understands({ abilities, status }: LinkedNode, ask: Query): boolean {
   if (isForFigures(ask)) return (abilities & Ability.figures) !== 0;
+  if (isForJobs(ask)) return (abilities & Ability.jobs) !== 0;
   if (ask.op === 'slow') return (abilities & Ability.slowAgents) !== 0;
   if (ask.op === 'tap') return (abilities & Ability.taps) !== 0;
   if (ask.op === 'activity' || ask.op === 'tasks' || ask.op === 'release')
@@ -139,6 +141,13 @@ function cannotRelease(node: string): FlowbusError {
   return new FlowbusError(
     'MAILBOX_UNAVAILABLE',
     `Node ${node} has the mailbox, and is too old to release jobs. Upgrade it, or stop the agent.`,
+  );
+}
+
+function cannotShowJobs(node: string): FlowbusError {
+  return new FlowbusError(
+    'MAILBOX_UNAVAILABLE',
+    `Node ${node} has the mailbox, and is too old to show or remove its jobs. Upgrade it.`,
   );
 }
 

@@ -1,5 +1,6 @@
 import assert from 'node:assert/strict';
 import { randomBytes } from 'node:crypto';
+import { once } from 'node:events';
 import { readFileSync } from 'node:fs';
 import type { BrowserContextOptions } from 'playwright-core';
 import type { Agent, Message } from '../../lib/client/index.js';
@@ -475,6 +476,47 @@ describe('the dashboard of a cluster with tokens', function () {
     await tab.go('Mailboxes');
     await tab.button(RELEASE).click();
     await check(`Took 1 job from ${markup('id')}.`);
+    const later = { assured: true, delay: 600_000, key: markup('key'), messageId: markup('name') } as const;
+    await agent.publish(`${markup('group')}.later`, markup('job'), later);
+    await tab.page.getByRole('link', { name: `group:${markup('group')}` }).click();
+    await check(`Jobs of group:${markup('group')}`, markup('job'));
+    await tab.picture('phone-jobs');
+    await tab.page.getByRole('row').filter({ hasText: 'delayed' }).getByRole('button').click();
+    await check(markup('key'), markup('name'));
+  });
+
+  it('lists the jobs of a mailbox in pages, and removes one', async () => {
+    const name = 'group:look:look.*';
+    const agent = await joinWith(node, 'looker');
+    const signals: AbortSignal[] = [];
+    const hang = ({ signal }: Message) => signals.push(signal) && once(signal, 'abort');
+    await agent.subscribe('look.*', hang, { group: 'look', prefetch: 1, lease: 600_000 });
+    for (let i = 0; i < 60; i++)
+      await agent.publish('look.at', `page ${i}.`, { assured: true, key: `doc-${i % 7}` });
+    const tab = await visit('mailboxes');
+    const rows = (text?: string) => tab.rows(`Jobs of ${name}`, text);
+    await tab.page.getByRole('link', { name }).click();
+    await untilCount(rows(), 50);
+    await tab.sees('looker', rows('running'));
+    await tab.sees('blocked', rows('page 7.'));
+    await tab.picture('jobs');
+    await tab.button('Next').click();
+    await untilCount(rows(), 10);
+    await tab.page.getByRole('combobox', { name: 'State' }).selectOption('running');
+    await untilCount(rows(), 1);
+    await rows('page 0.').getByRole('button').click();
+    await tab.sees('page 0.', tab.dialog);
+    await tab.picture('job');
+    await tab.button('Remove').click();
+    await tab.sees(/Removed job \d+, and took it from looker/);
+    await until('the recall', () => signals[0].aborted);
+    await untilCount(rows('page 1.'), 1);
+
+    const reader = await visit(`mailboxes?${new URLSearchParams({ name })}`, { admin: 'read' });
+    await reader.rows(`Jobs of ${name}`, 'hidden').first().getByRole('button').click();
+    await reader.sees('The payload is hidden.', reader.dialog);
+    assert.equal(await reader.button('Remove').isDisabled(), true);
+    await (await visit('mailboxes?name=agent:none')).sees('There is no mailbox agent:none. (NOT_FOUND)');
   });
 
   it('puts a mailbox whose messages have no consumer above the healthy ones', async () => {

@@ -31,6 +31,7 @@ const READS_TOPICS = [
   'GET /v1/dead-letters',
   'GET /v1/dead-letters/0-1',
   'GET /v1/mailboxes',
+  'GET /v1/mailboxes/agent:none/jobs',
   'GET /v1/tap?lane=none',
 ];
 const CHANGES_TOPICS = [
@@ -38,6 +39,7 @@ const CHANGES_TOPICS = [
   'DELETE /v1/dead-letters?topic=none',
   'DELETE /v1/dead-letters/0-1',
   'DELETE /v1/mailboxes/agent:none',
+  'DELETE /v1/mailboxes/agent:none/jobs?offset=1',
   'POST /v1/mailboxes/agent:none/release?agent=none',
 ];
 const READS_BUS = [

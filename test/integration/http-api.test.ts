@@ -34,6 +34,7 @@ const SAMPLES: Record<string, string> = {
   agent: 'member',
   action: 'group',
   subject: 'api',
+  offset: '1',
 };
 
 const BROKEN_ROUTE: AddedRoute = {
@@ -62,7 +63,7 @@ describe('the HTTP API of a node', function () {
   const routes = [...PAGE.matchAll(/^\| (GET|POST|DELETE) +\| `(\S+)` +\| (.*?) *\| (\d+)/gm)];
 
   it('has routes in docs/http.md', () => {
-    assert.equal(routes.length, 29);
+    assert.equal(routes.length, 31);
   });
 
   for (const [, method, path, parameters, status] of routes) {

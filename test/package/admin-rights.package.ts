@@ -98,6 +98,17 @@ describe('admin rights beside the first release', function () {
       assert.deepEqual((await ask<{ missing: string[] }>(root, route)).missing, ['first']);
   });
 
+  it('refuse to show or remove the jobs of the old node, and leave its link alone', async () => {
+    const { mailbox } = await ask<LetterDetail>(root, `GET /v1/dead-letters/${oldLetter}`);
+    for (const { url } of [today, first])
+      for (const args of [['show'], ['rm', '--job=1']]) {
+        const command = new Command(['mailbox', ...args, mailbox, '--token', root], url);
+        assert.equal(await command.exit(), 1);
+        assert.match(command.err, /is too old to show or remove/);
+      }
+    assert.deepEqual((await ask<LetterPage>(root, 'GET /v1/dead-letters')).missing, []);
+  });
+
   it('let a route name the old node as missing, and an update reach it', async () => {
     assert.deepEqual((await ask<{ missing: string[] }>(root, 'GET /v1/route/red.0')).missing, ['first']);
     const { connect } = (await import(old.sdk)) as typeof import('../../lib/client/index.js');

@@ -62,6 +62,7 @@ async function play(
   await phase('a returning agent', () => crowd.visit(0));
   await phase('reading retained values', () => crowd.readAllValues());
   await phase('listing mailboxes', () => ask('GET', '/v1/mailboxes'));
+  await phase('searching jobs', () => ask('GET', '/v1/mailboxes/group:crowd:job.0/jobs?state=running'));
   await crowd.addExpiring(LEAST_EXPIRING + size.messages / 4, OUTAGE);
   await world.sleep(SETTLING);
   await phase('expiry', () => world.sleep(OUTAGE - SETTLING));

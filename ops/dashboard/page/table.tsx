@@ -55,6 +55,23 @@ function definitionOf<Row extends object>(column: Column<Row>): ColumnDef<typeof
   return { id, accessorFn, sortFn: sortFn_basic, sortDescFirst: true, sortUndefined: 'last' };
 }
 
+/** It is never `disabled`, because that would drop the keyboard's focus. */
+export function PageButton({
+  label,
+  isEnabled,
+  onClick,
+}: {
+  label: string;
+  isEnabled: boolean;
+  onClick: () => void;
+}) {
+  return (
+    <button type="button" aria-disabled={!isEnabled} onClick={isEnabled ? onClick : undefined}>
+      {label}
+    </button>
+  );
+}
+
 export function Table<Row extends object>(props: {
   columns: readonly Column<Row>[];
   rows: readonly Row[];
@@ -92,19 +109,17 @@ export function Table<Row extends object>(props: {
       </th>
     );
   };
-  // A disabled button would drop the keyboard's focus.
-  const pageButton = (label: string, isEnabled: boolean, onClick: () => void) => (
-    <button type="button" aria-disabled={!isEnabled} onClick={isEnabled ? onClick : undefined}>
-      {label}
-    </button>
-  );
   const shown = table.getRowModel().rows.map(({ original }) => original);
   return (
     <>
       {rows.length > PAGE_SIZE && (
         <div class="tools bar">
-          {pageButton('Previous', table.getCanPreviousPage(), () => table.previousPage())}
-          {pageButton('Next', table.getCanNextPage(), () => table.nextPage())}
+          <PageButton
+            label="Previous"
+            isEnabled={table.getCanPreviousPage()}
+            onClick={() => table.previousPage()}
+          />
+          <PageButton label="Next" isEnabled={table.getCanNextPage()} onClick={() => table.nextPage()} />
           <span class="dim">
             {exactly(first + 1)} to {exactly(first + shown.length)} of {exactly(rows.length)}
           </span>

@@ -21,6 +21,7 @@ import { routeOf } from '../route-question.js';
 import { type AuthorisedCall, answer, answerJson, type HttpCall } from './answer.js';
 import type { HttpApi } from './api.js';
 import { comeBackHeaders, EVENT_STREAM, RETRY_FIELD } from './event-writer.js';
+import { jobPage, jobRemoval } from './jobs.js';
 import { assuredOptions, payloadOf, publishOptions, roomFor, topicOf } from './publish.js';
 import {
   activityQueryOf,
@@ -88,6 +89,7 @@ export const ROUTES: readonly HttpRoute[] = [
   { path: '/v1/dead-letters/replay', needs: 'topic-admin', POST: replayLetters, cors: true },
   { path: '/v1/dead-letters/:id', needs: 'topic-admin', GET: showLetter, DELETE: purgeLetter, cors: true },
   { path: '/v1/mailboxes', needs: 'topic-admin', GET: listMailboxes, cors: true },
+  { path: '/v1/mailboxes/:name/jobs', needs: 'topic-admin', GET: listJobs, DELETE: removeJob, cors: true },
   { path: '/v1/mailboxes/:name/release', needs: 'topic-admin', POST: releaseTasks, cors: true },
   { path: '/v1/mailboxes/:name', needs: 'topic-admin', DELETE: removeMailbox, cors: true },
   { path: '/v1/cluster', needs: 'admin', GET: listNodes, cors: true },
@@ -229,6 +231,14 @@ async function changeLetters(
 async function listMailboxes({ query, admin }: RouteCall, { context }: HttpApi) {
   const { kind, cursor, limit } = mailboxQueryOf(query);
   return context.mailboxAdmin.list(kind, cursor, limit, admin.scope('read'));
+}
+
+async function listJobs({ query, rest, admin }: RouteCall, { context }: HttpApi) {
+  return jobPage(context.mailboxAdmin, fromPath(rest), query, admin);
+}
+
+async function removeJob(call: RouteCall, api: HttpApi) {
+  return jobRemoval(api.context.mailboxAdmin, mailboxToChange(call, api), call.query, call.admin);
 }
 
 async function removeMailbox(call: RouteCall, api: HttpApi) {

@@ -1,4 +1,5 @@
 import assert from 'node:assert/strict';
+import { once } from 'node:events';
 import type { MailboxPage, MailboxSummary } from '../../../lib/mailbox.js';
 import type { RunningNode } from '../../../shards/processes/primary.js';
 import { tempDir } from '../../support/temp-dir.js';
@@ -105,9 +106,54 @@ describe('flowbus mailbox, and /v1/mailboxes', function () {
     assert.equal((await flowbus('rm', 'agent:worker')).out, 'agent:worker removed\n');
   });
 
+  it("shows the jobs of a mailbox with users' text as text, and removes one", async () => {
+    const name = 'agent:reader';
+    const reader = await join(node.url, { agentId: 'reader', mailbox: { prefetch: 1 } });
+    const signals: AbortSignal[] = [];
+    reader.on('message', ({ signal }) => signals.push(signal) && once(signal, 'abort'));
+    const writer = await join(node.url, 'writer');
+    await writer.send('reader', 'red\x1b[31m\nline', { assured: true, key: 'k\x07', messageId: 'id\r' });
+    await writer.send('reader', 'x'.repeat(100), { assured: true, delay: 3_600_000, messageId: 'long' });
+    await until('the first job', () => signals.length === 1);
+
+    const [head, ...rows] = (await flowbus('show', name)).out.split('\n');
+    assert.match(
+      head,
+      /^OFFSET +STATE +FROM +TOPIC +ID +KEY +PRIORITY +AGE +DUE IN +ATTEMPTS +CONSUMER +PAYLOAD$/,
+    );
+    assert.deepEqual(
+      rows.map((row) => row.split(/ {2,}/).toSpliced(7, 1).join('|')),
+      [
+        String.raw`1|running|writer|_agent.reader|id\r|k\u0007|normal|-|1|reader|red\u001b[31m\nline`,
+        `2|delayed|writer|_agent.reader|long|-|normal|60 min|0|-|${'x'.repeat(60)}…`,
+        '',
+      ],
+    );
+    assert.match((await flowbus('show', name, '--limit', '1')).err, /there are more/);
+    for (const filter of ['--after=1', '--state=delayed'])
+      assert.equal(
+        JSON.parse((await flowbus('show', name, filter, '--json')).out).payload.data,
+        'x'.repeat(100),
+      );
+
+    const removed = await flowbus('rm', name, '--job', '1');
+    assert.equal(removed.out, 'job 1 of agent:reader removed, and taken from reader\n');
+    await until('the recall', () => signals[0].aborted);
+    const again = await flowbus('rm', name, '--job', '1');
+    assert.equal(again.exit, 1);
+    assert.match(again.err, /no job at offset 1.*NOT_FOUND\): "flowbus mailbox show agent:reader" shows/);
+    const { event, job } = JSON.parse((await flowbus('rm', name, '--job', '2', '--json')).out);
+    assert.deepEqual([event, job.messageId], ['job-removed', 'long']);
+    assert.deepEqual(await flowbus('show', name), { exit: 0, out: '', err: 'flowbus: no such jobs\n' });
+    assert.equal(await metric(node, 'flowbus_mailbox_purged_total'), 2);
+  });
+
   it('explains invalid arguments', async () => {
     for (const [args, exit, message] of [
       [['rm', 'group:none:x'], 1, /NOT_FOUND\): "flowbus mailbox ls" shows/],
+      [['show', 'group:none:x'], 1, /NOT_FOUND\): "flowbus mailbox ls" shows/],
+      [['rm', 'agent:a', '--job', ''], 2, /must be an offset/],
+      [['rm', 'agent:a', '--job', '1', '--force'], 2, /cannot be used with/],
       [['rm'], 2, /missing required argument/],
       [['ls', '--kind', 'large'], 2, /Allowed choices/],
       [['ls', '--agent-id', 'x'], 2, /--agent-id has no meaning for flowbus mailbox ls/],

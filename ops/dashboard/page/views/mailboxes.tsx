@@ -15,6 +15,7 @@ import { Badge, Loaded, Note, Panel, Search, type Tone } from '../parts.js';
 import { HeldWork } from '../release.js';
 import { type Column, numberColumn, Table, textColumn } from '../table.js';
 import { contains, showAge } from '../text.js';
+import { Jobs } from './jobs.js';
 
 const INTERVAL = 3000;
 
@@ -42,7 +43,12 @@ async function load(seesAgents: boolean, signal: AbortSignal) {
 }
 
 const COLUMNS: readonly Column<JudgedMailbox>[] = [
-  textColumn('Mailbox', 'wide wrap', ({ name }) => name),
+  {
+    title: 'Mailbox',
+    class: 'wide wrap',
+    cell: ({ name }) => <a href={linkTo('mailboxes', { name })}>{name}</a>,
+    byText: ({ name }) => name,
+  },
   { title: 'State', cell: ({ state }) => <Badge tone={TONES[state]}>{state}</Badge> },
   numberColumn('Waiting', '', ({ waiting }) => waiting, exactly),
   numberColumn('Of them delayed', 'minor', ({ delayed = 0 }) => delayed, exactly),
@@ -63,7 +69,12 @@ const COLUMNS: readonly Column<JudgedMailbox>[] = [
   },
 ];
 
-export function Mailboxes() {
+export function Mailboxes({ query }: { query: URLSearchParams }) {
+  const name = query.get('name');
+  return name ? <Jobs mailbox={name} /> : <AllMailboxes />;
+}
+
+function AllMailboxes() {
   const { may, changes } = usePageState();
   const [search, setSearch] = useState('');
   const polled = usePoll((signal) => load(may.readBus, signal), INTERVAL, [may.readBus, changes]);

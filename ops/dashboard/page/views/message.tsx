@@ -6,7 +6,11 @@ import { showClock } from '../text.js';
 import { HiddenPayload } from '../tokens.js';
 
 /** JSON is shown as it was sent. Parsing would round large numbers. */
-export function Payload({ message: { topic, payload, size } }: { message: TappedMessage }) {
+export function Payload({
+  message: { topic, payload, size },
+}: {
+  message: Pick<TappedMessage, 'topic' | 'payload' | 'size'>;
+}) {
   if (payload === null) return <HiddenPayload topic={topic} />;
   if (size === 0) return <Note>The payload is empty.</Note>;
   return (

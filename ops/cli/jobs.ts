@@ -1,0 +1,136 @@
+/** `flowbus mailbox show`, and the removal of one job. */
+import { type Command, InvalidArgumentError, Option } from 'commander';
+import { FlowbusError } from '../../lib/errors.js';
+import { showDuration } from '../../lib/telemetry/format.js';
+import { JOB_STATES, type JobPage, type JobRemoval, type JobSummary } from '../../lib/telemetry/jobs.js';
+import { adviseOn, DEFAULT_LIMIT, type ListOptions, list, refuseAgentId } from './cluster-query.js';
+import { CommandError, EXIT_HELP, Exit } from './exit.js';
+import { HttpClient } from './http-client.js';
+import { type ClientOptions, parseCount } from './options.js';
+import type { Output } from './output.js';
+import { escapeControl, shellWord } from './text.js';
+
+interface ShowOptions extends ListOptions {
+  readonly state?: string;
+  readonly after?: number;
+}
+
+/** The table shows this many characters of a payload. */
+const PREVIEW = 60;
+
+const SHOW_EXAMPLES = `
+Lists the jobs in the order in which they came. With --json, each has the first KiB of its payload, and the
+reason of its last nack.
+
+States:
+  waiting  it waits for a consumer
+  blocked  it waits for an earlier job with its key
+  delayed  its publisher wants it delivered later
+  resting  it has failed or was put off, and waits for its retry
+  running  a consumer has it
+
+Examples:
+  flowbus mailbox show 'group:ocr:page.*'
+  flowbus mailbox show capability:review --state running
+  flowbus mailbox show agent:worker-7 --after 100 --json | jq -r .payload.data
+${EXIT_HELP}`;
+
+const HEAD = [
+  'OFFSET',
+  'STATE',
+  'FROM',
+  'TOPIC',
+  'ID',
+  'KEY',
+  'PRIORITY',
+  'AGE',
+  'DUE IN',
+  'ATTEMPTS',
+  'CONSUMER',
+  'PAYLOAD',
+];
+
+const pathOf = (name: string): string => `/v1/mailboxes/${encodeURIComponent(name)}/jobs`;
+
+/** Offsets in a cluster have up to 16 digits, which is more than `parseCount` takes. */
+export function parseOffset(value: string): number {
+  if (!/^\d+$/.test(value) || !Number.isSafeInteger(Number(value)))
+    throw new InvalidArgumentError('It must be an offset, as "flowbus mailbox show" prints it.');
+  return Number(value);
+}
+
+function previewOf({ payload }: JobSummary): string {
+  if (payload === null) return '(hidden)';
+  const characters = [...(payload.base64 ? `base64:${payload.data}` : payload.data)];
+  return characters.slice(0, PREVIEW).join('') + (characters.length > PREVIEW ? '…' : '');
+}
+
+function row(job: JobSummary): string[] {
+  const { offset, state, from, topic, messageId, key, priority, age, dueIn, attempts, consumer } = job;
+  const times = [age, dueIn].map(showDuration);
+  const cells = [offset, state, from, topic, messageId, key, priority, ...times, attempts, consumer];
+  return [...cells.map((cell) => String(cell ?? '-')), previewOf(job)];
+}
+
+function notes(jobs: readonly JobSummary[]): string[] {
+  return jobs.some(({ hidden }) => hidden)
+    ? ['payloads, ids and keys are hidden where your token may not subscribe to the topic']
+    : [];
+}
+
+/** An older broker takes the path for the name of a mailbox. It then refuses the method, or the parameter. */
+function explainOldBroker(error: unknown): never {
+  const isOld =
+    error instanceof FlowbusError &&
+    (error.code === 'METHOD_NOT_ALLOWED' || error.message === 'The parameter "offset" is unknown.');
+  if (!isOld) throw error;
+  const what = 'The broker is too old to show or remove jobs';
+  throw new CommandError(Exit.failed, error.code, what, 'upgrade it');
+}
+
+async function show(name: string, options: ShowOptions, output: Output): Promise<Exit> {
+  const query = new URLSearchParams();
+  if (options.state !== undefined) query.set('state', options.state);
+  if (options.after !== undefined) query.set('cursor', String(options.after));
+  const itemsOf = (page: JobPage) => page.jobs;
+  return list({ what: 'jobs', path: pathOf(name), query, itemsOf, head: HEAD, row, notes }, options, output)
+    .catch(explainOldBroker)
+    .catch(adviseOn('mailbox ls'));
+}
+
+export async function removeJob(
+  name: string,
+  offset: number,
+  options: ClientOptions,
+  output: Output,
+): Promise<Exit> {
+  const removal = await new HttpClient(options)
+    .ask<JobRemoval>('DELETE', pathOf(name), new URLSearchParams({ offset: String(offset) }))
+    .catch(explainOldBroker)
+    .catch(adviseOn(`mailbox show ${shellWord(name)}`, 'its jobs'));
+  const { consumer } = removal.job;
+  const held = consumer === null ? '' : `, and taken from ${consumer}`;
+  if (options.json) output.line(JSON.stringify({ event: 'job-removed', ...removal }));
+  else output.line(escapeControl(`job ${offset} of ${name} removed${held}`));
+  return Exit.ok;
+}
+
+export function addShow(mailbox: Command, output: Output, done: (exit: Exit) => void): void {
+  mailbox
+    .command('show')
+    .summary('list the jobs of a mailbox')
+    .description('List the waiting, delayed and running jobs of a mailbox.')
+    .argument('<name>', 'name of the mailbox, as ls shows it')
+    .addOption(new Option('--state <state>', 'only in this state').choices(JOB_STATES))
+    .option(
+      '--after <offset>',
+      'only jobs after this one, such as the last of the previous page',
+      parseOffset,
+    )
+    .option('--limit <number>', `at most this many (default: ${DEFAULT_LIMIT})`, parseCount)
+    .addHelpText('after', SHOW_EXAMPLES)
+    .action(async (name: string, _options: unknown, command: Command) => {
+      refuseAgentId(command);
+      done(await show(name, command.optsWithGlobals<ShowOptions>(), output));
+    });
+}

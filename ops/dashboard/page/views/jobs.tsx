@@ -1,0 +1,154 @@
+/** The jobs of one mailbox, a page at a time. */
+import { useState } from 'preact/hooks';
+import { showBytes, showDuration } from '../../../../lib/telemetry/format.js';
+import {
+  JOB_STATES,
+  type JobPage,
+  type JobRemoval,
+  type JobState,
+  type JobSummary,
+} from '../../../../lib/telemetry/jobs.js';
+import { ask } from '../api.js';
+import { linkTo, usePoll } from '../hooks.js';
+import { usePageState } from '../page-state.js';
+import { Badge, ChangeButton, Choice, Dialog, Facts, Loaded, Opener, Panel, type Tone } from '../parts.js';
+import { type Column, PageButton, Table } from '../table.js';
+import { Payload } from './message.js';
+
+const INTERVAL = 3000;
+const ROWS = 50;
+
+const STATES: Readonly<Record<JobState, { tone: Tone; meaning: string }>> = {
+  waiting: { tone: 'plain', meaning: 'It waits for a consumer.' },
+  blocked: { tone: 'plain', meaning: 'It waits for an earlier job with its key.' },
+  delayed: { tone: 'plain', meaning: 'Its publisher wants it delivered later.' },
+  resting: { tone: 'warn', meaning: 'It has failed or was put off, and waits for its retry.' },
+  running: { tone: 'good', meaning: 'A consumer has it.' },
+};
+
+const pathOf = (mailbox: string): string => `mailboxes/${encodeURIComponent(mailbox)}/jobs`;
+
+async function remove(mailbox: string, offset: number): Promise<string> {
+  const { job } = await ask<JobRemoval>(pathOf(mailbox), { offset }, { method: 'DELETE' });
+  return `Removed job ${offset}${job.consumer === null ? '' : `, and took it from ${job.consumer}`}.`;
+}
+
+function State({ job: { state, dueIn } }: { job: JobSummary }) {
+  return (
+    <span title={STATES[state].meaning}>
+      <Badge tone={STATES[state].tone}>{state}</Badge>
+      {dueIn !== null && <span class="dim"> due in {showDuration(dueIn)}</span>}
+    </span>
+  );
+}
+
+function JobDialog({ mailbox, job, onClose }: { mailbox: string; job: JobSummary; onClose: () => void }) {
+  const { change } = usePageState();
+  const facts = {
+    State: `${job.state}. ${STATES[job.state].meaning}`,
+    'Due in': job.dueIn === null ? null : showDuration(job.dueIn),
+    Consumer: job.consumer,
+    From: job.from,
+    Topic: job.topic,
+    'Message id': job.messageId,
+    Key: job.key,
+    Priority: job.priority,
+    Stored: new Date(job.storedAt).toLocaleString(),
+    Attempts: job.attempts,
+    'Last nack': job.reason || null,
+    Size: showBytes(job.size),
+  };
+  return (
+    <Dialog title={`Job ${job.offset}`} onClose={onClose}>
+      <Facts facts={facts} />
+      <Payload message={job} />
+      <div class="tools">
+        <span class="dim">A removed job is gone for good. It leaves no dead letter.</span>
+        <ChangeButton
+          class="danger last"
+          onClick={() => change(() => remove(mailbox, job.offset)).then(onClose)}
+        >
+          Remove
+        </ChangeButton>
+      </div>
+    </Dialog>
+  );
+}
+
+/** No column sorts, because it would sort only this page. */
+function columnsOf(open: (job: JobSummary) => void): Column<JobSummary>[] {
+  return [
+    { title: 'Offset', cell: (job) => <Opener name={String(job.offset)} onOpen={() => open(job)} /> },
+    { title: 'State', cell: (job) => <State job={job} /> },
+    { title: 'Consumer', class: 'minor', cell: ({ consumer }) => consumer },
+    { title: 'From', class: 'minor', cell: ({ from }) => from },
+    { title: 'Topic', class: 'minor', cell: ({ topic }) => topic },
+    { title: 'Key', class: 'minor', cell: ({ key }) => key },
+    { title: 'Priority', class: 'minor', cell: ({ priority }) => priority },
+    { title: 'Age', class: 'number minor', cell: ({ age }) => showDuration(age) },
+    { title: 'Attempts', class: 'number minor', cell: ({ attempts }) => attempts },
+    {
+      title: 'Payload',
+      class: 'wide',
+      cell: ({ payload }) =>
+        payload?.base64 === false ? payload.data : <span class="dim">{payload ? 'binary' : 'hidden'}</span>,
+    },
+  ];
+}
+
+export function Jobs({ mailbox }: { mailbox: string }) {
+  const { changes } = usePageState();
+  const [state, setState] = useState('');
+  /** The cursors that led to this page. */
+  const [cursors, setCursors] = useState<readonly string[]>([]);
+  const [opened, open] = useState<JobSummary | null>(null);
+  const cursor = cursors.at(-1) ?? null;
+  const place = `${state} ${cursor}`;
+  const polled = usePoll(
+    async (signal) => ({
+      ...(await ask<JobPage>(pathOf(mailbox), { state, cursor, limit: ROWS }, { signal })),
+      place,
+    }),
+    INTERVAL,
+    [place, changes],
+  );
+  // The previous page stays on screen until this one has come.
+  const next = polled.data?.place === place ? polled.data.cursor : null;
+  const choose = (chosen: string): void => {
+    setState(chosen);
+    setCursors([]);
+  };
+  const tools = (
+    <>
+      <a href={linkTo('mailboxes')}>All mailboxes</a>
+      <Choice label="State" value={state} onChange={choose} options={JOB_STATES} none="All states" />
+      <PageButton
+        label="Previous"
+        isEnabled={cursor !== null}
+        onClick={() => setCursors(cursors.slice(0, -1))}
+      />
+      <PageButton label="Next" isEnabled={next !== null} onClick={() => setCursors([...cursors, next!])} />
+    </>
+  );
+  return (
+    <Panel title={`Jobs of ${mailbox}`} tools={tools}>
+      <Loaded polled={polled}>
+        {(page) => (
+          <Table
+            columns={columnsOf(open)}
+            rows={page.jobs}
+            keyOf={({ offset }) => offset}
+            empty={page.cursor === null ? 'There are no such jobs.' : 'None so far. Next searches further.'}
+          />
+        )}
+      </Loaded>
+      {opened !== null && (
+        <JobDialog
+          mailbox={mailbox}
+          job={polled.data?.jobs.find(({ offset }) => offset === opened.offset) ?? opened}
+          onClose={() => open(null)}
+        />
+      )}
+    </Panel>
+  );
+}
