@@ -51,6 +51,22 @@ export function memberText(object: string, name: string): string | null {
   return found !== null && /[\s\\]/.test(found) ? found.replace(STRING_OR_SPACE, compacted) : found;
 }
 
+/** The items of a valid JSON array, each as its own text. */
+export function itemTexts(array: string): string[] {
+  const items: string[] = [];
+  let depth = 0;
+  let start = array.indexOf('[') + 1;
+  for (const { 0: token, index } of array.matchAll(STRING_OR_MARK)) {
+    if (depth === 1 && (token === ',' || token === ']')) {
+      items.push(array.slice(start, index).trim());
+      start = index + 1;
+    }
+    if (token === '{' || token === '[') depth++;
+    else if (token === '}' || token === ']') depth--;
+  }
+  return items.filter((item) => item !== '');
+}
+
 function compacted(token: string): string {
   if (token[0] !== '"') return '';
   return token.includes('\\') ? JSON.stringify(JSON.parse(token)) : token;

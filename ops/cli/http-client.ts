@@ -1,5 +1,5 @@
 /** A client of the broker's HTTP API, for commands that do not connect as an agent. */
-import http, { type IncomingMessage, type RequestOptions } from 'node:http';
+import http, { type IncomingMessage, type OutgoingHttpHeaders, type RequestOptions } from 'node:http';
 import https from 'node:https';
 import { addAbortSignal } from 'node:stream';
 import { text } from 'node:stream/consumers';
@@ -8,7 +8,9 @@ import type { SecureContext } from 'node:tls';
 import { type DialOptions, dialer } from '../../lib/client/broker/dial.js';
 import { trustIn } from '../../lib/client/broker/trust.js';
 import type { AgentRecord } from '../../lib/client/index.js';
+import type { EncodedPayload } from '../../lib/client/payload.js';
 import { describe, FlowbusError, isErrorCode } from '../../lib/errors.js';
+import { Encoding } from '../../lib/wire/frame.js';
 import { type ClientOptions, caOf, DEFAULT_URL } from './options.js';
 
 /** Milliseconds to wait for an answer. This is longer than a shard waits for the other shards. */
@@ -18,6 +20,10 @@ const MAX_REDIRECTS = 5;
 const RETRY = 250;
 /** After these errors another broker may still serve. */
 export const UNAVAILABLE: readonly string[] = ['TIMEOUT', 'OVERLOADED', 'SHUTTING_DOWN'];
+const CONTENT_TYPES: Readonly<Partial<Record<Encoding, string>>> = {
+  [Encoding.text]: 'text/plain',
+  [Encoding.json]: 'application/json',
+};
 
 interface AgentPage {
   readonly records: readonly AgentRecord[];
@@ -43,13 +49,18 @@ export class HttpClient {
   }
 
   /** Returns the answer of the first reachable broker. Rejects with its error, CONNECT_FAILED or TIMEOUT. */
-  async ask<T>(method: string, path: string, query?: URLSearchParams): Promise<T> {
-    return JSON.parse(await this.askText(method, path, query)) as T;
+  async ask<T>(method: string, path: string, query?: URLSearchParams, body?: EncodedPayload): Promise<T> {
+    return JSON.parse(await this.askText(method, path, query, body)) as T;
   }
 
   /** Like `ask`, but resolves with the unparsed JSON. */
-  askText(method: string, path: string, query = new URLSearchParams()): Promise<string> {
-    return this.#request(method, path, query, bodyOf);
+  askText(
+    method: string,
+    path: string,
+    query = new URLSearchParams(),
+    body?: EncodedPayload,
+  ): Promise<string> {
+    return this.#request(method, path, query, bodyOf, ANSWER_TIMEOUT, body);
   }
 
   /**
@@ -85,8 +96,11 @@ export class HttpClient {
     query: URLSearchParams,
     read: (response: IncomingMessage, name: string) => Promise<T>,
     timeout = ANSWER_TIMEOUT,
+    body?: EncodedPayload,
   ): Promise<T> {
     await this.#awaitBroker();
+    const type = body && (CONTENT_TYPES[body.encoding] ?? 'application/octet-stream');
+    const headers = { ...this.#headers, ...(type && { 'content-type': type }) };
     const problems: string[] = [];
     let unavailable: FlowbusError | undefined;
     for (const base of this.#urls) {
@@ -97,7 +111,7 @@ export class HttpClient {
       const name = `${base.origin}${base.pathname}`.replace(/\/$/, '');
       try {
         const dial = { signal: late.signal, trust: this.#trust };
-        const answer = await read(await send(url, { method, headers: this.#headers }, dial), name);
+        const answer = await read(await send(url, { method, headers, body: body?.bytes }, dial), name);
         this.#urls = [base, ...this.#urls.filter((other) => other !== base)];
         return answer;
       } catch (thrown) {
@@ -150,7 +164,7 @@ function below(base: URL, path: string): URL {
 /** Avoids `fetch`, which ignores proxies. The connection must be made the same way as the SDK's. */
 async function send(
   url: URL,
-  options: RequestOptions,
+  options: RequestOptions & { body?: Uint8Array | undefined },
   dial: DialOptions,
   redirects = 0,
 ): Promise<IncomingMessage> {
@@ -163,7 +177,7 @@ async function send(
     createConnection: dialer(url, dial),
   });
   const response = await new Promise<IncomingMessage>((resolve, reject) =>
-    asking.on('response', resolve).on('error', reject).end(),
+    asking.on('response', resolve).on('error', reject).end(options.body),
   );
   const { statusCode: status = 0, headers } = response;
   if (![301, 302, 307, 308].includes(status) || headers.location === undefined || redirects === MAX_REDIRECTS)
@@ -171,7 +185,13 @@ async function send(
   response.resume();
   const next = new URL(headers.location, url);
   // Never send the token to another origin.
-  return send(next, next.origin === url.origin ? options : { ...options, headers: {} }, dial, redirects + 1);
+  const { authorization: _token, ...others } = (options.headers ?? {}) as OutgoingHttpHeaders;
+  return send(
+    next,
+    next.origin === url.origin ? options : { ...options, headers: others },
+    dial,
+    redirects + 1,
+  );
 }
 
 /** The JSON of a successful answer. Throws the broker's error, or a plain one if the answer is not from a broker. */

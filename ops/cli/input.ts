@@ -73,12 +73,15 @@ async function* splitLines(stream: AsyncIterable<Uint8Array>): AsyncGenerator<Ui
 }
 
 /** Reads a whole stream. Throws PAYLOAD_TOO_LARGE. */
-export async function readWhole(stream: AsyncIterable<Uint8Array>): Promise<Uint8Array> {
+export async function readWhole(
+  stream: AsyncIterable<Uint8Array>,
+  name = 'standard input',
+): Promise<Uint8Array> {
   const chunks: Uint8Array[] = [];
   let size = 0;
   for await (const chunk of stream) {
     size += chunk.length;
-    if (size > MAX_INPUT) throw tooLarge('standard input');
+    if (size > MAX_INPUT) throw tooLarge(name);
     chunks.push(chunk);
   }
   return Buffer.concat(chunks);

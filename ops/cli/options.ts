@@ -6,6 +6,7 @@ import { describe, FlowbusError } from '../../lib/errors.js';
 import { certificatesIn } from '../../lib/security/pem.js';
 import { capabilityProblem } from '../../lib/topics/topic.js';
 import { LANES, type Priority } from '../../lib/wire/frame.js';
+import { MAX_DEADLINE } from '../../lib/wire/task.js';
 import { textOfFile } from '../../lib/wire/text.js';
 import { ENCODINGS, type EncodingChoice } from './input.js';
 
@@ -133,6 +134,11 @@ export function parseDelay(value: string): number {
   return parseBetween(value, 1, 7 * DAY, 'from 1ms to 7d, such as 5s or 12h');
 }
 
+/** Parses the deadline of a task, in milliseconds. */
+export function parseDeadline(value: string): number {
+  return parseBetween(value, 1, MAX_DEADLINE, 'from 1ms to 30d, such as 90s or 12h');
+}
+
 /** Parses a token's lifetime, in milliseconds. Tokens count whole seconds, and cannot be revoked singly. */
 export function parseLife(value: string): number {
   return parseBetween(value, 1000, 365 * DAY, 'from 1s to 365d, such as 12h or 30d');
@@ -145,7 +151,10 @@ export function parseCapability(value: string): string {
   return value;
 }
 
-function parseHeader(value: string, before: Readonly<Record<string, string>> = {}): Record<string, string> {
+export function parseHeader(
+  value: string,
+  before: Readonly<Record<string, string>> = {},
+): Record<string, string> {
   const at = value.indexOf('=');
   if (at < 1) throw new InvalidArgumentError('It must be name=value.');
   return { ...before, [value.slice(0, at)]: value.slice(at + 1) };

@@ -56,7 +56,12 @@ export class Output {
 
   /** One line of result, written at the end of the turn. */
   line(text: string): void {
-    this.#pending += `${text}\n`;
+    this.write(`${text}\n`);
+  }
+
+  /** Like `line`, for a result that comes in pieces. */
+  write(text: string): void {
+    this.#pending += text;
     if (this.#pending.length >= MAX_PENDING) this.flush();
     else if (!this.#scheduled) {
       this.#scheduled = true;

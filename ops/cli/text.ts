@@ -11,6 +11,13 @@ export function escapeControl(text: string): string {
   return text.replace(CONTROL, (c) => NAMED[c] ?? `\\u${c.charCodeAt(0).toString(16).padStart(4, '0')}`);
 }
 
+/** Like `escapeControl`, for text of several lines. It keeps line ends and tabs. */
+export function escapeLines(text: string): string {
+  return text.replace(/\r?\n|\t|([\p{Cc}\u2028\u2029])/gu, (kept, control) =>
+    control ? escapeControl(control) : kept,
+  );
+}
+
 /** Formats a payload as one line of text, or as `base64:…` if it is binary. */
 export function showPayload(message: Message): string {
   const { payload } = message;

@@ -23,7 +23,7 @@ interface WatchOptions extends ClientOptions {
 /** Milliseconds between two attempts to open a lost stream again. */
 const RETRY = 1000;
 /** After these errors a broker may be back soon. */
-const PASSING: readonly string[] = ['CONNECT_FAILED', 'DISCONNECTED', ...UNAVAILABLE];
+export const PASSING: readonly string[] = ['CONNECT_FAILED', 'DISCONNECTED', ...UNAVAILABLE];
 
 /**
  * Whether the directory lists a session of this agent. Rejects if a broker is there but cannot say, because a
@@ -41,7 +41,7 @@ export async function isRunning(client: HttpClient, agentId: string, timeout: nu
 }
 
 /** The lines of a stream. Rejects with DISCONNECTED when it ends. */
-async function* linesOf(response: IncomingMessage): AsyncGenerator<string> {
+export async function* linesOf(response: IncomingMessage): AsyncGenerator<string> {
   let rest = '';
   try {
     for await (const text of response.setEncoding('utf8')) {

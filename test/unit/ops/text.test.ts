@@ -1,7 +1,14 @@
 import assert from 'node:assert/strict';
 import fc from 'fast-check';
 import { Message } from '../../../lib/client/index.js';
-import { columns, escapeControl, messageLine, oneLineJson, showPayload } from '../../../ops/cli/text.js';
+import {
+  columns,
+  escapeControl,
+  escapeLines,
+  messageLine,
+  oneLineJson,
+  showPayload,
+} from '../../../ops/cli/text.js';
 
 function message(payload: Uint8Array | string, encoding: Message['encoding'], more: object = {}): Message {
   const bytes = typeof payload === 'string' ? Buffer.from(payload) : payload;
@@ -27,6 +34,10 @@ function message(payload: Uint8Array | string, encoding: Message['encoding'], mo
 }
 
 describe('cli text', () => {
+  it('keeps the line ends and tabs of a long text, and escapes all that moves the cursor', () => {
+    assert.equal(escapeLines('a\tb\r\nc\n\x1b[2J\rd\x9b'), 'a\tb\r\nc\n\\u001b[2J\\rd\\u009b');
+  });
+
   it('escapes control characters from other agents', () => {
     assert.equal(
       escapeControl('a\nb\r\t\x1b[2J\x7f\u009b\u2028'),

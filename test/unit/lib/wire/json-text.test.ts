@@ -1,6 +1,12 @@
 import assert from 'node:assert/strict';
 import fc from 'fast-check';
-import { JsonText, memberText, nearJsonProblem, writeJson } from '../../../../lib/wire/json-text.js';
+import {
+  itemTexts,
+  JsonText,
+  memberText,
+  nearJsonProblem,
+  writeJson,
+} from '../../../../lib/wire/json-text.js';
 
 describe('JSON as text', () => {
   it('writes plain data as JSON.stringify does', () => {
@@ -37,5 +43,15 @@ describe('JSON as text', () => {
       assert.match(nearJsonProblem(text) ?? '', /looks like JSON/, text);
     for (const text of ['{"a":1}', '[1, 2]', 'hello', '[info] ready', '[2026-01-02 10:00] up', ''])
       assert.equal(nearJsonProblem(text), null, text);
+  });
+
+  it('splits an array into the texts of its items', () => {
+    assert.deepEqual(itemTexts('[ 1.0, "a,]", {"b":[1e400,2]},[] ]'), [
+      '1.0',
+      '"a,]"',
+      '{"b":[1e400,2]}',
+      '[]',
+    ]);
+    assert.deepEqual(itemTexts('[ ]'), []);
   });
 });
