@@ -39,7 +39,7 @@ function answerTo(request: string, code: ErrorCode, message: string): string {
 /** The response to a request for an event stream depends on its headers, which may not have arrived yet. */
 function awaitsHeaders(request: string): boolean {
   return (
-    /^\s*GET \/v1\/subscribe\b/.test(request) &&
+    /^\s*GET \/v1\/(subscribe|tasks\/\S+\/events)\b/.test(request) &&
     !END_OF_HEADERS.test(request) &&
     request.length < MAX_HEADER_BYTES
   );

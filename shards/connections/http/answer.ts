@@ -13,6 +13,7 @@ const WORTH_READING = 64 * 1024;
 /** Milliseconds for which a connection is still read before it is closed. */
 const LINGER = 1000;
 
+const NO_CONTENT = 204;
 const BAD_REQUEST = 400;
 const UNAUTHORIZED = 401;
 const TOO_MANY_REQUESTS = 429;
@@ -84,6 +85,12 @@ export function answerJson(
   headers?: OutgoingHttpHeaders,
 ): void {
   answer(call, status, 'application/json', `${writeJson(value)}\n`, headers);
+}
+
+export function answerEmpty({ res, answered }: HttpCall, headers: OutgoingHttpHeaders): void {
+  res.writeHead(NO_CONTENT, headers);
+  answered(NO_CONTENT);
+  res.end();
 }
 
 export function statusOf(code: ErrorCode): number {

@@ -10,24 +10,25 @@ import { C } from '../../../lib/telemetry/counters.js';
 import { MetricsPage } from '../../../lib/telemetry/prometheus.js';
 import type { ConnectionContext } from '../context.js';
 import { type AddedRoute, rowOf } from './added-routes.js';
-import { answerError, answerJson, type HttpCall } from './answer.js';
+import { answerEmpty, answerError, answerJson, type HttpCall } from './answer.js';
 import { type BodyLimits, BodyReader } from './body.js';
 import { EventStreams, type StreamLimits } from './event-stream.js';
 import { HttpPublishers, PUBLISH_PARAMETERS } from './publish.js';
 import { ACCESS_TOKEN, checkEncoding } from './query.js';
 import { type HttpRoute, ROUTES } from './routes.js';
+import { TASK_PARAMETERS } from './task-query.js';
 
 const CORS_HEADERS = [
   'Authorization',
   'Content-Encoding',
   'Content-Type',
   'Last-Event-ID',
-  ...PUBLISH_PARAMETERS.map((name) => `flowbus-${name}`),
+  ...[...new Set([...PUBLISH_PARAMETERS, ...TASK_PARAMETERS])].map((name) => `flowbus-${name}`),
+  'traceparent',
 ].join(', ');
 /** Seconds for which a browser may cache the answer to a preflight request. */
 const CORS_MAX_AGE = 600;
 
-const NO_CONTENT = 204;
 const REQUEST_TIMEOUT = 408;
 const INTERNAL_ERROR = 500;
 
@@ -190,12 +191,10 @@ function allowOrigin({ res }: HttpCall, origin: string): void {
   res.setHeader('Vary', 'Origin');
 }
 
-function answerPreflight({ res, answered }: HttpCall, route: HttpRoute): void {
-  res.writeHead(NO_CONTENT, {
+function answerPreflight(call: HttpCall, route: HttpRoute): void {
+  answerEmpty(call, {
     'Access-Control-Allow-Methods': methodsOf(route),
     'Access-Control-Allow-Headers': CORS_HEADERS,
     'Access-Control-Max-Age': CORS_MAX_AGE,
   });
-  answered(NO_CONTENT);
-  res.end();
 }

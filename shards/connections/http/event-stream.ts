@@ -39,6 +39,8 @@ export class EventStreams {
   readonly #limits: Required<StreamLimits>;
   /** Open responses. A response outlives its session until its last bytes are sent. */
   #responses = 0;
+  /** Those of `hold`. */
+  #held = 0;
 
   constructor(
     context: ConnectionContext,
@@ -63,11 +65,7 @@ export class EventStreams {
    * Rejects with BAD_OPTION, FORBIDDEN_TOPIC, HISTORY_UNAVAILABLE or LIMIT_REACHED. The caller sends the error.
    */
   async open(call: AuthorisedCall, query: StreamQuery): Promise<void> {
-    if (this.isFull)
-      throw new FlowbusError(
-        'LIMIT_REACHED',
-        'This node has reached its limit of event streams. Use a WebSocket, or another node.',
-      );
+    this.#checkRoom();
     const { res, rights } = call;
     checkSubscribing(query.patterns, rights);
     this.#context.limiter.admit(rights, query.patterns, 'stream');
@@ -101,9 +99,57 @@ export class EventStreams {
     this.#context.tokens.watch(stream.session);
   }
 
-  #updateGauge(): void {
-    this.#context.exchange.counters[C.streams] = this.active.size;
+  /**
+   * Treats a response that waits for something other than messages as a stream, until it closes. It counts
+   * against the same limits, and `onEnd` hears when its token ends or the node stops. A `writer` gets heartbeats.
+   * Throws LIMIT_REACHED or RATE_LIMITED.
+   */
+  hold({ res, rights }: AuthorisedCall, onEnd: (reason: FlowbusError) => void, writer?: EventWriter): void {
+    const { limiter, sessions, guard, tokens, exchange } = this.#context;
+    // The client has left already, so no event would free its place.
+    if (res.destroyed) throw new FlowbusError('DISCONNECTED');
+    this.#checkRoom();
+    limiter.admit(rights, [], 'stream');
+    const session = sessions.openListener(HTTP_SENDER, [], 'hold', idleSink(onEnd));
+    guard.grant(session, rights);
+    this.#responses++;
+    this.#held++;
+    this.#updateGauge();
+    const timer = writer && setInterval(() => writer.beat(null), this.#limits.heartbeat).unref();
+    res.once('close', () => {
+      writer?.close();
+      clearInterval(timer);
+      this.#responses--;
+      this.#held--;
+      this.#updateGauge();
+      exchange.tick();
+      sessions.end(session, null, '');
+    });
+    tokens.watch(session);
   }
+
+  #checkRoom(): void {
+    if (this.isFull)
+      throw new FlowbusError(
+        'LIMIT_REACHED',
+        'This node has reached its limit of event streams. Use a WebSocket, or another node.',
+      );
+  }
+
+  #updateGauge(): void {
+    this.#context.exchange.counters[C.streams] = this.active.size + this.#held;
+  }
+}
+
+/** The connection of a session without patterns. Nothing is sent to it but its end. */
+function idleSink(onEnd: (reason: FlowbusError) => void): Sink {
+  const ignore = (): void => {};
+  return {
+    ...{ send: ignore, credit: ignore, gap: ignore, pause: ignore, resume: ignore, probe: ignore },
+    announces: false,
+    unsent: 0,
+    close: (code, message) => onEnd(new FlowbusError(code ?? 'DISCONNECTED', message)),
+  };
 }
 
 interface HeldEvent {

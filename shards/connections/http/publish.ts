@@ -223,7 +223,7 @@ function headerText(req: IncomingMessage, name: string): string | null {
 }
 
 /** The value of `?name=` or of the header `flowbus-name`, or null. Giving both is ambiguous, and refused. */
-function optionText(req: IncomingMessage, query: URLSearchParams, name: string): string | null {
+export function optionText(req: IncomingMessage, query: URLSearchParams, name: string): string | null {
   const header = headerText(req, `flowbus-${name}`);
   const parameter = query.get(name);
   if (header !== null && parameter !== null) {
@@ -238,10 +238,7 @@ function optionText(req: IncomingMessage, query: URLSearchParams, name: string):
 /** The options of a request, except `assured` and `id`. Throws BAD_OPTION. */
 export function publishOptions(req: IncomingMessage, query: URLSearchParams): HttpPublishOptions {
   checkNames(query, PUBLISH_PARAMETERS);
-  const priority = optionText(req, query, 'priority');
-  const lane = priority === null ? LANE_NORMAL : (LANES as readonly string[]).indexOf(priority);
-  if (lane < 0) throw new FlowbusError('BAD_OPTION', `priority must be one of ${LANES.join(', ')}.`);
-
+  const lane = laneOf(req, query);
   const ttl = numberOf(optionText(req, query, 'ttl'));
   if (ttl !== null && !isTtl(ttl)) throw new FlowbusError('BAD_OPTION', TTL_RULE);
 
@@ -258,13 +255,20 @@ export function publishOptions(req: IncomingMessage, query: URLSearchParams): Ht
   return { lane, ttl, key, retain: switchOf(req, query, 'retain'), delay, retry };
 }
 
+export function laneOf(req: IncomingMessage, query: URLSearchParams): number {
+  const priority = optionText(req, query, 'priority');
+  const lane = priority === null ? LANE_NORMAL : (LANES as readonly string[]).indexOf(priority);
+  if (lane < 0) throw new FlowbusError('BAD_OPTION', `priority must be one of ${LANES.join(', ')}.`);
+  return lane;
+}
+
 /** Returns 0 for text that is not a number, so that the caller's range check refuses it. */
 function numberOf(text: string | null): number | null {
   if (text === null) return null;
   return /^\d{1,10}$/.test(text) ? Number(text) : 0;
 }
 
-function switchOf(req: IncomingMessage, query: URLSearchParams, name: string): boolean {
+export function switchOf(req: IncomingMessage, query: URLSearchParams, name: string): boolean {
   const text = optionText(req, query, name) ?? 'false';
   if (text !== 'true' && text !== 'false')
     throw new FlowbusError('BAD_OPTION', `${name} must be true or false.`);
@@ -279,7 +283,7 @@ function delayOf(req: IncomingMessage, query: URLSearchParams, ttl: number | nul
   return delay;
 }
 
-function retryOf(req: IncomingMessage, query: URLSearchParams): Retry | null {
+export function retryOf(req: IncomingMessage, query: URLSearchParams): Retry | null {
   const part = (name: string): number | undefined => numberOf(optionText(req, query, name)) ?? undefined;
   const retry = { maxAttempts: part('maxAttempts'), base: part('retryBase'), cap: part('retryCap') };
   if ((retry.maxAttempts ?? retry.base ?? retry.cap) === undefined) return null;

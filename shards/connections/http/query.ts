@@ -65,7 +65,7 @@ export function textOf(query: URLSearchParams, name: string): string | null {
   return query.get(name) || null;
 }
 
-function flagOf(query: URLSearchParams, name: string): boolean | null {
+export function flagOf(query: URLSearchParams, name: string): boolean | null {
   const text = textOf(query, name);
   if (text === null) return null;
   if (text !== 'true' && text !== 'false') throw badParameter(name, 'must be true or false');
