@@ -159,6 +159,11 @@ export class Message {
     this.start = 0;
   }
 
+  /** Internal: the bytes of the whole frame. This is a view, not a copy. */
+  get frame(): Uint8Array {
+    return this.bytes.subarray(this.start, this.end);
+  }
+
   /** Internal: the size of the frame in bytes. */
   get frameSize(): number {
     return this.end - this.start;

@@ -28,6 +28,8 @@ export class OwnAddress {
   handleJob(message: Message): unknown {
     const listeners = this.events.take('message');
     if (listeners.length === 1) return listeners[0].listener(message);
+    // The mailbox also delivers for `work()`, which takes only tasks.
+    if (listeners.length === 0) return message.release();
     return Promise.all(listeners.map(async ({ listener }) => listener(message))).then(([first]) => first);
   }
 

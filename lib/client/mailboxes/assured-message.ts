@@ -50,6 +50,8 @@ export class AssuredMessage extends Message {
   isLost: boolean;
   /** Internal: the table that tracks the message while it is in flight. */
   holder: InFlight | null;
+  /** Internal: called when `isLost` is set. */
+  onLost: (() => void) | null = null;
 
   constructor(
     bytes: Uint8Array,
@@ -209,6 +211,7 @@ export class AssuredMessage extends Message {
   lose(): void {
     this.isLost = true;
     this.abort();
+    this.onLost?.();
   }
 
   /**
@@ -221,6 +224,16 @@ export class AssuredMessage extends Message {
     this.lose();
   }
 
+  /** Internal: forgets the job of a task, which its home settles. Only an admin's release awaits an answer. */
+  dismiss(): void {
+    if (!this.open) return;
+    if (this.released) void this.release();
+    // It must not count as acked, or its next delivery would be acked unseen.
+    this.released = true;
+    this.open = false;
+    this.holder?.drop(this);
+  }
+
   /** Internal: the message arrived before that connection, and was not redelivered since. */
   isOlderThan(connection: number): boolean {
     return this.connection < connection;
@@ -228,7 +241,7 @@ export class AssuredMessage extends Message {
 }
 
 /** The stack of an error, or '' for anything else. Never throws. */
-function stackOf(thrown: unknown): string {
+export function stackOf(thrown: unknown): string {
   try {
     const { stack, message, cause } = thrown as Error;
     const calls = stack?.replace(message, () => message.slice(0, MAX_MESSAGE_IN_STACK)) ?? '';

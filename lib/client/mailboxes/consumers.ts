@@ -41,6 +41,14 @@ const NO_OPTIONS = {
  */
 const REDELIVERED_WITHIN = 3000;
 
+/** Runs jobs in slots of its own, so the dispatch never sees them. */
+export interface JobTaker {
+  /** How many unfinished jobs it wants to have now. */
+  readonly wanted: number;
+  /** Returns false if it leaves the job to the dispatch. */
+  takes(job: AssuredMessage, consumer: ClientConsumer): boolean;
+}
+
 /** This agent's side of one mailbox. */
 export class ClientConsumer {
   settings: ConsumeSettings;
@@ -71,6 +79,8 @@ export class ClientConsumer {
   isLeaving: boolean;
   /** The agent has dropped its capability, so the broker refuses any prefetch but 0. */
   isDropped = false;
+  /** Null unless `work()` serves the mailbox. */
+  taker: JobTaker | null = null;
 
   /** `most`: the initial prefetch. */
   constructor(settings: ConsumeSettings, handler: Handler | null, most: number) {
@@ -147,6 +157,7 @@ export class ClientConsumers {
   private lastLeft: number;
   /** The agent's own mailbox. */
   private own: ClientConsumer | null;
+  private isListening = false;
 
   constructor(session: ClientSession) {
     this.session = session;
@@ -165,7 +176,30 @@ export class ClientConsumers {
 
   /** Starts or stops delivery from the agent's own mailbox, as `message` listeners come and go. */
   listen(isListening: boolean): void {
-    if (this.own !== null) this.limit(this.own, isListening ? this.own.settings.prefetch : 0);
+    this.isListening = isListening;
+    if (this.own !== null) this.fit(this.own);
+  }
+
+  /** Lets `taker` serve the agent's own mailbox beside its listeners. Creates the mailbox if needed. */
+  async shareOwn(settings: ConsumeSettings, taker: JobTaker): Promise<ClientConsumer> {
+    const own = this.own ?? (await this.add(settings, null, taker.wanted, taker));
+    if (own === this.own) {
+      own.taker = taker;
+      own.settings = { ...settings, prefetch: own.settings.prefetch, mayWait: own.settings.mayWait };
+      own.told = UNTOLD;
+      await this.askWithRetries(own);
+    }
+    this.own = own;
+    this.fit(own);
+    return own;
+  }
+
+  /** Asks for as many jobs as the consumer's taker and listeners want now. */
+  fit(consumer: ClientConsumer): void {
+    if (consumer.isLeaving || !this.all.has(consumer)) return;
+    const isHeard = consumer === this.own && this.isListening;
+    const wanted = (isHeard ? consumer.settings.prefetch : 0) + (consumer.taker?.wanted ?? 0);
+    this.limit(consumer, Math.min(wanted, MAX_PREFETCH));
   }
 
   /** Resolves once every live shard knows of the mailbox. Rejects with the broker's error. */
@@ -173,6 +207,7 @@ export class ClientConsumers {
     settings: ConsumeSettings,
     handler: Handler | null,
     most = settings.prefetch,
+    taker: JobTaker | null = null,
   ): Promise<ClientConsumer> {
     if (this.all.size >= MAX_CONSUMED) {
       throw new FlowbusError('LIMIT_REACHED', `An agent consumes from at most ${MAX_CONSUMED} mailboxes.`);
@@ -188,6 +223,7 @@ export class ClientConsumers {
     }
     same?.rejoin(settings, handler, most);
     const consumer = same ?? new ClientConsumer(settings, handler, most);
+    consumer.taker = taker;
     this.all.add(consumer);
     try {
       await this.askWithRetries(consumer);
@@ -292,8 +328,8 @@ export class ClientConsumers {
   }
 
   /**
-   * The consumer that should handle an arriving message. Returns null if the message is already in flight or
-   * its mailbox is unknown.
+   * The consumer that should handle an arriving message. Returns null if a taker has it, if it is already in
+   * flight, or if its mailbox is unknown.
    *
    * While a consume call is pending, messages of unknown mailboxes are kept until the answer. Otherwise the
    * answer came after its timeout. The agent then leaves that mailbox, or all its messages would fail here.
@@ -302,7 +338,7 @@ export class ClientConsumers {
     const { mailbox } = message;
     const consumer = this.byMailbox.get(mailbox);
     if (consumer !== undefined) {
-      if (!consumer.inFlight.has(message)) return consumer;
+      if (!consumer.taker?.takes(message, consumer) && !consumer.inFlight.has(message)) return consumer;
       this.endIfLeaving(consumer);
       return null;
     }
@@ -366,7 +402,8 @@ export class ClientConsumers {
     for (let isAnswered = false; !isAnswered && this.all.has(consumer); ) {
       try {
         await this.ask(consumer);
-        isAnswered = true;
+        // The prefetch may have changed between the end of `ask` and this line.
+        isAnswered = consumer.told === consumer.wantedPrefetch;
       } catch (cause) {
         const error = cause as FlowbusError;
         const { pending: update } = this.session.profile;
