@@ -38,12 +38,17 @@ export interface AgentRecord extends PublicAgentRecord {
   readonly epoch: number;
   /** The sender number on its node. */
   readonly sender: number;
+  /** Its `Offers` as JSON text. They may be large, so only a list of agents shows them, and no presence event. */
+  readonly offers?: string | undefined;
   /**
    * When the session began, on its node's monotonic clock (ms). Only that node knows it. It is absent if the agent
    * may still answer the requests of an earlier session.
    */
   readonly startedAt?: number;
 }
+
+/** The fields that an update replaces. */
+export type RecordChanges = Partial<Pick<AgentRecord, 'capabilities' | 'metadata' | 'busy' | 'offers'>>;
 
 /** The part of a record that may be shown to agents. */
 export function publicRecord(record: AgentRecord): PublicAgentRecord & { readonly busy?: true } {

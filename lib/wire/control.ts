@@ -62,6 +62,8 @@ export interface Hello {
   metadata: string;
   token: string | null;
   resume: Resume | null;
+  /** JSON text. Only the JSON protocol has it in a hello, because the Avro schema must not gain a field. */
+  offers?: string | undefined;
 }
 
 export interface Welcome {

@@ -17,6 +17,7 @@ import {
 import { agentRecordFrom, queryFrom } from './control-shapes.js';
 import { Fields } from './fields.js';
 import { Encoding, FrameType } from './frame.js';
+import { type OfferChanges, type Offers, offersFrom } from './offers.js';
 import { readUtf8, utf8 } from './text.js';
 import { controlFrame } from './writer.js';
 
@@ -26,6 +27,7 @@ export interface Update {
   /** JSON text. */
   metadata?: string;
   busy?: boolean;
+  offers?: OfferChanges;
 }
 
 /** A query with the filters that its Avro schema lacks. */
@@ -42,10 +44,14 @@ export interface Search extends Filter {
   checkSend?: boolean;
   /** Asks for `age` in the answer. Needs `id`. */
   withAge?: boolean;
+  /** Asks for `offers` in the records. */
+  withOffers?: boolean;
 }
 
 export interface ListedAgent extends AgentRecord {
   busy?: true;
+  /** What the agent does, by capability. The key `''` stands for its own mailbox. Absent if it has no offers. */
+  offers?: Offers;
 }
 
 /** One page of the answer to a search. */
@@ -107,7 +113,8 @@ function capabilitiesAndBusy(f: Fields): Pick<Update, 'capabilities' | 'busy'> {
 
 /** The JSON protocol passes `metadata`, because its field holds a value and not text. */
 export function updateFrom(f: Fields, metadata = f.textOrNull('metadata', 0, MAX_METADATA)): Update {
-  return { ...capabilitiesAndBusy(f), ...(metadata !== null && { metadata }) };
+  const offers = offersFrom(f);
+  return { ...capabilitiesAndBusy(f), ...(metadata !== null && { metadata }), ...(offers && { offers }) };
 }
 
 export function filterFrom(f: Fields): Filter {
@@ -120,6 +127,7 @@ export function searchFrom(f: Fields): Search {
     watch: f.boolean('watch', false),
     checkSend: f.boolean('checkSend', false),
     withAge: f.boolean('withAge', false),
+    withOffers: f.boolean('withOffers', false),
   };
 }
 
@@ -130,6 +138,7 @@ export function reportFrom(f: Fields): Found | RouteReport {
     records: f.objects('records', MAX_RECORDS, (one) => ({
       ...agentRecordFrom(one),
       ...(one.boolean('busy', false) && { busy: true as const }),
+      ...(one.object('offers') && { offers: offersFrom(one) as Offers }),
     })),
     cursor: f.textOrNull('cursor', 1, MAX_OPAQUE),
     forbidden: f.texts('forbidden', MAX_RECORDS, 1, MAX_AGENT_ID, []),

@@ -46,6 +46,7 @@ import {
 import { Fields } from './fields.js';
 import { Encoding, LANE_NORMAL, LANES, type Priority } from './frame.js';
 import { JsonText, memberText } from './json-text.js';
+import { mergeOffers, offersFrom } from './offers.js';
 import { MAX_LAST } from './past.js';
 import { MAX_RETRY_CAP, type Retry, retryFrom } from './retry.js';
 import { SIGNATURE_SIZE } from './signature.js';
@@ -409,16 +410,19 @@ function positionOf(f: Fields): { mailbox: number; offset: number } {
 
 /** Unlike in a hello frame, metadata is an object and priority is a name. A missing agentId becomes ''. */
 function helloOf(f: Fields, text: string): Hello {
+  const capabilities = f.texts('capabilities', MAX_CAPABILITIES, 1, MAX_CAPABILITY, []);
+  const offers = offersFrom(f);
   return {
     agentId: f.any('agentId') === undefined ? '' : f.text('agentId', 1, MAX_AGENT_ID),
     agentType: f.text('agentType', 1, MAX_AGENT_ID, DEFAULT_AGENT_TYPE),
-    capabilities: f.texts('capabilities', MAX_CAPABILITIES, 1, MAX_CAPABILITY, []),
+    capabilities,
     subscriptions: f.texts('subscriptions', MAX_PATTERNS, 1, MAX_TOPIC_BYTES, []),
     priority: laneOf(f) ?? LANE_NORMAL,
     heartbeatInterval: f.integer('heartbeatInterval', 0, MAX_HEARTBEAT_INTERVAL, 0),
     metadata: metadataOf(f, text),
     token: f.textOrNull('token', 1, MAX_TOKEN),
     resume: null,
+    ...(offers && { offers: mergeOffers(undefined, offers, capabilities, 'BAD_JSON') }),
   };
 }
 

@@ -25,9 +25,13 @@ interface AgentsOptions extends ClientOptions {
 
 /** Records in one request. */
 const PAGE = 500;
+/** The table shows this many characters of a description. */
+const MAX_DESCRIPTION = 100;
 
 const EXAMPLES = `
 With --id, the exit code is 1 if no such agent matches the other options. Scripts can test for an agent this way.
+
+A second table lists what the agents offer. With --json, "offers" has each description and input schema in full.
 
 Below the list, standard error names each slow agent, with the publishers and topics that it holds back.
 With --json, the agent's record has the same facts in "slow". Make such an agent faster, or let it subscribe
@@ -96,6 +100,16 @@ function row(record: AgentRecord): string[] {
   ];
 }
 
+/** One row for each offer. `--json` shows the whole description and the schema. */
+function offerRows({ agentId, offers = {} }: AgentRecord): string[][] {
+  return Object.entries(offers).map(([capability, { description = '', input }]) => {
+    const letters = [...description.trim().replace(/\s+/g, ' ')];
+    const cut = letters.length > MAX_DESCRIPTION ? '…' : '';
+    const shown = `${letters.slice(0, MAX_DESCRIPTION).join('')}${cut}`;
+    return [agentId, capability || '(own mailbox)', input === undefined ? '-' : 'schema', shown];
+  });
+}
+
 /**
  * Fetches the slow agents of all nodes. The first release cannot report them, and a token may lack the right.
  * So a failure is only a notice.
@@ -145,6 +159,11 @@ async function agents(options: AgentsOptions, output: Output): Promise<Exit> {
       ['AGENT', 'TYPE', 'STATE', 'NODE', 'SHARD', 'SINCE (UTC)', 'CAPABILITIES'],
       records.map(row),
     );
+  const offers = json ? [] : records.flatMap(offerRows);
+  if (offers.length > 0) {
+    output.line('');
+    output.table(['AGENT', 'OFFERS', 'INPUT', 'DESCRIPTION'], offers);
+  }
   if (found.length > records.length)
     note(output, json, 'more', { limit: options.limit }, 'there are more agents: raise --limit');
   for (const one of slow) note(output, json, 'slow', one, describeSlow(one));

@@ -5,14 +5,13 @@
 
 import { randomFillSync } from 'node:crypto';
 import type { Steps } from '../../lib/chores.js';
-import type { AgentRecord, AgentState, Directory } from '../../lib/directory.js';
+import type { AgentRecord, AgentState, Directory, RecordChanges } from '../../lib/directory.js';
 import { FlowbusError } from '../../lib/errors.js';
 import type { ReadonlyLargeSet } from '../../lib/large-map.js';
 import { C } from '../../lib/telemetry/counters.js';
 import { Reason } from '../../lib/telemetry/ledger.js';
 import { agentAddress } from '../../lib/topics/topic.js';
 import { type Hello, WHEN_SLOW, type WhenSlow } from '../../lib/wire/control.js';
-import type { Update } from '../../lib/wire/directory-frames.js';
 import { LANE_NORMAL } from '../../lib/wire/frame.js';
 import { ADRIFT, GOODBYE, type Leaving, LOST, SEVERED, SILENT } from '../control/leaving.js';
 import { encodeControlMessage, type Offer } from '../control/messages.js';
@@ -294,7 +293,7 @@ export class Sessions {
   }
 
   /** Changes the agent's record. No presence event follows, because subscribers would take it for an arrival. */
-  update(session: Session, changes: Update): void {
+  update(session: Session, changes: RecordChanges): void {
     const before = session.agent;
     session.agent = { ...before, ...changes };
     this.directory.put(session.agent, Date.now());
@@ -611,6 +610,7 @@ export class Sessions {
       state: 'online',
       since: Date.now() * 1000,
       metadata: hello.metadata,
+      ...(hello.offers !== undefined && { offers: hello.offers }),
       session,
       epoch: this.epochFor(hello.agentId, cameAt),
       sender: sender.number,

@@ -26,7 +26,7 @@ import { WorkQueue } from '../../lib/work-queue.js';
 import { Newcomers } from '../agents/presence.js';
 import { type ControlMessage, encodeControlMessage } from '../control/messages.js';
 import type { Exchange } from '../routing/exchange.js';
-import { BusyAgents } from './busy-agents.js';
+import { RecordExtras } from './record-extras.js';
 
 /** The agents of another node. They are kept after the node is given up, because it may come back. */
 class NodePart {
@@ -54,7 +54,7 @@ function* each<T>(items: Iterable<T>, step: (item: T) => void): Steps {
 export class ClusterAgents {
   readonly directory: Directory;
   readonly newcomers: Newcomers;
-  readonly busy: BusyAgents;
+  readonly extras: RecordExtras;
   readonly #exchange: Exchange;
   readonly #node: string;
   /** The local agents that are not offline. These are the records written to the mesh. */
@@ -69,7 +69,7 @@ export class ClusterAgents {
   constructor(exchange: Exchange) {
     this.#exchange = exchange;
     this.newcomers = new Newcomers(exchange);
-    this.busy = new BusyAgents(exchange.chores, (node, agentIds) => this.#busyChanged(node, agentIds));
+    this.extras = new RecordExtras(exchange.chores, (node, agentIds) => this.#extrasChanged(node, agentIds));
     this.#node = exchange.settings.node;
     this.#own = new LargeMap();
     this.#parts = new Map();
@@ -97,7 +97,7 @@ export class ClusterAgents {
    * Called periodically. By now the shards have exchanged their own records, which cannot hide a resent one.
    */
   check(): void {
-    this.busy.flush();
+    this.extras.flush();
     const again = this.#again;
     if (again.size === 0) return;
     this.#again = new Set();
@@ -119,7 +119,7 @@ export class ClusterAgents {
       this.#own.set(record.agentId, record);
       const bytes = encodeAgent(record);
       // An agent may turn busy and free many times a second. That alone gives the gossip nothing to say.
-      const hasTurned = this.busy.set(record.agentId, record.busy ?? false);
+      const hasTurned = this.extras.set(record.agentId, record);
       if (!hasTurned || before === undefined || Buffer.compare(bytes, encodeAgent(before)) !== 0)
         this.#mesh?.write(record.agentId, bytes);
     }
@@ -135,7 +135,7 @@ export class ClusterAgents {
     for (const [node, part] of this.#parts) {
       yield* each(part.records.values(), (record) => {
         if (!part.isGone && this.#isCurrent(record))
-          tell(encodeControlMessage({ t: 'agent', record: this.#withBusy(record) }));
+          tell(encodeControlMessage({ t: 'agent', record: this.extras.addTo(record) }));
       });
       if (part.state === 'suspect') tell(encodeControlMessage({ t: 'node', node, state: 'suspect' }));
     }
@@ -204,16 +204,12 @@ export class ClusterAgents {
   }
 
   /** The agents of a silent node stay suspect. `#nodeBack` reports them again. */
-  #busyChanged(node: string, agentIds: Iterable<string>): void {
+  #extrasChanged(node: string, agentIds: Iterable<string>): void {
     this.#events.addEach(agentIds, (agentId) => {
       const part = this.#parts.get(node);
       const record = part?.state === 'alive' ? part.records.get(agentId) : undefined;
       if (record !== undefined) this.#apply(record);
     });
-  }
-
-  #withBusy(record: AgentRecord): AgentRecord {
-    return this.busy.has(record.node, record.agentId) ? { ...record, busy: true } : record;
   }
 
   #nodeGone(node: string): void {
@@ -271,7 +267,7 @@ export class ClusterAgents {
 
   /** Applies the record of a remote agent that is not offline. */
   #apply(gossiped: AgentRecord): void {
-    const record = this.#withBusy(gossiped);
+    const record = this.extras.addTo(gossiped);
     if (this.#put(record)) this.#tell({ t: 'agent', record });
   }
 
@@ -290,7 +286,7 @@ export class ClusterAgents {
   }
 
   #withdraw(agentId: string): void {
-    this.busy.set(agentId, false);
+    this.extras.set(agentId, {});
     if (this.#own.delete(agentId)) this.#mesh?.write(agentId, null);
   }
 

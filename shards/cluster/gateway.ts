@@ -345,7 +345,7 @@ export class Gateway implements MeshGateway, ExchangeHost, ControlHandler {
     this.#linked.delete(node.name);
     this.exchange.topics.invalidateAll();
     this.mailboxes.onLinkLost(node);
-    this.agents.busy.unlinked(node);
+    this.agents.extras.unlinked(node);
     node.end();
     this.#barriers.passed(node, Number.POSITIVE_INFINITY);
     this.interest.leave(node.session);

@@ -116,10 +116,10 @@ export class NodeControl {
       case FrameType.abilities:
         node.setAbilities(readAbilities(bytes, payloadStart, end));
         this.#revocations.tellAll(node);
-        this.#agents.busy.linked(node);
+        this.#agents.extras.linked(node);
         break;
       case FrameType.busy:
-        this.#agents.busy.told(node, bytes, payloadStart, end);
+        this.#agents.extras.told(node, bytes, payloadStart, end);
         break;
       case FrameType.revocations:
         this.#revocations.told(bytes, payloadStart, end);

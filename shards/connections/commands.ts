@@ -55,7 +55,8 @@ export function recordProblem(
     agentType,
     capabilities,
     metadata,
-  }: Pick<AgentRecord, 'agentId' | 'agentType' | 'capabilities' | 'metadata'>,
+    offers = '',
+  }: Pick<AgentRecord, 'agentId' | 'agentType' | 'capabilities' | 'metadata' | 'offers'>,
   maxPayload: number,
 ): string | null {
   try {
@@ -64,9 +65,10 @@ export function recordProblem(
     return `metadata ${quoted(metadata)}: is not JSON text`;
   }
   // Other agents get the record as JSON in one frame, and escaping can turn one byte into six.
-  const size = Buffer.byteLength(JSON.stringify({ agentId, agentType, capabilities, metadata }));
+  const size = Buffer.byteLength(JSON.stringify({ agentId, agentType, capabilities, metadata }) + offers);
   const most = maxPayload - RECORD_MARGIN;
-  return size > most ? `capabilities and metadata have ${size} bytes as JSON; ${most} are allowed.` : null;
+  const texts = offers === '' ? 'capabilities and metadata' : 'capabilities, metadata and offers';
+  return size > most ? `${texts} have ${size} bytes as JSON; ${most} are allowed.` : null;
 }
 
 /** Throws BAD_HELLO, BAD_PATTERN or FORBIDDEN_TOPIC. */
@@ -299,16 +301,20 @@ const FRAME_MARGIN = 512;
 const RECORD_OVERHEAD = 192;
 
 /** One page of the directory: at most `limit` records in at most `maxBytes` of JSON or Avro. */
-export function agentPage(directory: Directory, query: Filter, maxBytes: number, limit = MAX_PAGE): Found {
+export function agentPage(directory: Directory, query: Search, maxBytes: number, limit = MAX_PAGE): Found {
   const page = directory.query(query, query.cursor, Math.min(limit, MAX_PAGE));
-  const records = page.records.map(publicRecord);
+  const records: ListedAgent[] = [];
   let bytes = FRAME_MARGIN;
-  for (let i = 0; i < records.length; i++) {
-    bytes += RECORD_OVERHEAD + Buffer.byteLength(JSON.stringify(records[i]));
-    if (bytes <= maxBytes || i === 0) continue;
-    return { records: records.slice(0, i).map(mutable), cursor: records[i - 1].agentId };
+  for (const found of page.records) {
+    const record = mutable(publicRecord(found));
+    const offers = query.withOffers && found.state !== 'offline' ? (found.offers ?? '') : '';
+    bytes += RECORD_OVERHEAD + Buffer.byteLength(JSON.stringify(record)) + Buffer.byteLength(offers);
+    if (bytes > maxBytes && records.length > 0) return { records, cursor: records.at(-1)!.agentId };
+    // The agent's own node may have a larger `maxPayload`. Then its offers may not fit into any page.
+    if (offers !== '' && bytes <= maxBytes) record.offers = JSON.parse(offers);
+    records.push(record);
   }
-  return { records: records.map(mutable), cursor: page.cursor };
+  return { records, cursor: page.cursor };
 }
 
 /** The answer to a `search` frame. `RECORD_OVERHEAD` leaves room for the list `forbidden`. */
@@ -327,9 +333,9 @@ export function searchPage(context: ConnectionContext, session: Session, search:
   return { ...page, forbidden: forbidden.map(({ agentId }) => agentId) };
 }
 
-/** Like `agentPage`, with the metadata parsed for JSON clients. */
+/** Like `agentPage`, with offers, and with the metadata parsed for JSON clients. */
 export function jsonPage(directory: Directory, query: Filter, maxBytes: number, limit = MAX_PAGE): JsonPage {
-  const { records, cursor } = agentPage(directory, query, maxBytes, limit);
+  const { records, cursor } = agentPage(directory, { ...query, withOffers: true }, maxBytes, limit);
   return { records: records.map(jsonRecord), cursor };
 }
 

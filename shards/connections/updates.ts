@@ -1,6 +1,8 @@
 /** Changes an agent's record over its standing connection. */
+import type { AgentRecord, RecordChanges } from '../../lib/directory.js';
 import { FlowbusError } from '../../lib/errors.js';
 import type { Update } from '../../lib/wire/directory-frames.js';
+import { mergeOffers } from '../../lib/wire/offers.js';
 import type { Session } from '../routing/session.js';
 import { recordProblem, stopDroppedWork } from './commands.js';
 import type { ConnectionContext } from './context.js';
@@ -15,7 +17,7 @@ const BURST = 16;
 interface Pace {
   /** When the last update was due (monotonic ms). */
   due: number;
-  waiting: { readonly changes: Update; readonly done: Promise<void> } | null;
+  waiting: { readonly changes: RecordChanges; readonly done: Promise<void> } | null;
 }
 
 const paces = new WeakMap<Session, Pace>();
@@ -24,9 +26,10 @@ const paces = new WeakMap<Session, Pace>();
  * Resolves when every live shard of the node has the record. The caller must keep the session on this shard until
  * then. Throws or rejects with FORBIDDEN or BAD_CONTROL.
  */
-export function update(context: ConnectionContext, session: Session, changes: Update): Promise<void> {
+export function update(context: ConnectionContext, session: Session, wanted: Update): Promise<void> {
   const pace = paces.get(session) ?? { due: Number.NEGATIVE_INFINITY, waiting: null };
   paces.set(session, pace);
+  const changes = withWholeOffers({ ...session.agent, ...pace.waiting?.changes }, wanted);
   check(context, session, { ...pace.waiting?.changes, ...changes });
   if (pace.waiting !== null) {
     Object.assign(pace.waiting.changes, changes);
@@ -46,7 +49,14 @@ export function update(context: ConnectionContext, session: Session, changes: Up
   return done;
 }
 
-function check({ maxPayload }: ConnectionContext, { agent, access }: Session, changes: Update): void {
+/** An update names only the offers that change. Throws BAD_CONTROL. */
+function withWholeOffers(before: AgentRecord, { offers, ...changes }: Update): RecordChanges {
+  if (offers === undefined && changes.capabilities === undefined) return changes;
+  const capabilities = changes.capabilities ?? before.capabilities;
+  return { ...changes, offers: mergeOffers(before.offers, offers ?? {}, capabilities, 'BAD_CONTROL') };
+}
+
+function check({ maxPayload }: ConnectionContext, { agent, access }: Session, changes: RecordChanges): void {
   const record = { ...agent, ...changes };
   const problem = recordProblem(record, maxPayload);
   if (problem !== null) throw new FlowbusError('BAD_CONTROL', problem);
@@ -54,7 +64,7 @@ function check({ maxPayload }: ConnectionContext, { agent, access }: Session, ch
   if (refusal !== null) throw new FlowbusError('FORBIDDEN', refusal);
 }
 
-async function apply(context: ConnectionContext, session: Session, changes: Update): Promise<void> {
+async function apply(context: ConnectionContext, session: Session, changes: RecordChanges): Promise<void> {
   if (session.ended) return;
   context.sessions.update(session, changes);
   if (changes.capabilities !== undefined) await stopDroppedWork(context, session);

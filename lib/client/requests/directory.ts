@@ -110,7 +110,7 @@ export class DirectoryClient {
     if (typeof filter !== 'object' || filter === null) throw badOption('filter', filter, 'an object');
     checkNames('', filter, ['id', 'type', 'capability', 'capabilities', 'online', 'busy', 'limit']);
     const limit = filter.limit === undefined ? MAX_LIMIT : checkInteger('limit', filter.limit, 1, MAX_LIMIT);
-    const { records } = await this.search(searchFor(filter), limit);
+    const { records } = await this.search({ ...searchFor(filter), withOffers: true }, limit);
     return records.map((record) => ({ ...record, metadata: parsed(record.metadata) }));
   }
 

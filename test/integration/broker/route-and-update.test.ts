@@ -2,7 +2,7 @@
 import assert from 'node:assert/strict';
 import { once } from 'node:events';
 import { type AddressInfo, connect, createServer, type Socket } from 'node:net';
-import type { Agent, ConnectOptions } from '../../../lib/client/index.js';
+import type { Agent, AgentRecord, ConnectOptions } from '../../../lib/client/index.js';
 import type { MailboxSummary } from '../../../lib/mailbox.js';
 import type { Grant } from '../../../lib/security/grant.js';
 import type { RunningNode } from '../../../shards/processes/primary.js';
@@ -272,6 +272,69 @@ describe('a broker with four shards', function () {
       const foreign = { op: 'subscribe', capability: 'blue-1', prefetch: 0 };
       assert.equal((await json.ask(foreign)).code, 'FORBIDDEN_TOPIC');
       await json.ask({ op: 'update', capabilities: ['red-2'] }, 'ack');
+      await json.leave();
+    });
+
+    it('lists offers on all shards and at every door, and leaves the metadata alone', async () => {
+      const assess = { description: 'Assesses\na change.', input: { title: '"'.repeat(20_000) } };
+      const own = { description: 'Answers questions.' };
+      const sdk = await on(0, 'critic', { capabilities: ['assess', 'lint'], metadata: { room: 8 } });
+      await Promise.all(
+        [{ lint: {} }, { assess }, { '': own }, { lint: null }].map((offers) => sdk.update({ offers })),
+      );
+      const json = await jsonWith(node, 'judge', undefined, { capabilities: ['assess'], offers: { assess } });
+      // The later updates of a burst wait, and are merged.
+      for (let i = 0; i < 20; i++) json.send({ op: 'update', offers: { '': own } });
+      await json.ask({ op: 'update', offers: {} }, 'ack');
+
+      const offers = { assess, '': own };
+      const firstPage = await json.ask({ op: 'agents', capability: 'assess' });
+      const { lines } = await flowbus('agents', '--capability', 'assess', '--json');
+      const askers = await Promise.all([0, 1, 2, 3].map((slot) => on(slot, 'reader')));
+      for (const records of [
+        ...(await Promise.all(askers.map((asker) => asker.agents({ capability: 'assess' })))),
+        [firstPage, await json.ask({ op: 'agents', capability: 'assess', cursor: firstPage.cursor })].flatMap(
+          (page) => page.records,
+        ),
+        (await call(node, root, 'GET /v1/agents?capability=assess')).body.records,
+        lines.map((line) => JSON.parse(line)),
+      ] as AgentRecord[][])
+        assert.deepEqual(
+          records.map((record) => [record.metadata, record.offers]),
+          [
+            [{ room: 8 }, offers],
+            [{}, offers],
+          ],
+        );
+      const table = (await flowbus('agents', '--id', 'judge')).lines.join('\n');
+      assert.match(table, /judge +assess +schema +Assesses a change\.\njudge +\(own mailbox\) +- +Answers/);
+
+      await sdk.update({ capabilities: [] });
+      await sdk.update({ capabilities: ['assess'] });
+      assert.deepEqual((await askers[1].agents({ id: sdk.agentId }))[0].offers, { '': own });
+      await json.leave();
+    });
+
+    it('refuses bad offers, and keeps the old ones', async () => {
+      const offers = { sing: { description: 'x'.repeat(30_000) } };
+      const sdk = await on(0, 'singer', { capabilities: ['sing'] });
+      await sdk.update({ offers });
+      const json = await jsonWith(node, 'bard', undefined, { capabilities: ['sing'], offers });
+      const deep = JSON.parse(`${'{"not":'.repeat(65)}1${'}'.repeat(65)}`);
+      for (const [wrong, code, message] of [
+        [{ '': offers.sing }, 'BAD_CONTROL', /offers have 60\d+ bytes as JSON, and 49152 are allowed/],
+        [{ dance: {} }, 'BAD_CONTROL', /"dance" needs that capability/],
+        [{ sing: { description: 7 } }, 'BAD_JSON', /offers\.sing\.description must be text/],
+        [{ sing: { input: [] } }, 'BAD_JSON', /offers\.sing\.input must be an object/],
+        [{ sing: { input: deep } }, 'BAD_JSON', /at most 64 levels/],
+      ] as const) {
+        await assert.rejects(sdk.update({ offers: wrong as never }), { code: 'BAD_OPTION', message });
+        const answer = await json.ask({ op: 'update', offers: wrong });
+        assert.equal(answer.code, code);
+        assert.match(String(answer.message), message);
+      }
+      const records = await sdk.agents({ capability: 'sing' });
+      assert.deepEqual([records[0].offers, records[1].offers], [offers, offers]);
       await json.leave();
     });
 

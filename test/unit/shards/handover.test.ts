@@ -92,11 +92,14 @@ describe('an agent that is handed over', () => {
 
   it('keeps its updated record on all shards and nodes', async () => {
     const { a, b, mover } = await begin();
-    a.shards[0].sessions.update(mover.session, { capabilities: ['ocr'], metadata: '7', busy: true });
+    const changes = { capabilities: ['ocr'], metadata: '7', busy: true, offers: '{"ocr":{}}' };
+    a.shards[0].sessions.update(mover.session, changes);
     await move(mover);
     for (const { sessions } of [...a.shards, ...b.shards]) {
-      const { shard, capabilities, metadata, busy } = sessions.directory.get(mover.session.agent.agentId)!;
-      assert.deepEqual([shard, capabilities, metadata, busy], [1, ['ocr'], '7', true]);
+      const { shard, capabilities, metadata, busy, offers } = sessions.directory.get(
+        mover.session.agent.agentId,
+      )!;
+      assert.deepEqual({ shard, capabilities, metadata, busy, offers }, { shard: 1, ...changes });
     }
   });
 

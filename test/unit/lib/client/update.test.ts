@@ -54,6 +54,18 @@ describe('An agent that changes', () => {
     assert.deepEqual([capabilities, metadata, sent()], [['ocr'], '1', [{ busy: true }]]);
   });
 
+  it('repeats its offers in a new session, without those that a pending update drops', async () => {
+    await start(Ability.updates);
+    const offers = { ocr: { description: 'Reads.' }, tts: { description: 'Speaks.' } };
+    await Promise.all([agent.update({ capabilities: ['ocr', 'tts'], offers }), ack(1)]);
+    const dropped = agent.update({ capabilities: ['ocr'] });
+    broker.last.end();
+    await until('the new session', () => broker.connections.length === 2 && sent().length === 1);
+    await Promise.all([dropped, ack(1).then(() => ack(2))]);
+    await Promise.all([agent.update({ busy: true }), ack(3)]);
+    assert.deepEqual(sent().slice(1), [{ busy: false, offers: { ocr: offers.ocr } }, { busy: true }]);
+  });
+
   it('is passed over by an asker as soon as the broker reports it busy', async () => {
     await start(Ability.updates);
     // The clock crawls, so the cached list does not get old.

@@ -69,6 +69,33 @@ describe('two nodes', () => {
     });
   });
 
+  describe('with an agent that has offers', () => {
+    const offersOnB = () => b.shards.map(({ sessions }) => sessions.directory.get('worker')?.offers);
+    const offersOf = (description: string): string => JSON.stringify({ '': { description } });
+
+    it('agree on them after a change, a lost link and a new session', async () => {
+      const { session } = a.agent('worker', 0);
+      for (const [offers, losesLink] of [
+        [offersOf('x'.repeat(49_000)), false],
+        [undefined, true],
+        [offersOf('Reads.'), true],
+        [undefined, false],
+        [offersOf('Writes.'), false],
+      ] as const) {
+        if (losesLink) cluster.cut('a', 'b');
+        a.shards[0].sessions.update(session, { offers });
+        await cluster.run();
+        if (losesLink) cluster.link('a', 'b');
+        a.shards[0].sessions.update(session, { busy: !session.agent.busy });
+        await cluster.run();
+        assert.deepEqual(offersOnB(), [offers, offers]);
+      }
+      a.agent('worker', 1);
+      await cluster.run();
+      assert.deepEqual(offersOnB(), [undefined, undefined]);
+    });
+  });
+
   describe('with a busy agent', () => {
     const busyOnB = () => b.shards.map(({ sessions }) => sessions.directory.get('worker')?.busy ?? false);
 
