@@ -7,6 +7,7 @@ import { join } from 'node:path';
 import { createInterface } from 'node:readline';
 import { fileURLToPath } from 'node:url';
 import { Command, CommanderError, InvalidArgumentError, Option } from 'commander';
+import { checkoutDataDir } from './checkout-data.js';
 
 const FLOWBUS = fileURLToPath(new URL('./cli/main.js', import.meta.url));
 const MAX_NODES = 20;
@@ -18,7 +19,7 @@ const KILL_TIMEOUT = 15_000;
 interface Options {
   readonly port: number;
   readonly shards: number;
-  readonly dataDir?: string;
+  readonly dataDir: string;
   readonly replicas: number;
   readonly json?: boolean;
 }
@@ -85,8 +86,8 @@ function startNode(
   const name = `node-${number}`;
   const flags = ['--port', port(first, number - 1), '--mesh-port', port(first, MESH_ABOVE + number - 1)];
   flags.push('--shards', String(shards), '--log-level', 'warn', '--stop-delay', '0');
+  flags.push('--data-dir', join(dataDir, name), '--replicas', String(replicas));
   if (seed !== undefined) flags.push('--join', seed);
-  if (dataDir !== undefined) flags.push('--data-dir', join(dataDir, name), '--replicas', String(replicas));
   return new LocalNode(name, flags);
 }
 
@@ -95,7 +96,7 @@ function announce(options: Options, ready: readonly Ready[]): void {
     console.log(JSON.stringify({ event: 'ready', nodes: ready }));
     return;
   }
-  console.log(`A cluster of ${ready.length} nodes on this machine:\n`);
+  console.log(`A cluster of ${ready.length} nodes on this machine, with its data in ${options.dataDir}:\n`);
   for (const { node, url, mesh } of ready) console.log(`  ${node.padEnd(8)} ${url}  --join ${mesh[0]}`);
   const [first, last] = [ready[0].url, ready[ready.length - 1].url];
   console.log(`\nTry in other terminals:
@@ -161,9 +162,14 @@ const program = new Command('cluster-local')
       .default(8081),
   )
   .addOption(new Option('--shards <number>', 'shards per node').argParser(between(1, 60)).default(1))
-  .option('--data-dir <path>', 'directory in which each node gets its own data directory')
   .addOption(
-    new Option('--replicas <number>', 'nodes that store each assured message; needs --data-dir')
+    new Option(
+      '--data-dir <path>',
+      'directory in which each node gets its own data directory; by default a folder in .flowbus/',
+    ).env('FLOWBUS_DATA_DIR'),
+  )
+  .addOption(
+    new Option('--replicas <number>', 'nodes that store each assured message')
       .argParser(between(1, 2))
       .default(1),
   )
@@ -175,4 +181,6 @@ try {
 } catch (error) {
   process.exit(error instanceof CommanderError && error.exitCode === 0 ? 0 : 2);
 }
-process.exit(await run(program.processedArgs[0] as number, program.opts<Options>()));
+const count = program.processedArgs[0] as number;
+const given = program.opts<Omit<Options, 'dataDir'> & Partial<Options>>();
+process.exit(await run(count, { ...given, dataDir: given.dataDir || checkoutDataDir(given.port, count) }));

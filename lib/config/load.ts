@@ -22,6 +22,8 @@ export interface ConfigSources {
   readonly env?: Readonly<Record<string, string | undefined>>;
   /** Path of a YAML file, from `--config`. Defaults to the variable FLOWBUS_CONFIG. */
   readonly file?: string;
+  /** Returns the data directory for a port. It is used if no source names one. */
+  readonly defaultDataDir?: (port: number) => string;
 }
 
 /** FLOWBUS_ variables that are not settings, because other parts of flowbus read them. */
@@ -308,7 +310,11 @@ function checkTlsFiles(config: BrokerConfig, origins: ReadonlyMap<ConfigName, st
       throw bad(`${origins.get(name)}: must be the path of a file, not its contents`);
 }
 
-function build({ found, complete }: Gathered, problems: Problems): BrokerConfig {
+function build(
+  { found, complete }: Gathered,
+  problems: Problems,
+  defaultDataDir?: ConfigSources['defaultDataDir'],
+): BrokerConfig {
   const values = new Map<ConfigName, unknown>();
   const origins = new Map<ConfigName, string>();
   const wrong = new Set<ConfigName>();
@@ -328,6 +334,7 @@ function build({ found, complete }: Gathered, problems: Problems): BrokerConfig 
   const config = {} as Record<ConfigName, unknown>;
   for (const key of CONFIG_KEYS)
     config[key.name] = values.has(key.name) ? values.get(key.name) : key.fallback();
+  config.dataDir ??= defaultDataDir?.(config.port as number);
   const known = (names: readonly ConfigName[]): boolean => !names.some((name) => wrong.has(name));
   if (complete && problems.count === before) {
     const whole = config as BrokerConfig;
@@ -367,7 +374,7 @@ function gather({ flags = {}, env = {}, file }: ConfigSources, problems: Problem
  */
 export function loadConfig(sources: ConfigSources): BrokerConfig {
   const problems = new Problems();
-  return build(gather(sources, problems), problems);
+  return build(gather(sources, problems), problems, sources.defaultDataDir);
 }
 
 /** Returns the raw value of a setting, or undefined. `sources` must have passed `loadConfig`. */

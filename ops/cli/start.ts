@@ -20,6 +20,7 @@ import { FlowbusError } from '../../lib/errors.js';
 import { createLogger } from '../../lib/telemetry/log.js';
 import { wildcardWarning } from '../../lib/topics/topic.js';
 import type { RunningNode } from '../../shards/processes/primary.js';
+import { checkoutDataDir } from '../checkout-data.js';
 import { MESH_WORKER } from '../programs.js';
 import { dashboardUrl, OPS_ROUTES } from '../routes.js';
 import { EXIT_HELP, Exit } from './exit.js';
@@ -49,6 +50,8 @@ ${EXIT_HELP}`;
 interface StartOptions extends Readonly<Partial<Record<ConfigName, unknown>>> {
   readonly config?: string;
   readonly json?: boolean;
+  /** `npm start` sets this. It cannot pass --data-dir, which would override the variable and the file. */
+  readonly inCheckout?: boolean;
 }
 
 /** Joins the values of a repeated list flag. */
@@ -70,7 +73,7 @@ function flagOption(key: ConfigKey): Option {
 export function sourcesOf(options: StartOptions, env: NodeJS.ProcessEnv): ConfigSources {
   const flags: Partial<Record<ConfigName, unknown>> = {};
   for (const { name } of CONFIG_KEYS) flags[name] = options[name];
-  return { flags, env, file: options.config };
+  return { flags, env, file: options.config, ...(options.inCheckout && { defaultDataDir: checkoutDataDir }) };
 }
 
 /** How the user would type a command here: `npm start` does not put `flowbus` on the path. */
@@ -252,7 +255,8 @@ export function describeStart(command: Command, output: Output, done: (exit: num
     .description('Run a broker on this machine until SIGTERM, SIGINT or SIGHUP.')
     .configureHelp({ showGlobalOptions: false })
     .addOption(new Option('--config <file>', 'YAML file with settings (env: FLOWBUS_CONFIG)'))
-    .addOption(new Option('--json', 'one JSON line on standard output when ready, for scripts'));
+    .addOption(new Option('--json', 'one JSON line on standard output when ready, for scripts'))
+    .addOption(new Option('--in-checkout').hideHelp());
   for (const key of CONFIG_KEYS) command.addOption(flagOption(key));
   command.addHelpText('after', EXAMPLES).action(async (_options: unknown, self: Command) => {
     refuseClientOptions(self);

@@ -1,8 +1,10 @@
 import assert from 'node:assert/strict';
+import { readdirSync } from 'node:fs';
+import { join } from 'node:path';
 import { fileURLToPath } from 'node:url';
 import type { ClusterNode } from '../../lib/mesh.js';
 import { isAlive } from '../integration/broker/node.js';
-import { Run } from '../integration/cli/run.js';
+import { Command, Run } from '../integration/cli/run.js';
 import { tempDir } from '../support/temp-dir.js';
 import { until } from '../support/until.js';
 
@@ -47,13 +49,17 @@ describe('npm run cluster', function () {
     assert.deepEqual(nodes.map(({ pid }) => pid).filter(isAlive), []);
   });
 
-  it('ends its nodes when the terminal is closed', async () => {
+  it('has mailboxes without a flag, and ends its nodes when the terminal is closed', async () => {
     const run = clusterLocal('2', '--port', '0', '--json');
     await run.until('ready line', () => run.out.includes('\n'));
-    const { nodes } = JSON.parse(run.lines[0]) as { nodes: { pid: number }[] };
+    const { nodes } = JSON.parse(run.lines[0]) as { nodes: { url: string; pid: number }[] };
+    const worker = new Command(['sub', 'jobs.*', '--group', 'crew', '--timeout', '1ms'], nodes[0].url);
+    assert.equal(await worker.exit(), 0, worker.err);
+    assert.equal(readdirSync(join(dir, '.flowbus')).length, 1);
     run.child.kill('SIGHUP');
     assert.equal(await run.exit(), 0, run.err);
     assert.deepEqual(nodes.map(({ pid }) => pid).filter(isAlive), []);
+    assert.deepEqual(readdirSync(join(dir, '.flowbus')), []);
   });
 
   it('explains a failure, and leaves nothing running', async () => {
