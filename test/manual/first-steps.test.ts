@@ -27,7 +27,7 @@ describe('the first steps of a new user', function () {
     // The first mailbox wakes the second shard. As on a slow machine, each process takes 1.5 s to start.
     const slow = join(project.dir, 'slow.cjs');
     writeFileSync(slow, 'Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, 1500);');
-    await project.startBroker(`--shards 2 ${start.replace('npm start -- ', '')}`, {
+    await project.startBroker(`--shards 2 --in-checkout ${start.replace('npm start -- ', '')}`, {
       NODE_OPTIONS: `--require ${slow}`,
     });
   });
