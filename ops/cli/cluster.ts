@@ -13,6 +13,7 @@ import { CommandError, EXIT_HELP, Exit } from './exit.js';
 import { HttpClient } from './http-client.js';
 import type { ClientOptions } from './options.js';
 import type { Output } from './output.js';
+import { countDeadLetters, describeRetired } from './retired.js';
 import { escapeControl } from './text.js';
 
 const EXAMPLES = `
@@ -40,6 +41,7 @@ ${EXIT_HELP}`;
 const RETIRE_EXAMPLES = `
 The command waits until the node has no mailboxes left. Consumers and publishers keep working meanwhile.
 It needs another node that has a --data-dir and is not retiring. With replicas 2 it needs two such nodes.
+Dead letters do not move. The last line says how many the node keeps: replay or purge them before you stop it.
 --url must be the node's own address, not that of a load balancer.
 Ctrl-C cancels the retirement, and so does --cancel in another terminal. Moved mailboxes stay where they are.
 A restart or an upgrade needs no retirement.
@@ -182,13 +184,23 @@ async function moveAll(
         'the retirement was cancelled, or the node was restarted',
         'Run the command again if the node is to leave.',
       );
+    if (left === 0) {
+      // The first release does not name itself in its progress.
+      const name = node ?? (await client.ask<{ nodes: ClusterNode[] }>('GET', '/v1/cluster')).nodes[0].node;
+      const deadLetters = await countDeadLetters(client, name);
+      output.line(
+        json
+          ? JSON.stringify({ event: 'retiring', node, left, deadLetters })
+          : describeRetired(name, deadLetters),
+      );
+      return true;
+    }
     if (left !== before) {
       if (json) output.line(JSON.stringify({ event: 'retiring', node, left }));
-      else if (left > 0)
+      else
         output.notice(
           `flowbus: ${left} ${left === 1 ? 'mailbox' : 'mailboxes'} left on ${escapeControl(node ?? 'the node')}`,
         );
-      else output.line('the node has no mailboxes left: you can stop it now');
       movedAt = performance.now();
     } else if (performance.now() - movedAt >= STALL_NOTICE_AFTER) {
       const why = paused
@@ -197,7 +209,6 @@ async function moveAll(
       output.notice(`flowbus: nothing moves: ${why}. Ctrl-C cancels the retirement`);
       movedAt = Number.POSITIVE_INFINITY;
     }
-    if (left === 0) return true;
     before = left;
     await setTimeout(POLL_INTERVAL, undefined, { signal }).catch(() => {});
     if (signal.aborted) return false;

@@ -1,0 +1,61 @@
+/** Dead letters stay on a node that retires. */
+import assert from 'node:assert/strict';
+import { closeAgents, join } from '../integration/broker/node.js';
+import { Command, endAll, type Run } from '../integration/cli/run.js';
+import { Member, untilComplete } from '../integration/member.js';
+import { tempDir } from '../support/temp-dir.js';
+import { until } from '../support/until.js';
+
+describe('flowbus cluster retire', function () {
+  this.timeout(120_000);
+  const runs: Run[] = [];
+
+  after(async () => {
+    await closeAgents();
+    await endAll(runs);
+  });
+
+  it('says that the node can stop only when it keeps no dead letters', async () => {
+    const dir = tempDir('retired');
+    const member = (name: string, ...flags: string[]) =>
+      new Member(dir, runs, name, '--shards', '1', '--mesh-port', '0', '--data-dir', name, ...flags);
+    const leaver = member('leaver');
+    await leaver.start();
+    const flowbus = async (line: string): Promise<string[]> => {
+      const command = new Command(line.split(' '), leaver.url);
+      assert.equal(await command.exit(), 0, command.err);
+      return command.lines;
+    };
+    const untilLettersOn = (node: string) =>
+      until(`two dead letters on ${node}`, async () => {
+        const ids = (await flowbus('dlq ls --json')).map((line) => JSON.parse(line).id as string);
+        return ids.length === 2 && ids.every((id) => id.endsWith(`@${node}`));
+      });
+    const agent = await join(leaver.url, 'worker');
+    await agent.subscribe('jobs.*', (job) => job.nack('torn', { retry: false }), { group: 'crew' });
+    for (const page of [1, 2]) await agent.publish('jobs.scan', page, { assured: true });
+    await untilLettersOn('leaver');
+    const heir = member('heir', '--join', leaver.address);
+    await heir.start();
+    await untilComplete([leaver, heir]);
+    // The shard learns a moment after the mesh worker that the other node can take mailboxes.
+    await until(
+      'a retirement',
+      async () => (await new Command(['cluster', 'retire'], leaver.url).exit()) === 0,
+    );
+
+    const [advice] = await flowbus('cluster retire');
+    assert.match(advice, /still keeps 2 dead letters\..*@leaver.*dlq replay.*dlq purge/);
+    assert.doesNotMatch(advice, /stop it now/);
+    assert.deepEqual(await flowbus('cluster retire --json'), [
+      '{"event":"retiring","node":"leaver","left":0,"deadLetters":2}',
+    ]);
+
+    // The replayed jobs fail again, in their mailbox on the other node.
+    await flowbus('dlq replay --all');
+    await untilLettersOn('heir');
+    assert.deepEqual(await flowbus('cluster retire'), [
+      'the node has no mailboxes left: you can stop it now',
+    ]);
+  });
+});
