@@ -228,6 +228,11 @@ export const ERRORS = {
     'Wait for its end, or ask for a task with another id.',
     409,
   ),
+  TASK_FULL: wire.permanent(
+    'The task has as many questions, answers, notes and subtasks as it may have.',
+    'Split the work into several tasks.',
+    409,
+  ),
   TASK_TOO_DEEP: wire.permanent(
     'The subtask would lie deeper than taskDepth allows.',
     'Check whether agents delegate in a circle. If they do not, raise the setting taskDepth.',

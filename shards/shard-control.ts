@@ -98,6 +98,9 @@ export class ShardControl implements ControlHandler {
       case 'hosts':
         mailboxes.relocation.retiring?.heardHosts(message.count);
         break;
+      case 'without-tasks':
+        cluster.withoutTasks = message.nodes;
+        break;
       case 'refused':
         cluster.refusal = message.reason;
         break;

@@ -53,6 +53,7 @@ import { Guard } from './security/guard.js';
 import { Limiter } from './security/limiter.js';
 import { TokenWatch } from './security/token-watch.js';
 import { ShardControl, type ShardParts } from './shard-control.js';
+import { Tasks } from './tasks/tasks.js';
 
 /**
  * How long a new shard waits for the state of the other workers (ms). After that it takes connections anyway.
@@ -89,6 +90,7 @@ export class Shard implements ExchangeHost, MailboxHost, ShardParts {
   readonly publishing: Publishing;
   readonly table: MailboxTable;
   readonly mailboxes: Mailboxes;
+  readonly tasks: Tasks;
   readonly assured: Assured;
   readonly consuming: Consuming;
   readonly delivery: Delivery;
@@ -196,6 +198,13 @@ export class Shard implements ExchangeHost, MailboxHost, ShardParts {
       { weights: config.laneWeights, boost: config.laneBoost },
       letters,
       config.resumeWindow,
+    );
+    this.tasks = new Tasks(
+      this.exchange,
+      this.table,
+      this.mailboxes.writer,
+      (query) => this.queries.task(query),
+      config,
     );
     const sessionOf = (number: number) => this.sessions.byNumber(number);
     this.backpressure = new Backpressure(slot, this.exchange, this.table, sessionOf);
@@ -518,6 +527,7 @@ export class Shard implements ExchangeHost, MailboxHost, ShardParts {
   #toldOf(first: MailboxRef): void {
     this.mailboxes.relocation.announced(first);
     this.consuming.announced(first);
+    this.queries.announced(first.notice.name);
   }
 
   #told(slot: number): void {

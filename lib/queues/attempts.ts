@@ -105,6 +105,13 @@ export function notePresence(
   remember(entry.attempts, { at: wall, consumer, outcome: 'left', reason: '', others });
 }
 
+/** Records that the consumer of `entry` has put it off for `wait` ms. That is no failure. */
+export function notePutOff(entry: MailboxEntry, wait: number, wall: number): void {
+  const { name: consumer } = entry.consumer!;
+  entry.attempts ??= [];
+  remember(entry.attempts, { at: wall, consumer, outcome: 'nack', reason: '', putOff: true, wait });
+}
+
 /**
  * Whether `entry` was in flight beside others in at least two crashes. A single crash may have had any cause.
  */

@@ -17,6 +17,8 @@ export const EntryState = {
   parked: 4,
   /** Its publisher wants it delivered later. */
   delayed: 5,
+  /** It is stored, and never delivered. */
+  kept: 6,
 } as const;
 export type EntryState = (typeof EntryState)[keyof typeof EntryState];
 

@@ -16,6 +16,8 @@
  * A shard may have tens of thousands of idle mailboxes, and each garbage collection slows down with the size of
  * the heap. So a mailbox and its parts make their maps and arrays on first use.
  *
+ * A kept message is stored and never delivered. Tasks consist of these.
+ *
  * A consumer that loses its connection may come back. It keeps its messages in flight until the wait ends.
  *
  * Only one message of an ordering key is leased or resting at a time. The others are parked behind it. While
@@ -34,6 +36,7 @@ import {
   isUnstarted,
   noteFailure,
   notePresence,
+  notePutOff,
   type Outcome,
   type RetryPolicy,
   retryWait,
@@ -44,6 +47,7 @@ import { type BreakerPolicy, SLOW_SHARE } from './breaker.js';
 import { Ban, type Consumer } from './consumer.js';
 import { EntryBlock } from './entry-block.js';
 import { DEFAULT_SHARES, EntryLanes, type Shares } from './entry-lanes.js';
+import { EntryList } from './entry-list.js';
 import { Fifo } from './fifo.js';
 import { OrderingKeys, Pauses } from './held-back.js';
 import { Leases } from './leases.js';
@@ -111,8 +115,14 @@ export class Mailbox {
   policy: MailboxPolicy;
   /** The offset of the next message. Offsets start at 1 and only rise. */
   nextOffset: number;
+  /** Both include the kept messages. */
   bytes: number;
   messages: number;
+  /** Bytes of kept messages that their owner removes when others need the room. They count towards no limit here. */
+  spareBytes = 0;
+  #kept = 0;
+  /** Null until the first kept message. */
+  #keptList: EntryList | null = null;
   readonly #owner: MailboxOwner;
   readonly #index: EntryIndex;
   /** Every message below this offset may have been delivered before. */
@@ -169,6 +179,11 @@ export class Mailbox {
     return this.#balancer.consumers;
   }
 
+  /** The messages that are not merely kept. */
+  get jobs(): number {
+    return this.messages - this.#kept;
+  }
+
   get inFlight(): number {
     return this.#leases.size;
   }
@@ -191,8 +206,8 @@ export class Mailbox {
   /** How full it would be with this many further messages and bytes. */
   partWith(messages: number, bytes: number): number {
     return Math.max(
-      (this.messages + messages) / this.policy.maxMessages,
-      (this.bytes + bytes) / Math.max(1, this.#maxBytes),
+      (this.jobs + messages) / this.policy.maxMessages,
+      (this.bytes - this.spareBytes + bytes) / Math.max(1, this.#maxBytes),
     );
   }
 
@@ -223,7 +238,7 @@ export class Mailbox {
   }
 
   get waiting(): number {
-    return this.messages - this.#leases.size;
+    return this.jobs - this.#leases.size;
   }
 
   /** Since when the oldest waiting message is due (ms since the epoch). Null if none is due. */
@@ -250,7 +265,11 @@ export class Mailbox {
 
   /** Whether a message of `size` bytes may come in. */
   hasRoom(size: number): boolean {
-    return this.messages < this.policy.maxMessages && this.bytes + size <= this.#maxBytes;
+    return this.jobs < this.policy.maxMessages && this.hasBytes(size);
+  }
+
+  hasBytes(size: number): boolean {
+    return this.bytes - this.spareBytes + size <= this.#maxBytes;
   }
 
   /**
@@ -273,6 +292,15 @@ export class Mailbox {
     this.#lanes.watch(entry);
     if (entry.key === '' || this.#keys.hold(entry)) this.#pauses.begin(entry, EntryState.resting, due);
     else entry.state = EntryState.parked;
+  }
+
+  /** As `put`, for a message that is never delivered. Its object stays the same. It may have been removed before. */
+  keep(entry: MailboxEntry): void {
+    this.#receive(entry);
+    entry.state = EntryState.kept;
+    this.#kept++;
+    this.#keptList ??= new EntryList();
+    this.#keptList.append(entry);
   }
 
   /** Removes a message in any state, and tells nobody. The next message of its key may then go out. */
@@ -564,6 +592,16 @@ export class Mailbox {
     return entry;
   }
 
+  /** Ends the lease of a message without a failure, and hands it out again after `wait` ms. It keeps its key. */
+  putOff(entry: MailboxEntry, wait: number, now: number, wall: number): void {
+    notePutOff(entry, wait, wall);
+    this.#owner.onFailed(entry);
+    this.#leases.end(entry);
+    this.markRepeated(entry);
+    this.#pauses.begin(entry, EntryState.resting, now + wait);
+    this.#owner.onDue();
+  }
+
   /** Restarts the lease of a message that the consumer is still working on. Null as for `ack`. */
   renew(consumer: Consumer, offset: number, now: number): MailboxEntry | null {
     const entry = this.#leases.held(consumer, offset);
@@ -626,7 +664,7 @@ export class Mailbox {
    * Removes and returns any message that is not in flight, even one that is not due. Null if there is none.
    */
   evict(): MailboxEntry | null {
-    let entry = this.#pauses.any;
+    let entry = this.#keptList?.head ?? this.#pauses.any;
     for (let lane = 0; entry === null && lane < LANE_COUNT; lane++) entry = this.#lanes.first(lane);
     if (entry !== null) this.#remove(entry);
     return entry;
@@ -770,7 +808,7 @@ export class Mailbox {
       const some = back.splice(-REQUEUED_PER_STEP).reverse();
       for (const entry of some) {
         // It was withdrawn between two steps.
-        if (entry.state === EntryState.gone) continue;
+        if (entry.consumer !== consumer) continue;
         if (entry.isDone) this.#doneLate(entry);
         else {
           this.#leases.end(entry);
@@ -900,6 +938,7 @@ export class Mailbox {
     if (state === EntryState.leased) this.#leases.end(entry);
     else if (state === EntryState.ready) this.#lanes.remove(entry);
     else if (state === EntryState.parked) this.#keys.remove(entry);
+    else if (state === EntryState.kept) this.#unkeep(entry);
     else if (state !== EntryState.gone) this.#pauses.end(entry);
     entry.state = EntryState.gone;
     if (entry.failures > 0) this.#leases.forget(entry);
@@ -911,9 +950,15 @@ export class Mailbox {
     if (entry.holdsKey) this.#passKey(entry, by);
   }
 
+  #unkeep(entry: MailboxEntry): void {
+    this.#kept--;
+    this.#keptList!.remove(entry);
+  }
+
   /** Passes the key of a removed message to the next one, which prefers `heir` as its consumer. */
   #passKey(entry: MailboxEntry, heir: Consumer | null): void {
     const next = this.#keys.pass(entry);
+    entry.holdsKey = false;
     if (next === null) return;
     next.heir = heir;
     next.state = EntryState.ready;

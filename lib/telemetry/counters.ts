@@ -129,11 +129,19 @@ export const C = {
   agentsStuck: 109,
   liveLatencySamples: 110,
   mailboxBacklog: 111,
+  tasksWaiting: 112,
+  tasksWorking: 113,
+  tasksAsking: 114,
+  tasksFinished: 115,
+  tasksAsked: 116,
+  tasksDone: 117,
+  tasksFailed: 118,
+  tasksCancelled: 119,
 } as const;
 export type CounterName = keyof typeof C;
 
 /** Raise this in steps of eight, so that not every new counter moves the layout. */
-export const COUNTER_CELLS = 112;
+export const COUNTER_CELLS = 120;
 
 export interface MetricEntry {
   /** A gauge is reset when its process restarts. A counter continues. */
@@ -171,6 +179,8 @@ function limited(limit: string): MetricEntry {
   });
 }
 
+const OPEN_TASKS = 'Tasks that have not ended, by state.';
+const ENDED_TASKS = 'Tasks that have ended, by state.';
 const DROPPED = 'Dead letters dropped because of the size or age limit.';
 const ROUTED = 'Frames routed, by their number of destinations (local sessions and other workers).';
 const ROUTES = 'Lookups in the route cache.';
@@ -301,6 +311,14 @@ export const METRICS: Readonly<Record<CounterName, MetricEntry>> = {
   breakersClosed: counter('breaker_changes', BREAKERS, { state: 'closed' }),
   mailboxExpired: counter('mailbox_expired', 'Messages removed from mailboxes because they expired.'),
   mailboxPurged: counter('mailbox_purged', 'Messages that an admin deleted, alone or with their mailbox.'),
+  tasksWaiting: gauge('tasks', OPEN_TASKS, { state: 'waiting' }),
+  tasksWorking: gauge('tasks', OPEN_TASKS, { state: 'working' }),
+  tasksAsking: gauge('tasks', OPEN_TASKS, { state: 'asking' }),
+  tasksFinished: gauge('task_records', 'Finished tasks whose records are kept.'),
+  tasksAsked: counter('tasks_asked', 'New tasks that were stored.'),
+  tasksDone: counter('tasks_ended', ENDED_TASKS, { state: 'done' }),
+  tasksFailed: counter('tasks_ended', ENDED_TASKS, { state: 'failed' }),
+  tasksCancelled: counter('tasks_ended', ENDED_TASKS, { state: 'cancelled' }),
   deadLetters: gauge('dead_letters', 'Dead letters that are kept.'),
   deadLetterBytes: gauge('dead_letter_bytes', 'Bytes of the dead letters that are kept.'),
   diedNetworkTimeout: died(0),

@@ -6,6 +6,7 @@
 import { FlowbusError } from '../errors.js';
 import { checksumSeed, sealFrame } from './checksum.js';
 import type { ControlCodec, ControlKind, ControlPayloads } from './control.js';
+import { EXTENSION_PREFIX, type Extension } from './extensions.js';
 import {
   Encoding,
   Flag,
@@ -23,6 +24,7 @@ import {
   extensionsSize,
   type OutgoingExtensions,
   writeExtensions,
+  writePrefix,
 } from './outgoing-extensions.js';
 
 const encoder = new TextEncoder();
@@ -43,6 +45,8 @@ export interface MessageFields {
   assured?: boolean;
   /** Keep the message as the last value of its topic. */
   retain?: boolean;
+  /** An extension of a type that readers may ignore. */
+  ignorable?: { readonly type: Extension; readonly value: Uint8Array };
 }
 
 export class FrameWriter {
@@ -56,9 +60,11 @@ export class FrameWriter {
   /** Builds a publish frame. Throws PAYLOAD_TOO_LARGE, or BAD_OPTION for invalid extensions. */
   publish(message: MessageFields): Uint8Array {
     const topic = encoder.encode(message.topic);
-    const extensions = message.extensions;
+    const { extensions, ignorable } = message;
     const extra = extensions === undefined ? 0 : extensionsSize(extensions);
-    const total = HEADER_SIZE + topic.length + extra + message.payload.length;
+    const known = HEADER_SIZE + topic.length + extra;
+    const total =
+      known + (ignorable ? EXTENSION_PREFIX + ignorable.value.length : 0) + message.payload.length;
     if (total > this.#maxPayload)
       throw new FlowbusError(
         'PAYLOAD_TOO_LARGE',
@@ -66,6 +72,7 @@ export class FrameWriter {
       );
     const flags =
       (extensions === undefined ? 0 : extensionFlags(extensions)) |
+      (ignorable ? Flag.extensions : 0) |
       (message.assured ? Flag.assured : 0) |
       (message.retain ? Flag.retain : 0);
     const frame = new Uint8Array(total);
@@ -86,6 +93,8 @@ export class FrameWriter {
     );
     frame.set(topic, HEADER_SIZE);
     if (extensions !== undefined && extra > 0) writeExtensions(frame, HEADER_SIZE + topic.length, extensions);
+    if (ignorable)
+      frame.set(ignorable.value, writePrefix(frame, known, ignorable.type, ignorable.value.length));
     frame.set(message.payload, total - message.payload.length);
     sealFrame(frame, 0, total, checksumSeed(message.from, message.topic));
     return frame;

@@ -9,6 +9,7 @@ import {
   type LetterLocation,
   type Query,
 } from '../control/query.js';
+import { mergeTaskPages } from '../tasks/lists.js';
 import { mergeActivity, mergeJobs } from './activity-pages.js';
 import { letterId, newestFirst, parseLetterId } from './dead-letter-view.js';
 import { PageWriter } from './page-writer.js';
@@ -95,6 +96,10 @@ function mergeParts(query: Query, answers: readonly Answer[], silent: readonly s
       const pages = withOp('tasks').map(({ page }) => page);
       const tasks = mergeJobs(pages.map((page) => page.tasks));
       return { op: 'tasks', page: { tasks, missing: missingOf(pages) } };
+    }
+    case 'task-list': {
+      const pages = withOp('task-list').map(({ page }) => page);
+      return { op: 'task-list', page: mergeTaskPages(query, pages, missingOf(pages)) };
     }
     case 'list': {
       const pages = withOp('list').map(({ page }) => page);

@@ -1,5 +1,5 @@
 /**
- * Lets any shard query the whole cluster about dead letters, mailboxes and agents.
+ * Lets any shard query the whole cluster about dead letters, mailboxes, tasks and agents.
  *
  * Each shard answers for its own data. Shards of this node are asked over their links. Another node is asked
  * as a whole through the gateway, and one of its shards asks the others. The merged answer names each shard
@@ -10,6 +10,7 @@ import { describe, FlowbusError } from '../../lib/errors.js';
 import { MAX_RECORD } from '../../lib/links.js';
 import type { ClusterNode } from '../../lib/mesh.js';
 import type { SlowAgent } from '../../lib/telemetry/slow-agents.js';
+import { MAX_READ_WAIT, type TaskAnswer } from '../../lib/wire/task.js';
 import { LIMIT_AT_HELLO } from '../agents/earlier-input.js';
 import type { Sessions } from '../agents/sessions.js';
 import { encodeControlMessage } from '../control/messages.js';
@@ -22,20 +23,23 @@ import {
   type Query,
   type QueryEnvelope,
 } from '../control/query.js';
+import type { TaskQuery } from '../control/task-query.js';
 import { packed } from '../dead-letters/dead-letter.js';
 import type { MailboxRef } from '../mailboxes/mailbox-ref.js';
-import type { MailboxTable } from '../mailboxes/mailbox-table.js';
+import { type MailboxTable, TABLE_INCOMPLETE } from '../mailboxes/mailbox-table.js';
 import type { Mailboxes } from '../mailboxes/mailboxes.js';
 import type { Exchange } from '../routing/exchange.js';
 import type { Interest } from '../routing/interest.js';
 import type { Peer } from '../routing/peer.js';
 import type { SubscriptionBarrier } from '../routing/subscription-barrier.js';
+import type { Tasks } from '../tasks/tasks.js';
 import type { ActivityAnswers } from './activity-answers.js';
-import { type Answered, failed, mergeAnswers } from './answers.js';
+import { type Answered, expectAnswer, failed, mergeAnswers } from './answers.js';
 import type { ClusterView } from './cluster-view.js';
 import { LetterAnswers } from './dead-letter-admin.js';
 import { letterId, notFound } from './dead-letter-view.js';
 import { MailboxAnswers } from './mailbox-admin.js';
+import { OpenCalls } from './open-calls.js';
 import { grantAnswer } from './session-grants.js';
 import { withTimesOfDay } from './tap-sampler.js';
 import type { Taps } from './taps.js';
@@ -56,8 +60,11 @@ const TIMEOUTS: { readonly [Op in Query['op']]?: number } = {
   // Twice this is still less than the time that the SDK waits for an answer.
   route: 4000,
   input: LIMIT_AT_HELLO,
+  task: MAX_READ_WAIT + TIMEOUT,
 };
 const MAX_PENDING = 1024;
+/** Each task that somebody follows has one call open. */
+const MAX_OPEN_CALLS = 131_072;
 /** The size limit of a query or an answer (bytes). It leaves room for gateways to add a node name. */
 const MAX_ENVELOPE = MAX_RECORD - 1024;
 
@@ -69,6 +76,7 @@ export interface QueryParts {
   readonly mailboxes: Mailboxes;
   readonly cluster: ClusterView;
   readonly barrier: SubscriptionBarrier;
+  readonly tasks: Tasks;
 }
 
 export class ClusterQuery {
@@ -86,6 +94,8 @@ export class ClusterQuery {
   readonly #mailboxes: Mailboxes;
   readonly #cluster: ClusterView;
   readonly #barrier: SubscriptionBarrier;
+  readonly #tasks: Tasks;
+  readonly #openCalls = new OpenCalls();
   readonly #letterAnswers: LetterAnswers;
   readonly #mailboxAnswers: MailboxAnswers;
   #activityAnswers: Promise<ActivityAnswers> | undefined;
@@ -93,7 +103,7 @@ export class ClusterQuery {
   /** Loaded at the first poll of a tap. */
   #taps: Promise<Taps> | undefined;
 
-  constructor({ exchange, interest, sessions, table, mailboxes, cluster, barrier }: QueryParts) {
+  constructor({ exchange, interest, sessions, table, mailboxes, cluster, barrier, tasks }: QueryParts) {
     const { node, workers, shards, incarnation } = exchange.settings;
     this.node = workers > shards ? node : '';
     this.slowAgents = () => [];
@@ -104,6 +114,7 @@ export class ClusterQuery {
     this.#mailboxes = mailboxes;
     this.#cluster = cluster;
     this.#barrier = barrier;
+    this.#tasks = tasks;
     this.#letterAnswers = new LetterAnswers(exchange, table, mailboxes, this.node, (mailbox, letter) =>
       this.#askHome(mailbox, { op: 'put', mailbox: mailbox.notice.name, letter: packed(letter) }),
     );
@@ -115,7 +126,7 @@ export class ClusterQuery {
   /** Asks all nodes and merges their answers. */
   async all(query: Query): Promise<Answer> {
     if (this.node === '') return this.#ofNode(query);
-    const others = (await this.#others()).filter(({ state }) => state !== 'left' || isAboutDisks(query));
+    const others = (await this.#others()).filter((node) => this.#mayKnow(node, query));
     const answers = await Promise.all([
       this.#ofNode(query),
       // A node that seems dead may only be cut off, so nothing is known about it. The gateway answers for a node
@@ -140,6 +151,24 @@ export class ClusterQuery {
   /** Asks the shard where a mailbox lives. */
   async home(mailbox: MailboxRef, query: Query): Promise<Answer> {
     return (await this.#askHome(mailbox, query)) ?? silent(`The home of ${mailbox.notice.name}`);
+  }
+
+  knows(mailbox: string): boolean {
+    return this.#table.named(mailbox) !== undefined;
+  }
+
+  /** Passes a call to the home of its task. */
+  async task(query: TaskQuery): Promise<TaskAnswer<string>> {
+    const mailbox = this.#table.named(query.mailbox);
+    if (mailbox !== undefined) return expectAnswer(await this.home(mailbox, query), 'task').answer;
+    if (!this.#mailboxes.isOpen && this.node === '') throw new FlowbusError('NO_JOURNAL');
+    if (!this.#table.isComplete) throw new FlowbusError('MAILBOX_UNAVAILABLE', TABLE_INCOMPLETE);
+    throw noHomeFor(query);
+  }
+
+  /** A mailbox has a new home. Its former one may never answer, and the callers need not wait for their time limit. */
+  announced(mailbox: string): void {
+    for (const ref of this.#openCalls.to(mailbox)) this.#pending.take(ref)?.(null);
   }
 
   /** Handles a query or an answer from another shard, or from another node by way of the gateway. */
@@ -172,6 +201,17 @@ export class ClusterQuery {
     }
   }
 
+  /** Whether a node counts for a query, so that its silence leaves a gap. */
+  #mayKnow({ node, state }: Pick<ClusterNode, 'node' | 'state'>, query: Query): boolean {
+    if (query.op !== 'task-list' || node === '*') return state !== 'left' || isAboutDisks(query);
+    if (state === 'alive') return !this.#cluster.withoutTasks.includes(node);
+    // Copies on other nodes may have taken over all its mailboxes.
+    for (const ref of this.#table.inSlot(this.#exchange.settings.shards))
+      if (ref.node === node && ref.notice.kind !== 'copy' && this.#table.named(ref.notice.name) === ref)
+        return true;
+    return false;
+  }
+
   /** Answers from the data of this shard. An expected error becomes a `failed` answer. */
   async #own(query: Query): Promise<Answer> {
     if (isForFigures(query)) return (await this.figures(query)) ?? silent('The primary');
@@ -193,6 +233,8 @@ export class ClusterQuery {
     }
     try {
       if (!this.#mailboxes.isOpen) throw new FlowbusError('NO_JOURNAL');
+      if (query.op === 'task') return { op: 'task', answer: await this.#tasks.answer(query) };
+      if (query.op === 'task-list') return { op: 'task-list', page: await this.#tasks.list(query) };
       const isOfMailboxes =
         isForJobs(query) || query.op === 'mailboxes' || query.op === 'remove' || query.op === 'release';
       return await (isOfMailboxes ? this.#mailboxAnswers.answer(query) : this.#letterAnswers.answer(query));
@@ -257,10 +299,18 @@ export class ClusterQuery {
     if (target === slot) return this.#own(query);
     const [node, via] = typeof target === 'string' ? [target, shards] : [null, target];
     const peer = this.#exchange.peers[via];
-    if (!peer?.listening || this.#pending.size >= MAX_PENDING) return Promise.resolve(null);
+    const calls = this.#openCalls;
+    const isFull =
+      query.op === 'task' ? calls.size >= MAX_OPEN_CALLS : this.#pending.size - calls.size >= MAX_PENDING;
+    if (!peer?.listening || isFull) return Promise.resolve(null);
     const ms = (TIMEOUTS[query.op] ?? TIMEOUT) * (node === null ? 1 : 2);
     return new Promise((resolve) => {
-      const ref = this.#pending.add(via, resolve, { ms });
+      const end = (answer: Answer | null): void => {
+        if (query.op === 'task') calls.delete(query.mailbox, ref);
+        resolve(answer);
+      };
+      const ref = this.#pending.add(via, end, { ms });
+      if (query.op === 'task') calls.add(query.mailbox, ref);
       const bytes = encodeControlMessage({
         t: 'query',
         envelope: { node, slot, ref, ask: query, answer: null },
@@ -278,6 +328,16 @@ export class ClusterQuery {
 /** A node that leaves takes its agents with it. Only its mailboxes and dead letters can be missing, and their sums. */
 function isAboutDisks(query: Query): boolean {
   return query.op === 'mailboxes' || query.op === 'route' || query.op === 'stats' || 'filter' in query;
+}
+
+function noHomeFor({ mailbox, call }: TaskQuery): FlowbusError {
+  if (call.parent !== undefined || (call.call !== 'ask' && call.run !== undefined))
+    return new FlowbusError('TASK_LOST');
+  if (call.call !== 'ask') return new FlowbusError('UNKNOWN_TASK');
+  return new FlowbusError(
+    'NO_MAILBOX',
+    `No agent has ever worked for ${mailbox}. Check the name, start a worker, or ask with waitForWorker.`,
+  );
 }
 
 function silent(source: string): Answer {

@@ -167,7 +167,7 @@ export class MailboxAnswers {
       waiting: mailbox.waiting,
       unacked: mailbox.inFlight,
       ...(mailbox.notDue > 0 && { delayed: mailbox.notDue }),
-      bytes: mailbox.bytes,
+      bytes: mailbox.bytes - mailbox.spareBytes,
       consumers: consumers.size,
       oldest: mailbox.oldest,
       unusedSince: consumers.size === 0 ? awaySince : null,
@@ -203,10 +203,10 @@ export class MailboxAnswers {
         'MAILBOX_IN_USE',
         `${namesOf(consumers.values())} from the mailbox ${name}. Stop all its consumers first, or they will create it again.`,
       );
-    if (mailbox.messages > 0 && !force)
+    if (mailbox.jobs > 0 && !force)
       throw new FlowbusError(
         'MAILBOX_IN_USE',
-        `The mailbox ${name} holds messages (${mailbox.messages}). Use force to purge them.`,
+        `The mailbox ${name} holds messages (${mailbox.jobs}). Use force to purge them.`,
       );
     const { relocation, letters } = this.#mailboxes;
     relocation.shut(home);

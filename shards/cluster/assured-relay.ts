@@ -10,6 +10,7 @@ import { decodeTopic, publishProblem } from '../../lib/topics/topic.js';
 import { BatchReader, Step } from '../../lib/wire/batch.js';
 import { DELIVERY_MARGIN } from '../../lib/wire/delivery.js';
 import { EXTENSION_FLAGS, Extensions } from '../../lib/wire/extensions.js';
+import { Ability } from '../../lib/wire/flow.js';
 import {
   copyBytes,
   FIRST_BULK_LANE,
@@ -20,6 +21,7 @@ import {
   readU32,
   writeU32,
 } from '../../lib/wire/frame.js';
+import { isOfTask } from '../../lib/wire/task-mark.js';
 import { isUtf8 } from '../../lib/wire/text.js';
 import { handleOf, numberOfHandle, slotOfHandle } from '../control/mailbox-notice.js';
 import { MAX_RUN } from '../mailboxes/assured-run.js';
@@ -295,6 +297,11 @@ export class AssuredRelay {
     this.#sent.set(token, { node, relayed });
     if (node === undefined) {
       this.#refused(token);
+      return;
+    }
+    // An older node would hand the steps out as jobs. This code makes the home look for another place for its copy.
+    if ((node.abilities & Ability.tasks) === 0 && isOfTask(src, frame, end)) {
+      this.#answered(token, 0, 'JOURNAL_FULL', 0, MAX_RUN);
       return;
     }
     const handles = locations.map(({ handle }) => handle);

@@ -151,6 +151,7 @@ export class LinkedNode implements Sink {
           Ability.updates |
           Ability.routes |
           Ability.stacks |
+          Ability.tasks |
           Ability.jobs |
           Ability.barriers,
       ),

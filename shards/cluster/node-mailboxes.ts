@@ -10,6 +10,7 @@ import { FlowbusError } from '../../lib/errors.js';
 import { RecordKind } from '../../lib/links.js';
 import type { NodeState, NodeStatus } from '../../lib/mesh.js';
 import type { BatchReader } from '../../lib/wire/batch.js';
+import { Ability } from '../../lib/wire/flow.js';
 import { HEADER_SIZE } from '../../lib/wire/frame.js';
 import { nameOf } from '../control/consume-spec.js';
 import { type MailboxNotice, slotOfHandle } from '../control/mailbox-notice.js';
@@ -66,6 +67,7 @@ export class NodeMailboxes {
   readonly #absent: AbsentMailboxes;
   readonly #own: OwnStatus;
   #toldStatus: NodeStatus;
+  readonly #withoutTasks = new Set<string>();
 
   constructor(
     exchange: Exchange,
@@ -91,7 +93,7 @@ export class NodeMailboxes {
     this.#consumers = new ConsumerRelay(exchange, this.#foreign, this, senders, this.#out);
     this.localConsumers = new LocalConsumers(exchange, this.table, (leave) => this.#consumers.leave(leave));
     const tell = (node: LinkedNode, message: NodeMessage): void => this.tell(node, message);
-    this.#queries = new QueryRelay(exchange, linked, this.#foreign, tell);
+    this.#queries = new QueryRelay(exchange, linked, this.#foreign, this.table, tell);
     this.#pressure = new PressureRelay(exchange, linked, tell);
     this.#heard = new Set(exchange.settings.asleep);
     this.#synced = new Set();
@@ -203,6 +205,7 @@ export class NodeMailboxes {
       peer.tell(encodeControlMessage({ t: 'mailboxes', add, remove: [], renew, last }));
     peer.tell(encodeControlMessage({ t: 'hosts', count: this.#own.otherHosts }));
     peer.tell(encodeControlMessage({ t: 'retire', round: this.#own.round }));
+    peer.tell(encodeControlMessage({ t: 'without-tasks', nodes: [...this.#withoutTasks] }));
     this.#queries.sync(peer.slot);
     this.#synced.delete(peer);
     tell([], { renew: true });
@@ -267,6 +270,7 @@ export class NodeMailboxes {
     this.#assured.nodeLost(node);
     this.#consumers.nodeLost(node);
     this.#pressure.nodeLost(node);
+    this.#noteTasks(node.name, false);
     this.#countHosts();
   }
 
@@ -333,6 +337,17 @@ export class NodeMailboxes {
     for (const peer of this.#exchange.peers) peer?.tell(encodeControlMessage({ t: 'hosts', count }));
     this.#exchange.tick();
     if (this.#toldStatus.retiring) this.#tellStatus();
+  }
+
+  /** Tells the shards when the nodes that are too old for tasks have changed. */
+  #noteTasks(node: string, isTooOld: boolean): void {
+    const nodes = this.#withoutTasks;
+    if (nodes.has(node) === isTooOld) return;
+    if (isTooOld) nodes.add(node);
+    else nodes.delete(node);
+    const bytes = encodeControlMessage({ t: 'without-tasks', nodes: [...nodes] });
+    for (const peer of this.#exchange.peers) peer?.tell(bytes);
+    this.#exchange.tick();
   }
 
   /** Tells the other nodes when the status has changed, or whether this node takes new mailboxes. */
@@ -491,6 +506,8 @@ export class NodeMailboxes {
   /** Applies a node's report of its own mailboxes and those of absent nodes. */
   #toldOf(node: LinkedNode, message: NodeMessage & { t: 'mailboxes' }): void {
     const { add, remove, first, last, hosts, absent = [], moved = [] } = message;
+    // A node announces its abilities before its mailboxes.
+    this.#noteTasks(node.name, (node.abilities & Ability.tasks) === 0);
     if (first) this.#foreign.begin(node.name);
     this.#foreign.setHosts(node.name, hosts);
     node.status = message.status ?? null;

@@ -53,6 +53,7 @@ import {
   shape,
   text,
 } from './shape.js';
+import { taskAnswer, taskListQuery, taskPage, taskQuery } from './task-checks.js';
 
 export type QueryBody = Pick<QueryEnvelope, 'ask' | 'answer'>;
 
@@ -235,6 +236,8 @@ const QUERIES: { readonly [Op in Query['op']]: Check } = {
   'remove-job': shape({ mailbox: text, offset: count }),
   activity: shape({ search: text, limit: count, overdue: list(text) }),
   tasks: shape({ agents: orNull(list(text)) }),
+  task: taskQuery,
+  'task-list': taskListQuery(scope),
   slow: shape({}),
   barrier: shape({}),
   tap: shape({ id: text, wanted: orNull(tapFilter), scope, replyPrefix: orNull(text) }),
@@ -275,6 +278,8 @@ const ANSWERS: { readonly [Op in Answer['op']]: Check } = {
   stats: shape({ nodes: list(shape({ node: text, reading, shards: list(shardStats) })), missing }),
   history: shape({ nodes: list(shape({ node: text, minutes: list(orNull(reading)) })), missing }),
   route: shape({ report: routeReport }),
+  task: shape({ answer: taskAnswer }),
+  'task-list': shape({ page: taskPage }),
   passed: shape({}),
   failed: shape({ code: text, message: long }),
 };

@@ -9,6 +9,7 @@ import { Ability } from '../../lib/wire/flow.js';
 import { failed } from '../admin/answers.js';
 import { encodeControlMessage } from '../control/messages.js';
 import { isForFigures, isForJobs, type Query, type QueryEnvelope } from '../control/query.js';
+import type { MailboxTable } from '../mailboxes/mailbox-table.js';
 import type { Exchange } from '../routing/exchange.js';
 import type { Peer } from '../routing/peer.js';
 import type { ForeignMailboxes } from './foreign-mailboxes.js';
@@ -25,6 +26,7 @@ export class QueryRelay {
   readonly #exchange: Exchange;
   readonly #linked: ReadonlyMap<string, LinkedNode>;
   readonly #foreign: ForeignMailboxes;
+  readonly #table: MailboxTable;
   readonly #tell: (node: LinkedNode, message: NodeMessage) => void;
   /** The local shards that have shut down without dead letters. */
   readonly #shardsWithoutLetters: Set<number>;
@@ -35,11 +37,13 @@ export class QueryRelay {
     exchange: Exchange,
     linked: ReadonlyMap<string, LinkedNode>,
     foreign: ForeignMailboxes,
+    table: MailboxTable,
     tell: (node: LinkedNode, message: NodeMessage) => void,
   ) {
     this.#exchange = exchange;
     this.#linked = linked;
     this.#foreign = foreign;
+    this.#table = table;
     this.#tell = tell;
     this.#shardsWithoutLetters = new Set();
     this.#partial = new WeakMap();
@@ -94,7 +98,7 @@ export class QueryRelay {
       return;
     }
     const envelope = { node: node.name, slot, ref, ...readQueryBody(text) };
-    const peer = envelope.ask === null ? this.#exchange.peers[slot] : this.#anyShard();
+    const peer = envelope.ask === null ? this.#exchange.peers[slot] : this.#shardFor(envelope.ask);
     if (peer) this.#sendToShard(peer, envelope);
     else if (envelope.ask !== null) this.#sendToNode(node, { ...envelope, ask: null });
   }
@@ -112,9 +116,13 @@ export class QueryRelay {
     this.#exchange.tick();
   }
 
-  /** Picks a running shard, and prefers one that is not stalled. */
-  #anyShard(): Peer | undefined {
+  /** Picks the home of a task, or else any running shard. It prefers one that is not stalled. */
+  #shardFor(ask: Query): Peer | undefined {
     const { peers, settings } = this.#exchange;
+    if (ask.op === 'task') {
+      const home = peers[this.#table.named(ask.mailbox)?.slot ?? -1];
+      return home?.up ? home : undefined;
+    }
     const up = peers.slice(0, settings.shards).filter((peer) => peer?.up) as Peer[];
     return up.find(({ answers }) => answers) ?? up[0];
   }
@@ -131,6 +139,7 @@ function understands({ abilities, status }: LinkedNode, ask: Query): boolean {
   if (ask.op === 'tap') return (abilities & Ability.taps) !== 0;
   if (ask.op === 'activity' || ask.op === 'tasks' || ask.op === 'release')
     return (abilities & Ability.activity) !== 0;
+  if (ask.op === 'task' || ask.op === 'task-list') return (abilities & Ability.tasks) !== 0;
   if (ask.op === 'route') return (abilities & Ability.routes) !== 0;
   if (ask.op === 'barrier') return (abilities & Ability.barriers) !== 0;
   const isAboutRights = ask.op === 'grant' || ('scope' in ask && ask.scope !== undefined);

@@ -10,6 +10,8 @@ import type { NodeMinutes, NodeWindow } from '../../lib/telemetry/reading.js';
 import type { SlowPage } from '../../lib/telemetry/slow-agents.js';
 import type { TapFilter, TapSample } from '../../lib/telemetry/tap.js';
 import type { RouteReport } from '../../lib/topics/route-report.js';
+import type { TaskAnswer, TaskPage } from '../../lib/wire/task.js';
+import type { TaskListQuery, TaskQuery } from './task-query.js';
 
 /** The shard that stores a dead letter, and its number there. Later letters have higher numbers. */
 export interface LetterLocation {
@@ -139,6 +141,8 @@ export type Query =
   | ActivityQuery
   | GrantQuery
   | TapQuery
+  | TaskQuery
+  | TaskListQuery
   | RouteQuery;
 
 export type Answer =
@@ -158,6 +162,8 @@ export type Answer =
   | { op: 'stats'; nodes: NodeWindow[]; missing: string[] }
   | { op: 'history'; nodes: NodeMinutes[]; missing: string[] }
   | { op: 'route'; report: RouteReport }
+  | { op: 'task'; answer: TaskAnswer<string> }
+  | { op: 'task-list'; page: TaskPage }
   | { op: 'passed' }
   | { op: 'failed'; code: string; message: string };
 

@@ -140,6 +140,11 @@ export class Journal {
     return null;
   }
 
+  /** The node's limit in bytes. */
+  get size(): number {
+    return this.#pool.size;
+  }
+
   /** Bytes left within the node's limit, regardless of free disk space. */
   get room(): number {
     return this.#pool.room(this.liveBytes);

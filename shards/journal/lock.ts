@@ -6,15 +6,17 @@
  * there, and respects a broker that has no kernel lock. The file stays when the broker ends, because a full
  * disk would have no room for a new one.
  */
-import { closeSync, constants, openSync, readFileSync, statSync, writeSync } from 'node:fs';
+import { closeSync, constants, fsyncSync, openSync, readFileSync, statSync, writeSync } from 'node:fs';
 import { join } from 'node:path';
 import { FlowbusError } from '../../lib/errors.js';
 import { hold, letGo } from '../../lib/memory/hold.js';
 import { isDead, type Owner, thisProcess } from '../../lib/memory/owner.js';
 
 const FORMAT_FILE = 'format';
-/** The journal format of this release. A directory without a `format` file has format 1. */
-const FORMAT = 1;
+/** A new directory, and one without a `format` file, has the first format. */
+const FIRST_FORMAT = '1';
+/** The records are the same, but some messages belong to tasks. An older release would hand their steps out as jobs. */
+const TASKS_FORMAT = '2';
 const LOCK_FILE = 'lock';
 const NOBODY = 'nobody';
 /**
@@ -68,15 +70,25 @@ export class DataDirLock {
   }
 }
 
+/** Call this before the first message of a task is written. Returns false if the disk has refused. */
+export function raiseFormat(dataDir: string): boolean {
+  const path = join(dataDir, FORMAT_FILE);
+  try {
+    return write(path, TASKS_FORMAT, true);
+  } catch {
+    return false;
+  }
+}
+
 function checkFormat(dataDir: string): void {
   const path = join(dataDir, FORMAT_FILE);
   // A loss of power can leave a new file full of zeros.
   const text = textOf(path)?.replaceAll('\0', '') ?? '';
-  if (text === '') write(path, String(FORMAT));
-  else if (text !== String(FORMAT))
+  if (text === '') write(path, FIRST_FORMAT);
+  else if (text !== FIRST_FORMAT && text !== TASKS_FORMAT)
     throw new FlowbusError(
       'DATA_DIR_TOO_NEW',
-      `${dataDir} has format ${text.slice(0, 20)}, and this release of flowbus reads format ${FORMAT}. Start the release that wrote it, or a later one.`,
+      `${dataDir} has format ${text.slice(0, 20)}, and this release of flowbus reads the formats ${FIRST_FORMAT} and ${TASKS_FORMAT}. Start the release that wrote it, or a later one.`,
     );
 }
 
@@ -126,11 +138,12 @@ function textOf(path: string): string | null {
 /**
  * Overwrites the file in place, which works on a full disk, or creates it. Returns false if there is no room.
  */
-function write(path: string, text: string): boolean {
+function write(path: string, text: string, flushes = false): boolean {
   let fd = -1;
   try {
     fd = openSync(path, constants.O_RDWR | constants.O_CREAT, 0o600);
     if (text !== '') writeSync(fd, text.padEnd(TEXT_BYTES - 1).concat('\n'), 0);
+    if (flushes) fsyncSync(fd);
     return true;
   } catch (error) {
     if ((error as NodeJS.ErrnoException).code !== 'ENOSPC') throw error;

@@ -30,6 +30,7 @@ import type { TimingWheel } from '../../lib/queues/timing-wheel.js';
 import { idOfFrame } from '../../lib/wire/delivery.js';
 import { endOfExtension, MAX_MESSAGE_ID } from '../../lib/wire/extensions.js';
 import { OFFSET_LANE } from '../../lib/wire/frame.js';
+import { isOfTask } from '../../lib/wire/task-mark.js';
 import { toBase64 } from '../../lib/wire/text.js';
 import type { ConsumeSpec, HomeRecord, MailboxSettings } from '../control/consume-spec.js';
 import type { Leaving } from '../control/leaving.js';
@@ -39,6 +40,7 @@ import type { DeadLetter } from '../dead-letters/dead-letter.js';
 import type { DeadLetters } from '../dead-letters/dead-letters.js';
 import { appendWithAttempts, type MailboxKeeper } from '../journal/compaction.js';
 import type { Journal } from '../journal/journal.js';
+import { BUS_NAME } from '../routing/sender-ids.js';
 import type { WallClock } from '../runtime/wall-clock.js';
 import type { HomeEvents } from './home-record.js';
 import { withDefaults } from './home-record.js';
@@ -261,9 +263,8 @@ export class Home implements MailboxOwner, Destination, MailboxKeeper {
    */
   get closesAt(): number {
     const { mailbox, consumers, notice } = this;
-    const isKept =
-      consumers.size > 0 || this.isRestoring || (mailbox.messages > 0 && notice.kind !== 'group');
-    return isKept ? Number.POSITIVE_INFINITY : this.awaySince + mailbox.policy.maxAge;
+    const stays = consumers.size > 0 || this.isRestoring || (mailbox.messages > 0 && notice.kind !== 'group');
+    return stays ? Number.POSITIVE_INFINITY : this.awaySince + mailbox.policy.maxAge;
   }
 
   /** A full, abandoned group misses messages instead of blocking their publishers. */
@@ -408,9 +409,17 @@ export class Home implements MailboxOwner, Destination, MailboxKeeper {
     this.#overhead += (entry.stored - entry.size - this.#overhead) / (this.mailbox.messages + 1);
     const wait = entry.followClock(this.clockShift).readyAt - wall;
     const rest = restOf(entry, wall);
-    if (wait > 0) this.mailbox.putLater(entry, performance.now() + wait);
+    if (isKept(entry)) this.mailbox.keep(entry);
+    else if (wait > 0) this.mailbox.putLater(entry, performance.now() + wait);
     else if (rest > 0) this.mailbox.putFailed(entry, performance.now() + rest);
     else this.mailbox.put(entry);
+    this.#entered(entry);
+  }
+
+  #entered(entry: MailboxEntry): void {
+    const { tasks } = this.#mailboxes;
+    if (isOfTask(entry.bytes, entry.start, entry.end)) tasks.entered(this, entry);
+    if (this.mailbox.spareBytes > 0 && entry.from !== BUS_NAME) tasks.makeRoom(this);
   }
 
   /**
@@ -421,9 +430,10 @@ export class Home implements MailboxOwner, Destination, MailboxKeeper {
     const { from, topic, bytes, start, end } = entry;
     if (!integrity.holds(from, topic, bytes, start, end)) this.onDead(entry, 'checksum');
     else if (entry.size > this.#largest) this.onDead(entry, 'too-large');
-    else if (entry.heir !== null && (this.isRestoring || this.#resumeWindow > 0))
+    else if (entry.heir !== null && (this.isRestoring || this.#resumeWindow > 0)) {
       this.mailbox.putTaken(entry, Number.POSITIVE_INFINITY);
-    else this.put(entry, wall);
+      this.#entered(entry);
+    } else this.put(entry, wall);
   }
 
   /** After a takeover, begins the wait for the consumers of the messages that `takeBack` found in flight. */
@@ -510,7 +520,7 @@ export class Home implements MailboxOwner, Destination, MailboxKeeper {
     if (entry.state === EntryState.gone) return;
     if (entry.consumer?.left === false) this.onLost(entry);
     this.mailbox.withdraw(entry);
-    this.left(entry);
+    if (!this.#mailboxes.tasks.died(this, entry, 'removed')) this.left(entry);
     // Its consumer has room again, and the next message of its key is ready.
     this.onDue();
   }
@@ -524,6 +534,7 @@ export class Home implements MailboxOwner, Destination, MailboxKeeper {
 
   onDead(entry: MailboxEntry, cause: Cause): void {
     if (cause === 'expired') this.expired++;
+    if (this.#mailboxes.tasks.died(this, entry, cause)) return;
     const kind = kindOf(cause, entry.attempts, this.breakersOpen);
     // The message stays in the journal until its letter is safe.
     const letter = this.#letters.add(entry.followClock(this.clockShift), this.notice.name, kind, cause, () =>
@@ -541,7 +552,8 @@ export class Home implements MailboxOwner, Destination, MailboxKeeper {
     for (; steps < most; steps++) {
       const entry = this.mailbox.evict();
       if (entry === null) break;
-      this.onDead(entry, 'expired');
+      if (isKept(entry)) this.left(entry);
+      else this.onDead(entry, 'expired');
     }
     return steps;
   }
@@ -552,7 +564,7 @@ export class Home implements MailboxOwner, Destination, MailboxKeeper {
    */
   *purge(closes: boolean): Steps<number> {
     this.#isPurged = true;
-    const { messages } = this.mailbox;
+    const { jobs } = this.mailbox;
     this.mailbox.forsakeAll(Date.now());
     for (let entry = this.mailbox.evict(); entry !== null; entry = this.mailbox.evict()) {
       // A `closed` record covers all messages, so they need no `gone` records.
@@ -561,7 +573,7 @@ export class Home implements MailboxOwner, Destination, MailboxKeeper {
       this.mailbox.reuse(entry);
       yield;
     }
-    return messages;
+    return jobs;
   }
 
   onDoneLate(entry: MailboxEntry): void {
@@ -575,11 +587,13 @@ export class Home implements MailboxOwner, Destination, MailboxKeeper {
 
   onFailed(entry: MailboxEntry): void {
     this.#journal.failed(this.number, entry);
+    this.#mailboxes.tasks.returned(this, entry, true);
   }
 
   /** Like `returned`, with one record for each range of offsets. */
   onReturned(entries: readonly MailboxEntry[]): void {
     const waiting = entries.filter(isWaiting);
+    for (const entry of waiting) this.#mailboxes.tasks.returned(this, entry, false);
     // The offsets descend, so each range ends with its lowest offset.
     for (let i = 0, first = 0; i < waiting.length; i++) {
       const { offset } = waiting[i];
@@ -591,7 +605,9 @@ export class Home implements MailboxOwner, Destination, MailboxKeeper {
 
   /** Journals that a message was given back, so that it does not wait for that consumer after a restart. */
   returned(entry: MailboxEntry): void {
-    if (isWaiting(entry)) this.#journal.taken(this.number, entry.offset, 1, NOBODY);
+    if (!isWaiting(entry)) return;
+    this.#journal.taken(this.number, entry.offset, 1, NOBODY);
+    this.#mailboxes.tasks.returned(this, entry, false);
   }
 
   onDue(): void {
@@ -601,6 +617,11 @@ export class Home implements MailboxOwner, Destination, MailboxKeeper {
   startChore(name: string, steps: Steps): void {
     this.#mailboxes.chores.start(name, steps);
   }
+}
+
+/** Whether the message is part of a task's record, and must never be delivered. */
+function isKept({ from, bytes, start, end }: MailboxEntry): boolean {
+  return from === BUS_NAME && isOfTask(bytes, start, end);
 }
 
 function isWaiting({ state }: MailboxEntry): boolean {

@@ -150,6 +150,7 @@ export class Homes {
     if (home.isShut) return;
     const { notice, pressure } = home;
     home.isShut = true;
+    this.#resources!.mailboxes.tasks.close(home);
     this.wake(home);
     // Release the publishers that it holds, because no later notice would.
     if (pressure.active) this.#host.onPressure({ ...pressure, active: false, holds: false });
@@ -172,8 +173,8 @@ export class Homes {
 /** The metrics that sum over all mailboxes of a shard. */
 const GAUGES: [cell: number, of: (home: Home) => number][] = [
   [C.mailboxes, () => 1],
-  [C.mailboxMessages, ({ mailbox }) => mailbox.messages],
-  [C.mailboxBytes, ({ mailbox }) => mailbox.bytes],
+  [C.mailboxMessages, ({ mailbox }) => mailbox.jobs],
+  [C.mailboxBytes, ({ mailbox }) => mailbox.bytes - mailbox.spareBytes],
   [C.mailboxInFlight, ({ mailbox }) => mailbox.inFlight],
   [C.mailboxDelayed, ({ mailbox }) => mailbox.delayed],
   [

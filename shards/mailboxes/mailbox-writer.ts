@@ -24,9 +24,11 @@ import {
   OFFSET_TOTAL,
   readU32,
 } from '../../lib/wire/frame.js';
+import { isOfTask } from '../../lib/wire/task-mark.js';
 import type { PackedLetter } from '../control/query.js';
 import { entryOfLetter } from '../dead-letters/dead-letter.js';
 import type { Journal } from '../journal/journal.js';
+import { raiseFormat } from '../journal/lock.js';
 import type { StoredMessage } from '../journal/records.js';
 import type { CrashCount } from '../links/gauged-links.js';
 import type { Exchange } from '../routing/exchange.js';
@@ -50,6 +52,9 @@ const MAX_MISSED = 100;
 /** The cost of storing one small message, see `Exchange.work`. */
 const STORE_WORK = 8;
 
+/** Steps may exceed the journal's limit by this many bytes. A full journal gets room only if its tasks can end. */
+const STEP_OVERDRAFT = 8 * 1024 * 1024;
+
 /** A dead letter, and the mailbox to replay it into. */
 export interface LetterReplay {
   home: Home;
@@ -70,6 +75,8 @@ export class MailboxWriter {
   /** The largest frame that fits into a deliver frame, in bytes. */
   readonly #largest: number;
   #journal: Journal | null;
+  #dataDir = '';
+  #isFormatRaised = false;
   #pendingWrites: PendingWrite[];
   readonly #spare: PendingWrite[];
   /** Copies that are packed once the messages of this turn can no longer be withdrawn. */
@@ -115,7 +122,8 @@ export class MailboxWriter {
     };
   }
 
-  open(journal: Journal): void {
+  open(journal: Journal, dataDir: string): void {
+    this.#dataDir = dataDir;
     this.#journal = journal;
   }
 
@@ -196,7 +204,8 @@ export class MailboxWriter {
       home.addDeadLetter(from, topic, bytes, start, end, 'checksum');
       return;
     }
-    const code = lackOfRoom(home, journal, end - start);
+    const isBarred = isOfTask(bytes, start, end) && !this.#admitsTasks();
+    const code = isBarred ? 'JOURNAL_FULL' : lackOfRoom(home, journal, end - start);
     if (code !== null) {
       if (code === 'MAILBOX_FULL' && isAssured && home.isAbandoned(this.#exchange.wall.now()))
         this.#miss(home.notice.name);
@@ -208,6 +217,43 @@ export class MailboxWriter {
     const entry = this.#write(write, journal, number, home.mailbox.nextOffset, id);
     if (id >= 0) recent.addAsked();
     this.#enter(write, home, entry, isAssured);
+  }
+
+  #admitsTasks(): boolean {
+    this.#isFormatRaised ||= raiseFormat(this.#dataDir);
+    return this.#isFormatRaised;
+  }
+
+  /** Why `storeOwn` cannot store a message now, or null. A job or a note must also fit into the mailbox. */
+  refusalOfOwn(home: Home, size: number, kind: 'job' | 'note' | 'step'): ErrorCode | null {
+    const journal = this.#journal;
+    if (journal === null || home.isShut || !this.#relocation.takes(home)) return 'MAILBOX_UNAVAILABLE';
+    if (!this.#admitsTasks()) return 'JOURNAL_FULL';
+    if (kind === 'job') return lackOfRoom(home, journal, size);
+    if (kind === 'note' && !home.mailbox.hasBytes(size)) return 'MAILBOX_FULL';
+    return journal.hasRoom(kind === 'note' ? size : size - STEP_OVERDRAFT) ? null : 'JOURNAL_FULL';
+  }
+
+  /** Stores a message of a task at the mailbox's next offset. `onStored` gets null once it is as safe as an acked one. */
+  storeOwn(
+    home: Home,
+    from: string,
+    frame: Uint8Array,
+    ttl: number,
+    onStored: (code: ErrorCode | null) => void,
+  ): void {
+    this.#exchange.work += STORE_WORK * workOf(frame.length);
+    const write = this.beginWrite(NOBODY, 0);
+    write.setMessage(from, '', ttl, frame, 0, frame.length);
+    write.onStored = onStored;
+    home.writeRecordIfDue();
+    this.#enter(
+      write,
+      home,
+      this.#write(write, this.#journal!, home.number, home.mailbox.nextOffset, -1),
+      true,
+    );
+    this.settle(write);
   }
 
   #miss(name: string): void {
@@ -267,7 +313,8 @@ export class MailboxWriter {
       write.code = 'CHECKSUM_MISMATCH';
       return;
     }
-    if (!journal.hasRoom(end - start)) {
+    const isTask = isOfTask(bytes, start, end);
+    if (!journal.hasRoom(end - start - (isTask ? STEP_OVERDRAFT : 0)) || (isTask && !this.#admitsTasks())) {
       write.code = 'JOURNAL_FULL';
       return;
     }

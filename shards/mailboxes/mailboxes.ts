@@ -19,7 +19,7 @@
  */
 
 import { dirname } from 'node:path';
-import { type Chores, countVisits, inPieces, LONG_STEP, type Steps } from '../../lib/chores.js';
+import { atOnce, type Chores, countVisits, inPieces, LONG_STEP, type Steps } from '../../lib/chores.js';
 import { type ErrorCode, FlowbusError } from '../../lib/errors.js';
 import type { Consumer } from '../../lib/queues/consumer.js';
 import type { Shares } from '../../lib/queues/entry-lanes.js';
@@ -55,6 +55,7 @@ import type { RecoveryProgress } from './recovery.js';
 import { Recovery } from './recovery.js';
 import type { Copy } from './relocation/copies.js';
 import { Relocation } from './relocation/relocation.js';
+import type { TaskHooks } from './task-hooks.js';
 
 /** Leases, delays and backoffs that end in one step. */
 const DUE_PER_STEP = 2;
@@ -84,6 +85,7 @@ const BREAKER_COUNTERS = {
 
 /** How the mailboxes of a slot reach sessions and other workers. The shard implements it. */
 export interface MailboxHost {
+  readonly tasks: TaskHooks;
   /**
    * Sends deliver frames of one mailbox and lane to a session on any worker. The frames fit into one buffer.
    * `round` is the consumer's delivery round. Returns false if the session or the link has no room.
@@ -180,6 +182,10 @@ export class Mailboxes {
     this.#alarm = new Alarm(() => exchange.chores.start('leases and delays', this.#fireDue()));
   }
 
+  get tasks(): TaskHooks {
+    return this.host.tasks;
+  }
+
   get isOpen(): boolean {
     return this.#journal !== null;
   }
@@ -202,7 +208,7 @@ export class Mailboxes {
     this.#openedAt = performance.now();
     const { copies } = this.relocation;
     copies.open(journal);
-    this.writer.open(journal);
+    this.writer.open(journal, dirname(settings.dir));
     this.#homes.open({
       disk: diskOf(dirname(settings.dir)),
       journal,
@@ -234,6 +240,7 @@ export class Mailboxes {
         home.mailbox.pack();
         progress.at(recovery.messages, 1, 1);
       }
+      atOnce(this.tasks.restore(home));
       this.relocation.replicate(home, true);
     }
     journal.claim();
@@ -412,7 +419,9 @@ export class Mailboxes {
     const most = Math.min(count, MAX_PREFETCH);
     this.#exchange.work += ACK_WORK * most;
     this.#exchange.counters[C.mailboxAcks] += this.lateAcks.acked(consumer, offset, most);
+    const hasTasks = this.tasks.has(home);
     for (let i = 0; i < most && (consumer.inFlight > 0 || home.mailbox.overdue > 0); i++) {
+      if (hasTasks && this.tasks.takesAck(home, consumer, offset + i)) continue;
       const entry = home.mailbox.ack(consumer, offset + i, now);
       if (entry === null) continue;
       this.#exchange.counters[C.mailboxAcks]++;
@@ -457,6 +466,7 @@ export class Mailboxes {
   turn(): void {
     const journal = this.#journal;
     if (journal === null) return;
+    this.tasks.settle(journal);
     const written = this.#flush();
     // Compaction cannot see dead messages, so it must wait until their letters are safe.
     if (
@@ -503,6 +513,7 @@ export class Mailboxes {
     const { counters, chores, wall } = this.#exchange;
     this.#mayCompact = true;
     this.relocation.check();
+    this.tasks.check();
     chores.background('the check of mailboxes', this.#checkHomes());
     this.letters.check(wall.now());
     counters[C.journalBytes] = this.#journal.fileBytes;

@@ -130,6 +130,7 @@ export class Relocation {
       if (first.home.takenOverBy !== null) first.home.mailbox.markAllRepeated();
       first.home.takenOverBy = null;
       first.home.isOutranked = false;
+      this.#mailboxes.tasks.reopen(first.home);
       this.replicate(first.home, true);
     }
     this.replication?.announced(first);
@@ -164,6 +165,7 @@ export class Relocation {
   #outranked(home: Home): void {
     if (!home.isOutranked) {
       home.isOutranked = true;
+      this.#mailboxes.tasks.close(home);
       // The copy stays until this home is empty.
       this.replication?.release(home);
       this.#mailboxes.vacate(home);
@@ -208,6 +210,7 @@ export class Relocation {
       this.#mailboxes.touch(home);
       yield;
     }
+    yield* this.#mailboxes.tasks.restore(home);
     home.isRestoring = false;
     home.awaitConsumers();
     this.#table.add(home.notice, home);

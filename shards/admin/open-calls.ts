@@ -1,0 +1,21 @@
+/** The references of the calls of tasks that wait for another shard or node, by mailbox. */
+export class OpenCalls {
+  size = 0;
+  readonly #byMailbox = new Map<string, Set<number>>();
+
+  add(mailbox: string, ref: number): void {
+    this.#byMailbox.set(mailbox, (this.#byMailbox.get(mailbox) ?? new Set<number>()).add(ref));
+    this.size++;
+  }
+
+  delete(mailbox: string, ref: number): void {
+    const refs = this.#byMailbox.get(mailbox)!;
+    refs.delete(ref);
+    if (refs.size === 0) this.#byMailbox.delete(mailbox);
+    this.size--;
+  }
+
+  to(mailbox: string): Iterable<number> {
+    return this.#byMailbox.get(mailbox) ?? [];
+  }
+}

@@ -1,0 +1,44 @@
+/** Creates the mailbox of a capability or an agent before its first consumer comes. */
+import { topicOfTarget } from '../../lib/wire/task.js';
+import type { ConsumeSpec } from '../control/consume-spec.js';
+import { NO_SETTINGS } from '../mailboxes/home-record.js';
+import { BUS_NAME } from '../routing/sender-ids.js';
+import type { Session } from '../routing/session.js';
+import type { ConnectionContext } from './context.js';
+
+interface Maker {
+  /** Only a consumer creates a mailbox, so this session consumes from it for a moment, without taking a message. */
+  readonly session: Session;
+  /** By name. Calls for one mailbox share its creation, and so keep their order. */
+  readonly making: Map<string, Promise<void>>;
+}
+
+const makers = new WeakMap<ConnectionContext, Maker>();
+
+/** The mailbox counts towards the limit of `asker`. Rejects like `Consuming.consume`. */
+export function createMailbox(
+  context: ConnectionContext,
+  name: string,
+  asker: Session | undefined,
+): Promise<void> | undefined {
+  const { consuming, limiter, sessions, queries } = context;
+  const known = makers.get(context)?.making.get(name);
+  if (known !== undefined || queries.knows(name)) return known;
+  const maker = makers.get(context) ?? { session: sessions.openPublisher(BUS_NAME), making: new Map() };
+  makers.set(context, maker);
+  const { session, making } = maker;
+  const spec: ConsumeSpec = {
+    ...NO_SETTINGS,
+    kind: name.startsWith('agent:') ? 'agent' : 'capability',
+    name: name.slice(name.indexOf(':') + 1),
+    pattern: topicOfTarget(name),
+    consumer: BUS_NAME,
+    prefetch: 0,
+  };
+  const made = limiter
+    .consuming(asker ?? session, name, () => consuming.consume(session, spec))
+    .then((tag) => consuming.leave(session, tag))
+    .finally(() => making.delete(name));
+  making.set(name, made);
+  return made;
+}

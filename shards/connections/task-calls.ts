@@ -1,0 +1,183 @@
+/** Passes a client's call to the home of its task. All three protocols share it, with its rights and limits. */
+import { FlowbusError } from '../../lib/errors.js';
+import { type AdminRights, insideOf } from '../../lib/security/admin-rights.js';
+import type { Rights } from '../../lib/security/rights.js';
+import { Encoding } from '../../lib/wire/frame.js';
+import { extensionsSize } from '../../lib/wire/outgoing-extensions.js';
+import {
+  type AskCall,
+  type Body,
+  type ListCall,
+  mailboxOfTask,
+  TASK_MARGIN,
+  type TaskAnswer,
+  type TaskCall,
+  type TaskPage,
+  type TaskRecord,
+  topicOfTarget,
+} from '../../lib/wire/task.js';
+import { expectAnswer } from '../admin/answers.js';
+import type { Caller } from '../control/task-query.js';
+import type { Session } from '../routing/session.js';
+import { quoted } from './commands.js';
+import type { ConnectionContext } from './context.js';
+import { createMailbox } from './empty-mailboxes.js';
+
+/** Bytes of key, signature and headers that `TASK_MARGIN` has room for. So most users need to mind only the payload. */
+const USUAL_OPTIONS = 512;
+
+export interface TaskClient {
+  readonly name: string;
+  /** Undefined if nothing limits the client. */
+  readonly rights: Rights | undefined;
+  /** Lets it reach the tasks of others, as far as these rights go. */
+  readonly admin?: AdminRights | undefined;
+  /** Its limit of mailboxes applies to `waitForWorker`. */
+  readonly session?: Session | undefined;
+}
+
+/** `call` must be well-formed. Rejects with the errors that "Tasks" in docs/protocol.md lists. */
+export async function callTask(
+  context: ConnectionContext,
+  client: TaskClient,
+  call: TaskCall,
+): Promise<TaskAnswer> {
+  if (call.call !== 'read') pay(context, client, call);
+  const isNamed = call.call === 'ask' || mailboxOfTask(call.task) !== null;
+  const named = isNamed ? call : { ...call, task: await addressOfId(context, client, call) };
+  const to = named.call === 'ask' ? named.to : mailboxOfTask(named.task)!;
+  const caller = { name: client.name, admin: adminOf(client, to) };
+  if (named.call === 'ask') await prepare(context, client, named);
+  else if (named.call === 'step' && named.kind === 'retry' && caller.admin !== 'change')
+    checkSending(context, client, to);
+
+  const mailbox = named.parent === undefined ? to : mailboxOfTask(named.parent.task);
+  if (mailbox === null) throw new FlowbusError('TASK_LOST', 'A parent must be named by its address.');
+  const packed = 'body' in named && named.body !== undefined ? { ...named, body: pack(named.body) } : named;
+  const query = {
+    op: 'task',
+    mailbox,
+    caller,
+    call: packed as TaskCall<string>,
+    room: context.maxPayload,
+  } as const;
+  const answer = await context.queries.task(query);
+  return unpackAnswer(answer, named.parent === undefined && isHidden(client, answer.task));
+}
+
+export async function listTasks(
+  context: ConnectionContext,
+  client: TaskClient,
+  { filter, cursor, limit }: ListCall,
+): Promise<TaskPage> {
+  const { admin, name } = client;
+  const isAdmin = admin?.refusal('topics', 'read') === null;
+  const viewer = isAdmin ? { owner: null, scope: admin.scope('read') } : { owner: name };
+  const room = context.maxPayload - 2 * TASK_MARGIN;
+  const answer = await context.queries.all({ op: 'task-list', filter, cursor, limit, room, ...viewer });
+  const { page } = expectAnswer(answer, 'task-list');
+  return { ...page, tasks: page.tasks.map((task) => (isHidden(client, task) ? withoutReason(task) : task)) };
+}
+
+/** The client's own task goes before those that it can see as an admin. */
+async function addressOfId(
+  context: ConnectionContext,
+  client: TaskClient,
+  { task: id }: { task: string },
+): Promise<string> {
+  const call: ListCall = { call: 'list', filter: { id }, cursor: null, limit: 2 };
+  let page = await listTasks(context, { ...client, admin: undefined }, call);
+  if (page.tasks.length === 0 && client.admin !== undefined) page = await listTasks(context, client, call);
+  const [first, second] = page.tasks;
+  if (second !== undefined)
+    throw new FlowbusError(
+      'AMBIGUOUS_TASK',
+      `Several tasks have the id ${quoted(id)}. Name one by its address, such as ${first.address} or ${second.address}.`,
+    );
+  if (first !== undefined) return first.address;
+  if (page.missing.length > 0)
+    throw new FlowbusError(
+      'MAILBOX_UNAVAILABLE',
+      `The task may be on ${page.missing[0]}, which does not answer.`,
+    );
+  throw new FlowbusError('UNKNOWN_TASK', `There is no task ${quoted(id)}, or it belongs to another agent.`);
+}
+
+// Rights and limits.
+
+function pay(
+  { limiter, maxPayload }: ConnectionContext,
+  { rights }: TaskClient,
+  call: Exclude<TaskCall, { call: 'read' }>,
+): void {
+  const { key, headers, traceparent } = call as Partial<AskCall>;
+  const signatureSize = (call.body?.signature?.length ?? 0) / 2;
+  const size = (call.body?.data.length ?? 0) + signatureSize + extensionsSize({ key, headers, traceparent });
+  const most = maxPayload - TASK_MARGIN;
+  if ((call.body?.data.length ?? 0) > most || size > most + USUAL_OPTIONS)
+    throw new FlowbusError(
+      'PAYLOAD_TOO_LARGE',
+      `The payload has ${size} bytes with its headers, and a task or a step may have ${most}.`,
+    );
+  if (rights === undefined) return;
+  limiter.charge(rights, 'messages', 1);
+  limiter.charge(rights, 'bytes', size);
+}
+
+function checkSending({ sessions }: ConnectionContext, { rights }: TaskClient, to: string): void {
+  const refusal = rights?.publishRefusal(topicOfTarget(to), sessions.directory) ?? null;
+  if (refusal !== null) throw new FlowbusError('FORBIDDEN_TOPIC', refusal);
+}
+
+async function prepare(
+  context: ConnectionContext,
+  client: TaskClient,
+  { to, waitForWorker }: AskCall,
+): Promise<void> {
+  checkSending(context, client, to);
+  const [older] = context.cluster.withoutTasks;
+  if (older !== undefined)
+    throw new FlowbusError(
+      'BROKER_TOO_OLD',
+      `Node ${older} is too old for tasks. They work once all nodes are upgraded.`,
+    );
+  if (waitForWorker) await createMailbox(context, to, client.session);
+}
+
+function adminOf({ admin }: TaskClient, to: string): Caller['admin'] {
+  if (admin?.refusal('topics', 'read') !== null) return undefined;
+  const topic = topicOfTarget(to);
+  if (admin.changeRefusal(topic) === null) return 'change';
+  return insideOf(admin.scope('read'))(topic) ? 'read' : undefined;
+}
+
+/** An admin sees payloads only where it could have received them, as with dead letters. */
+function isHidden({ name, admin }: TaskClient, { asker, parent, worker, to }: TaskRecord): boolean {
+  const isInvolved = (asker === name && parent === null) || worker === name;
+  return admin !== undefined && !isInvolved && !admin.mayRead(topicOfTarget(to));
+}
+
+/** The error of a handler often quotes the payload. */
+function withoutReason(task: TaskRecord): TaskRecord {
+  return { ...task, error: task.error && { cause: task.error.cause, message: '' } };
+}
+
+// Bodies travel between shards as base64.
+
+function pack({ data, ...body }: Body): Body<string> {
+  return { ...body, data: Buffer.from(data.buffer, data.byteOffset, data.length).toString('base64') };
+}
+
+function unpackAnswer({ task, steps, input, ...answer }: TaskAnswer<string>, hides: boolean): TaskAnswer {
+  const unpack = <B extends Body<string>>(body: B, isShown = !hides): Omit<B, 'data'> & Body =>
+    isShown
+      ? { ...body, data: Buffer.from(body.data, 'base64') }
+      : { ...body, encoding: Encoding.bytes, data: Buffer.alloc(0), signature: undefined };
+  return {
+    ...answer,
+    task: hides ? withoutReason(task) : task,
+    steps: steps.map((step) => unpack(step, !hides || step.kind === 'child')),
+    ...(input !== undefined && { input: unpack(input) }),
+    ...(hides && { hidden: true }),
+  };
+}

@@ -1,0 +1,31 @@
+/** What mailboxes tell the tasks that live in them. shards/tasks/ implements this. */
+import type { Steps } from '../../lib/chores.js';
+import type { Cause } from '../../lib/queues/attempts.js';
+import type { Consumer } from '../../lib/queues/consumer.js';
+import type { MailboxEntry } from '../../lib/queues/mailbox-entry.js';
+import type { Journal } from '../journal/journal.js';
+import type { Home } from './home.js';
+
+export interface TaskHooks {
+  /** False if the mailbox has never had a task. */
+  has(home: Home): boolean;
+  /** A job or a kept message of a task has entered the mailbox. */
+  entered(home: Home, entry: MailboxEntry): void;
+  /** A job has entered a mailbox with finished tasks, which may have to give way. */
+  makeRoom(home: Home): void;
+  /** Returns true if the job belongs to a task. The mailbox must then ignore the ack. */
+  takesAck(home: Home, consumer: Consumer, offset: number): boolean;
+  /** The lease of a job ends. `hasFailed`: its last attempt says why. */
+  returned(home: Home, job: MailboxEntry, hasFailed: boolean): void;
+  /** A job has left without an ack. Returns true if it belongs to a task, which then takes care of it. */
+  died(home: Home, job: MailboxEntry, cause: Cause | 'removed'): boolean;
+  /** All messages are back after a restart or a takeover. */
+  restore(home: Home): Steps;
+  /** The home is outranked or shut. After `reopen` it ranks highest again. */
+  close(home: Home): void;
+  reopen(home: Home): void;
+  /** Called before the journal is written. */
+  settle(journal: Journal): void;
+  /** Called periodically. */
+  check(): void;
+}

@@ -1,0 +1,306 @@
+/**
+ * The tasks of one mailbox, as an index of its messages. The book writes those messages, and rebuilds itself from
+ * them after a restart, a takeover or a move. calls.ts and settling.ts decide what it writes.
+ */
+import { type ErrorCode, FlowbusError } from '../../lib/errors.js';
+import type { DeadlineHeap } from '../../lib/queues/deadline-heap.js';
+import type { MailboxEntry } from '../../lib/queues/mailbox-entry.js';
+import { C } from '../../lib/telemetry/counters.js';
+import { type Body, hasEnded, type StepKind, type TaskFailure, type TaskState } from '../../lib/wire/task.js';
+import { markOf } from '../../lib/wire/task-mark.js';
+import type { Home } from '../mailboxes/home.js';
+import type { MailboxWriter } from '../mailboxes/mailbox-writer.js';
+import type { Exchange } from '../routing/exchange.js';
+import { BUS_NAME } from '../routing/sender-ids.js';
+import type { Finished } from './finished.js';
+import { type Head, recordAfter } from './life.js';
+import { type Input, inputOf, jsonBody, type Mark, type TaskFrames } from './messages.js';
+import { Task, type Write } from './task.js';
+
+/** The parts that all books of a shard share. */
+export interface Library {
+  readonly exchange: Exchange;
+  readonly writer: MailboxWriter;
+  readonly frames: TaskFrames;
+  readonly finished: Finished;
+  /** The open tasks with a deadline. Its times leave out clock changes. */
+  readonly deadlines: DeadlineHeap<Task>;
+  /** A task has new safe messages. */
+  onChange(book: Book, task: Task): void;
+}
+
+export interface NewStep {
+  readonly kind: StepKind;
+  readonly from: string;
+  readonly body?: Body<string> | undefined;
+  /** Becomes the body. */
+  readonly failure?: TaskFailure | undefined;
+  readonly token?: string | undefined;
+  /** For a worker's step. */
+  readonly run?: string | undefined;
+  readonly seq?: number | undefined;
+}
+
+const OPEN_GAUGES: Partial<Record<TaskState, number>> = {
+  waiting: C.tasksWaiting,
+  working: C.tasksWorking,
+  asking: C.tasksAsking,
+};
+const END_COUNTERS: Partial<Record<string, number>> = {
+  done: C.tasksDone,
+  failed: C.tasksFailed,
+  cancelled: C.tasksCancelled,
+};
+
+export class Book {
+  readonly home: Home;
+  /** The limits of the mailbox bound all three maps. */
+  readonly byAddress = new Map<string, Task>();
+  readonly byJob = new Map<number, Task>();
+  /** By offset: the messages that have not entered the mailbox yet. */
+  readonly #writing = new Map<number, Write>();
+  readonly #library: Library;
+
+  constructor(home: Home, library: Library) {
+    this.home = home;
+    this.#library = library;
+  }
+
+  get now(): number {
+    return this.#library.exchange.wall.now();
+  }
+
+  // Writing. Each method throws before it changes anything.
+
+  /** Throws MAILBOX_UNAVAILABLE or JOURNAL_FULL unless a step can be stored now. */
+  checkWritable(): void {
+    this.#check(0, 'step');
+  }
+
+  #check(size: number, kind: 'job' | 'note' | 'step'): void {
+    const code = this.#library.writer.refusalOfOwn(this.home, size, kind);
+    if (code === 'MAILBOX_FULL')
+      throw new FlowbusError(
+        code,
+        `The mailbox ${this.home.notice.name} is full. Try again when it has room.`,
+      );
+    if (code !== null) throw new FlowbusError(code);
+  }
+
+  create(head: Head, input: Input): Task {
+    const frame = this.#library.frames.job(head, input);
+    this.#check(frame.length, 'job');
+    const task = new Task(this.home, head);
+    this.byAddress.set(head.task.address, task);
+    this.#store(task, head, frame, input.deadline);
+    return task;
+  }
+
+  addStep(task: Task, { kind, from, body, failure, token, run, seq }: NewStep): void {
+    const { head } = task;
+    const record = recordAfter(head.task, kind, from, this.now, failure);
+    const next =
+      run === undefined ? { ...head, task: record } : { ...head, task: record, run, seq, last: record.steps };
+    const isRead = hasEnded(record.state) && task.readers > 0 ? true : undefined;
+    const mark: Mark = { ...next, kind, from, token, isRead };
+    const frame = this.#library.frames.kept(mark, { body: failure === undefined ? body : jsonBody(failure) });
+    // A full mailbox takes every step but a note, or its running tasks could never end.
+    this.#check(frame.length, kind === 'note' ? kind : 'step');
+    if (kind === 'failed') this.#keepInput(task);
+    this.#store(task, mark, frame);
+  }
+
+  /** The job leaves when the task has failed, and a retry needs its payload. */
+  #keepInput(task: Task): void {
+    const job = task.findJob();
+    if (job === null) return;
+    const { lane, storedAt } = job;
+    const deadline = Number.isFinite(job.deadline) ? Math.ceil(job.deadline - storedAt) : undefined;
+    const mark: Mark = { ...task.head, kind: 'input', lane, deadline };
+    this.#store(task, mark, this.#library.frames.kept(mark, inputOf(job, lane, deadline)));
+  }
+
+  /** Gives an ended task a new job. `parentRound` is for a subtask that its parent asks for again. */
+  runAgain(task: Task, input: Input, step: Pick<NewStep, 'from' | 'token'>, parentRound?: number): void {
+    const { head } = task;
+    const { now } = this;
+    const deadlineAt = input.deadline === undefined ? null : now + input.deadline;
+    const next: Head = {
+      task: { ...recordAfter(head.task, 'retry', step.from, now), deadlineAt },
+      round: (head.round ?? 0) + 1,
+      parentRound: parentRound ?? head.parentRound,
+    };
+    const mark: Mark = { ...next, ...step, kind: 'retry' };
+    const frame = this.#library.frames.kept(mark, { body: jsonBody(head.task.error) });
+    const job = this.#library.frames.job(next, input);
+    this.#check(job.length, 'job');
+    task.fate = null;
+    this.#store(task, mark, frame);
+    this.#store(task, next, job, input.deadline);
+  }
+
+  /** Notes that the asker has the result. If the note cannot be stored, the task counts as unread after a restart. */
+  markRead(task: Task): void {
+    const { writer, frames, finished } = this.#library;
+    if (task.isRead || task.isGone || task.writes.length > 0) return;
+    finished.delete(task);
+    task.isRead = true;
+    const mark: Mark = { ...task.head, kind: 'seen' };
+    if (writer.refusalOfOwn(this.home, 0, 'step') === null) this.#store(task, mark, frames.kept(mark, {}));
+    else this.#library.onChange(this, task);
+  }
+
+  #store(task: Task, mark: Mark, frame: Uint8Array, ttl = 0): void {
+    const { writer, finished } = this.#library;
+    const { nextOffset: offset } = this.home.mailbox;
+    const before = task.safe === null && task.writes.length === 0 ? null : task.head;
+    const write: Write = { task, mark, offset, before, entry: null, result: null, isSafe: false };
+    const isJob = mark.kind === undefined;
+    finished.delete(task);
+    task.head = headOf(mark);
+    task.isOwn = true;
+    task.writes.push(write);
+    this.#writing.set(offset, write);
+    writer.storeOwn(this.home, isJob ? mark.task.asker : BUS_NAME, frame, ttl, (code) =>
+      this.#stored(write, code),
+    );
+  }
+
+  #stored(write: Write, code: ErrorCode | null): void {
+    const { task } = write;
+    write.result = code ?? 'stored';
+    if (code === 'JOURNAL_FULL') this.#undo(write);
+    if (!task.isGone) this.#advance(task);
+  }
+
+  /** The journal has refused all messages of a turn. They are the last of `writes`. */
+  #undo(write: Write): void {
+    const { task, before } = write;
+    this.#writing.delete(write.offset);
+    if (task.job === write.offset) this.forgetJob(task);
+    const at = task.writes.indexOf(write);
+    if (at < 0 || task.isGone) return;
+    for (const undone of task.writes.splice(at)) undone.result = 'JOURNAL_FULL';
+    if (before !== null) task.head = before;
+    else {
+      task.changed();
+      this.forget(task);
+    }
+  }
+
+  /** Shows the messages that have become safe, in order. */
+  #advance(task: Task): void {
+    const { writes } = task;
+    const { counters } = this.#library.exchange;
+    while (writes.length > 0 && writes[0].entry !== null && writes[0].result !== null) {
+      const write = writes.shift()!;
+      const counter = task.safe === null ? C.tasksAsked : END_COUNTERS[write.mark.kind ?? ''];
+      if (counter !== undefined) counters[counter]++;
+      write.isSafe = true;
+      this.#index(task, write.mark, write.entry!);
+    }
+    task.changed();
+    this.#library.onChange(this, task);
+  }
+
+  // Messages that enter the mailbox.
+
+  entered(entry: MailboxEntry): void {
+    const write = this.#writing.get(entry.offset);
+    if (write === undefined) {
+      if (!this.#adopt(entry)) this.home.remove(entry);
+      return;
+    }
+    this.#writing.delete(entry.offset);
+    write.entry = entry;
+    if (write.mark.kind === undefined) this.#setJob(write.task, entry);
+    if (write.result !== null) this.#advance(write.task);
+  }
+
+  /**
+   * Indexes a message from the journal, from a copy or from another home. Returns false if it adds nothing. A node
+   * that comes back after a takeover sends all that it had.
+   */
+  #adopt(entry: MailboxEntry): boolean {
+    const mark = markOf<Mark>(entry.bytes, entry.start, entry.end);
+    if (mark === null) return false;
+    const task = this.byAddress.get(mark.task.address) ?? new Task(this.home, headOf(mark));
+    if (!isNewTo(task, mark)) return false;
+    this.byAddress.set(mark.task.address, task);
+    this.#library.finished.delete(task);
+    if (mark.kind === undefined) this.#setJob(task, entry);
+    if (mark.task.steps > task.record.steps) task.head = headOf(mark);
+    this.#index(task, mark, entry);
+    task.changed();
+    this.#library.onChange(this, task);
+    return true;
+  }
+
+  #setJob(task: Task, job: MailboxEntry): void {
+    const { exchange, deadlines } = this.#library;
+    const old = task.findJob();
+    this.forgetJob(task);
+    if (old !== null) this.home.remove(old);
+    task.job = job.offset;
+    this.byJob.set(job.offset, task);
+    deadlines.push(task, job.followClock(exchange.wall.shift).deadline - exchange.wall.shift);
+  }
+
+  #index(task: Task, mark: Mark, entry: MailboxEntry): void {
+    if (task.safe === null || mark.task.steps > task.safe.steps) {
+      this.#gauge(task, -1);
+      task.safe = mark.task;
+      this.#gauge(task, 1);
+    }
+    if (mark.kind === 'input') this.replace(task, 'input', entry);
+    else if (mark.kind === 'seen') this.replace(task, 'seen', entry);
+    else if (mark.kind !== undefined) for (const old of task.steps.add(entry, mark)) this.home.remove(old);
+    if (mark.kind === 'retry') this.replace(task, 'seen', null);
+    if (mark.kind !== undefined) task.isRead = mark.kind === 'seen' || mark.isRead === true;
+  }
+
+  #gauge({ safe }: Task, change: 1 | -1): void {
+    const cell = safe === null ? undefined : OPEN_GAUGES[safe.state];
+    if (cell !== undefined) this.#library.exchange.counters[cell] += change;
+  }
+
+  // Messages that leave.
+
+  replace(task: Task, part: 'input' | 'seen', entry: MailboxEntry | null): void {
+    if (task[part] !== null) this.home.remove(task[part]);
+    task[part] = entry;
+  }
+
+  forgetJob(task: Task): void {
+    this.byJob.delete(task.job);
+    this.#library.deadlines.delete(task);
+    task.job = 0;
+  }
+
+  /** Takes a task out of the index, and leaves its messages. */
+  forget(task: Task): void {
+    this.forgetJob(task);
+    this.#library.finished.delete(task);
+    this.#gauge(task, -1);
+    this.byAddress.delete(task.record.address);
+    task.isGone = true;
+    task.changed();
+  }
+
+  /** Removes a finished task with its messages. */
+  drop(task: Task): void {
+    this.forget(task);
+    for (const entry of task.kept) this.home.remove(entry);
+  }
+}
+
+function headOf({ task, run, seq, last, round, parentRound }: Mark): Head {
+  return { task, run, seq, last, round, parentRound };
+}
+
+function isNewTo(task: Task, { kind, task: { steps }, round = 0 }: Mark): boolean {
+  if (task.isOwn && (task.job !== 0 || task.writes.length > 0 || hasEnded(task.record.state))) return false;
+  if (kind === undefined) return task.job === 0 || round > 0;
+  if (kind === 'input' || kind === 'seen') return steps >= task.record.steps;
+  return steps > (task.steps.all.at(-1)?.n ?? 0);
+}

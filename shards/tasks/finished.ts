@@ -1,0 +1,126 @@
+/**
+ * The finished tasks of a shard, and the order in which they give way: the read ones first, and the oldest first.
+ * They give way early enough that no job or task is refused because of them.
+ */
+import { DeadlineHeap } from '../../lib/queues/deadline-heap.js';
+import { C } from '../../lib/telemetry/counters.js';
+import type { Journal } from '../journal/journal.js';
+import type { Home } from '../mailboxes/home.js';
+import type { Exchange } from '../routing/exchange.js';
+import type { Task } from './task.js';
+
+/** Read tasks give way when less than this share of the node's journal is free. That keeps compaction cheap. */
+const FREE_FOR_READ = 0.5;
+/** Unread ones give way below this share. A mailbox can refuse messages from a quarter on, see `ROOM_FACTOR`. */
+const FREE_FOR_UNREAD = 0.3;
+/** They may keep this share all the same. Otherwise a result would vanish as it arrives, while jobs fill the journal. */
+const FOR_NEWEST = 1 / 64;
+/** With its part of the task, each message takes about 700 bytes of the shard's heap. */
+const MAX_MESSAGES = 400_000;
+
+interface Place {
+  readonly task: Task;
+  heapAt: number;
+}
+
+class Order {
+  readonly read = new DeadlineHeap<Place>();
+  readonly unread = new DeadlineHeap<Place>();
+
+  get size(): number {
+    return this.read.size + this.unread.size;
+  }
+
+  get first(): Task | null {
+    return (this.read.peek() ?? this.unread.peek())?.task ?? null;
+  }
+
+  add(task: Task, endedAt: number): Place {
+    const place = { task, heapAt: -1 };
+    (task.isRead ? this.read : this.unread).push(place, endedAt);
+    return place;
+  }
+
+  delete(place: Place): void {
+    if (!this.read.delete(place)) this.unread.delete(place);
+  }
+}
+
+interface Shelved {
+  readonly inShard: Place;
+  readonly inMailbox: Place;
+  readonly messages: number;
+  readonly bytes: number;
+}
+
+export class Finished {
+  readonly #exchange: Exchange;
+  readonly #maxAge: number;
+  readonly #shelved = new Map<Task, Shelved>();
+  readonly #inShard = new Order();
+  readonly #inMailbox = new WeakMap<Home, Order>();
+  #messages = 0;
+  #bytes = 0;
+
+  /** `maxAge` is in milliseconds. */
+  constructor(exchange: Exchange, maxAge: number) {
+    this.#exchange = exchange;
+    this.#maxAge = maxAge;
+  }
+
+  /** Delete the task before its messages change, and add it again afterwards. */
+  add(task: Task): void {
+    if (this.#shelved.has(task)) return;
+    const { home, kept } = task;
+    const { wall } = this.#exchange;
+    // These times leave out clock changes.
+    const endedAt = (kept.at(-1)?.followClock(wall.shift).storedAt ?? 0) - wall.shift;
+    const order = this.#inMailbox.get(home) ?? new Order();
+    this.#inMailbox.set(home, order);
+    const shelved = {
+      inShard: this.#inShard.add(task, endedAt),
+      inMailbox: order.add(task, endedAt),
+      messages: kept.length,
+      bytes: kept.reduce((sum, { size }) => sum + size, 0),
+    };
+    this.#shelved.set(task, shelved);
+    this.#count(home, shelved, 1);
+  }
+
+  delete(task: Task): void {
+    const shelved = this.#shelved.get(task);
+    if (shelved === undefined) return;
+    this.#shelved.delete(task);
+    this.#inShard.delete(shelved.inShard);
+    this.#inMailbox.get(task.home)!.delete(shelved.inMailbox);
+    this.#count(task.home, shelved, -1);
+  }
+
+  #count({ mailbox }: Home, { messages, bytes }: Shelved, change: 1 | -1): void {
+    this.#messages += change * messages;
+    this.#bytes += change * bytes;
+    mailbox.spareBytes += change * bytes;
+    this.#exchange.counters[C.tasksFinished] = this.#shelved.size;
+  }
+
+  /** The next task that must give way to the limits of its mailbox. There a finished task counts as one message. */
+  surplusOf(home: Home): Task | null {
+    const order = this.#inMailbox.get(home);
+    const { jobs, bytes, policy } = home.mailbox;
+    const isOver = jobs + (order?.size ?? 0) > policy.maxMessages || bytes > policy.maxBytes;
+    return isOver ? (order?.first ?? null) : null;
+  }
+
+  /** The next task that is too old, or must give way to the limits of the shard and the node. */
+  surplus({ room, size }: Journal): Task | null {
+    if (this.#shelved.size === 0) return null;
+    const { wall, settings } = this.#exchange;
+    const { read, unread, first } = this.#inShard;
+    const tooOld = wall.now() - wall.shift - this.#maxAge;
+    if (unread.first <= tooOld) return unread.peek()!.task;
+    if (this.#messages > MAX_MESSAGES || read.first <= tooOld) return first;
+    if (read.size > 0) return room < size * FREE_FOR_READ ? first : null;
+    const keepsMuch = unread.size > 1 && this.#bytes > (size * FOR_NEWEST) / settings.shards;
+    return keepsMuch && room < size * FREE_FOR_UNREAD ? first : null;
+  }
+}

@@ -1,0 +1,130 @@
+/**
+ * The messages of a task in its mailbox. The job comes from the asker, and is delivered. All others come from the bus,
+ * and are only kept: the steps, the `input` of a failed task, and `seen` for a result that was read.
+ */
+import type { MailboxEntry } from '../../lib/queues/mailbox-entry.js';
+import { DELIVERY_MARGIN } from '../../lib/wire/delivery.js';
+import { Extensions } from '../../lib/wire/extensions.js';
+import {
+  Encoding,
+  Flag,
+  HEADER_SIZE,
+  LANE_NORMAL,
+  OFFSET_FLAGS,
+  OFFSET_LANE,
+  OFFSET_PAYLOAD_SIZE,
+  OFFSET_TOPIC_LENGTH,
+  readU32,
+} from '../../lib/wire/frame.js';
+import type { OutgoingExtensions } from '../../lib/wire/outgoing-extensions.js';
+import { type AskCall, type Body, type StepKind, topicOfTarget } from '../../lib/wire/task.js';
+import { TASK_EXTENSION } from '../../lib/wire/task-mark.js';
+import { FrameWriter } from '../../lib/wire/writer.js';
+import { BUS_NAME } from '../routing/sender-ids.js';
+import type { Head } from './life.js';
+
+/** The value of the task extension. A job has no `kind`. */
+export interface Mark extends Head {
+  readonly kind?: StepKind | 'input' | 'seen';
+  /** The agent that made the step. */
+  readonly from?: string;
+  /** Recognises a repeat of the step. For a `child` it is the child's address. */
+  readonly token?: string | undefined;
+  /** The asker was waiting for this last step, so no `seen` follows. */
+  readonly isRead?: true | undefined;
+  /** An `input` keeps these for the next job. */
+  readonly lane?: number;
+  readonly deadline?: number | undefined;
+}
+
+/** All that a job needs besides its record. */
+export type Input = Pick<
+  AskCall<string>,
+  'body' | 'lane' | 'key' | 'delay' | 'deadline' | 'headers' | 'traceparent' | 'retry'
+>;
+
+export const NO_BODY: Body<string> = { encoding: Encoding.bytes, data: '' };
+
+const extensions = new Extensions();
+
+export function jsonBody(value: unknown): Body<string> {
+  return { encoding: Encoding.json, data: Buffer.from(JSON.stringify(value)).toString('base64') };
+}
+
+/** Each method throws PAYLOAD_TOO_LARGE, or BAD_OPTION for invalid options. */
+export class TaskFrames {
+  readonly #writer: FrameWriter;
+
+  constructor(maxPayload: number) {
+    this.#writer = new FrameWriter(maxPayload - DELIVERY_MARGIN);
+  }
+
+  job(mark: Mark, { body, lane, key, delay, headers, traceparent, retry }: Input): Uint8Array {
+    return this.#frame(mark.task.asker, mark, body, lane, { key, delay, headers, traceparent, retry });
+  }
+
+  /** All kept messages share a lane, so that a copy gets them in order. */
+  kept(mark: Mark, { body, key, headers, traceparent, retry }: Partial<Input>): Uint8Array {
+    return this.#frame(BUS_NAME, mark, body ?? NO_BODY, LANE_NORMAL, { key, headers, traceparent, retry });
+  }
+
+  #frame(
+    from: string,
+    mark: Mark,
+    body: Body<string>,
+    lane: number,
+    options: OutgoingExtensions,
+  ): Uint8Array {
+    const signature = body.signature === undefined ? undefined : Buffer.from(body.signature, 'hex');
+    return this.#writer.publish({
+      topic: topicOfTarget(mark.task.to),
+      sender: 0,
+      from,
+      lane,
+      encoding: body.encoding,
+      payload: Buffer.from(body.data, 'base64'),
+      assured: true,
+      extensions: { ...options, signature },
+      ignorable: { type: TASK_EXTENSION, value: Buffer.from(JSON.stringify(mark)) },
+    });
+  }
+}
+
+export function payloadSizeOf({ bytes, start }: MailboxEntry): number {
+  return readU32(bytes, start + OFFSET_PAYLOAD_SIZE);
+}
+
+export function bodyOf(entry: MailboxEntry): Body<string> {
+  const { bytes, start, end } = entry;
+  const size = payloadSizeOf(entry);
+  const isSigned = (bytes[start + OFFSET_FLAGS] & Flag.signed) !== 0;
+  return {
+    encoding: (bytes[start + OFFSET_LANE] >>> 3) as Encoding,
+    data: Buffer.from(bytes.buffer, bytes.byteOffset + end - size, size).toString('base64'),
+    signature: isSigned ? Buffer.from(extensionsOf(entry).signature!).toString('hex') : undefined,
+  };
+}
+
+/** The input in a job or in an `input`. */
+export function inputOf(entry: MailboxEntry, lane: number, deadline: number | undefined): Input {
+  const { key, headers, traceparent, retry } = extensionsOf(entry);
+  return {
+    lane,
+    deadline,
+    key: key ?? undefined,
+    headers: headers ?? undefined,
+    traceparent: traceparent ?? undefined,
+    retry: retry ?? undefined,
+    body: bodyOf(entry),
+  };
+}
+
+function extensionsOf(entry: MailboxEntry): Extensions {
+  const { bytes, start, end } = entry;
+  extensions.read(
+    bytes,
+    start + HEADER_SIZE + bytes[start + OFFSET_TOPIC_LENGTH],
+    end - payloadSizeOf(entry),
+  );
+  return extensions;
+}

@@ -1,0 +1,82 @@
+/**
+ * Keeps a task and its job in step. The functions compare the two, and do what is missing. So they also finish
+ * what a crash or a full disk has interrupted.
+ */
+import { Consumer } from '../../lib/queues/consumer.js';
+import { EntryState, type MailboxEntry } from '../../lib/queues/mailbox-entry.js';
+import { hasEnded } from '../../lib/wire/task.js';
+import { BUS_NAME } from '../routing/sender-ids.js';
+import type { Book } from './book.js';
+import { DAMAGED, failureOfAttempt, isRunning } from './life.js';
+import type { Task } from './task.js';
+
+/** The job, if `worker` has its lease. A worker that has lost its connection keeps the lease for a while. */
+export function jobHeldBy(task: Task, worker: string | null): MailboxEntry | null {
+  const job = task.findJob();
+  const consumer = job?.consumer;
+  return consumer?.name === worker && !consumer.isRequeueing ? job : null;
+}
+
+/** Whether the latest attempt runs, and still has the job. */
+export function isHeld(task: Task): boolean {
+  const { record, head, lost, fate } = task;
+  const isLost = lost !== null && lost.run === head.run;
+  return isRunning(record) && fate === null && !isLost && jobHeldBy(task, record.worker) !== null;
+}
+
+/** Writes the step that tells what has happened to the job, if one is due. Throws like `Book.addStep`. */
+export function tellFate(book: Book, task: Task): void {
+  const { record, fate } = task;
+  if (hasEnded(record.state)) return;
+  if (fate !== null && 'doneBy' in fate) book.addStep(task, { kind: 'done', from: fate.doneBy });
+  else if (fate !== null) book.addStep(task, { kind: 'failed', from: BUS_NAME, failure: fate });
+  else if (task.job !== 0 && isRunning(record) && !isHeld(task)) interrupt(book, task);
+}
+
+export function interrupt(book: Book, task: Task): void {
+  const { lost, head, record } = task;
+  const failure = lost !== null && lost.run === head.run ? lost.failure : failureOfAttempt(record.worker!);
+  book.addStep(task, { kind: 'interrupted', from: BUS_NAME, failure });
+}
+
+/** Removes the job of a task whose end is safe. Returns whether the task had one. */
+export function removeJob(book: Book, task: Task): boolean {
+  const job = task.findJob();
+  book.forgetJob(task);
+  if (job === null) return false;
+  const { home } = book;
+  const { mailbox } = home;
+  const { consumer, offset } = job;
+  const last = task.steps.all.at(-1);
+  if (consumer === null || consumer.name !== last?.from || last.kind === 'cancelled') {
+    home.remove(job);
+    return true;
+  }
+  const now = performance.now();
+  if (last.kind === 'done') mailbox.ack(consumer, offset, now);
+  else {
+    // A broken worker must not fail the tasks that others could do. Without others, a pause would help nobody.
+    const isLast = !mailbox.consumers.some((other) => other !== consumer && other.breaker.state === 'closed');
+    consumer.breaker.failed(offset, 'nack', isLast, now);
+  }
+  mailbox.withdraw(job);
+  home.left(job);
+  home.onDue();
+  return true;
+}
+
+/** Call this when all messages of a mailbox are back after a restart or a takeover. */
+export function restore(book: Book, task: Task): void {
+  const { mailbox } = book.home;
+  const { record } = task;
+  const job = task.findJob();
+  task.isOwn = true;
+  if (hasEnded(record.state)) return;
+  if (job === null) task.fate ??= DAMAGED;
+  // A copy knows no leases. The worker may well be alive, so the job waits for it.
+  else if (isRunning(record) && job.state === EntryState.ready) {
+    mailbox.withdraw(job);
+    job.heir = mailbox.consumersNamed(record.worker!)[0] ?? new Consumer(0, record.worker!, 0);
+    mailbox.putTaken(job, Number.POSITIVE_INFINITY);
+  }
+}

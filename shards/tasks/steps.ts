@@ -1,0 +1,78 @@
+/** The safe steps of one task, in order. */
+import type { MailboxEntry } from '../../lib/queues/mailbox-entry.js';
+import { partition } from '../../lib/queues/partition.js';
+import { MAX_STREAM_BYTES, type Step, type StepKind } from '../../lib/wire/task.js';
+import { bodyOf, type Mark, payloadSizeOf } from './messages.js';
+
+export interface KeptStep extends Pick<Step, 'n' | 'kind' | 'at' | 'from' | 'attempt'> {
+  readonly entry: MailboxEntry;
+}
+
+/** A worker can make these without end, so the oldest give way. */
+const STREAM: ReadonlySet<StepKind> = new Set(['text', 'progress', 'begin', 'later', 'interrupted']);
+/** A worker that writes 40 times a second makes this many in a quarter of an hour. */
+const MAX_STREAM_STEPS = 36_000;
+const ENDS: ReadonlySet<StepKind> = new Set(['done', 'failed', 'cancelled']);
+/** Bytes of a step in an answer, besides its payload and signature. */
+const STEP_OVERHEAD = 320;
+
+export class Steps {
+  readonly all: KeptStep[] = [];
+  #streamSteps = 0;
+  #streamBytes = 0;
+  /** The number of the step with each token. Null until the first. */
+  #tokens: Map<string, number> | null = null;
+
+  /** The steps that never give way. */
+  get lasting(): number {
+    return this.all.length - this.#streamSteps;
+  }
+
+  numberOf(token: string): number | undefined {
+    return this.#tokens?.get(token);
+  }
+
+  /** Adds a step, and returns the messages that give way to it. */
+  add(entry: MailboxEntry, { task, kind: marked, from, token }: Mark): MailboxEntry[] {
+    const kind = marked as StepKind;
+    const dropped = kind === 'retry' && this.all.at(-1)?.kind === 'failed' ? [this.all.pop()!.entry] : [];
+    const attempt = task.attempts + Number(kind === 'later');
+    this.all.push({ n: task.steps, kind, at: task.updatedAt, from: from!, attempt, entry });
+    if (token !== undefined) this.#tokens = (this.#tokens ?? new Map()).set(token, task.steps);
+    if (STREAM.has(kind)) this.#count(entry, 1);
+    while (this.#streamBytes > MAX_STREAM_BYTES || this.#streamSteps > MAX_STREAM_STEPS) {
+      const at = this.all.findIndex((step) => STREAM.has(step.kind));
+      const [oldest] = this.all.splice(at, 1);
+      this.#count(oldest.entry, -1);
+      dropped.push(oldest.entry);
+    }
+    return dropped;
+  }
+
+  #count(entry: MailboxEntry, change: 1 | -1): void {
+    this.#streamSteps += change;
+    this.#streamBytes += change * payloadSizeOf(entry);
+  }
+
+  /** The steps behind `after` that fit into `room` bytes, at least one. Also returns how far it has looked. */
+  read(
+    after: number,
+    only: readonly StepKind[] | undefined,
+    room: number,
+  ): { steps: Step<string>[]; after: number } {
+    const { all } = this;
+    const found = { steps: [] as Step<string>[], after };
+    let left = room;
+    for (let i = partition(all.length, (at) => all[at].n <= after); i < all.length; i++) {
+      const { entry, ...step } = all[i];
+      if (only === undefined || only.includes(step.kind) || ENDS.has(step.kind)) {
+        const body = bodyOf(entry);
+        left -= payloadSizeOf(entry) + (body.signature?.length ?? 0) + STEP_OVERHEAD;
+        if (left < 0 && found.steps.length > 0) break;
+        found.steps.push({ ...step, ...body });
+      }
+      found.after = step.n;
+    }
+    return found;
+  }
+}

@@ -1,0 +1,112 @@
+/**
+ * A subtask belongs to its parent, so its calls pass through the parent's home. That home knows which attempt may act
+ * for the parent. It records each child before it asks for it, and so can end all children without the worker.
+ */
+import { FlowbusError } from '../../lib/errors.js';
+import { type AskCall, type ChildLink, mailboxOfTask, type TaskCall } from '../../lib/wire/task.js';
+import type { Caller, TaskQuery } from '../control/task-query.js';
+import { BUS_NAME } from '../routing/sender-ids.js';
+import type { Book } from './book.js';
+import { type Answer, checkRoomForStep, findHeld, numberOfToken, whenSafe } from './calls.js';
+import { addressOf } from './life.js';
+import { bodyOf, jsonBody } from './messages.js';
+import type { Task } from './task.js';
+
+/** Passes a call to the home of its mailbox, anywhere in the cluster. */
+export type Forward = (query: TaskQuery) => Promise<Answer>;
+
+/** The children that are cancelled at a time, and the pause before the home of one is asked again (ms). */
+const AT_ONCE = 64;
+const RETRY = 500;
+/** The answer to a cancel has no steps, so it fits into the smallest frame. */
+const SMALL_ROOM = 16 * 1024;
+
+export class Subtasks {
+  readonly #forward: Forward;
+  readonly #maxDepth: number;
+
+  constructor(forward: Forward, maxDepth: number) {
+    this.#forward = forward;
+    this.#maxDepth = maxDepth;
+  }
+
+  /** Carries out a call that a worker makes for the task `call.parent`. */
+  async pass(book: Book, query: TaskQuery): Promise<Answer> {
+    const { parent: claim, ...call } = query.call;
+    const parent = findHeld(book, query.caller, claim!.task, claim!.run);
+    const caller = callerFor(parent, query.caller.name);
+    const forward = (mailbox: string, passed: TaskCall<string>): Promise<Answer> =>
+      this.#forward({ ...query, mailbox, caller, call: passed });
+    if (call.call !== 'ask') return forward(mailboxOfTask(call.task)!, call);
+
+    const child = await this.#record(book, parent, call);
+    findHeld(book, query.caller, claim!.task, claim!.run);
+    const left = parent.findJob()!.followClock(book.home.clockShift).deadline - book.now;
+    const deadline = Math.max(1, Math.ceil(Math.min(left, call.deadline ?? Number.POSITIVE_INFINITY)));
+    try {
+      return await forward(call.to, { ...call, deadline: Number.isFinite(deadline) ? deadline : undefined });
+    } finally {
+      // A cancel may have overtaken the ask.
+      if (hasGivenUp(parent)) void this.#cancel(parent, child.address);
+    }
+  }
+
+  async #record(book: Book, parent: Task, { to, id }: AskCall<string>): Promise<ChildLink> {
+    const { address: owner, depth } = parent.record;
+    if (depth >= this.#maxDepth)
+      throw new FlowbusError(
+        'TASK_TOO_DEEP',
+        `The subtask ${id} would have ${depth + 1} tasks above it, and taskDepth allows ${this.#maxDepth}. Check whether agents delegate in a circle.`,
+      );
+    const child = { address: addressOf(to, owner, id), id, to };
+    if (numberOfToken(parent, child.address) === undefined) {
+      checkRoomForStep(parent);
+      book.addStep(parent, { kind: 'child', from: BUS_NAME, body: jsonBody(child), token: child.address });
+    }
+    await whenSafe(parent);
+    return child;
+  }
+
+  /** Ends the open children of a task that has failed or was cancelled. It is called again after a restart. */
+  async endChildren(parent: Task): Promise<void> {
+    if (!hasGivenUp(parent)) return;
+    const children = parent.steps.all
+      .filter(({ kind }) => kind === 'child')
+      .map(
+        ({ entry }) =>
+          (JSON.parse(Buffer.from(bodyOf(entry).data, 'base64').toString()) as ChildLink).address,
+      );
+    while (children.length > 0)
+      await Promise.all(children.splice(0, AT_ONCE).map((child) => this.#cancel(parent, child)));
+  }
+
+  async #cancel(parent: Task, child: string): Promise<void> {
+    const isLate = parent.record.error?.cause === 'deadline' || undefined;
+    const query: TaskQuery = {
+      op: 'task',
+      mailbox: mailboxOfTask(child)!,
+      caller: { ...callerFor(parent, BUS_NAME), isLate },
+      call: { call: 'step', task: child, kind: 'cancelled' },
+      room: SMALL_ROOM,
+    };
+    // The next home of a mailbox that has moved takes this over.
+    while (hasGivenUp(parent) && !parent.home.isOutranked) {
+      try {
+        await this.#forward(query);
+        return;
+      } catch (error) {
+        if (!(error instanceof FlowbusError)) throw error;
+        if (!error.retriable) return;
+      }
+      await new Promise((resolve) => setTimeout(resolve, RETRY).unref());
+    }
+  }
+}
+
+function hasGivenUp({ safe }: Task): boolean {
+  return safe?.state === 'failed' || safe?.state === 'cancelled';
+}
+
+function callerFor({ record: { address, depth }, head }: Task, name: string): Caller {
+  return { name, parent: { address, depth, round: head.round } };
+}

@@ -1,0 +1,102 @@
+/**
+ * One task at its home. Calls are decided by `head`, which includes the steps that are still being stored. Readers
+ * see only `safe`, which is as safe as an acked message.
+ */
+import type { ErrorCode } from '../../lib/errors.js';
+import type { HeapItem } from '../../lib/queues/deadline-heap.js';
+import type { MailboxEntry } from '../../lib/queues/mailbox-entry.js';
+import type { TaskFailure, TaskRecord } from '../../lib/wire/task.js';
+import type { Home } from '../mailboxes/home.js';
+import type { Head } from './life.js';
+import type { Mark } from './messages.js';
+import { Steps } from './steps.js';
+
+/** A message of the task that is not safe yet. */
+export interface Write {
+  readonly task: Task;
+  readonly mark: Mark;
+  readonly offset: number;
+  /** The head that holds again if the journal refuses the message. Null for the first message. */
+  readonly before: Head | null;
+  /** Set when the message enters the mailbox. With `replicas: 2` the copy has it then. */
+  entry: MailboxEntry | null;
+  /** The writer's result, once it has one. Only JOURNAL_FULL means that the message is gone. */
+  result: ErrorCode | 'stored' | null;
+  isSafe: boolean;
+}
+
+/** An end that the home has yet to write. */
+export type Fate = { readonly doneBy: string } | TaskFailure;
+
+export class Task implements HeapItem {
+  readonly home: Home;
+  head: Head;
+  safe: TaskRecord | null = null;
+  readonly writes: Write[] = [];
+  /** The offset of its job, or 0. The mailbox replaces the objects of waiting messages. */
+  job = 0;
+  readonly steps = new Steps();
+  input: MailboxEntry | null = null;
+  seen: MailboxEntry | null = null;
+  isRead = false;
+  /** Reads of its asker that wait. */
+  readers = 0;
+  /** This home has written or restored it. Messages from another home then add nothing. */
+  isOwn = false;
+  fate: Fate | null = null;
+  /** The job was taken from the attempt `run`. */
+  lost: { readonly run: string | undefined; readonly failure: TaskFailure } | null = null;
+  /** It was dropped, or its mailbox has moved. */
+  isGone = false;
+  heapAt = -1;
+  /** Null until the first call waits. */
+  #waiters: Set<() => void> | null = null;
+
+  constructor(home: Home, head: Head) {
+    this.home = home;
+    this.head = head;
+  }
+
+  get record(): TaskRecord {
+    return this.head.task;
+  }
+
+  /** Its job, if the mailbox has it. */
+  findJob(): MailboxEntry | null {
+    return this.home.mailbox.find(this.job);
+  }
+
+  /** The kept messages. The last step comes last, so a crash in the middle of their removal leaves the task ended. */
+  get kept(): MailboxEntry[] {
+    return [this.seen, this.input, ...this.steps.all.map(({ entry }) => entry)].filter((one) => one !== null);
+  }
+
+  /**
+   * Resolves with the first result of `look` that is not null, or with null after `ms` or when the task is gone.
+   * It looks at once and at each change, so the result is made before the task can give way.
+   */
+  when<T>(look: () => T | null, ms: number): Promise<T | null> | T | null {
+    const found = look();
+    if (found !== null || ms === 0) return found;
+    this.#waiters ??= new Set();
+    const waiters = this.#waiters;
+    return new Promise((resolve) => {
+      const end = (result: T | null): void => {
+        clearTimeout(timer);
+        waiters.delete(waiter);
+        if (waiters.size === 0) this.#waiters = null;
+        resolve(result);
+      };
+      const waiter = (): void => {
+        const result = this.isGone ? null : look();
+        if (result !== null || this.isGone) end(result);
+      };
+      const timer = setTimeout(end, ms, null).unref();
+      waiters.add(waiter);
+    });
+  }
+
+  changed(): void {
+    if (this.#waiters !== null) for (const waiter of this.#waiters) waiter();
+  }
+}

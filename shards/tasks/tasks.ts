@@ -1,0 +1,249 @@
+/**
+ * The tasks that live on this shard. A task is a job and its steps, all in the mailbox of its target. Steps are
+ * messages that the mailbox keeps and never delivers. So tasks are journaled, copied and moved like all messages.
+ *
+ *   calls.ts     decides what askers and workers may do; subtasks.ts passes on the calls of parents
+ *   life.ts      says what a step does to the record
+ *   book.ts      writes and indexes the messages of one mailbox's tasks
+ *   settling.ts  keeps a task and its job in step
+ *   finished.ts  says which finished tasks give way
+ *
+ * The door of a client is connections/task-calls.ts.
+ */
+import { atOnce, type Steps } from '../../lib/chores.js';
+import { FlowbusError } from '../../lib/errors.js';
+import type { Cause } from '../../lib/queues/attempts.js';
+import type { Consumer } from '../../lib/queues/consumer.js';
+import { DeadlineHeap } from '../../lib/queues/deadline-heap.js';
+import type { MailboxEntry } from '../../lib/queues/mailbox-entry.js';
+import { C } from '../../lib/telemetry/counters.js';
+import { hasEnded, type TaskPage } from '../../lib/wire/task.js';
+import { isOfTask } from '../../lib/wire/task-mark.js';
+import type { TaskListQuery, TaskQuery } from '../control/task-query.js';
+import type { Journal } from '../journal/journal.js';
+import type { Home } from '../mailboxes/home.js';
+import type { MailboxTable } from '../mailboxes/mailbox-table.js';
+import type { MailboxWriter } from '../mailboxes/mailbox-writer.js';
+import type { TaskHooks } from '../mailboxes/task-hooks.js';
+import type { Exchange } from '../routing/exchange.js';
+import { Book, type Library } from './book.js';
+import { type Answer, ask, read, step } from './calls.js';
+import { Finished } from './finished.js';
+import { failureOfAttempt, failureOfDeath, isRunning, PAST_DEADLINE } from './life.js';
+import { listTasks } from './lists.js';
+import { TaskFrames } from './messages.js';
+import { removeJob, restore, tellFate } from './settling.js';
+import { type Forward, Subtasks } from './subtasks.js';
+import type { Task } from './task.js';
+
+export interface TaskSettings {
+  /** Milliseconds. */
+  readonly taskAge: number;
+  readonly taskDepth: number;
+}
+
+/** Tasks that one turn settles, and messages of finished tasks that it removes. The rest waits for the next. */
+const SETTLED_PER_TURN = 256;
+const DROPPED_PER_TURN = 1024;
+/** A list may read every task of the shard. */
+const MAX_LISTS = 256;
+
+export class Tasks implements TaskHooks, Library {
+  readonly exchange: Exchange;
+  readonly writer: MailboxWriter;
+  readonly frames: TaskFrames;
+  readonly finished: Finished;
+  readonly deadlines = new DeadlineHeap<Task>();
+  readonly #table: MailboxTable;
+  readonly #subtasks: Subtasks;
+  readonly #books = new Map<Home, Book>();
+  /** Tasks to settle in this turn, and those whose step could not be stored. The latter wait for the next check. */
+  readonly #due = new Set<Task>();
+  readonly #stuck = new Set<Task>();
+  #lists = 0;
+
+  constructor(
+    exchange: Exchange,
+    table: MailboxTable,
+    writer: MailboxWriter,
+    forward: Forward,
+    { taskAge, taskDepth }: TaskSettings,
+  ) {
+    this.exchange = exchange;
+    this.writer = writer;
+    this.frames = new TaskFrames(exchange.settings.maxPayload);
+    this.finished = new Finished(exchange, taskAge);
+    this.#table = table;
+    this.#subtasks = new Subtasks(forward, taskDepth);
+  }
+
+  /** Carries out a call for a mailbox of this shard. */
+  async answer(query: TaskQuery): Promise<Answer> {
+    const { mailbox, caller, call, room } = query;
+    const home = this.#table.named(mailbox)?.home;
+    // A node that has just started does not know yet whether a copy has taken over meanwhile.
+    if (home == null || (home.replica !== null && !this.#table.isComplete))
+      throw new FlowbusError('MAILBOX_UNAVAILABLE');
+    this.exchange.tick();
+    const book = this.#bookOf(home);
+    if (call.parent !== undefined) return this.#subtasks.pass(book, query);
+    if (call.call === 'ask') return ask(book, caller, call);
+    return call.call === 'read' ? read(book, caller, call, room) : step(book, caller, call);
+  }
+
+  async list(query: TaskListQuery): Promise<TaskPage> {
+    if (this.#lists === MAX_LISTS)
+      throw new FlowbusError('OVERLOADED', 'Too many lists of tasks are being made. Try again.');
+    this.#lists++;
+    try {
+      return await this.exchange.chores.run('listing tasks', listTasks(this.#books.values(), query));
+    } finally {
+      this.#lists--;
+    }
+  }
+
+  #bookOf(home: Home): Book {
+    const book = this.#books.get(home) ?? new Book(home, this);
+    this.#books.set(home, book);
+    return book;
+  }
+
+  // Calls from the mailboxes.
+
+  has(home: Home): boolean {
+    return this.#books.has(home);
+  }
+
+  entered(home: Home, entry: MailboxEntry): void {
+    if (!home.isOutranked && !home.isShut) this.#bookOf(home).entered(entry);
+  }
+
+  makeRoom(home: Home): void {
+    for (let task = this.finished.surplusOf(home); task !== null; task = this.finished.surplusOf(home))
+      this.#drop(task);
+  }
+
+  takesAck(home: Home, consumer: Consumer, offset: number): boolean {
+    const task = this.#books.get(home)?.byJob.get(offset);
+    if (task === undefined) return false;
+    const { state, worker } = task.record;
+    // A worker that has begun the task ends it with a step. Its ack may belong to an attempt that it has lost.
+    if (state === 'waiting' && worker !== consumer.name && task.findJob()?.consumer === consumer) {
+      task.fate ??= { doneBy: consumer.name };
+      this.#settleSoon(task);
+    }
+    return true;
+  }
+
+  returned(home: Home, job: MailboxEntry, hasFailed: boolean): void {
+    const task = this.#books.get(home)?.byJob.get(job.offset);
+    if (task === undefined || !isRunning(task.record)) return;
+    const { run } = task.head;
+    const failure = failureOfAttempt(task.record.worker!, hasFailed ? job.attempts?.at(-1) : undefined);
+    if (task.lost === null || task.lost.run !== run) task.lost = { run, failure };
+    this.#settleSoon(task);
+  }
+
+  died(home: Home, job: MailboxEntry, cause: Cause | 'removed'): boolean {
+    const task = this.#books.get(home)?.byJob.get(job.offset);
+    if (task === undefined) return false;
+    const isLate = cause === 'expired' && job.deadline <= this.exchange.wall.now();
+    task.fate ??= isLate ? PAST_DEADLINE : failureOfDeath(cause, job.attempts?.at(-1));
+    // The job stays until the failure is safe. Otherwise a crash would leave an open task that nobody can get.
+    home.mailbox.keep(job);
+    this.#settleSoon(task);
+    return true;
+  }
+
+  *restore(home: Home): Steps {
+    const book = this.#books.get(home);
+    for (const task of book?.byAddress.values() ?? []) {
+      restore(book!, task);
+      this.#settleSoon(task);
+      yield;
+    }
+  }
+
+  close(home: Home): void {
+    const book = this.#books.get(home);
+    this.#books.delete(home);
+    for (const task of book?.byAddress.values() ?? []) book!.forget(task);
+  }
+
+  reopen(home: Home): void {
+    for (const entry of home.mailbox.entries())
+      if (isOfTask(entry.bytes, entry.start, entry.end)) this.entered(home, entry);
+    atOnce(this.restore(home));
+  }
+
+  // Settling.
+
+  onChange(book: Book, task: Task): void {
+    if (task.writes.length > 0) return;
+    // A message that comes from elsewhere may not be the task's last.
+    if (!task.isOwn) this.#settleSoon(task);
+    else if (hasEnded(task.record.state)) this.#finish(book, task);
+    else if (task.fate !== null || task.lost !== null || task.input !== null) this.#settleSoon(task);
+  }
+
+  #settleSoon(task: Task): void {
+    this.#due.add(task);
+    this.exchange.unsettle();
+  }
+
+  settle(journal: Journal): void {
+    let left = SETTLED_PER_TURN;
+    for (const task of this.#due) {
+      if (left-- === 0) break;
+      this.#due.delete(task);
+      if (!task.isGone) this.#settle(this.#books.get(task.home)!, task);
+    }
+    for (left = DROPPED_PER_TURN; left > 0; ) {
+      const task = this.finished.surplus(journal);
+      if (task === null) break;
+      left -= 1 + task.steps.all.length;
+      this.#drop(task);
+    }
+    if (left <= 0 || this.#due.size > 0) this.exchange.unsettle();
+  }
+
+  #settle(book: Book, task: Task): void {
+    if (book.home.isRestoring) {
+      this.#stuck.add(task);
+      return;
+    }
+    try {
+      tellFate(book, task);
+    } catch (error) {
+      if (!(error instanceof FlowbusError)) throw error;
+      this.#stuck.add(task);
+    }
+    task.changed();
+    if (task.writes.length > 0) return;
+    if (hasEnded(task.record.state)) this.#finish(book, task);
+    else if (task.job !== 0) book.replace(task, 'input', null);
+  }
+
+  #finish(book: Book, task: Task): void {
+    const { state } = task.record;
+    if (removeJob(book, task) && state === 'done') this.exchange.counters[C.mailboxAcks]++;
+    if (state !== 'failed') book.replace(task, 'input', null);
+    void this.#subtasks.endChildren(task);
+    this.finished.add(task);
+  }
+
+  #drop(task: Task): void {
+    this.#books.get(task.home)!.drop(task);
+  }
+
+  check(): void {
+    const { wall } = this.exchange;
+    const now = wall.now() - wall.shift;
+    for (let task = this.deadlines.pop(now); task !== null; task = this.deadlines.pop(now)) {
+      task.fate ??= PAST_DEADLINE;
+      this.#due.add(task);
+    }
+    for (const task of this.#stuck) this.#due.add(task);
+    this.#stuck.clear();
+  }
+}
