@@ -12,6 +12,7 @@ export type { AgentState, Balance, WhenSlow } from '../wire/control.js';
 export type { Priority } from '../wire/frame.js';
 export type { Offer, Offers } from '../wire/offers.js';
 export type { Retry } from '../wire/retry.js';
+export type { StepKind, TaskCause, TaskFailure, TaskRecord, TaskState } from '../wire/task.js';
 export { Agent, type AgentCounts } from './agent.js';
 export type { DrainOptions } from './draining.js';
 export type {
@@ -37,6 +38,9 @@ export type { FlushOptions } from './sending/flushing.js';
 export type { TrustedKeys } from './signing/keyring.js';
 export type { Key } from './signing/keys.js';
 export type { ServeOptions, SubscribeOptions, Subscription } from './subscriptions.js';
+export type { TaskList, TaskListOptions, TaskOptions } from './tasks/asker.js';
+export type { TaskContent, TaskStep } from './tasks/bodies.js';
+export type { OnQuestion, Task } from './tasks/task.js';
 export type { OpenTelemetryApi } from './tracing.js';
 
 declare global {

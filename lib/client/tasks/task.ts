@@ -130,11 +130,13 @@ class Handle extends WithRecord implements Task {
     const { question = this.#shown } = options;
     if (question !== undefined) checkInteger('question', question, 1, Number.MAX_SAFE_INTEGER);
     const body = this.#parts.bodies.ofStep(this.address, 'answer', payload);
-    try {
-      await this.#step('answer', { body, question });
-    } finally {
-      if (this.#shown === question && this.question !== question) this.#shown = undefined;
-    }
+    const forget = (): void => {
+      if (this.#shown === question) this.#shown = undefined;
+    };
+    await this.#step('answer', { body, question }).then(forget, (error: FlowbusError) => {
+      if (error.code === 'NO_QUESTION') forget();
+      throw error;
+    });
   }
 
   async send(payload: Payload): Promise<void> {
@@ -180,14 +182,18 @@ class Handle extends WithRecord implements Task {
 
   /** `onQuestion` needs a poll even if nobody waits for the result. */
   #listen(): void {
-    if (this.#onQuestion !== undefined && !hasEnded(this.state)) this.#end().catch(() => undefined);
+    if (this.#onQuestion === undefined || hasEnded(this.state)) return;
+    // A subtask's poll ends with its parent's attempt, which is no news.
+    this.#end().catch((error: FlowbusError) => this.#scope.parent ?? this.#parts.report(error));
   }
 
   #end(): Promise<TaskContent> {
-    this.#ending ??= this.#pollToEnd().finally(() => {
-      this.#ending = null;
+    if (this.#ending !== null) return this.#ending;
+    const ending = this.#pollToEnd().finally(() => {
+      if (this.#ending === ending) this.#ending = null;
     });
-    return this.#ending;
+    this.#ending = ending;
+    return ending;
   }
 
   async #pollToEnd(): Promise<TaskContent> {

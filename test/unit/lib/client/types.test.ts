@@ -68,6 +68,14 @@ export async function use(maybe: { n?: number; text?: string; token?: () => Prom
   const reply = await agent.request('b', [taken, stored], { ...send, timeout: n });
   reply.reply('x', { priority: undefined, ttl: n, headers: undefined });
   await agent.subscribe('a', () => 1, { group: text, replay: undefined, prefetch: n });
+  const asked = await agent.task({ capability: 'c' }, task, {
+    id: text, key: text, priority: undefined, delay: n, deadline: n ?? new Date(), conversation: text,
+    retry: undefined, waitForWorker: undefined, onQuestion: async (question, { id }) => question.text() + id,
+  });
+  for await (const step of asked) if (step.kind === 'text') await asked.send(step.text.trim());
+  const { page } = (await asked.result()).json<Task>();
+  const { tasks, cursor } = await agent.tasks({ state: asked.state, to: text, limit: page });
+  await agent.tasks({ state: tasks.map(({ state }) => state), cursor });
   await agent.agents({ id: text, type: text, capability: text, online: undefined, limit: n });
 }
 `;

@@ -1,0 +1,352 @@
+/** The calls of tasks, against a scripted broker and in mocked time. */
+import assert from 'node:assert/strict';
+import { mock } from 'node:test';
+import type { Agent, Task } from '../../../../lib/client/index.js';
+import { NO_KEYS } from '../../../../lib/client/signing/keyring.js';
+import { Asker } from '../../../../lib/client/tasks/asker.js';
+import { Bodies } from '../../../../lib/client/tasks/bodies.js';
+import type { FlowbusError } from '../../../../lib/errors.js';
+import { Ability } from '../../../../lib/wire/flow.js';
+import { Encoding, FrameType } from '../../../../lib/wire/frame.js';
+import type {
+  AskCall,
+  ReadCall,
+  Step,
+  StepCall,
+  StepKind,
+  TaskAnswer,
+  TaskCall,
+  TaskRecord,
+} from '../../../../lib/wire/task.js';
+import { readTaskCall, taskAnswerFrame } from '../../../../lib/wire/task-frames.js';
+import { readUtf8, utf8 } from '../../../../lib/wire/text.js';
+import { FakeBroker, settle } from './fake-broker.js';
+
+const OCR = { capability: 'ocr' };
+const WAITING: TaskRecord = {
+  address: `${'a'.repeat(20)}@capability:ocr`,
+  id: 'one',
+  to: 'capability:ocr',
+  asker: 'me',
+  parent: null,
+  depth: 0,
+  conversation: null,
+  state: 'waiting',
+  worker: null,
+  attempts: 0,
+  steps: 0,
+  question: null,
+  createdAt: 1,
+  startedAt: null,
+  updatedAt: 1,
+  endedAt: null,
+  deadlineAt: null,
+  error: null,
+};
+
+type Sent<Call> = Call & { ref: number };
+
+function step(n: number, kind: StepKind, text = ''): Step {
+  return { n, kind, at: 1, from: 'worker', attempt: 1, encoding: Encoding.text, data: utf8(text) };
+}
+
+describe('the calls of tasks in the SDK', () => {
+  let broker: FakeBroker;
+  let agent: Agent;
+  /** Milliseconds of mocked time. */
+  let now: number;
+  const seen = new WeakSet<object>();
+
+  beforeEach(async () => {
+    now = 0;
+    mock.timers.enable({ apis: ['setTimeout', 'setInterval'] });
+    mock.method(performance, 'now', () => now);
+    broker = new FakeBroker();
+    broker.abilities = Ability.tasks;
+    agent = await broker.connect({ reconnect: { minDelay: 1, maxDelay: 1 } });
+    agent.on('disconnect', () => {});
+  });
+  afterEach(async () => {
+    await agent.close();
+    mock.timers.reset();
+    mock.restoreAll();
+  });
+
+  async function pass(ms: number): Promise<void> {
+    for (let left = ms; left > 0; left -= 500) {
+      now += Math.min(left, 500);
+      mock.timers.tick(Math.min(left, 500));
+      await settle();
+    }
+  }
+
+  /** The calls that have arrived since the last look. */
+  async function sent<Call = AskCall>(): Promise<Sent<Call>[]> {
+    await settle();
+    const frames = broker.last.of(FrameType.task).filter((frame) => !seen.has(frame));
+    for (const frame of frames) seen.add(frame);
+    return frames.map(({ ref, payload }) => ({ ref, ...(readTaskCall(payload, 0, payload.length) as Call) }));
+  }
+
+  function answer({ ref }: { ref: number }, changes: Partial<TaskRecord> = {}, steps: Step[] = []): void {
+    const task = { ...WAITING, steps: steps.at(-1)?.n ?? 0, ...changes };
+    broker.last.push(taskAnswerFrame(ref, { task, steps, after: task.steps }));
+  }
+
+  const refuse = ({ ref }: { ref: number }, code: string): void => broker.last.error(code, {}, ref);
+  const idsOf = (asks: AskCall[]): string[] => asks.map(({ id }) => id);
+
+  /** Starts a call that may still be open when the test ends. */
+  function start<T>(call: Promise<T>): Promise<T> {
+    call.catch(() => undefined);
+    return call;
+  }
+
+  async function asked(options = {}): Promise<Task> {
+    const asking = agent.task(OCR, 'x', options);
+    answer((await sent())[0]);
+    return asking;
+  }
+
+  it('go again after each retriable error, with growing pauses', async () => {
+    const asking = agent.task(OCR, 'x', { id: 'one' });
+    let [ask] = await sent();
+    const codes = ['MAILBOX_UNAVAILABLE', 'RATE_LIMITED', 'LIMIT_REACHED', 'OVERLOADED', 'TIMEOUT'];
+    for (const [i, code] of codes.entries()) {
+      refuse(ask, code);
+      await pass(12 * 2 ** i);
+      assert.deepEqual(await sent(), []);
+      await pass(13 * 2 ** i);
+      [ask] = await sent();
+      assert.equal(ask.id, 'one');
+    }
+    answer(ask);
+    assert.equal((await asking).state, 'waiting');
+  });
+
+  it('pass a full or absent mailbox and a full journal to the caller', async () => {
+    for (const code of ['NO_MAILBOX', 'MAILBOX_FULL', 'JOURNAL_FULL']) {
+      const asking = agent.task(OCR, 'x');
+      refuse((await sent())[0], code);
+      await assert.rejects(asking, { code });
+    }
+  });
+
+  it('go again when no answer comes, with the delay and the deadline that are left', async () => {
+    void start(agent.task(OCR, 'x', { id: 'one', delay: 20_000, deadline: 50_000 }));
+    await sent();
+    await pass(15_500);
+    const [{ id, delay, deadline }] = await sent();
+    assert.deepEqual([id, delay, deadline], ['one', 4500, 34_500]);
+  });
+
+  it('keep the order of a key across errors and connections, and let other keys pass', async () => {
+    for (const id of ['a1', 'a2', 'b1', 'a3']) void start(agent.task(OCR, 'x', { id, key: id[0] }));
+    const [a1, b1] = await sent();
+    assert.deepEqual(idsOf([a1, b1]), ['a1', 'b1']);
+    refuse(a1, 'MAILBOX_UNAVAILABLE');
+    answer(b1);
+    await pass(25);
+    assert.deepEqual(idsOf(await sent()), ['a1']);
+    broker.last.end();
+    await pass(500);
+    for (const id of ['a1', 'a2', 'a3']) {
+      const asks = await sent();
+      assert.deepEqual(idsOf(asks), [id]);
+      answer(asks[0]);
+    }
+  });
+
+  it('give an ask up after a minute without a connection, but never a result', async () => {
+    const result = (await asked()).result();
+    broker.opens = false;
+    broker.last.end();
+    const errors: FlowbusError[] = [];
+    agent.task(OCR, 'x', { id: 'two' }).catch((error) => errors.push(error));
+    await pass(58_000);
+    assert.equal(errors.length, 0);
+    await pass(2000);
+    assert.equal(errors[0].code, 'TIMEOUT');
+    assert.match(errors[0].message, /task two .* Ask again with the same id\. The agent has no connection/);
+    broker.opens = true;
+    await pass(30_000);
+    const calls = await sent<ReadCall>();
+    assert.deepEqual([...new Set(calls.map(({ call }) => call))], ['read']);
+    answer(calls.at(-1)!, { state: 'done' }, [step(2, 'done', 'late')]);
+    assert.equal((await result).text(), 'late');
+  });
+
+  it('give up on an unavailable mailbox with all asks of that key, but wait for the rate', async () => {
+    const failed: string[] = [];
+    for (const id of ['a1', 'a2', 'b1'])
+      agent.task(OCR, 'x', { id, key: id[0] }).catch(({ code }) => failed.push(`${id} ${code}`));
+    while (now < 70_000) {
+      for (const ask of await sent()) refuse(ask, ask.key === 'a' ? 'MAILBOX_UNAVAILABLE' : 'RATE_LIMITED');
+      await pass(1000);
+    }
+    assert.deepEqual(failed, ['a1 TIMEOUT', 'a2 TIMEOUT']);
+  });
+
+  it('bound the asks in flight by count and by bytes, and leave in batches', async () => {
+    for (let i = 0; i < 300; i++) void start(agent.task(OCR, 'x'));
+    const asks = await sent();
+    assert.equal(asks.length, 256);
+    assert.ok(broker.last.batches.filter((types) => types.includes(FrameType.task)).length <= 2);
+    for (const ask of asks) answer(ask);
+    for (const ask of await sent()) answer(ask);
+    for (let i = 0; i < 30; i++) void start(agent.task(OCR, new Uint8Array(60_000)));
+    assert.equal((await sent()).length, 18);
+  });
+
+  it('let any number of followers take turns, and let writes pass them', async () => {
+    const asking = Promise.all(Array.from({ length: 1100 }, () => agent.task(OCR, 'x')));
+    for (let asks = await sent(); asks.length > 0; asks = await sent()) for (const ask of asks) answer(ask);
+    const tasks = await asking;
+    for (const task of tasks) void task.result();
+    const polls = await sent<ReadCall>();
+    assert.equal(polls.length, 1024);
+    assert.deepEqual([polls[0].wait, polls[1023].wait], [10_000, 250]);
+    void start(tasks[0].cancel());
+    void start(agent.task(OCR, 'x'));
+    assert.deepEqual((await sent()).map(({ call }) => call).sort(), ['ask', 'step']);
+    answer(polls[1023]);
+    assert.equal((await sent()).length, 1);
+  });
+
+  it('refuse a wrong option, a payload beyond a frame and an old broker, and send nothing', async () => {
+    const wrong = [
+      { id: '' },
+      { id: 'a\nb' },
+      { ttl: 1 },
+      { priority: 'now' },
+      { delay: 10, deadline: 10 },
+      { deadline: new Date(Number.NaN) },
+      { retry: { attempts: 3 } },
+      { headers: { a: 1 } },
+      { onQuestion: 'yes' },
+      { waitForWorker: 1 },
+    ];
+    for (const options of wrong)
+      await assert.rejects(
+        agent.task(OCR, 'x', options as never),
+        { code: 'BAD_OPTION' },
+        JSON.stringify(options),
+      );
+    await assert.rejects(agent.task({ type: 'ocr' } as never, 'x'), { code: 'BAD_OPTION' });
+    await assert.rejects(agent.tasks({ state: 'open' as never }), { code: 'BAD_OPTION' });
+    await assert.rejects(agent.task(OCR, new Uint8Array(65_536)), { code: 'PAYLOAD_TOO_LARGE' });
+    assert.deepEqual(await sent(), []);
+    for (const abilities of [Ability.recalls, null]) {
+      await agent.close();
+      broker.abilities = abilities;
+      agent = await broker.connect();
+      await assert.rejects(agent.task(OCR, 'x'), { code: 'BROKER_TOO_OLD' });
+      await assert.rejects(agent.tasks(), { code: 'BROKER_TOO_OLD' });
+      assert.deepEqual(await sent(), []);
+    }
+  });
+
+  it('reject with CLOSED when the agent closes', async () => {
+    const task = await asked();
+    const open = [task.result(), task[Symbol.asyncIterator]().next(), task.send('a'), task.send('b')];
+    const rejected = open.map((call) => assert.rejects(call, { code: 'CLOSED' }));
+    refuse((await sent())[0], 'MAILBOX_UNAVAILABLE');
+    await agent.close();
+    await Promise.all(rejected);
+    await assert.rejects(agent.task(OCR, 'x'), { code: 'CLOSED' });
+  });
+
+  it('hold drain() back until an ask is stored, but not for a result', async () => {
+    void (await asked()).result();
+    void agent.task(OCR, 'x');
+    const ask = (await sent()).find(({ call }) => call === 'ask')!;
+    const early = assert.rejects(agent.drain({ timeout: 100 }), /waits for new tasks/);
+    await pass(3000);
+    await early;
+    answer(ask);
+    const draining = agent.drain();
+    await pass(1000);
+    await draining;
+  });
+
+  it('cost one poll for any number of result() calls, and none before the first', async () => {
+    const task = await asked();
+    assert.deepEqual(await sent(), []);
+    const results = [task.result(), task.result()];
+    const [poll, ...more] = await sent<ReadCall>();
+    assert.deepEqual([poll.only, more], [['done'], []]);
+    answer(poll, { state: 'done' }, [step(9, 'done', 'ok')]);
+    for (const result of [...(await Promise.all(results)), await task.result()])
+      assert.equal(result.text(), 'ok');
+    assert.deepEqual(await sent(), []);
+  });
+
+  it('end with a loop, also while it waits for a step', async () => {
+    const steps = (await asked())[Symbol.asyncIterator]();
+    const next = steps.next();
+    const [poll] = await sent();
+    await steps.return!();
+    assert.equal((await next).done, true);
+    answer(poll);
+    assert.deepEqual(await sent(), []);
+  });
+
+  it('give onQuestion only the open question, and that once', async () => {
+    const heard: string[] = [];
+    await asked({ onQuestion: (question: { text(): string }) => void heard.push(question.text()) });
+    const steps = [step(2, 'question', 'old'), step(4, 'question', 'open')];
+    for (let i = 0; i < 2; i++) answer((await sent())[0], { state: 'asking', question: 4 }, steps);
+    assert.deepEqual(
+      (await sent<ReadCall>()).map(({ call, after }) => [call, after]),
+      [['read', 4]],
+    );
+    assert.deepEqual(heard, ['open']);
+  });
+
+  it('answer the question that the loop has given, and not a newer one', async () => {
+    const task = await asked();
+    const next = task[Symbol.asyncIterator]().next();
+    answer((await sent())[0], { state: 'asking', question: 5 }, [step(2, 'question'), step(5, 'question')]);
+    await next;
+    const answering = task.answer('yes');
+    const [call] = await sent<StepCall>();
+    assert.deepEqual([call.question, readUtf8(call.body!.data, 0, 3)], [2, 'yes']);
+    refuse(call, 'NO_QUESTION');
+    await assert.rejects(answering, { code: 'NO_QUESTION' });
+    void start(task.answer('yes'));
+    assert.equal((await sent<StepCall>())[0].question, undefined);
+  });
+
+  it('refuse a list that lacks a shard, unless partial is set', async () => {
+    const counts = { waiting: 1, working: 0, asking: 0, done: 0, failed: 0, cancelled: 0 };
+    const page = { tasks: [WAITING], cursor: null, counts, missing: ['node-b'] };
+    const refused = assert.rejects(agent.tasks(), { code: 'MAILBOX_UNAVAILABLE', message: /node-b/ });
+    const partial = agent.tasks({ partial: true });
+    for (const { ref } of await sent()) broker.last.push(taskAnswerFrame(ref, page));
+    await refused;
+    assert.deepEqual(JSON.parse(JSON.stringify(await partial)), page);
+  });
+
+  it('of a subtask carry its parent, and tell of each wait', async () => {
+    const calls: TaskCall[] = [];
+    const call = async (one: TaskCall): Promise<TaskAnswer> => {
+      calls.push(one);
+      if (one.call !== 'read') return { task: WAITING, steps: [], after: 0 };
+      return { task: { ...WAITING, state: 'done', steps: 1 }, steps: [step(1, 'done')], after: 1 };
+    };
+    const bodies = new Bodies('me', NO_KEYS, assert.fail);
+    const asker = new Asker({ call, list: assert.fail as never }, bodies, 2, assert.fail);
+    const parent = { task: WAITING.address, run: 'run-1' };
+    let waits = 0;
+    const whileWaiting = <T>(wait: Promise<T>): Promise<T> => wait.finally(() => waits++);
+    const child = await asker.ask(OCR, 'x', {}, { parent, whileWaiting });
+    await child.send('note');
+    await child.result();
+    for await (const { kind } of child) assert.equal(kind, 'done');
+    assert.deepEqual(
+      calls.map((one) => one.parent),
+      Array(4).fill(parent),
+    );
+    assert.equal(waits, 2);
+  });
+});
