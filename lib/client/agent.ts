@@ -49,7 +49,9 @@ import {
   type Subscription,
 } from './subscriptions.js';
 import type { TaskList, TaskListOptions, TaskOptions } from './tasks/asker.js';
+import type { TaskHandler } from './tasks/running-task.js';
 import type { Task } from './tasks/task.js';
+import { type Work, Workers, type WorkOptions } from './tasks/worker.js';
 import { trace } from './tracing.js';
 import type { OpenTransport } from './transport.js';
 
@@ -69,6 +71,7 @@ export interface AgentCounts {
 export class Agent {
   private readonly session: ClientSession;
   private readonly byCapability: ByCapability;
+  private readonly workers: Workers;
   /** Null before the first `drain()`. */
   private draining: Promise<void> | null;
 
@@ -76,6 +79,7 @@ export class Agent {
   constructor(session: ClientSession) {
     this.session = session;
     this.byCapability = new ByCapability(session, this, (...request) => this.ask(...request));
+    this.workers = new Workers(session);
     this.draining = null;
   }
 
@@ -340,6 +344,23 @@ export class Agent {
    */
   tasks(options?: TaskListOptions): Promise<TaskList> {
     return this.session.asker.list(options);
+  }
+
+  /**
+   * Claims a capability, and serves its tasks. What the handler returns is the result, and a throw fails the task.
+   *
+   * Rejects with BAD_OPTION, with FORBIDDEN for a capability that the agent may not claim, and like a subscription
+   * with `group`. Without an await, that is an unhandled rejection.
+   *
+   * @example
+   * agent.work('review', async (task) => review(task.json(), task.signal), { atOnce: 4 });
+   */
+  work(capability: string, handler: TaskHandler, options?: WorkOptions): Promise<Work>;
+  /** Serves the tasks that are sent to this agentId. Plain jobs in its mailbox still go to `message` listeners. */
+  work(handler: TaskHandler, options?: WorkOptions): Promise<Work>;
+  work(first: string | TaskHandler, second?: TaskHandler | WorkOptions, third?: WorkOptions): Promise<Work> {
+    if (typeof first === 'function') return this.workers.work(undefined, first, second as WorkOptions);
+    return this.workers.work(first, second as TaskHandler, third);
   }
 
   /**

@@ -11,6 +11,7 @@ import type { Agent } from './agent.js';
 import { AssuredMessage } from './mailboxes/assured-message.js';
 import { type Handler, isPromise, type Message } from './message.js';
 import type { SendOptions } from './message-options.js';
+import type { RunningTask, TaskHandler } from './tasks/running-task.js';
 
 interface SpanContext {
   traceId: string;
@@ -80,14 +81,28 @@ export function trace(agent: Agent, api: OpenTelemetryApi): void {
     Object.assign(agent, { [name]: (...args: never[]) => wrapper(call, ...args) });
   };
 
-  for (const name of ['publish', 'send', 'sendTo', 'request', 'task'] as const)
-    wrap(name, (call, target: unknown, payload: unknown, options?: SendOptions) => {
+  const sending =
+    (name: string) => (call: Call, target: unknown, payload: unknown, options?: SendOptions) => {
       // A message with a traceparent has its span already. That includes the calls that `sendTo` makes.
       if (options !== undefined && (!isObject(options) || options.traceparent !== undefined))
         return call(target, payload, options);
       const topic = name === 'publish' ? textOf(target) : addressOf(target);
       return spans.send(name, topic, (traceparent) => call(target, payload, { ...options, traceparent }));
-    });
+    };
+  for (const name of ['publish', 'send', 'sendTo', 'request', 'task'] as const) wrap(name, sending(name));
+
+  wrap('work', (call, ...args: unknown[]) => {
+    const address = addressOf(typeof args[0] === 'string' ? { capability: args[0] } : agent.agentId);
+    const traced = (handler: TaskHandler): TaskHandler => {
+      const inSpan = spans.around((_, task: RunningTask) => handler(task), address);
+      return (task) => {
+        const subtask = task.subtask.bind(task) as Call;
+        Object.assign(task, { subtask: sending('subtask').bind(null, subtask) });
+        return inSpan(task.job, task);
+      };
+    };
+    return call(...args.map((arg) => (typeof arg === 'function' ? traced(arg as TaskHandler) : arg)));
+  });
 
   wrap('subscribe', (call, target: unknown, handler: Handler, options?: { group?: string }) => {
     const pattern = textOf(target) ?? addressOf(target);
@@ -136,7 +151,11 @@ class Spans {
   }
 
   /** Returns a handler that runs `handler` in a consumer span. */
-  around(handler: Handler, pattern: string | undefined, group?: string): Handler {
+  around<Rest extends unknown[]>(
+    handler: (message: Message, ...rest: Rest) => unknown,
+    pattern: string | undefined,
+    group?: string,
+  ): typeof handler {
     const { trace, context, ROOT_CONTEXT, SpanKind } = this.api;
     const attempts = new Attempts();
     const template = pattern && templateOf(pattern);
@@ -147,7 +166,7 @@ class Spans {
       'messaging.destination.template': template,
       'messaging.consumer.group.name': group,
     };
-    return (message) => {
+    return (message, ...rest) => {
       const producer = this.producerOf(message);
       const links = [producer, attempts.lastAt(message)].flatMap((one) => (one ? [{ context: one }] : []));
       // The active context belongs to whatever ran before. And a past message would stretch a finished trace.
@@ -165,7 +184,7 @@ class Spans {
         if (message.nackReason !== null) this.fail(span, 'nack', message.nackReason);
         else if (message.isOwed || message.isAcked) attempts.finish(message);
       };
-      const work = () => context.with(trace.setSpan(parent, span), () => handler(message));
+      const work = () => context.with(trace.setSpan(parent, span), () => handler(message, ...rest));
       return this.during(span, work, returned);
     };
   }

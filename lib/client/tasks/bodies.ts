@@ -51,8 +51,9 @@ export class TaskContent {
     return decoder.decode(this.payload);
   }
 
-  /** Parses the payload as JSON. Throws BAD_JSON. */
+  /** Parses the payload as JSON. The result of a handler that returned nothing gives undefined. Throws BAD_JSON. */
   json<T = unknown>(): T {
+    if (this.payload.length === 0 && this.encoding === 'bytes') return undefined as T;
     try {
       return JSON.parse(this.text()) as T;
     } catch (cause) {

@@ -106,6 +106,11 @@ export class TaskLine {
     this.#nextRef = nextRef;
   }
 
+  /** The largest frame that the latest broker takes. */
+  get maxPayload(): number {
+    return this.#maxPayload;
+  }
+
   /** Whether an ask or a step waits for its answer. */
   get isWriting(): boolean {
     for (const { call } of this.#open) if (call.call === 'ask' || call.call === 'step') return true;

@@ -1,0 +1,418 @@
+/**
+ * One attempt at a task: it waits for a slot, begins, keeps the lease while the handler runs, and sends the last
+ * step. A plain job takes the same way, and ends with an ack or a nack.
+ */
+import { describe, FlowbusError } from '../../errors.js';
+import { Encoding } from '../../wire/frame.js';
+import {
+  MAX_FAILURE_MESSAGE,
+  MAX_FAILURE_STACK,
+  type StepKind,
+  TASK_MARGIN,
+  type TaskAnswer,
+  type TaskRecord,
+} from '../../wire/task.js';
+import type { RunningHandler } from '../handlers/running-handlers.js';
+import { type AssuredMessage, stackOf } from '../mailboxes/assured-message.js';
+import type { ClientConsumer } from '../mailboxes/consumers.js';
+import { EncodedPayload, type Payload } from '../payload.js';
+import type { ClientSession } from '../session.js';
+import { type Proposal, StepWriter } from './step-writer.js';
+import type { WorkSlots } from './work-slots.js';
+
+/** What the attempts of one `work()` share. */
+export interface Workplace {
+  readonly session: Pick<
+    ClientSession,
+    'asker' | 'taskLine' | 'dispatch' | 'consumers' | 'replies' | 'settings'
+  >;
+  readonly slots: WorkSlots;
+  readonly timeout: number;
+  /** No further handler may start. */
+  readonly isStopped: boolean;
+  handle(attempt: Attempt): unknown;
+  /** The home expects no more of the attempt. `next`: its job has come again, perhaps for a new attempt. */
+  settled(attempt: Attempt, next: AssuredMessage | null): void;
+  /** Its handler is gone too. */
+  left(): void;
+}
+
+/** The longest time between two renewals of the lease (ms). After 5 s the broker would call the handler slow. */
+const TICK = 3000;
+/** A recall gets lost with its shard. So the attempt also asks its home at every so many ticks. */
+const TICKS_PER_CHECK = 3;
+/** A handler keeps its slot for this long (ms) after its signal has fired. */
+const GRACE = 2000;
+/** The longest delay of `setTimeout` (ms). */
+export const MAX_TIMER = 2 ** 31 - 1;
+/** JSON needs up to this many bytes for one UTF-16 unit of a failure's message, and two of its stack. */
+const FAILURE_BYTES = 18;
+const ENDED = new FlowbusError('TASK_LOST', 'The handler has ended, so it can no longer act for its task.');
+
+export class Attempt {
+  /** The latest delivery. */
+  job: AssuredMessage;
+  /** Null for a plain job. */
+  record: TaskRecord | null;
+  readonly lane: number;
+  readonly run: string;
+  readonly writer: StepWriter;
+  /** Fires when the handler should stop. */
+  readonly stop = new AbortController();
+  /** Fires then too, and when the handler has ended. */
+  readonly end = new AbortController();
+  readonly #place: Workplace;
+  readonly #consumer: ClientConsumer;
+  /** `drain()` waits for this entry, and checkups report it. */
+  readonly #entry: RunningHandler;
+  readonly #ticker: ReturnType<typeof setInterval>;
+  #state: 'queued' | 'beginning' | 'running' | 'ending' | 'settled' = 'queued';
+  #hasHandler = false;
+  #hasComeAgain = false;
+  #whyLost: Promise<FlowbusError | null> | undefined;
+  /** It is reported only if the home takes the failure. A handler may learn of a cancel from a child first. */
+  #thrown: { cause: unknown } | undefined;
+  #seq = 0;
+  #ticks = 0;
+  #checks = 0;
+  #childWaits = 0;
+  /** What is left of `timeout` (ms), as of `#resumedAt`. */
+  #timeLeft: number;
+  #resumedAt = 0;
+  #timeoutTimer: ReturnType<typeof setTimeout> | undefined;
+  #deadlineTimer: ReturnType<typeof setTimeout> | undefined;
+  #graceTimer: ReturnType<typeof setTimeout> | undefined;
+
+  constructor(place: Workplace, consumer: ClientConsumer, job: AssuredMessage, record: TaskRecord | null) {
+    const { asker, dispatch, settings } = place.session;
+    this.job = job;
+    this.record = record;
+    this.lane = job.lane;
+    this.run = asker.newName();
+    this.#place = place;
+    this.#consumer = consumer;
+    this.#timeLeft = place.timeout;
+    this.writer = new StepWriter({
+      room: () => this.room,
+      send: (step) => this.#send(step),
+      sendText: (data) => this.#sendText(data),
+    });
+    consumer.running++;
+    this.#entry = dispatch.runs.begin(consumer.name, job, { vacate: () => {} });
+    this.#ticker = setInterval(() => this.#tick(), Math.min(job.lease / 3, settings.warnAfter / 3, TICK));
+    this.#hold(job);
+    this.#entry.outcome = this.#live();
+  }
+
+  /** The bytes that a body may have. */
+  get room(): number {
+    return Math.max(this.#place.session.taskLine.maxPayload - TASK_MARGIN, FAILURE_BYTES);
+  }
+
+  /** The handler may act for the task. */
+  get isRunning(): boolean {
+    return this.#state === 'running';
+  }
+
+  /** After a lost connection, shard or node, the job comes again. Only the home knows whether this run goes on. */
+  comesAgain(job: AssuredMessage): void {
+    this.job.dismiss();
+    this.job = job;
+    this.#entry.message = job;
+    this.#hasComeAgain = true;
+    this.#hold(job);
+    job.working();
+    void this.#check();
+  }
+
+  /** A step with a body. Throws BAD_OPTION or PAYLOAD_TOO_LARGE. */
+  propose(kind: Proposal['kind'], payload: Payload): Proposal {
+    const address = this.record?.address ?? `@capability:${this.#consumer.settings.capability}`;
+    const body = this.#place.session.asker.bodies.ofStep(address, kind, payload);
+    if (body.data.length <= this.room) return { kind, body };
+    throw new FlowbusError(
+      'PAYLOAD_TOO_LARGE',
+      `The ${kind === 'done' ? 'result' : kind} has ${body.data.length} bytes, but a step of a task may have ${this.room}. Send less, or use write() for long text.`,
+    );
+  }
+
+  /** Reads steps of the asker. Rejects with ABORTED when the attempt ends. */
+  async read(kind: StepKind, after: number, wait: number): Promise<TaskAnswer> {
+    const call = {
+      call: 'read',
+      task: this.record!.address,
+      run: this.run,
+      after,
+      only: [kind],
+      wait,
+    } as const;
+    try {
+      return await this.#place.session.taskLine.call(call, { signal: this.end.signal });
+    } catch (error) {
+      await this.#lose(error as FlowbusError);
+      throw error;
+    }
+  }
+
+  /** A step that nobody awaits was refused. */
+  report(error: FlowbusError): void {
+    if (this.#state !== 'settled') this.#place.session.asker.report(error);
+  }
+
+  /** Stops the clock of `timeout`, or starts it. */
+  setAsking(isAsking: boolean): void {
+    clearTimeout(this.#timeoutTimer);
+    if (!this.isRunning) return;
+    if (isAsking) this.#timeLeft -= performance.now() - this.#resumedAt;
+    else {
+      this.#resumedAt = performance.now();
+      this.#timeoutTimer = setTimeout(() => this.#timeOut(), Math.max(0, this.#timeLeft));
+    }
+  }
+
+  /**
+   * Frees the slot during `wait`. Only after a child's end does the parent wait for a slot again. Until then it
+   * must be able to follow the child's steps.
+   */
+  async awaitChild<T>(wait: Promise<T>, hasEnded: () => boolean): Promise<T> {
+    const { slots } = this.#place;
+    if (this.#childWaits++ === 0 && this.isRunning) slots.lend(this);
+    try {
+      return await wait;
+    } finally {
+      if (--this.#childWaits === 0 && this.isRunning && hasEnded()) await slots.take(this);
+    }
+  }
+
+  /** Ends the attempt with its last step, behind all that was written. `reason` fires the handler's signal. */
+  finish(last: Proposal, reason?: FlowbusError): void {
+    if (!this.isRunning) return;
+    this.#state = 'ending';
+    void this.#sendLast(last);
+    this.#halt(reason);
+  }
+
+  async #live(): Promise<void> {
+    await this.#place.slots.take(this);
+    if (this.#state !== 'queued') return;
+    if (this.#mayNotBegin || !(await this.#begin())) return this.#giveBack();
+    this.#hasHandler = true;
+    this.setAsking(false);
+    try {
+      this.#succeed((await this.#place.handle(this)) as Payload | undefined);
+    } catch (cause) {
+      if (this.isRunning) this.#thrown = { cause };
+      this.finish(this.#failure('error', cause));
+    }
+    this.#dropHandler();
+  }
+
+  get #mayNotBegin(): boolean {
+    return this.#place.isStopped || this.#consumer.most === 0;
+  }
+
+  async #begin(): Promise<boolean> {
+    this.#state = 'beginning';
+    // The mailbox blames a suspect for a crash only once it knows that the suspect has begun.
+    if (this.job.isSuspect) this.job.beginAlone();
+    try {
+      const answer = this.record === null ? null : await this.#send({ kind: 'begin' });
+      this.record = answer?.task ?? null;
+      const { timeLeft = MAX_TIMER } = answer ?? {};
+      if (timeLeft < MAX_TIMER)
+        this.#deadlineTimer = setTimeout(() => this.#settle(pastDeadline()), timeLeft);
+    } catch (error) {
+      if (!isLoss(error as FlowbusError)) this.report(error as FlowbusError);
+      return false;
+    }
+    this.#state = 'running';
+    if (this.job.isLost || this.#hasComeAgain) await this.#check();
+    return this.isRunning;
+  }
+
+  #succeed(value: Payload | undefined): void {
+    if (!this.isRunning) return;
+    if (value === undefined || this.record === null) {
+      if (value !== undefined && this.job.replyTo !== null)
+        this.#place.session.replies.answer(this.job, value);
+      this.finish({ kind: 'done' });
+    } else this.finish(this.propose('done', value));
+  }
+
+  #timeOut(): void {
+    const reason = new FlowbusError(
+      'TIMEOUT',
+      `The handler has not ended within its timeout of ${this.#place.timeout} ms.`,
+    );
+    this.finish(this.#failure('timeout', reason.message), reason);
+  }
+
+  #failure(cause: 'error' | 'timeout', thrown: unknown): Proposal {
+    const most = Math.floor(this.room / FAILURE_BYTES);
+    const message = describe(thrown).slice(0, Math.min(most, MAX_FAILURE_MESSAGE));
+    const stack = stackOf(thrown).slice(0, Math.min(2 * most, MAX_FAILURE_STACK));
+    return { kind: 'failed', failure: { cause, message, stack: stack || undefined } };
+  }
+
+  async #sendLast(last: Proposal): Promise<void> {
+    try {
+      await this.writer.add(last);
+      if (this.#thrown && this.#state !== 'settled')
+        this.#place.session.dispatch.failed(this.job, this.#thrown.cause);
+      this.#settle();
+    } catch (error) {
+      this.report(error as FlowbusError);
+      if (this.#state === 'settled') return;
+      if (last.kind === 'done') await this.#sendLast(this.#failure('error', error));
+      else this.#giveBack();
+    }
+  }
+
+  async #send(step: Proposal): Promise<TaskAnswer | null> {
+    const { job, record, run } = this;
+    if (record === null) return settlePlain(job, step);
+    try {
+      const seq = ++this.#seq;
+      return await this.#place.session.taskLine.call({
+        call: 'step',
+        task: record.address,
+        run,
+        seq,
+        ...step,
+      });
+    } catch (error) {
+      if (step.kind !== 'begin' && isLoss(error as FlowbusError)) await this.#lose(error as FlowbusError);
+      throw error;
+    }
+  }
+
+  async #sendText(data: Uint8Array): Promise<void> {
+    try {
+      await this.#send(this.propose('text', new EncodedPayload(data, Encoding.text)));
+    } catch (error) {
+      this.report(error as FlowbusError);
+    }
+  }
+
+  #hold(job: AssuredMessage): void {
+    job.holder = this.#consumer.inFlight;
+    job.startedAt = performance.now();
+    job.holder.add(job);
+    job.onLost = () => {
+      if (this.#state === 'queued' || this.record === null) this.#settle(lostJob());
+      else void this.#check();
+    };
+  }
+
+  #tick(): void {
+    // Another worker may have a slot. No other agent serves an agent's own mailbox.
+    const isShared = this.#consumer.settings.capability !== null;
+    if (this.#state === 'queued' && (isShared || this.#mayNotBegin)) {
+      this.#giveBack();
+      return;
+    }
+    this.job.working();
+    // The handler has left a child's steps before their end.
+    if (this.#childWaits === 0) this.#place.slots.count(this);
+    if (++this.#ticks % TICKS_PER_CHECK === 0 && this.#checks === 0) void this.#check();
+  }
+
+  /** Asks the home whether this run still has the task. */
+  async #check(): Promise<void> {
+    if (!this.isRunning || this.record === null) return;
+    this.#checks++;
+    await this.read('done', Number.MAX_SAFE_INTEGER, 0).catch(() => undefined);
+    this.#checks--;
+  }
+
+  /** The home has refused this run. */
+  async #lose(error: FlowbusError): Promise<void> {
+    if (error.code === 'ABORTED' || this.#state === 'settled') return;
+    if (error.code !== 'TASK_LOST' || !this.isRunning) return this.#settle(error);
+    this.#whyLost ??= this.#askWhy().catch(() => null);
+    this.#settle((await this.#whyLost) ?? error);
+  }
+
+  /** The record tells a cancel and a deadline from a loss. It shows the end of a task only once that is safe. */
+  async #askWhy(): Promise<FlowbusError | null> {
+    const { address, attempts, steps } = this.record!;
+    const read = async (wait: number): Promise<TaskRecord> => {
+      const call = { call: 'read', task: address, after: steps, only: ['interrupted'], wait } as const;
+      return (await this.#place.session.taskLine.call(call, { patience: GRACE })).task;
+    };
+    let task = await read(0);
+    if (task.attempts === attempts && (task.state === 'working' || task.state === 'asking'))
+      task = await read(GRACE);
+    if (task.state === 'cancelled') return new FlowbusError('TASK_CANCELLED');
+    return task.error?.cause === 'deadline' ? pastDeadline() : null;
+  }
+
+  /** A job that was never begun must not be acked, because that would complete its task. */
+  #giveBack(): void {
+    if (this.#state === 'settled') return;
+    if (this.#state === 'queued' || !this.#hasComeAgain) void this.job.release();
+    this.#settle();
+  }
+
+  /** From now on the handler cannot act for the task. */
+  #halt(reason: FlowbusError | undefined): void {
+    clearTimeout(this.#timeoutTimer);
+    clearTimeout(this.#deadlineTimer);
+    if (this.end.signal.aborted) return;
+    this.end.abort(reason ?? ENDED);
+    if (reason === undefined || !this.#hasHandler) return;
+    this.#graceTimer = setTimeout(() => this.#dropHandler(), GRACE);
+    this.#graceTimer.unref?.();
+    this.stop.abort(reason);
+  }
+
+  #settle(reason?: FlowbusError): void {
+    if (this.#state === 'settled') return;
+    this.#state = 'settled';
+    clearInterval(this.#ticker);
+    this.writer.clear();
+    const { job } = this;
+    const next = this.#hasComeAgain && job.isOwed ? job : null;
+    if (next === null) job.dismiss();
+    this.#place.settled(this, next);
+    this.#halt(reason);
+    if (!this.#hasHandler) this.#leave();
+  }
+
+  #dropHandler(): void {
+    if (!this.#hasHandler) return;
+    this.#hasHandler = false;
+    clearTimeout(this.#graceTimer);
+    if (this.#state === 'settled') this.#leave();
+    else this.#place.slots.leave(this);
+  }
+
+  #leave(): void {
+    const { slots, session } = this.#place;
+    slots.leave(this);
+    session.consumers.finished(this.#consumer, this.job);
+    this.#entry.onDone();
+    this.#place.left();
+  }
+}
+
+/** A plain job has no record, so only its last step has an effect. */
+function settlePlain(job: AssuredMessage, { kind, failure, ms }: Proposal): null {
+  if (kind === 'done') void job.ack();
+  else if (kind === 'failed') void job.nack(Object.assign(new Error(), failure));
+  else if (kind === 'later') void job.nack('The handler has put the job off.', { retry: ms });
+  return null;
+}
+
+/** Whether the error ends the attempt, and not only the step. */
+function isLoss({ code }: FlowbusError): boolean {
+  return code === 'TASK_LOST' || code === 'UNKNOWN_TASK' || code === 'CLOSED';
+}
+
+function pastDeadline(): FlowbusError {
+  return new FlowbusError('TASK_FAILED', 'The deadline of the task has passed.');
+}
+
+function lostJob(): FlowbusError {
+  return new FlowbusError('TASK_LOST', 'The mailbox has taken the job away from this worker.');
+}

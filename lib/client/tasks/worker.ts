@@ -1,0 +1,225 @@
+/** `Agent.work()`: claims a capability, and takes the tasks of its mailbox. */
+import { FlowbusError } from '../../errors.js';
+import { MAX_PREFETCH } from '../../wire/control.js';
+import type { TaskRecord } from '../../wire/task.js';
+import { markOf } from '../../wire/task-mark.js';
+import { badOption, checkCallOptions, checkInteger } from '../checks.js';
+import {
+  type ConsumeSettings,
+  checkCapability,
+  checkLimits,
+  MAILBOX_NAMES,
+  type MailboxOptions,
+} from '../mailbox-options.js';
+import type { AssuredMessage } from '../mailboxes/assured-message.js';
+import type { ClientConsumer, JobTaker } from '../mailboxes/consumers.js';
+import type { AgentUpdate } from '../profile.js';
+import type { ClientSession } from '../session.js';
+import { drainingError } from '../subscriptions.js';
+import { Attempt, MAX_TIMER, type Workplace } from './attempt.js';
+import { RunningTask, type TaskHandler } from './running-task.js';
+import { WorkSlots } from './work-slots.js';
+
+export interface WorkOptions extends Omit<MailboxOptions, 'prefetch'> {
+  /** How many handlers run at a time, 1 to 10,000. The `maxInFlight` of `connect()` does not apply. Default 1. */
+  atOnce?: number | undefined;
+  /** How long each attempt may take (ms). The wait for an answer does not count. Default: an hour. */
+  timeout?: number | undefined;
+  /** The directory shows what the agent does, and a JSON Schema of the payload. Nobody checks payloads against it. */
+  description?: string | undefined;
+  input?: object | undefined;
+}
+
+/** What `work()` resolves with. */
+export interface Work {
+  /**
+   * Takes no more tasks, and resolves when the running ones have ended. Then the agent gives up the capability, if
+   * `work()` has claimed it. Do not await this in the handler, which would wait for itself.
+   */
+  stop(): Promise<void>;
+}
+
+const WORK_OPTIONS = [
+  'atOnce',
+  'timeout',
+  'description',
+  'input',
+  ...MAILBOX_NAMES.filter((name) => name !== 'prefetch'),
+];
+const DEFAULT_TIMEOUT = 3_600_000;
+/** Stands for the agent's own mailbox, as among the offers of the directory. */
+const OWN = '';
+
+/** All that an agent serves with `work()`. */
+export class Workers {
+  readonly #session: ClientSession;
+  readonly #served = new Set<string>();
+  /** An update replaces all capabilities, so each waits for the one before. */
+  #updating: Promise<unknown> = Promise.resolve();
+
+  constructor(session: ClientSession) {
+    this.#session = session;
+  }
+
+  /** Without an await, a failure is an unhandled rejection. A `close()` that comes first is no failure. */
+  work(capability: string | undefined, handler: TaskHandler, options: WorkOptions = {}): Promise<Work> {
+    const work: Promise<Work> = this.#work(capability, handler, options).catch((error: FlowbusError) => {
+      if (error.code === 'CLOSED') work.catch(() => undefined);
+      throw error;
+    });
+    return work;
+  }
+
+  async #work(capability: string | undefined, handler: TaskHandler, options: WorkOptions): Promise<Work> {
+    const session = this.#session;
+    const { consumers } = session;
+    this.#checkOpen();
+    const name = capability === undefined ? OWN : checkCapability(capability);
+    if (typeof handler !== 'function') throw badOption('handler', handler, 'a function');
+    checkCallOptions(options, WORK_OPTIONS);
+    const atOnce = checkInteger('atOnce', options.atOnce ?? 1, 1, MAX_PREFETCH);
+    const timeout = checkInteger('timeout', options.timeout ?? DEFAULT_TIMEOUT, 1, MAX_TIMER);
+    const settings: ConsumeSettings = {
+      mailbox: name === OWN ? 'agent' : 'capability',
+      group: null,
+      pattern: null,
+      capability: capability ?? null,
+      ...checkLimits('', options, session.settings.maxInFlight),
+    };
+    if (this.#served.has(name))
+      throw new FlowbusError(
+        'BAD_OPTION',
+        `This agent works on ${name || 'its own tasks'} already. Stop that work first.`,
+      );
+    this.#served.add(name);
+    const worker = new Worker(session, handler, atOnce, timeout);
+    let withdraw = (): Promise<unknown> => Promise.resolve();
+    const end = async (): Promise<void> => {
+      await worker.stop();
+      await withdraw();
+      this.#served.delete(name);
+    };
+    try {
+      // The agent's listeners must not get a task meanwhile, because their ack would complete it.
+      if (name === OWN) await worker.join(consumers.shareOwn(settings, worker));
+      withdraw = await this.#offer(name, options);
+      this.#checkOpen();
+      if (name !== OWN) await worker.join(consumers.add(settings, null, atOnce, worker));
+    } catch (error) {
+      await end();
+      throw error;
+    }
+    let ending: Promise<void> | undefined;
+    return { stop: () => (ending ??= end()) };
+  }
+
+  #checkOpen(): void {
+    this.#session.checkOpen();
+    if (this.#session.dispatch.isDraining) throw drainingError();
+  }
+
+  /** Enters the work into the directory. Resolves with a function that takes it out, and never rejects. */
+  async #offer(name: string, { description, input }: WorkOptions): Promise<() => Promise<unknown>> {
+    const hasOffer = description !== undefined || input !== undefined;
+    let isClaimed = false;
+    await this.#update((held) => {
+      isClaimed = name !== OWN && !held.includes(name);
+      return {
+        ...(isClaimed && { capabilities: [...held, name] }),
+        ...(hasOffer && { offers: { [name]: { description, input } } }),
+      };
+    });
+    return () =>
+      this.#update((held) => {
+        if (isClaimed) return { capabilities: held.filter((one) => one !== name) };
+        return hasOffer ? { offers: { [name]: null } } : {};
+      }).catch((error: FlowbusError) => this.#session.onRefused(error));
+  }
+
+  #update(changesTo: (capabilities: readonly string[]) => AgentUpdate): Promise<void> {
+    const { profile } = this.#session;
+    const update = this.#updating.then(async () => {
+      while (profile.pending !== null) await profile.pending;
+      const changes = changesTo(profile.capabilities);
+      if (Object.keys(changes).length > 0) await profile.update(changes);
+    });
+    this.#updating = update.catch(() => undefined);
+    return update;
+  }
+}
+
+/** One call of `work()`. */
+class Worker implements JobTaker, Workplace {
+  readonly session: ClientSession;
+  readonly slots: WorkSlots;
+  readonly timeout: number;
+  isStopped = false;
+  /** By the address of their task. */
+  readonly #attempts = new Map<string, Attempt>();
+  readonly #handler: TaskHandler;
+  #consumer: ClientConsumer | null = null;
+  #running = 0;
+  #onIdle: (() => void) | undefined;
+
+  constructor(session: ClientSession, handler: TaskHandler, atOnce: number, timeout: number) {
+    this.session = session;
+    this.slots = new WorkSlots(atOnce, () => this.#fit());
+    this.timeout = timeout;
+    this.#handler = handler;
+  }
+
+  get wanted(): number {
+    return this.isStopped ? 0 : this.slots.wanted;
+  }
+
+  async join(joining: Promise<ClientConsumer>): Promise<void> {
+    this.#consumer = await joining;
+  }
+
+  takes(job: AssuredMessage, consumer: ClientConsumer): boolean {
+    this.#consumer = consumer;
+    const record = markOf(job.frame, 0, job.frameSize)?.task ?? null;
+    if (record === null && consumer.settings.capability === null) return false;
+    const known = record === null ? undefined : this.#attempts.get(record.address);
+    if (known !== undefined) known.comesAgain(job);
+    else if (record !== null || !consumer.inFlight.has(job)) this.#start(job, record);
+    return true;
+  }
+
+  handle(attempt: Attempt): unknown {
+    const { asker, keyring } = this.session;
+    return this.#handler(new RunningTask(attempt, asker, (agentId) => keyring.trustedFor(agentId)));
+  }
+
+  settled({ record }: Attempt, next: AssuredMessage | null): void {
+    if (record !== null) this.#attempts.delete(record.address);
+    if (next !== null) this.#start(next, record);
+  }
+
+  left(): void {
+    if (--this.#running === 0) this.#onIdle?.();
+  }
+
+  /** It stays the taker of an agent's own mailbox, and returns the tasks that come for the listeners' sake. */
+  async stop(): Promise<void> {
+    this.isStopped = true;
+    const consumer = this.#consumer;
+    if (consumer?.taker === this && consumer.settings.capability !== null)
+      this.session.consumers.remove(consumer);
+    else this.#fit();
+    if (this.#running === 0) return;
+    await new Promise<void>((resolve) => {
+      this.#onIdle = resolve;
+    });
+  }
+
+  #start(job: AssuredMessage, record: TaskRecord | null): void {
+    this.#running++;
+    const attempt = new Attempt(this, this.#consumer!, job, record);
+    if (record !== null) this.#attempts.set(record.address, attempt);
+  }
+
+  #fit(): void {
+    if (this.#consumer?.taker === this) this.session.consumers.fit(this.#consumer);
+  }
+}
