@@ -50,6 +50,7 @@ import { mergeOffers, offersFrom } from './offers.js';
 import { MAX_LAST } from './past.js';
 import { MAX_RETRY_CAP, type Retry, retryFrom } from './retry.js';
 import { SIGNATURE_SIZE } from './signature.js';
+import type { Body, Step, StepKind, TaskPage, TaskRecord } from './task.js';
 import { fromBase64, readUtf8, toBase64, utf8 } from './text.js';
 
 const MAX_REF = 0xffffffff;
@@ -91,8 +92,20 @@ export interface JsonMessage {
 /** The starting point of a replay: a number of messages, or an age in milliseconds. */
 export type JsonReplayRequest = Pick<Replay, 'last' | 'age'>;
 
+/** An operation on tasks. The caller checks its other fields, with the parser that all doors share. */
+export interface JsonTaskOp {
+  op: 'task' | 'read' | 'step' | 'tasks';
+  ref: number;
+  /** The whole operation, as text and parsed. */
+  text: string;
+  given: Record<string, unknown>;
+  payload: JsonPayload | undefined;
+  lane: number | null;
+}
+
 /** `ref` is 0 where the client wants no answer. */
 export type JsonOp =
+  | JsonTaskOp
   | { op: 'hello'; ref: number; hello: Hello }
   | { op: 'subscribe'; ref: number; patterns: string[]; replay: JsonReplayRequest | null; whenSlow: WhenSlow }
   | { op: 'unsubscribe'; ref: number; patterns: string[] }
@@ -152,8 +165,19 @@ export function expiryWarning(expiresIn: number, remedy: string): ExpiryWarning 
 /** An agent record whose metadata is a JSON value instead of a string. */
 export type JsonAgentRecord = Omit<ListedAgent, 'metadata'> & { metadata: unknown };
 
+/** A payload of a task. The signature is in hexadecimal. */
+export type JsonBody = ReturnType<typeof dataOf> & { signature?: string };
+
+type JsonTaskAnswer = { ref?: number; task: TaskRecord } & (
+  | { op: 'task'; duplicate?: true }
+  | { op: 'step'; kind: StepKind; n: number; run?: string; timeLeft?: number; duplicate?: true }
+  | { op: 'read'; steps: (Omit<Step, keyof Body> & JsonBody)[]; after: number; input?: JsonBody }
+);
+
 /** An object that the broker sends to a JSON client. */
 export type JsonAnswer =
+  | JsonTaskAnswer
+  | ({ op: 'tasks'; ref?: number } & TaskPage)
   | JsonWelcome
   | {
       op: 'message';
@@ -184,6 +208,8 @@ export type JsonAnswer =
       redelivered?: number;
       /** Milliseconds until an unacked message goes to another consumer. */
       lease?: number;
+      /** The message is the job of this task. */
+      task?: TaskRecord;
     }
   | { op: 'stored'; ref?: number; id: string; stored: number; duplicate?: true }
   | { op: 'consuming'; ref?: number; mailbox: number }
@@ -202,11 +228,12 @@ export type JsonAnswer =
   | { op: 'pong'; ref?: number };
 
 /**
- * Turns the `data` of the operation `text` into a payload. A string becomes text, or bytes if `base64` is
- * set. Any other value becomes JSON. Throws BAD_JSON.
+ * Turns the `data` of the operation `text` into a payload. A string becomes text, or bytes if `encoding` is
+ * base64. Any other value becomes JSON. Throws BAD_JSON.
  */
-function payloadOf(text: string, data: unknown, base64: boolean): JsonPayload {
-  if (base64) {
+function payloadOf(f: Fields, text: string): JsonPayload {
+  const data = f.any('data');
+  if ((f.any('encoding') ?? null) !== null && f.oneOf('encoding', ['base64']) === 'base64') {
     const bytes = typeof data === 'string' ? fromBase64(data) : null;
     if (bytes === null) throw new FlowbusError('BAD_JSON', 'data must be base64.');
     return { encoding: Encoding.bytes, bytes };
@@ -290,6 +317,10 @@ const OPS = [
   'nack',
   'working',
   'release',
+  'task',
+  'read',
+  'step',
+  'tasks',
   'renew',
   'everywhere',
   'ping',
@@ -300,17 +331,15 @@ function laneOf(f: Fields): number | null {
 }
 
 function messageOf(f: Fields, text: string, assured: boolean): JsonMessage {
-  const data = f.any('data');
-  if (data === undefined) f.refuse('data', 'given');
+  if (f.any('data') === undefined) f.refuse('data', 'given');
   const ttl = f.integerOrNull('ttl', 1, MAX_TTL);
   const delay = f.integerOrNull('delay', 1, MAX_DELAY);
   const retry = retryFrom(f);
   if (delay !== null && !assured) f.refuse('delay', 'absent unless assured is true');
   if (retry !== null && !assured) f.refuse('retry', 'absent unless assured is true');
   if (delay !== null && ttl !== null && ttl <= delay) f.refuse('ttl', 'longer than delay');
-  const base64 = (f.any('encoding') ?? null) !== null && f.oneOf('encoding', ['base64']) === 'base64';
   return {
-    payload: payloadOf(text, data, base64),
+    payload: payloadOf(f, text),
     lane: laneOf(f),
     ttl,
     key: f.textOrNull('key', 1, MAX_KEY),
@@ -488,6 +517,13 @@ export function parseOp(text: string): JsonOp {
       return { op, ref, ...positionOf(f) };
     case 'nack':
       return { op, ref, ...positionOf(f), ...failureOf(f) };
+    case 'task':
+    case 'read':
+    case 'step':
+    case 'tasks': {
+      const payload = f.any('data') === undefined ? undefined : payloadOf(f, text);
+      return { op, ref, text, given: value as JsonTaskOp['given'], payload, lane: laneOf(f) };
+    }
     case 'renew':
       return { op, ref, token: f.text('token', 1, MAX_TOKEN) };
     case 'everywhere':

@@ -48,6 +48,7 @@ const ABILITIES = abilitiesFrame(
     Ability.cancels |
     Ability.taskClocks |
     Ability.stacks |
+    Ability.tasks |
     Ability.renewal,
 );
 /**
@@ -568,12 +569,13 @@ export class BinaryConnection implements Sink {
   handOver(slot: number, agent: MovedAgent): Promise<void> {
     this.#session = null;
     this.#state = State.closed;
-    return this.#ws.handOver(slot, agent, {
+    const state: BinaryState = {
       speaks: 'binary',
       abilities: this.#abilities,
       hasJsonControl: this.#control.codec === jsonControl,
       takenBefore: this.#takenBefore,
-    });
+    };
+    return this.#ws.handOver(slot, agent, state, this.#control.calls?.takeAsInput());
   }
 
   takeOver(session: Session, { abilities, hasJsonControl, takenBefore }: BinaryState): this {

@@ -10,6 +10,7 @@ import type { Consume, ControlCodec, Replay, WhenSlow } from '../../lib/wire/con
 import { jsonFields, jsonFrame, searchFrom, updateFrom } from '../../lib/wire/directory-frames.js';
 import { readAbilities } from '../../lib/wire/flow.js';
 import { Encoding, Flag, FrameType, readU32, readU64 } from '../../lib/wire/frame.js';
+import { readTaskCall, taskAnswerFrame, taskCallFrame } from '../../lib/wire/task-frames.js';
 import { readUtf8 } from '../../lib/wire/text.js';
 import { controlFrame, encodeControl } from '../../lib/wire/writer.js';
 import type { Session } from '../routing/session.js';
@@ -17,6 +18,7 @@ import type { BinaryConnection } from './binary.js';
 import { cancel } from './cancels.js';
 import { agentPage, checkSubscribing, consume, everywhere, searchPage, subscribe } from './commands.js';
 import type { ConnectionContext } from './context.js';
+import { OpenCalls } from './open-calls.js';
 import { renew } from './renewal.js';
 import { routeOf } from './route-question.js';
 import { update } from './updates.js';
@@ -26,6 +28,8 @@ const MAX_PING = 125;
 export class ControlFrames {
   /** The codec that the client used for its hello. */
   codec: ControlCodec;
+  /** Null until the first task frame. */
+  calls: OpenCalls | null = null;
   readonly #context: ConnectionContext;
   readonly #connection: BinaryConnection;
 
@@ -154,6 +158,9 @@ export class ControlFrames {
         case FrameType.nack:
           this.#context.delivery.nack(session, bytes, reader.payloadStart, end);
           break;
+        case FrameType.task:
+          this.#call(session, reader);
+          break;
         case FrameType.renew:
           this.#renew(session, readUtf8(bytes, reader.payloadStart, end), reference);
           break;
@@ -206,6 +213,23 @@ export class ControlFrames {
         if (this.#connection.isOf(session)) this.#connection.fail(error.code, error.message, reference);
       },
     );
+  }
+
+  #call(session: Session, { bytes, payloadStart, end, sequence: reference }: BatchReader): void {
+    const call = readTaskCall(bytes, payloadStart, end);
+    const connection = this.#connection;
+    this.calls ??= new OpenCalls(this.#context, session, {
+      isOpen: () => connection.isOf(session),
+      unsent: () => session.lanes.control.bytes,
+      fail: connection.fail.bind(connection),
+    });
+    this.calls.start({
+      call,
+      reference,
+      size: end - payloadStart,
+      asInput: () => ({ data: Buffer.from(taskCallFrame(reference, call)), binary: true }),
+      answer: (answer) => session.control(taskAnswerFrame(reference, answer)),
+    });
   }
 
   #renew(session: Session, token: string, reference: number): void {

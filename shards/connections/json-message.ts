@@ -5,6 +5,7 @@ import { Extensions } from '../../lib/wire/extensions.js';
 import { Flag, LANES } from '../../lib/wire/frame.js';
 import { dataOf, type JsonAnswer } from '../../lib/wire/json.js';
 import { type Past, PastKind, readPast } from '../../lib/wire/past.js';
+import { markOf } from '../../lib/wire/task-mark.js';
 import { readUtf8, textOrHex, toHex } from '../../lib/wire/text.js';
 import type { Exchange } from '../routing/exchange.js';
 
@@ -28,8 +29,11 @@ export function deliveredOf(reader: BatchReader): JsonMessageOut | null {
     delivery.topic === '' ? readUtf8(bytes, inner.topicStart, inner.extensionsStart) : delivery.topic;
   const { mailbox, offset, attempt, repeated, lease } = delivery;
   const redelivered = Math.max(attempt - 1, repeated ? 1 : 0);
+  const message = toJson(topic, delivery.from, inner);
+  const mark = markOf(bytes, inner.start, inner.end);
+  if (mark !== null) message.task = mark.task;
   // A spread of the message would take several times as long.
-  return Object.assign(toJson(topic, delivery.from, inner), { mailbox, offset, attempt, redelivered, lease });
+  return Object.assign(message, { mailbox, offset, attempt, redelivered, lease });
 }
 
 /** The live message at `reader`, or null if this shard has forgotten its topic or sender. */

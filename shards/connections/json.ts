@@ -22,6 +22,7 @@ import {
   type JsonMessage,
   type JsonOp,
   type JsonReplayRequest,
+  type JsonTaskOp,
   meantToPublish,
   parseOp,
   referenceIn,
@@ -47,7 +48,9 @@ import {
 } from './json-message.js';
 import { JsonReplays, Siblings } from './json-replays.js';
 import { JsonRequests } from './json-requests.js';
+import { openCallOf } from './json-tasks.js';
 import type { JsonState } from './moved-socket.js';
+import { OpenCalls } from './open-calls.js';
 import { type PacedClient, PacedMessages } from './paced-messages.js';
 import { renew } from './renewal.js';
 import { routeOf } from './route-question.js';
@@ -83,6 +86,8 @@ export class JsonConnection implements Sink, PacedClient {
   #sequence: number;
   /** Null until the first subscription with replay. */
   #replays: JsonReplays | null;
+  /** Null until the first operation on tasks. */
+  #calls: OpenCalls | null = null;
   /** Null until the welcome. */
   #held: HeldPublishes | null;
   /** `#publishHeld` waits for its turn. */
@@ -277,9 +282,24 @@ export class JsonConnection implements Sink, PacedClient {
         this.#context.consuming.leaveNamed(session, specOf(session.agent, operation.request));
         this.#acknowledge(session, reference);
         break;
+      case 'task':
+      case 'read':
+      case 'step':
+      case 'tasks':
+        this.#call(session, operation);
+        break;
       default:
         this.#settle(session, operation);
     }
+  }
+
+  #call(session: Session, operation: JsonTaskOp): void {
+    this.#calls ??= new OpenCalls(this.#context, session, {
+      isOpen: () => session.sink === this,
+      unsent: () => this.unsent,
+      fail: (code, message, reference) => this.#fail(code, message, reference),
+    });
+    this.#calls.start(openCallOf(operation, session.lane, (answer) => this.#answer(answer)));
   }
 
   #subscribe(session: Session, patterns: readonly string[], whenSlow: WhenSlow, reference: number): void {
@@ -800,7 +820,7 @@ export class JsonConnection implements Sink, PacedClient {
     // The requests go on, so their agents must not be told.
     this.#requests.forgetAll();
     this.#end();
-    return this.#ws.handOver(slot, agent, state);
+    return this.#ws.handOver(slot, agent, state, this.#calls?.takeAsInput());
   }
 
   takeOver(session: Session, { sequence, requests }: JsonState): this {

@@ -64,7 +64,13 @@ export interface ClientSocket extends WebSocket {
   /** These three do the socket's part of `Movable`. */
   readonly canMove: boolean;
   freeze(): void;
-  handOver(slot: number, agent: MovedAgent, protocol: MovedSocket['protocol']): Promise<void>;
+  /** The new shard handles `again` before the input that waits. */
+  handOver(
+    slot: number,
+    agent: MovedAgent,
+    protocol: MovedSocket['protocol'],
+    again?: WaitingMessage[],
+  ): Promise<void>;
 }
 
 /**
@@ -321,10 +327,15 @@ class PacedSocket extends WebSocket implements ClientSocket, Borrower {
     this._socket.cork();
   }
 
-  handOver(slot: number, agent: MovedAgent, protocol: MovedSocket['protocol']): Promise<void> {
+  handOver(
+    slot: number,
+    agent: MovedAgent,
+    protocol: MovedSocket['protocol'],
+    again: WaitingMessage[] = [],
+  ): Promise<void> {
     const socket = this._socket;
     // A socket that is closing does not move, so only messages wait.
-    const waiting = (this.#waiting ?? []) as WaitingMessage[];
+    const waiting = again.concat((this.#waiting ?? []) as WaitingMessage[]);
     const carried = {
       agent,
       protocol,

@@ -1,0 +1,80 @@
+/** Translates the JSON protocol's operations on tasks into calls, and their answers back. See "Tasks" in docs/json.md. */
+import { randomUUID } from 'node:crypto';
+import { Fields } from '../../lib/wire/fields.js';
+import { dataOf, type JsonAnswer, type JsonBody, type JsonTaskOp } from '../../lib/wire/json.js';
+import type { Body, ListCall, Step, TaskAnswer, TaskCall, TaskPage } from '../../lib/wire/task.js';
+import {
+  askCallFrom,
+  listCallFrom,
+  readCallFrom,
+  signatureFrom,
+  stepCallFrom,
+} from '../../lib/wire/task-frames.js';
+import type { OpenCall } from './open-calls.js';
+
+/** `lane` is the default of the connection. Throws BAD_JSON. */
+export function openCallOf(
+  operation: JsonTaskOp,
+  lane: number,
+  send: (answer: JsonAnswer) => void,
+): OpenCall {
+  const { op, ref, text, given } = operation;
+  const madeUp = madeUpFor(operation);
+  const fields = { ...given, ...madeUp, to: targetOf(operation), lane: operation.lane ?? lane };
+  const call = callOf(
+    operation,
+    new Fields(op === 'tasks' ? { ...given, filter: fields } : fields, 'BAD_JSON', op),
+  );
+  return {
+    call,
+    reference: ref,
+    size: text.length,
+    asInput: madeUp === null ? () => ({ data: Buffer.from(text), binary: false }) : null,
+    answer: (answer) => send(answerOf(call, answer, ref === 0 ? undefined : ref)),
+  };
+}
+
+/** The name that the client has left to the broker, if any. */
+function madeUpFor({ op, given }: JsonTaskOp): object | null {
+  const name = op === 'task' ? 'id' : op === 'step' && given.kind === 'begin' ? 'run' : null;
+  return name === null || (given[name] ?? null) !== null ? null : { [name]: randomUUID() };
+}
+
+/** Turns an agentId or `{ capability }` into the name of its mailbox. */
+function targetOf({ op, given }: JsonTaskOp): string | undefined {
+  const to = given.to ?? null;
+  if (typeof to === 'string') return `agent:${to}`;
+  if (to === null && op !== 'task') return undefined;
+  const capability = (to as { capability?: unknown } | null)?.capability;
+  if (typeof capability === 'string') return `capability:${capability}`;
+  return new Fields(given, 'BAD_JSON', op).refuse('to', 'an agentId, or an object with a capability');
+}
+
+function callOf({ op, payload }: JsonTaskOp, f: Fields): TaskCall | ListCall {
+  if (op === 'tasks') return listCallFrom(f);
+  if (op === 'read') return readCallFrom(f);
+  const body = payload && { encoding: payload.encoding, data: payload.bytes, signature: signatureFrom(f) };
+  return op === 'step' ? stepCallFrom(f, body) : askCallFrom(f, body ?? f.refuse('data', 'given'));
+}
+
+function answerOf(
+  call: TaskCall | ListCall,
+  answer: TaskAnswer | TaskPage,
+  ref: number | undefined,
+): JsonAnswer {
+  if ('tasks' in answer) return { op: 'tasks', ref, ...answer };
+  const { task, steps, after, input, timeLeft, isRepeat: duplicate } = answer;
+  if (call.call === 'ask') return { op: 'task', ref, task, duplicate };
+  if (call.call === 'step')
+    return { op: 'step', ref, task, kind: call.kind, n: after, run: call.run, timeLeft, duplicate };
+  return { op: 'read', ref, task, steps: steps.map(stepOf), after, input: input && bodyOf(input) };
+}
+
+function stepOf(step: Step): Omit<Step, keyof Body> & JsonBody {
+  const { n, kind, at, from, attempt } = step;
+  return { n, kind, at, from, attempt, ...bodyOf(step) };
+}
+
+function bodyOf({ encoding, data, signature }: Body): JsonBody {
+  return { ...dataOf(encoding, data, 0, data.length), signature };
+}

@@ -1,0 +1,123 @@
+/**
+ * The task calls of one WebSocket that have no answer yet. Both protocols pass their calls through here. It bounds
+ * them and their answers, and gives them back as input when the connection moves to another shard.
+ */
+import { type ErrorCode, FlowbusError } from '../../lib/errors.js';
+import type { ListCall, TaskAnswer, TaskCall, TaskPage } from '../../lib/wire/task.js';
+import type { Session } from '../routing/session.js';
+import type { ConnectionContext } from './context.js';
+import type { WaitingMessage } from './moved-socket.js';
+import { callTask, listTasks } from './task-calls.js';
+
+/** Reads and lists. An asker has one read open for each task that it follows. */
+const MAX_READS = 16_384;
+/** Asks and steps have a bound of their own, so that waiting reads never keep a worker from finishing. */
+const MAX_WRITE_BYTES = 16 * 1024 * 1024;
+/** What a call costs beyond its own bytes. */
+const CALL_OVERHEAD = 1024;
+/**
+ * A read is small and its answer may fill a frame, so pausing the input does not bound the answers. With this many
+ * bytes unsent, reads fail instead. That leaves room for all other answers before the client counts as a slow reader.
+ */
+const MAX_UNSENT = 8 * 1024 * 1024;
+
+/** The connection as its calls see it. */
+export interface Door {
+  /** Whether it still serves the session. */
+  isOpen(): boolean;
+  /** The bytes of answers that wait for the client. */
+  unsent(): number;
+  fail(code: ErrorCode, message: string, reference: number): void;
+}
+
+export interface OpenCall {
+  readonly call: TaskCall | ListCall;
+  readonly reference: number;
+  /** Its bytes on the wire. */
+  readonly size: number;
+  /** Returns the call as the client sent it. Null if the broker has made up a name, and would make up another. */
+  readonly asInput: (() => WaitingMessage) | null;
+  answer(answer: TaskAnswer | TaskPage): void;
+}
+
+export class OpenCalls {
+  readonly #context: ConnectionContext;
+  readonly #session: Session;
+  readonly #door: Door;
+  /** In the order of their arrival. */
+  readonly #open = new Set<OpenCall>();
+  #reads = 0;
+  #writeBytes = 0;
+
+  constructor(context: ConnectionContext, session: Session, door: Door) {
+    this.#context = context;
+    this.#session = session;
+    this.#door = door;
+  }
+
+  /** Passes a call on, and answers it later. Throws LIMIT_REACHED. */
+  start(open: OpenCall): void {
+    const { call } = open;
+    const session = this.#session;
+    this.#admit(open);
+    const client = { name: session.agent.agentId, rights: session.access?.rights, session };
+    const work: Promise<TaskAnswer | TaskPage> =
+      call.call === 'list' ? listTasks(this.#context, client, call) : callTask(this.#context, client, call);
+    if (open.asInput === null || !isSafeToRepeat(call)) session.stayUntil(work);
+    work.then(
+      (answer) => {
+        if (!this.#close(open)) return;
+        if (!isRead(call) || this.#door.unsent() <= MAX_UNSENT) open.answer(answer);
+        else
+          this.#door.fail('OVERLOADED', 'Too many answers wait for you. Repeat this call.', open.reference);
+      },
+      (error: unknown) => {
+        if (!(error instanceof FlowbusError)) throw error;
+        if (this.#close(open)) this.#door.fail(error.code, error.message, open.reference);
+      },
+    );
+  }
+
+  /**
+   * Gives up the open calls for a handover. The new shard reads them as input and repeats them, so the client
+   * notices nothing. None is left that is unsafe to repeat, because those keep the session here.
+   */
+  takeAsInput(): WaitingMessage[] {
+    const input = [...this.#open].map(({ asInput }) => asInput!());
+    this.#open.clear();
+    return input;
+  }
+
+  #admit(open: OpenCall): void {
+    if (isRead(open.call)) {
+      if (this.#reads >= MAX_READS) throw limitReached(`${MAX_READS} reads`);
+      this.#reads++;
+    } else {
+      if (this.#writeBytes >= MAX_WRITE_BYTES)
+        throw limitReached(`${MAX_WRITE_BYTES} bytes of asks and steps`);
+      this.#writeBytes += open.size + CALL_OVERHEAD;
+    }
+    this.#open.add(open);
+  }
+
+  /** Returns whether the client still waits for the answer here. */
+  #close(open: OpenCall): boolean {
+    if (!this.#open.delete(open)) return false;
+    if (isRead(open.call)) this.#reads--;
+    else this.#writeBytes -= open.size + CALL_OVERHEAD;
+    this.#context.exchange.tick();
+    return this.#door.isOpen();
+  }
+}
+
+function isRead({ call }: TaskCall | ListCall): boolean {
+  return call === 'read' || call === 'list';
+}
+
+function isSafeToRepeat(call: TaskCall | ListCall): boolean {
+  return call.call !== 'step' || call.kind === 'begin' || (call.seq ?? call.token) !== undefined;
+}
+
+function limitReached(what: string): FlowbusError {
+  return new FlowbusError('LIMIT_REACHED', `A connection may have ${what} open. Repeat this call later.`);
+}
