@@ -2,6 +2,7 @@
 import { FlowbusError } from '../../lib/errors.js';
 import { type AdminRights, insideOf } from '../../lib/security/admin-rights.js';
 import type { Rights } from '../../lib/security/rights.js';
+import { HTTP_SENDER } from '../../lib/topics/topic.js';
 import { Encoding } from '../../lib/wire/frame.js';
 import { extensionsSize } from '../../lib/wire/outgoing-extensions.js';
 import {
@@ -47,7 +48,9 @@ export async function callTask(
   const named = isNamed ? call : { ...call, task: await addressOfId(context, client, call) };
   const to = named.call === 'ask' ? named.to : mailboxOfTask(named.task)!;
   const caller = { name: client.name, admin: adminOf(client, to) };
+  const isAdmin = caller.admin === 'change' || (caller.admin === 'read' && named.call === 'read');
   if (named.call === 'ask') await prepare(context, client, named);
+  else if (!isAdmin && isOfNamesake(context, client, to)) throw new FlowbusError('UNKNOWN_TASK');
   else if (named.call === 'step' && named.kind === 'retry' && caller.admin !== 'change')
     checkSending(context, client, to);
 
@@ -76,7 +79,8 @@ export async function listTasks(
   const room = context.maxPayload - 2 * TASK_MARGIN;
   const answer = await context.queries.all({ op: 'task-list', filter, cursor, limit, room, ...viewer });
   const { page } = expectAnswer(answer, 'task-list');
-  return { ...page, tasks: page.tasks.map((task) => (isHidden(client, task) ? withoutReason(task) : task)) };
+  const tasks = page.tasks.filter(({ to }) => isAdmin || !isOfNamesake(context, client, to));
+  return { ...page, tasks: tasks.map((task) => (isHidden(client, task) ? withoutReason(task) : task)) };
 }
 
 /** The client's own task goes before those that it can see as an admin. */
@@ -127,6 +131,11 @@ function pay(
 function checkSending({ sessions }: ConnectionContext, { rights }: TaskClient, to: string): void {
   const refusal = rights?.publishRefusal(topicOfTarget(to), sessions.directory) ?? null;
   if (refusal !== null) throw new FlowbusError('FORBIDDEN_TOPIC', refusal);
+}
+
+/** All tokens that name no agent are `http`. A task for a target that this one may not ask is another's. */
+function isOfNamesake({ sessions }: ConnectionContext, { name, rights }: TaskClient, to: string): boolean {
+  return name === HTTP_SENDER && Boolean(rights?.publishRefusal(topicOfTarget(to), sessions.directory));
 }
 
 async function prepare(

@@ -37,6 +37,7 @@ import {
   streamQueryOf,
 } from './query.js';
 import { listRevocations, revoke } from './revocations.js';
+import { addStep, askTask, findTasks, followTask, showInput, showSteps, showTask } from './tasks.js';
 import { whoami } from './whoami.js';
 
 export interface RouteCall extends AuthorisedCall {
@@ -79,6 +80,15 @@ export interface HttpRoute {
 export const ROUTES: readonly HttpRoute[] = [
   { path: '/v1/publish/*', needs: 'token', POST: publish, cors: true, publishes: true },
   { path: '/v1/subscribe', needs: 'token', GET: subscribe, cors: true, tokenInQuery: true },
+  { path: '/v1/tasks', needs: 'token', GET: findTasks, POST: askTask, cors: true },
+  { path: '/v1/tasks/:task/events', needs: 'token', GET: followTask, cors: true, tokenInQuery: true },
+  { path: '/v1/tasks/:task/steps', needs: 'token', GET: showSteps, cors: true },
+  { path: '/v1/tasks/:task/input', needs: 'token', GET: showInput, cors: true },
+  { path: '/v1/tasks/:task/answer', needs: 'token', POST: addStep('answer'), cors: true },
+  { path: '/v1/tasks/:task/note', needs: 'token', POST: addStep('note'), cors: true },
+  { path: '/v1/tasks/:task/cancel', needs: 'token', POST: addStep('cancelled'), cors: true },
+  { path: '/v1/tasks/:task/retry', needs: 'token', POST: addStep('retry'), cors: true },
+  { path: '/v1/tasks/:task', needs: 'token', GET: showTask, cors: true },
   { path: '/v1/tap', needs: 'topic-admin', GET: tap, cors: true },
   { path: '/v1/agents', needs: 'token', GET: listAgents, cors: true },
   { path: '/v1/whoami', needs: 'token', GET: whoami, cors: true },

@@ -113,7 +113,7 @@ export function stepCallOf({ req, query, rest }: HttpCall, kind: AskerStep, body
 
 /** `names` are the parameters that the route has. `lastEventId` overrides `after`. */
 export function readCallOf({ query, rest }: HttpCall, names: string[], lastEventId?: string): ReadCall {
-  checkNames(query, [...names, 'mine']);
+  checkNames(query, names);
   const after = numberIn(lastEventId || textOf(query, 'after'));
   return readCallFrom(
     new Parameters({ task: fromPath(rest), after, only: textOf(query, 'only')?.split(',') }),

@@ -1,0 +1,106 @@
+/** Makes the calls of one HTTP request to the homes of tasks, and repeats them through short outages. */
+import { setTimeout as sleep } from 'node:timers/promises';
+import { type ErrorCode, FlowbusError } from '../../../lib/errors.js';
+import { AdminRights } from '../../../lib/security/admin-rights.js';
+import { HTTP_SENDER } from '../../../lib/topics/topic.js';
+import {
+  hasEnded,
+  type ListCall,
+  MAX_READ_WAIT,
+  type ReadCall,
+  type TaskAnswer,
+  type TaskCall,
+  type TaskPage,
+} from '../../../lib/wire/task.js';
+import type { ConnectionContext } from '../context.js';
+import { callTask, listTasks, type TaskClient } from '../task-calls.js';
+import type { AuthorisedCall } from './answer.js';
+
+/** A call is repeated for at least this long (ms). A shard restarts sooner, and the command line waits longer. */
+const PATIENCE = 8000;
+/** Milliseconds between two attempts. */
+const PAUSE = 250;
+const OUTAGES: readonly ErrorCode[] = ['MAILBOX_UNAVAILABLE', 'TIMEOUT'];
+/** These refuse a request. They only delay one that has been admitted, and follows its task. */
+const LIMITS: readonly ErrorCode[] = ['RATE_LIMITED', 'LIMIT_REACHED', 'OVERLOADED'];
+
+export class TaskCaller {
+  readonly #context: ConnectionContext;
+  readonly #request: AuthorisedCall;
+  readonly #ending = new AbortController();
+  #isAdmitted = false;
+
+  constructor(context: ConnectionContext, request: AuthorisedCall) {
+    this.#context = context;
+    this.#request = request;
+    const { res } = request;
+    res.once('close', () => res.writableFinished || this.end(new FlowbusError('DISCONNECTED')));
+  }
+
+  /** Rejects the running call and all later ones with `reason`. */
+  end(reason: FlowbusError): void {
+    this.#ending.abort(reason);
+  }
+
+  /** With `isMine`, an admin sees only the tasks that it asked for. */
+  list(call: ListCall, isMine: boolean): Promise<TaskPage> {
+    return listTasks(this.#context, { ...this.#client(), ...(isMine && { admin: undefined }) }, call);
+  }
+
+  /** `until` is a time of `performance.now`. The call is repeated until then, if that is later than usual. */
+  async call(call: TaskCall, until = 0): Promise<TaskAnswer> {
+    const context = this.#context;
+    const giveUpAt = Math.max(until, performance.now() + PATIENCE);
+    for (;;) {
+      this.#ending.signal.throwIfAborted();
+      if (context.sessions.isPaused) throw new FlowbusError('SHUTTING_DOWN');
+      try {
+        const { file } = context.guard;
+        const answer = await this.unlessEnded(callTask(context, this.#client(), call));
+        this.#isAdmitted = true;
+        // A new rights file may have come while the read waited.
+        if (call.call !== 'read' || file === context.guard.file) return answer;
+      } catch (error) {
+        if (!this.#mayPass(error) || performance.now() >= giveUpAt) throw error;
+        this.#isAdmitted = true;
+        await this.unlessEnded(sleep(PAUSE));
+      }
+    }
+  }
+
+  /** Resolves when there is a step to give, the task has ended, or the time `until` has come. */
+  async read(call: ReadCall, until = 0): Promise<TaskAnswer> {
+    for (let next = call; ; ) {
+      const wait = Math.min(MAX_READ_WAIT, Math.max(0, Math.ceil(until - performance.now())));
+      const answer = await this.call({ ...next, wait }, until);
+      const { task, steps, after } = answer;
+      if (steps.length > 0 || hasEnded(task.state) || performance.now() >= until) return answer;
+      next = { ...call, task: task.address, after };
+    }
+  }
+
+  /** `Promise.race` would keep something of each call for as long as the request lasts. */
+  unlessEnded<T>(work: Promise<T>): Promise<T> {
+    const { signal } = this.#ending;
+    return new Promise((resolve, reject) => {
+      const stop = (): void => reject(signal.reason);
+      if (signal.aborted) stop();
+      signal.addEventListener('abort', stop);
+      work.then(resolve, reject).finally(() => signal.removeEventListener('abort', stop));
+    });
+  }
+
+  #mayPass(error: unknown): boolean {
+    if (!(error instanceof FlowbusError)) return false;
+    return OUTAGES.includes(error.code) || (this.#isAdmitted && LIMITS.includes(error.code));
+  }
+
+  /** The rights are those of this moment, because a request may last for hours. */
+  #client(): TaskClient {
+    const { guard, adminNeedsClaim } = this.#context;
+    const rights = guard.rightsOf(this.#request.rights.identity);
+    // The rights file counts as well as a claim. Two teams that it keeps apart must not share their tasks.
+    const name = rights.sources.length === 0 ? HTTP_SENDER : rights.identity.name;
+    return { name, rights, admin: new AdminRights(rights, adminNeedsClaim) };
+  }
+}
