@@ -16,6 +16,7 @@ import { addRequest } from './request.js';
 import { addRevoke } from './revoke.js';
 import { addRoute } from './route.js';
 import { addSub } from './sub.js';
+import { addTask } from './task.js';
 import { addToken } from './token.js';
 import { addTop } from './top.js';
 import { version } from './version.js';
@@ -91,6 +92,7 @@ export async function createProgram(
   addPub(program, output, done);
   addRequest(program, output, done);
   addReply(program, output, done);
+  addTask(program, output, done);
   addAgents(program, output, done);
   addRoute(program, output, done);
   addTop(program, output, done);

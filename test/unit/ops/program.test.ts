@@ -34,6 +34,7 @@ const COMMANDS = [
   'pub',
   'request',
   'reply',
+  'task',
   'agents',
   'route',
   'top',

@@ -1,0 +1,171 @@
+/** Follows a task over HTTP, through lost connections and restarts of the broker, and prints its steps. */
+import { randomUUID } from 'node:crypto';
+import { createInterface, type Interface } from 'node:readline';
+import { setTimeout as sleep } from 'node:timers/promises';
+import { FlowbusError } from '../../lib/errors.js';
+import type { TaskRecord } from '../../lib/wire/task.js';
+import { note, noteError } from './client.js';
+import { CommandError, Exit } from './exit.js';
+import type { HttpClient } from './http-client.js';
+import { encodeInput, MAX_INPUT } from './input.js';
+import type { Output } from './output.js';
+import { type JsonStep, pathOf, payloadIn, summaryOf } from './task-steps.js';
+import { escapeControl, escapeLines, shellWord } from './text.js';
+import { linesOf, PASSING } from './watch.js';
+
+/** Milliseconds between two attempts. */
+const RETRY = 500;
+/** A stream that is silent for three heartbeats is dead (ms). */
+const SILENCE = 45_000;
+const WORTH_REPEATING: readonly string[] = [
+  ...PASSING,
+  'MAILBOX_UNAVAILABLE',
+  'RATE_LIMITED',
+  'LIMIT_REACHED',
+];
+/** After these steps a question is no longer open. */
+const ENDS_QUESTION: readonly string[] = ['answer', 'interrupted', 'later', 'done', 'failed', 'cancelled'];
+
+export class TaskFollower {
+  readonly #client: HttpClient;
+  readonly #output: Output;
+  readonly #json: boolean;
+  readonly #end = new AbortController();
+  /** The text of this attempt, for as long as a result could repeat it. */
+  #text = '';
+  #isInLine = false;
+  #isInOutage = false;
+  #prompt: Interface | null = null;
+
+  constructor(client: HttpClient, output: Output, json: boolean) {
+    this.#client = client;
+    this.#output = output;
+    this.#json = json;
+  }
+
+  /** Makes `follow` and `repeat` reject. */
+  stop(): void {
+    this.#end.abort();
+    this.#prompt?.close();
+    this.#endLine();
+  }
+
+  /** Repeats a request until a broker answers or refuses it. */
+  async repeat<T>(request: () => Promise<T>): Promise<T> {
+    for (;;) {
+      try {
+        return await request();
+      } catch (error) {
+        const { signal } = this.#end;
+        if (signal.aborted || !(error instanceof FlowbusError) || !WORTH_REPEATING.includes(error.code))
+          throw error;
+        const { code, message } = error;
+        if (!this.#isInOutage)
+          this.note('disconnect', { code, message }, `no answer (${code}), trying again`);
+        this.#isInOutage = true;
+        await sleep(RETRY, undefined, { signal });
+      }
+    }
+  }
+
+  /** Resolves when the task is done. Rejects with TASK_FAILED or TASK_CANCELLED. */
+  async follow(address: string): Promise<Exit> {
+    const query = new URLSearchParams();
+    return this.repeat(async () => {
+      const response = await this.#client.stream(pathOf(address, '/events'), query, this.#end.signal);
+      response.setTimeout(SILENCE, () => response.destroy());
+      if (this.#isInOutage) this.note('reconnect', { resumed: true }, 'connected again');
+      this.#isInOutage = false;
+      for await (const line of linesOf(response)) {
+        if (!line.startsWith('data: ')) continue;
+        const json = line.slice('data: '.length);
+        const event = JSON.parse(json);
+        if (event.op === 'goaway') throw new FlowbusError(event.code, event.message);
+        if (await this.#take(address, event, json)) break;
+        query.set('after', String(event.n));
+        await this.#output.taken();
+      }
+      return Exit.ok;
+    });
+  }
+
+  note(event: string, fields: object, text: string): void {
+    if (this.#output.isTerminal) this.#endLine();
+    note(this.#output, this.#json, event, fields, text);
+  }
+
+  /** Returns whether the task is done. */
+  async #take(address: string, step: JsonStep, json: string): Promise<boolean> {
+    const { kind, from, n } = step;
+    // A late follower also gets the questions that have been answered.
+    const isOpen =
+      kind === 'question' &&
+      (await this.#client.ask<{ task: TaskRecord }>('GET', pathOf(address))).task.question === n;
+    if (ENDS_QUESTION.includes(kind)) this.#prompt?.close();
+    if (this.#json) this.#output.line(json);
+    else this.#print(step, json);
+    if (isOpen) this.#ask(address, n);
+    const name = shellWord(address);
+    if (kind === 'cancelled')
+      throw new CommandError(
+        Exit.interrupted,
+        'TASK_CANCELLED',
+        `${from} cancelled the task`,
+        'ask for a new one',
+      );
+    if (kind !== 'failed') return kind === 'done';
+    const remedy = `see "flowbus task show ${name}", or run it again with "flowbus task retry"`;
+    throw new CommandError(Exit.failed, 'TASK_FAILED', escapeControl(summaryOf(step, json)), remedy);
+  }
+
+  #print(step: JsonStep, json: string): void {
+    const { kind, from } = step;
+    const payload = payloadIn(json);
+    if (kind === 'begin' || kind === 'done') this.#endLine();
+    if (kind === 'begin') this.#text = '';
+    if (kind === 'text') {
+      this.#write(payload);
+      if (this.#text.length <= MAX_INPUT) this.#text += payload;
+    } else if (kind === 'done') {
+      if (step.hidden) this.note('hidden', {}, 'the result is hidden: your token may not read this mailbox');
+      // Many workers stream their answer and return it too.
+      else if (payload.trimEnd() !== this.#text.trimEnd()) this.#write(payload);
+    } else if (kind !== 'failed' && kind !== 'cancelled')
+      this.note(kind, {}, `${kind} (${from}): ${summaryOf(step, json)}`);
+  }
+
+  #write(text: string): void {
+    if (text === '') return;
+    this.#output.write(escapeLines(text));
+    this.#isInLine = !text.endsWith('\n');
+  }
+
+  #endLine(): void {
+    if (this.#isInLine) this.#write('\n');
+  }
+
+  /** Returns at once. The stream goes on meanwhile, because somebody else may answer or cancel. */
+  #ask(address: string, question: number): void {
+    const command = `flowbus task answer ${shellWord(address)} <answer>`;
+    const advise = (): void => this.note('question', { address, question }, `to answer: ${command}`);
+    const { stdin } = process;
+    if (this.#json || !stdin.isTTY || stdin.readableEnded) {
+      advise();
+      return;
+    }
+    this.note('question', {}, 'type your answer, and press Enter');
+    // The terminal itself edits the line, so Ctrl-C stays a signal.
+    const prompt = createInterface({ input: stdin, terminal: false });
+    this.#prompt = prompt;
+    stdin.once('end', advise);
+    prompt.once('close', () => setImmediate(() => stdin.off('end', advise)));
+    prompt.on('line', (line) => {
+      if (line.trim() === '') return;
+      const query = new URLSearchParams({ question: String(question), id: randomUUID() });
+      const body = encodeInput(Buffer.from(line), 'auto');
+      this.repeat(() => this.#client.ask('POST', pathOf(address, '/answer'), query, body)).catch((error) => {
+        if (!this.#end.signal.aborted) noteError(this.#output, false, error);
+      });
+    });
+  }
+}

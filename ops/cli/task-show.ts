@@ -1,0 +1,106 @@
+/** `flowbus task show`: the record, the timeline, the text and the children of one task. */
+import { itemTexts, memberText } from '../../lib/wire/json-text.js';
+import type { ChildLink, TaskFailure, TaskRecord } from '../../lib/wire/task.js';
+import { timeOf } from './cluster-query.js';
+import { Exit } from './exit.js';
+import { HttpClient } from './http-client.js';
+import type { ClientOptions } from './options.js';
+import type { Output } from './output.js';
+import { type JsonStep, pathOf, payloadIn, summaryOf } from './task-steps.js';
+import { columns, escapeControl, escapeLines, shellWord } from './text.js';
+
+/** The characters of a step in the timeline. */
+const MAX_SUMMARY = 200;
+/** Each child's state costs a request, so further children are listed without it. */
+const MAX_STATES = 100;
+
+interface Page {
+  readonly task: TaskRecord;
+  readonly steps: readonly JsonStep[];
+  readonly after: number;
+  readonly hidden?: true;
+}
+
+export async function showTask(name: string, options: ClientOptions, output: Output): Promise<Exit> {
+  const client = new HttpClient(options);
+  const asked = await client.askText('GET', pathOf(name, '/input'));
+  const { address, steps: known } = (JSON.parse(asked) as Page).task;
+  const pages: string[] = [];
+  let page: Page | undefined;
+  // A task that writes without a pause must not keep this command reading.
+  while (page === undefined || page.after < Math.min(known, page.task.steps) || isEnding(page)) {
+    const query = new URLSearchParams({ after: String(page?.after ?? 0) });
+    pages.push(await client.askText('GET', pathOf(address, '/steps'), query));
+    page = JSON.parse(pages.at(-1)!) as Page;
+  }
+  const { task, hidden } = page;
+  const input = memberText(asked, 'input')!;
+  const texts = pages.flatMap((text) => itemTexts(memberText(text, 'steps')!));
+  if (options.json) {
+    output.line(
+      `{"task":${JSON.stringify(task)},"input":${input},"steps":[${texts}]${hidden ? ',"hidden":true' : ''}}`,
+    );
+    return Exit.ok;
+  }
+  const steps = texts.map((json) => ({ ...(JSON.parse(json) as JsonStep), json }));
+  const section = (title: string, text: string | undefined): void => {
+    if (text)
+      output.line(`\n${output.bold(title)}\n${escapeLines(text.trimEnd()).replace(/^(?=.)/gm, '  ')}`);
+  };
+  for (const line of columns(fieldsOf(task))) output.line(line);
+  if (hidden) output.notice('flowbus: the payloads are hidden: your token may not read this mailbox');
+  if (input !== 'null') section('input', payloadIn(input));
+
+  const timeline = steps
+    .filter(({ kind }) => kind !== 'text')
+    .map((step) => [timeOf(step.at), step.kind, step.from, shortened(summaryOf(step, step.json))]);
+  section('timeline (UTC)', tableOf([[timeOf(task.createdAt), 'asked', task.asker, ''], ...timeline]));
+  const attempt = steps.slice(steps.map(({ kind }) => kind).lastIndexOf('begin') + 1);
+  section('text', attempt.map(({ kind, json }) => (kind === 'text' ? payloadIn(json) : '')).join(''));
+  const children = steps.filter(({ kind }) => kind === 'child').map(({ data }) => data as ChildLink);
+  section('children', tableOf(await childRows(client, children)));
+
+  const question = steps.find(({ n }) => n === task.question);
+  if (question !== undefined) {
+    section('question', payloadIn(question.json));
+    output.notice(`flowbus: to answer: flowbus task answer ${escapeControl(shellWord(address))} <answer>`);
+  }
+  const last = steps.at(-1);
+  if (last?.kind === 'done') section('result', payloadIn(last.json));
+  if (last?.kind === 'failed' && !hidden)
+    section('error', `${summaryOf(last, last.json)}\n${(last.data as TaskFailure).stack ?? ''}`);
+  return Exit.ok;
+}
+
+/** Whether the record names a question or an end that the pages so far lack. */
+function isEnding({ task, after }: Page): boolean {
+  return after < task.steps && (task.endedAt ?? task.question) !== null;
+}
+
+function fieldsOf(task: TaskRecord): string[][] {
+  const time = (ms: number | null): string | null => (ms === null ? null : `${timeOf(ms)} UTC`);
+  const { id, address, state, to, asker, parent, conversation, worker, attempts } = task;
+  const fields = { id, address, state, to, asker, parent, conversation, worker, attempts };
+  return Object.entries({ ...fields, deadline: time(task.deadlineAt), ended: time(task.endedAt) }).flatMap(
+    ([name, value]) => (value === null ? [] : [[name, escapeControl(String(value))]]),
+  );
+}
+
+async function childRows(client: HttpClient, children: readonly ChildLink[]): Promise<string[][]> {
+  const rows: string[][] = [];
+  for (const { id, address } of children) {
+    // Only an admin may read a subtask from outside, and its record may be gone.
+    const shown =
+      rows.length < MAX_STATES ? await client.ask<Page>('GET', pathOf(address)).catch(() => null) : null;
+    rows.push([id, shown?.task.state ?? '-', address]);
+  }
+  return rows;
+}
+
+function tableOf(rows: readonly string[][]): string {
+  return columns(rows.map((row) => row.map(escapeControl))).join('\n');
+}
+
+function shortened(text: string): string {
+  return text.length > MAX_SUMMARY ? `${text.slice(0, MAX_SUMMARY)}…` : text;
+}

@@ -1,0 +1,37 @@
+/** What the commands of `flowbus task` share: the paths of a task, and its steps as text. */
+import { isUtf8 } from 'node:buffer';
+import { showDuration } from '../../lib/telemetry/format.js';
+import { memberText } from '../../lib/wire/json-text.js';
+import type { ChildLink, Step, TaskFailure } from '../../lib/wire/task.js';
+
+export const TASKS = '/v1/tasks';
+
+/** A step as the HTTP API gives it. */
+export interface JsonStep extends Omit<Step<unknown>, 'encoding'> {
+  readonly encoding?: 'base64';
+  readonly hidden?: true;
+}
+
+/** `task` is an id or an address. */
+export function pathOf(task: string, rest = ''): string {
+  return `${TASKS}/${encodeURIComponent(task)}${rest}`;
+}
+
+/** The payload in the JSON of a step or an input. JSON keeps its numbers as written, which parsing would round. */
+export function payloadIn(json: string): string {
+  const { data, encoding } = JSON.parse(json);
+  if (encoding !== 'base64') return typeof data === 'string' ? data : (memberText(json, 'data') ?? '');
+  const bytes = Buffer.from(data, 'base64');
+  return isUtf8(bytes) ? bytes.toString() : `base64:${data}`;
+}
+
+/** What a step says, for a notice or a timeline. `json` is the step before parsing. */
+export function summaryOf({ kind, attempt, data }: JsonStep, json: string): string {
+  if (kind === 'begin') return `attempt ${attempt}`;
+  // The data of the bus's own steps is an object, unless it is hidden.
+  if (typeof data !== 'object') return payloadIn(json);
+  if (kind === 'later') return `again in ${showDuration((data as { ms: number }).ms)}`;
+  if (kind === 'child') return `${(data as ChildLink).id} to ${(data as ChildLink).to}`;
+  if (kind !== 'failed' && kind !== 'interrupted' && kind !== 'retry') return payloadIn(json);
+  return `${kind === 'retry' ? 'after ' : ''}${(data as TaskFailure).cause}: ${(data as TaskFailure).message}`;
+}

@@ -1,0 +1,302 @@
+/** `flowbus task`. It speaks HTTP, so it never replaces a running agent whose token it has. */
+import { randomUUID } from 'node:crypto';
+import { createReadStream } from 'node:fs';
+import { type Command, Option } from 'commander';
+import type { EncodedPayload } from '../../lib/client/payload.js';
+import { describe, FlowbusError } from '../../lib/errors.js';
+import { showDuration } from '../../lib/telemetry/format.js';
+import { LANES } from '../../lib/wire/frame.js';
+import { TASK_STATES, type TaskPage, type TaskRecord } from '../../lib/wire/task.js';
+import { inputEncoder, note, signalled } from './client.js';
+import { DEFAULT_LIMIT, type ListOptions, list, refuseAgentId, timeOf } from './cluster-query.js';
+import { CommandError, EXIT_HELP, Exit } from './exit.js';
+import { HttpClient } from './http-client.js';
+import { readWhole } from './input.js';
+import {
+  type ClientOptions,
+  encodingOption,
+  type MessageOptions,
+  parseCount,
+  parseDeadline,
+  parseDelay,
+  parseHeader,
+  parseWait,
+} from './options.js';
+import type { Output } from './output.js';
+import { TaskFollower } from './task-follow.js';
+import { showTask } from './task-show.js';
+import { pathOf, TASKS } from './task-steps.js';
+import { escapeControl, shellWord } from './text.js';
+
+interface PayloadOptions extends ClientOptions, Pick<MessageOptions, 'encoding'> {
+  readonly file?: string;
+}
+
+interface RunOptions extends PayloadOptions, MessageOptions {
+  readonly agent?: string;
+  readonly id?: string;
+  readonly detach?: boolean;
+}
+
+type Answer = { readonly task: TaskRecord };
+
+/** The options that become parameters of the same name. */
+const ASK_OPTIONS = [
+  ...['agent', 'priority', 'key', 'delay', 'deadline', 'conversation', 'waitForWorker'],
+  ...['maxAttempts', 'retryBase', 'retryCap'],
+];
+const LIST_OPTIONS = ['state', 'capability', 'agent', 'asker', 'worker', 'conversation', 'id', 'mine'];
+const HEAD = ['ID', 'STATE', 'TO', 'ASKER', 'WORKER', 'ATTEMPTS', 'ASKED (UTC)', 'TIME', 'ERROR'];
+
+const EXAMPLES = `
+A task is named by its id, or by its address if several tasks have that id.
+
+Examples:
+  flowbus task run review '{"change":17}'
+  flowbus task ls --state failed
+  flowbus task show review-17
+  flowbus task answer review-17 yes
+${EXIT_HELP}`;
+
+const RUN_EXAMPLES = `
+Prints the text as it comes, and then the result. All other steps go to standard error. On a terminal you can
+answer a question. Ctrl-C cancels the task. The exit code is 0 for done, 1 for failed and 130 for cancelled.
+
+Examples:
+  flowbus task run review '{"change":17}' --id review-17 --deadline 10min
+  git diff | flowbus task run review --wait-for-worker
+  flowbus task run --agent worker-7 --file page.png --detach
+${EXIT_HELP}`;
+
+function queryOf(options: object, names: readonly string[]): URLSearchParams {
+  const given = Object.entries(options).filter(
+    ([name, value]) => names.includes(name) && value !== undefined,
+  );
+  return new URLSearchParams(given.map(([name, value]): [string, string] => [name, String(value)]));
+}
+
+async function payloadOf(
+  argument: string | undefined,
+  options: PayloadOptions,
+  output: Output,
+): Promise<EncodedPayload> {
+  const { file } = options;
+  const encode = inputEncoder(output, options);
+  if (file !== undefined && argument !== undefined)
+    throw new FlowbusError('BAD_OPTION', '--file takes the place of the payload');
+  if (file !== undefined)
+    return encode(
+      await readWhole(createReadStream(file), file).catch((error: unknown) => {
+        throw error instanceof FlowbusError
+          ? error
+          : new FlowbusError('BAD_OPTION', `--file: ${describe(error)}`);
+      }),
+    );
+  if (argument !== undefined && argument !== '-') return encode(Buffer.from(argument));
+  if (process.stdin.isTTY)
+    note(
+      output,
+      options.json === true,
+      'reading',
+      {},
+      'reading the payload from standard input: Ctrl-D ends it',
+    );
+  return encode(await readWhole(process.stdin));
+}
+
+/** Resolves with null if a signal comes first. */
+async function untilSignal<T>(follower: TaskFollower, output: Output, work: Promise<T>): Promise<T | null> {
+  const signal = signalled(() => {});
+  void signal.arrived.then(() => output.abandon());
+  try {
+    return await Promise.race([work, signal.arrived]);
+  } finally {
+    follower.stop();
+    signal.forget();
+  }
+}
+
+async function run(words: readonly string[], options: RunOptions, output: Output): Promise<Exit> {
+  const { agent, id = randomUUID(), json = false } = options;
+  const [capability, argument] = agent === undefined ? words : [undefined, ...words];
+  if (agent === undefined && capability === undefined)
+    throw new FlowbusError('BAD_OPTION', 'name a capability, or an agent with --agent');
+  if (agent !== undefined && words.length > 1)
+    throw new FlowbusError('BAD_OPTION', '--agent takes the place of the capability');
+  const query = queryOf({ ...options, id, capability }, [...ASK_OPTIONS, 'id', 'capability']);
+  for (const [name, value] of Object.entries(options.header ?? {}))
+    query.append('header', `${name}=${value}`);
+  const payload = await payloadOf(argument, options, output);
+  const client = new HttpClient(options);
+  // The command waits for a broker that has gone, but not for one that was never there.
+  await client.ask('GET', '/v1/whoami');
+  const follower = new TaskFollower(client, output, json);
+  const asked = follower
+    .repeat(() => client.ask<Answer>('POST', TASKS, query, payload))
+    .catch(adviseOnWorker);
+  const followed = asked.then(({ task }) => {
+    const { address } = task;
+    if (!options.detach) {
+      follower.note('asked', { id, address }, `task ${address}`);
+      return follower.follow(address);
+    }
+    output.line(json ? JSON.stringify(task) : escapeControl(address));
+    return Exit.ok;
+  });
+  const exit = await untilSignal(follower, output, followed);
+  if (exit !== null) return exit;
+  try {
+    const { task } = await client.ask<Answer>('POST', pathOf((await asked).task.address, '/cancel'));
+    follower.note('interrupted', { id, state: task.state }, `the task is ${task.state}`);
+  } catch {
+    const advice = `follow or cancel it with "flowbus task follow|cancel ${shellWord(id)}"`;
+    follower.note(
+      'interrupted',
+      { id, state: null },
+      `the task could not be cancelled, and may go on: ${advice}`,
+    );
+  }
+  return Exit.interrupted;
+}
+
+function adviseOnWorker(error: unknown): never {
+  if (!(error instanceof FlowbusError) || error.code !== 'NO_MAILBOX') throw error;
+  throw new CommandError(
+    Exit.failed,
+    error.code,
+    'no worker has served this target yet',
+    'start one, or add --wait-for-worker',
+  );
+}
+
+async function follow(name: string, options: ClientOptions, output: Output): Promise<Exit> {
+  const client = new HttpClient(options);
+  const { address } = (await client.ask<Answer>('GET', pathOf(name))).task;
+  const follower = new TaskFollower(client, output, options.json === true);
+  const exit = await untilSignal(follower, output, follower.follow(address));
+  if (exit === null)
+    follower.note(
+      'interrupted',
+      { address },
+      `the task goes on: "flowbus task cancel ${shellWord(address)}" ends it`,
+    );
+  return exit ?? Exit.interrupted;
+}
+
+async function change(
+  deed: 'answer' | 'note' | 'cancel' | 'retry',
+  [name, argument]: readonly string[],
+  options: PayloadOptions,
+  output: Output,
+): Promise<Exit> {
+  const payload =
+    deed === 'answer' || deed === 'note' ? await payloadOf(argument, options, output) : undefined;
+  // The request may go to a second broker of --url. The id makes that a repeat.
+  const query = new URLSearchParams(deed === 'cancel' ? {} : { id: randomUUID() });
+  const { task } = await new HttpClient(options).ask<Answer>(
+    'POST',
+    pathOf(name, `/${deed}`),
+    query,
+    payload,
+  );
+  output.line(options.json ? JSON.stringify(task) : `${escapeControl(task.id)} is ${task.state}`);
+  return Exit.ok;
+}
+
+function ls(options: ListOptions, output: Output): Promise<Exit> {
+  const row = (task: TaskRecord): string[] => [
+    ...[
+      task.id,
+      task.state,
+      task.to,
+      task.asker,
+      task.worker ?? '-',
+      String(task.attempts),
+      timeOf(task.createdAt),
+    ],
+    showDuration(Math.max(0, (task.endedAt ?? Date.now()) - task.createdAt)),
+    task.error?.message ?? '',
+  ];
+  const query = queryOf(options, LIST_OPTIONS);
+  const itemsOf = (page: TaskPage) => page.tasks;
+  return list({ what: 'tasks', path: TASKS, query, itemsOf, head: HEAD, row }, options, output);
+}
+
+export function addTask(program: Command, output: Output, done: (exit: Exit) => void): void {
+  const task = program
+    .command('task')
+    .summary('ask for a task and follow it, or manage tasks')
+    .description('Give work to a capability or an agent, watch it, answer its questions, and cancel it.')
+    .addHelpText('after', EXAMPLES);
+  const add = <Options>(
+    usage: string,
+    summary: string,
+    action: (words: string[], options: Options) => Promise<Exit>,
+    examples = EXAMPLES,
+  ): Command =>
+    task
+      .command(usage)
+      .summary(summary)
+      .description(`${summary[0].toUpperCase()}${summary.slice(1)}.`)
+      .addHelpText('after', examples)
+      .action(async function (this: Command) {
+        refuseAgentId(this);
+        done(await action(this.args, this.optsWithGlobals() as Options));
+      });
+  const withPayload = (command: Command): Command =>
+    command
+      .argument('[payload]', 'standard input when absent or "-"')
+      .option('--file <path>', 'read the payload from this file')
+      .addOption(encodingOption());
+
+  withPayload(
+    add<RunOptions>(
+      'run',
+      'ask for a task, and print its text and result',
+      (words, options) => run(words, options, output),
+      RUN_EXAMPLES,
+    ).argument('[capability]', 'the capability to ask; omit it with --agent'),
+  )
+    .option('--agent <id>', 'ask this agent, instead of a capability')
+    .option('--id <id>', 'name of the task; the same id finds the same task again (default: random)')
+    .option('--detach', 'print the address of the task, and end')
+    .option('--wait-for-worker', 'let the task wait, even if no worker has served its target yet')
+    .option('--deadline <duration>', 'fail the task if it has not ended by then, 1ms to 30d', parseDeadline)
+    .option('--delay <duration>', 'begin only after this time, 1ms to 7d', parseDelay)
+    .addOption(new Option('--priority <lane>', 'priority of the task (default: normal)').choices(LANES))
+    .option('--key <key>', 'tasks with the same key run in order')
+    .option('--conversation <name>', 'the conversation that the task belongs to')
+    .option('--header <name=value>', 'user header; may be repeated', parseHeader)
+    .option('--max-attempts <number>', 'try again after an error, this many times in all', parseCount)
+    .option('--retry-base <duration>', 'delay before the first retry; doubles each time', parseWait)
+    .option('--retry-cap <duration>', 'longest delay before a retry', parseWait);
+  add<ListOptions>('ls', 'list tasks, newest first', (_words, options) => ls(options, output))
+    .option('--state <states>', `only these, with commas between them: ${TASK_STATES.join(', ')}`)
+    .option('--capability <name>', 'only tasks for this capability')
+    .option('--agent <id>', 'only tasks for this agent')
+    .option('--asker <id>', 'only tasks that this agent asked for')
+    .option('--worker <id>', 'only tasks that this agent works on, or did last')
+    .option('--conversation <name>', 'only tasks of this conversation')
+    .option('--id <id>', 'only tasks with this id')
+    .option('--mine', 'only your own tasks, although you are an admin')
+    .option('--limit <number>', `at most this many (default: ${DEFAULT_LIMIT})`, parseCount);
+  add<ClientOptions>('show <task>', 'show the timeline, text and result of a task', ([name], options) =>
+    showTask(name, options, output),
+  );
+  add<ClientOptions>(
+    'follow <task>',
+    'print a task as run does; Ctrl-C leaves it running',
+    ([name], options) => follow(name, options, output),
+  );
+  for (const [deed, summary] of [
+    ['answer', 'answer the open question of a task'],
+    ['note', 'send a note to the worker of a task'],
+    ['cancel', 'cancel a task and its subtasks'],
+    ['retry', 'run a failed task again'],
+  ] as const) {
+    const command = add<PayloadOptions>(`${deed} <task>`, summary, (words, options) =>
+      change(deed, words, options, output),
+    );
+    if (deed === 'answer' || deed === 'note') withPayload(command);
+  }
+}
