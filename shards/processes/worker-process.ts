@@ -2,6 +2,7 @@
 
 import type { SendHandle } from 'node:child_process';
 import cluster, { type Worker } from 'node:cluster';
+import { fileURLToPath } from 'node:url';
 import { needsTokens } from '../../lib/config/secrets.js';
 import type { FlowbusError } from '../../lib/errors.js';
 import type { Revocation } from '../../lib/security/revocations.js';
@@ -49,12 +50,13 @@ export interface WorkerError {
 }
 
 /** Options for Node, in addition to the primary's own. */
-const NODE_OPTIONS = [
+export const NODE_OPTIONS = [
   // A worker has one core. V8's four helper threads would take the cores of the other workers.
   '--v8-pool-size=1',
   // A small young generation costs no measurable speed. With the default of 16 MiB, one collection can stop
   // a worker for 30 ms.
   '--max-semi-space-size=2',
+  `--require=${fileURLToPath(new URL('./builtin-cache.cjs', import.meta.url))}`,
 ];
 /**
  * Tunes glibc's allocator. Other systems ignore these settings.
