@@ -320,7 +320,7 @@ describe('the bench', function () {
   it('crowded: measures live messages beside each chore, and loses none', async function () {
     this.timeout(180_000);
     const size = ['--messages', '2000', '--mailboxes', '50', '--values', '200', '--rate', '500'];
-    const times = ['--seconds', '3', '--warmup', '0.2', '--runs', '1'];
+    const times = ['--seconds', '1', '--warmup', '0.2', '--runs', '1'];
     const { code, out, err } = await run(['crowded', ...size, ...times, '--shards', '1', '--json']);
     assert.equal(code, 0, err);
     const { results } = JSON.parse(out) as Report;

@@ -31,7 +31,7 @@ const FAULTS = [
 ] as const;
 type Fault = (typeof FAULTS)[number];
 
-describe('assured delivery', function () {
+describe('assured delivery (alone)', function () {
   this.timeout(SECONDS * 1000 + 240_000);
   let dataDir: string;
   let broker: Broker;

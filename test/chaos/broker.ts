@@ -2,10 +2,10 @@
 import assert from 'node:assert/strict';
 import { type ChildProcess, fork } from 'node:child_process';
 import { once } from 'node:events';
-import { createServer } from 'node:net';
 import { fileURLToPath } from 'node:url';
 import type { BrokerConfig } from '../../lib/config/index.js';
 import { isAlive, type Reachable } from '../integration/broker/node.js';
+import { freePort } from '../support/ports.js';
 import { until } from '../support/until.js';
 
 const PROGRAM = fileURLToPath(new URL('./broker-program.js', import.meta.url));
@@ -13,22 +13,6 @@ const PROGRAM = fileURLToPath(new URL('./broker-program.js', import.meta.url));
 interface Report {
   port: number;
   pids: (number | undefined)[];
-}
-
-/** Picks a port outside the ephemeral range, so that nobody gets it while the broker is down. */
-async function freePort(): Promise<number> {
-  for (;;) {
-    const port = 10_000 + Math.floor(Math.random() * 22_000);
-    const server = createServer().listen(port, '127.0.0.1');
-    try {
-      await once(server, 'listening');
-    } catch {
-      continue;
-    }
-    server.close();
-    await once(server, 'close');
-    return port;
-  }
 }
 
 export class Broker implements Reachable {

@@ -22,7 +22,7 @@ import { until } from '../support/until.js';
 const SHARDS = 4;
 const SLOTS = [0, 1, 2, 3];
 
-describe('shards by need', () => {
+describe('shards by need (alone)', () => {
   let node: RunningNode;
   /** Events that no agent should see. */
   let troubles: string[];

@@ -16,7 +16,7 @@ const MiB = 1024 * 1024;
 const JOURNAL = 16 * MiB;
 const RECONNECT = { minDelay: 10, maxDelay: 100 };
 
-describe('misbehaving consumers', function () {
+describe('misbehaving consumers (alone)', function () {
   this.timeout(SECONDS * 1000 + 240_000);
   let dataDir: string;
   let broker: Broker;

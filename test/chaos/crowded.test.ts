@@ -31,7 +31,7 @@ describe('a crowded broker', function () {
     assert.equal(status, 0, stdout + stderr);
   });
 
-  it('restarts with a million messages in about the memory that storing them took', async function () {
+  it('restarts with a million messages in about the memory that storing them took (alone)', async function () {
     if (process.platform !== 'linux') this.skip();
     const config = { shards: 4, dataDir: tempDir('crowded') };
     const messages = 1_000_000;

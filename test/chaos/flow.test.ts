@@ -35,7 +35,7 @@ function shedOf(node: RunningNode, root: string): Promise<number> {
   return metric(node, 'flowbus_dropped_total', `root="${root}"`, 'reason="shed"');
 }
 
-describe('flow control', () => {
+describe('flow control (alone)', () => {
   let node: RunningNode;
   const start = async (config: Parameters<typeof startBroker>[0]) => {
     node = await startBroker({ heartbeatInterval: 60_000, ...config });

@@ -16,7 +16,7 @@ const DELAY = 200;
 /** A quiet machine needs less than 5 s. */
 const LIMIT = 45_000;
 
-describe('a cluster on a network with faults', function () {
+describe('a cluster on a network with faults (alone)', function () {
   this.timeout(SECONDS * 1000 + 240_000);
   let network: Network | null;
   let dir: string;

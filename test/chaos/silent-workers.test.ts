@@ -13,8 +13,8 @@ const PORT = 8081;
 /** Milliseconds. An agent is declared dead after three silent intervals. */
 const HEARTBEAT = 300;
 
-describe('workers that fall silent with a job', () => suite('ws'));
-describe('workers that fall silent with a job, behind a relay of TLS', () => suite('wss'));
+describe('workers that fall silent with a job (alone)', () => suite('ws'));
+describe('workers that fall silent with a job, behind a relay of TLS (alone)', () => suite('wss'));
 
 function suite(scheme: 'ws' | 'wss'): void {
   let network: Network | null;

@@ -10,7 +10,7 @@ import { until } from '../support/until.js';
 const NUMBERS = [...Array(12).keys()];
 const OPTIONS = { group: 'crew', prefetch: 4, lease: 3000 };
 
-describe('jobs that wait for a slot', function () {
+describe('jobs that wait for a slot (alone)', function () {
   this.timeout(60_000);
   let node: RunningNode;
   let worker: Agent;

@@ -1,18 +1,12 @@
 /** A broker of a cluster in its own process. It restarts on the same ports. */
 import assert from 'node:assert/strict';
-import { createServer } from 'node:net';
 import type { Agent } from '../../lib/client/index.js';
 import type { ClusterNode } from '../../lib/mesh.js';
+import { freePort } from '../support/ports.js';
 import { until } from '../support/until.js';
 import { type Ready, Run } from './cli/run.js';
 
-export async function freePort(): Promise<number> {
-  const server = createServer().listen(0, '127.0.0.1');
-  await new Promise((resolve) => server.once('listening', resolve));
-  const { port } = server.address() as { port: number };
-  await new Promise((resolve) => server.close(resolve));
-  return port;
-}
+export { freePort };
 
 export class Member {
   readonly name: string;
@@ -33,7 +27,7 @@ export class Member {
   }
 
   async start(): Promise<void> {
-    const { port = 0 } = this.#ready ?? {};
+    const port = this.#ready?.port ?? (await freePort());
     const flags = ['--node', this.name, '--port', String(port), '--resume-window', '300ms', ...this.#flags];
     const run = new Run(['start', '--json', '--log-level', 'warn', ...flags], {}, this.#dir, this.program);
     this.run = run;

@@ -1,5 +1,5 @@
 /** A mesh member whose gateway records its callbacks and sends numbers. */
-import { createServer } from 'node:net';
+
 import { startMesh } from '../../../discovery/mesh.js';
 import {
   MESH_TIMING,
@@ -8,6 +8,7 @@ import {
   type RunningMesh,
 } from '../../../discovery/options.js';
 import type { MeshGateway, NodeLink, NodeState } from '../../../lib/mesh.js';
+import { freePort } from '../../support/ports.js';
 
 /** One life of a link. Its numbers start at 0. */
 interface Life {
@@ -150,10 +151,6 @@ export function isWhole(all: readonly Member[]): boolean {
 }
 
 /** Ports that were free a moment ago. */
-export async function freePorts(count: number): Promise<number[]> {
-  const servers = Array.from({ length: count }, () => createServer().listen(0, '127.0.0.1'));
-  await Promise.all(servers.map((server) => new Promise((resolve) => server.once('listening', resolve))));
-  const ports = servers.map((server) => (server.address() as { port: number }).port);
-  await Promise.all(servers.map((server) => new Promise((resolve) => server.close(resolve))));
-  return ports;
+export function freePorts(count: number): Promise<number[]> {
+  return Promise.all(Array.from({ length: count }, freePort));
 }
