@@ -6,8 +6,8 @@ import { simulate } from '../simulation/simulate.js';
 describe('the simulator', function () {
   this.timeout(180_000);
 
-  it('finds no broken promise in seeds 7 to 54', async () => {
-    const { status, text } = await simulate('--from', '7', '--runs', '48');
+  it('finds no broken promise in seeds 3 to 54', async () => {
+    const { status, text } = await simulate('--from', '3', '--runs', '52');
     assert.equal(status, 0, text);
   });
 

@@ -6,8 +6,8 @@ describe('the simulator', function () {
   this.timeout(180_000);
 
   // `chaos/simulator.test.ts` runs the next seeds, which cover every scenario, and the relapses.
-  it('finds nothing in 6 runs', async () => {
-    const { status, text } = await simulate('--from', '1', '--runs', '6');
+  it('finds nothing in 2 runs', async () => {
+    const { status, text } = await simulate('--from', '1', '--runs', '2');
     assert.equal(status, 0, text);
   });
 

@@ -14,7 +14,9 @@ describe('dead letters', function () {
   let node: RunningNode;
   before(async () => {
     dataDir = tempDir('dead');
-    node = await startBroker({ dataDir, retryBase: 1, retryCap: 5, maxAttempts: 3, poisonAfter: 2 });
+    // A consumer that is cut off keeps its messages for the resume window.
+    const settings = { retryBase: 1, retryCap: 5, maxAttempts: 3, poisonAfter: 2, resumeWindow: 100 };
+    node = await startBroker({ dataDir, ...settings });
   });
   after(() => node.stop());
   afterEach(() => closeAgents());

@@ -376,6 +376,8 @@ describe('Journal', () => {
     const bytes = new Uint8Array(40);
     for (let offset = 1; journal.fileBytes < 100 * 1024 * 1024; offset++) {
       const what = {
+        from: names.from,
+        topic: names.topic,
         mailbox: 1,
         offset,
         lane: 2,
@@ -387,7 +389,7 @@ describe('Journal', () => {
         idStart: 0,
         idEnd: 0,
       };
-      const place = journal.message({ ...what, ...names });
+      const place = journal.message(what);
       const entry = new MailboxEntry().fill(
         offset,
         2,

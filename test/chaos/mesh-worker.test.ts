@@ -1,8 +1,7 @@
 /** A node is not affected when its mesh worker is alone, paused or killed. */
 import assert from 'node:assert/strict';
 import { fileURLToPath } from 'node:url';
-import type { RunningNode } from '../../../shards/processes/primary.js';
-import { until } from '../../support/until.js';
+import type { RunningNode } from '../../shards/processes/primary.js';
 import {
   assertGone,
   closeAgents,
@@ -12,9 +11,10 @@ import {
   metric,
   nameOn,
   startBroker,
-} from './node.js';
+} from '../integration/broker/node.js';
+import { until } from '../support/until.js';
 
-const MESH = fileURLToPath(new URL('../quiet-mesh.js', import.meta.url));
+const MESH = fileURLToPath(new URL('../integration/quiet-mesh.js', import.meta.url));
 
 describe('a broker with a mesh worker', function () {
   this.timeout(60_000);

@@ -1,10 +1,10 @@
 import assert from 'node:assert/strict';
 import { setTimeout as pause } from 'node:timers/promises';
-import type { FlowbusError } from '../../../lib/errors.js';
-import type { RunningNode } from '../../../shards/processes/primary.js';
-import { tempDir } from '../../support/temp-dir.js';
-import { until } from '../../support/until.js';
-import { closeAgents, join, metric, nameOn, pidOf, startBroker } from './node.js';
+import type { FlowbusError } from '../../lib/errors.js';
+import type { RunningNode } from '../../shards/processes/primary.js';
+import { closeAgents, join, metric, nameOn, pidOf, startBroker } from '../integration/broker/node.js';
+import { tempDir } from '../support/temp-dir.js';
+import { until } from '../support/until.js';
 
 const MIB = 1024 * 1024;
 const PAYLOAD = 'x'.repeat(60_000);

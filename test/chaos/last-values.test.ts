@@ -1,12 +1,12 @@
 /** Several programs publish last values on the same topics, each in its own way, and through another shard. */
 import assert from 'node:assert/strict';
-import type { Priority } from '../../../lib/client/index.js';
-import type { RunningNode } from '../../../shards/processes/primary.js';
-import { JsonClient } from '../../support/json-client.js';
-import { closeSockets } from '../../support/sockets.js';
-import { until } from '../../support/until.js';
-import { closeAgents, join, metric, nameOn, pidOf, startBroker } from './node.js';
-import { RawAgent } from './raw-agent.js';
+import type { Priority } from '../../lib/client/index.js';
+import type { RunningNode } from '../../shards/processes/primary.js';
+import { closeAgents, join, metric, nameOn, pidOf, startBroker } from '../integration/broker/node.js';
+import { RawAgent } from '../integration/broker/raw-agent.js';
+import { JsonClient } from '../support/json-client.js';
+import { closeSockets } from '../support/sockets.js';
+import { until } from '../support/until.js';
 
 const SHARDS = 4;
 const SLOTS = [0, 1, 2, 3];

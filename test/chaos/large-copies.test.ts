@@ -1,11 +1,8 @@
 import assert from 'node:assert/strict';
 import { mock } from 'node:test';
-import type { MailboxEntry } from '../../../../lib/queues/mailbox-entry.js';
-import { Assured } from '../../../../shards/mailboxes/assured.js';
-import { MailboxReplica } from '../../../../shards/mailboxes/relocation/replica.js';
-import type { Node } from '../cluster.js';
-import { spec } from '../two-shards.js';
-import { publish } from '../wires.js';
+import type { MailboxEntry } from '../../lib/queues/mailbox-entry.js';
+import { Assured } from '../../shards/mailboxes/assured.js';
+import { MailboxReplica } from '../../shards/mailboxes/relocation/replica.js';
 import {
   ack,
   answered,
@@ -21,7 +18,10 @@ import {
   replicated,
   runUntil,
   settingsOf,
-} from './mailbox-cluster.js';
+} from '../unit/shards/cluster/mailbox-cluster.js';
+import type { Node } from '../unit/shards/cluster.js';
+import { spec } from '../unit/shards/two-shards.js';
+import { publish } from '../unit/shards/wires.js';
 
 const IDS = Array.from({ length: 2500 }, (_, i) => `${i}`);
 

@@ -1,9 +1,16 @@
 /** V8 copies a whole Map when it grows. The simulator cannot see that cost, because it counts only our steps. */
 import assert from 'node:assert/strict';
-import { FIRST_KEYS } from '../../../../lib/large-map.js';
-import { largestCollection } from '../../../support/largest-collection.js';
-import { spec } from '../two-shards.js';
-import { answered, cluster, copiedSettingsOf, eachWithCluster, kill, open } from './mailbox-cluster.js';
+import { FIRST_KEYS } from '../../lib/large-map.js';
+import { largestCollection } from '../support/largest-collection.js';
+import {
+  answered,
+  cluster,
+  copiedSettingsOf,
+  eachWithCluster,
+  kill,
+  open,
+} from '../unit/shards/cluster/mailbox-cluster.js';
+import { spec } from '../unit/shards/two-shards.js';
 
 const AGENTS = 10;
 const EACH = 500;

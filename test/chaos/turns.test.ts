@@ -5,9 +5,9 @@ import { avroControl } from '../../lib/wire/avro.js';
 import type { Query } from '../../lib/wire/control.js';
 import { encodeControl } from '../../lib/wire/writer.js';
 import type { RunningNode } from '../../shards/processes/primary.js';
+import { Attacker, endAttackers } from '../integration/attacker.js';
+import { closeAgents, join, startBroker } from '../integration/broker/node.js';
 import { until } from '../support/until.js';
-import { Attacker, endAttackers } from './attacker.js';
-import { closeAgents, join, startBroker } from './broker/node.js';
 
 /**
  * The number of questions that arrive in one read of the socket. They take several turns even on a fast

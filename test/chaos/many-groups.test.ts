@@ -1,10 +1,10 @@
 import assert from 'node:assert/strict';
 import { setTimeout as sleep } from 'node:timers/promises';
-import type { Message } from '../../../lib/client/index.js';
-import type { RunningNode } from '../../../shards/processes/primary.js';
-import { tempDir } from '../../support/temp-dir.js';
-import { until } from '../../support/until.js';
-import { closeAgents, join, nameOn, startBroker } from './node.js';
+import type { Message } from '../../lib/client/index.js';
+import type { RunningNode } from '../../shards/processes/primary.js';
+import { closeAgents, join, nameOn, startBroker } from '../integration/broker/node.js';
+import { tempDir } from '../support/temp-dir.js';
+import { until } from '../support/until.js';
 
 const SHARDS = 4;
 const GROUPS = 800;
