@@ -78,14 +78,16 @@ function notes(jobs: readonly JobSummary[]): string[] {
     : [];
 }
 
-/** An older broker takes the path for the name of a mailbox. It then refuses the method, or the parameter. */
-function explainOldBroker(error: unknown): never {
-  const isOld =
-    error instanceof FlowbusError &&
-    (error.code === 'METHOD_NOT_ALLOWED' || error.message === 'The parameter "offset" is unknown.');
-  if (!isOld) throw error;
-  const what = 'The broker is too old to show or remove jobs';
-  throw new CommandError(Exit.failed, error.code, what, 'upgrade it');
+/** Replaces the remedies that are meant for publishers and for HTTP clients. */
+function explain(error: unknown): never {
+  if (!(error instanceof FlowbusError)) throw error;
+  const { code, message } = error;
+  if (code === 'MAILBOX_UNAVAILABLE')
+    throw new CommandError(Exit.failed, code, message.replace(/\.$/, ''), 'try again when its node is ready');
+  // An older broker takes the path for the name of a mailbox. It then refuses the method, or the parameter.
+  if (code === 'METHOD_NOT_ALLOWED' || message === 'The parameter "offset" is unknown.')
+    throw new CommandError(Exit.failed, code, 'The broker is too old to show or remove jobs', 'upgrade it');
+  throw error;
 }
 
 async function show(name: string, options: ShowOptions, output: Output): Promise<Exit> {
@@ -94,7 +96,7 @@ async function show(name: string, options: ShowOptions, output: Output): Promise
   if (options.after !== undefined) query.set('cursor', String(options.after));
   const itemsOf = (page: JobPage) => page.jobs;
   return list({ what: 'jobs', path: pathOf(name), query, itemsOf, head: HEAD, row, notes }, options, output)
-    .catch(explainOldBroker)
+    .catch(explain)
     .catch(adviseOn('mailbox ls'));
 }
 
@@ -106,7 +108,7 @@ export async function removeJob(
 ): Promise<Exit> {
   const removal = await new HttpClient(options)
     .ask<JobRemoval>('DELETE', pathOf(name), new URLSearchParams({ offset: String(offset) }))
-    .catch(explainOldBroker)
+    .catch(explain)
     .catch(adviseOn(`mailbox show ${shellWord(name)}`, 'its jobs'));
   const { consumer } = removal.job;
   const held = consumer === null ? '' : `, and taken from ${consumer}`;

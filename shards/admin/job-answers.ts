@@ -50,6 +50,8 @@ export function* listJobs(
       break;
     }
     if (matches) page.add(summaryOf(entry.followClock(wall.shift), state, wall.now()));
+    // This lets the next packed job reuse the object. A million new ones would cause a long garbage collection.
+    home.mailbox.save(entry);
     yield;
   }
   return { op: 'jobs', page: { jobs: page.items, cursor } };

@@ -105,6 +105,7 @@ describe('admin rights beside the first release', function () {
         const command = new Command(['mailbox', ...args, mailbox, '--token', root], url);
         assert.equal(await command.exit(), 1);
         assert.match(command.err, /is too old to show or remove/);
+        assert.doesNotMatch(command.err, /same message id/);
       }
     assert.deepEqual((await ask<LetterPage>(root, 'GET /v1/dead-letters')).missing, []);
   });
