@@ -145,6 +145,17 @@ describe('OpenTelemetry spans', () => {
     assert.equal(reply.traceparent, `00-${producers[3].spanContext().traceId}-${idOf(producers[3])}-01`);
   });
 
+  it("give an ask a producer span, which becomes the parent of the worker's span", async () => {
+    const capability = `review${agents}`;
+    await assert.rejects(alice.task({ capability }, 'x'));
+    await bob.work(capability, () => 'ok');
+    await (await alice.task({ capability }, 'x')).result();
+    const [refused, ask] = await spans(`task _capability.${capability}`, 2);
+    assert.deepEqual(failureOf(refused), ['NO_MAILBOX', 'exception']);
+    assert.equal(ask.kind, api.SpanKind.PRODUCER);
+    assert.equal(parentOf((await spans('process'))[0]), idOf(ask));
+  });
+
   it('record the errors of calls and handlers, and pass them on', async () => {
     bob.on('message', () => Promise.reject(new RangeError('too far')));
     await assert.rejects(alice.request(bob.agentId, ''), { code: 'HANDLER_FAILED', message: /too far/ });

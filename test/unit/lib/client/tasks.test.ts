@@ -1,5 +1,6 @@
 /** The calls of tasks, against a scripted broker and in mocked time. */
 import assert from 'node:assert/strict';
+import { generateKeyPairSync, verify } from 'node:crypto';
 import { mock } from 'node:test';
 import type { Agent, Task } from '../../../../lib/client/index.js';
 import { NO_KEYS } from '../../../../lib/client/signing/keyring.js';
@@ -315,6 +316,36 @@ describe('the calls of tasks in the SDK', () => {
     await assert.rejects(answering, { code: 'NO_QUESTION' });
     void start(task.answer('yes'));
     assert.equal((await sent<StepCall>())[0].question, undefined);
+  });
+
+  it('sign a step for its sender, its task and its kind alone', async () => {
+    const { privateKey, publicKey } = generateKeyPairSync('ed25519');
+    await agent.close();
+    agent = await broker.connect({ signingKey: privateKey, trustedKeys: publicKey });
+    const task = await asked();
+    void start(task.send('hi'));
+    const body = (await sent<StepCall>())[0].body!;
+    const documented = Buffer.from(`\x0fflowbus-step-v1\x02me\x23${WAITING.address}\x04note\x01hi`);
+    assert.ok(verify(null, documented, publicKey, Buffer.from(body.signature!, 'hex')));
+    const note: Step = { ...step(1, 'note'), ...body, from: 'me' };
+    const verdict = async (changes: Partial<Step>, address = WAITING.address): Promise<boolean> => {
+      const asking = agent.task(OCR, 'x');
+      answer((await sent())[0], { address });
+      const next = (await asking)[Symbol.asyncIterator]().next();
+      answer((await sent())[0], { address }, [{ ...note, ...changes }]);
+      return (await next).value.verified;
+    };
+    assert.equal(await verdict({}), true);
+    assert.equal(await verdict({}, WAITING.address.replace('a', 'b')), false);
+    const changed: Partial<Step>[] = [
+      { kind: 'done' },
+      { from: 'other' },
+      { data: utf8('ho') },
+      { encoding: Encoding.bytes },
+      { signature: undefined },
+      { signature: 'ab' },
+    ];
+    for (const changes of changed) assert.equal(await verdict(changes), false, Object.keys(changes)[0]);
   });
 
   it('refuse a list that lacks a shard, unless partial is set', async () => {
