@@ -1,0 +1,82 @@
+import assert from 'node:assert/strict';
+import { setImmediate as turn } from 'node:timers/promises';
+import { StepWriter } from '../../../../lib/client/tasks/step-writer.js';
+import { until } from '../../../support/until.js';
+
+const ROOM = 60_000;
+const MIB = 1024 * 1024;
+
+describe('The writer of steps', () => {
+  let sent: string[];
+  let broker: Promise<void>;
+  let writer: StepWriter;
+
+  /** No step is answered until the returned function is called. */
+  function goAway(): () => void {
+    let comeBack = (): void => {};
+    broker = new Promise((resolve) => {
+      comeBack = resolve;
+    });
+    return comeBack;
+  }
+
+  beforeEach(() => {
+    sent = [];
+    broker = Promise.resolve();
+    writer = new StepWriter({
+      room: () => ROOM,
+      send: async ({ kind, ms }) => {
+        sent.push(`<${ms ?? kind}>`);
+        await broker;
+        return null;
+      },
+      sendText: (text) => {
+        sent.push(Buffer.from(text).toString());
+        return broker;
+      },
+    });
+  });
+
+  it('sends the first write at once, and later ones at most 40 times a second', async () => {
+    const began = performance.now();
+    void writer.write('first');
+    assert.deepEqual(sent, ['first']);
+    let writes = 0;
+    for (; sent.length < 4; writes++) {
+      void writer.write('.');
+      await turn();
+    }
+    assert.ok(performance.now() - began >= 75);
+    await until('the rest', () => sent.join('').length === 'first'.length + writes);
+  });
+
+  it('keeps only the newest text and progress while the broker is away', async () => {
+    const comeBack = goAway();
+    for (let n = 0; n < 1000; n++) {
+      void writer.write('😀'.repeat(5000));
+      void writer.add({ kind: 'progress', ms: n });
+    }
+    assert.equal(sent.length, 1);
+    comeBack();
+    await writer.add({ kind: 'done' });
+    const steps = sent.filter((one) => one.startsWith('<'));
+    assert.deepEqual([steps.length, steps[0], ...steps.slice(-2)], [101, '<900>', '<999>', '<done>']);
+    const text = sent.filter((one) => !one.startsWith('<')).join('');
+    assert.ok(text.length >= 4 * MIB && text.length <= 8 * MIB + 10_000, `${text.length}`);
+    assert.ok(!text.includes('\ufffd'));
+  });
+
+  it('holds back a handler that awaits its writes, and then loses nothing', async () => {
+    const comeBack = goAway();
+    let written = 0;
+    const writing = (async () => {
+      for (; written < 10 * MIB; written += ROOM) await writer.write('x'.repeat(ROOM));
+    })();
+    await turn();
+    assert.ok(written < MIB);
+    comeBack();
+    await writing;
+    await writer.add({ kind: 'done' });
+    assert.equal(sent.join('').length, written + '<done>'.length);
+  });
+});
