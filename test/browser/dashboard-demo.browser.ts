@@ -102,7 +102,7 @@ describe('the dashboard of `npm run demo -- --stuck 2 --stay`', function () {
       for (const card of await cards(tab).all()) {
         assert.match(
           await card.innerText(),
-          /stuck.*Waiting for it\s+3 tasks.*group:renderers:jobs\.render/s,
+          /stuck.*Waiting for it\s+3 jobs.*group:renderers:jobs\.render/s,
         );
         const { y, height } = (await tab.button(RELEASE, card).boundingBox())!;
         assert.ok(y + height < tab.page.viewportSize()!.height, 'the button is on the first screen');
