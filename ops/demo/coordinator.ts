@@ -1,20 +1,20 @@
-/** The agent that finds workers, gives them tasks, and merges their answers. */
+/** The agent that finds workers, gives them pieces, and merges their answers. */
 import type { Agent } from '../../lib/client/index.js';
 import { FlowbusError } from '../../lib/errors.js';
-import type { CorpusTask } from './corpus.js';
+import type { CorpusPiece } from './corpus.js';
 import { addCount, type Count, type CountPayload, emptyCount, fromPayload } from './count.js';
 
 /** The capability that every worker announces. */
 export const CAPABILITY = 'count-words';
 
-/** The coordinator's agentId. Workers send the answers to stored tasks there. */
+/** The coordinator's agentId. Workers send the answers to stored pieces there. */
 export const COORDINATOR = 'coordinator';
 
-/** Headers that identify a task to observers. */
-export const TASK_HEADER = 'task';
+/** Headers that identify a piece to observers. */
+export const PIECE_HEADER = 'task';
 const FILE_HEADER = 'file';
 
-/** The coordinator gives up on a task after this many attempts. */
+/** The coordinator gives up on a piece after this many attempts. */
 const MAX_ATTEMPTS = 4;
 
 /** Milliseconds between two directory queries while workers are missing. */
@@ -22,6 +22,7 @@ const ASK_AGAIN = 50;
 
 export interface Share {
   worker: string;
+  /** The number of pieces that it answered. */
   tasks: number;
   words: number;
 }
@@ -30,14 +31,14 @@ export interface Outcome {
   count: Count;
   /** Sorted by the name of the worker. */
   shares: Share[];
-  /** Times that a task was given to another worker. */
+  /** Times that a piece was given to another worker. */
   retries: number;
-  /** Workers that did not answer in time, and got no further tasks. */
+  /** Workers that did not answer in time, and got no further pieces. */
   setAside: string[];
 }
 
 export interface CoordinatorOptions {
-  /** How long a worker may take for a task (ms). */
+  /** How long a worker may take for a piece (ms). */
   timeout: number;
   /** Called after each answer. */
   onDone(done: number, all: number): void;
@@ -53,7 +54,7 @@ export interface Requester {
 }
 
 interface Job {
-  readonly task: CorpusTask;
+  readonly piece: CorpusPiece;
   attempts: number;
 }
 
@@ -73,7 +74,7 @@ export class Coordinator {
   readonly #agent: Requester;
   readonly #options: CoordinatorOptions;
   readonly #waiting: Job[];
-  /** Idle workers wait here while others still work, because a failed task may need them. */
+  /** Idle workers wait here while others still work, because a failed piece may need them. */
   #idle: ((job: Job | null) => void)[];
   readonly #all: number;
   #done: number;
@@ -83,12 +84,12 @@ export class Coordinator {
   readonly #shares: Map<string, Share>;
   readonly #setAside: string[];
 
-  constructor(agent: Requester, tasks: readonly CorpusTask[], options: CoordinatorOptions) {
+  constructor(agent: Requester, pieces: readonly CorpusPiece[], options: CoordinatorOptions) {
     this.#agent = agent;
     this.#options = options;
-    this.#waiting = tasks.map((task) => ({ task, attempts: 0 })).reverse();
+    this.#waiting = pieces.map((piece) => ({ piece, attempts: 0 })).reverse();
     this.#idle = [];
-    this.#all = tasks.length;
+    this.#all = pieces.length;
     this.#done = 0;
     this.#retries = 0;
     this.#failure = null;
@@ -97,13 +98,13 @@ export class Coordinator {
     this.#setAside = [];
   }
 
-  /** Resolves when all tasks are answered. Rejects if no worker can do one of them. */
+  /** Resolves when all pieces are answered. Rejects if no worker can do one of them. */
   async run(workers: readonly string[]): Promise<Outcome> {
     for (const worker of workers) this.#shares.set(worker, { worker, tasks: 0, words: 0 });
     await Promise.all(workers.map((worker) => this.#employ(worker)));
     if (this.#failure !== null) throw this.#failure;
     if (this.#done < this.#all)
-      throw new Error(`${this.#all - this.#done} tasks are left, and no worker answers any more.`);
+      throw new Error(`${this.#all - this.#done} pieces are left, and no worker answers any more.`);
     return {
       count: this.#count,
       shares: [...this.#shares.values()],
@@ -112,7 +113,7 @@ export class Coordinator {
     };
   }
 
-  /** Gives one worker one task at a time, until the tasks run out or the worker stops answering. */
+  /** Gives one worker one piece at a time, until the pieces run out or the worker stops answering. */
   async #employ(worker: string): Promise<void> {
     for (;;) {
       const job = await this.#next();
@@ -129,10 +130,10 @@ export class Coordinator {
     }
   }
 
-  async #give(worker: string, { task }: Job): Promise<void> {
-    const reply = await this.#agent.request(worker, task.text, {
+  async #give(worker: string, { piece }: Job): Promise<void> {
+    const reply = await this.#agent.request(worker, piece.text, {
       timeout: this.#options.timeout,
-      headers: { [TASK_HEADER]: String(task.number), [FILE_HEADER]: encodeURI(task.path) },
+      headers: { [PIECE_HEADER]: String(piece.number), [FILE_HEADER]: encodeURI(piece.path) },
     });
     const part = fromPayload(reply.json<CountPayload>());
     addCount(this.#count, part);
@@ -156,13 +157,13 @@ export class Coordinator {
     });
   }
 
-  /** Passes a failed task on to another worker. */
+  /** Passes a failed piece on to another worker. */
   #back(job: Job, worker: string, error: unknown): void {
     job.attempts++;
     if (job.attempts === MAX_ATTEMPTS) {
       const why = error instanceof Error ? error.message : String(error);
       this.#failure = new Error(
-        `Task ${job.task.number} (${job.task.path}) failed ${MAX_ATTEMPTS} times, last at ${worker}: ${why}`,
+        `Piece ${job.piece.number} (${job.piece.path}) failed ${MAX_ATTEMPTS} times, last at ${worker}: ${why}`,
       );
       this.#dismiss();
       return;
@@ -181,7 +182,7 @@ export class Coordinator {
   }
 }
 
-/** Whether the worker is unreachable, as opposed to having failed one task. */
+/** Whether the worker is unreachable, as opposed to having failed one piece. */
 function isAbsent(error: unknown): boolean {
   return error instanceof FlowbusError && (error.code === 'TIMEOUT' || error.code === 'UNKNOWN_AGENT');
 }

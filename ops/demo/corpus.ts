@@ -1,12 +1,12 @@
-/** The text that the demo works on, and how it is cut into tasks. */
+/** The text that the demo works on, and how it is cut into pieces. */
 import { readdirSync, readFileSync, statSync } from 'node:fs';
 import { basename, join } from 'node:path';
 
 /** The maximum total size of the files, in bytes. */
 const MAX_CORPUS = 20 * 1024 * 1024;
 
-/** The maximum size of a task's text, in bytes. With topic and headers it must fit in a frame of 64 KiB. */
-const MAX_TASK = 48 * 1024;
+/** The maximum size of a piece's text, in bytes. With topic and headers it must fit in a frame of 64 KiB. */
+const MAX_PIECE = 48 * 1024;
 
 export interface CorpusFile {
   /** Relative to the folder of the corpus. */
@@ -18,11 +18,11 @@ export interface Corpus {
   files: CorpusFile[];
   /** The total size as UTF-8. */
   bytes: number;
-  /** The number of files that were skipped, because they exceed the limit or cannot be cut into tasks. */
+  /** The number of files that were skipped, because they exceed the limit or cannot be cut into pieces. */
   leftOut: number;
 }
 
-export interface CorpusTask {
+export interface CorpusPiece {
   /** From 0, in the order of the corpus. */
   number: number;
   path: string;
@@ -35,9 +35,9 @@ function isText(path: string): boolean {
 
 /**
  * Reads the `*.md` and `LICENSE*` files below a folder, sorted by path. File system errors propagate. `most`
- * limits the total bytes, and `mostTask` the bytes of one task.
+ * limits the total bytes, and `mostPiece` the bytes of one piece.
  */
-export function readCorpus(folder: string, most = MAX_CORPUS, mostTask = MAX_TASK): Corpus {
+export function readCorpus(folder: string, most = MAX_CORPUS, mostPiece = MAX_PIECE): Corpus {
   const corpus: Corpus = { files: [], bytes: 0, leftOut: 0 };
   const paths = readdirSync(folder, { recursive: true, encoding: 'utf8' }).filter(isText).sort();
   for (const path of paths) {
@@ -49,7 +49,7 @@ export function readCorpus(folder: string, most = MAX_CORPUS, mostTask = MAX_TAS
       continue;
     }
     const text = readFileSync(whole, 'utf8');
-    if (cut(text, mostTask) === null) corpus.leftOut++;
+    if (cut(text, mostPiece) === null) corpus.leftOut++;
     else {
       corpus.files.push({ path, text });
       corpus.bytes += Buffer.byteLength(text);
@@ -58,12 +58,12 @@ export function readCorpus(folder: string, most = MAX_CORPUS, mostTask = MAX_TAS
   return corpus;
 }
 
-export function tasksOf({ files }: Corpus, mostTask = MAX_TASK): CorpusTask[] {
-  const tasks: CorpusTask[] = [];
+export function piecesOf({ files }: Corpus, mostPiece = MAX_PIECE): CorpusPiece[] {
+  const pieces: CorpusPiece[] = [];
   for (const { path, text } of files) {
-    for (const part of cut(text, mostTask) ?? []) tasks.push({ number: tasks.length, path, text: part });
+    for (const part of cut(text, mostPiece) ?? []) pieces.push({ number: pieces.length, path, text: part });
   }
-  return tasks;
+  return pieces;
 }
 
 /**

@@ -15,7 +15,7 @@ export interface CountPayload {
   lines: number;
   /**
    * Maps each frequency to its words, separated by blanks. This is hardly longer than the counted text, so
-   * the answer fits in a frame if the task did. A number after each word would not fit.
+   * the answer fits in a frame if the piece did. A number after each word would not fit.
    */
   words: Record<string, string>;
 }

@@ -25,12 +25,12 @@ export class Crews {
   readonly #processes: ChildProcess[];
   readonly #crews: readonly Crew[];
   #onFatal: (victim: Victim) => void;
-  /** Resolves when a worker is in the middle of the fatal task, so that its process can be killed. */
-  readonly atFatalTask: Promise<Victim>;
+  /** Resolves when a worker is in the middle of the fatal piece, so that its process can be killed. */
+  readonly atFatalPiece: Promise<Victim>;
 
-  constructor(url: string, workers: number, processes: number, stuck: number, fatalTask: number) {
+  constructor(url: string, workers: number, processes: number, stuck: number, fatalPiece: number) {
     this.#onFatal = () => {};
-    this.atFatalTask = new Promise((resolve) => {
+    this.atFatalPiece = new Promise((resolve) => {
       this.#onFatal = resolve;
     });
     this.#processes = [];
@@ -40,7 +40,7 @@ export class Crews {
       url,
       workers: names.filter((_, number) => number % processes === i),
       stuck: stuckOnes,
-      fatalTask,
+      fatalPiece,
     }));
   }
 
@@ -69,8 +69,8 @@ export class Crews {
       child.once('error', reject);
       child.once('exit', () => reject(new Error('A process of workers ended before they were connected.')));
       child.on('message', (message: CrewReport | FatalReport) => {
-        if ('atFatalTask' in message) {
-          this.#onFatal({ worker: message.atFatalTask, crew, process: child });
+        if ('atFatalPiece' in message) {
+          this.#onFatal({ worker: message.atFatalPiece, crew, process: child });
           return;
         }
         const { failure } = message;

@@ -12,9 +12,9 @@ import { CommandError, Exit, failureLine, failureOf } from '../cli/exit.js';
 import { Output } from '../cli/output.js';
 import { dashboardUrl, OPS_ROUTES } from '../routes.js';
 import { COORDINATOR, Coordinator, findWorkers } from './coordinator.js';
-import { type Corpus, type CorpusTask, readCorpus, tasksOf } from './corpus.js';
+import { type Corpus, type CorpusPiece, piecesOf, readCorpus } from './corpus.js';
 import { addCount, type Count, countWords, differenceOf, emptyCount, topWords } from './count.js';
-import { Collection, type CrashReport, publishTasks } from './crash.js';
+import { Collection, type CrashReport, publishPieces } from './crash.js';
 import { Crews, workerNames } from './crews.js';
 import { Monitor } from './monitor.js';
 import { JOBS_MAILBOX, Office } from './office.js';
@@ -82,14 +82,14 @@ function commandLine(): Command {
         new Option('--corpus <folder>', 'folder that holds the texts').default(NODE_MODULES, 'node_modules'),
       )
       .addOption(
-        new Option('--timeout <ms>', 'how long a worker may take for a task')
+        new Option('--timeout <ms>', 'how long a worker may take for a piece')
           .argParser(integer(10, 60_000))
           .default(5000),
       )
       .addOption(
         new Option(
           '--stuck <n>',
-          'workers that take tasks and never answer; other workers then get those tasks',
+          'workers that take pieces and never answer; other workers then get those pieces',
         )
           .argParser(integer(0, 1000))
           .default(0),
@@ -109,7 +109,7 @@ function commandLine(): Command {
   );
 }
 
-function load(folder: string): { corpus: Corpus; tasks: CorpusTask[] } {
+function load(folder: string): { corpus: Corpus; pieces: CorpusPiece[] } {
   let corpus: Corpus;
   try {
     corpus = readCorpus(folder);
@@ -122,8 +122,8 @@ function load(folder: string): { corpus: Corpus; tasks: CorpusTask[] } {
       'Name a folder with --corpus.',
     );
   }
-  const tasks = tasksOf(corpus);
-  if (tasks.length > 0) return { corpus, tasks };
+  const pieces = piecesOf(corpus);
+  if (pieces.length > 0) return { corpus, pieces };
   throw new CommandError(
     Exit.usage,
     'BAD_OPTION',
@@ -192,7 +192,7 @@ class Scene {
 
 async function play(scene: Scene, options: DemoOptions, output: Output): Promise<DemoReport> {
   const began = performance.now();
-  const { corpus, tasks } = load(resolve(options.corpus));
+  const { corpus, pieces } = load(resolve(options.corpus));
   const { url, shards, linkKind: links } = await scene.startNode();
   const processes = Math.min(options.processes, options.workers);
   const report: DemoReport = {
@@ -204,7 +204,7 @@ async function play(scene: Scene, options: DemoOptions, output: Output): Promise
       files: corpus.files.length,
       bytes: corpus.bytes,
       leftOut: corpus.leftOut,
-      tasks: tasks.length,
+      tasks: pieces.length,
     },
     workers: options.workers,
     processes,
@@ -225,15 +225,15 @@ async function play(scene: Scene, options: DemoOptions, output: Output): Promise
   const monitor = new Monitor(await scene.agent(url, 'monitor'));
   await monitor.watch();
   // Kill a worker about halfway through.
-  const fatalTask = Math.floor(tasks.length / 2);
-  const crews = new Crews(url, options.workers, processes, options.stuck, fatalTask);
+  const fatalPiece = Math.floor(pieces.length / 2);
+  const crews = new Crews(url, options.workers, processes, options.stuck, fatalPiece);
   const agent = await scene.agent(url, COORDINATOR);
   await scene.startCrews(crews);
   const workers = await findWorkers(agent, options.workers, APPEARING);
 
   const started = performance.now();
   let step = 0;
-  const coordinator = new Coordinator(agent, tasks, {
+  const coordinator = new Coordinator(agent, pieces, {
     timeout: options.timeout,
     onDone: (done, all) => {
       const reached = Math.floor((done / all) * STEPS);
@@ -245,11 +245,11 @@ async function play(scene: Scene, options: DemoOptions, output: Output): Promise
   const outcome = await coordinator.run(workers);
   const worked = performance.now();
 
-  // Each answered task sends two status messages. The last ones may still be on their way.
-  while (monitor.messages < 2 * tasks.length && performance.now() < worked + LAST_STATUS)
+  // Each answered piece sends two status messages. The last ones may still be on their way.
+  while (monitor.messages < 2 * pieces.length && performance.now() < worked + LAST_STATUS)
     await new Promise((wake) => setTimeout(wake, LOOK));
 
-  const crash = await playCrash(agent, crews, tasks, fatalTask);
+  const crash = await playCrash(agent, crews, pieces, fatalPiece);
 
   const checked = performance.now();
   const single = emptyCount();
@@ -273,26 +273,26 @@ async function play(scene: Scene, options: DemoOptions, output: Output): Promise
   return report;
 }
 
-/** Runs the same tasks again through mailboxes, and kills one worker. */
+/** Runs the same pieces again through mailboxes, and kills one worker. */
 async function playCrash(
   agent: Agent,
   crews: Crews,
-  tasks: readonly CorpusTask[],
-  fatalTask: number,
+  pieces: readonly CorpusPiece[],
+  fatalPiece: number,
 ): Promise<{ report: CrashReport; count: Count }> {
   const began = performance.now();
-  const collection = new Collection(tasks);
+  const collection = new Collection(pieces);
   agent.on('message', (message) => collection.take(message));
-  await publishTasks(agent, tasks);
-  const victim = await crews.atFatalTask;
+  await publishPieces(agent, pieces);
+  const victim = await crews.atFatalPiece;
   await crews.replace(victim);
   await collection.complete;
   const { heirs, redelivered, repeats, count } = collection;
   const report: CrashReport = {
-    task: fatalTask,
+    task: fatalPiece,
     worker: victim.worker,
     process: victim.process.pid ?? 0,
-    heir: heirs.get(fatalTask) ?? '',
+    heir: heirs.get(fatalPiece) ?? '',
     redelivered,
     repeats,
     seconds: (performance.now() - began) / 1000,

@@ -6,7 +6,7 @@ export type WorkerState = 'working' | 'idle';
 /** The message that a worker publishes. */
 export interface Status {
   state: WorkerState;
-  /** The number of tasks that the worker has answered. */
+  /** The number of pieces that the worker has answered. */
   done: number;
 }
 

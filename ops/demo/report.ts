@@ -36,7 +36,7 @@ export function startLines({ node, corpus, workers, processes }: DemoReport, out
   return [
     output.bold('flowbus demo: agents count the words of a corpus'),
     `  broker   ${node.url}, ${node.shards} shards, links: ${node.links}`,
-    `  corpus   ${grouped(corpus.files)} files, ${size} MiB, ${grouped(corpus.tasks)} tasks, from ${corpus.folder}`,
+    `  corpus   ${grouped(corpus.files)} files, ${size} MiB, ${grouped(corpus.tasks)} pieces, from ${corpus.folder}`,
     `  agents   ${workers} workers in ${processes} ${processes === 1 ? 'process' : 'processes'}, a coordinator, a monitor`,
     '',
   ];
@@ -44,15 +44,15 @@ export function startLines({ node, corpus, workers, processes }: DemoReport, out
 
 export function progressLine(done: number, all: number, workers: number, working: number): string {
   const percent = String(Math.floor((done / all) * 100)).padStart(3);
-  const tasks = `${String(done).padStart(String(all).length)} of ${all} tasks`;
-  return `  ${percent} %   ${tasks}   ${workers} workers heard of, ${working} working`;
+  const pieces = `${String(done).padStart(String(all).length)} of ${all} pieces`;
+  return `  ${percent} %   ${pieces}   ${workers} workers heard of, ${working} working`;
 }
 
 function shareLines(shares: readonly Share[], words: number): string[] {
   const width = Math.max(...shares.map(({ worker }) => worker.length));
-  const cells = shares.map(({ worker, tasks, words: own }) => {
+  const cells = shares.map(({ worker, tasks: pieces, words: own }) => {
     const percent = words === 0 ? 0 : (own / words) * 100;
-    return `${worker.padEnd(width)} ${String(tasks).padStart(4)} ${percent.toFixed(1).padStart(5)} %`;
+    return `${worker.padEnd(width)} ${String(pieces).padStart(4)} ${percent.toFixed(1).padStart(5)} %`;
   });
   const lines: string[] = [];
   for (let at = 0; at < cells.length; at += SHARES_PER_LINE)
@@ -60,10 +60,10 @@ function shareLines(shares: readonly Share[], words: number): string[] {
   return lines;
 }
 
-function crashLines({ task, worker, process, heir, redelivered, seconds }: CrashReport): string[] {
+function crashLines({ task: piece, worker, process, heir, redelivered, seconds }: CrashReport): string[] {
   return [
-    `  once more by mailboxes: ${worker} was killed (kill -9 of process ${process}) in the midst of task ${task}, which ${heir} did;`,
-    `  ${redelivered} ${redelivered === 1 ? 'task was' : 'tasks were'} given out again, all counted once, in ${seconds.toFixed(2)} s`,
+    `  once more by mailboxes: ${worker} was killed (kill -9 of process ${process}) in the midst of piece ${piece}, which ${heir} did;`,
+    `  ${redelivered} ${redelivered === 1 ? 'piece was' : 'pieces were'} given out again, all counted once, in ${seconds.toFixed(2)} s`,
   ];
 }
 
@@ -75,7 +75,7 @@ export function resultLines(report: DemoReport, output: Output): string[] {
     output.bold('Most frequent words'),
     ...top.map(([word, times]) => `  ${grouped(times).padStart(width)}  ${word}`),
     '',
-    output.bold('Workers: tasks answered, share of all words'),
+    output.bold('Workers: pieces answered, share of all words'),
     ...shareLines(shares, totals.words),
     '',
     output.bold('Result'),
@@ -85,9 +85,9 @@ export function resultLines(report: DemoReport, output: Output): string[] {
   ];
   if (setAside.length > 0)
     lines.push(
-      `  ${retries} tasks went to another worker; set aside for not answering: ${setAside.join(', ')}`,
+      `  ${retries} pieces went to another worker; set aside for not answering: ${setAside.join(', ')}`,
     );
-  else if (retries > 0) lines.push(`  ${retries} tasks went to another worker`);
+  else if (retries > 0) lines.push(`  ${retries} pieces went to another worker`);
   if (report.crash !== null) lines.push(...crashLines(report.crash));
   lines.push(
     ok

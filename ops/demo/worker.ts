@@ -2,19 +2,19 @@
  * A process that holds workers. Each is an agent that counts the words it is sent, and publishes its status.
  */
 import { type Agent, connect, type Message } from '../../lib/client/index.js';
-import { CAPABILITY, COORDINATOR, TASK_HEADER } from './coordinator.js';
+import { CAPABILITY, COORDINATOR, PIECE_HEADER } from './coordinator.js';
 import { countWords, toPayload } from './count.js';
-import { type Answer, GROUP, TASKS } from './crash.js';
+import { type Answer, GROUP, PIECES } from './crash.js';
 import { type Status, statusTopic } from './monitor.js';
 
 /** The options of the process, passed as JSON in its first argument. */
 export interface Crew {
   url: string;
   workers: string[];
-  /** The workers that take tasks and never answer. */
+  /** The workers that take pieces and never answer. */
   stuck: string[];
-  /** The first worker to get this task stops and reports it, so that the demo can kill the process. */
-  fatalTask: number;
+  /** The first worker to get this piece stops and reports it, so that the demo can kill the process. */
+  fatalPiece: number;
 }
 
 /** Sent over the IPC channel once, when the workers have connected or failed to. */
@@ -22,9 +22,9 @@ export interface CrewReport {
   failure: string | null;
 }
 
-/** Sent over the IPC channel when a worker is in the middle of the fatal task. */
+/** Sent over the IPC channel when a worker is in the middle of the fatal piece. */
 export interface FatalReport {
-  atFatalTask: string;
+  atFatalPiece: string;
 }
 
 const agents: Agent[] = [];
@@ -33,7 +33,7 @@ function turn(): Promise<void> {
   return new Promise((resolve) => setImmediate(resolve));
 }
 
-async function employ({ url, fatalTask }: Crew, agentId: string, stuck: boolean): Promise<void> {
+async function employ({ url, fatalPiece }: Crew, agentId: string, stuck: boolean): Promise<void> {
   const agent = await connect(url, {
     agentId,
     agentType: 'worker',
@@ -58,18 +58,18 @@ async function employ({ url, fatalTask }: Crew, agentId: string, stuck: boolean)
   agent.on('message', stuck ? () => tell('working') : work);
   if (stuck) return;
   const workOnStored = async (message: Message): Promise<void> => {
-    const task = Number(message.headers[TASK_HEADER]);
+    const piece = Number(message.headers[PIECE_HEADER]);
     const { redelivered } = message;
-    if (task === fatalTask && redelivered === 0) {
-      process.send?.({ atFatalTask: agentId } satisfies FatalReport);
+    if (piece === fatalPiece && redelivered === 0) {
+      process.send?.({ atFatalPiece: agentId } satisfies FatalReport);
       await new Promise(() => {});
     }
     const count = toPayload(countWords(message.text()));
-    const answer: Answer = { task, worker: agentId, redelivered, count };
-    // The task is acked only after the coordinator's mailbox has stored the answer.
+    const answer: Answer = { piece, worker: agentId, redelivered, count };
+    // The piece is acked only after the coordinator's mailbox has stored the answer.
     await agent.send(COORDINATOR, answer, { assured: true });
   };
-  await agent.subscribe(TASKS, workOnStored, { group: GROUP, prefetch: 1 });
+  await agent.subscribe(PIECES, workOnStored, { group: GROUP, prefetch: 1 });
 }
 
 async function main(crew: Crew): Promise<void> {

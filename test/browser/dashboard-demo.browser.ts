@@ -100,10 +100,7 @@ describe('the dashboard of `npm run demo -- --stuck 2 --stay`', function () {
         [true, true, false],
       );
       for (const card of await cards(tab).all()) {
-        assert.match(
-          await card.innerText(),
-          /stuck.*Waiting for it\s+3 jobs.*group:renderers:jobs\.render/s,
-        );
+        assert.match(await card.innerText(), /stuck.*Waiting for it\s+3 jobs.*group:renderers:jobs\.render/s);
         const { y, height } = (await tab.button(RELEASE, card).boundingBox())!;
         assert.ok(y + height < tab.page.viewportSize()!.height, 'the button is on the first screen');
       }

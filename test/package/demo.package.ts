@@ -35,7 +35,7 @@ describe('the demo', function () {
     corpus = join(own, 'corpus');
     mkdirSync(join(corpus, 'deep'), { recursive: true });
     for (let file = 0; file < FILES; file++) writeFileSync(join(corpus, 'deep', `${file}.md`), textOf(file));
-    // Several tasks of one file.
+    // Several pieces of one file.
     writeFileSync(join(corpus, 'LICENSE'), 'as long as it takes\n'.repeat(6000));
   });
   afterEach(() => {
@@ -85,7 +85,7 @@ describe('the demo', function () {
     return readdirSync(own).filter((name) => /^flowbus-(run|demo)-/.test(name));
   }
 
-  it('counts a corpus correctly with 50 workers, reassigning the tasks of silent ones', async () => {
+  it('counts a corpus correctly with 50 workers, reassigning the pieces of silent ones', async () => {
     const stuck = ['worker-01', 'worker-02'];
     const crowd = ['--workers', '50', '--processes', '3', '--stuck', String(stuck.length)];
     const { code, out, err } = await run(['--corpus', corpus, ...crowd, '--timeout', '1000', '--json']);
@@ -118,7 +118,7 @@ describe('the demo', function () {
       assert.equal(report.shares.find((share) => share.worker === worker)?.tasks, 0);
     }
     assert.ok(report.statuses.messages >= 2 * report.corpus.tasks);
-    // In the second act the worker with the middle task was killed, and the task was still counted.
+    // In the second act the worker with the middle piece was killed, and the piece was still counted.
     const { task, worker, process: killed, heir, redelivered } = report.crash!;
     assert.equal(task, Math.floor(report.corpus.tasks / 2));
     assert.match(worker, /^worker-\d\d$/);
@@ -131,18 +131,18 @@ describe('the demo', function () {
   it('shows progress, without colours when there is no terminal', async () => {
     const { code, out, err } = await run(['--corpus', corpus, '--workers', '5', '--processes', '1']);
     assert.equal(code, 0, err);
-    assert.match(out, /81 files, 0\.2 MiB, 83 tasks/);
-    assert.match(out, /100 % {3}83 of 83 tasks {3}5 workers heard of/);
+    assert.match(out, /81 files, 0\.2 MiB, 83 pieces/);
+    assert.match(out, /100 % {3}83 of 83 pieces {3}5 workers heard of/);
     assert.match(out, /12,000 {2}as\n/);
     assert.match(
       out,
-      /worker-\d was killed \(kill -9 of process \d+\) in the midst of task 41, which worker-\d did/,
+      /worker-\d was killed \(kill -9 of process \d+\) in the midst of piece 41, which worker-\d did/,
     );
     assert.match(out, /OK: the same as a single process computes/);
     assert.ok(!out.includes('\x1b'));
   });
 
-  it('gives tasks to any agent with the capability, and notices a wrong result', async () => {
+  it('gives pieces to any agent with the capability, and notices a wrong result', async () => {
     const processes = 3;
     const child = start([
       '--corpus',
@@ -191,7 +191,7 @@ describe('the demo', function () {
     ];
     const { code, err } = await run(args);
     assert.equal(code, 1);
-    assert.match(err, /^flowbus: 83 tasks are left, and no worker answers any more/m);
+    assert.match(err, /^flowbus: 83 pieces are left, and no worker answers any more/m);
     assert.deepEqual(remains(), []);
   });
 

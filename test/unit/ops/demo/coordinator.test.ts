@@ -1,10 +1,10 @@
 import assert from 'node:assert/strict';
 import { FlowbusError } from '../../../../lib/errors.js';
 import { Coordinator, type Requester } from '../../../../ops/demo/coordinator.js';
-import type { CorpusTask } from '../../../../ops/demo/corpus.js';
+import type { CorpusPiece } from '../../../../ops/demo/corpus.js';
 import { countWords, differenceOf, toPayload } from '../../../../ops/demo/count.js';
 
-const TASKS: CorpusTask[] = ['a b', 'b c', 'c d', 'd e', 'e f'].map((text, number) => ({
+const PIECES: CorpusPiece[] = ['a b', 'b c', 'c d', 'd e', 'e f'].map((text, number) => ({
   number,
   path: `file-${number}.md`,
   text,
@@ -34,7 +34,7 @@ describe('the coordinator of the demo', () => {
     const steps: number[] = [];
     const coordinator = new Coordinator(
       workers(() => null),
-      TASKS,
+      PIECES,
       {
         timeout: 100,
         onDone: (done, all) => steps.push(done / all),
@@ -55,9 +55,9 @@ describe('the coordinator of the demo', () => {
     assert.deepEqual(setAside, []);
   });
 
-  it('reassigns the task of a silent worker, and stops using that worker', async () => {
+  it('reassigns the piece of a silent worker, and stops using that worker', async () => {
     const agent = workers((worker) => (worker === 'one' ? timeout() : null));
-    const coordinator = new Coordinator(agent, TASKS, { timeout: 100, onDone: () => {} });
+    const coordinator = new Coordinator(agent, PIECES, { timeout: 100, onDone: () => {} });
     const { count, retries, setAside } = await coordinator.run(['one', 'two']);
     assert.equal(differenceOf(count, ALL), null);
     assert.equal(retries, 1);
@@ -77,11 +77,11 @@ describe('the coordinator of the demo', () => {
           await late;
           throw timeout();
         }
-        if (text === TASKS[4].text) setImmediate(slow);
+        if (text === PIECES[4].text) setImmediate(slow);
         return answers.request(worker, text, options);
       },
     };
-    const coordinator = new Coordinator(agent, TASKS, { timeout: 100, onDone: () => {} });
+    const coordinator = new Coordinator(agent, PIECES, { timeout: 100, onDone: () => {} });
     const { count, shares } = await coordinator.run(['one', 'two']);
     assert.equal(differenceOf(count, ALL), null);
     assert.deepEqual(
@@ -90,21 +90,21 @@ describe('the coordinator of the demo', () => {
     );
   });
 
-  it('gives up a task that nobody can do', async () => {
+  it('gives up a piece that nobody can do', async () => {
     const agent = workers((_, text) =>
       text === 'b c' ? new FlowbusError('HANDLER_FAILED', 'It is too hard.') : null,
     );
-    const coordinator = new Coordinator(agent, TASKS, { timeout: 100, onDone: () => {} });
+    const coordinator = new Coordinator(agent, PIECES, { timeout: 100, onDone: () => {} });
     await assert.rejects(
       coordinator.run(['one', 'two']),
-      /Task 1 \(file-1\.md\) failed 4 times, last at (one|two): It is too hard\./,
+      /Piece 1 \(file-1\.md\) failed 4 times, last at (one|two): It is too hard\./,
     );
     assert.equal(agent.asked.filter((text) => text.endsWith('b c')).length, 4);
   });
 
   it('gives up when no worker is left', async () => {
     const agent = workers((worker, text) => (worker === 'one' && text === 'a b' ? null : timeout()));
-    const coordinator = new Coordinator(agent, TASKS, { timeout: 100, onDone: () => {} });
-    await assert.rejects(coordinator.run(['one', 'two']), /4 tasks are left/);
+    const coordinator = new Coordinator(agent, PIECES, { timeout: 100, onDone: () => {} });
+    await assert.rejects(coordinator.run(['one', 'two']), /4 pieces are left/);
   });
 });

@@ -2,7 +2,7 @@ import assert from 'node:assert/strict';
 import { mkdirSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import fc from 'fast-check';
-import { cut, readCorpus, tasksOf } from '../../../../ops/demo/corpus.js';
+import { cut, piecesOf, readCorpus } from '../../../../ops/demo/corpus.js';
 import { addCount, countWords, differenceOf, emptyCount } from '../../../../ops/demo/count.js';
 import { tempDir } from '../../../support/temp-dir.js';
 
@@ -57,7 +57,7 @@ describe('the corpus of the demo', () => {
       assert.equal(corpus.bytes, 34);
       assert.equal(corpus.leftOut, 1);
       assert.deepEqual(
-        tasksOf(corpus, 50).map(({ number, path }) => [number, path]),
+        piecesOf(corpus, 50).map(({ number, path }) => [number, path]),
         [
           [0, 'LICENSE'],
           [1, 'deep/readme.md'],

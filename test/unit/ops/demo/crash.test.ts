@@ -3,15 +3,15 @@ import type { Message } from '../../../../lib/client/index.js';
 import { countWords, toPayload } from '../../../../ops/demo/count.js';
 import { type Answer, Collection } from '../../../../ops/demo/crash.js';
 
-function answer(task: number, worker: string, redelivered: number, text: string): Message {
-  const value: Answer = { task, worker, redelivered, count: toPayload(countWords(text)) };
+function answer(piece: number, worker: string, redelivered: number, text: string): Message {
+  const value: Answer = { piece, worker, redelivered, count: toPayload(countWords(text)) };
   return { json: () => value } as unknown as Message;
 }
 
 describe('the second act of the demo', () => {
-  it('counts each task once, and completes with the last answer', async () => {
-    const tasks = ['one two', 'two'].map((text, number) => ({ number, path: 'x', text }));
-    const collection = new Collection(tasks);
+  it('counts each piece once, and completes with the last answer', async () => {
+    const pieces = ['one two', 'two'].map((text, number) => ({ number, path: 'x', text }));
+    const collection = new Collection(pieces);
     let complete = false;
     void collection.complete.then(() => {
       complete = true;
