@@ -141,7 +141,7 @@ for (const links of ['shared-memory', 'unix-socket'] as const)
       );
     });
 
-    it('keeps the connection and the jobs of agents that publish far beyond their rate', async () => {
+    it('keeps the connection and the jobs of agents that publish far beyond their rate (alone)', async () => {
       await start({ dataDir: tempDir('limits'), heartbeatInterval: 250 });
       const arrivals = await watch();
       const client = await jsonWith(node, 'slow-json');

@@ -182,7 +182,7 @@ describe('TLS under faults', () => {
     for (const pem of [key, other.key]) assert.ok(!log().includes(pem.split('\n')[2]));
   });
 
-  it('closes connections that are silent, or that stall before, in or after their handshake', async () => {
+  it('closes connections that are silent, or that stall before, in or after their handshake (alone)', async () => {
     await start({ upgradeTimeout: 300 });
     const open = () => openTcp(node.address.port, node.address.host).on('error', () => {});
     const [silent, dripping] = [open(), open()];
