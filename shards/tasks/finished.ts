@@ -13,7 +13,7 @@ import type { Task } from './task.js';
 const FREE_FOR_READ = 0.5;
 /** Unread ones give way below this share. A mailbox can refuse messages from a quarter on, see `ROOM_FACTOR`. */
 const FREE_FOR_UNREAD = 0.3;
-/** They may keep this share all the same. Otherwise a result would vanish as it arrives, while jobs fill the journal. */
+/** Finished tasks keep this share all the same. Otherwise a result would vanish as it arrives, while jobs fill the journal. */
 const FOR_NEWEST = 1 / 64;
 /** With its part of the task, each message takes about 700 bytes of the shard's heap. */
 const MAX_MESSAGES = 400_000;
@@ -119,8 +119,7 @@ export class Finished {
     const tooOld = wall.now() - wall.shift - this.#maxAge;
     if (unread.first <= tooOld) return unread.peek()!.task;
     if (this.#messages > MAX_MESSAGES || read.first <= tooOld) return first;
-    if (read.size > 0) return room < size * FREE_FOR_READ ? first : null;
-    const keepsMuch = unread.size > 1 && this.#bytes > (size * FOR_NEWEST) / settings.shards;
-    return keepsMuch && room < size * FREE_FOR_UNREAD ? first : null;
+    const keepsMuch = this.#shelved.size > 1 && this.#bytes > (size * FOR_NEWEST) / settings.shards;
+    return keepsMuch && room < size * (read.size > 0 ? FREE_FOR_READ : FREE_FOR_UNREAD) ? first : null;
   }
 }

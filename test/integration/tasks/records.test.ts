@@ -1,0 +1,177 @@
+import assert from 'node:assert/strict';
+import { readFileSync } from 'node:fs';
+import { join as pathOf } from 'node:path';
+import type { Agent, Task } from '../../../lib/client/index.js';
+import type { RunningNode } from '../../../shards/processes/primary.js';
+import { tempDir } from '../../support/temp-dir.js';
+import { until } from '../../support/until.js';
+import { closeAgents, fetchPage, join, metric, startBroker } from '../broker/node.js';
+
+const ROOM = 20;
+
+async function stepsOf(task: Task): Promise<string[]> {
+  const kinds: string[] = [];
+  for await (const { kind, text } of task) kinds.push(kind === 'text' ? text : kind);
+  return kinds;
+}
+
+async function idsOf(asker: Agent, capability: string): Promise<string[]> {
+  const { tasks } = await asker.tasks({ to: { capability } });
+  return tasks.map(({ id }) => id).sort();
+}
+
+describe('the records of tasks', () => {
+  const dataDir = tempDir('records');
+  const format = (): string => readFileSync(pathOf(dataDir, 'format'), 'utf8').trim();
+  const config = { dataDir, shards: 4, mailboxMessages: ROOM, journalSize: 16 * 1024 * 1024 };
+  let node: RunningNode;
+
+  async function remove(path: string): Promise<number> {
+    const url = `http://${node.address.host}:${node.address.port}${path}`;
+    return (await fetch(url, { method: 'DELETE', headers: { connection: 'close' } })).status;
+  }
+
+  before(async () => {
+    node = await startBroker(config);
+  });
+  afterEach(closeAgents);
+  after(() => node.stop());
+
+  it('raise the format of the data directory with the first task, and not before', async () => {
+    const agent = await join(node.url, { agentId: 'first', mailbox: true });
+    await agent.send('first', 'a job', { assured: true });
+    assert.equal(format(), '1');
+    await agent.task({ capability: 'none' }, 'a task', { waitForWorker: true });
+    assert.equal(format(), '2');
+  });
+
+  it('never reach a plain consumer, whose ack completes the task', async () => {
+    const old = await join(node.url, { agentId: 'old', capabilities: ['plain'] });
+    const got: string[] = [];
+    await old.subscribe({ capability: 'plain' }, (job) => void got.push(job.text()));
+    const asker = await join(node.url, 'asker');
+    for (const text of ['one', 'two']) {
+      const task = await asker.task({ capability: 'plain' }, text);
+      assert.equal((await task.result()).from, 'old');
+    }
+    assert.deepEqual(got, ['one', 'two']);
+    const { mailboxes } = JSON.parse((await fetchPage(node, '/v1/mailboxes')).body);
+    const { waiting, unacked, bytes } = mailboxes.find(
+      ({ name }: { name: string }) => name === 'capability:plain',
+    );
+    assert.deepEqual([waiting, unacked, bytes], [0, 0, 0]);
+  });
+
+  it('give way to new tasks and jobs, the read ones first', async () => {
+    const to = { capability: 'busy' };
+    const work = await (await join(node.url, 'worker')).work('busy', () => 'done');
+    const asker = await join(node.url, 'asker');
+    await asker.task(to, '', { id: 'unread' });
+    for (let i = 0; i < 3 * ROOM; i++) await (await asker.task(to, '', { id: `read-${i}` })).result();
+    const kept = await idsOf(asker, 'busy');
+    assert.equal(kept.length, ROOM);
+    assert.ok(kept.includes('unread') && kept.includes(`read-${3 * ROOM - 1}`), kept.join());
+
+    await work.stop();
+    for (let i = 1; i < ROOM; i++) await asker.sendTo(to, 'a job', { assured: true });
+    assert.deepEqual(await idsOf(asker, 'busy'), ['unread']);
+    await asker.task(to, '', { id: 'last' });
+    assert.deepEqual(await idsOf(asker, 'busy'), ['last']);
+    await assert.rejects(asker.task(to, '', { id: 'too-many' }), { code: 'MAILBOX_FULL' });
+  });
+
+  it('let the tasks of a full mailbox write and end', async () => {
+    const asker = await join(node.url, 'asker');
+    const tasks: Task[] = [];
+    for (let i = 0; i < ROOM; i++)
+      tasks.push(await asker.task({ capability: 'full' }, '', { waitForWorker: true }));
+    const worker = await join(node.url, 'worker');
+    await worker.work('full', (task) => task.write('text'));
+    for (const task of tasks) assert.deepEqual(await stepsOf(task), ['begin', 'text', 'done']);
+  });
+
+  it('fail a task that an admin removes, without a dead letter, and can run it again', async () => {
+    const asker = await join(node.url, 'asker');
+    const task = await asker.task({ capability: 'removed' }, 'payload', {
+      waitForWorker: true,
+      headers: { a: 'b' },
+    });
+    const path = '/v1/mailboxes/capability:removed/jobs';
+    const [{ offset }] = JSON.parse((await fetchPage(node, path)).body).jobs;
+    assert.equal(await remove(`${path}?offset=${offset}`), 200);
+    await assert.rejects(task.result(), { code: 'TASK_FAILED', message: /admin has removed/ });
+    assert.equal(await metric(node, 'flowbus_dead_letters'), 0);
+    await asker.work('removed', (again) => `${again.text()} ${again.headers.a}`);
+    await task.retry();
+    assert.equal((await task.result()).text(), 'payload b');
+    assert.deepEqual(await stepsOf(task), ['retry', 'begin', 'done']);
+  });
+
+  it('keep the latest MiB of text', async () => {
+    const agent = await join(node.url, 'writer');
+    await agent.work('long', async (task) => {
+      for (let i = 0; i < 30; i++) await task.write(String(i % 10).repeat(50_000));
+    });
+    const task = await agent.task({ capability: 'long' }, '');
+    await task.result();
+    const text = (await stepsOf(task)).slice(0, -1).join('');
+    assert.ok(text.length > 900_000 && text.length <= 1024 * 1024, `${text.length}`);
+    assert.ok(text.endsWith('9'.repeat(50_000)));
+  });
+
+  it('give way to the jobs of another mailbox when the journal fills', async () => {
+    const large = 'x'.repeat(50_000);
+    const many = { atOnce: 10, maxMessages: 1000 };
+    const asker = await join(node.url, 'asker');
+    await asker.work('results', () => large, many);
+    await (await asker.work('jobs', () => {}, many)).stop();
+    // Nobody reads the results. They and the jobs each take more than half of the journal.
+    await Promise.all(Array.from({ length: 200 }, () => asker.task({ capability: 'results' }, '')));
+    const done = async (): Promise<number> =>
+      (await asker.tasks({ to: { capability: 'results' } })).counts.done;
+    await until('all results are kept', async () => (await done()) === 200);
+    const ask = () => asker.sendTo({ capability: 'jobs' }, large, { assured: true });
+    for (let i = 0; i < 200; i++) await ask();
+    assert.ok((await done()) < 200);
+    await closeAgents();
+    for (const name of ['results', 'jobs'])
+      await until(
+        'it is removed',
+        async () => (await remove(`/v1/mailboxes/capability:${name}?force=true`)) === 200,
+      );
+  });
+
+  it('survive a restart with another number of shards, and end after taskAge', async () => {
+    const to = { capability: 'lasting' };
+    let asker = await join(node.url, 'asker');
+    asker.on('error', () => {});
+    const work = await asker.work('lasting', (task) => {
+      task.write('text');
+      if (task.id === 'failed') throw new Error('no luck');
+      return 'result';
+    });
+    await (await asker.task(to, '', { id: 'done' })).result();
+    await assert.rejects((await asker.task(to, 'again', { id: 'failed' })).result());
+    await work.stop();
+    await asker.task(to, 'late', { id: 'waiting' });
+    await closeAgents();
+    await node.stop();
+
+    node = await startBroker({ ...config, shards: 1 });
+    assert.equal(format(), '2');
+    asker = await join(node.url, 'asker');
+    assert.deepEqual(await stepsOf(await asker.task(to, '', { id: 'done' })), ['begin', 'text', 'done']);
+    await asker.work('lasting', (task) => task.text());
+    const failed = await asker.task(to, '', { id: 'failed' });
+    await assert.rejects(failed.result(), /no luck/);
+    await failed.retry();
+    assert.equal((await failed.result()).text(), 'again');
+    assert.equal((await (await asker.task(to, '', { id: 'waiting' })).result()).text(), 'late');
+    await closeAgents();
+    await node.stop();
+
+    node = await startBroker({ ...config, shards: 1, taskAge: 1000 });
+    asker = await join(node.url, 'asker');
+    await until('the records are gone', async () => (await idsOf(asker, 'lasting')).length === 0);
+  });
+});
