@@ -1,4 +1,4 @@
-/** What the commands of `flowbus task` share: the paths of a task, and its steps as text. */
+/** Builds the paths of a task, and turns its steps into text, for the commands of `flowbus task`. */
 import { isUtf8 } from 'node:buffer';
 import { showDuration } from '../../lib/telemetry/format.js';
 import { memberText } from '../../lib/wire/json-text.js';
@@ -25,7 +25,7 @@ export function payloadIn(json: string): string {
   return isUtf8(bytes) ? bytes.toString() : `base64:${data}`;
 }
 
-/** What a step says, for a notice or a timeline. `json` is the step before parsing. */
+/** Describes a step for a notice or a timeline. `json` is the step before parsing. */
 export function summaryOf({ kind, attempt, data }: JsonStep, json: string): string {
   if (kind === 'begin') return `attempt ${attempt}`;
   // The data of the bus's own steps is an object, unless it is hidden.

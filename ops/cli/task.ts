@@ -93,25 +93,27 @@ async function payloadOf(
       }),
     );
   if (argument !== undefined && argument !== '-') return encode(Buffer.from(argument));
-  if (process.stdin.isTTY)
-    note(
-      output,
-      options.json === true,
-      'reading',
-      {},
-      'reading the payload from standard input: Ctrl-D ends it',
-    );
+  const reading = 'reading the payload from standard input: Ctrl-D ends it';
+  if (process.stdin.isTTY) note(output, options.json === true, 'reading', {}, reading);
   return encode(await readWhole(process.stdin));
 }
 
-/** Resolves with null if a signal comes first. */
-async function untilSignal<T>(follower: TaskFollower, output: Output, work: Promise<T>): Promise<T | null> {
+/** If a signal comes before `work` has ended, `onSignal` has the last word. A second signal ends the process. */
+async function untilSignal(
+  follower: TaskFollower,
+  output: Output,
+  work: Promise<Exit>,
+  onSignal: () => Promise<string>,
+): Promise<Exit> {
   const signal = signalled(() => {});
-  void signal.arrived.then(() => output.abandon());
   try {
-    return await Promise.race([work, signal.arrived]);
+    const exit = await Promise.race([work, signal.arrived]).finally(() => follower.stop());
+    if (exit !== null) return exit;
+    output.abandon();
+    const message = await onSignal();
+    follower.note('interrupted', { message }, message);
+    return Exit.interrupted;
   } finally {
-    follower.stop();
     signal.forget();
   }
 }
@@ -131,9 +133,7 @@ async function run(words: readonly string[], options: RunOptions, output: Output
   // The command waits for a broker that has gone, but not for one that was never there.
   await client.ask('GET', '/v1/whoami');
   const follower = new TaskFollower(client, output, json);
-  const asked = follower
-    .repeat(() => client.ask<Answer>('POST', TASKS, query, payload))
-    .catch(adviseOnWorker);
+  const asked = follower.repeat(() => client.ask<Answer>('POST', TASKS, query, payload));
   const followed = asked.then(({ task }) => {
     const { address } = task;
     if (!options.detach) {
@@ -143,44 +143,32 @@ async function run(words: readonly string[], options: RunOptions, output: Output
     output.line(json ? JSON.stringify(task) : escapeControl(address));
     return Exit.ok;
   });
-  const exit = await untilSignal(follower, output, followed);
-  if (exit !== null) return exit;
-  try {
-    const { task } = await client.ask<Answer>('POST', pathOf((await asked).task.address, '/cancel'));
-    follower.note('interrupted', { id, state: task.state }, `the task is ${task.state}`);
-  } catch {
-    const advice = `follow or cancel it with "flowbus task follow|cancel ${shellWord(id)}"`;
-    follower.note(
-      'interrupted',
-      { id, state: null },
-      `the task could not be cancelled, and may go on: ${advice}`,
-    );
-  }
-  return Exit.interrupted;
+  return untilSignal(follower, output, followed, async () => {
+    try {
+      const { task } = await client.ask<Answer>('POST', pathOf((await asked).task.address, '/cancel'));
+      return `the task is ${task.state}`;
+    } catch {
+      return `the task could not be cancelled, and may go on: try "flowbus task cancel ${shellWord(id)}"`;
+    }
+  });
 }
 
-function adviseOnWorker(error: unknown): never {
-  if (!(error instanceof FlowbusError) || error.code !== 'NO_MAILBOX') throw error;
-  throw new CommandError(
-    Exit.failed,
-    error.code,
-    'no worker has served this target yet',
-    'start one, or add --wait-for-worker',
-  );
+/** Replaces the remedies that are meant for other doors. */
+function advise(error: unknown): never {
+  const code = error instanceof FlowbusError ? error.code : null;
+  if (code === 'NOT_FOUND')
+    throw new CommandError(Exit.failed, 'BROKER_TOO_OLD', 'the broker has no tasks', 'upgrade it');
+  if (code !== 'NO_MAILBOX') throw error;
+  const remedy = 'start one, or add --wait-for-worker';
+  throw new CommandError(Exit.failed, code, 'no worker has served this target yet', remedy);
 }
 
 async function follow(name: string, options: ClientOptions, output: Output): Promise<Exit> {
   const client = new HttpClient(options);
   const { address } = (await client.ask<Answer>('GET', pathOf(name))).task;
   const follower = new TaskFollower(client, output, options.json === true);
-  const exit = await untilSignal(follower, output, follower.follow(address));
-  if (exit === null)
-    follower.note(
-      'interrupted',
-      { address },
-      `the task goes on: "flowbus task cancel ${shellWord(address)}" ends it`,
-    );
-  return exit ?? Exit.interrupted;
+  const advice = `the task goes on: "flowbus task cancel ${shellWord(address)}" ends it`;
+  return untilSignal(follower, output, follower.follow(address), async () => advice);
 }
 
 async function change(
@@ -241,7 +229,7 @@ export function addTask(program: Command, output: Output, done: (exit: Exit) => 
       .addHelpText('after', examples)
       .action(async function (this: Command) {
         refuseAgentId(this);
-        done(await action(this.args, this.optsWithGlobals() as Options));
+        done(await action(this.args, this.optsWithGlobals() as Options).catch(advise));
       });
   const withPayload = (command: Command): Command =>
     command

@@ -46,8 +46,8 @@ describe('tasks over HTTP, in trouble', () => {
     await untilStreams(8);
     process.kill(pidOf(node, shard), 'SIGKILL');
     await until('the death', () => !isLive(node, shard));
-    const asked = await curl.call('POST ?capability=review&id=second&delay=60000', 'work');
-    assert.equal(asked.status, 202, asked.text);
+    const asked = await curl.call('POST ?capability=review&id=second&deadline=1&wait=60000', 'work');
+    assert.equal(asked.task?.error?.cause, 'deadline', asked.text);
     const step = await attempt(await joinWorker(node, nameOn((shard + 1) % 4, 'worker', 4), 'review'));
     await step('done', 'fine');
     const survivors = streams.filter(({ response }) => response.errored === null);

@@ -60,7 +60,7 @@ export const askTask: TaskHandler = handler(async (call, caller, api) => {
   const wait = waitOf(call);
   const { body, warning } = await bodyOf(call, api);
   const until = beginWait(wait, call, caller, api);
-  const { task, isRepeat } = await caller.call({ ...ask, body }).catch((error: unknown) => {
+  const { task, isRepeat } = await caller.call({ ...ask, body }, until).catch((error: unknown) => {
     if (!(error instanceof FlowbusError) || statusOf(error.code) !== UNAVAILABLE) throw error;
     // The task may exist. With its id the client can ask again, and gets no second one.
     throw new FlowbusError(error.code, error.message, { messageId: utf8(ask.id) });
