@@ -19,6 +19,8 @@ export interface ExecutionOptions {
   readonly env?: NodeJS.ProcessEnv;
   /** Whether to capture and return standard output. Otherwise the command inherits it. */
   readonly keepsOutput: boolean;
+  /** Receives captured output as it comes. The command waits until the promise resolves. It must not reject. */
+  readonly onOutput?: (chunk: Buffer) => Promise<void>;
   /** Receives the command's standard error. It must call `taken` when it is ready for more. */
   readonly onError?: (text: string, taken: () => void) => void;
   /** Asks the command to end. */
@@ -72,7 +74,7 @@ export class Executions {
   }
 
   /** Never rejects. */
-  run({ input, env, keepsOutput, onError, signal, timeout }: ExecutionOptions): Promise<Ended> {
+  run({ input, env, keepsOutput, onOutput, onError, signal, timeout }: ExecutionOptions): Promise<Ended> {
     return new Promise((resolve) => {
       const chunks: Buffer[] = [];
       let size = 0;
@@ -114,6 +116,11 @@ export class Executions {
         size += chunk.length;
         if (size <= MAX_INPUT) chunks.push(chunk);
         else if (timeout !== undefined) cut(`prints more than ${MAX_INPUT} bytes`);
+        const taken = onOutput?.(chunk);
+        // After the exit, the rest of the output must be read within LINGER.
+        if (taken === undefined || child.exitCode !== null || child.signalCode !== null) return;
+        child.stdout?.pause();
+        void taken.then(() => child.stdout?.resume());
       });
       child.stderr?.setEncoding('utf8').on('data', (text: string) => {
         stderr = `${stderr}${text}`.slice(-MAX_REASON);
@@ -130,13 +137,15 @@ export class Executions {
       });
       child.once('exit', async (code, by) => {
         const closed = new Promise((resolve) => child.once('close', resolve));
+        child.stdout?.resume();
         // The shell ends at once at a SIGTERM. Its script may still clean up, or ignore the signal.
         await this.#stopped.get(child);
         leave();
         const how = code === 0 ? '' : code === null ? `ended by ${by}` : `ended with exit code ${code}`;
         const finish = (): void => end(code, code !== 0 && this.#stopped.has(child), how);
         clearTimeout(timer);
-        timer = setTimeout(finish, LINGER);
+        // On a crowded machine the timer may fire before the pipes were read once more.
+        timer = setTimeout(() => setImmediate(finish), LINGER);
         void closed.then(finish);
       });
     });

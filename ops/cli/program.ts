@@ -20,6 +20,7 @@ import { addTask } from './task.js';
 import { addToken } from './token.js';
 import { addTop } from './top.js';
 import { version } from './version.js';
+import { addWork } from './work.js';
 
 const EXAMPLES = `
 Examples:
@@ -93,6 +94,7 @@ export async function createProgram(
   addRequest(program, output, done);
   addReply(program, output, done);
   addTask(program, output, done);
+  addWork(program, output, done);
   addAgents(program, output, done);
   addRoute(program, output, done);
   addTop(program, output, done);

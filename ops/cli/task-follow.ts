@@ -3,6 +3,7 @@ import { randomUUID } from 'node:crypto';
 import { createInterface, type Interface } from 'node:readline';
 import { setTimeout as sleep } from 'node:timers/promises';
 import { FlowbusError } from '../../lib/errors.js';
+import { memberText } from '../../lib/wire/json-text.js';
 import type { TaskRecord } from '../../lib/wire/task.js';
 import { note, noteError } from './client.js';
 import { CommandError, Exit } from './exit.js';
@@ -10,7 +11,7 @@ import type { HttpClient } from './http-client.js';
 import { encodeInput, MAX_INPUT } from './input.js';
 import type { Output } from './output.js';
 import { type JsonStep, pathOf, payloadIn, summaryOf } from './task-steps.js';
-import { escapeControl, escapeLines, shellWord } from './text.js';
+import { escapeControl, escapeLines, oneLineJson, shellWord } from './text.js';
 import { linesOf, PASSING } from './watch.js';
 
 /** Milliseconds between two attempts. */
@@ -25,6 +26,15 @@ const WORTH_REPEATING: readonly string[] = [
 ];
 /** After these steps a question is no longer open. */
 const ENDS_QUESTION: readonly string[] = ['answer', 'interrupted', 'later', 'done', 'failed', 'cancelled'];
+
+/** Whether a result only repeats the task's text. Many workers stream their answer and return it too. */
+function repeats({ data, encoding }: JsonStep, payload: string, text: string): boolean {
+  // Text has replacement characters where the bytes are not UTF-8.
+  const result = encoding === 'base64' ? Buffer.from(data as string, 'base64').toString() : payload;
+  if (result.trimEnd() === text.trimEnd()) return true;
+  // A JSON result has lost the spaces between its tokens.
+  return oneLineJson(text) !== undefined && memberText(`{"text":${text}}`, 'text') === payload;
+}
 
 export class TaskFollower {
   readonly #client: HttpClient;
@@ -128,8 +138,7 @@ export class TaskFollower {
       if (this.#text.length <= MAX_INPUT) this.#text += payload;
     } else if (kind === 'done') {
       if (step.hidden) this.note('hidden', {}, 'the result is hidden: your token may not read this mailbox');
-      // Many workers stream their answer and return it too.
-      else if (payload.trimEnd() !== this.#text.trimEnd()) this.#write(payload);
+      else if (!repeats(step, payload, this.#text)) this.#write(payload);
     } else if (kind !== 'failed' && kind !== 'cancelled')
       this.note(kind, {}, `${kind} (${from}): ${summaryOf(step, json)}`);
   }

@@ -18,7 +18,7 @@ import { replyOf } from './reply.js';
 /** The exit code for a message that will always fail (EX_DATAERR in sysexits.h). */
 const REJECTED = 65;
 /** The shell did not find the command, or could not run it. Scripts may exit with these codes, too. */
-const NOT_RUN: ReadonlySet<number | null> = new Set([126, 127]);
+export const NOT_RUN: ReadonlySet<number | null> = new Set([126, 127]);
 /** The lease is renewed this many times per lease period. */
 const LEASE_PARTS = 3;
 /** Extra milliseconds after the grace time, to kill stopped commands and tell the broker. */
@@ -27,14 +27,22 @@ const AFTER_GRACE = 5000;
 /** Returns the variables that describe a message to the command. */
 function variablesOf(message: Message): NodeJS.ProcessEnv {
   const { topic, from, messageId, redelivered, priority, key, headers } = message;
-  const variables: Record<string, string | null> = {
+  return asVariables(headers, {
     TOPIC: topic,
     FROM: from,
     MESSAGE_ID: messageId && textOrHex(messageId),
     ATTEMPT: `${redelivered + 1}`,
     PRIORITY: priority,
     KEY: key,
-  };
+  });
+}
+
+/** Turns headers and other values into `FLOWBUS_` variables. Null removes a variable. */
+export function asVariables(
+  headers: Record<string, string>,
+  values: Record<string, string | null>,
+): NodeJS.ProcessEnv {
+  const variables = { ...values };
   for (const [name, value] of Object.entries(headers))
     variables[`HEADER_${name.toUpperCase().replace(/[^A-Z0-9]/g, '_')}`] = value;
   // No variable can hold a zero byte.
@@ -43,7 +51,18 @@ function variablesOf(message: Message): NodeJS.ProcessEnv {
   );
 }
 
-const commands = (count: number): string => (count === 1 ? '1 command' : `${count} commands`);
+/** The variables that lead a `flowbus` call inside the command to the same bus. */
+export function busVariables(options: ClientOptions): NodeJS.ProcessEnv {
+  return {
+    FLOWBUS_URL: (options.url ?? [DEFAULT_URL]).join(','),
+    FLOWBUS_CA_FILE: options.caFile && resolve(options.caFile),
+    // A flowbus call inside the command would replace this agent if it connected with the same id.
+    FLOWBUS_AGENT_ID: undefined,
+    FLOWBUS_TOKEN: agentIdOf({ token: options.token }) === undefined ? options.token : undefined,
+  };
+}
+
+export const commands = (count: number): string => (count === 1 ? '1 command' : `${count} commands`);
 
 export class CommandWorker {
   readonly #command: ShellCommand;
@@ -64,13 +83,7 @@ export class CommandWorker {
     this.#executions = new Executions(command);
     this.#output = output;
     this.#json = options.json === true;
-    this.#env = {
-      FLOWBUS_URL: (options.url ?? [DEFAULT_URL]).join(','),
-      FLOWBUS_CA_FILE: options.caFile && resolve(options.caFile),
-      // A flowbus call inside the command would replace this agent if it connected with the same id.
-      FLOWBUS_AGENT_ID: undefined,
-      FLOWBUS_TOKEN: agentIdOf({ token: options.token }) === undefined ? options.token : undefined,
-    };
+    this.#env = busVariables(options);
     this.#isEnding = false;
     this.#isKilled = false;
     this.#break = () => {};

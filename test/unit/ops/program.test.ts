@@ -35,6 +35,7 @@ const COMMANDS = [
   'request',
   'reply',
   'task',
+  'work',
   'agents',
   'route',
   'top',

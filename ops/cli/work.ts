@@ -1,0 +1,232 @@
+/** `flowbus work` serves the tasks of a capability with a shell command. */
+import { readFileSync } from 'node:fs';
+import { StringDecoder } from 'node:string_decoder';
+import { type Command, Option } from 'commander';
+import { endsWithin } from '../../lib/client/clock.js';
+import type { Agent } from '../../lib/client/index.js';
+import type { EncodedPayload } from '../../lib/client/payload.js';
+import type { RunningTask } from '../../lib/client/tasks/running-task.js';
+import { describe, FlowbusError } from '../../lib/errors.js';
+import { TASK_MARGIN } from '../../lib/wire/task.js';
+import { textOfFile } from '../../lib/wire/text.js';
+import { note, noteDirect, noteError, refuse, withAgent } from './client.js';
+import { checkCommand, type ShellCommand, shellCommand } from './command-check.js';
+import { type Ended, Executions } from './execution.js';
+import { EXIT_HELP, Exit } from './exit.js';
+import { type EncodingChoice, MAX_INPUT } from './input.js';
+import { type ClientOptions, encodingOption, parseCapability, parseCount, parseWait } from './options.js';
+import type { Output } from './output.js';
+import { replyOf } from './reply.js';
+import { asVariables, busVariables, commands, NOT_RUN } from './worker.js';
+
+interface WorkOptions extends ClientOptions {
+  readonly exec: string;
+  readonly atOnce?: number;
+  readonly timeout?: number;
+  readonly later: number;
+  readonly description?: string;
+  readonly input?: string;
+  readonly encoding: EncodingChoice;
+}
+
+/** The exit code that puts a task off (EX_TEMPFAIL in sysexits.h). */
+const LATER = 75;
+const DEFAULT_LATER = 10_000;
+/** Bytes. */
+const MAX_RESULT = MAX_INPUT - TASK_MARGIN;
+/** After the last command, a worker that ends waits at least this long for a broker (ms). */
+const LAST_RESULTS = 5000;
+
+const EXAMPLES = `
+The command reads the payload on standard input. Its variables are FLOWBUS_TASK_ID, FLOWBUS_TASK_ADDRESS,
+FLOWBUS_FROM (the asker), FLOWBUS_ATTEMPT (from 1), FLOWBUS_CONVERSATION, and FLOWBUS_HEADER_X_SIZE for a header
+x-size. Its output becomes the task's text as it comes.
+  exit code 0    the task is done, and the output is its result; beyond ${MAX_RESULT / 1024} KiB the result is empty
+  exit code ${LATER}   the task comes again after --later, which does not count as an attempt
+  any other      the task fails with the end of standard error
+A cancel, the deadline or --timeout ends the command with all its processes.
+After SIGINT or SIGTERM, running commands finish. A second signal ends them at once.
+
+Examples:
+  flowbus work upper --exec 'tr a-z A-Z'
+  flowbus work review --exec ./review.sh --at-once 4 --timeout 10min
+  flowbus work review --exec ./review.sh --description 'Reviews a change.' --input change.schema.json
+${EXIT_HELP}`;
+
+class ShellWorker {
+  readonly #command: ShellCommand;
+  readonly #executions: Executions;
+  readonly #options: WorkOptions;
+  readonly #output: Output;
+  /** Ends the worker, because the command cannot run any more. */
+  #break: (error: unknown) => void = () => {};
+
+  /** Throws a CommandError when the command cannot run. */
+  constructor(options: WorkOptions, output: Output) {
+    this.#command = shellCommand([options.exec]);
+    checkCommand(this.#command);
+    this.#executions = new Executions(this.#command);
+    this.#options = options;
+    this.#output = output;
+  }
+
+  /** Serves tasks until the command cannot run any more. */
+  async serve(agent: Agent, capability: string, input: object | undefined): Promise<never> {
+    const { atOnce, timeout, description, json = false } = this.#options;
+    const broken = new Promise<unknown>((resolve) => {
+      this.#break = (error) => resolve(this.drain(agent).then(() => error));
+    });
+    agent.on('error', (error) => {
+      if (error.code !== 'HANDLER_FAILED') noteError(this.#output, json, error);
+    });
+    const unasked = noteDirect(this.#output, json, agent, 'this command serves only tasks');
+    agent.on('message', (message) => {
+      if (message.replyTo === null) unasked(message);
+      else refuse(message, `${agent.agentId} serves only tasks: use "flowbus task run"`);
+    });
+    await agent.work(capability, (task) => this.#take(task), { atOnce, timeout, description, input });
+    const { agentId } = agent;
+    this.#note('working', { capability, agentId }, `working on ${capability} as ${agentId}`);
+    throw await broken;
+  }
+
+  /** Takes no more tasks, and resolves when the running ones have ended. */
+  async drain(agent: Agent): Promise<void> {
+    const { count } = this.#executions;
+    if (count > 0)
+      this.#note(
+        'ending',
+        { commands: count },
+        `waiting for ${commands(count)}; a second signal ends them at once`,
+      );
+    const drained = agent.drain().catch(() => {});
+    // Without a broker, drain() would wait forever.
+    for (let mayWait = true; mayWait; ) {
+      mayWait = this.#executions.count > 0 || agent.connected;
+      if (await endsWithin(drained, LAST_RESULTS)) return;
+    }
+  }
+
+  kill(): void {
+    this.#executions.kill();
+  }
+
+  async #take(task: RunningTask): Promise<EncodedPayload | undefined> {
+    const { id, from, attempt, signal } = task;
+    const ended = await this.#run(task);
+    const { code, reason } = ended;
+    const report = (event: string, what: string): void =>
+      this.#note(event, { id, from, attempt, code, reason }, `task ${id} from ${from}: ${what}`);
+    if (signal.aborted) {
+      report('stopped', `the command was stopped: ${describe(signal.reason)}`);
+      return undefined;
+    }
+    if (code === 0) {
+      const result = this.#resultOf(task, ended);
+      report('done', 'done');
+      return result;
+    }
+    const isBroken = this.#isBroken(code);
+    if (isBroken || code === LATER || ended.wasAborted) {
+      report('later', `${reason}; it comes again`);
+      return task.later(isBroken ? 0 : this.#options.later);
+    }
+    report('failed', reason);
+    // The stack of this process says nothing about the command.
+    throw Object.assign(new Error(reason), { stack: '' });
+  }
+
+  async #run(task: RunningTask): Promise<Ended> {
+    const variables = asVariables(task.headers, {
+      TASK_ID: task.id,
+      TASK_ADDRESS: task.address,
+      FROM: task.from,
+      ATTEMPT: `${task.attempt}`,
+      CONVERSATION: task.conversation,
+    });
+    // A chunk may end in the middle of a character.
+    const decoder = new StringDecoder();
+    const ended = await this.#executions.run({
+      input: task.payload,
+      env: { ...busVariables(this.#options), ...variables },
+      keepsOutput: true,
+      onOutput: (chunk) => task.write(decoder.write(chunk)),
+      onError: (text, taken) => this.#output.passOn(text, taken),
+      signal: task.signal,
+    });
+    void task.write(decoder.end());
+    return ended;
+  }
+
+  /** The command has succeeded, so long output must not fail its task. A part of it could pass for the whole. */
+  #resultOf(task: RunningTask, { output, isTooLong }: Ended): EncodedPayload | undefined {
+    if (!isTooLong && output.length <= MAX_RESULT) return replyOf(output, this.#options.encoding);
+    void task.progress(
+      `The output exceeds ${MAX_RESULT} bytes, so the result is empty. Read the task's text.`,
+    );
+    return undefined;
+  }
+
+  /** Checks whether the command has disappeared. If so, the worker ends with an error. */
+  #isBroken(code: number | null): boolean {
+    try {
+      if (NOT_RUN.has(code)) checkCommand(this.#command);
+      return false;
+    } catch (error) {
+      this.#break(error);
+      return true;
+    }
+  }
+
+  #note(event: string, fields: object, text: string): void {
+    note(this.#output, this.#options.json === true, event, fields, text);
+  }
+}
+
+/** Throws BAD_OPTION. */
+function schemaIn(file: string): object {
+  let problem = 'it holds no object';
+  try {
+    const schema: unknown = JSON.parse(textOfFile(readFileSync(file)));
+    if (typeof schema === 'object' && schema !== null && !Array.isArray(schema)) return schema;
+  } catch (error) {
+    problem = (error as NodeJS.ErrnoException).code === 'ENOENT' ? 'there is no such file' : describe(error);
+  }
+  throw new FlowbusError('BAD_OPTION', `--input ${JSON.stringify(file)} must be a JSON Schema: ${problem}`);
+}
+
+function work(capability: string, options: WorkOptions, output: Output): Promise<Exit> {
+  const input = options.input === undefined ? undefined : schemaIn(options.input);
+  const worker = new ShellWorker(options, output);
+  const ended = withAgent(options, output, {
+    reconnect: true,
+    interrupted: (agent) => worker.drain(agent).then(() => Exit.ok),
+    killed: () => worker.kill(),
+    run: (agent) => worker.serve(agent, capability, input),
+  });
+  // If the agent ends for good, other workers get its tasks. So its commands must not keep running.
+  return ended.finally(() => worker.kill());
+}
+
+export function addWork(program: Command, output: Output, done: (exit: Exit) => void): void {
+  program
+    .command('work')
+    .summary('serve the tasks of a capability with a shell command')
+    .description('Claim a capability, and run a shell command for each of its tasks.')
+    .argument('<capability>', 'the capability to serve', parseCapability)
+    .requiredOption('--exec <command>', 'the shell command to run for each task')
+    .option('--at-once <number>', 'commands that run at a time (default: 1)', parseCount)
+    .option('--timeout <duration>', 'how long a command may take, up to 24h (default: 1h)', parseWait)
+    .addOption(
+      new Option('--later <duration>', `how long exit code ${LATER} puts a task off`)
+        .argParser(parseWait)
+        .default(DEFAULT_LATER, '10s'),
+    )
+    .option('--description <text>', 'what the command does, for the directory')
+    .option('--input <file>', 'a JSON Schema of the payload, for the directory')
+    .addOption(encodingOption())
+    .addHelpText('after', EXAMPLES)
+    .action(async (capability: string, _options: unknown, command: Command) => {
+      done(await work(capability, command.optsWithGlobals<WorkOptions>(), output));
+    });
+}
