@@ -62,9 +62,12 @@ const TIMEOUTS: { readonly [Op in Query['op']]?: number } = {
   input: LIMIT_AT_HELLO,
   task: MAX_READ_WAIT + TIMEOUT,
 };
+const PILING_UP = 'Too many answers wait for another shard. Repeat this call.';
 const MAX_PENDING = 1024;
 /** Each task that somebody follows has one call open. */
 const MAX_OPEN_CALLS = 131_072;
+/** While a link has a larger backlog (bytes), reads of tasks fail. Their answers could fill the memory. */
+const MAX_BACKLOG_FOR_READS = 16 * 1024 * 1024;
 /** The size limit of a query or an answer (bytes). It leaves room for gateways to add a node name. */
 const MAX_ENVELOPE = MAX_RECORD - 1024;
 
@@ -178,11 +181,13 @@ export class ClusterQuery {
       return;
     }
     const answering = envelope.node === null ? this.#own(envelope.ask) : this.#ofNode(envelope.ask);
+    const isTaskRead = envelope.ask.op === 'task' && envelope.ask.call.call === 'read';
     const encode = (answer: Answer): Uint8Array =>
       encodeControlMessage({ t: 'query', envelope: { ...envelope, ask: null, answer } });
     // An update of the package may have removed a module that loads on demand. That must not end the shard.
     answering.catch(unexpected).then((answer) => {
-      const bytes = encode(answer);
+      const isPilingUp = isTaskRead && peer.backlog > MAX_BACKLOG_FOR_READS;
+      const bytes = encode(isPilingUp ? failed(new FlowbusError('OVERLOADED', PILING_UP)) : answer);
       peer.tell(bytes.length <= MAX_ENVELOPE ? bytes : encode(failed(new FlowbusError('PAYLOAD_TOO_LARGE'))));
       this.#exchange.tick();
     });

@@ -16,9 +16,9 @@ import { controlFrame, encodeControl } from '../../lib/wire/writer.js';
 import type { Session } from '../routing/session.js';
 import type { BinaryConnection } from './binary.js';
 import { cancel } from './cancels.js';
+import { ClientCalls } from './client-calls.js';
 import { agentPage, checkSubscribing, consume, everywhere, searchPage, subscribe } from './commands.js';
 import type { ConnectionContext } from './context.js';
-import { OpenCalls } from './open-calls.js';
 import { renew } from './renewal.js';
 import { routeOf } from './route-question.js';
 import { update } from './updates.js';
@@ -29,7 +29,7 @@ export class ControlFrames {
   /** The codec that the client used for its hello. */
   codec: ControlCodec;
   /** Null until the first task frame. */
-  calls: OpenCalls | null = null;
+  calls: ClientCalls | null = null;
   readonly #context: ConnectionContext;
   readonly #connection: BinaryConnection;
 
@@ -218,7 +218,7 @@ export class ControlFrames {
   #call(session: Session, { bytes, payloadStart, end, sequence: reference }: BatchReader): void {
     const call = readTaskCall(bytes, payloadStart, end);
     const connection = this.#connection;
-    this.calls ??= new OpenCalls(this.#context, session, {
+    this.calls ??= new ClientCalls(this.#context, session, {
       isOpen: () => connection.isOf(session),
       unsent: () => session.lanes.control.bytes,
       fail: connection.fail.bind(connection),

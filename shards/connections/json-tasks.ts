@@ -10,7 +10,7 @@ import {
   signatureFrom,
   stepCallFrom,
 } from '../../lib/wire/task-frames.js';
-import type { OpenCall } from './open-calls.js';
+import type { OpenCall } from './client-calls.js';
 
 /** `lane` is the default of the connection. Throws BAD_JSON. */
 export function openCallOf(

@@ -34,6 +34,7 @@ import type { Session } from '../routing/session.js';
 import type { MovedAgent, Sink } from '../routing/sink.js';
 import { ageOf } from './agent-ages.js';
 import { cancel } from './cancels.js';
+import { ClientCalls } from './client-calls.js';
 import { admit, checkSubscribing, consume, everywhere, jsonPage, specOf, subscribe } from './commands.js';
 import type { ConnectionContext } from './context.js';
 import { FramingPublisher, type UnframedMessage } from './framing-publisher.js';
@@ -50,7 +51,6 @@ import { JsonReplays, Siblings } from './json-replays.js';
 import { JsonRequests } from './json-requests.js';
 import { openCallOf } from './json-tasks.js';
 import type { JsonState } from './moved-socket.js';
-import { OpenCalls } from './open-calls.js';
 import { type PacedClient, PacedMessages } from './paced-messages.js';
 import { renew } from './renewal.js';
 import { routeOf } from './route-question.js';
@@ -87,7 +87,7 @@ export class JsonConnection implements Sink, PacedClient {
   /** Null until the first subscription with replay. */
   #replays: JsonReplays | null;
   /** Null until the first operation on tasks. */
-  #calls: OpenCalls | null = null;
+  #calls: ClientCalls | null = null;
   /** Null until the welcome. */
   #held: HeldPublishes | null;
   /** `#publishHeld` waits for its turn. */
@@ -294,7 +294,7 @@ export class JsonConnection implements Sink, PacedClient {
   }
 
   #call(session: Session, operation: JsonTaskOp): void {
-    this.#calls ??= new OpenCalls(this.#context, session, {
+    this.#calls ??= new ClientCalls(this.#context, session, {
       isOpen: () => session.sink === this,
       unsent: () => this.unsent,
       fail: (code, message, reference) => this.#fail(code, message, reference),

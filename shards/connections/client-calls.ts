@@ -3,7 +3,7 @@
  * them and their answers, and gives them back as input when the connection moves to another shard.
  */
 import { type ErrorCode, FlowbusError } from '../../lib/errors.js';
-import type { ListCall, TaskAnswer, TaskCall, TaskPage } from '../../lib/wire/task.js';
+import type { ListCall, ReadCall, TaskAnswer, TaskCall, TaskPage } from '../../lib/wire/task.js';
 import type { Session } from '../routing/session.js';
 import type { ConnectionContext } from './context.js';
 import type { WaitingMessage } from './moved-socket.js';
@@ -11,6 +11,8 @@ import { callTask, listTasks } from './task-calls.js';
 
 /** Reads and lists. An asker has one read open for each task that it follows. */
 const MAX_READS = 16_384;
+/** One step answers all reads of its task in one turn, each with a copy. Lists count like the reads of one task. */
+const MAX_READS_OF_TASK = 64;
 /** Asks and steps have a bound of their own, so that waiting reads never keep a worker from finishing. */
 const MAX_WRITE_BYTES = 16 * 1024 * 1024;
 /** What a call costs beyond its own bytes. */
@@ -40,13 +42,14 @@ export interface OpenCall {
   answer(answer: TaskAnswer | TaskPage): void;
 }
 
-export class OpenCalls {
+export class ClientCalls {
   readonly #context: ConnectionContext;
   readonly #session: Session;
   readonly #door: Door;
   /** In the order of their arrival. */
   readonly #open = new Set<OpenCall>();
   #reads = 0;
+  readonly #readsOfTask = new Map<string, number>();
   #writeBytes = 0;
 
   constructor(context: ConnectionContext, session: Session, door: Door) {
@@ -89,29 +92,44 @@ export class OpenCalls {
   }
 
   #admit(open: OpenCall): void {
-    if (isRead(open.call)) {
+    const { call } = open;
+    if (isRead(call)) {
       if (this.#reads >= MAX_READS) throw limitReached(`${MAX_READS} reads`);
-      this.#reads++;
-    } else {
-      if (this.#writeBytes >= MAX_WRITE_BYTES)
-        throw limitReached(`${MAX_WRITE_BYTES} bytes of asks and steps`);
-      this.#writeBytes += open.size + CALL_OVERHEAD;
-    }
+      if (this.#readsOfTask.get(taskOf(call)) === MAX_READS_OF_TASK)
+        throw limitReached(`${MAX_READS_OF_TASK} ${call.call === 'list' ? 'lists' : 'reads of one task'}`);
+    } else if (this.#writeBytes >= MAX_WRITE_BYTES)
+      throw limitReached(`${MAX_WRITE_BYTES} bytes of asks and steps`);
     this.#open.add(open);
+    this.#count(open, 1);
+  }
+
+  #count({ call, size }: OpenCall, change: 1 | -1): void {
+    if (!isRead(call)) {
+      this.#writeBytes += change * (size + CALL_OVERHEAD);
+      return;
+    }
+    this.#reads += change;
+    const task = taskOf(call);
+    const reads = (this.#readsOfTask.get(task) ?? 0) + change;
+    if (reads === 0) this.#readsOfTask.delete(task);
+    else this.#readsOfTask.set(task, reads);
   }
 
   /** Returns whether the client still waits for the answer here. */
   #close(open: OpenCall): boolean {
     if (!this.#open.delete(open)) return false;
-    if (isRead(open.call)) this.#reads--;
-    else this.#writeBytes -= open.size + CALL_OVERHEAD;
+    this.#count(open, -1);
     this.#context.exchange.tick();
     return this.#door.isOpen();
   }
 }
 
-function isRead({ call }: TaskCall | ListCall): boolean {
-  return call === 'read' || call === 'list';
+function isRead(call: TaskCall | ListCall): call is ReadCall | ListCall {
+  return call.call === 'read' || call.call === 'list';
+}
+
+function taskOf(call: ReadCall | ListCall): string {
+  return call.call === 'read' ? call.task : '';
 }
 
 function isSafeToRepeat(call: TaskCall | ListCall): boolean {
