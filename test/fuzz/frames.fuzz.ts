@@ -16,6 +16,7 @@ import { controlFrame } from '../../lib/wire/writer.js';
 import type { RunningNode } from '../../shards/processes/primary.js';
 import { closeAgents, join, metric, nameOn, startBroker } from '../integration/broker/node.js';
 import { Bystanders } from '../integration/bystanders.js';
+import { tempDir } from '../support/temp-dir.js';
 import { Changes, until } from '../support/until.js';
 import { jsonMessage } from './json-mutations.js';
 import { FrameMaker, helloFrame, type Origin } from './mutations.js';
@@ -232,7 +233,7 @@ describe('fuzzing the binary and JSON protocols', function () {
 
   before(async () => {
     // Small tables fill up within the run. A fuzzing agent must not be replaced, because it would stop.
-    node = await startBroker({ maxTopics: 4096, resumeWindow: 0 });
+    node = await startBroker({ maxTopics: 4096, resumeWindow: 0, dataDir: tempDir('fuzz') });
     bystanders = await Bystanders.start(node);
   });
   after(async () => {

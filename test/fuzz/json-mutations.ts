@@ -10,6 +10,11 @@ const OPERATIONS = [
   '{"op":"request","to":"nobody","data":null,"timeout":20,"ref":4}',
   '{"op":"reply","replyTo":"_reply.n.1.x","correlation":"0011","data":1}',
   '{"op":"agents","type":"fuzz","online":true,"ref":5}',
+  '{"op":"task","to":{"capability":"x"},"id":"t","data":[1],"delay":5,"deadline":50,"waitForWorker":true,"ref":7}',
+  '{"op":"read","task":"t","after":0,"only":["text"],"wait":10,"input":false,"ref":8}',
+  '{"op":"step","task":"t","kind":"note","token":"n","data":"AAEC","encoding":"base64"}',
+  '{"op":"step","task":"t","kind":"failed","run":"r","seq":1,"failure":{"message":"m","cause":"error"}}',
+  '{"op":"tasks","states":["failed"],"to":"fuzz-1","cursor":"c","limit":2}',
   '{"op":"ping","ref":6}',
   '{"op":"hello","agentId":"fuzz-json","metadata":{"a":1}}',
 ];

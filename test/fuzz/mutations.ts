@@ -25,6 +25,8 @@ import {
   writeU32,
 } from '../../lib/wire/frame.js';
 import { extensionFlags, extensionsSize, writeExtensions } from '../../lib/wire/outgoing-extensions.js';
+import type { ListCall, TaskCall } from '../../lib/wire/task.js';
+import { taskCallFrame } from '../../lib/wire/task-frames.js';
 import { encodeControl } from '../../lib/wire/writer.js';
 import type { Random } from './random.js';
 
@@ -83,6 +85,20 @@ const QUERIES = ['fuzz-1', null].map((id) =>
   }),
 );
 
+const BODY = { encoding: Encoding.json, data: textOf('[1]'), signature: '0011' };
+const PARENT = { task: `${'0'.repeat(20)}@capability:x`, run: 'r' };
+const ASK = { call: 'ask', to: 'capability:x', id: 't', lane: 2, body: BODY, deadline: 50 } as const;
+const CALLS: (TaskCall | ListCall)[] = [
+  { ...ASK, waitForWorker: true, headers: { a: 'b' }, retry: { maxAttempts: 2 } },
+  { ...ASK, parent: PARENT },
+  { call: 'read', task: 't', after: 0, only: ['text'], wait: 10 },
+  { call: 'step', task: 't', kind: 'note', token: 'n', body: BODY },
+  { call: 'step', task: 't', kind: 'retry' },
+  { call: 'step', ...PARENT, kind: 'failed', seq: 1, failure: { cause: 'error', message: 'm' } },
+  { call: 'list', filter: { states: ['failed'] }, cursor: 'c', limit: 2 },
+];
+const TASK_CALLS = CALLS.map((call) => taskCallFrame(1, call).subarray(HEADER_SIZE));
+
 /** The hello of a fuzzing connection. */
 export function helloFrame(agentId: string): Uint8Array {
   return encodeControl(avroControl, 'hello', 1, helloOf(agentId));
@@ -94,6 +110,7 @@ const CONTROL = [
   FrameType.query,
   FrameType.ping,
   FrameType.hello,
+  FrameType.task,
 ];
 
 /** Returns a copy with one to four bits flipped between `start` and `end`. */
@@ -268,6 +285,8 @@ export class FrameMaker {
       }
       case FrameType.query:
         return random.pick(QUERIES);
+      case FrameType.task:
+        return random.pick(TASK_CALLS);
       case FrameType.hello:
         return this.#damage(random.pick(HELLOS));
       default:
