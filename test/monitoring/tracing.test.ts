@@ -105,6 +105,18 @@ describe('OpenTelemetry spans', () => {
     });
   });
 
+  it('follow a task through its handler to a subtask', async () => {
+    await alice.work((task) => task.text());
+    await bob.work('plan', async (task) =>
+      (await (await task.subtask(alice.agentId, 'part')).result()).text(),
+    );
+    assert.equal((await (await alice.task({ capability: 'plan' }, '')).result()).text(), 'part');
+    const names = ['task _capability.plan', 'process _capability.plan', 'subtask _agent', 'process _agent'];
+    const chain = (await Promise.all(names.map((name) => spans(name)))).flat();
+    assert.deepEqual(chain.map(parentOf), [undefined, ...chain.slice(0, -1).map(idOf)]);
+    assert.deepEqual(chain.flatMap(failureOf), []);
+  });
+
   it('leave generated agentIds out of their names', async () => {
     const worker = await join(node.url, { openTelemetry: api });
     worker.on('message', () => {
