@@ -215,11 +215,14 @@ export class Suspects {
 
   /**
    * Whether `consumer` may get another message. While suspects wait, consumers first finish their messages in
-   * flight.
+   * flight. Parents of subtasks do not count, because they may wait for a message of this mailbox.
    */
-  admit({ inFlight, leases }: Consumer): boolean {
-    if (this.#all === null || this.#all.size === 0 || inFlight === 0) return true;
-    if (this.#all.has(leases.head!)) return false;
+  admit(consumer: Consumer): boolean {
+    if (this.#all === null || this.#all.size === 0) return true;
+    let oldest = consumer.leases.head;
+    while (oldest !== null && consumer.isParent(oldest)) oldest = oldest.next;
+    if (oldest === null) return true;
+    if (this.#all.has(oldest)) return false;
     for (const { state } of this.#all) if (state === EntryState.ready) return false;
     return true;
   }

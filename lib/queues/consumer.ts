@@ -5,6 +5,7 @@ import { utf8 } from '../wire/text.js';
 import type { Suspects } from './attempts.js';
 import { Breaker } from './breaker.js';
 import { EntryList } from './entry-list.js';
+import type { MailboxEntry } from './mailbox-entry.js';
 
 /** The most unacked bytes for one consumer. This bounds the queue of its socket, whatever `prefetch` says. */
 const MAX_IN_FLIGHT_BYTES = 1024 * 1024;
@@ -24,7 +25,10 @@ export class Consumer {
   /** Its `inFlight` unacked messages, in delivery order. */
   readonly leases: EntryList;
   inFlight: number;
+  /** The bytes of those that may still wait in its socket. A task that has begun does not. */
   inFlightBytes: number;
+  /** The jobs of the tasks that it has begun. True marks a parent of subtasks. Null until the first. */
+  #begun: Map<MailboxEntry, boolean> | null = null;
   /** The consumer has left. Its messages in flight wait for its process to come back. */
   left: boolean;
   /** The consumer has lost its messages in flight, but some are not back in their lanes yet. */
@@ -137,8 +141,33 @@ export class Consumer {
     this.leases.takeAll(before.leases);
     this.inFlight += before.inFlight;
     this.inFlightBytes += before.inFlightBytes;
+    for (const [entry, isParent] of before.#begun ?? []) {
+      this.#begun ??= new Map();
+      this.#begun.set(entry, isParent);
+    }
+    before.#begun = null;
     before.inFlight = 0;
     before.inFlightBytes = 0;
+  }
+
+  /** It has begun the task of `entry`, or has asked for a subtask of it. */
+  noteBegun(entry: MailboxEntry, isParent: boolean): void {
+    this.#begun ??= new Map();
+    const wasParent = this.#begun.get(entry);
+    if (wasParent === undefined) this.inFlightBytes -= entry.size;
+    this.#begun.set(entry, isParent || wasParent === true);
+    // A parent cannot be the only probe, because it may wait for a child in this mailbox.
+    if (isParent) this.breaker.released(entry.offset);
+  }
+
+  isParent(entry: MailboxEntry): boolean {
+    return this.#begun?.get(entry) === true;
+  }
+
+  /** The lease on `entry` has ended. */
+  noteEnded(entry: MailboxEntry): void {
+    this.inFlight--;
+    if (!this.#begun?.delete(entry)) this.inFlightBytes -= entry.size;
   }
 
   /** A message did not reach it, because the path was full. */

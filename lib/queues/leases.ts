@@ -96,8 +96,7 @@ export class Leases {
   /** Ends the lease, and marks the message ready for another consumer. */
   end(entry: MailboxEntry): void {
     const consumer = entry.consumer!;
-    consumer.inFlight--;
-    consumer.inFlightBytes -= entry.size;
+    consumer.noteEnded(entry);
     consumer.breaker.released(entry.offset);
     consumer.leases.remove(entry);
     entry.consumer = null;

@@ -602,6 +602,14 @@ export class Mailbox {
     this.#owner.onDue();
   }
 
+  /** The consumer of `entry` has begun its task, or has asked for a subtask. That may make room for more. */
+  noteBegun(entry: MailboxEntry, isParent: boolean, now: number): void {
+    const consumer = entry.consumer!;
+    const wasFull = !consumer.mayTake(now);
+    consumer.noteBegun(entry, isParent);
+    if (wasFull && consumer.mayTake(now)) this.#owner.onDue();
+  }
+
   /** Restarts the lease of a message that the consumer is still working on. Null as for `ack`. */
   renew(consumer: Consumer, offset: number, now: number): MailboxEntry | null {
     const entry = this.#leases.held(consumer, offset);
@@ -832,7 +840,8 @@ export class Mailbox {
     if (back.length === 0) return;
     if (failure === 'timeout' && isUnstarted(back[0])) return;
     // The suspect was still waiting for other tasks to end.
-    if (consumer.confirms && !consumer.hasBegunAlone && isSuspect(back[0])) return;
+    if (consumer.confirms && !consumer.hasBegunAlone && isSuspect(back[0]) && !consumer.isParent(back[0]))
+      return;
     const others = failure === 'left' ? back.length - 1 : 0;
     const hadCompany =
       others > 0 || (failure === 'left' && consumer.hasMixedTasks && !consumer.hasBegunAlone);

@@ -213,6 +213,7 @@ function begin(book: Book, caller: Caller, { task: address, run, seq }: StepCall
     task.lost = null;
   }
   renew(task);
+  book.home.mailbox.noteBegun(task.findJob()!, false, performance.now());
   const { deadline } = task.findJob()!.followClock(book.home.clockShift);
   const timeLeft = Number.isFinite(deadline) ? Math.max(1, Math.ceil(deadline - book.now)) : undefined;
   return whenSafe(task, { timeLeft, isRepeat: isAgain || undefined });

@@ -34,6 +34,7 @@ export class Subtasks {
   async pass(book: Book, query: TaskQuery): Promise<Answer> {
     const { parent: claim, ...call } = query.call;
     const parent = findHeld(book, query.caller, claim!.task, claim!.run);
+    book.home.mailbox.noteBegun(parent.findJob()!, true, performance.now());
     const caller = callerFor(parent, query.caller.name);
     const forward = (mailbox: string, passed: TaskCall<string>): Promise<Answer> =>
       this.#forward({ ...query, mailbox, caller, call: passed });

@@ -17,6 +17,7 @@ import {
   pidOf,
   startBroker,
 } from '../integration/broker/node.js';
+import { TcpProxy } from '../integration/broker/proxy.js';
 import { endAll, type Run } from '../integration/cli/run.js';
 import { freePort, Member, untilComplete } from '../integration/member.js';
 import { tempDir } from '../support/temp-dir.js';
@@ -160,6 +161,29 @@ describe('Workers of tasks', function () {
     await until('the second attempt', async () => (await task.refresh()).attempts === 2);
     finish('once');
     assert.deepEqual([await textOf(task), calls], ['once', 1]);
+  });
+
+  it('serve the children of a parent that was in flight in two crashes', async () => {
+    const task = await asker.task(to, 'parent', WAIT);
+    const proxy = await TcpProxy.open(node.address.port);
+    const serve = async (url: string, child: () => unknown): Promise<Agent> => {
+      const worker = (await join(url, { reconnect: false })).on('disconnect', () => {});
+      await worker.work(capability, (one) =>
+        one.text() === 'parent' ? textOf(one.subtask(to, '')) : child(),
+      );
+      return worker;
+    };
+    try {
+      for (let crash = 0; crash < 2; crash++) {
+        const worker = await serve(proxy.url, () => new Promise(() => proxy.cut()));
+        await until('the crash', () => !worker.connected);
+        proxy.release();
+      }
+    } finally {
+      proxy.close();
+    }
+    await serve(node.url, () => 'served');
+    assert.equal(await textOf(task), 'served');
   });
 
   for (const [what, code] of [

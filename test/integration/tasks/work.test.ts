@@ -384,6 +384,15 @@ describe('A worker', function () {
       assert.deepEqual(await Promise.all([3, 2].map((n) => resultOf(asker.task(to, n)))), [8, 4]);
     });
 
+    it('gets children behind parents whose payloads exceed a megabyte', async () => {
+      const large = 'x'.repeat(60_000);
+      const parents = await Promise.all(
+        Array.from({ length: 20 }, () => asker.task(to, large, { waitForWorker: true })),
+      );
+      await worker.work(capability, (task) => (task.text() === large ? resultOf(task.subtask(to, '')) : 1));
+      assert.deepEqual(await Promise.all(parents.map(resultOf)), Array(20).fill(1));
+    });
+
     it('follows and steers a child that has its slot', async () => {
       await worker.work(capability, async (task) => {
         if (task.text() === 'quick') return 0;
