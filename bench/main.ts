@@ -28,6 +28,7 @@ import { peers } from './scenarios/peers.js';
 import { priority } from './scenarios/priority.js';
 import { request } from './scenarios/request.js';
 import { soak } from './scenarios/soak.js';
+import { tasks } from './scenarios/tasks.js';
 import { throughput } from './scenarios/throughput.js';
 import { watched } from './scenarios/watched.js';
 import { commitOf } from './worktree.js';
@@ -53,6 +54,7 @@ const SCENARIOS: readonly Scenario[] = [
   directory,
   peers,
   assured,
+  tasks,
 ];
 
 /** dist/bench/main.js → the checkout. */

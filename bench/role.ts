@@ -12,6 +12,7 @@ export type RoleName =
   | 'publisher'
   | 'subscriber'
   | 'swarm'
+  | 'tasker'
   | 'http-publisher'
   | 'visitors';
 

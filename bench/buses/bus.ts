@@ -137,8 +137,8 @@ export const BUS_NAMES = [
   'aedes',
   'socket.io',
 ] as const;
-/** `jetstream` is nats-server storing messages. Only the `assured` scenario uses it. */
-export type BusName = (typeof BUS_NAMES)[number] | 'jetstream';
+/** `jetstream` is nats-server storing messages. `bullmq` is redis-server with BullMQ, for the `tasks` scenario. */
+export type BusName = (typeof BUS_NAMES)[number] | 'jetstream' | 'bullmq';
 
 /** The buses that run on nats-server. */
 export const NATS_BUSES: readonly BusName[] = ['nats', 'nats-go', 'nats-ws', 'jetstream'];

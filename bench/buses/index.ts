@@ -8,6 +8,7 @@ const BUSES: Readonly<Record<BusName, () => Promise<Bus>>> = {
   jetstream: async () => (await import('./jetstream.js')).jetstream,
   'nats-ws': async () => (await import('./nats.js')).natsWebSocket,
   redis: async () => (await import('./redis.js')).redis,
+  bullmq: async () => (await import('./redis.js')).redis,
   mosquitto: async () => (await import('./mqtt.js')).mosquitto,
   aedes: async () => (await import('./mqtt.js')).aedes,
   'socket.io': async () => (await import('./socket-io.js')).socketIo,

@@ -65,7 +65,7 @@ class RedisClient implements BusClient {
 }
 
 export const redis: Bus = {
-  async start() {
+  async start({ data }) {
     const port = await freePort();
     return startProgram({
       name: 'redis-server',
@@ -74,7 +74,8 @@ export const redis: Bus = {
         'bind 127.0.0.1',
         `port ${port}`,
         'save ""',
-        'appendonly no',
+        // Like flowbus by default, it flushes once a second.
+        ...(data === null ? ['appendonly no'] : ['appendonly yes', 'appendfsync everysec', `dir "${data}"`]),
         // A slow subscriber must not be disconnected during a measurement.
         'client-output-buffer-limit pubsub 0 0 0',
       ].join('\n'),

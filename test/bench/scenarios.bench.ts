@@ -290,6 +290,16 @@ describe('the bench', function () {
     );
   });
 
+  it('tasks: times tasks with their results, even without Redis', async () => {
+    const args = ['tasks', ...TINY, '--outstanding', '8', '--finished', '50', '--json'];
+    const { code, out, err } = await run(args, { PATH: own });
+    assert.equal(code, 0, err);
+    assert.match(err, /redis-server is not installed/);
+    const [result] = (JSON.parse(out) as Report).results;
+    checkResult(result, 'tasks', '8 in flight', ['tasks', 'p50', 'p99', 'cpuPerTask']);
+    assert.ok(figure(result, 'tasks') > 0);
+  });
+
   it('latency: reports ordered percentiles of the messages due in the measured time', async () => {
     const file = join(own, 'latency.json');
     const { code, err } = await run(['latency', ...TINY, '--rate', '2000', '--json', file]);
