@@ -15,7 +15,7 @@ const MAX_READS = 16_384;
 const MAX_READS_OF_TASK = 64;
 /** Asks and steps have a bound of their own, so that waiting reads never keep a worker from finishing. */
 const MAX_WRITE_BYTES = 16 * 1024 * 1024;
-/** What a call costs beyond its own bytes. */
+/** The memory that a call takes beyond its own bytes. */
 const CALL_OVERHEAD = 1024;
 /**
  * A read is small and its answer may fill a frame, so pausing the input does not bound the answers. With this many
@@ -83,7 +83,7 @@ export class ClientCalls {
 
   /**
    * Gives up the open calls for a handover. The new shard reads them as input and repeats them, so the client
-   * notices nothing. None is left that is unsafe to repeat, because those keep the session here.
+   * notices nothing. A call that is unsafe to repeat keeps the session here, so none is open now.
    */
   takeAsInput(): WaitingMessage[] {
     const input = [...this.#open].map(({ asInput }) => asInput!());

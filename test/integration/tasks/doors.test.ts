@@ -3,6 +3,8 @@ import assert from 'node:assert/strict';
 import type { Grant } from '../../../lib/security/grant.js';
 import { Encoding } from '../../../lib/wire/frame.js';
 import type { TaskAnswer, TaskPage, TaskRecord } from '../../../lib/wire/task.js';
+import { TASK_EXTENSION } from '../../../lib/wire/task-mark.js';
+import { FrameWriter } from '../../../lib/wire/writer.js';
 import type { RunningNode } from '../../../shards/processes/primary.js';
 import type { JsonClient } from '../../support/json-client.js';
 import { closeSockets } from '../../support/sockets.js';
@@ -240,6 +242,26 @@ describe('tasks without the SDK', () => {
     assert.equal(code, 'MAILBOX_FULL');
     assert.equal((await listed(asker)).length, stored);
     assert.equal((await succeed(worker, { ...step, kind: 'done' })).task.state, 'done');
+  });
+
+  it('does not show a job as a task if a client has written its mark', async () => {
+    const from = `binary-${serial}`;
+    const { agent } = await BinaryCaller.join(node.url, from, await tokenFor(from));
+    const { task } = await read(await ask({ delay: 60_000 }));
+    const frame = new FrameWriter(65_536).publish({
+      topic: `_capability.${capability}`,
+      sender: agent.welcome!.sender,
+      from,
+      lane: 2,
+      encoding: Encoding.bytes,
+      payload: Buffer.of(1),
+      assured: true,
+      extensions: { messageId: 'forged' },
+      ignorable: { type: TASK_EXTENSION, value: Buffer.from(JSON.stringify({ task })) },
+    });
+    agent.socket.send(frame);
+    const job = await worker.next('message');
+    assert.deepEqual([job.id, job.task], ['forged', undefined]);
   });
 
   it('needs the right to send to the target', async () => {
