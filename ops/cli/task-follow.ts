@@ -2,7 +2,7 @@
 import { randomUUID } from 'node:crypto';
 import { createInterface, type Interface } from 'node:readline';
 import { setTimeout as sleep } from 'node:timers/promises';
-import { FlowbusError } from '../../lib/errors.js';
+import { FlowbusError, isErrorCode } from '../../lib/errors.js';
 import { memberText } from '../../lib/wire/json-text.js';
 import type { TaskRecord } from '../../lib/wire/task.js';
 import { note, noteError } from './client.js';
@@ -90,7 +90,8 @@ export class TaskFollower {
         if (!line.startsWith('data: ')) continue;
         const json = line.slice('data: '.length);
         const event = JSON.parse(json);
-        if (event.op === 'goaway') throw new FlowbusError(event.code, event.message);
+        if (event.op === 'goaway')
+          throw new FlowbusError(isErrorCode(event.code) ? event.code : 'DISCONNECTED', event.message);
         if (await this.#take(address, event, json)) break;
         query.set('after', String(event.n));
         await this.#output.taken();
@@ -167,7 +168,7 @@ export class TaskFollower {
     const prompt = createInterface({ input: stdin, terminal: false });
     this.#prompt = prompt;
     stdin.once('end', advise);
-    prompt.once('close', () => setImmediate(() => stdin.off('end', advise)));
+    prompt.once('close', () => stdin.off('end', advise));
     prompt.on('line', (line) => {
       if (line.trim() === '') return;
       const query = new URLSearchParams({ question: String(question), id: randomUUID() });
