@@ -69,7 +69,7 @@ export interface MessageOrigin {
   watch(message: Message, controller: AbortController): void;
 }
 
-const ENCODINGS = ['bytes', 'text', 'json', 'avro'] as const;
+export const ENCODINGS = ['bytes', 'text', 'json', 'avro'] as const;
 
 const decoder = new TextDecoder('utf-8', { ignoreBOM: true });
 /** Shared by all messages. It returns copies or views into the message, so sharing is safe. */

@@ -63,6 +63,20 @@ await agent.flush();
 agent.publish('page.outcome', 'flushed');
 </script>`;
 
+/** Works on a task of its own, follows it, and publishes what it has seen. */
+const taskPage = (url: string): string => `<!doctype html><script type="module">
+import { connect } from '/lib/client/browser.js';
+const agent = await connect(${JSON.stringify(url)});
+await agent.work('spell', async (task) => {
+  task.write(task.text());
+  return task.ask('Upper case?');
+});
+const task = await agent.task({ capability: 'spell' }, 'word', { onQuestion: () => 'no' });
+const seen = [];
+for await (const step of task) seen.push(step.kind === 'text' ? step.text : step.kind);
+agent.publish('page.task', [...seen, (await task.result()).text()]);
+</script>`;
+
 /** Runs the manual's example, and publishes the lines that it prints. */
 const encryptionPage = (url: string): string => `<!doctype html>
 <script type="importmap">{ "imports": { "flowbus": "/lib/client/browser.js" } }</script>
@@ -107,7 +121,7 @@ describe('the SDK in a browser', () => {
     this.timeout(60_000);
     assert.ok(CHROMIUM, 'install chromium (Debian: apt-get install chromium)');
     const config = makeConfig({ port: 0, shards: 2, minShards: 2, history: ['orders.*'], logLevel: 'warn' });
-    node = await startNode(config, createLogger(config));
+    node = await startNode({ ...config, dataDir: tempDir('browser-tasks') }, createLogger(config));
     agent = await connect(node.url, { agentId: 'node-1' });
     server = createServer((request, response) => {
       const path = normalize(request.url ?? '/');
@@ -151,6 +165,15 @@ describe('the SDK in a browser', () => {
     show('aborting', abortingPage(node.url));
     await until('the outcomes', () => outcomes.length === 2, { limit: 55_000 });
     assert.deepEqual(outcomes, ['ABORTED', 'flushed']);
+  });
+
+  it('asks for a task, works on it and follows it', async function () {
+    this.timeout(60_000);
+    const seen: unknown[] = [];
+    await agent.subscribe('page.task', (msg) => seen.push(msg.json()));
+    show('task', taskPage(node.url));
+    await until('the steps', () => seen.length === 1, { limit: 55_000 });
+    assert.deepEqual(seen, [['begin', 'word', 'question', 'answer', 'done', 'no']]);
   });
 
   it('connects, subscribes, publishes, answers requests, and is in the directory', async function () {

@@ -90,6 +90,9 @@ const LIST_OPTIONS: readonly (keyof TaskListOptions)[] = [
 
 /** How long an ask may fail (ms). A restart of the broker and the takeover of a mailbox take less. */
 const ASK_PATIENCE = 60_000;
+/** A list is asked for again for this long while a shard or a node is silent, with this pause (ms). */
+const LIST_PATIENCE = 10_000;
+const LIST_PAUSE = 500;
 
 export class Asker implements TaskParts {
   readonly line: TaskParts['line'];
@@ -152,13 +155,20 @@ export class Asker implements TaskParts {
     const to = options.to === undefined ? undefined : mailboxOf(options.to);
     const fields = new Fields({ ...options, to, states: statesOf(options) }, 'BAD_OPTION', 'options');
     const isPartial = fields.boolean('partial', false);
-    const page = await this.line.list({ ...listCallFrom(fields), filter: taskFilterFrom(fields) });
-    if (page.missing.length > 0 && !isPartial)
-      throw new FlowbusError(
-        'MAILBOX_UNAVAILABLE',
-        `The list may lack tasks, because ${page.missing.join(', ')} did not answer. Ask again, or pass partial: true.`,
-      );
-    return { ...page, tasks: page.tasks.map((record) => taskOf(record, this, {})) };
+    const call = { ...listCallFrom(fields), filter: taskFilterFrom(fields) };
+    let end: number | undefined;
+    for (;;) {
+      const page = await this.line.list(call);
+      if (page.missing.length === 0 || isPartial)
+        return { ...page, tasks: page.tasks.map((record) => taskOf(record, this, {})) };
+      end ??= performance.now() + LIST_PATIENCE;
+      if (performance.now() >= end)
+        throw new FlowbusError(
+          'MAILBOX_UNAVAILABLE',
+          `The list may lack tasks, because ${page.missing.join(', ')} did not answer. Ask again, or pass partial: true.`,
+        );
+      await new Promise((resolve) => setTimeout(resolve, LIST_PAUSE));
+    }
   }
 }
 

@@ -3,10 +3,10 @@ import { describe, FlowbusError } from '../../errors.js';
 import { SIGNATURE_SIZE, signedBytesOfAsk, signedBytesOfStep } from '../../wire/signature.js';
 import { type Body, type Step, type StepKind, topicOfTarget } from '../../wire/task.js';
 import { fromHex, toHex } from '../../wire/text.js';
+import { ENCODINGS } from '../message.js';
 import { encodePayload, type Payload } from '../payload.js';
 import type { Keyring } from '../signing/keyring.js';
 
-const ENCODINGS = ['bytes', 'text', 'json', 'avro'] as const;
 const decoder = new TextDecoder('utf-8', { ignoreBOM: true });
 
 /** A result, a question, an answer or a note. It reads like a message. */

@@ -13,11 +13,13 @@ import { leftOf } from '../requests/deferred.js';
 /** The bounds of what is in flight: for asks, and again for the other calls that the broker answers at once. */
 const MAX_IN_FLIGHT = 256;
 const MAX_BYTES_IN_FLIGHT = 1024 * 1024;
-/** The bound of the reads that wait at the broker. */
-const MAX_POLLS = 1024;
-/** Only this many of them wait long. The others wait SHORT_WAIT (ms), so that any number of followers take turns. */
-const LONG_POLLS = 768;
-const SHORT_WAIT = 250;
+/**
+ * This many reads may wait long at the broker, which takes twice as many. Some more may wait for SHORT_WAIT (ms), so
+ * that any number of followers take turns.
+ */
+const LONG_POLLS = 8192;
+const SHORT_POLLS = 256;
+const SHORT_WAIT = 500;
 /** No ask is taken while this many calls are open. */
 const MAX_OPEN = 262_144;
 
@@ -55,13 +57,15 @@ class Window {
   count = 0;
   bytes = 0;
   readonly maxCount: number;
+  readonly maxBytes: number;
 
-  constructor(maxCount: number) {
+  constructor(maxCount: number, maxBytes: number) {
     this.maxCount = maxCount;
+    this.maxBytes = maxBytes;
   }
 
   get canSend(): boolean {
-    return this.waiting.length > 0 && this.count < this.maxCount && this.bytes < MAX_BYTES_IN_FLIGHT;
+    return this.waiting.length > 0 && this.count < this.maxCount && this.bytes < this.maxBytes;
   }
 }
 
@@ -87,9 +91,9 @@ interface Open {
 
 export class TaskLine {
   readonly #nextRef: () => number;
-  readonly #asks = new Window(MAX_IN_FLIGHT);
-  readonly #polls = new Window(MAX_POLLS);
-  readonly #others = new Window(MAX_IN_FLIGHT);
+  readonly #asks = new Window(MAX_IN_FLIGHT, MAX_BYTES_IN_FLIGHT);
+  readonly #polls = new Window(LONG_POLLS + SHORT_POLLS, Number.POSITIVE_INFINITY);
+  readonly #others = new Window(MAX_IN_FLIGHT, MAX_BYTES_IN_FLIGHT);
   /** The calls whose callers still wait. */
   readonly #open = new Set<Open>();
   /** By reference. A call that was given up stays here until its answer, because the broker still counts it. */

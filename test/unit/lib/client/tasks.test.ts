@@ -6,9 +6,10 @@ import type { Agent, Task } from '../../../../lib/client/index.js';
 import { NO_KEYS } from '../../../../lib/client/signing/keyring.js';
 import { Asker } from '../../../../lib/client/tasks/asker.js';
 import { Bodies } from '../../../../lib/client/tasks/bodies.js';
-import type { FlowbusError } from '../../../../lib/errors.js';
+import { TaskLine } from '../../../../lib/client/tasks/task-line.js';
+import { FlowbusError } from '../../../../lib/errors.js';
 import { Ability } from '../../../../lib/wire/flow.js';
-import { Encoding, FrameType } from '../../../../lib/wire/frame.js';
+import { Encoding, FrameType, HEADER_SIZE } from '../../../../lib/wire/frame.js';
 import type {
   AskCall,
   ReadCall,
@@ -200,18 +201,25 @@ describe('the calls of tasks in the SDK', () => {
   });
 
   it('let any number of followers take turns, and let writes pass them', async () => {
-    const asking = Promise.all(Array.from({ length: 1100 }, () => agent.task(OCR, 'x')));
-    for (let asks = await sent(); asks.length > 0; asks = await sent()) for (const ask of asks) answer(ask);
-    const tasks = await asking;
-    for (const task of tasks) void task.result();
-    const polls = await sent<ReadCall>();
-    assert.equal(polls.length, 1024);
-    assert.deepEqual([polls[0].wait, polls[1023].wait], [10_000, 250]);
-    void start(tasks[0].cancel());
-    void start(agent.task(OCR, 'x'));
-    assert.deepEqual((await sent()).map(({ call }) => call).sort(), ['ask', 'step']);
-    answer(polls[1023]);
-    assert.equal((await sent()).length, 1);
+    let refs = 0;
+    const frames: Uint8Array[] = [];
+    const line = new TaskLine(() => ++refs);
+    // Two of these frames do not fit into one batch.
+    line.connected(
+      { whenKnown: (then) => then(Ability.tasks), sendBatch: (frame) => frames.push(frame) },
+      160,
+    );
+    const callAt = (at: number) => readTaskCall(frames[at], HEADER_SIZE, frames[at].length) as ReadCall;
+    for (let i = 0; i < 8500; i++)
+      void start(line.call({ call: 'read', task: 'one', after: i, wait: 10_000 }));
+    await settle();
+    assert.deepEqual([frames.length, callAt(8191).wait, callAt(8192).wait], [8448, 10_000, 500]);
+    void start(line.call({ call: 'step', task: 'one', kind: 'cancelled', token: 'a token of some length' }));
+    await settle();
+    line.settle(8193, { task: WAITING, steps: [], after: 0 });
+    await settle();
+    assert.deepEqual([frames.length, callAt(8448).call, callAt(8449).after], [8450, 'step', 8448]);
+    line.end(new FlowbusError('CLOSED'));
   });
 
   it('refuse a wrong option, a payload beyond a frame and an old broker, and send nothing', async () => {
@@ -348,13 +356,20 @@ describe('the calls of tasks in the SDK', () => {
     for (const changes of changed) assert.equal(await verdict(changes), false, Object.keys(changes)[0]);
   });
 
-  it('refuse a list that lacks a shard, unless partial is set', async () => {
+  it('repeat a list that lacks a node and then refuse it, unless partial is set', async () => {
     const counts = { waiting: 1, working: 0, asking: 0, done: 0, failed: 0, cancelled: 0 };
     const page = { tasks: [WAITING], cursor: null, counts, missing: ['node-b'] };
     const refused = assert.rejects(agent.tasks(), { code: 'MAILBOX_UNAVAILABLE', message: /node-b/ });
     const partial = agent.tasks({ partial: true });
-    for (const { ref } of await sent()) broker.last.push(taskAnswerFrame(ref, page));
+    let lists = 0;
+    for (; now <= 11_000; await pass(500))
+      for (const { ref } of await sent()) {
+        lists++;
+        broker.last.push(taskAnswerFrame(ref, page));
+        await settle();
+      }
     await refused;
+    assert.equal(lists, 1 + 21);
     assert.deepEqual(JSON.parse(JSON.stringify(await partial)), page);
   });
 
