@@ -10,8 +10,8 @@ import { Process, type World } from './world.js';
  * How a handler behaves. It waits, blocks its process, or calls `working()` regularly. The kinds `fails` and
  * `kills` throw or kill the process on every delivery.
  */
-export const TASKS = ['waits', 'blocks', 'renews', 'fails', 'kills'] as const;
-export type TaskKind = (typeof TASKS)[number];
+export const JOBS = ['waits', 'blocks', 'renews', 'fails', 'kills'] as const;
+export type JobKind = (typeof JOBS)[number];
 
 /** All payloads are JSON with these fields. */
 export interface Body {
@@ -22,7 +22,7 @@ export interface Body {
   delay?: number;
   /** For an assured message: how long its handler takes (ms). Defaults to the worker's usual time. */
   time?: number;
-  task?: TaskKind;
+  job?: JobKind;
 }
 
 export interface Heard {
@@ -404,9 +404,9 @@ export class JsonClient implements Speaker {
     const tell = (operation: object): void => {
       if (this.#socket.readyState === WebSocket.OPEN) this.#send({ ...operation, ...delivery });
     };
-    const task = { ...heard, working: () => tell({ op: 'working' }) };
+    const job = { ...heard, working: () => tell({ op: 'working' }) };
     try {
-      for (const [pattern, onMessage] of this.#work) if (matches(pattern, task.topic)) await onMessage(task);
+      for (const [pattern, onMessage] of this.#work) if (matches(pattern, job.topic)) await onMessage(job);
       tell({ op: 'ack' });
     } catch (error) {
       tell({ op: 'nack', reason: (error as Error).message });

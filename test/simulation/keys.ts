@@ -1,7 +1,7 @@
-/** The model of ordering keys: the tasks of one key run one at a time, and in order. */
+/** The model of ordering keys: the jobs of one key run one at a time, and in order. */
 import type { Begun, Judge, Order } from './work.js';
 
-/** Whether the broker may have taken the task from this worker, which cannot be stopped from finishing it. */
+/** Whether the broker may have taken the job from this worker, which cannot be stopped from finishing it. */
 type IsLost = (begun: Begun) => boolean;
 
 export class Keys {
@@ -26,7 +26,7 @@ export class Keys {
       const running = other.begun.find((one) => one.doneAt > begun.at && !this.#isLost(one));
       if (running !== undefined)
         this.#judge.found('key-shared', `${starts}, while ${running.by.name} works on order ${other.id}`);
-      // A task that is done may come again if its ack was lost. `Work` judges such repeats.
+      // A job that is done may come again if its ack was lost. `Work` judges such repeats.
       if (order.done === 0 && other.begun.length > 0 && isAhead(order, other))
         this.#judge.found('key-out-of-order', `${starts} after order ${other.id}, which was published later`);
     }

@@ -4,12 +4,12 @@ import {
   type Client,
   type ClientError,
   type Heard,
+  type JobKind,
   JsonClient,
   type Listener,
   SdkClient,
   type Speaker,
   type Subscribed,
-  type TaskKind,
   type Terms,
 } from './clients.js';
 import { StreamClient } from './http.js';
@@ -53,7 +53,7 @@ const TEMPORARY = new Set([
   'TIMEOUT',
   'OVERLOADED',
 ]);
-/** Codes that a correct broker can cause: a mailbox needs a first consumer, and some tasks fail. */
+/** Codes that a correct broker can cause: a mailbox needs a first consumer, and some jobs fail. */
 const EXPECTED = new Set(['NO_MAILBOX', 'HANDLER_FAILED']);
 
 const CLIENTS = { frames: SdkClient, json: JsonClient, streams: StreamClient };
@@ -252,8 +252,8 @@ export class SimulatedAgent {
       case 'alarm':
         return this.#publish(speaker, { ...action, ...ALARM });
       case 'order':
-        return this.#order(presence, action.topic, action, action.task, (id) =>
-          speaker.order(action.topic, { id, ...taskOf(action) }, `order-${id}`, action.terms),
+        return this.#order(presence, action.topic, action, action.job, (id) =>
+          speaker.order(action.topic, { id, ...jobOf(action) }, `order-${id}`, action.terms),
         );
       case 'letter': {
         const { name } = this.#stage.members[action.target];
@@ -330,12 +330,12 @@ export class SimulatedAgent {
     publisher: AgentModel,
     topic: string,
     { count, terms }: { count: number; terms: Terms },
-    task: TaskKind,
+    job: JobKind,
     send: (id: number) => Promise<number>,
   ): Promise<void> {
     const { model } = this.#stage;
     for (let left = count; left > 0; left--) {
-      const id = model.work.onOrder(publisher, topic, task, terms);
+      const id = model.work.onOrder(publisher, topic, job, terms);
       const order = (): Promise<number> => {
         model.work.onAttempt(id);
         return send(id);
@@ -353,7 +353,7 @@ export class SimulatedAgent {
     const { world, network, model } = this.#stage;
     const { maxInFlight, speaks, work } = this.#plan;
     const { process } = world;
-    const { id, time = work, task } = heard.body;
+    const { id, time = work, job } = heard.body;
     const begun = model.work.onBegun(presence, heard, speaks === 'frames');
     if (++presence.atWork > maxInFlight && speaks === 'frames')
       model.found(
@@ -361,22 +361,22 @@ export class SimulatedAgent {
         `${this.name} works on ${presence.atWork} messages at once, including order ${id}`,
       );
     try {
-      const end = task === 'blocks' ? presence.block(world.now, time) : world.now + time;
-      if (task === 'blocks') process.stillUntil = end;
+      const end = job === 'blocks' ? presence.block(world.now, time) : world.now + time;
+      if (job === 'blocks') process.stillUntil = end;
       // The interval is shorter than every lease.
-      for (; task === 'renews' && end - world.now > WORKING_INTERVAL; heard.working!()) {
+      for (; job === 'renews' && end - world.now > WORKING_INTERVAL; heard.working!()) {
         await this.#takeTime(WORKING_INTERVAL);
         model.work.onRenewed(begun);
       }
       await this.#takeTime(end - world.now);
-      if (task === 'kills') {
+      if (job === 'kills') {
         model.work.onKilledBy(begun);
         network.kill(process);
         this.#restart(presence);
         await new Promise(() => {});
       }
-      begun.hasFailed = task === 'fails';
-      if (begun.hasFailed) throw new Error('this task always fails');
+      begun.hasFailed = job === 'fails';
+      if (begun.hasFailed) throw new Error('this job always fails');
       model.work.onDone(id, begun);
     } finally {
       presence.atWork--;
@@ -468,8 +468,8 @@ export class SimulatedAgent {
   }
 }
 
-function taskOf({ time, task }: Extract<AgentAction, { do: 'order' }>): Pick<Body, 'time' | 'task'> {
-  return time === 0 ? {} : { time, task };
+function jobOf({ time, job }: Extract<AgentAction, { do: 'order' }>): Pick<Body, 'time' | 'job'> {
+  return time === 0 ? {} : { time, job };
 }
 
 function deferred(): { promise: Promise<void>; resolve(): void } {

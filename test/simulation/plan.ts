@@ -2,7 +2,7 @@
 import type { BrokerConfig } from '../../lib/config/index.js';
 import type { WhenSlow } from '../../lib/wire/control.js';
 import type { Priority } from '../../lib/wire/frame.js';
-import type { TaskKind, Terms } from './clients.js';
+import type { JobKind, Terms } from './clients.js';
 import type { LinkSettings } from './links.js';
 import { Random } from './random.js';
 import { DRAWN, SCENARIOS, type Scenario, type ScenarioName } from './scenarios.js';
@@ -62,7 +62,7 @@ export type AgentAction =
       readonly topic: string;
       readonly count: number;
       readonly time: number;
-      readonly task: TaskKind;
+      readonly job: JobKind;
       readonly terms: Terms;
     }
   /** The agent sends assured messages to another agent's mailbox. */
@@ -174,7 +174,7 @@ function byNeed(plan: Plan, shape: Scenario, random: Random): Plan {
 }
 
 /**
- * In a scenario with a crew, the slow agents are workers. They join their groups first, and only do tasks.
+ * In a scenario with a crew, the slow agents are workers. They join their groups first, and only do jobs.
  */
 function hasCrew({ weights }: Scenario): boolean {
   return 'die' in weights;
@@ -263,7 +263,7 @@ function drawAction(random: Random, shape: Scenario, agents: readonly AgentPlan[
         topic: random.pick(WORK),
         count: random.integer(...shape.count),
         time: shape.times === null ? 0 : random.magnitude(...shape.times),
-        task: random.weighted(shape.tasks),
+        job: random.weighted(shape.jobs),
         terms: drawTerms(random, shape),
       };
     case 'letter': {

@@ -50,7 +50,7 @@ export class AgentModel {
   /** The last period in which its handlers blocked its process (ms). */
   blockedFrom: number;
   blockedUntil: number;
-  /** Its process was killed by the plan, or by a handler past its lease. No task in flight is to blame. */
+  /** Its process was killed by the plan, or by a handler past its lease. No job in flight is to blame. */
   wasKilled: boolean;
   /** It got frames that it could not read. */
   gotDamaged: boolean;

@@ -126,8 +126,8 @@ export const RELAPSES: Record<string, Relapse> = {
     right: 'EntryState.delayed, due)',
     wrong: 'EntryState.delayed, due - 200)',
   },
-  /** A retiring node does not tell the next home of a mailbox which workers hold its tasks. */
-  'retire-runs-tasks-twice': {
+  /** A retiring node does not tell the next home of a mailbox which workers hold its jobs. */
+  'retire-runs-jobs-twice': {
     finding: 'needless-repeat',
     scenario: 'retirements',
     seed: 1,

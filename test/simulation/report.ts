@@ -1,5 +1,5 @@
 /** Formats plans and findings for people to read. */
-import type { TaskKind, Terms } from './clients.js';
+import type { JobKind, Terms } from './clients.js';
 import { type Finding, RIGHT } from './findings.js';
 import type { Action, Plan } from './plan.js';
 
@@ -24,7 +24,7 @@ function describe(plan: Plan, action: Action): string {
     case 'hang':
       return `the next handler of ${name} hangs for ${action.time.toFixed(0)} ms`;
     case 'order':
-      return `${name} publishes ${action.count} assured messages on ${action.topic}, ${describeTerms(action.terms)}${describeTask(action.time, action.task)}`;
+      return `${name} publishes ${action.count} assured messages on ${action.topic}, ${describeTerms(action.terms)}${describeJob(action.time, action.job)}`;
     case 'letter':
       return `${name} sends ${action.count} assured messages to ${plan.agents[action.target].name}, ${describeTerms(action.terms)}`;
     case 'work':
@@ -42,8 +42,8 @@ function describeTerms({ priority, key, delay }: Terms): string {
   return [priority, key && `key ${key}`, delay && `delayed by ${delay} ms`].filter(Boolean).join(', ');
 }
 
-function describeTask(time: number, task: TaskKind): string {
-  return time === 0 ? '' : `; each takes ${(time / 1000).toFixed(2)} s, and ${task}`;
+function describeJob(time: number, job: JobKind): string {
+  return time === 0 ? '' : `; each takes ${(time / 1000).toFixed(2)} s, and ${job}`;
 }
 
 function describeNode(plan: Plan, action: Extract<Action, { node: number }>): string {

@@ -23,7 +23,7 @@ const PORT = 8081;
 const QUIET = 3000;
 /** A call that is still pending after this long (ms) without an event will never settle. */
 const PATIENCE = 60_000;
-/** When no task gets done for this long (ms), the remaining ones count as lost. */
+/** When no job gets done for this long (ms), the remaining ones count as lost. */
 const LONGEST_WORK = 1_200_000;
 /** On Linux, this folder has a link for each open file of the process. */
 const OPEN_FILES = '/proc/self/fd';
@@ -209,7 +209,7 @@ class Run {
       before = model.activity;
   }
 
-  /** Waits for tasks that a dead worker still holds, or that are waiting for a retry. */
+  /** Waits for jobs that a dead worker still holds, or that are waiting for a retry. */
   async #untilDone(): Promise<void> {
     const { world, model } = this.#stage;
     for (let before = -1; model.work.undone > 0 && model.work.undone !== before; ) {
@@ -251,7 +251,7 @@ class Run {
     return done;
   }
 
-  /** Connects a new agent that reads all retained values and does the remaining tasks. */
+  /** Connects a new agent that reads all retained values and does the remaining jobs. */
   async #welcomeLatecomer(): Promise<void> {
     const plan = {
       name: 'latecomer',

@@ -1,7 +1,7 @@
 /** Each scenario sets the frequency of actions, and the ranges from which a seed draws everything else. */
 import { WHEN_SLOW, type WhenSlow } from '../../lib/wire/control.js';
 import { LANES, type Priority } from '../../lib/wire/frame.js';
-import type { TaskKind } from './clients.js';
+import type { JobKind } from './clients.js';
 import type { ActionName } from './plan.js';
 import { TOPICS } from './topics.js';
 
@@ -31,9 +31,9 @@ export interface Scenario {
   readonly count: Range;
   readonly pause: Range;
   readonly size: Range;
-  /** How long a task takes (null for its worker's usual time), and the frequency of each kind of task. */
+  /** How long a job takes (null for its worker's usual time), and the frequency of each kind of job. */
   readonly times: Range | null;
-  readonly tasks: Partial<Record<TaskKind, number>>;
+  readonly jobs: Partial<Record<JobKind, number>>;
   /** Shares of the assured messages that have a key, and that have a delay. */
   readonly keyShare: number;
   readonly delayShare: number;
@@ -74,7 +74,7 @@ const CALM: Scenario = {
   pause: [0, 3],
   size: [0, 100],
   times: null,
-  tasks: { waits: 1 },
+  jobs: { waits: 1 },
   keyShare: 0.3,
   delayShare: 0.2,
   delays: [10, 10_000],
@@ -90,8 +90,8 @@ const CALM: Scenario = {
   stallLimit: [1000, 2000, 5000],
 };
 
-/** Workers do tasks of up to three minutes, while processes, connections, machines and nodes fail. */
-const TASKS: Scenario = {
+/** Workers do jobs of up to three minutes, while processes, connections, machines and nodes fail. */
+const JOBS: Scenario = {
   ...CALM,
   nodes: [1, 3],
   shards: [1, 4],
@@ -102,7 +102,7 @@ const TASKS: Scenario = {
   streamShare: 0,
   slowShare: 0.8,
   times: [10, 180_000],
-  tasks: { waits: 10, blocks: 2, renews: 2, fails: 0.3, kills: 0.1 },
+  jobs: { waits: 10, blocks: 2, renews: 2, fails: 0.3, kills: 0.1 },
   keyShare: 0.1,
   lease: [60_000, 300_000],
   priorities: LANES,
@@ -195,23 +195,23 @@ export const SCENARIOS = {
     delayShare: 0.5,
     delays: [1000, 20_000],
   },
-  tasks: TASKS,
-  /** Like `tasks`, with at least 40 workers and 2,000 tasks, on two nodes of four shards. */
+  jobs: JOBS,
+  /** Like `jobs`, with at least 40 workers and 2,000 jobs, on two nodes of four shards. */
   crew: {
-    ...TASKS,
+    ...JOBS,
     nodes: [2, 2],
     shards: [4, 4],
     agents: [56, 56],
     actions: [760, 760],
     pace: [1000, 1000],
-    // The lease is longer than any task, so every healthy task must get done.
+    // The lease is longer than any job, so every healthy job must get done.
     lease: [300_000],
-    // With so many tasks, the queue of each key would take an hour.
+    // With so many jobs, the queue of each key would take an hour.
     keyShare: 0,
   },
-  /** Nodes retire one after another, while workers are busy with tasks that mostly have keys. */
+  /** Nodes retire one after another, while workers are busy with jobs that mostly have keys. */
   retirements: {
-    ...TASKS,
+    ...JOBS,
     nodes: [2, 3],
     shards: [1, 2],
     agents: [10, 14],
@@ -221,7 +221,7 @@ export const SCENARIOS = {
     jsonShare: 0.15,
     count: [1, 3],
     times: [4000, 20_000],
-    tasks: { waits: 10, renews: 2, fails: 0.3 },
+    jobs: { waits: 10, renews: 2, fails: 0.3 },
     keyShare: 0.6,
     priorities: ['normal', 'normal', 'high'],
   },

@@ -1,7 +1,7 @@
 /**
  * The model of assured messages. It records who worked on each one, and whether a redelivery was justified.
  */
-import type { Heard, TaskKind, Terms } from './clients.js';
+import type { Heard, JobKind, Terms } from './clients.js';
 import type { FindingKind } from './findings.js';
 import { Keys } from './keys.js';
 import type { SimulatedMesh } from './mesh.js';
@@ -18,7 +18,7 @@ export interface Order extends Terms {
   readonly id: number;
   readonly topic: string;
   readonly publisher: AgentModel;
-  readonly task: TaskKind;
+  readonly job: JobKind;
   /** When its publisher first sent it, and when the publisher got the ack (ms). */
   readonly sentAt: number;
   storedAt: number;
@@ -88,7 +88,7 @@ export class Work {
 
   /** The number of stored messages that can succeed but are not done yet. */
   get undone(): number {
-    return this.#orders.filter(({ stored, done, task }) => stored > 0 && done === 0 && !isBad(task)).length;
+    return this.#orders.filter(({ stored, done, job }) => stored > 0 && done === 0 && !isBad(job)).length;
   }
 
   order(id: number): Order {
@@ -96,13 +96,13 @@ export class Work {
   }
 
   /** An assured message is about to be published. Returns its number. */
-  onOrder(publisher: AgentModel, topic: string, task: TaskKind, terms: Terms): number {
+  onOrder(publisher: AgentModel, topic: string, job: JobKind, terms: Terms): number {
     const order: Order = {
       ...terms,
       id: this.#orders.length,
       topic,
       publisher,
-      task,
+      job,
       sentAt: this.#world.now,
       storedAt: Number.POSITIVE_INFINITY,
       attempts: 0,
@@ -241,24 +241,24 @@ export class Work {
 
   /** Call this when no message is in flight. `dead` has the kind of each dead letter, by order number. */
   check(dead: ReadonlyMap<number, string>): void {
-    for (const [id, { topic, stored, done, task, begun }] of this.#orders.entries()) {
+    for (const [id, { topic, stored, done, job, begun }] of this.#orders.entries()) {
       const kind = dead.get(id);
       if (stored > 0 && done === 0 && kind === undefined)
         this.#judge.found('work-lost', `nobody has done order ${id} on ${topic}`);
       if (kind === undefined) continue;
-      if (isBad(task)) continue;
+      if (isBad(job)) continue;
       if (kind !== 'poison-message' && begun.some((one) => this.#hasOutlived(one))) continue;
       if (begun.filter((one) => this.#wasUnlucky(one)).length > 1) continue;
       const who = begun.map(({ by, at }) => `${by.name} at ${this.#world.secondsAt(at)}`).join(', ');
       this.#judge.found(
         'innocent-blamed',
-        `order ${id}, which ${task}, is a dead letter: ${kind}. Started by ${who}`,
+        `order ${id}, which ${job}, is a dead letter: ${kind}. Started by ${who}`,
       );
     }
   }
 }
 
-/** Whether a task of this kind fails on every attempt. */
-function isBad(task: TaskKind): boolean {
-  return task === 'fails' || task === 'kills';
+/** Whether a job of this kind fails on every attempt. */
+function isBad(job: JobKind): boolean {
+  return job === 'fails' || job === 'kills';
 }
