@@ -36,6 +36,16 @@ export const RIGHT = {
   'delivered-early': 'A delayed message is never delivered early.',
   'critical-waits': 'A critical message overtakes every backlog, including the one inside a busy agent.',
   'background-starves': 'At least 1 in 31 deliveries of a mailbox is a background message while any waits.',
+  'task-never-ends': 'Every confirmed task ends, keeps its record, and its asker learns of the end.',
+  'task-twice': 'The same asker, target and id find the same task.',
+  'wrong-end':
+    'A task has one end. That is the result of its handler, or a failure or a cancel with a cause.',
+  'wrong-steps': 'Every follower gets the same steps, each once and in order, and the end last.',
+  'lost-worker-writes': 'A worker that has lost a task cannot write to it.',
+  'task-shared': 'One worker has a task at a time, unless it is cut off from the home of the task.',
+  'needless-attempt': 'A healthy worker keeps its task, also when the shard or the node of the task is lost.',
+  orphan: 'The children of a cancelled or failed task end too.',
+  'task-leftovers': 'An ended task leaves no job behind, and the gauges count the tasks that exist.',
   'unexpected-error': 'Every failed call and every error event has a cause.',
   leftovers:
     'After all agents have left, the broker keeps no sessions, subscriptions, holds or waiting messages.',

@@ -172,6 +172,11 @@ export class SimulatedMesh {
     return this.#partings.some(({ from, to }) => from < first + tolerance && to > last - tolerance);
   }
 
+  /** Whether any two nodes were partitioned after time `at`. */
+  wasPartedSince(at: number): boolean {
+    return this.#partings.some(({ to }) => to > at);
+  }
+
   /** The time at which one node learns of a subscription made on the other at time `at`. */
   knows(a: string, b: string, at: number): number {
     const parting = this.#partings.find(

@@ -6,6 +6,7 @@ import type { JobKind, Terms } from './clients.js';
 import type { LinkSettings } from './links.js';
 import { Random } from './random.js';
 import { DRAWN, SCENARIOS, type Scenario, type ScenarioName } from './scenarios.js';
+import { drawWish, type Wish } from './scripts.js';
 import { ALL_VALUES, KEYS, matches, PATTERNS, TOPICS, VALUES, WORK } from './topics.js';
 
 /**
@@ -69,6 +70,8 @@ export type AgentAction =
   | { readonly do: 'letter'; readonly target: number; readonly count: number; readonly terms: Terms }
   /** The agent joins the group that works on the pattern. */
   | { readonly do: 'work'; readonly pattern: string }
+  /** The agent asks for a task, and follows it. */
+  | { readonly do: 'task'; readonly wish: Wish }
   /** The agent's connection breaks. */
   | { readonly do: 'cut' }
   /** The agent's process is killed, or its machine disappears. It restarts after a second. */
@@ -144,7 +147,7 @@ export function draw(seed: number, choice: Choice = {}): Plan {
   );
   const pace = random.between(...shape.pace);
   let at = 0;
-  const actions = hasCrew(shape) ? hire(agents) : [];
+  const actions = hasCrew(shape) && !hasTasks(shape) ? hire(agents) : [];
   for (let left = random.integer(...shape.actions); left > 0; left--) {
     at += 2 * pace * random.next();
     actions.push(drawAction(random, shape, agents, at));
@@ -154,7 +157,11 @@ export function draw(seed: number, choice: Choice = {}): Plan {
     seed,
     scenario,
     nodes: choice.nodes ?? nodes,
-    config: { ...config, lease },
+    config: {
+      ...config,
+      lease,
+      ...((choice.nodes ?? nodes) > 1 && random.chance(shape.copyShare) && { replicas: 2 }),
+    },
     links,
     agents,
     actions,
@@ -178,6 +185,11 @@ function byNeed(plan: Plan, shape: Scenario, random: Random): Plan {
  */
 function hasCrew({ weights }: Scenario): boolean {
   return 'die' in weights;
+}
+
+/** In a scenario with tasks, the slow agents work and the others ask. See team.ts. */
+export function hasTasks({ weights }: Scenario): boolean {
+  return 'task' in weights;
 }
 
 function hire(agents: readonly AgentPlan[]): Action[] {
@@ -206,6 +218,7 @@ function drawAgent(random: Random, shape: Scenario, index: number): AgentPlan {
 
 /** Slow agents do not publish live messages or leave. Event streams can only subscribe. */
 function canDo({ speaks, work }: AgentPlan, name: ActionName, isOfCrew: boolean): boolean {
+  if (name === 'task') return work === 0;
   if (isOfCrew && name !== 'cut') return work > 0 === (name !== 'order');
   if (name === 'hang') return work > 0;
   if (work > 0 && (name === 'publish' || name === 'alarm' || name === 'leave')) return false;
@@ -224,7 +237,7 @@ function drawAction(random: Random, shape: Scenario, agents: readonly AgentPlan[
   const name = random.weighted(shape.weights);
   const oneOf = (isFit: (agent: AgentPlan) => boolean): number =>
     random.pick([...agents.keys()].filter((i) => isFit(agents[i])));
-  const agent = oneOf((one) => canDo(one, name, hasCrew(shape)));
+  const agent = oneOf((one) => canDo(one, name, hasCrew(shape) && !hasTasks(shape)));
   const node = random.below(ANY);
   const topics = TOPICS.slice(0, shape.topics);
   switch (name) {
@@ -273,6 +286,8 @@ function drawAction(random: Random, shape: Scenario, agents: readonly AgentPlan[
     }
     case 'work':
       return { at, agent, do: name, pattern: random.pick(WORK) };
+    case 'task':
+      return { at, agent, do: name, wish: drawWish(random, shape.priorities) };
     case 'die':
       return { at, agent, do: name, isUnplugged: random.chance(UNPLUGGED) };
     case 'unsubscribe':

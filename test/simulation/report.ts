@@ -2,6 +2,7 @@
 import type { JobKind, Terms } from './clients.js';
 import { type Finding, RIGHT } from './findings.js';
 import type { Action, Plan } from './plan.js';
+import { describeWish } from './scripts.js';
 
 function describe(plan: Plan, action: Action): string {
   if ('node' in action) return describeNode(plan, action);
@@ -29,6 +30,8 @@ function describe(plan: Plan, action: Action): string {
       return `${name} sends ${action.count} assured messages to ${plan.agents[action.target].name}, ${describeTerms(action.terms)}`;
     case 'work':
       return `${name} joins the group on ${action.pattern}`;
+    case 'task':
+      return `${name} asks for a task ${describeWish(action.wish)}`;
     case 'die':
       return action.isUnplugged ? `the machine of ${name} disappears` : `the process of ${name} is killed`;
     case 'cut':

@@ -12,8 +12,10 @@ import { SimulatedMesh } from './mesh.js';
 import { Model } from './model.js';
 import { SimulatedNode } from './node.js';
 import { Operator } from './operator.js';
-import type { Action, NodeAction, Plan } from './plan.js';
+import { type Action, hasTasks, type NodeAction, type Plan } from './plan.js';
+import { SCENARIOS } from './scenarios.js';
 import { Network } from './sockets.js';
+import { Team } from './team.js';
 import { ALL_VALUES, TOPICS, WORK } from './topics.js';
 import { World } from './world.js';
 
@@ -55,6 +57,8 @@ class Run {
   readonly #plan: Plan;
   readonly #stage: Stage;
   readonly #operator: Operator;
+  /** Takes the place of the members in a scenario with tasks. */
+  readonly #team: Team | null;
   /** By topic: the last script that sets its value. */
   readonly #setting: Map<string, Promise<void>>;
   /** Names of the calls that have not settled. */
@@ -71,7 +75,8 @@ class Run {
     this.#plan = plan;
     const nodes = Array.from({ length: plan.nodes }, (_, i) => {
       const name = `n${i}`;
-      const config = { ...plan.config, dataDir: join(dataDir, name) };
+      // Only a node with a mesh port may keep copies. The simulated mesh does not use it.
+      const config = { ...plan.config, dataDir: join(dataDir, name), meshPort: 0 };
       const node = new SimulatedNode(world, name, PORT + i, config, plan.links, plan.nodes > 1 ? mesh : null);
       network.listen(node.port, (end) => node.accept(end));
       return node;
@@ -86,7 +91,9 @@ class Run {
       members: [],
       working: 0,
     };
-    for (const agent of plan.agents) this.#stage.members.push(new SimulatedAgent(this.#stage, agent));
+    this.#team = hasTasks(SCENARIOS[plan.scenario]) ? new Team(this.#stage, plan) : null;
+    if (this.#team === null)
+      for (const agent of plan.agents) this.#stage.members.push(new SimulatedAgent(this.#stage, agent));
     this.#operator = new Operator(world);
     this.#setting = new Map();
     this.#calls = new Set();
@@ -100,6 +107,7 @@ class Run {
     const { world, model, nodes, members } = this.#stage;
     await Promise.all(nodes.map((node) => node.start()));
     const before = await this.#gauges();
+    if (this.#team !== null) await this.#within('the team starts', this.#team.start());
     const began = world.now;
     const doing: Promise<void>[] = [];
     for (const action of this.#plan.actions) {
@@ -107,6 +115,7 @@ class Run {
       doing.push(this.#within(JSON.stringify(action), this.#begin(action)));
     }
     await Promise.all(doing);
+    await this.#team?.finish();
     await this.#quiet();
     // Agents with a mailbox reconnect and read it.
     await Promise.all(
@@ -127,9 +136,8 @@ class Run {
   }
 
   #begin(action: Action): Promise<void> {
-    return 'node' in action
-      ? this.#beginOn(this.#nodeOf(action.node), action)
-      : this.#stage.members[action.agent].act(action);
+    if ('node' in action) return this.#beginOn(this.#nodeOf(action.node), action);
+    return this.#team?.act(action.agent, action) ?? this.#stage.members[action.agent].act(action);
   }
 
   #nodeOf(index: number): SimulatedNode {
@@ -291,7 +299,7 @@ export async function simulate(plan: Plan): Promise<Result> {
   const world = new World(plan.seed);
   const network = new Network(world);
   const mesh = new SimulatedMesh(world);
-  const model = new Model(world, mesh, makeConfig(plan.config));
+  const model = new Model(world, mesh, makeConfig({ ...plan.config, replicas: 1 }));
   const dataDir = mkdtempSync(join(tmpdir(), 'flowbus-simulation-'));
   world.onCrash = (process, error) =>
     model.found('crash', `${process.name}: ${error instanceof Error ? error.stack : error}`);

@@ -38,6 +38,8 @@ export interface Scenario {
   readonly keyShare: number;
   readonly delayShare: number;
   readonly delays: Range;
+  /** The share of clusters with `replicas: 2`. */
+  readonly copyShare: number;
   /** Values for the broker's `lease` setting. */
   readonly lease: readonly number[];
   /** How long agents take to reply to a request. */
@@ -78,6 +80,7 @@ const CALM: Scenario = {
   keyShare: 0.3,
   delayShare: 0.2,
   delays: [10, 10_000],
+  copyShare: 0,
   lease: [300_000],
   answers: [0, 5],
   hangs: [0, 0],
@@ -209,6 +212,19 @@ export const SCENARIOS = {
     // With so many jobs, the queue of each key would take an hour.
     keyShare: 0,
   },
+  /** Askers follow tasks, and workers write, ask back and delegate, while everything around them fails. */
+  tasks: {
+    ...JOBS,
+    shards: [1, 2],
+    agents: [4, 7],
+    actions: [25, 50],
+    pace: [100, 1500],
+    weights: { task: 20, die: 1, cut: 1.5, crash: 1.5, fall: 0.7, disk: 0.7, part: 0.4, retire: 0.7 },
+    slowShare: 0.6,
+    outages: [100, 30_000],
+    copyShare: 0.6,
+    lease: [60_000],
+  },
   /** Nodes retire one after another, while workers are busy with jobs that mostly have keys. */
   retirements: {
     ...JOBS,
@@ -304,5 +320,5 @@ export const SCENARIOS = {
 
 export type ScenarioName = keyof typeof SCENARIOS;
 export const SCENARIO_NAMES = Object.keys(SCENARIOS) as ScenarioName[];
-/** The scenarios that a seed may draw. `crew` is left out because one run takes many seconds. */
-export const DRAWN = SCENARIO_NAMES.filter((name) => name !== 'crew');
+/** The scenarios that a seed may draw. `crew` and `tasks` are left out because their runs take seconds. */
+export const DRAWN = SCENARIO_NAMES.filter((name) => name !== 'crew' && name !== 'tasks');

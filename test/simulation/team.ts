@@ -1,0 +1,281 @@
+/** The agents of the scenario `tasks`: askers and workers with the SDK. They report to the model in tasks.ts. */
+import {
+  type Agent,
+  connect,
+  type FlowbusError,
+  type RunningTask,
+  type Task,
+  type TaskOptions,
+} from '../../lib/client/index.js';
+import type { Stage } from './member.js';
+import type { AgentAction, AgentPlan, Plan } from './plan.js';
+import { CAPABILITIES, type Script, type Wish } from './scripts.js';
+import { type Attempt, type Life, type Output, Tasks } from './tasks.js';
+import { Process } from './world.js';
+
+/** The time until a dead program is restarted, and until it repeats a refused call (ms). */
+const RESTART = 1000;
+const REPEAT = 300;
+/** The SDK leaves these errors to the program. */
+const REFUSALS = new Set(['CONNECT_FAILED', 'JOURNAL_FULL', 'MAILBOX_UNAVAILABLE', 'NO_MAILBOX', 'TIMEOUT']);
+const ENDS = new Set(['TASK_FAILED', 'TASK_CANCELLED']);
+const RETRY = { retryBase: 10, retryCap: 100 };
+/** When no task ends for this long (ms), the open ones never will. */
+const PATIENCE = 200_000;
+/** The time for cancels to reach all children, and for old homes to close (ms). */
+const REST = 15_000;
+
+interface Payload {
+  readonly name: string;
+  readonly script: Script;
+}
+
+export class Team {
+  readonly model: Tasks;
+  readonly #stage: Stage;
+  readonly #programs: Program[];
+  #asked = 0;
+
+  constructor(stage: Stage, { agents, config }: Plan) {
+    this.#stage = stage;
+    this.model = new Tasks(stage);
+    const workers = agents.filter(({ work }) => work > 0).map(({ name }) => name);
+    this.#programs = agents.map((plan) => new Program(stage, this.model, plan, workers, config.lease!));
+  }
+
+  /** Resolves when all mailboxes exist. */
+  async start(): Promise<void> {
+    for (const program of this.#programs) await program.start();
+  }
+
+  async act(agent: number, action: AgentAction): Promise<void> {
+    const program = this.#programs[agent];
+    if (action.do === 'task') program.ask(`task-${this.#asked++}`, action.wish);
+    else if (action.do === 'die') program.die(action.isUnplugged);
+    else if (action.do === 'cut') program.cut();
+  }
+
+  /** Waits for all results, checks the cluster at rest, and lets the agents leave. */
+  async finish(): Promise<void> {
+    const { world, model } = this.#stage;
+    const open = (): string[] => this.#programs.flatMap((program) => [...program.wishes.keys()]);
+    for (let left = open().length, since = world.now; left > 0 && world.now < since + PATIENCE; ) {
+      await world.sleep(RESTART);
+      if (open().length < left) since = world.now;
+      left = open().length;
+    }
+    await world.sleep(REST);
+    for (const name of open()) model.found('task-never-ends', `the asker of ${name} still waits`);
+    await this.model.checkAtRest();
+    for (const program of this.#programs) await program.leave();
+  }
+}
+
+/** A program with a fixed agentId. After a restart it asks again for the tasks whose result it lacks. */
+class Program {
+  readonly wishes = new Map<string, Wish>();
+  readonly #stage: Stage;
+  readonly #model: Tasks;
+  readonly #plan: AgentPlan;
+  readonly #workers: readonly string[];
+  readonly #lease: number;
+  #life!: Life;
+  /** Null while it starts. */
+  #agent: Agent | null = null;
+
+  constructor(stage: Stage, model: Tasks, plan: AgentPlan, workers: readonly string[], lease: number) {
+    this.#stage = stage;
+    this.#model = model;
+    this.#plan = plan;
+    this.#workers = workers;
+    this.#lease = lease;
+  }
+
+  async start(): Promise<void> {
+    const { name } = this.#plan;
+    this.#life = { process: new Process(name), awaySince: null, troubledUntil: 0 };
+    await this.#run(`${name} starts`, async () => {
+      const agent = await this.#connect(this.#life);
+      this.#agent = agent;
+      for (const [id, wish] of this.wishes) this.#begin(agent, id, wish);
+      if (this.#plan.work === 0) return;
+      const options = { ...RETRY, atOnce: this.#plan.maxInFlight };
+      const handler = (task: RunningTask): Promise<unknown> => this.#handle(task);
+      for (const capability of CAPABILITIES) await repeat(() => agent.work(capability, handler, options));
+      await repeat(() => agent.work(handler, options));
+    });
+  }
+
+  ask(id: string, wish: Wish): void {
+    const agent = this.#agent;
+    this.wishes.set(id, wish);
+    if (agent !== null) this.#begin(agent, id, wish);
+  }
+
+  die(isUnplugged: boolean): void {
+    const { world, network } = this.#stage;
+    const { process } = this.#life;
+    if (process.isDead) return;
+    this.#agent = null;
+    // An unplugged machine does not close its connections.
+    if (isUnplugged) process.isDead = true;
+    else network.kill(process);
+    world.after(RESTART, () => this.start(), world.test);
+  }
+
+  cut(): void {
+    this.#stage.network.cut(this.#life.process);
+  }
+
+  async leave(): Promise<void> {
+    await this.#run(`${this.#plan.name} leaves`, async () => this.#agent?.close());
+  }
+
+  /** Runs `work` in the program's process. A rejection is a finding. */
+  #run(what: string, work: () => Promise<void>): Promise<void> {
+    const { world, model } = this.#stage;
+    const fail = ({ code, message }: FlowbusError): void => {
+      if (code !== 'CLOSED') model.found('unexpected-error', `${what}: ${code} ${message}`);
+    };
+    return new Promise((resolve) =>
+      world.after(0, () => work().catch(fail).then(resolve), this.#life.process),
+    );
+  }
+
+  async #connect(life: Life): Promise<Agent> {
+    const { model, nodes } = this.#stage;
+    const { name, node } = this.#plan;
+    const urls = nodes.map((_, i) => `ws://127.0.0.1:${nodes[(node + i) % nodes.length].port}`);
+    const agent = await repeat(() => connect(urls, { agentId: name }));
+    agent.on('disconnect', () => this.#model.onDisconnect(life));
+    agent.on('reconnect', () => this.#model.onReconnect(life));
+    agent.on('warning', () => {});
+    agent.on('error', ({ code, message }) => {
+      if (code !== 'HANDLER_FAILED' && !REFUSALS.has(code))
+        model.found('unexpected-error', `${name}: ${code} ${message}`);
+    });
+    return agent;
+  }
+
+  // The asker.
+
+  #begin(agent: Agent, id: string, wish: Wish): void {
+    void this.#run(id, () => this.#pursue(agent, id, wish)).then(() => this.wishes.delete(id));
+  }
+
+  async #pursue(agent: Agent, id: string, wish: Wish): Promise<void> {
+    const { script, priority, key, deadline, cancelAfter, followAfter } = wish;
+    const model = this.#model;
+    model.onAsk(id, script, wish);
+    const options = { ...optionsOf(id, script), priority, key, deadline };
+    const task = await repeat(() => agent.task(this.#targetOf(script), { name: id, script }, options));
+    model.onConfirmed(id, task);
+    const follow = async (delay: number): Promise<void> => {
+      await sleep(delay);
+      const follower = model.follower(id);
+      for await (const step of task) follower.onStep(step);
+      follower.onEnd();
+    };
+    const cancel = async (delay: number): Promise<void> => {
+      await sleep(delay);
+      model.onCancel(id);
+      await task.cancel();
+      model.onEnd(id, task);
+    };
+    const result = async (): Promise<void> => {
+      await this.#result(id, task);
+      if (task.state !== 'failed' || !wish.runsAgain || !model.mayRunAgain(id)) return;
+      await repeat(() => task.retry());
+      await this.#result(id, task);
+    };
+    await Promise.all([result(), follow(0), follow(followAfter), cancelAfter && cancel(cancelAfter)]);
+  }
+
+  async #result(name: string, task: Task): Promise<void> {
+    try {
+      this.#model.onResult(name, (await task.result()).json());
+    } catch (error) {
+      if (!ENDS.has((error as FlowbusError).code)) throw error;
+    }
+    this.#model.onEnd(name, task);
+  }
+
+  #targetOf({ to }: Script): string | { capability: string } {
+    return typeof to === 'string' ? { capability: to } : this.#workers[to % this.#workers.length];
+  }
+
+  // The worker.
+
+  async #handle(task: RunningTask): Promise<Output> {
+    const { name, script } = task.json<Payload>();
+    const attempt = this.#model.onBegin(name, this.#life);
+    task.signal.addEventListener('abort', () => this.#model.onSignal(attempt, task.signal.reason));
+    try {
+      const result = await this.#perform(task, attempt, script);
+      attempt.end ??= 'returned';
+      return result;
+    } catch (error) {
+      attempt.end ??= 'threw';
+      throw error;
+    }
+  }
+
+  /** The handler ignores its signal where it can, so it goes on writing to a task that it has lost. */
+  async #perform(task: RunningTask, attempt: Attempt, { moves, pause }: Script): Promise<Output> {
+    const model = this.#model;
+    const output = (): Output => ({ attempt: attempt.id, index: attempt.outputs++ });
+    const children = new Map<string, Task>();
+    for (const [i, move] of moves.entries()) {
+      const name = `${attempt.task}.${i}`;
+      if (typeof move !== 'string') {
+        model.onAsk(name, move);
+        const ask = (): Promise<Task> =>
+          task.subtask(this.#targetOf(move), { name, script: move }, optionsOf(name, move));
+        const child = await repeat(ask, task.signal);
+        model.onConfirmed(name, child);
+        children.set(name, child);
+      } else if (move === 'write') void task.write(`${JSON.stringify(output())}\n`);
+      else if (move === 'progress') void task.progress(output());
+      else if (move === 'ask') {
+        const question = output();
+        model.onAnswer(attempt, question, await task.ask<Output>(question));
+      } else if (move === 'stall') await new Promise((end) => task.signal.addEventListener('abort', end));
+      else if (move === 'throw') throw new Error('This handler always throws.');
+      else if (model.isFirstAt(name)) await this.#misbehave(task, attempt, move, pause);
+      await sleep(pause);
+    }
+    for (const [name, child] of children) await this.#result(name, child);
+    return output();
+  }
+
+  async #misbehave(task: RunningTask, attempt: Attempt, move: string, pause: number): Promise<void> {
+    if (move === 'stumble') throw new Error('This handler throws once.');
+    if (move === 'later') {
+      attempt.end ??= 'put it off';
+      await task.later(pause);
+    }
+    const { life } = attempt;
+    life.process.stillUntil = this.#stage.world.now + 1.2 * this.#lease;
+    life.troubledUntil = life.process.stillUntil;
+  }
+}
+
+/** Each answer repeats its question. */
+function optionsOf(id: string, { retries }: Script): TaskOptions {
+  return { id, retry: retries, onQuestion: (question) => sleep(REPEAT).then(() => question.json()) };
+}
+
+/** Resumes the caller in its own process. */
+function sleep(ms: number): Promise<void> {
+  return new Promise((resolve) => setTimeout(resolve, ms));
+}
+
+async function repeat<T>(call: () => Promise<T>, signal?: AbortSignal): Promise<T> {
+  for (; ; await sleep(REPEAT)) {
+    try {
+      return await call();
+    } catch (error) {
+      if (!REFUSALS.has((error as FlowbusError).code) || signal?.aborted) throw error;
+    }
+  }
+}
