@@ -11,6 +11,7 @@
 import type { Chores, Steps } from '../../../lib/chores.js';
 import type { MailboxEntry } from '../../../lib/queues/mailbox-entry.js';
 import { EntryState } from '../../../lib/queues/mailbox-entry.js';
+import { isOfTask } from '../../../lib/wire/task-mark.js';
 import type { Assured } from '../assured.js';
 import type { Home } from '../home.js';
 import type { MailboxRef } from '../mailbox-ref.js';
@@ -103,7 +104,7 @@ export class Mover {
     const next = move.entries.next();
     if (next.done) return move.inTransit === 0 && this.#beginAgain(move);
     const entry = next.value;
-    if (entry.state === EntryState.leased || move.heldKeys.has(entry.key)) return true;
+    if (stays(entry) || move.heldKeys.has(entry.key)) return true;
     if (entry.copiedTo === home.takenOverBy) this.#relocation.passedOn(home, entry);
     else this.#send(move, entry, to);
     return true;
@@ -140,11 +141,16 @@ export class Mover {
   }
 }
 
+/** The job of a task moves although it runs. Its worker never acks it, and sends its steps to the other home. */
+function stays({ state, bytes, start, end }: MailboxEntry): boolean {
+  return state === EntryState.leased && !isOfTask(bytes, start, end);
+}
+
 /** The state with which a walk through all messages of a home begins. */
 function startOf({ mailbox }: Home): Pick<Move, 'entries' | 'heldKeys'> {
   const heldKeys = new Set<string>();
   for (const { leases } of mailbox.knownConsumers)
     for (let entry = leases.head; entry !== null; entry = entry.next)
-      if (entry.key !== '') heldKeys.add(entry.key);
+      if (entry.key !== '' && stays(entry)) heldKeys.add(entry.key);
   return { entries: mailbox.entries(), heldKeys };
 }
