@@ -78,6 +78,8 @@ export class MailboxWriter {
   #dataDir = '';
   #isFormatRaised = false;
   #pendingWrites: PendingWrite[];
+  /** Messages of tasks whose flush has failed. The journal's limit bounds them. */
+  readonly #unflushed: PendingWrite[] = [];
   readonly #spare: PendingWrite[];
   /** Copies that are packed once the messages of this turn can no longer be withdrawn. */
   readonly #toPack: Set<Copy>;
@@ -246,6 +248,7 @@ export class MailboxWriter {
     const write = this.beginWrite(NOBODY, 0);
     write.setMessage(from, '', ttl, frame, 0, frame.length);
     write.onStored = onStored;
+    write.outwaitsFlush = true;
     home.writeRecordIfDue();
     this.#enter(
       write,
@@ -440,6 +443,10 @@ export class MailboxWriter {
 
   /** Handles the result of the turn's journal write. If it failed, all messages of the turn are withdrawn. */
   flushed(journal: Journal, written: boolean): void {
+    if (this.#unflushed.length > 0) {
+      const again = this.#unflushed.splice(0);
+      journal.settled((safe) => this.#finish(again, safe));
+    }
     const writes = this.#pendingWrites;
     if (writes.length === 0) return;
     this.#pendingWrites = [];
@@ -475,6 +482,10 @@ export class MailboxWriter {
   /** `safe` is false if the flush failed. The messages then stay, but their publishers get an error. */
   #finish(writes: readonly PendingWrite[], safe: boolean): void {
     for (const write of writes) {
+      if (!safe && write.outwaitsFlush) {
+        this.#unflushed.push(write);
+        continue;
+      }
       if (write.code === null) this.#exchange.counters[C.mailboxStored] += write.taken;
       write.isWritten = true;
       write.isSafe = safe;

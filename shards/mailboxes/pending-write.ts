@@ -54,6 +54,8 @@ export class PendingWrite {
   isSafe: boolean;
   /** If set, it gets the result instead of the worker in `slot`. */
   onStored: ((code: ErrorCode | null) => void) | null;
+  /** A failed flush does not end its wait. Readers of a task must not see a step that a power cut could take back. */
+  outwaitsFlush = false;
   // Most messages have one mailbox, so the first needs no list.
   #destination: Destination | null;
   #entry: MailboxEntry | null;
@@ -87,6 +89,7 @@ export class PendingWrite {
 
   /** Resets the object for a new message. */
   begin(slot: number, token: number, index: number): void {
+    this.outwaitsFlush = false;
     this.slot = slot;
     this.token = token;
     this.index = index;

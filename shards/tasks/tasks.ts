@@ -60,6 +60,8 @@ export class Tasks implements TaskHooks, Library {
   /** Tasks to settle in this turn, and those whose step could not be stored. The latter wait for the next check. */
   readonly #due = new Set<Task>();
   readonly #stuck = new Set<Task>();
+  /** Restored books may have steps that the disk lacks. They answer no call until a flush has succeeded. */
+  readonly #unflushed = new Set<Book>();
   #lists = 0;
 
   constructor(
@@ -86,6 +88,7 @@ export class Tasks implements TaskHooks, Library {
       throw new FlowbusError('MAILBOX_UNAVAILABLE');
     this.exchange.tick();
     const book = this.#bookOf(home);
+    if (this.#unflushed.has(book)) throw new FlowbusError('MAILBOX_UNAVAILABLE');
     if (call.parent !== undefined) return this.#subtasks.pass(book, query);
     if (call.call === 'ask') return ask(book, caller, call);
     return call.call === 'read' ? read(book, caller, call, room) : step(book, caller, call);
@@ -157,8 +160,10 @@ export class Tasks implements TaskHooks, Library {
 
   *restore(home: Home): Steps {
     const book = this.#books.get(home);
-    for (const task of book?.byAddress.values() ?? []) {
-      restore(book!, task);
+    if (book === undefined) return;
+    this.#unflushed.add(book);
+    for (const task of book.byAddress.values()) {
+      restore(book, task);
       this.#settleSoon(task);
       yield;
     }
@@ -192,6 +197,7 @@ export class Tasks implements TaskHooks, Library {
   }
 
   settle(journal: Journal): void {
+    if (this.#unflushed.size > 0) this.#flush(journal);
     let left = SETTLED_PER_TURN;
     for (const task of this.#due) {
       if (left-- === 0) break;
@@ -205,6 +211,13 @@ export class Tasks implements TaskHooks, Library {
       this.#drop(task);
     }
     if (left <= 0 || this.#due.size > 0) this.exchange.unsettle();
+  }
+
+  #flush(journal: Journal): void {
+    const books = [...this.#unflushed];
+    journal.settled((isSafe) => {
+      if (isSafe) for (const book of books) this.#unflushed.delete(book);
+    });
   }
 
   #settle(book: Book, task: Task): void {
