@@ -21,8 +21,18 @@ import {
   MAX_KEY,
 } from './extensions.js';
 import type { Fields } from './fields.js';
-import { copyOf, Encoding, FrameType, LANE_COUNT, LANE_NORMAL, readU32, writeU32 } from './frame.js';
+import {
+  copyOf,
+  Encoding,
+  FrameType,
+  HEADER_SIZE,
+  LANE_COUNT,
+  LANE_NORMAL,
+  readU32,
+  writeU32,
+} from './frame.js';
 import { retryFrom } from './retry.js';
+import { briefBytes } from './slab.js';
 import {
   ASKER_STEPS,
   type AskCall,
@@ -49,14 +59,16 @@ import {
   type TaskRecord,
   WORKER_STEPS,
 } from './task.js';
-import { toHex, utf8, utf8Size } from './text.js';
-import { controlFrame } from './writer.js';
+import { toHex, utf8Size } from './text.js';
+import { asControlFrame } from './writer.js';
 
 const CALLS = ['ask', 'read', 'step', 'list'] as const;
 const PROPOSED_STEPS = [...WORKER_STEPS, ...ASKER_STEPS];
 const WORKER_CAUSES = ['error', 'timeout'] as const;
 const MAX_NUMBER = Number.MAX_SAFE_INTEGER;
 const HEAD_AT = 4;
+
+const encoder = new TextEncoder();
 
 export const EMPTY_BODY: Body = { encoding: Encoding.bytes, data: new Uint8Array(0) };
 
@@ -254,16 +266,17 @@ function withSize({ data, ...rest }: Body): object {
 }
 
 function taskFrame(reference: number, head: object, bodies: readonly Body[]): Uint8Array {
-  const text = utf8(JSON.stringify(head));
-  let at = HEAD_AT + text.length;
-  const payload = new Uint8Array(bodies.reduce((size, { data }) => size + data.length, at));
-  writeU32(payload, 0, text.length);
-  payload.set(text, HEAD_AT);
+  const text = JSON.stringify(head);
+  const headSize = utf8Size(text);
+  let at = HEADER_SIZE + HEAD_AT + headSize;
+  const frame = briefBytes(bodies.reduce((size, { data }) => size + data.length, at));
+  writeU32(frame, HEADER_SIZE, headSize);
+  encoder.encodeInto(text, frame.subarray(HEADER_SIZE + HEAD_AT));
   for (const { data } of bodies) {
-    payload.set(data, at);
+    frame.set(data, at);
     at += data.length;
   }
-  return controlFrame(FrameType.task, reference, Encoding.bytes, payload);
+  return asControlFrame(frame, FrameType.task, reference, Encoding.bytes);
 }
 
 /** Reads and checks the payload `b[start, end)`, and keeps no reference to it. Throws BAD_CONTROL. */

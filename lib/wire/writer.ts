@@ -51,9 +51,11 @@ export interface MessageFields {
 
 export class FrameWriter {
   readonly #maxPayload: number;
+  readonly #allocate: (size: number) => Uint8Array;
 
-  /** `maxPayload` is the size limit of a frame, in bytes. */
-  constructor(maxPayload: number) {
+  /** `maxPayload` is the size limit of a frame, in bytes. `allocate` must return zeros. */
+  constructor(maxPayload: number, allocate = (size: number): Uint8Array => new Uint8Array(size)) {
+    this.#allocate = allocate;
     this.#maxPayload = maxPayload;
   }
 
@@ -75,7 +77,7 @@ export class FrameWriter {
       (ignorable ? Flag.extensions : 0) |
       (message.assured ? Flag.assured : 0) |
       (message.retain ? Flag.retain : 0);
-    const frame = new Uint8Array(total);
+    const frame = this.#allocate(total);
     writeHeader(
       viewOf(frame),
       0,
@@ -134,8 +136,20 @@ export function controlFrame(
   payload: Uint8Array = NOTHING,
   flags = 0,
 ): Uint8Array {
-  const total = HEADER_SIZE + payload.length;
-  const frame = new Uint8Array(total);
+  const frame = new Uint8Array(HEADER_SIZE + payload.length);
+  frame.set(payload, HEADER_SIZE);
+  return asControlFrame(frame, type, reference, encoding, flags);
+}
+
+/** Writes the header in front of a payload that `frame` already holds. */
+export function asControlFrame(
+  frame: Uint8Array,
+  type: FrameType,
+  reference: number,
+  encoding: Encoding,
+  flags = 0,
+): Uint8Array {
+  const total = frame.length;
   writeHeader(
     viewOf(frame),
     0,
@@ -144,14 +158,13 @@ export function controlFrame(
     0,
     encoding,
     total,
-    payload.length,
+    total - HEADER_SIZE,
     Date.now() * 1000,
     reference,
     0,
     0,
     0,
   );
-  frame.set(payload, HEADER_SIZE);
   sealFrame(frame, 0, total, 0);
   return frame;
 }

@@ -17,6 +17,7 @@ import {
   readU32,
 } from '../../lib/wire/frame.js';
 import type { OutgoingExtensions } from '../../lib/wire/outgoing-extensions.js';
+import { briefBytes } from '../../lib/wire/slab.js';
 import { type AskCall, type Body, type StepKind, topicOfTarget } from '../../lib/wire/task.js';
 import { TASK_EXTENSION } from '../../lib/wire/task-mark.js';
 import { FrameWriter } from '../../lib/wire/writer.js';
@@ -56,7 +57,7 @@ export class TaskFrames {
   readonly #writer: FrameWriter;
 
   constructor(maxPayload: number) {
-    this.#writer = new FrameWriter(maxPayload - DELIVERY_MARGIN);
+    this.#writer = new FrameWriter(maxPayload - DELIVERY_MARGIN, briefBytes);
   }
 
   job(mark: Mark, { body, lane, key, delay, headers, traceparent, retry }: Input): Uint8Array {
@@ -73,7 +74,7 @@ export class TaskFrames {
     mark: Mark,
     body: Body<string>,
     lane: number,
-    options: OutgoingExtensions,
+    { key, delay, headers, traceparent, retry }: OutgoingExtensions,
   ): Uint8Array {
     const signature = body.signature === undefined ? undefined : Buffer.from(body.signature, 'hex');
     return this.#writer.publish({
@@ -84,7 +85,7 @@ export class TaskFrames {
       encoding: body.encoding,
       payload: Buffer.from(body.data, 'base64'),
       assured: true,
-      extensions: { ...options, signature },
+      extensions: { key, delay, headers, traceparent, retry, signature },
       ignorable: { type: TASK_EXTENSION, value: Buffer.from(JSON.stringify(mark)) },
     });
   }

@@ -18,6 +18,7 @@ import type { ClientConsumer } from '../mailboxes/consumers.js';
 import { EncodedPayload, type Payload } from '../payload.js';
 import type { ClientSession } from '../session.js';
 import { type Proposal, StepWriter } from './step-writer.js';
+import { Stop } from './stop.js';
 import type { WorkSlots } from './work-slots.js';
 
 /** What the attempts of one `work()` share. */
@@ -58,9 +59,9 @@ export class Attempt {
   readonly run: string;
   readonly writer: StepWriter;
   /** Fires when the handler should stop. */
-  readonly stop = new AbortController();
+  readonly stop = new Stop();
   /** Fires then too, and when the handler has ended. */
-  readonly end = new AbortController();
+  readonly end = new Stop();
   readonly #place: Workplace;
   readonly #consumer: ClientConsumer;
   /** `drain()` waits for this entry, and checkups report it. */
@@ -358,7 +359,7 @@ export class Attempt {
   #halt(reason: FlowbusError | undefined): void {
     clearTimeout(this.#timeoutTimer);
     clearTimeout(this.#deadlineTimer);
-    if (this.end.signal.aborted) return;
+    if (this.end.hasFired) return;
     this.end.abort(reason ?? ENDED);
     if (reason === undefined || !this.#hasHandler) return;
     this.#graceTimer = setTimeout(() => this.#dropHandler(), GRACE);

@@ -5,6 +5,7 @@
 import { type ErrorCode, FlowbusError } from '../../errors.js';
 import { Fifo } from '../../queues/fifo.js';
 import { Ability } from '../../wire/flow.js';
+import { briefBytes } from '../../wire/slab.js';
 import type { ListCall, TaskAnswer, TaskCall, TaskPage } from '../../wire/task.js';
 import { taskCallFrame } from '../../wire/task-frames.js';
 import { onAbort } from '../requests/aborting.js';
@@ -350,7 +351,7 @@ function asOfNow({ call, began, window }: Open): TaskCall | ListCall {
 
 function joined(frames: readonly Uint8Array[], size: number): Uint8Array {
   if (frames.length === 1) return frames[0];
-  const batch = new Uint8Array(size);
+  const batch = briefBytes(size);
   let at = 0;
   for (const frame of frames) {
     batch.set(frame, at);
