@@ -134,6 +134,17 @@ describe('Workers of tasks', function () {
     await worker.drain();
   });
 
+  it('keep a plain job in their own mailbox until they have a listener', async () => {
+    const worker = await join(node.url);
+    await worker.work(() => 'task');
+    await asker.send(worker.agentId, 'plain', { assured: true });
+    assert.equal(await textOf(asker.task(worker.agentId, '')), 'task');
+    const got: string[] = [];
+    worker.on('message', (message) => void got.push(message.text()));
+    await until('the job', () => got.length > 0);
+    assert.deepEqual(got, ['plain']);
+  });
+
   it('end their process if work() fails without an await', async () => {
     const child = startParent('no.*', 'other');
     let printed = '';

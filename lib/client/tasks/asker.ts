@@ -11,6 +11,7 @@ import { checkCapability } from '../mailbox-options.js';
 import type { Payload } from '../payload.js';
 import type { CapabilityTarget } from '../requests/directory.js';
 import type { Bodies } from './bodies.js';
+import { startOf } from './starting.js';
 import { type OnQuestion, type Task, type TaskParts, type TaskScope, taskOf } from './task.js';
 
 export interface TaskOptions {
@@ -139,6 +140,8 @@ export class Asker implements TaskParts {
       retry: retryOf(options),
     };
     const call = askCallFrom(new Fields(given, 'BAD_OPTION', 'options'), this.bodies.ofAsk(to, payload));
+    const start = startOf(to);
+    if (start !== undefined) await start;
     try {
       const { task } = await this.line.call(call, signal ? { signal } : { patience: ASK_PATIENCE });
       return taskOf(task, this, scope, onQuestion);

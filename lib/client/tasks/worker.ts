@@ -18,6 +18,7 @@ import type { ClientSession } from '../session.js';
 import { drainingError } from '../subscriptions.js';
 import { Attempt, MAX_TIMER, type Workplace } from './attempt.js';
 import { RunningTask, type TaskHandler } from './running-task.js';
+import { noteStart } from './starting.js';
 import { WorkSlots } from './work-slots.js';
 
 export interface WorkOptions extends Omit<MailboxOptions, 'prefetch'> {
@@ -63,7 +64,10 @@ export class Workers {
 
   /** Without an await, a failure is an unhandled rejection. A `close()` that comes first is no failure. */
   work(capability: string | undefined, handler: TaskHandler, options: WorkOptions = {}): Promise<Work> {
-    const work: Promise<Work> = this.#work(capability, handler, options).catch((error: FlowbusError) => {
+    const start = this.#work(capability, handler, options);
+    const { agentId } = this.#session.settings;
+    noteStart(typeof capability === 'string' ? `capability:${capability}` : `agent:${agentId}`, start);
+    const work: Promise<Work> = start.catch((error: FlowbusError) => {
       if (error.code === 'CLOSED') work.catch(() => undefined);
       throw error;
     });

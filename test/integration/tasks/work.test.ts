@@ -76,7 +76,7 @@ describe('A worker', function () {
     assert.deepEqual(errors, []);
   });
 
-  it('reports, asks, writes and returns, in that order', async () => {
+  it('needs no await, and reports, asks, writes and returns in that order', async () => {
     worker.work(capability, async (task) => {
       const { id, from, attempt, conversation, headers, verified } = task;
       task.write('a');
@@ -88,11 +88,7 @@ describe('A worker', function () {
       return { id, from, attempt, conversation, headers, verified, strict, input: task.json() };
     });
     const named = { id: 'review-17', conversation: 'talk', headers: { a: 'b' } };
-    const task = await asker.task(
-      to,
-      { change: 17 },
-      { ...named, waitForWorker: true, onQuestion: () => 'yes' },
-    );
+    const task = await asker.task(to, { change: 17 }, { ...named, onQuestion: () => 'yes' });
     assert.deepEqual(
       (await stepsOf(task)).slice(1, -1).map(({ kind, text }) => `${kind} ${text}`),
       [
@@ -142,16 +138,10 @@ describe('A worker', function () {
     await assert.rejects(limited.work(capability, handler), { code: 'FORBIDDEN' });
   });
 
-  it('serves the tasks sent to it, and keeps plain jobs for a listener', async () => {
+  it('serves the tasks sent to it, without the option mailbox', async () => {
     await worker.work((task) => task.json<number>() + 1);
-    await asker.send(worker.agentId, 'plain', { assured: true });
-    assert.equal(await resultOf(asker.task(worker.agentId, 1)), 2);
-    const got: string[] = [];
-    worker.on('message', (message) => void got.push(message.text()));
     const results = await Promise.all([2, 3, 4].map((n) => resultOf(asker.task(worker.agentId, n))));
     assert.deepEqual(results, [3, 4, 5]);
-    await until('the job', () => got.length > 0);
-    assert.deepEqual(got, ['plain']);
   });
 
   it('shares a mailbox that connect() has made with its listener', async () => {
