@@ -296,7 +296,7 @@ export class BrokerConnection implements TransportReader, ReceiveWindowOwner {
 
   /** The least time that a job with a time to live has spent in the network, if it arrives now (ms). */
   jobUnderWay(now: number): number {
-    return ((this.abilities ?? 0) & Ability.taskClocks) === 0 ? 0 : (this.transit?.waited(now) ?? 0);
+    return ((this.abilities ?? 0) & Ability.jobClocks) === 0 ? 0 : (this.transit?.waited(now) ?? 0);
   }
 
   private know(abilities: number): void {

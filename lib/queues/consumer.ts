@@ -38,7 +38,7 @@ export class Consumer {
   /** Its process consumed from the mailbox before, and may still be working on messages from then. */
   isBack: boolean;
   /** Its process got jobs of other mailboxes too, which may have crashed it. Known once it has left. */
-  hasMixedTasks: boolean;
+  hasMixedJobs: boolean;
   /** Its process confirms when it starts a retry or a suspect. */
   confirms: boolean;
   /** It has started its latest message, and runs no other job. */
@@ -87,7 +87,7 @@ export class Consumer {
     this.isRequeueing = false;
     this.failure = null;
     this.isBack = false;
-    this.hasMixedTasks = false;
+    this.hasMixedJobs = false;
     this.confirms = false;
     this.hasBegunAlone = false;
     this.blocked = false;

@@ -804,7 +804,7 @@ export class Mailbox {
     const steps = this.#requeue(consumer, back);
     this.#requeues ??= new Map();
     this.#requeues.set(consumer, steps);
-    this.#owner.startChore('requeueing the tasks of a consumer', steps);
+    this.#owner.startChore('requeueing the jobs of a consumer', steps);
   }
 
   /** Puts the messages back at the front of their lanes, newest first. */
@@ -839,12 +839,11 @@ export class Mailbox {
   #blame(consumer: Consumer, back: MailboxEntry[], failure: 'left' | 'timeout', wall: number): void {
     if (back.length === 0) return;
     if (failure === 'timeout' && isUnstarted(back[0])) return;
-    // The suspect was still waiting for other tasks to end.
+    // The suspect was still waiting for other jobs to end.
     if (consumer.confirms && !consumer.hasBegunAlone && isSuspect(back[0]) && !consumer.isParent(back[0]))
       return;
     const others = failure === 'left' ? back.length - 1 : 0;
-    const hadCompany =
-      others > 0 || (failure === 'left' && consumer.hasMixedTasks && !consumer.hasBegunAlone);
+    const hadCompany = others > 0 || (failure === 'left' && consumer.hasMixedJobs && !consumer.hasBegunAlone);
     for (const entry of back.slice(1, Math.min(others + 1, MAX_SUSPECTS))) {
       if (entry.isDone) continue;
       notePresence(entry, consumer, others, wall);

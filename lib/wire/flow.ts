@@ -40,7 +40,7 @@ export const Ability = {
   pace: 2048,
   /** The node answers the polls of a tap. */
   taps: 4096,
-  /** The node can list the activity of its agents, and release their tasks. */
+  /** The node can list the activity of its agents, and release their jobs. */
   activity: 8192,
   /** The client answers `checkup`, and the broker accepts `handlers`. */
   checkups: 16384,
@@ -56,8 +56,8 @@ export const Ability = {
   barriers: 524_288,
   /** The broker accepts `expedite`. */
   expedite: 1_048_576,
-  /** The broker also sends `clock` frames ahead of tasks with a time to live. */
-  taskClocks: 2_097_152,
+  /** The broker also sends `clock` frames ahead of jobs with a time to live. */
+  jobClocks: 2_097_152,
   /** The broker or node reads a stack behind the reason of a nack. */
   stacks: 4_194_304,
   /** The broker accepts `cancel`. */

@@ -18,7 +18,7 @@ const CLOSE_LIMIT = 2000;
 /** A notice warns when a command or a pipe's reader takes this long (ms). It equals the default lease. */
 const WARN_AFTER = 300_000;
 
-export interface ClientTask {
+export interface ClientCommand {
   /** Whether to reconnect after a lost connection. A one-shot command fails instead. */
   readonly reconnect: boolean;
   /** Messages in flight at a time. Defaults to the SDK's value. */
@@ -38,7 +38,7 @@ export interface ClientTask {
 
 function connectOptions(
   options: ClientOptions,
-  { reconnect, maxInFlight, connectTimeout, capabilities, mailbox }: ClientTask,
+  { reconnect, maxInFlight, connectTimeout, capabilities, mailbox }: ClientCommand,
 ): ConnectOptions {
   return {
     agentId: agentIdOf(options) ?? `cli-${randomBytes(4).toString('hex')}`,
@@ -148,27 +148,31 @@ async function closeSoon(agent: Agent): Promise<void> {
   clearTimeout(timer);
 }
 
-/** Connects, runs the task, and closes the connection. Rejects if any step fails. */
-export async function withAgent(options: ClientOptions, output: Output, task: ClientTask): Promise<Exit> {
+/** Connects, runs the command, and closes the connection. Rejects if any step fails. */
+export async function withAgent(
+  options: ClientOptions,
+  output: Output,
+  command: ClientCommand,
+): Promise<Exit> {
   // Loaded lazily, because --help and start do not need the SDK.
   const { connect, FlowbusError } = await import('../../lib/client/index.js');
   const json = options.json === true;
   const urls = options.url === undefined || options.url.length === 0 ? [DEFAULT_URL] : options.url;
   // A broker serves HTTP and WebSocket on one port, so every command accepts both kinds of URL.
   const socketUrls = urls.map((url) => url.replace(/^http(s?):/, 'ws$1:'));
-  const settings = connectOptions(options, task);
+  const settings = connectOptions(options, command);
   const agent = await connect(socketUrls, settings).catch((error: unknown) => {
     if (!(error instanceof FlowbusError) || error.code !== 'FORBIDDEN') throw error;
     // The token or the rights file may fix another type than `cli`. An agent that names no type gets it.
     return connect(socketUrls, { ...settings, agentType: undefined });
   });
-  const signal = signalled(() => task.killed?.());
+  const signal = signalled(() => command.killed?.());
   void signal.arrived.then(() => output.abandon());
   try {
     report(agent, output, json);
     const gone = lost(agent, output, json, (code, message) => new FlowbusError(code, message));
-    const result = await Promise.race([task.run(agent), gone, signal.arrived]);
-    return result ?? (await task.interrupted(agent));
+    const result = await Promise.race([command.run(agent), gone, signal.arrived]);
+    return result ?? (await command.interrupted(agent));
   } finally {
     output.flush();
     await closeSoon(agent);

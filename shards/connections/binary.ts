@@ -46,7 +46,7 @@ const ABILITIES = abilitiesFrame(
     Ability.room |
     Ability.expedite |
     Ability.cancels |
-    Ability.taskClocks |
+    Ability.jobClocks |
     Ability.stacks |
     Ability.tasks |
     Ability.renewal,

@@ -73,13 +73,13 @@ export interface CopyRequest {
   readonly whole?: number;
   /** With `takesOver`: no consumer has received any of the messages yet. */
   readonly isFresh?: boolean;
-  /** The home's node stops or retires with these tasks in flight. A long list takes several requests. */
+  /** The home's node stops or retires with these jobs in flight. A long list takes several requests. */
   readonly leases?: readonly Lease[];
   /** A node that did not answer or was full. The copy goes to another node, if there is one. */
   readonly avoid: string | null;
 }
 
-/** A task in flight, and the agentId of its consumer. */
+/** A job in flight, and the agentId of its consumer. */
 export interface Lease {
   readonly offset: number;
   readonly consumer: string;

@@ -9,7 +9,7 @@ export interface Leaving {
   readonly awaited?: boolean;
   /** The consumer stopped answering: its process hangs, or its machine is dead. */
   readonly silent?: boolean;
-  /** The consumer also had tasks from other mailboxes. */
+  /** The consumer also had jobs from other mailboxes. */
   readonly mixed?: boolean;
 }
 

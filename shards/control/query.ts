@@ -78,12 +78,12 @@ export type MailboxQuery =
 export type SlowQuery = { op: 'slow' };
 
 export type ActivityQuery =
-  /** `search` is in lower case. `overdue` names the agents that hold a task too long. */
+  /** `search` is in lower case. `overdue` names the agents that hold a job too long. */
   | { op: 'activity'; search: string; limit: number; overdue: readonly string[] }
-  /** Asks for the tasks that these agents hold. With null, it asks for all tasks that are held too long. */
+  /** Asks for the jobs that these agents hold. With null, it asks for all jobs that are held too long. */
   | { op: 'tasks'; agents: readonly string[] | null };
 
-export interface TasksPage {
+export interface HeldJobsPage {
   readonly tasks: readonly HeldTasks[];
   readonly missing: readonly string[];
 }
@@ -155,7 +155,7 @@ export type Answer =
   | { op: 'jobs'; page: JobPage }
   | { op: 'job-removed'; removal: JobRemoval }
   | { op: 'activity'; page: ActivityPage }
-  | { op: 'tasks'; page: TasksPage }
+  | { op: 'tasks'; page: HeldJobsPage }
   | { op: 'slow'; page: SlowPage }
   | GrantAnswer
   | TapAnswer

@@ -195,7 +195,7 @@ export class Consuming {
 
   /** Detaches a session that has lost its connection from all its mailboxes. */
   left(session: Session, ending: Leaving): void {
-    const leaving = { ...ending, mixed: session.hasMixedTasks };
+    const leaving = { ...ending, mixed: session.hasMixedJobs };
     const consumed = session.consumes;
     const absence = this.#absences.get(session);
     session.consumes = null;
@@ -264,7 +264,7 @@ export class Consuming {
     return [...nodes];
   }
 
-  /** Whether mailboxes keep tasks for the session until it asks for them on its new connection. */
+  /** Whether mailboxes keep jobs for the session until it asks for them on its new connection. */
   isAwaited(session: Session): boolean {
     return this.#absences.has(session) || this.#pendingLeaves.has(session.sender.number);
   }

@@ -234,7 +234,7 @@ export class Delivery {
  * them.
  */
 function handTo(session: Session, lane: number, src: Uint8Array, start: number, end: number): boolean {
-  // A draining agent is listed as suspect, too. After a reconnect it must get its own tasks again to ack
+  // A draining agent is listed as suspect, too. After a reconnect it must get its own jobs again to ack
   // them.
   const isSilent = session.sink !== null && session.agent.state === 'suspect' && !session.isDraining;
   return !isSilent && session.deliver(lane, src, start, end, 0);

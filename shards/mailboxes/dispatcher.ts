@@ -202,7 +202,7 @@ export class Dispatcher {
       if (entry === null) break;
       this.#write(home, entry, wall);
     }
-    // A consumer that came back gets its own tasks even during a move, or it could not ack them.
+    // A consumer that came back gets its own jobs even during a move, or it could not ack them.
     if (home.isSuspended) return;
     while (mailbox.waiting > 0 && this.#work > 0) {
       const { expired } = home;

@@ -500,7 +500,7 @@ export class Home implements MailboxOwner, Destination, MailboxKeeper {
     const consumer = this.consumers.get(session);
     if (consumer === undefined) return !awaited && this.mailbox.forsake(session, failure, wall);
     this.consumers.delete(session);
-    consumer.hasMixedTasks = mixed;
+    consumer.hasMixedJobs = mixed;
     const until =
       awaited && this.#resumeWindow > 0 ? performance.now() + this.#resumeWindow + RESUME_MARGIN : 0;
     this.mailbox.detach(consumer, failure, wall, until);

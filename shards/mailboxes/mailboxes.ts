@@ -335,7 +335,7 @@ export class Mailboxes {
   }
 
   /**
-   * Detaches the consumers of an outranked home, without counting a failure. Those with tasks stay to finish them,
+   * Detaches the consumers of an outranked home, without counting a failure. Those with jobs stay to finish them,
    * unless the copy has taken these over.
    */
   vacate(home: Home): void {
@@ -520,7 +520,7 @@ export class Mailboxes {
     this.#exchange.unsettle();
   }
 
-  /** The node drains, so consumers can neither ack nor come back. Their tasks must wait for them until the next start. */
+  /** The node drains, so consumers can neither ack nor come back. Their jobs must wait for them until the next start. */
   stopTimers(): void {
     this.#alarm.stop();
   }

@@ -172,7 +172,7 @@ export class Session implements LanesOwner, Flushable {
   lease: number;
   /** The tag of the mailbox that sent the first job, and whether other mailboxes sent jobs too. */
   #firstMailbox: number;
-  hasMixedTasks: boolean;
+  hasMixedJobs: boolean;
   /** Messages handed to its connections since the session began. */
   delivered: number;
   /** Messages lost since the last gap notice. */
@@ -278,7 +278,7 @@ export class Session implements LanesOwner, Flushable {
     this.taskedAt = 0;
     this.lease = 0;
     this.#firstMailbox = 0;
-    this.hasMixedTasks = false;
+    this.hasMixedJobs = false;
     this.delivered = 0;
     this.missed = 0;
     this.toldMissed = 0;
@@ -838,7 +838,7 @@ export class Session implements LanesOwner, Flushable {
     return {
       carried: Object.fromEntries(CARRIED.map((name) => [name, this[name]])) as SessionState['carried'],
       missed,
-      jobs: { taskedAt, lease, first: this.#firstMailbox, areMixed: this.hasMixedTasks },
+      jobs: { taskedAt, lease, first: this.#firstMailbox, areMixed: this.hasMixedJobs },
       credit: this.credit.state(),
       tally: this.tally.state(),
       identity: this.identity,
@@ -857,7 +857,7 @@ export class Session implements LanesOwner, Flushable {
     this.missing(missed);
     if (this.#firstMailbox === 0) this.taskedAt = jobs.taskedAt;
     if (jobs.first !== 0) this.#noteJob(jobs.first, jobs.lease);
-    this.hasMixedTasks ||= jobs.areMixed;
+    this.hasMixedJobs ||= jobs.areMixed;
     for (const notice of this.notices ?? []) notice(sink);
     this.notices = null;
   }
@@ -865,6 +865,6 @@ export class Session implements LanesOwner, Flushable {
   #noteJob(mailbox: number, lease: number): void {
     this.lease = Math.max(this.lease, lease);
     this.#firstMailbox ||= mailbox;
-    this.hasMixedTasks ||= mailbox !== this.#firstMailbox;
+    this.hasMixedJobs ||= mailbox !== this.#firstMailbox;
   }
 }

@@ -14,15 +14,15 @@ export async function activityPage(
   search: string,
   limit: number,
 ): Promise<ActivityPage> {
-  const tasksOf = async (agents: string[] | null) =>
+  const jobsOf = async (agents: string[] | null) =>
     expectAnswer(await queries.all({ op: 'tasks', agents }), 'tasks').page;
 
   // Only a mailbox knows who sits on its jobs, and the shards need that to rank their agents.
-  const late = await tasksOf(null);
+  const late = await jobsOf(null);
   const overdue = [...new Set(late.tasks.map(({ agentId }) => agentId))];
   const { page } = expectAnswer(await queries.all({ op: 'activity', search, limit, overdue }), 'activity');
   const troubled = page.agents.flatMap(({ agentId, trouble }) => (trouble === null ? [] : agentId));
-  const held = troubled.length === 0 ? { tasks: [], missing: [] } : await tasksOf(troubled);
+  const held = troubled.length === 0 ? { tasks: [], missing: [] } : await jobsOf(troubled);
 
   const agents = page.agents.map((agent) => {
     if (agent.trouble === null) return agent;

@@ -100,7 +100,7 @@ export const ROUTES: readonly HttpRoute[] = [
   { path: '/v1/dead-letters/:id', needs: 'topic-admin', GET: showLetter, DELETE: purgeLetter, cors: true },
   { path: '/v1/mailboxes', needs: 'topic-admin', GET: listMailboxes, cors: true },
   { path: '/v1/mailboxes/:name/jobs', needs: 'topic-admin', GET: listJobs, DELETE: removeJob, cors: true },
-  { path: '/v1/mailboxes/:name/release', needs: 'topic-admin', POST: releaseTasks, cors: true },
+  { path: '/v1/mailboxes/:name/release', needs: 'topic-admin', POST: releaseJobs, cors: true },
   { path: '/v1/mailboxes/:name', needs: 'topic-admin', DELETE: removeMailbox, cors: true },
   { path: '/v1/cluster', needs: 'admin', GET: listNodes, cors: true },
   {
@@ -256,7 +256,7 @@ async function removeMailbox(call: RouteCall, api: HttpApi) {
   return api.context.mailboxAdmin.remove(mailboxToChange(call, api), force);
 }
 
-async function releaseTasks(call: RouteCall, api: HttpApi) {
+async function releaseJobs(call: RouteCall, api: HttpApi) {
   const agentId = releasedAgentOf(call.query);
   return api.context.mailboxAdmin.release(mailboxToChange(call, api), agentId);
 }

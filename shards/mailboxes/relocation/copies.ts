@@ -48,7 +48,7 @@ export class Copy implements MailboxKeeper, Destination {
   isEnded: boolean;
   /** Resolves when all messages that have left the mailbox are removed here. */
   trimmed: Promise<void> | null;
-  /** Null unless its home stops or retires with tasks in flight. */
+  /** Null unless its home stops or retires with jobs in flight. */
   leases: PassedLeases | null;
   /** Offsets that still have to be removed. */
   readonly #unwanted: Fifo<OffsetRange>;

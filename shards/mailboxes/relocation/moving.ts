@@ -4,7 +4,7 @@
  *
  * Each message leaves this home once the other has journaled it. The empty home is closed.
  *
- * A running task stays here until its consumer settles it or its lease ends. The other home would give it to a
+ * A running job stays here until its consumer settles it or its lease ends. The other home would give it to a
  * second consumer. Later messages with its key stay too.
  */
 
@@ -26,10 +26,10 @@ interface Move {
   readonly home: Home;
   /** The messages that were not sent yet. */
   entries: Iterator<MailboxEntry>;
-  /** The keys of the tasks that were running when `entries` began. A key that is freed meanwhile keeps its order. */
+  /** The keys of the jobs that were running when `entries` began. A key that is freed meanwhile keeps its order. */
   heldKeys: ReadonlySet<string>;
   inTransit: number;
-  /** A message was refused or a task is running, so the rest waits for the next check. */
+  /** A message was refused or a job is running, so the rest waits for the next check. */
   waits: boolean;
 }
 

@@ -1,6 +1,6 @@
 /**
- * A home whose node stops or retires tells its copy which consumers hold its tasks. When the copy takes over,
- * those tasks wait for their consumers. Otherwise they would start on a second consumer.
+ * A home whose node stops or retires tells its copy which consumers hold its jobs. When the copy takes over,
+ * those jobs wait for their consumers. Otherwise they would start on a second consumer.
  */
 import { Consumer } from '../../../lib/queues/consumer.js';
 import type { Mailbox } from '../../../lib/queues/mailbox.js';
@@ -8,7 +8,7 @@ import type { Lease } from '../../control/consume-spec.js';
 
 /**
  * A copy takes at most this many requests, with this many leases each. A stopping shard sends no more than that
- * for all its mailboxes, and further tasks are redelivered.
+ * for all its mailboxes, and further jobs are redelivered.
  */
 export const MAX_LEASE_REQUESTS = 1024;
 export const LEASES_PER_REQUEST = 128;
@@ -16,7 +16,7 @@ export const LEASES_PER_REQUEST = 128;
 export const FOLLOW_WAIT = 5000;
 
 /**
- * Whether all tasks in flight can move without running twice. The new home sends each to its consumer again. The
+ * Whether all jobs in flight can move without running twice. The new home sends each to its consumer again. The
  * SDK recognises such a repeat, but a JSON client may not.
  */
 export function canPassLeases({ inFlight, knownConsumers }: Mailbox): boolean {

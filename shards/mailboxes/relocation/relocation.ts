@@ -141,7 +141,7 @@ export class Relocation {
 
   /**
    * The next home in rank below the one with this handle, or null. Consumers must send their acks there too,
-   * because it may still have their running tasks. Its offsets differ from those of other messages.
+   * because it may still have their running jobs. Its offsets differ from those of other messages.
    */
   outrankedBy(handle: number): number | null {
     return this.#table.find(handle)?.rival?.notice.handle ?? null;

@@ -1,6 +1,6 @@
 /**
  * A node that leaves its cluster for good moves its mailboxes to other nodes. Each mailbox gets a whole copy
- * there, and the copy takes over. Just before that the mailbox stops delivering. Tasks that still run then stay
+ * there, and the copy takes over. Just before that the mailbox stops delivering. Jobs that still run then stay
  * with their consumers, see passed-leases.ts.
  *
  * A stuck retirement must not stop publishing. It pauses while too few nodes can take mailboxes, and a
@@ -20,7 +20,7 @@ import { canPassLeases } from './passed-leases.js';
 import type { Replication } from './replication.js';
 
 /**
- * How long a mailbox waits for its consumers' acks (ms). If tasks are in flight when it moves, its next home
+ * How long a mailbox waits for its consumers' acks (ms). If jobs are in flight when it moves, its next home
  * must flag all messages as repeats.
  */
 const ACK_WAIT = 5000;

@@ -211,7 +211,7 @@ describe('Mailbox, with messages that fail', () => {
       const crash = (name: string, hasBegunAlone: boolean): void => {
         const consumer = rig.consumer(1, false, name);
         rig.take(consumer);
-        Object.assign(consumer, { confirms: true, hasMixedTasks: true, hasBegunAlone });
+        Object.assign(consumer, { confirms: true, hasMixedJobs: true, hasBegunAlone });
         rig.mailbox.detach(consumer, 'left', rig.wall);
       };
       for (const name of 'abcdef') crash(name, false);
