@@ -257,8 +257,9 @@ export function taskCallFrame(reference: number, call: TaskCall | ListCall): Uin
 export function taskAnswerFrame(reference: number, answer: TaskAnswer | TaskPage): Uint8Array {
   if ('tasks' in answer) return taskFrame(reference, answer, []);
   const { steps, input } = answer;
-  const head = { ...answer, steps: steps.map(withSize), input: input && withSize(input) };
-  return taskFrame(reference, head, input === undefined ? steps : [...steps, input]);
+  const head = { ...answer, steps: steps.map(withSize) };
+  if (input === undefined) return taskFrame(reference, head, steps);
+  return taskFrame(reference, { ...head, input: withSize(input) }, [...steps, input]);
 }
 
 function withSize({ data, ...rest }: Body): object {

@@ -173,8 +173,12 @@ function withoutReason(task: TaskRecord): TaskRecord {
 
 // Bodies travel between shards as base64.
 
-function pack({ data, ...body }: Body): Body<string> {
-  return { ...body, data: Buffer.from(data.buffer, data.byteOffset, data.length).toString('base64') };
+function pack({ encoding, data, signature }: Body): Body<string> {
+  return {
+    encoding,
+    signature,
+    data: Buffer.from(data.buffer, data.byteOffset, data.length).toString('base64'),
+  };
 }
 
 function unpackAnswer({ task, steps, input, ...answer }: TaskAnswer<string>, hides: boolean): TaskAnswer {
@@ -183,8 +187,8 @@ function unpackAnswer({ task, steps, input, ...answer }: TaskAnswer<string>, hid
       ? { ...body, data: Buffer.from(body.data, 'base64') }
       : { ...body, encoding: Encoding.bytes, data: Buffer.alloc(0), signature: undefined };
   return {
-    ...answer,
     task: hides ? withoutReason(task) : task,
+    ...answer,
     steps: steps.map((step) => unpack(step, !hides || step.kind === 'child')),
     ...(input !== undefined && { input: unpack(input) }),
     ...(hides && { hidden: true }),

@@ -63,15 +63,15 @@ export class Steps {
     const { all } = this;
     const found = { steps: [] as Step<string>[], after };
     let left = room;
-    for (let i = partition(all.length, (at) => all[at].n <= after); i < all.length; i++) {
-      const { entry, ...step } = all[i];
-      if (only === undefined || only.includes(step.kind) || ENDS.has(step.kind)) {
+    for (let i = partition(all.length, (index) => all[index].n <= after); i < all.length; i++) {
+      const { n, kind, at, from, attempt, entry } = all[i];
+      if (only === undefined || only.includes(kind) || ENDS.has(kind)) {
         const body = bodyOf(entry);
         left -= payloadSizeOf(entry) + (body.signature?.length ?? 0) + STEP_OVERHEAD;
         if (left < 0 && found.steps.length > 0) break;
-        found.steps.push({ ...step, ...body });
+        found.steps.push({ n, kind, at, from, attempt, ...body });
       }
-      found.after = step.n;
+      found.after = n;
     }
     return found;
   }
