@@ -7,9 +7,9 @@ async function startReviewer(agentId, review) {
   return reviewer.on('message', review);
 }
 const reviewers = [
-  await startReviewer('ada', () => 'approve'),
-  await startReviewer('bob', () => 'needs tests'),
-  await startReviewer('cyd', () => Promise.reject(new Error('The model is down.'))),
+  await startReviewer('security', () => 'approve'),
+  await startReviewer('tests', () => 'needs tests'),
+  await startReviewer('style', () => Promise.reject(new Error('The model is down.'))),
 ];
 
 const author = await connect(url);

@@ -9,6 +9,7 @@ import assert from 'node:assert/strict';
 import { spawnSync } from 'node:child_process';
 import { existsSync, readdirSync } from 'node:fs';
 import { dirname, extname, join } from 'node:path';
+import type { Run } from '../integration/cli/run.js';
 import { ROOT, read, UserProject } from './project.js';
 
 const INTERPRETERS: Record<string, string> = { '.js': 'node', '.sh': 'sh -e', '.py': 'python3' };
@@ -16,6 +17,8 @@ const QUOTE = /^\[.*\]\(((?:docs\/)?examples\/[^)]+)\):?\n+```\w*\n([\s\S]*?)^``
 
 const filesOf = (folder: string) => readdirSync(join(ROOT, folder)).map((name) => `${folder}/${name}`);
 const EXAMPLES = filesOf('docs/examples').filter((path) => extname(path) in INTERPRETERS);
+/** This example waits for a person, so it has tests of its own. */
+const APPROVAL = 'docs/examples/approval.js';
 const PAGES = ['README.md', ...filesOf('docs').filter((path) => path.endsWith('.md'))];
 
 /** Returns the program that an example needs and this machine lacks, if there is one. */
@@ -56,7 +59,7 @@ describe('the examples of the manual', function () {
     assertOutput(example, run.out);
   }
 
-  for (const example of EXAMPLES) {
+  for (const example of EXAMPLES.filter((path) => path !== APPROVAL)) {
     it(`${example} prints its expected output`, async function () {
       const missing = missingProgram(example);
       if (missing !== undefined) {
@@ -66,6 +69,35 @@ describe('the examples of the manual', function () {
       await check(example);
     });
   }
+
+  /** Starts the example, and resolves when it has printed the command that approves its plan. */
+  async function askPerson(): Promise<{ run: Run; command: string }> {
+    const run = project.type(`node "${join(ROOT, APPROVAL)}"`);
+    const printed = () => /npx flowbus .* yes$/m.exec(run.out)?.[0];
+    await run.until('question', () => printed() !== undefined);
+    return { run, command: printed()! };
+  }
+
+  it(`${APPROVAL} runs its plan when a person types the command that it prints`, async () => {
+    const { run, command } = await askPerson();
+    assert.equal(await project.type(command).exit(), 0);
+    assert.equal(await run.exit(), 0, run.err);
+    assertOutput(APPROVAL, run.out);
+  });
+
+  it(`${APPROVAL} changes nothing when the person says no`, async () => {
+    const { run, command } = await askPerson();
+    assert.equal(await project.type(command.replace(/yes$/, 'no')).exit(), 0);
+    assert.equal(await run.exit(), 0, run.err);
+    assert.equal(run.lines.at(-1), 'Nothing was changed.');
+  });
+
+  it(`${APPROVAL} cancels its task at Ctrl-C`, async () => {
+    const { run } = await askPerson();
+    run.child.kill('SIGINT');
+    assert.equal(await run.exit(), 0, run.err);
+    assert.match(run.lines.at(-1)!, /was cancelled/);
+  });
 
   it('docs/examples/agent.test.js starts its own broker when it is given none', () =>
     check('docs/examples/agent.test.js', 'env -u FLOWBUS_URL '));

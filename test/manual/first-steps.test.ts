@@ -44,6 +44,13 @@ describe('the first steps of a new user', function () {
     }
   }
 
+  it('the tour gives a task to a shell worker, and shows its record', async () => {
+    const [work, ...others] = commandsOf('Give an agent a task');
+    const worker = project.type(work);
+    await worker.until('readiness', () => worker.err.includes('working on upper'));
+    await walk(others, [/^HELLO\n$/, /^first +done +capability:upper /m, /^result\n +HELLO$/m]);
+  });
+
   it('the tour publishes and subscribes, from the command line and over HTTP', async () => {
     const [sub, pub] = commandsOf('Publish and subscribe');
     const subscriber = project.type(sub);
