@@ -108,7 +108,7 @@ describe('the first steps of a new user', function () {
     const [, code] = /^```js\n([\s\S]*?)^```$/m.exec(read('README.md')) ?? assert.fail('no example');
     assert.ok(code.includes("from 'flowbus'"));
     writeFileSync(join(project.dir, 'example.mjs'), code);
-    await walk(['node example.mjs'], [/^HELLO\n$/]);
+    await walk(['node example.mjs'], [/^The change has no tests\.\n\{ verdict: 'reject' \}\n$/]);
   });
 
   it('the same import gives browsers their own entry point', () => {
