@@ -1,6 +1,7 @@
 /** The jobs of a mailbox, as an admin sees them. Browsers load this file, so it must not import from Node. */
 
 import type { Priority } from '../wire/frame.js';
+import type { TaskRecord } from '../wire/task.js';
 import type { TappedPayload } from './tap.js';
 
 /**
@@ -15,6 +16,8 @@ export interface JobSummary {
   /** Names the job in its mailbox. Later jobs have higher offsets. */
   readonly offset: number;
   readonly state: JobState;
+  /** Null for a plain job. */
+  readonly task: Pick<TaskRecord, 'id' | 'address'> | null;
   /** The agentId of the sender, or `http`. */
   readonly from: string;
   readonly topic: string;

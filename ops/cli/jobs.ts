@@ -20,7 +20,8 @@ const PREVIEW = 60;
 
 const SHOW_EXAMPLES = `
 Lists the jobs in the order in which they came. With --json, each has the first KiB of its payload, and the
-reason of its last nack.
+reason of its last nack. The job of a task has the task's id under ID, and its address under TASK.
+"flowbus task show" takes either.
 
 States:
   waiting  it waits for a consumer
@@ -47,6 +48,7 @@ const HEAD = [
   'DUE IN',
   'ATTEMPTS',
   'CONSUMER',
+  'TASK',
   'PAYLOAD',
 ];
 
@@ -68,7 +70,20 @@ function previewOf({ payload }: JobSummary): string {
 function row(job: JobSummary): string[] {
   const { offset, state, from, topic, messageId, key, priority, age, dueIn, attempts, consumer } = job;
   const times = [age, dueIn].map(showDuration);
-  const cells = [offset, state, from, topic, messageId, key, priority, ...times, attempts, consumer];
+  const id = job.task?.id ?? messageId;
+  const cells = [
+    offset,
+    state,
+    from,
+    topic,
+    id,
+    key,
+    priority,
+    ...times,
+    attempts,
+    consumer,
+    job.task?.address,
+  ];
   return [...cells.map((cell) => String(cell ?? '-')), previewOf(job)];
 }
 

@@ -12,6 +12,7 @@ import {
   OFFSET_TOPIC_LENGTH,
   readU32,
 } from '../../lib/wire/frame.js';
+import { markOf } from '../../lib/wire/task-mark.js';
 import { textOrHex } from '../../lib/wire/text.js';
 import type { Answer, JobQuery } from '../control/query.js';
 import type { Home } from '../mailboxes/home.js';
@@ -94,9 +95,11 @@ function summaryOf(entry: MailboxEntry, state: JobState, wall: number): JobSumma
   const topicEnd = start + HEADER_SIZE + bytes[start + OFFSET_TOPIC_LENGTH];
   extensions.read(bytes, topicEnd, end - size);
   const isPaused = state === 'delayed' || state === 'resting';
+  const task = markOf(bytes, start, end)?.task;
   return {
     offset,
     state,
+    task: task === undefined ? null : { id: task.id, address: task.address },
     from,
     topic: entry.topic || (decodeTopic(bytes, start + HEADER_SIZE, topicEnd) ?? ''),
     messageId: extensions.messageId && textOrHex(extensions.messageId),

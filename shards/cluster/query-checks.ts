@@ -206,6 +206,7 @@ const job = shape<Omit<JobSummary, 'hidden'>>({
   storedAt: count,
   age: count,
   dueIn: orNull(count),
+  task: orNull(shape({ id: text, address: text })),
   attempts: count,
   reason: text,
   consumer: orNull(text),

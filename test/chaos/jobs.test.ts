@@ -170,6 +170,18 @@ for (const isCluster of [false, true])
         assert.equal((await jobsAt(blue.path)).length, 1);
       });
 
+      it('name their task, also to a reader who may not see the payload', async () => {
+        const { id, address } = await publisher.task({ capability: 'print' }, 'flyer', {
+          waitForWorker: true,
+        });
+        const path = '/v1/mailboxes/capability:print/jobs';
+        for (const token of [root, await tokenFor('reader', { admin: 'read' })])
+          assert.deepEqual(
+            (await jobsAt(path, token)).map(({ task }) => task),
+            [{ id, address }],
+          );
+      });
+
       it('stay as they are after bad input', async () => {
         const { topic, path } = await mailboxOn(2);
         await publisher.publish(topic, 'stays', ASSURED);

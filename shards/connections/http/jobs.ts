@@ -43,5 +43,6 @@ function visible(job: JobSummary, admin: AdminRights): JobSummary {
   // The visible fields are named, so that a new field stays hidden.
   const { offset, state, from, topic, priority, storedAt, age, dueIn, attempts, consumer, size } = job;
   const shown = { offset, state, from, topic, priority, storedAt, age, dueIn, attempts, consumer, size };
-  return { ...shown, messageId: null, key: null, reason: '', payload: null, hidden: true };
+  // The list of tasks shows this reader their names too.
+  return { ...shown, task: job.task, messageId: null, key: null, reason: '', payload: null, hidden: true };
 }
