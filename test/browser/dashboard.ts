@@ -7,7 +7,7 @@ import { CHROMIUM, FLAGS } from './chromium.js';
 
 /** The browser resolves this name to 127.0.0.1. The broker takes its origin for that of another machine. */
 export const FAR_HOST = 'bus.test';
-export const VIEWS = ['Agents', 'Messages', 'Mailboxes', 'Dead letters', 'Nodes', 'Charts'];
+export const VIEWS = ['Agents', 'Tasks', 'Messages', 'Mailboxes', 'Dead letters', 'Nodes', 'Charts'];
 export const PHONE = { viewport: { width: 360, height: 740 }, isMobile: true, hasTouch: true };
 /** Milliseconds. */
 const RESEND = 3000;

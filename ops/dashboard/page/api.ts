@@ -57,9 +57,24 @@ export async function open(path: string, parameters: Parameters, init: RequestIn
   );
 }
 
-export async function ask<T>(path: string, parameters: Parameters = {}, init: RequestInit = {}): Promise<T> {
+function openBriefly(path: string, parameters: Parameters, init: RequestInit): Promise<Response> {
   const signal = AbortSignal.any([AbortSignal.timeout(TIMEOUT), ...(init.signal ? [init.signal] : [])]);
-  return (await open(path, parameters, { ...init, signal })).json();
+  return open(path, parameters, { ...init, signal });
+}
+
+export async function ask<T>(path: string, parameters: Parameters = {}, init: RequestInit = {}): Promise<T> {
+  return (await openBriefly(path, parameters, init)).json();
+}
+
+/** Keeps a number that parsing would change, such as a 64-bit id. Older browsers lack `rawJSON`, and round it. */
+function asWritten(_key: string, value: unknown, context?: { source: string }): unknown {
+  if (typeof value !== 'number' || context === undefined || context.source === `${value}`) return value;
+  return (JSON as { rawJSON?: (text: string) => unknown }).rawJSON?.(context.source) ?? value;
+}
+
+/** For an answer with a user's payload. */
+export async function askExactly<T>(path: string, parameters: Parameters, init: RequestInit): Promise<T> {
+  return JSON.parse(await (await openBriefly(path, parameters, init)).text(), asWritten);
 }
 
 export const whoami = (signal: AbortSignal): Promise<Whoami> => ask('whoami', {}, { signal });

@@ -1,7 +1,7 @@
 /** Searches, replays and purges dead letters. */
 import type { LetterCount, LetterDetail, LetterPage, LetterSummary } from '../../../lib/dead-letter.js';
 import { counted, exactly } from '../../../lib/telemetry/format.js';
-import { ask, open } from './api.js';
+import { ask, askExactly } from './api.js';
 import { contains } from './text.js';
 
 const PAGE = 500;
@@ -59,15 +59,8 @@ export interface Letter extends LetterDetail {
   readonly advice: string;
 }
 
-/** Keeps a number that parsing would change, such as a 64-bit id. Older browsers lack `rawJSON`, and round it. */
-function asWritten(_key: string, value: unknown, context?: { source: string }): unknown {
-  if (typeof value !== 'number' || context === undefined || context.source === `${value}`) return value;
-  return (JSON as { rawJSON?: (text: string) => unknown }).rawJSON?.(context.source) ?? value;
-}
-
-export async function readLetter(id: string, signal: AbortSignal): Promise<Letter> {
-  const response = await open(`dead-letters/${encodeURIComponent(id)}`, {}, { signal });
-  return JSON.parse(await response.text(), asWritten);
+export function readLetter(id: string, signal: AbortSignal): Promise<Letter> {
+  return askExactly(`dead-letters/${encodeURIComponent(id)}`, {}, { signal });
 }
 
 const CHANGES = {

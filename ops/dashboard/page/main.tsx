@@ -15,6 +15,7 @@ import { DeadLetters } from './views/dead-letters.js';
 import { Mailboxes } from './views/mailboxes.js';
 import { Messages } from './views/messages.js';
 import { Nodes } from './views/nodes.js';
+import { Tasks } from './views/tasks.js';
 
 interface View {
   readonly name: string;
@@ -25,6 +26,7 @@ interface View {
 
 const VIEWS: readonly View[] = [
   { name: 'agents', title: 'Agents', needs: 'readBus', Content: Agents },
+  { name: 'tasks', title: 'Tasks', needs: 'readTopics', Content: Tasks },
   { name: 'messages', title: 'Messages', needs: 'readTopics', Content: Messages },
   { name: 'mailboxes', title: 'Mailboxes', needs: 'readTopics', Content: Mailboxes },
   { name: 'dead-letters', title: 'Dead letters', needs: 'readTopics', Content: DeadLetters },

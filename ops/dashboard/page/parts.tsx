@@ -10,7 +10,7 @@ interface Parent {
   readonly children?: ComponentChildren;
 }
 
-export type Tone = 'good' | 'warn' | 'bad' | 'plain';
+export type Tone = 'good' | 'busy' | 'warn' | 'bad' | 'plain';
 
 export function Badge({ tone, children }: Parent & { tone: Tone }) {
   return <span class={`badge ${tone}`}>{children}</span>;

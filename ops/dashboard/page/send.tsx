@@ -6,7 +6,10 @@ import { ask } from './api.js';
 import type { Polled } from './hooks.js';
 import { Choice, Dialog, Note, Problem } from './parts.js';
 
-const CONTENT_TYPES: Readonly<Record<string, string>> = { JSON: 'application/json', text: 'text/plain' };
+export const CONTENT_TYPES: Readonly<Record<string, string>> = {
+  JSON: 'application/json',
+  text: 'text/plain',
+};
 
 /** Null if somebody listens. */
 function describeUnheard({ topic, nodes, nearMisses, limited, missing }: RouteReport): string | null {

@@ -16,6 +16,7 @@ import { usePageState } from '../page-state.js';
 import { Badge, Dialog, Facts, Loaded, Note, Opener, Panel, Search, type Tone } from '../parts.js';
 import { HeldWork } from '../release.js';
 import { type Column, Table, textColumn } from '../table.js';
+import { TasksOfWorker } from '../task-links.js';
 
 const INTERVAL = 2000;
 const MAX_ROWS = 100;
@@ -77,6 +78,7 @@ function TroubleCard({ agent }: { agent: Agent }) {
         </a>
       </header>
       <Facts facts={facts} />
+      {agent.tasks.length > 0 && <TasksOfWorker worker={agentId} />}
       {agent.tasks.map((tasks) => (
         <HeldWork key={tasks.mailbox} tasks={tasks} />
       ))}

@@ -9,14 +9,13 @@ import {
   type JobSummary,
 } from '../../../../lib/telemetry/jobs.js';
 import { ask } from '../api.js';
-import { linkTo, usePoll } from '../hooks.js';
+import { linkTo } from '../hooks.js';
 import { usePageState } from '../page-state.js';
+import { usePages } from '../pages.js';
 import { Badge, ChangeButton, Choice, Dialog, Facts, Loaded, Opener, Panel, type Tone } from '../parts.js';
-import { type Column, PageButton, Table } from '../table.js';
+import { type Column, Table } from '../table.js';
+import { TaskLink } from '../task-links.js';
 import { Payload } from './message.js';
-
-const INTERVAL = 3000;
-const ROWS = 50;
 
 const STATES: Readonly<Record<JobState, { tone: Tone; meaning: string }>> = {
   waiting: { tone: 'plain', meaning: 'It waits for a consumer.' },
@@ -46,6 +45,8 @@ function JobDialog({ mailbox, job, onClose }: { mailbox: string; job: JobSummary
   const { change } = usePageState();
   const facts = {
     State: `${job.state}. ${STATES[job.state].meaning}`,
+    Task: job.task && <TaskLink task={job.task} />,
+    'Task address': job.task && <code>{job.task.address}</code>,
     'Due in': job.dueIn === null ? null : showDuration(job.dueIn),
     Consumer: job.consumer,
     From: job.from,
@@ -63,7 +64,11 @@ function JobDialog({ mailbox, job, onClose }: { mailbox: string; job: JobSummary
       <Facts facts={facts} />
       <Payload message={job} />
       <div class="tools">
-        <span class="dim">A removed job is gone for good. It leaves no dead letter.</span>
+        <span class="dim">
+          {job.task
+            ? 'Removing the job fails its task.'
+            : 'A removed job is gone for good. It leaves no dead letter.'}
+        </span>
         <ChangeButton
           class="danger last"
           onClick={() => change(() => remove(mailbox, job.offset)).then(onClose)}
@@ -80,6 +85,7 @@ function columnsOf(open: (job: JobSummary) => void): Column<JobSummary>[] {
   return [
     { title: 'Offset', cell: (job) => <Opener name={String(job.offset)} onOpen={() => open(job)} /> },
     { title: 'State', cell: (job) => <State job={job} /> },
+    { title: 'Task', class: 'minor', cell: ({ task }) => task && <TaskLink task={task} /> },
     { title: 'Consumer', class: 'minor', cell: ({ consumer }) => consumer },
     { title: 'From', class: 'minor', cell: ({ from }) => from },
     { title: 'Topic', class: 'minor', cell: ({ topic }) => topic },
@@ -97,37 +103,14 @@ function columnsOf(open: (job: JobSummary) => void): Column<JobSummary>[] {
 }
 
 export function Jobs({ mailbox }: { mailbox: string }) {
-  const { changes } = usePageState();
   const [state, setState] = useState('');
-  /** The cursors that led to this page. */
-  const [cursors, setCursors] = useState<readonly string[]>([]);
   const [opened, open] = useState<JobSummary | null>(null);
-  const cursor = cursors.at(-1) ?? null;
-  const place = `${state} ${cursor}`;
-  const polled = usePoll(
-    async (signal) => ({
-      ...(await ask<JobPage>(pathOf(mailbox), { state, cursor, limit: ROWS }, { signal })),
-      place,
-    }),
-    INTERVAL,
-    [place, changes],
-  );
-  // The previous page stays on screen until this one has come.
-  const next = polled.data?.place === place ? polled.data.cursor : null;
-  const choose = (chosen: string): void => {
-    setState(chosen);
-    setCursors([]);
-  };
+  const { polled, buttons } = usePages<JobPage>(pathOf(mailbox), { state });
   const tools = (
     <>
       <a href={linkTo('mailboxes')}>All mailboxes</a>
-      <Choice label="State" value={state} onChange={choose} options={JOB_STATES} none="All states" />
-      <PageButton
-        label="Previous"
-        isEnabled={cursor !== null}
-        onClick={() => setCursors(cursors.slice(0, -1))}
-      />
-      <PageButton label="Next" isEnabled={next !== null} onClick={() => setCursors([...cursors, next!])} />
+      <Choice label="State" value={state} onChange={setState} options={JOB_STATES} none="All states" />
+      {buttons}
     </>
   );
   return (

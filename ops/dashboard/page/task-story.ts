@@ -1,0 +1,78 @@
+/** Folds the steps of a task into what its page shows. The result stays small, however many steps there are. */
+import type { ChildLink, Step, StepKind } from '../../../lib/wire/task.js';
+
+/** A payload as the HTTP API gives it. */
+export interface JsonBody {
+  readonly data: unknown;
+  readonly encoding?: 'base64';
+}
+
+export type JsonStep = JsonBody & Pick<Step, 'n' | 'kind' | 'at' | 'from' | 'attempt'>;
+
+export interface Story {
+  /** The latest steps. Text is among them only when its attempt is over, and then as one step. */
+  readonly timeline: readonly JsonStep[];
+  /** The number of the latest step. */
+  readonly n: number;
+  /** The steps that have left `timeline`, or that the broker no longer keeps. */
+  readonly leftOut: number;
+  /** The latest text of the latest attempt, as one step. */
+  readonly text: (JsonStep & { readonly data: string }) | null;
+  readonly isTextCut: boolean;
+  /** The latest question. The record says whether it is open. */
+  readonly question: JsonStep | null;
+  /** The broker limits their number. */
+  readonly children: readonly ChildLink[];
+}
+
+export const NO_STORY: Story = {
+  timeline: [],
+  n: 0,
+  leftOut: 0,
+  text: null,
+  isTextCut: false,
+  question: null,
+  children: [],
+};
+
+/** UTF-16 units. A browser lays out the whole text again whenever it grows. */
+export const MAX_TEXT = 100_000;
+const MAX_TIMELINE = 200;
+/** Progress has a limit of its own, or it would push attempts and questions out of the timeline. */
+const MAX_PROGRESS = 20;
+const ENDS_TEXT: readonly StepKind[] = ['interrupted', 'later', 'retry'];
+
+export const textOf = ({ data }: JsonBody, indent = 0): string =>
+  typeof data === 'string' ? data : JSON.stringify(data, null, indent);
+
+export function storyAfter(story: Story, steps: readonly JsonStep[]): Story {
+  let { n, leftOut, text, isTextCut, question } = story;
+  const all = [...story.timeline];
+  const children = [...story.children];
+  for (const step of steps) {
+    // A retry takes the place of the failure before it, whose message it repeats.
+    const isRetry = step.kind === 'retry';
+    if (isRetry && all.at(-1)?.kind === 'failed') all.pop();
+    leftOut += Math.max(0, step.n - n - (isRetry ? 2 : 1));
+    n = step.n;
+    if (step.kind === 'text') {
+      const whole = (text?.data ?? '') + textOf(step);
+      isTextCut ||= whole.length > MAX_TEXT;
+      text = { ...step, data: whole.slice(-MAX_TEXT) };
+      continue;
+    }
+    if (ENDS_TEXT.includes(step.kind) && text !== null) {
+      all.push(text);
+      all.sort((a, b) => a.n - b.n);
+      text = null;
+      isTextCut = false;
+    }
+    if (step.kind === 'question') question = step;
+    if (step.kind === 'child') children.push(step.data as ChildLink);
+    all.push(step);
+  }
+  const old = new Set(all.filter(({ kind }) => kind === 'progress').slice(0, -MAX_PROGRESS));
+  const timeline = all.filter((step) => !old.has(step)).slice(-MAX_TIMELINE);
+  leftOut += all.length - timeline.length;
+  return { timeline, n, leftOut, text, isTextCut, question, children };
+}

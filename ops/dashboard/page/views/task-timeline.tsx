@@ -1,0 +1,83 @@
+/** The steps of one task, from its asking to its end. */
+import { counted, showDuration } from '../../../../lib/telemetry/format.js';
+import type { ChildLink, StepKind, TaskFailure } from '../../../../lib/wire/task.js';
+import { Badge, Note, Panel, type Tone } from '../parts.js';
+import { TaskLink } from '../task-links.js';
+import { type JsonStep, textOf } from '../task-story.js';
+import type { FollowedTask } from '../tasks.js';
+import { showClock } from '../text.js';
+
+/** UTF-16 units of a payload in the timeline. */
+const PREVIEW = 2000;
+
+const TONES: { readonly [Kind in StepKind]?: Tone } = {
+  begin: 'busy',
+  question: 'warn',
+  interrupted: 'bad',
+  failed: 'bad',
+  done: 'good',
+};
+
+export function Failure({ failure: { cause, message, stack } }: { failure: TaskFailure }) {
+  return (
+    <>
+      <p>
+        <strong class="bad">{cause}</strong> {message}
+      </p>
+      {stack && <pre>{stack}</pre>}
+    </>
+  );
+}
+
+function Detail({ step, isHidden }: { step: JsonStep; isHidden: boolean }) {
+  const { kind, data } = step;
+  if (kind === 'child')
+    return (
+      <p>
+        <TaskLink task={data as ChildLink} /> to <code>{(data as ChildLink).to}</code>
+      </p>
+    );
+  // The last step has a panel of its own.
+  if (isHidden || data === '' || kind === 'done' || kind === 'failed') return null;
+  if (kind === 'interrupted' || kind === 'retry') return <Failure failure={data as TaskFailure} />;
+  if (kind === 'later') return <p>Again in {showDuration((data as { ms: number }).ms)}.</p>;
+  const text = textOf(step);
+  return (
+    <pre>
+      {step.encoding && 'base64: '}
+      {text.length > PREVIEW ? `${text.slice(0, PREVIEW)}…` : text}
+    </pre>
+  );
+}
+
+export function Timeline({ followed: { task, story, hidden } }: { followed: FollowedTask }) {
+  return (
+    <Panel title="Timeline">
+      {story.leftOut > 0 && <Note>The timeline leaves out {counted(story.leftOut, 'earlier step')}.</Note>}
+      <ol class="timeline">
+        <li>
+          <time>{showClock(task.createdAt)}</time>
+          <div>
+            <p>
+              <Badge tone="plain">asked</Badge> <bdi>{task.asker}</bdi>
+            </p>
+          </div>
+        </li>
+        {story.timeline.map((step) => (
+          <li key={step.n}>
+            <time>+{showDuration(Math.max(0, step.at - task.createdAt))}</time>
+            <div>
+              <p>
+                <Badge tone={TONES[step.kind] ?? 'plain'}>
+                  {step.kind === 'begin' ? `attempt ${step.attempt}` : step.kind}
+                </Badge>{' '}
+                <bdi>{step.from}</bdi>
+              </p>
+              <Detail step={step} isHidden={hidden === true} />
+            </div>
+          </li>
+        ))}
+      </ol>
+    </Panel>
+  );
+}

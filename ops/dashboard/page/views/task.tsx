@@ -1,0 +1,235 @@
+/** One task, with all that an admin can do to it. */
+import { useRef, useState } from 'preact/hooks';
+import { exactly } from '../../../../lib/telemetry/format.js';
+import {
+  type ChildLink,
+  hasEnded,
+  type TaskFailure,
+  type TaskRecord,
+  topicOfTarget,
+} from '../../../../lib/wire/task.js';
+import { ask } from '../api.js';
+import { linkTo } from '../hooks.js';
+import { usePageState } from '../page-state.js';
+import { ChangeButton, Choice, Dialog, Facts, Loaded, Note, Panel } from '../parts.js';
+import { CONTENT_TYPES } from '../send.js';
+import { type Column, PageButton, Table } from '../table.js';
+import { StateBadge, TaskLink } from '../task-links.js';
+import { type JsonBody, type JsonStep, MAX_TEXT, textOf } from '../task-story.js';
+import { type FollowedTask, pathOf, useRecords, useTask } from '../tasks.js';
+import { HiddenPayload } from '../tokens.js';
+import { Failure, Timeline } from './task-timeline.js';
+
+/** Each child on the page costs a request. */
+const CHILDREN_PER_PAGE = 20;
+
+async function cancel({ address, id }: TaskRecord): Promise<string> {
+  const { task } = await ask<{ task: TaskRecord }>(pathOf(address, '/cancel'), {}, { method: 'POST' });
+  return task.state === 'cancelled' ? `Cancelled ${id}.` : `${id} had already ended as ${task.state}.`;
+}
+
+async function runAgain({ address, id }: TaskRecord): Promise<string> {
+  await ask(pathOf(address, '/retry'), {}, { method: 'POST' });
+  return `${id} will run again.`;
+}
+
+function Body({ body, isHidden }: { body: JsonBody; isHidden: boolean }) {
+  if (isHidden) return <Note>It is hidden.</Note>;
+  if (body.data === '') return <Note>It is empty.</Note>;
+  return (
+    <>
+      <pre>{textOf(body, 2)}</pre>
+      {body.encoding && <Note>The payload is not text. This is its base64.</Note>}
+    </>
+  );
+}
+
+function StateOf({ record }: { record?: TaskRecord | Error }) {
+  if (!(record instanceof Error)) return record && <StateBadge state={record.state} />;
+  return (
+    <span class="dim" title={record.message}>
+      unknown
+    </span>
+  );
+}
+
+function Parent({ address }: { address: string }) {
+  const record = useRecords([address]).get(address);
+  const task = record === undefined || record instanceof Error ? { id: address, address } : record;
+  return (
+    <>
+      <TaskLink task={task} /> <StateOf record={record} />
+    </>
+  );
+}
+
+function Children({ links }: { links: readonly ChildLink[] }) {
+  const [first, setFirst] = useState(0);
+  const shown = links.slice(first, first + CHILDREN_PER_PAGE);
+  const records = useRecords(shown.map(({ address }) => address));
+  const columns: Column<ChildLink>[] = [
+    { title: 'Task', class: 'wide', cell: (link) => <TaskLink task={link} /> },
+    { title: 'State', cell: ({ address }) => <StateOf record={records.get(address)} /> },
+    { title: 'To', cell: ({ to }) => to },
+  ];
+  const end = first + shown.length;
+  const tools = links.length > CHILDREN_PER_PAGE && (
+    <>
+      <span class="dim">
+        {first + 1} to {end} of {exactly(links.length)}
+      </span>
+      <PageButton
+        label="Previous"
+        isEnabled={first > 0}
+        onClick={() => setFirst(first - CHILDREN_PER_PAGE)}
+      />
+      <PageButton label="Next" isEnabled={end < links.length} onClick={() => setFirst(end)} />
+    </>
+  );
+  return (
+    <Panel title="Children" tools={tools}>
+      <Table columns={columns} rows={shown} keyOf={({ address }) => address} empty="It has no children." />
+    </Panel>
+  );
+}
+
+function Question({ task, step, isHidden }: { task: TaskRecord; step: JsonStep; isHidden: boolean }) {
+  const { change, may } = usePageState();
+  const field = useRef<HTMLTextAreaElement>(null);
+  const [format, setFormat] = useState('text');
+  const answer = async (): Promise<string> => {
+    const headers = { 'Content-Type': CONTENT_TYPES[format] };
+    const request = { method: 'POST', headers, body: field.current!.value };
+    // With its number, a late answer cannot reach the next question.
+    await ask(pathOf(task.address, '/answer'), { question: step.n }, request);
+    return `Answered ${task.id}.`;
+  };
+  return (
+    <Panel title="Question">
+      <div class="inside">
+        <Body body={step} isHidden={isHidden} />
+        <label>
+          Your answer
+          <textarea ref={field} rows={2} disabled={!may.changeTopics} />
+        </label>
+        <div class="tools">
+          <Choice label="Format" value={format} onChange={setFormat} options={Object.keys(CONTENT_TYPES)} />
+          <ChangeButton class="primary last" onClick={() => change(answer)}>
+            Answer
+          </ChangeButton>
+        </div>
+      </div>
+    </Panel>
+  );
+}
+
+function Summary({ followed: { task, after, hidden } }: { followed: FollowedTask }) {
+  const { change } = usePageState();
+  const [isCancelling, setCancelling] = useState(false);
+  const close = (): void => setCancelling(false);
+  const when = (time: number | null): string | null =>
+    time === null ? null : new Date(time).toLocaleString();
+  const facts = {
+    State: <StateBadge state={task.state} />,
+    To: <a href={linkTo('mailboxes', { name: task.to })}>{task.to}</a>,
+    Asker: task.asker,
+    Worker: task.worker && <a href={linkTo('tasks', { worker: task.worker })}>{task.worker}</a>,
+    Parent: task.parent && <Parent address={task.parent} />,
+    Conversation: task.conversation,
+    Attempts: task.attempts,
+    Steps: `${exactly(task.steps)}${after < task.steps ? `, of which the page has read ${exactly(after)}` : ''}`,
+    Asked: when(task.createdAt),
+    Begun: when(task.startedAt),
+    Ended: when(task.endedAt),
+    Deadline: when(task.deadlineAt),
+    Address: <code>{task.address}</code>,
+  };
+  const tools = (
+    <>
+      <a href={linkTo('tasks')}>All tasks</a>
+      {task.state === 'failed' && (
+        <ChangeButton class="primary last" onClick={() => change(() => runAgain(task))}>
+          Run again
+        </ChangeButton>
+      )}
+      {!hasEnded(task.state) && (
+        <ChangeButton class="danger last" onClick={() => setCancelling(true)}>
+          Cancel
+        </ChangeButton>
+      )}
+    </>
+  );
+  return (
+    <Panel title={`Task ${task.id}`} tools={tools}>
+      <div class="inside">
+        <Facts facts={facts} />
+        {hidden && <HiddenPayload topic={topicOfTarget(task.to)} />}
+      </div>
+      {isCancelling && (
+        <Dialog title={`Cancel the task ${task.id}?`} onClose={close}>
+          <p>Its children are cancelled too. A cancelled task cannot run again.</p>
+          <div class="tools">
+            <ChangeButton class="primary danger last" onClick={() => change(() => cancel(task)).then(close)}>
+              Cancel the task
+            </ChangeButton>
+          </div>
+        </Dialog>
+      )}
+    </Panel>
+  );
+}
+
+function Details({ followed }: { followed: FollowedTask }) {
+  const { task, input, story } = followed;
+  const { question, text, children } = story;
+  const isHidden = followed.hidden === true;
+  const last = story.timeline.at(-1);
+  return (
+    <div class="halves">
+      <div>
+        <Summary followed={followed} />
+        {question?.n === task.question && (
+          <Question key={question.n} task={task} step={question} isHidden={isHidden} />
+        )}
+        {task.error && (
+          <Panel title="Failure">
+            <div class="inside">
+              <Failure
+                failure={last?.kind === 'failed' && !isHidden ? (last.data as TaskFailure) : task.error}
+              />
+            </div>
+          </Panel>
+        )}
+        {last?.kind === 'done' && (
+          <Panel title="Result">
+            <div class="inside">
+              <Body body={last} isHidden={isHidden} />
+            </div>
+          </Panel>
+        )}
+        {text && !isHidden && (
+          <Panel title="Text">
+            <div class="inside">
+              {story.isTextCut && <Note>These are the last {exactly(MAX_TEXT)} characters.</Note>}
+              <pre class="growing">
+                <span>{text.data}</span>
+              </pre>
+            </div>
+          </Panel>
+        )}
+        <Panel title="Input">
+          <div class="inside">
+            {input ? <Body body={input} isHidden={isHidden} /> : <Note>The task no longer keeps it.</Note>}
+          </div>
+        </Panel>
+        {children.length > 0 && <Children links={children} />}
+      </div>
+      <Timeline followed={followed} />
+    </div>
+  );
+}
+
+/** `name` is an address or an id. */
+export function Task({ name }: { name: string }) {
+  return <Loaded polled={useTask(name)}>{(followed) => <Details followed={followed} />}</Loaded>;
+}
