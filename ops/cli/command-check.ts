@@ -19,6 +19,8 @@ const FIRST_WORD =
 /** The first line of a script fits in this many bytes. */
 const HEAD_BYTES = 512;
 const BYTE_ORDER_MARK = '\xef\xbb\xbf';
+/** The shell did not find the command, or could not run it. Scripts may exit with these codes, too. */
+const NOT_RUN: ReadonlySet<number | null> = new Set([126, 127]);
 
 interface Problem {
   readonly what: string;
@@ -133,4 +135,14 @@ export function checkCommand(command: ShellCommand): void {
   const problem = problemOf(command);
   if (problem !== null)
     throw new CommandError(Exit.usage, 'BAD_OPTION', `--exec: ${problem.what}`, problem.remedy);
+}
+
+/** The error of a command that has ended with `code` because it can no longer run. Otherwise null. */
+export function whyBroken(command: ShellCommand, code: number | null): unknown {
+  try {
+    if (NOT_RUN.has(code)) checkCommand(command);
+    return null;
+  } catch (error) {
+    return error;
+  }
 }

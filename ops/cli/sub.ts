@@ -9,9 +9,9 @@ import { CommandError, EXIT_HELP, Exit } from './exit.js';
 import { HttpClient } from './http-client.js';
 import { agentIdOf, type ClientOptions, parseCapability, parseCount, parseWait } from './options.js';
 import type { Output } from './output.js';
+import { CommandWorker } from './sub-exec.js';
 import { escapeControl, messageLine, showPayload } from './text.js';
 import { isRunning, watch } from './watch.js';
-import { CommandWorker } from './worker.js';
 
 interface SubOptions extends ClientOptions {
   readonly direct?: boolean;

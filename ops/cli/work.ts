@@ -7,17 +7,18 @@ import type { Agent } from '../../lib/client/index.js';
 import type { EncodedPayload } from '../../lib/client/payload.js';
 import type { RunningTask } from '../../lib/client/tasks/running-task.js';
 import { describe, FlowbusError } from '../../lib/errors.js';
+import { counted } from '../../lib/telemetry/format.js';
 import { TASK_MARGIN } from '../../lib/wire/task.js';
 import { textOfFile } from '../../lib/wire/text.js';
 import { note, noteDirect, noteError, refuse, withAgent } from './client.js';
-import { checkCommand, type ShellCommand, shellCommand } from './command-check.js';
+import { checkCommand, type ShellCommand, shellCommand, whyBroken } from './command-check.js';
 import { type Ended, Executions } from './execution.js';
 import { EXIT_HELP, Exit } from './exit.js';
 import { type EncodingChoice, MAX_INPUT } from './input.js';
 import { type ClientOptions, encodingOption, parseCapability, parseCount, parseWait } from './options.js';
 import type { Output } from './output.js';
 import { replyOf } from './reply.js';
-import { asVariables, busVariables, commands, NOT_RUN } from './worker.js';
+import { asVariables, busVariables } from './variables.js';
 
 interface WorkOptions extends ClientOptions {
   readonly exec: string;
@@ -97,7 +98,7 @@ class ShellWorker {
       this.#note(
         'ending',
         { commands: count },
-        `waiting for ${commands(count)}; a second signal ends them at once`,
+        `waiting for ${counted(count, 'command')}; a second signal ends them at once`,
       );
     const drained = agent.drain().catch(() => {});
     // Without a broker, drain() would wait forever.
@@ -126,7 +127,9 @@ class ShellWorker {
       report('done', 'done');
       return result;
     }
-    const isBroken = this.#isBroken(code);
+    const error = whyBroken(this.#command, code);
+    const isBroken = error !== null;
+    if (isBroken) this.#break(error);
     if (isBroken || code === LATER || ended.wasAborted) {
       report('later', `${reason}; it comes again`);
       return task.later(isBroken ? 0 : this.#options.later);
@@ -165,17 +168,6 @@ class ShellWorker {
       `The output exceeds ${MAX_RESULT} bytes, so the result is empty. Read the task's text.`,
     );
     return undefined;
-  }
-
-  /** Checks whether the command has disappeared. If so, the worker ends with an error. */
-  #isBroken(code: number | null): boolean {
-    try {
-      if (NOT_RUN.has(code)) checkCommand(this.#command);
-      return false;
-    } catch (error) {
-      this.#break(error);
-      return true;
-    }
   }
 
   #note(event: string, fields: object, text: string): void {

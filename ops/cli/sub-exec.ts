@@ -1,24 +1,23 @@
 /** `flowbus sub --exec` runs a shell command for each message. */
 
-import { resolve } from 'node:path';
 import { endsWithin } from '../../lib/client/clock.js';
 import type { Agent, Message } from '../../lib/client/index.js';
 import type { AssuredMessage } from '../../lib/client/mailboxes/assured-message.js';
 import type { EncodedPayload } from '../../lib/client/payload.js';
+import { counted } from '../../lib/telemetry/format.js';
 import { ReplyNote } from '../../lib/wire/extensions.js';
 import { textOrHex } from '../../lib/wire/text.js';
 import { note, refuse } from './client.js';
-import { checkCommand, type ShellCommand } from './command-check.js';
+import { checkCommand, type ShellCommand, whyBroken } from './command-check.js';
 import { type Ended, Executions } from './execution.js';
 import { MAX_INPUT } from './input.js';
-import { agentIdOf, type ClientOptions, DEFAULT_URL } from './options.js';
+import type { ClientOptions } from './options.js';
 import type { Output } from './output.js';
 import { replyOf } from './reply.js';
+import { asVariables, busVariables } from './variables.js';
 
 /** The exit code for a message that will always fail (EX_DATAERR in sysexits.h). */
 const REJECTED = 65;
-/** The shell did not find the command, or could not run it. Scripts may exit with these codes, too. */
-export const NOT_RUN: ReadonlySet<number | null> = new Set([126, 127]);
 /** The lease is renewed this many times per lease period. */
 const LEASE_PARTS = 3;
 /** Extra milliseconds after the grace time, to kill stopped commands and tell the broker. */
@@ -36,33 +35,6 @@ function variablesOf(message: Message): NodeJS.ProcessEnv {
     KEY: key,
   });
 }
-
-/** Turns headers and other values into `FLOWBUS_` variables. Null removes a variable. */
-export function asVariables(
-  headers: Record<string, string>,
-  values: Record<string, string | null>,
-): NodeJS.ProcessEnv {
-  const variables = { ...values };
-  for (const [name, value] of Object.entries(headers))
-    variables[`HEADER_${name.toUpperCase().replace(/[^A-Z0-9]/g, '_')}`] = value;
-  // No variable can hold a zero byte.
-  return Object.fromEntries(
-    Object.entries(variables).map(([name, value]) => [`FLOWBUS_${name}`, value?.replaceAll('\0', '\uFFFD')]),
-  );
-}
-
-/** The variables that lead a `flowbus` call inside the command to the same bus. */
-export function busVariables(options: ClientOptions): NodeJS.ProcessEnv {
-  return {
-    FLOWBUS_URL: (options.url ?? [DEFAULT_URL]).join(','),
-    FLOWBUS_CA_FILE: options.caFile && resolve(options.caFile),
-    // A flowbus call inside the command would replace this agent if it connected with the same id.
-    FLOWBUS_AGENT_ID: undefined,
-    FLOWBUS_TOKEN: agentIdOf({ token: options.token }) === undefined ? options.token : undefined,
-  };
-}
-
-export const commands = (count: number): string => (count === 1 ? '1 command' : `${count} commands`);
 
 export class CommandWorker {
   readonly #command: ShellCommand;
@@ -125,7 +97,7 @@ export class CommandWorker {
     this.#isEnding = true;
     const { count } = this.#executions;
     if (count > 0) {
-      const text = `waiting for ${commands(count)}, ${grace} ms at most; a second signal ends them at once`;
+      const text = `waiting for ${counted(count, 'command')}, ${grace} ms at most; a second signal ends them at once`;
       note(this.#output, this.#json, 'ending', { commands: count, grace }, text);
     }
     const timer = setTimeout(() => this.#executions.stop(), grace);
@@ -141,7 +113,13 @@ export class CommandWorker {
   kill(): void {
     const { count } = this.#executions;
     if (count > 0 && !this.#isKilled)
-      note(this.#output, this.#json, 'killed', { commands: count }, `stopping ${commands(count)} at once`);
+      note(
+        this.#output,
+        this.#json,
+        'killed',
+        { commands: count },
+        `stopping ${counted(count, 'command')} at once`,
+      );
     this.#isKilled = true;
     this.#executions.kill();
   }
@@ -172,14 +150,10 @@ export class CommandWorker {
 
   /** Checks whether the command has disappeared. If so, the worker ends with an error. */
   #isBroken(code: number | null): boolean {
-    if (!NOT_RUN.has(code)) return false;
-    try {
-      checkCommand(this.#command);
-      return false;
-    } catch (error) {
-      this.#isEnding = true;
-      this.#break(error);
-      return true;
-    }
+    const error = whyBroken(this.#command, code);
+    if (error === null) return false;
+    this.#isEnding = true;
+    this.#break(error);
+    return true;
   }
 }
