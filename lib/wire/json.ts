@@ -166,7 +166,7 @@ export function expiryWarning(expiresIn: number, remedy: string): ExpiryWarning 
 export type JsonAgentRecord = Omit<ListedAgent, 'metadata'> & { metadata: unknown };
 
 /** A payload of a task. The signature is in hexadecimal. */
-export type JsonBody = ReturnType<typeof dataOf> & { signature?: string };
+type JsonBody = ReturnType<typeof dataOf> & { signature?: string };
 
 type JsonTaskAnswer = { ref?: number; task: TaskRecord } & (
   | { op: 'task'; duplicate?: true }
@@ -290,6 +290,16 @@ export function dataOf(
     // The payload does not match its declared encoding. Deliver it as base64.
   }
   return { data: toBase64(b, start, end), encoding: 'base64' };
+}
+
+/** A step or an input of a task, with its payload as `dataOf` gives it. */
+export function bodyAsJson<B extends Body>({
+  encoding,
+  data,
+  signature,
+  ...rest
+}: B): Omit<B, keyof Body> & JsonBody {
+  return { ...rest, ...dataOf(encoding, data, 0, data.length), signature };
 }
 
 /**

@@ -1,8 +1,8 @@
 /** Translates the JSON protocol's operations on tasks into calls, and their answers back. See "Tasks" in docs/json.md. */
 import { randomUUID } from 'node:crypto';
 import { Fields } from '../../lib/wire/fields.js';
-import { dataOf, type JsonAnswer, type JsonBody, type JsonTaskOp } from '../../lib/wire/json.js';
-import type { Body, ListCall, Step, TaskAnswer, TaskCall, TaskPage } from '../../lib/wire/task.js';
+import { bodyAsJson, type JsonAnswer, type JsonTaskOp } from '../../lib/wire/json.js';
+import type { ListCall, TaskAnswer, TaskCall, TaskPage } from '../../lib/wire/task.js';
 import {
   askCallFrom,
   listCallFrom,
@@ -67,14 +67,5 @@ function answerOf(
   if (call.call === 'ask') return { op: 'task', ref, task, duplicate };
   if (call.call === 'step')
     return { op: 'step', ref, task, kind: call.kind, n: after, run: call.run, timeLeft, duplicate };
-  return { op: 'read', ref, task, steps: steps.map(stepOf), after, input: input && bodyOf(input) };
-}
-
-function stepOf(step: Step): Omit<Step, keyof Body> & JsonBody {
-  const { n, kind, at, from, attempt } = step;
-  return { n, kind, at, from, attempt, ...bodyOf(step) };
-}
-
-function bodyOf({ encoding, data, signature }: Body): JsonBody {
-  return { ...dataOf(encoding, data, 0, data.length), signature };
+  return { op: 'read', ref, task, steps: steps.map(bodyAsJson), after, input: input && bodyAsJson(input) };
 }

@@ -1,9 +1,8 @@
 /** The handlers of `/v1/tasks`. See "Tasks" in docs/http.md. */
 import { FlowbusError } from '../../../lib/errors.js';
-import { dataOf } from '../../../lib/wire/json.js';
+import { bodyAsJson } from '../../../lib/wire/json.js';
 import { writeJson } from '../../../lib/wire/json-text.js';
 import {
-  type Body,
   hasEnded,
   type ReadCall,
   type Step,
@@ -90,12 +89,12 @@ export const showTask: TaskHandler = handler(async (call, caller, api) => {
 export const showSteps: TaskHandler = handler(async (call, caller, api) => {
   const read = readCallOf(call, ['after', 'only', 'wait']);
   const { task, steps, after, hidden } = await caller.read(read, beginWait(waitOf(call), call, caller, api));
-  return { task, steps: steps.map(jsonOf), after, hidden };
+  return { task, steps: steps.map(bodyAsJson), after, hidden };
 });
 
 export const showInput: TaskHandler = handler(async (call, caller) => {
   const { task, input, hidden } = await caller.call({ ...readCallOf(call, []), input: true });
-  return { task, input: input === undefined ? null : jsonOf(input), hidden };
+  return { task, input: input === undefined ? null : bodyAsJson(input), hidden };
 });
 
 export function addStep(kind: AskerStep): TaskHandler {
@@ -135,7 +134,7 @@ async function writeSteps(writer: EventWriter, caller: TaskCaller, read: ReadCal
   try {
     for (let page = first; ; page = await caller.read({ ...read, task, after: page.after }, Infinity)) {
       for (const step of page.steps) {
-        const text = writeJson({ ...jsonOf(step), hidden: page.hidden });
+        const text = writeJson({ ...bodyAsJson(step), hidden: page.hidden });
         while (!writer.write(text, 'step', String(step.n)))
           await caller.unlessEnded(new Promise<void>((resolve) => (writer.onDrain = resolve)));
       }
@@ -168,8 +167,8 @@ async function outcomeOf(caller: TaskCaller, first: ReadCall, until: number): Pr
     latest = steps.at(-1) ?? latest;
     read = { ...read, task: task.address, after };
     if (after < task.steps) continue;
-    const result = latest !== undefined && hasEnded(task.state) ? jsonOf(latest) : null;
-    const question = latest?.n === task.question ? jsonOf(latest) : null;
+    const result = latest !== undefined && hasEnded(task.state) ? bodyAsJson(latest) : null;
+    const question = latest?.n === task.question ? bodyAsJson(latest) : null;
     if ((result ?? question) !== null || performance.now() >= until)
       return { task, result, question, hidden };
   }
@@ -180,9 +179,4 @@ async function bodyOf(call: AuthorisedCall, { bodies, context }: HttpApi) {
   const bytes = await bodies.read(call.req, context.maxPayload - TASK_MARGIN);
   const { payload, encoding, warning } = payloadOf(call.req.headers['content-type'], bytes);
   return { body: { encoding, data: payload, signature }, warning };
-}
-
-/** A step or an input, with its payload as a message of the JSON protocol has it. */
-function jsonOf({ encoding, data, ...rest }: Body): object {
-  return { ...rest, ...dataOf(encoding, data, 0, data.length) };
 }
