@@ -39,7 +39,7 @@ import type { ClusterView } from './cluster-view.js';
 import { LetterAnswers } from './dead-letter-admin.js';
 import { letterId, notFound } from './dead-letter-view.js';
 import { MailboxAnswers } from './mailbox-admin.js';
-import { OpenCalls } from './open-calls.js';
+import { RemoteCalls } from './remote-calls.js';
 import { grantAnswer } from './session-grants.js';
 import { withTimesOfDay } from './tap-sampler.js';
 import type { Taps } from './taps.js';
@@ -65,7 +65,7 @@ const TIMEOUTS: { readonly [Op in Query['op']]?: number } = {
 const PILING_UP = 'Too many answers wait for another shard. Repeat this call.';
 const MAX_PENDING = 1024;
 /** Each task that somebody follows has one call open. */
-const MAX_OPEN_CALLS = 131_072;
+const MAX_REMOTE_CALLS = 131_072;
 /** While a link has a larger backlog (bytes), reads of tasks fail. Their answers could fill the memory. */
 const MAX_BACKLOG_FOR_READS = 16 * 1024 * 1024;
 /** The size limit of a query or an answer (bytes). It leaves room for gateways to add a node name. */
@@ -98,7 +98,7 @@ export class ClusterQuery {
   readonly #cluster: ClusterView;
   readonly #barrier: SubscriptionBarrier;
   readonly #tasks: Tasks;
-  readonly #openCalls = new OpenCalls();
+  readonly #remoteCalls = new RemoteCalls();
   readonly #letterAnswers: LetterAnswers;
   readonly #mailboxAnswers: MailboxAnswers;
   #activityAnswers: Promise<ActivityAnswers> | undefined;
@@ -171,7 +171,7 @@ export class ClusterQuery {
 
   /** A mailbox has a new home. Its former one may never answer, and the callers need not wait for their time limit. */
   announced(mailbox: string): void {
-    for (const ref of this.#openCalls.to(mailbox)) this.#pending.take(ref)?.(null);
+    for (const ref of this.#remoteCalls.to(mailbox)) this.#pending.take(ref)?.(null);
   }
 
   /** Handles a query or an answer from another shard, or from another node by way of the gateway. */
@@ -304,9 +304,9 @@ export class ClusterQuery {
     if (target === slot) return this.#own(query);
     const [node, via] = typeof target === 'string' ? [target, shards] : [null, target];
     const peer = this.#exchange.peers[via];
-    const calls = this.#openCalls;
+    const calls = this.#remoteCalls;
     const isFull =
-      query.op === 'task' ? calls.size >= MAX_OPEN_CALLS : this.#pending.size - calls.size >= MAX_PENDING;
+      query.op === 'task' ? calls.size >= MAX_REMOTE_CALLS : this.#pending.size - calls.size >= MAX_PENDING;
     if (!peer?.listening || isFull) return Promise.resolve(null);
     const ms = (TIMEOUTS[query.op] ?? TIMEOUT) * (node === null ? 1 : 2);
     return new Promise((resolve) => {

@@ -12,7 +12,7 @@ type Place = Pick<TaskRecord, 'createdAt' | 'address'>;
 
 const TASKS_PER_STEP = 64;
 
-export function* listTasks(books: Iterable<Book>, query: TaskListQuery): Steps<TaskPage> {
+export function* pageOfShard(books: Iterable<Book>, query: TaskListQuery): Steps<TaskPage> {
   const { filter, owner, cursor, limit, scope } = query;
   const isInside = insideOf(scope);
   const last = cursor === null ? null : placeOf(cursor);

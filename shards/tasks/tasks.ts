@@ -30,7 +30,7 @@ import { Book, type Library } from './book.js';
 import { type Answer, ask, read, step } from './calls.js';
 import { Finished } from './finished.js';
 import { failureOfAttempt, failureOfDeath, isRunning, PAST_DEADLINE } from './life.js';
-import { listTasks } from './lists.js';
+import { pageOfShard } from './lists.js';
 import { TaskFrames } from './messages.js';
 import { removeJob, restore, tellFate } from './settling.js';
 import { type Forward, Subtasks } from './subtasks.js';
@@ -99,7 +99,7 @@ export class Tasks implements TaskHooks, Library {
       throw new FlowbusError('OVERLOADED', 'Too many lists of tasks are being made. Try again.');
     this.#lists++;
     try {
-      return await this.exchange.chores.run('listing tasks', listTasks(this.#books.values(), query));
+      return await this.exchange.chores.run('listing tasks', pageOfShard(this.#books.values(), query));
     } finally {
       this.#lists--;
     }

@@ -1,6 +1,7 @@
 /** `Agent.work()`: claims a capability, and takes the tasks of its mailbox. */
 import { FlowbusError } from '../../errors.js';
 import { MAX_PREFETCH } from '../../wire/control.js';
+import { OWN_MAILBOX } from '../../wire/offers.js';
 import type { TaskRecord } from '../../wire/task.js';
 import { markOf } from '../../wire/task-mark.js';
 import { badOption, checkCallOptions, checkInteger } from '../checks.js';
@@ -26,12 +27,12 @@ export interface WorkOptions extends Omit<MailboxOptions, 'prefetch'> {
   atOnce?: number | undefined;
   /** How long each attempt may take (ms). The wait for an answer does not count. Default: an hour. */
   timeout?: number | undefined;
-  /** The directory shows what the agent does, and a JSON Schema of the payload. Nobody checks payloads against it. */
+  /** The directory shows what the agent does, and a JSON Schema of the payload. Payloads are not checked. */
   description?: string | undefined;
   input?: object | undefined;
 }
 
-/** What `work()` resolves with. */
+/** A running `work()`. */
 export interface Work {
   /**
    * Takes no more tasks, and resolves when the running ones have ended. Then the agent gives up the capability, if
@@ -48,8 +49,6 @@ const WORK_OPTIONS = [
   ...MAILBOX_NAMES.filter((name) => name !== 'prefetch'),
 ];
 const DEFAULT_TIMEOUT = 3_600_000;
-/** Stands for the agent's own mailbox, as among the offers of the directory. */
-const OWN = '';
 
 /** All that an agent serves with `work()`. */
 export class Workers {
@@ -78,13 +77,13 @@ export class Workers {
     const session = this.#session;
     const { consumers } = session;
     this.#checkOpen();
-    const name = capability === undefined ? OWN : checkCapability(capability);
+    const name = capability === undefined ? OWN_MAILBOX : checkCapability(capability);
     if (typeof handler !== 'function') throw badOption('handler', handler, 'a function');
     checkCallOptions(options, WORK_OPTIONS);
     const atOnce = checkInteger('atOnce', options.atOnce ?? 1, 1, MAX_PREFETCH);
     const timeout = checkInteger('timeout', options.timeout ?? DEFAULT_TIMEOUT, 1, MAX_TIMER);
     const settings: ConsumeSettings = {
-      mailbox: name === OWN ? 'agent' : 'capability',
+      mailbox: name === OWN_MAILBOX ? 'agent' : 'capability',
       group: null,
       pattern: null,
       capability: capability ?? null,
@@ -105,10 +104,10 @@ export class Workers {
     };
     try {
       // The agent's listeners must not get a task meanwhile, because their ack would complete it.
-      if (name === OWN) await worker.join(consumers.shareOwn(settings, worker));
+      if (name === OWN_MAILBOX) await worker.join(consumers.shareOwn(settings, worker));
       withdraw = await this.#offer(name, options);
       this.#checkOpen();
-      if (name !== OWN) await worker.join(consumers.add(settings, null, atOnce, worker));
+      if (name !== OWN_MAILBOX) await worker.join(consumers.add(settings, null, atOnce, worker));
     } catch (error) {
       await end();
       throw error;
@@ -127,7 +126,7 @@ export class Workers {
     const hasOffer = description !== undefined || input !== undefined;
     let isClaimed = false;
     await this.#update((held) => {
-      isClaimed = name !== OWN && !held.includes(name);
+      isClaimed = name !== OWN_MAILBOX && !held.includes(name);
       return {
         ...(isClaimed && { capabilities: [...held, name] }),
         ...(hasOffer && { offers: { [name]: { description, input } } }),

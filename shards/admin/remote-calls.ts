@@ -1,5 +1,5 @@
 /** The references of the calls of tasks that wait for another shard or node, by mailbox. */
-export class OpenCalls {
+export class RemoteCalls {
   size = 0;
   readonly #byMailbox = new Map<string, Set<number>>();
 
