@@ -4,7 +4,7 @@ import { createInterface, type Interface } from 'node:readline';
 import { setTimeout as sleep } from 'node:timers/promises';
 import { FlowbusError, isErrorCode } from '../../lib/errors.js';
 import { memberText } from '../../lib/wire/json-text.js';
-import type { TaskRecord } from '../../lib/wire/task.js';
+import { MAX_STREAM_BYTES, type TaskRecord } from '../../lib/wire/task.js';
 import { note, noteError } from './client.js';
 import { CommandError, Exit } from './exit.js';
 import type { HttpClient } from './http-client.js';
@@ -92,6 +92,7 @@ export class TaskFollower {
         const event = JSON.parse(json);
         if (event.op === 'goaway')
           throw new FlowbusError(isErrorCode(event.code) ? event.code : 'DISCONNECTED', event.message);
+        this.#noteGap(Number(query.get('after')), event);
         if (await this.#take(address, event, json)) break;
         query.set('after', String(event.n));
         await this.#output.taken();
@@ -103,6 +104,14 @@ export class TaskFollower {
   note(event: string, fields: object, text: string): void {
     if (this.#output.isTerminal) this.#endLine();
     note(this.#output, this.#json, event, fields, text);
+  }
+
+  /** Output with a hole must not pass for the whole. A `retry` takes the place of the `failed` before it. */
+  #noteGap(after: number, { n, kind }: JsonStep): void {
+    const steps = n - after - (kind === 'retry' ? 2 : 1);
+    if (steps <= 0) return;
+    const why = `a task keeps only its last ${MAX_STREAM_BYTES / 1024 ** 2} MiB of text and progress`;
+    this.note('gap', { after, steps }, `the output is incomplete before step ${n}: ${why}`);
   }
 
   /** Returns whether the task is done. */

@@ -88,7 +88,18 @@ describe('flowbus task', () => {
     );
     assert.equal((await ends(0, 'retry', 'flaky')).out, 'flaky is waiting\n');
     assert.equal((await ends(0, 'cancel', 'flaky')).out, 'flaky is cancelled\n');
-    assert.match((await ends(130, 'run', capability, 'work', '--id', 'flaky')).err, /\(TASK_CANCELLED\)/);
+    const { err } = await ends(130, 'run', capability, 'work', '--id', 'flaky');
+    assert.match(err, /\(TASK_CANCELLED\)/);
+    assert.doesNotMatch(err, /incomplete/);
+  });
+
+  it('says that the output is incomplete if old text has given way', async () => {
+    const agent = await join(node.url, 'writer');
+    await agent.work('write', (task) => task.write('x'.repeat(1_100_000)));
+    await (await agent.task({ capability: 'write' }, '', { id: 'long' })).result();
+    const { out, err } = await ends(0, 'follow', 'long');
+    assert.ok(out.length < 1_100_000);
+    assert.match(err, /^flowbus: the output is incomplete before step \d+: .* 1 MiB .*\n$/);
   });
 
   it('lists and shows a task that an agent asked for, with its children', async () => {
