@@ -77,6 +77,8 @@ export class Attempt {
   #ticks = 0;
   #checks = 0;
   #childWaits = 0;
+  /** The open calls that make or change a child. */
+  #childCalls: Set<Promise<unknown>> | undefined;
   /** What is left of `timeout` (ms), as of `#resumedAt`. */
   #timeLeft: number;
   #resumedAt = 0;
@@ -185,6 +187,13 @@ export class Attempt {
     }
   }
 
+  /** The result waits for `call`, because the home takes no call for a parent that has ended. */
+  beforeResult<T>(call: Promise<T>): Promise<T> {
+    this.#childCalls ??= new Set();
+    const calls = this.#childCalls.add(call);
+    return call.finally(() => calls.delete(call));
+  }
+
   /** Ends the attempt with its last step, behind all that was written. `reason` fires the handler's signal. */
   finish(last: Proposal, reason?: FlowbusError): void {
     if (!this.isRunning) return;
@@ -200,7 +209,9 @@ export class Attempt {
     this.#hasHandler = true;
     this.setAsking(false);
     try {
-      this.#succeed((await this.#place.handle(this)) as Payload | undefined);
+      const value = await this.#place.handle(this);
+      if (this.#childCalls?.size) await Promise.allSettled(this.#childCalls);
+      this.#succeed(value as Payload | undefined);
     } catch (cause) {
       if (this.isRunning) this.#thrown = { cause };
       this.finish(this.#failure('error', cause));

@@ -179,7 +179,7 @@ export class RunningTask {
    * payload. The parent frees its slot while it waits for the child's result or steps.
    */
   subtask(to: string | CapabilityTarget, payload: Payload, options: TaskOptions = {}): Promise<Task> {
-    return this.#untilEnd(async () => {
+    return this.#forChild(async () => {
       if (typeof options !== 'object' || options === null) checkCallOptions(options, []);
       const attempt = this.#attempt;
       const encoded = encodePayload(payload);
@@ -194,10 +194,15 @@ export class RunningTask {
           parent: address === null ? undefined : { task: address, run: attempt.run },
           signal: attempt.end.signal,
           whileWaiting: (wait) => attempt.awaitChild(wait, () => hasEnded(child.state)),
+          change: (call) => this.#forChild(call),
         },
       );
       return child;
     });
+  }
+
+  #forChild<T>(call: () => Promise<T>): Promise<T> {
+    return this.#untilEnd(() => this.#attempt.beforeResult(call()));
   }
 
   #childId(to: string | CapabilityTarget, bytes: Uint8Array, encoding: number): string {

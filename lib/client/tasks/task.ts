@@ -31,7 +31,8 @@ export interface Task extends TaskRecord, AsyncIterable<TaskStep> {
   result(): Promise<TaskContent>;
   /**
    * Answers a question. That is the one with the step number `question`, or else the unanswered one that
-   * `for await` gave last, or else the open one. Rejects with NO_QUESTION if it is not open.
+   * `for await` gave last, or else the open one. Rejects with NO_QUESTION if it is not open. But a loop may answer
+   * each question that it gets: the answer to one from the task's past has no effect.
    */
   answer(payload: Payload, options?: { question?: number | undefined }): Promise<void>;
   /** Sends the worker a note. Notes stay in order. Rejects with TASK_ENDED. */
@@ -67,6 +68,8 @@ export interface TaskScope {
    * knows when a wait begins and ends, and can hold the caller back afterwards. Waits may overlap.
    */
   readonly whileWaiting?: (<T>(wait: Promise<T>) => Promise<T>) | undefined;
+  /** Runs each call that changes the task, and returns the promise that the caller gets. */
+  readonly change?: ((call: () => Promise<void>) => Promise<void>) | undefined;
 }
 
 export function taskOf(
@@ -92,6 +95,8 @@ class Handle extends WithRecord implements Task {
   /** The numbers of the last questions that `onQuestion` and `for await` have got. */
   #asked = 0;
   #shown: number | undefined;
+  /** The question that a loop is at, if it was closed before the loop read it. */
+  #past: number | undefined;
   /** Why `onQuestion` has cancelled the task. */
   #thrown: FlowbusError | undefined;
 
@@ -125,7 +130,39 @@ class Handle extends WithRecord implements Task {
     };
   }
 
-  async answer(payload: Payload, options: { question?: number | undefined } = {}): Promise<void> {
+  answer(payload: Payload, options: { question?: number | undefined } = {}): Promise<void> {
+    return this.#change(() => this.#answer(payload, options));
+  }
+
+  send(payload: Payload): Promise<void> {
+    return this.#change(async () => {
+      await this.#step('note', { body: this.#parts.bodies.ofStep(this.address, 'note', payload) });
+    });
+  }
+
+  cancel(): Promise<void> {
+    return this.#change(() => this.#step('cancelled'));
+  }
+
+  retry(): Promise<void> {
+    return this.#change(async () => {
+      await this.#step('retry');
+      // A poll from before may still bring the old failure.
+      this.#ending = null;
+      this.#listen();
+    });
+  }
+
+  async refresh(): Promise<Task> {
+    await this.#read({ after: this.steps, only: ['done'] });
+    return this;
+  }
+
+  #change(call: () => Promise<void>): Promise<void> {
+    return this.#scope.change?.(call) ?? call();
+  }
+
+  async #answer(payload: Payload, options: { question?: number | undefined }): Promise<void> {
     checkCallOptions(options, ['question']);
     const { question = this.#shown } = options;
     if (question !== undefined) checkInteger('question', question, 1, Number.MAX_SAFE_INTEGER);
@@ -133,30 +170,12 @@ class Handle extends WithRecord implements Task {
     const forget = (): void => {
       if (this.#shown === question) this.#shown = undefined;
     };
+    // An asker that has restarted runs its loop over the questions that it has answered before.
+    if (question !== undefined && question === this.#past) return forget();
     await this.#step('answer', { body, question }).then(forget, (error: FlowbusError) => {
       if (error.code === 'NO_QUESTION') forget();
       throw error;
     });
-  }
-
-  async send(payload: Payload): Promise<void> {
-    await this.#step('note', { body: this.#parts.bodies.ofStep(this.address, 'note', payload) });
-  }
-
-  cancel(): Promise<void> {
-    return this.#step('cancelled');
-  }
-
-  async retry(): Promise<void> {
-    await this.#step('retry');
-    // A poll from before may still bring the old failure.
-    this.#ending = null;
-    this.#listen();
-  }
-
-  async refresh(): Promise<Task> {
-    await this.#read({ after: this.steps, only: ['done'] });
-    return this;
   }
 
   async *#follow(stop: AbortController): AsyncGenerator<TaskStep, undefined> {
@@ -167,8 +186,12 @@ class Handle extends WithRecord implements Task {
         const read = this.#read({ after, wait: MAX_READ_WAIT }, signal?.aborted ? signal : stop.signal);
         const answer = await this.#wait(read);
         for (const step of answer.steps) {
-          if (step.kind === 'question') this.#shown = step.n;
+          if (step.kind === 'question') {
+            this.#shown = step.n;
+            if (answer.task.question !== step.n) this.#past = step.n;
+          }
           yield asStep(this.#parts.bodies.read(this.address, step));
+          this.#past = undefined;
         }
         if (isComplete(answer)) return;
         after = answer.after;
@@ -176,6 +199,7 @@ class Handle extends WithRecord implements Task {
     } catch (error) {
       if (!stop.signal.aborted || signal?.aborted) throw error;
     } finally {
+      this.#past = undefined;
       stopListening?.();
     }
   }

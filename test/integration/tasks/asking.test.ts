@@ -226,6 +226,23 @@ describe('asking for tasks', function () {
     assert.deepEqual((await task.result()).json(), [10, 20]);
   });
 
+  it('lets a loop answer every question, also those from before a restart of the asker', async () => {
+    await worker.work(capability, async (one) => [await one.ask(1), await one.ask(2)]);
+    const first = await asker.task(to, 'x', { id: 'same' });
+    for await (const step of first) {
+      if (step.kind !== 'question') continue;
+      if (step.json() === 2) break;
+      await first.answer('before');
+    }
+    await asker.close();
+    asker = await joinAsker();
+    const task = await asker.task(to, 'x', { id: 'same' });
+    for await (const step of task) if (step.kind === 'question') await task.answer(`after ${step.text}`);
+    assert.deepEqual((await task.result()).json(), ['before', 'after 2']);
+    await stepsOf(task);
+    await assert.rejects(task.answer('late'), { code: 'NO_QUESTION' });
+  });
+
   it('calls onQuestion while nobody follows, and cancels the task if it throws', async () => {
     const answers: unknown[] = [];
     const errors: FlowbusError[] = [];

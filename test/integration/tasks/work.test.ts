@@ -402,6 +402,43 @@ describe('A worker', function () {
       assert.deepEqual(await resultOf(asker.task(to, 'parent')), ['Why?']);
     });
 
+    it('carries out the calls for children that the handler has not awaited', async () => {
+      const leaf = { capability: `${capability}-leaf` };
+      const seen: string[] = [];
+      const serve = async (task: RunningTask): Promise<void> => {
+        if (task.text() === 'slow') task.progress('begun');
+        seen.push(task.text() === 'slow' ? await aborted(task) : task.text());
+      };
+      await asker.work(leaf.capability, serve, { atOnce: 2 });
+      await worker.work(capability, async (task) => {
+        const slow = await task.subtask(leaf, 'slow');
+        for await (const step of slow) if (step.kind === 'progress') break;
+        slow.send('Stop.');
+        slow.cancel();
+        task.subtask(leaf, 'last');
+      });
+      await resultOf(asker.task(to, ''));
+      await until('both children', () => seen.length === 2);
+      assert.deepEqual(seen.sort(), ['TASK_CANCELLED', 'last']);
+    });
+
+    it('leaves no unhandled rejection if a handler cancels its child when its signal fires', async () => {
+      const { opened, open } = gate();
+      let cancelled: Promise<void> | undefined;
+      await worker.work(capability, async (task) => {
+        const child = await task.subtask({ capability: `${capability}-leaf` }, '', { waitForWorker: true });
+        open();
+        await aborted(task);
+        cancelled = child.cancel();
+      });
+      const task = await asker.task(to, '');
+      await opened;
+      await task.cancel();
+      await until('the call', () => cancelled !== undefined);
+      await turn();
+      await assert.rejects(cancelled!, { code: 'TASK_CANCELLED' });
+    });
+
     it('takes a slot again before a parent goes on', async () => {
       const [child, other] = [gate(), gate()];
       const log: string[] = [];

@@ -315,8 +315,11 @@ describe('the calls of tasks in the SDK', () => {
   it('answer the question that the loop has given, and not a newer one', async () => {
     const task = await asked();
     const next = task[Symbol.asyncIterator]().next();
-    answer((await sent())[0], { state: 'asking', question: 5 }, [step(2, 'question'), step(5, 'question')]);
+    answer((await sent())[0], { state: 'asking', question: 2 }, [step(2, 'question')]);
     await next;
+    const refreshed = task.refresh();
+    answer((await sent())[0], { state: 'asking', question: 5, steps: 5 });
+    await refreshed;
     const answering = task.answer('yes');
     const [call] = await sent<StepCall>();
     assert.deepEqual([call.question, readUtf8(call.body!.data, 0, 3)], [2, 'yes']);
