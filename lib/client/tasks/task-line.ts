@@ -157,7 +157,7 @@ export class TaskLine {
   fail(ref: number, error: FlowbusError): boolean {
     const open = this.#take(ref);
     if (open === undefined) return false;
-    if (REPEATED.includes(error.code) && this.#open.has(open)) {
+    if (isRepeated(open.call, error.code) && this.#open.has(open)) {
       open.lastError = error;
       if (!TOO_FAST.includes(error.code)) this.#vacate(open);
       const pause = Math.min(FIRST_PAUSE * 2 ** open.failures++, LONGEST_PAUSE) * (0.5 + Math.random() / 2);
@@ -331,6 +331,12 @@ export class TaskLine {
     clearInterval(this.#ticker);
     this.#ticker = undefined;
   }
+}
+
+/** A full disk refuses new work. The steps of running work wait for room, or their task would lose them. */
+function isRepeated(call: TaskCall | ListCall, code: ErrorCode): boolean {
+  if (code !== 'JOURNAL_FULL') return REPEATED.includes(code);
+  return call.call === 'step' && call.kind !== 'retry' && call.kind !== 'note';
 }
 
 /** Calls of the same order go one at a time. Otherwise a later one could overtake one that must be repeated. */
