@@ -7,7 +7,7 @@ import { EntryState, type MailboxEntry } from '../../lib/queues/mailbox-entry.js
 import { hasEnded } from '../../lib/wire/task.js';
 import { BUS_NAME } from '../routing/sender-ids.js';
 import type { Book } from './book.js';
-import { DAMAGED, failureOfAttempt, isRunning } from './life.js';
+import { DAMAGED, failureOfAttempt, isRunning, PAST_DEADLINE } from './life.js';
 import type { Task } from './task.js';
 
 /** The job, if `worker` has its lease. A worker that has lost its connection keeps the lease for a while. */
@@ -26,8 +26,12 @@ export function isHeld(task: Task): boolean {
 
 /** Writes the step that tells what has happened to the job, if one is due. Throws like `Book.addStep`. */
 export function tellFate(book: Book, task: Task): void {
-  const { record, fate } = task;
+  const { record } = task;
   if (hasEnded(record.state)) return;
+  // The check of deadlines may not have come yet, and no attempt must begin meanwhile.
+  const job = task.findJob()?.followClock(book.home.clockShift);
+  if (job !== undefined && job.deadline <= book.now) task.fate ??= PAST_DEADLINE;
+  const { fate } = task;
   if (fate !== null && 'doneBy' in fate) book.addStep(task, { kind: 'done', from: fate.doneBy });
   else if (fate !== null) book.addStep(task, { kind: 'failed', from: BUS_NAME, failure: fate });
   else if (task.job !== 0 && isRunning(record) && !isHeld(task)) interrupt(book, task);
