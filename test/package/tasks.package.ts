@@ -1,0 +1,124 @@
+/** Tasks beside the last release without them: its data directory, its nodes and its SDK. */
+import assert from 'node:assert/strict';
+import { readFileSync } from 'node:fs';
+import { join as joinPath } from 'node:path';
+import type { Agent, FlowbusError, Message } from '../../lib/client/index.js';
+import { closeAgents, join } from '../integration/broker/node.js';
+import { endAll, Run } from '../integration/cli/run.js';
+import { freePort, Member, untilComplete } from '../integration/member.js';
+import { tempDir } from '../support/temp-dir.js';
+import { until } from '../support/until.js';
+import { releaseBeforeTasks } from './first-release.js';
+
+const SUM = { capability: 'sum' };
+const JOBS = Array.from({ length: 100 }, (_, i) => `job-${i}`);
+
+describe('the release before tasks', function () {
+  this.timeout(300_000);
+
+  const old = releaseBeforeTasks();
+  const runs: Run[] = [];
+  let dir: string;
+
+  beforeEach(() => {
+    dir = tempDir('before-tasks');
+  });
+  afterEach(async () => {
+    await closeAgents();
+    await endAll(runs);
+  });
+
+  async function restart(member: Member, program?: string): Promise<void> {
+    if (member.run !== null) await endAll([member.run]);
+    member.program = program;
+    await member.start();
+  }
+
+  async function assertTaskRuns(asker: Agent, worker: Agent): Promise<void> {
+    await worker.work('double', (task) => 2 * task.json<number>());
+    const task = await asker.task({ capability: 'double' }, 21, { waitForWorker: true });
+    assert.equal((await task.result()).json(), 42);
+  }
+
+  it('shares a data directory with this release until the first task, and refuses it afterwards', async () => {
+    const broker = new Member(dir, runs, 'node', '--shards=2', '--data-dir=data');
+    const format = (): string => readFileSync(joinPath(dir, 'data/format'), 'utf8').trim();
+    const send = async (jobs: readonly string[]): Promise<void> => {
+      const boss = await join(broker.url, 'boss');
+      for (const job of jobs) await boss.sendTo(SUM, job, { assured: true });
+      await closeAgents();
+    };
+    await restart(broker, old.program);
+    await (await join(broker.url, { agentId: 'worker', capabilities: ['sum'] })).subscribe(SUM, () => {});
+    await closeAgents();
+    await send(JOBS.slice(0, 50));
+    await restart(broker);
+    await send(JOBS.slice(50, 75));
+    assert.equal(format(), '1');
+    await restart(broker, old.program);
+    await send(JOBS.slice(75));
+
+    await restart(broker);
+    const worker = await join(broker.url, { agentId: 'worker', capabilities: ['sum'] });
+    const got: string[] = [];
+    await worker.subscribe(SUM, (job) => void got.push(job.text()));
+    await until('the jobs', () => got.length >= JOBS.length);
+    assert.deepEqual(got, JOBS);
+    await assertTaskRuns(await join(broker.url, 'boss'), worker);
+    await closeAgents();
+    await endAll(runs);
+
+    assert.equal(format(), '2');
+    const refused = new Run(['start', '--port=0', '--data-dir=data'], {}, dir, old.program);
+    assert.notEqual(await refused.exit(), 0);
+    assert.match(refused.err, /has format 2, and this release of flowbus reads format 1/);
+  });
+
+  it('passes jobs in a cluster with this release, which takes tasks once the old node is upgraded', async () => {
+    const ports = await Promise.all([freePort(), freePort()]);
+    const members = ports.map((port, i) => {
+      const mesh = [`--mesh-port=${port}`, `--join=127.0.0.1:${ports[1 - i]}`];
+      return new Member(dir, runs, `n${i}`, '--shards=1', '--replicas=2', `--data-dir=n${i}`, ...mesh);
+    });
+    const [older, newer] = members;
+    await Promise.all([restart(older, old.program), restart(newer)]);
+    await untilComplete(members);
+
+    const boss = await join(newer.url, 'boss');
+    const worker = await join(older.url, { agentId: 'worker', capabilities: ['sum'] });
+    const got: string[] = [];
+    await worker.subscribe(SUM, (job) => void got.push(job.text()));
+    await until('the job to be stored', () =>
+      boss.sendTo(SUM, 'job', { assured: true, messageId: 'job' }).then(
+        () => true,
+        ({ code }: FlowbusError) => (code === 'NO_MAILBOX' ? false : assert.fail(code)),
+      ),
+    );
+    await until('the job', () => got.length > 0);
+    await assert.rejects(boss.task(SUM, 1), { code: 'BROKER_TOO_OLD', message: /Node n0 is too old/ });
+    await assert.rejects(worker.task(SUM, 1), { code: 'BROKER_TOO_OLD' });
+    assert.deepEqual(got, ['job']);
+
+    await worker.close();
+    await restart(older);
+    await untilComplete(members);
+    await assertTaskRuns(boss, await join(older.url, 'worker'));
+  });
+
+  it('has an SDK whose worker serves a task as a plain job', async () => {
+    const broker = new Member(dir, runs, 'node', '--shards=1', '--data-dir=data');
+    await broker.start();
+    const { connect } = await import(old.sdk);
+    const worker: Agent = await connect(broker.url, { agentId: 'veteran', capabilities: ['sum'] });
+    try {
+      const got: unknown[] = [];
+      await worker.subscribe(SUM, (job: Message) => void got.push([job.from, job.json()]));
+      const task = await (await join(broker.url, 'boss')).task(SUM, [1, 2]);
+      assert.equal((await task.result()).text(), '');
+      assert.deepEqual([task.state, task.worker], ['done', 'veteran']);
+      assert.deepEqual(got, [['boss', [1, 2]]]);
+    } finally {
+      await worker.close();
+    }
+  });
+});
