@@ -219,7 +219,7 @@ export const SCENARIOS = {
     agents: [4, 7],
     actions: [25, 50],
     pace: [100, 1500],
-    weights: { task: 20, die: 1, cut: 1.5, crash: 1.5, fall: 0.7, disk: 0.7, part: 0.4, retire: 0.7 },
+    weights: { task: 20, die: 1, cut: 1.5, crash: 3, fall: 1.5, disk: 1.5, part: 0.7, retire: 1.5 },
     slowShare: 0.6,
     outages: [100, 30_000],
     copyShare: 0.6,

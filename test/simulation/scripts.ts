@@ -49,7 +49,7 @@ export interface Wish {
 }
 
 const MAX_DEPTH = 2;
-const PAUSE = [1, 4000] as const;
+const PAUSE = [5, 6000] as const;
 const WAIT = [5, 30_000] as const;
 
 export function drawWish(random: Random, priorities: readonly Priority[]): Wish {
@@ -58,7 +58,7 @@ export function drawWish(random: Random, priorities: readonly Priority[]): Wish 
   return {
     script: drawScript(random, 0, end !== 'itself'),
     priority: random.pick(priorities),
-    ...(random.chance(0.15) && { key: random.pick(KEYS) }),
+    ...(random.chance(0.3) && { key: random.pick(KEYS) }),
     ...(end === 'cancel' && { cancelAfter: wait() }),
     ...(end === 'deadline' && { deadline: wait() }),
     followAfter: wait(),

@@ -8,6 +8,8 @@ import type { Stage } from './member.js';
 import type { Script, Wish } from './scripts.js';
 import type { Process } from './world.js';
 
+/** A partition can cost a worker its task for this long (ms) after it has healed. */
+const HEALING = 10_000;
 /** A worker that lacks a connection for this long (ms) may lose its tasks. `resumeWindow` is a little longer. */
 const LONG_AWAY = 4000;
 
@@ -63,10 +65,6 @@ export class Tasks {
     this.#stage = stage;
   }
 
-  get size(): number {
-    return this.#known.size;
-  }
-
   #found(kind: FindingKind, name: string, text: string): void {
     this.#stage.model.found(kind, `${name} ${text}`);
   }
@@ -120,13 +118,11 @@ export class Tasks {
     const { state, error, steps } = record;
     const end = `${state} at step ${steps}`;
     this.#note(`${name} is ${end}`);
-    // A task that is run again has left its first end behind, and so have its children.
-    if (state === 'done' || !this.#rootOf(name).runsAgain) {
-      if (known.end?.startsWith('done') || !this.#rootOf(name).runsAgain) {
-        if ((known.end ?? end) !== end) this.#found('wrong-end', name, `is ${end}, and was ${known.end}`);
-      }
-      known.end = end;
-    }
+    // A task that is run again leaves its failure behind, and so do its children.
+    const mayChange = this.#rootOf(name).runsAgain && !known.end?.startsWith('done');
+    if (!mayChange && (known.end ?? end) !== end)
+      this.#found('wrong-end', name, `is ${end}, and was ${known.end}`);
+    known.end = end;
     if (hasEnded(state) && !this.#mayEnd(name, known, record))
       this.#found('wrong-end', name, `is ${state} without a reason: ${error?.cause} ${error?.message}`);
   }
@@ -236,7 +232,7 @@ export class Tasks {
     const { world, mesh } = this.#stage;
     const isAway = world.now - (life.awaySince ?? world.now) > LONG_AWAY;
     return (
-      life.process.isDead || isAway || life.troubledUntil >= began || mesh.wasPartedSince(began - 10_000)
+      life.process.isDead || isAway || life.troubledUntil >= began || mesh.wasPartedSince(began - HEALING)
     );
   }
 

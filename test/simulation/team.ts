@@ -31,16 +31,16 @@ interface Payload {
 }
 
 export class Team {
-  readonly model: Tasks;
+  readonly #tasks: Tasks;
   readonly #stage: Stage;
   readonly #programs: Program[];
   #asked = 0;
 
   constructor(stage: Stage, { agents, config }: Plan) {
     this.#stage = stage;
-    this.model = new Tasks(stage);
+    this.#tasks = new Tasks(stage);
     const workers = agents.filter(({ work }) => work > 0).map(({ name }) => name);
-    this.#programs = agents.map((plan) => new Program(stage, this.model, plan, workers, config.lease!));
+    this.#programs = agents.map((plan) => new Program(stage, this.#tasks, plan, workers, config.lease!));
   }
 
   /** Resolves when all mailboxes exist. */
@@ -66,7 +66,7 @@ export class Team {
     }
     await world.sleep(REST);
     for (const name of open()) model.found('task-never-ends', `the asker of ${name} still waits`);
-    await this.model.checkAtRest();
+    await this.#tasks.checkAtRest();
     for (const program of this.#programs) await program.leave();
   }
 }
