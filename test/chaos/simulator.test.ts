@@ -11,6 +11,12 @@ describe('the simulator', function () {
     assert.equal(status, 0, text);
   });
 
+  it('finds no broken promise in 12 runs of tasks', async () => {
+    const search = ['--from', '1007', '--runs', '12', '--seconds', '150'];
+    const { status, text } = await simulate('--scenario', 'tasks', ...search);
+    assert.equal(status, 0, text);
+  });
+
   it('repeats a run, whatever fails in it', async () => {
     const options = ['--seed', '7', '--scenario', 'work', '--nodes', '2'];
     const [first, second] = await Promise.all([simulate(...options), simulate(...options)]);

@@ -11,6 +11,12 @@ describe('the simulator', function () {
     assert.equal(status, 0, text);
   });
 
+  it('finds nothing in a run of tasks on two nodes with copies', async () => {
+    const { status, text } = await simulate('--scenario', 'tasks', '--seed', '1028');
+    assert.equal(status, 0, text);
+    assert.match(text, /"replicas":2/);
+  });
+
   it('refuses to put back a fault whose place has changed', () => {
     const replacement = { file: 'test/simulation/random.js', right: 'no such text', wrong: '' };
     assert.throws(() => putBack(replacement), /has this text 0 times/);
