@@ -22,6 +22,9 @@ interface Waiting {
 
 /** Text waits this long (ms) after other text, unless it fills a step or another step follows it. */
 const TEXT_PAUSE = 25;
+/** The broker stores 500 bytes with each step. So the pause of a long stream grows, by 1 ms for every four steps. */
+const STEPS_PER_MS = 4;
+const LONGEST_TEXT_PAUSE = 200;
 /** `write()` makes its caller wait while this many UTF-16 units wait. Beyond the second, the oldest give way. */
 const FULL_TEXT = MAX_STREAM_BYTES / 4;
 const MAX_TEXT = 8 * MAX_STREAM_BYTES;
@@ -41,6 +44,7 @@ export class StepWriter {
   #half = '';
   #isSending = false;
   #textAt = Number.NEGATIVE_INFINITY;
+  #textSteps = 0;
   #pause: ReturnType<typeof setTimeout> | undefined;
   #room: { promise: Promise<void>; resolve: () => void } | null = null;
 
@@ -95,7 +99,8 @@ export class StepWriter {
     if (this.#isSending || this.#queue.length === 0) return;
     const first = this.#queue[0];
     if (typeof first === 'string' && this.#queue.length === 1 && first.length < this.#sink.room()) {
-      const wait = this.#textAt + TEXT_PAUSE - performance.now();
+      const pause = Math.min(Math.max(TEXT_PAUSE, this.#textSteps / STEPS_PER_MS), LONGEST_TEXT_PAUSE);
+      const wait = this.#textAt + pause - performance.now();
       if (wait > 0) {
         this.#pause ??= setTimeout(() => {
           this.#pause = undefined;
@@ -122,6 +127,7 @@ export class StepWriter {
     const { read, written } = encoder.encodeInto(text, data);
     this.#shorten(0, read);
     this.#textAt = performance.now();
+    this.#textSteps++;
     return this.#sink.sendText(data.subarray(0, written));
   }
 

@@ -50,6 +50,17 @@ describe('The writer of steps', () => {
     await until('the rest', () => sent.join('').length === 'first'.length + writes);
   });
 
+  it('sends a long stream at most five times a second', async () => {
+    for (let n = 0; n < 800; n++) {
+      void writer.write('.');
+      await writer.add({ kind: 'progress' });
+    }
+    const began = performance.now();
+    for (sent = []; sent.length < 2; await turn()) void writer.write('.');
+    assert.ok(performance.now() - began >= 200);
+    writer.clear();
+  });
+
   it('keeps only the newest text and progress while the broker is away', async () => {
     const comeBack = goAway();
     for (let n = 0; n < 1000; n++) {
