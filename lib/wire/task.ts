@@ -88,7 +88,7 @@ export interface Body<Data = Uint8Array> {
  * `done`, `failed` or `cancelled` is always the last step.
  */
 export interface Step<Data = Uint8Array> extends Body<Data> {
-  /** Counts from 1. A number is missing only if the step has given way, see `MAX_STREAM_BYTES`, or was a `failed`. */
+  /** Counts from 1. A number is missing only if the step has given way, see `MAX_STREAM_BYTES`, or to a `retry`. */
   readonly n: number;
   readonly kind: StepKind;
   readonly at: number;

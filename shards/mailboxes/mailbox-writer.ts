@@ -52,7 +52,10 @@ const MAX_MISSED = 100;
 /** The cost of storing one small message, see `Exchange.work`. */
 const STORE_WORK = 8;
 
-/** Steps may exceed the journal's limit by this many bytes. A full journal gets room only if its tasks can end. */
+/**
+ * Steps may exceed the journal's limit, because a full journal gets room only if its tasks can end. The excess may grow
+ * by this many bytes between two checks. The bounds of each task's steps limit the sum.
+ */
 const STEP_OVERDRAFT = 8 * 1024 * 1024;
 
 /** A dead letter, and the mailbox to replay it into. */

@@ -255,9 +255,16 @@ export class Book {
     }
     if (mark.kind === 'input') this.replace(task, 'input', entry);
     else if (mark.kind === 'seen') this.replace(task, 'seen', entry);
-    else if (mark.kind !== undefined) for (const old of task.steps.add(entry, mark)) this.home.remove(old);
+    else if (mark.kind !== undefined)
+      for (const old of task.steps.add(entry, mark, task.isOwn && this.#isHalfFull)) this.home.remove(old);
     if (mark.kind === 'retry') this.replace(task, 'seen', null);
     if (mark.kind !== undefined) task.isRead = mark.kind === 'seen' || mark.isRead === true;
+  }
+
+  /** Open tasks and jobs take more than half of the bytes that the mailbox may have. */
+  get #isHalfFull(): boolean {
+    const { mailbox } = this.home;
+    return !mailbox.hasBytes(mailbox.bytes - mailbox.spareBytes);
   }
 
   #gauge({ safe }: Task, change: 1 | -1): void {

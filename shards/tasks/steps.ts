@@ -10,8 +10,9 @@ export interface KeptStep extends Pick<Step, 'n' | 'kind' | 'at' | 'from' | 'att
 
 /** A worker can make these without end, so the oldest give way. */
 const STREAM: ReadonlySet<StepKind> = new Set(['text', 'progress', 'begin', 'later', 'interrupted']);
-/** A worker that writes 40 times a second makes this many in a quarter of an hour. */
+/** A step takes about 500 bytes besides its payload. So a task keeps fewer of them while its mailbox is short of room. */
 const MAX_STREAM_STEPS = 36_000;
+const FEW_STREAM_STEPS = 500;
 const ENDS: ReadonlySet<StepKind> = new Set(['done', 'failed', 'cancelled']);
 /** Bytes of a step in an answer, besides its payload and signature. */
 const STEP_OVERHEAD = 320;
@@ -33,14 +34,18 @@ export class Steps {
   }
 
   /** Adds a step, and returns the messages that give way to it. */
-  add(entry: MailboxEntry, { task, kind: marked, from, token }: Mark): MailboxEntry[] {
+  add(entry: MailboxEntry, { task, kind: marked, from, token }: Mark, isTight: boolean): MailboxEntry[] {
     const kind = marked as StepKind;
-    const dropped = kind === 'retry' && this.all.at(-1)?.kind === 'failed' ? [this.all.pop()!.entry] : [];
+    const last = this.all.at(-1);
+    const dropped =
+      kind === 'retry' && last !== undefined && ENDS.has(last.kind) ? [this.all.pop()!.entry] : [];
     const attempt = task.attempts + Number(kind === 'later');
     this.all.push({ n: task.steps, kind, at: task.updatedAt, from: from!, attempt, entry });
     if (token !== undefined) this.#tokens = (this.#tokens ?? new Map()).set(token, task.steps);
     if (STREAM.has(kind)) this.#count(entry, 1);
-    while (this.#streamBytes > MAX_STREAM_BYTES || this.#streamSteps > MAX_STREAM_STEPS) {
+    // Two give way to each new step, so that no turn removes thousands.
+    const most = isTight ? Math.max(FEW_STREAM_STEPS, this.#streamSteps - 2) : MAX_STREAM_STEPS;
+    while (this.#streamBytes > MAX_STREAM_BYTES || this.#streamSteps > most) {
       const at = this.all.findIndex((step) => STREAM.has(step.kind));
       const [oldest] = this.all.splice(at, 1);
       this.#count(oldest.entry, -1);

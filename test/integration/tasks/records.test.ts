@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict';
 import { readFileSync } from 'node:fs';
 import { join as pathOf } from 'node:path';
-import type { Agent, Task } from '../../../lib/client/index.js';
+import type { Agent, RunningTask, Task } from '../../../lib/client/index.js';
 import type { RunningNode } from '../../../shards/processes/primary.js';
 import { tempDir } from '../../support/temp-dir.js';
 import { until } from '../../support/until.js';
@@ -29,6 +29,12 @@ describe('the records of tasks', () => {
   async function remove(path: string): Promise<number> {
     const url = `http://${node.address.host}:${node.address.port}${path}`;
     return (await fetch(url, { method: 'DELETE', headers: { connection: 'close' } })).status;
+  }
+
+  /** The state in which a task ends. */
+  async function endOf(address: string): Promise<string> {
+    const { body } = await fetchPage(node, `/v1/tasks/${encodeURIComponent(address)}?wait=20000`);
+    return JSON.parse(body).task.state;
   }
 
   before(async () => {
@@ -119,6 +125,24 @@ describe('the records of tasks', () => {
     assert.ok(text.endsWith('9'.repeat(50_000)));
   });
 
+  it('drop the cancel of a child that its retried parent runs again', async () => {
+    const agent = await join(node.url, 'retrier');
+    let address = '';
+    await agent.work('retried', async (task) => {
+      const child = await task.subtask({ capability: 'again' }, '', { waitForWorker: true });
+      address = child.address;
+      if (task.attempt === 1) throw new Error('no luck');
+      await agent.work('again', () => {});
+      return stepsOf(child);
+    });
+    agent.on('error', () => {});
+    const task = await agent.task({ capability: 'retried' }, '');
+    await assert.rejects(task.result(), /no luck/);
+    assert.equal(await endOf(address), 'cancelled');
+    await task.retry();
+    assert.deepEqual((await task.result()).json(), ['retry', 'begin', 'done']);
+  });
+
   it('give way to the jobs of another mailbox when the journal fills', async () => {
     const large = 'x'.repeat(50_000);
     const many = { atOnce: 10, maxMessages: 1000 };
@@ -173,5 +197,21 @@ describe('the records of tasks', () => {
     node = await startBroker({ ...config, shards: 1, taskAge: 1000 });
     asker = await join(node.url, 'asker');
     await until('the records are gone', async () => (await idsOf(asker, 'lasting')).length === 0);
+  });
+
+  it('leave room for new tasks while a running one makes many small steps', async () => {
+    await node.stop();
+    node = await startBroker({ ...config, shards: 1, mailboxSize: 320_000 });
+    const agent = await join(node.url, 'counter');
+    const count = async (task: RunningTask): Promise<void> => {
+      for (let i = 0; i < 800; i++) await task.progress(i);
+      await task.ask('More?');
+    };
+    await agent.work('count', count);
+    const task = await agent.task({ capability: 'count' }, '');
+    for await (const { kind } of task) if (kind === 'question') break;
+    await (await agent.task({ capability: 'count' }, '')).cancel();
+    await task.cancel();
+    assert.equal((await stepsOf(task)).filter((kind) => kind === 'progress').length, 500);
   });
 });
