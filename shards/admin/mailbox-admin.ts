@@ -208,6 +208,11 @@ export class MailboxAnswers {
         'MAILBOX_IN_USE',
         `The mailbox ${name} holds messages (${mailbox.jobs}). Use force to purge them.`,
       );
+    if (mailbox.messages > 0 && !force)
+      throw new FlowbusError(
+        'MAILBOX_IN_USE',
+        `The mailbox ${name} keeps the results of finished tasks. Use force to purge them.`,
+      );
     const { relocation, letters } = this.#mailboxes;
     relocation.shut(home);
     // The mailbox may hold the only copy of a dead letter. If so, it closes once the letters are on disk.
