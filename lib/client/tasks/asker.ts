@@ -130,15 +130,15 @@ export class Asker implements TaskParts {
     const to = mailboxOf(target);
     const { parent, signal } = scope;
     const lane = priority === undefined ? this.#lane : laneOf(priority);
-    const given = {
-      ...options,
+    // A spread with these fields behind it would take ten times as long.
+    const given = Object.assign({}, options, {
       to,
       id,
       lane,
       parent,
       deadline: deadlineOf(options),
       retry: retryOf(options),
-    };
+    });
     const call = askCallFrom(new Fields(given, 'BAD_OPTION', 'options'), this.bodies.ofAsk(to, payload));
     const start = startOf(to);
     if (start !== undefined) await start;
