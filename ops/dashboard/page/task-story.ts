@@ -56,9 +56,7 @@ export function storyAfter(story: Story, steps: readonly JsonStep[]): Story {
     leftOut += Math.max(0, step.n - n - (isRetry ? 2 : 1));
     n = step.n;
     if (step.kind === 'text') {
-      const whole = (text?.data ?? '') + textOf(step);
-      isTextCut ||= whole.length > MAX_TEXT;
-      text = { ...step, data: whole.slice(-MAX_TEXT) };
+      text = { ...step, data: (text?.data ?? '') + textOf(step) };
       continue;
     }
     if (ENDS_TEXT.includes(step.kind) && text !== null) {
@@ -70,6 +68,10 @@ export function storyAfter(story: Story, steps: readonly JsonStep[]): Story {
     if (step.kind === 'question') question = step;
     if (step.kind === 'child') children.push(step.data as ChildLink);
     all.push(step);
+  }
+  if (text !== null && text.data.length > MAX_TEXT) {
+    text = { ...text, data: text.data.slice(-MAX_TEXT) };
+    isTextCut = true;
   }
   const old = new Set(all.filter(({ kind }) => kind === 'progress').slice(0, -MAX_PROGRESS));
   const timeline = all.filter((step) => !old.has(step)).slice(-MAX_TIMELINE);

@@ -9,6 +9,8 @@ import { type JsonBody, type JsonStep, NO_STORY, type Story, storyAfter } from '
 /** Milliseconds. A task that has ended may still run again. */
 const OPEN_INTERVAL = 500;
 const INTERVAL = 3000;
+/** A page that catches up reads for this long (ms) before it draws again. Drawing costs more than reading. */
+const CATCH_UP = 1000;
 
 interface StepPage {
   readonly task: TaskRecord;
@@ -39,6 +41,15 @@ async function readOn(name: string, last: FollowedTask | null, signal: AbortSign
   return { ...page, input: last.input, story: storyAfter(last.story, steps) };
 }
 
+const isBehind = ({ task, after }: FollowedTask): boolean => after < task.steps;
+
+async function catchUp(name: string, last: FollowedTask | null, signal: AbortSignal): Promise<FollowedTask> {
+  const until = performance.now() + CATCH_UP;
+  let next = await readOn(name, last, signal);
+  while (isBehind(next) && performance.now() < until) next = await readOn(name, next, signal);
+  return next;
+}
+
 /** Reads each step once. */
 export function useTask(name: string): Polled<FollowedTask> {
   const { changes } = usePageState();
@@ -46,7 +57,7 @@ export function useTask(name: string): Polled<FollowedTask> {
   const [polled, setPolled] = useState<Polled<FollowedTask>>({});
   useRepeat(
     async (signal) => {
-      const next = await readOn(name, last.current, signal).catch((error: Error) => error);
+      const next = await catchUp(name, last.current, signal).catch((error: Error) => error);
       if (signal.aborted) return 0;
       if (next instanceof Error) {
         setPolled(({ data }) => ({ data, error: next }));
@@ -54,7 +65,7 @@ export function useTask(name: string): Polled<FollowedTask> {
       }
       last.current = next;
       setPolled({ data: next });
-      if (next.after < next.task.steps) return 0;
+      if (isBehind(next)) return 0;
       return hasEnded(next.task.state) ? INTERVAL : OPEN_INTERVAL;
     },
     [changes],

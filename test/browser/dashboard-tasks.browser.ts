@@ -1,0 +1,252 @@
+import assert from 'node:assert/strict';
+import { once } from 'node:events';
+import type { BrowserContextOptions, Locator } from 'playwright-core';
+import type { Agent } from '../../lib/client/index.js';
+import type { Grant } from '../../lib/security/grant.js';
+import { MESH_WORKER } from '../../ops/programs.js';
+import { OPS_ROUTES } from '../../ops/routes.js';
+import type { RunningNode } from '../../shards/processes/primary.js';
+import { closeAgents, startBroker } from '../integration/broker/node.js';
+import { joinWith, jsonWith, startSecured, tokenFor } from '../integration/security/secured.js';
+import { begin, succeed } from '../integration/tasks/raw-callers.js';
+import { tempDir } from '../support/temp-dir.js';
+import { eventually, FAR_HOST, PHONE, type Tab, untilCount, useBrowser } from './dashboard.js';
+
+const OPERATOR: Grant = { admin: true, subscribe: ['_agent.*', '_capability.*'] };
+
+describe("the dashboard's tasks", function () {
+  this.timeout(120_000);
+  const open = useBrowser();
+  const nodes: RunningNode[] = [];
+  let node: RunningNode;
+  let planner: Agent;
+  let worker: Agent;
+
+  before(async () => {
+    const options = { routes: OPS_ROUTES, mesh: MESH_WORKER };
+    node = await startSecured({ meshPort: 0, node: 'node-a', dataDir: tempDir('a') }, options);
+    nodes.push(node);
+    const second = {
+      meshPort: 0,
+      node: 'node-b',
+      shards: 1,
+      dataDir: tempDir('b'),
+      join: node.meshAddresses,
+    };
+    nodes.push(await startSecured(second, options));
+  });
+  beforeEach(async () => {
+    [planner, worker] = await Promise.all([joinWith(node, 'planner'), joinWith(node, 'worker')]);
+    worker.on('error', () => {});
+  });
+  afterEach(closeAgents);
+  after(() => Promise.all(nodes.map((one) => one.kill())));
+
+  async function visit(view: string, grant = OPERATOR, options?: BrowserContextOptions): Promise<Tab> {
+    const tab = await open(`http://${FAR_HOST}:${node.address.port}/#${view}`, options);
+    await tab.signIn(await tokenFor('operator', grant));
+    return tab;
+  }
+
+  const viewOf = (task: string): string => `tasks?${new URLSearchParams({ task })}`;
+  const panel = (tab: Tab, name: string): Locator => tab.page.getByRole('region', { name, exact: true });
+  const link = (tab: Tab, name: string): Locator => tab.page.getByRole('link', { name, exact: true }).first();
+  const marks = (tab: Tab): Promise<string[]> => panel(tab, 'Timeline').locator('.badge').allTextContents();
+
+  it('are listed by state, worker and age, in pages', async () => {
+    await worker.work('sort', (task) =>
+      task.id === 'sort-3' ? Promise.reject(new Error('no paper')) : 'ok',
+    );
+    for (let i = 0; i < 60; i++) {
+      const task = await planner.task({ capability: 'sort' }, i, { id: `sort-${i}` });
+      await task.result().catch(() => {});
+    }
+    await planner.task({ capability: 'nobody' }, '', { id: 'lonely', waitForWorker: true });
+    const tab = await visit('tasks');
+    await untilCount(tab.rows('Tasks'), 50);
+    for (const name of ['all 61', 'waiting 1', 'done 59', 'failed 1']) await tab.button(name).waitFor();
+    assert.match(await tab.rows('Tasks').first().innerText(), /^lonely\s+waiting.*\d s/s);
+    await tab.picture('tasks');
+    await tab.button('Next').click();
+    await untilCount(tab.rows('Tasks'), 11);
+    await tab.press(tab.button('failed 1'));
+    await untilCount(tab.rows('Tasks'), 1);
+    await tab.sees('no paper', tab.rows('Tasks', 'sort-3'));
+    await tab.button('all 61').click();
+    await untilCount(tab.rows('Tasks'), 50);
+    await tab.search('Worker', 'worker');
+    await tab.button('all 60').waitFor();
+    await tab.search('Capability', 'nobody');
+    await tab.sees('No task matches.');
+  });
+
+  it('show their text as it grows, take an answer, and end with their result', async () => {
+    await worker.work('review', async (task) => {
+      task.progress({ file: 'a.ts' });
+      task.write('The change is small. ');
+      const { strict } = await task.ask<{ strict: string }>('Strict mode?');
+      task.write(`Strict is ${strict}.`);
+      return { verdict: await task.ask('Approve?') };
+    });
+    const task = await planner.task({ capability: 'review' }, { change: 17 }, { id: 'review-17' });
+    const tab = await visit('tasks');
+    await link(tab, 'review-17').click();
+    await tab.sees('Strict mode?', panel(tab, 'Question'));
+    await tab.sees('"change": 17', panel(tab, 'Input'));
+    await tab.sees('{"file":"a.ts"}', panel(tab, 'Timeline'));
+    await tab.picture('task-asking');
+    await tab.page.getByLabel('Your answer').fill('{"strict":"on"}');
+    await tab.page.getByLabel('Format').selectOption('JSON');
+    await tab.button('Answer').click();
+    await tab.sees('The change is small. Strict is on.', panel(tab, 'Text'));
+    await tab.sees('Approve?', panel(tab, 'Question'));
+    await tab.page.getByLabel('Your answer').pressSequentially('yes');
+    await tab.button('Answer').click();
+    assert.deepEqual((await task.result()).json(), { verdict: 'yes' });
+    await tab.page.reload();
+    await tab.sees('"verdict": "yes"', panel(tab, 'Result'));
+    const steps = 'asked, attempt 1, progress, question, answer, question, answer, done';
+    assert.equal((await marks(tab)).join(', '), steps);
+    assert.equal(await panel(tab, 'Question').or(tab.button('Cancel')).count(), 0);
+  });
+
+  it('mark their attempts, show the stack of a failure, and run again', async () => {
+    await worker.work('print', function jam(task) {
+      task.write(`Page ${task.attempt}.`);
+      if (task.attempt < 3) throw new Error(`jam ${task.attempt}`);
+      return 'printed';
+    });
+    const retry = { maxAttempts: 2, base: 1, cap: 1 };
+    const { address } = await planner.task({ capability: 'print' }, '', { id: 'flyer', retry });
+    const tab = await visit(viewOf(address));
+    await tab.sees(/jam 2.*at .*jam/s, panel(tab, 'Failure').locator('pre'));
+    await tab.sees(/jam 1.*at .*jam/s, panel(tab, 'Timeline').locator('pre'));
+    await tab.sees(/^Page 2\.$/, panel(tab, 'Text'));
+    await tab.picture('task-failed');
+    await tab.button('Run again').click();
+    await tab.sees('printed', panel(tab, 'Result'));
+    await tab.sees(/^Page 3\.$/, panel(tab, 'Text'));
+    const steps = 'asked, attempt 1, text, interrupted, attempt 2, text, retry, attempt 3, done';
+    assert.equal((await marks(tab)).join(', '), steps);
+  });
+
+  it('link parent and children, and are cancelled after a confirmation', async () => {
+    await worker.work('part', (task) => (task.id === 'part-0' ? 'ok' : once(task.signal, 'abort')));
+    await worker.work('whole', async (task) => {
+      for (let i = 0; i < 22; i++) await task.subtask({ capability: 'part' }, i, { id: `part-${i}` });
+      await once(task.signal, 'abort');
+    });
+    const task = await planner.task({ capability: 'whole' }, '', { id: 'book' });
+    const tab = await visit(viewOf(task.address));
+    await tab.sees('done', tab.rows('Children', 'part-0'));
+    await tab.sees('1 to 20 of 22');
+    await tab.picture('task-children');
+    await tab.button('Next').click();
+    await tab.sees('waiting', tab.rows('Children', 'part-21'));
+    await tab.rows('Children', 'part-21').getByRole('link').click();
+    await tab.sees('book working', panel(tab, 'Task part-21'));
+    await link(tab, 'book').click();
+    await tab.button('Cancel', panel(tab, 'Task book')).click();
+    await tab.button('Cancel the task').click();
+    await tab.sees('Cancelled book.');
+    await assert.rejects(task.result(), { code: 'TASK_CANCELLED' });
+    await untilCount(tab.rows('Children', 'cancelled'), 19);
+  });
+
+  it('hide their payloads from an admin who may only read, and cannot be changed by it', async () => {
+    await worker.work('vault', async (task) => {
+      task.write('secret text');
+      task.progress('secret progress');
+      throw new Error(await task.ask('secret question'));
+    });
+    const task = await planner.task({ capability: 'vault' }, 'secret input', { id: 'locked' });
+    const tab = await visit(viewOf(task.address), { admin: 'read' });
+    await tab.sees("such as one made with --subscribe '_capability.*'");
+    for (const name of ['Answer', 'Cancel']) assert.ok(await tab.button(name).isDisabled(), name);
+    await task.answer('secret answer');
+    assert.ok(await tab.button('Run again').isDisabled());
+    await tab.sees('failed', panel(tab, 'Timeline'));
+    assert.doesNotMatch(await tab.page.locator('main').innerText(), /secret/);
+    await tab.picture('task-hidden');
+    await (await visit(viewOf(task.address), { admin: ['red.**'] })).sees('(UNKNOWN_TASK)');
+  });
+
+  it("show users' text as text, also on a phone", async () => {
+    const markup = (name: string) => `<img/src=x/onerror=${name}()></script>&amp;"'?#${'w'.repeat(60)}`;
+    await worker.work('evil', async (task) => {
+      task.write(markup('text'));
+      await task.subtask({ capability: 'evil' }, '', { id: markup('child'), delay: 600_000 });
+      throw new Error(await task.ask(markup('question')));
+    });
+    const task = await planner.task({ capability: 'evil' }, markup('input'), { id: markup('id') });
+    const tab = await visit('tasks', OPERATOR, PHONE);
+    const check = async (...names: string[]): Promise<void> => {
+      for (const name of names) await tab.sees(markup(name));
+      assert.equal(await tab.page.locator('img, main script').count(), 0);
+      assert.equal(await tab.page.evaluate(() => document.documentElement.scrollWidth), PHONE.viewport.width);
+    };
+    await check('id', 'child');
+    await tab.picture('phone-tasks');
+    await link(tab, markup('id')).click({ position: { x: 5, y: 5 } });
+    await check('text', 'child', 'question', 'input');
+    await tab.picture('phone-task');
+    await task.answer(markup('error'));
+    await tab.sees(markup('error'), panel(tab, 'Failure'));
+    await check();
+  });
+
+  it('keep the page small with 30,000 steps', async () => {
+    const writer = await jsonWith(node, 'writer');
+    await writer.ask({ op: 'subscribe', mailbox: true }, 'consuming');
+    const { address } = await planner.task('writer', '');
+    const step = await begin(writer, address);
+    for (let n = 0; n < 30_000; n++) {
+      const next = { ...step, kind: n % 2 ? 'text' : 'progress', data: `word ${n} ` };
+      if (n % 100 === 99) await succeed(writer, next);
+      else writer.send(next);
+    }
+    const tab = await visit(viewOf(address));
+    await eventually(() => tab.sees('word 29997 word 29999', panel(tab, 'Text')));
+    await tab.sees('word 29998', panel(tab, 'Timeline'));
+    await tab.sees('The timeline leaves out 14,980 earlier steps.');
+    await tab.sees('These are the last 100,000 characters.');
+    assert.deepEqual((await marks(tab)).slice(0, 3), ['asked', 'attempt 1', 'progress']);
+    assert.ok((await tab.page.locator('main *').count()) < 500);
+    await tab.picture('task-long');
+    await writer.leave();
+  });
+
+  it("are named on a stuck agent's card and among a mailbox's jobs", async () => {
+    const sleeper = await joinWith(node, 'sleeper', undefined, { warnAfter: 2000 });
+    sleeper.on('warning', () => {});
+    await sleeper.work('nap', (task) => once(task.signal, 'abort'));
+    await planner.task({ capability: 'nap' }, '', { id: 'siesta' });
+    const waking = new AbortController();
+    await sleeper.subscribe('alarm', () => once(waking.signal, 'abort'));
+    await planner.publish('alarm', '');
+    const tab = await visit('agents');
+    const named = tab.page.getByRole('article', { name: 'sleeper' }).getByRole('link', { name: 'siesta' });
+    await named.waitFor();
+    await tab.picture('stuck-task');
+    await named.click();
+    waking.abort();
+    await link(tab, 'capability:nap').click();
+    await tab.rows('Jobs of capability:nap', 'running').getByRole('link', { name: 'siesta' }).click();
+    await tab.sees('working', panel(tab, 'Task siesta'));
+  });
+
+  it('say that they need a data directory', async () => {
+    const bare = await startBroker({ shards: 1 }, { routes: OPS_ROUTES });
+    nodes.push(bare);
+    const tab = await open(`http://127.0.0.1:${bare.address.port}/#tasks`);
+    await tab.sees('Tasks need a data directory');
+  });
+
+  // This comes last, because it ends a node.
+  it('say when a node does not answer', async () => {
+    const tab = await visit('tasks');
+    await nodes[1].kill();
+    await tab.sees('No answer from node node-b');
+    await tab.page.getByRole('button', { name: /^all \d+ \+ \?$/ }).waitFor();
+  });
+});
