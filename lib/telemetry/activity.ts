@@ -32,7 +32,7 @@ export const TROUBLES = ['task', 'silent', 'handler', 'shedding', 'requests', 'h
 export type Trouble = (typeof TROUBLES)[number];
 
 /** The jobs of one mailbox that an agent has not acked. A release gives them to other consumers. */
-export interface HeldTasks {
+export interface HeldJobs {
   readonly agentId: string;
   /** The name for the release route. */
   readonly mailbox: string;
@@ -77,7 +77,7 @@ export interface AgentActivity {
   readonly holds: readonly HeldPublisher[];
   readonly moreHeld: number;
   /** Longest held first. Empty unless the agent is stuck or slow. Offer a release for each. */
-  readonly tasks: readonly HeldTasks[];
+  readonly tasks: readonly HeldJobs[];
 }
 
 export interface ActivityPage {

@@ -1,6 +1,6 @@
 /** Finds the mailboxes in trouble, for the dashboard and for `flowbus top`. It must load in a browser. */
 import type { MailboxPage, MailboxSummary } from '../mailbox.js';
-import type { HeldTasks } from './activity.js';
+import type { HeldJobs } from './activity.js';
 
 /** Worst first. */
 export const MAILBOX_STATES = ['stuck consumer', 'no consumer', 'behind', 'ok'] as const;
@@ -42,7 +42,7 @@ export interface JudgedMailbox extends MailboxSummary {
  */
 export function judgeMailboxes(
   mailboxes: readonly MailboxSummary[],
-  held: readonly HeldTasks[],
+  held: readonly HeldJobs[],
   now: number,
 ): JudgedMailbox[] {
   const stuck = new Set(held.map(({ mailbox }) => mailbox));

@@ -4,7 +4,7 @@ import {
   type ActivityPage,
   type AgentActivity,
   byTrouble,
-  type HeldTasks,
+  type HeldJobs,
 } from '../../lib/telemetry/activity.js';
 import { activityOf, type Verdict, verdictOn } from '../agents/session-activity.js';
 import type { Sessions } from '../agents/sessions.js';
@@ -115,7 +115,7 @@ export class ActivityAnswers {
   *#jobs(agents: readonly string[] | null): Steps<Answer> {
     const wanted = agents === null ? null : new Set(agents);
     const least = agents === null ? this.#exchange.settings.stuckAfter : 0;
-    const found = new Shortlist<HeldTasks>(MAX_HOLDINGS, byHolder);
+    const found = new Shortlist<HeldJobs>(MAX_HOLDINGS, byHolder);
     for (const { home } of this.#table.inSlot(this.#exchange.settings.slot)) {
       yield;
       if (home === null || home.mailbox.inFlight === 0) continue;

@@ -6,7 +6,7 @@ import {
   type ActivityState,
   type AgentActivity,
   byTrouble,
-  type HeldTasks,
+  type HeldJobs,
 } from '../../lib/telemetry/activity.js';
 import { PageWriter } from './page-writer.js';
 
@@ -49,7 +49,7 @@ export class Shortlist<Item> {
 }
 
 /** By agentId, as `byTrouble` lists them. If a list is cut short, it still serves the first rows. */
-export function byHolder(a: HeldTasks, b: HeldTasks): number {
+export function byHolder(a: HeldJobs, b: HeldJobs): number {
   return a.agentId === b.agentId ? b.heldFor - a.heldFor : a.agentId < b.agentId ? -1 : 1;
 }
 
@@ -78,7 +78,7 @@ export function mergeActivity(
   return { agents: worst.page(), totals, matched, missing };
 }
 
-export function mergeJobs(lists: readonly (readonly HeldTasks[])[]): HeldTasks[] {
+export function mergeJobs(lists: readonly (readonly HeldJobs[])[]): HeldJobs[] {
   const first = new Shortlist(MAX_HOLDINGS, byHolder);
   for (const tasks of lists.flat()) first.add(tasks);
   return first.page();

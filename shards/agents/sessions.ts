@@ -475,8 +475,8 @@ export class Sessions {
    * Whether a silent agent may be busy with a job. Its handler may block the process, or read nothing until
    * it is done. The agent keeps its jobs until their leases end, as long as its machine answers.
    */
-  #isAtWork({ taskedAt, lease }: Session, sink: Sink, interval: number): boolean {
-    return (this.#exchange.now - taskedAt) >>> 0 < lease && sink.isMachineAlive?.(interval) === true;
+  #isAtWork({ lastJobAt, lease }: Session, sink: Sink, interval: number): boolean {
+    return (this.#exchange.now - lastJobAt) >>> 0 < lease && sink.isMachineAlive?.(interval) === true;
   }
 
   /** Sends the records of all agents of this shard to a peer. */

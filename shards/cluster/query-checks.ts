@@ -8,7 +8,7 @@ import {
   type ActivityPage,
   type AgentActivity,
   type Handlers,
-  type HeldTasks,
+  type HeldJobs,
   type Release,
   TROUBLES,
 } from '../../lib/telemetry/activity.js';
@@ -129,7 +129,7 @@ const figures: Record<string, Check> = Object.fromEntries(
 const shardStats = shape({ ...figures, liveLatency: orNothing(figures.latency), shard: count, state: text });
 const missing = list(text);
 const tasks = list(
-  shape<HeldTasks>({
+  shape<HeldJobs>({
     agentId: text,
     mailbox: long,
     held: count,

@@ -4,7 +4,7 @@ import type { MailboxPage, MailboxRemoval } from '../../lib/mailbox.js';
 import type { Attempt, Cause, Life } from '../../lib/queues/attempts.js';
 import type { AdminScope } from '../../lib/security/admin-rights.js';
 import type { Grant } from '../../lib/security/grant.js';
-import type { ActivityPage, HeldTasks, Release } from '../../lib/telemetry/activity.js';
+import type { ActivityPage, HeldJobs, Release } from '../../lib/telemetry/activity.js';
 import type { JobPage, JobRemoval, JobState } from '../../lib/telemetry/jobs.js';
 import type { NodeMinutes, NodeWindow } from '../../lib/telemetry/reading.js';
 import type { SlowPage } from '../../lib/telemetry/slow-agents.js';
@@ -84,7 +84,7 @@ export type ActivityQuery =
   | { op: 'tasks'; agents: readonly string[] | null };
 
 export interface HeldJobsPage {
-  readonly tasks: readonly HeldTasks[];
+  readonly tasks: readonly HeldJobs[];
   readonly missing: readonly string[];
 }
 

@@ -156,7 +156,7 @@ export class Delivery {
         if (slotOfHandle(handle) !== slot) break;
         const offset = readU64(src, at + 4);
         const count = readU32(src, at + 12);
-        if (count === AT_WORK) session.taskedAt = this.#exchange.now;
+        if (count === AT_WORK) session.lastJobAt = this.#exchange.now;
         this.#ackOutranked(number, handle, offset, count);
         if (slot === this.#slot) this.#mailboxes.ack(number, numberOfHandle(handle), offset, count);
         else {

@@ -91,7 +91,7 @@ const CARRIED = [
 export interface SessionState {
   readonly carried: Pick<Session, (typeof CARRIED)[number]>;
   readonly missed: number;
-  readonly jobs: { taskedAt: number; lease: number; first: number; areMixed: boolean };
+  readonly jobs: { lastJobAt: number; lease: number; first: number; areMixed: boolean };
   readonly credit: CreditState;
   readonly tally: TallyState;
   readonly identity: Identity | null;
@@ -168,7 +168,7 @@ export class Session implements LanesOwner, Flushable {
   /** The agent closed its last connection on purpose. */
   saidGoodbye: boolean;
   /** When the agent last got a job or renewed a lease (monotonic ms), and the longest lease that it got. */
-  taskedAt: number;
+  lastJobAt: number;
   lease: number;
   /** The tag of the mailbox that sent the first job, and whether other mailboxes sent jobs too. */
   #firstMailbox: number;
@@ -275,7 +275,7 @@ export class Session implements LanesOwner, Flushable {
     this.roundTrip = null;
     this.lostAt = 0;
     this.saidGoodbye = false;
-    this.taskedAt = 0;
+    this.lastJobAt = 0;
     this.lease = 0;
     this.#firstMailbox = 0;
     this.hasMixedJobs = false;
@@ -563,7 +563,7 @@ export class Session implements LanesOwner, Flushable {
     this.lanes.append(lane, src, start, end, frames, false, 0);
     const { jobs } = this.tally;
     if (src[start + OFFSET_TYPE] === FrameType.deliver) {
-      this.taskedAt = exchange.now;
+      this.lastJobAt = exchange.now;
       this.#expeditedBytes ??= 0;
       for (let at = start; at < end; at += readU32(src, at + OFFSET_TOTAL)) this.tally.jobs++;
       this.hasTimedJobs ||= hasTimedJob(src, start, end);
@@ -834,11 +834,11 @@ export class Session implements LanesOwner, Flushable {
 
   /** All that the new shard must know of the session's past. */
   state(): SessionState {
-    const { missed, taskedAt, lease } = this;
+    const { missed, lastJobAt, lease } = this;
     return {
       carried: Object.fromEntries(CARRIED.map((name) => [name, this[name]])) as SessionState['carried'],
       missed,
-      jobs: { taskedAt, lease, first: this.#firstMailbox, areMixed: this.hasMixedJobs },
+      jobs: { lastJobAt, lease, first: this.#firstMailbox, areMixed: this.hasMixedJobs },
       credit: this.credit.state(),
       tally: this.tally.state(),
       identity: this.identity,
@@ -855,7 +855,7 @@ export class Session implements LanesOwner, Flushable {
     this.credit.takeOver(credit);
     this.tally.takeOver(tally);
     this.missing(missed);
-    if (this.#firstMailbox === 0) this.taskedAt = jobs.taskedAt;
+    if (this.#firstMailbox === 0) this.lastJobAt = jobs.lastJobAt;
     if (jobs.first !== 0) this.#noteJob(jobs.first, jobs.lease);
     this.hasMixedJobs ||= jobs.areMixed;
     for (const notice of this.notices ?? []) notice(sink);

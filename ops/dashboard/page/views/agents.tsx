@@ -79,8 +79,8 @@ function TroubleCard({ agent }: { agent: Agent }) {
       </header>
       <Facts facts={facts} />
       {agent.tasks.length > 0 && <TasksOfWorker worker={agentId} />}
-      {agent.tasks.map((tasks) => (
-        <HeldWork key={tasks.mailbox} tasks={tasks} />
+      {agent.tasks.map((jobs) => (
+        <HeldWork key={jobs.mailbox} jobs={jobs} />
       ))}
       {agent.tasks.length === 0 && (
         <Note>

@@ -1,6 +1,6 @@
 /** The mailboxes, with those in trouble on top. */
 import { useState } from 'preact/hooks';
-import type { ActivityPage, HeldTasks } from '../../../../lib/telemetry/activity.js';
+import type { ActivityPage, HeldJobs } from '../../../../lib/telemetry/activity.js';
 import { exactly, showBytes } from '../../../../lib/telemetry/format.js';
 import {
   type JudgedMailbox,
@@ -26,7 +26,7 @@ const TONES: Readonly<Record<MailboxState, Tone>> = {
   ok: 'good',
 };
 
-async function heldByStuckAgents(signal: AbortSignal): Promise<HeldTasks[]> {
+async function heldByStuckAgents(signal: AbortSignal): Promise<HeldJobs[]> {
   const { agents } = await ask<ActivityPage>('activity', {}, { signal });
   return agents.flatMap(({ state, tasks }) => (state === 'stuck' ? tasks : []));
 }
@@ -84,8 +84,8 @@ function AllMailboxes() {
     <>
       {held.length > 0 && (
         <Panel title="Work that stuck agents hold">
-          {held.map((tasks) => (
-            <HeldWork key={`${tasks.agentId} ${tasks.mailbox}`} tasks={tasks} />
+          {held.map((jobs) => (
+            <HeldWork key={`${jobs.agentId} ${jobs.mailbox}`} jobs={jobs} />
           ))}
         </Panel>
       )}

@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict';
 import type { MailboxSummary } from '../../../../lib/mailbox.js';
-import type { HeldTasks } from '../../../../lib/telemetry/activity.js';
+import type { HeldJobs } from '../../../../lib/telemetry/activity.js';
 import { judgeMailboxes, readMailboxes } from '../../../../lib/telemetry/mailbox-state.js';
 
 describe('the state of mailboxes', () => {
@@ -13,7 +13,7 @@ describe('the state of mailboxes', () => {
       { name: 'early', waiting: 2, delayed: 2, consumers: 0, oldest: null },
       { name: 'held', waiting: 0, consumers: 1, oldest: null },
     ] as MailboxSummary[];
-    const judged = judgeMailboxes(mailboxes, [{ mailbox: 'held' } as HeldTasks], 100_000);
+    const judged = judgeMailboxes(mailboxes, [{ mailbox: 'held' } as HeldJobs], 100_000);
     assert.deepEqual(
       judged.map(({ name, state }) => `${name}: ${state}`),
       ['held: stuck consumer', 'left: no consumer', 'late: behind', 'unused: ok', 'busy: ok', 'early: ok'],

@@ -117,7 +117,7 @@ describe('jobs in flight', () => {
     const bob = open(a, 1, 'bob');
     await consume(bob, 'crew', PATTERN, OPTIONS);
     await assured(boss, 'edit.x', 'one', 'two');
-    const [task] = attemptsOf(ann);
+    const [job] = attemptsOf(ann);
     end('b');
     await cluster.run();
     cluster.tellState('b', 'dead');
@@ -126,7 +126,7 @@ describe('jobs in flight', () => {
     const back = comeBack(a, 3, ann);
     await consume(back, 'crew', PATTERN, OPTIONS);
     await cluster.run();
-    assert.deepEqual([attemptsOf(back), attemptsOf(bob).length], [[task], 1]);
+    assert.deepEqual([attemptsOf(back), attemptsOf(bob).length], [[job], 1]);
   });
 
   it('go to others without a failure when a worker returns but has left the group', async () => {

@@ -33,11 +33,11 @@ describe('jobs that wait for a slot (alone)', function () {
     const begun: number[] = [];
     await worker.subscribe(
       'steps',
-      (task) => pause(begun.push(Number(task.text())) === 1 ? OPTIONS.lease / 2 : 5),
+      (job) => pause(begun.push(Number(job.text())) === 1 ? OPTIONS.lease / 2 : 5),
       OPTIONS,
     );
     await publishAll('steps');
-    await until('all tasks', () => begun.length >= NUMBERS.length);
+    await until('all jobs', () => begun.length >= NUMBERS.length);
     assert.deepEqual(begun, NUMBERS);
   });
 
@@ -51,7 +51,7 @@ describe('jobs that wait for a slot (alone)', function () {
     await publishAll('pages');
     await until('their return', async () => ends.length === 1 && (await inFlight()) === 1);
     ends[0]();
-    await until('the next tasks', async () => (await inFlight()) === OPTIONS.prefetch);
+    await until('the next jobs', async () => (await inFlight()) === OPTIONS.prefetch);
   });
 
   const handlers = {
@@ -63,14 +63,14 @@ describe('jobs that wait for a slot (alone)', function () {
       let heard = 0;
       const begun: number[] = [];
       await worker.subscribe('news', () => ++heard && handler());
-      await worker.subscribe(kind, (task) => void begun.push(Number(task.text())), {
+      await worker.subscribe(kind, (job) => void begun.push(Number(job.text())), {
         ...OPTIONS,
         lease: 600_000,
       });
       for (let i = 0; i < 300; i++) publisher.publish('news', '');
       await until('the first live message', () => heard > 0);
       await publishAll(kind);
-      await until('all tasks', () => begun.length >= NUMBERS.length);
+      await until('all jobs', () => begun.length >= NUMBERS.length);
       assert.ok(heard < 200, `${heard} live messages came first`);
       assert.deepEqual(begun, NUMBERS);
     });
@@ -78,25 +78,25 @@ describe('jobs that wait for a slot (alone)', function () {
   it('pass older live messages only a few at a time', async () => {
     const begun: string[] = [];
     await worker.subscribe('news', () => pause(100, begun.push('live')));
-    await worker.subscribe('many', () => pause(100, begun.push('task')), { group: 'crew', prefetch: 50 });
+    await worker.subscribe('many', () => pause(100, begun.push('job')), { group: 'crew', prefetch: 50 });
     for (let i = 0; i < 35; i++) publisher.publish('news', '');
     await until('the first live message', () => begun.length > 0);
     for (let i = 0; i < 4; i++) await publishAll('many');
     await until('all live messages', () => begun.filter((kind) => kind === 'live').length === 35);
-    assert.doesNotMatch(begun.join(' '), /(task ){15}live/);
+    assert.doesNotMatch(begun.join(' '), /(job ){15}live/);
   });
 
   it('of two busy mailboxes share it with a flood of live messages', async () => {
     const done = { left: 0, right: 0, news: 0 };
     for (const topic of ['left', 'right'] as const) {
-      const addTask = () => publisher.publish(topic, '', { assured: true }).catch(() => {});
-      await worker.subscribe(topic, () => pause(100, done[topic]++).then(addTask), { group: 'crew' });
+      const addJob = () => publisher.publish(topic, '', { assured: true }).catch(() => {});
+      await worker.subscribe(topic, () => pause(100, done[topic]++).then(addJob), { group: 'crew' });
       await publishAll(topic);
     }
     await until('both mailboxes', () => done.left > 1 && done.right > 1);
     await worker.subscribe('news', () => pause(2, done.news++));
     for (let i = 0; i < 10_000; i++) publisher.publish('news', '');
-    await until('more tasks', () => done.left > 6 && done.right > 6);
+    await until('more jobs', () => done.left > 6 && done.right > 6);
     assert.ok(done.news > 30 && done.news < 5000, `${done.news} live messages ran`);
   });
 });
