@@ -68,7 +68,7 @@ export class Subtasks {
     return child;
   }
 
-  /** Ends the open children of a task that has failed or was cancelled. It is called again after a restart. */
+  /** Ends the open children of a task that has given up. It is called again after a restart. */
   async endChildren(parent: Task): Promise<void> {
     if (!hasGivenUp(parent)) return;
     const children = parent.steps.all
@@ -82,10 +82,13 @@ export class Subtasks {
   }
 
   async #cancel(parent: Task, child: string): Promise<void> {
+    const mailbox = mailboxOfTask(child)!;
+    // This child is removed together with its parent.
+    if (parent.home.isShut && mailbox === parent.record.to) return;
     const isLate = parent.record.error?.cause === 'deadline' || undefined;
     const query: TaskQuery = {
       op: 'task',
-      mailbox: mailboxOfTask(child)!,
+      mailbox,
       caller: { ...callerFor(parent, BUS_NAME), isLate },
       call: { call: 'step', task: child, kind: 'cancelled' },
       room: SMALL_ROOM,
@@ -104,8 +107,9 @@ export class Subtasks {
   }
 }
 
-function hasGivenUp({ safe }: Task): boolean {
-  return safe?.state === 'failed' || safe?.state === 'cancelled';
+/** The task has failed or was cancelled, or an admin has removed its mailbox. */
+function hasGivenUp({ safe, home }: Task): boolean {
+  return safe?.state === 'failed' || safe?.state === 'cancelled' || home.isShut;
 }
 
 function callerFor({ record: { address, depth }, head }: Task, name: string): Caller {

@@ -172,7 +172,10 @@ export class Tasks implements TaskHooks, Library {
   close(home: Home): void {
     const book = this.#books.get(home);
     this.#books.delete(home);
-    for (const task of book?.byAddress.values() ?? []) book!.forget(task);
+    for (const task of book?.byAddress.values() ?? []) {
+      if (home.isShut && !hasEnded(task.record.state)) void this.#subtasks.endChildren(task);
+      book!.forget(task);
+    }
   }
 
   reopen(home: Home): void {

@@ -143,6 +143,22 @@ describe('the records of tasks', () => {
     assert.deepEqual((await task.result()).json(), ['retry', 'begin', 'done']);
   });
 
+  it('cancel the children of a task whose mailbox is removed', async () => {
+    const agent = await join(node.url, 'purger');
+    let address = '';
+    const work = await agent.work('purged', async (task) => {
+      await task.subtask({ capability: 'purged' }, '', { delay: 60_000 });
+      ({ address } = await task.subtask({ capability: 'orphan' }, '', { waitForWorker: true }));
+      return task.later(60_000);
+    });
+    const task = await agent.task({ capability: 'purged' }, '');
+    for await (const { kind } of task) if (kind === 'later') break;
+    await work.stop();
+    const path = '/v1/mailboxes/capability:purged?force=true';
+    await until('it is removed', async () => (await remove(path)) === 200);
+    assert.equal(await endOf(address), 'cancelled');
+  });
+
   it('give way to the jobs of another mailbox when the journal fills', async () => {
     const large = 'x'.repeat(50_000);
     const many = { atOnce: 10, maxMessages: 1000 };
