@@ -37,6 +37,7 @@ import {
   ASKER_STEPS,
   type AskCall,
   type Body,
+  isWorkerStep,
   type ListCall,
   MAX_CONVERSATION,
   MAX_DEADLINE,
@@ -50,6 +51,7 @@ import {
   STEP_KINDS,
   type Step,
   type StepCall,
+  splitTarget,
   TASK_STATES,
   type TaskAnswer,
   type TaskCall,
@@ -70,13 +72,13 @@ const HEAD_AT = 4;
 
 const encoder = new TextEncoder();
 
-export const EMPTY_BODY: Body = { encoding: Encoding.bytes, data: new Uint8Array(0) };
+const EMPTY_BODY: Body = { encoding: Encoding.bytes, data: new Uint8Array(0) };
 
 /** Why `to` names no mailbox that takes tasks, as a sentence without a full stop. Null if it names one. */
-export function targetProblem(to: string): string | null {
-  const name = to.slice(to.indexOf(':') + 1);
-  if (to.startsWith('agent:')) return agentIdProblem(name);
-  if (!to.startsWith('capability:')) return "it begins neither with 'agent:' nor with 'capability:'";
+function targetProblem(to: string): string | null {
+  const { kind, name } = splitTarget(to);
+  if (!to.startsWith(`${kind}:`)) return "it begins neither with 'agent:' nor with 'capability:'";
+  if (kind === 'agent') return agentIdProblem(name);
   if (utf8Size(name) > MAX_CAPABILITY) return `the capability is longer than ${MAX_CAPABILITY} bytes`;
   return capabilityProblem(name);
 }
@@ -131,13 +133,13 @@ export function readCallFrom(f: Fields): ReadCall {
 
 export function stepCallFrom(f: Fields, body?: Body): StepCall {
   const kind = f.oneOf('kind', PROPOSED_STEPS);
-  const author = WORKER_STEPS.some((one) => one === kind)
+  const author = isWorkerStep(kind)
     ? { run: nameFrom(f, 'run'), seq: f.integerOrNull('seq', 0, MAX_NUMBER) ?? undefined }
     : { token: optional(f, 'token', nameFrom), parent: parentFrom(f) };
   return { call: 'step', task: taskNameFrom(f), kind, ...author, ...contentOf(kind, f, body) };
 }
 
-/** What a step of this kind says. */
+/** The fields that only this kind of step has. */
 function contentOf(kind: StepCall['kind'], f: Fields, body: Body | undefined): Partial<StepCall> {
   switch (kind) {
     case 'begin':

@@ -75,6 +75,10 @@ export const ASKER_STEPS = ['answer', 'note', 'cancelled', 'retry'] as const;
 export const STEP_KINDS = [...WORKER_STEPS, ...ASKER_STEPS, 'child', 'interrupted'] as const;
 export type StepKind = (typeof STEP_KINDS)[number];
 
+export function isWorkerStep(kind: StepKind): boolean {
+  return (WORKER_STEPS as readonly StepKind[]).includes(kind);
+}
+
 /** A payload. Between shards `data` is base64. */
 export interface Body<Data = Uint8Array> {
   readonly encoding: Encoding;
@@ -218,7 +222,7 @@ export interface TaskPage {
   readonly missing: readonly string[];
 }
 
-/** Bytes of an id, a run and a token, and of a conversation. None of them may have control characters. */
+/** Bytes of an id, a run and a token, and of a conversation. Control characters are refused. */
 export const MAX_TASK_ID = 128;
 export const MAX_CONVERSATION = 128;
 /** A body, with the headers of an ask, must be this much smaller than `maxPayload`. The record needs the room. */
@@ -241,8 +245,13 @@ export function mailboxOfTask(address: string): string | null {
   return ADDRESS.exec(address)?.[1] ?? null;
 }
 
+/** Splits the mailbox `to`, which must be well-formed. */
+export function splitTarget(to: string): { kind: 'agent' | 'capability'; name: string } {
+  return { kind: to.startsWith('agent:') ? 'agent' : 'capability', name: to.slice(to.indexOf(':') + 1) };
+}
+
 /** The topic that rights and signatures use for the mailbox `to`. */
 export function topicOfTarget(to: string): string {
-  const name = to.slice(to.indexOf(':') + 1);
-  return to.startsWith('agent:') ? agentAddress(name) : capabilityAddress(name);
+  const { kind, name } = splitTarget(to);
+  return kind === 'agent' ? agentAddress(name) : capabilityAddress(name);
 }

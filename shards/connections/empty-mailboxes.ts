@@ -1,5 +1,5 @@
 /** Creates the mailbox of a capability or an agent before its first consumer comes. */
-import { topicOfTarget } from '../../lib/wire/task.js';
+import { splitTarget, topicOfTarget } from '../../lib/wire/task.js';
 import type { ConsumeSpec } from '../control/consume-spec.js';
 import { NO_SETTINGS } from '../mailboxes/home-record.js';
 import { BUS_NAME } from '../routing/sender-ids.js';
@@ -29,8 +29,7 @@ export function createMailbox(
   const { session, making } = maker;
   const spec: ConsumeSpec = {
     ...NO_SETTINGS,
-    kind: name.startsWith('agent:') ? 'agent' : 'capability',
-    name: name.slice(name.indexOf(':') + 1),
+    ...splitTarget(name),
     pattern: topicOfTarget(name),
     consumer: BUS_NAME,
     prefetch: 0,

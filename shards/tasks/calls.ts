@@ -4,6 +4,7 @@ import { retryOfFrame } from '../../lib/wire/delivery.js';
 import {
   type AskCall,
   hasEnded,
+  isWorkerStep,
   type ReadCall,
   type StepCall,
   TASK_MARGIN,
@@ -114,9 +115,7 @@ export async function read(book: Book, caller: Caller, call: ReadCall, room: num
 }
 
 export function step(book: Book, caller: Caller, call: StepCall<string>): Promise<Answer> {
-  const { kind } = call;
-  const isOfAsker = kind === 'answer' || kind === 'note' || kind === 'cancelled' || kind === 'retry';
-  return isOfAsker ? askerStep(book, caller, call) : workerStep(book, caller, call);
+  return isWorkerStep(call.kind) ? workerStep(book, caller, call) : askerStep(book, caller, call);
 }
 
 // The asker.
