@@ -9,7 +9,7 @@ import {
   readCallFrom,
   signatureFrom,
   stepCallFrom,
-} from '../../lib/wire/task-frames.js';
+} from '../../lib/wire/task-parser.js';
 import type { OpenCall } from './client-calls.js';
 
 /** `lane` is the default of the connection. Throws BAD_JSON. */

@@ -4,7 +4,7 @@ import { Fields } from '../../wire/fields.js';
 import type { Priority } from '../../wire/frame.js';
 import { checkRetry, type Retry } from '../../wire/retry.js';
 import { TASK_STATES, type TaskState } from '../../wire/task.js';
-import { askCallFrom, listCallFrom, taskFilterFrom } from '../../wire/task-frames.js';
+import { askCallFrom, listCallFrom, taskFilterFrom } from '../../wire/task-parser.js';
 import { toHex } from '../../wire/text.js';
 import { badOption, checkAgentId, checkCallOptions, laneOf } from '../checks.js';
 import { checkCapability } from '../mailbox-options.js';

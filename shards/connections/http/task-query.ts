@@ -1,4 +1,4 @@
-/** Turns the parameters of `/v1/tasks` into calls. lib/wire/task-frames.ts has the rules. Bad input throws BAD_OPTION. */
+/** Turns the parameters of `/v1/tasks` into calls. lib/wire/task-parser.ts has the rules. Bad input throws BAD_OPTION. */
 import { randomUUID } from 'node:crypto';
 import { FlowbusError } from '../../../lib/errors.js';
 import { Extension, GREATEST_SIZE } from '../../../lib/wire/extensions.js';
@@ -19,7 +19,7 @@ import {
   signatureFrom,
   stepCallFrom,
   taskFilterFrom,
-} from '../../../lib/wire/task-frames.js';
+} from '../../../lib/wire/task-parser.js';
 import type { HttpCall } from './answer.js';
 import { laneOf, optionText, retryOf, switchOf } from './publish.js';
 import { badParameter, checkNames, fromPath, limitOf, textOf } from './query.js';

@@ -10,12 +10,12 @@ import type {
   TaskRecord,
 } from '../../../../lib/wire/task.js';
 import {
-  callFrom,
   readTaskAnswer,
   readTaskCall,
   taskAnswerFrame,
   taskCallFrame,
 } from '../../../../lib/wire/task-frames.js';
+import { callFrom } from '../../../../lib/wire/task-parser.js';
 import { utf8 } from '../../../../lib/wire/text.js';
 
 const ADDRESS = `${'0f'.repeat(10)}@capability:review`;

@@ -1,0 +1,227 @@
+/**
+ * Checks the calls of tasks, for every door and for the options of the SDK. See "Tasks" in docs/protocol.md. Browsers
+ * load this file, so it must not import from Node.
+ */
+import { agentIdProblem, capabilityProblem } from '../topics/topic.js';
+import { MAX_AGENT_ID, MAX_CAPABILITY, MAX_OPAQUE } from './control.js';
+import {
+  Extension,
+  GREATEST_SIZE,
+  LEAST_SIZE,
+  MAX_DELAY,
+  MAX_EXTENSION_SIZE,
+  MAX_HEADER_NAME,
+  MAX_HEADERS,
+  MAX_KEY,
+} from './extensions.js';
+import type { Fields } from './fields.js';
+import { Encoding, LANE_COUNT, LANE_NORMAL } from './frame.js';
+import { retryFrom } from './retry.js';
+import {
+  ASKER_STEPS,
+  type AskCall,
+  type Body,
+  isWorkerStep,
+  type ListCall,
+  MAX_CONVERSATION,
+  MAX_DEADLINE,
+  MAX_LATER,
+  MAX_READ_WAIT,
+  MAX_TASK_ID,
+  MAX_TASK_PAGE,
+  mailboxOfTask,
+  type Parent,
+  type ReadCall,
+  STEP_KINDS,
+  type StepCall,
+  splitTarget,
+  TASK_STATES,
+  type TaskCall,
+  type TaskFailure,
+  type TaskFilter,
+  WORKER_STEPS,
+} from './task.js';
+import { toHex, utf8Size } from './text.js';
+
+const CALLS = ['ask', 'read', 'step', 'list'] as const;
+const PROPOSED_STEPS = [...WORKER_STEPS, ...ASKER_STEPS];
+const WORKER_CAUSES = ['error', 'timeout'] as const;
+export const MAX_NUMBER = Number.MAX_SAFE_INTEGER;
+
+const EMPTY_BODY: Body = { encoding: Encoding.bytes, data: new Uint8Array(0) };
+
+/** Why `to` names no mailbox that takes tasks, as a sentence without a full stop. Null if it names one. */
+function targetProblem(to: string): string | null {
+  const { kind, name } = splitTarget(to);
+  if (!to.startsWith(`${kind}:`)) return "it begins neither with 'agent:' nor with 'capability:'";
+  if (kind === 'agent') return agentIdProblem(name);
+  if (utf8Size(name) > MAX_CAPABILITY) return `the capability is longer than ${MAX_CAPABILITY} bytes`;
+  return capabilityProblem(name);
+}
+
+/**
+ * Checks a call. Each door has its own way to carry a payload, so it passes `body` apart. The result has only the
+ * fields that its kind of call uses. Like all parsers here, it throws the error code of `f`.
+ */
+export function callFrom(f: Fields, body?: Body): TaskCall | ListCall {
+  const call = f.oneOf('call', CALLS);
+  if (call === 'ask') return askCallFrom(f, body);
+  if (call === 'step') return stepCallFrom(f, body);
+  return call === 'read' ? readCallFrom(f) : listCallFrom(f);
+}
+
+export function askCallFrom(f: Fields, body: Body = EMPTY_BODY): AskCall {
+  const delay = f.integerOrNull('delay', 0, MAX_DELAY) || undefined;
+  const deadline = f.integerOrNull('deadline', 1, MAX_DEADLINE) ?? undefined;
+  if (deadline !== undefined && deadline <= (delay ?? 0))
+    f.refuse('deadline', 'longer than delay: both begin when the task is asked for');
+  const traceSize = GREATEST_SIZE[Extension.traceparent];
+  return {
+    call: 'ask',
+    to: targetFrom(f),
+    id: taskIdFrom(f),
+    body,
+    lane: f.integer('lane', 0, LANE_COUNT - 1, LANE_NORMAL),
+    key: f.textOrNull('key', 1, MAX_KEY) ?? undefined,
+    delay,
+    deadline,
+    conversation: optional(f, 'conversation', conversationFrom),
+    headers: f.textsByName('headers', MAX_HEADERS, MAX_HEADER_NAME, MAX_EXTENSION_SIZE) ?? undefined,
+    traceparent: f.textOrNull('traceparent', traceSize, traceSize) ?? undefined,
+    retry: retryFrom(f) ?? undefined,
+    waitForWorker: f.booleanOrNull('waitForWorker') ?? undefined,
+    parent: parentFrom(f),
+  };
+}
+
+export function readCallFrom(f: Fields): ReadCall {
+  return {
+    call: 'read',
+    task: taskNameFrom(f),
+    after: f.integerOrNull('after', 0, MAX_NUMBER) ?? 0,
+    only: choicesFrom(f, 'only', STEP_KINDS),
+    wait: f.integerOrNull('wait', 0, MAX_READ_WAIT) ?? undefined,
+    run: optional(f, 'run', nameFrom),
+    input: f.booleanOrNull('input') ?? undefined,
+    parent: parentFrom(f),
+  };
+}
+
+export function stepCallFrom(f: Fields, body?: Body): StepCall {
+  const kind = f.oneOf('kind', PROPOSED_STEPS);
+  const author = isWorkerStep(kind)
+    ? { run: nameFrom(f, 'run'), seq: f.integerOrNull('seq', 0, MAX_NUMBER) ?? undefined }
+    : { token: optional(f, 'token', nameFrom), parent: parentFrom(f) };
+  return { call: 'step', task: taskNameFrom(f), kind, ...author, ...contentOf(kind, f, body) };
+}
+
+/** The fields that only this kind of step has. */
+function contentOf(kind: StepCall['kind'], f: Fields, body: Body | undefined): Partial<StepCall> {
+  switch (kind) {
+    case 'begin':
+    case 'cancelled':
+    case 'retry':
+      return {};
+    case 'later':
+      return { ms: f.integer('ms', 0, MAX_LATER) };
+    case 'failed':
+      return { failure: failureFrom(f.object('failure') ?? f.refuse('failure', 'an object with a message')) };
+    case 'done':
+      return { body: body ?? EMPTY_BODY };
+    default:
+      if (body === undefined) f.refuse('data', `given for a step of the kind ${kind}`);
+      if (kind !== 'answer') return { body };
+      return { body, question: f.integerOrNull('question', 1, MAX_NUMBER) ?? undefined };
+  }
+}
+
+export function listCallFrom(f: Fields): ListCall {
+  const filter = f.object('filter');
+  return {
+    call: 'list',
+    filter: filter === null ? {} : taskFilterFrom(filter),
+    cursor: f.textOrNull('cursor', 1, MAX_OPAQUE),
+    limit: f.integerOrNull('limit', 1, MAX_TASK_PAGE) ?? MAX_TASK_PAGE,
+  };
+}
+
+export function taskFilterFrom(f: Fields): TaskFilter {
+  return {
+    states: choicesFrom(f, 'states', TASK_STATES),
+    id: optional(f, 'id', taskIdFrom),
+    to: optional(f, 'to', targetFrom),
+    asker: f.textOrNull('asker', 1, MAX_AGENT_ID) ?? undefined,
+    worker: f.textOrNull('worker', 1, MAX_AGENT_ID) ?? undefined,
+    conversation: optional(f, 'conversation', conversationFrom),
+  };
+}
+
+/** The signature of a payload, in hexadecimal. */
+export function signatureFrom(f: Fields): string | undefined {
+  const { signature } = Extension;
+  const bytes = f.bytesOrNull('signature', LEAST_SIZE[signature], GREATEST_SIZE[signature]);
+  return bytes === null ? undefined : toHex(bytes);
+}
+
+function optional<T>(f: Fields, name: string, read: (f: Fields, name: string) => T): T | undefined {
+  return (f.any(name) ?? null) === null ? undefined : read(f, name);
+}
+
+/** Names reach logs and terminals, where a control character could forge a line. */
+function nameFrom(f: Fields, name: string, greatest = MAX_TASK_ID): string {
+  const text = f.text(name, 1, greatest);
+  if (/\p{Cc}/u.test(text)) f.refuse(name, 'text without control characters');
+  return text;
+}
+
+function conversationFrom(f: Fields): string {
+  return nameFrom(f, 'conversation', MAX_CONVERSATION);
+}
+
+/** A call names its task by id or by address, so no id may look like an address. */
+function taskIdFrom(f: Fields): string {
+  const id = nameFrom(f, 'id');
+  if (mailboxOfTask(id) !== null) f.refuse('id', 'a name that does not look like the address of a task');
+  return id;
+}
+
+function targetFrom(f: Fields): string {
+  const to = f.any('to');
+  const problem = typeof to === 'string' ? targetProblem(to) : 'it is no text';
+  if (problem !== null) f.refuse('to', `an agent or a capability, but ${problem}`);
+  return to as string;
+}
+
+/** An id or an address. */
+function taskNameFrom(f: Fields): string {
+  const task = nameFrom(f, 'task');
+  const mailbox = mailboxOfTask(task);
+  const problem = mailbox === null ? null : targetProblem(mailbox);
+  if (problem !== null) f.refuse('task', `an id or the address of a task, but ${problem}`);
+  return task;
+}
+
+function parentFrom(f: Fields): Parent | undefined {
+  const parent = f.object('parent');
+  if (parent === null) return undefined;
+  const task = taskNameFrom(parent);
+  if (mailboxOfTask(task) === null) parent.refuse('task', 'the address of a task');
+  return { task, run: nameFrom(parent, 'run') };
+}
+
+/** Any text will do, because a worker does not choose what its code throws. The home shortens it. */
+function failureFrom(f: Fields): TaskFailure {
+  const message = f.any('message');
+  const stack = f.any('stack') ?? undefined;
+  if (typeof message !== 'string') f.refuse('message', 'text');
+  if (stack !== undefined && typeof stack !== 'string') f.refuse('stack', 'text');
+  return { cause: f.oneOf('cause', WORKER_CAUSES, 'error'), message, stack };
+}
+
+function choicesFrom<T extends string>(f: Fields, name: string, choices: readonly T[]): T[] | undefined {
+  const value = f.any(name) ?? null;
+  if (value === null) return undefined;
+  if (!Array.isArray(value) || !value.every((item) => choices.includes(item)))
+    f.refuse(name, `an array with some of ${choices.join(', ')}`);
+  return choices.filter((choice) => value.includes(choice));
+}
