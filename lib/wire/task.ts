@@ -4,6 +4,7 @@
  *
  * Every call is safe to repeat. A client repeats it after a retriable error and after a lost connection.
  */
+import type { ErrorCode } from '../errors.js';
 import { agentAddress, capabilityAddress } from '../topics/topic.js';
 import type { Encoding } from './frame.js';
 import type { Retry } from './retry.js';
@@ -178,10 +179,7 @@ export interface TaskAnswer<Data = Uint8Array> {
   readonly task: TaskRecord;
   /** Empty unless the call was a read. */
   readonly steps: readonly Step<Data>[];
-  /**
-   * After a read: the `after` of the next one. The follower has everything when the task has ended and this is
-   * `task.steps`. After a step: its number.
-   */
+  /** After a read: the `after` of the next one. After a step: its number. */
   readonly after: number;
   /** The call had been carried out before, or the task existed already. */
   readonly isRepeat?: true | undefined;
@@ -192,6 +190,14 @@ export interface TaskAnswer<Data = Uint8Array> {
   /** The caller is an admin who may not read the payloads of this mailbox, so they are empty. */
   readonly hidden?: true | undefined;
 }
+
+/** Whether the follower that got this answer has all steps, and no more will come. */
+export function isComplete({ task, after }: TaskAnswer): boolean {
+  return hasEnded(task.state) && after >= task.steps;
+}
+
+/** After these errors a client repeats its call more slowly. */
+export const TOO_FAST: readonly ErrorCode[] = ['RATE_LIMITED', 'LIMIT_REACHED', 'OVERLOADED'];
 
 /** All given fields must match. */
 export interface TaskFilter {

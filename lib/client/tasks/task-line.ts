@@ -6,7 +6,7 @@ import { type ErrorCode, FlowbusError } from '../../errors.js';
 import { Fifo } from '../../queues/fifo.js';
 import { Ability } from '../../wire/flow.js';
 import { briefBytes } from '../../wire/slab.js';
-import type { ListCall, TaskAnswer, TaskCall, TaskPage } from '../../wire/task.js';
+import { type ListCall, type TaskAnswer, type TaskCall, type TaskPage, TOO_FAST } from '../../wire/task.js';
 import { taskCallFrame } from '../../wire/task-frames.js';
 import { onAbort } from '../requests/aborting.js';
 import { leftOf } from '../requests/deferred.js';
@@ -32,8 +32,6 @@ const TICK = 1000;
 /** A call goes again if its answer is this late (ms). */
 const ANSWER_LIMIT = 15_000;
 
-/** After these errors a call keeps its place in flight while it pauses. That slows down the calls behind it. */
-const TOO_FAST: readonly ErrorCode[] = ['RATE_LIMITED', 'LIMIT_REACHED', 'OVERLOADED'];
 const REPEATED: readonly ErrorCode[] = [...TOO_FAST, 'MAILBOX_UNAVAILABLE', 'TIMEOUT', 'DISCONNECTED'];
 
 export interface CallOptions {
@@ -46,7 +44,7 @@ export interface CallOptions {
   patience?: number | undefined;
 }
 
-/** What the line needs of a connection. */
+/** The part of a connection that the line uses. */
 export interface TaskLink {
   whenKnown(then: (abilities: number) => void): void;
   sendBatch(batch: Uint8Array): void;
@@ -159,6 +157,7 @@ export class TaskLine {
     if (open === undefined) return false;
     if (isRepeated(open.call, error.code) && this.#open.has(open)) {
       open.lastError = error;
+      // A call that came too fast keeps its place while it pauses. That slows down the calls behind it.
       if (!TOO_FAST.includes(error.code)) this.#vacate(open);
       const pause = Math.min(FIRST_PAUSE * 2 ** open.failures++, LONGEST_PAUSE) * (0.5 + Math.random() / 2);
       open.pause = setTimeout(() => this.#repeat(open), pause);

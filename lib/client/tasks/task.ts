@@ -2,6 +2,7 @@
 import { describe, FlowbusError } from '../../errors.js';
 import {
   hasEnded,
+  isComplete,
   MAX_READ_WAIT,
   type Parent,
   type ReadCall,
@@ -289,8 +290,4 @@ class Handle extends WithRecord implements Task {
   #see(record: TaskRecord): void {
     if (record.steps >= this.steps) Object.assign(this, record);
   }
-}
-
-function isComplete({ task, after }: TaskAnswer): boolean {
-  return hasEnded(task.state) && after >= task.steps;
 }

@@ -11,6 +11,7 @@ import {
   type TaskAnswer,
   type TaskCall,
   type TaskPage,
+  TOO_FAST,
 } from '../../../lib/wire/task.js';
 import type { ConnectionContext } from '../context.js';
 import { callTask, listTasks, type TaskClient } from '../task-calls.js';
@@ -21,8 +22,6 @@ const PATIENCE = 8000;
 /** Milliseconds between two attempts. */
 const PAUSE = 250;
 const OUTAGES: readonly ErrorCode[] = ['MAILBOX_UNAVAILABLE', 'TIMEOUT'];
-/** These refuse a request. They only delay one that has been admitted, and follows its task. */
-const LIMITS: readonly ErrorCode[] = ['RATE_LIMITED', 'LIMIT_REACHED', 'OVERLOADED'];
 
 export class TaskCaller {
   readonly #context: ConnectionContext;
@@ -90,9 +89,10 @@ export class TaskCaller {
     });
   }
 
+  /** A limit refuses a new request. It only delays one that was admitted, and follows its task. */
   #mayPass(error: unknown): boolean {
     if (!(error instanceof FlowbusError)) return false;
-    return OUTAGES.includes(error.code) || (this.#isAdmitted && LIMITS.includes(error.code));
+    return OUTAGES.includes(error.code) || (this.#isAdmitted && TOO_FAST.includes(error.code));
   }
 
   /** The rights are those of this moment, because a request may last for hours. */

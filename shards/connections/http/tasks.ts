@@ -4,6 +4,7 @@ import { bodyAsJson } from '../../../lib/wire/json.js';
 import { writeJson } from '../../../lib/wire/json-text.js';
 import {
   hasEnded,
+  isComplete,
   type ReadCall,
   type Step,
   TASK_MARGIN,
@@ -145,10 +146,6 @@ async function writeSteps(writer: EventWriter, caller: TaskCaller, read: ReadCal
     const { code, message, retriable } = error;
     writer.write(JSON.stringify({ op: 'goaway', code, message, reconnect: retriable }), 'goaway', null);
   }
-}
-
-function isComplete({ task, after }: TaskAnswer): boolean {
-  return hasEnded(task.state) && after >= task.steps;
 }
 
 /** Returns the time at which the wait ends. Until then the request counts as an event stream. */
