@@ -17,7 +17,7 @@ const ENDS: ReadonlySet<StepKind> = new Set(['done', 'failed', 'cancelled']);
 /** Bytes of a step in an answer, besides its payload and signature. */
 const STEP_OVERHEAD = 320;
 
-export class Steps {
+export class StepLog {
   readonly all: KeptStep[] = [];
   #streamSteps = 0;
   #streamBytes = 0;

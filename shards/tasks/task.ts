@@ -9,7 +9,7 @@ import type { TaskFailure, TaskRecord } from '../../lib/wire/task.js';
 import type { Home } from '../mailboxes/home.js';
 import type { Head } from './life.js';
 import type { Mark } from './messages.js';
-import { Steps } from './steps.js';
+import { StepLog } from './steps.js';
 
 /** A message of the task that is not safe yet. */
 export interface Write {
@@ -35,7 +35,7 @@ export class Task implements HeapItem {
   readonly writes: Write[] = [];
   /** The offset of its job, or 0. The mailbox replaces the objects of waiting messages. */
   job = 0;
-  readonly steps = new Steps();
+  readonly steps = new StepLog();
   input: MailboxEntry | null = null;
   seen: MailboxEntry | null = null;
   isRead = false;
