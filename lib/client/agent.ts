@@ -347,7 +347,7 @@ export class Agent {
   }
 
   /**
-   * Claims a capability, and serves its tasks. What the handler returns is the result, and a throw fails the task.
+   * Claims a capability, and serves its tasks. The handler returns the result. A throw fails the task.
    *
    * Rejects with BAD_OPTION, with FORBIDDEN for a capability that the agent may not claim, and like a subscription
    * with `group`. Without an await, that is an unhandled rejection.

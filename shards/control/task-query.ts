@@ -5,7 +5,7 @@ import type { ListCall, TaskCall } from '../../lib/wire/task.js';
 /** The door vouches for all of this. */
 export interface Caller {
   readonly name: string;
-  /** What it may do with the tasks of others in this mailbox. */
+  /** Its right to the tasks of others in this mailbox. */
   readonly admin?: 'read' | 'change' | undefined;
   /** The home of this task makes the call. `round` counts how often the task was run again. */
   readonly parent?: { readonly address: string; readonly depth: number; readonly round?: number | undefined };

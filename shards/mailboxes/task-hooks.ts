@@ -1,4 +1,4 @@
-/** What mailboxes tell the tasks that live in them. shards/tasks/ implements this. */
+/** The calls from mailboxes to the tasks that live in them. shards/tasks/ implements this. */
 import type { Steps } from '../../lib/chores.js';
 import type { Cause } from '../../lib/queues/attempts.js';
 import type { Consumer } from '../../lib/queues/consumer.js';

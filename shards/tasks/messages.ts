@@ -44,7 +44,7 @@ export type Input = Pick<
   'body' | 'lane' | 'key' | 'delay' | 'deadline' | 'headers' | 'traceparent' | 'retry'
 >;
 
-export const NO_BODY: Body<string> = { encoding: Encoding.bytes, data: '' };
+const NO_BODY: Body<string> = { encoding: Encoding.bytes, data: '' };
 
 const extensions = new Extensions();
 

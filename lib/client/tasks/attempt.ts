@@ -21,7 +21,7 @@ import { type Proposal, StepWriter } from './step-writer.js';
 import { Stop } from './stop.js';
 import type { WorkSlots } from './work-slots.js';
 
-/** What the attempts of one `work()` share. */
+/** The parts that all attempts of one `work()` share. */
 export interface Workplace {
   readonly session: Pick<
     ClientSession,
@@ -79,7 +79,7 @@ export class Attempt {
   #childWaits = 0;
   /** The open calls that make or change a child. */
   #childCalls: Set<Promise<unknown>> | undefined;
-  /** What is left of `timeout` (ms), as of `#resumedAt`. */
+  /** The unused part of `timeout` (ms), as of `#resumedAt`. */
   #timeLeft: number;
   #resumedAt = 0;
   #timeoutTimer: ReturnType<typeof setTimeout> | undefined;
@@ -177,13 +177,13 @@ export class Attempt {
    * Frees the slot during `wait`. Only after a child's end does the parent wait for a slot again. Until then it
    * must be able to follow the child's steps.
    */
-  async awaitChild<T>(wait: Promise<T>, hasEnded: () => boolean): Promise<T> {
+  async awaitChild<T>(wait: Promise<T>, hasChildEnded: () => boolean): Promise<T> {
     const { slots } = this.#place;
     if (this.#childWaits++ === 0 && this.isRunning) slots.lend(this);
     try {
       return await wait;
     } finally {
-      if (--this.#childWaits === 0 && this.isRunning && hasEnded()) await slots.take(this);
+      if (--this.#childWaits === 0 && this.isRunning && hasChildEnded()) await slots.take(this);
     }
   }
 

@@ -103,7 +103,7 @@ export class Bodies {
     return this.#signed(body, () => signedBytesOfStep(this.#agentId, address, kind, body));
   }
 
-  /** What a step of the task with this address says. */
+  /** Wraps a step for the user. `address` names its task, which the signature covers. */
   read(address: string, step: Step): TaskContent {
     return new TaskContent(step, () => {
       const signature = fromHex(step.signature ?? '');
