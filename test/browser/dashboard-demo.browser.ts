@@ -11,6 +11,7 @@ const RELEASE = 'Give its work to others';
 /** Text that each view shows once it has the demo's data. */
 const CONTENT: Readonly<Record<string, string | RegExp>> = {
   Agents: 'sensor-attic',
+  Tasks: 'There are no tasks.',
   Messages: 'sensor.kitchen',
   Mailboxes: 'stuck consumer',
   'Dead letters': /^Page \d+ is damaged/,
