@@ -17,6 +17,11 @@ describe('the simulator', function () {
     assert.equal(status, 0, text);
   });
 
+  it('loses no task when a node crashes while it retires, and is lost later', async () => {
+    const { status, text } = await simulate('--scenario', 'tasks', '--seed', '1051');
+    assert.equal(status, 0, text);
+  });
+
   it('repeats a run, whatever fails in it', async () => {
     const options = ['--seed', '7', '--scenario', 'work', '--nodes', '2'];
     const [first, second] = await Promise.all([simulate(...options), simulate(...options)]);

@@ -234,12 +234,23 @@ export class Replication {
     const { kind, name, node } = ref.notice;
     if (kind !== 'copy') return;
     const replica = this.#replicas.get(name);
+    if (replica === undefined) this.#endStrayCopy(name);
     const ended = this.#ended.get(name);
     if (ended !== undefined && !this.#livesBeside(ended.name))
       this.#tell(0, { record: ended, keeps: null, avoid: null });
     if (replica === undefined || replica.asking !== 0 || replica.place?.notice.node !== node) return;
     this.#broken(replica);
     this.#askOrQueue(replica);
+  }
+
+  /**
+   * A node that crashes while it retires forgets the copies that it was filling. Such a copy is never updated, and
+   * would take over with old tasks when the node is lost later.
+   */
+  #endStrayCopy(name: string): void {
+    const prefix = mailboxName('copy', this.#exchange.settings.node, '');
+    const home = name.startsWith(prefix) ? this.#table.named(name.slice(prefix.length))?.home : null;
+    if (home?.replica === null && !home.isOutranked && !this.#ended.has(name)) this.#endCopy(home);
   }
 
   /** Fails the requests that the lost gateway had not answered. */
