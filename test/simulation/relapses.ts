@@ -108,6 +108,15 @@ export const RELAPSES: Record<string, Relapse> = {
     right: 'of this.parts)\n',
     wrong: 'of [])\n',
   },
+  /** A step of a task counts as safe although its flush has failed. */
+  'unflushed-step-shown': {
+    finding: 'task-never-ends',
+    scenario: 'tasks',
+    seed: 10,
+    file: 'shards/mailboxes/mailbox-writer.js',
+    right: 'write.outwaitsFlush = true;',
+    wrong: '',
+  },
   /** A mailbox hands out a message although another one holds its key. */
   'keys-ignored': {
     finding: 'key-shared',

@@ -126,6 +126,16 @@ describe('the calls of tasks in the SDK', () => {
     assert.equal((await asking).state, 'waiting');
   });
 
+  it('wait for room in a full journal if they are steps of running work', async () => {
+    const answering = (await asked()).answer('yes');
+    refuse((await sent())[0], 'JOURNAL_FULL');
+    await pass(25);
+    const [again] = await sent<StepCall>();
+    assert.equal(again.kind, 'answer');
+    answer(again);
+    await answering;
+  });
+
   it('pass a full or absent mailbox and a full journal to the caller', async () => {
     for (const code of ['NO_MAILBOX', 'MAILBOX_FULL', 'JOURNAL_FULL']) {
       const asking = agent.task(OCR, 'x');
