@@ -165,7 +165,7 @@ export class TaskFollower {
 
   /** Returns at once. The stream goes on meanwhile, because somebody else may answer or cancel. */
   #ask(address: string, question: number): void {
-    const command = `flowbus task answer ${shellWord(address)} <answer>`;
+    const command = `flowbus task answer ${shellWord(address)} --question ${question} <answer>`;
     const advise = (): void => this.note('question', { address, question }, `to answer: ${command}`);
     const { stdin } = process;
     if (this.#json || !stdin.isTTY || stdin.readableEnded) {

@@ -63,7 +63,8 @@ export async function showTask(name: string, options: ClientOptions, output: Out
   const question = steps.find(({ n }) => n === task.question);
   if (question !== undefined) {
     section('question', payloadIn(question.json));
-    output.notice(`flowbus: to answer: flowbus task answer ${escapeControl(shellWord(address))} <answer>`);
+    const command = `flowbus task answer ${escapeControl(shellWord(address))} --question ${question.n} <answer>`;
+    output.notice(`flowbus: to answer: ${command}`);
   }
   const last = steps.at(-1);
   if (last?.kind === 'done') section('result', payloadIn(last.json));

@@ -174,13 +174,14 @@ async function follow(name: string, options: ClientOptions, output: Output): Pro
 async function change(
   deed: 'answer' | 'note' | 'cancel' | 'retry',
   [name, argument]: readonly string[],
-  options: PayloadOptions,
+  options: PayloadOptions & { question?: number },
   output: Output,
 ): Promise<Exit> {
   const payload =
     deed === 'answer' || deed === 'note' ? await payloadOf(argument, options, output) : undefined;
   // The request may go to a second broker of --url. The id makes that a repeat.
   const query = new URLSearchParams(deed === 'cancel' ? {} : { id: randomUUID() });
+  if (options.question !== undefined) query.set('question', String(options.question));
   const { task } = await new HttpClient(options).ask<Answer>(
     'POST',
     pathOf(name, `/${deed}`),
@@ -286,5 +287,7 @@ export function addTask(program: Command, output: Output, done: (exit: Exit) => 
       change(deed, words, options, output),
     );
     if (deed === 'answer' || deed === 'note') withPayload(command);
+    if (deed === 'answer')
+      command.option('--question <number>', 'answer only the question with this step number', parseCount);
   }
 }

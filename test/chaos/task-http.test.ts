@@ -121,7 +121,7 @@ describe('tasks over HTTP, in trouble', () => {
       [run, 'cancelled'],
     ] as const) {
       await command.until('advice', () =>
-        /to answer: flowbus task answer \w+@capability:review <answer>/.test(command.err),
+        /to answer: flowbus task answer \w+@capability:review --question 2 <answer>/.test(command.err),
       );
       command.child.kill('SIGINT');
       assert.equal(await command.exit(), 130, command.err);

@@ -62,6 +62,7 @@ describe('flowbus task', () => {
     await step('question', 'Strict?');
     await run.until('the question', () => run.err.includes('"event":"question"'));
     assert.match((await ends(0, 'show', 'asks')).out, /\nquestion\n {2}Strict\?\n$/);
+    assert.match((await ends(1, 'answer', 'asks', '--question', '1', 'late')).err, /NO_QUESTION/);
     assert.equal((await ends(0, 'answer', 'asks', '{"n":12345678901234567890}')).out, 'asks is working\n');
     await ends(0, 'note', 'asks', 'hurry');
     await step('text', 'Same');
