@@ -137,10 +137,12 @@ function contentOf(kind: StepCall['kind'], f: Fields, body: Body | undefined): P
 
 export function listCallFrom(f: Fields): ListCall {
   const filter = f.object('filter');
+  const cursor = f.textOrNull('cursor', 1, MAX_OPAQUE);
+  if (cursor !== null && !/^\d{1,15}\./.test(cursor)) f.refuse('cursor', 'the cursor of an earlier page');
   return {
     call: 'list',
     filter: filter === null ? {} : taskFilterFrom(filter),
-    cursor: f.textOrNull('cursor', 1, MAX_OPAQUE),
+    cursor,
     limit: f.integerOrNull('limit', 1, MAX_TASK_PAGE) ?? MAX_TASK_PAGE,
   };
 }

@@ -32,6 +32,7 @@ import type { Exchange } from '../routing/exchange.js';
 import type { Interest } from '../routing/interest.js';
 import type { Peer } from '../routing/peer.js';
 import type { SubscriptionBarrier } from '../routing/subscription-barrier.js';
+import { neverServed } from '../tasks/calls.js';
 import type { Tasks } from '../tasks/tasks.js';
 import type { ActivityAnswers } from './activity-answers.js';
 import { type Answered, expectAnswer, failed, mergeAnswers } from './answers.js';
@@ -162,11 +163,14 @@ export class ClusterQuery {
 
   /** Passes a call to the home of its task. */
   async task(query: TaskQuery): Promise<TaskAnswer<string>> {
-    const mailbox = this.#table.named(query.mailbox);
+    const { call } = query;
+    // A parent must not record a child that has no mailbox.
+    const name = call.call === 'ask' && !this.knows(call.to) ? call.to : query.mailbox;
+    const mailbox = this.#table.named(name);
     if (mailbox !== undefined) return expectAnswer(await this.home(mailbox, query), 'task').answer;
     if (!this.#mailboxes.isOpen && this.node === '') throw new FlowbusError('NO_JOURNAL');
     if (!this.#table.isComplete) throw new FlowbusError('MAILBOX_UNAVAILABLE', TABLE_INCOMPLETE);
-    throw noHomeFor(query);
+    throw noHomeFor(name, call);
   }
 
   /** A mailbox has a new home. Its former one may never answer, and the callers need not wait for their time limit. */
@@ -335,14 +339,9 @@ function isAboutDisks(query: Query): boolean {
   return query.op === 'mailboxes' || query.op === 'route' || query.op === 'stats' || 'filter' in query;
 }
 
-function noHomeFor({ mailbox, call }: TaskQuery): FlowbusError {
-  if (call.parent !== undefined || (call.call !== 'ask' && call.run !== undefined))
-    return new FlowbusError('TASK_LOST');
-  if (call.call !== 'ask') return new FlowbusError('UNKNOWN_TASK');
-  return new FlowbusError(
-    'NO_MAILBOX',
-    `No agent has ever worked for ${mailbox}. Check the name, start a worker, or ask with waitForWorker.`,
-  );
+function noHomeFor(mailbox: string, call: TaskQuery['call']): FlowbusError {
+  if (call.call === 'ask') return call.to === mailbox ? neverServed(mailbox) : new FlowbusError('TASK_LOST');
+  return new FlowbusError(call.parent === undefined && call.run === undefined ? 'UNKNOWN_TASK' : 'TASK_LOST');
 }
 
 function silent(source: string): Answer {

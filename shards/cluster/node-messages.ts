@@ -94,6 +94,7 @@ const record = shape<CopyRequest['record']>({
   disk: orNothing(text),
   wish: orNothing(shape<MailboxSettings>(settings)),
   awaySince: orNothing(count),
+  isUnserved: orNothing(flag),
 });
 
 const absent = list(shape<AbsentNotice>({ ...fields, away: count }));

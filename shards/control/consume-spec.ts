@@ -49,6 +49,8 @@ export interface HomeRecord {
   nextOffset: number;
   /** When the last consumer left (ms since the epoch). Absent while the mailbox has a consumer. */
   awaySince?: number;
+  /** A task with `waitForWorker` has created the mailbox, and no agent has consumed from it yet. */
+  isUnserved?: true | undefined;
   /** In the record of a copy: the node where the original lives. */
   copyOf?: string;
   /** The disk of the original. If that node now has another disk, it has lost the messages of this copy. */

@@ -112,6 +112,8 @@ export class Home implements MailboxOwner, Destination, MailboxKeeper {
   heapAt: number;
   /** Its current share of each gauge. Null until it is counted. */
   gauged: number[] | null;
+  /** See `HomeRecord.isUnserved`. */
+  isUnserved = false;
   /** It was a copy, and is still loading its messages. No table lists it yet. */
   isRestoring: boolean;
   /** Its messages are being deleted without dead letters. */
@@ -305,8 +307,9 @@ export class Home implements MailboxOwner, Destination, MailboxKeeper {
   }
 
   write(events: HomeEvents = {}): void {
-    // `record` leaves this out, because a copy would not learn when a consumer arrives.
+    // `record` leaves these out, because a copy would not learn when a consumer arrives.
     const awaySince = this.consumers.size === 0 ? this.awaySince : undefined;
+    const isUnserved = this.isUnserved || undefined;
     const { segment, position } = this.#journal;
     if (this.segment !== segment) {
       this.#recordAt = position;
@@ -317,7 +320,7 @@ export class Home implements MailboxOwner, Destination, MailboxKeeper {
     this.#writtenChange = lastChange;
     this.#journal.mailbox(
       this.number,
-      JSON.stringify(Object.assign(this.record, { awaySince, clock }, events)),
+      JSON.stringify(Object.assign(this.record, { awaySince, isUnserved, clock }, events)),
     );
     this.segment = this.#journal.segment;
   }
@@ -484,6 +487,7 @@ export class Home implements MailboxOwner, Destination, MailboxKeeper {
     consumer.isBack = isBack;
     consumer.confirms = confirms;
     this.consumers.set(session, consumer);
+    this.isUnserved &&= name === BUS_NAME;
     this.mailbox.attach(consumer, wall);
     if (this.consumers.size === 1) this.write();
   }

@@ -139,6 +139,7 @@ export class Homes {
     const wall = this.#exchange.wall.now();
     const home = new Home(resources, number, notice, { ...NO_SETTINGS, ...record.wish }, wall, recent);
     home.mailbox.nextOffset = nextOffset;
+    home.isUnserved = record.isUnserved === true;
     home.awaySince = record.awaySince ?? home.awaySince;
     this.#byNumber.set(number, home);
     this.wake(home);

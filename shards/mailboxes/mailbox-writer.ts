@@ -53,10 +53,13 @@ const MAX_MISSED = 100;
 const STORE_WORK = 8;
 
 /**
- * Steps may exceed the journal's limit, because a full journal gets room only if its tasks can end. The excess may grow
- * by this many bytes between two checks. The bounds of each task's steps limit the sum.
+ * Steps may exceed the journal's limit, because a full journal gets room only if its tasks can end. Text and progress
+ * stop at this excess (bytes). For other steps the excess may grow by as much between two checks.
  */
 const STEP_OVERDRAFT = 8 * 1024 * 1024;
+
+/** The messages of tasks, by the room that they need. A `stream` is text or progress. */
+export type OwnKind = 'job' | 'note' | 'stream' | 'step';
 
 /** A dead letter, and the mailbox to replay it into. */
 export interface LetterReplay {
@@ -230,12 +233,13 @@ export class MailboxWriter {
   }
 
   /** Why `storeOwn` cannot store a message now, or null. A job or a note must also fit into the mailbox. */
-  refusalOfOwn(home: Home, size: number, kind: 'job' | 'note' | 'step'): ErrorCode | null {
+  refusalOfOwn(home: Home, size: number, kind: OwnKind): ErrorCode | null {
     const journal = this.#journal;
     if (journal === null || home.isShut || !this.#relocation.takes(home)) return 'MAILBOX_UNAVAILABLE';
     if (!this.#admitsTasks()) return 'JOURNAL_FULL';
     if (kind === 'job') return lackOfRoom(home, journal, size);
     if (kind === 'note' && !home.mailbox.hasBytes(size)) return 'MAILBOX_FULL';
+    if (kind === 'stream' && journal.room + STEP_OVERDRAFT < size) return 'JOURNAL_FULL';
     return journal.hasRoom(kind === 'note' ? size : size - STEP_OVERDRAFT) ? null : 'JOURNAL_FULL';
   }
 

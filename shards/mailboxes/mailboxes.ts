@@ -43,6 +43,7 @@ import { diskOf } from '../journal/directory.js';
 import { Journal, type JournalSettings } from '../journal/journal.js';
 import type { Exchange } from '../routing/exchange.js';
 import type { Peer } from '../routing/peer.js';
+import { BUS_NAME } from '../routing/sender-ids.js';
 import type { WallClock } from '../runtime/wall-clock.js';
 import { Dispatcher, Expiry } from './dispatcher.js';
 import type { Home } from './home.js';
@@ -311,6 +312,7 @@ export class Mailboxes {
         nextOffset: this.#homes.firstOffset(),
       };
       home = this.#homes.add(this.relocation.allot(), record, 1);
+      home.isUnserved = spec.consumer === BUS_NAME;
       home.write();
       if (!journal.flush()) {
         // The journal retries the refused record later. Replace it with `closed`, or the next start would

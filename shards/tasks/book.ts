@@ -9,7 +9,7 @@ import { C } from '../../lib/telemetry/counters.js';
 import { type Body, hasEnded, type StepKind, type TaskFailure, type TaskState } from '../../lib/wire/task.js';
 import { markOf } from '../../lib/wire/task-mark.js';
 import type { Home } from '../mailboxes/home.js';
-import type { MailboxWriter } from '../mailboxes/mailbox-writer.js';
+import type { MailboxWriter, OwnKind } from '../mailboxes/mailbox-writer.js';
 import type { Exchange } from '../routing/exchange.js';
 import { BUS_NAME } from '../routing/sender-ids.js';
 import type { Finished } from './finished.js';
@@ -41,6 +41,7 @@ export interface NewStep {
   readonly seq?: number | undefined;
 }
 
+const ROOM_OF_STEP: Partial<Record<StepKind, OwnKind>> = { note: 'note', text: 'stream', progress: 'stream' };
 const OPEN_GAUGES: Partial<Record<TaskState, number>> = {
   waiting: C.tasksWaiting,
   working: C.tasksWorking,
@@ -77,7 +78,7 @@ export class Book {
     this.#check(0, 'step');
   }
 
-  #check(size: number, kind: 'job' | 'note' | 'step'): void {
+  #check(size: number, kind: OwnKind): void {
     const code = this.#library.writer.refusalOfOwn(this.home, size, kind);
     if (code === 'MAILBOX_FULL')
       throw new FlowbusError(
@@ -106,7 +107,7 @@ export class Book {
     const mark: Mark = { kind, from, token, isRead, ...next };
     const frame = this.#library.frames.kept(mark, { body: failure === undefined ? body : jsonBody(failure) });
     // A full mailbox takes every step but a note, or its running tasks could never end.
-    this.#check(frame.length, kind === 'note' ? kind : 'step');
+    this.#check(frame.length, ROOM_OF_STEP[kind] ?? 'step');
     if (kind === 'failed') this.#keepInput(task);
     this.#store(task, mark, frame);
   }

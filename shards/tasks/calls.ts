@@ -40,6 +40,7 @@ export async function ask(book: Book, caller: Caller, call: AskCall<string>): Pr
     book.runAgain(known, call, { from: name }, parent?.round);
     return whenSafe(known);
   }
+  if (book.home.isUnserved && !call.waitForWorker) throw neverServed(to);
   const { now } = book;
   const task: TaskRecord = {
     address,
@@ -62,6 +63,13 @@ export async function ask(book: Book, caller: Caller, call: AskCall<string>): Pr
     error: null,
   };
   return whenSafe(book.create({ task, parentRound: parent?.round }, call));
+}
+
+export function neverServed(mailbox: string): FlowbusError {
+  return new FlowbusError(
+    'NO_MAILBOX',
+    `No agent has ever worked for ${mailbox}. Check the name, start a worker, or ask with waitForWorker.`,
+  );
 }
 
 /** Answers when all that was written to the task so far is safe. */

@@ -7,6 +7,7 @@ import { TASK_STATES, type TaskState } from '../../wire/task.js';
 import { askCallFrom, listCallFrom, taskFilterFrom } from '../../wire/task-parser.js';
 import { toHex } from '../../wire/text.js';
 import { badOption, checkAgentId, checkCallOptions, laneOf } from '../checks.js';
+import { endsWithin } from '../clock.js';
 import { checkCapability } from '../mailbox-options.js';
 import type { Payload } from '../payload.js';
 import type { CapabilityTarget } from '../requests/directory.js';
@@ -91,6 +92,8 @@ const LIST_OPTIONS: readonly (keyof TaskListOptions)[] = [
 
 /** How long an ask may fail (ms). A restart of the broker and the takeover of a mailbox take less. */
 const ASK_PATIENCE = 60_000;
+/** An ask waits this long (ms) for a worker that starts in the same process. That one may have no connection. */
+const START_WAIT = 10_000;
 /** A list is asked for again for this long while a shard or a node is silent, with this pause (ms). */
 const LIST_PATIENCE = 10_000;
 const LIST_PAUSE = 500;
@@ -141,7 +144,7 @@ export class Asker implements TaskParts {
     });
     const call = askCallFrom(new Fields(given, 'BAD_OPTION', 'options'), this.bodies.ofAsk(to, payload));
     const start = startOf(to);
-    if (start !== undefined) await start;
+    if (start !== undefined) await endsWithin(start, START_WAIT);
     try {
       const { task } = await this.line.call(call, signal ? { signal } : { patience: ASK_PATIENCE });
       return taskOf(task, this, scope, onQuestion);

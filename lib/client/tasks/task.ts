@@ -209,7 +209,7 @@ class Handle extends WithRecord implements Task {
   #listen(): void {
     if (this.#onQuestion === undefined || hasEnded(this.state)) return;
     // A subtask's poll ends with its parent's attempt, which is no news.
-    this.#end().catch((error: FlowbusError) => this.#scope.parent ?? this.#parts.report(error));
+    this.#end().catch((error: FlowbusError) => this.#scope.signal ?? this.#parts.report(error));
   }
 
   #end(): Promise<TaskContent> {

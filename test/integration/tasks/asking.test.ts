@@ -279,7 +279,7 @@ describe('asking for tasks', function () {
   it('hands out urgent tasks first, and a delayed one no sooner than its time', async () => {
     const tasks = [
       await asker.task(to, 'low', { priority: 'low', waitForWorker: true }),
-      await asker.task(to, 'critical', { priority: 'critical' }),
+      await asker.task(to, 'critical', { priority: 'critical', waitForWorker: true }),
     ];
     const order: string[] = [];
     await worker.work(capability, (task) => order.push(task.text()));

@@ -51,6 +51,25 @@ describe('the records of tasks', () => {
     assert.equal(format(), '2');
   });
 
+  it('do not make a capability count as served', async () => {
+    const agent = await join(node.url, 'asker');
+    const to = { capability: 'unserved' };
+    await agent.task(to, '', { waitForWorker: true });
+    await assert.rejects(agent.task(to, ''), { code: 'NO_MAILBOX' });
+    await (await agent.work('unserved', () => {})).stop();
+    await agent.task(to, '');
+  });
+
+  it('name no child that has no mailbox', async () => {
+    const agent = await join(node.url, 'asker');
+    await agent.work('parent', (task) =>
+      task.subtask({ capability: 'misspelt' }, '').catch(({ code }) => code),
+    );
+    const task = await agent.task({ capability: 'parent' }, '');
+    assert.equal((await task.result()).text(), 'NO_MAILBOX');
+    assert.deepEqual(await stepsOf(task), ['begin', 'done']);
+  });
+
   it('never reach a plain consumer, whose ack completes the task', async () => {
     const old = await join(node.url, { agentId: 'old', capabilities: ['plain'] });
     const got: string[] = [];
@@ -66,6 +85,8 @@ describe('the records of tasks', () => {
       ({ name }: { name: string }) => name === 'capability:plain',
     );
     assert.deepEqual([waiting, unacked, bytes], [0, 0, 0]);
+    await old.close();
+    assert.equal(await remove('/v1/mailboxes/capability:plain'), 409);
   });
 
   it('give way to new tasks and jobs, the read ones first', async () => {

@@ -49,7 +49,7 @@ describe('the frame task', () => {
     ];
     for (const call of calls) assert.deepEqual(given(read(taskCallFrame(1, call))), call);
     const list = read(
-      taskCallFrame(1, { call: 'list', filter: { states: ['done'] }, cursor: 'c', limit: 5 }),
+      taskCallFrame(1, { call: 'list', filter: { states: ['done'] }, cursor: '1.c', limit: 5 }),
     );
     assert.equal(JSON.stringify(list), '{"call":"list","filter":{"states":["done"]},"cursor":"c","limit":5}');
   });
