@@ -64,6 +64,8 @@ const TIMEOUTS: { readonly [Op in Query['op']]?: number } = {
   task: MAX_READ_WAIT + TIMEOUT,
 };
 const PILING_UP = 'Too many answers wait for another shard. Repeat this call.';
+/** For this long (ms) after a node fell silent, a task that no other node knows may be there. */
+const DOUBT = 60_000;
 const MAX_PENDING = 1024;
 /** Each task that somebody follows has one call open. */
 const MAX_REMOTE_CALLS = 131_072;
@@ -163,6 +165,29 @@ export class ClusterQuery {
 
   /** Passes a call to the home of its task. */
   async task(query: TaskQuery): Promise<TaskAnswer<string>> {
+    try {
+      return await this.#callHome(query);
+    } catch (error) {
+      const isUnknown = error instanceof FlowbusError && error.code === 'UNKNOWN_TASK';
+      if (!isUnknown || !(await this.#mayLiveElsewhere(query.mailbox))) throw error;
+      throw new FlowbusError('MAILBOX_UNAVAILABLE', 'The task may be on a node that is away. Try again.');
+    }
+  }
+
+  /** Whether the mailbox may have another home: one that is still moving its messages, or one on a silent node. */
+  async #mayLiveElsewhere(mailbox: string): Promise<boolean> {
+    if (this.node === '') return false;
+    const nodes = await this.#cluster.nodes().catch(() => null);
+    const rival = this.#table.named(mailbox)?.rival?.node;
+    // A node that lives and has no `version` has no link to this one.
+    const isInDoubt = ({ node, state, since, version }: ClusterNode): boolean =>
+      state === 'alive'
+        ? node === rival || version === undefined
+        : state !== 'left' && Date.now() - since < DOUBT;
+    return nodes?.some(isInDoubt) ?? true;
+  }
+
+  async #callHome(query: TaskQuery): Promise<TaskAnswer<string>> {
     const { call } = query;
     // A parent must not record a child that has no mailbox.
     const name = call.call === 'ask' && !this.knows(call.to) ? call.to : query.mailbox;

@@ -22,6 +22,11 @@ describe('the simulator', function () {
     assert.equal(status, 0, text);
   });
 
+  it('sees no safe task called unknown while its home is away', async () => {
+    const { status, text } = await simulate('--scenario', 'tasks', '--seed', '2079');
+    assert.equal(status, 0, text);
+  });
+
   it('repeats a run, whatever fails in it', async () => {
     const options = ['--seed', '7', '--scenario', 'work', '--nodes', '2'];
     const [first, second] = await Promise.all([simulate(...options), simulate(...options)]);

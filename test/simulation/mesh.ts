@@ -60,6 +60,8 @@ class Link implements NodeLink {
 /** A node as the gateway of another one sees it. */
 interface View {
   state: NodeState;
+  /** When it entered that state (ms since the epoch). */
+  since?: number;
   heardAt: number;
   link: Link | null;
   readonly records: Map<string, Uint8Array>;
@@ -117,7 +119,7 @@ export class SimulatedMesh {
       },
       nodes: () => [
         clusterNode(name, 'alive'),
-        ...Array.from(station.views, ([other, { state }]) => clusterNode(other, state)),
+        ...Array.from(station.views, ([other, { state, since }]) => clusterNode(other, state, since)),
       ],
       get hasJoined() {
         return others().every(isLinked);
@@ -244,6 +246,7 @@ export class SimulatedMesh {
     const state = silence < SUSPECT ? 'alive' : silence < DEAD ? 'suspect' : 'dead';
     if (state !== view.state) {
       view.state = state;
+      view.since = Date.now();
       station.gateway.onNode(other.name, state);
       if (state === 'dead') this.#giveUp(station, view);
     }
@@ -318,9 +321,9 @@ export class SimulatedMesh {
   }
 }
 
-function clusterNode(node: string, state: NodeState): ClusterNode {
+function clusterNode(node: string, state: NodeState, since = 0): ClusterNode {
   const unknown = {
-    since: 0,
+    since,
     incarnation: 1,
     addresses: [],
     roundTrip: null,
