@@ -155,6 +155,14 @@ describe('Workers of tasks', function () {
     assert.match(printed, /BAD_OPTION/);
   });
 
+  it('can end a task that has refused the note after its 20,000th', async () => {
+    const task = await asker.task(to, '', { waitForWorker: true });
+    for (let i = 0; i < 100; i++) await Promise.all(Array.from({ length: 200 }, () => task.send('x')));
+    await assert.rejects(task.send('x'), { code: 'TASK_FULL' });
+    await asker.work(capability, () => 'heard');
+    assert.equal((await task.result()).text(), 'heard');
+  });
+
   it('find the child of a worker that was killed', async () => {
     let calls = 0;
     let finish = (_result: string): void => {};

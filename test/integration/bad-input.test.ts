@@ -446,7 +446,7 @@ describe('bad input', function () {
   it('provokes every code that can come in an error frame', () => {
     const codes = (Object.keys(ERRORS) as ErrorCode[]).filter((code) => ERRORS[code].where === 'wire');
     // These codes need tokens, a journal or a history. See security/, broker/mailboxes.test.ts,
-    // broker/history.test.ts and unit/shards/mailboxes/.
+    // broker/history.test.ts, tasks/ and unit/shards/mailboxes/.
     const elsewhere: ErrorCode[] = [
       'TOKEN_REVOKED',
       'FORBIDDEN',
@@ -458,6 +458,14 @@ describe('bad input', function () {
       'HISTORY_UNAVAILABLE',
       'RETAINED_FULL',
       'NO_MAILBOX',
+      'UNKNOWN_TASK',
+      'AMBIGUOUS_TASK',
+      'TASK_LOST',
+      'TASK_ENDED',
+      'NO_QUESTION',
+      'TASK_NOT_FAILED',
+      'TASK_FULL',
+      'TASK_TOO_DEEP',
       'RATE_LIMITED',
     ];
     assert.deepEqual(

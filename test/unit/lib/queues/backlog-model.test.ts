@@ -33,8 +33,10 @@ describe('a mailbox with a long backlog', () => {
         mailbox.attach(consumer, 0);
         const held: number[] = [];
         const take = (): boolean => {
+          const { dues } = rig;
           const entry = mailbox.take(consumer, rig.now, rig.wall);
-          if (entry === null) return false;
+          // A take that has passed over many messages stops, and asks for another one.
+          if (entry === null) return rig.dues > dues && take();
           const known = waits.get(entry.offset);
           assert.ok(known !== undefined, `${entry.offset} is gone, or in flight`);
           assert.deepEqual([entry.lane, entry.deadline, entry.key], [known.lane, known.deadline, known.key]);

@@ -51,7 +51,10 @@ describe('the frame task', () => {
     const list = read(
       taskCallFrame(1, { call: 'list', filter: { states: ['done'] }, cursor: '1.c', limit: 5 }),
     );
-    assert.equal(JSON.stringify(list), '{"call":"list","filter":{"states":["done"]},"cursor":"c","limit":5}');
+    assert.equal(
+      JSON.stringify(list),
+      '{"call":"list","filter":{"states":["done"]},"cursor":"1.c","limit":5}',
+    );
   });
 
   it('carries answers and pages, and keeps no reference to the frame', () => {
