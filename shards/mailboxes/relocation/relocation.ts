@@ -232,8 +232,8 @@ export class Relocation {
   }
 
   /** Raises the epoch of a mailbox, and announces it. */
-  raise(home: Home): void {
-    home.notice = { ...home.notice, epoch: home.notice.epoch + 1 };
+  raise(home: Home, by = 1): void {
+    home.notice = { ...home.notice, epoch: home.notice.epoch + by };
     home.write();
     this.#mailboxes.host.announce([home.notice], []);
     this.#table.add(home.notice, home);

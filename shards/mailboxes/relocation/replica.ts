@@ -85,10 +85,10 @@ export class MailboxReplica {
   /** Bounded by the pending assured publishes of all shards. */
   waiting: Waiting[];
   /**
-   * The copy may differ from the previous one. Once it is whole the mailbox's epoch rises, which ends the old
-   * copy.
+   * Once the copy is whole the mailbox's epoch rises by this much, which ends all earlier copies. Each new copy adds
+   * 1, because a copy that was given up half filled already has the epoch that was planned for it.
    */
-  isNew: boolean;
+  rise: number;
   /** Messages sent to the copy that the journal here then refused. Each stays only until the copy answers. */
   readonly refused: Set<MailboxEntry>;
   /** Removed messages that the copy does not know about yet, as pairs of first offset and count. */
@@ -96,7 +96,7 @@ export class MailboxReplica {
   /** Callbacks that wait for a whole copy. */
   ready: (() => void)[];
 
-  constructor(home: Home, now: number, isNew: boolean, withGone: Set<MailboxReplica>) {
+  constructor(home: Home, now: number, wasThere: boolean, withGone: Set<MailboxReplica>) {
     this.home = home;
     this.place = null;
     this.copyId = -1;
@@ -112,7 +112,7 @@ export class MailboxReplica {
     this.avoid = null;
     this.held = new Map();
     this.waiting = [];
-    this.isNew = isNew;
+    this.rise = wasThere ? 1 : 0;
     this.refused = new Set();
     this.gone = [];
     this.ready = [];

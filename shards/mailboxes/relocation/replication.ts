@@ -145,7 +145,7 @@ export class Replication {
     const { replica } = home;
     if (replica === null) return;
     // After a restart it may have a copy that it has not asked for yet.
-    const mayHaveCopy = replica.place !== null || (replica.isNew && this.#queued.has(replica));
+    const mayHaveCopy = replica.place !== null || (replica.rise > 0 && this.#queued.has(replica));
     this.release(home);
     home.replica = null;
     if (mayHaveCopy) this.#endCopy(home);
@@ -286,7 +286,7 @@ export class Replication {
         // The old copy may take over behind a partition, and get these messages again from their publishers.
         for (const entry of replica.held.keys()) entry.repeated = true;
         // The copy must learn the new epoch before any other node does.
-        replica.isNew = true;
+        replica.rise++;
         this.#ask(replica);
         return;
       }
@@ -493,11 +493,10 @@ export class Replication {
   /** The mailbox's record, with the epoch that it will have once the copy is whole. */
   #recordOf(home: Home): HomeRecord {
     const { record, replica } = home;
-    const isElsewhere = replica?.isNew ?? false;
     const { disk } = home.notice;
     return {
       ...record,
-      epoch: record.epoch + (isElsewhere ? 1 : 0),
+      epoch: record.epoch + (replica?.rise ?? 0),
       copyOf: this.#exchange.settings.node,
       disk,
     };
@@ -528,8 +527,8 @@ export class Replication {
     this.#filling.delete(replica);
     this.#setWhole(replica, true);
     replica.isWanted = false;
-    if (replica.isNew) this.#relocation.raise(replica.home);
-    replica.isNew = false;
+    if (replica.rise > 0) this.#relocation.raise(replica.home, replica.rise);
+    replica.rise = 0;
     this.#exchange.bursts.addEach(replica.ready.splice(0), (resolve) => resolve());
     this.#askQueued();
   }

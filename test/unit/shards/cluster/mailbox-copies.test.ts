@@ -224,6 +224,26 @@ describe('mailboxes with a copy on another node', () => {
     assert.equal(copiesOf(other, name)[0].byOffset.size, 2000 + count);
   });
 
+  it('end a copy that they gave up half filled', async () => {
+    const { nodes, publisher, name, topic } = await replicated();
+    const [holder] = nodes.filter((node) => copiesOf(node, name).length > 0);
+    const [other] = nodes.filter((node) => node !== holder && node.name !== 'b');
+    await assured(publisher, topic, ...Array.from({ length: 2000 }, (_, i) => `${i}`));
+    const home = open(nodes[1], 0, 'home');
+    cluster.cut('b', holder.name);
+    publishAssured(nodes[1].shards[0], home.session, topic, 'last');
+    for (; !copiesOf(other, name)[0]?.byOffset.size; await cluster.step())
+      for (const { shards } of cluster.nodes) for (const shard of shards) shard.check(0);
+    assert.ok(copiesOf(other, name)[0].byOffset.size < 2000);
+    cluster.cut('b', other.name);
+    cluster.link('b', holder.name);
+    await runUntil(() => home.sink.stored.length === 1);
+    await cluster.run();
+    cluster.link('b', other.name);
+    await cluster.run();
+    assert.deepEqual([copiesOf(holder, name)[0].byOffset.size, copiesOf(other, name).length], [2001, 0]);
+  });
+
   it('keep only their latest copy, even if their process did not know of an older one', async () => {
     const { nodes, publisher, name, topic } = await replicated();
     await assured(publisher, topic, '1', '2');
