@@ -76,7 +76,8 @@ export class Attempt {
   #seq = 0;
   #ticks = 0;
   #checks = 0;
-  #childWaits = 0;
+  /** The open calls of `withoutSlot`. */
+  #waits = 0;
   /** The open calls that make or change a child. */
   #childCalls: Set<Promise<unknown>> | undefined;
   /** The unused part of `timeout` (ms), as of `#resumedAt`. */
@@ -174,16 +175,16 @@ export class Attempt {
   }
 
   /**
-   * Frees the slot during `wait`. Only after a child's end does the parent wait for a slot again. Until then it
-   * must be able to follow the child's steps.
+   * Frees the slot during a wait for a child or a parent. Then it waits for a slot again, if `isOver`. A parent must
+   * be able to follow a child's steps without a slot until the child has ended.
    */
-  async awaitChild<T>(wait: Promise<T>, hasChildEnded: () => boolean): Promise<T> {
+  async withoutSlot<T>(wait: Promise<T>, isOver: () => boolean): Promise<T> {
     const { slots } = this.#place;
-    if (this.#childWaits++ === 0 && this.isRunning) slots.lend(this);
+    if (this.#waits++ === 0 && this.isRunning) slots.lend(this);
     try {
       return await wait;
     } finally {
-      if (--this.#childWaits === 0 && this.isRunning && hasChildEnded()) await slots.take(this);
+      if (--this.#waits === 0 && this.isRunning && isOver()) await slots.take(this);
     }
   }
 
@@ -206,8 +207,11 @@ export class Attempt {
     await this.#place.slots.take(this);
     if (this.#state !== 'queued') return;
     if (this.#mayNotBegin || !(await this.#begin())) return this.#giveBack();
-    this.#hasHandler = true;
     this.setAsking(false);
+    // Another handler may have blocked the process beyond the lease while the home's answer was under way.
+    if (this.#resumedAt - this.job.startedAt > this.job.lease / 2) await this.#check();
+    if (!this.isRunning) return;
+    this.#hasHandler = true;
     try {
       const value = await this.#place.handle(this);
       if (this.#childCalls?.size) await Promise.allSettled(this.#childCalls);
@@ -325,7 +329,7 @@ export class Attempt {
     }
     this.job.working();
     // The handler has left a child's steps before their end.
-    if (this.#childWaits === 0) this.#place.slots.count(this);
+    if (this.#waits === 0) this.#place.slots.count(this);
     if (++this.#ticks % TICKS_PER_CHECK === 0 && this.#checks === 0) void this.#check();
   }
 

@@ -193,7 +193,7 @@ export class RunningTask {
         {
           parent: address === null ? undefined : { task: address, run: attempt.run },
           signal: attempt.end.signal,
-          whileWaiting: (wait) => attempt.awaitChild(wait, () => hasEnded(child.state)),
+          whileWaiting: (wait) => attempt.withoutSlot(wait, () => hasEnded(child.state)),
           change: (call) => this.#forChild(call),
         },
       );
@@ -225,7 +225,14 @@ export class RunningTask {
     return promise;
   }
 
-  async #answerTo(question: Proposal): Promise<unknown> {
+  /** A child frees its slot meanwhile. Its parent may need that slot for a new attempt before it can answer. */
+  #answerTo(question: Proposal): Promise<unknown> {
+    const attempt = this.#attempt;
+    const answer = this.#readAnswer(question);
+    return attempt.record!.parent === null ? answer : attempt.withoutSlot(answer, () => true);
+  }
+
+  async #readAnswer(question: Proposal): Promise<unknown> {
     const attempt = this.#attempt;
     attempt.end.signal.throwIfAborted();
     for (let after = (await attempt.writer.add(question))?.after ?? 0; ; ) {

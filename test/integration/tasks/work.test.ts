@@ -402,6 +402,21 @@ describe('A worker', function () {
       assert.deepEqual(await resultOf(asker.task(to, 'parent')), ['Why?']);
     });
 
+    it('frees the slot of a child that asks, so that a new attempt of its parent can answer', async () => {
+      let attempts = 0;
+      await worker.work(capability, async (task) => {
+        if (task.text() === 'child') return [await task.ask('Why?')];
+        const child = await task.subtask(to, 'child');
+        for await (const step of child) {
+          if (step.kind !== 'question') continue;
+          if (++attempts === 1) return task.later(0);
+          await child.answer('Because.');
+        }
+        return resultOf(child);
+      });
+      assert.deepEqual(await resultOf(asker.task(to, 'parent')), ['Because.']);
+    });
+
     it('carries out the calls for children that the handler has not awaited', async () => {
       const leaf = { capability: `${capability}-leaf` };
       const seen: string[] = [];

@@ -8,8 +8,9 @@ import { Asker } from '../../../../lib/client/tasks/asker.js';
 import { Bodies } from '../../../../lib/client/tasks/bodies.js';
 import { TaskLine } from '../../../../lib/client/tasks/task-line.js';
 import { FlowbusError } from '../../../../lib/errors.js';
+import { writeDelivery } from '../../../../lib/wire/delivery.js';
 import { Ability } from '../../../../lib/wire/flow.js';
-import { Encoding, FrameType, HEADER_SIZE } from '../../../../lib/wire/frame.js';
+import { Encoding, FrameType, HEADER_SIZE, viewOf } from '../../../../lib/wire/frame.js';
 import type {
   AskCall,
   ReadCall,
@@ -22,6 +23,7 @@ import type {
 } from '../../../../lib/wire/task.js';
 import { readTaskCall, taskAnswerFrame } from '../../../../lib/wire/task-frames.js';
 import { readUtf8, utf8 } from '../../../../lib/wire/text.js';
+import { TaskFrames } from '../../../../shards/tasks/messages.js';
 import { FakeBroker, settle } from './fake-broker.js';
 
 const OCR = { capability: 'ocr' };
@@ -109,6 +111,29 @@ describe('the calls of tasks in the SDK', () => {
     answer((await sent())[0]);
     return asking;
   }
+
+  it('start no handler for a lost task, if the process has blocked while the begin was under way', async () => {
+    const handler = mock.fn();
+    await agent.work(handler);
+    const job = new TaskFrames(65_536).job(
+      { task: WAITING },
+      { body: { encoding: Encoding.text, data: '' }, lane: 2 },
+    );
+    const frame = new Uint8Array(1024);
+    const lease = 60_000;
+    const delivery = { lane: 2, mailbox: 9, offset: 1, attempt: 1, flags: 0, lease, timeLeft: 0, from: 'me' };
+    const end = writeDelivery(frame, viewOf(frame), 0, { ...delivery, topic: '' }, job, 0, job.length);
+    broker.last.push(frame.slice(0, end));
+    const [begin] = await sent<StepCall>();
+    now += lease;
+    answer(begin, { state: 'working', attempts: 1 });
+    const [check] = await sent<ReadCall>();
+    assert.equal(handler.mock.callCount(), 0);
+    refuse(check, 'TASK_LOST');
+    answer((await sent<ReadCall>())[0], { state: 'done', attempts: 2 });
+    await agent.drain();
+    assert.equal(handler.mock.callCount(), 0);
+  });
 
   it('go again after each retriable error, with growing pauses', async () => {
     const asking = agent.task(OCR, 'x', { id: 'one' });
