@@ -46,7 +46,10 @@ describe('tasks over HTTP, in trouble', () => {
     await untilStreams(8);
     process.kill(pidOf(node, shard), 'SIGKILL');
     await until('the death', () => !isLive(node, shard));
-    const asked = await curl.call('POST ?capability=review&id=second&deadline=1&wait=60000', 'work');
+    const asked = await curl.call(
+      'POST ?capability=review&id=second&deadline=1&wait=60000&waitForWorker=true',
+      'work',
+    );
     assert.equal(asked.task?.error?.cause, 'deadline', asked.text);
     const step = await attempt(await joinWorker(node, nameOn((shard + 1) % 4, 'worker', 4), 'review'));
     await step('done', 'fine');
