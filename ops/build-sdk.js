@@ -95,6 +95,9 @@ async function bundleCommonJs() {
     ...FOR_NODE,
     format: 'cjs',
     banner: HIDDEN_GLOBALS,
+    // These files are a third of `flowbus-client`, which must stay below 2 MB.
+    minifyWhitespace: true,
+    lineLimit: 120,
     supported: { 'dynamic-import': false },
   };
   for (const { path, text } of outputFiles) replaceFile(path, (await transform(text, options)).code);

@@ -53,6 +53,9 @@ try {
     format: 'esm',
     bundle: true,
     splitting: true,
+    // The package must stay below 2 MB. Names stay, so that stack traces can be read.
+    minifyWhitespace: true,
+    lineLimit: 120,
   });
   execFileSync('npm', ['pack', '--silent', folder], { stdio: 'inherit' });
 } finally {
