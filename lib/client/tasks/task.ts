@@ -65,8 +65,8 @@ export interface TaskScope {
   /** Makes the ask and all calls of the handle reject with ABORTED. */
   readonly signal?: AbortSignal | undefined;
   /**
-   * Runs around each wait for the result or for the next steps, and returns the promise that the caller gets. So it
-   * knows when a wait begins and ends, and can hold the caller back afterwards. Waits may overlap.
+   * Runs around each wait for the result or for the next steps, and returns the promise that the caller gets. A parent
+   * uses this hook to free its slot during the wait, and to take a slot again afterwards. Waits may overlap.
    */
   readonly whileWaiting?: (<T>(wait: Promise<T>) => Promise<T>) | undefined;
   /** Runs each call that changes the task, and returns the promise that the caller gets. */
