@@ -21,6 +21,7 @@ describe('last values that several programs publish', () => {
   let heard: string[][];
   before(async () => {
     node = await startBroker({ shards: SHARDS });
+    for (const topic of TOPICS) await byHttp(topic, 'first', 'normal');
   });
   after(() => node.stop());
   beforeEach(async () => {
@@ -30,9 +31,7 @@ describe('last values that several programs publish', () => {
         const agent = await join(node.url, nameOn(slot, 'reader', SHARDS));
         agent.on('gap', ({ missed, reason }) => list.push(`gap of ${missed}: ${reason}`));
         await agent.subscribe('door.*', (message) => list.push(`${message.topic} ${message.text()}`));
-        // Values of the test before come first.
-        await agent.agents({ limit: 1 });
-        await new Promise(setImmediate);
+        await until('the values from before the test', () => list.length >= TOPICS.length);
         list.length = 0;
         return list;
       }),
