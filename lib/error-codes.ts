@@ -177,6 +177,16 @@ export const ERRORS = {
     'Free disk space or raise journalSize, then retry with the same message id.',
     507,
   ),
+  POOL_FULL: wire.retriable(
+    "Large payloads that wait for their readers fill the node's pool, or this client's share of it.",
+    'Send it again later. A payload leaves the pool when all have read it, or after a minute. Or raise payloadPool.',
+    503,
+  ),
+  PAYLOAD_GONE: wire.permanent(
+    'The large payload is no longer there, or the address is wrong.',
+    'Read the payload of a live message within a minute, and that of a job before its ack.',
+    410,
+  ),
   MAILBOX_UNAVAILABLE: wire.retriable(
     'The mailbox or its required copy is unreachable right now. The message may or may not be stored.',
     'Retry with the same message id: a mailbox stores each id only once.',
@@ -295,9 +305,14 @@ export const ERRORS = {
     "Import 'flowbus' instead of 'flowbus/browser'.",
   ),
   PAYLOAD_TOO_LARGE: client.permanent(
-    'The message is larger than maxPayload.',
-    'Split the payload, or send a reference to it. Payload, topic and options must fit in maxPayload, which is at most 64 KiB.',
+    'The payload is larger than maxMessage, or it must fit into one frame and does not.',
+    'Split the payload, or raise maxMessage. Last values, options, and all messages through older nodes must fit in maxPayload.',
     413,
+  ),
+  BAD_PACKING: client.permanent(
+    'A packed payload is damaged, or unpacks to fewer bytes than its sender has declared.',
+    'Check the program that sent it. It must use the zlib format.',
+    422,
   ),
   BAD_OPTION: client.permanent(
     'An option or argument is invalid.',

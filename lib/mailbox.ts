@@ -1,6 +1,24 @@
-/** The types that describe a mailbox. Shards, the APIs and the command line share them. */
+/** The name of a mailbox, and the types that describe it. Shards, the APIs and the clients share them. */
 
 export const MAILBOX_KINDS = ['agent', 'group', 'capability'] as const;
+
+/**
+ * Builds the name that identifies a mailbox in the cluster. `name` is the agent, the group or the capability.
+ *
+ * A group has one mailbox for each pattern. Colons in the group's name become dots, so that the end of the
+ * name is unambiguous. That causes no collision, because the name of a group never contains a dot.
+ *
+ * For a copy, `name` is the node of the home and `pattern` is the name of the mailbox. A mailbox can have
+ * two homes for a while, and each home has its own copy.
+ */
+export function mailboxName(
+  kind: (typeof MAILBOX_KINDS)[number] | 'copy',
+  name: string,
+  pattern: string,
+): string {
+  if (kind === 'group' || kind === 'copy') return `${kind}:${name.replaceAll(':', '.')}:${pattern}`;
+  return `${kind}:${name}`;
+}
 
 /** Times are milliseconds since the Unix epoch. */
 export interface MailboxSummary {

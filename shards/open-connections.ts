@@ -42,6 +42,7 @@ export function connectionContext(
     node,
     slot,
     maxPayload: config.maxPayload,
+    maxMessage: config.maxMessage,
     helloTimeout: config.helloTimeout,
     heartbeatInterval: config.heartbeatInterval,
     adminNeedsClaim: config.adminNeedsClaim,

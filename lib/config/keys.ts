@@ -249,6 +249,16 @@ const SETTINGS = {
     64 * KiB,
     'largest frame or batch that an agent may send or receive',
   ),
+  maxMessage: setting(
+    kind.size(64 * KiB, 64 * MiB),
+    16 * MiB,
+    'largest payload of a message, a job, a task or a result; one that does not fit into a frame travels in parts',
+  ),
+  payloadPool: setting(
+    kind.size(64 * KiB, 64 * 1024 * MiB),
+    512 * MiB,
+    'memory of the node for large payloads on their way to readers and mailboxes; one client may fill a quarter, or maxMessage if that is more',
+  ),
   window: setting(
     kind.size(64 * KiB, 64 * MiB),
     MiB,

@@ -292,6 +292,11 @@ function refuseLoneCopies(config: BrokerConfig, spelled: string): void {
   );
 }
 
+function refuseSmallPool({ payloadPool, maxMessage }: BrokerConfig, spelled: string): void {
+  if (payloadPool >= maxMessage) return;
+  throw bad(`${spelled}: the pool must hold the largest payload; raise it, or lower --max-message`);
+}
+
 function refuseTwoKeySets(config: BrokerConfig, origins: ReadonlyMap<ConfigName, string>): void {
   if (config.jwksFile !== undefined && config.jwksUrl !== undefined)
     throw bad(`${origins.get('jwksUrl')}: must not be given together with ${origins.get('jwksFile')}`);
@@ -343,6 +348,8 @@ function build(
     if (known(TLS_FILES)) problems.attempt(() => checkTlsFiles(whole, origins));
     if (known(MESH_SAFETY))
       problems.attempt(() => refuseOpenMesh(whole, origins.get('meshHost') ?? '--mesh-host'));
+    if (known(['payloadPool', 'maxMessage']))
+      problems.attempt(() => refuseSmallPool(whole, origins.get('payloadPool') ?? '--payload-pool'));
     if (known(REPLICATION))
       problems.attempt(() => refuseLoneCopies(whole, origins.get('replicas') ?? '--replicas'));
   }

@@ -137,11 +137,12 @@ export const C = {
   tasksDone: 117,
   tasksFailed: 118,
   tasksCancelled: 119,
+  payloadPoolBytes: 120,
 } as const;
 export type CounterName = keyof typeof C;
 
 /** Raise this in steps of eight, so that not every new counter moves the layout. */
-export const COUNTER_CELLS = 120;
+export const COUNTER_CELLS = 128;
 
 export interface MetricEntry {
   /** A gauge is reset when its process restarts. A counter continues. */
@@ -341,6 +342,10 @@ export const METRICS: Readonly<Record<CounterName, MetricEntry>> = {
   replays: counter('replays', 'Subscriptions that started or resumed with messages from the history.'),
   replayed: counter('replayed', 'Messages from the history that were queued for agents.'),
   retained: gauge('retained', 'Topics that have a last value.'),
+  payloadPoolBytes: gauge(
+    'payload_pool_bytes',
+    'Bytes of large payloads on their way to readers and mailboxes.',
+  ),
   retainedBytes: gauge('retained_bytes', 'Bytes of shared memory used by last values.'),
   nodes: gauge('nodes', 'Other nodes that this node has a link to.'),
   nodeFramesIn: counter('node_frames', NODE_FRAMES, { direction: 'in' }),

@@ -66,6 +66,8 @@ export const Ability = {
   tasks: 16_777_216,
   /** The node can list the jobs of a mailbox, and remove one. */
   jobs: 33_554_432,
+  /** The client reads stand-ins. The broker accepts `payload`, and the node can store parts. */
+  payloads: 67_108_864,
 } as const;
 
 const NO_TOPIC = new Uint8Array(0);
@@ -78,20 +80,27 @@ export function passesHolds(lane: number, hasCorrelation: boolean): boolean {
   return lane === LANE_CRITICAL || hasCorrelation;
 }
 
-export function abilitiesPayload(abilities: number): Uint8Array {
-  const payload = new Uint8Array(4);
+/** A broker adds its `maxMessage`. */
+export function abilitiesPayload(abilities: number, maxMessage?: number): Uint8Array {
+  const payload = new Uint8Array(maxMessage === undefined ? 4 : 8);
   writeU32(payload, 0, abilities);
+  if (maxMessage !== undefined) writeU32(payload, 4, maxMessage);
   return payload;
 }
 
 /** Builds the frame that announces this side's features beyond the first release. */
-export function abilitiesFrame(abilities: number): Uint8Array {
-  return controlFrame(FrameType.abilities, 0, Encoding.bytes, abilitiesPayload(abilities));
+export function abilitiesFrame(abilities: number, maxMessage?: number): Uint8Array {
+  return controlFrame(FrameType.abilities, 0, Encoding.bytes, abilitiesPayload(abilities, maxMessage));
 }
 
 /** The bits in the payload `b[start, end)`. A newer side may send more bytes. */
 export function readAbilities(b: Uint8Array, start: number, end: number): number {
   return end - start < 4 ? 0 : readU32(b, start);
+}
+
+/** The broker's `maxMessage` in the payload `b[start, end)`. 0 for a broker that takes only single frames. */
+export function readMaxMessage(b: Uint8Array, start: number, end: number): number {
+  return end - start < 8 ? 0 : readU32(b, start + 4);
 }
 
 /**

@@ -93,9 +93,10 @@ export const FrameType = {
   expedite: 52,
   cancel: 53,
   task: 54,
+  payload: 55,
 } as const;
 export type FrameType = (typeof FrameType)[keyof typeof FrameType];
-export const LAST_FRAME_TYPE = FrameType.task;
+export const LAST_FRAME_TYPE = FrameType.payload;
 
 export const Flag = {
   assured: 1,

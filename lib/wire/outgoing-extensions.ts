@@ -18,6 +18,7 @@ import {
 } from './extensions.js';
 import { Flag, writeU32 } from './frame.js';
 import { checkRetry, RETRY_SIZE, type Retry, writeRetry } from './retry.js';
+import { STAND_IN_EXTENSION } from './stand-in.js';
 import { isBytes, utf8Size, writeUtf8 } from './text.js';
 
 /** The extensions of an outgoing frame. Absent and undefined mean the same. */
@@ -42,6 +43,8 @@ export interface OutgoingExtensions {
   delay?: number;
   /** Overrides the mailbox's retry settings. */
   retry?: Retry | undefined;
+  /** The value from `standInValue`. */
+  standIn?: Uint8Array | undefined;
 }
 
 export const TTL_RULE = `ttl must be whole milliseconds, 1 to ${MAX_TTL}.`;
@@ -108,7 +111,7 @@ export function extensionsSize(e: OutgoingExtensions): number {
       );
     size += EXTENSION_PREFIX + 4;
   }
-  return size;
+  return e.standIn === undefined ? size : size + EXTENSION_PREFIX + e.standIn.length;
 }
 
 /** The flags that go with the extensions, Flag.extensions included. */
@@ -117,7 +120,8 @@ export function extensionFlags(e: OutgoingExtensions): number {
     (e.ttl === undefined ? 0 : Flag.expires | Flag.extensions) |
     (e.replyTo === undefined ? 0 : Flag.wantsReply | Flag.extensions) |
     (e.signature === undefined ? 0 : Flag.signed | Flag.extensions);
-  const others = e.correlation ?? e.messageId ?? e.key ?? e.traceparent ?? e.headers ?? e.retry ?? e.delay;
+  const others =
+    e.correlation ?? e.messageId ?? e.key ?? e.traceparent ?? e.headers ?? e.retry ?? e.delay ?? e.standIn;
   return others === undefined ? flags : flags | Flag.extensions;
 }
 
@@ -184,5 +188,6 @@ export function writeExtensions(b: Uint8Array, o: number, e: OutgoingExtensions)
     writeRetry(b, writePrefix(b, end, Extension.retry, RETRY_SIZE), e.retry);
     end += EXTENSION_PREFIX + RETRY_SIZE;
   }
-  return e.delay === undefined ? end : writeNumber(b, end, Extension.delay, e.delay);
+  if (e.delay !== undefined) end = writeNumber(b, end, Extension.delay, e.delay);
+  return writeValue(b, end, STAND_IN_EXTENSION, e.standIn);
 }

@@ -380,6 +380,7 @@ export class BinaryConnection implements Sink {
   understands(session: Session, abilities: number): void {
     this.#abilities = abilities;
     session.hearsOfDuplicates = (abilities & Ability.duplicates) !== 0;
+    session.readsStandIns = (abilities & Ability.payloads) !== 0;
     session.confirms = (abilities & Ability.confirms) !== 0;
     if ((abilities & Ability.topicHolds) !== 0) session.credit.holdByTopic();
     this.#watchTransit();

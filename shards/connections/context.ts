@@ -31,6 +31,7 @@ export interface ConnectionContext {
   readonly node: string;
   readonly slot: number;
   readonly maxPayload: number;
+  readonly maxMessage: number;
   /** The time allowed from the upgrade to a complete hello (ms). */
   readonly helloTimeout: number;
   /** The default for agents that name no interval (ms). */

@@ -1,6 +1,8 @@
 /** A request to consume from a mailbox, or to keep a copy of one. It travels between workers and nodes. */
+
+import { mailboxName } from '../../lib/mailbox.js';
 import type { Balance, BreakerSettings } from '../../lib/wire/control.js';
-import { type MailboxKind, mailboxName } from './mailbox-notice.js';
+import type { MailboxKind } from './mailbox-notice.js';
 
 /** The options that consumers set for a mailbox. The journal stores them. */
 export interface MailboxSettings {

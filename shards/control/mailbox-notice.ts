@@ -32,17 +32,3 @@ export function slotOfHandle(handle: number): number {
 export function numberOfHandle(handle: number): number {
   return handle & MAX_MAILBOX_NUMBER;
 }
-
-/**
- * Builds the name that identifies a mailbox in the cluster. `name` is the agent, the group or the capability.
- *
- * A group has one mailbox for each pattern. Colons in the group's name become dots, so that the end of the
- * name is unambiguous. That causes no collision, because the name of a group never contains a dot.
- *
- * For a copy, `name` is the node of the home and `pattern` is the name of the mailbox. A mailbox can have
- * two homes for a while, and each home has its own copy.
- */
-export function mailboxName(kind: MailboxKind, name: string, pattern: string): string {
-  if (kind === 'group' || kind === 'copy') return `${kind}:${name.replaceAll(':', '.')}:${pattern}`;
-  return `${kind}:${name}`;
-}

@@ -1,8 +1,10 @@
 /** The JSON record that describes a mailbox in the journal, and the options in it. */
+
+import { mailboxName } from '../../lib/mailbox.js';
 import { AGENT_PREFIX, CAPABILITY_PREFIX } from '../../lib/topics/topic.js';
 import type { BreakerSettings } from '../../lib/wire/control.js';
 import type { HomeRecord, MailboxSettings } from '../control/consume-spec.js';
-import { type MailboxKind, mailboxName } from '../control/mailbox-notice.js';
+import type { MailboxKind } from '../control/mailbox-notice.js';
 import { type ClockChange, isClockChange } from '../runtime/wall-clock.js';
 
 const GROUP = 'group:';

@@ -7,7 +7,8 @@
 
 import type { Steps } from '../../lib/chores.js';
 import { LargeMap } from '../../lib/large-map.js';
-import { type MailboxNotice, mailboxName, slotOfHandle } from '../control/mailbox-notice.js';
+import { mailboxName } from '../../lib/mailbox.js';
+import { type MailboxNotice, slotOfHandle } from '../control/mailbox-notice.js';
 import type { Exchange } from '../routing/exchange.js';
 import type { Home } from './home.js';
 import { MailboxRef } from './mailbox-ref.js';

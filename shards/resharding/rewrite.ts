@@ -6,8 +6,9 @@
  * attempts and consumers stay the same.
  */
 import { closeSync, fdatasyncSync, mkdirSync, openSync, statSync, writeSync } from 'node:fs';
+import { mailboxName } from '../../lib/mailbox.js';
 import { readU32, writeU32 } from '../../lib/wire/frame.js';
-import { MAX_MAILBOX_NUMBER, mailboxName } from '../control/mailbox-notice.js';
+import { MAX_MAILBOX_NUMBER } from '../control/mailbox-notice.js';
 import type { DeadLetter } from '../dead-letters/dead-letter.js';
 import { LETTER_SEGMENT_BYTES, readLetters } from '../dead-letters/dead-letters.js';
 import {

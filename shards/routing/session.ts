@@ -84,6 +84,7 @@ const CARRIED = [
   'isBack',
   'hearsOfDuplicates',
   'confirms',
+  'readsStandIns',
   'hasTimedJobs',
 ] as const;
 
@@ -210,6 +211,8 @@ export class Session implements LanesOwner, Flushable {
   hearsOfDuplicates: boolean;
   /** Whether the agent has `Ability.confirms`. */
   confirms: boolean;
+  /** The client has announced that it reads large and packed payloads. */
+  readsStandIns = false;
   /** The running replays. They take turns. */
   replays: Set<SessionReplay> | null;
   #isReplaying: boolean;

@@ -8,6 +8,7 @@
 import { inPieces, LONG_STEP, type Steps } from '../../../lib/chores.js';
 import { FlowbusError } from '../../../lib/errors.js';
 import { LargeMap } from '../../../lib/large-map.js';
+import { mailboxName } from '../../../lib/mailbox.js';
 import { CopiedEntries } from '../../../lib/queues/copied-entries.js';
 import { Fifo } from '../../../lib/queues/fifo.js';
 import { EntryState, type MailboxEntry } from '../../../lib/queues/mailbox-entry.js';
@@ -16,7 +17,7 @@ import { type IdBudget, RecentIds } from '../../../lib/queues/recent-ids.js';
 import { idOfFrame } from '../../../lib/wire/delivery.js';
 import { endOfExtension } from '../../../lib/wire/extensions.js';
 import type { CopyRequest, HomeRecord } from '../../control/consume-spec.js';
-import { handleOf, type MailboxNotice, mailboxName } from '../../control/mailbox-notice.js';
+import { handleOf, type MailboxNotice } from '../../control/mailbox-notice.js';
 import { encodeControlMessage } from '../../control/messages.js';
 import { appendWithAttempts, type MailboxKeeper } from '../../journal/compaction.js';
 import type { Journal } from '../../journal/journal.js';

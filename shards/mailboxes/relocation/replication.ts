@@ -9,11 +9,11 @@
 import { atOnce, type Steps } from '../../../lib/chores.js';
 import { LargeMap, LargeSet } from '../../../lib/large-map.js';
 import { RecordKind } from '../../../lib/links.js';
+import { mailboxName } from '../../../lib/mailbox.js';
 import { EntryState, type MailboxEntry } from '../../../lib/queues/mailbox-entry.js';
 import { ACK_SIZE, nackPayload, writeAck } from '../../../lib/wire/delivery.js';
 import { writeU32 } from '../../../lib/wire/frame.js';
 import type { CopyRequest, HomeRecord } from '../../control/consume-spec.js';
-import { mailboxName } from '../../control/mailbox-notice.js';
 import { encodeControlMessage } from '../../control/messages.js';
 import { PendingRequests } from '../../control/pending-requests.js';
 import type { Exchange } from '../../routing/exchange.js';

@@ -1,8 +1,9 @@
 import assert from 'node:assert/strict';
 import { mock } from 'node:test';
+import { mailboxName } from '../../../../lib/mailbox.js';
 import { ACK_SIZE, nackPayload, writeAck } from '../../../../lib/wire/delivery.js';
 import { heaviest } from '../../../../shards/cluster/home-nodes.js';
-import { mailboxName, numberOfHandle } from '../../../../shards/control/mailbox-notice.js';
+import { numberOfHandle } from '../../../../shards/control/mailbox-notice.js';
 import { noticesOf } from '../notices.js';
 import { publishAssured } from '../two-shards.js';
 import { publish } from '../wires.js';

@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict';
+import { mailboxName } from '../../../../lib/mailbox.js';
 import type { HomeRecord } from '../../../../shards/control/consume-spec.js';
-import { mailboxName } from '../../../../shards/control/mailbox-notice.js';
 import { NO_SETTINGS, readHomeRecord, withDefaults } from '../../../../shards/mailboxes/home-record.js';
 
 const wish = { ...NO_SETTINGS, lease: 30_000, balance: 'round-robin' } as const;
