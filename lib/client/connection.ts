@@ -42,7 +42,8 @@ const ABILITIES =
   Ability.taken |
   Ability.renewal |
   Ability.checkups |
-  Ability.pace;
+  Ability.pace |
+  Ability.payloads;
 const EMPTY = new Uint8Array(0);
 
 /** Why a connection ended or failed to open. */

@@ -45,6 +45,7 @@ import type { AssuredMessage } from './mailboxes/assured-message.js';
 import { ClientConsumers } from './mailboxes/consumers.js';
 import type { Settings } from './options.js';
 import { Outbox } from './outbox.js';
+import { PayloadLine } from './payloads/payload-line.js';
 import { Profile } from './profile.js';
 import { Cancels } from './requests/cancels.js';
 import { DirectoryClient } from './requests/directory.js';
@@ -107,6 +108,7 @@ export class ClientSession implements CallSender {
   readonly abandoned = new AbandonedRequests((asker) => this.directory.standingOf(asker, true));
   private readonly cancels = new Cancels((notice) => this.sendCancel(notice));
   readonly taskLine = new TaskLine(() => this.calls.nextRef());
+  readonly payloadLine = new PayloadLine(() => this.calls.nextRef());
   readonly asker: Asker;
   readonly losses: Losses;
   readonly renewal: Renewal;
@@ -244,8 +246,10 @@ export class ClientSession implements CallSender {
     const gone = new Promise<void>((resolve) => {
       this.onGone = resolve;
     });
-    this.end(new FlowbusError('CLOSED', 'The agent was closed.'));
+    const error = new FlowbusError('CLOSED', 'The agent was closed.');
+    this.end(error);
     await poll(() => this.isConnected && outbox.plainWaiting > 0, CLOSE_LIMIT);
+    this.payloadLine.end(error);
     connection?.close();
     this.losses.unsent(outbox.plainWaiting);
     if (connection !== null) await gone;
@@ -340,6 +344,7 @@ export class ClientSession implements CallSender {
     this.inbox.stop();
     this.renewal.stop();
     this.taskLine.disconnected();
+    this.payloadLine.disconnected();
     this.pace.heard(false);
     this.onGone?.();
     if (this.closed !== null) return;
@@ -548,6 +553,7 @@ export class ClientSession implements CallSender {
       this.rewriter(null, oldAddress, fresh),
     );
     this.taskLine.connected(connection, welcome.maxPayload);
+    this.payloadLine.connected(connection, welcome.maxPayload);
     this.attempt?.resolve();
     if (session === null) {
       this.inbox.markHeard();
@@ -682,7 +688,9 @@ export class ClientSession implements CallSender {
 
   private leave(ending: Ending): void {
     if (this.closed !== null) return;
-    this.end(new FlowbusError(ending.code, ending.message));
+    const error = new FlowbusError(ending.code, ending.message);
+    this.end(error);
+    this.payloadLine.end(error);
     // Live messages that have arrived still reach their handlers. Jobs from mailboxes now go to other
     // consumers.
     this.consumers.clear();

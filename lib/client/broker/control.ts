@@ -6,9 +6,10 @@ import type { BatchReader } from '../../wire/batch.js';
 import type { ControlCodec, ErrorPayload } from '../../wire/control.js';
 import { readRecall } from '../../wire/delivery.js';
 import { changedFrom, jsonFields, reportFrom } from '../../wire/directory-frames.js';
-import { Ability, readAbilities } from '../../wire/flow.js';
+import { Ability, readAbilities, readMaxMessage } from '../../wire/flow.js';
 import { copyOf, Encoding, FrameType, readU32, readU64 } from '../../wire/frame.js';
 import { readReplaying } from '../../wire/past.js';
+import { readPayloadAnswer } from '../../wire/payload-calls.js';
 import { readStored } from '../../wire/stored.js';
 import { readTaskAnswer } from '../../wire/task-frames.js';
 import { readUtf8 } from '../../wire/text.js';
@@ -75,6 +76,7 @@ export function readControl(
       session.reportHandlers(false);
       return;
     case FrameType.abilities:
+      session.payloadLine.announced(readMaxMessage(bytes, payloadStart, end));
       connection.onAbilitiesFrame(readAbilities(bytes, payloadStart, end));
       connection.whenKnown((abilities) => {
         session.acks.sendsStacks = (abilities & Ability.stacks) !== 0;
@@ -99,6 +101,9 @@ export function readControl(
       return;
     case FrameType.task:
       session.taskLine.settle(frame.sequence, readTaskAnswer(bytes, payloadStart, end));
+      return;
+    case FrameType.payload:
+      session.payloadLine.settle(frame.sequence, readPayloadAnswer(bytes, payloadStart, end));
       return;
     case FrameType.changed:
       session.directory.changed(changedFrom(jsonFields('changed', bytes, payloadStart, end)));
@@ -191,7 +196,9 @@ function readError(
     session.events.error(thrown);
     return;
   }
-  if (ref !== 0 && (session.taskLine.fail(ref, thrown) || session.calls.fail(ref, thrown))) return;
+  const { taskLine, payloadLine, calls } = session;
+  if (ref !== 0 && (taskLine.fail(ref, thrown) || payloadLine.fail(ref, thrown) || calls.fail(ref, thrown)))
+    return;
   if (error.correlation !== null && session.requests.refused(error.correlation, thrown)) return;
   // The 'disconnect' event reports fatal errors.
   if (error.fatal) return;

@@ -1,0 +1,43 @@
+/** Packs and unpacks payloads with the platform's deflate, in the zlib format. */
+import { FlowbusError } from '../../errors.js';
+
+/** Deflate shrinks bytes to a thousandth at most. So one slice unpacks to no more than about 4 MiB. */
+const SLICE = 4096;
+
+export async function pack(bytes: Uint8Array): Promise<Uint8Array> {
+  const packed = slicesOf(bytes, bytes.length).pipeThrough(new CompressionStream('deflate'));
+  return new Uint8Array(await new Response(packed).arrayBuffer());
+}
+
+/** Rejects with PAYLOAD_TOO_LARGE as soon as more than `size` bytes come out. Any other fault is BAD_PACKING. */
+export async function unpack(packed: Uint8Array, size: number): Promise<Uint8Array> {
+  const bytes = new Uint8Array(size);
+  const reader = slicesOf(packed, SLICE).pipeThrough(new DecompressionStream('deflate')).getReader();
+  const damaged = (cause: unknown): never => {
+    throw new FlowbusError('BAD_PACKING', 'The packed payload is damaged.', { cause });
+  };
+  let at = 0;
+  for (;;) {
+    const { value } = await reader.read().catch(damaged);
+    if (value === undefined) break;
+    if (at + value.length > size) {
+      reader.cancel().catch(() => undefined);
+      throw new FlowbusError('PAYLOAD_TOO_LARGE', `The payload unpacks to more than its ${size} bytes.`);
+    }
+    bytes.set(value, at);
+    at += value.length;
+  }
+  if (at < size) throw new FlowbusError('BAD_PACKING', `The payload unpacks to ${at} bytes, not to ${size}.`);
+  return bytes;
+}
+
+function slicesOf(bytes: Uint8Array, size: number): ReadableStream<BufferSource> {
+  let at = 0;
+  return new ReadableStream({
+    pull(controller) {
+      if (at >= bytes.length) controller.close();
+      else controller.enqueue(bytes.subarray(at, at + size) as BufferSource);
+      at += size;
+    },
+  });
+}
