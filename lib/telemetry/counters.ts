@@ -138,6 +138,7 @@ export const C = {
   tasksFailed: 118,
   tasksCancelled: 119,
   payloadPoolBytes: 120,
+  limitedStored: 121,
 } as const;
 export type CounterName = keyof typeof C;
 
@@ -239,6 +240,7 @@ export const METRICS: Readonly<Record<CounterName, MetricEntry>> = {
   limitedConnections: limited('connections'),
   limitedSubscriptions: limited('subscriptions'),
   limitedMailboxes: limited('mailboxes'),
+  limitedStored: limited('stored'),
   limitedAddress: limited('address'),
   longTurns: counter('long_turns', 'Turns of the event loop that took more than 10 ms.'),
   rss: gauge('resident_memory_bytes', 'Resident memory.'),
