@@ -61,6 +61,7 @@ export function connectionContext(
     interest: shard.interest,
     barrier: shard.barrier,
     publishing: shard.publishing,
+    payloads: shard.payloads,
     consuming: shard.consuming,
     delivery: shard.delivery,
     deadLetterAdmin: shard.deadLetterAdmin,

@@ -98,8 +98,8 @@ export class ShardControl implements ControlHandler {
       case 'hosts':
         mailboxes.relocation.retiring?.heardHosts(message.count);
         break;
-      case 'without-tasks':
-        cluster.withoutTasks = message.nodes;
+      case 'older-nodes':
+        cluster.olderNodes = message.nodes;
         break;
       case 'refused':
         cluster.refusal = message.reason;

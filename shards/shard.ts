@@ -37,6 +37,7 @@ import type { MailboxHost } from './mailboxes/mailboxes.js';
 import { Mailboxes } from './mailboxes/mailboxes.js';
 import { type Recovered, RecoveryProgress } from './mailboxes/recovery.js';
 import type { Retiring } from './mailboxes/relocation/retiring.js';
+import { Payloads } from './payloads/payloads.js';
 import { Cuts } from './routing/cut.js';
 import { Exchange, type ExchangeHost, type Publisher } from './routing/exchange.js';
 import { Inbound } from './routing/inbound.js';
@@ -90,6 +91,7 @@ export class Shard implements ExchangeHost, MailboxHost, ShardParts {
   readonly publishing: Publishing;
   readonly table: MailboxTable;
   readonly mailboxes: Mailboxes;
+  readonly payloads: Payloads;
   readonly tasks: Tasks;
   readonly assured: Assured;
   readonly consuming: Consuming;
@@ -199,10 +201,13 @@ export class Shard implements ExchangeHost, MailboxHost, ShardParts {
       letters,
       config.resumeWindow,
     );
+    const numbers = boot.numbers ?? new NumbersInMemory();
+    this.payloads = new Payloads(this, numbers, config);
     this.tasks = new Tasks(
       this.exchange,
       this.table,
       this.mailboxes.writer,
+      this.payloads.keeper,
       (query) => this.queries.task(query),
       config,
     );
@@ -226,7 +231,6 @@ export class Shard implements ExchangeHost, MailboxHost, ShardParts {
     this.deadLetterAdmin = new DeadLetterAdmin(this.queries, node);
     this.mailboxAdmin = new MailboxAdmin(this.queries, this.table);
     this.publishing = new Publishing(this.exchange, this.assured, history, retained, config.verifyChecksums);
-    const numbers = boot.numbers ?? new NumbersInMemory();
     this.limiter = new Limiter(this.exchange, this.table, numbers, config.rightsFile !== undefined);
     this.sessions.onSubscribing = (session, patterns) => this.limiter.subscribing(session, patterns);
     this.guard = new Guard(this, config.rightsFile !== undefined);
@@ -299,6 +303,7 @@ export class Shard implements ExchangeHost, MailboxHost, ShardParts {
     this.arrivals.check();
     this.consuming.check(exchange.clock);
     this.mailboxes.check();
+    this.payloads.pool.check();
     this.assured.check(exchange.now);
     const counters = this.#counters;
     counters[C.connections] = this.sessions.attached + greetings;

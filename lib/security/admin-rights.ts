@@ -4,7 +4,7 @@
  */
 import type { LetterDetail, LetterSummary } from '../dead-letter.js';
 import type { Attempt } from '../queues/attempts.js';
-import { AGENT_PREFIX, agentAddress, CAPABILITY_PREFIX } from '../topics/topic.js';
+import { AGENT_PREFIX, CAPABILITY_PREFIX } from '../topics/topic.js';
 import { isDenial, TopicSet } from './pattern-sets.js';
 import { listed, type Rights, type RightsSource } from './rights.js';
 
@@ -122,12 +122,7 @@ export class AdminRights {
 
   /** Whether the client could have received a message on this topic. */
   mayRead(topic: string): boolean {
-    const rights = this.#rights;
-    if (topic === agentAddress(rights.identity.name) || rights.subscribeRefusal(topic) === null) return true;
-    return (
-      topic.startsWith(CAPABILITY_PREFIX) &&
-      rights.capabilityRefusal(topic.slice(CAPABILITY_PREFIX.length)) === null
-    );
+    return this.#rights.mayReceive(topic);
   }
 
   #refusal(deed: string, source: RightsSource): string {

@@ -2,7 +2,7 @@
  * Decides what one client may do. Its token and the rights file may each limit it, and both must allow an
  * action. A method that ends in `Refusal` returns the reason as text, or null if the action is allowed.
  */
-import { AGENT_PREFIX, CAPABILITY_PREFIX } from '../topics/topic.js';
+import { AGENT_PREFIX, agentAddress, CAPABILITY_PREFIX } from '../topics/topic.js';
 import type { Grant } from './grant.js';
 import type { Identity } from './identity.js';
 import { NameSet, TopicSet } from './pattern-sets.js';
@@ -97,6 +97,15 @@ export class Rights {
     this.#grants = grant === null ? filed : [grant, ...filed];
     this.type = this.#grants.find(({ type }) => type !== undefined)?.type ?? null;
     this.rate = Math.min(...this.#grants.map(({ rate }) => rate ?? Number.POSITIVE_INFINITY));
+  }
+
+  /** Whether the client could get a message on this topic, which may be the address of an agent or a capability. */
+  mayReceive(topic: string): boolean {
+    if (topic === agentAddress(this.identity.name) || this.subscribeRefusal(topic) === null) return true;
+    return (
+      topic.startsWith(CAPABILITY_PREFIX) &&
+      this.capabilityRefusal(topic.slice(CAPABILITY_PREFIX.length)) === null
+    );
   }
 
   /**

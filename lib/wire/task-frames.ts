@@ -11,6 +11,7 @@ import { jsonFields } from './directory-frames.js';
 import type { Fields } from './fields.js';
 import { copyOf, Encoding, FrameType, HEADER_SIZE, readU32, writeU32 } from './frame.js';
 import { briefBytes } from './slab.js';
+import { STAND_IN_BODY } from './stand-in.js';
 import type { Body, ListCall, Step, TaskAnswer, TaskCall, TaskPage, TaskRecord } from './task.js';
 import { callFrom, MAX_NUMBER, signatureFrom } from './task-parser.js';
 import { utf8Size } from './text.js';
@@ -99,7 +100,7 @@ function openFrame(b: Uint8Array, start: number, end: number): { head: Fields; n
   let at = start + HEAD_AT + readU32(b, start);
   if (at > end) throw new FlowbusError('BAD_CONTROL', 'A task frame must begin with the size of its head.');
   const nextBody = (f: Fields): Body => {
-    const encoding = f.integer('encoding', Encoding.bytes, Encoding.avro) as Encoding;
+    const encoding = f.integer('encoding', Encoding.bytes, STAND_IN_BODY) as Encoding;
     const data = copyOf(b, at, at + f.integer('size', 0, end - at));
     at += data.length;
     const signature = signatureFrom(f);

@@ -2,6 +2,7 @@
 import type { LetterSummary } from '../../lib/dead-letter.js';
 import { FlowbusError, isErrorCode } from '../../lib/errors.js';
 import type { MailboxSummary } from '../../lib/mailbox.js';
+import { subscribersReply, UNKNOWN_READER } from '../control/payload-query.js';
 import {
   type Answer,
   type FiguresQuery,
@@ -83,6 +84,10 @@ function mergeParts(query: Query, answers: readonly Answer[], silent: readonly s
     case 'route': {
       const reports = withOp('route').map(({ report }) => report);
       return { op: 'route', report: mergeReports(query.topic, reports, silent) };
+    }
+    case 'subscribers': {
+      const names = withOp('subscribers').flatMap((reply) => reply.names);
+      return subscribersReply(silent.length === 0 ? names : [...names, UNKNOWN_READER]);
     }
     case 'slow': {
       const pages = withOp('slow').map(({ page }) => page);

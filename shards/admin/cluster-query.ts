@@ -1,5 +1,5 @@
 /**
- * Lets any shard query the whole cluster about dead letters, mailboxes, tasks and agents.
+ * Lets any shard query the whole cluster about dead letters, mailboxes, tasks, payloads and agents.
  *
  * Each shard answers for its own data. Shards of this node are asked over their links. Another node is asked
  * as a whole through the gateway, and one of its shards asks the others. The merged answer names each shard
@@ -14,6 +14,7 @@ import { MAX_READ_WAIT, type TaskAnswer } from '../../lib/wire/task.js';
 import { LIMIT_AT_HELLO } from '../agents/earlier-input.js';
 import type { Sessions } from '../agents/sessions.js';
 import { encodeControlMessage } from '../control/messages.js';
+import { isForPayloads, type PayloadQuery, type PayloadReply } from '../control/payload-query.js';
 import { PendingRequests } from '../control/pending-requests.js';
 import {
   type Answer,
@@ -28,6 +29,7 @@ import { packed } from '../dead-letters/dead-letter.js';
 import type { MailboxRef } from '../mailboxes/mailbox-ref.js';
 import { type MailboxTable, TABLE_INCOMPLETE } from '../mailboxes/mailbox-table.js';
 import type { Mailboxes } from '../mailboxes/mailboxes.js';
+import type { Payloads } from '../payloads/payloads.js';
 import type { Exchange } from '../routing/exchange.js';
 import type { Interest } from '../routing/interest.js';
 import type { Peer } from '../routing/peer.js';
@@ -62,6 +64,9 @@ const TIMEOUTS: { readonly [Op in Query['op']]?: number } = {
   route: 4000,
   input: LIMIT_AT_HELLO,
   task: MAX_READ_WAIT + TIMEOUT,
+  subscribers: SHORT_TIMEOUT,
+  // The home fetches the whole payload first, perhaps from another node.
+  keep: 30_000,
 };
 const PILING_UP = 'Too many answers wait for another shard. Repeat this call.';
 /** For this long (ms) after a node fell silent, a task that no other node knows may be there. */
@@ -69,7 +74,7 @@ const DOUBT = 60_000;
 const MAX_PENDING = 1024;
 /** Each task that somebody follows has one call open. */
 const MAX_REMOTE_CALLS = 131_072;
-/** While a link has a larger backlog (bytes), reads of tasks fail. Their answers could fill the memory. */
+/** While a link has a larger backlog (bytes), reads of tasks and parts fail. Their answers could fill the memory. */
 const MAX_BACKLOG_FOR_READS = 16 * 1024 * 1024;
 /** The size limit of a query or an answer (bytes). It leaves room for gateways to add a node name. */
 const MAX_ENVELOPE = MAX_RECORD - 1024;
@@ -83,6 +88,7 @@ export interface QueryParts {
   readonly cluster: ClusterView;
   readonly barrier: SubscriptionBarrier;
   readonly tasks: Tasks;
+  readonly payloads: Payloads;
 }
 
 export class ClusterQuery {
@@ -101,6 +107,7 @@ export class ClusterQuery {
   readonly #cluster: ClusterView;
   readonly #barrier: SubscriptionBarrier;
   readonly #tasks: Tasks;
+  readonly #payloads: Payloads;
   readonly #remoteCalls = new RemoteCalls();
   readonly #letterAnswers: LetterAnswers;
   readonly #mailboxAnswers: MailboxAnswers;
@@ -109,7 +116,8 @@ export class ClusterQuery {
   /** Loaded at the first poll of a tap. */
   #taps: Promise<Taps> | undefined;
 
-  constructor({ exchange, interest, sessions, table, mailboxes, cluster, barrier, tasks }: QueryParts) {
+  constructor(parts: QueryParts) {
+    const { exchange, interest, sessions, table, mailboxes, cluster, barrier, tasks, payloads } = parts;
     const { node, workers, shards, incarnation } = exchange.settings;
     this.node = workers > shards ? node : '';
     this.slowAgents = () => [];
@@ -121,6 +129,7 @@ export class ClusterQuery {
     this.#cluster = cluster;
     this.#barrier = barrier;
     this.#tasks = tasks;
+    this.#payloads = payloads;
     this.#letterAnswers = new LetterAnswers(exchange, table, mailboxes, this.node, (mailbox, letter) =>
       this.#askHome(mailbox, { op: 'put', mailbox: mailbox.notice.name, letter: packed(letter) }),
     );
@@ -198,6 +207,21 @@ export class ClusterQuery {
     throw noHomeFor(name, call);
   }
 
+  /** Asks the home of the query's mailbox, else `node`, else all nodes. Rejects with the error of the answer. */
+  async payload(query: PayloadQuery, node?: string): Promise<PayloadReply> {
+    const answer = await this.#askAboutPayload(query, node);
+    return answer.op === 'part' || answer.op === 'subscribers' ? answer : expectAnswer(answer, 'passed');
+  }
+
+  async #askAboutPayload(query: PayloadQuery, node: string | undefined): Promise<Answer> {
+    if (node !== undefined) return this.one(node === this.#exchange.settings.node ? this.node : node, query);
+    if (!('mailbox' in query)) return this.all(query);
+    const mailbox = this.#table.named(query.mailbox);
+    if (mailbox !== undefined) return this.home(mailbox, query);
+    const isGone = query.op === 'part' && this.#table.isComplete;
+    throw new FlowbusError(isGone ? 'PAYLOAD_GONE' : 'MAILBOX_UNAVAILABLE');
+  }
+
   /** A mailbox has a new home. Its former one may never answer, and the callers need not wait for their time limit. */
   announced(mailbox: string): void {
     for (const ref of this.#remoteCalls.to(mailbox)) this.#pending.take(ref)?.(null);
@@ -210,12 +234,13 @@ export class ClusterQuery {
       return;
     }
     const answering = envelope.node === null ? this.#own(envelope.ask) : this.#ofNode(envelope.ask);
-    const isTaskRead = envelope.ask.op === 'task' && envelope.ask.call.call === 'read';
+    const isRead =
+      envelope.ask.op === 'part' || (envelope.ask.op === 'task' && envelope.ask.call.call === 'read');
     const encode = (answer: Answer): Uint8Array =>
       encodeControlMessage({ t: 'query', envelope: { ...envelope, ask: null, answer } });
     // An update of the package may have removed a module that loads on demand. That must not end the shard.
     answering.catch(unexpected).then((answer) => {
-      const isPilingUp = isTaskRead && peer.backlog > MAX_BACKLOG_FOR_READS;
+      const isPilingUp = isRead && peer.backlog > MAX_BACKLOG_FOR_READS;
       const bytes = encode(isPilingUp ? failed(new FlowbusError('OVERLOADED', PILING_UP)) : answer);
       peer.tell(bytes.length <= MAX_ENVELOPE ? bytes : encode(failed(new FlowbusError('PAYLOAD_TOO_LARGE'))));
       this.#exchange.tick();
@@ -237,8 +262,9 @@ export class ClusterQuery {
 
   /** Whether a node counts for a query, so that its silence leaves a gap. */
   #mayKnow({ node, state }: Pick<ClusterNode, 'node' | 'state'>, query: Query): boolean {
+    if (query.op === 'subscribers') return state === 'alive';
     if (query.op !== 'task-list' || node === '*') return state !== 'left' || isAboutDisks(query);
-    if (state === 'alive') return !this.#cluster.withoutTasks.includes(node);
+    if (state === 'alive') return !this.#cluster.olderNodes.includes(node);
     // Copies on other nodes may have taken over all its mailboxes.
     for (const ref of this.#table.inSlot(this.#exchange.settings.shards))
       if (ref.node === node && ref.notice.kind !== 'copy' && this.#table.named(ref.notice.name) === ref)
@@ -266,6 +292,7 @@ export class ClusterQuery {
       return { op: 'route', report: await chores.run('finding receivers', steps) };
     }
     try {
+      if (isForPayloads(query)) return await this.#payloads.answer(query);
       if (!this.#mailboxes.isOpen) throw new FlowbusError('NO_JOURNAL');
       if (query.op === 'task') return { op: 'task', answer: await this.#tasks.answer(query) };
       if (query.op === 'task-list') return { op: 'task-list', page: await this.#tasks.list(query) };
@@ -293,7 +320,7 @@ export class ClusterQuery {
     const slots = Array.from({ length: shards }, (_, slot) => slot).filter((slot) => !sleepers.has(slot));
     // Slow agents are in shared memory, so one shard can answer for all.
     if (query.op === 'slow') return this.#own(query);
-    if (query.op === 'grant' || query.op === 'input')
+    if ('shard' in query)
       return slots.includes(query.shard)
         ? this.#askShard(query.shard, query)
         : silent(`Shard ${query.shard}`);
@@ -334,17 +361,18 @@ export class ClusterQuery {
     const [node, via] = typeof target === 'string' ? [target, shards] : [null, target];
     const peer = this.#exchange.peers[via];
     const calls = this.#remoteCalls;
+    const callee = calleeOf(query);
     const isFull =
-      query.op === 'task' ? calls.size >= MAX_REMOTE_CALLS : this.#pending.size - calls.size >= MAX_PENDING;
+      callee !== null ? calls.size >= MAX_REMOTE_CALLS : this.#pending.size - calls.size >= MAX_PENDING;
     if (!peer?.listening || isFull) return Promise.resolve(null);
     const ms = (TIMEOUTS[query.op] ?? TIMEOUT) * (node === null ? 1 : 2);
     return new Promise((resolve) => {
       const end = (answer: Answer | null): void => {
-        if (query.op === 'task') calls.delete(query.mailbox, ref);
+        if (callee !== null) calls.delete(callee, ref);
         resolve(answer);
       };
       const ref = this.#pending.add(via, end, { ms });
-      if (query.op === 'task') calls.add(query.mailbox, ref);
+      if (callee !== null) calls.add(callee, ref);
       const bytes = encodeControlMessage({
         t: 'query',
         envelope: { node, slot, ref, ask: query, answer: null },
@@ -362,6 +390,12 @@ export class ClusterQuery {
 /** A node that leaves takes its agents with it. Only its mailboxes and dead letters can be missing, and their sums. */
 function isAboutDisks(query: Query): boolean {
   return query.op === 'mailboxes' || query.op === 'route' || query.op === 'stats' || 'filter' in query;
+}
+
+/** Agents make these queries, so they are many. Returns the mailbox, '' for a pool, and null for all other queries. */
+function calleeOf(query: Query): string | null {
+  if (query.op !== 'task' && !isForPayloads(query)) return null;
+  return 'mailbox' in query ? query.mailbox : '';
 }
 
 function noHomeFor(mailbox: string, call: TaskQuery['call']): FlowbusError {

@@ -23,8 +23,8 @@ interface Asked {
 export class ClusterView {
   /** Why the cluster refuses this node, or null if it accepts it. */
   refusal: string | null;
-  /** The linked nodes that are too old for tasks. */
-  withoutTasks: readonly string[] = [];
+  /** The linked nodes that are too old for tasks and large payloads. */
+  olderNodes: readonly string[] = [];
   readonly #exchange: Exchange;
   readonly #slot: number | null;
   readonly #pending: PendingRequests<Asked>;

@@ -21,10 +21,10 @@ import {
   readU32,
   writeU32,
 } from '../../lib/wire/frame.js';
-import { isOfTask } from '../../lib/wire/task-mark.js';
 import { isUtf8 } from '../../lib/wire/text.js';
 import { handleOf, numberOfHandle, slotOfHandle } from '../control/mailbox-notice.js';
 import { MAX_RUN } from '../mailboxes/assured-run.js';
+import { needsNewRelease } from '../mailboxes/kept-payloads.js';
 import {
   copyAssuredHeader,
   frameOfAssured,
@@ -299,9 +299,10 @@ export class AssuredRelay {
       this.#refused(token);
       return;
     }
-    // An older node would hand the steps out as jobs. This code makes the home look for another place for its copy.
-    if ((node.abilities & Ability.tasks) === 0 && isOfTask(src, frame, end)) {
-      this.#answered(token, 0, 'JOURNAL_FULL', 0, MAX_RUN);
+    // The messages of a run have the same extensions. A home that gets this code looks for another place for its copy.
+    const isTooOld = (node.abilities & Ability.payloads) === 0;
+    if (isTooOld && needsNewRelease(src, frame, frame + readU32(src, frame + OFFSET_TOTAL))) {
+      this.#answered(token, 0, 'PAYLOAD_TOO_LARGE', 0, MAX_RUN);
       return;
     }
     const handles = locations.map(({ handle }) => handle);

@@ -67,7 +67,7 @@ export class NodeMailboxes {
   readonly #absent: AbsentMailboxes;
   readonly #own: OwnStatus;
   #toldStatus: NodeStatus;
-  readonly #withoutTasks = new Set<string>();
+  readonly #olderNodes = new Set<string>();
 
   constructor(
     exchange: Exchange,
@@ -131,6 +131,7 @@ export class NodeMailboxes {
   /** Called periodically. `hasJoined` means that this node knows the cluster. */
   check(hasJoined: boolean): void {
     const { clock, chores } = this.#exchange;
+    this.#queries.parts.check(clock);
     chores.background(
       'mailboxes of long absent nodes',
       inPieces(this.#foreign.check(clock), (gone) => this.#remove(gone)),
@@ -205,7 +206,7 @@ export class NodeMailboxes {
       peer.tell(encodeControlMessage({ t: 'mailboxes', add, remove: [], renew, last }));
     peer.tell(encodeControlMessage({ t: 'hosts', count: this.#own.otherHosts }));
     peer.tell(encodeControlMessage({ t: 'retire', round: this.#own.round }));
-    peer.tell(encodeControlMessage({ t: 'without-tasks', nodes: [...this.#withoutTasks] }));
+    peer.tell(encodeControlMessage({ t: 'older-nodes', nodes: [...this.#olderNodes] }));
     this.#queries.sync(peer.slot);
     this.#synced.delete(peer);
     tell([], { renew: true });
@@ -270,7 +271,7 @@ export class NodeMailboxes {
     this.#assured.nodeLost(node);
     this.#consumers.nodeLost(node);
     this.#pressure.nodeLost(node);
-    this.#noteTasks(node.name, false);
+    this.#noteAge(node.name, false);
     this.#countHosts();
   }
 
@@ -339,13 +340,13 @@ export class NodeMailboxes {
     if (this.#toldStatus.retiring) this.#tellStatus();
   }
 
-  /** Tells the shards when the nodes that are too old for tasks have changed. */
-  #noteTasks(node: string, isTooOld: boolean): void {
-    const nodes = this.#withoutTasks;
+  /** Tells the shards when the nodes that are too old for tasks and large payloads have changed. */
+  #noteAge(node: string, isTooOld: boolean): void {
+    const nodes = this.#olderNodes;
     if (nodes.has(node) === isTooOld) return;
     if (isTooOld) nodes.add(node);
     else nodes.delete(node);
-    const bytes = encodeControlMessage({ t: 'without-tasks', nodes: [...nodes] });
+    const bytes = encodeControlMessage({ t: 'older-nodes', nodes: [...nodes] });
     for (const peer of this.#exchange.peers) peer?.tell(bytes);
     this.#exchange.tick();
   }
@@ -507,7 +508,7 @@ export class NodeMailboxes {
   #toldOf(node: LinkedNode, message: NodeMessage & { t: 'mailboxes' }): void {
     const { add, remove, first, last, hosts, absent = [], moved = [] } = message;
     // A node announces its abilities before its mailboxes.
-    this.#noteTasks(node.name, (node.abilities & Ability.tasks) === 0);
+    this.#noteAge(node.name, (node.abilities & Ability.tasks) === 0);
     if (first) this.#foreign.begin(node.name);
     this.#foreign.setHosts(node.name, hosts);
     node.status = message.status ?? null;

@@ -40,6 +40,7 @@ import { Encoding, LANE_COUNT, LANES } from '../../lib/wire/frame.js';
 import { parseLetterId } from '../admin/dead-letter-view.js';
 import type { Answer, Query, QueryEnvelope, Viewer } from '../control/query.js';
 import { readLetterNote } from '../dead-letters/dead-letter.js';
+import { PAYLOAD_QUERIES, PAYLOAD_REPLIES } from './payload-checks.js';
 import {
   type Check,
   count,
@@ -237,6 +238,7 @@ const QUERIES: { readonly [Op in Query['op']]: Check } = {
   'remove-job': shape({ mailbox: text, offset: count }),
   activity: shape({ search: text, limit: count, overdue: list(text) }),
   tasks: shape({ agents: orNull(list(text)) }),
+  ...PAYLOAD_QUERIES,
   task: taskQuery,
   'task-list': taskListQuery(scope),
   slow: shape({}),
@@ -279,6 +281,7 @@ const ANSWERS: { readonly [Op in Answer['op']]: Check } = {
   stats: shape({ nodes: list(shape({ node: text, reading, shards: list(shardStats) })), missing }),
   history: shape({ nodes: list(shape({ node: text, minutes: list(orNull(reading)) })), missing }),
   route: shape({ report: routeReport }),
+  ...PAYLOAD_REPLIES,
   task: shape({ answer: taskAnswer }),
   'task-list': shape({ page: taskPage }),
   passed: shape({}),

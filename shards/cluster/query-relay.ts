@@ -1,6 +1,6 @@
 /**
- * Relays cluster queries and their answers through the gateway. It keeps no table of queries, because each
- * one names its origin. A dead letter may be larger than a frame, so a query or answer travels in consecutive
+ * Relays cluster queries and their answers through the gateway. Each query names its origin, so its answer
+ * finds the way back. A dead letter may be larger than a frame, so a query or answer travels in consecutive
  * pieces.
  */
 import { FlowbusError } from '../../lib/errors.js';
@@ -8,6 +8,7 @@ import { MAX_RECORD } from '../../lib/links.js';
 import { Ability } from '../../lib/wire/flow.js';
 import { failed } from '../admin/answers.js';
 import { encodeControlMessage } from '../control/messages.js';
+import { isForPayloads } from '../control/payload-query.js';
 import { isForFigures, isForJobs, type Query, type QueryEnvelope } from '../control/query.js';
 import type { MailboxTable } from '../mailboxes/mailbox-table.js';
 import type { Exchange } from '../routing/exchange.js';
@@ -15,12 +16,15 @@ import type { Peer } from '../routing/peer.js';
 import type { ForeignMailboxes } from './foreign-mailboxes.js';
 import type { LinkedNode } from './linked-node.js';
 import type { NodeMessage } from './node-messages.js';
+import { PartCache } from './part-cache.js';
 import { type QueryBody, readQueryBody } from './query-checks.js';
 
 /** UTF-16 units per piece. At three bytes each, a piece fits into the smallest `maxPayload`. */
 const PIECE = 5000;
 /** If this many bytes of control frames wait for a node, queries and answers for it are not sent. */
 const MAX_WAITING = 4 * 1024 * 1024;
+/** Parts are refused sooner, because all messages to that node wait behind them. Their readers ask again. */
+const MAX_WAITING_FOR_PARTS = 2 * 1024 * 1024;
 
 export class QueryRelay {
   readonly #exchange: Exchange;
@@ -32,6 +36,10 @@ export class QueryRelay {
   readonly #shardsWithoutLetters: Set<number>;
   /** The pieces received so far of each node's current query or answer. */
   readonly #partial: WeakMap<LinkedNode, string>;
+  readonly parts = new PartCache((query, answer) => {
+    const peer = this.#exchange.peers[query.slot];
+    if (peer) this.#sendToShard(peer, { ...query, ask: null, answer });
+  });
 
   constructor(
     exchange: Exchange,
@@ -56,9 +64,12 @@ export class QueryRelay {
     const isTooOld = node !== undefined && ask !== null && !understands(node, ask);
     // A node that has missed a barrier is not waited for again.
     const isPassedOver = ask?.op === 'barrier' && node?.answers === false;
-    if (node !== undefined && !isTooOld && !isPassedOver && node.session.lanes.control.bytes < MAX_WAITING)
-      this.#sendToNode(node, envelope);
-    else if (ask !== null) {
+    const waiting = node?.session.lanes.control.bytes ?? 0;
+    if (node !== undefined && !isTooOld && !isPassedOver && waiting < MAX_WAITING) {
+      if (envelope.answer?.op === 'part' && waiting > MAX_WAITING_FOR_PARTS)
+        this.#sendToNode(node, { ...envelope, answer: failed(new FlowbusError('OVERLOADED')) });
+      else if (!this.parts.takes(envelope, this.#exchange.clock)) this.#sendToNode(node, envelope);
+    } else if (ask !== null) {
       let answer = this.#hasNone(name ?? '', ask) ? failed(new FlowbusError('NO_JOURNAL')) : null;
       if (isTooOld && 'place' in ask) answer = failed(cannotLimit(node.name));
       if (isTooOld && ask.op === 'release') answer = failed(cannotRelease(node.name));
@@ -98,6 +109,7 @@ export class QueryRelay {
       return;
     }
     const envelope = { node: node.name, slot, ref, ...readQueryBody(text) };
+    if (envelope.ask === null) this.parts.heard(envelope);
     const peer = envelope.ask === null ? this.#exchange.peers[slot] : this.#shardFor(envelope.ask);
     if (peer) this.#sendToShard(peer, envelope);
     else if (envelope.ask !== null) this.#sendToNode(node, { ...envelope, ask: null });
@@ -116,12 +128,12 @@ export class QueryRelay {
     this.#exchange.tick();
   }
 
-  /** Picks the home of a task, or else any running shard. It prefers one that is not stalled. */
+  /** Picks the shard that has the task or the part, or else any running shard. It prefers one that is not stalled. */
   #shardFor(ask: Query): Peer | undefined {
     const { peers, settings } = this.#exchange;
-    if (ask.op === 'task') {
-      const home = peers[this.#table.named(ask.mailbox)?.slot ?? -1];
-      return home?.up ? home : undefined;
+    if (ask.op === 'task' || ask.op === 'part') {
+      const holder = peers['shard' in ask ? ask.shard : (this.#table.named(ask.mailbox)?.slot ?? -1)];
+      return holder?.up ? holder : undefined;
     }
     const up = peers.slice(0, settings.shards).filter((peer) => peer?.up) as Peer[];
     return up.find(({ answers }) => answers) ?? up[0];
@@ -140,6 +152,7 @@ function understands({ abilities, status }: LinkedNode, ask: Query): boolean {
   if (ask.op === 'activity' || ask.op === 'tasks' || ask.op === 'release')
     return (abilities & Ability.activity) !== 0;
   if (ask.op === 'task' || ask.op === 'task-list') return (abilities & Ability.tasks) !== 0;
+  if (isForPayloads(ask)) return (abilities & Ability.payloads) !== 0;
   if (ask.op === 'route') return (abilities & Ability.routes) !== 0;
   if (ask.op === 'barrier') return (abilities & Ability.barriers) !== 0;
   const isAboutRights = ask.op === 'grant' || ('scope' in ask && ask.scope !== undefined);

@@ -1,5 +1,6 @@
 /** Validates the calls of tasks, and their answers, that other nodes send. */
-import { Encoding, LANE_COUNT } from '../../lib/wire/frame.js';
+import { LANE_COUNT } from '../../lib/wire/frame.js';
+import { STAND_IN_BODY } from '../../lib/wire/stand-in.js';
 import {
   ASKER_STEPS,
   type AskCall,
@@ -26,7 +27,7 @@ const address: Check = (value) => text(value) && mailboxOfTask(value as string) 
 /** The writer of frames checks the fields. */
 const object = shape({});
 const bodyFields = {
-  encoding: (value: unknown) => Object.values(Encoding).includes(value as Encoding),
+  encoding: (value: unknown) => count(value) && (value as number) <= STAND_IN_BODY,
   data: long,
   signature: orNothing(long),
 };

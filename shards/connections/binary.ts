@@ -34,23 +34,23 @@ import { expires } from './publishing.js';
 import { closeWith, LEAVING, moveConnection, NO_CODE, occupantOf, shardOfSession } from './sockets.js';
 import type { ClientSocket } from './websocket.js';
 
-const ABILITIES = abilitiesFrame(
+const ABILITIES =
   Ability.topicHolds |
-    Ability.whenSlow |
-    Ability.recalls |
-    Ability.clocks |
-    Ability.draining |
-    Ability.checkups |
-    Ability.updates |
-    Ability.routes |
-    Ability.room |
-    Ability.expedite |
-    Ability.cancels |
-    Ability.jobClocks |
-    Ability.stacks |
-    Ability.tasks |
-    Ability.renewal,
-);
+  Ability.whenSlow |
+  Ability.recalls |
+  Ability.clocks |
+  Ability.draining |
+  Ability.checkups |
+  Ability.updates |
+  Ability.routes |
+  Ability.room |
+  Ability.expedite |
+  Ability.cancels |
+  Ability.jobClocks |
+  Ability.stacks |
+  Ability.tasks |
+  Ability.payloads |
+  Ability.renewal;
 /**
  * The most unconfirmed gap notices that a connection remembers. Only a client that answers no pings has more.
  */
@@ -266,7 +266,7 @@ export class BinaryConnection implements Sink {
       return;
     }
     const { session, resumed } = opened;
-    const { exchange, node, slot, maxPayload, sessions } = this.#context;
+    const { exchange, node, slot, maxPayload, maxMessage, sessions } = this.#context;
     exchange.tick(this);
     this.#state = State.open;
     this.#session = session;
@@ -286,7 +286,7 @@ export class BinaryConnection implements Sink {
       topicIds: true,
     });
     // In one batch, the client can answer with its abilities before it publishes.
-    this.#write(Buffer.concat([welcome, ABILITIES]));
+    this.#write(Buffer.concat([welcome, abilitiesFrame(ABILITIES, maxMessage)]));
     sessions.attach(session, this);
     // Last values may have been among the messages lost with the previous connection.
     if (!resumed || missed > 0) this.#context.retained.give(exchange, session, [...session.patterns]);

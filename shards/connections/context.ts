@@ -13,6 +13,7 @@ import type { Replays } from '../history/replays.js';
 import type { Retained } from '../history/retained.js';
 import type { Consuming } from '../mailboxes/consuming.js';
 import type { Delivery } from '../mailboxes/delivery.js';
+import type { Payloads } from '../payloads/payloads.js';
 import type { Exchange } from '../routing/exchange.js';
 import type { Interest } from '../routing/interest.js';
 import type { SubscriptionBarrier } from '../routing/subscription-barrier.js';
@@ -48,6 +49,7 @@ export interface ConnectionContext {
   readonly interest: Interest;
   readonly barrier: SubscriptionBarrier;
   readonly publishing: Publishing;
+  readonly payloads: Payloads;
   readonly consuming: Consuming;
   readonly delivery: Delivery;
   readonly deadLetterAdmin: DeadLetterAdmin;

@@ -10,6 +10,7 @@ import type { Consume, ControlCodec, Replay, WhenSlow } from '../../lib/wire/con
 import { jsonFields, jsonFrame, searchFrom, updateFrom } from '../../lib/wire/directory-frames.js';
 import { readAbilities } from '../../lib/wire/flow.js';
 import { Encoding, Flag, FrameType, readU32, readU64 } from '../../lib/wire/frame.js';
+import { payloadFrame, readPayloadCall } from '../../lib/wire/payload-calls.js';
 import { readTaskCall, taskAnswerFrame, taskCallFrame } from '../../lib/wire/task-frames.js';
 import { readUtf8 } from '../../lib/wire/text.js';
 import { controlFrame, encodeControl } from '../../lib/wire/writer.js';
@@ -19,6 +20,7 @@ import { cancel } from './cancels.js';
 import { ClientCalls } from './client-calls.js';
 import { agentPage, checkSubscribing, consume, everywhere, searchPage, subscribe } from './commands.js';
 import type { ConnectionContext } from './context.js';
+import { PayloadCalls } from './payload-calls.js';
 import { renew } from './renewal.js';
 import { routeOf } from './route-question.js';
 import { update } from './updates.js';
@@ -30,6 +32,8 @@ export class ControlFrames {
   codec: ControlCodec;
   /** Null until the first task frame. */
   calls: ClientCalls | null = null;
+  /** Null until the first payload frame. */
+  #payloadCalls: PayloadCalls | null = null;
   readonly #context: ConnectionContext;
   readonly #connection: BinaryConnection;
 
@@ -161,6 +165,9 @@ export class ControlFrames {
         case FrameType.task:
           this.#call(session, reader);
           break;
+        case FrameType.payload:
+          this.#callPayload(session, reader);
+          break;
         case FrameType.renew:
           this.#renew(session, readUtf8(bytes, reader.payloadStart, end), reference);
           break;
@@ -230,6 +237,15 @@ export class ControlFrames {
       asInput: () => ({ data: Buffer.from(taskCallFrame(reference, call)), binary: true }),
       answer: (answer) => session.control(taskAnswerFrame(reference, answer)),
     });
+  }
+
+  #callPayload(session: Session, { bytes, payloadStart, end, sequence: reference }: BatchReader): void {
+    const call = readPayloadCall(bytes, payloadStart, end);
+    this.#payloadCalls ??= new PayloadCalls(this.#context, session, () => this.#connection.isOf(session));
+    const answer = this.#payloadCalls.call(call);
+    if (answer instanceof Promise)
+      this.#answerLater(session, reference, answer, (result) => payloadFrame(reference, result));
+    else if (call.call !== 'done') session.control(payloadFrame(reference, answer));
   }
 
   #renew(session: Session, token: string, reference: number): void {

@@ -5,11 +5,13 @@ import type { Rights } from '../../lib/security/rights.js';
 import { HTTP_SENDER } from '../../lib/topics/topic.js';
 import { Encoding } from '../../lib/wire/frame.js';
 import { extensionsSize } from '../../lib/wire/outgoing-extensions.js';
+import { readStandIn, STAND_IN_BODY } from '../../lib/wire/stand-in.js';
 import {
   type AskCall,
   type Body,
   type ListCall,
   mailboxOfTask,
+  type StepCall,
   TASK_MARGIN,
   type TaskAnswer,
   type TaskCall,
@@ -44,6 +46,7 @@ export async function callTask(
   call: TaskCall,
 ): Promise<TaskAnswer> {
   if (call.call !== 'read') pay(context, client, call);
+  if (call.call !== 'read' && call.body?.encoding === STAND_IN_BODY) checkStandIn(context, client, call);
   const isNamed = call.call === 'ask' || mailboxOfTask(call.task) !== null;
   const named = isNamed ? call : { ...call, task: await addressOfId(context, client, call) };
   const to = named.call === 'ask' ? named.to : mailboxOfTask(named.task)!;
@@ -128,6 +131,15 @@ function pay(
   limiter.charge(rights, 'bytes', size);
 }
 
+/** The home fetches the parts without asking whose they are. */
+function checkStandIn({ payloads }: ConnectionContext, { name }: TaskClient, call: AskCall | StepCall): void {
+  if (call.call === 'step' && (call.kind === 'text' || call.kind === 'progress'))
+    throw new FlowbusError('PAYLOAD_TOO_LARGE', `A step of the kind ${call.kind} must fit into a frame.`);
+  const standIn = readStandIn(call.body!.data);
+  if (standIn === null) throw new FlowbusError('BAD_CONTROL', 'The body is no valid stand-in.');
+  if (standIn.address !== undefined) payloads.pool.whole(name, standIn.address);
+}
+
 function checkSending({ sessions }: ConnectionContext, { rights }: TaskClient, to: string): void {
   const refusal = rights?.publishRefusal(topicOfTarget(to), sessions.directory) ?? null;
   if (refusal !== null) throw new FlowbusError('FORBIDDEN_TOPIC', refusal);
@@ -144,7 +156,7 @@ async function prepare(
   { to, waitForWorker }: AskCall,
 ): Promise<void> {
   checkSending(context, client, to);
-  const [older] = context.cluster.withoutTasks;
+  const [older] = context.cluster.olderNodes;
   if (older !== undefined)
     throw new FlowbusError(
       'BROKER_TOO_OLD',

@@ -83,8 +83,8 @@ export type ControlMessage =
   | { t: 'retire'; round: number }
   /** From the gateway: the number of other nodes that can take mailboxes. */
   | { t: 'hosts'; count: number }
-  /** From the gateway: the linked nodes that are too old for tasks. */
-  | { t: 'without-tasks'; nodes: string[] }
+  /** From the gateway: the linked nodes that are too old for tasks and large payloads. */
+  | { t: 'older-nodes'; nodes: string[] }
   /** From the gateway: why the cluster refuses this node, or null if it accepts it. */
   | { t: 'refused'; reason: string | null }
   /** To the gateway: the mailbox counts of the sending shard have changed. */

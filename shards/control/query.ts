@@ -11,6 +11,7 @@ import type { SlowPage } from '../../lib/telemetry/slow-agents.js';
 import type { TapFilter, TapSample } from '../../lib/telemetry/tap.js';
 import type { RouteReport } from '../../lib/topics/route-report.js';
 import type { TaskAnswer, TaskPage } from '../../lib/wire/task.js';
+import type { PayloadQuery, PayloadReply } from './payload-query.js';
 import type { TaskListQuery, TaskQuery } from './task-query.js';
 
 /** The shard that stores a dead letter, and its number there. Later letters have higher numbers. */
@@ -143,6 +144,7 @@ export type Query =
   | TapQuery
   | TaskQuery
   | TaskListQuery
+  | PayloadQuery
   | RouteQuery;
 
 export type Answer =
@@ -164,6 +166,7 @@ export type Answer =
   | { op: 'route'; report: RouteReport }
   | { op: 'task'; answer: TaskAnswer<string> }
   | { op: 'task-list'; page: TaskPage }
+  | PayloadReply
   | { op: 'passed' }
   | { op: 'failed'; code: string; message: string };
 

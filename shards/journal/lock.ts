@@ -15,8 +15,8 @@ import { isDead, type Owner, thisProcess } from '../../lib/memory/owner.js';
 const FORMAT_FILE = 'format';
 /** A new directory, and one without a `format` file, has the first format. */
 const FIRST_FORMAT = '1';
-/** The records are the same, but some messages belong to tasks. An older release would hand their steps out as jobs. */
-const TASKS_FORMAT = '2';
+/** The records are the same, but some messages are steps, parts or stand-ins. An older release would hand them all out. */
+const KEPT_FORMAT = '2';
 const LOCK_FILE = 'lock';
 const NOBODY = 'nobody';
 /**
@@ -70,11 +70,11 @@ export class DataDirLock {
   }
 }
 
-/** Call this before the first message of a task is written. Returns false if the disk has refused. */
+/** Call this before the first of these messages is written. Returns false if the disk has refused. */
 export function raiseFormat(dataDir: string): boolean {
   const path = join(dataDir, FORMAT_FILE);
   try {
-    return write(path, TASKS_FORMAT, true);
+    return write(path, KEPT_FORMAT, true);
   } catch {
     return false;
   }
@@ -85,10 +85,10 @@ function checkFormat(dataDir: string): void {
   // A loss of power can leave a new file full of zeros.
   const text = textOf(path)?.replaceAll('\0', '') ?? '';
   if (text === '') write(path, FIRST_FORMAT);
-  else if (text !== FIRST_FORMAT && text !== TASKS_FORMAT)
+  else if (text !== FIRST_FORMAT && text !== KEPT_FORMAT)
     throw new FlowbusError(
       'DATA_DIR_TOO_NEW',
-      `${dataDir} has format ${text.slice(0, 20)}, and this release of flowbus reads the formats ${FIRST_FORMAT} and ${TASKS_FORMAT}. Start the release that wrote it, or a later one.`,
+      `${dataDir} has format ${text.slice(0, 20)}, and this release of flowbus reads the formats ${FIRST_FORMAT} and ${KEPT_FORMAT}. Start the release that wrote it, or a later one.`,
     );
 }
 

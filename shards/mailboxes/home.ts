@@ -44,6 +44,7 @@ import { BUS_NAME } from '../routing/sender-ids.js';
 import type { WallClock } from '../runtime/wall-clock.js';
 import type { HomeEvents } from './home-record.js';
 import { withDefaults } from './home-record.js';
+import { inPartsOf, isPart, KeptPayloads } from './kept-payloads.js';
 import type { Integrity } from './mailbox-writer.js';
 import type { Mailboxes } from './mailboxes.js';
 import type { Destination } from './pending-write.js';
@@ -114,6 +115,8 @@ export class Home implements MailboxOwner, Destination, MailboxKeeper {
   gauged: number[] | null;
   /** See `HomeRecord.isUnserved`. */
   isUnserved = false;
+  /** Null until its first large payload. */
+  payloads: KeptPayloads | null = null;
   /** It was a copy, and is still loading its messages. No table lists it yet. */
   isRestoring: boolean;
   /** Its messages are being deleted without dead letters. */
@@ -243,7 +246,7 @@ export class Home implements MailboxOwner, Destination, MailboxKeeper {
   /** When the periodic check must look at it next, unless it is used before (ms since the epoch). */
   get checkAt(): number {
     const isFilling = this.fullness.state !== FullnessState.open || this.mailbox.part > WATCHED_PART;
-    if (this.isShut || this.mayShare || isFilling || this.isStalled) return 0;
+    if (this.isShut || this.mayShare || isFilling || this.isStalled || this.payloads?.hasUnclaimed) return 0;
     return Math.min(this.mailbox.expiresAt, this.closesAt);
   }
 
@@ -387,6 +390,7 @@ export class Home implements MailboxOwner, Destination, MailboxKeeper {
   }
 
   withdraw(entry: MailboxEntry): void {
+    this.payloads?.left(entry);
     if (entry.mailbox !== null) this.mailbox.withdraw(entry);
     else this.replica?.withdraw(entry);
   }
@@ -421,8 +425,21 @@ export class Home implements MailboxOwner, Destination, MailboxKeeper {
 
   #entered(entry: MailboxEntry): void {
     const { tasks } = this.#mailboxes;
+    if (isPart(entry.bytes, entry.start, entry.end)) this.#payloads.addPart(entry);
+    else this.claimParts(entry);
     if (isOfTask(entry.bytes, entry.start, entry.end)) tasks.entered(this, entry);
     if (this.mailbox.spareBytes > 0 && entry.from !== BUS_NAME) tasks.makeRoom(this);
+  }
+
+  /** If the message stands for a payload in parts, these stay as long as it does. */
+  claimParts(entry: MailboxEntry): void {
+    const standIn = inPartsOf(entry);
+    if (standIn !== null) this.#payloads.claim(entry, standIn);
+  }
+
+  get #payloads(): KeptPayloads {
+    this.payloads ??= new KeptPayloads(this);
+    return this.payloads;
   }
 
   /**
@@ -534,9 +551,15 @@ export class Home implements MailboxOwner, Destination, MailboxKeeper {
     this.#progress = true;
     this.#journal.gone(this.number, entry);
     this.replica?.left(entry);
+    this.payloads?.left(entry);
   }
 
   onDead(entry: MailboxEntry, cause: Cause): void {
+    // The stand-in of a damaged part gets the letter, when its consumer fails to read it.
+    if (isPart(entry.bytes, entry.start, entry.end) && entry.from === BUS_NAME) {
+      this.left(entry);
+      return;
+    }
     if (cause === 'expired') this.expired++;
     if (this.#mailboxes.tasks.died(this, entry, cause)) return;
     const kind = kindOf(cause, entry.attempts, this.breakersOpen);
@@ -568,6 +591,7 @@ export class Home implements MailboxOwner, Destination, MailboxKeeper {
    */
   *purge(closes: boolean): Steps<number> {
     this.#isPurged = true;
+    this.payloads = null;
     const { jobs } = this.mailbox;
     this.mailbox.forsakeAll(Date.now());
     for (let entry = this.mailbox.evict(); entry !== null; entry = this.mailbox.evict()) {
@@ -623,9 +647,9 @@ export class Home implements MailboxOwner, Destination, MailboxKeeper {
   }
 }
 
-/** Whether the message is part of a task's record, and must never be delivered. */
+/** Whether the message belongs to a task's record or to a large payload, and must never be delivered. */
 function isKept({ from, bytes, start, end }: MailboxEntry): boolean {
-  return from === BUS_NAME && isOfTask(bytes, start, end);
+  return from === BUS_NAME && (isOfTask(bytes, start, end) || isPart(bytes, start, end));
 }
 
 function isWaiting({ state }: MailboxEntry): boolean {

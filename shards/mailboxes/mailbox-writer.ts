@@ -24,6 +24,7 @@ import {
   OFFSET_TOTAL,
   readU32,
 } from '../../lib/wire/frame.js';
+import { standInOf } from '../../lib/wire/stand-in.js';
 import { isOfTask } from '../../lib/wire/task-mark.js';
 import type { PackedLetter } from '../control/query.js';
 import { entryOfLetter } from '../dead-letters/dead-letter.js';
@@ -38,6 +39,7 @@ import type { Dispatcher } from './dispatcher.js';
 import { FanOut, workOf } from './fan-out.js';
 import type { Home } from './home.js';
 import type { Homes } from './homes.js';
+import { inPartsOf, needsNewRelease } from './kept-payloads.js';
 import { AssuredReader, KNOWN } from './mailbox-records.js';
 import { localGroupsOf } from './mailbox-ref.js';
 import type { Mailboxes, MailboxHost } from './mailboxes.js';
@@ -203,6 +205,7 @@ export class MailboxWriter {
       // A publisher that got no answer sends the message again. Do not report that as a duplicate.
       write.stored += (bytes[start + OFFSET_FLAGS] & Flag.repeated) === 0 ? 1 + KNOWN : 1;
       if (replica !== null) this.#relocation.replication!.repeated(replica, write);
+      discardParts(home, write);
       return;
     }
     // An assured message from a connection of this shard was verified on arrival.
@@ -212,9 +215,10 @@ export class MailboxWriter {
       home.addDeadLetter(from, topic, bytes, start, end, 'checksum');
       return;
     }
-    const isBarred = isOfTask(bytes, start, end) && !this.#admitsTasks();
-    const code = isBarred ? 'JOURNAL_FULL' : lackOfRoom(home, journal, end - start);
+    const isNew = needsNewRelease(bytes, start, end);
+    const code = (isNew ? this.#refusalOfNew(home, write) : null) ?? lackOfRoom(home, journal, end - start);
     if (code !== null) {
+      discardParts(home, write);
       if (code === 'MAILBOX_FULL' && isAssured && home.isAbandoned(this.#exchange.wall.now()))
         this.#miss(home.notice.name);
       else write.code = code;
@@ -227,7 +231,20 @@ export class MailboxWriter {
     this.#enter(write, home, entry, isAssured);
   }
 
-  #admitsTasks(): boolean {
+  /** Why the mailbox cannot take a stand-in, a part or a message of a task, or null. */
+  #refusalOfNew(home: Home, write: PendingWrite): ErrorCode | null {
+    const { bytes, start, end, age } = write;
+    if (!this.#raisesFormat()) return 'JOURNAL_FULL';
+    const standIn = standInOf(bytes, start, end);
+    // A message from another home has an age. Its parts move by themselves, and may come later.
+    if (standIn === null || age > 0 || isOfTask(bytes, start, end)) return null;
+    // The copy may be on that node.
+    if (this.#host.cluster.olderNodes.length > 0) return 'PAYLOAD_TOO_LARGE';
+    if (standIn.address === undefined || home.payloads?.has(standIn)) return null;
+    return home.isAbandoned(this.#exchange.wall.now()) ? 'MAILBOX_FULL' : 'MAILBOX_UNAVAILABLE';
+  }
+
+  #raisesFormat(): boolean {
     this.#isFormatRaised ||= raiseFormat(this.#dataDir);
     return this.#isFormatRaised;
   }
@@ -236,14 +253,14 @@ export class MailboxWriter {
   refusalOfOwn(home: Home, size: number, kind: OwnKind): ErrorCode | null {
     const journal = this.#journal;
     if (journal === null || home.isShut || !this.#relocation.takes(home)) return 'MAILBOX_UNAVAILABLE';
-    if (!this.#admitsTasks()) return 'JOURNAL_FULL';
+    if (!this.#raisesFormat()) return 'JOURNAL_FULL';
     if (kind === 'job') return lackOfRoom(home, journal, size);
     if (kind === 'note' && !home.mailbox.hasBytes(size)) return 'MAILBOX_FULL';
     if (kind === 'stream' && journal.room + STEP_OVERDRAFT < size) return 'JOURNAL_FULL';
     return journal.hasRoom(kind === 'note' ? size : size - STEP_OVERDRAFT) ? null : 'JOURNAL_FULL';
   }
 
-  /** Stores a message of a task at the mailbox's next offset. `onStored` gets null once it is as safe as an acked one. */
+  /** Stores a part or a message of a task at the mailbox's next offset. `onStored` gets null once it is as safe as an acked one. */
   storeOwn(
     home: Home,
     from: string,
@@ -281,6 +298,8 @@ export class MailboxWriter {
     if (replica === null) home.put(entry, entry.storedAt + write.age);
     else {
       mailbox.nextOffset++;
+      // The wait for a copy may outlast parts that nobody claims.
+      home.claimParts(entry);
       this.#relocation.replication!.take(replica, entry, waits ? write : null);
     }
     this.#dispatcher.stored(home, entry);
@@ -288,8 +307,8 @@ export class MailboxWriter {
 
   /**
    * Puts a dead letter back into its mailbox as a new message. Resolves with null once it is as safe as an
-   * acked message. Otherwise resolves with CHECKSUM_MISMATCH, PAYLOAD_TOO_LARGE, MAILBOX_FULL, JOURNAL_FULL
-   * or MAILBOX_UNAVAILABLE.
+   * acked message. Otherwise resolves with CHECKSUM_MISMATCH, PAYLOAD_TOO_LARGE, PAYLOAD_GONE, MAILBOX_FULL,
+   * JOURNAL_FULL or MAILBOX_UNAVAILABLE.
    */
   async replay(journal: Journal, { home, letter }: LetterReplay): Promise<ErrorCode | null> {
     const frame = Buffer.from(letter.frame, 'base64');
@@ -297,6 +316,9 @@ export class MailboxWriter {
     if (!this.#integrity.holds(letter.from, letter.topic, frame, 0, length)) return 'CHECKSUM_MISMATCH';
     if (length > this.#largest) return 'PAYLOAD_TOO_LARGE';
     if (!this.#relocation.takes(home)) return 'MAILBOX_UNAVAILABLE';
+    const standIn = standInOf(frame, 0, length);
+    if (standIn !== null && !this.#raisesFormat()) return 'JOURNAL_FULL';
+    if (standIn?.address !== undefined && !home.payloads?.has(standIn)) return 'PAYLOAD_GONE';
     const code = lackOfRoom(home, journal, length);
     if (code !== null) return code;
     const entry = entryOfLetter(letter, frame, home.mailbox.nextOffset, this.#exchange.wall.now());
@@ -323,8 +345,8 @@ export class MailboxWriter {
       write.code = 'CHECKSUM_MISMATCH';
       return;
     }
-    const isTask = isOfTask(bytes, start, end);
-    if (!journal.hasRoom(end - start - (isTask ? STEP_OVERDRAFT : 0)) || (isTask && !this.#admitsTasks())) {
+    const isNew = needsNewRelease(bytes, start, end);
+    if (!journal.hasRoom(end - start - (isNew ? STEP_OVERDRAFT : 0)) || (isNew && !this.#raisesFormat())) {
       write.code = 'JOURNAL_FULL';
       return;
     }
@@ -522,6 +544,12 @@ export class MailboxWriter {
 function lackOfRoom({ mailbox }: Home, journal: Journal, size: number): ErrorCode | null {
   if (!journal.hasRoom(size)) return 'JOURNAL_FULL';
   return mailbox.hasRoom(size) ? null : 'MAILBOX_FULL';
+}
+
+/** The mailbox will not store this message, so it needs no parts for it. */
+function discardParts({ payloads }: Home, write: PendingWrite): void {
+  const standIn = payloads && inPartsOf(write);
+  if (standIn !== null) payloads!.discard(standIn);
 }
 
 /** The drop reason for a live message that a mailbox refused. */

@@ -87,6 +87,7 @@ const BREAKER_COUNTERS = {
 /** How the mailboxes of a slot reach sessions and other workers. The shard implements it. */
 export interface MailboxHost {
   readonly tasks: TaskHooks;
+  readonly cluster: { readonly olderNodes: readonly string[] };
   /**
    * Sends deliver frames of one mailbox and lane to a session on any worker. The frames fit into one buffer.
    * `round` is the consumer's delivery round. Returns false if the session or the link has no room.
@@ -582,6 +583,7 @@ export class Mailboxes {
     countVisits(home.consumers.size);
     this.#expiry.look(home, wall);
     if (home.isStalled) this.touch(home);
+    home.payloads?.check(home.isRestoring || this.#table.named(home.notice.name)?.rival != null);
     mailbox.retry();
     mailbox.liftBans(performance.now());
     if (home.weigh(now) || fullness.check(now)) this.host.onPressure(home.pressure);

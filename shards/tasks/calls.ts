@@ -32,11 +32,7 @@ export async function ask(book: Book, caller: Caller, call: AskCall<string>): Pr
   const address = addressOf(to, parent?.address ?? name, id);
   const known = book.byAddress.get(address);
   if (known !== undefined) {
-    // A parent that is run again must not find the children that ended with its failure.
-    const isOutdated = (parent?.round ?? 0) > (known.head.parentRound ?? 0);
-    const { state } = known.record;
-    if (!isOutdated || (state !== 'failed' && state !== 'cancelled'))
-      return whenSafe(known, { isRepeat: true });
+    if (!isOutdated(known, caller)) return whenSafe(known, { isRepeat: true });
     book.runAgain(known, call, { from: name }, parent?.round);
     return whenSafe(known);
   }
@@ -63,6 +59,11 @@ export async function ask(book: Book, caller: Caller, call: AskCall<string>): Pr
     error: null,
   };
   return whenSafe(book.create({ task, parentRound: parent?.round }, call));
+}
+
+/** A parent that is run again must not find the children that ended with its failure. */
+function isOutdated({ head, record: { state } }: Task, { parent }: Caller): boolean {
+  return (parent?.round ?? 0) > (head.parentRound ?? 0) && (state === 'failed' || state === 'cancelled');
 }
 
 export function neverServed(mailbox: string): FlowbusError {
@@ -120,6 +121,17 @@ export async function read(book: Book, caller: Caller, call: ReadCall, room: num
   if (answer === null) return { task: task.safe!, steps: [], after };
   if (isAsker && hasEnded(task.record.state) && answer.after === task.record.steps) book.markRead(task);
   return answer;
+}
+
+/** Whether the call may store its body. Only then is it worth fetching a large one. Throws like the call. */
+export function mayStore(book: Book, caller: Caller, call: AskCall<string> | StepCall<string>): boolean {
+  if (call.call === 'ask') {
+    const known = book.byAddress.get(addressOf(call.to, caller.parent?.address ?? caller.name, call.id));
+    return known === undefined || isOutdated(known, caller);
+  }
+  if (!isWorkerStep(call.kind)) return !hasEnded(find(book, caller, call.task, 'change').record.state);
+  const task = book.byAddress.get(call.task);
+  return task !== undefined && isHeldBy(task, caller, call.run!);
 }
 
 export function step(book: Book, caller: Caller, call: StepCall<string>): Promise<Answer> {

@@ -6,6 +6,7 @@ import { DeadlineHeap } from '../../lib/queues/deadline-heap.js';
 import { C } from '../../lib/telemetry/counters.js';
 import type { Journal } from '../journal/journal.js';
 import type { Home } from '../mailboxes/home.js';
+import { inPartsOf } from '../mailboxes/kept-payloads.js';
 import type { Exchange } from '../routing/exchange.js';
 import type { Task } from './task.js';
 
@@ -81,7 +82,7 @@ export class Finished {
       inShard: this.#inShard.add(task, endedAt),
       inMailbox: order.add(task, endedAt),
       messages: kept.length,
-      bytes: kept.reduce((sum, { size }) => sum + size, 0),
+      bytes: kept.reduce((sum, entry) => sum + entry.size + (inPartsOf(entry)?.length ?? 0), 0),
     };
     this.#shelved.set(task, shelved);
     this.#count(home, shelved, 1);

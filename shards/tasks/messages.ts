@@ -2,6 +2,7 @@
  * The messages of a task in its mailbox. The job comes from the asker, and is delivered. All others come from the bus,
  * and are only kept: the steps, the `input` of a failed task, and `seen` for a result that was read.
  */
+import { FlowbusError } from '../../lib/errors.js';
 import type { MailboxEntry } from '../../lib/queues/mailbox-entry.js';
 import { DELIVERY_MARGIN } from '../../lib/wire/delivery.js';
 import { Extensions } from '../../lib/wire/extensions.js';
@@ -18,6 +19,13 @@ import {
 } from '../../lib/wire/frame.js';
 import type { OutgoingExtensions } from '../../lib/wire/outgoing-extensions.js';
 import { briefBytes } from '../../lib/wire/slab.js';
+import {
+  type InParts,
+  noticeOf,
+  readStandIn,
+  STAND_IN_BODY,
+  standInValueOf,
+} from '../../lib/wire/stand-in.js';
 import { type AskCall, type Body, type StepKind, topicOfTarget } from '../../lib/wire/task.js';
 import { TASK_EXTENSION } from '../../lib/wire/task-mark.js';
 import { FrameWriter } from '../../lib/wire/writer.js';
@@ -77,15 +85,18 @@ export class TaskFrames {
     { key, delay, headers, traceparent, retry }: OutgoingExtensions,
   ): Uint8Array {
     const signature = body.signature === undefined ? undefined : Buffer.from(body.signature, 'hex');
+    const data = Buffer.from(body.data, 'base64');
+    const info = body.encoding === STAND_IN_BODY ? readStandIn(data) : undefined;
+    if (info === null) throw new FlowbusError('BAD_OPTION', 'The body is no valid stand-in.');
     return this.#writer.publish({
       topic: topicOfTarget(mark.task.to),
       sender: 0,
       from,
       lane,
-      encoding: body.encoding,
-      payload: Buffer.from(body.data, 'base64'),
+      encoding: info ? Encoding.json : body.encoding,
+      payload: info ? noticeOf(info) : data,
       assured: true,
-      extensions: { key, delay, headers, traceparent, retry, signature },
+      extensions: { key, delay, headers, traceparent, retry, signature, standIn: info && data },
       ignorable: { type: TASK_EXTENSION, value: Buffer.from(JSON.stringify(mark)) },
     });
   }
@@ -95,13 +106,20 @@ export function payloadSizeOf({ bytes, start }: MailboxEntry): number {
   return readU32(bytes, start + OFFSET_PAYLOAD_SIZE);
 }
 
+/** The stand-in of a body whose payload is in parts, or null. */
+export function partsOfBody(body: Body<string> | undefined): InParts | null {
+  const standIn = body?.encoding === STAND_IN_BODY ? readStandIn(Buffer.from(body.data, 'base64')) : null;
+  return standIn?.address === undefined ? null : standIn;
+}
+
 export function bodyOf(entry: MailboxEntry): Body<string> {
   const { bytes, start, end } = entry;
-  const size = payloadSizeOf(entry);
+  const standIn = standInValueOf(bytes, start, end);
+  const data = standIn ?? bytes.subarray(end - payloadSizeOf(entry), end);
   const isSigned = (bytes[start + OFFSET_FLAGS] & Flag.signed) !== 0;
   return {
-    encoding: (bytes[start + OFFSET_LANE] >>> 3) as Encoding,
-    data: Buffer.from(bytes.buffer, bytes.byteOffset + end - size, size).toString('base64'),
+    encoding: standIn === null ? ((bytes[start + OFFSET_LANE] >>> 3) as Encoding) : STAND_IN_BODY,
+    data: Buffer.from(data.buffer, data.byteOffset, data.length).toString('base64'),
     signature: isSigned ? Buffer.from(extensionsOf(entry).signature!).toString('hex') : undefined,
   };
 }

@@ -72,7 +72,7 @@ export class StepLog {
       const { n, kind, at, from, attempt, entry } = all[i];
       if (only === undefined || only.includes(kind) || ENDS.has(kind)) {
         const body = bodyOf(entry);
-        left -= payloadSizeOf(entry) + (body.signature?.length ?? 0) + STEP_OVERHEAD;
+        left -= Buffer.byteLength(body.data, 'base64') + (body.signature?.length ?? 0) + STEP_OVERHEAD;
         if (left < 0 && found.steps.length > 0) break;
         found.steps.push({ n, kind, at, from, attempt, ...body });
       }

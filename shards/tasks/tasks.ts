@@ -25,13 +25,14 @@ import type { Home } from '../mailboxes/home.js';
 import type { MailboxTable } from '../mailboxes/mailbox-table.js';
 import type { MailboxWriter } from '../mailboxes/mailbox-writer.js';
 import type { TaskHooks } from '../mailboxes/task-hooks.js';
+import type { Keeper } from '../payloads/keeper.js';
 import type { Exchange } from '../routing/exchange.js';
 import { Book, type Library } from './book.js';
-import { type Answer, ask, read, step } from './calls.js';
+import { type Answer, ask, mayStore, read, step } from './calls.js';
 import { Finished } from './finished.js';
 import { failureOfAttempt, failureOfDeath, isRunning, PAST_DEADLINE } from './life.js';
 import { pageOfShard } from './lists.js';
-import { TaskFrames } from './messages.js';
+import { partsOfBody, TaskFrames } from './messages.js';
 import { removeJob, restore, tellFate } from './settling.js';
 import { type Forward, Subtasks } from './subtasks.js';
 import type { Task } from './task.js';
@@ -55,6 +56,7 @@ export class Tasks implements TaskHooks, Library {
   readonly finished: Finished;
   readonly deadlines = new DeadlineHeap<Task>();
   readonly #table: MailboxTable;
+  readonly #keeper: Keeper;
   readonly #subtasks: Subtasks;
   readonly #books = new Map<Home, Book>();
   /** Tasks to settle in this turn, and those whose step could not be stored. The latter wait for the next check. */
@@ -68,6 +70,7 @@ export class Tasks implements TaskHooks, Library {
     exchange: Exchange,
     table: MailboxTable,
     writer: MailboxWriter,
+    keeper: Keeper,
     forward: Forward,
     { taskAge, taskDepth }: TaskSettings,
   ) {
@@ -76,6 +79,7 @@ export class Tasks implements TaskHooks, Library {
     this.frames = new TaskFrames(exchange.settings.maxPayload);
     this.finished = new Finished(exchange, taskAge);
     this.#table = table;
+    this.#keeper = keeper;
     this.#subtasks = new Subtasks(forward, taskDepth);
   }
 
@@ -90,8 +94,18 @@ export class Tasks implements TaskHooks, Library {
     const book = this.#bookOf(home);
     if (this.#unflushed.has(book)) throw new FlowbusError('MAILBOX_UNAVAILABLE');
     if (call.parent !== undefined) return this.#subtasks.pass(book, query);
-    if (call.call === 'ask') return ask(book, caller, call);
-    return call.call === 'read' ? read(book, caller, call, room) : step(book, caller, call);
+    if (call.call === 'read') return read(book, caller, call, room);
+    const parts = partsOfBody(call.body);
+    if (parts === null || !mayStore(book, caller, call) || home.payloads?.has(parts))
+      return call.call === 'ask' ? ask(book, caller, call) : step(book, caller, call);
+    // A full mailbox takes a result, or its running tasks could never end.
+    await this.#keeper.keep(
+      home,
+      parts,
+      call.call === 'ask' ? 'job' : call.kind === 'done' ? 'step' : 'note',
+    );
+    // The task and its mailbox may have changed meanwhile.
+    return this.answer(query).finally(() => home.payloads?.discard(parts));
   }
 
   async list(query: TaskListQuery): Promise<TaskPage> {

@@ -1,0 +1,208 @@
+/**
+ * The large payloads of one mailbox, as an index of its messages. Each part is a kept message, so parts are
+ * journaled, copied and moved like all messages. They stay while a stand-in in the mailbox names them.
+ */
+import type { MailboxEntry } from '../../lib/queues/mailbox-entry.js';
+import { type Extension, findExtension } from '../../lib/wire/extensions.js';
+import {
+  Encoding,
+  HEADER_SIZE,
+  LANE_NORMAL,
+  OFFSET_PAYLOAD_SIZE,
+  OFFSET_SENDER,
+  OFFSET_TOPIC_LENGTH,
+  readU24,
+  readU32,
+  writeU32,
+} from '../../lib/wire/frame.js';
+import { type InParts, type PayloadInfo, SECRET_SIZE, secretOf, standInOf } from '../../lib/wire/stand-in.js';
+import { isOfTask, markOf } from '../../lib/wire/task-mark.js';
+import type { FrameWriter } from '../../lib/wire/writer.js';
+import type { Part, Readers } from '../control/payload-query.js';
+import { BUS_NAME } from '../routing/sender-ids.js';
+
+/** Its value is the secret, and the offset of the part in its payload (u32). */
+const PART_EXTENSION = 130 as Extension;
+/** Parts wait this long for their stand-in (ms). */
+const UNCLAIMED_TIME = 60_000;
+
+export function partFrame(writer: FrameWriter, secret: string, offset: number, data: Uint8Array): Uint8Array {
+  const value = Buffer.alloc(SECRET_SIZE + 4, secret);
+  writeU32(value, SECRET_SIZE, offset);
+  return writer.publish({
+    topic: 'part',
+    sender: 0,
+    from: BUS_NAME,
+    // The steps of tasks have this lane too, so none overtakes its parts on the way to another home.
+    lane: LANE_NORMAL,
+    encoding: Encoding.bytes,
+    payload: data,
+    assured: true,
+    ignorable: { type: PART_EXTENSION, value },
+  });
+}
+
+/** Only a home writes a part. It has the bus's sender number, which no client can use. */
+export function isPart(b: Uint8Array, start: number, end: number): boolean {
+  return readU24(b, start + OFFSET_SENDER) === 0 && findExtension(b, start, end, PART_EXTENSION) >= 0;
+}
+
+/** Whether a release without tasks and large payloads would hand the message to a consumer that must not get it. */
+export function needsNewRelease(b: Uint8Array, start: number, end: number): boolean {
+  return isOfTask(b, start, end) || isPart(b, start, end) || standInOf(b, start, end) !== null;
+}
+
+/** The stand-in of a message whose payload is in parts, or null. */
+export function inPartsOf({
+  bytes,
+  start,
+  end,
+}: Pick<MailboxEntry, 'bytes' | 'start' | 'end'>): InParts | null {
+  const standIn = standInOf(bytes, start, end);
+  return standIn?.address === undefined ? null : standIn;
+}
+
+interface Kept {
+  readonly secret: string;
+  /** By their offsets in the payload. */
+  readonly parts: Map<number, MailboxEntry>;
+  /** The number of messages that name it. A failed task has two for a moment. */
+  claims: number;
+  /** From the first of these messages. */
+  claim: { readonly info: PayloadInfo; readonly readers: Readers } | null;
+}
+
+/** The mailbox as its payloads see it. */
+export interface PartKeeper {
+  /** All its messages move to another home, each by itself. */
+  readonly isOutranked: boolean;
+  remove(entry: MailboxEntry): void;
+}
+
+export class KeptPayloads {
+  readonly #home: PartKeeper;
+  /** The limits of the mailbox bound all maps. */
+  readonly #bySecret = new Map<string, Kept>();
+  /** By their offsets in the mailbox. */
+  readonly #ofParts = new Map<number, { readonly kept: Kept; readonly at: number }>();
+  readonly #ofStandIns = new Map<number, Kept>();
+  /** The payloads that no message names, each with the time of its latest part (monotonic ms). */
+  readonly #unclaimed = new Map<Kept, number>();
+
+  constructor(home: PartKeeper) {
+    this.#home = home;
+  }
+
+  get hasUnclaimed(): boolean {
+    return this.#unclaimed.size > 0;
+  }
+
+  /** A part has entered the mailbox. Two homes that merge may both have it. */
+  addPart(entry: MailboxEntry): void {
+    const { bytes, start, end } = entry;
+    const value = findExtension(bytes, start, end, PART_EXTENSION);
+    const kept = this.#keptOf(String.fromCharCode(...bytes.subarray(value, value + SECRET_SIZE)));
+    const at = readU32(bytes, value + SECRET_SIZE);
+    if (kept.claims === 0) this.#unclaimed.set(kept, performance.now());
+    if (kept.parts.has(at)) this.#home.remove(entry);
+    else {
+      kept.parts.set(at, entry);
+      this.#ofParts.set(entry.offset, { kept, at });
+    }
+  }
+
+  /** The parts stay until this message leaves. After a restart or a move, they may come later than it. */
+  claim(entry: MailboxEntry, { address, encoding, size, length, isPacked }: InParts): void {
+    if (this.#ofStandIns.has(entry.offset)) return;
+    const kept = this.#keptOf(secretOf(address));
+    this.#ofStandIns.set(entry.offset, kept);
+    this.#unclaimed.delete(kept);
+    kept.claims++;
+    kept.claim ??= { info: { encoding, size, length, isPacked }, readers: readersOf(entry) };
+  }
+
+  /** Any message has left the mailbox. */
+  left({ offset }: MailboxEntry): void {
+    const part = this.#ofParts.get(offset);
+    if (this.#ofParts.delete(offset)) part!.kept.parts.delete(part!.at);
+    const kept = this.#ofStandIns.get(offset);
+    if (!this.#ofStandIns.delete(offset) || --kept!.claims > 0) return;
+    if (this.#home.isOutranked) this.#unclaimed.set(kept!, performance.now());
+    else this.#drop(kept!);
+  }
+
+  /** Removes the parts of a stand-in that will not be stored, unless another message names them. */
+  discard({ address }: InParts): void {
+    const kept = this.#bySecret.get(secretOf(address));
+    if (kept?.claims === 0) this.#drop(kept);
+  }
+
+  /** Call this periodically. `isMoving`: another home may still send the stand-ins. */
+  check(isMoving: boolean): void {
+    const now = performance.now();
+    for (const [kept, since] of this.#unclaimed) {
+      if (isMoving) this.#unclaimed.set(kept, now);
+      else if (now - since > UNCLAIMED_TIME) this.#drop(kept);
+    }
+  }
+
+  /** Whether all parts are here. */
+  has({ address, length }: InParts): boolean {
+    const parts = this.#bySecret.get(secretOf(address))?.parts;
+    let at = 0;
+    for (let part = parts?.get(0); part !== undefined; part = parts!.get(at)) at += dataOf(part).length;
+    return at === length;
+  }
+
+  /** Null unless a message names the payload, and the mailbox has these bytes. Use the bytes in this turn. */
+  read(secret: string, offset: number, length: number): Part | null {
+    const kept = this.#bySecret.get(secret);
+    if (kept?.claim == null) return null;
+    const data = bytesIn(kept, offset, Math.min(offset + length, kept.claim.info.length));
+    return data && { ...kept.claim, data };
+  }
+
+  /** The whole payload that a message stands for, as it travels. Null if it has none in parts, or lacks some. */
+  bytesOf({ offset }: MailboxEntry): Uint8Array | null {
+    const kept = this.#ofStandIns.get(offset);
+    return kept === undefined ? null : bytesIn(kept, 0, kept.claim!.info.length);
+  }
+
+  #keptOf(secret: string): Kept {
+    const kept = this.#bySecret.get(secret) ?? { secret, parts: new Map(), claims: 0, claim: null };
+    this.#bySecret.set(secret, kept);
+    return kept;
+  }
+
+  #drop(kept: Kept): void {
+    this.#bySecret.delete(kept.secret);
+    this.#unclaimed.delete(kept);
+    for (const part of kept.parts.values()) this.#home.remove(part);
+  }
+}
+
+function dataOf({ bytes, start, end }: MailboxEntry): Uint8Array {
+  return bytes.subarray(end - readU32(bytes, start + OFFSET_PAYLOAD_SIZE), end);
+}
+
+/** All parts but the last have one size. A reader on another node may ask in other sizes. */
+function bytesIn({ parts }: Kept, from: number, to: number): Uint8Array | null {
+  const first = parts.get(0);
+  if (first === undefined || from >= to) return null;
+  const size = dataOf(first).length;
+  const pieces: Uint8Array[] = [];
+  for (let at = from - (from % size); at < to; at += size) {
+    const part = parts.get(at);
+    if (part === undefined) return null;
+    pieces.push(dataOf(part).subarray(Math.max(0, from - at), to - at));
+  }
+  return pieces.length === 1 ? pieces[0] : Buffer.concat(pieces);
+}
+
+/** A subtask belongs to whichever agent works on its parent, so no name or topic covers its readers. */
+function readersOf({ from, topic, bytes, start, end }: MailboxEntry): Readers {
+  const task = markOf(bytes, start, end)?.task;
+  const at = start + HEADER_SIZE;
+  const text = topic || Buffer.from(bytes.subarray(at, at + bytes[start + OFFSET_TOPIC_LENGTH])).toString();
+  return { topic: task?.parent ? null : text, owner: task?.asker ?? from };
+}

@@ -1,0 +1,105 @@
+/** Fetches a payload from the pool of its sender, and stores its parts in a mailbox of this shard. */
+import { type ErrorCode, FlowbusError } from '../../lib/errors.js';
+import { partSizeOf } from '../../lib/wire/payload-calls.js';
+import { type InParts, secretOf } from '../../lib/wire/stand-in.js';
+import { FrameWriter } from '../../lib/wire/writer.js';
+import type { Part } from '../control/payload-query.js';
+import type { Home } from '../mailboxes/home.js';
+import { partFrame } from '../mailboxes/kept-payloads.js';
+import type { MailboxWriter, OwnKind } from '../mailboxes/mailbox-writer.js';
+import type { Exchange } from '../routing/exchange.js';
+import { BUS_NAME } from '../routing/sender-ids.js';
+
+export type Fetch = (address: string, offset: number, length: number) => Promise<Part>;
+
+/** Parts of one payload that are fetched or stored at a time. */
+const AT_ONCE = 8;
+/** Payloads that a shard fetches at a time. Their parts fit into the backlog of a link. */
+const MAX_RUNNING = 4;
+
+interface Coming {
+  /** Its bytes that the mailbox does not count yet. */
+  left: number;
+  readonly kept: Promise<void>;
+}
+
+export class Keeper {
+  readonly #exchange: Exchange;
+  readonly #writer: MailboxWriter;
+  readonly #fetch: Fetch;
+  readonly #frames: FrameWriter;
+  readonly #partSize: number;
+  /** By secret. The room of the mailbox and of the journal bounds them. */
+  readonly #coming = new WeakMap<Home, Map<string, Coming>>();
+  #running = 0;
+  readonly #waiting: (() => void)[] = [];
+
+  constructor(exchange: Exchange, writer: MailboxWriter, fetch: Fetch) {
+    this.#exchange = exchange;
+    this.#writer = writer;
+    this.#fetch = fetch;
+    this.#frames = new FrameWriter(exchange.settings.maxPayload);
+    this.#partSize = partSizeOf(exchange.settings.maxPayload);
+  }
+
+  /**
+   * Resolves when all parts are as safe as an acked message. A repeated call joins the first. `kind` says which room
+   * the payload needs, and `source` where it lies. Rejects with the errors of an assured publish, or with PAYLOAD_GONE.
+   */
+  async keep(home: Home, standIn: InParts, kind: OwnKind, source = standIn.address): Promise<void> {
+    const secret = secretOf(standIn.address);
+    const all = this.#coming.get(home) ?? new Map<string, Coming>();
+    if (all.has(secret)) return all.get(secret)!.kept;
+    if (home.payloads?.has(standIn)) return;
+    // All of it must fit at the start. Otherwise many payloads could fill the mailbox with halves.
+    let bytes = standIn.length + this.#exchange.settings.maxPayload;
+    for (const { left } of all.values()) bytes += left;
+    refuse(home, this.#writer.refusalOfOwn(home, bytes, kind));
+    const coming: Coming = {
+      left: standIn.length,
+      kept: this.#inTurn(() => this.#copy(home, standIn, source, coming)).finally(() => all.delete(secret)),
+    };
+    this.#coming.set(home, all.set(secret, coming));
+    return coming.kept;
+  }
+
+  async #inTurn(work: () => Promise<void>): Promise<void> {
+    await (this.#running++ < MAX_RUNNING || new Promise<void>((resolve) => this.#waiting.push(resolve)));
+    return work().finally(() => {
+      this.#running--;
+      this.#waiting.shift()?.();
+    });
+  }
+
+  async #copy(home: Home, standIn: InParts, source: string, coming: Coming): Promise<void> {
+    let next = 0;
+    let failure: unknown;
+    const copyNext = async (): Promise<void> => {
+      while (next < standIn.length && failure === undefined) {
+        const offset = next;
+        next += this.#partSize;
+        await this.#copyPart(home, standIn, source, offset).catch((error: unknown) => (failure ??= error));
+        coming.left = Math.max(0, coming.left - this.#partSize);
+      }
+    };
+    await Promise.all(Array.from({ length: AT_ONCE }, copyNext));
+    if (failure === undefined) return;
+    home.payloads?.discard(standIn);
+    throw failure;
+  }
+
+  async #copyPart(home: Home, { address, length }: InParts, source: string, offset: number): Promise<void> {
+    const { info, data } = await this.#fetch(source, offset, this.#partSize);
+    if (info.length !== length) throw new FlowbusError('PAYLOAD_GONE');
+    this.#exchange.tick();
+    const frame = partFrame(this.#frames, secretOf(address), offset, data);
+    refuse(home, this.#writer.refusalOfOwn(home, frame.length, 'stream'));
+    refuse(home, await new Promise((resolve) => this.#writer.storeOwn(home, BUS_NAME, frame, 0, resolve)));
+  }
+}
+
+function refuse({ notice }: Home, code: ErrorCode | null): void {
+  if (code === 'MAILBOX_FULL')
+    throw new FlowbusError(code, `The mailbox ${notice.name} has no room for this payload. Try again later.`);
+  if (code !== null) throw new FlowbusError(code);
+}

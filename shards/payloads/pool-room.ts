@@ -1,0 +1,79 @@
+/**
+ * Counts the bytes of a shard's pool against the limit of the node, and against each client's share of it. The
+ * requests of one HTTP client reach all shards, so each shard publishes its counts for the others.
+ */
+import { FlowbusError } from '../../lib/errors.js';
+import type { Exchange } from '../routing/exchange.js';
+import { BUCKETS } from '../routing/rate.js';
+import { keyOf, type SharedNumbers } from '../runtime/shared-numbers.js';
+
+export interface PayloadLimits {
+  readonly maxMessage: number;
+  readonly payloadPool: number;
+}
+
+/** One client may fill this part of the pool. */
+const SHARE = 1 / 4;
+/** A payload counts as at least this many bytes, which bounds their number. */
+const LEAST_BYTES = 16 * 1024;
+/** The account of all clients together. No client has this name. */
+const ALL = '';
+
+export class PoolRoom {
+  readonly #exchange: Exchange;
+  readonly #numbers: SharedNumbers;
+  readonly #size: number;
+  readonly #share: number;
+  /** The bytes on this shard, by account. */
+  readonly #used = new Map<string, number>();
+
+  constructor(exchange: Exchange, numbers: SharedNumbers, { maxMessage, payloadPool }: PayloadLimits) {
+    this.#exchange = exchange;
+    this.#numbers = numbers;
+    this.#size = payloadPool;
+    this.#share = Math.max(maxMessage, Math.floor(payloadPool * SHARE));
+  }
+
+  get bytes(): number {
+    return this.#used.get(ALL) ?? 0;
+  }
+
+  /** Returns the function that gives the bytes back. Further calls of it do nothing. Throws POOL_FULL. */
+  take(owner: string, size: number): () => void {
+    let bytes = Math.max(size, LEAST_BYTES);
+    const release = (): void => {
+      this.#count(owner, -bytes);
+      bytes = 0;
+    };
+    // A shard writes before it reads. Of two shards that want the last room, at least one sees the other.
+    this.#count(owner, bytes);
+    const isOverShare = this.#usedOnNode(owner) > this.#share;
+    if (!isOverShare && this.#usedOnNode(ALL) <= this.#size) return release;
+    release();
+    const text = `Large payloads of ${owner} wait for their readers, and fill its share of payloadPool (${this.#share} bytes). Send this one later.`;
+    throw new FlowbusError('POOL_FULL', isOverShare ? text : undefined);
+  }
+
+  #count(owner: string, change: number): void {
+    const { slot, incarnation } = this.#exchange.settings;
+    for (const account of [owner, ALL]) {
+      const bytes = (this.#used.get(account) ?? 0) + change;
+      if (bytes === 0) this.#used.delete(account);
+      else this.#used.set(account, bytes);
+      this.#numbers.set(BUCKETS, keyOfCount(account, slot, incarnation), bytes);
+    }
+  }
+
+  #usedOnNode(account: string): number {
+    let used = this.#used.get(account) ?? 0;
+    for (const peer of this.#exchange.peers)
+      if (peer?.listening)
+        used += this.#numbers.get(BUCKETS, keyOfCount(account, peer.slot, peer.incarnation));
+    return used;
+  }
+}
+
+/** With the incarnation in the key, the counts of a killed shard end with it. */
+function keyOfCount(account: string, slot: number, incarnation: number): number {
+  return keyOf(`pool ${slot} ${incarnation} ${account}`);
+}
