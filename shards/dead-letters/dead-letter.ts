@@ -10,9 +10,11 @@ import { MailboxEntry } from '../../lib/queues/mailbox-entry.js';
 import { decodeTopic, matches } from '../../lib/topics/topic.js';
 import { delayOfFrame, keyOfFrame } from '../../lib/wire/delivery.js';
 import { HEADER_SIZE, OFFSET_TOPIC_LENGTH, readU32, writeU32 } from '../../lib/wire/frame.js';
+import { type StandIn, standInOf } from '../../lib/wire/stand-in.js';
 import type { LetterNote, PackedLetter } from '../control/query.js';
 import type { KeptMessage } from '../journal/compaction.js';
 import type { ClockChange } from '../runtime/wall-clock.js';
+import { joinParts, type LetterPart, NO_PARTS } from './letter-parts.js';
 
 /** The fields of a message that its letter keeps. */
 interface DeadMessage {
@@ -24,6 +26,11 @@ interface DeadMessage {
   bytes: Uint8Array;
   start: number;
   end: number;
+}
+
+export interface StoredNote extends LetterNote {
+  /** The CRC-32 of the payload of a large letter. */
+  partsChecksum?: number;
 }
 
 /** A letter in memory. The rest of its note is parsed from its bytes on demand. */
@@ -42,15 +49,18 @@ export class DeadLetter implements KeptMessage {
   end: number;
   segment: number;
   stored: number;
-  /** Bytes that count towards `deadLetterSize`. Unlike `stored`, they never change. */
+  /** Bytes that count towards `deadLetterSize`, its parts included. Unlike `stored`, they never change. */
   weight: number;
   /** A clock change has moved `diedAt`, so the time in its bytes is out of date. */
   hasMoved: boolean;
+  /** Its message was in parts. It has none if there was no room for them, or the journal has lost one. */
+  readonly isLarge: boolean;
+  parts: readonly LetterPart[] = NO_PARTS;
 
   constructor(
     number: number,
     { from, topic, lane, storedAt, bytes, start, end }: DeadMessage,
-    note: LetterNote,
+    note: StoredNote,
   ) {
     this.offset = number;
     this.from = from;
@@ -60,6 +70,7 @@ export class DeadLetter implements KeptMessage {
     this.kind = note.kind;
     this.mailbox = note.mailbox;
     this.diedAt = note.diedAt;
+    this.isLarge = note.partsChecksum !== undefined;
     this.bytes = bytes;
     this.start = start;
     this.end = end;
@@ -69,10 +80,10 @@ export class DeadLetter implements KeptMessage {
     this.hasMoved = false;
   }
 
-  get note(): LetterNote {
+  get note(): StoredNote {
     const from = this.start + 4;
     const text = Buffer.from(this.bytes.buffer, this.bytes.byteOffset + from, this.frameStart - from);
-    return { ...(JSON.parse(text.toString()) as LetterNote), diedAt: this.diedAt };
+    return { ...(JSON.parse(text.toString()) as StoredNote), diedAt: this.diedAt };
   }
 
   /** Applies a clock change. The bytes keep the old time until they are rewritten. */
@@ -92,6 +103,15 @@ export class DeadLetter implements KeptMessage {
 
   get frameStart(): number {
     return this.start + 4 + readU32(this.bytes, this.start);
+  }
+
+  get standIn(): StandIn | null {
+    return standInOf(this.bytes, this.frameStart, this.end);
+  }
+
+  /** A copy of the bytes of its parts. Null if it has none, or they are damaged. */
+  joinParts(): Uint8Array | null {
+    return joinParts(this.parts, this.note.partsChecksum);
   }
 
   /** The topic, from the record or from the frame. */

@@ -10,6 +10,9 @@
  *
  *   0 size of the note (u32) · 4 the note, as JSON · the frame as its publisher sent it
  *
+ * The letter of a message in parts keeps that payload, see letter-parts.ts. The parts are written first, and the
+ * letter's `gone` record covers them. Recovery ignores parts without a letter.
+ *
  * A `mailbox` record in this journal holds a clock change, which shifts the times of all earlier letters.
  */
 import type { Chores, Steps } from '../../lib/chores.js';
@@ -18,16 +21,16 @@ import type { Cause } from '../../lib/queues/attempts.js';
 import type { MailboxEntry } from '../../lib/queues/mailbox-entry.js';
 import { C } from '../../lib/telemetry/counters.js';
 import { readU32 } from '../../lib/wire/frame.js';
-import type { LetterNote } from '../control/query.js';
 import { append, compact, type Keeper } from '../journal/compaction.js';
 import { lettersDir } from '../journal/directory.js';
 import { Journal, type JournalSettings } from '../journal/journal.js';
-import type { JournalVisitor, ReadMessage } from '../journal/records.js';
+import { crc32, type JournalVisitor, type ReadMessage } from '../journal/records.js';
 import { budgetInMemory } from '../runtime/budget.js';
 import { type ClockChange, readClockChange, type WallClock } from '../runtime/wall-clock.js';
-import { bytesOf, DeadLetter, readLetterNote } from './dead-letter.js';
+import { bytesOf, DeadLetter, readLetterNote, type StoredNote } from './dead-letter.js';
 import { LetterAges } from './letter-ages.js';
 import { LetterList } from './letter-list.js';
+import { type LetterPart, NO_PARTS, partsOf, weightOf, wholeParts } from './letter-parts.js';
 
 /** Segments are small, because a segment stays until all its letters are gone. */
 export const LETTER_SEGMENT_BYTES = 1024 * 1024;
@@ -49,7 +52,8 @@ const MAX_FULL_CHECKS = 10;
 const MAX_NAMED = 10;
 
 /**
- * How many bytes of letters the node keeps, and for how long (ms). The oldest are dropped first, and counted.
+ * How many bytes of letters the node keeps, and for how long (ms). Large letters are dropped before small
+ * ones, and of each sort the oldest first. All are counted.
  */
 export interface LetterLimits {
   readonly maxBytes: number;
@@ -62,15 +66,16 @@ interface Waiting {
   done: () => void;
 }
 
-export class DeadLetters implements Keeper<DeadLetter> {
+export class DeadLetters implements Keeper<DeadLetter | LetterPart> {
   readonly #counters: Float64Array;
   readonly #limits: LetterLimits;
   readonly #wall: WallClock;
   readonly #chores: Chores;
   readonly #wake: () => void;
   #journal: Journal | null;
-  /** Sorted by number. Numbers rise with the time of death, so the oldest letters come first. */
-  readonly #letters: LetterList;
+  /** Both are sorted by number. Numbers rise with the time of death, so the oldest letters come first. */
+  readonly #small = new LetterList();
+  readonly #large = new LetterList();
   /** The highest letter number in each segment. Compaction begins its search there. */
   readonly #newestIn: Map<number, number>;
   #ages: LetterAges;
@@ -107,7 +112,6 @@ export class DeadLetters implements Keeper<DeadLetter> {
     this.#chores = chores;
     this.#wake = wake;
     this.#journal = null;
-    this.#letters = new LetterList();
     this.#newestIn = new Map();
     this.#ages = new LetterAges(budgetInMemory());
     this.#isPublished = true;
@@ -123,7 +127,16 @@ export class DeadLetters implements Keeper<DeadLetter> {
   }
 
   get size(): number {
-    return this.#letters.size;
+    return this.#small.size + this.#large.size;
+  }
+
+  get #bytes(): number {
+    return this.#small.bytes + this.#large.bytes;
+  }
+
+  /** The bytes of the small letters on all shards, as last read. */
+  get #smallOfNode(): number {
+    return this.#small.bytes + this.#ages.bytesAfter(Number.NEGATIVE_INFINITY, 'small');
   }
 
   /** Dead messages whose letters are not safe yet. Their records in the mailbox journal must stay. */
@@ -136,8 +149,10 @@ export class DeadLetters implements Keeper<DeadLetter> {
     const journal = new Journal({ ...settings, dir: lettersDir(dir), segmentBytes: LETTER_SEGMENT_BYTES });
     this.#journal = journal;
     for (const letter of readLetters((visitor, onSegment) => journal.open(visitor, onSegment))) {
-      journal.holds(letter);
-      this.#noteSegment(letter);
+      for (const record of recordsOf(letter)) {
+        journal.holds(record);
+        this.#noteSegment(record);
+      }
       this.#keep(letter);
     }
     this.#ages = new LetterAges(budget);
@@ -146,12 +161,19 @@ export class DeadLetters implements Keeper<DeadLetter> {
 
   /**
    * Makes a letter of a dead message, and returns its number. Calls `done` when the letter is safe, or was
-   * dropped for lack of room.
+   * dropped for lack of room. `payload`: the bytes of a message in parts.
    */
-  add(entry: MailboxEntry, mailbox: string, kind: LetterKind, cause: Cause, done: () => void): number {
+  add(
+    entry: MailboxEntry,
+    mailbox: string,
+    kind: LetterKind,
+    cause: Cause,
+    done: () => void,
+    payload: Uint8Array | null = null,
+  ): number {
     const { failures, attempts, lives } = entry;
     const diedAt = this.#wall.now();
-    const note: LetterNote = {
+    const note: StoredNote = {
       kind,
       cause,
       mailbox,
@@ -160,6 +182,10 @@ export class DeadLetters implements Keeper<DeadLetter> {
       attempts: attempts ?? [],
       lives: lives ?? [],
     };
+    if (payload !== null) {
+      note.partsChecksum = crc32(payload);
+      this.#ages.read();
+    }
     this.#counters[C.diedNetworkTimeout + LETTER_KINDS.indexOf(kind)]++;
     this.#unreported.set(kind, (this.#unreported.get(kind) ?? 0) + 1);
     if (this.#unreportedMailboxes.size < MAX_NAMED) this.#unreportedMailboxes.add(mailbox);
@@ -167,10 +193,13 @@ export class DeadLetters implements Keeper<DeadLetter> {
     const { from, topic, lane, storedAt } = entry;
     const message = { from, topic, lane, storedAt, bytes, start: 0, end: bytes.length };
     const letter = new DeadLetter(Math.max(this.#last + 1, diedAt), message, note);
-    this.rewrite(letter);
+    // A payload that cannot stay must not push out the other large letters. Its letter still tells of the death.
+    if (payload !== null && this.#smallOfNode + weightOf(payload) + bytes.length <= this.#limits.maxBytes)
+      letter.parts = partsOf(letter.offset, payload);
+    for (const record of recordsOf(letter)) this.rewrite(record);
     this.#keep(letter);
     // A larger excess, as after the limit was lowered, is left to `#trimming`.
-    this.#dropOldest(Math.min(letter.weight, this.#letters.bytes - this.#limits.maxBytes));
+    this.#dropOldest(Math.min(letter.weight, this.#bytes - this.#limits.maxBytes));
     this.#waiting.push({ letter, done });
     this.#unsafe++;
     this.#changed();
@@ -178,8 +207,23 @@ export class DeadLetters implements Keeper<DeadLetter> {
   }
 
   find(number: number): DeadLetter | null {
-    const letter = this.#letters.below(number + 1);
+    const letter = this.#below(number + 1);
     return letter?.offset === number ? letter : null;
+  }
+
+  /** The newest letter with a number below `number`. */
+  #below(number: number): DeadLetter | null {
+    const small = this.#small.below(number);
+    const large = this.#large.size === 0 ? null : this.#large.below(number);
+    return large === null || (small !== null && small.offset > large.offset) ? small : large;
+  }
+
+  #has(letter: DeadLetter): boolean {
+    return this.#listOf(letter).has(letter);
+  }
+
+  #listOf({ isLarge }: DeadLetter): LetterList {
+    return isLarge ? this.#large : this.#small;
   }
 
   /**
@@ -187,10 +231,9 @@ export class DeadLetters implements Keeper<DeadLetter> {
    * the `before` for the next page, or 0 if the search reached the end.
    */
   *select(filter: LetterFilter, before: number, take: (letter: DeadLetter) => boolean): Steps<number> {
-    const letters = this.#letters;
     const until = performance.now() + LONGEST_SEARCH;
     let looks = 0;
-    for (let letter = letters.below(before); letter !== null; letter = letters.below(letter.offset)) {
+    for (let letter = this.#below(before); letter !== null; letter = this.#below(letter.offset)) {
       const isOver = ++looks > MAX_LOOKS || (looks % 1024 === 0 && performance.now() > until);
       if (isOver || (letter.matches(filter) && !take(letter))) return letter.offset + 1;
       yield;
@@ -200,7 +243,9 @@ export class DeadLetters implements Keeper<DeadLetter> {
 
   /** Removes a letter. The next `flush` records that. Returns false if the letter was already gone. */
   remove(letter: DeadLetter): boolean {
-    if (!this.#letters.delete(letter)) return false;
+    if (!this.#listOf(letter).delete(letter)) return false;
+    for (const part of letter.parts) this.#journal?.released(part);
+    letter.parts = NO_PARTS;
     this.#journal?.gone(0, letter);
     this.#changed();
     return true;
@@ -213,7 +258,7 @@ export class DeadLetters implements Keeper<DeadLetter> {
   flush(): boolean {
     const journal = this.#journal;
     if (journal === null || !this.#dirty) return true;
-    const growth = this.#letters.bytes - this.#ages.published;
+    const growth = this.#bytes - this.#ages.published;
     // Publish freed room at once, or other shards would drop letters needlessly.
     if (growth < 0 || growth > UNPUBLISHED_BYTES) this.#publish();
     if (growth > UNPUBLISHED_BYTES) this.#trim(this.#wall.now());
@@ -250,9 +295,11 @@ export class DeadLetters implements Keeper<DeadLetter> {
     this.#refused = false;
     if (++this.#refusals > MAX_FULL_CHECKS) this.#makeRoom();
     for (const { letter } of this.#waiting) {
-      if (!this.#letters.has(letter)) continue;
-      journal.released(letter);
-      this.rewrite(letter);
+      if (!this.#has(letter)) continue;
+      for (const record of recordsOf(letter)) {
+        journal.released(record);
+        this.rewrite(record);
+      }
     }
   }
 
@@ -279,10 +326,10 @@ export class DeadLetters implements Keeper<DeadLetter> {
    */
   #makeRoom(): void {
     let bytes = 0;
-    for (const { letter } of this.#waiting) bytes += letter.stored / 2;
+    for (const { letter } of this.#waiting) bytes += letter.weight / 2;
     this.#dropOldest(bytes);
-    const lost = this.#waiting.filter(({ letter }) => !this.#letters.has(letter));
-    this.#waiting = this.#waiting.filter(({ letter }) => this.#letters.has(letter));
+    const lost = this.#waiting.filter(({ letter }) => !this.#has(letter));
+    this.#waiting = this.#waiting.filter(({ letter }) => this.#has(letter));
     this.#release(lost);
   }
 
@@ -299,13 +346,14 @@ export class DeadLetters implements Keeper<DeadLetter> {
       this.#wake();
     }
     this.#compact(journal);
-    this.#counters[C.deadLetters] = this.#letters.size;
+    this.#counters[C.deadLetters] = this.size;
     this.#counters[C.deadLetterBytes] = journal.liveBytes;
   }
 
   /** Applies a clock change to all letters. */
   moveTimes(change: ClockChange): void {
-    for (const letter of this.#letters.values()) letter.moveTimes(change);
+    for (const list of [this.#small, this.#large])
+      for (const letter of list.values()) letter.moveTimes(change);
     this.#journal?.mailbox(0, JSON.stringify(change));
     this.#clockChanges++;
     this.#changed();
@@ -329,27 +377,30 @@ export class DeadLetters implements Keeper<DeadLetter> {
     this.#journal = null;
   }
 
-  *entries(segment: number): Generator<DeadLetter | null> {
-    const letters = this.#letters;
+  *entries(segment: number): Generator<DeadLetter | LetterPart | null> {
     const newest = this.#newestIn.get(segment) ?? 0;
-    for (let letter = letters.below(newest + 1); letter !== null; letter = letters.below(letter.offset))
+    for (let letter = this.#below(newest + 1); letter !== null; letter = this.#below(letter.offset)) {
       yield letter.segment === segment ? letter : null;
+      // A letter that is removed between two steps has no parts any more.
+      for (let i = 0; i < letter.parts.length; i++)
+        if (letter.parts[i].segment === segment) yield letter.parts[i];
+    }
   }
 
-  rewrite(letter: DeadLetter): void {
-    letter.updateBytes();
-    append(this.#journal!, 0, letter, Number.POSITIVE_INFINITY);
-    this.#noteSegment(letter);
+  rewrite(record: DeadLetter | LetterPart): void {
+    if (record instanceof DeadLetter) record.updateBytes();
+    append(this.#journal!, positionOf(record), record, Number.POSITIVE_INFINITY);
+    this.#noteSegment(record);
   }
 
-  #noteSegment({ segment, offset }: DeadLetter): void {
+  #noteSegment({ segment, offset }: DeadLetter | LetterPart): void {
     this.#newestIn.set(segment, Math.max(offset, this.#newestIn.get(segment) ?? 0));
   }
 
   #keep(letter: DeadLetter): void {
     this.#last = letter.offset;
-    letter.weight = letter.stored;
-    this.#letters.push(letter);
+    letter.weight = letter.parts.reduce((sum, { stored }) => sum + stored, letter.stored);
+    this.#listOf(letter).push(letter);
   }
 
   #changed(): void {
@@ -359,37 +410,56 @@ export class DeadLetters implements Keeper<DeadLetter> {
   }
 
   #publish(): void {
-    this.#ages.publish(this.#letters);
+    this.#ages.publish(this.#small, this.#large);
     this.#isPublished = true;
   }
 
   #trim(wall: number): void {
-    if (this.#letters.size > 0) this.#chores.background('dropping dead letters', this.#trimming(wall));
+    if (this.size > 0) this.#chores.background('dropping dead letters', this.#trimming(wall));
   }
 
   /** Drops letters that are too old at `wall`, and those for which the node has no room. */
   *#trimming(wall: number): Steps {
     const changes = this.#clockChanges;
-    for (let count = 0; this.#letters.oldest !== null && changes === this.#clockChanges; count++) {
-      const { oldest } = this.#letters;
+    for (let count = 0; changes === this.#clockChanges; count++) {
       if (count % DROPS_PER_READ === 0) this.#ages.read();
-      if (oldest.diedAt + this.#limits.maxAge <= wall) this.#counters[C.deadLettersTooOld]++;
-      else if (this.#letters.bytes + this.#ages.bytesAfter(oldest.diedAt) > this.#limits.maxBytes)
-        this.#counters[C.deadLettersTooMany]++;
-      else return;
-      this.remove(oldest);
+      if (!this.#dropIfDue(this.#large.oldest, wall) && !this.#dropIfDue(this.#small.oldest, wall)) return;
       yield;
     }
   }
 
-  /** Drops the oldest letters of this shard, until at least `bytes` are free. */
+  #dropIfDue(oldest: DeadLetter | null, wall: number): boolean {
+    if (oldest === null) return false;
+    if (oldest.diedAt + this.#limits.maxAge <= wall) this.#counters[C.deadLettersTooOld]++;
+    else if (this.#bytesFrom(oldest) > this.#limits.maxBytes) this.#counters[C.deadLettersTooMany]++;
+    else return false;
+    return this.remove(oldest);
+  }
+
+  /** The bytes of the oldest letter of its sort here, and of all letters of the node that must outlast it. */
+  #bytesFrom({ isLarge, diedAt }: DeadLetter): number {
+    return isLarge
+      ? this.#smallOfNode + this.#large.bytes + this.#ages.bytesAfter(diedAt, 'large')
+      : this.#small.bytes + this.#ages.bytesAfter(diedAt, 'small');
+  }
+
+  /** Drops the oldest letters of this shard, large ones first, until at least `bytes` are free. */
   #dropOldest(bytes: number): void {
-    const letters = this.#letters;
-    for (const goal = letters.bytes - bytes; letters.oldest !== null && letters.bytes > goal; ) {
-      this.remove(letters.oldest);
+    for (const goal = this.#bytes - bytes; this.size > 0 && this.#bytes > goal; ) {
+      this.remove(this.#large.oldest ?? this.#small.oldest!);
       this.#counters[C.deadLettersTooMany]++;
     }
   }
+}
+
+/** The records of a letter, in the order in which they are written. */
+export function recordsOf(letter: DeadLetter): (DeadLetter | LetterPart)[] {
+  return [...letter.parts, letter];
+}
+
+/** What a record has in place of a mailbox. */
+export function positionOf(record: DeadLetter | LetterPart): number {
+  return record instanceof DeadLetter ? 0 : record.position;
 }
 
 /** The letters of the journal that `read` reads, oldest first. */
@@ -397,10 +467,16 @@ export function readLetters(
   read: (visitor: JournalVisitor, onSegment: (segment: number) => void) => void,
 ): DeadLetter[] {
   const letters = new Map<number, DeadLetter>();
+  const parts = new Map<number, Map<number, LetterPart>>();
   let segment = 0;
   const visitor: JournalVisitor = {
     onMessage: (message: ReadMessage) => {
-      const { offset, bytes, start, stored } = message;
+      const { mailbox: position, offset, bytes, start, stored } = message;
+      if (position > 0) {
+        const found = parts.get(offset) ?? new Map<number, LetterPart>();
+        parts.set(offset, found.set(position, { ...message, position, segment }));
+        return;
+      }
       const from = start + 4;
       const note = readLetterNote(Buffer.from(bytes.subarray(from, from + readU32(bytes, start))).toString());
       if (note === null) return;
@@ -410,7 +486,10 @@ export function readLetters(
       letters.set(offset, letter);
     },
     onGone: (_mailbox, first, count) => {
-      for (let number = first; number < first + count; number++) letters.delete(number);
+      for (let number = first; number < first + count; number++) {
+        letters.delete(number);
+        parts.delete(number);
+      }
     },
     onFailed: () => {},
     onLives: () => {},
@@ -424,5 +503,9 @@ export function readLetters(
   read(visitor, (number) => {
     segment = number;
   });
+  for (const [number, found] of parts) {
+    const letter = letters.get(number);
+    if (letter !== undefined) letter.parts = wholeParts(found, letter.standIn?.length ?? 0);
+  }
   return [...letters.values()].sort((a, b) => a.offset - b.offset);
 }

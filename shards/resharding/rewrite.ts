@@ -10,7 +10,7 @@ import { mailboxName } from '../../lib/mailbox.js';
 import { readU32, writeU32 } from '../../lib/wire/frame.js';
 import { MAX_MAILBOX_NUMBER } from '../control/mailbox-notice.js';
 import type { DeadLetter } from '../dead-letters/dead-letter.js';
-import { LETTER_SEGMENT_BYTES, readLetters } from '../dead-letters/dead-letters.js';
+import { LETTER_SEGMENT_BYTES, positionOf, readLetters, recordsOf } from '../dead-letters/dead-letters.js';
 import {
   flushDirectory,
   journalDir,
@@ -127,22 +127,17 @@ function copyLetters(reader: JournalReader, sources: readonly string[], targets:
     for (const letter of letters.sort((a, b) => a.diedAt - b.diedAt)) {
       offset = Math.max(offset + 1, letter.offset);
       letter.updateBytes();
-      const { lane, from, topic, storedAt, bytes, start, end } = letter;
-      writeMessage(record, 0, {
-        mailbox: 0,
-        offset,
-        lane,
-        from,
-        topic,
-        storedAt,
-        deadline: 0,
-        bytes,
-        start,
-        end,
-        idStart: 0,
-        idEnd: 0,
-      });
-      writer.add(record, 0, readU32(record, 0));
+      for (const kept of recordsOf(letter)) {
+        writeMessage(record, 0, {
+          ...kept,
+          mailbox: positionOf(kept),
+          offset,
+          deadline: 0,
+          idStart: 0,
+          idEnd: 0,
+        });
+        writer.add(record, 0, readU32(record, 0));
+      }
     }
     writer.close();
   }

@@ -1,5 +1,6 @@
 import assert from 'node:assert/strict';
-import { readdirSync, writeSync } from 'node:fs';
+import { randomBytes } from 'node:crypto';
+import { readdirSync, readFileSync, statSync, truncateSync, writeFileSync, writeSync } from 'node:fs';
 import { join } from 'node:path';
 import { mock } from 'node:test';
 import { atOnce, Chores } from '../../../../lib/chores.js';
@@ -9,8 +10,10 @@ import { C, COUNTER_CELLS } from '../../../../lib/telemetry/counters.js';
 import type { DeadLetter } from '../../../../shards/dead-letters/dead-letter.js';
 import { DeadLetters } from '../../../../shards/dead-letters/dead-letters.js';
 import type { JournalSettings } from '../../../../shards/journal/journal.js';
+import { rewriteJournals } from '../../../../shards/resharding/rewrite.js';
 import { budgetInMemory } from '../../../../shards/runtime/budget.js';
 import { WallClock } from '../../../../shards/runtime/wall-clock.js';
+import { standInFrame } from '../../../support/stand-in-frame.js';
 import { tempDir } from '../../../support/temp-dir.js';
 import { until } from '../../../support/until.js';
 
@@ -393,6 +396,136 @@ describe('DeadLetters', () => {
     assert.ok(!readdirSync(join(dir, 'slot-0', 'dead-letters')).includes('0000000001.journal'));
     assert.equal(letters.size, 1801);
     assert.deepEqual(list(begin({ maxBytes: 20_000_000 })), list(letters));
+  });
+
+  describe('with payloads in parts', () => {
+    const PAYLOAD = randomBytes(300_000);
+    const segment = (): string => join(dir, 'slot-0', 'dead-letters', '0000000001.journal');
+
+    function dieLarge(letters: DeadLetters, payload: Uint8Array = PAYLOAD, done = () => {}): number {
+      const frame = standInFrame(payload.length);
+      const entry = new MailboxEntry().fill(1, 3, 'p', '', '', frame, 0, frame.length, 5, 0, 1);
+      return letters.add(entry, 'agent:a', 'unknown-error', 'attempts', done, payload);
+    }
+
+    /** For each large letter, newest first: whether it has `payload`. */
+    function kept(letters: DeadLetters, payload: Buffer = PAYLOAD): boolean[] {
+      const large = numbers(letters).flatMap((number) => (letters.find(number)!.isLarge ? number : []));
+      return large.map((number) => payload.equals(letters.find(number)!.joinParts() ?? new Uint8Array(0)));
+    }
+
+    function liveBytes(letters: DeadLetters): number {
+      letters.check(Date.now());
+      return counters[C.deadLetterBytes];
+    }
+
+    it('keeps a payload through a kill, and frees it with its letter', () => {
+      const letters = begin();
+      const number = dieLarge(letters);
+      die(letters, 'small');
+      letters.flush();
+      const again = begin();
+      assert.deepEqual([again.size, kept(again)], [2, [true]]);
+      assert.ok(liveBytes(again) > PAYLOAD.length);
+      again.remove(again.find(number)!);
+      again.flush();
+      assert.ok(liveBytes(again) < 1000);
+      assert.ok(liveBytes(begin()) < 1000);
+    });
+
+    it('keeps a payload through compaction and another number of shards', async () => {
+      const letters = begin();
+      dieLarge(letters);
+      for (let i = 0; i < 25; i++) {
+        letters.remove(letters.find(dieLarge(letters))!);
+        letters.flush();
+        await idle();
+      }
+      assert.equal(statSync(segment(), { throwIfNoEntry: false }), undefined);
+      assert.deepEqual([kept(letters), kept(begin())], [[true], [true]]);
+      const to = tempDir('dead');
+      rewriteJournals({ from: dir, to, shards: 2 });
+      const moved = [0, 1].flatMap((slot) => kept(begin({}, { dir: join(to, `slot-${slot}`) })));
+      assert.deepEqual(moved, [true]);
+    });
+
+    it('forgets the parts of a letter whose write broke off', () => {
+      const letters = begin();
+      dieLarge(letters);
+      letters.flush();
+      truncateSync(segment(), statSync(segment()).size - 10);
+      const again = begin();
+      assert.deepEqual([again.size, liveBytes(again)], [0, 0]);
+    });
+
+    it('gives out no damaged payload', () => {
+      const letters = begin();
+      dieLarge(letters);
+      letters.flush();
+      const file = readFileSync(segment());
+      file[1000] ^= 1;
+      writeFileSync(segment(), file);
+      const again = begin();
+      assert.equal(again.find(numbers(again)[0])!.joinParts(), null);
+    });
+
+    it('writes the parts again that a full disk has refused, and only then lets the message go', () => {
+      let isFull = true;
+      const write = ((fd: number, b: Uint8Array, at: number, length: number): number => {
+        if (isFull) throw Object.assign(new Error('no space left on device'), { code: 'ENOSPC' });
+        return writeSync(fd, b, at, length);
+      }) as typeof writeSync;
+      const letters = begin({}, { write });
+      let done = 0;
+      dieLarge(letters, PAYLOAD, () => done++);
+      assert.deepEqual([letters.flush(), done], [false, 0]);
+      isFull = false;
+      letters.check(Date.now());
+      assert.deepEqual([letters.flush(), done, kept(begin())], [true, 1, [true]]);
+    });
+
+    it('keeps only the letter of a payload that could not stay', () => {
+      const letters = begin();
+      dieLarge(letters);
+      dieLarge(letters, new Uint8Array(1_000_000));
+      assert.deepEqual(kept(letters), [false, true]);
+    });
+
+    it('drops large letters before small ones, on whichever shard they are', async () => {
+      const tables = new Map<string, Float64Array>();
+      const shards = [0, 1, 2].map((slot) =>
+        begin({}, { dir: join(dir, `slot-${slot}`), budget: budgetInMemory(tables, slot, 3) }),
+      );
+      const settle = async (): Promise<void> => {
+        for (const letters of [...shards, ...shards]) {
+          letters.check(Date.now());
+          await idle();
+          letters.flush();
+        }
+        assert.ok(shards.reduce((sum, letters) => sum + liveBytes(letters), 0) <= 1_000_000);
+      };
+      const dieSmall = (slot: number, count: number): void => {
+        for (let i = 0; i < count; i++) die(shards[slot], 'x'.repeat(10_000));
+      };
+      const counts = (): number[] => shards.map(({ size }) => size);
+      dieSmall(0, 10);
+      dieSmall(1, 10);
+      for (let i = 0; i < 10; i++) dieLarge(shards[1]);
+      await settle();
+      assert.deepEqual(
+        [counts(), kept(shards[1])],
+        [
+          [10, 12, 0],
+          [true, true],
+        ],
+      );
+      dieLarge(shards[2]);
+      await settle();
+      assert.deepEqual(counts(), [10, 11, 1]);
+      dieSmall(0, 60);
+      await settle();
+      assert.deepEqual(counts(), [70, 10, 0]);
+    });
   });
 
   function idle(): Promise<void> {
