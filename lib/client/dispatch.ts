@@ -37,6 +37,9 @@ import type { AssuredMessage } from './mailboxes/assured-message.js';
 import type { ClientConsumer, ClientConsumers } from './mailboxes/consumers.js';
 import { type HistoryMessage, isPromise, type Message } from './message.js';
 import type { Settings } from './options.js';
+import { Arrivals } from './payloads/arrivals.js';
+import type { Load } from './payloads/load.js';
+import { Parking } from './payloads/parking.js';
 import { USABLE_FOR } from './requests/directory.js';
 import type { ClientSession } from './session.js';
 import type { ActiveSubscription, Subscriptions } from './subscriptions.js';
@@ -79,6 +82,13 @@ const GRACE_STEP = 500;
 const DIRECT_QUIET = 300;
 /** No limit on the jobs taken from the backlog. */
 const MAX_JOBS = Number.POSITIVE_INFINITY;
+
+/**
+ * Messages behind a download cut the credit only beyond this share of `maxBuffered`, so that higher priorities still
+ * arrive. Each part of a download adds some bytes to that, in case a flood has used the share up.
+ */
+const PARKED_PART = 0.25;
+const CREDIT_PER_PART = 8 * 1024;
 
 /** Placeholder topic for messages from a mailbox. Their mailbox decides the handler. */
 const FROM_MAILBOX = new IncomingTopic('', RouteKind.mailbox);
@@ -130,6 +140,10 @@ export class Dispatch implements HandlerSlot {
   private readonly slots: HandlerSlots;
   private readonly isolation: Isolation;
   private readonly backlog: Backlog;
+  private readonly arrivals: Arrivals;
+  private readonly parking: Parking<Waiting>;
+  /** The parts that have come since the parking was last empty. */
+  private parts = 0;
   private readonly readAhead: ReadAhead;
   private readonly maxKept: number;
   private inFlight: number;
@@ -146,7 +160,7 @@ export class Dispatch implements HandlerSlot {
   private directAt: number;
   /** Dropped messages that no gap has reported yet, by reason. */
   private readonly dropped: { shed: number; draining: number };
-  /** How many jobs the handlers have finished. */
+  /** How many jobs the handlers have finished, and how many parts have come. */
   private finished: number;
   /** The shortest lease among the waiting jobs (ms). */
   private shortestLease: number;
@@ -185,7 +199,13 @@ export class Dispatch implements HandlerSlot {
     this.maxInFlight = maxInFlight;
     this.slots = new HandlerSlots(consumers, this);
     this.isolation = new Isolation(consumers, () => this.slots.inviteNext());
-    this.backlog = new Backlog(maxBuffered * OVERRUN);
+    this.arrivals = new Arrivals(session.payloadLine, events, replies, () => this.notePart());
+    this.parking = new Parking(session.payloadLine, {
+      keyOf: ({ consumer, message }) => consumer ?? message.topic,
+      hasRoomFor: (waiting) => this.hasRoomFor(waiting),
+      onLoaded: () => this.proceed(),
+    });
+    this.backlog = new Backlog(maxBuffered * OVERRUN, this.parking);
     this.readAhead = new ReadAhead(session, maxBuffered);
     this.maxKept = maxBuffered;
     this.inFlight = 0;
@@ -229,20 +249,22 @@ export class Dispatch implements HandlerSlot {
   deliver(message: Message, topic: IncomingTopic): void {
     if (this.isStopped) return;
     if (topic.kind === RouteKind.own) this.directAt = this.batchBegan;
-    if (this.isDraining && !this.accept(message, topic)) return;
-    let deadline = NO_DEADLINE;
-    if (message.expires) {
-      deadline = this.deadlineOf(message);
-      if (isOver(deadline)) return;
-    }
+    const deadline = message.expires ? this.deadlineOf(message) : NO_DEADLINE;
+    const { standIn } = message;
+    const load = standIn === null ? null : this.arrivals.ofLive(message, standIn, deadline);
     const mayHaveWindows = this.subscriptions.windowed > 0 && topic.kind === RouteKind.subscriptions;
-    if (mayHaveWindows && !this.offer(message, topic, deadline)) return;
-    if (this.mustWait || this.free <= 0) {
-      this.wait(message, topic, null, deadline);
-      return;
+    if (
+      (this.isDraining && !this.accept(message, topic)) ||
+      isOver(deadline) ||
+      (mayHaveWindows && !this.offer(message, topic, deadline, load))
+    )
+      load?.leave();
+    else if (this.mustWait || this.free <= 0 || load !== null)
+      this.wait(message, topic, null, deadline, load);
+    else {
+      this.run(message, topic, this.subscriptions.made, deadline);
+      if (++this.direct >= this.nextClockCheck) this.checkClockAndBackOff();
     }
-    this.run(message, topic, this.subscriptions.made, deadline);
-    if (++this.direct >= this.nextClockCheck) this.checkClockAndBackOff();
   }
 
   /**
@@ -325,7 +347,7 @@ export class Dispatch implements HandlerSlot {
   }
 
   /** Passes the message to the `skip` and `latest` subscriptions. Returns false if only they want it. */
-  private offer(message: Message, topic: IncomingTopic, deadline: number): boolean {
+  private offer(message: Message, topic: IncomingTopic, deadline: number, load: Load | null): boolean {
     const others = this.subscriptions.targets(topic);
     const { windowed } = topic;
     for (let i = 0; i < windowed.length; i++) {
@@ -338,8 +360,9 @@ export class Dispatch implements HandlerSlot {
         whenSlow === 'latest',
         Math.min(this.maxInFlight, limit?.maxInFlight ?? this.maxInFlight),
         this,
+        this.session.payloadLine,
       );
-      if (active) subscription.window.take(message, deadline);
+      if (active) subscription.window.take(message, deadline, load);
     }
     return others.length > 0 || windowed.length === 0;
   }
@@ -470,9 +493,31 @@ export class Dispatch implements HandlerSlot {
     topic: IncomingTopic,
     consumer: ClientConsumer | null,
     deadline: number,
+    load: Load | null,
   ): void {
-    if (!this.backlog.push(this.entryOf(message, topic, consumer, deadline))) this.drop('shed');
-    else if (consumer !== null && (message as AssuredMessage).lease < this.shortestLease) this.keepLeases();
+    if (!this.backlog.push(this.entryOf(message, topic, consumer, deadline, load))) {
+      load?.leave();
+      this.drop('shed');
+    } else if (consumer !== null && (message as AssuredMessage).lease < this.shortestLease) this.keepLeases();
+  }
+
+  /** A subscription with its own limit keeps one loaded payload waiting. Further ones stay at the broker. */
+  private hasRoomFor({ message, topic, consumer }: Waiting): boolean {
+    if (consumer !== null) return consumer.room > 0;
+    if (topic.kind === RouteKind.own) return true;
+    const targets =
+      topic.kind === RouteKind.history
+        ? [this.subscriptions.ofStream((message as HistoryMessage).stream)]
+        : this.subscriptions.targets(topic);
+    return targets.every((target) => !target?.limit?.waiting.filled);
+  }
+
+  /** A download that moves is progress, both for the broker's stall check and for the leases of waiting jobs. */
+  private notePart(): void {
+    this.parts++;
+    this.finished++;
+    this.hasStarted = true;
+    this.report();
   }
 
   private entryOf(
@@ -480,6 +525,7 @@ export class Dispatch implements HandlerSlot {
     topic: IncomingTopic,
     consumer: ClientConsumer | null,
     deadline: number,
+    load: Load | null = null,
   ): Waiting {
     const isInOrder = message.isPast || this.subscriptions.isCatchingUp;
     const since = this.batchBegan - this.pause;
@@ -497,6 +543,7 @@ export class Dispatch implements HandlerSlot {
       isReturnable,
       since,
       deadline,
+      load,
     };
   }
 
@@ -527,15 +574,20 @@ export class Dispatch implements HandlerSlot {
       this.slots.endReservation(consumer);
       this.awaitTurn();
     }
-    // An invited job passes the backlog, but must not pass older jobs of its mailbox.
-    if (this.slots.isInvited(consumer) && this.backlog.hasJobOf(consumer))
+    const { standIn } = message;
+    // An invited job passes the backlog, but must not pass older jobs of its mailbox. A download keeps no slot.
+    if (this.slots.isInvited(consumer) && (standIn !== null || this.backlog.hasJobOf(consumer)))
       this.slots.endReservation(consumer);
     const isInvited = this.slots.isInvited(consumer);
     const free = isInvited ? this.free + 1 : this.free;
     const deadline = this.deadlineOfJob(message);
     if (this.isolation.isOn || this.isDraining || (free <= 0 && !consumer.takesWaiting))
       this.refuseJobs([{ consumer, message }]);
-    else if (free <= 0 || (this.mustWait && !isInvited)) this.wait(message, FROM_MAILBOX, consumer, deadline);
+    else if (standIn !== null) {
+      const load = this.arrivals.ofJob(message, standIn, deadline, this.consumers.mailboxOf(consumer));
+      this.wait(message, FROM_MAILBOX, consumer, deadline, load);
+    } else if (free <= 0 || (this.mustWait && !isInvited))
+      this.wait(message, FROM_MAILBOX, consumer, deadline, null);
     else {
       this.runAssured(message, this.pause, deadline);
       this.checkClock();
@@ -566,9 +618,14 @@ export class Dispatch implements HandlerSlot {
     if (twice.size > 0) this.backlog.takeJobs(MAX_JOBS, ({ message }) => twice.has(idOf(message)));
   }
 
-  /** Other consumers are idle. Returns up to `count` waiting jobs of a mailbox, newest first. */
-  giveBack(mailbox: number, count: number): void {
-    const isWanted = ({ message }: Job): boolean => message.mailbox === mailbox && !message.isOutdated;
+  /**
+   * Returns up to `count` waiting jobs of a mailbox, newest first. `isForIdle`: other consumers are idle. A job that is
+   * loading then stays, because they would only begin its download anew.
+   */
+  giveBack(mailbox: number, count: number, isForIdle: boolean): void {
+    const loading = isForIdle && this.free > 0 ? this.parking.leaders() : [];
+    const isWanted = (job: Waiting & Job): boolean =>
+      job.message.mailbox === mailbox && !job.message.isOutdated && !loading.includes(job);
     this.returnJobs(this.backlog.takeJobs(count, isWanted));
   }
 
@@ -790,19 +847,25 @@ export class Dispatch implements HandlerSlot {
   }
 
   private toWithhold(): number {
-    const { backlog, windows, readAhead, session } = this;
+    const { backlog, windows, parking, readAhead, session } = this;
     const inWindows = windows.withheld();
     // Jobs that pass the credit must not use it up, or no live message would ever come.
     const inBacklog = session.isExpediting ? backlog.bytes - backlog.jobBytes : backlog.bytes;
+    if (parking.length === 0) this.parts = 0;
+    const passable = Math.min(
+      parking.bytes,
+      this.maxKept * PARKED_PART + this.parts * CREDIT_PER_PART,
+      this.maxKept,
+    );
     readAhead.update(inBacklog + windows.bytes, this.isHeldTooLong || windows.hasStuck);
     if (this.isSuspended) return 0;
-    if (this.free <= 0 || inWindows > 0) {
+    if (this.free <= 0 || inWindows > 0 || parking.bytes > passable) {
       if (session.awaitsBroker()) return readAhead.withheld();
       // Behind live messages at the broker, a job could neither start nor return to its mailbox.
       if ((inWindows > 0 || backlog.length > backlog.jobs) && !this.consumers.isEmpty) session.expedite();
     }
     const uncounted = this.isDraining ? this.fetchedInDrain : 0;
-    return Math.max(0, inBacklog + inWindows - uncounted);
+    return Math.max(0, inBacklog + inWindows - Math.max(uncounted, Math.floor(passable)));
   }
 
   /**
@@ -839,7 +902,7 @@ export class Dispatch implements HandlerSlot {
       }
     }
     if (this.backlog.returnable > 0 && this.free <= 0 && !this.isSuspended)
-      this.refuseJobs(this.backlog.takeJobs(MAX_JOBS, ({ isReturnable }) => isReturnable));
+      this.refuseJobs(this.backlog.takeReturnable());
   }
 
   /** Returns false if no waiting message may start. */
@@ -852,7 +915,8 @@ export class Dispatch implements HandlerSlot {
     if (this.isWindowNext && !windows.isEmpty && windows.next(onlyCritical, this.callWaiting)) return true;
     const next = onlyCritical ? backlog.shiftCritical() : backlog.shift();
     if (next === undefined) return windows.next(onlyCritical, this.callWaiting);
-    const { message, topic, subscribed, rest, consumer, since, deadline } = next;
+    const { message, topic, subscribed, rest, consumer, since, deadline, load } = next;
+    if (load?.state === 'failed') return true;
     if (consumer === null) {
       this.advanceJobsIfDue(now);
       if (!isOver(deadline)) this.run(message, topic, subscribed, deadline, rest);

@@ -18,6 +18,7 @@ export interface Gap {
    * - `session-lost`: the broker no longer knew the session.
    * - `history`: a subscription with `replay` asked for messages that are no longer kept.
    * - `draining`: they were sent directly to this agent after it began to drain.
+   * - `payload-gone`: a large payload was no longer there when this agent came to read it.
    */
   reason: string;
   /** With the reason `skipped`: the pattern of the subscription, if it is known. */

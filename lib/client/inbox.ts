@@ -23,6 +23,7 @@ import type { BrokerConnection } from './connection.js';
 import type { Dispatch } from './dispatch.js';
 import { AssuredMessage } from './mailboxes/assured-message.js';
 import { HistoryMessage, Message, type MessageOrigin, OffsetMessage } from './message.js';
+import { Load } from './payloads/load.js';
 import { acceptingReplays } from './replaying.js';
 import type { ClientSession } from './session.js';
 import type { Subscriptions } from './subscriptions.js';
@@ -190,7 +191,15 @@ export class Inbox {
     const message = new Message(bytes, start, end, topic, sender, this.origin);
     if (topic.kind !== RouteKind.reply) this.deliverRun(reader, message, topic, sender);
     else if (isCancelAddress(topic.text)) this.session.abandoned.heard(message);
-    else this.session.requests.settle(message);
+    else this.settle(message);
+  }
+
+  /** A large reply loads at once, and beside all else. Its request ends the download if it gives up. */
+  private settle(reply: Message): void {
+    const { requests, payloadLine } = this.session;
+    const { standIn } = reply;
+    if (standIn === null) requests.settle(reply);
+    else requests.settleLater(reply, (owner) => new Load(payloadLine, reply, standIn, owner));
   }
 
   /** Delivers `first` and the alike frames behind it. They share its checks, which saves a third of their cost. */

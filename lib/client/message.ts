@@ -4,6 +4,7 @@ import { describe, FlowbusError } from '../errors.js';
 import { Extension, Extensions, readTimeToLive } from '../wire/extensions.js';
 import {
   copyOf,
+  type Encoding,
   Flag,
   HEADER_SIZE,
   LANES,
@@ -13,13 +14,16 @@ import {
   OFFSET_SEQUENCE,
   OFFSET_TIMESTAMP,
   OFFSET_TOPIC_LENGTH,
+  OFFSET_TOTAL,
   type Priority,
   readU32,
   readU64,
+  writeU32,
 } from '../wire/frame.js';
 import { dataOf } from '../wire/json.js';
 import { PastKind } from '../wire/past.js';
 import { isSignedBy, type Verify } from '../wire/signature.js';
+import { standInValueOf } from '../wire/stand-in.js';
 import { textOrHex } from '../wire/text.js';
 import type { Payload } from './payload.js';
 import type { Replaying } from './replaying.js';
@@ -154,6 +158,7 @@ export class Message {
 
   /** Internal: copies the frame, so that a waiting message does not keep its whole batch in memory. */
   copyOut(): void {
+    if (this.end - this.start === this.bytes.buffer.byteLength) return;
     this.bytes = copyOf(this.bytes, this.start, this.end);
     this.end -= this.start;
     this.start = 0;
@@ -164,9 +169,28 @@ export class Message {
     return this.bytes.subarray(this.start, this.end);
   }
 
-  /** Internal: the size of the frame in bytes. */
+  /** Internal: the size of the frame as it came, in bytes. `fill` does not change it. */
   get frameSize(): number {
-    return this.end - this.start;
+    return readU32(this.bytes, this.start + OFFSET_TOTAL);
+  }
+
+  /** Internal: the value of the extension that makes the frame a stand-in, or null. */
+  get standIn(): Uint8Array | null {
+    const { bytes, start } = this;
+    return bytes[start + OFFSET_FLAGS] & Flag.extensions ? standInValueOf(bytes, start, this.end) : null;
+  }
+
+  /** Internal: rebuilds the frame of a stand-in around the real payload. */
+  fill(encoding: Encoding, payload: Uint8Array): void {
+    const head = this.bytes.subarray(this.start, this.end - this.payloadSize);
+    const frame = new Uint8Array(head.length + payload.length);
+    frame.set(head);
+    frame.set(payload, head.length);
+    frame[OFFSET_LANE] = this.lane | (encoding << 3);
+    writeU32(frame, OFFSET_PAYLOAD_SIZE, payload.length);
+    this.bytes = frame;
+    this.start = 0;
+    this.end = frame.length;
   }
 
   /** The size of the payload in bytes. */

@@ -594,11 +594,11 @@ export class ClientSession implements CallSender {
   recall(recall: Recall): void {
     const { mailbox, offset, count } = recall;
     if (offset === NO_OFFSET) {
-      this.dispatch.giveBack(mailbox, count);
+      this.dispatch.giveBack(mailbox, count, true);
       this.acks.release(mailbox, NO_OFFSET);
     } else if (offset === ALL_OFFSETS) {
       this.consumers.takeAway(mailbox);
-      this.dispatch.giveBack(mailbox, count);
+      this.dispatch.giveBack(mailbox, count, false);
     } else {
       this.consumers.lose(recall);
       this.dispatch.forget(recall);

@@ -1,6 +1,6 @@
 /**
  * Received messages that wait for their handlers. Urgent messages (critical and high) overtake the rest,
- * which still gets a share.
+ * which still gets a share. A stand-in whose turn has come moves to the parking until it has its payload.
  */
 
 import { Fifo } from '../../queues/fifo.js';
@@ -9,6 +9,8 @@ import { type IncomingTopic, RouteKind } from '../broker/announcements.js';
 import type { AssuredMessage } from '../mailboxes/assured-message.js';
 import type { ClientConsumer } from '../mailboxes/consumers.js';
 import type { Message } from '../message.js';
+import type { Load } from '../payloads/load.js';
+import type { Parking } from '../payloads/parking.js';
 import type { ActiveSubscription } from '../subscriptions.js';
 
 /** A message from a mailbox. */
@@ -48,6 +50,8 @@ export interface Waiting {
   readonly since: number;
   /** When its time to live ends (monotonic ms), or `NO_DEADLINE`. */
   readonly deadline: number;
+  /** Null unless the message is a stand-in that still lacked its payload when it began to wait. */
+  readonly load: Load | null;
 }
 
 export class Backlog {
@@ -67,6 +71,8 @@ export class Backlog {
   private readonly values: Map<string, { line: Fifo<Waiting>; count: number }>;
   /** Urgent messages served since the last bulk message. */
   private overtaken: number;
+  /** The same for parked messages. */
+  private parkedOvertaken = 0;
   /** Critical messages that went ahead of other urgent messages in a row. */
   private criticalInARow: number;
   /** How many messages in `bulk` must not be overtaken. */
@@ -78,13 +84,18 @@ export class Backlog {
   returnable: number;
   /** The part of `bytes` that jobs take. */
   jobBytes: number;
+  /** Without a parking: how many messages have a loaded payload, which `bytes` does not count. */
+  filled = 0;
+  /** Its messages count as waiting here. */
+  private readonly parking: Parking<Waiting> | null;
 
   /**
    * `most` limits the bytes of waiting frames. The smallest frame has 40 bytes and needs about 130 more here.
    * Jobs are accepted beyond the limit. Each mailbox sends at most 1 MiB, and a dropped job would fail when
    * its lease ends although no handler saw it.
    */
-  constructor(most: number) {
+  constructor(most: number, parking: Parking<Waiting> | null = null) {
+    this.parking = parking;
     this.length = 0;
     this.bytes = 0;
     this.most = most;
@@ -140,18 +151,40 @@ export class Backlog {
   }
 
   shift(): Waiting | undefined {
-    return this.taken(this.unfinished ?? this.next());
+    return this.taken(this.unfinished ?? this.nextLoaded(false));
   }
 
   /** The first critical live message, or a message that has to go before it. */
   shiftCritical(): Waiting | undefined {
+    return this.taken(this.nextLoaded(true));
+  }
+
+  private nextLoaded(onlyCritical: boolean): Waiting | undefined {
+    const { parking } = this;
+    for (;;) {
+      const loaded =
+        parking !== null && parking.length > 0 ? this.nextParked(parking, onlyCritical) : undefined;
+      if (loaded !== undefined) return loaded;
+      const next = onlyCritical ? this.nextCritical() : this.next();
+      if (next === undefined || next === this.unfinished || !parking?.takes(next)) return next;
+    }
+  }
+
+  /** Parked messages are the oldest, so only more urgent ones go before them. */
+  private nextParked(parking: Parking<Waiting>, onlyCritical: boolean): Waiting | undefined {
+    if (onlyCritical) return parking.shift(LANE_CRITICAL, ({ consumer }) => consumer === null);
+    const urgent = this.critical.first() ?? this.urgent.first();
+    if (urgent !== undefined && this.parkedOvertaken++ < IN_A_ROW) return parking.shift(urgent.message.lane);
+    this.parkedOvertaken = 0;
+    return parking.shift();
+  }
+
+  private nextCritical(): Waiting | undefined {
     const first = this.critical.first();
     if (first === undefined) return undefined;
     // A newer value must not overtake the unfinished message of its topic.
     const mustFinish = this.ahead.length > 0 || this.unfinished?.message.topic === first.message.topic;
-    return this.taken(
-      (mustFinish ? this.unfinished : undefined) ?? this.ahead.shift() ?? this.nextOf(this.critical),
-    );
+    return (mustFinish ? this.unfinished : undefined) ?? this.ahead.shift() ?? this.nextOf(this.critical);
   }
 
   private taken(waiting: Waiting | undefined): Waiting | undefined {
@@ -181,12 +214,22 @@ export class Backlog {
       }
       for (const waiting of kept.reverse()) line.push(waiting);
     }
+    for (const waiting of this.parking?.remove(most - taken.length, (one) => isJob(one) && isWanted(one)) ??
+      [])
+      taken.push(this.taken(waiting) as Waiting & Job);
     return taken;
   }
 
+  /** Removes the jobs that go back when no slot is free. One that is loading stays, or it might never be whole. */
+  takeReturnable(): Job[] {
+    const loading = this.parking?.leaders().filter(({ isReturnable }) => isReturnable) ?? [];
+    if (this.returnable === loading.length) return [];
+    return this.takeJobs(this.returnable, (job) => job.isReturnable && !loading.includes(job));
+  }
+
   *allJobs(): Generator<Job> {
-    for (const line of [this.ahead, this.urgent, this.bulk])
-      for (const waiting of line.values()) if (isJob(waiting)) yield waiting;
+    for (const line of [this.parking, this.ahead, this.urgent, this.bulk])
+      for (const waiting of line?.values() ?? []) if (isJob(waiting)) yield waiting;
   }
 
   /** Moves the oldest `count` jobs of the bulk lanes ahead of their live messages, unless a replay keeps the order. */
@@ -206,6 +249,7 @@ export class Backlog {
 
   private count({ consumer, message, isReturnable }: Waiting, change: 1 | -1): void {
     this.length += change;
+    if (this.parking === null && message.payloadSize > message.frameSize) this.filled += change;
     if (consumer === null) return;
     this.jobs += change;
     this.jobBytes += change * message.frameSize;
@@ -273,6 +317,10 @@ export class Backlog {
   }
 
   clear(): void {
+    this.parking?.remove(Number.POSITIVE_INFINITY, () => true);
+    for (const line of [this.ahead, this.critical, this.urgent, this.bulk])
+      for (const { load } of line.values()) load?.drop();
+    this.filled = 0;
     this.critical.clear();
     this.urgent.clear();
     this.bulk.clear();

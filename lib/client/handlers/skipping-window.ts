@@ -8,6 +8,9 @@ import { LANE_CRITICAL } from '../../wire/frame.js';
 import { nextTurn } from '../clock.js';
 import type { Dispatch } from '../dispatch.js';
 import { type Handler, isPromise, type Message } from '../message.js';
+import type { Load } from '../payloads/load.js';
+import { type Parked, Parking } from '../payloads/parking.js';
+import type { PartSource } from '../payloads/read-payload.js';
 import { isOver } from './backlog.js';
 import { extraForCritical, type HandlerSlot } from './running-handlers.js';
 
@@ -20,6 +23,12 @@ const WORTH = 1;
 
 /** The memory that a kept message needs besides its frame (bytes). */
 const ENTRY = 256;
+/** With this many messages behind its downloads, the window counts as behind. */
+const MAX_PARKED = 1024;
+
+interface Arrival extends Parked {
+  readonly deadline: number;
+}
 
 export class SkippingWindow implements HandlerSlot {
   private readonly pattern: string;
@@ -42,9 +51,26 @@ export class SkippingWindow implements HandlerSlot {
   private blocked: number;
   private awaitsTurn: boolean;
   private closed: boolean;
+  private readonly line: PartSource;
+  private readonly parking: Parking<Arrival>;
+  /** The bytes of the large payloads in `newest`. They have a bound of their own, because one may exceed `maxBuffered`. */
+  private filled = 0;
 
   /** `maxInFlight`: promises of the handler that may be pending. */
-  constructor(pattern: string, handler: Handler, isLatest: boolean, maxInFlight: number, dispatch: Dispatch) {
+  constructor(
+    pattern: string,
+    handler: Handler,
+    isLatest: boolean,
+    maxInFlight: number,
+    dispatch: Dispatch,
+    line: PartSource,
+  ) {
+    this.line = line;
+    this.parking = new Parking(line, {
+      keyOf: ({ message }) => message.topic,
+      hasRoomFor: ({ load }) => load!.state !== 'waiting' || !load!.isReserved,
+      onLoaded: () => this.takeLoaded(),
+    });
     this.pattern = pattern;
     this.handler = handler;
     this.maxInFlight = maxInFlight;
@@ -58,7 +84,52 @@ export class SkippingWindow implements HandlerSlot {
     this.closed = false;
   }
 
-  take(message: Message, deadline: number): void {
+  take(message: Message, deadline: number, load: Load | null): void {
+    if (load === null && this.parking.length === 0) this.takeWhole(message, deadline);
+    else this.park({ message, deadline, load });
+  }
+
+  private park(arrival: Arrival): void {
+    const { message, deadline, load } = arrival;
+    const { dispatch, parking } = this;
+    for (const older of parking.remove(MAX_PARKED, (one) => this.givesWay(one, arrival), message.topic)) {
+      dispatch.reserve(-sizeOf(older.message));
+      dispatch.missed(this.pattern);
+    }
+    const isKept = this.isLatest || message.isValue;
+    if ((isKept || !this.isFull || this.fitsBeside(message)) && dispatch.reserve(sizeOf(message))) {
+      if (parking.takes(arrival)) {
+        load?.share(() => this.takeLoaded());
+        message.copyOut();
+      } else {
+        dispatch.reserve(-sizeOf(message));
+        this.takeWhole(message, deadline);
+      }
+    } else dispatch.missed(this.pattern);
+    this.takeLoaded();
+  }
+
+  /** Whether a parked message is dropped for a newer one of its topic. */
+  private givesWay(older: Arrival, { message, load }: Arrival): boolean {
+    // The newer one passes, and would then be replaced by the older one.
+    if (this.isLatest && older.message.lane !== message.lane) return true;
+    if (older.message.isValue && !message.isValue && !this.isLatest) return false;
+    if (older.load !== null && older.load.state !== 'waiting') return false;
+    // It would load only when the agent's other handlers have caught up.
+    if (older.load?.isReserved && this.dispatch.free <= 0) return true;
+    // Payloads that wait for their download would fill the pool, and so hold their publisher.
+    return this.parking.length >= MAX_PARKED || (older.load?.isInParts === true && load?.isInParts === true);
+  }
+
+  private takeLoaded(): void {
+    for (let next = this.parking.shift(); next !== undefined; next = this.parking.shift()) {
+      const { message, deadline, load } = next;
+      this.dispatch.reserve(-sizeOf(message));
+      if (load?.state !== 'failed' && !isOver(deadline)) this.takeWhole(message, deadline);
+    }
+  }
+
+  private takeWhole(message: Message, deadline: number): void {
     if ((!this.isFull || this.fitsBeside(message)) && !this.running.has(message.topic)) this.call(message);
     else if (this.isLatest || message.isValue) this.keep(message, deadline);
     else this.dispatch.missed(this.pattern);
@@ -67,7 +138,8 @@ export class SkippingWindow implements HandlerSlot {
   /** Stops calling the handler. */
   close(): void {
     this.closed = true;
-    for (const { message } of this.newest.values()) this.dispatch.reserve(-sizeOf(message));
+    const parked = this.parking.remove(Number.POSITIVE_INFINITY, () => true);
+    for (const { message } of [...parked, ...this.newest.values()]) this.dispatch.reserve(-sizeOf(message));
     this.newest.clear();
   }
 
@@ -90,16 +162,24 @@ export class SkippingWindow implements HandlerSlot {
     const { topic } = message;
     const older = newest.get(topic);
     if (older !== undefined) {
-      this.dispatch.reserve(-sizeOf(older.message));
+      this.free(older.message);
       this.dispatch.missed(this.pattern);
     }
-    if (this.dispatch.reserve(sizeOf(message))) {
+    const fits =
+      this.filled === 0 || this.filled + filledOf(message) <= Math.max(this.line.maxMessage, this.filled);
+    if (fits && this.dispatch.reserve(sizeOf(message))) {
+      this.filled += filledOf(message);
       message.copyOut();
       newest.set(topic, { message, deadline });
     } else {
       newest.delete(topic);
       this.dispatch.missed(this.pattern);
     }
+  }
+
+  private free(message: Message): void {
+    this.filled -= filledOf(message);
+    this.dispatch.reserve(-sizeOf(message));
   }
 
   private call(message: Message): void {
@@ -139,7 +219,7 @@ export class SkippingWindow implements HandlerSlot {
       if (this.isFull) return;
       if (this.running.has(topic)) continue;
       this.newest.delete(topic);
-      this.dispatch.reserve(-sizeOf(message));
+      this.free(message);
       if (!isOver(deadline)) this.call(message);
     }
   }
@@ -147,4 +227,9 @@ export class SkippingWindow implements HandlerSlot {
 
 function sizeOf(message: Message): number {
   return message.frameSize + ENTRY;
+}
+
+/** The bytes of a loaded payload beyond the frame of its stand-in. */
+function filledOf({ payloadSize, frameSize }: Message): number {
+  return Math.max(0, payloadSize - frameSize);
 }

@@ -1,6 +1,7 @@
 /** The mailboxes that this agent consumes from: its own, and those of groups and capabilities. */
 
 import { FlowbusError } from '../../errors.js';
+import { mailboxName } from '../../mailbox.js';
 import { capabilityAddress } from '../../topics/topic.js';
 import { type Consume, MAX_CONSUMED, MAX_PREFETCH } from '../../wire/control.js';
 import type { Recall } from '../../wire/delivery.js';
@@ -315,6 +316,11 @@ export class ClientConsumers {
   of(message: AssuredMessage): ClientConsumer | null {
     if (message.isOutdated) return null;
     return this.byMailbox.get(message.mailbox) ?? null;
+  }
+
+  /** The name by which the cluster knows the mailbox of `consumer`. */
+  mailboxOf({ settings: { mailbox, group, capability, pattern } }: ClientConsumer): string {
+    return mailboxName(mailbox, group ?? capability ?? this.session.settings.agentId, pattern ?? '');
   }
 
   /** Started jobs that the broker waits for, over all mailboxes. */

@@ -7,6 +7,7 @@ import { readU32, writeU32 } from '../../wire/frame.js';
 import { DUPLICATE } from '../../wire/stored.js';
 import { fromHex, toHex, utf8 } from '../../wire/text.js';
 import type { Message } from '../message.js';
+import type { Load, LoadOwner } from '../payloads/load.js';
 import type { Pace } from '../sending/pace.js';
 import { abortedBy, onAbort } from './aborting.js';
 import type { Cancels } from './cancels.js';
@@ -61,6 +62,8 @@ export class Requests {
   private readonly cancels: Cancels;
   /** Pending requests whose handler has ended without a reply. */
   private readonly unanswered: Set<number>;
+  /** Pending requests whose reply has come, but still lacks its payload. */
+  private readonly loading = new Map<number, Load>();
   private readonly nonce: number;
   private count: number;
 
@@ -166,6 +169,23 @@ export class Requests {
     return this.replies.fail(key, new FlowbusError(code, `${message.from}: ${failure}`));
   }
 
+  /** Like `settle`, for a stand-in. The request's timeout runs on while the payload loads. */
+  settleLater(reply: Message, loadFor: (owner: LoadOwner) => Load): void {
+    const key = this.keyOf(reply.correlation) ?? -1;
+    const load = loadFor({ onFailed: (error) => this.replies.fail(key, error) });
+    if (!this.replies.has(key) || this.loading.has(key)) {
+      load.drop();
+      return;
+    }
+    this.loading.set(key, load);
+    void load.start().then(() => this.settle(reply));
+  }
+
+  /** Whether the reply to a pending request has come. Its agent may leave then. */
+  isAnswered(key: number): boolean {
+    return this.loading.has(key);
+  }
+
   /**
    * The broker has stored the message with the id `b[start, end)` in `count` mailboxes. `count` may include
    * DUPLICATE.
@@ -195,7 +215,8 @@ export class Requests {
 
   /** The connection broke. Fails everything except `unsent`, whose frames wait for the next connection. */
   disconnected(error: FlowbusError, unsent: Unsent): void {
-    this.replies.failAll(error, unsent.requests);
+    // The download of a reply goes on over the next connection.
+    this.replies.failAll(error, new Set([...unsent.requests, ...this.loading.keys()]));
     this.acks.failAll(error, unsent.assured);
   }
 
@@ -239,6 +260,9 @@ export class Requests {
     this.asked.get(key)?.stopListening?.();
     this.asked.delete(key);
     this.unanswered.delete(key);
+    if (this.loading.size === 0) return;
+    this.loading.get(key)?.drop();
+    this.loading.delete(key);
   }
 
   private idOf(key: AckKey): Uint8Array {

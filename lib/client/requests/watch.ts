@@ -54,7 +54,7 @@ export class RequestWatch {
     for (const [key, asked] of old) {
       const standing = standings.get(asked.agentId);
       const what = standing === undefined ? null : this.fateOf(asked, standing);
-      if (what === null) continue;
+      if (what === null || this.requests.isAnswered(key)) continue;
       const text = `${asked.agentId} ${what} without a reply. It may have begun with the request.`;
       this.requests.failRequest(key, new FlowbusError('DISCONNECTED', text));
     }

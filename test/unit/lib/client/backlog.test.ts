@@ -18,6 +18,7 @@ function waiting(lane: number, frameSize: number, isInOrder = false): Waiting {
     consumer: null,
     since: 0,
     deadline: 0,
+    load: null,
   };
 }
 
@@ -84,6 +85,7 @@ describe('Backlog', () => {
               consumer: null,
               since: 0,
               deadline: 0,
+              load: null,
             });
             backlog.push(all.at(-1)!);
           }
