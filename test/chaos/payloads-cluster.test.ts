@@ -31,14 +31,18 @@ describe('large payloads on three nodes with copies', function () {
   afterEach(closeAgents);
   after(() => endAll(runs));
 
-  const metricOf = ({ url }: Member, name: string): Promise<number> =>
-    metric({ address: { host: '127.0.0.1', port: Number(new URL(url).port) } }, name);
+  const metricOf = ({ url }: Member, name: string, ...labels: string[]): Promise<number> =>
+    metric({ address: { host: '127.0.0.1', port: Number(new URL(url).port) } }, name, ...labels);
 
   async function homeOf(name: string, asked: Member): Promise<Member> {
     let home: Member | undefined;
     await until(name, async () => {
-      const page = (await (await fetch(`${asked.url.replace('ws', 'http')}/v1/mailboxes`)).json()) as MailboxPage;
-      home = members.find((member) => page.mailboxes?.some((one) => one.name === name && one.node === member.name));
+      const page = (await (
+        await fetch(`${asked.url.replace('ws', 'http')}/v1/mailboxes`)
+      ).json()) as MailboxPage;
+      home = members.find((member) =>
+        page.mailboxes?.some((one) => one.name === name && one.node === member.name),
+      );
       return home !== undefined;
     });
     return home!;
@@ -50,20 +54,16 @@ describe('large payloads on three nodes with copies', function () {
     const got: boolean[] = [];
     for (let i = 0; i < 16; i++) {
       const reader = await join(others[i % 2].url, `reader-${i}`);
-      await reader.subscribe('shots', (msg) => got.push(shot.equals(msg.payload)));
+      await (await reader.subscribe('shots', (msg) => got.push(shot.equals(msg.payload)))).everywhere();
     }
     const camera = await join(here.url, 'camera');
-    let heard = 0;
-    for (const { url } of others) await (await join(url)).subscribe('ready', () => heard++, { everywhere: true });
-    camera.publish('ready', '');
-    await until('both nodes', () => heard === 2);
 
-    const before = await metricOf(here, 'flowbus_link_bytes_out_total');
+    const before = await metricOf(here, 'flowbus_link_bytes_total', 'direction="out"');
     camera.publish('shots', shot);
     await until('all readers', () => got.length === 16, PATIENT);
     assert.ok(got.every(Boolean));
     await until('an empty pool', async () => (await metricOf(here, 'flowbus_payload_pool_bytes')) === 0);
-    const sent = (await metricOf(here, 'flowbus_link_bytes_out_total')) - before;
+    const sent = (await metricOf(here, 'flowbus_link_bytes_total', 'direction="out"')) - before;
     assert.ok(sent > 2 * shot.length && sent < 8 * shot.length, `${sent} bytes have left the pool`);
   });
 
@@ -95,10 +95,16 @@ describe('large payloads on three nodes with copies', function () {
     // The node comes back with the open task in its journal, and sends its parts to the new home.
     await home.start();
     await untilComplete(members);
-    await until('one home', async () => {
-      const page = (await (await fetch(`${near.url.replace('ws', 'http')}/v1/mailboxes`)).json()) as MailboxPage;
-      return page.missing?.length === 0 && page.mailboxes.length === 1;
-    }, PATIENT);
+    await until(
+      'one home',
+      async () => {
+        const page = (await (
+          await fetch(`${near.url.replace('ws', 'http')}/v1/mailboxes`)
+        ).json()) as MailboxPage;
+        return page.missing?.length === 0 && page.mailboxes.length === 1;
+      },
+      PATIENT,
+    );
     const [found] = (await planner.tasks()).tasks;
     assert.ok(report.equals((await found.result()).payload));
     assert.deepEqual(got, [true]);

@@ -4,7 +4,15 @@ import { randomBytes } from 'node:crypto';
 import type { Agent } from '../../lib/client/index.js';
 import type { MailboxPage } from '../../lib/mailbox.js';
 import type { RunningNode } from '../../shards/processes/primary.js';
-import { closeAgents, fetchPage, join, metric, nameOn, pidOf, startBroker } from '../integration/broker/node.js';
+import {
+  closeAgents,
+  fetchPage,
+  join,
+  metric,
+  nameOn,
+  pidOf,
+  startBroker,
+} from '../integration/broker/node.js';
 import { tempDir } from '../support/temp-dir.js';
 import { until } from '../support/until.js';
 
@@ -24,7 +32,10 @@ describe('large payloads on four shards', () => {
 
   const on = (slot: number, name: string): Promise<Agent> => join(node.url, nameOn(slot, name, SHARDS));
   const pooled = (bytes: number): Promise<unknown> =>
-    until(`${bytes} bytes in the pool`, async () => (await metric(node, 'flowbus_payload_pool_bytes')) === bytes);
+    until(
+      `${bytes} bytes in the pool`,
+      async () => (await metric(node, 'flowbus_payload_pool_bytes')) === bytes,
+    );
 
   async function mailbox(name: string): Promise<MailboxPage['mailboxes'][number] | undefined> {
     const page: MailboxPage = JSON.parse((await fetchPage(node, '/v1/mailboxes')).body);
@@ -64,7 +75,10 @@ describe('large payloads on four shards', () => {
     scanner.publish('scans', FILE, { headers: { as: 'live' } });
     await until('six payloads', () => got.length === 6);
     const readers = ['index', 'ocr', 'undefined'];
-    assert.deepEqual(got.sort(), readers.flatMap((name) => [`${name} job true`, `${name} live true`]));
+    assert.deepEqual(
+      got.sort(),
+      readers.flatMap((name) => [`${name} job true`, `${name} live true`]),
+    );
     await until('an empty mailbox', async () => (await mailbox('group:ocr:scans'))?.bytes === 0);
   });
 
@@ -80,7 +94,14 @@ describe('large payloads on four shards', () => {
     const send = (messageId: string): Promise<unknown> => boss.sendTo(to, FILE, { assured: true, messageId });
     await send('first');
     await send('first');
-    const outcomes = await Promise.all([...'abcdef'].map((id) => send(id).then(() => 'ok', ({ code }) => code)));
+    const outcomes = await Promise.all(
+      [...'abcdef'].map((id) =>
+        send(id).then(
+          () => 'ok',
+          ({ code }) => code,
+        ),
+      ),
+    );
     assert.deepEqual(outcomes.sort(), [...Array(3).fill('MAILBOX_FULL'), ...Array(3).fill('ok')]);
     await boss.close();
 

@@ -112,6 +112,20 @@ const JOBS: Scenario = {
   stallLimit: [5000],
 };
 
+/** Askers follow tasks, and workers write, ask back and delegate, while everything around them fails. */
+const TASKS: Scenario = {
+  ...JOBS,
+  shards: [1, 2],
+  agents: [4, 7],
+  actions: [25, 50],
+  pace: [100, 1500],
+  weights: { task: 20, die: 1, cut: 1.5, crash: 3, fall: 1.5, disk: 1.5, part: 0.7, retire: 1.5 },
+  slowShare: 0.6,
+  outages: [100, 30_000],
+  copyShare: 0.6,
+  lease: [60_000],
+};
+
 export const SCENARIOS = {
   /** Agents connect, subscribe, publish and leave. */
   talk: CALM,
@@ -212,19 +226,9 @@ export const SCENARIOS = {
     // With so many jobs, the queue of each key would take an hour.
     keyShare: 0,
   },
-  /** Askers follow tasks, and workers write, ask back and delegate, while everything around them fails. */
-  tasks: {
-    ...JOBS,
-    shards: [1, 2],
-    agents: [4, 7],
-    actions: [25, 50],
-    pace: [100, 1500],
-    weights: { task: 20, die: 1, cut: 1.5, crash: 3, fall: 1.5, disk: 1.5, part: 0.7, retire: 1.5 },
-    slowShare: 0.6,
-    outages: [100, 30_000],
-    copyShare: 0.6,
-    lease: [60_000],
-  },
+  tasks: TASKS,
+  /** The same with asks and results that travel in parts. */
+  payloads: TASKS,
   /** Nodes retire one after another, while workers are busy with jobs that mostly have keys. */
   retirements: {
     ...JOBS,
@@ -320,5 +324,5 @@ export const SCENARIOS = {
 
 export type ScenarioName = keyof typeof SCENARIOS;
 export const SCENARIO_NAMES = Object.keys(SCENARIOS) as ScenarioName[];
-/** The scenarios that a seed may draw. `crew` and `tasks` are left out because their runs take seconds. */
-export const DRAWN = SCENARIO_NAMES.filter((name) => name !== 'crew' && name !== 'tasks');
+/** The scenarios that a seed may draw. The others are left out because their runs take seconds. */
+export const DRAWN = SCENARIO_NAMES.filter((name) => !['crew', 'tasks', 'payloads'].includes(name));

@@ -25,6 +25,9 @@ const PATIENCE = 200_000;
 /** The time for cancels to reach all children, and for old homes to close (ms). */
 const REST = 15_000;
 
+/** Makes a payload three parts long. A part in the wrong place changes it. */
+const BALLAST = Array.from({ length: 25_000 }, (_, i) => i).join();
+
 interface Payload {
   readonly name: string;
   readonly script: Script;
@@ -36,11 +39,14 @@ export class Team {
   readonly #programs: Program[];
   #asked = 0;
 
-  constructor(stage: Stage, { agents, config }: Plan) {
+  constructor(stage: Stage, { agents, config, scenario }: Plan) {
     this.#stage = stage;
     this.#tasks = new Tasks(stage);
     const workers = agents.filter(({ work }) => work > 0).map(({ name }) => name);
-    this.#programs = agents.map((plan) => new Program(stage, this.#tasks, plan, workers, config.lease!));
+    const ballast = scenario === 'payloads' ? BALLAST : undefined;
+    this.#programs = agents.map(
+      (plan) => new Program(stage, this.#tasks, plan, workers, config.lease!, ballast),
+    );
   }
 
   /** Resolves when all mailboxes exist. */
@@ -79,16 +85,25 @@ class Program {
   readonly #plan: AgentPlan;
   readonly #workers: readonly string[];
   readonly #lease: number;
+  readonly #ballast: string | undefined;
   #life!: Life;
   /** Null while it starts. */
   #agent: Agent | null = null;
 
-  constructor(stage: Stage, model: Tasks, plan: AgentPlan, workers: readonly string[], lease: number) {
+  constructor(
+    stage: Stage,
+    model: Tasks,
+    plan: AgentPlan,
+    workers: readonly string[],
+    lease: number,
+    ballast: string | undefined,
+  ) {
     this.#stage = stage;
     this.#model = model;
     this.#plan = plan;
     this.#workers = workers;
     this.#lease = lease;
+    this.#ballast = ballast;
   }
 
   async start(): Promise<void> {
@@ -157,6 +172,15 @@ class Program {
     return agent;
   }
 
+  #loaded<T extends object>(value: T): T {
+    return { ...value, ballast: this.#ballast };
+  }
+
+  #unloaded<T>({ ballast, ...value }: { ballast?: string }): T {
+    if (ballast !== this.#ballast) this.#stage.model.found('unexpected-error', 'a payload has changed');
+    return value as T;
+  }
+
   // The asker.
 
   #begin(agent: Agent, id: string, wish: Wish): void {
@@ -168,7 +192,9 @@ class Program {
     const model = this.#model;
     model.onAsk(id, script, wish);
     const options = { ...optionsOf(id, script), priority, key, deadline };
-    const task = await repeat(() => agent.task(this.#targetOf(script), { name: id, script }, options));
+    const task = await repeat(() =>
+      agent.task(this.#targetOf(script), this.#loaded({ name: id, script }), options),
+    );
     model.onConfirmed(id, task);
     const follow = async (delay: number): Promise<void> => {
       await sleep(delay);
@@ -193,7 +219,7 @@ class Program {
 
   async #result(name: string, task: Task): Promise<void> {
     try {
-      this.#model.onResult(name, (await task.result()).json());
+      this.#model.onResult(name, this.#unloaded((await task.result()).json()));
     } catch (error) {
       if (!ENDS.has((error as FlowbusError).code)) throw error;
     }
@@ -207,13 +233,13 @@ class Program {
   // The worker.
 
   async #handle(task: RunningTask): Promise<Output> {
-    const { name, script } = task.json<Payload>();
+    const { name, script } = this.#unloaded<Payload>(task.json());
     const attempt = this.#model.onBegin(name, this.#life);
     task.signal.addEventListener('abort', () => this.#model.onSignal(attempt, task.signal.reason));
     try {
       const result = await this.#perform(task, attempt, script);
       attempt.end ??= 'returned';
-      return result;
+      return this.#loaded(result);
     } catch (error) {
       attempt.end ??= 'threw';
       throw error;
@@ -230,7 +256,7 @@ class Program {
       if (typeof move !== 'string') {
         model.onAsk(name, move);
         const ask = (): Promise<Task> =>
-          task.subtask(this.#targetOf(move), { name, script: move }, optionsOf(name, move));
+          task.subtask(this.#targetOf(move), this.#loaded({ name, script: move }), optionsOf(name, move));
         const child = await repeat(ask, task.signal);
         model.onConfirmed(name, child);
         children.set(name, child);

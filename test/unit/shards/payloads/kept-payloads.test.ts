@@ -43,7 +43,9 @@ describe('the payloads of a mailbox', () => {
 
   function addParts(offsets = [4, 0, 8]): void {
     for (const at of offsets)
-      payloads.addPart(entryOf('flowbus', partFrame(writer, SECRET, at, Buffer.from(TEXT.slice(at, at + 4)))));
+      payloads.addPart(
+        entryOf('flowbus', partFrame(writer, SECRET, at, Buffer.from(TEXT.slice(at, at + 4)))),
+      );
   }
 
   function addStandIn(): MailboxEntry {

@@ -67,7 +67,9 @@ describe('the pool of large payloads', () => {
       [1, PART],
       [SIZE, 1],
     ])
-      assert.throws(() => pool.put('alice', address, offset, BYTES.subarray(0, size)), { code: 'BAD_CONTROL' });
+      assert.throws(() => pool.put('alice', address, offset, BYTES.subarray(0, size)), {
+        code: 'BAD_CONTROL',
+      });
     pool.put('alice', address, 0, BYTES.subarray(0, PART));
     assert.deepEqual(pool.read(secretOf(address), 0, SIZE)?.data, BYTES);
   });
