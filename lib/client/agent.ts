@@ -8,7 +8,6 @@ import type { RouteReport } from '../topics/route-report.js';
 import { capabilityAddress, topicProblem, wildcardWarning } from '../topics/topic.js';
 import type { ControlCodec } from '../wire/control.js';
 import { Flag } from '../wire/frame.js';
-import type { OutgoingExtensions } from '../wire/outgoing-extensions.js';
 import { asFlowbusError, badOption, checkCallOptions, laneOf } from './checks.js';
 import { endsWithin } from './clock.js';
 import { type DrainOptions, drainTimeout, finishWork } from './draining.js';
@@ -29,6 +28,7 @@ import {
   type SendOptions,
   TO_ALL_OPTIONS,
   timeoutOf,
+  type WriteOptions,
 } from './message-options.js';
 import { type ConnectOptions, checkOptions, checkUrls } from './options.js';
 import type { Payload } from './payload.js';
@@ -103,13 +103,13 @@ export class Agent {
 
   /** A snapshot of the message counters. */
   get counts(): AgentCounts {
-    const { outbox, inbox } = this.session;
+    const { outbox, inbox, large, largeBodies } = this.session;
     return {
       published: outbox.published,
       received: inbox.counts.messages,
       checksumMismatches: inbox.counts.checksumMismatches,
       badFrames: inbox.counts.badFrames,
-      waitingBytes: outbox.waiting + this.byCapability.waiting,
+      waitingBytes: outbox.waiting + this.byCapability.waiting + large.bytes + largeBodies.bytes,
     };
   }
 
@@ -169,8 +169,8 @@ export class Agent {
    * If the connection breaks before the ack, the SDK sends the message again and the broker stores it only
    * once. You can safely repeat a publish yourself by using the same `messageId`.
    *
-   * Rejects with NO_MAILBOX, MAILBOX_FULL, JOURNAL_FULL, MAILBOX_UNAVAILABLE, TIMEOUT, or any error of a live
-   * publish.
+   * Rejects with NO_MAILBOX, MAILBOX_FULL, JOURNAL_FULL, MAILBOX_UNAVAILABLE, POOL_FULL, TIMEOUT, or any error of
+   * a live publish.
    *
    * @example
    * await agent.publish('jobs.resize', { id: 7 }, { assured: true });
@@ -178,7 +178,7 @@ export class Agent {
   publish(topic: string, payload: Payload, options: PublishOptions & { assured: true }): Promise<Stored>;
   /**
    * Publishes a live message. It goes to the current subscribers, at most once. Bytes are copied during the
-   * call.
+   * call. The payload may be as large as the broker's `maxMessage`.
    *
    * Returns false if you should slow down, because the send buffer is filling up or a subscriber of this
    * topic is behind. The message is still sent. Await `drained()` before you publish the next one.
@@ -294,6 +294,7 @@ export class Agent {
    * Rejects with any error of `publish()`, or with:
    * - UNKNOWN_AGENT: no such agent is online.
    * - TIMEOUT: no reply came within `timeout` (default 5 s).
+   * - POOL_FULL: that time has ended while a large request waited for room at the broker.
    * - HANDLER_FAILED: the other agent's listener threw. The error includes its message.
    * - DISCONNECTED: the connection broke or the other agent left. The request may have been served.
    * - ABORTED: `signal` has fired.
@@ -324,8 +325,8 @@ export class Agent {
    * same `id` finds the same task again.
    *
    * Rejects with BAD_OPTION, NO_MAILBOX, MAILBOX_FULL, JOURNAL_FULL, NO_JOURNAL, FORBIDDEN_TOPIC,
-   * PAYLOAD_TOO_LARGE or BROKER_TOO_OLD. It rejects with TIMEOUT after a minute without a connection or without
-   * the mailbox. The task may then exist, so ask again with the same `id`.
+   * PAYLOAD_TOO_LARGE, POOL_FULL, BUFFER_FULL or BROKER_TOO_OLD. It rejects with TIMEOUT after a minute without a
+   * connection or without the mailbox. The task may then exist, so ask again with the same `id`.
    *
    * @example
    * const task = await agent.task({ capability: 'review' }, { change: 17 }, { id: 'review-17' });
@@ -411,8 +412,9 @@ export class Agent {
    * if (!agent.publish(topic, data)) await agent.drained(topic);
    */
   async drained(topic?: string): Promise<void> {
-    const { outbox, topics } = this.session;
+    const { outbox, topics, large } = this.session;
     if (topic === undefined && this.byCapability.waiting > 0) await this.byCapability.sent();
+    if (large.isFull) await large.drained(topic);
     await outbox.drained(topic === undefined ? null : topics.get(topic));
   }
 
@@ -471,12 +473,14 @@ export class Agent {
    * `drain()` first to lose nothing.
    */
   async close(): Promise<void> {
-    if (this.byCapability.waiting > 0 && this.session.isConnected) {
-      this.session.dispatch.stop();
-      this.session.consumers.removeAll();
-      await endsWithin(this.byCapability.sent(), CLOSE_LIMIT);
+    const { session, byCapability } = this;
+    if (byCapability.waiting + session.large.bytes > 0 && session.isConnected) {
+      session.dispatch.stop();
+      session.consumers.removeAll();
+      const sent = byCapability.sent().then(() => session.large.sent());
+      await endsWithin(sent, CLOSE_LIMIT).catch(() => undefined);
     }
-    await this.session.close();
+    await session.close();
   }
 
   /** Adds a listener. `AgentEvents` lists the events. */
@@ -566,13 +570,14 @@ export class Agent {
     const { key, reply } = requests.openRequest(agentId, timeout, options.signal);
     this.session.watch.start();
     try {
-      const extensions: OutgoingExtensions = {
+      const extensions: WriteOptions = {
         replyTo: replyAddress,
         correlation: requests.correlation,
         ttl: options.ttl ?? timeout,
         key: options.key,
         traceparent: options.traceparent,
         headers: options.headers,
+        compress: options.compress,
       };
       outbox.write(topics.to(agentId), payload, this.laneOf(options), 0, extensions);
       dispatch.listen();

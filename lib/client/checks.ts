@@ -45,6 +45,12 @@ export function laneOf(priority: unknown): number {
   }
 }
 
+/** Whether the options ask for packing. Throws BAD_OPTION. */
+export function compressOf({ compress = false }: { compress?: unknown }): boolean {
+  if (typeof compress !== 'boolean') throw badOption('compress', compress, 'true or false');
+  return compress;
+}
+
 /** Throws BAD_OPTION unless `value` is a valid agentId. Agent types follow the same rule. */
 export function checkAgentId(name: string, value: unknown): string {
   const problem = typeof value === 'string' ? agentIdProblem(value) : 'it is not a string';

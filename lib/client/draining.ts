@@ -41,7 +41,7 @@ export async function finishWork(
   subscriptions.clear();
   dispatch.endDrain();
   await session.waitWhile(() => consumers.hasUnsentAcks, MAILBOX_WAIT);
-  await session.waitWhile(() => session.retries.requestCount > 0 || session.taskLine.isWriting);
+  await session.waitWhile(() => session.retries.requestCount > 0 || isWritingTasks(session));
   await byCapability.settled();
   await requests.empty();
   session.checkOpen();
@@ -101,17 +101,20 @@ async function finishHandlers(session: ClientSession): Promise<void> {
   }
 }
 
+function isWritingTasks({ taskLine, largeBodies }: ClientSession): boolean {
+  return taskLine.isWriting || largeBodies.bytes > 0;
+}
+
 /** The TIMEOUT error of `drain()`, which lists what the agent still waits for. */
-export function drainTimeout(
-  { dispatch, requests, retries, outbox, pace, taskLine, isConnected }: ClientSession,
-  timeout: number,
-): FlowbusError {
+export function drainTimeout(session: ClientSession, timeout: number): FlowbusError {
+  const { dispatch, requests, retries, outbox, large, pace, isConnected } = session;
+  const unsent = outbox.waiting + large.bytes;
   const left = [
     ...dispatch.runs.handlers().map((handler) => `the handler of ${handler}`),
     ...(requests.size > 0 ? [`${requests.size} replies or acks`] : []),
     ...(retries.requestCount > requests.size ? ['the agents that it has asked'] : []),
-    ...(taskLine.isWriting ? ['new tasks or their steps'] : []),
-    ...(outbox.waiting > 0 ? [`${outbox.waiting} unsent bytes`] : []),
+    ...(isWritingTasks(session) ? ['new tasks or their steps'] : []),
+    ...(unsent > 0 ? [`${unsent} unsent bytes`] : []),
     ...(pace.isWaiting ? ["messages beyond the agent's rate"] : []),
     ...(isConnected ? [] : ['a connection']),
   ];

@@ -16,7 +16,12 @@ export interface SendOptions {
   headers?: Readonly<Record<string, string>> | undefined;
   /** W3C trace context, 55 bytes. */
   traceparent?: string | undefined;
+  /** Packs the payload with deflate, if that makes it smaller. Receivers unpack it unasked. */
+  compress?: boolean | undefined;
 }
+
+/** What the outbox needs to know of a message's options. */
+export type WriteOptions = OutgoingExtensions & Pick<SendOptions, 'compress'>;
 
 /** Options for messages that a mailbox can store until they are acked. */
 export interface AssuredOptions extends SendOptions {
@@ -44,7 +49,7 @@ export interface AssuredOptions extends SendOptions {
   retry?: Retry | undefined;
   /**
    * How long to wait for the ack of an assured publish, 1 to 86,400,000 ms. The default is 5000, plus any wait
-   * for a slow subscriber or for the agent's rate.
+   * for a slow subscriber or for the agent's rate, plus the time in which a large payload is being uploaded.
    */
   timeout?: number | undefined;
 }
@@ -82,7 +87,14 @@ export interface RequestOptions extends SendOptions {
 /** The options of one attempt at a request. */
 export type AttemptOptions = Omit<RequestOptions, 'retry'>;
 
-const SEND_OPTIONS: readonly (keyof SendOptions)[] = ['priority', 'ttl', 'key', 'headers', 'traceparent'];
+const SEND_OPTIONS: readonly (keyof SendOptions)[] = [
+  'priority',
+  'ttl',
+  'key',
+  'headers',
+  'traceparent',
+  'compress',
+];
 export const ASSURED_OPTIONS: readonly (keyof AssuredOptions)[] = [
   ...SEND_OPTIONS,
   'assured',
@@ -119,7 +131,7 @@ export function timeoutOf({ timeout }: { timeout?: number | undefined }): number
  * The extensions of an assured frame, which are checked as they are written. `messageId` is used if the
  * options have none.
  */
-export function extensionsOf(options: PublishOptions, messageId: Uint8Array): OutgoingExtensions {
+export function extensionsOf(options: PublishOptions, messageId: Uint8Array): WriteOptions {
   return {
     replyTo: options.replyTo,
     correlation: options.correlation,
@@ -130,6 +142,7 @@ export function extensionsOf(options: PublishOptions, messageId: Uint8Array): Ou
     headers: options.headers,
     delay: options.delay === 0 ? undefined : options.delay,
     retry: options.retry,
+    compress: options.compress,
   };
 }
 

@@ -35,6 +35,8 @@ export interface ReplyOptions {
   ttl?: number | undefined;
   /** Your own headers: at most 64, with names of 1 to 255 bytes, and 65,535 bytes in total. */
   headers?: Readonly<Record<string, string>> | undefined;
+  /** Packs the payload with deflate, if that makes it smaller. */
+  compress?: boolean | undefined;
 }
 
 export interface NackOptions {

@@ -6,7 +6,8 @@
  *                       └──── end of the tick ────────────────┘
  *
  * The broker *holds* a topic while one of its subscribers is behind. Messages on that topic wait apart
- * (sending/held-topic.ts) until the hold ends.
+ * (sending/held-topic.ts) until the hold ends. Large and packed messages, and those behind them, wait apart too
+ * (payloads/large-messages.ts).
  *
  * While nothing can be sent, the open batch keeps filling, so waiting messages are packed densely.
  * Sealing a batch computes its checksums. Until then, a frame carries the seed of its checksum, which is
@@ -34,15 +35,12 @@ import {
   URGENT_ALLOWANCE,
   writeHeader,
 } from '../wire/frame.js';
-import {
-  extensionFlags,
-  extensionsSize,
-  type OutgoingExtensions,
-  writeExtensions,
-} from '../wire/outgoing-extensions.js';
+import { extensionFlags, extensionsSize, writeExtensions } from '../wire/outgoing-extensions.js';
 import { SIGNED_EXTRA, SIGNED_FLAGS, type Sign, signFrame } from '../wire/signature.js';
 import { Clock } from './clock.js';
+import type { WriteOptions } from './message-options.js';
 import { Body, type Payload } from './payload.js';
+import type { LargeMessages } from './payloads/large-messages.js';
 import { HeldTopic } from './sending/held-topic.js';
 import type { OutgoingTopic } from './sending/outgoing-topics.js';
 import { type Rewriter, rewriteFrames } from './sending/requeue.js';
@@ -121,6 +119,7 @@ export class Outbox {
   /** How many of the `published` messages await an answer or were dropped here. */
   private uncounted: number;
   private readonly session: ClientSession;
+  private readonly large: LargeMessages;
   private readonly maxBuffered: number;
   private readonly clock: Clock;
   private readonly body: Body;
@@ -183,6 +182,7 @@ export class Outbox {
     this.published = 0;
     this.uncounted = 0;
     this.session = session;
+    this.large = session.large;
     this.maxBuffered = maxBuffered;
     this.clock = new Clock();
     this.body = new Body();
@@ -261,17 +261,21 @@ export class Outbox {
     payload: Payload,
     lane: number,
     flags: number,
-    extensions: OutgoingExtensions | null,
+    extensions: WriteOptions | null,
   ): boolean {
     if (this.refusal !== null) this.checkRefusal(this.refusal, topic);
     const payloadSize = this.body.measure(payload);
     let frameFlags = flags;
     let extensionSize = 0;
+    let { sign } = this;
+    let { plainSize } = this.large;
     if (extensions !== null) {
       extensionSize = extensionsSize(extensions);
       if (extensionSize > 0) frameFlags |= extensionFlags(extensions);
+      if (extensions.compress) plainSize = 0;
+      // A stand-in brings the signature of its real payload.
+      if (extensions.standIn !== undefined) sign = null;
     }
-    const { sign } = this;
     if (sign !== null) {
       extensionSize += SIGNED_EXTRA;
       frameFlags |= SIGNED_FLAGS;
@@ -279,7 +283,11 @@ export class Outbox {
     const topicSize = topic.size;
     // Count the full topic text, so that the limits do not depend on which topics have ids.
     const most = HEADER_SIZE + topicSize + extensionSize + payloadSize;
-    if (most > this.maxPayload) throw this.tooLarge(topicSize, extensionSize, payloadSize);
+    if (most > plainSize) {
+      const room = this.maxPayload - most + payloadSize;
+      const mayGoOn = this.divert(topic, payload, lane, flags, extensions ?? {}, payloadSize, room);
+      if (mayGoOn !== null) return mayGoOn;
+    }
     // This comes before reading `topic.held`, because making room may end the hold.
     if (this.queued + most > this.room) this.makeRoom(most);
     const held =
@@ -346,9 +354,35 @@ export class Outbox {
     return !this.underPressure;
   }
 
-  /** A draining agent may still send replies. */
+  /**
+   * Gives the measured payload to `large`, and returns like `write`. Returns null if the message goes into a batch
+   * now. `room` bytes would fit into its frame.
+   */
+  private divert(
+    { text }: OutgoingTopic,
+    payload: Payload,
+    lane: number,
+    flags: number,
+    extensions: WriteOptions,
+    size: number,
+    room: number,
+  ): boolean | null {
+    const { body, large } = this;
+    const message = { topic: text, lane, flags, extensions, size, room };
+    if (!large.takes(message)) {
+      if (size > room) throw this.tooLarge(size, room, flags);
+      return null;
+    }
+    const data = body.take(payload);
+    if (body.encoding === Encoding.json && body.lossyValue !== null)
+      this.session.onLossyJson(text, body.lossyValue);
+    return large.add(message, { encoding: body.encoding, data });
+  }
+
+  /** A draining agent may still send replies, and what it has published before. */
   private checkRefusal({ code, message }: FlowbusError, topic: OutgoingTopic): void {
-    if (this.abandoned || !topic.text.startsWith(REPLY_PREFIX)) throw new FlowbusError(code, message);
+    const isAllowed = this.large.isWriting || topic.text.startsWith(REPLY_PREFIX);
+    if (this.abandoned || !isAllowed) throw new FlowbusError(code, message);
   }
 
   private noteFlags(batch: OutgoingBatch, flags: number): void {
@@ -827,18 +861,18 @@ export class Outbox {
     this.reportPressure();
   }
 
-  private reportPressure(): void {
-    const active = this.underPressure || this.refusing > 0;
+  reportPressure(): void {
+    const active = this.underPressure || this.refusing > 0 || this.large.isFull;
     if (active === this.reportedPressure) return;
     this.reportedPressure = active;
     this.session.onPressure(active);
   }
 
-  private tooLarge(topicSize: number, extensionSize: number, payloadSize: number): FlowbusError {
-    const room = this.maxPayload - HEADER_SIZE - topicSize - extensionSize;
+  private tooLarge(payloadSize: number, room: number, flags: number): FlowbusError {
+    const why = (flags & Flag.retain) === 0 ? '' : ' A last value must fit into one frame.';
     return new FlowbusError(
       'PAYLOAD_TOO_LARGE',
-      `The payload has ${payloadSize} bytes, but with this topic and these options at most ${room} fit into maxPayload (${this.maxPayload}).`,
+      `The payload has ${payloadSize} bytes, but with this topic and these options at most ${room} fit into maxPayload (${this.maxPayload}).${why}`,
     );
   }
 }

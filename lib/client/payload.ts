@@ -107,6 +107,19 @@ export class Body {
     this.bytes = null;
   }
 
+  /** Like `write`, but returns bytes that later changes to `payload` do not affect. `payload` was measured last. */
+  take(payload: Payload): Uint8Array {
+    const { bytes } = this;
+    const isCopy = this.encoding !== Encoding.bytes || payload instanceof EncodedPayload;
+    if (bytes !== null && bytes !== scratch && isCopy) {
+      this.bytes = null;
+      return bytes;
+    }
+    const copy = new Uint8Array(this.size);
+    this.write(copy, 0);
+    return copy;
+  }
+
   private setBytes(bytes: Uint8Array, encoding: Encoding): number {
     this.bytes = bytes;
     this.size = bytes.length;
@@ -137,9 +150,8 @@ export class Body {
 /** Encodes a payload into a copy that later changes to the original do not affect. */
 export function encodePayload(payload: Payload): EncodedPayload {
   const body = new Body();
-  const bytes = new Uint8Array(body.measure(payload));
-  body.write(bytes, 0);
-  return new EncodedPayload(bytes, body.encoding, body.lossyValue);
+  body.measure(payload);
+  return new EncodedPayload(body.take(payload), body.encoding, body.lossyValue);
 }
 
 /** Also true for an ArrayBuffer of another realm, as under jest. */

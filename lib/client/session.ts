@@ -45,6 +45,7 @@ import type { AssuredMessage } from './mailboxes/assured-message.js';
 import { ClientConsumers } from './mailboxes/consumers.js';
 import type { Settings } from './options.js';
 import { Outbox } from './outbox.js';
+import { LargeMessages } from './payloads/large-messages.js';
 import { PayloadLine } from './payloads/payload-line.js';
 import { Profile } from './profile.js';
 import { Cancels } from './requests/cancels.js';
@@ -61,6 +62,7 @@ import type { Keyring } from './signing/keyring.js';
 import { Subscriptions } from './subscriptions.js';
 import { Asker } from './tasks/asker.js';
 import { Bodies } from './tasks/bodies.js';
+import { LargeBodies } from './tasks/large-bodies.js';
 import { TaskLine } from './tasks/task-line.js';
 import type { OpenTransport } from './transport.js';
 
@@ -109,6 +111,8 @@ export class ClientSession implements CallSender {
   private readonly cancels = new Cancels((notice) => this.sendCancel(notice));
   readonly taskLine = new TaskLine(() => this.calls.nextRef());
   readonly payloadLine = new PayloadLine(() => this.calls.nextRef());
+  readonly large = new LargeMessages(this);
+  readonly largeBodies = new LargeBodies(this.taskLine, this.payloadLine);
   readonly asker: Asker;
   readonly losses: Losses;
   readonly renewal: Renewal;
@@ -165,9 +169,12 @@ export class ClientSession implements CallSender {
       this.pace,
       () => this.dispatch.withheld > 0 && !this.isExpediting,
     );
-    this.retries = new Retries(settings.maxBuffered, () => this.isConnected);
+    this.retries = new Retries(
+      () => this.large.limit,
+      () => this.isConnected,
+    );
     const bodies = new Bodies(settings.agentId, keyring, (topic, value) => this.onLossyJson(topic, value));
-    this.asker = new Asker(this.taskLine, bodies, settings.lane, (error) => this.onRefused(error));
+    this.asker = new Asker(this.largeBodies, bodies, settings.lane, (error) => this.onRefused(error));
     this.losses = new Losses(this.events);
     this.onEnded = () => {};
     this.ended = new Promise((_, reject) => {
@@ -246,19 +253,17 @@ export class ClientSession implements CallSender {
     const gone = new Promise<void>((resolve) => {
       this.onGone = resolve;
     });
-    const error = new FlowbusError('CLOSED', 'The agent was closed.');
-    this.end(error);
+    const largeLost = this.end(new FlowbusError('CLOSED', 'The agent was closed.'));
     await poll(() => this.isConnected && outbox.plainWaiting > 0, CLOSE_LIMIT);
-    this.payloadLine.end(error);
     connection?.close();
-    this.losses.unsent(outbox.plainWaiting);
+    this.losses.unsent(outbox.plainWaiting + largeLost);
     if (connection !== null) await gone;
   }
 
   /** Resolves when all messages have left the process. Rejects if the agent ends first. */
   async flushed(): Promise<void> {
     this.outbox.flush();
-    await this.waitWhile(() => !this.outbox.isEmpty);
+    await this.waitWhile(() => !this.outbox.isEmpty || this.large.bytes > 0);
   }
 
   /** Resolves when `holds` returns false, or after `limit` milliseconds. Rejects if the agent ends first. */
@@ -554,6 +559,7 @@ export class ClientSession implements CallSender {
     );
     this.taskLine.connected(connection, welcome.maxPayload);
     this.payloadLine.connected(connection, welcome.maxPayload);
+    this.large.setPlainSize();
     this.attempt?.resolve();
     if (session === null) {
       this.inbox.markHeard();
@@ -688,22 +694,22 @@ export class ClientSession implements CallSender {
 
   private leave(ending: Ending): void {
     if (this.closed !== null) return;
-    const error = new FlowbusError(ending.code, ending.message);
-    this.end(error);
-    this.payloadLine.end(error);
+    const largeLost = this.end(new FlowbusError(ending.code, ending.message));
     // Live messages that have arrived still reach their handlers. Jobs from mailboxes now go to other
     // consumers.
     this.consumers.clear();
     this.events.disconnect({ code: ending.code, message: ending.message, reconnecting: false });
-    this.losses.unsent(this.outbox.plainWaiting);
+    this.losses.unsent(this.outbox.plainWaiting + largeLost);
   }
 
-  private end(error: FlowbusError): void {
+  /** Returns the number of live messages that were still being packed or uploaded. */
+  private end(error: FlowbusError): number {
     this.closed = error;
     this.outbox.abandon(error);
     this.requests.failAll(error);
     this.calls.end(error);
     this.taskLine.end(error);
+    this.payloadLine.end(error);
     this.dialer.stop();
     this.subscriptions.stop(error);
     this.watch.stop();
@@ -711,6 +717,7 @@ export class ClientSession implements CallSender {
     this.replies.stop();
     this.onEnded(error);
     this.abandoned.stop();
+    return this.large.end();
   }
 
   private rewriter(unsent: Unsent | null, oldAddress: string | null, renumber: boolean): Rewriter {

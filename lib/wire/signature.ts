@@ -52,8 +52,18 @@ function signedBytes(frame: Uint8Array, from: string, topic: string): Uint8Array
 }
 
 /** An ask is signed like a message on the topic of its mailbox, because the worker gets it as one. */
-export function signedBytesOfAsk(from: string, topic: string, { encoding, data }: Body): Uint8Array {
-  return joined([LABEL, utf8(from), utf8(topic), NONE], encoding, data);
+export function signedBytesOfAsk(from: string, topic: string, body: Body): Uint8Array {
+  return signedBytesOfMessage(from, topic, undefined, body);
+}
+
+/** For a stand-in, whose signature covers the real payload. */
+export function signedBytesOfMessage(
+  from: string,
+  topic: string,
+  correlation: Uint8Array | undefined,
+  { encoding, data }: Body,
+): Uint8Array {
+  return joined([LABEL, utf8(from), utf8(topic), correlation ?? NONE], encoding, data);
 }
 
 /** The address and the kind are signed, so that a step cannot pass as a result, or as a step of another task. */

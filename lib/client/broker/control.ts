@@ -1,7 +1,6 @@
 /** Handles control frames from the broker, with one case for each frame type. */
 
 import { FlowbusError, isErrorCode } from '../../errors.js';
-import { agentAddress } from '../../topics/topic.js';
 import type { BatchReader } from '../../wire/batch.js';
 import type { ControlCodec, ErrorPayload } from '../../wire/control.js';
 import { readRecall } from '../../wire/delivery.js';
@@ -16,8 +15,6 @@ import { readUtf8 } from '../../wire/text.js';
 import type { BrokerConnection } from '../connection.js';
 import type { Emitter } from '../events.js';
 import type { ClientSession } from '../session.js';
-
-const ADDRESS_PREFIX = agentAddress('');
 
 /** Throws BAD_CONTROL for a malformed frame, and BAD_TYPE for an unexpected one. */
 export function readControl(
@@ -185,11 +182,7 @@ function readError(
   // The error names the id only in its text, so forget all ids. Spelled-out topics always work, and get new
   // ids.
   if (error.code === 'UNKNOWN_TOPIC_ID') session.forgetTopicIds();
-  if (error.topic?.startsWith(ADDRESS_PREFIX)) {
-    const agentId = error.topic.slice(ADDRESS_PREFIX.length);
-    if (error.code === 'UNKNOWN_AGENT') session.directory.forget(agentId);
-    else if (error.code === 'FORBIDDEN_TOPIC') session.directory.forbidden(agentId);
-  }
+  if (error.topic !== null) session.directory.refused(error.topic, error.code);
   if (error.code === 'RIGHT_WITHDRAWN') {
     if (error.correlation?.length === 4) session.consumers.forbidden(readU32(error.correlation, 0));
     else if (error.topic !== null) session.subscriptions.forbidden(error.topic);

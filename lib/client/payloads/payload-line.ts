@@ -57,6 +57,8 @@ class Turns {
   last: Promise<unknown> = Promise.resolve();
   /** The broker's refusal, while the first in turn waits for room. */
   poolFull: FlowbusError | null = null;
+  /** When a part of this lane or a more urgent one last reached the pool (monotonic ms). */
+  movedAt = Number.NEGATIVE_INFINITY;
 }
 
 export class PayloadLine {
@@ -64,6 +66,8 @@ export class PayloadLine {
   maxMessage = 0;
   /** The largest frame that the latest broker takes. */
   maxPayload = 0;
+  /** How many connections have been lost. */
+  connections = 0;
   readonly #nextRef: () => number;
   readonly #up = new PartWindow();
   readonly #down = new PartWindow();
@@ -84,6 +88,11 @@ export class PayloadLine {
     return this.#turns[lane].poolFull;
   }
 
+  /** When the uploads of `lane` last made progress, or gave way to more urgent ones (monotonic ms). */
+  movedAt(lane: number): number {
+    return this.#turns[lane].movedAt;
+  }
+
   /**
    * Puts a payload into the pool, and resolves with its address. It waits for room until `signal` fires. Rejects
    * with PAYLOAD_GONE if the connection or its shard has changed meanwhile. The caller then begins again.
@@ -101,9 +110,10 @@ export class PayloadLine {
     turns.last = opened.catch(() => undefined);
     try {
       const address = await unlessAborted(opened, options.signal);
-      await this.#transfer(this.#up, length, lane, options, (offset, end) =>
-        this.#send({ call: 'put', address, offset, data: bytes.subarray(offset, end) }),
-      );
+      await this.#transfer(this.#up, length, lane, options, async (offset, end) => {
+        await this.#send({ call: 'put', address, offset, data: bytes.subarray(offset, end) });
+        for (const later of this.#turns.slice(lane)) later.movedAt = performance.now();
+      });
       return address;
     } catch (error) {
       opened.then((address) => this.done(address)).catch(() => undefined);
@@ -160,6 +170,7 @@ export class PayloadLine {
 
   disconnected(): void {
     this.#link = null;
+    this.connections++;
     const error = this.#ended ?? new FlowbusError('DISCONNECTED', 'The connection broke.');
     for (const ref of this.#sent.keys()) this.fail(ref, error);
   }

@@ -12,6 +12,7 @@ import { asFlowbusError, badOption, checkNames } from '../checks.js';
 import type { Message } from '../message.js';
 import type { AssuredOptions, AttemptOptions, SendOptions } from '../message-options.js';
 import { type EncodedPayload, encodePayload, type Payload } from '../payload.js';
+import { checkSize } from '../payloads/upload.js';
 import type { ClientSession } from '../session.js';
 import { unlessAborted } from './aborting.js';
 import { copyOf, leftOf } from './deferred.js';
@@ -32,8 +33,10 @@ const OVERHEAD = 112;
 type Ask = (agentId: string, payload: Payload, options: AttemptOptions, timeout: number) => Promise<Message>;
 
 export class ByCapability {
-  /** Bytes of messages that wait for the directory. They count against maxBuffered. */
+  /** Bytes of messages that wait for the directory. */
   waiting: number;
+  /** The part of `waiting` that large messages take. Only the rest counts against maxBuffered. */
+  private largeWaiting = 0;
   private readonly session: ClientSession;
   private readonly agent: Agent;
   private readonly ask: Ask;
@@ -73,7 +76,7 @@ export class ByCapability {
   }
 
   request(capability: string, payload: Payload, options: AttemptOptions, timeout: number): Promise<Message> {
-    const reply = this.askUntilTaken(capability, encodePayload(payload), copyOf(options), timeout);
+    const reply = this.askUntilTaken(capability, this.encode(payload), copyOf(options), timeout);
     const forget = (): void => void this.requests.delete(settled);
     const settled: Promise<void> = reply.then(forget, forget);
     this.requests.add(settled);
@@ -142,8 +145,8 @@ export class ByCapability {
   }
 
   private sendLater(capability: string, payload: Payload, options: AssuredOptions): boolean {
-    const { directory, events, outbox, settings } = this.session;
-    const body = encodePayload(payload);
+    const { directory, events, outbox, large, settings } = this.session;
+    const body = this.encode(payload);
     const kept = copyOf(options);
     const began = performance.now();
     this.keep(body.bytes.length + extensionsSize(kept), () =>
@@ -156,19 +159,19 @@ export class ByCapability {
         .catch((error) => events.error(asFlowbusError(error))),
     );
     // All these messages may go to one held address, which has room for little more than a quarter.
-    return outbox.waiting + this.waiting <= settings.maxBuffered / 4;
+    return outbox.waiting + this.waiting <= settings.maxBuffered / 4 && !large.isFull;
   }
 
   /** Throws BAD_OPTION or BUFFER_FULL. Rejects like `Agent.sendTo` with `all`. */
   sendToAll(kind: AgentKind, payload: Payload, options: SendOptions): Promise<Reached> {
     const search = searchForKind(kind);
-    const body = encodePayload(payload);
+    const body = this.encode(payload);
     const kept = copyOf(options);
     return this.keep(body.bytes.length + extensionsSize(kept), () => this.sendToEach(search, body, kept));
   }
 
   private async sendToEach(search: Search, body: Payload, options: SendOptions): Promise<Reached> {
-    const { directory, outbox, settings } = this.session;
+    const { directory, outbox, large, settings } = this.session;
     const began = performance.now();
     const { allowed, forbidden } = await directory.receivers(search);
     if (allowed.length === 0 && forbidden > 0)
@@ -183,26 +186,40 @@ export class ByCapability {
       const hasRoom = this.agent.send(agentId, body, { ...options, ttl });
       reached++;
       // One slow receiver must not delay the others, so wait only when the whole buffer fills up.
-      if (!hasRoom && outbox.waiting > settings.maxBuffered / 2)
-        await this.agent.drained(agentAddress(agentId));
+      if (!hasRoom && (large.isFull || outbox.waiting > settings.maxBuffered / 2))
+        await (large.isFull ? large.drained() : this.agent.drained(agentAddress(agentId)));
     }
     return { reached, forbidden };
   }
 
+  /** Throws BAD_OPTION or PAYLOAD_TOO_LARGE. */
+  private encode(payload: Payload): EncodedPayload {
+    const body = encodePayload(payload);
+    checkSize(this.session.payloadLine, body.bytes.length);
+    return body;
+  }
+
   /** Counts a message of `bytes` as waiting until `send` has ended. Throws BUFFER_FULL. */
   private keep<T>(bytes: number, send: () => Promise<T>): Promise<T> {
-    const { outbox, settings } = this.session;
+    const { outbox, large, payloadLine, settings } = this.session;
     const size = bytes + OVERHEAD;
-    if (outbox.waiting + this.waiting + size > settings.maxBuffered) {
+    const largeSize = size > payloadLine.maxPayload ? size : 0;
+    const room =
+      largeSize > 0
+        ? large.limit - large.bytes - this.largeWaiting
+        : settings.maxBuffered - outbox.waiting - this.waiting + this.largeWaiting;
+    if (size > room) {
       throw new FlowbusError(
         'BUFFER_FULL',
-        `${outbox.waiting + this.waiting} bytes wait to be sent. When sendTo() returns false, await drained() before the next.`,
+        `${outbox.waiting + large.bytes + this.waiting} bytes wait to be sent. When sendTo() returns false, await drained() before the next.`,
       );
     }
     this.waiting += size;
+    this.largeWaiting += largeSize;
     const sent = send();
     const forget = (): void => {
       this.waiting -= size;
+      this.largeWaiting -= largeSize;
       this.lookUps.delete(lookUp);
     };
     const lookUp = sent.then(forget, forget);

@@ -2,16 +2,20 @@
 import { extensionsSize } from '../../wire/outgoing-extensions.js';
 import { isBytes } from '../../wire/text.js';
 import { GRAIN } from '../../wire/transit.js';
-import type { AssuredOptions } from '../message-options.js';
+import { compressOf } from '../checks.js';
+import type { WriteOptions } from '../message-options.js';
 
 /** Copies the options, because the caller may change them after the call returns. Throws BAD_OPTION. */
-export function copyOf<T extends AssuredOptions>(options: T): T {
+export function copyOf<T extends WriteOptions>(options: T): T {
   extensionsSize(options);
-  const { headers, messageId } = options;
+  compressOf(options);
+  const { headers, messageId, correlation, retry } = options;
   return {
     ...options,
     ...(headers !== undefined && { headers: { ...headers } }),
     ...(isBytes(messageId) && { messageId: new Uint8Array(messageId) }),
+    ...(isBytes(correlation) && { correlation: new Uint8Array(correlation) }),
+    ...(retry !== undefined && { retry: { ...retry } }),
   };
 }
 

@@ -2,6 +2,7 @@
 
 import { type ErrorCode, FlowbusError } from '../../errors.js';
 import { Breaker, type BreakerPolicy } from '../../queues/breaker.js';
+import { agentAddress } from '../../topics/topic.js';
 import { MAX_AGENT_ID, MAX_CAPABILITY } from '../../wire/control.js';
 import type { Changed, Found, ListedAgent, Search } from '../../wire/directory-frames.js';
 import { utf8Size } from '../../wire/text.js';
@@ -44,6 +45,8 @@ export interface Standing {
 export interface CapabilityTarget {
   capability: string;
 }
+
+const ADDRESS_PREFIX = agentAddress('');
 
 const MAX_LIMIT = 1_000_000;
 
@@ -203,9 +206,13 @@ export class DirectoryClient {
     if (choice.query !== null && choice.changes.length < MAX_AGENTS) choice.changes.push(change);
   }
 
-  /** This agent may not send to that one, so others with the same capability go first. */
-  forbidden(agentId: string): void {
-    for (const { agents } of this.choices.values()) agents.find(agentId)?.forbid();
+  /** The broker has refused a message. If this agent may not send to another, others with its capability go first. */
+  refused(topic: string, code: string): void {
+    if (!topic.startsWith(ADDRESS_PREFIX)) return;
+    const agentId = topic.slice(ADDRESS_PREFIX.length);
+    if (code === 'UNKNOWN_AGENT') this.forget(agentId);
+    else if (code === 'FORBIDDEN_TOPIC')
+      for (const { agents } of this.choices.values()) agents.find(agentId)?.forbid();
   }
 
   private choice(capability: string): Choice {

@@ -6,7 +6,7 @@ import { Fifo } from '../../queues/fifo.js';
 import { TimeLimit } from '../clock.js';
 import type { Pace } from '../sending/pace.js';
 
-/** A topic whose hold may keep a message from being sent. */
+/** A topic whose hold may keep a message from being sent, or an upload that makes progress. */
 export interface Obstacle {
   readonly isHeld: boolean;
 }
@@ -15,7 +15,7 @@ function ignore(): void {}
 
 class PendingEntry<K, V> implements Timed {
   readonly key: K;
-  readonly obstacle: Obstacle | null;
+  obstacle: Obstacle | null;
   resolve: (value: V) => void;
   reject: (error: FlowbusError) => void;
   deadline: number;
@@ -39,6 +39,7 @@ class PendingEntry<K, V> implements Timed {
   release(): void {
     this.resolve = ignore;
     this.reject = ignore;
+    this.obstacle = null;
   }
 }
 
@@ -96,6 +97,12 @@ export class PendingTable<K extends number | string, V> {
       this.entries.add(key, entry);
       this.deadlines.add(entry, timeout, this.entries.size);
     });
+  }
+
+  /** Replaces the obstacle of an entry that has one. */
+  obstruct(key: K, obstacle: Obstacle): void {
+    const entry = this.entries.get(key);
+    if (entry?.obstacle) entry.obstacle = obstacle;
   }
 
   /** Returns false if `key` is not pending. */

@@ -3,12 +3,12 @@
 import { describe, FlowbusError } from '../../errors.js';
 import { REPLY_PREFIX } from '../../topics/topic.js';
 import { ERROR_HEADER, NOTE_HEADER, ReplyNote, TAKES_NOTES } from '../../wire/extensions.js';
-import type { OutgoingExtensions } from '../../wire/outgoing-extensions.js';
 import { utf8 } from '../../wire/text.js';
 import { checkCallOptions, laneOf } from '../checks.js';
 import type { Emitter } from '../events.js';
 import type { AbandonedRequests } from '../handlers/abandoned-requests.js';
 import type { Message, ReplyOptions } from '../message.js';
+import type { WriteOptions } from '../message-options.js';
 import type { Outbox } from '../outbox.js';
 import type { Payload } from '../payload.js';
 import type { OutgoingTopics } from '../sending/outgoing-topics.js';
@@ -18,7 +18,7 @@ const MAX_REASON = 1024;
 
 const ABORTED_REASON = 'The request was aborted.';
 
-const OPTIONS: readonly (keyof ReplyOptions)[] = ['priority', 'ttl', 'headers'];
+const OPTIONS: readonly (keyof ReplyOptions)[] = ['priority', 'ttl', 'headers', 'compress'];
 
 /** A missing reply is reported when this share of the request's time is over. */
 const LATE_SHARE = 0.9;
@@ -69,11 +69,12 @@ export class Replies {
     }
     if (options !== undefined) checkCallOptions(options, OPTIONS);
     const lane = options?.priority === undefined ? message.lane : laneOf(options.priority);
-    const extensions: OutgoingExtensions = {
+    const extensions: WriteOptions = {
       correlation: message.correlation ?? undefined,
       ttl: options?.ttl,
       traceparent: message.traceparent ?? undefined,
       headers: options?.headers,
+      compress: options?.compress,
     };
     return this.outbox.write(this.topics.get(to), payload, lane, 0, extensions);
   }

@@ -4,6 +4,7 @@ import { type ErrorCode, FlowbusError } from '../../errors.js';
 import { CountedMap } from '../../queues/counted-map.js';
 import { ERROR_HEADER, type Extensions, NOTE_HEADER, ReplyNote } from '../../wire/extensions.js';
 import { readU32, writeU32 } from '../../wire/frame.js';
+import type { OutgoingExtensions } from '../../wire/outgoing-extensions.js';
 import { DUPLICATE } from '../../wire/stored.js';
 import { fromHex, toHex, utf8 } from '../../wire/text.js';
 import type { Message } from '../message.js';
@@ -45,9 +46,15 @@ interface Departure {
 
 export interface Asked {
   readonly agentId: string;
-  readonly departure: Departure;
+  departure: Departure;
   /** Stops listening to the request's signal. */
   readonly stopListening: (() => void) | undefined;
+}
+
+/** Has a request or an assured publish that has not reached the outbox. */
+export interface Keeper extends Obstacle {
+  /** The message must not be sent any more. Returns the error that its caller gets. */
+  giveUp(error: FlowbusError): FlowbusError;
 }
 
 export class Requests {
@@ -64,6 +71,8 @@ export class Requests {
   private readonly unanswered: Set<number>;
   /** Pending requests whose reply has come, but still lacks its payload. */
   private readonly loading = new Map<number, Load>();
+  /** By key. Requests and assured publishes draw their numbers from one counter. */
+  private readonly keepers = new Map<AckKey, Keeper>();
   private readonly nonce: number;
   private count: number;
 
@@ -74,8 +83,10 @@ export class Requests {
     this.replies = new PendingTable('requests', MAX_PENDING, (key, error) => this.failed(key, error), pace);
     this.asked = new CountedMap();
     this.unanswered = new Set();
-    const withId = (key: AckKey, { code, message, cause }: FlowbusError): FlowbusError =>
-      new FlowbusError(code, message, { cause, messageId: this.idOf(key) });
+    const withId = (key: AckKey, error: FlowbusError): FlowbusError => {
+      const { code, message, cause } = this.takeKeeper(key)?.giveUp(error) ?? error;
+      return new FlowbusError(code, message, { cause, messageId: this.idOf(key) });
+    };
     this.acks = new PendingTable('assured publishes', MAX_PENDING, withId, pace);
     this.nonce = readU32(this.correlation, 0);
     this.count = 0;
@@ -124,6 +135,36 @@ export class Requests {
       );
     }
     return { key, ack: this.acks.open(key, timeout, obstacle) };
+  }
+
+  /**
+   * The frame with these extensions waits with `keeper` until `handedOver`, also through a lost connection. Returns
+   * its key, or null if nobody awaits an answer to it.
+   */
+  keep(
+    { messageId, replyTo, correlation }: OutgoingExtensions,
+    isAssured: boolean,
+    keeper: Keeper,
+  ): AckKey | null {
+    const id = typeof messageId === 'string' ? utf8(messageId) : messageId;
+    const key = isAssured ? this.ackKey(id!, 0, id!.length) : this.keyOf(correlation ?? null);
+    if (key === null || (!isAssured && replyTo === undefined)) return null;
+    this.keepers.set(key, keeper);
+    if (isAssured) this.acks.obstruct(key, keeper);
+    else this.setDeparture(key, { at: Number.POSITIVE_INFINITY });
+    return key;
+  }
+
+  /** The outbox has the frame of a keeper. */
+  handedOver(key: AckKey): void {
+    this.keepers.delete(key);
+    this.departure ??= { at: Number.POSITIVE_INFINITY };
+    this.setDeparture(key, this.departure);
+  }
+
+  /** A keeper cannot send its frame. */
+  failKept(key: AckKey, error: FlowbusError): void {
+    if (!this.acks.fail(key, error)) this.replies.fail(key as number, error);
   }
 
   /** The outbox has sent all requests. */
@@ -215,6 +256,10 @@ export class Requests {
 
   /** The connection broke. Fails everything except `unsent`, whose frames wait for the next connection. */
   disconnected(error: FlowbusError, unsent: Unsent): void {
+    for (const key of this.keepers.keys()) {
+      if (this.acks.has(key)) unsent.assured.add(key);
+      else unsent.requests.add(key as number);
+    }
     // The download of a reply goes on over the next connection.
     this.replies.failAll(error, new Set([...unsent.requests, ...this.loading.keys()]));
     this.acks.failAll(error, unsent.assured);
@@ -244,6 +289,8 @@ export class Requests {
     const { agentId } = this.asked.get(key)!;
     const hasEnded = error.code === 'TIMEOUT' && this.unanswered.has(key);
     this.forget(key);
+    const keeper = this.takeKeeper(key);
+    if (keeper !== undefined) return keeper.giveUp(error);
     if (GIVEN_UP.includes(error.code)) {
       const correlation = this.correlation.slice();
       writeU32(correlation, 4, key);
@@ -263,6 +310,17 @@ export class Requests {
     if (this.loading.size === 0) return;
     this.loading.get(key)?.drop();
     this.loading.delete(key);
+  }
+
+  private takeKeeper(key: AckKey): Keeper | undefined {
+    const keeper = this.keepers.get(key);
+    this.keepers.delete(key);
+    return keeper;
+  }
+
+  private setDeparture(key: AckKey, departure: Departure): void {
+    const asked = typeof key === 'number' ? this.asked.get(key) : undefined;
+    if (asked !== undefined) asked.departure = departure;
   }
 
   private idOf(key: AckKey): Uint8Array {

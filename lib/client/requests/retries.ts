@@ -31,7 +31,7 @@ export class Retries {
   requestCount = 0;
   /** The memory of those requests. `maxBytes` bounds it. */
   private bytes = 0;
-  private readonly maxBytes: number;
+  private readonly maxBytes: () => number;
   private readonly isConnected: () => boolean;
   private stragglersUntil = 0;
   /** Each ends the pause of one request. */
@@ -39,7 +39,7 @@ export class Retries {
   /** Why the agent has ended, or null. */
   private ended: FlowbusError | null = null;
 
-  constructor(maxBytes: number, isConnected: () => boolean) {
+  constructor(maxBytes: () => number, isConnected: () => boolean) {
     this.maxBytes = maxBytes;
     this.isConnected = isConnected;
   }
@@ -63,7 +63,7 @@ export class Retries {
   async run(attempt: Attempt, payload: Payload, options: RequestOptions, timeout: number): Promise<Message> {
     const { retry: given, ttl = timeout, ...rest } = options;
     const retry = retryOf(given);
-    if (this.bytes >= this.maxBytes) {
+    if (this.bytes >= this.maxBytes()) {
       if (retry === null) return attempt(payload, { ...rest, ttl }, timeout);
       throw new FlowbusError(
         'BUFFER_FULL',

@@ -9,7 +9,7 @@ export interface FlushOptions {
 
 type Parts = Pick<
   ClientSession,
-  'outbox' | 'losses' | 'pace' | 'isConnected' | 'checkOpen' | 'confirm' | 'waitWhile'
+  'outbox' | 'large' | 'losses' | 'pace' | 'isConnected' | 'checkOpen' | 'confirm' | 'waitWhile'
 >;
 
 /**
@@ -17,9 +17,10 @@ type Parts = Pick<
  * or if the agent ends first. `isWanted` returns false once the caller has stopped waiting.
  */
 export async function flushOutbox(session: Parts, isWanted: () => boolean): Promise<void> {
-  const { outbox, losses, pace } = session;
+  const { outbox, large, losses, pace } = session;
   const { flushed } = losses;
   session.checkOpen();
+  if (large.bytes > 0) await large.sent(isWanted);
   // An agent that has published nothing needs no connection.
   if (outbox.published === 0 && !session.isConnected) return;
   do {
@@ -34,11 +35,12 @@ export async function flushOutbox(session: Parts, isWanted: () => boolean): Prom
 }
 
 /** The TIMEOUT error of `flush()`, which says what it was waiting for. */
-export function flushTimeout({ outbox, pace, isConnected }: Parts, timeout: number): FlowbusError {
+export function flushTimeout({ outbox, large, pace, isConnected }: Parts, timeout: number): FlowbusError {
+  const unsent = outbox.waiting + large.bytes;
   let obstacle = 'the broker';
   if (!isConnected) obstacle = 'a connection';
   else if (pace.isWaiting) obstacle = "the agent's rate";
-  else if (outbox.waiting > 0) obstacle = `room for ${outbox.waiting} unsent bytes`;
+  else if (unsent > 0) obstacle = `room for ${unsent} unsent bytes`;
   return new FlowbusError(
     'TIMEOUT',
     `After ${timeout} ms flush() still waits for ${obstacle}. The agent keeps sending until close().`,

@@ -6,7 +6,7 @@ import { checkRetry, type Retry } from '../../wire/retry.js';
 import { TASK_STATES, type TaskState } from '../../wire/task.js';
 import { askCallFrom, listCallFrom, taskFilterFrom } from '../../wire/task-parser.js';
 import { toHex } from '../../wire/text.js';
-import { badOption, checkAgentId, checkCallOptions, laneOf } from '../checks.js';
+import { badOption, checkAgentId, checkCallOptions, compressOf, laneOf } from '../checks.js';
 import { endsWithin } from '../clock.js';
 import { checkCapability } from '../mailbox-options.js';
 import type { Payload } from '../payload.js';
@@ -32,6 +32,8 @@ export interface TaskOptions {
   headers?: Readonly<Record<string, string>> | undefined;
   /** W3C trace context, 55 bytes. */
   traceparent?: string | undefined;
+  /** Packs the payload with deflate, if that makes it smaller. */
+  compress?: boolean | undefined;
   /** Runs the task again when its handler throws. True takes the mailbox's settings. Default: a throw fails it. */
   retry?: boolean | Retry | undefined;
   /** Called once for each open question. If it throws, the task is cancelled. */
@@ -75,6 +77,7 @@ const TASK_OPTIONS: readonly (keyof TaskOptions)[] = [
   'conversation',
   'headers',
   'traceparent',
+  'compress',
   'retry',
   'onQuestion',
   'waitForWorker',
@@ -143,10 +146,12 @@ export class Asker implements TaskParts {
       retry: retryOf(options),
     });
     const call = askCallFrom(new Fields(given, 'BAD_OPTION', 'options'), this.bodies.ofAsk(to, payload));
+    const compress = compressOf(options);
     const start = startOf(to);
     if (start !== undefined) await endsWithin(start, START_WAIT);
     try {
-      const { task } = await this.line.call(call, signal ? { signal } : { patience: ASK_PATIENCE });
+      const patience = signal ? undefined : ASK_PATIENCE;
+      const { task } = await this.line.call(call, { signal, patience, compress });
       return taskOf(task, this, scope, onQuestion);
     } catch (error) {
       if (!(error instanceof FlowbusError) || error.code !== 'TIMEOUT') throw error;

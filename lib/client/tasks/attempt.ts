@@ -16,6 +16,7 @@ import type { RunningHandler } from '../handlers/running-handlers.js';
 import { type AssuredMessage, stackOf } from '../mailboxes/assured-message.js';
 import type { ClientConsumer } from '../mailboxes/consumers.js';
 import { EncodedPayload, type Payload } from '../payload.js';
+import { checkSize } from '../payloads/upload.js';
 import type { ClientSession } from '../session.js';
 import { type Proposal, StepWriter } from './step-writer.js';
 import { Stop } from './stop.js';
@@ -25,10 +26,11 @@ import type { WorkSlots } from './work-slots.js';
 export interface Workplace {
   readonly session: Pick<
     ClientSession,
-    'asker' | 'taskLine' | 'dispatch' | 'consumers' | 'replies' | 'settings'
+    'asker' | 'taskLine' | 'payloadLine' | 'dispatch' | 'consumers' | 'replies' | 'settings'
   >;
   readonly slots: WorkSlots;
   readonly timeout: number;
+  readonly compress: boolean;
   /** No further handler may start. */
   readonly isStopped: boolean;
   handle(attempt: Attempt): unknown;
@@ -108,7 +110,7 @@ export class Attempt {
     this.#entry.outcome = this.#live();
   }
 
-  /** The bytes that a body may have. */
+  /** The bytes of a body that fit into one frame. */
   get room(): number {
     return Math.max(this.#place.session.taskLine.maxPayload - TASK_MARGIN, FAILURE_BYTES);
   }
@@ -133,7 +135,10 @@ export class Attempt {
   propose(kind: Proposal['kind'], payload: Payload): Proposal {
     const address = this.record?.address ?? `@capability:${this.#consumer.settings.capability}`;
     const body = this.#place.session.asker.bodies.ofStep(address, kind, payload);
-    if (body.data.length <= this.room) return { kind, body };
+    const { payloadLine } = this.#place.session;
+    const hasParts = mayBeLarge(kind) && payloadLine.maxMessage > 0;
+    if (hasParts) checkSize(payloadLine, body.data.length);
+    if (hasParts || body.data.length <= this.room) return { kind, body };
     throw new FlowbusError(
       'PAYLOAD_TOO_LARGE',
       `The ${kind === 'done' ? 'result' : kind} has ${body.data.length} bytes, but a step of a task may have ${this.room}. Send less, or use write() for long text.`,
@@ -289,13 +294,10 @@ export class Attempt {
     if (record === null) return settlePlain(job, step);
     try {
       const seq = ++this.#seq;
-      return await this.#place.session.taskLine.call({
-        call: 'step',
-        task: record.address,
-        run,
-        seq,
-        ...step,
-      });
+      return await this.#place.session.asker.line.call(
+        { call: 'step', task: record.address, run, seq, ...step },
+        { lane: this.lane, compress: this.#place.compress && mayBeLarge(step.kind) },
+      );
     } catch (error) {
       if (step.kind !== 'begin' && isLoss(error as FlowbusError)) await this.#lose(error as FlowbusError);
       throw error;
@@ -418,6 +420,11 @@ function settlePlain(job: AssuredMessage, { kind, failure, ms }: Proposal): null
   else if (kind === 'failed') void job.nack(Object.assign(new Error(), failure));
   else if (kind === 'later') void job.nack('The handler has put the job off.', { retry: ms });
   return null;
+}
+
+/** Progress and text must fit into one frame, and are never packed. */
+function mayBeLarge(kind: StepKind): boolean {
+  return kind === 'done' || kind === 'question';
 }
 
 /** Whether the error ends the attempt, and not only the step. */

@@ -42,6 +42,8 @@ export interface CallOptions {
    * turn or for the agent's rate does not count. Default: no limit.
    */
   patience?: number | undefined;
+  /** When the user made the call (monotonic ms), if it has waited elsewhere. */
+  began?: number | undefined;
 }
 
 /** The part of a connection that the line uses. */
@@ -176,7 +178,10 @@ export class TaskLine {
     clearInterval(this.#ticker);
   }
 
-  #begin(call: TaskCall | ListCall, { signal, patience }: CallOptions): Promise<TaskAnswer | TaskPage> {
+  #begin(
+    call: TaskCall | ListCall,
+    { signal, patience, began }: CallOptions,
+  ): Promise<TaskAnswer | TaskPage> {
     return new Promise((resolve, reject) => {
       if (this.#ended !== null) throw new FlowbusError(this.#ended.code, this.#ended.message);
       if (signal?.aborted) throw abortedBy(signal);
@@ -187,7 +192,7 @@ export class TaskLine {
         call,
         window: call.call === 'ask' ? this.#asks : isPoll ? this.#polls : this.#others,
         order: orderOf(call),
-        began: performance.now(),
+        began: began ?? performance.now(),
         resolve,
         reject,
         next: null,
@@ -339,7 +344,7 @@ function isRepeated(call: TaskCall | ListCall, code: ErrorCode): boolean {
 }
 
 /** Calls of the same order go one at a time. Otherwise a later one could overtake one that must be repeated. */
-function orderOf(call: TaskCall | ListCall): string | null {
+export function orderOf(call: TaskCall | ListCall): string | null {
   if (call.call === 'ask') return call.key === undefined ? null : `${call.to}\n${call.key}`;
   return call.call === 'step' ? `${call.task}\n${call.run ?? ''}` : null;
 }

@@ -12,11 +12,11 @@ import {
   type TaskFailure,
   type TaskRecord,
 } from '../../wire/task.js';
-import { checkCallOptions, checkInteger } from '../checks.js';
+import { checkCallOptions, checkInteger, compressOf } from '../checks.js';
 import type { Payload } from '../payload.js';
 import { onAbort } from '../requests/aborting.js';
 import { asStep, type Bodies, type TaskContent, type TaskStep } from './bodies.js';
-import type { TaskLine } from './task-line.js';
+import type { LargeBodies } from './large-bodies.js';
 
 /**
  * A task that this agent has asked for. Its fields are the latest record that the handle has seen.
@@ -35,9 +35,9 @@ export interface Task extends TaskRecord, AsyncIterable<TaskStep> {
    * `for await` gave last, or else the open one. Rejects with NO_QUESTION if it is not open. But a loop may answer
    * each question that it gets: the answer to one from the task's past has no effect.
    */
-  answer(payload: Payload, options?: { question?: number | undefined }): Promise<void>;
+  answer(payload: Payload, options?: AnswerOptions): Promise<void>;
   /** Sends the worker a note. Notes stay in order. Rejects with TASK_ENDED. */
-  send(payload: Payload): Promise<void>;
+  send(payload: Payload, options?: NoteOptions): Promise<void>;
   /** Cancels the task and its subtasks. It changes nothing if the task has ended. */
   cancel(): Promise<void>;
   /** Runs a failed task again. Rejects with TASK_NOT_FAILED. */
@@ -46,12 +46,21 @@ export interface Task extends TaskRecord, AsyncIterable<TaskStep> {
   refresh(): Promise<Task>;
 }
 
+interface NoteOptions {
+  /** Packs the payload with deflate, if that makes it smaller. */
+  compress?: boolean | undefined;
+}
+
+interface AnswerOptions extends NoteOptions {
+  question?: number | undefined;
+}
+
 /** Returns the answer, or a promise of it. Undefined leaves the question open for `task.answer()`. */
 export type OnQuestion = (question: TaskContent, task: Task) => unknown;
 
 /** The parts of the agent that a handle uses. */
 export interface TaskParts {
-  readonly line: Pick<TaskLine, 'call' | 'list'>;
+  readonly line: Pick<LargeBodies, 'call' | 'list'>;
   readonly bodies: Bodies;
   /** A name that no other call of any agent has. */
   newName(): string;
@@ -131,13 +140,14 @@ class Handle extends WithRecord implements Task {
     };
   }
 
-  answer(payload: Payload, options: { question?: number | undefined } = {}): Promise<void> {
+  answer(payload: Payload, options: AnswerOptions = {}): Promise<void> {
     return this.#change(() => this.#answer(payload, options));
   }
 
-  send(payload: Payload): Promise<void> {
+  send(payload: Payload, options: NoteOptions = {}): Promise<void> {
     return this.#change(async () => {
-      await this.#step('note', { body: this.#parts.bodies.ofStep(this.address, 'note', payload) });
+      checkCallOptions(options, ['compress']);
+      await this.#step('note', { body: this.#parts.bodies.ofStep(this.address, 'note', payload) }, options);
     });
   }
 
@@ -163,8 +173,8 @@ class Handle extends WithRecord implements Task {
     return this.#scope.change?.(call) ?? call();
   }
 
-  async #answer(payload: Payload, options: { question?: number | undefined }): Promise<void> {
-    checkCallOptions(options, ['question']);
+  async #answer(payload: Payload, options: AnswerOptions): Promise<void> {
+    checkCallOptions(options, ['question', 'compress']);
     const { question = this.#shown } = options;
     if (question !== undefined) checkInteger('question', question, 1, Number.MAX_SAFE_INTEGER);
     const body = this.#parts.bodies.ofStep(this.address, 'answer', payload);
@@ -173,7 +183,7 @@ class Handle extends WithRecord implements Task {
     };
     // An asker that has restarted runs its loop over the questions that it has answered before.
     if (question !== undefined && question === this.#past) return forget();
-    await this.#step('answer', { body, question }).then(forget, (error: FlowbusError) => {
+    await this.#step('answer', { body, question }, options).then(forget, (error: FlowbusError) => {
       if (error.code === 'NO_QUESTION') forget();
       throw error;
     });
@@ -279,11 +289,15 @@ class Handle extends WithRecord implements Task {
     return answer;
   }
 
-  async #step(kind: StepCall['kind'], content?: Pick<StepCall, 'body' | 'question'>): Promise<void> {
+  async #step(
+    kind: StepCall['kind'],
+    content?: Pick<StepCall, 'body' | 'question'>,
+    options: NoteOptions = {},
+  ): Promise<void> {
     const { parent, signal } = this.#scope;
     const token = this.#parts.newName();
     const call: StepCall = { call: 'step', task: this.address, kind, token, parent, ...content };
-    this.#see((await this.#parts.line.call(call, { signal })).task);
+    this.#see((await this.#parts.line.call(call, { signal, compress: compressOf(options) })).task);
   }
 
   /** Answers may overtake each other, so an older record is ignored. */

@@ -4,7 +4,7 @@ import { MAX_PREFETCH } from '../../wire/control.js';
 import { OWN_MAILBOX } from '../../wire/offers.js';
 import type { TaskRecord } from '../../wire/task.js';
 import { markOf } from '../../wire/task-mark.js';
-import { badOption, checkCallOptions, checkInteger } from '../checks.js';
+import { badOption, checkCallOptions, checkInteger, compressOf } from '../checks.js';
 import {
   type ConsumeSettings,
   checkCapability,
@@ -27,6 +27,8 @@ export interface WorkOptions extends Omit<MailboxOptions, 'prefetch'> {
   atOnce?: number | undefined;
   /** How long each attempt may take (ms). The wait for an answer does not count. Default: an hour. */
   timeout?: number | undefined;
+  /** Packs results and questions with deflate, if that makes them smaller. */
+  compress?: boolean | undefined;
   /** The directory shows what the agent does, and a JSON Schema of the payload. Payloads are not checked. */
   description?: string | undefined;
   input?: object | undefined;
@@ -44,6 +46,7 @@ export interface Work {
 const WORK_OPTIONS = [
   'atOnce',
   'timeout',
+  'compress',
   'description',
   'input',
   ...MAILBOX_NAMES.filter((name) => name !== 'prefetch'),
@@ -82,6 +85,7 @@ export class Workers {
     checkCallOptions(options, WORK_OPTIONS);
     const atOnce = checkInteger('atOnce', options.atOnce ?? 1, 1, MAX_PREFETCH);
     const timeout = checkInteger('timeout', options.timeout ?? DEFAULT_TIMEOUT, 1, MAX_TIMER);
+    const compress = compressOf(options);
     const settings: ConsumeSettings = {
       mailbox: name === OWN_MAILBOX ? 'agent' : 'capability',
       group: null,
@@ -95,7 +99,7 @@ export class Workers {
         `This agent works on ${name || 'its own tasks'} already. Stop that work first.`,
       );
     this.#served.add(name);
-    const worker = new Worker(session, handler, atOnce, timeout);
+    const worker = new Worker(session, handler, atOnce, timeout, compress);
     let withdraw = (): Promise<unknown> => Promise.resolve();
     const end = async (): Promise<void> => {
       await worker.stop();
@@ -156,6 +160,7 @@ class Worker implements JobTaker, Workplace {
   readonly session: ClientSession;
   readonly slots: WorkSlots;
   readonly timeout: number;
+  readonly compress: boolean;
   isStopped = false;
   /** By the address of their task. */
   readonly #attempts = new Map<string, Attempt>();
@@ -164,10 +169,17 @@ class Worker implements JobTaker, Workplace {
   #running = 0;
   #onIdle: (() => void) | undefined;
 
-  constructor(session: ClientSession, handler: TaskHandler, atOnce: number, timeout: number) {
+  constructor(
+    session: ClientSession,
+    handler: TaskHandler,
+    atOnce: number,
+    timeout: number,
+    compress: boolean,
+  ) {
     this.session = session;
     this.slots = new WorkSlots(atOnce, () => this.#fit());
     this.timeout = timeout;
+    this.compress = compress;
     this.#handler = handler;
   }
 

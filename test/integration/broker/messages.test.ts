@@ -275,7 +275,9 @@ describe('messages', () => {
         }
         assert.equal(subscriber.counts.badFrames, 0);
       }
-      assert.throws(() => publisher.publish('bear.x', new Uint8Array(70_000)), { code: 'PAYLOAD_TOO_LARGE' });
+      assert.throws(() => publisher.publish('bear.x', new Uint8Array(2 ** 24 + 1)), {
+        code: 'PAYLOAD_TOO_LARGE',
+      });
     });
 
     it('arrive unchanged to and from JSON clients', async () => {

@@ -219,7 +219,7 @@ describe('asking for tasks', function () {
   it('takes an answer only for an open question, and no note that is too large', async () => {
     const task = await asker.task(to, 'x', { waitForWorker: true });
     await assert.rejects(task.answer('early'), { code: 'NO_QUESTION' });
-    await assert.rejects(task.send(new Uint8Array(63_000)), { code: 'PAYLOAD_TOO_LARGE' });
+    await assert.rejects(task.send(new Uint8Array(2 ** 24 + 1)), { code: 'PAYLOAD_TOO_LARGE' });
     assert.equal((await task.refresh()).steps, 0);
     await worker.work(capability, async (one) => [await one.ask(1), await one.ask(2)]);
     for await (const step of task) if (step.kind === 'question') await task.answer(step.json<number>() * 10);

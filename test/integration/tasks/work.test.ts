@@ -234,13 +234,14 @@ describe('A worker', function () {
 
   it('refuses a progress and a question that are too large, and fails with such a result', async () => {
     await worker.work(capability, async (task) => {
+      const beyondMaxMessage = new Uint8Array(2 ** 24 + 1);
       assert.throws(() => task.progress(TOO_LARGE), { code: 'PAYLOAD_TOO_LARGE' });
-      await assert.rejects(task.ask(TOO_LARGE), { code: 'PAYLOAD_TOO_LARGE' });
+      await assert.rejects(task.ask(beyondMaxMessage), { code: 'PAYLOAD_TOO_LARGE' });
       task.progress(TOO_LARGE.slice(0, 65_536 - 4096));
-      return TOO_LARGE;
+      return beyondMaxMessage;
     });
     const task = await asker.task(to, '');
-    await assert.rejects(task.result(), { code: 'TASK_FAILED', message: /The result has 70000 bytes/ });
+    await assert.rejects(task.result(), { code: 'TASK_FAILED', message: /has 16777217 bytes.*maxMessage/ });
     assert.deepEqual(await kindsOf(task), ['begin', 'progress', 'failed']);
     await until('the report', () => errors.pop()?.code === 'HANDLER_FAILED');
   });
