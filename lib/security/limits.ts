@@ -1,8 +1,8 @@
 /** The limits of an agent or a type: one entry in the section `limits` of the rights file. */
 import { fieldsOf, GrantError, rateOf } from './grant.js';
 
-/** `messages` and `bytes` are per second. */
-const LIMIT_NAMES = ['messages', 'bytes', 'connections', 'subscriptions', 'mailboxes'] as const;
+/** `messages` and `bytes` are per second. `stored` is in bytes. */
+const LIMIT_NAMES = ['messages', 'bytes', 'connections', 'subscriptions', 'mailboxes', 'stored'] as const;
 export type LimitName = (typeof LIMIT_NAMES)[number];
 
 /** A missing field limits nothing. */
@@ -15,14 +15,26 @@ export interface Account {
   readonly limits: Limits;
 }
 
-const BYTE_RATE = /^(\d+(?:\.\d+)?) ?(B|KiB|MiB|GiB)?(?:\/s)?$/;
+const SIZE = /^(\d+(?:\.\d+)?) ?(B|KiB|MiB|GiB)?$/;
 const BYTE_UNITS = ['B', 'KiB', 'MiB', 'GiB'];
+
+/** NaN if the value is no size. */
+function bytesOf(value: unknown): number {
+  const isScalar = typeof value === 'string' || typeof value === 'number';
+  const [, amount, unit = 'B'] = (isScalar && SIZE.exec(String(value))) || [];
+  return Number(amount) * 1024 ** BYTE_UNITS.indexOf(unit);
+}
+
+function sizeOf(value: unknown, place: string): number | undefined {
+  if (value === undefined) return undefined;
+  const size = bytesOf(value);
+  if (size <= Number.MAX_SAFE_INTEGER) return size;
+  throw new GrantError(`${place} must be a size, such as 512KiB or 64MiB`);
+}
 
 function byteRateOf(value: unknown, place: string): number | undefined {
   if (value === undefined) return undefined;
-  const isScalar = typeof value === 'string' || typeof value === 'number';
-  const [, amount, unit = 'B'] = (isScalar && BYTE_RATE.exec(String(value))) || [];
-  const rate = Number(amount) * 1024 ** BYTE_UNITS.indexOf(unit);
+  const rate = bytesOf(typeof value === 'string' ? value.replace(/\/s$/, '') : value);
   if (rate >= 1 && rate <= Number.MAX_SAFE_INTEGER) return rate;
   throw new GrantError(`${place} must be at least one byte a second, such as 64KiB/s or 1MiB/s`);
 }
@@ -42,6 +54,7 @@ export function parseLimits(value: unknown, place: string): Limits {
     connections: countOf(given.connections, `${place}.connections`),
     subscriptions: countOf(given.subscriptions, `${place}.subscriptions`),
     mailboxes: countOf(given.mailboxes, `${place}.mailboxes`),
+    stored: sizeOf(given.stored, `${place}.stored`),
   };
 }
 

@@ -41,6 +41,7 @@ import { type MailboxTable, TABLE_INCOMPLETE } from './mailbox-table.js';
 import type { MailboxWriter } from './mailbox-writer.js';
 import type { Account } from './publisher-acks.js';
 import { PublisherAcks } from './publisher-acks.js';
+import { STORED_REFUSAL } from './stored-limit.js';
 
 /** The most assured messages of a shard that may wait for their mailboxes. */
 const MAX_PENDING = 262_144;
@@ -271,7 +272,8 @@ export class Assured {
     const at = writeAssuredHeader(this.#record, token, [numberOf(to)], from, topic, ttl);
     copyBytes(bytes, start, end, this.#record, at);
     const size = at + end - start;
-    writeOrigin(this.#record, repeated, Math.min(0xffff_ffff, Math.max(0, wall - storedAt)), offset);
+    // The age tells the other home that this is no new message.
+    writeOrigin(this.#record, repeated, Math.min(0xffff_ffff, Math.max(1, wall - storedAt)), offset);
     if (to.slot === this.#slot) {
       this.arrived(this.#slot, this.#record, 0, size);
       return;
@@ -445,7 +447,12 @@ export class Assured {
     // A message without an account goes to a copy, or to the new home of its mailbox.
     if (code === null && account !== null) this.#exchange.counters[C.assuredAccepted]++;
     if (onStored !== null)
-      onStored(mailboxCount(stored), code, this.#messageOf(code, topic), isDuplicate(stored));
+      onStored(
+        mailboxCount(stored),
+        code && publicCodeOf(code),
+        this.#messageOf(code, topic),
+        isDuplicate(stored),
+      );
     else if (account !== null && sink !== null && account.session.sink === sink) {
       if (code === null) this.#acks.owe(account, id, idSize, stored);
       else this.#refuse(pending, code);
@@ -454,11 +461,13 @@ export class Assured {
   }
 
   #refuse({ sink, topic, id, idSize }: PendingPublish, code: ErrorCode): void {
-    sink?.refuse?.({ code, message: this.#messageOf(code, topic), topic, correlation: id.slice(0, idSize) });
+    const message = this.#messageOf(code, topic);
+    sink?.refuse?.({ code: publicCodeOf(code), message, topic, correlation: id.slice(0, idSize) });
   }
 
   /** An error text that names the full mailbox, if it is the only one or the only one under pressure. */
   #messageOf(code: ErrorCode | null, topic: string): string | null {
+    if (code === 'LIMIT_REACHED') return STORED_REFUSAL;
     if (code !== 'MAILBOX_FULL') return null;
     const mailboxes = mailboxesOf(this.#exchange.route(topic));
     const full = mailboxes.length === 1 ? mailboxes : mailboxes.filter(({ pressure }) => pressure !== null);
@@ -494,6 +503,11 @@ export class Assured {
  */
 function refusalOf(stored: number, code: ErrorCode | null): ErrorCode | null {
   return code === null && stored === 0 ? 'MAILBOX_FULL' : code;
+}
+
+/** A mailbox answers LIMIT_REACHED for the limit `stored`. Clients would take that for a call to slow down. */
+function publicCodeOf(code: ErrorCode): ErrorCode {
+  return code === 'LIMIT_REACHED' ? 'MAILBOX_FULL' : code;
 }
 
 /** Whether one record reaches all these mailboxes. Only then may messages form a run. */

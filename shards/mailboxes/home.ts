@@ -50,6 +50,7 @@ import type { Mailboxes } from './mailboxes.js';
 import type { Destination } from './pending-write.js';
 import { FOLLOW_WAIT } from './relocation/passed-leases.js';
 import type { MailboxReplica } from './relocation/replica.js';
+import type { StoredLimit } from './stored-limit.js';
 
 /**
  * The consumer's shard reports the end of `resumeWindow` within this time (ms). If it cannot, the mailbox
@@ -214,6 +215,10 @@ export class Home implements MailboxOwner, Destination, MailboxKeeper {
 
   get clockShift(): number {
     return this.#mailboxes.wall.shift;
+  }
+
+  get storedLimit(): StoredLimit | null {
+    return this.#mailboxes.storedLimit;
   }
 
   /** Since when it has had no consumer (ms since the epoch). */
@@ -591,6 +596,7 @@ export class Home implements MailboxOwner, Destination, MailboxKeeper {
    */
   *purge(closes: boolean): Steps<number> {
     this.#isPurged = true;
+    this.payloads?.releaseAll();
     this.payloads = null;
     const { jobs } = this.mailbox;
     this.mailbox.forsakeAll(Date.now());
@@ -602,6 +608,10 @@ export class Home implements MailboxOwner, Destination, MailboxKeeper {
       yield;
     }
     return jobs;
+  }
+
+  onCount(entry: MailboxEntry, change: 1 | -1): void {
+    this.storedLimit?.count(this, entry, change);
   }
 
   onDoneLate(entry: MailboxEntry): void {

@@ -70,6 +70,13 @@ interface Kept {
   claims: number;
   /** From the first of these messages. */
   claim: { readonly info: PayloadInfo; readonly readers: Readers } | null;
+  /** Until the first claim, this counts the parts towards their sender's limit `stored`. */
+  reservation: Reservation | null;
+}
+
+interface Reservation {
+  readonly from: string;
+  release(): void;
 }
 
 /** The mailbox as its payloads see it. */
@@ -117,14 +124,27 @@ export class KeptPayloads {
     const kept = this.#keptOf(secretOf(address));
     this.#ofStandIns.set(entry.offset, kept);
     this.#unclaimed.delete(kept);
+    setReservation(kept, null);
     kept.claims++;
     kept.claim ??= { info: { encoding, size, length, isPacked }, readers: readersOf(entry) };
+  }
+
+  /** Releases the reservation when a message claims the parts, or when they leave. */
+  takeOver({ address }: InParts, reservation: Reservation): void {
+    const kept = this.#bySecret.get(secretOf(address));
+    if (kept?.claims === 0) setReservation(kept, reservation);
+    else reservation.release();
+  }
+
+  isReserved({ address }: InParts, from: string): boolean {
+    return this.#bySecret.get(secretOf(address))?.reservation?.from === from;
   }
 
   /** Any message has left the mailbox. */
   left({ offset }: MailboxEntry): void {
     const part = this.#ofParts.get(offset);
     if (this.#ofParts.delete(offset)) part!.kept.parts.delete(part!.at);
+    if (part?.kept.parts.size === 0) setReservation(part.kept, null);
     const kept = this.#ofStandIns.get(offset);
     if (!this.#ofStandIns.delete(offset) || --kept!.claims > 0) return;
     if (this.#home.isOutranked) this.#unclaimed.set(kept!, performance.now());
@@ -144,6 +164,11 @@ export class KeptPayloads {
       if (isMoving) this.#unclaimed.set(kept, now);
       else if (now - since > UNCLAIMED_TIME) this.#drop(kept);
     }
+  }
+
+  /** The mailbox is being purged, and its parts leave without a call of `left`. */
+  releaseAll(): void {
+    for (const kept of this.#unclaimed.keys()) setReservation(kept, null);
   }
 
   /** Whether all parts are here. */
@@ -169,16 +194,28 @@ export class KeptPayloads {
   }
 
   #keptOf(secret: string): Kept {
-    const kept = this.#bySecret.get(secret) ?? { secret, parts: new Map(), claims: 0, claim: null };
+    const kept = this.#bySecret.get(secret) ?? {
+      secret,
+      parts: new Map(),
+      claims: 0,
+      claim: null,
+      reservation: null,
+    };
     this.#bySecret.set(secret, kept);
     return kept;
   }
 
   #drop(kept: Kept): void {
+    setReservation(kept, null);
     this.#bySecret.delete(kept.secret);
     this.#unclaimed.delete(kept);
     for (const part of kept.parts.values()) this.#home.remove(part);
   }
+}
+
+function setReservation(kept: Kept, reservation: Reservation | null): void {
+  kept.reservation?.release();
+  kept.reservation = reservation;
 }
 
 function dataOf({ bytes, start, end }: MailboxEntry): Uint8Array {

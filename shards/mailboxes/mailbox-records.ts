@@ -4,11 +4,11 @@
  *
  *   assured   0 token (u32) · 4 number of mailboxes (u8) · 5 sender length
  *             6 topic length (0: the topic is in the frame) · 7 repeat (u8; 1: a consumer may have got it)
- *             8 time to live (u32, ms; 0: none) · 12 time spent in another mailbox (u32, ms)
+ *             8 time to live (u32, ms; 0: none) · 12 time spent in another mailbox (u32, ms; 0: it was in none)
  *             16 offset to store it at (u64; 0: the next) · 24 mailbox numbers (u32 each) · sender · topic
  *             one or more frames, which are stored one by one
  *   stored    12 bytes for each answer: 0 token (u32) · 4 mailboxes that hold the message (u16)
- *             6 index of the error (u8) · 7 mailboxes that had it before (u8)
+ *             6 index of the error (u8) · 7 mailboxes that had it before (u8), or `OVER_LIMIT`
  *             8 first frame that the answer covers (u16) · 10 number of frames (u16)
  *   deliver   0 sender number of the session (u32) · 4 deliver frames of one mailbox and lane · round (u32)
  *   giveBack  0 sender number of the session (u32) · 4 mailbox (u32) · 8 offset (u64)
@@ -66,6 +66,12 @@ const CODES: readonly (ErrorCode | null)[] = [
 ];
 /** The index for any other error, also from a later release. An unknown error must never read as an ack. */
 const UNAVAILABLE = 4;
+const FULL = 2;
+/**
+ * The limit `stored` refuses with LIMIT_REACHED, which older nodes do not have in their list. So that error travels as
+ * MAILBOX_FULL with this count of mailboxes. They ignore the counts of a refused message.
+ */
+const OVER_LIMIT = 0xff;
 
 /** Writes an `assured` record up to its frames into `b`. Returns the position for the frames. */
 export function writeAssuredHeader(
@@ -277,9 +283,10 @@ function writeStoredRecord(
 ): void {
   writeU32(b, o, token);
   writeU16(b, o + 4, stored);
-  const reason = CODES.indexOf(code);
+  const isOverLimit = code === 'LIMIT_REACHED';
+  const reason = isOverLimit ? FULL : CODES.indexOf(code);
   b[o + 6] = reason < 0 ? UNAVAILABLE : reason;
-  b[o + 7] = knownCount(stored);
+  b[o + 7] = isOverLimit ? OVER_LIMIT : knownCount(stored);
   writeU16(b, o + 8, first);
   writeU16(b, o + 10, count);
 }
@@ -294,10 +301,11 @@ export interface StoredRecord {
 }
 
 export function readStoredRecord(b: Uint8Array, o: number): StoredRecord {
+  const isOverLimit = b[o + 6] === FULL && b[o + 7] === OVER_LIMIT;
   return {
     token: readU32(b, o),
-    stored: readU16(b, o + 4) + KNOWN * b[o + 7],
-    code: CODES[b[o + 6] < CODES.length ? b[o + 6] : UNAVAILABLE],
+    stored: readU16(b, o + 4) + (isOverLimit ? 0 : KNOWN * b[o + 7]),
+    code: isOverLimit ? 'LIMIT_REACHED' : CODES[b[o + 6] < CODES.length ? b[o + 6] : UNAVAILABLE],
     first: readU16(b, o + 8),
     count: readU16(b, o + 10),
   };

@@ -46,6 +46,7 @@ import type { Mailboxes, MailboxHost } from './mailboxes.js';
 import { NOBODY, PendingWrite } from './pending-write.js';
 import type { Copy } from './relocation/copies.js';
 import type { Relocation } from './relocation/relocation.js';
+import { storedSizeOf } from './stored-limit.js';
 
 /** The most `PendingWrite` objects kept for reuse. */
 const MAX_SPARE = 4096;
@@ -165,6 +166,7 @@ export class MailboxWriter {
     write.setMessage(reader.from, reader.topic, reader.ttl, src, start, end);
     write.repeated = reader.repeated;
     write.age = reader.age;
+    write.isMoved = reader.age > 0;
     write.offset = reader.offset;
     this.storeAndAnswer(write, reader.mailboxes);
   }
@@ -216,7 +218,10 @@ export class MailboxWriter {
       return;
     }
     const isNew = needsNewRelease(bytes, start, end);
-    const code = (isNew ? this.#refusalOfNew(home, write) : null) ?? lackOfRoom(home, journal, end - start);
+    const code =
+      !write.isMoved && home.storedLimit?.admits(home, write) === false
+        ? 'LIMIT_REACHED'
+        : ((isNew ? this.#refusalOfNew(home, write) : null) ?? lackOfRoom(home, journal, end - start));
     if (code !== null) {
       discardParts(home, write);
       if (code === 'MAILBOX_FULL' && isAssured && home.isAbandoned(this.#exchange.wall.now()))
@@ -233,11 +238,11 @@ export class MailboxWriter {
 
   /** Why the mailbox cannot take a stand-in, a part or a message of a task, or null. */
   #refusalOfNew(home: Home, write: PendingWrite): ErrorCode | null {
-    const { bytes, start, end, age } = write;
+    const { bytes, start, end, isMoved } = write;
     if (!this.#raisesFormat()) return 'JOURNAL_FULL';
     const standIn = standInOf(bytes, start, end);
-    // A message from another home has an age. Its parts move by themselves, and may come later.
-    if (standIn === null || age > 0 || isOfTask(bytes, start, end)) return null;
+    // The parts of a message from another home move by themselves, and may come later.
+    if (standIn === null || isMoved || isOfTask(bytes, start, end)) return null;
     // The copy may be on that node.
     if (this.#host.cluster.olderNodes.length > 0) return 'PAYLOAD_TOO_LARGE';
     if (standIn.address === undefined || home.payloads?.has(standIn)) return null;
@@ -300,6 +305,11 @@ export class MailboxWriter {
       mailbox.nextOffset++;
       // The wait for a copy may outlast parts that nobody claims.
       home.claimParts(entry);
+      // The mailbox counts the message only once the copy has it.
+      if (waits && home.storedLimit !== null) {
+        write.releases ??= [];
+        write.releases.push(home.storedLimit.reserve(entry.from, storedSizeOf(entry)));
+      }
       this.#relocation.replication!.take(replica, entry, waits ? write : null);
     }
     this.#dispatcher.stored(home, entry);
@@ -532,6 +542,7 @@ export class MailboxWriter {
   #answer(write: PendingWrite): void {
     const { slot, token, index, stored, isSafe, onStored } = write;
     const code = isSafe ? write.code : 'MAILBOX_UNAVAILABLE';
+    if (write.releases !== null) for (const release of write.releases) release();
     if (onStored !== null) onStored(code);
     else if (slot !== NOBODY) this.#host.stored(slot, token, index, stored, code);
     if (this.#spare.length >= MAX_SPARE) return;

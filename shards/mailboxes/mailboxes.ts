@@ -56,6 +56,7 @@ import type { RecoveryProgress } from './recovery.js';
 import { Recovery } from './recovery.js';
 import type { Copy } from './relocation/copies.js';
 import { Relocation } from './relocation/relocation.js';
+import type { StoredLimit } from './stored-limit.js';
 import type { TaskHooks } from './task-hooks.js';
 
 /** Leases, delays and backoffs that end in one step. */
@@ -117,6 +118,8 @@ export class Mailboxes {
   readonly #homes: Homes;
   readonly relocation: Relocation;
   readonly writer: MailboxWriter;
+  /** Null unless the rights file has a limit `stored`. */
+  storedLimit: StoredLimit | null = null;
   readonly #dispatcher: Dispatcher;
   /** The leases, delays and backoffs of all mailboxes. */
   readonly #wheel: TimingWheel<MailboxEntry>;
@@ -195,6 +198,12 @@ export class Mailboxes {
   /** A description of the journal's disk problem, or null. */
   get diskTrouble(): string | null {
     return this.#journal?.trouble ?? null;
+  }
+
+  limitStored(limit: StoredLimit | null): void {
+    this.storedLimit?.close();
+    this.storedLimit = limit;
+    if (limit !== null) this.chores.start('counting stored bytes', limit.open(this.#homes.all()));
   }
 
   /** Opens the journal of this slot and restores its mailboxes. Returns the number of messages. */
@@ -471,6 +480,7 @@ export class Mailboxes {
     if (journal === null) return;
     this.tasks.settle(journal);
     const written = this.#flush();
+    this.storedLimit?.settle();
     // Compaction cannot see dead messages, so it must wait until their letters are safe.
     if (
       written &&
@@ -518,6 +528,7 @@ export class Mailboxes {
     this.relocation.check();
     this.tasks.check();
     chores.background('the check of mailboxes', this.#checkHomes());
+    if (this.storedLimit !== null) chores.background('the check of stored bytes', this.storedLimit.check());
     this.letters.check(wall.now());
     counters[C.journalBytes] = this.#journal.fileBytes;
     this.#exchange.unsettle();

@@ -56,6 +56,10 @@ export class PendingWrite {
   onStored: ((code: ErrorCode | null) => void) | null;
   /** A failed flush does not end its wait. Readers of a task must not see a step that a power cut could take back. */
   outwaitsFlush = false;
+  /** It comes from another home of its mailbox. `age` cannot tell, because it grows in the `FanOut`. */
+  isMoved = false;
+  /** These end its reservations under the limit `stored`. */
+  releases: (() => void)[] | null = null;
   // Most messages have one mailbox, so the first needs no list.
   #destination: Destination | null;
   #entry: MailboxEntry | null;
@@ -90,6 +94,8 @@ export class PendingWrite {
   /** Resets the object for a new message. */
   begin(slot: number, token: number, index: number): void {
     this.outwaitsFlush = false;
+    this.isMoved = false;
+    this.releases = null;
     this.slot = slot;
     this.token = token;
     this.index = index;
@@ -136,6 +142,7 @@ export class PendingWrite {
     this.setMessage(whole.from, whole.topic, ttl, whole.bytes, whole.start, whole.end);
     this.isVerified = whole.isVerified;
     this.repeated = whole.repeated;
+    this.isMoved = whole.isMoved;
     this.age = whole.age + waited;
   }
 

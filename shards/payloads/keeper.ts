@@ -45,8 +45,15 @@ export class Keeper {
   /**
    * Resolves when all parts are as safe as an acked message. A repeated call joins the first. `kind` says which room
    * the payload needs, and `source` where it lies. Rejects with the errors of an assured publish, or with PAYLOAD_GONE.
+   * The parts count towards the limit `stored` of `from`, unless that is null.
    */
-  async keep(home: Home, standIn: InParts, kind: OwnKind, source = standIn.address): Promise<void> {
+  async keep(
+    home: Home,
+    standIn: InParts,
+    kind: OwnKind,
+    from: string | null,
+    source = standIn.address,
+  ): Promise<void> {
     const secret = secretOf(standIn.address);
     const all = this.#coming.get(home) ?? new Map<string, Coming>();
     if (all.has(secret)) return all.get(secret)!.kept;
@@ -55,9 +62,16 @@ export class Keeper {
     let bytes = standIn.length + this.#exchange.settings.maxPayload;
     for (const { left } of all.values()) bytes += left;
     refuse(home, this.#writer.refusalOfOwn(home, bytes, kind));
+    const release = from === null ? undefined : home.storedLimit?.reserveParts(from, standIn.length);
+    const end = (): void => {
+      all.delete(secret);
+      if (release === undefined) return;
+      if (home.payloads === null || home.isShut) release();
+      else home.payloads.takeOver(standIn, { from: from!, release });
+    };
     const coming: Coming = {
       left: standIn.length,
-      kept: this.#inTurn(() => this.#copy(home, standIn, source, coming)).finally(() => all.delete(secret)),
+      kept: this.#inTurn(() => this.#copy(home, standIn, source, coming)).finally(end),
     };
     this.#coming.set(home, all.set(secret, coming));
     return coming.kept;

@@ -206,11 +206,11 @@ export class Payloads {
     throw new FlowbusError(isMoving ? 'MAILBOX_UNAVAILABLE' : 'PAYLOAD_GONE');
   }
 
-  async #keepHere({ mailbox, standIn, source }: KeepQuery): Promise<void> {
+  async #keepHere({ mailbox, from, standIn, source }: KeepQuery): Promise<void> {
     const home = this.#host.table.named(mailbox)?.home;
     if (home == null) throw new FlowbusError('MAILBOX_UNAVAILABLE');
     try {
-      await this.keeper.keep(home, standIn, 'job', source);
+      await this.keeper.keep(home, standIn, 'job', from, source);
     } catch (error) {
       // A full, abandoned group misses the message, and blocks no publisher.
       const isFull = error instanceof FlowbusError && error.code === 'MAILBOX_FULL';

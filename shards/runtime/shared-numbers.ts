@@ -12,7 +12,8 @@ export interface SharedNumbers {
   /** Returns 0 for an unknown key. */
   get(table: number, key: number): number;
   set(table: number, key: number, value: number): void;
-  clear(table: number): void;
+  /** Removes all keys but those of `kept`. */
+  clear(table: number, kept?: ReadonlyMap<number, unknown>): void;
 }
 
 /** With 200,000 keys in a table, about one set in 5,000 is full. */
@@ -52,12 +53,16 @@ export class NumbersInFile implements SharedNumbers {
   }
 
   /** Writes only the pages that were in use, so that the file stays sparse. */
-  clear(table: number): void {
-    const page = Buffer.alloc(PAGE_BYTES);
+  clear(table: number, kept?: ReadonlyMap<number, unknown>): void {
+    const cells = new Float64Array(PAGE_BYTES / Float64Array.BYTES_PER_ELEMENT);
+    const page = Buffer.from(cells.buffer);
     const zeros = Buffer.alloc(PAGE_BYTES);
     for (let at = table * TABLE_BYTES; at < (table + 1) * TABLE_BYTES; at += PAGE_BYTES) {
-      if (readSync(this.#fd, page, 0, PAGE_BYTES, at) === 0) return;
-      if (!page.equals(zeros)) this.#write(zeros, 0, PAGE_BYTES, at);
+      if (readSync(this.#fd, page.fill(0), 0, PAGE_BYTES, at) === 0) return;
+      if (page.equals(zeros)) continue;
+      for (let cell = 0; cell < cells.length; cell += 2)
+        if (!kept?.has(cells[cell])) cells.fill(0, cell, cell + 2);
+      this.#write(page, 0, PAGE_BYTES, at);
     }
   }
 
@@ -99,7 +104,7 @@ export class NumbersInMemory implements SharedNumbers {
     this.#tables[table].set(key, value);
   }
 
-  clear(table: number): void {
-    this.#tables[table]?.clear();
+  clear(table: number, kept?: ReadonlyMap<number, unknown>): void {
+    for (const key of this.#tables[table]?.keys() ?? []) if (!kept?.has(key)) this.#tables[table].delete(key);
   }
 }

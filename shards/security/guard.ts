@@ -49,7 +49,7 @@ export class Guard {
   /** Applies a new rights file to all sessions. */
   setRightsFile(file: RightsFile): void {
     this.#file = file;
-    this.#parts.limiter.section = file.limits;
+    this.#parts.limiter.setFile(file);
     this.awaitedFile = null;
     this.#onFile();
     this.#parts.exchange.chores.start('applying the rights file', this.#grantAll());

@@ -1,6 +1,6 @@
 /**
  * Holds agents and fixed types to their limits. It gives each session its rate, and counts connections,
- * subscriptions and mailboxes. An agent without limits has no entry here.
+ * subscriptions and mailboxes. An agent without limits has no entry here. The mailboxes count the stored bytes.
  *
  * Each shard writes its counts to a shared table of its own, and a check adds up the tables of the running
  * shards. So the counts of a killed shard end with it.
@@ -9,16 +9,24 @@ import type { Steps } from '../../lib/chores.js';
 import { FlowbusError } from '../../lib/errors.js';
 import type { Account, LimitName } from '../../lib/security/limits.js';
 import type { Rights } from '../../lib/security/rights.js';
-import { accountsOf, type LimitsSection, NO_RIGHTS_FILE } from '../../lib/security/rights-file.js';
+import {
+  accountsOf,
+  type LimitsSection,
+  NO_RIGHTS_FILE,
+  type RightsFile,
+} from '../../lib/security/rights-file.js';
 import { C } from '../../lib/telemetry/counters.js';
 import type { MailboxTable } from '../mailboxes/mailbox-table.js';
+import type { Mailboxes } from '../mailboxes/mailboxes.js';
+import { StoredLimit } from '../mailboxes/stored-limit.js';
 import type { Exchange } from '../routing/exchange.js';
 import { BUCKETS, Bucket, Rate, UNLIMITED } from '../routing/rate.js';
 import type { Session } from '../routing/session.js';
 import { keyOf, type SharedNumbers } from '../runtime/shared-numbers.js';
 import { Pacer } from './pacer.js';
+import type { SenderTypes } from './sender-types.js';
 
-/** The counts of a shard are in the table `COUNTS + slot` of `SharedNumbers`. */
+/** The counts of a shard are in the table `COUNTS + slot` of `SharedNumbers`. Those of `StoredLimit` follow. */
 const COUNTS = BUCKETS + 1;
 /** The cache of buckets starts over at this size. Little is lost, because their state is shared. */
 const MAX_BUCKETS = 16_384;
@@ -29,7 +37,7 @@ const MAX_QUEUES = 8;
 /** The assumed size of a message when a rate of messages sets the window of credit (bytes). */
 const USUAL_MESSAGE = 256;
 
-const REFUSALS: Readonly<Record<LimitName, number>> = {
+const REFUSALS: Readonly<Record<Exclude<LimitName, 'stored'>, number>> = {
   messages: C.limitedMessages,
   bytes: C.limitedBytes,
   connections: C.limitedConnections,
@@ -61,10 +69,19 @@ interface Created {
   isPending: boolean;
 }
 
+interface LimiterParts {
+  readonly exchange: Exchange;
+  readonly table: MailboxTable;
+  readonly mailboxes: Mailboxes;
+  /** Null without a rights file. */
+  readonly senderTypes: SenderTypes | null;
+}
+
 export class Limiter {
   readonly pacer: Pacer;
-  /** After a change, call `apply` for each session. */
-  section: LimitsSection;
+  #section: LimitsSection;
+  readonly #mailboxes: Mailboxes;
+  readonly #senderTypes: SenderTypes | null;
   readonly #exchange: Exchange;
   readonly #table: MailboxTable;
   readonly #numbers: SharedNumbers;
@@ -74,16 +91,33 @@ export class Limiter {
   readonly #created: Map<string, Created>;
 
   /** Clears the counts of this slot's last process. Only a node with a rights file has counts. */
-  constructor(exchange: Exchange, table: MailboxTable, numbers: SharedNumbers, hasFile: boolean) {
+  constructor({ exchange, table, mailboxes, senderTypes }: LimiterParts, numbers: SharedNumbers) {
     this.pacer = new Pacer(exchange);
-    this.section = NO_RIGHTS_FILE.limits;
+    this.#section = NO_RIGHTS_FILE.limits;
+    this.#mailboxes = mailboxes;
+    this.#senderTypes = senderTypes;
     this.#exchange = exchange;
     this.#table = table;
     this.#numbers = numbers;
     this.#buckets = new Map();
     this.#holdings = new Map();
     this.#created = new Map();
-    if (hasFile) numbers.clear(COUNTS + exchange.settings.slot);
+    if (senderTypes !== null) numbers.clear(COUNTS + exchange.settings.slot);
+  }
+
+  /** Afterwards, call `apply` for each session. */
+  setFile(file: RightsFile): void {
+    this.#section = file.limits;
+    const accounts = this.#senderTypes?.accountsUnder(file) ?? null;
+    const { storedLimit } = this.#mailboxes;
+    const { chores, settings } = this.#exchange;
+    if (accounts !== null && storedLimit !== null) {
+      storedLimit.accounts = accounts;
+      chores.start('applying the limit stored', storedLimit.check());
+    } else
+      this.#mailboxes.limitStored(
+        accounts && new StoredLimit(this.#exchange, accounts, this.#numbers, COUNTS + settings.shards),
+      );
   }
 
   /**
@@ -127,6 +161,8 @@ export class Limiter {
       this.#setSubscriptions(holding, subscriptionsOf(session));
     }
     if (!isSocket) return;
+    // A later file may limit the type, when the agent is gone and its messages are still stored.
+    this.#senderTypes?.note(name, rights.identity.grant?.type);
     const rate = this.#rateOf(rights, accounts);
     // An agent whose rate was lifted must not overtake its own waiting messages.
     session.rate = rate === UNLIMITED && this.pacer.queuesOf(name) === 0 ? null : rate;
@@ -162,7 +198,10 @@ export class Limiter {
 
   /** Pays for an HTTP request, which cannot wait. Throws RATE_LIMITED. */
   charge(rights: Rights, unit: 'messages' | 'bytes', tokens: number): void {
-    const { agents, types } = this.section;
+    const { agents, types } = this.#section;
+    const { name, grant } = rights.identity;
+    if (unit === 'messages' && grant?.type !== undefined && this.#mailboxes.storedLimit !== null)
+      this.#senderTypes?.note(name, grant.type);
     if (rights.rate === Number.POSITIVE_INFINITY && agents.length + types.length === 0) return;
     for (const bucket of this.#rateOf(rights, this.#accountsOf(rights)).buckets)
       if (bucket.unit === unit) this.#pay(bucket, tokens);
@@ -195,7 +234,7 @@ export class Limiter {
   }
 
   #accountsOf({ identity, type }: Rights): Account[] {
-    return accountsOf(this.section, identity, type);
+    return accountsOf(this.#section, identity, type);
   }
 
   // Rates.

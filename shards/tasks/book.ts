@@ -10,6 +10,7 @@ import { type Body, hasEnded, type StepKind, type TaskFailure, type TaskState } 
 import { markOf } from '../../lib/wire/task-mark.js';
 import type { Home } from '../mailboxes/home.js';
 import type { MailboxWriter, OwnKind } from '../mailboxes/mailbox-writer.js';
+import { STORED_REFUSAL } from '../mailboxes/stored-limit.js';
 import type { Exchange } from '../routing/exchange.js';
 import { BUS_NAME } from '../routing/sender-ids.js';
 import type { Finished } from './finished.js';
@@ -88,9 +89,16 @@ export class Book {
     if (code !== null) throw new FlowbusError(code);
   }
 
+  #checkJob({ task }: Head, frame: Uint8Array): void {
+    this.#check(frame.length, 'job');
+    const job = { from: task.asker, bytes: frame, start: 0, end: frame.length };
+    if (this.home.storedLimit?.admits(this.home, job) === false)
+      throw new FlowbusError('MAILBOX_FULL', STORED_REFUSAL);
+  }
+
   create(head: Head, input: Input): Task {
     const frame = this.#library.frames.job(head, input);
-    this.#check(frame.length, 'job');
+    this.#checkJob(head, frame);
     const task = new Task(this.home, head);
     this.byAddress.set(head.task.address, task);
     this.#store(task, head, frame, input.deadline);
@@ -135,7 +143,7 @@ export class Book {
     const mark: Mark = { ...next, ...step, kind: 'retry' };
     const frame = this.#library.frames.kept(mark, { body: jsonBody(head.task.error) });
     const job = this.#library.frames.job(next, input);
-    this.#check(job.length, 'job');
+    this.#checkJob(next, job);
     task.fate = null;
     this.#store(task, mark, frame);
     this.#store(task, next, job, input.deadline);

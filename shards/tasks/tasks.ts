@@ -103,6 +103,7 @@ export class Tasks implements TaskHooks, Library {
       home,
       parts,
       call.call === 'ask' ? 'job' : call.kind === 'done' ? 'step' : 'note',
+      call.call === 'ask' ? caller.name : null,
     );
     // The task and its mailbox may have changed meanwhile.
     return this.answer(query).finally(() => home.payloads?.discard(parts));

@@ -6,8 +6,8 @@ describe('limits in the rights file', () => {
   const file = parseRightsFile({
     limits: {
       agents: {
-        '*': { messages: '500/s', bytes: '1.5MiB/s', connections: 4 },
-        'worker-*': { messages: 900, bytes: 2048, mailboxes: 0 },
+        '*': { messages: '500/s', bytes: '1.5MiB/s', connections: 4, stored: '64MiB' },
+        'worker-*': { messages: 900, bytes: 2048, mailboxes: 0, stored: '2KiB' },
       },
       types: { crawler: { subscriptions: 100 } },
     },
@@ -18,7 +18,7 @@ describe('limits in the rights file', () => {
       {
         kind: 'agent',
         name: 'worker-7',
-        limits: { messages: 500, bytes: 2048, connections: 4, mailboxes: 0 },
+        limits: { messages: 500, bytes: 2048, connections: 4, mailboxes: 0, stored: 2048 },
       },
     ]);
     assert.equal(accountsOf(file.limits, { name: 'boss' }, null)[0].limits.bytes, 1.5 * 1024 * 1024);
@@ -45,6 +45,8 @@ describe('limits in the rights file', () => {
       [{ agents: { a: { messages: 0 } } }, /^limits.agents.a.messages must be/],
       [{ agents: { a: { bytes: '1MB/s' } } }, /^limits.agents.a.bytes must be/],
       [{ agents: { a: { bytes: [5] } } }, /^limits.agents.a.bytes must be/],
+      [{ agents: { a: { stored: '1MiB/s' } } }, /^limits.agents.a.stored must be a size/],
+      [{ agents: { a: { stored: -1 } } }, /^limits.agents.a.stored must be a size/],
       [{ types: { t: { connections: 1.5 } } }, /^limits.types.t.connections must be/],
       [{ types: { t: { mailboxes: -1 } } }, /^limits.types.t.mailboxes must be/],
     ];
