@@ -50,6 +50,7 @@ import { mergeOffers, offersFrom } from './offers.js';
 import { MAX_LAST } from './past.js';
 import { MAX_RETRY_CAP, type Retry, retryFrom } from './retry.js';
 import { SIGNATURE_SIZE } from './signature.js';
+import { MAX_ADDRESS } from './stand-in.js';
 import type { Body, Step, StepKind, TaskPage, TaskRecord } from './task.js';
 import { fromBase64, readUtf8, toBase64, utf8 } from './text.js';
 
@@ -63,6 +64,11 @@ const MAX_ACCEPTED_DEPTH = 8192;
 /** The longest timeout of a request in milliseconds: one day. */
 const MAX_REQUEST_TIMEOUT = 86_400_000;
 
+const MAX_UPLOAD_NAME = 64;
+
+/** By the value of `Encoding`. */
+export const ENCODING_NAMES = ['bytes', 'text', 'json', 'avro'] as const;
+
 /** A payload, ready to be written into a frame. */
 export interface JsonPayload {
   encoding: Encoding;
@@ -71,7 +77,8 @@ export interface JsonPayload {
 
 /** The fields that publish, send, request and reply share. Null means not given. */
 export interface JsonMessage {
-  payload: JsonPayload;
+  /** The payload, or the name of its upload. */
+  payload: JsonPayload | string;
   /** The lane number. Null means the default from the hello. */
   lane: number | null;
   /** Milliseconds. */
@@ -99,14 +106,27 @@ export interface JsonTaskOp {
   /** The whole operation, as text and parsed. */
   text: string;
   given: Record<string, unknown>;
-  payload: JsonPayload | undefined;
+  /** The payload, or the name of its upload. */
+  payload: JsonPayload | string | undefined;
   lane: number | null;
+}
+
+/** The next bytes of an upload. */
+export interface JsonPut {
+  op: 'put';
+  ref: number;
+  upload: string;
+  /** Null unless this is the first `put` of the upload. */
+  begin: { encoding: Encoding; size: number; packedSize: number | null } | null;
+  data: Uint8Array;
 }
 
 /** `ref` is 0 where the client wants no answer. */
 export type JsonOp =
   | JsonTaskOp
-  | { op: 'hello'; ref: number; hello: Hello }
+  | JsonPut
+  | { op: 'fetch' | 'done'; ref: number; address: string }
+  | { op: 'hello'; ref: number; hello: Hello; readsStandIns: boolean }
   | { op: 'subscribe'; ref: number; patterns: string[]; replay: JsonReplayRequest | null; whenSlow: WhenSlow }
   | { op: 'unsubscribe'; ref: number; patterns: string[] }
   | { op: 'publish'; ref: number; topic: string; message: JsonMessage }
@@ -145,6 +165,7 @@ export interface JsonWelcome {
   node: string;
   shard: number;
   maxPayload: number;
+  maxMessage: number;
   heartbeatInterval: number;
 }
 
@@ -165,8 +186,19 @@ export function expiryWarning(expiresIn: number, remedy: string): ExpiryWarning 
 /** An agent record whose metadata is a JSON value instead of a string. */
 export type JsonAgentRecord = Omit<ListedAgent, 'metadata'> & { metadata: unknown };
 
+/** A payload as a client gets it. With `payload` or `error`, `data` is only the notice of a stand-in. */
+export interface JsonContent {
+  data: unknown;
+  /** `data` is base64. */
+  encoding?: 'base64';
+  /** Where to fetch the real payload. */
+  payload?: { url: string; address: string; size: number; encoding: (typeof ENCODING_NAMES)[number] };
+  /** Why a packed payload could not be unpacked. */
+  error?: 'BAD_PACKING' | 'PAYLOAD_TOO_LARGE';
+}
+
 /** A payload of a task. The signature is in hexadecimal. */
-type JsonBody = ReturnType<typeof dataOf> & { signature?: string };
+export type JsonBody = JsonContent & { signature?: string };
 
 type JsonTaskAnswer = { ref?: number; task: TaskRecord } & (
   | { op: 'task'; duplicate?: true }
@@ -179,11 +211,10 @@ export type JsonAnswer =
   | JsonTaskAnswer
   | ({ op: 'tasks'; ref?: number } & TaskPage)
   | JsonWelcome
-  | {
+  | (JsonContent & {
       op: 'message';
       topic: string;
       from: string;
-      data: unknown;
       timestamp: number;
       sequence: number;
       priority: Priority;
@@ -199,8 +230,6 @@ export type JsonAnswer =
       /** `replayed` marks a message from the history, and `retained` a last value. */
       replayed?: true;
       retained?: true;
-      /** `data` is base64. */
-      encoding?: 'base64';
       /** This and the following fields are set only for a message from a mailbox. */
       mailbox?: number;
       offset?: number;
@@ -210,13 +239,14 @@ export type JsonAnswer =
       lease?: number;
       /** The message is the job of this task. */
       task?: TaskRecord;
-    }
+    })
+  | { op: 'part'; ref?: number; data: string; last: boolean }
   | { op: 'stored'; ref?: number; id: string; stored: number; duplicate?: true }
   | { op: 'consuming'; ref?: number; mailbox: number }
   | { op: 'ack'; ref: number }
   | { op: 'agents'; ref?: number; records: JsonAgentRecord[]; cursor: string | null }
   | ({ op: 'route'; ref?: number } & RouteReport)
-  | { op: 'reply'; ref: number; from: string; data: unknown; encoding?: 'base64' }
+  | ({ op: 'reply'; ref: number; from: string } & JsonContent)
   | { op: 'error'; ref?: number; code: string; message: string; fatal: boolean; id?: string }
   | { op: 'error'; code: 'RIGHT_WITHDRAWN'; message: string; fatal: false; pattern: string; mailbox?: number }
   | { op: 'goaway'; code: string; message: string; reconnect: boolean }
@@ -227,17 +257,21 @@ export type JsonAnswer =
   | ({ op: 'pressure' } & MailboxPressure)
   | { op: 'pong'; ref?: number };
 
+function base64Of(data: unknown): Uint8Array {
+  const bytes = typeof data === 'string' ? fromBase64(data) : null;
+  if (bytes === null) throw new FlowbusError('BAD_JSON', 'data must be base64.');
+  return bytes;
+}
+
 /**
  * Turns the `data` of the operation `text` into a payload. A string becomes text, or bytes if `encoding` is
- * base64. Any other value becomes JSON. Throws BAD_JSON.
+ * base64. Any other value becomes JSON. Without `data`, returns the name of the upload if there is one. Throws BAD_JSON.
  */
-function payloadOf(f: Fields, text: string): JsonPayload {
+function payloadOf(f: Fields, text: string): JsonPayload | string | undefined {
   const data = f.any('data');
-  if ((f.any('encoding') ?? null) !== null && f.oneOf('encoding', ['base64']) === 'base64') {
-    const bytes = typeof data === 'string' ? fromBase64(data) : null;
-    if (bytes === null) throw new FlowbusError('BAD_JSON', 'data must be base64.');
-    return { encoding: Encoding.bytes, bytes };
-  }
+  if (data === undefined) return f.textOrNull('upload', 1, MAX_UPLOAD_NAME) ?? undefined;
+  if ((f.any('encoding') ?? null) !== null && f.oneOf('encoding', ['base64']) === 'base64')
+    return { encoding: Encoding.bytes, bytes: base64Of(data) };
   if (typeof data === 'string') return { encoding: Encoding.text, bytes: utf8(data) };
   const bytes = utf8(memberText(text, 'data')!);
   if (nestsDeeper(MAX_ACCEPTED_DEPTH, bytes, 0, bytes.length))
@@ -292,16 +326,6 @@ export function dataOf(
   return { data: toBase64(b, start, end), encoding: 'base64' };
 }
 
-/** A step or an input of a task, with its payload as `dataOf` gives it. */
-export function bodyAsJson<B extends Body>({
-  encoding,
-  data,
-  signature,
-  ...rest
-}: B): Omit<B, keyof Body> & JsonBody {
-  return { ...rest, ...dataOf(encoding, data, 0, data.length), signature };
-}
-
 /**
  * Prepares a record for JSON clients. The hello check has ensured that its metadata is valid JSON. Metadata
  * that is nested deeper than 512 levels stays a string.
@@ -331,6 +355,9 @@ const OPS = [
   'read',
   'step',
   'tasks',
+  'put',
+  'fetch',
+  'done',
   'renew',
   'everywhere',
   'ping',
@@ -341,7 +368,7 @@ function laneOf(f: Fields): number | null {
 }
 
 function messageOf(f: Fields, text: string, assured: boolean): JsonMessage {
-  if (f.any('data') === undefined) f.refuse('data', 'given');
+  const payload = payloadOf(f, text) ?? f.refuse('data', 'given');
   const ttl = f.integerOrNull('ttl', 1, MAX_TTL);
   const delay = f.integerOrNull('delay', 1, MAX_DELAY);
   const retry = retryFrom(f);
@@ -349,7 +376,7 @@ function messageOf(f: Fields, text: string, assured: boolean): JsonMessage {
   if (retry !== null && !assured) f.refuse('retry', 'absent unless assured is true');
   if (delay !== null && ttl !== null && ttl <= delay) f.refuse('ttl', 'longer than delay');
   return {
-    payload: payloadOf(f, text),
+    payload,
     lane: laneOf(f),
     ttl,
     key: f.textOrNull('key', 1, MAX_KEY),
@@ -361,6 +388,16 @@ function messageOf(f: Fields, text: string, assured: boolean): JsonMessage {
     retry,
     retain: f.booleanOrNull('retain') ?? false,
   };
+}
+
+function putOf(f: Fields, ref: number): JsonPut {
+  const upload = f.text('upload', 1, MAX_UPLOAD_NAME);
+  const data = base64Of(f.any('data') ?? '');
+  const size = f.integerOrNull('size', 1, Number.MAX_SAFE_INTEGER);
+  if (size === null) return { op: 'put', ref, upload, data, begin: null };
+  const encoding = ENCODING_NAMES.indexOf(f.oneOf('encoding', ENCODING_NAMES, 'bytes')) as Encoding;
+  const packedSize = f.integerOrNull('packedSize', 1, size);
+  return { op: 'put', ref, upload, data, begin: { encoding, size, packedSize } };
 }
 
 function patternsOf(f: Fields): string[] {
@@ -479,7 +516,7 @@ export function parseOp(text: string): JsonOp {
   const ref = op === 'request' ? f.integer('ref', 1, MAX_REF) : f.integer('ref', 0, MAX_REF, 0);
   switch (op) {
     case 'hello':
-      return { op, ref, hello: helloOf(f, text) };
+      return { op, ref, hello: helloOf(f, text), readsStandIns: f.booleanOrNull('largePayloads') ?? false };
     case 'subscribe':
     case 'unsubscribe':
       return subscriptionOf(f, op, ref);
@@ -531,9 +568,14 @@ export function parseOp(text: string): JsonOp {
     case 'read':
     case 'step':
     case 'tasks': {
-      const payload = f.any('data') === undefined ? undefined : payloadOf(f, text);
+      const payload = payloadOf(f, text);
       return { op, ref, text, given: value as JsonTaskOp['given'], payload, lane: laneOf(f) };
     }
+    case 'put':
+      return putOf(f, ref);
+    case 'fetch':
+    case 'done':
+      return { op, ref, address: f.text('address', 1, MAX_ADDRESS) };
     case 'renew':
       return { op, ref, token: f.text('token', 1, MAX_TOKEN) };
     case 'everywhere':

@@ -86,6 +86,10 @@ export class MailboxAdmin {
     return expectAnswer(answer, 'job-removed').removal;
   }
 
+  nameOf(handle: number): string | undefined {
+    return this.#table.find(handle)?.notice.name;
+  }
+
   #find(name: string, scope?: AdminScope): MailboxRef {
     const mailbox = this.#table.named(name);
     if (mailbox === undefined || mailbox.notice.kind === 'copy' || !insideOf(scope)(mailbox.notice.pattern))

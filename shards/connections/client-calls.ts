@@ -37,7 +37,9 @@ export interface OpenCall {
   readonly reference: number;
   /** Its bytes on the wire. */
   readonly size: number;
-  /** Returns the call as the client sent it. Null if the broker has made up a name, and would make up another. */
+  /** See `TaskClient`. */
+  readonly owesParts?: true;
+  /** Returns the call as the client sent it. Null if it has used up an upload, or the broker has made up a name. */
   readonly asInput: (() => WaitingMessage) | null;
   answer(answer: TaskAnswer | TaskPage): void;
 }
@@ -58,15 +60,16 @@ export class ClientCalls {
     this.#door = door;
   }
 
-  /** Passes a call on, and answers it later. Throws LIMIT_REACHED. */
-  start(open: OpenCall): void {
-    const { call } = open;
+  /** Passes a call on, and answers it later. `onEnd` hears when it has an outcome. Throws LIMIT_REACHED. */
+  start(open: OpenCall, onEnd?: () => void): void {
+    const { call, owesParts } = open;
     const session = this.#session;
     this.#admit(open);
-    const client = { name: session.agent.agentId, rights: session.access?.rights, session };
+    const client = { name: session.agent.agentId, rights: session.access?.rights, session, owesParts };
     const work: Promise<TaskAnswer | TaskPage> =
       call.call === 'list' ? listTasks(this.#context, client, call) : callTask(this.#context, client, call);
     if (open.asInput === null || !isSafeToRepeat(call)) session.stayUntil(work);
+    if (onEnd !== undefined) work.then(onEnd, onEnd);
     work.then(
       (answer) => {
         if (!this.#close(open)) return;

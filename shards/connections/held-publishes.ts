@@ -22,6 +22,8 @@ export const MESSAGE_OVERHEAD = 512;
 export interface HeldPublish {
   readonly message: UnframedMessage;
   readonly reference: number;
+  /** Frees the large payload of a message that is refused. */
+  readonly onRefused?: () => void;
 }
 
 export class HeldPublishes {

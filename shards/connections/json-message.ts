@@ -3,16 +3,31 @@ import { BatchReader, Step } from '../../lib/wire/batch.js';
 import { DeliveryReader } from '../../lib/wire/delivery.js';
 import { Extensions } from '../../lib/wire/extensions.js';
 import { Flag, LANES } from '../../lib/wire/frame.js';
-import { dataOf, type JsonAnswer } from '../../lib/wire/json.js';
+import { dataOf, type JsonAnswer, type JsonContent } from '../../lib/wire/json.js';
 import { type Past, PastKind, readPast } from '../../lib/wire/past.js';
+import { standInOf } from '../../lib/wire/stand-in.js';
 import { markOf } from '../../lib/wire/task-mark.js';
 import { readUtf8, textOrHex, toHex } from '../../lib/wire/text.js';
 import type { Exchange } from '../routing/exchange.js';
+import { contentOf, unpackedSizeOf } from './json-content.js';
 
 export type JsonMessageOut = Extract<JsonAnswer, { op: 'message' }>;
 
 /** Bytes of frames that become JSON for one connection in one turn. Each message costs a few microseconds. */
 export const TEXT_TURN_BYTES = 4096;
+
+/** The bytes that messages have unpacked to since the last `turnBytesAfter`. */
+let unpacked = 0;
+
+/**
+ * Call it after a chunk of `size` bytes has become JSON. Returns the connection's next `turnBytes`. That budget counts
+ * frames, and a packed frame can be hundreds of times as much work as its size says.
+ */
+export function turnBytesAfter(size: number): number {
+  const bytes = Math.ceil((TEXT_TURN_BYTES * size) / (size + unpacked));
+  unpacked = 0;
+  return bytes;
+}
 
 const extensions = new Extensions();
 /** Reads the message inside a `deliver` or `past` frame. */
@@ -20,7 +35,10 @@ const inner = new BatchReader();
 const delivery = new DeliveryReader();
 
 /** The message in the `deliver` frame at `reader`, or null if the frame is malformed. */
-export function deliveredOf(reader: BatchReader): JsonMessageOut | null {
+export function deliveredOf(
+  reader: BatchReader,
+  nameOf?: (mailbox: number) => string | undefined,
+): JsonMessageOut | null {
   const { bytes, payloadStart, end } = reader;
   if (!delivery.read(bytes, payloadStart, end)) return null;
   inner.open(bytes, delivery.start, end, end - delivery.start);
@@ -29,7 +47,7 @@ export function deliveredOf(reader: BatchReader): JsonMessageOut | null {
     delivery.topic === '' ? readUtf8(bytes, inner.topicStart, inner.extensionsStart) : delivery.topic;
   const { mailbox, offset, attempt, repeated, lease } = delivery;
   const redelivered = Math.max(attempt - 1, repeated ? 1 : 0);
-  const message = toJson(topic, delivery.from, inner);
+  const message = toJson(topic, delivery.from, inner, nameOf?.(mailbox));
   const mark = markOf(bytes, inner.start, inner.end);
   if (mark !== null) message.task = mark.task;
   // A spread of the message would take several times as long.
@@ -59,8 +77,14 @@ export function pastMessageOf(bytes: Uint8Array, past: Past | null): JsonMessage
   return message;
 }
 
-function toJson(topic: string, from: string, reader: BatchReader): JsonMessageOut {
-  const { data, encoding } = dataOf(reader.encoding, reader.bytes, reader.payloadStart, reader.end);
+/** `mailbox` is the name of the mailbox that delivers the message, if one does. */
+function toJson(topic: string, from: string, reader: BatchReader, mailbox?: string): JsonMessageOut {
+  const standIn = standInOf(reader.bytes, reader.start, reader.end);
+  unpacked += unpackedSizeOf(standIn);
+  const { data, encoding, payload, error }: JsonContent =
+    standIn === null
+      ? dataOf(reader.encoding, reader.bytes, reader.payloadStart, reader.end)
+      : contentOf(standIn, mailbox);
   const message: JsonMessageOut = {
     op: 'message',
     topic,
@@ -71,6 +95,8 @@ function toJson(topic: string, from: string, reader: BatchReader): JsonMessageOu
     priority: LANES[reader.lane],
   };
   if (encoding !== undefined) message.encoding = encoding;
+  if (payload !== undefined) message.payload = payload;
+  if (error !== undefined) message.error = error;
   if ((reader.flags & Flag.extensions) === 0) return message;
   if (extensions.read(reader.bytes, reader.extensionsStart, reader.payloadStart) !== null) return message;
   const { messageId, key, headers, replyTo, correlationHex, signature } = extensions;

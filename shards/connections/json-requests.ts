@@ -168,7 +168,7 @@ export class JsonRequests {
 
   /** Turns a message on a reply address into the answer to its request. Without one it stays a message. */
   answerOf(message: JsonMessageOut): JsonAnswer {
-    const { data, from, encoding, correlation, headers } = message;
+    const { data, from, encoding, payload, error, correlation, headers } = message;
     const request = correlation === undefined ? undefined : this.#take(correlation);
     if (request === undefined) return message;
     const ref = request.reference;
@@ -176,7 +176,7 @@ export class JsonRequests {
     const code = headers?.[NOTE_HEADER] === ReplyNote.draining ? 'UNKNOWN_AGENT' : 'HANDLER_FAILED';
     if (failure !== undefined)
       return { op: 'error', ref, code, message: `${from}: ${failure}`, fatal: false };
-    return { op: 'reply', ref, from, data, ...(encoding === undefined ? {} : { encoding }) };
+    return { op: 'reply', ref, from, data, encoding, payload, error };
   }
 
   #check(): void {

@@ -1,8 +1,8 @@
 /** Translates the JSON protocol's operations on tasks into calls, and their answers back. See "Tasks" in docs/json.md. */
 import { randomUUID } from 'node:crypto';
 import { Fields } from '../../lib/wire/fields.js';
-import { bodyAsJson, type JsonAnswer, type JsonTaskOp } from '../../lib/wire/json.js';
-import type { ListCall, TaskAnswer, TaskCall, TaskPage } from '../../lib/wire/task.js';
+import type { JsonAnswer, JsonTaskOp } from '../../lib/wire/json.js';
+import type { Body, ListCall, TaskAnswer, TaskCall, TaskPage } from '../../lib/wire/task.js';
 import {
   askCallFrom,
   listCallFrom,
@@ -11,25 +11,30 @@ import {
   stepCallFrom,
 } from '../../lib/wire/task-parser.js';
 import type { OpenCall } from './client-calls.js';
+import { bodyAsJson, stepsAsJson } from './json-content.js';
 
-/** `lane` is the default of the connection. Throws BAD_JSON. */
+/** `body` is the operation's payload. `lane` is the default of the connection. Throws BAD_JSON. */
 export function openCallOf(
   operation: JsonTaskOp,
+  body: Body | undefined,
   lane: number,
   send: (answer: JsonAnswer) => void,
 ): OpenCall {
-  const { op, ref, text, given } = operation;
+  const { op, ref, text, given, payload } = operation;
   const madeUp = madeUpFor(operation);
+  const isUploaded = typeof payload === 'string';
   const fields = { ...given, ...madeUp, to: targetOf(operation), lane: operation.lane ?? lane };
   const call = callOf(
-    operation,
+    op,
+    body,
     new Fields(op === 'tasks' ? { ...given, filter: fields } : fields, 'BAD_JSON', op),
   );
   return {
     call,
     reference: ref,
-    size: text.length,
-    asInput: madeUp === null ? () => ({ data: Buffer.from(text), binary: false }) : null,
+    owesParts: true,
+    size: text.length + (isUploaded ? body!.data.length : 0),
+    asInput: madeUp === null && !isUploaded ? () => ({ data: Buffer.from(text), binary: false }) : null,
     answer: (answer) => send(answerOf(call, answer, ref === 0 ? undefined : ref)),
   };
 }
@@ -50,10 +55,10 @@ function targetOf({ op, given }: JsonTaskOp): string | undefined {
   return new Fields(given, 'BAD_JSON', op).refuse('to', 'an agentId, or an object with a capability');
 }
 
-function callOf({ op, payload }: JsonTaskOp, f: Fields): TaskCall | ListCall {
+function callOf(op: JsonTaskOp['op'], payload: Body | undefined, f: Fields): TaskCall | ListCall {
   if (op === 'tasks') return listCallFrom(f);
   if (op === 'read') return readCallFrom(f);
-  const body = payload && { encoding: payload.encoding, data: payload.bytes, signature: signatureFrom(f) };
+  const body = payload && { ...payload, signature: signatureFrom(f) };
   return op === 'step' ? stepCallFrom(f, body) : askCallFrom(f, body ?? f.refuse('data', 'given'));
 }
 
@@ -63,9 +68,9 @@ function answerOf(
   ref: number | undefined,
 ): JsonAnswer {
   if ('tasks' in answer) return { op: 'tasks', ref, ...answer };
-  const { task, steps, after, input, timeLeft, isRepeat: duplicate } = answer;
+  const { task, after, input, timeLeft, isRepeat: duplicate } = answer;
   if (call.call === 'ask') return { op: 'task', ref, task, duplicate };
   if (call.call === 'step')
     return { op: 'step', ref, task, kind: call.kind, n: after, run: call.run, timeLeft, duplicate };
-  return { op: 'read', ref, task, steps: steps.map(bodyAsJson), after, input: input && bodyAsJson(input) };
+  return { op: 'read', ref, task, ...stepsAsJson(answer), input: input && bodyAsJson(input, task.to) };
 }

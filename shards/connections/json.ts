@@ -21,6 +21,7 @@ import {
   type JsonAnswer,
   type JsonMessage,
   type JsonOp,
+  type JsonPayload,
   type JsonReplayRequest,
   type JsonTaskOp,
   meantToPublish,
@@ -46,7 +47,9 @@ import {
   pastMessageOf,
   pastOf,
   TEXT_TURN_BYTES,
+  turnBytesAfter,
 } from './json-message.js';
+import { clientOf, JsonPayloads } from './json-payloads.js';
 import { JsonReplays, Siblings } from './json-replays.js';
 import { JsonRequests } from './json-requests.js';
 import { openCallOf } from './json-tasks.js';
@@ -56,6 +59,7 @@ import { renew } from './renewal.js';
 import { routeOf } from './route-question.js';
 import { closeWith, LEAVING, occupantOf } from './sockets.js';
 import { update } from './updates.js';
+import { fits, roomFor, taskBodyOf, type Upload, withStandIn } from './uploads.js';
 import type { ClientSocket } from './websocket.js';
 
 const DEFAULT_TIMEOUT = 5000;
@@ -75,7 +79,7 @@ type Verdict = Extract<JsonOp, { op: 'ack' | 'nack' | 'working' | 'release' }>;
 
 export class JsonConnection implements Sink, PacedClient {
   readonly announces = false;
-  readonly turnBytes = TEXT_TURN_BYTES;
+  turnBytes = TEXT_TURN_BYTES;
   readonly #context: ConnectionContext;
   readonly #ws: ClientSocket;
   readonly #socket: Socket;
@@ -88,6 +92,10 @@ export class JsonConnection implements Sink, PacedClient {
   #replays: JsonReplays | null;
   /** Null until the first operation on tasks. */
   #calls: ClientCalls | null = null;
+  /** Null until the first operation on large payloads. */
+  #payloads: JsonPayloads | null = null;
+  /** The input waits for a large message that it must not overtake. */
+  #isInLine = false;
   /** Null until the welcome. */
   #held: HeldPublishes | null;
   /** `#publishHeld` waits for its turn. */
@@ -135,7 +143,7 @@ export class JsonConnection implements Sink, PacedClient {
 
   get isBusy(): boolean {
     if (this.#state !== State.open) return this.#state === State.opening;
-    return this.isBehind && !this.#socket.destroyed;
+    return this.#isInLine || (this.isBehind && !this.#socket.destroyed);
   }
 
   get isBehind(): boolean {
@@ -143,7 +151,7 @@ export class JsonConnection implements Sink, PacedClient {
   }
 
   get hasWaitingInput(): boolean {
-    return this.#ws.hasWaitingInput || this.#isResuming;
+    return this.#ws.hasWaitingInput || this.#isResuming || this.#payloads?.isSharing === true;
   }
 
   receive(data: Buffer, binary: boolean): Buffer | null {
@@ -162,6 +170,8 @@ export class JsonConnection implements Sink, PacedClient {
         this.#mustWait(operation.topic, operation.message.retain)
       )
         return data;
+      this.#isInLine = this.#payloads?.wouldOvertake(operation) ?? false;
+      if (this.#isInLine) return data;
       this.#carryOut(operation);
     } catch (error) {
       if (!(error instanceof FlowbusError)) throw error;
@@ -194,7 +204,7 @@ export class JsonConnection implements Sink, PacedClient {
     // A large queue would flood the slow subscriber, so it obeys the holds until it has shrunk.
     if (held?.isLarge === false) held.resumeAll();
     const isDue = held?.next() !== undefined;
-    if (isDue || held?.isLarge) {
+    if (isDue || held?.isLarge || (this.#session !== null && this.#payloads?.isSharing)) {
       if (this.#closeCode === null) this.#giveUpWork(this.#session!, code);
       this.#closeCode = code;
       if (isDue) this.#publishHeldSoon();
@@ -272,7 +282,7 @@ export class JsonConnection implements Sink, PacedClient {
         this.#answerLast(session, { op: 'pong', ...refOf(reference) });
         break;
       case 'store':
-        this.#store(session, operation);
+        this.#publish(session, operation.topic, operation.message, reference, operation.id ?? randomUUID());
         break;
       case 'consume':
         this.#consume(session, operation.request, reference);
@@ -288,6 +298,21 @@ export class JsonConnection implements Sink, PacedClient {
       case 'tasks':
         this.#call(session, operation);
         break;
+      case 'put':
+        this.#payloadsOf(session).put(operation);
+        this.onAccepted(reference);
+        break;
+      case 'fetch': {
+        const sent = this.#payloadsOf(session).fetch(operation.address, reference, (part) =>
+          this.#sendPart(part),
+        );
+        this.#answerLater(session, reference, sent, () => {});
+        break;
+      }
+      case 'done':
+        this.#context.payloads.done(clientOf(session), operation.address);
+        this.onAccepted(reference);
+        break;
       default:
         this.#settle(session, operation);
     }
@@ -299,7 +324,29 @@ export class JsonConnection implements Sink, PacedClient {
       unsent: () => this.unsent,
       fail: (code, message, reference) => this.#fail(code, message, reference),
     });
-    this.#calls.start(openCallOf(operation, session.lane, (answer) => this.#answer(answer)));
+    const { payload } = operation;
+    const held =
+      payload === undefined
+        ? null
+        : taskBodyOf(this.#context, clientOf(session), this.#uploadOf(session, payload));
+    try {
+      this.#calls.start(
+        openCallOf(operation, held?.body, session.lane, (answer) => this.#answer(answer)),
+        held?.free,
+      );
+    } catch (error) {
+      held?.free();
+      throw error;
+    }
+  }
+
+  #payloadsOf(session: Session): JsonPayloads {
+    this.#payloads ??= new JsonPayloads(this.#context, session);
+    return this.#payloads;
+  }
+
+  #uploadOf(session: Session, payload: JsonPayload | string): Upload {
+    return typeof payload === 'string' ? this.#payloadsOf(session).take(payload) : payload;
   }
 
   #subscribe(session: Session, patterns: readonly string[], whenSlow: WhenSlow, reference: number): void {
@@ -339,7 +386,7 @@ export class JsonConnection implements Sink, PacedClient {
     }
   }
 
-  #hello({ hello, ref }: Operation<'hello'>): void {
+  #hello({ hello, ref, readsStandIns }: Operation<'hello'>): void {
     if (this.#state !== State.greeting) throw new FlowbusError('HELLO_REPEATED');
     this.#state = State.opening;
     this.#ws.pause();
@@ -353,6 +400,7 @@ export class JsonConnection implements Sink, PacedClient {
       (opened) => {
         this.#ws.resume();
         exchange.tick(this);
+        if (opened !== null) opened.session.readsStandIns = readsStandIns;
         this.#welcome(opened, ref);
       },
     ).catch((error: unknown) => {
@@ -369,7 +417,7 @@ export class JsonConnection implements Sink, PacedClient {
       return;
     }
     const { session } = opened;
-    const { node, slot, maxPayload, sessions } = this.#context;
+    const { node, slot, maxPayload, maxMessage, sessions } = this.#context;
     this.#state = State.open;
     this.#session = session;
     this.#answer({
@@ -381,6 +429,7 @@ export class JsonConnection implements Sink, PacedClient {
       node,
       shard: slot,
       maxPayload,
+      maxMessage,
       heartbeatInterval: session.heartbeatInterval,
     });
     this.#subscribed(session.patterns);
@@ -390,13 +439,19 @@ export class JsonConnection implements Sink, PacedClient {
     this.#context.retained.give(this.#context.exchange, session, [...session.patterns]);
   }
 
-  #unframed(session: Session, topic: string, message: JsonMessage): UnframedMessage {
+  #unframed(
+    session: Session,
+    topic: string,
+    message: JsonMessage,
+    payload: JsonPayload,
+    id?: string,
+  ): UnframedMessage {
     this.#requests.note(message.replyTo);
     return {
       topic,
       lane: message.lane ?? session.lane,
-      encoding: message.payload.encoding,
-      payload: message.payload.bytes,
+      encoding: payload.encoding,
+      payload: payload.bytes,
       sequence: ++this.#sequence,
       retain: message.retain,
       extensions: {
@@ -408,13 +463,39 @@ export class JsonConnection implements Sink, PacedClient {
         signature: message.signature ?? undefined,
         delay: message.delay ?? undefined,
         retry: message.retry ?? undefined,
+        messageId: id,
       },
     };
   }
 
-  #publish(session: Session, topic: string, message: JsonMessage, reference: number): void {
-    const publish = { message: this.#unframed(session, topic, message), reference };
-    if (!this.#waitsForRate(session, publish)) this.#offer(session, publish);
+  /** An assured message has an `id`. */
+  #publish(session: Session, topic: string, given: JsonMessage, reference: number, id?: string): void {
+    const upload = this.#uploadOf(session, given.payload);
+    const message = this.#unframed(session, topic, given, upload, id);
+    const publish = { message, reference };
+    const bytes = this.#operationBytes + (typeof given.payload === 'string' ? upload.bytes.length : 0);
+    if (!fits(upload, roomFor(message, this.#context.maxPayload)))
+      session.stayUntil(this.#publishLarge(session, publish, upload, bytes));
+    else if (this.#waitsForRate(session, publish, bytes)) return;
+    else if (id === undefined) this.#offer(session, publish);
+    else this.#storeNow(session, publish, id);
+  }
+
+  async #publishLarge(session: Session, small: HeldPublish, upload: Upload, bytes: number): Promise<void> {
+    const { message, reference } = small;
+    try {
+      await this.#payloadsOf(session).share(message, upload, (pooled) => {
+        const publish = { message: withStandIn(message, pooled), reference, onRefused: pooled.free };
+        if (this.#session === null) pooled.free();
+        else if (!this.#waitsForRate(session, publish, bytes)) this.onDue(session, publish);
+      });
+    } catch (error) {
+      if (!(error instanceof FlowbusError)) throw error;
+      if (this.#session !== null) this.#refusePublish(small, error);
+    }
+    this.#isInLine = false;
+    this.#ws.proceed();
+    if (this.#closeCode !== null) this.#publishHeldSoon();
   }
 
   /** See `ValueOrder.mustWait`. */
@@ -425,9 +506,8 @@ export class JsonConnection implements Sink, PacedClient {
   }
 
   /** Queues the message if it is beyond the agent's rate, and returns whether it did. */
-  #waitsForRate(session: Session, publish: HeldPublish): boolean {
+  #waitsForRate(session: Session, publish: HeldPublish, bytes: number): boolean {
     const { rate, agent } = session;
-    const bytes = this.#operationBytes;
     if (rate === null || this.#context.limiter.pacer.admit(agent.agentId, rate, bytes)) return false;
     this.#paced ??= new PacedMessages(this.#context, session, this);
     this.#paced.keep(publish, bytes);
@@ -435,16 +515,22 @@ export class JsonConnection implements Sink, PacedClient {
   }
 
   onDue(session: Session, publish: HeldPublish): void {
-    const { messageId, correlation } = publish.message.extensions;
+    const { messageId } = publish.message.extensions;
     try {
       if (messageId === undefined) this.#offer(session, publish);
       else this.#storeNow(session, publish, String(messageId));
     } catch (error) {
       if (!(error instanceof FlowbusError)) throw error;
-      // The reference of a request is kept with its correlation id.
-      const asked = correlation instanceof Buffer ? this.#requests.forget(correlation) : undefined;
-      this.#refuse(error.code, error.message, asked ?? publish.reference);
+      this.#refusePublish(publish, error);
     }
+  }
+
+  #refusePublish({ message, reference, onRefused }: HeldPublish, { code, message: why }: FlowbusError): void {
+    const { messageId, correlation } = message.extensions;
+    onRefused?.();
+    // The reference of a request is kept with its correlation id.
+    const asked = correlation instanceof Buffer ? this.#requests.forget(correlation) : undefined;
+    this.#refuse(code, why, asked ?? reference, messageId?.toString());
   }
 
   onAccepted(reference: number): void {
@@ -492,28 +578,21 @@ export class JsonConnection implements Sink, PacedClient {
     }
   }
 
-  #store(session: Session, { topic, message, id: givenId, ref }: Operation<'store'>): void {
-    const id = givenId ?? randomUUID();
-    const unframed = this.#unframed(session, topic, message);
-    unframed.extensions = { ...unframed.extensions, messageId: id };
-    const publish = { message: unframed, reference: ref };
-    if (!this.#waitsForRate(session, publish)) this.#storeNow(session, publish, id);
-  }
-
   /** Publishes an assured message, and answers when the mailboxes have stored or refused it. */
-  #storeNow(session: Session, { message, reference: ref }: HeldPublish, id: string): void {
+  #storeNow(session: Session, publish: HeldPublish, id: string): void {
+    const { message, reference: ref } = publish;
     if (message.retain) this.#publishHeldOn(session, message.topic);
     try {
       const bytes = this.#publisher.store(session, message, (stored, code, text, isDuplicate) => {
         if (session.sink !== this) return;
         if (code === null)
           this.#answer({ op: 'stored', id, stored, ...(isDuplicate && { duplicate: true }), ...refOf(ref) });
-        else this.#refuse(code, text ?? new FlowbusError(code).message, ref, id);
+        else this.#refusePublish(publish, new FlowbusError(code, text ?? undefined));
       });
       session.credit.charge(bytes);
     } catch (error) {
       if (!(error instanceof FlowbusError)) throw error;
-      this.#refuse(error.code, error.message, ref, id);
+      this.#refusePublish(publish, error);
     }
   }
 
@@ -603,7 +682,7 @@ export class JsonConnection implements Sink, PacedClient {
     this.#socket.cork();
     for (let step = reader.next(); step === Step.frame; step = reader.next()) {
       if (reader.type === FrameType.deliver) {
-        const message = deliveredOf(reader);
+        const message = deliveredOf(reader, this.#nameOfMailbox);
         if (message !== null) this.#write(message);
       } else if (reader.type === FrameType.publish) {
         const message = messageOf(exchange, reader);
@@ -621,7 +700,22 @@ export class JsonConnection implements Sink, PacedClient {
       else if (reader.type === FrameType.replaying) this.#replays?.onStage(reader);
     }
     this.#socket.uncork();
+    this.turnBytes = turnBytesAfter(chunk.size);
     exchange.pool.give(chunk);
+  }
+
+  /** A job may come before its mailbox has answered the consumer. The client's handle is then the mailbox's own. */
+  readonly #nameOfMailbox = (handle: number): string | undefined =>
+    this.#session?.consumes?.get(handle)?.name ?? this.#context.mailboxAdmin.nameOf(handle);
+
+  /** Resolves when the socket has taken the part, with false if the client is gone. Waiting messages go first. */
+  async #sendPart(part: JsonAnswer): Promise<boolean> {
+    this.#session?.flush(this.#context.exchange.tick());
+    if (this.#session === null || this.#closeCode !== null) return false;
+    this.#mustRead = true;
+    const error = await new Promise((resolve) => this.#ws.send(writeJson(part), resolve));
+    this.onRoom();
+    return !error;
   }
 
   #deliver(message: JsonMessageOut): void {
@@ -692,7 +786,7 @@ export class JsonConnection implements Sink, PacedClient {
       this.#publishNow(session, publish);
     } catch (error) {
       if (!(error instanceof FlowbusError)) throw error;
-      this.#refuse(error.code, error.message, publish.reference);
+      this.#refusePublish(publish, error);
     }
   }
 
@@ -702,6 +796,7 @@ export class JsonConnection implements Sink, PacedClient {
     if (session !== null)
       for (const { message } of this.#held!.releaseAll()) this.#publisher.publishUnanswered(session, message);
     this.#requests.cancelAll();
+    this.#payloads?.forgetAll();
     this.#session = null;
     this.#state = State.closed;
     if (session !== null) this.#paced?.outlive();
@@ -808,7 +903,9 @@ export class JsonConnection implements Sink, PacedClient {
   // To and from another shard
 
   get canMove(): boolean {
-    return this.#ws.canMove && this.#held!.isEmpty && this.#paced?.isEmpty !== false;
+    return (
+      this.#ws.canMove && this.#held!.isEmpty && this.#paced?.isEmpty !== false && !this.#payloads?.hasUploads
+    );
   }
 
   freeze(): void {

@@ -37,6 +37,8 @@ export interface TaskClient {
   readonly admin?: AdminRights | undefined;
   /** Its limit of mailboxes applies to `waitForWorker`. */
   readonly session?: Session | undefined;
+  /** The parts of a large body have not counted against its rate yet. The binary protocol counts each `put`. */
+  readonly owesParts?: true | undefined;
 }
 
 /** `call` must be well-formed. Rejects with the errors that "Tasks" in docs/protocol.md lists. */
@@ -114,7 +116,7 @@ async function addressOfId(
 
 function pay(
   { limiter, maxPayload }: ConnectionContext,
-  { rights }: TaskClient,
+  { rights, owesParts }: TaskClient,
   call: Exclude<TaskCall, { call: 'read' }>,
 ): void {
   const { key, headers, traceparent } = call as Partial<AskCall>;
@@ -128,7 +130,8 @@ function pay(
     );
   if (rights === undefined) return;
   limiter.charge(rights, 'messages', 1);
-  limiter.charge(rights, 'bytes', size);
+  const parts = owesParts && call.body?.encoding === STAND_IN_BODY ? readStandIn(call.body.data)!.length : 0;
+  limiter.charge(rights, 'bytes', size + parts);
 }
 
 /** The home fetches the parts without asking whose they are. */

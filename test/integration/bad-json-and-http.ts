@@ -9,10 +9,15 @@ import { provoked, Siege } from './siege.js';
 
 const MAX_SUBSCRIPTIONS = 50;
 const MAX_PAYLOAD = 32 * 1024;
+const MAX_MESSAGE = 64 * 1024;
 
 describe('bad input over JSON and HTTP', function () {
   this.timeout(60_000);
-  const siege = new Siege({ maxSubscriptions: MAX_SUBSCRIPTIONS, maxPayload: MAX_PAYLOAD });
+  const siege = new Siege({
+    maxSubscriptions: MAX_SUBSCRIPTIONS,
+    maxPayload: MAX_PAYLOAD,
+    maxMessage: MAX_MESSAGE,
+  });
   let attacker: JsonClient;
   let serial = 0;
 
@@ -120,9 +125,10 @@ describe('bad input over JSON and HTTP', function () {
       op: 'subscribe',
       patterns: Array.from({ length: MAX_SUBSCRIPTIONS + 1 }, (_, i) => `limit.${i}`),
     });
-    refuses('PAYLOAD_TOO_LARGE', 'data that does not fit into a frame', {
+    refuses('PAYLOAD_TOO_LARGE', 'a last value that does not fit into a frame', {
       ...publish,
-      data: 'x'.repeat(MAX_PAYLOAD - JSON.stringify({ ...publish, data: '' }).length),
+      retain: true,
+      data: 'x'.repeat(MAX_PAYLOAD - JSON.stringify({ ...publish, retain: true, data: '' }).length),
     });
 
     it('includes the reference of a refused operation', async () => {
@@ -226,13 +232,13 @@ describe('bad input over JSON and HTTP', function () {
       'a large body',
       'POST /v1/publish/open.x',
       '',
-      'x'.repeat(MAX_PAYLOAD + 1),
+      'x'.repeat(MAX_MESSAGE + 1),
     );
     answers(
       413,
       'PAYLOAD_TOO_LARGE',
-      'a frame too large',
-      'POST /v1/publish/open.x',
+      'a last value beyond a frame',
+      'POST /v1/publish/open.x?retain=true',
       '',
       'x'.repeat(MAX_PAYLOAD),
     );
@@ -264,7 +270,7 @@ describe('bad input over JSON and HTTP', function () {
 
     it('413 PAYLOAD_TOO_LARGE: chunks that do not end', async () => {
       const chunk = `1000\r\n${'x'.repeat(0x1000)}\r\n`;
-      const answer = await ask('POST /v1/publish/open.x', ['Transfer-Encoding: chunked'], chunk.repeat(9));
+      const answer = await ask('POST /v1/publish/open.x', ['Transfer-Encoding: chunked'], chunk.repeat(17));
       assert.deepEqual(answer, [413, 'PAYLOAD_TOO_LARGE']);
       await siege.unharmed();
     });

@@ -63,11 +63,13 @@ describe('the HTTP API of a node', function () {
   const routes = [...PAGE.matchAll(/^\| (GET|POST|DELETE) +\| `(\S+)` +\| (.*?) *\| (\d+)/gm)];
 
   it('has routes in docs/http.md', () => {
-    assert.equal(routes.length, 41);
+    assert.equal(routes.length, 42);
   });
 
-  // tasks/http.test.ts calls the routes of tasks, because they need a worker.
-  for (const [, method, path, parameters, status] of routes.filter(([row]) => !row.includes('/v1/tasks'))) {
+  // tasks/http.test.ts calls the routes of tasks, because they need a worker. chaos/payloads-web.test.ts has payloads.
+  for (const [, method, path, parameters, status] of routes.filter(
+    ([row]) => !/v1\/(tasks|payloads)/.test(row),
+  )) {
     it(`answers ${method} ${path} with ${parameters || 'nothing'}`, async () => {
       const member = await join(node.url, 'member');
       await member.subscribe('api.*', () => {}, { group: 'api' });

@@ -13,6 +13,7 @@ import { type AddedRoute, rowOf } from './added-routes.js';
 import { answerEmpty, answerError, answerJson, type HttpCall } from './answer.js';
 import { type BodyLimits, BodyReader } from './body.js';
 import { EventStreams, type StreamLimits } from './event-stream.js';
+import { type DownloadLimits, HttpDownloads } from './payloads.js';
 import { HttpPublishers, PUBLISH_PARAMETERS } from './publish.js';
 import { ACCESS_TOKEN, checkEncoding } from './query.js';
 import { type HttpRoute, ROUTES } from './routes.js';
@@ -32,7 +33,7 @@ const CORS_MAX_AGE = 600;
 const REQUEST_TIMEOUT = 408;
 const INTERNAL_ERROR = 500;
 
-export interface HttpApiOptions extends BodyLimits, StreamLimits {
+export interface HttpApiOptions extends BodyLimits, DownloadLimits, StreamLimits {
   /** The counters of all workers of the node. */
   telemetry: TelemetryReader;
   /** Why `/readyz` should say no, one sentence for each reason. Empty when the shard is ready. */
@@ -48,6 +49,7 @@ export class HttpApi {
   readonly telemetry: TelemetryReader;
   readonly notReady: () => string[];
   readonly bodies: BodyReader;
+  readonly downloads: HttpDownloads;
   readonly publishers: HttpPublishers;
   readonly streams: EventStreams;
   readonly metricsPage: MetricsPage;
@@ -59,6 +61,7 @@ export class HttpApi {
     this.telemetry = options.telemetry;
     this.notReady = options.notReady;
     this.bodies = new BodyReader(options);
+    this.downloads = new HttpDownloads(context, options);
     this.publishers = new HttpPublishers(context);
     this.streams = new EventStreams(context, options.telemetry, options);
     this.metricsPage = new MetricsPage(options.telemetry, context.exchange.chores);

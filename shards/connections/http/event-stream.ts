@@ -12,7 +12,7 @@ import type { Session } from '../../routing/session.js';
 import type { Sink } from '../../routing/sink.js';
 import { checkSubscribing } from '../commands.js';
 import type { ConnectionContext } from '../context.js';
-import { messageOf, pastMessageOf, pastOf, TEXT_TURN_BYTES } from '../json-message.js';
+import { messageOf, pastMessageOf, pastOf, TEXT_TURN_BYTES, turnBytesAfter } from '../json-message.js';
 import type { AuthorisedCall } from './answer.js';
 import { readEventId } from './event-id.js';
 import { EventWriter, type StreamEvent } from './event-writer.js';
@@ -160,7 +160,7 @@ interface HeldEvent {
 
 export class EventStream implements Sink {
   readonly announces = false;
-  readonly turnBytes = TEXT_TURN_BYTES;
+  turnBytes = TEXT_TURN_BYTES;
   readonly writer: EventWriter;
   readonly session: Session;
   readonly #context: ConnectionContext;
@@ -249,6 +249,7 @@ export class EventStream implements Sink {
         this.#write('', 'position', this.position());
       }
     }
+    this.turnBytes = turnBytesAfter(chunk.size);
     exchange.pool.give(chunk);
   }
 

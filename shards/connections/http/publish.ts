@@ -8,23 +8,25 @@ import type { Rights } from '../../../lib/security/rights.js';
 import { HTTP_SENDER, topicProblem } from '../../../lib/topics/topic.js';
 import { isDelay, isTtl, MAX_KEY, MAX_MESSAGE_ID } from '../../../lib/wire/extensions.js';
 import { passesHolds } from '../../../lib/wire/flow.js';
-import { Encoding, HEADER_SIZE, LANE_NORMAL, LANES } from '../../../lib/wire/frame.js';
+import { Encoding, LANE_NORMAL, LANES } from '../../../lib/wire/frame.js';
 import { nearJsonProblem } from '../../../lib/wire/json-text.js';
-import {
-  DELAY_RULE,
-  extensionsSize,
-  type OutgoingExtensions,
-  TTL_RULE,
-} from '../../../lib/wire/outgoing-extensions.js';
+import { DELAY_RULE, type OutgoingExtensions, TTL_RULE } from '../../../lib/wire/outgoing-extensions.js';
 import { checkRetry, type Retry } from '../../../lib/wire/retry.js';
 import { utf8, withoutBom } from '../../../lib/wire/text.js';
 import type { Session } from '../../routing/session.js';
 import type { ConnectionContext } from '../context.js';
 import { FramingPublisher, type UnframedMessage } from '../framing-publisher.js';
+import { Pooled, reserve, roomFor } from '../uploads.js';
+import { type AuthorisedCall, answerJson } from './answer.js';
+import type { HttpApi } from './api.js';
+import { clientOf } from './payloads.js';
 import { checkNames } from './query.js';
 
 /** A named sender gives its session up after one to two of these periods without a request (ms). */
 const IDLE = 5000;
+
+/** Larger bodies are not parsed. Parsing JSON of this size stops the shard for up to 15 ms. */
+const MAX_PARSED = 512 * 1024;
 
 /** Each parameter may also be given as the header `flowbus-<name>`. */
 export const PUBLISH_PARAMETERS = [
@@ -53,6 +55,59 @@ export interface HttpPublishOptions {
   readonly retry: Retry | null;
   /** Keep the message as the last value of its topic. */
   readonly retain: boolean;
+  /** Given if the payload is only the notice of a stand-in. */
+  readonly standIn?: Uint8Array;
+}
+
+export async function publish(call: AuthorisedCall, api: HttpApi): Promise<object | undefined> {
+  const { context, bodies, publishers } = api;
+  const { req, query, rights } = call;
+  context.limiter.charge(rights, 'messages', 1);
+  const topic = topicOf(call.rest);
+  const refusal = rights.publishRefusal(topic, context.sessions.directory);
+  if (refusal !== null) throw new FlowbusError('FORBIDDEN_TOPIC', refusal);
+  const options = publishOptions(req, query);
+  const id = assuredIdOf(req, query);
+  const message = { topic, extensions: { ...extensionsOf(options), messageId: id } };
+  const client = clientOf(rights);
+  const small = roomFor(message, context.maxPayload);
+  const body = await bodies.read(call, {
+    small,
+    limit: options.retain ? small : context.maxMessage,
+    reserve: (bytes) => {
+      if (id === undefined && publishers.of(rights).isHeld(topic, options.lane)) throw held(topic);
+      return reserve(context, client, bytes);
+    },
+  });
+  context.limiter.charge(rights, 'bytes', body.length);
+  const { payload, encoding, warning } = payloadOf(req.headers['content-type'], body);
+  const pooled = payload.length <= small ? null : new Pooled(context, client, { encoding, bytes: payload });
+  const content: [Uint8Array, Encoding, HttpPublishOptions] =
+    pooled === null
+      ? [payload, encoding, options]
+      : [pooled.notice, Encoding.json, { ...options, standIn: pooled.standIn }];
+  try {
+    if (pooled !== null) await pooled.share(message);
+    await publishers.awaitOlderValues(topic, options.retain);
+    const publisher = publishers.of(rights);
+    if (id !== undefined) return { ...(await publisher.store(topic, ...content, id)), warning };
+    const result = publisher.publish(topic, ...content);
+    if (result !== 'ok') throw result === 'OVERLOADED' ? held(topic) : new FlowbusError(result);
+  } catch (error) {
+    pooled?.free();
+    if (pooled === null || id === undefined || !(error instanceof FlowbusError)) throw error;
+    // An error of `share` lacks the id, which the client needs to repeat the request.
+    throw new FlowbusError(error.code, error.message, { messageId: utf8(id) });
+  }
+  answerJson(call, 202, { accepted: true, warning });
+  return undefined;
+}
+
+function held(topic: string): FlowbusError {
+  return new FlowbusError(
+    'OVERLOADED',
+    `A subscriber of ${topic} is behind: "flowbus agents" names it. Try again after the time in the Retry-After header.`,
+  );
 }
 
 /**
@@ -132,6 +187,13 @@ export class HttpPublisher {
     this.#session.credit.holdByTopic();
   }
 
+  /** Whether a slow subscriber keeps a live message from going now. */
+  isHeld(topic: string, lane: number): boolean {
+    const { credit } = this.#session;
+    const isHeld = credit.holds.has(topic) || (credit.isHeld && credit.published >= credit.limit);
+    return isHeld && !passesHolds(lane, false);
+  }
+
   /** Publishes a live message. Returns OVERLOADED while a slow subscriber holds the topic. */
   publish(
     topic: string,
@@ -140,14 +202,12 @@ export class HttpPublisher {
     options: HttpPublishOptions,
   ): 'ok' | ErrorCode {
     if (this.#context.sessions.isPaused) return 'SHUTTING_DOWN';
-    const { credit } = this.#session;
-    const isHeld = credit.holds.has(topic) || (credit.isHeld && credit.published >= credit.limit);
-    if (isHeld && !passesHolds(options.lane, false)) return 'OVERLOADED';
+    if (this.isHeld(topic, options.lane)) return 'OVERLOADED';
     const { code, bytes } = this.#publisher.publish(
       this.#session,
       this.#message(topic, payload, encoding, options),
     );
-    credit.charge(bytes);
+    this.#session.credit.charge(bytes);
     return code ?? 'ok';
   }
 
@@ -160,11 +220,10 @@ export class HttpPublisher {
     payload: Uint8Array,
     encoding: Encoding,
     options: HttpPublishOptions,
-    id: string | null,
+    messageId: string,
   ): Promise<{ stored: number; duplicate?: true }> {
     if (this.#context.sessions.isPaused) throw new FlowbusError('SHUTTING_DOWN');
     const message = this.#message(topic, payload, encoding, options);
-    const messageId = id ?? randomUUID();
     message.extensions = { ...message.extensions, messageId };
     this.#storing++;
     return new Promise<{ stored: number; duplicate?: true }>((resolve, reject) => {
@@ -236,7 +295,7 @@ export function optionText(req: IncomingMessage, query: URLSearchParams, name: s
 }
 
 /** The options of a request, except `assured` and `id`. Throws BAD_OPTION. */
-export function publishOptions(req: IncomingMessage, query: URLSearchParams): HttpPublishOptions {
+function publishOptions(req: IncomingMessage, query: URLSearchParams): HttpPublishOptions {
   checkNames(query, PUBLISH_PARAMETERS);
   const lane = laneOf(req, query);
   const ttl = numberOf(optionText(req, query, 'ttl'));
@@ -291,33 +350,25 @@ export function retryOf(req: IncomingMessage, query: URLSearchParams): Retry | n
   return retry;
 }
 
-/** Whether the message is assured, and its id if the client gave one. Throws BAD_OPTION. */
-export function assuredOptions(
-  req: IncomingMessage,
-  query: URLSearchParams,
-): { assured: boolean; id: string | null } {
+/** The id of an assured message, random unless the client gave one. Undefined for a live one. Throws BAD_OPTION. */
+function assuredIdOf(req: IncomingMessage, query: URLSearchParams): string | undefined {
   const assured = switchOf(req, query, 'assured');
   const id = optionText(req, query, 'id');
-  if (id === null) return { assured, id };
+  if (id === null) return assured ? randomUUID() : undefined;
   if (!assured) throw new FlowbusError('BAD_OPTION', 'id is for messages with assured=true.');
   if (id === '' || Buffer.byteLength(id) > MAX_MESSAGE_ID)
     throw new FlowbusError('BAD_OPTION', `id must be 1 to ${MAX_MESSAGE_ID} bytes.`);
-  return { assured, id };
+  return id;
 }
 
-function extensionsOf({ ttl, key, delay, retry }: HttpPublishOptions): OutgoingExtensions {
+function extensionsOf({ ttl, key, delay, retry, standIn }: HttpPublishOptions): OutgoingExtensions {
   return {
     ttl: ttl ?? undefined,
     key: key ?? undefined,
     delay: delay ?? undefined,
     retry: retry ?? undefined,
+    standIn,
   };
-}
-
-/** The size limit of a body: one frame, less its header, topic and options. */
-export function roomFor(topic: string, options: HttpPublishOptions, maxPayload: number): number {
-  const extensions = extensionsSize(extensionsOf(options));
-  return maxPayload - HEADER_SIZE - Buffer.byteLength(topic) - extensions;
 }
 
 /** The content type that `curl -d` gives to any body, and browsers to forms. */
@@ -326,6 +377,7 @@ const FORM = 'application/x-www-form-urlencoded';
 /** Guesses as `flowbus pub` does: a JSON object or array is JSON, and other UTF-8 is text. */
 function guessed(payload: Uint8Array): Encoding {
   if (!isUtf8(payload)) return Encoding.bytes;
+  if (payload.length > MAX_PARSED) return Encoding.text;
   const text = textOf(payload);
   if (!/^\s*[{[]/.test(text)) return Encoding.text;
   try {
@@ -362,6 +414,8 @@ export function payloadOf(contentType: string | undefined, body: Uint8Array): Po
   const encoding = encodingOf(type, unmarked);
   if (encoding === Encoding.bytes) return { payload: body, encoding };
   if (!isUtf8(body)) throw new FlowbusError('BAD_UTF8', 'The body is not valid UTF-8.');
+  if (unmarked.length > MAX_PARSED)
+    return { payload: encoding === Encoding.json ? unmarked : body, encoding };
   if (encoding === Encoding.text) {
     const warning = type === FORM ? nearJsonProblem(textOf(unmarked)) : null;
     return { payload: body, encoding, warning: warning ?? undefined };

@@ -22,7 +22,7 @@ import { type AuthorisedCall, answer, answerJson, type HttpCall } from './answer
 import type { HttpApi } from './api.js';
 import { comeBackHeaders, EVENT_STREAM, RETRY_FIELD } from './event-writer.js';
 import { jobPage, jobRemoval } from './jobs.js';
-import { assuredOptions, payloadOf, publishOptions, roomFor, topicOf } from './publish.js';
+import { publish } from './publish.js';
 import {
   activityQueryOf,
   agentQueryOf,
@@ -80,6 +80,7 @@ export interface HttpRoute {
 export const ROUTES: readonly HttpRoute[] = [
   { path: '/v1/publish/*', needs: 'token', POST: publish, cors: true, publishes: true },
   { path: '/v1/subscribe', needs: 'token', GET: subscribe, cors: true, tokenInQuery: true },
+  { path: '/v1/payloads/:address', needs: 'token', GET: download, cors: true, tokenInQuery: true },
   { path: '/v1/tasks', needs: 'token', GET: findTasks, POST: askTask, cors: true },
   { path: '/v1/tasks/:task/events', needs: 'token', GET: followTask, cors: true, tokenInQuery: true },
   { path: '/v1/tasks/:task/steps', needs: 'token', GET: showSteps, cors: true },
@@ -122,30 +123,8 @@ export const ROUTES: readonly HttpRoute[] = [
 /** Bytes of a page of agents. That fits 500 typical records, and costs a few milliseconds with large ones. */
 const PAGE_BYTES = 256 * 1024;
 
-async function publish(call: AuthorisedCall, { context, bodies, publishers }: HttpApi) {
-  const { req, query, rights } = call;
-  context.limiter.charge(rights, 'messages', 1);
-  const topic = topicOf(call.rest);
-  const refusal = rights.publishRefusal(topic, context.sessions.directory);
-  if (refusal !== null) throw new FlowbusError('FORBIDDEN_TOPIC', refusal);
-  const options = publishOptions(req, query);
-  const { assured, id } = assuredOptions(req, query);
-  const body = await bodies.read(req, roomFor(topic, options, context.maxPayload));
-  context.limiter.charge(rights, 'bytes', body.length);
-  const { payload, encoding, warning } = payloadOf(req.headers['content-type'], body);
-  await publishers.awaitOlderValues(topic, options.retain);
-  const publisher = publishers.of(rights);
-  if (assured) return { ...(await publisher.store(topic, payload, encoding, options, id)), warning };
-
-  const result = publisher.publish(topic, payload, encoding, options);
-  if (result === 'OVERLOADED')
-    throw new FlowbusError(
-      result,
-      `A subscriber of ${topic} is behind: "flowbus agents" names it. Try again after the time in the Retry-After header.`,
-    );
-  if (result !== 'ok') throw new FlowbusError(result);
-  answerJson(call, 202, { accepted: true, warning });
-  return undefined;
+function download(call: AuthorisedCall, { downloads }: HttpApi): Promise<undefined> {
+  return downloads.serve(call);
 }
 
 async function subscribe(call: AuthorisedCall, { streams }: HttpApi): Promise<undefined> {

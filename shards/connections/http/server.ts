@@ -333,6 +333,8 @@ export function createHttpServer(
   });
   server.on('connection', (socket) => connections.add(socket));
   server.on('clientError', (error, socket) => connections.fail(socket, error));
+  // Node would ask for the body at once. `BodyReader` asks only when it has room for it.
+  server.on('checkContinue', (req, res) => server.emit('request', req, res));
   server.on('request', (req, res) => {
     const { socket } = req;
     // With `server.timeout`, every future WebSocket would get a timer and keep it. Until the first request is

@@ -101,6 +101,6 @@ export class TaskCaller {
     const rights = guard.rightsOf(this.#request.rights.identity);
     // The rights file counts as well as a claim. Two teams that it keeps apart must not share their tasks.
     const name = rights.sources.length === 0 ? HTTP_SENDER : rights.identity.name;
-    return { name, rights, admin: new AdminRights(rights, adminNeedsClaim) };
+    return { name, rights, admin: new AdminRights(rights, adminNeedsClaim), owesParts: true };
   }
 }

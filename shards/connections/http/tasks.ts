@@ -1,6 +1,5 @@
 /** The handlers of `/v1/tasks`. See "Tasks" in docs/http.md. */
 import { FlowbusError } from '../../../lib/errors.js';
-import { bodyAsJson } from '../../../lib/wire/json.js';
 import { writeJson } from '../../../lib/wire/json-text.js';
 import {
   hasEnded,
@@ -12,9 +11,12 @@ import {
   type TaskRecord,
 } from '../../../lib/wire/task.js';
 import { utf8 } from '../../../lib/wire/text.js';
+import { bodyAsJson, stepsAsJson } from '../json-content.js';
+import { reserve, taskBodyOf } from '../uploads.js';
 import { type AuthorisedCall, answer, answerEmpty, answerJson, statusOf } from './answer.js';
 import type { HttpApi } from './api.js';
 import { comeBackHeaders, EVENT_STREAM, EventWriter, RETRY_FIELD } from './event-writer.js';
+import { clientOf } from './payloads.js';
 import { payloadOf } from './publish.js';
 import { ACCESS_TOKEN, flagOf } from './query.js';
 import { TaskCaller } from './task-caller.js';
@@ -58,13 +60,15 @@ function handler(serve: (call: AuthorisedCall, caller: TaskCaller, api: HttpApi)
 export const askTask: TaskHandler = handler(async (call, caller, api) => {
   const ask = askCallOf(call);
   const wait = waitOf(call);
-  const { body, warning } = await bodyOf(call, api);
+  const { body, free, warning } = await bodyOf(call, api);
   const until = beginWait(wait, call, caller, api);
   const { task, isRepeat } = await caller.call({ ...ask, body }, until).catch((error: unknown) => {
     if (!(error instanceof FlowbusError) || statusOf(error.code) !== UNAVAILABLE) throw error;
     // The task may exist. With its id the client can ask again, and gets no second one.
     throw new FlowbusError(error.code, error.message, { messageId: utf8(ask.id) });
   });
+  // The mailbox has the payload now, and the wait for the result may be long.
+  free();
   call.res.setHeader('Location', `/v1/tasks/${encodeURIComponent(task.address)}`);
   let outcome: Outcome = { task, result: null, question: null };
   try {
@@ -89,13 +93,13 @@ export const showTask: TaskHandler = handler(async (call, caller, api) => {
 
 export const showSteps: TaskHandler = handler(async (call, caller, api) => {
   const read = readCallOf(call, ['after', 'only', 'wait']);
-  const { task, steps, after, hidden } = await caller.read(read, beginWait(waitOf(call), call, caller, api));
-  return { task, steps: steps.map(bodyAsJson), after, hidden };
+  const page = await caller.read(read, beginWait(waitOf(call), call, caller, api));
+  return { task: page.task, ...stepsAsJson(page), hidden: page.hidden };
 });
 
 export const showInput: TaskHandler = handler(async (call, caller) => {
   const { task, input, hidden } = await caller.call({ ...readCallOf(call, []), input: true });
-  return { task, input: input === undefined ? null : bodyAsJson(input), hidden };
+  return { task, input: input === undefined ? null : bodyAsJson(input, task.to), hidden };
 });
 
 export function addStep(kind: AskerStep): TaskHandler {
@@ -135,7 +139,7 @@ async function writeSteps(writer: EventWriter, caller: TaskCaller, read: ReadCal
   try {
     for (let page = first; ; page = await caller.read({ ...read, task, after: page.after }, Infinity)) {
       for (const step of page.steps) {
-        const text = writeJson({ ...bodyAsJson(step), hidden: page.hidden });
+        const text = writeJson({ ...bodyAsJson(step, page.task.to), hidden: page.hidden });
         while (!writer.write(text, 'step', String(step.n)))
           await caller.unlessEnded(new Promise<void>((resolve) => (writer.onDrain = resolve)));
       }
@@ -164,16 +168,25 @@ async function outcomeOf(caller: TaskCaller, first: ReadCall, until: number): Pr
     latest = steps.at(-1) ?? latest;
     read = { ...read, task: task.address, after };
     if (after < task.steps) continue;
-    const result = latest !== undefined && hasEnded(task.state) ? bodyAsJson(latest) : null;
-    const question = latest?.n === task.question ? bodyAsJson(latest) : null;
+    const result = latest !== undefined && hasEnded(task.state) ? bodyAsJson(latest, task.to) : null;
+    const question = latest?.n === task.question ? bodyAsJson(latest, task.to) : null;
     if ((result ?? question) !== null || performance.now() >= until)
       return { task, result, question, hidden };
   }
 }
 
+/** A large body stays in the pool until `free`, or until the request has ended. */
 async function bodyOf(call: AuthorisedCall, { bodies, context }: HttpApi) {
   const signature = signatureOf(call);
-  const bytes = await bodies.read(call.req, context.maxPayload - TASK_MARGIN);
-  const { payload, encoding, warning } = payloadOf(call.req.headers['content-type'], bytes);
-  return { body: { encoding, data: payload, signature }, warning };
+  const client = clientOf(call.rights);
+  const posted = await bodies.read(call, {
+    small: context.maxPayload - TASK_MARGIN,
+    limit: context.maxMessage,
+    reserve: (bytes) => reserve(context, client, bytes),
+  });
+  if (call.res.destroyed) throw new FlowbusError('DISCONNECTED');
+  const { payload, encoding, warning } = payloadOf(call.req.headers['content-type'], posted);
+  const { body, free } = taskBodyOf(context, client, { encoding, bytes: payload });
+  call.res.once('close', free);
+  return { body: { ...body, signature }, free, warning };
 }

@@ -293,7 +293,7 @@ describe('mailboxes by JSON and HTTP', () => {
       const answer = await agent.ask(wrong);
       assert.deepEqual([answer.op, answer.code], ['error', 'BAD_JSON'], JSON.stringify(wrong));
     }
-    const big = { op: 'publish', topic: 'tiny.x', data: 'x'.repeat(65_000), assured: true };
+    const big = { op: 'publish', topic: 'tiny.x', data: 'x'.repeat(65_000), assured: true, retain: true };
     assert.equal((await agent.ask(big)).code, 'PAYLOAD_TOO_LARGE');
     const reserved = await agent.ask({ op: 'subscribe', pattern: '_agent.x', group: 'g' });
     assert.equal(reserved.code, 'FORBIDDEN_TOPIC');

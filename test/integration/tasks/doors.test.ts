@@ -205,7 +205,6 @@ describe('tasks without the SDK', () => {
     const large = 'x'.repeat(62_000);
     const cases: [JsonClient, Record<string, unknown>, string][] = [
       [worker, { ...step, kind: 'text', data: large }, 'PAYLOAD_TOO_LARGE'],
-      [asker, asking({ data: large }), 'PAYLOAD_TOO_LARGE'],
       [asker, { op: 'step', task, kind: 'answer', data: 'yes' }, 'NO_QUESTION'],
       [asker, { op: 'step', task, kind: 'retry' }, 'TASK_NOT_FAILED'],
       [asker, { op: 'read', task: 'unknown' }, 'UNKNOWN_TASK'],

@@ -173,7 +173,6 @@ describe('tasks over HTTP', () => {
       [`POST ${to}&wait=3600001`, 400, 'BAD_OPTION', /"wait" must be/],
       [`POST ${to}&id=a%1Bb`, 400, 'BAD_OPTION', /"id" must be text without control/],
       [`POST ${to}&ttl=5`, 400, 'BAD_OPTION', /"ttl" is unknown/],
-      [`POST ${to}`, 413, 'PAYLOAD_TOO_LARGE', /61440 bytes/, 'x'.repeat(61_441)],
       ['POST /only/answer', 409, 'NO_QUESTION', /only is waiting/],
       ['GET ?state=lost', 400, 'BAD_OPTION', /"state" must be a list of some of waiting/],
       ['GET /only/steps?after=-1', 400, 'BAD_OPTION', /"after" must be/],

@@ -41,8 +41,9 @@ describe('JSON protocol', () => {
       metadata: { room: 7 },
       token: 'secret',
     };
-    assert.deepEqual(parse(all), {
+    assert.deepEqual(parse({ ...all, largePayloads: true }), {
       op: 'hello',
+      readsStandIns: true,
       ref: 1,
       hello: {
         agentId: 'a',
@@ -58,6 +59,7 @@ describe('JSON protocol', () => {
     });
     assert.deepEqual(parse({ op: 'hello' }), {
       op: 'hello',
+      readsStandIns: false,
       ref: 0,
       hello: {
         agentId: '',
@@ -299,7 +301,9 @@ describe('JSON protocol', () => {
     const op = parseOp(
       JSON.stringify({ op: 'publish', topic: 't', data, encoding: base64 ? 'base64' : undefined }),
     );
-    return op.op === 'publish' ? op.message.payload : assert.fail(op.op);
+    return op.op === 'publish' && typeof op.message.payload !== 'string'
+      ? op.message.payload
+      : assert.fail(op.op);
   }
 
   it('round-trips data through a payload', () => {

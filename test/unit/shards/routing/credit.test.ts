@@ -92,7 +92,7 @@ describe('credit to publish', () => {
     assert.equal(http.publish('x', payload, Encoding.bytes, options), 'ok');
     context.sessions.pause();
     assert.equal(http.publish('x', payload, Encoding.bytes, options), 'SHUTTING_DOWN');
-    await assert.rejects(http.store('x', payload, Encoding.bytes, options, null), {
+    await assert.rejects(http.store('x', payload, Encoding.bytes, options, 'id'), {
       code: 'SHUTTING_DOWN',
     });
   });

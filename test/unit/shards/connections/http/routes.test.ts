@@ -3,6 +3,7 @@ import { mock } from 'node:test';
 import { FlowbusError } from '../../../../../lib/errors.js';
 import { rightsOfCluster } from '../../../../../lib/security/cluster-rights.js';
 import { C } from '../../../../../lib/telemetry/counters.js';
+import { DELIVERY_MARGIN } from '../../../../../lib/wire/delivery.js';
 import { Encoding, HEADER_SIZE } from '../../../../../lib/wire/frame.js';
 import { Gate } from '../../../../../shards/connections/http/gate.js';
 import { HELLO } from '../../wires.js';
@@ -156,7 +157,7 @@ describe('HTTP API', () => {
         ['a?assured=true&id=%FF', 'x', {}, 400, 'BAD_OPTION'],
         ['a?ttl=5', 'x', { 'flowbus-ttl': '5' }, 400, 'BAD_OPTION'],
         ['a?access_token=x', 'x', {}, 400, 'BAD_OPTION'],
-        ['a', 'x'.repeat(984), {}, 413, 'PAYLOAD_TOO_LARGE'],
+        ['a?retain=true', 'x'.repeat(984), {}, 413, 'PAYLOAD_TOO_LARGE'],
       ];
       for (const [topic, body, headers, status, code] of cases) {
         assert.deepEqual(
@@ -168,12 +169,13 @@ describe('HTTP API', () => {
       assert.equal(server.published.length, 0);
     });
 
-    it('accepts a body that fills the frame, and names the limit for a larger one', async () => {
+    it('accepts a last value that fills the frame, and names the limit for a larger one', async () => {
       mockStore();
+      mock.method(server.publisher, 'publish', () => 'ok');
       for (const [query, extensions] of [
-        ['', 0],
-        ['?ttl=5&key=k', 7 + 4],
-        ['?assured=true&maxAttempts=1&delay=5', 13 + 7],
+        ['?retain=true', 0],
+        ['?retain=true&ttl=5&key=k', 7 + 4],
+        ['?retain=true&assured=true&id=7&maxAttempts=1&delay=5', 4 + 13 + 7 + DELIVERY_MARGIN],
       ] as const) {
         const room = 1024 - HEADER_SIZE - 1 - extensions;
         assert.ok((await post(`/v1/publish/a${query}`, 'x'.repeat(room))).ok);
@@ -192,7 +194,7 @@ describe('HTTP API', () => {
 
     it('refuses an oversized body before it has arrived', async () => {
       const socket = server.connect();
-      socket.write('POST /v1/publish/a HTTP/1.1\r\nHost: localhost\r\nContent-Length: 10000000\r\n\r\n');
+      socket.write('POST /v1/publish/a HTTP/1.1\r\nHost: localhost\r\nContent-Length: 20000000\r\n\r\n');
       socket.write(Buffer.alloc(300_000));
       socket.end();
       const text = await readAll(socket);
@@ -202,6 +204,7 @@ describe('HTTP API', () => {
     });
 
     it('refuses a chunked body as soon as it is too long', async () => {
+      server.context.maxMessage = 2000;
       const socket = server.connect();
       socket.write('POST /v1/publish/a HTTP/1.1\r\nHost: localhost\r\nTransfer-Encoding: chunked\r\n\r\n');
       socket.write(`800\r\n${'x'.repeat(0x800)}\r\n`);

@@ -1,0 +1,165 @@
+/** The large payloads of one JSON connection: `put`, `fetch` and `done`. See "Large payloads" in docs/json.md. */
+import { FlowbusError } from '../../lib/errors.js';
+import { agentAddress } from '../../lib/topics/topic.js';
+import type { JsonAnswer, JsonOp, JsonPut } from '../../lib/wire/json.js';
+import { toBase64 } from '../../lib/wire/text.js';
+import type { PayloadClient } from '../payloads/payloads.js';
+import type { Session } from '../routing/session.js';
+import type { ConnectionContext } from './context.js';
+import { openDownload } from './downloads.js';
+import type { UnframedMessage } from './framing-publisher.js';
+import { Pooled, reserve, type Upload } from './uploads.js';
+
+const MAX_UPLOADS = 16;
+/** Each holds about 384 KiB. */
+const MAX_FETCHES = 16;
+/** An upload is forgotten after this long without a `put` (ms). */
+const IDLE = 30_000;
+
+interface Arriving extends Upload {
+  arrived: number;
+  readonly timer: NodeJS.Timeout;
+  readonly release: () => void;
+}
+
+export function clientOf({ agent, access }: Session): PayloadClient {
+  return { name: agent.agentId, rights: access?.rights };
+}
+
+export class JsonPayloads {
+  readonly #context: ConnectionContext;
+  readonly #session: Session;
+  /** By the name that the client has chosen. */
+  readonly #uploads = new Map<string, Arriving>();
+  /** The lane and topic of each large message whose receivers are being readied. Their payloads fill the pool. */
+  readonly #sharing = new Set<string>();
+  #fetches = 0;
+
+  constructor(context: ConnectionContext, session: Session) {
+    this.#context = context;
+    this.#session = session;
+  }
+
+  /** An upload cannot move to another shard. */
+  get hasUploads(): boolean {
+    return this.#uploads.size > 0;
+  }
+
+  get isSharing(): boolean {
+    return this.#sharing.size > 0;
+  }
+
+  /** Whether the operation sends a message with the topic and priority of a large one that has not left yet. */
+  wouldOvertake(operation: JsonOp): boolean {
+    if (!this.isSharing || !('message' in operation)) return false;
+    const topic = 'topic' in operation ? operation.topic : agentAddress(operation.to);
+    return this.#sharing.has(`${operation.message.lane ?? this.#session.lane} ${topic}`);
+  }
+
+  /** Puts the payload of a message into the pool, and calls `publish` when its receivers can read it. */
+  async share(message: UnframedMessage, upload: Upload, publish: (pooled: Pooled) => void): Promise<void> {
+    if (message.retain)
+      throw new FlowbusError(
+        'PAYLOAD_TOO_LARGE',
+        'A last value must fit into one frame, and its upload must not be packed.',
+      );
+    const pooled = new Pooled(this.#context, clientOf(this.#session), upload);
+    const line = `${message.lane} ${message.topic}`;
+    this.#sharing.add(line);
+    try {
+      await pooled.share(message);
+      this.#context.exchange.tick();
+      publish(pooled);
+    } catch (error) {
+      pooled.free();
+      throw error;
+    } finally {
+      this.#sharing.delete(line);
+    }
+  }
+
+  /** Any error ends the upload, so that the parts behind a refused one cannot make a payload with a hole. */
+  put({ upload: name, begin, data }: JsonPut): void {
+    if (begin !== null) this.#begin(name, begin);
+    const upload = this.#find(name);
+    if (upload.arrived + data.length > upload.bytes.length) {
+      this.#forget(name);
+      throw new FlowbusError(
+        'BAD_JSON',
+        `The upload has more than the ${upload.bytes.length} bytes of its first put.`,
+      );
+    }
+    upload.bytes.set(data, upload.arrived);
+    upload.arrived += data.length;
+    upload.timer.refresh();
+  }
+
+  /** Ends an upload and releases its room. Throws PAYLOAD_GONE, or BAD_JSON if it is not whole. */
+  take(name: string): Upload {
+    const upload = this.#find(name);
+    this.#forget(name);
+    const { arrived, bytes } = upload;
+    if (arrived === bytes.length) return upload;
+    throw new FlowbusError('BAD_JSON', `The upload has only ${arrived} of its ${bytes.length} bytes.`);
+  }
+
+  forgetAll(): void {
+    for (const name of this.#uploads.keys()) this.#forget(name);
+  }
+
+  /** `send` resolves when the socket has taken the answer, with false if the connection has ended. */
+  async fetch(address: string, ref: number, send: (answer: JsonAnswer) => Promise<boolean>): Promise<void> {
+    if (this.#fetches >= MAX_FETCHES)
+      throw new FlowbusError(
+        'LIMIT_REACHED',
+        `A connection may have ${MAX_FETCHES} fetches open. Repeat this one later.`,
+      );
+    const client = clientOf(this.#session);
+    this.#fetches++;
+    try {
+      for await (const { data, isLast } of (await openDownload(this.#context, client, address)).pieces) {
+        if (isLast) this.#context.payloads.done(client, address);
+        if (!(await send({ op: 'part', ref: ref || undefined, data: toBase64(data), last: isLast }))) return;
+      }
+    } finally {
+      this.#fetches--;
+    }
+  }
+
+  #begin(name: string, { encoding, size, packedSize }: NonNullable<JsonPut['begin']>): void {
+    this.#forget(name);
+    if (this.#uploads.size >= MAX_UPLOADS)
+      throw new FlowbusError('LIMIT_REACHED', `A connection may have ${MAX_UPLOADS} uploads open.`);
+    const length = packedSize ?? size;
+    // An older node refuses large payloads, but takes this one if it fits into a frame after all.
+    const isSmall = packedSize === null && size < this.#context.maxPayload;
+    if (!isSmall) this.#context.payloads.check(size);
+    const release = isSmall ? () => {} : reserve(this.#context, clientOf(this.#session), length);
+    const timer = setTimeout(() => this.#forget(name), IDLE).unref();
+    const unpackedSize = packedSize === null ? undefined : size;
+    this.#uploads.set(name, {
+      encoding,
+      unpackedSize,
+      bytes: Buffer.allocUnsafeSlow(length),
+      arrived: 0,
+      timer,
+      release,
+    });
+  }
+
+  #find(name: string): Arriving {
+    const upload = this.#uploads.get(name);
+    if (upload !== undefined) return upload;
+    throw new FlowbusError(
+      'PAYLOAD_GONE',
+      'This connection has no such upload. Begin it with a put that has a size.',
+    );
+  }
+
+  #forget(name: string): void {
+    const upload = this.#uploads.get(name);
+    clearTimeout(upload?.timer);
+    upload?.release();
+    this.#uploads.delete(name);
+  }
+}
