@@ -84,6 +84,7 @@ export interface ConnectOptions {
    *
    * `publish()` returns false from 80 % on, and throws BUFFER_FULL beyond the limit. The agent also reads this far
    * ahead while its handlers await the bus. Received messages may take twice as much, plus 1 MiB for each mailbox.
+   * Large payloads wait apart, and may take this much plus four times the broker's `maxMessage`.
    */
   maxBuffered?: number | undefined;
   /**

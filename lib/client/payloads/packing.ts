@@ -15,8 +15,16 @@ export async function pack(bytes: Uint8Array): Promise<Uint8Array> {
   if (packing < MAX_PACKING) packing++;
   else await new Promise<void>((resolve) => waiting.push(resolve));
   try {
-    const packed = slicesOf(bytes, bytes.length).pipeThrough(new CompressionStream('deflate'));
-    return new Uint8Array(await new Response(packed).arrayBuffer());
+    const reader = slicesOf(bytes, bytes.length).pipeThrough(new CompressionStream('deflate')).getReader();
+    const chunks: Uint8Array[] = [];
+    for (let read = await reader.read(); !read.done; read = await reader.read()) chunks.push(read.value);
+    const packed = new Uint8Array(chunks.reduce((size, { length }) => size + length, 0));
+    let at = 0;
+    for (const chunk of chunks) {
+      packed.set(chunk, at);
+      at += chunk.length;
+    }
+    return packed;
   } finally {
     if (waiting.length > 0) waiting.shift()!();
     else packing--;

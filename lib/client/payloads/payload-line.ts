@@ -107,7 +107,12 @@ export class PayloadLine {
     const opened = turns.last.then(() =>
       this.#open({ encoding, size, length, isPacked }, turns, options.signal),
     );
-    turns.last = opened.catch(() => undefined);
+    const last: Promise<void> = opened
+      .catch(() => undefined)
+      .then(() => {
+        if (turns.last === last) turns.poolFull = null;
+      });
+    turns.last = last;
     try {
       const address = await unlessAborted(opened, options.signal);
       await this.#transfer(this.#up, length, lane, options, async (offset, end) => {
@@ -171,6 +176,7 @@ export class PayloadLine {
   disconnected(): void {
     this.#link = null;
     this.connections++;
+    for (const turns of this.#turns) turns.poolFull = null;
     const error = this.#ended ?? new FlowbusError('DISCONNECTED', 'The connection broke.');
     for (const ref of this.#sent.keys()) this.fail(ref, error);
   }
