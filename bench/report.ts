@@ -54,6 +54,7 @@ const LABELS: Readonly<Record<string, string>> = {
   acrossShards: 'subscribers on another shard',
   shards: 'shard processes at the end',
   cpuMultiple: "broker CPU, as a multiple of the other's",
+  timeMultiple: "P50, as a multiple of the other's",
   answeredInTime: 'answered within 1 s',
   answeredLate: 'answered later',
   unanswered: 'never answered',

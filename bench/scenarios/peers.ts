@@ -17,6 +17,8 @@ interface PeersOptions extends BesideOptions {
 
 /** A task that needs one stage per run. */
 interface PeersTask extends Omit<Task, 'run' | 'conditions'> {
+  /** Replaces the flag `--payload`. */
+  payload?: number;
   run(stage: Stage, options: PeersOptions, index: number): Promise<Run>;
 }
 
@@ -45,6 +47,22 @@ function load(publishers: number, subscribers: number, burst: number): PeersTask
   };
 }
 
+const REQUEST: PeersTask = {
+  name: 'request',
+  figures: [
+    { name: 'requests', unit: 'per second' },
+    { name: 'p50', unit: 'us' },
+    { name: 'p99', unit: 'us' },
+  ],
+  compared: [
+    { name: 'requests', better: 'more' },
+    { name: 'p50', better: 'less' },
+  ],
+  without: ['nats-go', 'redis', 'mosquitto', 'aedes'],
+  run: (stage, options, index) =>
+    runRequests(stage, { outstanding: 1, payload: options.payload }, options, index),
+};
+
 const TASKS: readonly PeersTask[] = [
   load(1, 1, BURST),
   load(1, 10, BURST),
@@ -60,20 +78,14 @@ const TASKS: readonly PeersTask[] = [
     run: (stage, options, index) =>
       runPace(stage, { rate: RATE, payload: options.payload, load: 0 }, options, index),
   },
+  REQUEST,
   {
-    name: 'request',
-    figures: [
-      { name: 'requests', unit: 'per second' },
-      { name: 'p50', unit: 'us' },
-      { name: 'p99', unit: 'us' },
-    ],
-    compared: [
-      { name: 'requests', better: 'more' },
-      { name: 'p50', better: 'less' },
-    ],
-    without: ['nats-go', 'redis', 'mosquitto', 'aedes'],
-    run: (stage, options, index) =>
-      runRequests(stage, { outstanding: 1, payload: options.payload }, options, index),
+    ...REQUEST,
+    name: 'large request',
+    // This fits into the default `max_payload` of nats-server, 1 MiB. It is too large for the defaults of socket.io.
+    payload: 1_000_000,
+    compared: [{ name: 'p50', better: 'less', multiple: 'timeMultiple' }],
+    without: [...REQUEST.without, 'socket.io'],
   },
 ];
 
@@ -98,10 +110,11 @@ export const peers: Scenario = {
     const buses = await installedBuses(wanted, options, log);
     const results: Result[] = [];
     for (const task of TASKS.filter(({ name }) => options.tasks.includes(name))) {
+      const { payload = options.payload } = task;
       const whole: Task = {
         ...task,
-        conditions: { 'payload bytes': options.payload },
-        run: (setup, index) => onStage(setup, (stage) => task.run(stage, options, index)),
+        conditions: { 'payload bytes': payload },
+        run: (setup, index) => onStage(setup, (stage) => task.run(stage, { ...options, payload }, index)),
       };
       results.push(...(await runBeside('peers', whole, buses, options.runs, log)));
     }

@@ -172,6 +172,16 @@ describe('the bench', function () {
     for (const { conditions } of [own, other]) assert.match(String(conditions.version), /^\d+\.\d+\.\d+/);
   });
 
+  it('peers: compares the time of a request of 1 MB with that of nats.js', async function () {
+    if (NATS_SERVER === '') this.skip();
+    const task = ['--buses', 'nats', '--tasks', 'large request', '--seconds', '1'];
+    const { code, out, err } = await run(['peers', ...TINY, ...task, '--json']);
+    assert.equal(code, 0, err);
+    const [own, nats, ratio] = (JSON.parse(out) as Report).results;
+    for (const { conditions } of [own, nats]) assert.equal(conditions['payload bytes'], 1_000_000);
+    assert.equal(figure(ratio, 'timeMultiple'), figure(own, 'p50') / figure(nats, 'p50'));
+  });
+
   it('peers: says why it skips the Go client and a further server', async () => {
     const { code, out, err } = await run(
       [
