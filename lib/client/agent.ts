@@ -96,6 +96,12 @@ export class Agent {
     return this.session.isConnected;
   }
 
+  /** The largest payload that the broker takes, in bytes. For a broker without large payloads it is its `maxPayload`. */
+  get maxMessage(): number {
+    const { maxMessage, maxPayload } = this.session.payloadLine;
+    return maxMessage || maxPayload;
+  }
+
   /** The name of the node that this agent is connected to, or was connected to last. */
   get node(): string {
     return this.session.nodeName;

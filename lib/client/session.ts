@@ -173,7 +173,9 @@ export class ClientSession implements CallSender {
       () => this.large.limit,
       () => this.isConnected,
     );
-    const bodies = new Bodies(settings.agentId, keyring, (topic, value) => this.onLossyJson(topic, value));
+    const bodies = new Bodies(settings.agentId, keyring, this.payloadLine, (topic, value) =>
+      this.onLossyJson(topic, value),
+    );
     this.asker = new Asker(this.largeBodies, bodies, settings.lane, (error) => this.onRefused(error));
     this.losses = new Losses(this.events);
     this.onEnded = () => {};

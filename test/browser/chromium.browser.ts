@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict';
 import { type ChildProcess, spawn } from 'node:child_process';
-import { createHash, generateKeyPairSync, X509Certificate } from 'node:crypto';
+import { createHash, generateKeyPairSync, randomBytes, X509Certificate } from 'node:crypto';
 import { once } from 'node:events';
 import { existsSync, readFileSync } from 'node:fs';
 import { createServer, get, type Server, type ServerResponse } from 'node:http';
@@ -75,6 +75,17 @@ const task = await agent.task({ capability: 'spell' }, 'word', { onQuestion: () 
 const seen = [];
 for await (const step of task) seen.push(step.kind === 'text' ? step.text : step.kind);
 agent.publish('page.task', [...seen, (await task.result()).text()]);
+</script>`;
+
+/** Answers each request with its own payload, and packs the reply to a text. */
+const mirrorPage = (url: string): string => `<!doctype html><script type="module">
+import { connect } from '/lib/client/browser.js';
+const agent = await connect(${JSON.stringify(url)});
+agent.on('message', (msg) => {
+  if (msg.encoding === 'text') msg.reply(msg.text(), { compress: true });
+  else msg.reply(msg.payload);
+});
+agent.publish('page.mirror', '');
 </script>`;
 
 /** Runs the manual's example, and publishes the lines that it prints. */
@@ -174,6 +185,22 @@ describe('the SDK in a browser', () => {
     show('task', taskPage(node.url));
     await until('the steps', () => seen.length === 1, { limit: 55_000 });
     assert.deepEqual(seen, [['begin', 'word', 'question', 'answer', 'done', 'no']]);
+  });
+
+  it('receives and sends large and packed payloads', async function () {
+    this.timeout(60_000);
+    let mirror = '';
+    await agent.subscribe('page.mirror', (msg) => {
+      mirror = msg.from;
+    });
+    show('mirror', mirrorPage(node.url));
+    await until('the page', () => mirror !== '', { limit: 45_000 });
+    const bytes = randomBytes(2_000_000);
+    assert.ok(bytes.equals((await agent.request(mirror, bytes, { timeout: 30_000 })).payload));
+    for (const words of ['é '.repeat(1000), bytes.toString('hex')]) {
+      const reply = await agent.request(mirror, words, { compress: true, timeout: 30_000 });
+      assert.ok(reply.text() === words);
+    }
   });
 
   it('connects, subscribes, publishes, answers requests, and is in the directory', async function () {

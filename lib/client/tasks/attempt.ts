@@ -4,7 +4,9 @@
  */
 import { describe, FlowbusError } from '../../errors.js';
 import { Encoding } from '../../wire/frame.js';
+import { readStandIn } from '../../wire/stand-in.js';
 import {
+  type Body,
   MAX_FAILURE_MESSAGE,
   MAX_FAILURE_STACK,
   type StepKind,
@@ -16,6 +18,8 @@ import type { RunningHandler } from '../handlers/running-handlers.js';
 import { type AssuredMessage, stackOf } from '../mailboxes/assured-message.js';
 import type { ClientConsumer } from '../mailboxes/consumers.js';
 import { EncodedPayload, type Payload } from '../payload.js';
+import { settleUnread } from '../payloads/load.js';
+import { readPayload } from '../payloads/read-payload.js';
 import { checkSize } from '../payloads/upload.js';
 import type { ClientSession } from '../session.js';
 import { type Proposal, StepWriter } from './step-writer.js';
@@ -29,6 +33,8 @@ export interface Workplace {
     'asker' | 'taskLine' | 'payloadLine' | 'dispatch' | 'consumers' | 'replies' | 'settings'
   >;
   readonly slots: WorkSlots;
+  /** By lane, resolves when the tasks so far have their payloads and their slots. Later ones wait for that. */
+  readonly loading: Map<number, Promise<void>>;
   readonly timeout: number;
   readonly compress: boolean;
   /** No further handler may start. */
@@ -70,6 +76,9 @@ export class Attempt {
   readonly #entry: RunningHandler;
   readonly #ticker: ReturnType<typeof setInterval>;
   #state: 'queued' | 'beginning' | 'running' | 'ending' | 'settled' = 'queued';
+  #isLoading = false;
+  /** The payload of a job that is a stand-in, until the handler has it. */
+  #loaded: Body | undefined;
   #hasHandler = false;
   #hasComeAgain = false;
   #whyLost: Promise<FlowbusError | null> | undefined;
@@ -209,13 +218,16 @@ export class Attempt {
   }
 
   async #live(): Promise<void> {
-    await this.#place.slots.take(this);
+    await this.#takeSlot();
     if (this.#state !== 'queued') return;
     if (this.#mayNotBegin || !(await this.#begin())) return this.#giveBack();
     this.setAsking(false);
     // Another handler may have blocked the process beyond the lease while the home's answer was under way.
     if (this.#resumedAt - this.job.startedAt > this.job.lease / 2) await this.#check();
     if (!this.isRunning) return;
+    // The job may have come again meanwhile, so only now does it get its payload.
+    if (this.#loaded) this.job.fill(this.#loaded.encoding, this.#loaded.data);
+    this.#loaded = undefined;
     this.#hasHandler = true;
     try {
       const value = await this.#place.handle(this);
@@ -226,6 +238,44 @@ export class Attempt {
       this.finish(this.#failure('error', cause));
     }
     this.#dropHandler();
+  }
+
+  #takeSlot(): Promise<void> {
+    const { slots, loading } = this.#place;
+    const before = loading.get(this.lane);
+    if (before === undefined && this.job.standIn === null) return slots.take(this);
+    const turn = this.#loadAfter(before).then(() => {
+      if (loading.get(this.lane) === turn) loading.delete(this.lane);
+    });
+    loading.set(this.lane, turn);
+    return turn;
+  }
+
+  async #loadAfter(before: Promise<void> | undefined): Promise<void> {
+    await before;
+    const { standIn } = this.job;
+    if (standIn !== null && this.#state === 'queued') await this.#load(standIn);
+    if (this.#state === 'queued') await this.#place.slots.take(this);
+  }
+
+  async #load(value: Uint8Array): Promise<void> {
+    const { slots, session } = this.#place;
+    const standIn = readStandIn(value);
+    const options = {
+      lane: this.lane,
+      mailbox: session.consumers.mailboxOf(this.#consumer),
+      signal: this.end.signal,
+    };
+    // The mailbox may send a further task meanwhile, so that an urgent one can pass.
+    if (standIn?.address !== undefined) slots.lend(this);
+    this.#isLoading = true;
+    try {
+      this.#loaded = await readPayload(session.payloadLine, standIn, options);
+    } catch (error) {
+      if (this.#state === 'queued') settleUnread(this.job, error as FlowbusError);
+      this.#settle();
+    }
+    this.#isLoading = false;
   }
 
   get #mayNotBegin(): boolean {
@@ -325,13 +375,13 @@ export class Attempt {
   #tick(): void {
     // Another worker may have a slot. No other agent serves an agent's own mailbox.
     const isShared = this.#consumer.settings.capability !== null;
-    if (this.#state === 'queued' && (isShared || this.#mayNotBegin)) {
+    if (this.#state === 'queued' && ((isShared && !this.#isLoading) || this.#mayNotBegin)) {
       this.#giveBack();
       return;
     }
     this.job.working();
     // The handler has left a child's steps before their end.
-    if (this.#waits === 0) this.#place.slots.count(this);
+    if (this.#waits === 0 && !this.#isLoading) this.#place.slots.count(this);
     if (++this.#ticks % TICKS_PER_CHECK === 0 && this.#checks === 0) void this.#check();
   }
 

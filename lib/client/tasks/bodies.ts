@@ -1,10 +1,13 @@
 /** Turns payloads into the bodies of asks and steps, and back. Signs and verifies them with the agent's keys. */
 import { describe, FlowbusError } from '../../errors.js';
+import { LANE_NORMAL } from '../../wire/frame.js';
 import { SIGNATURE_SIZE, signedBytesOfAsk, signedBytesOfStep } from '../../wire/signature.js';
+import { readStandIn, STAND_IN_BODY } from '../../wire/stand-in.js';
 import { type Body, type Step, type StepKind, topicOfTarget } from '../../wire/task.js';
 import { fromHex, toHex } from '../../wire/text.js';
 import { ENCODINGS } from '../message.js';
 import { encodePayload, type Payload } from '../payload.js';
+import { type PartSource, readPayload } from '../payloads/read-payload.js';
 import type { Keyring } from '../signing/keyring.js';
 
 const decoder = new TextDecoder('utf-8', { ignoreBOM: true });
@@ -83,11 +86,18 @@ export function asStep(content: TaskContent): TaskStep {
 export class Bodies {
   readonly #agentId: string;
   readonly #keyring: Keyring;
+  readonly #parts: PartSource;
   readonly #onLossyJson: (topic: string, value: string) => void;
 
-  constructor(agentId: string, keyring: Keyring, onLossyJson: (topic: string, value: string) => void) {
+  constructor(
+    agentId: string,
+    keyring: Keyring,
+    parts: PartSource,
+    onLossyJson: (topic: string, value: string) => void,
+  ) {
     this.#agentId = agentId;
     this.#keyring = keyring;
+    this.#parts = parts;
     this.#onLossyJson = onLossyJson;
   }
 
@@ -99,18 +109,40 @@ export class Bodies {
 
   /** The body of a step of the task with this address. It is a copy. Throws BAD_OPTION. */
   ofStep(address: string, kind: StepKind, payload: Payload): Body {
-    const body = this.#encode(address.slice(address.indexOf('@') + 1), payload);
+    const body = this.#encode(mailboxIn(address), payload);
     return this.#signed(body, () => signedBytesOfStep(this.#agentId, address, kind, body));
   }
 
-  /** Wraps a step for the user. `address` names its task, which the signature covers. */
-  read(address: string, step: Step): TaskContent {
+  /**
+   * Wraps a step for the user, with its real payload. `address` names its task, which the signature covers. Rejects like
+   * `readPayload`.
+   */
+  async read(address: string, given: Step, signal?: AbortSignal, lane = LANE_NORMAL): Promise<TaskContent> {
+    const step = given.encoding === STAND_IN_BODY ? await this.#load(address, given, signal, lane) : given;
     return new TaskContent(step, () => {
       const signature = fromHex(step.signature ?? '');
       if (signature?.length !== SIGNATURE_SIZE) return false;
       const data = signedBytesOfStep(step.from, address, step.kind, step);
       return this.#keyring.trustedFor(step.from).some((verify) => verify(data, signature));
     });
+  }
+
+  /** Like all calls about tasks, it outlasts an outage of the mailbox. */
+  async #load(address: string, step: Step, signal: AbortSignal | undefined, lane: number): Promise<Step> {
+    const options = { mailbox: mailboxIn(address), signal, lane };
+    for (;;) {
+      try {
+        return { ...step, ...(await readPayload(this.#parts, readStandIn(step.data), options)) };
+      } catch (cause) {
+        const { code } = cause as FlowbusError;
+        if (code === 'MAILBOX_UNAVAILABLE') continue;
+        if (code !== 'PAYLOAD_GONE') throw cause;
+        const what = `The mailbox no longer keeps the large payload of step ${step.n} (${step.kind}) of ${address}.`;
+        throw new FlowbusError(code, `${what} A task that has ended gives way when its mailbox is full.`, {
+          cause,
+        });
+      }
+    }
   }
 
   #encode(to: string, payload: Payload): Body {
@@ -123,4 +155,8 @@ export class Bodies {
     const { sign } = this.#keyring;
     return sign === null ? body : { ...body, signature: toHex(sign(signedBytes())) };
   }
+}
+
+function mailboxIn(address: string): string {
+  return address.slice(address.indexOf('@') + 1);
 }

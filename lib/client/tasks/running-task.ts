@@ -1,7 +1,7 @@
 /** A task as its handler sees it. */
 import { FlowbusError } from '../../errors.js';
 import { isSignedBy, type Verify } from '../../wire/signature.js';
-import { hasEnded, MAX_LATER, MAX_READ_WAIT, topicOfTarget } from '../../wire/task.js';
+import { hasEnded, MAX_LATER, MAX_READ_WAIT, type Step, topicOfTarget } from '../../wire/task.js';
 import { textOrHex } from '../../wire/text.js';
 import { badOption, checkCallOptions } from '../checks.js';
 import type { Message } from '../message.js';
@@ -48,7 +48,7 @@ export class RunningTask {
   /** Settles when all questions so far have. Null while none is open. */
   #questions: Promise<unknown> | null = null;
   /** The notes that were read and not given yet, and the step up to which they were read. */
-  readonly #notes: TaskContent[] = [];
+  readonly #notes: Step[] = [];
   #notesAfter = 0;
   /** How many children had each target and payload. */
   #children: Map<string, number> | undefined;
@@ -240,7 +240,7 @@ export class RunningTask {
       const step = read.steps.find(({ kind }) => kind === 'answer');
       after = read.after;
       if (step === undefined) continue;
-      const answer = this.#asker.bodies.read(this.address!, step);
+      const answer = await this.#contentOf(step);
       if (answer.encoding === 'json') return answer.json();
       return answer.encoding === 'text' ? answer.text() : answer.payload;
     }
@@ -248,14 +248,25 @@ export class RunningTask {
 
   async #takeNotes(): Promise<TaskContent[]> {
     while (await this.#readNotes(0));
-    return this.#notes.splice(0);
+    const notes = await Promise.all(this.#notes.splice(0).map((note) => this.#contentOfNote(note)));
+    return notes.filter((note) => note !== null);
+  }
+
+  #contentOf(step: Step): Promise<TaskContent> {
+    return this.#asker.bodies.read(this.address!, step, this.#attempt.end.signal, this.#attempt.lane);
+  }
+
+  /** Null if the attempt ends during its download. */
+  #contentOfNote(note: Step): Promise<TaskContent | null> {
+    return this.#contentOf(note).catch((error) => (this.#attempt.isRunning ? Promise.reject(error) : null));
   }
 
   async *#followNotes(): AsyncGenerator<TaskContent> {
     while (this.#attempt.isRunning && this.address !== null) {
       const note = this.#notes.shift();
       if (note === undefined) await this.#readNotes(MAX_READ_WAIT);
-      else yield note;
+      const content = note && (await this.#contentOfNote(note));
+      if (content) yield content;
     }
   }
 
@@ -266,8 +277,7 @@ export class RunningTask {
     const read = await this.#attempt.read('note', this.#notesAfter, wait).catch(() => null);
     if (read === null) return false;
     for (const step of read.steps)
-      if (step.kind === 'note' && step.n > this.#notesAfter)
-        this.#notes.push(this.#asker.bodies.read(this.address, step));
+      if (step.kind === 'note' && step.n > this.#notesAfter) this.#notes.push(step);
     this.#notesAfter = Math.max(this.#notesAfter, read.after);
     return read.after < read.task.steps;
   }

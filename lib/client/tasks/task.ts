@@ -6,6 +6,7 @@ import {
   MAX_READ_WAIT,
   type Parent,
   type ReadCall,
+  type Step,
   type StepCall,
   type StepKind,
   type TaskAnswer,
@@ -27,7 +28,7 @@ import type { LargeBodies } from './large-bodies.js';
 export interface Task extends TaskRecord, AsyncIterable<TaskStep> {
   /**
    * Resolves with what the worker has returned. Rejects with TASK_CANCELLED, or with TASK_FAILED, whose `cause`
-   * is a `TaskFailure` with the worker's stack.
+   * is a `TaskFailure` with the worker's stack. Rejects with PAYLOAD_GONE if the mailbox has dropped a large result.
    */
   result(): Promise<TaskContent>;
   /**
@@ -99,7 +100,7 @@ class Handle extends WithRecord implements Task {
   readonly #scope: TaskScope;
   readonly #onQuestion: OnQuestion | undefined;
   /** The step that has ended the task. The handle keeps it, because a record that was read gives way first. */
-  #last: TaskContent | null = null;
+  #last: { readonly n: number; readonly content: Promise<TaskContent>; hasFailed: boolean } | null = null;
   /** The one poll that all calls of `result()` and `onQuestion` share. */
   #ending: Promise<TaskContent> | null = null;
   /** The numbers of the last questions that `onQuestion` and `for await` have got. */
@@ -120,7 +121,7 @@ class Handle extends WithRecord implements Task {
   }
 
   result(): Promise<TaskContent> {
-    const last = this.#last?.n === this.steps ? Promise.resolve(this.#last) : this.#wait(this.#end());
+    const last = this.#kept(this.steps) ?? this.#wait(this.#end());
     const result = last.then((step) => this.#outcome(step));
     // A caller may follow the steps first, and await the result afterwards.
     result.catch(() => undefined);
@@ -194,14 +195,15 @@ class Handle extends WithRecord implements Task {
     const stopListening = signal && onAbort(signal, () => stop.abort(signal.reason));
     try {
       for (let after = 0; ; ) {
-        const read = this.#read({ after, wait: MAX_READ_WAIT }, signal?.aborted ? signal : stop.signal);
-        const answer = await this.#wait(read);
+        const until = signal?.aborted ? signal : stop.signal;
+        const answer = await this.#wait(this.#read({ after, wait: MAX_READ_WAIT }, until));
         for (const step of answer.steps) {
+          const content = await (this.#kept(step.n) ?? this.#parts.bodies.read(this.address, step, until));
           if (step.kind === 'question') {
             this.#shown = step.n;
             if (answer.task.question !== step.n) this.#past = step.n;
           }
-          yield asStep(this.#parts.bodies.read(this.address, step));
+          yield asStep(content);
           this.#past = undefined;
         }
         if (isComplete(answer)) return;
@@ -235,18 +237,19 @@ class Handle extends WithRecord implements Task {
     const only: StepKind[] = [this.#onQuestion === undefined ? 'done' : 'question'];
     for (let after = 0; ; ) {
       const answer = await this.#read({ after, only, wait: MAX_READ_WAIT });
-      if (isComplete(answer)) return this.#last!;
+      if (isComplete(answer)) return this.#last!.content;
       const question = answer.steps.find(({ n }) => n === answer.task.question && n > this.#asked);
-      if (question !== undefined) void this.#ask(this.#parts.bodies.read(this.address, question));
+      if (question !== undefined) void this.#ask(question);
       after = answer.after;
     }
   }
 
   /** Without an answer the worker would wait for ever. So a throw cancels the task, if the question is still open. */
-  async #ask(question: TaskContent): Promise<void> {
+  async #ask(question: Step): Promise<void> {
     this.#asked = question.n;
     try {
-      const answer = await this.#onQuestion!(question, this);
+      const content = await this.#parts.bodies.read(this.address, question, this.#scope.signal);
+      const answer = await this.#onQuestion!(content, this);
       if (answer !== undefined) await this.answer(answer as Payload, { question: question.n });
     } catch (cause) {
       try {
@@ -285,8 +288,24 @@ class Handle extends WithRecord implements Task {
     const answer = await this.#parts.line.call(call, { signal });
     this.#see(answer.task);
     const last = answer.steps.at(-1);
-    if (last !== undefined && isComplete(answer)) this.#last = this.#parts.bodies.read(this.address, last);
+    if (last !== undefined && isComplete(answer)) this.#keep(last);
     return answer;
+  }
+
+  /** A large result loads at once, because the read has let the task's record give way. */
+  #keep(step: Step): void {
+    if (this.#kept(step.n) !== null) return;
+    const content = this.#parts.bodies.read(this.address, step, this.#scope.signal);
+    const last = { n: step.n, content, hasFailed: false };
+    this.#last = last;
+    content.catch(() => {
+      last.hasFailed = true;
+    });
+  }
+
+  /** The last step, if it has the number `n`. */
+  #kept(n: number): Promise<TaskContent> | null {
+    return this.#last?.n === n && !this.#last.hasFailed ? this.#last.content : null;
   }
 
   async #step(

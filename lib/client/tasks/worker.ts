@@ -161,6 +161,7 @@ class Worker implements JobTaker, Workplace {
   readonly slots: WorkSlots;
   readonly timeout: number;
   readonly compress: boolean;
+  readonly loading = new Map<number, Promise<void>>();
   isStopped = false;
   /** By the address of their task. */
   readonly #attempts = new Map<string, Attempt>();

@@ -3,6 +3,7 @@ import assert from 'node:assert/strict';
 import { generateKeyPairSync, verify } from 'node:crypto';
 import { mock } from 'node:test';
 import type { Agent, Task } from '../../../../lib/client/index.js';
+import { PayloadLine } from '../../../../lib/client/payloads/payload-line.js';
 import { NO_KEYS } from '../../../../lib/client/signing/keyring.js';
 import { Asker } from '../../../../lib/client/tasks/asker.js';
 import { Bodies } from '../../../../lib/client/tasks/bodies.js';
@@ -418,7 +419,7 @@ describe('the calls of tasks in the SDK', () => {
       if (one.call !== 'read') return { task: WAITING, steps: [], after: 0 };
       return { task: { ...WAITING, state: 'done', steps: 1 }, steps: [step(1, 'done')], after: 1 };
     };
-    const bodies = new Bodies('me', NO_KEYS, assert.fail);
+    const bodies = new Bodies('me', NO_KEYS, new PayloadLine(assert.fail), assert.fail);
     const asker = new Asker({ call, list: assert.fail as never }, bodies, 2, assert.fail);
     const parent = { task: WAITING.address, run: 'run-1' };
     let waits = 0;
