@@ -2,7 +2,6 @@
 import { type ChildProcess, spawn } from 'node:child_process';
 import type { Writable } from 'node:stream';
 import type { ShellCommand } from './command-check.js';
-import { MAX_INPUT } from './input.js';
 import { endCommand, signalCommand, startWatchdog } from './processes.js';
 
 /** The reason for a failure includes this much of the end of standard error (UTF-16 units). */
@@ -17,15 +16,15 @@ export interface ExecutionOptions {
   readonly input: Uint8Array;
   /** Added to the variables of this process. An undefined value removes a variable. */
   readonly env?: NodeJS.ProcessEnv;
-  /** Whether to capture and return standard output. Otherwise the command inherits it. */
-  readonly keepsOutput: boolean;
+  /** Captures standard output, and returns up to this many bytes of it. With 0 the command inherits it. */
+  readonly maxOutput: number;
   /** Receives captured output as it comes. The command waits until the promise resolves. It must not reject. */
   readonly onOutput?: (chunk: Buffer) => Promise<void>;
   /** Receives the command's standard error. It must call `taken` when it is ready for more. */
   readonly onError?: (text: string, taken: () => void) => void;
   /** Asks the command to end. */
   readonly signal?: AbortSignal;
-  /** Kills the command after this time (ms). With a timeout, output too large for a message also kills it. */
+  /** Kills the command after this time (ms). With a timeout, output beyond `maxOutput` also kills it. */
   readonly timeout?: number;
 }
 
@@ -34,7 +33,7 @@ export interface Ended {
   readonly code: number | null;
   /** The command did not start, or this process ended it. Either way, the message is not to blame. */
   readonly wasAborted: boolean;
-  /** The standard output, up to the size of a message. */
+  /** The standard output, up to `maxOutput`. */
   readonly output: Buffer;
   readonly isTooLong: boolean;
   /** Why the command failed, or '' if it succeeded. */
@@ -74,7 +73,7 @@ export class Executions {
   }
 
   /** Never rejects. */
-  run({ input, env, keepsOutput, onOutput, onError, signal, timeout }: ExecutionOptions): Promise<Ended> {
+  run({ input, env, maxOutput, onOutput, onError, signal, timeout }: ExecutionOptions): Promise<Ended> {
     return new Promise((resolve) => {
       const chunks: Buffer[] = [];
       let size = 0;
@@ -84,11 +83,11 @@ export class Executions {
         clearTimeout(timer);
         const output = Buffer.concat(chunks);
         const reason = how === '' ? '' : reasonOf(how, stderr);
-        resolve({ code, wasAborted, output, isTooLong: size > MAX_INPUT, reason });
+        resolve({ code, wasAborted, output, isTooLong: size > maxOutput, reason });
       };
       let child: ChildProcess;
       try {
-        child = this.#spawn({ ...process.env, ...env }, keepsOutput);
+        child = this.#spawn({ ...process.env, ...env }, maxOutput > 0);
       } catch (error) {
         end(null, true, `does not start: ${(error as Error).message}`);
         return;
@@ -114,8 +113,8 @@ export class Executions {
       if (timeout !== undefined) timer = setTimeout(() => cut(`was not done after ${timeout} ms`), timeout);
       child.stdout?.on('data', (chunk: Buffer) => {
         size += chunk.length;
-        if (size <= MAX_INPUT) chunks.push(chunk);
-        else if (timeout !== undefined) cut(`prints more than ${MAX_INPUT} bytes`);
+        if (size <= maxOutput) chunks.push(chunk);
+        else if (timeout !== undefined) cut(`prints more than ${maxOutput} bytes`);
         const taken = onOutput?.(chunk);
         // After the exit, the rest of the output must be read within LINGER.
         if (taken === undefined || child.exitCode !== null || child.signalCode !== null) return;

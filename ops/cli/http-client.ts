@@ -2,9 +2,10 @@
 import http, { type IncomingMessage, type OutgoingHttpHeaders, type RequestOptions } from 'node:http';
 import https from 'node:https';
 import { addAbortSignal } from 'node:stream';
-import { text } from 'node:stream/consumers';
+import { buffer, text } from 'node:stream/consumers';
 import { setTimeout as sleep } from 'node:timers/promises';
 import type { SecureContext } from 'node:tls';
+import { deflateSync } from 'node:zlib';
 import { type DialOptions, dialer } from '../../lib/client/broker/dial.js';
 import { trustIn } from '../../lib/client/broker/trust.js';
 import type { AgentRecord } from '../../lib/client/index.js';
@@ -15,6 +16,8 @@ import { type ClientOptions, caOf, DEFAULT_URL } from './options.js';
 
 /** Milliseconds to wait for an answer. This is longer than a shard waits for the other shards. */
 const ANSWER_TIMEOUT = 15_000;
+/** A large body gets a further millisecond for this many bytes, which a slow line still carries. */
+const LEAST_SPEED = 32;
 const MAX_REDIRECTS = 5;
 /** Milliseconds between two attempts with --wait. */
 const RETRY = 250;
@@ -35,12 +38,14 @@ export class HttpClient {
   #urls: readonly URL[];
   readonly #headers: Record<string, string>;
   readonly #trust: SecureContext | undefined;
+  readonly #compress: boolean;
   /** Milliseconds that the next request waits for a broker to come up. */
   #wait: number;
 
   /** Throws BAD_OPTION for an invalid URL or --ca-file. */
-  constructor(options: ClientOptions) {
-    const { url, token, wait = 0 } = options;
+  constructor(options: ClientOptions & { readonly compress?: boolean }) {
+    const { url, token, wait = 0, compress = false } = options;
+    this.#compress = compress;
     this.#trust = trustIn(caOf(options));
     this.#wait = wait;
     const urls = url === undefined || url.length === 0 ? [DEFAULT_URL] : url;
@@ -60,7 +65,17 @@ export class HttpClient {
     query = new URLSearchParams(),
     body?: EncodedPayload,
   ): Promise<string> {
-    return this.#request(method, path, query, bodyOf, ANSWER_TIMEOUT, body);
+    return this.#request(method, path, query, bodyOf, timeoutFor(body?.bytes.length ?? 0), body);
+  }
+
+  /** Fetches a large payload of `size` bytes. Rejects like `ask`, for example with PAYLOAD_GONE. */
+  download(path: string, size: number): Promise<Uint8Array> {
+    const read = async (response: IncomingMessage, name: string): Promise<Uint8Array> => {
+      if (response.statusCode === 200) return buffer(response);
+      await bodyOf(response, name);
+      throw new Error('the answer is no payload');
+    };
+    return this.#request('GET', path, new URLSearchParams(), read, timeoutFor(size));
   }
 
   /**
@@ -100,7 +115,12 @@ export class HttpClient {
   ): Promise<T> {
     await this.#awaitBroker();
     const type = body && (CONTENT_TYPES[body.encoding] ?? 'application/octet-stream');
-    const headers = { ...this.#headers, ...(type && { 'content-type': type }) };
+    const packed = body && this.#compress ? deflateSync(body.bytes) : undefined;
+    const headers = {
+      ...this.#headers,
+      ...(type && { 'content-type': type }),
+      ...(packed && { 'content-encoding': 'deflate' }),
+    };
     const problems: string[] = [];
     let unavailable: FlowbusError | undefined;
     for (const base of this.#urls) {
@@ -111,7 +131,10 @@ export class HttpClient {
       const name = `${base.origin}${base.pathname}`.replace(/\/$/, '');
       try {
         const dial = { signal: late.signal, trust: this.#trust };
-        const answer = await read(await send(url, { method, headers, body: body?.bytes }, dial), name);
+        const answer = await read(
+          await send(url, { method, headers, body: packed ?? body?.bytes }, dial),
+          name,
+        );
         this.#urls = [base, ...this.#urls.filter((other) => other !== base)];
         return answer;
       } catch (thrown) {
@@ -141,6 +164,10 @@ export class HttpClient {
     }
     this.#wait = 0;
   }
+}
+
+function timeoutFor(size: number): number {
+  return ANSWER_TIMEOUT + Math.floor(size / LEAST_SPEED);
 }
 
 /** Turns `ws:` into `http:` and `wss:` into `https:`. The broker serves both on one port. */

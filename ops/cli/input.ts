@@ -1,19 +1,20 @@
-/** Payloads from arguments and standard input. */
+/** Payloads from arguments, files and standard input. */
 import { isUtf8 } from 'node:buffer';
+import { createReadStream } from 'node:fs';
 import { EncodedPayload } from '../../lib/client/payload.js';
-import { FlowbusError } from '../../lib/errors.js';
-import { DEFAULT_MAX_PAYLOAD, Encoding } from '../../lib/wire/frame.js';
+import { describe, FlowbusError } from '../../lib/errors.js';
+import { Encoding } from '../../lib/wire/frame.js';
 import { textOfFile, utf16Of, withoutBom } from '../../lib/wire/text.js';
 import { oneLineJson } from './text.js';
 
-/** No broker accepts a larger payload, so longer input need not be buffered. */
-export const MAX_INPUT = DEFAULT_MAX_PAYLOAD;
+/** No broker has a larger `maxMessage`. This bounds the input of a command that does not know its broker yet. */
+export const MAX_INPUT = 64 * 1024 * 1024;
 
 const LINE_FEED = 0x0a;
 const CARRIAGE_RETURN = 0x0d;
 
-function tooLarge(what: string): FlowbusError {
-  return new FlowbusError('PAYLOAD_TOO_LARGE', `${what} is longer than ${MAX_INPUT} bytes`);
+function tooLarge(what: string, most: number): FlowbusError {
+  return new FlowbusError('PAYLOAD_TOO_LARGE', `${what} is longer than ${most} bytes`);
 }
 
 /**
@@ -23,10 +24,11 @@ function tooLarge(what: string): FlowbusError {
 export async function* readLines(
   stream: AsyncIterable<Uint8Array>,
   choice: EncodingChoice = 'auto',
+  most = MAX_INPUT,
 ): AsyncGenerator<Uint8Array> {
   let empty = 0;
   let hasText = false;
-  for await (const line of splitLines(choice === 'bytes' ? stream : asUtf8(stream))) {
+  for await (const line of splitLines(choice === 'bytes' ? stream : asUtf8(stream), most)) {
     if (line.length === 0) {
       empty++;
       continue;
@@ -51,40 +53,66 @@ async function* asUtf8(stream: AsyncIterable<Uint8Array>): AsyncGenerator<Uint8A
 }
 
 /** Lines end with LF or CRLF. */
-async function* splitLines(stream: AsyncIterable<Uint8Array>): AsyncGenerator<Uint8Array> {
-  let rest: Uint8Array = new Uint8Array(0);
+async function* splitLines(stream: AsyncIterable<Uint8Array>, most: number): AsyncGenerator<Uint8Array> {
+  // The pieces of an unfinished line are joined once, at its end.
+  const pieces: Uint8Array[] = [];
+  let size = 0;
   let number = 1;
+  const tooLong = (): FlowbusError => tooLarge(`line ${number} of standard input`, most);
   for await (const chunk of stream) {
-    const bytes = rest.length === 0 ? chunk : Buffer.concat([rest, chunk]);
     let start = 0;
-    for (let end = bytes.indexOf(LINE_FEED, rest.length); end >= 0; end = bytes.indexOf(LINE_FEED, start)) {
-      const line = bytes.subarray(start, end > start && bytes[end - 1] === CARRIAGE_RETURN ? end - 1 : end);
-      if (line.length > MAX_INPUT) throw tooLarge(`line ${number} of standard input`);
+    for (let end = chunk.indexOf(LINE_FEED); end >= 0; end = chunk.indexOf(LINE_FEED, start)) {
+      const last = chunk.subarray(start, end);
+      const bytes = size === 0 ? last : Buffer.concat([...pieces.splice(0), last]);
+      const line = bytes.at(-1) === CARRIAGE_RETURN ? bytes.subarray(0, -1) : bytes;
+      if (line.length > most) throw tooLong();
       yield line;
+      size = 0;
       number++;
       start = end + 1;
     }
-    rest = bytes.subarray(start);
+    if (start < chunk.length) pieces.push(chunk.subarray(start));
+    size += chunk.length - start;
     // Allow one more byte for a carriage return whose line feed has not arrived yet.
-    if (rest.length > MAX_INPUT + 1) throw tooLarge(`line ${number} of standard input`);
+    if (size > most + 1) throw tooLong();
   }
-  if (rest.length > MAX_INPUT) throw tooLarge(`line ${number} of standard input`);
-  if (rest.length > 0) yield rest;
+  if (size > most) throw tooLong();
+  if (size > 0) yield Buffer.concat(pieces);
 }
 
-/** Reads a whole stream. Throws PAYLOAD_TOO_LARGE. */
+/** Reads a whole stream. Throws PAYLOAD_TOO_LARGE beyond `most` bytes. */
 export async function readWhole(
   stream: AsyncIterable<Uint8Array>,
+  most = MAX_INPUT,
   name = 'standard input',
 ): Promise<Uint8Array> {
   const chunks: Uint8Array[] = [];
   let size = 0;
   for await (const chunk of stream) {
     size += chunk.length;
-    if (size > MAX_INPUT) throw tooLarge(name);
+    if (size > most) throw tooLarge(name, most);
     chunks.push(chunk);
   }
   return Buffer.concat(chunks);
+}
+
+/** Reads the file of `--file`. Throws PAYLOAD_TOO_LARGE, or BAD_OPTION if it cannot be read or there is an `argument`. */
+export async function readPayloadFile(file: string, argument: string | undefined): Promise<Uint8Array> {
+  if (argument !== undefined) throw new FlowbusError('BAD_OPTION', '--file takes the place of the payload');
+  return readWhole(createReadStream(file), MAX_INPUT, file).catch((error: unknown) => {
+    throw error instanceof FlowbusError
+      ? error
+      : new FlowbusError('BAD_OPTION', `--file: ${describe(error)}`);
+  });
+}
+
+/** Reads standard input only for "-". A command without a payload must not swallow a script's own input. */
+export async function givenPayload(
+  argument: string | undefined,
+  file: string | undefined,
+): Promise<Uint8Array> {
+  if (file !== undefined) return readPayloadFile(file, argument);
+  return argument === '-' ? readWhole(process.stdin) : Buffer.from(argument ?? '', 'utf8');
 }
 
 export const ENCODINGS = ['auto', 'text', 'json', 'bytes'] as const;

@@ -161,9 +161,11 @@ export function parseHeader(
 }
 
 export interface MessageOptions {
+  readonly file?: string;
   readonly encoding: EncodingChoice;
   readonly priority?: Priority;
   readonly ttl?: number;
+  readonly compress?: boolean;
   readonly key?: string;
   readonly header?: Readonly<Record<string, string>>;
 }
@@ -177,10 +179,20 @@ export function encodingOption(): Option {
     .default('auto');
 }
 
+export function fileOption(): Option {
+  return new Option('--file <path>', 'read the payload from this file');
+}
+
+export function compressOption(what: string): Option {
+  return new Option('--compress', `pack ${what} with deflate; the receiver gets it unpacked`);
+}
+
 /** Adds the options that every outgoing message has. */
 export function addMessageOptions(command: Command): Command {
   return command
+    .addOption(fileOption())
     .addOption(encodingOption())
+    .addOption(compressOption('the payload'))
     .addOption(new Option('--priority <lane>', 'priority of the message (default: normal)').choices(LANES))
     .addOption(
       new Option('--ttl <duration>', 'do not deliver the message after this time, 1ms to 24h').argParser(

@@ -6,7 +6,7 @@ import { FlowbusError } from '../../lib/errors.js';
 import { capabilityAddress } from '../../lib/topics/topic.js';
 import { inputEncoder, note, noteError, withAgent } from './client.js';
 import { CommandError, EXIT_HELP, Exit, failureOf } from './exit.js';
-import { readLines, readWhole } from './input.js';
+import { readLines, readPayloadFile, readWhole } from './input.js';
 import {
   addMessageOptions,
   type ClientOptions,
@@ -46,16 +46,18 @@ Examples:
   flowbus pub page.check '{"page":4}' --assured --delay 5min  not before five minutes have passed
   flowbus pub robots.r1.state 'docked' --retain        later subscribers get it at once
   tail -f app.log | flowbus pub logs.app              one message for each line
-  flowbus pub files.logo --whole < logo.png           all input as one message
+  flowbus pub reports.new --file report.pdf           a file, up to the broker's maxMessage
+  git diff | flowbus pub diffs --whole --compress     all input as one message, packed
 ${EXIT_HELP}`;
 
 export function sendOptions(options: MessageOptions): SendOptions {
-  const { priority, ttl, key, header } = options;
+  const { priority, ttl, key, header, compress } = options;
   return {
     ...(priority !== undefined && { priority }),
     ...(ttl !== undefined && { ttl }),
     ...(key !== undefined && { key }),
     ...(header !== undefined && { headers: header }),
+    ...(compress && { compress }),
   };
 }
 
@@ -69,12 +71,13 @@ function retryOptions({ assured, maxAttempts, retryBase: base, retryCap: cap }: 
 }
 
 async function* payloads(
-  argument: string | undefined,
+  given: Uint8Array | null,
   { whole, encoding }: PubOptions,
+  most: number,
 ): AsyncGenerator<Uint8Array> {
-  if (argument !== undefined && argument !== '-') yield Buffer.from(argument, 'utf8');
-  else if (whole) yield await readWhole(process.stdin);
-  else yield* readLines(process.stdin, encoding);
+  if (given !== null) yield given;
+  else if (whole) yield await readWhole(process.stdin, most);
+  else yield* readLines(process.stdin, encoding, most);
 }
 
 /** Resolves when the agent is connected, or has given up. */
@@ -143,12 +146,14 @@ function parsed(args: readonly string[], capability: string | undefined): [strin
 }
 
 async function pub(args: readonly string[], options: PubOptions, output: Output): Promise<Exit> {
-  const { capability } = options;
+  const { capability, file } = options;
   const [topic, argument] = parsed(args, capability);
   if (options.lines && options.whole) {
     throw new FlowbusError('BAD_OPTION', '--lines and --whole exclude each other');
   }
-  const single = argument !== undefined && argument !== '-';
+  const written = argument === undefined || argument === '-' ? null : Buffer.from(argument, 'utf8');
+  const given = file === undefined ? written : await readPayloadFile(file, argument);
+  const single = given !== null;
   if (single && (options.lines || options.whole)) {
     throw new FlowbusError(
       'BAD_OPTION',
@@ -186,7 +191,7 @@ async function pub(args: readonly string[], options: PubOptions, output: Output)
       let published = 0;
       let stored = 0;
       try {
-        for await (const bytes of payloads(argument, options)) {
+        for await (const bytes of payloads(given, options, agent.maxMessage)) {
           const payload = encode(bytes);
           published++;
           if (options.assured) {

@@ -6,13 +6,22 @@ import { inputEncoder, note, noteDirect, noteError, refuse, withAgent } from './
 import { checkCommand, shellCommand } from './command-check.js';
 import { Executions } from './execution.js';
 import { CommandError, EXIT_HELP, Exit } from './exit.js';
-import { type EncodingChoice, encodeInput, readWhole } from './input.js';
-import { type ClientOptions, encodingOption, parseCount, parseWait } from './options.js';
+import { type EncodingChoice, encodeInput, givenPayload } from './input.js';
+import {
+  type ClientOptions,
+  compressOption,
+  encodingOption,
+  fileOption,
+  parseCount,
+  parseWait,
+} from './options.js';
 import type { Output } from './output.js';
 import { printMessage } from './sub.js';
 
 interface ReplyOptions extends ClientOptions {
   readonly encoding: EncodingChoice;
+  readonly file?: string;
+  readonly compress?: boolean;
   readonly count?: number;
   readonly exec?: string;
   readonly concurrency: number;
@@ -37,7 +46,8 @@ Examples:
   flowbus reply --exec ./answer.py --agent-id worker-7 --concurrency 8 --timeout 30s
 ${EXIT_HELP}`;
 
-type Answer = (message: Message) => Promise<EncodedPayload>;
+/** `maxMessage` is the broker's. */
+type Answer = (message: Message, maxMessage: number) => Promise<EncodedPayload>;
 
 function withoutLineBreak(bytes: Uint8Array): Uint8Array {
   let end = bytes.length;
@@ -50,7 +60,7 @@ async function constant(
   options: ReplyOptions,
   output: Output,
 ): Promise<Answer> {
-  const bytes = argument === '-' ? await readWhole(process.stdin) : Buffer.from(argument ?? '', 'utf8');
+  const bytes = await givenPayload(argument, options.file);
   const payload = inputEncoder(output, options)(bytes);
   return () => Promise.resolve(payload);
 }
@@ -61,8 +71,8 @@ export function replyOf(printed: Uint8Array, encoding: EncodingChoice): EncodedP
 }
 
 function executed(executions: Executions, { encoding, timeout }: ReplyOptions): Answer {
-  return async ({ payload, signal }) => {
-    const { output, reason } = await executions.run({ input: payload, keepsOutput: true, signal, timeout });
+  return async ({ payload, signal }, maxOutput) => {
+    const { output, reason } = await executions.run({ input: payload, maxOutput, signal, timeout });
     if (reason === '') return replyOf(output, encoding);
     throw new CommandError(
       Exit.failed,
@@ -74,7 +84,7 @@ function executed(executions: Executions, { encoding, timeout }: ReplyOptions): 
 }
 
 async function serve(answer: Answer, options: ReplyOptions, output: Output): Promise<Exit> {
-  const { count, concurrency, json = false } = options;
+  const { count, concurrency, compress, json = false } = options;
   return withAgent(options, output, {
     reconnect: true,
     // Further requests wait in the SDK, which stops reading when too many pile up.
@@ -110,7 +120,10 @@ async function serve(answer: Answer, options: ReplyOptions, output: Output): Pro
         taken++;
         printMessage(output, json, message);
         try {
-          return await answer(message);
+          const payload = await answer(message, agent.maxMessage);
+          if (!compress) return payload;
+          message.reply(payload, { compress });
+          return undefined;
         } finally {
           done++;
           if (done === count) finish();
@@ -128,7 +141,7 @@ async function serve(answer: Answer, options: ReplyOptions, output: Output): Pro
 async function reply(argument: string | undefined, options: ReplyOptions, output: Output): Promise<Exit> {
   const { exec } = options;
   if (exec === undefined) return serve(await constant(argument, options, output), options, output);
-  if (argument !== undefined) {
+  if (argument !== undefined || options.file !== undefined) {
     throw new FlowbusError('BAD_OPTION', 'a payload and --exec exclude each other');
   }
   const command = shellCommand([exec]);
@@ -161,7 +174,9 @@ export function addReply(program: Command, output: Output, done: (exit: Exit) =>
         .default(DEFAULT_TIMEOUT, '5s'),
     )
     .addOption(new Option('-n, --count <number>', 'end after this many requests').argParser(parseCount))
+    .addOption(fileOption())
     .addOption(encodingOption())
+    .addOption(compressOption('each reply'))
     .addHelpText('after', EXAMPLES)
     .action(async (payload: string | undefined, _options: unknown, command: Command) => {
       done(await reply(payload, command.optsWithGlobals<ReplyOptions>(), output));

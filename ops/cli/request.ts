@@ -1,7 +1,7 @@
 import { type Command, Option } from 'commander';
 import { inputEncoder, withAgent } from './client.js';
 import { EXIT_HELP, Exit } from './exit.js';
-import { readWhole } from './input.js';
+import { givenPayload } from './input.js';
 import { addMessageOptions, type ClientOptions, type MessageOptions, parseWait } from './options.js';
 import type { Output } from './output.js';
 import { sendOptions } from './pub.js';
@@ -20,6 +20,7 @@ Examples:
   flowbus request worker-7 '{"ask":"status"}'
   flowbus request worker-7 --timeout 500ms
   flowbus request worker-7 - < question.json
+  flowbus request ocr-1 --file page.png --timeout 30s
 ${EXIT_HELP}`;
 
 async function request(
@@ -28,8 +29,7 @@ async function request(
   options: RequestOptions,
   output: Output,
 ): Promise<Exit> {
-  // Read standard input only for "-". A request without a payload must not swallow a script's own input.
-  const bytes = argument === '-' ? await readWhole(process.stdin) : Buffer.from(argument ?? '', 'utf8');
+  const bytes = await givenPayload(argument, options.file);
   const payload = inputEncoder(output, options)(bytes);
   return withAgent(options, output, {
     reconnect: false,

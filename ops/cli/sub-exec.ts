@@ -10,7 +10,6 @@ import { textOrHex } from '../../lib/wire/text.js';
 import { note, refuse } from './client.js';
 import { checkCommand, type ShellCommand, whyBroken } from './command-check.js';
 import { type Ended, Executions } from './execution.js';
-import { MAX_INPUT } from './input.js';
 import type { ClientOptions } from './options.js';
 import type { Output } from './output.js';
 import { replyOf } from './reply.js';
@@ -65,8 +64,11 @@ export class CommandWorker {
     this.broken.catch(() => {});
   }
 
-  /** Runs the command for a message, and settles the message. Returns the reply, if wanted. Never rejects. */
-  async take(message: Message): Promise<EncodedPayload | undefined> {
+  /**
+   * Runs the command for a message, and settles the message. Returns the reply, if wanted, of up to `maxMessage` bytes.
+   * Never rejects.
+   */
+  async take(message: Message, maxMessage: number): Promise<EncodedPayload | undefined> {
     if (this.#isEnding) {
       if ('lease' in message) await message.release();
       else if (message.awaitsReply) refuse(message, 'the worker is ending', ReplyNote.draining);
@@ -79,13 +81,13 @@ export class CommandWorker {
     const ended = await this.#executions.run({
       input: message.payload,
       env: { ...this.#env, ...variablesOf(message) },
-      keepsOutput: wantsReply,
+      maxOutput: wantsReply ? maxMessage : 0,
       onError: (text, taken) => this.#output.passOn(text, taken),
       signal: message.signal,
     });
     clearInterval(leaseTimer);
     if (ended.code !== 0) await this.#failed(message, ended);
-    else if (wantsReply) return this.#replyTo(message, ended);
+    else if (wantsReply) return this.#replyTo(message, ended, maxMessage);
     return undefined;
   }
 
@@ -125,9 +127,9 @@ export class CommandWorker {
   }
 
   /** If the output is too long, the requester gets an error. The message still counts as done. */
-  #replyTo(message: Message, { output, isTooLong }: Ended): EncodedPayload | undefined {
+  #replyTo(message: Message, { output, isTooLong }: Ended, maxMessage: number): EncodedPayload | undefined {
     if (!isTooLong) return replyOf(output, 'auto');
-    refuse(message, `the command prints more than ${MAX_INPUT} bytes`);
+    refuse(message, `the command prints more than ${maxMessage} bytes`);
     return undefined;
   }
 

@@ -209,7 +209,7 @@ async function sub(
         if (patterns.length > 1) known.add(message);
         seen++;
         if (worker === null) printMessage(output, json, message);
-        const taken = worker === null ? output.taken() : worker.take(message);
+        const taken = worker === null ? output.taken() : worker.take(message, agent.maxMessage);
         if (taken === undefined) countDone();
         else void taken.then(countDone);
         return taken;

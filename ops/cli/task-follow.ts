@@ -9,6 +9,7 @@ import { note, noteError } from './client.js';
 import { CommandError, Exit } from './exit.js';
 import type { HttpClient } from './http-client.js';
 import { encodeInput, MAX_INPUT } from './input.js';
+import { withPayload } from './large-payloads.js';
 import type { Output } from './output.js';
 import { type JsonStep, pathOf, payloadIn, summaryOf } from './task-steps.js';
 import { escapeControl, escapeLines, oneLineJson, shellWord } from './text.js';
@@ -88,7 +89,7 @@ export class TaskFollower {
       this.#isInOutage = false;
       for await (const line of linesOf(response)) {
         if (!line.startsWith('data: ')) continue;
-        const json = line.slice('data: '.length);
+        const json = await withPayload(this.#client, line.slice('data: '.length));
         const event = JSON.parse(json);
         if (event.op === 'goaway')
           throw new FlowbusError(isErrorCode(event.code) ? event.code : 'DISCONNECTED', event.message);

@@ -4,6 +4,7 @@ import type { ChildLink, TaskFailure, TaskRecord } from '../../lib/wire/task.js'
 import { timeOf } from './cluster-query.js';
 import { Exit } from './exit.js';
 import { HttpClient } from './http-client.js';
+import { withPayload } from './large-payloads.js';
 import type { ClientOptions } from './options.js';
 import type { Output } from './output.js';
 import { type JsonStep, pathOf, payloadIn, summaryOf } from './task-steps.js';
@@ -36,6 +37,11 @@ export async function showTask(name: string, options: ClientOptions, output: Out
   const { task, hidden } = page;
   const input = memberText(asked, 'input')!;
   const texts = pages.flatMap((text) => itemTexts(memberText(text, 'steps')!));
+  // A task may have many large steps, so only those that get a section of their own are fetched.
+  for (const [i, json] of texts.entries()) {
+    const { n, kind } = JSON.parse(json) as JsonStep;
+    if (kind === 'done' || n === task.question) texts[i] = await withPayload(client, json);
+  }
   if (options.json) {
     output.line(
       `{"task":${JSON.stringify(task)},"input":${input},"steps":[${texts}]${hidden ? ',"hidden":true' : ''}}`,

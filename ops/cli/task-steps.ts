@@ -1,6 +1,6 @@
 /** Builds the paths of a task, and turns its steps into text, for the commands of `flowbus task`. */
 import { isUtf8 } from 'node:buffer';
-import { showDuration } from '../../lib/telemetry/format.js';
+import { showBytes, showDuration } from '../../lib/telemetry/format.js';
 import { memberText } from '../../lib/wire/json-text.js';
 import type { ChildLink, Step, TaskFailure } from '../../lib/wire/task.js';
 
@@ -17,9 +17,13 @@ export function pathOf(task: string, rest = ''): string {
   return `${TASKS}/${encodeURIComponent(task)}${rest}`;
 }
 
-/** The payload in the JSON of a step or an input. JSON keeps its numbers as written, which parsing would round. */
+/**
+ * The payload in the JSON of a step or an input. JSON keeps its numbers as written, which parsing would round. A
+ * large payload that was not fetched is named by its size.
+ */
 export function payloadIn(json: string): string {
-  const { data, encoding } = JSON.parse(json);
+  const { data, encoding, payload } = JSON.parse(json);
+  if (payload !== undefined) return `(a large payload of ${showBytes(payload.size)})`;
   if (encoding !== 'base64') return typeof data === 'string' ? data : (memberText(json, 'data') ?? '');
   const bytes = Buffer.from(data, 'base64');
   return isUtf8(bytes) ? bytes.toString() : `base64:${data}`;

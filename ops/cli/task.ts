@@ -1,9 +1,8 @@
 /** `flowbus task`. It speaks HTTP, so it never replaces a running agent whose token it has. */
 import { randomUUID } from 'node:crypto';
-import { createReadStream } from 'node:fs';
 import { type Command, Option } from 'commander';
 import type { EncodedPayload } from '../../lib/client/payload.js';
-import { describe, FlowbusError } from '../../lib/errors.js';
+import { FlowbusError } from '../../lib/errors.js';
 import { showDuration } from '../../lib/telemetry/format.js';
 import { LANES } from '../../lib/wire/frame.js';
 import { TASK_STATES, type TaskPage, type TaskRecord } from '../../lib/wire/task.js';
@@ -11,10 +10,12 @@ import { inputEncoder, note, signalled } from './client.js';
 import { DEFAULT_LIMIT, type ListOptions, list, refuseAgentId, timeOf } from './cluster-query.js';
 import { CommandError, EXIT_HELP, Exit } from './exit.js';
 import { HttpClient } from './http-client.js';
-import { readWhole } from './input.js';
+import { readPayloadFile, readWhole } from './input.js';
 import {
   type ClientOptions,
+  compressOption,
   encodingOption,
+  fileOption,
   type MessageOptions,
   parseCount,
   parseDeadline,
@@ -28,9 +29,7 @@ import { showTask } from './task-show.js';
 import { pathOf, TASKS } from './task-steps.js';
 import { escapeControl, shellWord } from './text.js';
 
-interface PayloadOptions extends ClientOptions, Pick<MessageOptions, 'encoding'> {
-  readonly file?: string;
-}
+interface PayloadOptions extends ClientOptions, Pick<MessageOptions, 'file' | 'encoding' | 'compress'> {}
 
 interface RunOptions extends PayloadOptions, MessageOptions {
   readonly agent?: string;
@@ -82,16 +81,7 @@ async function payloadOf(
 ): Promise<EncodedPayload> {
   const { file } = options;
   const encode = inputEncoder(output, options);
-  if (file !== undefined && argument !== undefined)
-    throw new FlowbusError('BAD_OPTION', '--file takes the place of the payload');
-  if (file !== undefined)
-    return encode(
-      await readWhole(createReadStream(file), file).catch((error: unknown) => {
-        throw error instanceof FlowbusError
-          ? error
-          : new FlowbusError('BAD_OPTION', `--file: ${describe(error)}`);
-      }),
-    );
+  if (file !== undefined) return encode(await readPayloadFile(file, argument));
   if (argument !== undefined && argument !== '-') return encode(Buffer.from(argument));
   const reading = 'reading the payload from standard input: Ctrl-D ends it';
   if (process.stdin.isTTY) note(output, options.json === true, 'reading', {}, reading);
@@ -235,8 +225,9 @@ export function addTask(program: Command, output: Output, done: (exit: Exit) => 
   const withPayload = (command: Command): Command =>
     command
       .argument('[payload]', 'standard input when absent or "-"')
-      .option('--file <path>', 'read the payload from this file')
-      .addOption(encodingOption());
+      .addOption(fileOption())
+      .addOption(encodingOption())
+      .addOption(compressOption('the payload'));
 
   withPayload(
     add<RunOptions>(

@@ -9,6 +9,7 @@ import { describe, FlowbusError, isErrorCode } from '../../lib/errors.js';
 import { note, signalled } from './client.js';
 import { Exit } from './exit.js';
 import { type HttpClient, UNAVAILABLE } from './http-client.js';
+import { withPayload } from './large-payloads.js';
 import type { ClientOptions } from './options.js';
 import type { Output } from './output.js';
 import { escapeControl } from './text.js';
@@ -66,6 +67,11 @@ function payloadIn(event: string, { data, encoding }: { data: unknown; encoding?
   return /,"data":(.*),"timestamp":\d/s.exec(event)?.[1] ?? JSON.stringify(data);
 }
 
+/** The event that stands for a message whose payload could not be fetched. */
+function asGap(): string {
+  return JSON.stringify({ op: 'gap', missed: 1, reason: 'payload-gone' });
+}
+
 class Watch {
   #seen = 0;
   readonly #end = new AbortController();
@@ -114,12 +120,16 @@ class Watch {
     const response = await open();
     const subscribed = `subscribed to ${patterns.join(', ')}, beside the running agent ${agentId}`;
     this.#note('subscribed', { patterns, direct: false, agentId }, subscribed);
-    const followed = this.#follow(response, open);
+    const followed = this.#follow(client, response, open);
     return timeout === undefined ? followed : Promise.race([followed, this.#timeOut(timeout)]);
   }
 
   /** Resolves after `count` messages. */
-  async #follow(first: IncomingMessage, open: () => Promise<IncomingMessage>): Promise<Exit> {
+  async #follow(
+    client: HttpClient,
+    first: IncomingMessage,
+    open: () => Promise<IncomingMessage>,
+  ): Promise<Exit> {
     const { signal } = this.#end;
     let response: IncomingMessage | null = first;
     for (;;) {
@@ -128,7 +138,7 @@ class Watch {
           response = await open();
           this.#note('reconnect', { resumed: false }, 'connected again');
         }
-        await this.#read(response);
+        await this.#read(client, response);
         return Exit.ok;
       } catch (error) {
         if (signal.aborted || !(error instanceof FlowbusError) || !PASSING.includes(error.code)) throw error;
@@ -141,11 +151,12 @@ class Watch {
     }
   }
 
-  async #read(response: IncomingMessage): Promise<void> {
+  async #read(client: HttpClient, response: IncomingMessage): Promise<void> {
     for await (const line of linesOf(response)) {
       // Only a stream with a replay resumes at this position. The broker ignores it for the others.
       if (line.startsWith('id: ')) this.#query.set('lastEventId', line.slice('id: '.length));
-      if (line.startsWith('data: ')) this.#show(line.slice('data: '.length));
+      if (line.startsWith('data: '))
+        this.#show(await withPayload(client, line.slice('data: '.length)).catch(asGap));
       await this.#output.taken();
       if (this.#seen === this.#options.count) return;
     }

@@ -8,14 +8,20 @@ import type { EncodedPayload } from '../../lib/client/payload.js';
 import type { RunningTask } from '../../lib/client/tasks/running-task.js';
 import { describe, FlowbusError } from '../../lib/errors.js';
 import { counted } from '../../lib/telemetry/format.js';
-import { TASK_MARGIN } from '../../lib/wire/task.js';
 import { textOfFile } from '../../lib/wire/text.js';
 import { note, noteDirect, noteError, refuse, withAgent } from './client.js';
 import { checkCommand, type ShellCommand, shellCommand, whyBroken } from './command-check.js';
 import { type Ended, Executions } from './execution.js';
 import { EXIT_HELP, Exit } from './exit.js';
-import { type EncodingChoice, MAX_INPUT } from './input.js';
-import { type ClientOptions, encodingOption, parseCapability, parseCount, parseWait } from './options.js';
+import type { EncodingChoice } from './input.js';
+import {
+  type ClientOptions,
+  compressOption,
+  encodingOption,
+  parseCapability,
+  parseCount,
+  parseWait,
+} from './options.js';
 import type { Output } from './output.js';
 import { replyOf } from './reply.js';
 import { asVariables, busVariables } from './variables.js';
@@ -28,13 +34,12 @@ interface WorkOptions extends ClientOptions {
   readonly description?: string;
   readonly input?: string;
   readonly encoding: EncodingChoice;
+  readonly compress?: boolean;
 }
 
 /** The exit code that puts a task off (EX_TEMPFAIL in sysexits.h). */
 const LATER = 75;
 const DEFAULT_LATER = 10_000;
-/** Bytes. */
-const MAX_RESULT = MAX_INPUT - TASK_MARGIN;
 /** After the last command, a worker that ends waits at least this long for a broker (ms). */
 const LAST_RESULTS = 5000;
 
@@ -42,7 +47,7 @@ const EXAMPLES = `
 The command reads the payload on standard input. Its variables are FLOWBUS_TASK_ID, FLOWBUS_TASK_ADDRESS,
 FLOWBUS_FROM (the asker), FLOWBUS_ATTEMPT (from 1), FLOWBUS_CONVERSATION, and FLOWBUS_HEADER_X_SIZE for a header
 x-size. Its output becomes the task's text as it comes.
-  exit code 0    the task is done, and the output is its result; beyond ${MAX_RESULT / 1024} KiB the result is empty
+  exit code 0    the task is done, and the output is its result; beyond the broker's maxMessage the result is empty
   exit code ${LATER}   the task comes again after --later, which does not count as an attempt
   any other      the task fails with the end of standard error
 A cancel, the deadline or --timeout ends the command with all its processes.
@@ -73,7 +78,7 @@ class ShellWorker {
 
   /** Serves tasks until the command cannot run any more. */
   async serve(agent: Agent, capability: string, input: object | undefined): Promise<never> {
-    const { atOnce, timeout, description, json = false } = this.#options;
+    const { atOnce, timeout, description, compress, json = false } = this.#options;
     const broken = new Promise<unknown>((resolve) => {
       this.#break = (error) => resolve(this.drain(agent).then(() => error));
     });
@@ -85,7 +90,8 @@ class ShellWorker {
       if (message.replyTo === null) unasked(message);
       else refuse(message, `${agent.agentId} serves only tasks: use "flowbus task run"`);
     });
-    await agent.work(capability, (task) => this.#take(task), { atOnce, timeout, description, input });
+    const options = { atOnce, timeout, description, input, compress };
+    await agent.work(capability, (task) => this.#take(task, agent.maxMessage), options);
     const { agentId } = agent;
     this.#note('working', { capability, agentId }, `working on ${capability} as ${agentId}`);
     throw await broken;
@@ -112,9 +118,9 @@ class ShellWorker {
     this.#executions.kill();
   }
 
-  async #take(task: RunningTask): Promise<EncodedPayload | undefined> {
+  async #take(task: RunningTask, maxMessage: number): Promise<EncodedPayload | undefined> {
     const { id, from, attempt, signal } = task;
-    const ended = await this.#run(task);
+    const ended = await this.#run(task, maxMessage);
     const { code, reason } = ended;
     const report = (event: string, what: string): void =>
       this.#note(event, { id, from, attempt, code, reason }, `task ${id} from ${from}: ${what}`);
@@ -123,7 +129,7 @@ class ShellWorker {
       return undefined;
     }
     if (code === 0) {
-      const result = this.#resultOf(task, ended);
+      const result = this.#resultOf(task, ended, maxMessage);
       report('done', 'done');
       return result;
     }
@@ -139,7 +145,7 @@ class ShellWorker {
     throw Object.assign(new Error(reason), { stack: '' });
   }
 
-  async #run(task: RunningTask): Promise<Ended> {
+  async #run(task: RunningTask, maxOutput: number): Promise<Ended> {
     const variables = asVariables(task.headers, {
       TASK_ID: task.id,
       TASK_ADDRESS: task.address,
@@ -152,7 +158,7 @@ class ShellWorker {
     const ended = await this.#executions.run({
       input: task.payload,
       env: { ...busVariables(this.#options), ...variables },
-      keepsOutput: true,
+      maxOutput,
       onOutput: (chunk) => task.write(decoder.write(chunk)),
       onError: (text, taken) => this.#output.passOn(text, taken),
       signal: task.signal,
@@ -162,10 +168,10 @@ class ShellWorker {
   }
 
   /** The command has succeeded, so long output must not fail its task. A part of it could pass for the whole. */
-  #resultOf(task: RunningTask, { output, isTooLong }: Ended): EncodedPayload | undefined {
-    if (!isTooLong && output.length <= MAX_RESULT) return replyOf(output, this.#options.encoding);
+  #resultOf(task: RunningTask, { output, isTooLong }: Ended, maxMessage: number): EncodedPayload | undefined {
+    if (!isTooLong) return replyOf(output, this.#options.encoding);
     void task.progress(
-      `The output exceeds ${MAX_RESULT} bytes, so the result is empty. Read the task's text.`,
+      `The output exceeds ${maxMessage} bytes, so the result is empty. Read the task's text.`,
     );
     return undefined;
   }
@@ -217,6 +223,7 @@ export function addWork(program: Command, output: Output, done: (exit: Exit) => 
     .option('--description <text>', 'what the command does, for the directory')
     .option('--input <file>', 'a JSON Schema of the payload, for the directory')
     .addOption(encodingOption())
+    .addOption(compressOption('each result'))
     .addHelpText('after', EXAMPLES)
     .action(async (capability: string, _options: unknown, command: Command) => {
       done(await work(capability, command.optsWithGlobals<WorkOptions>(), output));

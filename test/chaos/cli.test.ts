@@ -291,7 +291,7 @@ describe('flowbus, the command', function () {
         fails(['pub', 'a b', 'x'], 2, /\(BAD_TOPIC\)/),
         fails(['sub', 'a.*b'], 2, /\(BAD_PATTERN\)/),
         fails(['pub', 'system.agent.x.online', 'x'], 2, /\(FORBIDDEN_TOPIC\)/),
-        fails(['pub', 'demo.large', 'x'.repeat(65_536)], 1, /\(PAYLOAD_TOO_LARGE\)/),
+        fails(['pub', 'demo.large', 'x'.repeat(65_536), '--retain'], 1, /\(PAYLOAD_TOO_LARGE\)/),
         fails(['pub', 'demo.json', '{', '--encoding', 'json'], 2, /the payload is not JSON \(BAD_OPTION\)/),
         fails(['pub', 'demo.id', 'x', '--agent-id', 'a.b'], 2, /\(BAD_OPTION\)/),
       ]);

@@ -9,6 +9,8 @@ import { Command, endAll, Run } from '../integration/cli/run.js';
 import { tempDir } from '../support/temp-dir.js';
 import { until } from '../support/until.js';
 
+const MAX_MESSAGE = 1024 * 1024;
+
 describe('flowbus work', function () {
   this.timeout(60_000);
   const runs: Run[] = [];
@@ -18,7 +20,7 @@ describe('flowbus work', function () {
 
   before(async () => {
     dir = tempDir('work');
-    node = await startBroker({ shards: 4, dataDir: path(dir, 'data') });
+    node = await startBroker({ shards: 4, dataDir: path(dir, 'data'), maxMessage: MAX_MESSAGE });
     boss = await join(node.url, 'boss');
   });
   after(async () => {
@@ -83,11 +85,10 @@ describe('flowbus work', function () {
       const command = new Command(['task', 'run', 'shell', script], node.url);
       assert.equal(await command.exit(), 0, command.err);
       assert.equal(command.out, expected);
-      assert.equal(command.err.includes('the result is empty'), expected === numbers);
     }
     for (const [size, kept] of [
-      [61_440, 61_440],
-      [61_441, 0],
+      [MAX_MESSAGE, MAX_MESSAGE],
+      [MAX_MESSAGE + 1, 0],
     ]) {
       const task = await boss.task({ capability: 'shell' }, `head -c ${size} /dev/zero`);
       assert.equal((await task.result()).payload.length, kept);

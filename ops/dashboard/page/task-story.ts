@@ -1,10 +1,13 @@
 /** Folds the steps of a task into what its page shows. The result stays small, however many steps there are. */
+import { showBytes } from '../../../lib/telemetry/format.js';
 import type { ChildLink, Step, StepKind } from '../../../lib/wire/task.js';
 
 /** A payload as the HTTP API gives it. */
 export interface JsonBody {
   readonly data: unknown;
   readonly encoding?: 'base64';
+  /** The payload is large, and `data` is only a notice. */
+  readonly payload?: { readonly size: number };
 }
 
 export type JsonStep = JsonBody & Pick<Step, 'n' | 'kind' | 'at' | 'from' | 'attempt'>;
@@ -42,8 +45,10 @@ const MAX_TIMELINE = 200;
 const MAX_PROGRESS = 20;
 const ENDS_TEXT: readonly StepKind[] = ['interrupted', 'later', 'retry'];
 
-export const textOf = ({ data }: JsonBody, indent = 0): string =>
-  typeof data === 'string' ? data : JSON.stringify(data, null, indent);
+export function textOf({ data, payload }: JsonBody, indent = 0): string {
+  if (payload !== undefined) return `A large payload of ${showBytes(payload.size)}.`;
+  return typeof data === 'string' ? data : JSON.stringify(data, null, indent);
+}
 
 export function storyAfter(story: Story, steps: readonly JsonStep[]): Story {
   let { n, leftOut, text, isTextCut, question } = story;

@@ -167,7 +167,7 @@ describe('flowbus as a recipient', function () {
       const command = 'read -r how; case "$how" in fail) echo "no such page" >&2; exit 3;; *) yes;; esac';
       const run = await said('answering', 'reply', '--exec', command, '--agent-id', 'w-1', '-n', '2');
       await refused('w-1', /^w-1: the command ended with exit code 3: no such page$/, 'fail\n');
-      await refused('w-1', /^w-1: the command prints more than 65536 bytes$/, 'flood\n');
+      await refused('w-1', /^w-1: the command prints more than 16777216 bytes$/, 'flood\n');
       assert.equal(await run.exit(), 1, run.err);
       const [, first, second] = run.err.split('\n');
       assert.equal(
@@ -175,7 +175,7 @@ describe('flowbus as a recipient', function () {
         'flowbus: the command ended with exit code 3: no such page (HANDLER_FAILED): ' +
           'Fix the command. The requester got this error too.',
       );
-      assert.match(second, /prints more than 65536 bytes \(HANDLER_FAILED\)/);
+      assert.match(second, /prints more than 16777216 bytes \(HANDLER_FAILED\)/);
     });
 
     it('ends a command that takes too long, with its child processes', async () => {

@@ -1,7 +1,9 @@
 import assert from 'node:assert/strict';
 import fc from 'fast-check';
 import { Encoding } from '../../../lib/wire/frame.js';
-import { encodeInput, MAX_INPUT, readLines, readWhole } from '../../../ops/cli/input.js';
+import { encodeInput, readLines, readWhole } from '../../../ops/cli/input.js';
+
+const MOST = 65_536;
 
 async function* chunks(...parts: (string | Uint8Array)[]): AsyncGenerator<Uint8Array> {
   for (const part of parts) yield Buffer.from(part);
@@ -9,7 +11,8 @@ async function* chunks(...parts: (string | Uint8Array)[]): AsyncGenerator<Uint8A
 
 async function linesOf(...parts: (string | Uint8Array)[]): Promise<string[]> {
   const lines: string[] = [];
-  for await (const line of readLines(chunks(...parts))) lines.push(Buffer.from(line).toString());
+  for await (const line of readLines(chunks(...parts), 'auto', MOST))
+    lines.push(Buffer.from(line).toString());
   return lines;
 }
 
@@ -70,7 +73,7 @@ describe('cli input', () => {
   });
 
   it('refuses an endless line', async () => {
-    const longest = 'x'.repeat(MAX_INPUT);
+    const longest = 'x'.repeat(MOST);
     assert.deepEqual(await linesOf(`${longest}\r`, '\n'), [longest]);
     for (const parts of [
       ['a\n', `${longest}x\n`],
@@ -86,7 +89,7 @@ describe('cli input', () => {
 
   it('reads a whole stream, up to the same limit', async () => {
     assert.equal(Buffer.from(await readWhole(chunks('a\n', 'b'))).toString(), 'a\nb');
-    await assert.rejects(readWhole(chunks('x'.repeat(MAX_INPUT), 'x')), { code: 'PAYLOAD_TOO_LARGE' });
+    await assert.rejects(readWhole(chunks('x'.repeat(MOST), 'x'), MOST), { code: 'PAYLOAD_TOO_LARGE' });
   });
 
   it('detects the encoding without changing the bytes', () => {

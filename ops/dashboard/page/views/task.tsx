@@ -35,6 +35,7 @@ async function runAgain({ address, id }: TaskRecord): Promise<string> {
 
 function Body({ body, isHidden }: { body: JsonBody; isHidden: boolean }) {
   if (isHidden) return <Note>It is hidden.</Note>;
+  if (body.payload !== undefined) return <Note>{textOf(body)}</Note>;
   if (body.data === '') return <Note>It is empty.</Note>;
   return (
     <>

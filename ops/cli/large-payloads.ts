@@ -1,0 +1,24 @@
+/** Large payloads in the answers and event streams of the HTTP API, which has only their address. */
+import { Encoding } from '../../lib/wire/frame.js';
+import { dataOf } from '../../lib/wire/json.js';
+import { writeJson } from '../../lib/wire/json-text.js';
+import type { HttpClient } from './http-client.js';
+
+interface Address {
+  readonly url: string;
+  readonly size: number;
+  readonly encoding: keyof typeof Encoding;
+}
+
+/**
+ * `json` is a message or a step. If it has the address of a payload, the result has that payload as its `data`, like a
+ * small one. Rejects like `HttpClient.download`.
+ */
+export async function withPayload(client: HttpClient, json: string): Promise<string> {
+  if (!json.includes('"payload":')) return json;
+  const { payload, ...fields } = JSON.parse(json) as { payload?: Address };
+  if (payload === undefined) return json;
+  const bytes = await client.download(payload.url, payload.size);
+  const { data, encoding } = dataOf(Encoding[payload.encoding], bytes, 0, bytes.length);
+  return writeJson({ ...fields, data, encoding });
+}
