@@ -2,6 +2,7 @@
  * Dead letters are messages taken out of delivery. Shards, the APIs and the command line share these types.
  */
 import type { Attempt, Cause, Life } from './queues/attempts.js';
+import type { JsonContent } from './wire/json.js';
 
 export const LETTER_KINDS = [
   'network-timeout',
@@ -79,7 +80,7 @@ export interface LetterSummary {
   /** The number of failed attempts, and the reason in the last nack ('' if there was none). */
   readonly failures: number;
   readonly reason: string;
-  /** Bytes of its frame. */
+  /** Bytes of its frame. For a large or packed message, the bytes of its real payload. */
   readonly size: number;
   /** The client may not read the topic. The payload, headers, key, message id and all reasons are left empty. */
   readonly hidden?: true;
@@ -94,6 +95,10 @@ export interface LetterDetail extends LetterSummary {
   /** The payload as in the JSON protocol. `encoding` is base64 when it is neither text nor JSON. */
   readonly data: unknown;
   readonly encoding?: 'base64';
+  /** Where to fetch a payload in parts, within half a minute. `data` is then only a notice, as with `error`. */
+  readonly payload?: JsonContent['payload'];
+  /** Why the payload cannot be shown. */
+  readonly error?: JsonContent['error'] | 'PAYLOAD_GONE';
   /** The stack of the error in the last nack, if its consumer sent one. */
   readonly stack?: string;
   /** The latest attempts, oldest first. */

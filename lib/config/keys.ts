@@ -170,7 +170,7 @@ const SETTINGS = {
   deadLetterSize: setting(
     kind.size(16 * MiB, 64 * 1024 * MiB),
     64 * MiB,
-    'total size of the dead letters of the node, held in memory and on disk; the disk may need twice this, plus 5 MiB per shard; the oldest are dropped first',
+    'total size of the dead letters of the node, held in memory and on disk; the disk may need twice this, plus 5 MiB per shard; large ones are dropped first, then the oldest',
   ),
   deadLetterAge: setting(kind.duration(SECOND, 365 * DAY), 30 * DAY, 'how long dead letters are kept'),
   history: setting<readonly string[]>(

@@ -223,7 +223,9 @@ export class Suspects {
     while (oldest !== null && consumer.isParent(oldest)) oldest = oldest.next;
     if (oldest === null) return true;
     if (this.#all.has(oldest)) return false;
-    for (const { state } of this.#all) if (state === EntryState.ready) return false;
+    for (const { state } of this.#all)
+      if (state === EntryState.ready || (state === EntryState.setAside && consumer.readsStandIns))
+        return false;
     return true;
   }
 }

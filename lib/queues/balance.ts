@@ -6,6 +6,7 @@
  */
 import type { Balance } from '../wire/control.js';
 import type { Consumer } from './consumer.js';
+import type { MailboxEntry } from './mailbox-entry.js';
 
 /** `least-in-flight` compares at most this many consumers, so a large group does not slow each message. */
 const COMPARED = 16;
@@ -38,7 +39,7 @@ export class Balancer {
   }
 
   /** The consumer for the next message. Null: no consumer can take one now. */
-  pick(balance: Balance, now: number): Consumer | null {
+  pick(balance: Balance, now: number, isStandIn = false): Consumer | null {
     const { consumers } = this;
     const count = consumers.length;
     const compared = balance === 'round-robin' ? 1 : COMPARED;
@@ -46,22 +47,24 @@ export class Balancer {
     let seen = 0;
     for (let i = 0; i < count && seen < compared; i++) {
       const at = (this.#turn + i) % count;
-      if (!consumers[at].mayTake(now)) continue;
+      if ((isStandIn && !consumers[at].readsStandIns) || !consumers[at].mayTake(now)) continue;
       seen++;
       if (best < 0 || consumers[at].inFlight < consumers[best].inFlight) best = at;
     }
+    if (best < 0) return null;
     this.#picked = best;
-    return best < 0 ? null : consumers[best];
+    return consumers[best];
   }
 
   /**
-   * The available consumer with the fewest messages in flight, or null. Skips `consumer`, and any consumer
-   * that declined a message after `since`.
+   * The available consumer for `entry` with the fewest messages in flight, or null. Skips `consumer`, and any
+   * consumer that declined a message after `since`.
    */
-  besides(consumer: Consumer, now: number, since: number): Consumer | null {
+  besides(consumer: Consumer, entry: MailboxEntry, now: number, since: number): Consumer | null {
     let best: Consumer | null = null;
     for (const other of this.consumers) {
-      if (other === consumer || other.declinedAt > since || !other.mayTake(now)) continue;
+      if (other === consumer || other.declinedAt > since || !other.mayTake(now) || !other.canRead(entry))
+        continue;
       if (best === null || other.inFlight < best.inFlight) best = other;
     }
     return best;

@@ -5,7 +5,7 @@ import { utf8 } from '../wire/text.js';
 import type { Suspects } from './attempts.js';
 import { Breaker } from './breaker.js';
 import { EntryList } from './entry-list.js';
-import type { MailboxEntry } from './mailbox-entry.js';
+import { isStandIn, type MailboxEntry } from './mailbox-entry.js';
 
 /** The most unacked bytes for one consumer. This bounds the queue of its socket, whatever `prefetch` says. */
 const MAX_IN_FLIGHT_BYTES = 1024 * 1024;
@@ -41,6 +41,8 @@ export class Consumer {
   hasMixedJobs: boolean;
   /** Its process confirms when it starts a retry or a suspect. */
   confirms: boolean;
+  /** Its process can read large and packed payloads. No other consumer gets a stand-in. */
+  readsStandIns = false;
   /** It has started its latest message, and runs no other job. */
   hasBegunAlone: boolean;
   /**
@@ -126,6 +128,15 @@ export class Consumer {
       this.suspects?.admit(this) !== false &&
       this.breaker.admits(now)
     );
+  }
+
+  canRead(entry: MailboxEntry): boolean {
+    return this.readsStandIns || !isStandIn(entry);
+  }
+
+  get holdsStandIn(): boolean {
+    for (let entry = this.leases.head; entry !== null; entry = entry.next) if (isStandIn(entry)) return true;
+    return false;
   }
 
   /** Notes that it got a message. */
@@ -278,16 +289,22 @@ export function findSurplus(
 ): { consumer: Consumer; count: number } | null {
   let idle = 0;
   let room = 0;
+  let isReaderIdle = false;
+  for (const consumer of consumers) {
+    if (!consumer.isIdle(now)) continue;
+    idle++;
+    room += consumer.prefetch;
+    isReaderIdle ||= consumer.readsStandIns;
+  }
+  if (idle === 0) return null;
   let busiest: Consumer | null = null;
   for (const consumer of consumers) {
-    const { inFlight, prefetch, surplus } = consumer;
-    if (consumer.isIdle(now)) {
-      idle++;
-      room += prefetch;
-    } else if (!surplus.isAsked && surplus.state !== 'none' && inFlight > (busiest?.inFlight ?? 0))
-      busiest = consumer;
+    const { inFlight, surplus, readsStandIns } = consumer;
+    if (surplus.isAsked || surplus.state === 'none' || inFlight <= (busiest?.inFlight ?? 0)) continue;
+    // A stand-in that no idle consumer reads would go straight back, again and again.
+    if (isReaderIdle || !readsStandIns || !consumer.holdsStandIn) busiest = consumer;
   }
-  if (idle === 0 || busiest === null) return null;
+  if (busiest === null) return null;
   const { inFlight } = busiest;
   const share = Math.floor(inFlight / (idle + 1));
   return { consumer: busiest, count: Math.min(room, inFlight - share) };

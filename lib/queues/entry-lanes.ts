@@ -9,6 +9,7 @@ import { EntryState, type MailboxEntry } from './mailbox-entry.js';
 import { OffsetIndex } from './offset-index.js';
 import type { EntryIndex } from './ready-lane.js';
 import { ReadyLane } from './ready-lane.js';
+import { SetAside } from './set-aside.js';
 
 /** A message may skip the queue this many milliseconds before its deadline. */
 const HORIZON = 1000;
@@ -95,6 +96,7 @@ export class EntryLanes {
   /** Messages that each lane may still hand out in this round. Null before the first round. */
   #left: number[] | null;
   #deadlines: Deadlines | null;
+  #aside: SetAside | null = null;
   /** The last message went ahead of its turn. */
   #jumped: boolean;
 
@@ -140,14 +142,27 @@ export class EntryLanes {
     this.#restored[entry.lane] = entry;
   }
 
+  /** Adds a stand-in that was removed from its lane. From now on only its readers see it. */
+  setAside(entry: MailboxEntry): void {
+    this.#aside ??= new SetAside();
+    this.#aside.add(entry);
+  }
+
+  get hasSetAside(): boolean {
+    return this.#aside !== null && this.#aside.size > 0;
+  }
+
   remove(entry: MailboxEntry): void {
-    this.#laneOf(entry).remove(entry);
+    if (entry.state === EntryState.setAside) this.#aside!.remove(entry);
+    else this.#laneOf(entry).remove(entry);
     if (this.#restored?.[entry.lane] === entry) this.#restored[entry.lane] = null;
   }
 
   /** The first message of a lane; null when there is none. */
-  first(lane: number): MailboxEntry | null {
-    return this.#lanes[lane]?.head ?? null;
+  first(lane: number, withSetAside = true): MailboxEntry | null {
+    const ready = this.#lanes[lane]?.head ?? null;
+    const aside = withSetAside && this.#aside !== null ? this.#aside.first(lane) : null;
+    return aside === null || (ready !== null && ready.offset < aside.offset) ? ready : aside;
   }
 
   /**
@@ -167,10 +182,10 @@ export class EntryLanes {
   }
 
   /** The next message to hand out. It stays in its lane, but uses up its turn. */
-  next(wall: number): MailboxEntry | null {
+  next(wall: number, withSetAside = true): MailboxEntry | null {
     const urgent = this.#jumped || this.#deadlines === null ? null : this.#deadlines.urgent(wall);
     this.#jumped = urgent !== null;
-    return urgent ?? this.#inTurn();
+    return urgent ?? this.#inTurn(withSetAside);
   }
 
   /** The message from `next` was not handed out, so its lane gets the turn back. */
@@ -200,12 +215,12 @@ export class EntryLanes {
   }
 
   /** A round ends when the lanes with messages have used up their weights. */
-  #inTurn(): MailboxEntry | null {
+  #inTurn(withSetAside: boolean): MailboxEntry | null {
     this.#left ??= [...this.#shares.weights];
-    const entry = this.#inRound(this.#left);
+    const entry = this.#inRound(this.#left, withSetAside);
     if (entry !== null) return entry;
     for (let lane = 0; lane < LANE_COUNT; lane++) this.#left[lane] = this.#weightOf(lane);
-    return this.#inRound(this.#left);
+    return this.#inRound(this.#left, withSetAside);
   }
 
   #weightOf(lane: number): number {
@@ -214,9 +229,9 @@ export class EntryLanes {
   }
 
   /** Takes from the most urgent lane with weight `left`, so that a new urgent message waits for no round. */
-  #inRound(left: number[]): MailboxEntry | null {
+  #inRound(left: number[], withSetAside: boolean): MailboxEntry | null {
     for (let lane = 0; lane < LANE_COUNT; lane++) {
-      const first = left[lane] > 0 ? this.first(lane) : null;
+      const first = left[lane] > 0 ? this.first(lane, withSetAside) : null;
       if (first === null) continue;
       left[lane]--;
       return first;

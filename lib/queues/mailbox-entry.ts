@@ -1,5 +1,6 @@
 /** One message in a mailbox: where its frame lies, and how far its delivery has come. */
 
+import { standInOf } from '../wire/stand-in.js';
 import type { Attempt, Life } from './attempts.js';
 import type { Consumer } from './consumer.js';
 import type { HeapItem } from './deadline-heap.js';
@@ -19,6 +20,8 @@ export const EntryState = {
   delayed: 5,
   /** It is stored, and never delivered. */
   kept: 6,
+  /** It is a stand-in, and waits for a consumer that reads these. */
+  setAside: 7,
 } as const;
 export type EntryState = (typeof EntryState)[keyof typeof EntryState];
 
@@ -201,6 +204,11 @@ export function isPlain(entry: MailboxEntry): boolean {
     entry.heir === null &&
     !entry.holdsKey
   );
+}
+
+/** Whether the payload of the message is large or packed. */
+export function isStandIn({ bytes, start, end }: MailboxEntry): boolean {
+  return standInOf(bytes, start, end) !== null;
 }
 
 /** Offers `entry` for reuse. It must be in no list, and no reference to it may remain. */

@@ -18,6 +18,8 @@
  *
  * A kept message is stored and never delivered. Tasks consist of these.
  *
+ * A stand-in goes only to a consumer that reads these. Until one has room, it is set aside and keeps its key.
+ *
  * A consumer that loses its connection may come back. It keeps its messages in flight until the wait ends.
  *
  * Only one message of an ordering key is leased or resting at a time. The others are parked behind it. While
@@ -70,7 +72,7 @@ export interface MailboxPolicy extends RetryPolicy {
   breaker: BreakerPolicy;
 }
 
-/** One `take` skips at most this many expired or parked messages. The search continues in the next turn. */
+/** One `take` skips at most this many messages that it cannot hand out. The search continues in the next turn. */
 const MAX_SKIPPED_PER_TAKE = 64;
 /**
  * Only this many messages of a crashed consumer become suspects, oldest first. It has hardly started more.
@@ -454,12 +456,15 @@ export class Mailbox {
 
   /** The consumer for the next message, by the balance policy. Null: no consumer can take one now. */
   nextConsumer(now: number): Consumer | null {
-    return this.#requeues === null ? this.#balancer.pick(this.policy.balance, now) : null;
+    if (this.#requeues !== null) return null;
+    const reader = this.#lanes.hasSetAside ? this.#nextReader(now) : null;
+    return reader ?? this.#balancer.pick(this.policy.balance, now);
   }
 
   /**
-   * Leases the next message to its preferred consumer, or else to `next`. `entry.consumer` says which.
-   * Returns null when no message is ready. It also returns null at the skip limit, and then calls `onDue`.
+   * Leases the next message to its preferred consumer, or else to `next`, or else to one that can read it.
+   * `entry.consumer` says which. Returns null when no message is ready. It also returns null at the skip limit,
+   * and then calls `onDue`.
    */
   take(next: Consumer, now: number, wall: number): MailboxEntry | null {
     for (let passed = 0; ; passed++) {
@@ -480,11 +485,15 @@ export class Mailbox {
         this.#lanes.returnTurn(entry);
         continue;
       }
-      const { heir } = entry;
-      const consumer = heir?.mayTake(now) ? heir : next;
+      const consumer = this.#consumerFor(entry, next, now);
       entry.heir = null;
       // It may have been packed.
       entry.mailbox = this;
+      if (consumer === null) {
+        this.#lanes.setAside(entry);
+        this.#lanes.returnTurn(entry);
+        continue;
+      }
       if (entry.offset < this.#repeatedBelow) entry.repeated = true;
       this.#balancer.gave(consumer);
       entry.lease = this.policy.lease;
@@ -584,7 +593,7 @@ export class Mailbox {
     if (surplus.isAsked) surplus.gaveBack();
     else if (entry.state === EntryState.ready && consumer.mayTake(now)) {
       consumer.declinedAt = now;
-      entry.heir = this.#balancer.besides(consumer, now, now - DECLINED_REST);
+      entry.heir = this.#balancer.besides(consumer, entry, now, now - DECLINED_REST);
       if (entry.heir !== null) return entry;
       this.#lanes.remove(entry);
       this.#pauses.begin(entry, EntryState.resting, now + DECLINED_REST);
@@ -670,10 +679,12 @@ export class Mailbox {
 
   /**
    * Removes and returns any message that is not in flight, even one that is not due. Null if there is none.
+   * Kept messages come last, because the dead letter of a job needs its parts.
    */
   evict(): MailboxEntry | null {
-    let entry = this.#keptList?.head ?? this.#pauses.any;
+    let entry = this.#pauses.any;
     for (let lane = 0; entry === null && lane < LANE_COUNT; lane++) entry = this.#lanes.first(lane);
+    entry ??= this.#keptList?.head ?? null;
     if (entry !== null) this.#remove(entry);
     return entry;
   }
@@ -777,12 +788,25 @@ export class Mailbox {
   #next(consumer: Consumer, wall: number): MailboxEntry | null {
     // A message that has failed before is a poor probe for a consumer.
     const fresh = consumer.breaker.state === 'half-open' ? this.#lanes.fresh() : null;
-    return fresh ?? this.#lanes.next(wall - this.#owner.clockShift);
+    return fresh ?? this.#lanes.next(wall - this.#owner.clockShift, consumer.readsStandIns);
+  }
+
+  /** Null for a stand-in whose readers have no room. */
+  #consumerFor(entry: MailboxEntry, next: Consumer, now: number): Consumer | null {
+    const { heir } = entry;
+    if (heir?.mayTake(now) && heir.canRead(entry)) return heir;
+    return next.canRead(entry) ? next : this.#nextReader(now);
+  }
+
+  #nextReader(now: number): Consumer | null {
+    return this.#balancer.pick(this.policy.balance, now, true);
   }
 
   /** `consumer` has the name of `before`, which left. If it is the same process, it takes over the leases. */
   #handOver(before: Consumer, consumer: Consumer, wall: number): void {
-    if (!consumer.isBack && consumer.id !== before.id) {
+    const isSame = consumer.isBack || consumer.id === before.id;
+    // An older program may have taken the name while the broker was down.
+    if (!isSame || (!consumer.readsStandIns && before.holdsStandIn)) {
       this.#giveUp(before, wall);
       return;
     }
@@ -944,7 +968,7 @@ export class Mailbox {
   #remove(entry: MailboxEntry, by: Consumer | null = null): void {
     const { state } = entry;
     if (state === EntryState.leased) this.#leases.end(entry);
-    else if (state === EntryState.ready) this.#lanes.remove(entry);
+    else if (state === EntryState.ready || state === EntryState.setAside) this.#lanes.remove(entry);
     else if (state === EntryState.parked) this.#keys.remove(entry);
     else if (state === EntryState.kept) this.#unkeep(entry);
     else if (state !== EntryState.gone) this.#pauses.end(entry);

@@ -11,11 +11,17 @@ import type { TappedPayload } from './tap.js';
 export const JOB_STATES = ['waiting', 'blocked', 'delayed', 'resting', 'running'] as const;
 export type JobState = (typeof JOB_STATES)[number];
 
+/** What `needsReader` means, for people. */
+export const NEEDS_READER =
+  'its payload is large or packed, and no consumer of this mailbox can read that: start one with a current client';
+
 /** Times come from the clock of the mailbox's node. */
 export interface JobSummary {
   /** Names the job in its mailbox. Later jobs have higher offsets. */
   readonly offset: number;
   readonly state: JobState;
+  /** The job waits, because its payload is large or packed and no consumer of the mailbox can read that. */
+  readonly needsReader?: true | undefined;
   /** Null for a plain job. */
   readonly task: Pick<TaskRecord, 'id' | 'address'> | null;
   /** The agentId of the sender, or `http`. */
@@ -37,7 +43,7 @@ export interface JobSummary {
   readonly reason: string;
   /** The agentId of the consumer that has a running job. */
   readonly consumer: string | null;
-  /** Bytes of the whole payload. */
+  /** Bytes of the whole payload, unpacked. */
   readonly size: number;
   readonly payload: TappedPayload | null;
   /** The reader may not receive the topic, so `payload`, `messageId`, `key` and `reason` are empty. */

@@ -8,6 +8,7 @@ import {
   type LetterPage,
   type LetterSummary,
 } from '../../lib/dead-letter.js';
+import { showBytes } from '../../lib/telemetry/format.js';
 import { memberText } from '../../lib/wire/json-text.js';
 import {
   adviseOn,
@@ -59,9 +60,12 @@ Examples:
 ${EXIT_HELP}`;
 
 const SHOW_EXAMPLES = `
+For a large payload it prints a path. Fetch that from any node within half a minute.
+
 Examples:
   flowbus dlq show 0-1764072000123
   flowbus dlq show 0-1764072000123 --json | jq .data
+  curl -o payload "localhost:8081$(flowbus dlq show 0-1764072000123 --json | jq -r .payload.url)"
 ${EXIT_HELP}`;
 
 const REPLAY_EXAMPLES = `
@@ -129,6 +133,16 @@ function attemptLines(lives: LetterDetail['lives']): string[] {
   ]);
 }
 
+/** `json` is the letter's text, in which large numbers are still exact. */
+function payloadLine(letter: LetterDetail, json: string): string | null {
+  const { hidden, topic, payload, error, size, data, encoding } = letter;
+  if (hidden) return `hidden with its headers and reasons: your token may not read ${topic}`;
+  if (payload !== undefined) return `${showBytes(size)}, for half a minute at ${payload.url}`;
+  if (error !== undefined) return `${showBytes(size)}, which cannot be read: ${error}`;
+  if (encoding === 'base64') return `base64:${data}`;
+  return typeof data === 'string' ? data : memberText(json, 'data');
+}
+
 async function show(id: string, options: ClientOptions, output: Output): Promise<Exit> {
   const path = `${PATH}/${encodeURIComponent(id)}`;
   const text = await new HttpClient(options).askText('GET', path).catch(adviseOn('dlq ls'));
@@ -136,9 +150,8 @@ async function show(id: string, options: ClientOptions, output: Output): Promise
     output.line(text.trimEnd());
     return Exit.ok;
   }
-  const { headers, data, encoding, lives, ...known } = JSON.parse(text) as LetterDetail;
-  const shown =
-    encoding === 'base64' ? `base64:${data}` : typeof data === 'string' ? data : memberText(text, 'data');
+  const known = JSON.parse(text) as LetterDetail;
+  const { headers, lives } = known;
   const fields: [string, string | null][] = [
     ['id', known.id],
     ['kind', known.kind],
@@ -151,10 +164,7 @@ async function show(id: string, options: ClientOptions, output: Output): Promise
     ['headers', Object.keys(headers).length === 0 ? null : JSON.stringify(headers)],
     ['reason', known.reason || null],
     ['what to do', adviceOn(known)],
-    [
-      'payload',
-      known.hidden ? `hidden with its headers and reasons: your token may not read ${known.topic}` : shown,
-    ],
+    ['payload', payloadLine(known, text)],
   ];
   const rows = fields.flatMap(([name, value]) => (value === null ? [] : [[name, escapeControl(value)]]));
   for (const line of columns(rows)) output.line(line);

@@ -1,8 +1,14 @@
 /** `flowbus mailbox show`, and the removal of one job. */
 import { type Command, InvalidArgumentError, Option } from 'commander';
 import { FlowbusError } from '../../lib/errors.js';
-import { showDuration } from '../../lib/telemetry/format.js';
-import { JOB_STATES, type JobPage, type JobRemoval, type JobSummary } from '../../lib/telemetry/jobs.js';
+import { showBytes, showDuration } from '../../lib/telemetry/format.js';
+import {
+  JOB_STATES,
+  type JobPage,
+  type JobRemoval,
+  type JobSummary,
+  NEEDS_READER,
+} from '../../lib/telemetry/jobs.js';
 import { adviseOn, DEFAULT_LIMIT, type ListOptions, list, refuseAgentId } from './cluster-query.js';
 import { CommandError, EXIT_HELP, Exit } from './exit.js';
 import { HttpClient } from './http-client.js';
@@ -24,7 +30,7 @@ reason of its last nack. The job of a task has the task's id under ID, and its a
 "flowbus task show" takes either.
 
 States:
-  waiting  it waits for a consumer
+  waiting  it waits for a consumer; a large or packed job waits for one that can read it
   blocked  it waits for an earlier job with its key
   delayed  its publisher wants it delivered later
   resting  it has failed or was put off, and waits for its retry
@@ -49,6 +55,7 @@ const HEAD = [
   'ATTEMPTS',
   'CONSUMER',
   'TASK',
+  'SIZE',
   'PAYLOAD',
 ];
 
@@ -84,13 +91,17 @@ function row(job: JobSummary): string[] {
     consumer,
     job.task?.address,
   ];
-  return [...cells.map((cell) => String(cell ?? '-')), previewOf(job)];
+  return [...cells.map((cell) => String(cell ?? '-')), showBytes(job.size), previewOf(job)];
 }
 
 function notes(jobs: readonly JobSummary[]): string[] {
-  return jobs.some(({ hidden }) => hidden)
-    ? ['payloads, ids and keys are hidden where your token may not subscribe to the topic']
-    : [];
+  const found: string[] = [];
+  const [first, ...others] = jobs.filter(({ needsReader }) => needsReader);
+  const more = others.length === 0 ? '' : ` (and ${others.length} more)`;
+  if (first !== undefined) found.push(`job ${first.offset}${more} waits because ${NEEDS_READER}`);
+  if (jobs.some(({ hidden }) => hidden))
+    found.push('payloads, ids and keys are hidden where your token may not subscribe to the topic');
+  return found;
 }
 
 /** Replaces the remedies that are meant for publishers and for HTTP clients. */

@@ -130,8 +130,14 @@ export class ClusterQuery {
     this.#barrier = barrier;
     this.#tasks = tasks;
     this.#payloads = payloads;
-    this.#letterAnswers = new LetterAnswers(exchange, table, mailboxes, this.node, (mailbox, letter) =>
-      this.#askHome(mailbox, { op: 'put', mailbox: mailbox.notice.name, letter: packed(letter) }),
+    this.#letterAnswers = new LetterAnswers(
+      exchange,
+      table,
+      mailboxes,
+      payloads,
+      this.node,
+      (mailbox, letter) =>
+        this.#askHome(mailbox, { op: 'put', mailbox: mailbox.notice.name, letter: packed(letter) }),
     );
     this.#mailboxAnswers = new MailboxAnswers(exchange, interest, table, mailboxes);
     // References differ by incarnation, because another node may still answer an earlier process.

@@ -23,10 +23,12 @@ import type { MailboxRef } from '../mailboxes/mailbox-ref.js';
 import { mailboxesOf } from '../mailboxes/mailbox-ref.js';
 import type { MailboxTable } from '../mailboxes/mailbox-table.js';
 import type { Mailboxes } from '../mailboxes/mailboxes.js';
+import type { Payloads } from '../payloads/payloads.js';
 import type { Exchange } from '../routing/exchange.js';
 import { expectAnswer, MAX_REFUSED } from './answers.js';
 import type { ClusterQuery } from './cluster-query.js';
 import { detailOf, letterId, newestFirst, notFound, parseLetterId, summaryOf } from './dead-letter-view.js';
+import { LetterPayloads } from './letter-payloads.js';
 import { PageWriter } from './page-writer.js';
 
 export class DeadLetterAdmin {
@@ -57,7 +59,8 @@ export class DeadLetterAdmin {
   async show(id: string, scope?: AdminScope): Promise<LetterDetail> {
     const place = this.#locationOf(id);
     const answer = await this.#queries.one(place.node, { op: 'show', place, scope });
-    return detailOf(letterId(place), expectAnswer(answer, 'show').letter);
+    const { letter, address } = expectAnswer(answer, 'show');
+    return detailOf(letterId(place), letter, address);
   }
 
   /**
@@ -101,6 +104,8 @@ function checkCursor(cursor: string | null): void {
 
 /** One query replays or purges at most this many letters. */
 const MAX_DONE = 1000;
+/** One query takes no further letter once the payloads that it must restore have this many bytes. */
+const MAX_RESTORED = 8 * 1024 * 1024;
 /**
  * How long one query sends letters to other shards (ms). The caller waits, so the next query does the rest.
  */
@@ -126,16 +131,25 @@ export class LetterAnswers {
   readonly #exchange: Exchange;
   readonly #table: MailboxTable;
   readonly #mailboxes: Mailboxes;
+  readonly #payloads: LetterPayloads;
   /** The name of this node as it appears in letter ids. */
   readonly #node: string;
   readonly #send: SendLetter;
   /** Letters that are being replayed. A second replay must skip them, or they would be delivered twice. */
   readonly #replaying: Set<DeadLetter>;
 
-  constructor(exchange: Exchange, table: MailboxTable, mailboxes: Mailboxes, node: string, send: SendLetter) {
+  constructor(
+    exchange: Exchange,
+    table: MailboxTable,
+    mailboxes: Mailboxes,
+    payloads: Payloads,
+    node: string,
+    send: SendLetter,
+  ) {
     this.#exchange = exchange;
     this.#table = table;
     this.#mailboxes = mailboxes;
+    this.#payloads = new LetterPayloads(payloads);
     this.#node = node;
     this.#send = send;
     this.#replaying = new Set();
@@ -147,8 +161,10 @@ export class LetterAnswers {
     switch (query.op) {
       case 'list':
         return chores.run('listing dead letters', this.#page(query));
-      case 'show':
-        return { op: 'show', letter: packed(this.#find(query)) };
+      case 'show': {
+        const letter = this.#find(query);
+        return { op: 'show', letter: packed(letter), address: this.#payloads.lend(letter) };
+      }
       case 'put': {
         const home = this.#table.named(query.mailbox)?.home ?? null;
         if (home === null) throw new FlowbusError('MAILBOX_UNAVAILABLE');
@@ -222,8 +238,10 @@ export class LetterAnswers {
   *#chosen(query: Choice): Steps<{ chosen: DeadLetter[]; end: number }> {
     if ('place' in query) return { chosen: [this.#find(query)], end: 0 };
     const chosen: DeadLetter[] = [];
+    let restored = 0;
     const end = yield* this.#select(query, (letter) => {
-      if (chosen.length === MAX_DONE) return false;
+      if (chosen.length === MAX_DONE || restored >= MAX_RESTORED) return false;
+      if (letter.isLarge && query.op === 'replay') restored += letter.weight;
       return chosen.push(letter) > 0;
     });
     return { chosen, end };
@@ -289,7 +307,14 @@ export class LetterAnswers {
       replayed++;
     };
     const { chores } = this.#exchange;
-    const [elsewhere, writes] = await chores.run(REPLAYING, this.#revive(chosen, settle));
+    // All parts go first, so that large letters keep their places among the small ones.
+    const ready: DeadLetter[] = [];
+    for (const letter of chosen) {
+      const code = letter.isLarge ? await this.#payloads.restore(letter, this.#targetsOf(letter)) : null;
+      if (code === null) ready.push(letter);
+      else settle(letter, code);
+    }
+    const [elsewhere, writes] = await chores.run(REPLAYING, this.#revive(ready, settle));
     await Promise.all(writes);
     const until = performance.now() + SEND_TIME;
     let next = end;
@@ -308,10 +333,15 @@ export class LetterAnswers {
     return done(replayed, refused, next);
   }
 
-  /** Sends a letter to its mailbox, or else to all that match its topic. Returns an error code or null. */
-  async #sendOut(letter: DeadLetter): Promise<string | null> {
+  /** The mailbox of a letter, or else all that match its topic. */
+  #targetsOf(letter: DeadLetter): readonly MailboxRef[] {
     const own = this.#table.named(letter.mailbox);
-    const targets = own === undefined ? mailboxesOf(this.#exchange.route(letter.topicText)) : [own];
+    return own === undefined ? mailboxesOf(this.#exchange.route(letter.topicText)) : [own];
+  }
+
+  /** Returns an error code or null. */
+  async #sendOut(letter: DeadLetter): Promise<string | null> {
+    const targets = this.#targetsOf(letter);
     if (targets.length === 0) return 'NO_MAILBOX';
     for (const answer of await Promise.all(targets.map((mailbox) => this.#send(mailbox, letter)))) {
       if (answer === null) return 'MAILBOX_UNAVAILABLE';

@@ -7,9 +7,11 @@ import { BatchReader, Step } from '../../lib/wire/batch.js';
 import { Extensions } from '../../lib/wire/extensions.js';
 import { Encoding, Flag, HEADER_SIZE, LANES, OFFSET_TOPIC_LENGTH } from '../../lib/wire/frame.js';
 import { dataOf } from '../../lib/wire/json.js';
+import { type StandIn, standInOf } from '../../lib/wire/stand-in.js';
 import { textOrHex } from '../../lib/wire/text.js';
 import type { LetterLocation, LetterNote, PackedLetter } from '../control/query.js';
 import { type DeadLetter, withoutStack } from '../dead-letters/dead-letter.js';
+import { contentOf } from '../payloads/json-content.js';
 
 /** A list cuts each reason to this many UTF-16 units. */
 const MAX_LISTED_REASON = 200;
@@ -45,8 +47,8 @@ export function newestFirst(a: LetterLocation, b: LetterLocation): number {
 }
 
 export function summaryOf(id: string, letter: DeadLetter): LetterSummary {
-  const { topicText: topic, from, storedAt, note, frameStart, end } = letter;
-  const summary = summarise(id, topic, from, storedAt, note, end - frameStart);
+  const { topicText: topic, from, storedAt, note, frameStart, end, standIn } = letter;
+  const summary = summarise(id, topic, from, storedAt, note, standIn?.size ?? end - frameStart);
   return { ...summary, reason: listedReason(note.attempts) };
 }
 
@@ -55,14 +57,16 @@ export function listedReason(attempts: readonly Attempt[]): string {
   return lastNackIn(attempts)[0].slice(0, MAX_LISTED_REASON);
 }
 
-export function detailOf(id: string, letter: PackedLetter): LetterDetail {
+/** `address`: where the parts of a large letter can be read. */
+export function detailOf(id: string, letter: PackedLetter, address?: string): LetterDetail {
   const { from, storedAt, lane, note } = letter;
   const b = Buffer.from(letter.frame, 'base64');
   const at = HEADER_SIZE;
   const topic = letter.topic || (decodeTopic(b, at, at + b[OFFSET_TOPIC_LENGTH]) ?? '');
   const [, ...stack] = lastNackIn(note.attempts);
+  const standIn = standInOf(b, 0, b.length);
   const known = {
-    ...summarise(id, topic, from, storedAt, note, b.length),
+    ...summarise(id, topic, from, storedAt, note, standIn?.size ?? b.length),
     priority: LANES[lane],
     ...(stack.length > 0 && { stack: stack.join('\n') }),
     attempts: note.attempts.map(withoutStack),
@@ -81,7 +85,14 @@ export function detailOf(id: string, letter: PackedLetter): LetterDetail {
     messageId: extensions.messageId && textOrHex(extensions.messageId),
     key: extensions.key,
     ...dataOf(reader.encoding, b, reader.payloadStart, reader.end),
+    ...(standIn !== null && realContentOf(standIn, address)),
   };
+}
+
+/** The address in the stand-in names the pool of its sender, which has long dropped the payload. */
+function realContentOf(standIn: StandIn, address: string | undefined): Partial<LetterDetail> {
+  if (standIn.address === undefined) return contentOf(standIn, undefined);
+  return address === undefined ? { error: 'PAYLOAD_GONE' } : contentOf({ ...standIn, address }, undefined);
 }
 
 /** The reason of the last nack, followed by the lines of its stack. */

@@ -12,6 +12,7 @@ import {
   OFFSET_TOPIC_LENGTH,
   readU32,
 } from '../../lib/wire/frame.js';
+import { standInOf } from '../../lib/wire/stand-in.js';
 import { markOf } from '../../lib/wire/task-mark.js';
 import { textOrHex } from '../../lib/wire/text.js';
 import type { Answer, JobQuery } from '../control/query.js';
@@ -27,6 +28,7 @@ const SEARCH_TIME = 1000;
 /** An entry in any other state is no job. */
 const STATES: { readonly [State in EntryState]?: JobState } = {
   [EntryState.ready]: 'waiting',
+  [EntryState.setAside]: 'waiting',
   [EntryState.parked]: 'blocked',
   [EntryState.delayed]: 'delayed',
   [EntryState.resting]: 'resting',
@@ -50,7 +52,7 @@ export function* listJobs(
       cursor = String(entry.offset - 1);
       break;
     }
-    if (matches) page.add(summaryOf(entry.followClock(wall.shift), state, wall.now()));
+    if (matches) page.add(summaryOf(home, entry.followClock(wall.shift), state, wall.now()));
     // This lets the next packed job reuse the object. A million new ones would cause a long garbage collection.
     home.mailbox.save(entry);
     yield;
@@ -76,7 +78,7 @@ export function removeJob(mailboxes: Mailboxes, home: Home, offset: number): Ans
       'NOT_FOUND',
       `The mailbox ${name} has no job at offset ${offset}. It was acked or removed, became a dead letter, or never existed.`,
     );
-  const job = summaryOf(entry.followClock(mailboxes.wall.shift), state, mailboxes.wall.now());
+  const job = summaryOf(home, entry.followClock(mailboxes.wall.shift), state, mailboxes.wall.now());
   home.free([{ from: entry.from, bytes: entry.bytes, frameStart: entry.start, end: entry.end }]);
   home.remove(entry);
   mailboxes.turn();
@@ -89,16 +91,20 @@ function stateOf({ mailbox }: Home, entry: MailboxEntry): JobState | undefined {
   return state === 'waiting' && mailbox.waitsForKey(entry) ? 'blocked' : state;
 }
 
-function summaryOf(entry: MailboxEntry, state: JobState, wall: number): JobSummary {
+function summaryOf({ mailbox }: Home, entry: MailboxEntry, state: JobState, wall: number): JobSummary {
   const { offset, from, bytes, start, end, storedAt } = entry;
   const size = readU32(bytes, start + OFFSET_PAYLOAD_SIZE);
   const topicEnd = start + HEADER_SIZE + bytes[start + OFFSET_TOPIC_LENGTH];
   extensions.read(bytes, topicEnd, end - size);
   const isPaused = state === 'delayed' || state === 'resting';
   const task = markOf(bytes, start, end)?.task;
+  const standIn = standInOf(bytes, start, end);
+  const needsReader =
+    standIn !== null && state === 'waiting' && !mailbox.consumers.some(({ readsStandIns }) => readsStandIns);
   return {
     offset,
     state,
+    ...(needsReader && { needsReader }),
     task: task === undefined ? null : { id: task.id, address: task.address },
     from,
     topic: entry.topic || (decodeTopic(bytes, start + HEADER_SIZE, topicEnd) ?? ''),
@@ -111,7 +117,7 @@ function summaryOf(entry: MailboxEntry, state: JobState, wall: number): JobSumma
     attempts: entry.failures + Number(state === 'running'),
     reason: listedReason(entry.attempts ?? []),
     consumer: entry.consumer?.name ?? null,
-    size,
+    size: standIn?.size ?? size,
     payload: previewOf(bytes, start, end),
   };
 }

@@ -133,6 +133,7 @@ const SHAPES: { readonly [T in NodeMessage['t']]: Shape<Omit<Extract<NodeMessage
       prefetch: count,
       isBack: orNothing(flag),
       confirms: orNothing(flag),
+      readsStandIns: orNothing(flag),
       ...settings,
       of: orNothing(
         shape<CopyRequest>({

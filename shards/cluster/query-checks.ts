@@ -199,6 +199,7 @@ const tapped = shape<TappedMessage>({
 const job = shape<Omit<JobSummary, 'hidden'>>({
   offset: count,
   state: oneOf(...JOB_STATES),
+  needsReader: orNothing(flag),
   from: text,
   topic: text,
   messageId: orNull(text),
@@ -254,7 +255,7 @@ const QUERIES: { readonly [Op in Query['op']]: Check } = {
 const ANSWERS: { readonly [Op in Answer['op']]: Check } = {
   list: shape({ page: shape({ letters: list(summary), cursor: orNull(id), missing }) }),
   // A damaged message may have any lane that fits into its header.
-  show: shape({ letter: letterIn(8) }),
+  show: shape({ letter: letterIn(8), address: orNothing(text) }),
   done: shape({
     count: shape({
       done: count,

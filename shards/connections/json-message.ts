@@ -8,8 +8,8 @@ import { type Past, PastKind, readPast } from '../../lib/wire/past.js';
 import { standInOf } from '../../lib/wire/stand-in.js';
 import { markOf } from '../../lib/wire/task-mark.js';
 import { readUtf8, textOrHex, toHex } from '../../lib/wire/text.js';
+import { contentOf, unpackedSizeOf } from '../payloads/json-content.js';
 import type { Exchange } from '../routing/exchange.js';
-import { contentOf, unpackedSizeOf } from './json-content.js';
 
 export type JsonMessageOut = Extract<JsonAnswer, { op: 'message' }>;
 

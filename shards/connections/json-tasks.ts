@@ -10,8 +10,8 @@ import {
   signatureFrom,
   stepCallFrom,
 } from '../../lib/wire/task-parser.js';
+import { bodyAsJson, stepsAsJson } from '../payloads/json-content.js';
 import type { OpenCall } from './client-calls.js';
-import { bodyAsJson, stepsAsJson } from './json-content.js';
 
 /** `body` is the operation's payload. `lane` is the default of the connection. Throws BAD_JSON. */
 export function openCallOf(

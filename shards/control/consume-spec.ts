@@ -33,6 +33,8 @@ export interface ConsumeSpec extends MailboxSettings {
   isBack?: boolean;
   /** The agent has `Ability.confirms`. */
   confirms?: boolean;
+  /** The agent can read large and packed payloads. */
+  readsStandIns?: boolean;
   /** Present only for the kind `copy`. */
   of?: CopyRequest;
 }

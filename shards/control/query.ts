@@ -149,7 +149,8 @@ export type Query =
 
 export type Answer =
   | { op: 'list'; page: LetterPage }
-  | { op: 'show'; letter: PackedLetter }
+  /** `address`: where the parts of a large letter can be read for a while. */
+  | { op: 'show'; letter: PackedLetter; address?: string | undefined }
   | { op: 'done'; count: LetterCount }
   | { op: 'mailboxes'; page: MailboxPage }
   | { op: 'removed'; removal: MailboxRemoval }

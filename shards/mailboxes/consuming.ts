@@ -110,7 +110,8 @@ export class Consuming {
   }
 
   async #consume(session: Session, request: ConsumeSpec): Promise<number> {
-    const spec = { ...request, isBack: request.isBack || session.isBack, confirms: session.confirms };
+    const { confirms, readsStandIns } = session;
+    const spec = { ...request, isBack: request.isBack || session.isBack, confirms, readsStandIns };
     const tag = this.#consumers.tagOf(session, nameOf(spec));
     if (tag === 0 && (session.consumes?.size ?? 0) + (this.#waiting.get(session) ?? 0) >= MAX_CONSUMED)
       throw new FlowbusError('LIMIT_REACHED', `A connection may consume from ${MAX_CONSUMED} mailboxes.`);

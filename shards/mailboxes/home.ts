@@ -489,7 +489,7 @@ export class Home implements MailboxOwner, Destination, MailboxKeeper {
   /** Adds a consumer, or updates its prefetch and consumer tag. */
   attach(
     session: number,
-    { consumer: name, prefetch, isBack = false, confirms = false }: ConsumeSpec,
+    { consumer: name, prefetch, isBack = false, confirms = false, readsStandIns = false }: ConsumeSpec,
     tag: number,
     wall: number,
   ): void {
@@ -497,6 +497,7 @@ export class Home implements MailboxOwner, Destination, MailboxKeeper {
     if (known !== undefined) {
       known.prefetch = prefetch;
       known.tag = tag;
+      known.readsStandIns = readsStandIns;
       return;
     }
     const breaker = new Breaker(this.mailbox.policy.breaker, (reason, before) => {
@@ -508,6 +509,7 @@ export class Home implements MailboxOwner, Destination, MailboxKeeper {
     consumer.tag = tag;
     consumer.isBack = isBack;
     consumer.confirms = confirms;
+    consumer.readsStandIns = readsStandIns;
     this.consumers.set(session, consumer);
     this.isUnserved &&= name === BUS_NAME;
     this.mailbox.attach(consumer, wall);
@@ -568,10 +570,10 @@ export class Home implements MailboxOwner, Destination, MailboxKeeper {
     if (cause === 'expired') this.expired++;
     if (this.#mailboxes.tasks.died(this, entry, cause)) return;
     const kind = kindOf(cause, entry.attempts, this.breakersOpen);
-    // The message stays in the journal until its letter is safe.
-    const letter = this.#letters.add(entry.followClock(this.clockShift), this.notice.name, kind, cause, () =>
-      this.left(entry),
-    );
+    const payload = this.payloads?.bytesOf(entry);
+    entry.followClock(this.clockShift);
+    // The message and its parts stay in the journal until its letter is safe.
+    const letter = this.#letters.add(entry, this.notice.name, kind, cause, () => this.left(entry), payload);
     this.#mailboxes.lateAcks.died(this.mailbox, entry, letter);
   }
 
@@ -581,7 +583,8 @@ export class Home implements MailboxOwner, Destination, MailboxKeeper {
     if (!this.isShut) return this.mailbox.expire(wall, most);
     this.mailbox.forsakeAll(wall);
     let steps = 0;
-    for (; steps < most; steps++) {
+    // Only kept messages remain after the jobs. The parts among them must outlast a letter that is not safe yet.
+    for (; steps < most && (this.mailbox.jobs > 0 || this.#letters.unsafe === 0); steps++) {
       const entry = this.mailbox.evict();
       if (entry === null) break;
       if (isKept(entry)) this.left(entry);

@@ -121,4 +121,30 @@ describe('the release before tasks', function () {
       await worker.close();
     }
   });
+
+  it('has an SDK whose worker gets no large or packed job or task', async () => {
+    const broker = new Member(dir, runs, 'node', '--shards=2', '--min-shards=2', '--data-dir=data');
+    await broker.start();
+    const { connect } = await import(old.sdk);
+    const veteran: Agent = await connect(broker.url, { agentId: 'veteran', capabilities: ['sum'] });
+    try {
+      const got: string[] = [];
+      await veteran.subscribe(SUM, (job: Message) => void got.push(job.text()));
+      const boss = await join(broker.url, 'boss');
+      const [large, packed] = ['l'.repeat(200_000), 'p'.repeat(5000)];
+      await boss.sendTo(SUM, large, { assured: true });
+      await boss.sendTo(SUM, packed, { assured: true, compress: true });
+      const task = await boss.task(SUM, large);
+      await boss.sendTo(SUM, 'small', { assured: true });
+      await until('the small job', () => got.length > 0);
+
+      const worker = await join(broker.url, { agentId: 'worker', capabilities: ['sum'] });
+      const read: string[] = [];
+      await worker.subscribe(SUM, (job) => void read.push(job.text()));
+      await task.result();
+      assert.deepEqual([got, read], [['small'], [large, packed, large]]);
+    } finally {
+      await veteran.close();
+    }
+  });
 });

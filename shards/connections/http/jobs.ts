@@ -44,5 +44,6 @@ function visible(job: JobSummary, admin: AdminRights): JobSummary {
   const { offset, state, from, topic, priority, storedAt, age, dueIn, attempts, consumer, size } = job;
   const shown = { offset, state, from, topic, priority, storedAt, age, dueIn, attempts, consumer, size };
   // The list of tasks shows this reader their names too.
-  return { ...shown, task: job.task, messageId: null, key: null, reason: '', payload: null, hidden: true };
+  const { task, needsReader } = job;
+  return { ...shown, task, needsReader, messageId: null, key: null, reason: '', payload: null, hidden: true };
 }

@@ -11,7 +11,7 @@ import {
   type TaskRecord,
 } from '../../../lib/wire/task.js';
 import { utf8 } from '../../../lib/wire/text.js';
-import { bodyAsJson, stepsAsJson } from '../json-content.js';
+import { bodyAsJson, stepsAsJson } from '../../payloads/json-content.js';
 import { reserve, taskBodyOf } from '../uploads.js';
 import { type AuthorisedCall, answer, answerEmpty, answerJson, statusOf } from './answer.js';
 import type { HttpApi } from './api.js';

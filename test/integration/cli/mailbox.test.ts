@@ -119,13 +119,13 @@ describe('flowbus mailbox, and /v1/mailboxes', function () {
     const [head, ...rows] = (await flowbus('show', name)).out.split('\n');
     assert.match(
       head,
-      /^OFFSET +STATE +FROM +TOPIC +ID +KEY +PRIORITY +AGE +DUE IN +ATTEMPTS +CONSUMER +TASK +PAYLOAD$/,
+      /^OFFSET +STATE +FROM +TOPIC +ID +KEY +PRIORITY +AGE +DUE IN +ATTEMPTS +CONSUMER +TASK +SIZE +PAYLOAD$/,
     );
     assert.deepEqual(
       rows.map((row) => row.split(/ {2,}/).toSpliced(7, 1).join('|')),
       [
-        String.raw`1|running|writer|_agent.reader|id\r|k\u0007|normal|-|1|reader|-|red\u001b[31m\nline`,
-        `2|delayed|writer|_agent.reader|long|-|normal|60 min|0|-|-|${'x'.repeat(60)}…`,
+        String.raw`1|running|writer|_agent.reader|id\r|k\u0007|normal|-|1|reader|-|13 B|red\u001b[31m\nline`,
+        `2|delayed|writer|_agent.reader|long|-|normal|60 min|0|-|-|100 B|${'x'.repeat(60)}…`,
         '',
       ],
     );
@@ -148,7 +148,7 @@ describe('flowbus mailbox, and /v1/mailboxes', function () {
     assert.equal(await metric(node, 'flowbus_mailbox_purged_total'), 2);
 
     const { address } = await writer.task('reader', 'later', { id: 'report', delay: 3_600_000 });
-    assert.match((await flowbus('show', name)).out, new RegExp(` report .* ${address} +later\n$`));
+    assert.match((await flowbus('show', name)).out, new RegExp(` report .* ${address} +5 B +later\n$`));
   });
 
   it('explains invalid arguments', async () => {

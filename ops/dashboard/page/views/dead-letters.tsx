@@ -60,8 +60,20 @@ const ATTEMPT_COLUMNS: readonly Column<Attempt>[] = [
   },
 ];
 
+function LetterPayload({ letter: { hidden, topic, id, payload, error, data } }: { letter: Letter }) {
+  if (hidden) return <HiddenPayload topic={topic} />;
+  if (error !== undefined) return <Note>The payload cannot be read ({error}).</Note>;
+  if (payload === undefined)
+    return <pre>{typeof data === 'string' ? data : JSON.stringify(data, null, 2)}</pre>;
+  return (
+    <Note>
+      The payload is too large to show. <code>flowbus dlq show {id}</code> says where to fetch it.
+    </Note>
+  );
+}
+
 function LetterFacts({ letter }: { letter: Letter }) {
-  const { data, attempts, lives } = letter;
+  const { attempts, lives } = letter;
   const facts = {
     Topic: letter.topic,
     Mailbox: letter.mailbox,
@@ -80,11 +92,7 @@ function LetterFacts({ letter }: { letter: Letter }) {
   return (
     <>
       <Facts facts={facts} />
-      {letter.hidden ? (
-        <HiddenPayload topic={letter.topic} />
-      ) : (
-        <pre>{typeof data === 'string' ? data : JSON.stringify(data, null, 2)}</pre>
-      )}
+      <LetterPayload letter={letter} />
       {letter.encoding && <Note>The payload is not text. This is its base64.</Note>}
       {letter.stack && (
         <>

@@ -7,6 +7,7 @@ import {
   type JobRemoval,
   type JobState,
   type JobSummary,
+  NEEDS_READER,
 } from '../../../../lib/telemetry/jobs.js';
 import { ask } from '../api.js';
 import { linkTo } from '../hooks.js';
@@ -32,10 +33,16 @@ async function remove(mailbox: string, offset: number): Promise<string> {
   return `Removed job ${offset}${job.consumer === null ? '' : `, and took it from ${job.consumer}`}.`;
 }
 
-function State({ job: { state, dueIn } }: { job: JobSummary }) {
+function meaningOf({ state, needsReader }: JobSummary): string {
+  return needsReader ? `It waits because ${NEEDS_READER}.` : STATES[state].meaning;
+}
+
+function State({ job }: { job: JobSummary }) {
+  const { state, dueIn, needsReader } = job;
   return (
-    <span title={STATES[state].meaning}>
+    <span title={meaningOf(job)}>
       <Badge tone={STATES[state].tone}>{state}</Badge>
+      {needsReader && <span class="dim"> for a consumer that can read it</span>}
       {dueIn !== null && <span class="dim"> due in {showDuration(dueIn)}</span>}
     </span>
   );
@@ -44,7 +51,7 @@ function State({ job: { state, dueIn } }: { job: JobSummary }) {
 function JobDialog({ mailbox, job, onClose }: { mailbox: string; job: JobSummary; onClose: () => void }) {
   const { change } = usePageState();
   const facts = {
-    State: `${job.state}. ${STATES[job.state].meaning}`,
+    State: `${job.state}. ${meaningOf(job)}`,
     Task: job.task && <TaskLink task={job.task} />,
     'Task address': job.task && <code>{job.task.address}</code>,
     'Due in': job.dueIn === null ? null : showDuration(job.dueIn),

@@ -6,12 +6,12 @@ import { type Past, PastKind } from '../../../../lib/wire/past.js';
 import { MAX_INLINE_SIZE, noticeOf, STAND_IN_BODY, standInValue } from '../../../../lib/wire/stand-in.js';
 import type { TaskAnswer } from '../../../../lib/wire/task.js';
 import { FrameWriter } from '../../../../lib/wire/writer.js';
-import { stepsAsJson } from '../../../../shards/connections/json-content.js';
 import {
   pastMessageOf,
   TEXT_TURN_BYTES,
   turnBytesAfter,
 } from '../../../../shards/connections/json-message.js';
+import { stepsAsJson } from '../../../../shards/payloads/json-content.js';
 
 const TEXT = 'x'.repeat(40_000);
 const PACKED = deflateSync(TEXT);

@@ -1,0 +1,44 @@
+/** Brings the payloads of this shard's large dead letters to mailboxes and to admins. */
+import { type ErrorCode, FlowbusError } from '../../lib/errors.js';
+import type { InParts } from '../../lib/wire/stand-in.js';
+import type { DeadLetter } from '../dead-letters/dead-letter.js';
+import type { MailboxRef } from '../mailboxes/mailbox-ref.js';
+import type { Payloads } from '../payloads/payloads.js';
+
+/** The pool keeps a copy for each address for a minute. So an address is reused for half of that time (ms). */
+const REUSE_TIME = 30_000;
+
+export class LetterPayloads {
+  readonly #payloads: Payloads;
+  readonly #lent = new WeakMap<DeadLetter, { readonly address: string; readonly until: number }>();
+
+  constructor(payloads: Payloads) {
+    this.#payloads = payloads;
+  }
+
+  /** An address at which a receiver of the letter's topic can read its parts. Undefined if it has none. */
+  lend(letter: DeadLetter): string | undefined {
+    const now = performance.now();
+    const lent = this.#lent.get(letter);
+    if (lent !== undefined && now < lent.until) return lent.address;
+    const bytes = letter.joinParts();
+    if (bytes === null) return undefined;
+    const address = this.#payloads.pool.lend(letter.standIn!, bytes, letter.topicText);
+    this.#lent.set(letter, { address, until: now + REUSE_TIME });
+    return address;
+  }
+
+  /** Makes the mailboxes keep the parts of a large letter. Resolves with null, or with the reason why not. */
+  async restore(letter: DeadLetter, mailboxes: readonly MailboxRef[]): Promise<ErrorCode | null> {
+    const bytes = letter.joinParts();
+    if (bytes === null) return 'PAYLOAD_GONE';
+    const standIn = letter.standIn as InParts;
+    try {
+      await Promise.all(mailboxes.map(({ notice }) => this.#payloads.restore(notice.name, standIn, bytes)));
+      return null;
+    } catch (error) {
+      if (!(error instanceof FlowbusError)) throw error;
+      return error.code;
+    }
+  }
+}
