@@ -15,7 +15,11 @@ export async function pack(bytes: Uint8Array): Promise<Uint8Array> {
   if (packing < MAX_PACKING) packing++;
   else await new Promise<void>((resolve) => waiting.push(resolve));
   try {
-    const reader = slicesOf(bytes, bytes.length).pipeThrough(new CompressionStream('deflate')).getReader();
+    const { readable, writable } = new CompressionStream('deflate');
+    const writer = writable.getWriter();
+    // The reader gets any error too.
+    Promise.all([writer.write(bytes as BufferSource), writer.close()]).catch(() => undefined);
+    const reader = readable.getReader();
     const chunks: Uint8Array[] = [];
     for (let read = await reader.read(); !read.done; read = await reader.read()) chunks.push(read.value);
     const packed = new Uint8Array(chunks.reduce((size, { length }) => size + length, 0));
@@ -34,7 +38,7 @@ export async function pack(bytes: Uint8Array): Promise<Uint8Array> {
 /** Rejects with PAYLOAD_TOO_LARGE as soon as more than `size` bytes come out. Any other fault is BAD_PACKING. */
 export async function unpack(packed: Uint8Array, size: number): Promise<Uint8Array> {
   const bytes = new Uint8Array(size);
-  const reader = slicesOf(packed, SLICE).pipeThrough(new DecompressionStream('deflate')).getReader();
+  const reader = slicesOf(packed).pipeThrough(new DecompressionStream('deflate')).getReader();
   const damaged = (cause: unknown): never => {
     throw new FlowbusError('BAD_PACKING', 'The packed payload is damaged.', { cause });
   };
@@ -53,13 +57,13 @@ export async function unpack(packed: Uint8Array, size: number): Promise<Uint8Arr
   return bytes;
 }
 
-function slicesOf(bytes: Uint8Array, size: number): ReadableStream<BufferSource> {
+function slicesOf(bytes: Uint8Array): ReadableStream<BufferSource> {
   let at = 0;
   return new ReadableStream({
     pull(controller) {
       if (at >= bytes.length) controller.close();
-      else controller.enqueue(bytes.subarray(at, at + size) as BufferSource);
-      at += size;
+      else controller.enqueue(bytes.subarray(at, at + SLICE) as BufferSource);
+      at += SLICE;
     },
   });
 }
