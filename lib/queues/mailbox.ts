@@ -95,6 +95,8 @@ export interface MailboxOwner {
   readonly room: number;
   /** The sum of all changes of the wall clock (ms). They make no message older or younger. */
   readonly clockShift: number;
+  /** A message has entered (1) or left (-1) the mailbox, for any reason. */
+  onCount?(entry: MailboxEntry, change: 1 | -1): void;
   /** The message has left the mailbox without an ack. */
   onDead(entry: MailboxEntry, cause: Cause): void;
   /** The message has left the mailbox, because a consumer acked it after its lease had expired. */
@@ -782,6 +784,7 @@ export class Mailbox {
     if (entry.repeated) this.markRepeated(entry);
     this.messages++;
     this.bytes += entry.size;
+    this.#owner.onCount?.(entry, 1);
   }
 
   /** The next message to hand out. It stays in its lane. */
@@ -979,6 +982,7 @@ export class Mailbox {
     this.#index.delete(entry.offset);
     this.messages--;
     this.bytes -= entry.size;
+    this.#owner.onCount?.(entry, -1);
     if (entry.holdsKey) this.#passKey(entry, by);
   }
 
