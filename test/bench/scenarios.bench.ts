@@ -179,7 +179,10 @@ describe('the bench', function () {
     assert.equal(code, 0, err);
     const [own, nats, ratio] = (JSON.parse(out) as Report).results;
     for (const { conditions } of [own, nats]) assert.equal(conditions['payload bytes'], 1_000_000);
-    assert.equal(figure(ratio, 'timeMultiple'), figure(own, 'p50') / figure(nats, 'p50'));
+    // On a busy machine, a run this short may begin no request.
+    const [ours, theirs] = [own, nats].map((result) => figure(result, 'p50'));
+    const [{ name, median }] = ratio.figures;
+    assert.deepEqual([name, median], ['timeMultiple', ours * theirs === 0 ? null : ours / theirs]);
   });
 
   it('peers: says why it skips the Go client and a further server', async () => {
