@@ -17,4 +17,13 @@ describe('a stored record', () => {
     const codes = [0, 1, 2, 3].map((i) => readStoredRecord(records.bytes, i * STORED_SIZE).code);
     assert.deepEqual(codes, [null, 'PAYLOAD_TOO_LARGE', 'MAILBOX_UNAVAILABLE', 'MAILBOX_UNAVAILABLE']);
   });
+
+  it('gives the limit stored the index of MAILBOX_FULL, which older nodes know', () => {
+    const records = new StoredRecords();
+    records.add(1, 0, 'LIMIT_REACHED');
+    records.add(3, 0, 'MAILBOX_FULL');
+    assert.equal(records.bytes[6], records.bytes[STORED_SIZE + 6]);
+    const codes = [0, 1].map((i) => readStoredRecord(records.bytes, i * STORED_SIZE).code);
+    assert.deepEqual(codes, ['LIMIT_REACHED', 'MAILBOX_FULL']);
+  });
 });
