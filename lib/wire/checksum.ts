@@ -1,6 +1,7 @@
 /**
  * CRC-32 (ISO-HDLC, as in zip and Ethernet), eight bytes per step: "Slicing-by-8", Kounavis and Berry, 2005.
- * It is plain JavaScript, because a native call costs more than the checksum of a small frame.
+ * It is plain JavaScript, because a native call costs more than the checksum of a small frame. Only large frames use
+ * Node's zlib.
  */
 import { HEADER_SIZE, OFFSET_CHECKSUM, readU32, writeU32 } from './frame.js';
 
@@ -89,9 +90,16 @@ export class Seeds {
   }
 }
 
+/** Undefined in browsers. An import would break their bundles. */
+const nativeCrc32 = globalThis.process?.getBuiltinModule?.('node:zlib')?.crc32;
+/** From this size on (bytes), the native call is quicker. */
+const LARGE_FRAME = 2048;
+
 /** Computes the checksum of the frame `b[o, o + total)`: bytes 0-27 and 40-end, starting from `seed`. */
 export function frameChecksum(b: Uint8Array, o: number, total: number, seed: number): number {
-  return crc32(b, o + HEADER_SIZE, o + total, crc32(b, o, o + OFFSET_CHECKSUM, seed));
+  const head = crc32(b, o, o + OFFSET_CHECKSUM, seed);
+  if (total < LARGE_FRAME || nativeCrc32 === undefined) return crc32(b, o + HEADER_SIZE, o + total, head);
+  return nativeCrc32(b.subarray(o + HEADER_SIZE, o + total), head);
 }
 
 /** Computes and writes the checksum of a finished frame. */

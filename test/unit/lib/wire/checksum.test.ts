@@ -51,6 +51,17 @@ describe('checksum', () => {
     );
   });
 
+  it('is the same for a large frame, which zlib checks, also in shared memory', () => {
+    for (const buffer of [new ArrayBuffer(5000), new SharedArrayBuffer(5000)]) {
+      const b = new Uint8Array(buffer);
+      for (let i = 0; i < b.length; i++) b[i] = i * 31;
+      for (const seed of [0, -1, 0xffffffff]) {
+        const head = crc32(b, 7, 7 + OFFSET_CHECKSUM, seed);
+        assert.equal(frameChecksum(b, 7, 4000, seed), crc32(b, 7 + HEADER_SIZE, 4007, head));
+      }
+    }
+  });
+
   it('seeds with sender, zero byte and topic', () => {
     fc.assert(
       fc.property(fc.string({ unit: 'grapheme' }), fc.string({ unit: 'grapheme' }), (sender, topic) => {
