@@ -199,7 +199,7 @@ export class Dispatch implements HandlerSlot {
     this.maxInFlight = maxInFlight;
     this.slots = new HandlerSlots(consumers, this);
     this.isolation = new Isolation(consumers, () => this.slots.inviteNext());
-    this.arrivals = new Arrivals(session.payloadLine, events, replies, () => this.notePart());
+    this.arrivals = new Arrivals(session.payloadLine, consumers, events, replies, () => this.notePart());
     this.parking = new Parking(session.payloadLine, {
       keyOf: ({ consumer, message }) => consumer ?? message.topic,
       hasRoomFor: (waiting) => this.hasRoomFor(waiting),
@@ -584,7 +584,7 @@ export class Dispatch implements HandlerSlot {
     if (this.isolation.isOn || this.isDraining || (free <= 0 && !consumer.takesWaiting))
       this.refuseJobs([{ consumer, message }]);
     else if (standIn !== null) {
-      const load = this.arrivals.ofJob(message, standIn, deadline, this.consumers.mailboxOf(consumer));
+      const load = this.arrivals.ofJob(message, standIn, deadline, consumer);
       this.wait(message, FROM_MAILBOX, consumer, deadline, load);
     } else if (free <= 0 || (this.mustWait && !isInvited))
       this.wait(message, FROM_MAILBOX, consumer, deadline, null);

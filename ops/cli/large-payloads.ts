@@ -12,13 +12,14 @@ interface Address {
 
 /**
  * `json` is a message or a step. If it has the address of a payload, the result has that payload as its `data`, like a
- * small one. Rejects like `HttpClient.download`.
+ * small one. Only the `timestamp` of a message follows it. Rejects like `HttpClient.download`.
  */
 export async function withPayload(client: HttpClient, json: string): Promise<string> {
   if (!json.includes('"payload":')) return json;
-  const { payload, ...fields } = JSON.parse(json) as { payload?: Address };
+  const { payload, data: _notice, timestamp, ...fields } = JSON.parse(json);
   if (payload === undefined) return json;
-  const bytes = await client.download(payload.url, payload.size);
-  const { data, encoding } = dataOf(Encoding[payload.encoding], bytes, 0, bytes.length);
-  return writeJson({ ...fields, data, encoding });
+  const { url, size, encoding } = payload as Address;
+  const bytes = await client.download(url, size);
+  const content = dataOf(Encoding[encoding], bytes, 0, bytes.length);
+  return writeJson({ ...fields, encoding: content.encoding, data: content.data, timestamp });
 }

@@ -11,7 +11,7 @@ import type { HttpClient } from './http-client.js';
 import { encodeInput, MAX_INPUT } from './input.js';
 import { withPayload } from './large-payloads.js';
 import type { Output } from './output.js';
-import { type JsonStep, pathOf, payloadIn, summaryOf } from './task-steps.js';
+import { type JsonStep, MAX_SCANNED, pathOf, payloadIn, summaryOf } from './task-steps.js';
 import { escapeControl, escapeLines, oneLineJson, shellWord } from './text.js';
 import { linesOf, PASSING } from './watch.js';
 
@@ -34,7 +34,9 @@ function repeats({ data, encoding }: JsonStep, payload: string, text: string): b
   const result = encoding === 'base64' ? Buffer.from(data as string, 'base64').toString() : payload;
   if (result.trimEnd() === text.trimEnd()) return true;
   // A JSON result has lost the spaces between its tokens.
-  return oneLineJson(text) !== undefined && memberText(`{"text":${text}}`, 'text') === payload;
+  const line = oneLineJson(text);
+  if (line === undefined || line === payload) return line === payload;
+  return text.length <= MAX_SCANNED && memberText(`{"text":${text}}`, 'text') === payload;
 }
 
 export class TaskFollower {

@@ -5,6 +5,8 @@ import { memberText } from '../../lib/wire/json-text.js';
 import type { ChildLink, Step, TaskFailure } from '../../lib/wire/task.js';
 
 export const TASKS = '/v1/tasks';
+/** `memberText` runs out of stack on millions of escapes. Only a fetched payload makes JSON longer than this. */
+export const MAX_SCANNED = 1024 * 1024;
 
 /** A step as the HTTP API gives it. */
 export interface JsonStep extends Omit<Step<unknown>, 'encoding'> {
@@ -24,9 +26,14 @@ export function pathOf(task: string, rest = ''): string {
 export function payloadIn(json: string): string {
   const { data, encoding, payload } = JSON.parse(json);
   if (payload !== undefined) return `(a large payload of ${showBytes(payload.size)})`;
-  if (encoding !== 'base64') return typeof data === 'string' ? data : (memberText(json, 'data') ?? '');
+  if (encoding !== 'base64') return typeof data === 'string' ? data : dataTextIn(json);
   const bytes = Buffer.from(data, 'base64');
   return isUtf8(bytes) ? bytes.toString() : `base64:${data}`;
+}
+
+function dataTextIn(json: string): string {
+  if (json.length <= MAX_SCANNED) return memberText(json, 'data') ?? '';
+  return json.slice(json.indexOf(',"data":') + ',"data":'.length, -1);
 }
 
 /** Describes a step for a notice or a timeline. `json` is the step before parsing. */

@@ -80,6 +80,14 @@ describe("the dashboard's tasks", function () {
     await tab.sees('No task matches.');
   });
 
+  it('show a large payload by its size', async () => {
+    await planner.task({ capability: 'scan' }, 'x'.repeat(200 * 1024), { id: 'scan-1', waitForWorker: true });
+    const tab = await visit(viewOf('scan-1'));
+    await tab.sees('A large payload of 200 KiB.', panel(tab, 'Input'));
+    await worker.work('scan', () => new Uint8Array(2 * 1024 * 1024));
+    await tab.sees('A large payload of 2 MiB.', panel(tab, 'Result'));
+  });
+
   it('show their text as it grows, take an answer, and end with their result', async () => {
     await worker.work('review', async (task) => {
       task.progress({ file: 'a.ts' });

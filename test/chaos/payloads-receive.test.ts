@@ -11,6 +11,7 @@ import { SECRET_SIZE } from '../../lib/wire/stand-in.js';
 import type { RunningNode } from '../../shards/processes/primary.js';
 import { closeAgents, fetchPage, join, startBroker } from '../integration/broker/node.js';
 import { Command, endAll, Run } from '../integration/cli/run.js';
+import { tokenFor } from '../integration/security/secured.js';
 import { PartGate } from '../support/part-gate.js';
 import { tempDir } from '../support/temp-dir.js';
 import { until } from '../support/until.js';
@@ -277,6 +278,20 @@ describe('receiving large payloads', function () {
       assert.deepEqual([gate.downloads, gate.count('done')], [1, 0]);
     });
 
+    it('let an urgent job pass with `maxInFlight: 1`', async () => {
+      const agent = await receiver({ maxInFlight: 1 });
+      await agent.subscribe(topic, async (job) => note(job), { group: 'crew' });
+      gate.hold();
+      await sender.publish(topic, LARGE, { assured: true });
+      await download();
+      await sender.publish(topic, 'urgent', { assured: true, priority: 'high' });
+      await arrival(1);
+      await sender.publish(topic, 'next', { assured: true });
+      gate.release();
+      await arrival(3);
+      assert.deepEqual([got, gate.downloads], [['urgent', 'large', 'next'], 1]);
+    });
+
     it('go to another consumer when `drain()` ends their download', async () => {
       const agent = await receiver();
       await agent.subscribe(topic, () => assert.fail(), { group: 'crew' });
@@ -441,6 +456,20 @@ describe('receiving large payloads', function () {
         assert.equal(await command.exit(), 1);
         assert.match(command.err, /\(PAYLOAD_TOO_LARGE\)/);
       }
+    });
+
+    it('`sub` fetches payloads beside the running agent whose token it has', async () => {
+      const sub = new Command(['sub', topic, '-n', '1', '--token', await tokenFor(sender.agentId)], node.url);
+      await sub.until('its start', () => sub.err.includes('beside the running agent'));
+      sender.publish(topic, { text });
+      assert.equal(await sub.exit(), 0, sub.err);
+      assert.equal(sub.out, `${topic}  ${sender.agentId}  {"text":"${text}"}\n`);
+    });
+
+    it('`task run` prints the largest JSON result', async () => {
+      const result = 'x'.repeat(MAX_MESSAGE - '[""]'.length);
+      await sender.work(topic, () => [result]);
+      assert.equal(await output('task', 'run', topic, ''), `["${result}"]\n`);
     });
 
     it('`request` gets a large answer from `reply`', async () => {

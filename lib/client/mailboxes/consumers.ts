@@ -388,6 +388,13 @@ export class ClientConsumers {
     if (consumer.mailbox !== 0) await this.askAgain(consumer);
   }
 
+  /** A job that is still loading takes no slot, so one more job may come. A `prefetch` that the user has set stays. */
+  allowExtra(consumer: ClientConsumer, isAllowed: boolean): void {
+    const { most, prefetch, settings } = consumer;
+    if (settings.mayWait || most === 0 || prefetch < most) return;
+    void this.allow(consumer, isAllowed ? Math.min(most + 1, MAX_PREFETCH) : most);
+  }
+
   private limit(consumer: ClientConsumer, most: number): void {
     if (consumer.most === most && consumer.prefetch === most) return;
     consumer.most = most;

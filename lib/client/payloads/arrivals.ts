@@ -3,6 +3,7 @@ import type { FlowbusError } from '../../errors.js';
 import type { Emitter } from '../events.js';
 import { isOver } from '../handlers/backlog.js';
 import type { AssuredMessage } from '../mailboxes/assured-message.js';
+import type { ClientConsumer, ClientConsumers } from '../mailboxes/consumers.js';
 import type { Message } from '../message.js';
 import type { Replies } from '../requests/replies.js';
 import { Load, settleUnread } from './load.js';
@@ -10,13 +11,21 @@ import { isUnreadable, type PartSource } from './read-payload.js';
 
 export class Arrivals {
   readonly #line: PartSource;
+  readonly #consumers: ClientConsumers;
   readonly #events: Emitter;
   readonly #replies: Replies;
   readonly #onProgress: () => void;
 
   /** `onProgress` is called after each part of any download. */
-  constructor(line: PartSource, events: Emitter, replies: Replies, onProgress: () => void) {
+  constructor(
+    line: PartSource,
+    consumers: ClientConsumers,
+    events: Emitter,
+    replies: Replies,
+    onProgress: () => void,
+  ) {
     this.#line = line;
+    this.#consumers = consumers;
     this.#events = events;
     this.#replies = replies;
     this.#onProgress = onProgress;
@@ -31,9 +40,10 @@ export class Arrivals {
     });
   }
 
-  ofJob(job: AssuredMessage, value: Uint8Array, deadline: number, mailbox: string): Load {
+  ofJob(job: AssuredMessage, value: Uint8Array, deadline: number, consumer: ClientConsumer): Load {
     return new Load(this.#line, job, value, {
-      mailbox,
+      mailbox: this.#consumers.mailboxOf(consumer),
+      onSlow: (isSlow) => this.#consumers.allowExtra(consumer, isSlow),
       isWanted: () => !job.isOutdated && !isOver(deadline),
       onProgress: this.#onProgress,
       onFailed: (error) => settleUnread(job, error),

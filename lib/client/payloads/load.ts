@@ -5,12 +5,17 @@ import type { AssuredMessage } from '../mailboxes/assured-message.js';
 import type { Message } from '../message.js';
 import { isUnreadable, type PartSource, readPayload } from './read-payload.js';
 
+/** After a download has lasted this long (ms), its mailbox may send a further job, which may be an urgent one. */
+export const SLOW_DOWNLOAD = 250;
+
 export interface LoadOwner {
   /** Set for a job. */
   readonly mailbox?: string;
   /** Asked before the first part and after each. */
   isWanted?(): boolean;
   onProgress?(): void;
+  /** Called with true after SLOW_DOWNLOAD, and with false at the end. */
+  onSlow?(isSlow: boolean): void;
   /** The code is ABORTED if `isWanted` has said no. */
   onFailed(error: FlowbusError): void;
 }
@@ -81,6 +86,7 @@ export class Load {
     this.#stop = stop;
     this.state = 'loading';
     if (owner.isWanted?.() === false) stop?.abort();
+    const timer = stop && owner.onSlow && setTimeout(owner.onSlow, SLOW_DOWNLOAD, true);
     try {
       const { encoding, data } = await readPayload(this.#line, this.#standIn, {
         lane: this.#message.lane,
@@ -94,6 +100,8 @@ export class Load {
       this.state = 'failed';
       if (this.#users > 0) owner.onFailed(failureOf(this.#message, error as FlowbusError));
     }
+    clearTimeout(timer);
+    if (timer) owner.onSlow?.(false);
     this.#tellWatchers();
   }
 

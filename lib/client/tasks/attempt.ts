@@ -18,7 +18,7 @@ import type { RunningHandler } from '../handlers/running-handlers.js';
 import { type AssuredMessage, stackOf } from '../mailboxes/assured-message.js';
 import type { ClientConsumer } from '../mailboxes/consumers.js';
 import { EncodedPayload, type Payload } from '../payload.js';
-import { settleUnread } from '../payloads/load.js';
+import { SLOW_DOWNLOAD, settleUnread } from '../payloads/load.js';
 import { readPayload } from '../payloads/read-payload.js';
 import { checkSize } from '../payloads/upload.js';
 import type { ClientSession } from '../session.js';
@@ -260,21 +260,20 @@ export class Attempt {
 
   async #load(value: Uint8Array): Promise<void> {
     const { slots, session } = this.#place;
-    const standIn = readStandIn(value);
     const options = {
       lane: this.lane,
       mailbox: session.consumers.mailboxOf(this.#consumer),
       signal: this.end.signal,
     };
-    // The mailbox may send a further task meanwhile, so that an urgent one can pass.
-    if (standIn?.address !== undefined) slots.lend(this);
+    const timer = setTimeout(() => this.#state === 'queued' && slots.lend(this), SLOW_DOWNLOAD);
     this.#isLoading = true;
     try {
-      this.#loaded = await readPayload(session.payloadLine, standIn, options);
+      this.#loaded = await readPayload(session.payloadLine, readStandIn(value), options);
     } catch (error) {
       if (this.#state === 'queued') settleUnread(this.job, error as FlowbusError);
       this.#settle();
     }
+    clearTimeout(timer);
     this.#isLoading = false;
   }
 
