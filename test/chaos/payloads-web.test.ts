@@ -12,8 +12,15 @@ import type { Grant } from '../../lib/security/grant.js';
 import type { JsonContent } from '../../lib/wire/json.js';
 import { MESH_WORKER as mesh } from '../../ops/programs.js';
 import type { RunningNode } from '../../shards/processes/primary.js';
-import { nameOn } from '../integration/broker/node.js';
-import { ChangingFile, call, jsonWith, startSecured, tokenFor } from '../integration/security/secured.js';
+import { closeAgents, nameOn } from '../integration/broker/node.js';
+import {
+  ChangingFile,
+  call,
+  joinWith,
+  jsonWith,
+  startSecured,
+  tokenFor,
+} from '../integration/security/secured.js';
 import { fetchStream } from '../support/fetch-stream.js';
 import type { JsonClient } from '../support/json-client.js';
 import { tempDir } from '../support/temp-dir.js';
@@ -65,7 +72,7 @@ describe('large payloads of HTTP and JSON clients', function () {
     });
   });
 
-  afterEach(() => Promise.all(clients.splice(0).map((client) => client.leave())));
+  afterEach(() => Promise.all([closeAgents(), ...clients.splice(0).map((client) => client.leave())]));
   after(() => Promise.all(nodes.map((node) => node.stop())));
 
   const urlOf = (node: RunningNode, path: string): string => node.url.replace('ws', 'http') + path;
@@ -266,6 +273,36 @@ describe('large payloads of HTTP and JSON clients', function () {
     assertSame((await curl('asker', urlOf(there, payloadOf(reply).url), null)).bytes, text);
     assertSame(await fetched(asker, reply), text);
     await Promise.all([asker, server].map(emptied));
+  });
+
+  it('unpacks what the SDK has packed, and gives the SDK what a JSON client has packed', async () => {
+    const client = await agent(there, 'plain', { subscriptions: ['packed'] });
+    const sdk = await joinWith(here, 'packer', MEMBER);
+    const [small, large] = [{ text: 'a'.repeat(40_000) }, 'b'.repeat(400_000)];
+    for (const payload of [small, large]) await sdk.publish('packed', payload, { compress: true });
+    await until('both', () => client.messages.length === 2);
+    assert.deepEqual([client.messages[0].data, payloadOf(client.messages[0])], [small, undefined]);
+    assertSame(await fetched(client, client.messages[1]), Buffer.from(large));
+
+    const heard: string[] = [];
+    await sdk.subscribe('back', (message) => heard.push(message.text()));
+    const writer = await agent(here, 'packing');
+    const packed = deflateSync(large);
+    put(writer, packed, { size: large.length, packedSize: packed.length, encoding: 'text' });
+    writer.send({ op: 'publish', topic: 'back', upload: 'u' });
+    await until('the message', () => heard[0] === large);
+  });
+
+  it('gives a large job only to a JSON client whose hello says that it can read one', async () => {
+    const group = { op: 'subscribe', pattern: 'mixed', group: 'mixed' };
+    const older = await agent(here, 'older', { largePayloads: undefined });
+    await older.ask(group, 'consuming');
+    for (const body of [scan, Buffer.from('small')])
+      await curl('shop', urlOf(here, '/v1/publish/mixed?assured=true'), body);
+    assert.equal((await older.next('message')).data, 'small');
+    const newer = await agent(here, 'newer');
+    newer.send(group);
+    assertSame(await fetched(newer, await newer.next('message')), scan);
   });
 
   it('keeps the order of a client that awaits nothing and leaves at once', async () => {
