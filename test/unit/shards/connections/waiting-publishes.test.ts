@@ -3,6 +3,7 @@ import { Encoding, Flag, OFFSET_FLAGS, OFFSET_SENDER, readU24 } from '../../../.
 import { FrameWriter } from '../../../../lib/wire/writer.js';
 import { Rate } from '../../../../shards/routing/rate.js';
 import type { Session } from '../../../../shards/routing/session.js';
+import { until } from '../../../support/until.js';
 import { aloneShard, FakeClient } from '../fake-client.js';
 
 describe('publishes that wait when their session ends', () => {
@@ -12,10 +13,15 @@ describe('publishes that wait when their session ends', () => {
     const client = await FakeClient.joinJson(context, { agentId: 'p' });
     const session = shard.sessions.locate('p') as Session;
     session.credit.hold('t');
-    const publish = (data: string): Buffer =>
-      Buffer.from(JSON.stringify({ op: 'publish', topic: 't', data }));
-    for (const data of ['before', 'x'.repeat(context.maxPayload - publish('').length), 'after'])
-      client.receive(publish(data), false);
+    const textOf = (operation: object): Buffer => Buffer.from(JSON.stringify(operation));
+    const publish = (fields: object): Buffer => textOf({ op: 'publish', topic: 't', ...fields });
+    const withHeader = (h: string): Buffer => publish({ upload: 'u', headers: { h } });
+    client.receive(publish({ data: 'before' }), false);
+    client.receive(textOf({ op: 'put', upload: 'u', size: 300, data: 'A'.repeat(400) }), false);
+    // The header leaves no room, not even for a stand-in.
+    client.receive(withHeader('x'.repeat(context.maxPayload - withHeader('').length)), false);
+    await until('the stand-in', () => session.unfinished === 0);
+    client.receive(publish({ data: 'after' }), false);
     shard.sessions.end(session, 'HEARTBEAT_TIMEOUT', 'The agent was silent.');
     shard.exchange.endTurn();
     assert.deepEqual([reader.messages.length, client.closeReason], [2, 'HEARTBEAT_TIMEOUT']);
