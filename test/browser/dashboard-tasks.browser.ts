@@ -85,7 +85,7 @@ describe("the dashboard's tasks", function () {
     const tab = await visit(viewOf('scan-1'));
     await tab.sees('A large payload of 200 KiB.', panel(tab, 'Input'));
     await worker.work('scan', () => new Uint8Array(2 * 1024 * 1024));
-    await tab.sees('A large payload of 2 MiB.', panel(tab, 'Result'));
+    await tab.sees('A large payload of 2.00 MiB.', panel(tab, 'Result'));
   });
 
   it('show their text as it grows, take an answer, and end with their result', async () => {
