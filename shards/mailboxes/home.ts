@@ -449,12 +449,12 @@ export class Home implements MailboxOwner, Destination, MailboxKeeper {
 
   /**
    * Restores a message from the journal. It becomes a dead letter if its checksum fails or it exceeds
-   * `maxPayload`.
+   * `maxPayload`. A part may exceed it, because readers ask for ranges.
    */
   takeBack(entry: MailboxEntry, wall: number, integrity: Integrity): void {
     const { from, topic, bytes, start, end } = entry;
     if (!integrity.holds(from, topic, bytes, start, end)) this.onDead(entry, 'checksum');
-    else if (entry.size > this.#largest) this.onDead(entry, 'too-large');
+    else if (entry.size > this.#largest && !isPart(bytes, start, end)) this.onDead(entry, 'too-large');
     else if (entry.heir !== null && (this.isRestoring || this.#resumeWindow > 0)) {
       this.mailbox.putTaken(entry, Number.POSITIVE_INFINITY);
       this.#entered(entry);

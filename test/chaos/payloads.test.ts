@@ -120,6 +120,7 @@ describe('large payloads on four shards', () => {
   it('lets old results give way to new tasks, and runs a failed task again with its payload', async () => {
     let mayWork = true;
     const worker = await on(2, 'worker');
+    worker.on('error', () => {});
     await worker.work('echo', (task) => (mayWork ? task.payload : assert.fail('broken')));
     const planner = await on(3, 'planner');
     for (let i = 0; i < 8; i++)
@@ -135,5 +136,27 @@ describe('large payloads on four shards', () => {
     const again = await planner.task({ capability: 'echo' }, FILE, { id: 'again' });
     assert.ok(isFile((await again.result()).payload));
     await pooled(0);
+  });
+});
+
+describe('a large job in a node whose maxPayload is lowered', () => {
+  it('arrives whole', async () => {
+    const dataDir = tempDir('payloads');
+    const got: boolean[] = [];
+    let node = await startBroker({ shards: 1, dataDir });
+    try {
+      await (await join(node.url, { agentId: 'reader', mailbox: true })).close();
+      await (await join(node.url)).send('reader', FILE, { assured: true });
+      await closeAgents();
+      await node.stop();
+      node = await startBroker({ shards: 1, dataDir, maxPayload: 16 * 1024 });
+      const reader = await join(node.url, { agentId: 'reader', mailbox: true });
+      reader.on('message', (msg) => void got.push(isFile(msg.payload)));
+      await until('the job', () => got.length > 0);
+      assert.deepEqual(got, [true]);
+    } finally {
+      await closeAgents();
+      await node.stop();
+    }
   });
 });

@@ -17,6 +17,11 @@ describe('the simulator', function () {
     assert.equal(status, 0, text);
   });
 
+  it('finds no broken promise in 3 runs of tasks with large payloads', async () => {
+    const { status, text } = await simulate('--scenario', 'payloads', '--from', '1', '--runs', '3');
+    assert.equal(status, 0, text);
+  });
+
   it('loses no task when a node crashes while it retires, and is lost later', async () => {
     const { status, text } = await simulate('--scenario', 'tasks', '--seed', '1051');
     assert.equal(status, 0, text);

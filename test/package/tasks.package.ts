@@ -11,6 +11,7 @@ import { until } from '../support/until.js';
 import { releaseBeforeTasks } from './first-release.js';
 
 const SUM = { capability: 'sum' };
+const LARGE = 'l'.repeat(200_000);
 const JOBS = Array.from({ length: 100 }, (_, i) => `job-${i}`);
 
 describe('the release before tasks', function () {
@@ -97,6 +98,9 @@ describe('the release before tasks', function () {
     await until('the job', () => got.length > 0);
     await assert.rejects(boss.task(SUM, 1), { code: 'BROKER_TOO_OLD', message: /Node n0 is too old/ });
     await assert.rejects(worker.task(SUM, 1), { code: 'BROKER_TOO_OLD' });
+    const refusal = { code: 'PAYLOAD_TOO_LARGE', message: /too old/ };
+    for (const agent of [boss, worker])
+      await assert.rejects(agent.sendTo(SUM, LARGE, { assured: true }), refusal);
     assert.deepEqual(got, ['job']);
 
     await worker.close();
@@ -122,6 +126,29 @@ describe('the release before tasks', function () {
     }
   });
 
+  it('has an SDK that gets a notice in place of a large or packed live message', async () => {
+    const broker = new Member(dir, runs, 'node', '--shards=1');
+    await broker.start();
+    const veteran: Agent = await (await import(old.sdk)).connect(broker.url);
+    try {
+      const got: unknown[] = [];
+      await veteran.subscribe('diffs', (message) => {
+        const { flowbus, size } = message.json<{ flowbus: string; size: number }>();
+        got.push([flowbus, size]);
+      });
+      const author = await join(broker.url);
+      author.publish('diffs', LARGE);
+      author.publish('diffs', LARGE.slice(0, 5000), { compress: true });
+      await until('both notices', () => got.length === 2);
+      assert.deepEqual(got, [
+        ['large payload', 200_000],
+        ['packed payload', 5000],
+      ]);
+    } finally {
+      await veteran.close();
+    }
+  });
+
   it('has an SDK whose worker gets no large or packed job or task', async () => {
     const broker = new Member(dir, runs, 'node', '--shards=2', '--min-shards=2', '--data-dir=data');
     await broker.start();
@@ -131,7 +158,7 @@ describe('the release before tasks', function () {
       const got: string[] = [];
       await veteran.subscribe(SUM, (job: Message) => void got.push(job.text()));
       const boss = await join(broker.url, 'boss');
-      const [large, packed] = ['l'.repeat(200_000), 'p'.repeat(5000)];
+      const [large, packed] = [LARGE, 'p'.repeat(5000)];
       await boss.sendTo(SUM, large, { assured: true });
       await boss.sendTo(SUM, packed, { assured: true, compress: true });
       const task = await boss.task(SUM, large);
