@@ -1,5 +1,6 @@
 /** Fetches a payload from the pool of its sender, and stores its parts in a mailbox of this shard. */
 import { type ErrorCode, FlowbusError } from '../../lib/errors.js';
+import { Semaphore } from '../../lib/queues/semaphore.js';
 import { partSizeOf } from '../../lib/wire/payload-calls.js';
 import { type InParts, secretOf } from '../../lib/wire/stand-in.js';
 import { FrameWriter } from '../../lib/wire/writer.js';
@@ -31,8 +32,7 @@ export class Keeper {
   readonly #partSize: number;
   /** By secret. The room of the mailbox and of the journal bounds them. */
   readonly #coming = new WeakMap<Home, Map<string, Coming>>();
-  #running = 0;
-  readonly #waiting: (() => void)[] = [];
+  readonly #copies = new Semaphore(MAX_RUNNING);
 
   constructor(exchange: Exchange, writer: MailboxWriter, fetch: Fetch) {
     this.#exchange = exchange;
@@ -71,18 +71,10 @@ export class Keeper {
     };
     const coming: Coming = {
       left: standIn.length,
-      kept: this.#inTurn(() => this.#copy(home, standIn, source, coming)).finally(end),
+      kept: this.#copies.run(() => this.#copy(home, standIn, source, coming)).finally(end),
     };
     this.#coming.set(home, all.set(secret, coming));
     return coming.kept;
-  }
-
-  async #inTurn(work: () => Promise<void>): Promise<void> {
-    await (this.#running++ < MAX_RUNNING || new Promise<void>((resolve) => this.#waiting.push(resolve)));
-    return work().finally(() => {
-      this.#running--;
-      this.#waiting.shift()?.();
-    });
   }
 
   async #copy(home: Home, standIn: InParts, source: string, coming: Coming): Promise<void> {

@@ -5,6 +5,7 @@
  *   pack ─▶ upload ─▶ be first in the queue ─▶ share ─▶ outbox
  */
 import { FlowbusError } from '../../errors.js';
+import { Semaphore } from '../../queues/semaphore.js';
 import { REPLY_PREFIX } from '../../topics/topic.js';
 import { DELIVERY_MARGIN } from '../../wire/delivery.js';
 import { ERROR_HEADER } from '../../wire/extensions.js';
@@ -60,7 +61,7 @@ interface Waiting extends Outgoing {
   /** An older last value of the topic, which no priority may pass. */
   olderValue: Waiting | undefined;
   /** Resolves when the upload has begun, if the message needs one. */
-  begun: Promise<unknown>;
+  begun: Promise<void> | undefined;
   /** The key of the request or assured publish in `Requests`. Null for a live message. */
   key: number | string | null;
   /** Until then, work on the message counts as progress (monotonic ms). */
@@ -70,8 +71,8 @@ interface Waiting extends Outgoing {
 
 class Queue {
   readonly messages = new Set<Waiting>();
-  /** Resolves when the last message has begun its upload. So no later one takes the room of an earlier one. */
-  begun: Promise<unknown> = Promise.resolve();
+  /** Uploads begin in the order of their messages. So no later one takes the room of an earlier one. */
+  readonly beginnings = new Semaphore(1);
 }
 
 export class LargeMessages {
@@ -147,7 +148,7 @@ export class LargeMessages {
       upload: new Upload(payloadLine, lane),
       stop: new AbortController(),
       olderValue: isValue(flags) ? this.#values.get(topic) : undefined,
-      begun: queue.begun,
+      begun: undefined,
       key: null,
       workingUntil: isPacked ? began + WORKING : 0,
       timer: undefined,
@@ -203,12 +204,11 @@ export class LargeMessages {
 
   #beginUpload(message: Waiting): void {
     const { queue, upload, stop } = message;
-    queue.begun = queue.begun.then(async () => {
+    message.begun = queue.beginnings.run(async () => {
       const form = await message.form;
       message.workingUntil = Math.min(message.workingUntil, performance.now() + MOVING);
       if (form?.isInParts && !stop.signal.aborted) upload.begin(form);
     });
-    message.begun = queue.begun;
   }
 
   async #run(name: string, queue: Queue): Promise<void> {

@@ -1,20 +1,15 @@
 /** Packs and unpacks payloads with the platform's deflate, in the zlib format. */
 import { FlowbusError } from '../../errors.js';
-import { Fifo } from '../../queues/fifo.js';
+import { Semaphore } from '../../queues/semaphore.js';
 
 /** Deflate shrinks bytes to a thousandth at most. So one slice unpacks to no more than about 4 MiB. */
 const SLICE = 4096;
 
 /** The process packs this many payloads at a time, because each takes 256 KiB besides its bytes. */
-const MAX_PACKING = 16;
+const packing = new Semaphore(16);
 
-let packing = 0;
-const waiting = new Fifo<() => void>();
-
-export async function pack(bytes: Uint8Array): Promise<Uint8Array> {
-  if (packing < MAX_PACKING) packing++;
-  else await new Promise<void>((resolve) => waiting.push(resolve));
-  try {
+export function pack(bytes: Uint8Array): Promise<Uint8Array> {
+  return packing.run(async () => {
     const { readable, writable } = new CompressionStream('deflate');
     const writer = writable.getWriter();
     // The reader gets any error too.
@@ -29,10 +24,7 @@ export async function pack(bytes: Uint8Array): Promise<Uint8Array> {
       at += chunk.length;
     }
     return packed;
-  } finally {
-    if (waiting.length > 0) waiting.shift()!();
-    else packing--;
-  }
+  });
 }
 
 /** Rejects with PAYLOAD_TOO_LARGE as soon as more than `size` bytes come out. Any other fault is BAD_PACKING. */

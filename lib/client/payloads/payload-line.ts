@@ -3,6 +3,7 @@
  * while that can help. Calls and answers are control frames, which arrive however busy the handlers are.
  */
 import { type ErrorCode, FlowbusError } from '../../errors.js';
+import { Semaphore } from '../../queues/semaphore.js';
 import { LANES } from '../../wire/frame.js';
 import {
   type Audience,
@@ -54,7 +55,7 @@ interface Sent {
 
 /** The uploads of one lane ask for room in turn. So a later one never takes the room that an earlier one waits for. */
 class Turns {
-  last: Promise<unknown> = Promise.resolve();
+  readonly opens = new Semaphore(1);
   /** The broker's refusal, while the first in turn waits for room. */
   poolFull: FlowbusError | null = null;
   /** When a part of this lane or a more urgent one last reached the pool (monotonic ms). */
@@ -104,15 +105,9 @@ export class PayloadLine {
     options: TransferOptions = {},
   ): Promise<string> {
     const turns = this.#turns[lane];
-    const opened = turns.last.then(() =>
+    const opened = turns.opens.run(() =>
       this.#open({ encoding, size, length, isPacked }, turns, options.signal),
     );
-    const last: Promise<void> = opened
-      .catch(() => undefined)
-      .then(() => {
-        if (turns.last === last) turns.poolFull = null;
-      });
-    turns.last = last;
     try {
       const address = await unlessAborted(opened, options.signal);
       await this.#transfer(this.#up, length, lane, options, async (offset, end) => {
@@ -207,7 +202,7 @@ export class PayloadLine {
       return address!;
     } catch (error) {
       // The next in turn has waited for the same pool.
-      if (!signal?.aborted) turns.poolFull = null;
+      if (!signal?.aborted || turns.opens.count === 1) turns.poolFull = null;
       throw error;
     }
   }

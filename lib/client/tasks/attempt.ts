@@ -3,6 +3,7 @@
  * step. A plain job takes the same way, and ends with an ack or a nack.
  */
 import { describe, FlowbusError } from '../../errors.js';
+import type { Semaphore } from '../../queues/semaphore.js';
 import { Encoding } from '../../wire/frame.js';
 import { readStandIn } from '../../wire/stand-in.js';
 import {
@@ -33,8 +34,8 @@ export interface Workplace {
     'asker' | 'taskLine' | 'payloadLine' | 'dispatch' | 'consumers' | 'replies' | 'settings'
   >;
   readonly slots: WorkSlots;
-  /** By lane, resolves when the tasks so far have their payloads and their slots. Later ones wait for that. */
-  readonly loading: Map<number, Promise<void>>;
+  /** By lane. A task stays here until it has its payload and its slot, so that no later one overtakes it. */
+  readonly loading: readonly Semaphore[];
   readonly timeout: number;
   readonly compress: boolean;
   /** No further handler may start. */
@@ -242,20 +243,13 @@ export class Attempt {
 
   #takeSlot(): Promise<void> {
     const { slots, loading } = this.#place;
-    const before = loading.get(this.lane);
-    if (before === undefined && this.job.standIn === null) return slots.take(this);
-    const turn = this.#loadAfter(before).then(() => {
-      if (loading.get(this.lane) === turn) loading.delete(this.lane);
+    const turns = loading[this.lane];
+    if (turns.count === 0 && this.job.standIn === null) return slots.take(this);
+    return turns.run(async () => {
+      const { standIn } = this.job;
+      if (standIn !== null && this.#state === 'queued') await this.#load(standIn);
+      if (this.#state === 'queued') await slots.take(this);
     });
-    loading.set(this.lane, turn);
-    return turn;
-  }
-
-  async #loadAfter(before: Promise<void> | undefined): Promise<void> {
-    await before;
-    const { standIn } = this.job;
-    if (standIn !== null && this.#state === 'queued') await this.#load(standIn);
-    if (this.#state === 'queued') await this.#place.slots.take(this);
   }
 
   async #load(value: Uint8Array): Promise<void> {

@@ -1,6 +1,8 @@
 /** `Agent.work()`: claims a capability, and takes the tasks of its mailbox. */
 import { FlowbusError } from '../../errors.js';
+import { Semaphore } from '../../queues/semaphore.js';
 import { MAX_PREFETCH } from '../../wire/control.js';
+import { LANES } from '../../wire/frame.js';
 import { OWN_MAILBOX } from '../../wire/offers.js';
 import type { TaskRecord } from '../../wire/task.js';
 import { markOf } from '../../wire/task-mark.js';
@@ -161,7 +163,7 @@ class Worker implements JobTaker, Workplace {
   readonly slots: WorkSlots;
   readonly timeout: number;
   readonly compress: boolean;
-  readonly loading = new Map<number, Promise<void>>();
+  readonly loading = LANES.map(() => new Semaphore(1));
   isStopped = false;
   /** By the address of their task. */
   readonly #attempts = new Map<string, Attempt>();
