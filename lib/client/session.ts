@@ -34,7 +34,7 @@ import { makeHello, restorePatterns, SessionIdentity } from './broker/greeting.j
 import { BrokerDialer, isFinal, plain } from './broker/reconnect.js';
 import { Renewal } from './broker/renewal.js';
 import { endsToken, Tokens } from './broker/tokens.js';
-import { TimeLimit } from './clock.js';
+import { sleep, TimeLimit } from './clock.js';
 import { BrokerConnection, type Ending } from './connection.js';
 import { Dispatch } from './dispatch.js';
 import { Emitter } from './events.js';
@@ -285,7 +285,7 @@ export class ClientSession implements CallSender {
       await this.connection?.ping();
       this.checkOpen();
       if (this.isConnected) return;
-      while (!this.isConnected && this.closed === null) await pause();
+      while (!this.isConnected && this.closed === null) await sleep(FLUSH_POLL);
     }
   }
 
@@ -737,12 +737,8 @@ async function poll(holds: () => boolean, limit?: number): Promise<void> {
           isOver = true;
         });
   try {
-    while (!isOver && holds()) await pause();
+    while (!isOver && holds()) await sleep(FLUSH_POLL);
   } finally {
     timer?.cancel();
   }
-}
-
-function pause(): Promise<void> {
-  return new Promise((resolve) => setTimeout(resolve, FLUSH_POLL));
 }

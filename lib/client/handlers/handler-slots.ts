@@ -6,6 +6,7 @@
  * its message, because other mailboxes might be quicker every time.
  */
 
+import { sleep } from '../clock.js';
 import type { Dispatch } from '../dispatch.js';
 import type { AssuredMessage } from '../mailboxes/assured-message.js';
 import type { ClientConsumer, ClientConsumers } from '../mailboxes/consumers.js';
@@ -140,7 +141,7 @@ export class Isolation {
       isAlone = this.consumers.owed <= 1;
       message.working();
       if (isAlone) message.beginAlone();
-      await new Promise((resolve) => setTimeout(resolve, ISOLATION_POLL));
+      await sleep(ISOLATION_POLL);
       if (message.isLost || message.isOutdated || consumer.most === 0) return message.release();
     }
     return handle();

@@ -6,7 +6,7 @@ import { capabilityAddress } from '../../topics/topic.js';
 import { type Consume, MAX_CONSUMED, MAX_PREFETCH } from '../../wire/control.js';
 import type { Recall } from '../../wire/delivery.js';
 import { asWithdrawn, isForbidden } from '../broker/withdrawn.js';
-import { TimeLimit } from '../clock.js';
+import { sleep, TimeLimit } from '../clock.js';
 import { OWN_HANDLER } from '../handlers/running-handlers.js';
 import type { ConsumeSettings } from '../mailbox-options.js';
 import type { Handler } from '../message.js';
@@ -421,7 +421,7 @@ export class ClientConsumers {
         const error = cause as FlowbusError;
         const { pending: update } = this.session.profile;
         // After a crash, the mailbox's shard may come back later than this agent.
-        if (error.retriable) await new Promise((resolve) => setTimeout(resolve, RETRY));
+        if (error.retriable) await sleep(RETRY);
         // An update has dropped the capability. Its answer ends this consumer, or lowers its prefetch to 0.
         else if (error.code === 'FORBIDDEN_TOPIC' && consumer.settings.capability !== null && update !== null)
           await update;
@@ -448,7 +448,7 @@ export class ClientConsumers {
           if (code !== 'MAILBOX_UNAVAILABLE' || !this.all.has(consumer) || performance.now() > end)
             throw error;
         }
-        await new Promise((resolve) => setTimeout(resolve, RETRY));
+        await sleep(RETRY);
       }
     } finally {
       consumer.asking--;

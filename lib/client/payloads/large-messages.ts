@@ -4,6 +4,7 @@
  *
  *   pack ─▶ upload ─▶ be first in the queue ─▶ share ─▶ outbox
  */
+
 import { FlowbusError } from '../../errors.js';
 import { Semaphore } from '../../queues/semaphore.js';
 import { REPLY_PREFIX } from '../../topics/topic.js';
@@ -17,6 +18,7 @@ import { noticeOf, standInValue } from '../../wire/stand-in.js';
 import type { Body } from '../../wire/task.js';
 import { toHex } from '../../wire/text.js';
 import { asFlowbusError, compressOf } from '../checks.js';
+import { sleep } from '../clock.js';
 import type { WriteOptions } from '../message-options.js';
 import { EncodedPayload } from '../payload.js';
 import { unlessAborted } from '../requests/aborting.js';
@@ -289,7 +291,7 @@ export class LargeMessages {
       } catch (error) {
         if (asFlowbusError(error).code !== 'BUFFER_FULL') throw error;
       }
-      await new Promise((resolve) => setTimeout(resolve, OUTBOX_POLL));
+      await sleep(OUTBOX_POLL);
     }
   }
 

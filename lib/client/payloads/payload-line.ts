@@ -13,7 +13,7 @@ import {
   payloadFrame,
 } from '../../wire/payload-calls.js';
 import type { PayloadInfo } from '../../wire/stand-in.js';
-import { TimeLimit } from '../clock.js';
+import { sleep, TimeLimit } from '../clock.js';
 import { abortedBy, onAbort, unlessAborted } from '../requests/aborting.js';
 import { PartWindow, type Transfer } from './part-window.js';
 
@@ -222,7 +222,7 @@ export class PayloadLine {
         if (error.code === 'POOL_FULL' && onPoolFull !== undefined) onPoolFull(error);
         else if (!this.#isRepeated(error)) throw error;
       }
-      await new Promise((resolve) => setTimeout(resolve, pauseAfter(failures)));
+      await sleep(pauseAfter(failures));
     }
   }
 

@@ -7,7 +7,7 @@ import { TASK_STATES, type TaskState } from '../../wire/task.js';
 import { askCallFrom, listCallFrom, taskFilterFrom } from '../../wire/task-parser.js';
 import { toHex } from '../../wire/text.js';
 import { badOption, checkAgentId, checkCallOptions, compressOf, laneOf } from '../checks.js';
-import { endsWithin } from '../clock.js';
+import { endsWithin, sleep } from '../clock.js';
 import { checkCapability } from '../mailbox-options.js';
 import type { Payload } from '../payload.js';
 import type { CapabilityTarget } from '../requests/directory.js';
@@ -178,7 +178,7 @@ export class Asker implements TaskParts {
           'MAILBOX_UNAVAILABLE',
           `The list may lack tasks, because ${page.missing.join(', ')} did not answer. Ask again, or pass partial: true.`,
         );
-      await new Promise((resolve) => setTimeout(resolve, LIST_PAUSE));
+      await sleep(LIST_PAUSE);
     }
   }
 }
