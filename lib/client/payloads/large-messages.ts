@@ -312,8 +312,8 @@ export class LargeMessages {
     const look = (): void => {
       const now = performance.now();
       const poolFull = this.#poolFull(message);
-      const since = Math.max(began, this.#session.payloadLine.movedAt(message.lane));
-      if (poolFull !== null && (now >= expiry || now - since >= POOL_PATIENCE)) this.#fail(message, poolFull);
+      const idle = Math.min(now - began, this.#session.payloadLine.idleFor(message.lane));
+      if (poolFull !== null && (now >= expiry || idle >= POOL_PATIENCE)) this.#fail(message, poolFull);
       else if (now >= expiry) this.#giveUp(message);
       else this.#watch(message, POOL_POLL);
     };
@@ -333,8 +333,7 @@ export class LargeMessages {
         if (topics.get(message.topic).isHeld || now < message.workingUntil) return true;
         if (!all.has(message)) return false;
         return (
-          now < firstOf(message.queue.messages).workingUntil ||
-          now - payloadLine.movedAt(message.lane) < MOVING
+          now < firstOf(message.queue.messages).workingUntil || payloadLine.idleFor(message.lane) < MOVING
         );
       },
       giveUp: (error) => {

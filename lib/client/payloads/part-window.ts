@@ -8,7 +8,8 @@ const MAX_SIZE = 16;
 /** A part has queued up if its answer takes this much longer than the shortest round trip (ms). */
 const MAX_DELAY = 25;
 
-export interface Transfer {
+/** A transfer as the window sees it. */
+export interface PartSender {
   readonly lane: number;
   /** Sends a part, and returns true. Returns false if none is ready. */
   sendPart(): boolean;
@@ -16,11 +17,11 @@ export interface Transfer {
 
 export class PartWindow {
   /** The most urgent lane comes first, and within a lane the oldest transfer. */
-  readonly #transfers: Transfer[] = [];
+  readonly #transfers: PartSender[] = [];
   #size = FIRST_SIZE;
   #inFlight = 0;
 
-  add(transfer: Transfer): void {
+  add(transfer: PartSender): void {
     this.#transfers.splice(
       this.#transfers.findLastIndex(({ lane }) => lane <= transfer.lane) + 1,
       0,
@@ -29,7 +30,7 @@ export class PartWindow {
     this.fill();
   }
 
-  remove(transfer: Transfer): void {
+  remove(transfer: PartSender): void {
     const at = this.#transfers.indexOf(transfer);
     if (at >= 0) this.#transfers.splice(at, 1);
   }

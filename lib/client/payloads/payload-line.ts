@@ -14,16 +14,12 @@ import {
 } from '../../wire/payload-calls.js';
 import type { PayloadInfo } from '../../wire/stand-in.js';
 import { sleep, TimeLimit } from '../clock.js';
-import { abortedBy, onAbort, unlessAborted } from '../requests/aborting.js';
-import { PartWindow, type Transfer } from './part-window.js';
+import { abortedBy, unlessAborted } from '../requests/aborting.js';
+import { PartWindow } from './part-window.js';
+import { pauseAfter, Transfer, type TransferOptions } from './transfer.js';
 
-/** The pause before a repeat doubles from the first to the second (ms). */
-const FIRST_PAUSE = 5;
-const LONGEST_PAUSE = 250;
 /** A call goes again if its answer is this late (ms). */
 const ANSWER_LIMIT = 30_000;
-/** A download fails if its mailbox or node has been unavailable for this long (ms). */
-const READ_PATIENCE = 30_000;
 
 const REPEATED: readonly ErrorCode[] = [
   'RATE_LIMITED',
@@ -34,17 +30,10 @@ const REPEATED: readonly ErrorCode[] = [
 ];
 
 /** The part of a connection that the line uses. */
-export interface PayloadLink {
+interface PayloadLink {
   /** The shortest round trip seen (ms). */
   readonly roundTrip: number;
   sendBatch(batch: Uint8Array): void;
-}
-
-export interface TransferOptions {
-  /** Gives the transfer up. It rejects with ABORTED. */
-  signal?: AbortSignal | undefined;
-  /** Called after each part. */
-  onProgress?: (() => void) | undefined;
 }
 
 interface Sent {
@@ -67,8 +56,7 @@ export class PayloadLine {
   maxMessage = 0;
   /** The largest frame that the latest broker takes. */
   maxPayload = 0;
-  /** How many connections have been lost. */
-  connections = 0;
+  lostConnections = 0;
   readonly #nextRef: () => number;
   readonly #up = new PartWindow();
   readonly #down = new PartWindow();
@@ -84,14 +72,26 @@ export class PayloadLine {
     this.#nextRef = nextRef;
   }
 
+  get partSize(): number {
+    return partSizeOf(this.maxPayload);
+  }
+
+  get roundTrip(): number {
+    return this.#link?.roundTrip ?? 0;
+  }
+
+  isRepeated({ code }: FlowbusError): boolean {
+    return this.#ended === null && REPEATED.includes(code);
+  }
+
   /** The broker's POOL_FULL, while the uploads of `lane` wait for room. */
   poolFull(lane: number): FlowbusError | null {
     return this.#turns[lane].poolFull;
   }
 
-  /** When the uploads of `lane` last made progress, or gave way to more urgent ones (monotonic ms). */
-  movedAt(lane: number): number {
-    return this.#turns[lane].movedAt;
+  /** The time since the uploads of `lane` last made progress, or gave way to more urgent ones (ms). */
+  idleFor(lane: number): number {
+    return performance.now() - this.#turns[lane].movedAt;
   }
 
   /**
@@ -110,10 +110,11 @@ export class PayloadLine {
     );
     try {
       const address = await unlessAborted(opened, options.signal);
-      await this.#transfer(this.#up, length, lane, options, async (offset, end) => {
+      const put = async (offset: number, end: number): Promise<void> => {
         await this.#send({ call: 'put', address, offset, data: bytes.subarray(offset, end) });
         for (const later of this.#turns.slice(lane)) later.movedAt = performance.now();
-      });
+      };
+      await new Transfer(this, this.#up, lane, put).run(length, options);
       return address;
     } catch (error) {
       opened.then((address) => this.done(address)).catch(() => undefined);
@@ -135,7 +136,7 @@ export class PayloadLine {
   ): Promise<Uint8Array> {
     // A download takes no memory while it waits for its turn.
     let bytes: Uint8Array | undefined;
-    await this.#transfer(this.#down, length, lane, options, async (offset, end) => {
+    const read = async (offset: number, end: number): Promise<void> => {
       const { data } = await this.#send({ call: 'read', address, offset, length: end - offset });
       if (data?.length !== end - offset)
         throw new FlowbusError(
@@ -144,7 +145,8 @@ export class PayloadLine {
         );
       bytes ??= new Uint8Array(length);
       bytes.set(data, offset);
-    });
+    };
+    await new Transfer(this, this.#down, lane, read).run(length, options);
     return bytes!;
   }
 
@@ -170,7 +172,7 @@ export class PayloadLine {
 
   disconnected(): void {
     this.#link = null;
-    this.connections++;
+    this.lostConnections++;
     for (const turns of this.#turns) turns.poolFull = null;
     const error = this.#ended ?? new FlowbusError('DISCONNECTED', 'The connection broke.');
     for (const ref of this.#sent.keys()) this.fail(ref, error);
@@ -220,81 +222,10 @@ export class PayloadLine {
       } catch (caught) {
         const error = caught as FlowbusError;
         if (error.code === 'POOL_FULL' && onPoolFull !== undefined) onPoolFull(error);
-        else if (!this.#isRepeated(error)) throw error;
+        else if (!this.isRepeated(error)) throw error;
       }
       await sleep(pauseAfter(failures));
     }
-  }
-
-  /** Calls `move` for each part of `length` bytes, as `window` allows. A part that fails goes again after a pause. */
-  #transfer(
-    window: PartWindow,
-    length: number,
-    lane: number,
-    { signal, onProgress }: TransferOptions,
-    move: (offset: number, end: number) => Promise<unknown>,
-  ): Promise<void> {
-    const unsent: [offset: number, end: number][] = [[0, length]];
-    let missing = length;
-    let failures = 0;
-    let unavailableSince: number | undefined;
-    let pause: ReturnType<typeof setTimeout> | undefined;
-    let isOver = false;
-    return new Promise<void>((resolve, reject) => {
-      const finish = (error?: unknown): void => {
-        isOver = true;
-        clearTimeout(pause);
-        stopListening?.();
-        window.remove(transfer);
-        if (error === undefined) resolve();
-        else reject(error);
-      };
-      const isWorthRepeating = (error: FlowbusError): boolean => {
-        if (error.code !== 'MAILBOX_UNAVAILABLE') return this.#isRepeated(error);
-        unavailableSince ??= performance.now();
-        return performance.now() - unavailableSince < READ_PATIENCE;
-      };
-      const carry = async (offset: number, end: number, isFull: boolean): Promise<void> => {
-        const began = performance.now();
-        try {
-          await move(offset, end);
-          if (isFull) window.measured(performance.now() - began - (this.#link?.roundTrip ?? 0));
-          if (isOver) return;
-          failures = 0;
-          unavailableSince = undefined;
-          missing -= end - offset;
-          onProgress?.();
-          if (missing === 0) finish();
-        } catch (error) {
-          if (isOver || !isWorthRepeating(error as FlowbusError)) return finish(error);
-          unsent.push([offset, end]);
-          pause ??= setTimeout(() => {
-            pause = undefined;
-            window.fill();
-          }, pauseAfter(failures++));
-        } finally {
-          window.vacate();
-        }
-      };
-      const transfer: Transfer = {
-        lane,
-        sendPart: () => {
-          if (pause !== undefined || unsent.length === 0) return false;
-          const [offset, last] = unsent.pop()!;
-          const size = partSizeOf(this.maxPayload);
-          if (offset + size < last) unsent.push([offset + size, last]);
-          void carry(offset, Math.min(offset + size, last), offset + size <= last);
-          return true;
-        },
-      };
-      const stopListening = signal && onAbort(signal, () => finish(abortedBy(signal)));
-      if (signal?.aborted) finish(abortedBy(signal));
-      else window.add(transfer);
-    });
-  }
-
-  #isRepeated({ code }: FlowbusError): boolean {
-    return this.#ended === null && REPEATED.includes(code);
   }
 
   /** Sends a call once. */
@@ -321,8 +252,4 @@ export class PayloadLine {
     sent?.limit.cancel();
     return sent;
   }
-}
-
-function pauseAfter(failures: number): number {
-  return Math.min(FIRST_PAUSE * 2 ** failures, LONGEST_PAUSE);
 }

@@ -3,11 +3,12 @@ import { type ErrorCode, FlowbusError } from '../../errors.js';
 import { addressInMailbox, MAX_INLINE_SIZE, type StandIn } from '../../wire/stand-in.js';
 import type { Body } from '../../wire/task.js';
 import { unpack } from './packing.js';
-import type { PayloadLine, TransferOptions } from './payload-line.js';
+import type { PayloadLine } from './payload-line.js';
+import type { TransferOptions } from './transfer.js';
 
 export type PartSource = Pick<PayloadLine, 'maxMessage' | 'download' | 'done'>;
 
-export interface ReadOptions extends TransferOptions {
+interface ReadOptions extends TransferOptions {
   readonly lane: number;
   /** The mailbox that keeps the parts of a job or a step. Without it they lie in the sender's pool. */
   readonly mailbox?: string | undefined;

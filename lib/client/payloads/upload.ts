@@ -69,7 +69,7 @@ export class Upload {
   begin(form: Form): void {
     this.cancel();
     this.#stop = new AbortController();
-    this.#connection = this.#line.connections;
+    this.#connection = this.#line.lostConnections;
     this.#address = this.#line.upload(form, form.bytes, this.#lane, {
       signal: this.#stop.signal,
       onProgress: () => {
@@ -90,6 +90,6 @@ export class Upload {
   /** Whether a new `begin` may mend the error. An upload is lost with its connection or its shard. */
   isLostBy(error: unknown): boolean {
     if ((error as FlowbusError).code !== 'PAYLOAD_GONE') return false;
-    return this.#connection !== this.#line.connections || ++this.#losses < MAX_LOSSES;
+    return this.#connection !== this.#line.lostConnections || ++this.#losses < MAX_LOSSES;
   }
 }

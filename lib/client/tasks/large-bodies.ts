@@ -30,7 +30,7 @@ const OVERHEAD = 1024;
 /** The pause between two looks at a call's patience (ms). */
 const TICK = 1000;
 
-export interface BodyOptions extends CallOptions {
+interface BodyOptions extends CallOptions {
   compress?: boolean | undefined;
   /** The lane of a step's parts. */
   lane?: number | undefined;
@@ -144,7 +144,7 @@ export class LargeBodies {
     const began = performance.now();
     return new Promise((resolve, reject) => {
       const ticker = setInterval(() => {
-        const idle = performance.now() - Math.max(began, this.#payloads.movedAt(lane));
+        const idle = Math.min(performance.now() - began, this.#payloads.idleFor(lane));
         const poolFull = this.#payloads.poolFull(lane);
         if (patience === undefined || idle < (poolFull === null ? patience : POOL_PATIENCE)) return;
         reject(poolFull ?? new FlowbusError('TIMEOUT', 'No part of a large payload has reached the broker.'));
