@@ -23,7 +23,7 @@ import type { WriteOptions } from '../message-options.js';
 import { EncodedPayload } from '../payload.js';
 import { unlessAborted } from '../requests/aborting.js';
 import { copyOf, leftOf } from '../requests/deferred.js';
-import type { Keeper } from '../requests/requests.js';
+import type { Unwritten } from '../requests/requests.js';
 import type { ClientSession } from '../session.js';
 import { checkSize, type Form, formOf, POOL_PATIENCE, STAND_IN_SIZE, Upload } from './upload.js';
 
@@ -41,8 +41,24 @@ const WORKING = 30_000;
 const OUTBOX_POLL = 10;
 const POOL_POLL = 1000;
 
+type Parts = Pick<
+  ClientSession,
+  | 'settings'
+  | 'keyring'
+  | 'outbox'
+  | 'topics'
+  | 'payloadLine'
+  | 'requests'
+  | 'directory'
+  | 'losses'
+  | 'replyAddress'
+  | 'checkOpen'
+  | 'waitWhile'
+  | 'onRefused'
+>;
+
 /** The arguments of `Outbox.write`. */
-export interface Outgoing {
+interface Outgoing {
   readonly topic: string;
   readonly lane: number;
   readonly flags: number;
@@ -84,7 +100,7 @@ export class LargeMessages {
   bytes = 0;
   /** The outbox is being given a message that has waited here. */
   isWriting = false;
-  readonly #session: ClientSession;
+  readonly #session: Parts;
   readonly #queues = new Map<string, Queue>();
   /** Oldest first. */
   readonly #all = new Set<Waiting>();
@@ -93,7 +109,7 @@ export class LargeMessages {
   /** How many messages wait on each topic. */
   readonly #counts = new Map<string, number>();
 
-  constructor(session: ClientSession) {
+  constructor(session: Parts) {
     this.#session = session;
   }
 
@@ -155,7 +171,11 @@ export class LargeMessages {
       workingUntil: isPacked ? began + WORKING : 0,
       timer: undefined,
     };
-    message.key = requests.keep(message.extensions, (flags & Flag.assured) !== 0, this.#keeperOf(message));
+    message.key = requests.noteUnwritten(
+      message.extensions,
+      (flags & Flag.assured) !== 0,
+      this.#asUnwritten(message),
+    );
     if (isValue(flags)) this.#values.set(topic, message);
     queue.messages.add(message);
     this.#all.add(message);
@@ -285,7 +305,7 @@ export class LargeMessages {
       const replyTo = isRequest ? this.#session.replyAddress : extensions.replyTo;
       try {
         this.#toOutbox(message, payload, { ...extensions, ...more, ttl, replyTo });
-        if (key !== null) requests.handedOver(key);
+        if (key !== null) requests.noteWritten(key);
         message.workingUntil = performance.now() + MOVING;
         return this.#remove(message);
       } catch (error) {
@@ -324,7 +344,7 @@ export class LargeMessages {
     return firstOf(queue.messages).upload.hasMoved ? null : this.#session.payloadLine.poolFull(lane);
   }
 
-  #keeperOf(message: Waiting): Keeper {
+  #asUnwritten(message: Waiting): Unwritten {
     const { payloadLine, topics } = this.#session;
     const all = this.#all;
     return {
@@ -353,7 +373,7 @@ export class LargeMessages {
     this.#giveUp(message);
     directory.refused(topic, error.code);
     if (key !== null) {
-      requests.failKept(key, error);
+      requests.failUnwritten(key, error);
       return;
     }
     if (isReply(message)) {

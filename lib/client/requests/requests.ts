@@ -51,8 +51,8 @@ export interface Asked {
   readonly stopListening: (() => void) | undefined;
 }
 
-/** Has a request or an assured publish that has not reached the outbox. */
-export interface Keeper extends Obstacle {
+/** A request or an assured publish that waits with the large messages, and has not reached the outbox. */
+export interface Unwritten extends Obstacle {
   /** The message must not be sent any more. Returns the error that its caller gets. */
   giveUp(error: FlowbusError): FlowbusError;
 }
@@ -72,7 +72,7 @@ export class Requests {
   /** Pending requests whose reply has come, but still lacks its payload. */
   private readonly loading = new Map<number, Load>();
   /** By key. Requests and assured publishes draw their numbers from one counter. */
-  private readonly keepers = new Map<AckKey, Keeper>();
+  private readonly unwritten = new Map<AckKey, Unwritten>();
   private readonly nonce: number;
   private count: number;
 
@@ -84,7 +84,7 @@ export class Requests {
     this.asked = new CountedMap();
     this.unanswered = new Set();
     const withId = (key: AckKey, error: FlowbusError): FlowbusError => {
-      const { code, message, cause } = this.takeKeeper(key)?.giveUp(error) ?? error;
+      const { code, message, cause } = this.takeUnwritten(key)?.giveUp(error) ?? error;
       return new FlowbusError(code, message, { cause, messageId: this.idOf(key) });
     };
     this.acks = new PendingTable('assured publishes', MAX_PENDING, withId, pace);
@@ -138,32 +138,32 @@ export class Requests {
   }
 
   /**
-   * The frame with these extensions waits with `keeper` until `handedOver`, also through a lost connection. Returns
+   * The frame with these extensions stays pending until `noteWritten`, also through a lost connection. Returns
    * its key, or null if nobody awaits an answer to it.
    */
-  keep(
+  noteUnwritten(
     { messageId, replyTo, correlation }: OutgoingExtensions,
     isAssured: boolean,
-    keeper: Keeper,
+    message: Unwritten,
   ): AckKey | null {
     const id = typeof messageId === 'string' ? utf8(messageId) : messageId;
     const key = isAssured ? this.ackKey(id!, 0, id!.length) : this.keyOf(correlation ?? null);
     if (key === null || (!isAssured && replyTo === undefined)) return null;
-    this.keepers.set(key, keeper);
-    if (isAssured) this.acks.obstruct(key, keeper);
+    this.unwritten.set(key, message);
+    if (isAssured) this.acks.obstruct(key, message);
     else this.setDeparture(key, { at: Number.POSITIVE_INFINITY });
     return key;
   }
 
-  /** The outbox has the frame of a keeper. */
-  handedOver(key: AckKey): void {
-    this.keepers.delete(key);
+  /** The outbox has the frame now. */
+  noteWritten(key: AckKey): void {
+    this.unwritten.delete(key);
     this.departure ??= { at: Number.POSITIVE_INFINITY };
     this.setDeparture(key, this.departure);
   }
 
-  /** A keeper cannot send its frame. */
-  failKept(key: AckKey, error: FlowbusError): void {
+  /** The frame cannot be sent. */
+  failUnwritten(key: AckKey, error: FlowbusError): void {
     if (!this.acks.fail(key, error)) this.replies.fail(key as number, error);
   }
 
@@ -256,7 +256,7 @@ export class Requests {
 
   /** The connection broke. Fails everything except `unsent`, whose frames wait for the next connection. */
   disconnected(error: FlowbusError, unsent: Unsent): void {
-    for (const key of this.keepers.keys()) {
+    for (const key of this.unwritten.keys()) {
       if (this.acks.has(key)) unsent.assured.add(key);
       else unsent.requests.add(key as number);
     }
@@ -289,8 +289,8 @@ export class Requests {
     const { agentId } = this.asked.get(key)!;
     const hasEnded = error.code === 'TIMEOUT' && this.unanswered.has(key);
     this.forget(key);
-    const keeper = this.takeKeeper(key);
-    if (keeper !== undefined) return keeper.giveUp(error);
+    const message = this.takeUnwritten(key);
+    if (message !== undefined) return message.giveUp(error);
     if (GIVEN_UP.includes(error.code)) {
       const correlation = this.correlation.slice();
       writeU32(correlation, 4, key);
@@ -312,10 +312,10 @@ export class Requests {
     this.loading.delete(key);
   }
 
-  private takeKeeper(key: AckKey): Keeper | undefined {
-    const keeper = this.keepers.get(key);
-    this.keepers.delete(key);
-    return keeper;
+  private takeUnwritten(key: AckKey): Unwritten | undefined {
+    const message = this.unwritten.get(key);
+    this.unwritten.delete(key);
+    return message;
   }
 
   private setDeparture(key: AckKey, departure: Departure): void {
