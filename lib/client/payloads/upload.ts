@@ -11,6 +11,8 @@ export const STAND_IN_SIZE = 128;
 export const POOL_PATIENCE = 70_000;
 /** A payload that is gone this often on one connection is given up. */
 const MAX_LOSSES = 5;
+/** The pool forgets an upload that waits long for the line. A loss after this wait (ms) does not count. */
+const LONG_WAIT = 10_000;
 
 export interface Form extends PayloadInfo {
   /** The bytes that travel. */
@@ -53,6 +55,7 @@ export class Upload {
   #stop: AbortController | null = null;
   #address: Promise<string> | null = null;
   #connection = 0;
+  #began = 0;
   #losses = 0;
 
   constructor(line: PayloadLine, lane: number) {
@@ -69,6 +72,7 @@ export class Upload {
   begin(form: Form): void {
     this.cancel();
     this.#stop = new AbortController();
+    this.#began = performance.now();
     this.#connection = this.#line.lostConnections;
     this.#address = this.#line.upload(form, form.bytes, this.#lane, {
       signal: this.#stop.signal,
@@ -90,6 +94,7 @@ export class Upload {
   /** Whether a new `begin` may mend the error. An upload is lost with its connection or its shard. */
   isLostBy(error: unknown): boolean {
     if ((error as FlowbusError).code !== 'PAYLOAD_GONE') return false;
+    if (!this.hasMoved && performance.now() - this.#began > LONG_WAIT) return true;
     return this.#connection !== this.#line.lostConnections || ++this.#losses < MAX_LOSSES;
   }
 }

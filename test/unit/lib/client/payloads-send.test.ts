@@ -1,7 +1,12 @@
 import assert from 'node:assert/strict';
+import { mock } from 'node:test';
 import { deflateSync, inflateSync } from 'node:zlib';
 import { pack, unpack } from '../../../../lib/client/payloads/packing.js';
 import { PartWindow } from '../../../../lib/client/payloads/part-window.js';
+import type { PayloadLine } from '../../../../lib/client/payloads/payload-line.js';
+import { formOf, Upload } from '../../../../lib/client/payloads/upload.js';
+import { FlowbusError } from '../../../../lib/errors.js';
+import { Encoding } from '../../../../lib/wire/frame.js';
 import { FakeBroker, settle } from './fake-broker.js';
 
 const TEXT = 'To be, or not to be. '.repeat(1000);
@@ -59,6 +64,26 @@ describe('PartWindow', () => {
     add('urgent', 1, 1);
     answer(4, 60);
     assert.deepEqual(sent, ['a', 'a', 'urgent', 'a', 'b']);
+  });
+});
+
+describe('Upload', () => {
+  afterEach(() => mock.restoreAll());
+
+  it('gives up after five losses, but not after those for which it has waited behind other uploads', async () => {
+    let now = 0;
+    mock.method(performance, 'now', () => now);
+    const gone = new FlowbusError('PAYLOAD_GONE');
+    const line = { lostConnections: 0, upload: () => Promise.reject(gone) };
+    const upload = new Upload(line as unknown as PayloadLine, 2);
+    const form = await formOf({ encoding: Encoding.bytes, data: BYTES }, 1000, false);
+    const goesOnAfter = (wait: number): boolean => {
+      upload.begin(form!);
+      now += wait;
+      return upload.isLostBy(gone);
+    };
+    for (let i = 0; i < 10; i++) assert.ok(goesOnAfter(30_000));
+    assert.deepEqual([1, 1, 1, 1, 1].map(goesOnAfter), [true, true, true, true, false]);
   });
 });
 
