@@ -157,7 +157,7 @@ export class ClientSession implements CallSender {
     this.subscriptions = new Subscriptions(this.calls, this.consumers, settings.maxInFlight, (error) =>
       this.onRefused(error),
     );
-    this.replies = new Replies(this.topics, this.outbox, this.events, this.abandoned);
+    this.replies = new Replies(this.topics, this.outbox, this.large, this.events, this.abandoned);
     this.dispatch = new Dispatch(this, settings);
     this.requests = new Requests(this.pace, this.cancels);
     this.mailboxPressure = new MailboxesUnderPressure(this.events);

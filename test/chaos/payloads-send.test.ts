@@ -236,6 +236,16 @@ describe('sending large payloads', function () {
     thaw();
   });
 
+  it('tells the asker at once of a reply for which too many large ones wait', async () => {
+    sender.on('message', () => LARGEST);
+    const thaw = await fillPool();
+    const asks = Array.from({ length: 8 }, () => receiver.request(sender.agentId, '', { timeout: 30_000 }));
+    const settled = Promise.allSettled(asks);
+    await assert.rejects(Promise.all(asks), { code: 'HANDLER_FAILED', message: /maxBuffered/ });
+    thaw();
+    await settled;
+  });
+
   it('frees the upload of a request that is given up', async () => {
     const line = await openLine(MiB);
     const slow = await joinSender({}, line.url);

@@ -29,6 +29,7 @@ const decoder = new TextDecoder();
 export class Replies {
   private readonly topics: OutgoingTopics;
   private readonly outbox: Outbox;
+  private readonly large: { readonly isFull: boolean };
   private readonly events: Emitter;
   private readonly abandoned: AbandonedRequests;
   /**
@@ -36,9 +37,16 @@ export class Replies {
    */
   private timer: ReturnType<typeof setTimeout> | undefined;
 
-  constructor(topics: OutgoingTopics, outbox: Outbox, events: Emitter, abandoned: AbandonedRequests) {
+  constructor(
+    topics: OutgoingTopics,
+    outbox: Outbox,
+    large: { readonly isFull: boolean },
+    events: Emitter,
+    abandoned: AbandonedRequests,
+  ) {
     this.topics = topics;
     this.outbox = outbox;
+    this.large = large;
     this.events = events;
     this.abandoned = abandoned;
     this.timer = undefined;
@@ -85,13 +93,11 @@ export class Replies {
       this.reply(message, value as Payload, undefined);
     } catch (cause) {
       this.report(message, cause);
-      // Tell the requester, which would otherwise wait for its timeout.
-      if (
-        cause instanceof FlowbusError &&
-        (cause.code === 'BAD_OPTION' || cause.code === 'PAYLOAD_TOO_LARGE')
-      ) {
+      if (!(cause instanceof FlowbusError)) return;
+      // Tell the requester, which would otherwise wait for its timeout. Large messages leave the outbox room for that.
+      const isCrowdedOut = cause.code === 'BUFFER_FULL' && this.large.isFull;
+      if (isCrowdedOut || cause.code === 'BAD_OPTION' || cause.code === 'PAYLOAD_TOO_LARGE')
         this.refuse(message, cause.message);
-      }
     }
   }
 
