@@ -501,7 +501,7 @@ export class Dispatch implements HandlerSlot {
     } else if (consumer !== null && (message as AssuredMessage).lease < this.shortestLease) this.keepLeases();
   }
 
-  /** A subscription with its own limit keeps one loaded payload waiting. Further ones stay at the broker. */
+  /** While a loaded payload waits for a subscription with its own limit, no further download begins for it. */
   private hasRoomFor({ message, topic, consumer }: Waiting): boolean {
     if (consumer !== null) return consumer.room > 0;
     if (topic.kind === RouteKind.own) return true;

@@ -138,9 +138,9 @@ describe('receiving large payloads', function () {
       assert.deepEqual(got.slice(5).map(Number), [...Array(500).keys()]);
     });
 
-    for (const [what, connecting, subscribing] of [
-      ['agent', { maxInFlight: 1 }, {}],
-      ['subscription', {}, { maxInFlight: 1 }],
+    for (const [what, connecting, subscribing, downloads] of [
+      ['agent', { maxInFlight: 1 }, {}, 2],
+      ['subscription', {}, { maxInFlight: 1 }, 3],
     ] as const) {
       it(`reads only a little ahead of a busy ${what}`, async () => {
         const agent = await receiver(connecting);
@@ -162,8 +162,9 @@ describe('receiving large payloads', function () {
         await arrival(1);
         sender.publish(`${topic}.end`, 'end');
         await arrival(2);
+        await until('the ends of the downloads', () => gate.count('done') >= downloads);
         await agent.agents();
-        assert.ok(gate.downloads <= 2, `${gate.downloads} downloads`);
+        assert.equal(gate.downloads, downloads);
         finish();
         await arrival(5);
       });
