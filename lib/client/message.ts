@@ -4,6 +4,7 @@ import { describe, FlowbusError } from '../errors.js';
 import { Extension, Extensions, readTimeToLive } from '../wire/extensions.js';
 import {
   copyOf,
+  ENCODING_NAMES,
   type Encoding,
   Flag,
   HEADER_SIZE,
@@ -74,8 +75,6 @@ export interface MessageOrigin {
   /** The signal of `message` was read for the first time. */
   watch(message: Message, controller: AbortController): void;
 }
-
-export const ENCODINGS = ['bytes', 'text', 'json', 'avro'] as const;
 
 const decoder = new TextDecoder('utf-8', { ignoreBOM: true });
 /** Shared by all messages. It returns copies or views into the message, so sharing is safe. */
@@ -201,8 +200,8 @@ export class Message {
   }
 
   /** The type of the payload, as the publisher declared it. */
-  get encoding(): (typeof ENCODINGS)[number] {
-    return ENCODINGS[this.bytes[this.start + OFFSET_LANE] >>> 3];
+  get encoding(): (typeof ENCODING_NAMES)[number] {
+    return ENCODING_NAMES[this.bytes[this.start + OFFSET_LANE] >>> 3];
   }
 
   /** Decodes the payload as UTF-8. Malformed bytes become U+FFFD. */
@@ -424,7 +423,7 @@ export class Message {
   toJSON(): MessageData {
     const { topic, from, payload, timestamp, sequence, priority } = this;
     const { messageId, headers, key, replyTo, redelivered } = this;
-    const { data, encoding } = dataOf(ENCODINGS.indexOf(this.encoding), payload, 0, payload.length);
+    const { data, encoding } = dataOf(ENCODING_NAMES.indexOf(this.encoding), payload, 0, payload.length);
     return {
       topic,
       from,

@@ -2,9 +2,11 @@
  * Defines every setting of the broker. The flags, the environment variables, the YAML keys, `--help`, the
  * type `BrokerConfig` and the table in docs/settings.md are all derived from `SETTINGS`.
  */
+
 import { randomInt } from 'node:crypto';
 import { usableCores } from '../memory/cgroup.js';
 import { DEFAULT_SHARES } from '../queues/entry-lanes.js';
+import { LARGEST_MESSAGE } from '../wire/stand-in.js';
 import type { Kind } from './kinds.js';
 import * as kind from './kinds.js';
 import { MIN_SECRET_BYTES } from './secrets.js';
@@ -250,7 +252,7 @@ const SETTINGS = {
     'largest frame or batch that an agent may send or receive',
   ),
   maxMessage: setting(
-    kind.size(64 * KiB, 64 * MiB),
+    kind.size(64 * KiB, LARGEST_MESSAGE),
     16 * MiB,
     'largest payload of a message, a job, a task or a result; one that does not fit into a frame travels in parts',
   ),

@@ -133,6 +133,8 @@ export const URGENT_ALLOWANCE = 64 * 1024;
 
 export const Encoding = { bytes: 0, text: 1, json: 2, avro: 3 } as const;
 export type Encoding = (typeof Encoding)[keyof typeof Encoding];
+/** By the value of `Encoding`. */
+export const ENCODING_NAMES = ['bytes', 'text', 'json', 'avro'] as const;
 
 /** A sender number has 24 bits. */
 export const MAX_SENDER = 0xffffff;

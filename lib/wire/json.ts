@@ -44,7 +44,7 @@ import {
   MAX_TTL,
 } from './extensions.js';
 import { Fields } from './fields.js';
-import { Encoding, LANE_NORMAL, LANES, type Priority } from './frame.js';
+import { ENCODING_NAMES, Encoding, LANE_NORMAL, LANES, type Priority } from './frame.js';
 import { JsonText, memberText } from './json-text.js';
 import { mergeOffers, offersFrom } from './offers.js';
 import { MAX_LAST } from './past.js';
@@ -65,9 +65,6 @@ const MAX_ACCEPTED_DEPTH = 8192;
 const MAX_REQUEST_TIMEOUT = 86_400_000;
 
 const MAX_UPLOAD_NAME = 64;
-
-/** By the value of `Encoding`. */
-export const ENCODING_NAMES = ['bytes', 'text', 'json', 'avro'] as const;
 
 /** A payload, ready to be written into a frame. */
 export interface JsonPayload {

@@ -25,6 +25,8 @@ const FIXED = 10;
 
 /** A larger payload travels in parts however small it packs. So no frame unpacks to more than a frame. */
 export const MAX_INLINE_SIZE = DEFAULT_MAX_PAYLOAD;
+/** The highest value of the setting `maxMessage`. */
+export const LARGEST_MESSAGE = 64 * 1024 * 1024;
 
 export interface PayloadInfo {
   readonly encoding: Encoding;
@@ -34,6 +36,11 @@ export interface PayloadInfo {
   readonly length: number;
   /** Packed in the zlib format, which browsers call `deflate`. */
   readonly isPacked: boolean;
+}
+
+/** Only the fields of `PayloadInfo`, for a value that is sent or kept. */
+export function infoOf({ encoding, size, length, isPacked }: PayloadInfo): PayloadInfo {
+  return { encoding, size, length, isPacked };
 }
 
 export interface InParts extends PayloadInfo {
@@ -90,6 +97,11 @@ export function standInValueOf(b: Uint8Array, start: number, end: number): Uint8
 export function standInOf(b: Uint8Array, start: number, end: number): StandIn | null {
   const value = standInValueOf(b, start, end);
   return value === null ? null : readStandIn(value);
+}
+
+/** Null if the body of an ask or a step is its own payload, or is malformed. */
+export function standInOfBody(body: { encoding: Encoding; data: Uint8Array }): StandIn | null {
+  return body.encoding === STAND_IN_BODY ? readStandIn(body.data) : null;
 }
 
 /** The JSON that a stand-in has as its own payload. It omits the address, because taps and lists show payloads. */

@@ -1,14 +1,16 @@
 /** Payloads from arguments, files and standard input. */
+
 import { isUtf8 } from 'node:buffer';
 import { createReadStream } from 'node:fs';
 import { EncodedPayload } from '../../lib/client/payload.js';
 import { describe, FlowbusError } from '../../lib/errors.js';
 import { Encoding } from '../../lib/wire/frame.js';
+import { LARGEST_MESSAGE } from '../../lib/wire/stand-in.js';
 import { textOfFile, utf16Of, withoutBom } from '../../lib/wire/text.js';
 import { oneLineJson } from './text.js';
 
-/** No broker has a larger `maxMessage`. This bounds the input of a command that does not know its broker yet. */
-export const MAX_INPUT = 64 * 1024 * 1024;
+/** This bounds the input of a command that does not know the `maxMessage` of its broker yet. */
+export const MAX_INPUT = LARGEST_MESSAGE;
 
 const LINE_FEED = 0x0a;
 const CARRIAGE_RETURN = 0x0d;

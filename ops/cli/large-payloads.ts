@@ -1,14 +1,8 @@
 /** Large payloads in the answers and event streams of the HTTP API, which has only their address. */
 import { Encoding } from '../../lib/wire/frame.js';
-import { dataOf } from '../../lib/wire/json.js';
+import { dataOf, type JsonContent } from '../../lib/wire/json.js';
 import { writeJson } from '../../lib/wire/json-text.js';
 import type { HttpClient } from './http-client.js';
-
-interface Address {
-  readonly url: string;
-  readonly size: number;
-  readonly encoding: keyof typeof Encoding;
-}
 
 /**
  * `json` is a message or a step. If it has the address of a payload, the result has that payload as its `data`, like a
@@ -18,7 +12,7 @@ export async function withPayload(client: HttpClient, json: string): Promise<str
   if (!json.includes('"payload":')) return json;
   const { payload, data: _notice, timestamp, ...fields } = JSON.parse(json);
   if (payload === undefined) return json;
-  const { url, size, encoding } = payload as Address;
+  const { url, size, encoding } = payload as NonNullable<JsonContent['payload']>;
   const bytes = await client.download(url, size);
   const content = dataOf(Encoding[encoding], bytes, 0, bytes.length);
   return writeJson({ ...fields, encoding: content.encoding, data: content.data, timestamp });

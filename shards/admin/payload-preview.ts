@@ -1,13 +1,11 @@
 /** The beginning of a payload, as taps and lists of jobs show it. */
 import { TAP_PAYLOAD_BYTES, type TappedPayload } from '../../lib/telemetry/tap.js';
-import { Encoding, OFFSET_LANE, OFFSET_PAYLOAD_SIZE, readU32 } from '../../lib/wire/frame.js';
+import { ENCODING_NAMES, OFFSET_LANE, OFFSET_PAYLOAD_SIZE, readU32 } from '../../lib/wire/frame.js';
 import { isUtf8, readUtf8, toBase64 } from '../../lib/wire/text.js';
-
-const ENCODINGS = Object.keys(Encoding) as TappedPayload['encoding'][];
 
 /** The frame is `frames[start, end)`. */
 export function previewOf(frames: Uint8Array, start: number, end: number): TappedPayload {
-  const encoding = ENCODINGS[frames[start + OFFSET_LANE] >>> 3];
+  const encoding = ENCODING_NAMES[frames[start + OFFSET_LANE] >>> 3];
   const bytes = frames.subarray(end - readU32(frames, start + OFFSET_PAYLOAD_SIZE), end);
   const cut = bytes.length > TAP_PAYLOAD_BYTES;
   const shown = Math.min(bytes.length, TAP_PAYLOAD_BYTES);

@@ -5,7 +5,7 @@ import type { Rights } from '../../lib/security/rights.js';
 import { HTTP_SENDER } from '../../lib/topics/topic.js';
 import { Encoding } from '../../lib/wire/frame.js';
 import { extensionsSize } from '../../lib/wire/outgoing-extensions.js';
-import { readStandIn, STAND_IN_BODY } from '../../lib/wire/stand-in.js';
+import { STAND_IN_BODY, standInOfBody } from '../../lib/wire/stand-in.js';
 import {
   type AskCall,
   type Body,
@@ -130,15 +130,15 @@ function pay(
     );
   if (rights === undefined) return;
   limiter.charge(rights, 'messages', 1);
-  const parts = owesParts && call.body?.encoding === STAND_IN_BODY ? readStandIn(call.body.data)!.length : 0;
-  limiter.charge(rights, 'bytes', size + parts);
+  const standIn = owesParts && call.body && standInOfBody(call.body);
+  limiter.charge(rights, 'bytes', size + (standIn?.length ?? 0));
 }
 
 /** The home fetches the parts without asking whose they are. */
 function checkStandIn({ payloads }: ConnectionContext, { name }: TaskClient, call: AskCall | StepCall): void {
   if (call.call === 'step' && (call.kind === 'text' || call.kind === 'progress'))
     throw new FlowbusError('PAYLOAD_TOO_LARGE', `A step of the kind ${call.kind} must fit into a frame.`);
-  const standIn = readStandIn(call.body!.data);
+  const standIn = standInOfBody(call.body!);
   if (standIn === null) throw new FlowbusError('BAD_CONTROL', 'The body is no valid stand-in.');
   if (standIn.address !== undefined) payloads.pool.whole(name, standIn.address);
 }

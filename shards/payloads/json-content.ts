@@ -1,14 +1,13 @@
 /** Turns stand-ins into what JSON clients, event streams and the HTTP answers about tasks show. */
 import { inflateSync } from 'node:zlib';
-import { Encoding } from '../../lib/wire/frame.js';
-import { dataOf, ENCODING_NAMES, type JsonBody, type JsonContent } from '../../lib/wire/json.js';
+import { ENCODING_NAMES, Encoding } from '../../lib/wire/frame.js';
+import { dataOf, type JsonBody, type JsonContent } from '../../lib/wire/json.js';
 import {
   addressInMailbox,
   MAX_INLINE_SIZE,
   noticeOf,
-  readStandIn,
-  STAND_IN_BODY,
   type StandIn,
+  standInOfBody,
 } from '../../lib/wire/stand-in.js';
 import type { Body, Step, TaskAnswer } from '../../lib/wire/task.js';
 
@@ -38,10 +37,6 @@ function noticeFor(standIn: StandIn): JsonContent {
 /** The bytes that `contentOf` may unpack. */
 export function unpackedSizeOf(standIn: StandIn | null): number {
   return standIn === null || standIn.address !== undefined ? 0 : Math.min(standIn.size, MAX_INLINE_SIZE);
-}
-
-function standInOfBody({ encoding, data }: Body): StandIn | null {
-  return encoding === STAND_IN_BODY ? readStandIn(data) : null;
 }
 
 /** A step or the input of a task of the mailbox `to`. */

@@ -8,7 +8,7 @@ import type { Directory } from '../../lib/directory.js';
 import { FlowbusError } from '../../lib/errors.js';
 import { C } from '../../lib/telemetry/counters.js';
 import { partSizeOf } from '../../lib/wire/payload-calls.js';
-import { addressInPool, type PayloadInfo, SECRET_SIZE, secretOf } from '../../lib/wire/stand-in.js';
+import { addressInPool, infoOf, type PayloadInfo, SECRET_SIZE, secretOf } from '../../lib/wire/stand-in.js';
 import { type Part, UNKNOWN_READER } from '../control/payload-query.js';
 import type { Exchange } from '../routing/exchange.js';
 import { BUS_NAME } from '../routing/sender-ids.js';
@@ -100,9 +100,7 @@ export class PayloadPool {
   #insert(payload: Omit<Pooled, 'secret' | 'usedAt' | 'sent'>): string {
     const { settings, clock } = this.#exchange;
     const secret = randomBytes(SECRET_SIZE / 2).toString('hex');
-    const { encoding, size, length, isPacked } = payload.info;
-    const info = { encoding, size, length, isPacked };
-    this.#payloads.set(secret, { ...payload, info, secret, usedAt: clock, sent: null });
+    this.#payloads.set(secret, { ...payload, info: infoOf(payload.info), secret, usedAt: clock, sent: null });
     return addressInPool(secret, settings.slot, settings.node);
   }
 

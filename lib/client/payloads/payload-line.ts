@@ -12,7 +12,7 @@ import {
   partSizeOf,
   payloadFrame,
 } from '../../wire/payload-calls.js';
-import type { PayloadInfo } from '../../wire/stand-in.js';
+import { infoOf, type PayloadInfo } from '../../wire/stand-in.js';
 import { sleep, TimeLimit } from '../clock.js';
 import { abortedBy, unlessAborted } from '../requests/aborting.js';
 import { PartWindow } from './part-window.js';
@@ -99,22 +99,20 @@ export class PayloadLine {
    * with PAYLOAD_GONE if the connection or its shard has changed meanwhile. The caller then begins again.
    */
   async upload(
-    { encoding, size, length, isPacked }: PayloadInfo,
+    info: PayloadInfo,
     bytes: Uint8Array,
     lane: number,
     options: TransferOptions = {},
   ): Promise<string> {
     const turns = this.#turns[lane];
-    const opened = turns.opens.run(() =>
-      this.#open({ encoding, size, length, isPacked }, turns, options.signal),
-    );
+    const opened = turns.opens.run(() => this.#open(infoOf(info), turns, options.signal));
     try {
       const address = await unlessAborted(opened, options.signal);
       const put = async (offset: number, end: number): Promise<void> => {
         await this.#send({ call: 'put', address, offset, data: bytes.subarray(offset, end) });
         for (const later of this.#turns.slice(lane)) later.movedAt = performance.now();
       };
-      await new Transfer(this, this.#up, lane, put).run(length, options);
+      await new Transfer(this, this.#up, lane, put).run(info.length, options);
       return address;
     } catch (error) {
       opened.then((address) => this.done(address)).catch(() => undefined);

@@ -1,11 +1,10 @@
 /** Turns payloads into the bodies of asks and steps, and back. Signs and verifies them with the agent's keys. */
 import { describe, FlowbusError } from '../../errors.js';
-import { LANE_NORMAL } from '../../wire/frame.js';
+import { ENCODING_NAMES, LANE_NORMAL } from '../../wire/frame.js';
 import { SIGNATURE_SIZE, signedBytesOfAsk, signedBytesOfStep } from '../../wire/signature.js';
 import { readStandIn, STAND_IN_BODY } from '../../wire/stand-in.js';
 import { type Body, type Step, type StepKind, topicOfTarget } from '../../wire/task.js';
 import { fromHex, toHex } from '../../wire/text.js';
-import { ENCODINGS } from '../message.js';
 import { encodePayload, type Payload } from '../payload.js';
 import { type PartSource, readPayload } from '../payloads/read-payload.js';
 import type { Keyring } from '../signing/keyring.js';
@@ -23,7 +22,7 @@ export class TaskContent {
   readonly at: number;
   /** The attempt that it belongs to. 0 before the first. */
   readonly attempt: number;
-  readonly encoding: (typeof ENCODINGS)[number];
+  readonly encoding: (typeof ENCODING_NAMES)[number];
   readonly payload: Uint8Array;
   readonly #verify: () => boolean;
   #verdict: boolean | undefined;
@@ -35,7 +34,7 @@ export class TaskContent {
     this.from = step.from;
     this.at = step.at;
     this.attempt = step.attempt;
-    this.encoding = ENCODINGS[step.encoding];
+    this.encoding = ENCODING_NAMES[step.encoding];
     this.payload = step.data;
     this.#verify = verify;
   }
