@@ -2,9 +2,11 @@
  * The task calls of one WebSocket that have no answer yet. Both protocols pass their calls through here. It bounds
  * them and their answers, and gives them back as input when the connection moves to another shard.
  */
+
 import { type ErrorCode, FlowbusError } from '../../lib/errors.js';
 import type { ListCall, ReadCall, TaskAnswer, TaskCall, TaskPage } from '../../lib/wire/task.js';
 import type { Session } from '../routing/session.js';
+import { clientOfSession } from './client-of.js';
 import type { ConnectionContext } from './context.js';
 import type { WaitingMessage } from './moved-socket.js';
 import { callTask, listTasks } from './task-calls.js';
@@ -65,7 +67,7 @@ export class ClientCalls {
     const { call, owesParts } = open;
     const session = this.#session;
     this.#admit(open);
-    const client = { name: session.agent.agentId, rights: session.access?.rights, session, owesParts };
+    const client = { ...clientOfSession(session), session, owesParts };
     const work: Promise<TaskAnswer | TaskPage> =
       call.call === 'list' ? listTasks(this.#context, client, call) : callTask(this.#context, client, call);
     if (open.asInput === null || !isSafeToRepeat(call)) session.stayUntil(work);

@@ -1,10 +1,11 @@
 /** The large payloads of one JSON connection: `put`, `fetch` and `done`. See "Large payloads" in docs/json.md. */
+
 import { FlowbusError } from '../../lib/errors.js';
 import { agentAddress } from '../../lib/topics/topic.js';
 import type { JsonAnswer, JsonOp, JsonPut } from '../../lib/wire/json.js';
 import { toBase64 } from '../../lib/wire/text.js';
-import type { PayloadClient } from '../payloads/payloads.js';
 import type { Session } from '../routing/session.js';
+import { clientOfSession } from './client-of.js';
 import type { ConnectionContext } from './context.js';
 import { openDownload } from './downloads.js';
 import type { UnframedMessage } from './framing-publisher.js';
@@ -20,10 +21,6 @@ interface Arriving extends Upload {
   arrived: number;
   readonly timer: NodeJS.Timeout;
   readonly release: () => void;
-}
-
-export function clientOf({ agent, access }: Session): PayloadClient {
-  return { name: agent.agentId, rights: access?.rights };
 }
 
 export class JsonPayloads {
@@ -63,7 +60,7 @@ export class JsonPayloads {
         'PAYLOAD_TOO_LARGE',
         'A last value must fit into one frame, and its upload must not be packed.',
       );
-    const pooled = new Pooled(this.#context, clientOf(this.#session), upload);
+    const pooled = new Pooled(this.#context, clientOfSession(this.#session), upload);
     const line = `${message.lane} ${message.topic}`;
     this.#sharing.add(line);
     try {
@@ -114,7 +111,7 @@ export class JsonPayloads {
         'LIMIT_REACHED',
         `A connection may have ${MAX_FETCHES} fetches open. Repeat this one later.`,
       );
-    const client = clientOf(this.#session);
+    const client = clientOfSession(this.#session);
     this.#fetches++;
     try {
       for await (const { data, isLast } of (await openDownload(this.#context, client, address)).pieces) {
@@ -134,7 +131,7 @@ export class JsonPayloads {
     // An older node refuses large payloads, but takes this one if it fits into a frame after all.
     const isSmall = packedSize === null && size < this.#context.maxPayload;
     if (!isSmall) this.#context.payloads.check(size);
-    const release = isSmall ? () => {} : reserve(this.#context, clientOf(this.#session), length);
+    const release = isSmall ? () => {} : reserve(this.#context, clientOfSession(this.#session), length);
     const timer = setTimeout(() => this.#forget(name), IDLE).unref();
     const unpackedSize = packedSize === null ? undefined : size;
     this.#uploads.set(name, {

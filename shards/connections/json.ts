@@ -36,6 +36,7 @@ import type { MovedAgent, Sink } from '../routing/sink.js';
 import { ageOf } from './agent-ages.js';
 import { cancel } from './cancels.js';
 import { ClientCalls } from './client-calls.js';
+import { clientOfSession } from './client-of.js';
 import { admit, checkSubscribing, consume, everywhere, jsonPage, specOf, subscribe } from './commands.js';
 import type { ConnectionContext } from './context.js';
 import { FramingPublisher, type UnframedMessage } from './framing-publisher.js';
@@ -49,7 +50,7 @@ import {
   TEXT_TURN_BYTES,
   turnBytesAfter,
 } from './json-message.js';
-import { clientOf, JsonPayloads } from './json-payloads.js';
+import { JsonPayloads } from './json-payloads.js';
 import { JsonReplays, Siblings } from './json-replays.js';
 import { JsonRequests } from './json-requests.js';
 import { openCallOf } from './json-tasks.js';
@@ -310,7 +311,7 @@ export class JsonConnection implements Sink, PacedClient {
         break;
       }
       case 'done':
-        this.#context.payloads.done(clientOf(session), operation.address);
+        this.#context.payloads.done(clientOfSession(session), operation.address);
         this.onAccepted(reference);
         break;
       default:
@@ -328,7 +329,7 @@ export class JsonConnection implements Sink, PacedClient {
     const held =
       payload === undefined
         ? null
-        : taskBodyOf(this.#context, clientOf(session), this.#uploadOf(session, payload));
+        : taskBodyOf(this.#context, clientOfSession(session), this.#uploadOf(session, payload));
     try {
       this.#calls.start(
         openCallOf(operation, held?.body, session.lane, (answer) => this.#answer(answer)),

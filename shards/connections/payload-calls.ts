@@ -1,7 +1,9 @@
 /** Carries out the calls of one WebSocket about large payloads, and bounds those that have no answer yet. */
+
 import { FlowbusError } from '../../lib/errors.js';
 import type { PayloadAnswer, PayloadCall } from '../../lib/wire/payload-calls.js';
 import type { Session } from '../routing/session.js';
+import { clientOfSession } from './client-of.js';
 import type { ConnectionContext } from './context.js';
 
 /** The answer to a read may fill a frame, so this bounds the answers on their way too. */
@@ -25,8 +27,7 @@ export class PayloadCalls {
   /** Returns the answer, or a promise of it. Copies the bytes of a `put` before it returns. */
   call(call: PayloadCall): PayloadAnswer | Promise<PayloadAnswer> {
     const { payloads, limiter } = this.#context;
-    const { agent, access, lanes } = this.#session;
-    const client = { name: agent.agentId, rights: access?.rights };
+    const client = clientOfSession(this.#session);
     switch (call.call) {
       case 'open':
         payloads.check(call.size);
@@ -38,7 +39,7 @@ export class PayloadCalls {
       case 'share':
         return this.#counted(() => payloads.share(client, call.address, call).then(() => ({})));
       case 'read':
-        if (lanes.control.bytes > MAX_UNSENT)
+        if (this.#session.lanes.control.bytes > MAX_UNSENT)
           throw new FlowbusError('OVERLOADED', 'Too many answers wait for you. Repeat this call.');
         return this.#counted(async () => {
           const { data } = await payloads.read(client, call.address, call.offset, call.length);

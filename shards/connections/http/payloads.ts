@@ -1,11 +1,11 @@
 /** `GET /v1/payloads/<address>`: streams a large payload, and bounds the downloads of a shard. */
+
 import type { ServerResponse } from 'node:http';
 import { FlowbusError } from '../../../lib/errors.js';
-import type { Rights } from '../../../lib/security/rights.js';
-import { HTTP_SENDER } from '../../../lib/topics/topic.js';
 import { Encoding } from '../../../lib/wire/frame.js';
 import type { PayloadInfo } from '../../../lib/wire/stand-in.js';
 import type { PayloadClient } from '../../payloads/payloads.js';
+import { clientOfRequest } from '../client-of.js';
 import type { ConnectionContext } from '../context.js';
 import { openDownload } from '../downloads.js';
 import type { AuthorisedCall } from './answer.js';
@@ -19,11 +19,6 @@ export interface DownloadLimits {
   maxDownloads?: number;
   /** Milliseconds for which a client may take no byte; default 15,000. Node may need twice as long to notice. */
   stallTime?: number;
-}
-
-/** Clients without limited rights share one name, and so one share of the pool. */
-export function clientOf(rights: Rights): PayloadClient {
-  return { name: rights.sources.length === 0 ? HTTP_SENDER : rights.identity.name, rights };
 }
 
 export class HttpDownloads {
@@ -41,7 +36,7 @@ export class HttpDownloads {
 
   async serve(call: AuthorisedCall): Promise<undefined> {
     checkNames(call.query, [ACCESS_TOKEN]);
-    const client = clientOf(call.rights);
+    const client = clientOfRequest(call.rights);
     const own = [...this.#open.values()].filter((name) => name === client.name).length;
     if (this.#open.size >= this.#most || own >= this.#most * CLIENT_SHARE)
       throw new FlowbusError('OVERLOADED', 'Too many downloads are under way. Try again when one has ended.');

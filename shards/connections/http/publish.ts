@@ -1,4 +1,5 @@
 /** `POST /v1/publish/<topic>`: parses and checks the request, and publishes its message. */
+
 import { isUtf8 } from 'node:buffer';
 import { randomUUID } from 'node:crypto';
 import type { IncomingMessage } from 'node:http';
@@ -14,12 +15,12 @@ import { DELAY_RULE, type OutgoingExtensions, TTL_RULE } from '../../../lib/wire
 import { checkRetry, type Retry } from '../../../lib/wire/retry.js';
 import { utf8, withoutBom } from '../../../lib/wire/text.js';
 import type { Session } from '../../routing/session.js';
+import { clientOfRequest } from '../client-of.js';
 import type { ConnectionContext } from '../context.js';
 import { FramingPublisher, type UnframedMessage } from '../framing-publisher.js';
 import { Pooled, reserve, roomFor } from '../uploads.js';
 import { type AuthorisedCall, answerJson } from './answer.js';
 import type { HttpApi } from './api.js';
-import { clientOf } from './payloads.js';
 import { checkNames } from './query.js';
 
 /** A named sender gives its session up after one to two of these periods without a request (ms). */
@@ -69,7 +70,7 @@ export async function publish(call: AuthorisedCall, api: HttpApi): Promise<objec
   const options = publishOptions(req, query);
   const id = assuredIdOf(req, query);
   const message = { topic, extensions: { ...extensionsOf(options), messageId: id } };
-  const client = clientOf(rights);
+  const client = clientOfRequest(rights);
   const small = roomFor(message, context.maxPayload);
   const body = await bodies.read(call, {
     small,

@@ -1,8 +1,8 @@
 /** Makes the calls of one HTTP request to the homes of tasks, and repeats them through short outages. */
+
 import { setTimeout as sleep } from 'node:timers/promises';
 import { type ErrorCode, FlowbusError } from '../../../lib/errors.js';
 import { AdminRights } from '../../../lib/security/admin-rights.js';
-import { HTTP_SENDER } from '../../../lib/topics/topic.js';
 import {
   hasEnded,
   type ListCall,
@@ -13,6 +13,7 @@ import {
   type TaskPage,
   TOO_FAST,
 } from '../../../lib/wire/task.js';
+import { clientOfRequest } from '../client-of.js';
 import type { ConnectionContext } from '../context.js';
 import { callTask, listTasks, type TaskClient } from '../task-calls.js';
 import type { AuthorisedCall } from './answer.js';
@@ -99,8 +100,6 @@ export class TaskCaller {
   #client(): TaskClient {
     const { guard, adminNeedsClaim } = this.#context;
     const rights = guard.rightsOf(this.#request.rights.identity);
-    // The rights file counts as well as a claim. Two teams that it keeps apart must not share their tasks.
-    const name = rights.sources.length === 0 ? HTTP_SENDER : rights.identity.name;
-    return { name, rights, admin: new AdminRights(rights, adminNeedsClaim), owesParts: true };
+    return { ...clientOfRequest(rights), admin: new AdminRights(rights, adminNeedsClaim), owesParts: true };
   }
 }

@@ -1,4 +1,5 @@
 /** The handlers of `/v1/tasks`. See "Tasks" in docs/http.md. */
+
 import { FlowbusError } from '../../../lib/errors.js';
 import { writeJson } from '../../../lib/wire/json-text.js';
 import {
@@ -12,11 +13,11 @@ import {
 } from '../../../lib/wire/task.js';
 import { utf8 } from '../../../lib/wire/text.js';
 import { bodyAsJson, stepsAsJson } from '../../payloads/json-content.js';
+import { clientOfRequest } from '../client-of.js';
 import { reserve, taskBodyOf } from '../uploads.js';
 import { type AuthorisedCall, answer, answerEmpty, answerJson, statusOf } from './answer.js';
 import type { HttpApi } from './api.js';
 import { comeBackHeaders, EVENT_STREAM, EventWriter, RETRY_FIELD } from './event-writer.js';
-import { clientOf } from './payloads.js';
 import { payloadOf } from './publish.js';
 import { ACCESS_TOKEN, flagOf } from './query.js';
 import { TaskCaller } from './task-caller.js';
@@ -178,7 +179,7 @@ async function outcomeOf(caller: TaskCaller, first: ReadCall, until: number): Pr
 /** A large body stays in the pool until `free`, or until the request has ended. */
 async function bodyOf(call: AuthorisedCall, { bodies, context }: HttpApi) {
   const signature = signatureOf(call);
-  const client = clientOf(call.rights);
+  const client = clientOfRequest(call.rights);
   const posted = await bodies.read(call, {
     small: context.maxPayload - TASK_MARGIN,
     limit: context.maxMessage,

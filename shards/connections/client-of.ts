@@ -1,0 +1,17 @@
+/** The client of a session or of an HTTP request, as tasks and payloads know it. */
+import type { Rights } from '../../lib/security/rights.js';
+import { HTTP_SENDER } from '../../lib/topics/topic.js';
+import type { PayloadClient } from '../payloads/payloads.js';
+import type { Session } from '../routing/session.js';
+
+export function clientOfSession({ agent, access }: Session): PayloadClient {
+  return { name: agent.agentId, rights: access?.rights };
+}
+
+/**
+ * Clients without limited rights share one name, and so their tasks and one share of the pool. The rights file counts
+ * as well as a claim. Two teams that it keeps apart must not share their tasks.
+ */
+export function clientOfRequest(rights: Rights): PayloadClient {
+  return { name: rights.sources.length === 0 ? HTTP_SENDER : rights.identity.name, rights };
+}
