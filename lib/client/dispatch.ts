@@ -87,7 +87,7 @@ const MAX_JOBS = Number.POSITIVE_INFINITY;
  * Messages behind a download cut the credit only beyond this share of `maxBuffered`, so that higher priorities still
  * arrive. Each part of a download adds some bytes to that, in case a flood has used the share up.
  */
-const PARKED_PART = 0.25;
+const PARKED_SHARE = 0.25;
 const CREDIT_PER_PART = 8 * 1024;
 
 /** Placeholder topic for messages from a mailbox. Their mailbox decides the handler. */
@@ -854,7 +854,7 @@ export class Dispatch implements HandlerSlot {
     if (parking.length === 0) this.parts = 0;
     const passable = Math.min(
       parking.bytes,
-      this.maxKept * PARKED_PART + this.parts * CREDIT_PER_PART,
+      this.maxKept * PARKED_SHARE + this.parts * CREDIT_PER_PART,
       this.maxKept,
     );
     readAhead.update(inBacklog + windows.bytes, this.isHeldTooLong || windows.hasStuck);

@@ -5,6 +5,7 @@ import { createInflate } from 'node:zlib';
 import { type ErrorCode, FlowbusError } from '../../lib/errors.js';
 import { partSizeOf } from '../../lib/wire/payload-calls.js';
 import type { PayloadInfo } from '../../lib/wire/stand-in.js';
+import type { Part } from '../control/payload-query.js';
 import type { PayloadClient } from '../payloads/payloads.js';
 import type { ConnectionContext } from './context.js';
 
@@ -15,19 +16,17 @@ const ATTEMPTS = 32;
 const PAUSE = 250;
 const OUTAGES: readonly ErrorCode[] = ['OVERLOADED', 'MAILBOX_UNAVAILABLE'];
 
-export interface Piece {
+interface Piece {
   readonly data: Uint8Array;
   /** Comes only once the whole payload has proved sound. */
   readonly isLast: boolean;
 }
 
-export interface Download {
+interface Download {
   readonly info: PayloadInfo;
   /** Reads on only as the pieces are taken. Throws like `openDownload`, BAD_PACKING or PAYLOAD_TOO_LARGE. */
   readonly pieces: AsyncIterable<Piece>;
 }
-
-type Part = { readonly info: PayloadInfo; readonly data: Uint8Array };
 
 /** Rejects with FORBIDDEN_TOPIC, PAYLOAD_GONE, MAILBOX_UNAVAILABLE or OVERLOADED. */
 export async function openDownload(
@@ -41,9 +40,9 @@ export async function openDownload(
       try {
         // Parts of this shard come at once. Without turns, a fast client would stop the shard for its whole payload.
         return await context.share.run(async () => {
-          const { info, data } = await context.payloads.read(client, address, offset, partSize);
+          const part = await context.payloads.read(client, address, offset, partSize);
           // The bytes are only lent.
-          return { info, data: Buffer.from(data) };
+          return { ...part, data: Buffer.from(part.data) };
         });
       } catch (error) {
         if (!(error instanceof FlowbusError && OUTAGES.includes(error.code)) || attempt === ATTEMPTS)

@@ -4,6 +4,7 @@ import { FlowbusError } from '../../lib/errors.js';
 import { agentAddress } from '../../lib/topics/topic.js';
 import type { JsonAnswer, JsonOp, JsonPut } from '../../lib/wire/json.js';
 import { toBase64 } from '../../lib/wire/text.js';
+import { UPLOAD_PAUSE } from '../payloads/pool.js';
 import type { Session } from '../routing/session.js';
 import { clientOfSession } from './client-of.js';
 import type { ConnectionContext } from './context.js';
@@ -14,8 +15,6 @@ import { Pooled, reserve, type Upload } from './uploads.js';
 const MAX_UPLOADS = 16;
 /** Each holds about 384 KiB. */
 const MAX_FETCHES = 16;
-/** An upload is forgotten after this long without a `put` (ms). */
-const IDLE = 30_000;
 
 interface Arriving extends Upload {
   arrived: number;
@@ -132,7 +131,7 @@ export class JsonPayloads {
     const isSmall = packedSize === null && size < this.#context.maxPayload;
     if (!isSmall) this.#context.payloads.check(size);
     const release = isSmall ? () => {} : reserve(this.#context, clientOfSession(this.#session), length);
-    const timer = setTimeout(() => this.#forget(name), IDLE).unref();
+    const timer = setTimeout(() => this.#forget(name), UPLOAD_PAUSE).unref();
     const unpackedSize = packedSize === null ? undefined : size;
     this.#uploads.set(name, {
       encoding,

@@ -20,8 +20,8 @@ import { inPartsOf } from './kept-payloads.js';
 export const STORED_REFUSAL =
   'The message would exceed the limit `stored` that the rights file sets for its sender, or for the type of its sender. Try again when consumers have acked earlier messages, or raise that limit.';
 
-/** Within a turn, a shard compares notes with the others whenever it has taken this part of a limit. */
-const UNTOLD_PART = 1 / 64;
+/** Within a turn, a shard compares notes with the others whenever it has taken this share of a limit. */
+const UNTOLD_SHARE = 1 / 64;
 
 type Sent = Pick<MailboxEntry, 'from' | 'bytes' | 'start' | 'end'>;
 
@@ -61,6 +61,8 @@ export class StoredLimit {
   readonly #exchange: Exchange;
   readonly #numbers: SharedNumbers;
   readonly #firstTable: number;
+  /** The table of this shard. */
+  readonly #table: number;
   /** The stored messages bound both maps, because `check` forgets a sender that has none. */
   readonly #senders = new Map<string, Sender>();
   readonly #tallies = new Map<number, Tally>();
@@ -75,6 +77,7 @@ export class StoredLimit {
     this.#exchange = exchange;
     this.#numbers = numbers;
     this.#firstTable = firstTable;
+    this.#table = firstTable + exchange.settings.slot;
   }
 
   /** Counts the messages that are stored already. */
@@ -89,9 +92,9 @@ export class StoredLimit {
       this.#uncounted.delete(home);
     }
     if (this.#isClosed) return;
-    this.#numbers.clear(this.#firstTable + this.#exchange.settings.slot, this.#tallies);
+    this.#numbers.clear(this.#table, this.#tallies);
     for (const tally of this.#tallies.values()) {
-      this.#numbers.set(this.#firstTable + this.#exchange.settings.slot, tally.key, tally.bytes);
+      this.#numbers.set(this.#table, tally.key, tally.bytes);
       tally.written = tally.bytes;
     }
   }
@@ -124,7 +127,7 @@ export class StoredLimit {
 
   #hasRoom(from: string, size: number): boolean {
     for (const { tally, most } of this.#senderOf(from).limits) {
-      if (tally.others === null || tally.bytes - tally.written + size > most * UNTOLD_PART) {
+      if (tally.others === null || tally.bytes - tally.written + size > most * UNTOLD_SHARE) {
         this.#write(tally);
         tally.others = this.#othersOf(tally);
         this.#use(tally);
@@ -211,7 +214,7 @@ export class StoredLimit {
 
   #write(tally: Tally): void {
     if (tally.bytes === tally.written || this.#uncounted.size > 0 || this.#isClosed) return;
-    this.#numbers.set(this.#firstTable + this.#exchange.settings.slot, tally.key, tally.bytes);
+    this.#numbers.set(this.#table, tally.key, tally.bytes);
     tally.written = tally.bytes;
   }
 

@@ -20,7 +20,7 @@ const READ_TIME = 60_000;
 const READ_PAUSE = 10_000;
 const LONGEST_READ = 600_000;
 /** An upload that nobody touches for this long is forgotten (ms). */
-const UPLOAD_PAUSE = 30_000;
+export const UPLOAD_PAUSE = 30_000;
 /** By then the directory knows whether an agent of another node has come back (ms). */
 const DIRECTORY_DELAY = 5000;
 
@@ -36,7 +36,7 @@ interface Sent {
   readonly isEchoed: boolean;
 }
 
-interface Pooled {
+interface Payload {
   readonly secret: string;
   readonly owner: string;
   readonly info: PayloadInfo;
@@ -55,7 +55,7 @@ export class PayloadPool {
   readonly #directory: Directory;
   readonly #room: PoolRoom;
   /** By secret. The room bounds it. */
-  readonly #payloads = new Map<string, Pooled>();
+  readonly #payloads = new Map<string, Payload>();
 
   constructor(exchange: Exchange, directory: Directory, room: PoolRoom) {
     this.#exchange = exchange;
@@ -97,7 +97,7 @@ export class PayloadPool {
     return address;
   }
 
-  #insert(payload: Omit<Pooled, 'secret' | 'usedAt' | 'sent'>): string {
+  #insert(payload: Omit<Payload, 'secret' | 'usedAt' | 'sent'>): string {
     const { settings, clock } = this.#exchange;
     const secret = randomBytes(SECRET_SIZE / 2).toString('hex');
     this.#payloads.set(secret, { ...payload, info: infoOf(payload.info), secret, usedAt: clock, sent: null });
@@ -170,7 +170,7 @@ export class PayloadPool {
     }
   }
 
-  #isWanted({ sent, usedAt, isWanted }: Pooled): boolean {
+  #isWanted({ sent, usedAt, isWanted }: Payload): boolean {
     const { clock } = this.#exchange;
     if (sent === null) return isWanted() && clock - usedAt < UPLOAD_PAUSE;
     const age = clock - sent.at;
@@ -184,7 +184,7 @@ export class PayloadPool {
     return partSizeOf(this.#exchange.settings.maxPayload);
   }
 
-  #own(owner: string, address: string): Pooled {
+  #own(owner: string, address: string): Payload {
     const payload = this.#payloads.get(secretOf(address));
     if (payload?.owner !== owner)
       throw new FlowbusError(
@@ -195,7 +195,7 @@ export class PayloadPool {
     return payload;
   }
 
-  #drop({ secret, release }: Pooled): void {
+  #drop({ secret, release }: Payload): void {
     if (this.#payloads.delete(secret)) release();
   }
 }

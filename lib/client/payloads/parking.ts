@@ -13,11 +13,11 @@ const ACTIVE_LINES = 64;
 /** Loads begin this many messages ahead in a line. */
 const DEPTH = 8;
 /**
- * The first of a line loads while its lane holds less than this share of `maxMessage`. The others load only within
- * the smaller share, so they never keep a first one from loading.
+ * The first message of a line loads while its lane holds less than the first share of `maxMessage`. Later messages
+ * load only within the second share, so they never keep a first one from loading.
  */
-const FIRST_PART = 0.5;
-const AHEAD_PART = 0.25;
+const FIRST_SHARE = 0.5;
+const AHEAD_SHARE = 0.25;
 /** Unpacking needs about this much memory (bytes), however small the payload is. */
 const LEAST_COST = 256 * 1024;
 
@@ -31,7 +31,7 @@ export interface Parked {
   readonly load: Load | null;
 }
 
-export interface ParkingOwner<T> {
+interface ParkingOwner<T> {
   /** Only messages with the same key keep their order. */
   keyOf(entry: T): unknown;
   /** False while a stand-in could not go on, even with its payload. */
@@ -155,8 +155,8 @@ export class Parking<T extends Parked> {
         if (load === null || lane.begun.has(load)) continue;
         const fits =
           depth === 1
-            ? lane.used <= maxMessage * FIRST_PART
-            : lane.used + costOf(load) <= maxMessage * AHEAD_PART;
+            ? lane.used <= maxMessage * FIRST_SHARE
+            : lane.used + costOf(load) <= maxMessage * AHEAD_SHARE;
         if (!fits || !this.#owner.hasRoomFor(entry)) break;
         lane.begun.add(load);
         lane.used += costOf(load);

@@ -15,7 +15,7 @@ export interface BodyLimits {
 }
 
 /** The sizes that one request allows, in bytes after unpacking. */
-export interface BodyRoom {
+interface BodyRoom {
   /** A body up to this size fits into a frame. */
   readonly small: number;
   readonly limit: number;
