@@ -14,7 +14,8 @@ import { answerEmpty, answerError, answerJson, type HttpCall } from './answer.js
 import { type BodyLimits, BodyReader } from './body.js';
 import { EventStreams, type StreamLimits } from './event-stream.js';
 import { type DownloadLimits, HttpDownloads } from './payloads.js';
-import { HttpPublishers, PUBLISH_PARAMETERS } from './publish.js';
+import { PUBLISH_PARAMETERS } from './publish.js';
+import { HttpPublishers } from './publishers.js';
 import { ACCESS_TOKEN, checkEncoding } from './query.js';
 import { type HttpRoute, ROUTES } from './routes.js';
 import { TASK_PARAMETERS } from './task-query.js';

@@ -3,28 +3,20 @@
 import { isUtf8 } from 'node:buffer';
 import { randomUUID } from 'node:crypto';
 import type { IncomingMessage } from 'node:http';
-import type { Steps } from '../../../lib/chores.js';
-import { type ErrorCode, FlowbusError } from '../../../lib/errors.js';
-import type { Rights } from '../../../lib/security/rights.js';
-import { HTTP_SENDER, topicProblem } from '../../../lib/topics/topic.js';
+import { FlowbusError } from '../../../lib/errors.js';
+import { topicProblem } from '../../../lib/topics/topic.js';
 import { isDelay, isTtl, MAX_KEY, MAX_MESSAGE_ID } from '../../../lib/wire/extensions.js';
-import { passesHolds } from '../../../lib/wire/flow.js';
 import { Encoding, LANE_NORMAL, LANES } from '../../../lib/wire/frame.js';
 import { nearJsonProblem } from '../../../lib/wire/json-text.js';
-import { DELAY_RULE, type OutgoingExtensions, TTL_RULE } from '../../../lib/wire/outgoing-extensions.js';
+import { DELAY_RULE, TTL_RULE } from '../../../lib/wire/outgoing-extensions.js';
 import { checkRetry, type Retry } from '../../../lib/wire/retry.js';
 import { utf8, withoutBom } from '../../../lib/wire/text.js';
-import type { Session } from '../../routing/session.js';
 import { clientOfRequest } from '../client-of.js';
-import type { ConnectionContext } from '../context.js';
-import { FramingPublisher, type UnframedMessage } from '../framing-publisher.js';
 import { Pooled, reserve, roomFor } from '../uploads.js';
 import { type AuthorisedCall, answerJson } from './answer.js';
 import type { HttpApi } from './api.js';
+import { extensionsOf, type HttpPublishOptions } from './publishers.js';
 import { checkNames } from './query.js';
-
-/** A named sender gives its session up after one to two of these periods without a request (ms). */
-const IDLE = 5000;
 
 /** Larger bodies are not parsed. Parsing JSON of this size stops the shard for up to 15 ms. */
 const MAX_PARSED = 512 * 1024;
@@ -42,23 +34,6 @@ export const PUBLISH_PARAMETERS = [
   'retryBase',
   'retryCap',
 ] as const;
-
-export interface HttpPublishOptions {
-  /** 0 (critical) to 4 (background). */
-  readonly lane: number;
-  /** Time to live, 1 to 86,400,000 milliseconds. Null means unlimited. */
-  readonly ttl: number | null;
-  /** Ordering key, 1 to 255 bytes of UTF-8. */
-  readonly key: string | null;
-  /** Assured messages only: milliseconds before a mailbox delivers it, 1 to 604,800,000. */
-  readonly delay: number | null;
-  /** Assured messages only: replaces the mailbox's retry settings. */
-  readonly retry: Retry | null;
-  /** Keep the message as the last value of its topic. */
-  readonly retain: boolean;
-  /** Given if the payload is only the notice of a stand-in. */
-  readonly standIn?: Uint8Array;
-}
 
 export async function publish(call: AuthorisedCall, api: HttpApi): Promise<object | undefined> {
   const { context, bodies, publishers } = api;
@@ -109,152 +84,6 @@ function held(topic: string): FlowbusError {
     'OVERLOADED',
     `A subscriber of ${topic} is behind: "flowbus agents" names it. Try again after the time in the Retry-After header.`,
   );
-}
-
-/**
- * The senders of a shard's HTTP API. A token with rights publishes as its agent, and all others as `http`.
- * A slow subscriber can hold a whole session, so each client with rights has its own.
- */
-export class HttpPublishers {
-  readonly #context: ConnectionContext;
-  readonly #shared: HttpPublisher;
-  /** The shard's sender numbers bound this table. */
-  readonly #named = new Map<string, HttpPublisher>();
-  /** By topic, the chore that requests wait for. They share it, and so keep their order. */
-  readonly #catchingUp = new Map<string, Promise<void>>();
-  #timer: NodeJS.Timeout | null = null;
-
-  constructor(context: ConnectionContext) {
-    this.#context = context;
-    this.#shared = new HttpPublisher(context, HTTP_SENDER);
-  }
-
-  /** Use the result in the same turn. Throws LIMIT_REACHED. */
-  of({ identity: { name, grant }, sources }: Rights): HttpPublisher {
-    if (sources.length === 0 || name === HTTP_SENDER) return this.#shared;
-    const from = grant === null ? HTTP_SENDER : name;
-    const key = `${name} as ${from}`;
-    const publisher = this.#named.get(key) ?? new HttpPublisher(this.#context, from);
-    this.#named.set(key, publisher);
-    this.#closeIdleSoon();
-    return publisher;
-  }
-
-  /** Resolves when a message on `topic` may go. Returns undefined if it may go now. See `ValueOrder.mustWait`. */
-  awaitOlderValues(topic: string, retain: boolean): Promise<void> | undefined {
-    const { retained, exchange } = this.#context;
-    if (retain && !this.#catchingUp.has(topic) && retained.order?.mustWait(exchange, topic)) {
-      const given = exchange.chores.run('older last values', retained.order.catchUp(exchange, topic));
-      this.#catchingUp.set(
-        topic,
-        given.finally(() => this.#catchingUp.delete(topic)),
-      );
-    }
-    return this.#catchingUp.get(topic);
-  }
-
-  #closeIdleSoon(): void {
-    this.#timer ??= setTimeout(() => {
-      this.#timer = null;
-      this.#context.exchange.chores.background('closing HTTP senders', this.#closeIdle());
-      if (this.#named.size > 0) this.#closeIdleSoon();
-    }, IDLE).unref();
-  }
-
-  *#closeIdle(): Steps {
-    for (const [key, publisher] of this.#named) {
-      if (publisher.closeIfIdle()) this.#named.delete(key);
-      yield;
-    }
-  }
-}
-
-/** Publishes the HTTP requests of one sender. They share one session, and so its credit. */
-export class HttpPublisher {
-  readonly #context: ConnectionContext;
-  readonly #publisher: FramingPublisher;
-  readonly #session: Session;
-  #sequence = 0;
-  /** The sequence number at the last `closeIfIdle`. */
-  #checked = -1;
-  /** Assured messages that await their outcome. */
-  #storing = 0;
-
-  constructor(context: ConnectionContext, name: string) {
-    this.#context = context;
-    this.#publisher = new FramingPublisher(context);
-    this.#session = context.sessions.openPublisher(name);
-    // A slow subscriber must block only the requests for its own topics.
-    this.#session.credit.holdByTopic();
-  }
-
-  /** Whether a slow subscriber keeps a live message from going now. */
-  isHeld(topic: string, lane: number): boolean {
-    const { credit } = this.#session;
-    const isHeld = credit.holds.has(topic) || (credit.isHeld && credit.published >= credit.limit);
-    return isHeld && !passesHolds(lane, false);
-  }
-
-  /** Publishes a live message. Returns OVERLOADED while a slow subscriber holds the topic. */
-  publish(
-    topic: string,
-    payload: Uint8Array,
-    encoding: Encoding,
-    options: HttpPublishOptions,
-  ): 'ok' | ErrorCode {
-    if (this.#context.sessions.isPaused) return 'SHUTTING_DOWN';
-    if (this.isHeld(topic, options.lane)) return 'OVERLOADED';
-    const { code, bytes } = this.#publisher.publish(
-      this.#session,
-      this.#message(topic, payload, encoding, options),
-    );
-    this.#session.credit.charge(bytes);
-    return code ?? 'ok';
-  }
-
-  /**
-   * Stores an assured message in every matching mailbox, and resolves with their number. `duplicate` means
-   * that all of them knew its id. After a rejection it is safe to repeat the call with the same id.
-   */
-  async store(
-    topic: string,
-    payload: Uint8Array,
-    encoding: Encoding,
-    options: HttpPublishOptions,
-    messageId: string,
-  ): Promise<{ stored: number; duplicate?: true }> {
-    if (this.#context.sessions.isPaused) throw new FlowbusError('SHUTTING_DOWN');
-    const message = this.#message(topic, payload, encoding, options);
-    message.extensions = { ...message.extensions, messageId };
-    this.#storing++;
-    return new Promise<{ stored: number; duplicate?: true }>((resolve, reject) => {
-      const bytes = this.#publisher.store(this.#session, message, (stored, code, text, isDuplicate) => {
-        if (code === null) resolve({ stored, ...(isDuplicate && { duplicate: true }) });
-        else reject(new FlowbusError(code, text ?? undefined, { messageId: utf8(messageId) }));
-      });
-      this.#session.credit.charge(bytes);
-    }).finally(() => this.#storing--);
-  }
-
-  /** Ends the session if it has done nothing since the last call, and nobody holds it. Returns whether it did. */
-  closeIfIdle(): boolean {
-    const isIdle =
-      this.#sequence === this.#checked && this.#storing === 0 && this.#session.credit.holds.size === 0;
-    this.#checked = this.#sequence;
-    if (isIdle) this.#context.sessions.end(this.#session, null, '');
-    return isIdle;
-  }
-
-  #message(
-    topic: string,
-    payload: Uint8Array,
-    encoding: Encoding,
-    options: HttpPublishOptions,
-  ): UnframedMessage {
-    const { lane, retain } = options;
-    const sequence = ++this.#sequence;
-    return { topic, lane, encoding, payload, sequence, retain, extensions: extensionsOf(options) };
-  }
 }
 
 /** Decodes the topic in the path. Throws BAD_TOPIC. */
@@ -360,16 +189,6 @@ function assuredIdOf(req: IncomingMessage, query: URLSearchParams): string | und
   if (id === '' || Buffer.byteLength(id) > MAX_MESSAGE_ID)
     throw new FlowbusError('BAD_OPTION', `id must be 1 to ${MAX_MESSAGE_ID} bytes.`);
   return id;
-}
-
-function extensionsOf({ ttl, key, delay, retry, standIn }: HttpPublishOptions): OutgoingExtensions {
-  return {
-    ttl: ttl ?? undefined,
-    key: key ?? undefined,
-    delay: delay ?? undefined,
-    retry: retry ?? undefined,
-    standIn,
-  };
 }
 
 /** The content type that `curl -d` gives to any body, and browsers to forms. */

@@ -6,7 +6,7 @@ import { Encoding, Flag, OFFSET_FLAGS } from '../../../../lib/wire/frame.js';
 import { FrameWriter } from '../../../../lib/wire/writer.js';
 import { subscribe } from '../../../../shards/connections/commands.js';
 import type { ConnectionContext } from '../../../../shards/connections/context.js';
-import { HttpPublisher, HttpPublishers } from '../../../../shards/connections/http/publish.js';
+import { HttpPublisher, HttpPublishers } from '../../../../shards/connections/http/publishers.js';
 import { RetainedValue } from '../../../../shards/history/retained-value.js';
 import { Rate } from '../../../../shards/routing/rate.js';
 import type { Session } from '../../../../shards/routing/session.js';

@@ -3,7 +3,7 @@ import assert from 'node:assert/strict';
 import { Encoding, FrameType, OFFSET_LANE, writeU64 } from '../../../../lib/wire/frame.js';
 import { controlFrame, FrameWriter } from '../../../../lib/wire/writer.js';
 import type { ConnectionContext } from '../../../../shards/connections/context.js';
-import { HttpPublisher } from '../../../../shards/connections/http/publish.js';
+import { HttpPublisher } from '../../../../shards/connections/http/publishers.js';
 import { ALL_TOPICS } from '../../../../shards/routing/holds.js';
 import type { Session } from '../../../../shards/routing/session.js';
 import { aloneShard, FakeClient, turn } from '../fake-client.js';

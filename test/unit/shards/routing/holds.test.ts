@@ -11,7 +11,7 @@ import {
   MAX_WAITING_BYTES,
   MESSAGE_OVERHEAD,
 } from '../../../../shards/connections/held-publishes.js';
-import { HttpPublisher } from '../../../../shards/connections/http/publish.js';
+import { HttpPublisher } from '../../../../shards/connections/http/publishers.js';
 import type { Session } from '../../../../shards/routing/session.js';
 import { aloneShard, FakeClient, turn } from '../fake-client.js';
 

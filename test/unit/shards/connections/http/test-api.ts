@@ -8,7 +8,7 @@ import { withoutToken } from '../../../../../lib/security/identity.js';
 import { C } from '../../../../../lib/telemetry/counters.js';
 import type { ConnectionContext } from '../../../../../shards/connections/context.js';
 import { HttpApi, type HttpApiOptions } from '../../../../../shards/connections/http/api.js';
-import type { HttpPublisher } from '../../../../../shards/connections/http/publish.js';
+import type { HttpPublisher } from '../../../../../shards/connections/http/publishers.js';
 import { createHttpServer, type HttpServerOptions } from '../../../../../shards/connections/http/server.js';
 import { aloneShard } from '../../fake-client.js';
 import { makeBlock } from '../../wires.js';
