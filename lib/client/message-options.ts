@@ -20,7 +20,7 @@ export interface SendOptions {
   compress?: boolean | undefined;
 }
 
-/** What the outbox needs to know of a message's options. */
+/** The options of a message that the outbox needs. */
 export type WriteOptions = OutgoingExtensions & Pick<SendOptions, 'compress'>;
 
 /** Options for messages that a mailbox can store until they are acked. */

@@ -71,7 +71,7 @@ export class Backlog {
   private readonly values: Map<string, { line: Fifo<Waiting>; count: number }>;
   /** Urgent messages served since the last bulk message. */
   private overtaken: number;
-  /** The same for parked messages. */
+  /** Urgent messages that went ahead of parked ones in a row. */
   private parkedOvertaken = 0;
   /** Critical messages that went ahead of other urgent messages in a row. */
   private criticalInARow: number;
@@ -84,9 +84,9 @@ export class Backlog {
   returnable: number;
   /** The part of `bytes` that jobs take. */
   jobBytes: number;
-  /** Without a parking: how many messages have a loaded payload, which `bytes` does not count. */
+  /** How many messages have a loaded payload, which `bytes` does not count. It stays 0 if there is a parking. */
   filled = 0;
-  /** Its messages count as waiting here. */
+  /** Parked messages still count in `length` and `bytes`. */
   private readonly parking: Parking<Waiting> | null;
 
   /**

@@ -35,7 +35,7 @@ const OVERHEAD = 1024;
 const MAX_LARGEST = 4;
 /** An assured publish without a timeout waits on while a part has left within this time (ms). */
 const MOVING = 5000;
-/** It also waits this long for packing, and for mailboxes that fetch the parts (ms). */
+/** Such a publish also waits this long for packing, and for mailboxes that fetch the parts (ms). */
 const WORKING = 30_000;
 /** The pause between two looks at a full outbox, and at a pool that stays full (ms). */
 const OUTBOX_POLL = 10;
@@ -98,7 +98,7 @@ export class LargeMessages {
   plainSize = 0;
   /** The memory of the waiting messages. */
   bytes = 0;
-  /** The outbox is being given a message that has waited here. */
+  /** True while the outbox writes a message that has waited here. */
   isWriting = false;
   readonly #session: Parts;
   readonly #queues = new Map<string, Queue>();
@@ -217,7 +217,7 @@ export class LargeMessages {
     return compressOf(extensions) && size > STAND_IN_SIZE && this.#session.payloadLine.maxMessage > 0;
   }
 
-  /** A larger payload goes in parts. It is Infinity if the message cannot. */
+  /** A payload beyond this size goes in parts. Infinity if this message cannot go in parts. */
   #roomOf({ flags, room }: Outgoing): number {
     const left = (flags & Flag.assured) === 0 ? room : room - DELIVERY_MARGIN;
     const canSplit = !isValue(flags) && left >= LEAST_ROOM && this.#session.payloadLine.maxMessage > 0;

@@ -11,7 +11,7 @@ export const SLOW_DOWNLOAD = 250;
 export interface LoadOwner {
   /** Set for a job. */
   readonly mailbox?: string;
-  /** Asked before the first part and after each. */
+  /** The load asks this before the first part, and after each. */
   isWanted?(): boolean;
   onProgress?(): void;
   /** Called with true after SLOW_DOWNLOAD, and with false at the end. */
