@@ -1,3 +1,4 @@
+/** The sessions through which HTTP requests publish. */
 import type { Steps } from '../../../lib/chores.js';
 import { type ErrorCode, FlowbusError } from '../../../lib/errors.js';
 import type { Rights } from '../../../lib/security/rights.js';
