@@ -72,6 +72,9 @@ interface Kept {
   claim: { readonly info: PayloadInfo; readonly readers: Readers } | null;
   /** Until the first claim, this counts the parts towards their sender's limit `stored`. */
   reservation: Reservation | null;
+  /** Somebody has read its last byte. */
+  isFetched: boolean;
+  onFetched: (() => void) | null;
 }
 
 interface Reservation {
@@ -184,7 +187,19 @@ export class KeptPayloads {
     const kept = this.#bySecret.get(secret);
     if (kept?.claim == null) return null;
     const data = bytesIn(kept, offset, Math.min(offset + length, kept.claim.info.length));
+    if (data !== null && !kept.isFetched && offset + length >= kept.claim.info.length) {
+      kept.isFetched = true;
+      kept.onFetched?.();
+    }
     return data && { ...kept.claim, data };
+  }
+
+  /** Calls back when the last byte of a message's payload is read. False if it has none in parts, or that has happened. */
+  awaitFetch({ offset }: MailboxEntry, onFetched: () => void): boolean {
+    const kept = this.#ofStandIns.get(offset);
+    if (kept === undefined || kept.isFetched) return false;
+    kept.onFetched = onFetched;
+    return true;
   }
 
   /** The whole payload that a message stands for, as it travels. Null if it has none in parts, or lacks some. */
@@ -200,6 +215,8 @@ export class KeptPayloads {
       claims: 0,
       claim: null,
       reservation: null,
+      isFetched: false,
+      onFetched: null,
     };
     this.#bySecret.set(secret, kept);
     return kept;

@@ -56,13 +56,13 @@ const MAX_MISSED = 100;
 const STORE_WORK = 8;
 
 /**
- * Steps may exceed the journal's limit, because a full journal gets room only if its tasks can end. Text and progress
- * stop at this excess (bytes). For other steps the excess may grow by as much between two checks.
+ * Steps may exceed the journal's limit, because a full journal gets room only if its tasks can end. A `stream` stops at
+ * this excess (bytes). See `#overdraft` for the others.
  */
 const STEP_OVERDRAFT = 8 * 1024 * 1024;
 
-/** The messages of tasks, by the room that they need. A `stream` is text or progress. */
-export type OwnKind = 'job' | 'note' | 'stream' | 'step';
+/** The messages of tasks, by the room that they need. A `result` is a part of one. A `stream` is another part, text or progress. */
+export type OwnKind = 'job' | 'note' | 'stream' | 'result' | 'step';
 
 /** A dead letter, and the mailbox to replay it into. */
 export interface LetterReplay {
@@ -262,7 +262,16 @@ export class MailboxWriter {
     if (kind === 'job') return lackOfRoom(home, journal, size);
     if (kind === 'note' && !home.mailbox.hasBytes(size)) return 'MAILBOX_FULL';
     if (kind === 'stream' && journal.room + STEP_OVERDRAFT < size) return 'JOURNAL_FULL';
-    return journal.hasRoom(kind === 'note' ? size : size - STEP_OVERDRAFT) ? null : 'JOURNAL_FULL';
+    if (kind === 'result' && journal.room + this.#overdraft < size) return 'JOURNAL_FULL';
+    return journal.hasRoom(kind === 'note' ? size : size - this.#overdraft) ? null : 'JOURNAL_FULL';
+  }
+
+  /**
+   * Large results stop at this excess (bytes). Each shard keeps its newest result, and one more must fit. For other
+   * steps the excess may grow by as much between two checks.
+   */
+  get #overdraft(): number {
+    return STEP_OVERDRAFT + (this.#exchange.settings.shards + 1) * this.#host.payloads.maxMessage;
   }
 
   /** Stores a part or a message of a task at the mailbox's next offset. `onStored` gets null once it is as safe as an acked one. */
@@ -356,7 +365,7 @@ export class MailboxWriter {
       return;
     }
     const isNew = needsNewRelease(bytes, start, end);
-    if (!journal.hasRoom(end - start - (isNew ? STEP_OVERDRAFT : 0)) || (isNew && !this.#raisesFormat())) {
+    if (!journal.hasRoom(end - start - (isNew ? this.#overdraft : 0)) || (isNew && !this.#raisesFormat())) {
       write.code = 'JOURNAL_FULL';
       return;
     }

@@ -89,6 +89,7 @@ const BREAKER_COUNTERS = {
 export interface MailboxHost {
   readonly tasks: TaskHooks;
   readonly cluster: { readonly olderNodes: readonly string[] };
+  readonly payloads: { readonly maxMessage: number };
   /**
    * Sends deliver frames of one mailbox and lane to a session on any worker. The frames fit into one buffer.
    * `round` is the consumer's delivery round. Returns false if the session or the link has no room.

@@ -21,6 +21,8 @@ const MAX_RUNNING = 4;
 interface Coming {
   /** Its bytes that the mailbox does not count yet. */
   left: number;
+  /** The room that each part needs. */
+  readonly kind: OwnKind;
   readonly kept: Promise<void>;
 }
 
@@ -71,6 +73,7 @@ export class Keeper {
     };
     const coming: Coming = {
       left: standIn.length,
+      kind: kind === 'result' ? kind : 'stream',
       kept: this.#copies.run(() => this.#copy(home, standIn, source, coming)).finally(end),
     };
     this.#coming.set(home, all.set(secret, coming));
@@ -84,7 +87,9 @@ export class Keeper {
       while (next < standIn.length && failure === undefined) {
         const offset = next;
         next += this.#partSize;
-        await this.#copyPart(home, standIn, source, offset).catch((error: unknown) => (failure ??= error));
+        await this.#copyPart(home, standIn, source, offset, coming.kind).catch(
+          (error: unknown) => (failure ??= error),
+        );
         coming.left = Math.max(0, coming.left - this.#partSize);
       }
     };
@@ -94,12 +99,18 @@ export class Keeper {
     throw failure;
   }
 
-  async #copyPart(home: Home, { address, length }: InParts, source: string, offset: number): Promise<void> {
+  async #copyPart(
+    home: Home,
+    { address, length }: InParts,
+    source: string,
+    offset: number,
+    kind: OwnKind,
+  ): Promise<void> {
     const { info, data } = await this.#fetch(source, offset, this.#partSize);
     if (info.length !== length) throw new FlowbusError('PAYLOAD_GONE');
     this.#exchange.tick();
     const frame = partFrame(this.#frames, secretOf(address), offset, data);
-    refuse(home, this.#writer.refusalOfOwn(home, frame.length, 'stream'));
+    refuse(home, this.#writer.refusalOfOwn(home, frame.length, kind));
     refuse(home, await new Promise((resolve) => this.#writer.storeOwn(home, BUS_NAME, frame, 0, resolve)));
   }
 }

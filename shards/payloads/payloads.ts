@@ -53,13 +53,13 @@ export interface PayloadHost {
 export class Payloads {
   readonly pool: PayloadPool;
   readonly keeper: Keeper;
+  readonly maxMessage: number;
   readonly #host: PayloadHost;
-  readonly #maxMessage: number;
 
   constructor(host: PayloadHost, numbers: SharedNumbers, limits: PayloadLimits) {
     const { exchange, sessions, mailboxes } = host;
     this.#host = host;
-    this.#maxMessage = limits.maxMessage;
+    this.maxMessage = limits.maxMessage;
     this.pool = new PayloadPool(exchange, sessions.directory, new PoolRoom(exchange, numbers, limits));
     this.keeper = new Keeper(exchange, mailboxes.writer, (...range) => this.#fetch(...range));
   }
@@ -69,10 +69,10 @@ export class Payloads {
   /** Throws PAYLOAD_TOO_LARGE unless a payload of this size may travel in parts now. */
   check(size: number): void {
     const [older] = this.#host.cluster.olderNodes;
-    if (size > this.#maxMessage)
+    if (size > this.maxMessage)
       throw new FlowbusError(
         'PAYLOAD_TOO_LARGE',
-        `The payload has ${size} bytes, and maxMessage is ${this.#maxMessage}.`,
+        `The payload has ${size} bytes, and maxMessage is ${this.maxMessage}.`,
       );
     if (older !== undefined)
       throw new FlowbusError(

@@ -152,6 +152,7 @@ export class Book {
   /** Notes that the asker has the result. If the note cannot be stored, the task counts as unread after a restart. */
   markRead(task: Task): void {
     const { writer, frames, finished } = this.#library;
+    finished.hold(task);
     if (task.isRead || task.isGone || task.writes.length > 0) return;
     finished.delete(task);
     task.isRead = true;

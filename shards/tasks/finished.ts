@@ -1,6 +1,7 @@
 /**
  * The finished tasks of a shard, and the order in which they give way: the read ones first, and the oldest first.
- * They give way early enough that no job or task is refused because of them.
+ * They give way early enough that no job or task is refused because of them. Only a large result that its asker is
+ * fetching never gives way.
  */
 import { DeadlineHeap } from '../../lib/queues/deadline-heap.js';
 import { C } from '../../lib/telemetry/counters.js';
@@ -18,6 +19,8 @@ const FREE_FOR_UNREAD = 0.3;
 const FOR_NEWEST = 1 / 64;
 /** With its part of the task, each message takes about 700 bytes of the shard's heap. */
 const MAX_MESSAGES = 400_000;
+/** An asker that has learnt of a large result has this long to fetch it (ms). */
+const FETCH_TIME = 60_000;
 
 interface Place {
   readonly task: Task;
@@ -60,6 +63,8 @@ export class Finished {
   readonly #shelved = new Map<Task, Shelved>();
   readonly #inShard = new Order();
   readonly #inMailbox = new WeakMap<Home, Order>();
+  /** The tasks whose result is being fetched, each with the end of its time. The oldest come first. */
+  readonly #held = new Map<Task, number>();
   #messages = 0;
   #bytes = 0;
 
@@ -71,7 +76,7 @@ export class Finished {
 
   /** Delete the task before its messages change, and add it again afterwards. */
   add(task: Task): void {
-    if (this.#shelved.has(task)) return;
+    if (this.#shelved.has(task) || this.#held.has(task)) return;
     const { home, kept } = task;
     const { wall } = this.#exchange;
     // These times leave out clock changes.
@@ -95,6 +100,28 @@ export class Finished {
     this.#inShard.delete(shelved.inShard);
     this.#inMailbox.get(task.home)!.delete(shelved.inMailbox);
     this.#count(task.home, shelved, -1);
+  }
+
+  /** The asker is learning of the end. If the result is in parts, the task stays until they have been fetched. */
+  hold(task: Task): void {
+    const last = task.steps.all.at(-1);
+    if (last === undefined || this.#held.has(task)) return;
+    if (!task.home.payloads?.awaitFetch(last.entry, () => this.#release(task))) return;
+    this.delete(task);
+    this.#held.set(task, this.#exchange.clock + FETCH_TIME);
+  }
+
+  /** Call this periodically. */
+  check(): void {
+    for (const [task, until] of this.#held) {
+      if (until > this.#exchange.clock) return;
+      this.#release(task);
+    }
+  }
+
+  /** A task with an open write is added when that ends. */
+  #release(task: Task): void {
+    if (this.#held.delete(task) && !task.isGone && task.writes.length === 0) this.add(task);
   }
 
   #count({ mailbox }: Home, { messages, bytes }: Shelved, change: 1 | -1): void {

@@ -17,13 +17,13 @@ import type { Consumer } from '../../lib/queues/consumer.js';
 import { DeadlineHeap } from '../../lib/queues/deadline-heap.js';
 import type { MailboxEntry } from '../../lib/queues/mailbox-entry.js';
 import { C } from '../../lib/telemetry/counters.js';
-import { hasEnded, type TaskPage } from '../../lib/wire/task.js';
+import { hasEnded, type StepKind, type TaskPage } from '../../lib/wire/task.js';
 import { isOfTask } from '../../lib/wire/task-mark.js';
 import type { TaskListQuery, TaskQuery } from '../control/task-query.js';
 import type { Journal } from '../journal/journal.js';
 import type { Home } from '../mailboxes/home.js';
 import type { MailboxTable } from '../mailboxes/mailbox-table.js';
-import type { MailboxWriter } from '../mailboxes/mailbox-writer.js';
+import type { MailboxWriter, OwnKind } from '../mailboxes/mailbox-writer.js';
 import type { TaskHooks } from '../mailboxes/task-hooks.js';
 import type { Keeper } from '../payloads/keeper.js';
 import type { Exchange } from '../routing/exchange.js';
@@ -48,6 +48,8 @@ const SETTLED_PER_TURN = 256;
 const DROPPED_PER_TURN = 1024;
 /** A list may read every task of the shard. */
 const MAX_LISTS = 256;
+/** A full mailbox takes the parts of every step but a note, or its running tasks could never end. */
+const ROOM_OF_PARTS: Partial<Record<StepKind, OwnKind>> = { note: 'note', done: 'result' };
 
 export class Tasks implements TaskHooks, Library {
   readonly exchange: Exchange;
@@ -98,13 +100,8 @@ export class Tasks implements TaskHooks, Library {
     const parts = partsOfBody(call.body);
     if (parts === null || !mayStore(book, caller, call) || home.payloads?.has(parts))
       return call.call === 'ask' ? ask(book, caller, call) : step(book, caller, call);
-    // A full mailbox takes a result, or its running tasks could never end.
-    await this.#keeper.keep(
-      home,
-      parts,
-      call.call === 'ask' ? 'job' : call.kind === 'done' ? 'step' : 'note',
-      call.call === 'ask' ? caller.name : null,
-    );
+    if (call.call === 'ask') await this.#keeper.keep(home, parts, 'job', caller.name);
+    else await this.#keeper.keep(home, parts, ROOM_OF_PARTS[call.kind] ?? 'stream', null);
     // The task and its mailbox may have changed meanwhile.
     return this.answer(query).finally(() => home.payloads?.discard(parts));
   }
@@ -260,6 +257,7 @@ export class Tasks implements TaskHooks, Library {
     if (removeJob(book, task) && state === 'done') this.exchange.counters[C.mailboxAcks]++;
     if (state !== 'failed') book.replace(task, 'input', null);
     void this.#subtasks.endChildren(task);
+    if (task.readers > 0) this.finished.hold(task);
     this.finished.add(task);
   }
 
@@ -276,5 +274,6 @@ export class Tasks implements TaskHooks, Library {
     }
     for (const task of this.#stuck) this.#due.add(task);
     this.#stuck.clear();
+    this.finished.check();
   }
 }

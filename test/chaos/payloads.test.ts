@@ -13,6 +13,7 @@ import {
   pidOf,
   startBroker,
 } from '../integration/broker/node.js';
+import { PartGate } from '../support/part-gate.js';
 import { tempDir } from '../support/temp-dir.js';
 import { until } from '../support/until.js';
 
@@ -136,6 +137,56 @@ describe('large payloads on four shards', () => {
     const again = await planner.task({ capability: 'echo' }, FILE, { id: 'again' });
     assert.ok(isFile((await again.result()).payload));
     await pooled(0);
+  });
+
+  it('keeps a result in a full mailbox until its asker has fetched it', async () => {
+    const gate = await PartGate.open(node.url);
+    try {
+      await (await on(0, 'worker')).work('print', () => FILE);
+      const planner = await join(gate.url, 'slow-planner');
+      gate.hold();
+      const result = (await planner.task({ capability: 'print' }, 'first')).result();
+      await until('the download', () => gate.downloads === 1);
+      const other = await on(1, 'planner');
+      for (let i = 0; i < 6; i++) await (await other.task({ capability: 'print' }, 'next')).result();
+      gate.release();
+      assert.ok(isFile((await result).payload));
+      await planner.close();
+    } finally {
+      gate.close();
+    }
+  });
+
+  it('takes a large question and its answer into a full mailbox', async () => {
+    const planner = await on(1, 'planner');
+    const worker = await on(2, 'worker');
+    const to = { capability: 'judge' };
+    await worker.work('judge', async (task) => {
+      await assert.rejects(async () => {
+        for (;;) await planner.task(to, FILE, { delay: 60_000 });
+      }, /no room/);
+      return isFile(await task.ask<Uint8Array>(FILE));
+    });
+    const task = await planner.task(to, 'first', { onQuestion: ({ payload }) => payload });
+    assert.equal((await task.result()).json(), true);
+  });
+});
+
+describe('large results and a full journal', () => {
+  let node: RunningNode;
+  before(async () => {
+    node = await startBroker({ shards: 1, dataDir: tempDir('payloads-full'), journalSize: 16 * MiB });
+  });
+  after(() => node.stop());
+  afterEach(closeAgents);
+
+  it('ends each task, and gives each asker its result', async () => {
+    const report = randomBytes(16 * MiB);
+    await (await join(node.url)).work('report', () => report);
+    const planner = await join(node.url);
+    const tasks = await Promise.all([1, 2].map((n) => planner.task({ capability: 'report' }, n)));
+    for (const { payload } of await Promise.all(tasks.map((task) => task.result())))
+      assert.ok(report.equals(payload));
   });
 });
 
