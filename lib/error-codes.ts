@@ -306,7 +306,7 @@ export const ERRORS = {
   ),
   PAYLOAD_TOO_LARGE: client.permanent(
     'The payload is larger than maxMessage, or it must fit into one frame and does not.',
-    'Split the payload, or raise maxMessage. Last values, options, and all messages through older nodes must fit in maxPayload.',
+    'Send less. maxMessage limits a payload, and maxPayload a last value, the options, and all that passes an older node.',
     413,
   ),
   BAD_PACKING: client.permanent(

@@ -869,7 +869,8 @@ export class Outbox {
   }
 
   private tooLarge(payloadSize: number, room: number, flags: number): FlowbusError {
-    const why = (flags & Flag.retain) === 0 ? '' : ' A last value must fit into one frame.';
+    const tooOld = this.session.payloadLine.maxMessage === 0 ? ' The broker is too old for more.' : '';
+    const why = (flags & Flag.retain) === 0 ? tooOld : ' A last value must fit into one frame.';
     return new FlowbusError(
       'PAYLOAD_TOO_LARGE',
       `The payload has ${payloadSize} bytes, but with this topic and these options at most ${room} fit into maxPayload (${this.maxPayload}).${why}`,

@@ -13,7 +13,7 @@ export type JobState = (typeof JOB_STATES)[number];
 
 /** What `needsReader` means, for people. */
 export const NEEDS_READER =
-  'its payload is large or packed, and no consumer of this mailbox can read that: start one with a current client';
+  'its payload is large or packed, and no consumer of this mailbox can read that: upgrade one, or let a JSON client say largePayloads in its hello';
 
 /** Times come from the clock of the mailbox's node. */
 export interface JobSummary {

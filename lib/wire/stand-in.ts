@@ -107,7 +107,7 @@ export function standInOfBody(body: { encoding: Encoding; data: Uint8Array }): S
 /** The JSON that a stand-in has as its own payload. It omits the address, because taps and lists show payloads. */
 export function noticeOf({ size, isPacked }: PayloadInfo): Uint8Array {
   const flowbus = isPacked ? 'packed payload' : 'large payload';
-  return utf8(JSON.stringify({ flowbus, size, note: 'Upgrade this client to read the payload.' }));
+  return utf8(JSON.stringify({ flowbus, size, note: 'Fetch payload.url, or upgrade this client.' }));
 }
 
 // Addresses.

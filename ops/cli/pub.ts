@@ -122,7 +122,7 @@ function withRemedy(error: unknown): unknown {
   const remedy =
     code === 'NO_MAILBOX'
       ? 'Create one first with "flowbus sub" and --group, --capability or --mailbox.'
-      : 'Pass the payload on standard input. It is then retried until it is stored, and stored once.';
+      : 'Pass the payload on standard input, with --whole. It is then retried until it is stored, and stored once.';
   return new CommandError(exit, code, what, remedy);
 }
 

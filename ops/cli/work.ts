@@ -155,11 +155,16 @@ class ShellWorker {
     });
     // A chunk may end in the middle of a character.
     const decoder = new StringDecoder();
+    // As text, an image or an archive would only be garbled. It becomes the result alone.
+    let isBinary = false;
     const ended = await this.#executions.run({
       input: task.payload,
       env: { ...busVariables(this.#options), ...variables },
       maxOutput,
-      onOutput: (chunk) => task.write(decoder.write(chunk)),
+      onOutput: (chunk) => {
+        isBinary ||= chunk.includes(0);
+        return task.write(isBinary ? '' : decoder.write(chunk));
+      },
       onError: (text, taken) => this.#output.passOn(text, taken),
       signal: task.signal,
     });

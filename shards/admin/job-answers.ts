@@ -99,8 +99,9 @@ function summaryOf({ mailbox }: Home, entry: MailboxEntry, state: JobState, wall
   const isPaused = state === 'delayed' || state === 'resting';
   const task = markOf(bytes, start, end)?.task;
   const standIn = standInOf(bytes, start, end);
-  const needsReader =
-    standIn !== null && state === 'waiting' && !mailbox.consumers.some(({ readsStandIns }) => readsStandIns);
+  const { consumers } = mailbox;
+  const hasOnlyOld = consumers.length > 0 && !consumers.some(({ readsStandIns }) => readsStandIns);
+  const needsReader = standIn !== null && state === 'waiting' && hasOnlyOld;
   return {
     offset,
     state,

@@ -197,7 +197,11 @@ export class JsonConnection implements Sink, PacedClient {
   }
 
   oversized(): void {
-    this.#fail('OVERSIZED', `A message may have ${this.#context.maxPayload} bytes.`, 0);
+    this.#fail(
+      'OVERSIZED',
+      `A message may have ${this.#context.maxPayload} bytes. Upload larger data with "put".`,
+      0,
+    );
   }
 
   closed(code: number): void {

@@ -18,7 +18,7 @@ import { inPartsOf } from './kept-payloads.js';
 
 /** The text of the refusal. Its code is MAILBOX_FULL, which older nodes pass on and no SDK repeats. */
 export const STORED_REFUSAL =
-  'The message would exceed the limit `stored` that the rights file sets for its sender, or for the type of its sender. Try again when consumers have acked earlier messages, or raise that limit.';
+  'The message would exceed the limit `stored` that the rights file sets for its sender, or for the type of its sender. Acks of earlier messages make room. If this one alone exceeds the limit, raise it.';
 
 /** Within a turn, a shard compares notes with the others whenever it has taken this share of a limit. */
 const UNTOLD_SHARE = 1 / 64;

@@ -483,6 +483,11 @@ describe('receiving large payloads', function () {
       assert.equal(await reply.exit(), 0, reply.err);
     });
 
+    it('`work` gives binary output as the result, and not as text', async () => {
+      await start('working', 'work', topic, '--exec', String.raw`printf '\377\000'`);
+      assert.equal(await output('task', 'run', topic, ''), 'base64:/wA=\n');
+    });
+
     it('`task` fetches the large result of `work`', async () => {
       await start('working', 'work', topic, '--exec', 'tr a-f A-F', '--compress');
       const lines = await output('task', 'run', topic, '--file', file, '--compress', '--id', topic, '--json');

@@ -73,7 +73,10 @@ describe('flowbus, with mailboxes', function () {
     await pub.until('notice', () => pub.err.includes('MAILBOX_FULL'));
     const once = flowbus('pub', 'line.new', 'once', '--assured');
     assert.equal(await once.exit(), 1, once.err);
-    assert.match(once.err, /^flowbus: .* \(MAILBOX_FULL\): Pass the payload on standard input\. .*\n$/);
+    assert.match(
+      once.err,
+      /^flowbus: .* \(MAILBOX_FULL\): Pass the payload on standard input, with --whole\. .*\n$/,
+    );
     const rest = flowbus('sub', 'line.*', '--group', 'few', '--count', '29');
     assert.equal(await pub.exit(), 0, pub.err);
     assert.equal(JSON.parse(pub.out).stored, lines.length);
