@@ -55,8 +55,8 @@ export class Parking<T extends Parked> {
   readonly #limits: { readonly maxMessage: number };
   readonly #owner: ParkingOwner<T>;
   readonly #byKey = new Map<unknown, Line<T>[]>();
-  /** `begun` has the loads that were started here, and `used` their cost. */
-  readonly #lanes = LANES.map(() => ({ lines: new Set<Line<T>>(), begun: new Set<Load>(), used: 0 }));
+  /** `begun` has the messages whose loads were started here. */
+  readonly #lanes = LANES.map(() => ({ lines: new Set<Line<T>>(), begun: new Set<T>() }));
 
   constructor(limits: { readonly maxMessage: number }, owner: ParkingOwner<T>) {
     this.#limits = limits;
@@ -146,30 +146,39 @@ export class Parking<T extends Parked> {
 
   #startLoads(): void {
     const { maxMessage } = this.#limits;
-    for (const line of this.#activeLines()) {
-      const lane = this.#lanes[line.lane];
+    const used: number[] = [];
+    for (const { lane, entries } of this.#activeLines()) {
+      const { begun } = this.#lanes[lane];
       let depth = 0;
-      for (const entry of line.entries.values()) {
+      for (const entry of entries.values()) {
         if (++depth > DEPTH) break;
         const { load } = entry;
-        if (load === null || lane.begun.has(load)) continue;
+        if (load === null || begun.has(entry)) continue;
+        used[lane] ??= this.#usedBy(begun);
         const fits =
           depth === 1
-            ? lane.used <= maxMessage * FIRST_SHARE
-            : lane.used + costOf(load) <= maxMessage * AHEAD_SHARE;
+            ? used[lane] <= maxMessage * FIRST_SHARE
+            : used[lane] + costOf(load) <= maxMessage * AHEAD_SHARE;
         if (!fits || !this.#owner.hasRoomFor(entry)) break;
-        lane.begun.add(load);
-        lane.used += costOf(load);
+        begun.add(entry);
+        used[lane] += costOf(load);
         void load.start().then(() => this.#owner.onLoaded());
       }
     }
   }
 
-  #left(line: Line<T>, { message, load }: T): void {
+  /** Payloads that wait for a busy handler do not count. They would keep the other handlers from getting theirs. */
+  #usedBy(begun: Set<T>): number {
+    let used = 0;
+    for (const entry of begun) if (this.#owner.hasRoomFor(entry)) used += costOf(entry.load!);
+    return used;
+  }
+
+  #left(line: Line<T>, entry: T): void {
     const lane = this.#lanes[line.lane];
     this.length--;
-    this.bytes -= message.frameSize;
-    if (load !== null && lane.begun.delete(load)) lane.used -= costOf(load);
+    this.bytes -= entry.message.frameSize;
+    lane.begun.delete(entry);
     if (line.entries.length > 0 || !lane.lines.delete(line)) return;
     const others = this.#byKey.get(line.key)!.filter((other) => other !== line);
     if (others.length > 0) this.#byKey.set(line.key, others);

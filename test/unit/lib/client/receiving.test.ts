@@ -103,4 +103,33 @@ describe('Parking', () => {
       }),
     );
   });
+
+  it('loads for other handlers while a loaded payload waits for a busy one', async () => {
+    const line: PartSource = {
+      maxMessage: MAX_MESSAGE,
+      done: () => {},
+      download: async () => new Uint8Array(0),
+    };
+    let busyTopic = '';
+    const parking = new Parking<Parked>(line, {
+      keyOf: ({ message }) => message.topic,
+      hasRoomFor: ({ message }) => message.topic !== busyTopic,
+      onLoaded: () => {},
+    });
+    const value = standInValue({
+      encoding,
+      size: MAX_MESSAGE,
+      length: MAX_MESSAGE,
+      isPacked: false,
+      address,
+    });
+    for (const topic of ['slow', 'quick']) {
+      const message = { topic, lane: 2, frameSize: 100, fill: () => {} } as unknown as Message;
+      parking.takes({ message, load: new Load(line, message, value, { onFailed: assert.fail }) });
+      parking.shift();
+      busyTopic = 'slow';
+      await turn();
+    }
+    assert.equal(parking.shift()?.message.topic, 'quick');
+  });
 });
