@@ -28,7 +28,11 @@ export function partSizeOf(maxPayload: number): number {
 
 export type PayloadCall =
   /** Reserves room in the pool of this connection's shard. The answer has the `address`. */
-  | ({ readonly call: 'open' } & PayloadInfo)
+  | ({
+      readonly call: 'open';
+      /** The payload may exceed its sender's share of the pool. */
+      readonly isUrgent?: boolean;
+    } & PayloadInfo)
   /** Parts may come in any order. `offset` is a multiple of the part size. */
   | { readonly call: 'put'; readonly address: string; readonly offset: number; readonly data: Uint8Array }
   /**
@@ -68,7 +72,7 @@ export function payloadFrame(reference: number, content: PayloadCall | PayloadAn
 export function readPayloadCall(b: Uint8Array, start: number, end: number): PayloadCall {
   const { head, data } = openFrame(b, start, end);
   const call = head.oneOf('call', ['open', 'put', 'share', 'read', 'done']);
-  if (call === 'open') return { call, ...infoFrom(head) };
+  if (call === 'open') return { call, ...infoFrom(head), isUrgent: head.boolean('isUrgent', false) };
   const address = head.text('address', 1, MAX_ADDRESS);
   if (call === 'done') return { call, address };
   if (call === 'share') {

@@ -31,7 +31,7 @@ export class PayloadCalls {
     switch (call.call) {
       case 'open':
         payloads.check(call.size);
-        return { address: payloads.pool.open(client.name, call, this.#isOpen) };
+        return { address: payloads.pool.open(client.name, call, this.#isOpen, call.isUrgent) };
       case 'put':
         if (client.rights !== undefined) limiter.charge(client.rights, 'bytes', call.data.length);
         payloads.pool.put(client.name, call.address, call.offset, call.data);

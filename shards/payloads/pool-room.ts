@@ -24,6 +24,8 @@ export class PoolRoom {
   readonly #numbers: SharedNumbers;
   readonly #size: number;
   readonly #share: number;
+  /** Urgent payloads have room for one largest more, so they do not wait for the slow readers of others. */
+  readonly #urgentShare: number;
   /** The bytes on this shard, by account. */
   readonly #used = new Map<string, number>();
 
@@ -32,6 +34,7 @@ export class PoolRoom {
     this.#numbers = numbers;
     this.#size = payloadPool;
     this.#share = Math.max(maxMessage, Math.floor(payloadPool * SHARE));
+    this.#urgentShare = this.#share + maxMessage;
   }
 
   get bytes(): number {
@@ -39,7 +42,7 @@ export class PoolRoom {
   }
 
   /** Returns the function that gives the bytes back. Further calls of it do nothing. Throws POOL_FULL. */
-  take(owner: string, size: number): () => void {
+  take(owner: string, size: number, isUrgent = false): () => void {
     let bytes = Math.max(size, LEAST_BYTES);
     const release = (): void => {
       this.#count(owner, -bytes);
@@ -47,7 +50,7 @@ export class PoolRoom {
     };
     // A shard writes before it reads. Of two shards that want the last room, at least one sees the other.
     this.#count(owner, bytes);
-    const isOverShare = this.#usedOnNode(owner) > this.#share;
+    const isOverShare = this.#usedOnNode(owner) > (isUrgent ? this.#urgentShare : this.#share);
     if (!isOverShare && this.#usedOnNode(ALL) <= this.#size) return release;
     release();
     const text = `Large payloads of ${owner} wait for their readers, and fill its share of payloadPool (${this.#share} bytes). Send this one later.`;

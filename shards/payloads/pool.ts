@@ -69,8 +69,8 @@ export class PayloadPool {
   }
 
   /** Begins an upload in parts, and returns its address. Throws POOL_FULL. */
-  open(owner: string, info: PayloadInfo, isWanted: () => boolean): string {
-    const release = this.reserve(owner, info.length);
+  open(owner: string, info: PayloadInfo, isWanted: () => boolean, isUrgent = false): string {
+    const release = this.#room.take(owner, info.length, isUrgent);
     const missing = new Set<number>();
     for (let at = 0; at < info.length; at += this.#partSize) missing.add(at);
     return this.#insert({

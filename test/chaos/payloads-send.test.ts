@@ -57,12 +57,14 @@ describe('sending large payloads', function () {
   }
 
   /** Fills the sender's share with a payload whose reader gets nothing, until the result is called. */
-  async function fillPool(): Promise<() => void> {
+  async function fillPool({ forUrgent = true } = {}): Promise<() => void> {
     const proxy = await openProxy();
     const reader = await join(proxy.url);
     await reader.subscribe(`${topic}.filler`, () => {});
     const thaw = proxy.freeze();
     sender.publish(`${topic}.filler`, LARGEST);
+    await sender.flush();
+    if (forUrgent) sender.publish(`${topic}.filler`, LARGEST, { priority: 'high' });
     await sender.flush();
     return thaw;
   }
@@ -224,6 +226,18 @@ describe('sending large payloads', function () {
     sender.send(agentId, LARGEST);
     await arrived(1);
     assert.deepEqual(sizesOf(got), [LARGEST.length]);
+  });
+
+  it('lets large replies and urgent messages pass those that wait for the pool', async () => {
+    sender.on('message', () => LARGEST);
+    const thaw = await fillPool({ forUrgent: false });
+    sender.publish(topic, LARGEST);
+    same((await receiver.request(sender.agentId, '', { timeout: 30_000 })).payload, LARGEST);
+    sender.publish(topic, LARGE, { priority: 'high' });
+    await arrived(1);
+    assert.deepEqual(sizesOf(got), [LARGE.length]);
+    thaw();
+    await arrived(2);
   });
 
   it('tells the asker of a reply that cannot be sent', async () => {

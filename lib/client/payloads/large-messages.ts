@@ -163,7 +163,7 @@ export class LargeMessages {
       queue,
       began,
       form: formOf(body, this.#roomOf(outgoing), isPacked),
-      upload: new Upload(payloadLine, lane),
+      upload: new Upload(payloadLine, lane, isReply(outgoing)),
       stop: new AbortController(),
       olderValue: isValue(flags) ? this.#values.get(topic) : undefined,
       begun: undefined,
@@ -340,8 +340,8 @@ export class LargeMessages {
     message.timer = setTimeout(look, Math.min(wait, Math.max(1, expiry - performance.now())));
   }
 
-  #poolFull({ queue, lane }: Waiting): FlowbusError | null {
-    return firstOf(queue.messages).upload.hasMoved ? null : this.#session.payloadLine.poolFull(lane);
+  #poolFull({ queue }: Waiting): FlowbusError | null {
+    return firstOf(queue.messages).upload.poolFull;
   }
 
   #asUnwritten(message: Waiting): Unwritten {

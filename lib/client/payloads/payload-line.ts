@@ -4,7 +4,7 @@
  */
 import { type ErrorCode, FlowbusError } from '../../errors.js';
 import { Semaphore } from '../../queues/semaphore.js';
-import { LANES } from '../../wire/frame.js';
+import { LANE_NORMAL, LANES } from '../../wire/frame.js';
 import {
   type Audience,
   type PayloadAnswer,
@@ -61,6 +61,8 @@ export class PayloadLine {
   readonly #up = new PartWindow();
   readonly #down = new PartWindow();
   readonly #turns = LANES.map(() => new Turns());
+  /** Replies wait for no other message, whose reader may be the one that awaits them. */
+  readonly #replyTurns = new Turns();
   /** By reference. */
   readonly #sent = new Map<number, Sent>();
   #link: PayloadLink | null = null;
@@ -85,8 +87,8 @@ export class PayloadLine {
   }
 
   /** The broker's POOL_FULL, while the uploads of `lane` wait for room. */
-  poolFull(lane: number): FlowbusError | null {
-    return this.#turns[lane].poolFull;
+  poolFull(lane: number, isReply = false): FlowbusError | null {
+    return this.#turnsOf(lane, isReply).poolFull;
   }
 
   /** The time since the uploads of `lane` last made progress, or gave way to more urgent ones (ms). */
@@ -102,10 +104,12 @@ export class PayloadLine {
     info: PayloadInfo,
     bytes: Uint8Array,
     lane: number,
-    options: TransferOptions = {},
+    isReply: boolean,
+    options: TransferOptions,
   ): Promise<string> {
-    const turns = this.#turns[lane];
-    const opened = turns.opens.run(() => this.#open(infoOf(info), turns, options.signal));
+    const turns = this.#turnsOf(lane, isReply);
+    const open: PayloadCall = { call: 'open', ...infoOf(info), isUrgent: isReply || lane < LANE_NORMAL };
+    const opened = turns.opens.run(() => this.#open(open, turns, options.signal));
     try {
       const address = await unlessAborted(opened, options.signal);
       const put = async (offset: number, end: number): Promise<void> => {
@@ -171,7 +175,7 @@ export class PayloadLine {
   disconnected(): void {
     this.#link = null;
     this.lostConnections++;
-    for (const turns of this.#turns) turns.poolFull = null;
+    for (const turns of [...this.#turns, this.#replyTurns]) turns.poolFull = null;
     const error = this.#ended ?? new FlowbusError('DISCONNECTED', 'The connection broke.');
     for (const ref of this.#sent.keys()) this.fail(ref, error);
   }
@@ -193,9 +197,13 @@ export class PayloadLine {
     this.disconnected();
   }
 
-  async #open(info: PayloadInfo, turns: Turns, signal: AbortSignal | undefined): Promise<string> {
+  #turnsOf(lane: number, isReply: boolean): Turns {
+    return isReply ? this.#replyTurns : this.#turns[lane];
+  }
+
+  async #open(open: PayloadCall, turns: Turns, signal: AbortSignal | undefined): Promise<string> {
     try {
-      const { address } = await this.#call({ call: 'open', ...info }, signal, (error) => {
+      const { address } = await this.#call(open, signal, (error) => {
         turns.poolFull = error;
       });
       turns.poolFull = null;

@@ -49,23 +49,30 @@ export function checkSize({ maxMessage, maxPayload }: PayloadLine, size: number)
 
 export class Upload {
   /** Some part has reached the pool since `begin`. */
-  hasMoved = false;
+  #hasMoved = false;
   readonly #line: PayloadLine;
   readonly #lane: number;
+  readonly #isReply: boolean;
   #stop: AbortController | null = null;
   #address: Promise<string> | null = null;
   #connection = 0;
   #began = 0;
   #losses = 0;
 
-  constructor(line: PayloadLine, lane: number) {
+  constructor(line: PayloadLine, lane: number, isReply = false) {
     this.#line = line;
     this.#lane = lane;
+    this.#isReply = isReply;
   }
 
   /** Resolves when the pool has all parts. Read it only after `begin`. */
   get address(): Promise<string> {
     return this.#address!;
+  }
+
+  /** The broker's refusal, while the upload waits for room. */
+  get poolFull(): FlowbusError | null {
+    return this.#hasMoved ? null : this.#line.poolFull(this.#lane, this.#isReply);
   }
 
   /** Starts the upload, and ends an earlier one. */
@@ -74,10 +81,10 @@ export class Upload {
     this.#stop = new AbortController();
     this.#began = performance.now();
     this.#connection = this.#line.lostConnections;
-    this.#address = this.#line.upload(form, form.bytes, this.#lane, {
+    this.#address = this.#line.upload(form, form.bytes, this.#lane, this.#isReply, {
       signal: this.#stop.signal,
       onProgress: () => {
-        this.hasMoved = true;
+        this.#hasMoved = true;
       },
     });
     this.#address.catch(() => undefined);
@@ -88,13 +95,13 @@ export class Upload {
     this.#stop?.abort();
     this.#address?.then((address) => this.#line.done(address)).catch(() => undefined);
     this.#address = null;
-    this.hasMoved = false;
+    this.#hasMoved = false;
   }
 
   /** Whether a new `begin` may mend the error. An upload is lost with its connection or its shard. */
   isLostBy(error: unknown): boolean {
     if ((error as FlowbusError).code !== 'PAYLOAD_GONE') return false;
-    if (!this.hasMoved && performance.now() - this.#began > LONG_WAIT) return true;
+    if (!this.#hasMoved && performance.now() - this.#began > LONG_WAIT) return true;
     return this.#connection !== this.#line.lostConnections || ++this.#losses < MAX_LOSSES;
   }
 }
