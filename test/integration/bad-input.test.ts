@@ -454,6 +454,8 @@ describe('bad input', function () {
       'RENEWAL_REFUSED',
       'MAILBOX_FULL',
       'JOURNAL_FULL',
+      'POOL_FULL',
+      'PAYLOAD_GONE',
       'MAILBOX_UNAVAILABLE',
       'HISTORY_UNAVAILABLE',
       'RETAINED_FULL',
