@@ -24,7 +24,6 @@ import {
 import { isUtf8 } from '../../lib/wire/text.js';
 import { handleOf, numberOfHandle, slotOfHandle } from '../control/mailbox-notice.js';
 import { MAX_RUN } from '../mailboxes/assured-run.js';
-import { needsNewRelease } from '../mailboxes/kept-payloads.js';
 import {
   copyAssuredHeader,
   frameOfAssured,
@@ -36,6 +35,7 @@ import {
   STORED_SIZE,
   StoredRecords,
 } from '../mailboxes/mailbox-records.js';
+import { needsNewRelease } from '../mailboxes/part-frames.js';
 import type { Exchange } from '../routing/exchange.js';
 import type { ForeignLocation, ForeignMailboxes } from './foreign-mailboxes.js';
 import type { LinkedNode } from './linked-node.js';

@@ -2,65 +2,16 @@
  * The large payloads of one mailbox, as an index of its messages. Each part is a kept message, so parts are
  * journaled, copied and moved like all messages. They stay while a stand-in in the mailbox names them.
  */
-import type { MailboxEntry } from '../../lib/queues/mailbox-entry.js';
-import { type Extension, findExtension } from '../../lib/wire/extensions.js';
-import {
-  Encoding,
-  HEADER_SIZE,
-  LANE_NORMAL,
-  OFFSET_PAYLOAD_SIZE,
-  OFFSET_SENDER,
-  OFFSET_TOPIC_LENGTH,
-  readU24,
-  readU32,
-  writeU32,
-} from '../../lib/wire/frame.js';
-import { type InParts, type PayloadInfo, SECRET_SIZE, secretOf, standInOf } from '../../lib/wire/stand-in.js';
-import { isOfTask, markOf } from '../../lib/wire/task-mark.js';
-import type { FrameWriter } from '../../lib/wire/writer.js';
-import type { Part, Readers } from '../control/payload-query.js';
-import { BUS_NAME } from '../routing/sender-ids.js';
 
-/** Its value is the secret, and the offset of the part in its payload (u32). */
-const PART_EXTENSION = 130 as Extension;
+import type { MailboxEntry } from '../../lib/queues/mailbox-entry.js';
+import { HEADER_SIZE, OFFSET_TOPIC_LENGTH } from '../../lib/wire/frame.js';
+import { type InParts, infoOf, type PayloadInfo, secretOf } from '../../lib/wire/stand-in.js';
+import { markOf } from '../../lib/wire/task-mark.js';
+import type { Part, Readers } from '../control/payload-query.js';
+import { dataOfPart, placeOfPart } from './part-frames.js';
+
 /** Parts wait this long for their stand-in (ms). */
 const UNCLAIMED_TIME = 60_000;
-
-export function partFrame(writer: FrameWriter, secret: string, offset: number, data: Uint8Array): Uint8Array {
-  const value = Buffer.alloc(SECRET_SIZE + 4, secret);
-  writeU32(value, SECRET_SIZE, offset);
-  return writer.publish({
-    topic: 'part',
-    sender: 0,
-    from: BUS_NAME,
-    // The steps of tasks have this lane too, so none overtakes its parts on the way to another home.
-    lane: LANE_NORMAL,
-    encoding: Encoding.bytes,
-    payload: data,
-    assured: true,
-    ignorable: { type: PART_EXTENSION, value },
-  });
-}
-
-/** Only a home writes a part. It has the bus's sender number, which no client can use. */
-export function isPart(b: Uint8Array, start: number, end: number): boolean {
-  return readU24(b, start + OFFSET_SENDER) === 0 && findExtension(b, start, end, PART_EXTENSION) >= 0;
-}
-
-/** Whether a release without tasks and large payloads would hand the message to a consumer that must not get it. */
-export function needsNewRelease(b: Uint8Array, start: number, end: number): boolean {
-  return isOfTask(b, start, end) || isPart(b, start, end) || standInOf(b, start, end) !== null;
-}
-
-/** The stand-in of a message whose payload is in parts, or null. */
-export function inPartsOf({
-  bytes,
-  start,
-  end,
-}: Pick<MailboxEntry, 'bytes' | 'start' | 'end'>): InParts | null {
-  const standIn = standInOf(bytes, start, end);
-  return standIn?.address === undefined ? null : standIn;
-}
 
 interface Kept {
   readonly secret: string;
@@ -83,14 +34,14 @@ interface Reservation {
 }
 
 /** The mailbox as its payloads see it. */
-export interface PartKeeper {
+interface PartsHome {
   /** All its messages move to another home, each by itself. */
   readonly isOutranked: boolean;
   remove(entry: MailboxEntry): void;
 }
 
 export class KeptPayloads {
-  readonly #home: PartKeeper;
+  readonly #home: PartsHome;
   /** The limits of the mailbox bound all maps. */
   readonly #bySecret = new Map<string, Kept>();
   /** By their offsets in the mailbox. */
@@ -99,7 +50,7 @@ export class KeptPayloads {
   /** The payloads that no message names, each with the time of its latest part (monotonic ms). */
   readonly #unclaimed = new Map<Kept, number>();
 
-  constructor(home: PartKeeper) {
+  constructor(home: PartsHome) {
     this.#home = home;
   }
 
@@ -109,10 +60,8 @@ export class KeptPayloads {
 
   /** A part has entered the mailbox. Two homes that merge may both have it. */
   addPart(entry: MailboxEntry): void {
-    const { bytes, start, end } = entry;
-    const value = findExtension(bytes, start, end, PART_EXTENSION);
-    const kept = this.#keptOf(String.fromCharCode(...bytes.subarray(value, value + SECRET_SIZE)));
-    const at = readU32(bytes, value + SECRET_SIZE);
+    const { secret, at } = placeOfPart(entry);
+    const kept = this.#keptOf(secret);
     if (kept.claims === 0) this.#unclaimed.set(kept, performance.now());
     if (kept.parts.has(at)) this.#home.remove(entry);
     else {
@@ -122,14 +71,14 @@ export class KeptPayloads {
   }
 
   /** The parts stay until this message leaves. After a restart or a move, they may come later than it. */
-  claim(entry: MailboxEntry, { address, encoding, size, length, isPacked }: InParts): void {
+  claim(entry: MailboxEntry, standIn: InParts): void {
     if (this.#ofStandIns.has(entry.offset)) return;
-    const kept = this.#keptOf(secretOf(address));
+    const kept = this.#keptOf(secretOf(standIn.address));
     this.#ofStandIns.set(entry.offset, kept);
     this.#unclaimed.delete(kept);
     setReservation(kept, null);
     kept.claims++;
-    kept.claim ??= { info: { encoding, size, length, isPacked }, readers: readersOf(entry) };
+    kept.claim ??= { info: infoOf(standIn), readers: readersOf(entry) };
   }
 
   /** Releases the reservation when a message claims the parts, or when they leave. */
@@ -178,7 +127,7 @@ export class KeptPayloads {
   has({ address, length }: InParts): boolean {
     const parts = this.#bySecret.get(secretOf(address))?.parts;
     let at = 0;
-    for (let part = parts?.get(0); part !== undefined; part = parts!.get(at)) at += dataOf(part).length;
+    for (let part = parts?.get(0); part !== undefined; part = parts!.get(at)) at += dataOfPart(part).length;
     return at === length;
   }
 
@@ -235,20 +184,16 @@ function setReservation(kept: Kept, reservation: Reservation | null): void {
   kept.reservation = reservation;
 }
 
-function dataOf({ bytes, start, end }: MailboxEntry): Uint8Array {
-  return bytes.subarray(end - readU32(bytes, start + OFFSET_PAYLOAD_SIZE), end);
-}
-
 /** All parts but the last have one size. A reader on another node may ask in other sizes. */
 function bytesIn({ parts }: Kept, from: number, to: number): Uint8Array | null {
   const first = parts.get(0);
   if (first === undefined || from >= to) return null;
-  const size = dataOf(first).length;
+  const size = dataOfPart(first).length;
   const pieces: Uint8Array[] = [];
   for (let at = from - (from % size); at < to; at += size) {
     const part = parts.get(at);
     if (part === undefined) return null;
-    pieces.push(dataOf(part).subarray(Math.max(0, from - at), to - at));
+    pieces.push(dataOfPart(part).subarray(Math.max(0, from - at), to - at));
   }
   return pieces.length === 1 ? pieces[0] : Buffer.concat(pieces);
 }

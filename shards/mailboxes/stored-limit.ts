@@ -14,7 +14,7 @@ import type { Exchange } from '../routing/exchange.js';
 import { BUS_NAME } from '../routing/sender-ids.js';
 import { keyOf, type SharedNumbers } from '../runtime/shared-numbers.js';
 import type { Home } from './home.js';
-import { inPartsOf } from './kept-payloads.js';
+import { inPartsOf } from './part-frames.js';
 
 /** The text of the refusal. Its code is MAILBOX_FULL, which older nodes pass on and no SDK repeats. */
 export const STORED_REFUSAL =

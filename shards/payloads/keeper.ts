@@ -6,8 +6,8 @@ import { type InParts, secretOf } from '../../lib/wire/stand-in.js';
 import { FrameWriter } from '../../lib/wire/writer.js';
 import type { Part } from '../control/payload-query.js';
 import type { Home } from '../mailboxes/home.js';
-import { partFrame } from '../mailboxes/kept-payloads.js';
 import type { MailboxWriter, OwnKind } from '../mailboxes/mailbox-writer.js';
+import { partFrame } from '../mailboxes/part-frames.js';
 import type { Exchange } from '../routing/exchange.js';
 import { BUS_NAME } from '../routing/sender-ids.js';
 

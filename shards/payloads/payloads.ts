@@ -40,7 +40,7 @@ export interface PayloadClient {
 }
 
 /** The parts of the shard that payloads use. */
-export interface PayloadHost {
+interface PayloadHost {
   readonly exchange: Exchange;
   readonly sessions: Sessions;
   readonly table: MailboxTable;

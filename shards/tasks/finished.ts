@@ -7,7 +7,7 @@ import { DeadlineHeap } from '../../lib/queues/deadline-heap.js';
 import { C } from '../../lib/telemetry/counters.js';
 import type { Journal } from '../journal/journal.js';
 import type { Home } from '../mailboxes/home.js';
-import { inPartsOf } from '../mailboxes/kept-payloads.js';
+import { inPartsOf } from '../mailboxes/part-frames.js';
 import type { Exchange } from '../routing/exchange.js';
 import type { Task } from './task.js';
 
