@@ -298,7 +298,7 @@ export class Book {
   /** Takes a task out of the index, and leaves its messages. */
   forget(task: Task): void {
     this.forgetJob(task);
-    this.#library.finished.delete(task);
+    this.#library.finished.forget(task);
     this.#gauge(task, -1);
     this.byAddress.delete(task.record.address);
     task.isGone = true;

@@ -102,13 +102,20 @@ export class Finished {
     this.#count(task.home, shelved, -1);
   }
 
+  /** The task is gone. */
+  forget(task: Task): void {
+    this.delete(task);
+    if (this.#held.delete(task)) this.#gauge();
+  }
+
   /** The asker is learning of the end. If the result is in parts, the task stays until they have been fetched. */
   hold(task: Task): void {
     const last = task.steps.all.at(-1);
-    if (last === undefined || this.#held.has(task)) return;
+    if (last === undefined || task.isGone || this.#held.has(task)) return;
     if (!task.home.payloads?.awaitFetch(last.entry, () => this.#release(task))) return;
     this.delete(task);
     this.#held.set(task, this.#exchange.clock + FETCH_TIME);
+    this.#gauge();
   }
 
   /** Call this periodically. */
@@ -121,14 +128,19 @@ export class Finished {
 
   /** A task with an open write is added when that ends. */
   #release(task: Task): void {
-    if (this.#held.delete(task) && !task.isGone && task.writes.length === 0) this.add(task);
+    if (this.#held.delete(task) && task.writes.length === 0) this.add(task);
+    this.#gauge();
   }
 
   #count({ mailbox }: Home, { messages, bytes }: Shelved, change: 1 | -1): void {
     this.#messages += change * messages;
     this.#bytes += change * bytes;
     mailbox.spareBytes += change * bytes;
-    this.#exchange.counters[C.tasksFinished] = this.#shelved.size;
+    this.#gauge();
+  }
+
+  #gauge(): void {
+    this.#exchange.counters[C.tasksFinished] = this.#shelved.size + this.#held.size;
   }
 
   /** The next task that must give way to the limits of its mailbox. There a finished task counts as one message. */

@@ -144,9 +144,12 @@ describe('large payloads on four shards', () => {
     try {
       await (await on(0, 'worker')).work('print', () => FILE);
       const planner = await join(gate.url, 'slow-planner');
+      const records = (): Promise<number> => metric(node, 'flowbus_task_records');
+      const before = await records();
       gate.hold();
       const result = (await planner.task({ capability: 'print' }, 'first')).result();
       await until('the download', () => gate.downloads === 1);
+      await until('the record', async () => (await records()) === before + 1);
       const other = await on(1, 'planner');
       for (let i = 0; i < 6; i++) await (await other.task({ capability: 'print' }, 'next')).result();
       gate.release();
