@@ -212,11 +212,11 @@ export class BrokerConnection implements TransportReader, ReceiveWindowOwner {
     this.transport.send(controlFrame(type, ref, encoding, payload, flags), null);
   }
 
-  /** Sends control frames that lie back to back. */
-  sendBatch(batch: Uint8Array): void {
+  /** Sends control frames that lie back to back. For `done` see `Transport.send`. */
+  sendBatch(batch: Uint8Array, done: (() => void) | null = null): void {
     if (!this.isLive) return;
     this.sent = true;
-    this.transport.send(batch, null);
+    this.transport.send(batch, done);
   }
 
   /** A control frame has arrived. `ref` names the frame that it answers, or is 0. */

@@ -181,12 +181,13 @@ export class Message {
     return bytes[start + OFFSET_FLAGS] & Flag.extensions ? standInValueOf(bytes, start, this.end) : null;
   }
 
-  /** Internal: rebuilds the frame of a stand-in around the real payload. */
+  /** Internal: rebuilds the frame of a stand-in around the real payload, in the payload's buffer if that has room. */
   fill(encoding: Encoding, payload: Uint8Array): void {
     const head = this.bytes.subarray(this.start, this.end - this.payloadSize);
-    const frame = new Uint8Array(head.length + payload.length);
+    const hasRoom = payload.byteOffset === head.length;
+    const frame = hasRoom ? new Uint8Array(payload.buffer) : new Uint8Array(head.length + payload.length);
     frame.set(head);
-    frame.set(payload, head.length);
+    if (!hasRoom) frame.set(payload, head.length);
     frame[OFFSET_LANE] = this.lane | (encoding << 3);
     writeU32(frame, OFFSET_PAYLOAD_SIZE, payload.length);
     this.bytes = frame;

@@ -57,11 +57,16 @@ export interface PayloadAnswer {
   readonly data?: Uint8Array | undefined;
 }
 
-export function payloadFrame(reference: number, content: PayloadCall | PayloadAnswer): Uint8Array {
+/** `into` is memory to reuse, of `maxPayload` bytes. A new array for each part keeps the garbage collector busy. */
+export function payloadFrame(
+  reference: number,
+  content: PayloadCall | PayloadAnswer,
+  into?: Uint8Array,
+): Uint8Array {
   const data = ('data' in content && content.data) || new Uint8Array(0);
   const head = utf8(JSON.stringify({ ...content, data: undefined }));
   const dataAt = HEADER_SIZE + HEAD_AT + head.length;
-  const frame = new Uint8Array(dataAt + data.length);
+  const frame = into?.subarray(0, dataAt + data.length) ?? new Uint8Array(dataAt + data.length);
   writeU32(frame, HEADER_SIZE, head.length);
   frame.set(head, HEADER_SIZE + HEAD_AT);
   frame.set(data, dataAt);

@@ -9,7 +9,7 @@ import { readHandlers } from '../../lib/wire/checkup.js';
 import type { Consume, ControlCodec, Replay, WhenSlow } from '../../lib/wire/control.js';
 import { jsonFields, jsonFrame, searchFrom, updateFrom } from '../../lib/wire/directory-frames.js';
 import { readAbilities } from '../../lib/wire/flow.js';
-import { Encoding, Flag, FrameType, readU32, readU64 } from '../../lib/wire/frame.js';
+import { DEFAULT_MAX_PAYLOAD, Encoding, Flag, FrameType, readU32, readU64 } from '../../lib/wire/frame.js';
 import { payloadFrame, readPayloadCall } from '../../lib/wire/payload-calls.js';
 import { readTaskCall, taskAnswerFrame, taskCallFrame } from '../../lib/wire/task-frames.js';
 import { readUtf8 } from '../../lib/wire/text.js';
@@ -26,6 +26,8 @@ import { routeOf } from './route-question.js';
 import { update } from './updates.js';
 
 const MAX_PING = 125;
+/** All connections share it, because a session copies each frame. */
+const PART_FRAME = new Uint8Array(DEFAULT_MAX_PAYLOAD);
 
 export class ControlFrames {
   /** The codec that the client used for its hello. */
@@ -244,7 +246,7 @@ export class ControlFrames {
     this.#payloadCalls ??= new PayloadCalls(this.#context, session, () => this.#connection.isOf(session));
     const answer = this.#payloadCalls.call(call);
     if (answer instanceof Promise)
-      this.#answerLater(session, reference, answer, (result) => payloadFrame(reference, result));
+      this.#answerLater(session, reference, answer, (result) => payloadFrame(reference, result, PART_FRAME));
     else if (call.call !== 'done') session.control(payloadFrame(reference, answer));
   }
 

@@ -91,6 +91,7 @@ export class Load {
       const { encoding, data } = await readPayload(this.#line, this.#standIn, {
         lane: this.#message.lane,
         mailbox: owner.mailbox,
+        headroom: this.#message.frameSize - this.#message.payloadSize,
         signal: stop?.signal,
         onProgress: () => (owner.isWanted?.() === false ? stop?.abort() : owner.onProgress?.()),
       });

@@ -15,6 +15,7 @@ import {
 import { infoOf, type PayloadInfo } from '../../wire/stand-in.js';
 import { sleep, TimeLimit } from '../clock.js';
 import { abortedBy, unlessAborted } from '../requests/aborting.js';
+import { takeBatch } from '../sending/send-queue.js';
 import { PartWindow } from './part-window.js';
 import { pauseAfter, Transfer, type TransferOptions } from './transfer.js';
 
@@ -33,7 +34,12 @@ const REPEATED: readonly ErrorCode[] = [
 interface PayloadLink {
   /** The shortest round trip seen (ms). */
   readonly roundTrip: number;
-  sendBatch(batch: Uint8Array): void;
+  sendBatch(batch: Uint8Array, done?: () => void): void;
+}
+
+export interface DownloadOptions extends TransferOptions {
+  /** Free bytes before the result, in its buffer. A message puts its head there, and so needs no copy. */
+  readonly headroom?: number;
 }
 
 interface Sent {
@@ -134,7 +140,7 @@ export class PayloadLine {
     address: string,
     length: number,
     lane: number,
-    options: TransferOptions = {},
+    { headroom = 0, ...options }: DownloadOptions = {},
   ): Promise<Uint8Array> {
     // A download takes no memory while it waits for its turn.
     let bytes: Uint8Array | undefined;
@@ -145,7 +151,7 @@ export class PayloadLine {
           'PAYLOAD_GONE',
           `The payload does not have the ${length} bytes of its message.`,
         );
-      bytes ??= new Uint8Array(length);
+      bytes ??= new Uint8Array(headroom + length).subarray(headroom);
       bytes.set(data, offset);
     };
     await new Transfer(this, this.#down, lane, read).run(length, options);
@@ -248,7 +254,8 @@ export class PayloadLine {
         this.fail(ref, new FlowbusError('TIMEOUT', 'The broker did not answer.')),
       );
       this.#sent.set(ref, { resolve, reject, limit });
-      this.#link.sendBatch(payloadFrame(ref, call));
+      const batch = call.call === 'put' ? takeBatch(this.maxPayload) : undefined;
+      this.#link.sendBatch(payloadFrame(ref, call, batch?.bytes), batch?.recycle);
     });
   }
 

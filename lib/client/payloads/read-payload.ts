@@ -3,12 +3,11 @@ import { type ErrorCode, FlowbusError } from '../../errors.js';
 import { addressInMailbox, MAX_INLINE_SIZE, type StandIn } from '../../wire/stand-in.js';
 import type { Body } from '../../wire/task.js';
 import { unpack } from './packing.js';
-import type { PayloadLine } from './payload-line.js';
-import type { TransferOptions } from './transfer.js';
+import type { DownloadOptions, PayloadLine } from './payload-line.js';
 
 export type PartSource = Pick<PayloadLine, 'maxMessage' | 'download' | 'done'>;
 
-interface ReadOptions extends TransferOptions {
+interface ReadOptions extends DownloadOptions {
   readonly lane: number;
   /** The mailbox that keeps the parts of a job or a step. Without it they lie in the sender's pool. */
   readonly mailbox?: string | undefined;
