@@ -359,8 +359,8 @@ for (const isCluster of [false, true])
           if (body.code !== 'FORBIDDEN') open.add(route.path);
         }
       assert.deepEqual(
-        // The handlers of tasks check the rights, see test/integration/tasks/http.test.ts.
-        [...open].filter((path) => !path.startsWith('/v1/tasks')),
+        // These handlers check the rights, see test/integration/tasks/http.test.ts and payloads-web.test.ts.
+        [...open].filter((path) => !path.startsWith('/v1/tasks') && !path.startsWith('/v1/payloads')),
         ['/v1/publish/*', '/v1/subscribe', '/v1/agents', '/v1/whoami', '/v1/route/*', '/healthz', '/readyz'],
       );
     });
