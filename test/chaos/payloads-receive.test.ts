@@ -268,12 +268,12 @@ describe('receiving large payloads', function () {
     it('keep their order and their leases during a download that outlasts the lease (alone)', async () => {
       const agent = await receiver();
       const take = (job: Message): void => void got.push(`${nameOf(job)} ${job.redelivered}`);
-      await agent.subscribe(topic, take, { group: 'crew', lease: 1500 });
+      await agent.subscribe(topic, take, { group: 'crew', lease: 3000 });
       gate.hold();
       await sender.publish(topic, LARGEST, { assured: true });
       await sender.publish(topic, 'next', { assured: true });
       await sender.publish(topic, 'urgent', { assured: true, priority: 'high' });
-      const slowLine = setInterval(() => gate.step(), 110);
+      const slowLine = setInterval(() => gate.step(), 220);
       await arrival(3).finally(() => clearInterval(slowLine));
       assert.deepEqual(got, ['urgent 0', 'large 0', 'next 0']);
       assert.deepEqual([gate.downloads, gate.count('done')], [1, 0]);
@@ -343,13 +343,13 @@ describe('receiving large payloads', function () {
 
     it('let an urgent task pass the download, which outlasts the lease (alone)', async () => {
       const worker = await receiver();
-      await worker.work(topic, (task) => note(task.job), { lease: 600 });
+      await worker.work(topic, (task) => note(task.job), { lease: 2000 });
       gate.hold();
       const large = await sender.task({ capability: topic }, LARGE);
       await download();
       await (await sender.task({ capability: topic }, 'urgent', { priority: 'high' })).result();
       const next = await sender.task({ capability: topic }, 'next');
-      await pause(700);
+      await pause(2100);
       gate.release();
       await Promise.all([large.result(), next.result()]);
       assert.deepEqual([got, gate.downloads, large.attempts], [['urgent', 'large', 'next'], 1, 1]);

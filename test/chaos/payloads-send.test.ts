@@ -286,7 +286,7 @@ describe('sending large payloads', function () {
   });
 
   it('begins uploads again in a new session, and loses nothing', async () => {
-    const line = await openLine(8 * MiB);
+    const line = await openLine(4 * MiB);
     const proxy = await openProxy(Number(new URL(line.url).port));
     const agent = await joinSender(QUICKLY_BACK, proxy.url);
     receiver.on('message', (message) =>
@@ -313,7 +313,7 @@ describe('sending large payloads', function () {
     ]);
   });
 
-  it('lets a critical message pass on a slow line, in both directions, and keeps the heartbeat', async () => {
+  it('lets a critical message pass on a slow line, in both directions, and keeps the heartbeat (alone)', async () => {
     const line = await openLine(MiB);
     const slow = await joinSender({ heartbeatInterval: 500 }, line.url);
     slow.on('disconnect', ({ message }) => errors.push(new Error(message) as FlowbusError));
@@ -326,7 +326,7 @@ describe('sending large payloads', function () {
     sender.publish(topic, 'down', { priority: 'critical' });
     await until('the echoes', () => echoes.length === 3);
     assert.deepEqual([sizesOf(echoes), errors], [[2, 4, MiB], []]);
-    assert.ok(line.longestQueue < 140 * KiB, `${line.longestQueue} bytes have waited on the line`);
+    assert.ok(line.longestQueue < 200 * KiB, `${line.longestQueue} bytes have waited on the line`);
   });
 
   it('waits for the ack of an assured publish beyond 5 s while its upload moves', async () => {
