@@ -1,4 +1,5 @@
 /** The `atOnce` slots of one `work()`. A parent gives up its slot while it waits for a child. */
+import { LANE_COUNT } from '../../wire/frame.js';
 import type { TaskRecord } from '../../wire/task.js';
 import type { Outcome, Tuner, Turn } from './tuner.js';
 
@@ -8,8 +9,8 @@ export interface SlotUser {
   readonly record: Pick<TaskRecord, 'address' | 'parent'> | null;
 }
 
-/** A parent that goes on comes before new tasks of any lane. */
-const BACK = -1;
+/** Users in the order of their arrival, each with the function that ends its wait. */
+type Queue = Map<SlotUser, () => void>;
 
 export class WorkSlots {
   readonly #size: number | Tuner;
@@ -18,8 +19,14 @@ export class WorkSlots {
   readonly #parents = new Set<SlotUser>();
   /** A tuner times these. A turn outlasts its slot until the task has left, because only then does the next one come. */
   readonly #turns = new Map<SlotUser, Turn>();
-  /** Sorted by rank. The mailbox's prefetch bounds it. */
-  readonly #queue: { user: SlotUser; rank: number; proceed: () => void }[] = [];
+  /** A parent that goes on comes before new tasks of any lane. The mailbox's prefetch bounds the queues. */
+  readonly #back: Queue = new Map();
+  readonly #lanes: Queue[] = Array.from({ length: LANE_COUNT }, () => new Map());
+  readonly #queues = [this.#back, ...this.#lanes];
+  /** The users of `#back`, by the address of their task. */
+  readonly #backAt = new Map<string, SlotUser>();
+  /** By the address of a parent: how many of its children hold a slot. */
+  readonly #children = new Map<string, number>();
 
   /** `onWanted` is called when `wanted` has changed. */
   constructor(size: number | Tuner, onWanted: () => void) {
@@ -38,11 +45,14 @@ export class WorkSlots {
 
   /** Resolves when `user` has a slot, or no longer waits for one. */
   take(user: SlotUser): Promise<void> {
-    const rank = this.#parents.delete(user) ? BACK : user.lane;
-    if (rank === BACK) this.#onWanted();
+    const isBack = this.#parents.delete(user);
+    if (isBack) this.#onWanted();
     return new Promise((proceed) => {
-      const at = this.#queue.findLastIndex((other) => other.rank <= rank) + 1;
-      this.#queue.splice(at, 0, { user, rank, proceed });
+      (isBack ? this.#back : this.#lanes[user.lane]).set(user, proceed);
+      if (isBack && user.record !== null) {
+        this.#backAt.set(user.record.address, user);
+        this.#seatBesideChild(user.record.address);
+      }
       this.#hand();
     });
   }
@@ -57,10 +67,8 @@ export class WorkSlots {
 
   leave(user: SlotUser): void {
     if (this.#parents.delete(user)) this.#onWanted();
-    if (!this.#holders.delete(user)) {
-      const at = this.#queue.findIndex((waiting) => waiting.user === user);
-      if (at >= 0) this.#queue.splice(at, 1)[0].proceed();
-    }
+    if (this.#holders.delete(user)) this.#countChild(user, -1);
+    else this.#endWait(user);
     this.#hand();
   }
 
@@ -86,24 +94,42 @@ export class WorkSlots {
   #seat(user: SlotUser): void {
     if (typeof this.#size !== 'number' && !this.#turns.has(user))
       this.#turns.set(user, this.#size.begin(this.#holders.size, performance.now()));
+    this.#endWait(user);
+    if (this.#holders.has(user)) return;
     this.#holders.add(user);
+    this.#countChild(user, 1);
+  }
+
+  #endWait(user: SlotUser): void {
+    const queue = this.#back.has(user) ? this.#back : this.#lanes[user.lane];
+    queue.get(user)?.();
+    queue.delete(user);
+    if (user.record && this.#backAt.get(user.record.address) === user)
+      this.#backAt.delete(user.record.address);
   }
 
   #hand(): void {
-    for (let i = 0; i < this.#queue.length; ) {
-      const { user, rank, proceed } = this.#queue[i];
-      if (this.#holders.size < this.#atOnce || (rank === BACK && this.#hasChildInSlot(user))) {
-        this.#queue.splice(i, 1);
+    for (const queue of this.#queues) {
+      if (queue.size === 0) continue;
+      if (this.#holders.size >= this.#atOnce) return;
+      for (const user of queue.keys()) {
         this.#seat(user);
-        proceed();
-      } else if (rank === BACK) i++;
-      else return;
+        if (this.#holders.size >= this.#atOnce) return;
+      }
     }
   }
 
+  #countChild({ record }: SlotUser, change: 1 | -1): void {
+    if (!record?.parent) return;
+    const count = (this.#children.get(record.parent) ?? 0) + change;
+    if (count === 0) this.#children.delete(record.parent);
+    else this.#children.set(record.parent, count);
+    this.#seatBesideChild(record.parent);
+  }
+
   /** A parent never waits for the slot of its own child, which may need its answer, its note or its cancel. */
-  #hasChildInSlot({ record }: SlotUser): boolean {
-    for (const holder of this.#holders) if (record && holder.record?.parent === record.address) return true;
-    return false;
+  #seatBesideChild(address: string): void {
+    const parent = this.#backAt.get(address);
+    if (parent !== undefined && this.#children.has(address)) this.#seat(parent);
   }
 }
