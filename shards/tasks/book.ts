@@ -16,6 +16,7 @@ import { C } from '../telemetry/counters.js';
 import type { Finished } from './finished.js';
 import { type Head, isRunning, recordAfter } from './life.js';
 import { type Input, inputOf, jsonBody, type Mark, type TaskFrames } from './messages.js';
+import { Rolls } from './roll.js';
 import { Task, type Write } from './task.js';
 import { WorkClock, workTimeOf } from './work-clock.js';
 
@@ -60,6 +61,7 @@ export class Book {
   /** The limits of the mailbox bound all three maps. */
   readonly byAddress = new Map<string, Task>();
   readonly byJob = new Map<number, Task>();
+  readonly rolls = new Rolls();
   readonly clock = new WorkClock();
   /** By offset: the messages that have not entered the mailbox yet. */
   readonly #writing = new Map<number, Write>();
@@ -265,7 +267,8 @@ export class Book {
   #index(task: Task, mark: Mark, entry: MailboxEntry): void {
     if (task.safe === null || mark.task.steps > task.safe.steps) {
       this.#gauge(task, -1);
-      task.safe = mark.task;
+      if (task.isGone) task.safe = mark.task;
+      else this.rolls.update(task, mark.task);
       this.#gauge(task, 1);
     }
     if (mark.kind === 'input') this.replace(task, 'input', entry);
@@ -305,6 +308,7 @@ export class Book {
     this.forgetJob(task);
     this.#library.finished.forget(task);
     this.#gauge(task, -1);
+    if (!task.isGone) this.rolls.delete(task);
     this.byAddress.delete(task.record.address);
     task.isGone = true;
     task.changed();

@@ -1,49 +1,63 @@
 /** Lists the tasks of a shard, and merges the pages of several shards. */
 
 import { insideOf } from '../../lib/security/admin-rights.js';
-import { TASK_STATES, type TaskPage, type TaskRecord, type TaskState } from '../../lib/wire/task.js';
+import { TASK_STATES, type TaskPage, type TaskRecord } from '../../lib/wire/task.js';
 import type { TaskListQuery } from '../control/task-query.js';
 import type { Steps } from '../queues/chores.js';
 import { partition } from '../queues/partition.js';
 import type { Book } from './book.js';
 import { addressOf } from './life.js';
-import type { Task } from './task.js';
-
-type Place = Pick<TaskRecord, 'createdAt' | 'address'>;
+import { compare, noCounts, type Place } from './roll.js';
 
 const TASKS_PER_STEP = 64;
 
-export function* pageOfShard(books: Iterable<Book>, query: TaskListQuery): Steps<TaskPage> {
+/** The part of a book that a list reads. */
+export type ListedBook = Pick<Book, 'rolls'> & {
+  readonly home: { readonly notice: { readonly name: string; readonly pattern: string } };
+  readonly byAddress: ReadonlyMap<string, { readonly safe: TaskRecord | null }>;
+};
+
+export function* pageOfShard(books: Iterable<ListedBook>, query: TaskListQuery): Steps<TaskPage> {
   const { filter, owner, cursor, limit, scope } = query;
+  const { id, asker, worker, conversation, states = TASK_STATES } = filter;
   const isInside = insideOf(scope);
   const last = cursor === null ? null : placeOf(cursor);
+  // No roll has the counts for these filters, so each page looks at all tasks of the roll.
+  const isSearch = (id ?? asker ?? worker ?? conversation) !== undefined;
   const counts = noCounts();
   // One record beyond the limit shows that more follow.
   const records: TaskRecord[] = [];
-  let looked = 0;
-  for (const book of books) {
-    const { name, pattern } = book.home.notice;
+  const isTooOld = (record: TaskRecord): boolean =>
+    records.length > limit && compare(record, records[limit]) > 0;
+  const look = (record: TaskRecord): void => {
+    if (!matches(record, query)) return;
+    if (isSearch) counts[record.state]++;
+    if (!states.includes(record.state) || isTooOld(record) || (last !== null && compare(record, last) <= 0))
+      return;
+    const at = partition(records.length, (i) => compare(records[i], record) < 0);
+    records.splice(at, 0, record);
+    if (records.length > limit + 1) records.pop();
+  };
+  for (const { home, rolls, byAddress } of books) {
+    const { name, pattern } = home.notice;
     yield;
-    if ((filter.to ?? name) !== name || !isInside(pattern)) continue;
-    for (const { safe: record } of candidatesIn(book, query)) {
-      if (++looked % TASKS_PER_STEP === 0) yield;
-      if (record === null || !matches(record, query)) continue;
-      if (owner !== null && (record.asker !== owner || record.parent !== null)) continue;
-      counts[record.state]++;
-      if (filter.states?.includes(record.state) === false || (last !== null && compare(record, last) <= 0))
-        continue;
-      const at = partition(records.length, (i) => compare(records[i], record) < 0);
-      if (at <= limit) records.splice(at, 0, record);
-      if (records.length > limit + 1) records.pop();
+    const roll = rolls.of(owner);
+    if (roll === undefined || (filter.to ?? name) !== name || !isInside(pattern)) continue;
+    if (owner !== null && id !== undefined) {
+      const record = byAddress.get(addressOf(name, owner, id))?.safe;
+      if (record?.asker === owner && record.parent === null) look(record);
+      continue;
+    }
+    if (!isSearch) for (const state of TASK_STATES) counts[state] += roll.counts[state];
+    if (states.every((state) => roll.counts[state] === 0) && !isSearch) continue;
+    for (let place = isSearch ? null : last; ; yield) {
+      const some = roll.behind(place, TASKS_PER_STEP);
+      some.forEach(look);
+      if (some.length < TASKS_PER_STEP || (!isSearch && isTooOld(some.at(-1)!))) break;
+      place = some.at(-1)!;
     }
   }
   return { ...firstPage(records, query, false), counts, missing: [] };
-}
-
-function candidatesIn({ home, byAddress }: Book, { owner, filter: { id } }: TaskListQuery): Iterable<Task> {
-  if (owner === null || id === undefined) return byAddress.values();
-  const task = byAddress.get(addressOf(home.notice.name, owner, id));
-  return task === undefined ? [] : [task];
 }
 
 function matches(
@@ -88,13 +102,4 @@ function firstPage(
 
 function placeOf(cursor: string): Place {
   return { createdAt: Number.parseInt(cursor, 10), address: cursor.slice(cursor.indexOf('.') + 1) };
-}
-
-/** Newest first. */
-function compare(a: Place, b: Place): number {
-  return b.createdAt - a.createdAt || (a.address < b.address ? -1 : Number(a.address > b.address));
-}
-
-function noCounts(): Record<TaskState, number> {
-  return { waiting: 0, working: 0, asking: 0, done: 0, failed: 0, cancelled: 0 };
 }

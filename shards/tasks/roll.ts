@@ -1,0 +1,133 @@
+/**
+ * Keeps tasks in the order of a list, and counts them by state. So a page of a list costs the same, however many tasks
+ * there are. A roll sees only the safe record of a task.
+ */
+
+import type { TaskRecord, TaskState } from '../../lib/wire/task.js';
+import { partition } from '../queues/partition.js';
+
+export type Place = Pick<TaskRecord, 'createdAt' | 'address'>;
+
+export interface Listed {
+  readonly safe: TaskRecord | null;
+}
+
+/** A task that comes or goes moves at most this many others in memory. */
+const MAX_BLOCK = 256;
+
+/** Newest first. */
+export function compare(a: Place, b: Place): number {
+  return b.createdAt - a.createdAt || (a.address < b.address ? -1 : Number(a.address > b.address));
+}
+
+export function noCounts(): Record<TaskState, number> {
+  return { waiting: 0, working: 0, asking: 0, done: 0, failed: 0, cancelled: 0 };
+}
+
+/** The place of a task must not change while it is in the roll. */
+export class Roll {
+  readonly counts: Record<TaskState, number> = noCounts();
+  /** Oldest first, because most tasks come as the newest. No block is empty. */
+  #blocks: Listed[][] = [];
+
+  get isEmpty(): boolean {
+    return this.#blocks.length === 0;
+  }
+
+  add(task: Listed): void {
+    this.counts[task.safe!.state]++;
+    if (this.isEmpty) {
+      // A `push` would reserve room for 16 more, and a shard may have 100,000 rolls of one task.
+      this.#blocks = [[task]];
+      return;
+    }
+    const at = this.#blockOf(task.safe!);
+    const block = this.#blocks[at];
+    block.splice(countOlder(block, task.safe!), 0, task);
+    if (block.length > MAX_BLOCK) this.#blocks.splice(at + 1, 0, block.splice(MAX_BLOCK / 2));
+  }
+
+  /** `task` must be in the roll. */
+  delete(task: Listed): void {
+    this.counts[task.safe!.state]--;
+    const at = this.#blockOf(task.safe!);
+    const block = this.#blocks[at];
+    block.splice(countOlder(block, task.safe!), 1);
+    if (block.length === 0) this.#blocks.splice(at, 1);
+  }
+
+  /** The next records behind `place`, newest first. Null starts at the newest. The last call returns none. */
+  behind(place: Place | null, most: number): TaskRecord[] {
+    const records: TaskRecord[] = [];
+    let at = place === null ? this.#blocks.length - 1 : this.#blockOf(place);
+    for (; at >= 0 && records.length < most; at--) {
+      const block = this.#blocks[at];
+      let older = place === null ? block.length : countOlder(block, place);
+      while (older > 0 && records.length < most) records.push(block[--older].safe!);
+    }
+    return records;
+  }
+
+  /** The first block that reaches `place`, or else the last. It is -1 in an empty roll. */
+  #blockOf(place: Place): number {
+    const blocks = this.#blocks;
+    if (this.isEmpty) return -1;
+    return partition(blocks.length - 1, (i) => compare(blocks[i].at(-1)!.safe!, place) > 0);
+  }
+}
+
+function countOlder(block: readonly Listed[], place: Place): number {
+  return partition(block.length, (i) => compare(block[i].safe!, place) > 0);
+}
+
+/** The rolls of one mailbox. Admins list all its tasks, and an asker lists its own without subtasks. */
+export class Rolls {
+  readonly #all = new Roll();
+  /** No roll here is empty, so the tasks of the mailbox bound the map. */
+  readonly #byOwner = new Map<string, Roll>();
+
+  /** `owner` is null for an admin. */
+  of(owner: string | null): Roll | undefined {
+    return owner === null ? this.#all : this.#byOwner.get(owner);
+  }
+
+  /** Gives the task a new safe record, or its first. */
+  update(task: { safe: TaskRecord | null }, record: TaskRecord): void {
+    const before = task.safe;
+    // After a partition, two homes may have created the same task at different times.
+    if (before?.createdAt !== record.createdAt) {
+      this.delete(task);
+      task.safe = record;
+      this.#add(task);
+      return;
+    }
+    task.safe = record;
+    if (before.state === record.state) return;
+    for (const roll of [this.#all, this.#ownRoll(record)]) {
+      if (roll === undefined) continue;
+      roll.counts[before.state]--;
+      roll.counts[record.state]++;
+    }
+  }
+
+  delete(task: Listed): void {
+    if (task.safe === null) return;
+    this.#all.delete(task);
+    const own = this.#ownRoll(task.safe);
+    own?.delete(task);
+    if (own?.isEmpty) this.#byOwner.delete(task.safe.asker);
+  }
+
+  #add(task: Listed): void {
+    const { asker, parent } = task.safe!;
+    this.#all.add(task);
+    if (parent !== null) return;
+    const own = this.#byOwner.get(asker) ?? new Roll();
+    this.#byOwner.set(asker, own);
+    own.add(task);
+  }
+
+  #ownRoll({ asker, parent }: TaskRecord): Roll | undefined {
+    return parent === null ? this.#byOwner.get(asker) : undefined;
+  }
+}
