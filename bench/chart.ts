@@ -244,9 +244,14 @@ function draw(title: string, results: readonly Result[], { machine }: Report): s
   );
 }
 
+/** The rows of `agents` differ too much for one scale, so its chart has only their ratios. */
+function isDrawn({ scenario, figures }: Result): boolean {
+  return figures.some(({ unit }) => scenario !== 'agents' || unit === 'ratio');
+}
+
 export function chartsOf(report: Report): Chart[] {
   const groups = groupBy(
-    report.results.filter(({ figures }) => figures.length > 0),
+    report.results.filter(isDrawn),
     // The case of a comparison begins with its task: `1→1: flowbus against redis`.
     (result) => (result.scenario === 'peers' ? `peers · ${result.case.split(': ')[0]}` : result.scenario),
   );

@@ -11,6 +11,7 @@ import { describeMachine } from './machine.js';
 import { Exit, isFailure, machineLines, makeReport, type Report, resultLines } from './report.js';
 import { endRoles } from './role.js';
 import { type CommonOptions, type Result, type Scenario, ScenarioRefused } from './scenario.js';
+import { agents } from './scenarios/agents.js';
 import { assured } from './scenarios/assured.js';
 import { connections } from './scenarios/connections.js';
 import { cores } from './scenarios/cores.js';
@@ -31,6 +32,7 @@ import { commitOf } from './worktree.js';
 
 /** Scenarios run in this order. */
 const SCENARIOS: readonly Scenario[] = [
+  agents,
   throughput,
   latency,
   request,
@@ -62,6 +64,7 @@ interface Options extends CommonOptions {
 const EXAMPLES = `
 Examples:
   npm run bench
+  npm run bench -- agents --rows json-2k,tasks
   npm run bench -- latency --rate 50000 --seconds 10
   npm run bench -- connections --agents 2000 --json=connections.json
   npm run bench -- gate --base main
@@ -96,6 +99,15 @@ async function keep(report: Report, file: string): Promise<string[]> {
   return [`JSON: ${file}`, ...charts];
 }
 
+/** The defaults of a scenario's own flags. They replace common defaults, but nothing that the user has given. */
+function defaultsOf({ flags }: Scenario, command: Command): object {
+  return Object.fromEntries(
+    flags
+      .map((flag) => [flag.attributeName(), flag.defaultValue])
+      .filter(([name, value]) => value !== undefined && command.getOptionValueSource(name) !== 'cli'),
+  );
+}
+
 async function bench(command: Command, scenarios: readonly Scenario[]): Promise<number> {
   // Commander omits options that have no default and were not given.
   const {
@@ -113,13 +125,12 @@ async function bench(command: Command, scenarios: readonly Scenario[]): Promise<
   const results: Result[] = [];
   const refused: string[] = [];
   for (const scenario of scenarios) {
-    // A scenario that was not named on the command line gets the defaults of its own flags.
-    const own = Object.fromEntries(scenario.flags.map((flag) => [flag.attributeName(), flag.defaultValue]));
+    const options = { ...given, ...defaultsOf(scenario, command) };
     try {
-      for (const result of await scenario.run({ ...own, ...given }, note)) {
-        results.push(result);
-        for (const line of ['', ...resultLines(result)]) print(line);
-      }
+      const own = await scenario.run(options, note);
+      results.push(...own);
+      const tables = scenario.table === undefined ? own.map(resultLines) : [scenario.table(own, options)];
+      for (const line of tables.flatMap((table) => ['', ...table])) print(line);
     } catch (error) {
       if (!(error instanceof ScenarioRefused)) throw error;
       refused.push(error.message);

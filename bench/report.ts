@@ -20,7 +20,7 @@ export interface Report {
 }
 
 export function makeReport(machine: Machine, results: Result[], refused: string[]): Report {
-  const own = results.filter(({ bus }) => bus === 'flowbus');
+  const own = results.filter(({ bus }) => bus === 'flowbus' || bus === 'flowbus-live');
   return {
     version: REPORT_VERSION,
     machine,
@@ -69,6 +69,8 @@ const LABELS: Readonly<Record<string, string>> = {
   jitter: 'jitter (mean change from one to the next)',
   requests: 'answers',
   cpuPerRequest: 'broker CPU per request',
+  tasks: 'finished tasks',
+  cpuPerTask: 'broker CPU per task',
   latenessP50: 'of which: sent late, P50',
   latenessP99: 'of which: sent late, P99',
   memoryEach: 'broker memory per agent',
@@ -141,6 +143,11 @@ function bytes(value: number): string {
   return `${digits(value / 1024)} KiB`;
 }
 
+/** The exact size of a payload. */
+export function formatSize(size: number): string {
+  return size % 1024 === 0 ? `${size / 1024} KiB` : `${size} B`;
+}
+
 export function formatValue(value: number | null, unit: Unit): string {
   if (value === null) return 'unknown';
   switch (unit) {
@@ -171,12 +178,12 @@ function rowOf({ name, unit, median, min, max }: Figure): string[] {
   return [labelOf(name), ...[median, min, max].map((value) => formatValue(value, unit))];
 }
 
-/** Aligns the labels to the left, and the numbers to the right. */
-function aligned(rows: readonly string[][]): string[] {
+/** Aligns the first `labels` columns to the left, and the numbers to the right. */
+export function aligned(rows: readonly string[][], labels = 1): string[] {
   const widths = rows[0].map((_, column) => Math.max(...rows.map((row) => row[column].length)));
   return rows.map((row) =>
     row
-      .map((cell, column) => (column === 0 ? cell.padEnd(widths[column]) : cell.padStart(widths[column])))
+      .map((cell, column) => (column < labels ? cell.padEnd(widths[column]) : cell.padStart(widths[column])))
       .join('   '),
   );
 }

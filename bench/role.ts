@@ -8,6 +8,7 @@ export type RoleName =
   | 'flooder'
   | 'pairs'
   | 'publisher'
+  | 'streamer'
   | 'subscriber'
   | 'swarm'
   | 'tasker'

@@ -90,6 +90,8 @@ export interface Scenario {
   readonly flags: readonly Option[];
   /** `log` prints a line of progress. Rejects with `ScenarioRefused` if the scenario cannot run here. */
   run(options: CommonOptions, log: (line: string) => void): Promise<Result[]>;
+  /** The lines of one table for all results. Without it, each result gets a table of its own. */
+  table?(results: readonly Result[], options: CommonOptions): string[];
 }
 
 /** The scenario cannot be run on this machine as it is. */

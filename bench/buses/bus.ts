@@ -27,9 +27,24 @@ export interface BusClient {
   readonly request: ((name: string, payload: Uint8Array) => Promise<unknown>) | null;
   /** Null if the bus cannot store messages. */
   readonly assured: AssuredClient | null;
+  /** Only flowbus and nats.js have it. */
+  readonly objects?: ObjectClient;
   /** Resolves when the server has everything that was published. */
   flush(): Promise<void>;
   close(): Promise<void>;
+}
+
+/** The calls of `BusClient` for objects. The sender makes JSON of each one, and the receiver parses it. */
+export interface ObjectClient {
+  publish(topic: string, value: object): boolean;
+  receive(pattern: string, onValue: (value: unknown) => void): Promise<void>;
+  answer(): Promise<void>;
+  request(name: string, value: object): Promise<unknown>;
+}
+
+export function objectsOf({ objects }: BusClient): ObjectClient {
+  if (objects === undefined) throw new Error('the bench sends no objects on this bus');
+  return objects;
 }
 
 /** Messages that are stored until a consumer has acked them. */
@@ -137,8 +152,11 @@ export const BUS_NAMES = [
   'aedes',
   'socket.io',
 ] as const;
-/** `jetstream` is nats-server storing messages. `bullmq` is redis-server with BullMQ, for the `tasks` scenario. */
-export type BusName = (typeof BUS_NAMES)[number] | 'jetstream' | 'bullmq';
+/**
+ * `jetstream` is nats-server storing messages. `bullmq` is redis-server with BullMQ. `flowbus-live` is flowbus
+ * carrying streamed text as live messages, not in tasks.
+ */
+export type BusName = (typeof BUS_NAMES)[number] | 'jetstream' | 'bullmq' | 'flowbus-live';
 
 /** The buses that run on nats-server. */
 export const NATS_BUSES: readonly BusName[] = ['nats', 'nats-go', 'nats-ws', 'jetstream'];

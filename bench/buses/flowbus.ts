@@ -9,7 +9,15 @@ import {
   type Priority,
   type PublishOptions,
 } from '../../lib/client/index.js';
-import { type AssuredClient, type Bus, type BusClient, Notes, PREFETCH, STORE_TIMEOUT } from './bus.js';
+import {
+  type AssuredClient,
+  type Bus,
+  type BusClient,
+  Notes,
+  type ObjectClient,
+  PREFETCH,
+  STORE_TIMEOUT,
+} from './bus.js';
 
 /** How long an answer may take (ms). */
 const REQUEST_TIMEOUT = 10_000;
@@ -53,10 +61,24 @@ class FlowbusAssured implements AssuredClient {
   }
 }
 
+function objectClient(agent: Agent): ObjectClient {
+  return {
+    publish: (topic, value) => agent.publish(topic, value),
+    async receive(pattern, onValue) {
+      await (await agent.subscribe(pattern, (message) => onValue(message.json()))).everywhere();
+    },
+    async answer() {
+      agent.on('message', (message: Message) => message.json());
+    },
+    request: async (to, value) => (await agent.request(to, value, { timeout: REQUEST_TIMEOUT })).json(),
+  };
+}
+
 class FlowbusClient implements BusClient {
   readonly answer: () => Promise<void>;
   readonly request: (name: string, payload: Uint8Array) => Promise<unknown>;
   readonly assured: AssuredClient;
+  readonly objects: ObjectClient;
   missed = 0;
   readonly #agent: Agent;
   readonly #notes = new Notes();
@@ -64,6 +86,7 @@ class FlowbusClient implements BusClient {
   constructor(agent: Agent, name: string) {
     this.#agent = agent;
     this.assured = new FlowbusAssured(agent);
+    this.objects = objectClient(agent);
     agent.on('error', ({ code, message }) => this.#notes.add(`${name}: ${code} ${message}`));
     agent.on('gap', ({ missed, reason }) => {
       this.missed += missed ?? 0;

@@ -3,6 +3,7 @@ import type { Bus, BusClient, BusName, ClientName } from './bus.js';
 
 const BUSES: Readonly<Record<BusName, () => Promise<Bus>>> = {
   flowbus: async () => (await import('./flowbus.js')).flowbus,
+  'flowbus-live': async () => (await import('./flowbus.js')).flowbus,
   nats: async () => (await import('./nats.js')).nats,
   'nats-go': async () => (await import('./nats-go.js')).natsGo,
   jetstream: async () => (await import('./jetstream.js')).jetstream,

@@ -9,6 +9,7 @@ import {
   type BusServer,
   type Membership,
   Notes,
+  type ObjectClient,
   type ServerOptions,
   WINDOW,
 } from './bus.js';
@@ -16,11 +17,37 @@ import { freePort, startProgram } from './program.js';
 
 const REQUEST_TIMEOUT = 10_000;
 
+/** nats.js has no flow control, so a sender of JSON waits for the server after this many bytes. */
+const FLUSH_BYTES = 256 * 1024;
+
+function objectClient(connection: NatsConnection, name: string): ObjectClient {
+  let unflushed = 0;
+  const subscribe = (subject: string, onMessage: (message: Msg) => unknown): Promise<void> => {
+    connection.subscribe(subject, { callback: (_, message) => void onMessage(message) });
+    return connection.flush();
+  };
+  return {
+    publish(topic, value) {
+      const text = JSON.stringify(value);
+      connection.publish(topic, text);
+      unflushed += text.length;
+      if (unflushed < FLUSH_BYTES) return true;
+      unflushed = 0;
+      return false;
+    },
+    receive: (pattern, onValue) => subscribe(natsPattern(pattern), (message) => onValue(message.json())),
+    answer: () => subscribe(`agent.${name}`, (message) => message.respond(JSON.stringify(message.json()))),
+    request: async (to, value) =>
+      (await connection.request(`agent.${to}`, JSON.stringify(value), { timeout: REQUEST_TIMEOUT })).json(),
+  };
+}
+
 export class NatsClient implements BusClient {
   readonly missed = null;
   readonly assured: AssuredClient | null;
   readonly answer: () => Promise<void>;
   readonly request: (name: string, payload: Uint8Array) => Promise<unknown>;
+  readonly objects: ObjectClient;
   readonly #connection: NatsConnection;
   readonly #notes = new Notes();
   #published = 0;
@@ -28,6 +55,7 @@ export class NatsClient implements BusClient {
   constructor(connection: NatsConnection, name: string, assured: AssuredClient | null = null) {
     this.#connection = connection;
     this.assured = assured;
+    this.objects = objectClient(connection, name);
     this.answer = async () => {
       connection.subscribe(`agent.${name}`, {
         callback: (_, message: Msg) => {

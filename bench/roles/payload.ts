@@ -28,3 +28,18 @@ export function readDue(payload: Uint8Array): number {
 export function readNumber(payload: Uint8Array): number {
   return new DataView(payload.buffer, payload.byteOffset, MIN_PAYLOAD).getUint32(NUMBER, true);
 }
+
+const SENTENCE = 'The quick brown fox jumps over a lazy dog. ';
+
+/** A message as an agent sends it. The sender counts `n` up, so no two messages are the same. */
+export interface Said {
+  n: number;
+  role: string;
+  content: string;
+}
+
+/** An object of about `size` bytes as JSON. */
+export function saidOf(size: number): Said {
+  const empty = { n: 0, role: 'assistant', content: '' };
+  return { ...empty, content: ''.padEnd(size - JSON.stringify(empty).length, SENTENCE) };
+}

@@ -1,10 +1,11 @@
 /** The role that publishes messages and sends requests. */
 import type { Priority } from '../../lib/client/index.js';
-import type { AssuredClient, BusClient, ClientName } from '../buses/bus.js';
+import { type AssuredClient, type BusClient, type ClientName, objectsOf } from '../buses/bus.js';
 import { connectTo } from '../buses/index.js';
-import { now } from '../clock.js';
+import { now, turn } from '../clock.js';
 import { type Percentiles, Recorder } from './latency.js';
-import { Stamp } from './payload.js';
+import { type Said, Stamp, saidOf } from './payload.js';
+import { onSchedule, type Schedule } from './schedule.js';
 import { serve } from './serve.js';
 
 let client: BusClient | null = null;
@@ -23,10 +24,6 @@ function assuredClient(): AssuredClient {
   return assured;
 }
 
-function turn(): Promise<void> {
-  return new Promise((resolve) => setImmediate(resolve));
-}
-
 export interface Flood {
   topic: string;
   /** With 1, all messages go to `topic`. With more, they go to that many subtopics in shuffled order. */
@@ -36,6 +33,8 @@ export interface Flood {
   burst: number;
   /** Sends text of `payload` characters instead of bytes. */
   text?: boolean;
+  /** Sends objects of `payload` bytes as JSON. */
+  json?: boolean;
   priority?: Priority;
 }
 
@@ -52,16 +51,32 @@ function shuffled(count: number): number[] {
   return order;
 }
 
-/** Publishes at full speed until `flooding` is cleared. */
-async function publishAll({ topic, topics, payload: size, burst, text, priority }: Flood): Promise<void> {
+/** Returns a function that publishes one message of a flood. */
+function publishOf({ payload: size, text, json, priority }: Flood): (topic: string) => boolean {
   const publisher = connected();
+  if (json === true) {
+    const objects = objectsOf(publisher);
+    const said = saidOf(size);
+    return (topic) => {
+      said.n++;
+      return objects.publish(topic, said);
+    };
+  }
   const payload = text === true ? 'x'.repeat(size) : new Uint8Array(size);
+  return (topic) => publisher.publish(topic, payload, priority);
+}
+
+/** Publishes at full speed until `flooding` is cleared. */
+async function publishAll(what: Flood): Promise<void> {
+  const { topic, topics, burst } = what;
+  const publisher = connected();
+  const publish = publishOf(what);
   const names = topics === 1 ? [topic] : shuffled(topics).map((number) => `${topic}.${number}`);
   let next = 0;
   while (flooding) {
     let go = true;
     for (let i = 0; go && i < burst; i++) {
-      go = publisher.publish(names[next], payload, priority);
+      go = publish(names[next]);
       if (++next === names.length) next = 0;
       published++;
     }
@@ -70,54 +85,21 @@ async function publishAll({ topic, topics, payload: size, burst, text, priority 
   }
 }
 
-/** `Atomics.wait` sleeps on this cell. Nothing ever notifies it. */
-const SLEEP_CELL = new Int32Array(new SharedArrayBuffer(4));
-
-/** The longest sleep (ms), so that credit and acks are still read in time. */
-const LONGEST_SLEEP = 1;
-
-export interface Pace {
+export interface Pace extends Schedule {
   topic: string;
   payload: number;
-  /** Messages per second. */
-  rate: number;
-  /** When the first message is due, as a time of `now()`. */
-  start: number;
-  messages: number;
-  /** The number of initial messages whose lateness is not recorded. */
-  warmup: number;
   priority?: Priority;
 }
 
-/**
- * Publishes in open loop: message i is due at start + i / rate, and carries that time. It sleeps in
- * `Atomics.wait`, because Node's timers have steps of a millisecond and spinning would take a core from the
- * broker. The system's timer slack (50 µs on Linux) counts as lateness. Each sleep starts in a new turn,
- * after the previous messages have been flushed.
- */
-async function publishPaced(pace: Pace, sender: Sender): Promise<Percentiles> {
-  const { topic, payload, rate, start, messages, warmup } = pace;
-  const stamp = new Stamp(payload);
-  const lateness = new Recorder();
-  const interval = 1000 / rate;
-  for (let next = 0; next < messages; ) {
-    const due = start + next * interval;
-    const early = due - now();
-    if (early > 0) Atomics.wait(SLEEP_CELL, 0, 0, Math.min(early, LONGEST_SLEEP));
-    let go = true;
-    const time = now();
-    while (go && next < messages && start + next * interval <= time) {
-      const intended = start + next * interval;
-      stamp.write(intended, next);
-      go = sender.send(topic, stamp.bytes, intended, next);
-      if (next >= warmup) lateness.record(time - intended);
-      published++;
-      next++;
-    }
-    if (go) await turn();
-    else await sender.rest();
-  }
-  return lateness.percentiles();
+/** Publishes on schedule. Each message carries the time at which it was due. */
+function publishPaced(pace: Pace, sender: Sender): Promise<Percentiles> {
+  const stamp = new Stamp(pace.payload);
+  const send = (number: number, due: number): boolean => {
+    stamp.write(due, number);
+    published++;
+    return sender.send(pace.topic, stamp.bytes, due, number);
+  };
+  return onSchedule(pace, send, sender.rest);
 }
 
 /** Sends paced messages, either live or assured. */
@@ -224,6 +206,31 @@ function storeAll(run: StoreRun): Promise<Percentiles> {
   });
 }
 
+export interface Calls {
+  payload: number;
+  /** Requests in flight at a time. */
+  outstanding: number;
+  /** Sends objects of `payload` bytes as JSON, and parses the answers. */
+  json?: boolean;
+}
+
+/** Returns a function that sends one request to `name`, and waits for the answer. */
+function requestOf(name: string, { payload: size, json }: Calls): () => Promise<unknown> {
+  if (json === true) {
+    const objects = objectsOf(connected());
+    const said = saidOf(size);
+    return async () => {
+      said.n++;
+      const answer = (await objects.request(name, said)) as Said;
+      if (answer.content !== said.content) throw new Error('an answer differs from its request');
+    };
+  }
+  const { request } = connected();
+  if (request === null) throw new Error('this bus has no requests');
+  const payload = new Uint8Array(size);
+  return () => request(name, payload);
+}
+
 const operations = {
   async connect(what: { speaks: ClientName; url: string; name: string }): Promise<void> {
     client = await connectTo(what.speaks, what.url, what.name);
@@ -271,15 +278,13 @@ const operations = {
   },
 
   /** Sends requests to `name` until `until`, `outstanding` at a time. Records them after `from`. */
-  async call(what: { name: string; payload: number; outstanding: number; from: number; until: number }) {
-    const { request } = connected();
-    if (request === null) throw new Error('this bus has no requests');
-    const payload = new Uint8Array(what.payload);
+  async call(what: Calls & { name: string; from: number; until: number }) {
+    const request = requestOf(what.name, what);
     const recorder = new Recorder();
     let calls = 0;
     const caller = async (): Promise<void> => {
       for (let began = now(); began < what.until; ) {
-        await request(what.name, payload);
+        await request();
         const ended = now();
         if (began >= what.from) {
           recorder.record(ended - began);

@@ -1,5 +1,5 @@
 /** The role that receives. It counts messages, records their latency, or answers requests. */
-import type { BusClient, ClientName } from '../buses/bus.js';
+import { type BusClient, type ClientName, objectsOf } from '../buses/bus.js';
 import { connectTo } from '../buses/index.js';
 import { now } from '../clock.js';
 import { Intervals, type Percentiles, Recorder } from './latency.js';
@@ -55,10 +55,11 @@ const operations = {
     client = await connectTo(what.speaks, what.url, what.name);
   },
 
-  /** `work` is the handler's busy time for each untimed message (ms). */
-  async subscribe(what: { pattern: string; timed: boolean; work?: number }): Promise<void> {
+  /** `work` is the handler's busy time for each untimed message (ms). With `json`, each message is parsed. */
+  async subscribe(what: { pattern: string; timed: boolean; work?: number; json?: boolean }): Promise<void> {
     const { pattern, timed: looks, work = 0 } = what;
     if (looks) await connected().receive(pattern, record);
+    else if (what.json === true) await objectsOf(connected()).receive(pattern, count);
     else await connected().count(pattern, work === 0 ? count : workFor(work));
   },
 
@@ -80,6 +81,10 @@ const operations = {
     const { answer } = connected();
     if (answer === null) throw new Error('this bus has no requests');
     await answer();
+  },
+
+  answerObjects(): Promise<void> {
+    return objectsOf(connected()).answer();
   },
 
   /** Starts a new recording, of the messages that are due from `time` on. */

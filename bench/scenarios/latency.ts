@@ -19,10 +19,10 @@ const SECONDS = 3;
 const WARMUP = 1;
 
 /** The schedule starts this far in the future (ms), so that the publisher gets it in time. */
-const LEAD_TIME = 50;
+export const LEAD_TIME = 50;
 
 /** How long the publisher may overrun its schedule (ms). */
-const TIMEOUT = 60_000;
+export const TIMEOUT = 60_000;
 
 export interface LatencyOptions extends CommonOptions {
   rate: readonly number[];

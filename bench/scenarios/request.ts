@@ -2,6 +2,7 @@
 import { Option } from 'commander';
 import { now } from '../clock.js';
 import { integers, payloadFlag } from '../flags.js';
+import type { Calls } from '../roles/publisher.js';
 import {
   type CommonOptions,
   type FigureShape,
@@ -29,7 +30,7 @@ export interface RequestOptions extends CommonOptions {
  */
 export async function runRequests(
   stage: Stage,
-  what: { outstanding: number; payload: number },
+  what: Calls,
   options: CommonOptions,
   index: number,
 ): Promise<Run> {
@@ -38,7 +39,7 @@ export async function runRequests(
     stage.subscriber(callee),
     stage.publisher(`caller-${index}`),
   ]);
-  await answerer.role.ask('answer', null);
+  await answerer.role.ask(what.json === true ? 'answerObjects' : 'answer', null);
   const seconds = options.seconds ?? SECONDS;
   const from = now() + (options.warmup ?? WARMUP) * 1000;
   const until = from + seconds * 1000;

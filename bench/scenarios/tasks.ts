@@ -4,13 +4,13 @@ import { installedBuses, runBeside, type Task } from '../beside.js';
 import { now } from '../clock.js';
 import { integer, integers, payloadFlag } from '../flags.js';
 import type { TaskerOperations } from '../roles/tasker.js';
-import type { CommonOptions, Result, Scenario } from '../scenario.js';
+import type { CommonOptions, Result, Run, Scenario } from '../scenario.js';
 import { onStage, type Stage, withData } from '../stage.js';
 
 const SECONDS = 3;
 const WARMUP = 5;
 /** Tasks in flight in the first default case, and while the finished ones are made. */
-const MANY = 256;
+export const MANY = 256;
 /** How long the last results may take after the run, and how long the finished tasks may take (ms). */
 const TIMEOUT = 60_000;
 const FILL_TIMEOUT = 1_800_000;
@@ -25,6 +25,31 @@ async function tasker(stage: Stage) {
   const role = await stage.role<TaskerOperations>('tasker');
   await role.ask('connect', { bus: stage.bus, url: stage.url });
   return role;
+}
+
+/** One run with `outstanding` tasks in flight, after `finished` others. The stage needs a data directory. */
+export async function runTasks(
+  stage: Stage,
+  { outstanding, payload, finished }: { outstanding: number; payload: number; finished: number },
+  options: CommonOptions,
+): Promise<Run> {
+  const [worker, asker] = await Promise.all([tasker(stage), tasker(stage)]);
+  await worker.ask('work', Math.max(outstanding, MANY));
+  await asker.ask('fill', { outstanding: MANY, payload, count: finished }, FILL_TIMEOUT);
+  const seconds = options.seconds ?? SECONDS;
+  const from = now() + (options.warmup ?? WARMUP) * 1000;
+  const until = from + seconds * 1000;
+  const [{ count, p50, p99 }, share] = await Promise.all([
+    asker.ask('measure', { outstanding, payload, from, until }, until - now() + TIMEOUT),
+    stage.cpuShare(from, until),
+  ]);
+  const cpuPerTask = share === null || count === 0 ? null : (share * 1e6 * seconds) / count;
+  return {
+    values: { tasks: count / seconds, p50, p99, cpuPerTask },
+    // A task without its result fails the run.
+    account: { expected: count, received: count, lost: 0, repeated: 0 },
+    notes: [],
+  };
 }
 
 function caseOf(outstanding: number, options: TasksOptions): Task {
@@ -52,24 +77,7 @@ function caseOf(outstanding: number, options: TasksOptions): Task {
     without: [],
     run: (server) =>
       withData((data) =>
-        onStage({ ...server, data }, async (stage) => {
-          const [worker, asker] = await Promise.all([tasker(stage), tasker(stage)]);
-          await worker.ask('work', Math.max(outstanding, MANY));
-          await asker.ask('fill', { outstanding: MANY, payload, count: finished }, FILL_TIMEOUT);
-          const from = now() + warmup * 1000;
-          const until = from + seconds * 1000;
-          const [{ count, p50, p99 }, share] = await Promise.all([
-            asker.ask('measure', { outstanding, payload, from, until }, until - now() + TIMEOUT),
-            stage.cpuShare(from, until),
-          ]);
-          const cpuPerTask = share === null || count === 0 ? null : (share * 1e6 * seconds) / count;
-          return {
-            values: { tasks: count / seconds, p50, p99, cpuPerTask },
-            // A task without its result fails the run.
-            account: { expected: count, received: count, lost: 0, repeated: 0 },
-            notes: [],
-          };
-        }),
+        onStage({ ...server, data }, (stage) => runTasks(stage, { outstanding, payload, finished }, options)),
       ),
   };
 }

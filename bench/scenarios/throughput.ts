@@ -22,7 +22,8 @@ const SECONDS = 4;
 /** Long enough for the JIT compilers of all processes to settle (s). */
 const WARMUP = 5;
 
-const BURST = 256;
+/** Messages per turn of the publisher's event loop. */
+export const BURST = 256;
 
 /** One case: how many publishers send which messages to how many subscribers. */
 export interface Load {
@@ -33,6 +34,8 @@ export interface Load {
   topics: number;
   /** Overrides the kinds of client, and makes the payloads text. */
   clients?: { publishers: ClientName; subscribers: ClientName };
+  /** Makes the payloads objects, which travel as JSON. */
+  json?: boolean;
 }
 
 export interface ThroughputOptions extends CommonOptions {
@@ -75,7 +78,7 @@ async function measure(
 
 /** One run of `load`. `index` goes into the agents' names, so it changes their shards. */
 export async function runLoad(stage: Stage, load: Load, options: CommonOptions, index: number): Promise<Run> {
-  const { payload, burst, topics, clients } = load;
+  const { payload, burst, topics, clients, json } = load;
   const subscribers = await Promise.all(
     Array.from({ length: load.subscribers }, (_, number) =>
       stage.subscriber(`subscriber-${index}-${number}`, clients?.subscribers),
@@ -83,7 +86,7 @@ export async function runLoad(stage: Stage, load: Load, options: CommonOptions, 
   );
   const receivers = subscribers.map(({ role }) => role);
   const pattern = topics === 1 ? TOPIC : `${TOPIC}.**`;
-  await Promise.all(receivers.map((receiver) => receiver.ask('subscribe', { pattern, timed: false })));
+  await Promise.all(receivers.map((receiver) => receiver.ask('subscribe', { pattern, timed: false, json })));
   const publishers = await Promise.all(
     Array.from({ length: load.publishers }, (_, number) =>
       stage.publisher(`publisher-${index}-${number}`, clients?.publishers),
@@ -92,7 +95,7 @@ export async function runLoad(stage: Stage, load: Load, options: CommonOptions, 
   const senders = publishers.map(({ role }) => role);
   await Promise.all(
     senders.map((sender) =>
-      sender.ask('flood', { topic: TOPIC, topics, payload, burst, text: clients !== undefined }),
+      sender.ask('flood', { topic: TOPIC, topics, payload, burst, json, text: clients !== undefined }),
     ),
   );
   await sleep((options.warmup ?? WARMUP) * 1000);
