@@ -1,5 +1,5 @@
 /** Compares the measurements of the working tree with those of the base. */
-import { Exit, formatValue, labelOf, type Report } from './report.js';
+import { Exit, formatSize, formatValue, labelOf, type Report } from './report.js';
 import { median } from './scenario.js';
 
 /** The figures to compare. Only `gated` figures can fail the gate, because tails are too noisy. */
@@ -8,8 +8,10 @@ const COMPARED: Readonly<Record<string, { better: 'more' | 'less'; gated: boolea
   published: { better: 'more', gated: true },
   requests: { better: 'more', gated: true },
   connects: { better: 'more', gated: true },
+  tasks: { better: 'more', gated: true },
   cpuPerDelivery: { better: 'less', gated: true },
   cpuPerRequest: { better: 'less', gated: true },
+  cpuPerTask: { better: 'less', gated: true },
   p50: { better: 'less', gated: true },
   p99: { better: 'less', gated: false },
   max: { better: 'less', gated: false },
@@ -23,6 +25,7 @@ export interface Pair {
 
 export interface Comparison {
   scenario: string;
+  /** The name of the case, and the size of its payloads if it has one. */
   case: string;
   figure: string;
   better: 'more' | 'less';
@@ -55,7 +58,9 @@ function isWorse(ratio: number, better: 'more' | 'less', tolerance: number): boo
 export function compare(pairs: readonly Pair[], tolerance: number): Verdict {
   const comparisons: Comparison[] = [];
   const incomparable: string[] = [];
-  for (const { scenario, case: of, figures } of pairs[0]?.tree.results ?? []) {
+  for (const { scenario, case: of, conditions, figures } of pairs[0]?.tree.results ?? []) {
+    const size = conditions['payload bytes'];
+    const title = [of, typeof size === 'number' ? formatSize(size) : ''].filter(Boolean).join(', ');
     for (const { name: figure } of figures) {
       const compared = COMPARED[figure];
       if (compared === undefined) continue;
@@ -64,13 +69,13 @@ export function compare(pairs: readonly Pair[], tolerance: number): Verdict {
         .map(([ours, theirs]) => (ours === null || theirs === null || theirs === 0 ? null : ours / theirs));
       const known = ratios.filter((ratio) => ratio !== null);
       if (known.length < ratios.length) {
-        incomparable.push(`${scenario} ${of}: ${labelOf(figure)}`);
+        incomparable.push(`${scenario} ${title}: ${labelOf(figure)}`);
         continue;
       }
       const ratio = median(known);
       comparisons.push({
         scenario,
-        case: of,
+        case: title,
         figure,
         ...compared,
         ratio,

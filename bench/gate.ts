@@ -1,17 +1,20 @@
 /**
  * `npm run bench -- gate` runs the working tree and a commit in turn, to find out whether the tree is slower.
  */
+import { devNull } from 'node:os';
 import { join } from 'node:path';
 import { compare, type Pair, type Verdict } from './comparison.js';
 import type { Report } from './report.js';
 import { runToEnd, Worktree } from './worktree.js';
 
-/** The list is short so that the gate ends in minutes. It still covers the whole live path. */
+/** The list is short so that the gate ends in minutes. It still covers the whole live path, and tasks. */
 const MEASUREMENTS: readonly (readonly string[])[] = [
   ['throughput', '--cases', '1:1'],
+  ['throughput', '--cases', '1:1', '--payload', '4096'],
   ['throughput', '--cases', '1:10'],
   ['latency', '--rate', '20000'],
   ['request', '--outstanding', '1'],
+  ['tasks', '--outstanding', '256'],
 ];
 /** The gate measures these only when `--only` names them. */
 const ON_REQUEST: typeof MEASUREMENTS = [['connections']];
@@ -51,7 +54,14 @@ async function measure(
 ): Promise<Report> {
   const root = roots[which];
   const main = join(root, 'dist', 'bench', 'main.js');
-  const { code, out, lastError } = await runToEnd({ cwd: root, signal }, process.execPath, main, ...args);
+  // With no programs on its PATH, the bench of any commit finds no other broker, and measures only flowbus.
+  const env = { ...process.env, PATH: devNull };
+  const { code, out, lastError } = await runToEnd(
+    { cwd: root, env, signal },
+    process.execPath,
+    main,
+    ...args,
+  );
   if (code === USAGE && which === 'base') throw new NotKnown(lastError);
   // A run that lost messages fails too, because it may be fast for the wrong reason.
   if (code !== 0)

@@ -15,6 +15,7 @@ export interface Ended {
 
 export interface RunOptions {
   cwd: string;
+  env?: NodeJS.ProcessEnv;
   signal?: AbortSignal;
   /** Also signals the program's children, because npm does not pass signals on. */
   isGroup?: boolean;
@@ -22,12 +23,12 @@ export interface RunOptions {
 
 /** Runs a program until it exits. On abort it sends SIGTERM, waits for the exit, and rejects. */
 export async function runToEnd(
-  { cwd, signal, isGroup = false }: RunOptions,
+  { cwd, env, signal, isGroup = false }: RunOptions,
   program: string,
   ...args: string[]
 ): Promise<Ended> {
   signal?.throwIfAborted();
-  const child = spawn(program, args, { cwd, stdio: ['ignore', 'pipe', 'pipe'], detached: isGroup });
+  const child = spawn(program, args, { cwd, env, stdio: ['ignore', 'pipe', 'pipe'], detached: isGroup });
   const end = (): void => {
     try {
       process.kill(isGroup ? -child.pid! : child.pid!, 'SIGTERM');
