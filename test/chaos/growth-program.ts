@@ -1,0 +1,169 @@
+/**
+ * Does each kind of work on one broker, first in a small size and then in ten times that size. It prints what each
+ * stage has cost the shards and the clients. The shards inherit `cost-meter.ts` from this process.
+ */
+import assert from 'node:assert/strict';
+import { randomBytes } from 'node:crypto';
+import { existsSync, readFileSync, rmSync } from 'node:fs';
+import { join as joinPath } from 'node:path';
+import { closeAgents, join, nameOn, startBroker } from '../integration/broker/node.js';
+import { until } from '../support/until.js';
+import { type Cost, readCost } from './cost-meter.js';
+
+/** By the name of a stage and a side, such as "waiting, shards". */
+export type Costs = Record<string, Cost>;
+export type Report = Record<'tasks' | 'mailboxes' | 'payload', [few: Costs, many: Costs]>;
+
+/** Ends a stage. Its memory counts from the start of the first stage, and all else from the end of the last. */
+type EndStage = (name: string) => Promise<void>;
+
+const TEXT = 'x'.repeat(2048);
+const MAILBOXES_PER_AGENT = 100;
+/** Calls in flight at a time. */
+const WINDOW = 100;
+
+const dir = process.env.COST_DIR!;
+// A flush would keep buffers alive for a second.
+const node = await startBroker({ dataDir: joinPath(dir, 'data'), fsync: 'never' });
+
+async function inWindows<T>(count: number, call: (index: number) => Promise<T>): Promise<T[]> {
+  const results: T[] = [];
+  while (results.length < count) {
+    const length = Math.min(WINDOW, count - results.length);
+    results.push(...(await Promise.all(Array.from({ length }, (_, i) => call(results.length + i)))));
+  }
+  return results;
+}
+
+/** `reached` resolves at the last of `count` calls of `tick`. */
+function countdown(count: number): { tick: () => void; reached: Promise<void> } {
+  let left = count;
+  let tick = (): void => {};
+  const reached = new Promise<void>((resolve) => {
+    tick = () => void (--left === 0 && resolve());
+  });
+  return { tick, reached };
+}
+
+/** Two agents on different shards. Wherever a mailbox lives, one of them reaches it over a link. */
+function joinPair(size: number) {
+  return Promise.all([0, 1].map((slot) => join(node.url, nameOn(slot, `agent-${size}`))));
+}
+
+async function tasks(count: number, endStage: EndStage): Promise<void> {
+  const [asker, worker] = await joinPair(count);
+  // Both sizes use one mailbox, so their calls take the same way.
+  const capability = 'work';
+  const asked = await inWindows(count, () => asker.task({ capability }, TEXT, { waitForWorker: true }));
+  await endStage('waiting');
+
+  const [begun, released] = [countdown(count), countdown(1)];
+  const handler = async (): Promise<string> => {
+    begun.tick();
+    await released.reached;
+    return 'done';
+  };
+  await worker.work(capability, handler, { atOnce: count });
+  await begun.reached;
+  await endStage('running');
+
+  released.tick();
+  await Promise.all(asked.map((task) => task.result()));
+  await endStage('finished');
+
+  let page = await asker.tasks();
+  let listed = page.tasks.length;
+  for (; page.cursor !== null; listed += page.tasks.length) page = await asker.tasks({ cursor: page.cursor });
+  assert.equal(listed, count);
+  await endStage('listed');
+}
+
+async function mailboxes(count: number, endStage: EndStage): Promise<void> {
+  const publisher = await join(node.url);
+  const consumers = await inWindows(Math.ceil(count / MAILBOXES_PER_AGENT), (i) =>
+    join(node.url, nameOn(i % 2, `consumer-${count}-${i}`)),
+  );
+  const consumed = countdown(count);
+  const topicOf = (index: number): string => `jobs-${count}.${index}`;
+  await inWindows(count, (i) =>
+    consumers[i % consumers.length].subscribe(topicOf(i), consumed.tick, { group: 'crew' }),
+  );
+  await endStage('made');
+
+  await inWindows(count, (i) => publisher.publish(topicOf(i), TEXT, { assured: true, timeout: 60_000 }));
+  await consumed.reached;
+  await endStage('consumed');
+}
+
+async function payload(bytes: number, endStage: EndStage): Promise<void> {
+  const [sender, receiver] = await joinPair(bytes);
+  const data = randomBytes(bytes);
+  const [message, job] = [countdown(1), countdown(1)];
+  await receiver.subscribe('large.message', message.tick);
+  await receiver.subscribe('large.job', job.tick, { group: 'crew' });
+  receiver.on('message', (request) => request.payload);
+  await receiver.work('large', (task) => task.payload);
+
+  sender.publish('large.message', data);
+  await message.reached;
+  await endStage('message');
+
+  assert.equal((await sender.request(receiver.agentId, data, { timeout: 60_000 })).payload.length, bytes);
+  await endStage('request');
+
+  await sender.publish('large.job', data, { assured: true, timeout: 60_000 });
+  await job.reached;
+  await endStage('job');
+
+  const task = await sender.task({ capability: 'large' }, data);
+  assert.equal((await task.result()).payload.length, bytes);
+  await endStage('task');
+}
+
+async function readShard(pid: number): Promise<Cost> {
+  const path = joinPath(dir, String(pid));
+  process.kill(pid, 'SIGUSR2');
+  await until('the reading of a shard', () => existsSync(path));
+  const cost = JSON.parse(readFileSync(path, 'utf8'));
+  rmSync(path);
+  return cost;
+}
+
+async function readAll(): Promise<Record<'shards' | 'clients', Cost[]>> {
+  const shards = await Promise.all(node.processes().map(({ pid }) => readShard(pid!)));
+  return { shards, clients: [readCost()] };
+}
+
+async function costsOf(work: typeof tasks, size: number): Promise<Costs> {
+  const costs: Costs = {};
+  const first = await readAll();
+  let last = first;
+  await work(size, async (stage) => {
+    const now = await readAll();
+    for (const side of ['shards', 'clients'] as const) {
+      const since = (before: typeof now, measure: keyof Cost): number =>
+        now[side].reduce((sum, cost, i) => sum + cost[measure] - before[side][i][measure], 0);
+      costs[`${stage}, ${side}`] = {
+        blocks: since(last, 'blocks'),
+        copied: since(last, 'copied'),
+        time: since(last, 'time'),
+        memory: since(first, 'memory'),
+      };
+    }
+    last = now;
+  });
+  await closeAgents();
+  return costs;
+}
+
+try {
+  const report: Report = {
+    tasks: [await costsOf(tasks, 200), await costsOf(tasks, 2000)],
+    mailboxes: [await costsOf(mailboxes, 200), await costsOf(mailboxes, 2000)],
+    payload: [await costsOf(payload, 500_000), await costsOf(payload, 5_000_000)],
+  };
+  console.log(JSON.stringify(report));
+} finally {
+  await closeAgents();
+  await node.stop();
+}
