@@ -62,7 +62,7 @@ function oneToOne(payload: number, json: boolean): Pick<Work, 'shown' | 'more' |
 
 function bytes(payload: number): Work {
   const name = `${formatSize(payload)} of bytes`;
-  return { row: `bytes-${payload / KIB}k`, name, peer: 'nats-go', warmup: 3, ...oneToOne(payload, false) };
+  return { row: `bytes-${payload / KIB}k`, name, peer: 'nats-go', warmup: 2, ...oneToOne(payload, false) };
 }
 
 function json(payload: number): Work[] {
@@ -85,7 +85,7 @@ function tasks(name: string, outstanding: number, shown: FigureShape): Work {
     row: 'tasks',
     name,
     peer: 'bullmq',
-    warmup: 4,
+    warmup: 3,
     shown: [shown],
     more: [time('p99'), time('cpuPerTask')],
     stores: true,
@@ -113,7 +113,7 @@ function worksOf(streams: number): Work[] {
       row: 'streams',
       name: `${streams} tasks writing ${PIECES_PER_SECOND} pieces/s`,
       peer: 'flowbus-live',
-      warmup: 4,
+      warmup: 3,
       shown: [time('p95')],
       more: [time('p50'), time('p99'), time('latenessP99'), CPU],
       stores: true,

@@ -1,8 +1,10 @@
 import assert from 'node:assert/strict';
-import { appendFileSync, cpSync, readdirSync, symlinkSync } from 'node:fs';
+import { appendFileSync, cpSync, mkdirSync, readdirSync, symlinkSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { fileURLToPath } from 'node:url';
+import { verdictLines } from '../../bench/comparison.js';
+import { runGate } from '../../bench/gate.js';
 import { type Ended, runToEnd } from '../../bench/worktree.js';
 import { tempDir } from '../support/temp-dir.js';
 
@@ -17,6 +19,58 @@ setInterval(() => {
   for (const end = performance.now() + 20; performance.now() < end; );
 }, 2);
 `;
+
+const SETTINGS = '-c user.name=test -c user.email=test@example.com -c commit.gpgsign=false'.split(' ');
+
+/** A bench that answers at once. Each figure is `value`, and it does not know the scenario `unknown`. */
+function mockBench(value: number, unknown: string): string {
+  return `
+const [scenario, , of, flag, size] = process.argv.slice(2);
+if (scenario === '${unknown}') process.exit(2);
+// A real bench that finds programs would also measure other brokers.
+if (!require('node:child_process').spawnSync('true').error) process.exit(1);
+const names = scenario === 'tasks' ? ['tasks', 'cpuPerTask'] : ['delivered'];
+const conditions = flag === '--payload' ? { 'payload bytes': Number(size) } : {};
+const figures = names.map((name) => ({ name, median: ${value} }));
+console.log(JSON.stringify({ results: [{ scenario, case: of, conditions, figures }] }));
+`;
+}
+
+describe('the measurements of the gate', () => {
+  it('cover 4 KiB and tasks, start no other broker, and skip what the base lacks', async () => {
+    const root = tempDir('gate-mock');
+    const main = join(root, 'dist', 'bench', 'main.js');
+    for (const folder of ['dist/bench', 'node_modules']) mkdirSync(join(root, folder), { recursive: true });
+    writeFileSync(join(root, 'package.json'), '{ "scripts": { "build": "true" } }');
+    writeFileSync(join(root, 'package-lock.json'), '{}');
+    writeFileSync(main, mockBench(100, 'latency'));
+    for (const args of [['init'], ['add', '--force', '.'], ['commit', '--no-verify', '-m', 'Add a bench']]) {
+      const { code, lastError } = await runToEnd({ cwd: root }, 'git', ...SETTINGS, ...args);
+      assert.equal(code, 0, lastError);
+    }
+    writeFileSync(main, mockBench(50, ''));
+
+    const log: string[] = [];
+    const options = { tolerance: 10, pairs: 1, only: null, seconds: null, warmup: null, shards: null };
+    const verdict = await runGate(root, 'HEAD', options, AbortSignal.timeout(LIMIT), (line) =>
+      log.push(line),
+    );
+    assert.deepEqual(
+      verdictLines(verdict)
+        .slice(1)
+        .map((line) => line.replace(/ +0\.50 ×.*:/, '')),
+      [
+        'throughput 1:1: delivered messages WORSE',
+        'throughput 1:1, 4 KiB: delivered messages WORSE',
+        'throughput 1:10: delivered messages WORSE',
+        'request 1: delivered messages WORSE',
+        'tasks 256: finished tasks WORSE',
+        'tasks 256: broker CPU per task ok',
+      ],
+    );
+    assert.match(log.join('\n'), /latency --rate 20000 is skipped, the base does not know it/);
+  });
+});
 
 describe('the gate', function () {
   this.timeout(2 * LIMIT + 20_000);
@@ -49,10 +103,9 @@ describe('the gate', function () {
       tree,
     );
     assert.equal(code, 0, lastError);
-    const settings = '-c user.name=test -c user.email=test@example.com -c commit.gpgsign=false'.split(' ');
     for (const [program, ...args] of [
       ['npm', 'pkg', 'set', `scripts.build=cp -R '${join(ROOT, 'dist')}' dist`],
-      ['git', ...settings, 'commit', '--no-verify', '-am', 'Copy the build'],
+      ['git', ...SETTINGS, 'commit', '--no-verify', '-am', 'Copy the build'],
     ]) {
       const { code, lastError } = await run(program, ...args);
       assert.equal(code, 0, lastError);
@@ -66,7 +119,7 @@ describe('the gate', function () {
     const before = readdirSync(tmpdir());
     const slower = await gate(100);
     assert.equal(slower.code, 3, slower.lastError);
-    assert.match(slower.out, /^request .*P50.* less: WORSE$/m);
+    assert.match(slower.out, /^request 1 outstanding, 64 B: .*P50.* less: WORSE$/m);
     const allowed = await gate(1_000_000);
     assert.equal(allowed.code, 0, allowed.lastError);
     assert.match(allowed.out, /^request .*P50.* less: ok$/m);

@@ -3,14 +3,16 @@ import { type ChildProcess, spawn, spawnSync } from 'node:child_process';
 import { once } from 'node:events';
 import { existsSync, readdirSync, readFileSync } from 'node:fs';
 import { join } from 'node:path';
+import { createInterface } from 'node:readline';
 import { fileURLToPath } from 'node:url';
-import type { Report } from '../../bench/report.js';
+import { formatValue, type Report } from '../../bench/report.js';
 import type { Result } from '../../bench/scenario.js';
 import { precompile } from '../support/precompiled.js';
 import { tempDir } from '../support/temp-dir.js';
 
 const MAIN = fileURLToPath(new URL('../../bench/main.js', import.meta.url));
 const TINY = ['--runs', '1', '--seconds', '0.3', '--warmup', '0.1', '--shards', '2', '--min-shards', '2'];
+const BRIEF = ['--runs', '1', '--seconds', '0.1', '--warmup', '0', '--shards', '1'];
 const DEADLINE = 60_000;
 
 /** The path of nats-server, or an empty string if it is not installed. */
@@ -23,8 +25,8 @@ describe('the bench', function () {
 
   before(async () => {
     own = tempDir('bench');
-    const roles = ['broker', 'publisher', 'subscriber'].map((name) => `bench/roles/${name}.js`);
-    await precompile('bench/main.js', ...roles);
+    const roles = ['broker', 'publisher', 'subscriber', 'tasker', 'streamer', 'flooder'];
+    await precompile('bench/main.js', ...roles.map((name) => `bench/roles/${name}.js`));
   });
   afterEach(() => {
     for (const child of children.splice(0)) child.kill('SIGKILL');
@@ -84,6 +86,86 @@ describe('the bench', function () {
     assert.ok(typeof value === 'number', name);
     return value;
   }
+
+  /** The cells of each line of the table of `agents`. */
+  function cellsOf(out: string): string[][] {
+    const [, table] = out.split('\n\n');
+    return table
+      .split('\n')
+      .slice(2)
+      .map((line) => line.trim().split(/ {3,}/));
+  }
+
+  it('agents: prints a line for each kind of work, and one hint for the peers that are not installed', async () => {
+    const file = join(own, 'table.json');
+    const rowsOf = async (names: string, json: string): Promise<string[][]> => {
+      const args = ['agents', ...BRIEF, '--rows', names, '--streams', '20', '--json', json];
+      const { code, out, err } = await run(args, { PATH: own });
+      assert.equal(code, 0, err);
+      const [head, ...rows] = cellsOf(out);
+      assert.deepEqual(head, ['work', 'peer', 'flowbus', 'the peer', 'ratio (lowest–highest)']);
+      assert.match(rows.pop()![0], /^note: .*ops\/install-peers/);
+      assert.equal((out + err).match(/install-peers/g)?.length, 1);
+      return rows;
+    };
+    // Starting processes takes most of the time, so two halves run at once.
+    const halves = await Promise.all([
+      rowsOf('bytes-1k,bytes-4k,bytes-16k,json-2k,json-16k', join(own, 'half.json')),
+      rowsOf('cold,latency,tasks,streams', file),
+    ]);
+    const rows = halves.flat();
+    assert.deepEqual(
+      rows.map(([work, peer, ...figures]) => [work, peer, figures.length]),
+      [
+        ['1 KiB of bytes: rate', 'NATS, Go client', 1],
+        ['4 KiB of bytes: rate', 'NATS, Go client', 1],
+        ['16 KiB of bytes: rate', 'NATS, Go client', 1],
+        ['2 KiB of JSON: rate', 'NATS, nats.js', 1],
+        ['request with 2 KiB of JSON: P50', 'NATS, nats.js', 1],
+        ['16 KiB of JSON: rate', 'NATS, nats.js', 1],
+        ['request with 16 KiB of JSON: P50', 'NATS, nats.js', 1],
+        ['64 B from a cold start: rate', 'NATS, Go client', 1],
+        ['64 B at 10000/s: P50', 'NATS, nats.js', 1],
+        ['64 B at 10000/s: P99', 'NATS, nats.js', 1],
+        ['tasks of 2 KiB, 256 in flight: rate', 'BullMQ on Redis', 1],
+        ['task of 2 KiB, alone: P50', 'BullMQ on Redis', 1],
+        ['20 tasks writing 50 pieces/s: P95', 'live messages', 3],
+      ],
+    );
+    for (const [work, , ours] of rows) assert.match(ours, work.endsWith('rate') ? /^\d.*\/s$/ : /^\d.* µs$/);
+
+    const [tasks, live, ratio] = readReport(file).results.slice(-3);
+    const figures = ['p95', 'p50', 'p99', 'latenessP99', 'cpuPerDelivery'];
+    for (const result of [tasks, live]) {
+      checkResult(result, 'agents', '20 tasks writing 50 pieces/s', figures);
+      assert.equal(result.account.expected, 100);
+    }
+    assert.equal(figure(ratio, 'p95'), figure(live, 'p95') / figure(tasks, 'p95'));
+    const [, , ours, theirs, times] = rows.at(-1)!;
+    assert.deepEqual(
+      [ours, theirs],
+      [tasks, live].map((result) => formatValue(figure(result, 'p95'), 'us')),
+    );
+    assert.ok(Math.abs(Number.parseFloat(times) - figure(ratio, 'p95')) < 0.01, times);
+    assert.match(readFileSync(join(own, 'table-agents.svg'), 'utf8'), /20 tasks writing/);
+  });
+
+  it('agents: sends JSON on nats.js too', async function () {
+    if (NATS_SERVER === '') this.skip();
+    const { code, out, err } = await run(['agents', ...BRIEF, '--rows', 'json-2k', '--json']);
+    assert.equal(code, 0, err);
+    const { results } = JSON.parse(out) as Report;
+    assert.deepEqual(
+      results.map((result) => `${result.bus} ${result.case}`),
+      ['2 KiB of JSON', 'request with 2 KiB of JSON'].flatMap((work) => [
+        `flowbus ${work}`,
+        `nats ${work}`,
+        `flowbus ${work}: flowbus against nats`,
+      ]),
+    );
+    for (const { account } of results.slice(0, 2))
+      assert.ok(account.expected > 0 && account.received === account.expected);
+  });
 
   it('throughput: counts each delivery, in a case for each number of subscribers', async () => {
     const file = join(own, 'throughput.json');
@@ -336,7 +418,7 @@ describe('the bench', function () {
 
   it('flood: measures live messages beside each flood, and loses none', async function () {
     this.timeout(120_000);
-    const times = ['--seconds', '0.5', '--warmup', '0.2', '--runs', '1'];
+    const times = ['--seconds', '0.3', '--warmup', '0.1', '--runs', '1'];
     const { code, out, err } = await run(['flood', '--rate', '500', ...times, '--shards', '1', '--json']);
     assert.equal(code, 0, err);
     const { results } = JSON.parse(out) as Report;
@@ -506,7 +588,7 @@ describe('the bench', function () {
   });
 
   it('refuses wrong arguments with exit code 2', async () => {
-    for (const [args, message] of [
+    const cases = [
       [['speed'], /there is no scenario "speed"/],
       [['fleet', '--agents', '100'], /^error: the scenario "fleet" was retired; see --help/],
       [['--runs', '0'], /It must be a whole number from 1/],
@@ -514,15 +596,17 @@ describe('the bench', function () {
       [['latency', '--payload', '1'], /It must be a whole number from 12/],
       [['throughput', '--cases', '1'], /a list of publishers:subscribers/],
       [['peers', '--buses', 'smoke'], /a list of flowbus, nats/],
+      [['agents', '--rows', 'smoke'], /a list of bytes-1k, /],
       [['assured', '--tasks', 'sleep'], /a list of publish, consume/],
       [['soak', '--minutes', '0'], /It must be minutes, more than 0/],
       [['gate'], /'--base <commit>' not specified/],
       [['gate', '--base', 'HEAD', '--tolerance', '-1'], /It must be a whole number from 0/],
       [['gate', '--base', 'HEAD', '--only', 'soak'], /Allowed choices are throughput, latency, request/],
-    ] as const) {
-      const { code, err } = await run(args);
+    ] as const;
+    const ended = await Promise.all(cases.map(([args]) => run(args)));
+    for (const [index, { code, err }] of ended.entries()) {
       assert.equal(code, 2, err);
-      assert.match(err, message);
+      assert.match(err, cases[index][1]);
     }
   });
 
@@ -533,9 +617,14 @@ describe('the bench', function () {
     assert.equal(err, 'error: there is no commit "no-such-commit" here\n');
   });
 
-  it('leaves nothing behind when it is interrupted', async () => {
-    const child = start(['throughput', '--seconds', '60', '--cases', '1:1', '--json']);
+  it('begins with three runs of `agents`, and leaves nothing behind when it is interrupted', async () => {
+    const child = start(['--seconds', '60', '--json'], { PATH: own });
     const ended = once(child, 'close');
+    let first = '';
+    // The broker logs to the same stream.
+    for await (first of createInterface(child.stderr!)) if (first.includes(', run 1 of')) break;
+    child.stderr!.resume();
+    assert.equal(first, 'agents 1 KiB of bytes: flowbus, run 1 of 3');
     const limit = Date.now() + DEADLINE;
     while (!readdirSync(own).some((name) => name.startsWith('flowbus-run-'))) {
       assert.ok(Date.now() < limit && child.exitCode === null, 'the broker has not started');
