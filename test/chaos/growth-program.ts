@@ -10,8 +10,8 @@ import { closeAgents, join, nameOn, startBroker } from '../integration/broker/no
 import { until } from '../support/until.js';
 import { type Cost, readCost } from './cost-meter.js';
 
-/** By the name of a stage and a side, such as "waiting, shards". */
-export type Costs = Record<string, Cost>;
+/** By the name of a stage and a side, such as "waiting, shards". `endedAt` counts from the start of the work (ms). */
+export type Costs = Record<string, Cost & { endedAt: number }>;
 export type Report = Record<'tasks' | 'mailboxes' | 'payload', [few: Costs, many: Costs]>;
 
 /** Ends a stage. Its memory counts from the start of the first stage, and all else from the end of the last. */
@@ -138,6 +138,7 @@ async function costsOf(work: typeof tasks, size: number): Promise<Costs> {
   const costs: Costs = {};
   const first = await readAll();
   let last = first;
+  const began = performance.now();
   await work(size, async (stage) => {
     const now = await readAll();
     for (const side of ['shards', 'clients'] as const) {
@@ -148,6 +149,7 @@ async function costsOf(work: typeof tasks, size: number): Promise<Costs> {
         copied: since(last, 'copied'),
         time: since(last, 'time'),
         memory: since(first, 'memory'),
+        endedAt: performance.now() - began,
       };
     }
     last = now;

@@ -16,13 +16,18 @@ const MOST: Cost = { blocks: 20, copied: 20, time: 40, memory: 12 };
 /** A smaller cost counts as this much, because timers and the compiler decide it. */
 const LEAST: Cost = { blocks: 50_000, copied: MIB / 4, time: 50, memory: 3 * MIB };
 
-function assertLinear([few, many]: [Costs, Costs]): void {
+/** A worker asks about each running task every 9 s. So a slow machine does more work, and gets more room (ms). */
+const PERIOD = 8000;
+
+function assertLinear([few, many]: [Costs, Costs], most = MOST): void {
   const excess: string[] = [];
   for (const [stage, cost] of Object.entries(few)) {
     assert.ok(cost.blocks > 0, `${stage}: no blocks were counted`);
+    const periods = Math.ceil(many[stage].endedAt / PERIOD);
     for (const measure of Object.keys(MOST) as (keyof Cost)[]) {
+      const factor = most[measure] * (measure === 'memory' ? 1 : periods);
       const grown = many[stage][measure];
-      if (grown > MOST[measure] * Math.max(cost[measure], LEAST[measure]))
+      if (grown > factor * Math.max(cost[measure], LEAST[measure]))
         excess.push(`${stage}: ${measure} grew from ${cost[measure]} to ${grown}`);
     }
   }
@@ -43,7 +48,9 @@ describe('the cost for shards and clients', function () {
     report = JSON.parse(stdout);
   });
 
-  it('grows in step with the tasks that wait, run, finish and are listed', () => assertLinear(report.tasks));
+  // One look at every task for each step gives 18.
+  it('grows in step with the tasks that wait, run, finish and are listed', () =>
+    assertLinear(report.tasks, { ...MOST, blocks: 15 }));
 
   it('grows in step with the mailboxes that are made and consumed', () => assertLinear(report.mailboxes));
 
