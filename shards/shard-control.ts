@@ -135,6 +135,9 @@ export class ShardControl implements ControlHandler {
           mailboxes.relocation.replication?.answered(message.ref, message.handle, message.code);
         else consuming.answered(message.ref, message.handle, message.tag, message.code, message.message);
         break;
+      case 'consume-there':
+        consuming.askElsewhere(message.ref, message.tag, message.slot);
+        break;
       case 'query':
         queries.heard(peer, message.envelope);
         break;

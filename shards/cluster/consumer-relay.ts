@@ -41,12 +41,17 @@ import type { NodeMailboxes } from './node-mailboxes.js';
 import type { NodeMessage, RelayWriter } from './node-messages.js';
 import { type RemoteConsumer, RemoteConsumers } from './remote-consumers.js';
 
+/** Repeats a consume request at the local shard `slot`. */
+export type AskAgain = (slot: number) => void;
+
 /** A consume request that waits for its answer. */
 interface Question {
   readonly ref: number;
   readonly tag: number;
   /** The answer goes back to this shard or remote consumer. */
   readonly from: Peer | RemoteConsumer;
+  /** Present if a local shard was asked. */
+  readonly askAgain?: AskAgain;
 }
 
 export class ConsumerRelay {
@@ -93,7 +98,15 @@ export class ConsumerRelay {
   }
 
   /** Like `consume`, for a mailbox on the local shard `home`. */
-  consumeHere(from: Peer, ref: number, session: number, tag: number, spec: ConsumeSpec, home: Peer): void {
+  consumeHere(
+    from: Peer,
+    ref: number,
+    session: number,
+    tag: number,
+    spec: ConsumeSpec,
+    home: Peer,
+    askAgain: AskAgain,
+  ): void {
     if (!home.listening) {
       this.refuse(from, ref, 'MAILBOX_UNAVAILABLE', "The mailbox's shard is down.");
       return;
@@ -101,7 +114,7 @@ export class ConsumerRelay {
     home.tell(
       encodeControlMessage({
         t: 'consume',
-        ref: this.#questions.add(home, { ref, tag, from }),
+        ref: this.#questions.add(home, { ref, tag, from, askAgain }),
         session,
         tag,
         spec,
@@ -192,6 +205,7 @@ export class ConsumerRelay {
     { ref, session, tag, spec }: NodeMessage & { t: 'consume' },
     home: Peer | null,
     handle: number,
+    askAgain: AskAgain,
   ): void {
     const consumer = this.#remote.welcome(node, session, spec.consumer);
     if (consumer === null || !home?.listening) {
@@ -202,7 +216,7 @@ export class ConsumerRelay {
     }
     consumer.isAgent ||= spec.of === undefined;
     if (handle !== 0) consumer.mailboxes.set(tag, handle);
-    const question = this.#questions.add(home, { ref, tag, from: consumer });
+    const question = this.#questions.add(home, { ref, tag, from: consumer, askAgain });
     consumer.questions++;
     home.tell(encodeControlMessage({ t: 'consume', ref: question, session: consumer.id.number, tag, spec }));
   }
@@ -231,6 +245,21 @@ export class ConsumerRelay {
     }
     const notice = code === null ? this.#mailboxes.noticeOf(handle) : null;
     this.#answerNode(from.node, question.ref, notice, code, message);
+  }
+
+  /** A local shard has named another one for the mailbox. */
+  askElsewhere(peer: Peer, { ref, slot }: ControlMessage & { t: 'consume-there' }): void {
+    const question = this.#questions.take(ref, peer);
+    if (question === undefined) return;
+    const { from, tag, askAgain } = question;
+    if (!('tell' in from)) {
+      from.questions--;
+      // The consumer's node or shard was lost in the meantime.
+      if (this.#remote.find(from.id.number) !== from) return;
+      from.mailboxes.delete(tag);
+      this.#forgetIdle(from);
+    }
+    askAgain?.(slot);
   }
 
   left(node: LinkedNode, message: NodeMessage & { t: 'leave' }): void {

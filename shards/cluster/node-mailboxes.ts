@@ -14,7 +14,7 @@ import { nameOf } from '../control/consume-spec.js';
 import { type MailboxNotice, slotOfHandle } from '../control/mailbox-notice.js';
 import { type ControlMessage, encodeControlMessage, mailboxMessages } from '../control/messages.js';
 import { RecordKind } from '../links/links.js';
-import { HomeSlots } from '../mailboxes/home-slots.js';
+import { HomeChoice } from '../mailboxes/home-choice.js';
 import { MailboxTable } from '../mailboxes/mailbox-table.js';
 import { atOnce, inPieces, type Steps } from '../queues/chores.js';
 import type { Exchange } from '../routing/exchange.js';
@@ -22,7 +22,7 @@ import type { Interest } from '../routing/interest.js';
 import type { Peer } from '../routing/peer.js';
 import { AbsentMailboxes } from './absent-mailboxes.js';
 import { AssuredRelay } from './assured-relay.js';
-import { ConsumerRelay } from './consumer-relay.js';
+import { type AskAgain, ConsumerRelay } from './consumer-relay.js';
 import type { ForeignSenders } from './foreign-ids.js';
 import { ForeignMailboxes, MAX_KNOWN } from './foreign-mailboxes.js';
 import { HomeNodes, OwnStatus, type StatusSettings } from './home-nodes.js';
@@ -48,7 +48,7 @@ export class NodeMailboxes {
   readonly #interest: Interest;
   readonly #linkedNodes: ReadonlyMap<string, LinkedNode>;
   readonly #foreign: ForeignMailboxes;
-  readonly #homes: HomeSlots;
+  readonly #homes: HomeChoice;
   readonly #nodes: HomeNodes;
   readonly #out = new RelayWriter();
   readonly #assured: AssuredRelay;
@@ -86,7 +86,7 @@ export class NodeMailboxes {
     this.#interest = interest;
     this.#linkedNodes = linked;
     this.#foreign = new ForeignMailboxes(slot, incarnation);
-    this.#homes = new HomeSlots(shards);
+    this.#homes = new HomeChoice(shards, exchange.sleepers, this.table);
     this.#nodes = new HomeNodes(node, linked, this.#foreign, dataDir !== undefined);
     this.#assured = new AssuredRelay(exchange, this.#foreign, (node) => this.linked(node), this.#out);
     this.#consumers = new ConsumerRelay(exchange, this.#foreign, this, senders, this.#out);
@@ -160,6 +160,9 @@ export class NodeMailboxes {
         break;
       case 'consuming':
         this.#consumers.answered(peer, message);
+        break;
+      case 'consume-there':
+        this.#consumers.askElsewhere(peer, message);
         break;
       case 'leave':
         this.localConsumers.left(message.session, message.handle);
@@ -401,13 +404,10 @@ export class NodeMailboxes {
       return;
     }
     if (node === this.#exchange.settings.node) {
-      const { peers, sleepers } = this.#exchange;
-      const slot = known?.slot ?? sleepers.hostFor(this.#homes.place(spec));
       const { incarnation } = peer;
-      sleepers.whenAwake(slot, (host) => {
-        this.#exchange.tick();
+      this.#askShard(known?.slot ?? this.#homes.slotFor(spec), (home, askAgain) => {
         if (peer.listening && peer.incarnation === incarnation)
-          this.#consumers.consumeHere(peer, ref, session, tag, spec, peers[host]!);
+          this.#consumers.consumeHere(peer, ref, session, tag, spec, home!, askAgain);
       });
       return;
     }
@@ -418,6 +418,15 @@ export class NodeMailboxes {
     if (spec.of === undefined) this.localConsumers.asked(session, name);
     const ownTag = tag || known?.notice.handle || this.#foreign.allot();
     this.#consumers.consume(peer, ref, session, ownTag, spec, node);
+  }
+
+  /** Calls `ask` once the shard is ready, and again for each shard that an answer names instead. */
+  #askShard(slot: number, ask: (home: Peer | null, askAgain: AskAgain) => void): void {
+    const { peers, sleepers } = this.#exchange;
+    sleepers.whenAwake(slot, (host) => {
+      this.#exchange.tick();
+      ask(peers[host] ?? null, (there) => this.#askShard(there, ask));
+    });
   }
 
   #onMessage(node: LinkedNode, message: NodeMessage): void {
@@ -431,12 +440,10 @@ export class NodeMailboxes {
         const own = known?.notice.node === this.#exchange.settings.node ? known : undefined;
         // A second copy may exist on another node, but a second mailbox must not.
         const mayBeMade = known === undefined || message.spec.of !== undefined;
-        const { peers, sleepers } = this.#exchange;
-        const slot = own?.slot ?? (mayBeMade ? sleepers.hostFor(this.#homes.place(message.spec)) : -1);
-        sleepers.whenAwake(slot, (host) => {
-          this.#exchange.tick();
+        const slot = own?.slot ?? (mayBeMade ? this.#homes.slotFor(message.spec) : -1);
+        this.#askShard(slot, (home, askAgain) => {
           if (this.linked(node.name) === node)
-            this.#consumers.welcome(node, message, peers[host] ?? null, own?.notice.handle ?? 0);
+            this.#consumers.welcome(node, message, home, own?.notice.handle ?? 0, askAgain);
         });
         break;
       }

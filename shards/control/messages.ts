@@ -56,6 +56,8 @@ export type ControlMessage =
    */
   | { t: 'consume'; ref: number; session: number; tag: number; spec: ConsumeSpec }
   | { t: 'consuming'; ref: number; handle: number; tag: number; code: string | null; message: string }
+  /** Another answer to `consume`: the shard `slot` has the mailbox, or is the one to create it. */
+  | { t: 'consume-there'; ref: number; tag: number; slot: number }
   | ({ t: 'leave'; session: number; handle: number } & Leaving)
   /** The circuit breaker between a mailbox of the sender and a session of the receiver has changed. */
   | { t: 'breaker'; session: number; change: BreakerChange }

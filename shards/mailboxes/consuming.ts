@@ -24,8 +24,8 @@ import type { Peer } from '../routing/peer.js';
 import { firstWorkerOf } from '../routing/sender-ids.js';
 import type { Session } from '../routing/session.js';
 import type { Sink } from '../routing/sink.js';
+import { HomeChoice } from './home-choice.js';
 import { NO_SETTINGS, withDefaults } from './home-record.js';
-import { HomeSlots } from './home-slots.js';
 import type { MailboxRef } from './mailbox-ref.js';
 import type { MailboxTable } from './mailbox-table.js';
 import type { Mailboxes } from './mailboxes.js';
@@ -65,8 +65,7 @@ export class Consuming {
   readonly #mailboxes: Mailboxes;
   readonly #sessionOf: (number: number) => Session | null;
   readonly #slot: number;
-  /** Covers all configured slots, because a mailbox does not move when its shard is down. */
-  readonly #homes: HomeSlots;
+  readonly #homes: HomeChoice;
   /** Requests to other workers. `MAX_CONSUMED` bounds them for each session. */
   readonly #asked: PendingRequests<PendingConsume>;
   /** The number of open requests of each session. */
@@ -94,7 +93,7 @@ export class Consuming {
     this.#mailboxes = mailboxes;
     this.#sessionOf = sessionOf;
     this.#slot = exchange.settings.slot;
-    this.#homes = new HomeSlots(exchange.settings.shards);
+    this.#homes = new HomeChoice(exchange.settings.shards, exchange.sleepers, table);
     this.#asked = new PendingRequests((asked, reason) => this.#giveUp(asked, reason));
     this.#following = new WorkQueue(exchange.chores, 'consumers that follow their mailbox');
   }
@@ -116,11 +115,17 @@ export class Consuming {
     return this.#attach(session, spec, tag);
   }
 
-  async #attach(session: Session, spec: ConsumeSpec, tag: number): Promise<number> {
+  /** `there` is the shard that another one has named, or null. */
+  async #attach(
+    session: Session,
+    spec: ConsumeSpec,
+    tag: number,
+    there: number | null = null,
+  ): Promise<number> {
     // The mailbox must first learn that the previous connection ended.
     const known = this.#table.named(nameOf(spec));
     if (known !== undefined) this.#sendPendingLeave(session.sender.number, known.notice.handle);
-    const slot = this.#homeOf(spec);
+    const slot = there === null || there === this.#slot ? this.#homeOf(spec) : there;
     if (slot !== this.#slot) return this.#ask(slot, session, spec, tag);
     const isNew = !this.#isConsumer(session.sender.number, spec);
     const handle = this.#mailboxes.consume(session.sender.number, spec, tag);
@@ -309,6 +314,12 @@ export class Consuming {
 
   /** Handles a consume request from another worker. `ref` is 0 if it expects no answer. */
   asked(peer: Peer, ref: number, session: number, tag: number, spec: ConsumeSpec): void {
+    const slot = spec.of === undefined ? this.#slotOf(spec) : this.#slot;
+    // A mailbox of another node has the gateway's slot, and is refused below.
+    if (slot !== this.#slot && slot < this.#exchange.settings.shards) {
+      peer.tell(encodeControlMessage({ t: 'consume-there', ref, tag, slot }));
+      return;
+    }
     const isNew = !this.#isConsumer(session, spec);
     let handle: number;
     try {
@@ -372,13 +383,17 @@ export class Consuming {
   }
 
   #homeOf(spec: ConsumeSpec): number {
+    // In a cluster the gateway decides on which node a new mailbox is created.
+    const { gateway } = this.#exchange;
+    return gateway?.up && this.#table.named(nameOf(spec)) === undefined ? gateway.slot : this.#slotOf(spec);
+  }
+
+  /** The worker that has the mailbox, or else the shard of this node that is to create it. */
+  #slotOf(spec: ConsumeSpec): number {
     const known = this.#table.named(nameOf(spec));
     if (known !== undefined) return known.slot;
-    // In a cluster the gateway decides where a new mailbox is created.
-    const { gateway, sleepers } = this.#exchange;
-    if (gateway?.up) return gateway.slot;
     // Without a journal every shard refuses, and none needs to wake for that.
-    return this.#mailboxes.isOpen ? sleepers.hostFor(this.#homes.place(spec)) : this.#slot;
+    return this.#mailboxes.isOpen ? this.#homes.slotFor(spec) : this.#slot;
   }
 
   /** Registers a consumer and returns its tag. `tag` is its existing tag, or 0. */
@@ -416,7 +431,7 @@ export class Consuming {
         this.#askedFor.set(key, (this.#askedFor.get(key) ?? new Set<PendingConsume>()).add(asked));
         sleepers.whenAwake(slot, (host) => {
           if (this.#asked.peek(ref) === undefined) return;
-          if (host !== slot) return this.#askElsewhere(ref, tag);
+          if (host !== slot) return this.askElsewhere(ref, tag, null);
           if (!peer.listening) this.answered(ref, 0, 0, 'MAILBOX_UNAVAILABLE', SHARD_DOWN);
           peer.tell(encodeControlMessage({ t: 'consume', ref, session: session.sender.number, tag, spec }));
           this.#exchange.tick();
@@ -429,15 +444,16 @@ export class Consuming {
     }
   }
 
-  /** The shard has found no room, and never got the request. */
-  #askElsewhere(ref: number, tag: number): void {
-    const asked = this.#asked.take(ref)!;
+  /** Repeats a request. Its shard has named the shard `there`, or has found no room and never got it. */
+  askElsewhere(ref: number, tag: number, there: number | null): void {
+    const asked = this.#asked.take(ref);
+    if (asked === undefined) return;
     const { session, spec, sink, isLate, isLeft } = asked;
     this.#unlist(asked);
     this.#exchange.tick();
     if (isLate || isLeft || session.sink !== sink || session.ended)
       this.#refuse(asked, 'MAILBOX_UNAVAILABLE', SHARD_DOWN);
-    else asked.resolve(this.#attach(session, spec, tag));
+    else asked.resolve(this.#attach(session, spec, tag, there));
   }
 
   #giveUp(asked: PendingConsume, reason: NoAnswer): void {

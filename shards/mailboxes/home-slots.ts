@@ -1,23 +1,16 @@
-/** Picks the shard of a node that creates a mailbox. The result does not depend on which shard asks. */
+/** Hashes the names of mailboxes to the shards of a node. */
 
-import { type ConsumeSpec, nameOf } from '../control/consume-spec.js';
 import { Placement } from '../routing/placement.js';
 
 export class HomeSlots {
   readonly #placement: Placement;
 
-  constructor(shards: number) {
-    this.#placement = Placement.over(shards);
+  /** A name whose shard is no candidate goes to the next candidate on the ring. */
+  constructor(shards: number, isCandidate: (slot: number) => boolean = () => true) {
+    this.#placement = new Placement(shards, { isLive: isCandidate, connections: () => 0 });
   }
 
-  /**
-   * Mailboxes do not move with the load, so they spread over all shards from the start. Once all shards are
-   * active, an agent's own mailbox is on the shard of its connections.
-   */
-  place(spec: ConsumeSpec): number {
-    return this.ofName(nameOf(spec));
-  }
-
+  /** If the candidates are the active shards, an agent's own mailbox is on the shard of its connections. */
   ofName(mailbox: string): number {
     return this.#placement.place(mailbox.replace(/^agent:/, ''));
   }

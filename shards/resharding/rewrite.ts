@@ -1,6 +1,6 @@
 /**
  * Rewrites the journals of a node for another number of shards. Each mailbox goes, with its dead letters, to
- * the shard that would create it now.
+ * the shard that its name hashes to.
  *
  * The records of a mailbox are copied in order, and only its number changes. So offsets, message ids,
  * attempts and consumers stay the same.

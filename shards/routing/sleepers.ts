@@ -1,8 +1,8 @@
 /**
  * The shards of the node that have no process yet. The primary starts one when the load needs it, or when a
- * new mailbox hashes to it. A sleeping shard has no agents, mailboxes or dead letters.
+ * new mailbox is placed on it. A sleeping shard has no agents, mailboxes or dead letters.
  *
- * A shard may find no room in shared memory. Shard 0 then creates the mailboxes that hash to it.
+ * A shard may find no room in shared memory. Shard 0 then gets the requests that were meant for it.
  */
 import type { Chores } from '../queues/chores.js';
 import { WorkQueue } from '../queues/work-queue.js';
@@ -25,7 +25,7 @@ export class Sleepers {
   readonly #unready: Set<number>;
   /**
    * The shards that once found no room. They stay listed if they start later. Otherwise two workers could
-   * create one mailbox at the same moment, one on each shard.
+   * create one copy of a mailbox at the same moment, one on each shard.
    */
   readonly #refused = new Set<number>();
   /** By slot. Each callback is a consume request, so the limits on those bound the lists. */
@@ -57,7 +57,7 @@ export class Sleepers {
     return [...this.#refused].filter((slot) => this.#asleep.has(slot)).sort((a, b) => a - b);
   }
 
-  /** The shard that creates the mailboxes which hash to `slot`. */
+  /** The shard that gets the requests for `slot`. */
   hostFor(slot: number): number {
     return this.#refused.has(slot) ? STAND_IN : slot;
   }

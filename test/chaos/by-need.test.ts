@@ -3,6 +3,7 @@ import assert from 'node:assert/strict';
 import { Agent as HttpAgent, request } from 'node:http';
 import type { Agent, Message } from '../../lib/client/index.js';
 import type { BrokerConfig } from '../../lib/config/index.js';
+import { MAILBOXES_PER_SHARD } from '../../shards/mailboxes/home-choice.js';
 import type { RunningNode, StartOptions } from '../../shards/processes/primary.js';
 import {
   closeAgents,
@@ -261,11 +262,14 @@ describe('shards by need (alone)', () => {
   });
 
   for (const links of ['shared-memory', 'unix-socket'] as const)
-    it(`starts a shard for its first mailbox, and at a restart only shards with mailboxes (${links})`, async () => {
+    it(`starts a second shard only for many mailboxes, and at a restart only shards with mailboxes (${links})`, async () => {
       const dataDir = tempDir('by-need');
       await start({ dataDir, links });
-      const owner = await joinFor(2, 'owner', { mailbox: true });
-      assert.deepEqual([running(), await shardsOf([owner.agentId])], [[0, 2], [0]]);
+      for (let i = 0; i < MAILBOXES_PER_SHARD; i++)
+        await joinFor(i % SHARDS, `early-${i}`, { mailbox: true });
+      assert.deepEqual(running(), [0]);
+      const owner = await joinFor(1, 'owner', { mailbox: true });
+      assert.deepEqual([running(), await shardsOf([owner.agentId])], [[0, 1], [0]]);
       await owner.close();
       await (await joinFor(1, 'sender')).send(owner.agentId, 'kept', { assured: true });
       const { missing } = JSON.parse((await fetchPage(node, '/v1/mailboxes')).body);
@@ -274,6 +278,24 @@ describe('shards by need (alone)', () => {
       await node.stop();
 
       await start({ dataDir, links });
-      assert.deepEqual([running(), node.recovered], [[0, 2], 1]);
+      assert.deepEqual([running(), node.recovered], [[0, 1], 1]);
     });
+
+  it('spreads many mailboxes of a quiet node over all shards, each with one home', async () => {
+    await start({ dataDir: tempDir('by-need'), minShards: 2 });
+    const agents = [await joinFor(0, 'first'), await joinFor(1, 'second')];
+    assert.deepEqual(await shardsOf(idsOf(agents)), [0, 1]);
+    const topics = Array.from({ length: 100 }, (_, i) => `job.${i}`);
+    const done: string[] = [];
+    const work = ({ topic }: Message): void => void done.push(topic);
+    // Both shards ask for each mailbox while the other shards start.
+    await Promise.all(
+      topics.flatMap((topic) => agents.map((agent) => agent.subscribe(topic, work, { group: 'crew' }))),
+    );
+    await Promise.all(topics.map((topic) => agents[0].publish(topic, 1, { assured: true })));
+    await until('all jobs', () => done.length >= topics.length);
+    assert.deepEqual(done.sort(), topics.sort());
+    await until('the gauges', async () => (await metric(node, 'flowbus_mailboxes')) === topics.length);
+    for (const slot of SLOTS) assert.ok((await metric(node, 'flowbus_mailboxes', `worker="${slot}"`)) > 0);
+  });
 });

@@ -9,6 +9,7 @@ import { dirname } from 'node:path';
 import type { Agent } from '../../lib/client/index.js';
 import { usableCores } from '../../lib/config/cgroup.js';
 import { MAX_SHARDS } from '../../lib/config/keys.js';
+import { MAILBOXES_PER_SHARD } from '../../shards/mailboxes/home-choice.js';
 import { HomeSlots } from '../../shards/mailboxes/home-slots.js';
 import { closeAgents, fetchPage, join, metric, nameOn } from '../integration/broker/node.js';
 import { endAll, MAIN, type Ready, Run } from '../integration/cli/run.js';
@@ -94,7 +95,14 @@ function groupOn(slot: number, prefix: string): string {
     if (slots.ofName(`group:${prefix}${i}:${prefix}${i}`) === slot) return `${prefix}${i}`;
 }
 
-/** Creates a group for each shard, and passes one job through each. */
+/** Creates so many mailboxes that the next ones may go to this many shards. Returns their number. */
+async function fillFor(shards: number, agent: Agent): Promise<number> {
+  const count = (shards - 1) * MAILBOXES_PER_SHARD;
+  for (let i = 0; i < count; i++) await agent.subscribe(`filler.${i}`, () => {}, { group: 'filler' });
+  return count;
+}
+
+/** Creates a group that hashes to each shard, and passes one job through each. */
 async function workInGroups(agent: Agent, prefix: string): Promise<void> {
   const done = new Set<string>();
   const groups = Array.from({ length: SHARDS }, (_, slot) => groupOn(slot, prefix));
@@ -152,6 +160,7 @@ describe('the shared memory of a node', () => {
     const [sender, receiver] = await Promise.all(
       [0, 1].map((slot) => join(node.ready.url, nameOn(slot, 'a'))),
     );
+    await fillFor(SHARDS, sender);
     await workInGroups(sender, 'woken');
     assert.ok(node.usedMib > idle + 10 * 0.5, 'ten more rings of each kind have their pages');
     node.leaveFree(0);
@@ -176,7 +185,9 @@ describe('the shared memory of a node', () => {
     it(`is full: the node serves all mailboxes with the shards it has, and says so (${kind})`, async () => {
       const node = await start(64, withData(...SMALL, ...flags));
       node.leaveFree(0);
-      await workInGroups(await join(node.ready.url), 'first');
+      const agent = await join(node.ready.url);
+      const fillers = await fillFor(SHARDS, agent);
+      await workInGroups(agent, 'first');
       await node.restart(0);
       await until('readiness', async () => (await node.readiness().catch(() => null))?.status === 200);
       await workInGroups(await join(node.ready.url), 'second');
@@ -184,7 +195,7 @@ describe('the shared memory of a node', () => {
       assert.equal(node.run.err.match(/"SHARED_MEMORY_FULL".*shard \d cannot start/g)?.length, 3);
       await until(
         'the gauge',
-        async () => (await metric(node, 'flowbus_mailboxes', 'worker="0"')) === 2 * SHARDS,
+        async () => (await metric(node, 'flowbus_mailboxes', 'worker="0"')) === fillers + 2 * SHARDS,
       );
       assert.doesNotMatch(node.run.err, /SIGBUS/);
     });
@@ -214,6 +225,7 @@ describe('the shared memory of a node', () => {
         clean(tmp);
         if (prefix === 'restarted') await node.restart(2);
         await until('readiness', async () => (await node.readiness()).status === 200);
+        if (prefix === 'woken') await fillFor(SHARDS, agent);
         await workInGroups(agent, prefix);
       }
       assert.equal(await metric(node, 'flowbus_restarts_total'), 1);
@@ -226,6 +238,7 @@ describe('the shared memory of a node', () => {
   it('starts no shard without the sockets directory, and /readyz says 503 until that is back', async () => {
     const node = await start(256, withData());
     const agent = await join(node.ready.url);
+    await fillFor(2, agent);
     // A file in the directory's place keeps the primary from restoring it.
     const [name] = readdirSync(tmp);
     await until('the obstacle', () => {

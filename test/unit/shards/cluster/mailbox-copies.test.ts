@@ -1,6 +1,7 @@
 import assert from 'node:assert/strict';
 import { mock } from 'node:test';
 import { nackPayload } from '../../../../lib/wire/delivery.js';
+import { nameOf } from '../../../../shards/control/consume-spec.js';
 import { HomeSlots } from '../../../../shards/mailboxes/home-slots.js';
 import type { Node } from '../cluster.js';
 import { publishAssured, spec } from '../two-shards.js';
@@ -294,7 +295,7 @@ describe('mailboxes with a copy on another node', () => {
       const ref = b.gateway.mailboxes.table.named(name)!;
       holder = nodes.find((node) => copiesOf(node, name).length > 0)!;
       const copy = { ...spec(consumer.session, '', name), kind: 'copy' as const, name: holder.name };
-      if (ref.notice.node === 'b' && slots.place(copy) !== ref.slot) slot = ref.slot;
+      if (ref.notice.node === 'b' && slots.ofName(nameOf(copy)) !== ref.slot) slot = ref.slot;
     }
     const other = nodes.find((node) => node !== holder && node !== b)!;
     for (const node of [holder!, other]) cluster.cut('b', node.name);

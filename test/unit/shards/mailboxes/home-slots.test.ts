@@ -1,5 +1,5 @@
 import assert from 'node:assert/strict';
-import type { ConsumeSpec } from '../../../../shards/control/consume-spec.js';
+import { type ConsumeSpec, nameOf } from '../../../../shards/control/consume-spec.js';
 import { HomeSlots } from '../../../../shards/mailboxes/home-slots.js';
 import { Placement } from '../../../../shards/routing/placement.js';
 
@@ -8,7 +8,7 @@ const SHARDS = 5;
 describe('HomeSlots', () => {
   const slots = new HomeSlots(SHARDS);
   const place = (kind: ConsumeSpec['kind'], name: string, pattern = '') =>
-    slots.place({ kind, name, pattern } as ConsumeSpec);
+    slots.ofName(nameOf({ kind, name, pattern } as ConsumeSpec));
 
   it('puts the mailbox of an agent on the shard of its connections', () => {
     const agents = new Placement(SHARDS, { isLive: () => true, connections: () => 0 });

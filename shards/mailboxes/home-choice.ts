@@ -1,0 +1,58 @@
+/**
+ * Chooses the shard of a new mailbox. A job that crosses shards wakes a second process, so the first mailboxes
+ * stay on the shards that run anyway. Mailboxes never move with the load, so further ones start further shards.
+ *
+ * The hash of a name ranks all shards, and the first *candidate* wins. Workers learn of a new shard at different
+ * moments, so they may disagree. Still no two shards create one mailbox:
+ *
+ * - A shard creates a mailbox only if its own choice is itself. Otherwise it names the shard to ask instead.
+ * - A shard that has started stays a candidate, even while it is down. Of two shards that know each other, only
+ *   the one with the higher rank can choose itself.
+ * - A new shard creates nothing before the earlier ones have listed their mailboxes (`MailboxTable.isComplete`).
+ *   They do that after its greeting, so it knows all that they created without knowing it.
+ */
+
+import { type ConsumeSpec, nameOf } from '../control/consume-spec.js';
+import type { Sleepers } from '../routing/sleepers.js';
+import { HomeSlots } from './home-slots.js';
+import type { MailboxTable } from './mailbox-table.js';
+
+/**
+ * The node takes one more shard for this many mailboxes. A larger number saves processes, but more mailboxes
+ * share one core if they get busy later.
+ */
+export const MAILBOXES_PER_SHARD = 8;
+
+export class HomeChoice {
+  readonly #shards: number;
+  readonly #sleepers: Sleepers;
+  readonly #table: Pick<MailboxTable, 'countIn'>;
+  readonly #ofAll: HomeSlots;
+  readonly #ofCandidates: HomeSlots;
+  /** The number of shards that the node's mailboxes ask for. */
+  #wanted = 1;
+
+  constructor(shards: number, sleepers: Sleepers, table: Pick<MailboxTable, 'countIn'>) {
+    this.#shards = shards;
+    this.#sleepers = sleepers;
+    this.#table = table;
+    this.#ofAll = new HomeSlots(shards);
+    this.#ofCandidates = new HomeSlots(shards, (slot) => this.#isCandidate(slot));
+  }
+
+  /** The shard may sleep, see `Sleepers.whenAwake`. */
+  slotFor(spec: ConsumeSpec): number {
+    const name = nameOf(spec);
+    // A shard keeps any copy that it is asked for. So every request for one copy must reach the same shard.
+    if (spec.of !== undefined) return this.#sleepers.hostFor(this.#ofAll.ofName(name));
+    let mailboxes = 0;
+    for (let slot = 0; slot < this.#shards; slot++) mailboxes += this.#table.countIn(slot);
+    this.#wanted = 1 + Math.floor(mailboxes / MAILBOXES_PER_SHARD);
+    return this.#ofCandidates.ofName(name);
+  }
+
+  /** A sleeping shard counts if it is wanted, unless it has found no room in shared memory. */
+  #isCandidate(slot: number): boolean {
+    return !this.#sleepers.has(slot) || (slot < this.#wanted && this.#sleepers.hostFor(slot) === slot);
+  }
+}
