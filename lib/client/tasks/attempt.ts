@@ -74,6 +74,8 @@ export interface Workplace {
   /** No further handler may start. */
   readonly isStopped: boolean;
   handle(attempt: Attempt): unknown;
+  /** See `StepSink`. */
+  inTurn(send: () => Promise<void>): Promise<void>;
   /** The home expects no more of the attempt. `next`: its job has come again, perhaps for a new attempt. */
   settled(attempt: Attempt, next: AssuredMessage | null): void;
   /** Its handler is gone too. */
@@ -149,6 +151,7 @@ export class Attempt {
       room: () => Math.max(this.room - (this.encryption.encrypts ? ENCRYPTION_OVERHEAD : 0), FAILURE_BYTES),
       send: (step) => this.#send(step),
       sendText: (data) => this.#sendText(data),
+      inTurn: (send) => place.inTurn(send),
     });
     consumer.running++;
     this.#entry = dispatch.runs.begin(consumer.name, job, { vacate: () => {} });

@@ -11,6 +11,8 @@ export interface StepSink {
   send(step: Proposal): Promise<TaskAnswer | null>;
   /** Never rejects. */
   sendText(text: Uint8Array): Promise<void>;
+  /** Calls `send` when text may go. What is written until then joins the same step. */
+  inTurn(send: () => Promise<void>): Promise<void>;
 }
 
 interface Waiting {
@@ -110,7 +112,8 @@ export class StepWriter {
       }
     }
     this.#isSending = true;
-    void (typeof first === 'string' ? this.#sendText(first) : this.#sendStep()).then(() => {
+    const sending = typeof first === 'string' ? this.#sink.inTurn(() => this.#sendText()) : this.#sendStep();
+    void sending.then(() => {
       this.#isSending = false;
       this.#next();
     });
@@ -121,7 +124,10 @@ export class StepWriter {
     return this.#sink.send(step).then(resolve, reject);
   }
 
-  #sendText(text: string): Promise<void> {
+  #sendText(): Promise<void> {
+    const text = this.#queue[0];
+    // The text was dropped while it waited for its turn.
+    if (typeof text !== 'string') return NOW;
     const data = new Uint8Array(Math.min(3 * text.length, this.#sink.room()));
     // `encodeInto` stops before a character that does not fit.
     const { read, written } = encoder.encodeInto(text, data);

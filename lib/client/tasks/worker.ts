@@ -72,6 +72,11 @@ const WORK_OPTIONS = [
   ...MAILBOX_NAMES.filter((name) => name !== 'prefetch'),
 ];
 const DEFAULT_TIMEOUT = 3_600_000;
+/**
+ * Steps of text in flight. Further text waits in its task, where newer text still joins it. In a queue it would only
+ * grow old. This is half of the task line's window, so that no `begin` or result waits behind text.
+ */
+const TEXTS_IN_FLIGHT = 128;
 
 /** The fixed number of slots, or the tuner that finds it. Throws BAD_OPTION. */
 function sizeOf({ atOnce, onTuned }: WorkOptions, report: (error: FlowbusError) => void): number | Tuner {
@@ -219,6 +224,7 @@ class Worker implements JobTaker, Workplace {
   /** By the address of their task. */
   readonly #attempts = new Map<string, Attempt>();
   readonly #handler: TaskHandler;
+  readonly #texts = new Semaphore(TEXTS_IN_FLIGHT);
   #consumer: ClientConsumer | null = null;
   #running = 0;
   #onIdle: (() => void) | undefined;
@@ -260,6 +266,12 @@ class Worker implements JobTaker, Workplace {
   handle(attempt: Attempt): unknown {
     const { asker, keyring } = this.parts;
     return this.#handler(new RunningTask(attempt, asker, (agentId) => keyring.trustedFor(agentId)));
+  }
+
+  inTurn(send: () => Promise<void>): Promise<void> {
+    // A semaphore never begins work at once, but a first write should not wait.
+    const sending = this.#texts.count < TEXTS_IN_FLIGHT ? send() : null;
+    return this.#texts.run(() => sending ?? send());
   }
 
   settled({ record }: Attempt, next: AssuredMessage | null): void {

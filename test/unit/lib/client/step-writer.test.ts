@@ -1,6 +1,7 @@
 import assert from 'node:assert/strict';
 import { setImmediate as turn } from 'node:timers/promises';
 import { StepWriter } from '../../../../lib/client/tasks/step-writer.js';
+import { Semaphore } from '../../../../lib/queues/semaphore.js';
 import { until } from '../../../support/until.js';
 
 const ROOM = 60_000;
@@ -10,6 +11,8 @@ describe('The writer of steps', () => {
   let sent: string[];
   let broker: Promise<void>;
   let writer: StepWriter;
+  /** Null lets all text go at once. */
+  let turns: Semaphore | null;
 
   /** No step is answered until the returned function is called. */
   function goAway(): () => void {
@@ -23,6 +26,7 @@ describe('The writer of steps', () => {
   beforeEach(() => {
     sent = [];
     broker = Promise.resolve();
+    turns = null;
     writer = new StepWriter({
       room: () => ROOM,
       send: async ({ kind, ms }) => {
@@ -34,6 +38,7 @@ describe('The writer of steps', () => {
         sent.push(Buffer.from(text).toString());
         return broker;
       },
+      inTurn: (send) => turns?.run(send) ?? send(),
     });
   });
 
@@ -48,6 +53,36 @@ describe('The writer of steps', () => {
     }
     assert.ok(performance.now() - began >= 75);
     await until('the rest', () => sent.join('').length === 'first'.length + writes);
+  });
+
+  /** Another task has the only turn, until the returned function is called. */
+  function takeTurn(): () => void {
+    const comeBack = goAway();
+    turns = new Semaphore(1);
+    void turns.run(() => broker);
+    return comeBack;
+  }
+
+  it('sends all that is written before its turn in one step, and later steps behind it', async () => {
+    const giveTurn = takeTurn();
+    void writer.write('one ');
+    await turn();
+    void writer.write('two');
+    const done = writer.add({ kind: 'done' });
+    await turn();
+    assert.deepEqual(sent, []);
+    giveTurn();
+    await done;
+    assert.deepEqual(sent, ['one two', '<done>']);
+  });
+
+  it('passes its turn on if its text was dropped meanwhile', async () => {
+    const giveTurn = takeTurn();
+    void writer.write('dropped');
+    writer.clear();
+    giveTurn();
+    await writer.add({ kind: 'done' });
+    assert.deepEqual([sent, turns!.count], [['<done>'], 0]);
   });
 
   it('sends a long stream at most five times a second', async () => {
