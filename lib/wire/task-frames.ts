@@ -18,6 +18,8 @@ import { utf8Size } from './text.js';
 import { asControlFrame } from './writer.js';
 
 const HEAD_AT = 4;
+/** Most heads are ASCII, and this test is much quicker than `utf8Size`. */
+const NOT_ASCII = /[\u0080-\uffff]/;
 
 const encoder = new TextEncoder();
 
@@ -29,19 +31,30 @@ export function taskCallFrame(reference: number, call: TaskCall | ListCall): Uin
 
 export function taskAnswerFrame(reference: number, answer: TaskAnswer | TaskPage): Uint8Array {
   if ('tasks' in answer) return taskFrame(reference, answer, []);
-  const { steps, input } = answer;
-  const head = { ...answer, steps: steps.map(withSize) };
-  if (input === undefined) return taskFrame(reference, head, steps);
-  return taskFrame(reference, { ...head, input: withSize(input) }, [...steps, input]);
+  const { task, steps, after, isRepeat, timeLeft, input, hidden } = answer;
+  const head = {
+    task,
+    steps: steps.map(headOfStep),
+    after,
+    isRepeat,
+    timeLeft,
+    input: input && withSize(input),
+    hidden,
+  };
+  return taskFrame(reference, head, input === undefined ? steps : [...steps, input]);
 }
 
-function withSize({ data, ...rest }: Body): object {
-  return Object.assign(rest, { size: data.length });
+function withSize({ encoding, signature, data }: Body): object {
+  return { encoding, signature, size: data.length };
+}
+
+function headOfStep({ n, kind, at, from, attempt, encoding, signature, data }: Step): object {
+  return { n, kind, at, from, attempt, encoding, signature, size: data.length };
 }
 
 function taskFrame(reference: number, head: object, bodies: readonly Body[]): Uint8Array {
   const text = JSON.stringify(head);
-  const headSize = utf8Size(text);
+  const headSize = NOT_ASCII.test(text) ? utf8Size(text) : text.length;
   let at = HEADER_SIZE + HEAD_AT + headSize;
   const frame = briefBytes(bodies.reduce((size, { data }) => size + data.length, at));
   writeU32(frame, HEADER_SIZE, headSize);

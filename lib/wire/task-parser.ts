@@ -109,10 +109,22 @@ export function readCallFrom(f: Fields): ReadCall {
 
 export function stepCallFrom(f: Fields, body?: Body): StepCall {
   const kind = f.oneOf('kind', PROPOSED_STEPS);
-  const author = isWorkerStep(kind)
-    ? { run: nameFrom(f, 'run'), seq: f.integerOrNull('seq', 0, MAX_NUMBER) ?? undefined }
-    : { token: optional(f, 'token', nameFrom), parent: parentFrom(f) };
-  return { call: 'step', task: taskNameFrom(f), kind, ...author, ...contentOf(kind, f, body) };
+  const call: StepCall = isWorkerStep(kind)
+    ? {
+        call: 'step',
+        kind,
+        run: nameFrom(f, 'run'),
+        seq: f.integerOrNull('seq', 0, MAX_NUMBER) ?? undefined,
+        task: taskNameFrom(f),
+      }
+    : {
+        call: 'step',
+        kind,
+        token: optional(f, 'token', nameFrom),
+        parent: parentFrom(f),
+        task: taskNameFrom(f),
+      };
+  return Object.assign(call, contentOf(kind, f, body));
 }
 
 /** The fields that only this kind of step has. */

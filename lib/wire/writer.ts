@@ -4,7 +4,7 @@
  */
 
 import { FlowbusError } from '../errors.js';
-import { checksumSeed, sealFrame } from './checksum.js';
+import { Seeds, sealFrame } from './checksum.js';
 import type { ControlCodec, ControlKind, ControlPayloads } from './control.js';
 import { EXTENSION_PREFIX, type Extension } from './extensions.js';
 import {
@@ -26,6 +26,7 @@ import {
   writeExtensions,
   writePrefix,
 } from './outgoing-extensions.js';
+import { utf8Size, writeUtf8 } from './text.js';
 
 const encoder = new TextEncoder();
 const NOTHING = new Uint8Array(0);
@@ -52,6 +53,7 @@ export interface MessageFields {
 export class FrameWriter {
   readonly #maxPayload: number;
   readonly #allocate: (size: number) => Uint8Array;
+  readonly #seeds = new Seeds();
 
   /** `maxPayload` is the size limit of a frame, in bytes. `allocate` must return zeros. */
   constructor(maxPayload: number, allocate = (size: number): Uint8Array => new Uint8Array(size)) {
@@ -61,10 +63,10 @@ export class FrameWriter {
 
   /** Builds a publish frame. Throws PAYLOAD_TOO_LARGE, or BAD_OPTION for invalid extensions. */
   publish(message: MessageFields): Uint8Array {
-    const topic = encoder.encode(message.topic);
+    const topicSize = utf8Size(message.topic);
     const { extensions, ignorable } = message;
     const extra = extensions === undefined ? 0 : extensionsSize(extensions);
-    const known = HEADER_SIZE + topic.length + extra;
+    const known = HEADER_SIZE + topicSize + extra;
     const total =
       known + (ignorable ? EXTENSION_PREFIX + ignorable.value.length : 0) + message.payload.length;
     if (total > this.#maxPayload)
@@ -90,15 +92,15 @@ export class FrameWriter {
       Date.now() * 1000,
       message.sequence ?? 0,
       0,
-      topic.length,
+      topicSize,
       message.sender,
     );
-    frame.set(topic, HEADER_SIZE);
-    if (extensions !== undefined && extra > 0) writeExtensions(frame, HEADER_SIZE + topic.length, extensions);
+    writeUtf8(frame, HEADER_SIZE, message.topic);
+    if (extensions !== undefined && extra > 0) writeExtensions(frame, HEADER_SIZE + topicSize, extensions);
     if (ignorable)
       frame.set(ignorable.value, writePrefix(frame, known, ignorable.type, ignorable.value.length));
     frame.set(message.payload, total - message.payload.length);
-    sealFrame(frame, 0, total, checksumSeed(message.from, message.topic));
+    sealFrame(frame, 0, total, this.#seeds.of(message.from, message.topic));
     return frame;
   }
 }

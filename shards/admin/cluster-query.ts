@@ -24,7 +24,7 @@ import {
   type Query,
   type QueryEnvelope,
 } from '../control/query.js';
-import type { TaskQuery } from '../control/task-query.js';
+import { packAnswer, packCall, type TaskQuery, unpackAnswer, unpackCall } from '../control/task-query.js';
 import { packed } from '../dead-letters/dead-letter.js';
 import { MAX_RECORD } from '../links/links.js';
 import type { MailboxRef } from '../mailboxes/mailbox-ref.js';
@@ -180,7 +180,7 @@ export class ClusterQuery {
   }
 
   /** Passes a call to the home of its task. */
-  async task(query: TaskQuery): Promise<TaskAnswer<string>> {
+  async task(query: TaskQuery): Promise<TaskAnswer> {
     try {
       return await this.#callHome(query);
     } catch (error) {
@@ -203,12 +203,18 @@ export class ClusterQuery {
     return nodes?.some(isInDoubt) ?? true;
   }
 
-  async #callHome(query: TaskQuery): Promise<TaskAnswer<string>> {
+  #callHome(query: TaskQuery): Promise<TaskAnswer> {
     const { call } = query;
     // A parent must not record a child that has no mailbox.
     const name = call.call === 'ask' && !this.knows(call.to) ? call.to : query.mailbox;
     const mailbox = this.#table.named(name);
-    if (mailbox !== undefined) return expectAnswer(await this.home(mailbox, query), 'task').answer;
+    const { slot, node } = this.#exchange.settings;
+    if (mailbox?.slot === slot && mailbox.notice.node === node && this.#mailboxes.isOpen)
+      return this.#tasks.answer(query);
+    if (mailbox !== undefined)
+      return this.home(mailbox, packCall(query)).then((got) =>
+        unpackAnswer(expectAnswer(got, 'task').answer),
+      );
     if (!this.#mailboxes.isOpen && this.node === '') throw new FlowbusError('NO_JOURNAL');
     if (!this.#table.isComplete) throw new FlowbusError('MAILBOX_UNAVAILABLE', TABLE_INCOMPLETE);
     throw noHomeFor(name, call);
@@ -303,7 +309,8 @@ export class ClusterQuery {
     try {
       if (isForPayloads(query)) return await this.#payloads.answer(query);
       if (!this.#mailboxes.isOpen) throw new FlowbusError('NO_JOURNAL');
-      if (query.op === 'task') return { op: 'task', answer: await this.#tasks.answer(query) };
+      if (query.op === 'task')
+        return { op: 'task', answer: packAnswer(await this.#tasks.answer(unpackCall(query))) };
       if (query.op === 'task-list') return { op: 'task-list', page: await this.#tasks.list(query) };
       return await (isForMailboxes(query)
         ? this.#mailboxAnswers.answer(query)

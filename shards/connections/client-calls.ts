@@ -67,7 +67,8 @@ export class ClientCalls {
     const { call, owesParts } = open;
     const session = this.#session;
     this.#admit(open);
-    const client = { ...clientOfSession(session), session, owesParts };
+    const { name, rights } = clientOfSession(session);
+    const client = { name, rights, session, owesParts };
     const work: Promise<TaskAnswer | TaskPage> =
       call.call === 'list' ? listTasks(this.#context, client, call) : callTask(this.#context, client, call);
     if (open.asInput === null || !isSafeToRepeat(call)) session.stayUntil(work);

@@ -49,30 +49,32 @@ export async function callTask(
 ): Promise<TaskAnswer> {
   if (call.call !== 'read') pay(context, client, call);
   if (call.call !== 'read' && call.body?.encoding === STAND_IN_BODY) checkStandIn(context, client, call);
-  const isNamed = call.call === 'ask' || mailboxOfTask(call.task) !== null;
+  const given = call.call === 'ask' ? call.to : mailboxOfTask(call.task);
+  const isNamed = call.call === 'ask' || given !== null;
   const named = isNamed ? call : { ...call, task: await addressOfId(context, client, call) };
-  const to = named.call === 'ask' ? named.to : mailboxOfTask(named.task)!;
+  const to = named.call === 'ask' ? named.to : (given ?? mailboxOfTask(named.task)!);
   // A subtask passes, because its parent is under way. The parent's home calls in its own name.
   const isShutOut = (named.call === 'ask' && context.publishing.emergency.closes(named.lane)) || undefined;
   const caller = { name: client.name, admin: adminOf(client, to), isShutOut };
   const isAdmin = caller.admin === 'change' || (caller.admin === 'read' && named.call === 'read');
-  if (named.call === 'ask') await prepare(context, client, named);
-  else if (!isAdmin && isOfNamesake(context, client, to)) throw new FlowbusError('UNKNOWN_TASK');
+  if (named.call === 'ask') {
+    checkAsking(context, client, to);
+    const making = named.waitForWorker ? createMailbox(context, to, client.session) : undefined;
+    if (making !== undefined) await making;
+  } else if (!isAdmin && isOfNamesake(context, client, to)) throw new FlowbusError('UNKNOWN_TASK');
   else if (named.call === 'step' && named.kind === 'retry' && caller.admin !== 'change')
     checkSending(context, client, to);
 
   const mailbox = named.parent === undefined ? to : mailboxOfTask(named.parent.task);
   if (mailbox === null) throw new FlowbusError('TASK_LOST', 'A parent must be named by its address.');
-  const packed = 'body' in named && named.body !== undefined ? { ...named, body: pack(named.body) } : named;
-  const query = {
+  const answer = await context.queries.task({
     op: 'task',
     mailbox,
     caller,
-    call: packed as TaskCall<string>,
+    call: named,
     room: context.maxPayload,
-  } as const;
-  const answer = await context.queries.task(query);
-  return unpackAnswer(answer, named.parent === undefined && isHidden(client, answer.task));
+  });
+  return named.parent === undefined && isHidden(client, answer.task) ? withoutPayloads(answer) : answer;
 }
 
 export async function listTasks(
@@ -155,11 +157,7 @@ function isOfNamesake({ sessions }: ConnectionContext, { name, rights }: TaskCli
   return name === HTTP_SENDER && Boolean(rights?.publishRefusal(topicOfTarget(to), sessions.directory));
 }
 
-async function prepare(
-  context: ConnectionContext,
-  client: TaskClient,
-  { to, waitForWorker }: AskCall,
-): Promise<void> {
+function checkAsking(context: ConnectionContext, client: TaskClient, to: string): void {
   checkSending(context, client, to);
   const [older] = context.cluster.olderNodes;
   if (older !== undefined)
@@ -167,7 +165,6 @@ async function prepare(
       'BROKER_TOO_OLD',
       `Node ${older} is too old for tasks. They work once all nodes are upgraded.`,
     );
-  if (waitForWorker) await createMailbox(context, to, client.session);
 }
 
 function adminOf({ admin }: TaskClient, to: string): Caller['admin'] {
@@ -188,26 +185,18 @@ function withoutReason(task: TaskRecord): TaskRecord {
   return { ...task, error: task.error && { cause: task.error.cause, message: '' } };
 }
 
-// Bodies travel between shards as base64.
-
-function pack({ encoding, data, signature }: Body): Body<string> {
+function withoutPayloads({ task, steps, input, ...answer }: TaskAnswer): TaskAnswer {
+  const emptied = <B extends Body>(body: B): B => ({
+    ...body,
+    encoding: Encoding.bytes,
+    data: Buffer.alloc(0),
+    signature: undefined,
+  });
   return {
-    encoding,
-    signature,
-    data: Buffer.from(data.buffer, data.byteOffset, data.length).toString('base64'),
-  };
-}
-
-function unpackAnswer({ task, steps, input, ...answer }: TaskAnswer<string>, hides: boolean): TaskAnswer {
-  const unpack = <B extends Body<string>>(body: B, isShown = !hides): Omit<B, 'data'> & Body =>
-    isShown
-      ? { ...body, data: Buffer.from(body.data, 'base64') }
-      : { ...body, encoding: Encoding.bytes, data: Buffer.alloc(0), signature: undefined };
-  return {
-    task: hides ? withoutReason(task) : task,
+    task: withoutReason(task),
     ...answer,
-    steps: steps.map((step) => unpack(step, !hides || step.kind === 'child')),
-    ...(input !== undefined && { input: unpack(input) }),
-    ...(hides && { hidden: true }),
+    steps: steps.map((step) => (step.kind === 'child' ? step : emptied(step))),
+    input: input && emptied(input),
+    hidden: true,
   };
 }

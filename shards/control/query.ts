@@ -176,7 +176,7 @@ export type Query =
   | GrantQuery
   | MoveAgentQuery
   | TapQuery
-  | TaskQuery
+  | TaskQuery<string>
   | TaskListQuery
   | PayloadQuery
   | RouteQuery;

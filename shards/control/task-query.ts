@@ -1,6 +1,7 @@
-/** The queries that carry calls to the home of a task, and lists to all shards. Bodies travel as base64. */
+/** The queries that carry calls to the home of a task, and lists to all shards. */
 import type { AdminScope } from '../../lib/security/admin-rights.js';
-import type { ListCall, TaskCall } from '../../lib/wire/task.js';
+import type { Body, ListCall, TaskAnswer, TaskCall } from '../../lib/wire/task.js';
+import { toBase64 } from '../../lib/wire/text.js';
 
 /** The door vouches for all of this. */
 export interface Caller {
@@ -15,11 +16,11 @@ export interface Caller {
   readonly isShutOut?: true | undefined;
 }
 
-export interface TaskQuery {
+export interface TaskQuery<Data = Uint8Array> {
   readonly op: 'task';
   readonly mailbox: string;
   readonly caller: Caller;
-  readonly call: TaskCall<string>;
+  readonly call: TaskCall<Data>;
   /** The size of the caller's frames. */
   readonly room: number;
 }
@@ -31,4 +32,39 @@ export interface TaskListQuery extends Omit<ListCall, 'call'> {
   readonly scope?: AdminScope | undefined;
   /** A page ends with the record that reaches this many bytes. */
   readonly room: number;
+}
+
+// Queries travel between shards as JSON, so their bodies are base64 on that way.
+
+export function packCall(query: TaskQuery): TaskQuery<string> {
+  return recodeCall(query, toBase64);
+}
+
+export function unpackCall(query: TaskQuery<string>): TaskQuery {
+  return recodeCall(query, bytesOf);
+}
+
+export function packAnswer(answer: TaskAnswer): TaskAnswer<string> {
+  return recodeAnswer(answer, toBase64);
+}
+
+export function unpackAnswer(answer: TaskAnswer<string>): TaskAnswer {
+  return recodeAnswer(answer, bytesOf);
+}
+
+function bytesOf(base64: string): Uint8Array {
+  return Buffer.from(base64, 'base64');
+}
+
+function recodeCall<From, To>(query: TaskQuery<From>, recode: (data: From) => To): TaskQuery<To> {
+  const { call } = query;
+  if (call.call === 'read' || call.body === undefined) return query as TaskQuery<never>;
+  return { ...query, call: { ...call, body: { ...call.body, data: recode(call.body.data) } } };
+}
+
+function recodeAnswer<From, To>(answer: TaskAnswer<From>, recode: (data: From) => To): TaskAnswer<To> {
+  const { steps, input } = answer;
+  if (steps.length === 0 && input === undefined) return answer as TaskAnswer<never>;
+  const recoded = <B extends Body<From>>(body: B) => ({ ...body, data: recode(body.data) });
+  return Object.assign({}, answer, { steps: steps.map(recoded), input: input && recoded(input) });
 }

@@ -35,7 +35,7 @@ export interface Library {
 export interface NewStep {
   readonly kind: StepKind;
   readonly from: string;
-  readonly body?: Body<string> | undefined;
+  readonly body?: Body | undefined;
   /** Becomes the body. */
   readonly failure?: TaskFailure | undefined;
   readonly token?: string | undefined;
@@ -112,11 +112,20 @@ export class Book {
   addStep(task: Task, { kind, from, body, failure, token, run, seq }: NewStep): void {
     const { head } = task;
     const record = recordAfter(head.task, kind, from, this.now, failure);
-    const next =
-      run === undefined ? { ...head, task: record } : { ...head, task: record, run, seq, last: record.steps };
-    const isRead = hasEnded(record.state) && task.readers > 0 ? true : undefined;
-    // V8 takes 2 µs for each new field that follows a leading spread.
-    const mark: Mark = { kind, from, token, isRead, ...next };
+    const isOfWorker = run !== undefined;
+    // A spread would take V8 some microseconds here.
+    const mark: Mark = {
+      kind,
+      from,
+      token,
+      isRead: hasEnded(record.state) && task.readers > 0 ? true : undefined,
+      task: record,
+      run: isOfWorker ? run : head.run,
+      seq: isOfWorker ? seq : head.seq,
+      last: isOfWorker ? record.steps : head.last,
+      round: head.round,
+      parentRound: head.parentRound,
+    };
     const frame = this.#library.frames.kept(mark, { body: failure === undefined ? body : jsonBody(failure) });
     // A full mailbox takes every step but a note, or its running tasks could never end.
     this.#check(frame.length, ROOM_OF_STEP[kind] ?? 'step');

@@ -19,14 +19,14 @@ import { bodyOf, inputOf, jsonBody, type Mark } from './messages.js';
 import { interrupt, isHeld, jobHeldBy, tellFate } from './settling.js';
 import type { Task } from './task.js';
 
-export type Answer = TaskAnswer<string>;
+export type Answer = TaskAnswer;
 
 /** A write that is not safe after this time (ms) waits for a copy. The writer gives that up sooner. */
 const SAFE_WAIT = 8000;
 /** Questions, answers, notes and subtasks of one task. */
 const MAX_LASTING_STEPS = 20_000;
 
-export async function ask(book: Book, caller: Caller, call: AskCall<string>): Promise<Answer> {
+export function ask(book: Book, caller: Caller, call: AskCall): Promise<Answer> {
   const { name, parent } = caller;
   const { to, id, conversation = null, deadline } = call;
   const address = addressOf(to, parent?.address ?? name, id);
@@ -75,16 +75,19 @@ export function neverServed(mailbox: string): FlowbusError {
 }
 
 /** Answers when all that was written to the task so far is safe. */
-export async function whenSafe(task: Task, fields: Partial<Answer> = {}): Promise<Answer> {
+export async function whenSafe(
+  task: Task,
+  fields?: Partial<Pick<Answer, 'after' | 'isRepeat' | 'timeLeft'>>,
+): Promise<Answer> {
   const write = task.writes.at(-1);
-  const after = task.record.steps;
+  const after = fields?.after ?? task.record.steps;
   const outcome = await task.when(() => {
     if (write === undefined || write.isSafe) return task.safe;
     return write.result === 'stored' ? null : write.result;
   }, SAFE_WAIT);
   if (outcome === null || typeof outcome === 'string')
     throw new FlowbusError(outcome ?? 'MAILBOX_UNAVAILABLE');
-  return { task: outcome, steps: [], after, ...fields };
+  return { task: outcome, steps: [], after, isRepeat: fields?.isRepeat, timeLeft: fields?.timeLeft };
 }
 
 /** `room` is the size of the caller's frames. */
@@ -125,7 +128,7 @@ export async function read(book: Book, caller: Caller, call: ReadCall, room: num
 }
 
 /** Whether the call may store its body. Only then is it worth fetching a large one. Throws like the call. */
-export function mayStore(book: Book, caller: Caller, call: AskCall<string> | StepCall<string>): boolean {
+export function mayStore(book: Book, caller: Caller, call: AskCall | StepCall): boolean {
   if (call.call === 'ask') {
     const known = book.byAddress.get(addressOf(call.to, caller.parent?.address ?? caller.name, call.id));
     return known === undefined ? !caller.isShutOut : isOutdated(known, caller);
@@ -135,13 +138,13 @@ export function mayStore(book: Book, caller: Caller, call: AskCall<string> | Ste
   return task !== undefined && isHeldBy(task, caller, call.run!);
 }
 
-export function step(book: Book, caller: Caller, call: StepCall<string>): Promise<Answer> {
+export function step(book: Book, caller: Caller, call: StepCall): Promise<Answer> {
   return isWorkerStep(call.kind) ? workerStep(book, caller, call) : askerStep(book, caller, call);
 }
 
 // The asker.
 
-function askerStep(book: Book, caller: Caller, call: StepCall<string>): Promise<Answer> {
+function askerStep(book: Book, caller: Caller, call: StepCall): Promise<Answer> {
   const { kind, body, token } = call;
   const task = find(book, caller, call.task, 'change');
   const known = token === undefined ? undefined : numberOfToken(task, token);
@@ -196,7 +199,7 @@ export function checkRoomForStep({ steps, writes, record }: Task): void {
 
 // The worker.
 
-function workerStep(book: Book, caller: Caller, call: StepCall<string>): Promise<Answer> {
+function workerStep(book: Book, caller: Caller, call: StepCall): Promise<Answer> {
   const { kind, seq, body } = call;
   const run = call.run!;
   const from = caller.name;
@@ -215,12 +218,12 @@ function workerStep(book: Book, caller: Caller, call: StepCall<string>): Promise
   return whenSafe(task);
 }
 
-function isRepeat({ head, record }: Task, from: string, { kind, run, seq }: StepCall<string>): boolean {
+function isRepeat({ head, record }: Task, from: string, { kind, run, seq }: StepCall): boolean {
   if (head.run !== run || record.worker !== from) return false;
   return seq === undefined ? kind === record.state && head.last === record.steps : seq <= (head.seq ?? -1);
 }
 
-function begin(book: Book, caller: Caller, { task: address, run, seq }: StepCall<string>): Promise<Answer> {
+function begin(book: Book, caller: Caller, { task: address, run, seq }: StepCall): Promise<Answer> {
   const task = book.byAddress.get(address);
   if (task === undefined) throw lost(task);
   const isAgain = task.head.run === run;
@@ -247,7 +250,7 @@ function renew(task: Task): void {
 }
 
 /** With `retry`, the mailbox counts the failure as it does for a nack, and decides whether an attempt follows. */
-function fail(book: Book, task: Task, call: StepCall<string>): void {
+function fail(book: Book, task: Task, call: StepCall): void {
   const failure = boundedFailure(call.failure!);
   const job = task.findJob()!;
   const { bytes, start, end, consumer, offset } = job;

@@ -48,24 +48,27 @@ export interface Mark extends Head {
 
 /** All that a job needs besides its record. */
 export type Input = Pick<
-  AskCall<string>,
+  AskCall,
   'body' | 'lane' | 'key' | 'delay' | 'deadline' | 'headers' | 'traceparent' | 'retry'
 >;
 
-const NO_BODY: Body<string> = { encoding: Encoding.bytes, data: '' };
+const NO_BODY: Body = { encoding: Encoding.bytes, data: new Uint8Array(0) };
 
 const extensions = new Extensions();
 
-export function jsonBody(value: unknown): Body<string> {
-  return { encoding: Encoding.json, data: Buffer.from(JSON.stringify(value)).toString('base64') };
+export function jsonBody(value: unknown): Body {
+  return { encoding: Encoding.json, data: Buffer.from(JSON.stringify(value)) };
 }
 
 /** Each method throws PAYLOAD_TOO_LARGE, or BAD_OPTION for invalid options. */
 export class TaskFrames {
-  readonly #writer: FrameWriter;
+  /** A writer remembers the checksum's seed for its last sender. */
+  readonly #ofAskers: FrameWriter;
+  readonly #ofBus: FrameWriter;
 
   constructor(maxPayload: number) {
-    this.#writer = new FrameWriter(maxPayload - DELIVERY_MARGIN, briefBytes);
+    this.#ofAskers = new FrameWriter(maxPayload - DELIVERY_MARGIN, briefBytes);
+    this.#ofBus = new FrameWriter(maxPayload - DELIVERY_MARGIN, briefBytes);
   }
 
   job(mark: Mark, { body, lane, key, delay, headers, traceparent, retry }: Input): Uint8Array {
@@ -80,15 +83,15 @@ export class TaskFrames {
   #frame(
     from: string,
     mark: Mark,
-    body: Body<string>,
+    body: Body,
     lane: number,
     { key, delay, headers, traceparent, retry }: OutgoingExtensions,
   ): Uint8Array {
     const signature = body.signature === undefined ? undefined : Buffer.from(body.signature, 'hex');
-    const data = Buffer.from(body.data, 'base64');
+    const { data } = body;
     const info = body.encoding === STAND_IN_BODY ? readStandIn(data) : undefined;
     if (info === null) throw new FlowbusError('BAD_OPTION', 'The body is no valid stand-in.');
-    return this.#writer.publish({
+    return (from === BUS_NAME ? this.#ofBus : this.#ofAskers).publish({
       topic: topicOfTarget(mark.task.to),
       sender: 0,
       from,
@@ -107,19 +110,20 @@ export function payloadSizeOf({ bytes, start }: MailboxEntry): number {
 }
 
 /** The stand-in of a body whose payload is in parts, or null. */
-export function partsOfBody(body: Body<string> | undefined): InParts | null {
-  const standIn = body?.encoding === STAND_IN_BODY ? readStandIn(Buffer.from(body.data, 'base64')) : null;
+export function partsOfBody(body: Body | undefined): InParts | null {
+  const standIn = body?.encoding === STAND_IN_BODY ? readStandIn(body.data) : null;
   return standIn?.address === undefined ? null : standIn;
 }
 
-export function bodyOf(entry: MailboxEntry): Body<string> {
+/** Its data is a view of the stored bytes, which never change. */
+export function bodyOf(entry: MailboxEntry): Body {
   const { bytes, start, end } = entry;
   const standIn = standInValueOf(bytes, start, end);
   const data = standIn ?? bytes.subarray(end - payloadSizeOf(entry), end);
   const isSigned = (bytes[start + OFFSET_FLAGS] & Flag.signed) !== 0;
   return {
     encoding: standIn === null ? ((bytes[start + OFFSET_LANE] >>> 3) as Encoding) : STAND_IN_BODY,
-    data: Buffer.from(data.buffer, data.byteOffset, data.length).toString('base64'),
+    data,
     signature: isSigned ? Buffer.from(extensionsOf(entry).signature!).toString('hex') : undefined,
   };
 }

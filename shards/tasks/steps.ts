@@ -61,21 +61,17 @@ export class StepLog {
   }
 
   /** The steps behind `after` that fit into `room` bytes, at least one. Also returns how far it has looked. */
-  read(
-    after: number,
-    only: readonly StepKind[] | undefined,
-    room: number,
-  ): { steps: Step<string>[]; after: number } {
+  read(after: number, only: readonly StepKind[] | undefined, room: number): { steps: Step[]; after: number } {
     const { all } = this;
-    const found = { steps: [] as Step<string>[], after };
+    const found = { steps: [] as Step[], after };
     let left = room;
     for (let i = partition(all.length, (index) => all[index].n <= after); i < all.length; i++) {
       const { n, kind, at, from, attempt, entry } = all[i];
       if (only === undefined || only.includes(kind) || ENDS.has(kind)) {
-        const body = bodyOf(entry);
-        left -= Buffer.byteLength(body.data, 'base64') + (body.signature?.length ?? 0) + STEP_OVERHEAD;
+        const { encoding, data, signature } = bodyOf(entry);
+        left -= data.length + (signature?.length ?? 0) + STEP_OVERHEAD;
         if (left < 0 && found.steps.length > 0) break;
-        found.steps.push({ n, kind, at, from, attempt, ...body });
+        found.steps.push({ n, kind, at, from, attempt, encoding, data, signature });
       }
       found.after = n;
     }

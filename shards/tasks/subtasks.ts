@@ -36,7 +36,7 @@ export class Subtasks {
     const parent = findHeld(book, query.caller, claim!.task, claim!.run);
     book.home.mailbox.noteBegun(parent.findJob()!, true, performance.now());
     const caller = callerFor(parent, query.caller.name);
-    const forward = (mailbox: string, passed: TaskCall<string>): Promise<Answer> =>
+    const forward = (mailbox: string, passed: TaskCall): Promise<Answer> =>
       this.#forward({ ...query, mailbox, caller, call: passed });
     if (call.call !== 'ask') return forward(mailboxOfTask(call.task)!, call);
 
@@ -52,7 +52,7 @@ export class Subtasks {
     }
   }
 
-  async #record(book: Book, parent: Task, { to, id }: AskCall<string>): Promise<ChildLink> {
+  async #record(book: Book, parent: Task, { to, id }: AskCall): Promise<ChildLink> {
     const { address: owner, depth } = parent.record;
     if (depth >= this.#maxDepth)
       throw new FlowbusError(
@@ -73,10 +73,7 @@ export class Subtasks {
     if (!hasGivenUp(parent)) return;
     const children = parent.steps.all
       .filter(({ kind }) => kind === 'child')
-      .map(
-        ({ entry }) =>
-          (JSON.parse(Buffer.from(bodyOf(entry).data, 'base64').toString()) as ChildLink).address,
-      );
+      .map(({ entry }) => (JSON.parse(Buffer.from(bodyOf(entry).data).toString()) as ChildLink).address);
     while (children.length > 0)
       await Promise.all(children.splice(0, AT_ONCE).map((child) => this.#cancel(parent, child)));
   }

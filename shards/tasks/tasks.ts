@@ -87,8 +87,8 @@ export class Tasks implements TaskHooks, Library {
     this.#subtasks = new Subtasks(forward, taskDepth);
   }
 
-  /** Carries out a call for a mailbox of this shard. */
-  async answer(query: TaskQuery): Promise<Answer> {
+  /** Carries out a call for a mailbox of this shard. It may throw at once, or reject. */
+  answer(query: TaskQuery): Promise<Answer> {
     const { mailbox, caller, call, room } = query;
     const home = this.#table.named(mailbox)?.home;
     // A node that has just started does not know yet whether a copy has taken over meanwhile.
@@ -102,10 +102,18 @@ export class Tasks implements TaskHooks, Library {
     const parts = partsOfBody(call.body);
     if (parts === null || !mayStore(book, caller, call) || home.payloads?.has(parts))
       return call.call === 'ask' ? ask(book, caller, call) : step(book, caller, call);
-    if (call.call === 'ask') await this.#keeper.keep(home, parts, 'job', caller.name);
-    else await this.#keeper.keep(home, parts, ROOM_OF_PARTS[call.kind] ?? 'stream', null);
-    // The task and its mailbox may have changed meanwhile.
-    return this.answer(query).finally(() => home.payloads?.discard(parts));
+    const kept =
+      call.call === 'ask'
+        ? this.#keeper.keep(home, parts, 'job', caller.name)
+        : this.#keeper.keep(home, parts, ROOM_OF_PARTS[call.kind] ?? 'stream', null);
+    return kept.then(async () => {
+      try {
+        // The task and its mailbox may have changed meanwhile.
+        return await this.answer(query);
+      } finally {
+        home.payloads?.discard(parts);
+      }
+    });
   }
 
   async list(query: TaskListQuery): Promise<TaskPage> {
@@ -124,8 +132,11 @@ export class Tasks implements TaskHooks, Library {
   }
 
   #bookOf(home: Home): Book {
-    const book = this.#books.get(home) ?? new Book(home, this);
-    this.#books.set(home, book);
+    let book = this.#books.get(home);
+    if (book === undefined) {
+      book = new Book(home, this);
+      this.#books.set(home, book);
+    }
     return book;
   }
 

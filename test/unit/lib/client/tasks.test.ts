@@ -118,7 +118,7 @@ describe('the calls of tasks in the SDK', () => {
     await agent.work(handler);
     const job = new TaskFrames(65_536).job(
       { task: WAITING },
-      { body: { encoding: Encoding.text, data: '' }, lane: 2 },
+      { body: { encoding: Encoding.text, data: utf8('') }, lane: 2 },
     );
     const frame = new Uint8Array(1024);
     const lease = 60_000;
