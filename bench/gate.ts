@@ -1,7 +1,6 @@
 /**
  * `npm run bench -- gate` runs the working tree and a commit in turn, to find out whether the tree is slower.
  */
-import { devNull } from 'node:os';
 import { join } from 'node:path';
 import { compare, type Pair, type Verdict } from './comparison.js';
 import type { Report } from './report.js';
@@ -55,7 +54,7 @@ async function measure(
   const root = roots[which];
   const main = join(root, 'dist', 'bench', 'main.js');
   // With no programs on its PATH, the bench of any commit finds no other broker, and measures only flowbus.
-  const env = { ...process.env, PATH: devNull };
+  const env = { ...process.env, PATH: join(root, 'no-such-folder') };
   const { code, out, lastError } = await runToEnd(
     { cwd: root, env, signal },
     process.execPath,

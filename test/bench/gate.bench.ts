@@ -27,8 +27,8 @@ function mockBench(value: number, unknown: string): string {
   return `
 const [scenario, , of, flag, size] = process.argv.slice(2);
 if (scenario === '${unknown}') process.exit(2);
-// A real bench that finds programs would also measure other brokers.
-if (!require('node:child_process').spawnSync('true').error) process.exit(1);
+// A real bench skips another broker only if its program gives ENOENT.
+if (require('node:child_process').spawnSync('true').error?.code !== 'ENOENT') process.exit(1);
 const names = scenario === 'tasks' ? ['tasks', 'cpuPerTask'] : ['delivered'];
 const conditions = flag === '--payload' ? { 'payload bytes': Number(size) } : {};
 const figures = names.map((name) => ({ name, median: ${value} }));
