@@ -11,7 +11,7 @@ export interface StepSink {
   send(step: Proposal): Promise<TaskAnswer | null>;
   /** Never rejects. */
   sendText(text: Uint8Array): Promise<void>;
-  /** Calls `send` when text may go. What is written until then joins the same step. */
+  /** Calls `send` when text may go. Until then, later text joins the same step. */
   inTurn(send: () => Promise<void>): Promise<void>;
 }
 
