@@ -1,7 +1,7 @@
 /**
  * Computes the checksums of a whole batch, a third faster than frame by frame. The batch is copied once into
- * the memory of a small WebAssembly module. Plain JavaScript takes over where WebAssembly is forbidden, for
- * example by a page's content security policy.
+ * the memory of a small WebAssembly module. Plain JavaScript takes over where WebAssembly or its SIMD is missing, for
+ * example under a page's content security policy.
  */
 import { checksumHolds, sealFrame, TABLE } from './checksum.js';
 import { CHECKSUM_WASM } from './checksum-wasm.js';

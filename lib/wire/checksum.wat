@@ -1,9 +1,11 @@
 ;; The frame checksum that checksum.ts defines. checksum-wasm.ts holds the assembled module.
 ;;
 ;;       0  tables of slicing-by-16: 16 × 256 words, written by batch-checksum.ts
+;;   16384  the remainder of $fold
 ;;   65536  the batch
+;;  131072  the quotient of $fold, behind 304 zero bytes
 (module
-  (memory (export "memory") 2)
+  (memory (export "memory") 4)
 
   ;; The initial values stand for 24 zero bytes with seed -1, which leave the register at zero.
   (global $lastSeed (mut i32) (i32.const -1))
@@ -66,10 +68,39 @@
         (br $one)))
     (local.get $c))
 
+  ;; Long division in steps of 16 bytes: $to[i] = $p[i] ^ $q[i - 145] ^ $q[i - 183] ^ $q[i - 211] ^ $q[i - 300].
+  ;; It goes on until $p has reached $end. $q comes less 300, because an offset cannot be negative.
+  (func $divide (param $p i32) (param $end i32) (param $q i32) (param $to i32)
+    (loop $next
+      (local.get $to)
+      (v128.load align=1 (local.get $p))
+      (v128.xor (v128.load offset=0 align=1 (local.get $q)))
+      (v128.xor (v128.load offset=89 align=1 (local.get $q)))
+      (v128.xor (v128.load offset=117 align=1 (local.get $q)))
+      (v128.xor (v128.load offset=155 align=1 (local.get $q)))
+      (v128.store)
+      (local.set $q (i32.add (local.get $q) (i32.const 16)))
+      (local.set $to (i32.add (local.get $to) (i32.const 16)))
+      (br_if $next (i32.lt_u (local.tee $p (i32.add (local.get $p) (i32.const 16))) (local.get $end)))))
+
+  ;; Like $run, for 640 bytes or more. WebAssembly has no carry-less multiplication, so this follows "Chorba", Russell, 2024.
+  ;; x^300 + x^155 + x^117 + x^89 + 1 is a multiple of the CRC's polynomial, and so is its eighth power, which counts in bytes.
+  ;; Dividing by that takes only XOR, and leaves about 300 bytes with the same CRC for the tables.
+  (func $fold (param $p i32) (param $end i32) (param $c i32) (result i32)
+    (local $folded i32) (local $rest i32)
+    (local.set $folded (i32.and (i32.sub (i32.sub (local.get $end) (local.get $p)) (i32.const 300)) (i32.const -16)))
+    (local.set $rest (i32.add (local.get $p) (local.get $folded)))
+    ;; The register belongs into the first four bytes. Only they read this place.
+    (i32.store (i32.const 131076) (local.get $c))
+    (call $divide (local.get $p) (local.get $rest) (i32.const 131076) (i32.const 131376))
+    (memory.fill (i32.add (i32.const 131376) (local.get $folded)) (i32.const 0) (i32.const 176))
+    (call $divide (local.get $rest) (local.get $end) (i32.add (i32.const 131076) (local.get $folded)) (i32.const 16384))
+    (call $run (i32.const 16384) (i32.add (i32.const 16384) (i32.sub (local.get $end) (local.get $rest))) (i32.const 0)))
+
   ;; The checksum of the frame of $total bytes at $p: bytes 0-27 and 40-end.
   ;; The frames of a burst share their seed and their first 24 bytes, so the register after these is cached.
   (func $frame (param $p i32) (param $total i32) (param $seed i32) (result i32)
-    (local $c i32)
+    (local $c i32) (local $end i32)
     (if (i32.or
           (i32.or
             (i32.ne (local.get $seed) (global.get $lastSeed))
@@ -94,11 +125,12 @@
     (i32.xor (i32.load offset=1024 (i32.and (i32.shr_u (local.get $c) (i32.const 14)) (i32.const 1020))))
     (i32.xor (i32.load offset=0 (i32.shl (i32.shr_u (local.get $c) (i32.const 24)) (i32.const 2))))
     (local.set $c)
+    (local.set $end (i32.add (local.get $p) (local.get $total)))
+    (local.set $p (i32.add (local.get $p) (i32.const 40)))
     (i32.xor
-      (call $run
-        (i32.add (local.get $p) (i32.const 40))
-        (i32.add (local.get $p) (local.get $total))
-        (local.get $c))
+      (if (result i32) (i32.lt_u (local.get $total) (i32.const 680))
+        (then (call $run (local.get $p) (local.get $end) (local.get $c)))
+        (else (call $fold (local.get $p) (local.get $end) (local.get $c))))
       (i32.const -1)))
 
   ;; Checks the frame of $total bytes at $p, and the frames up to $end that follow it with the same topic id and sender.

@@ -1,4 +1,5 @@
 import assert from 'node:assert/strict';
+import { createHash } from 'node:crypto';
 import { readFileSync } from 'node:fs';
 import zlib from 'node:zlib';
 import fc from 'fast-check';
@@ -12,7 +13,13 @@ import {
   sealFrame,
 } from '../../../../lib/wire/checksum.js';
 import { CHECKSUM_WASM } from '../../../../lib/wire/checksum-wasm.js';
-import { HEADER_SIZE, OFFSET_CHECKSUM, OFFSET_TOTAL, writeU32 } from '../../../../lib/wire/frame.js';
+import {
+  DEFAULT_MAX_PAYLOAD,
+  HEADER_SIZE,
+  OFFSET_CHECKSUM,
+  OFFSET_TOTAL,
+  writeU32,
+} from '../../../../lib/wire/frame.js';
 
 /** `zlib.crc32` exists from Node 20.15, but the type definitions have it only from 22.2. */
 const reference = (zlib as unknown as { crc32(data: Uint8Array, value?: number): number }).crc32;
@@ -120,6 +127,23 @@ describe('batchChecksumHolds', () => {
         },
       ),
     );
+  });
+
+  it('matches zlib for frames of any size up to a whole batch, and notices a damaged byte', () => {
+    const noise = createHash('shake256', { outputLength: DEFAULT_MAX_PAYLOAD }).digest();
+    const aroundTheFold = Array.from({ length: 64 }, (_, i) => 660 + i);
+    // A long frame comes first, so that its quotient lies behind the shorter ones.
+    for (const size of [DEFAULT_MAX_PAYLOAD, DEFAULT_MAX_PAYLOAD - 1, 16_424, 4137, ...aroundTheFold]) {
+      const frame = Uint8Array.from(noise.subarray(0, size));
+      const head = reference(frame.subarray(0, OFFSET_CHECKSUM), size);
+      writeU32(frame, OFFSET_CHECKSUM, reference(frame.subarray(HEADER_SIZE), head));
+      assert.equal(batchChecksumHolds(frame, 0, size, size), true, `${size} bytes`);
+      for (const damaged of [HEADER_SIZE, size >> 1, size - 301, size - 1]) {
+        const copy = frame.slice();
+        copy[damaged] ^= 1;
+        assert.equal(batchChecksumHolds(copy, 0, size, size), false, `byte ${damaged} of ${size}`);
+      }
+    }
   });
 
   it('accepts frames from sealFrames, in any part of a large or small batch', () => {
