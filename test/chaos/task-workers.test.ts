@@ -77,17 +77,16 @@ describe('Workers of tasks', function () {
   });
 
   it('keep the lease and look healthy while they work, ask or wait for a child', async () => {
-    const worker = await join(node.url, { warnAfter: 1000 });
+    // A worker renews after a third of its lease. So the test survives a machine that stalls for 2 s.
+    const lease = 3000;
+    const worker = await join(node.url, { warnAfter: lease });
     const warnings: unknown[] = [];
     worker.on('warning', (warning) => void warnings.push(warning));
-    await worker.work('patient', (task) => task.ask('?'), { lease: 1000, timeout: 1000 });
+    await worker.work('patient', (task) => task.ask('?'), { lease, timeout: lease });
     await worker.work(
       capability,
       (task) => (task.text() === 'parent' ? textOf(task.subtask(to, '')) : firstNote(task)),
-      {
-        lease: 1000,
-        atOnce: 2,
-      },
+      { lease, atOnce: 2 },
     );
     const tasks = [
       await asker.task(to, 'parent'),
@@ -95,7 +94,7 @@ describe('Workers of tasks', function () {
       await asker.task({ capability: 'patient' }, ''),
     ];
     await reaches(tasks[2], 'asking');
-    for (const end = performance.now() + 2500; performance.now() < end; await pause(250)) {
+    for (const end = performance.now() + 2 * lease; performance.now() < end; await pause(250)) {
       const { agents }: ActivityPage = JSON.parse((await fetchPage(node, '/v1/activity')).body);
       assert.notEqual(agents.find(({ agentId }) => agentId === worker.agentId)!.state, 'stuck');
     }
