@@ -21,7 +21,7 @@ import type { MailboxTable } from './mailbox-table.js';
  * The node takes one more shard for this many mailboxes. A larger number saves processes, but more mailboxes
  * share one core if they get busy later.
  */
-export const MAILBOXES_PER_SHARD = 8;
+export const MAILBOXES_PER_SHARD = 4;
 
 export class HomeChoice {
   readonly #shards: number;
