@@ -73,8 +73,8 @@ const WORK_OPTIONS = [
 ];
 const DEFAULT_TIMEOUT = 3_600_000;
 /**
- * Steps of text in flight. Further text waits in its task, where newer text still joins it. In a queue it would only
- * grow old. This is half of the task line's window, so that no `begin` or result waits behind text.
+ * The steps of text that one `work()` has in flight. Further text waits in its task, where newer text still joins
+ * it. This is half of the task line's window, so other steps still find room there.
  */
 const TEXTS_IN_FLIGHT = 128;
 
