@@ -128,6 +128,8 @@ export class Recovery {
 
   start(gauges: Gauges): void {
     this.#timer = setInterval(() => this.#tick(), this.#parts.timing.roundInterval / 4).unref();
+    // This ends an overload of the last run. The first round would otherwise make a plan for it.
+    this.#tick();
     void this.#runRounds();
     this.#forecasts.start(gauges);
   }

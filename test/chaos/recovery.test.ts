@@ -1,9 +1,11 @@
 /** Plans and the record on two real nodes. The rules themselves have unit tests, and `healing.test.ts` has the whole. */
 import assert from 'node:assert/strict';
+import { writeFileSync } from 'node:fs';
 import type { RecoveryPage, ShownEntry } from '../../lib/telemetry/recovery.js';
 import { MESH_WORKER as mesh } from '../../ops/programs.js';
 import type { RunningNode } from '../../shards/processes/primary.js';
-import { closeAgents, join, startBroker } from '../integration/broker/node.js';
+import { RecoveryRecord } from '../../shards/recovery/record.js';
+import { closeAgents, fetchPage, join, startBroker } from '../integration/broker/node.js';
 import { tempDir } from '../support/temp-dir.js';
 import { until } from '../support/until.js';
 
@@ -135,5 +137,28 @@ describe('recovery on two nodes', function () {
     const undone = await ask('POST', `/${id}/undo`);
     assert.deepEqual([undone.state, undone.why], ['undone', 'A drill.']);
     await until('normal messages to pass', async () => (await publish()).ok);
+  });
+});
+
+describe('a node that was overloaded when it stopped', function () {
+  this.timeout(60_000);
+
+  it('starts without a plan for that overload', async () => {
+    const dataDir = tempDir('overloaded');
+    const earlier = new RecoveryRecord('a');
+    earlier.report('overload', [{ subject: { kind: 'node', name: 'a' }, why: 'Busy.', what: 'Wait.' }], '');
+    writeFileSync(`${dataDir}/recovery.json`, JSON.stringify(earlier.entries));
+    const node = await startBroker({ node: 'a', shards: 1, dataDir, recovery: 'auto' });
+    try {
+      let story: string[] = [];
+      await until('the end of the overload', async () => {
+        const { entries }: RecoveryPage = JSON.parse((await fetchPage(node, '/v1/recovery')).body);
+        story = entries.map(({ kind, state }) => `${kind} ${state}`);
+        return story.includes('overload done');
+      });
+      assert.deepEqual(story, ['overload done']);
+    } finally {
+      await node.stop();
+    }
   });
 });
