@@ -21,7 +21,7 @@ const PEERS = {
   'nats-go': 'NATS, Go client',
   nats: 'NATS, nats.js',
   bullmq: 'BullMQ on Redis',
-  'flowbus-live': 'live messages',
+  'flowbus-live': 'live messages on flowbus',
 } as const satisfies Partial<Record<BusName, string>>;
 
 /** One measurement. The table has a line for each of its `shown` figures. */
@@ -44,8 +44,6 @@ const KIB = 1024;
 const SECONDS = 2;
 /** Messages per second. */
 const RATE = 10_000;
-const HINT =
-  'A row without a ratio needs a peer that is not installed. ops/install-peers installs the peers.';
 
 const rate = (name: string): FigureShape => ({ name, unit: 'per second' });
 const time = (name: string): FigureShape => ({ name, unit: 'us' });
@@ -111,7 +109,7 @@ function worksOf(streams: number): Work[] {
     tasks('task of 2 KiB, alone', 1, time('p50')),
     {
       row: 'streams',
-      name: `${streams} tasks writing ${PIECES_PER_SECOND} pieces/s`,
+      name: `delay of text, ${streams} tasks at ${PIECES_PER_SECOND} pieces/s`,
       peer: 'flowbus-live',
       warmup: 3,
       shown: [time('p95')],
@@ -181,12 +179,13 @@ export const agents: Scenario = {
   async run(options: AgentsOptions, log) {
     const works = worksOf(options.streams).filter(({ row }) => options.rows.includes(row));
     const buses = new Set<BusName>(['flowbus', ...works.map(({ peer }) => peer)]);
-    const [own, ...others] = await installedBuses([...buses], options, () => {});
+    const missing: string[] = [];
+    const [own, ...others] = await installedBuses([...buses], options, (text) => missing.push(text));
     const results: Result[] = [];
     for (const work of works) {
       const peers = others.filter(({ setup }) => setup.bus === work.peer);
       const measured = await runBeside('agents', taskOf(work, options), [own, ...peers], options.runs, log);
-      if (peers.length === 0) measured[0].notes.push(HINT);
+      if (peers.length === 0) measured[0].notes.push(...missing);
       results.push(...measured);
     }
     return results;

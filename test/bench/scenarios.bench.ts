@@ -96,7 +96,7 @@ describe('the bench', function () {
       .map((line) => line.trim().split(/ {3,}/));
   }
 
-  it('agents: prints a line for each kind of work, and one hint for the peers that are not installed', async () => {
+  it('agents: prints a line for each kind of work, and names the peers that are not installed', async () => {
     const file = join(own, 'table.json');
     const rowsOf = async (names: string, json: string): Promise<string[][]> => {
       const args = ['agents', ...BRIEF, '--rows', names, '--streams', '20', '--json', json];
@@ -104,9 +104,8 @@ describe('the bench', function () {
       assert.equal(code, 0, err);
       const [head, ...rows] = cellsOf(out);
       assert.deepEqual(head, ['work', 'peer', 'flowbus', 'the peer', 'ratio (lowest–highest)']);
-      assert.match(rows.pop()![0], /^note: .*ops\/install-peers/);
-      assert.equal((out + err).match(/install-peers/g)?.length, 1);
-      return rows;
+      assert.match(out, /note: nats is skipped: nats-server is not installed; ops\/install-peers/);
+      return rows.filter(([first]) => !first.startsWith('note: '));
     };
     // Starting processes takes most of the time, so two halves run at once.
     const halves = await Promise.all([
@@ -129,7 +128,7 @@ describe('the bench', function () {
         ['64 B at 10000/s: P99', 'NATS, nats.js', 1],
         ['tasks of 2 KiB, 256 in flight: rate', 'BullMQ on Redis', 1],
         ['task of 2 KiB, alone: P50', 'BullMQ on Redis', 1],
-        ['20 tasks writing 50 pieces/s: P95', 'live messages', 3],
+        ['delay of text, 20 tasks at 50 pieces/s: P95', 'live messages on flowbus', 3],
       ],
     );
     for (const [work, , ours] of rows) assert.match(ours, work.endsWith('rate') ? /^\d.*\/s$/ : /^\d.* µs$/);
@@ -137,7 +136,7 @@ describe('the bench', function () {
     const [tasks, live, ratio] = readReport(file).results.slice(-3);
     const figures = ['p95', 'p50', 'p99', 'latenessP99', 'cpuPerDelivery'];
     for (const result of [tasks, live]) {
-      checkResult(result, 'agents', '20 tasks writing 50 pieces/s', figures);
+      checkResult(result, 'agents', 'delay of text, 20 tasks at 50 pieces/s', figures);
       assert.equal(result.account.expected, 100);
     }
     assert.equal(figure(ratio, 'p95'), figure(live, 'p95') / figure(tasks, 'p95'));
@@ -147,7 +146,7 @@ describe('the bench', function () {
       [tasks, live].map((result) => formatValue(figure(result, 'p95'), 'us')),
     );
     assert.ok(Math.abs(Number.parseFloat(times) - figure(ratio, 'p95')) < 0.01, times);
-    assert.match(readFileSync(join(own, 'table-agents.svg'), 'utf8'), /20 tasks writing/);
+    assert.match(readFileSync(join(own, 'table-agents.svg'), 'utf8'), /delay of text/);
   });
 
   it('agents: sends JSON on nats.js too', async function () {
