@@ -25,6 +25,8 @@ export interface Budgets {
   readonly knownIds: number;
   /** The least that V8 must allow the heap of a worker. */
   readonly heap: number;
+  /** What a shard may allocate between two small collections. V8 takes up to three times as much for it. */
+  readonly young: number;
 }
 
 /**
@@ -51,6 +53,8 @@ export function budgetsFor(memory: number): Budgets {
     knownIds: share(32, 4, 128),
     // In a container V8 allows only a part of the limit. It would end a busy shard before the guard acts.
     heap: share(1, 256, 4096),
+    // With 8 MiB, tasks are a fifth faster than with 2. With V8's default of 16, one collection can take 30 ms.
+    young: share(512, 2, 8),
   };
 }
 

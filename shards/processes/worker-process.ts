@@ -56,15 +56,9 @@ export interface WorkerError {
   message: string;
 }
 
-/** Options for Node, in addition to the primary's own. */
-export const NODE_OPTIONS = [
-  // A worker has one core. V8's four helper threads would take the cores of the other workers.
-  '--v8-pool-size=1',
-  // A small young generation costs no measurable speed. With the default of 16 MiB, one collection can stop
-  // a worker for 30 ms.
-  '--max-semi-space-size=2',
-  `--require=${fileURLToPath(new URL('./builtin-cache.cjs', import.meta.url))}`,
-];
+const MIB = 1024 * 1024;
+/** The mesh worker gains no speed from a larger young generation, and its pauses would grow. */
+const YOUNG_OF_MESH = 2 * MIB;
 /**
  * Tunes glibc's allocator. Other systems ignore these settings.
  *
@@ -94,13 +88,24 @@ export const SECURED_PAUSE = 3;
 /** Time that a worker has to exit after it has closed its channel (ms). */
 const EXIT_GRACE = 2000;
 
+/** Options for Node, in addition to the primary's own. `memory` is that of the node. */
+export function nodeOptions(memory: number, isShard: boolean): string[] {
+  const { heap, young } = budgetsFor(memory);
+  return [
+    // A worker has one core. V8's four helper threads would take the cores of the other workers.
+    '--v8-pool-size=1',
+    `--max-semi-space-size=${(isShard ? young : YOUNG_OF_MESH) / MIB}`,
+    ...heapOptions(heap),
+    `--require=${fileURLToPath(new URL('./builtin-cache.cjs', import.meta.url))}`,
+  ];
+}
+
 /** Raises V8's limit for the heap to its budget, unless the user has chosen one. */
-function heapOptions(memory: number): string[] {
-  const { heap } = budgetsFor(memory);
+function heapOptions(heap: number): string[] {
   const isChosen = /--max.(old.space|heap).size/.test(`${process.execArgv} ${process.env.NODE_OPTIONS}`);
   return isChosen || getHeapStatistics().heap_size_limit >= heap
     ? []
-    : [`--max-old-space-size=${heap / 2 ** 20}`];
+    : [`--max-old-space-size=${heap / MIB}`];
 }
 
 function descriptorOf(socket: object): number {
@@ -158,7 +163,8 @@ export class WorkerProcess {
     this.forkedAt = performance.now();
     this.#listener = listener;
     this.#mostNew = needsTokens(boot.config) ? SECURED_BATCH : MAX_SOCKETS;
-    const execArgv = [...process.execArgv, ...heapOptions(boot.config.memory), ...NODE_OPTIONS];
+    const { memory, shards } = boot.config;
+    const execArgv = [...process.execArgv, ...nodeOptions(memory, boot.slot < shards)];
     const stdio: (string | number)[] = ['inherit', 'inherit', 'inherit', 'ipc', 'pipe'];
     if (segmentFd !== null) stdio.push(segmentFd);
     // These settings are global, so another node in this process may have changed them.

@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict';
 import { execFileSync } from 'node:child_process';
-import { NODE_OPTIONS } from '../../../../shards/processes/worker-process.js';
+import { nodeOptions } from '../../../../shards/processes/worker-process.js';
 
 const MIB = 1024 * 1024;
 /** Objects that survive make V8 grow the young generation up to its limit. */
@@ -16,8 +16,13 @@ for (let i = 0; i < 500_000; i++) {
 largest`;
 
 describe('a worker that resets the flag for its young generation', () => {
-  it('keeps the limit that it started with', () => {
-    const largest = Number(execFileSync(process.execPath, [...NODE_OPTIONS, '--print', PROGRAM]));
-    assert.ok(largest > 0 && largest <= 4 * MIB, `${largest} bytes`);
+  /** V8 reports both halves of the young generation. */
+  function mebibytesOf(memory: number, isShard: boolean): number {
+    const options = nodeOptions(memory * MIB, isShard);
+    return Number(execFileSync(process.execPath, [...options, '--print', PROGRAM])) / MIB / 2;
+  }
+
+  it('keeps the limit that it started with, which is higher for a shard with much memory', () => {
+    assert.deepEqual([mebibytesOf(8192, true), mebibytesOf(512, true), mebibytesOf(8192, false)], [8, 2, 2]);
   });
 });
