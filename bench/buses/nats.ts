@@ -17,8 +17,8 @@ import { freePort, startProgram } from './program.js';
 
 const REQUEST_TIMEOUT = 10_000;
 
-/** nats.js has no flow control, so a sender of JSON waits for the server after this many bytes. */
-const FLUSH_BYTES = 256 * 1024;
+/** nats.js has no flow control, so a sender of JSON waits for the server after this many bytes. More gains nothing. */
+const FLUSH_BYTES = 1024 * 1024;
 
 function objectClient(connection: NatsConnection, name: string): ObjectClient {
   let unflushed = 0;
