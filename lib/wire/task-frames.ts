@@ -40,7 +40,7 @@ export function taskAnswerFrame(reference: number, answer: TaskAnswer | TaskPage
     timeLeft,
     input: input && withSize(input),
     hidden,
-  };
+  } satisfies Record<keyof TaskAnswer, unknown>;
   return taskFrame(reference, head, input === undefined ? steps : [...steps, input]);
 }
 
@@ -49,7 +49,8 @@ function withSize({ encoding, signature, data }: Body): object {
 }
 
 function headOfStep({ n, kind, at, from, attempt, encoding, signature, data }: Step): object {
-  return { n, kind, at, from, attempt, encoding, signature, size: data.length };
+  const head = { n, kind, at, from, attempt, encoding, signature, size: data.length };
+  return head satisfies Record<Exclude<keyof Step, 'data'> | 'size', unknown>;
 }
 
 function taskFrame(reference: number, head: object, bodies: readonly Body[]): Uint8Array {

@@ -331,7 +331,7 @@ export class Book {
 }
 
 function headOf({ task, run, seq, last, round, parentRound }: Mark): Head {
-  return { task, run, seq, last, round, parentRound };
+  return { task, run, seq, last, round, parentRound } satisfies Record<keyof Head, unknown>;
 }
 
 function isNewTo(task: Task, { kind, task: { steps }, round = 0 }: Mark): boolean {
