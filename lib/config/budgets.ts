@@ -25,7 +25,7 @@ export interface Budgets {
   readonly knownIds: number;
   /** The least that V8 must allow the heap of a worker. */
   readonly heap: number;
-  /** What a shard may allocate between two small collections. V8 takes up to three times as much for it. */
+  /** A shard may allocate this much between two small collections. V8 takes up to three times as much for it. */
   readonly young: number;
 }
 

@@ -87,8 +87,8 @@ describe('the figures of speed', () => {
   });
 
   it('stand in the README as on the performance page', () => {
-    const measured = rowsOf(page).map(([workload, , ours, , ratio]) =>
-      [workload, ours, ratio.split(' (')[0]].join(),
+    const measured = rowsOf(page).map(([workload, against, ours, , ratio]) =>
+      [workload, against, ours, ratio.split(' (')[0]].join(),
     );
     const repeated = rowsOf(read('README.md')).map((row) => row.join());
     assert.ok(repeated.length > 0);
