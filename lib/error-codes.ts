@@ -243,7 +243,7 @@ export const ERRORS = {
     409,
   ),
   TASK_NOT_FAILED: wire.permanent(
-    'Only a failed task can be run again.',
+    'Only a failed or cancelled task can be run again.',
     'Wait for its end, or ask for a task with another id.',
     409,
   ),

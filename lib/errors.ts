@@ -58,7 +58,9 @@ Object.defineProperty(FlowbusError, Symbol.hasInstance, {
 /** Returns the message of any thrown value. Never throws. */
 export function describe(thrown: unknown): string {
   try {
-    return String(thrown instanceof Error ? thrown.message : thrown);
+    const { message } = Object(thrown);
+    const text = String(thrown instanceof Error || typeof message === 'string' ? message : thrown);
+    return text === '[object Object]' ? JSON.stringify(thrown) : text;
   } catch {
     return 'something that has no text, such as an object without a prototype';
   }

@@ -28,6 +28,7 @@ export async function finishWork(
 ): Promise<void> {
   const { line, subscriptions, consumers, dispatch, requests, outbox, calls, pace } = session;
   const { intake } = dispatch;
+  session.workers.drain();
   consumers.removeAll();
   intake.drain(DIRECT_GRACE);
   dispatch.runs.beginDrain();

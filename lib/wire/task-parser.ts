@@ -103,6 +103,8 @@ export function readCallFrom(f: Fields): ReadCall {
     wait: f.integerOrNull('wait', 0, MAX_READ_WAIT) ?? undefined,
     run: optional(f, 'run', nameFrom),
     input: f.booleanOrNull('input') ?? undefined,
+    take: f.booleanOrNull('take') ?? undefined,
+    stopped: f.booleanOrNull('stopped') ?? undefined,
     parent: parentFrom(f),
   };
 }
@@ -137,7 +139,10 @@ function contentOf(kind: StepCall['kind'], f: Fields, body: Body | undefined): P
     case 'later':
       return { ms: f.integer('ms', 0, MAX_LATER) };
     case 'failed':
-      return { failure: failureFrom(f.object('failure') ?? f.refuse('failure', 'an object with a message')) };
+      return {
+        failure: failureFrom(f.object('failure') ?? f.refuse('failure', 'an object with a message')),
+        final: f.booleanOrNull('final') ?? undefined,
+      };
     case 'done':
       return { body: body ?? EMPTY_BODY };
     default:

@@ -16,6 +16,10 @@ export function hasEnded(state: TaskState): boolean {
   return state === 'done' || state === 'failed' || state === 'cancelled';
 }
 
+export function canRunAgain(state: TaskState): boolean {
+  return state === 'failed' || state === 'cancelled';
+}
+
 /**
  * Why an attempt or a task has failed.
  * - `error`, `timeout`: the worker says that its handler threw, or ran out of time.
@@ -70,7 +74,7 @@ export interface TaskRecord {
 
 /** The worker proposes these. */
 export const WORKER_STEPS = ['begin', 'progress', 'text', 'question', 'later', 'done', 'failed'] as const;
-/** The asker proposes these. `retry` runs a failed task again. */
+/** The asker proposes these. `retry` runs a failed or cancelled task again. */
 export const ASKER_STEPS = ['answer', 'note', 'cancelled', 'retry'] as const;
 /** The home adds `child` for a subtask, and `interrupted` for an attempt that has failed before the last one. */
 export const STEP_KINDS = [...WORKER_STEPS, ...ASKER_STEPS, 'child', 'interrupted'] as const;
@@ -148,6 +152,10 @@ export interface ReadCall {
   readonly run?: string | undefined;
   /** Asks for `input` in place of steps. */
   readonly input?: boolean | undefined;
+  /** With `parent`: asks for the child's job in place of steps, whatever the caller's prefetch. For a worker that stops. */
+  readonly take?: boolean | undefined;
+  /** With `run`: the handler has ended after it was told to stop. So the next task of its key may begin. */
+  readonly stopped?: boolean | undefined;
   readonly parent?: Parent | undefined;
 }
 
@@ -166,6 +174,8 @@ export interface StepCall<Data = Uint8Array> {
   readonly body?: Body<Data> | undefined;
   /** For `failed`. The cause is `error` or `timeout`. */
   readonly failure?: TaskFailure | undefined;
+  /** For `failed`: no attempt follows, despite the task's `retry`. */
+  readonly final?: boolean | undefined;
   /** For `later`: the milliseconds until the task is handed out again. */
   readonly ms?: number | undefined;
   /** For `answer`: the number of the question. Without it, the open question gets the answer. */
@@ -185,7 +195,7 @@ export interface TaskAnswer<Data = Uint8Array> {
   readonly isRepeat?: true | undefined;
   /** After `begin`: the milliseconds until the deadline. */
   readonly timeLeft?: number | undefined;
-  /** The payload that the task was asked with. Only an open or a failed task still has it. */
+  /** The payload that the task was asked with. A task that is done no longer has it. */
   readonly input?: Body<Data> | undefined;
   /** The caller is an admin who may not read the payloads of this mailbox, so they are empty. */
   readonly hidden?: true | undefined;

@@ -282,7 +282,7 @@ export function addTask(program: Command, output: Output, done: (exit: Exit) => 
     ['answer', 'answer the open question of a task'],
     ['note', 'send a note to the worker of a task'],
     ['cancel', 'cancel a task and its subtasks'],
-    ['retry', 'run a failed task again'],
+    ['retry', 'run a failed or cancelled task again'],
   ] as const) {
     const command = add<PayloadOptions>(`${deed} <task>`, summary, (words, options) =>
       change(deed, words, options, output),

@@ -59,6 +59,8 @@ const read = shape<ReadCall>({
   wait: orNothing(count),
   run: orNothing(text),
   input: orNothing(flag),
+  take: orNothing(flag),
+  stopped: orNothing(flag),
   parent,
 });
 const step = shape<StepCall>({
@@ -70,6 +72,7 @@ const step = shape<StepCall>({
   token: orNothing(text),
   body: orNothing(body),
   failure: orNothing(failure),
+  final: orNothing(flag),
   ms: orNothing(count),
   question: orNothing(count),
   parent,

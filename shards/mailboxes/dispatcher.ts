@@ -191,6 +191,8 @@ export class Dispatcher {
     }
     // A consumer that came back gets its own jobs even during a move, or it could not ack them.
     if (home.isSuspended) return;
+    for (let entry = mailbox.takeClaimed(now); entry !== null; entry = mailbox.takeClaimed(now))
+      this.#write(home, entry, wall);
     while (mailbox.waiting > 0 && this.#work > 0) {
       const { expired } = home;
       const next = mailbox.nextConsumer(now);

@@ -9,7 +9,8 @@
  *    it reconnects. After a goodbye or a heartbeat timeout they do not wait.
  * 3. The messages return to the front of the queue, in order and flagged as repeats. Any consumer may get
  *    them.
- * 4. A crash or a timeout counts as a failed attempt of the message that the consumer had longest.
+ * 4. A crash or a timeout counts as a failed attempt of the message that the consumer had longest. Tasks that
+ *    only wait are left out.
  * 5. A message becomes a dead letter (`onDead`) after `maxAttempts` failures, or when it has failed on
  *    several different consumers (`poisonAfter`).
  *
@@ -596,6 +597,10 @@ export class Home implements MailboxOwner, Destination, MailboxKeeper {
 
   onCount(entry: MailboxEntry, change: 1 | -1): void {
     this.storedLimit?.count(this, entry, change);
+  }
+
+  onlyWaits(entry: MailboxEntry): boolean {
+    return this.#mailboxes.tasks.onlyWaits(this, entry);
   }
 
   onDoneLate(entry: MailboxEntry): void {

@@ -16,6 +16,8 @@ export interface TaskHooks {
   makeRoom(home: Home): void;
   /** Returns true if the job belongs to a task. The mailbox must then ignore the ack. */
   takesAck(home: Home, consumer: Consumer, offset: number): boolean;
+  /** Whether the job's handler waits for an answer or a subtask. */
+  onlyWaits(home: Home, job: MailboxEntry): boolean;
   /** The lease of a job ends. `hasFailed`: its last attempt says why. */
   returned(home: Home, job: MailboxEntry, hasFailed: boolean): void;
   /** A job has left without an ack. Returns true if it belongs to a task, which then takes care of it. */

@@ -3,7 +3,14 @@
  * them after a restart, a takeover or a move. calls.ts and settling.ts decide what it writes.
  */
 import { type ErrorCode, FlowbusError } from '../../lib/errors.js';
-import { type Body, hasEnded, type StepKind, type TaskFailure, type TaskState } from '../../lib/wire/task.js';
+import {
+  type Body,
+  canRunAgain,
+  hasEnded,
+  type StepKind,
+  type TaskFailure,
+  type TaskState,
+} from '../../lib/wire/task.js';
 import { markOf } from '../../lib/wire/task-mark.js';
 import type { Home } from '../mailboxes/home.js';
 import type { MailboxWriter, OwnKind } from '../mailboxes/mailbox-writer.js';
@@ -44,6 +51,8 @@ export interface NewStep {
   readonly seq?: number | undefined;
 }
 
+/** Readers expect a failure in each step `retry`. */
+const WAS_CANCELLED = { cause: 'cancelled', message: 'The task was cancelled.' };
 const ROOM_OF_STEP: Partial<Record<StepKind, OwnKind>> = { note: 'note', text: 'stream', progress: 'stream' };
 const OPEN_GAUGES: Partial<Record<TaskState, number>> = {
   waiting: C.tasksWaiting,
@@ -129,11 +138,11 @@ export class Book {
     const frame = this.#library.frames.kept(mark, { body: failure === undefined ? body : jsonBody(failure) });
     // A full mailbox takes every step but a note, or its running tasks could never end.
     this.#check(frame.length, ROOM_OF_STEP[kind] ?? 'step');
-    if (kind === 'failed') this.#keepInput(task);
+    if (canRunAgain(record.state)) this.#keepInput(task);
     this.#store(task, mark, frame);
   }
 
-  /** The job leaves when the task has failed, and a retry needs its payload. */
+  /** The job leaves when the task has ended, and a retry needs its payload. */
   #keepInput(task: Task): void {
     const job = task.findJob();
     if (job === null) return;
@@ -154,12 +163,17 @@ export class Book {
       parentRound: parentRound ?? head.parentRound,
     };
     const mark: Mark = { ...next, ...step, kind: 'retry' };
-    const frame = this.#library.frames.kept(mark, { body: jsonBody(head.task.error) });
+    const frame = this.#library.frames.kept(mark, { body: jsonBody(head.task.error ?? WAS_CANCELLED) });
     const job = this.#library.frames.job(next, input);
     this.#checkJob(next, job);
     task.fate = null;
     this.#store(task, mark, frame);
     this.#store(task, next, job, input.deadline);
+  }
+
+  /** See `Finished.keepForParent`. */
+  keepForParent(child: Task): void {
+    this.#library.finished.keepForParent(child);
   }
 
   /** Notes that the asker has the result. If the note cannot be stored, the task counts as unread after a restart. */

@@ -3,6 +3,7 @@ import { FlowbusError } from '../../lib/errors.js';
 import { retryOfFrame } from '../../lib/wire/delivery.js';
 import {
   type AskCall,
+  canRunAgain,
   hasEnded,
   isWorkerStep,
   type ReadCall,
@@ -16,7 +17,7 @@ import type { Caller } from '../control/task-query.js';
 import type { Book } from './book.js';
 import { addressOf, boundedFailure, isRunning, PAST_DEADLINE } from './life.js';
 import { bodyOf, inputOf, jsonBody, type Mark } from './messages.js';
-import { interrupt, isHeld, jobHeldBy, tellFate } from './settling.js';
+import { handlerEnded, interrupt, isHeld, jobHeldBy, noteHandler, restartAge, tellFate } from './settling.js';
 import type { Task } from './task.js';
 
 export type Answer = TaskAnswer;
@@ -32,6 +33,7 @@ export function ask(book: Book, caller: Caller, call: AskCall): Promise<Answer> 
   const address = addressOf(to, parent?.address ?? name, id);
   const known = book.byAddress.get(address);
   if (known !== undefined) {
+    book.keepForParent(known);
     if (!isOutdated(known, caller)) return whenSafe(known, { isRepeat: true });
     book.runAgain(known, call, { from: name }, parent?.round);
     return whenSafe(known);
@@ -64,7 +66,7 @@ export function ask(book: Book, caller: Caller, call: AskCall): Promise<Answer> 
 
 /** A parent that is run again must not find the children that ended with its failure. */
 function isOutdated({ head, record: { state } }: Task, { parent }: Caller): boolean {
-  return (parent?.round ?? 0) > (head.parentRound ?? 0) && (state === 'failed' || state === 'cancelled');
+  return (parent?.round ?? 0) > (head.parentRound ?? 0) && canRunAgain(state);
 }
 
 export function neverServed(mailbox: string): FlowbusError {
@@ -93,9 +95,14 @@ export async function whenSafe(
 /** `room` is the size of the caller's frames. */
 export async function read(book: Book, caller: Caller, call: ReadCall, room: number): Promise<Answer> {
   const { run, only, wait = 0 } = call;
+  if (call.stopped) handlerEnded(book.byAddress.get(call.task), run);
   const task =
     run === undefined ? find(book, caller, call.task, 'read') : findHeld(book, caller, call.task, run);
   if (task.safe === null) await whenSafe(task);
+  if (call.take && caller.parent !== undefined) {
+    book.home.mailbox.claim(task.job, caller.name);
+    return { task: task.safe!, steps: [], after: call.after };
+  }
   if (call.input) {
     const entry = task.findJob() ?? task.input;
     return {
@@ -169,12 +176,12 @@ function askerStep(book: Book, caller: Caller, call: StepCall): Promise<Answer> 
 
 function retry(book: Book, task: Task, step: { from: string; token: string | undefined }): void {
   const { input, record } = task;
-  if (record.state !== 'failed')
+  if (!canRunAgain(record.state))
     throw new FlowbusError(
       'TASK_NOT_FAILED',
-      `The task ${record.id} is ${record.state}. Only a failed one can run again.`,
+      `The task ${record.id} is ${record.state}. Only a failed or cancelled one can run again.`,
     );
-  if (task.safe?.state !== 'failed') throw new FlowbusError('MAILBOX_UNAVAILABLE');
+  if (task.safe?.state !== record.state) throw new FlowbusError('MAILBOX_UNAVAILABLE');
   const mark = input && markOf<Mark>(input.bytes, input.start, input.end);
   if (input === null || mark === null)
     throw new FlowbusError(
@@ -205,6 +212,8 @@ function workerStep(book: Book, caller: Caller, call: StepCall): Promise<Answer>
   const from = caller.name;
   if (kind === 'begin') return begin(book, caller, call);
   const known = book.byAddress.get(call.task);
+  // A handler that has timed out may still run.
+  if (kind === 'done' || kind === 'later' || call.failure?.cause === 'error') handlerEnded(known, run);
   if (known !== undefined && isRepeat(known, from, call))
     return whenSafe(known, { after: known.head.last, isRepeat: true });
   const task = findHeld(book, caller, call.task, run);
@@ -214,6 +223,7 @@ function workerStep(book: Book, caller: Caller, call: StepCall): Promise<Answer>
   else if (kind === 'later') {
     book.addStep(task, { kind, from, run, seq, body: jsonBody({ ms: call.ms }) });
     book.home.mailbox.putOff(task.findJob()!, call.ms!, performance.now(), book.now);
+    restartAge(task, book.now);
   } else book.addStep(task, { kind, from, run, seq, body });
   return whenSafe(task);
 }
@@ -234,6 +244,8 @@ function begin(book: Book, caller: Caller, { task: address, run, seq }: StepCall
     if (isRunning(task.record)) interrupt(book, task);
     book.addStep(task, { kind: 'begin', from: caller.name, run, seq });
     task.lost = null;
+    task.awaited = null;
+    noteHandler(task);
   }
   renew(task);
   book.home.mailbox.noteBegun(task.findJob()!, false, performance.now());
@@ -255,7 +267,7 @@ function fail(book: Book, task: Task, call: StepCall): void {
   const job = task.findJob()!;
   const { bytes, start, end, consumer, offset } = job;
   const step = { from: consumer!.name, run: call.run, seq: call.seq, failure };
-  const mayRetry = retryOfFrame(bytes, start, end) !== null;
+  const mayRetry = !call.final && retryOfFrame(bytes, start, end) !== null;
   book.checkWritable();
   if (mayRetry) book.home.mailbox.nack(consumer!, offset, failure.message, performance.now(), book.now);
   book.addStep(task, { ...step, kind: mayRetry && task.fate === null ? 'interrupted' : 'failed' });

@@ -1,15 +1,17 @@
 /**
- * The finished tasks of a shard, and the order in which they give way: the read ones first, and the oldest first.
- * They give way early enough that no job or task is refused because of them. Only a large result that its asker is
- * fetching never gives way.
+ * The finished tasks of a shard, and the order in which they give way: by `Order`, and the oldest first. They give way
+ * early enough that no job or task is refused because of them. Two kinds never give way: a large result that its asker
+ * is fetching, and a subtask that its open parent has not read.
  */
 
+import type { TaskRecord } from '../../lib/wire/task.js';
 import type { Journal } from '../journal/journal.js';
 import type { Home } from '../mailboxes/home.js';
 import { inPartsOf } from '../mailboxes/part-frames.js';
 import { DeadlineHeap } from '../queues/deadline-heap.js';
 import type { Exchange } from '../routing/exchange.js';
 import { C } from '../telemetry/counters.js';
+import { type Forward, Parents } from './parents.js';
 import type { Task } from './task.js';
 
 /** Read tasks give way when less than this share of the node's journal is free. That keeps compaction cheap. */
@@ -28,26 +30,33 @@ interface Place {
   heapAt: number;
 }
 
+/** A subtask whose parent may still be open. A later attempt of that parent would run a missing child again. */
+function isNeeded({ record, releasedAt }: Task): boolean {
+  return record.parent !== null && releasedAt === null;
+}
+
 class Order {
   readonly read = new DeadlineHeap<Place>();
+  /** Read subtasks of open parents. They do not age. */
+  readonly needed = new DeadlineHeap<Place>();
   readonly unread = new DeadlineHeap<Place>();
 
   get size(): number {
-    return this.read.size + this.unread.size;
+    return this.read.size + this.needed.size + this.unread.size;
   }
 
   get first(): Task | null {
-    return (this.read.peek() ?? this.unread.peek())?.task ?? null;
+    return (this.read.peek() ?? this.needed.peek() ?? this.unread.peek())?.task ?? null;
   }
 
   add(task: Task, endedAt: number): Place {
     const place = { task, heapAt: -1 };
-    (task.isRead ? this.read : this.unread).push(place, endedAt);
+    (isNeeded(task) ? this.needed : task.isRead ? this.read : this.unread).push(place, endedAt);
     return place;
   }
 
   delete(place: Place): void {
-    if (!this.read.delete(place)) this.unread.delete(place);
+    if (!this.read.delete(place) && !this.needed.delete(place)) this.unread.delete(place);
   }
 }
 
@@ -66,22 +75,33 @@ export class Finished {
   readonly #inMailbox = new WeakMap<Home, Order>();
   /** The tasks whose result is being fetched, each with the end of its time. The oldest come first. */
   readonly #held = new Map<Task, number>();
+  /** Unread subtasks of open parents. They count towards the limits of their mailbox, as open tasks do. */
+  readonly #owed = new Set<Task>();
+  readonly #parents: Parents;
   #messages = 0;
   #bytes = 0;
 
   /** `maxAge` is in milliseconds. */
-  constructor(exchange: Exchange, maxAge: number) {
+  constructor(exchange: Exchange, maxAge: number, forward: Forward) {
     this.#exchange = exchange;
     this.#maxAge = maxAge;
+    this.#parents = new Parents(forward, maxAge, (child, parent) => this.#parentEnded(child, parent));
   }
 
   /** Delete the task before its messages change, and add it again afterwards. */
   add(task: Task): void {
     if (this.#shelved.has(task) || this.#held.has(task)) return;
+    if (isNeeded(task)) this.#parents.watch(task);
+    if (isNeeded(task) && !task.isRead) {
+      this.#owed.add(task);
+      this.#gauge();
+      return;
+    }
     const { home, kept } = task;
     const { wall } = this.#exchange;
     // These times leave out clock changes.
-    const endedAt = (kept.at(-1)?.followClock(wall.shift).storedAt ?? 0) - wall.shift;
+    const storedAt = (kept.at(-1)?.followClock(wall.shift).storedAt ?? 0) - wall.shift;
+    const endedAt = Math.max(storedAt, task.releasedAt ?? 0);
     const order = this.#inMailbox.get(home) ?? new Order();
     this.#inMailbox.set(home, order);
     const shelved = {
@@ -95,12 +115,35 @@ export class Finished {
   }
 
   delete(task: Task): void {
+    if (isNeeded(task)) {
+      this.#parents.unwatch(task);
+      if (this.#owed.delete(task)) this.#gauge();
+    }
     const shelved = this.#shelved.get(task);
     if (shelved === undefined) return;
     this.#shelved.delete(task);
     this.#inShard.delete(shelved.inShard);
     this.#inMailbox.get(task.home)!.delete(shelved.inMailbox);
     this.#count(task.home, shelved, -1);
+  }
+
+  /** The parent has asked for this child again. So it is open, even if it had ended before a retry. */
+  keepForParent(child: Task): void {
+    if (child.releasedAt !== null) this.#setReleased(child, null);
+  }
+
+  /** Unless the parent is done, a retry may need the child for as long as the parent's record lasts. */
+  #parentEnded(child: Task, parent: TaskRecord | null): void {
+    const { wall } = this.#exchange;
+    const endedAt = Math.min(wall.now(), parent?.endedAt ?? Number.POSITIVE_INFINITY);
+    this.#setReleased(child, parent?.state === 'done' ? 0 : endedAt - wall.shift);
+  }
+
+  #setReleased(child: Task, releasedAt: number | null): void {
+    const isListed = this.#shelved.has(child) || this.#owed.has(child);
+    this.delete(child);
+    child.releasedAt = releasedAt;
+    if (isListed) this.add(child);
   }
 
   /** The task is gone. */
@@ -121,6 +164,7 @@ export class Finished {
 
   /** Call this periodically. */
   check(): void {
+    this.#parents.check();
     for (const [task, until] of this.#held) {
       if (until > this.#exchange.clock) return;
       this.#release(task);
@@ -141,7 +185,7 @@ export class Finished {
   }
 
   #gauge(): void {
-    this.#exchange.counters[C.tasksFinished] = this.#shelved.size + this.#held.size;
+    this.#exchange.counters[C.tasksFinished] = this.#shelved.size + this.#held.size + this.#owed.size;
   }
 
   /** The next task that must give way to the limits of its mailbox. There a finished task counts as one message. */
@@ -156,11 +200,11 @@ export class Finished {
   surplus({ room, size }: Journal): Task | null {
     if (this.#shelved.size === 0) return null;
     const { wall, settings, memory } = this.#exchange;
-    const { read, unread, first } = this.#inShard;
+    const { read, needed, unread, first } = this.#inShard;
     const tooOld = wall.now() - wall.shift - this.#maxAge;
     if (unread.first <= tooOld) return unread.peek()!.task;
     if (this.#messages > MAX_MESSAGES || read.first <= tooOld) return first;
-    if (memory.isShort && read.size > 0) return first;
+    if (memory.isShort && read.size + needed.size > 0) return first;
     const keepsMuch = this.#shelved.size > 1 && this.#bytes > (size * FOR_NEWEST) / settings.shards;
     return keepsMuch && room < size * (read.size > 0 ? FREE_FOR_READ : FREE_FOR_UNREAD) ? first : null;
   }

@@ -2,7 +2,7 @@
  * The life of a task, as plain functions from its record and a step to its next record.
  *
  *   waiting ─begin─▶ working ◀─answer─ asking        done, failed and cancelled end any of the three.
- *      ▲                │ └─question─▶   │           retry takes a failed task back to waiting.
+ *      ▲                │ └─question─▶   │           retry takes a failed or cancelled task back to waiting.
  *      └── later, interrupted ◀──────────┘
  */
 import { hash } from 'node:crypto';

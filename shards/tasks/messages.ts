@@ -1,6 +1,6 @@
 /**
  * The messages of a task in its mailbox. The job comes from the asker, and is delivered. All others come from the bus,
- * and are only kept: the steps, the `input` of a failed task, and `seen` for a result that was read.
+ * and are only kept: the steps, the `input` for a retry, and `seen` for a result that was read.
  */
 import { FlowbusError } from '../../lib/errors.js';
 import { DELIVERY_MARGIN } from '../../lib/wire/delivery.js';

@@ -4,12 +4,16 @@
  */
 
 import { hasEnded } from '../../lib/wire/task.js';
+import { dueSince } from '../queues/mailbox/attempts.js';
 import { Consumer } from '../queues/mailbox/consumer.js';
 import { EntryState, type MailboxEntry } from '../queues/mailbox/mailbox-entry.js';
 import { BUS_NAME } from '../routing/sender-ids.js';
 import type { Book } from './book.js';
 import { DAMAGED, failureOfAttempt, isRunning, PAST_DEADLINE } from './life.js';
 import type { Task } from './task.js';
+
+/** A handler that was told to stop keeps its key for at most this long (ms). */
+const STOP_TIME = 5000;
 
 /** The job, if `worker` has its lease. A worker that has lost its connection keeps the lease for a while. */
 export function jobHeldBy(task: Task, worker: string | null): MailboxEntry | null {
@@ -44,6 +48,24 @@ export function interrupt(book: Book, task: Task): void {
   book.addStep(task, { kind: 'interrupted', from: BUS_NAME, failure });
 }
 
+/** Call this when the job waits again. A task that has run, or was put off, has not waited for a worker meanwhile. */
+export function restartAge(task: Task, since: number): void {
+  const job = task.findJob()?.followClock(task.home.clockShift);
+  if (job !== undefined) job.readyAt = Math.max(since, dueSince(job));
+}
+
+/** The latest attempt has begun. Its handler may outlast the task, and no other of its key must run meanwhile. */
+export function noteHandler(task: Task): void {
+  const { key, offset } = task.findJob()!;
+  if (key !== '') task.handler = { run: task.head.run!, key, job: offset };
+}
+
+export function handlerEnded(task: Task | undefined, run: string | undefined): void {
+  if (task?.handler == null || task.handler.run !== run) return;
+  task.home.mailbox.freeKey(task.handler.key, task.handler.job);
+  task.handler = null;
+}
+
 /** Removes the job of a task whose end is safe. Returns whether the task had one. */
 export function removeJob(book: Book, task: Task): boolean {
   const job = task.findJob();
@@ -53,11 +75,12 @@ export function removeJob(book: Book, task: Task): boolean {
   const { mailbox } = home;
   const { consumer, offset } = job;
   const last = task.steps.all.at(-1);
+  const now = performance.now();
+  if (consumer !== null && task.handler?.job === offset) mailbox.keepKey(job, now + STOP_TIME);
   if (consumer === null || consumer.name !== last?.from || last.kind === 'cancelled') {
     home.remove(job);
     return true;
   }
-  const now = performance.now();
   if (last.kind === 'done') mailbox.ack(consumer, offset, now);
   else {
     // A broken worker must not fail the tasks that others could do. Without others, a pause would help nobody.
@@ -77,9 +100,15 @@ export function restore(book: Book, task: Task): void {
   const job = task.findJob();
   task.isOwn = true;
   if (hasEnded(record.state)) return;
-  if (job === null) task.fate ??= DAMAGED;
+  if (job === null) {
+    task.fate ??= DAMAGED;
+    return;
+  }
+  if (record.startedAt !== null) restartAge(task, isRunning(record) ? book.now : record.updatedAt);
+  if (!isRunning(record)) return;
+  noteHandler(task);
   // A copy knows no leases. The worker may well be alive, so the job waits for it.
-  else if (isRunning(record) && job.state === EntryState.ready) {
+  if (job.state === EntryState.ready) {
     mailbox.withdraw(job);
     job.heir = mailbox.consumersNamed(record.worker!)[0] ?? new Consumer(0, record.worker!, 0);
     mailbox.putTaken(job, Number.POSITIVE_INFINITY);

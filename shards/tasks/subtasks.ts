@@ -3,23 +3,27 @@
  * for the parent. It records each child before it asks for it, and so can end all children without the worker.
  */
 import { FlowbusError } from '../../lib/errors.js';
-import { type AskCall, type ChildLink, mailboxOfTask, type TaskCall } from '../../lib/wire/task.js';
+import {
+  type AskCall,
+  type ChildLink,
+  canRunAgain,
+  mailboxOfTask,
+  type ReadCall,
+  type TaskCall,
+  type TaskRecord,
+} from '../../lib/wire/task.js';
 import type { Caller, TaskQuery } from '../control/task-query.js';
 import { BUS_NAME } from '../routing/sender-ids.js';
 import type { Book } from './book.js';
 import { type Answer, checkRoomForStep, findHeld, numberOfToken, whenSafe } from './calls.js';
 import { addressOf } from './life.js';
 import { bodyOf, jsonBody } from './messages.js';
+import { type Forward, recordOf, SMALL_ROOM } from './parents.js';
 import type { Task } from './task.js';
-
-/** Passes a call to the home of its mailbox, anywhere in the cluster. */
-export type Forward = (query: TaskQuery) => Promise<Answer>;
 
 /** The children that are cancelled at a time, and the pause before the home of one is asked again (ms). */
 const AT_ONCE = 64;
 const RETRY = 500;
-/** The answer to a cancel has no steps, so it fits into the smallest frame. */
-const SMALL_ROOM = 16 * 1024;
 
 export class Subtasks {
   readonly #forward: Forward;
@@ -38,6 +42,8 @@ export class Subtasks {
     const caller = callerFor(parent, query.caller.name);
     const forward = (mailbox: string, passed: TaskCall): Promise<Answer> =>
       this.#forward({ ...query, mailbox, caller, call: passed });
+    if (call.call === 'read' && call.wait)
+      return whileWaiting(parent, call.task, () => forward(mailboxOfTask(call.task)!, call));
     if (call.call !== 'ask') return forward(mailboxOfTask(call.task)!, call);
 
     const child = await this.#record(book, parent, call);
@@ -66,6 +72,26 @@ export class Subtasks {
     }
     await whenSafe(parent);
     return child;
+  }
+
+  /**
+   * At the home of a child that its parent waits for: rejects if the child waits for the key of a task above it.
+   * Neither would ever end. Only the wait is refused, because a child may well be meant to follow its parent.
+   */
+  async checkKey(book: Book, { address }: NonNullable<Caller['parent']>, { task }: ReadCall): Promise<void> {
+    const child = book.byAddress.get(task);
+    const job = child?.record.parent === address ? child.findJob() : null;
+    if (job === null || job.holdsKey) return;
+    const holder = book.byJob.get(book.home.mailbox.holderOf(job.key)?.offset ?? 0);
+    if (!holder?.waitsForChild) return;
+    let link: TaskRecord | null = child!.record;
+    while (link?.parent && link.depth > holder.record.depth + 1)
+      link = await recordOf(this.#forward, link.parent);
+    if (link !== null && holder.awaited?.has(link.address))
+      throw new FlowbusError(
+        'BAD_OPTION',
+        `The subtask ${child!.record.id} has the key of the task ${holder.record.id} above it, so each would wait for the other. Give the subtask another key, or none.`,
+      );
   }
 
   /** Ends the open children of a task that has given up. It is called again after a restart. */
@@ -104,9 +130,23 @@ export class Subtasks {
   }
 }
 
+/** Notes that the parent only waits, until the child has news for it. A worker that has died gets no news. */
+async function whileWaiting(parent: Task, child: string, read: () => Promise<Answer>): Promise<Answer> {
+  parent.awaited ??= new Set();
+  const awaited = parent.awaited.add(child);
+  let isOver = true;
+  try {
+    const answer = await read();
+    isOver = answer.steps.length > 0;
+    return answer;
+  } finally {
+    if (isOver && !parent.findJob()?.consumer?.left) awaited.delete(child);
+  }
+}
+
 /** The task has failed or was cancelled, or an admin has removed its mailbox. */
 function hasGivenUp({ safe, home }: Task): boolean {
-  return safe?.state === 'failed' || safe?.state === 'cancelled' || home.isShut;
+  return (safe !== null && canRunAgain(safe.state)) || home.isShut;
 }
 
 function callerFor({ record: { address, depth }, head }: Task, name: string): Caller {

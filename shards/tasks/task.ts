@@ -41,6 +41,12 @@ export class Task implements HeapItem {
   isRead = false;
   /** Reads of its asker that wait. */
   readers = 0;
+  /** The children that its attempt waits for, by address. Null until the first. */
+  awaited: Set<string> | null = null;
+  /** For a task with a key: the attempt whose handler may still run, and its job. */
+  handler: { readonly run: string; readonly key: string; readonly job: number } | null = null;
+  /** For a finished subtask whose parent has ended: its age counts from here at the earliest. See `Finished`. */
+  releasedAt: number | null = null;
   /** This home has written or restored it. Messages from another home then add nothing. */
   isOwn = false;
   fate: Fate | null = null;
@@ -59,6 +65,10 @@ export class Task implements HeapItem {
 
   get record(): TaskRecord {
     return this.head.task;
+  }
+
+  get waitsForChild(): boolean {
+    return this.awaited !== null && this.awaited.size > 0;
   }
 
   /** Its job, if the mailbox has it. */

@@ -6,14 +6,14 @@
  *   life.ts      says what a step does to the record
  *   book.ts      writes and indexes the messages of one mailbox's tasks
  *   settling.ts  keeps a task and its job in step
- *   finished.ts  says which finished tasks give way
+ *   finished.ts  says which finished tasks give way; parents.ts finds out which subtasks are still needed
  *
  * The door of a client is connections/task-calls.ts.
  */
 
 import type { Cause } from '../../lib/dead-letter.js';
 import { FlowbusError } from '../../lib/errors.js';
-import { hasEnded, type StepKind, type TaskPage } from '../../lib/wire/task.js';
+import { canRunAgain, hasEnded, type StepKind, type TaskPage } from '../../lib/wire/task.js';
 import { isOfTask } from '../../lib/wire/task-mark.js';
 import type { TaskListQuery, TaskQuery } from '../control/task-query.js';
 import type { Journal } from '../journal/journal.js';
@@ -35,8 +35,9 @@ import { Finished } from './finished.js';
 import { failureOfAttempt, failureOfDeath, isRunning, PAST_DEADLINE } from './life.js';
 import { pageOfShard } from './lists.js';
 import { partsOfBody, TaskFrames } from './messages.js';
-import { removeJob, restore, tellFate } from './settling.js';
-import { type Forward, Subtasks } from './subtasks.js';
+import type { Forward } from './parents.js';
+import { isHeld, removeJob, restartAge, restore, tellFate } from './settling.js';
+import { Subtasks } from './subtasks.js';
 import type { Task } from './task.js';
 
 export interface TaskSettings {
@@ -81,7 +82,7 @@ export class Tasks implements TaskHooks, Library {
     this.exchange = exchange;
     this.writer = writer;
     this.frames = new TaskFrames(exchange.settings.maxPayload);
-    this.finished = new Finished(exchange, taskAge);
+    this.finished = new Finished(exchange, taskAge, forward);
     this.#table = table;
     this.#keeper = keeper;
     this.#subtasks = new Subtasks(forward, taskDepth);
@@ -98,6 +99,8 @@ export class Tasks implements TaskHooks, Library {
     const book = this.#bookOf(home);
     if (this.#unflushed.has(book)) throw new FlowbusError('MAILBOX_UNAVAILABLE');
     if (call.parent !== undefined) return this.#subtasks.pass(book, query);
+    if (call.call === 'read' && call.wait && caller.parent !== undefined)
+      return this.#subtasks.checkKey(book, caller.parent, call).then(() => read(book, caller, call, room));
     if (call.call === 'read') return read(book, caller, call, room);
     const parts = partsOfBody(call.body);
     if (parts === null || !mayStore(book, caller, call) || home.payloads?.has(parts))
@@ -167,12 +170,19 @@ export class Tasks implements TaskHooks, Library {
     return true;
   }
 
+  onlyWaits(home: Home, job: MailboxEntry): boolean {
+    const task = this.#books.get(home)?.byJob.get(job.offset);
+    if (task === undefined || !isHeld(task)) return false;
+    return task.record.state === 'asking' || task.waitsForChild;
+  }
+
   returned(home: Home, job: MailboxEntry, hasFailed: boolean): void {
     const task = this.#books.get(home)?.byJob.get(job.offset);
     if (task === undefined || !isRunning(task.record)) return;
     const { run } = task.head;
     const failure = failureOfAttempt(task.record.worker!, hasFailed ? job.attempts?.at(-1) : undefined);
     if (task.lost === null || task.lost.run !== run) task.lost = { run, failure };
+    restartAge(task, this.exchange.wall.now());
     this.#settleSoon(task);
   }
 
@@ -272,7 +282,7 @@ export class Tasks implements TaskHooks, Library {
   #finish(book: Book, task: Task): void {
     const { state } = task.record;
     if (removeJob(book, task) && state === 'done') this.exchange.counters[C.mailboxAcks]++;
-    if (state !== 'failed') book.replace(task, 'input', null);
+    if (!canRunAgain(state)) book.replace(task, 'input', null);
     void this.#subtasks.endChildren(task);
     if (task.readers > 0) this.finished.hold(task);
     this.finished.add(task);

@@ -47,6 +47,8 @@ const REDELIVERED_WITHIN = 3000;
 export interface JobTaker {
   /** How many unfinished jobs it wants to have now. */
   readonly wanted: number;
+  /** It may yet take a job while the agent leaves the mailbox. It calls `endIfLeaving` when that is over. */
+  readonly isWindingDown: boolean;
   /** Returns false if it leaves the job to the dispatch. */
   takes(job: AssuredMessage, consumer: ClientConsumer): boolean;
 }
@@ -126,9 +128,9 @@ export class ClientConsumer {
     return this.isLeaving && !this.isDropped ? this.inFlight.roomForRepeats : this.prefetch;
   }
 
-  /** No handler is running, and no ack waits for a connection. */
+  /** No handler is running or may yet start, and no ack waits for a connection. */
   get isAtRest(): boolean {
-    return this.running === 0 && !this.inFlight.hasUnsentAcks;
+    return this.running === 0 && !this.inFlight.hasUnsentAcks && !this.taker?.isWindingDown;
   }
 
   /**
@@ -257,7 +259,7 @@ export class ClientConsumers {
     this.endIfLeaving(consumer);
   }
 
-  private endIfLeaving(consumer: ClientConsumer): void {
+  endIfLeaving(consumer: ClientConsumer): void {
     if (!consumer.isLeaving) return;
     if (consumer.isAtRest) this.end(consumer);
     else if (consumer.asking === 0 && consumer.told > 0 && consumer.wantedPrefetch === 0)

@@ -9,6 +9,7 @@ import { Encoding } from '../../wire/frame.js';
 import { readStandIn } from '../../wire/stand-in.js';
 import {
   type Body,
+  hasEnded,
   MAX_FAILURE_MESSAGE,
   MAX_FAILURE_STACK,
   type StepKind,
@@ -71,8 +72,10 @@ export interface Workplace {
   readonly timeout: number;
   readonly compress: boolean;
   readonly accept: Accept | undefined;
-  /** No further handler may start. */
+  /** No further handler may start, unless `isAwaited`. */
   readonly isStopped: boolean;
+  /** Whether the worker is stopping, and waits for the parent of this task. */
+  isAwaited(record: TaskRecord): boolean;
   handle(attempt: Attempt): unknown;
   /** See `StepSink`. */
   inTurn(send: () => Promise<void>): Promise<void>;
@@ -106,6 +109,8 @@ export class Attempt {
   readonly stop = new Stop();
   /** Fires then too, and when the handler has ended. */
   readonly end = new Stop();
+  /** The addresses of the children that may be open. Null until the first. */
+  openChildren: Set<string> | null = null;
   readonly #place: Workplace;
   readonly #consumer: ClientConsumer;
   /** `drain()` waits for this entry, and checkups report it. */
@@ -129,6 +134,8 @@ export class Attempt {
   #checks = 0;
   /** The open calls of `withoutSlot`. */
   #waits = 0;
+  /** The open calls of `withoutClock`. */
+  #pauses = 0;
   /** The open calls that make or change a child. */
   #childCalls: Set<Promise<unknown>> | undefined;
   /** The unused part of `timeout` (ms), as of `#resumedAt`. */
@@ -222,15 +229,29 @@ export class Attempt {
     if (this.#state !== 'settled') this.#place.parts.asker.report(error);
   }
 
-  /** Stops the clock of `timeout`, or starts it. */
-  setAsking(isAsking: boolean): void {
-    clearTimeout(this.#timeoutTimer);
-    if (!this.isRunning) return;
-    if (isAsking) this.#timeLeft -= performance.now() - this.#resumedAt;
-    else {
-      this.#resumedAt = performance.now();
-      this.#timeoutTimer = setTimeout(() => this.#timeOut(), Math.max(0, this.#timeLeft));
+  sawChild({ address, state }: TaskRecord): void {
+    this.openChildren ??= new Set();
+    if (hasEnded(state)) this.openChildren.delete(address);
+    else this.openChildren.add(address);
+  }
+
+  /** Stops the clock of `timeout` during a wait for an answer or a child. Waits may overlap. */
+  async withoutClock<T>(wait: Promise<T>): Promise<T> {
+    if (this.#pauses++ === 0) {
+      clearTimeout(this.#timeoutTimer);
+      this.#timeLeft -= performance.now() - this.#resumedAt;
     }
+    try {
+      return await wait;
+    } finally {
+      if (--this.#pauses === 0) this.#runClock();
+    }
+  }
+
+  #runClock(): void {
+    if (!this.isRunning) return;
+    this.#resumedAt = performance.now();
+    this.#timeoutTimer = setTimeout(() => this.#timeOut(), Math.max(0, this.#timeLeft));
   }
 
   /**
@@ -275,7 +296,7 @@ export class Attempt {
     await this.#takeSlot();
     if (this.#state !== 'queued') return;
     if (this.#mayNotBegin || !(await this.#begin())) return this.#giveBack();
-    this.setAsking(false);
+    this.#runClock();
     // Another handler may have blocked the process beyond the lease while the home's answer was under way.
     if (this.#resumedAt - this.job.startedAt > this.job.lease / 2) await this.#check();
     if (!this.isRunning) return;
@@ -289,9 +310,18 @@ export class Attempt {
       this.#succeed(value as Payload | undefined);
     } catch (cause) {
       if (this.isRunning) this.#thrown = { cause };
-      this.finish(this.#failure('error', cause));
+      this.finish(this.failure('error', cause));
     }
     this.#dropHandler();
+    if (this.stop.hasFired && this.job.key !== null) this.#sayStopped();
+  }
+
+  /** The home keeps the key of a stopped handler until it hears this, or for some seconds. */
+  #sayStopped(): void {
+    if (this.record === null) return;
+    const { address: task, steps: after } = this.record;
+    const call = { call: 'read', task, run: this.run, after, only: [], stopped: true } as const;
+    this.#place.parts.taskLine.call(call, { patience: GRACE }).catch(() => undefined);
   }
 
   async #isAccepted(accept: Accept): Promise<boolean> {
@@ -335,7 +365,8 @@ export class Attempt {
   }
 
   get #mayNotBegin(): boolean {
-    return this.#place.isStopped || this.#consumer.most === 0;
+    const isStopping = this.#place.isStopped || this.#consumer.most === 0;
+    return isStopping && (this.record === null || !this.#place.isAwaited(this.record));
   }
 
   async #begin(): Promise<boolean> {
@@ -370,10 +401,11 @@ export class Attempt {
       'TIMEOUT',
       `The handler has not ended within its timeout of ${this.#place.timeout} ms.`,
     );
-    this.finish(this.#failure('timeout', reason.message), reason);
+    this.finish(this.failure('timeout', reason.message), reason);
   }
 
-  #failure(cause: 'error' | 'timeout', thrown: unknown): Proposal {
+  /** The last step of an attempt that has failed. */
+  failure(cause: 'error' | 'timeout', thrown: unknown): Proposal {
     const most = Math.floor(this.room / FAILURE_BYTES);
     const message = describe(thrown).slice(0, Math.min(most, MAX_FAILURE_MESSAGE));
     const stack = stackOf(thrown).slice(0, Math.min(2 * most, MAX_FAILURE_STACK));
@@ -383,7 +415,8 @@ export class Attempt {
   async #sendLast(last: Proposal): Promise<void> {
     const { job } = this;
     try {
-      await this.writer.add(last);
+      const answer = await this.writer.add(last);
+      if (last.final && answer?.task.state === 'waiting' && !answer.isRepeat) this.report(finalIgnored());
       if (this.#state === 'settled') return;
       this.#stored = last.kind;
       // The step has ended a delivery that came before it. `accept` would otherwise be offered an ended task.
@@ -393,7 +426,7 @@ export class Attempt {
     } catch (error) {
       this.report(error as FlowbusError);
       if (this.#state === 'settled') return;
-      if (last.kind === 'done') await this.#sendLast(this.#failure('error', error));
+      if (last.kind === 'done') await this.#sendLast(this.failure('error', error));
       else this.#giveBack();
     }
   }
@@ -527,9 +560,10 @@ export class Attempt {
 }
 
 /** A plain job has no record, so only its last step has an effect. */
-function settlePlain(job: AssuredMessage, { kind, failure, ms }: Proposal): null {
+function settlePlain(job: AssuredMessage, { kind, failure, final, ms }: Proposal): null {
   if (kind === 'done') void job.ack();
-  else if (kind === 'failed') void job.nack(Object.assign(new Error(), failure));
+  else if (kind === 'failed')
+    void job.nack(Object.assign(new Error(), failure), final ? { retry: false } : {});
   else if (kind === 'later') void job.nack('The handler has put the job off.', { retry: ms });
   return null;
 }
@@ -546,6 +580,13 @@ function isLoss({ code }: FlowbusError): boolean {
 
 function pastDeadline(): FlowbusError {
   return new FlowbusError('TASK_FAILED', 'The deadline of the task has passed.');
+}
+
+function finalIgnored(): FlowbusError {
+  return new FlowbusError(
+    'BROKER_TOO_OLD',
+    'The broker is too old for task.fail(), and retries the task. Upgrade it.',
+  );
 }
 
 function lostJob(): FlowbusError {

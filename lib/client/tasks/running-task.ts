@@ -1,5 +1,5 @@
 /** A task as its handler sees it. */
-import { FlowbusError } from '../../errors.js';
+import { describe, FlowbusError } from '../../errors.js';
 import { isSignedBy, type Verify } from '../../wire/signature.js';
 import { hasEnded, MAX_LATER, MAX_READ_WAIT, type Step, topicOfTarget } from '../../wire/task.js';
 import { textOrHex } from '../../wire/text.js';
@@ -159,16 +159,13 @@ export class RunningTask {
           'A plain job has no asker to answer. Send it with agent.task().',
         );
       const step = attempt.propose('question', question);
-      if (this.#questions === null) attempt.setAsking(true);
       const answer = this.#questions?.then(() => this.#answerTo(step)) ?? this.#answerTo(step);
       const end = (): void => {
-        if (this.#questions !== questions) return;
-        this.#questions = null;
-        attempt.setAsking(false);
+        if (this.#questions === questions) this.#questions = null;
       };
       const questions = answer.then(end, end);
       this.#questions = questions;
-      return (await answer) as T;
+      return (await attempt.withoutClock(answer)) as T;
     });
   }
 
@@ -179,8 +176,24 @@ export class RunningTask {
   later(ms: number): Promise<never> {
     if (typeof ms !== 'number' || !(ms >= 0 && ms <= MAX_LATER))
       throw badOption('ms', ms, `milliseconds from 0 to ${MAX_LATER}`);
-    const reason = new FlowbusError('TASK_LOST', `The handler has put the task off for ${ms} ms.`);
-    this.#attempt.finish({ kind: 'later', ms: Math.ceil(ms) }, reason);
+    return this.#leave(
+      { kind: 'later', ms: Math.ceil(ms) },
+      `The handler has put the task off for ${ms} ms.`,
+    );
+  }
+
+  /**
+   * Fails the task for good, even if the asker has set `retry`. Call it when another attempt would fail too. Return,
+   * await or throw the promise, like that of `later()`.
+   */
+  fail(error: unknown): Promise<never> {
+    const last = { ...this.#attempt.failure('error', error), final: true };
+    return this.#leave(last, `The handler has failed the task: ${describe(error)}`);
+  }
+
+  #leave(last: Proposal, why: string): Promise<never> {
+    const reason = new FlowbusError('TASK_LOST', why);
+    this.#attempt.finish(last, reason);
     const stopped = Promise.reject(reason);
     stopped.catch(() => undefined);
     return stopped;
@@ -188,7 +201,8 @@ export class RunningTask {
 
   /**
    * Asks for a child, like `agent.task()`. A later attempt finds the child by its `id`, or else by its target and
-   * payload. The parent frees its slot while it waits for the child's result or steps.
+   * payload. The child has the parent's priority by default. While the parent waits for the child's result or steps,
+   * it frees its slot, and its `timeout` pauses.
    */
   subtask(to: string | CapabilityTarget, payload: Payload, options: TaskOptions = {}): Promise<Task> {
     return this.#forChild(async () => {
@@ -201,11 +215,13 @@ export class RunningTask {
       const child: Task = await this.#asker.ask(
         to,
         encoded,
-        { ...options, id },
+        { ...options, id, priority: options.priority ?? this.job.priority },
         {
           parent: address === null ? undefined : { task: address, run: attempt.run },
           signal: attempt.end.signal,
-          whileWaiting: (wait) => attempt.withoutSlot(wait, () => this.waitsForSlot && hasEnded(child.state)),
+          whileWaiting: (wait) =>
+            attempt.withoutClock(attempt.withoutSlot(wait, () => this.waitsForSlot && hasEnded(child.state))),
+          onRecord: (record) => attempt.sawChild(record),
           change: (call) => this.#forChild(call),
         },
       );

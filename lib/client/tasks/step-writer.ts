@@ -1,7 +1,7 @@
 /** Sends the steps of one attempt in order, one at a time. Text that waits merges into few steps. */
 import { MAX_STREAM_BYTES, type StepCall, type TaskAnswer } from '../../wire/task.js';
 
-export type Proposal = Pick<StepCall, 'kind' | 'body' | 'failure' | 'ms'>;
+export type Proposal = Pick<StepCall, 'kind' | 'body' | 'failure' | 'final' | 'ms'>;
 
 /** Where the steps go. */
 export interface StepSink {

@@ -41,7 +41,7 @@ export interface Task extends TaskRecord, AsyncIterable<TaskStep> {
   send(payload: Payload, options?: NoteOptions): Promise<void>;
   /** Cancels the task and its subtasks. It changes nothing if the task has ended. */
   cancel(): Promise<void>;
-  /** Runs a failed task again. Rejects with TASK_NOT_FAILED. */
+  /** Runs a failed or cancelled task again. Rejects with TASK_NOT_FAILED. */
   retry(): Promise<void>;
   /** Reads the record anew, and resolves with this handle. */
   refresh(): Promise<Task>;
@@ -79,6 +79,8 @@ export interface TaskScope {
    * uses this hook to free its slot during the wait, and to take a slot again afterwards. Waits may overlap.
    */
   readonly whileWaiting?: (<T>(wait: Promise<T>) => Promise<T>) | undefined;
+  /** Gets each record that the handle sees. */
+  readonly onRecord?: ((record: TaskRecord) => void) | undefined;
   /** Runs each call that changes the task, and returns the promise that the caller gets. */
   readonly change?: ((call: () => Promise<void>) => Promise<void>) | undefined;
 }
@@ -117,6 +119,7 @@ class Handle extends WithRecord implements Task {
     this.#parts = parts;
     this.#scope = scope;
     this.#onQuestion = onQuestion;
+    scope.onRecord?.(record);
     this.#listen();
   }
 
@@ -161,6 +164,7 @@ class Handle extends WithRecord implements Task {
       await this.#step('retry');
       // A poll from before may still bring the old failure.
       this.#ending = null;
+      this.#thrown = undefined;
       this.#listen();
     });
   }
@@ -321,6 +325,8 @@ class Handle extends WithRecord implements Task {
 
   /** Answers may overtake each other, so an older record is ignored. */
   #see(record: TaskRecord): void {
-    if (record.steps >= this.steps) Object.assign(this, record);
+    if (record.steps < this.steps) return;
+    Object.assign(this, record);
+    this.#scope.onRecord?.(record);
   }
 }

@@ -21,6 +21,7 @@ import type { AssuredMessage } from '../mailboxes/assured-message.js';
 import type { ClientConsumer, JobTaker } from '../mailboxes/consumers.js';
 import { drainingError } from '../receiving/subscriptions.js';
 import { type Accept, Attempt, MAX_TIMER, type WorkParts, type Workplace } from './attempt.js';
+import { takeChildren } from './own-children.js';
 import { RunningTask, type TaskHandler } from './running-task.js';
 import { noteStart } from './starting.js';
 import { type Tuned, Tuner } from './tuner.js';
@@ -39,7 +40,7 @@ export interface WorkOptions extends Omit<MailboxOptions, 'prefetch'> {
    * task of a capability also goes back if the decision takes 3 s.
    */
   accept?: Accept | undefined;
-  /** How long each attempt may take (ms). The wait for an answer does not count. Default: an hour. */
+  /** How long each attempt may take (ms). Waits for an answer or a subtask do not count. Default: an hour. */
   timeout?: number | undefined;
   /** Packs results and questions with deflate, if that makes them smaller. */
   compress?: boolean | undefined;
@@ -53,8 +54,8 @@ export interface Work {
   /** The option `atOnce`, or the number that the worker has found between its `min` and `max`. */
   readonly atOnce: number;
   /**
-   * Takes no more tasks, and resolves when the running ones have ended. Then the agent gives up the capability, if
-   * `work()` has claimed it. Do not await this in the handler, which would wait for itself.
+   * Takes no more tasks but the children of its running ones, and resolves when all have ended. Then the agent gives up
+   * the capability, if `work()` has claimed it. Do not await this in the handler, which would wait for itself.
    */
   stop(): Promise<void>;
   /** `await using` stops the work. */
@@ -102,7 +103,7 @@ export class Workers {
   readonly #line: Line;
   readonly #profile: Profile;
   readonly #parts: WorkParts;
-  readonly #served = new Set<string>();
+  readonly #served = new Map<string, Worker>();
   /** An update replaces all capabilities, so each waits for the one before. */
   #updating: Promise<unknown> = Promise.resolve();
 
@@ -122,6 +123,12 @@ export class Workers {
       throw error;
     });
     return work;
+  }
+
+  /** Call this before the agent leaves its mailboxes. A running task may need a child of any `work()`. */
+  drain(): void {
+    const workers = [...this.#served.values()];
+    for (const worker of workers) worker.windDown(workers);
   }
 
   async #work(capability: string | undefined, handler: TaskHandler, options: WorkOptions): Promise<Work> {
@@ -148,8 +155,8 @@ export class Workers {
         'BAD_OPTION',
         `This agent works on ${name || 'its own tasks'} already. Stop that work first.`,
       );
-    this.#served.add(name);
     const worker = new Worker(parts, handler, atOnce, timeout, compress, accept);
+    this.#served.set(name, worker);
     let withdraw = (): Promise<unknown> => Promise.resolve();
     const end = async (): Promise<void> => {
       await worker.stop();
@@ -221,6 +228,9 @@ class Worker implements JobTaker, Workplace {
   readonly accept: Accept | undefined;
   readonly loading = LANES.map(() => new Semaphore(1));
   isStopped = false;
+  isWindingDown = false;
+  /** While it stops, it takes the children of these workers' tasks. */
+  #family: readonly Worker[] = [];
   /** By the address of their task. */
   readonly #attempts = new Map<string, Attempt>();
   readonly #handler: TaskHandler;
@@ -263,6 +273,10 @@ class Worker implements JobTaker, Workplace {
     return true;
   }
 
+  isAwaited({ parent }: TaskRecord): boolean {
+    return parent !== null && this.#family.some((worker) => worker.#attempts.get(parent)?.isRunning);
+  }
+
   handle(attempt: Attempt): unknown {
     const { asker, keyring } = this.parts;
     return this.#handler(new RunningTask(attempt, asker, (agentId) => keyring.trustedFor(agentId)));
@@ -286,6 +300,7 @@ class Worker implements JobTaker, Workplace {
   /** It stays the taker of an agent's own mailbox, and returns the tasks that come for the listeners' sake. */
   async stop(): Promise<void> {
     this.isStopped = true;
+    if (!this.isWindingDown) this.windDown([this]);
     const consumer = this.#consumer;
     if (consumer?.taker === this && consumer.settings.capability !== null)
       this.parts.consumers.remove(consumer);
@@ -293,6 +308,21 @@ class Worker implements JobTaker, Workplace {
     if (this.#running === 0) return;
     await new Promise<void>((resolve) => {
       this.#onIdle = resolve;
+    });
+  }
+
+  /** Serves the children of `family` until its tasks have ended. */
+  windDown(family: readonly Worker[]): void {
+    this.#family = family;
+    const consumer = this.#consumer;
+    const parents = (): Attempt[] => this.#family.flatMap((worker) => [...worker.#attempts.values()]);
+    if (this.isWindingDown || consumer === null || parents().length === 0) return;
+    const { consumers, taskLine } = this.parts;
+    const hasRoom = (): boolean => this.#running < this.slots.wanted;
+    this.isWindingDown = true;
+    void takeChildren(taskLine, consumers.mailboxOf(consumer), parents, hasRoom).then(() => {
+      this.isWindingDown = false;
+      consumers.endIfLeaving(consumer);
     });
   }
 

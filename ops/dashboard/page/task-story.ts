@@ -55,9 +55,9 @@ export function storyAfter(story: Story, steps: readonly JsonStep[]): Story {
   const all = [...story.timeline];
   const children = [...story.children];
   for (const step of steps) {
-    // A retry takes the place of the failure before it, whose message it repeats.
+    // A retry takes the place of the failure or cancel before it, whose message it repeats.
     const isRetry = step.kind === 'retry';
-    if (isRetry && all.at(-1)?.kind === 'failed') all.pop();
+    if (isRetry && ['failed', 'cancelled'].includes(all.at(-1)?.kind ?? '')) all.pop();
     leftOut += Math.max(0, step.n - n - (isRetry ? 2 : 1));
     n = step.n;
     if (step.kind === 'text') {

@@ -97,14 +97,14 @@ export class Consumer {
   }
 
   /** Whether it may get a message now. One always fits, however large. */
-  mayTake(now: number): boolean {
+  mayTake(now: number, prefetch = this.prefetch): boolean {
     return (
       !this.left &&
       !this.blocked &&
       !this.isPaused &&
       this.ban === null &&
       this.#allowance > 0 &&
-      this.inFlight < this.prefetch &&
+      this.inFlight < prefetch &&
       this.inFlightBytes < MAX_IN_FLIGHT_BYTES &&
       this.suspects?.admit(this) !== false &&
       this.breaker.admits(now)

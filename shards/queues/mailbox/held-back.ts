@@ -2,7 +2,7 @@
 
 import type { TimingWheel } from '../timing-wheel.js';
 import { EntryList } from './entry-list.js';
-import { EntryState, type MailboxEntry } from './mailbox-entry.js';
+import { EntryState, MailboxEntry } from './mailbox-entry.js';
 
 /** Messages that wait for a timer: delayed messages, and failed messages that rest before a retry. */
 export class Pauses {
@@ -55,6 +55,16 @@ export class Pauses {
   }
 }
 
+/** The messages that are parked behind the holder of a key. */
+class Parked extends EntryList {
+  holder: MailboxEntry;
+
+  constructor(holder: MailboxEntry) {
+    super();
+    this.holder = holder;
+  }
+}
+
 /**
  * The ordering keys of a mailbox. One message holds a key from its first delivery until it leaves. Later
  * messages with that key are parked behind it, in order.
@@ -66,10 +76,27 @@ export class OrderingKeys {
    * For each held key, the messages parked behind its holder. There is at most one list for each message.
    * Null until the first key.
    */
-  #parked: Map<string, EntryList> | null = null;
+  #parked: Map<string, Parked> | null = null;
 
   isHeld(key: string): boolean {
     return this.#parked?.has(key) ?? false;
+  }
+
+  holderOf(key: string): MailboxEntry | undefined {
+    return this.#parked?.get(key)?.holder;
+  }
+
+  get holders(): MailboxEntry[] {
+    return Array.from(this.#parked?.values() ?? [], ({ holder }) => holder);
+  }
+
+  /** Hands the key of `entry` to a placeholder, which holds it after `entry` has left. */
+  leaveBehind(entry: MailboxEntry): MailboxEntry {
+    const { offset, key, mailbox } = entry;
+    const placeholder = Object.assign(new MailboxEntry(), { offset, key, mailbox, state: EntryState.gone });
+    entry.holdsKey = false;
+    this.#parked!.get(key)!.holder = placeholder;
+    return placeholder;
   }
 
   /** Gives the key to `entry` and returns true if it was free. Otherwise parks `entry`. */
@@ -77,7 +104,7 @@ export class OrderingKeys {
     this.#parked ??= new Map();
     const parked = this.#parked.get(entry.key);
     if (parked === undefined) {
-      this.#parked.set(entry.key, new EntryList());
+      this.#parked.set(entry.key, new Parked(entry));
       entry.holdsKey = true;
       return true;
     }
@@ -103,6 +130,7 @@ export class OrderingKeys {
     parked.remove(next);
     this.blocked--;
     next.holdsKey = true;
+    parked.holder = next;
     return next;
   }
 }

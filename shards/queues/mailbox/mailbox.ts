@@ -30,7 +30,7 @@ import type { Cause, Outcome } from '../../../lib/dead-letter.js';
 import { DEFAULT_SHARES, type Shares } from '../../../lib/mailbox.js';
 import { type BreakerPolicy, SLOW_SHARE } from '../../../lib/queues/breaker.js';
 import { Fifo } from '../../../lib/queues/fifo.js';
-import type { Balance } from '../../../lib/wire/control.js';
+import { type Balance, MAX_PREFETCH } from '../../../lib/wire/control.js';
 import { NO_RETRY, RETRY_AS_USUAL } from '../../../lib/wire/delivery.js';
 import { LANE_COUNT } from '../../../lib/wire/frame.js';
 import { atOnce, LONG_STEP, type Steps } from '../chores.js';
@@ -56,7 +56,7 @@ import { OrderingKeys, Pauses } from './held-back.js';
 import { Leases } from './leases.js';
 import { EntryState, type MailboxEntry, spareEntry } from './mailbox-entry.js';
 import { OffsetIndex, type OffsetRange } from './offset-index.js';
-import type { EntryIndex } from './ready-lane.js';
+import { type EntryIndex, isFirstOfKey } from './ready-lane.js';
 import { capacityOf, workersNeeded } from './workers-needed.js';
 
 export interface MailboxPolicy extends RetryPolicy {
@@ -98,6 +98,8 @@ export interface MailboxOwner {
   readonly clockShift: number;
   /** A message has entered (1) or left (-1) the mailbox, for any reason. */
   onCount?(entry: MailboxEntry, change: 1 | -1): void;
+  /** Whether the handler of a leased message only waits. Then it has neither crashed nor blocked its consumer. */
+  onlyWaits?(entry: MailboxEntry): boolean;
   /** The message has left the mailbox without an ack. */
   onDead(entry: MailboxEntry, cause: Cause): void;
   /** The message has left the mailbox, because a consumer acked it after its lease had expired. */
@@ -148,6 +150,9 @@ export class Mailbox {
   readonly #owed = new Fifo<MailboxEntry>();
   /** The running calls of `#requeue`, or null. Nothing is delivered meanwhile, or it would overtake their messages. */
   #requeues: Map<Consumer, Steps> | null = null;
+  /** The consumers that have asked for a certain message, by its offset. Null until the first. */
+  #claims: Map<number, Consumer> | null = null;
+  readonly #wheel: TimingWheel<MailboxEntry>;
   readonly #suspects = new Suspects();
   readonly #jitter: () => number;
 
@@ -166,6 +171,7 @@ export class Mailbox {
     this.#lanes = new EntryLanes(shares, this.#index);
     this.#leases = new Leases(wheel);
     this.#pauses = new Pauses(wheel);
+    this.#wheel = wheel;
     this.#jitter = jitter;
   }
 
@@ -310,6 +316,24 @@ export class Mailbox {
   /** Removes a message in any state, and tells nobody. The next message of its key may then go out. */
   withdraw(entry: MailboxEntry): void {
     if (entry.state !== EntryState.gone) this.#remove(entry);
+  }
+
+  /** Call this before a leased message is removed. Its key then stays held until `freeKey`, or until `due`. */
+  keepKey(entry: MailboxEntry, due: number): void {
+    if (entry.holdsKey) this.#wheel.add(this.#keys.leaveBehind(entry), due);
+  }
+
+  /** Ends `keepKey` for the message that had this offset. */
+  freeKey(key: string, offset: number): void {
+    const holder = this.holderOf(key);
+    if (holder?.offset !== offset || holder.state !== EntryState.gone) return;
+    this.#wheel.cancel(holder);
+    this.#passKey(holder, null);
+    this.#owner.onDue();
+  }
+
+  holderOf(key: string): MailboxEntry | undefined {
+    return this.#keys.holderOf(key);
   }
 
   /**
@@ -497,12 +521,44 @@ export class Mailbox {
         this.#lanes.returnTurn(entry);
         continue;
       }
-      if (entry.offset < this.#repeatedBelow) entry.repeated = true;
-      this.#balancer.gave(consumer);
-      entry.lease = this.policy.lease;
-      this.#leases.begin(entry, consumer, now + entry.lease);
-      return entry;
+      return this.#lease(entry, consumer, now);
     }
+  }
+
+  /** The consumer `name` wants this message now, out of turn and beyond its prefetch. See `takeClaimed`. */
+  claim(offset: number, name: string): void {
+    const consumer = this.consumers.find((one) => one.name === name);
+    if (consumer === undefined) return;
+    this.#claims ??= new Map();
+    this.#claims.set(offset, consumer);
+    this.#owner.onDue();
+  }
+
+  /** Leases the next claimed message. A claim ends without effect unless its message could be handed out now. */
+  takeClaimed(now: number): MailboxEntry | null {
+    if (this.#claims === null) return null;
+    for (const [offset, consumer] of this.#claims) {
+      this.#claims.delete(offset);
+      const entry = this.#requeues === null ? this.find(offset) : null;
+      if (entry?.state !== EntryState.ready && entry?.state !== EntryState.setAside) continue;
+      if (!consumer.mayTake(now, MAX_PREFETCH) || !consumer.canRead(entry)) continue;
+      const needsKey = entry.key !== '' && !entry.holdsKey;
+      if (needsKey && (this.waitsForKey(entry) || !isFirstOfKey(entry))) continue;
+      this.#lanes.remove(entry);
+      if (needsKey) this.#keys.hold(entry);
+      entry.heir = null;
+      return this.#lease(entry, consumer, now);
+    }
+    this.#claims = null;
+    return null;
+  }
+
+  #lease(entry: MailboxEntry, consumer: Consumer, now: number): MailboxEntry {
+    if (entry.offset < this.#repeatedBelow) entry.repeated = true;
+    this.#balancer.gave(consumer);
+    entry.lease = this.policy.lease;
+    this.#leases.begin(entry, consumer, now + entry.lease);
+    return entry;
   }
 
   /**
@@ -637,11 +693,12 @@ export class Mailbox {
       entry.due = Math.max(entry.due, now + entry.lease);
   }
 
-  /** The timer of `entry` has fired: its lease, its delay or its wait for a retry is over. */
+  /** The timer of `entry` has fired: its lease, its delay, its wait for a retry or the time of `keepKey` is over. */
   due(entry: MailboxEntry, now: number, wall: number): void {
     if (entry.consumer?.isRequeueing) return;
     if (entry.consumer?.left) this.#giveUp(entry.consumer, wall);
-    else if (isUnstarted(entry)) this.#takeBack(entry);
+    else if (entry.state === EntryState.gone) this.freeKey(entry.key, entry.offset);
+    else if (isUnstarted(entry) || this.#owner.onlyWaits?.(entry)) this.#takeBack(entry);
     else if (entry.state === EntryState.leased) this.#fail(entry, 'timeout', '', RETRY_AS_USUAL, now, wall);
     else {
       const isNew = entry.state === EntryState.delayed;
@@ -685,10 +742,16 @@ export class Mailbox {
    * Kept messages come last, because the dead letter of a job needs its parts.
    */
   evict(): MailboxEntry | null {
+    if (this.#keys.blocked > 0 && this.#anyWaiting() === null)
+      for (const { key, offset } of this.#keys.holders) this.freeKey(key, offset);
+    const entry = this.#anyWaiting() ?? this.#keptList?.head ?? null;
+    if (entry !== null) this.#remove(entry);
+    return entry;
+  }
+
+  #anyWaiting(): MailboxEntry | null {
     let entry = this.#pauses.any;
     for (let lane = 0; entry === null && lane < LANE_COUNT; lane++) entry = this.#lanes.first(lane);
-    entry ??= this.#keptList?.head ?? null;
-    if (entry !== null) this.#remove(entry);
     return entry;
   }
 
@@ -828,8 +891,13 @@ export class Mailbox {
     if (this.#away?.get(consumer.name) === consumer) this.#away?.delete(consumer.name);
     const back: MailboxEntry[] = [];
     for (let entry = consumer.leases.head; entry !== null; entry = entry.next) back.push(entry);
-    if (consumer.failure !== null) this.#blame(consumer, back, consumer.failure, wall);
-    const steps = this.#requeue(consumer, back);
+    if (consumer.failure !== null) {
+      const atWork = back.filter((entry) => !this.#owner.onlyWaits?.(entry));
+      this.#blame(consumer, atWork, consumer.failure, wall);
+    }
+    // The blame may have killed a message.
+    const alive = back.filter((entry) => entry.consumer === consumer);
+    const steps = this.#requeue(consumer, alive);
     this.#requeues ??= new Map();
     this.#requeues.set(consumer, steps);
     this.#owner.startChore('requeueing the jobs of a consumer', steps);
@@ -861,9 +929,7 @@ export class Mailbox {
     this.#owner.onDue();
   }
 
-  /**
-   * Records that `consumer` crashed or hung with `back` in flight. Removes a message from `back` if it dies.
-   */
+  /** Records that `consumer` crashed or hung with `back` in flight. */
   #blame(consumer: Consumer, back: MailboxEntry[], failure: 'left' | 'timeout', wall: number): void {
     if (back.length === 0) return;
     if (failure === 'timeout' && isUnstarted(back[0])) return;
@@ -879,11 +945,10 @@ export class Mailbox {
       this.#owner.onFailed(entry);
     }
     if (back[0].isDone) return;
-    const wait = this.#failed(back[0], failure, '', RETRY_AS_USUAL, wall, hadCompany ? others : undefined);
-    if (wait === null) back.shift();
+    this.#failed(back[0], failure, '', RETRY_AS_USUAL, wall, hadCompany ? others : undefined);
   }
 
-  /** The lease has ended before a handler began. That is no failure. */
+  /** The lease has ended before a handler began, or while it only waited. That is no failure. */
   #takeBack(entry: MailboxEntry): void {
     this.#owner.onLost(entry);
     this.release(entry.consumer!, entry.offset);

@@ -122,6 +122,13 @@ export class ReadyLane {
   }
 }
 
+/** Whether no ready message ahead of `entry` has its key. False if packed messages hide the answer. */
+export function isFirstOfKey(entry: MailboxEntry): boolean {
+  for (let ahead = entry.previous; ahead !== null; ahead = ahead.previous)
+    if (ahead.key === entry.key || ahead.offset === 0) return false;
+  return entry.block === null;
+}
+
 /** The object of each message of a mailbox, or its block if it has no object. */
 export type EntryIndex = OffsetIndex<MailboxEntry | EntryBlock>;
 

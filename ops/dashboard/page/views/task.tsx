@@ -3,6 +3,7 @@ import { useRef, useState } from 'preact/hooks';
 import { exactly } from '../../../../lib/telemetry/format.js';
 import {
   type ChildLink,
+  canRunAgain,
   hasEnded,
   type TaskFailure,
   type TaskRecord,
@@ -157,7 +158,7 @@ function Summary({ followed: { task, after, hidden } }: { followed: FollowedTask
   const tools = (
     <>
       <a href={linkTo('tasks')}>All tasks</a>
-      {task.state === 'failed' && (
+      {canRunAgain(task.state) && (
         <ChangeButton class="primary last" onClick={() => change(() => runAgain(task))}>
           Run again
         </ChangeButton>

@@ -1,0 +1,104 @@
+/**
+ * Finds out when the parents of this shard's finished subtasks have ended. The child's home asks, and the parent's
+ * home need not tell. So nothing is stored, and a restart, a takeover or a move loses no news.
+ */
+import { FlowbusError } from '../../lib/errors.js';
+import { hasEnded, mailboxOfTask, type TaskAnswer, type TaskRecord } from '../../lib/wire/task.js';
+import type { TaskQuery } from '../control/task-query.js';
+import { DeadlineHeap } from '../queues/deadline-heap.js';
+import { BUS_NAME } from '../routing/sender-ids.js';
+import type { Task } from './task.js';
+
+/** Passes a call to the home of its mailbox, anywhere in the cluster. */
+export type Forward = (query: TaskQuery) => Promise<TaskAnswer>;
+
+/** For calls that need only the record. It fits into the smallest frame. */
+export const SMALL_ROOM = 16 * 1024;
+/** Most parents end soon, and some wait for days. So the pause between two reads doubles (ms). */
+const FIRST_PAUSE = 250;
+const LONGEST_PAUSE = 30_000;
+const MAX_READS = 64;
+
+interface Watched {
+  readonly address: string;
+  readonly children: Set<Task>;
+  pause: number;
+  heapAt: number;
+}
+
+/** The record of any task in the cluster. Null if there is no such task. */
+export async function recordOf(forward: Forward, address: string): Promise<TaskRecord | null> {
+  try {
+    const answer = await forward({
+      op: 'task',
+      mailbox: mailboxOfTask(address)!,
+      caller: { name: BUS_NAME, admin: 'read' },
+      call: { call: 'read', task: address, after: Number.MAX_SAFE_INTEGER },
+      room: SMALL_ROOM,
+    });
+    return answer.task;
+  } catch (error) {
+    if (error instanceof FlowbusError && error.code === 'UNKNOWN_TASK') return null;
+    throw error;
+  }
+}
+
+export class Parents {
+  readonly #forward: Forward;
+  readonly #longestPause: number;
+  readonly #onEnded: (child: Task, parent: TaskRecord | null) => void;
+  /** By address. Each has a child, so the tasks of the shard bound the map. */
+  readonly #watched = new Map<string, Watched>();
+  readonly #due = new DeadlineHeap<Watched>();
+  #reads = 0;
+
+  /** `onEnded` gets null for a parent whose record is gone. A record lasts `taskAge` (ms), so reads come more often. */
+  constructor(forward: Forward, taskAge: number, onEnded: (child: Task, parent: TaskRecord | null) => void) {
+    this.#forward = forward;
+    this.#longestPause = Math.min(LONGEST_PAUSE, taskAge / 4);
+    this.#onEnded = onEnded;
+  }
+
+  watch(child: Task): void {
+    const address = child.record.parent!;
+    let parent = this.#watched.get(address);
+    if (parent === undefined) {
+      parent = { address, children: new Set(), pause: FIRST_PAUSE, heapAt: -1 };
+      this.#watched.set(address, parent);
+      this.#due.push(parent, performance.now() + parent.pause);
+    }
+    parent.children.add(child);
+  }
+
+  unwatch(child: Task): void {
+    const parent = this.#watched.get(child.record.parent!);
+    if (!parent?.children.delete(child) || parent.children.size > 0) return;
+    this.#watched.delete(parent.address);
+    this.#due.delete(parent);
+  }
+
+  /** Call this periodically. */
+  check(): void {
+    while (this.#reads < MAX_READS) {
+      const parent = this.#due.pop(performance.now());
+      if (parent === null) return;
+      void this.#read(parent);
+    }
+  }
+
+  async #read(parent: Watched): Promise<void> {
+    this.#reads++;
+    try {
+      const record = await recordOf(this.#forward, parent.address);
+      if (record === null || hasEnded(record.state))
+        for (const child of [...parent.children]) this.#onEnded(child, record);
+    } catch (error) {
+      // A parent whose home does not answer may be open.
+      if (!(error instanceof FlowbusError)) throw error;
+    }
+    parent.pause = Math.min(2 * parent.pause, this.#longestPause);
+    if (parent.children.size > 0) this.#due.push(parent, performance.now() + parent.pause);
+    // Reads on this shard answer within the turn, so the next ones wait for another.
+    if (--this.#reads === 0) setImmediate(() => this.check());
+  }
+}
