@@ -39,7 +39,7 @@ const WHY_TUNED: Record<Tuned['reason'], string> = {
   'more-done': 'more tasks get done',
   slower: 'more only make each task slower',
   'put-off': 'tasks are put off',
-  failing: 'tasks fail',
+  failing: 'tasks time out',
 };
 
 const EXAMPLES = `

@@ -1,5 +1,6 @@
 /** `atOnce: { min, max }` on a real broker. `unit/lib/client/tuner.test.ts` proves the rule's figures. */
 import assert from 'node:assert/strict';
+import { once } from 'node:events';
 import { setTimeout as pause } from 'node:timers/promises';
 import type { Agent, RunningTask, Tuned, WorkOptions } from '../../lib/client/index.js';
 import type { RunningNode } from '../../shards/processes/primary.js';
@@ -57,6 +58,24 @@ describe('a worker that tunes atOnce', function () {
     await work.stop();
     assert.equal(changes.at(-1)?.to, work.atOnce);
     assert.ok(changes.some(({ from, to, reason }) => to < from && reason === 'put-off'));
+  });
+
+  it('cuts the number at a time-out, but not at a plain failure', async () => {
+    const changes: string[] = [];
+    const read = async (task: RunningTask): Promise<void> => {
+      if (task.text() === 'bad') throw new Error('This is no PDF.');
+      if (task.text() === 'slow') await once(task.signal, 'abort');
+    };
+    const agent = (await join(node.url, 'reader')).on('error', () => {});
+    const onTuned = ({ to, reason }: Tuned): number => changes.push(`${to} ${reason}`);
+    await agent.work('read', read, { atOnce: { max: 2 }, timeout: 2000, onTuned });
+    const run = async (text: string): Promise<unknown> =>
+      (await boss.task({ capability: 'read' }, text)).result();
+    await run('good');
+    for (let i = 0; i < 3; i++) await assert.rejects(run('bad'));
+    assert.deepEqual(changes, ['2 more-done']);
+    await assert.rejects(run('slow'));
+    await until('a cut', () => changes.includes('1 failing'));
   });
 
   it('leaves the tasks beyond its present number to other workers', async () => {

@@ -6,8 +6,8 @@ export interface Model {
   readonly beyond: 'refuses' | 'queues';
   /** Draws how long an admitted call takes (ms). */
   readonly duration: () => number;
-  /** Draws how an admitted call ends. */
-  readonly outcome?: () => Outcome;
+  /** Draws how an admitted call ends. Undefined is a plain failure. */
+  readonly outcome?: () => Outcome | undefined;
   /** Draws the time until the next task comes (ms). Without it the backlog is endless. */
   readonly gap?: () => number;
 }
@@ -45,14 +45,14 @@ export class TunedWorker {
 
   /** Lets `ms` pass while the model admits so many calls. */
   run(admits: number, ms: number): Phase {
-    const { beyond, gap, outcome } = this.#model;
+    const { beyond, gap, outcome = (): Outcome => 'done' } = this.#model;
     const start = this.#now;
     let [busy, calls, refused] = [0, 0, 0];
     this.#changes = [];
     while (this.#now < start + ms) {
       while (this.#queue.length > 0 && this.#served < admits) this.#call(this.#queue.shift()!, true);
-      for (; this.#backlog > 0 && this.#running < this.#tuner.slots; this.#backlog--, calls++) {
-        const turn = this.#tuner.begin(this.#running, this.#now);
+      for (; this.#backlog > 0 && this.#running < this.#tuner.limit; this.#backlog--, calls++) {
+        const turn = { since: this.#now, others: this.#running };
         if (this.#served < admits || beyond === 'refuses') this.#call(turn, this.#served < admits);
         else this.#queue.push(turn);
       }
@@ -70,7 +70,7 @@ export class TunedWorker {
         refused++;
         this.#backlog++;
       }
-      this.#tuner.end(turn, isAdmitted ? (outcome?.() ?? 'done') : 'later', next);
+      this.#tuner.end(turn, isAdmitted ? outcome() : 'later', next);
     }
     return {
       used: busy / admits / (this.#now - start),

@@ -279,7 +279,8 @@ export class Attempt {
   finish(last: Proposal, reason?: FlowbusError): void {
     if (!this.isRunning) return;
     this.#state = 'ending';
-    this.#outcome = last.kind === 'done' || last.kind === 'later' ? last.kind : 'failed';
+    if (last.kind === 'done' || last.kind === 'later') this.#outcome = last.kind;
+    else if (last.failure?.cause === 'timeout') this.#outcome = 'timeout';
     void this.#sendLast(last);
     this.#halt(reason);
   }

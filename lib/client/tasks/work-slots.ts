@@ -35,7 +35,7 @@ export class WorkSlots {
   }
 
   get #atOnce(): number {
-    return typeof this.#size === 'number' ? this.#size : this.#size.slots;
+    return typeof this.#size === 'number' ? this.#size : this.#size.limit;
   }
 
   /** How many unfinished tasks keep all slots busy. */
@@ -93,7 +93,7 @@ export class WorkSlots {
 
   #seat(user: SlotUser): void {
     if (typeof this.#size !== 'number' && !this.#turns.has(user))
-      this.#turns.set(user, this.#size.begin(this.#holders.size, performance.now()));
+      this.#turns.set(user, { since: performance.now(), others: this.#holders.size });
     this.#endWait(user);
     if (this.#holders.has(user)) return;
     this.#holders.add(user);
