@@ -200,6 +200,11 @@ class Worker {
       onMemory: (message) => this.#onMemory(message),
       onDrain: (timeout) => this.#drain(timeout),
       connections: () => this.#connections,
+      offered: () => {
+        const { all, low } = this.#shard.emergency.offered;
+        // Messages of other nodes are load too, but only their own node can shed them.
+        return { all: all + resources.block.counters[C.nodeFramesIn], low };
+      },
     });
   }
 

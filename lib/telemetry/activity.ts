@@ -43,6 +43,8 @@ export interface HeldJobs {
   readonly waiting: number;
   /** The other consumers of the mailbox. With 0, released jobs wait for one. */
   readonly others: number;
+  /** The agent has let a lease of this mailbox run out, and has neither acked nor renewed one since. */
+  readonly hasTimedOut?: true | undefined;
 }
 
 /** Counts begin with the agent's session. Take the difference of two answers for a rate. */
@@ -59,6 +61,8 @@ export interface AgentActivity {
   readonly sent: number;
   /** Live messages and jobs that it got. */
   readonly received: number;
+  /** Its acks, done tasks and replies. Older nodes do not count them. */
+  readonly finished?: number | undefined;
   /** Bytes that wait for it at the broker. */
   readonly waitingBytes: number;
   /** Live messages that the broker dropped because the agent's backlog was full. */

@@ -67,7 +67,7 @@ export type EntryKind = (typeof ENTRY_KINDS)[number];
  *   failed     it did not work or did not help, and the bus has undone it
  *   undone     a person has undone it
  *   dismissed  a person has refused the proposal
- *   lapsed     the trouble ended before anybody approved
+ *   lapsed     the trouble ended before anybody approved, or without a sign that the plan has helped
  */
 const OPEN_STATES = ['proposed', 'running', 'active'] as const;
 export const ENTRY_STATES = [...OPEN_STATES, 'done', 'failed', 'undone', 'dismissed', 'lapsed'] as const;
@@ -98,7 +98,7 @@ export interface RecoveryEntry extends Finding {
   /** How often an event came in quick succession. */
   readonly times: number;
   readonly steps: readonly Step[];
-  /** When an open action ends by itself, or when the entry has ended. Null if it has no end yet. */
+  /** When an open action ends or has ended by itself, or when the entry has ended. Null if it has no end yet. */
   readonly until: number | null;
 }
 

@@ -50,7 +50,8 @@ export class ActivityAnswers {
 
   async answer(query: ActivityQuery): Promise<Answer> {
     const { chores } = this.#exchange;
-    if (query.op === 'tasks') return chores.run('listing held jobs', this.#jobs(query.agents));
+    if (query.op === 'tasks')
+      return chores.run('listing held jobs', this.#jobs(query.agents, query.withIdle));
     const overdue = new Set(query.overdue);
     // The first ranking chooses agents for checkups, and the second one has their answers.
     const rank = (): Promise<Ranking> => chores.runPaced('ranking agents', this.#rank(query, overdue));
@@ -68,7 +69,7 @@ export class ActivityAnswers {
   }
 
   /** Builds no rows, because most agents of a crowd are not listed. */
-  *#rank({ search, limit, onlyStuck }: AgentsQuery, overdue: ReadonlySet<string>): Steps<Ranking> {
+  *#rank({ search, limit, onlyStuck, also }: AgentsQuery, overdue: ReadonlySet<string>): Steps<Ranking> {
     this.#exchange.tick();
     const worst = new Shortlist<Ranked>(limit, byTrouble);
     const troubled: Session[] = [];
@@ -81,7 +82,10 @@ export class ActivityAnswers {
         const agentId = this.#nameOf(session);
         totals[state]++;
         if (trouble !== null && troubled.length < MAX_TROUBLED) troubled.push(session);
-        if ((!onlyStuck || state === 'stuck') && this.#matches(agentId, session, search)) {
+        if (
+          (!onlyStuck || state === 'stuck' || also?.includes(agentId)) &&
+          this.#matches(agentId, session, search)
+        ) {
           matched++;
           worst.add({ agentId, state, trouble, session });
         }
@@ -117,21 +121,29 @@ export class ActivityAnswers {
     );
   }
 
-  *#jobs(agents: readonly string[] | null): Steps<Answer> {
+  *#jobs(agents: readonly string[] | null, withIdle = false): Steps<Answer> {
     const wanted = agents === null ? null : new Set(agents);
     const least = agents === null ? this.#exchange.settings.stuckAfter : 0;
     const found = new Shortlist<HeldJobs>(MAX_HOLDINGS, byHolder);
     for (const { home } of this.#table.inSlot(this.#exchange.settings.slot)) {
       yield;
-      if (home === null || home.mailbox.inFlight === 0) continue;
+      if (home === null || (home.mailbox.inFlight === 0 && !withIdle)) continue;
       const { mailbox, consumers, notice } = home;
       for (const consumer of consumers.values()) {
-        const { name: agentId, inFlight: held } = consumer;
+        const { name: agentId, inFlight: held, hasTimedOut } = consumer;
         const heldFor = Math.floor(mailbox.heldFor(consumer, performance.now()));
-        if (held > 0 && heldFor >= least && wanted?.has(agentId) !== false) {
+        if ((held > 0 || withIdle) && heldFor >= least && wanted?.has(agentId) !== false) {
           const others = consumers.size - 1;
           const waiting = mailbox.waiting - mailbox.notDue;
-          found.add({ agentId, mailbox: notice.name, held, heldFor, waiting, others });
+          found.add({
+            agentId,
+            mailbox: notice.name,
+            held,
+            heldFor,
+            waiting,
+            others,
+            ...(hasTimedOut && { hasTimedOut }),
+          });
         }
         yield;
       }

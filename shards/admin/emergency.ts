@@ -16,7 +16,18 @@ import { Reason } from '../telemetry/ledger.js';
 /** A publisher hears of its dropped messages once in this time (ms). An error for each would add to the flood. */
 const TELL_INTERVAL = 1000;
 
+/** A plan sheds this lane, and those below it. */
+const LOW = LANES.indexOf('low');
+
+/** The messages and tasks that clients have sent, whether or not they entered. */
+export interface Offered {
+  all: number;
+  /** A plan would shed this many of them. */
+  low: number;
+}
+
 export class Emergency {
+  readonly offered: Offered = { all: 0, low: 0 };
   readonly #exchange: Exchange;
   readonly #pool: PayloadPool;
   /** A bit for each lane that does not pass. */
@@ -34,6 +45,11 @@ export class Emergency {
       (mask, name, lane) => (kept?.includes(name) === false ? mask | (1 << lane) : mask),
       0,
     );
+  }
+
+  count(lane: number, messages: number): void {
+    this.offered.all += messages;
+    if (lane >= LOW) this.offered.low += messages;
   }
 
   closes(lane: number): boolean {

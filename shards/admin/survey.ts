@@ -2,7 +2,12 @@
 
 import { FlowbusError } from '../../lib/errors.js';
 import { mailboxName } from '../../lib/mailbox.js';
-import { type AgentActivity, describeTrouble } from '../../lib/telemetry/activity.js';
+import {
+  type ActivityPage,
+  type AgentActivity,
+  describeTrouble,
+  type HeldJobs,
+} from '../../lib/telemetry/activity.js';
 import { MIN_WINDOW } from '../../lib/telemetry/figures.js';
 import type { Subject } from '../../lib/telemetry/recovery.js';
 import type { ClusterCall, ClusterReply } from '../control/cluster-call.js';
@@ -10,11 +15,13 @@ import type { Answer, Query } from '../control/query.js';
 import type { Members, Sighting, StuckAgent, Survey } from '../control/recovery-query.js';
 import { type AgentQuery, type Directory, MAX_PAGE } from '../directory.js';
 import { activityPage } from './activity-page.js';
-import { failed } from './answers.js';
+import { expectAnswer, failed } from './answers.js';
 import type { ClusterQuery } from './cluster-query.js';
 import type { ClusterView } from './cluster-view.js';
 
 const MAX_STUCK = 100;
+/** A stuck agent's report of its handlers is from the last survey, and so younger than this (ms). */
+const REPORT_AGE = 5000;
 const UNKNOWN: Sighting = { state: 'unknown', epoch: 0, count: 0, most: 0 };
 const PRESENT: Sighting = { ...UNKNOWN, state: 'present' };
 
@@ -68,27 +75,39 @@ export class Surveyor {
   }
 
   async #survey({ subjects, findsStuck }: ClusterCall & { call: 'survey' }): Promise<Survey> {
+    const also = subjects.flatMap(({ kind, name }) => (kind === 'agent' ? name : []));
     const page = findsStuck
-      ? await activityPage(this.#queries, { search: '', limit: MAX_STUCK, onlyStuck: true })
+      ? await activityPage(this.#queries, { search: '', limit: MAX_STUCK, onlyStuck: true, also })
       : null;
     const rows = page?.agents.filter(({ state }) => state === 'stuck') ?? [];
+    const mailboxes = await this.#mailboxesOf(rows.map(({ agentId }) => agentId));
     const sizes = new Map<string, number>();
     return {
-      sightings: await Promise.all(subjects.map((subject) => this.#look(subject, page?.missing ?? []))),
-      stuck: rows.flatMap((row) => this.#stuckAgent(row, sizes) ?? []),
-      unlisted: page === null ? 0 : Math.max(0, page.matched - page.agents.length),
+      sightings: await Promise.all(subjects.map((subject) => this.#look(subject, page))),
+      stuck: rows.flatMap((row) => this.#stuckAgent(row, mailboxes, sizes) ?? []),
+      // Stuck agents come first in the list.
+      unlisted: page?.agents.length === rows.length ? Math.max(0, page.matched - rows.length) : 0,
     };
   }
 
-  async #look({ kind, name }: Subject, missing: readonly string[]): Promise<Sighting> {
+  /** A mailbox knows its consumers on all shards and nodes. */
+  async #mailboxesOf(agents: readonly string[]): Promise<readonly HeldJobs[]> {
+    if (agents.length === 0) return [];
+    return expectAnswer(await this.#queries.all({ op: 'tasks', agents, withIdle: true }), 'tasks').page.tasks;
+  }
+
+  async #look({ kind, name }: Subject, page: ActivityPage | null): Promise<Sighting> {
     switch (kind) {
       case 'agent': {
         const record = this.#directory.get(name);
         if (record === null) return UNKNOWN;
         const { state, node, shard, epoch } = record;
         if (state === 'offline') return { ...UNKNOWN, state: 'absent', epoch };
-        const isSilent = [node, `${shard}@${node}`, `${shard}`].some((source) => missing.includes(source));
-        return { ...UNKNOWN, state: isSilent ? 'silent' : 'present', epoch };
+        const isSilent = [node, `${shard}@${node}`, `${shard}`].some((source) =>
+          page?.missing.includes(source),
+        );
+        const count = page?.agents.find(({ agentId }) => agentId === name)?.finished ?? 0;
+        return { ...UNKNOWN, state: isSilent ? 'silent' : 'present', epoch, count };
       }
       case 'mailbox':
         return this.#queries.knows(name) ? PRESENT : UNKNOWN;
@@ -120,8 +139,12 @@ export class Surveyor {
   }
 
   /** Null for an event stream, which has no record. `sizes` remembers the crews that were counted. */
-  #stuckAgent(row: AgentActivity, sizes: Map<string, number>): StuckAgent | null {
-    const { agentId, agentType, trouble, tasks, handlers, silentFor } = row;
+  #stuckAgent(
+    row: AgentActivity,
+    mailboxes: readonly HeldJobs[],
+    sizes: Map<string, number>,
+  ): StuckAgent | null {
+    const { agentId, agentType, trouble, tasks, handlers, silentFor, finished = 0 } = row;
     const record = this.#directory.get(agentId);
     if (record === null || trouble === null) return null;
     const crewOf = (subject: Subject, query: AgentQuery): StuckAgent['crews'][number] => {
@@ -129,16 +152,30 @@ export class Surveyor {
       if (!sizes.has(key)) sizes.set(key, this.#count(query));
       return { subject, size: sizes.get(key)! };
     };
+    const shared = mailboxes.filter(
+      (one) => one.agentId === agentId && one.mailbox !== mailboxName('agent', agentId, ''),
+    );
     const crews = [
       ...record.capabilities.map((name) => crewOf({ kind: 'capability', name }, { capability: name })),
-      ...tasks.map(({ mailbox: name, others }) => ({
+      ...shared.map(({ mailbox: name, others }) => ({
         subject: { kind: 'mailbox', name } as const,
         size: others + 1,
       })),
     ];
     if (crews.length === 0) crews.push(crewOf({ kind: 'type', name: agentType }, { type: agentType }));
     const stalledFor = Math.max(silentFor, handlers?.longest ?? tasks[0]?.heldFor ?? 0);
-    return { agentId, trouble, description: describeTrouble(row), stalledFor, crews };
+    const description = describeTrouble(row);
+    const { epoch } = record;
+    return {
+      agentId,
+      epoch,
+      trouble,
+      description,
+      stalledFor,
+      finished,
+      mayBeWorking: mayBeWorking(row),
+      crews,
+    };
   }
 
   /** Counts the agents that have a session, up to one page of the directory. */
@@ -146,4 +183,16 @@ export class Surveyor {
     return this.#directory.query(query, null, MAX_PAGE).records.filter(({ state }) => state !== 'offline')
       .length;
   }
+}
+
+/** A long job looks like one that hangs. So a job counts as work until the agent has let a lease run out. */
+export function mayBeWorking({ trouble, handlers, silentFor, tasks, finished }: AgentActivity): boolean {
+  // An older node does not say enough, and the job's mailbox may not have answered.
+  if (finished === undefined || (trouble === 'task' && tasks.length === 0)) return true;
+  // Its only handler hangs on something else, so its jobs had not begun at its last report.
+  if (trouble === 'handler' && handlers?.running === 1)
+    return tasks.some(({ heldFor }) => heldFor < REPORT_AGE);
+  // A handler that obeys its signal has ended with its lease. Then the oldest one is at a later job.
+  const stalledFor = Math.max(silentFor, handlers?.longest ?? Number.POSITIVE_INFINITY);
+  return tasks.some(({ hasTimedOut, heldFor }) => !hasTimedOut || heldFor >= stalledFor);
 }

@@ -46,6 +46,7 @@ export function activityOf(session: Session, exchange: Surroundings, isOverdue: 
     shard: settings.slot,
     sent: tally.sent,
     received: session.window.delivered + tally.jobs,
+    finished: tally.finished,
     waitingBytes: session.lanes.bytes,
     shed: tally.shed,
     handlers: tally.handlers,

@@ -142,6 +142,7 @@ const tasks = list(
     heldFor: count,
     waiting: count,
     others: count,
+    hasTimedOut: orNothing(flag),
   }),
 );
 const agent = shape<AgentActivity>({
@@ -153,6 +154,7 @@ const agent = shape<AgentActivity>({
   trouble: oneOf(...TROUBLES, null),
   sent: count,
   received: count,
+  finished: orNothing(count),
   waitingBytes: count,
   shed: count,
   handlers: orNull(shape<Handlers>({ running: count, longest: count, topic: text, queued: count })),
@@ -244,8 +246,14 @@ const QUERIES: { readonly [Op in Query['op']]: Check } = {
   workers: workersQuery,
   jobs: shape({ mailbox: text, state: oneOf(null, ...JOB_STATES), after: count, limit: count }),
   'remove-job': shape({ mailbox: text, offset: count }),
-  activity: shape({ search: text, limit: count, onlyStuck: orNothing(flag), overdue: list(text) }),
-  tasks: shape({ agents: orNull(list(text)) }),
+  activity: shape({
+    search: text,
+    limit: count,
+    onlyStuck: orNothing(flag),
+    also: orNothing(list(text)),
+    overdue: list(text),
+  }),
+  tasks: shape({ agents: orNull(list(text)), withIdle: orNothing(flag) }),
   ...PAYLOAD_QUERIES,
   task: taskQuery,
   'task-list': taskListQuery(scope),

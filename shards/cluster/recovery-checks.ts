@@ -60,7 +60,9 @@ const entry: Shape<RecoveryEntry> = {
   until: orNull(whole),
 };
 const shownEntry = shape<ShownEntry>({ ...entry, undo: orNull(text) });
-export const keptEntries = list(shape<KeptEntry>({ ...entry, revision: count, stepAt: whole, epoch: count }));
+export const keptEntries = list(
+  shape<KeptEntry>({ ...entry, revision: count, stepAt: whole, epoch: count, isSheddable: orNothing(flag) }),
+);
 const changes = shape<Changes>({ run: text, now: whole, entries: keptEntries, upTo: count, latest: count });
 
 const CALLS: { readonly [Name in RecoveryCall['call']]: Check } = {

@@ -150,6 +150,7 @@ export class Publishing {
     const exchange = this.#exchange;
     const { counters } = exchange;
     const { frames, isRetained } = run;
+    this.emergency.count(run.lane, frames);
     if (this.emergency.drops(run)) {
       counters[C.publishesIn] += frames;
       counters[C.publishBytesIn] += run.size;
@@ -310,7 +311,7 @@ export class Publishing {
     const exchange = this.#exchange;
     const extensions = this.#extensions;
     const { from, bytes, start, end, topic } = run;
-    this.#countAssured(session, run.size);
+    this.#countAssured(session, run.lane, run.size);
     // A message that is sent again may be stored already, and then its publisher must get the ack.
     if ((run.flags & Flag.repeated) === 0) this.emergency.admitAssured(run.lane);
     const retains =
@@ -343,15 +344,16 @@ export class Publishing {
       const { bytes, start, end } = reader;
       // Sender and topic are those of the previous message, so the seed is too.
       if (!batchChecksumHolds(bytes, start, end - start, this.#seeds.last)) break;
-      this.#countAssured(session, end - start);
+      this.#countAssured(session, reader.lane, end - start);
       assured.extend(end);
     }
     assured.finish();
     return step;
   }
 
-  #countAssured({ tally }: Session, bytes: number): void {
+  #countAssured({ tally }: Session, lane: number, bytes: number): void {
     tally.sent++;
+    this.emergency.count(lane, 1);
     const { counters } = this.#exchange;
     counters[C.publishesIn]++;
     counters[C.publishBytesIn] += bytes;

@@ -53,6 +53,7 @@ export async function callTask(
   const isNamed = call.call === 'ask' || given !== null;
   const named = isNamed ? call : { ...call, task: await addressOfId(context, client, call) };
   const to = named.call === 'ask' ? named.to : (given ?? mailboxOfTask(named.task)!);
+  if (named.call === 'ask' && named.parent === undefined) context.publishing.emergency.count(named.lane, 1);
   // A subtask passes, because its parent is under way. The parent's home calls in its own name.
   const isShutOut = (named.call === 'ask' && context.publishing.emergency.closes(named.lane)) || undefined;
   const caller = { name: client.name, admin: adminOf(client, to), isShutOut };
@@ -74,6 +75,7 @@ export async function callTask(
     call: named,
     room: context.maxPayload,
   });
+  if (named.call === 'step' && named.kind === 'done' && client.session) client.session.tally.finished++;
   return named.parent === undefined && isHidden(client, answer.task) ? withoutPayloads(answer) : answer;
 }
 

@@ -95,14 +95,17 @@ export function isForMailboxes(query: Query): query is MailboxQuery {
 /** Asks for the slow agents, and the publishers that they hold back. */
 export type SlowQuery = { op: 'slow' };
 
-/** `search` is in lower case. With `onlyStuck`, no other agent is listed or woken by a checkup. */
-export type AgentChoice = { search: string; limit: number; onlyStuck?: boolean };
+/** `search` is in lower case. With `onlyStuck`, no other agent is listed or woken by a checkup, except those in `also`. */
+export type AgentChoice = { search: string; limit: number; onlyStuck?: boolean; also?: readonly string[] };
 
 export type ActivityQuery =
   /** `overdue` names the agents that hold a job too long. */
   | (AgentChoice & { op: 'activity'; overdue: readonly string[] })
-  /** Asks for the jobs that these agents hold. With null, it asks for all jobs that are held too long. */
-  | { op: 'tasks'; agents: readonly string[] | null };
+  /**
+   * Asks for the jobs that these agents hold. With null, it asks for all jobs that are held too long. `withIdle` adds
+   * the mailboxes of which they hold none.
+   */
+  | { op: 'tasks'; agents: readonly string[] | null; withIdle?: boolean };
 
 export interface HeldJobsPage {
   readonly tasks: readonly HeldJobs[];

@@ -20,6 +20,8 @@ export interface KeptEntry extends RecoveryEntry {
   readonly stepAt: number;
   /** The epoch of the agent's session at that time. 0 for other subjects. */
   readonly epoch: number;
+  /** For an overload: emergency mode would shed a real part of the load. */
+  readonly isSheddable?: boolean | undefined;
 }
 
 /** The entries that have changed on one node, in the order of their changes. */
@@ -90,7 +92,7 @@ export interface Sighting {
   readonly state: 'present' | 'absent' | 'silent' | 'unknown';
   /** The epoch of an agent's latest session. */
   readonly epoch: number;
-  /** The workers of a capability, or the active shards of a node. */
+  /** The workers of a capability, the active shards of a node, or the work that an agent has finished in its session. */
   readonly count: number;
   /** The most shards of a node. */
   readonly most: number;
@@ -98,11 +100,16 @@ export interface Sighting {
 
 export interface StuckAgent {
   readonly agentId: string;
+  readonly epoch: number;
   readonly trouble: Trouble;
   /** See `describeTrouble`. */
   readonly description: string;
   /** How long it has shown no progress (ms). */
   readonly stalledFor: number;
+  /** See `AgentActivity`. */
+  readonly finished: number;
+  /** It may be at a job whose lease has not run out. A plan would abort that. */
+  readonly mayBeWorking: boolean;
   /** The groups of agents that do the same work as this one, with their sizes. */
   readonly crews: readonly { readonly subject: Subject; readonly size: number }[];
 }

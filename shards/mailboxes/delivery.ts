@@ -10,6 +10,7 @@ import {
   AT_WORK,
   isRepeated,
   NACK_HEADER,
+  NOT_BEGUN,
   nackReason,
   writeAck,
 } from '../../lib/wire/delivery.js';
@@ -154,6 +155,7 @@ export class Delivery {
         const offset = readU64(src, at + 4);
         const count = readU32(src, at + 12);
         if (count === AT_WORK) session.jobs.lastJobAt = this.#exchange.now;
+        else if (count !== NOT_BEGUN) session.tally.finished += Math.min(count, MAX_PREFETCH);
         this.#ackOutranked(number, handle, offset, count);
         if (slot === this.#slot) this.#mailboxes.ack(number, numberOfHandle(handle), offset, count);
         else {

@@ -10,6 +10,7 @@ import { FlowbusError } from '../../lib/errors.js';
 import type { KeySet } from '../../lib/security/public-keys.js';
 import type { Revocation } from '../../lib/security/revocations.js';
 import type { RightsFile } from '../../lib/security/rights-file.js';
+import type { Offered } from '../admin/emergency.js';
 import type { MoveMessage } from '../connections/moved-socket.js';
 import type { ClusterCall, ClusterReply } from '../control/cluster-call.js';
 import type { Orders } from '../control/orders.js';
@@ -86,6 +87,8 @@ export interface PrimaryListener {
   onDrain(timeoutMs: number): void;
   /** Returns the number of open connections. */
   connections(): number;
+  /** Counts the messages since the start. Only shards are asked. */
+  offered?(): Offered;
 }
 
 export interface PrimaryChannel {
@@ -203,7 +206,8 @@ export function joinPrimary(listener: PrimaryListener): PrimaryChannel {
   });
   const reportLoad = (): void => {
     isLoadDue = false;
-    send({ type: 'load', connections: listener.connections(), adopted, busy, resident });
+    const offered = listener.offered?.();
+    send({ type: 'load', connections: listener.connections(), adopted, busy, resident, offered });
   };
   const reportLoadSoon = (): void => {
     if (!isLoadDue) setImmediate(reportLoad);

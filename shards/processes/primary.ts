@@ -255,7 +255,7 @@ class Primary implements RunningNode {
       timing: { ...RECOVERY_TIMING, ...options.timing },
       log,
       call: (call) => this.#supervisor.call(call),
-      busiest: () => Math.max(0, ...this.#supervisor.processes().map(({ busy }) => busy)),
+      loads: () => this.#supervisor.processes(),
       onOrders: (orders) => {
         this.#supervisor.keep({ type: 'orders', orders });
         this.#scaler?.keepAtLeast(orders.shards);

@@ -8,6 +8,7 @@ import { budgetsFor } from '../../lib/config/budgets.js';
 import { needsTokens } from '../../lib/config/secrets.js';
 import type { FlowbusError } from '../../lib/errors.js';
 import type { Revocation } from '../../lib/security/revocations.js';
+import type { Offered } from '../admin/emergency.js';
 import type { MoveMessage } from '../connections/moved-socket.js';
 import type { ClusterCall, ClusterReply } from '../control/cluster-call.js';
 import { PendingRequests } from '../control/pending-requests.js';
@@ -132,6 +133,7 @@ export class WorkerProcess {
   unanswered = 0;
   /** The share of a recent second that its event loop worked. */
   busy = 0;
+  offered: Offered = { all: 0, low: 0 };
   /** Its resident memory, as last reported (bytes). */
   resident = 0;
   readonly #worker: Worker;
@@ -364,6 +366,7 @@ export class WorkerProcess {
         this.#open = message.connections;
         this.#adopted = message.adopted;
         this.busy = message.busy;
+        this.offered = message.offered ?? this.offered;
         this.resident = message.resident;
         if (this.#adopted === this.#serial) this.#onBatchTaken();
         this.#pump();

@@ -8,6 +8,7 @@ import type { ErrorCode } from '../../lib/errors.js';
 import type { KeySet } from '../../lib/security/public-keys.js';
 import type { Revocation } from '../../lib/security/revocations.js';
 import type { RightsFile } from '../../lib/security/rights-file.js';
+import type { Offered } from '../admin/emergency.js';
 import type { AddedRoute } from '../connections/http/added-routes.js';
 import type { MoveMessage } from '../connections/moved-socket.js';
 import type { ClusterCall, ClusterReply } from '../control/cluster-call.js';
@@ -175,7 +176,14 @@ export type WorkerMessage =
    * `adopted` is the serial of the last `connections` message. The primary counts later ones as open too.
    * `busy` is the share of the last second that the event loop worked. `resident` is its memory in bytes.
    */
-  | { type: 'load'; connections: number; adopted: number; busy: number; resident: number }
+  | {
+      type: 'load';
+      connections: number;
+      adopted: number;
+      busy: number;
+      resident: number;
+      offered?: Offered | undefined;
+    }
   /** The event loop needs help. */
   | { type: 'busy'; report: BusyReport }
   /** A new mailbox needs this sleeping shard. */

@@ -58,11 +58,17 @@ function phraseOf({ action, count = 0, keep = [] }: Action, subject: Subject, is
   }
 }
 
+/** The plan's actions have ended at `until`, and the bus waits to see whether the agent gets work done. */
+export function isOnTrial({ kind, state, until }: RecoveryEntry): boolean {
+  return kind === 'plan' && state === 'running' && until !== null;
+}
+
 /** Says what an undo would do now. Null if it comes too late. */
-export function describeUndo({ state, subject, steps }: RecoveryEntry): string | null {
+export function describeUndo(entry: RecoveryEntry): string | null {
+  const { state, subject, steps } = entry;
   if (state === 'proposed') return 'Dismiss the proposal.';
   const lasting = steps.find(({ action }) => ACTIONS[action].lasts);
-  if (lasting === undefined || (state !== 'running' && state !== 'active')) return null;
+  if (lasting === undefined || isOnTrial(entry) || (state !== 'running' && state !== 'active')) return null;
   if (lasting.action === 'emergency') return 'Let all priorities pass again.';
   if (lasting.action === 'scale') return `Let the load decide the size of ${describeSubject(subject)} again.`;
   return subject.kind === 'mailbox'
@@ -110,7 +116,9 @@ export function ordersOf(entries: readonly KeptEntry[], node: string, now: numbe
 
 /** Two actions never run on one subject at once. */
 export function runningOn(entries: readonly KeptEntry[], subject: Subject): KeptEntry | undefined {
-  return entries.find((entry) => entry.state === 'running' && isSameSubject(entry.subject, subject));
+  return entries.find(
+    (entry) => entry.state === 'running' && !isOnTrial(entry) && isSameSubject(entry.subject, subject),
+  );
 }
 
 /** How long the action must still wait, after its last time on this subject (ms). A dismissed proposal counts too. */

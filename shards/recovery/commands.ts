@@ -71,7 +71,9 @@ export class Commands {
       return this.#record.change(entry, ended('undone', `${by} has undone it.`, now));
     if (steps.length === 0)
       throw new FlowbusError('CANNOT_UNDO', `The entry ${id} only reports what happened.`);
-    const reason = isOpen(entry) ? `A ${steps[0].action} cannot be taken back.` : `It has ended. ${outcome}`;
+    const reason = isOpen(entry)
+      ? `A ${steps.at(-1)!.action} cannot be taken back.`
+      : `It has ended. ${outcome}`;
     throw new FlowbusError('CANNOT_UNDO', `It is too late to undo ${id}. ${reason}`);
   }
 

@@ -2,9 +2,9 @@
 import { isSameSubject, type RecoveryMode, type Subject } from '../../lib/telemetry/recovery.js';
 import type { KeptEntry, Survey } from '../control/recovery-query.js';
 import { ACTIONS, pauseLeft, runningOn } from './actions.js';
-import { judge, type Plan, planForAgent, plansForNodes, type Verdict } from './plans.js';
+import { judge, objectionTo, type Plan, planForAgent, plansForNodes, type Verdict } from './plans.js';
 import { advanced, begun, type Change, ended, type Seen } from './progress.js';
-import type { RecoveryRecord } from './record.js';
+import type { Draft, RecoveryRecord } from './record.js';
 import type { Supervisors } from './supervisors.js';
 
 /** Plans that may be open at once. Further plans wait for a later round. */
@@ -13,7 +13,7 @@ const MAX_OPEN_PLANS = 32;
 export class Healer {
   readonly #record: RecoveryRecord;
   readonly #supervisors: Pick<Supervisors, 'has'>;
-  #blameFrom: Verdict['blameFrom'] = new Map();
+  #watches: Verdict['watches'] = new Map();
 
   constructor(record: RecoveryRecord, supervisors: Pick<Supervisors, 'has'>) {
     this.#record = record;
@@ -28,25 +28,29 @@ export class Healer {
   /** `subjects` are those that the survey has looked at. A person may have begun another action meanwhile. */
   round(mode: RecoveryMode, subjects: readonly Subject[], survey: Survey, now: number): void {
     const record = this.#record;
-    const { blamed, outages, blameFrom } = judge(survey, this.#blameFrom, now);
-    this.#blameFrom = blameFrom;
+    const { blamed, outages, watches } = judge(survey, this.#watches, now);
+    this.#watches = watches;
     record.report('outage', mode === 'off' ? [] : outages, 'Most of them work again.');
-    const ofNodes = plansForNodes(record.open);
     const plans = [
-      ...ofNodes,
-      ...blamed.map((agent) => planForAgent(agent, this.#supervisors.has(agent.agentId))),
+      ...plansForNodes(record.open),
+      ...blamed.map((agent) => planForAgent(agent, this.#supervisors.has(agent.agentId), now)),
     ];
-    const isTroubled = (subject: Subject): boolean =>
-      subject.kind === 'agent' ? blameFrom.has(subject.name) : ofNodes.some(isAbout(subject));
+    const overloads = record.open.filter(({ kind }) => kind === 'overload');
 
     for (const entry of this.#open) {
       const sighting =
         survey.sightings[subjects.findIndex((subject) => isSameSubject(subject, entry.subject))];
       if (sighting === undefined) continue;
-      const seen = { ...sighting, isTroubled: isTroubled(entry.subject) };
-      const isDue = plans.some(isAbout(entry.subject));
+      const { kind, name } = entry.subject;
+      const stuck = survey.stuck.find(({ agentId }) => kind === 'agent' && agentId === name);
+      const seen = {
+        ...sighting,
+        stuck,
+        isTroubled: stuck !== undefined || overloads.some(isAbout(entry.subject)),
+      };
+      const plan = plans.find(isAbout(entry.subject));
       const change =
-        entry.state === 'proposed' ? this.#decide(entry, mode, seen, isDue, now) : advanced(entry, seen, now);
+        entry.state === 'proposed' ? this.#decide(entry, mode, seen, plan, now) : advanced(entry, seen, now);
       if (change !== null) record.change(entry, change);
     }
     if (mode !== 'off') for (const plan of plans.sort(byPriority)) this.#propose(plan, mode, now);
@@ -54,7 +58,7 @@ export class Healer {
 
   /** Another node acts from now on. */
   resign(): void {
-    this.#blameFrom = new Map();
+    this.#watches = new Map();
     this.#record.report('outage', [], 'Another node watches from now on.');
   }
 
@@ -62,27 +66,55 @@ export class Healer {
     return this.#record.open.filter(({ steps }) => steps.length > 0);
   }
 
-  #decide(proposal: KeptEntry, mode: RecoveryMode, seen: Seen, isDue: boolean, now: number): Change | null {
+  #decide(
+    proposal: KeptEntry,
+    mode: RecoveryMode,
+    seen: Seen,
+    plan: Plan | undefined,
+    now: number,
+  ): Change | null {
     if (mode === 'off') return ended('lapsed', 'Recovery is off.', now);
     if (seen.state === 'silent') return null;
     if (!seen.isTroubled)
       return ended('lapsed', seen.state === 'present' ? 'The trouble has ended.' : 'It has left.', now);
-    if (!isDue) return ended('lapsed', 'The bus no longer blames it alone.', now);
-    const mayBegin = mode === 'auto' && runningOn(this.#open, proposal.subject) === undefined;
-    return mayBegin ? begun(proposal.steps, seen, now) : null;
+    if (plan === undefined) return ended('lapsed', 'The trouble no longer calls for this plan.', now);
+    const draft = this.#draft(plan, mode, now);
+    return draft.state === 'proposed' && draft.what === proposal.what && draft.outcome === proposal.outcome
+      ? null
+      : draft;
   }
 
-  #propose({ actions, ...finding }: Plan, mode: RecoveryMode, now: number): void {
+  #propose(plan: Plan, mode: RecoveryMode, now: number): void {
     const open = this.#open;
     const { entries } = this.#record;
-    const { subject } = finding;
+    const { subject, actions, since } = plan;
     if (open.filter(({ kind }) => kind === 'plan').length >= MAX_OPEN_PLANS) return;
     // A person has seen to it already.
     if (open.some((entry) => isAbout(subject)(entry) && entry.steps[0].action !== 'scale')) return;
     if (actions.some(({ action }) => pauseLeft(entries, subject, action, now) > 0)) return;
+    // That entry has asked for a person, or a person has stopped it.
+    const last = this.#lastRun(subject);
+    if ((last?.state === 'failed' || last?.state === 'undone') && since < last.until!) return;
+    this.#record.add({ kind: 'plan', ...this.#draft(plan, mode, now) });
+  }
+
+  /** The plan as a proposal, or with its first step begun. */
+  #draft(plan: Plan, mode: RecoveryMode, now: number): Omit<Draft, 'kind'> {
+    const { subject, why, what, actions, agent } = plan;
     const steps = actions.map((action) => ({ ...action, state: 'waiting' as const }));
-    const start = mode === 'auto' ? begun(steps, { epoch: 0 }, now) : { steps };
-    this.#record.add({ kind: 'plan', state: 'proposed', ...finding, ...start });
+    const outcome = mode === 'auto' ? objectionTo(plan, this.#lastRun(subject)) : '';
+    const mayBegin = mode === 'auto' && outcome === '' && runningOn(this.#open, subject) === undefined;
+    const start = mayBegin && begun(steps, { epoch: agent?.epoch ?? 0 }, now);
+    return { subject, why, what, steps, outcome, state: 'proposed', ...start };
+  }
+
+  #lastRun(subject: Subject): KeptEntry | undefined {
+    return this.#record.entries
+      .filter(
+        (entry) => entry.kind === 'plan' && isAbout(subject)(entry) && entry.steps[0].state !== 'waiting',
+      )
+      .sort((a, b) => a.at - b.at)
+      .at(-1);
   }
 }
 

@@ -1,8 +1,11 @@
 /** Writes to the record what happens to nodes: a node that is lost or back, and this node's overload. */
 import type { NodeState } from '../../lib/mesh.js';
 import { showDuration, showPercent } from '../../lib/telemetry/format.js';
-import { type Finding, isCondition } from '../../lib/telemetry/recovery.js';
+import { type Finding, isCondition, isSameSubject } from '../../lib/telemetry/recovery.js';
+import type { Offered } from '../admin/emergency.js';
 import type { Members } from '../control/recovery-query.js';
+import { inForce } from './actions.js';
+import { LowLoad } from './low-load.js';
 import { ended } from './progress.js';
 import type { RecoveryRecord } from './record.js';
 
@@ -12,10 +15,17 @@ const RELIEVED = 0.7;
 /** A node that has just started may need this long (ms) to learn of the others. */
 const TIME_TO_JOIN = 60_000;
 
+export interface ShardLoad {
+  /** The share of the last second that the shard has worked. */
+  readonly busy: number;
+  readonly offered: Offered;
+}
+
 export class NodeWatch {
   readonly #record: RecoveryRecord;
   readonly #node: string;
   readonly #overloadTime: number;
+  readonly #lowLoad: LowLoad;
   /** The last clear state of each node. */
   #states = new Map<string, NodeState>();
   #startedAt: number | null = null;
@@ -29,6 +39,7 @@ export class NodeWatch {
     this.#record = record;
     this.#node = node;
     this.#overloadTime = overloadTime;
+    this.#lowLoad = new LowLoad(overloadTime);
   }
 
   /** Every node follows the states, because the next acting node must report the loss of the last one. */
@@ -56,16 +67,34 @@ export class NodeWatch {
     }
   }
 
-  /** `busy` is the share of the last second that the busiest shard has worked. `clock` is monotonic. */
-  load(busy: number, clock: number): void {
+  /** `clock` is monotonic. */
+  load(shards: readonly ShardLoad[], clock: number, now: number): void {
+    const busy = Math.max(0, ...shards.map(({ busy }) => busy));
+    const subject = { kind: 'node', name: this.#node } as const;
+    const plan = inForce(this.#record.open, 'emergency', now).find(
+      ({ entry }) => entry.kind === 'plan' && isSameSubject(entry.subject, subject),
+    );
+    const sum = (count: keyof Offered): number =>
+      shards.reduce((total, { offered }) => total + offered[count], 0);
+    this.#lowLoad.add(
+      { all: sum('all'), low: sum('low'), clock, isCalm: busy < RELIEVED },
+      plan !== undefined,
+    );
+    if (plan !== undefined && this.#lowLoad.hasEnded)
+      this.#record.change(
+        plan.entry,
+        ended('done', 'The flood has ended, and all priorities pass again.', now),
+      );
+
     const isHigh = busy >= (this.#isOverloaded ? RELIEVED : OVERLOADED);
     if (isHigh === this.#isOverloaded || this.#agreedAt === null) this.#agreedAt = clock;
     else if (clock - this.#agreedAt >= this.#overloadTime) {
       this.#isOverloaded = isHigh;
       this.#agreedAt = clock;
     }
-    const overload: Finding = {
-      subject: { kind: 'node', name: this.#node },
+    const overload = {
+      subject,
+      isSheddable: this.#lowLoad.isSheddable,
       why: `A shard of ${this.#node} has been over ${showPercent(OVERLOADED)} busy for ${showDuration(this.#overloadTime)}.`,
       what: 'Its publishers must wait. "flowbus top" shows who sends the most. Slow them down, or add a node.',
     };

@@ -1,21 +1,25 @@
 /** Moves an action or a plan through its steps. These functions only say how its entry changes. */
 import { counted, showDuration } from '../../lib/telemetry/format.js';
 import type { EntryState, Step } from '../../lib/telemetry/recovery.js';
-import type { KeptEntry, Sighting } from '../control/recovery-query.js';
-import { ACTIONS } from './actions.js';
+import type { KeptEntry, Sighting, StuckAgent } from '../control/recovery-query.js';
+import { ACTIONS, isOnTrial } from './actions.js';
+import { hasStandIns } from './plans.js';
 
 /** A plan has not helped if its subject is still in trouble this long after the last step (ms). */
 export const TIME_TO_HELP = 2 * 60_000;
 /** An agent that has just connected has not shown yet whether it is stuck (ms). */
 export const TIME_TO_SETTLE = 3000;
-/** A plan for a node stays in force this long after it has helped (ms). */
-const RELIEF = 5 * 60_000;
+/** A node ends its emergency when the flood ends. This limit (ms) is for a node that is lost meanwhile. */
+const LONGEST_EMERGENCY = 60 * 60_000;
+
+const GIVES_UP = 'The plan is undone, and the bus will not repeat it. This needs a person.';
 
 export type Change = Partial<KeptEntry>;
 
 export interface Seen extends Sighting {
   /** The subject is stuck or overloaded. */
   readonly isTroubled: boolean;
+  readonly stuck?: StuckAgent | undefined;
 }
 
 export function ended(state: EntryState, outcome: string, now: number): Change {
@@ -29,11 +33,12 @@ export function begun(steps: readonly Step[], { epoch }: Pick<Sighting, 'epoch'>
   const [next] = steps
     .filter(({ action, state }) => state === 'waiting' && ACTIONS[action].after.every(isDone))
     .sort((a, b) => ACTIONS[a.action].priority - ACTIONS[b.action].priority);
-  return { state: 'running', steps: withState(steps, next, 'running'), stepAt: now, epoch };
+  return { state: 'running', steps: withState(steps, next, 'running'), stepAt: now, epoch, outcome: '' };
 }
 
 /** Takes an entry that is running or active. Null: nothing changes. */
 export function advanced(entry: KeptEntry, seen: Seen, now: number): Change | null {
+  if (isOnTrial(entry)) return judged(entry, seen, now);
   if (entry.until !== null && now >= entry.until) return ended('done', 'Its time is over.', entry.until);
   if (entry.state === 'active') return null;
   const step = entry.steps.find(({ state }) => state === 'running');
@@ -46,7 +51,7 @@ export function advanced(entry: KeptEntry, seen: Seen, now: number): Change | nu
       : { steps, ...ended('done', 'The agent is back.', now) };
   }
   if (now - entry.stepAt < ACTIONS[step.action].limit) return null;
-  const outcome = `${failureOf(step, entry, seen)}${entry.kind === 'plan' ? ' The plan is undone.' : ''}`;
+  const outcome = `${failureOf(step, entry, seen)}${entry.kind === 'plan' ? ` ${GIVES_UP}` : ''}`;
   return { steps: withState(entry.steps, step, 'failed'), ...ended('failed', outcome, now) };
 }
 
@@ -64,14 +69,25 @@ function failureOf({ action }: Step, { subject }: KeptEntry, { count }: Seen): s
 }
 
 /** All steps of the plan are done. */
-function judged({ subject, stepAt }: KeptEntry, seen: Seen, now: number): Change | null {
+function judged({ subject, stepAt, until }: KeptEntry, seen: Seen, now: number): Change | null {
+  const { isTroubled, stuck, count } = seen;
   const waited = now - stepAt;
-  if (seen.state === 'present' && !seen.isTroubled && waited >= TIME_TO_SETTLE)
-    return subject.kind === 'agent'
-      ? ended('done', 'The agent is healthy, and gets work again.', now)
-      : { state: 'active', outcome: 'The node has recovered.', until: now + RELIEF };
+  const isWell = seen.state === 'present' && !isTroubled && waited >= TIME_TO_SETTLE;
+  if (subject.kind === 'node' && isWell)
+    return { state: 'active', outcome: 'The node has recovered.', until: now + LONGEST_EMERGENCY };
+  if (subject.kind === 'agent') {
+    if (isWell && count > 0) return ended('done', 'The agent gets work done again.', now);
+    // Only work can show whether the plan has helped, so the agent gets some.
+    const isNeeded = stuck !== undefined && (count > 0 || !hasStandIns(stuck));
+    if (until === null && (isWell || isNeeded))
+      return { until: now, outcome: 'The agent gets work. The bus waits to see it finish some.' };
+    // Its first job may be a long one.
+    if (stuck?.mayBeWorking && stuck.trouble === 'task') return null;
+  }
   if (waited < TIME_TO_HELP) return null;
-  return ended('failed', `It did not help within ${showDuration(TIME_TO_HELP)}. The plan is undone.`, now);
+  if (!isTroubled)
+    return ended('lapsed', 'The trouble has ended, but nothing shows that work gets done.', now);
+  return ended('failed', `It did not help within ${showDuration(TIME_TO_HELP)}. ${GIVES_UP}`, now);
 }
 
 function withState(steps: readonly Step[], which: Step | undefined, state: Step['state']): Step[] {

@@ -17,7 +17,7 @@ const LEAST_FAILURES = 3;
 const PATTERN_SPAN = 24 * 60 * 60_000;
 const MAX_PATTERNS = 10;
 
-export function shown({ revision, stepAt, epoch, ...entry }: KeptEntry): ShownEntry {
+export function shown({ revision, stepAt, epoch, isSheddable, ...entry }: KeptEntry): ShownEntry {
   return { ...entry, undo: describeUndo(entry) };
 }
 

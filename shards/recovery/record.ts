@@ -85,16 +85,21 @@ export class RecoveryRecord {
   }
 
   /** Takes all conditions of a kind that this node sees now. Its other open ones end with `outcome`. */
-  report(kind: ConditionKind, findings: readonly Finding[], outcome: string): void {
+  report(
+    kind: ConditionKind,
+    findings: readonly (Finding & Pick<KeptEntry, 'isSheddable'>)[],
+    outcome: string,
+  ): void {
     const open = this.#own(kind).filter(isOpen);
     const current = findings.slice(0, MAX_CONDITIONS);
     for (const entry of open)
       if (!current.some(({ subject }) => isSameSubject(subject, entry.subject)))
         this.change(entry, ended('done', outcome, this.#now()));
-    for (const { subject, why, what } of current) {
-      const known = open.find((entry) => isSameSubject(entry.subject, subject));
-      if (known === undefined) this.add({ kind, subject, why, what, state: 'active' });
-      else if (known.why !== cut(why)) this.change(known, { why, what });
+    for (const finding of current) {
+      const known = open.find((entry) => isSameSubject(entry.subject, finding.subject));
+      if (known === undefined) this.add({ ...finding, kind, state: 'active' });
+      else if (known.why !== cut(finding.why) || known.isSheddable !== finding.isSheddable)
+        this.change(known, finding);
     }
   }
 

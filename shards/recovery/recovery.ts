@@ -14,7 +14,7 @@
  *   commands.ts     begins, approves and undoes what people ask for
  *   supervisors.ts  shares workers among the supervisors, and notes their crashes
  *   forecasts.ts    warns of trends, by the rules in trends.ts, filling.ts and slowing.ts
- *   node-watch.ts   reports lost nodes, and this node's overload
+ *   node-watch.ts   reports lost nodes and this node's overload, and ends its emergency by the rule in low-load.ts
  *   node-events.ts  notes what this node does by itself
  *   record-sync.ts  brings the entries of other nodes
  */
@@ -35,7 +35,7 @@ import { Commands, cannotAct } from './commands.js';
 import { Forecasts, type Gauges } from './forecasts.js';
 import { Healer } from './healer.js';
 import { NodeEvents } from './node-events.js';
-import { NodeWatch } from './node-watch.js';
+import { NodeWatch, type ShardLoad } from './node-watch.js';
 import { RecoveryRecord } from './record.js';
 import { RecordFile } from './record-file.js';
 import { RecordSync } from './record-sync.js';
@@ -64,8 +64,7 @@ export interface RecoveryParts {
   readonly log: NodeLog;
   /** Has a shard ask the cluster. Resolves with null if no shard answers. */
   readonly call: (call: ClusterCall) => Promise<ClusterReply | null>;
-  /** The share of the last second that the busiest shard has worked. */
-  readonly busiest: () => number;
+  readonly loads: () => readonly ShardLoad[];
   /** Called when the orders for this node have changed. */
   readonly onOrders: (orders: Orders) => void;
   /** Gets the number of open forecasts after each sample. */
@@ -195,8 +194,8 @@ export class Recovery {
   }
 
   #tick(): void {
-    const { config, busiest } = this.#parts;
-    this.#watch.load(config.recovery === 'off' ? 0 : busiest(), performance.now());
+    const { config, loads } = this.#parts;
+    this.#watch.load(config.recovery === 'off' ? [] : loads(), performance.now(), Date.now());
     this.#giveOrders();
     void this.#file.save();
   }

@@ -33,12 +33,14 @@ const NO_REPLY_YET = utf8(ReplyNote.unanswered);
 /** The part that moves with a session to another shard. */
 export type TallyState = Pick<
   Tally,
-  'sent' | 'jobs' | 'shed' | 'owesSince' | 'handlers' | 'warnAfter' | 'hangsOnJob'
+  'sent' | 'jobs' | 'finished' | 'shed' | 'owesSince' | 'handlers' | 'warnAfter' | 'hangsOnJob'
 > & { readonly owed: Int32Array | null };
 
 export class Tally {
   sent = 0;
   jobs = 0;
+  /** Acks, done tasks and replies. */
+  finished = 0;
   shed = 0;
   /** Null until the first request, because most agents never get one. */
   #owed: OwedReplies | null = null;
@@ -61,6 +63,7 @@ export class Tally {
     const topic = run.start + HEADER_SIZE;
     this.#owed.answer(hashOf(run, topic, topic + run.bytes[run.start + OFFSET_TOPIC_LENGTH]));
     this.owesSince = 0;
+    this.finished++;
   }
 
   /** A run with a reply address is queued for the agent. A mere subscriber of its topic owes no reply. */
@@ -102,10 +105,11 @@ export class Tally {
   }
 
   state(): TallyState {
-    const { sent, jobs, shed, owesSince, handlers, warnAfter, hangsOnJob } = this;
+    const { sent, jobs, finished, shed, owesSince, handlers, warnAfter, hangsOnJob } = this;
     return {
       sent,
       jobs,
+      finished,
       shed,
       owesSince,
       handlers,
@@ -116,9 +120,11 @@ export class Tally {
   }
 
   /** Adds the figures of the old shard. Messages may have come here during the handover. */
-  takeOver({ sent, jobs, shed, owesSince, handlers, warnAfter, hangsOnJob, owed }: TallyState): void {
+  takeOver(state: TallyState): void {
+    const { sent, jobs, finished, shed, owesSince, handlers, warnAfter, hangsOnJob, owed } = state;
     this.sent += sent;
     this.jobs += jobs;
+    this.finished += finished;
     this.shed += shed;
     this.owesSince = owesSince || this.owesSince;
     this.handlers = handlers;

@@ -114,6 +114,7 @@ describe('three nodes that heal themselves (alone)', function () {
       await untilRecorded(
         ({ steps: [step] }) => step?.action === 'emergency' && step.state === 'done',
       ).finally(() => flooder.terminate());
+      await untilRecorded(({ outcome }) => outcome.startsWith('The flood has ended'));
       await first.kill();
       await untilRecorded(({ kind }) => kind === 'node');
     } finally {
@@ -126,7 +127,7 @@ describe('three nodes that heal themselves (alone)', function () {
     );
     const chapters = [
       /^workers double: .* added/,
-      /^plan double-.*: Route around .* restart its process.* healthy, and gets work again/,
+      /^plan double-.*: Route around .* restart its process.* gets work done again/,
       /^overload n1: /,
       /^plan n1: Let only the priorities critical, high, normal into node n1/,
       /^node n0: The cluster has given it up/,

@@ -96,7 +96,9 @@ describe('flowbus recovery', function () {
       isTakenOver = true;
     };
     await heir.subscribe('hang.*', take, { group: 'crew' });
-    await until('a proposal', async () => (await entries('ls', '--open')).length > 0);
+    const isProposed = async (): Promise<boolean> =>
+      (await entries('ls', '--open')).some(({ what }) => what.startsWith('Route around'));
+    await until('a proposal', isProposed);
     assert.match((await run(0, 'top')).out, /^1 proposal {2}see: flowbus recovery ls --open$/m);
     const [, words] = /^ {2}approve +flowbus recovery (.*)$/m.exec((await run(0, 'recovery', 'ls')).out)!;
     assert.equal((await entries(...words.split(' '), '--no-wait'))[0].state, 'running');

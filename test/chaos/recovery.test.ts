@@ -1,6 +1,8 @@
 /** Plans and the record on two real nodes. The rules themselves have unit tests, and `healing.test.ts` has the whole. */
 import assert from 'node:assert/strict';
 import { writeFileSync } from 'node:fs';
+import type { Message } from '../../lib/client/index.js';
+import type { ActivityPage } from '../../lib/telemetry/activity.js';
 import type { RecoveryPage, ShownEntry } from '../../lib/telemetry/recovery.js';
 import { MESH_WORKER as mesh } from '../../ops/programs.js';
 import type { RunningNode } from '../../shards/processes/primary.js';
@@ -9,11 +11,11 @@ import { closeAgents, fetchPage, join, startBroker } from '../integration/broker
 import { tempDir } from '../support/temp-dir.js';
 import { until } from '../support/until.js';
 
-const PATIENT = { limit: 40_000 };
+const PATIENT = { limit: 90_000 };
 const QUICK = { mesh, timing: { roundInterval: 400 } };
 
 describe('recovery on two nodes', function () {
-  this.timeout(120_000);
+  this.timeout(300_000);
   const dataDir = tempDir('recovery');
   let a: RunningNode;
   let b: RunningNode;
@@ -48,8 +50,14 @@ describe('recovery on two nodes', function () {
   }
 
   /** Joins a group. Its handler hangs, and ignores its signal, until `hang` resolves. */
-  async function worker(agentId: string, group: string, hang: Promise<void> | null, done: string[] = []) {
-    const agent = await join(b.url, { agentId, warnAfter: 1000, maxInFlight: 1 });
+  async function worker(
+    agentId: string,
+    group: string,
+    hang: Promise<void> | null,
+    done: string[] = [],
+    node = b,
+  ) {
+    const agent = await join(node.url, { agentId, warnAfter: 1000, maxInFlight: 1 });
     agent.on('warning', () => {}).on('error', () => {});
     const work = async (): Promise<void> => {
       await hang;
@@ -73,19 +81,20 @@ describe('recovery on two nodes', function () {
     const stuck = await worker('stuck', 'ocr', hang, done);
     await stuck.publish('ocr', 1, { assured: true });
     const proposal = await entry('a proposal', ({ state }) => state === 'proposed');
-    await worker('healthy', 'ocr', null, done);
     assert.match(proposal.why, /^stuck has held 1 job of group:ocr:ocr for \d+ s\.$/);
-    assert.match(proposal.what, /^Route around agent stuck, then reset its connection\./);
+    assert.match(proposal.what, /^Reset the connection of agent stuck\. No other agent/);
+    const healthy = await worker('healthy', 'ocr', null, done, a);
+    await entry('a wider plan', ({ id, what }) => id === proposal.id && what.startsWith('Route around'));
 
     assert.equal((await ask('POST', `/${proposal.id}/approve`)).state, 'running');
     await until('the job', () => done.includes('healthy'), PATIENT);
     await entry('a reset', ({ id, steps }) => id === proposal.id && steps[1].state === 'done');
     open();
+    await entry('the trial', ({ id, until }) => id === proposal.id && until !== null);
+    await healthy.close();
+    await stuck.publish('ocr', 2, { assured: true });
     const end = await entry('the end', ({ id, state }) => id === proposal.id && state !== 'running');
-    assert.deepEqual(
-      [end.state, end.outcome, end.undo],
-      ['done', 'The agent is healthy, and gets work again.', null],
-    );
+    assert.deepEqual([end.state, end.outcome, end.undo], ['done', 'The agent gets work done again.', null]);
     assert.equal((await ask('POST', `/${proposal.id}/undo`)).code, 'CANNOT_UNDO');
   });
 
@@ -137,6 +146,78 @@ describe('recovery on two nodes', function () {
     const undone = await ask('POST', `/${id}/undo`);
     assert.deepEqual([undone.state, undone.why], ['undone', 'A drill.']);
     await until('normal messages to pass', async () => (await publish()).ok);
+  });
+});
+
+describe('automatic recovery on four shards', function () {
+  this.timeout(300_000);
+  let node: RunningNode;
+
+  before(async () => {
+    node = await startBroker(
+      { shards: 4, recovery: 'auto', dataDir: tempDir('auto') },
+      { timing: QUICK.timing },
+    );
+  });
+  afterEach(closeAgents);
+  after(() => node.stop());
+
+  const get = async <T>(path: string): Promise<T> => JSON.parse((await fetchPage(node, path)).body);
+  const plansFor = async (agentId: string): Promise<readonly ShownEntry[]> =>
+    (await get<RecoveryPage>(`/v1/recovery?agent=${agentId}`)).entries;
+  const never = (): Promise<void> => new Promise(() => {});
+
+  async function agentOf(agentId: string) {
+    const agent = await join(node.url, { agentId, warnAfter: 1000 });
+    return agent.on('warning', () => {}).on('error', () => {});
+  }
+
+  it('keeps giving tasks to the only worker, whose message handler hangs', async () => {
+    const [worker, asker] = await Promise.all([agentOf('only'), agentOf('asker')]);
+    await worker.subscribe('news', never);
+    await worker.work('summarize', () => 'short');
+    asker.publish('news', 'hello');
+    await until('a reset', async () => (await plansFor('only'))[0]?.steps[0].state === 'done', PATIENT);
+    assert.deepEqual((await plansFor('only'))[0].steps, [{ action: 'reset', state: 'done' }]);
+    await (await asker.task({ capability: 'summarize' }, '')).result();
+    await until(
+      'the count',
+      async () => (await get<ActivityPage>('/v1/activity?search=only')).agents[0].finished === 1,
+    );
+  });
+
+  it('aborts no job within its lease', async () => {
+    const [worker, other] = await Promise.all([agentOf('slow'), agentOf('other')]);
+    const signals: AbortSignal[] = [];
+    const encode = ({ signal }: Message): Promise<void> => {
+      signals.push(signal);
+      return never();
+    };
+    await worker.subscribe('videos', encode, { group: 'encode' });
+    await worker.publish('videos', 'clip', { assured: true });
+    await other.subscribe('videos', encode, { group: 'encode' });
+    const isDue = async (): Promise<boolean> => (await plansFor('slow'))[0]?.what.startsWith('Route around');
+    await until('a plan', isDue, PATIENT);
+    const [{ state, outcome }] = await plansFor('slow');
+    assert.deepEqual([state, signals.map(({ aborted }) => aborted)], ['proposed', [false]]);
+    assert.match(outcome, /within its lease/);
+  });
+
+  it('routes around an agent that hangs beyond its lease', async () => {
+    const [worker, other] = await Promise.all([agentOf('hung'), agentOf('spare')]);
+    let hasJob = false;
+    const hang = (): Promise<void> => {
+      hasJob = true;
+      return never();
+    };
+    await other.subscribe('scans', () => {}, { group: 'scan', lease: 3000 });
+    await worker.subscribe('scans', hang, { group: 'scan', lease: 3000 });
+    await until('a job', () => other.publish('scans', 'page', { assured: true }).then(() => hasJob), PATIENT);
+    const isAvoided = async (): Promise<boolean> =>
+      (await plansFor('hung')).some(
+        ({ steps: [step] }) => step.action === 'route-around' && step.state === 'done',
+      );
+    await until('the route around it', isAvoided, PATIENT);
   });
 });
 

@@ -70,6 +70,8 @@ export class Consumer {
   declinedAt = Number.NEGATIVE_INFINITY;
   /** When it last acked or nacked its oldest message (monotonic ms). */
   advancedAt = Number.NEGATIVE_INFINITY;
+  /** A lease has run out since its last ack or renewal. */
+  hasTimedOut = false;
   /** Non-null while it gets no messages, because an admin has released those that it held. */
   ban: Ban | null = null;
   /** It gets no new messages, because recovery routes around it or has paused its mailbox. */
@@ -182,6 +184,7 @@ export class Consumer {
   succeeds(): void {
     this.#failedOffset = 0;
     this.#ailing = false;
+    this.hasTimedOut = false;
     this.retry();
   }
 

@@ -682,6 +682,8 @@ export class Mailbox {
   renew(consumer: Consumer, offset: number, now: number): MailboxEntry | null {
     const entry = this.#leases.held(consumer, offset);
     if (entry === null) return null;
+    // The first call for a retry only confirms its start.
+    if (!isUnstarted(entry)) consumer.hasTimedOut = false;
     entry.isConfirmed = true;
     this.#restartLease(entry, now);
     return entry;
@@ -696,6 +698,7 @@ export class Mailbox {
   /** The timer of `entry` has fired: its lease, its delay, its wait for a retry or the time of `keepKey` is over. */
   due(entry: MailboxEntry, now: number, wall: number): void {
     if (entry.consumer?.isRequeueing) return;
+    if (entry.state === EntryState.leased) entry.consumer!.hasTimedOut = true;
     if (entry.consumer?.left) this.#giveUp(entry.consumer, wall);
     else if (entry.state === EntryState.gone) this.freeKey(entry.key, entry.offset);
     else if (isUnstarted(entry) || this.#owner.onlyWaits?.(entry)) this.#takeBack(entry);

@@ -295,6 +295,7 @@ describe('an agent that is handed over', () => {
     const counts = {
       sent: 1,
       jobs: 2,
+      finished: 4,
       shed: 3,
       owesSince: 6,
       handlers: { running: 1, longest: 8000, topic: 'job', queued: 0 },

@@ -14,6 +14,7 @@ import { pageOf } from '../../../../shards/recovery/record-view.js';
 const SECOND = 1000;
 const STUCK_AFTER = 30 * SECOND;
 const FULL = { subject: { kind: 'node', name: 'a' }, why: 'It is full.', what: '' } as const;
+const OCR = { subject: { kind: 'capability', name: 'ocr' }, size: 4 } as const;
 const agent = (name: string): Subject => ({ kind: 'agent', name });
 
 /** The acting node of a cluster whose capability `ocr` has four workers. */
@@ -28,19 +29,32 @@ class World {
   readonly #healer = new Healer(this.record, this.#supervisors);
   readonly commands = new Commands(this.record, this.#supervisors);
 
-  hang(agentId: string, trouble: StuckAgent['trouble'] = 'task'): void {
-    const crews = [{ subject: { kind: 'capability', name: 'ocr' } as const, size: 4 }];
-    this.stuck.push({ agentId, trouble, description: 'hangs', stalledFor: STUCK_AFTER, crews });
+  hang(agentId: string, facts: Partial<StuckAgent> = {}): void {
+    const { epoch } = this.sighting;
+    const usual = { trouble: 'task', description: 'hangs', finished: 0, mayBeWorking: false } as const;
+    this.stuck.push({ agentId, epoch, stalledFor: STUCK_AFTER - SECOND, crews: [OCR], ...usual, ...facts });
+  }
+
+  /** Changes the facts about all stuck agents. */
+  update(facts: Partial<StuckAgent>): void {
+    this.stuck = this.stuck.map((agent) => ({ ...agent, ...facts }));
   }
 
   comeBack(): void {
-    this.sighting = { ...this.sighting, epoch: this.sighting.epoch + 1 };
+    this.sighting = { ...this.sighting, epoch: this.sighting.epoch + 1, count: 0 };
+  }
+
+  /** The agent has finished so much work in its session. */
+  finish(count: number): void {
+    this.sighting = { ...this.sighting, count };
+    this.update({ finished: count });
   }
 
   /** Runs one round in each second. */
   pass(ms: number): void {
     for (const end = this.now + ms; this.now < end; ) {
       this.now += SECOND;
+      this.stuck = this.stuck.map((agent) => ({ ...agent, stalledFor: agent.stalledFor + SECOND }));
       const { subjects } = this.#healer;
       const survey = { sightings: subjects.map(() => this.sighting), stuck: this.stuck, unlisted: 0 };
       this.#healer.round(this.mode, subjects, survey, this.now);
@@ -74,12 +88,12 @@ describe('plans', () => {
     world = new World();
   });
 
-  const blame = (): void => {
-    world.hang('w1');
+  const blame = (facts: Partial<StuckAgent> = {}): void => {
+    world.hang('w1', facts);
     world.pass(STUCK_AFTER + SECOND);
   };
 
-  it('route around a stuck agent, then restart it, and give it work once it is healthy', () => {
+  it('route around a stuck agent, then restart it, and have helped once it finishes work', () => {
     world.hang('w1');
     world.pass(STUCK_AFTER);
     assert.deepEqual(world.record.entries, []);
@@ -92,25 +106,97 @@ describe('plans', () => {
     world.pass(TIME_TO_SETTLE);
     assert.deepEqual(world.orders.avoided, ['w1']);
     world.pass(SECOND);
+    assert.deepEqual([world.last.state, world.orders], ['running', NO_ORDERS]);
+    world.finish(1);
+    world.pass(SECOND);
     assert.deepEqual([world.last.state, world.orders, world.record.entries.length], ['done', NO_ORDERS, 1]);
   });
 
-  it('are undone if they do not help, come again only after their pause, and show as a pattern', () => {
+  it('claim no cure without finished work, and need an approval if the agent hangs again', () => {
+    blame();
+    world.pass(SECOND);
+    world.stuck = [];
+    world.comeBack();
+    world.pass(TIME_TO_HELP + SECOND);
+    assert.equal(world.last.state, 'lapsed');
+    blame();
+    world.pass(10 * STUCK_AFTER);
+    assert.deepEqual([world.last.state, world.orders], ['proposed', NO_ORDERS]);
+    assert.match(world.last.outcome, /last plan did not .* your approval/);
+  });
+
+  it('ask for a person if they do not help, and are not repeated for that hang', () => {
     world.isSupervised = false;
     blame();
-    for (let plans = 1; plans <= 3; plans++) {
+    world.pass(SECOND);
+    assert.deepEqual(world.orders.resets, [{ agentId: 'w1', epoch: 1 }]);
+    world.comeBack();
+    world.pass(TIME_TO_HELP + SECOND);
+    assert.match(world.last.outcome, /did not help .* undone.* needs a person/);
+    world.finish(1);
+    world.pass(20 * STUCK_AFTER);
+    assert.deepEqual([world.record.entries.length, world.orders], [1, NO_ORDERS]);
+
+    world.stuck = [];
+    world.pass(2 * STUCK_AFTER);
+    blame({ finished: 1 });
+    assert.deepEqual(world.orders.avoided, ['w1']);
+  });
+
+  it('come again after each cure, and show as a pattern', () => {
+    for (let plans = 0; plans < 3; plans++) {
+      blame();
       world.pass(SECOND);
-      assert.deepEqual(world.orders.resets, [{ agentId: 'w1', epoch: plans }]);
+      world.stuck = [];
       world.comeBack();
-      world.pass(TIME_TO_HELP + SECOND);
-      assert.match(world.last.outcome, /did not help .* undone/);
-      world.pass(ACTIONS['route-around'].pause - SECOND);
-      assert.deepEqual([world.record.entries.length, world.orders], [plans, NO_ORDERS]);
-      world.pass(SECOND);
+      world.finish(1);
+      world.pass(2 * ACTIONS['route-around'].pause);
     }
     const filter = { onlyOpen: false, agent: null, cursor: null, limit: 1 };
     const [{ agentId, failures }] = pageOf(world.record.entries, filter, world.now).patterns;
-    assert.deepEqual([agentId, failures], ['w1', 4]);
+    assert.deepEqual([agentId, failures], ['w1', 3]);
+  });
+
+  it('leave an agent alone while it finishes work', () => {
+    world.hang('w1', { trouble: 'handler' });
+    for (let count = 1; count < 20; count++) {
+      world.pass(STUCK_AFTER - SECOND);
+      world.finish(count);
+    }
+    assert.deepEqual(world.record.entries, []);
+    world.pass(11 * STUCK_AFTER);
+    assert.deepEqual(world.orders.avoided, ['w1']);
+  });
+
+  it('restart the only agent of a mailbox, and do not route around it', () => {
+    blame({ crews: [OCR, { subject: { kind: 'mailbox', name: 'group:a:a' }, size: 1 }] });
+    world.pass(5 * SECOND);
+    assert.deepEqual([world.steps, world.orders], [['restart running'], NO_ORDERS]);
+  });
+
+  it('stop routing around an agent that has become the only one', () => {
+    blame();
+    world.pass(SECOND);
+    world.comeBack();
+    world.pass(5 * SECOND);
+    assert.deepEqual(world.orders.avoided, ['w1']);
+    world.update({ crews: [{ ...OCR, size: 1 }] });
+    world.pass(SECOND);
+    assert.deepEqual(world.orders, NO_ORDERS);
+    assert.equal(world.act(agent('w1'), { action: 'route-around' }).state, 'active');
+  });
+
+  it('wait for an approval while the agent has a job within its lease', () => {
+    blame({ mayBeWorking: true });
+    world.pass(10 * STUCK_AFTER);
+    assert.deepEqual([world.last.state, world.orders], ['proposed', NO_ORDERS]);
+    assert.match(world.last.outcome, /within its lease/);
+    world.update({ mayBeWorking: false });
+    world.pass(SECOND);
+    assert.deepEqual(
+      [world.orders.avoided, world.last.outcome, world.record.entries.length],
+      [['w1'], '', 1],
+    );
   });
 
   it('are undone when a step exceeds its time limit', () => {
@@ -136,7 +222,7 @@ describe('plans', () => {
   });
 
   it('blame half of the workers, but no agent for requests that it leaves unanswered', () => {
-    world.hang('w2', 'requests');
+    world.hang('w2', { trouble: 'requests' });
     blame();
     assert.deepEqual(world.orders.avoided, ['w1']);
   });
@@ -193,32 +279,75 @@ describe('plans', () => {
     assert.equal(world.record.entries.length, 2);
   });
 
-  it('put a node that stays saturated into emergency mode, for a set time', () => {
-    const watch = new NodeWatch(world.record, 'a', 10 * SECOND);
-    const load = (busy: number, seconds: number): void => {
-      for (let i = 0; i < seconds; i++) {
-        watch.load(busy, world.now);
-        world.pass(SECOND);
-      }
-    };
-    for (let burst = 0; burst < 5; burst++) {
-      load(1, 8);
-      load(0.5, 2);
-    }
-    assert.deepEqual(world.record.entries, []);
-    load(1, 12);
-    assert.deepEqual(world.orders.keep, ['critical', 'high', 'normal']);
-    assert.equal(ordersOf(world.record.open, 'b', world.now).keep, null);
-    load(0.2, 60);
-    assert.deepEqual([world.last.state, world.last.outcome], ['active', 'The node has recovered.']);
-    load(0.2, 300);
-    assert.deepEqual([world.last.state, world.orders], ['done', NO_ORDERS]);
-  });
-
   it('drop no live messages on a node that is short of memory', () => {
     world.record.report('memory', [FULL], '');
     world.pass(10 * SECOND);
     assert.deepEqual([world.last.kind, world.orders], ['memory', NO_ORDERS]);
+  });
+});
+
+describe('the plan for an overloaded node', () => {
+  const SHED = ['critical', 'high', 'normal'];
+  let world: World;
+  let watch: NodeWatch;
+  let offered: { all: number; low: number };
+  beforeEach(() => {
+    world = new World();
+    watch = new NodeWatch(world.record, 'a', 10 * SECOND);
+    offered = { all: 0, low: 0 };
+  });
+
+  /** `normal` and `low` are messages a second. They come in at another shard than the busy one. */
+  function load(seconds: number, busy: number, normal: number, low: number): void {
+    for (let i = 0; i < seconds; i++) {
+      offered = { all: offered.all + normal + low, low: offered.low + low };
+      watch.load(
+        [
+          { busy, offered: { all: 0, low: 0 } },
+          { busy: 0, offered },
+        ],
+        world.now,
+        world.now,
+      );
+      world.pass(SECOND);
+    }
+  }
+
+  const story = (): string[] => world.record.entries.map(({ kind, state }) => `${kind} ${state}`).sort();
+
+  it('does not begin for short bursts', () => {
+    for (let burst = 0; burst < 5; burst++) {
+      load(8, 1, 0, 50_000);
+      load(2, 0.5, 0, 0);
+    }
+    assert.deepEqual(story(), []);
+  });
+
+  it('sheds a flood of low priorities as long as it is offered, and no longer', () => {
+    load(12, 1, 1000, 50_000);
+    assert.deepEqual(world.orders.keep, SHED);
+    assert.equal(ordersOf(world.record.open, 'b', world.now).keep, null);
+    load(600, 0.2, 1000, 50_000);
+    assert.deepEqual([story(), world.orders.keep], [['overload done', 'plan active'], SHED]);
+    load(11, 0.2, 1000, 500);
+    assert.deepEqual([story(), world.orders], [['overload done', 'plan done'], NO_ORDERS]);
+  });
+
+  for (const [what, before, normal, low] of [
+    ['a small part of the load', 0, 50_000, 5000],
+    ['a trickle', 0, 0, 5],
+    ['no more than in calm times', 5000, 2000, 5000],
+  ] as const) {
+    it(`does not begin if low priorities are ${what}`, () => {
+      load(20, 0.3, 0, before);
+      load(60, 1, normal, low);
+      assert.deepEqual(story(), ['overload active']);
+    });
+  }
+
+  it('is not repeated in an overload that it did not end', () => {
+    load(1000, 1, 50_000, 50_000);
+    assert.deepEqual([story(), world.orders], [['overload active', 'plan failed'], NO_ORDERS]);
   });
 });
 
