@@ -161,7 +161,7 @@ export type JsonOp =
   | { op: 'route' | 'last'; ref: number; topic: string }
   | { op: 'renew'; ref: number; token: string }
   | { op: 'everywhere'; ref: number }
-  | { op: 'ping'; ref: number };
+  | { op: 'ping'; ref: number; hung?: { topic: string; ms: number } };
 
 /** The welcome names these, so that a client can tell an older broker at the call. */
 export const JSON_ABILITIES = ['tasks', 'payloads', 'last', 'keepJobs'] as const;
@@ -611,8 +611,13 @@ export function parseOp(text: string): JsonOp {
     case 'renew':
       return { op, ref, token: f.text('token', 1, MAX_TOKEN) };
     case 'everywhere':
-    case 'ping':
       return { op, ref };
+    case 'ping': {
+      const hung = f.object('hung');
+      if (hung === null) return { op, ref };
+      const ms = hung.integer('ms', 0, Number.MAX_SAFE_INTEGER);
+      return { op, ref, hung: { topic: hung.text('topic', 0, MAX_TOPIC_BYTES), ms } };
+    }
   }
 }
 

@@ -4,6 +4,7 @@ import { wildcardWarning } from '../../lib/topics/topic.js';
 import type { Consume, WhenSlow } from '../../lib/wire/control.js';
 import { ACK_SIZE, AT_WORK, NOT_BEGUN, nackPayload, writeAck } from '../../lib/wire/delivery.js';
 import type { JsonAnswer, JsonMessage, JsonOp, JsonReplayRequest, JsonTaskOp } from '../../lib/wire/json.js';
+import { hungHandlers } from '../agents/session-activity.js';
 import type { Session } from '../routing/session.js';
 import { ClientCalls } from './client-calls.js';
 import { clientOfSession } from './client-of.js';
@@ -91,6 +92,7 @@ export class JsonOperations {
         );
         break;
       case 'ping':
+        if (operation.hung) session.tally.handlers = hungHandlers(operation.hung);
         this.#answerLast({ op: 'pong', ...refOf(reference) });
         break;
       case 'consume':

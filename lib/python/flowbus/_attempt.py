@@ -17,7 +17,7 @@ from typing import Any, Literal
 from ._consumers import Job, clipped
 from ._content import Content, encode
 from ._encryption import Keyring, topic_context
-from ._errors import FlowbusError
+from ._errors import FlowbusError, describe
 from ._handles import Scope
 from ._large import receive
 from ._line import Event
@@ -240,7 +240,7 @@ def _failed(error: Exception, keys: Keyring) -> Event:
     report = traceback.TracebackException.from_exception(error)
     while report.stack and os.path.dirname(report.stack[0].filename) == _PACKAGE:
         del report.stack[0]
-    message = "".join(report.format_exception_only()).strip()
+    message = describe(error)
     # The broker keeps the start of a stack, but Python has the innermost call at the end.
     stack = "".join(part if len(part) < 500 else f"{part[:500]}…\n" for part in report.format())
     stack = clipped(stack[-1900:], 8000)

@@ -6,6 +6,7 @@ import asyncio
 import atexit
 import contextlib
 import os
+import zlib
 from collections.abc import Awaitable, Callable, Coroutine, Generator, Iterable, Mapping, Sequence
 from ssl import SSLContext
 from typing import Any
@@ -31,6 +32,17 @@ from ._working import Workers
 _open: set[Line] = set()
 if hasattr(os, "register_at_fork"):
     os.register_at_fork(after_in_child=_open.clear)
+
+
+def _inherits_name() -> bool:
+    """Whether the variables that name the agent come from a parent process that uses this package too."""
+    given = os.environ.get("FLOWBUS_AGENT_ID", "") + os.environ.get("FLOWBUS_TOKEN", "")
+    # A parent that gives its child other values means them for that child.
+    owner = f"_FLOWBUS_OWNER_{zlib.crc32(os.fsencode(given)):X}"
+    return bool(given) and os.environ.setdefault(owner, str(os.getpid())) != str(os.getpid())
+
+
+_inherits_name()  # Leaves the mark now, because a pool of processes may start before the first `connect`.
 
 
 class Bus(Sending, Receiving):
@@ -205,6 +217,10 @@ def connect(
         connect_timeout: Seconds for one attempt to connect.
         heartbeat_interval: After three silent intervals, the bus connects anew. Default: the broker's.
     """
+    # A child process must not replace its parent. It gets a free name, because the parent may only launch it.
+    yields_name = agent_id is None and _inherits_name()
+    # With this variable, a child that uses the TypeScript SDK would take the name.
+    os.environ.pop("FLOWBUS_SUPERVISED", None)
     # A supervisor names its worker. A second bus of that worker would replace the first under this name.
     if agent_id is None and all(
         line.wanted_name != os.environ.get("FLOWBUS_AGENT_ID") for line in tuple(_open)
@@ -219,7 +235,7 @@ def connect(
         metadata=metadata,
         priority=check.priority(priority),
         heartbeatInterval=check.millis("heartbeat_interval", heartbeat_interval, 3600),
-        replace=bool(replace),
+        replace=bool(replace) and not yields_name,
         addresses=bool(learn_addresses),
         largePayloads=True,
         keepJobs=True,
@@ -237,7 +253,15 @@ def connect(
     def settings(is_blocking: bool) -> Settings:
         tokens = Handler(source, None if is_blocking else caller_loop()) if callable(source) else fixed
         return Settings(
-            addresses, dict(hello), tokens, tls, connect_timeout, wait_for_broker, reconnect, keys
+            addresses,
+            dict(hello),
+            tokens,
+            tls,
+            connect_timeout,
+            wait_for_broker,
+            reconnect,
+            keys,
+            yields_name,
         )
 
     return Connecting(settings)

@@ -35,10 +35,11 @@ class Job:
         self._renew_later()
 
     def _renew_later(self) -> None:
-        self._timer = self._mailbox.line.loop.call_later(self.event["lease"] / 3000, self._renew)
+        self._timer = self._mailbox.line.loop.call_later(self.event["lease"] / 3000, self.renew)
 
-    def _renew(self) -> None:
+    def renew(self) -> None:
         self._mailbox.send({"op": "working", "offset": self.event["offset"]})
+        self._timer.cancel()
         self._renew_later()
 
     def _came_again(self, event: Event) -> None:

@@ -5,9 +5,13 @@ from __future__ import annotations
 import base64
 import dataclasses
 import datetime
+import decimal
+import enum
 import inspect
 import json
+import pathlib
 import reprlib
+import uuid
 from collections.abc import Mapping
 from typing import Any, Literal
 
@@ -18,18 +22,35 @@ _UNREAD: Any = object()
 
 
 def _plain(value: Any) -> Any:
+    """Converts as pydantic does. A model is read by its aliases, so it is written by them too."""
     if not isinstance(value, type):
         if callable(getattr(value, "model_dump", None)):  # a model of pydantic
-            return value.model_dump(mode="json")
+            return value.model_dump(mode="json", by_alias=True)
+        if hasattr(type(value), "__pydantic_serializer__"):  # a dataclass of pydantic
+            return value.__pydantic_serializer__.to_python(value, mode="json", by_alias=True)
         if dataclasses.is_dataclass(value):
             return {field.name: getattr(value, field.name) for field in dataclasses.fields(value)}
         if isinstance(value, Mapping):
             return dict(value)
-        if isinstance(value, datetime.date):  # as pydantic does
+        if isinstance(value, datetime.date | datetime.time):
             return value.isoformat()
+        if isinstance(value, uuid.UUID | decimal.Decimal | pathlib.PurePath):
+            return str(value)
+        if isinstance(value, enum.Enum):
+            return value.value
+        if hasattr(value, "dtype") and hasattr(value, "tolist"):  # a scalar or an array of numpy
+            return value.tolist()
         if inspect.iscoroutine(value):
             raise TypeError("it has a coroutine, so an await is missing")
     raise TypeError(f"it has the {type(value).__name__} {reprlib.repr(value)}")
+
+
+def _all_plain(value: Any) -> Any:
+    if isinstance(value, dict):
+        return {_all_plain(key): _all_plain(each) for key, each in value.items()}
+    if isinstance(value, list | tuple):
+        return tuple(map(_all_plain, value))
+    return value if isinstance(value, str | int | float | None) else _all_plain(_plain(value))
 
 
 _encoder = json.JSONEncoder(ensure_ascii=False, allow_nan=False, separators=(",", ":"), default=_plain)
@@ -38,11 +59,16 @@ _encoder = json.JSONEncoder(ensure_ascii=False, allow_nan=False, separators=(","
 def dumps(value: object) -> bytes:
     """Writes JSON in UTF-8. Raises BAD_OPTION for a value that JSON cannot hold."""
     try:
-        return _encoder.encode(value).encode()
+        try:
+            text = _encoder.encode(value)
+        except TypeError:  # The encoder does not call `_plain` for keys.
+            text = _encoder.encode(_all_plain(value))
+        # Half of a surrogate pair becomes an escape, as in JavaScript.
+        return text.encode(errors="backslashreplace")
     except (TypeError, ValueError, RecursionError) as cause:
         raise FlowbusError(
             "BAD_OPTION",
-            f"JSON cannot hold this value: {cause}. Use dicts, lists, valid strings, finite numbers, "
+            f"JSON cannot hold this value: {cause}. Use dicts, lists, strings, finite numbers, "
             "booleans, None, dataclasses and pydantic models, or send bytes.",
         ) from None
 
@@ -112,8 +138,8 @@ def encode(value: object) -> Content:
     if isinstance(value, str):
         try:
             return Content("text", value.encode())
-        except UnicodeEncodeError as cause:
-            raise FlowbusError("BAD_OPTION", f"The text is not valid: {cause}. Send it as bytes.") from None
+        except UnicodeEncodeError:  # The text was cut inside a surrogate pair. A lone half becomes U+FFFD.
+            return encode(value.encode("utf-16", "surrogatepass").decode("utf-16", "replace"))
     return Content("json", dumps(value))
 
 

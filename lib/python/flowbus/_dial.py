@@ -50,6 +50,22 @@ def shown(url: SplitResult) -> str:
     return f"{url.scheme}://{url.netloc.rpartition('@')[2]}{url.path.rstrip('/')}"
 
 
+class _Connect(connect):
+    def process_redirect(self, exc: Exception) -> Exception | str:
+        """The hello holds the token. So a redirect may change only the path, or switch to TLS."""
+        target = super().process_redirect(exc)
+        if isinstance(target, str):
+            old, new = urlsplit(self.uri), urlsplit(target)
+            is_upgrade = (old.scheme, new.scheme) == ("ws", "wss")
+            if new.hostname != old.hostname or not (is_upgrade or _port_of(new) == _port_of(old)):
+                return ValueError(f"redirected to {shown(new)}; if you trust that address, connect to it")
+        return target
+
+
+def _port_of(url: SplitResult) -> int:
+    return url.port or (443 if url.scheme == "wss" else 80)
+
+
 class Addresses:
     """The URLs that the program gave, and those that brokers have announced."""
 
@@ -169,7 +185,7 @@ async def dial(
     async def greet() -> tuple[ClientConnection, dict[str, Any]]:
         # The line has its own heartbeats. It takes each message at once, so the default queue will do.
         options.update(compression=None, open_timeout=None, ping_interval=None, max_size=None)
-        socket = await connect(url._replace(query=query).geturl(), **options)
+        socket = await _Connect(url._replace(query=query).geturl(), **options)
         try:
             await socket.send(dumps(hello).decode())
             while (event := json.loads(await socket.recv()))["op"] != "welcome":

@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from typing import Any
+import traceback
+from typing import Any, cast
 
 RETRIABLE = frozenset(
     """AGENT_ID_TAKEN BUFFER_FULL CHECKSUM_MISMATCH CONNECTION_RESET CONNECT_FAILED DISCONNECTED EMERGENCY
@@ -58,6 +59,14 @@ class Disconnected(FlowbusError, ConnectionError):
 
 class BadValue(FlowbusError, ValueError, TypeError):
     """An option or a payload has a wrong type or value."""
+
+
+def describe(error: BaseException) -> str:
+    """The type and the message. Those of an ExceptionGroup say nothing, so its members stand for it."""
+    # Python 3.10 has the class only in a backport.
+    if any(kind.__name__ == "BaseExceptionGroup" for kind in type(error).__mro__):
+        return "; ".join(map(describe, cast(Any, error).exceptions))
+    return "".join(traceback.format_exception_only(error)).strip()
 
 
 _KINDS: dict[str, type[FlowbusError]] = {

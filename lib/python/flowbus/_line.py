@@ -61,6 +61,8 @@ class Settings:
     wait_for_broker: float
     reconnect: bool
     keys: Keyring
+    yields_name: bool
+    """If the name in `hello` is taken, the line connects as if it had been given none."""
 
 
 class Line:
@@ -227,6 +229,10 @@ class Line:
                 socket = await self._find_broker()
                 break
             except FlowbusError as error:
+                if error.code == "AGENT_ID_TAKEN" and self._settings.yields_name and self.wanted_name:
+                    self.wanted_name = None
+                    del self.hello["agentId"]
+                    continue
                 if error.code in _FINAL or not error.retriable or self.loop.time() >= deadline:
                     raise
             await asyncio.sleep(backoff(3, 0.5))

@@ -11,7 +11,7 @@ from . import _checks as check
 from ._consumers import Job, clipped
 from ._content import Content, encode
 from ._encryption import topic_context
-from ._errors import FlowbusError
+from ._errors import FlowbusError, describe
 from ._large import call_with
 from ._line import Event, Line
 from ._threads import Blocking, blocking, on_line
@@ -106,10 +106,6 @@ class BlockingMessage(Blocking[Message], _Fields):
     ack = blocking(Message.ack)
     nack = blocking(Message.nack)
     release = blocking(Message.release)
-
-
-def describe(error: BaseException) -> str:
-    return "".join(traceback.format_exception_only(error)).strip()
 
 
 def _reply_to(event: Event) -> Event:

@@ -157,7 +157,7 @@ def _decorating(
         def register(handler: F) -> F:
             kwargs["handler"] = handler
             subscription = Subscription(self._subscriptions, plan(self, *args, **kwargs), self._fail)
-            self._line.soon(lambda: self._subscriptions.add(subscription))
+            self._line.soon(lambda: self._subscriptions.add_or_redefine(subscription))
             return handler
 
         return register

@@ -5,10 +5,15 @@ from __future__ import annotations
 import contextlib
 import os
 import signal
-import sys
 import threading
+import time
 from collections.abc import Callable, Iterator
 from typing import Any
+
+from ._threads import is_interactive
+
+# A launcher such as `uv run` passes on a signal that its child got too. Signals this close (s) count as one.
+_DUPLICATE_WINDOW = 0.5
 
 _stops: list[Callable[[], object]] = []
 _previous: dict[int, Any] = {}
@@ -35,11 +40,17 @@ def _exit(number: int, _: object) -> None:
 
 
 def _on_signal(*_: object) -> None:
-    # KeyboardInterrupt would not do for a program, because `asyncio.run` then waits for its threads.
-    # But a notebook or a prompt must outlive the call.
-    is_interactive = hasattr(sys, "ps1")
-    for number, previous in _previous.items():
-        signal.signal(number, previous if is_interactive and callable(previous) else _exit)
+    first = time.monotonic()
+
+    def on_second(number: int, frame: object) -> None:
+        if time.monotonic() - first > _DUPLICATE_WINDOW:
+            # KeyboardInterrupt would not do for a program, because `asyncio.run` then waits for its threads.
+            # But a notebook or a prompt must outlive the call.
+            previous = _previous.get(number)
+            (previous if is_interactive() and callable(previous) else _exit)(number, frame)
+
+    for number in _previous:
+        signal.signal(number, on_second)
     for stop in _stops:
         stop()
 

@@ -22,7 +22,7 @@ class Slots:
         self._on_change = on_change
         self._holders: set[User] = set()
         self._lenders: set[User] = set()
-        self._stuck: set[User] = set()
+        self._stuck: dict[User, float] = {}
         # A parent that goes on comes before new tasks. The mailbox's prefetch bounds both queues.
         self._parents: dict[User, asyncio.Future[None]] = {}
         self._new: dict[User, asyncio.Future[None]] = {}
@@ -31,6 +31,16 @@ class Slots:
     def wanted(self) -> int:
         """How many open tasks keep all slots busy."""
         return max(0, self._size + len(self._lenders) - len(self._stuck))
+
+    @property
+    def hung_since(self) -> float | None:
+        """Since when stopped handlers hold all slots, on the loop's clock."""
+        return max(self._stuck.values()) if len(self._stuck) >= self._size else None
+
+    def resize(self, size: int) -> None:
+        self._size = size
+        self._hand_out()
+        self._on_change()
 
     async def take(self, user: User) -> None:
         if user in self._holders:
@@ -56,13 +66,14 @@ class Slots:
     def mark_stuck(self, user: User) -> None:
         """The handler runs on without a task. Other workers shall get the tasks that its slot would take."""
         if user in self._holders:
-            self._stuck.add(user)
+            self._stuck[user] = asyncio.get_running_loop().time()
         self._lenders.discard(user)
+        self._hand_out()
         self._on_change()
 
     def leave(self, user: User) -> None:
         self._lenders.discard(user)
-        self._stuck.discard(user)
+        self._stuck.pop(user, None)
         self._vacate(user)
         self._on_change()
 
@@ -79,11 +90,12 @@ class Slots:
 
     def _hand_out(self) -> None:
         # A parent never waits for the slot of its own child, which may need its note or its cancel.
+        # Nor does it wait for a stopped handler, which may never end.
         waited_for = {holder.record.get("parent") for holder in self._holders} if self._parents else ()
         for queue in (self._parents, self._new):
             for user in list(queue):
-                if len(self._holders) < self._size or (
-                    queue is self._parents and user.record.get("address", "") in waited_for
-                ):
+                is_parent = queue is self._parents
+                taken = len(self._holders) - (len(self._stuck) if is_parent else 0)
+                if taken < self._size or (is_parent and user.record.get("address", "") in waited_for):
                     self._seat(user)
                     queue.pop(user).set_result(None)

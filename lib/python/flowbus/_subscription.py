@@ -9,18 +9,18 @@ import functools
 import math
 from collections import deque
 from collections.abc import AsyncIterator, Callable, Iterator
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from typing import TYPE_CHECKING
 
 from . import _checks as check
 from ._consumers import Consumer, Job
 from ._content import Content, decode
-from ._errors import FlowbusError
+from ._errors import FlowbusError, describe
 from ._large import is_large, receive, skip
 from ._line import PASSING, Event, Line
-from ._messages import BlockingMessage, Message, describe, refuse_request
+from ._messages import BlockingMessage, Message, refuse_request
 from ._replay import Seen
-from ._threads import Blocking, Handler, blocking, blocking_as, log, on_line, wait
+from ._threads import Blocking, Handler, blocking, blocking_as, is_interactive, log, on_line, wait
 from ._trace import traceparent
 
 if TYPE_CHECKING:
@@ -201,8 +201,15 @@ class Subscription:
         self._running -= 1
         self._changed.set()
 
-    async def _dispatch(self, handler: Handler) -> None:
-        while (message := await self._take([])) is not None:
+    def _is_redefined_by(self, plan: Plan) -> bool:
+        """Whether only the handler is new. A script may have two of one name for the same live messages."""
+        old, new = self._plan.handler, plan.handler
+        if not (old and new and new.redefines(old)) or self._ended is not None:
+            return False
+        return replace(plan, handler=old) == self._plan and (plan.mailbox is not None or is_interactive())
+
+    async def _dispatch(self) -> None:
+        while (message := await self._take([])) is not None and (handler := self._plan.handler):
             self._running += 1
             self._line.spawn(self._handle(handler, message))
             await self._until(lambda: self._running < self._plan.at_once)

@@ -53,8 +53,16 @@ class Subscriptions:
         self._starting.add(task := self.line.spawn(work))
         task.add_done_callback(self._starting.discard)
         if plan.handler is not None:
-            self.line.spawn(subscription._dispatch(plan.handler))
+            self.line.spawn(subscription._dispatch())
         return task
+
+    def add_or_redefine(self, subscription: Subscription) -> None:
+        """A notebook may run the cell of a handler again."""
+        for each in self.all:
+            if each._is_redefined_by(subscription._plan):
+                each._plan = subscription._plan
+                return
+        self.add(subscription)
 
     async def started(self) -> None:
         """Waits for the mailboxes that `Bus.on` is still creating."""

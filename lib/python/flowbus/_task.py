@@ -56,7 +56,6 @@ class Task(Content):
         """Adds text of any length to the task's stream. It waits only while much text is unsent."""
         if not isinstance(text, str):
             check.refuse("The text", "a string", text)
-        encode(text)
         await self._scope.act(self._scope.writer.write(text if self.address else ""))
 
     @on_line

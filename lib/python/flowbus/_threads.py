@@ -16,6 +16,7 @@ import inspect
 import logging
 import os
 import queue
+import sys
 import threading
 from collections.abc import Callable, Coroutine
 from typing import Any, Concatenate, Generic, ParamSpec, TypeVar
@@ -70,6 +71,11 @@ class _Threads:
 _threads = _Threads()
 if hasattr(os, "register_at_fork"):  # A child process inherits no threads.
     os.register_at_fork(after_in_child=lambda: _Threads.__init__(_threads))
+
+
+def is_interactive() -> bool:
+    """Whether this is a notebook or a prompt."""
+    return hasattr(sys, "ps1")
 
 
 def line_loop() -> Loop:
@@ -169,6 +175,17 @@ class Handler:
         self.function = function
         self.is_async = any(map(inspect.iscoroutinefunction, (function, type(function).__call__)))
         self._loop = loop
+
+    def redefines(self, other: Handler) -> bool:
+        """Whether this is a new `def` of the same name, as when a notebook runs a cell again."""
+        new, old = inspect.unwrap(self.function), inspect.unwrap(other.function)
+        return (
+            inspect.isfunction(new)
+            and inspect.isfunction(old)
+            and (new.__module__, new.__qualname__) == (old.__module__, old.__qualname__)
+            and new.__name__ != "<lambda>"
+            and new.__code__ is not old.__code__  # The closures of one `def` share their code.
+        )
 
     async def __call__(self, *args: Any) -> Any:
         """Await this on the line's loop. It raises only an `Exception`, unless it is cancelled itself.

@@ -3,8 +3,10 @@
 from __future__ import annotations
 
 import asyncio
+import dataclasses
 import itertools
 import json
+import math
 from collections.abc import Callable, Mapping
 from typing import Any, Protocol, TypeVar
 
@@ -26,6 +28,8 @@ F = TypeVar("F", bound=Callable[..., Any])
 
 # A task that has waited between one and two ticks (s) for a slot goes back. Another worker may have one.
 _TICK = 1.5
+# The broker calls an agent stuck that holds a job without a sign of progress. A renewed lease is such a sign.
+_TICKS_PER_RENEWAL = 2
 # The notice of a loss gets lost with its shard. So an attempt also asks its home at every so many ticks.
 _TICKS_PER_CHECK = 6
 # At the end of a program, its loop cancels the handlers before the bus closes. That takes less than this (s).
@@ -45,6 +49,7 @@ class Workers:
         self.calls, self.consumers, self.directory, self.on_failed = calls, consumers, directory, on_failed
         self.is_draining = False
         self.by_name: dict[str, _Worker] = {}
+        self._has_reported_hang = False
         calls.line.on_drain.append(self._drain)
         calls.line.on_connect.append(lambda: self._tell(Attempt.check))
         calls.line.on_end.append(lambda error: self._tell(lambda attempt: attempt.stop(error)))
@@ -53,6 +58,15 @@ class Workers:
         for worker in list(self.by_name.values()):
             for attempt in list(worker.attempts):
                 news(attempt)
+
+    def report_hang(self) -> None:
+        """Python cannot end a handler. So the broker must learn when only a restart would free a slot."""
+        line = self.calls.line
+        since, topic = min(filter(None, (each.hang for each in list(self.by_name.values()))), default=(0, ""))
+        if topic or self._has_reported_hang:
+            ms = math.ceil((line.loop.time() - since) * 1000) if topic else 0
+            if line.send({"op": "ping", "hung": {"topic": topic, "ms": ms}}):
+                self._has_reported_hang = bool(topic)
 
     async def _drain(self) -> None:
         self.is_draining = True
@@ -76,6 +90,7 @@ def work(
     """A decorator that lets a function work on tasks, from now on. If the broker refuses, `serve` raises.
 
     An `async def` gets a `flowbus.Task`. A plain `def` runs in a thread, and gets a `flowbus.sync.Task`.
+    A new `def` of the same name replaces the handler, so a notebook can run its cell again.
 
     Args:
         capability: The agent claims it. Without one, the function gets the tasks for the agent's id.
@@ -106,11 +121,15 @@ def work(
     def register(function: F) -> F:
         if workers.is_draining:
             raise FlowbusError("CLOSED", "The bus is draining, and takes no more work.")
-        worker = _Worker(workers, name, line.handler(function), size, seconds)
-        if workers.by_name.setdefault(name, worker) is not worker:
+        handler = line.handler(function)
+        worker = workers.by_name.setdefault(name, new := _Worker(workers, name, handler, size, seconds))
+        if worker is new:
+            line.soon(lambda: worker.start(offer))
+        elif worker.may_change_to(handler):
+            line.soon(lambda: worker.change(handler, size, seconds, offer))
+        else:
             problem = f"This bus works on {name or 'its own tasks'} already."
             raise FlowbusError("BAD_OPTION", f"{problem} Raise at_once to run more tasks at a time.")
-        line.soon(lambda: worker.start(offer))
         return function
 
     return register
@@ -124,6 +143,22 @@ class _Worker:
         self._consumer: Consumer | None = None
         self._is_stopped = False
         self._idle = asyncio.Event()
+
+    @property
+    def hang(self) -> tuple[float, str] | None:
+        """Since when stopped handlers hold all slots, and the topic of their tasks."""
+        since = self._place.slots.hung_since
+        topic = f"_capability.{self._name}" if self._name else f"_agent.{self._line.agent_id}"
+        return None if since is None else (since, topic)
+
+    def may_change_to(self, handler: Handler) -> bool:
+        return not self._is_stopped and handler.redefines(self._handler)
+
+    def change(self, handler: Handler, at_once: int, timeout: float, offer: Event) -> None:
+        """Running attempts end with the old handler."""
+        self._handler, self._place = handler, dataclasses.replace(self._place, timeout=timeout)
+        self._place.slots.resize(at_once)
+        self._line.spawn(self._owner.directory.claim(self._name, offer))
 
     def start(self, offer: Event) -> None:
         mailbox = f"capability:{self._name}" if self._name else f"agent:{self._line.agent_id}"
@@ -181,8 +216,11 @@ class _Worker:
         queued: set[Attempt] = set()
         for ticks in itertools.count(1):
             await asyncio.sleep(_TICK)
+            self._owner.report_hang()
             for attempt in list(self.attempts):
                 attempt.tick()
+                if ticks % _TICKS_PER_RENEWAL == 0 and attempt.ended is None:
+                    attempt.job.renew()
                 if attempt.stage == "queued" and attempt in queued and self._name:
                     attempt.give_back()
                 elif ticks % _TICKS_PER_CHECK == 0:

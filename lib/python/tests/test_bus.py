@@ -11,6 +11,7 @@ from support import until
 from test_line import call, heard, raises
 
 import flowbus
+from flowbus._signals import _DUPLICATE_WINDOW
 from flowbus._threads import Handler, on_line
 
 
@@ -129,9 +130,24 @@ async def test_a_second_signal_ends_the_program_at_once(url, run_python, form, n
     await child.line("serving")
     child.signal(number)
     await child.line("draining")
+    await asyncio.sleep(_DUPLICATE_WINDOW)
     child.signal(number)
     assert await child.exit_code() in (-number, 128 + number)
     assert "finished" not in child.lines
+
+
+@pytest.mark.parametrize("form", ["async", "sync"])
+async def test_a_signal_that_arrives_twice_counts_once(url, run_python, form):
+    # The clock of the signals stands still, so the two are close however slow the machine is.
+    setup = "flowbus._signals.time = type('Clock', (), {'monotonic': lambda: 0})\n    def work():"
+    source = SERVER.replace("def work():", setup)
+    child = run_python(source, url, form)
+    await child.line("serving")
+    child.signal(signal.SIGTERM)
+    await child.line("draining")
+    child.signal(signal.SIGTERM)
+    child.tell("go on")
+    assert (await child.exit_code(), child.lines[-1]) == (0, "finished")
 
 
 async def test_a_second_ctrl_c_does_not_wait_for_a_thread_of_asyncio(url, run_python):
@@ -140,6 +156,7 @@ async def test_a_second_ctrl_c_does_not_wait_for_a_thread_of_asyncio(url, run_py
     await child.line("serving")
     child.signal(signal.SIGINT)
     await child.line("draining")
+    await asyncio.sleep(_DUPLICATE_WINDOW)
     child.signal(signal.SIGINT)
     assert await child.exit_code() == 128 + signal.SIGINT
 

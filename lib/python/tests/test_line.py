@@ -273,6 +273,33 @@ async def test_a_redirect_points_to_the_missing_final_slash():
             await flowbus.connect(f"ws://127.0.0.1:{server.sockets[0].getsockname()[1]}/bus")
 
 
+async def test_a_redirect_may_change_the_path_but_never_takes_the_token_to_another_origin():
+    hellos = []
+
+    async def record(socket):
+        hellos.append((socket.request.path.partition("?")[0], await socket.recv()))
+
+    def redirect(connection, request):
+        location = {"/away": f"ws://127.0.0.1:{port_of(other)}/", "/near": "/bus"}.get(request.path[:5])
+        if location is not None:
+            response = connection.respond(307, "")
+            response.headers["Location"] = location
+            return response
+
+    def port_of(server):
+        return server.sockets[0].getsockname()[1]
+
+    async with (
+        serve(record, "127.0.0.1", 0) as other,
+        serve(record, "127.0.0.1", 0, process_request=redirect) as first,
+    ):
+        with pytest.raises(ConnectionError, match=f"redirected to ws://127.0.0.1:{port_of(other)}"):
+            await flowbus.connect(f"ws://127.0.0.1:{port_of(first)}/away", token="secret")
+        with pytest.raises(ConnectionError):
+            await flowbus.connect(f"ws://127.0.0.1:{port_of(first)}/near", token="secret")
+    assert [path for path, _ in hellos] == ["/bus"]
+
+
 async def test_tls_trusts_only_the_given_authority_and_the_token_names_the_agent(guarded, name, monkeypatch):
     with raises("UNAUTHORIZED"):
         await flowbus.connect(guarded.url, ca_file=guarded.ca, wait_for_broker=30)

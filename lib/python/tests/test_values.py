@@ -3,9 +3,13 @@
 import asyncio
 import contextlib
 import dataclasses
+import decimal
+import enum
+import pathlib
 import pickle
 import pydoc
 import re
+import uuid
 
 import pytest
 from support import CHECKOUT
@@ -13,7 +17,7 @@ from support import CHECKOUT
 import flowbus
 from flowbus._content import encode
 from flowbus._dial import Addresses, _parse, shown
-from flowbus._errors import RETRIABLE
+from flowbus._errors import RETRIABLE, describe
 from flowbus._line import PASSING
 
 
@@ -66,8 +70,8 @@ def circle() -> Box:
 
 @pytest.mark.parametrize(
     "value",
-    [float("nan"), [float("inf")], {1}, "\ud800", {"a": "\udfff"}, circle(), [b"x"], Box, {(1, 2): 3}],
-    ids=range(9),
+    [float("nan"), [float("inf")], {1}, circle(), [b"x"], Box, {(1, 2): 3}],
+    ids=range(7),
 )
 def test_a_value_that_json_cannot_hold_is_refused(value):
     with pytest.raises(flowbus.BadValue, match="BAD_OPTION"):
@@ -85,6 +89,61 @@ def test_dataclasses_and_models_become_json_also_nested():
     content = encode({"all": [Box(Page(day=datetime.date(2026, 1, 2))), Box(Box("ü"))]})
     assert content.text() == '{"all":[{"inside":{"day":"2026-01-02"}},{"inside":{"inside":"ü"}}]}'
     assert encode(Box(datetime.datetime(2026, 1, 2, 3))).text() == '{"inside":"2026-01-02T03:00:00"}'
+
+
+def test_a_model_goes_out_under_the_names_that_it_is_read_by():
+    import pydantic
+
+    class Cleanup(pydantic.BaseModel):
+        dry_run: bool = pydantic.Field(False, alias="dryRun")
+
+    @pydantic.dataclasses.dataclass
+    class Order:
+        first_step: Cleanup = pydantic.Field(alias="firstStep")
+
+    assert Cleanup.model_validate(encode(Cleanup(dryRun=True)).data).dry_run
+    assert encode(Order(firstStep=Cleanup(dryRun=True))).data == {"firstStep": {"dryRun": True}}
+
+
+class Verdict(enum.Enum):
+    APPROVE = "approve"
+
+
+class Int64:
+    """The part of numpy's interface that its scalars and arrays share."""
+
+    dtype = "int64"
+
+    def tolist(self):
+        return 7
+
+
+@pytest.mark.parametrize(
+    ("value", "written"),
+    [
+        (uuid.UUID(int=1), "00000000-0000-0000-0000-000000000001"),
+        (decimal.Decimal("1.10"), "1.10"),
+        (Verdict.APPROVE, "approve"),
+        (pathlib.PurePosixPath("a/b"), "a/b"),
+        (Int64(), 7),
+    ],
+)
+def test_common_types_become_json_as_values_and_as_keys(value, written):
+    assert encode([value]).data == [written]
+    assert encode(Box([{value: value}])).data == {"inside": [{str(written): written}]}
+
+
+def test_text_that_is_cut_inside_a_character_goes_out_as_from_javascript():
+    assert encode("a\ud83d").data == "a\ufffd"
+    assert encode("\ud83d\ude00").data == "\U0001f600"
+    assert encode(["a\ud83d"]).payload == b'["a\\ud83d"]'
+
+
+def test_an_exception_group_is_described_by_its_members():
+    from exceptiongroup import ExceptionGroup
+
+    inner = ExceptionGroup("inner", [KeyError("page")])
+    assert describe(ExceptionGroup("outer", [ValueError("no"), inner])) == "ValueError: no; KeyError: 'page'"
 
 
 def test_a_forgotten_await_is_named():
