@@ -7,7 +7,7 @@ export const MAX_CRASHES = 32;
 /** The length of `host`, `key` and `how`, in UTF-16 units. */
 export const MAX_WORDS = 200;
 
-/** `stuck`: its process does not answer the broker. A long task is `working`. */
+/** `stuck`: its process does not answer the broker, or stopped handlers hold all its slots. A long task is `working`. */
 export const WORKER_STATES = ['idle', 'working', 'stuck', 'offline'] as const;
 export type WorkerState = (typeof WORKER_STATES)[number];
 
@@ -52,8 +52,10 @@ export interface Assignment {
 export interface SupervisorAnswer extends Assignment {
   /** In the order of `slots`. */
   readonly states: readonly WorkerState[];
-  /** In the same order: how long each has owed the broker a sign of life. Null if the broker cannot tell. */
+  /** In the same order: how long each has owed the broker a sign of life, or a slot. Null if the broker cannot tell. */
   readonly silences: readonly (number | null)[];
+  /** In the same order: whether each has a job whose lease has not ended. Older brokers do not say. */
+  readonly holdsJobs?: readonly boolean[];
   /** The latest worker of the capability that has no name of this supervisor. */
   readonly stranger: string | null;
   /** The announced addresses of the live nodes. */

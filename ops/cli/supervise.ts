@@ -14,6 +14,7 @@ The broker says how many workers the waiting tasks need. A worker that dies or h
 that grows to 30s. Each worker gets FLOWBUS_AGENT_ID and FLOWBUS_URL, and with --token-command its own FLOWBUS_TOKEN.
 It must connect under that name. connect() and flowbus work do so by themselves.
 If the workers share one sub, the broker needs --many-agents, and the supervisor a token of that sub.
+Without --hang-after, a worker that has a job may block until the job's lease ends.
 After SIGINT or SIGTERM, running tasks finish. A second signal kills the workers.
 
 Examples:
@@ -46,7 +47,8 @@ async function supervise(words: readonly string[], command: Command, output: Out
     );
   checkProgram(words[0]);
   const { Supervisor } = await import('./supervise/supervisor.js');
-  const supervisor = new Supervisor(words, { ...given, max }, output);
+  const waitsForLeases = command.getOptionValueSource('hangAfter') === 'default';
+  const supervisor = new Supervisor(words, { ...given, max, waitsForLeases }, output);
   const signal = signalled(() => supervisor.kill());
   void signal.arrived.then(() => supervisor.end());
   await supervisor.run().finally(signal.forget);

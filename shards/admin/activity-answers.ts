@@ -6,11 +6,13 @@ import {
   byTrouble,
   type HeldJobs,
 } from '../../lib/telemetry/activity.js';
+import { isOfTask } from '../../lib/wire/task-mark.js';
 import { activityOf, type Verdict, verdictOn } from '../agents/session-activity.js';
 import type { Sessions } from '../agents/sessions.js';
 import type { ActivityQuery, Answer } from '../control/query.js';
 import type { MailboxTable } from '../mailboxes/mailbox-table.js';
 import type { Steps } from '../queues/chores.js';
+import type { MailboxEntry } from '../queues/mailbox/mailbox-entry.js';
 import type { Exchange } from '../routing/exchange.js';
 import type { Session } from '../routing/session.js';
 import { byHolder, MAX_HOLDINGS, noAgents, Shortlist } from './activity-pages.js';
@@ -123,7 +125,7 @@ export class ActivityAnswers {
 
   *#jobs(agents: readonly string[] | null, withIdle = false): Steps<Answer> {
     const wanted = agents === null ? null : new Set(agents);
-    const least = agents === null ? this.#exchange.settings.stuckAfter : 0;
+    const { stuckAfter } = this.#exchange.settings;
     const found = new Shortlist<HeldJobs>(MAX_HOLDINGS, byHolder);
     for (const { home } of this.#table.inSlot(this.#exchange.settings.slot)) {
       yield;
@@ -132,7 +134,9 @@ export class ActivityAnswers {
       for (const consumer of consumers.values()) {
         const { name: agentId, inFlight: held, hasTimedOut } = consumer;
         const heldFor = Math.floor(mailbox.heldFor(consumer, performance.now()));
-        if ((held > 0 || withIdle) && heldFor >= least && wanted?.has(agentId) !== false) {
+        const oldest = consumer.leases.head;
+        const isOverdue = oldest !== null && heldFor >= patienceWith(oldest, stuckAfter);
+        if ((held > 0 || withIdle) && (wanted?.has(agentId) ?? isOverdue)) {
           const others = consumers.size - 1;
           const waiting = mailbox.waiting - mailbox.notDue;
           found.add({
@@ -150,6 +154,14 @@ export class ActivityAnswers {
     }
     return { op: 'tasks', page: { tasks: found.page(), missing: [] } };
   }
+}
+
+/**
+ * How long a job may show no progress (ms). A task may be quiet for hours, and a worker may renew its lease as rarely
+ * as three times within the lease.
+ */
+function patienceWith({ bytes, start, end, lease }: MailboxEntry, stuckAfter: number): number {
+  return isOfTask(bytes, start, end) ? Math.max(stuckAfter, lease / 2) : stuckAfter;
 }
 
 function isStream({ agent }: Session): boolean {

@@ -1,6 +1,6 @@
 /** Turns a session into a row of `GET /v1/activity`, and decides whether its agent is in trouble. */
 
-import type { AgentActivity, Trouble } from '../../lib/telemetry/activity.js';
+import type { AgentActivity, Handlers, Trouble } from '../../lib/telemetry/activity.js';
 import type { HeldPublisher } from '../../lib/telemetry/slow-agents.js';
 import { PressureState } from '../queues/pressure.js';
 import type { Exchange } from '../routing/exchange.js';
@@ -25,6 +25,16 @@ const slow = (trouble: Trouble): Verdict => ({ state: 'slow', trouble });
 /** The time without progress after which an agent is stuck (ms). Only the agent knows how long its work may take. */
 function limitOf({ tally }: Session, { settings }: Pick<Exchange, 'settings'>): number {
   return Math.max(tally.warnAfter || settings.stuckAfter, SLOW_ANSWER);
+}
+
+/** A JSON client says that stopped handlers have held all its slots for `ms`. They work for nobody, so none counts. */
+export function hungHandlers({ topic, ms }: { topic: string; ms: number }): Handlers | null {
+  return ms === 0 ? null : { running: 0, longest: ms, topic, queued: 0 };
+}
+
+/** The `ms` of `hungHandlers`. It is 0 for every other report. */
+export function hungFor(handlers: Handlers | null): number {
+  return handlers?.running === 0 ? handlers.longest : 0;
 }
 
 /** Whether the log should name the agent. */
@@ -61,7 +71,7 @@ export function activityOf(session: Session, exchange: Surroundings, isOverdue: 
   };
 }
 
-/** `isOverdue`: a mailbox has found that the agent holds a job for `stuckAfter`. */
+/** `isOverdue`: a mailbox has found that the agent holds a job too long without progress. */
 export function verdictOn(session: Session, exchange: Surroundings, isOverdue: boolean): Verdict {
   const { sink, pressure, tally } = session;
   if (sink === null) return AWAY;

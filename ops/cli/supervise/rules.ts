@@ -17,6 +17,8 @@ export interface Limits {
   readonly min: number;
   readonly idle: number;
   readonly hangAfter: number;
+  /** A handler may block its process for the whole lease of its job, however short `hangAfter` is. */
+  readonly waitsForLeases?: boolean;
 }
 
 /** `renew`: its token is getting old. `restart`: recovery has ordered it. */
@@ -50,6 +52,7 @@ export interface View {
   readonly answer: Pick<SupervisorAnswer, 'wanted' | 'fellows' | 'failing'> | null;
   readonly state: WorkerState | undefined;
   readonly silentFor: number | null;
+  readonly holdsJob?: boolean | undefined;
   readonly mustRestart: boolean;
   /** The supervisor got a signal. */
   readonly isEnding: boolean;
@@ -77,7 +80,7 @@ export function decide(slot: Slot, view: View, limits: Limits): 'start' | StopRe
   return 'start';
 }
 
-function reasonToStop(slot: Slot, view: View, isKept: boolean, { hangAfter }: Limits): StopReason | null {
+function reasonToStop(slot: Slot, view: View, isKept: boolean, limits: Limits): StopReason | null {
   const { now, answer, state, silentFor, isEnding } = view;
   const isUnwell = state === 'stuck' || state === 'offline';
   // A worker that blocks for each of its tasks is stuck in every report, but it answers between two tasks.
@@ -91,10 +94,11 @@ function reasonToStop(slot: Slot, view: View, isKept: boolean, { hangAfter }: Li
   if (slot.isLeaving && state === 'idle' && !isKept) return 'drain';
   if (slot.isLeaving && state === 'idle' && now >= slot.renewAt) return 'renew';
   if (isEnding && state === 'offline') return 'drain';
+  if (state === 'stuck' && view.holdsJob && limits.waitsForLeases) return null;
   const isExcused = isOutage(answer.failing, answer.fellows) && !isEnding;
   // A worker that only starts slowly gets more time with each attempt.
   const rounds = isExcused ? MOST_PATIENCE : slot.hasConnected ? 1 : slot.failures + 1;
-  const patience = Math.min(rounds, MOST_PATIENCE) * hangAfter;
+  const patience = Math.min(rounds, MOST_PATIENCE) * limits.hangAfter;
   return slot.unwellSince !== null && now - slot.unwellSince >= patience ? 'hung' : null;
 }
 
@@ -136,6 +140,8 @@ export function ended(slot: Slot, how: string, now: number): Crash | null {
   if (!isCrash) return null;
   if (stoppedFor === null)
     return { slot: slot.number, kind: hasConnected ? 'died' : 'cannot-start', how, wait };
-  const hang = hasConnected ? 'stopped answering the broker' : 'never connected under its name';
+  const hang = hasConnected
+    ? 'stopped answering the broker or taking tasks'
+    : 'never connected under its name';
   return { slot: slot.number, kind: 'hung', how: hang, wait };
 }

@@ -78,6 +78,8 @@ export class Supervisor {
       await this.#round();
       await this.#pause(this.#isEnding || this.#runs.size === 0 ? SHORT_INTERVAL : INTERVAL);
     }
+    // Without a last report, the broker would keep this supervisor's share from the others until it is forgotten.
+    if (this.#trouble === null) await this.#report([]).catch(() => undefined);
   }
 
   end(): void {
@@ -126,8 +128,9 @@ export class Supervisor {
     for (const slot of this.#slots) {
       const state = answer?.states[used.indexOf(slot)];
       const silentFor = answer?.silences[used.indexOf(slot)] ?? null;
+      const holdsJob = answer?.holdsJobs?.[used.indexOf(slot)];
       const mustRestart = takeRestart(slot, answer?.restarts ?? []);
-      const move = decide(slot, { ...shared, state, silentFor, mustRestart }, this.#options);
+      const move = decide(slot, { ...shared, state, silentFor, holdsJob, mustRestart }, this.#options);
       if (move === 'start') void this.#work(slot);
       else if (answer !== null) this.#warnOf(slot, answer, now);
       if (move !== null && move !== 'start') this.#stop(slot, move);
@@ -195,6 +198,8 @@ export class Supervisor {
   #variables(agentId: string, token: string | undefined): NodeJS.ProcessEnv {
     const { learnAddresses } = this.#options;
     return {
+      // Python would hold its output back, because that goes into a pipe.
+      PYTHONUNBUFFERED: '1',
       ...Object.fromEntries(Object.entries(process.env).filter(([name]) => !SECRETS.test(name))),
       ...busVariables({ ...this.#options, url: this.#brokers.urls }),
       FLOWBUS_SUPERVISED: '1',

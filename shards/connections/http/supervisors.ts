@@ -12,7 +12,7 @@ import {
   workerName,
 } from '../../../lib/telemetry/supervision.js';
 import { expectAnswer } from '../../admin/answers.js';
-import { SLOW_ANSWER } from '../../agents/session-activity.js';
+import { hungFor, SLOW_ANSWER } from '../../agents/session-activity.js';
 import { REPORT_FIELDS } from '../../cluster/supervisor-checks.js';
 import type { ConnectionContext } from '../context.js';
 import { createMailbox } from '../empty-mailboxes.js';
@@ -54,31 +54,43 @@ export async function takeReport(
     const name = workerName(id, slot);
     return directory.get(name + suffix) === null ? name : name + suffix;
   };
-  const rowOf = (slot: number): AgentActivity | undefined => {
+  const workers = slots.map((slot) => {
     const name = nameOf(slot);
-    return rows.find(({ agentId }) => agentId === name);
-  };
-  const silences = slots.map((slot) => rowOf(slot)?.silentFor ?? null);
-  const states = slots.map((slot): WorkerState => {
-    const name = nameOf(slot);
-    const row = rowOf(slot);
-    const state = directory.get(name)?.state ?? 'offline';
-    if (state === 'offline' || row?.state === 'away') return 'offline';
-    if (state === 'suspect' || (row?.silentFor ?? 0) >= SLOW_ANSWER) return 'stuck';
-    return holders.includes(name) || row?.handlers?.running ? 'working' : 'idle';
+    const row = rows.find(({ agentId }) => agentId === name);
+    const presence = row?.state === 'away' ? 'offline' : (directory.get(name)?.state ?? 'offline');
+    const isSilent = presence === 'suspect' || (row?.silentFor ?? 0) >= SLOW_ANSWER;
+    const hung = hungFor(row?.handlers ?? null);
+    const mayBeStopped = isSilent || hung > 0 || leaving.includes(slot);
+    return { name, row, presence, isSilent, hung, mayBeStopped };
+  });
+  // A worker may serve other mailboxes too. Asking all of them is worth it only before a stop.
+  const inDoubt = workers.flatMap(({ name, mayBeStopped }) => (mayBeStopped ? name : []));
+  const allHolders = [...holders, ...(await holdersAmong(context, inDoubt))];
+  const holdsJobs = workers.map(({ name }) => allHolders.includes(name));
+  const silences = workers.map(({ row, hung }) => (row === undefined ? null : Math.max(row.silentFor, hung)));
+  const states = workers.map(({ row, presence, isSilent, hung }, i): WorkerState => {
+    if (presence === 'offline') return 'offline';
+    if (isSilent || (hung > 0 && !holdsJobs[i])) return 'stuck';
+    return holdsJobs[i] || row?.handlers?.running || row?.unanswered ? 'working' : 'idle';
   });
   const seen = { id, suffix, host, capability, min, max, slots, isFailing, crashes, states, load };
   const { assignment } = expectAnswer(
     await askActingNode(context, { call: 'supervise', report: seen }),
     'assignment',
   );
-  return { ...assignment, states, silences, stranger, addresses: context.cluster.addresses };
+  return { ...assignment, states, silences, holdsJobs, stranger, addresses: context.cluster.addresses };
 }
 
 /** The list may be cut short, but the workers that do not answer come first. */
 async function activityOf({ queries }: ConnectionContext, id: string): Promise<readonly AgentActivity[]> {
   const query = { op: 'activity', search: id.toLowerCase(), limit: MAX_WORKERS, overdue: [] } as const;
   return expectAnswer(await queries.all(query), 'activity').page.agents;
+}
+
+async function holdersAmong({ queries }: ConnectionContext, agents: string[]): Promise<string[]> {
+  if (agents.length === 0) return [];
+  const { page } = expectAnswer(await queries.all({ op: 'tasks', agents }), 'tasks');
+  return page.tasks.map(({ agentId }) => agentId);
 }
 
 /** Throws BAD_OPTION. */

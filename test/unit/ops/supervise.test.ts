@@ -81,6 +81,19 @@ describe('the rules of a supervisor', () => {
     assert.deepEqual([stuck(64_999, 45_000), stuck(65_000, 45_000)], [null, 'hung']);
   });
 
+  it('let a worker block for the lease of its job, unless --hang-after was given', () => {
+    const patient = { ...LIMITS, waitsForLeases: true };
+    const blocked = (now: number, holdsJob: boolean) => at(now, 'stuck', { holdsJob }, patient);
+    assert.deepEqual(
+      [blocked(0, true), blocked(299_000, true), blocked(300_000, false)],
+      [null, null, 'hung'],
+    );
+    ended(slot, 'ended by SIGKILL', 0);
+    at(1000);
+    const held = { holdsJob: true };
+    assert.deepEqual([at(1000, 'stuck', held), at(21_000, 'stuck', held)], [null, 'hung']);
+  });
+
   it('add a worker for each wanted one that must finish its tasks before it gets a new token', () => {
     const used = [1, 2, 4].map((number) => Object.assign(new Slot(number), { renewAt: 1000 }));
     assert.equal(withStandIns(1, used, ['working', 'working', 'working'], 999), 1);
