@@ -13,6 +13,11 @@ function partOf(token: string, index: number): Fields {
   }
 }
 
+/** People copy a token together with the words that precede it in an HTTP header. */
+export function bareToken(text: string): string {
+  return text.trim().replace(/^(?:Authorization:\s*)?Bearer\s+/i, '');
+}
+
 export function headerIn(token: string): Fields {
   return partOf(token, 0);
 }

@@ -1,13 +1,13 @@
 /** Downloads a key set, from its URL or by OpenID discovery. It connects as the SDK does, so it obeys proxies. */
 import { type IncomingMessage, request } from 'node:http';
-import { createSecureContext, type SecureContext } from 'node:tls';
 import { dialer } from '../../lib/client/transport/dial.js';
+import { parseAuthorities } from '../../lib/client/transport/trust.js';
 import { readAs } from '../../lib/config/file-watcher.js';
 import { isSecureUrl } from '../../lib/config/kinds.js';
 import { MAX_FILE } from '../../lib/config/load.js';
 import { isIssuer, issuerName } from '../../lib/security/issuers.js';
-import { certificatesIn } from '../../lib/security/pem.js';
 import { type PublicKey, parsePublicKeys } from '../../lib/security/public-keys.js';
+import { bareToken } from '../../lib/security/token-text.js';
 import { textOfFile } from '../../lib/wire/text.js';
 
 export interface KeySource {
@@ -18,13 +18,10 @@ export interface KeySource {
   readonly tokenFile?: string | undefined;
 }
 
-function parseAuthorities(text: string): SecureContext {
-  return createSecureContext({ ca: certificatesIn(text).map(String) });
-}
-
 function parseToken(text: string): string {
-  if (!/^\s*[!-~]+\s*$/.test(text)) throw new Error('it must hold one token and nothing else');
-  return text.trim();
+  const token = bareToken(text);
+  if (!/^[!-~]+$/.test(token)) throw new Error('it must hold one token and nothing else');
+  return token;
 }
 
 /** Follows no redirect, which could lead to a host without TLS. */

@@ -12,7 +12,7 @@ export function trustIn(ca: unknown): SecureContext | undefined {
   if (ca === undefined) return undefined;
   const parts: readonly unknown[] = Array.isArray(ca) ? ca : [ca];
   try {
-    return createSecureContext({ ca: certificatesIn(parts.map(textOf).join('\n')).map(String) });
+    return parseAuthorities(parts.map(textOf).join('\n'));
   } catch (error) {
     // Leave the value out, because it may be a private key.
     throw new FlowbusError(
@@ -20,6 +20,11 @@ export function trustIn(ca: unknown): SecureContext | undefined {
       `ca must be the contents of a file of PEM certificates, such as readFileSync('ca.pem'), but ${describe(error)}.`,
     );
   }
+}
+
+/** Trusts each certificate of a PEM text, even an issuing authority whose root is missing. Throws like `certificatesIn`. */
+export function parseAuthorities(pem: string): SecureContext {
+  return createSecureContext({ ca: certificatesIn(pem).map(String), allowPartialTrustChain: true });
 }
 
 function textOf(part: unknown): string {

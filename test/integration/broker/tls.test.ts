@@ -3,7 +3,7 @@ import assert from 'node:assert/strict';
 import { X509Certificate } from 'node:crypto';
 import dns from 'node:dns';
 import { once } from 'node:events';
-import { writeFileSync } from 'node:fs';
+import { readFileSync, writeFileSync } from 'node:fs';
 import { createServer } from 'node:http';
 import { type AddressInfo, connect as openTcp } from 'node:net';
 import { text } from 'node:stream/consumers';
@@ -178,6 +178,13 @@ describe('a node with TLS', () => {
       message: /other\.test.*altnames.*DNS:bus\.test/,
     });
     await join([other, node.url], { ca: [Buffer.from(`\ufeff${ca.replaceAll('\n', '\r\n')}`)] });
+  });
+
+  it('is trusted by those who have its issuing authority, and not by those who have another', async () => {
+    const issuing = ({ caFile }: Authority): string => caFile.replace('root.pem', 'middle.pem');
+    await join(node.url, { ca: readFileSync(issuing(authority)) });
+    assert.match(await run('mailbox ls', '--ca-file', issuing(authority)), /^0 /);
+    await assert.rejects(connect(node.url, { ca: readFileSync(issuing(new Authority())) }), /was refused/);
   });
 
   it('has an SDK that refuses a ca without a certificate, and does not print it', async () => {

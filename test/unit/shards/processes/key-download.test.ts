@@ -56,9 +56,13 @@ describe('the download of keys', () => {
     assert.deepEqual(provider.requests, []);
   });
 
+  it('trusts an issuing authority without its root', async () => {
+    assert.equal((await download({ caFile: join(caFile, '../middle.pem') })).length, 1);
+  });
+
   it('reads the token anew each time, and quotes no file that is wrong', async () => {
     await download({ tokenFile });
-    writeFileSync(tokenFile, 'second');
+    writeFileSync(tokenFile, 'Bearer second');
     await download({ tokenFile, url: `${provider.url}/keys`, needsDiscovery: false });
     const sent = provider.requests.map(({ authorization }) => authorization);
     assert.deepEqual(sent, ['Bearer first', 'Bearer first', 'Bearer second']);
