@@ -28,8 +28,8 @@ export interface KeySet {
   readonly round: number;
 }
 
-/** A token without `kid` is tried against each key of its kind. */
-const MAX_KEYS = 64;
+/** Where the token or the keys have no `kid`, each key of its kind is tried. This bounds the work for a forged token. */
+export const MAX_TRIED_KEYS = 64;
 /** RFC 7518, 3.3. */
 const MIN_RSA_BITS = 2048;
 
@@ -86,7 +86,6 @@ function fromKeySet(text: string): PublicKey[] {
     throw new Error('it is neither JSON nor PEM');
   }
   if (!Array.isArray(set?.keys)) throw new Error('it is no key set, which has the form {"keys": […]}');
-  if (set.keys.length > MAX_KEYS) throw new Error(`it has more than ${MAX_KEYS} keys`);
   return set.keys.flatMap((jwk: JsonWebKey | null) => {
     if (jwk?.d !== undefined || jwk?.k !== undefined) throw new Error(PRIVATE);
     if (jwk === null || (jwk.use ?? 'sig') !== 'sig') return [];
@@ -101,7 +100,8 @@ function fromPem(text: string): PublicKey[] {
     throw new Error('it mixes UTF-16 with UTF-8; save all keys in one encoding');
   const blocks = pemBlocks(text, '');
   if (blocks.length === 0) throw new Error(NO_USABLE_KEY);
-  if (blocks.length > MAX_KEYS) throw new Error(`it has more than ${MAX_KEYS} keys`);
+  if (blocks.length > MAX_TRIED_KEYS)
+    throw new Error(`it has more than ${MAX_TRIED_KEYS} keys; so many need a key set, with a kid for each`);
   return blocks.map((block, index) => {
     const [key] = usable(block);
     if (key === undefined) throw new Error(`key ${index + 1} is damaged, or is no key for ${KEY_KINDS}`);

@@ -17,8 +17,8 @@ import { MAX_TOKEN } from '../wire/control.js';
 import { CLOCK_TOLERANCE, toleranceOf } from './clocks.js';
 import type { Grant } from './grant.js';
 import { isIssuer, subjectAmong } from './issuers.js';
-import { algorithmNamed, algorithmOf, KEY_KINDS, type PublicKey } from './public-keys.js';
-import { isFromProvider } from './token-text.js';
+import { algorithmNamed, algorithmOf, KEY_KINDS, MAX_TRIED_KEYS, type PublicKey } from './public-keys.js';
+import { bareToken, isFromProvider } from './token-text.js';
 
 /** The claims of a valid token. */
 export interface TokenClaims extends JWTPayload {
@@ -162,6 +162,8 @@ async function claimsOf(secrets: readonly string[], trust: PublicTrust, token: s
   const secretKeys = header.alg === SECRET_ALGORITHM ? secrets.map((secret) => encoder.encode(secret)) : [];
   if (secretKeys.length > 0) return verifyWithAny(token, secretKeys, CLOCK_TOLERANCE);
   const publicKeys = keysFor(header, trust.keys).map(({ jwk }) => jwk as JWK);
+  if (publicKeys.length > MAX_TRIED_KEYS)
+    throw refusal(`more than ${MAX_TRIED_KEYS} keys fit the token; it and its key need a kid of their own`);
   if (publicKeys.length > 0) {
     const claims = await verifyWithAny(token, publicKeys, toleranceOf(isFromProvider(token)));
     checkIssuer(claims, trust);
@@ -213,6 +215,8 @@ export async function verifyToken(
     throw refusal('this broker wants a token, and there is none');
   // Refuse without parsing: a longer token would not fit in a hello.
   if (token.length > MAX_TOKEN) throw refusal(`the token is too long: it may have ${MAX_TOKEN} characters`);
+  if (bareToken(token) !== token.trim())
+    throw refusal('the token begins with "Bearer"; give only what follows that word');
   try {
     return (await claimsOf(secrets, trust, token.trim())) as TokenClaims;
   } catch (error) {

@@ -4,7 +4,7 @@ import { type Command, InvalidArgumentError, Option } from 'commander';
 import { parseDuration } from '../../lib/config/units.js';
 import { describe, FlowbusError } from '../../lib/errors.js';
 import { certificatesIn } from '../../lib/security/pem.js';
-import { subjectIn } from '../../lib/security/token-text.js';
+import { bareToken, subjectIn } from '../../lib/security/token-text.js';
 import { capabilityProblem } from '../../lib/topics/topic.js';
 import { LANES, type Priority } from '../../lib/wire/frame.js';
 import { MAX_DEADLINE } from '../../lib/wire/task.js';
@@ -48,7 +48,7 @@ export function addClientOptions(program: Command): void {
     .addOption(
       new Option('--token <token>', 'token for brokers that require one')
         .env('FLOWBUS_TOKEN')
-        .argParser((token) => token.trim()),
+        .argParser(bareToken),
     )
     .addOption(
       new Option('--token-file <path>', 'file with the token, which an agent reads anew to renew it').env(
@@ -96,7 +96,7 @@ export function agentIdOf({ agentId, token = '' }: ClientOptions): string | unde
 /** Returns the text of --token-file. Throws BAD_OPTION without the path, which may be a token by mistake. */
 export function readToken(path: string): string {
   try {
-    return textOfFile(readFileSync(path)).trim();
+    return bareToken(textOfFile(readFileSync(path)));
   } catch (error) {
     const { code } = error as NodeJS.ErrnoException;
     throw new FlowbusError('BAD_OPTION', `--token-file must be a file that can be read (${code})`);

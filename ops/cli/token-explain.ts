@@ -4,7 +4,7 @@ import { buffer } from 'node:stream/consumers';
 import { describe, FlowbusError } from '../../lib/errors.js';
 import { completionIn } from '../../lib/security/name-offer.js';
 import type { TokenReport } from '../../lib/security/token-report.js';
-import { claimsIn, headerIn } from '../../lib/security/token-text.js';
+import { bareToken, claimsIn, headerIn } from '../../lib/security/token-text.js';
 import { textOfFile } from '../../lib/wire/text.js';
 import { timeOf } from './cluster-query.js';
 import { Exit } from './exit.js';
@@ -84,7 +84,7 @@ export async function explainToken(
   options: ClientOptions,
   output: Output,
 ): Promise<Exit> {
-  const token = (await tokenIn(file, options)).trim();
+  const token = bareToken(await tokenIn(file, options));
   if (token === '')
     throw new FlowbusError('BAD_OPTION', 'there is no token; give a file, standard input or FLOWBUS_TOKEN');
   const verdict = await verdictOf(judge, token, options.agentId ?? null);

@@ -61,6 +61,19 @@ describe('public keys', () => {
     );
   });
 
+  it('may be many in a set, where a token must then name its key', async () => {
+    const { publicKey, privateKey } = PAIRS.EdDSA;
+    const many = parsePublicKeys(
+      setOf(...Array.from({ length: 200 }, (_, i) => jwkOf(publicKey, { kid: `k${i}` }))),
+    );
+    await verifyToken([], await signed({ alg: 'EdDSA', kid: 'k199' }, privateKey), { keys: many });
+    await refused(await signed({ alg: 'EdDSA' }, privateKey), /more than 64 keys fit.*kid/, { keys: many });
+  });
+
+  it('say what is wrong with a token that begins with Bearer', async () => {
+    await refused(`Bearer ${await issueToken(PAIRS.EdDSA.privateKey, 'a')}`, /begins with "Bearer"/);
+  });
+
   it('never serve as the secret of a token', async () => {
     const token = await signed({ alg: 'HS256', kid: 'RS256' }, Buffer.from(pemOf(PAIRS.RS256.publicKey)));
     await refused(token, /not signed with/);
