@@ -6,7 +6,8 @@ import { EncodedPayload } from '../../lib/client/payload.js';
 import { describe, FlowbusError } from '../../lib/errors.js';
 import { Encoding } from '../../lib/wire/frame.js';
 import { LARGEST_MESSAGE } from '../../lib/wire/stand-in.js';
-import { textOfFile, utf16Of, withoutBom } from '../../lib/wire/text.js';
+import { utf16Of, withoutBom } from '../../lib/wire/text.js';
+import { plainText } from '../../lib/wire/windows-text.js';
 import { oneLineJson } from './text.js';
 
 /** This bounds the input of a command that does not know the `maxMessage` of its broker yet. */
@@ -122,15 +123,12 @@ export type EncodingChoice = (typeof ENCODINGS)[number];
 
 /**
  * Labels the bytes with an encoding. With `auto`, a JSON object or array is JSON, other UTF-8 is text, and
- * the rest is bytes. The bytes stay unchanged, except that JSON saved by a Windows program becomes plain
+ * the rest is bytes. The bytes stay unchanged, except that text saved by a Windows program becomes plain
  * UTF-8. Throws BAD_OPTION if the bytes do not fit the chosen encoding.
  */
-export function encodeInput(bytes: Uint8Array, choice: EncodingChoice): EncodedPayload {
-  if (choice === 'bytes') return new EncodedPayload(bytes, Encoding.bytes);
-  if (choice !== 'text' && (utf16Of(bytes) !== null || withoutBom(bytes) !== bytes)) {
-    const text = textOfFile(bytes);
-    if (isJson(text, choice)) return new EncodedPayload(Buffer.from(text), Encoding.json);
-  }
+export function encodeInput(given: Uint8Array, choice: EncodingChoice): EncodedPayload {
+  if (choice === 'bytes') return new EncodedPayload(given, Encoding.bytes);
+  const bytes = plainText(given);
   if (!isUtf8(bytes)) {
     if (choice === 'auto') return new EncodedPayload(bytes, Encoding.bytes);
     throw new FlowbusError('BAD_OPTION', `--encoding ${choice}: the payload is not UTF-8`);

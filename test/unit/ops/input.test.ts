@@ -41,12 +41,25 @@ describe('cli input', () => {
     assert.deepEqual(lines, [[255, 254, 1], [2]]);
   });
 
-  it('recognises JSON saved on Windows, and leaves other bytes unchanged', () => {
+  it('turns JSON and text that Windows has saved into plain UTF-8', () => {
     for (const encoding of ['utf8', 'utf16le'] as const) {
       const json = encodeInput(Buffer.from('\uFEFF{"a":"ä"}', encoding), 'auto');
-      assert.deepEqual([json.encoding, String(json.bytes)], [Encoding.json, '{"a":"ä"}']);
-      const other = Buffer.from('\uFEFFhello', encoding);
-      assert.deepEqual(encodeInput(other, 'auto').bytes, other);
+      assert.deepEqual([json.encoding, Buffer.from(json.bytes).toString()], [Encoding.json, '{"a":"ä"}']);
+    }
+    const utf16 = Buffer.from('\uFEFFhé\t😀\r\n', 'utf16le');
+    for (const saved of [Buffer.from('\uFEFFhé\t😀\r\n'), utf16, Buffer.from(utf16).swap16()]) {
+      for (const choice of ['auto', 'text'] as const) {
+        const { encoding, bytes } = encodeInput(saved, choice);
+        assert.deepEqual([encoding, Buffer.from(bytes).toString()], [Encoding.text, 'hé\t😀\r\n']);
+      }
+      assert.equal(encodeInput(saved, 'bytes').bytes, saved);
+    }
+  });
+
+  it('leaves binary data unchanged that begins like a byte order mark', () => {
+    for (const hex of ['fffe01000200', 'fffe41', 'fffe00d84100', 'fffe000041000000', 'efbbbfff']) {
+      const { encoding, bytes } = encodeInput(Buffer.from(hex, 'hex'), 'auto');
+      assert.deepEqual([encoding, Buffer.from(bytes).toString('hex')], [Encoding.bytes, hex]);
     }
   });
 
