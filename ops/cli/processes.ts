@@ -14,6 +14,8 @@ const KILL_DELAY = 2000;
 /** Milliseconds between two checks of whether a command has ended. */
 const POLL = 100;
 
+let isWatchdogSignalled = false;
+
 /** Returns the process groups of a session. Without Linux's /proc, only the shell's group is known. */
 function groupsOf(shell: number): Set<number> {
   if (!existsSync('/proc/self/stat')) return new Set([shell]);
@@ -66,7 +68,13 @@ export function startWatchdog(): Writable | undefined {
     detached: true,
     stdio: ['pipe', 'ignore', 'ignore'],
   });
+  watchdog.once('exit', (_code, signal) => (isWatchdogSignalled ||= signal !== null));
   // Commands can run without a watchdog, so ignore its errors.
   watchdog.on('error', () => {}).unref();
   return watchdog.stdin?.on('error', () => {});
+}
+
+/** A watchdog has a session of its own, so only a signal to all processes of the service reaches it. */
+export function wasWatchdogSignalled(): boolean {
+  return isWatchdogSignalled;
 }

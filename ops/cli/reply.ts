@@ -2,6 +2,7 @@ import { type Command, Option } from 'commander';
 import type { Message } from '../../lib/client/index.js';
 import type { EncodedPayload } from '../../lib/client/payload.js';
 import { FlowbusError } from '../../lib/errors.js';
+import { plainText } from '../../lib/wire/windows-text.js';
 import { inputEncoder, note, noteDirect, noteError, refuse, withAgent } from './client.js';
 import { checkCommand, shellCommand } from './command-check.js';
 import { Executions } from './execution.js';
@@ -17,6 +18,7 @@ import {
 } from './options.js';
 import type { Output } from './output.js';
 import { printMessage } from './sub.js';
+import { noSecrets } from './variables.js';
 
 interface ReplyOptions extends ClientOptions {
   readonly encoding: EncodingChoice;
@@ -67,12 +69,13 @@ async function constant(
 
 /** Turns the output of a command into the payload of a reply. */
 export function replyOf(printed: Uint8Array, encoding: EncodingChoice): EncodedPayload {
-  return encodeInput(encoding === 'bytes' ? printed : withoutLineBreak(printed), encoding);
+  return encodeInput(encoding === 'bytes' ? printed : withoutLineBreak(plainText(printed)), encoding);
 }
 
 function executed(executions: Executions, { encoding, timeout }: ReplyOptions): Answer {
   return async ({ payload, signal }, maxOutput) => {
-    const { output, reason } = await executions.run({ input: payload, maxOutput, signal, timeout });
+    const env = noSecrets();
+    const { output, reason } = await executions.run({ input: payload, env, maxOutput, signal, timeout });
     if (reason === '') return replyOf(output, encoding);
     throw new CommandError(
       Exit.failed,

@@ -13,6 +13,7 @@ import { type Ended, Executions } from './execution.js';
 import type { ClientOptions } from './options.js';
 import type { Output } from './output.js';
 import { replyOf } from './reply.js';
+import { wasServiceStop } from './service-stop.js';
 import { asVariables, busVariables } from './variables.js';
 
 /** The exit code for a message that will always fail (EX_DATAERR in sysexits.h). */
@@ -82,8 +83,11 @@ export class CommandWorker {
       onError: (text, taken) => this.#output.passOn(text, taken),
       signal: message.signal,
     });
+    const { code } = ended;
+    const costsAttempt = lease !== undefined && code !== 0 && code !== REJECTED && !ended.wasAborted;
+    const wasAborted = costsAttempt ? await wasServiceStop(() => this.#isEnding, code) : ended.wasAborted;
     clearInterval(leaseTimer);
-    if (ended.code !== 0) await this.#failed(message, ended);
+    if (code !== 0) await this.#failed(message, { ...ended, wasAborted });
     else if (wantsReply) return this.#replyTo(message, ended, maxMessage);
     return undefined;
   }

@@ -4,6 +4,7 @@ import type { Agent, TaskHandler, WorkOptions } from '../../lib/client/index.js'
 import { counted } from '../../lib/telemetry/format.js';
 import { note, noteDirect, noteError, refuse } from './client.js';
 import type { Output } from './output.js';
+import { wasServiceStop } from './service-stop.js';
 
 export interface Service extends WorkOptions {
   readonly capability: string;
@@ -24,6 +25,7 @@ export class TaskWorker {
   readonly #json: boolean;
   readonly #noun: string;
   #running = 0;
+  #isDraining = false;
   /** Takes no more tasks. When the running ones have ended, `serve` rejects with `error`. */
   giveUp: (error: unknown) => void = () => {};
 
@@ -68,6 +70,7 @@ export class TaskWorker {
 
   /** Takes no more tasks, and resolves when the running ones have ended. */
   async drain(agent: Agent): Promise<void> {
+    this.#isDraining = true;
     const count = this.#running;
     if (count > 0)
       this.note(
@@ -81,6 +84,11 @@ export class TaskWorker {
       mayWait = this.#running > 0 || agent.connected;
       if (await endsWithin(drained, LAST_RESULTS)) return;
     }
+  }
+
+  /** Whether a program has failed because a service manager stops this worker. Its task must then come again. */
+  wasServiceStop(code: number | null = 1): Promise<boolean> {
+    return wasServiceStop(() => this.#isDraining, code);
   }
 
   note(event: string, fields: object, text: string): void {

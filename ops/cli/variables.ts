@@ -1,6 +1,15 @@
-/** The environment of the shell commands that `sub --exec` and `work` run. */
+/** The environment of the programs that the command line starts for a user. */
 import { resolve } from 'node:path';
 import { agentIdOf, type ClientOptions, DEFAULT_URL } from './options.js';
+
+/** The broker's secrets, and the files that may hold one. With them a program could make tokens or join the cluster. */
+const SECRETS = /^FLOWBUS_(?:(?:OLD_)?(?:AUTH|MESH)_SECRET|JWKS_URL|JWKS_TOKEN_FILE|TLS_KEY_FILE|CONFIG$)/;
+
+/** Removes the broker's secrets from the variables of a program that handles the text of other agents. */
+export function noSecrets(): NodeJS.ProcessEnv {
+  const names = Object.keys(process.env).filter((name) => SECRETS.test(name));
+  return Object.fromEntries(names.map((name) => [name, undefined]));
+}
 
 /** Turns headers and other values into `FLOWBUS_` variables. Null removes a variable. */
 export function asVariables(
@@ -16,9 +25,10 @@ export function asVariables(
   );
 }
 
-/** The variables that lead a `flowbus` call inside the command to the same bus. */
+/** The variables that lead a `flowbus` call inside the command to the same bus. They include `noSecrets`. */
 export function busVariables(options: ClientOptions): NodeJS.ProcessEnv {
   return {
+    ...noSecrets(),
     FLOWBUS_URL: (options.url ?? [DEFAULT_URL]).join(','),
     FLOWBUS_CA_FILE: options.caFile && resolve(options.caFile),
     FLOWBUS_ENCRYPTION_KEY_FILE: options.encryptionKeyFile && resolve(options.encryptionKeyFile),

@@ -1,6 +1,5 @@
 /** `flowbus work` serves the tasks of a capability with a shell command. */
 import { readFileSync } from 'node:fs';
-import { StringDecoder } from 'node:string_decoder';
 import { type Command, InvalidArgumentError, Option } from 'commander';
 import type { Agent } from '../../lib/client/index.js';
 import type { EncodedPayload } from '../../lib/client/payload.js';
@@ -50,7 +49,8 @@ x-size. Its output becomes the task's text as it comes.
   exit code ${LATER}   the task comes again after --later, which does not count as an attempt
   any other      the task fails with the end of standard error
 A cancel, the deadline or --timeout ends the command with all its processes.
-After SIGINT or SIGTERM, running commands finish. A second signal ends them at once.
+After SIGINT or SIGTERM, running commands finish. A second signal ends them at once. If a service manager
+signals the commands too, their tasks come again.
 
 Examples:
   flowbus work upper --exec 'tr a-z A-Z'
@@ -115,9 +115,10 @@ class ShellWorker {
     const error = whyBroken(this.#command, code);
     const isBroken = error !== null;
     if (isBroken) this.#worker.giveUp(error);
-    if (isBroken || code === LATER || ended.wasAborted) {
+    const isPutOff = code === LATER || ended.wasAborted;
+    if (isBroken || isPutOff || (await this.#worker.wasServiceStop(code))) {
       report('later', `${reason}; it comes again`);
-      return task.later(isBroken ? 0 : this.#options.later);
+      return task.later(isPutOff ? this.#options.later : 0);
     }
     report('failed', reason);
     throw withoutStack(reason);
@@ -131,22 +132,24 @@ class ShellWorker {
       ATTEMPT: `${task.attempt}`,
       CONVERSATION: task.conversation,
     });
+    // Python holds back what it prints into a pipe, so the text would come only at the end.
+    const { PYTHONUNBUFFERED = '1' } = process.env;
     // A chunk may end in the middle of a character.
-    const decoder = new StringDecoder();
+    const decoder = new TextDecoder();
     // As text, an image or an archive would only be garbled. It becomes the result alone.
     let isBinary = false;
     const ended = await this.#executions.run({
       input: task.payload,
-      env: { ...busVariables(this.#options), ...variables },
+      env: { ...busVariables(this.#options), ...variables, PYTHONUNBUFFERED },
       maxOutput,
       onOutput: (chunk) => {
         isBinary ||= chunk.includes(0);
-        return task.write(isBinary ? '' : decoder.write(chunk));
+        return task.write(isBinary ? '' : decoder.decode(chunk, { stream: true }));
       },
       onError: (text, taken) => this.#output.passOn(text, taken),
       signal: task.signal,
     });
-    void task.write(decoder.end());
+    void task.write(decoder.decode());
     return ended;
   }
 

@@ -1,0 +1,18 @@
+/** Signals processes as a service manager does. It needs the /proc of Linux. */
+import { readFileSync } from 'node:fs';
+
+/** The descendants of a process, parents first. */
+export function descendantsOf(pid: number): number[] {
+  const children = readFileSync(`/proc/${pid}/task/${pid}/children`, 'utf8').match(/\d+/g) ?? [];
+  return children.map(Number).flatMap((child) => [child, ...descendantsOf(child)]);
+}
+
+export function terminate(pids: readonly number[]): void {
+  for (const pid of pids) {
+    try {
+      process.kill(pid, 'SIGTERM');
+    } catch {
+      // It has ended with its parent.
+    }
+  }
+}
