@@ -13,6 +13,7 @@ import type { Part } from '@a2a-js/sdk';
 import { z } from 'zod';
 import { EncodedPayload } from '../../lib/client/payload.js';
 import { Encoding } from '../../lib/wire/frame.js';
+import { exceedsJsonLimits } from './json-limits.js';
 
 /** A payload as the bus delivers it. A message, a running task, a result and a question all fit. */
 export interface Content {
@@ -60,7 +61,8 @@ export function payloadOfParts(parts: readonly Part[]): EncodedPayload {
 /** The empty result of a handler that returned nothing has no parts. */
 export function partsOfPayload({ encoding, payload }: Content): Part[] {
   const bytes = Buffer.from(payload.buffer, payload.byteOffset, payload.length);
-  if (encoding === 'text') return [textPart(bytes.toString())];
+  if (encoding === 'text' || (encoding === 'json' && exceedsJsonLimits(bytes)))
+    return [textPart(bytes.toString())];
   if (encoding !== 'json') {
     const content = { $case: 'raw', value: bytes } as const;
     return bytes.length === 0 ? [] : [{ content, filename: '', mediaType: ANY_BYTES, metadata: undefined }];

@@ -6,14 +6,18 @@ import { z } from 'zod';
 import { endsWithin } from '../../lib/client/clock.js';
 import type { EncodedPayload } from '../../lib/client/payload.js';
 import { describe, type ErrorCode, FlowbusError } from '../../lib/errors.js';
+import { LARGEST_MESSAGE } from '../../lib/wire/stand-in.js';
 import { encodeInput } from '../cli/input.js';
 import { START } from './explain.js';
+import { exceedsJsonLimits } from './json-limits.js';
 import { label } from './label.js';
 
 /** A wait ends after this many seconds. Many hosts cut a call off after 60. */
 const DEFAULT_WAIT = 30;
 /** A result has this many characters of one payload. Claude Code refuses a result beyond 25,000 tokens. */
 export const PAGE = 20_000;
+/** The library ends a connection over stdio at a longer call (bytes). The largest payload fits, with its escapes. */
+export const STDIO_LIMITS = { maxBufferSize: 2 * LARGEST_MESSAGE };
 /** Beyond its wait, a call gives the broker this long (ms). Its last line gets less. */
 const PATIENCE = 15_000;
 const LAST_LINE_PATIENCE = 3000;
@@ -130,7 +134,8 @@ function wordsForModel(error: unknown): string {
 
 /** A JSON object or array travels as JSON, and all else as text. */
 export function payloadOf(text: string): EncodedPayload {
-  return encodeInput(Buffer.from(text), 'auto');
+  const bytes = Buffer.from(text);
+  return encodeInput(bytes, exceedsJsonLimits(bytes) ? 'text' : 'auto');
 }
 
 /** Labels one page of a payload. `next` is the offset of the next page, or null after the last one. */

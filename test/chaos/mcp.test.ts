@@ -63,6 +63,16 @@ describe('flowbus mcp beside failures and load', () => {
     await until('the acks of the messages', async () => JSON.parse((await jobs()).body).jobs.length === 0);
   });
 
+  it('serves a call of 12 MB, and tells the model of one that the broker cannot take', async () => {
+    node = await startBroker({ dataDir: tempDir('mcp'), shards: 1 });
+    await (await join(node.url, 'peer')).work('count', ({ payload }) => `${payload.length}`);
+    const window = await open(node.url);
+    await window.call('give_task', { capability: 'count', text: 'x'.repeat(12e6), id: 'large' });
+    assert.deepEqual(labelled(await window.call('wait_for_task', { id: 'large' })), [['peer', '12000000']]);
+    const refusal = await window.fail('give_task', { capability: 'count', text: 'x'.repeat(17e6) });
+    assert.match(refusal, /PAYLOAD_TOO_LARGE/);
+  });
+
   it("keeps a held task through the broker's restart, and has stored a result when it says done", async () => {
     const settings = { port: await freePort(), dataDir: tempDir('mcp'), shards: 1 };
     node = await startBroker(settings);

@@ -2,12 +2,14 @@
 import { formatSize } from '../../../lib/config/units.js';
 import { FlowbusError } from '../../../lib/errors.js';
 import { answerJson, type HttpCall } from '../../../shards/connections/http/answer.js';
+import { exceedsJsonLimits, JSON_LIMITS } from '../json-limits.js';
 
 /** The open requests may together hold this many of the largest bodies. */
 const LARGEST_AT_ONCE = 8;
 /** The limit of connections bounds bodies up to this size, so large ones cannot shut them out. */
 const SMALL = 64 * 1024;
 const PARSE_ERROR = { code: -32700, message: 'The body must be a JSON-RPC request, which is a JSON object.' };
+const TOO_COMPLEX = { code: -32600, message: `${JSON_LIMITS} Send larger data as a file.` };
 
 export class Bodies {
   readonly #most: number;
@@ -39,13 +41,15 @@ export class Bodies {
         throw new FlowbusError('OVERLOADED', 'The bridge holds too many large requests. Try again soon.');
       pieces.push(piece);
     }
+    const body = Buffer.concat(pieces);
+    const isTooComplex = exceedsJsonLimits(body);
     try {
-      const request = JSON.parse(Buffer.concat(pieces).toString());
+      const request = isTooComplex ? null : JSON.parse(new TextDecoder().decode(body));
       if (typeof request === 'object' && request !== null) return request;
     } catch {
       // The answer below says what is wrong.
     }
-    answerJson(call, 400, { jsonrpc: '2.0', id: null, error: PARSE_ERROR });
+    answerJson(call, 400, { jsonrpc: '2.0', id: null, error: isTooComplex ? TOO_COMPLEX : PARSE_ERROR });
     return undefined;
   }
 }

@@ -7,7 +7,7 @@ import { version } from '../../cli/version.js';
 import { agentAsking } from '../agent-asking.js';
 import { addAskingTools, SERVER } from '../asking-tools.js';
 import { ATTACHED } from '../join.js';
-import { type Call, Tools } from '../tools.js';
+import { type Call, STDIO_LIMITS, Tools } from '../tools.js';
 import { addMessageTools } from './message-tools.js';
 import { type McpOptions, Window } from './window.js';
 import { addWorkingTools } from './working-tools.js';
@@ -24,7 +24,7 @@ class WatchedStdio extends StdioServerTransport {
   #onClosed = (): void => {};
 
   constructor(window: Window) {
-    super();
+    super(process.stdin, process.stdout, STDIO_LIMITS);
     this.#window = window;
     this.closed = new Promise((resolve) => {
       this.#onClosed = resolve;
