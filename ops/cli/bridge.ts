@@ -40,6 +40,13 @@ function parseOrigins(value: string, before: readonly string[] = []): string[] {
   throw new InvalidArgumentError('It must be origins such as https://app.example.com, or *.');
 }
 
+function parseIssuers(value: string, before: readonly string[] = []): string[] {
+  const issuers = value.split(',').map((issuer) => issuer.trim());
+  if (issuers.every((issuer) => /^https?:\/\//.test(issuer) && URL.canParse(issuer)))
+    return [...before, ...issuers];
+  throw new InvalidArgumentError("It must be the broker's issuer, such as https://login.example.com.");
+}
+
 function parseMaxBody(value: string): number {
   const size = parseSize(value) ?? 0;
   if (size >= 1024 && size <= 256 * 1024 ** 2) return size;
@@ -63,6 +70,7 @@ export function addBridge(program: Command, output: Output, done: (exit: number)
       parsePublicUrl,
     )
     .option('--allowed-origins <origins>', 'web pages that may call, besides local ones', parseOrigins)
+    .option('--issuer <urls>', "the broker's OpenID providers, at which clients of MCP log in", parseIssuers)
     .addOption(
       new Option('--max-body <size>', 'largest request')
         .argParser(parseMaxBody)

@@ -1,8 +1,10 @@
 /** One capability as an A2A agent, for one caller. The id of an A2A task is the address of the flowbus task. */
 import { randomUUID } from 'node:crypto';
 import type {
+  GetTaskRequest,
   ListTasksRequest,
   ListTasksResponse,
+  Message,
   SendMessageRequest,
   StreamResponse,
   Task,
@@ -22,16 +24,25 @@ import {
   type TaskRecord,
 } from '../../../lib/wire/task.js';
 import { payloadOfParts } from '../a2a-parts.js';
-import { contextOf, STATES, TaskView } from './a2a-view.js';
+import { latestChanges } from './a2a-order.js';
+import { contextOf, type HistoryOptions, STATES, TaskView } from './a2a-view.js';
 import type { Caller, Standing } from './caller.js';
 
 /** The default of A2A. */
 const PAGE = 50;
-/** A page with artifacts is shorter, because each result may have megabytes. */
+/** A page with artifacts or history is shorter, because each result may have megabytes. */
 const PAGE_WITH_ARTIFACTS = 10;
 
 function isAtRest({ state }: TaskRecord): boolean {
   return state === 'asking' || hasEnded(state);
+}
+
+/** `sent` is the message of this call, if it has one. */
+function historyOf(request: { historyLength?: number | undefined } = {}, sent?: Message): HistoryOptions {
+  const { historyLength: length } = request;
+  if (length !== undefined && !(length >= 0))
+    throw new RequestMalformedError('historyLength must be 0 or more.');
+  return { length, first: sent?.taskId ? undefined : sent?.parts };
 }
 
 export class A2aAgent {
@@ -44,14 +55,16 @@ export class A2aAgent {
   }
 
   async send(request: SendMessageRequest): Promise<Task> {
+    const history = historyOf(request.configuration, request.message);
     const taken = await this.#take(request);
     const waits = taken.step === null && !request.configuration?.returnImmediately;
-    return this.#whole(waits ? await this.#caller.wait(taken.task.address) : taken);
+    return this.#whole(waits ? await this.#caller.wait(taken.task.address) : taken, history);
   }
 
   async *stream(request: SendMessageRequest): AsyncGenerator<StreamResponse, void, undefined> {
+    const history = historyOf(request.configuration, request.message);
     const standing = await this.#take(request);
-    yield* this.#stream(standing, isAtRest(standing.task));
+    yield* this.#stream(standing, isAtRest(standing.task), history);
   }
 
   /** A question that is open already does not end this stream. The caller can answer it meanwhile. */
@@ -62,8 +75,8 @@ export class A2aAgent {
     yield* this.#stream(standing, false);
   }
 
-  async get(id: string): Promise<Task> {
-    return this.#whole(await this.#read(id));
+  async get(request: Omit<GetTaskRequest, 'tenant'>): Promise<Task> {
+    return this.#whole(await this.#read(request.id), historyOf(request));
   }
 
   async cancel(id: string): Promise<Task> {
@@ -80,29 +93,21 @@ export class A2aAgent {
     if (!(pageSize >= 1 && pageSize <= MAX_TASK_PAGE))
       throw new RequestMalformedError(`pageSize must be from 1 to ${MAX_TASK_PAGE}.`);
     if (status < 0) throw new RequestMalformedError('status must be a state such as TASK_STATE_WORKING.');
-    const limit = includeArtifacts ? Math.min(pageSize, PAGE_WITH_ARTIFACTS) : pageSize;
+    const { length: historyLength = 0 } = historyOf(request);
+    const isBrief = !includeArtifacts && historyLength === 0;
+    const limit = isBrief ? pageSize : Math.min(pageSize, PAGE_WITH_ARTIFACTS);
     const states = TASK_STATES.filter((state) => !status || STATES[state] === status);
     if (states.length === 0) return { tasks: [], nextPageToken: '', pageSize: limit, totalSize: 0 };
-    const page = await this.#caller.list({
-      capability: this.#capability,
-      conversation: contextId || null,
-      state: states.join(),
-      cursor: pageToken || null,
-      limit,
-    });
-    // A2A cannot say that a list has holes.
-    if (page.missing.length > 0)
-      throw new FlowbusError(
-        'MAILBOX_UNAVAILABLE',
-        `Some tasks may be on ${page.missing[0]}, which is away.`,
-      );
+    const filter = { capability: this.#capability, conversation: contextId || null, state: states.join() };
+    const { records, ...page } = await latestChanges(this.#caller.all(filter), since, pageToken, limit);
     const tasks: Task[] = [];
-    for (const task of page.tasks.filter(({ updatedAt }) => updatedAt >= since))
-      tasks.push(
-        await (includeArtifacts ? this.get(task.address) : new TaskView(this.#caller, task).brief(null)),
-      );
-    const totalSize = states.reduce((sum, state) => sum + page.counts[state], 0);
-    return { tasks, nextPageToken: page.cursor ?? '', pageSize: limit, totalSize };
+    for (const record of records) {
+      const task = await (isBrief
+        ? new TaskView(this.#caller, record).brief(null)
+        : this.get({ id: record.address, historyLength }));
+      tasks.push(includeArtifacts ? task : { ...task, artifacts: [] });
+    }
+    return { tasks, ...page, pageSize: limit };
   }
 
   /** Makes the message a task, an answer or a note. The broker knows a repeat by the messageId. */
@@ -137,13 +142,17 @@ export class A2aAgent {
     return this.#caller.read(id);
   }
 
-  #whole({ task, step }: Standing): Promise<Task> {
-    return new TaskView(this.#caller, task).whole(step);
+  #whole({ task, step }: Standing, history?: HistoryOptions): Promise<Task> {
+    return new TaskView(this.#caller, task).whole(step, history);
   }
 
-  async *#stream({ task, step }: Standing, isOver: boolean): AsyncGenerator<StreamResponse> {
+  async *#stream(
+    { task, step }: Standing,
+    isOver: boolean,
+    history?: HistoryOptions,
+  ): AsyncGenerator<StreamResponse> {
     const view = new TaskView(this.#caller, task);
-    const value = await view.whole(step);
+    const value = await view.whole(step, history);
     yield { payload: { $case: 'task', value } };
     // Many clients take a stream for broken unless a status ends it.
     if (isOver) yield view.statusUpdate(value.status);

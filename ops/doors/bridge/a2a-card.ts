@@ -42,7 +42,7 @@ export function cardOf(capability: string, url: string, needsToken: boolean, off
       protocolBinding: 'JSONRPC',
       protocolVersion,
     })),
-    capabilities: { streaming: true, pushNotifications: false, extendedAgentCard: needsToken },
+    capabilities: { streaming: true, pushNotifications: false, extendedAgentCard: true },
     defaultInputModes: input === undefined ? MODES : ['application/json'],
     defaultOutputModes: MODES,
     skills: [{ id: capability, name: capability, description: description + schema, tags: [capability] }],

@@ -3,10 +3,13 @@
  *
  * The text of the worker is the artifact `text`. Its result is the artifact `result`, unless that is empty or only
  * repeats the text. So the last artifact of a completed task is the answer.
+ *
+ * The history has the first message, and then the questions, answers and notes.
  */
 import { createHash, type Hash } from 'node:crypto';
 import {
   type Artifact,
+  type Message,
   type Part,
   Role,
   type StreamResponse,
@@ -14,8 +17,9 @@ import {
   TaskState,
   type TaskStatus,
 } from '@a2a-js/sdk';
+import type { JsonContent } from '../../../lib/wire/json.js';
 import type { TaskState as State, StepKind, TaskFailure, TaskRecord } from '../../../lib/wire/task.js';
-import { partsOfPayload, textPart } from '../a2a-parts.js';
+import { partsOfPayload, payloadOfParts, textPart } from '../a2a-parts.js';
 import type { Caller, HttpStep } from './caller.js';
 
 export const STATES: Readonly<Record<State, TaskState>> = {
@@ -39,6 +43,17 @@ const STATE_AFTER: Readonly<Partial<Record<StepKind, State>>> = {
   cancelled: 'cancelled',
 };
 const LAST_OF_STREAM: readonly StepKind[] = ['question', 'done', 'failed', 'cancelled'];
+const IN_HISTORY: readonly StepKind[] = ['question', 'answer', 'note'];
+/** Each answer of the bridge repeats the history. So it has only the latest messages, and no large ones (bytes). */
+const MAX_HISTORY = 100;
+const MAX_IN_HISTORY = 64 * 1024;
+
+export interface HistoryOptions {
+  /** The most messages. */
+  readonly length?: number | undefined;
+  /** The parts of the first message, if this call has brought it. */
+  readonly first?: Part[] | undefined;
+}
 
 /** A task that came through another door may have no conversation. */
 export function contextOf({ conversation, address }: TaskRecord): string {
@@ -71,14 +86,24 @@ export class TaskView {
     return { id: task.address, contextId: contextOf(task), status, artifacts: [], history: [], metadata };
   }
 
-  async whole(step: HttpStep | null): Promise<Task> {
+  async whole(step: HttpStep | null, { length = MAX_HISTORY, first }: HistoryOptions = {}): Promise<Task> {
+    const { id, address } = this.#task;
+    const most = Math.min(length, MAX_HISTORY);
+    const history: Message[] = [];
+    const remember = (messageId: string, role: Role, parts: Part[]): void => {
+      if (parts.length > 0 && history.push(this.#message(messageId, role, parts)) > most) history.shift();
+    };
+    if (most > 0) remember(id, Role.ROLE_USER, await this.#firstParts(first));
     let text = '';
-    for await (const earlier of this.#caller.steps(this.#task, 'begin,text')) {
+    for await (const earlier of this.#caller.steps(this.#task, ['begin', 'text', ...IN_HISTORY].join())) {
+      const role = earlier.kind === 'question' ? Role.ROLE_AGENT : Role.ROLE_USER;
+      if (IN_HISTORY.includes(earlier.kind))
+        remember(`${address}#${earlier.n}`, role, await this.#smallParts(earlier));
       if (this.#restartsAt(earlier)) text = '';
       if (earlier.kind === 'text') text += await this.#take(earlier);
     }
     const artifacts = [...(text === '' ? [] : [this.#text(text)]), ...(await this.#result(step))];
-    return { ...(await this.brief(step)), artifacts };
+    return { ...(await this.brief(step)), artifacts, history };
   }
 
   /** The updates that follow `whole`, up to a question or the end. */
@@ -104,6 +129,17 @@ export class TaskView {
 
   statusUpdate(status: TaskStatus | undefined): StreamResponse {
     return { payload: { $case: 'statusUpdate', value: { ...this.#names(), status, metadata: undefined } } };
+  }
+
+  async #firstParts(sent: Part[] | undefined): Promise<Part[]> {
+    if (sent === undefined) return this.#smallParts(await this.#caller.inputOf(this.#task));
+    return payloadOfParts(sent).bytes.length > MAX_IN_HISTORY ? [] : sent;
+  }
+
+  async #smallParts(body: JsonContent | null): Promise<Part[]> {
+    if (body === null || body.payload !== undefined || body.error !== undefined) return [];
+    const content = await this.#caller.contentOf(body);
+    return content.payload.length > MAX_IN_HISTORY ? [] : partsOfPayload(content);
   }
 
   /** A new attempt writes from the start. If the broker has dropped its `begin`, it has dropped its first text too. */
@@ -140,10 +176,14 @@ export class TaskView {
     // The stack stays on the bus, because it shows the worker's files.
     if (state === 'failed') parts.push(textPart(((step?.data ?? this.#task.error) as TaskFailure).message));
     const messageId = `${this.#task.address}#${step?.n ?? this.#task.steps}`;
-    const about = { metadata: undefined, extensions: [], referenceTaskIds: [] };
-    const message = { ...this.#names(), ...about, messageId, role: Role.ROLE_AGENT, parts };
+    const message = this.#message(messageId, Role.ROLE_AGENT, parts);
     const timestamp = new Date(at).toISOString();
     return { state: STATES[state], message: parts.length === 0 ? undefined : message, timestamp };
+  }
+
+  #message(messageId: string, role: Role, parts: Part[]): Message {
+    const about = { metadata: undefined, extensions: [], referenceTaskIds: [] };
+    return { ...this.#names(), ...about, messageId, role, parts };
   }
 
   #chunk(artifact: Artifact, append: boolean, lastChunk: boolean): StreamResponse {

@@ -1,4 +1,5 @@
 /** A2A over HTTP: picks the version, and lets the official library turn JSON-RPC into calls of an `A2aAgent`. */
+import { createHash } from 'node:crypto';
 import { once } from 'node:events';
 import type { ServerResponse } from 'node:http';
 import { AgentCard } from '@a2a-js/sdk';
@@ -22,6 +23,10 @@ import { refusalOf } from './refusal.js';
 
 /** Proxies end a stream that is silent for long (ms). */
 const HEARTBEAT = 15_000;
+/** The library makes an object of each part, however few bytes it had. */
+const MAX_PARTS = 100_000;
+/** A worker's offer may change with each deploy. A shared cache would show it to callers without a token. */
+const CARD_CACHE = { 'Cache-Control': 'private, max-age=60', Vary: 'A2A-Version, Authorization, Origin' };
 
 /** A request to the agent of one capability. `url` is that agent's. */
 export interface A2aCall extends HttpCall {
@@ -41,11 +46,26 @@ function versionOf({ req, query }: HttpCall): string {
 export async function serveCard(call: A2aCall, caller: Caller | null): Promise<void> {
   const offer = caller === null ? {} : await offerOf(caller, call.capability);
   const card = cardOf(call.capability, call.url, caller?.who.needsToken ?? true, offer);
-  answerJson(
-    call,
-    200,
-    versionOf(call) === '0.3' ? await legacyCard(card) : (AgentCard.toJSON(card) as object),
-  );
+  const json = versionOf(call) === '0.3' ? await cardForBoth(card) : (AgentCard.toJSON(card) as object);
+  const ETag = `"${createHash('sha256').update(JSON.stringify(json)).digest('base64url')}"`;
+  if (call.req.headers['if-none-match']?.includes(ETag))
+    call.res.writeHead(304, { ...CARD_CACHE, ETag }).end();
+  else answerJson(call, 200, json, { ...CARD_CACHE, ETag });
+}
+
+/** Many clients of 1.0 fetch the card without naming a version. So the card of 0.3 has the fields of 1.0 too. */
+async function cardForBoth(card: AgentCard): Promise<object> {
+  return merged(AgentCard.toJSON(card) as object, await legacyCard(card));
+}
+
+/** Joins the members of two objects at every depth. Where both have another kind of value, `second` wins. */
+function merged(first: object, second: object): object {
+  const all: Record<string, unknown> = { ...first };
+  for (const [name, value] of Object.entries(second)) {
+    const own = all[name];
+    all[name] = own?.constructor === Object ? merged(own, value) : (value ?? own);
+  }
+  return all;
 }
 
 /** The library exports its translation of a card only as the answer to this method. */
@@ -80,6 +100,9 @@ export async function serveRpc(
       throw new VersionNotSupportedError(`Set the header A2A-Version to ${VERSIONS.join(' or ')}.`);
     if (isLegacy && isV1JsonRpcMethod(request.method))
       throw new VersionNotSupportedError(`${request.method} needs the header A2A-Version: 1.0.`);
+    const { params } = request as { params?: { message?: { parts?: unknown[] } } };
+    if ((params?.message?.parts?.length ?? 0) > MAX_PARTS)
+      throw new RequestMalformedError(`A message may have ${MAX_PARTS} parts.`);
     const transport = isLegacy
       ? new LegacyJsonRpcTransportHandler(handler)
       : new JsonRpcTransportHandler(handler);
@@ -131,7 +154,7 @@ function handlerOf(
       offerOf(caller, capability).then((offer) => cardOf(capability, url, needsToken, offer), fail),
     sendMessage: (request) => agent.send(request).catch(fail),
     sendMessageStream: (request) => agent.stream(request),
-    getTask: ({ id }) => agent.get(id).catch(fail),
+    getTask: (request) => agent.get(request).catch(fail),
     cancelTask: ({ id }) => agent.cancel(id).catch(fail),
     listTasks: (request) => agent.list(request).catch(fail),
     resubscribe: ({ id }) => agent.subscribe(id),

@@ -4,7 +4,13 @@ import type { EncodedPayload } from '../../../lib/client/payload.js';
 import { FlowbusError, isErrorCode } from '../../../lib/errors.js';
 import type { JsonContent } from '../../../lib/wire/json.js';
 import { memberText } from '../../../lib/wire/json-text.js';
-import { MAX_READ_WAIT, type Step, type TaskPage, type TaskRecord } from '../../../lib/wire/task.js';
+import {
+  MAX_READ_WAIT,
+  MAX_TASK_PAGE,
+  type Step,
+  type TaskPage,
+  type TaskRecord,
+} from '../../../lib/wire/task.js';
 import type { Whoami } from '../../../shards/connections/http/whoami.js';
 import type { HttpClient } from '../../cli/http-client.js';
 import { SILENCE, WORTH_REPEATING } from '../../cli/task-follow.js';
@@ -63,6 +69,27 @@ export class Caller {
 
   list(filter: Query): Promise<TaskPage> {
     return this.get(TASKS, { ...filter, mine: true });
+  }
+
+  /** All tasks that match, in batches. Rejects with MAILBOX_UNAVAILABLE if some may be missing. */
+  async *all(filter: Query): AsyncGenerator<readonly TaskRecord[]> {
+    let cursor: string | null = null;
+    do {
+      const page: TaskPage = await this.list({ ...filter, cursor, limit: MAX_TASK_PAGE });
+      if (page.missing.length > 0)
+        throw new FlowbusError(
+          'MAILBOX_UNAVAILABLE',
+          `Some tasks may be on ${page.missing[0]}, which is away.`,
+        );
+      yield page.tasks;
+      cursor = page.cursor;
+    } while (cursor !== null);
+  }
+
+  /** The payload that the task was submitted with. The broker drops it when the task is done. */
+  async inputOf({ address, state }: TaskRecord): Promise<JsonContent | null> {
+    if (state === 'done') return null;
+    return (await this.get<{ input: JsonContent | null }>(pathOf(address, '/input'))).input;
   }
 
   async give(options: Query, payload: EncodedPayload): Promise<TaskRecord> {
@@ -135,7 +162,13 @@ export class Caller {
   }
 
   /** Downloads the payload if it is large. */
-  async contentOf({ data, encoding, payload: large, error, json }: HttpStep): Promise<Content> {
+  async contentOf({
+    data,
+    encoding,
+    payload: large,
+    error,
+    json,
+  }: JsonContent & Pick<HttpStep, 'json'>): Promise<Content> {
     if (error !== undefined) throw new FlowbusError(error);
     if (large !== undefined) {
       const payload = await this.#persist(() => this.#client.download(large.url, large.size));

@@ -32,6 +32,8 @@ export interface BridgeOptions extends ClientOptions {
   /** It ends with no slash. */
   readonly publicUrl?: string;
   readonly allowedOrigins?: readonly string[];
+  /** The OpenID providers at which clients of MCP log in. */
+  readonly issuer?: readonly string[];
   readonly maxBody: number;
 }
 
@@ -40,6 +42,8 @@ const MAX_CONNECTIONS = 4096;
 const STALL = 30_000;
 /** A capability may have slashes. A client that has dropped the name asks for /a2a/.well-known/, which is none. */
 const ROUTE = /^\/(?:mcp\/?|a2a\/(?!\.well-known\/)(.+?)(?:\/|(\/\.well-known\/agent-card\.json))?)$/;
+/** RFC 9728 tells a client of `/mcp` to look here for its provider. */
+const LOGIN_PATH = '/.well-known/oauth-protected-resource/mcp';
 const PATHS = 'The bridge serves /a2a/<capability>/, its .well-known/agent-card.json, and /mcp.';
 
 function isUnauthorised(error: unknown): boolean {
@@ -90,6 +94,7 @@ class Bridge {
   readonly #publicUrl: string | undefined;
   /** The broker required tokens when the bridge started. Only then may it face the world. */
   readonly #secured: boolean;
+  readonly #issuers: readonly string[] | undefined;
   readonly #gate: Gate;
   readonly #bodies: Bodies;
 
@@ -98,6 +103,7 @@ class Bridge {
     const own = publicUrl === undefined ? [] : [new URL(publicUrl).origin];
     this.#broker = broker;
     this.#publicUrl = publicUrl;
+    this.#issuers = options.issuer;
     this.#secured = secured;
     this.#gate = new Gate({ host, allowedOrigins: [...allowedOrigins, ...own], secured });
     this.#bodies = new Bodies(maxBody);
@@ -115,6 +121,8 @@ class Bridge {
     });
     this.#route(call, left.signal).catch((error: unknown) => {
       const { status, headers, code, message } = refusalOf(error);
+      if (status === 401 && this.#issuers !== undefined && path.startsWith('/mcp'))
+        headers['WWW-Authenticate'] = `Bearer resource_metadata="${this.#baseOf(req)}${LOGIN_PATH}"`;
       if (res.headersSent) res.destroy();
       else answerJson(call, status, { code, message }, headers);
     });
@@ -128,6 +136,15 @@ class Bridge {
         problem,
         'The bridge refuses this Host or Origin. See its --public-url and --allowed-origins.',
       );
+    if (call.rest === LOGIN_PATH && this.#issuers !== undefined) {
+      const metadata = {
+        resource: `${this.#baseOf(req)}/mcp`,
+        authorization_servers: this.#issuers,
+        bearer_methods_supported: ['header'],
+      };
+      if (admits(call, 'GET')) answerJson(call, 200, metadata);
+      return;
+    }
     const [path, name, card] = ROUTE.exec(call.rest) ?? [];
     if (path === undefined) throw new FlowbusError('NOT_FOUND', PATHS);
     if (!admits(call, card === undefined ? 'POST' : 'GET')) return;
@@ -138,7 +155,7 @@ class Bridge {
     }
     const capability = fromPath(name);
     if (capabilityProblem(capability) !== null) throw unknownCapability(capability);
-    const url = `${this.#publicUrl ?? `http://${req.headers.host}`}/a2a/${encodeURIComponent(capability)}/`;
+    const url = `${this.#baseOf(req)}/a2a/${encodeURIComponent(capability)}/`;
     const a2a = { ...call, capability, url, signal };
     const caller = await this.#callerOf(req, signal).catch((error: unknown) => {
       if (card !== undefined && req.headers.authorization === undefined && isUnauthorised(error)) return null;
@@ -147,6 +164,10 @@ class Bridge {
     if (card !== undefined || caller === null) return serveCard(a2a, caller);
     const request = await this.#bodies.read(call);
     return request && serveRpc(a2a, caller, request);
+  }
+
+  #baseOf(req: IncomingMessage): string {
+    return this.#publicUrl ?? `http://${req.headers.host}`;
   }
 
   async #callerOf(req: IncomingMessage, signal: AbortSignal): Promise<Caller> {

@@ -3,12 +3,17 @@ import assert from 'node:assert/strict';
 import { randomBytes } from 'node:crypto';
 import { once } from 'node:events';
 import { request } from 'node:http';
-import { ListTasksRequest } from '@a2a-js/sdk';
+import { ListTasksRequest, Role, type Task } from '@a2a-js/sdk';
 import type { Client } from '@a2a-js/sdk/client';
-import type { Client as McpClient } from '@modelcontextprotocol/client';
+import {
+  discoverOAuthProtectedResourceMetadata,
+  extractWWWAuthenticateParams,
+  type Client as McpClient,
+} from '@modelcontextprotocol/client';
 import type { MessageSendParams, Task as OldTask } from 'a2a-sdk-0.3';
 import { ClientFactory, JsonRpcTransportFactory } from 'a2a-sdk-0.3/client';
 import type { Agent, RunningTask, TaskHandler } from '../../../lib/client/index.js';
+import { cardOf } from '../../../ops/doors/bridge/a2a-card.js';
 import type { RunningNode } from '../../../shards/processes/primary.js';
 import { tempDir } from '../../support/temp-dir.js';
 import { until } from '../../support/until.js';
@@ -19,6 +24,7 @@ import { artifactsOf, BridgeRun, fetchWith, linesOf, message, send, statusOf } f
 
 const SCHEMA = { type: 'object', required: ['change'] };
 const CARD = '.well-known/agent-card.json';
+const ISSUER = 'https://login.example/realms/acme';
 const V1 = { 'a2a-version': '1.0' };
 
 describe('flowbus bridge', () => {
@@ -80,7 +86,7 @@ describe('flowbus bridge', () => {
     node = await startSecured({ dataDir: tempDir('bridge') });
     root = await tokenFor('root');
     ann = await tokenFor('ann', { send: { capabilities: ['*'] } });
-    const options = ['--max-body', '1MiB', '--allowed-origins', 'https://app.example'];
+    const options = ['--max-body', '1MiB', '--allowed-origins', 'https://app.example', '--issuer', ISSUER];
     bridge = await BridgeRun.start(node.url, options, { FLOWBUS_TOKEN: root });
     worker = await joinWith(node, 'worker');
     worker.on('error', () => {});
@@ -109,6 +115,66 @@ describe('flowbus bridge', () => {
     );
     assert.doesNotMatch(await (await fetch(url + CARD)).text(), /Reviews/);
     assert.equal((await client.getAgentCard()).description, 'Reviews a change.');
+  });
+
+  it('serves both versions with one card if no header names one, and lets clients cache it', async () => {
+    const url = `${bridge.url}/a2a/${(await serve(asks)).capability}/`;
+    const response = await fetch(url + CARD);
+    const card = await response.json();
+    assert.deepEqual(
+      [card.url, card.supportedInterfaces[0].protocolVersion, card.securitySchemes.flowbus.type],
+      [url, '1.0', 'http'],
+    );
+    assert.equal(card.securitySchemes.flowbus.httpAuthSecurityScheme.scheme, 'Bearer');
+    assert.equal(response.headers.get('cache-control'), 'private, max-age=60');
+    const headers = { 'if-none-match': response.headers.get('etag')! };
+    assert.equal((await fetch(url + CARD, { headers })).status, 304);
+    assert.equal((await fetchWith(ann)(url + CARD, { headers })).status, 200);
+  });
+
+  it('declares the extended card, also on a bus without tokens', () => {
+    assert.equal(cardOf('review', bridge.url, false).capabilities?.extendedAgentCard, true);
+  });
+
+  it('tells a client of MCP where to log in', async () => {
+    const { resourceMetadataUrl } = extractWWWAuthenticateParams(await post('/mcp', undefined, {}));
+    assert.ok(resourceMetadataUrl);
+    for (const options of [{ resourceMetadataUrl }, {}]) {
+      const found = await discoverOAuthProtectedResourceMetadata(`${bridge.url}/mcp`, options);
+      assert.deepEqual([found.resource, found.authorization_servers], [`${bridge.url}/mcp`, [ISSUER]]);
+    }
+  });
+
+  it('has the messages of a task as its history, up to historyLength', async () => {
+    const { client } = await serve(
+      async (task) => `${await task.ask('First?')} ${await task.ask('Second?')}`,
+    );
+    const historyOf = ({ history }: Task): string[] =>
+      history.map(({ role, parts }) => `${role === Role.ROLE_USER ? '>' : '<'} ${parts[0].content?.value}`);
+    const task = await send(client, 'Go', { messageId: 'one' });
+    assert.deepEqual([historyOf(task), task.history[0].messageId], [['> Go', '< First?'], 'one']);
+    const all = ['> Go', '< First?', '> a', '< Second?'];
+    assert.deepEqual(historyOf(await send(client, 'a', { taskId: task.id })), all);
+    const get = async (historyLength?: number) =>
+      historyOf(await client.getTask({ ...named(task.id), historyLength }));
+    assert.deepEqual([await get(), await get(2), await get(0)], [all, all.slice(2), []]);
+    assert.deepEqual((await list(client, { historyLength: 1 })).tasks.map(historyOf), [all.slice(3)]);
+    await assert.rejects(get(-1), /historyLength must be/);
+    assert.deepEqual(historyOf(await send(client, 'x'.repeat(100_000))), ['< First?']);
+  });
+
+  it('lists first the task that has changed last', async () => {
+    const { client } = await serve((task) => (task.text() === 'ask' ? asks(task) : 'fine'));
+    const old = await send(client, 'ask');
+    const later = Date.parse((await send(client, 'do')).status!.timestamp!) + 1;
+    await until('a later time', () => Date.now() > later);
+    await send(client, 'yes', { taskId: old.id });
+    assert.equal((await list(client, { pageSize: 1 })).tasks[0].id, old.id);
+    const { tasks, totalSize } = await list(client, {
+      pageSize: 1,
+      statusTimestampAfter: new Date(later).toISOString(),
+    });
+    assert.deepEqual([tasks[0].id, totalSize], [old.id, 1]);
   });
 
   it('carries text, data and files in both directions, also large ones', async () => {
@@ -213,7 +279,7 @@ describe('flowbus bridge', () => {
     const rest = await list(client, { pageSize: 2, pageToken: page.nextPageToken, includeArtifacts: true });
     assert.deepEqual(
       [page.totalSize, page.tasks[1].id, rest.tasks, rest.nextPageToken],
-      [3, second.id, [first], ''],
+      [3, second.id, [{ ...first, history: [] }], ''],
     );
     const [foreign] = page.tasks;
     assert.deepEqual(
@@ -345,7 +411,7 @@ describe('flowbus bridge', () => {
     for (const path of ['/mcp', `/a2a/${capability}/`]) {
       for (const token of [undefined, 'wrong']) {
         const { status, headers } = await post(path, token, go);
-        assert.deepEqual([status, headers.get('www-authenticate')], [401, 'Bearer']);
+        assert.deepEqual([status, headers.get('www-authenticate')?.split(' ')[0]], [401, 'Bearer']);
       }
       assert.match(await (await post(path, await tokenFor(undefined), go)).text(), /sub of the token/);
     }
@@ -369,6 +435,13 @@ describe('flowbus bridge', () => {
     const go = sending([{ text: 'Go' }]);
     for (const [response, status, text] of [
       [await post(path, ann, '{'), 400, /-32700/],
+      [
+        await post(path, ann, `{"params":${'['.repeat(20_000)}${']'.repeat(20_000)}}`),
+        400,
+        /-32600.*512 levels/,
+      ],
+      [await post('/mcp', ann, '['.repeat(20_000)), 400, /-32600.*512 levels/],
+      [await post(path, ann, sending(Array(100_001).fill(0))), 200, /-32602.*100000 parts/],
       [await post(path, ann, sending([])), 200, /-32602.*needs a messageId/],
       [await post(path, ann, sending([{}], 'SendStreamingMessage')), 200, /-32602/],
       [await post(path, ann, { method: 'Dance', params: {} }), 200, /-32601/],
