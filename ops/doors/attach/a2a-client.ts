@@ -9,8 +9,10 @@ import {
   RestTransportFactory,
 } from '@a2a-js/sdk/client';
 import { describe } from '../../../lib/errors.js';
+import { bareToken } from '../../../lib/security/token-text.js';
 import { textOfFile } from '../../../lib/wire/text.js';
 import { CommandError, Exit } from '../../cli/exit.js';
+import { keepingAppend } from './a2a-append.js';
 import type { AttachOptions } from './worker.js';
 
 /** The agent can serve no task now. That is not the fault of the task. */
@@ -53,7 +55,7 @@ function fetchFor(url: URL, options: AttachOptions): typeof fetch {
     const { origin } = new URL(String(target));
     const credential = origin === url.origin ? credentialOf(options) : '';
     if (credential)
-      headers.set(a2aHeader ?? 'authorization', a2aHeader ? credential : `Bearer ${credential}`);
+      headers.set(a2aHeader ?? 'authorization', a2aHeader ? credential : `Bearer ${bareToken(credential)}`);
     // At a redirect to another host, `fetch` drops only the header Authorization.
     const redirect = a2aHeader ? 'manual' : 'follow';
     const signal = init?.signal ?? AbortSignal.timeout(CARD_TIMEOUT);
@@ -73,7 +75,8 @@ export async function reach(url: URL, options: AttachOptions): Promise<{ client:
     cardUrl.pathname = `${url.pathname.replace(/\/$/, '')}/.well-known/agent-card.json`;
   const settings = { fetchImpl: fetchFor(url, options), legacyCompat: { enabled: true } };
   const cardResolver = new DefaultAgentCardResolver(settings);
-  const transports = [new JsonRpcTransportFactory(settings), new RestTransportFactory(settings)];
+  const rest = new RestTransportFactory({ ...settings, fetchImpl: keepingAppend(settings.fetchImpl) });
+  const transports = [new JsonRpcTransportFactory(settings), rest];
   try {
     const card = await cardResolver.resolve(cardUrl.href, cardUrl.href);
     return { card, client: await new ClientFactory({ transports }).createFromAgentCard(card) };

@@ -17,6 +17,7 @@ import type { RunningTask } from '../../../lib/client/index.js';
 import { type EncodedPayload, encodePayload, type Payload } from '../../../lib/client/payload.js';
 import { ENCODING_NAMES } from '../../../lib/wire/frame.js';
 import { partsOfPayload, payloadOfParts, textPart } from '../a2a-parts.js';
+import { isAppended } from './a2a-append.js';
 import { Artifacts, textOf } from './a2a-artifacts.js';
 import { Away, isAway } from './a2a-client.js';
 
@@ -56,6 +57,8 @@ export class RemoteTask {
   #state = TaskState.TASK_STATE_SUBMITTED;
   /** The parts of the message that came with that state. */
   #said: Part[] = [];
+  /** The agent's last message in this turn. Some agents answer while they work, and then end without a word. */
+  #lastWords: Part[] = [];
   /** Tells the latest status from its repeats. An agent shows an answered question until it goes on. */
   #seen = '';
 
@@ -98,6 +101,7 @@ export class RemoteTask {
     request.message = Message.fromJSON({ ...ids, role: Role.ROLE_USER, metadata });
     request.message.parts = parts.length > 0 ? parts : [textPart('')];
     this.#state = TaskState.TASK_STATE_SUBMITTED;
+    this.#lastWords = [];
     let hasArrived = false;
     try {
       // Without streaming, the client makes one plain call and yields its answer.
@@ -116,7 +120,7 @@ export class RemoteTask {
 
   async #poll(): Promise<void> {
     const { signal } = this.#task;
-    const request = { tenant: '', id: this.#taskId, historyLength: 0 };
+    const request = { tenant: '', id: this.#taskId, historyLength: 1 };
     let heardAt = performance.now();
     for (let wait = FIRST_POLL; RUNNING.includes(this.#state); wait = Math.min(2 * wait, LAST_POLL)) {
       await pause(wait, undefined, { signal });
@@ -141,10 +145,13 @@ export class RemoteTask {
     if ($case === 'message') {
       this.#state = TaskState.TASK_STATE_COMPLETED;
       this.#said = value.parts;
-    } else if ($case === 'artifactUpdate') await this.#add(value.artifact, value.append);
+    } else if ($case === 'artifactUpdate') await this.#add(value.artifact, isAppended(value));
     else {
       if ($case === 'task') for (const artifact of value.artifacts ?? []) await this.#add(artifact, false);
       if (value.status !== undefined) this.#note(value.status, $case === 'statusUpdate');
+      const last = $case === 'task' ? value.history?.at(-1) : undefined;
+      if (this.#state === TaskState.TASK_STATE_COMPLETED && last?.role === Role.ROLE_AGENT)
+        this.#lastWords = last.parts;
     }
   }
 
@@ -159,6 +166,7 @@ export class RemoteTask {
     this.#state = state;
     this.#said = message?.parts ?? [];
     if (!RUNNING.includes(state) || this.#said.length === 0) return;
+    this.#lastWords = this.#said;
     try {
       void this.#task.progress(payloadOfParts(this.#said));
     } catch {
@@ -172,8 +180,10 @@ export class RemoteTask {
     if (this.#state !== TaskState.TASK_STATE_COMPLETED)
       throw new Error(`The A2A agent ${FAILURES[this.#state] ?? 'failed'}${said ? `: ${said}` : '.'}`);
     const { parts } = this.#artifacts;
-    if (parts.length === 0) void this.#task.write(said);
-    return payloadOfParts(parts.length > 0 ? parts : this.#said);
+    if (parts.length > 0) return payloadOfParts(parts);
+    const words = this.#said.length > 0 ? this.#said : this.#lastWords;
+    void this.#task.write(textOf(words));
+    return payloadOfParts(words);
   }
 
   /** The agent refuses if its task has ended, which does no harm. */

@@ -97,6 +97,15 @@ describe('flowbus attach --a2a', () => {
         assert.equal(new Set(turns.map(({ taskId }) => taskId)).size, 1);
       });
 
+      it('takes the last status as the result of an agent that ends without a word', async () => {
+        remote.script = (turn) => {
+          turn.status('working', 'Thinking.');
+          turn.status('working', 'It is 42.');
+          turn.status('completed');
+        };
+        assert.equal(await textOf(ask(name)), 'It is 42.');
+      });
+
       it('passes a cancel on', async () => {
         const held = holding();
         const task = await ask(name);
