@@ -44,7 +44,7 @@ const STATE_AFTER: Readonly<Partial<Record<StepKind, State>>> = {
 };
 const LAST_OF_STREAM: readonly StepKind[] = ['question', 'done', 'failed', 'cancelled'];
 const IN_HISTORY: readonly StepKind[] = ['question', 'answer', 'note'];
-/** Each answer of the bridge repeats the history. So it has only the latest messages, and no large ones (bytes). */
+/** Each answer of the bridge repeats the history. So the history has only the latest small messages (bytes). */
 const MAX_HISTORY = 100;
 const MAX_IN_HISTORY = 64 * 1024;
 
