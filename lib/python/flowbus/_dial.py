@@ -103,8 +103,13 @@ def tls_context(ca_file: str | os.PathLike[str] | None, context: object) -> ssl.
         if not isinstance(context, ssl.SSLContext) or ca_file is not None:
             check.refuse("ssl", "an ssl.SSLContext, and given without ca_file", context)
         return context
+    if ca_file is None:
+        return None
     try:
-        return None if ca_file is None else ssl.create_default_context(cafile=ca_file)
+        trusting = ssl.create_default_context(cafile=ca_file)
+        # The file may hold an issuing authority without its root. Python 3.13 sets this flag itself.
+        trusting.verify_flags |= ssl.VERIFY_X509_PARTIAL_CHAIN
+        return trusting
     except (OSError, TypeError) as cause:
         raise FlowbusError("BAD_OPTION", f"ca_file must be a PEM file, and {ca_file} gave: {cause}") from None
 

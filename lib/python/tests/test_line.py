@@ -313,6 +313,20 @@ async def test_tls_trusts_only_the_given_authority_and_the_token_names_the_agent
             assert bus.agent_id == name
 
 
+async def test_tls_trusts_an_issuing_authority_without_its_root(tmp_path):
+    for name, more in (
+        ("root", ""),
+        ("issuer", "-CA root.pem -CAkey root.key"),
+        ("bus", "-CA issuer.pem -CAkey issuer.key -addext subjectAltName=IP:127.0.0.1"),
+    ):
+        request = f"req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -days 2 -subj /CN={name}"
+        request += f" -addext keyUsage=keyCertSign,digitalSignature -keyout {name}.key -out {name}.pem {more}"
+        subprocess.run(["openssl", *request.split()], cwd=tmp_path, check=True, capture_output=True)
+    flags = ["--tls-cert-file", tmp_path / "bus.pem", "--tls-key-file", tmp_path / "bus.key"]
+    with Broker(tmp_path / "data", *flags) as broker:
+        await (await flowbus.connect(broker.url, ca_file=tmp_path / "issuer.pem")).close()
+
+
 async def test_a_token_function_renews_and_a_fixed_token_ends_the_bus(guarded, start_proxy, name, caplog):
     proxy, asked = start_proxy(guarded), []
 

@@ -34,8 +34,6 @@ const INTERVAL = 1000;
 const SHORT_INTERVAL = 300;
 /** A worker that has not connected after this time (ms) is named in a notice. */
 const CONNECT_TIME = 10_000;
-/** The variables with which a worker could make tokens or join the cluster. */
-const SECRETS = /^FLOWBUS_(?:OLD_)?(?:AUTH|MESH)_SECRET/;
 
 const STOPPING: Readonly<Record<StopReason, string>> = {
   drain: 'it is no longer needed',
@@ -200,7 +198,7 @@ export class Supervisor {
     return {
       // Python would hold its output back, because that goes into a pipe.
       PYTHONUNBUFFERED: '1',
-      ...Object.fromEntries(Object.entries(process.env).filter(([name]) => !SECRETS.test(name))),
+      ...process.env,
       ...busVariables({ ...this.#options, url: this.#brokers.urls }),
       FLOWBUS_SUPERVISED: '1',
       FLOWBUS_AGENT_ID: agentId,

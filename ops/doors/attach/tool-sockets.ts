@@ -12,6 +12,7 @@ import type { McpServerStdio } from '@agentclientprotocol/sdk';
 import { StdioServerTransport, serveStdio } from '@modelcontextprotocol/server/stdio';
 import type { Asking } from '../asking.js';
 import { askingServer, SERVER } from '../asking-tools.js';
+import { STDIO_LIMITS } from '../tools.js';
 
 /** The tools of one session. */
 export interface ToolSocket {
@@ -49,7 +50,9 @@ export class ToolSockets {
     const listener = createServer((socket) => {
       sockets.add(socket);
       socket.on('error', () => {}).on('close', () => sockets.delete(socket));
-      serveStdio(() => askingServer(askingOf), { transport: new StdioServerTransport(socket, socket) });
+      serveStdio(() => askingServer(askingOf), {
+        transport: new StdioServerTransport(socket, socket, STDIO_LIMITS),
+      });
     });
     const tools: ToolSocket = {
       relay: { name: SERVER, command: process.execPath, args: ['-e', RELAY, path], env: [] },

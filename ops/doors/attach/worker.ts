@@ -48,6 +48,10 @@ async function take(attached: Attached, task: RunningTask, serving: TaskWorker):
     return result;
   } catch (error) {
     const reason = describe(signal.aborted ? signal.reason : error);
+    if (!signal.aborted && (await serving.wasServiceStop())) {
+      report('later', `${reason}; it comes again`, reason);
+      return task.later(0);
+    }
     report(signal.aborted ? 'stopped' : 'failed', reason, reason);
     throw withoutStack(reason);
   }

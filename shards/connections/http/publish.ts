@@ -9,7 +9,8 @@ import { MAX_KEY, MAX_MESSAGE_ID } from '../../../lib/wire/extensions.js';
 import { Encoding, LANE_NORMAL, LANES } from '../../../lib/wire/frame.js';
 import { nearJsonProblem } from '../../../lib/wire/json-text.js';
 import { checkRetry, type Retry } from '../../../lib/wire/retry.js';
-import { utf8, withoutBom } from '../../../lib/wire/text.js';
+import { utf8 } from '../../../lib/wire/text.js';
+import { plainText } from '../../../lib/wire/windows-text.js';
 import { clientOfRequest } from '../client-of.js';
 import { Pooled, reserve, roomFor } from '../uploads.js';
 import { type AuthorisedCall, answerJson } from './answer.js';
@@ -248,16 +249,16 @@ export interface Posted {
 /** The payload in a body. Throws BAD_UTF8 or BAD_JSON if the body does not match its content type. */
 export function payloadOf(contentType: string | undefined, body: Uint8Array): Posted {
   const type = (contentType ?? '').split(';', 1)[0].trim().toLowerCase();
-  // JSON files of Windows programs begin with a byte order mark, which JSON parsers refuse.
-  const unmarked = withoutBom(body);
+  const plain = plainText(body);
+  // The limits have seen the size of the body. UTF-16 grows only if most of it is in an Asian script.
+  const unmarked = plain.length > body.length ? body : plain;
   const encoding = encodingOf(type, unmarked);
   if (encoding === Encoding.bytes) return { payload: body, encoding };
-  if (!isUtf8(body)) throw new FlowbusError('BAD_UTF8', 'The body is not valid UTF-8.');
-  if (unmarked.length > MAX_PARSED)
-    return { payload: encoding === Encoding.json ? unmarked : body, encoding };
+  if (!isUtf8(unmarked)) throw new FlowbusError('BAD_UTF8', 'The body is not valid UTF-8.');
+  if (unmarked.length > MAX_PARSED) return { payload: unmarked, encoding };
   if (encoding === Encoding.text) {
     const warning = type === FORM ? nearJsonProblem(textOf(unmarked)) : null;
-    return { payload: body, encoding, warning: warning ?? undefined };
+    return { payload: unmarked, encoding, warning: warning ?? undefined };
   }
   try {
     JSON.parse(textOf(unmarked));

@@ -30,6 +30,15 @@ describe('HTTP publish', () => {
     );
   });
 
+  it('turns text that Windows has saved into plain UTF-8, unless it is sent as bytes', () => {
+    for (const encoding of ['utf8', 'utf16le'] as const) {
+      const body = Buffer.from('\uFEFFcafé', encoding);
+      for (const type of ['text/plain', 'application/x-www-form-urlencoded'])
+        assert.equal(Buffer.from(payloadOf(type, body).payload).toString(), 'café');
+      assert.equal(payloadOf('application/octet-stream', body).payload, body);
+    }
+  });
+
   it('fails on a bad path only with BAD_TOPIC', () => {
     fc.assert(
       fc.property(fc.string({ unit: fc.constantFrom('%', 'F', '0', 'e', '2', '.', 'x') }), (path) => {
