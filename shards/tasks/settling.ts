@@ -76,7 +76,7 @@ export function removeJob(book: Book, task: Task): boolean {
   const { consumer, offset } = job;
   const last = task.steps.all.at(-1);
   const now = performance.now();
-  if (consumer !== null && task.handler?.job === offset) mailbox.keepKey(job, now + STOP_TIME);
+  if (task.handler?.job === offset) mailbox.keepKey(job, now + STOP_TIME);
   if (consumer === null || consumer.name !== last?.from || last.kind === 'cancelled') {
     home.remove(job);
     return true;

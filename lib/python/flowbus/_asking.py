@@ -70,6 +70,7 @@ async def task(
         on_question: Gets each open question, and returns the answer. None leaves the question open.
             If it raises, the task is cancelled.
         key: Tasks with the same key run one at a time, in the order of their calls.
+        priority: A subtask's default is the priority of its parent.
         delay: No worker gets the task for these seconds.
         traceparent: The W3C trace context. Default: that of the running handler.
     """
@@ -84,7 +85,7 @@ async def task(
         waitForWorker=bool(wait_for_worker) or None,
         conversation=_text("conversation", conversation),
         key=_text("key", key, 255),
-        priority=check.priority(priority),
+        priority=check.priority(priority) or scope.priority,
         headers=headers,
         traceparent=outgoing(traceparent),
         parent=scope.parent,

@@ -6,11 +6,12 @@ A plain job takes the same way, and ends with an ack or a nack. All of it runs o
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import math
 import os
 import secrets
 import traceback
-from collections.abc import Awaitable, Callable, Coroutine
+from collections.abc import Awaitable, Callable, Coroutine, Iterator
 from dataclasses import dataclass
 from typing import Any, Literal
 
@@ -18,7 +19,7 @@ from ._consumers import Job, clipped
 from ._content import Content, encode
 from ._encryption import Keyring, topic_context
 from ._errors import FlowbusError, describe
-from ._handles import Scope
+from ._handles import ENDS, Scope
 from ._large import receive
 from ._line import Event
 from ._slots import Slots
@@ -50,6 +51,9 @@ class Attempt(Scope):
         self.record: Event = job.event.get("task", {})
         """It is empty for a plain job."""
         self.parent = {"task": self.record["address"], "run": secrets.token_hex(12)} if self.record else None
+        self.priority = job.event.get("priority")
+        self.open_children: dict[str, str] = {}
+        """The mailbox of each child that may be open, by its address."""
         self.writer = StepWriter(place.calls, self.parent or {}, self._refused)
         self.ended: FlowbusError | None = None
         """Why the handler may no longer act for the task."""
@@ -57,6 +61,7 @@ class Attempt(Scope):
         self._place, self._line, self._delivery = place, place.calls.line, job.event
         self._acts: set[asyncio.Task[Any]] = set()
         self._waits = 0
+        self._pauses = 0
         self._time_left = place.timeout
         self._clock: asyncio.TimerHandle | None = None
         self._deadline: asyncio.TimerHandle | None = None
@@ -77,7 +82,7 @@ class Attempt(Scope):
             value = await self._place.handle(self, content)
             last, result = {"kind": "done"}, encode(value) if self.record else None
         except Exception as error:
-            last, thrown = _failed(error, self._line.keys), error
+            last, thrown = failed_step(error, self._line.keys), error
         if self.ended is None:
             self._end(FlowbusError("TASK_LOST", "The handler has ended, so it cannot act for its task."))
             self._place.slots.leave(self)
@@ -100,7 +105,7 @@ class Attempt(Scope):
                 passed = FlowbusError("TASK_LOST", "The deadline of the task has passed.")
                 self._deadline = self._line.loop.call_later(answer["timeLeft"] / 1000, self.stop, passed)
         self.stage = "running"
-        self.run_clock()
+        self._run_clock()
         if self.job.is_lost:
             self.check()
         return content
@@ -110,11 +115,13 @@ class Attempt(Scope):
         job, is_taken = self.job, last is not None
         if last is not None and self.record:
             try:
-                await self.writer.step(last, result)
+                answer = await self.writer.step(last, result)
+                if "final" in last and answer["task"]["state"] == "waiting" and "duplicate" not in answer:
+                    log.warning("The broker is too old for task.fail(), and retries %s. Upgrade it.", self)
             except FlowbusError as error:
                 self._refused(error)
                 if last["kind"] == "done" and error.code not in _LOSSES:
-                    return await self._settle(_failed(error, self._line.keys))
+                    return await self._settle(failed_step(error, self._line.keys))
                 is_taken = False
         elif last is not None and last["kind"] == "done":
             job.ack()
@@ -122,7 +129,7 @@ class Attempt(Scope):
             failure = last.get("failure", {"message": "The handler has put the job off."})
             # A nack would cut an encrypted stack.
             stack = None if self._line.keys.encrypts else failure.get("stack")
-            job.nack(failure["message"], stack, last.get("ms"))
+            job.nack(failure["message"], stack, False if "final" in last else last.get("ms"))
         self.writer.close()
         # A delivery that came meanwhile may be meant for the next attempt. It comes again after a release.
         if is_taken and job.event is self._delivery:
@@ -152,20 +159,38 @@ class Attempt(Scope):
         slots = self._place.slots
         self._life.add_done_callback(lambda _: slots.leave(self))
         await self._settle(last)
+        if self.record and "key" in self.job.event:
+            self._line.spawn(self._say_stopped())
         await asyncio.wait([self._life], timeout=_GRACE)
         if not self._life.done():
             log.warning("The handler of %s was stopped, but runs on and keeps its slot. %s", self, self.ended)
             slots.mark_stuck(self)
         self._place.left(self)
 
-    def run_clock(self) -> None:
+    async def _say_stopped(self) -> None:
+        """The broker keeps the key of a stopped handler until it hears this, or for some seconds."""
+        await asyncio.wait([self._life])
+        with contextlib.suppress(FlowbusError):
+            op = {"op": "read", **(self.parent or {}), "only": [], "stopped": True}
+            await self.calls.call(op, patience=_GRACE)
+
+    def _run_clock(self) -> None:
         if self.ended is None and self._time_left != math.inf:
             self._clock = self._line.loop.call_later(self._time_left, self._time_out)
 
-    def pause_clock(self) -> None:
-        if self._clock is not None:
+    @contextlib.contextmanager
+    def without_clock(self) -> Iterator[None]:
+        """Stops the clock of the timeout during a wait for an answer or a child. Waits may overlap."""
+        self._pauses += 1
+        if self._pauses == 1 and self._clock is not None:
             self._time_left = self._clock.when() - self._line.loop.time()
             self._clock.cancel()
+        try:
+            yield
+        finally:
+            self._pauses -= 1
+            if self._pauses == 0:
+                self._run_clock()
 
     def _time_out(self) -> None:
         problem = f"The handler has not ended within its timeout of {self._place.timeout:g} s."
@@ -197,6 +222,20 @@ class Attempt(Scope):
         elif self._line.ended is None:
             log.warning("The broker has refused a call for %s. %s", self, error)
 
+    def saw(self, record: Event) -> None:
+        if record["state"] in ENDS:
+            self.open_children.pop(record["address"], None)
+        elif self.parent is not None:
+            self.open_children[record["address"]] = record["to"]
+
+    async def take_child(self, child: str) -> None:
+        """Asks the broker to deliver the child to this agent, if the child is ready."""
+        try:
+            op = {"op": "read", "task": child, "only": [], "take": True, "parent": self.parent}
+            self.saw((await self.act(self.calls.call(op)))["task"])
+        except FlowbusError:  # The parent or the child is gone, and the parent's own wait says so.
+            self.open_children.pop(child, None)
+
     def tick(self) -> None:
         if self._waits == 0 and self.ended is None:
             self._place.slots.reclaim(self)
@@ -224,19 +263,20 @@ class Attempt(Scope):
         self._waits += 1
         if self._waits == 1 and self.ended is None:
             slots.lend(self)
-        try:
-            value = await self.act(work)
-        finally:
-            self._waits -= 1
-        if self._waits == 0 and is_over():
-            await self.act(slots.take(self))
+        with self.without_clock():
+            try:
+                value = await self.act(work)
+            finally:
+                self._waits -= 1
+            if self._waits == 0 and is_over():
+                await self.act(slots.take(self))
         return value
 
     def __str__(self) -> str:
         return f"the task {self.record['id']}" if self.record else f"the job {self.job.event['offset']}"
 
 
-def _failed(error: Exception, keys: Keyring) -> Event:
+def failed_step(error: Exception, keys: Keyring) -> Event:
     report = traceback.TracebackException.from_exception(error)
     while report.stack and os.path.dirname(report.stack[0].filename) == _PACKAGE:
         del report.stack[0]

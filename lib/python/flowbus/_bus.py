@@ -109,7 +109,7 @@ class Bus(Sending, Receiving):
 
     @on_line
     async def drain(self, *, timeout: float | None = None) -> bool:
-        """Takes no more work, and waits for the running handlers. Returns whether all ended in time."""
+        """Waits for the running handlers, and takes only their subtasks. Returns False at the timeout."""
 
         async def finish() -> None:
             await asyncio.gather(*(hook() for hook in self._line.on_drain))

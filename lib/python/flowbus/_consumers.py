@@ -186,7 +186,8 @@ class _Mailbox:
         fitting = [each for each in self.consumers if each.for_tasks == ("task" in event)]
         consumer = (fitting or self.consumers)[0]
         self.jobs[offset] = job = Job(self, event)
-        if consumer.prefetch == 0:
+        # A worker that drains still wants some tasks, so it decides itself.
+        if consumer.prefetch == 0 and not consumer.for_tasks:
             job.release()
         else:
             consumer.on_job(job)

@@ -21,7 +21,7 @@ from ._threads import Blocking, Handler, blocking, log, on_line, wait
 
 R = TypeVar("R")
 TaskState = Literal["waiting", "working", "asking", "done", "failed", "cancelled"]
-_ENDS = ("done", "failed", "cancelled")
+ENDS = ("done", "failed", "cancelled")
 _FAILURES = ("failed", "interrupted", "retry")
 # `result(timeout=0)` waits this long (s) for the broker's answer.
 _PEEK_LIMIT = 10.0
@@ -90,6 +90,8 @@ class Scope:
     def __init__(self, calls: TaskCalls) -> None:
         self.calls = calls
         self.parent: Event | None = None
+        self.priority: str | None = None
+        """The default for its tasks. None leaves it to the connection."""
         self._children: dict[str, int] = {}
 
     def new_id(self, mailbox: str, content: Content) -> str:
@@ -100,6 +102,9 @@ class Scope:
         digest = hashlib.sha256(f"{mailbox} {content.encoding} ".encode() + payload).hexdigest()[:24]
         self._children[digest] = self._children.get(digest, 0) + 1
         return f"{digest}-{self._children[digest]}"
+
+    def saw(self, record: Event) -> None:
+        """Gets each record that one of its handles sees."""
 
     async def act(self, work: Coroutine[Any, Any, R]) -> R:
         """Runs a call."""
@@ -121,6 +126,7 @@ class TaskHandle:
         self.address: str = record["address"]
         self._scope, self._line = scope, scope.calls.line
         self._record = record
+        scope.saw(record)
         self._on_question = on_question
         # The handle keeps the last step, because a record whose end was read gives way first.
         self._last: Step | None = None
@@ -218,8 +224,9 @@ class TaskHandle:
 
     @on_line
     async def retry(self) -> None:
-        """Runs a failed task again. Raises TASK_NOT_FAILED."""
+        """Runs a failed or cancelled task again. Raises TASK_NOT_FAILED."""
         await self._step("retry")
+        self._thrown = None
         self._listen()
 
     @on_line
@@ -233,7 +240,7 @@ class TaskHandle:
         return await self._wait(self._read(after, None))
 
     async def _wait(self, work: Coroutine[Any, Any, R]) -> R:
-        return await self._scope.wait(work, lambda: self._record["state"] in _ENDS)
+        return await self._scope.wait(work, lambda: self._record["state"] in ENDS)
 
     def _end(self) -> Step | None:
         return self._last if self._last and self._last.n == self._record["steps"] else None
@@ -279,12 +286,13 @@ class TaskHandle:
         # Answers may overtake each other.
         if record["steps"] >= self._record["steps"]:
             self._record = record
+            self._scope.saw(record)
 
     def _listen(self) -> None:
         """`on_question` needs a read even if nobody waits for the result."""
         if self._listening is not None:
             self._listening.cancel()
-        if self._on_question is not None and self._record["state"] not in _ENDS:
+        if self._on_question is not None and self._record["state"] not in ENDS:
             self._listening = self._line.spawn(self._await_questions(self._on_question))
 
     async def _await_questions(self, on_question: Handler) -> None:
@@ -317,7 +325,7 @@ class TaskHandle:
 
 
 def _is_complete(page: Event) -> bool:
-    return page["task"]["state"] in _ENDS and page["after"] >= page["task"]["steps"]
+    return page["task"]["state"] in ENDS and page["after"] >= page["task"]["steps"]
 
 
 class BlockingTaskHandle(Blocking[TaskHandle]):

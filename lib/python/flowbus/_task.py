@@ -7,7 +7,7 @@ from typing import Any, NoReturn
 
 from . import _asking
 from . import _checks as check
-from ._attempt import Attempt
+from ._attempt import Attempt, failed_step
 from ._content import Content, encode
 from ._errors import FlowbusError
 from ._handles import BlockingTaskHandle, Step, step_of
@@ -65,15 +65,12 @@ class Task(Content):
         if self.address is None:
             raise FlowbusError("UNKNOWN_TASK", "A plain job has no asker to answer. Send it with bus.task().")
         async with self._question_turn:
-            attempt.pause_clock()
-            try:
+            with attempt.without_clock():
                 # A child lends its slot, because its parent may need that for a new attempt first.
                 answer = self._answer_to(content)
                 return await (
                     attempt.wait(answer, lambda: True) if attempt.record["parent"] else attempt.act(answer)
                 )
-            finally:
-                attempt.run_clock()
 
     @on_line
     async def notes(self, *, wait: float = 0) -> list[Step]:
@@ -86,6 +83,14 @@ class Task(Content):
         last = {"kind": "later", "ms": max(1, round(check.seconds("seconds", seconds, 0, 86_400) * 1000))}
         reason = FlowbusError("TASK_LOST", f"The handler has put the task off for {seconds:g} s.")
         self._scope.stop(reason, last)
+        raise reason.copy()
+
+    @on_line
+    async def fail(self, error: Exception | str) -> NoReturn:
+        """Stops the handler, and fails the task even if the asker has set `retry`."""
+        reason = FlowbusError("TASK_LOST", f"The handler has failed the task: {error}")
+        cause = error if isinstance(error, Exception) else Exception(error)
+        self._scope.stop(reason, failed_step(cause, self._scope.calls.line.keys) | {"final": True})
         raise reason.copy()
 
     async def _step(self, kind: str, content: Content) -> Event:
@@ -138,4 +143,5 @@ class BlockingTask(Blocking[Task]):
     ask = blocking(Task.ask)
     notes = blocking(Task.notes)
     later = blocking(Task.later)
+    fail = blocking(Task.fail)
     subtask = blocking_as(BlockingTaskHandle, Task.subtask)

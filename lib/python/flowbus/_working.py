@@ -32,6 +32,8 @@ _TICK = 1.5
 _TICKS_PER_RENEWAL = 2
 # The notice of a loss gets lost with its shard. So an attempt also asks its home at every so many ticks.
 _TICKS_PER_CHECK = 6
+# A bus that drains looks this often (s) for ended tasks, and for children that have become ready.
+_DRAIN_PAUSE = 0.05
 # At the end of a program, its loop cancels the handlers before the bus closes. That takes less than this (s).
 _LEAVING = 1.0
 
@@ -54,10 +56,13 @@ class Workers:
         calls.line.on_connect.append(lambda: self._tell(Attempt.check))
         calls.line.on_end.append(lambda error: self._tell(lambda attempt: attempt.stop(error)))
 
+    @property
+    def attempts(self) -> list[Attempt]:
+        return [attempt for worker in list(self.by_name.values()) for attempt in worker.attempts]
+
     def _tell(self, news: Callable[[Attempt], object]) -> None:
-        for worker in list(self.by_name.values()):
-            for attempt in list(worker.attempts):
-                news(attempt)
+        for attempt in self.attempts:
+            news(attempt)
 
     def report_hang(self) -> None:
         """Python cannot end a handler. So the broker must learn when only a restart would free a slot."""
@@ -70,7 +75,13 @@ class Workers:
 
     async def _drain(self) -> None:
         self.is_draining = True
-        await asyncio.gather(*(worker.drain() for worker in list(self.by_name.values())))
+        workers = list(self.by_name.values())
+        for worker in workers:
+            worker.stop()
+        while self.attempts:
+            for worker in workers:
+                await worker.take_children()
+            await asyncio.sleep(_DRAIN_PAUSE)
 
 
 class HasWorkers(Protocol):
@@ -95,7 +106,7 @@ def work(
     Args:
         capability: The agent claims it. Without one, the function gets the tasks for the agent's id.
         at_once: How many handlers run at a time.
-        timeout: Seconds for each attempt, or None for no limit.
+        timeout: Seconds for each attempt, or None for no limit. Waits for answers and subtasks do not count.
         description: The directory shows what the agent does.
         input: The directory shows this JSON Schema, or that of a pydantic model. Payloads are not checked.
     """
@@ -139,10 +150,10 @@ class _Worker:
     def __init__(self, owner: Workers, name: str, handler: Handler, at_once: int, timeout: float) -> None:
         self.attempts: set[Attempt] = set()
         self._owner, self._name, self._handler, self._line = owner, name, handler, owner.calls.line
-        self._place = Workplace(owner.calls, Slots(at_once, self._fit), timeout, self._handle, self._left)
+        slots = Slots(at_once, self._fit)
+        self._place = Workplace(owner.calls, slots, timeout, self._handle, self.attempts.discard)
         self._consumer: Consumer | None = None
         self._is_stopped = False
-        self._idle = asyncio.Event()
 
     @property
     def hang(self) -> tuple[float, str] | None:
@@ -160,8 +171,12 @@ class _Worker:
         self._place.slots.resize(at_once)
         self._line.spawn(self._owner.directory.claim(self._name, offer))
 
+    @property
+    def _mailbox(self) -> str:
+        return f"capability:{self._name}" if self._name else f"agent:{self._line.agent_id}"
+
     def start(self, offer: Event) -> None:
-        mailbox = f"capability:{self._name}" if self._name else f"agent:{self._line.agent_id}"
+        mailbox = self._mailbox
         starting[mailbox] = joining = self._line.spawn(self._join(offer))
         joining.add_done_callback(lambda _: starting.get(mailbox) is joining and starting.pop(mailbox))
 
@@ -180,7 +195,7 @@ class _Worker:
 
     def _fail(self, error: FlowbusError) -> None:
         if not self._is_stopped and self._line.ended is None:
-            self._stop()
+            self.stop()
             problem = f"The work on {self._name or 'the own tasks'} has ended. {error.message}"
             self._owner.on_failed(FlowbusError(error.code, problem))
 
@@ -192,12 +207,14 @@ class _Worker:
             self._consumer.want(self._wanted())
 
     def _take(self, job: Job) -> None:
-        self.attempts.add(Attempt(self._place, job))
+        if self._wanted() > 0 or self._is_awaited(job):
+            self.attempts.add(Attempt(self._place, job))
+        else:
+            job.release()
 
-    def _left(self, attempt: Attempt) -> None:
-        self.attempts.discard(attempt)
-        if self._is_stopped and not self.attempts:
-            self._idle.set()
+    def _is_awaited(self, job: Job) -> bool:
+        address = job.event.get("task", {}).get("address")
+        return self._owner.is_draining and any(address in each.open_children for each in self._owner.attempts)
 
     async def _handle(self, attempt: Attempt, content: Content) -> object:
         task = Task(attempt, content)
@@ -227,14 +244,16 @@ class _Worker:
                     attempt.check()
             queued = {attempt for attempt in self.attempts if attempt.stage == "queued"}
 
-    def _stop(self) -> None:
+    def stop(self) -> None:
         self._is_stopped = True
         self._fit()
         for attempt in list(self.attempts):
             if attempt.stage in ("loading", "queued"):
                 attempt.give_back()
 
-    async def drain(self) -> None:
-        self._stop()
-        if self.attempts:
-            await self._idle.wait()
+    async def take_children(self) -> None:
+        """The running tasks of a bus that drains may need children, and this may be their only worker."""
+        for parent in self._owner.attempts:
+            for child, mailbox in list(parent.open_children.items()):
+                if mailbox == self._mailbox and len(self.attempts) < self._place.slots.wanted:
+                    await parent.take_child(child)

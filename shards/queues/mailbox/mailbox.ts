@@ -318,7 +318,7 @@ export class Mailbox {
     if (entry.state !== EntryState.gone) this.#remove(entry);
   }
 
-  /** Call this before a leased message is removed. Its key then stays held until `freeKey`, or until `due`. */
+  /** Call this before a message is removed. Its key then stays held until `freeKey`, or until `due`. */
   keepKey(entry: MailboxEntry, due: number): void {
     if (entry.holdsKey) this.#wheel.add(this.#keys.leaveBehind(entry), due);
   }
