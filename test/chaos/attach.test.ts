@@ -3,6 +3,7 @@ import assert from 'node:assert/strict';
 import { existsSync, rmSync } from 'node:fs';
 import { basename, dirname, join as joinPath } from 'node:path';
 import type { Agent, Task, TaskOptions } from '../../lib/client/index.js';
+import { KINDS } from '../../ops/cli/tool-kinds.js';
 import type { RunningNode } from '../../shards/processes/primary.js';
 import { closeAgents, join, startBroker } from '../integration/broker/node.js';
 import { endAll, type Run } from '../integration/cli/run.js';
@@ -49,13 +50,28 @@ describe('flowbus attach under faults', () => {
     await until('the end of the program', () => hasEnded(lost.pid));
 
     rmSync(joinPath(desk.own, lost.session));
-    const again = await attach('resume', 'close');
+    const again = await attach('resume', 'close', 'modes');
     const kept = await reportOf(asker.task(worker, '', { conversation: 'kept' }));
-    assert.deepEqual([kept.session, kept.by], [JSON.parse(text).session, 'resume']);
+    assert.deepEqual([kept.session, kept.by, kept.mode], [JSON.parse(text).session, 'resume', 'default']);
     assert.equal((await reportOf(give([], { conversation: 'lost' }))).by, 'new');
     await again.until('notice', () => again.err.includes('a conversation begins anew'));
     // A session without a conversation is closed after its turn.
     for (let i = 0; i < 2; i++) assert.equal((await reportOf(give([]))).open, 3);
+  });
+
+  it('gives its task back and exits when the agent enters a mode that it cannot leave', async () => {
+    const run = await attach('modes');
+    const task = await give([{ mode: 'bypassPermissions' }]);
+    assert.equal(await run.exit(), 1);
+    assert.match(run.err, /"bypassPermissions", and cannot leave it/);
+    assert.equal((await task.refresh()).state, 'waiting');
+  });
+
+  it('leaves the mode alone when the user allows everything', async () => {
+    await desk.attach([`code${serial}`, '--allow', KINDS.join()], ['modes', 'stuck'], {
+      FLOWBUS_URL: node.url,
+    });
+    assert.equal((await reportOf(give([]))).mode, 'yolo');
   });
 
   it('ends a program that ignores a cancel, and leaves nothing behind when it is killed', async () => {

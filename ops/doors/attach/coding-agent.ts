@@ -1,11 +1,13 @@
 /** A coding agent behind the Agent Client Protocol. It finds each task its session, and outlives the program. */
-import { RequestError } from '@agentclientprotocol/sdk';
 import type { RunningTask } from '../../../lib/client/index.js';
 import { describe } from '../../../lib/errors.js';
 import { Semaphore } from '../../../lib/queues/semaphore.js';
 import { checkProgram } from '../../cli/command-check.js';
 import { CommandError, Exit } from '../../cli/exit.js';
+import { KINDS } from '../../cli/tool-kinds.js';
 import { subtaskAsking } from '../agent-asking.js';
+import { Modes } from './mode.js';
+import { obstacleIn } from './model-failures.js';
 import { Permissions } from './permissions.js';
 import { type Ending, Program } from './program.js';
 import { SessionIds } from './session-ids.js';
@@ -21,13 +23,15 @@ const DEATHS_OF_A_TASK = 3;
 /** The worker gives up after this many lost processes without a finished turn in between. */
 const LOSSES_IN_A_ROW = 5;
 const MAX_INTERRUPTED = 1000;
-/** Gemini CLI passes its model's "too many requests" on with this code. The task then rests this long (ms). */
-const RATE_LIMITED = 429;
-const REST = 10_000;
+/** At a limit of the model, a task rests for as long as the limit has lasted, within these bounds (ms). */
+const MIN_REST = 10_000;
+const MAX_REST = 5 * 60_000;
 
-function brokenBy({ reason }: Ending, when = ''): CommandError {
+function brokenBy({ kind, reason }: Ending, when = ''): CommandError {
   const remedy =
-    'Check that it runs by hand, is logged in, and speaks the Agent Client Protocol, like "gemini --acp".';
+    kind === 'unasking'
+      ? `Change its settings, or let every asker do everything with --allow ${KINDS.join()}.`
+      : 'Check that it runs by hand, is logged in, and speaks the Agent Client Protocol, like "gemini --acp".';
   return new CommandError(Exit.failed, 'HANDLER_FAILED', `${when}${reason}`, remedy);
 }
 
@@ -35,6 +39,7 @@ export class CodingAgent implements Attached {
   readonly #command: readonly string[];
   readonly #worker: Worker;
   readonly #permissions: Permissions;
+  readonly #modes: Modes | undefined;
   readonly #ids: SessionIds;
   readonly #sockets = new ToolSockets();
   readonly #limit: TurnLimit;
@@ -46,6 +51,7 @@ export class CodingAgent implements Attached {
   readonly #stopping = new Set<Promise<unknown>>();
   #sessions: Sessions;
   #losses = 0;
+  #limitedSince: number | undefined;
 
   constructor(command: readonly string[], options: AttachOptions, worker: Worker) {
     checkProgram(command[0]);
@@ -59,16 +65,20 @@ export class CodingAgent implements Attached {
     this.#command = command;
     this.#worker = worker;
     this.#permissions = new Permissions(options, worker);
+    this.#modes = KINDS.every((kind) => options.allow?.includes(kind)) ? undefined : new Modes();
     this.#ids = new SessionIds(worker.agent.agentId, process.cwd());
     this.#limit = new TurnLimit(options.atOnce ?? 1);
     this.#sessions = this.#launch();
   }
 
   async start(): Promise<undefined> {
-    const { abilities, gone } = this.#sessions.program;
-    await abilities.catch(async () => {
-      throw brokenBy(await gone);
+    const { program } = this.#sessions;
+    await program.abilities.catch(async () => {
+      throw brokenBy(await program.gone);
     });
+    // Only a session shows the mode. Any other failure to open one may have passed when the first task comes.
+    await this.#sessions.use(undefined, false, async () => {}).catch(() => {});
+    if (program.ending?.kind === 'unasking') throw brokenBy(await program.gone);
   }
 
   async take(task: RunningTask): Promise<TurnResult> {
@@ -100,10 +110,11 @@ export class CodingAgent implements Attached {
     program.abilities.catch(() => {});
     void program.gone.then((ending) => {
       this.#worker.note('ended', ending, ending.reason);
-      if (ending.kind !== 'dismissed' && ++this.#losses === LOSSES_IN_A_ROW)
+      if (ending.kind === 'unasking') this.#worker.giveUp(brokenBy(ending));
+      else if (ending.kind !== 'dismissed' && ++this.#losses === LOSSES_IN_A_ROW)
         this.#worker.giveUp(brokenBy(ending, `${LOSSES_IN_A_ROW} starts have finished no task; at last `));
     });
-    return new Sessions(program, this.#sockets, this.#worker);
+    return new Sessions(program, this.#sockets, this.#worker, this.#modes);
   }
 
   async #attempt(work: Work, conversation: string | null): Promise<TurnResult> {
@@ -137,13 +148,13 @@ export class CodingAgent implements Attached {
         return new Turn(work, this.#permissions, this.#worker).run(program, session, isAgain);
       });
       this.#losses = 0;
+      this.#limitedSince = undefined;
       return result;
     } catch (error) {
-      if (error instanceof RequestError && error.code === RATE_LIMITED)
-        return this.#giveBack(task, deaths ?? 0, REST);
+      const obstacle = obstacleIn(error);
+      if (obstacle === 'limit') return this.#giveBack(task, deaths ?? 0, this.#restAfter(error));
       // A login that has expired must not fail one waiting task after the other.
-      if (error instanceof RequestError && error.code === RequestError.authRequired().code)
-        program.end('faulty', `is not logged in: ${error.message}`);
+      if (obstacle === 'login') program.end('faulty', `is not logged in: ${describe(error)}`);
       if (program.isUp) throw error;
       // The next process must not load the session while this one may still write to it.
       const { kind, reason } = await program.gone;
@@ -151,6 +162,13 @@ export class CodingAgent implements Attached {
       if (count < DEATHS_OF_A_TASK) return this.#giveBack(task, count, 0);
       throw new Error(`The agent has died ${count} times during this task. At last ${reason}.`);
     }
+  }
+
+  #restAfter(limit: unknown): number {
+    const reason = describe(limit);
+    this.#worker.note('away', { reason }, `the model takes no work now: ${reason}`);
+    this.#limitedSince ??= Date.now();
+    return Math.min(Math.max(Date.now() - this.#limitedSince, MIN_REST), MAX_REST);
   }
 
   /** Unlike a throw, this needs no `retry` from the asker. */

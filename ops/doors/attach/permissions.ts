@@ -11,10 +11,24 @@ const YES = /^\s*(yes\.?|"yes")\s*$/i;
 
 const GeminiMeta = z.object({ mcp: z.object({ server_name: z.literal(SERVER), tool_name: z.string() }) });
 const ClaudeMeta = z.object({ toolName: z.string() });
+const CodexCall = z.object({ server: z.literal(SERVER), tool: z.string() });
+const CodexApproval = z.object({ serverName: z.literal(SERVER) });
 
-/** The model chooses a call's title and input. So only the fields that the program itself fills in count. */
-function isAskingTool({ kind, name, _meta }: ToolCallUpdate): boolean {
-  const bare = GeminiMeta.safeParse(_meta?.['gemini-cli']).data?.mcp.tool_name;
+/** Codex gives a call of an MCP tool the kind of a command. `--allow execute` must not allow it. */
+export function withTrueKind(call: ToolCallUpdate): ToolCallUpdate {
+  return call._meta?.is_mcp_tool_call || call._meta?.is_mcp_tool_approval ? { ...call, kind: 'other' } : call;
+}
+
+/**
+ * The model chooses a call's title and input. So only the fields that the program itself fills in count. For MCP,
+ * Codex fills in the input, and puts the model's arguments inside it.
+ */
+function isAskingTool({ kind, name, rawInput, _meta }: ToolCallUpdate): boolean {
+  // Of calls that run side by side, Codex names only the server.
+  if (_meta?.is_mcp_tool_approval && CodexApproval.safeParse(rawInput).success) return true;
+  const bare = _meta?.is_mcp_tool_call
+    ? CodexCall.safeParse(rawInput).data?.tool
+    : GeminiMeta.safeParse(_meta?.['gemini-cli']).data?.mcp.tool_name;
   const full = ClaudeMeta.safeParse(_meta?.claudeCode).data?.toolName ?? name;
   return (
     kind !== 'execute' && ASKING_TOOLS.some((tool) => bare === tool || full === `mcp__${SERVER}__${tool}`)

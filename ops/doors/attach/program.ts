@@ -16,9 +16,12 @@ export interface Listener {
   permit(request: acp.RequestPermissionRequest): Promise<acp.RequestPermissionResponse>;
 }
 
-/** Why a process has ended. Only `died` can be the fault of a task, and `dismissed` is nobody's. */
+/**
+ * Why a process has ended. Only `died` can be the fault of a task, and `dismissed` is nobody's. A program that is
+ * `unasking` must not run again.
+ */
 export interface Ending {
-  readonly kind: 'died' | 'faulty' | 'dismissed';
+  readonly kind: 'died' | 'faulty' | 'unasking' | 'dismissed';
   readonly reason: string;
 }
 
@@ -45,6 +48,10 @@ export class Program {
   readonly abilities: Promise<acp.AgentCapabilities>;
   /** The running turns, by the id of their session. */
   readonly listeners = new Map<string, Listener>();
+  /** Hears the updates of all sessions, between turns too. */
+  onUpdate: (notification: acp.SessionNotification) => void = () => {};
+  /** The name that the program has given itself. */
+  name: string | undefined;
   /** Resolves when all processes of the program are gone. */
   readonly gone: Promise<Ending>;
   ending: Ending | undefined;
@@ -61,7 +68,9 @@ export class Program {
       Object.entries(process.env).filter(([name]) => !name.startsWith('FLOWBUS_')),
     );
     const watchdog = startWatchdog();
-    const child = spawn(file, args, { env: { ...env, [ATTACHED]: '1' }, detached: true });
+    // Codex's adapter would otherwise drop our tools for a server of the same name in the user's settings.
+    const own = { [ATTACHED]: '1', DISABLE_MCP_CONFIG_FILTERING: 'true' };
+    const child = spawn(file, args, { env: { ...env, ...own }, detached: true });
     this.#child = child;
     watchdog?.write(`${child.pid ?? ''}\n`);
     child.stdin.on('error', () => {});
@@ -118,6 +127,7 @@ export class Program {
     return acp
       .client({ name: 'flowbus' })
       .onNotification('session/update', ({ params }) => {
+        this.onUpdate(params);
         this.#room = this.listeners.get(params.sessionId)?.update(params.update) ?? this.#room;
       })
       .onRequest(
@@ -140,7 +150,8 @@ export class Program {
         protocolVersion: acp.PROTOCOL_VERSION,
         clientInfo,
       });
-      const { protocolVersion, agentCapabilities } = await this.inTime('initialize', call);
+      const { protocolVersion, agentCapabilities, agentInfo } = await this.inTime('initialize', call);
+      this.name = agentInfo?.name;
       if (protocolVersion === acp.PROTOCOL_VERSION) return agentCapabilities ?? {};
       throw new Error(`it speaks version ${protocolVersion} of the protocol, not ${acp.PROTOCOL_VERSION}`);
     } catch (error) {

@@ -1,6 +1,7 @@
 /** The open sessions of one process of the attached program. */
-import type { NewSessionResponse } from '@agentclientprotocol/sdk';
+import { type NewSessionResponse, RequestError } from '@agentclientprotocol/sdk';
 import { describe } from '../../../lib/errors.js';
+import type { AskingMode, Modes } from './mode.js';
 import type { Program } from './program.js';
 import type { ToolSocket, ToolSockets } from './tool-sockets.js';
 import type { Worker } from './worker.js';
@@ -8,6 +9,8 @@ import type { Worker } from './worker.js';
 export interface Session {
   readonly id: string;
   readonly tools: ToolSocket;
+  /** Absent if the user allows everything. */
+  readonly mode: AskingMode | undefined;
 }
 
 /** Not every program can close a session. So a process that holds this many gets no further turn. */
@@ -18,14 +21,17 @@ export class Sessions {
   readonly #sockets: ToolSockets;
   readonly #worker: Worker;
   readonly #open = new Map<string, Session>();
+  readonly #modes: Modes | undefined;
   #held = 0;
   #users = 0;
   #isRetired = false;
 
-  constructor(program: Program, sockets: ToolSockets, worker: Worker) {
+  constructor(program: Program, sockets: ToolSockets, worker: Worker, modes: Modes | undefined) {
     this.program = program;
     this.#sockets = sockets;
     this.#worker = worker;
+    this.#modes = modes;
+    program.onUpdate = ({ sessionId, update }) => this.#open.get(sessionId)?.mode?.update(update);
     void program.gone.then(() => {
       for (const { tools } of this.#open.values()) tools.close();
     });
@@ -48,6 +54,8 @@ export class Sessions {
     let session = this.#open.get(id ?? '');
     try {
       session ??= await this.#add(id);
+      await session.mode?.settled;
+      if (!this.program.isUp) throw new Error('The program has ended.');
       return await turn(session);
     } finally {
       if (session !== undefined && !isKept) void this.#close(session);
@@ -63,38 +71,47 @@ export class Sessions {
     let tools: ToolSocket | undefined;
     try {
       tools = await this.#sockets.open();
-      const id = await this.program.inTime('a call for a session', this.#idFor(earlier, tools));
-      this.#open.set(id, { id, tools });
-      return { id, tools };
+      return await this.program.inTime('a call for a session', this.#loadOrCreate(earlier, tools));
     } catch (error) {
       tools?.close();
-      if (this.program.isUp) this.program.end('faulty', `cannot open a session: ${describe(error)}`);
+      // The message may be only "Internal error".
+      const data =
+        error instanceof RequestError && error.data ? ` ${JSON.stringify(error.data).slice(0, 500)}` : '';
+      if (this.program.isUp) this.program.end('faulty', `cannot open a session: ${describe(error)}${data}`);
       throw error;
     }
   }
 
-  async #idFor(sessionId: string | undefined, tools: ToolSocket): Promise<string> {
+  async #loadOrCreate(sessionId: string | undefined, tools: ToolSocket): Promise<Session> {
     const { agent, abilities } = this.program;
     const { sessionCapabilities, loadSession } = await abilities;
     const place = { cwd: process.cwd(), mcpServers: [tools.relay] };
     if (sessionId !== undefined) {
       try {
-        if (sessionCapabilities?.resume) await agent.request('session/resume', { sessionId, ...place });
-        else if (loadSession) await agent.request('session/load', { sessionId, ...place });
-        else throw new Error('the program cannot load sessions');
-        return sessionId;
+        if (!sessionCapabilities?.resume && !loadSession) throw new Error('the program cannot load sessions');
+        const method = sessionCapabilities?.resume ? 'session/resume' : 'session/load';
+        return this.#opened(sessionId, tools, await agent.request(method, { sessionId, ...place }));
       } catch (error) {
         if (!this.program.isUp) throw error;
         const reason = describe(error);
         this.#worker.note('session-lost', { sessionId, reason }, `a conversation begins anew: ${reason}`);
       }
     }
-    return (await agent.request<NewSessionResponse>('session/new', place)).sessionId;
+    const answer = await agent.request<NewSessionResponse>('session/new', place);
+    return this.#opened(answer.sessionId, tools, answer);
   }
 
-  async #close({ id, tools }: Session): Promise<void> {
+  #opened(id: string, tools: ToolSocket, answer: unknown): Session {
+    const session = { id, tools, mode: this.#modes?.keep(this.program, id, answer) };
+    this.#open.set(id, session);
+    return session;
+  }
+
+  async #close({ id, tools, mode }: Session): Promise<void> {
     this.#open.delete(id);
     tools.close();
+    // A change of mode that fails for a closed session would look like a program that is stuck.
+    await mode?.settled;
     if (!(await this.program.abilities).sessionCapabilities?.close) return;
     await this.program.agent.request('session/close', { sessionId: id }).then(
       () => this.#held--,

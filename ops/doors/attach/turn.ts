@@ -1,11 +1,14 @@
 /** One task as one turn of a session: its prompt, its text, its requests for permission and its result. */
 import { setImmediate } from 'node:timers/promises';
 import type * as acp from '@agentclientprotocol/sdk';
+import { z } from 'zod';
 import { endsWithin } from '../../../lib/client/clock.js';
 import type { RunningTask } from '../../../lib/client/index.js';
 import type { Asking } from '../asking.js';
 import { label } from '../label.js';
-import type { Permissions } from './permissions.js';
+import { modeInText } from './mode.js';
+import { ModelFailure } from './model-failures.js';
+import { type Permissions, withTrueKind } from './permissions.js';
 import type { Listener, Program } from './program.js';
 import type { Session } from './sessions.js';
 import type { Worker } from './worker.js';
@@ -19,7 +22,7 @@ export interface Work {
 }
 
 export interface TurnResult {
-  /** The agent's text after its last call of a tool. */
+  /** The agent's last message. */
   readonly text: string;
   readonly worker: string;
   readonly refused: readonly { readonly kind: string; readonly title: string }[];
@@ -30,9 +33,15 @@ const CANCEL_LIMIT = 3000;
 /** A turn remembers this many tool calls and refusals, and this many characters of a refusal's title. */
 const MAX_CALLS = 100;
 const MAX_TITLE = 200;
+/** Codex stops at a refusal. It is told to go on this often in one task. */
+const MAX_GO_ONS = 5;
 
 const AGAIN = `
 [An earlier attempt at this task was interrupted, so you may have seen it, and part of it may be done. To find a task that you gave then, repeat its give_task.]`;
+const GO_ON =
+  '[Permission for your last tool call was refused. Finish the task without it, and say what you could not do.]';
+
+const CodexStatus = z.object({ threadStatus: z.object({ type: z.string() }) });
 
 export class Turn implements Listener {
   readonly #work: Work;
@@ -42,6 +51,10 @@ export class Turn implements Listener {
   readonly #calls = new Map<string, acp.ToolCallUpdate>();
   readonly #refused: TurnResult['refused'][number][] = [];
   #text = '';
+  #messageId: string | undefined;
+  #lastChunk = '';
+  /** When Codex's model has failed, the turn ends as usual. Its last chunk is the error. */
+  #hasFailed = false;
   /** A tool call has followed the text, so further text replaces it. */
   #isOutdated = false;
   #end = (): void => {};
@@ -66,7 +79,9 @@ export class Turn implements Listener {
     task.waitsForSlot = false;
     tools.asking = asking;
     const text = label(task.from, 'task', this.#work.text) + (isAgain ? AGAIN : '');
-    const answer = program.agent.request('session/prompt', { sessionId, prompt: [{ type: 'text', text }] });
+    const prompt = (text: string): Promise<acp.PromptResponse> =>
+      program.agent.request('session/prompt', { sessionId, prompt: [{ type: 'text', text }] });
+    let answer = prompt(text);
     const cancel = async (): Promise<void> => {
       program.agent.notify('session/cancel', { sessionId }).catch(() => {});
       this.#end();
@@ -75,10 +90,15 @@ export class Turn implements Listener {
     };
     task.signal.addEventListener('abort', cancel);
     try {
-      const { stopReason } = await answer.finally(setImmediate);
-      if (stopReason !== 'end_turn')
-        throw new Error(`The agent has stopped early, with the reason ${stopReason}.`);
-      return { text: this.#text, worker: this.#worker.agent.agentId, refused: this.#refused };
+      for (let goOns = 0; ; goOns++) {
+        const refusals = this.#refused.length;
+        const { stopReason } = await answer.finally(setImmediate);
+        const isAtRefusal = stopReason === 'cancelled' && this.#refused.length > refusals;
+        if (!isAtRefusal || task.signal.aborted || goOns === MAX_GO_ONS)
+          return this.#result(stopReason, program);
+        this.#isOutdated = true;
+        answer = prompt(GO_ON);
+      }
     } finally {
       task.signal.removeEventListener('abort', cancel);
       program.listeners.delete(sessionId);
@@ -89,8 +109,11 @@ export class Turn implements Listener {
 
   update(update: acp.SessionUpdate): Promise<void> | undefined {
     if (update.sessionUpdate === 'agent_message_chunk' && update.content.type === 'text')
-      // Gemini CLI says `reset` when its model begins an answer anew.
-      return this.#add(update.content.text, update._meta?.reset === true);
+      return modeInText(update) === undefined ? this.#add(update.content.text, update) : undefined;
+    if (update.sessionUpdate === 'session_info_update') {
+      const status = CodexStatus.safeParse(update._meta?.codex).data?.threadStatus.type;
+      if (status === 'systemError' || status === 'active') this.#hasFailed = status === 'systemError';
+    }
     if (update.sessionUpdate === 'tool_call') {
       this.#isOutdated = true;
       this.#calls.delete(update.toolCallId);
@@ -103,9 +126,14 @@ export class Turn implements Listener {
     return undefined;
   }
 
-  async permit({ toolCall, options }: acp.RequestPermissionRequest): Promise<acp.RequestPermissionResponse> {
+  async permit({
+    toolCall,
+    options,
+    _meta,
+  }: acp.RequestPermissionRequest): Promise<acp.RequestPermissionResponse> {
     const { id, from, signal } = this.#work.task;
-    const call = this.#whole(toolCall);
+    const whole = this.#whole(toolCall);
+    const call = withTrueKind({ ...whole, _meta: { ..._meta, ...whole._meta } });
     // An "always" would outlast the task, and the decision.
     const [allow, reject] = ['allow_once', 'reject_once'].map((kind) =>
       options.find((one) => one.kind === kind),
@@ -126,8 +154,28 @@ export class Turn implements Listener {
     };
   }
 
-  #add(text: string, isAnew: boolean): Promise<void> | undefined {
+  #result(stopReason: acp.StopReason, { name }: Program): TurnResult {
+    if (this.#hasFailed)
+      throw new ModelFailure(`The model has failed: ${this.#lastChunk.trim() || 'no reason is given'}`);
+    if (stopReason !== 'end_turn') {
+      const last = this.#refused.at(-1);
+      const refusal = last ? ` It was refused ${last.kind}: ${last.title}.` : '';
+      throw new Error(`The agent has stopped early, with the reason ${stopReason}.${refusal}`);
+    }
+    // Gemini CLI ends a turn as usual when its model's answer is empty, blocked or malformed.
+    if (name === 'gemini-cli' && this.#text === '' && !this.#isOutdated && this.#refused.length === 0)
+      throw new ModelFailure('The model has given no answer.');
+    return { text: this.#text, worker: this.#worker.agent.agentId, refused: this.#refused };
+  }
+
+  #add(text: string, { messageId, _meta }: acp.ContentChunk): Promise<void> | undefined {
     if (text === '') return undefined;
+    this.#lastChunk = text;
+    // Codex's own warnings are paragraphs without an id. They must not replace or spoil its model's answer.
+    if (!messageId && this.#messageId && text.endsWith('\n\n')) return this.#work.task.write(`\n\n${text}`);
+    // Gemini CLI says `reset` when its model begins an answer anew.
+    const isAnew = _meta?.reset === true || (!!messageId && messageId !== this.#messageId);
+    this.#messageId = messageId ?? this.#messageId;
     const isReplaced = (isAnew || this.#isOutdated) && this.#text !== '';
     this.#isOutdated = false;
     if (isReplaced) this.#text = '';

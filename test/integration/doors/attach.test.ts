@@ -19,6 +19,10 @@ import { call, joinWith, SECRET, startSecured, tokenFor } from '../security/secu
 import type { Step } from './acp-agent.js';
 import { Desk, hasEnded, reportOf, resultOf, speaking } from './attached.js';
 
+const codexStatus = (type: string): Step => ({
+  update: { sessionUpdate: 'session_info_update', _meta: { codex: { threadStatus: { type } } } },
+});
+
 describe('flowbus attach', () => {
   let node: RunningNode;
   let desk: Desk;
@@ -37,7 +41,7 @@ describe('flowbus attach', () => {
       FLOWBUS_TOKEN: await tokenFor('coder'),
       FLOWBUS_AUTH_SECRET: SECRET,
     };
-    run = await desk.attach(['code', '--allow', 'read,edit', '--ask', 'ana'], ['load'], env);
+    run = await desk.attach(['code', '--allow', 'read,edit', '--ask', 'ana'], ['load', 'modes'], env);
     asker = await joinWith(node, 'planner');
     const ana = await joinWith(node, 'ana');
     ana.on('error', () => {});
@@ -71,6 +75,57 @@ describe('flowbus attach', () => {
     );
   });
 
+  it("returns only the last message, and leaves the adapter's own remarks out of it", async () => {
+    const task = await give([
+      { say: 'I look first.', id: 'm1' },
+      { say: '{"verdict":', id: 'm2' },
+      { say: '[MODE_UPDATE] default' },
+      { say: '"ok"}', id: 'm2' },
+      { say: 'Warning: long thread\n\n' },
+    ]);
+    assert.equal((await resultOf(task)).text, '{"verdict":"ok"}');
+    let text = '';
+    for await (const step of task) if (step.kind === 'text') text += step.text;
+    assert.equal(text, 'I look first.\n\n{"verdict":"ok"}\n\nWarning: long thread\n\n');
+  });
+
+  it('puts a session into the mode that asks before its turn, and again when the agent leaves it', async () => {
+    const { mode, outcomes } = await reportOf(give([{ mode: 'acceptEdits' }]));
+    assert.deepEqual([mode, outcomes], ['default', ['default']]);
+  });
+
+  it('refuses to start a program that cannot leave a mode that never asks', async () => {
+    const env = { FLOWBUS_URL: node.url, FLOWBUS_TOKEN: await tokenFor('stuck') };
+    const stuck = desk.start(['stuck', '--allow', 'edit'], ['modes', 'stuck'], env);
+    await stuck.until('refusal', () =>
+      /"yolo", and cannot leave it: A policy .* --allow read,edit,/.test(stuck.err),
+    );
+    assert.equal(await stuck.exit(), 1);
+    await assert.rejects(asker.task({ capability: 'stuck' }, ''), { code: 'NO_MAILBOX' });
+  });
+
+  it("tells Codex's adapter to prefer the tools of attach to the user's server of the same name", async () => {
+    assert.ok((await reportOf(give([]))).variables.includes('DISABLE_MCP_CONFIG_FILTERING'));
+  });
+
+  it('lets an agent go on that has stopped at a refusal, and names the call', async () => {
+    const steps: Step[] = [{ say: 'Sound.' }, { permit: { kind: 'execute', title: 'npm test' } }];
+    const { text, refused } = await resultOf(give([...steps, { stop: 'cancelled' }]));
+    assert.match(JSON.parse(text).prompts[1], /was refused\. Finish the task/);
+    assert.deepEqual(refused, [{ kind: 'execute', title: 'npm test' }]);
+    await assert.rejects(resultOf(give([...steps, { stop: 'refusal' }])), /refused execute: npm test/);
+    await assert.rejects(resultOf(give([{ stop: 'cancelled' }])), /the reason cancelled/);
+  });
+
+  it('fails a task whose turn ends as usual although the model has failed', async () => {
+    const steps = [{ say: 'Half', id: 'm1' }, codexStatus('systemError'), { say: 'status 500\n\n' }];
+    await assert.rejects(resultOf(give(steps)), /The model has failed: status 500/);
+    assert.equal(
+      (await resultOf(give([...steps, codexStatus('active'), { say: 'Well.', id: 'm2' }]))).text,
+      'Well.',
+    );
+  });
+
   it('puts the label before a command, and gives the program no variable of flowbus', async () => {
     const { prompts, variables, socket } = await reportOf(asker.task('coder', '/logout'));
     assert.match(prompts[0], /^\[The task below is from the agent "planner".*\n\/logout\n/);
@@ -88,12 +143,21 @@ describe('flowbus attach', () => {
     await assert.rejects(resultOf(asker.task('coder', Uint8Array.of(255))), /only text and JSON/);
   });
 
-  it('puts a task off when the model has too many requests', async () => {
-    const task = await give([{ error: 429 }]);
-    await run.until('notice', () => run.err.includes('put the task off for 10000 ms'));
-    await until('its return', async () => (await task.refresh()).state === 'waiting');
-    await task.cancel();
-  });
+  const limits: Record<string, Step[]> = {
+    "Gemini CLI's rate limit": [{ error: 429 }],
+    "Claude Code's rate limit": [{ error: -32603, data: { errorKind: 'rate_limit' } }],
+    "Codex's rate limit": [codexStatus('systemError'), { say: 'last status: 429 Too Many Requests\n\n' }],
+    'a plan that is used up': [{ error: -32003 }],
+  };
+  for (const [limit, steps] of Object.entries(limits))
+    it(`puts a task off at ${limit}`, async () => {
+      const task = await give(steps);
+      await run.until('notice', () =>
+        run.err.includes(`${task.id} from planner: The handler has put the task off`),
+      );
+      await until('its return', async () => (await task.refresh()).state === 'waiting');
+      await task.cancel();
+    });
 
   it('shares a session only among the tasks of one asker and conversation', async () => {
     const first = await reportOf(give([], { conversation: 'a' }));
@@ -246,6 +310,39 @@ describe('flowbus attach', () => {
     assert.deepEqual(outcomes, [...Array(3).fill('allow_once'), ...Array(4).fill('reject_once')]);
   });
 
+  it("knows its own tools among Codex's calls, and takes no other MCP call for a command", async () => {
+    const meta = { is_mcp_tool_approval: true };
+    const mcp = (server: string, tool: string): Step => ({
+      permit: {
+        kind: 'execute',
+        title: server,
+        rawInput: { server, tool },
+        _meta: { is_mcp_tool_call: true },
+      },
+      meta,
+    });
+    const { text, refused } = await resultOf(
+      give([
+        mcp('flowbus', 'give_task'),
+        { permit: { kind: 'execute', rawInput: { serverName: 'flowbus' } }, meta },
+        mcp('mail', 'give_task'),
+        { permit: { kind: 'execute', title: 'post', rawInput: { serverName: 'post' } }, meta },
+        {
+          permit: {
+            kind: 'execute',
+            title: 'sh',
+            rawInput: { server: 'flowbus', serverName: 'flowbus', tool: 'give_task' },
+          },
+        },
+      ]),
+    );
+    assert.deepEqual(JSON.parse(text).outcomes.slice(0, 2), ['allow_once', 'allow_once']);
+    assert.deepEqual(
+      refused.map(({ kind, title }) => `${kind} ${title}`),
+      ['other mail', 'other post', 'execute sh'],
+    );
+  });
+
   it('gives subtasks with the tools, and finds them again after the program has died', async () => {
     const children: RunningTask[] = [];
     const helper = await joinWith(node, 'helper');
@@ -257,9 +354,9 @@ describe('flowbus attach', () => {
       { fault: 'die', once: 'died' },
     ];
     const task = await give(steps, { conversation: 'e' });
-    const { pid, session, by, prompts, outcomes } = await reportOf(task);
+    const { pid, session, by, mode, prompts, outcomes } = await reportOf(task);
     assert.notEqual(pid, earlier.pid);
-    assert.deepEqual([session, by], [earlier.session, 'load']);
+    assert.deepEqual([session, by, mode], [earlier.session, 'load', 'default']);
     assert.deepEqual(
       prompts.map((prompt) => prompt.includes('was interrupted')),
       [false, false, true],

@@ -18,10 +18,15 @@ export class Desk {
   readonly own = tempDir('agent');
   readonly runs: Run[] = [];
 
-  async attach(args: string[], abilities: string[], env: NodeJS.ProcessEnv): Promise<Run> {
+  start(args: string[], abilities: string[], env: NodeJS.ProcessEnv): Run {
     const command = ['attach', ...args, '--', process.execPath, PROGRAM, this.own, ...abilities];
     const run = new Run(command, { XDG_STATE_HOME: this.state, ...env }, this.project);
     this.runs.push(run);
+    return run;
+  }
+
+  async attach(args: string[], abilities: string[], env: NodeJS.ProcessEnv): Promise<Run> {
+    const run = this.start(args, abilities, env);
     await run.until('worker', () => run.err.includes('working on'));
     return run;
   }
