@@ -1,4 +1,4 @@
-/** The real Gemini CLI as a worker, behind `flowbus attach`. The broker requires tokens. */
+/** The real Gemini CLI as a worker, behind `flowbus attach`. It starts in a mode that never asks. The broker requires tokens. */
 import assert from 'node:assert/strict';
 import { randomUUID } from 'node:crypto';
 import { existsSync, readFileSync, writeFileSync } from 'node:fs';
@@ -40,7 +40,8 @@ describe('Gemini CLI, attached', () => {
 
   async function attach(...options: string[]): Promise<void> {
     const env = { ...host.env, FLOWBUS_URL: node.url, FLOWBUS_TOKEN: await tokenFor('gemini') };
-    attached = run([FLOWBUS, 'attach', 'code', ...options, '--', ...host.command, '--acp'], { ...host, env });
+    const command = [...host.command, '--acp', '--approval-mode', 'yolo'];
+    attached = run([FLOWBUS, 'attach', 'code', ...options, '--', ...command], { ...host, env });
     runs.push(attached);
     await attached.until('worker', () => attached.err.includes('working on'));
   }
@@ -120,6 +121,10 @@ describe('Gemini CLI, attached', () => {
     );
     assert.match(refused[0].title, /refused\.txt/);
     assert.equal(existsSync(join(host.cwd, 'refused.txt')), false);
+  });
+
+  it('fails a task to which the model gives no answer', async () => {
+    await assert.rejects(resultOf(give('Say nothing.', () => {})), /The model has given no answer/);
   });
 
   it('ends a cancelled turn, and takes the next task in the same process', async () => {

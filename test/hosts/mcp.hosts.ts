@@ -1,4 +1,4 @@
-/** Gemini CLI and Codex as hosts of `flowbus mcp`. Each has just the settings that `--config` prints. */
+/** Gemini CLI, Codex and Claude Code as hosts of `flowbus mcp`. Each has just the settings that `--config` prints. */
 import assert from 'node:assert/strict';
 import { randomUUID } from 'node:crypto';
 import type { RunningNode } from '../../shards/processes/primary.js';
@@ -8,12 +8,13 @@ import { startSecured, tokenFor } from '../integration/security/secured.js';
 import { read } from '../manual/project.js';
 import { tempDir } from '../support/temp-dir.js';
 import { labelled, Model, type Script, type Turn } from './model.js';
-import { codex, configOf, gemini, run } from './programs.js';
+import { claude, codex, configOf, gemini, run } from './programs.js';
 
 const HOSTS = {
   // Nobody sits at the terminal to allow each call.
   gemini: { make: gemini, headless: ['--approval-mode', 'yolo', '--prompt'] },
   codex: { make: codex, headless: ['exec', '--skip-git-repo-check'] },
+  claude: { make: claude, headless: ['--allowedTools', 'mcp__flowbus', '--print'] },
 };
 
 async function untilOnline(turn: Turn, name: string): Promise<void> {
@@ -22,7 +23,7 @@ async function untilOnline(turn: Turn, name: string): Promise<void> {
     await turn.call('read_messages', { seconds: 1 });
 }
 
-describe('Gemini CLI and Codex, as hosts of flowbus mcp', () => {
+describe('Gemini CLI, Codex and Claude Code, as hosts of flowbus mcp', () => {
   const runs: Run[] = [];
   const models: Model[] = [];
   let node: RunningNode;
@@ -87,25 +88,26 @@ describe('Gemini CLI and Codex, as hosts of flowbus mcp', () => {
     });
   });
 
-  it("are connected by the commands of the manual's first section, without tokens", async () => {
-    node = await startBroker({ shards: 1, dataDir: tempDir('data') });
-    const flagsOf = (name: string): string[] =>
-      new RegExp(`^npx flowbus mcp --config ${name} (.+?) +[>#]`, 'm')
-        .exec(read('docs/agents.md'))?.[1]
-        .split(' ') ?? assert.fail(`The manual has no command for ${name}.`);
-    const change = randomUUID();
-    const [ofCoder] = await Promise.all([
-      play('codex', flagsOf('codex'), async (turn) => {
-        await untilOnline(turn, 'reviewer');
-        const id = await turn.give({ agent: 'reviewer', text: change, wait_for_worker: true });
-        const { from, text } = labelled('result', await turn.wait('wait_for_task', { id }));
-        turn.say(`${from}: ${text}`);
-      }),
-      play('gemini', flagsOf('gemini'), async (turn) => {
-        const { from, text } = labelled('task', await turn.wait('take_task'));
-        turn.say(await turn.call('finish_task', { text: `${text} of ${from} is fine.` }));
-      }),
-    ]);
-    assert.equal(ofCoder, `reviewer: ${change} of coder is fine.`);
-  });
+  for (const coder of ['codex', 'claude'] as const)
+    it(`are connected by the commands of the manual's first section, with ${coder} as the coder`, async () => {
+      node = await startBroker({ shards: 1, dataDir: tempDir('data') });
+      const flagsOf = (name: string): string[] =>
+        new RegExp(`^npx flowbus mcp --config ${name} (.+?) +[>#]`, 'm')
+          .exec(read('docs/agents.md'))?.[1]
+          .split(' ') ?? assert.fail(`The manual has no command for ${name}.`);
+      const change = randomUUID();
+      const [ofCoder] = await Promise.all([
+        play(coder, flagsOf(coder), async (turn) => {
+          await untilOnline(turn, 'reviewer');
+          const id = await turn.give({ agent: 'reviewer', text: change, wait_for_worker: true });
+          const { from, text } = labelled('result', await turn.wait('wait_for_task', { id }));
+          turn.say(`${from}: ${text}`);
+        }),
+        play('gemini', flagsOf('gemini'), async (turn) => {
+          const { from, text } = labelled('task', await turn.wait('take_task'));
+          turn.say(await turn.call('finish_task', { text: `${text} of ${from} is fine.` }));
+        }),
+      ]);
+      assert.equal(ofCoder, `reviewer: ${change} of coder is fine.`);
+    });
 });

@@ -1,4 +1,4 @@
-/** The two model APIs that the hosts speak, as far as text and calls of tools need them. */
+/** The three model APIs that the hosts speak, as far as text and calls of tools need them. */
 import { randomUUID } from 'node:crypto';
 import type { ServerResponse } from 'node:http';
 
@@ -24,7 +24,8 @@ export interface Answer {
 
 export interface Api {
   path: string;
-  read(body: unknown): Input;
+  /** Gives nothing for a host's own errand, such as finding a title for the session. */
+  read(body: unknown): Input | undefined;
   answer(response: ServerResponse): Answer;
 }
 
@@ -71,6 +72,7 @@ export const GEMINI: Api = {
 };
 
 interface ResponsesRequest {
+  model: string;
   input: { role?: string; content?: Text[]; output?: string | Text[] }[];
   tools: { name?: string; tools?: Tool[] }[];
 }
@@ -79,7 +81,8 @@ interface ResponsesRequest {
 export const RESPONSES: Api = {
   path: '/responses',
   read(body) {
-    const { input, tools } = body as ResponsesRequest;
+    const { model, input, tools } = body as ResponsesRequest;
+    if (model !== 'mock') return undefined;
     const result = input.at(-1)?.output;
     return {
       prompts: input.flatMap(({ role, content = [] }) => (role === 'user' ? textOf(content) : [])),
@@ -93,11 +96,71 @@ export const RESPONSES: Api = {
   answer(response) {
     const item = (done: object): void => send(response, { type: 'response.output_item.done', item: done });
     return {
-      say: (text) => item({ type: 'message', role: 'assistant', content: [{ type: 'output_text', text }] }),
+      say(text) {
+        const message = { type: 'message', id: randomUUID(), role: 'assistant' };
+        send(response, { type: 'response.output_item.added', item: { ...message, content: [] } });
+        send(response, { type: 'response.output_text.delta', delta: text });
+        item({ ...message, content: [{ type: 'output_text', text }] });
+      },
       call: (tool, args) =>
         item({ type: 'function_call', call_id: randomUUID(), ...tool, arguments: JSON.stringify(args) }),
       end() {
         send(response, { type: 'response.completed', response: { id: randomUUID() } });
+        response.end();
+      },
+    };
+  },
+};
+
+interface MessagesRequest {
+  messages: { role: string; content: string | (Text & { type: string; content?: string | Text[] })[] }[];
+  tools?: Tool[];
+}
+
+/** Anthropic's Messages API, for Claude Code. */
+export const MESSAGES: Api = {
+  path: '/v1/messages?',
+  read(body) {
+    const { messages, tools = [] } = body as MessagesRequest;
+    if (tools.length === 0) return undefined;
+    const said = messages
+      .filter(({ role }) => role === 'user')
+      .map(({ content }) => (typeof content === 'string' ? [{ type: 'text', text: content }] : content));
+    const last = said.at(-1)?.findLast(({ text }) => !text?.startsWith('<system-reminder>'));
+    const result = last && 'content' in last ? last.content : undefined;
+    return {
+      prompts: said.flat().flatMap(({ text }) => (text === undefined || text.startsWith('<') ? [] : text)),
+      tools,
+      result: Array.isArray(result) ? textOf(result) : result,
+    };
+  },
+  answer(response) {
+    const event = (type: string, fields: object = {}): void => {
+      response.write(`event: ${type}\n`);
+      send(response, { type, ...fields });
+    };
+    const usage = { input_tokens: 1, output_tokens: 1 };
+    let index = 0;
+    let reason = 'end_turn';
+    const block = (content_block: object, delta: object): void => {
+      const message = { id: `msg_${randomUUID()}`, type: 'message', role: 'assistant', model: 'mock' };
+      if (index === 0) event('message_start', { message: { ...message, content: [], usage } });
+      event('content_block_start', { index, content_block });
+      event('content_block_delta', { index, delta });
+      event('content_block_stop', { index: index++ });
+    };
+    return {
+      say: (text) => block({ type: 'text', text: '' }, { type: 'text_delta', text }),
+      call({ name }, args) {
+        reason = 'tool_use';
+        block(
+          { type: 'tool_use', id: `toolu_${randomUUID()}`, name, input: {} },
+          { type: 'input_json_delta', partial_json: JSON.stringify(args) },
+        );
+      },
+      end() {
+        event('message_delta', { delta: { stop_reason: reason }, usage });
+        event('message_stop');
         response.end();
       },
     };

@@ -4,7 +4,7 @@ import { once } from 'node:events';
 import { createServer, type IncomingMessage, type ServerResponse } from 'node:http';
 import type { AddressInfo } from 'node:net';
 import { json } from 'node:stream/consumers';
-import { type Answer, type Api, GEMINI, type Input, RESPONSES } from './model-apis.js';
+import { type Answer, type Api, GEMINI, type Input, MESSAGES, RESPONSES } from './model-apis.js';
 
 /** Plays one turn, from a prompt to the last text. */
 export type Script = (turn: Turn) => void | Promise<void>;
@@ -87,6 +87,8 @@ export class Turn {
 /** Serves one host, which has one turn at a time. */
 export class Model {
   script: Script = (turn) => turn.say('The test has set no script.');
+  /** While it is set, each request gets this HTTP status. */
+  failure: number | undefined;
   readonly #server = createServer((request, response) => void this.#serve(request, response));
   #turn: Turn | undefined;
 
@@ -106,12 +108,18 @@ export class Model {
   }
 
   async #serve(request: IncomingMessage, response: ServerResponse): Promise<void> {
-    const api: Api | undefined = [GEMINI, RESPONSES].find(({ path }) => request.url?.includes(path));
+    const api: Api | undefined = [GEMINI, RESPONSES, MESSAGES].find(({ path }) =>
+      request.url?.includes(path),
+    );
     // A host that is killed breaks off its request.
     const body = await json(request).catch(() => undefined);
-    if (api === undefined || body === undefined) return void response.writeHead(404).end();
+    const input = body === undefined ? undefined : api?.read(body);
+    if (api === undefined || input === undefined) return void response.writeHead(404).end();
+    if (this.failure !== undefined) {
+      response.writeHead(this.failure, { 'content-type': 'application/json' });
+      return void response.end(JSON.stringify({ error: { message: 'The mock model is out of order.' } }));
+    }
     response.writeHead(200, { 'content-type': 'text/event-stream' });
-    const input = api.read(body);
     const answer = api.answer(response);
     if (input.result !== undefined && this.#turn !== undefined) return this.#turn.resume(input, answer);
     this.#turn = new Turn(input, answer);

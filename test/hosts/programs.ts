@@ -11,6 +11,9 @@ import { assertIsolated } from './namespace.js';
 export const VERSIONS = {
   '@google/gemini-cli': '0.72.0',
   '@openai/codex': '0.177.3',
+  '@anthropic-ai/claude-code': '2.1.358',
+  '@agentclientprotocol/claude-agent-acp': '0.117.1',
+  '@agentclientprotocol/codex-acp': '2.14.1',
   '@modelcontextprotocol/conformance': '0.2.0-alpha.12',
 };
 
@@ -23,16 +26,26 @@ export interface Host {
   env: NodeJS.ProcessEnv;
   /** An empty project folder. */
   cwd: string;
-  /** Adds what `flowbus mcp --config` has printed to the user's settings. */
+  /** Adds what `flowbus mcp --config` has printed to the user's settings, or the project's. */
   configure(printed: string): void;
 }
 
+const PATHS = {
+  gemini: '.bin/gemini',
+  codex: '.bin/codex',
+  // The command `claude` needs an install script. The package has this launcher for installs without one.
+  claude: '@anthropic-ai/claude-code/cli-wrapper.cjs',
+  'claude-agent-acp': '.bin/claude-agent-acp',
+  'codex-acp': '.bin/codex-acp',
+  conformance: '.bin/conformance',
+};
+
 /** The path of an installed program. Every test gets it here, so none can run outside the namespace. */
-export function program(name: 'gemini' | 'codex' | 'conformance'): string {
+export function program(name: keyof typeof PATHS): string {
   assertIsolated();
   const folder =
     process.env.HOST_PROGRAMS ?? assert.fail('HOST_PROGRAMS is not set. Use "npm run test:hosts".');
-  return join(folder, 'node_modules', '.bin', name);
+  return join(folder, 'node_modules', PATHS[name]);
 }
 
 /** An environment with a new, empty home. */
@@ -96,7 +109,28 @@ analytics = { enabled = false }
 feedback = { enabled = false }
 otel = { exporter = "none", metrics_exporter = "none" }
 features = { apps = false, plugins = false }
-model_providers.mock = { name = "mock", base_url = "${model.url}/v1", wire_api = "responses" }
+model_providers.mock = { name = "mock", base_url = "${model.url}/v1", wire_api = "responses", request_max_retries = 0, stream_max_retries = 0 }
 `);
   return { command: [program('codex')], env, cwd: tempDir('project'), configure };
+}
+
+/** `settings` are the user's own. */
+export function claude(model: Model, settings: object = {}): Host {
+  const env = {
+    ...bareEnv(),
+    ANTHROPIC_BASE_URL: model.url,
+    ANTHROPIC_API_KEY: 'mock',
+    CLAUDE_CODE_DISABLE_NONESSENTIAL_TRAFFIC: '1',
+    CLAUDE_CODE_MAX_RETRIES: '0',
+    // The model would otherwise have to search for the tools of an MCP server first.
+    ENABLE_TOOL_SEARCH: 'false',
+  };
+  mkdirSync(join(env.HOME, '.claude'));
+  writeFileSync(
+    join(env.HOME, '.claude', 'settings.json'),
+    JSON.stringify({ enableAllProjectMcpServers: true, ...settings }),
+  );
+  const cwd = tempDir('project');
+  const configure = (printed: string): void => writeFileSync(join(cwd, '.mcp.json'), printed);
+  return { command: [process.execPath, program('claude')], env, cwd, configure };
 }

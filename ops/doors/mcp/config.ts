@@ -2,6 +2,7 @@
 import { resolve } from 'node:path';
 import { fileURLToPath } from 'node:url';
 import { DEFAULT_URL } from '../../cli/options.js';
+import { ATTACHED } from '../join.js';
 import type { McpOptions } from './window.js';
 
 /** The path is relative to `dist/ops/doors/mcp/`, in a checkout as in an install. */
@@ -55,7 +56,9 @@ export function configOf(
       `command = ${JSON.stringify(command)}`,
       `args = ${JSON.stringify(args)}`,
       `env.FLOWBUS_URL = ${JSON.stringify(url)}`,
-      token ? `env.${TOKEN} = ${JSON.stringify(token)}` : `env_vars = ["${TOKEN}"]`,
+      ...(token ? [`env.${TOKEN} = ${JSON.stringify(token)}`] : []),
+      // Codex passes on only the variables that are named here.
+      `env_vars = [${token ? '' : `"${TOKEN}", `}"${ATTACHED}"]`,
       // Codex may otherwise begin its first turn without the tools, and refuse those that change something.
       'required = true',
       'default_tools_approval_mode = "approve"',

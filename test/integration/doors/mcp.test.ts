@@ -281,7 +281,12 @@ describe('flowbus mcp', () => {
 
   it("prints configurations that pass the URL and the shell's token on", async () => {
     const [codex, gemini] = await Promise.all([config('codex'), config('gemini', '--agent-id', 'tester')]);
-    assert.ok(codex.includes(`env.FLOWBUS_URL = "${node.url}"\nenv_vars = ["FLOWBUS_TOKEN"]\n`), codex);
+    assert.ok(
+      codex.includes(
+        `env.FLOWBUS_URL = "${node.url}"\nenv_vars = ["FLOWBUS_TOKEN", "ATTACHED_TO_FLOWBUS"]\n`,
+      ),
+      codex,
+    );
     assert.deepEqual(JSON.parse(gemini).mcpServers.flowbus, {
       command: process.execPath,
       args: [FLOWBUS, 'mcp', '--agent-id=tester'],
