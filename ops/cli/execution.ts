@@ -4,6 +4,8 @@ import type { Writable } from 'node:stream';
 import type { ShellCommand } from './command-check.js';
 import { endCommand, signalCommand, startWatchdog } from './processes.js';
 
+/** The exit code of a command whose input will always fail (EX_DATAERR in sysexits.h). */
+export const REJECTED = 65;
 /** The reason for a failure includes this much of the end of standard error (UTF-16 units). */
 const MAX_REASON = 512;
 /**

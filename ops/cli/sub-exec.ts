@@ -9,15 +9,13 @@ import { ReplyNote } from '../../lib/wire/extensions.js';
 import { textOrHex } from '../../lib/wire/text.js';
 import { note, refuse } from './client.js';
 import { checkCommand, type ShellCommand, whyBroken } from './command-check.js';
-import { type Ended, Executions } from './execution.js';
+import { type Ended, Executions, REJECTED } from './execution.js';
 import type { ClientOptions } from './options.js';
 import type { Output } from './output.js';
 import { replyOf } from './reply.js';
 import { wasServiceStop } from './service-stop.js';
 import { asVariables, busVariables } from './variables.js';
 
-/** The exit code for a message that will always fail (EX_DATAERR in sysexits.h). */
-const REJECTED = 65;
 /** The lease is renewed this many times per lease period. */
 const LEASE_PARTS = 3;
 /** Extra milliseconds after the grace time, to kill stopped commands and tell the broker. */

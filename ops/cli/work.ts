@@ -9,7 +9,7 @@ import { describe, FlowbusError } from '../../lib/errors.js';
 import { textOfFile } from '../../lib/wire/text.js';
 import { withAgent } from './client.js';
 import { checkCommand, type ShellCommand, shellCommand, whyBroken } from './command-check.js';
-import { type Ended, Executions } from './execution.js';
+import { type Ended, Executions, REJECTED } from './execution.js';
 import { EXIT_HELP, Exit } from './exit.js';
 import type { EncodingChoice } from './input.js';
 import { type ClientOptions, compressOption, encodingOption, parseCapability, parseWait } from './options.js';
@@ -47,6 +47,7 @@ FLOWBUS_FROM (the asker), FLOWBUS_ATTEMPT (from 1), FLOWBUS_CONVERSATION, and FL
 x-size. Its output becomes the task's text as it comes.
   exit code 0    the task is done, and the output is its result; beyond the broker's maxMessage the result is empty
   exit code ${LATER}   the task comes again after --later, which does not count as an attempt
+  exit code ${REJECTED}   the task fails, even if its asker wants retries
   any other      the task fails with the end of standard error
 A cancel, the deadline or --timeout ends the command with all its processes.
 After SIGINT or SIGTERM, running commands finish. A second signal ends them at once. If a service manager
@@ -121,6 +122,7 @@ class ShellWorker {
       return task.later(isPutOff ? this.#options.later : 0);
     }
     report('failed', reason);
+    if (code === REJECTED) return task.fail(withoutStack(reason));
     throw withoutStack(reason);
   }
 

@@ -107,6 +107,13 @@ describe('flowbus work', function () {
     assert.ok(existsSync(path(dir, 'put-off')));
   });
 
+  it('fails a task at exit code 65 despite retry', async () => {
+    await start('picky', ['echo "bad input" >&2', 'exit 65']);
+    const task = await boss.task({ capability: 'picky' }, '', { retry: true });
+    await assert.rejects(task.result(), { code: 'TASK_FAILED', message: /exit code 65: bad input/ });
+    assert.equal(task.attempts, 1);
+  });
+
   it('ends the command and its children at a cancel, a deadline and the timeout', async () => {
     const lines = ['sleep 600 & echo $! > "$FLOWBUS_TASK_ID.pid"', 'echo started', 'wait'];
     await Promise.all([start('hang', lines, '--at-once', '2'), start('hurry', lines, '--timeout', '3s')]);
