@@ -99,6 +99,9 @@ export class ShardControl implements ControlHandler {
       case 'hosts':
         mailboxes.relocation.retiring?.heardHosts(message.count);
         break;
+      case 'majority':
+        mailboxes.relocation.copies.heardMajority(message.awaited);
+        break;
       case 'older-nodes':
         cluster.olderNodes = message.nodes;
         break;

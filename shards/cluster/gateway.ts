@@ -35,6 +35,7 @@ import { Reason } from '../telemetry/ledger.js';
 import { ClusterAgents } from './cluster-agents.js';
 import { ForeignSenders } from './foreign-ids.js';
 import { LinkedNode } from './linked-node.js';
+import { Majority } from './majority.js';
 import { NodeAddresses } from './node-addresses.js';
 import { NodeBarriers } from './node-barriers.js';
 import { NodeControl } from './node-control.js';
@@ -82,6 +83,7 @@ export class Gateway implements MeshGateway, ExchangeHost, ControlHandler {
   readonly #barriers = new NodeBarriers();
   readonly #addresses: NodeAddresses;
   readonly #slow: SlowWatch;
+  readonly #majority: Majority;
   /** The nodes that have a link. The mesh bounds their number. */
   readonly #linked = new Map<string, LinkedNode>();
   #toFlush: LinkedNode[] = [];
@@ -134,6 +136,9 @@ export class Gateway implements MeshGateway, ExchangeHost, ControlHandler {
     this.agents = new ClusterAgents(this.exchange);
     this.cuts = new Cuts(this.exchange, this.agents);
     this.#senders = new ForeignSenders(this.exchange);
+    this.#majority = new Majority(this.exchange, config.dataDir, log, (node) =>
+      this.mailboxes.knowsThoseOf(node) ? this.#linked.get(node)?.begunAt : undefined,
+    );
     this.mailboxes = new NodeMailboxes(
       this.exchange,
       this.interest,
@@ -141,6 +146,7 @@ export class Gateway implements MeshGateway, ExchangeHost, ControlHandler {
       this.#linked,
       { version, announce, replicas: config.replicas, dataDir: config.dataDir, rights: () => this.#rights },
       () => this.knowsCluster,
+      this.#majority,
     );
     this.values = new NodeValues(this.exchange, retained, this.#linked, log);
     this.#addresses = new NodeAddresses(this.exchange, this.#linked, announce);
@@ -309,6 +315,8 @@ export class Gateway implements MeshGateway, ExchangeHost, ControlHandler {
 
   onNode(node: string, state: NodeState): void {
     this.exchange.tick('the state of another node');
+    // The shards must learn that the majority is lost before they learn that the node is.
+    this.#majority.onNode(node, state);
     this.agents.onNode(node, state);
     this.mailboxes.onNode(node, state);
     if (state === 'joining') return;

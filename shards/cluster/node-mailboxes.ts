@@ -28,6 +28,7 @@ import { ForeignMailboxes, MAX_KNOWN } from './foreign-mailboxes.js';
 import { HomeNodes, OwnStatus, type StatusSettings } from './home-nodes.js';
 import type { LinkedNode } from './linked-node.js';
 import { LocalConsumers } from './local-consumers.js';
+import type { Majority } from './majority.js';
 import { type AbsentNotice, type NodeMessage, RelayWriter, readNodeMessage } from './node-messages.js';
 import { PressureRelay } from './pressure-relay.js';
 import { QueryRelay } from './query-relay.js';
@@ -65,6 +66,7 @@ export class NodeMailboxes {
   readonly #knowsCluster: () => boolean;
   readonly #tombstones: Tombstones;
   readonly #absent: AbsentMailboxes;
+  readonly #majority: Majority;
   readonly #own: OwnStatus;
   #toldStatus: NodeStatus;
   readonly #olderNodes = new Set<string>();
@@ -76,6 +78,7 @@ export class NodeMailboxes {
     linked: ReadonlyMap<string, LinkedNode>,
     settings: StatusSettings,
     knowsCluster: () => boolean,
+    majority: Majority,
   ) {
     const { node, slot, incarnation, shards } = exchange.settings;
     const { dataDir } = settings;
@@ -100,6 +103,7 @@ export class NodeMailboxes {
     };
     this.#since = exchange.clock;
     this.#knowsCluster = knowsCluster;
+    this.#majority = majority;
     this.#tombstones = new Tombstones(this.table);
     this.#absent = new AbsentMailboxes(this.table, this.#foreign, dataDir);
     this.#learnAbsent(this.#absent.read());
@@ -135,6 +139,7 @@ export class NodeMailboxes {
     );
     this.#forget();
     this.#tellStatus();
+    this.#majority.check(this.#toldStatus.copies);
     chores.background('saving the mailboxes of other nodes', this.#absent.keep(clock));
     if (this.#settled || !hasJoined || clock - this.#since < SETTLED_AFTER) return;
     this.#settled = true;
@@ -207,6 +212,7 @@ export class NodeMailboxes {
     peer.tell(encodeControlMessage({ t: 'hosts', count: this.#own.otherHosts }));
     peer.tell(encodeControlMessage({ t: 'retire', round: this.#own.round }));
     peer.tell(encodeControlMessage({ t: 'older-nodes', nodes: [...this.#olderNodes] }));
+    this.#majority.sync(peer);
     this.#queries.sync(peer.slot);
     this.#synced.delete(peer);
     tell([], { renew: true });
@@ -516,6 +522,7 @@ export class NodeMailboxes {
     if (first) this.#foreign.begin(node.name);
     this.#foreign.setHosts(node.name, hosts);
     node.status = message.status ?? null;
+    this.#majority.onStatus(node.name, node.status, hosts);
     this.#countHosts();
     const here = add.flatMap((notice) => this.#learn(node.name, notice) ?? []);
     here.push(...this.#learnAbsent(absent));

@@ -86,6 +86,11 @@ export type ControlMessage =
   | { t: 'retire'; round: number }
   /** From the gateway: the number of other nodes that can take mailboxes. */
   | { t: 'hosts'; count: number }
+  /**
+   * From the gateway: whose copies may take over. `awaited` is null while this node hears no majority. Otherwise it
+   * lists the nodes that are not lost, and may still ask for their copies.
+   */
+  | { t: 'majority'; awaited: string[] | null }
   /** From the gateway: the linked nodes that are too old for tasks and large payloads. */
   | { t: 'older-nodes'; nodes: string[] }
   /** From the gateway: the URLs at which agents reach the live nodes. */

@@ -23,6 +23,8 @@ for (const isCluster of [false, true])
       /** The admin and the agents use `near`. The mailboxes live on `home`. */
       let near: RunningNode;
       let home: RunningNode;
+      /** Replaces `home`, because one node of two is no majority. */
+      let third: RunningNode | undefined;
       let config: Partial<BrokerConfig>;
       let root: string;
       let worker: Agent;
@@ -43,7 +45,7 @@ for (const isCluster of [false, true])
         [worker, publisher] = await Promise.all([joinWith(near, 'worker'), joinWith(near, 'publisher')]);
       });
       afterEach(closeAgents);
-      after(() => Promise.all([near.kill(), home.kill()]));
+      after(() => Promise.all([near.kill(), home.kill(), third?.kill()]));
 
       async function ask<T>(request: string, token = root): Promise<T> {
         const { status, body } = await call(near, token, request);
@@ -216,7 +218,10 @@ for (const isCluster of [false, true])
         if (isCluster) await publisher.publish(topic, 'last', ASSURED);
 
         await home.kill();
-        if (!isCluster) near = home = await startSecured(config);
+        if (isCluster) {
+          const own = { node: 'third', shards: 1, dataDir: tempDir('third'), join: near.meshAddresses };
+          third = await startSecured({ ...own, meshPort: 0 }, { mesh });
+        } else near = home = await startSecured(config);
         await until('the mailbox', async () => (await call(near, root, `GET ${path}`)).status === 200);
         assert.deepEqual(textsOf(await allJobs()), [...textsOf(jobs), ...(isCluster ? ['last'] : [])]);
       });

@@ -78,7 +78,10 @@ describe('large and many copies of mailboxes', () => {
     const { name, read } = await backlog(a);
     const [copy] = copiesOf(a, name);
     end('b');
-    for (const { mailboxes } of a.shards) mailboxes.relocation.copies.nodeGone('b');
+    for (const { mailboxes } of a.shards) {
+      mailboxes.relocation.copies.heardMajority([]);
+      mailboxes.relocation.copies.nodeGone('b');
+    }
     assert.ok(copy.byOffset.size > 2000);
     assert.ok(homesOf(a).every(({ notice }) => notice.name !== name));
     assert.deepEqual((await read()).texts, IDS);
@@ -149,7 +152,7 @@ describe('large and many copies of mailboxes', () => {
   it('are requested one at a time while no node takes them, and are all created once a node joins', async () => {
     const [a] = await twoNodes();
     await makeMailboxes(a, 500);
-    await kill('b');
+    await kill('b', 'left');
     await runUntil(() => homesOf(a).length === 500);
     const idle = async (): Promise<void> => {
       do await cluster.run();
@@ -204,7 +207,7 @@ describe('large and many copies of mailboxes', () => {
     const [a] = await twoNodes();
     await makeMailboxes(a, 20);
     const leaves = a.shards.map(({ mailboxes }) => mock.method(mailboxes, 'leave').mock);
-    await kill('b');
+    await kill('b', 'left');
     await runUntil(() => homesOf(a).length === 20);
     assert.ok(leaves.every((leave) => leave.callCount() === 0));
   });

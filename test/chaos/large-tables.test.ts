@@ -41,7 +41,7 @@ describe('nodes with many mailboxes, patterns and topics', () => {
           Promise.all(topics.map((topic) => consuming.consume(session, spec(session, 'g', topic)))),
         );
       }
-      await kill('b');
+      await kill('b', 'left');
     });
     assert.deepEqual([table.countIn(0), largest], [AGENTS * EACH, FIRST_KEYS]);
   });

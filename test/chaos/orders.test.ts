@@ -321,6 +321,9 @@ describe('Orders of recovery on two nodes', function () {
     await act(`route-around?mailbox=${name}`);
     await store(agent, pattern, 'kept');
     await b.kill();
+    // One node of two is no majority.
+    const third = ['--shards=1', '--data-dir=c', '--mesh-port=0', `--join=${a.address}`];
+    await new Member(tempDir('third'), runs, 'c', ...third).start();
     const events = await noted('takeover');
     assert.deepEqual(
       events.map(({ subject, what }) => [subject.name, what]),

@@ -403,7 +403,9 @@ describe('the figures of a cluster', () => {
     await until('a dead node', async () => (await b.stateOf('node-a')) === 'dead');
     for (const path of ['activity', 'agents?slow=true', 'route/news', 'mailboxes', 'dead-letters'])
       assert.deepEqual((await get<Stats>(b, `/v1/${path}`)).missing, ['node-a'], path);
-    // This node has the mailbox now, be it the original or the copy.
+    // With a third node for the majority, this node has the mailbox, be it the original or the copy.
+    const third = ['--shards=1', '--data-dir=c', '--mesh-port=0', `--join=${b.address}`];
+    await new Member(tempDir('third'), runs, 'node-c', ...third).start();
     await statsWhen(b, '1s', ({ cluster }) => cluster.stored?.backlog === 7);
     const command = new Command(['cluster'], b.url);
     assert.equal(await command.exit(), 0);

@@ -11,8 +11,8 @@ describe('the simulator', function () {
     assert.equal(status, 0, text);
   });
 
-  it('finds nothing in a run of tasks on two nodes with copies (long)', async () => {
-    const { status, text } = await simulate('--scenario', 'tasks', '--seed', '1028');
+  it('finds nothing in a run of tasks on three nodes with copies (long)', async () => {
+    const { status, text } = await simulate('--scenario', 'tasks', '--seed', '1028', '--nodes', '3');
     assert.equal(status, 0, text);
     assert.match(text, /"replicas":2/);
   });

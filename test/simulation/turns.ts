@@ -36,7 +36,7 @@ type Longest = Map<string, number>;
 
 async function play(
   world: World,
-  [near, far]: SimulatedNode[],
+  [near, far, third]: SimulatedNode[],
   size: CrowdSize,
   longest: Longest,
 ): Promise<void> {
@@ -79,7 +79,8 @@ async function play(
   if ((await metric('flowbus_journal_bytes')) >= bloated) throw new Error('No journal was compacted.');
   await phase('a killed shard', () => near.crash(1));
   const back = far.fall(OUTAGE + 2 * SETTLING);
-  await phase('a lost node', () => world.sleep(OUTAGE));
+  // One node of two is no majority, so its copies would not take over.
+  await phase('a lost node', () => Promise.all([third.start(), world.sleep(OUTAGE)]));
   await phase('a returning node', () => back);
 }
 
@@ -97,7 +98,7 @@ async function longestTurns(times: number): Promise<Longest> {
   const errors: unknown[] = [];
   world.onCrash = (_process, error) => errors.push(error);
   const run = (): void => {
-    const nodes = ['near', 'far'].map((name, i) => {
+    const nodes = ['near', 'far', 'third'].map((name, i) => {
       const config = { shards: SHARDS, replicas: 2, meshPort: 0, dataDir: join(dataDir, name) };
       const node = new SimulatedNode(world, name, PORT + i, config, LINKS, mesh);
       node.segmentBytes = SEGMENT_BYTES;

@@ -3,6 +3,7 @@
  * consumers. Its home sends each message with its offset, and reports which messages have left.
  *
  * When the home's node is lost, the copy becomes the mailbox with a higher epoch, much as after a restart.
+ * That happens only while this node hears a majority, see cluster/majority.ts.
  */
 
 import { FlowbusError } from '../../../lib/errors.js';
@@ -45,6 +46,8 @@ export class Copy implements MailboxKeeper, Destination {
   readonly byOffset = new CopiedEntries();
   /** The serial number of its home's last request, counted over this shard. 0 if there was none yet. */
   lastQuestion = 0;
+  /** Its home seemed lost, and has sent no request since. It takes over as soon as it may. */
+  isOrphan = false;
   /** It is closed, or has become the mailbox. */
   isEnded = false;
   /** Resolves when all messages that have left the mailbox are removed here. */
@@ -203,6 +206,8 @@ export class Copies {
    * one entry for the start, and one for each lost gateway.
    */
   readonly #silences = new Fifo<{ question: number; since: number }>();
+  /** See the control message `majority`. */
+  #awaited: readonly string[] | null = null;
 
   constructor(exchange: Exchange, ids: IdBudget, relocation: Relocation) {
     this.#exchange = exchange;
@@ -274,7 +279,7 @@ export class Copies {
     let copy = this.#byName.get(nameOf(record));
     if (copy?.isKnownOn(record.disk) === false) {
       // The node lost its disk unnoticed. Only this copy has the acked messages, so it takes over.
-      this.#promote(copy);
+      this.#takeOver(copy);
       throw new FlowbusError('MAILBOX_UNAVAILABLE');
     }
     // The request may have reached a node that does not have the whole copy.
@@ -289,6 +294,7 @@ export class Copies {
       copy.leases.add(leases);
       return copy.notice.handle;
     }
+    if (!takesOver && this.#relocation.isSuperseded(record)) throw new FlowbusError('MAILBOX_UNAVAILABLE');
     if (copy === undefined) {
       if (this.isRetired) throw new FlowbusError('MAILBOX_UNAVAILABLE');
       copy = this.#add(this.#relocation.allot(), record, new RecentIds(this.#ids));
@@ -296,6 +302,7 @@ export class Copies {
     }
     copy.record = record;
     copy.lastQuestion = ++this.#questions;
+    copy.isOrphan = false;
     copy.home = home;
     // A home that goes on serving has outdated the leases that it sent.
     if (!takesOver) copy.leases = null;
@@ -320,10 +327,17 @@ export class Copies {
     this.#exchange.chores.start('takeover of mailboxes', this.#promoteSilent(this.#questions, node));
   }
 
+  /** Handles the control message `majority`. */
+  heardMajority(awaited: readonly string[] | null): void {
+    this.#awaited = awaited;
+    if (awaited !== null) this.#exchange.chores.start('takeover of mailboxes', this.#promoteSilent(-1, null));
+  }
+
   /**
    * Starts a silence timer. The next gateway may miss the loss of a node if a new node has taken its name.
    */
   gatewayLost(now: number): void {
+    this.#awaited = null;
     this.#silences.push({ question: this.#questions, since: now });
   }
 
@@ -337,12 +351,15 @@ export class Copies {
   }
 
   /**
-   * Promotes the copies whose homes sent no request after `question`. `node` limits that to one node's homes.
+   * Makes orphans of the copies whose homes sent no request after `question`. `node` limits that to one node's
+   * homes. Then promotes each orphan that may take over.
    */
   *#promoteSilent(question: number, node: string | null): Steps {
     let count = 0;
     for (const copy of this.#all.values()) {
-      const isDue = copy.lastQuestion <= question && (node === null || copy.record.copyOf === node);
+      const { copyOf } = copy.record;
+      copy.isOrphan ||= copy.lastQuestion <= question && (node === null || copyOf === node);
+      const isDue = copy.isOrphan && this.#awaited?.includes(copyOf!) === false;
       if (isDue) this.#takeOver(copy);
       yield isDue && ++count % TAKEOVERS_PER_TURN === 0 ? LONG_STEP : undefined;
     }
@@ -365,6 +382,8 @@ export class Copies {
   }
 
   #takeOver(copy: Copy): void {
+    copy.isOrphan = true;
+    if (this.#awaited === null) return;
     this.onTakeover(copy.record.copyOf!);
     this.#promote(copy);
   }

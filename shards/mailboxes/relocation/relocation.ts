@@ -9,6 +9,7 @@
  */
 
 import type { ErrorCode } from '../../../lib/errors.js';
+import type { HomeRecord } from '../../control/consume-spec.js';
 import type { MailboxNotice } from '../../control/mailbox-notice.js';
 import { encodeControlMessage } from '../../control/messages.js';
 import type { Steps } from '../../queues/chores.js';
@@ -150,6 +151,15 @@ export class Relocation {
    */
   outrankedBy(handle: number): number | null {
     return this.#table.find(handle)?.rival?.notice.handle ?? null;
+  }
+
+  /**
+   * Whether another node's home has reached the epoch for which this one asks for a copy. A home that returns
+   * from a partition may not know of the takeover yet. With a new copy it would serve again, and could win.
+   */
+  isSuperseded({ name, copyOf, epoch }: HomeRecord): boolean {
+    const first = this.#table.named(name)?.notice;
+    return first !== undefined && first.node !== copyOf && first.epoch >= epoch;
   }
 
   gatewayLost(): void {

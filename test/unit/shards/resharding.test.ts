@@ -202,7 +202,9 @@ describe('a data directory with another number of shards', () => {
     await kill('b');
     await move(settingsOf(holder).dataDir, 4);
     const node = await cluster.add(holder, 4, copiedSettingsOf(holder));
-    for (const { mailboxes } of node.shards) mailboxes.relocation.copies.nodeGone('b');
+    cluster.link(holder, holder === 'a' ? 'c' : 'a');
+    await cluster.run();
+    node.gateway.onNode('b', 'left');
     await runUntil(() => held(node) === 2);
   });
 });

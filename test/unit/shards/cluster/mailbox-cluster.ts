@@ -103,6 +103,16 @@ export async function skipUntil(holds: () => boolean): Promise<void> {
   });
 }
 
+/** Skips time, and then lets every process make its periodic check. */
+export async function checkAfter(ms: number): Promise<void> {
+  skipTime(ms);
+  for (const { gateway, shards } of cluster.nodes) {
+    gateway.check();
+    for (const shard of shards) shard.check(0);
+  }
+  await cluster.run();
+}
+
 export async function assured(
   { node, slot, session }: Agent,
   topic: string,
@@ -160,10 +170,10 @@ export function end(name: string): void {
   cluster.nodes.splice(cluster.nodes.indexOf(node), 1);
 }
 
-/** Ends a node and tells the other nodes. */
-export async function kill(name: string): Promise<void> {
+/** Ends a node and tells the other nodes. The survivor of two nodes takes over only if the other has `left`. */
+export async function kill(name: string, state: 'dead' | 'left' = 'dead'): Promise<void> {
   end(name);
   await cluster.run();
-  cluster.tellState(name, 'dead');
+  cluster.tellState(name, state);
   await cluster.run();
 }

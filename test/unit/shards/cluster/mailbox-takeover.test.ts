@@ -12,6 +12,7 @@ import {
   ack,
   answered,
   assured,
+  checkAfter,
   cluster,
   consume,
   copiedSettingsOf,
@@ -113,6 +114,7 @@ describe('mailboxes whose copy takes over', () => {
       const settle = writer.settle.bind(writer);
       mock.method(writer, 'settle', (pendingWrite: PendingWrite) => {
         settle(pendingWrite);
+        relocation.copies.heardMajority([]);
         relocation.copies.nodeGone('b');
       });
     }
@@ -220,9 +222,7 @@ describe('mailboxes whose copy takes over', () => {
     other.gateway.onNode('b', 'dead');
     for (const [x, y] of ['ab', 'ac', 'bc']) cluster.link(x, y);
     await cluster.run();
-    for (const { mailboxes, exchange } of holder.shards)
-      mailboxes.relocation.copies.check(exchange.clock + 61_000);
-    await cluster.run();
+    await checkAfter(61_000);
     assert.equal(held(holder), 2);
   });
 
@@ -310,7 +310,7 @@ describe('mailboxes whose copy takes over', () => {
     const { name, topic, tag } = await groupOn('b', consumer, { maxMessages: 3, prefetch: 1 });
     await assured(consumer, topic, '1', '2', '3');
     cluster.cut('a', 'b');
-    a.gateway.onNode('b', 'dead');
+    a.gateway.onNode('b', 'left');
     await ack(consumer, tag, consumer.sink.got[0].offset);
     publish(b.shards[0], consumer.session, topic, 2);
     await cluster.run();

@@ -294,12 +294,12 @@ describe('the status of a node', () => {
     assert.deepEqual([own.replicas, own.uncopied, other.uncopied], [2, 0, 0]);
     assert.deepEqual([own.mailboxes! + other.mailboxes!, own.copies], [12, other.mailboxes]);
     await kill('b');
-    assert.equal((await shown(a, 'a')).uncopied, 12);
+    assert.equal((await shown(a, 'a')).uncopied, own.mailboxes);
     assert.equal((await shown(a, 'b')).mailboxes, undefined);
     const c = await cluster.add('c', 4, copiedSettingsOf('c'));
     cluster.link('a', 'c');
-    while ((await shown(c, 'a')).uncopied !== 0);
-    assert.equal((await shown(a, 'c')).copies, 12);
+    while ((await shown(a, 'c')).copies !== 12);
+    assert.equal((await shown(c, 'a')).uncopied, 0);
   });
 
   it('is missing for a node that sends none, and that node still takes mailboxes', async () => {

@@ -1,0 +1,153 @@
+/**
+ * Tells the shards whether this node hears a majority of the voters: the nodes that have a data directory and
+ * have not left. Copies take over only then, because a node that is cut off sees all others as dead.
+ *
+ * A lost voter counts until a new node replaces it, or for an hour. Only a majority forgets it, and a file keeps
+ * the voters. So a node that is cut off gains no majority by waiting or by restarting.
+ */
+
+import { readFileSync, renameSync, writeFileSync } from 'node:fs';
+import { join } from 'node:path';
+import { isDeepStrictEqual } from 'node:util';
+import type { NodeState, NodeStatus } from '../../lib/mesh.js';
+import type { Logger } from '../../lib/telemetry/log.js';
+import { encodeControlMessage } from '../control/messages.js';
+import type { Exchange } from '../routing/exchange.js';
+import type { Peer } from '../routing/peer.js';
+import { list, text } from './shape.js';
+
+const FILE = 'voters';
+const FORGET_AFTER = 3_600_000;
+/**
+ * A partition heals link by link. So a new majority waits this long (ms) for the other voters, and a node that is
+ * back has this long to ask for its copies.
+ */
+const SETTLING = 5000;
+
+export class Majority {
+  readonly #exchange: Exchange;
+  readonly #log: Pick<Logger, 'warn'>;
+  readonly #knownSince: (node: string) => number | undefined;
+  readonly #path: string | null;
+  /** The other voters, each with the time from which `FORGET_AFTER` runs (monotonic ms). */
+  readonly #voters = new Map<string, number>();
+  /** The nodes that are alive or suspect. */
+  readonly #present = new Map<string, NodeState>();
+  /** The file may be missing or outdated, so a node that has met no voter is no majority by itself. */
+  #hasMetVoter = false;
+  /** Since when the node has had its majority, or lacked it (monotonic ms). */
+  #since: number;
+  #hasMajority = false;
+  /** See the control message `majority`. */
+  #awaited: string[] | null = null;
+  #hasWarned = false;
+  #isSaved = true;
+
+  /** `knownSince` gives the start of the link on which a node has listed its mailboxes, if it has. */
+  constructor(
+    exchange: Exchange,
+    dataDir: string | undefined,
+    log: Pick<Logger, 'warn'>,
+    knownSince: (node: string) => number | undefined,
+  ) {
+    this.#exchange = exchange;
+    this.#log = log;
+    this.#knownSince = knownSince;
+    this.#path = dataDir === undefined ? null : join(dataDir, FILE);
+    this.#since = exchange.clock;
+    for (const node of this.#read()) this.#voters.set(node, exchange.clock);
+  }
+
+  onNode(node: string, state: NodeState): void {
+    if (state === 'alive' || state === 'suspect') this.#present.set(node, state);
+    else this.#present.delete(node);
+    if (state === 'left') this.#forget(node);
+    this.#update();
+  }
+
+  /** A node has reported its status. Older releases say only whether they take mailboxes: `hosts`. */
+  onStatus(node: string, status: NodeStatus | null, hosts: boolean): void {
+    const hasRetired = status?.retiring && status.mailboxes + status.copies === 0;
+    const isVoter = (status?.journal ?? hosts) && !hasRetired;
+    this.#hasMetVoter ||= isVoter;
+    if (!isVoter) this.#forget(node);
+    else if (!this.#voters.has(node)) {
+      this.#voters.set(node, this.#exchange.clock);
+      this.#isSaved = false;
+      const lost = [...this.#voters.keys()].find((voter) => !this.#present.has(voter));
+      if (lost !== undefined && this.#isMajority()) this.#forget(lost);
+    }
+    this.#update();
+  }
+
+  /** Called periodically. `copies` is the number of copies on this node. */
+  check(copies: number): void {
+    const { clock } = this.#exchange;
+    this.#update();
+    if (!this.#isSaved) this.#save();
+    if (this.#hasMajority || this.#hasWarned || copies === 0 || clock - this.#since < SETTLING) return;
+    this.#hasWarned = true;
+    this.#log.warn(
+      { unheard: this.#unheard() },
+      'this node hears no majority of the nodes with a data directory, so the mailboxes of lost nodes wait: ' +
+        'bring those nodes back, or start new ones if they are gone for good',
+    );
+  }
+
+  sync(peer: Peer): void {
+    peer.tell(encodeControlMessage({ t: 'majority', awaited: this.#awaited }));
+  }
+
+  #unheard(): string[] {
+    return [...this.#voters.keys()].filter((node) => this.#present.get(node) !== 'alive');
+  }
+
+  #isMajority(): boolean {
+    return this.#hasMetVoter && 2 * this.#unheard().length < this.#voters.size + 1;
+  }
+
+  #update(): void {
+    const { clock, peers } = this.#exchange;
+    for (const [node, since] of this.#voters)
+      if (!this.#hasMajority || this.#present.has(node)) this.#voters.set(node, clock);
+      else if (clock - since >= FORGET_AFTER) this.#forget(node);
+    if (this.#hasMajority !== this.#isMajority()) {
+      this.#hasMajority = !this.#hasMajority;
+      this.#since = clock;
+      this.#hasWarned = false;
+    }
+    const isSettled =
+      this.#awaited !== null || clock - this.#since >= SETTLING || this.#unheard().length === 0;
+    const isAwaited = (node: string): boolean => clock - (this.#knownSince(node) ?? clock) < SETTLING;
+    const awaited = this.#hasMajority && isSettled ? [...this.#present.keys()].filter(isAwaited) : null;
+    if (isDeepStrictEqual(awaited, this.#awaited)) return;
+    this.#awaited = awaited;
+    for (const peer of peers) if (peer !== null) this.sync(peer);
+    this.#exchange.tick();
+  }
+
+  #forget(node: string): void {
+    if (this.#voters.delete(node)) this.#isSaved = false;
+  }
+
+  #read(): string[] {
+    try {
+      const nodes: unknown = this.#path === null ? [] : JSON.parse(readFileSync(this.#path, 'utf8'));
+      return list(text)(nodes) ? (nodes as string[]) : [];
+    } catch {
+      return [];
+    }
+  }
+
+  #save(): void {
+    if (this.#path === null) return;
+    const draft = `${this.#path}.new`;
+    try {
+      writeFileSync(draft, JSON.stringify([...this.#voters.keys()]), { mode: 0o600, flush: true });
+      renameSync(draft, this.#path);
+      this.#isSaved = true;
+    } catch {
+      // The disk may be full. The next check tries again.
+    }
+  }
+}
