@@ -384,6 +384,10 @@ export class Copies {
   #takeOver(copy: Copy): void {
     copy.isOrphan = true;
     if (this.#awaited === null) return;
+    if (this.#relocation.hasNewerCopy(copy.record)) {
+      this.#end(copy);
+      return;
+    }
     this.onTakeover(copy.record.copyOf!);
     this.#promote(copy);
   }

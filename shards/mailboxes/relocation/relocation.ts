@@ -162,6 +162,13 @@ export class Relocation {
     return first !== undefined && first.node !== copyOf && first.epoch >= epoch;
   }
 
+  /** Whether the home of this copy made a newer one. `Copies.announced` misses that if the home is outranked. */
+  hasNewerCopy({ name, copyOf, disk, epoch }: HomeRecord): boolean {
+    for (let ref = this.#table.named(name) ?? null; ref !== null; ref = ref.rival)
+      if (ref.node === copyOf && ref.notice.disk === disk && ref.notice.epoch > epoch) return true;
+    return false;
+  }
+
   gatewayLost(): void {
     this.copies.gatewayLost(this.#exchange.clock);
     this.replication?.gatewayLost();

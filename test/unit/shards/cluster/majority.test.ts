@@ -207,6 +207,28 @@ describe('the majority for a takeover (long)', () => {
     assert.doesNotMatch(copied(a), /b/);
   });
 
+  for (const isReplaced of [false, true])
+    it(`promotes no outdated copy of a node that died during the partition${isReplaced ? ' and was replaced' : ''}`, async () => {
+      const [, b, c] = await begin('abc');
+      const promoted: string[] = [];
+      c.shards[0].mailboxes.relocation.copies.onTakeover = (node) => promoted.push(node);
+      await part('c', 'ab');
+      for (let i = 0; i < 3; i++) await checkAfter(600);
+      end('a');
+      b.gateway.onNode('a', 'dead');
+      if (isReplaced) {
+        for (const name of 'de') {
+          await cluster.add(name, 1, copiedSettingsOf(name));
+          await link('b', name);
+        }
+        await checkAfter(SETTLED);
+        assert.doesNotMatch(copied(b), /a/);
+      }
+      await link('b', 'c');
+      for (const time of [600, SETTLED]) await checkAfter(time);
+      assert.deepEqual([promoted, /a/.test(copied(b) + copied(c))], [[], false]);
+    });
+
   it('is told to a shard that restarts', async () => {
     const [a] = await begin('abc');
     a.killShard(0);
