@@ -7,6 +7,8 @@ import { tempDir } from '../support/temp-dir.js';
 
 /** Reads a file of the checkout. This test runs from dist/test/unit/. */
 const text = (path: string) => readFileSync(new URL(`../../../${path}`, import.meta.url), 'utf8');
+const filesBelow = (folder: string) =>
+  readdirSync(new URL(`../../../${folder}`, import.meta.url), { recursive: true, encoding: 'utf8' });
 
 describe('the project', () => {
   const manifest = JSON.parse(text('package.json')) as Record<string, unknown> & {
@@ -17,6 +19,26 @@ describe('the project', () => {
     assert.deepEqual([manifest.name, manifest.type, manifest.license], ['flowbus', 'module', 'MIT']);
     assert.match(text('LICENSE'), /^MIT License\n/);
     assert.ok(text('CHANGELOG.md').includes(String(manifest.version)));
+  });
+
+  it('names the version of package.json wherever a file must repeat it', () => {
+    const lock = JSON.parse(text('package-lock.json'));
+    assert.deepEqual([lock.version, lock.packages[''].version], [manifest.version, manifest.version]);
+    const files = ['docs', 'ops']
+      .flatMap((folder) => filesBelow(folder).map((path) => `${folder}/${path}`))
+      .filter((path) => /\.(md|ya?ml)$|Dockerfile$/.test(path));
+    // The tag of an image, or the name of an archive.
+    const copies = ['README.md', ...files].flatMap((path) =>
+      [...text(path).matchAll(/\bflowbus(?::|-|-client-)(\d+\.\d+\.\d+)/g)].map(([, copy]) => ({
+        path,
+        copy,
+      })),
+    );
+    assert.ok(copies.length > 0);
+    assert.deepEqual(
+      copies.filter(({ copy }) => copy !== manifest.version),
+      [],
+    );
   });
 
   it('pins each dependency to its version in the lock file, because an archive carries no lock', () => {

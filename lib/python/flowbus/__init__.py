@@ -12,8 +12,7 @@ from ._sending import Reply, Stored
 from ._subscription import INBOX, Subscription
 from ._task import Task
 from ._trace import traceparent
-
-__version__ = "0.1.0"
+from ._version import __version__ as __version__
 
 __all__ = [
     "INBOX",
