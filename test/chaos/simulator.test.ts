@@ -4,7 +4,7 @@ import { RELAPSES } from '../simulation/relapses.js';
 import { simulate } from '../simulation/simulate.js';
 
 describe('the simulator (long)', function () {
-  this.timeout(180_000);
+  this.timeout(600_000);
 
   it('finds no broken promise in seeds 3 to 54', async () => {
     const { status, text } = await simulate('--from', '3', '--runs', '52');

@@ -1,0 +1,71 @@
+import assert from 'node:assert/strict';
+import { execFileSync, spawnSync } from 'node:child_process';
+import { existsSync, readdirSync, readFileSync } from 'node:fs';
+import { basename, join } from 'node:path';
+import { fileURLToPath } from 'node:url';
+
+/** dist/test/unit/ → the checkout. */
+const ROOT = fileURLToPath(new URL('../../../', import.meta.url));
+const read = (path: string): string => readFileSync(join(ROOT, path), 'utf8');
+
+/** Prints the files and the ignored files of each suite, as mocha finds them. */
+const LOOK_UP = `
+  const { lookupFiles } = require('mocha/lib/cli/lookup-files.js');
+  const suites = process.argv.slice(1).map((name) => {
+    process.env.SUITE = name;
+    delete require.cache[require.resolve('./.mocharc.cjs')];
+    const { spec, ignore } = require('./.mocharc.cjs');
+    return [name, { files: spec.flatMap((pattern) => lookupFiles(pattern, ['js'])), ignore }];
+  });
+  console.log(JSON.stringify(Object.fromEntries(suites)));
+`;
+
+describe('.ci/run', () => {
+  /** The suites that the script runs. `npm test` runs `quick`. */
+  let suites: Record<string, { files: string[]; ignore: string[] }>;
+  const sources = readdirSync(join(ROOT, 'test'), { recursive: true, encoding: 'utf8' })
+    .filter((path) => path.endsWith('.ts'))
+    .map((path) => ({ built: `dist/test/${path.replace(/ts$/, 'js')}`, text: read(`test/${path}`) }));
+
+  before(() => {
+    const names = [...read('.ci/run').matchAll(/^ *suite env SUITE=(\w+)/gm)].map(([, name]) => name);
+    const env = { ...process.env, MAIN_FAULTS_ONLY: '1' };
+    const args = ['--eval', LOOK_UP, 'quick', ...new Set(names)];
+    suites = JSON.parse(execFileSync(process.execPath, args, { cwd: ROOT, env, encoding: 'utf8' }));
+  });
+
+  it('runs every test file for a release', () => {
+    const run = Object.values(suites).flatMap(({ files }) => files);
+    const isImported = (file: string): boolean =>
+      sources.some(({ text }) => text.includes(`/${basename(file)}'`));
+    const tests = sources.filter(
+      ({ built, text }) => built.endsWith('.test.js') || (/^describe\(/m.test(text) && !isImported(built)),
+    );
+    assert.ok(tests.length > 0);
+    assert.deepEqual(
+      tests.map(({ built }) => built).filter((file) => !run.includes(file)),
+      [],
+    );
+  });
+
+  it('looks for long tests in every suite that leaves them out', () => {
+    const { quick, chaos, long } = suites;
+    assert.deepEqual(new Set(long.files), new Set([...quick.files, ...chaos.files]));
+  });
+
+  it('leaves only files that exist to a release', () => {
+    const { ignore } = suites.chaos;
+    assert.ok(ignore.length > 0);
+    assert.deepEqual(
+      ignore.filter((file) => !existsSync(join(ROOT, file))),
+      [],
+    );
+  });
+
+  it('refuses an unknown argument', () => {
+    for (const args of [['--quick'], [''], ['--release', 'more']]) {
+      const { status, stderr } = spawnSync(join(ROOT, '.ci/run'), args, { encoding: 'utf8' });
+      assert.deepEqual([status, stderr], [2, 'usage: .ci/run [--release]\n']);
+    }
+  });
+});
