@@ -5,6 +5,7 @@ import { type Agent, FlowbusError, type Priority } from '../../lib/client/index.
 import { LANES } from '../../lib/wire/frame.js';
 import { closeAgents, join, nameOn } from '../integration/broker/node.js';
 import { type JsonAnswer, JsonClient } from '../support/json-client.js';
+import { SHORT_LEASE } from '../support/short-times.js';
 import { tempDir } from '../support/temp-dir.js';
 import { until } from '../support/until.js';
 import { Broker } from './broker.js';
@@ -24,7 +25,7 @@ describe('misbehaving consumers (alone)', function () {
 
   before(async () => {
     dataDir = tempDir('consumers');
-    broker = await Broker.start({ dataDir, journalSize: JOURNAL, retryCap: 20, lease: 500 });
+    broker = await Broker.start({ dataDir, journalSize: JOURNAL, retryCap: 20, lease: SHORT_LEASE });
   });
   after(() => broker.stop());
   afterEach(async () => {

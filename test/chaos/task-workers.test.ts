@@ -20,6 +20,7 @@ import {
 import { TcpProxy } from '../integration/broker/proxy.js';
 import { endAll, type Run } from '../integration/cli/run.js';
 import { freePort, Member, untilComplete } from '../integration/member.js';
+import { SHORT_LEASE } from '../support/short-times.js';
 import { tempDir } from '../support/temp-dir.js';
 import { until } from '../support/until.js';
 
@@ -111,13 +112,13 @@ describe('Workers of tasks', function () {
     let reason = '';
     const handler = async (task: RunningTask): Promise<string> => {
       if (task.attempt > 1) return 'second';
-      Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, 1500);
+      Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, 1.5 * SHORT_LEASE);
       task.write('stale');
       await once(task.signal, 'abort');
       reason = task.signal.reason.code;
       return 'first';
     };
-    await (await join(node.url)).work(capability, handler, { lease: 500 });
+    await (await join(node.url)).work(capability, handler, { lease: SHORT_LEASE });
     const task = await asker.task(to, '');
     assert.equal(await kindsOf(task), 'begin interrupted begin done');
     assert.deepEqual([await textOf(task), reason], ['second', 'TASK_LOST']);

@@ -4,6 +4,7 @@ import type { LetterCount, LetterDetail, LetterPage, LetterSummary } from '../..
 import { Output } from '../../../ops/cli/output.js';
 import { runCli } from '../../../ops/cli/program.js';
 import type { RunningNode } from '../../../shards/processes/primary.js';
+import { SHORT_LEASE } from '../../support/short-times.js';
 import { tempDir } from '../../support/temp-dir.js';
 import { until } from '../../support/until.js';
 import { closeAgents, isLive, join, metric, nameOn, pidOf, startBroker } from './node.js';
@@ -95,9 +96,9 @@ describe('dead letters', function () {
     });
   }
 
-  it('distinguish an expired lease from an expired message', async () => {
+  it('distinguish an expired lease from an expired message (long)', async () => {
     const [silent, absent] = [fresh(0), fresh(1)];
-    await worker(silent, () => new Promise(() => {}), { lease: 100, maxAttempts: 1 });
+    await worker(silent, () => new Promise(() => {}), { lease: SHORT_LEASE, maxAttempts: 1 });
     await (await join(node.url, { agentId: absent, mailbox: true })).close();
     const sender = await join(node.url, fresh(1));
     await sender.send(silent, 'x', { assured: true });
@@ -115,11 +116,11 @@ describe('dead letters', function () {
     await until('it', () => got.length === 1);
   });
 
-  it('are removed when the work is finished after the last lease, and stay when it fails', async () => {
+  it('are removed when the work is finished after the last lease, and stay when it fails (long)', async () => {
     const agentId = fresh(1);
     const running: Message[] = [];
     await worker(agentId, (message) => new Promise(() => running.push(message)), {
-      lease: 100,
+      lease: SHORT_LEASE,
       maxAttempts: 1,
     });
     const sender = await join(node.url, fresh(0));
@@ -147,7 +148,8 @@ describe('dead letters', function () {
     assert.deepEqual([kind, cause, failures], ['poison-message', 'rejected', 1]);
     assert.match(reason, /no such page/);
     await until('it again', () => tries.length === 3);
-    assert.ok(performance.now() - sent >= 100);
+    // The broker counts whole milliseconds.
+    assert.ok(performance.now() - sent >= 99);
     assert.deepEqual(tries, ['nonsense', 'busy', 'busy']);
   });
 

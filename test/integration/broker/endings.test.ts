@@ -24,7 +24,7 @@ const PATIENT = { timeout: 50_000 };
 const never = (): Promise<never> => new Promise(() => {});
 const roundTrip = (agent: Agent): Promise<unknown> => agent.agents({ id: agent.agentId });
 
-describe('endings and time limits on four shards', () => {
+describe('endings and time limits on four shards (long)', () => {
   let node: RunningNode;
   let proxy: TcpProxy;
   let dataDir: string;

@@ -3,6 +3,7 @@ import assert from 'node:assert/strict';
 import type { Message } from '../../../lib/client/index.js';
 import type { RunningNode } from '../../../shards/processes/primary.js';
 import { type JsonAnswer, JsonClient } from '../../support/json-client.js';
+import { SHORT_LEASE } from '../../support/short-times.js';
 import { tempDir } from '../../support/temp-dir.js';
 import { until } from '../../support/until.js';
 import { closeAgents, fetchPage, join, nameOn, startBroker } from './node.js';
@@ -174,15 +175,15 @@ describe('mailboxes by JSON and HTTP', () => {
     await until('all', () => reader.messages.length === 50);
   });
 
-  it('extend the lease of a JSON consumer that is still working', async () => {
+  it('extend the lease of a JSON consumer that is still working (long)', async () => {
     const worker = await text(0);
     const topic = `long.${serial}`;
-    await worker.ask({ op: 'subscribe', pattern: topic, group: 'crew', lease: 1000 });
+    await worker.ask({ op: 'subscribe', pattern: topic, group: 'crew', lease: SHORT_LEASE });
     const publisher = await text(1);
     await publisher.ask({ op: 'publish', topic, data: 1, assured: true });
     await until('it', () => worker.messages.length === 1);
     const [{ mailbox, offset }] = worker.messages;
-    for (const end = performance.now() + 1500; performance.now() < end; )
+    for (const end = performance.now() + 1.5 * SHORT_LEASE; performance.now() < end; )
       assert.equal((await worker.ask({ op: 'working', mailbox, offset })).op, 'ack');
     assert.equal(worker.messages.length, 1);
     // The consumer stops extending the lease.

@@ -5,6 +5,7 @@ import type { Agent, Message } from '../../../lib/client/index.js';
 import { FlowbusError } from '../../../lib/errors.js';
 import type { MailboxPage, MailboxSummary } from '../../../lib/mailbox.js';
 import type { RunningNode } from '../../../shards/processes/primary.js';
+import { SHORT_LEASE } from '../../support/short-times.js';
 import { tempDir } from '../../support/temp-dir.js';
 import { until } from '../../support/until.js';
 import { closeAgents, isLive, join, metric, nameOn, pidOf, startBroker } from './node.js';
@@ -115,8 +116,7 @@ describe('mailboxes', () => {
 
     it('redelivers failed and unacked messages with a count', async () => {
       const agentId = fresh(0);
-      // An ack that is late on a busy machine must still be in time, or the message comes a third time.
-      const agent = await join(node.url, { agentId, mailbox: { lease: 1000 } });
+      const agent = await join(node.url, { agentId, mailbox: { lease: SHORT_LEASE } });
       agent.on('error', () => {});
       const got: [string, number][] = [];
       agent.on('message', (message) => {
@@ -155,12 +155,13 @@ describe('mailboxes', () => {
       );
     });
 
-    it('extends the lease of a consumer that is still working', async () => {
+    it('extends the lease of a consumer that is still working (long)', async () => {
       const agentId = fresh(1);
-      const agent = await join(node.url, { agentId, mailbox: { lease: 1000 } });
+      const agent = await join(node.url, { agentId, mailbox: { lease: SHORT_LEASE } });
       const done: number[] = [];
       agent.on('message', async (message) => {
-        for (const end = performance.now() + 1500; performance.now() < end; ) {
+        const work = message.text() === 'long' ? 1.5 * SHORT_LEASE : 0;
+        for (const end = performance.now() + work; performance.now() < end; ) {
           message.working();
           await pause(20);
         }
@@ -498,14 +499,14 @@ describe('mailboxes', () => {
     });
   });
 
-  it('follow the settings of a restarted broker, except for options that consumers set', async () => {
+  it('follow the settings of a restarted broker, except for options that consumers set (long)', async () => {
     const settings = { dataDir: joinPath(dataDir, 'restarted'), shards: 1, retryBase: 1, retryCap: 1 };
     const before = await startBroker({ ...settings, lease: 3_600_000, maxAttempts: 100 });
     await join(before.url, { agentId: 'modest', mailbox: true });
     await join(before.url, { agentId: 'choosy', mailbox: { maxAttempts: 3 } });
     await closeAgents();
     await before.stop();
-    const other = await startBroker({ ...settings, lease: 100, maxAttempts: 2 });
+    const other = await startBroker({ ...settings, lease: SHORT_LEASE, maxAttempts: 2 });
     try {
       const sender = await join(other.url, 'sender');
       const attempts = { modest: 0, choosy: 0 };

@@ -2,6 +2,7 @@
 import assert from 'node:assert/strict';
 import type { Agent, ConnectOptions, Message } from '../../../lib/client/index.js';
 import type { RunningNode } from '../../../shards/processes/primary.js';
+import { SHORT_LEASE } from '../../support/short-times.js';
 import { tempDir } from '../../support/temp-dir.js';
 import { until } from '../../support/until.js';
 import { closeAgents, join, nameOn, startBroker } from './node.js';
@@ -114,10 +115,10 @@ describe('jobs on four shards', () => {
     assert.ok(begun.every(({ message }) => message.redelivered === 0));
   });
 
-  it('signal their worker to stop when it has lost them', async () => {
+  it('signal their worker to stop when it has lost them (long)', async () => {
     const planner = await join(node.url, 'planner');
     const { agent, work } = await worker(1);
-    await agent.subscribe('slow.*', work, { group: 'slow', lease: 300, retryBase: 1, retryCap: 1 });
+    await agent.subscribe('slow.*', work, { group: 'slow', lease: SHORT_LEASE, retryBase: 1, retryCap: 1 });
     await planner.publish('slow.new', 'slow', { assured: true });
     await until('it', () => begun.length === 1);
     const { signal } = begun[0].message;

@@ -33,13 +33,14 @@ describe('a node with TLS', () => {
     authority = new Authority();
     ca = authority.ca;
     issued = authority.issue();
-    node = await startBroker({
+    const config = {
       shards: SHARDS,
       minShards: 1,
       dataDir: tempDir('tls'),
       allowedOrigins: ['https://bus.test'],
-      ...issued.files,
-    });
+    };
+    // Each test waits for the count of connections, which shards report in their answers to pings.
+    node = await startBroker({ ...config, ...issued.files }, { timing: { pingInterval: 50 } });
   });
   after(() => node.stop());
   beforeEach(async () => {

@@ -166,11 +166,12 @@ describe('ways to a broker', () => {
     await assert.rejects(join(`ws://127.0.0.1:${await listen(proxy)}/bus`), /301 to \/bus\/; .* final slash/);
   });
 
-  it('lets sub --timeout bound the wait for a broker that stays silent', async () => {
+  it('lets sub --timeout bound the wait for a broker that stays silent (long)', async () => {
     const silent = net.createServer((socket) => endings.push(() => socket.destroy()));
     const command = new Command(['sub', 'a', '--timeout', '1s'], `ws://127.0.0.1:${await listen(silent)}`);
     assert.equal(await command.exit(), 3);
-    assert.match(command.err, /within (?:2000|19\d\d) ms/);
+    // The time that the command has used already counts too.
+    assert.ok(Number(/within (\d+) ms/.exec(command.err)?.[1]) <= 2000, command.err);
   });
 
   it('says why each address of a name has failed', async () => {

@@ -3,6 +3,8 @@ import type { Agent, Message } from '../../../lib/client/index.js';
 import { Encoding, LANE_CRITICAL } from '../../../lib/wire/frame.js';
 import { FrameWriter } from '../../../lib/wire/writer.js';
 import type { RunningNode } from '../../../shards/processes/primary.js';
+import { JsonClient } from '../../support/json-client.js';
+import { SHORT_HEARTBEAT } from '../../support/short-times.js';
 import { tempDir } from '../../support/temp-dir.js';
 import { until } from '../../support/until.js';
 import { EventReader } from '../broker/event-reader.js';
@@ -89,25 +91,26 @@ describe('limits of agents and types', () => {
       arrivals.assertTook(261, 200);
     });
 
-    it('holds a raw client that ignores credit to the rate, and keeps its connection', async () => {
+    it('holds a raw client that ignores credit to the rate, and keeps its connection (long)', async () => {
       const arrivals = await watch('raw');
       const agentId = 'fast-raw';
       const raw = await RawAgent.join(node.url, {
         agentId,
         token: await tokenFor(agentId),
-        heartbeatInterval: 100,
+        heartbeatInterval: SHORT_HEARTBEAT,
       });
       const writer = new FrameWriter(1024);
       const fields = { topic: 'raw', sender: raw.welcome!.sender, from: agentId, lane: LANE_CRITICAL };
-      for (const batch of range(60)) {
+      // These take longer than the silence that ends a connection.
+      for (const batch of range(260)) {
         const frames = range(500).map((n) => {
           const payload = Buffer.from(JSON.stringify({ n: batch * 500 + n }));
           return Buffer.from(writer.publish({ ...fields, encoding: Encoding.json, payload }));
         });
         raw.socket.send(Buffer.concat(frames));
       }
-      await arrivals.keepRate(30_000, 20_000);
-      assert.deepEqual(arrivals.numbers, range(30_000));
+      await arrivals.keepRate(130_000, 20_000);
+      assert.deepEqual(arrivals.numbers, range(130_000));
       assert.deepEqual([raw.closed, raw.errors], [null, []]);
       raw.socket.close();
     });
@@ -219,7 +222,7 @@ describe('limits of agents and types', () => {
       assert.equal(await refusals('bytes'), 1);
     });
 
-    it('applies a changed file to standing connections and their waiting messages', async () => {
+    it('applies a changed file to standing connections and their waiting messages (long)', async () => {
       const arrivals = await watch('changed');
       const slow = await joinWith(node, 'changed-1');
       const free = await joinWith(node, 'later');
@@ -313,14 +316,16 @@ describe('limits of agents and types', () => {
     });
 
     it('refuses an agent that reconnects without end', async () => {
-      const token = await tokenFor('few-hellos');
-      const hello = (): Promise<string> =>
-        outcomeOf(
-          RawAgent.join(node.url, { agentId: 'few-hellos', token }).then(({ socket }) => socket.close()),
-        );
-      await until('a refusal', async () =>
-        (await Promise.all(range(30).map(hello))).join().includes('RATE_LIMITED'),
-      );
+      const agentId = 'few-hellos';
+      const hello = { op: 'hello', agentId, token: await tokenFor(agentId) };
+      await until('a refusal', async () => {
+        // The sockets open first, because a slow machine opens fewer in a second than the limit allows.
+        const clients = await Promise.all(range(60).map(() => JsonClient.open(node.url, agentId)));
+        for (const client of clients) client.send(hello);
+        const answers = await Promise.all(clients.map((client) => client.next()));
+        await Promise.all(clients.map((client) => client.leave()));
+        return answers.some(({ code }) => code === 'RATE_LIMITED');
+      });
     });
 
     it('counts a mailbox against its creator until it is removed', async () => {

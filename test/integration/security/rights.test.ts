@@ -254,7 +254,7 @@ describe('rights', () => {
     assert.equal(await outcomeOf(mute.request({ capability: 'sum' }, 1)), 'FORBIDDEN_TOPIC');
   });
 
-  it('from the file keep the slow subscriber of one HTTP client from holding another', async () => {
+  it('from the file keep the slow subscriber of one HTTP client from holding another (long)', async () => {
     const slow = await json('slow', undefined, { subscriptions: ['open.flood.*'] });
     slow.socket.pause();
     const [flooder, other] = [await tokenFor('filed-flooder'), await tokenFor('both-other')];

@@ -101,7 +101,7 @@ describe('tokens that end', () => {
     assert.equal((await call(node, token, 'GET /v1/agents')).status, 401);
   });
 
-  it('renews short tokens on one connection without a loop or a loss, despite failures', async () => {
+  it('renews short tokens on one connection without a loop or a loss, despite failures (long)', async () => {
     let calls = 0;
     const { agent, events } = await watched('renewer', async () => {
       if (++calls === 2) throw new Error('the token service is down');
@@ -120,7 +120,7 @@ describe('tokens that end', () => {
     assert.deepEqual(events, ['warning TOKEN_EXPIRING', 'warning TOKEN_EXPIRING']);
   });
 
-  it('resumes an expired session only for a token that may read the messages that wait', async () => {
+  it('resumes an expired session only for a token that may read the messages that wait (long)', async () => {
     const publisher = await jsonWith(node, 'publisher');
     const comeBack = async (name: string, grant: Grant): Promise<[string[], number]> => {
       const first = await lasting(3000, name);

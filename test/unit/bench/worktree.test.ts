@@ -11,7 +11,7 @@ const ENDLESS = 'node -e "setInterval(() => {}, 1000)"';
 
 const NEVER = new AbortController().signal;
 
-describe('a worktree', function () {
+describe('a worktree (long)', function () {
   this.timeout(60_000);
   let own: string;
   let root: string;

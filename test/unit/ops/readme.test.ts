@@ -54,7 +54,7 @@ describe('the documents for operators', () => {
   });
 });
 
-describe('the documents of the package', () => {
+describe('the documents of the package (long)', () => {
   let files: string[];
 
   before(function () {

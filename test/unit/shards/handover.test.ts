@@ -12,6 +12,7 @@ import type { Chunk } from '../../../shards/queues/chunks.js';
 import type { Session } from '../../../shards/routing/session.js';
 import type { Refusal } from '../../../shards/routing/sink.js';
 import { nameOn } from '../../integration/broker/node.js';
+import { endSkipping, skipTime } from '../../support/skip-time.js';
 import { until } from '../../support/until.js';
 import {
   type Agent,
@@ -315,12 +316,14 @@ describe('an agent that is handed over', () => {
     assert.equal(homeOf(a, name).options.lease, 90_000);
   });
 
+  afterEach(endSkipping);
+
   it('stays, and is not paused, while a silent node owes it an answer', async () => {
     const { a, b, mover } = await begin();
     const { topic } = await groupOn('b', open(b, 0, 'worker'));
     cluster.way('a', 'b').stuck = true;
     await assured(mover, topic, 'one');
-    await new Promise((resolve) => setTimeout(resolve, 520));
+    skipTime(520);
     const left = a.shards[0].departures.rebalance(2);
     await cluster.run();
     const { isFrozen } = mover;

@@ -183,7 +183,7 @@ export function twoShards() {
     journal: Partial<JournalSettings> = {},
     config: Partial<BrokerConfig> = {},
   ): Shard {
-    const settings = { lease: 100, retryBase: 1, retryCap: 1, backlog: 128 * 1024, ...config };
+    const settings = { lease: 600_000, retryBase: 1, retryCap: 1, backlog: 128 * 1024, ...config };
     const shard = makeShard(wires, slot, incarnation, settings, blocks[slot], (agentId, { state }) =>
       logged.push(`${slot}: ${agentId} ${state}`),
     );

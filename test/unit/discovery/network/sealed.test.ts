@@ -149,7 +149,7 @@ describe('a sealed connection', () => {
     assert.ok(!wire.seen[0].includes('secret'));
   });
 
-  it('breaks on both sides when a bit is flipped, and drops that record', async () => {
+  it('breaks on both sides when a bit is flipped, and drops that record (long)', async () => {
     const length = 2 + 1 + 20 + 16;
     for (let at = 0; at < length; at++) {
       const { wire, from, to } = await pair();

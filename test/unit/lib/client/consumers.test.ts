@@ -188,7 +188,7 @@ describe('an agent that consumes from a mailbox', () => {
     assert.deepEqual(await answers(), [[9, 1]]);
   });
 
-  it('keeps all early messages while it asks for many mailboxes at once', async () => {
+  it('keeps all early messages while it asks for many mailboxes at once (long)', async () => {
     await connect({ agentId: 'me' });
     broker.answers = false;
     let got = 0;

@@ -2,8 +2,6 @@
  * Jobs of several mailboxes share the handler slots of their agent. A job that finds no slot is returned.
  */
 import assert from 'node:assert/strict';
-import { mock } from 'node:test';
-import { setTimeout as pause } from 'node:timers/promises';
 import type { Agent } from '../../../../lib/client/agent.js';
 import type { Message } from '../../../../lib/client/message.js';
 import type { ConnectOptions } from '../../../../lib/client/options.js';
@@ -12,7 +10,7 @@ import { jsonControl } from '../../../../lib/wire/control-shapes.js';
 import { ACK_SIZE, AT_WORK, NO_OFFSET, NOT_BEGUN, REPEATED, SUSPECT } from '../../../../lib/wire/delivery.js';
 import { Ability } from '../../../../lib/wire/flow.js';
 import { FrameType, readU32, readU64 } from '../../../../lib/wire/frame.js';
-import { until } from '../../../support/until.js';
+import { OwnTime } from '../../shards/cluster/own-time.js';
 import { FakeBroker, settle } from './fake-broker.js';
 
 /** The numbers of the two mailboxes. */
@@ -23,18 +21,29 @@ const LEASE = 1000;
 describe('An agent with several mailboxes', () => {
   let broker: FakeBroker;
   let agent: Agent;
+  let time: OwnTime;
   /** Messages in the order in which their handlers began. */
   let begun: Message[];
   let finish: (() => void)[];
 
   beforeEach(() => {
+    time = new OwnTime(1);
     broker = new FakeBroker();
     broker.abilities = Ability.recalls;
     broker.mailboxes = { ts: TS, py: PY };
     begun = [];
     finish = [];
   });
-  afterEach(() => agent.close());
+  afterEach(() => agent.close().finally(() => time.end()));
+
+  /** Moves the clock until the condition holds. */
+  async function until(what: string, holds: () => boolean): Promise<void> {
+    const end = time.now + 10 * LEASE;
+    for (await settle(); !holds(); await settle()) {
+      assert.ok(time.now < end, `${what}: not within ten leases`);
+      time.pass(10);
+    }
+  }
 
   async function start(options: ConnectOptions, ts: SubscribeOptions = {}): Promise<void> {
     agent = await broker.connect({ capabilities: ['ts', 'py'], ...options });
@@ -44,7 +53,8 @@ describe('An agent with several mailboxes', () => {
     };
     await agent.subscribe({ capability: 'ts' }, work, ts);
     await agent.subscribe({ capability: 'py' }, work);
-    await pause(1);
+    time.pass(1);
+    await settle();
   }
 
   function give(mailbox: number, ...offsets: number[]): void {
@@ -87,9 +97,8 @@ describe('An agent with several mailboxes', () => {
     give(PY, 1);
     await hears(`${PY}:1 back`);
     assert.deepEqual(texts(), [`${TS}:1`]);
-    // The broker is first told to stop sending. On a slow machine, a lease is renewed meanwhile.
-    const told = heard().filter((one) => !one.endsWith('at work'));
-    assert.deepEqual(told, ['ts 1', 'py 1', 'py 0', `${PY}:1 back`]);
+    // The broker is first told to stop sending.
+    assert.deepEqual(heard(), ['ts 1', 'py 1', 'py 0', `${PY}:1 back`]);
   });
 
   it('gives the next free slot to the waiting mailbox, although the other is quicker', async () => {
@@ -158,7 +167,8 @@ describe('An agent with several mailboxes', () => {
 
   it('begins no job whose lease ended while the process was blocked', async () => {
     await start({ maxInFlight: 2 });
-    Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, LEASE);
+    // No timer rings in a blocked process.
+    time.now += LEASE;
     give(TS, 1, 2);
     broker.last.recall(TS, 1, 1);
     await hears(`${TS}:2 at work`);
@@ -197,10 +207,8 @@ describe('An agent with several mailboxes', () => {
 
   it('never both starts and returns a job that arrived twice', async () => {
     await start({ maxInFlight: 1 }, { prefetch: 5 });
-    const clock = mock.method(Date, 'now', () => 1e12).mock;
     give(TS, 1, 2, 3);
     giveAgain(TS, 1, 2, 3);
-    clock.restore();
     finish[0]();
     await until('the second', () => begun.length === 2);
     broker.last.recall(TS, NO_OFFSET, 2);
@@ -259,8 +267,8 @@ describe('An agent with several mailboxes', () => {
   it('renews the leases of waiting jobs while handlers finish, and otherwise returns the jobs', async () => {
     await start({ maxInFlight: 1 }, { prefetch: 5 });
     give(TS, 1, 2, 3);
-    // The lease is a second.
-    await pause(200);
+    await settle();
+    time.pass(LEASE / 5);
     finish[0]();
     await hears(`${TS}:3 at work`);
     await hears(`${TS}:3 back`);

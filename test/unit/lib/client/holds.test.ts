@@ -143,7 +143,7 @@ describe('A held topic', () => {
     assert.deepEqual(fresh(), ['last']);
   });
 
-  it('property: keeps last values in order, whatever their priorities and the holds', async () => {
+  it('property: keeps last values in order, whatever their priorities and the holds (long)', async () => {
     const step = fc.constantFrom('critical', 'high', 'normal', 'low', 'hold', 'lift', 'credit', 'pause');
     const property = fc.asyncProperty(fc.array(step, { maxLength: 60, size: 'max' }), async (steps) => {
       await start({ window: 0 });
@@ -516,7 +516,7 @@ describe('A held topic', () => {
     assert.equal(agent.publish('quick', 'x'), true);
   });
 
-  it('property: each message arrives once, in the order of its topic and lane, whatever is held when', async () => {
+  it('property: each message arrives once, in the order of its topic and lane, whatever is held when (long)', async () => {
     const topic = fc.constantFrom('a', 'b', 'c');
     const step = fc.oneof(
       {

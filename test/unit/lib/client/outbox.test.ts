@@ -225,7 +225,7 @@ describe('Outbox', () => {
     await assert.rejects(agent.drained(), { code: 'CLOSED' });
   });
 
-  it('property: every message arrives once and in lane order, however the credit comes', async () => {
+  it('property: every message arrives once and in lane order, however the credit comes (long)', async () => {
     const step = fc.oneof(
       fc.record({
         size: fc.integer({ min: 0, max: 9000 }),

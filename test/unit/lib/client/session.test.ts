@@ -6,6 +6,7 @@ import { jsonControl } from '../../../../lib/wire/control-shapes.js';
 import { Encoding, Flag, FrameType, LANE_NORMAL, viewOf } from '../../../../lib/wire/frame.js';
 import { PLACE_FRAME, replayingPayload, Stage, writePlace } from '../../../../lib/wire/past.js';
 import { controlFrame } from '../../../../lib/wire/writer.js';
+import { endSkipping, skipTime } from '../../../support/skip-time.js';
 import { until } from '../../../support/until.js';
 import { FakeBroker, message, settle, URL } from './fake-broker.js';
 
@@ -624,6 +625,8 @@ describe('ClientSession', () => {
       await subscribed;
     }
 
+    afterEach(endSkipping);
+
     it('report how long the broker was silent before the reconnect', async () => {
       await start();
       await subscribe('a');
@@ -631,10 +634,10 @@ describe('ClientSession', () => {
       const { last } = broker;
       last.end();
       await until('another connection', () => broker.last !== last && broker.last.hello !== null);
-      await new Promise((resolve) => setTimeout(resolve, 50));
+      skipTime(50);
       broker.last.welcome();
       await until('the request', () => requests().length === 1);
-      assert.ok(requests()[0].age! >= 49, `${requests()[0].age}`);
+      assert.ok(requests()[0].age! >= 50, `${requests()[0].age}`);
     });
 
     /** One of `count` live messages, the first of which has offset 1. */
@@ -676,11 +679,11 @@ describe('ClientSession', () => {
       await start();
       await subscribe('a');
       const late = message('a', 'other', 7);
-      await new Promise((resolve) => setTimeout(resolve, 50));
+      skipTime(50);
       deliver(late, 1);
       await comeBack();
       await until('the request', () => requests().length === 1);
-      assert.ok(requests()[0].age! >= 49, `${requests()[0].age}`);
+      assert.ok(requests()[0].age! >= 50, `${requests()[0].age}`);
     });
 
     it('all resume after a lost connection, a few at a time', async () => {

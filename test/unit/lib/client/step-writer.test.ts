@@ -2,7 +2,7 @@ import assert from 'node:assert/strict';
 import { setImmediate as turn } from 'node:timers/promises';
 import { StepWriter } from '../../../../lib/client/tasks/step-writer.js';
 import { Semaphore } from '../../../../lib/queues/semaphore.js';
-import { until } from '../../../support/until.js';
+import { OwnTime } from '../../shards/cluster/own-time.js';
 
 const ROOM = 60_000;
 const MIB = 1024 * 1024;
@@ -11,6 +11,7 @@ describe('The writer of steps', () => {
   let sent: string[];
   let broker: Promise<void>;
   let writer: StepWriter;
+  let time: OwnTime;
   /** Null lets all text go at once. */
   let turns: Semaphore | null;
 
@@ -24,6 +25,7 @@ describe('The writer of steps', () => {
   }
 
   beforeEach(() => {
+    time = new OwnTime(1);
     sent = [];
     broker = Promise.resolve();
     turns = null;
@@ -41,18 +43,24 @@ describe('The writer of steps', () => {
       inTurn: (send) => turns?.run(send) ?? send(),
     });
   });
+  afterEach(() => time.end());
 
-  it('sends the first write at once, and later ones at most 40 times a second', async () => {
-    const began = performance.now();
-    void writer.write('first');
-    assert.deepEqual(sent, ['first']);
-    let writes = 0;
-    for (; sent.length < 4; writes++) {
+  /** Writes a dot in each millisecond. */
+  async function writeFor(ms: number): Promise<void> {
+    for (let n = 0; n < ms; n++) {
       void writer.write('.');
       await turn();
+      time.pass(1);
     }
-    assert.ok(performance.now() - began >= 75);
-    await until('the rest', () => sent.join('').length === 'first'.length + writes);
+  }
+
+  it('sends the first write at once, and later ones at most 40 times a second', async () => {
+    void writer.write('first');
+    assert.deepEqual(sent, ['first']);
+    await writeFor(60);
+    assert.deepEqual(sent, ['first', '.'.repeat(25), '.'.repeat(25)]);
+    time.pass(15);
+    assert.deepEqual(sent.slice(3), ['.'.repeat(10)]);
   });
 
   /** Another task has the only turn, until the returned function is called. */
@@ -90,10 +98,9 @@ describe('The writer of steps', () => {
       void writer.write('.');
       await writer.add({ kind: 'progress' });
     }
-    const began = performance.now();
-    for (sent = []; sent.length < 2; await turn()) void writer.write('.');
-    assert.ok(performance.now() - began >= 200);
-    writer.clear();
+    sent = [];
+    await writeFor(400);
+    assert.deepEqual(sent, ['.'.repeat(200), '.'.repeat(200)]);
   });
 
   it('keeps only the newest text and progress while the broker is away', async () => {

@@ -95,7 +95,7 @@ describe('the rights file', () => {
     assert.ok(performance.eventLoopUtilization(before).utilization < 0.9);
   });
 
-  it('is adopted once it has stopped changing, and a mistake is logged once and keeps the old rights', async () => {
+  it('is adopted once it has stopped changing, and a mistake is logged once and keeps the old rights (long)', async () => {
     const adopted: string[] = [];
     const errors: string[] = [];
     const log = { info: () => {}, error: (_: object, message: string) => void errors.push(message) };

@@ -544,7 +544,7 @@ describe('configuration', () => {
     assert.throws(() => makeConfig({ shards: 0 }), { message: /^shards 0: must be/ });
   });
 
-  it('answers any text in any setting with a configuration or a FlowbusError of one line', () => {
+  it('answers any text in any setting with a configuration or a FlowbusError of one line (long)', () => {
     const names = CONFIG_KEYS.map((key) => key.name).filter((name) => name !== 'authSecretFile');
     fc.assert(
       fc.property(fc.constantFrom(...names), fc.string({ unit: 'binary' }), (name, value) => {

@@ -74,7 +74,7 @@ describe('sizes and durations', () => {
     fc.assert(fc.property(fc.nat(), (count) => formatCount(count) === count.toLocaleString('en-US')));
   });
 
-  it('survives any text', () => {
+  it('survives any text (long)', () => {
     fc.assert(
       fc.property(fc.string({ unit: 'binary' }), (text) => {
         const size = parseSize(text);

@@ -15,13 +15,16 @@ function long(value: bigint): number[] {
   return [...bytes, Number(rest)];
 }
 
+/** The processor time of this process (ms). Other programs on the machine do not add to it. */
+const processorTime = (): number => process.cpuUsage().user / 1000;
+
 function refuses(schema: AvroSchema, bytes: number[], reason?: RegExp): void {
-  const started = performance.now();
+  const started = processorTime();
   assert.throws(
     () => avroPayload(schema).decode(Uint8Array.from(bytes)),
     (error: FlowbusError) => error.code === 'BAD_CONTROL' && (reason?.test(error.message) ?? true),
   );
-  assert.ok(performance.now() - started < 1000);
+  assert.ok(processorTime() - started < 1000);
 }
 
 const nulls: AvroSchema = { type: 'array', items: 'null' };
@@ -195,8 +198,8 @@ describe('Avro control payloads', () => {
 
   it('decode a full frame of empty patterns to an error, fast', () => {
     const bytes = Uint8Array.from([...long(65_000n), ...Array(65_001).fill(0)]);
-    const started = performance.now();
+    const started = processorTime();
     assert.throws(() => avroControl.decode('subscribe', bytes, 0, bytes.length), { code: 'BAD_CONTROL' });
-    assert.ok(performance.now() - started < 1000);
+    assert.ok(processorTime() - started < 1000);
   });
 });

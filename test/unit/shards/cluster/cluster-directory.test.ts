@@ -42,7 +42,7 @@ interface Connected {
 }
 
 describe('the directory of a cluster', () => {
-  it('converges on every shard to one session per agent, and presence events agree', async () => {
+  it('converges on every shard to one session per agent, and presence events agree (long)', async () => {
     await fc.assert(
       fc.asyncProperty(ops, async (todo) => {
         const cluster = new Cluster();

@@ -33,7 +33,7 @@ function wantedOn({ shards }: Node): string[] {
 }
 
 describe('subscriptions between nodes', () => {
-  it('converge after any losses of links and gateways', async () => {
+  it('converge after any losses of links and gateways (long)', async () => {
     await fc.assert(
       fc.asyncProperty(ops, async (todo) => {
         const cluster = new Cluster();

@@ -152,7 +152,7 @@ describe('mailboxes with a copy on another node', () => {
     assert.deepEqual(copies(), [[], [4]]);
   });
 
-  it("get another copy when the copy's node is silent", async () => {
+  it("get another copy when the copy's node is silent (long)", async () => {
     const { nodes, publisher, name, topic } = await replicated();
     await assured(publisher, topic, '1');
     const [holder] = nodes.filter((node) => copiesOf(node, name).length > 0);

@@ -48,7 +48,7 @@ describe('mailboxes whose copy takes over', () => {
   });
 
   for (const isHolderGone of [false, true])
-    it(`give the jobs of a stopped node to ${isHolderGone ? 'others if their consumer is gone' : 'their consumer'}`, async () => {
+    it(`give the jobs of a stopped node to ${isHolderGone ? 'others if their consumer is gone (long)' : 'their consumer'}`, async () => {
       const { nodes, consumer, publisher, topic } = await replicated();
       const pattern = topic.replace(/x$/, '*');
       const ids = Array.from({ length: 200 }, (_, i) => `${i}`);

@@ -6,6 +6,7 @@ import { Flag, FrameType, OFFSET_FLAGS, OFFSET_TOTAL, readU32 } from '../../../.
 import { subscribe } from '../../../../shards/connections/commands.js';
 import type { Session } from '../../../../shards/routing/session.js';
 import { C } from '../../../../shards/telemetry/counters.js';
+import { endSkipping, skipTime } from '../../../support/skip-time.js';
 import { Cluster, frameOf, type Node, type Reader } from '../cluster.js';
 import { unhurried } from '../fake-client.js';
 import { publishFrames } from '../wires.js';
@@ -178,6 +179,8 @@ describe('last values of a cluster', () => {
     assert.equal(roomOn(a), before);
   });
 
+  afterEach(endSkipping);
+
   it('converge on the newest after a partition, and cleared values stay cleared', async () => {
     const [a, b] = await clusterOf('a', 'b');
     for (const topic of ['s.x', 's.y', 's.z']) retain(a, topic, 'old');
@@ -185,13 +188,13 @@ describe('last values of a cluster', () => {
     cluster.cut('a', 'b');
     retain(a, 's.x', 'sooner');
     retain(b, 's.y', 'sooner');
-    await new Promise((resolve) => setTimeout(resolve, 2));
+    skipTime(10);
     retain(b, 's.x', 'later');
     retain(a, 's.y', 'later');
     retain(b, 's.z', '');
     // This node has never seen the other value.
     retain(a, 's.w', 'sooner');
-    await new Promise((resolve) => setTimeout(resolve, 2));
+    skipTime(10);
     retain(b, 's.w', '');
     await cluster.run();
     cluster.link('a', 'b');

@@ -345,7 +345,7 @@ describe('a connection that gets arbitrary input', function () {
     );
   });
 
-  it('answers any text in the JSON protocol', async () => {
+  it('answers any text in the JSON protocol (long)', async () => {
     const before = shard.sessions.size;
     const names = fc.constantFrom('a.b', 'a*', '_foo', '', 'nobody', 'system.agent.x.online');
     const field = fc.oneof(names, fc.jsonValue(), fc.constantFrom(0, 1, -1, 1e300));

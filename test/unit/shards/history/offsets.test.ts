@@ -31,7 +31,7 @@ class Reader extends Counter {
 }
 
 describe('the offsets of live messages', () => {
-  it('stay correct when earlier messages expire or are shed', () => {
+  it('stay correct when earlier messages expire or are shed (long)', () => {
     const step = fc.record({
       lane: fc.nat(LANE_COUNT - 1),
       isKept: fc.boolean(),

@@ -211,7 +211,7 @@ describe('100,000 last values with default settings', () => {
     assert.deepEqual(sink.topics, []);
   });
 
-  it('come oldest first as the subscriber reads, skipping values replaced meanwhile', async () => {
+  it('come oldest first as the subscriber reads, skipping values replaced meanwhile (long)', async () => {
     const { session, sink, give } = node.subscriber(['**']);
     session.setSendLimit(0);
     const given = give();

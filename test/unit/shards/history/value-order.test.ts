@@ -168,7 +168,7 @@ describe('last values of one topic, published on four shards', () => {
     { weight: 1, arbitrary: fc.record({ flush: slot }) },
   );
 
-  it('reach all subscribers in publish order, whichever link is faster', async () => {
+  it('reach all subscribers in publish order, whichever link is faster (long)', async () => {
     await fc.assert(
       fc.asyncProperty(fc.array(step, { maxLength: 60 }), async (steps) => {
         const bench = await Bench.open();

@@ -6,7 +6,7 @@ import { RetainedValue } from '../../../../shards/history/retained-value.js';
 import { ValueStore } from '../../../../shards/history/value-store.js';
 
 describe('the store of last values', () => {
-  it('shows a whole value of each topic while writers race and are killed', async () => {
+  it('shows a whole value of each topic while writers race and are killed (long)', async () => {
     const buffer = new SharedArrayBuffer(256 * 1024) as unknown as ArrayBuffer;
     const store = new ValueStore(buffer, 0, buffer.byteLength);
     const topics = ['a', 'b', 'a.topic.that.is.longer.than.the.first.cell'];

@@ -106,7 +106,7 @@ describe('a damaged journal', function () {
     return subscriber.texts.map((text) => text.trim());
   }
 
-  it('never crashes a shard, which delivers only published messages and accepts new ones', async () => {
+  it('never crashes a shard, which delivers only published messages and accepts new ones (long)', async () => {
     const { group, published } = await fill();
     const whole = `${pair.dataDir}-whole`;
     cpSync(pair.dataDir, whole, { recursive: true });

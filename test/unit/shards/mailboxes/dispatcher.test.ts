@@ -247,7 +247,7 @@ describe('the dispatchers of two shards', () => {
   it('retry messages after their lease when the link back was full too', async () => {
     const publisher = open(0, 'p');
     const slow = open(1, 'slow');
-    const { group } = await groupOn(0, 1, slow.session);
+    const { group } = await groupOn(0, 1, slow.session, { lease: 100 });
     fill(slow);
     clog(1);
     for (const id of ['a', 'b']) assured(0, publisher.session, 'work.x', id);

@@ -404,7 +404,7 @@ describe('mailboxes of two shards', () => {
     );
   });
 
-  it('keep their messages when compaction hits a full disk, and compact later', async () => {
+  it('keep their messages when compaction hits a full disk, and compact later (long)', async () => {
     let full = false;
     let torn = false;
     let refused = 0;
@@ -501,6 +501,7 @@ describe('mailboxes of two shards', () => {
     const slow = open(0, 'slow');
     const { mailbox, group } = await groupOn(0, 0, slow.session, {
       prefetch: 1,
+      lease: 100,
       retryBase: 60_000,
       retryCap: 60_000,
     });
@@ -537,13 +538,13 @@ describe('mailboxes of two shards', () => {
   it('retry a failed message after its backoff, without a periodic check', async () => {
     const publisher = open(0, 'p');
     const consumer = open(0, 'c');
-    const { mailbox } = await groupOn(0, 0, consumer.session);
+    const { mailbox } = await groupOn(0, 0, consumer.session, { lease: 100 });
     assured(0, publisher.session, 'work.x', 'a');
     run();
     const nack = nackPayload(mailbox, consumer.subscriber.got[0].offset, 'no');
     shards[0].delivery.nack(consumer.session, nack, 0, nack.length);
-    // The lease, 100 ms in this test, also ends without a check.
-    await runUntil(() => consumer.subscriber.got.length === 3);
+    // The lease also ends without a check.
+    await runUntil(() => consumer.subscriber.got.length >= 3);
     assert.deepEqual(
       consumer.subscriber.got.map(({ attempt }) => attempt),
       [1, 2, 3],

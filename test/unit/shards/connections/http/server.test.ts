@@ -2,6 +2,7 @@ import assert from 'node:assert/strict';
 import { once } from 'node:events';
 import type { Server } from 'node:http';
 import { type AddressInfo, connect, Socket } from 'node:net';
+import { mock } from 'node:test';
 import { setTimeout as sleep } from 'node:timers/promises';
 import { createHttpServer } from '../../../../../shards/connections/http/server.js';
 import { until } from '../../../../support/until.js';
@@ -12,28 +13,47 @@ const POLL = 5;
 
 describe('HTTP server of a shard', () => {
   let server: TestApi;
+  /** The server's clock. It stands still unless a test moves it. */
+  let now: number;
 
   beforeEach(async () => {
+    now = performance.now();
+    mock.method(performance, 'now', () => now);
     server = await TestApi.open({ heartbeat: 50 }, { idle: IDLE });
   });
 
-  afterEach(() => server.close());
+  afterEach(() => {
+    mock.restoreAll();
+    return server.close();
+  });
+
+  /** Lets the clock run until the promise settles. */
+  function inTime<T>(promise: Promise<T>): Promise<T> {
+    const running = setInterval(() => (now += IDLE), POLL);
+    return promise.finally(() => clearInterval(running));
+  }
+
+  /** Passes the limit, and gives the server's timer several chances to notice. */
+  async function outlastLimit(): Promise<void> {
+    now += 3 * IDLE;
+    await sleep(IDLE);
+  }
 
   const late = /^HTTP\/1\.1 408 Request Timeout\r\n[\s\S]*\r\n\r\n\{"code":"UPGRADE_TIMEOUT",/;
 
   it('refuses a connection that sends nothing', async () => {
     const socket = server.connect();
-    assert.match(await readAll(socket), late);
+    assert.match(await inTime(readAll(socket)), late);
   });
 
   it('ignores a request that completes just after its timeout', async () => {
     const socket = server.connect(true);
     socket.on('error', () => {});
     socket.write('POST /v1/publish/a HTTP/1.1\r\nHost: localhost\r\nContent-Length: 0\r\n');
-    const [answer] = await once(socket, 'data');
+    const [answer] = await inTime(once(socket, 'data'));
     assert.match(String(answer), late);
     socket.write('\r\n');
-    while (server.connections > 0) await sleep(POLL);
+    while (server.connections > 0) await outlastLimit();
     assert.deepEqual(server.answered, [0, 0, 0]);
     assert.deepEqual(server.published, []);
     socket.destroy();
@@ -46,12 +66,15 @@ describe('HTTP server of a shard', () => {
       text += chunk;
     });
     socket.on('error', () => {});
-    const begun = performance.now();
+    const begun = now;
     socket.write('GET /healthz HTTP/1.1\r\n');
-    const dripping = setInterval(() => socket.write('a: b\r\n'), 20);
+    const dripping = setInterval(() => {
+      now += IDLE / 10;
+      socket.write('a: b\r\n');
+    }, 20);
     await once(socket, 'close');
     clearInterval(dripping);
-    assert.ok(performance.now() - begun >= IDLE);
+    assert.ok(now - begun >= IDLE);
     assert.match(text, late);
     assert.deepEqual(server.answered, [0, 0, 0]);
   });
@@ -90,7 +113,9 @@ describe('HTTP server of a shard', () => {
   it('closes an idle connection', async () => {
     const socket = server.connect();
     socket.write('GET /healthz HTTP/1.1\r\nHost: localhost\r\n\r\n');
-    assert.match(await readAll(socket), /^HTTP\/1\.1 200 /);
+    const answer = readAll(socket);
+    await until('the answer', () => socket.bytesRead > 0);
+    assert.match(await inTime(answer), /^HTTP\/1\.1 200 /);
   });
 
   it('leaves a stream alone, however long it lasts', async () => {
@@ -100,11 +125,10 @@ describe('HTTP server of a shard', () => {
       text += chunk;
     });
     socket.write('GET /v1/subscribe?pattern=a HTTP/1.1\r\nHost: localhost\r\n\r\n');
-    const begun = performance.now();
-    while (performance.now() - begun < 3 * IDLE) await sleep(POLL);
+    await until('a heartbeat', () => text.includes(':\n\n'));
+    await outlastLimit();
     assert.equal(socket.closed, false);
     assert.equal(server.api.streams.active.size, 1);
-    assert.ok(text.includes(':\n\n'));
     socket.destroy();
   });
 
@@ -113,8 +137,8 @@ describe('HTTP server of a shard', () => {
     socket.write(
       'GET /?agentId=a HTTP/1.1\r\nHost: localhost\r\nConnection: Upgrade\r\nUpgrade: websocket\r\n\r\n',
     );
-    const begun = performance.now();
-    while (performance.now() - begun < 3 * IDLE) await sleep(POLL);
+    await until('the upgrade', () => server.upgraded.length > 0);
+    await outlastLimit();
     assert.deepEqual(server.upgraded, ['/?agentId=a']);
     assert.equal(socket.closed, false);
     socket.destroy();
@@ -144,7 +168,9 @@ describe('HTTP server of a shard', () => {
       (topic) => `POST /v1/publish/${topic} HTTP/1.1\r\nHost: localhost\r\nContent-Length: 1\r\n\r\nx`,
     );
     socket.write(requests.join(''));
-    const answers = await readAll(socket);
+    const reading = readAll(socket);
+    await until('all publishes', () => server.published.length === MANY);
+    const answers = await inTime(reading);
     assert.equal(answers.match(/^HTTP\/1\.1 202 /gm)?.length, MANY);
     assert.deepEqual(
       server.published.map(({ topic }) => topic),
