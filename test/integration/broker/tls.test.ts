@@ -33,14 +33,13 @@ describe('a node with TLS', () => {
     authority = new Authority();
     ca = authority.ca;
     issued = authority.issue();
-    const config = {
+    node = await startBroker({
       shards: SHARDS,
       minShards: 1,
       dataDir: tempDir('tls'),
       allowedOrigins: ['https://bus.test'],
-    };
-    // Each test waits for the count of connections, which shards report in their answers to pings.
-    node = await startBroker({ ...config, ...issued.files }, { timing: { pingInterval: 50 } });
+      ...issued.files,
+    });
   });
   after(() => node.stop());
   beforeEach(async () => {
@@ -53,10 +52,13 @@ describe('a node with TLS', () => {
     await closeAgents();
     await closeSockets();
     proxy.close();
-    await connectionsOf(node, 0);
   });
 
+  /** The node picks shards by their connections. A connection of an earlier test may linger for 2 s. */
+  const untilUnused = (): Promise<unknown> => connectionsOf(node, 0);
+
   it('spreads agents over all shards from the start, and carries their messages', async () => {
+    await untilUnused();
     assert.match(node.url, /^wss:\/\/127/);
     const agents = await Promise.all(Array.from({ length: SHARDS }, () => join(node.url, { ca })));
     const records = await agents[0].agents({ online: true });
@@ -67,6 +69,7 @@ describe('a node with TLS', () => {
   });
 
   it('replaces an agent by a newer one of its name on another shard', async () => {
+    await untilUnused();
     const older = await join(node.url, { ca, agentId: 'twin' });
     older.on('error', () => {});
     const ended = new Promise((resolve) => older.on('disconnect', ({ code }) => resolve(code)));
@@ -77,6 +80,7 @@ describe('a node with TLS', () => {
   });
 
   it('resumes a session through any shard, and loses nothing', async () => {
+    await untilUnused();
     const mobile = await joinBehind(proxy, { ca, agentId: 'mobile' });
     const publisher = await join(node.url, { ca });
     const numbers: number[] = [];
@@ -102,6 +106,7 @@ describe('a node with TLS', () => {
   });
 
   it('relays more than its buffers hold, in order, and then the goodbye', async () => {
+    await untilUnused();
     const agent = await joinBehind(proxy, { ca, agentId: 'relayed' });
     await untilRelayed(node, proxy, agent);
     const numbers: number[] = [];
@@ -136,6 +141,7 @@ describe('a node with TLS', () => {
   });
 
   it('resumes a TLS session at every shard', async () => {
+    await untilUnused();
     const first = await handshake(node, { ca });
     const [session] = await once(first, 'session');
     const others = await Promise.all(
@@ -247,6 +253,7 @@ describe('a node with TLS', () => {
   });
 
   it('presents a new certificate at every shard, and keeps its connections', async () => {
+    await untilUnused();
     const agent = await join(node.url, { ca, reconnect: false });
     const { cert, key } = authority.issue();
     writeFileSync(issued.files.tlsCertFile, cert);
