@@ -20,7 +20,9 @@ const REQUEST_TIME = 0.1;
 /** Like `TokenCheck`, but it resolves with the token's claims. */
 type Verify = (token: Parameters<TokenCheck>[0]) => Promise<TokenClaims>;
 
-export interface ConnectionOptions extends Pick<HttpApiOptions, 'telemetry' | 'notReady'>, HttpRouterOptions {
+export interface ConnectionOptions
+  extends Pick<HttpApiOptions, 'telemetry' | 'notReady' | 'diskTrouble'>,
+    HttpRouterOptions {
   /** Null if clients need no token. */
   verify: Verify | null;
   move: ConnectionContext['move'];

@@ -146,6 +146,7 @@ class Worker {
         ? (socket, within) => tls.relays.farMachineAnswers(socket, within)
         : farMachineAnswers,
       notReady: () => this.#notReady(),
+      diskTrouble: () => this.#shard.mailboxes.diskTrouble,
       onFailure: (error) => log.error({ err: error }, 'the HTTP API failed'),
     });
     this.#webSocket = servers.webSocket;

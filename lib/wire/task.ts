@@ -209,6 +209,11 @@ export function isComplete({ task, after }: TaskAnswer): boolean {
 /** After these errors a client repeats its call more slowly. */
 export const TOO_FAST: readonly ErrorCode[] = ['RATE_LIMITED', 'LIMIT_REACHED', 'OVERLOADED'];
 
+/** Whether an ask would exceed the limit `mailboxes`, which a repeat cannot mend. Only the text tells, so it must stay. */
+export function isMailboxLimit({ code, message }: { code: string; message: string }): boolean {
+  return code === 'LIMIT_REACHED' && message.includes('limits the mailboxes');
+}
+
 /** All given fields must match. */
 export interface TaskFilter {
   readonly states?: readonly TaskState[] | undefined;

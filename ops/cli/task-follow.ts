@@ -5,7 +5,7 @@ import { setTimeout as sleep } from 'node:timers/promises';
 import { contextOfStep, type Encryption } from '../../lib/client/encryption/encryption.js';
 import { FlowbusError, isErrorCode } from '../../lib/errors.js';
 import { memberText } from '../../lib/wire/json-text.js';
-import { MAX_STREAM_BYTES, type TaskRecord } from '../../lib/wire/task.js';
+import { isMailboxLimit, MAX_STREAM_BYTES, type TaskRecord } from '../../lib/wire/task.js';
 import { note, noteError } from './client.js';
 import { decrypted, encrypted } from './encryption.js';
 import { CommandError, Exit } from './exit.js';
@@ -76,6 +76,7 @@ export class TaskFollower {
         const { signal } = this.#end;
         if (signal.aborted || !(error instanceof FlowbusError) || !WORTH_REPEATING.includes(error.code))
           throw error;
+        if (isMailboxLimit(error)) throw error;
         const { code, message } = error;
         if (!this.#isInOutage)
           this.note('disconnect', { code, message }, `no answer (${code}), trying again`);

@@ -1,4 +1,5 @@
 /** Creates the mailbox of a capability or an agent before its first consumer comes. */
+import type { Rights } from '../../lib/security/rights.js';
 import { splitTarget, topicOfTarget } from '../../lib/wire/task.js';
 import type { ConsumeSpec } from '../control/consume-spec.js';
 import { NO_SETTINGS } from '../mailboxes/home-record.js';
@@ -19,7 +20,7 @@ const makers = new WeakMap<ConnectionContext, Maker>();
 export function createMailbox(
   context: ConnectionContext,
   name: string,
-  asker: Session | undefined,
+  asker: Session | Rights | undefined,
 ): Promise<void> | undefined {
   const { consuming, limiter, sessions, queries } = context;
   const known = makers.get(context)?.making.get(name);

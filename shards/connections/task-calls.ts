@@ -35,7 +35,7 @@ export interface TaskClient {
   readonly rights: Rights | undefined;
   /** Lets it reach the tasks of others, as far as these rights go. */
   readonly admin?: AdminRights | undefined;
-  /** Its limit of mailboxes applies to `waitForWorker`. */
+  /** An HTTP request has none. */
   readonly session?: Session | undefined;
   /** The parts of a large body have not counted against its rate yet. The binary protocol counts each `put`. */
   readonly owesParts?: true | undefined;
@@ -60,7 +60,9 @@ export async function callTask(
   const isAdmin = caller.admin === 'change' || (caller.admin === 'read' && named.call === 'read');
   if (named.call === 'ask') {
     checkAsking(context, client, to);
-    const making = named.waitForWorker ? createMailbox(context, to, client.session) : undefined;
+    const making = named.waitForWorker
+      ? createMailbox(context, to, client.session ?? client.rights)
+      : undefined;
     if (making !== undefined) await making;
   } else if (!isAdmin && isOfNamesake(context, client, to)) throw new FlowbusError('UNKNOWN_TASK');
   else if (named.call === 'step' && named.kind === 'retry' && caller.admin !== 'change')

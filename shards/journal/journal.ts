@@ -11,7 +11,8 @@
  * `open` reads all segments and mailboxes/recovery.ts restores the live records. records.ts has the format.
  *
  * When the files hold more than twice the live bytes, compaction.ts rewrites the oldest segment. So the
- * files, and the memory that mirrors them, stay within twice the limit plus a few segments.
+ * files, and the memory that mirrors them, stay within twice the limit plus a few segments. disk-room.ts says
+ * what happens on a disk that is smaller.
  *
  * Plain files are faster here than a database such as LMDB, where each commit waits for the disk. A single
  * message costs one system call (4 µs), and a run costs 0.2 µs a message.
@@ -25,6 +26,7 @@ import { join } from 'node:path';
 import { readU32, writeU32 } from '../../lib/wire/frame.js';
 import type { MailboxEntry } from '../queues/mailbox/mailbox-entry.js';
 import { type Budget, budgetInMemory, Pool } from '../runtime/budget.js';
+import { DiskRoom } from './disk-room.js';
 import {
   BLOCK_HEADER,
   crc32,
@@ -51,6 +53,8 @@ const PIECE_BYTES = MAX_BLOCK;
 export const RESERVE_BYTES = 1024 * 1024;
 /** While the disk is full, a segment is compacted only if it has at most this many live bytes. */
 const MAX_REWRITE_WHEN_FULL = RESERVE_BYTES / 2;
+/** The journal warns when less than this share of its limit is left. */
+const NEARLY_FULL = 1 / 32;
 
 /** The location of a message's frame, and the size of its record in bytes. */
 export interface FrameLocation {
@@ -60,6 +64,7 @@ export interface FrameLocation {
 }
 
 export class Journal {
+  readonly disk: DiskRoom;
   readonly #pool: Pool;
   readonly #segments: Segments;
   #piece: Buffer;
@@ -85,6 +90,7 @@ export class Journal {
   constructor(settings: JournalSettings) {
     this.#pool = new Pool(settings.maxBytes, settings.budget ?? budgetInMemory(), 'journal');
     this.#segments = new Segments(settings);
+    this.disk = new DiskRoom(settings.dir, this.#segments, this.#pool);
     this.#piece = Buffer.allocUnsafeSlow(PIECE_BYTES);
     this.#location = { bytes: this.#piece, start: 0, stored: 0 };
     this.#reserve = new Reserve(settings.dir);
@@ -123,13 +129,18 @@ export class Journal {
       if (!this.#reserve.release()) throw error;
       this.#segments.resume();
     }
+    this.disk.measure();
   }
 
-  /** A description of the disk's problem for the log, or null. */
+  /** A description of its problem for the log and for `/readyz`, or null. */
   get trouble(): string | null {
     if (this.#segments.isUnsafe)
       return 'the disk cannot flush the journal: a power cut may lose recent messages';
     if (!this.#reserve.isHeld) return 'the disk is full or cannot be written: the journal refuses messages';
+    if (this.disk.isNearlyFull)
+      return 'the disk is nearly full, so new tasks and assured messages may be refused: start workers, or free space';
+    if (this.room < this.size * NEARLY_FULL)
+      return 'the journal is nearly full, so new tasks and assured messages may be refused: start workers, or raise journalSize';
     return null;
   }
 
@@ -143,9 +154,23 @@ export class Journal {
     return this.#pool.room(this.liveBytes);
   }
 
-  /** Whether `size` more bytes fit. Nothing fits while the reserve is released. */
-  hasRoom(size: number): boolean {
-    return this.#reserve.isHeld && this.#pool.covers(this.liveBytes + size);
+  /**
+   * Whether `size` bytes of new work fit, if the limit may be exceeded by `overdraft`. A released reserve leaves
+   * no room.
+   */
+  hasRoom(size: number, overdraft = 0): boolean {
+    return (
+      this.#reserve.isHeld &&
+      this.disk.takesWork(size) &&
+      this.#pool.covers(this.liveBytes + size - overdraft)
+    );
+  }
+
+  /** Like `hasRoom`, for a step of a task. Steps end tasks, so they may use the rest of the disk and the reserve. */
+  hasRoomForStep(size: number, overdraft: number): boolean {
+    const { disk } = this;
+    if (disk.isExhausted && this.#reserve.release()) disk.measure();
+    return disk.takesStep(size) && this.#pool.covers(this.liveBytes + size - overdraft);
   }
 
   /** Tells the other shards how many bytes this journal holds, and gives its unused blocks back. */
@@ -167,6 +192,8 @@ export class Journal {
     location.start = writeMessage(this.#piece, at, message);
     this.#at = location.start + end - start;
     location.stored = this.#at - at;
+    this.#segments.added(location.stored);
+    this.disk.spend(location.stored);
     return location;
   }
 
@@ -240,6 +267,7 @@ export class Journal {
   flush(): boolean {
     this.#flushGone();
     this.#writeBlock();
+    this.disk.wrote();
     const turn = this.#turn;
     if (this.#failed) {
       this.#failed = false;
@@ -271,6 +299,7 @@ export class Journal {
     if (this.#full && this.#unwritten.isEmpty && this.#isWorthDropping()) this.#reserve.release();
     else this.#reserve.take();
     this.#full = false;
+    this.disk.measure();
   }
 
   /**
@@ -286,6 +315,7 @@ export class Journal {
     const segments = this.#segments;
     if (segments.count < 2) return null;
     const { oldest } = segments;
+    if (this.disk.wantsCompaction && !this.#full) return oldest.number;
     if (!this.#reserve.isHeld)
       return !this.#isRetryBlocked && oldest.liveBytes <= MAX_REWRITE_WHEN_FULL ? oldest.number : null;
     // Recovery reads message ids to detect duplicates. So the last 16 MiB stay, even without live records.
@@ -311,7 +341,7 @@ export class Journal {
    */
   roll(): void {
     const { bytes, number } = this.#segments.last;
-    if (bytes < this.#segments.size && (this.#reserve.isHeld || !this.#isWorthDropping())) return;
+    if (bytes < this.disk.segmentSize && (this.#reserve.isHeld || !this.#isWorthDropping())) return;
     try {
       this.#segments.begin(number + 1);
     } catch {

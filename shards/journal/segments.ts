@@ -62,6 +62,8 @@ export interface Segment {
   /** The number of live records, and their bytes. */
   live: number;
   liveBytes: number;
+  /** The bytes of all messages that it has had. A segment of an earlier process counts whole. */
+  messageBytes: number;
 }
 
 export class Segments {
@@ -89,6 +91,7 @@ export class Segments {
   #committed = 0;
   /** Bytes of live records. */
   liveBytes = 0;
+  #messageBytes = 0;
   /** The last segment read ends in a torn write. */
   #isTorn = false;
   /** Starts the next flush: periodically with `interval`, and after a commit with `always`. */
@@ -114,6 +117,11 @@ export class Segments {
     return this.#all.length;
   }
 
+  /** The bytes of messages that are gone. It leaves out the other records, which compaction would write again. */
+  get garbage(): number {
+    return this.#messageBytes - this.liveBytes;
+  }
+
   get oldest(): Readonly<Segment> {
     return this.#all[0];
   }
@@ -135,13 +143,14 @@ export class Segments {
     let read = 0;
     for (const number of numbers) {
       const path = segmentPath(this.#dir, number);
-      const segment: Segment = { number, path, bytes: 0, live: 0, liveBytes: 0 };
+      const segment: Segment = { number, path, bytes: 0, live: 0, liveBytes: 0, messageBytes: 0 };
       this.#add(segment);
       onSegment(number, read, total);
       const file = this.#readFile(path, memory);
       const { end, damaged } = readSegment(file, visitor);
       segment.bytes = end;
       this.bytes += end;
+      this.added(end);
       const lost = damaged + file.length - end;
       if (lost > 0) this.#cutOff?.(path, lost);
       this.#isTorn = end < file.length;
@@ -157,6 +166,12 @@ export class Segments {
     const last = this.#all.at(-1);
     if (last === undefined || this.#isTorn || last.bytes >= this.size) this.begin((last?.number ?? 0) + 1);
     else this.#writeTo(last);
+  }
+
+  /** The current segment has this many more bytes of messages. */
+  added(bytes: number): void {
+    this.#all[this.#all.length - 1].messageBytes += bytes;
+    this.#messageBytes += bytes;
   }
 
   /** Counts the record of a message as live. */
@@ -177,7 +192,8 @@ export class Segments {
 
   /** Begins a new segment. Throws if the disk is full. */
   begin(number: number): void {
-    const segment = { number, path: segmentPath(this.#dir, number), bytes: 0, live: 0, liveBytes: 0 };
+    const path = segmentPath(this.#dir, number);
+    const segment = { number, path, bytes: 0, live: 0, liveBytes: 0, messageBytes: 0 };
     this.#writeTo(segment);
     this.#add(segment);
   }
@@ -246,6 +262,7 @@ export class Segments {
     if (oldest === undefined) return;
     this.#byNumber.delete(oldest.number);
     this.bytes -= oldest.bytes;
+    this.#messageBytes -= oldest.messageBytes;
     if (this.#flusher === null) removeFile(oldest.path);
     else this.#flusher.replaces(() => removeFile(oldest.path));
   }

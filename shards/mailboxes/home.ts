@@ -501,9 +501,9 @@ export class Home implements MailboxOwner, Destination, MailboxKeeper {
   /**
    * Removes a consumer. Its in-flight messages wait for it if `leaving.awaited`, and are redelivered
    * otherwise. For a consumer that is already away, a final `leaving` ends the wait. Returns whether anything
-   * changed.
+   * changed. The wait lasts `windows` times `resumeWindow`.
    */
-  detach(session: number, leaving: Leaving, wall: number): boolean {
+  detach(session: number, leaving: Leaving, wall: number, windows = 1): boolean {
     const { broke, awaited = broke, silent = false, mixed = false } = leaving;
     const ending = silent ? 'timeout' : 'left';
     const failure = broke ? ending : null;
@@ -512,7 +512,9 @@ export class Home implements MailboxOwner, Destination, MailboxKeeper {
     this.consumers.delete(session);
     consumer.hasMixedJobs = mixed;
     const until =
-      awaited && this.#resumeWindow > 0 ? performance.now() + this.#resumeWindow + RESUME_MARGIN : 0;
+      awaited && this.#resumeWindow > 0
+        ? performance.now() + windows * this.#resumeWindow + RESUME_MARGIN
+        : 0;
     this.mailbox.detach(consumer, failure, wall, until);
     if (consumer.breaker.state !== 'closed') this.broken--;
     if (this.consumers.size === 0) {

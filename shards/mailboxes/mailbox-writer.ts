@@ -34,6 +34,7 @@ import type { Exchange } from '../routing/exchange.js';
 import { MemoryLevel } from '../routing/memory-pressure.js';
 import type { Route } from '../routing/route.js';
 import type { Run } from '../routing/run.js';
+import { BUS_NAME } from '../routing/sender-ids.js';
 import { C } from '../telemetry/counters.js';
 import { Reason } from '../telemetry/ledger.js';
 import type { Dispatcher } from './dispatcher.js';
@@ -47,7 +48,7 @@ import { inPartsOf, needsNewRelease } from './part-frames.js';
 import { NOBODY, PendingWrite } from './pending-write.js';
 import type { Copy } from './relocation/copies.js';
 import type { Relocation } from './relocation/relocation.js';
-import { storedSizeOf } from './stored-limit.js';
+import { payerOf, storedSizeOf } from './stored-limit.js';
 
 /** The most `PendingWrite` objects kept for reuse. */
 const MAX_SPARE = 4096;
@@ -260,9 +261,16 @@ export class MailboxWriter {
     if (kind === 'job')
       return this.#exchange.memory.isShort ? 'MEMORY_FULL' : lackOfRoom(home, journal, size);
     if (kind === 'note' && !home.mailbox.hasBytes(size)) return 'MAILBOX_FULL';
+    if (kind === 'note') return journal.hasRoom(size) ? null : 'JOURNAL_FULL';
     if (kind === 'stream' && journal.room + STEP_OVERDRAFT < size) return 'JOURNAL_FULL';
     if (kind === 'result' && journal.room + this.#overdraft < size) return 'JOURNAL_FULL';
-    return journal.hasRoom(kind === 'note' ? size : size - this.#overdraft) ? null : 'JOURNAL_FULL';
+    return journal.hasRoomForStep(size, this.#overdraft) ? null : 'JOURNAL_FULL';
+  }
+
+  /** The room for steps runs out. Old text and finished tasks must give way, or running tasks would wait for ever. */
+  get isCramped(): boolean {
+    const journal = this.#journal;
+    return journal !== null && (journal.disk.isCramped || journal.room < -STEP_OVERDRAFT / 2);
   }
 
   /**
@@ -316,7 +324,7 @@ export class MailboxWriter {
       // The mailbox counts the message only once the copy has it.
       if (waits && home.storedLimit !== null) {
         write.releases ??= [];
-        write.releases.push(home.storedLimit.reserve(entry.from, storedSizeOf(entry)));
+        write.releases.push(home.storedLimit.reserve(payerOf(entry), storedSizeOf(entry)));
       }
       this.#relocation.replication!.take(replica, entry, waits ? write : null);
     }
@@ -369,7 +377,12 @@ export class MailboxWriter {
       write.code = 'MEMORY_FULL';
       return;
     }
-    if (!journal.hasRoom(end - start - (isNew ? this.#overdraft : 0)) || (isNew && !this.#raisesFormat())) {
+    const overdraft = isNew ? this.#overdraft : 0;
+    const fits =
+      from === BUS_NAME
+        ? journal.hasRoomForStep(end - start, overdraft)
+        : journal.hasRoom(end - start, overdraft);
+    if (!fits || (isNew && !this.#raisesFormat())) {
       write.code = 'JOURNAL_FULL';
       return;
     }

@@ -69,8 +69,8 @@ const ACK_WORK = 4;
 const NACK_WORK = 64;
 
 /**
- * After a restart, messages wait this many resume windows for their consumers. Agents reconnect within 10 s,
- * which is twice the default `resumeWindow`.
+ * After a restart of their shard or their consumer's, messages wait this many resume windows. Agents reconnect
+ * within 10 s, which is twice the default `resumeWindow`.
  */
 const RESTART_WINDOWS = 2;
 /**
@@ -197,7 +197,7 @@ export class Mailboxes {
     return this.#journal?.liveBytes ?? 0;
   }
 
-  /** A description of the journal's disk problem, or null. */
+  /** A description of the journal's problem, or null. */
   get diskTrouble(): string | null {
     return this.#journal?.trouble ?? null;
   }
@@ -205,7 +205,9 @@ export class Mailboxes {
   limitStored(limit: StoredLimit | null): void {
     this.storedLimit?.close();
     this.storedLimit = limit;
-    if (limit !== null) this.chores.start('counting stored bytes', limit.open(this.#homes.all()));
+    if (limit === null) return;
+    this.chores.start('counting stored bytes', limit.open(this.#homes.all()));
+    this.chores.start('counting finished tasks', this.tasks.countFinished());
   }
 
   /** Opens the journal of this slot and restores its mailboxes. Returns the number of messages. */
@@ -371,12 +373,12 @@ export class Mailboxes {
   }
 
   /** Detaches a session from the mailbox `number`. A chore should yield the result. */
-  leave(session: number, number: number, leaving: Leaving): typeof LONG_STEP | undefined {
+  leave(session: number, number: number, leaving: Leaving, windows = 1): typeof LONG_STEP | undefined {
     const home = this.#homes.find(number);
     if (home === undefined) return undefined;
     const { inFlight } = home.consumers.get(session) ?? home.mailbox;
     countVisits(home.consumers.size);
-    if (home.detach(session, leaving, this.#exchange.wall.now())) this.touch(home);
+    if (home.detach(session, leaving, this.#exchange.wall.now(), windows)) this.touch(home);
     return inFlight > FEW_IN_FLIGHT ? LONG_STEP : undefined;
   }
 
@@ -389,7 +391,9 @@ export class Mailboxes {
     for (const home of this.#homes.all()) {
       // Consumers of the next worker in that slot stay.
       for (const { id, lossesBefore } of home.consumers.values())
-        yield lossesBefore < loss && isGone(id) ? this.leave(id, home.number, ADRIFT) : undefined;
+        yield lossesBefore < loss && isGone(id)
+          ? this.leave(id, home.number, ADRIFT, RESTART_WINDOWS)
+          : undefined;
       yield;
     }
   }

@@ -1,5 +1,6 @@
 /**
  * The limit `stored`: counts the bytes that each sender has in the mailboxes of this shard, and refuses more.
+ * The steps of a task count for its asker. tasks/asker-shares.ts deals with finished tasks.
  * This object exists only while the rights file has such a limit.
  *
  * At the end of a turn each shard writes its sums to a shared table of its own, and a check adds up all tables.
@@ -8,6 +9,8 @@
 
 import { FlowbusError } from '../../lib/errors.js';
 import type { Account } from '../../lib/security/limits.js';
+import type { StepKind } from '../../lib/wire/task.js';
+import { markOf } from '../../lib/wire/task-mark.js';
 import type { Steps } from '../queues/chores.js';
 import type { MailboxEntry } from '../queues/mailbox/mailbox-entry.js';
 import type { Exchange } from '../routing/exchange.js';
@@ -20,6 +23,17 @@ import { inPartsOf } from './part-frames.js';
 /** The text of the refusal. Its code is MAILBOX_FULL, which older nodes pass on and no SDK repeats. */
 export const STORED_REFUSAL =
   'The message would exceed the limit `stored` that the rights file sets for its sender, or for the type of its sender. Acks of earlier messages make room. If this one alone exceeds the limit, raise it.';
+
+/**
+ * Waiting tasks may fill the limit, and the running ones must still end. So steps have multiples of it. Beyond the
+ * first, old text gives way. Beyond the second, steps that last are refused. Beyond the third, text is refused
+ * too, and large results wait for other tasks to end.
+ */
+const FOR_OLD_TEXT = 1.25;
+const FOR_LASTING = 1.5;
+const FOR_OUTPUT = 2;
+const LASTING: ReadonlySet<StepKind> = new Set(['question', 'answer', 'note', 'child']);
+const OUTPUT: ReadonlySet<StepKind> = new Set(['text', 'progress']);
 
 /** Within a turn, a shard compares notes with the others whenever it has taken this share of a limit. */
 const UNTOLD_SHARE = 1 / 64;
@@ -105,11 +119,19 @@ export class StoredLimit {
     this.#isClosed = true;
   }
 
-  /** A message has entered (1) or left (-1) its mailbox. The steps of tasks and the parts come from the bus. */
+  /** A message has entered (1) or left (-1) its mailbox. */
   count(home: Home, entry: MailboxEntry, change: 1 | -1): void {
-    const { from, offset } = entry;
-    if (from === BUS_NAME || offset >= (this.#uncounted.get(home) ?? Number.POSITIVE_INFINITY)) return;
-    this.#add(this.#senderOf(from), change * storedSizeOf(entry));
+    if (entry.offset >= (this.#uncounted.get(home) ?? Number.POSITIVE_INFINITY)) return;
+    const payer = payerOf(entry);
+    if (payer !== BUS_NAME) this.add(payer, change * storedSizeOf(entry));
+  }
+
+  add(sender: string, bytes: number): void {
+    this.#add(this.#senderOf(sender), bytes);
+  }
+
+  limitsOf(sender: string): Readonly<Sender['limits']> {
+    return this.#senderOf(sender).limits;
   }
 
   /** Whether the sender may store this message. Its parts may count already. A refusal is counted. */
@@ -120,31 +142,52 @@ export class StoredLimit {
     return from === BUS_NAME || this.#hasRoom(from, end - start + (isReserved ? 0 : standIn.length));
   }
 
-  /** Like `reserve`, for the parts of a payload. Throws MAILBOX_FULL if they exceed a limit. */
-  reserveParts(from: string, size: number): () => void {
-    if (!this.#hasRoom(from, size)) throw new FlowbusError('MAILBOX_FULL', STORED_REFUSAL);
+  /** Like `reserve`, for the parts of a job or of a `step`. Throws like `checkStep` if they exceed a limit. */
+  reserveParts(from: string, size: number, step?: StepKind): () => void {
+    if (step !== undefined) this.checkStep(from, step, size, true);
+    else if (!this.#hasRoom(from, size)) throw new FlowbusError('MAILBOX_FULL', STORED_REFUSAL);
     return this.reserve(from, size);
   }
 
-  #hasRoom(from: string, size: number): boolean {
+  /** Throws MAILBOX_FULL if a task of `asker` may not have this step, or for a result JOURNAL_FULL, which workers wait out. */
+  checkStep(asker: string, kind: StepKind, size: number, isInParts = false): void {
+    const isLasting = LASTING.has(kind);
+    if (!isLasting && !isInParts && !OUTPUT.has(kind)) return;
+    // The size of a result is left out, so that a task can end with one that is larger than the limit.
+    if (isLasting ? this.#hasRoom(asker, size, FOR_LASTING) : this.#hasRoom(asker, 0, FOR_OUTPUT)) return;
+    throw new FlowbusError(
+      kind === 'done' ? 'JOURNAL_FULL' : 'MAILBOX_FULL',
+      `The steps of the open tasks of ${asker} exceed the limit \`stored\` that the rights file sets for it, or for its type. End some tasks, or raise the limit.`,
+    );
+  }
+
+  /** Whether the tasks of `asker` may keep only their latest text. */
+  isCramped(asker: string): boolean {
+    return !this.#fits(asker, 0, FOR_OLD_TEXT);
+  }
+
+  #hasRoom(from: string, size: number, times = 1): boolean {
+    const fits = this.#fits(from, size, times);
+    if (!fits) this.#exchange.counters[C.limitedStored]++;
+    return fits;
+  }
+
+  #fits(from: string, size: number, times: number): boolean {
     for (const { tally, most } of this.#senderOf(from).limits) {
       if (tally.others === null || tally.bytes - tally.written + size > most * UNTOLD_SHARE) {
         this.#write(tally);
         tally.others = this.#othersOf(tally);
         this.#use(tally);
       }
-      if (tally.others + tally.bytes + size <= most) continue;
-      this.#exchange.counters[C.limitedStored]++;
-      return false;
+      if (tally.others + tally.bytes + size > times * most) return false;
     }
     return true;
   }
 
   /** Counts bytes that are on their way into a mailbox. Call the result once, when they have arrived or are gone. */
   reserve(from: string, size: number): () => void {
-    const sender = this.#senderOf(from);
-    this.#add(sender, size);
-    return () => this.#add(sender, -size);
+    this.add(from, size);
+    return () => this.add(from, -size);
   }
 
   /** Ends a turn. Call it before publishers get their acks, so that every shard knows of an acked message. */
@@ -160,7 +203,7 @@ export class StoredLimit {
   /** Forgets the senders that have nothing stored, and gives the others their present limits. */
   *check(): Steps {
     for (const [name, sender] of this.#senders) {
-      if (sender.bytes > 0) this.#senderOf(name);
+      if (sender.bytes !== 0) this.#senderOf(name);
       else {
         this.#setLimits(sender, []);
         this.#senders.delete(name);
@@ -226,6 +269,11 @@ export class StoredLimit {
       if (slot !== own) total += this.#numbers.get(this.#firstTable + slot, key);
     return total;
   }
+}
+
+/** The sender, or for a step the asker of its task. A part stays with the bus, because its stand-in counts for it. */
+export function payerOf({ from, bytes, start, end }: Sent): string {
+  return from === BUS_NAME ? (markOf(bytes, start, end)?.task.asker ?? from) : from;
 }
 
 /** A stand-in counts with its parts. */

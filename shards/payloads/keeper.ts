@@ -3,6 +3,7 @@ import { type ErrorCode, FlowbusError } from '../../lib/errors.js';
 import { Semaphore } from '../../lib/queues/semaphore.js';
 import { partSizeOf } from '../../lib/wire/payload-calls.js';
 import { type InParts, secretOf } from '../../lib/wire/stand-in.js';
+import type { StepKind } from '../../lib/wire/task.js';
 import { FrameWriter } from '../../lib/wire/writer.js';
 import type { Part } from '../control/payload-query.js';
 import type { Home } from '../mailboxes/home.js';
@@ -47,7 +48,7 @@ export class Keeper {
   /**
    * Resolves when all parts are as safe as an acked message. A repeated call joins the first. `kind` says which room
    * the payload needs, and `source` where it lies. Rejects with the errors of an assured publish, or with PAYLOAD_GONE.
-   * The parts count towards the limit `stored` of `from`, unless that is null.
+   * The parts count towards the limit `stored` of `from`, unless that is null. `step` is the step that has the payload.
    */
   async keep(
     home: Home,
@@ -55,6 +56,7 @@ export class Keeper {
     kind: OwnKind,
     from: string | null,
     source = standIn.address,
+    step?: StepKind,
   ): Promise<void> {
     const secret = secretOf(standIn.address);
     const all = this.#coming.get(home) ?? new Map<string, Coming>();
@@ -64,7 +66,7 @@ export class Keeper {
     let bytes = standIn.length + this.#exchange.settings.maxPayload;
     for (const { left } of all.values()) bytes += left;
     refuse(home, this.#writer.refusalOfOwn(home, bytes, kind));
-    const release = from === null ? undefined : home.storedLimit?.reserveParts(from, standIn.length);
+    const release = from === null ? undefined : home.storedLimit?.reserveParts(from, standIn.length, step);
     const end = (): void => {
       all.delete(secret);
       if (release === undefined) return;

@@ -77,6 +77,10 @@ export class Pool {
     this.#claim = Float64Array.of(this.#table.read()[this.#table.slot]);
   }
 
+  get shards(): number {
+    return this.#table.shards;
+  }
+
   /** Bytes that the node has left while this shard uses `used`. */
   room(used: number): number {
     return this.size - this.#others - used;

@@ -8,7 +8,7 @@
 
 import { FlowbusError } from '../../lib/errors.js';
 import type { Account, LimitName } from '../../lib/security/limits.js';
-import type { Rights } from '../../lib/security/rights.js';
+import { Rights } from '../../lib/security/rights.js';
 import {
   accountsOf,
   type LimitsSection,
@@ -182,10 +182,13 @@ export class Limiter {
     this.#setSubscriptions(holding, holding.subscriptions + fresh);
   }
 
-  /** Calls `consume`, and counts the mailbox `name` if that creates it. Throws LIMIT_REACHED. */
-  consuming(session: Session, name: string, consume: () => Promise<number>): Promise<number> {
-    const tallies =
-      this.#holdings.get(session)?.tallies.filter(({ counted }) => counted === 'mailboxes') ?? [];
+  /** Calls `consume`, and counts the mailbox `name` if that creates it. An HTTP request has only its rights. Throws LIMIT_REACHED. */
+  consuming(client: Session | Rights, name: string, consume: () => Promise<number>): Promise<number> {
+    const all =
+      client instanceof Rights
+        ? talliesOf(this.#accountsOf(client), null)
+        : this.#holdings.get(client)?.tallies;
+    const tallies = all?.filter(({ counted }) => counted === 'mailboxes') ?? [];
     if (tallies.length === 0 || this.#table.named(name) !== undefined || this.#created.has(name))
       return consume();
     for (const tally of tallies) this.#checkRoom(tally, 1);
@@ -273,6 +276,7 @@ export class Limiter {
   #checkRoom({ account, counted, most, key }: Tally, more: number): void {
     if (more <= 0 || this.#total(key) + more <= most) return;
     this.#exchange.counters[REFUSALS[counted]]++;
+    // Clients read this text, see `isMailboxLimit`.
     throw new FlowbusError(
       'LIMIT_REACHED',
       `The rights file limits the ${counted} of the ${account.kind} ${account.name} to ${most}.`,

@@ -138,6 +138,7 @@ export class Book {
     const frame = this.#library.frames.kept(mark, { body: failure === undefined ? body : jsonBody(failure) });
     // A full mailbox takes every step but a note, or its running tasks could never end.
     this.#check(frame.length, ROOM_OF_STEP[kind] ?? 'step');
+    this.home.storedLimit?.checkStep(record.asker, kind, frame.length);
     if (canRunAgain(record.state)) this.#keepInput(task);
     this.#store(task, mark, frame);
   }
@@ -297,7 +298,13 @@ export class Book {
     if (mark.kind === 'input') this.replace(task, 'input', entry);
     else if (mark.kind === 'seen') this.replace(task, 'seen', entry);
     else if (mark.kind !== undefined)
-      for (const old of task.steps.add(entry, mark, task.isOwn && this.#isHalfFull)) this.home.remove(old);
+      for (const old of task.steps.add(
+        entry,
+        mark,
+        task.isOwn && this.#isHalfFull,
+        task.isOwn && this.#isCramped(task),
+      ))
+        this.home.remove(old);
     if (mark.kind === 'retry') this.replace(task, 'seen', null);
     if (mark.kind !== undefined) task.isRead = mark.kind === 'seen' || mark.isRead === true;
   }
@@ -306,6 +313,10 @@ export class Book {
   get #isHalfFull(): boolean {
     const { mailbox } = this.home;
     return !mailbox.hasBytes(mailbox.bytes - mailbox.spareBytes);
+  }
+
+  #isCramped({ record }: Task): boolean {
+    return this.#library.writer.isCramped || this.home.storedLimit?.isCramped(record.asker) === true;
   }
 
   #gauge({ safe }: Task, change: 1 | -1): void {

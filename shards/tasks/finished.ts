@@ -8,9 +8,11 @@ import type { TaskRecord } from '../../lib/wire/task.js';
 import type { Journal } from '../journal/journal.js';
 import type { Home } from '../mailboxes/home.js';
 import { inPartsOf } from '../mailboxes/part-frames.js';
+import type { Steps } from '../queues/chores.js';
 import { DeadlineHeap } from '../queues/deadline-heap.js';
 import type { Exchange } from '../routing/exchange.js';
 import { C } from '../telemetry/counters.js';
+import { AskerShares } from './asker-shares.js';
 import { type Forward, Parents } from './parents.js';
 import type { Task } from './task.js';
 
@@ -72,6 +74,7 @@ export class Finished {
   readonly #maxAge: number;
   readonly #shelved = new Map<Task, Shelved>();
   readonly #inShard = new Order();
+  readonly #ofAskers = new AskerShares();
   readonly #inMailbox = new WeakMap<Home, Order>();
   /** The tasks whose result is being fetched, each with the end of its time. The oldest come first. */
   readonly #held = new Map<Task, number>();
@@ -111,6 +114,7 @@ export class Finished {
       bytes: kept.reduce((sum, entry) => sum + entry.size + (inPartsOf(entry)?.length ?? 0), 0),
     };
     this.#shelved.set(task, shelved);
+    this.#ofAskers.add(task, shelved.bytes);
     this.#count(home, shelved, 1);
   }
 
@@ -124,6 +128,7 @@ export class Finished {
     this.#shelved.delete(task);
     this.#inShard.delete(shelved.inShard);
     this.#inMailbox.get(task.home)!.delete(shelved.inMailbox);
+    this.#ofAskers.delete(task);
     this.#count(task.home, shelved, -1);
   }
 
@@ -144,6 +149,10 @@ export class Finished {
     this.delete(child);
     child.releasedAt = releasedAt;
     if (isListed) this.add(child);
+  }
+
+  countAgain(): Steps {
+    return this.#ofAskers.addAgain(this.#shelved);
   }
 
   /** The task is gone. */
@@ -196,8 +205,8 @@ export class Finished {
     return isOver ? (order?.first ?? null) : null;
   }
 
-  /** The next task that is too old, or must give way to the limits of the shard and the node. */
-  surplus({ room, size }: Journal): Task | null {
+  /** The next task that is too old, or must give way to the limits of its asker, the shard and the node. */
+  surplus({ room, size, disk }: Journal, isCramped: boolean): Task | null {
     if (this.#shelved.size === 0) return null;
     const { wall, settings, memory } = this.#exchange;
     const { read, needed, unread, first } = this.#inShard;
@@ -205,7 +214,11 @@ export class Finished {
     if (unread.first <= tooOld) return unread.peek()!.task;
     if (this.#messages > MAX_MESSAGES || read.first <= tooOld) return first;
     if (memory.isShort && read.size + needed.size > 0) return first;
-    const keepsMuch = this.#shelved.size > 1 && this.#bytes > (size * FOR_NEWEST) / settings.shards;
+    const { surplus } = this.#ofAskers;
+    if (surplus !== undefined) return surplus;
+    if (this.#shelved.size === 1) return null;
+    if (disk.wantsFinished(this.#bytes, read.size > 0)) return first;
+    const keepsMuch = isCramped || this.#bytes > (size * FOR_NEWEST) / settings.shards;
     return keepsMuch && room < size * (read.size > 0 ? FREE_FOR_READ : FREE_FOR_UNREAD) ? first : null;
   }
 }

@@ -14,6 +14,8 @@ const STREAM: ReadonlySet<StepKind> = new Set(['text', 'progress', 'begin', 'lat
 /** A step takes about 500 bytes besides its payload. So a task keeps fewer of them while its mailbox is short of room. */
 const MAX_STREAM_STEPS = 36_000;
 const FEW_STREAM_STEPS = 500;
+/** It keeps only the latest when the journal, the disk or its asker's limit has no room for more. */
+const LATEST_STREAM_STEPS = 2;
 const ENDS: ReadonlySet<StepKind> = new Set(['done', 'failed', 'cancelled']);
 /** Bytes of a step in an answer, besides its payload and signature. */
 const STEP_OVERHEAD = 320;
@@ -35,7 +37,12 @@ export class StepLog {
   }
 
   /** Adds a step, and returns the messages that give way to it. */
-  add(entry: MailboxEntry, { task, kind: marked, from, token }: Mark, isTight: boolean): MailboxEntry[] {
+  add(
+    entry: MailboxEntry,
+    { task, kind: marked, from, token }: Mark,
+    isTight: boolean,
+    isCramped: boolean,
+  ): MailboxEntry[] {
     const kind = marked as StepKind;
     const last = this.all.at(-1);
     const dropped =
@@ -45,7 +52,8 @@ export class StepLog {
     if (token !== undefined) this.#tokens = (this.#tokens ?? new Map()).set(token, task.steps);
     if (STREAM.has(kind)) this.#count(entry, 1);
     // Two give way to each new step, so that no turn removes thousands.
-    const most = isTight ? Math.max(FEW_STREAM_STEPS, this.#streamSteps - 2) : MAX_STREAM_STEPS;
+    const few = isCramped ? LATEST_STREAM_STEPS : FEW_STREAM_STEPS;
+    const most = isTight || isCramped ? Math.max(few, this.#streamSteps - 2) : MAX_STREAM_STEPS;
     while (this.#streamBytes > MAX_STREAM_BYTES || this.#streamSteps > most) {
       const at = this.all.findIndex((step) => STREAM.has(step.kind));
       const [oldest] = this.all.splice(at, 1);

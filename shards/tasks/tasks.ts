@@ -108,7 +108,14 @@ export class Tasks implements TaskHooks, Library {
     const kept =
       call.call === 'ask'
         ? this.#keeper.keep(home, parts, 'job', caller.name)
-        : this.#keeper.keep(home, parts, ROOM_OF_PARTS[call.kind] ?? 'stream', null);
+        : this.#keeper.keep(
+            home,
+            parts,
+            ROOM_OF_PARTS[call.kind] ?? 'stream',
+            book.byAddress.get(call.task)!.record.asker,
+            parts.address,
+            call.kind,
+          );
     return kept.then(async () => {
       try {
         // The task and its mailbox may have changed meanwhile.
@@ -223,6 +230,10 @@ export class Tasks implements TaskHooks, Library {
     atOnce(this.restore(home));
   }
 
+  countFinished(): Steps {
+    return this.finished.countAgain();
+  }
+
   // Settling.
 
   onChange(book: Book, task: Task): void {
@@ -247,7 +258,7 @@ export class Tasks implements TaskHooks, Library {
       if (!task.isGone) this.#settle(this.#books.get(task.home)!, task);
     }
     for (left = DROPPED_PER_TURN; left > 0; ) {
-      const task = this.finished.surplus(journal);
+      const task = this.finished.surplus(journal, this.writer.isCramped);
       if (task === null) break;
       left -= 1 + task.steps.all.length;
       this.#drop(task);

@@ -149,7 +149,9 @@ describe('a full disk', function () {
       await received();
       // Only the consumer has freed space.
       await until('room', () => publisher.publish());
-      const second = await publisher.fill();
+      // While the consumer keeps up, more passes through the disk than it holds.
+      const second = 2 * first;
+      for (let i = 0; i < second; i++) await until('room', () => publisher.publish());
       await received();
       await consumer.close();
       history.check('one-consumer');

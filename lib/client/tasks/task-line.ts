@@ -6,7 +6,14 @@ import { type ErrorCode, FlowbusError } from '../../errors.js';
 import { Fifo } from '../../queues/fifo.js';
 import { Ability } from '../../wire/flow.js';
 import { briefBytes } from '../../wire/slab.js';
-import { type ListCall, type TaskAnswer, type TaskCall, type TaskPage, TOO_FAST } from '../../wire/task.js';
+import {
+  isMailboxLimit,
+  type ListCall,
+  type TaskAnswer,
+  type TaskCall,
+  type TaskPage,
+  TOO_FAST,
+} from '../../wire/task.js';
 import { taskCallFrame } from '../../wire/task-frames.js';
 import { onAbort } from '../aborting.js';
 import { leftOf } from '../deferred.js';
@@ -153,7 +160,7 @@ export class TaskLine {
   fail(ref: number, error: FlowbusError): boolean {
     const open = this.#take(ref);
     if (open === undefined) return false;
-    if (isRepeated(open.call, error.code) && this.#open.has(open)) {
+    if (isRepeated(open.call, error.code) && !isMailboxLimit(error) && this.#open.has(open)) {
       open.lastError = error;
       // A call that came too fast keeps its place while it pauses. That slows down the calls behind it.
       if (!TOO_FAST.includes(error.code)) this.#vacate(open);

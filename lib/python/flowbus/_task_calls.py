@@ -61,6 +61,9 @@ class TaskCalls:
                 line.check_open()
                 if error.code not in _REPEATED and not (waits_for_disk and error.code == "JOURNAL_FULL"):
                     raise
+                # A repeat cannot mend this limit of the rights file. Only the text tells it from the others.
+                if error.code == "LIMIT_REACHED" and "limits the mailboxes" in error.message:
+                    raise
                 if error.code == "RATE_LIMITED":
                     end = now() + patience
                 elif now() >= end:

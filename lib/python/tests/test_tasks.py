@@ -452,6 +452,17 @@ async def test_asks_and_steps_wait_out_a_rate_limit(start_broker, tmp_path):
         assert sorted(runs) == list(range(80))
 
 
+async def test_a_task_is_refused_at_once_at_the_limit_of_mailboxes(start_broker, tmp_path):
+    rights = tmp_path / "rights.yaml"
+    rights.write_text('limits:\n  agents:\n    "*": { mailboxes: 1 }\n')
+    broker = start_broker("--rights-file", str(rights))
+    async with flowbus.connect(broker.url) as bus:
+        await bus.task(capability("first"), 1, wait_for_worker=True)
+        with pytest.raises(flowbus.FlowbusError) as caught:
+            await bus.task(capability("second"), 2, wait_for_worker=True)
+        assert caught.value.code == "LIMIT_REACHED"
+
+
 async def test_a_plain_job_reaches_the_handler_and_comes_again_after_later(url, name):
     seen = []
     async with flowbus.connect(url) as bus:

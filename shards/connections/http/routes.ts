@@ -290,15 +290,21 @@ async function health() {
   return { status: 'ok' };
 }
 
-async function readiness(call: HttpCall, { notReady, telemetry, context }: HttpApi): Promise<undefined> {
+async function readiness(
+  call: HttpCall,
+  { notReady, diskTrouble, telemetry, context }: HttpApi,
+): Promise<undefined> {
   const reasons = notReady();
   const ready = reasons.length === 0;
   const recovering = recoveringShards(telemetry);
   // The other shards do the work of these, so the node stays ready.
   const { withoutRoom } = context.exchange.sleepers;
+  // A full node stays ready too, because only workers that reach it can make room.
+  const warning = diskTrouble();
   const body = {
     ready,
     reasons,
+    ...(warning !== null && { warnings: [warning] }),
     ...(recovering.length > 0 && { recovering }),
     ...(withoutRoom.length > 0 && { withoutRoom }),
   };

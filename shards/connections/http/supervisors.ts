@@ -39,7 +39,7 @@ export async function takeReport(
 
   const id = supervisorId(report);
   const mailbox = mailboxName('capability', capability, '');
-  await createMailbox(context, mailbox, undefined);
+  await createMailbox(context, mailbox, call.rights);
   const rows = slots.length === 0 ? [] : await activityOf(context, id);
   const { load, holders, stranger } = await context.mailboxAdmin.workers({
     op: 'workers',

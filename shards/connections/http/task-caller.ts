@@ -61,7 +61,7 @@ export class TaskCaller {
         // A new rights file may have come while the read waited.
         if (call.call !== 'read' || file === context.guard.file) return answer;
       } catch (error) {
-        if (!this.#mayPass(error) || performance.now() >= giveUpAt) throw error;
+        if (!this.#mayPass(error, call) || performance.now() >= giveUpAt) throw error;
         this.#isAdmitted = true;
         await this.unlessEnded(sleep(PAUSE));
       }
@@ -91,8 +91,10 @@ export class TaskCaller {
   }
 
   /** A limit refuses a new request. It only delays one that was admitted, and follows its task. */
-  #mayPass(error: unknown): boolean {
+  #mayPass(error: unknown, call: TaskCall): boolean {
     if (!(error instanceof FlowbusError)) return false;
+    // A cancel makes room, and waits only for compaction.
+    if (error.code === 'JOURNAL_FULL') return call.call === 'step' && call.kind === 'cancelled';
     return OUTAGES.includes(error.code) || (this.#isAdmitted && TOO_FAST.includes(error.code));
   }
 

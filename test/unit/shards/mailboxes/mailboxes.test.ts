@@ -98,6 +98,18 @@ describe('mailboxes of two shards', () => {
     );
   });
 
+  it('keep running jobs for twice resumeWindow when the shard of their consumer is killed', async () => {
+    await restart({}, { resumeWindow: 60_000, lease: 30_000 });
+    const { mailbox } = await groupOn(0, 1, open(1, 'c').session);
+    assured(0, open(0, 'p').session, 'work.x', 'a');
+    run();
+    const lostAt = performance.now();
+    lose(1);
+    const [job] = shards[0].table.find(mailbox)!.home!.mailbox.entries();
+    await runUntil(() => job.consumer!.left);
+    assert.ok(job.due >= lostAt + 120_000);
+  });
+
   it('keep a delay across a restart, and hide delayed messages from live subscribers', async () => {
     const publisher = open(0, 'p');
     const consumer = open(0, 'c');

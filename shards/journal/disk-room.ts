@@ -1,0 +1,115 @@
+/**
+ * The room of a journal on its disk. A job leaves with a tiny record, but a task must write its steps and its result
+ * before it frees anything, and then compaction needs space too. So the journals of a node never take new work into
+ * the last quarter of the space that they have. As free space shrinks, these things happen in turn:
+ *
+ * 1. Compaction starts early, and finished tasks begin to give way.
+ * 2. New messages and tasks are refused.
+ * 3. Running tasks keep only their latest text, and their steps wait for compaction.
+ */
+import { statfsSync } from 'node:fs';
+import type { Pool } from '../runtime/budget.js';
+import type { Segments } from './segments.js';
+
+/** The free shares of the space at which the three stages begin. */
+const SHORT = 1 / 2;
+const FULL = 1 / 4;
+const CRAMPED = 1 / 8;
+/** The warning and the end of unread results come a little before the refusals. */
+const NEARLY_FULL = 0.28;
+const FREE_FOR_UNREAD = 0.3;
+/** Finished tasks keep this share all the same, so that askers get the results of the tasks that drain the disk. */
+const FOR_FINISHED = 1 / 16;
+/** Space comes back a segment at a time, so each shard divides a small disk into this many. */
+const SEGMENTS = 32;
+const MIN_SEGMENT = 256 * 1024;
+/** Steps leave this many bytes for the records that remove messages. */
+const FOR_REMOVALS = 256 * 1024;
+
+export class DiskRoom {
+  readonly #dir: string;
+  readonly #segments: Segments;
+  readonly #pool: Pool;
+  /** The free bytes as last measured, and the bytes that this journal has added since. */
+  #measured = Number.MAX_SAFE_INTEGER;
+  #spent = 0;
+
+  constructor(dir: string, segments: Segments, pool: Pool) {
+    this.#dir = dir;
+    this.#segments = segments;
+    this.#pool = pool;
+  }
+
+  get #free(): number {
+    return this.#measured - this.#spent;
+  }
+
+  /** The free bytes, the messages of the node, and the garbage of this journal. */
+  get #space(): number {
+    const { garbage, liveBytes } = this.#segments;
+    return this.#free + garbage + this.#pool.size - this.#pool.room(liveBytes);
+  }
+
+  get isNearlyFull(): boolean {
+    return this.#free < this.#space * NEARLY_FULL;
+  }
+
+  get isCramped(): boolean {
+    return this.#free < this.#space * CRAMPED;
+  }
+
+  /** The size at which a new segment is due. */
+  get segmentSize(): number {
+    return Math.min(this.#segments.size, Math.max(MIN_SEGMENT, this.#space / SEGMENTS / this.#pool.shards));
+  }
+
+  /** Whether the disk needs the garbage back, and has room to rewrite the oldest segment. */
+  get wantsCompaction(): boolean {
+    const { count, garbage, oldest } = this.#segments;
+    const free = this.#free;
+    if (count < 2 || free >= this.#space * SHORT) return false;
+    return garbage > free / 4 / this.#pool.shards && oldest.liveBytes < free / 2;
+  }
+
+  /** Whether one of the shard's finished tasks must give way. They have `bytes` in all. */
+  wantsFinished(bytes: number, isRead: boolean): boolean {
+    const space = this.#space;
+    const isShort = this.#free + this.#segments.garbage < space * (isRead ? SHORT : FREE_FOR_UNREAD);
+    return isShort && bytes > (space * FOR_FINISHED) / (this.isCramped ? this.#pool.shards : 1);
+  }
+
+  takesWork(size: number): boolean {
+    return this.#free - size >= this.#space * FULL;
+  }
+
+  takesStep(size: number): boolean {
+    const free = this.#free;
+    // Steps could outrun compaction, and take the space that it needs.
+    if (free - size < this.#space * CRAMPED && this.wantsCompaction) return false;
+    return 2 * size + FOR_REMOVALS <= free;
+  }
+
+  /** Not even a small step fits. */
+  get isExhausted(): boolean {
+    return this.#free < 2 * FOR_REMOVALS;
+  }
+
+  spend(bytes: number): void {
+    this.#spent += bytes;
+  }
+
+  /** Call this after a write. The other shards spend too, so it measures more often as space shrinks. */
+  wrote(): void {
+    if (this.#spent > this.#measured / 32 / this.#pool.shards) this.measure();
+  }
+
+  measure(): void {
+    try {
+      const { bavail, bsize } = statfsSync(this.#dir);
+      this.#measured = bavail * bsize;
+      this.#spent = 0;
+    } catch {
+      // The estimate stays. A disk that is broken refuses the next write.
+    }
+  }
+}
