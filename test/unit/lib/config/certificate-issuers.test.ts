@@ -134,6 +134,6 @@ describe('the certificates of common issuers', function () {
     writeFileSync(at('cert.pem'), leaf);
     await watch('cert.pem', 'leaf.key');
     assert.match(problems.join(), /IP Address:127.0.0.1 has no chain.*fullchain.pem/);
-    await assert.rejects(assertServes(leaf), { code: 'UNABLE_TO_VERIFY_LEAF_SIGNATURE' });
+    await assert.rejects(assertServes(leaf), { code: 'UNABLE_TO_GET_ISSUER_CERT_LOCALLY' });
   });
 });
