@@ -8,7 +8,8 @@ import type { Task } from './task.js';
 /** The finished tasks of one agent or type, oldest first. */
 class Share {
   readonly read = new Set<Task>();
-  readonly unread = new Set<Task>();
+  /** Unread ones, and the subtasks of open parents. */
+  readonly wanted = new Set<Task>();
   bytes = 0;
 }
 
@@ -21,7 +22,7 @@ export class AskerShares {
   /** The next task that must give way. The last of a share stays, however large it is. */
   get surplus(): Task | undefined {
     const [share] = this.#over;
-    return share && (share.read.size > 0 ? share.read : share.unread).values().next().value;
+    return share && (share.read.size > 0 ? share.read : share.wanted).values().next().value;
   }
 
   /** The task may give way from now on. Its messages have `bytes`. */
@@ -30,7 +31,7 @@ export class AskerShares {
     if (limit === null) return;
     const { asker } = task.record;
     const limits = limit.limitsOf(asker);
-    const tasks = task.isRead ? 'read' : 'unread';
+    const tasks = task.isRead && !task.isNeeded ? 'read' : 'wanted';
     const count = (change: 1 | -1): void => {
       limit.add(asker, -change * bytes);
       for (const { tally, most } of limits) {
@@ -38,7 +39,7 @@ export class AskerShares {
         if (change === 1) share[tasks].add(task);
         else share[tasks].delete(task);
         share.bytes += change * bytes;
-        if (share.bytes > most && share.read.size + share.unread.size > 1) this.#over.add(share);
+        if (share.bytes > most && share.read.size + share.wanted.size > 1) this.#over.add(share);
         else this.#over.delete(share);
         if (share.bytes > 0) this.#shares.set(tally.key, share);
         else this.#shares.delete(tally.key);

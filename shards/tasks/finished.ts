@@ -32,11 +32,6 @@ interface Place {
   heapAt: number;
 }
 
-/** A subtask whose parent may still be open. A later attempt of that parent would run a missing child again. */
-function isNeeded({ record, releasedAt }: Task): boolean {
-  return record.parent !== null && releasedAt === null;
-}
-
 class Order {
   readonly read = new DeadlineHeap<Place>();
   /** Read subtasks of open parents. They do not age. */
@@ -53,7 +48,7 @@ class Order {
 
   add(task: Task, endedAt: number): Place {
     const place = { task, heapAt: -1 };
-    (isNeeded(task) ? this.needed : task.isRead ? this.read : this.unread).push(place, endedAt);
+    (task.isNeeded ? this.needed : task.isRead ? this.read : this.unread).push(place, endedAt);
     return place;
   }
 
@@ -94,8 +89,8 @@ export class Finished {
   /** Delete the task before its messages change, and add it again afterwards. */
   add(task: Task): void {
     if (this.#shelved.has(task) || this.#held.has(task)) return;
-    if (isNeeded(task)) this.#parents.watch(task);
-    if (isNeeded(task) && !task.isRead) {
+    if (task.isNeeded) this.#parents.watch(task);
+    if (task.isNeeded && !task.isRead) {
       this.#owed.add(task);
       this.#gauge();
       return;
@@ -119,7 +114,7 @@ export class Finished {
   }
 
   delete(task: Task): void {
-    if (isNeeded(task)) {
+    if (task.isNeeded) {
       this.#parents.unwatch(task);
       if (this.#owed.delete(task)) this.#gauge();
     }

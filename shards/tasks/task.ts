@@ -67,6 +67,11 @@ export class Task implements HeapItem {
     return this.head.task;
   }
 
+  /** A subtask whose parent may still be open. A later attempt of that parent would run a missing child again. */
+  get isNeeded(): boolean {
+    return this.record.parent !== null && this.releasedAt === null;
+  }
+
   get waitsForChild(): boolean {
     return this.awaited !== null && this.awaited.size > 0;
   }
