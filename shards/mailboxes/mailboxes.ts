@@ -207,7 +207,7 @@ export class Mailboxes {
     this.storedLimit = limit;
     if (limit === null) return;
     this.chores.start('counting stored bytes', limit.open(this.#homes.all()));
-    this.chores.start('counting finished tasks', this.tasks.countFinished());
+    this.chores.start('counting finished tasks', this.tasks.recountFinished());
   }
 
   /** Opens the journal of this slot and restores its mailboxes. Returns the number of messages. */

@@ -27,8 +27,8 @@ export interface TaskHooks {
   /** The home is outranked or shut. After `reopen` it ranks highest again. */
   close(home: Home): void;
   reopen(home: Home): void;
-  /** The limit `stored` is new. */
-  countFinished(): Steps;
+  /** Applies a new limit `stored` to the finished tasks. */
+  recountFinished(): Steps;
   /** Called before the journal is written. */
   settle(journal: Journal): void;
   /** Called periodically. */

@@ -1,6 +1,6 @@
 /**
- * Finished tasks under the limit `stored`. They must not keep their asker from giving new work, so they stop counting
- * when they may give way. Instead each shard keeps at most the limit of them for each agent or type.
+ * Applies the limit `stored` to finished tasks. They must not block new tasks, so their bytes stop counting for the
+ * asker once they may give way. Instead each shard keeps at most that many bytes of them for each agent or type.
  */
 import type { Steps } from '../queues/chores.js';
 import type { Task } from './task.js';
@@ -14,14 +14,15 @@ class Share {
 }
 
 export class AskerShares {
-  /** By the key of the account. The finished tasks bound all three. */
+  /** By the key of the account. The number of finished tasks bounds these three collections. */
   readonly #shares = new Map<number, Share>();
-  readonly #over = new Set<Share>();
+  readonly #overLimit = new Set<Share>();
+  /** Each undoes the `add` of its task. */
   readonly #releases = new Map<Task, () => void>();
 
   /** The next task that must give way. The last of a share stays, however large it is. */
   get surplus(): Task | undefined {
-    const [share] = this.#over;
+    const [share] = this.#overLimit;
     return share && (share.read.size > 0 ? share.read : share.wanted).values().next().value;
   }
 
@@ -31,16 +32,16 @@ export class AskerShares {
     if (limit === null) return;
     const { asker } = task.record;
     const limits = limit.limitsOf(asker);
-    const tasks = task.isRead && !task.isNeeded ? 'read' : 'wanted';
+    const kind = task.isRead && !task.isNeededByParent ? 'read' : 'wanted';
     const count = (change: 1 | -1): void => {
       limit.add(asker, -change * bytes);
       for (const { tally, most } of limits) {
         const share = this.#shares.get(tally.key) ?? new Share();
-        if (change === 1) share[tasks].add(task);
-        else share[tasks].delete(task);
+        if (change === 1) share[kind].add(task);
+        else share[kind].delete(task);
         share.bytes += change * bytes;
-        if (share.bytes > most && share.read.size + share.wanted.size > 1) this.#over.add(share);
-        else this.#over.delete(share);
+        if (share.bytes > most && share.read.size + share.wanted.size > 1) this.#overLimit.add(share);
+        else this.#overLimit.delete(share);
         if (share.bytes > 0) this.#shares.set(tally.key, share);
         else this.#shares.delete(tally.key);
       }
@@ -54,8 +55,8 @@ export class AskerShares {
     this.#releases.delete(task);
   }
 
-  /** A new `StoredLimit` counts all messages, also those of the tasks that have finished before it. */
-  *addAgain(shelved: ReadonlyMap<Task, { readonly bytes: number }>): Steps {
+  /** Call this for a new `StoredLimit`. It counts all messages, so those of finished tasks must be taken off again. */
+  *recount(shelved: ReadonlyMap<Task, { readonly bytes: number }>): Steps {
     for (const [task, { bytes }] of shelved) {
       this.delete(task);
       this.add(task, bytes);

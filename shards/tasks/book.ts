@@ -24,6 +24,7 @@ import type { Finished } from './finished.js';
 import { type Head, isRunning, recordAfter } from './life.js';
 import { type Input, inputOf, jsonBody, type Mark, type TaskFrames } from './messages.js';
 import { Rolls } from './roll.js';
+import type { StreamRoom } from './steps.js';
 import { Task, type Write } from './task.js';
 import { WorkClock, workTimeOf } from './work-clock.js';
 
@@ -51,7 +52,7 @@ export interface NewStep {
   readonly seq?: number | undefined;
 }
 
-/** Readers expect a failure in each step `retry`. */
+/** Readers expect a failure in each step `retry`, but a cancelled task has none. */
 const WAS_CANCELLED = { cause: 'cancelled', message: 'The task was cancelled.' };
 const ROOM_OF_STEP: Partial<Record<StepKind, OwnKind>> = { note: 'note', text: 'stream', progress: 'stream' };
 const OPEN_GAUGES: Partial<Record<TaskState, number>> = {
@@ -298,13 +299,7 @@ export class Book {
     if (mark.kind === 'input') this.replace(task, 'input', entry);
     else if (mark.kind === 'seen') this.replace(task, 'seen', entry);
     else if (mark.kind !== undefined)
-      for (const old of task.steps.add(
-        entry,
-        mark,
-        task.isOwn && this.#isHalfFull,
-        task.isOwn && this.#isCramped(task),
-      ))
-        this.home.remove(old);
+      for (const old of task.steps.add(entry, mark, this.#roomOf(task))) this.home.remove(old);
     if (mark.kind === 'retry') this.replace(task, 'seen', null);
     if (mark.kind !== undefined) task.isRead = mark.kind === 'seen' || mark.isRead === true;
   }
@@ -315,8 +310,10 @@ export class Book {
     return !mailbox.hasBytes(mailbox.bytes - mailbox.spareBytes);
   }
 
-  #isCramped({ record }: Task): boolean {
-    return this.#library.writer.isCramped || this.home.storedLimit?.isCramped(record.asker) === true;
+  #roomOf({ isOwn, record }: Task): StreamRoom {
+    if (!isOwn) return 'ample';
+    if (this.#library.writer.isCramped || this.home.storedLimit?.isCramped(record.asker)) return 'cramped';
+    return this.#isHalfFull ? 'tight' : 'ample';
   }
 
   #gauge({ safe }: Task, change: 1 | -1): void {

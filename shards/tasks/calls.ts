@@ -212,7 +212,7 @@ function workerStep(book: Book, caller: Caller, call: StepCall): Promise<Answer>
   const from = caller.name;
   if (kind === 'begin') return begin(book, caller, call);
   const known = book.byAddress.get(call.task);
-  // A handler that has timed out may still run.
+  // These steps show that the handler has ended. One that has timed out may still run.
   if (kind === 'done' || kind === 'later' || call.failure?.cause === 'error') handlerEnded(known, run);
   if (known !== undefined && isRepeat(known, from, call))
     return whenSafe(known, { after: known.head.last, isRepeat: true });

@@ -1,7 +1,7 @@
 /**
- * The finished tasks of a shard, and the order in which they give way: by `Order`, and the oldest first. They give way
- * early enough that no job or task is refused because of them. Two kinds never give way: a large result that its asker
- * is fetching, and a subtask that its open parent has not read.
+ * The finished tasks of a shard, and the order in which they give way: read tasks, then read subtasks of open parents,
+ * then unread tasks, and the oldest of each first. They give way early enough that no job or task is refused because of
+ * them. Two kinds never give way: a large result that its asker is fetching, and an unread subtask of an open parent.
  */
 
 import type { TaskRecord } from '../../lib/wire/task.js';
@@ -13,7 +13,8 @@ import { DeadlineHeap } from '../queues/deadline-heap.js';
 import type { Exchange } from '../routing/exchange.js';
 import { C } from '../telemetry/counters.js';
 import { AskerShares } from './asker-shares.js';
-import { type Forward, Parents } from './parents.js';
+import type { Forward } from './forward.js';
+import { Parents } from './parents.js';
 import type { Task } from './task.js';
 
 /** Read tasks give way when less than this share of the node's journal is free. That keeps compaction cheap. */
@@ -35,25 +36,25 @@ interface Place {
 class Order {
   readonly read = new DeadlineHeap<Place>();
   /** Read subtasks of open parents. They do not age. */
-  readonly needed = new DeadlineHeap<Place>();
+  readonly readChildren = new DeadlineHeap<Place>();
   readonly unread = new DeadlineHeap<Place>();
 
   get size(): number {
-    return this.read.size + this.needed.size + this.unread.size;
+    return this.read.size + this.readChildren.size + this.unread.size;
   }
 
   get first(): Task | null {
-    return (this.read.peek() ?? this.needed.peek() ?? this.unread.peek())?.task ?? null;
+    return (this.read.peek() ?? this.readChildren.peek() ?? this.unread.peek())?.task ?? null;
   }
 
   add(task: Task, endedAt: number): Place {
     const place = { task, heapAt: -1 };
-    (task.isNeeded ? this.needed : task.isRead ? this.read : this.unread).push(place, endedAt);
+    (task.isNeededByParent ? this.readChildren : task.isRead ? this.read : this.unread).push(place, endedAt);
     return place;
   }
 
   delete(place: Place): void {
-    if (!this.read.delete(place) && !this.needed.delete(place)) this.unread.delete(place);
+    if (!this.read.delete(place) && !this.readChildren.delete(place)) this.unread.delete(place);
   }
 }
 
@@ -74,7 +75,7 @@ export class Finished {
   /** The tasks whose result is being fetched, each with the end of its time. The oldest come first. */
   readonly #held = new Map<Task, number>();
   /** Unread subtasks of open parents. They count towards the limits of their mailbox, as open tasks do. */
-  readonly #owed = new Set<Task>();
+  readonly #unreadChildren = new Set<Task>();
   readonly #parents: Parents;
   #messages = 0;
   #bytes = 0;
@@ -89,9 +90,9 @@ export class Finished {
   /** Delete the task before its messages change, and add it again afterwards. */
   add(task: Task): void {
     if (this.#shelved.has(task) || this.#held.has(task)) return;
-    if (task.isNeeded) this.#parents.watch(task);
-    if (task.isNeeded && !task.isRead) {
-      this.#owed.add(task);
+    if (task.isNeededByParent) this.#parents.watch(task);
+    if (task.isNeededByParent && !task.isRead) {
+      this.#unreadChildren.add(task);
       this.#gauge();
       return;
     }
@@ -114,9 +115,9 @@ export class Finished {
   }
 
   delete(task: Task): void {
-    if (task.isNeeded) {
+    if (task.isNeededByParent) {
       this.#parents.unwatch(task);
-      if (this.#owed.delete(task)) this.#gauge();
+      if (this.#unreadChildren.delete(task)) this.#gauge();
     }
     const shelved = this.#shelved.get(task);
     if (shelved === undefined) return;
@@ -140,14 +141,15 @@ export class Finished {
   }
 
   #setReleased(child: Task, releasedAt: number | null): void {
-    const isListed = this.#shelved.has(child) || this.#owed.has(child);
+    const isListed = this.#shelved.has(child) || this.#unreadChildren.has(child);
     this.delete(child);
     child.releasedAt = releasedAt;
     if (isListed) this.add(child);
   }
 
-  countAgain(): Steps {
-    return this.#ofAskers.addAgain(this.#shelved);
+  /** See `AskerShares.recount`. */
+  recount(): Steps {
+    return this.#ofAskers.recount(this.#shelved);
   }
 
   /** The task is gone. */
@@ -189,7 +191,8 @@ export class Finished {
   }
 
   #gauge(): void {
-    this.#exchange.counters[C.tasksFinished] = this.#shelved.size + this.#held.size + this.#owed.size;
+    this.#exchange.counters[C.tasksFinished] =
+      this.#shelved.size + this.#held.size + this.#unreadChildren.size;
   }
 
   /** The next task that must give way to the limits of its mailbox. There a finished task counts as one message. */
@@ -204,11 +207,11 @@ export class Finished {
   surplus({ room, size, disk }: Journal, isCramped: boolean): Task | null {
     if (this.#shelved.size === 0) return null;
     const { wall, settings, memory } = this.#exchange;
-    const { read, needed, unread, first } = this.#inShard;
+    const { read, readChildren, unread, first } = this.#inShard;
     const tooOld = wall.now() - wall.shift - this.#maxAge;
     if (unread.first <= tooOld) return unread.peek()!.task;
     if (this.#messages > MAX_MESSAGES || read.first <= tooOld) return first;
-    if (memory.isShort && read.size + needed.size > 0) return first;
+    if (memory.isShort && read.size + readChildren.size > 0) return first;
     const { surplus } = this.#ofAskers;
     if (surplus !== undefined) return surplus;
     if (this.#shelved.size === 1) return null;

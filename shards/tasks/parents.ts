@@ -1,22 +1,17 @@
 /**
- * Finds out when the parents of this shard's finished subtasks have ended. The child's home asks, and the parent's
- * home need not tell. So nothing is stored, and a restart, a takeover or a move loses no news.
+ * Finds out when the parents of this shard's finished subtasks have ended. The child's home polls the parent's record.
+ * Unlike a notification, a poll needs no stored state, and cannot get lost in a restart, a takeover or a move.
  */
 import { FlowbusError } from '../../lib/errors.js';
-import { hasEnded, mailboxOfTask, type TaskAnswer, type TaskRecord } from '../../lib/wire/task.js';
-import type { TaskQuery } from '../control/task-query.js';
+import { hasEnded, type TaskRecord } from '../../lib/wire/task.js';
 import { DeadlineHeap } from '../queues/deadline-heap.js';
-import { BUS_NAME } from '../routing/sender-ids.js';
+import { type Forward, recordOf } from './forward.js';
 import type { Task } from './task.js';
 
-/** Passes a call to the home of its mailbox, anywhere in the cluster. */
-export type Forward = (query: TaskQuery) => Promise<TaskAnswer>;
-
-/** For calls that need only the record. It fits into the smallest frame. */
-export const SMALL_ROOM = 16 * 1024;
 /** Most parents end soon, and some wait for days. So the pause between two reads doubles (ms). */
 const FIRST_PAUSE = 250;
 const LONGEST_PAUSE = 30_000;
+/** The reads that may be open at a time. */
 const MAX_READS = 64;
 
 interface Watched {
@@ -24,23 +19,6 @@ interface Watched {
   readonly children: Set<Task>;
   pause: number;
   heapAt: number;
-}
-
-/** The record of any task in the cluster. Null if there is no such task. */
-export async function recordOf(forward: Forward, address: string): Promise<TaskRecord | null> {
-  try {
-    const answer = await forward({
-      op: 'task',
-      mailbox: mailboxOfTask(address)!,
-      caller: { name: BUS_NAME, admin: 'read' },
-      call: { call: 'read', task: address, after: Number.MAX_SAFE_INTEGER },
-      room: SMALL_ROOM,
-    });
-    return answer.task;
-  } catch (error) {
-    if (error instanceof FlowbusError && error.code === 'UNKNOWN_TASK') return null;
-    throw error;
-  }
 }
 
 export class Parents {
@@ -98,7 +76,7 @@ export class Parents {
     }
     parent.pause = Math.min(2 * parent.pause, this.#longestPause);
     if (parent.children.size > 0) this.#due.push(parent, performance.now() + parent.pause);
-    // Reads on this shard answer within the turn, so the next ones wait for another.
+    // Reads on this shard answer within the turn. So the next ones wait for a later turn, to keep this one short.
     if (--this.#reads === 0) setImmediate(() => this.check());
   }
 }

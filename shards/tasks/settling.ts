@@ -48,18 +48,19 @@ export function interrupt(book: Book, task: Task): void {
   book.addStep(task, { kind: 'interrupted', from: BUS_NAME, failure });
 }
 
-/** Call this when the job waits again. A task that has run, or was put off, has not waited for a worker meanwhile. */
+/** Call this when the job waits again. `mailboxAge` bounds the wait for a worker, so runs and pauses must not count. */
 export function restartAge(task: Task, since: number): void {
   const job = task.findJob()?.followClock(task.home.clockShift);
   if (job !== undefined) job.readyAt = Math.max(since, dueSince(job));
 }
 
-/** The latest attempt has begun. Its handler may outlast the task, and no other of its key must run meanwhile. */
+/** Call this when an attempt has begun. Its handler may outlast the task, and must keep the key meanwhile. */
 export function noteHandler(task: Task): void {
   const { key, offset } = task.findJob()!;
   if (key !== '') task.handler = { run: task.head.run!, key, job: offset };
 }
 
+/** Frees the key that was kept for the handler of the attempt `run`. */
 export function handlerEnded(task: Task | undefined, run: string | undefined): void {
   if (task?.handler == null || task.handler.run !== run) return;
   task.home.mailbox.freeKey(task.handler.key, task.handler.job);

@@ -11,11 +11,12 @@ export interface KeptStep extends Pick<Step, 'n' | 'kind' | 'at' | 'from' | 'att
 
 /** A worker can make these without end, so the oldest give way. */
 const STREAM: ReadonlySet<StepKind> = new Set(['text', 'progress', 'begin', 'later', 'interrupted']);
-/** A step takes about 500 bytes besides its payload. So a task keeps fewer of them while its mailbox is short of room. */
-const MAX_STREAM_STEPS = 36_000;
-const FEW_STREAM_STEPS = 500;
-/** It keeps only the latest when the journal, the disk or its asker's limit has no room for more. */
-const LATEST_STREAM_STEPS = 2;
+/**
+ * A step takes about 500 bytes besides its payload, so a task keeps fewer of them as room shrinks. Room is `tight` in a
+ * mailbox that is half full, and `cramped` when the journal, the disk or the asker's limit runs out.
+ */
+const MAX_STREAM_STEPS = { ample: 36_000, tight: 500, cramped: 2 };
+export type StreamRoom = keyof typeof MAX_STREAM_STEPS;
 const ENDS: ReadonlySet<StepKind> = new Set(['done', 'failed', 'cancelled']);
 /** Bytes of a step in an answer, besides its payload and signature. */
 const STEP_OVERHEAD = 320;
@@ -37,12 +38,7 @@ export class StepLog {
   }
 
   /** Adds a step, and returns the messages that give way to it. */
-  add(
-    entry: MailboxEntry,
-    { task, kind: marked, from, token }: Mark,
-    isTight: boolean,
-    isCramped: boolean,
-  ): MailboxEntry[] {
+  add(entry: MailboxEntry, { task, kind: marked, from, token }: Mark, room: StreamRoom): MailboxEntry[] {
     const kind = marked as StepKind;
     const last = this.all.at(-1);
     const dropped =
@@ -52,8 +48,7 @@ export class StepLog {
     if (token !== undefined) this.#tokens = (this.#tokens ?? new Map()).set(token, task.steps);
     if (STREAM.has(kind)) this.#count(entry, 1);
     // Two give way to each new step, so that no turn removes thousands.
-    const few = isCramped ? LATEST_STREAM_STEPS : FEW_STREAM_STEPS;
-    const most = isTight || isCramped ? Math.max(few, this.#streamSteps - 2) : MAX_STREAM_STEPS;
+    const most = Math.max(MAX_STREAM_STEPS[room], this.#streamSteps - 2);
     while (this.#streamBytes > MAX_STREAM_BYTES || this.#streamSteps > most) {
       const at = this.all.findIndex((step) => STREAM.has(step.kind));
       const [oldest] = this.all.splice(at, 1);

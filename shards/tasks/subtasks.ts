@@ -16,9 +16,9 @@ import type { Caller, TaskQuery } from '../control/task-query.js';
 import { BUS_NAME } from '../routing/sender-ids.js';
 import type { Book } from './book.js';
 import { type Answer, checkRoomForStep, findHeld, numberOfToken, whenSafe } from './calls.js';
+import { type Forward, recordOf, SMALL_ROOM } from './forward.js';
 import { addressOf } from './life.js';
 import { bodyOf, jsonBody } from './messages.js';
-import { type Forward, recordOf, SMALL_ROOM } from './parents.js';
 import type { Task } from './task.js';
 
 /** The children that are cancelled at a time, and the pause before the home of one is asked again (ms). */
@@ -75,15 +75,20 @@ export class Subtasks {
   }
 
   /**
-   * At the home of a child that its parent waits for: rejects if the child waits for the key of a task above it.
-   * Neither would ever end. Only the wait is refused, because a child may well be meant to follow its parent.
+   * Rejects a parent's wait that would deadlock: the child needs the key of an ancestor that waits for it. This runs at
+   * the child's home. Only the wait is refused, because a child may well be meant to run after its parent.
    */
-  async checkKey(book: Book, { address }: NonNullable<Caller['parent']>, { task }: ReadCall): Promise<void> {
+  async checkDeadlock(
+    book: Book,
+    { address }: NonNullable<Caller['parent']>,
+    { task }: ReadCall,
+  ): Promise<void> {
     const child = book.byAddress.get(task);
     const job = child?.record.parent === address ? child.findJob() : null;
     if (job === null || job.holdsKey) return;
     const holder = book.byJob.get(book.home.mailbox.holderOf(job.key)?.offset ?? 0);
     if (!holder?.waitsForChild) return;
+    // Climbs to the holder's own child, if the holder is an ancestor.
     let link: TaskRecord | null = child!.record;
     while (link?.parent && link.depth > holder.record.depth + 1)
       link = await recordOf(this.#forward, link.parent);
@@ -130,7 +135,10 @@ export class Subtasks {
   }
 }
 
-/** Notes that the parent only waits, until the child has news for it. A worker that has died gets no news. */
+/**
+ * Counts the parent as waiting until a read brings a step of the child, or fails. If its worker has died meanwhile, it
+ * stays so: that death must not count against it.
+ */
 async function whileWaiting(parent: Task, child: string, read: () => Promise<Answer>): Promise<Answer> {
   parent.awaited ??= new Set();
   const awaited = parent.awaited.add(child);

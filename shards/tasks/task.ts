@@ -45,7 +45,7 @@ export class Task implements HeapItem {
   awaited: Set<string> | null = null;
   /** For a task with a key: the attempt whose handler may still run, and its job. */
   handler: { readonly run: string; readonly key: string; readonly job: number } | null = null;
-  /** For a finished subtask whose parent has ended: its age counts from here at the earliest. See `Finished`. */
+  /** For a finished subtask: the earliest time from which its age counts. Null until its parent has ended. */
   releasedAt: number | null = null;
   /** This home has written or restored it. Messages from another home then add nothing. */
   isOwn = false;
@@ -68,7 +68,7 @@ export class Task implements HeapItem {
   }
 
   /** A subtask whose parent may still be open. A later attempt of that parent would run a missing child again. */
-  get isNeeded(): boolean {
+  get isNeededByParent(): boolean {
     return this.record.parent !== null && this.releasedAt === null;
   }
 

@@ -6,7 +6,7 @@
  *   life.ts      says what a step does to the record
  *   book.ts      writes and indexes the messages of one mailbox's tasks
  *   settling.ts  keeps a task and its job in step
- *   finished.ts  says which finished tasks give way; parents.ts finds out which subtasks are still needed
+ *   finished.ts  says which finished tasks give way, with parents.ts for subtasks and asker-shares.ts for `stored`
  *
  * The door of a client is connections/task-calls.ts.
  */
@@ -32,10 +32,10 @@ import type { CapabilityUsage } from '../telemetry/usage.js';
 import { Book, type Library } from './book.js';
 import { type Answer, ask, mayStore, read, step } from './calls.js';
 import { Finished } from './finished.js';
+import type { Forward } from './forward.js';
 import { failureOfAttempt, failureOfDeath, isRunning, PAST_DEADLINE } from './life.js';
 import { pageOfShard } from './lists.js';
 import { partsOfBody, TaskFrames } from './messages.js';
-import type { Forward } from './parents.js';
 import { isHeld, removeJob, restartAge, restore, tellFate } from './settling.js';
 import { Subtasks } from './subtasks.js';
 import type { Task } from './task.js';
@@ -100,7 +100,9 @@ export class Tasks implements TaskHooks, Library {
     if (this.#unflushed.has(book)) throw new FlowbusError('MAILBOX_UNAVAILABLE');
     if (call.parent !== undefined) return this.#subtasks.pass(book, query);
     if (call.call === 'read' && call.wait && caller.parent !== undefined)
-      return this.#subtasks.checkKey(book, caller.parent, call).then(() => read(book, caller, call, room));
+      return this.#subtasks
+        .checkDeadlock(book, caller.parent, call)
+        .then(() => read(book, caller, call, room));
     if (call.call === 'read') return read(book, caller, call, room);
     const parts = partsOfBody(call.body);
     if (parts === null || !mayStore(book, caller, call) || home.payloads?.has(parts))
@@ -230,8 +232,8 @@ export class Tasks implements TaskHooks, Library {
     atOnce(this.restore(home));
   }
 
-  countFinished(): Steps {
-    return this.finished.countAgain();
+  recountFinished(): Steps {
+    return this.finished.recount();
   }
 
   // Settling.

@@ -91,7 +91,7 @@ export class OrderingKeys {
   }
 
   /** Hands the key of `entry` to a placeholder, which holds it after `entry` has left. */
-  leaveBehind(entry: MailboxEntry): MailboxEntry {
+  handToPlaceholder(entry: MailboxEntry): MailboxEntry {
     const { offset, key, mailbox } = entry;
     const placeholder = Object.assign(new MailboxEntry(), { offset, key, mailbox, state: EntryState.gone });
     entry.holdsKey = false;

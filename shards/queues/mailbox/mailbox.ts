@@ -320,7 +320,7 @@ export class Mailbox {
 
   /** Call this before a message is removed. Its key then stays held until `freeKey`, or until `due`. */
   keepKey(entry: MailboxEntry, due: number): void {
-    if (entry.holdsKey) this.#wheel.add(this.#keys.leaveBehind(entry), due);
+    if (entry.holdsKey) this.#wheel.add(this.#keys.handToPlaceholder(entry), due);
   }
 
   /** Ends `keepKey` for the message that had this offset. */
@@ -332,6 +332,7 @@ export class Mailbox {
     this.#owner.onDue();
   }
 
+  /** The message that holds the key, or its placeholder after `keepKey`. */
   holderOf(key: string): MailboxEntry | undefined {
     return this.#keys.holderOf(key);
   }
@@ -745,6 +746,7 @@ export class Mailbox {
    * Kept messages come last, because the dead letter of a job needs its parts.
    */
   evict(): MailboxEntry | null {
+    // Messages may be parked behind a key that only a placeholder holds.
     if (this.#keys.blocked > 0 && this.#anyWaiting() === null)
       for (const { key, offset } of this.#keys.holders) this.freeKey(key, offset);
     const entry = this.#anyWaiting() ?? this.#keptList?.head ?? null;
@@ -898,7 +900,7 @@ export class Mailbox {
       const atWork = back.filter((entry) => !this.#owner.onlyWaits?.(entry));
       this.#blame(consumer, atWork, consumer.failure, wall);
     }
-    // The blame may have killed a message.
+    // A blamed message may have become a dead letter.
     const alive = back.filter((entry) => entry.consumer === consumer);
     const steps = this.#requeue(consumer, alive);
     this.#requeues ??= new Map();

@@ -1,0 +1,28 @@
+/** Calls from the home of one task to the home of another, which may be on any shard or node. */
+import { FlowbusError } from '../../lib/errors.js';
+import { mailboxOfTask, type TaskAnswer, type TaskRecord } from '../../lib/wire/task.js';
+import type { TaskQuery } from '../control/task-query.js';
+import { BUS_NAME } from '../routing/sender-ids.js';
+
+/** Passes a call to the home of its mailbox, anywhere in the cluster. */
+export type Forward = (query: TaskQuery) => Promise<TaskAnswer>;
+
+/** The `room` of a call that needs only the record, which fits into the smallest frame. */
+export const SMALL_ROOM = 16 * 1024;
+
+/** The record of any task in the cluster. Null if there is no such task. */
+export async function recordOf(forward: Forward, address: string): Promise<TaskRecord | null> {
+  try {
+    const answer = await forward({
+      op: 'task',
+      mailbox: mailboxOfTask(address)!,
+      caller: { name: BUS_NAME, admin: 'read' },
+      call: { call: 'read', task: address, after: Number.MAX_SAFE_INTEGER },
+      room: SMALL_ROOM,
+    });
+    return answer.task;
+  } catch (error) {
+    if (error instanceof FlowbusError && error.code === 'UNKNOWN_TASK') return null;
+    throw error;
+  }
+}
