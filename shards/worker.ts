@@ -77,9 +77,9 @@ class Worker {
   /** Messages that the journal held. */
   #recovered = 0;
   #reportedAt = Number.NEGATIVE_INFINITY;
-  /** The last state of the disk that was logged, and when. */
-  #diskTrouble: string | null = null;
-  #diskReportedAt = Number.NEGATIVE_INFINITY;
+  /** The last state of the journal that was logged, and when. */
+  #journalTrouble: string | null = null;
+  #troubleReportedAt = Number.NEGATIVE_INFINITY;
   /** The ids of agents that a newer connection has replaced since the last report. */
   readonly #replaced = new Set<string>();
   #replacedReportedAt = Number.NEGATIVE_INFINITY;
@@ -146,7 +146,7 @@ class Worker {
         ? (socket, within) => tls.relays.farMachineAnswers(socket, within)
         : farMachineAnswers,
       notReady: () => this.#notReady(),
-      diskTrouble: () => this.#shard.mailboxes.diskTrouble,
+      journalTrouble: () => this.#shard.mailboxes.journalTrouble,
       onFailure: (error) => log.error({ err: error }, 'the HTTP API failed'),
     });
     this.#webSocket = servers.webSocket;
@@ -327,13 +327,13 @@ class Worker {
 
   #reportDisk(): void {
     const now = performance.now();
-    const { diskTrouble } = this.#shard.mailboxes;
-    if (diskTrouble === this.#diskTrouble || now - this.#diskReportedAt < REPORT_INTERVAL) return;
-    this.#diskTrouble = diskTrouble;
-    this.#diskReportedAt = now;
+    const { journalTrouble } = this.#shard.mailboxes;
+    if (journalTrouble === this.#journalTrouble || now - this.#troubleReportedAt < REPORT_INTERVAL) return;
+    this.#journalTrouble = journalTrouble;
+    this.#troubleReportedAt = now;
     const { slot, config } = this.#boot;
-    if (diskTrouble === null) this.#log.info({ slot }, 'the journal can be written to disk again');
-    else this.#log.warn({ slot, dataDir: config.dataDir }, diskTrouble);
+    if (journalTrouble === null) this.#log.info({ slot }, 'the journal can be written to disk again');
+    else this.#log.warn({ slot, dataDir: config.dataDir }, journalTrouble);
   }
 
   /** Logs totals, because one cause can lose a thousand messages. */

@@ -28,7 +28,7 @@ export interface KeySet {
   readonly round: number;
 }
 
-/** Where the token or the keys have no `kid`, each key of its kind is tried. This bounds the work for a forged token. */
+/** Without a `kid`, a token is tried against each key of its kind. This bounds the work for a forged token. */
 export const MAX_TRIED_KEYS = 64;
 /** RFC 7518, 3.3. */
 const MIN_RSA_BITS = 2048;

@@ -152,7 +152,7 @@ export interface ReadCall {
   readonly run?: string | undefined;
   /** Asks for `input` in place of steps. */
   readonly input?: boolean | undefined;
-  /** With `parent`: asks for the child's job in place of steps, whatever the caller's prefetch. For a worker that stops. */
+  /** With `parent`: delivers the child's job to a worker that is stopping, despite its prefetch. No steps come. */
   readonly take?: boolean | undefined;
   /** With `run`: the handler has ended after it was told to stop. So the next task of its key may begin. */
   readonly stopped?: boolean | undefined;
@@ -209,7 +209,7 @@ export function isComplete({ task, after }: TaskAnswer): boolean {
 /** After these errors a client repeats its call more slowly. */
 export const TOO_FAST: readonly ErrorCode[] = ['RATE_LIMITED', 'LIMIT_REACHED', 'OVERLOADED'];
 
-/** Whether an ask would exceed the limit `mailboxes`, which a repeat cannot mend. Only the text tells, so it must stay. */
+/** Whether the error comes from the limit `mailboxes`, which a repeat cannot mend. Other limits share its code. */
 export function isMailboxLimit({ code, message }: { code: string; message: string }): boolean {
   return code === 'LIMIT_REACHED' && message.includes('limits the mailboxes');
 }

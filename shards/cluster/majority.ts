@@ -74,8 +74,9 @@ export class Majority {
     else if (!this.#voters.has(node)) {
       this.#voters.set(node, this.#exchange.clock);
       this.#isSaved = false;
+      // A new voter replaces a lost one.
       const lost = [...this.#voters.keys()].find((voter) => !this.#present.has(voter));
-      if (lost !== undefined && this.#isMajority()) this.#forget(lost);
+      if (lost !== undefined && this.#hearsMajority()) this.#forget(lost);
     }
     this.#update();
   }
@@ -102,16 +103,18 @@ export class Majority {
     return [...this.#voters.keys()].filter((node) => this.#present.get(node) !== 'alive');
   }
 
-  #isMajority(): boolean {
+  /** This node is a voter too. `#hasMajority` is the answer at the last update. */
+  #hearsMajority(): boolean {
     return this.#hasMetVoter && 2 * this.#unheard().length < this.#voters.size + 1;
   }
 
+  /** Forgets the voters that are lost for long, and tells the shards what has changed. */
   #update(): void {
     const { clock, peers } = this.#exchange;
     for (const [node, since] of this.#voters)
       if (!this.#hasMajority || this.#present.has(node)) this.#voters.set(node, clock);
       else if (clock - since >= FORGET_AFTER) this.#forget(node);
-    if (this.#hasMajority !== this.#isMajority()) {
+    if (this.#hasMajority !== this.#hearsMajority()) {
       this.#hasMajority = !this.#hasMajority;
       this.#since = clock;
       this.#hasWarned = false;

@@ -15,9 +15,9 @@ import type { Segments } from './segments.js';
 const SHORT = 1 / 2;
 const FULL = 1 / 4;
 const CRAMPED = 1 / 8;
-/** The warning and the end of unread results come a little before the refusals. */
-const NEARLY_FULL = 0.28;
+/** A little before stage 2, unread results give way, and then the journal warns. */
 const FREE_FOR_UNREAD = 0.3;
+const NEARLY_FULL = 0.28;
 /** Finished tasks keep this share all the same, so that askers get the results of the tasks that drain the disk. */
 const FOR_FINISHED = 1 / 16;
 /** Space comes back a segment at a time, so each shard divides a small disk into this many. */
@@ -44,7 +44,7 @@ export class DiskRoom {
     return this.#measured - this.#spent;
   }
 
-  /** The free bytes, the messages of the node, and the garbage of this journal. */
+  /** The bytes that the journals could have: the free ones, the node's messages, and this journal's garbage. */
   get #space(): number {
     const { garbage, liveBytes } = this.#segments;
     return this.#free + garbage + this.#pool.size - this.#pool.room(liveBytes);
@@ -71,17 +71,19 @@ export class DiskRoom {
     return garbage > free / 4 / this.#pool.shards && oldest.liveBytes < free / 2;
   }
 
-  /** Whether one of the shard's finished tasks must give way. They have `bytes` in all. */
-  wantsFinished(bytes: number, isRead: boolean): boolean {
+  /** Whether one of the shard's finished tasks must give way. They have `bytes` in all. `isRead`: it was read. */
+  mustEvictFinished(bytes: number, isRead: boolean): boolean {
     const space = this.#space;
     const isShort = this.#free + this.#segments.garbage < space * (isRead ? SHORT : FREE_FOR_UNREAD);
     return isShort && bytes > (space * FOR_FINISHED) / (this.isCramped ? this.#pool.shards : 1);
   }
 
+  /** Whether a new message or task of `size` bytes fits. */
   takesWork(size: number): boolean {
     return this.#free - size >= this.#space * FULL;
   }
 
+  /** Whether a step fits. It needs its size twice, because compaction may have to write it again. */
   takesStep(size: number): boolean {
     const free = this.#free;
     // Steps could outrun compaction, and take the space that it needs.

@@ -260,8 +260,10 @@ export class MailboxWriter {
     if (!this.#raisesFormat()) return 'JOURNAL_FULL';
     if (kind === 'job')
       return this.#exchange.memory.isShort ? 'MEMORY_FULL' : lackOfRoom(home, journal, size);
-    if (kind === 'note' && !home.mailbox.hasBytes(size)) return 'MAILBOX_FULL';
-    if (kind === 'note') return journal.hasRoom(size) ? null : 'JOURNAL_FULL';
+    if (kind === 'note') {
+      if (!home.mailbox.hasBytes(size)) return 'MAILBOX_FULL';
+      return journal.hasRoom(size) ? null : 'JOURNAL_FULL';
+    }
     if (kind === 'stream' && journal.room + STEP_OVERDRAFT < size) return 'JOURNAL_FULL';
     if (kind === 'result' && journal.room + this.#overdraft < size) return 'JOURNAL_FULL';
     return journal.hasRoomForStep(size, this.#overdraft) ? null : 'JOURNAL_FULL';

@@ -198,7 +198,7 @@ export class Mailboxes {
   }
 
   /** A description of the journal's problem, or null. */
-  get diskTrouble(): string | null {
+  get journalTrouble(): string | null {
     return this.#journal?.trouble ?? null;
   }
 
@@ -372,7 +372,7 @@ export class Mailboxes {
     return count;
   }
 
-  /** Detaches a session from the mailbox `number`. A chore should yield the result. */
+  /** Detaches a session from the mailbox `number`, as `Home.detach` does. A chore should yield the result. */
   leave(session: number, number: number, leaving: Leaving, windows = 1): typeof LONG_STEP | undefined {
     const home = this.#homes.find(number);
     if (home === undefined) return undefined;

@@ -25,12 +25,13 @@ export const STORED_REFUSAL =
   'The message would exceed the limit `stored` that the rights file sets for its sender, or for the type of its sender. Acks of earlier messages make room. If this one alone exceeds the limit, raise it.';
 
 /**
- * Waiting tasks may fill the limit, and the running ones must still end. So steps have multiples of it. Beyond the
- * first, old text gives way. Beyond the second, steps that last are refused. Beyond the third, text is refused
- * too, and large results wait for other tasks to end.
+ * Waiting tasks may fill the limit, and the running ones must still end. So steps may use multiples of the limit.
+ * Beyond this one, old text gives way.
  */
 const FOR_OLD_TEXT = 1.25;
+/** Beyond this multiple, `LASTING` steps are refused. They never give way. */
 const FOR_LASTING = 1.5;
+/** Beyond this multiple, `OUTPUT` is refused too, and large results wait for other tasks to end. */
 const FOR_OUTPUT = 2;
 const LASTING: ReadonlySet<StepKind> = new Set(['question', 'answer', 'note', 'child']);
 const OUTPUT: ReadonlySet<StepKind> = new Set(['text', 'progress']);
@@ -149,7 +150,10 @@ export class StoredLimit {
     return this.reserve(from, size);
   }
 
-  /** Throws MAILBOX_FULL if a task of `asker` may not have this step, or for a result JOURNAL_FULL, which workers wait out. */
+  /**
+   * Throws MAILBOX_FULL if a task of `asker` may not have this step. A result gets JOURNAL_FULL instead, because
+   * workers repeat their call after that error.
+   */
   checkStep(asker: string, kind: StepKind, size: number, isInParts = false): void {
     const isLasting = LASTING.has(kind);
     if (!isLasting && !isInParts && !OUTPUT.has(kind)) return;
@@ -161,7 +165,7 @@ export class StoredLimit {
     );
   }
 
-  /** Whether the tasks of `asker` may keep only their latest text. */
+  /** Whether the tasks of `asker` must drop all but their latest text. */
   isCramped(asker: string): boolean {
     return !this.#fits(asker, 0, FOR_OLD_TEXT);
   }
@@ -271,7 +275,10 @@ export class StoredLimit {
   }
 }
 
-/** The sender, or for a step the asker of its task. A part stays with the bus, because its stand-in counts for it. */
+/**
+ * The agent whose limit a message counts for: its sender, or for a step the asker of the task. A part stays with the
+ * bus, because its stand-in counts for it.
+ */
 export function payerOf({ from, bytes, start, end }: Sent): string {
   return from === BUS_NAME ? (markOf(bytes, start, end)?.task.asker ?? from) : from;
 }

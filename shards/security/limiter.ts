@@ -182,7 +182,10 @@ export class Limiter {
     this.#setSubscriptions(holding, holding.subscriptions + fresh);
   }
 
-  /** Calls `consume`, and counts the mailbox `name` if that creates it. An HTTP request has only its rights. Throws LIMIT_REACHED. */
+  /**
+   * Calls `consume`, and counts the mailbox `name` if that creates it. An HTTP request has no session, and passes its
+   * rights. Throws LIMIT_REACHED.
+   */
   consuming(client: Session | Rights, name: string, consume: () => Promise<number>): Promise<number> {
     const all =
       client instanceof Rights
@@ -276,7 +279,7 @@ export class Limiter {
   #checkRoom({ account, counted, most, key }: Tally, more: number): void {
     if (more <= 0 || this.#total(key) + more <= most) return;
     this.#exchange.counters[REFUSALS[counted]]++;
-    // Clients read this text, see `isMailboxLimit`.
+    // Keep the words: `isMailboxLimit` and the Python client look for them.
     throw new FlowbusError(
       'LIMIT_REACHED',
       `The rights file limits the ${counted} of the ${account.kind} ${account.name} to ${most}.`,

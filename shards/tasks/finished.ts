@@ -215,7 +215,7 @@ export class Finished {
     const { surplus } = this.#ofAskers;
     if (surplus !== undefined) return surplus;
     if (this.#shelved.size === 1) return null;
-    if (disk.wantsFinished(this.#bytes, read.size > 0)) return first;
+    if (disk.mustEvictFinished(this.#bytes, read.size > 0)) return first;
     const keepsMuch = isCramped || this.#bytes > (size * FOR_NEWEST) / settings.shards;
     return keepsMuch && room < size * (read.size > 0 ? FREE_FOR_READ : FREE_FOR_UNREAD) ? first : null;
   }

@@ -22,7 +22,7 @@ export function trustIn(ca: unknown): SecureContext | undefined {
   }
 }
 
-/** Trusts each certificate of a PEM text, even an issuing authority whose root is missing. Throws like `certificatesIn`. */
+/** Trusts each certificate of a PEM text, even an issuing authority without its root. Throws like `certificatesIn`. */
 export function parseAuthorities(pem: string): SecureContext {
   return createSecureContext({ ca: certificatesIn(pem).map(String), allowPartialTrustChain: true });
 }

@@ -13,14 +13,14 @@ export interface HttpApiOptions extends BodyLimits, DownloadLimits, StreamLimits
   /** Why `/readyz` should say no, one sentence for each reason. Empty when the shard is ready. */
   notReady: () => string[];
   /** Why the journal may refuse new work, or null. */
-  diskTrouble?: () => string | null;
+  journalTrouble?: () => string | null;
 }
 
 export class HttpApi {
   readonly context: ConnectionContext;
   readonly telemetry: TelemetryReader;
   readonly notReady: () => string[];
-  readonly diskTrouble: () => string | null;
+  readonly journalTrouble: () => string | null;
   readonly bodies: BodyReader;
   readonly downloads: HttpDownloads;
   readonly publishers: HttpPublishers;
@@ -31,7 +31,7 @@ export class HttpApi {
     this.context = context;
     this.telemetry = options.telemetry;
     this.notReady = options.notReady;
-    this.diskTrouble = options.diskTrouble ?? (() => null);
+    this.journalTrouble = options.journalTrouble ?? (() => null);
     this.bodies = new BodyReader(options);
     this.downloads = new HttpDownloads(context, options);
     this.publishers = new HttpPublishers(context);

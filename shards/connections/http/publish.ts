@@ -250,7 +250,7 @@ export interface Posted {
 export function payloadOf(contentType: string | undefined, body: Uint8Array): Posted {
   const type = (contentType ?? '').split(';', 1)[0].trim().toLowerCase();
   const plain = plainText(body);
-  // The limits have seen the size of the body. UTF-16 grows only if most of it is in an Asian script.
+  // The limits were checked for the body's size, so it must not grow. UTF-16 would if it is mostly in an Asian script.
   const unmarked = plain.length > body.length ? body : plain;
   const encoding = encodingOf(type, unmarked);
   if (encoding === Encoding.bytes) return { payload: body, encoding };

@@ -292,7 +292,7 @@ async function health() {
 
 async function readiness(
   call: HttpCall,
-  { notReady, diskTrouble, telemetry, context }: HttpApi,
+  { notReady, journalTrouble, telemetry, context }: HttpApi,
 ): Promise<undefined> {
   const reasons = notReady();
   const ready = reasons.length === 0;
@@ -300,7 +300,7 @@ async function readiness(
   // The other shards do the work of these, so the node stays ready.
   const { withoutRoom } = context.exchange.sleepers;
   // A full node stays ready too, because only workers that reach it can make room.
-  const warning = diskTrouble();
+  const warning = journalTrouble();
   const body = {
     ready,
     reasons,

@@ -206,7 +206,7 @@ export class Copies {
    * one entry for the start, and one for each lost gateway.
    */
   readonly #silences = new Fifo<{ question: number; since: number }>();
-  /** See the control message `majority`. */
+  /** The nodes that may still ask for their copies. Null while this node hears no majority, and none takes over. */
   #awaited: readonly string[] | null = null;
 
   constructor(exchange: Exchange, ids: IdBudget, relocation: Relocation) {
@@ -330,6 +330,7 @@ export class Copies {
   /** Handles the control message `majority`. */
   heardMajority(awaited: readonly string[] | null): void {
     this.#awaited = awaited;
+    // No request precedes -1, so this makes no new orphans.
     if (awaited !== null) this.#exchange.chores.start('takeover of mailboxes', this.#promoteSilent(-1, null));
   }
 
