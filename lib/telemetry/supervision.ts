@@ -7,7 +7,7 @@ export const MAX_CRASHES = 32;
 /** The length of `host`, `key` and `how`, in UTF-16 units. */
 export const MAX_WORDS = 200;
 
-/** `stuck`: its process does not answer the broker, or stopped handlers hold all its slots. A long task is `working`. */
+/** `stuck`: it does not answer the broker, or stopped handlers hold all its slots. A long task is `working`. */
 export const WORKER_STATES = ['idle', 'working', 'stuck', 'offline'] as const;
 export type WorkerState = (typeof WORKER_STATES)[number];
 

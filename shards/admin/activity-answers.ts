@@ -157,8 +157,8 @@ export class ActivityAnswers {
 }
 
 /**
- * How long a job may show no progress (ms). A task may be quiet for hours, and a worker may renew its lease as rarely
- * as three times within the lease.
+ * How long a job may show no progress (ms). A healthy task may be quiet for hours. Its only sign of life is then a
+ * renewal, which may come as rarely as every third of the lease.
  */
 function patienceWith({ bytes, start, end, lease }: MailboxEntry, stuckAfter: number): number {
   return isOfTask(bytes, start, end) ? Math.max(stuckAfter, lease / 2) : stuckAfter;

@@ -85,7 +85,7 @@ export class Surveyor {
     return {
       sightings: await Promise.all(subjects.map((subject) => this.#look(subject, page))),
       stuck: rows.flatMap((row) => this.#stuckAgent(row, mailboxes, sizes) ?? []),
-      // Stuck agents come first in the list.
+      // Stuck agents come first. So the list has them all if it has any other agent.
       unlisted: page?.agents.length === rows.length ? Math.max(0, page.matched - rows.length) : 0,
     };
   }

@@ -27,7 +27,10 @@ function limitOf({ tally }: Session, { settings }: Pick<Exchange, 'settings'>): 
   return Math.max(tally.warnAfter || settings.stuckAfter, SLOW_ANSWER);
 }
 
-/** A JSON client says that stopped handlers have held all its slots for `ms`. They work for nobody, so none counts. */
+/**
+ * Turns the `hung` of a JSON client's ping into a report: stopped handlers have held all its slots for `ms`. They have
+ * no job, so none counts as `running`. No other report has a `longest` without a running handler.
+ */
 export function hungHandlers({ topic, ms }: { topic: string; ms: number }): Handlers | null {
   return ms === 0 ? null : { running: 0, longest: ms, topic, queued: 0 };
 }

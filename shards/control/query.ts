@@ -95,7 +95,7 @@ export function isForMailboxes(query: Query): query is MailboxQuery {
 /** Asks for the slow agents, and the publishers that they hold back. */
 export type SlowQuery = { op: 'slow' };
 
-/** `search` is in lower case. With `onlyStuck`, no other agent is listed or woken by a checkup, except those in `also`. */
+/** `search` is in lower case. With `onlyStuck`, only stuck agents and those in `also` are listed or get a checkup. */
 export type AgentChoice = { search: string; limit: number; onlyStuck?: boolean; also?: readonly string[] };
 
 export type ActivityQuery =

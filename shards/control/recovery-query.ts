@@ -92,7 +92,7 @@ export interface Sighting {
   readonly state: 'present' | 'absent' | 'silent' | 'unknown';
   /** The epoch of an agent's latest session. */
   readonly epoch: number;
-  /** The workers of a capability, the active shards of a node, or the work that an agent has finished in its session. */
+  /** The workers of a capability, the active shards of a node, or an agent's `finished` of `AgentActivity`. */
   readonly count: number;
   /** The most shards of a node. */
   readonly most: number;

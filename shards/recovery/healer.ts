@@ -79,9 +79,9 @@ export class Healer {
       return ended('lapsed', seen.state === 'present' ? 'The trouble has ended.' : 'It has left.', now);
     if (plan === undefined) return ended('lapsed', 'The trouble no longer calls for this plan.', now);
     const draft = this.#draft(plan, mode, now);
-    return draft.state === 'proposed' && draft.what === proposal.what && draft.outcome === proposal.outcome
-      ? null
-      : draft;
+    const isUnchanged =
+      draft.state === 'proposed' && draft.what === proposal.what && draft.outcome === proposal.outcome;
+    return isUnchanged ? null : draft;
   }
 
   #propose(plan: Plan, mode: RecoveryMode, now: number): void {
@@ -92,7 +92,7 @@ export class Healer {
     // A person has seen to it already.
     if (open.some((entry) => isAbout(subject)(entry) && entry.steps[0].action !== 'scale')) return;
     if (actions.some(({ action }) => pauseLeft(entries, subject, action, now) > 0)) return;
-    // That entry has asked for a person, or a person has stopped it.
+    // A plan that has failed or was undone is not repeated for the same trouble.
     const last = this.#lastRun(subject);
     if ((last?.state === 'failed' || last?.state === 'undone') && since < last.until!) return;
     this.#record.add({ kind: 'plan', ...this.#draft(plan, mode, now) });
@@ -108,6 +108,7 @@ export class Healer {
     return { subject, why, what, steps, outcome, state: 'proposed', ...start };
   }
 
+  /** The latest plan for the subject that got beyond a proposal. */
   #lastRun(subject: Subject): KeptEntry | undefined {
     return this.#record.entries
       .filter(

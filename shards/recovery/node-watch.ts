@@ -1,7 +1,7 @@
 /** Writes to the record what happens to nodes: a node that is lost or back, and this node's overload. */
 import type { NodeState } from '../../lib/mesh.js';
 import { showDuration, showPercent } from '../../lib/telemetry/format.js';
-import { type Finding, isCondition, isSameSubject } from '../../lib/telemetry/recovery.js';
+import { type Finding, isCondition, isSameSubject, type Subject } from '../../lib/telemetry/recovery.js';
 import type { Offered } from '../admin/emergency.js';
 import type { Members } from '../control/recovery-query.js';
 import { inForce } from './actions.js';
@@ -70,22 +70,7 @@ export class NodeWatch {
   /** `clock` is monotonic. */
   load(shards: readonly ShardLoad[], clock: number, now: number): void {
     const busy = Math.max(0, ...shards.map(({ busy }) => busy));
-    const subject = { kind: 'node', name: this.#node } as const;
-    const plan = inForce(this.#record.open, 'emergency', now).find(
-      ({ entry }) => entry.kind === 'plan' && isSameSubject(entry.subject, subject),
-    );
-    const sum = (count: keyof Offered): number =>
-      shards.reduce((total, { offered }) => total + offered[count], 0);
-    this.#lowLoad.add(
-      { all: sum('all'), low: sum('low'), clock, isCalm: busy < RELIEVED },
-      plan !== undefined,
-    );
-    if (plan !== undefined && this.#lowLoad.hasEnded)
-      this.#record.change(
-        plan.entry,
-        ended('done', 'The flood has ended, and all priorities pass again.', now),
-      );
-
+    this.#followLowLoad(shards, { clock, isCalm: busy < RELIEVED }, now);
     const isHigh = busy >= (this.#isOverloaded ? RELIEVED : OVERLOADED);
     if (isHigh === this.#isOverloaded || this.#agreedAt === null) this.#agreedAt = clock;
     else if (clock - this.#agreedAt >= this.#overloadTime) {
@@ -93,12 +78,35 @@ export class NodeWatch {
       this.#agreedAt = clock;
     }
     const overload = {
-      subject,
+      subject: this.#subject,
       isSheddable: this.#lowLoad.isSheddable,
       why: `A shard of ${this.#node} has been over ${showPercent(OVERLOADED)} busy for ${showDuration(this.#overloadTime)}.`,
       what: 'Its publishers must wait. "flowbus top" shows who sends the most. Slow them down, or add a node.',
     };
     this.#record.report('overload', this.#isOverloaded ? [overload] : [], 'The load has fallen.');
+  }
+
+  get #subject(): Subject {
+    return { kind: 'node', name: this.#node };
+  }
+
+  /** Ends the emergency mode that a plan has started, once its flood is over. */
+  #followLowLoad(
+    shards: readonly ShardLoad[],
+    moment: { clock: number; isCalm: boolean },
+    now: number,
+  ): void {
+    const plan = inForce(this.#record.open, 'emergency', now).find(
+      ({ entry }) => entry.kind === 'plan' && isSameSubject(entry.subject, this.#subject),
+    );
+    const sum = (count: keyof Offered): number =>
+      shards.reduce((total, { offered }) => total + offered[count], 0);
+    this.#lowLoad.add({ all: sum('all'), low: sum('low'), ...moment }, plan !== undefined);
+    if (plan === undefined || !this.#lowLoad.hasEnded) return;
+    this.#record.change(
+      plan.entry,
+      ended('done', 'The flood has ended, and all priorities pass again.', now),
+    );
   }
 }
 

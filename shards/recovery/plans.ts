@@ -73,7 +73,7 @@ function outageOf({ crews }: StuckAgent, stuck: readonly StuckAgent[]): Finding 
 }
 
 /** Whether others can do all of the agent's work. Agents that share only their type cannot. */
-export function hasStandIns({ crews }: StuckAgent): boolean {
+export function isReplaceable({ crews }: StuckAgent): boolean {
   return crews.every(({ subject, size }) => subject.kind !== 'type' && size > 1);
 }
 
@@ -82,10 +82,9 @@ export function planForAgent(agent: StuckAgent, isSupervised: boolean, now: numb
   const { agentId, description, stalledFor } = agent;
   const subject: Subject = { kind: 'agent', name: agentId };
   const cure: Action = { action: isSupervised ? 'restart' : 'reset' };
-  const actions: Action[] = hasStandIns(agent) ? [{ action: 'route-around' }, cure] : [cure];
-  const then = hasStandIns(agent)
-    ? 'Give it work again once it is healthy.'
-    : 'No other agent can take all its work.';
+  const hasOthers = isReplaceable(agent);
+  const actions: Action[] = hasOthers ? [{ action: 'route-around' }, cure] : [cure];
+  const then = hasOthers ? 'Give it work again once it is healthy.' : 'No other agent can take all its work.';
   const what = `${describeActions(actions, subject)} ${then}`;
   return { subject, why: `${agentId} ${description}.`, what, actions, since: now - stalledFor, agent };
 }

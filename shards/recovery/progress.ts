@@ -3,7 +3,7 @@ import { counted, showDuration } from '../../lib/telemetry/format.js';
 import type { EntryState, Step } from '../../lib/telemetry/recovery.js';
 import type { KeptEntry, Sighting, StuckAgent } from '../control/recovery-query.js';
 import { ACTIONS, isOnTrial } from './actions.js';
-import { hasStandIns } from './plans.js';
+import { isReplaceable } from './plans.js';
 
 /** A plan has not helped if its subject is still in trouble this long after the last step (ms). */
 export const TIME_TO_HELP = 2 * 60_000;
@@ -77,9 +77,9 @@ function judged({ subject, stepAt, until }: KeptEntry, seen: Seen, now: number):
     return { state: 'active', outcome: 'The node has recovered.', until: now + LONGEST_EMERGENCY };
   if (subject.kind === 'agent') {
     if (isWell && count > 0) return ended('done', 'The agent gets work done again.', now);
-    // Only work can show whether the plan has helped, so the agent gets some.
-    const isNeeded = stuck !== undefined && (count > 0 || !hasStandIns(stuck));
-    if (until === null && (isWell || isNeeded))
+    // Only work can show whether the plan has helped, so the agent gets some. `until` ends the routing around it.
+    const isStuckButNeeded = stuck !== undefined && (count > 0 || !isReplaceable(stuck));
+    if (until === null && (isWell || isStuckButNeeded))
       return { until: now, outcome: 'The agent gets work. The bus waits to see it finish some.' };
     // Its first job may be a long one.
     if (stuck?.mayBeWorking && stuck.trouble === 'task') return null;
