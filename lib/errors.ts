@@ -55,7 +55,7 @@ Object.defineProperty(FlowbusError, Symbol.hasInstance, {
   },
 });
 
-/** Returns the message of any thrown value. Never throws. */
+/** Returns the message of any thrown value, or the JSON of a plain object that has none. Never throws. */
 export function describe(thrown: unknown): string {
   try {
     const { message } = Object(thrown);

@@ -229,6 +229,7 @@ export class Attempt {
     if (this.#state !== 'settled') this.#place.parts.asker.report(error);
   }
 
+  /** Keeps `openChildren` up to date. */
   sawChild({ address, state }: TaskRecord): void {
     this.openChildren ??= new Set();
     if (hasEnded(state)) this.openChildren.delete(address);

@@ -33,7 +33,7 @@ async function take(line: TaskLine, attempt: Attempt, task: string): Promise<voi
     const call = { call: 'read', task, after: 0, only: [], take: true, parent } as const;
     attempt.sawChild((await line.call(call, { signal: attempt.end.signal })).task);
   } catch {
-    // The line repeats whatever may pass. So the parent or the child is gone, and the parent's own wait says so.
+    // The line retries transient errors, so the parent or the child is gone. The parent's own wait reports that.
     attempt.openChildren!.delete(task);
   }
 }

@@ -35,10 +35,10 @@ export class Tuner {
   #done = 0;
   #wasFull = false;
   #cutAt = Number.NEGATIVE_INFINITY;
-  /** No task that began after the last cut is done yet. */
-  #isDown = false;
+  /** No task that began after the last cut is done yet. The limit does not grow meanwhile. */
+  #awaitsSuccess = false;
   /** Up to this limit each done task adds a slot, so that an outage costs only a few rounds. */
-  #regained = 0;
+  #quickUpTo = 0;
   #sample: number[] = [];
   /** So many more done tasks have queued before the last cut, and stay out of the sample. */
   #stale = 0;
@@ -55,32 +55,32 @@ export class Tuner {
 
   /** Without an outcome the task says nothing about the load, as after a cancel or a failure for bad input. */
   end({ since, others }: Turn, outcome: Outcome | undefined, now: number): void {
-    // The last cut has dealt with the tasks that ran then.
+    // The tasks that ran at the last cut must not cause another.
     const isNew = since >= this.#cutAt;
     if (outcome === 'done') {
-      if (isNew) this.#isDown = false;
-      if (!this.#isDown) this.#grow(others);
+      if (isNew) this.#awaitsSuccess = false;
+      if (!this.#awaitsSuccess) this.#grow(others);
       this.#measure(now - since, now);
     } else if (outcome !== undefined && isNew) this.#cut(outcome === 'later' ? 'put-off' : 'failing', now);
   }
 
   #grow(others: number): void {
     this.#wasFull ||= others + 1 >= this.limit;
-    if (this.limit < this.#regained) this.#set(this.limit + 1, 'more-done');
-    else if (++this.#done >= this.limit) this.#set(this.limit + Number(this.#wasFull), 'more-done');
+    if (this.limit < this.#quickUpTo) this.#set(this.limit + 1, 'more-done');
+    else if (++this.#done >= this.limit) this.#set(this.#wasFull ? this.limit + 1 : this.limit, 'more-done');
   }
 
   #measure(duration: number, now: number): void {
     if (--this.#stale >= 0 || this.#sample.push(duration) < Math.max(LEAST_SAMPLE, 2 * this.limit)) return;
-    const { typical, doubt } = summarize(this.#sample.splice(0));
-    const isSlower = typical / doubt > SLOWER * this.#usual;
+    const { typical, margin } = summarize(this.#sample.splice(0));
+    const isSlower = typical / margin > SLOWER * this.#usual;
     // In a queue, half the slots halve the durations. Otherwise the tasks themselves have become longer.
     const wasInVain = this.#beforeCut !== null && typical * Math.SQRT2 > this.#beforeCut;
     this.#beforeCut = null;
-    if (!isSlower) this.#usual = Math.min(this.#usual, typical * doubt);
+    if (!isSlower) this.#usual = Math.min(this.#usual, typical * margin);
     else if (wasInVain) {
-      this.#usual = typical * doubt;
-      this.#regained = 2 * this.limit;
+      this.#usual = typical * margin;
+      this.#quickUpTo = 2 * this.limit;
     } else {
       this.#beforeCut = typical;
       this.#stale = this.limit;
@@ -90,13 +90,13 @@ export class Tuner {
 
   #cut(reason: keyof typeof KEPT, now: number): void {
     const limit = Math.floor(this.limit * KEPT[reason]);
-    if (!this.#isDown) this.#regained = limit;
-    this.#isDown = true;
+    if (!this.#awaitsSuccess) this.#quickUpTo = limit;
+    this.#awaitsSuccess = true;
     this.#cutAt = now;
     this.#set(limit, reason);
   }
 
-  /** Begins a new round. */
+  /** Sets the limit within its bounds, and begins a new round. */
   #set(limit: number, reason: Tuned['reason']): void {
     const from = this.limit;
     this.limit = Math.min(Math.max(limit, this.#min), this.#max);
@@ -107,9 +107,9 @@ export class Tuner {
 }
 
 /** The geometric mean, which a few very long tasks hardly move, and two standard errors of it as a factor. */
-function summarize(durations: readonly number[]): { typical: number; doubt: number } {
+function summarize(durations: readonly number[]): { typical: number; margin: number } {
   const logs = durations.map((duration) => Math.log(1 + duration));
   const mean = logs.reduce((sum, log) => sum + log, 0) / logs.length;
   const squares = logs.reduce((sum, log) => sum + (log - mean) ** 2, 0);
-  return { typical: Math.exp(mean), doubt: Math.exp((2 * Math.sqrt(squares)) / logs.length) };
+  return { typical: Math.exp(mean), margin: Math.exp((2 * Math.sqrt(squares)) / logs.length) };
 }

@@ -230,7 +230,7 @@ class Worker implements JobTaker, Workplace {
   isStopped = false;
   isWindingDown = false;
   /** While it stops, it takes the children of these workers' tasks. */
-  #family: readonly Worker[] = [];
+  #awaitedWorkers: readonly Worker[] = [];
   /** By the address of their task. */
   readonly #attempts = new Map<string, Attempt>();
   readonly #handler: TaskHandler;
@@ -274,7 +274,7 @@ class Worker implements JobTaker, Workplace {
   }
 
   isAwaited({ parent }: TaskRecord): boolean {
-    return parent !== null && this.#family.some((worker) => worker.#attempts.get(parent)?.isRunning);
+    return parent !== null && this.#awaitedWorkers.some((worker) => worker.#attempts.get(parent)?.isRunning);
   }
 
   handle(attempt: Attempt): unknown {
@@ -311,11 +311,11 @@ class Worker implements JobTaker, Workplace {
     });
   }
 
-  /** Serves the children of `family` until its tasks have ended. */
-  windDown(family: readonly Worker[]): void {
-    this.#family = family;
+  /** Serves the children of the tasks of `workers`, until those tasks have ended. */
+  windDown(workers: readonly Worker[]): void {
+    this.#awaitedWorkers = workers;
     const consumer = this.#consumer;
-    const parents = (): Attempt[] => this.#family.flatMap((worker) => [...worker.#attempts.values()]);
+    const parents = (): Attempt[] => this.#awaitedWorkers.flatMap((worker) => [...worker.#attempts.values()]);
     if (this.isWindingDown || consumer === null || parents().length === 0) return;
     const { consumers, taskLine } = this.parts;
     const hasRoom = (): boolean => this.#running < this.slots.wanted;

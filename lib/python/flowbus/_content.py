@@ -46,6 +46,7 @@ def _plain(value: Any) -> Any:
 
 
 def _all_plain(value: Any) -> Any:
+    """Applies `_plain` at every depth, and to keys too."""
     if isinstance(value, dict):
         return {_all_plain(key): _all_plain(each) for key, each in value.items()}
     if isinstance(value, list | tuple):

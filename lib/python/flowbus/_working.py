@@ -67,7 +67,8 @@ class Workers:
     def report_hang(self) -> None:
         """Python cannot end a handler. So the broker must learn when only a restart would free a slot."""
         line = self.calls.line
-        since, topic = min(filter(None, (each.hang for each in list(self.by_name.values()))), default=(0, ""))
+        hangs = [hang for worker in list(self.by_name.values()) if (hang := worker.hang)]
+        since, topic = min(hangs, default=(0, ""))
         if topic or self._has_reported_hang:
             ms = math.ceil((line.loop.time() - since) * 1000) if topic else 0
             if line.send({"op": "ping", "hung": {"topic": topic, "ms": ms}}):
@@ -133,7 +134,8 @@ def work(
         if workers.is_draining:
             raise FlowbusError("CLOSED", "The bus is draining, and takes no more work.")
         handler = line.handler(function)
-        worker = workers.by_name.setdefault(name, new := _Worker(workers, name, handler, size, seconds))
+        new = _Worker(workers, name, handler, size, seconds)
+        worker = workers.by_name.setdefault(name, new)
         if worker is new:
             line.soon(lambda: worker.start(offer))
         elif worker.may_change_to(handler):
