@@ -6,7 +6,7 @@ import type { AttachOptions } from '../doors/attach/worker.js';
 import { EXIT_HELP, type Exit } from './exit.js';
 import { parseCapability, parseCount, parseWait } from './options.js';
 import type { Output } from './output.js';
-import { KINDS } from './tool-kinds.js';
+import { TOOL_KINDS } from './tool-kinds.js';
 
 const EXAMPLES = `
 The program must speak the Agent Client Protocol on its standard input and output. It works in this folder, and
@@ -16,7 +16,7 @@ one to the agentId in "worker". Without a token or --agent-id, that is <capabili
 
 A request for permission is refused, unless --allow names its kind. With --ask, that agent gets the request as a
 task, and only the result "yes" within five minutes allows it. The kinds are:
-  ${KINDS.join(', ')}
+  ${TOOL_KINDS.join(', ')}
 Unless --allow names them all, each session is put into a mode in which the program asks.
 After SIGINT or SIGTERM, running turns finish. A second signal ends them at once.
 
@@ -35,8 +35,8 @@ ${EXIT_HELP}`;
 
 function parseKinds(value: string, before: readonly string[] = []): string[] {
   const kinds = value.split(',').map((kind) => kind.trim());
-  if (kinds.every((kind) => KINDS.includes(kind))) return [...before, ...kinds];
-  throw new InvalidArgumentError(`The kinds are ${KINDS.join(', ')}.`);
+  if (kinds.every((kind) => TOOL_KINDS.includes(kind))) return [...before, ...kinds];
+  throw new InvalidArgumentError(`The kinds are ${TOOL_KINDS.join(', ')}.`);
 }
 
 function parseAgentId(value: string): string {

@@ -5,7 +5,7 @@
 import { setTimeout as sleep } from 'node:timers/promises';
 import { wasWatchdogSignalled } from './processes.js';
 
-/** How long a failure waits for the worker's signal (ms). Ordinary failures are frequent, and hold a slot meanwhile. */
+/** How long a failure waits for the worker's own signal (ms). An ordinary one waits briefly, because it holds a slot. */
 const AFTER_SIGNAL = 1000;
 const AFTER_FAILURE = 100;
 /** A shell reports a program that a signal has ended as this plus the signal's number. */

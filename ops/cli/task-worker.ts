@@ -86,7 +86,10 @@ export class TaskWorker {
     }
   }
 
-  /** Whether a program has failed because a service manager stops this worker. Its task must then come again. */
+  /**
+   * Whether a program has failed because a service manager stops this worker. Its task must then come again.
+   * Without an exit code, the failure counts as an ordinary one.
+   */
   wasServiceStop(code: number | null = 1): Promise<boolean> {
     return wasServiceStop(() => this.#isDraining, code);
   }

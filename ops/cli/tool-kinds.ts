@@ -1,2 +1,2 @@
 /** The kinds of tools in the Agent Client Protocol. */
-export const KINDS = 'read edit delete move search execute think fetch switch_mode other'.split(' ');
+export const TOOL_KINDS = 'read edit delete move search execute think fetch switch_mode other'.split(' ');

@@ -5,10 +5,15 @@ import { agentIdOf, type ClientOptions, DEFAULT_URL } from './options.js';
 /** The broker's secrets, and the files that may hold one. With them a program could make tokens or join the cluster. */
 const SECRETS = /^FLOWBUS_(?:(?:OLD_)?(?:AUTH|MESH)_SECRET|JWKS_URL|JWKS_TOKEN_FILE|TLS_KEY_FILE|CONFIG$)/;
 
-/** Removes the broker's secrets from the variables of a program that handles the text of other agents. */
+/** Variables that unset the broker's secrets, for a program that handles the text of other agents. */
 export function noSecrets(): NodeJS.ProcessEnv {
   const names = Object.keys(process.env).filter((name) => SECRETS.test(name));
   return Object.fromEntries(names.map((name) => [name, undefined]));
+}
+
+/** Python holds back what it prints into a pipe, unless it gets this variable. The user's own value stays. */
+export function unbufferedOutput(): NodeJS.ProcessEnv {
+  return { PYTHONUNBUFFERED: process.env.PYTHONUNBUFFERED ?? '1' };
 }
 
 /** Turns headers and other values into `FLOWBUS_` variables. Null removes a variable. */

@@ -16,7 +16,7 @@ import { type ClientOptions, compressOption, encodingOption, parseCapability, pa
 import type { Output } from './output.js';
 import { replyOf } from './reply.js';
 import { TaskWorker, withoutStack } from './task-worker.js';
-import { asVariables, busVariables } from './variables.js';
+import { asVariables, busVariables, unbufferedOutput } from './variables.js';
 
 interface WorkOptions extends ClientOptions {
   readonly exec: string;
@@ -134,15 +134,13 @@ class ShellWorker {
       ATTEMPT: `${task.attempt}`,
       CONVERSATION: task.conversation,
     });
-    // Python holds back what it prints into a pipe, so the text would come only at the end.
-    const { PYTHONUNBUFFERED = '1' } = process.env;
     // A chunk may end in the middle of a character.
     const decoder = new TextDecoder();
     // As text, an image or an archive would only be garbled. It becomes the result alone.
     let isBinary = false;
     const ended = await this.#executions.run({
       input: task.payload,
-      env: { ...busVariables(this.#options), ...variables, PYTHONUNBUFFERED },
+      env: { ...busVariables(this.#options), ...variables, ...unbufferedOutput() },
       maxOutput,
       onOutput: (chunk) => {
         isBinary ||= chunk.includes(0);

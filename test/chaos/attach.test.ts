@@ -3,7 +3,7 @@ import assert from 'node:assert/strict';
 import { existsSync, rmSync } from 'node:fs';
 import { basename, dirname, join as joinPath } from 'node:path';
 import type { Agent, Task, TaskOptions } from '../../lib/client/index.js';
-import { KINDS } from '../../ops/cli/tool-kinds.js';
+import { TOOL_KINDS } from '../../ops/cli/tool-kinds.js';
 import type { RunningNode } from '../../shards/processes/primary.js';
 import { closeAgents, join, startBroker } from '../integration/broker/node.js';
 import { endAll, type Run } from '../integration/cli/run.js';
@@ -68,7 +68,7 @@ describe('flowbus attach under faults', () => {
   });
 
   it('leaves the mode alone when the user allows everything', async () => {
-    await desk.attach([`code${serial}`, '--allow', KINDS.join()], ['modes', 'stuck'], {
+    await desk.attach([`code${serial}`, '--allow', TOOL_KINDS.join()], ['modes', 'stuck'], {
       FLOWBUS_URL: node.url,
     });
     assert.equal((await reportOf(give([]))).mode, 'yolo');

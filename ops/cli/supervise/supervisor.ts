@@ -16,7 +16,7 @@ import { note } from '../client.js';
 import { UNAVAILABLE } from '../http-client.js';
 import type { ClientOptions } from '../options.js';
 import type { Output } from '../output.js';
-import { busVariables } from '../variables.js';
+import { busVariables, unbufferedOutput } from '../variables.js';
 import { Brokers } from './brokers.js';
 import { decide, ended, type Limits, Slot, type StopReason, takeRestart, withStandIns } from './rules.js';
 import { renewalIn, TokenMaker } from './tokens.js';
@@ -196,9 +196,8 @@ export class Supervisor {
   #variables(agentId: string, token: string | undefined): NodeJS.ProcessEnv {
     const { learnAddresses } = this.#options;
     return {
-      // Python would hold its output back, because that goes into a pipe.
-      PYTHONUNBUFFERED: '1',
       ...process.env,
+      ...unbufferedOutput(),
       ...busVariables({ ...this.#options, url: this.#brokers.urls }),
       FLOWBUS_SUPERVISED: '1',
       FLOWBUS_AGENT_ID: agentId,

@@ -1,6 +1,6 @@
 /**
  * The official client drops `append` from the chunks of a 0.3 stream over REST, so each chunk would replace the
- * one before. It keeps a chunk's metadata, so the flag passes through the client there.
+ * one before. The client keeps a chunk's metadata, so this file copies the flag into it.
  */
 import { Readable } from 'node:stream';
 import { parseSseStream, type TaskArtifactUpdateEvent } from '@a2a-js/sdk';

@@ -120,6 +120,7 @@ export class RemoteTask {
 
   async #poll(): Promise<void> {
     const { signal } = this.#task;
+    // The last message of the history may be the agent's answer.
     const request = { tenant: '', id: this.#taskId, historyLength: 1 };
     let heardAt = performance.now();
     for (let wait = FIRST_POLL; RUNNING.includes(this.#state); wait = Math.min(2 * wait, LAST_POLL)) {

@@ -4,7 +4,7 @@ import { describe } from '../../../lib/errors.js';
 import { Semaphore } from '../../../lib/queues/semaphore.js';
 import { checkProgram } from '../../cli/command-check.js';
 import { CommandError, Exit } from '../../cli/exit.js';
-import { KINDS } from '../../cli/tool-kinds.js';
+import { TOOL_KINDS } from '../../cli/tool-kinds.js';
 import { subtaskAsking } from '../agent-asking.js';
 import { Modes } from './mode.js';
 import { obstacleIn } from './model-failures.js';
@@ -30,7 +30,7 @@ const MAX_REST = 5 * 60_000;
 function brokenBy({ kind, reason }: Ending, when = ''): CommandError {
   const remedy =
     kind === 'unasking'
-      ? `Change its settings, or let every asker do everything with --allow ${KINDS.join()}.`
+      ? `Change its settings, or let every asker do everything with --allow ${TOOL_KINDS.join()}.`
       : 'Check that it runs by hand, is logged in, and speaks the Agent Client Protocol, like "gemini --acp".';
   return new CommandError(Exit.failed, 'HANDLER_FAILED', `${when}${reason}`, remedy);
 }
@@ -65,7 +65,7 @@ export class CodingAgent implements Attached {
     this.#command = command;
     this.#worker = worker;
     this.#permissions = new Permissions(options, worker);
-    this.#modes = KINDS.every((kind) => options.allow?.includes(kind)) ? undefined : new Modes();
+    this.#modes = TOOL_KINDS.every((kind) => options.allow?.includes(kind)) ? undefined : new Modes();
     this.#ids = new SessionIds(worker.agent.agentId, process.cwd());
     this.#limit = new TurnLimit(options.atOnce ?? 1);
     this.#sessions = this.#launch();

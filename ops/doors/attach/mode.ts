@@ -12,7 +12,7 @@ const UNASKING = [
   ['workspace-write', 'agent', 'agent-full-access'], // Codex
   ['autoEdit', 'yolo'], // Gemini CLI
 ].flat();
-/** A report of the old mode may cross the call that leaves it, so one call does not show that a program is stuck. */
+/** A report of the old mode may cross the call that leaves it, so one failed try proves nothing. */
 const TRIES = 3;
 
 /** A program reports its modes in `modes`, as a config option, or both ways. Nothing has checked its answers yet. */
@@ -55,7 +55,7 @@ function offerIn(answer: unknown): Offer | undefined {
   );
 }
 
-/** Outlives the processes of one worker. */
+/** Remembers which modes the program offers, also across its restarts. */
 export class Modes {
   #offer: Offer = { ids: [] };
 
@@ -66,6 +66,7 @@ export class Modes {
   }
 }
 
+/** The mode of one session. */
 export class AskingMode {
   readonly #program: Program;
   readonly #sessionId: string;
@@ -79,7 +80,7 @@ export class AskingMode {
     this.#sessionId = sessionId;
     this.#offer = offer;
     this.#current = offer.current;
-    this.settled = this.#leave();
+    this.settled = this.#enforce();
   }
 
   update(update: acp.SessionUpdate): void {
@@ -87,10 +88,11 @@ export class AskingMode {
     const mode = isChange ? update.currentModeId : (modeInText(update) ?? optionIn(update)?.currentValue);
     if (mode === undefined) return;
     this.#current = mode;
-    this.settled = this.settled.then(() => this.#leave());
+    this.settled = this.settled.then(() => this.#enforce());
   }
 
-  async #leave(): Promise<void> {
+  /** Sets a mode that asks. Ends the program if it stays in one that is known not to ask. */
+  async #enforce(): Promise<void> {
     const target = ASKING.find((id) => this.#offer.ids.includes(id));
     let obstacle = 'it offers no mode that is known to ask';
     for (let tries = 0; target !== undefined && tries < TRIES && this.#current !== target; tries++) {
@@ -110,7 +112,9 @@ export class AskingMode {
   }
 
   async #set(value: string): Promise<void> {
-    const [sessionId, { configId }, { agent }] = [this.#sessionId, this.#offer, this.#program];
+    const sessionId = this.#sessionId;
+    const { configId } = this.#offer;
+    const { agent } = this.#program;
     const call =
       configId === undefined
         ? agent.request('session/set_mode', { sessionId, modeId: value })

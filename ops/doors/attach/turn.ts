@@ -34,11 +34,11 @@ const CANCEL_LIMIT = 3000;
 const MAX_CALLS = 100;
 const MAX_TITLE = 200;
 /** Codex stops at a refusal. It is told to go on this often in one task. */
-const MAX_GO_ONS = 5;
+const MAX_CONTINUATIONS = 5;
 
 const AGAIN = `
 [An earlier attempt at this task was interrupted, so you may have seen it, and part of it may be done. To find a task that you gave then, repeat its give_task.]`;
-const GO_ON =
+const CONTINUE =
   '[Permission for your last tool call was refused. Finish the task without it, and say what you could not do.]';
 
 const CodexStatus = z.object({ threadStatus: z.object({ type: z.string() }) });
@@ -90,14 +90,14 @@ export class Turn implements Listener {
     };
     task.signal.addEventListener('abort', cancel);
     try {
-      for (let goOns = 0; ; goOns++) {
+      for (let continuations = 0; ; continuations++) {
         const refusals = this.#refused.length;
         const { stopReason } = await answer.finally(setImmediate);
         const isAtRefusal = stopReason === 'cancelled' && this.#refused.length > refusals;
-        if (!isAtRefusal || task.signal.aborted || goOns === MAX_GO_ONS)
+        if (!isAtRefusal || task.signal.aborted || continuations === MAX_CONTINUATIONS)
           return this.#result(stopReason, program);
         this.#isOutdated = true;
-        answer = prompt(GO_ON);
+        answer = prompt(CONTINUE);
       }
     } finally {
       task.signal.removeEventListener('abort', cancel);

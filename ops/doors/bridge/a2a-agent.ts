@@ -38,7 +38,10 @@ function isAtRest({ state }: TaskRecord): boolean {
 }
 
 /** `sent` is the message of this call, if it has one. */
-function historyOf(request: { historyLength?: number | undefined } = {}, sent?: Message): HistoryOptions {
+function historyOptionsOf(
+  request: { historyLength?: number | undefined } = {},
+  sent?: Message,
+): HistoryOptions {
   const { historyLength: length } = request;
   if (length !== undefined && !(length >= 0))
     throw new RequestMalformedError('historyLength must be 0 or more.');
@@ -55,14 +58,14 @@ export class A2aAgent {
   }
 
   async send(request: SendMessageRequest): Promise<Task> {
-    const history = historyOf(request.configuration, request.message);
+    const history = historyOptionsOf(request.configuration, request.message);
     const taken = await this.#take(request);
     const waits = taken.step === null && !request.configuration?.returnImmediately;
     return this.#whole(waits ? await this.#caller.wait(taken.task.address) : taken, history);
   }
 
   async *stream(request: SendMessageRequest): AsyncGenerator<StreamResponse, void, undefined> {
-    const history = historyOf(request.configuration, request.message);
+    const history = historyOptionsOf(request.configuration, request.message);
     const standing = await this.#take(request);
     yield* this.#stream(standing, isAtRest(standing.task), history);
   }
@@ -76,7 +79,7 @@ export class A2aAgent {
   }
 
   async get(request: Omit<GetTaskRequest, 'tenant'>): Promise<Task> {
-    return this.#whole(await this.#read(request.id), historyOf(request));
+    return this.#whole(await this.#read(request.id), historyOptionsOf(request));
   }
 
   async cancel(id: string): Promise<Task> {
@@ -93,7 +96,7 @@ export class A2aAgent {
     if (!(pageSize >= 1 && pageSize <= MAX_TASK_PAGE))
       throw new RequestMalformedError(`pageSize must be from 1 to ${MAX_TASK_PAGE}.`);
     if (status < 0) throw new RequestMalformedError('status must be a state such as TASK_STATE_WORKING.');
-    const { length: historyLength = 0 } = historyOf(request);
+    const { length: historyLength = 0 } = historyOptionsOf(request);
     const isBrief = !includeArtifacts && historyLength === 0;
     const limit = isBrief ? pageSize : Math.min(pageSize, PAGE_WITH_ARTIFACTS);
     const states = TASK_STATES.filter((state) => !status || STATES[state] === status);

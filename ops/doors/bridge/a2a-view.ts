@@ -44,9 +44,9 @@ const STATE_AFTER: Readonly<Partial<Record<StepKind, State>>> = {
 };
 const LAST_OF_STREAM: readonly StepKind[] = ['question', 'done', 'failed', 'cancelled'];
 const IN_HISTORY: readonly StepKind[] = ['question', 'answer', 'note'];
-/** Each answer of the bridge repeats the history. So the history has only the latest small messages (bytes). */
+/** Each answer of the bridge repeats the history. So the history has only the latest messages, and no large ones. */
 const MAX_HISTORY = 100;
-const MAX_IN_HISTORY = 64 * 1024;
+const MAX_MESSAGE_BYTES = 64 * 1024;
 
 export interface HistoryOptions {
   /** The most messages. */
@@ -133,13 +133,13 @@ export class TaskView {
 
   async #firstParts(sent: Part[] | undefined): Promise<Part[]> {
     if (sent === undefined) return this.#smallParts(await this.#caller.inputOf(this.#task));
-    return payloadOfParts(sent).bytes.length > MAX_IN_HISTORY ? [] : sent;
+    return payloadOfParts(sent).bytes.length > MAX_MESSAGE_BYTES ? [] : sent;
   }
 
   async #smallParts(body: JsonContent | null): Promise<Part[]> {
     if (body === null || body.payload !== undefined || body.error !== undefined) return [];
     const content = await this.#caller.contentOf(body);
-    return content.payload.length > MAX_IN_HISTORY ? [] : partsOfPayload(content);
+    return content.payload.length > MAX_MESSAGE_BYTES ? [] : partsOfPayload(content);
   }
 
   /** A new attempt writes from the start. If the broker has dropped its `begin`, it has dropped its first text too. */

@@ -136,15 +136,7 @@ class Bridge {
         problem,
         'The bridge refuses this Host or Origin. See its --public-url and --allowed-origins.',
       );
-    if (call.rest === LOGIN_PATH && this.#issuers !== undefined) {
-      const metadata = {
-        resource: `${this.#baseOf(req)}/mcp`,
-        authorization_servers: this.#issuers,
-        bearer_methods_supported: ['header'],
-      };
-      if (admits(call, 'GET')) answerJson(call, 200, metadata);
-      return;
-    }
+    if (call.rest === LOGIN_PATH && this.#issuers !== undefined) return this.#serveLogin(call);
     const [path, name, card] = ROUTE.exec(call.rest) ?? [];
     if (path === undefined) throw new FlowbusError('NOT_FOUND', PATHS);
     if (!admits(call, card === undefined ? 'POST' : 'GET')) return;
@@ -164,6 +156,15 @@ class Bridge {
     if (card !== undefined || caller === null) return serveCard(a2a, caller);
     const request = await this.#bodies.read(call);
     return request && serveRpc(a2a, caller, request);
+  }
+
+  #serveLogin(call: HttpCall): void {
+    if (!admits(call, 'GET')) return;
+    answerJson(call, 200, {
+      resource: `${this.#baseOf(call.req)}/mcp`,
+      authorization_servers: this.#issuers,
+      bearer_methods_supported: ['header'],
+    });
   }
 
   #baseOf(req: IncomingMessage): string {
