@@ -178,7 +178,7 @@ function Summary({ followed: { task, after, hidden } }: { followed: FollowedTask
       </div>
       {isCancelling && (
         <Dialog title={`Cancel the task ${task.id}?`} onClose={close}>
-          <p>Its children are cancelled too. A cancelled task cannot run again.</p>
+          <p>Its children are cancelled too. You can run it again later.</p>
           <div class="tools">
             <ChangeButton class="primary danger last" onClick={() => change(() => cancel(task)).then(close)}>
               Cancel the task
