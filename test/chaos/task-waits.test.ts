@@ -187,7 +187,7 @@ describe('Tasks that wait', function () {
     await assert.rejects(task.result(), /died or lost its connection/);
   });
 
-  it('count their age in the mailbox from the end of a question or a pause', async () => {
+  it('start their mailboxAge anew after a question or a later()', async () => {
     let pauses = 0;
     const handler = (task: RunningTask): unknown => {
       if (task.text() === 'question') return task.ask('Ship it?');

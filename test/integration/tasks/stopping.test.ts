@@ -86,7 +86,7 @@ describe('Tasks that stop', () => {
     });
 
     for (const path of [['child'], ['middle', 'child']])
-      it(`refuse to wait for a task ${path.length} below that has their key`, async () => {
+      it(`refuse to wait for a descendant at depth ${path.length} that has their key`, async () => {
         await worker
           .on('error', () => {})
           .work(capability, (task) => {
