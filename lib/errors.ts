@@ -59,7 +59,8 @@ Object.defineProperty(FlowbusError, Symbol.hasInstance, {
 export function describe(thrown: unknown): string {
   try {
     const { message } = Object(thrown);
-    const text = String(thrown instanceof Error || typeof message === 'string' ? message : thrown);
+    if (thrown instanceof Error || typeof message === 'string') return String(message);
+    const text = String(thrown);
     return text === '[object Object]' ? JSON.stringify(thrown) : text;
   } catch {
     return 'something that has no text, such as an object without a prototype';

@@ -93,7 +93,8 @@ export interface Body<Data = Uint8Array> {
 }
 
 /**
- * `failed`, `interrupted` and `retry` carry a `TaskFailure` as JSON, `child` a `ChildLink`, and `later` `{ ms }`.
+ * `failed`, `interrupted` and `retry` carry a `TaskFailure` as JSON, `child` a `ChildLink`, and `later` `{ ms }`. A
+ * `retry` after a cancel has the same fields, with the cause `cancelled`.
  * `done`, `failed` or `cancelled` is always the last step.
  */
 export interface Step<Data = Uint8Array> extends Body<Data> {
