@@ -93,6 +93,8 @@ export class Tuner {
     if (!this.#awaitsSuccess) this.#quickUpTo = limit;
     this.#awaitsSuccess = true;
     this.#cutAt = now;
+    // The durations so far must not cause another cut.
+    this.#sample.length = 0;
     this.#set(limit, reason);
   }
 

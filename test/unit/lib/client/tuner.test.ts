@@ -48,6 +48,15 @@ describe('the tuner of atOnce', () => {
     assert.equal(tuner.limit, 9);
   });
 
+  it('does not cut again for the durations from before a cut', () => {
+    const tuner = new Tuner(1, 10, () => {});
+    for (let task = 0; task < 90; task++) tuner.end({ since: 0, others: 9 }, 'done', 10);
+    for (let task = 0; task < 29; task++) tuner.end({ since: 10, others: 9 }, 'done', 100);
+    tuner.end({ since: 10, others: 9 }, 'later', 100);
+    for (let task = 0; task < 9; task++) tuner.end({ since: 10, others: 9 }, 'done', 101);
+    assert.equal(tuner.limit, 7);
+  });
+
   for (const share of [0.3, 0.9]) {
     it(`grows to max although ${100 * share} % of the tasks fail for their input`, () => {
       const random = new Random(4);
