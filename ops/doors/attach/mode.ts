@@ -8,10 +8,12 @@ import type { Program } from './program.js';
 /** The protocol gives modes no meaning, so they are known by their ids. The last one is the protocol's example. */
 const ASKING = ['default', 'read-only', 'ask'];
 const UNASKING = [
-  ['acceptEdits', 'auto', 'bypassPermissions'], // Claude Code
-  ['workspace-write', 'agent', 'agent-full-access'], // Codex
+  ['acceptEdits', 'bypassPermissions'], // Claude Code
+  ['workspace-write', 'agent-full-access'], // Codex
   ['autoEdit', 'yolo'], // Gemini CLI
 ].flat();
+/** These never ask in Codex and in Claude Code. Other programs use the same words for modes that do. */
+const AMBIGUOUS = ['agent', 'auto'];
 /** A report of the old mode may cross the call that leaves it, so one failed try proves nothing. */
 const TRIES = 3;
 
@@ -40,18 +42,25 @@ export function modeInText(update: acp.SessionUpdate): string | undefined {
 interface Offer {
   readonly current?: string;
   readonly ids: readonly string[];
-  /** Set if the mode is only a config option. */
-  readonly configId?: string;
+  /** Set if the mode is a config option. */
+  readonly configId?: string | undefined;
+  readonly isOnlyOption?: boolean;
 }
 
 /** The modes in the answer to a call that opens a session. */
 function offerIn(answer: unknown): Offer | undefined {
   const modes = State.safeParse(answer).data?.modes;
-  if (modes) return { current: modes.currentModeId, ids: modes.availableModes.map(({ id }) => id) };
   const option = optionIn(answer);
+  const configId = option?.id;
+  if (modes) return { current: modes.currentModeId, ids: modes.availableModes.map(({ id }) => id), configId };
   const values = option?.options.flatMap((one) => ('value' in one ? one : one.options)) ?? [];
   return (
-    option && { current: option.currentValue, ids: values.map(({ value }) => value), configId: option.id }
+    option && {
+      current: option.currentValue,
+      ids: values.map(({ value }) => value),
+      configId,
+      isOnlyOption: true,
+    }
   );
 }
 
@@ -99,24 +108,31 @@ export class AskingMode {
       const before = this.#current;
       this.#current = target;
       obstacle = 'it keeps returning to it';
-      await this.#set(target).catch((error) => {
+      await this.#set(target, this.#offer.isOnlyOption === true || tries > 0).catch((error) => {
         this.#current = before;
         obstacle = describe(error);
       });
     }
-    if (this.#program.isUp && UNASKING.includes(this.#current ?? ''))
+    if (this.#program.isUp && this.#neverAsks(this.#current ?? ''))
       this.#program.end(
         'unasking',
         `acts without asking in its mode "${this.#current}", and cannot leave it: ${obstacle}`,
       );
   }
 
-  async #set(value: string): Promise<void> {
+  #neverAsks(mode: string): boolean {
+    if (!AMBIGUOUS.includes(mode)) return UNASKING.includes(mode);
+    const isOfKnownProgram = (id: string): boolean => UNASKING.includes(id) || id === 'read-only';
+    return /codex|claude/.test(this.#program.name ?? '') || this.#offer.ids.some(isOfKnownProgram);
+  }
+
+  /** A program that reports its mode both ways may take a change only as an option. */
+  async #set(value: string, prefersOption: boolean): Promise<void> {
     const sessionId = this.#sessionId;
     const { configId } = this.#offer;
     const { agent } = this.#program;
     const call =
-      configId === undefined
+      configId === undefined || !prefersOption
         ? agent.request('session/set_mode', { sessionId, modeId: value })
         : agent.request('session/set_config_option', { sessionId, configId, value });
     const answer = await this.#program.inTime<unknown>('a change of its mode', call);

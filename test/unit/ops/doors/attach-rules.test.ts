@@ -45,6 +45,7 @@ describe('the mode of an attached agent', () => {
     ["becomes Claude Code's default", modes('acceptEdits', 'plan', 'default'), ['default']],
     ['changes through a config option', option('agent'), ['access=read-only']],
     ['stays if it is unknown', modes('build', 'plan'), []],
+    ["stays if only its name is that of Codex's", modes('agent', 'plan'), []],
     ['may be missing', null, []],
     ['may be malformed', { modes: 7, configOptions: [null] }, []],
     ['ends the program if no mode asks', modes('agent', 'agent-full-access'), ['unasking']],
@@ -55,6 +56,12 @@ describe('the mode of an attached agent', () => {
       await new Modes().keep(program, 's', answer).settled;
       assert.deepEqual(log, expected);
     });
+
+  it('changes through the option if a program that reports both refuses the other call', async () => {
+    const { program, log } = recorder(() => assert.ok(log.length > 1));
+    await new Modes().keep(program, 's', { ...modes('agent', 'read-only'), ...option('agent') }).settled;
+    assert.deepEqual(log, ['read-only', 'access=read-only']);
+  });
 
   it('is set in a loaded session that does not report it', async () => {
     const { program, log } = recorder();
