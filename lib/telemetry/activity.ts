@@ -41,10 +41,10 @@ export interface HeldJobs {
   readonly heldFor: number;
   /** Further messages that wait in the mailbox. */
   readonly waiting: number;
-  /** The other consumers of the mailbox. With 0, released jobs wait for one. */
+  /** The other consumers of the mailbox that take jobs. With 0, released jobs wait for one. */
   readonly others: number;
-  /** The agent has let a lease of this mailbox run out, and has neither acked nor renewed one since. */
-  readonly hasTimedOut?: true | undefined;
+  /** The leases of this mailbox that the agent has let run out since it last acked or renewed one. Absent for 0. */
+  readonly timeouts?: number | undefined;
 }
 
 /** Counts begin with the agent's session. Take the difference of two answers for a rate. */

@@ -15,6 +15,7 @@ import { isUtf8, readUtf8, utf8 } from './text.js';
 
 const WARNING = 1;
 const ON_JOB = 2;
+const FINISHED_LIVE = 4;
 
 const TOPIC_AT = 17;
 const MAX_TOPIC = 255;
@@ -38,6 +39,8 @@ export interface HandlersReport {
   readonly hangsOnJob: boolean;
   /** A handler has begun to hang, so this report answers no checkup. */
   readonly isWarning: boolean;
+  /** The agent has handled a live message since its last report, and runs no job. */
+  readonly hasFinishedLive?: boolean;
 }
 
 /** Such a batch does not count against credit. Otherwise a stuck agent would seem to make progress. */
@@ -45,14 +48,15 @@ export function isCheckupBatch(bytes: Uint8Array): boolean {
   return bytes.length === HEADER_SIZE && bytes[OFFSET_TYPE] === FrameType.checkup;
 }
 
-export function handlersPayload({ handlers, warnAfter, hangsOnJob, isWarning }: HandlersReport): Uint8Array {
+export function handlersPayload(report: HandlersReport): Uint8Array {
+  const { handlers, warnAfter, hangsOnJob, isWarning, hasFinishedLive } = report;
   const topic = utf8(handlers.topic);
   const payload = new Uint8Array(TOPIC_AT + topic.length);
   writeU32(payload, 0, handlers.running);
   writeU32(payload, 4, Math.min(handlers.longest, 0xffff_ffff));
   writeU32(payload, 8, handlers.queued);
   writeU32(payload, 12, warnAfter);
-  payload[16] = (isWarning ? WARNING : 0) | (hangsOnJob ? ON_JOB : 0);
+  payload[16] = (isWarning ? WARNING : 0) | (hangsOnJob ? ON_JOB : 0) | (hasFinishedLive ? FINISHED_LIVE : 0);
   payload.set(topic, TOPIC_AT);
   return payload;
 }
@@ -74,5 +78,6 @@ export function readHandlers(b: Uint8Array, start: number, end: number): Handler
     warnAfter: readU32(b, start + 12),
     hangsOnJob: (flags & ON_JOB) !== 0,
     isWarning: (flags & WARNING) !== 0,
+    hasFinishedLive: (flags & FINISHED_LIVE) !== 0,
   };
 }

@@ -131,13 +131,14 @@ export class ActivityAnswers {
       yield;
       if (home === null || (home.mailbox.inFlight === 0 && !withIdle)) continue;
       const { mailbox, consumers, notice } = home;
+      const serving = mailbox.consumers.filter(({ isServing }) => isServing).length;
       for (const consumer of consumers.values()) {
-        const { name: agentId, inFlight: held, hasTimedOut } = consumer;
+        const { name: agentId, inFlight: held, timeouts } = consumer;
         const heldFor = Math.floor(mailbox.heldFor(consumer, performance.now()));
         const oldest = consumer.leases.head;
         const isOverdue = oldest !== null && heldFor >= patienceWith(oldest, stuckAfter);
         if ((held > 0 || withIdle) && (wanted?.has(agentId) ?? isOverdue)) {
-          const others = consumers.size - 1;
+          const others = serving - Number(consumer.isServing);
           const waiting = mailbox.waiting - mailbox.notDue;
           found.add({
             agentId,
@@ -146,7 +147,7 @@ export class ActivityAnswers {
             heldFor,
             waiting,
             others,
-            ...(hasTimedOut && { hasTimedOut }),
+            ...(timeouts > 0 && { timeouts }),
           });
         }
         yield;

@@ -152,17 +152,16 @@ export class Surveyor {
       if (!sizes.has(key)) sizes.set(key, this.#count(query));
       return { subject, size: sizes.get(key)! };
     };
-    const shared = mailboxes.filter(
-      (one) => one.agentId === agentId && one.mailbox !== mailboxName('agent', agentId, ''),
-    );
+    const consumed = mailboxes.filter((one) => one.agentId === agentId);
     const crews = [
       ...record.capabilities.map((name) => crewOf({ kind: 'capability', name }, { capability: name })),
-      ...shared.map(({ mailbox: name, others }) => ({
+      ...consumed.map(({ mailbox: name, others }) => ({
         subject: { kind: 'mailbox', name } as const,
         size: others + 1,
       })),
     ];
-    if (crews.length === 0) crews.push(crewOf({ kind: 'type', name: agentType }, { type: agentType }));
+    if (crews.every(({ subject }) => subject.name === mailboxName('agent', agentId, '')))
+      crews.push(crewOf({ kind: 'type', name: agentType }, { type: agentType }));
     const stalledFor = Math.max(silentFor, handlers?.longest ?? tasks[0]?.heldFor ?? 0);
     const description = describeTrouble(row);
     const { epoch } = record;
@@ -193,6 +192,9 @@ export function mayBeWorking({ trouble, handlers, silentFor, tasks, finished }: 
   if (trouble === 'handler' && handlers?.running === 1)
     return tasks.some(({ heldFor }) => heldFor < REPORT_AGE);
   // A handler that obeys its signal has ended with its lease. Then the oldest one is at a later job.
+  // That excuse holds once. An agent that lets lease after lease run out gets nothing done.
   const stalledFor = Math.max(silentFor, handlers?.longest ?? Number.POSITIVE_INFINITY);
-  return tasks.some(({ hasTimedOut, heldFor }) => !hasTimedOut || heldFor >= stalledFor);
+  return tasks.some(
+    ({ timeouts = 0, heldFor }) => timeouts === 0 || (timeouts === 1 && heldFor >= stalledFor),
+  );
 }

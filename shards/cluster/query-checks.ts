@@ -142,7 +142,7 @@ const tasks = list(
     heldFor: count,
     waiting: count,
     others: count,
-    hasTimedOut: orNothing(flag),
+    timeouts: orNothing(count),
   }),
 );
 const agent = shape<AgentActivity>({

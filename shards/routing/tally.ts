@@ -39,7 +39,7 @@ export type TallyState = Pick<
 export class Tally {
   sent = 0;
   jobs = 0;
-  /** Acks, done tasks and replies. */
+  /** Acks, done tasks, replies, and reports of handled live messages. */
   finished = 0;
   shed = 0;
   /** Null until the first request, because most agents never get one. */
@@ -95,7 +95,9 @@ export class Tally {
     this.checkedAt = 0;
   }
 
-  reported({ handlers, warnAfter, hangsOnJob, isWarning }: HandlersReport, clock: number): void {
+  reported(report: HandlersReport, clock: number): void {
+    const { handlers, warnAfter, hangsOnJob, isWarning, hasFinishedLive } = report;
+    if (hasFinishedLive) this.finished++;
     this.handlers = handlers;
     this.warnAfter = warnAfter;
     this.hangsOnJob = hangsOnJob;

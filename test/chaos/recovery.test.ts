@@ -186,6 +186,32 @@ describe('automatic recovery on four shards', function () {
     );
   });
 
+  it('routes around no worker whose only fellow drains', async () => {
+    const [worker, fellow, asker] = await Promise.all(['last', 'leaving', 'user'].map(agentOf));
+    await fellow.work('translate', (task) => task.ask('?'));
+    const task = await asker.task({ capability: 'translate' }, '');
+    await until('a question', async () => (await task.refresh()).state === 'asking');
+    await worker.work('translate', () => 'done');
+    const drained = fellow.drain();
+    await worker.subscribe('gossip', never);
+    asker.publish('gossip', 'hello');
+    await until('a plan', async () => (await plansFor('last')).length > 0, PATIENT);
+    assert.deepEqual(
+      (await plansFor('last'))[0].steps.map(({ action }) => action),
+      ['reset'],
+    );
+    await Promise.all([task.answer('yes'), drained]);
+  });
+
+  it('counts the live messages that an agent handles as work', async () => {
+    const [reader, sender] = await Promise.all([agentOf('reader'), agentOf('sender')]);
+    await reader.subscribe('ticks', () => {});
+    await until('finished work', async () => {
+      sender.publish('ticks', '');
+      return (await get<ActivityPage>('/v1/activity?search=reader')).agents[0].finished! > 0;
+    });
+  });
+
   it('aborts no job within its lease', async () => {
     const [worker, other] = await Promise.all([agentOf('slow'), agentOf('other')]);
     const signals: AbortSignal[] = [];

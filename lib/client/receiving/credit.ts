@@ -68,7 +68,8 @@ export class Credit {
     const { runs, backlog } = this.dispatch;
     const handlers = { running: runs.size, ...runs.oldest(), queued: backlog.length };
     const { warnAfter } = this.settings;
-    this.line.connection?.reportHandlers({ handlers, hangsOnJob: runs.hangsOnJob, warnAfter, isWarning });
+    const flags = { isWarning, hangsOnJob: runs.hangsOnJob, hasFinishedLive: runs.takeFinishedLive() };
+    this.line.connection?.reportHandlers({ handlers, warnAfter, ...flags });
   }
 
   private report(isHeld: boolean): void {

@@ -44,6 +44,7 @@ export class HandlerCalls implements HandlerSlot {
       const result = callee.handler(message);
       if (isPromise(result))
         this.await(callee.pattern, message, result, callee.limit?.occupy(this.occupy()) ?? this.occupy());
+      else this.runs.hasFinishedLive = true;
     } catch (cause) {
       this.failed(message, cause);
     }
@@ -64,6 +65,7 @@ export class HandlerCalls implements HandlerSlot {
   /** Keeps the slot taken until the promise of the handler settles. */
   await(handler: string, message: Message, result: PromiseLike<unknown>, slot: HandlerSlot): void {
     const run = this.runs.begin(handler, message, slot);
+    run.isLive = true;
     // A foreign thenable might call back twice.
     run.outcome = Promise.resolve(result).then(run.onDone, run.onFailed);
   }

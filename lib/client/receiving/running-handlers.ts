@@ -63,13 +63,18 @@ export class RunningHandler {
   label: string | null = null;
   /** The value of `RunningHandlers.subscribeCount` when it began. */
   subscribesBefore = 0;
+  /** Its message is no job. */
+  isLive = false;
   /** It was running when `drain()` began. */
   predatesDrain = false;
   /** The live subscriptions whose `subscribe()` it has awaited. */
   streams: readonly Stream[] = NO_STREAMS;
 
   constructor(runs: RunningHandlers) {
-    this.onDone = () => runs.settled(this);
+    this.onDone = () => {
+      runs.hasFinishedLive ||= this.isLive;
+      runs.settled(this);
+    };
     this.onFailed = (cause) => {
       runs.onFailed(this.message!, cause);
       runs.settled(this);
@@ -87,6 +92,8 @@ export class RunningHandlers {
   onHanging: (hasBegun: boolean) => void = () => {};
   /** Called after each check, so at least once a second while handlers run. */
   onCheck: () => void = () => {};
+  /** A handler of a live message has succeeded since `takeFinishedLive`. */
+  hasFinishedLive = false;
   private readonly spare: RunningHandler[] = [];
   private readonly events: Emitter;
   private readonly warnAfter: number;
@@ -158,6 +165,13 @@ export class RunningHandlers {
     return oldest ? { longest: ageOf(oldest, now), topic: oldest.message!.topic } : { longest: 0, topic: '' };
   }
 
+  /** Whether live messages got handled since the last call. That proves nothing about a running job, which may hang. */
+  takeFinishedLive(): boolean {
+    const { hasFinishedLive } = this;
+    this.hasFinishedLive = false;
+    return hasFinishedLive && this.all.every(({ isLive }) => isLive);
+  }
+
   /** Whether a mailbox waits for a handler that hangs. */
   get hangsOnJob(): boolean {
     const now = Math.ceil(performance.now());
@@ -184,6 +198,7 @@ export class RunningHandlers {
     run.outcome = null;
     run.since = 0;
     run.label = null;
+    run.isLive = false;
     run.predatesDrain = false;
     run.streams = NO_STREAMS;
     if (this.spare.length < MAX_SPARE) this.spare.push(run);

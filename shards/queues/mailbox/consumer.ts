@@ -3,6 +3,7 @@
  */
 
 import { Breaker } from '../../../lib/queues/breaker.js';
+import { MAX_PREFETCH } from '../../../lib/wire/control.js';
 import { utf8 } from '../../../lib/wire/text.js';
 import type { Suspects } from './attempts.js';
 import { EntryList } from './entry-list.js';
@@ -70,8 +71,8 @@ export class Consumer {
   declinedAt = Number.NEGATIVE_INFINITY;
   /** When it last acked or nacked its oldest message (monotonic ms). */
   advancedAt = Number.NEGATIVE_INFINITY;
-  /** A lease has run out since its last ack or renewal. */
-  hasTimedOut = false;
+  /** The leases that have run out since its last ack or renewal. */
+  timeouts = 0;
   /** Non-null while it gets no messages, because an admin has released those that it held. */
   ban: Ban | null = null;
   /** It gets no new messages, because recovery routes around it or has paused its mailbox. */
@@ -99,12 +100,30 @@ export class Consumer {
   }
 
   /** Whether it may get a message now. One always fits, however large. */
-  mayTake(now: number, prefetch = this.prefetch): boolean {
+  mayTake(now: number): boolean {
+    return this.ban === null && this.#hasRoom(now, this.prefetch);
+  }
+
+  /** Like `mayTake`, for a message that it needs in order to stop. A consumer that drains has a prefetch of 0. */
+  mayClaim(now: number): boolean {
+    return (this.ban === null || this.isDismissed) && this.#hasRoom(now, this.prefetch || MAX_PREFETCH);
+  }
+
+  /** It neither drains nor is kept from new messages. */
+  get isServing(): boolean {
+    return this.prefetch > 0 && !this.isPaused && !this.isDismissed;
+  }
+
+  /** Its supervisor will stop it once it is idle. Unlike the ban of a release, this ban names no messages. */
+  get isDismissed(): boolean {
+    return this.ban?.offsets.length === 0;
+  }
+
+  #hasRoom(now: number, prefetch: number): boolean {
     return (
       !this.left &&
       !this.blocked &&
       !this.isPaused &&
-      this.ban === null &&
       this.#allowance > 0 &&
       this.inFlight < prefetch &&
       this.inFlightBytes < MAX_IN_FLIGHT_BYTES &&
@@ -184,7 +203,7 @@ export class Consumer {
   succeeds(): void {
     this.#failedOffset = 0;
     this.#ailing = false;
-    this.hasTimedOut = false;
+    this.timeouts = 0;
     this.retry();
   }
 

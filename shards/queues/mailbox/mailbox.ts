@@ -30,7 +30,7 @@ import type { Cause, Outcome } from '../../../lib/dead-letter.js';
 import { DEFAULT_SHARES, type Shares } from '../../../lib/mailbox.js';
 import { type BreakerPolicy, SLOW_SHARE } from '../../../lib/queues/breaker.js';
 import { Fifo } from '../../../lib/queues/fifo.js';
-import { type Balance, MAX_PREFETCH } from '../../../lib/wire/control.js';
+import type { Balance } from '../../../lib/wire/control.js';
 import { NO_RETRY, RETRY_AS_USUAL } from '../../../lib/wire/delivery.js';
 import { LANE_COUNT } from '../../../lib/wire/frame.js';
 import { atOnce, LONG_STEP, type Steps } from '../chores.js';
@@ -526,7 +526,7 @@ export class Mailbox {
     }
   }
 
-  /** The consumer `name` wants this message now, out of turn and beyond its prefetch. See `takeClaimed`. */
+  /** The consumer `name` needs this message in order to stop, and gets it out of turn. See `takeClaimed`. */
   claim(offset: number, name: string): void {
     const consumer = this.consumers.find((one) => one.name === name);
     if (consumer === undefined) return;
@@ -542,7 +542,7 @@ export class Mailbox {
       this.#claims.delete(offset);
       const entry = this.#requeues === null ? this.find(offset) : null;
       if (entry?.state !== EntryState.ready && entry?.state !== EntryState.setAside) continue;
-      if (!consumer.mayTake(now, MAX_PREFETCH) || !consumer.canRead(entry)) continue;
+      if (!consumer.mayClaim(now) || !consumer.canRead(entry)) continue;
       const needsKey = entry.key !== '' && !entry.holdsKey;
       if (needsKey && (this.waitsForKey(entry) || !isFirstOfKey(entry))) continue;
       this.#lanes.remove(entry);
@@ -684,7 +684,7 @@ export class Mailbox {
     const entry = this.#leases.held(consumer, offset);
     if (entry === null) return null;
     // The first call for a retry only confirms its start.
-    if (!isUnstarted(entry)) consumer.hasTimedOut = false;
+    if (!isUnstarted(entry)) consumer.timeouts = 0;
     entry.isConfirmed = true;
     this.#restartLease(entry, now);
     return entry;
@@ -699,7 +699,7 @@ export class Mailbox {
   /** The timer of `entry` has fired: its lease, its delay, its wait for a retry or the time of `keepKey` is over. */
   due(entry: MailboxEntry, now: number, wall: number): void {
     if (entry.consumer?.isRequeueing) return;
-    if (entry.state === EntryState.leased) entry.consumer!.hasTimedOut = true;
+    if (entry.state === EntryState.leased) entry.consumer!.timeouts++;
     if (entry.consumer?.left) this.#giveUp(entry.consumer, wall);
     else if (entry.state === EntryState.gone) this.freeKey(entry.key, entry.offset);
     else if (isUnstarted(entry) || this.#owner.onlyWaits?.(entry)) this.#takeBack(entry);

@@ -3,8 +3,8 @@ import type { AgentActivity, HeldJobs } from '../../../../lib/telemetry/activity
 import { mayBeWorking } from '../../../../shards/admin/survey.js';
 
 describe('a stuck agent', () => {
-  const job = (seconds: number, hasTimedOut: boolean) => [
-    { heldFor: 1000 * seconds, hasTimedOut: hasTimedOut || undefined } as HeldJobs,
+  const job = (seconds: number, timeouts: number) => [
+    { heldFor: 1000 * seconds, timeouts: timeouts || undefined } as HeldJobs,
   ];
   const running = (count: number, seconds: number) => ({
     running: count,
@@ -14,25 +14,22 @@ describe('a stuck agent', () => {
   });
 
   const cases: [string, boolean, Partial<AgentActivity>][] = [
-    ['runs a long job', true, { trouble: 'task', handlers: running(1, 90), tasks: job(90, false) }],
-    ['blocks within a lease', true, { trouble: 'silent', silentFor: 80_000, tasks: job(80, false) }],
-    ['renews a task beside a hung handler', true, { handlers: running(2, 900), tasks: job(5, false) }],
+    ['runs a long job', true, { trouble: 'task', handlers: running(1, 90), tasks: job(90, 0) }],
+    ['blocks within a lease', true, { trouble: 'silent', silentFor: 80_000, tasks: job(80, 0) }],
+    ['renews a task beside a hung handler', true, { handlers: running(2, 900), tasks: job(5, 0) }],
     [
       'gave up a job and runs the next',
       true,
-      { trouble: 'task', handlers: running(1, 90), tasks: job(90, true) },
+      { trouble: 'task', handlers: running(1, 90), tasks: job(90, 1) },
     ],
     ['has a job in a mailbox that does not answer', true, { trouble: 'task' }],
     ['is on an older node', true, { finished: undefined }],
-    ['has just got a job', true, { tasks: job(1, false) }],
+    ['has just got a job', true, { tasks: job(1, 0) }],
+    ['gave up two jobs in a row', false, { trouble: 'task', handlers: running(1, 90), tasks: job(90, 2) }],
     ['holds no job', false, {}],
-    ['has not begun its job', false, { handlers: running(1, 90), tasks: job(60, false) }],
-    ['hangs beyond a lease', false, { trouble: 'task', handlers: running(2, 400), tasks: job(90, true) }],
-    [
-      'reports nothing, and let a lease end',
-      false,
-      { trouble: 'task', handlers: null, tasks: job(90, true) },
-    ],
+    ['has not begun its job', false, { handlers: running(1, 90), tasks: job(60, 0) }],
+    ['hangs beyond a lease', false, { trouble: 'task', handlers: running(2, 400), tasks: job(90, 1) }],
+    ['reports nothing, and let a lease end', false, { trouble: 'task', handlers: null, tasks: job(90, 1) }],
   ];
   for (const [what, expected, facts] of cases) {
     it(`that ${what} ${expected ? 'may be' : 'is not'} working`, () => {
