@@ -371,7 +371,7 @@ export const ERRORS = {
     'The task has failed.',
     "Read the error's message, and mend its cause. Then run the task again.",
   ),
-  TASK_CANCELLED: client.permanent('The task was cancelled.', 'Ask for a task with another id.'),
+  TASK_CANCELLED: client.permanent('The task was cancelled.', 'To run it after all, retry it.'),
 
   PORT_IN_USE: start.fatalRetriable(
     'Another process is listening on the port.',

@@ -142,7 +142,7 @@ export class TaskFollower {
         Exit.interrupted,
         'TASK_CANCELLED',
         `${from} cancelled the task`,
-        'ask for a new one',
+        '"flowbus task retry" runs it again',
       );
     if (kind !== 'failed') return kind === 'done';
     const remedy = `see "flowbus task show ${name}", or run it again with "flowbus task retry"`;

@@ -11,7 +11,7 @@ const LEAVE = 15_000;
 
 /** A leaving worker that holds no job in this answer gets none before its supervisor has stopped it. */
 export function answerSupervisor(
-  mailboxes: Pick<Mailboxes, 'withholding' | 'touch'>,
+  mailboxes: Pick<Mailboxes, 'withholding' | 'touch' | 'tasks'>,
   home: Home,
   { supervisor, leaving }: WorkersQuery,
   wall: number,
@@ -27,11 +27,11 @@ export function answerSupervisor(
   const isOwn = ({ name }: { name: string }): boolean => name.startsWith(`${supervisor}-`);
   for (const consumer of mailbox.consumers.filter(isOwn)) {
     if (leavers.has(consumer.name.split('~')[0])) consumer.ban = new Ban([], performance.now() + LEAVE);
-    // The ban of a release names jobs, and ends by itself.
-    else if (consumer.ban?.offsets.length === 0) consumer.ban = null;
+    else if (consumer.isDismissed) consumer.ban = null;
     else continue;
     mailboxes.touch(home);
   }
+  if (leavers.size > 0) mailboxes.tasks.serveDismissed(home);
   const needed = mailbox.workersNeeded(mailboxes.withholding.isPaused(home.notice.name));
   const takers = mailbox.consumers.filter(({ ban, isPaused }) => ban === null && !isPaused);
   const { nextOffset } = mailbox;

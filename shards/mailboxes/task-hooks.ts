@@ -18,6 +18,8 @@ export interface TaskHooks {
   takesAck(home: Home, consumer: Consumer, offset: number): boolean;
   /** Whether the job's handler waits for an answer or a subtask. */
   onlyWaits(home: Home, job: MailboxEntry): boolean;
+  /** Gives the workers that their supervisor is about to stop the children that their tasks wait for. */
+  serveDismissed(home: Home): void;
   /** The lease of a job ends. `hasFailed`: its last attempt says why. */
   returned(home: Home, job: MailboxEntry, hasFailed: boolean): void;
   /** A job has left without an ack. Returns true if it belongs to a task, which then takes care of it. */

@@ -24,6 +24,7 @@ import type { Finished } from './finished.js';
 import { type Head, isRunning, recordAfter } from './life.js';
 import { type Input, inputOf, jsonBody, type Mark, type TaskFrames } from './messages.js';
 import { Rolls } from './roll.js';
+import { roomOf } from './step-room.js';
 import type { StreamRoom } from './steps.js';
 import { Task, type Write } from './task.js';
 import { WorkClock, workTimeOf } from './work-clock.js';
@@ -38,6 +39,8 @@ export interface Library {
   readonly deadlines: DeadlineHeap<Task>;
   /** A task has new safe messages. */
   onChange(book: Book, task: Task): void;
+  /** The retry of a task is safe. */
+  onRetry(task: Task): void;
 }
 
 export interface NewStep {
@@ -54,7 +57,6 @@ export interface NewStep {
 
 /** Readers expect a failure in each step `retry`, but a cancelled task has none. */
 const WAS_CANCELLED = { cause: 'cancelled', message: 'The task was cancelled.' };
-const ROOM_OF_STEP: Partial<Record<StepKind, OwnKind>> = { note: 'note', text: 'stream', progress: 'stream' };
 const OPEN_GAUGES: Partial<Record<TaskState, number>> = {
   waiting: C.tasksWaiting,
   working: C.tasksWorking,
@@ -71,6 +73,8 @@ export class Book {
   /** The limits of the mailbox bound all three maps. */
   readonly byAddress = new Map<string, Task>();
   readonly byJob = new Map<number, Task>();
+  /** The open reads of parents that wait for a child here. The limit on open calls bounds them. */
+  readonly waits = new Set<{ readonly child: string; readonly worker: string }>();
   readonly rolls = new Rolls();
   readonly clock = new WorkClock();
   /** By offset: the messages that have not entered the mailbox yet. */
@@ -128,7 +132,8 @@ export class Book {
       kind,
       from,
       token,
-      isRead: hasEnded(record.state) && task.readers > 0 ? true : undefined,
+      // A cancelled task has no result to lose, and its payload must not keep the room that the cancel is to make.
+      isRead: kind === 'cancelled' || (hasEnded(record.state) && task.readers > 0) ? true : undefined,
       task: record,
       run: isOfWorker ? run : head.run,
       seq: isOfWorker ? seq : head.seq,
@@ -137,8 +142,7 @@ export class Book {
       parentRound: head.parentRound,
     };
     const frame = this.#library.frames.kept(mark, { body: failure === undefined ? body : jsonBody(failure) });
-    // A full mailbox takes every step but a note, or its running tasks could never end.
-    this.#check(frame.length, ROOM_OF_STEP[kind] ?? 'step');
+    this.#check(frame.length, roomOf(task, kind, false));
     this.home.storedLimit?.checkStep(record.asker, kind, frame.length);
     if (canRunAgain(record.state)) this.#keepInput(task);
     this.#store(task, mark, frame);
@@ -151,7 +155,11 @@ export class Book {
     const { lane, storedAt } = job;
     const deadline = Number.isFinite(job.deadline) ? Math.ceil(job.deadline - storedAt) : undefined;
     const mark: Mark = { ...task.head, kind: 'input', lane, deadline };
-    this.#store(task, mark, this.#library.frames.kept(mark, inputOf(job, lane, deadline)));
+    const { frames, writer } = this.#library;
+    const frame = frames.kept(mark, inputOf(job, lane, deadline));
+    // On a disk without room, the end of the task matters more than its retry.
+    if (!writer.isCramped && writer.refusalOfOwn(this.home, frame.length, 'step') === null)
+      this.#store(task, mark, frame);
   }
 
   /** Gives an ended task a new job. `parentRound` is for a subtask that its parent asks for again. */
@@ -240,6 +248,7 @@ export class Book {
       // A worker from before tasks never begins, so nobody knows how long it took.
       const isTimed = write.mark.kind === 'done' && task.safe !== null && isRunning(task.safe);
       this.#index(task, write.mark, write.entry!);
+      if (write.mark.kind === 'retry') this.#library.onRetry(task);
       if (isTimed) this.clock.add(workTimeOf(task.steps.all, write.mark.task.startedAt!));
     }
     task.changed();

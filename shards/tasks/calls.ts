@@ -99,6 +99,7 @@ export async function read(book: Book, caller: Caller, call: ReadCall, room: num
   const task =
     run === undefined ? find(book, caller, call.task, 'read') : findHeld(book, caller, call.task, run);
   if (task.safe === null) await whenSafe(task);
+  if (caller.parent !== undefined) book.keepForParent(task);
   if (call.take && caller.parent !== undefined) {
     book.home.mailbox.claim(task.job, caller.name);
     return { task: task.safe!, steps: [], after: call.after };
@@ -212,8 +213,9 @@ function workerStep(book: Book, caller: Caller, call: StepCall): Promise<Answer>
   const from = caller.name;
   if (kind === 'begin') return begin(book, caller, call);
   const known = book.byAddress.get(call.task);
-  // These steps show that the handler has ended. One that has timed out may still run.
-  if (kind === 'done' || kind === 'later' || call.failure?.cause === 'error') handlerEnded(known, run);
+  // After a timeout or `fail()`, the handler may still run.
+  if (kind === 'done' || kind === 'later' || (call.failure?.cause === 'error' && !call.final))
+    handlerEnded(known, run);
   if (known !== undefined && isRepeat(known, from, call))
     return whenSafe(known, { after: known.head.last, isRepeat: true });
   const task = findHeld(book, caller, call.task, run);

@@ -10,6 +10,7 @@ import type { Attempt, Cause } from '../../lib/dead-letter.js';
 import {
   MAX_FAILURE_MESSAGE,
   MAX_FAILURE_STACK,
+  type Step,
   type StepKind,
   type TaskFailure,
   type TaskRecord,
@@ -86,6 +87,22 @@ export function boundedFailure({ cause, message, stack }: TaskFailure): TaskFail
 /** JSON takes six bytes for a control character or half a surrogate pair. */
 function cut(text: string, most: number): string {
   return text.slice(0, most).replace(/[^\P{Cc}\n\t]|\p{Cs}/gu, ' ');
+}
+
+/** An attempt that is cut off sooner than this (ms) may have crashed its worker. Deploys are further apart. */
+const SHORT_ATTEMPT = 60_000;
+const MAX_SHORT_ATTEMPTS = 10;
+
+/** Whether many attempts in a row were short, the running one too. A handler can work on, and crash, beside a wait. */
+export function isCrashLoop(steps: readonly Pick<Step, 'kind' | 'at'>[], now: number): boolean {
+  let short = 0;
+  let begunAt = 0;
+  for (const { kind, at } of steps) {
+    if (kind === 'begin') begunAt = at;
+    else if (kind === 'retry') short = 0;
+    else if (kind === 'interrupted') short = at - begunAt < SHORT_ATTEMPT ? short + 1 : 0;
+  }
+  return short >= MAX_SHORT_ATTEMPTS && now - begunAt < SHORT_ATTEMPT;
 }
 
 export const PAST_DEADLINE: TaskFailure = { cause: 'deadline', message: 'The deadline has passed.' };

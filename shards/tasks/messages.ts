@@ -39,7 +39,7 @@ export interface Mark extends Head {
   readonly from?: string;
   /** Recognises a repeat of the step. For a `child` it is the child's address. */
   readonly token?: string | undefined;
-  /** The asker was waiting for this last step, so no `seen` follows. */
+  /** The asker was waiting for this last step, or it is a cancel. So no `seen` follows. */
   readonly isRead?: true | undefined;
   /** An `input` keeps these for the next job. */
   readonly lane?: number;

@@ -7,6 +7,7 @@ import {
   type AskCall,
   type ChildLink,
   canRunAgain,
+  hasEnded,
   mailboxOfTask,
   type ReadCall,
   type TaskCall,
@@ -15,7 +16,7 @@ import {
 import type { Caller, TaskQuery } from '../control/task-query.js';
 import { BUS_NAME } from '../routing/sender-ids.js';
 import type { Book } from './book.js';
-import { type Answer, checkRoomForStep, findHeld, numberOfToken, whenSafe } from './calls.js';
+import { type Answer, checkRoomForStep, findHeld, numberOfToken, read, whenSafe } from './calls.js';
 import { type Forward, recordOf, SMALL_ROOM } from './forward.js';
 import { addressOf } from './life.js';
 import { bodyOf, jsonBody } from './messages.js';
@@ -74,17 +75,25 @@ export class Subtasks {
     return child;
   }
 
+  /** Carries out a parent's read that waits. This runs at the child's home. */
+  async awaitChild(book: Book, caller: Caller, call: ReadCall, room: number): Promise<Answer> {
+    await this.#checkDeadlock(book, caller.parent!.address, call.task);
+    const wait = { child: call.task, worker: caller.name };
+    book.waits.add(wait);
+    try {
+      return await read(book, caller, call, room);
+    } finally {
+      book.waits.delete(wait);
+    }
+  }
+
   /**
-   * Rejects a parent's wait that would deadlock: the child needs the key of an ancestor that waits for it. This runs at
-   * the child's home. Only the wait is refused, because a child may well be meant to run after its parent.
+   * Rejects if the child needs the key of an ancestor that waits for it. Only the wait is refused, because a child may
+   * well be meant to run after its parent.
    */
-  async checkDeadlock(
-    book: Book,
-    { address }: NonNullable<Caller['parent']>,
-    { task }: ReadCall,
-  ): Promise<void> {
-    const child = book.byAddress.get(task);
-    const job = child?.record.parent === address ? child.findJob() : null;
+  async #checkDeadlock(book: Book, parent: string, address: string): Promise<void> {
+    const child = book.byAddress.get(address);
+    const job = child?.record.parent === parent ? child.findJob() : null;
     if (job === null || job.holdsKey) return;
     const holder = book.byJob.get(book.home.mailbox.holderOf(job.key)?.offset ?? 0);
     if (!holder?.waitsForChild) return;
@@ -101,12 +110,21 @@ export class Subtasks {
 
   /** Ends the open children of a task that has given up. It is called again after a restart. */
   async endChildren(parent: Task): Promise<void> {
-    if (!hasGivenUp(parent)) return;
-    const children = parent.steps.all
-      .filter(({ kind }) => kind === 'child')
-      .map(({ entry }) => (JSON.parse(Buffer.from(bodyOf(entry).data).toString()) as ChildLink).address);
-    while (children.length > 0)
-      await Promise.all(children.splice(0, AT_ONCE).map((child) => this.#cancel(parent, child)));
+    if (hasGivenUp(parent)) await forEachChild(parent, (child) => this.#cancel(parent, child));
+  }
+
+  /** Tells the homes of a task's children that it runs again. One try will do: a home that restarts keeps all children. */
+  keepChildren(parent: Task): Promise<void> {
+    const caller = callerFor(parent, BUS_NAME);
+    return forEachChild(parent, async (task) => {
+      // A read of the steps would mark a result as read.
+      const call = { call: 'read', task, after: 0, input: true } as const;
+      try {
+        await this.#forward({ op: 'task', mailbox: mailboxOfTask(task)!, caller, call, room: SMALL_ROOM });
+      } catch (error) {
+        if (!(error instanceof FlowbusError)) throw error;
+      }
+    });
   }
 
   async #cancel(parent: Task, child: string): Promise<void> {
@@ -135,17 +153,24 @@ export class Subtasks {
   }
 }
 
+async function forEachChild(parent: Task, visit: (address: string) => Promise<void>): Promise<void> {
+  const children = parent.steps.all
+    .filter(({ kind }) => kind === 'child')
+    .map(({ entry }) => (JSON.parse(Buffer.from(bodyOf(entry).data).toString()) as ChildLink).address);
+  while (children.length > 0) await Promise.all(children.splice(0, AT_ONCE).map(visit));
+}
+
 /**
- * Counts the parent as waiting until a read brings a step of the child, or fails. If its worker has died meanwhile, it
+ * Counts the parent as waiting until a read shows the end of the child, or fails. If its worker has died meanwhile, it
  * stays so: that death must not count against it.
  */
-async function whileWaiting(parent: Task, child: string, read: () => Promise<Answer>): Promise<Answer> {
+async function whileWaiting(parent: Task, child: string, poll: () => Promise<Answer>): Promise<Answer> {
   parent.awaited ??= new Set();
   const awaited = parent.awaited.add(child);
   let isOver = true;
   try {
-    const answer = await read();
-    isOver = answer.steps.length > 0;
+    const answer = await poll();
+    isOver = hasEnded(answer.task.state);
     return answer;
   } finally {
     if (isOver && !parent.findJob()?.consumer?.left) awaited.delete(child);

@@ -13,13 +13,14 @@
 
 import type { Cause } from '../../lib/dead-letter.js';
 import { FlowbusError } from '../../lib/errors.js';
+import type { InParts } from '../../lib/wire/stand-in.js';
 import { canRunAgain, hasEnded, type StepKind, type TaskPage } from '../../lib/wire/task.js';
 import { isOfTask } from '../../lib/wire/task-mark.js';
 import type { TaskListQuery, TaskQuery } from '../control/task-query.js';
 import type { Journal } from '../journal/journal.js';
 import type { Home } from '../mailboxes/home.js';
 import type { MailboxTable } from '../mailboxes/mailbox-table.js';
-import type { MailboxWriter, OwnKind } from '../mailboxes/mailbox-writer.js';
+import type { MailboxWriter } from '../mailboxes/mailbox-writer.js';
 import type { TaskHooks } from '../mailboxes/task-hooks.js';
 import type { Keeper } from '../payloads/keeper.js';
 import { atOnce, type Steps } from '../queues/chores.js';
@@ -33,10 +34,11 @@ import { Book, type Library } from './book.js';
 import { type Answer, ask, mayStore, read, step } from './calls.js';
 import { Finished } from './finished.js';
 import type { Forward } from './forward.js';
-import { failureOfAttempt, failureOfDeath, isRunning, PAST_DEADLINE } from './life.js';
+import { failureOfAttempt, failureOfDeath, isCrashLoop, isRunning, PAST_DEADLINE } from './life.js';
 import { pageOfShard } from './lists.js';
 import { partsOfBody, TaskFrames } from './messages.js';
 import { isHeld, removeJob, restartAge, restore, tellFate } from './settling.js';
+import { payerOfParts, roomOf } from './step-room.js';
 import { Subtasks } from './subtasks.js';
 import type { Task } from './task.js';
 
@@ -51,8 +53,6 @@ const SETTLED_PER_TURN = 256;
 const DROPPED_PER_TURN = 1024;
 /** A list may read every task of the shard. */
 const MAX_LISTS = 256;
-/** A full mailbox takes the parts of every step but a note, or its running tasks could never end. */
-const ROOM_OF_PARTS: Partial<Record<StepKind, OwnKind>> = { note: 'note', done: 'result' };
 
 export class Tasks implements TaskHooks, Library {
   readonly exchange: Exchange;
@@ -100,9 +100,7 @@ export class Tasks implements TaskHooks, Library {
     if (this.#unflushed.has(book)) throw new FlowbusError('MAILBOX_UNAVAILABLE');
     if (call.parent !== undefined) return this.#subtasks.pass(book, query);
     if (call.call === 'read' && call.wait && caller.parent !== undefined)
-      return this.#subtasks
-        .checkDeadlock(book, caller.parent, call)
-        .then(() => read(book, caller, call, room));
+      return this.#subtasks.awaitChild(book, caller, call, room);
     if (call.call === 'read') return read(book, caller, call, room);
     const parts = partsOfBody(call.body);
     if (parts === null || !mayStore(book, caller, call) || home.payloads?.has(parts))
@@ -110,14 +108,7 @@ export class Tasks implements TaskHooks, Library {
     const kept =
       call.call === 'ask'
         ? this.#keeper.keep(home, parts, 'job', caller.name)
-        : this.#keeper.keep(
-            home,
-            parts,
-            ROOM_OF_PARTS[call.kind] ?? 'stream',
-            book.byAddress.get(call.task)!.record.asker,
-            parts.address,
-            call.kind,
-          );
+        : this.#keepParts(book.byAddress.get(call.task)!, call.kind, parts);
     return kept.then(async () => {
       try {
         // The task and its mailbox may have changed meanwhile.
@@ -126,6 +117,11 @@ export class Tasks implements TaskHooks, Library {
         home.payloads?.discard(parts);
       }
     });
+  }
+
+  #keepParts(task: Task, kind: StepKind, parts: InParts): Promise<void> {
+    const room = roomOf(task, kind, true);
+    return this.#keeper.keep(task.home, parts, room, payerOfParts(task, kind), parts.address, kind);
   }
 
   async list(query: TaskListQuery): Promise<TaskPage> {
@@ -182,7 +178,17 @@ export class Tasks implements TaskHooks, Library {
   onlyWaits(home: Home, job: MailboxEntry): boolean {
     const task = this.#books.get(home)?.byJob.get(job.offset);
     if (task === undefined || !isHeld(task)) return false;
-    return task.record.state === 'asking' || task.waitsForChild;
+    const waits = task.record.state === 'asking' || task.waitsForChild;
+    return waits && !isCrashLoop(task.steps.all, this.exchange.wall.now());
+  }
+
+  serveDismissed(home: Home): void {
+    const book = this.#books.get(home);
+    const dismissed = new Set(
+      home.mailbox.consumers.filter((one) => one.isDismissed).map(({ name }) => name),
+    );
+    for (const { child, worker } of book?.waits ?? [])
+      if (dismissed.has(worker)) home.mailbox.claim(book!.byAddress.get(child)?.job ?? 0, worker);
   }
 
   returned(home: Home, job: MailboxEntry, hasFailed: boolean): void {
@@ -244,6 +250,10 @@ export class Tasks implements TaskHooks, Library {
     if (!task.isOwn) this.#settleSoon(task);
     else if (hasEnded(task.record.state)) this.#finish(book, task);
     else if (task.fate !== null || task.lost !== null || task.input !== null) this.#settleSoon(task);
+  }
+
+  onRetry(task: Task): void {
+    void this.#subtasks.keepChildren(task);
   }
 
   #settleSoon(task: Task): void {

@@ -3,7 +3,7 @@ import assert from 'node:assert/strict';
 import { spawnSync } from 'node:child_process';
 import { rmSync, statfsSync, writeFileSync } from 'node:fs';
 import { join as joinPath } from 'node:path';
-import type { Agent, Task } from '../../lib/client/index.js';
+import type { Agent, RunningTask, Task } from '../../lib/client/index.js';
 import type { BrokerConfig } from '../../lib/config/index.js';
 import { closeAgents, join } from '../integration/broker/node.js';
 import { range } from '../integration/security/arrivals.js';
@@ -131,11 +131,42 @@ describe('a disk that tasks have filled', function () {
     await Promise.all(tasks.map((task) => task.cancel()));
     await until('a new task to be taken', async () => (await outcomeOf(submit('summarise'))) === 'ok');
   });
+
+  it('has room again after cancels of large tasks, although these keep their payload for a retry', async () => {
+    await start({ dataDir, shards: 1 });
+    const large = new Uint8Array(2 * MIB);
+    const tasks: Task[] = [];
+    await assert.rejects(
+      async () => {
+        for (;;) tasks.push(await submit('summarise', large));
+      },
+      { code: 'JOURNAL_FULL' },
+    );
+    await Promise.all(tasks.map((task) => task.cancel()));
+    await until('a new task to be taken', async () => (await outcomeOf(submit('summarise', large))) === 'ok');
+  });
 });
 
 describe('a journal that tasks have filled to its limit', function () {
   this.timeout(120_000);
   afterEach(stop);
+
+  it('leaves room for the result that a parent waits for, behind more unread ones than it holds', async () => {
+    const PAGES = 48;
+    await start({ dataDir: tempDir('task-journal'), shards: 1, journalSize: 16 * MIB, maxMessage: 2 * MIB });
+    const worker = await agent();
+    let pages: Task[] = [];
+    const draw = async (task: RunningTask): Promise<Uint8Array> => {
+      await until('its turn', async () => (task.json() === 0 ? (await warnings()) !== '' : pages.length > 0));
+      return new Uint8Array(MIB);
+    };
+    await worker.work('draw', draw, { atOnce: PAGES });
+    await worker.work('album', async (task) => {
+      pages = await Promise.all(range(PAGES).map((page) => task.subtask({ capability: 'draw' }, page)));
+      for (const page of pages) await page.result();
+    });
+    await (await submit('album')).result();
+  });
 
   it('warns, and drains although the running tasks stream more text than it holds', async () => {
     await start({ dataDir: tempDir('task-journal'), shards: 2, journalSize: 16 * MIB });

@@ -95,6 +95,21 @@ describe('quiet workers', function () {
     run.child.kill('SIGKILL');
   });
 
+  it('get the children of their tasks, and nothing else, while their supervisor waits to stop them', async () => {
+    const to = { capability: 'split' };
+    const agentId = `${supervisorId({ ...to, key: 'k' })}-1`;
+    const env = { FLOWBUS_URL: node.url, FLOWBUS_SUPERVISED: '1', FLOWBUS_AGENT_ID: agentId };
+    runs.push(new Run([WORKER, 'split'], env, undefined, process.execPath));
+    const task = await asker.task(to, { depth: 3 }, { id: 'root', waitForWorker: true });
+    await until('its question', async () => (await task.refresh()).state === 'asking');
+    const stateNow = async () => (await report('split', 'k', { slots: [1], leaving: [1] })).states[0];
+    assert.equal(await stateNow(), 'working');
+    const foreign = await asker.task(to, {});
+    await task.answer('yes');
+    await until('an idle worker', async () => (await stateNow()) === 'idle');
+    assert.deepEqual([(await task.refresh()).state, (await foreign.refresh()).attempts], ['done', 0]);
+  });
+
   it('are started by another supervisor as soon as theirs has stopped', async () => {
     const flags = ['--capability', 'ocr', '--min', '0', '--url', node.url];
     const run = new Run(['supervise', ...flags, '--', process.execPath, WORKER, 'ocr']);

@@ -3,7 +3,7 @@ import assert from 'node:assert/strict';
 import { spawn } from 'node:child_process';
 import { once } from 'node:events';
 import { fileURLToPath } from 'node:url';
-import type { Agent, Task } from '../../lib/client/index.js';
+import type { Agent, RunningTask, Task } from '../../lib/client/index.js';
 import type { RunningNode } from '../../shards/processes/primary.js';
 import { closeAgents } from '../integration/broker/node.js';
 import { range } from '../integration/security/arrivals.js';
@@ -66,6 +66,25 @@ describe('the limits of an asker', () => {
         assert.equal(asked, size === 45_000 ? 13 : 4);
         await until('room', async () => (await outcomeOf(submit(asker, 'other'))) === 'ok');
       });
+
+    it('takes the result that a parent waits for, although its unread siblings exceed the limit', async () => {
+      const red = await joinWith(node, 'red-album');
+      const draw = async (task: RunningTask): Promise<Uint8Array> => {
+        await until('its turn', async () => (task.json() === 0 ? isFull() : pages.length > 0));
+        return new Uint8Array(300_000);
+      };
+      const isFull = async (): Promise<boolean> => {
+        const { body } = await call(node, await tokenFor('root'), 'GET /v1/tasks?capability=draw&state=done');
+        return (body.tasks as unknown[]).length >= 3;
+      };
+      let pages: Task[] = [];
+      await worker.work('draw', draw, { atOnce: 8 });
+      await red.work('album', async (task) => {
+        pages = await Promise.all(range(8).map((page) => task.subtask({ capability: 'draw' }, page)));
+        for (const page of pages) await page.result();
+      });
+      await (await submit(red, 'album')).result();
+    });
 
     it('lets tasks ask, stream and end while waiting ones fill the limit', async () => {
       const asker = await joinWith(node, 'red-backlog');

@@ -1,6 +1,7 @@
 /** Tasks that wait for an answer or a child while time passes, room runs short and workers die. */
 import assert from 'node:assert/strict';
 import { once } from 'node:events';
+import { setTimeout as pause } from 'node:timers/promises';
 import type { Agent, RunningTask, Task, TaskHandler } from '../../lib/client/index.js';
 import type { RunningNode } from '../../shards/processes/primary.js';
 import { closeAgents, fetchPage, type HttpAnswer, join, startBroker } from '../integration/broker/node.js';
@@ -117,6 +118,27 @@ describe('Tasks that wait', function () {
     await until('the child is gone', async () => !(await isKept(payment)));
   });
 
+  it('keep their finished children again after a retry', async () => {
+    let payments = 0;
+    const worker = await agent();
+    await worker.work(stage.capability, () => ++payments);
+    await worker.work(capability, async (task) => {
+      if (task.attempt === 2) await task.ask('Try again?');
+      await textOf(task.subtask(stage, 500, { id: 'payment' }));
+      if (task.attempt === 1) throw new Error('The mail is down.');
+    });
+    const order = await asker.task(to, '');
+    await assert.rejects(order.result(), /mail is down/);
+    // The child's home reads its parent at least this often, and so learns of the failure.
+    await pause(LONG / 3);
+    await order.retry();
+    await reaches(order, 'asking');
+    await outlastTaskAge();
+    await order.answer('yes');
+    await order.result();
+    assert.equal(payments, 1);
+  });
+
   describe('in a full mailbox', () => {
     const PAGES = 12;
     const serveImages = async (): Promise<unknown> =>
@@ -173,6 +195,21 @@ describe('Tasks that wait', function () {
       await worker.work(capability, wait);
       assert.equal(await textOf(asker.task(to, '', { id: task.id, onQuestion: () => 'yes' })), 'yes');
     });
+
+  it('outlast deaths while they follow a child, but not a loop of crashes', async () => {
+    const task = await asker.task(to, '', { waitForWorker: true });
+    await (await agent()).work(stage.capability, (child) => child.ask('?'));
+    let runs = 0;
+    const follow = async (one: RunningTask): Promise<void> => {
+      for await (const step of await one.subtask(stage, '')) {
+        if (step.kind !== 'question') continue;
+        runs++;
+        await aborted(one);
+      }
+    };
+    for (let deaths = 0; deaths < 13; deaths++) await crash(follow, () => runs > deaths);
+    await assert.rejects(task.result(), /died or lost its connection/);
+  });
 
   it('fail if their workers keep dying after the wait', async () => {
     await (await agent()).work(stage.capability, () => 'done');

@@ -73,6 +73,23 @@ describe('Tasks that stop', () => {
     assert.deepEqual(events, ['first begins', 'keyless begins', 'first ends', 'second begins']);
   });
 
+  it('free their key only when a handler that called fail() has cleaned up', async () => {
+    const events: string[] = [];
+    const handler = async (task: RunningTask): Promise<void> => {
+      events.push(`${task.text()} begins`);
+      if (task.text() !== 'first') return;
+      await task.fail('Bad prompt.').catch(() => assert.rejects(first.then(textOf)));
+      await textOf(asker.task(to, 'keyless'));
+      events.push('first ends');
+    };
+    const options = { key: 'chat', waitForWorker: true };
+    const first = asker.task(to, 'first', options);
+    const second = await asker.task(to, 'second', options);
+    await worker.work(capability, handler, { atOnce: 4 });
+    await second.result();
+    assert.deepEqual(events, ['first begins', 'keyless begins', 'first ends', 'second begins']);
+  });
+
   describe('with subtasks', () => {
     it('pass their priority on, unless the child has its own', async () => {
       await worker.work(capability, (task) => {

@@ -23,6 +23,8 @@ describe('Outbox', () => {
   }
 
   afterEach(async () => {
+    // The property makes its own agents, and its suite runs no other test of this file.
+    if (agent === undefined) return;
     // Without a connection close() does not wait for credit.
     const closed = agent.on('error', () => {}).close();
     broker.last.end();

@@ -1,0 +1,19 @@
+/** The room that a step may take when its mailbox or the journal is full. */
+import type { StepKind } from '../../lib/wire/task.js';
+import type { OwnKind } from '../mailboxes/mailbox-writer.js';
+import type { Task } from './task.js';
+
+/** A full mailbox takes every step but a note, or its running tasks could never end. */
+export function roomOf(task: Task, kind: StepKind, isInParts: boolean): OwnKind {
+  if (kind === 'note') return 'note';
+  if (kind === 'text' || kind === 'progress') return 'stream';
+  if (kind !== 'done') return isInParts ? 'stream' : 'step';
+  // An unread result of a subtask never gives way. So it leaves room for the one that its parent waits for.
+  if (task.isNeededByParent && task.readers === 0) return 'stream';
+  return isInParts ? 'result' : 'step';
+}
+
+/** Whose limit `stored` the parts of a step must fit. A parent frees no room until it gets the result that it waits for. */
+export function payerOfParts(task: Task, kind: StepKind): string | null {
+  return kind === 'done' && task.isNeededByParent && task.readers > 0 ? null : task.record.asker;
+}
