@@ -49,14 +49,14 @@ describe('the simulator (long)', function () {
   }
 
   it('sees 40 workers on four shards do 2,000 jobs, while workers, shards and a node die', async () => {
-    const { agents, actions } = draw(1, { scenario: 'crew' });
+    const { agents, actions } = draw(2, { scenario: 'crew' });
     assert.ok(agents.filter(({ work }) => work > 0).length >= 40);
     for (const fault of ['die', 'cut', 'crash', 'fall'])
       assert.ok(
         actions.some((action) => action.do === fault),
         fault,
       );
-    const { status, text } = await simulate('--scenario', 'crew', '--from', '1', '--runs', '1');
+    const { status, text } = await simulate('--scenario', 'crew', '--from', '2', '--runs', '1');
     assert.equal(status, 0, text);
     assert.ok(Number(/(\d+) messages published/.exec(text)?.[1]) >= 2000, text);
   });
