@@ -62,6 +62,13 @@ describe('flowbus supervise', function () {
     return mailboxes.find(({ name }) => name === `capability:${capability}`)!;
   }
 
+  async function stateOn({ url }: Member, agentId: string): Promise<string> {
+    const init = { headers: { authorization: `Bearer ${admin}` } };
+    const answer = await fetch(`${url.replace('ws', 'http')}/v1/agents?id=${agentId}`, init);
+    const { state, since } = (await answer.json()).records[0];
+    return `${state} since ${since}`;
+  }
+
   const untilRecorded = (name: string, words: RegExp) =>
     until(`${words} about ${name}`, async () => {
       const { entries } = await http<RecoveryPage>('GET', '/v1/recovery');
@@ -121,6 +128,11 @@ describe('flowbus supervise', function () {
     const second = await ask('scan', { blocks: true });
     assert.deepEqual([second.agentId, second.attempt], [agentId, 2]);
     await untilRecorded(agentId, /The worker hung\. It stopped answering/);
+    // The acting node learns of the new session by gossip. Before that, it would take it for the restart's result.
+    await until('both nodes to know the session', async () => {
+      const [here, there] = await Promise.all([other, acting].map((node) => stateOn(node, agentId)));
+      return here === there && here.startsWith('online');
+    });
     await http('POST', `/v1/recovery/restart?agent=${agentId}`);
     await run.until('a new process', () => pidsOf(run).at(-1) !== second.pid);
     assert.equal(run.err.match(/has ordered a restart/g)?.length, 1);

@@ -100,6 +100,8 @@ describe('two teams on one bus', function () {
     blueLead.publish('blue.plan', 'the plan', { retain: true });
     await poison('blue', blueLead, worker);
     await poison('red', await member(there, 'red-boss'), await member(here, 'red-worker-1'));
+    const isListed = async (): Promise<boolean> => (await blueLead.agents({ id: 'blue-worker' })).length > 0;
+    await until('gossip to bring the worker', isListed);
     await until('both dead letters', async () => (await letters(operator)).length === 2);
   });
   after(async () => {
