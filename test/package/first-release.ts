@@ -35,6 +35,10 @@ export function releaseBeforeTasks(): Release {
   return release('4d430ded');
 }
 
+export function firstReleaseWithTasks(): Release {
+  return release('7578f53d');
+}
+
 /** Builds it before the calling suite, and fills in the paths of its program and SDK. Skips the suite in a shallow clone. */
 function release(commit: string): Release {
   const paths = { program: '', sdk: '' };

@@ -1,0 +1,129 @@
+/** Nodes, SDKs and data directories of the first release with tasks work with today's. */
+import assert from 'node:assert/strict';
+import { type Agent, connect, type FlowbusError, type Task } from '../../lib/client/index.js';
+import { endAll, type Run } from '../integration/cli/run.js';
+import { freePort, Member, untilComplete } from '../integration/member.js';
+import { tempDir } from '../support/temp-dir.js';
+import { until } from '../support/until.js';
+import { firstReleaseWithTasks } from './first-release.js';
+
+const NAMES = ['a', 'b', 'c'];
+
+const textOf = async (task: Task | Promise<Task>): Promise<string> => (await (await task).result()).text();
+const isAsking = (task: Task): Promise<void> =>
+  until('a question', async () => (await task.refresh()).state === 'asking');
+
+describe('the first release with tasks', function () {
+  this.timeout(300_000);
+  const old = firstReleaseWithTasks();
+  const runs: Run[] = [];
+  const agents: Agent[] = [];
+
+  afterEach(async () => {
+    await Promise.all(agents.splice(0).map((agent) => agent.close()));
+    await endAll(runs.splice(0));
+  });
+
+  async function join(open: typeof connect, members: readonly Member[]): Promise<Agent> {
+    const agent = await open(
+      members.map(({ url }) => url),
+      { reconnect: { minDelay: 50, maxDelay: 200 } },
+    );
+    agents.push(agent.on('error', () => {}));
+    return agent;
+  }
+
+  function oldNode(name: string, ...flags: string[]): Member {
+    const member = new Member(tempDir('previous'), runs, name, '--shards', '2', '--data-dir', name, ...flags);
+    member.program = old.program;
+    return member;
+  }
+
+  async function upgrade(member: Member): Promise<void> {
+    member.run!.child.kill('SIGTERM');
+    assert.equal(await member.run!.ended, 0, member.run!.err);
+    member.program = undefined;
+    await member.start();
+  }
+
+  it('is upgraded node by node, while both SDKs run tasks with subtasks and wait for answers', async () => {
+    const ports = await Promise.all(NAMES.map(freePort));
+    const members = NAMES.map((name, i) => {
+      const seeds = ports.flatMap((port, other) => (other === i ? [] : ['--join', `127.0.0.1:${port}`]));
+      return oldNode(name, '--replicas', '2', '--mesh-port', `${ports[i]}`, ...seeds);
+    });
+    await Promise.all(members.map((member) => member.start()));
+    await untilComplete(members);
+    const sdks = { old: (await import(old.sdk)).connect, today: connect };
+    const askers: Agent[] = [];
+    for (const [name, open] of Object.entries(sdks)) {
+      const worker = await join(open, members);
+      await worker.work(`pay-${name}`, (task) => `paid ${task.text()}`);
+      await worker.work(
+        'order',
+        async (task) => {
+          const payment = await textOf(task.subtask({ capability: `pay-${name}` }, task.id));
+          return task.text() === 'asks' ? `${payment}, ${await task.ask('Ship it?')}` : payment;
+        },
+        { atOnce: 4 },
+      );
+      askers.push(await join(open, members));
+    }
+    const order = (asker: Agent, text: string): Promise<Task> =>
+      asker.task({ capability: 'order' }, text, { waitForWorker: true });
+    const waiting = await Promise.all(askers.map((asker) => order(asker, 'asks')));
+    await Promise.all(waiting.map(isAsking));
+    let isOver = false;
+    let done = 0;
+    const load = Promise.all(
+      askers.map(async (asker) => {
+        for (; !isOver; done++) {
+          const task = await order(asker, '');
+          assert.equal(await textOf(task), `paid ${task.id}`);
+        }
+      }),
+    );
+
+    for (const member of members) {
+      await upgrade(member);
+      await untilComplete(members);
+      const before = done;
+      await Promise.race([load, until('further orders', () => done > before + 10)]);
+    }
+    isOver = true;
+    await load;
+    for (const task of waiting) {
+      await isAsking(task);
+      await task.answer('yes');
+      assert.equal(await textOf(task), `paid ${task.id}, yes`);
+    }
+  });
+
+  it("ignores fail(), which today's SDK reports, and leaves a directory that opens whole", async () => {
+    const member = oldNode('alone');
+    await member.start();
+    const [asker, worker] = await Promise.all([join(connect, [member]), join(connect, [member])]);
+    const errors: FlowbusError[] = [];
+    worker.on('error', (error) => void errors.push(error));
+    const to = { capability: 'review' };
+    const work = await worker.work('review', (task) =>
+      task.attempt === 1 ? task.fail('No.') : 'second try',
+    );
+    const done = await asker.task(to, '', { retry: true });
+    assert.deepEqual(
+      [await textOf(done), errors.map(({ code }) => code)],
+      ['second try', ['BROKER_TOO_OLD']],
+    );
+    await work.stop();
+    const [open, cancelled] = [await asker.task(to, 'open'), await asker.task(to, '')];
+    await cancelled.cancel();
+
+    await upgrade(member);
+    await worker.work('review', (task) => task.text());
+    assert.deepEqual(
+      [await textOf(open), await textOf(asker.task(to, '', { id: done.id }))],
+      ['open', 'second try'],
+    );
+    await assert.rejects(cancelled.retry(), { code: 'TASK_ENDED', message: /payload .* is lost/ });
+  });
+});
