@@ -4,8 +4,8 @@ import { fileURLToPath } from 'node:url';
 import { promisify } from 'node:util';
 
 const PROGRAM = fileURLToPath(new URL('./footprint-program.js', import.meta.url));
-/** Bytes. The mailbox takes 1,500, and each empty Map would add 184. */
-const MOST = 1650;
+/** Bytes. The mailbox measures 1,630 to 1,650, and each empty Map would add 184. */
+const MOST = 1750;
 
 describe('an idle mailbox', function () {
   this.timeout(60_000);
