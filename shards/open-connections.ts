@@ -74,6 +74,7 @@ export function connectionContext(
     mailboxAdmin: shard.mailboxAdmin,
     cluster: shard.cluster,
     queries: shard.queries,
+    taskRouter: shard.taskRouter,
     surveyor: new Surveyor(node, shard),
     retirement: (change) => shard.retirement(change),
     replays: shard.replays,

@@ -29,6 +29,8 @@ import type { Peer } from './routing/peer.js';
 import type { SenderId } from './routing/sender-ids.js';
 import type { SubscriptionBarrier } from './routing/subscription-barrier.js';
 
+import type { TaskRouter } from './tasks/router.js';
+
 /** The parts of a shard that other workers address. `Shard` implements this. */
 export interface ShardParts {
   readonly table: MailboxTable;
@@ -38,6 +40,7 @@ export interface ShardParts {
   readonly delivery: Delivery;
   readonly backpressure: Backpressure;
   readonly queries: ClusterQuery;
+  readonly taskRouter: TaskRouter;
   readonly cluster: ClusterView;
   readonly retained: Retained;
   readonly exchange: Exchange;
@@ -202,6 +205,9 @@ export class ShardControl implements ControlHandler {
       case RecordKind.giveBack:
         delivery.returned(src, start);
         break;
+      case RecordKind.task:
+        this.#parts.taskRouter.heard(peer, src, start, end);
+        break;
     }
   }
 
@@ -230,6 +236,7 @@ export class ShardControl implements ControlHandler {
     this.#parts.assured.peerLost(slot);
     this.#parts.backpressure.peerLost(slot);
     this.#parts.queries.peerLost(slot);
+    this.#parts.taskRouter.peerLost(slot);
     this.#parts.cluster.peerLost(slot);
     this.#parts.departures.peerLost(slot);
     this.#parts.arrivals.peerLost(slot);

@@ -57,6 +57,7 @@ import { Limiter } from './security/limiter.js';
 import { SenderTypes } from './security/sender-types.js';
 import { TokenWatch } from './security/token-watch.js';
 import { ShardControl, type ShardParts } from './shard-control.js';
+import { TaskRouter } from './tasks/router.js';
 import { Tasks } from './tasks/tasks.js';
 import type { TelemetryBlock } from './telemetry/block.js';
 import { C } from './telemetry/counters.js';
@@ -98,6 +99,7 @@ export class Shard implements ExchangeHost, MailboxHost, ShardParts {
   readonly mailboxes: Mailboxes;
   readonly payloads: Payloads;
   readonly tasks: Tasks;
+  readonly taskRouter: TaskRouter;
   readonly assured: Assured;
   readonly consuming: Consuming;
   readonly delivery: Delivery;
@@ -215,7 +217,7 @@ export class Shard implements ExchangeHost, MailboxHost, ShardParts {
       this.table,
       this.mailboxes.writer,
       this.payloads.keeper,
-      (query) => this.queries.task(query),
+      (query, reply) => this.taskRouter.call(query, reply),
       config,
     );
     const sessionOf = (number: number) => this.sessions.byNumber(number);
@@ -234,6 +236,7 @@ export class Shard implements ExchangeHost, MailboxHost, ShardParts {
     this.barrier = new SubscriptionBarrier(this.exchange, this.interest, (home) =>
       this.queries.one(home, { op: 'barrier' }),
     );
+    this.taskRouter = new TaskRouter(this);
     this.queries = new ClusterQuery(this);
     this.deadLetterAdmin = new DeadLetterAdmin(this.queries, node);
     this.mailboxAdmin = new MailboxAdmin(this.queries, this.table);
@@ -322,6 +325,7 @@ export class Shard implements ExchangeHost, MailboxHost, ShardParts {
     this.arrivals.check();
     this.consuming.check(exchange.clock);
     this.mailboxes.check();
+    this.taskRouter.check(exchange.clock);
     this.payloads.pool.check();
     this.assured.check(exchange.now);
     const counters = this.#counters;
@@ -552,6 +556,7 @@ export class Shard implements ExchangeHost, MailboxHost, ShardParts {
     this.mailboxes.relocation.announced(first);
     this.consuming.announced(first);
     this.queries.announced(first.notice.name);
+    this.taskRouter.announced(first.notice.name);
   }
 
   #told(slot: number): void {

@@ -168,6 +168,7 @@ export class ClientSession implements ConnectorListener, ControlListener {
     this.asker = new Asker(this.largeBodies, bodies, settings.lane, line.report);
     const parts = {
       settings,
+      line,
       keyring,
       payloadLine,
       dispatch,

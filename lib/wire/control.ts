@@ -208,6 +208,8 @@ export interface Consume {
   /** Milliseconds, like `retryCap`. */
   retryBase: number;
   retryCap: number;
+  /** The consumer starts each task that it gets, so the home may begin it. The flag `assured` of the frame says this. */
+  begins?: boolean;
 }
 
 export interface Consuming {

@@ -69,6 +69,8 @@ export const SUSPECT = 2;
  * Delivery flag: the consumer got the message before a connection or shard was lost, and may still hold it.
  */
 export const KEPT = 4;
+/** Delivery flag: the home has begun the job's task for this consumer. */
+export const BEGUN = 8;
 /** A deliver frame tells the rest of a time to live up to this (ms), a little over 4.6 hours. */
 const MAX_TIME_LEFT = 0xffffff;
 /** Nack reasons are only shown to people, so invalid UTF-8 becomes U+FFFD. */
@@ -80,7 +82,7 @@ export interface DeliveryFields {
   mailbox: number;
   offset: number;
   attempt: number;
-  /** REPEATED, SUSPECT and KEPT. */
+  /** REPEATED, SUSPECT, KEPT and BEGUN. */
   flags: number;
   /** Milliseconds. */
   lease: number;
@@ -220,10 +222,12 @@ export function isRepeated(b: Uint8Array, o: number): boolean {
   return (b[o + 14] & REPEATED) !== 0;
 }
 
-/** Whether one of the frames `b[start, end)` is a deliver frame that tells the rest of a time to live. */
+/** Whether one of the frames `b[start, end)` is a job whose time runs on its way: its time to live, or its attempt. */
 export function hasTimedJob(b: Uint8Array, start: number, end: number): boolean {
-  for (let at = start; at < end; at += readU32(b, at + OFFSET_TOTAL))
-    if (b[at + OFFSET_TYPE] === FrameType.deliver && readU24(b, at + HEADER_SIZE + 21) !== 0) return true;
+  for (let at = start; at < end; at += readU32(b, at + OFFSET_TOTAL)) {
+    if (b[at + OFFSET_TYPE] !== FrameType.deliver) continue;
+    if (readU24(b, at + HEADER_SIZE + 21) !== 0 || (b[at + HEADER_SIZE + 14] & BEGUN) !== 0) return true;
+  }
   return false;
 }
 

@@ -70,6 +70,8 @@ export const Ability = {
   payloads: 67_108_864,
   /** The client reads `addresses` and answers `move`. The node can ask its agents to move. */
   addresses: 134_217_728,
+  /** The broker accepts the pieces of a task's text. The node accepts the calls of tasks as records of their own. */
+  liveTasks: 268_435_456,
 } as const;
 
 /** The reference of a `taken` frame that says that the broker reads no more, because it shuts down. */

@@ -101,7 +101,7 @@ export type JsonReplayRequest = Pick<Replay, 'last' | 'age'>;
 
 /** An operation on tasks. The caller checks its other fields, with the parser that all doors share. */
 export interface JsonTaskOp {
-  op: 'task' | 'read' | 'step' | 'tasks';
+  op: 'task' | 'read' | 'step' | 'tasks' | 'piece' | 'unfollow';
   ref: number;
   /** The whole operation, as text and parsed. */
   text: string;
@@ -164,7 +164,7 @@ export type JsonOp =
   | { op: 'ping'; ref: number; hung?: { topic: string; ms: number } };
 
 /** The welcome names these, so that a client can tell an older broker at the call. */
-export const JSON_ABILITIES = ['tasks', 'payloads', 'last', 'keepJobs'] as const;
+export const JSON_ABILITIES = ['tasks', 'payloads', 'last', 'keepJobs', 'liveTasks'] as const;
 
 export interface JsonWelcome {
   op: 'welcome';
@@ -214,12 +214,13 @@ export type JsonBody = JsonContent & { signature?: string };
 type JsonTaskAnswer = { ref?: number; task: TaskRecord } & (
   | { op: 'task'; duplicate?: true }
   | { op: 'step'; kind: StepKind; n: number; run?: string; timeLeft?: number; duplicate?: true }
-  | { op: 'read'; steps: (Omit<Step, keyof Body> & JsonBody)[]; after: number; input?: JsonBody }
+  | { op: 'read'; steps: (Omit<Step, keyof Body> & JsonBody)[]; after: number; more?: true; input?: JsonBody }
 );
 
 /** An object that the broker sends to a JSON client. */
 export type JsonAnswer =
   | JsonTaskAnswer
+  | ({ op: 'piece'; ref?: number; textEnd: number } & JsonBody)
   | ({ op: 'tasks'; ref?: number } & TaskPage)
   | JsonWelcome
   | (JsonContent & {
@@ -251,6 +252,8 @@ export type JsonAnswer =
       lease?: number;
       /** The message is the job of this task. */
       task?: TaskRecord;
+      /** See `JobMark`. */
+      run?: string | undefined;
     })
   | { op: 'last'; ref?: number; message: JsonContent | null }
   | { op: 'part'; ref?: number; data: string; last: boolean }
@@ -372,6 +375,8 @@ const OPS = [
   'read',
   'step',
   'tasks',
+  'piece',
+  'unfollow',
   'put',
   'fetch',
   'done',
@@ -466,6 +471,7 @@ function consumeOf(f: Fields): Consume | null {
     capability,
     prefetch: f.integer('prefetch', 0, MAX_PREFETCH, DEFAULT_PREFETCH),
     ...mailboxLimits(f),
+    ...(f.boolean('begins', false) && { begins: true }),
   };
 }
 
@@ -599,6 +605,8 @@ export function parseOp(text: string): JsonOp {
     case 'task':
     case 'read':
     case 'step':
+    case 'piece':
+    case 'unfollow':
     case 'tasks': {
       const payload = payloadOf(f, text);
       return { op, ref, text, given: value as JsonTaskOp['given'], payload, lane: laneOf(f) };

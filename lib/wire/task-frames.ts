@@ -12,7 +12,7 @@ import type { Fields } from './fields.js';
 import { copyOf, Encoding, FrameType, HEADER_SIZE, readU32, writeU32 } from './frame.js';
 import { briefBytes } from './slab.js';
 import { STAND_IN_BODY } from './stand-in.js';
-import type { Body, ListCall, Step, TaskAnswer, TaskCall, TaskPage, TaskRecord } from './task.js';
+import type { Body, ClientCall, Piece, Step, TaskAnswer, TaskPage, TaskRecord } from './task.js';
 import { callFrom, MAX_NUMBER, signatureFrom } from './task-parser.js';
 import { utf8Size } from './text.js';
 import { asControlFrame } from './writer.js';
@@ -24,18 +24,19 @@ const NOT_ASCII = /[\u0080-\uffff]/;
 const encoder = new TextEncoder();
 
 /** The caller must check that the frame fits into `maxPayload`. */
-export function taskCallFrame(reference: number, call: TaskCall | ListCall): Uint8Array {
+export function taskCallFrame(reference: number, call: ClientCall): Uint8Array {
   if (!('body' in call) || call.body === undefined) return taskFrame(reference, call, []);
   return taskFrame(reference, { ...call, body: withSize(call.body) }, [call.body]);
 }
 
 export function taskAnswerFrame(reference: number, answer: TaskAnswer | TaskPage): Uint8Array {
   if ('tasks' in answer) return taskFrame(reference, answer, []);
-  const { task, steps, after, isRepeat, timeLeft, input, hidden } = answer;
+  const { task, steps, after, more, isRepeat, timeLeft, input, hidden } = answer;
   const head = {
     task,
     steps: steps.map(headOfStep),
     after,
+    more,
     isRepeat,
     timeLeft,
     input: input && withSize(input),
@@ -44,12 +45,17 @@ export function taskAnswerFrame(reference: number, answer: TaskAnswer | TaskPage
   return taskFrame(reference, head, input === undefined ? steps : [...steps, input]);
 }
 
+export function pieceFrame(reference: number, piece: Piece): Uint8Array {
+  const { textEnd, encoding, signature, data } = piece;
+  return taskFrame(reference, { textEnd, encoding, signature, size: data.length }, [piece]);
+}
+
 function withSize({ encoding, signature, data }: Body): object {
   return { encoding, signature, size: data.length };
 }
 
-function headOfStep({ n, kind, at, from, attempt, encoding, signature, data }: Step): object {
-  const head = { n, kind, at, from, attempt, encoding, signature, size: data.length };
+function headOfStep({ n, kind, at, from, attempt, textEnd, encoding, signature, data }: Step): object {
+  const head = { n, kind, at, from, attempt, textEnd, encoding, signature, size: data.length };
   return head satisfies Record<Exclude<keyof Step, 'data'> | 'size', unknown>;
 }
 
@@ -68,15 +74,17 @@ function taskFrame(reference: number, head: object, bodies: readonly Body[]): Ui
 }
 
 /** Reads and checks the payload `b[start, end)`, and keeps no reference to it. Throws BAD_CONTROL. */
-export function readTaskCall(b: Uint8Array, start: number, end: number): TaskCall | ListCall {
+export function readTaskCall(b: Uint8Array, start: number, end: number): ClientCall {
   const { head, nextBody } = openFrame(b, start, end);
   const body = head.object('body');
   return callFrom(head, body === null ? undefined : nextBody(body));
 }
 
 /** Like `readTaskCall`. The records come from the broker, so they are not checked. */
-export function readTaskAnswer(b: Uint8Array, start: number, end: number): TaskAnswer | TaskPage {
+export function readTaskAnswer(b: Uint8Array, start: number, end: number): TaskAnswer | TaskPage | Piece {
   const { head, nextBody } = openFrame(b, start, end);
+  if (head.any('textEnd') !== undefined)
+    return { textEnd: head.integer('textEnd', 1, MAX_NUMBER), ...nextBody(head) };
   if (head.any('tasks') !== undefined) {
     const [tasks, cursor, counts, missing] = ['tasks', 'cursor', 'counts', 'missing'].map((name) =>
       head.any(name),
@@ -94,6 +102,7 @@ export function readTaskAnswer(b: Uint8Array, start: number, end: number): TaskA
       at: step.any('at') as number,
       from: step.any('from') as string,
       attempt: step.any('attempt') as number,
+      ...(step.any('textEnd') !== undefined && { textEnd: step.integer('textEnd', 1, MAX_NUMBER) }),
       ...nextBody(step),
     }),
   );
@@ -103,6 +112,7 @@ export function readTaskAnswer(b: Uint8Array, start: number, end: number): TaskA
     task: head.any('task') as TaskRecord,
     steps,
     after: head.integer('after', 0, MAX_NUMBER),
+    ...(head.boolean('more', false) && { more: true }),
     ...(head.boolean('isRepeat', false) && { isRepeat: true }),
     ...(typeof timeLeft === 'number' && { timeLeft }),
     ...(input !== null && { input: nextBody(input) }),

@@ -16,8 +16,14 @@ export function isOfTask(b: Uint8Array, start: number, end: number): boolean {
   return readU24(b, start + OFFSET_SENDER) === 0 && findExtension(b, start, end, TASK_EXTENSION) >= 0;
 }
 
+export interface JobMark {
+  readonly task: TaskRecord;
+  /** The home has begun an attempt of this name for the worker that gets the job. */
+  readonly run?: string | undefined;
+}
+
 /** The mark of a publish frame. Null if it has none, or a damaged one. */
-export function markOf<Mark = { task: TaskRecord }>(b: Uint8Array, start: number, end: number): Mark | null {
+export function markOf<Mark = JobMark>(b: Uint8Array, start: number, end: number): Mark | null {
   if (!isOfTask(b, start, end)) return null;
   const value = findExtension(b, start, end, TASK_EXTENSION);
   try {

@@ -21,6 +21,7 @@ import {
   ASKER_STEPS,
   type AskCall,
   type Body,
+  type ClientCall,
   isWorkerStep,
   type ListCall,
   MAX_CONVERSATION,
@@ -31,19 +32,19 @@ import {
   MAX_TASK_PAGE,
   mailboxOfTask,
   type Parent,
+  type PieceCall,
   type ReadCall,
   STEP_KINDS,
   type StepCall,
   splitTarget,
   TASK_STATES,
-  type TaskCall,
   type TaskFailure,
   type TaskFilter,
   WORKER_STEPS,
 } from './task.js';
 import { toHex, utf8Size } from './text.js';
 
-const CALLS = ['ask', 'read', 'step', 'list'] as const;
+const CALLS = ['ask', 'read', 'step', 'list', 'piece', 'unfollow'] as const;
 const PROPOSED_STEPS = [...WORKER_STEPS, ...ASKER_STEPS];
 const WORKER_CAUSES = ['error', 'timeout'] as const;
 export const MAX_NUMBER = Number.MAX_SAFE_INTEGER;
@@ -63,11 +64,13 @@ function targetProblem(to: string): string | null {
  * Checks a call. Each door has its own way to carry a payload, so it passes `body` apart. The result has only the
  * fields that its kind of call uses. Like all parsers here, it throws the error code of `f`.
  */
-export function callFrom(f: Fields, body?: Body): TaskCall | ListCall {
+export function callFrom(f: Fields, body?: Body): ClientCall {
   const call = f.oneOf('call', CALLS);
   if (call === 'ask') return askCallFrom(f, body);
   if (call === 'step') return stepCallFrom(f, body);
-  return call === 'read' ? readCallFrom(f) : listCallFrom(f);
+  if (call === 'read') return readCallFrom(f);
+  if (call === 'piece') return pieceCallFrom(f, body);
+  return call === 'list' ? listCallFrom(f) : { call };
 }
 
 export function askCallFrom(f: Fields, body: Body = EMPTY_BODY): AskCall {
@@ -95,12 +98,16 @@ export function askCallFrom(f: Fields, body: Body = EMPTY_BODY): AskCall {
 }
 
 export function readCallFrom(f: Fields): ReadCall {
+  const follow = f.booleanOrNull('follow') ?? undefined;
+  const wait = f.integerOrNull('wait', 0, MAX_READ_WAIT) ?? undefined;
   return {
     call: 'read',
     task: taskNameFrom(f),
     after: f.integerOrNull('after', 0, MAX_NUMBER) ?? 0,
     only: choicesFrom(f, 'only', STEP_KINDS),
-    wait: f.integerOrNull('wait', 0, MAX_READ_WAIT) ?? undefined,
+    wait: follow ? MAX_READ_WAIT : wait,
+    follow,
+    live: f.booleanOrNull('live') ?? undefined,
     run: optional(f, 'run', nameFrom),
     input: f.booleanOrNull('input') ?? undefined,
     take: f.booleanOrNull('take') ?? undefined,
@@ -129,6 +136,17 @@ export function stepCallFrom(f: Fields, body?: Body): StepCall {
   return Object.assign(call, contentOf(kind, f, body));
 }
 
+/** Only a task's home looks at the names, and it ignores those that it does not know. */
+export function pieceCallFrom(f: Fields, body: Body | undefined): PieceCall {
+  return {
+    call: 'piece',
+    task: f.text('task', 1, MAX_TASK_ID),
+    run: f.text('run', 1, MAX_TASK_ID),
+    textEnd: f.integer('textEnd', 1, MAX_NUMBER),
+    body: body ?? f.refuse('data', 'given'),
+  };
+}
+
 /** The fields that only this kind of step has. */
 function contentOf(kind: StepCall['kind'], f: Fields, body: Body | undefined): Partial<StepCall> {
   switch (kind) {
@@ -147,6 +165,7 @@ function contentOf(kind: StepCall['kind'], f: Fields, body: Body | undefined): P
       return { body: body ?? EMPTY_BODY };
     default:
       if (body === undefined) f.refuse('data', `given for a step of the kind ${kind}`);
+      if (kind === 'text') return { body, textEnd: f.integerOrNull('textEnd', 1, MAX_NUMBER) ?? undefined };
       if (kind !== 'answer') return { body };
       return { body, question: f.integerOrNull('question', 1, MAX_NUMBER) ?? undefined };
   }

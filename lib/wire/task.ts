@@ -84,7 +84,7 @@ export function isWorkerStep(kind: StepKind): boolean {
   return (WORKER_STEPS as readonly StepKind[]).includes(kind);
 }
 
-/** A payload. Between shards `data` is base64. */
+/** A payload. */
 export interface Body<Data = Uint8Array> {
   readonly encoding: Encoding;
   readonly data: Data;
@@ -106,11 +106,19 @@ export interface Step<Data = Uint8Array> extends Body<Data> {
   readonly from: string;
   /** The attempt that it belongs to. 0 before the first. */
   readonly attempt: number;
+  /** In a `live` read: see `Piece`. */
+  readonly textEnd?: number | undefined;
+}
+
+/** Text that is passed on before it is stored. A later step of the kind `text` repeats it. */
+export interface Piece<Data = Uint8Array> extends Body<Data> {
+  /** The bytes of UTF-8 that the attempt has written up to the end of this text. */
+  readonly textEnd: number;
 }
 
 export type ChildLink = Pick<TaskRecord, 'address' | 'id' | 'to'>;
 
-/** The worker of a task acts for it. `run` is the name that the worker chose in `begin`. */
+/** The worker of a task acts for it. `run` is the name of its attempt. */
 export interface Parent {
   readonly task: string;
   readonly run: string;
@@ -149,6 +157,10 @@ export interface ReadCall {
   readonly only?: readonly StepKind[] | undefined;
   /** How long the home waits for a step if the task is open and has none to give (ms), at most `MAX_READ_WAIT`. */
   readonly wait?: number | undefined;
+  /** Keeps the read open, so that each new step comes in a further answer. See `TaskAnswer.more`. */
+  readonly follow?: boolean | undefined;
+  /** Steps of text name their position, and with `follow` the pieces come too. `only` does not apply. */
+  readonly live?: boolean | undefined;
   /** A worker names its run. It gets TASK_LOST as soon as the task has ended or is no longer its own. */
   readonly run?: string | undefined;
   /** Asks for `input` in place of steps. */
@@ -173,6 +185,8 @@ export interface StepCall<Data = Uint8Array> {
   readonly token?: string | undefined;
   /** For `progress`, `text`, `question`, `done`, `answer` and `note`. */
   readonly body?: Body<Data> | undefined;
+  /** For `text`: see `Piece`. */
+  readonly textEnd?: number | undefined;
   /** For `failed`. The cause is `error` or `timeout`. */
   readonly failure?: TaskFailure | undefined;
   /** For `failed`: no attempt follows, despite the task's `retry`. */
@@ -186,12 +200,31 @@ export interface StepCall<Data = Uint8Array> {
 
 export type TaskCall<Data = Uint8Array> = AskCall<Data> | ReadCall | StepCall<Data>;
 
+/** Passes a piece of text to the task's live followers. It gets no answer, and may be dropped. */
+export interface PieceCall<Data = Uint8Array> {
+  readonly call: 'piece';
+  /** An address. */
+  readonly task: string;
+  readonly run: string;
+  readonly textEnd: number;
+  readonly body: Body<Data>;
+}
+
+/** Ends the read that has the same reference, after an answer with `more`. It gets no answer. */
+export interface UnfollowCall {
+  readonly call: 'unfollow';
+}
+
+export type ClientCall = TaskCall | ListCall | PieceCall | UnfollowCall;
+
 export interface TaskAnswer<Data = Uint8Array> {
   readonly task: TaskRecord;
   /** Empty unless the call was a read. */
   readonly steps: readonly Step<Data>[];
   /** After a read: the `after` of the next one. After a step: its number. */
   readonly after: number;
+  /** The read stays open. Without this, a follower reads again unless the answer `isComplete`. */
+  readonly more?: true | undefined;
   /** The call had been carried out before, or the task existed already. */
   readonly isRepeat?: true | undefined;
   /** After `begin`: the milliseconds until the deadline. */
@@ -205,6 +238,20 @@ export interface TaskAnswer<Data = Uint8Array> {
 /** Whether the follower that got this answer has all steps, and no more will come. */
 export function isComplete({ task, after }: TaskAnswer): boolean {
   return hasEnded(task.state) && after >= task.steps;
+}
+
+/** A piece in the form of a step. `latest` is the answer before it. It has no number, and takes the latest one. */
+export function stepOfPiece({ encoding, data, signature }: Piece, { task, after }: TaskAnswer): Step {
+  return {
+    n: after,
+    kind: 'text',
+    at: Date.now(),
+    from: task.worker!,
+    attempt: task.attempts,
+    encoding,
+    data,
+    signature,
+  };
 }
 
 /** After these errors a client repeats its call more slowly. */
@@ -252,6 +299,7 @@ export const TASK_MARGIN = 4096;
 /** Milliseconds. */
 export const MAX_DEADLINE = 30 * 86_400_000;
 export const MAX_LATER = 86_400_000;
+/** A read with `follow` gets an answer this often, so that both sides notice when the other is gone. */
 export const MAX_READ_WAIT = 10_000;
 export const MAX_TASK_PAGE = 100;
 /** UTF-16 units of a failure. The home cuts off the rest. */
@@ -259,6 +307,9 @@ export const MAX_FAILURE_MESSAGE = 1000;
 export const MAX_FAILURE_STACK = 2000;
 /** A task keeps this much text and progress. Then the oldest gives way. */
 export const MAX_STREAM_BYTES = 1024 * 1024;
+/** A worker stores its text before this many bytes, or this many pieces, have gone out unstored. */
+export const MAX_LIVE_BYTES = 8 * 1024;
+export const MAX_LIVE_PIECES = 1024;
 
 const ADDRESS = /^[0-9a-f]{20}@((?:agent|capability):.+)$/;
 

@@ -1,5 +1,5 @@
 /**
- * Lets any shard query the whole cluster about dead letters, mailboxes, tasks, payloads and agents.
+ * Lets any shard query the whole cluster about dead letters, mailboxes, payloads, agents and lists of tasks.
  *
  * Each shard answers for its own data. Shards of this node are asked over their links. Another node is asked
  * as a whole through the gateway, and one of its shards asks the others. The merged answer names each shard
@@ -9,7 +9,6 @@
 import { describe, FlowbusError } from '../../lib/errors.js';
 import type { ClusterNode } from '../../lib/mesh.js';
 import type { SlowAgent } from '../../lib/telemetry/slow-agents.js';
-import { MAX_READ_WAIT, type TaskAnswer } from '../../lib/wire/task.js';
 import { LIMIT_AT_HELLO } from '../agents/earlier-input.js';
 import { askToMove } from '../agents/moves.js';
 import type { Sessions } from '../agents/sessions.js';
@@ -24,18 +23,16 @@ import {
   type Query,
   type QueryEnvelope,
 } from '../control/query.js';
-import { packAnswer, packCall, type TaskQuery, unpackAnswer, unpackCall } from '../control/task-query.js';
 import { packed } from '../dead-letters/dead-letter.js';
 import { MAX_RECORD } from '../links/links.js';
 import type { MailboxRef } from '../mailboxes/mailbox-ref.js';
-import { type MailboxTable, TABLE_INCOMPLETE } from '../mailboxes/mailbox-table.js';
+import type { MailboxTable } from '../mailboxes/mailbox-table.js';
 import type { Mailboxes } from '../mailboxes/mailboxes.js';
 import type { Payloads } from '../payloads/payloads.js';
 import type { Exchange } from '../routing/exchange.js';
 import type { Interest } from '../routing/interest.js';
 import type { Peer } from '../routing/peer.js';
 import type { SubscriptionBarrier } from '../routing/subscription-barrier.js';
-import { neverServed } from '../tasks/calls.js';
 import type { Tasks } from '../tasks/tasks.js';
 import type { ActivityAnswers } from './activity-answers.js';
 import { type Answered, expectAnswer, failed, mergeAnswers } from './answers.js';
@@ -64,18 +61,14 @@ const TIMEOUTS: { readonly [Op in Query['op']]?: number } = {
   // Twice this is still less than the time that the SDK waits for an answer.
   route: 4000,
   input: LIMIT_AT_HELLO,
-  task: MAX_READ_WAIT + TIMEOUT,
   subscribers: SHORT_TIMEOUT,
   // The home fetches the whole payload first, perhaps from another node.
   keep: 30_000,
 };
 const PILING_UP = 'Too many answers wait for another shard. Repeat this call.';
-/** For this long (ms) after a node fell silent, a task that no other node knows may be there. */
-const DOUBT = 60_000;
 const MAX_PENDING = 1024;
-/** Each task that somebody follows has one call open. */
 const MAX_REMOTE_CALLS = 131_072;
-/** While a link has a larger backlog (bytes), reads of tasks and parts fail. Their answers could fill the memory. */
+/** While a link has a larger backlog (bytes), reads of parts fail. Their answers could fill the memory. */
 const MAX_BACKLOG_FOR_READS = 16 * 1024 * 1024;
 /** The size limit of a query or an answer (bytes). It leaves room for gateways to add a node name. */
 const MAX_ENVELOPE = MAX_RECORD - 1024;
@@ -179,47 +172,6 @@ export class ClusterQuery {
     return this.#table.named(mailbox) !== undefined;
   }
 
-  /** Passes a call to the home of its task. */
-  async task(query: TaskQuery): Promise<TaskAnswer> {
-    try {
-      return await this.#callHome(query);
-    } catch (error) {
-      const isUnknown = error instanceof FlowbusError && error.code === 'UNKNOWN_TASK';
-      if (!isUnknown || !(await this.#mayLiveElsewhere(query.mailbox))) throw error;
-      throw new FlowbusError('MAILBOX_UNAVAILABLE', 'The task may be on a node that is away. Try again.');
-    }
-  }
-
-  /** Whether the mailbox may have another home: one that is still moving its messages, or one on a silent node. */
-  async #mayLiveElsewhere(mailbox: string): Promise<boolean> {
-    if (this.node === '') return false;
-    const nodes = await this.#cluster.nodes().catch(() => null);
-    const rival = this.#table.named(mailbox)?.rival?.node;
-    // A node that lives and has no `version` has no link to this one.
-    const isInDoubt = ({ node, state, since, version }: ClusterNode): boolean =>
-      state === 'alive'
-        ? node === rival || version === undefined
-        : state !== 'left' && Date.now() - since < DOUBT;
-    return nodes?.some(isInDoubt) ?? true;
-  }
-
-  #callHome(query: TaskQuery): Promise<TaskAnswer> {
-    const { call } = query;
-    // A parent must not record a child that has no mailbox.
-    const name = call.call === 'ask' && !this.knows(call.to) ? call.to : query.mailbox;
-    const mailbox = this.#table.named(name);
-    const { slot, node } = this.#exchange.settings;
-    if (mailbox?.slot === slot && mailbox.notice.node === node && this.#mailboxes.isOpen)
-      return this.#tasks.answer(query);
-    if (mailbox !== undefined)
-      return this.home(mailbox, packCall(query)).then((got) =>
-        unpackAnswer(expectAnswer(got, 'task').answer),
-      );
-    if (!this.#mailboxes.isOpen && this.node === '') throw new FlowbusError('NO_JOURNAL');
-    if (!this.#table.isComplete) throw new FlowbusError('MAILBOX_UNAVAILABLE', TABLE_INCOMPLETE);
-    throw noHomeFor(name, call);
-  }
-
   /** Asks the home of the query's mailbox, else `node`, else all nodes. Rejects with the error of the answer. */
   async payload(query: PayloadQuery, node?: string): Promise<PayloadReply> {
     const answer = await this.#askAboutPayload(query, node);
@@ -247,8 +199,7 @@ export class ClusterQuery {
       return;
     }
     const answering = envelope.node === null ? this.#own(envelope.ask) : this.#ofNode(envelope.ask);
-    const isRead =
-      envelope.ask.op === 'part' || (envelope.ask.op === 'task' && envelope.ask.call.call === 'read');
+    const isRead = envelope.ask.op === 'part';
     const encode = (answer: Answer): Uint8Array =>
       encodeControlMessage({ t: 'query', envelope: { ...envelope, ask: null, answer } });
     // An update of the package may have removed a module that loads on demand. That must not end the shard.
@@ -309,8 +260,6 @@ export class ClusterQuery {
     try {
       if (isForPayloads(query)) return await this.#payloads.answer(query);
       if (!this.#mailboxes.isOpen) throw new FlowbusError('NO_JOURNAL');
-      if (query.op === 'task')
-        return { op: 'task', answer: packAnswer(await this.#tasks.answer(unpackCall(query))) };
       if (query.op === 'task-list') return { op: 'task-list', page: await this.#tasks.list(query) };
       return await (isForMailboxes(query)
         ? this.#mailboxAnswers.answer(query)
@@ -410,13 +359,8 @@ function isAboutDisks(query: Query): boolean {
 
 /** Agents make these queries, so they are many. Returns the mailbox, '' for a pool, and null for all other queries. */
 function calleeOf(query: Query): string | null {
-  if (query.op !== 'task' && !isForPayloads(query)) return null;
+  if (!isForPayloads(query)) return null;
   return 'mailbox' in query ? query.mailbox : '';
-}
-
-function noHomeFor(mailbox: string, call: TaskQuery['call']): FlowbusError {
-  if (call.call === 'ask') return call.to === mailbox ? neverServed(mailbox) : new FlowbusError('TASK_LOST');
-  return new FlowbusError(call.parent === undefined && call.run === undefined ? 'UNKNOWN_TASK' : 'TASK_LOST');
 }
 
 function silent(source: string): Answer {

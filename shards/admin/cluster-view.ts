@@ -10,6 +10,8 @@ import type { Session } from '../routing/session.js';
 
 /** How long the mesh worker may take to answer. */
 const TIME_LIMIT = { ms: 3000 };
+/** For this long (ms) after a node fell silent, a task that no other node knows may be there. */
+const DOUBT = 60_000;
 /** The limit on requests that wait for an answer. */
 const MAX_PENDING = 1024;
 /** With these two limits, one control message fits into a record. */
@@ -50,6 +52,17 @@ export class ClusterView {
     const nodes = await this.#ask(this.#slot);
     if (nodes === null) throw new FlowbusError('MESH_DOWN');
     return nodes;
+  }
+
+  /** Whether a mailbox may have another home: its `rival`, which is still moving messages, or one on a silent node. */
+  async mayHaveMailbox(rival: string | undefined): Promise<boolean> {
+    const nodes = await this.nodes().catch(() => null);
+    // A node that lives and has no `version` has no link to this one.
+    const isInDoubt = ({ node, state, since, version }: ClusterNode): boolean =>
+      state === 'alive'
+        ? node === rival || version === undefined
+        : state !== 'left' && Date.now() - since < DOUBT;
+    return nodes?.some(isInDoubt) ?? true;
   }
 
   /** Passes a new list on to the clients that have asked for it. */

@@ -1,4 +1,4 @@
-/** The references of the calls of tasks and payloads that wait for another shard or node, by mailbox. */
+/** The references of the queries about payloads that wait for another shard or node, by mailbox. */
 export class RemoteCalls {
   size = 0;
   readonly #byMailbox = new Map<string, Set<number>>();

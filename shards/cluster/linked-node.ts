@@ -129,6 +129,7 @@ export class LinkedNode implements Sink {
           Ability.routes |
           Ability.stacks |
           Ability.tasks |
+          Ability.liveTasks |
           Ability.jobs |
           Ability.addresses |
           Ability.payloads |

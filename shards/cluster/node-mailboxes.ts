@@ -95,7 +95,7 @@ export class NodeMailboxes {
     this.#consumers = new ConsumerRelay(exchange, this.#foreign, this, senders, this.#out);
     this.localConsumers = new LocalConsumers(exchange, this.table, (leave) => this.#consumers.leave(leave));
     const tell = (node: LinkedNode, message: NodeMessage): void => this.tell(node, message);
-    this.#queries = new QueryRelay(exchange, linked, this.#foreign, this.table, tell);
+    this.#queries = new QueryRelay(exchange, linked, this.#foreign, this.table, tell, this.#out);
     this.#pressure = new PressureRelay(exchange, linked, tell);
     this.#heard = new Set(exchange.settings.asleep);
     this.table.onRemoved = ({ handle }) => {
@@ -202,6 +202,7 @@ export class NodeMailboxes {
     if (kind === RecordKind.assured) this.#assured.publish(peer.slot, src, start, end);
     else if (kind === RecordKind.stored) this.#assured.stored(src, start, end);
     else if (kind === RecordKind.deliver) this.#consumers.deliver(peer, src, start, end);
+    else if (kind === RecordKind.task) this.#queries.tasks.send(peer, src, start, end);
     else this.#consumers.settle(kind, src, start, end);
   }
 
@@ -289,6 +290,7 @@ export class NodeMailboxes {
     else if (kind === RecordKind.deliver) this.#consumers.delivered(node, bytes, payloadStart, end);
     else if (kind === RecordKind.acks || kind === RecordKind.nack || kind === RecordKind.giveBack)
       this.#consumers.settled(node, kind, bytes, payloadStart, end);
+    else if (kind === RecordKind.task) this.#queries.tasks.arrived(node, bytes, payloadStart, end);
     else if (kind === RecordKind.control) this.#onMessage(node, readNodeMessage(bytes, payloadStart, end));
     else throw new FlowbusError('BAD_CONTROL');
   }

@@ -137,6 +137,7 @@ const SHAPES: { readonly [T in NodeMessage['t']]: Shape<Omit<Extract<NodeMessage
       isBack: orNothing(flag),
       confirms: orNothing(flag),
       readsStandIns: orNothing(flag),
+      begins: orNothing(flag),
       ...settings,
       of: orNothing(
         shape<CopyRequest>({

@@ -30,8 +30,10 @@ import {
   type RoutedMailbox,
 } from '../../lib/topics/route-report.js';
 import { Encoding, LANE_COUNT, LANES } from '../../lib/wire/frame.js';
+import type { TaskAnswer } from '../../lib/wire/task.js';
 import { parseLetterId } from '../admin/dead-letter-view.js';
-import type { Answer, Query, QueryEnvelope, Viewer } from '../control/query.js';
+import type { Answer, Query, Viewer } from '../control/query.js';
+import type { TaskQuery } from '../control/task-query.js';
 import { readLetterNote } from '../dead-letters/dead-letter.js';
 import {
   BUCKETS,
@@ -44,6 +46,7 @@ import { PAYLOAD_QUERIES, PAYLOAD_REPLIES } from './payload-checks.js';
 import { RECOVERY_REPLIES, recoveryQuery } from './recovery-checks.js';
 import {
   address,
+  byField,
   type Check,
   count,
   flag,
@@ -59,7 +62,11 @@ import {
 import { workersAnswer, workersQuery } from './supervisor-checks.js';
 import { taskAnswer, taskListQuery, taskPage, taskQuery } from './task-checks.js';
 
-export type QueryBody = Pick<QueryEnvelope, 'ask' | 'answer'>;
+/** Nodes before 0.2.0 send the calls of tasks this way too, see task-relay.ts. */
+export interface QueryBody {
+  readonly ask: Query | ({ readonly op: 'task' } & TaskQuery<string>) | null;
+  readonly answer: Answer | { readonly op: 'task'; readonly answer: TaskAnswer<string> } | null;
+}
 
 const id: Check = (value) => typeof value === 'string' && parseLetterId(value) !== null;
 const place = shape({ node: text, slot: count, number: count });
@@ -233,7 +240,7 @@ const routeReport = shape({
   missing,
 });
 
-const QUERIES: { readonly [Op in Query['op']]: Check } = {
+const QUERIES: { readonly [Op in Query['op'] | 'task']: Check } = {
   list: shape({ filter, cursor: orNull(id), limit: count, scope }),
   show: shape({ place, scope }),
   replay: many,
@@ -255,7 +262,7 @@ const QUERIES: { readonly [Op in Query['op']]: Check } = {
   }),
   tasks: shape({ agents: orNull(list(text)), withIdle: orNothing(flag) }),
   ...PAYLOAD_QUERIES,
-  task: taskQuery,
+  task: taskQuery(long),
   'task-list': taskListQuery(scope),
   recovery: recoveryQuery,
   slow: shape({}),
@@ -269,7 +276,7 @@ const QUERIES: { readonly [Op in Query['op']]: Check } = {
   input: () => false,
   route: shape({ topic: pattern, viewer: orNothing(viewer) }),
 };
-const ANSWERS: { readonly [Op in Answer['op']]: Check } = {
+const ANSWERS: { readonly [Op in Answer['op'] | 'task']: Check } = {
   list: shape({ page: shape({ letters: list(summary), cursor: orNull(id), missing }) }),
   // A damaged message may have any lane that fits into its header.
   show: shape({ letter: letterIn(8), address: orNothing(text) }),
@@ -308,19 +315,17 @@ const ANSWERS: { readonly [Op in Answer['op']]: Check } = {
   route: shape({ report: routeReport }),
   ...PAYLOAD_REPLIES,
   ...RECOVERY_REPLIES,
-  task: shape({ answer: taskAnswer }),
+  task: shape({ answer: taskAnswer(long) }),
   'task-list': shape({ page: taskPage }),
   'agent-moved': shape({ hasLeft: flag }),
   passed: shape({}),
   failed: shape({ code: text, message: long }),
 };
 
-function byOp(checks: Readonly<Record<string, Check>>): Check {
-  const isOp = shape({ op: oneOf(...Object.keys(checks)) });
-  return (value) => isOp(value) && checks[(value as { op: string }).op](value);
-}
-
-const body = shape<QueryBody>({ ask: orNull(byOp(QUERIES)), answer: orNull(byOp(ANSWERS)) });
+const body = shape<QueryBody>({
+  ask: orNull(byField('op', QUERIES)),
+  answer: orNull(byField('op', ANSWERS)),
+});
 
 /** Throws BAD_CONTROL unless the JSON is a valid query or answer. */
 export function readQueryBody(json: string): QueryBody {

@@ -15,9 +15,10 @@ import type { Exchange } from '../routing/exchange.js';
 import type { Peer } from '../routing/peer.js';
 import type { ForeignMailboxes } from './foreign-mailboxes.js';
 import type { LinkedNode } from './linked-node.js';
-import type { NodeMessage } from './node-messages.js';
+import type { NodeMessage, RelayWriter } from './node-messages.js';
 import { PartCache } from './part-cache.js';
 import { type QueryBody, readQueryBody } from './query-checks.js';
+import { TaskRelay } from './task-relay.js';
 
 /** UTF-16 units per piece. At three bytes each, a piece fits into the smallest `maxPayload`. */
 const PIECE = 5000;
@@ -27,6 +28,8 @@ const MAX_WAITING = 4 * 1024 * 1024;
 const MAX_WAITING_FOR_PARTS = 2 * 1024 * 1024;
 
 export class QueryRelay {
+  /** It shares the queries of older nodes. */
+  readonly tasks: TaskRelay;
   readonly #exchange: Exchange;
   readonly #linked: ReadonlyMap<string, LinkedNode>;
   readonly #foreign: ForeignMailboxes;
@@ -47,7 +50,11 @@ export class QueryRelay {
     foreign: ForeignMailboxes,
     table: MailboxTable,
     tell: (node: LinkedNode, message: NodeMessage) => void,
+    out: RelayWriter,
   ) {
+    this.tasks = new TaskRelay(exchange, linked, table, out, (node, slot, ref, body) =>
+      this.#sendToNode(node, { slot, ref, ...body }),
+    );
     this.#exchange = exchange;
     this.#linked = linked;
     this.#foreign = foreign;
@@ -106,14 +113,19 @@ export class QueryRelay {
       this.#partial.set(node, text);
       return;
     }
-    const envelope = { node: node.name, slot, ref, ...readQueryBody(text) };
+    const body = readQueryBody(text);
+    if (this.tasks.takesQuery(node, slot, ref, body)) return;
+    const envelope = { node: node.name, slot, ref, ...body } as QueryEnvelope;
     if (envelope.ask === null) this.parts.heard(envelope);
     const peer = envelope.ask === null ? this.#exchange.peers[slot] : this.#shardFor(envelope.ask);
     if (peer) this.#sendToShard(peer, envelope);
     else if (envelope.ask !== null) this.#sendToNode(node, { ...envelope, ask: null });
   }
 
-  #sendToNode(node: LinkedNode, { slot, ref, ask, answer }: QueryEnvelope): void {
+  #sendToNode(
+    node: LinkedNode,
+    { slot, ref, ask, answer }: Pick<QueryEnvelope, 'slot' | 'ref'> & QueryBody,
+  ): void {
     const text = JSON.stringify({ ask, answer } satisfies QueryBody);
     for (let at = 0; at < text.length; at += PIECE) {
       const last = at + PIECE >= text.length;
@@ -126,10 +138,10 @@ export class QueryRelay {
     this.#exchange.tick();
   }
 
-  /** Picks the shard that has the task or the part, or else any running shard. It prefers one that is not stalled. */
+  /** Picks the shard that has the part, or else any running shard. It prefers one that is not stalled. */
   #shardFor(ask: Query): Peer | undefined {
     const { peers, settings } = this.#exchange;
-    if (ask.op === 'task' || ask.op === 'part') {
+    if (ask.op === 'part') {
       const holder = peers['shard' in ask ? ask.shard : (this.#table.named(ask.mailbox)?.slot ?? -1)];
       return holder?.up ? holder : undefined;
     }
@@ -149,7 +161,7 @@ function understands({ abilities, status }: LinkedNode, ask: Query): boolean {
   if (ask.op === 'tap') return (abilities & Ability.taps) !== 0;
   if (ask.op === 'activity' || ask.op === 'tasks' || ask.op === 'release')
     return (abilities & Ability.activity) !== 0;
-  if (ask.op === 'task' || ask.op === 'task-list') return (abilities & Ability.tasks) !== 0;
+  if (ask.op === 'task-list') return (abilities & Ability.tasks) !== 0;
   // Large payloads and recovery belong to one release.
   if (isForPayloads(ask) || ask.op === 'recovery') return (abilities & Ability.payloads) !== 0;
   if (ask.op === 'route') return (abilities & Ability.routes) !== 0;

@@ -40,3 +40,9 @@ export function shape<T>(fields: Shape<T>): Check {
     value !== null &&
     checks.every(([name, check]) => check((value as Record<string, unknown>)[name]));
 }
+
+/** The value of the field `name` picks the check. */
+export function byField(name: string, checks: Readonly<Record<string, Check>>): Check {
+  const isKnown = shape({ [name]: oneOf(...Object.keys(checks)) });
+  return (value) => isKnown(value) && checks[(value as Record<string, string>)[name]](value);
+}

@@ -7,6 +7,8 @@ import {
   type Body,
   mailboxOfTask,
   type Parent,
+  type Piece,
+  type PieceCall,
   type ReadCall,
   STEP_KINDS,
   type Step,
@@ -20,76 +22,98 @@ import {
   type TaskRecord,
   WORKER_STEPS,
 } from '../../lib/wire/task.js';
-import type { Caller, TaskListQuery, TaskQuery } from '../control/task-query.js';
-import { type Check, count, flag, list, long, oneOf, orNothing, orNull, shape, text } from './shape.js';
+import type { TaskContent, TaskMessage } from '../control/task-messages.js';
+import type { Caller, PieceQuery, TaskListQuery, TaskQuery } from '../control/task-query.js';
+import {
+  byField,
+  type Check,
+  count,
+  flag,
+  list,
+  long,
+  oneOf,
+  orNothing,
+  orNull,
+  shape,
+  text,
+} from './shape.js';
 
 const address: Check = (value) => text(value) && mailboxOfTask(value as string) !== null;
 /** The writer of frames checks the fields. */
 const object = shape({});
-const bodyFields = {
+/** `data` checks the data of a body, which is its size in a record and base64 in a query. */
+const bodyFields = (data: Check) => ({
   encoding: (value: unknown) => count(value) && (value as number) <= STAND_IN_BODY,
-  data: long,
+  data,
   signature: orNothing(long),
-};
-const body = shape<Body>(bodyFields);
+});
+const body = (data: Check): Check => shape<Body>(bodyFields(data));
 const failure = shape<TaskFailure>({ cause: oneOf(...TASK_CAUSES), message: long, stack: orNothing(long) });
 const parent = orNothing(shape<Parent>({ task: address, run: text }));
 
-const ask = shape<AskCall>({
-  call: oneOf('ask'),
-  to: text,
-  id: text,
-  body,
-  lane: (value) => count(value) && (value as number) < LANE_COUNT,
-  key: orNothing(text),
-  delay: orNothing(count),
-  deadline: orNothing(count),
-  conversation: orNothing(text),
-  headers: orNothing(object),
-  traceparent: orNothing(text),
-  retry: orNothing(object),
-  waitForWorker: orNothing(flag),
-  parent,
-});
+const ask = (data: Check): Check =>
+  shape<AskCall>({
+    call: oneOf('ask'),
+    to: text,
+    id: text,
+    body: body(data),
+    lane: (value) => count(value) && (value as number) < LANE_COUNT,
+    key: orNothing(text),
+    delay: orNothing(count),
+    deadline: orNothing(count),
+    conversation: orNothing(text),
+    headers: orNothing(object),
+    traceparent: orNothing(text),
+    retry: orNothing(object),
+    waitForWorker: orNothing(flag),
+    parent,
+  });
 const read = shape<ReadCall>({
   call: oneOf('read'),
   task: address,
   after: count,
   only: orNothing(list(text)),
   wait: orNothing(count),
+  follow: orNothing(flag),
+  live: orNothing(flag),
   run: orNothing(text),
   input: orNothing(flag),
   take: orNothing(flag),
   stopped: orNothing(flag),
   parent,
 });
-const step = shape<StepCall>({
-  call: oneOf('step'),
-  task: address,
-  kind: oneOf(...WORKER_STEPS, ...ASKER_STEPS),
-  run: orNothing(text),
-  seq: orNothing(count),
-  token: orNothing(text),
-  body: orNothing(body),
-  failure: orNothing(failure),
-  final: orNothing(flag),
-  ms: orNothing(count),
-  question: orNothing(count),
-  parent,
+const step = (data: Check): Check =>
+  shape<StepCall>({
+    call: oneOf('step'),
+    task: address,
+    kind: oneOf(...WORKER_STEPS, ...ASKER_STEPS),
+    run: orNothing(text),
+    seq: orNothing(count),
+    token: orNothing(text),
+    body: orNothing(body(data)),
+    textEnd: orNothing(count),
+    failure: orNothing(failure),
+    final: orNothing(flag),
+    ms: orNothing(count),
+    question: orNothing(count),
+    parent,
+  });
+
+const caller = shape<Caller>({
+  name: text,
+  admin: orNothing(oneOf('read', 'change')),
+  parent: orNothing(shape({ address, depth: count, round: orNothing(count) })),
+  isLate: orNothing(flag),
+  isShutOut: orNothing(flag),
 });
 
-export const taskQuery = shape<Omit<TaskQuery, 'op'>>({
-  mailbox: text,
-  caller: shape<Caller>({
-    name: text,
-    admin: orNothing(oneOf('read', 'change')),
-    parent: orNothing(shape({ address, depth: count, round: orNothing(count) })),
-    isLate: orNothing(flag),
-    isShutOut: orNothing(flag),
-  }),
-  call: (value) => ask(value) || read(value) || step(value),
-  room: count,
-});
+export const taskQuery = (data: Check): Check =>
+  shape<TaskQuery>({
+    mailbox: text,
+    caller,
+    call: byField('call', { ask: ask(data), read, step: step(data) }),
+    room: count,
+  });
 
 export const taskListQuery = (scope: Check): Check =>
   shape<Omit<TaskListQuery, 'op'>>({
@@ -129,22 +153,50 @@ const record = shape<TaskRecord>({
   error: orNull(failure),
 });
 
-export const taskAnswer = shape<Omit<TaskAnswer, 'hidden'>>({
-  task: record,
-  steps: list(
-    shape<Step>({
-      ...bodyFields,
-      n: count,
-      kind: oneOf(...STEP_KINDS),
-      at: count,
-      from: text,
-      attempt: count,
+export const taskAnswer = (data: Check): Check =>
+  shape<Omit<TaskAnswer, 'hidden'>>({
+    task: record,
+    steps: list(
+      shape<Step>({
+        ...bodyFields(data),
+        n: count,
+        kind: oneOf(...STEP_KINDS),
+        at: count,
+        from: text,
+        attempt: count,
+        textEnd: orNothing(count),
+      }),
+    ),
+    after: count,
+    more: orNothing(flag),
+    isRepeat: orNothing(flag),
+    timeLeft: orNothing(count),
+    input: orNothing(body(data)),
+  });
+
+export const isTaskMessage = shape<Omit<TaskMessage, 'node'>>({
+  slot: count,
+  ref: count,
+  content: byField('t', {
+    call: shape({ query: taskQuery(count) }),
+    write: shape({
+      query: shape<PieceQuery>({
+        mailbox: text,
+        caller,
+        call: shape<PieceCall>({
+          call: oneOf('piece'),
+          task: text,
+          run: text,
+          textEnd: count,
+          body: body(count),
+        }),
+      }),
     }),
-  ),
-  after: count,
-  isRepeat: orNothing(flag),
-  timeLeft: orNothing(count),
-  input: orNothing(body),
+    stop: object,
+    answer: shape({ count, answer: taskAnswer(count) }),
+    piece: shape({ count, piece: shape<Piece>({ ...bodyFields(count), textEnd: count }) }),
+    failed: shape({ code: text, message: long }),
+  } satisfies Record<TaskContent['t'], Check>),
 });
 
 export const taskPage = shape<TaskPage>({

@@ -45,6 +45,7 @@ const ABILITIES =
   Ability.jobClocks |
   Ability.stacks |
   Ability.tasks |
+  Ability.liveTasks |
   Ability.payloads |
   Ability.renewal;
 /**

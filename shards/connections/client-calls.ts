@@ -4,12 +4,22 @@
  */
 
 import { type ErrorCode, FlowbusError } from '../../lib/errors.js';
-import type { ListCall, ReadCall, TaskAnswer, TaskCall, TaskPage } from '../../lib/wire/task.js';
+import { CountedMap } from '../../lib/queues/counted-map.js';
+import type {
+  ClientCall,
+  ListCall,
+  Piece,
+  ReadCall,
+  TaskAnswer,
+  TaskCall,
+  TaskPage,
+} from '../../lib/wire/task.js';
 import type { Session } from '../routing/session.js';
+import { refuse } from '../tasks/forward.js';
 import { clientOfSession } from './client-of.js';
 import type { ConnectionContext } from './context.js';
 import type { WaitingMessage } from './moved-socket.js';
-import { callTask, listTasks } from './task-calls.js';
+import { callTask, listTasks, writePiece } from './task-calls.js';
 
 /** Reads and lists. An asker has one read open for each task that it follows. */
 const MAX_READS = 16_384;
@@ -24,6 +34,8 @@ const CALL_OVERHEAD = 1024;
  * bytes unsent, reads fail instead. That leaves room for all other answers before the client counts as a slow reader.
  */
 const MAX_UNSENT = 8 * 1024 * 1024;
+/** A follower with this many unsent bytes gets no pieces, and its read ends with the next answer. */
+const MAX_UNSENT_TO_FOLLOW = 1024 * 1024;
 
 /** The connection as its calls see it. */
 export interface Door {
@@ -35,23 +47,43 @@ export interface Door {
 }
 
 export interface OpenCall {
-  readonly call: TaskCall | ListCall;
+  readonly call: ClientCall;
   readonly reference: number;
   /** Its bytes on the wire. */
   readonly size: number;
   /** See `TaskClient`. */
   readonly owesParts?: true;
-  /** Returns the call as the client sent it. Null if it has used up an upload, or the broker has made up a name. */
-  readonly asInput: (() => WaitingMessage) | null;
-  answer(answer: TaskAnswer | TaskPage): void;
+  /**
+   * Returns the call as the client sent it, but a read with the `after` of its latest answer. Null if it has used up an
+   * upload, or the broker has made up a name.
+   */
+  readonly asInput: ((after: number | undefined) => WaitingMessage) | null;
+  /** Returns the answer that the client has got, which may be shorter. */
+  answer(answer: TaskAnswer): TaskAnswer;
+  page(page: TaskPage): void;
+  piece(piece: Piece): void;
+}
+
+type Asking = OpenCall & { readonly call: TaskCall | ListCall };
+
+/** A call that has no last answer yet. */
+interface Pending {
+  readonly number: number;
+  readonly open: Asking;
+  readonly onEnd: (() => void) | undefined;
+  /** Of its latest answer. */
+  after: number | undefined;
 }
 
 export class ClientCalls {
   readonly #context: ConnectionContext;
   readonly #session: Session;
   readonly #door: Door;
-  /** In the order of their arrival. */
-  readonly #open = new Set<OpenCall>();
+  /** By their number, which is the order of their arrival. */
+  readonly #pending = new CountedMap<number, Pending>();
+  /** By reference: the reads that have had an answer with `more`. */
+  readonly #following = new Map<number, Pending>();
+  #calls = 0;
   #reads = 0;
   readonly #readsOfTask = new Map<string, number>();
   #writeBytes = 0;
@@ -62,29 +94,31 @@ export class ClientCalls {
     this.#door = door;
   }
 
-  /** Passes a call on, and answers it later. `onEnd` hears when it has an outcome. Throws LIMIT_REACHED. */
+  /** Passes a call on, and answers it later. `onEnd` hears when it has an outcome. Throws LIMIT_REACHED or BAD_OPTION. */
   start(open: OpenCall, onEnd?: () => void): void {
-    const { call, owesParts } = open;
+    const { call, owesParts, reference } = open;
     const session = this.#session;
-    this.#admit(open);
     const { name, rights } = clientOfSession(session);
     const client = { name, rights, session, owesParts };
-    const work: Promise<TaskAnswer | TaskPage> =
-      call.call === 'list' ? listTasks(this.#context, client, call) : callTask(this.#context, client, call);
-    if (open.asInput === null || !isSafeToRepeat(call)) session.stayUntil(work);
-    if (onEnd !== undefined) work.then(onEnd, onEnd);
-    work.then(
-      (answer) => {
-        if (!this.#close(open)) return;
-        if (!isRead(call) || this.#door.unsent() <= MAX_UNSENT) open.answer(answer);
-        else
-          this.#door.fail('OVERLOADED', 'Too many answers wait for you. Repeat this call.', open.reference);
-      },
-      (error: unknown) => {
-        if (!(error instanceof FlowbusError)) throw error;
-        if (this.#close(open)) this.#door.fail(error.code, error.message, open.reference);
-      },
-    );
+    if (call.call === 'piece' || call.call === 'unfollow') {
+      if (call.call === 'piece') writePiece(this.#context, client, call);
+      else if (this.#following.has(reference)) this.#close(this.#following.get(reference)!);
+      onEnd?.();
+      return;
+    }
+    const pending = this.#admit(open as Asking, onEnd);
+    const fail = (error: FlowbusError): void => this.#fail(pending, error.code, error.message);
+    if (call.call === 'list')
+      listTasks(this.#context, client, call).then(
+        (page) => this.#mayAnswer(pending) && this.#close(pending) && open.page(page),
+        (error: unknown) => refuse({ fail }, error),
+      );
+    else
+      callTask(this.#context, client, call, {
+        answer: (answer) => this.#answer(pending, answer),
+        piece: (piece) => this.#piece(pending, piece),
+        fail,
+      });
   }
 
   /**
@@ -92,12 +126,53 @@ export class ClientCalls {
    * notices nothing. A call that is unsafe to repeat keeps the session here, so none is open now.
    */
   takeAsInput(): WaitingMessage[] {
-    const input = [...this.#open].map(({ asInput }) => asInput!());
-    this.#open.clear();
+    const all = this.#pending
+      .keys()
+      .sort((a, b) => a - b)
+      .map((number) => this.#pending.get(number)!);
+    const input = all.map(({ open, after }) => open.asInput!(after));
+    for (const pending of all) this.#close(pending);
     return input;
   }
 
-  #admit(open: OpenCall): void {
+  #answer(pending: Pending, answer: TaskAnswer): boolean {
+    const { open } = pending;
+    if (open.call.call === 'step' && open.call.kind === 'done') this.#session.tally.finished++;
+    if (!this.#mayAnswer(pending)) return false;
+    const isBehind = answer.more && this.#door.unsent() > MAX_UNSENT_TO_FOLLOW;
+    const { more, after } = open.answer(isBehind ? { ...answer, more: undefined } : answer);
+    if (more) {
+      pending.after = after;
+      this.#following.set(open.reference, pending);
+    } else this.#close(pending);
+    return more === true;
+  }
+
+  #piece(pending: Pending, piece: Piece): boolean {
+    if (!this.#isAwaited(pending)) return false;
+    if (this.#door.unsent() <= MAX_UNSENT_TO_FOLLOW) pending.open.piece(piece);
+    return true;
+  }
+
+  #fail(pending: Pending, code: ErrorCode, message: string): void {
+    if (!this.#isAwaited(pending)) return;
+    this.#close(pending);
+    this.#door.fail(code, message, pending.open.reference);
+  }
+
+  #mayAnswer(pending: Pending): boolean {
+    if (isRead(pending.open.call) && this.#door.unsent() > MAX_UNSENT)
+      this.#fail(pending, 'OVERLOADED', 'Too many answers wait for you. Repeat this call.');
+    return this.#isAwaited(pending);
+  }
+
+  /** Whether the client still waits for the call here. */
+  #isAwaited(pending: Pending): boolean {
+    if (!this.#door.isOpen()) this.#close(pending);
+    return this.#pending.get(pending.number) !== undefined;
+  }
+
+  #admit(open: Asking, onEnd: (() => void) | undefined): Pending {
     const { call } = open;
     if (isRead(call)) {
       if (this.#reads >= MAX_READS) throw limitReached(`${MAX_READS} reads`);
@@ -105,11 +180,14 @@ export class ClientCalls {
         throw limitReached(`${MAX_READS_OF_TASK} ${call.call === 'list' ? 'lists' : 'reads of one task'}`);
     } else if (this.#writeBytes >= MAX_WRITE_BYTES)
       throw limitReached(`${MAX_WRITE_BYTES} bytes of asks and steps`);
-    this.#open.add(open);
+    const pending = { number: ++this.#calls, open, onEnd, after: undefined };
+    this.#pending.add(pending.number, pending);
     this.#count(open, 1);
+    return pending;
   }
 
-  #count({ call, size }: OpenCall, change: 1 | -1): void {
+  #count({ call, size, asInput }: Asking, change: 1 | -1): void {
+    if (asInput === null || !isSafeToRepeat(call)) this.#session.unfinished += change;
     if (!isRead(call)) {
       this.#writeBytes += change * (size + CALL_OVERHEAD);
       return;
@@ -121,12 +199,16 @@ export class ClientCalls {
     else this.#readsOfTask.set(task, reads);
   }
 
-  /** Returns whether the client still waits for the answer here. */
-  #close(open: OpenCall): boolean {
-    if (!this.#open.delete(open)) return false;
+  /** Returns false if the call was over already. */
+  #close(pending: Pending): boolean {
+    const { number, open, onEnd, after } = pending;
+    if (this.#pending.get(number) === undefined) return false;
+    this.#pending.delete(number);
+    if (after !== undefined) this.#following.delete(open.reference);
     this.#count(open, -1);
+    onEnd?.();
     this.#context.exchange.tick();
-    return this.#door.isOpen();
+    return true;
   }
 }
 

@@ -21,6 +21,7 @@ import type { SubscriptionBarrier } from '../routing/subscription-barrier.js';
 import type { Guard } from '../security/guard.js';
 import type { Limiter } from '../security/limiter.js';
 import type { TokenWatch } from '../security/token-watch.js';
+import type { TaskRouter } from '../tasks/router.js';
 import type { Gate } from './http/gate.js';
 import type { MoveMessage } from './moved-socket.js';
 import type { Publishing } from './publishing.js';
@@ -59,6 +60,7 @@ export interface ConnectionContext {
   readonly mailboxAdmin: MailboxAdmin;
   readonly cluster: ClusterView;
   readonly queries: ClusterQuery;
+  readonly taskRouter: TaskRouter;
   readonly surveyor: Surveyor;
   readonly retirement: (change: RetirementChange) => Promise<Retirement>;
   readonly replays: Replays;

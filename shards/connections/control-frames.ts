@@ -11,7 +11,7 @@ import { jsonFields, jsonFrame, searchFrom, updateFrom } from '../../lib/wire/di
 import { readAbilities } from '../../lib/wire/flow.js';
 import { DEFAULT_MAX_PAYLOAD, Encoding, Flag, FrameType, readU32, readU64 } from '../../lib/wire/frame.js';
 import { payloadFrame, readPayloadCall } from '../../lib/wire/payload-calls.js';
-import { readTaskCall, taskAnswerFrame, taskCallFrame } from '../../lib/wire/task-frames.js';
+import { pieceFrame, readTaskCall, taskAnswerFrame, taskCallFrame } from '../../lib/wire/task-frames.js';
 import { readUtf8 } from '../../lib/wire/text.js';
 import type { Transit } from '../../lib/wire/transit.js';
 import { controlFrame, encodeControl } from '../../lib/wire/writer.js';
@@ -165,9 +165,12 @@ export class ControlFrames {
         case FrameType.replay:
           this.#replay(session, this.codec.decode('replay', bytes, reader.payloadStart, end), reference);
           break;
-        case FrameType.consume:
-          this.#consume(session, this.codec.decode('consume', bytes, reader.payloadStart, end), reference);
+        case FrameType.consume: {
+          const request = this.codec.decode('consume', bytes, reader.payloadStart, end);
+          const begins = (reader.flags & Flag.assured) !== 0;
+          this.#consume(session, begins ? { ...request, begins } : request, reference);
           break;
+        }
         case FrameType.leave:
           if (reader.payloadSize !== 4)
             throw new FlowbusError(
@@ -245,8 +248,16 @@ export class ControlFrames {
       call,
       reference,
       size: end - payloadStart,
-      asInput: () => ({ data: Buffer.from(taskCallFrame(reference, call)), binary: true }),
-      answer: (answer) => session.control(taskAnswerFrame(reference, answer)),
+      asInput: (after) => {
+        const repeated = call.call === 'read' ? { ...call, after: after ?? call.after } : call;
+        return { data: Buffer.from(taskCallFrame(reference, repeated)), binary: true };
+      },
+      answer: (answer) => {
+        session.control(taskAnswerFrame(reference, answer));
+        return answer;
+      },
+      page: (page) => session.control(taskAnswerFrame(reference, page)),
+      piece: (piece) => session.control(pieceFrame(reference, piece)),
     });
   }
 

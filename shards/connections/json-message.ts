@@ -54,7 +54,7 @@ export function deliveredOf(
   const redelivered = Math.max(attempt - 1, repeated ? 1 : 0);
   const message = toJson(topic, delivery.from, inner, nameOf?.(mailbox));
   const mark = markOf(bytes, inner.start, inner.end);
-  if (mark !== null) message.task = mark.task;
+  if (mark !== null) Object.assign(message, { task: mark.task, run: mark.run });
   // A spread of the message would take several times as long.
   return Object.assign(message, { mailbox, offset, attempt, redelivered, lease });
 }

@@ -107,6 +107,8 @@ export class JsonOperations {
       case 'read':
       case 'step':
       case 'tasks':
+      case 'piece':
+      case 'unfollow':
         this.#call(operation);
         break;
       case 'put':

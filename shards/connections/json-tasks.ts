@@ -2,16 +2,18 @@
 import { randomUUID } from 'node:crypto';
 import { Fields } from '../../lib/wire/fields.js';
 import type { JsonAnswer, JsonTaskOp } from '../../lib/wire/json.js';
-import type { Body, ListCall, TaskAnswer, TaskCall, TaskPage } from '../../lib/wire/task.js';
+import type { Body, ClientCall, TaskAnswer } from '../../lib/wire/task.js';
 import {
   askCallFrom,
   listCallFrom,
+  pieceCallFrom,
   readCallFrom,
   signatureFrom,
   stepCallFrom,
 } from '../../lib/wire/task-parser.js';
 import { bodyAsJson, stepsAsJson } from '../payloads/json-content.js';
 import type { OpenCall } from './client-calls.js';
+import type { WaitingMessage } from './moved-socket.js';
 
 /** `body` is the operation's payload. `lane` is the default of the connection. Throws BAD_JSON. */
 export function openCallOf(
@@ -29,13 +31,23 @@ export function openCallOf(
     body,
     new Fields(op === 'tasks' ? { ...given, filter: fields } : fields, 'BAD_JSON', op),
   );
+  const asInput = (after: number | undefined): WaitingMessage => ({
+    data: Buffer.from(after === undefined ? text : JSON.stringify({ ...given, after })),
+    binary: false,
+  });
   return {
     call,
     reference: ref,
     owesParts: true,
     size: text.length + (isUploaded ? body!.data.length : 0),
-    asInput: madeUp === null && !isUploaded ? () => ({ data: Buffer.from(text), binary: false }) : null,
-    answer: (answer) => send(answerOf(call, answer, ref === 0 ? undefined : ref)),
+    asInput: madeUp === null && !isUploaded ? asInput : null,
+    answer: (whole) => {
+      const [json, answer] = asJson(call, whole, ref || undefined);
+      send(json);
+      return answer;
+    },
+    page: (page) => send({ op: 'tasks', ref: ref || undefined, ...page }),
+    piece: (piece) => send({ op: 'piece', ref: ref || undefined, ...bodyAsJson(piece, '') }),
   };
 }
 
@@ -55,22 +67,25 @@ function targetOf({ op, given }: JsonTaskOp): string | undefined {
   return new Fields(given, 'BAD_JSON', op).refuse('to', 'an agentId, or an object with a capability');
 }
 
-function callOf(op: JsonTaskOp['op'], payload: Body | undefined, f: Fields): TaskCall | ListCall {
+function callOf(op: JsonTaskOp['op'], payload: Body | undefined, f: Fields): ClientCall {
   if (op === 'tasks') return listCallFrom(f);
   if (op === 'read') return readCallFrom(f);
+  if (op === 'unfollow') return { call: op };
   const body = payload && { ...payload, signature: signatureFrom(f) };
+  if (op === 'piece') return pieceCallFrom(f, body);
   return op === 'step' ? stepCallFrom(f, body) : askCallFrom(f, body ?? f.refuse('data', 'given'));
 }
 
-function answerOf(
-  call: TaskCall | ListCall,
-  answer: TaskAnswer | TaskPage,
-  ref: number | undefined,
-): JsonAnswer {
-  if ('tasks' in answer) return { op: 'tasks', ref, ...answer };
+/** A page of packed steps may end early. Then so does the read. */
+function asJson(call: ClientCall, answer: TaskAnswer, ref: number | undefined): [JsonAnswer, TaskAnswer] {
   const { task, after, input, timeLeft, isRepeat: duplicate } = answer;
-  if (call.call === 'ask') return { op: 'task', ref, task, duplicate };
+  if (call.call === 'ask') return [{ op: 'task', ref, task, duplicate }, answer];
   if (call.call === 'step')
-    return { op: 'step', ref, task, kind: call.kind, n: after, run: call.run, timeLeft, duplicate };
-  return { op: 'read', ref, task, ...stepsAsJson(answer), input: input && bodyAsJson(input, task.to) };
+    return [{ op: 'step', ref, task, kind: call.kind, n: after, run: call.run, timeLeft, duplicate }, answer];
+  const page = stepsAsJson(answer);
+  const more = page.after === after ? answer.more : undefined;
+  return [
+    { op: 'read', ref, task, ...page, more, input: input && bodyAsJson(input, task.to) },
+    more === answer.more ? answer : { ...answer, more },
+  ];
 }

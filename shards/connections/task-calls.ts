@@ -10,7 +10,9 @@ import {
   type AskCall,
   type Body,
   type ListCall,
+  MAX_LIVE_BYTES,
   mailboxOfTask,
+  type PieceCall,
   type StepCall,
   TASK_MARGIN,
   type TaskAnswer,
@@ -20,14 +22,17 @@ import {
   topicOfTarget,
 } from '../../lib/wire/task.js';
 import { expectAnswer } from '../admin/answers.js';
-import type { Caller } from '../control/task-query.js';
+import type { Caller, Reply } from '../control/task-query.js';
 import type { Session } from '../routing/session.js';
+import { refuse } from '../tasks/forward.js';
 import { quoted } from './commands.js';
 import type { ConnectionContext } from './context.js';
 import { createMailbox } from './empty-mailboxes.js';
 
 /** Bytes of key, signature and headers that `TASK_MARGIN` has room for. So most users need to mind only the payload. */
 const USUAL_OPTIONS = 512;
+/** Encryption makes a piece longer. */
+const MAX_PIECE = MAX_LIVE_BYTES + 128;
 
 export interface TaskClient {
   readonly name: string;
@@ -41,44 +46,69 @@ export interface TaskClient {
   readonly owesParts?: true | undefined;
 }
 
-/** `call` must be well-formed. Rejects with the errors that "Tasks" in docs/protocol.md lists. */
-export async function callTask(
+/** `call` must be well-formed. It fails with the errors that "Tasks" in docs/protocol.md lists. */
+export function callTask(context: ConnectionContext, client: TaskClient, call: TaskCall, reply: Reply): void {
+  const pass = (named: TaskCall, to: string): void => passOn(context, client, named, to, reply);
+  const fail = (error: unknown): void => refuse(reply, error);
+  try {
+    if (call.call !== 'read') pay(context, client, call);
+    if (call.call !== 'read' && call.body?.encoding === STAND_IN_BODY) checkStandIn(context, client, call);
+    if (call.call === 'ask') {
+      if (call.parent === undefined) context.publishing.emergency.count(call.lane, 1);
+      checkAsking(context, client, call.to);
+      const making = call.waitForWorker && createMailbox(context, call.to, client.session ?? client.rights);
+      if (making) making.then(() => pass(call, call.to)).catch(fail);
+      else pass(call, call.to);
+      return;
+    }
+    const to = mailboxOfTask(call.task);
+    if (to !== null) pass(call, to);
+    else
+      addressOfId(context, client, call)
+        .then((task) => pass({ ...call, task }, mailboxOfTask(task)!))
+        .catch(fail);
+  } catch (error) {
+    fail(error);
+  }
+}
+
+/** `to` is the mailbox of the call's task. Throws if the client may not make the call. */
+function passOn(
   context: ConnectionContext,
   client: TaskClient,
   call: TaskCall,
-): Promise<TaskAnswer> {
-  if (call.call !== 'read') pay(context, client, call);
-  if (call.call !== 'read' && call.body?.encoding === STAND_IN_BODY) checkStandIn(context, client, call);
-  const given = call.call === 'ask' ? call.to : mailboxOfTask(call.task);
-  const isNamed = call.call === 'ask' || given !== null;
-  const named = isNamed ? call : { ...call, task: await addressOfId(context, client, call) };
-  const to = named.call === 'ask' ? named.to : (given ?? mailboxOfTask(named.task)!);
-  if (named.call === 'ask' && named.parent === undefined) context.publishing.emergency.count(named.lane, 1);
+  to: string,
+  reply: Reply,
+): void {
   // A subtask passes, because its parent is under way. The parent's home calls in its own name.
-  const isShutOut = (named.call === 'ask' && context.publishing.emergency.closes(named.lane)) || undefined;
+  const isShutOut = (call.call === 'ask' && context.publishing.emergency.closes(call.lane)) || undefined;
   const caller = { name: client.name, admin: adminOf(client, to), isShutOut };
-  const isAdmin = caller.admin === 'change' || (caller.admin === 'read' && named.call === 'read');
-  if (named.call === 'ask') {
-    checkAsking(context, client, to);
-    const making = named.waitForWorker
-      ? createMailbox(context, to, client.session ?? client.rights)
-      : undefined;
-    if (making !== undefined) await making;
-  } else if (!isAdmin && isOfNamesake(context, client, to)) throw new FlowbusError('UNKNOWN_TASK');
-  else if (named.call === 'step' && named.kind === 'retry' && caller.admin !== 'change')
-    checkSending(context, client, to);
-
-  const mailbox = named.parent === undefined ? to : mailboxOfTask(named.parent.task);
+  const isAdmin = caller.admin === 'change' || (caller.admin === 'read' && call.call === 'read');
+  if (call.call !== 'ask' && !isAdmin && isOfNamesake(context, client, to))
+    throw new FlowbusError('UNKNOWN_TASK');
+  if (call.call === 'step' && call.kind === 'retry' && !isAdmin) checkSending(context, client, to);
+  const mailbox = call.parent === undefined ? to : mailboxOfTask(call.parent.task);
   if (mailbox === null) throw new FlowbusError('TASK_LOST', 'A parent must be named by its address.');
-  const answer = await context.queries.task({
-    op: 'task',
-    mailbox,
-    caller,
-    call: named,
-    room: context.maxPayload,
-  });
-  if (named.call === 'step' && named.kind === 'done' && client.session) client.session.tally.finished++;
-  return named.parent === undefined && isHidden(client, answer.task) ? withoutPayloads(answer) : answer;
+  const mayBeHidden = client.admin !== undefined && call.parent === undefined;
+  const query = { mailbox, caller, call, room: context.maxPayload };
+  context.taskRouter.call(query, mayBeHidden ? hiding(client, reply) : reply);
+}
+
+/** A piece counts only with its bytes, so that it takes no message from the agent's steps. Beyond that rate it is dropped. */
+export function writePiece(context: ConnectionContext, { name, rights }: TaskClient, call: PieceCall): void {
+  const mailbox = mailboxOfTask(call.task);
+  const { data, encoding } = call.body;
+  if (mailbox === null || encoding === STAND_IN_BODY || data.length > MAX_PIECE)
+    throw new FlowbusError(
+      'BAD_OPTION',
+      `A piece needs the address of a task, and a text of at most ${MAX_LIVE_BYTES} bytes.`,
+    );
+  try {
+    if (rights !== undefined) context.limiter.charge(rights, 'bytes', data.length);
+    context.taskRouter.write({ mailbox, caller: { name }, call });
+  } catch (error) {
+    if (!(error instanceof FlowbusError)) throw error;
+  }
 }
 
 export async function listTasks(
@@ -182,6 +212,19 @@ function adminOf({ admin }: TaskClient, to: string): Caller['admin'] {
 function isHidden({ name, admin }: TaskClient, { asker, parent, worker, to }: TaskRecord): boolean {
   const isInvolved = (asker === name && parent === null) || worker === name;
   return admin !== undefined && !isInvolved && !admin.mayRead(topicOfTarget(to));
+}
+
+/** A live read gets its first answer before any piece. */
+function hiding(client: TaskClient, reply: Reply): Reply {
+  let hides = true;
+  return {
+    answer: (answer) => {
+      hides = isHidden(client, answer.task);
+      return reply.answer(hides ? withoutPayloads(answer) : answer);
+    },
+    piece: (piece) => hides || reply.piece(piece),
+    fail: (error) => reply.fail(error),
+  };
 }
 
 /** The error of a handler often quotes the payload. */

@@ -35,6 +35,8 @@ export interface ConsumeSpec extends MailboxSettings {
   confirms?: boolean;
   /** The agent can read large and packed payloads. */
   readsStandIns?: boolean;
+  /** See `Consume`. */
+  begins?: boolean;
   /** Present only for the kind `copy`. */
   of?: CopyRequest;
 }

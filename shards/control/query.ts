@@ -17,12 +17,12 @@ import type { JobPage, JobRemoval, JobState } from '../../lib/telemetry/jobs.js'
 import type { SlowPage } from '../../lib/telemetry/slow-agents.js';
 import type { TapFilter, TapSample } from '../../lib/telemetry/tap.js';
 import type { RouteReport } from '../../lib/topics/route-report.js';
-import type { TaskAnswer, TaskPage } from '../../lib/wire/task.js';
+import type { TaskPage } from '../../lib/wire/task.js';
 import type { NodeMinutes, NodeWindow } from '../telemetry/reading.js';
 import type { PayloadQuery, PayloadReply } from './payload-query.js';
 import type { RecoveryQuery, RecoveryReply } from './recovery-query.js';
 import type { WorkersAnswer, WorkersQuery } from './supervisor-query.js';
-import type { TaskListQuery, TaskQuery } from './task-query.js';
+import type { TaskListQuery } from './task-query.js';
 
 /** The shard that stores a dead letter, and its number there. Later letters have higher numbers. */
 export interface LetterLocation {
@@ -179,7 +179,6 @@ export type Query =
   | GrantQuery
   | MoveAgentQuery
   | TapQuery
-  | TaskQuery<string>
   | TaskListQuery
   | PayloadQuery
   | RouteQuery;
@@ -204,7 +203,6 @@ export type Answer =
   | { op: 'stats'; nodes: NodeWindow[]; missing: string[] }
   | { op: 'history'; nodes: NodeMinutes[]; missing: string[] }
   | { op: 'route'; report: RouteReport }
-  | { op: 'task'; answer: TaskAnswer<string> }
   | { op: 'task-list'; page: TaskPage }
   | PayloadReply
   | RecoveryReply

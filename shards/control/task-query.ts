@@ -1,7 +1,7 @@
-/** The queries that carry calls to the home of a task, and lists to all shards. */
+/** A call on its way to the home of a task, and a list on its way to all shards. */
+import type { FlowbusError } from '../../lib/errors.js';
 import type { AdminScope } from '../../lib/security/admin-rights.js';
-import type { Body, ListCall, TaskAnswer, TaskCall } from '../../lib/wire/task.js';
-import { toBase64 } from '../../lib/wire/text.js';
+import type { ListCall, Piece, PieceCall, TaskAnswer, TaskCall } from '../../lib/wire/task.js';
 
 /** The door vouches for all of this. */
 export interface Caller {
@@ -17,12 +17,25 @@ export interface Caller {
 }
 
 export interface TaskQuery<Data = Uint8Array> {
-  readonly op: 'task';
   readonly mailbox: string;
   readonly caller: Caller;
   readonly call: TaskCall<Data>;
   /** The size of the caller's frames. */
   readonly room: number;
+}
+
+export interface PieceQuery<Data = Uint8Array> extends Pick<TaskQuery, 'mailbox' | 'caller'> {
+  readonly call: PieceCall<Data>;
+}
+
+/**
+ * Gets what a home says to one call: an answer or a failure. After an answer with `more`, further answers and pieces
+ * follow for as long as these methods return true. They may be called before the call returns, and must not throw.
+ */
+export interface Reply {
+  answer(answer: TaskAnswer): boolean;
+  piece(piece: Piece): boolean;
+  fail(error: FlowbusError): void;
 }
 
 export interface TaskListQuery extends Omit<ListCall, 'call'> {
@@ -32,39 +45,4 @@ export interface TaskListQuery extends Omit<ListCall, 'call'> {
   readonly scope?: AdminScope | undefined;
   /** A page ends with the record that reaches this many bytes. */
   readonly room: number;
-}
-
-// Queries travel between shards as JSON, so their bodies are base64 on that way.
-
-export function packCall(query: TaskQuery): TaskQuery<string> {
-  return recodeCall(query, toBase64);
-}
-
-export function unpackCall(query: TaskQuery<string>): TaskQuery {
-  return recodeCall(query, bytesOf);
-}
-
-export function packAnswer(answer: TaskAnswer): TaskAnswer<string> {
-  return recodeAnswer(answer, toBase64);
-}
-
-export function unpackAnswer(answer: TaskAnswer<string>): TaskAnswer {
-  return recodeAnswer(answer, bytesOf);
-}
-
-function bytesOf(base64: string): Uint8Array {
-  return Buffer.from(base64, 'base64');
-}
-
-function recodeCall<From, To>(query: TaskQuery<From>, recode: (data: From) => To): TaskQuery<To> {
-  const { call } = query;
-  if (call.call === 'read' || call.body === undefined) return query as TaskQuery<never>;
-  return { ...query, call: { ...call, body: { ...call.body, data: recode(call.body.data) } } };
-}
-
-function recodeAnswer<From, To>(answer: TaskAnswer<From>, recode: (data: From) => To): TaskAnswer<To> {
-  const { steps, input } = answer;
-  if (steps.length === 0 && input === undefined) return answer as TaskAnswer<never>;
-  const recoded = <B extends Body<From>>(body: B) => ({ ...body, data: recode(body.data) });
-  return Object.assign({}, answer, { steps: steps.map(recoded), input: input && recoded(input) });
 }

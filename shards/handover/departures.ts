@@ -15,7 +15,8 @@
  * Only one shard of a node may hand over at a time. Otherwise a publisher's later message could reach a
  * subscriber's old shard while an earlier one waits at the subscriber's new shard.
  *
- * Mailboxes stay on their shards, because a move would have to pause a mailbox or give up its order.
+ * Mailboxes stay on their shards, because a move would have to pause a mailbox or give up its order. So the agents
+ * that work with the tasks of a busy mailbox stay on its shard too.
  */
 
 import type { WhenSlow } from '../../lib/wire/control.js';
@@ -63,6 +64,7 @@ export interface DepartureParts {
   readonly assured: Assured;
   readonly backpressure: Backpressure;
   readonly retained: Retained;
+  readonly tasks: { readonly busyCallers: { has(agentId: string): boolean } };
 }
 
 interface Departure {
@@ -111,7 +113,8 @@ export class Departures {
   }
 
   *#misplaced(active: number): Steps<Departure[]> {
-    const { sessions, exchange } = this.#parts;
+    const { sessions, exchange, tasks } = this.#parts;
+    const isActive = exchange.settings.slot < active;
     const placement = Placement.over(active);
     const recent: Departure[] = [];
     const quiet: Departure[] = [];
@@ -119,7 +122,8 @@ export class Departures {
       // Event streams have no agentId, and stay. A session that belongs here has no peer to go to.
       const to = session.sender.number === 0 ? null : exchange.peers[placement.place(session.agent.agentId)];
       const list = (exchange.now - session.liveness.heard) >>> 0 < RECENT ? recent : quiet;
-      if (to !== null) list.push({ session, to, knownIds: new Map() });
+      const isNearMailbox = isActive && tasks.busyCallers.has(session.agent.agentId);
+      if (to !== null && !isNearMailbox) list.push({ session, to, knownIds: new Map() });
       yield;
     }
     return recent.concat(quiet);

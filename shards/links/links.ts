@@ -24,6 +24,8 @@ export const RecordKind = {
   offset: 9,
   /** The origin and the weight of the next frames on the path (two f64), see shards/routing/timing.ts. */
   timing: 10,
+  /** A call about a task, or a reply to one. See shards/control/task-messages.ts. */
+  task: 11,
 } as const;
 export type RecordKind = (typeof RecordKind)[keyof typeof RecordKind];
 

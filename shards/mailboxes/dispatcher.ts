@@ -5,6 +5,7 @@
 
 import { Fifo } from '../../lib/queues/fifo.js';
 import {
+  BEGUN,
   DELIVERY_MARGIN,
   type DeliveryFields,
   isRepeated,
@@ -183,7 +184,11 @@ export class Dispatcher {
   }
 
   #fill(home: Home, now: number, wall: number): void {
-    const { mailbox } = home;
+    const { mailbox, begun } = home;
+    home.begun = null;
+    if (begun !== null)
+      for (const { job, consumer, frame } of begun)
+        if (job.consumer === consumer) this.#write(home, job, wall, frame);
     while (this.#work > 0) {
       const entry = mailbox.again(now);
       if (entry === null) break;
@@ -200,7 +205,8 @@ export class Dispatcher {
       this.#spend(LETTER_WORK * (home.expired - expired));
       if (entry === null) return;
       if (!entry.repeated && entry.failures === 0) this.#time(entry, wall);
-      this.#write(home, entry, wall);
+      if (entry.consumer!.begins && this.#host.tasks.begin(home, entry)) this.#spend(workOf(home, entry));
+      else this.#write(home, entry, wall);
     }
   }
 
@@ -214,15 +220,15 @@ export class Dispatcher {
     exchange.traffic.recordLatency(waited, weight);
   }
 
-  #write(home: Home, entry: MailboxEntry, wall: number): void {
+  /** For `begun` see `BegunJob.frame`. */
+  #write(home: Home, entry: MailboxEntry, wall: number, begun: Uint8Array | null = null): void {
     const { mailbox } = home;
     const consumer = entry.consumer!;
     this.#spend(workOf(home, entry));
-    this.#begin(home, consumer, entry.lane, entry.size + DELIVERY_MARGIN);
+    this.#begin(home, consumer, entry.lane, (begun?.length ?? entry.size) + DELIVERY_MARGIN);
     if (consumer.blocked) {
       // `#begin` has just given back earlier messages of this consumer, and this one must not overtake them.
-      mailbox.giveBack(consumer, entry.offset, entry.repeated);
-      this.#exchange.counters[C.mailboxReturned]++;
+      this.#giveBack(home, consumer, entry.offset, entry.repeated);
       return;
     }
     header.lane = entry.lane;
@@ -232,7 +238,8 @@ export class Dispatcher {
     header.flags =
       (entry.repeated ? REPEATED : 0) |
       (isSuspect(entry) ? SUSPECT : 0) |
-      (entry.heir === consumer ? KEPT : 0);
+      (entry.heir === consumer ? KEPT : 0) |
+      (begun === null ? 0 : BEGUN);
     header.lease = mailbox.policy.lease;
     header.timeLeft = Math.max(1, Math.ceil(entry.followClock(this.#exchange.wall.shift).deadline - wall));
     header.from = entry.from;
@@ -242,10 +249,16 @@ export class Dispatcher {
       this.#view,
       this.#end,
       header,
-      entry.bytes,
-      entry.start,
-      entry.end,
+      begun ?? entry.bytes,
+      begun === null ? entry.start : 0,
+      begun === null ? entry.end : begun.length,
     );
+  }
+
+  #giveBack(home: Home, consumer: Consumer, offset: number, repeated: boolean): void {
+    const entry = home.mailbox.giveBack(consumer, offset, repeated);
+    if (entry?.consumer === null) this.#host.tasks.returned(home, entry, 'released');
+    this.#exchange.counters[C.mailboxReturned]++;
   }
 
   /** Prepares for a frame of at most `size` bytes. Sends the gathered frames first if it cannot join them. */
@@ -281,10 +294,7 @@ export class Dispatcher {
           count = 0;
         }
         count++;
-      } else {
-        home.mailbox.giveBack(consumer, offset, repeated);
-        counters[C.mailboxReturned]++;
-      }
+      } else this.#giveBack(home, consumer, offset, repeated);
     }
     if (taken) {
       home.took(consumer, first, count);

@@ -55,6 +55,7 @@ import type { Destination } from './pending-write.js';
 import { FOLLOW_WAIT } from './relocation/passed-leases.js';
 import type { MailboxReplica } from './relocation/replica.js';
 import type { StoredLimit } from './stored-limit.js';
+import type { BegunJob } from './task-hooks.js';
 
 /**
  * The consumer's shard reports the end of `resumeWindow` within this time (ms). If it cannot, the mailbox
@@ -126,6 +127,8 @@ export class Home implements MailboxOwner, Destination, MailboxKeeper {
   isRestoring = false;
   /** Its messages are being deleted without dead letters. */
   #isPurged = false;
+  /** The jobs whose tasks have begun, and that go out at the end of this turn. The consumers' prefetch bounds them. */
+  begun: BegunJob[] | null = null;
   /** It waits for the dispatcher at the end of this turn. */
   dirty = false;
   /** A consumer seems to hold messages that it has not started, and idle consumers should get them. */
@@ -468,17 +471,15 @@ export class Home implements MailboxOwner, Destination, MailboxKeeper {
   }
 
   /** Adds a consumer, or updates its prefetch and consumer tag. */
-  attach(
-    session: number,
-    { consumer: name, prefetch, isBack = false, confirms = false, readsStandIns = false }: ConsumeSpec,
-    tag: number,
-    wall: number,
-  ): void {
+  attach(session: number, spec: ConsumeSpec, tag: number, wall: number): void {
+    const { consumer: name, prefetch, isBack = false, confirms = false } = spec;
+    const { readsStandIns = false, begins = false } = spec;
     const known = this.consumers.get(session);
     if (known !== undefined) {
       known.prefetch = prefetch;
       known.tag = tag;
       known.readsStandIns = readsStandIns;
+      known.begins = begins;
       return;
     }
     const breaker = new Breaker(this.mailbox.policy.breaker, (reason, before) => {
@@ -491,6 +492,7 @@ export class Home implements MailboxOwner, Destination, MailboxKeeper {
     consumer.isBack = isBack;
     consumer.confirms = confirms;
     consumer.readsStandIns = readsStandIns;
+    consumer.begins = begins;
     this.consumers.set(session, consumer);
     this.isUnserved &&= name === BUS_NAME;
     this.mailbox.attach(consumer, wall);
@@ -616,13 +618,13 @@ export class Home implements MailboxOwner, Destination, MailboxKeeper {
 
   onFailed(entry: MailboxEntry): void {
     this.#journal.failed(this.number, entry);
-    this.#mailboxes.tasks.returned(this, entry, true);
+    this.#mailboxes.tasks.returned(this, entry, 'failed');
   }
 
   /** Like `returned`, with one record for each range of offsets. */
   onReturned(entries: readonly MailboxEntry[]): void {
     const waiting = entries.filter(isWaiting);
-    for (const entry of waiting) this.#mailboxes.tasks.returned(this, entry, false);
+    for (const entry of waiting) this.#mailboxes.tasks.returned(this, entry, 'lost');
     // The offsets descend, so each range ends with its lowest offset.
     for (let i = 0, first = 0; i < waiting.length; i++) {
       const { offset } = waiting[i];
@@ -636,7 +638,7 @@ export class Home implements MailboxOwner, Destination, MailboxKeeper {
   returned(entry: MailboxEntry): void {
     if (!isWaiting(entry)) return;
     this.#journal.taken(this.number, entry.offset, 1, NOBODY);
-    this.#mailboxes.tasks.returned(this, entry, false);
+    this.#mailboxes.tasks.returned(this, entry, 'released');
   }
 
   onDue(): void {

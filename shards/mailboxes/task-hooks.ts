@@ -7,6 +7,16 @@ import type { Consumer } from '../queues/mailbox/consumer.js';
 import type { MailboxEntry } from '../queues/mailbox/mailbox-entry.js';
 import type { Home } from './home.js';
 
+/** A leased job whose task has begun. `frame` replaces its message, and names the attempt. */
+export interface BegunJob {
+  readonly job: MailboxEntry;
+  readonly consumer: Consumer;
+  readonly frame: Uint8Array;
+}
+
+/** How a lease has ended. If it has `failed`, the job's last attempt says why. A `released` job was given back. */
+export type LeaseEnd = 'failed' | 'lost' | 'released';
+
 export interface TaskHooks {
   /** False if the mailbox has never had a task. */
   has(home: Home): boolean;
@@ -14,14 +24,16 @@ export interface TaskHooks {
   entered(home: Home, entry: MailboxEntry): void;
   /** A job has entered a mailbox with finished tasks, which may have to give way. */
   makeRoom(home: Home): void;
+  /** The job was leased to a consumer that `begins`. Returns true if it must not go out yet, see `Home.begun`. */
+  begin(home: Home, job: MailboxEntry): boolean;
   /** Returns true if the job belongs to a task. The mailbox must then ignore the ack. */
   takesAck(home: Home, consumer: Consumer, offset: number): boolean;
   /** Whether the job's handler waits for an answer or a subtask. */
   onlyWaits(home: Home, job: MailboxEntry): boolean;
   /** Gives the workers that their supervisor is about to stop the children that their tasks wait for. */
   serveDismissed(home: Home): void;
-  /** The lease of a job ends. `hasFailed`: its last attempt says why. */
-  returned(home: Home, job: MailboxEntry, hasFailed: boolean): void;
+  /** The lease of a job ends. */
+  returned(home: Home, job: MailboxEntry, how: LeaseEnd): void;
   /** A job has left without an ack. Returns true if it belongs to a task, which then takes care of it. */
   died(home: Home, job: MailboxEntry, cause: Cause | 'removed'): boolean;
   /** All messages are back after a restart or a takeover. */

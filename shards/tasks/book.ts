@@ -3,14 +3,8 @@
  * them after a restart, a takeover or a move. calls.ts and settling.ts decide what it writes.
  */
 import { type ErrorCode, FlowbusError } from '../../lib/errors.js';
-import {
-  type Body,
-  canRunAgain,
-  hasEnded,
-  type StepKind,
-  type TaskFailure,
-  type TaskState,
-} from '../../lib/wire/task.js';
+import { CountedMap } from '../../lib/queues/counted-map.js';
+import { canRunAgain, hasEnded, type TaskState } from '../../lib/wire/task.js';
 import { markOf } from '../../lib/wire/task-mark.js';
 import type { Home } from '../mailboxes/home.js';
 import type { MailboxWriter, OwnKind } from '../mailboxes/mailbox-writer.js';
@@ -21,12 +15,13 @@ import type { Exchange } from '../routing/exchange.js';
 import { BUS_NAME } from '../routing/sender-ids.js';
 import { C } from '../telemetry/counters.js';
 import type { Finished } from './finished.js';
-import { type Head, isRunning, recordAfter } from './life.js';
+import { type Head, isRunning, type TaskEvent, transition } from './life.js';
 import { type Input, inputOf, jsonBody, type Mark, type TaskFrames } from './messages.js';
 import { Rolls } from './roll.js';
 import { roomOf } from './step-room.js';
 import type { StreamRoom } from './steps.js';
 import { Task, type Write } from './task.js';
+import type { Watchers } from './watchers.js';
 import { WorkClock, workTimeOf } from './work-clock.js';
 
 /** The parts that all books of a shard share. */
@@ -35,24 +30,13 @@ export interface Library {
   readonly writer: MailboxWriter;
   readonly frames: TaskFrames;
   readonly finished: Finished;
+  readonly watchers: Watchers;
   /** The open tasks with a deadline. Its times leave out clock changes. */
   readonly deadlines: DeadlineHeap<Task>;
   /** A task has new safe messages. */
   onChange(book: Book, task: Task): void;
   /** The retry of a task is safe. */
   onRetry(task: Task): void;
-}
-
-export interface NewStep {
-  readonly kind: StepKind;
-  readonly from: string;
-  readonly body?: Body | undefined;
-  /** Becomes the body. */
-  readonly failure?: TaskFailure | undefined;
-  readonly token?: string | undefined;
-  /** For a worker's step. */
-  readonly run?: string | undefined;
-  readonly seq?: number | undefined;
 }
 
 /** Readers expect a failure in each step `retry`, but a cancelled task has none. */
@@ -72,13 +56,13 @@ export class Book {
   readonly home: Home;
   /** The limits of the mailbox bound all three maps. */
   readonly byAddress = new Map<string, Task>();
-  readonly byJob = new Map<number, Task>();
+  readonly byJob = new CountedMap<number, Task>();
   /** The open reads of parents that wait for a child here. The limit on open calls bounds them. */
   readonly waits = new Set<{ readonly child: string; readonly worker: string }>();
   readonly rolls = new Rolls();
   readonly clock = new WorkClock();
   /** By offset: the messages that have not entered the mailbox yet. */
-  readonly #writing = new Map<number, Write>();
+  readonly #writing = new CountedMap<number, Write>();
   readonly #library: Library;
 
   constructor(home: Home, library: Library) {
@@ -88,6 +72,10 @@ export class Book {
 
   get now(): number {
     return this.#library.exchange.wall.now();
+  }
+
+  get watchers(): Watchers {
+    return this.#library.watchers;
   }
 
   // Writing. Each method throws before it changes anything.
@@ -123,21 +111,24 @@ export class Book {
     return task;
   }
 
-  addStep(task: Task, { kind, from, body, failure, token, run, seq }: NewStep): void {
-    const { head } = task;
-    const record = recordAfter(head.task, kind, from, this.now, failure);
-    const isOfWorker = run !== undefined;
+  /** Returns false if the task does not take the event. */
+  addStep(task: Task, event: TaskEvent): boolean {
+    const head = transition(task.head, event, this.now);
+    if (typeof head === 'string') return false;
+    const { kind, from, body, failure, token, textEnd } = event;
+    const record = head.task;
     // A spread would take V8 some microseconds here.
     const mark: Mark = {
       kind,
       from,
       token,
+      textEnd,
       // A cancelled task has no result to lose, and its payload must not keep the room that the cancel is to make.
       isRead: kind === 'cancelled' || (hasEnded(record.state) && task.readers > 0) ? true : undefined,
       task: record,
-      run: isOfWorker ? run : head.run,
-      seq: isOfWorker ? seq : head.seq,
-      last: isOfWorker ? record.steps : head.last,
+      run: head.run,
+      seq: head.seq,
+      last: head.last,
       round: head.round,
       parentRound: head.parentRound,
     };
@@ -146,6 +137,7 @@ export class Book {
     this.home.storedLimit?.checkStep(record.asker, kind, frame.length);
     if (canRunAgain(record.state)) this.#keepInput(task);
     this.#store(task, mark, frame);
+    return true;
   }
 
   /** The job leaves when the task has ended, and a retry needs its payload. */
@@ -162,21 +154,22 @@ export class Book {
       this.#store(task, mark, frame);
   }
 
-  /** Gives an ended task a new job. `parentRound` is for a subtask that its parent asks for again. */
-  runAgain(task: Task, input: Input, step: Pick<NewStep, 'from' | 'token'>, parentRound?: number): void {
+  /** Gives a task that takes the `retry` a new job. `parentRound` is for a subtask that its parent asks for again. */
+  runAgain(task: Task, input: Input, retry: TaskEvent, parentRound?: number): void {
     const { head } = task;
     const { now } = this;
     const deadlineAt = input.deadline === undefined ? null : now + input.deadline;
+    const { task: record, round } = transition(head, retry, now) as Head;
     const next: Head = {
-      task: { ...recordAfter(head.task, 'retry', step.from, now), deadlineAt },
-      round: (head.round ?? 0) + 1,
+      task: { ...record, deadlineAt },
+      round,
       parentRound: parentRound ?? head.parentRound,
     };
-    const mark: Mark = { ...next, ...step, kind: 'retry' };
+    const mark: Mark = { ...next, kind: 'retry', from: retry.from, token: retry.token };
     const frame = this.#library.frames.kept(mark, { body: jsonBody(head.task.error ?? WAS_CANCELLED) });
     const job = this.#library.frames.job(next, input);
     this.#checkJob(next, job);
-    task.fate = null;
+    task.reported = null;
     this.#store(task, mark, frame);
     this.#store(task, next, job, input.deadline);
   }
@@ -188,9 +181,14 @@ export class Book {
 
   /** Notes that the asker has the result. If the note cannot be stored, the task counts as unread after a restart. */
   markRead(task: Task): void {
+    this.#library.finished.hold(task);
+    // A watcher must not change its task.
+    if (!task.isRead) queueMicrotask(() => this.#storeSeen(task));
+  }
+
+  #storeSeen(task: Task): void {
     const { writer, frames, finished } = this.#library;
-    finished.hold(task);
-    if (task.isRead || task.isGone || task.writes.length > 0) return;
+    if (task.isRead || task.isGone || task.writes.length > 0 || !hasEnded(task.record.state)) return;
     finished.delete(task);
     task.isRead = true;
     const mark: Mark = { kind: 'seen', ...task.head };
@@ -208,7 +206,7 @@ export class Book {
     task.head = headOf(mark);
     task.isOwn = true;
     task.writes.push(write);
-    this.#writing.set(offset, write);
+    this.#writing.add(offset, write);
     writer.storeOwn(this.home, isJob ? mark.task.asker : BUS_NAME, frame, ttl, (code) =>
       this.#stored(write, code),
     );
@@ -230,10 +228,7 @@ export class Book {
     if (at < 0 || task.isGone) return;
     for (const undone of task.writes.splice(at)) undone.result = 'JOURNAL_FULL';
     if (before !== null) task.head = before;
-    else {
-      task.changed();
-      this.forget(task);
-    }
+    else this.forget(task);
   }
 
   /** Shows the messages that have become safe, in order. */
@@ -251,7 +246,7 @@ export class Book {
       if (write.mark.kind === 'retry') this.#library.onRetry(task);
       if (isTimed) this.clock.add(workTimeOf(task.steps.all, write.mark.task.startedAt!));
     }
-    task.changed();
+    this.watchers.changed(task);
     this.#library.onChange(this, task);
   }
 
@@ -283,7 +278,7 @@ export class Book {
     if (mark.kind === undefined) this.#setJob(task, entry);
     if (mark.task.steps > task.record.steps) task.head = headOf(mark);
     this.#index(task, mark, entry);
-    task.changed();
+    this.watchers.changed(task);
     this.#library.onChange(this, task);
     return true;
   }
@@ -294,7 +289,7 @@ export class Book {
     this.forgetJob(task);
     if (old !== null) this.home.remove(old);
     task.job = job.offset;
-    this.byJob.set(job.offset, task);
+    this.byJob.add(job.offset, task);
     deadlines.push(task, job.followClock(exchange.wall.shift).deadline - exchange.wall.shift);
   }
 
@@ -310,6 +305,8 @@ export class Book {
     else if (mark.kind !== undefined)
       for (const old of task.steps.add(entry, mark, this.#roomOf(task))) this.home.remove(old);
     if (mark.kind === 'retry') this.replace(task, 'seen', null);
+    if (!isRunning(mark.task)) task.liveText = null;
+    else if (mark.textEnd !== undefined) task.liveText?.stored(mark.textEnd);
     if (mark.kind !== undefined) task.isRead = mark.kind === 'seen' || mark.isRead === true;
   }
 
@@ -351,7 +348,7 @@ export class Book {
     if (!task.isGone) this.rolls.delete(task);
     this.byAddress.delete(task.record.address);
     task.isGone = true;
-    task.changed();
+    this.watchers.changed(task);
   }
 
   /** Removes a finished task with its messages. */

@@ -1,42 +1,49 @@
-/** Decides the calls of clients at the home of a task: who may do what, and in which state. */
+/** Carries out the calls that change a task, at its home. life.ts says in which state a task takes each. */
 import { FlowbusError } from '../../lib/errors.js';
 import { retryOfFrame } from '../../lib/wire/delivery.js';
 import {
   type AskCall,
   canRunAgain,
-  hasEnded,
   isWorkerStep,
-  type ReadCall,
+  type PieceCall,
   type StepCall,
-  TASK_MARGIN,
-  type TaskAnswer,
   type TaskRecord,
 } from '../../lib/wire/task.js';
 import { markOf } from '../../lib/wire/task-mark.js';
-import type { Caller } from '../control/task-query.js';
+import type { Caller, Reply } from '../control/task-query.js';
+import { find, findHeld, isHeldBy, lost } from './access.js';
+import { addressOf } from './address.js';
 import type { Book } from './book.js';
-import { addressOf, boundedFailure, isRunning, PAST_DEADLINE } from './life.js';
-import { bodyOf, inputOf, jsonBody, type Mark } from './messages.js';
-import { handlerEnded, interrupt, isHeld, jobHeldBy, noteHandler, restartAge, tellFate } from './settling.js';
+import { boundedFailure, PAST_DEADLINE } from './failures.js';
+import { isRunning, type Refusal, type TaskEvent, takes, transition } from './life.js';
+import { LiveText } from './live-text.js';
+import { inputOf, jsonBody, type Mark } from './messages.js';
+import { whenSafe } from './safe-wait.js';
+import {
+  beginAttempt,
+  catchUp,
+  endOfLease,
+  handlerEnded,
+  jobHeldBy,
+  noteHeard,
+  restartAge,
+} from './settling.js';
 import type { Task } from './task.js';
 
-export type Answer = TaskAnswer;
-
-/** A write that is not safe after this time (ms) waits for a copy. The writer gives that up sooner. */
-const SAFE_WAIT = 8000;
 /** Questions, answers, notes and subtasks of one task. */
 const MAX_LASTING_STEPS = 20_000;
 
-export function ask(book: Book, caller: Caller, call: AskCall): Promise<Answer> {
+export function ask(book: Book, caller: Caller, call: AskCall, reply: Reply): void {
   const { name, parent } = caller;
   const { to, id, conversation = null, deadline } = call;
   const address = addressOf(to, parent?.address ?? name, id);
   const known = book.byAddress.get(address);
   if (known !== undefined) {
     book.keepForParent(known);
-    if (!isOutdated(known, caller)) return whenSafe(known, { isRepeat: true });
-    book.runAgain(known, call, { from: name }, parent?.round);
-    return whenSafe(known);
+    const runsAgain = isOutdated(known, caller);
+    if (runsAgain) book.runAgain(known, call, { kind: 'retry', from: name }, parent?.round);
+    whenSafe(book, known, reply, { isRepeat: !runsAgain || undefined });
+    return;
   }
   if (caller.isShutOut) throw new FlowbusError('EMERGENCY');
   if (book.home.isUnserved && !call.waitForWorker) throw neverServed(to);
@@ -61,7 +68,7 @@ export function ask(book: Book, caller: Caller, call: AskCall): Promise<Answer> 
     deadlineAt: deadline === undefined ? null : now + deadline,
     error: null,
   };
-  return whenSafe(book.create({ task, parentRound: parent?.round }, call));
+  whenSafe(book, book.create({ task, parentRound: parent?.round }, call), reply);
 }
 
 /** A parent that is run again must not find the children that ended with its failure. */
@@ -76,120 +83,73 @@ export function neverServed(mailbox: string): FlowbusError {
   );
 }
 
-/** Answers when all that was written to the task so far is safe. */
-export async function whenSafe(
-  task: Task,
-  fields?: Partial<Pick<Answer, 'after' | 'isRepeat' | 'timeLeft'>>,
-): Promise<Answer> {
-  const write = task.writes.at(-1);
-  const after = fields?.after ?? task.record.steps;
-  const outcome = await task.when(() => {
-    if (write === undefined || write.isSafe) return task.safe;
-    return write.result === 'stored' ? null : write.result;
-  }, SAFE_WAIT);
-  if (outcome === null || typeof outcome === 'string')
-    throw new FlowbusError(outcome ?? 'MAILBOX_UNAVAILABLE');
-  return { task: outcome, steps: [], after, isRepeat: fields?.isRepeat, timeLeft: fields?.timeLeft };
-}
-
-/** `room` is the size of the caller's frames. */
-export async function read(book: Book, caller: Caller, call: ReadCall, room: number): Promise<Answer> {
-  const { run, only, wait = 0 } = call;
-  if (call.stopped) handlerEnded(book.byAddress.get(call.task), run);
-  const task =
-    run === undefined ? find(book, caller, call.task, 'read') : findHeld(book, caller, call.task, run);
-  if (task.safe === null) await whenSafe(task);
-  if (caller.parent !== undefined) book.keepForParent(task);
-  if (call.take && caller.parent !== undefined) {
-    book.home.mailbox.claim(task.job, caller.name);
-    return { task: task.safe!, steps: [], after: call.after };
-  }
-  if (call.input) {
-    const entry = task.findJob() ?? task.input;
-    return {
-      task: task.safe!,
-      steps: [],
-      after: call.after,
-      input: entry === null ? undefined : bodyOf(entry),
-    };
-  }
-  let { after } = call;
-  const look = (): Answer | null => {
-    const record = task.safe!;
-    const isOver = hasEnded(record.state);
-    // A follower may come from the other side of a partition, where the task had more steps.
-    if (isOver && after > record.steps) after = record.steps - 1;
-    const found = task.steps.read(after, only, room - TASK_MARGIN);
-    after = found.steps.length > 0 ? found.after : Math.max(after, record.steps);
-    const isLost = run !== undefined && !isHeldBy(task, caller, run);
-    return found.steps.length > 0 || isOver || isLost ? { task: record, steps: found.steps, after } : null;
-  };
-  const isAsker = run === undefined && owns(caller, task.record);
-  task.readers += Number(isAsker);
-  const answer = await task.when(look, wait);
-  task.readers -= Number(isAsker);
-  if (answer === null && task.isGone) throw new FlowbusError('MAILBOX_UNAVAILABLE');
-  if (run !== undefined && !isHeldBy(task, caller, run)) throw lost(task);
-  if (answer === null) return { task: task.safe!, steps: [], after };
-  if (isAsker && hasEnded(task.record.state) && answer.after === task.record.steps) book.markRead(task);
-  return answer;
-}
-
 /** Whether the call may store its body. Only then is it worth fetching a large one. Throws like the call. */
 export function mayStore(book: Book, caller: Caller, call: AskCall | StepCall): boolean {
   if (call.call === 'ask') {
     const known = book.byAddress.get(addressOf(call.to, caller.parent?.address ?? caller.name, call.id));
     return known === undefined ? !caller.isShutOut : isOutdated(known, caller);
   }
-  if (!isWorkerStep(call.kind)) return !hasEnded(find(book, caller, call.task, 'change').record.state);
+  const { kind, question } = call;
+  if (!isWorkerStep(kind))
+    return takes(find(book, caller, call.task, 'change').head, { kind, from: caller.name, question });
   const task = book.byAddress.get(call.task);
   return task !== undefined && isHeldBy(task, caller, call.run!);
 }
 
-export function step(book: Book, caller: Caller, call: StepCall): Promise<Answer> {
-  return isWorkerStep(call.kind) ? workerStep(book, caller, call) : askerStep(book, caller, call);
+export function step(book: Book, caller: Caller, call: StepCall, reply: Reply): void {
+  if (call.kind === 'begin') begin(book, caller, call, reply);
+  else if (isWorkerStep(call.kind)) workerStep(book, caller, call, reply);
+  else askerStep(book, caller, call, reply);
 }
 
 // The asker.
 
-function askerStep(book: Book, caller: Caller, call: StepCall): Promise<Answer> {
-  const { kind, body, token } = call;
+function askerStep(book: Book, caller: Caller, call: StepCall, reply: Reply): void {
+  const { kind, body, token, question } = call;
   const task = find(book, caller, call.task, 'change');
   const known = token === undefined ? undefined : numberOfToken(task, token);
-  if (known !== undefined) return whenSafe(task, { after: known, isRepeat: true });
-  tellFate(book, task);
-  const { id, state, question } = task.record;
+  if (known !== undefined) {
+    whenSafe(book, task, reply, { after: known, isRepeat: true });
+    return;
+  }
+  catchUp(book, task);
   const from = caller.name;
   if (kind === 'cancelled') {
-    if (hasEnded(state)) return whenSafe(task, { isRepeat: true });
-    book.addStep(task, caller.isLate ? { kind: 'failed', from, failure: PAST_DEADLINE } : { kind, from });
-    return whenSafe(task);
+    const event: TaskEvent = caller.isLate
+      ? { kind: 'failed', from, failure: PAST_DEADLINE }
+      : { kind, from };
+    whenSafe(book, task, reply, { isRepeat: !book.addStep(task, event) || undefined });
+    return;
   }
   checkRoomForStep(task);
-  if (kind === 'retry') retry(book, task, { from, token });
-  else if (kind === 'answer' && (question === null || question !== (call.question ?? question)))
-    throw new FlowbusError('NO_QUESTION', `The task ${id} is ${state}, and does not wait for this answer.`);
-  else if (hasEnded(state))
-    throw new FlowbusError('TASK_ENDED', `The task ${id} is ${state}, and takes no notes.`);
-  else book.addStep(task, { kind, from, body, token });
-  return whenSafe(task);
+  const event = { kind, from, body, token, question };
+  const refusal = transition(task.head, event, 0);
+  if (typeof refusal === 'string') throw refused(refusal, task.record);
+  if (kind === 'retry') retry(book, task, event);
+  else book.addStep(task, event);
+  whenSafe(book, task, reply);
 }
 
-function retry(book: Book, task: Task, step: { from: string; token: string | undefined }): void {
+function refused(code: Refusal, { id, state }: TaskRecord): FlowbusError {
+  const why = {
+    NO_QUESTION: ', and does not wait for this answer.',
+    TASK_ENDED: ', and takes no notes.',
+    TASK_NOT_FAILED: '. Only a failed or cancelled one can run again.',
+    TASK_LOST: '.',
+  };
+  return new FlowbusError(code, `The task ${id} is ${state}${why[code]}`);
+}
+
+function retry(book: Book, task: Task, event: TaskEvent): void {
   const { input, record } = task;
-  if (!canRunAgain(record.state))
-    throw new FlowbusError(
-      'TASK_NOT_FAILED',
-      `The task ${record.id} is ${record.state}. Only a failed or cancelled one can run again.`,
-    );
-  if (task.safe?.state !== record.state) throw new FlowbusError('MAILBOX_UNAVAILABLE');
+  if (task.safe?.steps !== record.steps) throw new FlowbusError('MAILBOX_UNAVAILABLE');
   const mark = input && markOf<Mark>(input.bytes, input.start, input.end);
   if (input === null || mark === null)
     throw new FlowbusError(
       'TASK_ENDED',
       `The payload of the task ${record.id} is lost. Ask with another id.`,
     );
-  book.runAgain(task, inputOf(input, mark.lane!, mark.deadline), step);
+  book.runAgain(task, inputOf(input, mark.lane!, mark.deadline), event);
 }
 
 /** The number of the step with this token, safe or not. */
@@ -207,17 +167,18 @@ export function checkRoomForStep({ steps, writes, record }: Task): void {
 
 // The worker.
 
-function workerStep(book: Book, caller: Caller, call: StepCall): Promise<Answer> {
-  const { kind, seq, body } = call;
+function workerStep(book: Book, caller: Caller, call: StepCall, reply: Reply): void {
+  const { kind, seq, body, textEnd } = call;
   const run = call.run!;
   const from = caller.name;
-  if (kind === 'begin') return begin(book, caller, call);
   const known = book.byAddress.get(call.task);
   // After a timeout or `fail()`, the handler may still run.
   if (kind === 'done' || kind === 'later' || (call.failure?.cause === 'error' && !call.final))
     handlerEnded(known, run);
-  if (known !== undefined && isRepeat(known, from, call))
-    return whenSafe(known, { after: known.head.last, isRepeat: true });
+  if (known !== undefined && isRepeat(known, from, call)) {
+    whenSafe(book, known, reply, { after: known.head.last, isRepeat: true });
+    return;
+  }
   const task = findHeld(book, caller, call.task, run);
   if (kind === 'question') checkRoomForStep(task);
   renew(task);
@@ -226,8 +187,11 @@ function workerStep(book: Book, caller: Caller, call: StepCall): Promise<Answer>
     book.addStep(task, { kind, from, run, seq, body: jsonBody({ ms: call.ms }) });
     book.home.mailbox.putOff(task.findJob()!, call.ms!, performance.now(), book.now);
     restartAge(task, book.now);
-  } else book.addStep(task, { kind, from, run, seq, body });
-  return whenSafe(task);
+  } else {
+    if (kind !== 'done') noteHeard(task);
+    book.addStep(task, { kind, from, run, seq, body, textEnd });
+  }
+  whenSafe(book, task, reply);
 }
 
 function isRepeat({ head, record }: Task, from: string, { kind, run, seq }: StepCall): boolean {
@@ -235,25 +199,23 @@ function isRepeat({ head, record }: Task, from: string, { kind, run, seq }: Step
   return seq === undefined ? kind === record.state && head.last === record.steps : seq <= (head.seq ?? -1);
 }
 
-function begin(book: Book, caller: Caller, { task: address, run, seq }: StepCall): Promise<Answer> {
+function begin(book: Book, caller: Caller, { task: address, run, seq }: StepCall, reply: Reply): void {
   const task = book.byAddress.get(address);
   if (task === undefined) throw lost(task);
   const isAgain = task.head.run === run;
   if (isAgain) findHeld(book, caller, address, run!);
   else {
-    tellFate(book, task);
-    if (hasEnded(task.record.state) || jobHeldBy(task, caller.name) === null) throw lost(task);
-    if (isRunning(task.record)) interrupt(book, task);
-    book.addStep(task, { kind: 'begin', from: caller.name, run, seq });
-    task.lost = null;
-    task.awaited = null;
-    noteHandler(task);
+    catchUp(book, task);
+    if (jobHeldBy(task, caller.name) === null) throw lost(task);
+    // The worker knows nothing of the attempt that runs.
+    if (isRunning(task.record)) book.addStep(task, endOfLease(task, 'released'));
+    if (!beginAttempt(book, task, { kind: 'begin', from: caller.name, run, seq })) throw lost(task);
   }
   renew(task);
-  book.home.mailbox.noteBegun(task.findJob()!, false, performance.now());
+  noteHeard(task);
   const { deadline } = task.findJob()!.followClock(book.home.clockShift);
   const timeLeft = Number.isFinite(deadline) ? Math.max(1, Math.ceil(deadline - book.now)) : undefined;
-  return whenSafe(task, { timeLeft, isRepeat: isAgain || undefined });
+  whenSafe(book, task, reply, { timeLeft, isRepeat: isAgain || undefined });
 }
 
 function renew(task: Task): void {
@@ -272,44 +234,15 @@ function fail(book: Book, task: Task, call: StepCall): void {
   const mayRetry = !call.final && retryOfFrame(bytes, start, end) !== null;
   book.checkWritable();
   if (mayRetry) book.home.mailbox.nack(consumer!, offset, failure.message, performance.now(), book.now);
-  book.addStep(task, { ...step, kind: mayRetry && task.fate === null ? 'interrupted' : 'failed' });
+  const hasDied = task.reported?.some(({ kind }) => kind === 'failed');
+  book.addStep(task, { ...step, kind: mayRetry && !hasDied ? 'interrupted' : 'failed' });
 }
 
-// Who may.
-
-function owns({ name, parent }: Caller, record: TaskRecord): boolean {
-  return record.parent === null
-    ? parent === undefined && record.asker === name
-    : record.parent === parent?.address;
-}
-
-/** A foreign task seems not to exist, so that nobody learns the ids of others. */
-function find(book: Book, caller: Caller, address: string, action: 'read' | 'change'): Task {
+/** A piece of an attempt that no longer runs is dropped. Its worker learns that from its next step. */
+export function addPiece(book: Book, caller: Caller, { task: address, run, textEnd, body }: PieceCall): void {
   const task = book.byAddress.get(address);
-  const { admin, name } = caller;
-  const isAllowed =
-    task !== undefined &&
-    (owns(caller, task.record) ||
-      admin === 'change' ||
-      (action === 'read' && (admin === 'read' || task.record.worker === name)));
-  if (!isAllowed) throw new FlowbusError('UNKNOWN_TASK');
-  return task;
-}
-
-function isHeldBy(task: Task, { name }: Caller, run: string): boolean {
-  return task.head.run === run && task.record.worker === name && isHeld(task);
-}
-
-/** Throws TASK_LOST unless the attempt `run` of the caller has the task. */
-export function findHeld(book: Book, caller: Caller, address: string, run: string): Task {
-  const task = book.byAddress.get(address);
-  if (task === undefined || !isHeldBy(task, caller, run))
-    throw lost(task?.record.worker === caller.name ? task : undefined);
-  return task;
-}
-
-function lost(task: Task | undefined): FlowbusError {
-  const { state, error } = task?.record ?? {};
-  if (state === 'cancelled') return new FlowbusError('TASK_LOST', 'The task was cancelled.');
-  return new FlowbusError('TASK_LOST', error ? `The task has failed: ${error.message}` : undefined);
+  if (task === undefined || !isHeldBy(task, caller, run)) return;
+  const { encoding, data, signature } = body;
+  task.liveText ??= new LiveText();
+  if (task.liveText.add({ textEnd, encoding, data, signature })) book.watchers.changed(task);
 }

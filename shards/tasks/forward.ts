@@ -1,11 +1,35 @@
 /** Calls from the home of one task to the home of another, which may be on any shard or node. */
 import { FlowbusError } from '../../lib/errors.js';
 import { mailboxOfTask, type TaskAnswer, type TaskRecord } from '../../lib/wire/task.js';
-import type { TaskQuery } from '../control/task-query.js';
+import type { Reply, TaskQuery } from '../control/task-query.js';
 import { BUS_NAME } from '../routing/sender-ids.js';
 
 /** Passes a call to the home of its mailbox, anywhere in the cluster. */
-export type Forward = (query: TaskQuery) => Promise<TaskAnswer>;
+export type Forward = (query: TaskQuery, reply: Reply) => void;
+
+/** Resolves with the first answer to a call. */
+export function answerOf(forward: Forward, query: TaskQuery): Promise<TaskAnswer> {
+  return new Promise((resolve, reject) => {
+    const answer = (first: TaskAnswer): boolean => {
+      resolve(first);
+      return false;
+    };
+    forward(query, { answer, piece: () => false, fail: reject });
+  });
+}
+
+export function replyWith(work: Promise<TaskAnswer>, reply: Reply): void {
+  work.then(
+    (answer) => reply.answer(answer),
+    (error: unknown) => refuse(reply, error),
+  );
+}
+
+/** Any error but a `FlowbusError` is a fault of the broker, and is thrown again. */
+export function refuse(reply: Pick<Reply, 'fail'>, error: unknown): void {
+  if (!(error instanceof FlowbusError)) throw error;
+  reply.fail(error);
+}
 
 /** The `room` of a call that needs only the record, which fits into the smallest frame. */
 export const SMALL_ROOM = 16 * 1024;
@@ -13,8 +37,7 @@ export const SMALL_ROOM = 16 * 1024;
 /** The record of any task in the cluster. Null if there is no such task. */
 export async function recordOf(forward: Forward, address: string): Promise<TaskRecord | null> {
   try {
-    const answer = await forward({
-      op: 'task',
+    const answer = await answerOf(forward, {
       mailbox: mailboxOfTask(address)!,
       caller: { name: BUS_NAME, admin: 'read' },
       call: { call: 'read', task: address, after: Number.MAX_SAFE_INTEGER },

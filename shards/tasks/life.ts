@@ -1,20 +1,9 @@
 /**
- * The life of a task, as plain functions from its record and a step to its next record.
- *
- *   waiting ─begin─▶ working ◀─answer─ asking        done, failed and cancelled end any of the three.
- *      ▲                │ └─question─▶   │           retry takes a failed or cancelled task back to waiting.
- *      └── later, interrupted ◀──────────┘
+ * The state machine of a task. `transition` says which event a task takes in which state, and what follows. Each event
+ * that it takes becomes a step. docs/tasks.md has the diagram.
  */
-import { hash } from 'node:crypto';
-import type { Attempt, Cause } from '../../lib/dead-letter.js';
-import {
-  MAX_FAILURE_MESSAGE,
-  MAX_FAILURE_STACK,
-  type Step,
-  type StepKind,
-  type TaskFailure,
-  type TaskRecord,
-} from '../../lib/wire/task.js';
+import type { Body, StepKind, TaskFailure, TaskRecord, TaskState } from '../../lib/wire/task.js';
+import { shortFailure } from './failures.js';
 
 /** Every message of a task repeats this, so the newest one is the whole truth. */
 export interface Head {
@@ -28,104 +17,118 @@ export interface Head {
   readonly parentRound?: number | undefined;
 }
 
-/** Lists show the message of a record, so it is one short line. */
-const MAX_SHORT_MESSAGE = 200;
-
-/** `owner` is the asker, or the address of the parent. */
-export function addressOf(to: string, owner: string, id: string): string {
-  return `${hash('sha256', `${owner} ${id}`, 'hex').slice(0, 20)}@${to}`;
+export interface TaskEvent {
+  readonly kind: StepKind;
+  readonly from: string;
+  /** A worker's event names its attempt, and counts its steps. */
+  readonly run?: string | undefined;
+  readonly seq?: number | undefined;
+  /** An event of the home that concerns only the attempt of this name. */
+  readonly of?: string | undefined;
+  /** For `answer`: the number of the question, if it matters. */
+  readonly question?: number | undefined;
+  readonly body?: Body | undefined;
+  /** Becomes the body. */
+  readonly failure?: TaskFailure | undefined;
+  readonly token?: string | undefined;
+  readonly textEnd?: number | undefined;
 }
 
-export function isRunning({ state }: TaskRecord): boolean {
-  return state === 'working' || state === 'asking';
+export type Refusal = 'TASK_LOST' | 'TASK_ENDED' | 'TASK_NOT_FAILED' | 'NO_QUESTION';
+
+type Row = Readonly<Partial<Record<StepKind, TaskState>>>;
+
+const ENDS: Row = { done: 'done', failed: 'failed', cancelled: 'cancelled' };
+
+function whileRunning(state: TaskState): Row {
+  const staying = { progress: state, text: state, child: state, note: state };
+  return { ...staying, question: 'asking', later: 'waiting', interrupted: 'waiting', ...ENDS };
 }
 
-/** The record after a step that `from` made at the time `at`. */
-export function recordAfter(
-  before: TaskRecord,
-  kind: StepKind,
-  from: string,
-  at: number,
-  failure?: TaskFailure,
-): TaskRecord {
+/** By state and event: the next state. */
+const NEXT: Readonly<Record<TaskState, Row>> = {
+  waiting: { begin: 'working', note: 'waiting', ...ENDS },
+  working: whileRunning('working'),
+  asking: { ...whileRunning('asking'), answer: 'working' },
+  done: {},
+  failed: { retry: 'waiting' },
+  cancelled: { retry: 'waiting' },
+};
+
+/** For the events of an asker. All others get TASK_LOST. */
+const REFUSALS: Readonly<Partial<Record<StepKind, Refusal>>> = {
+  answer: 'NO_QUESTION',
+  note: 'TASK_ENDED',
+  cancelled: 'TASK_ENDED',
+  retry: 'TASK_NOT_FAILED',
+};
+
+/** The head after an event at the time `at`, or why the task does not take the event. */
+export function transition(head: Head, event: TaskEvent, at: number): Head | Refusal {
+  const { kind, from, run, seq } = event;
+  const before = head.task;
+  const state = NEXT[before.state][kind];
+  if (state === undefined || !isMeantFor(head, event)) return REFUSALS[kind] ?? 'TASK_LOST';
   const steps = before.steps + 1;
-  const record = { ...before, steps, updatedAt: at };
-  switch (kind) {
-    case 'begin':
-      return { ...record, state: 'working', worker: from, attempts: before.attempts + 1, startedAt: at };
-    case 'question':
-      return { ...record, state: 'asking', question: steps };
-    case 'answer':
-      return { ...record, state: 'working', question: null };
-    case 'later':
-      return { ...record, state: 'waiting', question: null, attempts: before.attempts - 1 };
-    case 'interrupted':
-      return { ...record, state: 'waiting', question: null };
-    case 'retry':
-      return { ...record, state: 'waiting', endedAt: null, error: null };
-    case 'done':
-      // A worker from before tasks only acks its job, and never begins.
-      return { ...record, state: kind, question: null, endedAt: at, worker: from };
-    case 'cancelled':
-      return { ...record, state: kind, question: null, endedAt: at };
-    case 'failed':
-      return { ...record, state: kind, question: null, endedAt: at, error: shortFailure(failure!) };
-    default:
-      return record;
-  }
+  const isBegin = kind === 'begin';
+  // A spread with further fields would take V8 some microseconds.
+  const task: TaskRecord = {
+    address: before.address,
+    id: before.id,
+    to: before.to,
+    asker: before.asker,
+    parent: before.parent,
+    depth: before.depth,
+    conversation: before.conversation,
+    state,
+    worker: isBegin || kind === 'done' ? from : before.worker,
+    attempts: before.attempts + Number(isBegin) - Number(kind === 'later'),
+    steps,
+    question: kind === 'question' ? steps : state === 'asking' ? before.question : null,
+    createdAt: before.createdAt,
+    startedAt: isBegin ? at : before.startedAt,
+    updatedAt: at,
+    endedAt: kind in ENDS ? at : null,
+    deadlineAt: before.deadlineAt,
+    error: kind === 'failed' ? shortFailure(event.failure!) : null,
+  };
+  const { round, parentRound } = head;
+  if (kind === 'retry') return { task, round: (round ?? 0) + 1, parentRound };
+  if (run === undefined) return { task, run: head.run, seq: head.seq, last: head.last, round, parentRound };
+  return { task, run, seq, last: steps, round, parentRound };
 }
 
-function shortFailure({ cause, message }: TaskFailure): TaskFailure {
-  return { cause, message: cut(message, MAX_SHORT_MESSAGE).replace(/\s+/g, ' ') };
+/** An event may be late, and meant for an earlier attempt or question. */
+function isMeantFor(head: Head, { kind, from, run, of, question }: TaskEvent): boolean {
+  if (kind === 'begin') return true;
+  if (run !== undefined) return isAttemptOf(head, from, run);
+  if (of !== undefined) return isRunning(head.task) && head.run === of;
+  // A worker from before tasks only acks its job. One that has begun the task ends it with a step.
+  if (kind === 'done') return !isRunning(head.task) && head.task.worker !== from;
+  return question === undefined || question === head.task.question;
 }
 
-/** Cuts a worker's failure to a size that fits into every frame. */
-export function boundedFailure({ cause, message, stack }: TaskFailure): TaskFailure {
-  return { cause, message: cut(message, MAX_FAILURE_MESSAGE), stack: stack && cut(stack, MAX_FAILURE_STACK) };
+/** Whether the task would take the event. */
+export function takes(head: Head, event: TaskEvent): boolean {
+  return typeof transition(head, event, 0) !== 'string';
 }
 
-/** JSON takes six bytes for a control character or half a surrogate pair. */
-function cut(text: string, most: number): string {
-  return text.slice(0, most).replace(/[^\P{Cc}\n\t]|\p{Cs}/gu, ' ');
+/** Whether an attempt runs. */
+export function isRunning({ state }: TaskRecord): boolean {
+  return NEXT[state].interrupted !== undefined;
 }
 
-/** An attempt that is cut off sooner than this (ms) may have crashed its worker. Deploys are further apart. */
-const SHORT_ATTEMPT = 60_000;
-const MAX_SHORT_ATTEMPTS = 10;
-
-/** Whether many attempts in a row were short, the running one too. A handler can work on, and crash, beside a wait. */
-export function isCrashLoop(steps: readonly Pick<Step, 'kind' | 'at'>[], now: number): boolean {
-  let short = 0;
-  let begunAt = 0;
-  for (const { kind, at } of steps) {
-    if (kind === 'begin') begunAt = at;
-    else if (kind === 'retry') short = 0;
-    else if (kind === 'interrupted') short = at - begunAt < SHORT_ATTEMPT ? short + 1 : 0;
-  }
-  return short >= MAX_SHORT_ATTEMPTS && now - begunAt < SHORT_ATTEMPT;
+/** Whether the attempt `run` of `worker` runs. */
+export function isAttemptOf(head: Head, worker: string, run: string): boolean {
+  return head.run === run && head.task.worker === worker && isRunning(head.task);
 }
 
-export const PAST_DEADLINE: TaskFailure = { cause: 'deadline', message: 'The deadline has passed.' };
-export const DAMAGED: TaskFailure = { cause: 'damaged', message: 'The stored payload is lost or damaged.' };
-
-/** Why an attempt has ended without a step of its worker. `attempt` is the mailbox's note of that, if it has one. */
-export function failureOfAttempt(worker: string, attempt?: Attempt): TaskFailure {
-  if (attempt?.outcome === 'nack') {
-    const [message, ...stack] = attempt.reason.split('\n');
-    return { cause: 'error', message, stack: stack.join('\n') || undefined };
-  }
-  const how =
-    attempt === undefined
-      ? 'no longer has the task'
-      : attempt.outcome === 'left'
-        ? 'died or lost its connection'
-        : 'fell silent, or blocked beyond its lease';
-  return { cause: 'lost', message: `The worker ${worker} ${how}.` };
+/** The name of an attempt that the home begins now. The time tells it from those of an earlier task of that id. */
+export function homeRunOf({ task }: Head, at: number): string {
+  return `@${task.steps + 1}.${at.toString(36)}`;
 }
 
-/** Why a task fails whose job has left its mailbox without an ack. */
-export function failureOfDeath(cause: Cause | 'removed', last: Attempt | undefined): TaskFailure {
-  if (cause === 'removed') return { cause, message: 'An admin has removed the task from its mailbox.' };
-  if (cause === 'expired') return { cause, message: 'No worker took the task while its mailbox kept it.' };
-  return last === undefined ? DAMAGED : failureOfAttempt(last.consumer, last);
+/** The home has begun the running attempt, and its worker has made no step. So the handler may never have started. */
+export function isUnconfirmed({ run, last }: Head): boolean {
+  return run?.startsWith(`@${last}.`) === true;
 }

@@ -5,8 +5,8 @@ import { TASK_STATES, type TaskPage, type TaskRecord } from '../../lib/wire/task
 import type { TaskListQuery } from '../control/task-query.js';
 import type { Steps } from '../queues/chores.js';
 import { partition } from '../queues/partition.js';
+import { addressOf } from './address.js';
 import type { Book } from './book.js';
-import { addressOf } from './life.js';
 import { compare, noCounts, type Place } from './roll.js';
 
 const TASKS_PER_STEP = 64;

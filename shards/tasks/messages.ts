@@ -39,6 +39,8 @@ export interface Mark extends Head {
   readonly from?: string;
   /** Recognises a repeat of the step. For a `child` it is the child's address. */
   readonly token?: string | undefined;
+  /** For `text`: see `Piece`. */
+  readonly textEnd?: number | undefined;
   /** The asker was waiting for this last step, or it is a cancel. So no `seen` follows. */
   readonly isRead?: true | undefined;
   /** An `input` keeps these for the next job. */

@@ -1,15 +1,18 @@
 /**
- * Keeps a task and its job in step. The functions compare the two, and do what is missing. So they also finish
- * what a crash or a full disk has interrupted.
+ * Keeps a task and its job in step. What happens to the job is an event for the task. A step cannot be stored at every
+ * moment, so such events are first *reported*. They stay until their steps are safe, and the task takes each only once.
  */
 
-import { hasEnded } from '../../lib/wire/task.js';
+import { hasEnded, type TaskFailure } from '../../lib/wire/task.js';
+import type { LeaseEnd } from '../mailboxes/task-hooks.js';
 import { dueSince } from '../queues/mailbox/attempts.js';
 import { Consumer } from '../queues/mailbox/consumer.js';
 import { EntryState, type MailboxEntry } from '../queues/mailbox/mailbox-entry.js';
 import { BUS_NAME } from '../routing/sender-ids.js';
 import type { Book } from './book.js';
-import { DAMAGED, failureOfAttempt, isRunning, PAST_DEADLINE } from './life.js';
+import { DAMAGED, failureOfAttempt, PAST_DEADLINE } from './failures.js';
+import { isRunning, isUnconfirmed, type TaskEvent, takes } from './life.js';
+import { jsonBody } from './messages.js';
 import type { Task } from './task.js';
 
 /** A handler that was told to stop keeps its key for at most this long (ms). */
@@ -22,30 +25,54 @@ export function jobHeldBy(task: Task, worker: string | null): MailboxEntry | nul
   return consumer?.name === worker && !consumer.isRequeueing ? job : null;
 }
 
-/** Whether the latest attempt runs, and still has the job. */
+/** Whether the latest attempt runs, and still has the job. Each event of the job ends an attempt. */
 export function isHeld(task: Task): boolean {
-  const { record, head, lost, fate } = task;
-  const isLost = lost !== null && lost.run === head.run;
-  return isRunning(record) && fate === null && !isLost && jobHeldBy(task, record.worker) !== null;
+  const { record, head, reported } = task;
+  if (reported?.some((event) => takes(head, event))) return false;
+  return isRunning(record) && jobHeldBy(task, record.worker) !== null;
 }
 
-/** Writes the step that tells what has happened to the job, if one is due. Throws like `Book.addStep`. */
-export function tellFate(book: Book, task: Task): void {
-  const { record } = task;
-  if (hasEnded(record.state)) return;
-  // The check of deadlines may not have come yet, and no attempt must begin meanwhile.
+export function report(task: Task, event: TaskEvent): void {
+  task.reported ??= [];
+  if (!task.reported.some(({ kind, of }) => kind === event.kind && of === event.of))
+    task.reported.push(event);
+}
+
+export function failing(failure: TaskFailure): TaskEvent {
+  return { kind: 'failed', from: BUS_NAME, failure };
+}
+
+/** The event for the latest attempt when its lease ends. One that has never reached its handler does not count. */
+export function endOfLease(task: Task, how: LeaseEnd): TaskEvent {
+  const { head } = task;
+  const of = head.run ?? '';
+  if (how === 'released' && isUnconfirmed(head))
+    return { kind: 'later', from: BUS_NAME, of, body: jsonBody({ ms: 0 }) };
+  const attempt = how === 'failed' ? task.findJob()?.attempts?.at(-1) : undefined;
+  return { kind: 'interrupted', from: BUS_NAME, of, failure: failureOfAttempt(head.task.worker!, attempt) };
+}
+
+/** Writes the steps for all that has happened to the job. Throws like `Book.addStep`. */
+export function catchUp(book: Book, task: Task): void {
   const job = task.findJob()?.followClock(book.home.clockShift);
-  if (job !== undefined && job.deadline <= book.now) task.fate ??= PAST_DEADLINE;
-  const { fate } = task;
-  if (fate !== null && 'doneBy' in fate) book.addStep(task, { kind: 'done', from: fate.doneBy });
-  else if (fate !== null) book.addStep(task, { kind: 'failed', from: BUS_NAME, failure: fate });
-  else if (task.job !== 0 && isRunning(record) && !isHeld(task)) interrupt(book, task);
+  // The check of deadlines may not have come yet, and no attempt must begin meanwhile.
+  if (job !== undefined && job.deadline <= book.now) book.addStep(task, failing(PAST_DEADLINE));
+  for (const event of task.reported ?? []) book.addStep(task, event);
+  // A mailbox that has moved here knows no leases.
+  if (task.job !== 0 && isRunning(task.record) && !isHeld(task)) book.addStep(task, endOfLease(task, 'lost'));
 }
 
-export function interrupt(book: Book, task: Task): void {
-  const { lost, head, record } = task;
-  const failure = lost !== null && lost.run === head.run ? lost.failure : failureOfAttempt(record.worker!);
-  book.addStep(task, { kind: 'interrupted', from: BUS_NAME, failure });
+/** Like `Book.addStep`, for a `begin`. The handler may outlast the task, and must keep the key meanwhile. */
+export function beginAttempt(book: Book, task: Task, begin: TaskEvent): boolean {
+  if (!book.addStep(task, begin)) return false;
+  task.awaited = null;
+  noteHandler(task);
+  return true;
+}
+
+/** The worker of a held task has made a call for it, so the job has left its socket. */
+export function noteHeard(task: Task): void {
+  task.home.mailbox.noteBegun(task.findJob()!, false, performance.now());
 }
 
 /** Call this when the job waits again. `mailboxAge` bounds the wait for a worker, so runs and pauses must not count. */
@@ -54,8 +81,7 @@ export function restartAge(task: Task, since: number): void {
   if (job !== undefined) job.readyAt = Math.max(since, dueSince(job));
 }
 
-/** Call this when an attempt has begun. Its handler may outlast the task, and must keep the key meanwhile. */
-export function noteHandler(task: Task): void {
+function noteHandler(task: Task): void {
   const { key, offset } = task.findJob()!;
   if (key !== '') task.handler = { run: task.head.run!, key, job: offset };
 }
@@ -102,7 +128,7 @@ export function restore(book: Book, task: Task): void {
   task.isOwn = true;
   if (hasEnded(record.state)) return;
   if (job === null) {
-    task.fate ??= DAMAGED;
+    report(task, failing(DAMAGED));
     return;
   }
   if (record.startedAt !== null) restartAge(task, isRunning(record) ? book.now : record.updatedAt);

@@ -1,11 +1,11 @@
 /** The safe steps of one task, in order. */
 
-import { MAX_STREAM_BYTES, type Step, type StepKind } from '../../lib/wire/task.js';
+import { MAX_STREAM_BYTES, type ReadCall, type Step, type StepKind } from '../../lib/wire/task.js';
 import type { MailboxEntry } from '../queues/mailbox/mailbox-entry.js';
 import { partition } from '../queues/partition.js';
 import { bodyOf, type Mark, payloadSizeOf } from './messages.js';
 
-export interface KeptStep extends Pick<Step, 'n' | 'kind' | 'at' | 'from' | 'attempt'> {
+export interface KeptStep extends Pick<Step, 'n' | 'kind' | 'at' | 'from' | 'attempt' | 'textEnd'> {
   readonly entry: MailboxEntry;
 }
 
@@ -38,13 +38,17 @@ export class StepLog {
   }
 
   /** Adds a step, and returns the messages that give way to it. */
-  add(entry: MailboxEntry, { task, kind: marked, from, token }: Mark, room: StreamRoom): MailboxEntry[] {
+  add(
+    entry: MailboxEntry,
+    { task, kind: marked, from, token, textEnd }: Mark,
+    room: StreamRoom,
+  ): MailboxEntry[] {
     const kind = marked as StepKind;
     const last = this.all.at(-1);
     const dropped =
       kind === 'retry' && last !== undefined && ENDS.has(last.kind) ? [this.all.pop()!.entry] : [];
     const attempt = task.attempts + Number(kind === 'later');
-    this.all.push({ n: task.steps, kind, at: task.updatedAt, from: from!, attempt, entry });
+    this.all.push({ n: task.steps, kind, at: task.updatedAt, from: from!, attempt, textEnd, entry });
     if (token !== undefined) this.#tokens = (this.#tokens ?? new Map()).set(token, task.steps);
     if (STREAM.has(kind)) this.#count(entry, 1);
     // Two give way to each new step, so that no turn removes thousands.
@@ -63,18 +67,22 @@ export class StepLog {
     this.#streamBytes += change * payloadSizeOf(entry);
   }
 
-  /** The steps behind `after` that fit into `room` bytes, at least one. Also returns how far it has looked. */
-  read(after: number, only: readonly StepKind[] | undefined, room: number): { steps: Step[]; after: number } {
+  /**
+   * The steps behind `after` that fit into `room` bytes, at least one. Also returns how far it has looked. A `live`
+   * follower gets all kinds, and the position of each text.
+   */
+  read(after: number, only: ReadCall['only'] | 'live', room: number): { steps: Step[]; after: number } {
     const { all } = this;
     const found = { steps: [] as Step[], after };
     let left = room;
     for (let i = partition(all.length, (index) => all[index].n <= after); i < all.length; i++) {
       const { n, kind, at, from, attempt, entry } = all[i];
-      if (only === undefined || only.includes(kind) || ENDS.has(kind)) {
+      const textEnd = only === 'live' ? all[i].textEnd : undefined;
+      if (only === undefined || only === 'live' || only.includes(kind) || ENDS.has(kind)) {
         const { encoding, data, signature } = bodyOf(entry);
         left -= data.length + (signature?.length ?? 0) + STEP_OVERHEAD;
         if (left < 0 && found.steps.length > 0) break;
-        found.steps.push({ n, kind, at, from, attempt, encoding, data, signature });
+        found.steps.push({ n, kind, at, from, attempt, textEnd, encoding, data, signature });
       }
       found.after = n;
     }

@@ -10,16 +10,19 @@ import {
   hasEnded,
   mailboxOfTask,
   type ReadCall,
-  type TaskCall,
+  type TaskAnswer,
   type TaskRecord,
 } from '../../lib/wire/task.js';
-import type { Caller, TaskQuery } from '../control/task-query.js';
+import type { Caller, Reply, TaskQuery } from '../control/task-query.js';
 import { BUS_NAME } from '../routing/sender-ids.js';
+import { findHeld, isHeldBy } from './access.js';
+import { addressOf } from './address.js';
 import type { Book } from './book.js';
-import { type Answer, checkRoomForStep, findHeld, numberOfToken, read, whenSafe } from './calls.js';
-import { type Forward, recordOf, SMALL_ROOM } from './forward.js';
-import { addressOf } from './life.js';
+import { checkRoomForStep, numberOfToken } from './calls.js';
+import { answerOf, type Forward, recordOf, refuse, replyWith, SMALL_ROOM } from './forward.js';
 import { bodyOf, jsonBody } from './messages.js';
+import { read } from './reads.js';
+import { isSafe } from './safe-wait.js';
 import type { Task } from './task.js';
 
 /** The children that are cancelled at a time, and the pause before the home of one is asked again (ms). */
@@ -36,23 +39,30 @@ export class Subtasks {
   }
 
   /** Carries out a call that a worker makes for the task `call.parent`. */
-  async pass(book: Book, query: TaskQuery): Promise<Answer> {
+  pass(book: Book, query: TaskQuery, reply: Reply): void {
     const { parent: claim, ...call } = query.call;
-    const parent = findHeld(book, query.caller, claim!.task, claim!.run);
+    const held = (): Task => findHeld(book, query.caller, claim!.task, claim!.run);
+    const parent = held();
     book.home.mailbox.noteBegun(parent.findJob()!, true, performance.now());
     const caller = callerFor(parent, query.caller.name);
-    const forward = (mailbox: string, passed: TaskCall): Promise<Answer> =>
-      this.#forward({ ...query, mailbox, caller, call: passed });
-    if (call.call === 'read' && call.wait)
-      return whileWaiting(parent, call.task, () => forward(mailboxOfTask(call.task)!, call));
-    if (call.call !== 'ask') return forward(mailboxOfTask(call.task)!, call);
+    if (call.call === 'ask') {
+      replyWith(this.#ask(book, held, { ...query, mailbox: call.to, caller, call }, call), reply);
+      return;
+    }
+    const isHeld = (): boolean => isHeldBy(parent, query.caller, claim!.run);
+    const passed = call.call === 'read' && call.wait ? whileWaiting(parent, call.task, isHeld, reply) : reply;
+    this.#forward({ ...query, mailbox: mailboxOfTask(call.task)!, caller, call }, passed);
+  }
 
-    const child = await this.#record(book, parent, call);
-    findHeld(book, query.caller, claim!.task, claim!.run);
+  /** `held` gives the parent, or throws if its attempt is over. */
+  async #ask(book: Book, held: () => Task, query: TaskQuery, call: AskCall): Promise<TaskAnswer> {
+    const child = await this.#record(book, held(), call);
+    const parent = held();
     const left = parent.findJob()!.followClock(book.home.clockShift).deadline - book.now;
-    const deadline = Math.max(1, Math.ceil(Math.min(left, call.deadline ?? Number.POSITIVE_INFINITY)));
+    const least = Math.max(1, Math.ceil(Math.min(left, call.deadline ?? Number.POSITIVE_INFINITY)));
+    const deadline = Number.isFinite(least) ? least : undefined;
     try {
-      return await forward(call.to, { ...call, deadline: Number.isFinite(deadline) ? deadline : undefined });
+      return await answerOf(this.#forward, { ...query, call: { ...call, deadline } });
     } finally {
       // A cancel may have overtaken the ask.
       if (hasGivenUp(parent)) void this.#cancel(parent, child.address);
@@ -71,20 +81,21 @@ export class Subtasks {
       checkRoomForStep(parent);
       book.addStep(parent, { kind: 'child', from: BUS_NAME, body: jsonBody(child), token: child.address });
     }
-    await whenSafe(parent);
+    await isSafe(book, parent);
     return child;
   }
 
   /** Carries out a parent's read that waits. This runs at the child's home. */
-  async awaitChild(book: Book, caller: Caller, call: ReadCall, room: number): Promise<Answer> {
-    await this.#checkDeadlock(book, caller.parent!.address, call.task);
+  awaitChild(book: Book, { caller, room }: TaskQuery, call: ReadCall, reply: Reply): void {
     const wait = { child: call.task, worker: caller.name };
+    const counted = untilEnd(reply, () => book.waits.delete(wait));
     book.waits.add(wait);
-    try {
-      return await read(book, caller, call, room);
-    } finally {
-      book.waits.delete(wait);
-    }
+    // The key may get its holder later. So a parent that waits for a key reads again, which repeats the check.
+    const job = book.byAddress.get(call.task)?.findJob();
+    const checked = job?.key && !job.holdsKey ? { ...call, follow: false } : call;
+    this.#checkDeadlock(book, caller.parent!.address, call.task)
+      .then(() => read(book, caller, checked, room, counted))
+      .catch((error: unknown) => refuse(counted, error));
   }
 
   /**
@@ -120,7 +131,7 @@ export class Subtasks {
       // A read of the steps would mark a result as read.
       const call = { call: 'read', task, after: 0, input: true } as const;
       try {
-        await this.#forward({ op: 'task', mailbox: mailboxOfTask(task)!, caller, call, room: SMALL_ROOM });
+        await answerOf(this.#forward, { mailbox: mailboxOfTask(task)!, caller, call, room: SMALL_ROOM });
       } catch (error) {
         if (!(error instanceof FlowbusError)) throw error;
       }
@@ -133,7 +144,6 @@ export class Subtasks {
     if (parent.home.isShut && mailbox === parent.record.to) return;
     const isLate = parent.record.error?.cause === 'deadline' || undefined;
     const query: TaskQuery = {
-      op: 'task',
       mailbox,
       caller: { ...callerFor(parent, BUS_NAME), isLate },
       call: { call: 'step', task: child, kind: 'cancelled' },
@@ -142,7 +152,7 @@ export class Subtasks {
     // The next home of a mailbox that has moved takes this over.
     while (hasGivenUp(parent) && !parent.home.isOutranked) {
       try {
-        await this.#forward(query);
+        await answerOf(this.#forward, query);
         return;
       } catch (error) {
         if (!(error instanceof FlowbusError)) throw error;
@@ -160,21 +170,46 @@ async function forEachChild(parent: Task, visit: (address: string) => Promise<vo
   while (children.length > 0) await Promise.all(children.splice(0, AT_ONCE).map(visit));
 }
 
+/** Passes all on to `reply`. When the call is over, `onEnd` gets its last answer, or null after a failure. */
+function untilEnd(reply: Reply, onEnd: (last: TaskAnswer | null) => void): Reply {
+  let latest: TaskAnswer | null = null;
+  const goesOn = (isWanted: boolean): boolean => {
+    if (!isWanted) onEnd(latest);
+    return isWanted;
+  };
+  return {
+    answer: (answer) => {
+      latest = answer;
+      return goesOn(reply.answer(answer) && answer.more === true);
+    },
+    piece: (piece) => goesOn(reply.piece(piece)),
+    fail: (error) => {
+      onEnd(null);
+      reply.fail(error);
+    },
+  };
+}
+
 /**
  * Counts the parent as waiting until a read shows the end of the child, or fails. If its worker has died meanwhile, it
- * stays so: that death must not count against it.
+ * stays so: that death must not count against it. The read ends with the first answer after the parent's attempt.
  */
-async function whileWaiting(parent: Task, child: string, poll: () => Promise<Answer>): Promise<Answer> {
+function whileWaiting(parent: Task, child: string, isHeld: () => boolean, reply: Reply): Reply {
   parent.awaited ??= new Set();
   const awaited = parent.awaited.add(child);
-  let isOver = true;
-  try {
-    const answer = await poll();
-    isOver = hasEnded(answer.task.state);
-    return answer;
-  } finally {
+  const whileHeld: Reply = {
+    answer: (answer) => {
+      if (isHeld()) return reply.answer(answer);
+      reply.answer({ ...answer, more: undefined });
+      return false;
+    },
+    piece: (piece) => reply.piece(piece),
+    fail: (error) => reply.fail(error),
+  };
+  return untilEnd(whileHeld, (last) => {
+    const isOver = last === null || hasEnded(last.task.state);
     if (isOver && !parent.findJob()?.consumer?.left) awaited.delete(child);
-  }
+  });
 }
 
 /** The task has failed or was cancelled, or an admin has removed its mailbox. */

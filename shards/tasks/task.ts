@@ -3,11 +3,12 @@
  * see only `safe`, which is as safe as an acked message.
  */
 import type { ErrorCode } from '../../lib/errors.js';
-import type { TaskFailure, TaskRecord } from '../../lib/wire/task.js';
+import type { TaskRecord } from '../../lib/wire/task.js';
 import type { Home } from '../mailboxes/home.js';
 import type { HeapItem } from '../queues/deadline-heap.js';
 import type { MailboxEntry } from '../queues/mailbox/mailbox-entry.js';
-import type { Head } from './life.js';
+import type { Head, TaskEvent } from './life.js';
+import type { LiveText } from './live-text.js';
 import type { Mark } from './messages.js';
 import { StepLog } from './steps.js';
 
@@ -25,20 +26,30 @@ export interface Write {
   isSafe: boolean;
 }
 
-/** An end that the home has yet to write. */
-export type Fate = { readonly doneBy: string } | TaskFailure;
+/** A call that waits for a change of its task. See watchers.ts. */
+export interface Watcher extends HeapItem {
+  readonly task: Task;
+  /** Called at each change, and with `isDue` when its time is over. Returns whether it waits on. */
+  look(isDue: boolean): boolean;
+}
 
 export class Task implements HeapItem {
   readonly home: Home;
   head: Head;
   safe: TaskRecord | null = null;
   readonly writes: Write[] = [];
+  /** The events that its mailbox has reported, until their steps are safe. Null if there are none. See settling.ts. */
+  reported: TaskEvent[] | null = null;
   /** The offset of its job, or 0. The mailbox replaces the objects of waiting messages. */
   job = 0;
   readonly steps = new StepLog();
+  /** Null until the running attempt sends a piece. */
+  liveText: LiveText | null = null;
   input: MailboxEntry | null = null;
   seen: MailboxEntry | null = null;
   isRead = false;
+  /** Null while no call waits. */
+  watchers: Watcher[] | null = null;
   /** Reads of its asker that wait. */
   readers = 0;
   /** The children that its attempt waits for, by address. Null until the first. */
@@ -49,14 +60,9 @@ export class Task implements HeapItem {
   releasedAt: number | null = null;
   /** This home has written or restored it. Messages from another home then add nothing. */
   isOwn = false;
-  fate: Fate | null = null;
-  /** The job was taken from the attempt `run`. */
-  lost: { readonly run: string | undefined; readonly failure: TaskFailure } | null = null;
   /** It was dropped, or its mailbox has moved. */
   isGone = false;
   heapAt = -1;
-  /** Null until the first call waits. */
-  #waiters: Set<() => void> | null = null;
 
   constructor(home: Home, head: Head) {
     this.home = home;
@@ -84,34 +90,5 @@ export class Task implements HeapItem {
   /** The kept messages. The last step comes last, so a crash in the middle of their removal leaves the task ended. */
   get kept(): MailboxEntry[] {
     return [this.seen, this.input, ...this.steps.all.map(({ entry }) => entry)].filter((one) => one !== null);
-  }
-
-  /**
-   * Resolves with the first result of `look` that is not null, or with null after `ms` or when the task is gone.
-   * It looks at once and at each change, so the result is made before the task can give way.
-   */
-  when<T>(look: () => T | null, ms: number): Promise<T | null> | T | null {
-    const found = look();
-    if (found !== null || ms === 0) return found;
-    this.#waiters ??= new Set();
-    const waiters = this.#waiters;
-    return new Promise((resolve) => {
-      const end = (result: T | null): void => {
-        clearTimeout(timer);
-        waiters.delete(waiter);
-        if (waiters.size === 0) this.#waiters = null;
-        resolve(result);
-      };
-      const waiter = (): void => {
-        const result = this.isGone ? null : look();
-        if (result !== null || this.isGone) end(result);
-      };
-      const timer = setTimeout(end, ms, null).unref();
-      waiters.add(waiter);
-    });
-  }
-
-  changed(): void {
-    if (this.#waiters !== null) for (const waiter of this.#waiters) waiter();
   }
 }

@@ -2,10 +2,11 @@
  * The tasks that live on this shard. A task is a job and its steps, all in the mailbox of its target. Steps are
  * messages that the mailbox keeps and never delivers. So tasks are journaled, copied and moved like all messages.
  *
- *   calls.ts     decides what askers and workers may do; subtasks.ts passes on the calls of parents
- *   life.ts      says what a step does to the record
+ *   router.ts    takes a call to the home of its task, on any shard or node
+ *   life.ts      is the state machine of a task
+ *   calls.ts     carries out the calls of askers and workers; reads.ts serves followers; subtasks.ts serves parents
  *   book.ts      writes and indexes the messages of one mailbox's tasks
- *   settling.ts  keeps a task and its job in step
+ *   settling.ts  keeps a task and its job in step; early-begin.ts begins a task with its delivery
  *   finished.ts  says which finished tasks give way, with parents.ts for subtasks and asker-shares.ts for `stored`
  *
  * The door of a client is connections/task-calls.ts.
@@ -14,14 +15,21 @@
 import type { Cause } from '../../lib/dead-letter.js';
 import { FlowbusError } from '../../lib/errors.js';
 import type { InParts } from '../../lib/wire/stand-in.js';
-import { canRunAgain, hasEnded, type StepKind, type TaskPage } from '../../lib/wire/task.js';
+import {
+  type AskCall,
+  canRunAgain,
+  hasEnded,
+  type StepCall,
+  type StepKind,
+  type TaskPage,
+} from '../../lib/wire/task.js';
 import { isOfTask } from '../../lib/wire/task-mark.js';
-import type { TaskListQuery, TaskQuery } from '../control/task-query.js';
+import type { PieceQuery, Reply, TaskListQuery, TaskQuery } from '../control/task-query.js';
 import type { Journal } from '../journal/journal.js';
 import type { Home } from '../mailboxes/home.js';
 import type { MailboxTable } from '../mailboxes/mailbox-table.js';
 import type { MailboxWriter } from '../mailboxes/mailbox-writer.js';
-import type { TaskHooks } from '../mailboxes/task-hooks.js';
+import type { LeaseEnd, TaskHooks } from '../mailboxes/task-hooks.js';
 import type { Keeper } from '../payloads/keeper.js';
 import { atOnce, type Steps } from '../queues/chores.js';
 import { DeadlineHeap } from '../queues/deadline-heap.js';
@@ -31,16 +39,21 @@ import type { Exchange } from '../routing/exchange.js';
 import { C } from '../telemetry/counters.js';
 import type { CapabilityUsage } from '../telemetry/usage.js';
 import { Book, type Library } from './book.js';
-import { type Answer, ask, mayStore, read, step } from './calls.js';
+import { BusyCallers } from './busy-callers.js';
+import { addPiece, ask, mayStore, step } from './calls.js';
+import { beginEarly } from './early-begin.js';
+import { failureOfDeath, isCrashLoop, PAST_DEADLINE } from './failures.js';
 import { Finished } from './finished.js';
-import type { Forward } from './forward.js';
-import { failureOfAttempt, failureOfDeath, isCrashLoop, isRunning, PAST_DEADLINE } from './life.js';
+import { answerOf, type Forward, refuse, replyWith } from './forward.js';
+import { isRunning, type TaskEvent, takes } from './life.js';
 import { pageOfShard } from './lists.js';
 import { partsOfBody, TaskFrames } from './messages.js';
-import { isHeld, removeJob, restartAge, restore, tellFate } from './settling.js';
+import { read } from './reads.js';
+import { catchUp, endOfLease, failing, isHeld, removeJob, report, restartAge, restore } from './settling.js';
 import { payerOfParts, roomOf } from './step-room.js';
 import { Subtasks } from './subtasks.js';
 import type { Task } from './task.js';
+import { Watchers } from './watchers.js';
 
 export interface TaskSettings {
   /** Milliseconds. */
@@ -60,6 +73,8 @@ export class Tasks implements TaskHooks, Library {
   readonly frames: TaskFrames;
   readonly finished: Finished;
   readonly deadlines = new DeadlineHeap<Task>();
+  readonly watchers = new Watchers();
+  readonly busyCallers = new BusyCallers();
   readonly #table: MailboxTable;
   readonly #keeper: Keeper;
   readonly #subtasks: Subtasks;
@@ -88,8 +103,25 @@ export class Tasks implements TaskHooks, Library {
     this.#subtasks = new Subtasks(forward, taskDepth);
   }
 
-  /** Carries out a call for a mailbox of this shard. It may throw at once, or reject. */
-  answer(query: TaskQuery): Promise<Answer> {
+  /** Carries out a call for a mailbox of this shard. */
+  answer(query: TaskQuery, reply: Reply): void {
+    try {
+      this.#carryOut(query, reply);
+    } catch (error) {
+      refuse(reply, error);
+    }
+  }
+
+  /** A piece for a mailbox of this shard. */
+  addPiece({ mailbox, caller, call }: PieceQuery): void {
+    const home = this.#table.named(mailbox)?.home;
+    const book = home && this.#books.get(home);
+    if (book == null) return;
+    this.busyCallers.note(mailbox, caller.name);
+    addPiece(book, caller, call);
+  }
+
+  #carryOut(query: TaskQuery, reply: Reply): void {
     const { mailbox, caller, call, room } = query;
     const home = this.#table.named(mailbox)?.home;
     // A node that has just started does not know yet whether a copy has taken over meanwhile.
@@ -98,25 +130,31 @@ export class Tasks implements TaskHooks, Library {
     this.exchange.tick();
     const book = this.#bookOf(home);
     if (this.#unflushed.has(book)) throw new FlowbusError('MAILBOX_UNAVAILABLE');
-    if (call.parent !== undefined) return this.#subtasks.pass(book, query);
-    if (call.call === 'read' && call.wait && caller.parent !== undefined)
-      return this.#subtasks.awaitChild(book, caller, call, room);
-    if (call.call === 'read') return read(book, caller, call, room);
+    this.busyCallers.note(mailbox, caller.name);
+    if (call.parent !== undefined) this.#subtasks.pass(book, query, reply);
+    else if (call.call !== 'read') this.#change(book, query, call, reply);
+    else if (call.wait && caller.parent !== undefined) this.#subtasks.awaitChild(book, query, call, reply);
+    else read(book, caller, call, room, reply);
+  }
+
+  #change(book: Book, query: TaskQuery, call: AskCall | StepCall, reply: Reply): void {
+    const { caller } = query;
+    const { home } = book;
     const parts = partsOfBody(call.body);
-    if (parts === null || !mayStore(book, caller, call) || home.payloads?.has(parts))
-      return call.call === 'ask' ? ask(book, caller, call) : step(book, caller, call);
+    if (parts === null || !mayStore(book, caller, call) || home.payloads?.has(parts)) {
+      if (call.call === 'ask') ask(book, caller, call, reply);
+      else step(book, caller, call, reply);
+      return;
+    }
     const kept =
       call.call === 'ask'
         ? this.#keeper.keep(home, parts, 'job', caller.name)
         : this.#keepParts(book.byAddress.get(call.task)!, call.kind, parts);
-    return kept.then(async () => {
-      try {
-        // The task and its mailbox may have changed meanwhile.
-        return await this.answer(query);
-      } finally {
-        home.payloads?.discard(parts);
-      }
-    });
+    // The task and its mailbox may change meanwhile, so the call starts again.
+    const stored = kept.then(() =>
+      answerOf(this.answer.bind(this), query).finally(() => home.payloads?.discard(parts)),
+    );
+    replyWith(stored, reply);
   }
 
   #keepParts(task: Task, kind: StepKind, parts: InParts): Promise<void> {
@@ -163,23 +201,25 @@ export class Tasks implements TaskHooks, Library {
       this.#drop(task);
   }
 
+  begin(home: Home, job: MailboxEntry): boolean {
+    const book = this.#books.get(home);
+    const task = book?.byJob.get(job.offset);
+    return task !== undefined && !this.#unflushed.has(book!) && beginEarly(book!, this.frames, task, job);
+  }
+
   takesAck(home: Home, consumer: Consumer, offset: number): boolean {
     const task = this.#books.get(home)?.byJob.get(offset);
     if (task === undefined) return false;
-    const { state, worker } = task.record;
-    // A worker that has begun the task ends it with a step. Its ack may belong to an attempt that it has lost.
-    if (state === 'waiting' && worker !== consumer.name && task.findJob()?.consumer === consumer) {
-      task.fate ??= { doneBy: consumer.name };
-      this.#settleSoon(task);
-    }
+    const done: TaskEvent = { kind: 'done', from: consumer.name };
+    if (task.findJob()?.consumer === consumer && takes(task.head, done)) this.#report(task, done);
     return true;
   }
 
   onlyWaits(home: Home, job: MailboxEntry): boolean {
     const task = this.#books.get(home)?.byJob.get(job.offset);
     if (task === undefined || !isHeld(task)) return false;
-    const waits = task.record.state === 'asking' || task.waitsForChild;
-    return waits && !isCrashLoop(task.steps.all, this.exchange.wall.now());
+    const isWaiting = task.record.question !== null || task.waitsForChild;
+    return isWaiting && !isCrashLoop(task.steps.all, this.exchange.wall.now());
   }
 
   serveDismissed(home: Home): void {
@@ -191,24 +231,21 @@ export class Tasks implements TaskHooks, Library {
       if (dismissed.has(worker)) home.mailbox.claim(book!.byAddress.get(child)?.job ?? 0, worker);
   }
 
-  returned(home: Home, job: MailboxEntry, hasFailed: boolean): void {
+  returned(home: Home, job: MailboxEntry, how: LeaseEnd): void {
     const task = this.#books.get(home)?.byJob.get(job.offset);
-    if (task === undefined || !isRunning(task.record)) return;
-    const { run } = task.head;
-    const failure = failureOfAttempt(task.record.worker!, hasFailed ? job.attempts?.at(-1) : undefined);
-    if (task.lost === null || task.lost.run !== run) task.lost = { run, failure };
-    restartAge(task, this.exchange.wall.now());
-    this.#settleSoon(task);
+    if (task === undefined) return;
+    // The journal may yet refuse the step that has ended the attempt.
+    if (isRunning(task.record) || task.writes.length > 0) this.#report(task, endOfLease(task, how));
+    if (isRunning(task.record)) restartAge(task, this.exchange.wall.now());
   }
 
   died(home: Home, job: MailboxEntry, cause: Cause | 'removed'): boolean {
     const task = this.#books.get(home)?.byJob.get(job.offset);
     if (task === undefined) return false;
     const isLate = cause === 'expired' && job.deadline <= this.exchange.wall.now();
-    task.fate ??= isLate ? PAST_DEADLINE : failureOfDeath(cause, job.attempts?.at(-1));
     // The job stays until the failure is safe. Otherwise a crash would leave an open task that nobody can get.
     home.mailbox.keep(job);
-    this.#settleSoon(task);
+    this.#report(task, failing(isLate ? PAST_DEADLINE : failureOfDeath(cause, job.attempts?.at(-1))));
     return true;
   }
 
@@ -249,11 +286,16 @@ export class Tasks implements TaskHooks, Library {
     // A message that comes from elsewhere may not be the task's last.
     if (!task.isOwn) this.#settleSoon(task);
     else if (hasEnded(task.record.state)) this.#finish(book, task);
-    else if (task.fate !== null || task.lost !== null || task.input !== null) this.#settleSoon(task);
+    else if (task.reported !== null || task.input !== null) this.#settleSoon(task);
   }
 
   onRetry(task: Task): void {
     void this.#subtasks.keepChildren(task);
+  }
+
+  #report(task: Task, event: TaskEvent): void {
+    report(task, event);
+    this.#settleSoon(task);
   }
 
   #settleSoon(task: Task): void {
@@ -291,12 +333,13 @@ export class Tasks implements TaskHooks, Library {
       return;
     }
     try {
-      tellFate(book, task);
+      catchUp(book, task);
+      if (task.writes.length === 0) task.reported = null;
     } catch (error) {
       if (!(error instanceof FlowbusError)) throw error;
       this.#stuck.add(task);
     }
-    task.changed();
+    this.watchers.changed(task);
     if (task.writes.length > 0) return;
     if (hasEnded(task.record.state)) this.#finish(book, task);
     else if (task.job !== 0) book.replace(task, 'input', null);
@@ -307,7 +350,7 @@ export class Tasks implements TaskHooks, Library {
     if (removeJob(book, task) && state === 'done') this.exchange.counters[C.mailboxAcks]++;
     if (!canRunAgain(state)) book.replace(task, 'input', null);
     void this.#subtasks.endChildren(task);
-    if (task.readers > 0) this.finished.hold(task);
+    task.reported = null;
     this.finished.add(task);
   }
 
@@ -318,12 +361,11 @@ export class Tasks implements TaskHooks, Library {
   check(): void {
     const { wall } = this.exchange;
     const now = wall.now() - wall.shift;
-    for (let task = this.deadlines.pop(now); task !== null; task = this.deadlines.pop(now)) {
-      task.fate ??= PAST_DEADLINE;
-      this.#due.add(task);
-    }
+    for (let task = this.deadlines.pop(now); task !== null; task = this.deadlines.pop(now))
+      this.#report(task, failing(PAST_DEADLINE));
     for (const task of this.#stuck) this.#due.add(task);
     this.#stuck.clear();
     this.finished.check();
+    this.busyCallers.check(this.exchange.clock);
   }
 }

@@ -252,7 +252,7 @@ export class Calls {
     const ref = this.nextRef();
     this.pending.set(ref, call);
     if (call.subscription !== null) call.subscription.reference = ref;
-    if (this.sender.sendCall(call.kind, call.payload, ref, call.subscription === null ? 0 : Flag.retain)) {
+    if (this.sender.sendCall(call.kind, call.payload, ref, flagsOf(call))) {
       this.sender.onCall();
       call.timer = new TimeLimit(CALL_TIMEOUT, () => {
         this.fail(
@@ -286,6 +286,11 @@ export class Calls {
     while (this.pending.has(this.lastRef));
     return this.lastRef;
   }
+}
+
+function flagsOf({ kind, payload, subscription }: Call): number {
+  if (kind === 'consume') return (payload as Consume).begins ? Flag.assured : 0;
+  return subscription === null ? 0 : Flag.retain;
 }
 
 function isQuery(kind: CallKind): boolean {

@@ -44,6 +44,11 @@ export function isEncrypted(encoding: number, bytes: Uint8Array, start = 0, end 
   return encoding === Encoding.bytes && end - start >= ID_AT && equals(MARK, bytes, start, start + ID_AT);
 }
 
+/** The bytes that the payload has when it is decrypted. */
+export function plainSizeOf({ encoding, data }: Body): number {
+  return isEncrypted(encoding, data) ? Math.max(data.length - ENCRYPTION_OVERHEAD, 0) : data.length;
+}
+
 /** A client of the JSON protocol never sees the address of its replies, so that address is left out. */
 export function contextOfMessage(from: string, topic: string): string {
   return `${from} ${topic.startsWith(REPLY_PREFIX) ? '_reply' : topic}`;

@@ -17,6 +17,8 @@ import {
   type TaskAnswer,
   type TaskRecord,
 } from '../../wire/task.js';
+import type { JobMark } from '../../wire/task-mark.js';
+import type { Line } from '../connection/line.js';
 import { ENCRYPTION_OVERHEAD, type Encryption } from '../encryption/encryption.js';
 import { hideFailure } from '../encryption/error-texts.js';
 import { type AssuredMessage, stackOf } from '../mailboxes/assured-message.js';
@@ -33,6 +35,7 @@ import type { RunningHandler } from '../receiving/running-handlers.js';
 import type { Replies } from '../requests/replies.js';
 import type { Keyring } from '../signing/keyring.js';
 import type { Asker } from './asker.js';
+import { type AttemptEvent, type AttemptState, transition } from './attempt-life.js';
 import { type Proposal, StepWriter } from './step-writer.js';
 import { Stop } from './stop.js';
 import type { TaskLine } from './task-line.js';
@@ -54,6 +57,7 @@ export type Accept = (task: OfferedTask) => boolean | Promise<boolean>;
 /** The parts of the agent that an attempt uses. */
 export interface WorkParts {
   readonly settings: Settings;
+  readonly line: Pick<Line, 'jobUnderWay'>;
   readonly keyring: Keyring;
   readonly payloadLine: PayloadLine;
   readonly dispatch: Dispatch;
@@ -116,12 +120,18 @@ export class Attempt {
   /** `drain()` waits for this entry, and checkups report it. */
   readonly #entry: RunningHandler;
   readonly #ticker: ReturnType<typeof setInterval>;
-  #state: 'queued' | 'beginning' | 'running' | 'ending' | 'settled' = 'queued';
+  #state: AttemptState = 'queued';
+  /** The home has begun the attempt before it sent the job. */
+  readonly #isBegun: boolean;
+  /** When the job left the broker (monotonic ms). */
+  readonly #sentAt: number;
   #isLoading = false;
   /** The payload of a job that is a stand-in, until the handler has it. */
   #loaded: Body | undefined;
   #hasHandler = false;
   #hasComeAgain = false;
+  /** The handler must not start before the home has confirmed the attempt. */
+  #isInDoubt: boolean;
   #whyLost: Promise<FlowbusError | null> | undefined;
   /** It is reported only if the home takes the failure. A handler may learn of a cancel from a child first. */
   #thrown: { cause: unknown } | undefined;
@@ -145,19 +155,32 @@ export class Attempt {
   #deadlineTimer: ReturnType<typeof setTimeout> | undefined;
   #graceTimer: ReturnType<typeof setTimeout> | undefined;
 
-  constructor(place: Workplace, consumer: ClientConsumer, job: AssuredMessage, record: TaskRecord | null) {
-    const { asker, dispatch, settings } = place.parts;
+  /** `mark` is null for a plain job. A job that `hasWaited` for another attempt at its task may be out of date. */
+  constructor(
+    place: Workplace,
+    consumer: ClientConsumer,
+    job: AssuredMessage,
+    mark: JobMark | null,
+    hasWaited: boolean,
+  ) {
+    const { asker, dispatch, settings, taskLine, line } = place.parts;
+    const now = performance.now();
     this.job = job;
-    this.record = record;
+    this.record = mark?.task ?? null;
     this.lane = job.lane;
-    this.run = asker.newName();
+    this.run = mark?.run ?? asker.newName();
+    this.#isBegun = mark?.run !== undefined;
+    this.#sentAt = this.#isBegun ? now - line.jobUnderWay(now) : now;
+    this.#isInDoubt = hasWaited && this.#isBegun;
     this.#place = place;
     this.#consumer = consumer;
     this.#timeLeft = place.timeout;
     this.writer = new StepWriter({
       room: () => Math.max(this.room - (this.encryption.encrypts ? ENCRYPTION_OVERHEAD : 0), FAILURE_BYTES),
       send: (step) => this.#send(step),
-      sendText: (data) => this.#sendText(data),
+      sendText: (data, textEnd) => this.#sendText(data, textEnd),
+      isLive: () => taskLine.isLive && this.record !== null,
+      sendPiece: (data, textEnd) => this.#sendPiece(data, textEnd),
       inTurn: (send) => place.inTurn(send),
     });
     consumer.running++;
@@ -187,6 +210,7 @@ export class Attempt {
     this.job = job;
     this.#entry.message = job;
     this.#hasComeAgain = true;
+    this.#isInDoubt = true;
     this.#hold(job);
     job.working();
     void this.#check();
@@ -278,8 +302,7 @@ export class Attempt {
 
   /** Ends the attempt with its last step, behind all that was written. `reason` fires the handler's signal. */
   finish(last: Proposal, reason?: FlowbusError): void {
-    if (!this.isRunning) return;
-    this.#state = 'ending';
+    if (!this.#take('ended')) return;
     if (last.kind === 'done' || last.kind === 'later') this.#outcome = last.kind;
     else if (last.failure?.cause === 'timeout') this.#outcome = 'timeout';
     void this.#sendLast(last);
@@ -296,12 +319,18 @@ export class Attempt {
     const { accept } = this.#place;
     if (accept !== undefined && !(await this.#isAccepted(accept))) return this.#giveBack();
     await this.#takeSlot();
-    if (this.#state !== 'queued') return;
-    if (this.#mayNotBegin || !(await this.#begin())) return this.#giveBack();
-    this.#runClock();
-    // Another handler may have blocked the process beyond the lease while the home's answer was under way.
-    if (this.#resumedAt - this.job.startedAt > this.job.lease / 2) await this.#check();
+    if (this.#mayNotBegin) return this.#giveBack();
+    if (!this.#take('seated')) return;
+    // The mailbox blames a suspect for a crash only once it knows that the suspect has begun.
+    if (this.job.isSuspect) this.job.beginAlone();
+    if (this.#isBegun) this.#watchDeadline(this.#timeToDeadline);
+    else if (this.record !== null && !(await this.#begin())) return this.#giveBack();
+    if (!this.#take('begun')) return;
+    // Another handler may have blocked the process beyond the lease while the job or the home's answer was under way.
+    const isLate = performance.now() - this.#sentAt > this.job.lease / 2;
+    if (isLate || this.#isInDoubt || this.job.isLost) await this.#check();
     if (!this.isRunning) return;
+    this.#runClock();
     // The job may have come again meanwhile, so only now does it get its payload.
     if (this.#loaded) this.job.fill(this.#loaded.encoding, this.#loaded.data);
     this.#loaded = undefined;
@@ -360,7 +389,7 @@ export class Attempt {
       this.#loaded = await readPayload(parts.payloadLine, readStandIn(value), options);
     } catch (error) {
       if (this.#state === 'queued') settleUnread(this.job, error as FlowbusError);
-      this.#settle();
+      this.#take('lost');
     }
     clearTimeout(timer);
     this.#isLoading = false;
@@ -371,23 +400,29 @@ export class Attempt {
     return isStopping && (this.record === null || !this.#place.isAwaited(this.record));
   }
 
+  /** Returns false if the home has refused the `begin`. */
   async #begin(): Promise<boolean> {
-    this.#state = 'beginning';
-    // The mailbox blames a suspect for a crash only once it knows that the suspect has begun.
-    if (this.job.isSuspect) this.job.beginAlone();
     try {
-      const answer = this.record === null ? null : await this.#send({ kind: 'begin' });
-      this.record = answer?.task ?? null;
-      const { timeLeft = MAX_TIMER } = answer ?? {};
-      if (timeLeft < MAX_TIMER)
-        this.#deadlineTimer = setTimeout(() => this.#settle(pastDeadline()), timeLeft);
+      const { task, timeLeft = MAX_TIMER } = (await this.#send({ kind: 'begin' }))!;
+      this.record = task;
+      this.#watchDeadline(timeLeft);
+      return true;
     } catch (error) {
       if (!isLoss(error as FlowbusError)) this.report(error as FlowbusError);
       return false;
     }
-    this.#state = 'running';
-    if (this.job.isLost || this.#hasComeAgain) await this.#check();
-    return this.isRunning;
+  }
+
+  /** For an attempt that the home has begun (ms). A delivery tells only a time of some hours. */
+  get #timeToDeadline(): number {
+    const { deadlineAt, startedAt } = this.record!;
+    if (deadlineAt === null) return MAX_TIMER;
+    return (this.job.timeLeft || deadlineAt - startedAt!) - (performance.now() - this.#sentAt);
+  }
+
+  #watchDeadline(timeLeft: number): void {
+    if (timeLeft < MAX_TIMER && this.#state === 'beginning')
+      this.#deadlineTimer = setTimeout(() => this.#take('lost', pastDeadline()), Math.max(timeLeft, 0));
   }
 
   #succeed(value: Payload | undefined): void {
@@ -424,7 +459,7 @@ export class Attempt {
       // The step has ended a delivery that came before it. `accept` would otherwise be offered an ended task.
       if (this.job === job || last.kind === 'done') this.#hasComeAgain = false;
       if (this.#thrown) this.#place.parts.dispatch.handlers.failed(this.job, this.#thrown.cause);
-      this.#settle();
+      this.#take('stored');
     } catch (error) {
       this.report(error as FlowbusError);
       if (this.#state === 'settled') return;
@@ -449,12 +484,19 @@ export class Attempt {
     }
   }
 
-  async #sendText(data: Uint8Array): Promise<void> {
+  async #sendText(data: Uint8Array, textEnd: number): Promise<void> {
     try {
-      await this.#send(this.propose('text', new EncodedPayload(data, Encoding.text)));
+      await this.#send({ ...this.propose('text', new EncodedPayload(data, Encoding.text)), textEnd });
     } catch (error) {
       this.report(error as FlowbusError);
     }
+  }
+
+  #sendPiece(data: Uint8Array, textEnd: number): void {
+    const { asker, taskLine } = this.#place.parts;
+    const task = this.record!.address;
+    const body = asker.bodies.ofStep(task, 'text', new EncodedPayload(data, Encoding.text));
+    taskLine.write({ call: 'piece', task, run: this.run, textEnd, body });
   }
 
   #hold(job: AssuredMessage): void {
@@ -462,8 +504,7 @@ export class Attempt {
     job.startedAt = performance.now();
     this.#consumer.inFlight.add(job);
     job.onLost = () => {
-      if (this.#state === 'queued' || this.record === null) this.#settle(lostJob());
-      else void this.#check();
+      if (!this.#take(this.record === null ? 'lost' : 'recalled', lostJob())) void this.#check();
     };
   }
 
@@ -491,9 +532,8 @@ export class Attempt {
   /** The home has refused this run. */
   async #lose(error: FlowbusError): Promise<void> {
     if (error.code === 'ABORTED' || this.#state === 'settled') return;
-    if (error.code !== 'TASK_LOST' || !this.isRunning) return this.#settle(error);
-    this.#whyLost ??= this.#askWhy().catch(() => null);
-    this.#settle((await this.#whyLost) ?? error);
+    if (error.code === 'TASK_LOST' && this.isRunning) this.#whyLost ??= this.#askWhy().catch(() => null);
+    this.#take('lost', (this.#whyLost && (await this.#whyLost)) ?? error);
   }
 
   /** The record tells a cancel and a deadline from a loss. It shows the end of a task only once that is safe. */
@@ -510,11 +550,8 @@ export class Attempt {
     return task.error?.cause === 'deadline' ? pastDeadline() : null;
   }
 
-  /** A job that was never begun must not be acked, because that would complete its task. */
   #giveBack(): void {
-    if (this.#state === 'settled') return;
-    if (this.#state === 'queued' || !this.#hasComeAgain) void this.job.release();
-    this.#settle();
+    this.#take('declined');
   }
 
   /** From now on the handler cannot act for the task. */
@@ -529,9 +566,18 @@ export class Attempt {
     this.stop.abort(reason);
   }
 
-  #settle(reason?: FlowbusError): void {
-    if (this.#state === 'settled') return;
-    this.#state = 'settled';
+  /** Returns false if the attempt does not take the event. `reason` fires the handler's signal. */
+  #take(event: AttemptEvent, reason?: FlowbusError): boolean {
+    const state = transition(this.#state, event);
+    if (state === null) return false;
+    // A job that was never begun must not be acked, because that would complete its task.
+    if (event === 'declined' && (this.#state === 'queued' || !this.#hasComeAgain)) void this.job.release();
+    this.#state = state;
+    if (state === 'settled') this.#settle(reason);
+    return true;
+  }
+
+  #settle(reason: FlowbusError | undefined): void {
     clearInterval(this.#ticker);
     this.writer.clear();
     const { job } = this;

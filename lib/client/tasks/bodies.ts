@@ -73,14 +73,32 @@ export class TaskContent {
 
 /** A step in `for await`. It differs from a `TaskContent` in that `text` is a string. */
 export interface TaskStep extends Omit<TaskContent, 'text'> {
+  /**
+   * Only stored steps have numbers. So a loop that reads `n` gets no more live text: its text comes in stored steps,
+   * within a second. Live text that it had before has the number of the last stored step.
+   */
+  readonly n: number;
   /** The payload, decoded as UTF-8. */
   readonly text: string;
 }
 
-export function asStep(content: TaskContent): TaskStep {
+/** `known` bytes of the payload are left out. `onNumber` hears when the program reads `n`. */
+export function asStep(content: TaskContent, known: number, onNumber: () => void): TaskStep {
+  const { n, kind, from, at, attempt, encoding, encrypted } = content;
+  const payload = known === 0 ? content.payload : content.payload.subarray(known);
   return {
-    ...content,
-    text: content.text(),
+    get n() {
+      onNumber();
+      return n;
+    },
+    kind,
+    from,
+    at,
+    attempt,
+    encoding,
+    payload,
+    encrypted,
+    text: decoder.decode(payload),
     json: () => content.json(),
     get verified() {
       return content.verified;
@@ -123,7 +141,14 @@ export class Bodies {
    * `readPayload`, or with CANNOT_DECRYPT.
    */
   async read(address: string, given: Step, signal?: AbortSignal, lane = LANE_NORMAL): Promise<TaskContent> {
-    const step = given.encoding === STAND_IN_BODY ? await this.#load(address, given, signal, lane) : given;
+    return this.open(
+      address,
+      given.encoding === STAND_IN_BODY ? await this.#load(address, given, signal, lane) : given,
+    );
+  }
+
+  /** Like `read`, for a step that is no stand-in. */
+  open(address: string, step: Step): TaskContent {
     return new TaskContent(step, plainOfStep(this.#keyring.encryption, address, step), () => {
       const signature = fromHex(step.signature ?? '');
       if (signature?.length !== SIGNATURE_SIZE) return false;

@@ -1,7 +1,17 @@
-/** Sends the steps of one attempt in order, one at a time. Text that waits merges into few steps. */
-import { MAX_STREAM_BYTES, type StepCall, type TaskAnswer } from '../../wire/task.js';
+/**
+ * Sends the steps of one attempt in order, one at a time. Text goes to live followers at once, in pieces, and is
+ * stored behind that in few steps.
+ */
+import {
+  MAX_LIVE_BYTES,
+  MAX_LIVE_PIECES,
+  MAX_STREAM_BYTES,
+  type StepCall,
+  type TaskAnswer,
+} from '../../wire/task.js';
+import { nextTurn } from '../clock.js';
 
-export type Proposal = Pick<StepCall, 'kind' | 'body' | 'failure' | 'final' | 'ms'>;
+export type Proposal = Pick<StepCall, 'kind' | 'body' | 'failure' | 'final' | 'ms' | 'textEnd'>;
 
 /** Where the steps go. */
 export interface StepSink {
@@ -10,7 +20,10 @@ export interface StepSink {
   /** Resolves with null if the step has no record to go to. */
   send(step: Proposal): Promise<TaskAnswer | null>;
   /** Never rejects. */
-  sendText(text: Uint8Array): Promise<void>;
+  sendText(text: Uint8Array, textEnd: number): Promise<void>;
+  /** Whether the broker takes pieces. */
+  isLive(): boolean;
+  sendPiece(text: Uint8Array, textEnd: number): void;
   /** Calls `send` when text may go. Until then, later text joins the same step. */
   inTurn(send: () => Promise<void>): Promise<void>;
 }
@@ -22,11 +35,13 @@ interface Waiting {
   readonly reject: (error: unknown) => void;
 }
 
-/** Text waits this long (ms) after other text, unless it fills a step or another step follows it. */
-const TEXT_PAUSE = 25;
-/** The broker stores 500 bytes with each step. So the pause of a long stream grows, by 1 ms for every four steps. */
-const STEPS_PER_MS = 4;
-const LONGEST_TEXT_PAUSE = 200;
+/**
+ * Text waits this long (ms) after other text, unless there is much of it or another step follows. The broker stores 500
+ * bytes with each step, and a follower that is not live should have the text within a second.
+ */
+const TEXT_PAUSE = 850;
+/** For a broker that takes no pieces. */
+const OLD_TEXT_PAUSE = 100;
 /** `write()` makes its caller wait while this many UTF-16 units wait. Beyond the second, the oldest give way. */
 const FULL_TEXT = MAX_STREAM_BYTES / 4;
 const MAX_TEXT = 8 * MAX_STREAM_BYTES;
@@ -35,6 +50,8 @@ const MAX_PROGRESS = 100;
 
 const encoder = new TextEncoder();
 const NOW = Promise.resolve();
+/** The writers that have new text in this turn. */
+const SHOWING: StepWriter[] = [];
 
 export class StepWriter {
   readonly #sink: StepSink;
@@ -44,9 +61,15 @@ export class StepWriter {
   #progress = 0;
   /** The first half of a surrogate pair that ended the last write. */
   #half = '';
-  #isSending = false;
-  #textAt = Number.NEGATIVE_INFINITY;
-  #textSteps = 0;
+  #sending: 'text' | 'step' | null = null;
+  #textDueAt = 0;
+  /** The position behind the last step of text (bytes). */
+  #sentEnd = 0;
+  /** The start of the first text in the queue that has gone out in pieces. Its `length` is in UTF-16 units. */
+  readonly #shown = { length: 0, bytes: 0, pieces: 0 };
+  /** No more pieces may go until that text is in a step. */
+  #isTooMuch = false;
+  #isShowDue = false;
   #pause: ReturnType<typeof setTimeout> | undefined;
   #room: { promise: Promise<void>; resolve: () => void } | null = null;
 
@@ -65,6 +88,7 @@ export class StepWriter {
     queue.push(typeof queue.at(-1) === 'string' ? queue.pop() + text : text);
     this.#textLength += text.length;
     this.#next();
+    if (this.#sending === 'text') this.#showSoon();
     // Half goes at once, because each cut copies the string.
     if (this.#textLength > MAX_TEXT) this.#dropText(this.#textLength - MAX_TEXT / 2);
     if (this.#textLength < FULL_TEXT) return NOW;
@@ -98,25 +122,59 @@ export class StepWriter {
   }
 
   #next(): void {
-    if (this.#isSending || this.#queue.length === 0) return;
+    if (this.#sending !== null || this.#queue.length === 0) return;
     const first = this.#queue[0];
-    if (typeof first === 'string' && this.#queue.length === 1 && first.length < this.#sink.room()) {
-      const pause = Math.min(Math.max(TEXT_PAUSE, this.#textSteps / STEPS_PER_MS), LONGEST_TEXT_PAUSE);
-      const wait = this.#textAt + pause - performance.now();
+    const isText = typeof first === 'string';
+    if (isText && this.#queue.length === 1 && first.length < MAX_LIVE_BYTES && !this.#isTooMuch) {
+      const wait = this.#textDueAt - performance.now();
       if (wait > 0) {
         this.#pause ??= setTimeout(() => {
           this.#pause = undefined;
           this.#next();
         }, wait);
+        this.#showSoon();
         return;
       }
     }
-    this.#isSending = true;
-    const sending = typeof first === 'string' ? this.#sink.inTurn(() => this.#sendText()) : this.#sendStep();
+    this.#sending = isText ? 'text' : 'step';
+    const sending = isText ? this.#sink.inTurn(() => this.#sendText()) : this.#sendStep();
     void sending.then(() => {
-      this.#isSending = false;
+      this.#sending = null;
       this.#next();
     });
+  }
+
+  /** The pieces of one turn leave in one batch, for all tasks of the process. */
+  #showSoon(): void {
+    if (this.#isShowDue || !this.#sink.isLive()) return;
+    this.#isShowDue = true;
+    if (SHOWING.push(this) > 1) return;
+    nextTurn(() => {
+      for (const writer of SHOWING.splice(0)) writer.#show();
+    });
+  }
+
+  /**
+   * Sends the new text as a piece, unless it would overtake a step. The first text of an attempt is always a step. So a
+   * follower that wants the numbers of its steps has said so before the first piece, see `asStep`.
+   */
+  #show(): void {
+    this.#isShowDue = false;
+    const text = this.#queue[0];
+    if (typeof text !== 'string' || this.#queue.length > 1 || this.#sending === 'step' || this.#sentEnd === 0)
+      return;
+    if (text.length === this.#shown.length) return;
+    const shown = this.#shown;
+    const data = text.length < MAX_LIVE_BYTES ? encoder.encode(text.slice(shown.length)) : null;
+    if (data === null || shown.bytes + data.length > MAX_LIVE_BYTES || shown.pieces === MAX_LIVE_PIECES) {
+      this.#isTooMuch = true;
+      this.#next();
+      return;
+    }
+    shown.length = text.length;
+    shown.bytes += data.length;
+    shown.pieces++;
+    this.#sink.sendPiece(data, this.#sentEnd + shown.bytes);
   }
 
   #sendStep(): Promise<void> {
@@ -132,9 +190,18 @@ export class StepWriter {
     // `encodeInto` stops before a character that does not fit.
     const { read, written } = encoder.encodeInto(text, data);
     this.#shorten(0, read);
-    this.#textAt = performance.now();
-    this.#textSteps++;
-    return this.#sink.sendText(data.subarray(0, written));
+    // Tasks that begin together must not store their text together.
+    const share = this.#sentEnd === 0 ? 0.5 + Math.random() / 2 : 1;
+    this.#textDueAt = performance.now() + (this.#sink.isLive() ? share * TEXT_PAUSE : OLD_TEXT_PAUSE);
+    this.#advance(written);
+    return this.#sink.sendText(data.subarray(0, written), this.#sentEnd);
+  }
+
+  /** So many bytes have left the queue. They include all that was shown, which fits into any step. */
+  #advance(bytes: number): void {
+    this.#sentEnd += bytes;
+    Object.assign(this.#shown, { length: 0, bytes: 0, pieces: 0 });
+    this.#isTooMuch = false;
   }
 
   /** Removes the step at this place. The texts around it merge. */
@@ -148,6 +215,7 @@ export class StepWriter {
   }
 
   #dropText(length: number): void {
+    this.#advance(this.#shown.bytes);
     for (let left = length; left > 0; ) {
       const at = this.#queue.findIndex((one) => typeof one === 'string');
       const text = this.#queue[at] as string;

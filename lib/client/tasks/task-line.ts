@@ -3,12 +3,16 @@
  * repeats it until it has an answer. Answers are control frames, which arrive however busy the handlers are.
  */
 import { type ErrorCode, FlowbusError } from '../../errors.js';
+import { CountedMap } from '../../queues/counted-map.js';
 import { Fifo } from '../../queues/fifo.js';
 import { Ability } from '../../wire/flow.js';
 import { briefBytes } from '../../wire/slab.js';
 import {
   isMailboxLimit,
   type ListCall,
+  MAX_READ_WAIT,
+  type Piece,
+  type PieceCall,
   type TaskAnswer,
   type TaskCall,
   type TaskPage,
@@ -39,6 +43,8 @@ const TICK = 1000;
 /** A call goes again if its answer is this late (ms). */
 const ANSWER_LIMIT = 15_000;
 
+const NOW = Promise.resolve();
+
 const REPEATED: readonly ErrorCode[] = [...TOO_FAST, 'MAILBOX_UNAVAILABLE', 'TIMEOUT', 'DISCONNECTED'];
 
 export interface CallOptions {
@@ -51,6 +57,11 @@ export interface CallOptions {
   patience?: number | undefined;
   /** When the user made the call (monotonic ms), if it has waited elsewhere. */
   began?: number | undefined;
+  /**
+   * For a read with `follow`: gets each answer and each piece, and returns whether it wants more. The call resolves with
+   * the last answer, and the caller reads again unless that is complete.
+   */
+  onPush?: ((push: TaskAnswer | Piece) => boolean) | undefined;
 }
 
 /** The part of a connection that the line uses. */
@@ -78,12 +89,16 @@ class Window {
 }
 
 interface Open {
+  readonly number: number;
   readonly call: TaskCall | ListCall;
   readonly window: Window;
   readonly order: string | null;
   readonly began: number;
   readonly resolve: (answer: TaskAnswer | TaskPage) => void;
   readonly reject: (error: FlowbusError) => void;
+  readonly onPush: CallOptions['onPush'];
+  /** The latest answer with `more`. */
+  latest: TaskAnswer | null;
   /** The next call of the same `order`. */
   next: Open | null;
   /** Its bytes, while it has a place in its window. */
@@ -100,15 +115,20 @@ interface Open {
 export class TaskLine {
   /** The largest frame that the latest broker takes. */
   maxPayload = 0;
+  /** Whether the latest broker takes pieces of text. */
+  isLive = false;
   readonly #nextRef: () => number;
   readonly #asks = new Window(MAX_IN_FLIGHT, MAX_BYTES_IN_FLIGHT);
   readonly #polls = new Window(LONG_POLLS + SHORT_POLLS, Number.POSITIVE_INFINITY);
   readonly #others = new Window(MAX_IN_FLIGHT, MAX_BYTES_IN_FLIGHT);
   /** The calls whose callers still wait. */
-  readonly #open = new Set<Open>();
+  readonly #open = new CountedMap<number, Open>();
   /** By reference. A call that was given up stays here until its answer, because the broker still counts it. */
-  readonly #sent = new Map<number, Open>();
+  readonly #sent = new CountedMap<number, Open>();
   readonly #lastOfOrder = new Map<string, Open>();
+  /** The frames that get no answer, until the next flush. */
+  #unanswered: Uint8Array[] = [];
+  #calls = 0;
   #link: TaskLink | null = null;
   #isFlushDue = false;
   #ticker: ReturnType<typeof setInterval> | undefined;
@@ -121,8 +141,7 @@ export class TaskLine {
 
   /** Whether an ask or a step waits for its answer. */
   get isWriting(): boolean {
-    for (const { call } of this.#open) if (call.call === 'ask' || call.call === 'step') return true;
-    return false;
+    return this.#allOpen.some(({ call }) => call.call === 'ask' || call.call === 'step');
   }
 
   /**
@@ -137,22 +156,41 @@ export class TaskLine {
     return this.#begin(call, options) as Promise<TaskPage>;
   }
 
+  /** Without a connection the piece is dropped. */
+  write(piece: PieceCall): void {
+    this.#tell(taskCallFrame(0, piece));
+  }
+
   connected(link: TaskLink, maxPayload: number): void {
     this.#link = link;
+    link.whenKnown((abilities) => {
+      this.isLive = (abilities & Ability.liveTasks) !== 0;
+    });
     this.maxPayload = maxPayload;
     this.#flushSoon();
   }
 
   disconnected(): void {
     this.#link = null;
-    for (const open of this.#sent.values()) this.#repeat(open);
-    this.#sent.clear();
+    this.isLive = false;
+    this.#unanswered = [];
+    for (const ref of inOrder(this.#sent)) this.#repeat(this.#take(ref)!);
   }
 
-  settle(ref: number, answer: TaskAnswer | TaskPage): void {
-    const open = this.#take(ref);
+  settle(ref: number, reply: TaskAnswer | TaskPage | Piece): void {
+    const open = this.#sent.get(ref);
+    const isPiece = 'textEnd' in reply;
+    const staysOpen = isPiece || ('more' in reply && reply.more === true);
+    if (open?.onPush !== undefined && this.#isAwaited(open)) {
+      if (!isPiece) open.latest = reply as TaskAnswer;
+      open.answerIn = ANSWER_LIMIT + MAX_READ_WAIT;
+      open.failures = 0;
+      if (open.onPush(reply as TaskAnswer | Piece) && staysOpen) return;
+    }
+    if (staysOpen) this.#tell(taskCallFrame(ref, { call: 'unfollow' }));
     if (open === undefined) return;
-    open.resolve(answer);
+    this.#sent.delete(ref);
+    open.resolve(isPiece ? open.latest! : reply);
     this.#finish(open);
   }
 
@@ -160,7 +198,7 @@ export class TaskLine {
   fail(ref: number, error: FlowbusError): boolean {
     const open = this.#take(ref);
     if (open === undefined) return false;
-    if (isRepeated(open.call, error.code) && !isMailboxLimit(error) && this.#open.has(open)) {
+    if (isRepeated(open.call, error.code) && !isMailboxLimit(error) && this.#isAwaited(open)) {
       open.lastError = error;
       // A call that came too fast keeps its place while it pauses. That slows down the calls behind it.
       if (!TOO_FAST.includes(error.code)) this.#vacate(open);
@@ -177,13 +215,28 @@ export class TaskLine {
   end(error: FlowbusError): void {
     this.#ended = error;
     this.#link = null;
-    for (const open of this.#open) this.#giveUp(open, error);
+    for (const open of this.#allOpen) this.#giveUp(open, error);
     clearInterval(this.#ticker);
+  }
+
+  /** In the order of their calls. */
+  get #allOpen(): Open[] {
+    return inOrder(this.#open).map((number) => this.#open.get(number)!);
+  }
+
+  #isAwaited({ number }: Open): boolean {
+    return this.#open.get(number) !== undefined;
+  }
+
+  #tell(frame: Uint8Array): void {
+    if (this.#link === null) return;
+    this.#unanswered.push(frame);
+    this.#flushSoon();
   }
 
   #begin(
     call: TaskCall | ListCall,
-    { signal, patience, began }: CallOptions,
+    { signal, patience, began, onPush }: CallOptions,
   ): Promise<TaskAnswer | TaskPage> {
     return new Promise((resolve, reject) => {
       if (this.#ended !== null) throw new FlowbusError(this.#ended.code, this.#ended.message);
@@ -192,12 +245,15 @@ export class TaskLine {
         throw new FlowbusError('LIMIT_REACHED', `${MAX_OPEN} calls about tasks are open. Await some first.`);
       const isPoll = call.call === 'read' && (call.wait ?? 0) > 0;
       const open: Open = {
+        number: ++this.#calls,
         call,
         window: call.call === 'ask' ? this.#asks : isPoll ? this.#polls : this.#others,
         order: orderOf(call),
         began: began ?? performance.now(),
         resolve,
         reject,
+        onPush,
+        latest: null,
         next: null,
         size: 0,
         patience: patience ?? Number.POSITIVE_INFINITY,
@@ -207,7 +263,7 @@ export class TaskLine {
         pause: undefined,
         stopListening: signal && onAbort(signal, () => this.#giveUp(open, abortedBy(signal))),
       };
-      this.#open.add(open);
+      this.#open.add(open.number, open);
       this.#ticker ??= setInterval(() => this.#tick(), TICK);
       const before = open.order === null ? undefined : this.#lastOfOrder.get(open.order);
       if (open.order !== null) this.#lastOfOrder.set(open.order, open);
@@ -243,7 +299,7 @@ export class TaskLine {
 
   /** The call leaves the line, and the next of its order may go. */
   #finish(open: Open): void {
-    this.#open.delete(open);
+    this.#open.delete(open.number);
     open.stopListening?.();
     this.#vacate(open);
     if (open.next !== null) this.#enqueue(open.next);
@@ -252,7 +308,7 @@ export class TaskLine {
 
   /** A call that waits or is in flight leaves the line later, when its turn or its answer comes. */
   #giveUp(open: Open, error: FlowbusError): void {
-    this.#open.delete(open);
+    this.#open.delete(open.number);
     open.stopListening?.();
     open.reject(error);
     if (open.pause === undefined) return;
@@ -264,11 +320,12 @@ export class TaskLine {
   #flushSoon(): void {
     if (this.#isFlushDue) return;
     this.#isFlushDue = true;
-    queueMicrotask(() => {
+    // Node's `queueMicrotask` would make an async resource.
+    void NOW.then(() => {
       this.#isFlushDue = false;
       const link = this.#link;
       const windows = [this.#others, this.#asks, this.#polls];
-      if (!windows.some((window) => window.canSend)) return;
+      if (this.#unanswered.length === 0 && !windows.some((window) => window.canSend)) return;
       link?.whenKnown((abilities) => {
         if (link === this.#link) this.#flush(link, windows, abilities);
       });
@@ -278,19 +335,19 @@ export class TaskLine {
   #flush(link: TaskLink, windows: readonly Window[], abilities: number): void {
     let frames: Uint8Array[] = [];
     let size = 0;
-    for (const window of windows) {
-      while (window.canSend) {
-        const frame = this.#launch(window.waiting.shift()!, abilities);
-        if (frame === null) continue;
-        if (size + frame.length > this.maxPayload) {
-          link.sendBatch(joined(frames, size));
-          frames = [];
-          size = 0;
-        }
-        frames.push(frame);
-        size += frame.length;
+    const add = (frame: Uint8Array | null): void => {
+      if (frame === null) return;
+      if (size + frame.length > this.maxPayload) {
+        link.sendBatch(joined(frames, size));
+        frames = [];
+        size = 0;
       }
-    }
+      frames.push(frame);
+      size += frame.length;
+    };
+    for (const frame of this.#unanswered.splice(0)) add(frame);
+    for (const window of windows)
+      while (window.canSend) add(this.#launch(window.waiting.shift()!, abilities));
     if (size > 0) link.sendBatch(joined(frames, size));
   }
 
@@ -299,7 +356,7 @@ export class TaskLine {
     const { window } = open;
     if ((abilities & Ability.tasks) === 0)
       open.reject(new FlowbusError('BROKER_TOO_OLD', 'The broker is too old for tasks. Upgrade it.'));
-    else if (this.#open.has(open)) {
+    else if (this.#isAwaited(open)) {
       const ref = this.#nextRef();
       const call = asOfNow(open);
       const frame = taskCallFrame(ref, call);
@@ -308,7 +365,7 @@ export class TaskLine {
         open.answerIn = ANSWER_LIMIT + (call.call === 'read' ? (call.wait ?? 0) : 0);
         window.count++;
         window.bytes += frame.length;
-        this.#sent.set(ref, open);
+        this.#sent.add(ref, open);
         return frame;
       }
       const why = `The ${call.call} takes ${frame.length} bytes, but the broker's maxPayload is ${this.maxPayload}.`;
@@ -320,11 +377,14 @@ export class TaskLine {
 
   /** The ticker also keeps a Node process alive while a call is open. */
   #tick(): void {
-    for (const [ref, open] of this.#sent) {
+    for (const ref of this.#sent.keys()) {
+      const open = this.#sent.get(ref)!;
       open.answerIn -= TICK;
       if (open.answerIn <= 0) this.fail(ref, new FlowbusError('TIMEOUT', 'The broker did not answer.'));
     }
-    for (const open of this.#open) {
+    for (const number of this.#open.keys()) {
+      const open = this.#open.get(number);
+      if (open === undefined) continue;
       const { lastError } = open;
       if (this.#link !== null && (lastError === null || lastError.code === 'RATE_LIMITED')) continue;
       open.patience -= TICK;
@@ -346,16 +406,27 @@ function isRepeated(call: TaskCall | ListCall, code: ErrorCode): boolean {
   return call.call === 'step' && call.kind !== 'retry' && call.kind !== 'note';
 }
 
-/** Calls of the same order go one at a time. Otherwise a later one could overtake one that must be repeated. */
-export function orderOf(call: TaskCall | ListCall): string | null {
-  if (call.call === 'ask') return call.key === undefined ? null : `${call.to}\n${call.key}`;
-  return call.call === 'step' ? `${call.task}\n${call.run ?? ''}` : null;
+function inOrder(calls: CountedMap<number, Open>): number[] {
+  return calls.keys().sort((a, b) => a - b);
 }
 
-/** The times of an ask count from its call, however long it has waited here. */
-function asOfNow({ call, began, window }: Open): TaskCall | ListCall {
-  if (call.call === 'read' && window.count >= LONG_POLLS)
-    return { ...call, wait: Math.min(call.wait ?? 0, SHORT_WAIT) };
+/**
+ * Calls of the same order go one at a time. Otherwise a later one could overtake one that must be repeated. A worker's
+ * `StepWriter` does that for its steps.
+ */
+export function orderOf(call: TaskCall | ListCall): string | null {
+  if (call.call === 'ask') return call.key === undefined ? null : `${call.to}\n${call.key}`;
+  return call.call === 'step' && call.run === undefined ? call.task : null;
+}
+
+/** The times of an ask count from its call, however long it has waited here. A read goes on behind its latest answer. */
+function asOfNow({ call, began, window, latest }: Open): TaskCall | ListCall {
+  if (call.call === 'read') {
+    const read = latest === null ? call : { ...call, after: latest.after };
+    return window.count < LONG_POLLS
+      ? read
+      : { ...read, follow: false, wait: Math.min(call.wait ?? 0, SHORT_WAIT) };
+  }
   if (call.call !== 'ask' || (call.delay ?? call.deadline) === undefined) return call;
   const delay = call.delay && leftOf(call.delay, began);
   const deadline = call.deadline && Math.max(leftOf(call.deadline, began), (delay ?? 0) + 1);

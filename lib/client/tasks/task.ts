@@ -1,4 +1,4 @@
-/** A task as its asker sees it. The handle follows the task by long polls, and only while somebody wants to know. */
+/** A task as its asker sees it. The handle subscribes to the task only while somebody wants to know. */
 import { describe, FlowbusError } from '../../errors.js';
 import {
   hasEnded,
@@ -9,21 +9,25 @@ import {
   type Step,
   type StepCall,
   type StepKind,
+  stepOfPiece,
   type TaskAnswer,
   type TaskFailure,
   type TaskRecord,
 } from '../../wire/task.js';
+import { TextCursor } from '../../wire/text-cursor.js';
 import { onAbort } from '../aborting.js';
 import { checkCallOptions, checkInteger, compressOf } from '../checks.js';
+import { plainSizeOf } from '../encryption/encryption.js';
 import type { Payload } from '../payload.js';
 import { asStep, type Bodies, type TaskContent, type TaskStep } from './bodies.js';
 import type { LargeBodies } from './large-bodies.js';
+import { type Push, Subscription } from './subscription.js';
 
 /**
  * A task that this agent has asked for. Its fields are the latest record that the handle has seen.
  *
  * `for await` gives all steps from the first on, each once and in order. The last one is `done`, `failed` or
- * `cancelled`. All calls outlast a lost connection.
+ * `cancelled`. Text comes as it is written, in pieces of any length. All calls outlast a lost connection.
  */
 export interface Task extends TaskRecord, AsyncIterable<TaskStep> {
   /**
@@ -103,7 +107,7 @@ class Handle extends WithRecord implements Task {
   readonly #onQuestion: OnQuestion | undefined;
   /** The step that has ended the task. The handle keeps it, because a record that was read gives way first. */
   #last: { readonly n: number; readonly content: Promise<TaskContent>; hasFailed: boolean } | null = null;
-  /** The one poll that all calls of `result()` and `onQuestion` share. */
+  /** The one read that all calls of `result()` and `onQuestion` share. */
   #ending: Promise<TaskContent> | null = null;
   /** The numbers of the last questions that `onQuestion` and `for await` have got. */
   #asked = 0;
@@ -162,7 +166,7 @@ class Handle extends WithRecord implements Task {
   retry(): Promise<void> {
     return this.#change(async () => {
       await this.#step('retry');
-      // A poll from before may still bring the old failure.
+      // A read from before may still bring the old failure.
       this.#ending = null;
       this.#thrown = undefined;
       this.#listen();
@@ -170,7 +174,9 @@ class Handle extends WithRecord implements Task {
   }
 
   async refresh(): Promise<Task> {
-    await this.#read({ after: this.steps, only: ['done'] });
+    const { parent, signal } = this.#scope;
+    const call: ReadCall = { call: 'read', task: this.address, parent, after: this.steps, only: ['done'] };
+    this.#take(await this.#parts.line.call(call, { signal }));
     return this;
   }
 
@@ -195,23 +201,41 @@ class Handle extends WithRecord implements Task {
   }
 
   async *#follow(stop: AbortController): AsyncGenerator<TaskStep, undefined> {
-    const { signal } = this.#scope;
+    const { signal, parent } = this.#scope;
+    const { line, bodies } = this.#parts;
     const stopListening = signal && onAbort(signal, () => stop.abort(signal.reason));
+    const until = signal?.aborted ? signal : stop.signal;
+    const pushes = new Subscription(line, { task: this.address, parent }, until, (answer) =>
+      this.#take(answer),
+    );
+    const cursor = new TextCursor();
+    let isLive = true;
+    const onNumber = (): void => {
+      isLive = false;
+    };
     try {
-      for (let after = 0; ; ) {
-        const until = signal?.aborted ? signal : stop.signal;
-        const answer = await this.#wait(this.#read({ after, wait: MAX_READ_WAIT }, until));
-        for (const step of answer.steps) {
-          const content = await (this.#kept(step.n) ?? this.#parts.bodies.read(this.address, step, until));
-          if (step.kind === 'question') {
-            this.#shown = step.n;
-            if (answer.task.question !== step.n) this.#past = step.n;
+      for (let latest: TaskAnswer | undefined; latest === undefined || !isComplete(latest); ) {
+        for (const push of await this.#wait(pushes.next())) {
+          if (!('steps' in push)) {
+            const size = plainSizeOf(push);
+            const known = isLive ? cursor.piece(push.textEnd, size) : size;
+            if (known < size)
+              yield asStep(bodies.open(this.address, stepOfPiece(push, latest!)), known, onNumber);
+            continue;
           }
-          yield asStep(content);
-          this.#past = undefined;
+          latest = push;
+          for (const step of push.steps) {
+            const content = await (this.#kept(step.n) ?? bodies.read(this.address, step, until));
+            const known = cursor.step(step, content.payload.length);
+            if (known > 0 && known === content.payload.length && isLive) continue;
+            if (step.kind === 'question') {
+              this.#shown = step.n;
+              if (this.question !== step.n) this.#past = step.n;
+            }
+            yield asStep(content, known, onNumber);
+            this.#past = undefined;
+          }
         }
-        if (isComplete(answer)) return;
-        after = answer.after;
       }
     } catch (error) {
       if (!stop.signal.aborted || signal?.aborted) throw error;
@@ -221,29 +245,44 @@ class Handle extends WithRecord implements Task {
     }
   }
 
-  /** `onQuestion` needs a poll even if nobody waits for the result. */
+  /** `onQuestion` needs a read even if nobody waits for the result. */
   #listen(): void {
     if (this.#onQuestion === undefined || hasEnded(this.state)) return;
-    // A subtask's poll ends with its parent's attempt, which is no news.
+    // A subtask's read ends with its parent's attempt, which is no news.
     this.#end().catch((error: FlowbusError) => this.#scope.signal ?? this.#parts.report(error));
   }
 
   #end(): Promise<TaskContent> {
     if (this.#ending !== null) return this.#ending;
-    const ending = this.#pollToEnd().finally(() => {
+    const ending = this.#readToEnd().finally(() => {
       if (this.#ending === ending) this.#ending = null;
     });
     this.#ending = ending;
     return ending;
   }
 
-  async #pollToEnd(): Promise<TaskContent> {
+  async #readToEnd(): Promise<TaskContent> {
+    const { parent, signal } = this.#scope;
     const only: StepKind[] = [this.#onQuestion === undefined ? 'done' : 'question'];
-    for (let after = 0; ; ) {
-      const answer = await this.#read({ after, only, wait: MAX_READ_WAIT });
-      if (isComplete(answer)) return this.#last!.content;
+    const onPush = (push: Push): boolean => {
+      const answer = push as TaskAnswer;
+      this.#take(answer);
       const question = answer.steps.find(({ n }) => n === answer.task.question && n > this.#asked);
       if (question !== undefined) void this.#ask(question);
+      return true;
+    };
+    for (let after = 0; ; ) {
+      const call: ReadCall = {
+        call: 'read',
+        task: this.address,
+        parent,
+        after,
+        only,
+        wait: MAX_READ_WAIT,
+        follow: true,
+      };
+      const answer = await this.#parts.line.call(call, { signal, onPush });
+      if (isComplete(answer)) return this.#last!.content;
       after = answer.after;
     }
   }
@@ -284,16 +323,10 @@ class Handle extends WithRecord implements Task {
     return this.#scope.whileWaiting?.(wait) ?? wait;
   }
 
-  async #read(
-    what: Pick<ReadCall, 'after' | 'only' | 'wait'>,
-    signal = this.#scope.signal,
-  ): Promise<TaskAnswer> {
-    const call: ReadCall = { call: 'read', task: this.address, parent: this.#scope.parent, ...what };
-    const answer = await this.#parts.line.call(call, { signal });
+  #take(answer: TaskAnswer): void {
     this.#see(answer.task);
     const last = answer.steps.at(-1);
     if (last !== undefined && isComplete(answer)) this.#keep(last);
-    return answer;
   }
 
   /** A large result loads at once, because the read has let the task's record give way. */

@@ -43,6 +43,10 @@ export class WorkSlots {
     return this.#atOnce + this.#parents.size;
   }
 
+  get isLent(): boolean {
+    return this.#parents.size > 0;
+  }
+
   /** Resolves when `user` has a slot, or no longer waits for one. */
   take(user: SlotUser): Promise<void> {
     const isBack = this.#parents.delete(user);

@@ -5,7 +5,7 @@ import { MAX_PREFETCH } from '../../wire/control.js';
 import { LANES } from '../../wire/frame.js';
 import { OWN_MAILBOX } from '../../wire/offers.js';
 import type { TaskRecord } from '../../wire/task.js';
-import { markOf } from '../../wire/task-mark.js';
+import { type JobMark, markOf } from '../../wire/task-mark.js';
 import { badOption, checkCallOptions, checkInteger, checkNames, compressOf } from '../checks.js';
 import type { Line } from '../connection/line.js';
 import type { AgentUpdate, Profile } from '../connection/profile.js';
@@ -219,6 +219,10 @@ export class Workers {
   }
 }
 
+function markOfJob(job: AssuredMessage): JobMark | null {
+  return markOf(job.frame, 0, job.frameSize);
+}
+
 /** One call of `work()`. */
 class Worker implements JobTaker, Workplace {
   readonly parts: WorkParts;
@@ -259,17 +263,22 @@ class Worker implements JobTaker, Workplace {
     return this.isStopped ? 0 : this.slots.wanted;
   }
 
+  /** A parent that waits has lent its slot, and takes it back before a new task. */
+  get begins(): boolean {
+    return this.accept === undefined && !this.isStopped && !this.slots.isLent;
+  }
+
   async join(joining: Promise<ClientConsumer>): Promise<void> {
     this.#consumer = await joining;
   }
 
   takes(job: AssuredMessage, consumer: ClientConsumer): boolean {
     this.#consumer = consumer;
-    const record = markOf(job.frame, 0, job.frameSize)?.task ?? null;
-    if (record === null && consumer.settings.capability === null) return false;
-    const known = record === null ? undefined : this.#attempts.get(record.address);
+    const mark = markOfJob(job);
+    if (mark === null && consumer.settings.capability === null) return false;
+    const known = mark === null ? undefined : this.#attempts.get(mark.task.address);
     if (known !== undefined) known.comesAgain(job);
-    else if (record !== null || !consumer.inFlight.has(job)) this.#start(job, record);
+    else if (mark !== null || !consumer.inFlight.has(job)) this.#start(job, mark, false);
     return true;
   }
 
@@ -290,7 +299,7 @@ class Worker implements JobTaker, Workplace {
 
   settled({ record }: Attempt, next: AssuredMessage | null): void {
     if (record !== null) this.#attempts.delete(record.address);
-    if (next !== null) this.#start(next, record);
+    if (next !== null) this.#start(next, markOfJob(next), true);
   }
 
   left(): void {
@@ -326,10 +335,10 @@ class Worker implements JobTaker, Workplace {
     });
   }
 
-  #start(job: AssuredMessage, record: TaskRecord | null): void {
+  #start(job: AssuredMessage, mark: JobMark | null, hasWaited: boolean): void {
     this.#running++;
-    const attempt = new Attempt(this, this.#consumer!, job, record);
-    if (record !== null) this.#attempts.set(record.address, attempt);
+    const attempt = new Attempt(this, this.#consumer!, job, mark, hasWaited);
+    if (mark !== null) this.#attempts.set(mark.task.address, attempt);
   }
 
   #fit(): void {

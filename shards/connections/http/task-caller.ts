@@ -13,6 +13,7 @@ import {
   type TaskPage,
   TOO_FAST,
 } from '../../../lib/wire/task.js';
+import type { Reply } from '../../control/task-query.js';
 import { askerOfRequest } from '../client-of.js';
 import type { ConnectionContext } from '../context.js';
 import { callTask, listTasks, type TaskClient } from '../task-calls.js';
@@ -23,6 +24,8 @@ const PATIENCE = 8000;
 /** Milliseconds between two attempts. */
 const PAUSE = 250;
 const OUTAGES: readonly ErrorCode[] = ['MAILBOX_UNAVAILABLE', 'TIMEOUT'];
+
+type Follower = Omit<Reply, 'fail'>;
 
 export class TaskCaller {
   readonly #context: ConnectionContext;
@@ -48,24 +51,62 @@ export class TaskCaller {
   }
 
   /** `until` is a time of `performance.now`. The call is repeated until then, if that is later than usual. */
-  async call(call: TaskCall, until = 0): Promise<TaskAnswer> {
+  call(call: TaskCall, until = 0): Promise<TaskAnswer> {
+    return this.#repeat(() => call, until, null);
+  }
+
+  /**
+   * Subscribes to the steps behind `after()`, for as long as `follower` wants them and the rights stay the same. It
+   * resolves when the follower should subscribe again, unless it has all.
+   */
+  async follow(call: ReadCall, after: () => number, follower: Follower): Promise<void> {
+    await this.#repeat(
+      () => ({ ...call, after: after(), follow: true, wait: MAX_READ_WAIT }),
+      Infinity,
+      follower,
+    );
+  }
+
+  async #repeat(callOf: () => TaskCall, until: number, follower: Follower | null): Promise<TaskAnswer> {
     const context = this.#context;
     const giveUpAt = Math.max(until, performance.now() + PATIENCE);
     for (;;) {
       this.#ending.signal.throwIfAborted();
       if (context.sessions.isPaused) throw new FlowbusError('SHUTTING_DOWN');
+      const call = callOf();
       try {
-        const { file } = context.guard;
-        const answer = await this.unlessEnded(callTask(context, this.#client(), call));
+        const answer = await this.unlessEnded(this.#callOnce(call, follower));
         this.#isAdmitted = true;
-        // A new rights file may have come while the read waited.
-        if (call.call !== 'read' || file === context.guard.file) return answer;
+        if (answer !== null) return answer;
       } catch (error) {
         if (!this.#mayPass(error, call) || performance.now() >= giveUpAt) throw error;
         this.#isAdmitted = true;
         await this.unlessEnded(sleep(PAUSE));
       }
     }
+  }
+
+  /** Resolves with the last answer. Null: a new rights file has come while a read waited, so it must be repeated. */
+  #callOnce(call: TaskCall, follower: Follower | null): Promise<TaskAnswer | null> {
+    const { guard } = this.#context;
+    const { file } = guard;
+    return new Promise((resolve, fail) => {
+      let latest: TaskAnswer | null = null;
+      const goesOn = (take: () => boolean): boolean => {
+        const isOutdated = call.call === 'read' && file !== guard.file;
+        const isWanted = !isOutdated && !this.#ending.signal.aborted && take();
+        if (!isWanted) resolve(isOutdated ? null : latest);
+        return isWanted;
+      };
+      callTask(this.#context, this.#client(), call, {
+        answer: (answer) => {
+          latest = answer;
+          return goesOn(() => follower?.answer(answer) === true && answer.more === true);
+        },
+        piece: (piece) => goesOn(() => follower!.piece(piece)),
+        fail,
+      });
+    });
   }
 
   /** Resolves when there is a step to give, the task has ended, or the time `until` has come. */

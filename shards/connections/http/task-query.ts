@@ -22,7 +22,7 @@ import {
 } from '../../../lib/wire/task-parser.js';
 import type { HttpCall } from './answer.js';
 import { laneOf, optionText, retryOf, switchOf } from './publish.js';
-import { badParameter, checkNames, fromPath, limitOf, textOf } from './query.js';
+import { ACCESS_TOKEN, badParameter, checkNames, flagOf, fromPath, limitOf, textOf } from './query.js';
 
 export type AskerStep = (typeof ASKER_STEPS)[number];
 
@@ -111,13 +111,26 @@ export function stepCallOf({ req, query, rest }: HttpCall, kind: AskerStep, body
   return stepCallFrom(new Parameters({ task: fromPath(rest), kind, token, question }), body);
 }
 
-/** `names` are the parameters that the route has. `lastEventId` overrides `after`. */
-export function readCallOf({ query, rest }: HttpCall, names: string[], lastEventId?: string): ReadCall {
+/** `names` are the parameters that the route has. */
+export function readCallOf(
+  { query, rest }: HttpCall,
+  names: string[],
+  after = textOf(query, 'after'),
+): ReadCall {
   checkNames(query, names);
-  const after = numberIn(lastEventId || textOf(query, 'after'));
-  return readCallFrom(
-    new Parameters({ task: fromPath(rest), after, only: textOf(query, 'only')?.split(',') }),
-  );
+  const only = textOf(query, 'only')?.split(',');
+  return readCallFrom(new Parameters({ task: fromPath(rest), after: numberIn(after), only }));
+}
+
+/** The id of a live event has a second number: the bytes of the attempt's text that the client has. */
+export function eventsCallOf(call: HttpCall): { read: ReadCall; textEnd: number } {
+  const { req, query } = call;
+  const live = flagOf(query, 'live') ?? false;
+  // A browser keeps its URL when it reconnects, so the header is newer than the parameter.
+  const id = req.headersDistinct['last-event-id']?.[0] || textOf(query, 'after');
+  const [, after = id, textEnd = 0] = (live && /^(\d+)\.(\d{1,15})$/.exec(id ?? '')) || [];
+  const read = readCallOf(call, ['after', 'only', 'live', ACCESS_TOKEN], after);
+  return { read: { ...read, live }, textEnd: Number(textEnd) };
 }
 
 export function listCallOf({ query }: HttpCall): ListCall {

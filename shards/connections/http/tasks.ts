@@ -1,7 +1,6 @@
 /** The handlers of `/v1/tasks`. See "Tasks" in docs/http.md. */
 
 import { FlowbusError } from '../../../lib/errors.js';
-import { writeJson } from '../../../lib/wire/json-text.js';
 import {
   hasEnded,
   isComplete,
@@ -19,11 +18,13 @@ import { type AuthorisedCall, answer, answerEmpty, answerJson, statusOf } from '
 import type { HttpApi } from './api.js';
 import { comeBackHeaders, EVENT_STREAM, EventWriter, RETRY_FIELD } from './event-writer.js';
 import { payloadOf } from './publish.js';
-import { ACCESS_TOKEN, flagOf } from './query.js';
+import { flagOf } from './query.js';
 import { TaskCaller } from './task-caller.js';
+import { TaskEvents } from './task-events.js';
 import {
   type AskerStep,
   askCallOf,
+  eventsCallOf,
   listCallOf,
   readCallOf,
   signatureOf,
@@ -113,8 +114,7 @@ export function addStep(kind: AskerStep): TaskHandler {
 
 export const followTask: TaskHandler = handler(async (call, caller, { streams }) => {
   const { req } = call;
-  // A browser keeps its URL when it reconnects, so the header is newer than the parameter.
-  const read = readCallOf(call, ['after', 'only', ACCESS_TOKEN], req.headersDistinct['last-event-id']?.[0]);
+  const { read, textEnd } = eventsCallOf(call);
   const writer = new EventWriter(call);
   let first: TaskAnswer;
   try {
@@ -129,29 +129,9 @@ export const followTask: TaskHandler = handler(async (call, caller, { streams })
   // An EventSource reconnects whenever a stream ends. The status 204 tells it to stop.
   if (first.steps.length === 0 && isComplete(first)) answerEmpty(call, { 'Cache-Control': 'no-store' });
   else if (req.method === 'HEAD') answer(call, 200, `${EVENT_STREAM}; charset=utf-8`, '');
-  else await writeSteps(writer, caller, read, first).finally(() => writer.end());
+  else await new TaskEvents(writer, { ...read, task: first.task.address }, textEnd).write(caller, first);
   return undefined;
 });
-
-/** Reads the next steps only when the client has room for the last ones. */
-async function writeSteps(writer: EventWriter, caller: TaskCaller, read: ReadCall, first: TaskAnswer) {
-  const task = first.task.address;
-  writer.begin();
-  try {
-    for (let page = first; ; page = await caller.read({ ...read, task, after: page.after }, Infinity)) {
-      for (const step of page.steps) {
-        const text = writeJson({ ...bodyAsJson(step, page.task.to), hidden: page.hidden });
-        while (!writer.write(text, 'step', String(step.n)))
-          await caller.unlessEnded(new Promise<void>((resolve) => (writer.onDrain = resolve)));
-      }
-      if (isComplete(page)) return;
-    }
-  } catch (error) {
-    if (!(error instanceof FlowbusError)) throw error;
-    const { code, message, retriable } = error;
-    writer.write(JSON.stringify({ op: 'goaway', code, message, reconnect: retriable }), 'goaway', null);
-  }
-}
 
 /** Returns the time at which the wait ends. Until then the request counts as an event stream. */
 function beginWait(wait: number, call: AuthorisedCall, caller: TaskCaller, { streams }: HttpApi): number {

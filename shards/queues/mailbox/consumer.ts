@@ -10,7 +10,7 @@ import { EntryList } from './entry-list.js';
 import { isStandIn, type MailboxEntry } from './mailbox-entry.js';
 
 /** The most unacked bytes for one consumer. This bounds the queue of its socket, whatever `prefetch` says. */
-const MAX_IN_FLIGHT_BYTES = 1024 * 1024;
+export const MAX_IN_FLIGHT_BYTES = 1024 * 1024;
 
 /** Stands for no limit: no consumer gets this many messages without acking one. */
 const NO_BOUND = 2 ** 30;
@@ -45,6 +45,8 @@ export class Consumer {
   confirms = false;
   /** Its process can read large and packed payloads. No other consumer gets a stand-in. */
   readsStandIns = false;
+  /** Its process starts each task that it gets, so the home may begin the task before the delivery. */
+  begins = false;
   /** It has started its latest message, and runs no other job. */
   hasBegunAlone = false;
   /**

@@ -94,7 +94,8 @@ export class BinaryCaller {
     reader.open(data, 0, data.length, data.length);
     while (reader.next() === Step.frame) {
       const { type, sequence, payloadStart, end } = reader;
-      if (type === FrameType.task) this.answers.set(sequence, readTaskAnswer(data, payloadStart, end));
+      if (type === FrameType.task)
+        this.answers.set(sequence, readTaskAnswer(data, payloadStart, end) as TaskAnswer | TaskPage);
       else if (type === FrameType.error)
         this.answers.set(sequence, avroControl.decode('error', data, payloadStart, end).code);
       else continue;

@@ -10,6 +10,8 @@ const MIB = 1024 * 1024;
 describe('The writer of steps', () => {
   let sent: string[];
   let broker: Promise<void>;
+  let pieces: string[];
+  let isLive: boolean;
   let writer: StepWriter;
   let time: OwnTime;
   /** Null lets all text go at once. */
@@ -27,6 +29,8 @@ describe('The writer of steps', () => {
   beforeEach(() => {
     time = new OwnTime(1);
     sent = [];
+    pieces = [];
+    isLive = true;
     broker = Promise.resolve();
     turns = null;
     writer = new StepWriter({
@@ -40,6 +44,8 @@ describe('The writer of steps', () => {
         sent.push(Buffer.from(text).toString());
         return broker;
       },
+      isLive: () => isLive,
+      sendPiece: (text, textEnd) => pieces.push(`${Buffer.from(text)}@${textEnd}`),
       inTurn: (send) => turns?.run(send) ?? send(),
     });
   });

@@ -1,8 +1,9 @@
 import assert from 'node:assert/strict';
 import { setImmediate as turn } from 'node:timers/promises';
-import type { TaskCall } from '../../../../lib/wire/task.js';
+import type { TaskAnswer, TaskCall, TaskRecord } from '../../../../lib/wire/task.js';
 import { ClientCalls } from '../../../../shards/connections/client-calls.js';
 import type { ConnectionContext } from '../../../../shards/connections/context.js';
+import type { Reply } from '../../../../shards/control/task-query.js';
 import type { Session } from '../../../../shards/routing/session.js';
 
 const addressOf = (n: number): string => `${n.toString(16).padStart(20, '0')}@agent:worker`;
@@ -13,7 +14,7 @@ const LIMIT = { code: 'LIMIT_REACHED' };
 /** A connection whose homes answer only when the test says so. */
 class Bench {
   unsent = 0;
-  stays = 0;
+  readonly session = { agent: { agentId: 'asker' }, unfinished: 0 };
   /** The reference of each answer, or the code of each error. */
   readonly heard: (number | string)[] = [];
   readonly calls: ClientCalls;
@@ -21,21 +22,28 @@ class Bench {
   #reference = 0;
 
   constructor() {
-    const task = () =>
-      new Promise((resolve) => this.#homes.push(() => resolve({ task: {}, steps: [], after: 0 })));
-    const context = { maxPayload: 65_536, exchange: { tick() {} }, queries: { task } };
-    const session = { agent: { agentId: 'asker' }, stayUntil: () => this.stays++ };
-    this.calls = new ClientCalls(context as unknown as ConnectionContext, session as unknown as Session, {
-      isOpen: () => true,
-      unsent: () => this.unsent,
-      fail: (code) => this.heard.push(code),
-    });
+    const call = (_query: unknown, reply: Reply) =>
+      this.#homes.push(() => reply.answer({ task: {} as TaskRecord, steps: [], after: 0 }));
+    const context = { maxPayload: 65_536, exchange: { tick() {} }, taskRouter: { call } };
+    this.calls = new ClientCalls(
+      context as unknown as ConnectionContext,
+      this.session as unknown as Session,
+      {
+        isOpen: () => true,
+        unsent: () => this.unsent,
+        fail: (code) => this.heard.push(code),
+      },
+    );
   }
 
   start(call: TaskCall, size = 100): void {
     const reference = ++this.#reference;
     const asInput = () => ({ data: Buffer.from(`${reference}`), binary: false });
-    this.calls.start({ call, reference, size, asInput, answer: () => this.heard.push(reference) });
+    const answer = (given: TaskAnswer) => {
+      this.heard.push(reference);
+      return given;
+    };
+    this.calls.start({ call, reference, size, asInput, answer, page() {}, piece() {} });
   }
 
   async answerAll(): Promise<void> {
@@ -91,12 +99,12 @@ describe('the task calls of a connection', () => {
     bench.start(CANCEL);
     assert.equal(`${bench.calls.takeAsInput().map(({ data }) => data)}`, '2,3');
     await bench.answerAll();
-    assert.deepEqual([bench.heard, bench.stays], [[1], 0]);
+    assert.deepEqual([bench.heard, bench.session.unfinished], [[1], 0]);
   });
 
   it('keeps the session here for a step that is not safe to repeat', () => {
     const bench = new Bench();
     bench.start({ ...CANCEL, kind: 'retry', token: undefined });
-    assert.equal(bench.stays, 1);
+    assert.equal(bench.session.unfinished, 1);
   });
 });

@@ -23,7 +23,7 @@ function syncOf(record: RecoveryRecord, other: () => RecoveryRecord): RecordSync
     const { ask } = readQueryBody(JSON.stringify({ ask: query, answer: null }));
     assert.ok(ask?.op === 'recovery' && ask.call.call === 'exchange');
     const answer = { op: 'changes', changes: new RecordSync(other(), { one }).answer(ask.call) };
-    return readQueryBody(JSON.stringify({ ask: null, answer })).answer!;
+    return readQueryBody(JSON.stringify({ ask: null, answer })).answer as Answer;
   };
   return new RecordSync(record, { one });
 }

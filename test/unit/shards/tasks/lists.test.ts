@@ -2,7 +2,7 @@ import assert from 'node:assert/strict';
 import fc from 'fast-check';
 import { TASK_STATES, type TaskFilter, type TaskPage, type TaskRecord } from '../../../../lib/wire/task.js';
 import { atOnce } from '../../../../shards/queues/chores.js';
-import { addressOf } from '../../../../shards/tasks/life.js';
+import { addressOf } from '../../../../shards/tasks/address.js';
 import { pageOfShard } from '../../../../shards/tasks/lists.js';
 import { compare, noCounts, Rolls } from '../../../../shards/tasks/roll.js';
 

@@ -1,0 +1,171 @@
+/**
+ * Relays the calls of tasks and their replies through the gateway. A record may be larger than a frame, so it travels
+ * in consecutive fragments. The first byte of each says whether another follows.
+ *
+ * A node before 0.2.0 takes these calls only as cluster queries. It gets JSON with base64, and no read stays open.
+ */
+import { FlowbusError } from '../../lib/errors.js';
+import { Ability } from '../../lib/wire/flow.js';
+import { copyOf, HEADER_SIZE } from '../../lib/wire/frame.js';
+import { toBase64 } from '../../lib/wire/text.js';
+import {
+  decodeTaskMessage,
+  encodeTaskMessage,
+  recode,
+  staysOpen,
+  type TaskContent,
+  type TaskEnvelope,
+  type TaskMessage,
+  UNREACHABLE,
+} from '../control/task-messages.js';
+import { MAX_RECORD, RecordKind } from '../links/links.js';
+import type { MailboxTable } from '../mailboxes/mailbox-table.js';
+import type { Exchange } from '../routing/exchange.js';
+import type { Peer } from '../routing/peer.js';
+import type { LinkedNode } from './linked-node.js';
+import type { RelayWriter } from './node-messages.js';
+import type { QueryBody } from './query-checks.js';
+import { isTaskMessage } from './task-checks.js';
+
+/** If this many bytes of control frames wait for a node, nothing more is sent to it. */
+const MAX_WAITING = 4 * 1024 * 1024;
+/** An older node repeats the slot of a query in its answer. With this added, it marks the answer to a call. */
+const TASK_SLOTS = 1024;
+
+type SendQuery = (node: LinkedNode, slot: number, ref: number, body: QueryBody) => void;
+
+export class TaskRelay {
+  readonly #exchange: Exchange;
+  readonly #linked: ReadonlyMap<string, LinkedNode>;
+  readonly #table: MailboxTable;
+  readonly #out: RelayWriter;
+  readonly #sendQuery: SendQuery;
+  /** The fragments so far of each node's current record. */
+  readonly #partial = new WeakMap<LinkedNode, Uint8Array>();
+
+  constructor(
+    exchange: Exchange,
+    linked: ReadonlyMap<string, LinkedNode>,
+    table: MailboxTable,
+    out: RelayWriter,
+    sendQuery: SendQuery,
+  ) {
+    this.#exchange = exchange;
+    this.#linked = linked;
+    this.#table = table;
+    this.#out = out;
+    this.#sendQuery = sendQuery;
+  }
+
+  /** Passes the record of a local shard on to its node. */
+  send(peer: Peer, src: Uint8Array, start: number, end: number): void {
+    const message = decodeTaskMessage(src, start, end);
+    const node = this.#linked.get(message.node!);
+    if (
+      node !== undefined &&
+      node.abilities & Ability.tasks &&
+      node.session.lanes.control.bytes < MAX_WAITING
+    )
+      this.#toNode(node, message, message.content, src.subarray(start, end));
+    else {
+      const back = refusalOf(message.content);
+      if (back !== null) this.#toShard(peer, message, back);
+    }
+  }
+
+  /** Handles one fragment from another node. Throws BAD_CONTROL. */
+  arrived(node: LinkedNode, src: Uint8Array, start: number, end: number): void {
+    const before = this.#partial.get(node);
+    this.#partial.delete(node);
+    const fragment = src.subarray(start + 1, end);
+    const record = before === undefined ? fragment : Buffer.concat([before, fragment]);
+    if (record.length > MAX_RECORD) throw new FlowbusError('BAD_CONTROL');
+    if (src[start] === 0) this.#fromNode(node, checked(record));
+    else this.#partial.set(node, copyOf(record, 0, record.length));
+  }
+
+  /** Returns false unless the query or answer of an older node concerns a task. */
+  takesQuery(node: LinkedNode, slot: number, ref: number, { ask, answer }: QueryBody): boolean {
+    let content: TaskContent<string>;
+    if (ask?.op === 'task') content = { t: 'call', query: { ...ask, call: unfollowed(ask.call) } };
+    else if (ask !== null || slot < TASK_SLOTS) return false;
+    else if (answer?.op === 'task') content = { t: 'answer', count: 0, answer: answer.answer };
+    else
+      content =
+        answer?.op === 'failed' ? { t: 'failed', code: answer.code, message: answer.message } : UNREACHABLE;
+    const bytes = recode(content, (data): Uint8Array => Buffer.from(data, 'base64'));
+    this.#fromNode(node, { node: null, slot: slot % TASK_SLOTS, ref, content: bytes });
+    return true;
+  }
+
+  #fromNode(node: LinkedNode, { slot, ref, content }: TaskMessage): void {
+    const envelope = { node: node.name, slot, ref };
+    const { peers, settings } = this.#exchange;
+    if (content.t === 'stop') {
+      // Only the home's shard knows the read. The others ignore its end.
+      for (const peer of peers.slice(0, settings.shards)) this.#toShard(peer, envelope, content);
+      return;
+    }
+    const peer = peers['query' in content ? (this.#table.named(content.query.mailbox)?.slot ?? -1) : slot];
+    if (peer?.up && this.#toShard(peer, envelope, content)) return;
+    const back = refusalOf(content);
+    if (back !== null) this.#toNode(node, envelope, back, encodeTaskMessage({ ...envelope, content: back })!);
+  }
+
+  #toShard(peer: Peer | null, { node, slot, ref }: TaskEnvelope, content: TaskContent): boolean {
+    const record = encodeTaskMessage({ node, slot, ref, content });
+    return peer !== null && record !== null && peer.send(RecordKind.task, true, record, 0, record.length);
+  }
+
+  #toNode(node: LinkedNode, envelope: TaskEnvelope, content: TaskContent, record: Uint8Array): void {
+    if ((node.abilities & Ability.liveTasks) === 0) {
+      this.#toOlderNode(node, envelope, recode(content, toBase64));
+      return;
+    }
+    const { bytes } = this.#out;
+    const room = this.#exchange.settings.maxPayload - HEADER_SIZE - 1;
+    for (let at = 0; at < record.length; at += room) {
+      const fragment = record.subarray(at, at + room);
+      const end = HEADER_SIZE + 1 + fragment.length;
+      bytes[HEADER_SIZE] = Number(at + room < record.length);
+      bytes.set(fragment, HEADER_SIZE + 1);
+      this.#out.seal(RecordKind.task, 0, end);
+      node.relay(bytes, end, null);
+    }
+  }
+
+  #toOlderNode(node: LinkedNode, { slot, ref }: TaskEnvelope, content: TaskContent<string>): void {
+    if (content.t === 'call')
+      this.#sendQuery(node, slot + TASK_SLOTS, ref, { ask: { op: 'task', ...content.query }, answer: null });
+    else if (content.t === 'answer')
+      this.#sendQuery(node, slot, ref, { ask: null, answer: { op: 'task', answer: content.answer } });
+    else if (content.t === 'failed') {
+      const { code, message } = content;
+      this.#sendQuery(node, slot, ref, {
+        ask: null,
+        answer: message === '' ? null : { op: 'failed', code, message },
+      });
+    }
+  }
+}
+
+/** What the sender of a message hears if it cannot be passed on. */
+function refusalOf(content: TaskContent): TaskContent | null {
+  if (content.t === 'call') return UNREACHABLE;
+  return staysOpen(content) ? { t: 'stop' } : null;
+}
+
+/** An older node passes on the fields of a subtask's call that it does not know. */
+function unfollowed<Call extends { call: string }>(call: Call): Call {
+  return call.call === 'read' ? { ...call, follow: undefined } : call;
+}
+
+function checked(record: Uint8Array): TaskMessage {
+  try {
+    return decodeTaskMessage(record, 0, record.length, (head) => {
+      if (!isTaskMessage(head)) throw new TypeError('The record has another shape.');
+    });
+  } catch (cause) {
+    throw new FlowbusError('BAD_CONTROL', undefined, { cause });
+  }
+}

@@ -1,0 +1,46 @@
+/** Finds the task of a call, if the caller may have it. */
+import { FlowbusError } from '../../lib/errors.js';
+import type { TaskRecord } from '../../lib/wire/task.js';
+import type { Caller } from '../control/task-query.js';
+import type { Book } from './book.js';
+import { isAttemptOf } from './life.js';
+import { isHeld } from './settling.js';
+import type { Task } from './task.js';
+
+export function owns({ name, parent }: Caller, record: TaskRecord): boolean {
+  return record.parent === null
+    ? parent === undefined && record.asker === name
+    : record.parent === parent?.address;
+}
+
+/** A foreign task seems not to exist, so that nobody learns the ids of others. */
+export function find(book: Book, caller: Caller, address: string, action: 'read' | 'change'): Task {
+  const task = book.byAddress.get(address);
+  const { admin, name } = caller;
+  const isAllowed =
+    task !== undefined &&
+    (owns(caller, task.record) ||
+      admin === 'change' ||
+      (action === 'read' && (admin === 'read' || task.record.worker === name)));
+  if (!isAllowed) throw new FlowbusError('UNKNOWN_TASK');
+  return task;
+}
+
+export function isHeldBy(task: Task, { name }: Caller, run: string): boolean {
+  return isAttemptOf(task.head, name, run) && isHeld(task);
+}
+
+/** Throws TASK_LOST unless the attempt `run` of the caller has the task. */
+export function findHeld(book: Book, caller: Caller, address: string, run: string): Task {
+  const task = book.byAddress.get(address);
+  if (task === undefined || !isHeldBy(task, caller, run))
+    throw lost(task?.record.worker === caller.name ? task : undefined);
+  return task;
+}
+
+/** Tells a worker why it no longer has the task. */
+export function lost(task: Task | undefined): FlowbusError {
+  const { state, error } = task?.record ?? {};
+  if (state === 'cancelled') return new FlowbusError('TASK_LOST', 'The task was cancelled.');
+  return new FlowbusError('TASK_LOST', error ? `The task has failed: ${error.message}` : undefined);
+}

@@ -1,0 +1,6 @@
+import { hash } from 'node:crypto';
+
+/** The address of a task. `owner` is the asker, or the address of the parent. */
+export function addressOf(to: string, owner: string, id: string): string {
+  return `${hash('sha256', `${owner} ${id}`, 'hex').slice(0, 20)}@${to}`;
+}

@@ -1,0 +1,54 @@
+/**
+ * Begins a task as its job is leased, so that the worker needs no round trip before its handler starts. The job goes out
+ * when that step is safe, and only once in this form. A worker that gets the job again must send a `begin` of its own.
+ */
+import { FlowbusError } from '../../lib/errors.js';
+import { isSuspect } from '../queues/mailbox/attempts.js';
+import { MAX_IN_FLIGHT_BYTES } from '../queues/mailbox/consumer.js';
+import { isStandIn, type MailboxEntry } from '../queues/mailbox/mailbox-entry.js';
+import type { Book } from './book.js';
+import { homeRunOf } from './life.js';
+import { inputOf, type TaskFrames } from './messages.js';
+import { whenSafe } from './safe-wait.js';
+import { beginAttempt, catchUp } from './settling.js';
+import type { Task } from './task.js';
+
+/** These jobs count as bytes in the worker's socket until it is heard of. The rest stays free for those that it begins. */
+const MAX_UNHEARD_BYTES = 0.75 * MAX_IN_FLIGHT_BYTES;
+
+/** See `TaskHooks.begin`. */
+export function beginEarly(book: Book, frames: TaskFrames, task: Task, job: MailboxEntry): boolean {
+  const consumer = job.consumer!;
+  // The mailbox must learn when a retry really starts. A large payload needs a download first.
+  if (job.failures > 0 || isSuspect(job) || isStandIn(job) || consumer.inFlightBytes > MAX_UNHEARD_BYTES)
+    return false;
+  let frame: Uint8Array;
+  try {
+    catchUp(book, task);
+    const run = homeRunOf(task.head, book.now);
+    if (!beginAttempt(book, task, { kind: 'begin', from: consumer.name, run })) return false;
+    frame = frames.job({ task: task.record, run }, inputOf(job, job.lane, undefined));
+  } catch (error) {
+    if (!(error instanceof FlowbusError)) throw error;
+    return false;
+  }
+  const { home } = book;
+  const { run } = task.head;
+  whenSafe(book, task, {
+    answer: () => {
+      // The lease may have ended meanwhile, and the job may have a new one.
+      if (task.head.run !== run) return false;
+      home.begun ??= [];
+      home.begun.push({ job, consumer, frame });
+      home.onDue();
+      return false;
+    },
+    fail: () => {
+      consumer.begins = false;
+      if (task.isGone || home.mailbox.release(consumer, job.offset) === null) return;
+      home.returned(job);
+      home.onDue();
+    },
+  });
+  return true;
+}

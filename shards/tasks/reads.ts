@@ -1,0 +1,111 @@
+/**
+ * Serves the reads of tasks. Each read is a subscription to the steps behind `after`. Without `follow`, it ends with
+ * its first answer. So does one that is more than a frame behind: such a follower sets its own pace, page by page.
+ */
+import { FlowbusError } from '../../lib/errors.js';
+import { hasEnded, type ReadCall, TASK_MARGIN, type TaskRecord } from '../../lib/wire/task.js';
+import type { Caller, Reply } from '../control/task-query.js';
+import { find, findHeld, isHeldBy, lost, owns } from './access.js';
+import type { Book } from './book.js';
+import { refuse } from './forward.js';
+import { bodyOf } from './messages.js';
+import { isSafe } from './safe-wait.js';
+import { handlerEnded, noteHeard } from './settling.js';
+import type { Task, Watcher } from './task.js';
+
+/** `room` is the size of the caller's frames. */
+export function read(book: Book, caller: Caller, call: ReadCall, room: number, reply: Reply): void {
+  const { run } = call;
+  if (call.stopped) handlerEnded(book.byAddress.get(call.task), run);
+  const task =
+    run === undefined ? find(book, caller, call.task, 'read') : findHeld(book, caller, call.task, run);
+  if (run !== undefined) noteHeard(task);
+  const serve = (): void => {
+    if (caller.parent !== undefined) book.keepForParent(task);
+    if (call.take && caller.parent !== undefined) {
+      book.home.mailbox.claim(task.job, caller.name);
+      reply.answer({ task: task.safe!, steps: [], after: call.after });
+    } else if (call.input) {
+      const entry = task.findJob() ?? task.input;
+      reply.answer({
+        task: task.safe!,
+        steps: [],
+        after: call.after,
+        input: entry ? bodyOf(entry) : undefined,
+      });
+    } else book.watchers.add(new Follower(book, task, caller, call, room, reply));
+  };
+  if (task.safe !== null) serve();
+  else isSafe(book, task).then(serve, (error: unknown) => refuse(reply, error));
+}
+
+class Follower implements Watcher {
+  readonly task: Task;
+  readonly wait: number;
+  heapAt = -1;
+  readonly #book: Book;
+  readonly #caller: Caller;
+  readonly #call: ReadCall;
+  readonly #room: number;
+  readonly #reply: Reply;
+  readonly #isAsker: boolean;
+  readonly #isLive: boolean;
+  #after: number;
+  /** The record at its last look. */
+  #seen: TaskRecord | null = null;
+  /** How many of the task's pieces it has had since its last answer. */
+  #pieces = 0;
+
+  constructor(book: Book, task: Task, caller: Caller, call: ReadCall, room: number, reply: Reply) {
+    this.task = task;
+    this.wait = call.wait ?? 0;
+    this.#book = book;
+    this.#caller = caller;
+    this.#call = call;
+    this.#room = room - TASK_MARGIN;
+    this.#reply = reply;
+    this.#isAsker = call.run === undefined && owns(caller, task.record);
+    this.#isLive = call.follow === true && call.live === true;
+    this.#after = call.after;
+    task.readers += Number(this.#isAsker);
+  }
+
+  look(isDue: boolean): boolean {
+    const { task } = this;
+    const { run } = this.#call;
+    if (task.isGone) this.#reply.fail(new FlowbusError('MAILBOX_UNAVAILABLE'));
+    else if (run !== undefined && !isHeldBy(task, this.#caller, run)) this.#reply.fail(lost(task));
+    else if (this.#pushSteps(isDue) && this.#pushPieces()) return true;
+    task.readers -= Number(this.#isAsker);
+    return false;
+  }
+
+  /** Both return whether the read stays open. */
+  #pushSteps(isDue: boolean): boolean {
+    const { task } = this;
+    const record = task.safe!;
+    if (record === this.#seen && !isDue) return true;
+    this.#seen = record;
+    const isOver = hasEnded(record.state);
+    // A follower may come from the other side of a partition, where the task had more steps.
+    if (isOver && this.#after > record.steps) this.#after = record.steps - 1;
+    const { only, follow, live } = this.#call;
+    const { steps, after } = task.steps.read(this.#after, live ? 'live' : only, this.#room);
+    this.#after = steps.length > 0 ? after : Math.max(after, record.steps);
+    // Pieces have no record, so a live follower needs the latest one first.
+    if (steps.length === 0 && !isOver && !isDue && !this.#isLive) return true;
+    const isUpToDate = this.#after >= record.steps;
+    if (this.#isAsker && isOver && isUpToDate && record.steps === task.record.steps)
+      this.#book.markRead(task);
+    const more = (follow && isUpToDate && !isOver) || undefined;
+    this.#pieces = 0;
+    return this.#reply.answer({ task: record, steps, after: this.#after, more }) && more === true;
+  }
+
+  #pushPieces(): boolean {
+    if (this.task.liveText === null || !this.#isLive) return true;
+    const { pieces } = this.task.liveText;
+    while (this.#pieces < pieces.length) if (!this.#reply.piece(pieces[this.#pieces++])) return false;
+    return true;
+  }
+}

@@ -1,0 +1,269 @@
+/**
+ * Takes each call to the home of its task, on this shard, another shard or another node, and brings the replies back.
+ * A read with `follow` stays open on the whole way. Its heartbeats show each side when the other is gone.
+ */
+import { FlowbusError, isErrorCode } from '../../lib/errors.js';
+import { CountedMap } from '../../lib/queues/counted-map.js';
+import { MAX_READ_WAIT, type TaskCall } from '../../lib/wire/task.js';
+import {
+  decodeTaskMessage,
+  encodeTaskMessage,
+  staysOpen,
+  type TaskContent,
+  type TaskEnvelope,
+  type TaskMessage,
+} from '../control/task-messages.js';
+import type { PieceQuery, Reply, TaskQuery } from '../control/task-query.js';
+import { RecordKind } from '../links/links.js';
+import type { MailboxRef } from '../mailboxes/mailbox-ref.js';
+import { type MailboxTable, TABLE_INCOMPLETE } from '../mailboxes/mailbox-table.js';
+import type { Exchange } from '../routing/exchange.js';
+import type { Peer } from '../routing/peer.js';
+import { neverServed } from './calls.js';
+import type { Tasks } from './tasks.js';
+
+/** A call fails after this long without an answer (ms). Another node gets twice as long. */
+const SILENCE = MAX_READ_WAIT + 5000;
+/** Silence is counted in steps of this length (ms). A shard that stalls misses steps, and so blames no other. */
+const SWEEP = 1000;
+/** Each task that somebody follows has one call open. */
+const MAX_SENT = 131_072;
+/** While a link has a larger backlog (bytes), reads fail and pieces are dropped. They could fill the memory. */
+const MAX_BACKLOG = 16 * 1024 * 1024;
+
+export interface RouterParts {
+  readonly exchange: Exchange;
+  readonly table: MailboxTable;
+  readonly mailboxes: { readonly isOpen: boolean };
+  readonly tasks: Tasks;
+  readonly cluster: { mayHaveMailbox(rival: string | undefined): Promise<boolean> };
+}
+
+/** A call that waits for another shard or node. */
+interface Sent {
+  readonly mailbox: string;
+  readonly via: Peer;
+  readonly reply: Reply;
+  readonly patience: number;
+  silence: number;
+  answers: number;
+}
+
+export class TaskRouter {
+  readonly #parts: RouterParts;
+  readonly #sent = new CountedMap<number, Sent>();
+  /** The reads of other shards and nodes that stay open here, see `keyOf`. A `stop` deletes its entry. */
+  readonly #followed = new Set<string>();
+  /** The mailboxes that have a new home, each with the first reference of a call to it. */
+  readonly #moved = new Map<string, number>();
+  #nextRef: number;
+  #sweptAt = 0;
+
+  constructor(parts: RouterParts) {
+    this.#parts = parts;
+    // Another node may still reply to an earlier process, even of an earlier start of this node.
+    this.#nextRef = Date.now() * 1024;
+  }
+
+  // The caller's side.
+
+  call(query: TaskQuery, given: Reply): void {
+    const { table, tasks, mailboxes, exchange } = this.#parts;
+    const { call } = query;
+    const isClustered = exchange.gateway !== null;
+    const reply = isClustered && call.call !== 'ask' ? this.#doubting(query.mailbox, given) : given;
+    // A parent must not record a child that has no mailbox.
+    const name = call.call === 'ask' && table.named(call.to) === undefined ? call.to : query.mailbox;
+    const mailbox = table.named(name);
+    if (mailbox !== undefined && !this.#isHere(mailbox)) this.#send(mailbox, query, reply);
+    else if (!mailboxes.isOpen && (mailbox !== undefined || !isClustered))
+      reply.fail(new FlowbusError('NO_JOURNAL'));
+    else if (mailbox !== undefined) tasks.answer(query, reply);
+    else if (table.isComplete) reply.fail(noHomeFor(name, call));
+    else reply.fail(new FlowbusError('MAILBOX_UNAVAILABLE', TABLE_INCOMPLETE));
+  }
+
+  write(query: PieceQuery): void {
+    const mailbox = this.#parts.table.named(query.mailbox);
+    if (mailbox === undefined) return;
+    if (this.#isHere(mailbox)) {
+      this.#parts.tasks.addPiece(query);
+      return;
+    }
+    const { via, envelope } = this.#wayTo(mailbox, 0);
+    if (via != null && via.backlog <= MAX_BACKLOG) this.#tell(via, envelope, { t: 'write', query });
+  }
+
+  #isHere({ slot, notice }: MailboxRef): boolean {
+    const { settings } = this.#parts.exchange;
+    return slot === settings.slot && notice.node === settings.node;
+  }
+
+  #wayTo(mailbox: MailboxRef, ref: number): { via: Peer | null; envelope: TaskEnvelope } {
+    const { settings, peers, gateway } = this.#parts.exchange;
+    const node = mailbox.notice.node === settings.node ? null : mailbox.notice.node;
+    return {
+      via: node === null ? peers[mailbox.slot] : gateway,
+      envelope: { node, slot: settings.slot, ref },
+    };
+  }
+
+  /** A task that its home does not know may be at another home of its mailbox. */
+  #doubting(mailbox: string, reply: Reply): Reply {
+    const { cluster, table } = this.#parts;
+    const fail = async (error: FlowbusError): Promise<void> => {
+      if (error.code === 'UNKNOWN_TASK' && (await cluster.mayHaveMailbox(table.named(mailbox)?.rival?.node)))
+        reply.fail(
+          new FlowbusError('MAILBOX_UNAVAILABLE', 'The task may be on a node that is away. Try again.'),
+        );
+      else reply.fail(error);
+    };
+    return { answer: (answer) => reply.answer(answer), piece: (piece) => reply.piece(piece), fail };
+  }
+
+  #send(mailbox: MailboxRef, query: TaskQuery, reply: Reply): void {
+    const { via, envelope } = this.#wayTo(mailbox, this.#nextRef++);
+    const { name } = mailbox.notice;
+    if (via == null || this.#sent.size >= MAX_SENT || !this.#tell(via, envelope, { t: 'call', query })) {
+      reply.fail(silent(name));
+      return;
+    }
+    const patience = envelope.node === null ? SILENCE : 2 * SILENCE;
+    this.#sent.add(envelope.ref, { mailbox: name, via, reply, patience, silence: 0, answers: 0 });
+  }
+
+  #replied(
+    peer: Peer,
+    message: TaskMessage,
+    content: Exclude<TaskContent, { t: 'call' | 'write' | 'stop' }>,
+  ): void {
+    const sent = this.#sent.get(message.ref);
+    let goesOn = false;
+    if (sent === undefined) {
+      // The call is over already.
+    } else if (content.t === 'failed') {
+      const code = isErrorCode(content.code) ? content.code : 'INTERNAL';
+      sent.reply.fail(
+        content.message === '' ? silent(sent.mailbox) : new FlowbusError(code, content.message),
+      );
+    } else if (content.count !== sent.answers) sent.reply.fail(silent(sent.mailbox));
+    else if (content.t === 'piece') goesOn = sent.reply.piece(content.piece);
+    else {
+      sent.answers++;
+      sent.silence = 0;
+      goesOn = sent.reply.answer(content.answer) && content.answer.more === true;
+    }
+    if (goesOn) return;
+    this.#sent.delete(message.ref);
+    if (staysOpen(content)) this.#tell(peer, message, { t: 'stop' });
+  }
+
+  /** A mailbox has a new home. Its former one may never answer, and the callers need not wait for their time limit. */
+  announced(mailbox: string): void {
+    if (this.#sent.size === 0) return;
+    // Thousands of mailboxes may be announced in one turn.
+    if (this.#moved.size === 0)
+      setImmediate(() => {
+        this.#giveUp((sent, ref) => ref < (this.#moved.get(sent.mailbox) ?? 0));
+        this.#moved.clear();
+      });
+    this.#moved.set(mailbox, this.#nextRef);
+  }
+
+  peerLost(slot: number): void {
+    this.#giveUp(({ via }) => via.slot === slot);
+    for (const key of this.#followed) if (key.startsWith(`${slot} `)) this.#followed.delete(key);
+  }
+
+  /** Call this periodically. */
+  check(now: number): void {
+    if (now - this.#sweptAt < SWEEP) return;
+    this.#sweptAt = now;
+    this.#giveUp((sent) => {
+      sent.silence += SWEEP;
+      return sent.silence > sent.patience;
+    });
+  }
+
+  #giveUp(isOver: (sent: Sent, ref: number) => boolean): void {
+    if (this.#sent.size === 0) return;
+    for (const ref of this.#sent.keys()) {
+      const sent = this.#sent.get(ref)!;
+      if (!isOver(sent, ref)) continue;
+      this.#sent.delete(ref);
+      sent.reply.fail(silent(sent.mailbox));
+    }
+  }
+
+  // The home's side.
+
+  /** Handles a record from another shard, or from another node by way of the gateway. */
+  heard(peer: Peer, src: Uint8Array, start: number, end: number): void {
+    const message = decodeTaskMessage(src, start, end);
+    const { content, node, slot, ref } = message;
+    if (content.t === 'write') this.#parts.tasks.addPiece(content.query);
+    else if (content.t === 'stop') this.#followed.delete(keyOf(peer, message));
+    else if (content.t !== 'call') this.#replied(peer, message, content);
+    else {
+      const reply = this.#replyTo(peer, { node, slot, ref }, content.query.call.call === 'read');
+      if (this.#parts.mailboxes.isOpen) this.#parts.tasks.answer(content.query, reply);
+      else reply.fail(new FlowbusError('NO_JOURNAL'));
+    }
+  }
+
+  #replyTo(peer: Peer, envelope: TaskEnvelope, isRead: boolean): Reply {
+    let count = 0;
+    /** Null until the first answer with `more`. */
+    let key: string | null = null;
+    const fail = ({ code, message }: FlowbusError): boolean => {
+      if (key !== null) this.#followed.delete(key);
+      this.#tell(peer, envelope, { t: 'failed', code, message });
+      return false;
+    };
+    return {
+      answer: (answer) => {
+        if (key !== null && !this.#followed.has(key)) return false;
+        if (isRead && peer.backlog > MAX_BACKLOG)
+          return fail(
+            new FlowbusError('OVERLOADED', 'Too many answers wait for another shard. Repeat this call.'),
+          );
+        if (!this.#tell(peer, envelope, { t: 'answer', count: count++, answer }))
+          return fail(new FlowbusError('PAYLOAD_TOO_LARGE'));
+        if (answer.more) {
+          key ??= keyOf(peer, envelope);
+          this.#followed.add(key);
+        } else if (key !== null) this.#followed.delete(key);
+        return true;
+      },
+      piece: (piece) => {
+        if (!this.#followed.has(key!)) return false;
+        if (peer.backlog <= MAX_BACKLOG) this.#tell(peer, envelope, { t: 'piece', count, piece });
+        return true;
+      },
+      fail,
+    };
+  }
+
+  /** Returns false if the message is too large, or the worker does not listen. */
+  #tell(peer: Peer, { node, slot, ref }: TaskEnvelope, content: TaskContent): boolean {
+    const record = encodeTaskMessage({ node, slot, ref, content });
+    this.#parts.exchange.tick();
+    return record !== null && peer.send(RecordKind.task, true, record, 0, record.length);
+  }
+}
+
+function keyOf(via: Peer, { node, slot, ref }: TaskEnvelope): string {
+  return `${via.slot} ${node} ${slot} ${ref}`;
+}
+
+function noHomeFor(mailbox: string, call: TaskCall): FlowbusError {
+  if (call.call === 'ask') return call.to === mailbox ? neverServed(mailbox) : new FlowbusError('TASK_LOST');
+  return new FlowbusError(call.parent === undefined && call.run === undefined ? 'UNKNOWN_TASK' : 'TASK_LOST');
+}
+
+function silent(mailbox: string): FlowbusError {
+  return new FlowbusError(
+    'MAILBOX_UNAVAILABLE',
+    `The home of ${mailbox} has the data, but is down or does not answer.`,
+  );
+}

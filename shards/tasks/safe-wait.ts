@@ -1,0 +1,55 @@
+/** Waits until all that was written to a task so far is safe. */
+import { FlowbusError } from '../../lib/errors.js';
+import type { TaskAnswer } from '../../lib/wire/task.js';
+import type { Reply } from '../control/task-query.js';
+import type { Book } from './book.js';
+import type { Task, Watcher, Write } from './task.js';
+
+type Details = Partial<Pick<TaskAnswer, 'after' | 'isRepeat' | 'timeLeft'>>;
+
+/** Answers with the task's record. The number of its latest step is the default for `after`. */
+export function whenSafe(book: Book, task: Task, reply: Omit<Reply, 'piece'>, details: Details = {}): void {
+  book.watchers.add(new SafeWait(task, reply, details));
+}
+
+/** Like `whenSafe`, for a caller that goes on to change the task. */
+export function isSafe(book: Book, task: Task): Promise<void> {
+  return new Promise((resolve, fail) => {
+    const answer = (): boolean => {
+      resolve();
+      return false;
+    };
+    whenSafe(book, task, { answer, fail });
+  });
+}
+
+class SafeWait implements Watcher {
+  /** A write that is not safe after this time waits for a copy. The writer gives that up sooner. */
+  readonly wait = 8000;
+  readonly task: Task;
+  heapAt = -1;
+  readonly #write: Write | undefined;
+  readonly #reply: Omit<Reply, 'piece'>;
+  readonly #details: Details;
+  readonly #after: number;
+
+  constructor(task: Task, reply: Omit<Reply, 'piece'>, details: Details) {
+    this.task = task;
+    this.#write = task.writes.at(-1);
+    this.#reply = reply;
+    this.#details = details;
+    this.#after = details.after ?? task.record.steps;
+  }
+
+  look(isDue: boolean): boolean {
+    const { safe, isGone } = this.task;
+    const { isSafe = true, result = null } = this.#write ?? {};
+    if (isSafe && !isGone) {
+      const { isRepeat, timeLeft } = this.#details;
+      this.#reply.answer({ task: safe!, steps: [], after: this.#after, isRepeat, timeLeft });
+    } else if (result !== null && result !== 'stored') this.#reply.fail(new FlowbusError(result));
+    else if (isDue || isGone) this.#reply.fail(new FlowbusError('MAILBOX_UNAVAILABLE'));
+    else return true;
+    return false;
+  }
+}
