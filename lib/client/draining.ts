@@ -28,7 +28,7 @@ export async function finishWork(
 ): Promise<void> {
   const { line, subscriptions, consumers, dispatch, requests, outbox, calls, pace } = session;
   const { intake } = dispatch;
-  session.workers.drain();
+  const told = session.workers.drain();
   consumers.removeAll();
   intake.drain(DIRECT_GRACE);
   dispatch.runs.beginDrain();
@@ -36,6 +36,7 @@ export async function finishWork(
   dispatch.listen();
   session.profile.sayDraining();
   await endSubscriptions(session);
+  await told;
   // Senders choose from a cached directory answer. A message that crosses `close()` would be lost.
   if (session.profile.capabilities.length > 0)
     await line.waitWhile(() => intake.isStillChosen, timeout === null ? undefined : timeout / 2);

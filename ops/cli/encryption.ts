@@ -29,20 +29,20 @@ export async function encrypted(
   return new EncodedPayload(body.data, body.encoding);
 }
 
-/** `json` is a message, a step or an input. The result has its plain payload as `data`. Throws CANNOT_DECRYPT. */
+/** `json` is a message, a step or an input. The result has its plain payload as `data`, less `skip` bytes. Throws CANNOT_DECRYPT. */
 export function decrypted(
   encryption: Encryption,
   json: string,
   contextOf: (fields: Record<'from' | 'kind' | 'topic', string>) => string,
 ): string {
   if (!json.includes('"base64"') && !json.includes('"encrypted:')) return json;
-  const { data, encoding, timestamp, ...fields } = JSON.parse(json);
+  const { data, encoding, timestamp, skip = 0, ...fields } = JSON.parse(json);
   // A step that is hidden from this token has empty bytes as its data.
   if (FAILURE_STEPS.includes(fields.kind) && encoding === undefined)
     return JSON.stringify({ ...fields, data: revealFailure(encryption, data) });
   const bytes = encoding === 'base64' ? Buffer.from(data, 'base64') : null;
   if (bytes === null || !isEncrypted(Encoding.bytes, bytes)) return json;
   const plain = encryption.decrypt(bytes, contextOf(fields));
-  const content = dataOf(plain.encoding, plain.data, 0, plain.data.length);
+  const content = dataOf(plain.encoding, plain.data, skip, plain.data.length);
   return writeJson({ ...fields, encrypted: true, encoding: content.encoding, data: content.data, timestamp });
 }

@@ -41,6 +41,11 @@ function repeats({ data, encoding }: JsonStep, payload: string, text: string): b
   return text.length <= MAX_SCANNED && memberText(`{"text":${text}}`, 'text') === payload;
 }
 
+/** The number of the last step that the stream has given. The id of a live event goes on with a position. */
+function stepIn(query: URLSearchParams): number {
+  return Number.parseInt(query.get('after') ?? '0', 10);
+}
+
 export class TaskFollower {
   readonly #client: HttpClient;
   readonly #encryption: Encryption;
@@ -88,13 +93,16 @@ export class TaskFollower {
 
   /** Resolves when the task is done. Rejects with TASK_FAILED or TASK_CANCELLED. */
   async follow(address: string): Promise<Exit> {
-    const query = new URLSearchParams();
+    // Programs read the JSON, and may rely on the numbers of its steps. Live text has none.
+    const query = new URLSearchParams(this.#json ? {} : { live: 'true' });
     return this.repeat(async () => {
-      const response = await this.#client.stream(pathOf(address, '/events'), query, this.#end.signal);
+      const response = await this.#open(address, query);
+      let id = '';
       response.setTimeout(SILENCE, () => response.destroy());
       if (this.#isInOutage) this.note('reconnect', { resumed: true }, 'connected again');
       this.#isInOutage = false;
       for await (const line of linesOf(response)) {
+        if (line.startsWith('id: ')) id = line.slice('id: '.length);
         if (!line.startsWith('data: ')) continue;
         const given = await withPayload(this.#client, line.slice('data: '.length));
         const json = decrypted(this.#encryption, given, ({ from, kind }) =>
@@ -103,13 +111,25 @@ export class TaskFollower {
         const event = JSON.parse(json);
         if (event.op === 'goaway')
           throw new FlowbusError(isErrorCode(event.code) ? event.code : 'DISCONNECTED', event.message);
-        this.#noteGap(Number(query.get('after')), event);
+        this.#noteGap(stepIn(query), event);
         if (await this.#take(address, event, json)) break;
-        query.set('after', String(event.n));
+        query.set('after', id);
         await this.#output.taken();
       }
       return Exit.ok;
     });
+  }
+
+  async #open(address: string, query: URLSearchParams): ReturnType<HttpClient['stream']> {
+    try {
+      return await this.#client.stream(pathOf(address, '/events'), query, this.#end.signal);
+    } catch (error) {
+      // A broker before 0.2.0 refuses `live`.
+      if (!query.has('live') || (error as FlowbusError).code !== 'BAD_OPTION') throw error;
+      query.delete('live');
+      query.set('after', String(stepIn(query)));
+      return this.#open(address, query);
+    }
   }
 
   note(event: string, fields: object, text: string): void {

@@ -4,7 +4,7 @@
  */
 import { FlowbusError } from '../../lib/errors.js';
 import { isSuspect } from '../queues/mailbox/attempts.js';
-import { MAX_IN_FLIGHT_BYTES } from '../queues/mailbox/consumer.js';
+import { type Consumer, MAX_IN_FLIGHT_BYTES } from '../queues/mailbox/consumer.js';
 import { isStandIn, type MailboxEntry } from '../queues/mailbox/mailbox-entry.js';
 import type { Book } from './book.js';
 import { homeRunOf } from './life.js';
@@ -19,9 +19,7 @@ const MAX_UNHEARD_BYTES = 0.75 * MAX_IN_FLIGHT_BYTES;
 /** See `TaskHooks.begin`. */
 export function beginEarly(book: Book, frames: TaskFrames, task: Task, job: MailboxEntry): boolean {
   const consumer = job.consumer!;
-  // The mailbox must learn when a retry really starts. A large payload needs a download first.
-  if (job.failures > 0 || isSuspect(job) || isStandIn(job) || consumer.inFlightBytes > MAX_UNHEARD_BYTES)
-    return false;
+  if (!startsAtOnce(job, consumer)) return false;
   let frame: Uint8Array;
   try {
     catchUp(book, task);
@@ -34,21 +32,23 @@ export function beginEarly(book: Book, frames: TaskFrames, task: Task, job: Mail
   }
   const { home } = book;
   const { run } = task.head;
-  whenSafe(book, task, {
-    answer: () => {
-      // The lease may have ended meanwhile, and the job may have a new one.
-      if (task.head.run !== run) return false;
+  const end = (isSafe: boolean): boolean => {
+    // The lease may have ended meanwhile, and the job may have a new one.
+    if (task.isGone || job.consumer !== consumer || (isSafe && task.head.run !== run)) return false;
+    if (!isSafe) consumer.begins = false;
+    if (consumer.prefetch > 0 && isSafe) {
       home.begun ??= [];
       home.begun.push({ job, consumer, frame });
-      home.onDue();
-      return false;
-    },
-    fail: () => {
-      consumer.begins = false;
-      if (task.isGone || home.mailbox.release(consumer, job.offset) === null) return;
-      home.returned(job);
-      home.onDue();
-    },
-  });
+    } else if (home.mailbox.release(consumer, job.offset) !== null) home.returned(job);
+    home.onDue();
+    return false;
+  };
+  whenSafe(book, task, { answer: () => end(true), fail: () => end(false) });
   return true;
+}
+
+function startsAtOnce(job: MailboxEntry, { inFlightBytes, stoppingUntil }: Consumer): boolean {
+  // The mailbox must learn when a retry really starts. A large payload needs a download first.
+  if (job.failures > 0 || isSuspect(job) || isStandIn(job)) return false;
+  return inFlightBytes <= MAX_UNHEARD_BYTES && stoppingUntil < performance.now();
 }

@@ -15,7 +15,7 @@ import { isRunning, isUnconfirmed, type TaskEvent, takes } from './life.js';
 import { jsonBody } from './messages.js';
 import type { Task } from './task.js';
 
-/** A handler that was told to stop keeps its key for at most this long (ms). */
+/** A handler that was told to stop keeps its key and its slot for at most this long (ms). */
 const STOP_TIME = 5000;
 
 /** The job, if `worker` has its lease. A worker that has lost its connection keeps the lease for a while. */
@@ -46,7 +46,9 @@ export function failing(failure: TaskFailure): TaskEvent {
 export function endOfLease(task: Task, how: LeaseEnd): TaskEvent {
   const { head } = task;
   const of = head.run ?? '';
-  if (how === 'released' && isUnconfirmed(head))
+  // The job of an early `begin` leaves only when that step is safe.
+  const isUnsent = (task.safe?.steps ?? 0) < head.last!;
+  if (isUnconfirmed(head) && (how === 'released' || isUnsent))
     return { kind: 'later', from: BUS_NAME, of, body: jsonBody({ ms: 0 }) };
   const attempt = how === 'failed' ? task.findJob()?.attempts?.at(-1) : undefined;
   return { kind: 'interrupted', from: BUS_NAME, of, failure: failureOfAttempt(head.task.worker!, attempt) };
@@ -81,6 +83,11 @@ export function restartAge(task: Task, since: number): void {
   if (job !== undefined) job.readyAt = Math.max(since, dueSince(job));
 }
 
+/** The attempt has ended before its handler. So the consumer's next task may have to wait for the slot. */
+export function noteStopping({ consumer }: MailboxEntry): void {
+  if (consumer !== null) consumer.stoppingUntil = performance.now() + STOP_TIME;
+}
+
 function noteHandler(task: Task): void {
   const { key, offset } = task.findJob()!;
   if (key !== '') task.handler = { run: task.head.run!, key, job: offset };
@@ -103,6 +110,7 @@ export function removeJob(book: Book, task: Task): boolean {
   const { consumer, offset } = job;
   const last = task.steps.all.at(-1);
   const now = performance.now();
+  if (last?.kind !== 'done') noteStopping(job);
   if (task.handler?.job === offset) mailbox.keepKey(job, now + STOP_TIME);
   if (consumer === null || consumer.name !== last?.from || last.kind === 'cancelled') {
     home.remove(job);

@@ -49,7 +49,17 @@ import { isRunning, type TaskEvent, takes } from './life.js';
 import { pageOfShard } from './lists.js';
 import { partsOfBody, TaskFrames } from './messages.js';
 import { read } from './reads.js';
-import { catchUp, endOfLease, failing, isHeld, removeJob, report, restartAge, restore } from './settling.js';
+import {
+  catchUp,
+  endOfLease,
+  failing,
+  isHeld,
+  noteStopping,
+  removeJob,
+  report,
+  restartAge,
+  restore,
+} from './settling.js';
 import { payerOfParts, roomOf } from './step-room.js';
 import { Subtasks } from './subtasks.js';
 import type { Task } from './task.js';
@@ -234,6 +244,7 @@ export class Tasks implements TaskHooks, Library {
   returned(home: Home, job: MailboxEntry, how: LeaseEnd): void {
     const task = this.#books.get(home)?.byJob.get(job.offset);
     if (task === undefined) return;
+    noteStopping(job);
     // The journal may yet refuse the step that has ended the attempt.
     if (isRunning(task.record) || task.writes.length > 0) this.#report(task, endOfLease(task, how));
     if (isRunning(task.record)) restartAge(task, this.exchange.wall.now());

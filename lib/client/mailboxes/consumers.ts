@@ -23,6 +23,9 @@ const RETRY = 500;
  */
 export const MAILBOX_WAIT = 12_000;
 
+/** How long a worker that stops waits for its mailbox to confirm that (ms). */
+const TOLD_WITHIN = 1000;
+
 /** The value of `ClientConsumer.told` until the mailbox is requested on this connection. */
 const UNTOLD = -1;
 
@@ -248,6 +251,12 @@ export class ClientConsumers {
       this.limit(consumer, 0);
       consumer.onEnd?.();
     }
+  }
+
+  /** Resolves when the mailbox has answered the latest change of the prefetch. Never rejects. */
+  async told(consumer: ClientConsumer): Promise<void> {
+    const isAsking = (): boolean => consumer.asking > 0 && consumer.mailbox !== 0 && this.line.isConnected;
+    await this.line.waitWhile(isAsking, TOLD_WITHIN).catch(() => undefined);
   }
 
   isServing(consumer: ClientConsumer): boolean {

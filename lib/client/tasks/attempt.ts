@@ -78,6 +78,8 @@ export interface Workplace {
   readonly accept: Accept | undefined;
   /** No further handler may start, unless `isAwaited`. */
   readonly isStopped: boolean;
+  /** It is stopping, but its mailbox may not know yet. A task that the home has begun still runs. */
+  readonly takesBegun: boolean;
   /** Whether the worker is stopping, and waits for the parent of this task. */
   isAwaited(record: TaskRecord): boolean;
   handle(attempt: Attempt): unknown;
@@ -396,6 +398,7 @@ export class Attempt {
   }
 
   get #mayNotBegin(): boolean {
+    if (this.#isBegun && this.#place.takesBegun) return false;
     const isStopping = this.#place.isStopped || this.#consumer.most === 0;
     return isStopping && (this.record === null || !this.#place.isAwaited(this.record));
   }

@@ -125,10 +125,10 @@ export class Workers {
     return work;
   }
 
-  /** Call this before the agent leaves its mailboxes. A running task may need a child of any `work()`. */
-  drain(): void {
+  /** Call this before the agent leaves its mailboxes. A running task may need a child of any `work()`. See `windDown`. */
+  async drain(): Promise<void> {
     const workers = [...this.#served.values()];
-    for (const worker of workers) worker.windDown(workers);
+    await Promise.all(workers.map((worker) => worker.windDown(workers)));
   }
 
   async #work(capability: string | undefined, handler: TaskHandler, options: WorkOptions): Promise<Work> {
@@ -233,6 +233,8 @@ class Worker implements JobTaker, Workplace {
   readonly loading = LANES.map(() => new Semaphore(1));
   isStopped = false;
   isWindingDown = false;
+  takesBegun = false;
+  #told: Promise<void> | undefined;
   /** While it stops, it takes the children of these workers' tasks. */
   #awaitedWorkers: readonly Worker[] = [];
   /** By the address of their task. */
@@ -309,30 +311,39 @@ class Worker implements JobTaker, Workplace {
   /** It stays the taker of an agent's own mailbox, and returns the tasks that come for the listeners' sake. */
   async stop(): Promise<void> {
     this.isStopped = true;
-    if (!this.isWindingDown) this.windDown([this]);
+    const told = this.#told ?? this.windDown([this]);
     const consumer = this.#consumer;
     if (consumer?.taker === this && consumer.settings.capability !== null)
       this.parts.consumers.remove(consumer);
     else this.#fit();
+    await told;
     if (this.#running === 0) return;
     await new Promise<void>((resolve) => {
       this.#onIdle = resolve;
     });
   }
 
-  /** Serves the children of the tasks of `workers`, until those tasks have ended. */
-  windDown(workers: readonly Worker[]): void {
+  /**
+   * Call this before the prefetch falls to 0. It resolves when the mailbox has heard of that. Tasks that the home has
+   * begun until then count as running. The worker serves the children of the tasks of `workers` until those have ended.
+   */
+  windDown(workers: readonly Worker[]): Promise<void> {
     this.#awaitedWorkers = workers;
     const consumer = this.#consumer;
-    const parents = (): Attempt[] => this.#awaitedWorkers.flatMap((worker) => [...worker.#attempts.values()]);
-    if (this.isWindingDown || consumer === null || parents().length === 0) return;
+    if (this.#told !== undefined || consumer === null) return this.#told ?? Promise.resolve();
     const { consumers, taskLine } = this.parts;
+    const parents = (): Attempt[] => this.#awaitedWorkers.flatMap((worker) => [...worker.#attempts.values()]);
     const hasRoom = (): boolean => this.#running < this.slots.wanted;
-    this.isWindingDown = true;
-    void takeChildren(taskLine, consumers.mailboxOf(consumer), parents, hasRoom).then(() => {
-      this.isWindingDown = false;
-      consumers.endIfLeaving(consumer);
+    this.isWindingDown = this.takesBegun = true;
+    this.#told = Promise.resolve().then(async () => {
+      await consumers.told(consumer);
+      this.takesBegun = false;
+      void takeChildren(taskLine, consumers.mailboxOf(consumer), parents, hasRoom).then(() => {
+        this.isWindingDown = false;
+        consumers.endIfLeaving(consumer);
+      });
     });
+    return this.#told;
   }
 
   #start(job: AssuredMessage, mark: JobMark | null, hasWaited: boolean): void {

@@ -10,6 +10,7 @@ import contextlib
 import math
 import os
 import secrets
+import time
 import traceback
 from collections.abc import Awaitable, Callable, Coroutine, Iterator
 from dataclasses import dataclass
@@ -50,7 +51,8 @@ class Attempt(Scope):
         self.job = job
         self.record: Event = job.event.get("task", {})
         """It is empty for a plain job."""
-        self.parent = {"task": self.record["address"], "run": secrets.token_hex(12)} if self.record else None
+        run = job.event.get("run") or secrets.token_hex(12)
+        self.parent = {"task": self.record["address"], "run": run} if self.record else None
         self.priority = job.event.get("priority")
         self.open_children: dict[str, str] = {}
         """The mailbox of each child that may be open, by its address."""
@@ -59,6 +61,7 @@ class Attempt(Scope):
         """Why the handler may no longer act for the task."""
         self.stage: Literal["loading", "queued", "beginning", "running", "ended"] = "loading"
         self._place, self._line, self._delivery = place, place.calls.line, job.event
+        self._came_at = self._line.loop.time()
         self._acts: set[asyncio.Task[Any]] = set()
         self._waits = 0
         self._pauses = 0
@@ -98,17 +101,32 @@ class Attempt(Scope):
         self.stage = "queued"
         await self._place.slots.take(self)
         self.stage = "beginning"
-        if self.record:
+        if self._is_begun:
+            deadline = self.record["deadlineAt"]
+            self._watch_deadline(deadline and deadline - self.record["startedAt"], self._came_at)
+        elif self.record:
+            # For an attempt that the broker has begun, this only asks whether it still runs.
             answer = await self.writer.step({"kind": "begin"})
             self.record = answer["task"]
-            if "timeLeft" in answer:
-                passed = FlowbusError("TASK_LOST", "The deadline of the task has passed.")
-                self._deadline = self._line.loop.call_later(answer["timeLeft"] / 1000, self.stop, passed)
+            self._watch_deadline(answer.get("timeLeft"), self._line.loop.time())
         self.stage = "running"
         self._run_clock()
         if self.job.is_lost:
             self.check()
         return content
+
+    @property
+    def _is_begun(self) -> bool:
+        """Whether the broker has begun the attempt with the job, and so lately that it must still run."""
+        event = self._delivery
+        if "run" not in event or event is not self.job.event or self.job.is_lost:
+            return False
+        return bool(time.time() * 1000 - event["timestamp"] / 1000 < event["lease"] / 2)
+
+    def _watch_deadline(self, left_ms: float | None, since: float) -> None:
+        if left_ms is not None:
+            passed = FlowbusError("TASK_LOST", "The deadline of the task has passed.")
+            self._deadline = self._line.loop.call_at(since + left_ms / 1000, self.stop, passed)
 
     async def _settle(self, last: Event | None, result: Content | None = None) -> bool:
         """Sends the last step, if there is one, and lets go of the job. Returns whether it was taken."""

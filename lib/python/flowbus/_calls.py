@@ -31,11 +31,18 @@ class Call:
     answer: asyncio.Future[Event]
     again: bool
     bound: bool
-    each: Callable[[Event], None] | None
+    each: Callable[[Event], bool | None] | None
+    timer: asyncio.TimerHandle | None = None
+    was_heard: bool = False
+    """A read that stays open has had an answer since its time limit began."""
 
     @property
     def cost(self) -> int:
         return _COSTS.get(self.kind) or min(len(self.text) + _OVERHEAD, _WINDOW)
+
+    def end_timer(self, _: object) -> None:
+        if self.timer is not None:
+            self.timer.cancel()
 
     def fail(self, error: FlowbusError) -> None:
         if not self.answer.done():
@@ -70,16 +77,20 @@ class Calls:
     def answered(self, event: Event, error: FlowbusError | None) -> bool:
         """Returns whether a call has the ref of `event`."""
         call = self._sent.get(event.get("ref", 0))
+        stays_open = event["op"] == "piece" or "more" in event
         if call is None:
-            return False
-        is_last = event["op"] != "part" or event["last"]
+            return stays_open
+        is_last = not stays_open and (event["op"] != "part" or event["last"])
+        call.was_heard = stays_open
         if error is not None:
             call.fail(error)
         elif not call.answer.done():
-            if call.each is not None:
-                call.each(event)
-            if is_last:
+            wants_more = call.each is None or call.each(event) is not False
+            if is_last or not wants_more:
                 call.answer.set_result(event)
+        if stays_open and call.answer.done() and self._write is not None:
+            self._write(b'{"op":"unfollow","ref":%d}' % event["ref"])
+            is_last = True
         # A call that was given up keeps its room until now, because the broker still had it.
         if is_last:
             del self._sent[event["ref"]]

@@ -91,6 +91,8 @@ class Consumer:
     on_failed: Callable[[FlowbusError], object]
     prefetch: int
     for_tasks: bool
+    has_slots: bool = True
+    """It has a slot for each job that it wants."""
 
     async def ready(self) -> None:
         """Returns once the mailbox exists, or raises the broker's refusal."""
@@ -98,11 +100,16 @@ class Consumer:
         if self._mailbox.error is not None:
             raise self._mailbox.error.copy()
 
-    def want(self, prefetch: int) -> None:
+    def want(self, prefetch: int, *, has_slots: bool = True) -> None:
         """Changes how many unsettled jobs it may have. With 0, it keeps its jobs and gets no more."""
-        if prefetch != self.prefetch:
-            self.prefetch = prefetch
+        if (prefetch, has_slots) != (self.prefetch, self.has_slots):
+            self.prefetch, self.has_slots = prefetch, has_slots
             self._mailbox.update()
+
+    async def told(self) -> None:
+        """Returns when the mailbox knows what the consumer wants, or after a second."""
+        if self._mailbox._joining is not None and self._mailbox.line.connected:
+            await asyncio.wait([self._mailbox._joining], timeout=1)
 
     def leave(self) -> None:
         """When the last consumer leaves, the jobs that are not settled go to other agents."""
@@ -142,6 +149,9 @@ class _Mailbox:
     async def _join(self) -> None:
         prefetch = min(MAX_PREFETCH, sum(consumer.prefetch for consumer in self.consumers))
         op = {"op": "subscribe", **self.name, **self.options, "prefetch": prefetch}
+        # The broker may then begin each task as it sends the job, which saves a round trip.
+        if all(consumer.for_tasks and consumer.has_slots for consumer in self.consumers):
+            op["begins"] = True
         # A refusal for lack of room may pass, and an agent that has been working should wait for that.
         repeat = PASSING | {"LIMIT_REACHED", "MEMORY_FULL"} if self.answered.is_set() else PASSING
         try:

@@ -4,8 +4,10 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import copy
 import hashlib
 import secrets
+import time
 from collections.abc import AsyncIterator, Callable, Coroutine, Iterator
 from dataclasses import dataclass
 from typing import Any, Literal, TypeVar
@@ -14,6 +16,7 @@ from . import _checks as check
 from ._content import Content, decode, encode
 from ._encryption import step_context
 from ._errors import FlowbusError
+from ._following import Subscription, TextCursor
 from ._large import is_large, receive
 from ._line import Event, Line
 from ._task_calls import TaskCalls
@@ -57,13 +60,36 @@ class Step(Content):
     def __init__(self, event: Event, content: Content) -> None:
         self._adopt(content)
         self.kind: str = event["kind"]
-        self.n: int = event["n"]
+        self._n: int = event["n"]
+        self._on_number: Callable[[], None] | None = None
         self.sender: str = event["from"]
         self.attempt: int = event["attempt"]
         self.at: float = event["at"] / 1000
 
+    @property
+    def n(self) -> int:
+        """Its number. Only stored steps have one, so a loop that reads `n` gets no more live text.
+
+        Its text then comes in stored steps, within a second.
+        """
+        if self._on_number is not None:
+            self._on_number()
+        return self._n
+
+    def _for_loop(self, known: int, on_number: Callable[[], None]) -> Step:
+        """A copy without the first `known` bytes."""
+        step = copy.copy(self)
+        step._on_number = on_number
+        if known > 0:
+            step._adopt(Content(self.encoding, self.payload[known:]))
+            step.encrypted = self.encrypted
+        return step
+
+    def __getstate__(self) -> dict[str, Any]:
+        return vars(self) | {"_on_number": None}
+
     def __repr__(self) -> str:
-        return f"<{super().__repr__()} {self.n} {self.kind}>"
+        return f"<{super().__repr__()} {self._n} {self.kind}>"
 
 
 async def step_of(line: Line, address: str, event: Event) -> Step:
@@ -119,6 +145,7 @@ class TaskHandle:
     """A task that this agent has asked for. All calls outlast a lost connection.
 
     `async for` gives all steps from the first on. The last one is `done`, `failed` or `cancelled`.
+    Text comes as it is written, in pieces of any length.
     """
 
     def __init__(self, scope: Scope, record: Event, on_question: Handler | None = None) -> None:
@@ -180,22 +207,39 @@ class TaskHandle:
         return last
 
     async def __aiter__(self) -> AsyncIterator[Step]:
-        after = 0
-        while True:
-            page = await self._page(after)
-            for event in page["steps"]:
-                last = self._last
-                step = (
-                    last if last and last.n == event["n"] else await step_of(self._line, self.address, event)
-                )
-                if step.kind == "question":
-                    self._shown = step.n, page["task"]["question"] == step.n
-                elif step.kind in ("answer", "begin"):
-                    self._shown = None
-                yield step
-            if _is_complete(page):
-                return
-            after = page["after"]
+        pushes = Subscription(self._scope.calls, self._read_of(0, None))
+        cursor, is_live = TextCursor(), True
+        page: Event | None = None
+
+        def on_number() -> None:
+            nonlocal is_live
+            is_live = False
+
+        try:
+            while page is None or not _is_complete(page):
+                for push in await self._next(pushes):
+                    is_piece = push["op"] == "piece"
+                    page = page if is_piece else push
+                    assert page is not None
+                    for event in [_as_step(push, page)] if is_piece else push["steps"]:
+                        last = self._last
+                        is_kept = last is not None and last._n == event["n"] and not is_piece
+                        step = last if last and is_kept else await step_of(self._line, self.address, event)
+                        size = len(step.payload) if step.kind == "text" else 0
+                        known = (
+                            (cursor.piece(event, size) if is_live else size)
+                            if is_piece
+                            else cursor.step(event, size)
+                        )
+                        if known == size > 0 and (is_live or is_piece):
+                            continue
+                        if step.kind == "question":
+                            self._shown = event["n"], self._record["question"] == event["n"]
+                        elif step.kind in ("answer", "begin"):
+                            self._shown = None
+                        yield step._for_loop(known, on_number)
+        finally:
+            self._line.loop.call_soon_threadsafe(pushes.close)
 
     @on_line
     async def answer(self, data: object, *, question: int | None = None) -> None:
@@ -232,18 +276,25 @@ class TaskHandle:
     @on_line
     async def refresh(self) -> TaskRecord:
         """Reads the record anew, and returns it."""
-        await self._scope.act(self._read(self._record["steps"], "done", waits=False))
+        await self._scope.act(self._read(self._record["steps"]))
         return self.record
 
     @on_line
-    async def _page(self, after: int) -> Event:
-        return await self._wait(self._read(after, None))
+    async def _next(self, pushes: Subscription) -> list[Event]:
+        async def take() -> list[Event]:
+            some = await pushes.next()
+            for page in some:
+                if page["op"] == "read":
+                    await self._take(page)
+            return some
+
+        return await self._wait(take())
 
     async def _wait(self, work: Coroutine[Any, Any, R]) -> R:
         return await self._scope.wait(work, lambda: self._record["state"] in ENDS)
 
     def _end(self) -> Step | None:
-        return self._last if self._last and self._last.n == self._record["steps"] else None
+        return self._last if self._last and self._last._n == self._record["steps"] else None
 
     async def _result(self) -> Step:
         if (last := self._end()) is not None:
@@ -252,7 +303,7 @@ class TaskHandle:
 
     async def _peek(self) -> Step:
         if self._end() is None and self._line.connected:
-            await asyncio.wait_for(self._scope.act(self._read(0, "done", waits=False)), _PEEK_LIMIT)
+            await asyncio.wait_for(self._scope.act(self._read(0)), _PEEK_LIMIT)
         if (last := self._end()) is None:
             raise asyncio.TimeoutError
         return last
@@ -262,16 +313,21 @@ class TaskHandle:
             await asyncio.wait([self._listening])
         last = self._end()
         while last is None:
-            last = self._last if _is_complete(await self._read(0, "done")) else None
+            page = await self._take(await self._scope.calls.follow(self._read_of(0, "done"), lambda _: True))
+            last = self._last if _is_complete(page) else None
         return last
 
-    async def _read(self, after: int, only: str | None, *, waits: bool = True) -> Event:
-        op = check.given(
-            op="read", task=self.address, after=after, only=only and [only], parent=self._scope.parent
-        )
-        page = await (self._scope.calls.read(op) if waits else self._scope.calls.call(op))
+    def _read_of(self, after: int, only: str | None) -> Event:
+        parent = self._scope.parent
+        return check.given(op="read", task=self.address, after=after, only=only and [only], parent=parent)
+
+    async def _read(self, after: int) -> None:
+        """Reads the record, and the last step if it lies behind `after`."""
+        await self._take(await self._scope.calls.call(self._read_of(after, "done")))
+
+    async def _take(self, page: Event) -> Event:
         self._see(page["task"])
-        is_kept = self._last is not None and self._last.n == page["task"]["steps"]
+        is_kept = self._last is not None and self._last._n == page["task"]["steps"]
         if page["steps"] and _is_complete(page) and not is_kept:
             self._last = await step_of(self._line, self.address, page["steps"][-1])
         return page
@@ -298,13 +354,24 @@ class TaskHandle:
     async def _await_questions(self, on_question: Handler) -> None:
         page: Event = {"after": 0, "task": self._record}
         asked, answering = 0, None
+
+        def on_push(push: Event) -> bool:
+            nonlocal asked, answering
+            self._see(push["task"])
+            for event in push["steps"]:
+                if event["n"] == push["task"]["question"] and event["n"] > asked:
+                    asked, answering = event["n"], self._line.spawn(self._reply(on_question, event))
+            return True
+
+        async def follow() -> Event:
+            return await self._take(
+                await self._scope.calls.follow(self._read_of(page["after"], "question"), on_push)
+            )
+
         # If a read fails, the read of `result` fails too, and tells the user.
         with contextlib.suppress(FlowbusError):
             while not _is_complete(page):
-                page = await self._scope.act(self._read(page["after"], "question"))
-                for event in page["steps"]:
-                    if event["n"] == page["task"]["question"] and event["n"] > asked:
-                        asked, answering = event["n"], self._line.spawn(self._reply(on_question, event))
+                page = await self._scope.act(follow())
         if answering is not None:
             answering.cancel()
 
@@ -322,6 +389,13 @@ class TaskHandle:
                     log.error("on_question failed, so the task %s is cancelled.", self.id, exc_info=error)
                     self._thrown = error
                     await self.cancel()
+
+
+def _as_step(piece: Event, page: Event) -> Event:
+    """A piece has no number, and takes that of the latest step."""
+    record = page["task"]
+    step = {"n": page["after"], "kind": "text", "from": record["worker"], "attempt": record["attempts"]}
+    return piece | step | {"at": time.time() * 1000}
 
 
 def _is_complete(page: Event) -> bool:

@@ -143,10 +143,10 @@ class Line:
         """`listener` gets each event with this op that answers no call. It must not block."""
         self._listeners[op].append(listener)
 
-    def send(self, op: Event) -> bool:
+    def send(self, op: Event, fields: bytes = b"") -> bool:
         """Sends a small operation that needs no answer. Without a connection, it returns False."""
         if self._socket is not None:
-            self._outgoing.put_nowait(dumps(op))
+            self._outgoing.put_nowait(b"%b%b}" % (dumps(op)[:-1], fields))
         return self._socket is not None
 
     def start(
@@ -157,13 +157,13 @@ class Line:
         again: bool = False,
         bound: bool = False,
         fields: bytes = b"",
-        each: Callable[[Event], None] | None = None,
+        each: Callable[[Event], bool | None] | None = None,
     ) -> asyncio.Future[Event]:
         """Sends `op` as soon as there is a connection with room. Operations of one kind keep their order.
 
         If the connection breaks before the answer, the call fails with DISCONNECTED, or goes `again`.
         A `bound` call is for the present connection only. `fields` is more JSON for the operation.
-        `each` sees each answer before the line reads on.
+        `each` sees each answer before the line reads on. With False, it ends a read that would stay open.
         """
         self.check_open()
         answer: asyncio.Future[Event] = self.loop.create_future()
@@ -173,11 +173,15 @@ class Line:
             return answer
         self._calls.add(call)
         if timeout is not None and timeout != math.inf:
-            timer = self.loop.call_later(timeout, self._expire, call)
-            answer.add_done_callback(lambda _: timer.cancel())
+            call.timer = self.loop.call_later(timeout, self._expire, call, timeout)
+            answer.add_done_callback(call.end_timer)
         return answer
 
-    def _expire(self, call: Call) -> None:
+    def _expire(self, call: Call, timeout: float) -> None:
+        if call.was_heard:
+            call.was_heard = False
+            call.timer = self.loop.call_later(timeout, self._expire, call, timeout)
+            return
         why = "The broker is slow or holds it back" if self.connected else "The bus has no connection"
         call.fail(FlowbusError("TIMEOUT", f"The {call.kind} got no answer in time. {why}."))
 

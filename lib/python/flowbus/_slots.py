@@ -33,6 +33,11 @@ class Slots:
         return max(0, self._size + len(self._lenders) - len(self._stuck))
 
     @property
+    def is_lent(self) -> bool:
+        """Whether a parent has lent its slot. It takes that back before a new task."""
+        return bool(self._lenders)
+
+    @property
     def hung_since(self) -> float | None:
         """Since when stopped handlers hold all slots, on the loop's clock."""
         return max(self._stuck.values()) if len(self._stuck) >= self._size else None

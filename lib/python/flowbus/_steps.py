@@ -1,21 +1,31 @@
-"""Sends the steps of one attempt in order, one at a time. Text that waits merges into few steps."""
+"""Sends the steps of one attempt in order, one at a time.
+
+Text goes to live followers at once, in pieces, and is stored behind that in few steps.
+"""
 
 from __future__ import annotations
 
 import asyncio
+import contextlib
+import random
 from collections.abc import Callable
 
-from ._content import Content, encode
+from ._content import Content, encode, fields_of
+from ._encryption import step_context
 from ._errors import FlowbusError
 from ._line import Event
 from ._task_calls import TaskCalls
 
-# `write` makes its caller wait while this many characters wait.
+# `write` makes its caller wait while this many characters wait, and looks again after this time (s).
 _MOST_TEXT = 256 * 1024
-# The broker stores 500 bytes with each step. So the pause (s) between texts grows with their number.
-_FIRST_PAUSE = 0.025
-_LONGEST_PAUSE = 0.2
-_STEPS_PER_SECOND_OF_PAUSE = 4000
+_FULL_PAUSE = 0.025
+# The pause (s) between two steps of text. The broker stores 500 bytes with each step, and a follower that is
+# not live should have the text within a second. The second is for a broker that takes no pieces.
+_PAUSE = 0.85
+_OLD_PAUSE = 0.1
+# Text is stored before this many bytes, or this many pieces, have gone out unstored.
+_MOST_LIVE_BYTES = 8 * 1024
+_MOST_LIVE_PIECES = 1024
 # The record takes this much of a frame, and JSON needs up to six bytes for a character.
 _MARGIN = 4096
 _CHARACTER = 6
@@ -24,49 +34,102 @@ _CHARACTER = 6
 class StepWriter:
     def __init__(self, calls: TaskCalls, owner: Event, on_refused: Callable[[FlowbusError], object]) -> None:
         """`owner` has the fields `task` and `run`. `on_refused` gets the errors of text."""
-        self._calls = calls
+        self._calls, self._line = calls, calls.line
         self._owner = owner
         self._on_refused = on_refused
         self._seq = 0
         self._turn = asyncio.Lock()
+        self._steps = 0
+        """The calls of `step` that are under way."""
         self._texts: list[str] = []
         self._length = 0
+        self._sent_end = 0
+        """The position behind the last step of text, in bytes."""
+        self._shown = self._shown_bytes = 0
+        """How many of `_texts` have gone out in pieces."""
+        self._is_too_much = asyncio.Event()
         self._streaming: asyncio.Task[None] | None = None
 
     async def step(self, fields: Event, content: Content | None = None) -> Event:
         """Sends a step behind all text so far, and returns when it is stored."""
-        async with self._turn:
-            await self._flush()
-            return await self._send(fields, content)
+        self._steps += 1
+        try:
+            async with self._turn:
+                await self._flush()
+                return await self._send(fields, content)
+        finally:
+            self._steps -= 1
+            self._show()
 
     async def write(self, text: str) -> None:
         while self._length >= _MOST_TEXT:
-            await asyncio.sleep(_FIRST_PAUSE)
+            await asyncio.sleep(_FULL_PAUSE)
+        if not text:
+            return
         self._texts.append(text)
         self._length += len(text)
+        if self._length >= _MOST_LIVE_BYTES:
+            self._is_too_much.set()
         if self._streaming is None or self._streaming.done():
-            self._streaming = self._calls.line.spawn(self._stream())
+            self._streaming = self._line.spawn(self._stream())
+        self._show()
 
     def close(self) -> None:
+        self._texts = []
         if self._streaming is not None:
             self._streaming.cancel()
 
+    @property
+    def _is_live(self) -> bool:
+        return "liveTasks" in self._line.welcome.get("abilities", ())
+
+    @property
+    def _room(self) -> int:
+        """The characters that fit into an operation."""
+        return max(int(self._line.welcome["maxPayload"] - _MARGIN) // _CHARACTER, 1)
+
+    def _show(self) -> None:
+        """Sends the new text as a piece, unless it would overtake a step. The first text is always a step."""
+        if self._shown >= len(self._texts) or self._steps > 0 or self._sent_end == 0 or not self._is_live:
+            return
+        if self._is_too_much.is_set():
+            return
+        text = "".join(self._texts[self._shown :])
+        content = encode(text)
+        size = self._shown_bytes + len(content.payload)
+        # Half of a surrogate pair may yet get its other half.
+        fits = len(text) <= self._room and content.text() == text
+        if not fits or size > _MOST_LIVE_BYTES or self._shown >= _MOST_LIVE_PIECES:
+            return self._is_too_much.set()
+        self._shown, self._shown_bytes = len(self._texts), size
+        content = self._line.keys.encrypt(
+            content, step_context(self._line.agent_id, "text", self._owner["task"])
+        )
+        self._line.send({"op": "piece", **self._owner, "textEnd": self._sent_end + size}, fields_of(content))
+
     async def _stream(self) -> None:
+        # Tasks that begin together must not store their text together.
+        share = random.uniform(0.5, 1)
         while self._texts:
+            due = self._line.loop.time() + (share * _PAUSE if self._is_live else _OLD_PAUSE)
+            share = 1
             async with self._turn:
                 await self._flush()
-            if self._length < _MOST_TEXT:
-                pause = max(_FIRST_PAUSE, self._seq / _STEPS_PER_SECOND_OF_PAUSE)
-                await asyncio.sleep(min(pause, _LONGEST_PAUSE))
+            with contextlib.suppress(asyncio.TimeoutError):
+                await asyncio.wait_for(self._is_too_much.wait(), due - self._line.loop.time())
 
     async def _flush(self) -> None:
         if not self._texts:
             return
-        text, self._texts, self._length = "".join(self._texts), [], 0
-        size = max((self._calls.line.welcome["maxPayload"] - _MARGIN) // _CHARACTER, 1)
+        text, room, end = "".join(self._texts), self._room, self._sent_end
+        parts = [encode(text[at : at + room]) for at in range(0, len(text), room)]
+        self._texts, self._length, self._shown, self._shown_bytes = [], 0, 0, 0
+        self._sent_end += sum(len(part.payload) for part in parts)
+        self._is_too_much.clear()
         try:
-            for at in range(0, len(text), size):
-                await self._send({"kind": "text"}, encode(text[at : at + size]))
+            for part in parts:
+                end += len(part.payload)
+                await self._send({"kind": "text", "textEnd": end}, part)
         except FlowbusError as error:
             self._on_refused(error)
 

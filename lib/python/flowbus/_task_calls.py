@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import math
+from collections.abc import Callable
 from weakref import WeakValueDictionary
 
 from ._content import Content
@@ -37,7 +38,13 @@ class TaskCalls:
         self._turns: WeakValueDictionary[str, asyncio.Lock] = WeakValueDictionary()
 
     async def call(
-        self, op: Event, content: Content | None = None, *, patience: float = math.inf, began: float = 0.0
+        self,
+        op: Event,
+        content: Content | None = None,
+        *,
+        patience: float = math.inf,
+        began: float = 0.0,
+        each: Callable[[Event], bool] | None = None,
     ) -> Event:
         """Raises TIMEOUT once the call has failed for `patience` seconds. The agent's rate does not count.
 
@@ -55,7 +62,7 @@ class TaskCalls:
             timeout = limit if line.connected else min(limit, end - now())
             try:
                 if content is None:
-                    return await line.start(sent, timeout=timeout)
+                    return await line.start(sent, timeout=timeout, each=each)
                 return await call_with(line, sent, content, timeout=timeout)
             except FlowbusError as error:
                 line.check_open()
@@ -85,11 +92,30 @@ class TaskCalls:
 
     async def read(self, op: Event, wait: float = LONGEST_READ) -> Event:
         """Waits for steps. It may come back without any before `wait` is over."""
+        room, read = self._room_for(op, wait)
+        async with room:
+            return await self.call(read)
+
+    async def follow(self, op: Event, on_push: Callable[[Event], bool]) -> Event:
+        """Gives `on_push` each answer and piece for as long as it returns True, and returns the last.
+
+        The broker may end the read at any time. Then the caller follows again, unless it has all.
+        """
+        room, read = self._room_for(op, LONGEST_READ)
+        read["follow"] = room is self._long_reads
+
+        def each(push: Event) -> bool:
+            read["after"] = push.get("after", read["after"])  # A repeat goes on from here.
+            return on_push(push)
+
+        async with room:
+            return await self.call(read, each=each)
+
+    def _room_for(self, op: Event, wait: float) -> tuple[asyncio.Semaphore, Event]:
         room = self._long_reads
         if room.locked():
             room, wait = self._short_reads, min(wait, _SHORT_READ)
-        async with room:
-            return await self.call({**op, "op": "read", "wait": math.ceil(wait * 1000)})
+        return room, {**op, "op": "read", "wait": math.ceil(wait * 1000)}
 
 
 def _as_of(ask: Event, passed: float) -> Event:

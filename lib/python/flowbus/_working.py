@@ -79,6 +79,7 @@ class Workers:
         workers = list(self.by_name.values())
         for worker in workers:
             worker.stop()
+        await asyncio.gather(*(worker.take_begun() for worker in workers))
         while self.attempts:
             for worker in workers:
                 await worker.take_children()
@@ -155,7 +156,7 @@ class _Worker:
         slots = Slots(at_once, self._fit)
         self._place = Workplace(owner.calls, slots, timeout, self._handle, self.attempts.discard)
         self._consumer: Consumer | None = None
-        self._is_stopped = False
+        self._is_stopped = self._takes_begun = False
 
     @property
     def hang(self) -> tuple[float, str] | None:
@@ -206,10 +207,12 @@ class _Worker:
 
     def _fit(self) -> None:
         if self._consumer is not None and self._line.ended is None:
-            self._consumer.want(self._wanted())
+            self._consumer.want(
+                self._wanted(), has_slots=not self._is_stopped and not self._place.slots.is_lent
+            )
 
     def _take(self, job: Job) -> None:
-        if self._wanted() > 0 or self._is_awaited(job):
+        if self._wanted() > 0 or self._is_awaited(job) or (self._takes_begun and "run" in job.event):
             self.attempts.add(Attempt(self._place, job))
         else:
             job.release()
@@ -250,8 +253,15 @@ class _Worker:
         self._is_stopped = True
         self._fit()
         for attempt in list(self.attempts):
-            if attempt.stage in ("loading", "queued"):
+            if attempt.stage == "queued" or (attempt.stage == "loading" and "run" not in attempt.job.event):
                 attempt.give_back()
+
+    async def take_begun(self) -> None:
+        """Tasks that the broker has begun before it hears of the stop count as running."""
+        if self._consumer is not None:
+            self._takes_begun = True
+            await self._consumer.told()
+            self._takes_begun = False
 
     async def take_children(self) -> None:
         """The running tasks of a bus that drains may need children, and this may be their only worker."""

@@ -120,6 +120,7 @@ async def test_a_replay_fills_the_gap_of_a_reconnect_and_repeats_nothing(url, pr
     async with flowbus.connect(url) as writer, flowbus.connect(proxy.url) as reader:
         for n in range(4):
             await writer.publish(topic, n)
+            await asyncio.sleep(0.002)  # A resumed replay tells messages apart by their millisecond.
         live = await reader.subscribe(f"{topic}.**")
         replay = await reader.subscribe(topic, replay=2)
         await writer.publish(topic, 4)

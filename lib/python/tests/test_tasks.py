@@ -142,10 +142,13 @@ async def test_text_merges_and_stays_in_order_with_progress(url, name):
             await task.progress("half")
             await task.write("end")
 
-        steps = [step async for step in await bus.task(capability(name))]
-        assert "".join(step.data for step in steps[1:-3]) == "".join(words)
-        assert [step.data for step in steps[-3:]] == ["half", "end", None]
-        assert len(steps) < 300
+        task = await bus.task(capability(name))
+        live = [step async for step in task]
+        stored = [step async for step in task]
+        for steps in (live, stored):
+            assert "".join(step.data for step in steps[1:-3]) == "".join(words)
+            assert [step.data for step in steps[-3:]] == ["half", "end", None]
+        assert len(stored) < 50
 
 
 async def test_questions_get_answers_from_a_callback_and_from_a_loop(url, name):

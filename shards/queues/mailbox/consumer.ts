@@ -47,6 +47,8 @@ export class Consumer {
   readsStandIns = false;
   /** Its process starts each task that it gets, so the home may begin the task before the delivery. */
   begins = false;
+  /** Until then (monotonic ms), a handler that it was told to stop may still take its slot. */
+  stoppingUntil = 0;
   /** It has started its latest message, and runs no other job. */
   hasBegunAlone = false;
   /**

@@ -60,13 +60,51 @@ describe('The writer of steps', () => {
     }
   }
 
-  it('sends the first write at once, and later ones at most 40 times a second', async () => {
+  it('stores the first write at once, shows later ones in pieces, and stores those within a second', async () => {
     void writer.write('first');
     assert.deepEqual(sent, ['first']);
-    await writeFor(60);
-    assert.deepEqual(sent, ['first', '.'.repeat(25), '.'.repeat(25)]);
-    time.pass(15);
-    assert.deepEqual(sent.slice(3), ['.'.repeat(10)]);
+    await writeFor(3);
+    assert.deepEqual([sent, pieces], [['first'], ['.@6', '.@7', '.@8']]);
+    time.pass(850);
+    assert.deepEqual(sent, ['first', '...']);
+  });
+
+  it('joins the writes of one turn into a piece, and counts its position in bytes', async () => {
+    void writer.write('ä');
+    for (const text of ['😀', '\ud83d', '\ude00', '!']) void writer.write(text);
+    await turn();
+    assert.deepEqual(pieces, ['😀😀!@11']);
+  });
+
+  it('shows no text before the step that precedes it is stored', async () => {
+    void writer.write('one');
+    await turn();
+    const comeBack = goAway();
+    const progress = writer.add({ kind: 'progress' });
+    void writer.write('two');
+    await turn();
+    assert.deepEqual(pieces, []);
+    comeBack();
+    await progress;
+    await turn();
+    await turn();
+    assert.deepEqual(pieces, ['two@6']);
+  });
+
+  it('stores text at once when 8 KiB have been shown', async () => {
+    void writer.write('first');
+    for (let n = 0; n < 3; n++) {
+      void writer.write('ä'.repeat(2000));
+      await turn();
+    }
+    assert.deepEqual([pieces.length, sent], [2, ['first', 'ä'.repeat(6000)]]);
+  });
+
+  it('stores text ten times a second for a broker that takes no pieces', async () => {
+    isLive = false;
+    void writer.write('first');
+    await writeFor(200);
+    assert.deepEqual([sent, pieces], [['first', '.'.repeat(100), '.'.repeat(100)], []]);
   });
 
   /** Another task has the only turn, until the returned function is called. */
@@ -97,16 +135,6 @@ describe('The writer of steps', () => {
     giveTurn();
     await writer.add({ kind: 'done' });
     assert.deepEqual([sent, turns!.count], [['<done>'], 0]);
-  });
-
-  it('sends a long stream at most five times a second', async () => {
-    for (let n = 0; n < 800; n++) {
-      void writer.write('.');
-      await writer.add({ kind: 'progress' });
-    }
-    sent = [];
-    await writeFor(400);
-    assert.deepEqual(sent, ['.'.repeat(200), '.'.repeat(200)]);
   });
 
   it('keeps only the newest text and progress while the broker is away', async () => {

@@ -7,7 +7,7 @@ import { PayloadLine } from '../../../../lib/client/payloads/payload-line.js';
 import { NO_KEYS } from '../../../../lib/client/signing/keyring.js';
 import { Asker } from '../../../../lib/client/tasks/asker.js';
 import { Bodies } from '../../../../lib/client/tasks/bodies.js';
-import { TaskLine } from '../../../../lib/client/tasks/task-line.js';
+import { type CallOptions, TaskLine } from '../../../../lib/client/tasks/task-line.js';
 import { FlowbusError } from '../../../../lib/errors.js';
 import { writeDelivery } from '../../../../lib/wire/delivery.js';
 import { Ability } from '../../../../lib/wire/flow.js';
@@ -414,10 +414,16 @@ describe('the calls of tasks in the SDK', () => {
 
   it('of a subtask carry its parent, and tell of each wait', async () => {
     const calls: TaskCall[] = [];
-    const call = async (one: TaskCall): Promise<TaskAnswer> => {
+    const call = async (one: TaskCall, { onPush }: CallOptions = {}): Promise<TaskAnswer> => {
       calls.push(one);
       if (one.call !== 'read') return { task: WAITING, steps: [], after: 0 };
-      return { task: { ...WAITING, state: 'done', steps: 1 }, steps: [step(1, 'done')], after: 1 };
+      const end: TaskAnswer = {
+        task: { ...WAITING, state: 'done', steps: 1 },
+        steps: [step(1, 'done')],
+        after: 1,
+      };
+      onPush!(end);
+      return end;
     };
     const bodies = new Bodies('me', NO_KEYS, new PayloadLine(assert.fail), assert.fail);
     const asker = new Asker({ call, list: assert.fail as never }, bodies, 2, assert.fail);

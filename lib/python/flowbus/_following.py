@@ -1,0 +1,93 @@
+"""The parts of a loop over a task's steps: the broker's pushes, and the rule that gives text once."""
+
+from __future__ import annotations
+
+import asyncio
+
+from ._line import Event
+from ._task_calls import TaskCalls
+
+# With this many bytes waiting, the read ends. It begins again when the loop has caught up.
+_MOST_WAITING = 256 * 1024
+# About the memory of a step or a piece besides its payload.
+_OVERHEAD = 256
+
+
+class Subscription:
+    """Holds what the broker has pushed to one loop, until the loop takes it. It runs on the line's loop."""
+
+    def __init__(self, calls: TaskCalls, read: Event) -> None:
+        self._calls, self._read = calls, {**read, "after": 0, "live": True}
+        self._waiting: list[Event] = []
+        self._bytes = 0
+        self._reading: asyncio.Task[Event] | None = None
+        self._wake: asyncio.Future[None] | None = None
+
+    async def next(self) -> list[Event]:
+        """Returns the answers and pieces that have come since the last call."""
+        line = self._calls.line
+        while not self._waiting:
+            if self._reading is not None and self._reading.done():
+                line.check_open()
+                reading, self._reading = self._reading, None
+                reading.result()
+            if self._reading is None:
+                self._reading = line.loop.create_task(self._calls.follow(self._read, self._take))
+                self._reading.add_done_callback(self._ended)
+            self._wake = line.loop.create_future()
+            await self._wake
+        pushes, self._waiting, self._bytes = self._waiting, [], 0
+        return pushes
+
+    def close(self) -> None:
+        if self._reading is not None:
+            self._reading.cancel()
+
+    def _take(self, push: Event) -> bool:
+        """Returns whether the read should stay open."""
+        was_awaited = self._wake_loop()
+        self._waiting.append(push)
+        steps = push.get("steps", [push])
+        self._read["after"] = push.get("after", self._read["after"])
+        self._bytes += sum(len(str(step["data"])) + _OVERHEAD for step in steps)
+        # A heartbeat finds a loop that was left without being closed.
+        return self._bytes < _MOST_WAITING and (was_awaited or bool(steps))
+
+    def _ended(self, reading: asyncio.Task[Event]) -> None:
+        if not reading.cancelled():
+            reading.exception()  # The loop may be gone, so asyncio shall not log it.
+        self._wake_loop()
+
+    def _wake_loop(self) -> bool:
+        if self._wake is None or self._wake.done():
+            return False
+        self._wake.set_result(None)
+        return True
+
+
+class TextCursor:
+    """Text comes twice: in pieces, and later in stored steps. See "Live text" in docs/protocol.md."""
+
+    def __init__(self) -> None:
+        self._given = self._stored = 0
+        self._attempt: int | None = None
+
+    def step(self, event: Event, size: int) -> int:
+        """Call this for every step. Returns how many of its `size` plain bytes the loop has already."""
+        # The `begin` of an attempt may have given way to its text.
+        if event["kind"] == "begin" or event["attempt"] != self._attempt:
+            self._given = self._stored = 0
+        self._attempt = event["attempt"]
+        if event["kind"] != "text":
+            return 0
+        self._stored = event.get("textEnd", self._stored + size)
+        return self._advance(self._stored, size)
+
+    def piece(self, event: Event, size: int) -> int:
+        """Like `step`. A piece behind a hole counts as known: it comes again after the step that fills it."""
+        return size if event["textEnd"] - size > self._given else self._advance(event["textEnd"], size)
+
+    def _advance(self, end: int, size: int) -> int:
+        fresh = min(max(end - self._given, 0), size)
+        self._given = max(self._given, end)
+        return size - fresh
