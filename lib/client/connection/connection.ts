@@ -300,7 +300,12 @@ export class BrokerConnection implements TransportReader, ReceiveWindowOwner {
 
   /** The least time that a job with a time to live has spent in the network, if it arrives now (ms). */
   jobUnderWay(now: number): number {
-    return ((this.abilities ?? 0) & Ability.jobClocks) === 0 ? 0 : (this.transit?.waited(now) ?? 0);
+    return this.can(Ability.jobClocks) ? (this.transit?.waited(now) ?? 0) : 0;
+  }
+
+  /** False until the broker has named its abilities. */
+  can(ability: number): boolean {
+    return ((this.abilities ?? 0) & ability) !== 0;
   }
 
   private know(abilities: number): void {
@@ -311,7 +316,7 @@ export class BrokerConnection implements TransportReader, ReceiveWindowOwner {
   }
 
   reportHandlers(report: HandlersReport): void {
-    if (this.isLive && ((this.abilities ?? 0) & Ability.checkups) !== 0)
+    if (this.isLive && this.can(Ability.checkups))
       this.sendFrame(FrameType.handlers, Encoding.bytes, handlersPayload(report), 0);
   }
 
@@ -319,13 +324,13 @@ export class BrokerConnection implements TransportReader, ReceiveWindowOwner {
     if (!this.isLive) return;
     const payload = new Uint8Array(8);
     writeU64(payload, 0, limit);
-    const isRoom = !isProgress && ((this.abilities ?? 0) & Ability.room) !== 0;
+    const isRoom = !isProgress && this.can(Ability.room);
     this.sendFrame(isRoom ? FrameType.room : FrameType.credit, Encoding.bytes, payload, 0);
   }
 
   /** Asks the broker, once, to send jobs and replies to `address` past the credit. Returns false if it cannot. */
   expedite(address: string): boolean {
-    if (!this.isExpediting && this.isLive && ((this.abilities ?? 0) & Ability.expedite) !== 0) {
+    if (!this.isExpediting && this.isLive && this.can(Ability.expedite)) {
       this.isExpediting = true;
       this.sendFrame(FrameType.expedite, Encoding.bytes, utf8(address), 0);
     }

@@ -5,7 +5,7 @@ import { mailboxName } from '../../mailbox.js';
 import { capabilityAddress } from '../../topics/topic.js';
 import { type Consume, MAX_CONSUMED, MAX_PREFETCH } from '../../wire/control.js';
 import { FrameType, writeU32 } from '../../wire/frame.js';
-import { sleep, TimeLimit } from '../clock.js';
+import { endsWithin, sleep, TimeLimit } from '../clock.js';
 import type { Line } from '../connection/line.js';
 import { asWithdrawn, isForbidden } from '../connection/withdrawn.js';
 import type { ConsumeSettings } from '../mailbox-options.js';
@@ -78,6 +78,8 @@ export class ClientConsumer {
   mailbox = 0;
   /** How many consume calls are pending or about to be sent. */
   asking = 0;
+  /** Resolves when the mailbox has answered the latest `limit`. */
+  answered: Promise<void> = Promise.resolve();
   readonly inFlight: InFlight;
   /** How many handler calls are running. */
   running = 0;
@@ -255,8 +257,7 @@ export class ClientConsumers {
 
   /** Resolves when the mailbox has answered the latest change of the prefetch. Never rejects. */
   async told(consumer: ClientConsumer): Promise<void> {
-    const isAsking = (): boolean => consumer.asking > 0 && consumer.mailbox !== 0 && this.line.isConnected;
-    await this.line.waitWhile(isAsking, TOLD_WITHIN).catch(() => undefined);
+    if (consumer.asking > 0 && this.line.isConnected) await endsWithin(consumer.answered, TOLD_WITHIN);
   }
 
   isServing(consumer: ClientConsumer): boolean {
@@ -407,7 +408,7 @@ export class ClientConsumers {
     consumer.most = most;
     consumer.prefetch = most;
     // Listeners may come and go often. After the pending answer, `ask` sends the latest value.
-    if (consumer.asking === 0) void this.askAgain(consumer);
+    if (consumer.asking === 0) consumer.answered = this.askAgain(consumer);
   }
 
   private end(consumer: ClientConsumer): void {

@@ -67,6 +67,7 @@ export interface CallOptions {
 /** The part of a connection that the line uses. */
 export interface TaskLink {
   whenKnown(then: (abilities: number) => void): void;
+  can(ability: number): boolean;
   sendBatch(batch: Uint8Array): void;
 }
 
@@ -115,8 +116,6 @@ interface Open {
 export class TaskLine {
   /** The largest frame that the latest broker takes. */
   maxPayload = 0;
-  /** Whether the latest broker takes pieces of text. */
-  isLive = false;
   readonly #nextRef: () => number;
   readonly #asks = new Window(MAX_IN_FLIGHT, MAX_BYTES_IN_FLIGHT);
   readonly #polls = new Window(LONG_POLLS + SHORT_POLLS, Number.POSITIVE_INFINITY);
@@ -137,6 +136,11 @@ export class TaskLine {
   /** `nextRef` gives a reference that no other call of the agent has. */
   constructor(nextRef: () => number) {
     this.#nextRef = nextRef;
+  }
+
+  /** Whether there is a broker that takes pieces of text. */
+  get isLive(): boolean {
+    return this.#link?.can(Ability.liveTasks) === true;
   }
 
   /** Whether an ask or a step waits for its answer. */
@@ -163,16 +167,12 @@ export class TaskLine {
 
   connected(link: TaskLink, maxPayload: number): void {
     this.#link = link;
-    link.whenKnown((abilities) => {
-      this.isLive = (abilities & Ability.liveTasks) !== 0;
-    });
     this.maxPayload = maxPayload;
     this.#flushSoon();
   }
 
   disconnected(): void {
     this.#link = null;
-    this.isLive = false;
     this.#unanswered = [];
     for (const ref of inOrder(this.#sent)) this.#repeat(this.#take(ref)!);
   }
