@@ -16,6 +16,7 @@ import {
   startBroker,
 } from '../integration/broker/node.js';
 import { ChangingFile } from '../integration/security/secured.js';
+import { Reader, workOnce } from '../integration/tasks/readers.js';
 import { JsonClient } from '../support/json-client.js';
 import { tempDir } from '../support/temp-dir.js';
 import { until } from '../support/until.js';
@@ -162,6 +163,30 @@ describe('shards by need (alone)', () => {
     agents[2].publish(`room.${agents[2].agentId}`, sent);
     await until('the last message', () => heard.length === 1);
     assert.deepEqual(presence, []);
+  });
+
+  it('leaves the agents of a busy mailbox on its shard, and moves a follower of another', async () => {
+    await start({ dataDir: tempDir('by-need') });
+    const busy = [await joinFor(1, 'asker'), await joinFor(2, 'worker')];
+    const quiet = await joinFor(3, 'quiet');
+    const slow = await workOnce(quiet, 'slow');
+    const reader = new Reader(await quiet.task({ capability: 'slow' }, ''));
+    await (await slow.task).write('before ');
+    await reader.untilText('before ');
+    await busy[1].work('quick', () => {}, { atOnce: 64 });
+    let isOn = true;
+    const loops = Array.from({ length: 64 }, async () => {
+      while (isOn) await (await busy[0].task({ capability: 'quick' }, '')).result();
+    });
+    await beginLoad();
+    await untilOn([3], idsOf([quiet]));
+    const shards = await shardsOf(idsOf(busy));
+    isOn = false;
+    await Promise.all(loops);
+    assert.deepEqual(shards, [0, 0]);
+    await (await slow.task).write('after');
+    slow.end();
+    assert.deepEqual([await reader.end, reader.kinds], ['before after', ['begin', 'text', 'text', 'done']]);
   });
 
   it('lets requests and jobs that began on the old shard end on the new one', async () => {

@@ -42,6 +42,14 @@ export class TcpProxy {
     }
   }
 
+  /** Drops all further bytes from the clients. */
+  swallowInput(): void {
+    for (const [client, broker] of this.pairs) {
+      client.unpipe(broker);
+      client.resume();
+    }
+  }
+
   /** Nothing passes until the returned function is called. */
   freeze(): () => void {
     const sockets = [...this.pairs].flat();

@@ -76,10 +76,16 @@ export class StepStream {
 
   /** Each complete event as `<id> <kind>`, or as `goaway <code>`. */
   get events(): string[] {
-    return [...this.#text.matchAll(/^event: (\w+)\n(?:id: (\d+)\n)?data: (.*)\n\n/gm)].map(
+    return [...this.#text.matchAll(/^event: (\w+)\n(?:id: ([\d.]+)\n)?data: (.*)\n\n/gm)].map(
       ([, name, id, data]) =>
         name === 'step' ? `${id} ${JSON.parse(data).kind}` : `${name} ${JSON.parse(data).code}`,
     );
+  }
+
+  /** The text of all complete events. */
+  get text(): string {
+    const steps = [...this.#text.matchAll(/^data: (.*)\n\n/gm)].map(([, data]) => JSON.parse(data));
+    return steps.map(({ kind, data }) => (kind === 'text' ? data : '')).join('');
   }
 
   async ended(): Promise<string[]> {

@@ -242,7 +242,11 @@ describe('the calls of tasks in the SDK', () => {
     const line = new TaskLine(() => ++refs);
     // Two of these frames do not fit into one batch.
     line.connected(
-      { whenKnown: (then) => then(Ability.tasks), sendBatch: (frame) => frames.push(frame) },
+      {
+        can: () => false,
+        whenKnown: (then) => then(Ability.tasks),
+        sendBatch: (frame) => frames.push(frame),
+      },
       160,
     );
     const callAt = (at: number) => readTaskCall(frames[at], HEADER_SIZE, frames[at].length) as ReadCall;
