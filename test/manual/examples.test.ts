@@ -10,7 +10,7 @@ import { spawnSync } from 'node:child_process';
 import { existsSync, readdirSync } from 'node:fs';
 import { dirname, extname, join } from 'node:path';
 import type { Run } from '../integration/cli/run.js';
-import { ROOT, read, UserProject } from './project.js';
+import { assertOutput, ROOT, read, UserProject } from './project.js';
 
 const INTERPRETERS: Record<string, string> = { '.js': 'node', '.sh': 'sh -e', '.py': 'python3' };
 const QUOTE = /^\[.*\]\(((?:docs\/)?examples\/[^)]+)\):?\n+```\w*\n([\s\S]*?)^```$/gm;
@@ -27,16 +27,6 @@ function missingProgram(example: string): string | undefined {
   if (example.endsWith('.py')) needed.push('python3');
   if (example.endsWith('.sh') && /\bcurl /.test(read(example))) needed.push('curl');
   return needed.find((program) => spawnSync(program, ['--version']).status !== 0);
-}
-
-function assertOutput(example: string, actual: string): void {
-  const file = example.replace(/\.\w+$/, '.out');
-  if (!existsSync(join(ROOT, file))) return;
-  const parts = read(file)
-    .split('…')
-    .map((part) => part.replace(/[\\^$.*+?()[\]{}|]/g, '\\$&'));
-  // On a mismatch, compare the texts so that the report shows their difference.
-  if (!new RegExp(`^${parts.join('.*')}$`, 's').test(actual)) assert.equal(actual, read(file));
 }
 
 describe('the examples of the manual', function () {

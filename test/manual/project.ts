@@ -1,5 +1,6 @@
 /** A user's project in a temporary folder, with flowbus installed and a broker running. */
-import { mkdirSync, readFileSync, rmSync, symlinkSync, writeFileSync } from 'node:fs';
+import assert from 'node:assert/strict';
+import { existsSync, mkdirSync, readFileSync, rmSync, symlinkSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { fileURLToPath } from 'node:url';
 import { endAll, type Ready, Run } from '../integration/cli/run.js';
@@ -9,6 +10,17 @@ export const ROOT = fileURLToPath(new URL('../../../', import.meta.url));
 
 /** Returns the text of a file of the checkout. */
 export const read = (path: string): string => readFileSync(join(ROOT, path), 'utf8');
+
+/** Compares with the `.out` file beside the example, in which `…` matches any text. */
+export function assertOutput(example: string, actual: string): void {
+  const file = example.replace(/\.\w+$/, '.out');
+  if (!existsSync(join(ROOT, file))) return;
+  const parts = read(file)
+    .split('…')
+    .map((part) => part.replace(/[\\^$.*+?()[\]{}|]/g, '\\$&'));
+  // On a mismatch, compare the texts so that the report shows their difference.
+  if (!new RegExp(`^${parts.join('.*')}$`, 's').test(actual)) assert.equal(actual, read(file));
+}
 
 export class UserProject {
   readonly dir = tempDir('docs');

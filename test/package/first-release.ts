@@ -19,6 +19,8 @@ import { until } from '../support/until.js';
 const ROOT = fileURLToPath(new URL('../../../', import.meta.url));
 
 interface Release {
+  /** The root of its source. */
+  tree: string;
   program: string;
   sdk: string;
 }
@@ -41,7 +43,7 @@ export function firstReleaseWithTasks(): Release {
 
 /** Builds it before the calling suite, and fills in the paths of its program and SDK. Skips the suite in a shallow clone. */
 function release(commit: string): Release {
-  const paths = { program: '', sdk: '' };
+  const paths = { tree: '', program: '', sdk: '' };
   before(async function () {
     this.timeout(BUILD_LIMIT);
     if ((await commitOf(ROOT, commit)) === null) {
@@ -49,6 +51,7 @@ function release(commit: string): Release {
       this.skip();
     }
     const tree = await built(commit);
+    paths.tree = tree;
     paths.program = join(tree, 'dist/ops/cli/main.js');
     paths.sdk = join(tree, 'dist/lib/client/index.js');
   });

@@ -171,6 +171,7 @@ class Proxy:
         #: While one of these is true, the bytes in that direction are lost. Call `cut` afterwards.
         self.loses_to_broker = False
         self.loses_to_client = False
+        self.lost_bytes = 0
         self._target = target
         self._sockets: list[socket.socket] = []
         self._server = socket.create_server(("127.0.0.1", 0))
@@ -213,7 +214,9 @@ class Proxy:
     def _pump(self, source: socket.socket, sink: socket.socket, loses: str) -> None:
         with suppress(OSError):
             while data := source.recv(65536):
-                if not getattr(self, loses):
+                if getattr(self, loses):
+                    self.lost_bytes += len(data)
+                else:
                     sink.sendall(data)
         with suppress(OSError):
             sink.shutdown(socket.SHUT_RDWR)
