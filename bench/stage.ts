@@ -1,4 +1,4 @@
-/** A stage holds the processes of one run: a broker or two nodes, and their clients. */
+/** A stage holds the processes of one run: a broker or a cluster, and their clients. */
 import { mkdtempSync, rmSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
@@ -34,8 +34,8 @@ export interface Client<O extends Operations> {
 /** Which bus to start, and how. */
 export interface Setup extends Omit<ServerOptions, 'cluster'> {
   bus: BusName;
-  /** Starts two nodes, one for publishers and one for subscribers. Null starts a single broker. */
-  cluster: { secret: string | null } | null;
+  /** Starts one node for publishers, one for subscribers, and any further ones. Null starts a single broker. */
+  cluster: { secret: string | null; nodes: number } | null;
 }
 
 /** `data` is the data directory. With null the bus stores nothing. */
@@ -65,12 +65,13 @@ export function costs(before: Usage, after: Usage, rate: number): Record<string,
 }
 
 /** The processes behind each CPU figure. A cluster adds figures for each node and each mesh worker. */
-function partsOf(near: BrokerProcess, far: BrokerProcess): Record<string, readonly number[]> {
+function partsOf(nodes: readonly BrokerProcess[]): Record<string, readonly number[]> {
+  const [near, far = near] = nodes;
   if (near === far) return { cpuPerDelivery: [near.pid] };
   const mesh = (figure: string, { meshPid }: BrokerProcess) =>
     meshPid === null ? {} : { [figure]: [meshPid] };
   return {
-    cpuPerDelivery: [near.pid, far.pid],
+    cpuPerDelivery: nodes.map(({ pid }) => pid),
     cpuNear: [near.pid],
     ...mesh('cpuNearMesh', near),
     cpuFar: [far.pid],
@@ -78,11 +79,13 @@ function partsOf(near: BrokerProcess, far: BrokerProcess): Record<string, readon
   };
 }
 
-/** Starts two nodes, and waits until they are linked. */
-async function startNodes({ bus, cluster, ...rest }: Setup, secret: string | null): Promise<BrokerProcess[]> {
+/** Starts the nodes of a cluster, and waits until they are linked. */
+async function startNodes({ bus, cluster, ...rest }: Setup): Promise<BrokerProcess[]> {
+  const { secret, nodes: count } = cluster!;
   const nodes: BrokerProcess[] = [];
   try {
-    for (const node of ['near', 'far']) {
+    while (nodes.length < count) {
+      const node = ['near', 'far'][nodes.length] ?? `node-${nodes.length + 1}`;
       const others = nodes.map(({ address }) => address!);
       const data = rest.data === null ? null : join(rest.data, node);
       const broker = await BrokerProcess.start({
@@ -112,6 +115,7 @@ export class Stage {
   readonly version: string;
   /** How long the broker took to start (ms). */
   readonly startedIn: number;
+  readonly #nodes: readonly BrokerProcess[];
   /** The publishers' node. */
   readonly #near: BrokerProcess;
   /** The subscribers' node. Without a cluster it is the same as `#near`. */
@@ -120,28 +124,31 @@ export class Stage {
   readonly #parts: Readonly<Record<string, readonly number[]>>;
   readonly #roles: { end(): Promise<void> }[] = [];
 
-  private constructor(bus: BusName, near: BrokerProcess, far: BrokerProcess) {
+  private constructor(bus: BusName, nodes: readonly BrokerProcess[]) {
+    const [near, far = near] = nodes;
+    this.#nodes = nodes;
     this.bus = bus;
     this.version = near.version;
     this.startedIn = near.startedIn;
     this.#near = near;
     this.#far = far;
-    this.#parts = partsOf(near, far);
+    this.#parts = partsOf(nodes);
     this.#pids = this.#parts.cpuPerDelivery;
   }
 
   static async open(setup: Setup): Promise<Stage> {
     const { bus, cluster, ...rest } = setup;
-    if (cluster === null) {
-      const broker = await BrokerProcess.start({ bus, ...rest, cluster });
-      return new Stage(bus, broker, broker);
-    }
-    const [near, far] = await startNodes(setup, cluster.secret);
-    return new Stage(bus, near, far);
+    if (cluster !== null) return new Stage(bus, await startNodes(setup));
+    return new Stage(bus, [await BrokerProcess.start({ bus, ...rest, cluster })]);
   }
 
   get url(): string {
     return this.#near.url;
+  }
+
+  /** In a cluster, another node than that of `url`. */
+  get farUrl(): string {
+    return this.#far.url;
   }
 
   async role<O extends Operations>(name: RoleName, program: string | null = null): Promise<Role<O>> {
@@ -206,7 +213,7 @@ export class Stage {
 
   /** Throws if a process of the broker has died since the start. */
   async check(): Promise<void> {
-    for (const broker of new Set([this.#near, this.#far])) await broker.check();
+    for (const broker of this.#nodes) await broker.check();
   }
 
   /** Kills a random shard without warning. Returns false if no shard runs. */
@@ -268,7 +275,7 @@ export class Stage {
   /** Ends the clients, then the brokers. */
   async close(): Promise<void> {
     await Promise.all(this.#roles.map((role) => role.end()));
-    await Promise.all([...new Set([this.#near, this.#far])].map((broker) => broker.end()));
+    await Promise.all(this.#nodes.map((broker) => broker.end()));
   }
 
   /** A broker that needs no token ignores it. */

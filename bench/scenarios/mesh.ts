@@ -37,7 +37,7 @@ const COSTS: readonly FigureShape[] = [
 function nodesOf(setup: Setup, options: MeshOptions): Setup {
   return {
     ...setup,
-    cluster: { secret: options.secret ? randomBytes(32).toString('hex') : null },
+    cluster: { secret: options.secret ? randomBytes(32).toString('hex') : null, nodes: 2 },
   };
 }
 

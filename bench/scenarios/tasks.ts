@@ -18,12 +18,13 @@ const FILL_TIMEOUT = 1_800_000;
 interface TasksOptions extends CommonOptions {
   outstanding: readonly number[];
   finished: number;
+  nodes: number;
   payload: number;
 }
 
-async function tasker(stage: Stage) {
+async function tasker(stage: Stage, url: string) {
   const role = await stage.role<TaskerOperations>('tasker');
-  await role.ask('connect', { bus: stage.bus, url: stage.url });
+  await role.ask('connect', { bus: stage.bus, url });
   return role;
 }
 
@@ -33,7 +34,7 @@ export async function runTasks(
   { outstanding, payload, finished }: { outstanding: number; payload: number; finished: number },
   options: CommonOptions,
 ): Promise<Run> {
-  const [worker, asker] = await Promise.all([tasker(stage), tasker(stage)]);
+  const [worker, asker] = await Promise.all([tasker(stage, stage.farUrl), tasker(stage, stage.url)]);
   await worker.ask('work', Math.max(outstanding, MANY));
   await asker.ask('fill', { outstanding: MANY, payload, count: finished }, FILL_TIMEOUT);
   const seconds = options.seconds ?? SECONDS;
@@ -53,7 +54,8 @@ export async function runTasks(
 }
 
 function caseOf(outstanding: number, options: TasksOptions): Task {
-  const { payload, finished } = options;
+  const { payload, finished, nodes } = options;
+  const cluster = nodes === 1 ? null : { secret: null, nodes };
   const seconds = options.seconds ?? SECONDS;
   const warmup = options.warmup ?? WARMUP;
   return {
@@ -61,6 +63,7 @@ function caseOf(outstanding: number, options: TasksOptions): Task {
     conditions: {
       'payload bytes': payload,
       'finished before': finished,
+      ...(cluster && { nodes }),
       'warm-up s': warmup,
       'measured s': seconds,
     },
@@ -77,7 +80,9 @@ function caseOf(outstanding: number, options: TasksOptions): Task {
     without: [],
     run: (server) =>
       withData((data) =>
-        onStage({ ...server, data }, (stage) => runTasks(stage, { outstanding, payload, finished }, options)),
+        onStage({ ...server, data, cluster }, (stage) =>
+          runTasks(stage, { outstanding, payload, finished }, options),
+        ),
       ),
   };
 }
@@ -93,10 +98,20 @@ export const tasks: Scenario = {
     new Option('--finished <n>', 'tasks that finish before the warm-up')
       .argParser(integer(0, 1_000_000))
       .default(0),
+    new Option(
+      '--nodes <n>',
+      'nodes of a cluster with replicas: 2. Asker and worker connect to different ones',
+    )
+      .argParser(integer(1, 9))
+      .default(1),
     payloadFlag().default(2048),
   ],
   async run(options: TasksOptions, log) {
-    const buses = await installedBuses(['flowbus', 'bullmq'], options, log);
+    const buses = await installedBuses(
+      options.nodes === 1 ? ['flowbus', 'bullmq'] : ['flowbus'],
+      options,
+      log,
+    );
     const results: Result[] = [];
     for (const outstanding of options.outstanding)
       results.push(...(await runBeside('tasks', caseOf(outstanding, options), buses, options.runs, log)));
