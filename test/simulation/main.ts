@@ -16,8 +16,11 @@ const HELP = `npm run simulate -- [options]
   --nodes 2         the number of nodes (default: drawn from the seed)
   --shards 4        the number of shards per node (default: drawn from the seed)
   --actions 3,17    run only these actions of the seed, counted from 0
+  --without part    leave out these kinds of actions (comma-separated); part is a partition
   --except crash    ignore these kinds of findings (comma-separated)
   --shrink 30       seconds to spend on shrinking a failing run (default 30)
+  --keep-going      try the remaining seeds after a failing one, and list all that fail
+  --trace           with --seed: print each event and the log of each gateway
   --relapse NAME    put a fixed bug back and look only for it, one of:
                     RELAPSES
   --turns           look for turns whose cost grows with the amount of stored data
@@ -34,8 +37,11 @@ const OPTIONS = {
   nodes: { type: 'string' },
   shards: { type: 'string' },
   actions: { type: 'string' },
+  without: { type: 'string' },
   except: { type: 'string' },
   shrink: { type: 'string', default: '30' },
+  'keep-going': { type: 'boolean', default: false },
+  trace: { type: 'boolean', default: false },
   relapse: { type: 'string' },
   turns: { type: 'boolean', default: false },
   help: { type: 'boolean', default: false },
@@ -66,7 +72,7 @@ async function main(): Promise<number> {
   }
   // These imports load flowbus, so they must come after `putBack`.
   const { RIGHT } = await import('./findings.js');
-  const { SCENARIO_NAMES } = await import('./scenarios.js');
+  const { ACTION_NAMES, SCENARIO_NAMES } = await import('./scenarios.js');
   const { repeat, search } = await import('./search.js');
   if (values.help) {
     const scenarios = SCENARIO_NAMES.join(', ');
@@ -81,18 +87,20 @@ async function main(): Promise<number> {
       scenario: oneOf('scenario', values.scenario, SCENARIO_NAMES) ?? fault?.scenario,
       nodes: number('nodes', values.nodes),
       shards: number('shards', values.shards),
+      without: values.without?.split(',').map((name) => oneOf('without', name, ACTION_NAMES)!),
     },
     actions: values.actions?.split(',').map((action) => number('actions', action)!),
     kinds: fault === undefined ? kinds.filter((kind) => !except?.includes(kind)) : [fault.finding],
     relapse,
   };
   const seed = number('seed', values.seed);
-  if (seed !== undefined) return repeat(seed, options);
+  if (seed !== undefined) return repeat(seed, options, values.trace);
   return search(options, {
     from: number('from', values.from),
     runs: number('runs', values.runs) ?? Number.POSITIVE_INFINITY,
     seconds: number('seconds', values.seconds)!,
     shrink: number('shrink', values.shrink)!,
+    keepsGoing: values['keep-going'],
   });
 }
 

@@ -81,6 +81,7 @@ export class Model {
   }
 
   found(kind: FindingKind, text: string): void {
+    this.#world.trace(`FINDING ${kind}: ${text}`);
     const count = (this.#counts.get(kind) ?? 0) + 1;
     this.#counts.set(kind, count);
     if (count <= MAX_FINDINGS)

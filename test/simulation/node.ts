@@ -48,8 +48,6 @@ const MOVE = [0.1, 3] as const;
 const RETRY = 20;
 const RETRIES = 5;
 
-const NO_LOG = { info: () => {}, warn: () => {} };
-
 /** A worker process, as the primary sees it. */
 interface Worker {
   readonly process: Process;
@@ -78,6 +76,10 @@ export class SimulatedNode {
   readonly #linkSettings: LinkSettings;
   readonly #mesh: SimulatedMesh | null;
   readonly #delays: Random;
+  readonly #log = {
+    info: (...line: unknown[]) => this.#world.trace(JSON.stringify(line)),
+    warn: (...line: unknown[]) => this.#world.trace(JSON.stringify(line)),
+  };
   #placement: Placement;
   /** The shards that have not been needed since the node started. */
   readonly #asleep = new Set<number>();
@@ -411,7 +413,7 @@ export class SimulatedNode {
       close: () => shard.mailboxes.close(),
     };
     this.#serve(slot, worker);
-    const slow = new SlowWatch(shard.exchange, block, NO_LOG);
+    const slow = new SlowWatch(shard.exchange, block, this.#log);
     const started = shard.start(living);
     setInterval(() => {
       shard.check(webSocket.greetings);
@@ -429,7 +431,7 @@ export class SimulatedNode {
       boot,
       this.#links.of(slot, process),
       attachBlock(buffer, offset),
-      NO_LOG,
+      this.#log,
       new History(slot, historyName(this.name), this.#segment, this.#config.history),
       new Retained(slot, this.#segment, boot.clockOffset, true),
     );

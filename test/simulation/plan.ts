@@ -123,6 +123,8 @@ export interface Choice {
   readonly scenario?: ScenarioName;
   readonly nodes?: number;
   readonly shards?: number;
+  /** Kinds of actions to leave out. The other actions of the seed stay as they are. */
+  readonly without?: readonly ActionName[];
 }
 
 export function draw(seed: number, choice: Choice = {}): Plan {
@@ -166,7 +168,9 @@ export function draw(seed: number, choice: Choice = {}): Plan {
     agents,
     actions,
   };
-  return byNeed(plan, shape, new Random(seed, 'shards by need'));
+  const whole = byNeed(plan, shape, new Random(seed, 'shards by need'));
+  const isKept = (action: Action): boolean => !choice.without?.some((name) => name === action.do);
+  return { ...whole, actions: whole.actions.filter(isKept) };
 }
 
 /** Lets some plans begin with one shard, and change the number of shards around their other actions. */

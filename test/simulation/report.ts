@@ -4,7 +4,7 @@ import { type Finding, RIGHT } from './findings.js';
 import type { Action, Plan } from './plan.js';
 import { describeWish } from './scripts.js';
 
-function describe(plan: Plan, action: Action): string {
+export function describe(plan: Plan, action: Action): string {
   if ('node' in action) return describeNode(plan, action);
   const { name } = plan.agents[action.agent];
   switch (action.do) {

@@ -13,6 +13,7 @@ import { Model } from './model.js';
 import { SimulatedNode } from './node.js';
 import { Operator } from './operator.js';
 import { type Action, hasTasks, type NodeAction, type Plan } from './plan.js';
+import { describe } from './report.js';
 import { SCENARIOS } from './scenarios.js';
 import { Network } from './sockets.js';
 import { Team } from './team.js';
@@ -112,6 +113,7 @@ class Run {
     const doing: Promise<void>[] = [];
     for (const action of this.#plan.actions) {
       if (world.now < began + action.at) await world.sleep(began + action.at - world.now);
+      world.trace(describe(this.#plan, action));
       doing.push(this.#within(JSON.stringify(action), this.#begin(action)));
     }
     await Promise.all(doing);
@@ -295,8 +297,8 @@ class Run {
   }
 }
 
-export async function simulate(plan: Plan): Promise<Result> {
-  const world = new World(plan.seed);
+export async function simulate(plan: Plan, isTraced = false): Promise<Result> {
+  const world = new World(plan.seed, isTraced);
   const network = new Network(world);
   const mesh = new SimulatedMesh(world);
   const model = new Model(world, mesh, makeConfig({ ...plan.config, replicas: 1 }));

@@ -326,3 +326,8 @@ export type ScenarioName = keyof typeof SCENARIOS;
 export const SCENARIO_NAMES = Object.keys(SCENARIOS) as ScenarioName[];
 /** The scenarios that a seed may draw. The others are left out because their runs take seconds. */
 export const DRAWN = SCENARIO_NAMES.filter((name) => !['crew', 'tasks', 'payloads'].includes(name));
+
+/** The kinds of actions that some scenario draws. */
+export const ACTION_NAMES = [
+  ...new Set(Object.values(SCENARIOS).flatMap(({ weights }) => Object.keys(weights) as ActionName[])),
+];

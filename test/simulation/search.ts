@@ -24,24 +24,30 @@ export interface SearchOptions {
   readonly seconds: number;
   /** The seconds allowed for shrinking a failing run. */
   readonly shrink: number;
+  /** Whether the search goes on after a failing seed. */
+  readonly keepsGoing: boolean;
 }
 
-async function run(seed: number, { choice, actions, kinds }: RunOptions): Promise<[Plan, Result]> {
+async function run(
+  seed: number,
+  { choice, actions, kinds }: RunOptions,
+  isTraced = false,
+): Promise<[Plan, Result]> {
   const whole = draw(seed, choice);
   const plan = actions === undefined ? whole : { ...whole, actions: actions.map((i) => whole.actions[i]) };
-  const result = await simulate(plan);
+  const result = await simulate(plan, isTraced);
   return [plan, { ...result, findings: result.findings.filter(({ kind }) => kinds.includes(kind)) }];
 }
 
-export async function repeat(seed: number, options: RunOptions): Promise<number> {
-  const [plan, { findings, fingerprint }] = await run(seed, options);
+export async function repeat(seed: number, options: RunOptions, isTraced: boolean): Promise<number> {
+  const [plan, { findings, fingerprint }] = await run(seed, options, isTraced);
   console.log(`seed ${seed}, scenario ${plan.scenario}, fingerprint ${fingerprint}`);
   console.log(formatPlan(plan));
   console.log(findings.length === 0 ? 'nothing found' : formatFindings(findings));
   return findings.length === 0 ? 0 : 1;
 }
 
-/** Tries seed after seed until one shows a fault. */
+/** Tries seed after seed until one shows a fault, or with `keepsGoing` until a limit is reached. */
 export async function search(options: RunOptions, limits: SearchOptions): Promise<number> {
   const from = limits.from ?? Math.floor(Math.random() * NEW_SEEDS);
   // Processor time lets a search try as many seeds on a busy machine.
@@ -50,6 +56,7 @@ export async function search(options: RunOptions, limits: SearchOptions): Promis
   let runs = 0;
   let sent = 0;
   let heard = 0;
+  const failed: number[] = [];
   while (runs < limits.runs && passed() < limits.seconds) {
     const seed = from + runs++;
     const [plan, result] = await run(seed, options);
@@ -61,11 +68,13 @@ export async function search(options: RunOptions, limits: SearchOptions): Promis
     console.log(formatFindings(result.findings));
     if (limits.shrink > 0)
       await printShortest(seed, plan, result.findings[0].kind, options, limits.shrink * 1000);
-    return 1;
+    if (!limits.keepsGoing) return 1;
+    failed.push(seed);
   }
   const messages = `${sent} messages published, ${heard} heard`;
-  console.log(`nothing found: ${runs} runs from seed ${from}, ${messages}, ${passed().toFixed(0)} s`);
-  return 0;
+  const outcome = failed.length === 0 ? 'nothing found' : `seeds ${failed.join(', ')} fail`;
+  console.log(`${outcome}: ${runs} runs from seed ${from}, ${messages}, ${passed().toFixed(0)} s`);
+  return failed.length === 0 ? 0 : 1;
 }
 
 async function printShortest(
@@ -84,7 +93,8 @@ async function printShortest(
   const times = draw(seed, choice).actions.map(({ at }) => at);
   const actions = shortest.actions.map(({ at }) => times.indexOf(at)).join(',');
   const put = relapse === undefined ? '' : ` --relapse ${relapse}`;
+  const without = choice.without === undefined ? '' : ` --without ${choice.without.join(',')}`;
   console.log(
-    `\nTo repeat it: npm run simulate -- --seed ${seed} --scenario ${scenario} --nodes ${nodes} --shards ${config.shards} --actions ${actions}${put}`,
+    `\nTo repeat it: npm run simulate -- --seed ${seed} --scenario ${scenario} --nodes ${nodes} --shards ${config.shards}${without} --actions ${actions}${put}`,
   );
 }

@@ -140,9 +140,11 @@ export class World {
   readonly #turns: Random;
   #order: number;
   #fingerprint: number;
+  readonly #isTraced: boolean;
 
-  constructor(seed: number) {
+  constructor(seed: number, isTraced = false) {
     this.seed = seed;
+    this.#isTraced = isTraced;
     this.now = START;
     this.steps = 0;
     this.longestTurn = 0;
@@ -212,8 +214,15 @@ export class World {
     return new Promise((resolve) => this.after(ms, resolve, this.test));
   }
 
-  /** Adds to the fingerprint of the run. */
+  /** Prints an event if the run is traced. It does not read the clock, so the run stays the same. */
+  trace(event: string): void {
+    if (this.#isTraced)
+      console.log(`${this.secondsAt(this.now).padStart(10)}  ${this.process.name}: ${event}`);
+  }
+
+  /** Adds to the fingerprint of the run, and to its trace. */
   note(event: string): void {
+    this.trace(event);
     let hash = this.#fingerprint;
     for (let i = 0; i < event.length; i++) hash = Math.imul(hash ^ event.charCodeAt(i), 0x01000193);
     this.#fingerprint = hash >>> 0;
