@@ -237,8 +237,10 @@ export class SimulatedMesh {
     const isHeard = this.#isHeard(station, other);
     let view = station.views.get(other.name);
     if (view === undefined) {
-      if (!isHeard) return;
-      view = { state: 'joining', heardAt: now, link: null, records: new Map() };
+      const rumour = isHeard ? 'alive' : this.#rumourOf(other, station);
+      if (rumour === undefined) return;
+      const heardAt = rumour === 'dead' ? now - DEAD : now;
+      view = { state: 'joining', heardAt, link: null, records: new Map() };
       station.views.set(other.name, view);
     }
     if (isHeard) view.heardAt = now;
@@ -251,6 +253,15 @@ export class SimulatedMesh {
       if (state === 'dead') this.#giveUp(station, view);
     }
     if (isHeard) this.#tell(other, station);
+  }
+
+  /**
+   * The state of `other` as the nodes that `station` hears see it. As in `discovery/`, a node that starts learns of
+   * all nodes that its peers know, also of those that are down.
+   */
+  #rumourOf(other: Station, station: Station): NodeState | undefined {
+    const peers = this.#living().filter((peer) => this.#isHeard(station, peer));
+    return peers.find(({ views }) => views.has(other.name))?.views.get(other.name)?.state;
   }
 
   /** Tells `station` of changes in the other's part of the directory. */
