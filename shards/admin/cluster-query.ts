@@ -14,7 +14,7 @@ import { askToMove } from '../agents/moves.js';
 import type { Sessions } from '../agents/sessions.js';
 import { encodeControlMessage } from '../control/messages.js';
 import { isForPayloads, type PayloadQuery, type PayloadReply } from '../control/payload-query.js';
-import { PendingRequests } from '../control/pending-requests.js';
+import { freshRef, PendingRequests } from '../control/pending-requests.js';
 import {
   type Answer,
   isForMailboxes,
@@ -112,7 +112,7 @@ export class ClusterQuery {
 
   constructor(parts: QueryParts) {
     const { exchange, interest, sessions, table, mailboxes, cluster, barrier, tasks, payloads } = parts;
-    const { node, workers, shards, incarnation } = exchange.settings;
+    const { node, workers, shards } = exchange.settings;
     this.node = workers > shards ? node : '';
     this.slowAgents = () => [];
     this.primary = async () => null;
@@ -134,8 +134,7 @@ export class ClusterQuery {
         this.#askHome(mailbox, { op: 'put', mailbox: mailbox.notice.name, letter: packed(letter) }),
     );
     this.#mailboxAnswers = new MailboxAnswers(exchange, interest, table, mailboxes);
-    // References differ by incarnation, because another node may still answer an earlier process.
-    this.#pending = new PendingRequests((resolve) => resolve(null), incarnation * 2 ** 32 + 1);
+    this.#pending = new PendingRequests((resolve) => resolve(null), freshRef());
   }
 
   /** Asks all nodes and merges their answers. */

@@ -96,3 +96,11 @@ export class PendingRequests<Request, Target = number> {
     this.#onNoAnswer(request, reason, target);
   }
 }
+
+/**
+ * The first reference of a process that other nodes answer. They may still answer an earlier process, even of an earlier
+ * start of this node. No shard uses a thousand references in a millisecond.
+ */
+export function freshRef(): number {
+  return Date.now() * 1000;
+}

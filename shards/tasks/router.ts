@@ -5,6 +5,7 @@
 import { FlowbusError, isErrorCode } from '../../lib/errors.js';
 import { CountedMap } from '../../lib/queues/counted-map.js';
 import { MAX_READ_WAIT, type TaskCall } from '../../lib/wire/task.js';
+import { freshRef } from '../control/pending-requests.js';
 import {
   decodeTaskMessage,
   encodeTaskMessage,
@@ -56,13 +57,11 @@ export class TaskRouter {
   readonly #followed = new Set<string>();
   /** The mailboxes that have a new home, each with the first reference of a call to it. */
   readonly #moved = new Map<string, number>();
-  #nextRef: number;
+  #nextRef = freshRef();
   #sweptAt = 0;
 
   constructor(parts: RouterParts) {
     this.#parts = parts;
-    // Another node may still reply to an earlier process, even of an earlier start of this node.
-    this.#nextRef = Date.now() * 1024;
   }
 
   // The caller's side.

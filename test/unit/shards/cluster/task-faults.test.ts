@@ -1,0 +1,69 @@
+/** Calls of tasks that meet a full disk, a missing copy or a restart. */
+import assert from 'node:assert/strict';
+import { Encoding } from '../../../../lib/wire/frame.js';
+import { type StepCall, type TaskAnswer, type TaskCall, topicOfTarget } from '../../../../lib/wire/task.js';
+import { utf8 } from '../../../../lib/wire/text.js';
+import type { Node } from '../cluster.js';
+import {
+  type Agent,
+  answered,
+  begin,
+  checkAfter,
+  cluster,
+  consume,
+  eachWithCluster,
+  end,
+  open,
+  settingsOf,
+} from './mailbox-cluster.js';
+
+const MAILBOX = 'capability:ocr';
+const BODY = { encoding: Encoding.text, data: utf8('x') };
+
+function work(agent: Agent): Promise<number> {
+  return consume(agent, 'ocr', topicOfTarget(MAILBOX), { kind: 'capability' });
+}
+
+async function call({ shards }: Node, name: string, what: TaskCall): Promise<TaskAnswer> {
+  const { queries, exchange } = shards[0];
+  exchange.tick();
+  return queries.task({ op: 'task', mailbox: MAILBOX, caller: { name }, call: what, room: 65_536 });
+}
+
+/** Resolves with the address. */
+async function submit(node: Node, id: string, key?: string): Promise<string> {
+  const { task } = await answered(
+    call(node, 'boss', { call: 'ask', to: MAILBOX, id, key, body: BODY, lane: 2 }),
+  );
+  return task.address;
+}
+
+function step(node: Node, name: string, fields: Omit<StepCall, 'call'>): Promise<TaskAnswer> {
+  return call(node, name, { call: 'step', ...fields });
+}
+
+describe('a task', () => {
+  eachWithCluster();
+
+  it('gets no answer that was meant for a call from before its node restarted', async () => {
+    const [a] = await begin('a');
+    await work(open(a, 0, 'ann'));
+    const [one, two] = [await submit(a, 'one'), await submit(a, 'two')];
+    const startB = async (): Promise<Node> => {
+      const b = await cluster.add('b', 2, settingsOf('b'));
+      cluster.link('a', 'b');
+      await cluster.run();
+      return b;
+    };
+    const follow = (node: Node, task: string) =>
+      call(node, 'boss', { call: 'read', task, after: 0, wait: 10_000 });
+    follow(await startB(), one).catch(() => undefined);
+    await cluster.run();
+    end('b');
+    await checkAfter(1000);
+    const following = follow(await startB(), two);
+    await cluster.run();
+    for (const task of [one, two]) await answered(step(a, 'boss', { task, kind: 'cancelled' }));
+    assert.equal((await answered(following)).task.id, 'two');
+  });
+});
