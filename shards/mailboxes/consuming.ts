@@ -72,6 +72,8 @@ export class Consuming {
   readonly #waiting = new Map<Session, number>();
   readonly #consumers = new ConsumerTags();
   readonly #absences = new Map<Session, Absence>();
+  /** Sessions whose connection has broken, and that have not consumed since. */
+  readonly #severed = new WeakSet<Session>();
   /** The requests of `#asked` by session and mailbox, see `keyOf`. */
   readonly #askedFor = new Map<string, Set<PendingConsume>>();
   /** By sender number and handle: leave notices that mailboxes have not got yet. */
@@ -108,6 +110,7 @@ export class Consuming {
 
   async #consume(session: Session, request: ConsumeSpec): Promise<number> {
     const { confirms, readsStandIns } = session;
+    this.#severed.delete(session);
     const spec = { ...request, isBack: request.isBack || session.isBack, confirms, readsStandIns };
     const tag = this.#consumers.tagOf(session, nameOf(spec));
     if (tag === 0 && (session.jobs.consumes?.size ?? 0) + (this.#waiting.get(session) ?? 0) >= MAX_CONSUMED)
@@ -213,6 +216,7 @@ export class Consuming {
     session.jobs.consumes = null;
     session.jobs.refused = null;
     this.#absences.delete(session);
+    if (leaving.awaited) this.#severed.add(session);
     const handles = absence?.handles ?? new Map<string, number>();
     const toTell = leaving.awaited ? [] : [...handles.values()];
     for (const one of consumed?.values() ?? []) {
@@ -483,7 +487,8 @@ export class Consuming {
     if (current !== null && this.#consumers.tagOf(current, nameOf(spec)) !== 0) return;
     if (this.#askedFor.has(key)) return;
     // An agent that lost its connection before the answer may still be working on messages of this mailbox.
-    const mayReturn = session.sink !== sink && !session.ended && !isLeft;
+    // Its session also ends if it has come back on another node.
+    const mayReturn = session.sink !== sink && !isLeft && (!session.ended || this.#severed.has(session));
     this.#sendLeave(number, handle, mayReturn ? ADRIFT : GOODBYE);
   }
 

@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict';
 import { GOODBYE } from '../../../../shards/control/leaving.js';
 import type { Node } from '../cluster.js';
-import { Subscriber } from '../two-shards.js';
+import { Subscriber, spec } from '../two-shards.js';
 import { HELLO } from '../wires.js';
 import {
   type Agent,
@@ -127,6 +127,28 @@ describe('jobs in flight', () => {
     await consume(back, 'crew', PATTERN, OPTIONS);
     await cluster.run();
     assert.deepEqual([attemptsOf(back), attemptsOf(bob).length], [[job], 1]);
+  });
+
+  it('stay with a worker that loses its connection again before its request is answered', async () => {
+    const { a, b, boss } = await begin();
+    const ann = open(a, 2, 'ann');
+    await consume(ann, 'crew', PATTERN, OPTIONS);
+    await assured(boss, 'edit.x', 'one');
+    const bob = open(a, 1, 'bob');
+    await consume(bob, 'crew', PATTERN, OPTIONS);
+    lose(ann);
+    const brief = comeBack(b, 2, ann);
+    await cluster.run();
+    cluster.way('a', 'b').stuck = true;
+    void b.shards[2].consuming.consume(brief.session, spec(brief.session, 'crew', PATTERN, OPTIONS));
+    await cluster.run();
+    lose(brief);
+    b.shards[2].sessions.end(brief.session, null, '');
+    const back = comeBack(a, 3, brief);
+    await consume(back, 'crew', PATTERN, OPTIONS);
+    cluster.way('a', 'b').stuck = false;
+    await cluster.run();
+    assert.deepEqual([attemptsOf(back), attemptsOf(bob)], [['one 1'], []]);
   });
 
   it('go to others without a failure when a worker returns but has left the group', async () => {
