@@ -343,8 +343,9 @@ export class Consuming {
       return;
     }
     if (ref === 0) return;
-    this.#ready(handle, isNew).then(() => {
-      peer.tell(encodeControlMessage({ t: 'consuming', ref, handle, tag, code: null, message: '' }));
+    this.#ready(handle, isNew).then(async () => {
+      const refusal = spec.of?.takesOver ? await this.#mailboxes.relocation.copies.refusalOf(handle) : null;
+      peer.tell(encodeControlMessage({ t: 'consuming', ref, handle, tag, code: refusal, message: '' }));
       this.#exchange.tick();
     });
   }

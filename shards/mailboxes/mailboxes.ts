@@ -498,6 +498,12 @@ export class Mailboxes {
     journal.roll();
   }
 
+  /** Writes the journal now. Calls back with whether its records are as safe as an acked message. */
+  secure(done: (isSafe: boolean) => void): void {
+    if (this.#flush()) this.#journal!.settled(done);
+    else done(false);
+  }
+
   /** Returns false if the disk is full or the journal is closed. */
   #flush(): boolean {
     const journal = this.#journal;

@@ -6,14 +6,14 @@
  * That happens only while this node hears a majority, see cluster/majority.ts.
  */
 
-import { FlowbusError } from '../../../lib/errors.js';
+import { type ErrorCode, FlowbusError } from '../../../lib/errors.js';
 import { LargeMap } from '../../../lib/large-map.js';
 import { mailboxName } from '../../../lib/mailbox.js';
 import { Fifo } from '../../../lib/queues/fifo.js';
 import { idOfFrame } from '../../../lib/wire/delivery.js';
 import { endOfExtension } from '../../../lib/wire/extensions.js';
 import type { CopyRequest, HomeRecord } from '../../control/consume-spec.js';
-import { handleOf, type MailboxNotice } from '../../control/mailbox-notice.js';
+import { handleOf, type MailboxNotice, numberOfHandle } from '../../control/mailbox-notice.js';
 import { encodeControlMessage } from '../../control/messages.js';
 import { appendWithAttempts, type MailboxKeeper } from '../../journal/compaction.js';
 import type { Journal } from '../../journal/journal.js';
@@ -36,6 +36,10 @@ const SILENCE = 60_000;
 const FEW = 64;
 /** Each takeover begins with a step that loads a few dozen messages. */
 const TAKEOVERS_PER_TURN = 8;
+/**
+ * A promoted copy skips this many offsets. Its old home may have delivered offsets that the copy never saw.
+ */
+const TAKEN_OVER = 2 ** 20;
 
 export class Copy implements MailboxKeeper, Destination {
   readonly number: number;
@@ -54,6 +58,8 @@ export class Copy implements MailboxKeeper, Destination {
   trimmed: Promise<void> | null = null;
   /** Null unless its home stops or retires with jobs in flight. */
   leases: PassedLeases | null = null;
+  /** Whether the last handover has made it the mailbox. Null before the first. */
+  handover: Promise<boolean> | null = null;
   /** Offsets that still have to be removed. */
   readonly #unwanted = new Fifo<OffsetRange>();
   /** The last clock change written to the journal for this copy. */
@@ -78,6 +84,13 @@ export class Copy implements MailboxKeeper, Destination {
     this.recent = recent;
     this.#writtenChange = exchange.wall.lastChange;
     this.#exchange = exchange;
+  }
+
+  /** The record of the mailbox that it becomes when it takes over. */
+  get recordAsHome(): HomeRecord {
+    const { name, kind, pattern, wish, epoch, nextOffset } = this.record;
+    const end = Math.max(nextOffset, this.byOffset.end);
+    return { name, kind, pattern, wish, epoch: epoch + 1, nextOffset: end + TAKEN_OVER };
   }
 
   *entries(segment: number): Generator<MailboxEntry | null> {
@@ -308,8 +321,31 @@ export class Copies {
     if (!takesOver) copy.leases = null;
     copy.keep(keeps);
     copy.write();
-    if (takesOver) this.#promote(copy, isFresh);
+    if (takesOver) copy.handover = this.#acceptHandover(copy, isFresh);
     return copy.notice.handle;
+  }
+
+  /**
+   * The old home deletes its messages as soon as it hears of the new one. So the journal must have the new home
+   * first. Otherwise a power cut would turn it into a copy again, and leave the mailbox without any home.
+   */
+  #acceptHandover(copy: Copy, isFresh: boolean): Promise<boolean> {
+    const { number, lastQuestion, recordAsHome } = copy;
+    this.#journal!.mailbox(number, JSON.stringify(recordAsHome));
+    return new Promise((resolve) =>
+      this.#relocation.secure((isSafe) => {
+        const isCurrent = !copy.isEnded && copy.lastQuestion === lastQuestion;
+        if (isCurrent && isSafe) this.#promote(copy, isFresh);
+        else if (isCurrent) copy.write();
+        this.#exchange.turn.unsettle();
+        resolve(isCurrent && isSafe);
+      }),
+    );
+  }
+
+  /** Why the copy with this handle has not taken over at its home's request. Null if it has. */
+  async refusalOf(handle: number): Promise<ErrorCode | null> {
+    return (await this.find(numberOfHandle(handle))?.handover) === false ? 'MAILBOX_UNAVAILABLE' : null;
   }
 
   /**

@@ -31,11 +31,6 @@ import { Replication } from './replication.js';
 import { Retiring } from './retiring.js';
 import { Transfers } from './transfers.js';
 
-/**
- * A promoted copy skips this many offsets. Its old home may have delivered offsets that the copy never saw.
- */
-const TAKEN_OVER = 2 ** 20;
-
 export class Relocation {
   readonly copies: Copies;
   /** Null outside a cluster. */
@@ -211,6 +206,11 @@ export class Relocation {
     this.#mailboxes.host.announce(add, remove);
   }
 
+  /** See `Mailboxes.secure`. */
+  secure(done: (isSafe: boolean) => void): void {
+    this.#mailboxes.secure(done);
+  }
+
   /** Turns a copy into the mailbox. `isFresh`: no consumer has seen any of its messages. */
   promote(copy: Copy, isFresh: boolean): void {
     this.#exchange.chores.start('takeover of a mailbox', this.#restore(copy, isFresh));
@@ -218,9 +218,8 @@ export class Relocation {
 
   /** Announces the new home only when it has all messages, so that no later message overtakes them. */
   *#restore(copy: Copy, isFresh: boolean): Steps {
-    const { number, record, recent, byOffset } = copy;
-    const nextOffset = Math.max(record.nextOffset, byOffset.end) + TAKEN_OVER;
-    const home = this.#homes.addUnlisted(number, { ...record, nextOffset }, record.epoch + 1, recent);
+    const { number, recordAsHome: record, recent } = copy;
+    const home = this.#homes.addUnlisted(number, record, record.epoch, recent);
     home.isRestoring = true;
     home.write();
     yield* copy.trim();

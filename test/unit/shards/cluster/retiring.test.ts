@@ -94,6 +94,26 @@ describe('a retirement', () => {
       await assertWorks();
     });
 
+  it('keeps a mailbox until the disk of its next node has it', async () => {
+    const [a, b] = await begin('ab');
+    const consumer = open(b, 1, 'consumer');
+    const { name, tag, topic } = await groupOn('b', consumer, { prefetch: 1 });
+    await assured(open(b, 0, 'publisher'), topic, 'first', 'second');
+    const [home] = b.shards.flatMap(({ table }) => table.find(tag)?.home ?? []);
+    b.shards[0].retire();
+    await runUntil(() => home.isSuspended);
+    await consume(consumer, 'g', topic.replace(/x$/, '*'), { prefetch: 0 });
+    await ack(consumer, tag, consumer.sink.got[0].offset);
+    a.isFull = true;
+    for (const shard of b.shards) shard.check(0);
+    await cluster.run();
+    const nodeOfHome = () => b.gateway.mailboxes.table.named(name)?.notice.node;
+    assert.deepEqual([nodeOfHome(), home.isHandedOver, home.mailbox.messages], ['b', false, 1]);
+    a.isFull = false;
+    await runUntil(() => nodeOfHome() === 'a');
+    assert.equal(total(), 1);
+  });
+
   it('is refused with replicas 2 when only one node would remain', async () => {
     const [, b] = await begin('ab', copiedSettingsOf);
     assert.throws(() => b.shards[0].retire(), { code: 'CANNOT_RETIRE', message: /replicas 2/ });
