@@ -32,6 +32,8 @@ import type { Relocation } from './relocation.js';
 
 /** A copy takes over if its home stays silent this long (ms) after this process or the gateway started. */
 const SILENCE = 60_000;
+/** A half-filled copy waits this long (ms) for the old copy, whose node may have to wait for `SILENCE`. */
+const OLD_COPY_WAIT = SILENCE + 10_000;
 /** Up to this many messages are removed at once. A chore removes more. */
 const FEW = 64;
 /** Each takeover begins with a step that loads a few dozen messages. */
@@ -62,6 +64,8 @@ export class Copy implements MailboxKeeper, Destination {
   handover: Promise<boolean> | null = null;
   /** Offsets that still have to be removed. */
   readonly #unwanted = new Fifo<OffsetRange>();
+  /** One more than the newest offset that its home had at the last request, or 0 if that message has left. */
+  #expectedEnd = 0;
   /** The last clock change written to the journal for this copy. */
   #writtenChange: ClockChange | undefined;
   readonly #exchange: Exchange;
@@ -91,6 +95,11 @@ export class Copy implements MailboxKeeper, Destination {
     const { name, kind, pattern, wish, epoch, nextOffset } = this.record;
     const end = Math.max(nextOffset, this.byOffset.end);
     return { name, kind, pattern, wish, epoch: epoch + 1, nextOffset: end + TAKEN_OVER };
+  }
+
+  /** The newest message that its home has named has not arrived. False after a restart, which forgets that. */
+  get lacksMessages(): boolean {
+    return this.#expectedEnd > 0 && !this.byOffset.has(this.#expectedEnd - 1);
   }
 
   *entries(segment: number): Generator<MailboxEntry | null> {
@@ -148,6 +157,7 @@ export class Copy implements MailboxKeeper, Destination {
 
   /** Removes `count` messages from `offset` on. */
   goneFrom(offset: number, count: number): void {
+    if (offset < this.#expectedEnd && offset + count >= this.#expectedEnd) this.#expectedEnd = 0;
     const to = Math.min(offset + count, this.byOffset.end);
     const from = this.byOffset.next(offset);
     if (to - from <= FEW) {
@@ -197,6 +207,7 @@ export class Copy implements MailboxKeeper, Destination {
       end += runs[i] + runs[i + 1];
     }
     this.goneFrom(end, Number.POSITIVE_INFINITY);
+    this.#expectedEnd = end;
   }
 }
 
@@ -221,6 +232,8 @@ export class Copies {
   readonly #silences = new Fifo<{ question: number; since: number }>();
   /** The nodes that may still ask for their copies. Null while this node hears no majority, and none takes over. */
   #awaited: readonly string[] | null = null;
+  /** Half-filled orphans, each with the end of its wait for the old copy (monotonic ms). */
+  readonly #halfFilled = new Map<Copy, number>();
 
   constructor(exchange: Exchange, ids: IdBudget, relocation: Relocation) {
     this.#exchange = exchange;
@@ -380,6 +393,9 @@ export class Copies {
 
   /** Called periodically. Promotes the copies of silent homes. */
   check(now: number): void {
+    for (const copy of this.#halfFilled.keys())
+      if (copy.isEnded || !copy.isOrphan) this.#halfFilled.delete(copy);
+      else this.#takeOver(copy);
     let question = -1;
     while (now - (this.#silences.first()?.since ?? now) > SILENCE)
       question = this.#silences.shift()!.question;
@@ -425,8 +441,28 @@ export class Copies {
       this.#end(copy);
       return;
     }
+    if (copy.lacksMessages && this.#relocation.isUnconfirmed(copy.record) && this.#waitsForOldCopy(copy))
+      return;
     this.onTakeover(copy.record.copyOf!);
     this.#promote(copy);
+  }
+
+  /**
+   * The home was lost while it filled this copy to replace another. The old copy has the acked messages, so it
+   * takes over first. This one then ranks below it, and moves its messages there.
+   */
+  #waitsForOldCopy(copy: Copy): boolean {
+    const { record } = copy;
+    const successor = this.#relocation.successorOf(record);
+    if (successor !== null) {
+      // The takeover adds 1.
+      copy.record = { ...record, epoch: Math.min(record.epoch, successor.epoch - 2) };
+      return false;
+    }
+    const { clock } = this.#exchange;
+    const until = this.#halfFilled.get(copy) ?? clock + OLD_COPY_WAIT;
+    this.#halfFilled.set(copy, until);
+    return clock < until && this.#relocation.hasOtherCopy(copy);
   }
 
   #promote(copy: Copy, isFresh = false): void {

@@ -164,6 +164,26 @@ export class Relocation {
     return false;
   }
 
+  /** Whether the home of this copy has not reached its epoch. It raises its own only once the copy is whole. */
+  isUnconfirmed({ name, copyOf, epoch }: HomeRecord): boolean {
+    for (let ref = this.#table.named(name) ?? null; ref !== null; ref = ref.rival)
+      if (ref.node === copyOf) return ref.notice.epoch < epoch;
+    return false;
+  }
+
+  /** The home on another node that has taken the place of this copy's home, or null. */
+  successorOf({ name, copyOf }: HomeRecord): MailboxNotice | null {
+    const first = this.#table.named(name)?.notice;
+    return first !== undefined && first.node !== copyOf && first.epoch > 1 ? first : null;
+  }
+
+  /** Whether another node has a copy of the same home. */
+  hasOtherCopy({ notice: { name, node } }: Copy): boolean {
+    for (let ref = this.#table.named(name) ?? null; ref !== null; ref = ref.rival)
+      if (ref.node !== node) return true;
+    return false;
+  }
+
   gatewayLost(): void {
     this.copies.gatewayLost(this.#exchange.clock);
     this.replication?.gatewayLost();

@@ -161,6 +161,26 @@ describe('mailboxes whose copy takes over', () => {
     assert.deepEqual([held(holder), held(other)], [0, 2]);
   });
 
+  it('come from the whole copy, if their node dies while it fills a new one', async () => {
+    const { nodes, publisher, name, topic } = await replicated();
+    const [holder] = nodes.filter((node) => copiesOf(node, name).length > 0);
+    const [other] = nodes.filter((node) => node !== holder && node.name !== 'b');
+    await assured(publisher, topic, '1', '2');
+    other.isFull = true;
+    cluster.cut('b', holder.name);
+    cluster.named('b').gateway.onNode(holder.name, 'dead');
+    await runUntil(() => copiesOf(other, name)[0]?.record.epoch === 2);
+    end('b');
+    other.isFull = false;
+    const nodeOfHome = () => other.gateway.mailboxes.table.named(name)?.notice.node;
+    other.gateway.onNode('b', 'dead');
+    await checkAfter(5000);
+    assert.equal(nodeOfHome(), 'b');
+    holder.gateway.onNode('b', 'dead');
+    await runUntil(() => copiesOf(other, name).every(({ record }) => record.copyOf !== 'b'));
+    assert.deepEqual([nodeOfHome(), held(holder), held(other)], [holder.name, 2, 0]);
+  });
+
   it('stay known when their node returns without its disk before the takeover', async () => {
     const { nodes, consumer, publisher, name, topic, tag } = await replicated();
     await assured(publisher, topic, '1', '2');
