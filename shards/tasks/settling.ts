@@ -142,10 +142,14 @@ export function restore(book: Book, task: Task): void {
   if (record.startedAt !== null) restartAge(task, isRunning(record) ? book.now : record.updatedAt);
   if (!isRunning(record)) return;
   noteHandler(task);
+  const worker = mailbox.consumersNamed(record.worker!)[0] ?? new Consumer(0, record.worker!, 0);
   // A copy knows no leases. The worker may well be alive, so the job waits for it.
   if (job.state === EntryState.ready) {
     mailbox.withdraw(job);
-    job.heir = mailbox.consumersNamed(record.worker!)[0] ?? new Consumer(0, record.worker!, 0);
+    job.heir = worker;
     mailbox.putTaken(job, Number.POSITIVE_INFINITY);
+  } else if (job.consumer?.left && job.consumer.name !== worker.name) {
+    // A full disk has refused the record of the last delivery, so the journal names an earlier worker.
+    mailbox.reassign(job, worker, Number.POSITIVE_INFINITY);
   }
 }

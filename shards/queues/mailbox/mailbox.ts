@@ -355,6 +355,15 @@ export class Mailbox {
     this.#leases.begin(entry, consumer, due);
   }
 
+  /** Corrects `putTaken`: the message waits for `consumer` instead. It keeps its key. */
+  reassign(entry: MailboxEntry, consumer: Consumer, due: number): void {
+    this.#leases.end(entry);
+    entry.heir = consumer;
+    consumer.left = true;
+    this.#await(consumer);
+    this.#leases.begin(entry, consumer, due);
+  }
+
   /**
    * Adds a consumer. A returning process gets its messages in flight again first. If another process has
    * taken its name, those messages are freed for all consumers.

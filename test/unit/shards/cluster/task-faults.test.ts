@@ -3,6 +3,7 @@ import assert from 'node:assert/strict';
 import { Encoding } from '../../../../lib/wire/frame.js';
 import { type StepCall, type TaskAnswer, type TaskCall, topicOfTarget } from '../../../../lib/wire/task.js';
 import { utf8 } from '../../../../lib/wire/text.js';
+import { GOODBYE } from '../../../../shards/control/leaving.js';
 import type { Node } from '../cluster.js';
 import {
   type Agent,
@@ -65,5 +66,26 @@ describe('a task', () => {
     await cluster.run();
     for (const task of [one, two]) await answered(step(a, 'boss', { task, kind: 'cancelled' }));
     assert.equal((await answered(following)).task.id, 'two');
+  });
+
+  it('stays with its worker after a restart, if the disk was full when that worker got it', async () => {
+    const [a] = await begin('a');
+    const [ann, bob] = [open(a, 0, 'ann'), open(a, 0, 'bob')];
+    await work(ann);
+    const task = await submit(a, 'one', 'red');
+    await submit(a, 'two', 'red');
+    await work(bob);
+    a.isFull = true;
+    a.shards[0].consuming.left(ann.session, GOODBYE);
+    await cluster.run();
+    a.isFull = false;
+    await checkAfter(250);
+    await answered(step(a, 'bob', { task, kind: 'begin', run: 'r', seq: 1 }));
+    const { slot } = a.shards[0].table.named(MAILBOX)!;
+    a.killShard(slot);
+    await a.restartShard(slot);
+    await checkAfter(250);
+    const done = await answered(step(a, 'bob', { task, kind: 'done', run: 'r', seq: 2 }));
+    assert.deepEqual([done.task.state, done.task.attempts], ['done', 1]);
   });
 });
