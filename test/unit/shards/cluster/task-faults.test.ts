@@ -12,6 +12,7 @@ import {
   checkAfter,
   cluster,
   consume,
+  copiedSettingsOf,
   eachWithCluster,
   end,
   open,
@@ -87,5 +88,28 @@ describe('a task', () => {
     await checkAfter(250);
     const done = await answered(step(a, 'bob', { task, kind: 'done', run: 'r', seq: 2 }));
     assert.deepEqual([done.task.state, done.task.attempts], ['done', 1]);
+  });
+
+  it('refuses an answer only when readers can see that the question is closed', async () => {
+    const [a, b] = [
+      await cluster.add('a', 2, copiedSettingsOf('a')),
+      await cluster.add('b', 2, copiedSettingsOf('b')),
+    ];
+    cluster.link('a', 'b');
+    await cluster.run();
+    await work(open(a, 0, 'ann'));
+    const [home, other] = a.shards[0].table.named(MAILBOX)!.notice.node === 'a' ? [a, b] : [b, a];
+    const task = await submit(home, 'one');
+    await answered(step(home, 'ann', { task, kind: 'begin', run: 'r', seq: 1 }));
+    await answered(step(home, 'ann', { task, kind: 'question', run: 'r', seq: 2, body: BODY }));
+    cluster.way(home.name, other.name).stuck = true;
+    const later = step(home, 'ann', { task, kind: 'later', run: 'r', seq: 3, ms: 60_000 });
+    const questionAfterRefusal = step(home, 'boss', { task, kind: 'answer', question: 2, body: BODY }).catch(
+      async ({ code }) => [code, (await call(home, 'boss', { call: 'read', task, after: 0 })).task.question],
+    );
+    await cluster.run();
+    cluster.way(home.name, other.name).stuck = false;
+    await answered(later);
+    assert.deepEqual(await answered<unknown>(questionAfterRefusal), ['NO_QUESTION', null]);
   });
 });
