@@ -425,7 +425,7 @@ export class Attempt {
 
   #watchDeadline(timeLeft: number): void {
     if (timeLeft < MAX_TIMER && this.#state === 'beginning')
-      this.#deadlineTimer = setTimeout(() => this.#take('lost', pastDeadline()), Math.max(timeLeft, 0));
+      this.#deadlineTimer = setTimeout(() => this.#expire(), Math.max(timeLeft, 0));
   }
 
   #succeed(value: Payload | undefined): void {
@@ -434,6 +434,12 @@ export class Attempt {
       if (value !== undefined && this.job.replyTo !== null) this.#place.parts.replies.answer(this.job, value);
       this.finish({ kind: 'done' });
     } else this.finish(this.propose('done', value));
+  }
+
+  /** A home that has moved sees the deadline a moment later, and would let a job that has come again begin anew. */
+  #expire(): void {
+    this.#hasComeAgain = false;
+    this.#take('lost', pastDeadline());
   }
 
   #timeOut(): void {
