@@ -26,7 +26,7 @@ import {
   writeU32,
 } from '../../lib/wire/frame.js';
 import type { ConsumeSpec } from '../control/consume-spec.js';
-import { GOODBYE } from '../control/leaving.js';
+import { ADRIFT } from '../control/leaving.js';
 import { type MailboxNotice, slotOfHandle } from '../control/mailbox-notice.js';
 import { type ControlMessage, encodeControlMessage } from '../control/messages.js';
 import { PendingRequests } from '../control/pending-requests.js';
@@ -232,8 +232,8 @@ export class ConsumerRelay {
     }
     from.questions--;
     if (this.#remote.find(from.id.number) !== from) {
-      // The consumer's node or shard was lost in the meantime.
-      if (code === null) this.#remote.leave(from, handle, GOODBYE);
+      // The consumer's node or shard was lost in the meantime. The agent may still work on its jobs, and come back.
+      if (code === null) this.#remote.leave(from, handle, ADRIFT);
       return;
     }
     if (code === null && handle !== 0) from.mailboxes.set(tag, handle);

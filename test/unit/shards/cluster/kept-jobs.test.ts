@@ -1,4 +1,5 @@
 import assert from 'node:assert/strict';
+import { mock } from 'node:test';
 import { GOODBYE } from '../../../../shards/control/leaving.js';
 import type { Node } from '../cluster.js';
 import { Subscriber, spec } from '../two-shards.js';
@@ -147,6 +148,28 @@ describe('jobs in flight', () => {
     const back = comeBack(a, 3, brief);
     await consume(back, 'crew', PATTERN, OPTIONS);
     cluster.way('a', 'b').stuck = false;
+    await cluster.run();
+    assert.deepEqual([attemptsOf(back), attemptsOf(bob)], [['one 1'], []]);
+  });
+
+  it('stay with a worker whose shard crashes before its request is answered', async () => {
+    const { a, b, home, boss } = await begin();
+    const ann = open(b, 2, 'ann');
+    await consume(ann, 'crew', PATTERN, OPTIONS);
+    await assured(boss, 'edit.x', 'one');
+    const bob = open(a, 1, 'bob');
+    await consume(bob, 'crew', PATTERN, OPTIONS);
+    let answer = (): void => {};
+    const copied = new Promise<void>((resolve) => (answer = resolve));
+    mock.method(a.shards[home].mailboxes, 'ready', () => copied);
+    b.shards[2].consuming.consume(ann.session, spec(ann.session, 'crew', PATTERN, OPTIONS)).catch(() => {});
+    await cluster.run();
+    b.killShard(2);
+    await cluster.run();
+    answer();
+    await cluster.run();
+    const back = comeBack(a, 3, ann);
+    await consume(back, 'crew', PATTERN, OPTIONS);
     await cluster.run();
     assert.deepEqual([attemptsOf(back), attemptsOf(bob)], [['one 1'], []]);
   });
