@@ -35,6 +35,8 @@ export interface Library {
   readonly deadlines: DeadlineHeap<Task>;
   /** A task has new safe messages. */
   onChange(book: Book, task: Task): void;
+  /** The disk has refused a message of the task. */
+  onRefused(task: Task): void;
   /** The retry of a task is safe. */
   onRetry(task: Task): void;
 }
@@ -217,6 +219,7 @@ export class Book {
     write.result = code ?? 'stored';
     if (code === 'JOURNAL_FULL') this.#undo(write);
     if (!task.isGone) this.#advance(task);
+    if (code === 'JOURNAL_FULL') this.#library.onRefused(task);
   }
 
   /** The journal has refused all messages of a turn. They are the last of `writes`. */

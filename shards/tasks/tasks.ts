@@ -300,6 +300,11 @@ export class Tasks implements TaskHooks, Library {
     else if (task.reported !== null || task.input !== null) this.#settleSoon(task);
   }
 
+  /** Another try in each turn would keep the processor busy for as long as the disk refuses. */
+  onRefused(task: Task): void {
+    if (this.#due.delete(task)) this.#stuck.add(task);
+  }
+
   onRetry(task: Task): void {
     void this.#subtasks.keepChildren(task);
   }

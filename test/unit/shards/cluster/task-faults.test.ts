@@ -1,5 +1,6 @@
 /** Calls of tasks that meet a full disk, a missing copy or a restart. */
 import assert from 'node:assert/strict';
+import { mock } from 'node:test';
 import { Encoding } from '../../../../lib/wire/frame.js';
 import { type StepCall, type TaskAnswer, type TaskCall, topicOfTarget } from '../../../../lib/wire/task.js';
 import { utf8 } from '../../../../lib/wire/text.js';
@@ -88,6 +89,23 @@ describe('a task', () => {
     await checkAfter(250);
     const done = await answered(step(a, 'bob', { task, kind: 'done', run: 'r', seq: 2 }));
     assert.deepEqual([done.task.state, done.task.attempts], ['done', 1]);
+  });
+
+  it('waits for the next check when the disk has refused a step of the bus', async () => {
+    const [a] = await begin('a');
+    const ann = open(a, 0, 'ann');
+    await work(ann);
+    const task = await submit(a, 'one');
+    await answered(step(a, 'ann', { task, kind: 'begin', run: 'r', seq: 1 }));
+    const { writer } = a.shards[a.shards[0].table.named(MAILBOX)!.slot].mailboxes;
+    const tries = mock.method(writer, 'storeOwn').mock;
+    a.isFull = true;
+    a.shards[0].consuming.left(ann.session, GOODBYE);
+    for (let turn = 0; turn < 20; turn++) await cluster.step();
+    assert.equal(tries.callCount(), 1);
+    a.isFull = false;
+    await checkAfter(250);
+    assert.equal((await answered(call(a, 'boss', { call: 'read', task, after: 0 }))).task.state, 'waiting');
   });
 
   it('refuses an answer only when readers can see that the question is closed', async () => {
