@@ -326,9 +326,11 @@ export class Copies {
       copy = this.#add(this.#relocation.allot(), record, new RecentIds(this.#ids));
       this.#relocation.announce([copy.notice], []);
     }
-    copy.record = record;
     copy.lastQuestion = ++this.#questions;
     copy.isOrphan = false;
+    // The home cannot use a hidden copy. With the epoch that is planned for the next one, it would never end.
+    if (this.isRetired && !takesOver) throw new FlowbusError('MAILBOX_UNAVAILABLE');
+    copy.record = record;
     copy.home = home;
     // A home that goes on serving has outdated the leases that it sent.
     if (!takesOver) copy.leases = null;

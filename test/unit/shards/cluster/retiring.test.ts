@@ -158,6 +158,22 @@ describe('a retirement', () => {
     await runUntil(() => a.shards[0].retire() === 0);
   });
 
+  it('ends although a request for a new copy reaches its node just after it has begun', async () => {
+    const [a, ...others] = await begin('abc', copiedSettingsOf);
+    const { name } = await busyGroup(a);
+    const holder = others.find((node) => copiesOf(node, name).length > 0)!;
+    const [copy] = copiesOf(holder, name);
+    const { copies } = holder.shards[copy.notice.handle >>> 24].mailboxes.relocation;
+    holder.shards[0].retire();
+    await cluster.step();
+    await cluster.step();
+    const record = { ...copy.record, epoch: copy.record.epoch + 1 };
+    assert.throws(() => copies.begin({ record, keeps: [], avoid: null }, copy.home!), {
+      code: 'MAILBOX_UNAVAILABLE',
+    });
+    await runUntil(() => copiesOf(holder, name).length === 0);
+  });
+
   it('with replicas 2 keeps the copies when it is cancelled', async () => {
     const [a, b] = await begin('abc', copiedSettingsOf);
     const { home, assertWorks } = await busyGroup(b);
