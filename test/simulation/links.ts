@@ -62,7 +62,7 @@ export class NodeLinks {
 
   /** The links of the worker that `process` runs in `slot`. */
   of(slot: number, process: Process): Links {
-    const outs = this.#readings.map((_, to) => this.#out(slot, to));
+    const outs = this.#readings.map((_, to) => this.#out(slot, to, process));
     return {
       kind: 'shared-memory',
       to: (peer) => outs[peer],
@@ -113,11 +113,13 @@ export class NodeLinks {
     return path;
   }
 
-  #out(from: number, to: number): LinkOut {
+  #out(from: number, to: number, process: Process): LinkOut {
     const urgentPath = this.#path(from, to, true);
     const bulkPath = this.#path(from, to, false);
     return {
       write: (urgent, kind, stamp, src, start, end) => {
+        // The promises of a killed process still run here.
+        if (process.isDead) return true;
         const path = urgent ? urgentPath : bulkPath;
         if (path.bytes > 0 && path.bytes + end - start > this.#settings.capacity) {
           path.wasFull = true;
