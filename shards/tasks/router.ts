@@ -67,7 +67,7 @@ export class TaskRouter {
   // The caller's side.
 
   call(query: TaskQuery, given: Reply): void {
-    const { table, tasks, mailboxes, exchange } = this.#parts;
+    const { table, mailboxes, exchange } = this.#parts;
     const { call } = query;
     const isClustered = exchange.gateway !== null;
     const reply = isClustered && call.call !== 'ask' ? this.#doubting(query.mailbox, given) : given;
@@ -75,9 +75,8 @@ export class TaskRouter {
     const name = call.call === 'ask' && table.named(call.to) === undefined ? call.to : query.mailbox;
     const mailbox = table.named(name);
     if (mailbox !== undefined && !this.#isHere(mailbox)) this.#send(mailbox, query, reply);
-    else if (!mailboxes.isOpen && (mailbox !== undefined || !isClustered))
-      reply.fail(new FlowbusError('NO_JOURNAL'));
-    else if (mailbox !== undefined) tasks.answer(query, reply);
+    else if (mailbox !== undefined) this.#answerHere(query, reply);
+    else if (!mailboxes.isOpen && !isClustered) reply.fail(new FlowbusError('NO_JOURNAL'));
     else if (table.isComplete) reply.fail(noHomeFor(name, call));
     else reply.fail(new FlowbusError('MAILBOX_UNAVAILABLE', TABLE_INCOMPLETE));
   }
@@ -205,9 +204,14 @@ export class TaskRouter {
     else if (content.t !== 'call') this.#replied(peer, message, content);
     else {
       const reply = this.#replyTo(peer, { node, slot, ref }, content.query.call.call === 'read');
-      if (this.#parts.mailboxes.isOpen) this.#parts.tasks.answer(content.query, reply);
-      else reply.fail(new FlowbusError('NO_JOURNAL'));
+      this.#answerHere(content.query, reply);
     }
+  }
+
+  /** The journal of a home is closed only while its shard stops. */
+  #answerHere(query: TaskQuery, reply: Reply): void {
+    if (this.#parts.mailboxes.isOpen) this.#parts.tasks.answer(query, reply);
+    else reply.fail(new FlowbusError('MAILBOX_UNAVAILABLE'));
   }
 
   #replyTo(peer: Peer, envelope: TaskEnvelope, isRead: boolean): Reply {

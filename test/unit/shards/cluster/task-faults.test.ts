@@ -108,6 +108,16 @@ describe('a task', () => {
     assert.equal((await answered(call(a, 'boss', { call: 'read', task, after: 0 }))).task.state, 'waiting');
   });
 
+  it('is only unavailable while its node stops', async () => {
+    const [a] = await begin('a');
+    await work(open(a, 0, 'ann'));
+    const task = await submit(a, 'one');
+    for (const shard of a.shards) shard.close();
+    await assert.rejects(answered(call(a, 'boss', { call: 'read', task, after: 0 })), {
+      code: 'MAILBOX_UNAVAILABLE',
+    });
+  });
+
   it('refuses an answer only when readers can see that the question is closed', async () => {
     const [a, b] = [
       await cluster.add('a', 2, copiedSettingsOf('a')),
