@@ -7,6 +7,7 @@ import { HELLO } from '../wires.js';
 import {
   type Agent,
   ack,
+  answered,
   assured,
   cluster,
   consume,
@@ -172,6 +173,27 @@ describe('jobs in flight', () => {
     await consume(back, 'crew', PATTERN, OPTIONS);
     await cluster.run();
     assert.deepEqual([attemptsOf(back), attemptsOf(bob)], [['one 1'], []]);
+  });
+
+  it('stay with a worker whose own request is the first that the restarted mailbox gets', async () => {
+    const { a, b, home, boss } = await begin();
+    const ann = open(b, 2, 'ann');
+    await consume(ann, 'crew', PATTERN, OPTIONS);
+    await assured(boss, 'edit.x', 'one');
+    const bob = open(a, (home + 1) % 4, 'bob');
+    await consume(bob, 'crew', PATTERN, { prefetch: 10 });
+    a.killShard(home);
+    cluster.way('a', 'b').stuck = true;
+    await a.restartShard(home);
+    await cluster.run();
+    const request = b.shards[2].consuming.consume(
+      ann.session,
+      spec(ann.session, 'crew', PATTERN, { prefetch: 0 }),
+    );
+    await cluster.run();
+    cluster.way('a', 'b').stuck = false;
+    await answered(request);
+    assert.deepEqual(attemptsOf(bob), []);
   });
 
   it('go to others without a failure when a worker returns but has left the group', async () => {
