@@ -82,6 +82,7 @@ const fields = {
   epoch: count,
   node: text,
   disk: orNothing(text),
+  copyOn: orNothing(text),
 };
 const notice = shape<MailboxNotice>(fields);
 

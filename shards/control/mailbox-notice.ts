@@ -16,6 +16,8 @@ export interface MailboxNotice {
   node: string;
   /** Identifies the disk of that node. The notice of a copy has no disk. */
   disk?: string;
+  /** The node whose whole copy has given the mailbox this epoch. A home that restarts forgets it. */
+  copyOn?: string | undefined;
 }
 
 export const MAX_MAILBOX_NUMBER = 0xff_ffff;

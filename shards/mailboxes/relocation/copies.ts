@@ -368,7 +368,10 @@ export class Copies {
    */
   announced({ notice }: MailboxRef): void {
     const copy = this.#byName.get(mailboxName('copy', notice.node, notice.name));
-    if (copy === undefined || notice.epoch <= copy.record.epoch) return;
+    if (copy === undefined || notice.epoch < copy.record.epoch) return;
+    // A home that restarts while it fills a copy may plan the same epoch for one on another node.
+    const isStray = notice.copyOn !== undefined && notice.copyOn !== copy.notice.node;
+    if (notice.epoch === copy.record.epoch && !(isStray && copy.isKnownOn(notice.disk))) return;
     if (copy.isKnownOn(notice.disk)) this.#end(copy);
     else this.#takeOver(copy);
   }

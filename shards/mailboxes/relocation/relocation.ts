@@ -272,9 +272,9 @@ export class Relocation {
     this.#mailboxes.writer.release(pendingWrite, code);
   }
 
-  /** Raises the epoch of a mailbox, and announces it. */
-  raise(home: Home, by = 1): void {
-    home.notice = { ...home.notice, epoch: home.notice.epoch + by };
+  /** Raises the epoch of a mailbox, and announces it. See `MailboxNotice` for `copyOn`. */
+  raise(home: Home, by = 1, copyOn?: string): void {
+    home.notice = { ...home.notice, epoch: home.notice.epoch + by, copyOn };
     home.write();
     this.#mailboxes.host.announce([home.notice], []);
     this.#table.add(home.notice, home);

@@ -532,7 +532,7 @@ export class Replication {
     this.#setWhole(replica, true);
     replica.isWanted = false;
     replica.prefer = null;
-    if (replica.rise > 0) this.#relocation.raise(replica.home, replica.rise);
+    if (replica.rise > 0) this.#relocation.raise(replica.home, replica.rise, replica.place!.notice.node);
     replica.rise = 0;
     this.#exchange.bursts.addEach(replica.ready.splice(0), (resolve) => resolve());
     this.#askQueued();

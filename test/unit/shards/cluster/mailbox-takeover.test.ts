@@ -181,6 +181,28 @@ describe('mailboxes whose copy takes over', () => {
     assert.deepEqual([nodeOfHome(), held(holder), held(other)], [holder.name, 2, 0]);
   });
 
+  it('leave no half-filled copy behind, if their home restarts and goes back to the old one', async () => {
+    const { nodes, publisher, name, topic } = await replicated();
+    const b = cluster.named('b');
+    const [holder] = nodes.filter((node) => copiesOf(node, name).length > 0);
+    const [other] = nodes.filter((node) => node !== holder && node !== b);
+    await assured(publisher, topic, '1');
+    other.isFull = true;
+    cluster.cut('b', holder.name);
+    b.gateway.onNode(holder.name, 'dead');
+    await runUntil(() => copiesOf(other, name)[0]?.record.epoch === 2);
+    const { slot } = b.gateway.mailboxes.table.named(name)!;
+    b.killShard(slot);
+    cluster.cut('b', other.name);
+    cluster.link('b', holder.name);
+    await cluster.run();
+    await b.restartShard(slot);
+    await runUntil(() => b.gateway.mailboxes.table.named(name)!.notice.epoch === 2);
+    cluster.link('b', other.name);
+    await cluster.run();
+    assert.deepEqual([copiesOf(holder, name).length, copiesOf(other, name).length], [1, 0]);
+  });
+
   it('stay known when their node returns without its disk before the takeover', async () => {
     const { nodes, consumer, publisher, name, topic, tag } = await replicated();
     await assured(publisher, topic, '1', '2');
