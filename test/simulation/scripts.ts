@@ -74,12 +74,19 @@ function drawScript(random: Random, depth: number, isDoomed: boolean): Script {
     .map((name) =>
       name === 'subtask' ? drawScript(random, depth + 1, isDoomed || names.includes('throw')) : name,
     );
-  return {
+  const script = {
     to: random.chance(0.15) ? random.below(60) : random.pick(CAPABILITIES),
     retries: random.chance(0.7),
     pause: Math.ceil(random.magnitude(...PAUSE)),
     moves,
   };
+  // A parent that needs another attempt to fail may find every slot taken by children that stall.
+  return isDoomed || !(script.retries || names.includes('later')) ? script : withoutStalls(script);
+}
+
+function withoutStalls(script: Script): Script {
+  const moves = script.moves.filter((move) => move !== 'stall');
+  return { ...script, moves: moves.map((move) => (typeof move === 'string' ? move : withoutStalls(move))) };
 }
 
 export function describeWish({ script, ...terms }: Wish): string {
