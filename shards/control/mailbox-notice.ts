@@ -16,7 +16,7 @@ export interface MailboxNotice {
   node: string;
   /** Identifies the disk of that node. The notice of a copy has no disk. */
   disk?: string;
-  /** The node whose whole copy has given the mailbox this epoch. A home that restarts forgets it. */
+  /** The node that had the whole copy at this epoch. Absent unless other copies may exist, and after a restart. */
   copyOn?: string | undefined;
 }
 

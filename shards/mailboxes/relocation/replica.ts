@@ -87,6 +87,8 @@ export class MailboxReplica {
    * 1, because a copy that was given up half filled already has the epoch that was planned for it.
    */
   rise: number;
+  /** The requests since it was last whole that have brought no usable answer. Each may have made a stray copy. */
+  unanswered = 0;
   /** Messages sent to the copy that the journal here then refused. Each stays only until the copy answers. */
   readonly refused = new Set<MailboxEntry>();
   /** Removed messages that the copy does not know about yet, as pairs of first offset and count. */

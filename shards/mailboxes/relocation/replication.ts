@@ -273,6 +273,7 @@ export class Replication {
     this.#wasRefused = code !== null;
     const place = code === null ? this.#table.find(handle) : undefined;
     if (place === undefined) return;
+    replica.unanswered--;
     if (replica.home.replica !== replica) {
       this.#endCopy(replica.home);
       return;
@@ -447,6 +448,7 @@ export class Replication {
     if (!gateway?.up) return;
     const ref = this.#questions.add(gateway.slot, replica);
     replica.asking = ref;
+    replica.unanswered++;
     const { home, avoid, place } = replica;
     const takesOver = home.isHandedOver;
     // The copy does not know which of its messages were delivered.
@@ -532,8 +534,11 @@ export class Replication {
     this.#setWhole(replica, true);
     replica.isWanted = false;
     replica.prefer = null;
-    if (replica.rise > 0) this.#relocation.raise(replica.home, replica.rise, replica.place!.notice.node);
+    // Even with the same epoch, the announcement ends stray copies.
+    if (replica.rise > 0 || replica.unanswered > 0)
+      this.#relocation.raise(replica.home, replica.rise, replica.place!.notice.node);
     replica.rise = 0;
+    replica.unanswered = 0;
     this.#exchange.bursts.addEach(replica.ready.splice(0), (resolve) => resolve());
     this.#askQueued();
   }

@@ -203,6 +203,24 @@ describe('mailboxes whose copy takes over', () => {
     assert.deepEqual([copiesOf(holder, name).length, copiesOf(other, name).length], [1, 0]);
   });
 
+  it('leave no empty copy behind, if its answer is lost and their home goes back to the old one', async () => {
+    const { nodes, publisher, name, topic } = await replicated();
+    const b = cluster.named('b');
+    const [holder] = nodes.filter((node) => copiesOf(node, name).length > 0);
+    const [other] = nodes.filter((node) => node !== holder && node !== b);
+    await assured(publisher, topic, '1');
+    cluster.way(other.name, 'b').stuck = true;
+    cluster.cut('b', holder.name);
+    b.gateway.onNode(holder.name, 'dead');
+    await runUntil(() => copiesOf(other, name).length > 0);
+    cluster.cut('b', other.name);
+    cluster.link('b', holder.name);
+    await runUntil(() => b.shards.some(({ table }) => table.named(name)?.home?.replica?.isWhole));
+    cluster.link('b', other.name);
+    await cluster.run();
+    assert.deepEqual([copiesOf(holder, name).length, copiesOf(other, name).length], [1, 0]);
+  });
+
   it('stay known when their node returns without its disk before the takeover', async () => {
     const { nodes, consumer, publisher, name, topic, tag } = await replicated();
     await assured(publisher, topic, '1', '2');
