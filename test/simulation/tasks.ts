@@ -46,6 +46,8 @@ interface Known {
   readonly attempts: Attempt[];
   /** By number: the step that the first follower got. */
   readonly steps: Map<number, string>;
+  /** The workers that have died since it was submitted, or had not been replaced by then. */
+  readonly deadWorkers: Set<string>;
   createdAt?: number;
   /** The end and the result that its asker got first. */
   end?: string;
@@ -60,6 +62,8 @@ export class Tasks {
   readonly #known = new Map<string, Known>();
   readonly #attempts: Attempt[] = [];
   readonly #visited = new Set<string>();
+  /** The agents that have died, until their next process works. */
+  readonly #dead = new Set<string>();
 
   constructor(stage: Stage) {
     this.#stage = stage;
@@ -82,7 +86,8 @@ export class Tasks {
   // Askers.
 
   onAsk(name: string, script: Script, wish?: Wish): void {
-    if (!this.#known.has(name)) this.#known.set(name, { script, wish, attempts: [], steps: new Map() });
+    if (this.#known.has(name)) return;
+    this.#known.set(name, { script, wish, attempts: [], steps: new Map(), deadWorkers: new Set(this.#dead) });
   }
 
   onConfirmed(name: string, { createdAt }: TaskRecord): void {
@@ -132,7 +137,11 @@ export class Tasks {
     if (state === 'done') return attempts.some(({ end }) => end === 'returned');
     if (state === 'cancelled') return parent !== null || isCancelled === true;
     if (error!.cause === 'deadline') return this.#rootOf(name).wish!.deadline !== undefined;
-    if (error!.cause === 'lost') return attempts.some((attempt) => this.#isExcused(attempt));
+    if (error!.cause === 'lost') {
+      // The oldest job of a dead worker counts as failed, even if its handler has never begun.
+      const isBlamed = (worker: string): boolean => error!.message.startsWith(`The worker ${worker} died`);
+      return [...known.deadWorkers].some(isBlamed) || attempts.some((attempt) => this.#isExcused(attempt));
+    }
     const throws = script.moves.includes('throw') || script.moves.includes('stumble');
     return error!.cause === 'error' && throws && error!.message.startsWith('This handler');
   }
@@ -179,6 +188,15 @@ export class Tasks {
   }
 
   // Workers.
+
+  onDeath(worker: string): void {
+    this.#dead.add(worker);
+    for (const { deadWorkers } of this.#known.values()) deadWorkers.add(worker);
+  }
+
+  onWorking(worker: string): void {
+    this.#dead.delete(worker);
+  }
 
   onDisconnect(life: Life): void {
     this.#note(`${life.process.name} is disconnected`);

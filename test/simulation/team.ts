@@ -118,6 +118,7 @@ class Program {
       const handler = (task: RunningTask): Promise<unknown> => this.#handle(task);
       for (const capability of CAPABILITIES) await repeat(() => agent.work(capability, handler, options));
       await repeat(() => agent.work(handler, options));
+      this.#model.onWorking(name);
     });
   }
 
@@ -132,6 +133,7 @@ class Program {
     const { process } = this.#life;
     if (process.isDead) return;
     this.#agent = null;
+    this.#model.onDeath(process.name);
     // An unplugged machine does not close its connections.
     if (isUnplugged) process.isDead = true;
     else network.kill(process);
