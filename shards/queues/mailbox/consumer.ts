@@ -39,6 +39,8 @@ export class Consumer {
   failure: 'left' | 'timeout' | null = null;
   /** Its process consumed from the mailbox before, and may still be working on messages from then. */
   isBack = false;
+  /** A consumer with the same name has attached after it, so it is probably a dead connection. */
+  isSuperseded = false;
   /** Its process got jobs of other mailboxes too, which may have crashed it. Known once it has left. */
   hasMixedJobs = false;
   /** Its process confirms when it starts a retry or a suspect. */

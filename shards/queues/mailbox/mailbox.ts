@@ -370,6 +370,7 @@ export class Mailbox {
    */
   attach(consumer: Consumer, wall: number): void {
     consumer.suspects = this.#suspects;
+    for (const other of this.consumers) other.isSuperseded ||= other.name === consumer.name;
     this.#balancer.add(consumer);
     const before = this.#away?.get(consumer.name);
     if (before === undefined) return;
@@ -388,7 +389,8 @@ export class Mailbox {
     const { name, inFlight, prefetch } = consumer;
     if (inFlight === 0 && prefetch > 0) this.#lastPrefetch = prefetch;
     if (inFlight === 0 || consumer.isRequeueing) return;
-    const successor = until === 0 ? undefined : this.consumers.find((other) => other.name === name);
+    const isSuccessor = (other: Consumer): boolean => other.name === name && !other.isSuperseded;
+    const successor = until === 0 ? undefined : this.consumers.find(isSuccessor);
     if (successor !== undefined) this.#handOver(consumer, successor, wall);
     else if (until === 0 || this.#away?.has(name)) this.#giveUp(consumer, wall);
     else {

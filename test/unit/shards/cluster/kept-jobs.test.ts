@@ -196,6 +196,24 @@ describe('jobs in flight', () => {
     assert.deepEqual(attemptsOf(bob), []);
   });
 
+  it('stay with a worker that loses its connection while a silent node still has its first one', async () => {
+    const { a, b, boss } = await begin();
+    const first = open(b, 2, 'ann');
+    await consume(first, 'crew', PATTERN, { prefetch: 0 });
+    cluster.way('a', 'b').stuck = cluster.way('b', 'a').stuck = true;
+    const ann = comeBack(a, 3, first);
+    await consume(ann, 'crew', PATTERN, OPTIONS);
+    await assured(boss, 'edit.x', 'one');
+    const bob = open(a, 1, 'bob');
+    await consume(bob, 'crew', PATTERN, OPTIONS);
+    lose(ann);
+    await cluster.run();
+    const back = comeBack(a, 3, ann);
+    await consume(back, 'crew', PATTERN, OPTIONS);
+    await cluster.run();
+    assert.deepEqual([attemptsOf(back), attemptsOf(bob)], [['one 1'], []]);
+  });
+
   it('go to others without a failure when a worker returns but has left the group', async () => {
     const { a, home, boss } = await begin();
     const ann = open(a, (home + 1) % 4, 'ann');
