@@ -20,8 +20,11 @@ const REPEAT = 300;
 const REFUSALS = new Set(['CONNECT_FAILED', 'JOURNAL_FULL', 'MAILBOX_UNAVAILABLE', 'NO_MAILBOX', 'TIMEOUT']);
 const ENDS = new Set(['TASK_FAILED', 'TASK_CANCELLED']);
 const RETRY = { retryBase: 10, retryCap: 100 };
-/** When no task ends for this long (ms), the open ones never will. */
-const PATIENCE = 200_000;
+/**
+ * When no task ends for this long (ms), the open ones never will. A script of 36 s can have five attempts, and
+ * then five more.
+ */
+const PATIENCE = 600_000;
 /** The time for cancels to reach all children, and for old homes to close (ms). */
 const REST = 15_000;
 
