@@ -5,6 +5,7 @@ import { Encoding } from '../../../../lib/wire/frame.js';
 import { type StepCall, type TaskAnswer, type TaskCall, topicOfTarget } from '../../../../lib/wire/task.js';
 import { utf8 } from '../../../../lib/wire/text.js';
 import { GOODBYE } from '../../../../shards/control/leaving.js';
+import { answerOf } from '../../../../shards/tasks/forward.js';
 import type { Node } from '../cluster.js';
 import {
   type Agent,
@@ -28,9 +29,10 @@ function work(agent: Agent): Promise<number> {
 }
 
 async function call({ shards }: Node, name: string, what: TaskCall): Promise<TaskAnswer> {
-  const { queries, exchange } = shards[0];
+  const { taskRouter, exchange } = shards[0];
   exchange.tick();
-  return queries.task({ op: 'task', mailbox: MAILBOX, caller: { name }, call: what, room: 65_536 });
+  const query = { mailbox: MAILBOX, caller: { name }, call: what, room: 65_536 };
+  return answerOf(taskRouter.call.bind(taskRouter), query);
 }
 
 /** Resolves with the address. */
