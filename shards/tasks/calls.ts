@@ -18,7 +18,7 @@ import { boundedFailure, PAST_DEADLINE } from './failures.js';
 import { isRunning, type Refusal, type TaskEvent, takes, transition } from './life.js';
 import { LiveText } from './live-text.js';
 import { inputOf, jsonBody, type Mark } from './messages.js';
-import { refuseWhenSafe, whenSafe } from './safe-wait.js';
+import { whenSafe } from './safe-wait.js';
 import {
   beginAttempt,
   catchUp,
@@ -124,10 +124,7 @@ function askerStep(book: Book, caller: Caller, call: StepCall, reply: Reply): vo
   checkRoomForStep(task);
   const event = { kind, from, body, token, question };
   const refusal = transition(task.head, event, 0);
-  if (typeof refusal === 'string') {
-    refuseWhenSafe(book, task, reply, refused(refusal, task.record));
-    return;
-  }
+  if (typeof refusal === 'string') throw refused(refusal, task.record);
   if (kind === 'retry') retry(book, task, event);
   else book.addStep(task, event);
   whenSafe(book, task, reply);

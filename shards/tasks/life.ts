@@ -34,7 +34,8 @@ export interface TaskEvent {
   readonly textEnd?: number | undefined;
 }
 
-export type Refusal = 'TASK_LOST' | 'TASK_ENDED' | 'TASK_NOT_FAILED' | 'NO_QUESTION';
+const REFUSAL_CODES = ['TASK_LOST', 'TASK_ENDED', 'TASK_NOT_FAILED', 'NO_QUESTION'] as const;
+export type Refusal = (typeof REFUSAL_CODES)[number];
 
 type Row = Readonly<Partial<Record<StepKind, TaskState>>>;
 
@@ -106,6 +107,10 @@ function isMeantFor(head: Head, { kind, from, run, of, question }: TaskEvent): b
   // A worker from before tasks only acks its job. One that has begun the task ends it with a step.
   if (kind === 'done') return !isRunning(head.task) && head.task.worker !== from;
   return question === undefined || question === head.task.question;
+}
+
+export function isRefusal(code: string): boolean {
+  return REFUSAL_CODES.includes(code as Refusal);
 }
 
 /** Whether the task would take the event. */

@@ -74,8 +74,11 @@ class Follower implements Watcher {
     const { task } = this;
     const { run } = this.#call;
     if (task.isGone) this.#reply.fail(new FlowbusError('MAILBOX_UNAVAILABLE'));
-    else if (run !== undefined && !isHeldBy(task, this.#caller, run)) this.#reply.fail(lost(task));
-    else if (this.#pushSteps(isDue) && this.#pushPieces()) return true;
+    else if (run !== undefined && !isHeldBy(task, this.#caller, run)) {
+      // The journal may yet refuse the step that has ended the attempt.
+      if (task.writes.length > 0) return true;
+      this.#reply.fail(lost(task));
+    } else if (this.#pushSteps(isDue) && this.#pushPieces()) return true;
     task.readers -= Number(this.#isAsker);
     return false;
   }

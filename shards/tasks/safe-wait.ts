@@ -12,16 +12,7 @@ export function whenSafe(book: Book, task: Task, reply: Omit<Reply, 'piece'>, de
   book.watchers.add(new SafeWait(task, reply, details));
 }
 
-/** A refusal tells the state of the task, and a crash may yet undo that state. */
-export function refuseWhenSafe(book: Book, task: Task, reply: Reply, refusal: FlowbusError): void {
-  const answer = (): boolean => {
-    reply.fail(refusal);
-    return false;
-  };
-  whenSafe(book, task, { answer, fail: (error) => reply.fail(error) });
-}
-
-/** Like `whenSafe`, for a caller that goes on to change the task. */
+/** Like `whenSafe`, for a caller that has more to do than to answer. */
 export function isSafe(book: Book, task: Task): Promise<void> {
   return new Promise((resolve, fail) => {
     const answer = (): boolean => {

@@ -45,10 +45,11 @@ import { beginEarly } from './early-begin.js';
 import { failureOfDeath, isCrashLoop, PAST_DEADLINE } from './failures.js';
 import { Finished } from './finished.js';
 import { answerOf, type Forward, refuse, replyWith } from './forward.js';
-import { isRunning, type TaskEvent, takes } from './life.js';
+import { isRefusal, isRunning, type TaskEvent, takes } from './life.js';
 import { pageOfShard } from './lists.js';
 import { partsOfBody, TaskFrames } from './messages.js';
 import { read } from './reads.js';
+import { isSafe } from './safe-wait.js';
 import {
   catchUp,
   endOfLease,
@@ -118,8 +119,21 @@ export class Tasks implements TaskHooks, Library {
     try {
       this.#carryOut(query, reply);
     } catch (error) {
-      refuse(reply, error);
+      if (error instanceof FlowbusError && isRefusal(error.code)) this.#refuseWhenSafe(query, reply, error);
+      else refuse(reply, error);
     }
+  }
+
+  /** A refusal tells the state of a task, and a crash or a full disk may yet undo that state. */
+  #refuseWhenSafe({ mailbox, call }: TaskQuery, reply: Reply, refusal: FlowbusError): void {
+    const book = this.#bookOf(this.#table.named(mailbox)!.home!);
+    const task = book.byAddress.get(call.parent?.task ?? (call.call === 'ask' ? '' : call.task));
+    if (task === undefined) reply.fail(refusal);
+    else
+      isSafe(book, task).then(
+        () => reply.fail(refusal),
+        () => reply.fail(new FlowbusError('MAILBOX_UNAVAILABLE')),
+      );
   }
 
   /** A piece for a mailbox of this shard. */

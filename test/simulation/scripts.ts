@@ -42,7 +42,7 @@ export interface Wish {
   readonly key?: string;
   readonly deadline?: number;
   readonly cancelAfter?: number;
-  /** One follower begins at once, and a second one after this time. */
+  /** Two followers begin at once, and two after this time. One of each pair is live. */
   readonly followAfter: number;
   /** If the task fails, the asker runs it once more. */
   readonly runsAgain: boolean;

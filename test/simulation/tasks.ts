@@ -146,37 +146,40 @@ export class Tasks {
     return error!.cause === 'error' && throws && error!.message.startsWith('This handler');
   }
 
-  /** Checks the steps that one `for await` gives. */
-  follower(name: string): { onStep(step: TaskStep): void; onEnd(): void } {
+  /** Checks the steps that one `for await` gives. A live follower must not read their numbers. */
+  follower(name: string, isLive: boolean): { onStep(step: TaskStep): void; onEnd(): void } {
     const known = this.#known.get(name)!;
     let last: TaskStep | undefined;
     /** The worker that began last, and the next output that is due from it. */
     let writer: { worker: string; attempt?: Attempt; index: number } | null = null;
-    const onOutput = ({ n, kind }: TaskStep, { attempt: id, index }: Output): void => {
+    const onOutput = (kind: string, { attempt: id, index }: Output): void => {
       const attempt = this.#attempts[id];
       if (writer?.worker !== attempt.life.process.name || (writer.attempt ?? attempt) !== attempt)
-        this.#found('lost-worker-writes', name, `has the ${kind} ${n} from its attempt ${id}`);
+        this.#found('lost-worker-writes', name, `has a ${kind} from its attempt ${id}`);
       else if (index !== writer.index)
-        this.#found('wrong-steps', name, `has output ${index} in step ${n}, where ${writer.index} is due`);
+        this.#found('wrong-steps', name, `has output ${index} in a ${kind}, where ${writer.index} is due`);
       writer &&= { ...writer, attempt, index: index + 1 };
+    };
+    const checkNumber = ({ n, kind }: TaskStep, seen: string): void => {
+      // A retry takes the place of the failure before it.
+      const isNext = n === (last?.n ?? 0) + 1 || (kind === 'retry' && n === (last?.n ?? 0) + 2);
+      if (!isNext || (last !== undefined && isEnd(last) && kind !== 'retry'))
+        this.#found('wrong-steps', name, `gave step ${n}, ${kind}, after ${last?.n}, ${last?.kind}`);
+      if ((known.steps.get(n) ?? seen) !== seen)
+        this.#found('wrong-steps', name, `gave "${seen}" and "${known.steps.get(n)}" as step ${n}`);
+      known.steps.set(n, seen);
     };
     return {
       onStep: (step) => {
-        const { n, kind, from } = step;
+        const { kind, from } = step;
         const text = new TextDecoder().decode(step.payload);
         const seen = `${kind} of ${from} ${text}`;
         this.#stage.model.heard++;
-        this.#note(`${name} step ${n}: ${seen.slice(0, 150)}`);
-        // A retry takes the place of the failure before it.
-        const isNext = n === (last?.n ?? 0) + 1 || (kind === 'retry' && n === (last?.n ?? 0) + 2);
-        if (!isNext || (last !== undefined && isEnd(last) && kind !== 'retry'))
-          this.#found('wrong-steps', name, `gave step ${n}, ${kind}, after ${last?.n}, ${last?.kind}`);
-        if ((known.steps.get(n) ?? seen) !== seen)
-          this.#found('wrong-steps', name, `gave "${seen}" and "${known.steps.get(n)}" as step ${n}`);
-        known.steps.set(n, seen);
+        this.#note(`${name} step ${isLive ? 'live' : step.n}: ${seen.slice(0, 150)}`);
+        if (!isLive) checkNumber(step, seen);
         last = step;
         if (['text', 'progress', 'question', 'done'].includes(kind))
-          for (const line of text.trim().split('\n')) onOutput(step, JSON.parse(line || '{}'));
+          for (const line of text.trim().split('\n')) onOutput(kind, JSON.parse(line || '{}'));
         if (kind === 'begin') writer = { worker: from, index: 0 };
         else if (kind === 'later' || kind === 'interrupted' || kind === 'retry') writer = null;
       },

@@ -201,9 +201,9 @@ class Program {
       agent.task(this.#targetOf(script), this.#loaded({ name: id, script }), options),
     );
     model.onConfirmed(id, task);
-    const follow = async (delay: number): Promise<void> => {
+    const follow = async (delay: number, isLive: boolean): Promise<void> => {
       await sleep(delay);
-      const follower = model.follower(id);
+      const follower = model.follower(id, isLive);
       for await (const step of task) follower.onStep(step);
       follower.onEnd();
     };
@@ -219,7 +219,8 @@ class Program {
       await repeat(() => task.retry());
       await this.#result(id, task);
     };
-    await Promise.all([result(), follow(0), follow(followAfter), cancelAfter && cancel(cancelAfter)]);
+    const followers = [0, followAfter].flatMap((delay) => [follow(delay, false), follow(delay, true)]);
+    await Promise.all([result(), ...followers, cancelAfter && cancel(cancelAfter)]);
   }
 
   async #result(name: string, task: Task): Promise<void> {

@@ -110,6 +110,20 @@ describe('a task', () => {
     assert.equal((await answered(call(a, 'boss', { call: 'read', task, after: 0 }))).task.state, 'waiting');
   });
 
+  it('is not lost to its worker by a cancel that the disk refuses', async () => {
+    const [a] = await begin('a');
+    await work(open(a, 0, 'ann'));
+    const task = await submit(a, 'one');
+    await answered(step(a, 'ann', { task, kind: 'begin', run: 'r', seq: 1 }));
+    a.isFull = true;
+    const calls = [
+      step(a, 'boss', { task, kind: 'cancelled' }),
+      call(a, 'ann', { call: 'read', task, run: 'r', after: 0 }),
+    ];
+    const codes = await answered(Promise.all(calls.map((one) => one.catch(({ code }) => code))));
+    assert.deepEqual(codes, ['JOURNAL_FULL', 'MAILBOX_UNAVAILABLE']);
+  });
+
   it('is only unavailable while its node stops', async () => {
     const [a] = await begin('a');
     await work(open(a, 0, 'ann'));
