@@ -393,7 +393,8 @@ export class ConsumerRelay {
         ? `The link to the mailbox's node ${asked.name} has ended.`
         : "The mailbox's shard is down.";
     if ('tell' in from) this.refuse(from, theirs, 'MAILBOX_UNAVAILABLE', message);
-    else {
+    // The link of a consumer that was lost meanwhile may have ended, and would keep the answer for ever.
+    else if (this.#remote.find(from.id.number) === from) {
       from.questions--;
       this.#answerNode(from.node, theirs, null, 'MAILBOX_UNAVAILABLE', message);
       this.#forgetIdle(from);

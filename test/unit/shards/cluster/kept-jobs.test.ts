@@ -175,6 +175,20 @@ describe('jobs in flight', () => {
     assert.deepEqual([attemptsOf(back), attemptsOf(bob)], [['one 1'], []]);
   });
 
+  it('leave no answer on a link that has ended, when their shard crashes during a request', async () => {
+    const { a, b, home } = await begin();
+    const ann = open(b, 2, 'ann');
+    await consume(open(a, 1, 'bob'), 'crew', PATTERN, OPTIONS);
+    mock.method(a.shards[home].mailboxes, 'ready', () => new Promise(() => {}));
+    b.shards[2].consuming.consume(ann.session, spec(ann.session, 'crew', PATTERN, OPTIONS)).catch(() => {});
+    await cluster.run();
+    cluster.cut('a', 'b');
+    await cluster.run();
+    a.killShard(home);
+    await cluster.run();
+    assert.equal(a.gateway.exchange.pool.held, 0);
+  });
+
   it('stay with a worker whose own request is the first that the restarted mailbox gets', async () => {
     const { a, b, home, boss } = await begin();
     const ann = open(b, 2, 'ann');
