@@ -4,12 +4,15 @@
  *    0  4  size of the head
  *    4     the head: the call or the answer as JSON. Each body has `size` in place of `data`.
  *          the bytes of the bodies, in the order of the head
+ *
+ * A frame without a head brings a follower pieces of text, see pieces.ts.
  */
 
 import { FlowbusError } from '../errors.js';
 import { jsonFields } from './directory-frames.js';
 import type { Fields } from './fields.js';
 import { copyOf, Encoding, FrameType, HEADER_SIZE, readU32, writeU32 } from './frame.js';
+import { unpackPieces } from './pieces.js';
 import { briefBytes } from './slab.js';
 import { STAND_IN_BODY } from './stand-in.js';
 import type { Body, ClientCall, Piece, Step, TaskAnswer, TaskPage, TaskRecord } from './task.js';
@@ -45,9 +48,11 @@ export function taskAnswerFrame(reference: number, answer: TaskAnswer | TaskPage
   return taskFrame(reference, head, input === undefined ? steps : [...steps, input]);
 }
 
-export function pieceFrame(reference: number, piece: Piece): Uint8Array {
-  const { textEnd, encoding, signature, data } = piece;
-  return taskFrame(reference, { textEnd, encoding, signature, size: data.length }, [piece]);
+/** `packed` has no labels. */
+export function piecesFrame(reference: number, packed: Uint8Array): Uint8Array {
+  const frame = briefBytes(HEADER_SIZE + HEAD_AT + packed.length);
+  frame.set(packed, HEADER_SIZE + HEAD_AT);
+  return asControlFrame(frame, FrameType.task, reference, Encoding.bytes);
 }
 
 function withSize({ encoding, signature, data }: Body): object {
@@ -81,10 +86,9 @@ export function readTaskCall(b: Uint8Array, start: number, end: number): ClientC
 }
 
 /** Like `readTaskCall`. The records come from the broker, so they are not checked. */
-export function readTaskAnswer(b: Uint8Array, start: number, end: number): TaskAnswer | TaskPage | Piece {
+export function readTaskAnswer(b: Uint8Array, start: number, end: number): TaskAnswer | TaskPage | Piece[] {
+  if (readU32(b, start) === 0) return unpackPieces(b, start + HEAD_AT, end);
   const { head, nextBody } = openFrame(b, start, end);
-  if (head.any('textEnd') !== undefined)
-    return { textEnd: head.integer('textEnd', 1, MAX_NUMBER), ...nextBody(head) };
   if (head.any('tasks') !== undefined) {
     const [tasks, cursor, counts, missing] = ['tasks', 'cursor', 'counts', 'missing'].map((name) =>
       head.any(name),

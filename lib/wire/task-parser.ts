@@ -16,6 +16,7 @@ import {
 } from './extensions.js';
 import type { Fields } from './fields.js';
 import { Encoding, LANE_COUNT, LANE_NORMAL } from './frame.js';
+import { areLabelledPieces, labelOf, MAX_PIECE_DATA, takePieces } from './pieces.js';
 import { retryFrom } from './retry.js';
 import {
   ASKER_STEPS,
@@ -27,12 +28,13 @@ import {
   MAX_CONVERSATION,
   MAX_DEADLINE,
   MAX_LATER,
+  MAX_LIVE_BYTES,
   MAX_READ_WAIT,
   MAX_TASK_ID,
   MAX_TASK_PAGE,
   mailboxOfTask,
   type Parent,
-  type PieceCall,
+  type PiecesCall,
   type ReadCall,
   STEP_KINDS,
   type StepCall,
@@ -44,7 +46,7 @@ import {
 } from './task.js';
 import { toHex, utf8Size } from './text.js';
 
-const CALLS = ['ask', 'read', 'step', 'list', 'piece', 'unfollow'] as const;
+const CALLS = ['ask', 'read', 'step', 'list', 'pieces', 'unfollow'] as const;
 const PROPOSED_STEPS = [...WORKER_STEPS, ...ASKER_STEPS];
 const WORKER_CAUSES = ['error', 'timeout'] as const;
 export const MAX_NUMBER = Number.MAX_SAFE_INTEGER;
@@ -69,7 +71,7 @@ export function callFrom(f: Fields, body?: Body): ClientCall {
   if (call === 'ask') return askCallFrom(f, body);
   if (call === 'step') return stepCallFrom(f, body);
   if (call === 'read') return readCallFrom(f);
-  if (call === 'piece') return pieceCallFrom(f, body);
+  if (call === 'pieces') return piecesCallFrom(f, body);
   return call === 'list' ? listCallFrom(f) : { call };
 }
 
@@ -136,15 +138,20 @@ export function stepCallFrom(f: Fields, body?: Body): StepCall {
   return Object.assign(call, contentOf(kind, f, body));
 }
 
-/** Only a task's home looks at the names, and it ignores those that it does not know. */
-export function pieceCallFrom(f: Fields, body: Body | undefined): PieceCall {
-  return {
-    call: 'piece',
-    task: f.text('task', 1, MAX_TASK_ID),
-    run: f.text('run', 1, MAX_TASK_ID),
-    textEnd: f.integer('textEnd', 1, MAX_NUMBER),
-    body: body ?? f.refuse('data', 'given'),
-  };
+/** Only the home of a task looks at the names, and it ignores those that it does not know. */
+function piecesCallFrom(f: Fields, body: Body | undefined): PiecesCall {
+  if (body === undefined || !areLabelledPieces(body.data)) f.refuse('body', 'whole pieces with their labels');
+  return { call: 'pieces', to: f.text('to', 1, MAX_TASK_ID), body };
+}
+
+/** Packs the single piece of a JSON client. */
+export function pieceCallFrom(f: Fields, body: Body | undefined): PiecesCall {
+  const task = f.text('task', 1, MAX_TASK_ID);
+  const to = mailboxOfTask(task) ?? f.refuse('task', 'the address of a task');
+  if (body === undefined || body.encoding > Encoding.avro || body.data.length > MAX_PIECE_DATA)
+    f.refuse('data', `a text of at most ${MAX_LIVE_BYTES} bytes`);
+  const label = labelOf(task, f.text('run', 1, MAX_TASK_ID));
+  return takePieces(to, [{ ...body, label, textEnd: f.integer('textEnd', 1, MAX_NUMBER) }], 0);
 }
 
 /** The fields that only this kind of step has. */

@@ -111,7 +111,7 @@ export interface Step<Data = Uint8Array> extends Body<Data> {
 }
 
 /** Text that is passed on before it is stored. A later step of the kind `text` repeats it. */
-export interface Piece<Data = Uint8Array> extends Body<Data> {
+export interface Piece extends Body {
   /** The bytes of UTF-8 that the attempt has written up to the end of this text. */
   readonly textEnd: number;
 }
@@ -200,13 +200,12 @@ export interface StepCall<Data = Uint8Array> {
 
 export type TaskCall<Data = Uint8Array> = AskCall<Data> | ReadCall | StepCall<Data>;
 
-/** Passes a piece of text to the task's live followers. It gets no answer, and may be dropped. */
-export interface PieceCall<Data = Uint8Array> {
-  readonly call: 'piece';
-  /** An address. */
-  readonly task: string;
-  readonly run: string;
-  readonly textEnd: number;
+/** Passes text to the live followers of tasks. It gets no answer, and may be dropped. */
+export interface PiecesCall<Data = Uint8Array> {
+  readonly call: 'pieces';
+  /** The mailbox of these tasks. */
+  readonly to: string;
+  /** See pieces.ts. */
   readonly body: Body<Data>;
 }
 
@@ -215,7 +214,7 @@ export interface UnfollowCall {
   readonly call: 'unfollow';
 }
 
-export type ClientCall = TaskCall | ListCall | PieceCall | UnfollowCall;
+export type ClientCall = TaskCall | ListCall | PiecesCall | UnfollowCall;
 
 export interface TaskAnswer<Data = Uint8Array> {
   readonly task: TaskRecord;

@@ -7,8 +7,7 @@ import {
   type Body,
   mailboxOfTask,
   type Parent,
-  type Piece,
-  type PieceCall,
+  type PiecesCall,
   type ReadCall,
   STEP_KINDS,
   type Step,
@@ -23,7 +22,7 @@ import {
   WORKER_STEPS,
 } from '../../lib/wire/task.js';
 import type { TaskContent, TaskMessage } from '../control/task-messages.js';
-import type { Caller, PieceQuery, TaskListQuery, TaskQuery } from '../control/task-query.js';
+import type { Caller, PiecesQuery, TaskListQuery, TaskQuery } from '../control/task-query.js';
 import {
   byField,
   type Check,
@@ -180,21 +179,15 @@ export const isTaskMessage = shape<Omit<TaskMessage, 'node'>>({
   content: byField('t', {
     call: shape({ query: taskQuery(count) }),
     write: shape({
-      query: shape<PieceQuery>({
+      query: shape<PiecesQuery>({
         mailbox: text,
         caller,
-        call: shape<PieceCall>({
-          call: oneOf('piece'),
-          task: text,
-          run: text,
-          textEnd: count,
-          body: body(count),
-        }),
+        call: shape<PiecesCall>({ call: oneOf('pieces'), to: text, body: body(count) }),
       }),
     }),
     stop: object,
     answer: shape({ count, answer: taskAnswer(count) }),
-    piece: shape({ count, piece: shape<Piece>({ ...bodyFields(count), textEnd: count }) }),
+    pieces: shape({ count, packed: count }),
     failed: shape({ code: text, message: long }),
   } satisfies Record<TaskContent['t'], Check>),
 });

@@ -7,6 +7,7 @@
 import { FlowbusError } from '../../lib/errors.js';
 import { Ability } from '../../lib/wire/flow.js';
 import { copyOf, HEADER_SIZE } from '../../lib/wire/frame.js';
+import { areLabelledPieces, unpackPieces } from '../../lib/wire/pieces.js';
 import { toBase64 } from '../../lib/wire/text.js';
 import {
   decodeTaskMessage,
@@ -162,9 +163,14 @@ function unfollowed<Call extends { call: string }>(call: Call): Call {
 
 function checked(record: Uint8Array): TaskMessage {
   try {
-    return decodeTaskMessage(record, 0, record.length, (head) => {
+    const message = decodeTaskMessage(record, 0, record.length, (head) => {
       if (!isTaskMessage(head)) throw new TypeError('The record has another shape.');
     });
+    const { content } = message;
+    if (content.t === 'pieces') unpackPieces(content.packed);
+    else if (content.t === 'write' && !areLabelledPieces(content.query.call.body.data))
+      throw new TypeError('A piece is malformed.');
+    return message;
   } catch (cause) {
     throw new FlowbusError('BAD_CONTROL', undefined, { cause });
   }

@@ -5,21 +5,13 @@
 
 import { type ErrorCode, FlowbusError } from '../../lib/errors.js';
 import { CountedMap } from '../../lib/queues/counted-map.js';
-import type {
-  ClientCall,
-  ListCall,
-  Piece,
-  ReadCall,
-  TaskAnswer,
-  TaskCall,
-  TaskPage,
-} from '../../lib/wire/task.js';
+import type { ClientCall, ListCall, ReadCall, TaskAnswer, TaskCall, TaskPage } from '../../lib/wire/task.js';
 import type { Session } from '../routing/session.js';
 import { refuse } from '../tasks/forward.js';
 import { clientOfSession } from './client-of.js';
 import type { ConnectionContext } from './context.js';
 import type { WaitingMessage } from './moved-socket.js';
-import { callTask, listTasks, writePiece } from './task-calls.js';
+import { callTask, listTasks, writePieces } from './task-calls.js';
 
 /** Reads and lists. An asker has one read open for each task that it follows. */
 const MAX_READS = 16_384;
@@ -61,7 +53,7 @@ export interface OpenCall {
   /** Returns the answer that the client has got, which may be shorter. */
   answer(answer: TaskAnswer): TaskAnswer;
   page(page: TaskPage): void;
-  piece(piece: Piece): void;
+  pieces(packed: Uint8Array): void;
 }
 
 type Asking = OpenCall & { readonly call: TaskCall | ListCall };
@@ -100,8 +92,8 @@ export class ClientCalls {
     const session = this.#session;
     const { name, rights } = clientOfSession(session);
     const client = { name, rights, session, owesParts };
-    if (call.call === 'piece' || call.call === 'unfollow') {
-      if (call.call === 'piece') writePiece(this.#context, client, call);
+    if (call.call === 'pieces' || call.call === 'unfollow') {
+      if (call.call === 'pieces') writePieces(this.#context, client, call);
       else if (this.#following.has(reference)) this.#close(this.#following.get(reference)!);
       onEnd?.();
       return;
@@ -116,7 +108,7 @@ export class ClientCalls {
     else
       callTask(this.#context, client, call, {
         answer: (answer) => this.#answer(pending, answer),
-        piece: (piece) => this.#piece(pending, piece),
+        pieces: (packed) => this.#pieces(pending, packed),
         fail,
       });
   }
@@ -148,9 +140,9 @@ export class ClientCalls {
     return more === true;
   }
 
-  #piece(pending: Pending, piece: Piece): boolean {
+  #pieces(pending: Pending, packed: Uint8Array): boolean {
     if (!this.#isAwaited(pending)) return false;
-    if (this.#door.unsent() <= MAX_UNSENT_TO_FOLLOW) pending.open.piece(piece);
+    if (this.#door.unsent() <= MAX_UNSENT_TO_FOLLOW) pending.open.pieces(packed);
     return true;
   }
 

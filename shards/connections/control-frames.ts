@@ -11,7 +11,7 @@ import { jsonFields, jsonFrame, searchFrom, updateFrom } from '../../lib/wire/di
 import { readAbilities } from '../../lib/wire/flow.js';
 import { DEFAULT_MAX_PAYLOAD, Encoding, Flag, FrameType, readU32, readU64 } from '../../lib/wire/frame.js';
 import { payloadFrame, readPayloadCall } from '../../lib/wire/payload-calls.js';
-import { pieceFrame, readTaskCall, taskAnswerFrame, taskCallFrame } from '../../lib/wire/task-frames.js';
+import { piecesFrame, readTaskCall, taskAnswerFrame, taskCallFrame } from '../../lib/wire/task-frames.js';
 import { readUtf8 } from '../../lib/wire/text.js';
 import type { Transit } from '../../lib/wire/transit.js';
 import { controlFrame, encodeControl } from '../../lib/wire/writer.js';
@@ -257,7 +257,7 @@ export class ControlFrames {
         return answer;
       },
       page: (page) => session.control(taskAnswerFrame(reference, page)),
-      piece: (piece) => session.control(pieceFrame(reference, piece)),
+      pieces: (packed) => session.control(piecesFrame(reference, packed)),
     });
   }
 

@@ -2,6 +2,7 @@
 import { randomUUID } from 'node:crypto';
 import { Fields } from '../../lib/wire/fields.js';
 import type { JsonAnswer, JsonTaskOp } from '../../lib/wire/json.js';
+import { unpackPieces } from '../../lib/wire/pieces.js';
 import type { Body, ClientCall, TaskAnswer } from '../../lib/wire/task.js';
 import {
   askCallFrom,
@@ -47,7 +48,10 @@ export function openCallOf(
       return answer;
     },
     page: (page) => send({ op: 'tasks', ref: ref || undefined, ...page }),
-    piece: (piece) => send({ op: 'piece', ref: ref || undefined, ...bodyAsJson(piece, '') }),
+    pieces: (packed) => {
+      for (const piece of unpackPieces(packed))
+        send({ op: 'piece', ref: ref || undefined, ...bodyAsJson(piece, '') });
+    },
   };
 }
 

@@ -10,9 +10,8 @@ import {
   type AskCall,
   type Body,
   type ListCall,
-  MAX_LIVE_BYTES,
   mailboxOfTask,
-  type PieceCall,
+  type PiecesCall,
   type StepCall,
   TASK_MARGIN,
   type TaskAnswer,
@@ -31,8 +30,6 @@ import { createMailbox } from './empty-mailboxes.js';
 
 /** Bytes of key, signature and headers that `TASK_MARGIN` has room for. So most users need to mind only the payload. */
 const USUAL_OPTIONS = 512;
-/** Encryption makes a piece longer. */
-const MAX_PIECE = MAX_LIVE_BYTES + 128;
 
 export interface TaskClient {
   readonly name: string;
@@ -94,18 +91,15 @@ function passOn(
   context.taskRouter.call(query, mayBeHidden ? hiding(client, reply) : reply);
 }
 
-/** A piece counts only with its bytes, so that it takes no message from the agent's steps. Beyond that rate it is dropped. */
-export function writePiece(context: ConnectionContext, { name, rights }: TaskClient, call: PieceCall): void {
-  const mailbox = mailboxOfTask(call.task);
-  const { data, encoding } = call.body;
-  if (mailbox === null || encoding === STAND_IN_BODY || data.length > MAX_PIECE)
-    throw new FlowbusError(
-      'BAD_OPTION',
-      `A piece needs the address of a task, and a text of at most ${MAX_LIVE_BYTES} bytes.`,
-    );
+/** Pieces count only with their bytes, so that they take no message from the agent's steps. Beyond that rate they are dropped. */
+export function writePieces(
+  context: ConnectionContext,
+  { name, rights }: TaskClient,
+  call: PiecesCall,
+): void {
   try {
-    if (rights !== undefined) context.limiter.charge(rights, 'bytes', data.length);
-    context.taskRouter.write({ mailbox, caller: { name }, call });
+    if (rights !== undefined) context.limiter.charge(rights, 'bytes', call.body.data.length);
+    context.taskRouter.write({ mailbox: call.to, caller: { name }, call });
   } catch (error) {
     if (!(error instanceof FlowbusError)) throw error;
   }
@@ -222,7 +216,7 @@ function hiding(client: TaskClient, reply: Reply): Reply {
       hides = isHidden(client, answer.task);
       return reply.answer(hides ? withoutPayloads(answer) : answer);
     },
-    piece: (piece) => hides || reply.piece(piece),
+    pieces: (packed) => hides || reply.pieces(packed),
     fail: (error) => reply.fail(error),
   };
 }

@@ -6,9 +6,9 @@
  *          the bytes of the bodies, in the order of `recode`
  */
 import { copyOf, readU32, writeU32 } from '../../lib/wire/frame.js';
-import type { Body, Piece, TaskAnswer } from '../../lib/wire/task.js';
+import type { Body, TaskAnswer } from '../../lib/wire/task.js';
 import { MAX_RECORD } from '../links/links.js';
-import type { PieceQuery, TaskQuery } from './task-query.js';
+import type { PiecesQuery, TaskQuery } from './task-query.js';
 
 export interface TaskEnvelope {
   /** The other node: the destination on the way to the gateway, and the origin on the way from it. */
@@ -21,11 +21,11 @@ export interface TaskEnvelope {
 /** `count` is the number of earlier answers to the call. It shows the caller when a link has lost one. */
 export type TaskContent<Data = Uint8Array> =
   | { readonly t: 'call'; readonly query: TaskQuery<Data> }
-  | { readonly t: 'write'; readonly query: PieceQuery<Data> }
+  | { readonly t: 'write'; readonly query: PiecesQuery<Data> }
   /** The caller wants no further answers. */
   | { readonly t: 'stop' }
   | { readonly t: 'answer'; readonly count: number; readonly answer: TaskAnswer<Data> }
-  | { readonly t: 'piece'; readonly count: number; readonly piece: Piece<Data> }
+  | { readonly t: 'pieces'; readonly count: number; readonly packed: Data }
   | { readonly t: 'failed'; readonly code: string; readonly message: string };
 
 export interface TaskMessage<Data = Uint8Array> extends TaskEnvelope {
@@ -78,7 +78,7 @@ export function decodeTaskMessage(
 /** Replaces the data of each body. */
 export function recode<From, To>(content: TaskContent<From>, map: (data: From) => To): TaskContent<To> {
   const mapped = <B extends Body<From>>(body: B) => ({ ...body, data: map(body.data) });
-  if (content.t === 'piece') return { ...content, piece: mapped(content.piece) };
+  if (content.t === 'pieces') return { t: 'pieces', count: content.count, packed: map(content.packed) };
   if (content.t === 'answer') {
     const { steps, input } = content.answer;
     const answer = { ...content.answer, steps: steps.map(mapped) };
@@ -92,7 +92,7 @@ export function recode<From, To>(content: TaskContent<From>, map: (data: From) =
 
 /** Whether the home expects that the caller wants more after this reply. */
 export function staysOpen(content: TaskContent): boolean {
-  return content.t === 'piece' || (content.t === 'answer' && content.answer.more === true);
+  return content.t === 'pieces' || (content.t === 'answer' && content.answer.more === true);
 }
 
 /** A gateway replies with this to a call that it cannot pass on. The caller knows a better text. */

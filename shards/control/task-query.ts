@@ -1,7 +1,7 @@
 /** A call on its way to the home of a task, and a list on its way to all shards. */
 import type { FlowbusError } from '../../lib/errors.js';
 import type { AdminScope } from '../../lib/security/admin-rights.js';
-import type { ListCall, Piece, PieceCall, TaskAnswer, TaskCall } from '../../lib/wire/task.js';
+import type { ListCall, PiecesCall, TaskAnswer, TaskCall } from '../../lib/wire/task.js';
 
 /** The door vouches for all of this. */
 export interface Caller {
@@ -24,8 +24,8 @@ export interface TaskQuery<Data = Uint8Array> {
   readonly room: number;
 }
 
-export interface PieceQuery<Data = Uint8Array> extends Pick<TaskQuery, 'mailbox' | 'caller'> {
-  readonly call: PieceCall<Data>;
+export interface PiecesQuery<Data = Uint8Array> extends Pick<TaskQuery, 'mailbox' | 'caller'> {
+  readonly call: PiecesCall<Data>;
 }
 
 /**
@@ -34,7 +34,8 @@ export interface PieceQuery<Data = Uint8Array> extends Pick<TaskQuery, 'mailbox'
  */
 export interface Reply {
   answer(answer: TaskAnswer): boolean;
-  piece(piece: Piece): boolean;
+  /** The bytes are valid only during the call. See lib/wire/pieces.ts. */
+  pieces(packed: Uint8Array): boolean;
   fail(error: FlowbusError): void;
 }
 

@@ -5,7 +5,6 @@ import {
   type AskCall,
   canRunAgain,
   isWorkerStep,
-  type PieceCall,
   type StepCall,
   type TaskRecord,
 } from '../../lib/wire/task.js';
@@ -16,7 +15,6 @@ import { addressOf } from './address.js';
 import type { Book } from './book.js';
 import { boundedFailure, PAST_DEADLINE } from './failures.js';
 import { isRunning, type Refusal, type TaskEvent, takes, transition } from './life.js';
-import { LiveText } from './live-text.js';
 import { inputOf, jsonBody, type Mark } from './messages.js';
 import { whenSafe } from './safe-wait.js';
 import {
@@ -236,13 +234,4 @@ function fail(book: Book, task: Task, call: StepCall): void {
   if (mayRetry) book.home.mailbox.nack(consumer!, offset, failure.message, performance.now(), book.now);
   const hasDied = task.reported?.some(({ kind }) => kind === 'failed');
   book.addStep(task, { ...step, kind: mayRetry && !hasDied ? 'interrupted' : 'failed' });
-}
-
-/** A piece of an attempt that no longer runs is dropped. Its worker learns that from its next step. */
-export function addPiece(book: Book, caller: Caller, { task: address, run, textEnd, body }: PieceCall): void {
-  const task = book.byAddress.get(address);
-  if (task === undefined || !isHeldBy(task, caller, run)) return;
-  const { encoding, data, signature } = body;
-  task.liveText ??= new LiveText();
-  if (task.liveText.add({ textEnd, encoding, data, signature })) book.watchers.changed(task);
 }

@@ -14,7 +14,7 @@ export function answerOf(forward: Forward, query: TaskQuery): Promise<TaskAnswer
       resolve(first);
       return false;
     };
-    forward(query, { answer, piece: () => false, fail: reject });
+    forward(query, { answer, pieces: () => false, fail: reject });
   });
 }
 

@@ -53,8 +53,8 @@ class Follower implements Watcher {
   #after: number;
   /** The record at its last look. */
   #seen: TaskRecord | null = null;
-  /** How many of the task's pieces it has had since its last answer. */
-  #pieces = 0;
+  /** The bytes of the task's packed pieces that it has had since its last answer. */
+  #shown = 0;
 
   constructor(book: Book, task: Task, caller: Caller, call: ReadCall, room: number, reply: Reply) {
     this.task = task;
@@ -101,14 +101,18 @@ class Follower implements Watcher {
     if (this.#isAsker && isOver && isUpToDate && record.steps === task.record.steps)
       this.#book.markRead(task);
     const more = (follow && isUpToDate && !isOver) || undefined;
-    this.#pieces = 0;
+    this.#shown = 0;
     return this.#reply.answer({ task: record, steps, after: this.#after, more }) && more === true;
   }
 
   #pushPieces(): boolean {
-    if (this.task.liveText === null || !this.#isLive) return true;
-    const { pieces } = this.task.liveText;
-    while (this.#pieces < pieces.length) if (!this.#reply.piece(pieces[this.#pieces++])) return false;
+    const { liveText } = this.task;
+    if (liveText === null || !this.#isLive) return true;
+    while (this.#shown < liveText.size) {
+      const packed = liveText.from(this.#shown, this.#room);
+      this.#shown += packed.length;
+      if (!this.#reply.pieces(packed)) return false;
+    }
     return true;
   }
 }

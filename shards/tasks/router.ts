@@ -14,7 +14,7 @@ import {
   type TaskEnvelope,
   type TaskMessage,
 } from '../control/task-messages.js';
-import type { PieceQuery, Reply, TaskQuery } from '../control/task-query.js';
+import type { PiecesQuery, Reply, TaskQuery } from '../control/task-query.js';
 import { RecordKind } from '../links/links.js';
 import type { MailboxRef } from '../mailboxes/mailbox-ref.js';
 import { type MailboxTable, TABLE_INCOMPLETE } from '../mailboxes/mailbox-table.js';
@@ -81,11 +81,11 @@ export class TaskRouter {
     else reply.fail(new FlowbusError('MAILBOX_UNAVAILABLE', TABLE_INCOMPLETE));
   }
 
-  write(query: PieceQuery): void {
+  write(query: PiecesQuery): void {
     const mailbox = this.#parts.table.named(query.mailbox);
     if (mailbox === undefined) return;
     if (this.#isHere(mailbox)) {
-      this.#parts.tasks.addPiece(query);
+      this.#parts.tasks.write(query);
       return;
     }
     const { via, envelope } = this.#wayTo(mailbox, 0);
@@ -116,7 +116,7 @@ export class TaskRouter {
         );
       else reply.fail(error);
     };
-    return { answer: (answer) => reply.answer(answer), piece: (piece) => reply.piece(piece), fail };
+    return { answer: (answer) => reply.answer(answer), pieces: (packed) => reply.pieces(packed), fail };
   }
 
   #send(mailbox: MailboxRef, query: TaskQuery, reply: Reply): void {
@@ -145,7 +145,7 @@ export class TaskRouter {
         content.message === '' ? silent(sent.mailbox) : new FlowbusError(code, content.message),
       );
     } else if (content.count !== sent.answers) sent.reply.fail(silent(sent.mailbox));
-    else if (content.t === 'piece') goesOn = sent.reply.piece(content.piece);
+    else if (content.t === 'pieces') goesOn = sent.reply.pieces(content.packed);
     else {
       sent.answers++;
       sent.silence = 0;
@@ -199,7 +199,7 @@ export class TaskRouter {
   heard(peer: Peer, src: Uint8Array, start: number, end: number): void {
     const message = decodeTaskMessage(src, start, end);
     const { content, node, slot, ref } = message;
-    if (content.t === 'write') this.#parts.tasks.addPiece(content.query);
+    if (content.t === 'write') this.#parts.tasks.write(content.query);
     else if (content.t === 'stop') this.#followed.delete(keyOf(peer, message));
     else if (content.t !== 'call') this.#replied(peer, message, content);
     else {
@@ -238,9 +238,9 @@ export class TaskRouter {
         } else if (key !== null) this.#followed.delete(key);
         return true;
       },
-      piece: (piece) => {
+      pieces: (packed) => {
         if (!this.#followed.has(key!)) return false;
-        if (peer.backlog <= MAX_BACKLOG) this.#tell(peer, envelope, { t: 'piece', count, piece });
+        if (peer.backlog <= MAX_BACKLOG) this.#tell(peer, envelope, { t: 'pieces', count, packed });
         return true;
       },
       fail,

@@ -8,7 +8,7 @@ import type { Task, Watcher, Write } from './task.js';
 type Details = Partial<Pick<TaskAnswer, 'after' | 'isRepeat' | 'timeLeft'>>;
 
 /** Answers with the task's record. The number of its latest step is the default for `after`. */
-export function whenSafe(book: Book, task: Task, reply: Omit<Reply, 'piece'>, details: Details = {}): void {
+export function whenSafe(book: Book, task: Task, reply: Omit<Reply, 'pieces'>, details: Details = {}): void {
   book.watchers.add(new SafeWait(task, reply, details));
 }
 
@@ -29,11 +29,11 @@ class SafeWait implements Watcher {
   readonly task: Task;
   heapAt = -1;
   readonly #write: Write | undefined;
-  readonly #reply: Omit<Reply, 'piece'>;
+  readonly #reply: Omit<Reply, 'pieces'>;
   readonly #details: Details;
   readonly #after: number;
 
-  constructor(task: Task, reply: Omit<Reply, 'piece'>, details: Details) {
+  constructor(task: Task, reply: Omit<Reply, 'pieces'>, details: Details) {
     this.task = task;
     this.#write = task.writes.at(-1);
     this.#reply = reply;

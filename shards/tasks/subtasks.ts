@@ -182,7 +182,7 @@ function untilEnd(reply: Reply, onEnd: (last: TaskAnswer | null) => void): Reply
       latest = answer;
       return goesOn(reply.answer(answer) && answer.more === true);
     },
-    piece: (piece) => goesOn(reply.piece(piece)),
+    pieces: (packed) => goesOn(reply.pieces(packed)),
     fail: (error) => {
       onEnd(null);
       reply.fail(error);
@@ -203,7 +203,7 @@ function whileWaiting(parent: Task, child: string, isHeld: () => boolean, reply:
       reply.answer({ ...answer, more: undefined });
       return false;
     },
-    piece: (piece) => reply.piece(piece),
+    pieces: (packed) => reply.pieces(packed),
     fail: (error) => reply.fail(error),
   };
   return untilEnd(whileHeld, (last) => {

@@ -24,7 +24,7 @@ import {
   type TaskPage,
 } from '../../lib/wire/task.js';
 import { isOfTask } from '../../lib/wire/task-mark.js';
-import type { PieceQuery, Reply, TaskListQuery, TaskQuery } from '../control/task-query.js';
+import type { PiecesQuery, Reply, TaskListQuery, TaskQuery } from '../control/task-query.js';
 import type { Journal } from '../journal/journal.js';
 import type { Home } from '../mailboxes/home.js';
 import type { MailboxTable } from '../mailboxes/mailbox-table.js';
@@ -40,13 +40,14 @@ import { C } from '../telemetry/counters.js';
 import type { CapabilityUsage } from '../telemetry/usage.js';
 import { Book, type Library } from './book.js';
 import { BusyCallers } from './busy-callers.js';
-import { addPiece, ask, mayStore, step } from './calls.js';
+import { ask, mayStore, step } from './calls.js';
 import { beginEarly } from './early-begin.js';
 import { failureOfDeath, isCrashLoop, PAST_DEADLINE } from './failures.js';
 import { Finished } from './finished.js';
 import { answerOf, type Forward, refuse, replyWith } from './forward.js';
 import { isRefusal, isRunning, type TaskEvent, takes } from './life.js';
 import { pageOfShard } from './lists.js';
+import { addPieces } from './live-text.js';
 import { partsOfBody, TaskFrames } from './messages.js';
 import { read } from './reads.js';
 import { isSafe } from './safe-wait.js';
@@ -136,13 +137,13 @@ export class Tasks implements TaskHooks, Library {
       );
   }
 
-  /** A piece for a mailbox of this shard. */
-  addPiece({ mailbox, caller, call }: PieceQuery): void {
+  /** Takes live text for a mailbox of this shard. */
+  write({ mailbox, caller, call }: PiecesQuery): void {
     const home = this.#table.named(mailbox)?.home;
     const book = home && this.#books.get(home);
     if (book == null) return;
     this.busyCallers.note(mailbox, caller.name);
-    addPiece(book, caller, call);
+    addPieces(book, caller, call.body.data);
   }
 
   #carryOut(query: TaskQuery, reply: Reply): void {
@@ -228,7 +229,9 @@ export class Tasks implements TaskHooks, Library {
   begin(home: Home, job: MailboxEntry): boolean {
     const book = this.#books.get(home);
     const task = book?.byJob.get(job.offset);
-    return task !== undefined && !this.#unflushed.has(book!) && beginEarly(book!, this.frames, task, job);
+    if (task === undefined || this.#unflushed.has(book!)) return false;
+    this.busyCallers.note(task.record.to, job.consumer!.name);
+    return beginEarly(book!, this.frames, task, job);
   }
 
   takesAck(home: Home, consumer: Consumer, offset: number): boolean {

@@ -6,6 +6,7 @@
 import { describe, FlowbusError } from '../../errors.js';
 import type { Semaphore } from '../../queues/semaphore.js';
 import { Encoding } from '../../wire/frame.js';
+import { labelOf } from '../../wire/pieces.js';
 import { readStandIn } from '../../wire/stand-in.js';
 import {
   type Body,
@@ -142,6 +143,8 @@ export class Attempt {
   #stored: Proposal['kind'] | null = null;
   #onSettled: (() => void) | undefined;
   #seq = 0;
+  /** Names this attempt in its pieces of text. */
+  #label: Uint8Array | undefined;
   #ticks = 0;
   #checks = 0;
   /** The open calls of `withoutSlot`. */
@@ -501,11 +504,12 @@ export class Attempt {
     }
   }
 
-  #sendPiece(data: Uint8Array, textEnd: number): void {
+  #sendPiece(text: Uint8Array, textEnd: number): void {
     const { asker, taskLine } = this.#place.parts;
-    const task = this.record!.address;
-    const body = asker.bodies.ofStep(task, 'text', new EncodedPayload(data, Encoding.text));
-    taskLine.write({ call: 'piece', task, run: this.run, textEnd, body });
+    const { address, to } = this.record!;
+    const { encoding, signature, data } = asker.bodies.ofText(address, text);
+    this.#label ??= labelOf(address, this.run);
+    taskLine.write(to, { label: this.#label, textEnd, encoding, signature, data });
   }
 
   #hold(job: AssuredMessage): void {

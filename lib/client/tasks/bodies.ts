@@ -8,7 +8,7 @@ import { type Body, type Step, type StepKind, topicOfTarget } from '../../wire/t
 import { fromHex, toHex, utf8 } from '../../wire/text.js';
 import { contextOfMessage, contextOfStep, type Encryption, isEncrypted } from '../encryption/encryption.js';
 import { FAILURE_STEPS, revealFailure } from '../encryption/error-texts.js';
-import { encodePayload, type Payload } from '../payload.js';
+import { EncodedPayload, encodePayload, type Payload } from '../payload.js';
 import { type PartSource, readPayload } from '../payloads/read-payload.js';
 import type { Keyring } from '../signing/keyring.js';
 
@@ -82,28 +82,54 @@ export interface TaskStep extends Omit<TaskContent, 'text'> {
   readonly text: string;
 }
 
-/** `known` bytes of the payload are left out. `onNumber` hears when the program reads `n`. */
-export function asStep(content: TaskContent, known: number, onNumber: () => void): TaskStep {
-  const { n, kind, from, at, attempt, encoding, encrypted } = content;
-  const payload = known === 0 ? content.payload : content.payload.subarray(known);
-  return {
-    get n() {
-      onNumber();
-      return n;
-    },
-    kind,
-    from,
-    at,
-    attempt,
-    encoding,
-    payload,
-    encrypted,
-    text: decoder.decode(payload),
-    json: () => content.json(),
-    get verified() {
-      return content.verified;
+export class FollowedStep implements TaskStep {
+  /**
+   * The two getters are fields of each step, so that a spread and `JSON.stringify` keep them. All steps share their
+   * functions. With getters in a literal, each step would cost V8 some microseconds.
+   */
+  static readonly #N = {
+    enumerable: true,
+    get(this: FollowedStep): number {
+      this.#onNumber();
+      return this.#content.n;
     },
   };
+  static readonly #VERIFIED = {
+    enumerable: true,
+    get(this: FollowedStep): boolean {
+      return this.#content.verified;
+    },
+  };
+
+  declare readonly n: number;
+  declare readonly verified: boolean;
+  readonly kind: StepKind;
+  readonly from: string;
+  readonly at: number;
+  readonly attempt: number;
+  readonly encoding: TaskContent['encoding'];
+  readonly payload: Uint8Array;
+  readonly encrypted: boolean;
+  readonly text: string;
+  readonly json = <T>(): T => this.#content.json();
+  readonly #content: TaskContent;
+  readonly #onNumber: () => void;
+
+  /** `known` bytes of the payload are left out. `onNumber` hears when the program reads `n`. */
+  constructor(content: TaskContent, known: number, onNumber: () => void) {
+    this.#content = content;
+    this.#onNumber = onNumber;
+    this.kind = content.kind;
+    this.from = content.from;
+    this.at = content.at;
+    this.attempt = content.attempt;
+    this.encoding = content.encoding;
+    this.payload = known === 0 ? content.payload : content.payload.subarray(known);
+    this.encrypted = content.encrypted;
+    this.text = decoder.decode(this.payload);
+    Object.defineProperty(this, 'n', FollowedStep.#N);
+    Object.defineProperty(this, 'verified', FollowedStep.#VERIFIED);
+  }
 }
 
 export class Bodies {
@@ -134,6 +160,13 @@ export class Bodies {
   ofStep(address: string, kind: StepKind, payload: Payload): Body {
     const body = this.#encode(mailboxIn(address), payload, contextOfStep(this.#agentId, kind, address));
     return this.#signed(body, () => signedBytesOfStep(this.#agentId, address, kind, body));
+  }
+
+  /** Like `ofStep`, for a piece of text. The caller gives the bytes away. */
+  ofText(address: string, data: Uint8Array): Body {
+    const isPlain = !this.#keyring.encryption.encrypts && this.#keyring.sign === null;
+    if (isPlain) return { encoding: Encoding.text, data };
+    return this.ofStep(address, 'text', new EncodedPayload(data, Encoding.text));
   }
 
   /**

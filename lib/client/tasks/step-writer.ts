@@ -156,7 +156,7 @@ export class StepWriter {
 
   /**
    * Sends the new text as a piece, unless it would overtake a step. The first text of an attempt is always a step. So a
-   * follower that wants the numbers of its steps has said so before the first piece, see `asStep`.
+   * follower that wants the numbers of its steps has said so before the first piece, see `TaskStep.n`.
    */
   #show(): void {
     this.#isShowDue = false;

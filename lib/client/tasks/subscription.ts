@@ -2,7 +2,7 @@
 import { MAX_READ_WAIT, type Piece, type ReadCall, type TaskAnswer } from '../../wire/task.js';
 import type { TaskLine } from './task-line.js';
 
-export type Push = TaskAnswer | Piece;
+export type Push = TaskAnswer | Piece[];
 
 /** With this much waiting (bytes), the read ends. It begins again when the loop has caught up. */
 const MAX_WAITING = 256 * 1024;
@@ -80,7 +80,7 @@ export class Subscription {
       // A heartbeat finds a loop that was left without a `return`.
       if (push.steps.length === 0 && !isAwaited) return false;
     }
-    for (const { data } of 'steps' in push ? push.steps : [push]) this.#bytes += data.length + OVERHEAD;
+    for (const { data } of 'steps' in push ? push.steps : push) this.#bytes += data.length + OVERHEAD;
     return this.#bytes < MAX_WAITING;
   }
 

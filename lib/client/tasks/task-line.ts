@@ -6,13 +6,14 @@ import { type ErrorCode, FlowbusError } from '../../errors.js';
 import { CountedMap } from '../../queues/counted-map.js';
 import { Fifo } from '../../queues/fifo.js';
 import { Ability } from '../../wire/flow.js';
+import { type LabelledPiece, takePieces } from '../../wire/pieces.js';
 import { briefBytes } from '../../wire/slab.js';
 import {
   isMailboxLimit,
   type ListCall,
   MAX_READ_WAIT,
   type Piece,
-  type PieceCall,
+  TASK_MARGIN,
   type TaskAnswer,
   type TaskCall,
   type TaskPage,
@@ -58,10 +59,10 @@ export interface CallOptions {
   /** When the user made the call (monotonic ms), if it has waited elsewhere. */
   began?: number | undefined;
   /**
-   * For a read with `follow`: gets each answer and each piece, and returns whether it wants more. The call resolves with
+   * For a read with `follow`: gets the answers and the pieces, and returns whether it wants more. The call resolves with
    * the last answer, and the caller reads again unless that is complete.
    */
-  onPush?: ((push: TaskAnswer | Piece) => boolean) | undefined;
+  onPush?: ((push: TaskAnswer | Piece[]) => boolean) | undefined;
 }
 
 /** The part of a connection that the line uses. */
@@ -127,6 +128,8 @@ export class TaskLine {
   readonly #lastOfOrder = new Map<string, Open>();
   /** The frames that get no answer, until the next flush. */
   #unanswered: Uint8Array[] = [];
+  /** By mailbox, until the next flush. */
+  readonly #pieces = new Map<string, LabelledPiece[]>();
   #calls = 0;
   #link: TaskLink | null = null;
   #isFlushDue = false;
@@ -160,9 +163,11 @@ export class TaskLine {
     return this.#begin(call, options) as Promise<TaskPage>;
   }
 
-  /** Without a connection the piece is dropped. */
-  write(piece: PieceCall): void {
-    this.#tell(taskCallFrame(0, piece));
+  /** `to` is the mailbox of the piece's task. Without a connection the piece is dropped. */
+  write(to: string, piece: LabelledPiece): void {
+    if (this.#link === null) return;
+    if (this.#pieces.get(to)?.push(piece) === undefined) this.#pieces.set(to, [piece]);
+    this.#flushSoon();
   }
 
   connected(link: TaskLink, maxPayload: number): void {
@@ -174,23 +179,24 @@ export class TaskLine {
   disconnected(): void {
     this.#link = null;
     this.#unanswered = [];
+    this.#pieces.clear();
     for (const ref of inOrder(this.#sent)) this.#repeat(this.#take(ref)!);
   }
 
-  settle(ref: number, reply: TaskAnswer | TaskPage | Piece): void {
+  settle(ref: number, reply: TaskAnswer | TaskPage | Piece[]): void {
     const open = this.#sent.get(ref);
-    const isPiece = 'textEnd' in reply;
-    const staysOpen = isPiece || ('more' in reply && reply.more === true);
+    const arePieces = Array.isArray(reply);
+    const staysOpen = arePieces || ('more' in reply && reply.more === true);
     if (open?.onPush !== undefined && this.#isAwaited(open)) {
-      if (!isPiece) open.latest = reply as TaskAnswer;
+      if (!arePieces) open.latest = reply as TaskAnswer;
       open.answerIn = ANSWER_LIMIT + MAX_READ_WAIT;
       open.failures = 0;
-      if (open.onPush(reply as TaskAnswer | Piece) && staysOpen) return;
+      if (open.onPush(reply as TaskAnswer | Piece[]) && staysOpen) return;
     }
     if (staysOpen) this.#tell(taskCallFrame(ref, { call: 'unfollow' }));
     if (open === undefined) return;
     this.#sent.delete(ref);
-    open.resolve(isPiece ? open.latest! : reply);
+    open.resolve(arePieces ? open.latest! : reply);
     this.#finish(open);
   }
 
@@ -325,7 +331,8 @@ export class TaskLine {
       this.#isFlushDue = false;
       const link = this.#link;
       const windows = [this.#others, this.#asks, this.#polls];
-      if (this.#unanswered.length === 0 && !windows.some((window) => window.canSend)) return;
+      if (this.#unanswered.length + this.#pieces.size === 0 && !windows.some((window) => window.canSend))
+        return;
       link?.whenKnown((abilities) => {
         if (link === this.#link) this.#flush(link, windows, abilities);
       });
@@ -346,6 +353,9 @@ export class TaskLine {
       size += frame.length;
     };
     for (const frame of this.#unanswered.splice(0)) add(frame);
+    for (const [to, pieces] of this.#pieces)
+      while (pieces.length > 0) add(taskCallFrame(0, takePieces(to, pieces, this.maxPayload - TASK_MARGIN)));
+    if (this.#pieces.size > 0) this.#pieces.clear();
     for (const window of windows)
       while (window.canSend) add(this.#launch(window.waiting.shift()!, abilities));
     if (size > 0) link.sendBatch(joined(frames, size));

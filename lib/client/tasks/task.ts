@@ -19,7 +19,7 @@ import { onAbort } from '../aborting.js';
 import { checkCallOptions, checkInteger, compressOf } from '../checks.js';
 import { plainSizeOf } from '../encryption/encryption.js';
 import type { Payload } from '../payload.js';
-import { asStep, type Bodies, type TaskContent, type TaskStep } from './bodies.js';
+import { type Bodies, FollowedStep, type TaskContent, type TaskStep } from './bodies.js';
 import type { LargeBodies } from './large-bodies.js';
 import { type Push, Subscription } from './subscription.js';
 
@@ -216,11 +216,17 @@ class Handle extends WithRecord implements Task {
     try {
       for (let latest: TaskAnswer | undefined; latest === undefined || !isComplete(latest); ) {
         for (const push of await this.#wait(pushes.next())) {
-          if (!('steps' in push)) {
-            const size = plainSizeOf(push);
-            const known = isLive ? cursor.piece(push.textEnd, size) : size;
-            if (known < size)
-              yield asStep(bodies.open(this.address, stepOfPiece(push, latest!)), known, onNumber);
+          if (Array.isArray(push)) {
+            for (const piece of push) {
+              const size = plainSizeOf(piece);
+              const known = isLive ? cursor.piece(piece.textEnd, size) : size;
+              if (known < size)
+                yield new FollowedStep(
+                  bodies.open(this.address, stepOfPiece(piece, latest!)),
+                  known,
+                  onNumber,
+                );
+            }
             continue;
           }
           latest = push;
@@ -232,7 +238,7 @@ class Handle extends WithRecord implements Task {
               this.#shown = step.n;
               if (this.question !== step.n) this.#past = step.n;
             }
-            yield asStep(content, known, onNumber);
+            yield new FollowedStep(content, known, onNumber);
             this.#past = undefined;
           }
         }

@@ -103,7 +103,7 @@ export class TaskCaller {
           latest = answer;
           return goesOn(() => follower?.answer(answer) === true && answer.more === true);
         },
-        piece: (piece) => goesOn(() => follower!.piece(piece)),
+        pieces: (packed) => goesOn(() => follower!.pieces(packed)),
         fail,
       });
     });

@@ -3,9 +3,9 @@ import { plainSizeOf } from '../../../lib/client/encryption/encryption.js';
 import { FlowbusError } from '../../../lib/errors.js';
 import { Encoding } from '../../../lib/wire/frame.js';
 import { writeJson } from '../../../lib/wire/json-text.js';
+import { unpackPieces } from '../../../lib/wire/pieces.js';
 import {
   isComplete,
-  type Piece,
   type ReadCall,
   type Step,
   stepOfPiece,
@@ -20,7 +20,7 @@ export class TaskEvents {
   readonly #writer: EventWriter;
   readonly #read: ReadCall;
   readonly #cursor: TextCursor;
-  /** The events that the stream had no room for. They come from one answer, because the read ends then. */
+  /** The events that the stream had no room for. They come from one reply, because the read ends then. */
   readonly #waiting: (readonly [text: string, id: string])[] = [];
   #latest!: TaskAnswer;
 
@@ -57,10 +57,12 @@ export class TaskEvents {
     return this.#flush();
   }
 
-  piece(piece: Piece): boolean {
-    const size = plainSizeOf(piece);
-    const known = this.#cursor.piece(piece.textEnd, size);
-    if (known < size) this.#add(stepOfPiece(piece, this.#latest), known, true);
+  pieces(packed: Uint8Array): boolean {
+    for (const piece of unpackPieces(packed)) {
+      const size = plainSizeOf(piece);
+      const known = this.#cursor.piece(piece.textEnd, size);
+      if (known < size) this.#add(stepOfPiece(piece, this.#latest), known, true);
+    }
     return this.#flush();
   }
 
