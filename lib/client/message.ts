@@ -1,6 +1,7 @@
 /** A message as a handler sees it. */
 
 import { describe, FlowbusError } from '../errors.js';
+import { isEncrypted } from '../wire/encrypted.js';
 import { Extension, Extensions, readTimeToLive } from '../wire/extensions.js';
 import {
   copyOf,
@@ -27,7 +28,7 @@ import { isSignedBy, type Verify } from '../wire/signature.js';
 import { standInValueOf } from '../wire/stand-in.js';
 import type { Body } from '../wire/task.js';
 import { textOrHex } from '../wire/text.js';
-import { contextOfMessage, type Encryption, isEncrypted } from './encryption/encryption.js';
+import { contextOfMessage, type Encryption } from './encryption/encryption.js';
 import type { Payload } from './payload.js';
 
 export interface ReplyOptions {

@@ -11,6 +11,7 @@
  * A worker puts a *label* before each piece: the task's address and the run, each behind one byte of size.
  */
 import { FlowbusError } from '../errors.js';
+import { ENCRYPTION_OVERHEAD } from './encrypted.js';
 import { copyBytes, copyOf, Encoding, readU64, writeU64 } from './frame.js';
 import { SIGNATURE_SIZE } from './signature.js';
 import { briefBytes } from './slab.js';
@@ -18,11 +19,9 @@ import { MAX_LIVE_BYTES, type Piece, type PiecesCall } from './task.js';
 import { fromHex, toHex, utf8 } from './text.js';
 
 const PIECE_HEADER = 12;
-/** Encryption makes a text longer by less than this. */
-const SEAL = 64;
 /** The most bytes that a piece takes besides its text. */
-export const PIECE_OVERHEAD = PIECE_HEADER + SIGNATURE_SIZE + SEAL;
-export const MAX_PIECE_DATA = MAX_LIVE_BYTES + SEAL;
+export const PIECE_OVERHEAD = PIECE_HEADER + SIGNATURE_SIZE + ENCRYPTION_OVERHEAD;
+export const MAX_PIECE_DATA = MAX_LIVE_BYTES + ENCRYPTION_OVERHEAD;
 
 export interface LabelledPiece extends Piece {
   readonly label: Uint8Array;

@@ -4,6 +4,7 @@
  */
 import { agentIdProblem, capabilityProblem } from '../topics/topic.js';
 import { MAX_AGENT_ID, MAX_CAPABILITY, MAX_OPAQUE } from './control.js';
+import { plainSizeOf } from './encrypted.js';
 import {
   Extension,
   GREATEST_SIZE,
@@ -145,13 +146,21 @@ function piecesCallFrom(f: Fields, body: Body | undefined): PiecesCall {
 }
 
 /** Packs the single piece of a JSON client. */
-export function pieceCallFrom(f: Fields, body: Body | undefined): PiecesCall {
+export function jsonPieceCallFrom(f: Fields, body: Body | undefined): PiecesCall {
   const task = f.text('task', 1, MAX_TASK_ID);
   const to = mailboxOfTask(task) ?? f.refuse('task', 'the address of a task');
   if (body === undefined || body.encoding > Encoding.avro || body.data.length > MAX_PIECE_DATA)
     f.refuse('data', `a text of at most ${MAX_LIVE_BYTES} bytes`);
   const label = labelOf(task, f.text('run', 1, MAX_TASK_ID));
-  return takePieces(to, [{ ...body, label, textEnd: f.integer('textEnd', 1, MAX_NUMBER) }], 0);
+  return takePieces(to, [{ ...body, label, textEnd: textEndFrom(f, body) }], 0);
+}
+
+/** A count of characters in place of bytes would make followers drop text. This catches it in the first text. */
+function textEndFrom(f: Fields, body: Body): number {
+  const textEnd = f.integer('textEnd', 1, MAX_NUMBER);
+  if (textEnd < plainSizeOf(body))
+    f.refuse('textEnd', 'the bytes of UTF-8 written so far, this text included');
+  return textEnd;
 }
 
 /** The fields that only this kind of step has. */
@@ -172,7 +181,7 @@ function contentOf(kind: StepCall['kind'], f: Fields, body: Body | undefined): P
       return { body: body ?? EMPTY_BODY };
     default:
       if (body === undefined) f.refuse('data', `given for a step of the kind ${kind}`);
-      if (kind === 'text') return { body, textEnd: f.integerOrNull('textEnd', 1, MAX_NUMBER) ?? undefined };
+      if (kind === 'text') return { body, textEnd: optional(f, 'textEnd', () => textEndFrom(f, body)) };
       if (kind !== 'answer') return { body };
       return { body, question: f.integerOrNull('question', 1, MAX_NUMBER) ?? undefined };
   }

@@ -84,6 +84,15 @@ export function isWorkerStep(kind: StepKind): boolean {
   return (WORKER_STEPS as readonly StepKind[]).includes(kind);
 }
 
+export function endsTask(kind: StepKind): boolean {
+  return kind === 'done' || kind === 'failed' || kind === 'cancelled';
+}
+
+/** See `ReadCall.only`. */
+export function isWanted(kind: StepKind, only: readonly StepKind[] | undefined): boolean {
+  return only === undefined || only.includes(kind) || endsTask(kind);
+}
+
 /** A payload. */
 export interface Body<Data = Uint8Array> {
   readonly encoding: Encoding;
@@ -209,7 +218,7 @@ export interface PiecesCall<Data = Uint8Array> {
   readonly body: Body<Data>;
 }
 
-/** Ends the read that has the same reference, after an answer with `more`. It gets no answer. */
+/** Ends the read with `follow` that has the same reference. It gets no answer. */
 export interface UnfollowCall {
   readonly call: 'unfollow';
 }

@@ -9,18 +9,20 @@ export class TextCursor {
   given: number;
   /** Where the last stored step ended. */
   #stored: number;
-  #attempt: number | undefined;
+  #after: number;
 
-  constructor(given = 0) {
+  /** For a follower that resumes: the number of its last step, and its `given`. */
+  constructor(after = 0, given = 0) {
+    this.#after = after;
     this.given = given;
     this.#stored = given;
   }
 
   /** Call this for every step. Returns how many of its `size` plain bytes the follower has already. */
-  step({ kind, attempt, textEnd }: Pick<Step, 'kind' | 'attempt' | 'textEnd'>, size: number): number {
-    // The `begin` of an attempt may have given way to its text.
-    if (kind === 'begin' || attempt !== (this.#attempt ?? attempt)) this.given = this.#stored = 0;
-    this.#attempt = attempt;
+  step({ kind, n, textEnd }: Pick<Step, 'kind' | 'n' | 'textEnd'>, size: number): number {
+    // A `begin` may be among the steps that have given way.
+    if (kind === 'begin' || n !== this.#after + 1) this.given = this.#stored = 0;
+    this.#after = n;
     if (kind !== 'text') return 0;
     // Workers and nodes before 0.2.0 name no position.
     this.#stored = textEnd ?? this.#stored + size;

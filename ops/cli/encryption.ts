@@ -1,9 +1,10 @@
 /** `--encryption-key-file` for the commands that use HTTP. Commands that connect as an agent leave encryption to the SDK. */
 import { nodeCiphers } from '../../lib/client/encryption/ciphers-node.js';
-import { type Encryption, isEncrypted, NO_ENCRYPTION } from '../../lib/client/encryption/encryption.js';
+import { type Encryption, NO_ENCRYPTION } from '../../lib/client/encryption/encryption.js';
 import { FAILURE_STEPS, revealFailure } from '../../lib/client/encryption/error-texts.js';
 import { openEncryption } from '../../lib/client/encryption/keys.js';
 import { EncodedPayload } from '../../lib/client/payload.js';
+import { isEncrypted } from '../../lib/wire/encrypted.js';
 import { Encoding } from '../../lib/wire/frame.js';
 import { dataOf } from '../../lib/wire/json.js';
 import { writeJson } from '../../lib/wire/json-text.js';

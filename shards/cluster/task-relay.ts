@@ -68,7 +68,8 @@ export class TaskRelay {
       node.session.lanes.control.bytes < MAX_WAITING
     )
       this.#toNode(node, message, message.content, src.subarray(start, end));
-    else {
+    // A busy link only drops pieces. Their read stays open.
+    else if (node === undefined || message.content.t !== 'pieces') {
       const back = refusalOf(message.content);
       if (back !== null) this.#toShard(peer, message, back);
     }
@@ -103,7 +104,7 @@ export class TaskRelay {
     const envelope = { node: node.name, slot, ref };
     const { peers, settings } = this.#exchange;
     if (content.t === 'stop') {
-      // Only the home's shard knows the read. The others ignore its end.
+      // A `stop` names no mailbox, so it goes to every shard. Only the one that has the read acts on it.
       for (const peer of peers.slice(0, settings.shards)) this.#toShard(peer, envelope, content);
       return;
     }
@@ -156,7 +157,7 @@ function refusalOf(content: TaskContent): TaskContent | null {
   return staysOpen(content) ? { t: 'stop' } : null;
 }
 
-/** An older node passes on the fields of a subtask's call that it does not know. */
+/** An older node passes `follow` on unread, but can relay only one answer. */
 function unfollowed<Call extends { call: string }>(call: Call): Call {
   return call.call === 'read' ? { ...call, follow: undefined } : call;
 }

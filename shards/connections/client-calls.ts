@@ -6,8 +6,8 @@
 import { type ErrorCode, FlowbusError } from '../../lib/errors.js';
 import { CountedMap } from '../../lib/queues/counted-map.js';
 import type { ClientCall, ListCall, ReadCall, TaskAnswer, TaskCall, TaskPage } from '../../lib/wire/task.js';
+import { refuse } from '../control/task-query.js';
 import type { Session } from '../routing/session.js';
-import { refuse } from '../tasks/forward.js';
 import { clientOfSession } from './client-of.js';
 import type { ConnectionContext } from './context.js';
 import type { WaitingMessage } from './moved-socket.js';
@@ -56,12 +56,13 @@ export interface OpenCall {
   pieces(packed: Uint8Array): void;
 }
 
-type Asking = OpenCall & { readonly call: TaskCall | ListCall };
+/** Pieces and `unfollow` get no answer. */
+type AnsweredCall = OpenCall & { readonly call: TaskCall | ListCall };
 
 /** A call that has no last answer yet. */
 interface Pending {
   readonly number: number;
-  readonly open: Asking;
+  readonly open: AnsweredCall;
   readonly onEnd: (() => void) | undefined;
   /** Of its latest answer. */
   after: number | undefined;
@@ -73,7 +74,7 @@ export class ClientCalls {
   readonly #door: Door;
   /** By their number, which is the order of their arrival. */
   readonly #pending = new CountedMap<number, Pending>();
-  /** By reference: the reads that have had an answer with `more`. */
+  /** By reference: the reads with `follow`. */
   readonly #following = new Map<number, Pending>();
   #calls = 0;
   #reads = 0;
@@ -98,7 +99,7 @@ export class ClientCalls {
       onEnd?.();
       return;
     }
-    const pending = this.#admit(open as Asking, onEnd);
+    const pending = this.#admit(open as AnsweredCall, onEnd);
     const fail = (error: FlowbusError): void => this.#fail(pending, error.code, error.message);
     if (call.call === 'list')
       listTasks(this.#context, client, call).then(
@@ -133,10 +134,8 @@ export class ClientCalls {
     if (!this.#mayAnswer(pending)) return false;
     const isBehind = answer.more && this.#door.unsent() > MAX_UNSENT_TO_FOLLOW;
     const { more, after } = open.answer(isBehind ? { ...answer, more: undefined } : answer);
-    if (more) {
-      pending.after = after;
-      this.#following.set(open.reference, pending);
-    } else this.#close(pending);
+    if (more) pending.after = after;
+    else this.#close(pending);
     return more === true;
   }
 
@@ -164,7 +163,7 @@ export class ClientCalls {
     return this.#pending.get(pending.number) !== undefined;
   }
 
-  #admit(open: Asking, onEnd: (() => void) | undefined): Pending {
+  #admit(open: AnsweredCall, onEnd: (() => void) | undefined): Pending {
     const { call } = open;
     if (isRead(call)) {
       if (this.#reads >= MAX_READS) throw limitReached(`${MAX_READS} reads`);
@@ -174,11 +173,12 @@ export class ClientCalls {
       throw limitReached(`${MAX_WRITE_BYTES} bytes of asks and steps`);
     const pending = { number: ++this.#calls, open, onEnd, after: undefined };
     this.#pending.add(pending.number, pending);
+    if (call.call === 'read' && call.follow) this.#following.set(open.reference, pending);
     this.#count(open, 1);
     return pending;
   }
 
-  #count({ call, size, asInput }: Asking, change: 1 | -1): void {
+  #count({ call, size, asInput }: AnsweredCall, change: 1 | -1): void {
     if (asInput === null || !isSafeToRepeat(call)) this.#session.unfinished += change;
     if (!isRead(call)) {
       this.#writeBytes += change * (size + CALL_OVERHEAD);
@@ -193,10 +193,10 @@ export class ClientCalls {
 
   /** Returns false if the call was over already. */
   #close(pending: Pending): boolean {
-    const { number, open, onEnd, after } = pending;
+    const { number, open, onEnd } = pending;
     if (this.#pending.get(number) === undefined) return false;
     this.#pending.delete(number);
-    if (after !== undefined) this.#following.delete(open.reference);
+    if (this.#following.get(open.reference) === pending) this.#following.delete(open.reference);
     this.#count(open, -1);
     onEnd?.();
     this.#context.exchange.tick();

@@ -6,8 +6,8 @@ import { unpackPieces } from '../../lib/wire/pieces.js';
 import type { Body, ClientCall, TaskAnswer } from '../../lib/wire/task.js';
 import {
   askCallFrom,
+  jsonPieceCallFrom,
   listCallFrom,
-  pieceCallFrom,
   readCallFrom,
   signatureFrom,
   stepCallFrom,
@@ -76,7 +76,7 @@ function callOf(op: JsonTaskOp['op'], payload: Body | undefined, f: Fields): Cli
   if (op === 'read') return readCallFrom(f);
   if (op === 'unfollow') return { call: op };
   const body = payload && { ...payload, signature: signatureFrom(f) };
-  if (op === 'piece') return pieceCallFrom(f, body);
+  if (op === 'piece') return jsonPieceCallFrom(f, body);
   return op === 'step' ? stepCallFrom(f, body) : askCallFrom(f, body ?? f.refuse('data', 'given'));
 }
 

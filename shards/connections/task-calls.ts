@@ -21,9 +21,8 @@ import {
   topicOfTarget,
 } from '../../lib/wire/task.js';
 import { expectAnswer } from '../admin/answers.js';
-import type { Caller, Reply } from '../control/task-query.js';
+import { type Caller, type Reply, refuse } from '../control/task-query.js';
 import type { Session } from '../routing/session.js';
-import { refuse } from '../tasks/forward.js';
 import { quoted } from './commands.js';
 import type { ConnectionContext } from './context.js';
 import { createMailbox } from './empty-mailboxes.js';
@@ -99,7 +98,7 @@ export function writePieces(
 ): void {
   try {
     if (rights !== undefined) context.limiter.charge(rights, 'bytes', call.body.data.length);
-    context.taskRouter.write({ mailbox: call.to, caller: { name }, call });
+    context.taskRouter.sendPieces({ mailbox: call.to, caller: { name }, call });
   } catch (error) {
     if (!(error instanceof FlowbusError)) throw error;
   }

@@ -1,5 +1,5 @@
 /** A call on its way to the home of a task, and a list on its way to all shards. */
-import type { FlowbusError } from '../../lib/errors.js';
+import { FlowbusError } from '../../lib/errors.js';
 import type { AdminScope } from '../../lib/security/admin-rights.js';
 import type { ListCall, PiecesCall, TaskAnswer, TaskCall } from '../../lib/wire/task.js';
 
@@ -46,4 +46,17 @@ export interface TaskListQuery extends Omit<ListCall, 'call'> {
   readonly scope?: AdminScope | undefined;
   /** A page ends with the record that reaches this many bytes. */
   readonly room: number;
+}
+
+export function replyWith(work: Promise<TaskAnswer>, reply: Reply): void {
+  work.then(
+    (answer) => reply.answer(answer),
+    (error: unknown) => refuse(reply, error),
+  );
+}
+
+/** Any error but a `FlowbusError` is a fault of the broker, and is thrown again. */
+export function refuse(reply: Pick<Reply, 'fail'>, error: unknown): void {
+  if (!(error instanceof FlowbusError)) throw error;
+  reply.fail(error);
 }

@@ -1,4 +1,4 @@
-/** Knows the agents that call the busy mailboxes of this shard. On another shard, each call would cost twice. */
+/** Remembers which agents call this shard's busy mailboxes, so that the scaler leaves them here. */
 
 /** A mailbox is busy from this many calls in one period (ms). */
 const MANY_CALLS = 500;

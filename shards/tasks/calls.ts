@@ -14,7 +14,7 @@ import { find, findHeld, isHeldBy, lost } from './access.js';
 import { addressOf } from './address.js';
 import type { Book } from './book.js';
 import { boundedFailure, PAST_DEADLINE } from './failures.js';
-import { isRunning, type Refusal, type TaskEvent, takes, transition } from './life.js';
+import { isRunning, type Refusal, refusalOf, type TaskEvent, takes } from './life.js';
 import { inputOf, jsonBody, type Mark } from './messages.js';
 import { whenSafe } from './safe-wait.js';
 import {
@@ -121,8 +121,8 @@ function askerStep(book: Book, caller: Caller, call: StepCall, reply: Reply): vo
   }
   checkRoomForStep(task);
   const event = { kind, from, body, token, question };
-  const refusal = transition(task.head, event, 0);
-  if (typeof refusal === 'string') throw refused(refusal, task.record);
+  const refusal = refusalOf(task.head, event);
+  if (refusal !== null) throw refused(refusal, task.record);
   if (kind === 'retry') retry(book, task, event);
   else book.addStep(task, event);
   whenSafe(book, task, reply);

@@ -13,7 +13,10 @@ import { whenSafe } from './safe-wait.js';
 import { beginAttempt, catchUp } from './settling.js';
 import type { Task } from './task.js';
 
-/** These jobs count as bytes in the worker's socket until it is heard of. The rest stays free for those that it begins. */
+/**
+ * A job that the home has begun counts as in flight until its worker's first call. A quarter of that budget stays free
+ * for the jobs that the worker begins itself.
+ */
 const MAX_UNHEARD_BYTES = 0.75 * MAX_IN_FLIGHT_BYTES;
 
 /** See `TaskHooks.begin`. */

@@ -18,19 +18,6 @@ export function answerOf(forward: Forward, query: TaskQuery): Promise<TaskAnswer
   });
 }
 
-export function replyWith(work: Promise<TaskAnswer>, reply: Reply): void {
-  work.then(
-    (answer) => reply.answer(answer),
-    (error: unknown) => refuse(reply, error),
-  );
-}
-
-/** Any error but a `FlowbusError` is a fault of the broker, and is thrown again. */
-export function refuse(reply: Pick<Reply, 'fail'>, error: unknown): void {
-  if (!(error instanceof FlowbusError)) throw error;
-  reply.fail(error);
-}
-
 /** The `room` of a call that needs only the record, which fits into the smallest frame. */
 export const SMALL_ROOM = 16 * 1024;
 

@@ -2,7 +2,14 @@
  * The state machine of a task. `transition` says which event a task takes in which state, and what follows. Each event
  * that it takes becomes a step. docs/tasks.md has the diagram.
  */
-import type { Body, StepKind, TaskFailure, TaskRecord, TaskState } from '../../lib/wire/task.js';
+import {
+  type Body,
+  endsTask,
+  type StepKind,
+  type TaskFailure,
+  type TaskRecord,
+  type TaskState,
+} from '../../lib/wire/task.js';
 import { shortFailure } from './failures.js';
 
 /** Every message of a task repeats this, so the newest one is the whole truth. */
@@ -68,8 +75,9 @@ const REFUSALS: Readonly<Partial<Record<StepKind, Refusal>>> = {
 export function transition(head: Head, event: TaskEvent, at: number): Head | Refusal {
   const { kind, from, run, seq } = event;
   const before = head.task;
-  const state = NEXT[before.state][kind];
-  if (state === undefined || !isMeantFor(head, event)) return REFUSALS[kind] ?? 'TASK_LOST';
+  const refusal = refusalOf(head, event);
+  if (refusal !== null) return refusal;
+  const state = NEXT[before.state][kind]!;
   const steps = before.steps + 1;
   const isBegin = kind === 'begin';
   // A spread with further fields would take V8 some microseconds.
@@ -89,7 +97,7 @@ export function transition(head: Head, event: TaskEvent, at: number): Head | Ref
     createdAt: before.createdAt,
     startedAt: isBegin ? at : before.startedAt,
     updatedAt: at,
-    endedAt: kind in ENDS ? at : null,
+    endedAt: endsTask(kind) ? at : null,
     deadlineAt: before.deadlineAt,
     error: kind === 'failed' ? shortFailure(event.failure!) : null,
   };
@@ -97,6 +105,12 @@ export function transition(head: Head, event: TaskEvent, at: number): Head | Ref
   if (kind === 'retry') return { task, round: (round ?? 0) + 1, parentRound };
   if (run === undefined) return { task, run: head.run, seq: head.seq, last: head.last, round, parentRound };
   return { task, run, seq, last: steps, round, parentRound };
+}
+
+/** Null if the task takes the event. */
+export function refusalOf(head: Head, event: TaskEvent): Refusal | null {
+  const isTaken = NEXT[head.task.state][event.kind] !== undefined && isMeantFor(head, event);
+  return isTaken ? null : (REFUSALS[event.kind] ?? 'TASK_LOST');
 }
 
 /** An event may be late, and meant for an earlier attempt or question. */
@@ -115,7 +129,7 @@ export function isRefusal(code: string): boolean {
 
 /** Whether the task would take the event. */
 export function takes(head: Head, event: TaskEvent): boolean {
-  return typeof transition(head, event, 0) !== 'string';
+  return refusalOf(head, event) === null;
 }
 
 /** Whether an attempt runs. */

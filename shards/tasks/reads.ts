@@ -4,12 +4,11 @@
  */
 import { FlowbusError } from '../../lib/errors.js';
 import { hasEnded, type ReadCall, TASK_MARGIN, type TaskRecord } from '../../lib/wire/task.js';
-import type { Caller, Reply } from '../control/task-query.js';
+import { type Caller, type Reply, refuse } from '../control/task-query.js';
 import { find, findHeld, isHeldBy, lost, owns } from './access.js';
 import type { Book } from './book.js';
-import { refuse } from './forward.js';
 import { bodyOf } from './messages.js';
-import { isSafe } from './safe-wait.js';
+import { untilSafe } from './safe-wait.js';
 import { handlerEnded, noteHeard } from './settling.js';
 import type { Task, Watcher } from './task.js';
 
@@ -36,7 +35,7 @@ export function read(book: Book, caller: Caller, call: ReadCall, room: number, r
     } else book.watchers.add(new Follower(book, task, caller, call, room, reply));
   };
   if (task.safe !== null) serve();
-  else isSafe(book, task).then(serve, (error: unknown) => refuse(reply, error));
+  else untilSafe(book, task).then(serve, (error: unknown) => refuse(reply, error));
 }
 
 class Follower implements Watcher {
@@ -92,15 +91,14 @@ class Follower implements Watcher {
     const isOver = hasEnded(record.state);
     // A follower may come from the other side of a partition, where the task had more steps.
     if (isOver && this.#after > record.steps) this.#after = record.steps - 1;
-    const { only, follow, live } = this.#call;
-    const { steps, after } = task.steps.read(this.#after, live ? 'live' : only, this.#room);
+    const { steps, after } = task.steps.read(this.#after, this.#call, this.#room);
     this.#after = steps.length > 0 ? after : Math.max(after, record.steps);
     // Pieces have no record, so a live follower needs the latest one first.
     if (steps.length === 0 && !isOver && !isDue && !this.#isLive) return true;
     const isUpToDate = this.#after >= record.steps;
     if (this.#isAsker && isOver && isUpToDate && record.steps === task.record.steps)
       this.#book.markRead(task);
-    const more = (follow && isUpToDate && !isOver) || undefined;
+    const more = (this.#call.follow && isUpToDate && !isOver) || undefined;
     this.#shown = 0;
     return this.#reply.answer({ task: record, steps, after: this.#after, more }) && more === true;
   }

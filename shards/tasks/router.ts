@@ -70,7 +70,8 @@ export class TaskRouter {
     const { table, mailboxes, exchange } = this.#parts;
     const { call } = query;
     const isClustered = exchange.gateway !== null;
-    const reply = isClustered && call.call !== 'ask' ? this.#doubting(query.mailbox, given) : given;
+    const reply =
+      isClustered && call.call !== 'ask' ? this.#unknownAsUnavailable(query.mailbox, given) : given;
     // A parent must not record a child that has no mailbox.
     const name = call.call === 'ask' && table.named(call.to) === undefined ? call.to : query.mailbox;
     const mailbox = table.named(name);
@@ -81,11 +82,11 @@ export class TaskRouter {
     else reply.fail(new FlowbusError('MAILBOX_UNAVAILABLE', TABLE_INCOMPLETE));
   }
 
-  write(query: PiecesQuery): void {
+  sendPieces(query: PiecesQuery): void {
     const mailbox = this.#parts.table.named(query.mailbox);
     if (mailbox === undefined) return;
     if (this.#isHere(mailbox)) {
-      this.#parts.tasks.write(query);
+      this.#parts.tasks.addPieces(query);
       return;
     }
     const { via, envelope } = this.#wayTo(mailbox, 0);
@@ -107,7 +108,7 @@ export class TaskRouter {
   }
 
   /** A task that its home does not know may be at another home of its mailbox. */
-  #doubting(mailbox: string, reply: Reply): Reply {
+  #unknownAsUnavailable(mailbox: string, reply: Reply): Reply {
     const { cluster, table } = this.#parts;
     const fail = async (error: FlowbusError): Promise<void> => {
       if (error.code === 'UNKNOWN_TASK' && (await cluster.mayHaveMailbox(table.named(mailbox)?.rival?.node)))
@@ -123,7 +124,7 @@ export class TaskRouter {
     const { via, envelope } = this.#wayTo(mailbox, this.#nextRef++);
     const { name } = mailbox.notice;
     if (via == null || this.#sent.size >= MAX_SENT || !this.#tell(via, envelope, { t: 'call', query })) {
-      reply.fail(silent(name));
+      reply.fail(homeUnavailable(name));
       return;
     }
     const patience = envelope.node === null ? SILENCE : 2 * SILENCE;
@@ -142,9 +143,9 @@ export class TaskRouter {
     } else if (content.t === 'failed') {
       const code = isErrorCode(content.code) ? content.code : 'INTERNAL';
       sent.reply.fail(
-        content.message === '' ? silent(sent.mailbox) : new FlowbusError(code, content.message),
+        content.message === '' ? homeUnavailable(sent.mailbox) : new FlowbusError(code, content.message),
       );
-    } else if (content.count !== sent.answers) sent.reply.fail(silent(sent.mailbox));
+    } else if (content.count !== sent.answers) sent.reply.fail(homeUnavailable(sent.mailbox));
     else if (content.t === 'pieces') goesOn = sent.reply.pieces(content.packed);
     else {
       sent.answers++;
@@ -189,7 +190,7 @@ export class TaskRouter {
       const sent = this.#sent.get(ref)!;
       if (!isOver(sent, ref)) continue;
       this.#sent.delete(ref);
-      sent.reply.fail(silent(sent.mailbox));
+      sent.reply.fail(homeUnavailable(sent.mailbox));
     }
   }
 
@@ -199,7 +200,7 @@ export class TaskRouter {
   heard(peer: Peer, src: Uint8Array, start: number, end: number): void {
     const message = decodeTaskMessage(src, start, end);
     const { content, node, slot, ref } = message;
-    if (content.t === 'write') this.#parts.tasks.write(content.query);
+    if (content.t === 'write') this.#parts.tasks.addPieces(content.query);
     else if (content.t === 'stop') this.#followed.delete(keyOf(peer, message));
     else if (content.t !== 'call') this.#replied(peer, message, content);
     else {
@@ -264,7 +265,7 @@ function noHomeFor(mailbox: string, call: TaskCall): FlowbusError {
   return new FlowbusError(call.parent === undefined && call.run === undefined ? 'UNKNOWN_TASK' : 'TASK_LOST');
 }
 
-function silent(mailbox: string): FlowbusError {
+function homeUnavailable(mailbox: string): FlowbusError {
   return new FlowbusError(
     'MAILBOX_UNAVAILABLE',
     `The home of ${mailbox} has the data, but is down or does not answer.`,

@@ -13,7 +13,7 @@ export function whenSafe(book: Book, task: Task, reply: Omit<Reply, 'pieces'>, d
 }
 
 /** Like `whenSafe`, for a caller that has more to do than to answer. */
-export function isSafe(book: Book, task: Task): Promise<void> {
+export function untilSafe(book: Book, task: Task): Promise<void> {
   return new Promise((resolve, fail) => {
     const answer = (): boolean => {
       resolve();

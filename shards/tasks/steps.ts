@@ -1,6 +1,13 @@
 /** The safe steps of one task, in order. */
 
-import { MAX_STREAM_BYTES, type ReadCall, type Step, type StepKind } from '../../lib/wire/task.js';
+import {
+  endsTask,
+  isWanted,
+  MAX_STREAM_BYTES,
+  type ReadCall,
+  type Step,
+  type StepKind,
+} from '../../lib/wire/task.js';
 import type { MailboxEntry } from '../queues/mailbox/mailbox-entry.js';
 import { partition } from '../queues/partition.js';
 import { bodyOf, type Mark, payloadSizeOf } from './messages.js';
@@ -17,7 +24,6 @@ const STREAM: ReadonlySet<StepKind> = new Set(['text', 'progress', 'begin', 'lat
  */
 const MAX_STREAM_STEPS = { ample: 36_000, tight: 500, cramped: 2 };
 export type StreamRoom = keyof typeof MAX_STREAM_STEPS;
-const ENDS: ReadonlySet<StepKind> = new Set(['done', 'failed', 'cancelled']);
 /** Bytes of a step in an answer, besides its payload and signature. */
 const STEP_OVERHEAD = 320;
 
@@ -46,7 +52,7 @@ export class StepLog {
     const kind = marked as StepKind;
     const last = this.all.at(-1);
     const dropped =
-      kind === 'retry' && last !== undefined && ENDS.has(last.kind) ? [this.all.pop()!.entry] : [];
+      kind === 'retry' && last !== undefined && endsTask(last.kind) ? [this.all.pop()!.entry] : [];
     const attempt = task.attempts + Number(kind === 'later');
     this.all.push({ n: task.steps, kind, at: task.updatedAt, from: from!, attempt, textEnd, entry });
     if (token !== undefined) this.#tokens = (this.#tokens ?? new Map()).set(token, task.steps);
@@ -71,14 +77,14 @@ export class StepLog {
    * The steps behind `after` that fit into `room` bytes, at least one. Also returns how far it has looked. A `live`
    * follower gets all kinds, and the position of each text.
    */
-  read(after: number, only: ReadCall['only'] | 'live', room: number): { steps: Step[]; after: number } {
+  read(after: number, { only, live }: ReadCall, room: number): { steps: Step[]; after: number } {
     const { all } = this;
     const found = { steps: [] as Step[], after };
     let left = room;
     for (let i = partition(all.length, (index) => all[index].n <= after); i < all.length; i++) {
       const { n, kind, at, from, attempt, entry } = all[i];
-      const textEnd = only === 'live' ? all[i].textEnd : undefined;
-      if (only === undefined || only === 'live' || only.includes(kind) || ENDS.has(kind)) {
+      const textEnd = live ? all[i].textEnd : undefined;
+      if (live || isWanted(kind, only)) {
         const { encoding, data, signature } = bodyOf(entry);
         left -= data.length + (signature?.length ?? 0) + STEP_OVERHEAD;
         if (left < 0 && found.steps.length > 0) break;

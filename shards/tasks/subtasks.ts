@@ -13,16 +13,16 @@ import {
   type TaskAnswer,
   type TaskRecord,
 } from '../../lib/wire/task.js';
-import type { Caller, Reply, TaskQuery } from '../control/task-query.js';
+import { type Caller, type Reply, refuse, replyWith, type TaskQuery } from '../control/task-query.js';
 import { BUS_NAME } from '../routing/sender-ids.js';
 import { findHeld, isHeldBy } from './access.js';
 import { addressOf } from './address.js';
 import type { Book } from './book.js';
 import { checkRoomForStep, numberOfToken } from './calls.js';
-import { answerOf, type Forward, recordOf, refuse, replyWith, SMALL_ROOM } from './forward.js';
+import { answerOf, type Forward, recordOf, SMALL_ROOM } from './forward.js';
 import { bodyOf, jsonBody } from './messages.js';
 import { read } from './reads.js';
-import { isSafe } from './safe-wait.js';
+import { untilSafe } from './safe-wait.js';
 import type { Task } from './task.js';
 
 /** The children that are cancelled at a time, and the pause before the home of one is asked again (ms). */
@@ -81,7 +81,7 @@ export class Subtasks {
       checkRoomForStep(parent);
       book.addStep(parent, { kind: 'child', from: BUS_NAME, body: jsonBody(child), token: child.address });
     }
-    await isSafe(book, parent);
+    await untilSafe(book, parent);
     return child;
   }
 

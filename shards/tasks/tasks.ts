@@ -24,7 +24,14 @@ import {
   type TaskPage,
 } from '../../lib/wire/task.js';
 import { isOfTask } from '../../lib/wire/task-mark.js';
-import type { PiecesQuery, Reply, TaskListQuery, TaskQuery } from '../control/task-query.js';
+import {
+  type PiecesQuery,
+  type Reply,
+  refuse,
+  replyWith,
+  type TaskListQuery,
+  type TaskQuery,
+} from '../control/task-query.js';
 import type { Journal } from '../journal/journal.js';
 import type { Home } from '../mailboxes/home.js';
 import type { MailboxTable } from '../mailboxes/mailbox-table.js';
@@ -44,13 +51,13 @@ import { ask, mayStore, step } from './calls.js';
 import { beginEarly } from './early-begin.js';
 import { failureOfDeath, isCrashLoop, PAST_DEADLINE } from './failures.js';
 import { Finished } from './finished.js';
-import { answerOf, type Forward, refuse, replyWith } from './forward.js';
+import { answerOf, type Forward } from './forward.js';
 import { isRefusal, isRunning, type TaskEvent, takes } from './life.js';
 import { pageOfShard } from './lists.js';
 import { addPieces } from './live-text.js';
 import { partsOfBody, TaskFrames } from './messages.js';
 import { read } from './reads.js';
-import { isSafe } from './safe-wait.js';
+import { untilSafe } from './safe-wait.js';
 import {
   catchUp,
   endOfLease,
@@ -131,14 +138,14 @@ export class Tasks implements TaskHooks, Library {
     const task = book.byAddress.get(call.parent?.task ?? (call.call === 'ask' ? '' : call.task));
     if (task === undefined) reply.fail(refusal);
     else
-      isSafe(book, task).then(
+      untilSafe(book, task).then(
         () => reply.fail(refusal),
         () => reply.fail(new FlowbusError('MAILBOX_UNAVAILABLE')),
       );
   }
 
   /** Takes live text for a mailbox of this shard. */
-  write({ mailbox, caller, call }: PiecesQuery): void {
+  addPieces({ mailbox, caller, call }: PiecesQuery): void {
     const home = this.#table.named(mailbox)?.home;
     const book = home && this.#books.get(home);
     if (book == null) return;

@@ -25,7 +25,7 @@ export class Watchers {
     this.#setTimer();
   }
 
-  /** Watchers look before the task can give way. They must not change it meanwhile. */
+  /** Call this before the task can be evicted. A watcher must not add a step while it looks. */
   changed(task: Task): void {
     const { watchers } = task;
     if (watchers === null) return;

@@ -7,7 +7,7 @@ import type { Agent, ConnectOptions } from '../../lib/client/index.js';
 import { closeAgents, join } from '../integration/broker/node.js';
 import { endAll, Run } from '../integration/cli/run.js';
 import { freePort, Member, untilComplete } from '../integration/member.js';
-import { Reader, workOnce } from '../integration/tasks/readers.js';
+import { assertFewSteps, Reader, workOnce } from '../integration/tasks/readers.js';
 import { tempDir } from '../support/temp-dir.js';
 import { until } from '../support/until.js';
 
@@ -95,12 +95,13 @@ describe('the live text of a task', function () {
     const reader = new Reader(task);
     const command = new Run(['task', 'follow', task.address, '--url', doors[1].url]);
     runs.push(command);
+    const began = performance.now();
     for (let n = 1; n <= 30; n++) {
       void running.write('x');
       await reader.untilText('x'.repeat(n));
       await command.until('the text', () => command.out.length === n);
     }
-    assert.ok((await task.refresh()).steps < 15, 'most of the text was not stored yet');
+    await assertFewSteps(task, began);
     const large = randomBytes(61_000);
     await running.progress(large);
     work.end();

@@ -1,6 +1,7 @@
 /** Encrypts and decrypts payloads with an agent's `encryptionKey`. docs/encryption.md specifies the format. */
 import { FlowbusError } from '../../errors.js';
 import { REPLY_PREFIX } from '../../topics/topic.js';
+import { ENCRYPTION_MARK, ENCRYPTION_OVERHEAD } from '../../wire/encrypted.js';
 import { Encoding } from '../../wire/frame.js';
 import type { Body } from '../../wire/task.js';
 import { equals, toHex, utf8 } from '../../wire/text.js';
@@ -14,16 +15,12 @@ export interface Ciphers {
   decrypt(key: Uint8Array, nonce: Uint8Array, context: Uint8Array, sealed: Uint8Array): Uint8Array;
 }
 
-/** No text begins with 0xf5, and the last byte is the version. */
-const MARK = Uint8Array.of(0xf5, 0x66, 0x62, 0x65, 0x6e, 0x63, 0x00, 0x01);
-const ID_AT = 8;
+const ID_AT = ENCRYPTION_MARK.length;
 const SALT_AT = 12;
 const NONCE_AT = 20;
 const SEALED_AT = 32;
 const NONCE_SIZE = SEALED_AT - NONCE_AT;
 export const TAG_SIZE = 16;
-/** An encrypted payload is longer by this many bytes. One of them holds the encoding. */
-export const ENCRYPTION_OVERHEAD = SEALED_AT + 1 + TAG_SIZE;
 
 /** GCM allows 2³² random nonces for one key. A fleet could use them up in an hour, so each salt makes a new key. */
 const USES_OF_SALT = 2 ** 24;
@@ -38,16 +35,6 @@ export const REFUSALS = {
   otherKey: 'The payload is encrypted with a key that this agent lacks. Add that key to its encryptionKey.',
   changed: 'The encrypted payload was changed, or was made for another sender, topic or task.',
 };
-
-/** Whether the payload `bytes[start, end)` has the mark. Only decrypting shows that a holder of the key made it. */
-export function isEncrypted(encoding: number, bytes: Uint8Array, start = 0, end = bytes.length): boolean {
-  return encoding === Encoding.bytes && end - start >= ID_AT && equals(MARK, bytes, start, start + ID_AT);
-}
-
-/** The bytes that the payload has when it is decrypted. */
-export function plainSizeOf({ encoding, data }: Body): number {
-  return isEncrypted(encoding, data) ? Math.max(data.length - ENCRYPTION_OVERHEAD, 0) : data.length;
-}
 
 /** A client of the JSON protocol never sees the address of its replies, so that address is left out. */
 export function contextOfMessage(from: string, topic: string): string {
@@ -120,7 +107,7 @@ export class Encryption {
   }
 
   #drawSalt(): void {
-    this.#head.set(MARK);
+    this.#head.set(ENCRYPTION_MARK);
     this.#head.set(this.#keys[0].id, ID_AT);
     crypto.getRandomValues(this.#head.subarray(SALT_AT));
     this.#subkey = this.#subkeyOf(this.#head);

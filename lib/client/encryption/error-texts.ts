@@ -1,7 +1,9 @@
 /** The error of a handler often quotes its payload, as that of `JSON.parse` does. So its text is encrypted too. */
+
+import { isEncrypted } from '../../wire/encrypted.js';
 import { Encoding } from '../../wire/frame.js';
 import { fromBase64, toBase64 } from '../../wire/text.js';
-import { type Encryption, isEncrypted, REFUSALS } from './encryption.js';
+import { type Encryption, REFUSALS } from './encryption.js';
 
 const PREFIX = 'encrypted:';
 const CONTEXT = 'error';

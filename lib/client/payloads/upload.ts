@@ -1,9 +1,9 @@
 /** Chooses the form in which a payload travels, and keeps its parts in the pool until a message claims them. */
 
 import { FlowbusError } from '../../errors.js';
+import { isEncrypted } from '../../wire/encrypted.js';
 import { MAX_INLINE_SIZE, type PayloadInfo } from '../../wire/stand-in.js';
 import type { Body } from '../../wire/task.js';
-import { isEncrypted } from '../encryption/encryption.js';
 import { pack } from './packing.js';
 import type { PayloadLine } from './payload-line.js';
 

@@ -5,6 +5,7 @@
 
 import { describe, FlowbusError } from '../../errors.js';
 import type { Semaphore } from '../../queues/semaphore.js';
+import { ENCRYPTION_OVERHEAD } from '../../wire/encrypted.js';
 import { Encoding } from '../../wire/frame.js';
 import { labelOf } from '../../wire/pieces.js';
 import { readStandIn } from '../../wire/stand-in.js';
@@ -20,7 +21,7 @@ import {
 } from '../../wire/task.js';
 import type { JobMark } from '../../wire/task-mark.js';
 import type { Line } from '../connection/line.js';
-import { ENCRYPTION_OVERHEAD, type Encryption } from '../encryption/encryption.js';
+import type { Encryption } from '../encryption/encryption.js';
 import { hideFailure } from '../encryption/error-texts.js';
 import { type AssuredMessage, stackOf } from '../mailboxes/assured-message.js';
 import type { ClientConsumer, ClientConsumers } from '../mailboxes/consumers.js';
@@ -419,7 +420,7 @@ export class Attempt {
     }
   }
 
-  /** For an attempt that the home has begun (ms). A delivery tells only a time of some hours. */
+  /** For an attempt that the home has begun (ms). A delivery states at most 4.6 hours, and the record any time. */
   get #timeToDeadline(): number {
     const { deadlineAt, startedAt } = this.record!;
     if (deadlineAt === null) return MAX_TIMER;
@@ -509,7 +510,7 @@ export class Attempt {
     const { address, to } = this.record!;
     const { encoding, signature, data } = asker.bodies.ofText(address, text);
     this.#label ??= labelOf(address, this.run);
-    taskLine.write(to, { label: this.#label, textEnd, encoding, signature, data });
+    taskLine.sendPiece(to, { label: this.#label, textEnd, encoding, signature, data });
   }
 
   #hold(job: AssuredMessage): void {

@@ -1,12 +1,13 @@
 /** Turns payloads into the bodies of asks and steps, and back. Encrypts and signs them with the agent's keys. */
 
 import { describe, FlowbusError } from '../../errors.js';
+import { isEncrypted } from '../../wire/encrypted.js';
 import { ENCODING_NAMES, Encoding, LANE_NORMAL } from '../../wire/frame.js';
 import { SIGNATURE_SIZE, signedBytesOfAsk, signedBytesOfStep } from '../../wire/signature.js';
 import { readStandIn, STAND_IN_BODY } from '../../wire/stand-in.js';
 import { type Body, type Step, type StepKind, topicOfTarget } from '../../wire/task.js';
 import { fromHex, toHex, utf8 } from '../../wire/text.js';
-import { contextOfMessage, contextOfStep, type Encryption, isEncrypted } from '../encryption/encryption.js';
+import { contextOfMessage, contextOfStep, type Encryption } from '../encryption/encryption.js';
 import { FAILURE_STEPS, revealFailure } from '../encryption/error-texts.js';
 import { EncodedPayload, encodePayload, type Payload } from '../payload.js';
 import { type PartSource, readPayload } from '../payloads/read-payload.js';
@@ -68,67 +69,6 @@ export class TaskContent {
       const what = `The payload of step ${this.n} (${this.kind}) from ${this.from}`;
       throw new FlowbusError('BAD_JSON', `${what} is not JSON: ${describe(cause)}`, { cause });
     }
-  }
-}
-
-/** A step in `for await`. It differs from a `TaskContent` in that `text` is a string. */
-export interface TaskStep extends Omit<TaskContent, 'text'> {
-  /**
-   * Only stored steps have numbers. So a loop that reads `n` gets no more live text: its text comes in stored steps,
-   * within a second. Live text that it had before has the number of the last stored step.
-   */
-  readonly n: number;
-  /** The payload, decoded as UTF-8. */
-  readonly text: string;
-}
-
-export class FollowedStep implements TaskStep {
-  /**
-   * The two getters are fields of each step, so that a spread and `JSON.stringify` keep them. All steps share their
-   * functions. With getters in a literal, each step would cost V8 some microseconds.
-   */
-  static readonly #N = {
-    enumerable: true,
-    get(this: FollowedStep): number {
-      this.#onNumber();
-      return this.#content.n;
-    },
-  };
-  static readonly #VERIFIED = {
-    enumerable: true,
-    get(this: FollowedStep): boolean {
-      return this.#content.verified;
-    },
-  };
-
-  declare readonly n: number;
-  declare readonly verified: boolean;
-  readonly kind: StepKind;
-  readonly from: string;
-  readonly at: number;
-  readonly attempt: number;
-  readonly encoding: TaskContent['encoding'];
-  readonly payload: Uint8Array;
-  readonly encrypted: boolean;
-  readonly text: string;
-  readonly json = <T>(): T => this.#content.json();
-  readonly #content: TaskContent;
-  readonly #onNumber: () => void;
-
-  /** `known` bytes of the payload are left out. `onNumber` hears when the program reads `n`. */
-  constructor(content: TaskContent, known: number, onNumber: () => void) {
-    this.#content = content;
-    this.#onNumber = onNumber;
-    this.kind = content.kind;
-    this.from = content.from;
-    this.at = content.at;
-    this.attempt = content.attempt;
-    this.encoding = content.encoding;
-    this.payload = known === 0 ? content.payload : content.payload.subarray(known);
-    this.encrypted = content.encrypted;
-    this.text = decoder.decode(this.payload);
-    Object.defineProperty(this, 'n', FollowedStep.#N);
-    Object.defineProperty(this, 'verified', FollowedStep.#VERIFIED);
   }
 }
 

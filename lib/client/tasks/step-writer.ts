@@ -51,7 +51,7 @@ const MAX_PROGRESS = 100;
 const encoder = new TextEncoder();
 const NOW = Promise.resolve();
 /** The writers that have new text in this turn. */
-const SHOWING: StepWriter[] = [];
+const WITH_NEW_TEXT: StepWriter[] = [];
 
 export class StepWriter {
   readonly #sink: StepSink;
@@ -68,8 +68,8 @@ export class StepWriter {
   /** The start of the first text in the queue that has gone out in pieces. Its `length` is in UTF-16 units. */
   readonly #shown = { length: 0, bytes: 0, pieces: 0 };
   /** No more pieces may go until that text is in a step. */
-  #isTooMuch = false;
-  #isShowDue = false;
+  #mustStoreText = false;
+  #isPieceDue = false;
   #pause: ReturnType<typeof setTimeout> | undefined;
   #room: { promise: Promise<void>; resolve: () => void } | null = null;
 
@@ -88,7 +88,7 @@ export class StepWriter {
     queue.push(typeof queue.at(-1) === 'string' ? queue.pop() + text : text);
     this.#textLength += text.length;
     this.#next();
-    if (this.#sending === 'text') this.#showSoon();
+    if (this.#sending === 'text') this.#sendPieceSoon();
     // Half goes at once, because each cut copies the string.
     if (this.#textLength > MAX_TEXT) this.#dropText(this.#textLength - MAX_TEXT / 2);
     if (this.#textLength < FULL_TEXT) return NOW;
@@ -125,14 +125,14 @@ export class StepWriter {
     if (this.#sending !== null || this.#queue.length === 0) return;
     const first = this.#queue[0];
     const isText = typeof first === 'string';
-    if (isText && this.#queue.length === 1 && first.length < MAX_LIVE_BYTES && !this.#isTooMuch) {
+    if (isText && this.#queue.length === 1 && first.length < MAX_LIVE_BYTES && !this.#mustStoreText) {
       const wait = this.#textDueAt - performance.now();
       if (wait > 0) {
         this.#pause ??= setTimeout(() => {
           this.#pause = undefined;
           this.#next();
         }, wait);
-        this.#showSoon();
+        this.#sendPieceSoon();
         return;
       }
     }
@@ -145,12 +145,12 @@ export class StepWriter {
   }
 
   /** The pieces of one turn leave in one batch, for all tasks of the process. */
-  #showSoon(): void {
-    if (this.#isShowDue || !this.#sink.isLive()) return;
-    this.#isShowDue = true;
-    if (SHOWING.push(this) > 1) return;
+  #sendPieceSoon(): void {
+    if (this.#isPieceDue || !this.#sink.isLive()) return;
+    this.#isPieceDue = true;
+    if (WITH_NEW_TEXT.push(this) > 1) return;
     nextTurn(() => {
-      for (const writer of SHOWING.splice(0)) writer.#show();
+      for (const writer of WITH_NEW_TEXT.splice(0)) writer.#sendPiece();
     });
   }
 
@@ -158,8 +158,8 @@ export class StepWriter {
    * Sends the new text as a piece, unless it would overtake a step. The first text of an attempt is always a step. So a
    * follower that wants the numbers of its steps has said so before the first piece, see `TaskStep.n`.
    */
-  #show(): void {
-    this.#isShowDue = false;
+  #sendPiece(): void {
+    this.#isPieceDue = false;
     const text = this.#queue[0];
     if (typeof text !== 'string' || this.#queue.length > 1 || this.#sending === 'step' || this.#sentEnd === 0)
       return;
@@ -167,7 +167,7 @@ export class StepWriter {
     const shown = this.#shown;
     const data = text.length < MAX_LIVE_BYTES ? encoder.encode(text.slice(shown.length)) : null;
     if (data === null || shown.bytes + data.length > MAX_LIVE_BYTES || shown.pieces === MAX_LIVE_PIECES) {
-      this.#isTooMuch = true;
+      this.#mustStoreText = true;
       this.#next();
       return;
     }
@@ -197,11 +197,11 @@ export class StepWriter {
     return this.#sink.sendText(data.subarray(0, written), this.#sentEnd);
   }
 
-  /** So many bytes have left the queue. They include all that was shown, which fits into any step. */
+  /** Moves the position past `bytes` of text. All text that went out in pieces is among them. */
   #advance(bytes: number): void {
     this.#sentEnd += bytes;
     Object.assign(this.#shown, { length: 0, bytes: 0, pieces: 0 });
-    this.#isTooMuch = false;
+    this.#mustStoreText = false;
   }
 
   /** Removes the step at this place. The texts around it merge. */

@@ -77,7 +77,7 @@ export class Subscription {
     if ('steps' in push) {
       this.#after = push.after;
       this.#onAnswer(push);
-      // A heartbeat finds a loop that was left without a `return`.
+      // If nobody waits at a heartbeat, the loop may be abandoned. `next` opens the read again.
       if (push.steps.length === 0 && !isAwaited) return false;
     }
     for (const { data } of 'steps' in push ? push.steps : push) this.#bytes += data.length + OVERHEAD;

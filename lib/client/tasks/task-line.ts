@@ -99,6 +99,8 @@ interface Open {
   readonly resolve: (answer: TaskAnswer | TaskPage) => void;
   readonly reject: (error: FlowbusError) => void;
   readonly onPush: CallOptions['onPush'];
+  /** The reference under which the broker keeps this read open, or 0. */
+  followsAs: number;
   /** The latest answer with `more`. */
   latest: TaskAnswer | null;
   /** The next call of the same `order`. */
@@ -164,7 +166,7 @@ export class TaskLine {
   }
 
   /** `to` is the mailbox of the piece's task. Without a connection the piece is dropped. */
-  write(to: string, piece: LabelledPiece): void {
+  sendPiece(to: string, piece: LabelledPiece): void {
     if (this.#link === null) return;
     if (this.#pieces.get(to)?.push(piece) === undefined) this.#pieces.set(to, [piece]);
     this.#flushSoon();
@@ -193,9 +195,12 @@ export class TaskLine {
       open.failures = 0;
       if (open.onPush(reply as TaskAnswer | Piece[]) && staysOpen) return;
     }
-    if (staysOpen) this.#tell(taskCallFrame(ref, { call: 'unfollow' }));
-    if (open === undefined) return;
-    this.#sent.delete(ref);
+    if (open === undefined) {
+      if (staysOpen) this.#tell(taskCallFrame(ref, { call: 'unfollow' }));
+      return;
+    }
+    if (staysOpen) this.#unfollow(open);
+    else this.#take(ref);
     open.resolve(arePieces ? open.latest! : reply);
     this.#finish(open);
   }
@@ -259,6 +264,7 @@ export class TaskLine {
         resolve,
         reject,
         onPush,
+        followsAs: 0,
         latest: null,
         next: null,
         size: 0,
@@ -292,7 +298,16 @@ export class TaskLine {
   #take(ref: number): Open | undefined {
     const open = this.#sent.get(ref);
     this.#sent.delete(ref);
+    if (open !== undefined) open.followsAs = 0;
     return open;
+  }
+
+  /** The read stays in `#sent` until its time limit, because an error may cross this frame. */
+  #unfollow(open: Open): void {
+    if (open.followsAs === 0) return;
+    this.#tell(taskCallFrame(open.followsAs, { call: 'unfollow' }));
+    open.followsAs = 0;
+    this.#vacate(open);
   }
 
   #vacate(open: Open): void {
@@ -317,6 +332,7 @@ export class TaskLine {
     this.#open.delete(open.number);
     open.stopListening?.();
     open.reject(error);
+    this.#unfollow(open);
     if (open.pause === undefined) return;
     clearTimeout(open.pause);
     this.#repeat(open);
@@ -373,6 +389,7 @@ export class TaskLine {
       if (frame.length <= this.maxPayload) {
         open.size = frame.length;
         open.answerIn = ANSWER_LIMIT + (call.call === 'read' ? (call.wait ?? 0) : 0);
+        if (call.call === 'read' && call.follow && abilities & Ability.liveTasks) open.followsAs = ref;
         window.count++;
         window.bytes += frame.length;
         this.#sent.add(ref, open);

@@ -1,5 +1,6 @@
 /** A task as its asker sees it. The handle subscribes to the task only while somebody wants to know. */
 import { describe, FlowbusError } from '../../errors.js';
+import { plainSizeOf } from '../../wire/encrypted.js';
 import {
   hasEnded,
   isComplete,
@@ -17,9 +18,9 @@ import {
 import { TextCursor } from '../../wire/text-cursor.js';
 import { onAbort } from '../aborting.js';
 import { checkCallOptions, checkInteger, compressOf } from '../checks.js';
-import { plainSizeOf } from '../encryption/encryption.js';
 import type { Payload } from '../payload.js';
-import { type Bodies, FollowedStep, type TaskContent, type TaskStep } from './bodies.js';
+import type { Bodies, TaskContent } from './bodies.js';
+import { FollowedStep, type TaskStep } from './followed-step.js';
 import type { LargeBodies } from './large-bodies.js';
 import { type Push, Subscription } from './subscription.js';
 

@@ -234,7 +234,7 @@ class Worker implements JobTaker, Workplace {
   isStopped = false;
   isWindingDown = false;
   takesBegun = false;
-  #told: Promise<void> | undefined;
+  #stopHeard: Promise<void> | undefined;
   /** While it stops, it takes the children of these workers' tasks. */
   #awaitedWorkers: readonly Worker[] = [];
   /** By the address of their task. */
@@ -311,7 +311,7 @@ class Worker implements JobTaker, Workplace {
   /** It stays the taker of an agent's own mailbox, and returns the tasks that come for the listeners' sake. */
   async stop(): Promise<void> {
     this.isStopped = true;
-    const told = this.#told ?? this.windDown([this]);
+    const told = this.#stopHeard ?? this.windDown([this]);
     const consumer = this.#consumer;
     if (consumer?.taker === this && consumer.settings.capability !== null)
       this.parts.consumers.remove(consumer);
@@ -330,12 +330,12 @@ class Worker implements JobTaker, Workplace {
   windDown(workers: readonly Worker[]): Promise<void> {
     this.#awaitedWorkers = workers;
     const consumer = this.#consumer;
-    if (this.#told !== undefined || consumer === null) return this.#told ?? Promise.resolve();
+    if (this.#stopHeard !== undefined || consumer === null) return this.#stopHeard ?? Promise.resolve();
     const { consumers, taskLine } = this.parts;
     const parents = (): Attempt[] => this.#awaitedWorkers.flatMap((worker) => [...worker.#attempts.values()]);
     const hasRoom = (): boolean => this.#running < this.slots.wanted;
     this.isWindingDown = this.takesBegun = true;
-    this.#told = Promise.resolve().then(async () => {
+    this.#stopHeard = Promise.resolve().then(async () => {
       await consumers.told(consumer);
       this.takesBegun = false;
       void takeChildren(taskLine, consumers.mailboxOf(consumer), parents, hasRoom).then(() => {
@@ -343,7 +343,7 @@ class Worker implements JobTaker, Workplace {
         consumers.endIfLeaving(consumer);
       });
     });
-    return this.#told;
+    return this.#stopHeard;
   }
 
   #start(job: AssuredMessage, mark: JobMark | null, hasWaited: boolean): void {

@@ -121,7 +121,9 @@ class Attempt(Scope):
         event = self._delivery
         if "run" not in event or event is not self.job.event or self.job.is_lost:
             return False
-        return bool(time.time() * 1000 - event["timestamp"] / 1000 < event["lease"] / 2)
+        # Only the wall clock shows a delay on the way. If it is ahead, that merely costs a round trip.
+        age = max(time.time() - event["timestamp"] / 1e6, self._line.loop.time() - self._came_at)
+        return bool(age < event["lease"] / 2000)
 
     def _watch_deadline(self, left_ms: float | None, since: float) -> None:
         if left_ms is not None:

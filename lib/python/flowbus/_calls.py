@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import asyncio
-from collections import OrderedDict, defaultdict
+from collections import OrderedDict, defaultdict, deque
 from collections.abc import Callable
 from dataclasses import dataclass, field
 from typing import Any
@@ -35,6 +35,8 @@ class Call:
     timer: asyncio.TimerHandle | None = None
     was_heard: bool = False
     """A read that stays open has had an answer since its time limit began."""
+    is_following: bool = False
+    """The broker has kept the read open."""
 
     @property
     def cost(self) -> int:
@@ -62,6 +64,8 @@ class Calls:
         self._max_text = 0
         self._ref = 0
         self._sent: dict[int, Call] = {}
+        # An error may cross an `unfollow`.
+        self._unfollowed: deque[int] = deque(maxlen=1024)
         self._windows: defaultdict[str, _Window] = defaultdict(_Window)
 
     def add(self, call: Call) -> None:
@@ -79,7 +83,7 @@ class Calls:
         call = self._sent.get(event.get("ref", 0))
         stays_open = event["op"] == "piece" or "more" in event
         if call is None:
-            return stays_open
+            return stays_open or event.get("ref") in self._unfollowed
         is_last = not stays_open and (event["op"] != "part" or event["last"])
         call.was_heard = stays_open
         if error is not None:
@@ -88,15 +92,24 @@ class Calls:
             wants_more = call.each is None or call.each(event) is not False
             if is_last or not wants_more:
                 call.answer.set_result(event)
-        if stays_open and call.answer.done() and self._write is not None:
-            self._write(b'{"op":"unfollow","ref":%d}' % event["ref"])
-            is_last = True
         # A call that was given up keeps its room until now, because the broker still had it.
         if is_last:
-            del self._sent[event["ref"]]
-            self._windows[call.kind].used -= call.cost
-            self._pump(self._windows[call.kind])
+            self._free(event["ref"])
+        elif stays_open and not call.is_following:
+            call.is_following = True
+            call.answer.add_done_callback(lambda _: self._unfollow(event["ref"]))
         return True
+
+    def _unfollow(self, ref: int) -> None:
+        if ref in self._sent and self._write is not None:
+            self._write(b'{"op":"unfollow","ref":%d}' % ref)
+            self._unfollowed.append(ref)
+            self._free(ref)
+
+    def _free(self, ref: int) -> None:
+        call = self._sent.pop(ref)
+        self._windows[call.kind].used -= call.cost
+        self._pump(self._windows[call.kind])
 
     def connected(self, write: Callable[[bytes], None], max_text: int) -> None:
         self._write, self._max_text = write, max_text

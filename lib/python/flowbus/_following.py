@@ -50,7 +50,7 @@ class Subscription:
         steps = push.get("steps", [push])
         self._read["after"] = push.get("after", self._read["after"])
         self._bytes += sum(len(str(step["data"])) + _OVERHEAD for step in steps)
-        # A heartbeat finds a loop that was left without being closed.
+        # If nobody waits at a heartbeat, the loop may be abandoned. `next` opens the read again.
         return self._bytes < _MOST_WAITING and (was_awaited or bool(steps))
 
     def _ended(self, reading: asyncio.Task[Event]) -> None:
@@ -69,15 +69,14 @@ class TextCursor:
     """Text comes twice: in pieces, and later in stored steps. See "Live text" in docs/protocol.md."""
 
     def __init__(self) -> None:
-        self._given = self._stored = 0
-        self._attempt: int | None = None
+        self._given = self._stored = self._after = 0
 
     def step(self, event: Event, size: int) -> int:
         """Call this for every step. Returns how many of its `size` plain bytes the loop has already."""
-        # The `begin` of an attempt may have given way to its text.
-        if event["kind"] == "begin" or event["attempt"] != self._attempt:
+        # A `begin` may be among the steps that have given way.
+        if event["kind"] == "begin" or event["n"] != self._after + 1:
             self._given = self._stored = 0
-        self._attempt = event["attempt"]
+        self._after = event["n"]
         if event["kind"] != "text":
             return 0
         self._stored = event.get("textEnd", self._stored + size)

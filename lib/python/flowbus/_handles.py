@@ -68,11 +68,11 @@ class Step(Content):
 
     @property
     def n(self) -> int:
-        """Its number. Only stored steps have one, so a loop that reads `n` gets no more live text.
+        """Its number. Only stored steps have one, so a loop that reads `n` of a text gets no more live text.
 
         Its text then comes in stored steps, within a second.
         """
-        if self._on_number is not None:
+        if self._on_number is not None and self.kind == "text":
             self._on_number()
         return self._n
 

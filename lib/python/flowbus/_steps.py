@@ -47,7 +47,7 @@ class StepWriter:
         """The position behind the last step of text, in bytes."""
         self._shown = self._shown_bytes = 0
         """How many of `_texts` have gone out in pieces."""
-        self._is_too_much = asyncio.Event()
+        self._must_store = asyncio.Event()
         self._streaming: asyncio.Task[None] | None = None
 
     async def step(self, fields: Event, content: Content | None = None) -> Event:
@@ -69,7 +69,7 @@ class StepWriter:
         self._texts.append(text)
         self._length += len(text)
         if self._length >= _MOST_LIVE_BYTES:
-            self._is_too_much.set()
+            self._must_store.set()
         if self._streaming is None or self._streaming.done():
             self._streaming = self._line.spawn(self._stream())
         self._show()
@@ -92,7 +92,7 @@ class StepWriter:
         """Sends the new text as a piece, unless it would overtake a step. The first text is always a step."""
         if self._shown >= len(self._texts) or self._steps > 0 or self._sent_end == 0 or not self._is_live:
             return
-        if self._is_too_much.is_set():
+        if self._must_store.is_set():
             return
         text = "".join(self._texts[self._shown :])
         content = encode(text)
@@ -100,7 +100,7 @@ class StepWriter:
         # Half of a surrogate pair may yet get its other half.
         fits = len(text) <= self._room and content.text() == text
         if not fits or size > _MOST_LIVE_BYTES or self._shown >= _MOST_LIVE_PIECES:
-            return self._is_too_much.set()
+            return self._must_store.set()
         self._shown, self._shown_bytes = len(self._texts), size
         content = self._line.keys.encrypt(
             content, step_context(self._line.agent_id, "text", self._owner["task"])
@@ -116,7 +116,7 @@ class StepWriter:
             async with self._turn:
                 await self._flush()
             with contextlib.suppress(asyncio.TimeoutError):
-                await asyncio.wait_for(self._is_too_much.wait(), due - self._line.loop.time())
+                await asyncio.wait_for(self._must_store.wait(), due - self._line.loop.time())
 
     async def _flush(self) -> None:
         if not self._texts:
@@ -125,7 +125,7 @@ class StepWriter:
         parts = [encode(text[at : at + room]) for at in range(0, len(text), room)]
         self._texts, self._length, self._shown, self._shown_bytes = [], 0, 0, 0
         self._sent_end += sum(len(part.payload) for part in parts)
-        self._is_too_much.clear()
+        self._must_store.clear()
         try:
             for part in parts:
                 end += len(part.payload)

@@ -2,6 +2,7 @@
 
 import asyncio
 import os
+import time
 
 import pytest
 from support import until
@@ -44,12 +45,12 @@ async def running(worker, asker, name):
 async def test_text_comes_before_it_is_stored_and_once_to_a_late_loop(url, name, options):
     async with flowbus.connect(url, **options) as worker, flowbus.connect(url, **options) as asker:
         handle, task, end = await running(worker, asker, name)
-        early, text = Reader(handle), ""
+        early, text, began = Reader(handle), "", time.monotonic()
         for n in range(20):
             await task.write(f"ä{n} ")
             text += f"ä{n} "
             await early.has(text)
-        assert (await handle.refresh()).steps < 15, "much of the text was not stored yet"
+        assert (await handle.refresh()).steps <= 3 + (time.monotonic() - began) / 0.4, "text is stored seldom"
         late = Reader(handle)
         await late.has(text)
         await task.write("end")
@@ -109,6 +110,18 @@ async def test_a_loop_gets_steps_and_the_end_without_asking_again(url, proxy, na
         end.set()
         assert (await anext(steps)).kind == "done"
         proxy.cut()
+
+
+async def test_any_number_of_loops_may_leave_early(url, name):
+    async with flowbus.connect(url) as worker, flowbus.connect(url) as asker:
+        handle, _, end = await running(worker, asker, name)
+        began = time.monotonic()
+        for _ in range(100):
+            steps = aiter(handle)
+            await anext(steps)
+            await steps.aclose()
+        assert time.monotonic() - began < 9, "no loop has waited for the heartbeat of an earlier one"
+        end.set()
 
 
 async def test_a_handler_starts_without_a_word_from_its_worker(url, proxy, name):

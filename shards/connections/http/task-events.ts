@@ -1,11 +1,13 @@
 /** Writes the steps of a task to an event stream. With `live`, its text comes as it is written, each byte once. */
-import { plainSizeOf } from '../../../lib/client/encryption/encryption.js';
+
 import { FlowbusError } from '../../../lib/errors.js';
+import { plainSizeOf } from '../../../lib/wire/encrypted.js';
 import { Encoding } from '../../../lib/wire/frame.js';
 import { writeJson } from '../../../lib/wire/json-text.js';
 import { unpackPieces } from '../../../lib/wire/pieces.js';
 import {
   isComplete,
+  isWanted,
   type ReadCall,
   type Step,
   stepOfPiece,
@@ -28,7 +30,7 @@ export class TaskEvents {
   constructor(writer: EventWriter, read: ReadCall, textEnd: number) {
     this.#writer = writer;
     this.#read = read;
-    this.#cursor = new TextCursor(textEnd);
+    this.#cursor = new TextCursor(read.after, textEnd);
   }
 
   /** Resolves when the stream has ended. */
@@ -68,10 +70,9 @@ export class TaskEvents {
 
   /** The client has the first `known` bytes of the step's text. Only a client with the key can cut encrypted text. */
   #add({ textEnd, ...step }: Step, known: number, live?: true): void {
-    const { only } = this.#read;
     const { task, hidden } = this.#latest;
     // A live read gets all kinds.
-    if (only?.includes(step.kind) === false && step.n !== (task.endedAt === null ? -1 : task.steps)) return;
+    if (!isWanted(step.kind, this.#read.only)) return;
     const isCut = known > 0 && step.encoding === Encoding.text;
     const rest = isCut ? { ...step, data: step.data.subarray(known), signature: undefined } : step;
     const skip = known > 0 && !isCut ? known : undefined;

@@ -14,7 +14,7 @@ import { closeAgents, join, metric, nameOn, startBroker } from '../broker/node.j
 import { TcpProxy } from '../broker/proxy.js';
 import { Curl } from './http-callers.js';
 import { type JsonTaskAnswer, jobOf, succeed } from './raw-callers.js';
-import { Reader, workOnce } from './readers.js';
+import { assertFewSteps, Reader, workOnce } from './readers.js';
 
 describe('The followers of a task', function () {
   this.timeout(60_000);
@@ -108,6 +108,13 @@ describe('The followers of a task', function () {
       ]);
     });
 
+    it('in any number of loops that leave early', async () => {
+      const { task } = await scripted();
+      for (let n = 0; n < 100; n++) for await (const _ of task) break;
+      const response = await fetch(`http://127.0.0.1:${node.address.port}/metrics`);
+      assert.doesNotMatch(await response.text(), /code="LIMIT_REACHED".* [1-9]/);
+    });
+
     it('at their own pace, if their loop is slow', async () => {
       const [task, work, end] = await running();
       const steps = task[Symbol.asyncIterator]();
@@ -138,6 +145,12 @@ describe('The followers of a task', function () {
         assert.equal(await reader.end, 'Größe ist nicht alles.');
     });
 
+    it('only from a worker that counts it in bytes', async () => {
+      const { worker, task } = await scripted();
+      const step = { op: 'step', task: task.address, run: 'any', kind: 'text', data: 'Größe', textEnd: 5 };
+      assert.match((await worker.ask(step, 'error')).message!, /textEnd must be the bytes of UTF-8/);
+    });
+
     it('once through a reconnect', async () => {
       const follower = (await agent({}, proxy.url)).on('disconnect', () => {});
       const { task, worker, step, piece } = await scripted(follower);
@@ -163,7 +176,8 @@ describe('The followers of a task', function () {
         task: { address },
       } = await step('text', 'a', 1);
       stranger.send({ op: 'piece', task: address, run: 'any', data: 'x', textEnd: 2 });
-      await stranger.settle();
+      // This call takes the same way to the task's home.
+      await stranger.ask({ op: 'read', task: address }, 'error');
       piece('y', 2, { run: 'earlier' });
       piece('b', 2);
       await reader.untilText('ab');
@@ -174,12 +188,13 @@ describe('The followers of a task', function () {
       const keys = { encryptionKey: randomBytes(32), signingKey: privateKey, trustedKeys: publicKey };
       const [task, work, end] = await running(keys, await agent(keys));
       const reader = new Reader(task);
+      const began = performance.now();
       for (let text = '', n = 0; n < 20; n++) {
         void work.write(`ä${n} `);
         text += `ä${n} `;
         await reader.untilText(text);
       }
-      assert.ok((await task.refresh()).steps < 10, 'most of the text was not stored yet');
+      await assertFewSteps(task, began);
       void work.progress('half');
       void work.write('end');
       end();

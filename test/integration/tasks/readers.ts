@@ -1,4 +1,5 @@
 /** A follower and a worker that a test moves by hand. */
+import assert from 'node:assert/strict';
 import type { Agent, RunningTask, Task, TaskStep } from '../../../lib/client/index.js';
 import { until } from '../../support/until.js';
 
@@ -58,4 +59,10 @@ export async function workOnce(
     return ended;
   });
   return { task, end };
+}
+
+/** Text that was written since `began` has been stored at most every 400 ms. So most of it has come live. */
+export async function assertFewSteps(task: Task, began: number): Promise<void> {
+  const { steps } = await task.refresh();
+  assert.ok(steps <= 3 + (performance.now() - began) / 400, `${steps} steps`);
 }

@@ -16,12 +16,12 @@ describe('The cursor in the text of a task', () => {
         const take = (end: number, count: number): void => {
           for (let at = end - count; at < end; at++) got.push(at);
         };
-        let [end, stored] = [0, 0];
+        let [end, stored, n] = [0, 0, 0];
         for (const { size, copies, isStored } of [...writes, { size: 1, copies: 0, isStored: true }]) {
           end += size;
           for (let copy = 0; copy < copies; copy++) take(end, size - cursor.piece(end, size));
           if (!isStored) continue;
-          const step = { kind: 'text', attempt: 1, textEnd: namesPositions ? end : undefined } as const;
+          const step = { kind: 'text', n: ++n, textEnd: namesPositions ? end : undefined } as const;
           take(end, end - stored - cursor.step(step, end - stored));
           stored = end;
         }
@@ -31,10 +31,10 @@ describe('The cursor in the text of a task', () => {
   });
 
   it('begins anew with each attempt, even if its begin has given way', () => {
-    const cursor = new TextCursor();
-    const text = (attempt: number) => cursor.step({ kind: 'text', attempt, textEnd: 5 }, 5);
-    assert.deepEqual([text(1), text(1), text(2)], [0, 5, 0]);
-    cursor.step({ kind: 'begin', attempt: 2 }, 0);
-    assert.equal(text(2), 0);
+    const cursor = new TextCursor(1, 5);
+    const text = (n: number) => cursor.step({ kind: 'text', n, textEnd: 5 }, 5);
+    assert.deepEqual([text(2), text(9)], [5, 0]);
+    cursor.step({ kind: 'begin', n: 10 }, 0);
+    assert.equal(text(11), 0);
   });
 });

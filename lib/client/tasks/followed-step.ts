@@ -1,0 +1,66 @@
+/** A step as the loop over a task gives it. */
+import type { StepKind } from '../../wire/task.js';
+import type { TaskContent } from './bodies.js';
+
+const decoder = new TextDecoder('utf-8', { ignoreBOM: true });
+
+/** It differs from a `TaskContent` in that `text` is a string. */
+export interface TaskStep extends Omit<TaskContent, 'text'> {
+  /**
+   * Only stored steps have numbers. So a loop that reads `n` of a text gets no more live text: its text comes in stored
+   * steps, within a second. Live text that it had before has the number of the last stored step.
+   */
+  readonly n: number;
+  /** The payload, decoded as UTF-8. */
+  readonly text: string;
+}
+
+export class FollowedStep implements TaskStep {
+  /**
+   * The two getters are fields of each step, so that a spread and `JSON.stringify` keep them. All steps share their
+   * functions. With getters in a literal, each step would cost V8 some microseconds.
+   */
+  static readonly #N = {
+    enumerable: true,
+    get(this: FollowedStep): number {
+      if (this.kind === 'text') this.#onNumber();
+      return this.#content.n;
+    },
+  };
+  static readonly #VERIFIED = {
+    enumerable: true,
+    get(this: FollowedStep): boolean {
+      return this.#content.verified;
+    },
+  };
+
+  declare readonly n: number;
+  declare readonly verified: boolean;
+  readonly kind: StepKind;
+  readonly from: string;
+  readonly at: number;
+  readonly attempt: number;
+  readonly encoding: TaskContent['encoding'];
+  readonly payload: Uint8Array;
+  readonly encrypted: boolean;
+  readonly text: string;
+  readonly json = <T>(): T => this.#content.json();
+  readonly #content: TaskContent;
+  readonly #onNumber: () => void;
+
+  /** `known` bytes of the payload are left out. `onNumber` hears when the program reads `n` of a text. */
+  constructor(content: TaskContent, known: number, onNumber: () => void) {
+    this.#content = content;
+    this.#onNumber = onNumber;
+    this.kind = content.kind;
+    this.from = content.from;
+    this.at = content.at;
+    this.attempt = content.attempt;
+    this.encoding = content.encoding;
+    this.payload = known === 0 ? content.payload : content.payload.subarray(known);
+    this.encrypted = content.encrypted;
+    this.text = decoder.decode(this.payload);
+    Object.defineProperty(this, 'n', FollowedStep.#N);
+    Object.defineProperty(this, 'verified', FollowedStep.#VERIFIED);
+  }
+}
