@@ -19,6 +19,7 @@ import type { Fields } from './fields.js';
 import { Encoding, LANE_COUNT, LANE_NORMAL } from './frame.js';
 import { areLabelledPieces, labelOf, MAX_PIECE_DATA, takePieces } from './pieces.js';
 import { retryFrom } from './retry.js';
+import { SIGNATURE_SIZE } from './signature.js';
 import {
   ASKER_STEPS,
   type AskCall,
@@ -151,6 +152,8 @@ export function jsonPieceCallFrom(f: Fields, body: Body | undefined): PiecesCall
   const to = mailboxOfTask(task) ?? f.refuse('task', 'the address of a task');
   if (body === undefined || body.encoding > Encoding.avro || body.data.length > MAX_PIECE_DATA)
     f.refuse('data', `a text of at most ${MAX_LIVE_BYTES} bytes`);
+  if (body.signature !== undefined && body.signature.length !== 2 * SIGNATURE_SIZE)
+    f.refuse('signature', `hexadecimal of ${SIGNATURE_SIZE} bytes`);
   const label = labelOf(task, f.text('run', 1, MAX_TASK_ID));
   return takePieces(to, [{ ...body, label, textEnd: textEndFrom(f, body) }], 0);
 }

@@ -170,6 +170,12 @@ export interface ReadCall {
   readonly follow?: boolean | undefined;
   /** Steps of text name their position, and with `follow` the pieces come too. `only` does not apply. */
   readonly live?: boolean | undefined;
+  /**
+   * Only doors set these. `tag` names a read with `follow`, and a read with `ends` takes its `unfollow` to the home.
+   * Otherwise the home would count the task's end as read.
+   */
+  readonly tag?: number | undefined;
+  readonly ends?: number | undefined;
   /** A worker names its run. It gets TASK_LOST as soon as the task has ended or is no longer its own. */
   readonly run?: string | undefined;
   /** Asks for `input` in place of steps. */

@@ -75,6 +75,8 @@ const read = shape<ReadCall>({
   wait: orNothing(count),
   follow: orNothing(flag),
   live: orNothing(flag),
+  tag: orNothing(count),
+  ends: orNothing(count),
   run: orNothing(text),
   input: orNothing(flag),
   take: orNothing(flag),

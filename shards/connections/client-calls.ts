@@ -6,12 +6,12 @@
 import { type ErrorCode, FlowbusError } from '../../lib/errors.js';
 import { CountedMap } from '../../lib/queues/counted-map.js';
 import type { ClientCall, ListCall, ReadCall, TaskAnswer, TaskCall, TaskPage } from '../../lib/wire/task.js';
-import { refuse } from '../control/task-query.js';
+import { type Reply, refuse } from '../control/task-query.js';
 import type { Session } from '../routing/session.js';
 import { clientOfSession } from './client-of.js';
 import type { ConnectionContext } from './context.js';
 import type { WaitingMessage } from './moved-socket.js';
-import { callTask, listTasks, writePieces } from './task-calls.js';
+import { callTask, listTasks, type TaskClient, writePieces } from './task-calls.js';
 
 /** Reads and lists. An asker has one read open for each task that it follows. */
 const MAX_READS = 16_384;
@@ -28,6 +28,8 @@ const CALL_OVERHEAD = 1024;
 const MAX_UNSENT = 8 * 1024 * 1024;
 /** A follower with this many unsent bytes gets no pieces, and its read ends with the next answer. */
 const MAX_UNSENT_TO_FOLLOW = 1024 * 1024;
+
+const UNHEARD: Reply = { answer: () => false, pieces: () => false, fail() {} };
 
 /** The connection as its calls see it. */
 export interface Door {
@@ -95,7 +97,7 @@ export class ClientCalls {
     const client = { name, rights, session, owesParts };
     if (call.call === 'pieces' || call.call === 'unfollow') {
       if (call.call === 'pieces') writePieces(this.#context, client, call);
-      else if (this.#following.has(reference)) this.#close(this.#following.get(reference)!);
+      else this.#unfollow(client, reference);
       onEnd?.();
       return;
     }
@@ -107,11 +109,16 @@ export class ClientCalls {
         (error: unknown) => refuse({ fail }, error),
       );
     else
-      callTask(this.#context, client, call, {
-        answer: (answer) => this.#answer(pending, answer),
-        pieces: (packed) => this.#pieces(pending, packed),
-        fail,
-      });
+      callTask(
+        this.#context,
+        client,
+        call.call === 'read' && call.follow ? Object.assign(call, { tag: reference }) : call,
+        {
+          answer: (answer) => this.#answer(pending, answer),
+          pieces: (packed) => this.#pieces(pending, packed),
+          fail,
+        },
+      );
   }
 
   /**
@@ -126,6 +133,15 @@ export class ClientCalls {
     const input = all.map(({ open, after }) => open.asInput!(after));
     for (const pending of all) this.#close(pending);
     return input;
+  }
+
+  #unfollow(client: TaskClient, reference: number): void {
+    const pending = this.#following.get(reference);
+    if (pending === undefined) return;
+    this.#close(pending);
+    const { task, parent, run } = pending.open.call as ReadCall;
+    const after = Number.MAX_SAFE_INTEGER;
+    callTask(this.#context, client, { call: 'read', task, parent, run, after, ends: reference }, UNHEARD);
   }
 
   #answer(pending: Pending, answer: TaskAnswer): boolean {

@@ -90,18 +90,9 @@ function passOn(
   context.taskRouter.call(query, mayBeHidden ? hiding(client, reply) : reply);
 }
 
-/** Pieces count only with their bytes, so that they take no message from the agent's steps. Beyond that rate they are dropped. */
-export function writePieces(
-  context: ConnectionContext,
-  { name, rights }: TaskClient,
-  call: PiecesCall,
-): void {
-  try {
-    if (rights !== undefined) context.limiter.charge(rights, 'bytes', call.body.data.length);
-    context.taskRouter.sendPieces({ mailbox: call.to, caller: { name }, call });
-  } catch (error) {
-    if (!(error instanceof FlowbusError)) throw error;
-  }
+/** Pieces count towards no rate. The step that repeats them does, and the home takes only so many without one. */
+export function writePieces(context: ConnectionContext, { name }: TaskClient, call: PiecesCall): void {
+  context.taskRouter.sendPieces({ mailbox: call.to, caller: { name }, call });
 }
 
 export async function listTasks(

@@ -16,14 +16,14 @@ export function owns({ name, parent }: Caller, record: TaskRecord): boolean {
 /** A foreign task seems not to exist, so that nobody learns the ids of others. */
 export function find(book: Book, caller: Caller, address: string, action: 'read' | 'change'): Task {
   const task = book.byAddress.get(address);
-  const { admin, name } = caller;
-  const isAllowed =
-    task !== undefined &&
-    (owns(caller, task.record) ||
-      admin === 'change' ||
-      (action === 'read' && (admin === 'read' || task.record.worker === name)));
-  if (!isAllowed) throw new FlowbusError('UNKNOWN_TASK');
+  if (task === undefined || !isAllowed(caller, task.record, action)) throw new FlowbusError('UNKNOWN_TASK');
   return task;
+}
+
+/** A worker may read a task until another one begins it. */
+export function isAllowed(caller: Caller, record: TaskRecord, action: 'read' | 'change'): boolean {
+  if (caller.admin === 'change' || owns(caller, record)) return true;
+  return action === 'read' && (caller.admin === 'read' || record.worker === caller.name);
 }
 
 export function isHeldBy(task: Task, { name }: Caller, run: string): boolean {

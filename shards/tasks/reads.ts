@@ -5,7 +5,7 @@
 import { FlowbusError } from '../../lib/errors.js';
 import { hasEnded, type ReadCall, TASK_MARGIN, type TaskRecord } from '../../lib/wire/task.js';
 import { type Caller, type Reply, refuse } from '../control/task-query.js';
-import { find, findHeld, isHeldBy, lost, owns } from './access.js';
+import { find, findHeld, isAllowed, isHeldBy, lost, owns } from './access.js';
 import type { Book } from './book.js';
 import { bodyOf } from './messages.js';
 import { untilSafe } from './safe-wait.js';
@@ -19,6 +19,10 @@ export function read(book: Book, caller: Caller, call: ReadCall, room: number, r
   const task =
     run === undefined ? find(book, caller, call.task, 'read') : findHeld(book, caller, call.task, run);
   if (run !== undefined) noteHeard(task);
+  if (call.ends !== undefined) {
+    for (const one of task.watchers ?? []) if (one instanceof Follower) one.endIfTagged(caller, call.ends);
+    book.watchers.changed(task);
+  }
   const serve = (): void => {
     if (caller.parent !== undefined) book.keepForParent(task);
     if (call.take && caller.parent !== undefined) {
@@ -54,6 +58,7 @@ class Follower implements Watcher {
   #seen: TaskRecord | null = null;
   /** The bytes of the task's packed pieces that it has had since its last answer. */
   #shown = 0;
+  #isEnded = false;
 
   constructor(book: Book, task: Task, caller: Caller, call: ReadCall, room: number, reply: Reply) {
     this.task = task;
@@ -69,6 +74,11 @@ class Follower implements Watcher {
     task.readers += Number(this.#isAsker);
   }
 
+  /** Its next look ends the read, if that is the one that `ender` has given up. */
+  endIfTagged(ender: Caller, tag: number): void {
+    this.#isEnded ||= this.#call.tag === tag && this.#caller.name === ender.name;
+  }
+
   look(isDue: boolean): boolean {
     const { task } = this;
     const { run } = this.#call;
@@ -77,7 +87,10 @@ class Follower implements Watcher {
       // The journal may yet refuse the step that has ended the attempt.
       if (task.writes.length > 0) return true;
       this.#reply.fail(lost(task));
-    } else if (this.#pushSteps(isDue) && this.#pushPieces()) return true;
+    } else if (this.#isEnded) this.#reply.answer({ task: task.safe!, steps: [], after: this.#after });
+    else if (!isAllowed(this.#caller, task.record, 'read'))
+      this.#reply.fail(new FlowbusError('UNKNOWN_TASK'));
+    else if (this.#pushSteps(isDue) && this.#pushPieces()) return true;
     task.readers -= Number(this.#isAsker);
     return false;
   }
@@ -96,7 +109,13 @@ class Follower implements Watcher {
     // Pieces have no record, so a live follower needs the latest one first.
     if (steps.length === 0 && !isOver && !isDue && !this.#isLive) return true;
     const isUpToDate = this.#after >= record.steps;
-    if (this.#isAsker && isOver && isUpToDate && record.steps === task.record.steps)
+    if (
+      this.#isAsker &&
+      this.#call.ends === undefined &&
+      isOver &&
+      isUpToDate &&
+      record.steps === task.record.steps
+    )
       this.#book.markRead(task);
     const more = (this.#call.follow && isUpToDate && !isOver) || undefined;
     this.#shown = 0;

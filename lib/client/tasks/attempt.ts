@@ -322,6 +322,13 @@ export class Attempt {
   }
 
   async #live(): Promise<void> {
+    const hasRun = await this.#run();
+    // The home may have begun an attempt whose handler never started.
+    if (this.job.key !== null && (hasRun ? this.stop.hasFired : this.#isBegun)) this.#sayStopped();
+  }
+
+  /** Resolves with true if the handler has run. */
+  async #run(): Promise<unknown> {
     const { accept } = this.#place;
     if (accept !== undefined && !(await this.#isAccepted(accept))) return this.#giveBack();
     await this.#takeSlot();
@@ -350,7 +357,7 @@ export class Attempt {
       this.finish(this.failure('error', cause));
     }
     this.#dropHandler();
-    if (this.stop.hasFired && this.job.key !== null) this.#sayStopped();
+    return true;
   }
 
   /** The home keeps the key of a stopped handler until it hears this, or for some seconds. */

@@ -43,6 +43,8 @@ class StepWriter:
         """The calls of `step` that are under way."""
         self._texts: list[str] = []
         self._length = 0
+        self._half = ""
+        """The first half of a surrogate pair that ended the last write."""
         self._sent_end = 0
         """The position behind the last step of text, in bytes."""
         self._shown = self._shown_bytes = 0
@@ -64,8 +66,13 @@ class StepWriter:
     async def write(self, text: str) -> None:
         while self._length >= _MOST_TEXT:
             await asyncio.sleep(_FULL_PAUSE)
+        text, self._half = self._half + text, ""
+        if "\ud800" <= text[-1:] <= "\udbff":
+            text, self._half = text[:-1], text[-1]
         if not text:
             return
+        if not text.isascii():
+            text = encode(text).text()  # This joins the halves of surrogate pairs.
         self._texts.append(text)
         self._length += len(text)
         if self._length >= _MOST_LIVE_BYTES:
@@ -97,9 +104,7 @@ class StepWriter:
         text = "".join(self._texts[self._shown :])
         content = encode(text)
         size = self._shown_bytes + len(content.payload)
-        # Half of a surrogate pair may yet get its other half.
-        fits = len(text) <= self._room and content.text() == text
-        if not fits or size > _MOST_LIVE_BYTES or self._shown >= _MOST_LIVE_PIECES:
+        if len(text) > self._room or size > _MOST_LIVE_BYTES or self._shown >= _MOST_LIVE_PIECES:
             return self._must_store.set()
         self._shown, self._shown_bytes = len(self._texts), size
         content = self._line.keys.encrypt(

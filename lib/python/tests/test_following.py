@@ -139,3 +139,14 @@ async def test_a_handler_starts_without_a_word_from_its_worker(url, proxy, name)
         await begun.wait()
         assert (await handle.refresh()).state == "working"
         proxy.cut()
+
+
+async def test_a_surrogate_pair_may_be_split_over_two_writes(url, name):
+    async with flowbus.connect(url) as worker, flowbus.connect(url) as asker:
+        handle, task, end = await running(worker, asker, name)
+        reader = Reader(handle)
+        await task.write("a\ud83d")
+        await reader.has("a")
+        await task.write("\ude00b")
+        end.set()
+        assert await reader.end == "a😀b"

@@ -1,7 +1,7 @@
 /** Pushed steps, live text and the early begin, on a node with four shards. chaos/live-text.test.ts has the outages. */
 import assert from 'node:assert/strict';
 import { generateKeyPairSync, randomBytes } from 'node:crypto';
-import { readdirSync, statSync } from 'node:fs';
+import { readdirSync, readFileSync, statSync } from 'node:fs';
 import { join as joinPath } from 'node:path';
 import { setTimeout as sleep } from 'node:timers/promises';
 import type { Agent, ConnectOptions, RunningTask, Task } from '../../../lib/client/index.js';
@@ -115,6 +115,31 @@ describe('The followers of a task', function () {
       assert.doesNotMatch(await response.text(), /code="LIMIT_REACHED".* [1-9]/);
     });
 
+    it('only while they may read the task', async () => {
+      const { task, worker } = await scripted();
+      await worker.ask({ op: 'read', task: task.address, follow: true, ref: 7 });
+      const { mailbox, offset } = worker.messages[0];
+      await worker.ask({ op: 'subscribe', capability, prefetch: 0 }, 'consuming');
+      await worker.ask({ op: 'release', mailbox, offset });
+      await (await agent()).work(capability, () => 'secret');
+      assert.equal((await worker.next('error', 7)).code, 'UNKNOWN_TASK');
+      assert.doesNotMatch(JSON.stringify(worker.all('read')), /secret/);
+    });
+
+    it('and leave the result unread, if they have left before it', async () => {
+      const { task, step } = await scripted();
+      for await (const _ of task) break;
+      await task.refresh();
+      await step('done', 'unread');
+      const journals = readdirSync(dataDir, { recursive: true, encoding: 'utf8' })
+        .filter((file) => file.endsWith('.journal'))
+        .map((file) => readFileSync(joinPath(dataDir, file), 'latin1'));
+      assert.match(
+        journals.join(),
+        new RegExp(`"kind":"done","from":"[^"]*","task":{"address":"${task.address}`),
+      );
+    });
+
     it('at their own pace, if their loop is slow', async () => {
       const [task, work, end] = await running();
       const steps = task[Symbol.asyncIterator]();
@@ -145,10 +170,12 @@ describe('The followers of a task', function () {
         assert.equal(await reader.end, 'Größe ist nicht alles.');
     });
 
-    it('only from a worker that counts it in bytes', async () => {
+    it('only in pieces and steps that are well-formed', async () => {
       const { worker, task } = await scripted();
       const step = { op: 'step', task: task.address, run: 'any', kind: 'text', data: 'Größe', textEnd: 5 };
       assert.match((await worker.ask(step, 'error')).message!, /textEnd must be the bytes of UTF-8/);
+      const signed = { ...step, op: 'piece', textEnd: 7, signature: 'ab'.repeat(96) };
+      assert.match((await worker.ask(signed, 'error')).message!, /signature must be/);
     });
 
     it('once through a reconnect', async () => {
