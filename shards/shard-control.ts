@@ -104,6 +104,7 @@ export class ShardControl implements ControlHandler {
         break;
       case 'majority':
         mailboxes.relocation.copies.heardMajority(message.awaited);
+        cluster.heardMajority(message.awaited !== null);
         break;
       case 'older-nodes':
         cluster.olderNodes = message.nodes;

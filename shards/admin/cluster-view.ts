@@ -31,6 +31,8 @@ export class ClusterView {
   olderNodes: readonly string[] = [];
   /** The URLs at which agents reach the live nodes. */
   addresses: readonly string[] = [];
+  /** Since when this node hears no majority, or null. A gateway that has just started knows none of the silent nodes. */
+  #inMinoritySince: number | null = Date.now();
   readonly #exchange: Exchange;
   readonly #slot: number | null;
   readonly #pending: PendingRequests<Asked>;
@@ -54,8 +56,13 @@ export class ClusterView {
     return nodes;
   }
 
+  heardMajority(isHeard: boolean): void {
+    this.#inMinoritySince = isHeard ? null : (this.#inMinoritySince ?? Date.now());
+  }
+
   /** Whether a mailbox may have another home: its `rival`, which is still moving messages, or one on a silent node. */
   async mayHaveMailbox(rival: string | undefined): Promise<boolean> {
+    if (this.#inMinoritySince !== null && Date.now() - this.#inMinoritySince < DOUBT) return true;
     const nodes = await this.nodes().catch(() => null);
     // A node that lives and has no `version` has no link to this one.
     const isInDoubt = ({ node, state, since, version }: ClusterNode): boolean =>

@@ -27,6 +27,8 @@ import type { Tasks } from './tasks.js';
 const SILENCE = MAX_READ_WAIT + 5000;
 /** Silence is counted in steps of this length (ms). A shard that stalls misses steps, and so blames no other. */
 const SWEEP = 1000;
+/** When a mailbox moves, the news of its old home's end may come before that of the new home, by less than this (ms). */
+const MOVE_GAP = 250;
 /** Each task that somebody follows has one call open. */
 const MAX_SENT = 131_072;
 /** While a link has a larger backlog (bytes), reads fail and pieces are dropped. They could fill the memory. */
@@ -67,19 +69,24 @@ export class TaskRouter {
   // The caller's side.
 
   call(query: TaskQuery, given: Reply): void {
+    const isClustered = this.#parts.exchange.gateway !== null;
+    const reply =
+      isClustered && query.call.call !== 'ask' ? this.#unknownAsUnavailable(query.mailbox, given) : given;
+    this.#route(query, reply, isClustered);
+  }
+
+  #route(query: TaskQuery, reply: Reply, mayBeMoving: boolean): void {
     const { table, mailboxes, exchange } = this.#parts;
     const { call } = query;
-    const isClustered = exchange.gateway !== null;
-    const reply =
-      isClustered && call.call !== 'ask' ? this.#unknownAsUnavailable(query.mailbox, given) : given;
     // A parent must not record a child that has no mailbox.
     const name = call.call === 'ask' && table.named(call.to) === undefined ? call.to : query.mailbox;
     const mailbox = table.named(name);
     if (mailbox !== undefined && !this.#isHere(mailbox)) this.#send(mailbox, query, reply);
     else if (mailbox !== undefined) this.#answerHere(query, reply);
-    else if (!mailboxes.isOpen && !isClustered) reply.fail(new FlowbusError('NO_JOURNAL'));
-    else if (table.isComplete) reply.fail(noHomeFor(name, call));
-    else reply.fail(new FlowbusError('MAILBOX_UNAVAILABLE', TABLE_INCOMPLETE));
+    else if (!mailboxes.isOpen && exchange.gateway === null) reply.fail(new FlowbusError('NO_JOURNAL'));
+    else if (!table.isComplete) reply.fail(new FlowbusError('MAILBOX_UNAVAILABLE', TABLE_INCOMPLETE));
+    else if (mayBeMoving) setTimeout(() => this.#route(query, reply, false), MOVE_GAP).unref();
+    else reply.fail(noHomeFor(name, call));
   }
 
   sendPieces(query: PiecesQuery): void {

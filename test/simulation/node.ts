@@ -94,6 +94,7 @@ export class SimulatedNode {
   #links: NodeLinks;
   #segment: AttachedSegment;
   readonly #disk: SimulatedDisk;
+  hasFailedFlush = false;
   #diskFault: DiskFault | null;
   /** When the disk became full (ms). Infinity while it has room. */
   fullSince: number;
@@ -475,6 +476,7 @@ export class SimulatedNode {
       }) as typeof writeSync,
       sync: (fd: number, done: (error: Error | null) => void): void => {
         const error = this.#diskFault === 'broken' ? new Error('the disk is broken') : null;
+        this.hasFailedFlush ||= error !== null;
         const end = this.#disk.flush(fd);
         const finish = (): void => {
           end(error !== null);

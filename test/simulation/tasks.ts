@@ -162,7 +162,10 @@ export class Tasks {
     };
     const checkNumber = ({ n, kind }: TaskStep, seen: string): void => {
       // A retry takes the place of the failure before it.
-      const isNext = n === (last?.n ?? 0) + 1 || (kind === 'retry' && n === (last?.n ?? 0) + 2);
+      const isNext =
+        n === (last?.n ?? 0) + 1 ||
+        (kind === 'retry' && n === (last?.n ?? 0) + 2) ||
+        this.#mayLack(known, (last?.n ?? 0) + 1, n);
       if (!isNext || (last !== undefined && isEnd(last) && kind !== 'retry'))
         this.#found('wrong-steps', name, `gave step ${n}, ${kind}, after ${last?.n}, ${last?.kind}`);
       if ((known.steps.get(n) ?? seen) !== seen)
@@ -188,6 +191,12 @@ export class Tasks {
           this.#found('wrong-steps', name, `ended with step ${last?.n}, ${last?.kind}`);
       },
     };
+  }
+
+  /** A disk whose flush fails may lose any step that was not safe. No follower has had such a step. */
+  #mayLack({ steps }: Known, first: number, next: number): boolean {
+    const wasSeen = [...steps.keys()].some((n) => n >= first && n < next);
+    return next > first && !wasSeen && this.#stage.nodes.some(({ hasFailedFlush }) => hasFailedFlush);
   }
 
   // Workers.

@@ -40,6 +40,8 @@ const MAX_HELD = 65_536;
 const MAX_ENDED = 1024;
 /** The time between two requests for a copy (ms). */
 const RETRY = 500;
+/** A restarted gateway has this long (ms) to bring the news that a handover has worked. */
+const RELINK_WAIT = 5000;
 /** The upper limit for the doubling of `SILENCE`. */
 const MAX_SILENCE = 16_000;
 /** The most runs of finished offsets in one record. */
@@ -59,6 +61,8 @@ export class Replication {
   readonly #questions: PendingRequests<MailboxReplica>;
   /** Ended copies by name. Their nodes may have missed the request to end them. */
   readonly #ended = new Map<string, HomeRecord>();
+  /** The handovers whose answer was lost with the gateway, each with the end of its wait. Until then nobody is served here. */
+  readonly #unsettled = new Map<MailboxReplica, number>();
   /** The periodic check looks only at these replicas. They wait for an answer, or an agent waits for them. */
   readonly #watched = new Set<MailboxReplica>();
   /** Replicas that need a copy and wait for their turn to ask. */
@@ -81,7 +85,7 @@ export class Replication {
     this.#relocation = relocation;
     this.#questions = new PendingRequests((replica) => {
       replica.asking = 0;
-      if (replica.home.isHandedOver) this.#keep(replica);
+      if (replica.home.isHandedOver) this.#unsettled.set(replica, exchange.clock + RELINK_WAIT);
     }, FIRST_COPY_REF);
     table.onRemoved = ({ name }) => {
       const replica = this.#replicas.get(name);
@@ -330,6 +334,11 @@ export class Replication {
     // If this process was stalled, answers may be waiting unread.
     const heldUp = clock - this.#checkedAt > SILENCE / 2;
     this.#checkedAt = clock;
+    for (const [replica, until] of this.#unsettled) {
+      if (clock < until) break;
+      this.#unsettled.delete(replica);
+      if (replica.home.isHandedOver && !replica.home.isOutranked && replica.asking === 0) this.#keep(replica);
+    }
     chores.background('the check of copies', this.#checkAll(clock, heldUp));
   }
 

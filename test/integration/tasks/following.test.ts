@@ -310,6 +310,18 @@ describe('The followers of a task', function () {
       proxy.cut();
     });
 
+    it('and free its key at once, if it is cancelled before its handler starts', async () => {
+      await (await agent({}, proxy.url)).work(capability, () => {});
+      const thaw = proxy.freeze();
+      const first = await asker.task({ capability }, '', { key: 'k' });
+      await until('the begin', async () => (await first.refresh()).state === 'working');
+      await first.cancel();
+      const second = await asker.task({ capability }, '', { key: 'k' });
+      thaw();
+      await second.result();
+      assert.ok(second.startedAt! - first.endedAt! < 4500, 'the key was kept for 5 s');
+    });
+
     it('only when its worker has accepted it', async () => {
       let offers = 0;
       await (await agent()).work(capability, () => {}, { accept: () => ++offers < 0 });

@@ -6,6 +6,7 @@ import {
   ack,
   answered,
   assured,
+  checkAfter,
   cluster,
   consume,
   copiedSettingsOf,
@@ -112,6 +113,24 @@ describe('a retirement', () => {
     a.isFull = false;
     await runUntil(() => nodeOfHome() === 'a');
     assert.equal(total(), 1);
+  });
+
+  it('takes a mailbox back only after a wait, if its gateway dies during the handover', async () => {
+    const [, b] = await begin('ab');
+    const consumer = open(b, 1, 'consumer');
+    const { tag, topic } = await groupOn('b', consumer, { prefetch: 1 });
+    await assured(open(b, 0, 'publisher'), topic, 'first');
+    const [home] = b.shards.flatMap(({ table }) => table.find(tag)?.home ?? []);
+    b.shards[0].retire();
+    await runUntil(() => home.isSuspended);
+    await ack(consumer, tag, consumer.sink.got[0].offset);
+    cluster.way('a', 'b').stuck = true;
+    await runUntil(() => home.isHandedOver);
+    b.killGateway();
+    await checkAfter(1000);
+    assert.equal(home.isHandedOver, true);
+    await checkAfter(5000);
+    assert.equal(home.isHandedOver, false);
   });
 
   it('is refused with replicas 2 when only one node would remain', async () => {

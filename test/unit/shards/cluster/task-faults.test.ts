@@ -18,6 +18,7 @@ import {
   eachWithCluster,
   end,
   open,
+  runUntil,
   settingsOf,
 } from './mailbox-cluster.js';
 
@@ -122,6 +123,26 @@ describe('a task', () => {
     ];
     const codes = await answered(Promise.all(calls.map((one) => one.catch(({ code }) => code))));
     assert.deepEqual(codes, ['JOURNAL_FULL', 'MAILBOX_UNAVAILABLE']);
+  });
+
+  it('finds a mailbox whose home is announced a moment after the call', async () => {
+    const [a] = await begin('a', 'b');
+    const asking = call(a, 'boss', { call: 'ask', to: MAILBOX, id: 'one', body: BODY, lane: 2 });
+    await work(open(a, 0, 'ann'));
+    let state = '';
+    void asking.then(({ task }) => (state = task.state));
+    await runUntil(() => state === 'waiting');
+  });
+
+  it('is not called unknown by a node that has just lost its majority', async () => {
+    const [a] = await begin('a');
+    await work(open(a, 0, 'ann'));
+    const read = () =>
+      answered(call(a, 'boss', { call: 'read', task: `${'0'.repeat(20)}@${MAILBOX}`, after: 0 }));
+    a.shards[0].cluster.heardMajority(false);
+    await assert.rejects(read(), { code: 'MAILBOX_UNAVAILABLE' });
+    a.shards[0].cluster.heardMajority(true);
+    await assert.rejects(read(), { code: 'UNKNOWN_TASK' });
   });
 
   it('is only unavailable while its node stops', async () => {
