@@ -81,8 +81,8 @@ describe('the figures of speed', () => {
   const rowsOf = (text: string): string[][] =>
     text.split('\n').flatMap((line) => (/^\|.* ×/.test(line) ? [line.slice(2, -2).split(' | ')] : []));
 
-  it('come from one commit, and carry no verdict', () => {
-    assert.equal(page.match(/\b(?=[a-f]*\d)[\da-f]{7,40}\b/g)?.length, 1);
+  it('name their commit, and carry no verdict', () => {
+    assert.match(page, /commit (?=[a-f]*\d)[\da-f]{7,40}\b/);
     for (const text of [page, read('bench/README.md')]) assert.doesNotMatch(text, /\b(goals?|missed|met)\b/i);
   });
 

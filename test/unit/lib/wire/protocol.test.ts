@@ -150,6 +150,7 @@ describe('the protocol pages', () => {
       'last',
       'leave',
       'nack',
+      'piece',
       'ping',
       'publish',
       'put',
