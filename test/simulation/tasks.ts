@@ -165,7 +165,7 @@ export class Tasks {
       const isNext =
         n === (last?.n ?? 0) + 1 ||
         (kind === 'retry' && n === (last?.n ?? 0) + 2) ||
-        this.#mayLack(known, (last?.n ?? 0) + 1, n);
+        this.#mayLack(known, (last?.n ?? 0) + 1, kind === 'retry' ? n - 1 : n);
       if (!isNext || (last !== undefined && isEnd(last) && kind !== 'retry'))
         this.#found('wrong-steps', name, `gave step ${n}, ${kind}, after ${last?.n}, ${last?.kind}`);
       if ((known.steps.get(n) ?? seen) !== seen)
