@@ -32,6 +32,11 @@ describe('the simulator (long)', function () {
     assert.equal(status, 0, text);
   });
 
+  it('sees no handler start on an answer that waited while its process was blocked', async () => {
+    const { status, text } = await simulate('--scenario', 'tasks', '--seed', '320358', '--without', 'part');
+    assert.equal(status, 0, text);
+  });
+
   it('repeats a run, whatever fails in it', async () => {
     const options = ['--seed', '7', '--scenario', 'work', '--nodes', '2'];
     const [first, second] = await Promise.all([simulate(...options), simulate(...options)]);

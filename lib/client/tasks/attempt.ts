@@ -341,7 +341,7 @@ export class Attempt {
     if (!this.#take('begun')) return;
     // Another handler may have blocked the process beyond the lease while the job or the home's answer was under way.
     const isLate = performance.now() - this.#sentAt > this.job.lease / 2;
-    if (isLate || this.#isInDoubt || this.job.isLost) await this.#check();
+    if (isLate || this.#isInDoubt || this.job.isLost) await this.#confirm();
     if (!this.isRunning) return;
     this.#runClock();
     // The job may have come again meanwhile, so only now does it get its payload.
@@ -358,6 +358,13 @@ export class Attempt {
     }
     this.#dropHandler();
     return true;
+  }
+
+  /** Like `#check`, but asks again if the process was blocked while the answer was under way. */
+  async #confirm(): Promise<void> {
+    const askedAt = performance.now();
+    await this.#check();
+    if (performance.now() - askedAt > Math.max(this.job.lease / 2, TICK)) await this.#confirm();
   }
 
   /** The home keeps the key of a stopped handler until it hears this, or for some seconds. */
