@@ -94,6 +94,10 @@ export class SimulatedMesh {
   readonly #partings: Span[];
   /** Live messages that were published in these times may be lost. */
   readonly #losses: Span[];
+  /** The dead nodes whose mailboxes a node that has started since does not know. */
+  readonly #unheard = new Set<string>();
+  /** When the latest of those came back. */
+  #mergedAt = Number.NEGATIVE_INFINITY;
 
   constructor(world: World) {
     this.#world = world;
@@ -108,6 +112,8 @@ export class SimulatedMesh {
   join(name: string, process: Process, gateway: MeshGateway): Mesh {
     const station: Station = { name, process, gateway, part: new Map(), views: new Map() };
     this.#stations.set(name, station);
+    if (this.#unheard.delete(name)) this.#mergedAt = this.#world.now;
+    for (const other of this.#stations.values()) if (other.process.isDead) this.#unheard.add(other.name);
     const isLinked = (other: Station): boolean => station.views.get(other.name)?.link?.to === other;
     const others = (): Station[] => this.#living().filter((other) => this.#isHeard(station, other));
     return {
@@ -177,6 +183,11 @@ export class SimulatedMesh {
   /** Whether any two nodes were partitioned after time `at`. */
   wasPartedSince(at: number): boolean {
     return this.#partings.some(({ to }) => to > at);
+  }
+
+  /** Whether two homes of a mailbox may have merged after time `at`, although no partition had separated them. */
+  mayHaveMergedSince(at: number): boolean {
+    return this.#mergedAt > at;
   }
 
   /** The time at which one node learns of a subscription made on the other at time `at`. */

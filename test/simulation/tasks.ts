@@ -231,7 +231,7 @@ export class Tasks {
 
   onBegin(name: string, life: Life): Attempt {
     const { attempts } = this.#known.get(name)!;
-    const { world } = this.#stage;
+    const { world, mesh } = this.#stage;
     const id = this.#attempts.length;
     const before = attempts.at(-1);
     const attempt: Attempt = { id, task: name, life, began: world.now, outputs: 0, end: null };
@@ -242,7 +242,7 @@ export class Tasks {
     const { end, began } = before;
     const text = `begins on ${life.process.name}. ${before.life.process.name} began it at ${world.secondsAt(began)}`;
     if (end === null) this.#found('task-shared', name, `${text}, and still works on it`);
-    else if (end !== 'threw' && end !== 'put it off')
+    else if (end !== 'threw' && end !== 'put it off' && !mesh.mayHaveMergedSince(began - HEALING))
       this.#found('needless-attempt', name, `${text}, and ${end}`);
     return attempt;
   }
