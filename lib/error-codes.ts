@@ -248,7 +248,7 @@ export const ERRORS = {
     409,
   ),
   TASK_FULL: wire.permanent(
-    'The task has as many questions, answers, notes and subtasks as it may have.',
+    'The task has as many checkpoints, questions, answers, notes and subtasks as it may have.',
     'Split the work into several tasks.',
     409,
   ),
@@ -370,6 +370,10 @@ export const ERRORS = {
   TASK_FAILED: client.permanent(
     'The task has failed.',
     "Read the error's message, and mend its cause. Then run the task again.",
+  ),
+  TASK_SUSPENDED: client.permanent(
+    'The task only waits, so it has left this worker.',
+    'Nothing is wrong. A worker will run its handler again when the wait is over.',
   ),
   TASK_CANCELLED: client.permanent('The task was cancelled.', 'To run it after all, retry it.'),
 

@@ -108,6 +108,7 @@ export class ShardControl implements ControlHandler {
         break;
       case 'older-nodes':
         cluster.olderNodes = message.nodes;
+        cluster.notDurable = message.notDurable;
         break;
       case 'addresses':
         cluster.setAddresses(message.urls, this.#sessions.all());

@@ -12,7 +12,15 @@ export type { AgentState, Balance, WhenSlow } from '../wire/control.js';
 export type { Priority } from '../wire/frame.js';
 export type { Offer, Offers } from '../wire/offers.js';
 export type { Retry } from '../wire/retry.js';
-export type { StepKind, TaskCause, TaskFailure, TaskRecord, TaskState } from '../wire/task.js';
+export type {
+  Checkpoint,
+  StepKind,
+  Suspension,
+  TaskCause,
+  TaskFailure,
+  TaskRecord,
+  TaskState,
+} from '../wire/task.js';
 export { Agent, type AgentCounts } from './agent.js';
 export type { AgentUpdate } from './connection/profile.js';
 export type { DrainOptions } from './draining.js';
@@ -44,7 +52,8 @@ export type { Key } from './signing/keys.js';
 export type { TaskList, TaskListOptions, TaskOptions } from './tasks/asker.js';
 export type { TaskContent } from './tasks/bodies.js';
 export type { TaskStep } from './tasks/followed-step.js';
-export type { Notes, RunningTask, TaskHandler } from './tasks/running-task.js';
+export type { Notes } from './tasks/notes.js';
+export type { AskOptions, RunningTask, StepOptions, TaskHandler } from './tasks/running-task.js';
 export type { OnQuestion, Task } from './tasks/task.js';
 export type { Tuned } from './tasks/tuner.js';
 export type { Work, WorkOptions } from './tasks/worker.js';

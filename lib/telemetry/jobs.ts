@@ -8,7 +8,7 @@ import type { TappedPayload } from './tap.js';
  * `blocked`: an earlier job has its key. `delayed`: its publisher wants it delivered later. `resting`: it waits
  * for a retry. `running`: a consumer has it, and has not acked it.
  */
-export const JOB_STATES = ['waiting', 'blocked', 'delayed', 'resting', 'running'] as const;
+export const JOB_STATES = ['waiting', 'blocked', 'delayed', 'resting', 'running', 'suspended'] as const;
 export type JobState = (typeof JOB_STATES)[number];
 
 /** What `needsReader` means, for people. */

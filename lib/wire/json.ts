@@ -164,7 +164,7 @@ export type JsonOp =
   | { op: 'ping'; ref: number; hung?: { topic: string; ms: number } };
 
 /** The welcome names these, so that a client can tell an older broker at the call. */
-export const JSON_ABILITIES = ['tasks', 'payloads', 'last', 'keepJobs', 'liveTasks'] as const;
+export const JSON_ABILITIES = ['tasks', 'payloads', 'last', 'keepJobs', 'liveTasks', 'durableTasks'] as const;
 
 export interface JsonWelcome {
   op: 'welcome';

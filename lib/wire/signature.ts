@@ -5,7 +5,7 @@
 import { EXTENSION_PREFIX, Extension, endOfExtension, findExtension } from './extensions.js';
 import { Flag, OFFSET_LANE, OFFSET_PAYLOAD_SIZE, readU32 } from './frame.js';
 import { writePrefix } from './outgoing-extensions.js';
-import type { Body, StepKind } from './task.js';
+import type { Body } from './task.js';
 import { utf8 } from './text.js';
 
 /** The size of an Ed25519 signature in bytes. */
@@ -67,7 +67,7 @@ export function signedBytesOfMessage(
 }
 
 /** The address and the kind are signed, so that a step cannot pass as a result, or as a step of another task. */
-export function signedBytesOfStep(from: string, address: string, kind: StepKind, body: Body): Uint8Array {
+export function signedBytesOfStep(from: string, address: string, kind: string, body: Body): Uint8Array {
   return joined([STEP_LABEL, utf8(from), utf8(address), utf8(kind)], body.encoding, body.data);
 }
 

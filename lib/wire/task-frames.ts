@@ -15,7 +15,7 @@ import { copyOf, Encoding, FrameType, HEADER_SIZE, readU32, writeU32 } from './f
 import { unpackPieces } from './pieces.js';
 import { briefBytes } from './slab.js';
 import { STAND_IN_BODY } from './stand-in.js';
-import type { Body, ClientCall, Piece, Step, TaskAnswer, TaskPage, TaskRecord } from './task.js';
+import type { Body, Checkpoint, ClientCall, Piece, Step, TaskAnswer, TaskPage, TaskRecord } from './task.js';
 import { callFrom, MAX_NUMBER, signatureFrom } from './task-parser.js';
 import { utf8Size } from './text.js';
 import { asControlFrame } from './writer.js';
@@ -59,8 +59,19 @@ function withSize({ encoding, signature, data }: Body): object {
   return { encoding, signature, size: data.length };
 }
 
-function headOfStep({ n, kind, at, from, attempt, textEnd, encoding, signature, data }: Step): object {
-  const head = { n, kind, at, from, attempt, textEnd, encoding, signature, size: data.length };
+function headOfStep({
+  n,
+  kind,
+  at,
+  from,
+  attempt,
+  textEnd,
+  checkpoint,
+  encoding,
+  signature,
+  data,
+}: Step): object {
+  const head = { n, kind, at, from, attempt, textEnd, checkpoint, encoding, signature, size: data.length };
   return head satisfies Record<Exclude<keyof Step, 'data'> | 'size', unknown>;
 }
 
@@ -107,6 +118,7 @@ export function readTaskAnswer(b: Uint8Array, start: number, end: number): TaskA
       from: step.any('from') as string,
       attempt: step.any('attempt') as number,
       ...(step.any('textEnd') !== undefined && { textEnd: step.integer('textEnd', 1, MAX_NUMBER) }),
+      ...(step.any('checkpoint') !== undefined && { checkpoint: step.any('checkpoint') as Checkpoint }),
       ...nextBody(step),
     }),
   );

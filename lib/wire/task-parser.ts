@@ -24,6 +24,7 @@ import {
   ASKER_STEPS,
   type AskCall,
   type Body,
+  type Checkpoint,
   type ClientCall,
   isWorkerStep,
   type ListCall,
@@ -32,8 +33,10 @@ import {
   MAX_LATER,
   MAX_LIVE_BYTES,
   MAX_READ_WAIT,
+  MAX_SLEEP,
   MAX_TASK_ID,
   MAX_TASK_PAGE,
+  MAX_WAITS,
   mailboxOfTask,
   type Parent,
   type PiecesCall,
@@ -44,6 +47,8 @@ import {
   TASK_STATES,
   type TaskFailure,
   type TaskFilter,
+  WAIT_KINDS,
+  type Wait,
   WORKER_STEPS,
 } from './task.js';
 import { toHex, utf8Size } from './text.js';
@@ -170,9 +175,23 @@ function textEndFrom(f: Fields, body: Body): number {
 function contentOf(kind: StepCall['kind'], f: Fields, body: Body | undefined): Partial<StepCall> {
   switch (kind) {
     case 'begin':
+      return { durable: f.booleanOrNull('durable') || undefined };
     case 'cancelled':
-    case 'retry':
       return {};
+    case 'retry':
+      return { fresh: f.booleanOrNull('fresh') || undefined };
+    case 'checkpoint':
+      return {
+        checkpoint: checkpointFrom(f.object('checkpoint') ?? f.refuse('checkpoint', 'an object with a name')),
+        body: body ?? EMPTY_BODY,
+      };
+    case 'suspended':
+      return {
+        waits: f.objects('waits', MAX_WAITS, waitFrom),
+        ms: f.integerOrNull('ms', 0, MAX_SLEEP) ?? undefined,
+      };
+    case 'unanswered':
+      return { question: f.integer('question', 1, MAX_NUMBER) };
     case 'later':
       return { ms: f.integer('ms', 0, MAX_LATER) };
     case 'failed':
@@ -188,6 +207,28 @@ function contentOf(kind: StepCall['kind'], f: Fields, body: Body | undefined): P
       if (kind !== 'answer') return { body };
       return { body, question: f.integerOrNull('question', 1, MAX_NUMBER) ?? undefined };
   }
+}
+
+/** The latest time that a `Date` can hold. */
+const LATEST_DATE = 8.64e15;
+
+function checkpointFrom(f: Fields): Checkpoint {
+  return {
+    name: nameFrom(f, 'name'),
+    ms: f.integer('ms', 0, MAX_NUMBER, 0),
+    threw: f.booleanOrNull('threw') || undefined,
+    midText: f.booleanOrNull('midText') || undefined,
+    until: f.integerOrNull('until', 0, LATEST_DATE) ?? undefined,
+  };
+}
+
+function waitFrom(f: Fields): Wait {
+  const kind = f.oneOf('for', WAIT_KINDS);
+  const name = optional(f, 'name', nameFrom);
+  const n = f.integerOrNull('n', 0, MAX_NUMBER) ?? undefined;
+  if (kind === 'subtask' && mailboxOfTask(name ?? '') === null) f.refuse('name', 'the address of a subtask');
+  if (n === undefined && (kind === 'answer' || kind === 'note')) f.refuse('n', 'the number of a step');
+  return { for: kind, name, n };
 }
 
 export function listCallFrom(f: Fields): ListCall {
@@ -225,7 +266,7 @@ function optional<T>(f: Fields, name: string, read: (f: Fields, name: string) =>
 }
 
 /** Names reach logs and terminals, where a control character could forge a line. */
-function nameFrom(f: Fields, name: string, greatest = MAX_TASK_ID): string {
+export function nameFrom(f: Fields, name: string, greatest = MAX_TASK_ID): string {
   const text = f.text(name, 1, greatest);
   if (/\p{Cc}/u.test(text)) f.refuse(name, 'text without control characters');
   return text;

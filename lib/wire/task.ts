@@ -70,14 +70,65 @@ export interface TaskRecord {
   readonly deadlineAt: number | null;
   /** Why it has failed, with a shortened message. The last step has the whole text and the stack. */
   readonly error: TaskFailure | null;
+  /** It has left its worker while it waits, and its state is `waiting` or `asking`. Absent otherwise. */
+  readonly suspended?: Suspension | undefined;
 }
 
-/** The worker proposes these. */
-export const WORKER_STEPS = ['begin', 'progress', 'text', 'question', 'later', 'done', 'failed'] as const;
+export const WAIT_KINDS = ['answer', 'note', 'subtask', 'time', 'worker'] as const;
+export type WaitKind = (typeof WAIT_KINDS)[number];
+
+export interface Suspension {
+  /** Any of these wakes the task. */
+  readonly for: readonly WaitKind[];
+  /** When it wakes at the latest. */
+  readonly until: number | null;
+}
+
+/** One thing that a durable handler waits for. */
+export interface Wait {
+  readonly for: WaitKind;
+  /** The address of a subtask, or the name of a sleep, or that of a step which needs another worker. */
+  readonly name?: string | undefined;
+  /**
+   * The number of the question to be answered, or of the last step in which the handler has looked for notes. For a
+   * subtask: its last question that the handler has had. Without one, a subtask's questions wake nobody.
+   */
+  readonly n?: number | undefined;
+}
+
+/** All followers see these fields of a checkpoint. Its value is the step's body. */
+export interface Checkpoint {
+  readonly name: string;
+  /** How long the work has taken. */
+  readonly ms: number;
+  /** The body is an error. It outlasts suspensions and crashes, but no other end of an attempt. */
+  readonly threw?: true | undefined;
+  /** Another step is in the middle of its text. So a new attempt must not repeat the text up to here. */
+  readonly midText?: true | undefined;
+  /** It is a sleep, which ends at this time (ms since the epoch). */
+  readonly until?: number | undefined;
+}
+
+/** The worker proposes these. `unanswered` gives up a question, and is stored as an empty `answer` of the bus. */
+export const WORKER_STEPS = [
+  'begin',
+  'progress',
+  'text',
+  'question',
+  'later',
+  'done',
+  'failed',
+  'checkpoint',
+  'suspended',
+  'unanswered',
+] as const;
 /** The asker proposes these. `retry` runs a failed or cancelled task again. */
 export const ASKER_STEPS = ['answer', 'note', 'cancelled', 'retry'] as const;
-/** The home adds `child` for a subtask, and `interrupted` for an attempt that has failed before the last one. */
-export const STEP_KINDS = [...WORKER_STEPS, ...ASKER_STEPS, 'child', 'interrupted'] as const;
+/**
+ * The home adds `child` for a subtask, `interrupted` for an attempt that has failed before the last one, and `resumed`
+ * for a `begin` that goes on with a suspended attempt.
+ */
+export const STEP_KINDS = [...WORKER_STEPS, ...ASKER_STEPS, 'child', 'interrupted', 'resumed'] as const;
 export type StepKind = (typeof STEP_KINDS)[number];
 
 export function isWorkerStep(kind: StepKind): boolean {
@@ -102,8 +153,8 @@ export interface Body<Data = Uint8Array> {
 }
 
 /**
- * `failed`, `interrupted` and `retry` carry a `TaskFailure` as JSON, `child` a `ChildLink`, and `later` `{ ms }`. A
- * `retry` after a cancel has the same fields, with the cause `cancelled`.
+ * `failed`, `interrupted` and `retry` carry a `TaskFailure` as JSON, `child` a `ChildLink`, `later` `{ ms }`, and
+ * `suspended` `{ waits }`. A `retry` after a cancel has the same fields, with the cause `cancelled`. It may have `fresh`.
  * `done`, `failed` or `cancelled` is always the last step.
  */
 export interface Step<Data = Uint8Array> extends Body<Data> {
@@ -117,6 +168,18 @@ export interface Step<Data = Uint8Array> extends Body<Data> {
   readonly attempt: number;
   /** In a `live` read: see `Piece`. */
   readonly textEnd?: number | undefined;
+  /** Its body is empty, unless the read names the running attempt or has `values`. */
+  readonly checkpoint?: Checkpoint | undefined;
+}
+
+/** A question's timeout is stored as an empty answer of the bus. */
+export function isUnanswered({ kind, from }: Pick<Step, 'kind' | 'from'>): boolean {
+  return kind === 'answer' && from === 'flowbus';
+}
+
+/** The kind as signatures and encryption cover it. So one checkpoint cannot pass as another. */
+export function fullKindOf({ kind, checkpoint }: Pick<Step, 'kind' | 'checkpoint'>): string {
+  return checkpoint === undefined ? kind : `${kind} ${checkpoint.name}`;
 }
 
 /** Text that is passed on before it is stored. A later step of the kind `text` repeats it. */
@@ -178,6 +241,8 @@ export interface ReadCall {
   readonly ends?: number | undefined;
   /** A worker names its run. It gets TASK_LOST as soon as the task has ended or is no longer its own. */
   readonly run?: string | undefined;
+  /** Asks for the values of checkpoints. The door grants that to an admin who may see the mailbox's payloads. */
+  readonly values?: boolean | undefined;
   /** Asks for `input` in place of steps. */
   readonly input?: boolean | undefined;
   /** With `parent`: delivers the child's job to a worker that is stopping, despite its prefetch. No steps come. */
@@ -198,7 +263,7 @@ export interface StepCall<Data = Uint8Array> {
   readonly seq?: number | undefined;
   /** An asker's step is a repeat if the task has a step with the same token. */
   readonly token?: string | undefined;
-  /** For `progress`, `text`, `question`, `done`, `answer` and `note`. */
+  /** For `progress`, `text`, `question`, `done`, `checkpoint`, `answer` and `note`. */
   readonly body?: Body<Data> | undefined;
   /** For `text`: see `Piece`. */
   readonly textEnd?: number | undefined;
@@ -206,11 +271,25 @@ export interface StepCall<Data = Uint8Array> {
   readonly failure?: TaskFailure | undefined;
   /** For `failed`: no attempt follows, despite the task's `retry`. */
   readonly final?: boolean | undefined;
-  /** For `later`: the milliseconds until the task is handed out again. */
+  /** For `later` and `suspended`: the milliseconds until the task is handed out again. */
   readonly ms?: number | undefined;
-  /** For `answer`: the number of the question. Without it, the open question gets the answer. */
+  /** For `begin`: the handler replays checkpoints, so it can resume a suspended attempt. */
+  readonly durable?: boolean | undefined;
+  readonly checkpoint?: Checkpoint | undefined;
+  /** For `suspended`. */
+  readonly waits?: readonly Wait[] | undefined;
+  /** For `retry`: the handler shall ignore the checkpoints and answers so far. */
+  readonly fresh?: boolean | undefined;
+  /** For `answer` and `unanswered`: the number of the question. Without it, the open question gets the answer. */
   readonly question?: number | undefined;
   readonly parent?: Parent | undefined;
+}
+
+/** Whether a broker before 0.2.0 would refuse the call, or ignore a part of it. */
+export function needsDurable(call: TaskCall | ListCall): boolean {
+  if (call.call !== 'step') return false;
+  const isNewKind = call.kind === 'checkpoint' || call.kind === 'suspended' || call.kind === 'unanswered';
+  return isNewKind || call.durable === true || call.fresh === true;
 }
 
 export type TaskCall<Data = Uint8Array> = AskCall<Data> | ReadCall | StepCall<Data>;
@@ -313,6 +392,11 @@ export const TASK_MARGIN = 4096;
 /** Milliseconds. */
 export const MAX_DEADLINE = 30 * 86_400_000;
 export const MAX_LATER = 86_400_000;
+export const MAX_SLEEP = 366 * 86_400_000;
+/** A suspended task waits for at most this many things. */
+export const MAX_WAITS = 256;
+/** The values of one task's checkpoints. */
+export const MAX_CHECKPOINT_BYTES = 64 * 1024 * 1024;
 /** A read with `follow` gets an answer this often, so that both sides notice when the other is gone. */
 export const MAX_READ_WAIT = 10_000;
 export const MAX_TASK_PAGE = 100;

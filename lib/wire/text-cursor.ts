@@ -20,8 +20,8 @@ export class TextCursor {
 
   /** Call this for every step. Returns how many of its `size` plain bytes the follower has already. */
   step({ kind, n, textEnd }: Pick<Step, 'kind' | 'n' | 'textEnd'>, size: number): number {
-    // A `begin` may be among the steps that have given way.
-    if (kind === 'begin' || n !== this.#after + 1) this.given = this.#stored = 0;
+    // Each worker counts from 0. Its first step may be among those that have given way.
+    if (kind === 'begin' || kind === 'resumed' || n !== this.#after + 1) this.given = this.#stored = 0;
     this.#after = n;
     if (kind !== 'text') return 0;
     // Workers and nodes before 0.2.0 name no position.

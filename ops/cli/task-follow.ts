@@ -4,6 +4,7 @@ import { createInterface, type Interface } from 'node:readline';
 import { setTimeout as sleep } from 'node:timers/promises';
 import { contextOfStep, type Encryption } from '../../lib/client/encryption/encryption.js';
 import { FlowbusError, isErrorCode } from '../../lib/errors.js';
+import { isBookkeeping } from '../../lib/telemetry/waits.js';
 import { memberText } from '../../lib/wire/json-text.js';
 import { isMailboxLimit, MAX_STREAM_BYTES, type TaskRecord } from '../../lib/wire/task.js';
 import { note, noteError } from './client.js';
@@ -180,8 +181,8 @@ export class TaskFollower {
     } else if (kind === 'done') {
       if (step.hidden) this.note('hidden', {}, 'the result is hidden: your token may not read this mailbox');
       else if (!repeats(step, payload, this.#text)) this.#write(payload);
-    } else if (kind !== 'failed' && kind !== 'cancelled')
-      this.note(kind, {}, `${kind} (${from}): ${summaryOf(step, json)}`);
+    } else if (kind !== 'failed' && kind !== 'cancelled' && !isBookkeeping(step))
+      this.note(kind, {}, `${kind} (${from})${kind === 'resumed' ? '' : `: ${summaryOf(step, json)}`}`);
   }
 
   #write(text: string): void {

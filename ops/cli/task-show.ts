@@ -1,7 +1,14 @@
 /** `flowbus task show`: the record, the timeline, the text and the children of one task. */
 import { contextOfMessage, contextOfStep } from '../../lib/client/encryption/encryption.js';
+import { isBookkeeping, showSuspension } from '../../lib/telemetry/waits.js';
 import { itemTexts, memberText } from '../../lib/wire/json-text.js';
-import { type ChildLink, type TaskFailure, type TaskRecord, topicOfTarget } from '../../lib/wire/task.js';
+import {
+  type ChildLink,
+  fullKindOf,
+  type TaskFailure,
+  type TaskRecord,
+  topicOfTarget,
+} from '../../lib/wire/task.js';
 import { timeOf } from './cluster-query.js';
 import { decrypted, encryptionOf } from './encryption.js';
 import { Exit } from './exit.js';
@@ -52,9 +59,9 @@ export async function showTask(name: string, options: ClientOptions, output: Out
   const texts = pages.flatMap((text) => itemTexts(memberText(text, 'steps')!));
   // A task may have many large steps, so only those that get a section of their own are fetched.
   for (const [i, json] of texts.entries()) {
-    const { n, kind, from } = JSON.parse(json) as JsonStep;
+    const { n, kind, from, checkpoint } = JSON.parse(json) as JsonStep;
     const whole = kind === 'done' || n === task.question ? await withPayload(client, json) : json;
-    texts[i] = readable(whole, contextOfStep(from, kind, address));
+    texts[i] = readable(whole, contextOfStep(from, fullKindOf({ kind, checkpoint }), address));
   }
   if (options.json) {
     output.line(
@@ -72,7 +79,7 @@ export async function showTask(name: string, options: ClientOptions, output: Out
   if (input !== 'null') section('input', payloadIn(input));
 
   const timeline = steps
-    .filter(({ kind }) => kind !== 'text')
+    .filter((step) => step.kind !== 'text' && !isBookkeeping(step))
     .map((step) => [timeOf(step.at), step.kind, step.from, shortened(summaryOf(step, step.json))]);
   section('timeline (UTC)', tableOf([[timeOf(task.createdAt), 'asked', task.asker, ''], ...timeline]));
   const attempt = steps.slice(steps.map(({ kind }) => kind).lastIndexOf('begin') + 1);
@@ -101,7 +108,9 @@ function isEnding({ task, after }: Page): boolean {
 function fieldsOf(task: TaskRecord): string[][] {
   const time = (ms: number | null): string | null => (ms === null ? null : `${timeOf(ms)} UTC`);
   const { id, address, state, to, asker, parent, conversation, worker, attempts } = task;
-  const fields = { id, address, state, to, asker, parent, conversation, worker, attempts };
+  const suspended =
+    task.suspended === undefined ? null : `waits for ${showSuspension(task.suspended, Date.now())}`;
+  const fields = { id, address, state, suspended, to, asker, parent, conversation, worker, attempts };
   return Object.entries({ ...fields, deadline: time(task.deadlineAt), ended: time(task.endedAt) }).flatMap(
     ([name, value]) => (value === null ? [] : [[name, escapeControl(String(value))]]),
   );

@@ -1,8 +1,9 @@
 /** Builds the paths of a task, and turns its steps into text, for the commands of `flowbus task`. */
 import { isUtf8 } from 'node:buffer';
 import { showBytes, showDuration } from '../../lib/telemetry/format.js';
+import { showCheckpoint, showWaits } from '../../lib/telemetry/waits.js';
 import { memberText } from '../../lib/wire/json-text.js';
-import type { ChildLink, Step, TaskFailure } from '../../lib/wire/task.js';
+import { type ChildLink, isUnanswered, type Step, type TaskFailure, type Wait } from '../../lib/wire/task.js';
 
 export const TASKS = '/v1/tasks';
 /** `memberText` runs out of stack on millions of escapes. Only a fetched payload makes JSON longer than this. */
@@ -36,12 +37,23 @@ function dataTextIn(json: string): string {
   return json.slice(json.indexOf(',"data":') + ',"data":'.length, -1);
 }
 
+/** The SDKs wrap a checkpoint's JSON in an object with the one field `value` or `error`. */
+function valueIn(json: string): string {
+  return payloadIn(json).replace(/^\{"(?:value|error)":(.*)\}$|^\{\}$/s, '$1');
+}
+
 /** Describes a step for a notice or a timeline. `json` is the step before parsing. */
-export function summaryOf({ kind, attempt, data }: JsonStep, json: string): string {
+export function summaryOf({ kind, attempt, data, from, checkpoint }: JsonStep, json: string): string {
   if (kind === 'begin') return `attempt ${attempt}`;
+  if (isUnanswered({ kind, from })) return 'nobody has answered in time';
+  if (checkpoint !== undefined) {
+    const value = checkpoint.until === undefined ? valueIn(json) : '';
+    return `${showCheckpoint(checkpoint)}${value && `: ${value}`}`;
+  }
   // The data of the bus's own steps is an object, unless it is hidden.
   if (typeof data !== 'object') return payloadIn(json);
   if (kind === 'later') return `again in ${showDuration((data as { ms: number }).ms)}`;
+  if (kind === 'suspended') return showWaits((data as { waits: Wait[] }).waits);
   if (kind === 'child') return `${(data as ChildLink).id} to ${(data as ChildLink).to}`;
   if (kind !== 'failed' && kind !== 'interrupted' && kind !== 'retry') return payloadIn(json);
   return `${kind === 'retry' ? 'after ' : ''}${(data as TaskFailure).cause}: ${(data as TaskFailure).message}`;

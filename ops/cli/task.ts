@@ -169,7 +169,7 @@ async function follow(name: string, options: ClientOptions, output: Output): Pro
 async function change(
   deed: 'answer' | 'note' | 'cancel' | 'retry',
   [name, argument]: readonly string[],
-  options: PayloadOptions & { question?: number },
+  options: PayloadOptions & { question?: number; fresh?: boolean },
   output: Output,
 ): Promise<Exit> {
   const client = new HttpClient(options);
@@ -187,6 +187,7 @@ async function change(
   // The request may go to a second broker of --url. The id makes that a repeat.
   const query = new URLSearchParams(deed === 'cancel' ? {} : { id: randomUUID() });
   if (options.question !== undefined) query.set('question', String(options.question));
+  if (options.fresh) query.set('fresh', 'true');
   const { task } = await client.ask<Answer>('POST', pathOf(name, `/${deed}`), query, payload);
   output.line(options.json ? JSON.stringify(task) : `${escapeControl(task.id)} is ${task.state}`);
   return Exit.ok;
@@ -196,7 +197,7 @@ function ls(options: ListOptions, output: Output): Promise<Exit> {
   const row = (task: TaskRecord): string[] => [
     ...[
       task.id,
-      task.state,
+      task.suspended === undefined ? task.state : `${task.state} (suspended)`,
       task.to,
       task.asker,
       task.worker ?? '-',
@@ -288,6 +289,7 @@ export function addTask(program: Command, output: Output, done: (exit: Exit) => 
       change(deed, words, options, output),
     );
     if (deed === 'answer' || deed === 'note') withPayload(command);
+    if (deed === 'retry') command.option('--fresh', 'ignore the checkpoints and answers of a durable task');
     if (deed === 'answer')
       command.option('--question <number>', 'answer only the question with this step number', parseCount);
   }

@@ -29,6 +29,8 @@ export class ClusterView {
   refusal: string | null = null;
   /** The linked nodes that are too old for tasks and large payloads. */
   olderNodes: readonly string[] = [];
+  /** The linked nodes that are too old for durable tasks. */
+  notDurable: readonly string[] = [];
   /** The URLs at which agents reach the live nodes. */
   addresses: readonly string[] = [];
   /** Since when this node hears no majority, or null. A gateway that has just started knows none of the silent nodes. */

@@ -33,6 +33,7 @@ const STATES: { readonly [State in EntryState]?: JobState } = {
   [EntryState.parked]: 'blocked',
   [EntryState.delayed]: 'delayed',
   [EntryState.resting]: 'resting',
+  [EntryState.suspended]: 'suspended',
   [EntryState.leased]: 'running',
 };
 
@@ -97,7 +98,8 @@ function summaryOf({ mailbox }: Home, entry: MailboxEntry, state: JobState, wall
   const size = readU32(bytes, start + OFFSET_PAYLOAD_SIZE);
   const topicEnd = start + HEADER_SIZE + bytes[start + OFFSET_TOPIC_LENGTH];
   extensions.read(bytes, topicEnd, end - size);
-  const isPaused = state === 'delayed' || state === 'resting';
+  const isPaused =
+    state === 'delayed' || state === 'resting' || (state === 'suspended' && Number.isFinite(entry.due));
   const task = markOf(bytes, start, end)?.task;
   const standIn = standInOf(bytes, start, end);
   const { consumers } = mailbox;

@@ -130,6 +130,7 @@ export class LinkedNode implements Sink {
           Ability.stacks |
           Ability.tasks |
           Ability.liveTasks |
+          Ability.durableTasks |
           Ability.jobs |
           Ability.addresses |
           Ability.payloads |

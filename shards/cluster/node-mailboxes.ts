@@ -69,7 +69,8 @@ export class NodeMailboxes {
   readonly #majority: Majority;
   readonly #own: OwnStatus;
   #toldStatus: NodeStatus;
-  readonly #olderNodes = new Set<string>();
+  /** The linked nodes of earlier releases, each with whether it has tasks. */
+  readonly #olderNodes = new Map<string, boolean>();
 
   constructor(
     exchange: Exchange,
@@ -212,7 +213,7 @@ export class NodeMailboxes {
       peer.tell(encodeControlMessage({ t: 'mailboxes', add, remove: [], renew, last }));
     peer.tell(encodeControlMessage({ t: 'hosts', count: this.#own.otherHosts }));
     peer.tell(encodeControlMessage({ t: 'retire', round: this.#own.round }));
-    peer.tell(encodeControlMessage({ t: 'older-nodes', nodes: [...this.#olderNodes] }));
+    peer.tell(this.#olderNodesMessage());
     this.#majority.sync(peer);
     this.#queries.sync(peer.slot);
     this.#synced.delete(peer);
@@ -278,7 +279,7 @@ export class NodeMailboxes {
     this.#assured.nodeLost(node);
     this.#consumers.nodeLost(node);
     this.#pressure.nodeLost(node);
-    this.#noteAge(node.name, false);
+    this.#noteAge(node.name, Ability.durableTasks);
     this.#countHosts();
   }
 
@@ -348,13 +349,20 @@ export class NodeMailboxes {
     if (this.#toldStatus.retiring) this.#tellStatus();
   }
 
-  /** Tells the shards when the nodes that are too old for tasks and large payloads have changed. */
-  #noteAge(node: string, isTooOld: boolean): void {
+  #olderNodesMessage(): Uint8Array {
+    const notDurable = [...this.#olderNodes.keys()];
+    const nodes = notDurable.filter((node) => !this.#olderNodes.get(node));
+    return encodeControlMessage({ t: 'older-nodes', nodes, notDurable });
+  }
+
+  /** Tells the shards when the nodes of earlier releases have changed. A node that has left limits nothing. */
+  #noteAge(node: string, abilities: number): void {
     const nodes = this.#olderNodes;
-    if (nodes.has(node) === isTooOld) return;
-    if (isTooOld) nodes.add(node);
-    else nodes.delete(node);
-    const bytes = encodeControlMessage({ t: 'older-nodes', nodes: [...nodes] });
+    const hasTasks = abilities & Ability.durableTasks ? undefined : (abilities & Ability.tasks) !== 0;
+    if (nodes.get(node) === hasTasks) return;
+    if (hasTasks === undefined) nodes.delete(node);
+    else nodes.set(node, hasTasks);
+    const bytes = this.#olderNodesMessage();
     for (const peer of this.#exchange.peers) peer?.tell(bytes);
     this.#exchange.tick();
   }
@@ -520,7 +528,7 @@ export class NodeMailboxes {
   #toldOf(node: LinkedNode, message: NodeMessage & { t: 'mailboxes' }): void {
     const { add, remove, first, last, hosts, absent = [], moved = [] } = message;
     // A node announces its abilities before its mailboxes.
-    this.#noteAge(node.name, (node.abilities & Ability.tasks) === 0);
+    this.#noteAge(node.name, node.abilities);
     if (first) this.#foreign.begin(node.name);
     this.#foreign.setHosts(node.name, hosts);
     node.status = message.status ?? null;

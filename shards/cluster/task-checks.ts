@@ -5,6 +5,7 @@ import {
   ASKER_STEPS,
   type AskCall,
   type Body,
+  type Checkpoint,
   mailboxOfTask,
   type Parent,
   type PiecesCall,
@@ -12,6 +13,7 @@ import {
   STEP_KINDS,
   type Step,
   type StepCall,
+  type Suspension,
   TASK_CAUSES,
   TASK_STATES,
   type TaskAnswer,
@@ -19,6 +21,8 @@ import {
   type TaskFilter,
   type TaskPage,
   type TaskRecord,
+  WAIT_KINDS,
+  type Wait,
   WORKER_STEPS,
 } from '../../lib/wire/task.js';
 import type { TaskContent, TaskMessage } from '../control/task-messages.js';
@@ -50,6 +54,17 @@ const body = (data: Check): Check => shape<Body>(bodyFields(data));
 const failure = shape<TaskFailure>({ cause: oneOf(...TASK_CAUSES), message: long, stack: orNothing(long) });
 const parent = orNothing(shape<Parent>({ task: address, run: text }));
 
+const checkpoint = orNothing(
+  shape<Checkpoint>({
+    name: text,
+    ms: count,
+    threw: orNothing(flag),
+    midText: orNothing(flag),
+    until: orNothing(count),
+  }),
+);
+const waitKind = oneOf(...WAIT_KINDS);
+
 const ask = (data: Check): Check =>
   shape<AskCall>({
     call: oneOf('ask'),
@@ -78,6 +93,7 @@ const read = shape<ReadCall>({
   tag: orNothing(count),
   ends: orNothing(count),
   run: orNothing(text),
+  values: orNothing(flag),
   input: orNothing(flag),
   take: orNothing(flag),
   stopped: orNothing(flag),
@@ -96,6 +112,10 @@ const step = (data: Check): Check =>
     failure: orNothing(failure),
     final: orNothing(flag),
     ms: orNothing(count),
+    durable: orNothing(flag),
+    checkpoint,
+    waits: orNothing(list(shape<Wait>({ for: waitKind, name: orNothing(text), n: orNothing(count) }))),
+    fresh: orNothing(flag),
     question: orNothing(count),
     parent,
   });
@@ -103,7 +123,9 @@ const step = (data: Check): Check =>
 const caller = shape<Caller>({
   name: text,
   admin: orNothing(oneOf('read', 'change')),
-  parent: orNothing(shape({ address, depth: count, round: orNothing(count) })),
+  parent: orNothing(shape({ address, depth: count, round: orNothing(count), isDurable: orNothing(flag) })),
+  news: orNothing(list(text)),
+  awaits: orNothing(flag),
   isLate: orNothing(flag),
   isShutOut: orNothing(flag),
 });
@@ -152,6 +174,7 @@ const record = shape<TaskRecord>({
   endedAt: orNull(count),
   deadlineAt: orNull(count),
   error: orNull(failure),
+  suspended: orNothing(shape<Suspension>({ for: list(waitKind), until: orNull(count) })),
 });
 
 export const taskAnswer = (data: Check): Check =>
@@ -166,6 +189,7 @@ export const taskAnswer = (data: Check): Check =>
         from: text,
         attempt: count,
         textEnd: orNothing(count),
+        checkpoint,
       }),
     ),
     after: count,

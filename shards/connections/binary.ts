@@ -46,6 +46,7 @@ const ABILITIES =
   Ability.stacks |
   Ability.tasks |
   Ability.liveTasks |
+  Ability.durableTasks |
   Ability.payloads |
   Ability.renewal;
 /**

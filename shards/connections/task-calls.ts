@@ -11,6 +11,7 @@ import {
   type Body,
   type ListCall,
   mailboxOfTask,
+  needsDurable,
   type PiecesCall,
   type StepCall,
   TASK_MARGIN,
@@ -57,6 +58,7 @@ export function callTask(context: ConnectionContext, client: TaskClient, call: T
       else pass(call, call.to);
       return;
     }
+    if (needsDurable(call)) checkNodes(context.cluster.notDurable, 'durable tasks');
     const to = mailboxOfTask(call.task);
     if (to !== null) pass(call, to);
     else
@@ -86,7 +88,14 @@ function passOn(
   const mailbox = call.parent === undefined ? to : mailboxOfTask(call.parent.task);
   if (mailbox === null) throw new FlowbusError('TASK_LOST', 'A parent must be named by its address.');
   const mayBeHidden = client.admin !== undefined && call.parent === undefined;
-  const query = { mailbox, caller, call, room: context.maxPayload };
+  const isRefused =
+    call.call === 'read' && call.values && !(isAdmin && client.admin!.mayRead(topicOfTarget(to)));
+  const query = {
+    mailbox,
+    caller,
+    call: isRefused ? { ...call, values: undefined } : call,
+    room: context.maxPayload,
+  };
   context.taskRouter.call(query, mayBeHidden ? hiding(client, reply) : reply);
 }
 
@@ -177,11 +186,14 @@ function isOfNamesake({ sessions }: ConnectionContext, { name, rights }: TaskCli
 
 function checkAsking(context: ConnectionContext, client: TaskClient, to: string): void {
   checkSending(context, client, to);
-  const [older] = context.cluster.olderNodes;
+  checkNodes(context.cluster.olderNodes, 'tasks');
+}
+
+function checkNodes([older]: readonly string[], what: string): void {
   if (older !== undefined)
     throw new FlowbusError(
       'BROKER_TOO_OLD',
-      `Node ${older} is too old for tasks. They work once all nodes are upgraded.`,
+      `Node ${older} is too old for ${what}. They work once all nodes are upgraded.`,
     );
 }
 

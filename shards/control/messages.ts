@@ -92,7 +92,7 @@ export type ControlMessage =
    */
   | { t: 'majority'; awaited: string[] | null }
   /** From the gateway: the linked nodes that are too old for tasks and large payloads. */
-  | { t: 'older-nodes'; nodes: string[] }
+  | { t: 'older-nodes'; nodes: string[]; notDurable: string[] }
   /** From the gateway: the URLs at which agents reach the live nodes. */
   | { t: 'addresses'; urls: readonly string[] }
   /** From the gateway: why the cluster refuses this node, or null if it accepts it. */

@@ -9,7 +9,16 @@ export interface Caller {
   /** Its right to the tasks of others in this mailbox. */
   readonly admin?: 'read' | 'change' | undefined;
   /** The home of this task makes the call. `round` counts how often the task was run again. */
-  readonly parent?: { readonly address: string; readonly depth: number; readonly round?: number | undefined };
+  readonly parent?: {
+    readonly address: string;
+    readonly depth: number;
+    readonly round?: number | undefined;
+    readonly isDurable?: true | undefined;
+  };
+  /** The home of these subtasks reads their parent. They have ended, or ask a question. */
+  readonly news?: readonly string[] | undefined;
+  /** The home of a suspended task reads a subtask that it waits for. */
+  readonly awaits?: true | undefined;
   /** The parent cancels because its deadline has passed. */
   readonly isLate?: true | undefined;
   /** Emergency mode at the door refuses this ask, unless the task exists. Only the home knows that. */

@@ -13,10 +13,17 @@ import { hold, letGo } from '../memory/hold.js';
 import { isDead, type Owner, thisProcess } from '../memory/owner.js';
 
 const FORMAT_FILE = 'format';
-/** A new directory, and one without a `format` file, has the first format. */
-const FIRST_FORMAT = '1';
-/** The records are the same, but some messages are steps, parts or stand-ins. An older release would hand them all out. */
-const KEPT_FORMAT = '2';
+/** The records are the same in all formats. A directory has the lowest format that its messages need. */
+export const Format = {
+  /** A new directory has it, and so has one without a `format` file. */
+  first: 1,
+  /** Some messages are steps, parts or stand-ins. An older release would hand them all out. */
+  kept: 2,
+  /** Some tasks are durable. An older release would begin the suspended ones, and show all checkpoints. */
+  durable: 3,
+} as const;
+export type Format = (typeof Format)[keyof typeof Format];
+const FORMATS = Object.values(Format).map(String);
 const LOCK_FILE = 'lock';
 const NOBODY = 'nobody';
 /**
@@ -70,11 +77,12 @@ export class DataDirLock {
   }
 }
 
-/** Call this before the first of these messages is written. Returns false if the disk has refused. */
-export function raiseFormat(dataDir: string): boolean {
+/** Call this before the first message is written that needs the format. Returns false if the disk has refused. */
+export function raiseFormat(dataDir: string, format: Format): boolean {
   const path = join(dataDir, FORMAT_FILE);
   try {
-    return write(path, KEPT_FORMAT, true);
+    // Another shard may have raised it further, and may not have flushed that yet.
+    return write(path, Number(textOf(path)) >= format ? '' : String(format), true);
   } catch {
     return false;
   }
@@ -84,11 +92,11 @@ function checkFormat(dataDir: string): void {
   const path = join(dataDir, FORMAT_FILE);
   // A loss of power can leave a new file full of zeros.
   const text = textOf(path)?.replaceAll('\0', '') ?? '';
-  if (text === '') write(path, FIRST_FORMAT);
-  else if (text !== FIRST_FORMAT && text !== KEPT_FORMAT)
+  if (text === '') write(path, FORMATS[0]);
+  else if (!FORMATS.includes(text))
     throw new FlowbusError(
       'DATA_DIR_TOO_NEW',
-      `${dataDir} has format ${text.slice(0, 20)}, and this release of flowbus reads the formats ${FIRST_FORMAT} and ${KEPT_FORMAT}. Start the release that wrote it, or a later one.`,
+      `${dataDir} has format ${text.slice(0, 20)}, and this release of flowbus reads the formats ${FORMATS[0]} to ${FORMATS.at(-1)}. Start the release that wrote it, or a later one.`,
     );
 }
 

@@ -26,7 +26,7 @@ import { isOfTask } from '../../lib/wire/task-mark.js';
 import type { PackedLetter } from '../control/query.js';
 import { entryOfLetter } from '../dead-letters/dead-letter.js';
 import type { Journal } from '../journal/journal.js';
-import { raiseFormat } from '../journal/lock.js';
+import { Format, raiseFormat } from '../journal/lock.js';
 import type { StoredMessage } from '../journal/records.js';
 import type { CrashCount } from '../links/gauged-links.js';
 import { blankEntry, EntryState, type MailboxEntry } from '../queues/mailbox/mailbox-entry.js';
@@ -44,7 +44,7 @@ import type { Homes } from './homes.js';
 import { AssuredReader, KNOWN } from './mailbox-records.js';
 import { localGroupsOf } from './mailbox-ref.js';
 import type { Mailboxes, MailboxHost } from './mailboxes.js';
-import { inPartsOf, needsNewRelease } from './part-frames.js';
+import { inPartsOf, isOfDurableAttempt, needsNewRelease } from './part-frames.js';
 import { NOBODY, PendingWrite } from './pending-write.js';
 import type { Copy } from './relocation/copies.js';
 import type { Relocation } from './relocation/relocation.js';
@@ -87,7 +87,7 @@ export class MailboxWriter {
   readonly #largest: number;
   #journal: Journal | null = null;
   #dataDir = '';
-  #isFormatRaised = false;
+  #format: Format = Format.first;
   #pendingWrites: PendingWrite[] = [];
   /** Messages of tasks whose flush has failed. The journal's limit bounds them. */
   readonly #unflushed: PendingWrite[] = [];
@@ -238,7 +238,7 @@ export class MailboxWriter {
   /** Why the mailbox cannot take a stand-in, a part or a message of a task, or null. */
   #refusalOfNew(home: Home, write: PendingWrite): ErrorCode | null {
     const { bytes, start, end, isMoved } = write;
-    if (!this.#raisesFormat()) return 'JOURNAL_FULL';
+    if (!this.#tryRaiseFormatFor(write)) return 'JOURNAL_FULL';
     const standIn = standInOf(bytes, start, end);
     // The parts of a message from another home move by themselves, and may come later.
     if (standIn === null || isMoved || isOfTask(bytes, start, end)) return null;
@@ -248,16 +248,23 @@ export class MailboxWriter {
     return home.isAbandoned(this.#exchange.wall.now()) ? 'MAILBOX_FULL' : 'MAILBOX_UNAVAILABLE';
   }
 
-  #raisesFormat(): boolean {
-    this.#isFormatRaised ||= raiseFormat(this.#dataDir);
-    return this.#isFormatRaised;
+  /** Returns false if the disk has refused. */
+  tryRaiseFormat(format: Format): boolean {
+    if (this.#format < format && raiseFormat(this.#dataDir, format)) this.#format = format;
+    return this.#format >= format;
+  }
+
+  /** For a message that `needsNewRelease`, and comes from elsewhere. */
+  #tryRaiseFormatFor({ bytes, start, end }: PendingWrite): boolean {
+    const isDurable = this.#format < Format.durable && isOfDurableAttempt(bytes, start, end);
+    return this.tryRaiseFormat(isDurable ? Format.durable : Format.kept);
   }
 
   /** Why `storeOwn` cannot store a message now, or null. A job or a note must also fit into the mailbox. */
   refusalOfOwn(home: Home, size: number, kind: OwnKind): ErrorCode | null {
     const journal = this.#journal;
     if (journal === null || home.isShut || !this.#relocation.takes(home)) return 'MAILBOX_UNAVAILABLE';
-    if (!this.#raisesFormat()) return 'JOURNAL_FULL';
+    if (!this.tryRaiseFormat(Format.kept)) return 'JOURNAL_FULL';
     if (kind === 'job')
       return this.#exchange.memory.isShort ? 'MEMORY_FULL' : lackOfRoom(home, journal, size);
     if (kind === 'note') {
@@ -345,7 +352,7 @@ export class MailboxWriter {
     if (length > this.#largest) return 'PAYLOAD_TOO_LARGE';
     if (!this.#relocation.takes(home)) return 'MAILBOX_UNAVAILABLE';
     const standIn = standInOf(frame, 0, length);
-    if (standIn !== null && !this.#raisesFormat()) return 'JOURNAL_FULL';
+    if (standIn !== null && !this.tryRaiseFormat(Format.kept)) return 'JOURNAL_FULL';
     if (standIn?.address !== undefined && !home.payloads?.has(standIn)) return 'PAYLOAD_GONE';
     const code = lackOfRoom(home, journal, length);
     if (code !== null) return code;
@@ -384,7 +391,7 @@ export class MailboxWriter {
       from === BUS_NAME
         ? journal.hasRoomForStep(end - start, overdraft)
         : journal.hasRoom(end - start, overdraft);
-    if (!fits || (isNew && !this.#raisesFormat())) {
+    if (!fits || (isNew && !this.#tryRaiseFormatFor(write))) {
       write.code = 'JOURNAL_FULL';
       return;
     }

@@ -1,6 +1,6 @@
 /** The frame in which a mailbox keeps a part, and the ways to tell parts and stand-ins from other messages. */
 
-import { type Extension, findExtension } from '../../lib/wire/extensions.js';
+import { type Extension, endOfExtension, findExtension } from '../../lib/wire/extensions.js';
 import {
   Encoding,
   LANE_NORMAL,
@@ -11,7 +11,7 @@ import {
   writeU32,
 } from '../../lib/wire/frame.js';
 import { type InParts, SECRET_SIZE, standInOf } from '../../lib/wire/stand-in.js';
-import { isOfTask } from '../../lib/wire/task-mark.js';
+import { isOfTask, TASK_EXTENSION } from '../../lib/wire/task-mark.js';
 import type { FrameWriter } from '../../lib/wire/writer.js';
 import type { MailboxEntry } from '../queues/mailbox/mailbox-entry.js';
 import { BUS_NAME } from '../routing/sender-ids.js';
@@ -54,6 +54,15 @@ export function isPart(b: Uint8Array, start: number, end: number): boolean {
 /** Whether a release without tasks and large payloads would hand the message to a consumer that must not get it. */
 export function needsNewRelease(b: Uint8Array, start: number, end: number): boolean {
   return isOfTask(b, start, end) || isPart(b, start, end) || standInOf(b, start, end) !== null;
+}
+
+/** Whether the mark of a step has `isDurable`. A search is much quicker than parsing, and a string would escape the quotes. */
+export function isOfDurableAttempt(b: Uint8Array, start: number, end: number): boolean {
+  if (!isOfTask(b, start, end)) return false;
+  const mark = findExtension(b, start, end, TASK_EXTENSION);
+  return Buffer.from(b.buffer, b.byteOffset + mark, endOfExtension(b, mark) - mark).includes(
+    '"isDurable":true',
+  );
 }
 
 /** The stand-in of a message whose payload is in parts, or null. */

@@ -33,7 +33,7 @@ const FOR_OLD_TEXT = 1.25;
 const FOR_LASTING = 1.5;
 /** Beyond this multiple, `OUTPUT` is refused too, and large results wait for other tasks to end. */
 const FOR_OUTPUT = 2;
-const LASTING: ReadonlySet<StepKind> = new Set(['question', 'answer', 'note', 'child']);
+const LASTING: ReadonlySet<StepKind> = new Set(['question', 'answer', 'note', 'child', 'checkpoint']);
 const OUTPUT: ReadonlySet<StepKind> = new Set(['text', 'progress']);
 
 /** Within a turn, a shard compares notes with the others whenever it has taken this share of a limit. */

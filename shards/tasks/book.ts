@@ -6,6 +6,7 @@ import { type ErrorCode, FlowbusError } from '../../lib/errors.js';
 import { CountedMap } from '../../lib/queues/counted-map.js';
 import { canRunAgain, hasEnded, type TaskState } from '../../lib/wire/task.js';
 import { markOf } from '../../lib/wire/task-mark.js';
+import { Format } from '../journal/lock.js';
 import type { Home } from '../mailboxes/home.js';
 import type { MailboxWriter, OwnKind } from '../mailboxes/mailbox-writer.js';
 import { STORED_REFUSAL } from '../mailboxes/stored-limit.js';
@@ -117,7 +118,7 @@ export class Book {
   addStep(task: Task, event: TaskEvent): boolean {
     const head = transition(task.head, event, this.now);
     if (typeof head === 'string') return false;
-    const { kind, from, body, failure, token, textEnd } = event;
+    const { kind, from, body, failure, token, textEnd, checkpoint } = event;
     const record = head.task;
     // A spread would take V8 some microseconds here.
     const mark: Mark = {
@@ -125,6 +126,7 @@ export class Book {
       from,
       token,
       textEnd,
+      checkpoint,
       // A cancelled task has no result to lose, and its payload must not keep the room that the cancel is to make.
       isRead: kind === 'cancelled' || (hasEnded(record.state) && task.readers > 0) ? true : undefined,
       task: record,
@@ -133,9 +135,13 @@ export class Book {
       last: head.last,
       round: head.round,
       parentRound: head.parentRound,
+      isDurable: head.isDurable,
+      hasDurableParent: head.hasDurableParent,
     };
     const frame = this.#library.frames.kept(mark, { body: failure === undefined ? body : jsonBody(failure) });
     this.#check(frame.length, roomOf(task, kind, false));
+    if (head.isDurable && !this.#library.writer.tryRaiseFormat(Format.durable))
+      throw new FlowbusError('JOURNAL_FULL');
     this.home.storedLimit?.checkStep(record.asker, kind, frame.length);
     if (canRunAgain(record.state)) this.#keepInput(task);
     this.#store(task, mark, frame);
@@ -166,9 +172,13 @@ export class Book {
       task: { ...record, deadlineAt },
       round,
       parentRound: parentRound ?? head.parentRound,
+      hasDurableParent: head.hasDurableParent,
     };
-    const mark: Mark = { ...next, kind: 'retry', from: retry.from, token: retry.token };
-    const frame = this.#library.frames.kept(mark, { body: jsonBody(head.task.error ?? WAS_CANCELLED) });
+    const { from, token, fresh } = retry;
+    const mark: Mark = { ...next, kind: 'retry', from, token, fresh };
+    const frame = this.#library.frames.kept(mark, {
+      body: jsonBody({ ...(head.task.error ?? WAS_CANCELLED), fresh }),
+    });
     const job = this.#library.frames.job(next, input);
     this.#checkJob(next, job);
     task.reported = null;
@@ -328,6 +338,7 @@ export class Book {
   #gauge({ safe }: Task, change: 1 | -1): void {
     const cell = safe === null ? undefined : OPEN_GAUGES[safe.state];
     if (cell !== undefined) this.#library.exchange.counters[cell] += change;
+    if (safe?.suspended !== undefined) this.#library.exchange.counters[C.tasksSuspended] += change;
   }
 
   // Messages that leave.
@@ -361,8 +372,11 @@ export class Book {
   }
 }
 
-function headOf({ task, run, seq, last, round, parentRound }: Mark): Head {
-  return { task, run, seq, last, round, parentRound } satisfies Record<keyof Head, unknown>;
+function headOf({ task, run, seq, last, round, parentRound, isDurable, hasDurableParent }: Mark): Head {
+  return { task, run, seq, last, round, parentRound, isDurable, hasDurableParent } satisfies Record<
+    keyof Head,
+    unknown
+  >;
 }
 
 function isNewTo(task: Task, { kind, task: { steps }, round = 0 }: Mark): boolean {

@@ -1,21 +1,26 @@
 /** Carries out the calls that change a task, at its home. life.ts says in which state a task takes each. */
 import { FlowbusError } from '../../lib/errors.js';
+import { showBytes } from '../../lib/telemetry/format.js';
 import { retryOfFrame } from '../../lib/wire/delivery.js';
 import {
   type AskCall,
+  type Body,
   canRunAgain,
+  hasEnded,
   isWorkerStep,
+  MAX_CHECKPOINT_BYTES,
   type StepCall,
   type TaskRecord,
 } from '../../lib/wire/task.js';
 import { markOf } from '../../lib/wire/task-mark.js';
 import type { Caller, Reply } from '../control/task-query.js';
+import { BUS_NAME } from '../routing/sender-ids.js';
 import { find, findHeld, isHeldBy, lost } from './access.js';
 import { addressOf } from './address.js';
 import type { Book } from './book.js';
 import { boundedFailure, PAST_DEADLINE } from './failures.js';
 import { isRunning, type Refusal, refusalOf, type TaskEvent, takes } from './life.js';
-import { inputOf, jsonBody, type Mark } from './messages.js';
+import { inputOf, jsonBody, type Mark, partsOfBody } from './messages.js';
 import { whenSafe } from './safe-wait.js';
 import {
   beginAttempt,
@@ -27,8 +32,9 @@ import {
   restartAge,
 } from './settling.js';
 import type { Task } from './task.js';
+import { suspensionOf } from './waking.js';
 
-/** Questions, answers, notes and subtasks of one task. */
+/** Checkpoints, questions, answers, notes and subtasks of one task. */
 const MAX_LASTING_STEPS = 20_000;
 
 export function ask(book: Book, caller: Caller, call: AskCall, reply: Reply): void {
@@ -65,8 +71,13 @@ export function ask(book: Book, caller: Caller, call: AskCall, reply: Reply): vo
     endedAt: null,
     deadlineAt: deadline === undefined ? null : now + deadline,
     error: null,
+    suspended: undefined,
   };
-  whenSafe(book, book.create({ task, parentRound: parent?.round }, call), reply);
+  whenSafe(
+    book,
+    book.create({ task, parentRound: parent?.round, hasDurableParent: parent?.isDurable }, call),
+    reply,
+  );
 }
 
 /** A parent that is run again must not find the children that ended with its failure. */
@@ -103,7 +114,7 @@ export function step(book: Book, caller: Caller, call: StepCall, reply: Reply): 
 // The asker.
 
 function askerStep(book: Book, caller: Caller, call: StepCall, reply: Reply): void {
-  const { kind, body, token, question } = call;
+  const { kind, body, token, question, fresh } = call;
   const task = find(book, caller, call.task, 'change');
   const known = token === undefined ? undefined : numberOfToken(task, token);
   if (known !== undefined) {
@@ -119,8 +130,8 @@ function askerStep(book: Book, caller: Caller, call: StepCall, reply: Reply): vo
     whenSafe(book, task, reply, { isRepeat: !book.addStep(task, event) || undefined });
     return;
   }
-  checkRoomForStep(task);
-  const event = { kind, from, body, token, question };
+  if (!fresh) checkRoomForStep(task);
+  const event = { kind, from, body, token, question, fresh };
   const refusal = refusalOf(task.head, event);
   if (refusal !== null) throw refused(refusal, task.record);
   if (kind === 'retry') retry(book, task, event);
@@ -156,39 +167,71 @@ export function numberOfToken(task: Task, token: string): number | undefined {
 }
 
 export function checkRoomForStep({ steps, writes, record }: Task): void {
+  const remedy = hasEnded(record.state)
+    ? 'Retry it with fresh, or submit a new task.'
+    : 'Make its steps larger, or split its work into subtasks.';
   if (steps.lasting + writes.length >= MAX_LASTING_STEPS)
     throw new FlowbusError(
       'TASK_FULL',
-      `The task ${record.id} has ${MAX_LASTING_STEPS} questions, answers, notes and subtasks. Split its work.`,
+      `The task ${record.id} has ${MAX_LASTING_STEPS} checkpoints, questions, answers, notes and subtasks. ${remedy}`,
+    );
+}
+
+function checkRoomForValue({ steps, record }: Task, body: Body): void {
+  if (steps.checkpointBytes + (partsOfBody(body)?.length ?? body.data.length) > MAX_CHECKPOINT_BYTES)
+    throw new FlowbusError(
+      'TASK_FULL',
+      `The checkpoints of the task ${record.id} would exceed ${showBytes(MAX_CHECKPOINT_BYTES)}. Store large values elsewhere, and return their address from the step.`,
     );
 }
 
 // The worker.
 
 function workerStep(book: Book, caller: Caller, call: StepCall, reply: Reply): void {
-  const { kind, seq, body, textEnd } = call;
+  const { kind, seq, body, textEnd, checkpoint } = call;
   const run = call.run!;
   const from = caller.name;
   const known = book.byAddress.get(call.task);
   // After a timeout or `fail()`, the handler may still run.
-  if (kind === 'done' || kind === 'later' || (call.failure?.cause === 'error' && !call.final))
+  if (
+    kind === 'done' ||
+    kind === 'later' ||
+    kind === 'suspended' ||
+    (call.failure?.cause === 'error' && !call.final)
+  )
     handlerEnded(known, run);
   if (known !== undefined && isRepeat(known, from, call)) {
     whenSafe(book, known, reply, { after: known.head.last, isRepeat: true });
     return;
   }
   const task = findHeld(book, caller, call.task, run);
-  if (kind === 'question') checkRoomForStep(task);
+  const isDurableStep = kind === 'checkpoint' || kind === 'suspended';
+  if (isDurableStep && !task.head.isDurable)
+    throw new FlowbusError(
+      'BAD_OPTION',
+      `A ${kind} step needs a durable attempt. Send begin with durable: true.`,
+    );
+  if (kind === 'question' || kind === 'checkpoint') checkRoomForStep(task);
+  if (kind === 'checkpoint') checkRoomForValue(task, body!);
   renew(task);
   if (kind === 'failed') fail(book, task, call);
   else if (kind === 'later') {
     book.addStep(task, { kind, from, run, seq, body: jsonBody({ ms: call.ms }) });
     book.home.mailbox.putOff(task.findJob()!, call.ms!, performance.now(), book.now);
     restartAge(task, book.now);
+  } else if (kind === 'suspended') {
+    const suspension = suspensionOf(task, call, book.now);
+    book.addStep(task, { kind, from, run, seq, suspension, body: jsonBody({ waits: call.waits }) });
+  } else if (kind === 'unanswered') {
+    // The answer may have crossed this step.
+    if (task.record.question === call.question)
+      book.addStep(task, { kind: 'answer', from: BUS_NAME, run, seq });
   } else {
     if (kind !== 'done') noteHeard(task);
-    book.addStep(task, { kind, from, run, seq, body, textEnd });
+    book.addStep(task, { kind, from, run, seq, body, textEnd, checkpoint });
   }
+  // A task that gets further is not the cause of the crashes before.
+  if (isDurableStep) book.home.mailbox.forgive(task.findJob()!, Number.POSITIVE_INFINITY);
   whenSafe(book, task, reply);
 }
 
@@ -197,7 +240,12 @@ function isRepeat({ head, record }: Task, from: string, { kind, run, seq }: Step
   return seq === undefined ? kind === record.state && head.last === record.steps : seq <= (head.seq ?? -1);
 }
 
-function begin(book: Book, caller: Caller, { task: address, run, seq }: StepCall, reply: Reply): void {
+function begin(
+  book: Book,
+  caller: Caller,
+  { task: address, run, seq, durable }: StepCall,
+  reply: Reply,
+): void {
   const task = book.byAddress.get(address);
   if (task === undefined) throw lost(task);
   const isAgain = task.head.run === run;
@@ -207,7 +255,8 @@ function begin(book: Book, caller: Caller, { task: address, run, seq }: StepCall
     if (jobHeldBy(task, caller.name) === null) throw lost(task);
     // The worker knows nothing of the attempt that runs.
     if (isRunning(task.record)) book.addStep(task, endOfLease(task, 'released'));
-    if (!beginAttempt(book, task, { kind: 'begin', from: caller.name, run, seq })) throw lost(task);
+    const kind = durable && task.record.suspended !== undefined ? 'resumed' : 'begin';
+    if (!beginAttempt(book, task, { kind, from: caller.name, run, seq, durable })) throw lost(task);
   }
   renew(task);
   noteHeard(task);

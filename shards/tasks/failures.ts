@@ -28,8 +28,8 @@ export function isCrashLoop(steps: readonly Pick<Step, 'kind' | 'at'>[], now: nu
   let short = 0;
   let begunAt = 0;
   for (const { kind, at } of steps) {
-    if (kind === 'begin') begunAt = at;
-    else if (kind === 'retry') short = 0;
+    if (kind === 'begin' || kind === 'resumed') begunAt = at;
+    else if (kind === 'retry' || kind === 'checkpoint') short = 0;
     else if (kind === 'interrupted') short = at - begunAt < SHORT_ATTEMPT ? short + 1 : 0;
   }
   return short >= MAX_SHORT_ATTEMPTS && now - begunAt < SHORT_ATTEMPT;

@@ -1,7 +1,7 @@
 /**
  * The finished tasks of a shard, and the order in which they give way: read tasks, then read subtasks of open parents,
  * then unread tasks, and the oldest of each first. They give way early enough that no job or task is refused because of
- * them. Two kinds never give way: a large result that its asker is fetching, and an unread subtask of an open parent.
+ * them. Two kinds never give way: a large result that its asker is fetching, and a subtask that `isKeptForParent`.
  */
 
 import type { TaskRecord } from '../../lib/wire/task.js';
@@ -74,8 +74,8 @@ export class Finished {
   readonly #inMailbox = new WeakMap<Home, Order>();
   /** The tasks whose result is being fetched, each with the end of its time. The oldest come first. */
   readonly #held = new Map<Task, number>();
-  /** Unread subtasks of open parents. They count towards the limits of their mailbox, as open tasks do. */
-  readonly #unreadChildren = new Set<Task>();
+  /** See `Task.isKeptForParent`. They count towards the limits of their mailbox, as open tasks do. */
+  readonly #keptChildren = new Set<Task>();
   readonly #parents: Parents;
   #messages = 0;
   #bytes = 0;
@@ -91,8 +91,8 @@ export class Finished {
   add(task: Task): void {
     if (this.#shelved.has(task) || this.#held.has(task)) return;
     if (task.isNeededByParent) this.#parents.watch(task);
-    if (task.isNeededByParent && !task.isRead) {
-      this.#unreadChildren.add(task);
+    if (task.isKeptForParent) {
+      this.#keptChildren.add(task);
       this.#gauge();
       return;
     }
@@ -117,7 +117,7 @@ export class Finished {
   delete(task: Task): void {
     if (task.isNeededByParent) {
       this.#parents.unwatch(task);
-      if (this.#unreadChildren.delete(task)) this.#gauge();
+      if (this.#keptChildren.delete(task)) this.#gauge();
     }
     const shelved = this.#shelved.get(task);
     if (shelved === undefined) return;
@@ -141,7 +141,7 @@ export class Finished {
   }
 
   #setReleased(child: Task, releasedAt: number | null): void {
-    const isListed = this.#shelved.has(child) || this.#unreadChildren.has(child);
+    const isListed = this.#shelved.has(child) || this.#keptChildren.has(child);
     this.delete(child);
     child.releasedAt = releasedAt;
     if (isListed) this.add(child);
@@ -191,8 +191,7 @@ export class Finished {
   }
 
   #gauge(): void {
-    this.#exchange.counters[C.tasksFinished] =
-      this.#shelved.size + this.#held.size + this.#unreadChildren.size;
+    this.#exchange.counters[C.tasksFinished] = this.#shelved.size + this.#held.size + this.#keptChildren.size;
   }
 
   /** The next task that must give way to the limits of its mailbox. There a finished task counts as one message. */

@@ -1,7 +1,7 @@
 /** Calls from the home of one task to the home of another, which may be on any shard or node. */
 import { FlowbusError } from '../../lib/errors.js';
 import { mailboxOfTask, type TaskAnswer, type TaskRecord } from '../../lib/wire/task.js';
-import type { Reply, TaskQuery } from '../control/task-query.js';
+import type { Caller, Reply, TaskQuery } from '../control/task-query.js';
 import { BUS_NAME } from '../routing/sender-ids.js';
 
 /** Passes a call to the home of its mailbox, anywhere in the cluster. */
@@ -22,11 +22,15 @@ export function answerOf(forward: Forward, query: TaskQuery): Promise<TaskAnswer
 export const SMALL_ROOM = 16 * 1024;
 
 /** The record of any task in the cluster. Null if there is no such task. */
-export async function recordOf(forward: Forward, address: string): Promise<TaskRecord | null> {
+export async function recordOf(
+  forward: Forward,
+  address: string,
+  { news, awaits }: Pick<Caller, 'news' | 'awaits'> = {},
+): Promise<TaskRecord | null> {
   try {
     const answer = await answerOf(forward, {
       mailbox: mailboxOfTask(address)!,
-      caller: { name: BUS_NAME, admin: 'read' },
+      caller: { name: BUS_NAME, admin: 'read', news, awaits },
       call: { call: 'read', task: address, after: Number.MAX_SAFE_INTEGER },
       room: SMALL_ROOM,
     });

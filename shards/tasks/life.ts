@@ -4,8 +4,10 @@
  */
 import {
   type Body,
+  type Checkpoint,
   endsTask,
   type StepKind,
+  type Suspension,
   type TaskFailure,
   type TaskRecord,
   type TaskState,
@@ -22,6 +24,9 @@ export interface Head {
   /** How often it was run again, and how often its parent had been when it asked. */
   readonly round?: number | undefined;
   readonly parentRound?: number | undefined;
+  /** The handler of the latest attempt is durable, and so was that of the parent when it asked. */
+  readonly isDurable?: true | undefined;
+  readonly hasDurableParent?: true | undefined;
 }
 
 export interface TaskEvent {
@@ -39,29 +44,55 @@ export interface TaskEvent {
   readonly failure?: TaskFailure | undefined;
   readonly token?: string | undefined;
   readonly textEnd?: number | undefined;
+  /** See `StepCall`. */
+  readonly durable?: boolean | undefined;
+  readonly checkpoint?: Checkpoint | undefined;
+  readonly fresh?: boolean | undefined;
+  /** For `suspended`. */
+  readonly suspension?: Suspension | undefined;
 }
 
 const REFUSAL_CODES = ['TASK_LOST', 'TASK_ENDED', 'TASK_NOT_FAILED', 'NO_QUESTION'] as const;
 export type Refusal = (typeof REFUSAL_CODES)[number];
 
-type Row = Readonly<Partial<Record<StepKind, TaskState>>>;
+/** A suspended task shows as `waiting` or `asking`, because programs know only these states. */
+type Phase = TaskState | 'suspended' | 'suspendedAsking';
+type Row = Readonly<Partial<Record<StepKind, Phase>>>;
 
 const ENDS: Row = { done: 'done', failed: 'failed', cancelled: 'cancelled' };
 
-function whileRunning(state: TaskState): Row {
-  const staying = { progress: state, text: state, child: state, note: state };
+function whileRunning(phase: Phase): Row {
+  const staying = { progress: phase, text: phase, checkpoint: phase, child: phase, note: phase };
   return { ...staying, question: 'asking', later: 'waiting', interrupted: 'waiting', ...ENDS };
 }
 
-/** By state and event: the next state. */
-const NEXT: Readonly<Record<TaskState, Row>> = {
+/** By phase and event: the next phase. */
+const NEXT: Readonly<Record<Phase, Row>> = {
   waiting: { begin: 'working', note: 'waiting', ...ENDS },
-  working: whileRunning('working'),
-  asking: { ...whileRunning('asking'), answer: 'working' },
+  working: { ...whileRunning('working'), suspended: 'suspended' },
+  asking: { ...whileRunning('asking'), answer: 'working', suspended: 'suspendedAsking' },
+  suspended: { begin: 'working', resumed: 'working', note: 'suspended', ...ENDS },
+  suspendedAsking: {
+    begin: 'working',
+    resumed: 'asking',
+    answer: 'suspended',
+    note: 'suspendedAsking',
+    ...ENDS,
+  },
   done: {},
   failed: { retry: 'waiting' },
   cancelled: { retry: 'waiting' },
 };
+
+function phaseOf({ state, suspended }: TaskRecord): Phase {
+  if (suspended === undefined) return state;
+  return state === 'asking' ? 'suspendedAsking' : 'suspended';
+}
+
+function stateOf(phase: Phase): TaskState {
+  if (phase === 'suspended') return 'waiting';
+  return phase === 'suspendedAsking' ? 'asking' : phase;
+}
 
 /** For the events of an asker. All others get TASK_LOST. */
 const REFUSALS: Readonly<Partial<Record<StepKind, Refusal>>> = {
@@ -77,9 +108,11 @@ export function transition(head: Head, event: TaskEvent, at: number): Head | Ref
   const before = head.task;
   const refusal = refusalOf(head, event);
   if (refusal !== null) return refusal;
-  const state = NEXT[before.state][kind]!;
+  const phase = NEXT[phaseOf(before)][kind]!;
+  const state = stateOf(phase);
   const steps = before.steps + 1;
   const isBegin = kind === 'begin';
+  const isStart = isBegin || kind === 'resumed';
   // A spread with further fields would take V8 some microseconds.
   const task: TaskRecord = {
     address: before.address,
@@ -90,7 +123,7 @@ export function transition(head: Head, event: TaskEvent, at: number): Head | Ref
     depth: before.depth,
     conversation: before.conversation,
     state,
-    worker: isBegin || kind === 'done' ? from : before.worker,
+    worker: isStart || kind === 'done' ? from : before.worker,
     attempts: before.attempts + Number(isBegin) - Number(kind === 'later'),
     steps,
     question: kind === 'question' ? steps : state === 'asking' ? before.question : null,
@@ -100,23 +133,46 @@ export function transition(head: Head, event: TaskEvent, at: number): Head | Ref
     endedAt: endsTask(kind) ? at : null,
     deadlineAt: before.deadlineAt,
     error: kind === 'failed' ? shortFailure(event.failure!) : null,
+    suspended: phase === state ? undefined : suspensionAfter(before, event, at),
   };
-  const { round, parentRound } = head;
-  if (kind === 'retry') return { task, round: (round ?? 0) + 1, parentRound };
-  if (run === undefined) return { task, run: head.run, seq: head.seq, last: head.last, round, parentRound };
-  return { task, run, seq, last: steps, round, parentRound };
+  const { round, parentRound, hasDurableParent } = head;
+  if (kind === 'retry') return { task, round: (round ?? 0) + 1, parentRound, hasDurableParent };
+  const isDurable = (isStart ? event.durable : head.isDurable) || undefined;
+  if (run === undefined)
+    return {
+      task,
+      run: head.run,
+      seq: head.seq,
+      last: head.last,
+      round,
+      parentRound,
+      isDurable,
+      hasDurableParent,
+    };
+  return { task, run, seq, last: steps, round, parentRound, isDurable, hasDurableParent };
+}
+
+/** A task that needs nothing but a worker. */
+export function dueAt(at: number): Suspension {
+  return { for: ['worker'], until: at };
+}
+
+function suspensionAfter({ suspended }: TaskRecord, { kind, suspension }: TaskEvent, at: number): Suspension {
+  if (kind === 'suspended') return suspension!;
+  return kind === 'answer' || suspended!.for.includes('note') ? dueAt(at) : suspended!;
 }
 
 /** Null if the task takes the event. */
 export function refusalOf(head: Head, event: TaskEvent): Refusal | null {
-  const isTaken = NEXT[head.task.state][event.kind] !== undefined && isMeantFor(head, event);
+  const isTaken = NEXT[phaseOf(head.task)][event.kind] !== undefined && isMeantFor(head, event);
   return isTaken ? null : (REFUSALS[event.kind] ?? 'TASK_LOST');
 }
 
 /** An event may be late, and meant for an earlier attempt or question. */
 function isMeantFor(head: Head, { kind, from, run, of, question }: TaskEvent): boolean {
-  if (kind === 'begin') return true;
-  if (run !== undefined) return isAttemptOf(head, from, run);
+  if (kind === 'begin' || kind === 'resumed') return true;
+  // The bus answers a question that its worker has given up.
+  if (run !== undefined) return isAttemptOf(head, kind === 'answer' ? head.task.worker! : from, run);
   if (of !== undefined) return isRunning(head.task) && head.run === of;
   // A worker from before tasks only acks its job. One that has begun the task ends it with a step.
   if (kind === 'done') return !isRunning(head.task) && head.task.worker !== from;
@@ -133,8 +189,8 @@ export function takes(head: Head, event: TaskEvent): boolean {
 }
 
 /** Whether an attempt runs. */
-export function isRunning({ state }: TaskRecord): boolean {
-  return NEXT[state].interrupted !== undefined;
+export function isRunning(record: TaskRecord): boolean {
+  return NEXT[phaseOf(record)].interrupted !== undefined;
 }
 
 /** Whether the attempt `run` of `worker` runs. */

@@ -25,7 +25,13 @@ import {
   STAND_IN_BODY,
   standInValueOf,
 } from '../../lib/wire/stand-in.js';
-import { type AskCall, type Body, type StepKind, topicOfTarget } from '../../lib/wire/task.js';
+import {
+  type AskCall,
+  type Body,
+  type Checkpoint,
+  type StepKind,
+  topicOfTarget,
+} from '../../lib/wire/task.js';
 import { TASK_EXTENSION } from '../../lib/wire/task-mark.js';
 import { FrameWriter } from '../../lib/wire/writer.js';
 import type { MailboxEntry } from '../queues/mailbox/mailbox-entry.js';
@@ -41,6 +47,9 @@ export interface Mark extends Head {
   readonly token?: string | undefined;
   /** For `text`: see `Piece`. */
   readonly textEnd?: number | undefined;
+  readonly checkpoint?: Checkpoint | undefined;
+  /** For `retry`: the checkpoints before it no longer count. */
+  readonly fresh?: boolean | undefined;
   /** The asker was waiting for this last step, or it is a cancel. So no `seen` follows. */
   readonly isRead?: true | undefined;
   /** An `input` keeps these for the next job. */
@@ -54,7 +63,7 @@ export type Input = Pick<
   'body' | 'lane' | 'key' | 'delay' | 'deadline' | 'headers' | 'traceparent' | 'retry'
 >;
 
-const NO_BODY: Body = { encoding: Encoding.bytes, data: new Uint8Array(0) };
+export const NO_BODY: Body = { encoding: Encoding.bytes, data: new Uint8Array(0) };
 
 const extensions = new Extensions();
 
@@ -128,6 +137,11 @@ export function bodyOf(entry: MailboxEntry): Body {
     data,
     signature: isSigned ? Buffer.from(extensionsOf(entry).signature!).toString('hex') : undefined,
   };
+}
+
+/** The body of one of the bus's own steps. */
+export function jsonOf<T>(entry: MailboxEntry): T {
+  return JSON.parse(Buffer.from(bodyOf(entry).data).toString());
 }
 
 /** The input in a job or in an `input`. */

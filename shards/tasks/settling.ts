@@ -139,6 +139,9 @@ export function restore(book: Book, task: Task): void {
     report(task, failing(DAMAGED));
     return;
   }
+  // The journal has the crashes, but not that they were forgiven.
+  const progress = task.steps.all.findLast(({ kind }) => kind === 'checkpoint' || kind === 'suspended');
+  if (progress !== undefined) mailbox.forgive(job, progress.at);
   if (record.startedAt !== null) restartAge(task, isRunning(record) ? book.now : record.updatedAt);
   if (!isRunning(record)) return;
   noteHandler(task);

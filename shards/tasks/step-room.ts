@@ -9,11 +9,11 @@ export function roomOf(task: Task, kind: StepKind, isInParts: boolean): OwnKind 
   if (kind === 'text' || kind === 'progress') return 'stream';
   if (kind !== 'done') return isInParts ? 'stream' : 'step';
   // An unread result of a subtask never gives way. So it leaves room for the one that its parent waits for.
-  if (task.isNeededByParent && task.readers === 0) return 'stream';
+  if (task.isNeededByParent && !task.holdsUpParent) return 'stream';
   return isInParts ? 'result' : 'step';
 }
 
 /** Whose limit `stored` the parts of a step must fit. A parent frees no room until it gets the result that it waits for. */
 export function payerOfParts(task: Task, kind: StepKind): string | null {
-  return kind === 'done' && task.isNeededByParent && task.readers > 0 ? null : task.record.asker;
+  return kind === 'done' && task.holdsUpParent ? null : task.record.asker;
 }

@@ -4,20 +4,31 @@ import {
   endsTask,
   isWanted,
   MAX_STREAM_BYTES,
+  MAX_TASK_ID,
   type ReadCall,
   type Step,
   type StepKind,
 } from '../../lib/wire/task.js';
+import { inPartsOf } from '../mailboxes/part-frames.js';
 import type { MailboxEntry } from '../queues/mailbox/mailbox-entry.js';
 import { partition } from '../queues/partition.js';
-import { bodyOf, type Mark, payloadSizeOf } from './messages.js';
+import { bodyOf, type Mark, NO_BODY, payloadSizeOf } from './messages.js';
 
-export interface KeptStep extends Pick<Step, 'n' | 'kind' | 'at' | 'from' | 'attempt' | 'textEnd'> {
+export interface KeptStep
+  extends Pick<Step, 'n' | 'kind' | 'at' | 'from' | 'attempt' | 'textEnd' | 'checkpoint'> {
   readonly entry: MailboxEntry;
 }
 
 /** A worker can make these without end, so the oldest give way. */
-const STREAM: ReadonlySet<StepKind> = new Set(['text', 'progress', 'begin', 'later', 'interrupted']);
+const STREAM: ReadonlySet<StepKind> = new Set([
+  'text',
+  'progress',
+  'begin',
+  'later',
+  'interrupted',
+  'suspended',
+  'resumed',
+]);
 /**
  * A step takes about 500 bytes besides its payload, so a task keeps fewer of them as room shrinks. Room is `tight` in a
  * mailbox that is half full, and `cramped` when the journal, the disk or the asker's limit runs out.
@@ -26,17 +37,23 @@ const MAX_STREAM_STEPS = { ample: 36_000, tight: 500, cramped: 2 };
 export type StreamRoom = keyof typeof MAX_STREAM_STEPS;
 /** Bytes of a step in an answer, besides its payload and signature. */
 const STEP_OVERHEAD = 320;
+/** JSON may double the size of its name. */
+const CHECKPOINT_OVERHEAD = 2 * MAX_TASK_ID + 64;
 
 export class StepLog {
   readonly all: KeptStep[] = [];
+  /** The values of the checkpoints since the last fresh retry. */
+  checkpointBytes = 0;
+  /** The checkpoints before that retry. They count towards no limit of the task. */
+  #discarded = 0;
   #streamSteps = 0;
   #streamBytes = 0;
   /** The number of the step with each token. Null until the first. */
   #tokens: Map<string, number> | null = null;
 
-  /** The steps that never give way. */
+  /** The steps that never give way, and count towards the task's limit. */
   get lasting(): number {
-    return this.all.length - this.#streamSteps;
+    return this.all.length - this.#streamSteps - this.#discarded;
   }
 
   numberOf(token: string): number | undefined {
@@ -46,7 +63,7 @@ export class StepLog {
   /** Adds a step, and returns the messages that give way to it. */
   add(
     entry: MailboxEntry,
-    { task, kind: marked, from, token, textEnd }: Mark,
+    { task, kind: marked, from, token, textEnd, checkpoint, fresh }: Mark,
     room: StreamRoom,
   ): MailboxEntry[] {
     const kind = marked as StepKind;
@@ -54,7 +71,21 @@ export class StepLog {
     const dropped =
       kind === 'retry' && last !== undefined && endsTask(last.kind) ? [this.all.pop()!.entry] : [];
     const attempt = task.attempts + Number(kind === 'later');
-    this.all.push({ n: task.steps, kind, at: task.updatedAt, from: from!, attempt, textEnd, entry });
+    this.all.push({
+      n: task.steps,
+      kind,
+      at: task.updatedAt,
+      from: from!,
+      attempt,
+      textEnd,
+      checkpoint,
+      entry,
+    });
+    if (checkpoint !== undefined) this.checkpointBytes += inPartsOf(entry)?.length ?? payloadSizeOf(entry);
+    if (fresh) {
+      this.checkpointBytes = 0;
+      this.#discarded = this.all.filter((step) => step.checkpoint !== undefined).length;
+    }
     if (token !== undefined) this.#tokens = (this.#tokens ?? new Map()).set(token, task.steps);
     if (STREAM.has(kind)) this.#count(entry, 1);
     // Two give way to each new step, so that no turn removes thousands.
@@ -77,18 +108,23 @@ export class StepLog {
    * The steps behind `after` that fit into `room` bytes, at least one. Also returns how far it has looked. A `live`
    * follower gets all kinds, and the position of each text.
    */
-  read(after: number, { only, live }: ReadCall, room: number): { steps: Step[]; after: number } {
+  read(after: number, { only, live, run, values }: ReadCall, room: number): { steps: Step[]; after: number } {
     const { all } = this;
     const found = { steps: [] as Step[], after };
     let left = room;
     for (let i = partition(all.length, (index) => all[index].n <= after); i < all.length; i++) {
-      const { n, kind, at, from, attempt, entry } = all[i];
+      const { n, kind, at, from, attempt, checkpoint, entry } = all[i];
       const textEnd = live ? all[i].textEnd : undefined;
       if (live || isWanted(kind, only)) {
-        const { encoding, data, signature } = bodyOf(entry);
-        left -= data.length + (signature?.length ?? 0) + STEP_OVERHEAD;
+        const isHidden = checkpoint !== undefined && run === undefined && !values;
+        const { encoding, data, signature } = isHidden ? NO_BODY : bodyOf(entry);
+        left -=
+          data.length +
+          (signature?.length ?? 0) +
+          STEP_OVERHEAD +
+          (checkpoint === undefined ? 0 : CHECKPOINT_OVERHEAD);
         if (left < 0 && found.steps.length > 0) break;
-        found.steps.push({ n, kind, at, from, attempt, textEnd, encoding, data, signature });
+        found.steps.push({ n, kind, at, from, attempt, textEnd, checkpoint, encoding, data, signature });
       }
       found.after = n;
     }

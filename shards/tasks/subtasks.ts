@@ -20,7 +20,7 @@ import { addressOf } from './address.js';
 import type { Book } from './book.js';
 import { checkRoomForStep, numberOfToken } from './calls.js';
 import { answerOf, type Forward, recordOf, SMALL_ROOM } from './forward.js';
-import { bodyOf, jsonBody } from './messages.js';
+import { jsonBody, jsonOf } from './messages.js';
 import { read } from './reads.js';
 import { untilSafe } from './safe-wait.js';
 import type { Task } from './task.js';
@@ -166,7 +166,7 @@ export class Subtasks {
 async function forEachChild(parent: Task, visit: (address: string) => Promise<void>): Promise<void> {
   const children = parent.steps.all
     .filter(({ kind }) => kind === 'child')
-    .map(({ entry }) => (JSON.parse(Buffer.from(bodyOf(entry).data).toString()) as ChildLink).address);
+    .map(({ entry }) => jsonOf<ChildLink>(entry).address);
   while (children.length > 0) await Promise.all(children.splice(0, AT_ONCE).map(visit));
 }
 
@@ -218,5 +218,5 @@ function hasGivenUp({ safe, home }: Task): boolean {
 }
 
 function callerFor({ record: { address, depth }, head }: Task, name: string): Caller {
-  return { name, parent: { address, depth, round: head.round } };
+  return { name, parent: { address, depth, round: head.round, isDurable: head.isDurable } };
 }

@@ -3,7 +3,7 @@
  * see only `safe`, which is as safe as an acked message.
  */
 import type { ErrorCode } from '../../lib/errors.js';
-import type { TaskRecord } from '../../lib/wire/task.js';
+import type { TaskRecord, Wait } from '../../lib/wire/task.js';
 import type { Home } from '../mailboxes/home.js';
 import type { HeapItem } from '../queues/deadline-heap.js';
 import type { MailboxEntry } from '../queues/mailbox/mailbox-entry.js';
@@ -33,6 +33,14 @@ export interface Watcher extends HeapItem {
   look(isDue: boolean): boolean;
 }
 
+export interface Sleeper extends HeapItem {
+  readonly task: Task;
+  /** The number of the step `suspended`. */
+  readonly n: number;
+  /** The subtasks that it waits for, until one has woken it. */
+  children: readonly Wait[];
+}
+
 export class Task implements HeapItem {
   readonly home: Home;
   head: Head;
@@ -58,6 +66,10 @@ export class Task implements HeapItem {
   handler: { readonly run: string; readonly key: string; readonly job: number } | null = null;
   /** For a finished subtask: the earliest time from which its age counts. Null until its parent has ended. */
   releasedAt: number | null = null;
+  /** Set while its job follows a suspension. See waking.ts. */
+  sleeper: Sleeper | null = null;
+  /** Its parent is suspended until it ends. A restart forgets that until the parent's home looks again. */
+  isAwaited = false;
   /** This home has written or restored it. Messages from another home then add nothing. */
   isOwn = false;
   /** It was dropped, or its mailbox has moved. */
@@ -76,6 +88,16 @@ export class Task implements HeapItem {
   /** A subtask whose parent may still be open. A later attempt of that parent would run a missing child again. */
   get isNeededByParent(): boolean {
     return this.record.parent !== null && this.releasedAt === null;
+  }
+
+  /** A subtask that must not give way. A durable parent reads its results again whenever it resumes. */
+  get isKeptForParent(): boolean {
+    return this.isNeededByParent && (!this.isRead || this.head.hasDurableParent === true);
+  }
+
+  /** Its parent needs its result now. */
+  get holdsUpParent(): boolean {
+    return this.isNeededByParent && (this.readers > 0 || this.isAwaited);
   }
 
   get waitsForChild(): boolean {

@@ -7,6 +7,7 @@
  *   calls.ts     carries out the calls of askers and workers; reads.ts serves followers; subtasks.ts serves parents
  *   book.ts      writes and indexes the messages of one mailbox's tasks
  *   settling.ts  keeps a task and its job in step; early-begin.ts begins a task with its delivery
+ *   waking.ts    holds the job of a suspended task back, and wakes it
  *   finished.ts  says which finished tasks give way, with parents.ts for subtasks and asker-shares.ts for `stored`
  *
  * The door of a client is connections/task-calls.ts.
@@ -25,6 +26,7 @@ import {
 } from '../../lib/wire/task.js';
 import { isOfTask } from '../../lib/wire/task-mark.js';
 import {
+  type Caller,
   type PiecesQuery,
   type Reply,
   refuse,
@@ -43,6 +45,7 @@ import { DeadlineHeap } from '../queues/deadline-heap.js';
 import type { Consumer } from '../queues/mailbox/consumer.js';
 import type { MailboxEntry } from '../queues/mailbox/mailbox-entry.js';
 import type { Exchange } from '../routing/exchange.js';
+import { BUS_NAME } from '../routing/sender-ids.js';
 import { C } from '../telemetry/counters.js';
 import type { CapabilityUsage } from '../telemetry/usage.js';
 import { Book, type Library } from './book.js';
@@ -72,6 +75,7 @@ import {
 import { payerOfParts, roomOf } from './step-room.js';
 import { Subtasks } from './subtasks.js';
 import type { Task } from './task.js';
+import { Waking } from './waking.js';
 import { Watchers } from './watchers.js';
 
 export interface TaskSettings {
@@ -97,6 +101,7 @@ export class Tasks implements TaskHooks, Library {
   readonly #table: MailboxTable;
   readonly #keeper: Keeper;
   readonly #subtasks: Subtasks;
+  readonly #waking: Waking;
   readonly #books = new Map<Home, Book>();
   /** Tasks to settle in this turn, and those whose step could not be stored. The latter wait for the next check. */
   readonly #due = new Set<Task>();
@@ -120,6 +125,7 @@ export class Tasks implements TaskHooks, Library {
     this.#table = table;
     this.#keeper = keeper;
     this.#subtasks = new Subtasks(forward, taskDepth);
+    this.#waking = new Waking(forward, () => exchange.wall.now());
   }
 
   /** Carries out a call for a mailbox of this shard. */
@@ -163,10 +169,19 @@ export class Tasks implements TaskHooks, Library {
     const book = this.#bookOf(home);
     if (this.#unflushed.has(book)) throw new FlowbusError('MAILBOX_UNAVAILABLE');
     this.busyCallers.note(mailbox, caller.name);
+    if (call.call === 'read' && caller.name === BUS_NAME)
+      this.#hearHome(book.byAddress.get(call.task), caller);
     if (call.parent !== undefined) this.#subtasks.pass(book, query, reply);
     else if (call.call !== 'read') this.#change(book, query, call, reply);
     else if (call.wait && caller.parent !== undefined) this.#subtasks.awaitChild(book, query, call, reply);
     else read(book, caller, call, room, reply);
+  }
+
+  /** The home of a parent or of a subtask reads the task. */
+  #hearHome(task: Task | undefined, { news, awaits }: Caller): void {
+    if (task === undefined) return;
+    if (awaits) task.isAwaited = true;
+    if (news !== undefined) this.#waking.heard(task, news);
   }
 
   #change(book: Book, query: TaskQuery, call: AskCall | StepCall, reply: Reply): void {
@@ -290,6 +305,7 @@ export class Tasks implements TaskHooks, Library {
     this.#unflushed.add(book);
     for (const task of book.byAddress.values()) {
       restore(book, task);
+      this.#waking.follow(task);
       this.#settleSoon(task);
       yield;
     }
@@ -300,6 +316,7 @@ export class Tasks implements TaskHooks, Library {
     this.#books.delete(home);
     for (const task of book?.byAddress.values() ?? []) {
       if (home.isShut && !hasEnded(task.record.state)) void this.#subtasks.endChildren(task);
+      this.#waking.forget(task);
       book!.forget(task);
     }
   }
@@ -318,6 +335,7 @@ export class Tasks implements TaskHooks, Library {
 
   onChange(book: Book, task: Task): void {
     if (task.writes.length > 0) return;
+    if (task.isOwn) this.#waking.follow(task);
     // A message that comes from elsewhere may not be the task's last.
     if (!task.isOwn) this.#settleSoon(task);
     else if (hasEnded(task.record.state)) this.#finish(book, task);
@@ -381,6 +399,7 @@ export class Tasks implements TaskHooks, Library {
     }
     this.watchers.changed(task);
     if (task.writes.length > 0) return;
+    if (!task.isOwn) this.#waking.follow(task);
     if (hasEnded(task.record.state)) this.#finish(book, task);
     else if (task.job !== 0) book.replace(task, 'input', null);
   }
@@ -406,6 +425,7 @@ export class Tasks implements TaskHooks, Library {
     for (const task of this.#stuck) this.#due.add(task);
     this.#stuck.clear();
     this.finished.check();
+    this.#waking.check();
     this.busyCallers.check(this.exchange.clock);
   }
 }

@@ -3,14 +3,16 @@
 import type { Step } from '../../lib/wire/task.js';
 import type { CapabilityUsage } from '../telemetry/usage.js';
 
-/** The milliseconds of the attempt that began at `startedAt`, without its waits for answers. */
+/** The milliseconds of the attempt that began at `startedAt`, without its suspensions and its waits for answers. */
 export function workTimeOf(steps: readonly Pick<Step, 'kind' | 'at'>[], startedAt: number): number {
   let worked = 0;
   let since: number | null = startedAt;
+  let isSuspended = false;
   for (const { kind, at } of steps) {
     if (at < startedAt) continue;
-    if (kind === 'answer' || kind === 'begin') since ??= at;
-    else if ((kind === 'question' || kind === 'done') && since !== null) {
+    isSuspended = kind === 'suspended' || (isSuspended && kind !== 'resumed');
+    if (kind === 'begin' || kind === 'resumed' || (kind === 'answer' && !isSuspended)) since ??= at;
+    else if ((kind === 'question' || kind === 'suspended' || kind === 'done') && since !== null) {
       worked += at - since;
       since = null;
     }

@@ -150,6 +150,7 @@ export const C = {
   keysFailing: 130,
   secretsFailing: 131,
   certificateFailing: 132,
+  tasksSuspended: 133,
 } as const;
 export type CounterName = keyof typeof C;
 
@@ -334,6 +335,10 @@ export const METRICS: Readonly<Record<CounterName, MetricEntry>> = {
   tasksWaiting: gauge('tasks', OPEN_TASKS, { state: 'waiting' }),
   tasksWorking: gauge('tasks', OPEN_TASKS, { state: 'working' }),
   tasksAsking: gauge('tasks', OPEN_TASKS, { state: 'asking' }),
+  tasksSuspended: gauge(
+    'tasks_suspended',
+    'Durable tasks that wait without a worker. They also count as waiting or asking.',
+  ),
   tasksFinished: gauge('task_records', 'Finished tasks whose records are kept.'),
   tasksAsked: counter('tasks_asked', 'New tasks that were stored.'),
   tasksDone: counter('tasks_ended', ENDED_TASKS, { state: 'done' }),

@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict';
 import { once } from 'node:events';
 import type { BrowserContextOptions, Locator } from 'playwright-core';
-import type { Agent } from '../../lib/client/index.js';
+import type { Agent, RunningTask } from '../../lib/client/index.js';
 import type { Grant } from '../../lib/security/grant.js';
 import { MESH_WORKER } from '../../ops/programs.js';
 import { OPS_ROUTES } from '../../ops/routes.js';
@@ -136,6 +136,25 @@ describe("the dashboard's tasks", function () {
     await tab.sees(/^Page 3\.$/, panel(tab, 'Text'));
     const steps = 'asked, attempt 1, text, interrupted, attempt 2, text, retry, attempt 3, done';
     assert.equal((await marks(tab)).join(', '), steps);
+  });
+
+  it('show their checkpoints, and what they wait for while suspended', async () => {
+    const publish = async (task: RunningTask): Promise<void> => {
+      await task.step('draft', () => 'A short post.');
+      await task.ask('Publish it?');
+      await task.sleep('embargo', 3_600_000);
+    };
+    await worker.work('publish', publish, { durable: true, suspendAfter: 0 });
+    const task = await planner.task({ capability: 'publish' }, '', { id: 'post' });
+    const tab = await visit(viewOf(task.address));
+    await tab.sees(/draft.*\d+ ms.*A short post\./s, panel(tab, 'Timeline'));
+    await tab.sees('waits for an answer', panel(tab, 'Task post'));
+    await tab.page.getByLabel('Your answer').fill('yes');
+    await tab.button('Answer').click();
+    await tab.sees('waits for the end of a sleep', panel(tab, 'Task post'));
+    await tab.sees('the sleep embargo', panel(tab, 'Timeline'));
+    await tab.picture('task-suspended');
+    await task.cancel();
   });
 
   it('link parent and children, and are cancelled after a confirmation', async () => {

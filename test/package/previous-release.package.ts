@@ -1,6 +1,12 @@
 /** Nodes, SDKs and data directories of the first release with tasks work with today's. */
 import assert from 'node:assert/strict';
-import { type Agent, connect, type FlowbusError, type Task } from '../../lib/client/index.js';
+import {
+  type Agent,
+  connect,
+  type FlowbusError,
+  type RunningTask,
+  type Task,
+} from '../../lib/client/index.js';
 import { endAll, type Run } from '../integration/cli/run.js';
 import { freePort, Member, untilComplete } from '../integration/member.js';
 import { tempDir } from '../support/temp-dir.js';
@@ -97,6 +103,59 @@ describe('the first release with tasks', function () {
       await task.answer('yes');
       assert.equal(await textOf(task), `paid ${task.id}, yes`);
     }
+  });
+
+  it('lets a durable task wait until its last node is upgraded, and then its SDK follows that task', async () => {
+    const ports = await Promise.all([freePort(), freePort()]);
+    const members = ['a', 'b'].map((name, i) =>
+      oldNode(name, '--mesh-port', `${ports[i]}`, '--join', `127.0.0.1:${ports[1 - i]}`),
+    );
+    await Promise.all(members.map((member) => member.start()));
+    await untilComplete(members);
+    const publish = async (task: RunningTask): Promise<string> => {
+      const draft = await task.step('draft', () => 'A post');
+      void task.write('Drafted. ');
+      const verdict = await task.ask('Publish it?');
+      await task.sleep('embargo', 100);
+      void task.write('Posted.');
+      return `${draft}: ${verdict}`;
+    };
+    const worker = await join(connect, [members[0]]);
+    const errors: string[] = [];
+    worker.on('error', ({ code }) => void errors.push(code));
+    const work = () => worker.work('publish', publish, { durable: true, suspendAfter: 0 });
+    await assert.rejects(work(), { code: 'BROKER_TOO_OLD' });
+
+    await upgrade(members[0]);
+    await untilComplete(members);
+    await until('the worker', () => worker.connected);
+    await work();
+    const asker = await join((await import(old.sdk)).connect, [members[0]]);
+    const task = await asker.task({ capability: 'publish' }, '', { waitForWorker: true });
+    await until('a refusal', () => errors.includes('BROKER_TOO_OLD'));
+    assert.equal((await task.refresh()).attempts, 0);
+
+    await upgrade(members[1]);
+    let text = '';
+    for await (const step of task) {
+      if (step.kind === 'text') text += step.text;
+      if (step.kind === 'suspended' && (await task.refresh()).state === 'asking') await task.answer('yes');
+    }
+    assert.deepEqual([text, await textOf(task)], ['Drafted. Posted.', 'A post: yes']);
+  });
+
+  it('does not open a directory that has had a durable task', async () => {
+    const member = oldNode('alone');
+    await member.start();
+    await upgrade(member);
+    const agent = await join(connect, [member]);
+    await agent.work('nap', (task) => task.sleep('nap', 1), { durable: true });
+    await textOf(agent.task({ capability: 'nap' }, ''));
+    member.run!.child.kill('SIGTERM');
+    await member.run!.ended;
+    member.program = old.program;
+    await assert.rejects(member.start());
+    assert.match(member.run!.err, /has format 3, and this release of flowbus reads the formats 1 and 2/);
   });
 
   it("ignores fail(), which today's SDK reports, and leaves a directory that opens whole", async () => {

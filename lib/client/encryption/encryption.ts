@@ -102,8 +102,12 @@ export class Encryption {
   }
 
   /** The bytes from which a subtask gets its id. A digest of the payload itself would let the broker test guesses. */
-  disguise(payload: Uint8Array): Uint8Array {
-    return this.encrypts ? this.#hmac(this.#keys[0].key, 'flowbus subtask', payload) : payload;
+  disguise(payload: Uint8Array, key = 0): Uint8Array {
+    return this.encrypts ? this.#hmac(this.#keys[key].key, 'flowbus subtask', payload) : payload;
+  }
+
+  countKeys(): number {
+    return this.#keys.length;
   }
 
   #drawSalt(): void {

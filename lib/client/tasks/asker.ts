@@ -198,7 +198,7 @@ function deadlineOf({ deadline, delay = 0 }: TaskOptions): number | undefined {
   return left > 0 ? left : delay + 1;
 }
 
-function retryOf({ retry }: TaskOptions): Retry | undefined {
+export function retryOf({ retry }: Pick<TaskOptions, 'retry'>): Retry | undefined {
   if (retry === undefined || retry === false) return undefined;
   if (retry === true) return {};
   checkRetry(retry);

@@ -11,15 +11,19 @@ import { labelOf } from '../../wire/pieces.js';
 import { readStandIn } from '../../wire/stand-in.js';
 import {
   type Body,
+  type Checkpoint,
+  fullKindOf,
   hasEnded,
   MAX_FAILURE_MESSAGE,
   MAX_FAILURE_STACK,
+  type Step,
   type StepKind,
   TASK_MARGIN,
   type TaskAnswer,
   type TaskRecord,
 } from '../../wire/task.js';
 import type { JobMark } from '../../wire/task-mark.js';
+import { unlessAborted } from '../aborting.js';
 import type { Line } from '../connection/line.js';
 import type { Encryption } from '../encryption/encryption.js';
 import { hideFailure } from '../encryption/error-texts.js';
@@ -38,6 +42,8 @@ import type { Replies } from '../requests/replies.js';
 import type { Keyring } from '../signing/keyring.js';
 import type { Asker } from './asker.js';
 import { type AttemptEvent, type AttemptState, transition } from './attempt-life.js';
+import type { TaskContent } from './bodies.js';
+import { Durable } from './durable/durable.js';
 import { type Proposal, StepWriter } from './step-writer.js';
 import { Stop } from './stop.js';
 import type { TaskLine } from './task-line.js';
@@ -78,6 +84,10 @@ export interface Workplace {
   readonly timeout: number;
   readonly compress: boolean;
   readonly accept: Accept | undefined;
+  /** Undefined unless the handler is durable. */
+  readonly suspendAfter: number | undefined;
+  /** It drains or stops, so durable tasks should go to another worker. */
+  readonly isLeaving: boolean;
   /** No further handler may start, unless `isAwaited`. */
   readonly isStopped: boolean;
   /** It is stopping, but its mailbox may not know yet. A task that the home has begun still runs. */
@@ -117,6 +127,8 @@ export class Attempt {
   readonly stop = new Stop();
   /** Fires then too, and when the handler has ended. */
   readonly end = new Stop();
+  /** Null unless its handler is durable and has started. */
+  durable: Durable | null = null;
   /** The addresses of the children that may be open. Null until the first. */
   openChildren: Set<string> | null = null;
   readonly #place: Workplace;
@@ -223,27 +235,27 @@ export class Attempt {
   }
 
   /** A step with a body. Throws BAD_OPTION or PAYLOAD_TOO_LARGE. */
-  propose(kind: Proposal['kind'], payload: Payload): Proposal {
+  propose(kind: Proposal['kind'], payload: Payload, checkpoint?: Checkpoint): Proposal {
     const address = this.record?.address ?? `@capability:${this.#consumer.settings.capability}`;
-    const body = this.#place.parts.asker.bodies.ofStep(address, kind, payload);
+    const body = this.#place.parts.asker.bodies.ofStep(address, fullKindOf({ kind, checkpoint }), payload);
     const { payloadLine } = this.#place.parts;
     const hasParts = mayBeLarge(kind) && payloadLine.maxMessage > 0;
     if (hasParts) checkSize(payloadLine, body.data.length);
-    if (hasParts || body.data.length <= this.room) return { kind, body };
+    if (hasParts || body.data.length <= this.room) return { kind, body, checkpoint };
     throw new FlowbusError(
       'PAYLOAD_TOO_LARGE',
       `The ${kind === 'done' ? 'result' : kind} has ${body.data.length} bytes, but a step of a task may have ${this.room}. Send less, or use write() for long text.`,
     );
   }
 
-  /** Reads steps of the asker. Rejects with ABORTED when the attempt ends. */
-  async read(kind: StepKind, after: number, wait: number): Promise<TaskAnswer> {
+  /** Reads steps of its task. Rejects with ABORTED when the attempt ends. */
+  async read(only: readonly StepKind[], after: number, wait: number): Promise<TaskAnswer> {
     const call = {
       call: 'read',
       task: this.record!.address,
       run: this.run,
       after,
-      only: [kind],
+      only,
       wait,
     } as const;
     try {
@@ -251,6 +263,31 @@ export class Attempt {
     } catch (error) {
       await this.#lose(error as FlowbusError);
       throw error;
+    }
+  }
+
+  /** Rejects like `Bodies.read`. */
+  contentOf(step: Step): Promise<TaskContent> {
+    return this.#place.parts.asker.bodies.read(this.record!.address, step, this.end.signal, this.lane);
+  }
+
+  /** See `Idleness` for these two. They change nothing for other handlers. */
+  work<T>(work: () => Promise<T>): Promise<T> {
+    return this.durable?.idleness.work(work) ?? work();
+  }
+
+  gate<T>(promise: Promise<T>): Promise<T> {
+    return this.durable?.idleness.gate(promise) ?? promise;
+  }
+
+  /** Resolves at this time of the wall clock. Rejects when the attempt ends. */
+  async pauseUntil(time: number): Promise<void> {
+    while (Date.now() < time) {
+      let timer: ReturnType<typeof setTimeout> | undefined;
+      const pause = new Promise((resolve) => {
+        timer = setTimeout(resolve, Math.min(time - Date.now(), MAX_TIMER));
+      });
+      await unlessAborted(pause, this.end.signal).finally(() => clearTimeout(timer));
     }
   }
 
@@ -315,6 +352,12 @@ export class Attempt {
     this.#halt(reason);
   }
 
+  /** Like `finish`, for a handler that will never go on. */
+  abandon(last: Proposal, reason: FlowbusError): void {
+    this.finish(last, reason);
+    this.#dropHandler();
+  }
+
   /** Resolves when the attempt is over, with the kind of its last step if the home has taken that. For one caller. */
   async lastStep(): Promise<Proposal['kind'] | null> {
     if (this.#state !== 'settled') await new Promise<void>((resolve) => (this.#onSettled = resolve));
@@ -349,15 +392,30 @@ export class Attempt {
     this.#loaded = undefined;
     this.#hasHandler = true;
     try {
+      if (this.#isDurable) await this.#replay();
       const value = await this.#place.handle(this);
       if (this.#childCalls?.size) await Promise.allSettled(this.#childCalls);
       this.#succeed(value as Payload | undefined);
     } catch (cause) {
+      if (this.durable !== null) await this.durable.finishSteps();
       if (this.isRunning) this.#thrown = { cause };
       this.finish(this.failure('error', cause));
     }
     this.#dropHandler();
     return true;
+  }
+
+  /** A plain job has no record for checkpoints. */
+  get #isDurable(): boolean {
+    return this.#place.suspendAfter !== undefined && this.record !== null;
+  }
+
+  #replay(): Promise<void> {
+    const place = this.#place;
+    // A parent that is not durable keeps the worker until this child has ended.
+    const isLeaving = (): boolean => place.isLeaving && !place.isAwaited(this.record!);
+    this.durable = new Durable(this, place.suspendAfter!, isLeaving);
+    return this.durable.replay.load();
   }
 
   /** Like `#check`, but asks again if the process was blocked while the answer was under way. */
@@ -424,7 +482,10 @@ export class Attempt {
   /** Returns false if the home has refused the `begin`. */
   async #begin(): Promise<boolean> {
     try {
-      const { task, timeLeft = MAX_TIMER } = (await this.#send({ kind: 'begin' }))!;
+      const { task, timeLeft = MAX_TIMER } = (await this.#send({
+        kind: 'begin',
+        durable: this.#isDurable || undefined,
+      }))!;
       this.record = task;
       this.#watchDeadline(timeLeft);
       return true;
@@ -553,7 +614,7 @@ export class Attempt {
   async #check(): Promise<void> {
     if (!this.isRunning || this.record === null) return;
     this.#checks++;
-    await this.read('done', Number.MAX_SAFE_INTEGER, 0).catch(() => undefined);
+    await this.read(['done'], Number.MAX_SAFE_INTEGER, 0).catch(() => undefined);
     this.#checks--;
   }
 
@@ -572,7 +633,11 @@ export class Attempt {
       return (await this.#place.parts.taskLine.call(call, { patience: GRACE })).task;
     };
     let task = await read(0);
-    if (task.attempts === attempts && (task.state === 'working' || task.state === 'asking'))
+    if (
+      task.attempts === attempts &&
+      task.suspended === undefined &&
+      (task.state === 'working' || task.state === 'asking')
+    )
       task = await read(GRACE);
     if (task.state === 'cancelled') return new FlowbusError('TASK_CANCELLED');
     return task.error?.cause === 'deadline' ? pastDeadline() : null;
@@ -646,7 +711,7 @@ function settlePlain(job: AssuredMessage, { kind, failure, final, ms }: Proposal
 
 /** Progress and text must fit into one frame, and are never packed. */
 function mayBeLarge(kind: StepKind): boolean {
-  return kind === 'done' || kind === 'question';
+  return kind === 'done' || kind === 'question' || kind === 'checkpoint';
 }
 
 /** Whether the error ends the attempt, and not only the step. */

@@ -5,7 +5,14 @@ import { isEncrypted } from '../../wire/encrypted.js';
 import { ENCODING_NAMES, Encoding, LANE_NORMAL } from '../../wire/frame.js';
 import { SIGNATURE_SIZE, signedBytesOfAsk, signedBytesOfStep } from '../../wire/signature.js';
 import { readStandIn, STAND_IN_BODY } from '../../wire/stand-in.js';
-import { type Body, type Step, type StepKind, topicOfTarget } from '../../wire/task.js';
+import {
+  type Body,
+  type Checkpoint,
+  fullKindOf,
+  type Step,
+  type StepKind,
+  topicOfTarget,
+} from '../../wire/task.js';
 import { fromHex, toHex, utf8 } from '../../wire/text.js';
 import { contextOfMessage, contextOfStep, type Encryption } from '../encryption/encryption.js';
 import { FAILURE_STEPS, revealFailure } from '../encryption/error-texts.js';
@@ -30,6 +37,8 @@ export class TaskContent {
   readonly payload: Uint8Array;
   /** True if the payload came encrypted. */
   readonly encrypted: boolean;
+  /** For the kind `checkpoint`: its name, and how long its work took. Followers do not get its value. */
+  declare readonly checkpoint?: Checkpoint;
   readonly #verify: () => boolean;
   #verdict: boolean | undefined;
 
@@ -43,6 +52,7 @@ export class TaskContent {
     this.encoding = ENCODING_NAMES[plain.encoding];
     this.payload = plain.data;
     this.encrypted = isEncrypted(step.encoding, step.data);
+    if (step.checkpoint !== undefined) this.checkpoint = step.checkpoint;
     this.#verify = verify;
   }
 
@@ -96,8 +106,8 @@ export class Bodies {
     return this.#signed(body, () => signedBytesOfAsk(this.#agentId, topicOfTarget(to), body));
   }
 
-  /** The body of a step of the task with this address. It is a copy. Throws BAD_OPTION. */
-  ofStep(address: string, kind: StepKind, payload: Payload): Body {
+  /** The body of a step of the task with this address. For `kind` see `fullKindOf`. It is a copy. Throws BAD_OPTION. */
+  ofStep(address: string, kind: string, payload: Payload): Body {
     const body = this.#encode(mailboxIn(address), payload, contextOfStep(this.#agentId, kind, address));
     return this.#signed(body, () => signedBytesOfStep(this.#agentId, address, kind, body));
   }
@@ -125,7 +135,7 @@ export class Bodies {
     return new TaskContent(step, plainOfStep(this.#keyring.encryption, address, step), () => {
       const signature = fromHex(step.signature ?? '');
       if (signature?.length !== SIGNATURE_SIZE) return false;
-      const data = signedBytesOfStep(step.from, address, step.kind, step);
+      const data = signedBytesOfStep(step.from, address, fullKindOf(step), step);
       return this.#keyring.trustedFor(step.from).some((verify) => verify(data, signature));
     });
   }
@@ -163,7 +173,8 @@ export class Bodies {
 /** Throws CANNOT_DECRYPT. */
 function plainOfStep(encryption: Encryption, address: string, step: Step): Body {
   const { from, kind, encoding, data } = step;
-  if (isEncrypted(encoding, data)) return encryption.decrypt(data, contextOfStep(from, kind, address));
+  if (isEncrypted(encoding, data))
+    return encryption.decrypt(data, contextOfStep(from, fullKindOf(step), address));
   if (!FAILURE_STEPS.includes(kind) || encoding !== Encoding.json) return step;
   const failure = revealFailure(encryption, JSON.parse(decoder.decode(data)));
   return { encoding, data: utf8(JSON.stringify(failure)) };

@@ -1,5 +1,5 @@
 /** A step as the loop over a task gives it. */
-import type { StepKind } from '../../wire/task.js';
+import type { Checkpoint, StepKind } from '../../wire/task.js';
 import type { TaskContent } from './bodies.js';
 
 const decoder = new TextDecoder('utf-8', { ignoreBOM: true });
@@ -36,6 +36,7 @@ export class FollowedStep implements TaskStep {
 
   declare readonly n: number;
   declare readonly verified: boolean;
+  declare readonly checkpoint?: Checkpoint;
   readonly kind: StepKind;
   readonly from: string;
   readonly at: number;
@@ -60,6 +61,7 @@ export class FollowedStep implements TaskStep {
     this.payload = known === 0 ? content.payload : content.payload.subarray(known);
     this.encrypted = content.encrypted;
     this.text = decoder.decode(this.payload);
+    if (content.checkpoint !== undefined) this.checkpoint = content.checkpoint;
     Object.defineProperty(this, 'n', FollowedStep.#N);
     Object.defineProperty(this, 'verified', FollowedStep.#VERIFIED);
   }

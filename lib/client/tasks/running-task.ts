@@ -1,26 +1,35 @@
 /** A task as its handler sees it. */
 import { describe, FlowbusError } from '../../errors.js';
-import { isSignedBy, type Verify } from '../../wire/signature.js';
-import { hasEnded, MAX_LATER, MAX_READ_WAIT, type Step, topicOfTarget } from '../../wire/task.js';
+import { Fields } from '../../wire/fields.js';
+import type { Retry } from '../../wire/retry.js';
+import { isSignedBy } from '../../wire/signature.js';
+import { hasEnded, MAX_LATER, MAX_SLEEP, topicOfTarget } from '../../wire/task.js';
+import { nameFrom } from '../../wire/task-parser.js';
 import { textOrHex } from '../../wire/text.js';
-import { badOption, checkCallOptions } from '../checks.js';
+import { badOption, checkCallOptions, checkInteger } from '../checks.js';
 import type { Message } from '../message.js';
 import { encodePayload, type Payload } from '../payload.js';
 import type { CapabilityTarget } from '../requests/directory.js';
-import type { Asker, TaskOptions } from './asker.js';
-import type { Attempt } from './attempt.js';
-import type { TaskContent } from './bodies.js';
+import { retryOf, type TaskOptions } from './asker.js';
+import type { Attempt, WorkParts } from './attempt.js';
+import type { Durable } from './durable/durable.js';
+import { NoteReader, type Notes } from './notes.js';
+import { Questions } from './questions.js';
 import type { Proposal } from './step-writer.js';
-import type { Task } from './task.js';
-
-/** The asker's notes, those from before this attempt included. Each is given once, in order. */
-export interface Notes extends AsyncIterable<TaskContent> {
-  /** Resolves with the notes that have come and were not given yet. It does not wait for one. */
-  take(): Promise<TaskContent[]>;
-}
+import type { OnQuestion, Task } from './task.js';
 
 /** Its return value is the result of the task. A throw fails the attempt. */
 export type TaskHandler = (task: RunningTask) => unknown;
+
+export interface StepOptions {
+  /** Calls `fn` again when it throws, in the same attempt. True means 5 tries, after pauses from 1 s up to 30 s. */
+  retry?: boolean | Retry | undefined;
+}
+
+export interface AskOptions {
+  /** `ask` rejects with TIMEOUT if nobody has answered within these milliseconds, at most a year. */
+  timeout?: number | undefined;
+}
 
 const NOW = Promise.resolve();
 
@@ -35,28 +44,20 @@ export class RunningTask {
   readonly attempt: number;
   readonly conversation: string | null;
   /** `for await` waits for further notes, and ends with the attempt. */
-  readonly notes: Notes = {
-    take: () => this.#takeNotes(),
-    [Symbol.asyncIterator]: () => this.#followNotes(),
-  };
+  readonly notes: Notes;
   /** Internal: the message that brought the task. */
   readonly job: Message;
   /** Internal: with false, a parent goes on as soon as its child has ended, even if that exceeds `atOnce`. */
   waitsForSlot = true;
   readonly #attempt: Attempt;
-  readonly #asker: Asker;
-  readonly #trustedFor: (agentId: string) => readonly Verify[];
+  readonly #parts: WorkParts;
   #verdict: boolean | undefined;
-  /** Settles when all questions so far have. Null while none is open. */
-  #questions: Promise<unknown> | null = null;
-  /** The notes that were read and not given yet, and the step up to which they were read. */
-  readonly #notes: Step[] = [];
-  #notesAfter = 0;
+  #questions: Questions | undefined;
   /** How many children had each target and payload. */
   #children: Map<string, number> | undefined;
 
   /** Internal. */
-  constructor(attempt: Attempt, asker: Asker, trustedFor: (agentId: string) => readonly Verify[]) {
+  constructor(attempt: Attempt, parts: WorkParts) {
     const { job, record } = attempt;
     this.id = record?.id ?? (job.messageId === null ? String(job.offset) : textOrHex(job.messageId));
     this.address = record?.address ?? null;
@@ -65,8 +66,8 @@ export class RunningTask {
     this.conversation = record?.conversation ?? null;
     this.job = job;
     this.#attempt = attempt;
-    this.#asker = asker;
-    this.#trustedFor = trustedFor;
+    this.#parts = parts;
+    this.notes = new NoteReader(attempt);
   }
 
   /** Internal: resolves when the attempt is over, with the kind of its last step if the broker has stored that. */
@@ -111,14 +112,14 @@ export class RunningTask {
       this.job.frame,
       this.from,
       topicOfTarget(record.to),
-      this.#trustedFor(this.from),
+      this.#parts.keyring.trustedFor(this.from),
     );
     return this.#verdict;
   }
 
   /**
    * Fires when the work is no longer wanted. From then on, writes and the result are dropped. The `code` of its
-   * reason is TASK_CANCELLED, TASK_FAILED for the deadline, TIMEOUT, TASK_LOST or CLOSED.
+   * reason is TASK_CANCELLED, TASK_FAILED for the deadline, TIMEOUT, TASK_SUSPENDED, TASK_LOST or CLOSED.
    */
   get signal(): AbortSignal {
     return this.#attempt.stop.signal;
@@ -130,7 +131,7 @@ export class RunningTask {
    */
   progress(payload: Payload): Promise<void> {
     const attempt = this.#attempt;
-    if (!attempt.isRunning) return NOW;
+    if (!this.#isHeard) return NOW;
     return attempt.writer.add(attempt.propose('progress', payload)).then(
       () => undefined,
       (error) => attempt.report(error),
@@ -143,30 +144,73 @@ export class RunningTask {
    */
   write(text: string): Promise<void> {
     if (typeof text !== 'string') throw badOption('The text', text, 'a string');
-    return this.#attempt.isRunning ? this.#attempt.writer.write(text) : NOW;
+    this.#attempt.durable?.scopes.wrote();
+    return this.#isHeard ? this.#attempt.writer.write(text) : NOW;
   }
 
   /**
    * Asks the asker, and resolves with the answer: a string, a parsed JSON value or bytes. Questions go one at a
-   * time. Rejects with PAYLOAD_TOO_LARGE, or with the reason of `signal`.
+   * time. In a durable handler, a question that an earlier run has asked gets its stored answer. Rejects with TIMEOUT,
+   * PAYLOAD_TOO_LARGE, or with the reason of `signal`.
    */
-  ask<T = unknown>(question: Payload): Promise<T> {
+  ask<T = unknown>(question: Payload, options: AskOptions = {}): Promise<T> {
     return this.#untilEnd(async () => {
-      const attempt = this.#attempt;
-      if (attempt.record === null)
-        throw new FlowbusError(
-          'UNKNOWN_TASK',
-          'A plain job has no asker to answer. Send it with agent.task().',
-        );
-      const step = attempt.propose('question', question);
-      const answer = this.#questions?.then(() => this.#answerTo(step)) ?? this.#answerTo(step);
-      const end = (): void => {
-        if (this.#questions === questions) this.#questions = null;
-      };
-      const questions = answer.then(end, end);
-      this.#questions = questions;
-      return (await attempt.withoutClock(answer)) as T;
+      checkCallOptions(options, ['timeout']);
+      const { timeout } = options;
+      if (this.address === null) throw noTask('asker to answer');
+      if (timeout !== undefined) {
+        checkInteger('timeout', timeout, 1, MAX_SLEEP);
+        this.#parts.taskLine.checkDurable();
+      }
+      this.#questions ??= new Questions(this.#attempt);
+      return (await this.#questions.ask(question, timeout)) as T;
     });
+  }
+
+  /**
+   * Runs `fn`, and stores its result under `name`. A later run of the handler gets that result without running `fn`. It
+   * may be bytes, or plain data with dates. Each step of a task needs a name of its own, 1 to 128 bytes. Needs `durable`.
+   */
+  step<T>(name: string, fn: () => T | PromiseLike<T>, options: StepOptions = {}): Promise<T> {
+    return this.#untilEnd(async () => {
+      const durable = this.#durableFor('step', name);
+      if (typeof fn !== 'function')
+        throw badOption('The step', fn, 'a function, as in task.step(name, () => work())');
+      checkCallOptions(options, ['retry']);
+      return (await durable.step(name, fn, retryOf(options))) as T;
+    });
+  }
+
+  /**
+   * Waits for these milliseconds or until this date, for at most a year. The time counts from the first run of the
+   * handler. `name` must differ from those of the other sleeps and steps. Needs `durable`.
+   */
+  sleep(name: string, time: number | Date): Promise<void> {
+    return this.#untilEnd(async () => {
+      const durable = this.#durableFor('sleep', name);
+      const ms = time instanceof Date ? Math.max(time.getTime() - Date.now(), 0) : time;
+      if (typeof ms !== 'number' || !(ms >= 0 && ms <= MAX_SLEEP))
+        throw badOption('The time', time, `milliseconds from 0 to ${MAX_SLEEP}, or a Date within a year`);
+      await durable.sleep(name, Math.ceil(Date.now() + ms));
+    });
+  }
+
+  #durableFor(call: 'step' | 'sleep', name: string): Durable {
+    const { durable } = this.#attempt;
+    if (this.address === null) throw noTask('checkpoints');
+    if (durable === null)
+      throw new FlowbusError(
+        'BAD_OPTION',
+        `task.${call}() needs a durable handler. Pass { durable: true } to work().`,
+      );
+    if (nameFrom(new Fields({ name }, 'BAD_OPTION', call), 'name').startsWith('@'))
+      throw badOption('The name', name, 'a text that does not begin with @');
+    return durable;
+  }
+
+  /** Followers have had the text and the progress that a replay repeats. */
+  get #isHeard(): boolean {
+    return this.#attempt.isRunning && !this.#attempt.durable?.isSilent;
   }
 
   /**
@@ -212,21 +256,44 @@ export class RunningTask {
       const { address } = this;
       const id =
         options.id ?? (address === null ? undefined : this.#childId(to, encoded.bytes, encoded.encoding));
-      const child: Task = await this.#asker.ask(
+      const { durable } = attempt;
+      const { onQuestion } = options;
+      const isHooked = durable !== null && typeof onQuestion === 'function';
+      const hook: OnQuestion = (question, asking) =>
+        durable!.answer(asking, question.n, () => onQuestion!(question, asking));
+      const child: Task = await this.#parts.asker.ask(
         to,
         encoded,
-        { ...options, id, priority: options.priority ?? this.job.priority },
+        {
+          ...options,
+          id,
+          priority: options.priority ?? this.job.priority,
+          ...(isHooked && { onQuestion: hook }),
+        },
         {
           parent: address === null ? undefined : { task: address, run: attempt.run },
           signal: attempt.end.signal,
-          whileWaiting: (wait) =>
-            attempt.withoutClock(attempt.withoutSlot(wait, () => this.waitsForSlot && hasEnded(child.state))),
+          whileWaiting: (wait, isInLoop) => attempt.gate(this.#awaitChild(child, wait, isInLoop)),
+          onLoop: () => durable?.idleness.count('following'),
           onRecord: (record) => attempt.sawChild(record),
           change: (call) => this.#forChild(call),
         },
       );
+      if (isHooked && !durable.idleness.listening.has(child)) durable.idleness.listening.set(child, 0);
+      if (durable !== null) durable.idleness.replayCost++;
       return child;
     });
+  }
+
+  async #awaitChild<T>(child: Task, wait: Promise<T>, isInLoop: boolean): Promise<T> {
+    const attempt = this.#attempt;
+    const { durable } = attempt;
+    const what = { for: 'subtask', name: child.address, child } as const;
+    const value = await (durable === null || isInLoop
+      ? attempt.withoutClock(attempt.withoutSlot(wait, () => this.waitsForSlot && hasEnded(child.state)))
+      : durable.idleness.wait(what, wait));
+    if (durable !== null) await durable.passed(what);
+    return value;
   }
 
   /** Internal: see `Encryption.disguise`. */
@@ -235,16 +302,22 @@ export class RunningTask {
   }
 
   #forChild<T>(call: () => Promise<T>): Promise<T> {
-    return this.#untilEnd(() => this.#attempt.beforeResult(call()));
+    return this.#untilEnd(() => this.#attempt.beforeResult(this.#attempt.work(call)));
   }
 
+  /** A durable task may outlast the rotation of a key, and must find the children whose ids came from the old one. */
   #childId(to: string | CapabilityTarget, bytes: Uint8Array, encoding: number): string {
-    const digest = digestOf(this.disguise(bytes), encoding);
-    const key = `${digest} ${typeof to === 'string' ? to : `.${to?.capability}`}`;
+    const { encryption, durable } = this.#attempt;
+    const target = typeof to === 'string' ? to : `.${to?.capability}`;
+    const stemFor = (key: number): string =>
+      digestOf(encodePayload(`${digestOf(encryption.disguise(bytes, key), encoding)} ${target}`).bytes, 0);
+    const stem = stemFor(0);
     this.#children ??= new Map();
-    const count = (this.#children.get(key) ?? 0) + 1;
-    this.#children.set(key, count);
-    return `${digestOf(encodePayload(key).bytes, 0)}-${count}`;
+    const count = (this.#children.get(stem) ?? 0) + 1;
+    this.#children.set(stem, count);
+    for (let key = 1; key < encryption.countKeys() && durable !== null; key++)
+      if (durable.replay.children.has(`${stemFor(key)}-${count}`)) return `${stemFor(key)}-${count}`;
+    return `${stem}-${count}`;
   }
 
   /** Once the attempt has ended, the promise rejects with the reason, and nobody needs to await it. */
@@ -255,65 +328,12 @@ export class RunningTask {
       promise.catch(() => undefined);
       throw signal.reason;
     });
-    return promise;
+    return this.#attempt.gate(promise);
   }
+}
 
-  /** A child frees its slot meanwhile. Its parent may need that slot for a new attempt before it can answer. */
-  #answerTo(question: Proposal): Promise<unknown> {
-    const attempt = this.#attempt;
-    const answer = this.#readAnswer(question);
-    return attempt.record!.parent === null ? answer : attempt.withoutSlot(answer, () => true);
-  }
-
-  async #readAnswer(question: Proposal): Promise<unknown> {
-    const attempt = this.#attempt;
-    attempt.end.signal.throwIfAborted();
-    for (let after = (await attempt.writer.add(question))?.after ?? 0; ; ) {
-      const read = await attempt.read('answer', after, MAX_READ_WAIT);
-      const step = read.steps.find(({ kind }) => kind === 'answer');
-      after = read.after;
-      if (step === undefined) continue;
-      const answer = await this.#contentOf(step);
-      if (answer.encoding === 'json') return answer.json();
-      return answer.encoding === 'text' ? answer.text() : answer.payload;
-    }
-  }
-
-  async #takeNotes(): Promise<TaskContent[]> {
-    while (await this.#readNotes(0));
-    const notes = await Promise.all(this.#notes.splice(0).map((note) => this.#contentOfNote(note)));
-    return notes.filter((note) => note !== null);
-  }
-
-  #contentOf(step: Step): Promise<TaskContent> {
-    return this.#asker.bodies.read(this.address!, step, this.#attempt.end.signal, this.#attempt.lane);
-  }
-
-  /** Null if the attempt ends during its download. */
-  #contentOfNote(note: Step): Promise<TaskContent | null> {
-    return this.#contentOf(note).catch((error) => (this.#attempt.isRunning ? Promise.reject(error) : null));
-  }
-
-  async *#followNotes(): AsyncGenerator<TaskContent> {
-    while (this.#attempt.isRunning && this.address !== null) {
-      const note = this.#notes.shift();
-      if (note === undefined) await this.#readNotes(MAX_READ_WAIT);
-      const content = note && (await this.#contentOfNote(note));
-      if (content) yield content;
-    }
-  }
-
-  /** Resolves with true if the home may have more. Reads may overlap. */
-  async #readNotes(wait: number): Promise<boolean> {
-    if (this.address === null) return false;
-    // A read fails only when the attempt ends, and `signal` says why.
-    const read = await this.#attempt.read('note', this.#notesAfter, wait).catch(() => null);
-    if (read === null) return false;
-    for (const step of read.steps)
-      if (step.kind === 'note' && step.n > this.#notesAfter) this.#notes.push(step);
-    this.#notesAfter = Math.max(this.#notesAfter, read.after);
-    return read.after < read.task.steps;
-  }
+function noTask(what: string): FlowbusError {
+  return new FlowbusError('UNKNOWN_TASK', `A plain job has no ${what}. Send it with agent.task().`);
 }
 
 /**

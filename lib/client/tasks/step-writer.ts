@@ -11,7 +11,7 @@ import {
 } from '../../wire/task.js';
 import { nextTurn } from '../clock.js';
 
-export type Proposal = Pick<StepCall, 'kind' | 'body' | 'failure' | 'final' | 'ms' | 'textEnd'>;
+export type Proposal = Omit<StepCall, 'call' | 'task' | 'run' | 'seq' | 'token' | 'fresh' | 'parent'>;
 
 /** Where the steps go. */
 export interface StepSink {

@@ -12,6 +12,7 @@ import {
   isMailboxLimit,
   type ListCall,
   MAX_READ_WAIT,
+  needsDurable,
   type Piece,
   TASK_MARGIN,
   type TaskAnswer,
@@ -165,6 +166,11 @@ export class TaskLine {
     return this.#begin(call, options) as Promise<TaskPage>;
   }
 
+  /** Throws BROKER_TOO_OLD if the connection has a broker that lacks durable tasks. Its abilities must be known. */
+  checkDurable(): void {
+    if (this.#link?.can(Ability.durableTasks) === false) throw tooOldForDurable();
+  }
+
   /** `to` is the mailbox of the piece's task. Without a connection the piece is dropped. */
   sendPiece(to: string, piece: LabelledPiece): void {
     if (this.#link === null) return;
@@ -208,7 +214,8 @@ export class TaskLine {
   /** Returns false if the reference is none of this line's. */
   fail(ref: number, error: FlowbusError): boolean {
     const open = this.#take(ref);
-    if (open === undefined) return false;
+    // This may refuse a call that has timed out here. Its repeat gets the same answer.
+    if (open === undefined) return error.code === 'TASK_LOST';
     if (isRepeated(open.call, error.code) && !isMailboxLimit(error) && this.#isAwaited(open)) {
       open.lastError = error;
       // A call that came too fast keeps its place while it pauses. That slows down the calls behind it.
@@ -382,6 +389,8 @@ export class TaskLine {
     const { window } = open;
     if ((abilities & Ability.tasks) === 0)
       open.reject(new FlowbusError('BROKER_TOO_OLD', 'The broker is too old for tasks. Upgrade it.'));
+    else if (needsDurable(open.call) && (abilities & Ability.durableTasks) === 0)
+      open.reject(tooOldForDurable());
     else if (this.#isAwaited(open)) {
       const ref = this.#nextRef();
       const call = asOfNow(open);
@@ -469,6 +478,10 @@ function joined(frames: readonly Uint8Array[], size: number): Uint8Array {
     at += frame.length;
   }
   return batch;
+}
+
+function tooOldForDurable(): FlowbusError {
+  return new FlowbusError('BROKER_TOO_OLD', 'The broker is too old for durable tasks. Upgrade it.');
 }
 
 function abortedBy({ reason }: AbortSignal): FlowbusError {

@@ -17,7 +17,7 @@ import {
 } from '../../wire/task.js';
 import { TextCursor } from '../../wire/text-cursor.js';
 import { onAbort } from '../aborting.js';
-import { checkCallOptions, checkInteger, compressOf } from '../checks.js';
+import { badOption, checkCallOptions, checkInteger, compressOf } from '../checks.js';
 import type { Payload } from '../payload.js';
 import type { Bodies, TaskContent } from './bodies.js';
 import { FollowedStep, type TaskStep } from './followed-step.js';
@@ -46,8 +46,11 @@ export interface Task extends TaskRecord, AsyncIterable<TaskStep> {
   send(payload: Payload, options?: NoteOptions): Promise<void>;
   /** Cancels the task and its subtasks. It changes nothing if the task has ended. */
   cancel(): Promise<void>;
-  /** Runs a failed or cancelled task again. Rejects with TASK_NOT_FAILED. */
-  retry(): Promise<void>;
+  /**
+   * Runs a failed or cancelled task again. A durable one keeps its checkpoints and answers, unless it is `fresh`. Rejects
+   * with TASK_NOT_FAILED.
+   */
+  retry(options?: RetryOptions): Promise<void>;
   /** Reads the record anew, and resolves with this handle. */
   refresh(): Promise<Task>;
 }
@@ -55,6 +58,10 @@ export interface Task extends TaskRecord, AsyncIterable<TaskStep> {
 interface NoteOptions {
   /** Packs the payload with deflate, if that makes it smaller. */
   compress?: boolean | undefined;
+}
+
+interface RetryOptions {
+  fresh?: boolean | undefined;
 }
 
 interface AnswerOptions extends NoteOptions {
@@ -83,7 +90,9 @@ export interface TaskScope {
    * Runs around each wait for the result or for the next steps, and returns the promise that the caller gets. A parent
    * uses this hook to free its slot during the wait, and to take a slot again afterwards. Waits may overlap.
    */
-  readonly whileWaiting?: (<T>(wait: Promise<T>) => Promise<T>) | undefined;
+  readonly whileWaiting?: (<T>(wait: Promise<T>, isInLoop: boolean) => Promise<T>) | undefined;
+  /** Is called when a loop over the steps begins. It returns a function for the loop's end. */
+  readonly onLoop?: (() => (() => void) | undefined) | undefined;
   /** Gets each record that the handle sees. */
   readonly onRecord?: ((record: TaskRecord) => void) | undefined;
   /** Runs each call that changes the task, and returns the promise that the caller gets. */
@@ -129,7 +138,7 @@ class Handle extends WithRecord implements Task {
   }
 
   result(): Promise<TaskContent> {
-    const last = this.#kept(this.steps) ?? this.#wait(this.#end());
+    const last = this.#kept(this.steps) ?? this.#wait(this.#end(), false);
     const result = last.then((step) => this.#outcome(step));
     // A caller may follow the steps first, and await the result afterwards.
     result.catch(() => undefined);
@@ -164,9 +173,12 @@ class Handle extends WithRecord implements Task {
     return this.#change(() => this.#step('cancelled'));
   }
 
-  retry(): Promise<void> {
+  retry(options: RetryOptions = {}): Promise<void> {
     return this.#change(async () => {
-      await this.#step('retry');
+      checkCallOptions(options, ['fresh']);
+      const { fresh = false } = options;
+      if (typeof fresh !== 'boolean') throw badOption('fresh', fresh, 'true or false');
+      await this.#step('retry', { fresh: fresh || undefined });
       // A read from before may still bring the old failure.
       this.#ending = null;
       this.#thrown = undefined;
@@ -209,6 +221,7 @@ class Handle extends WithRecord implements Task {
     const pushes = new Subscription(line, { task: this.address, parent }, until, (answer) =>
       this.#take(answer),
     );
+    const endLoop = this.#scope.onLoop?.();
     const cursor = new TextCursor();
     let isLive = true;
     const onNumber = (): void => {
@@ -216,7 +229,7 @@ class Handle extends WithRecord implements Task {
     };
     try {
       for (let latest: TaskAnswer | undefined; latest === undefined || !isComplete(latest); ) {
-        for (const push of await this.#wait(pushes.next())) {
+        for (const push of await this.#wait(pushes.next(), true)) {
           if (Array.isArray(push)) {
             for (const piece of push) {
               const size = plainSizeOf(piece);
@@ -249,6 +262,7 @@ class Handle extends WithRecord implements Task {
     } finally {
       this.#past = undefined;
       stopListening?.();
+      endLoop?.();
     }
   }
 
@@ -326,8 +340,8 @@ class Handle extends WithRecord implements Task {
     throw new FlowbusError('TASK_FAILED', `The task ${this.id} has failed: ${message}`, { cause: failure });
   }
 
-  #wait<T>(wait: Promise<T>): Promise<T> {
-    return this.#scope.whileWaiting?.(wait) ?? wait;
+  #wait<T>(wait: Promise<T>, isInLoop: boolean): Promise<T> {
+    return this.#scope.whileWaiting?.(wait, isInLoop) ?? wait;
   }
 
   #take(answer: TaskAnswer): void {
@@ -354,7 +368,7 @@ class Handle extends WithRecord implements Task {
 
   async #step(
     kind: StepCall['kind'],
-    content?: Pick<StepCall, 'body' | 'question'>,
+    content?: Pick<StepCall, 'body' | 'question' | 'fresh'>,
     options: NoteOptions = {},
   ): Promise<void> {
     const { parent, signal } = this.#scope;
@@ -366,6 +380,7 @@ class Handle extends WithRecord implements Task {
   /** Answers may overtake each other, so an older record is ignored. */
   #see(record: TaskRecord): void {
     if (record.steps < this.steps) return;
+    if (this.suspended !== undefined) Object.assign(this, { suspended: undefined });
     Object.assign(this, record);
     this.#scope.onRecord?.(record);
   }

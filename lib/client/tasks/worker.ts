@@ -42,6 +42,14 @@ export interface WorkOptions extends Omit<MailboxOptions, 'prefetch'> {
   accept?: Accept | undefined;
   /** How long each attempt may take (ms). Waits for an answer or a subtask do not count. Default: an hour. */
   timeout?: number | undefined;
+  /**
+   * The handler can use `task.step()` and `task.sleep()`, keeps its answers, and leaves the worker while it only waits.
+   * After a crash or a suspension it runs again from its first line. So put all that is slow, random or has effects
+   * into steps.
+   */
+  durable?: boolean | undefined;
+  /** A durable task leaves its worker when it has only waited for this long (ms). Default 5,000. */
+  suspendAfter?: number | undefined;
   /** Packs results and questions with deflate, if that makes them smaller. */
   compress?: boolean | undefined;
   /** The directory shows what the agent does, and a JSON Schema of the payload. Payloads are not checked. */
@@ -67,12 +75,15 @@ const WORK_OPTIONS = [
   'onTuned',
   'accept',
   'timeout',
+  'durable',
+  'suspendAfter',
   'compress',
   'description',
   'input',
   ...MAILBOX_NAMES.filter((name) => name !== 'prefetch'),
 ];
 const DEFAULT_TIMEOUT = 3_600_000;
+const SUSPEND_AFTER = 5000;
 /**
  * The steps of text that one `work()` has in flight. Further text waits in its task, where newer text still joins
  * it. This is half of the task line's window, so other steps still find room there.
@@ -96,6 +107,15 @@ function sizeOf({ atOnce, onTuned }: WorkOptions, report: (error: FlowbusError) 
         report(new FlowbusError('HANDLER_FAILED', `onTuned failed: ${describe(cause)}`, { cause })),
       );
   });
+}
+
+/** Undefined unless the handler is durable. Throws BAD_OPTION. */
+function suspendAfterOf({ durable = false, suspendAfter }: WorkOptions): number | undefined {
+  if (typeof durable !== 'boolean') throw badOption('durable', durable, 'true or false');
+  if (durable) return checkInteger('suspendAfter', suspendAfter ?? SUSPEND_AFTER, 0, MAX_TIMER);
+  if (suspendAfter !== undefined)
+    throw new FlowbusError('BAD_OPTION', 'suspendAfter needs the option durable: true.');
+  return undefined;
 }
 
 /** All that an agent serves with `work()`. */
@@ -141,6 +161,7 @@ export class Workers {
     const atOnce = sizeOf(options, parts.asker.report);
     const timeout = checkInteger('timeout', options.timeout ?? DEFAULT_TIMEOUT, 1, MAX_TIMER);
     const compress = compressOf(options);
+    const suspendAfter = suspendAfterOf(options);
     const { accept } = options;
     if (accept !== undefined && typeof accept !== 'function') throw badOption('accept', accept, 'a function');
     const settings: ConsumeSettings = {
@@ -155,7 +176,7 @@ export class Workers {
         'BAD_OPTION',
         `This agent works on ${name || 'its own tasks'} already. Stop that work first.`,
       );
-    const worker = new Worker(parts, handler, atOnce, timeout, compress, accept);
+    const worker = new Worker(parts, handler, atOnce, { timeout, compress, accept, suspendAfter });
     this.#served.set(name, worker);
     let withdraw = (): Promise<unknown> => Promise.resolve();
     const end = async (): Promise<void> => {
@@ -164,6 +185,7 @@ export class Workers {
       this.#served.delete(name);
     };
     try {
+      if (suspendAfter !== undefined) await this.#checkDurable();
       // The agent's listeners must not get a task meanwhile, because their ack would complete it.
       if (name === OWN_MAILBOX) await worker.join(consumers.shareOwn(settings, worker));
       withdraw = await this.#offer(name, options);
@@ -182,6 +204,12 @@ export class Workers {
       stop,
       [ASYNC_DISPOSE]: stop,
     };
+  }
+
+  async #checkDurable(): Promise<void> {
+    // The broker names its abilities before it answers a ping.
+    if (this.#line.isConnected) await this.#line.ping();
+    this.#parts.taskLine.checkDurable();
   }
 
   #checkOpen(): void {
@@ -230,6 +258,7 @@ class Worker implements JobTaker, Workplace {
   readonly timeout: number;
   readonly compress: boolean;
   readonly accept: Accept | undefined;
+  readonly suspendAfter: number | undefined;
   readonly loading = LANES.map(() => new Semaphore(1));
   isStopped = false;
   isWindingDown = false;
@@ -249,15 +278,19 @@ class Worker implements JobTaker, Workplace {
     parts: WorkParts,
     handler: TaskHandler,
     atOnce: number | Tuner,
-    timeout: number,
-    compress: boolean,
-    accept: Accept | undefined,
+    {
+      timeout,
+      compress,
+      accept,
+      suspendAfter,
+    }: Pick<Workplace, 'timeout' | 'compress' | 'accept' | 'suspendAfter'>,
   ) {
     this.parts = parts;
     this.slots = new WorkSlots(atOnce, () => this.#fit());
     this.timeout = timeout;
     this.compress = compress;
     this.accept = accept;
+    this.suspendAfter = suspendAfter;
     this.#handler = handler;
   }
 
@@ -265,9 +298,18 @@ class Worker implements JobTaker, Workplace {
     return this.isStopped ? 0 : this.slots.wanted;
   }
 
-  /** A parent that waits has lent its slot, and takes it back before a new task. */
+  get isLeaving(): boolean {
+    return this.isStopped || this.#stopHeard !== undefined;
+  }
+
+  /**
+   * Whether the home may begin its attempts. Only a worker's own `begin` can say `durable`. A parent that waits has
+   * lent its slot, and takes it back before a new task.
+   */
   get begins(): boolean {
-    return this.accept === undefined && !this.isStopped && !this.slots.isLent;
+    return (
+      this.accept === undefined && this.suspendAfter === undefined && !this.isStopped && !this.slots.isLent
+    );
   }
 
   async join(joining: Promise<ClientConsumer>): Promise<void> {
@@ -289,8 +331,7 @@ class Worker implements JobTaker, Workplace {
   }
 
   handle(attempt: Attempt): unknown {
-    const { asker, keyring } = this.parts;
-    return this.#handler(new RunningTask(attempt, asker, (agentId) => keyring.trustedFor(agentId)));
+    return this.#handler(new RunningTask(attempt, this.parts));
   }
 
   inTurn(send: () => Promise<void>): Promise<void> {
@@ -343,6 +384,7 @@ class Worker implements JobTaker, Workplace {
         consumers.endIfLeaving(consumer);
       });
     });
+    for (const { durable } of this.#attempts.values()) durable?.idleness.changed();
     return this.#stopHeard;
   }
 

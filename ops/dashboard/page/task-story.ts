@@ -10,7 +10,7 @@ export interface JsonBody {
   readonly payload?: { readonly size: number };
 }
 
-export type JsonStep = JsonBody & Pick<Step, 'n' | 'kind' | 'at' | 'from' | 'attempt'>;
+export type JsonStep = JsonBody & Pick<Step, 'n' | 'kind' | 'at' | 'from' | 'attempt' | 'checkpoint'>;
 
 export interface Story {
   /** The latest steps. Text is among them only when its attempt is over, and then as one step. */

@@ -81,7 +81,9 @@ export class TaskView {
   /** The task without artifacts. `step` is its open question or its last step, if that is known. */
   async brief(step: HttpStep | null): Promise<Task> {
     const task = this.#task;
-    const status = await this.#status(task.state, task.updatedAt, step);
+    // A2A would take `submitted` for a task that has not begun.
+    const state = task.state === 'waiting' && task.suspended !== undefined ? 'working' : task.state;
+    const status = await this.#status(state, task.updatedAt, step);
     const metadata = task.worker === null ? undefined : { worker: task.worker };
     return { id: task.address, contextId: contextOf(task), status, artifacts: [], history: [], metadata };
   }

@@ -37,10 +37,10 @@ const STEP_PARAMETERS: Readonly<Record<AskerStep, readonly string[]>> = {
   answer: ['id', 'signature', 'question'],
   note: ['id', 'signature'],
   cancelled: [],
-  retry: ['id'],
+  retry: ['id', 'fresh'],
 };
 /** The parameters of a POST. Each may also be given as the header `flowbus-<name>`. */
-export const TASK_PARAMETERS: readonly string[] = [...ASK_PARAMETERS, ...STEP_PARAMETERS.answer];
+export const TASK_PARAMETERS: readonly string[] = [...ASK_PARAMETERS, ...STEP_PARAMETERS.answer, 'fresh'];
 
 /** The fields of a call whose parameter has another name. */
 const PARAMETER_OF: Readonly<Record<string, string>> = { states: 'state', headers: 'header', token: 'id' };
@@ -108,7 +108,8 @@ export function stepCallOf({ req, query, rest }: HttpCall, kind: AskerStep, body
   // The token makes the step safe to repeat, for the client and for this door.
   const token = optionText(req, query, 'id') ?? randomUUID();
   const question = numberIn(optionText(req, query, 'question'));
-  return stepCallFrom(new Parameters({ task: fromPath(rest), kind, token, question }), body);
+  const fresh = switchOf(req, query, 'fresh');
+  return stepCallFrom(new Parameters({ task: fromPath(rest), kind, token, question, fresh }), body);
 }
 
 /** `names` are the parameters that the route has. */

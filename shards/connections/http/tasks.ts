@@ -94,7 +94,7 @@ export const showTask: TaskHandler = handler(async (call, caller, api) => {
 });
 
 export const showSteps: TaskHandler = handler(async (call, caller, api) => {
-  const read = readCallOf(call, ['after', 'only', 'wait']);
+  const read = { ...readCallOf(call, ['after', 'only', 'wait']), values: true };
   const page = await caller.read(read, beginWait(waitOf(call), call, caller, api));
   return { task: page.task, ...stepsAsJson(page), hidden: page.hidden };
 });

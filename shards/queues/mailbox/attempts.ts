@@ -88,6 +88,19 @@ export function isUnstarted({ consumer, failures, isConfirmed }: MailboxEntry): 
   return consumer?.confirms === true && failures > 0 && !isConfirmed;
 }
 
+/** Removes the records up to the time `wall`, except for those of thrown errors. Returns false if there are none. */
+export function forgiveCrashes(entry: MailboxEntry, wall: number): boolean {
+  const attempts = entry.attempts!;
+  const left = attempts.filter(({ at, outcome, putOff }) => at > wall || (outcome === 'nack' && !putOff));
+  const forgiven = attempts.length - left.length;
+  if (forgiven === 0) return false;
+  // The list may have lost its oldest records, and a crash beside other messages may not have counted.
+  const counted = left.filter(({ putOff, others }) => !putOff && others === undefined).length;
+  entry.failures = Math.max(counted, entry.failures - forgiven);
+  entry.attempts = left;
+  return true;
+}
+
 /** Appends an attempt, and keeps the list within its bounds. */
 export function remember(attempts: Attempt[], attempt: Attempt): void {
   const last = attempts.at(-1);

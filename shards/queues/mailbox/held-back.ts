@@ -4,11 +4,11 @@ import type { TimingWheel } from '../timing-wheel.js';
 import { EntryList } from './entry-list.js';
 import { EntryState, MailboxEntry } from './mailbox-entry.js';
 
-/** Messages that wait for a timer: delayed messages, and failed messages that rest before a retry. */
+/** Messages that wait for a timer: delayed and suspended ones, and failed ones that rest before a retry. */
 export class Pauses {
   /** How many their publishers have delayed. */
   delayed = 0;
-  /** How many are not due yet: the delayed ones, and those that a consumer has put off. */
+  /** How many are not due yet: the delayed and the suspended ones, and those that a consumer has put off. */
   notDue = 0;
   readonly #notDueList = new EntryList();
   readonly #restingList = new EntryList();
@@ -30,7 +30,7 @@ export class Pauses {
 
   begin(
     entry: MailboxEntry,
-    state: typeof EntryState.delayed | typeof EntryState.resting,
+    state: (typeof EntryState)['delayed' | 'resting' | 'suspended'],
     due: number,
   ): void {
     entry.state = state;
@@ -51,7 +51,7 @@ export class Pauses {
   }
 
   #listOf({ state, attempts }: MailboxEntry): EntryList {
-    return state === EntryState.delayed || attempts?.at(-1)?.putOff ? this.#notDueList : this.#restingList;
+    return state !== EntryState.resting || attempts?.at(-1)?.putOff ? this.#notDueList : this.#restingList;
   }
 }
 

@@ -22,6 +22,8 @@ export const EntryState = {
   kept: 6,
   /** It is a stand-in, and waits for a consumer that reads these. */
   setAside: 7,
+  /** Its task waits without a worker. */
+  suspended: 8,
 } as const;
 export type EntryState = (typeof EntryState)[keyof typeof EntryState];
 

@@ -38,6 +38,7 @@ import type { TimingWheel } from '../timing-wheel.js';
 import {
   causeOfDeath,
   dueSince,
+  forgiveCrashes,
   isSuspect,
   isUnstarted,
   noteFailure,
@@ -682,6 +683,39 @@ export class Mailbox {
     this.#owner.onDue();
   }
 
+  /** Holds a job back until `due` or `wake`, and ends its lease. It keeps its key. Its task's record says so in the journal. */
+  suspend(entry: MailboxEntry, due: number): void {
+    const { consumer, state } = entry;
+    if (state === EntryState.parked || state === EntryState.kept) return;
+    this.#takeOut(entry);
+    if (consumer?.inFlight === 0 && this.#away?.get(consumer.name) === consumer)
+      this.#away.delete(consumer.name);
+    this.markRepeated(entry);
+    if (entry.key === '' || entry.holdsKey || this.#keys.hold(entry))
+      this.#pauses.begin(entry, EntryState.suspended, due);
+    else entry.state = EntryState.parked;
+    this.#owner.onDue();
+  }
+
+  /** Ends a suspension. The job's age counts from now. */
+  wake(entry: MailboxEntry, wall: number): void {
+    if (entry.state !== EntryState.suspended) return;
+    entry.followClock(this.#owner.clockShift).readyAt = wall;
+    this.#pauses.end(entry);
+    this.#lanes.prepend(entry);
+    this.#owner.onDue();
+  }
+
+  /** The job's task has got further at the time `wall`, so the crashes until then no longer count. */
+  forgive(entry: MailboxEntry, wall: number): void {
+    // The last record of a resting job says in which list it is.
+    if (entry.state === EntryState.resting && (entry.attempts?.at(-1)?.at ?? 0) <= wall) return;
+    if (entry.attempts === null || !forgiveCrashes(entry, wall)) return;
+    this.#leases.forget(entry);
+    this.#suspects.forget(entry);
+    this.#suspects.look(entry);
+  }
+
   /** The consumer of `entry` has begun its task, or has asked for a subtask. That may make room for more. */
   noteBegun(entry: MailboxEntry, isParent: boolean, now: number): void {
     const consumer = entry.consumer!;
@@ -713,6 +747,7 @@ export class Mailbox {
     if (entry.state === EntryState.leased) entry.consumer!.timeouts++;
     if (entry.consumer?.left) this.#giveUp(entry.consumer, wall);
     else if (entry.state === EntryState.gone) this.freeKey(entry.key, entry.offset);
+    else if (entry.state === EntryState.suspended) this.wake(entry, wall);
     else if (isUnstarted(entry) || this.#owner.onlyWaits?.(entry)) this.#takeBack(entry);
     else if (entry.state === EntryState.leased) this.#fail(entry, 'timeout', '', RETRY_AS_USUAL, now, wall);
     else {
@@ -1051,12 +1086,7 @@ export class Mailbox {
 
   /** `by`: the consumer that acked the message, if any. */
   #remove(entry: MailboxEntry, by: Consumer | null = null): void {
-    const { state } = entry;
-    if (state === EntryState.leased) this.#leases.end(entry);
-    else if (state === EntryState.ready || state === EntryState.setAside) this.#lanes.remove(entry);
-    else if (state === EntryState.parked) this.#keys.remove(entry);
-    else if (state === EntryState.kept) this.#unkeep(entry);
-    else if (state !== EntryState.gone) this.#pauses.end(entry);
+    this.#takeOut(entry);
     entry.state = EntryState.gone;
     if (entry.failures > 0) this.#leases.forget(entry);
     if (entry.attempts !== null) this.#suspects.forget(entry);
@@ -1066,6 +1096,16 @@ export class Mailbox {
     this.bytes -= entry.size;
     this.#owner.onCount?.(entry, -1);
     if (entry.holdsKey) this.#passKey(entry, by);
+  }
+
+  /** Takes the message out of the list for its state. */
+  #takeOut(entry: MailboxEntry): void {
+    const { state } = entry;
+    if (state === EntryState.leased) this.#leases.end(entry);
+    else if (state === EntryState.ready || state === EntryState.setAside) this.#lanes.remove(entry);
+    else if (state === EntryState.parked) this.#keys.remove(entry);
+    else if (state === EntryState.kept) this.#unkeep(entry);
+    else if (state !== EntryState.gone) this.#pauses.end(entry);
   }
 
   #unkeep(entry: MailboxEntry): void {

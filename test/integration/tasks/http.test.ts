@@ -8,7 +8,7 @@ import { tempDir } from '../../support/temp-dir.js';
 import { until } from '../../support/until.js';
 import { ChangingFile, call, startSecured, tokenFor } from '../security/secured.js';
 import { attempt, Curl, joinWorker } from './http-callers.js';
-import { jobOf } from './raw-callers.js';
+import { jobOf, succeed } from './raw-callers.js';
 
 const FILE = {
   agents: { 'filed-*': { send: { capabilities: ['*'] } } },
@@ -218,6 +218,37 @@ describe('tasks over HTTP', () => {
     }
     assert.equal((await ask('', await as('green', {}))).code, 'FORBIDDEN_TOPIC');
     assert.equal((await curl.call('GET /plan')).code, 'AMBIGUOUS_TASK');
+  });
+
+  it('shows the value of a checkpoint only to its worker, and to an admin who may read the mailbox', async () => {
+    const red = await as('red', { send: { capabilities: [capability] }, admin: 'read' });
+    const { task } = await ask('id=kept', red);
+    await jobOf(worker, task.address);
+    const own = { task: task.address, run: 'r' };
+    await succeed(worker, { op: 'step', ...own, kind: 'begin', durable: true });
+    await succeed(worker, {
+      op: 'step',
+      ...own,
+      kind: 'checkpoint',
+      checkpoint: { name: 'draft', ms: 7 },
+      data: 'password',
+    });
+    const ofWorker = async (fields: object) =>
+      (await succeed(worker, { op: 'read', ...fields })).steps[1].data;
+    const ofHttp = async (by: Curl) => (await by.call('GET /kept/steps')).steps[1];
+    assert.deepEqual(
+      [await ofWorker(own), await ofWorker({ task: task.address, values: true })],
+      ['password', ''],
+    );
+    assert.equal((await ofHttp(curl)).data, 'password');
+    for (const other of [
+      red,
+      await as('red', { send: { capabilities: [capability] } }),
+      await as('reader', { admin: 'read' }),
+    ]) {
+      const { data, checkpoint } = await ofHttp(other);
+      assert.deepEqual([data, checkpoint], ['', { name: 'draft', ms: 7 }]);
+    }
   });
 
   it('lets an admin reach the tasks of its topics, and hides what it may not read', async () => {

@@ -24,6 +24,7 @@ const STATES: Readonly<Record<JobState, { tone: Tone; meaning: string }>> = {
   blocked: { tone: 'plain', meaning: 'It waits for an earlier job with its key.' },
   delayed: { tone: 'plain', meaning: 'Its publisher wants it delivered later.' },
   resting: { tone: 'warn', meaning: 'It has failed or was put off, and waits for its retry.' },
+  suspended: { tone: 'plain', meaning: 'Its durable task waits without a worker.' },
   running: { tone: 'good', meaning: 'A consumer has it.' },
 };
 

@@ -1,6 +1,13 @@
 /** The steps of one task, from its asking to its end. */
 import { counted, showDuration } from '../../../../lib/telemetry/format.js';
-import type { ChildLink, StepKind, TaskFailure } from '../../../../lib/wire/task.js';
+import { isBookkeeping, showCheckpoint, showWaits } from '../../../../lib/telemetry/waits.js';
+import {
+  type ChildLink,
+  isUnanswered,
+  type StepKind,
+  type TaskFailure,
+  type Wait,
+} from '../../../../lib/wire/task.js';
 import { Badge, Note, Panel, type Tone } from '../parts.js';
 import { TaskLink } from '../task-links.js';
 import { type JsonStep, textOf } from '../task-story.js';
@@ -12,6 +19,7 @@ const PREVIEW = 2000;
 
 const TONES: { readonly [Kind in StepKind]?: Tone } = {
   begin: 'busy',
+  resumed: 'busy',
   question: 'warn',
   interrupted: 'bad',
   failed: 'bad',
@@ -37,11 +45,16 @@ function Detail({ step, isHidden }: { step: JsonStep; isHidden: boolean }) {
         <TaskLink task={data as ChildLink} /> to <code>{(data as ChildLink).to}</code>
       </p>
     );
+  if (isUnanswered(step)) return <p>Nobody has answered in time.</p>;
+  if (step.checkpoint?.until !== undefined) return null;
   // The last step has a panel of its own.
   if (isHidden || data === '' || kind === 'done' || kind === 'failed') return null;
   if (kind === 'interrupted' || kind === 'retry') return <Failure failure={data as TaskFailure} />;
   if (kind === 'later') return <p>Again in {showDuration((data as { ms: number }).ms)}.</p>;
-  const text = textOf(step);
+  if (kind === 'suspended') return <p>It {showWaits((data as { waits: Wait[] }).waits)}.</p>;
+  const { value, error } =
+    step.checkpoint === undefined ? { value: data, error: undefined } : (data as Record<string, unknown>);
+  const text = textOf({ ...step, data: error ?? value ?? data });
   return (
     <pre>
       {step.encoding && 'base64: '}
@@ -63,20 +76,27 @@ export function Timeline({ followed: { task, story, hidden } }: { followed: Foll
             </p>
           </div>
         </li>
-        {story.timeline.map((step) => (
-          <li key={step.n}>
-            <time>+{showDuration(Math.max(0, step.at - task.createdAt))}</time>
-            <div>
-              <p>
-                <Badge tone={TONES[step.kind] ?? 'plain'}>
-                  {step.kind === 'begin' ? `attempt ${step.attempt}` : step.kind}
-                </Badge>{' '}
-                <bdi>{step.from}</bdi>
-              </p>
-              <Detail step={step} isHidden={hidden === true} />
-            </div>
-          </li>
-        ))}
+        {story.timeline
+          .filter((step) => !isBookkeeping(step))
+          .map((step) => (
+            <li key={step.n}>
+              <time>+{showDuration(Math.max(0, step.at - task.createdAt))}</time>
+              <div>
+                <p>
+                  <Badge tone={TONES[step.kind] ?? 'plain'}>
+                    {step.kind === 'begin' ? `attempt ${step.attempt}` : step.kind}
+                  </Badge>{' '}
+                  {step.checkpoint && (
+                    <strong>
+                      <bdi>{showCheckpoint(step.checkpoint)}</bdi>{' '}
+                    </strong>
+                  )}
+                  <bdi>{step.from}</bdi>
+                </p>
+                <Detail step={step} isHidden={hidden === true} />
+              </div>
+            </li>
+          ))}
       </ol>
     </Panel>
   );

@@ -1,6 +1,7 @@
 /** One task, with all that an admin can do to it. */
 import { useRef, useState } from 'preact/hooks';
 import { exactly } from '../../../../lib/telemetry/format.js';
+import { showSuspension } from '../../../../lib/telemetry/waits.js';
 import {
   type ChildLink,
   canRunAgain,
@@ -142,6 +143,7 @@ function Summary({ followed: { task, after, hidden } }: { followed: FollowedTask
     time === null ? null : new Date(time).toLocaleString();
   const facts = {
     State: <StateBadge state={task.state} />,
+    'Suspended, waits for': task.suspended ? showSuspension(task.suspended, Date.now()) : null,
     To: <a href={linkTo('mailboxes', { name: task.to })}>{task.to}</a>,
     Asker: task.asker,
     Worker: task.worker && <a href={linkTo('tasks', { worker: task.worker })}>{task.worker}</a>,

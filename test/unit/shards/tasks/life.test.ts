@@ -32,6 +32,7 @@ const IN: Record<TaskState, Head> = {
   failed: headAfter(BEGIN, ofWorker('failed')),
   cancelled: headAfter({ kind: 'cancelled', from: 'a' }),
 };
+const SUSPENDED = headAfter(BEGIN, { ...ofWorker('suspended'), suspension: { for: ['time'], until: 9 } });
 
 describe('The state machine of a task', () => {
   it('has the transitions of the diagram in the manual', () => {
@@ -43,8 +44,10 @@ describe('The state machine of a task', () => {
     );
     const changes = TASK_STATES.flatMap((state) =>
       STEP_KINDS.flatMap((kind) => {
+        const isResumed = kind === 'resumed' && state === 'waiting';
+        const head = isResumed ? SUSPENDED : IN[state];
         const run = kind === 'done' && state !== 'waiting' ? 'r1' : undefined;
-        const next = transition(IN[state], { kind, from: 'w', run, failure }, 7);
+        const next = transition(head, { kind, from: 'w', run, failure }, 7);
         return typeof next === 'string' || next.task.state === state
           ? []
           : `${state} ${kind} ${next.task.state}`;
@@ -66,6 +69,22 @@ describe('The state machine of a task', () => {
     assert.equal(headAfter(ack('w')).task.worker, 'w');
     assert.equal(transition(IN.working, ack('w'), 7), 'TASK_LOST');
     assert.equal(transition(headAfter(BEGIN, ofWorker('later')), ack('w'), 7), 'TASK_LOST');
+  });
+
+  it('keeps its attempt and its question through a suspension, and is due after the answer', () => {
+    const suspension = { for: ['answer'], until: null } as const;
+    const asleep = [BEGIN, ofWorker('question'), { ...ofWorker('suspended'), suspension }];
+    const resume: TaskEvent = { kind: 'resumed', from: 'next', run: 'r2' };
+    const summary = (...events: TaskEvent[]) => {
+      const { state, question, attempts, suspended } = headAfter(...asleep, ...events).task;
+      return [state, question, attempts, suspended?.for];
+    };
+    assert.deepEqual(summary({ kind: 'note', from: 'a' }), ['asking', 2, 1, ['answer']]);
+    assert.deepEqual(summary({ kind: 'answer', from: 'a' }), ['waiting', null, 1, ['worker']]);
+    assert.deepEqual(summary(resume), ['asking', 2, 1, undefined]);
+    assert.deepEqual(summary({ ...resume, kind: 'begin' }), ['working', null, 2, undefined]);
+    assert.equal(transition(headAfter(...asleep), ofWorker('text'), 7), 'TASK_LOST');
+    assert.equal(transition(IN.waiting, resume, 7), 'TASK_LOST');
   });
 
   it('tells an asker why it refuses', () => {

@@ -1,0 +1,179 @@
+/**
+ * Knows when a durable handler does nothing but wait. Its slot is free then, and its `timeout` pauses. After a while the
+ * task is suspended, and the handler never goes on.
+ */
+import { FlowbusError } from '../../../errors.js';
+import { hasEnded, MAX_WAITS, type TaskRecord, type Wait } from '../../../wire/task.js';
+import { utf8Size } from '../../../wire/text.js';
+import type { Attempt } from '../attempt.js';
+import type { Proposal } from '../step-writer.js';
+
+/** A long replay costs more. So the handler stays this much longer for each checkpoint and subtask, up to a limit (ms). */
+const EXTRA_PER_CHECKPOINT = 50;
+const MAX_EXTRA = 60_000;
+/** The pause (ms) while a subtask's result or question is on its way to the handler. */
+const NEWS_PAUSE = 50;
+
+export interface OpenWait extends Wait {
+  /** When it ends by itself (ms since the epoch). */
+  readonly until?: number | undefined;
+  /** The handle of a subtask. */
+  readonly child?: TaskRecord;
+}
+
+export interface SuspendRules {
+  /** Milliseconds of idleness before a suspension. */
+  readonly suspendAfter: number;
+  /** Whether the worker wants to be rid of the task. */
+  isLeaving(): boolean;
+}
+
+export class Idleness {
+  /** The checkpoints and subtasks that a replay would have to read. */
+  replayCost = 0;
+  /** The subtasks with `onQuestion`, each with the number of the last question that it has had. */
+  readonly listening = new Map<TaskRecord, number>();
+  readonly #attempt: Attempt;
+  readonly #rules: SuspendRules;
+  readonly #waits = new Set<OpenWait>();
+  readonly #counts = { working: 0, answering: 0, following: 0 };
+  #isSuspended = false;
+  #timer: ReturnType<typeof setTimeout> | undefined;
+  /** Call this to take a slot again. */
+  #endRest: (() => void) | null = null;
+  /** Resolves when the handler has its slot again. */
+  #back: Promise<void> | undefined;
+
+  constructor(attempt: Attempt, rules: SuspendRules) {
+    this.#attempt = attempt;
+    this.#rules = rules;
+    attempt.end.signal.addEventListener('abort', () => clearTimeout(this.#timer));
+  }
+
+  /** Returns a promise that never settles after a suspension, so that the handler's `catch` does not see one. */
+  gate<T>(promise: Promise<T>): Promise<T> {
+    const gated = new Promise<T>((resolve, reject) =>
+      promise.then(
+        (value) => this.#isSuspended || resolve(value),
+        (error) => {
+          if (!this.#attempt.isRunning) gated.catch(() => undefined);
+          if (!this.#isSuspended) reject(error);
+        },
+      ),
+    );
+    return gated;
+  }
+
+  /** Runs `work` with a slot. The task is not suspended meanwhile. */
+  async work<T>(work: () => Promise<T>): Promise<T> {
+    const end = this.count('working');
+    try {
+      if (this.#back !== undefined) await this.#back;
+      return await work();
+    } finally {
+      end();
+    }
+  }
+
+  async wait<T>(what: OpenWait, promise: Promise<T>): Promise<T> {
+    this.#waits.add(what);
+    this.changed();
+    try {
+      return await promise;
+    } finally {
+      this.#waits.delete(what);
+      // The wait for a slot is work. Otherwise the task could be suspended with news that its handler has not seen.
+      await this.work(async () => {});
+    }
+  }
+
+  /**
+   * Returns the function that ends it. A running `onQuestion` is work, unless it has passed its question up. A loop over
+   * a subtask's steps cannot be resumed in its middle, so it prevents a suspension.
+   */
+  count(what: 'working' | 'answering' | 'following'): () => void {
+    this.#counts[what]++;
+    this.changed();
+    return () => {
+      this.#counts[what]--;
+      this.changed();
+    };
+  }
+
+  changed(): void {
+    clearTimeout(this.#timer);
+    if (!this.#attempt.isRunning) return;
+    // The handler may begin a step in this turn.
+    if (this.#isIdle) this.#timer = setTimeout(() => this.#rest());
+    else this.#endRest?.();
+  }
+
+  get working(): number {
+    return this.#counts.working;
+  }
+
+  get #isIdle(): boolean {
+    const { working, answering, following } = this.#counts;
+    if (working > 0 || (answering > 0 && ![...this.#waits].some((wait) => wait.for === 'answer')))
+      return false;
+    return this.#waits.size > 0 || (following > 0 && this.#rules.isLeaving());
+  }
+
+  #rest(): void {
+    const attempt = this.#attempt;
+    if (this.#rules.isLeaving()) {
+      this.#suspend();
+      return;
+    }
+    if (this.#endRest === null) {
+      const rest = new Promise<void>((resolve) => {
+        this.#endRest = () => {
+          this.#endRest = null;
+          resolve();
+        };
+      });
+      this.#back = attempt.withoutClock(attempt.withoutSlot(rest, () => true));
+    }
+    const extra = Math.min(EXTRA_PER_CHECKPOINT * this.replayCost, MAX_EXTRA);
+    this.#timer = setTimeout(() => this.#suspend(), Math.min(this.#rules.suspendAfter + extra, 2 ** 31 - 1));
+  }
+
+  #suspend(): void {
+    const attempt = this.#attempt;
+    const open = this.#openWaits();
+    if (
+      open.some(({ child, n }) => child && (hasEnded(child.state) || (child.question ?? 0) > (n ?? Infinity)))
+    ) {
+      this.#timer = setTimeout(() => this.#suspend(), NEWS_PAUSE);
+      return;
+    }
+    const waits = open.map(({ for: kind, name, n }): Wait => ({ for: kind, name, n }));
+    const fits = waits.length <= MAX_WAITS && utf8Size(JSON.stringify(waits)) <= attempt.room;
+    if (fits && this.#counts.following === 0) {
+      const until = Math.min(...open.map((wait) => wait.until ?? Infinity));
+      const ms = until === Infinity ? undefined : Math.max(0, Math.ceil(until - Date.now()));
+      this.#leave({ kind: 'suspended', waits, ms });
+    } else if (this.#rules.isLeaving()) {
+      // The next worker begins the text anew, and so can relay that of a subtask from its start.
+      this.#leave({ kind: 'later', ms: 0 });
+    }
+  }
+
+  #leave(last: Proposal): void {
+    this.#isSuspended = true;
+    this.#attempt.abandon(last, new FlowbusError('TASK_SUSPENDED'));
+  }
+
+  /** A subtask with `onQuestion` wakes the task even if nobody awaits its result. */
+  #openWaits(): OpenWait[] {
+    const unawaited = new Map(this.listening);
+    const waits = [...this.#waits].map((wait): OpenWait => {
+      if (wait.child === undefined) return wait;
+      unawaited.delete(wait.child);
+      return { ...wait, n: this.listening.get(wait.child) };
+    });
+    for (const [child, n] of unawaited)
+      if (!hasEnded(child.state)) waits.push({ for: 'subtask', name: child.address, n, child });
+    return waits;
+  }
+}

@@ -1,0 +1,176 @@
+/** Reads the results of a durable handler's earlier runs, and knows how far this run has caught up with them. */
+import {
+  type ChildLink,
+  isUnanswered,
+  type Step,
+  type StepKind,
+  type TaskFailure,
+  type Wait,
+} from '../../../wire/task.js';
+import { equals } from '../../../wire/text.js';
+import type { Attempt } from '../attempt.js';
+import type { TaskContent } from '../bodies.js';
+import type { Scope } from './scopes.js';
+import { decodeValue } from './values.js';
+
+/** A checkpoint of this name holds a `Scope`. Its answers and notes serve no other call, although a replay skips it. */
+export const USED = '@used';
+/** How long (ms) a new question waits for the handler to ask the open one again. */
+const OPEN_QUESTION_WAIT = 2000;
+
+export interface StoredQuestion {
+  readonly content: TaskContent;
+  answer?: Step;
+}
+
+const KINDS: readonly StepKind[] = [
+  'begin',
+  'resumed',
+  'suspended',
+  'retry',
+  'later',
+  'interrupted',
+  'checkpoint',
+  'question',
+  'answer',
+];
+
+const decoder = new TextDecoder();
+const jsonOf = <T>({ data }: Step): T => JSON.parse(decoder.decode(data));
+
+export class Replay {
+  readonly checkpoints = new Map<string, Step>();
+  readonly used = new Map<string, Scope>();
+  /** The ids of its subtasks. They are loaded only where an encryption key may have changed their default ids. */
+  readonly children = new Set<string>();
+  readonly #attempt: Attempt;
+  #questions: StoredQuestion[] = [];
+  /** The last checkpoint, or the waits of the last suspension. Followers have the text up to there. */
+  #catchUpPoints: readonly Wait[] = [];
+  #catchUpStep = 0;
+  #isResumed = false;
+  /** The question that has timed out, unless the handler has got further since. */
+  #timedOut: StoredQuestion | undefined;
+
+  constructor(attempt: Attempt) {
+    this.#attempt = attempt;
+  }
+
+  /** Text and progress are dropped meanwhile. */
+  get isBehind(): boolean {
+    return this.#catchUpPoints.length > 0;
+  }
+
+  /** Rejects with CANNOT_DECRYPT, or when the attempt ends. */
+  async load(): Promise<void> {
+    const attempt = this.#attempt;
+    const { steps, question } = attempt.record!;
+    if (steps === 1) return;
+    for await (const page of this.#pages(attempt.encryption.encrypts ? [...KINDS, 'child'] : KINDS, steps))
+      for (const step of page) {
+        if (step.kind === 'begin' || step.kind === 'resumed') this.#isResumed = step.kind === 'resumed';
+        if (step.kind === 'question' || step.kind === 'checkpoint') this.#timedOut = undefined;
+        if (step.kind === 'question') this.#questions.push({ content: await attempt.contentOf(step) });
+        else if (step.checkpoint?.name === USED) this.#applyUsed(await attempt.contentOf(step));
+        else this.#apply(step);
+      }
+    this.#questions = this.#questions.filter(({ content, answer }) => answer || content.n === question);
+    if (!this.#isResumed && this.isBehind) await this.#writeTextAgain();
+  }
+
+  #apply(step: Step): void {
+    const { kind, checkpoint, n } = step;
+    if (checkpoint !== undefined) {
+      this.checkpoints.set(checkpoint.name, step);
+      if (!checkpoint.threw && !checkpoint.midText)
+        [this.#catchUpPoints, this.#catchUpStep] = [[{ for: 'worker', name: checkpoint.name }], n];
+    } else if (kind === 'suspended')
+      [this.#catchUpPoints, this.#catchUpStep] = [jsonOf<{ waits: Wait[] }>(step).waits, n];
+    else if (kind === 'child') this.children.add(jsonOf<ChildLink>(step).id);
+    else if (kind === 'answer' && this.#questions.length > 0) {
+      this.#questions.at(-1)!.answer = step;
+      if (isUnanswered(step)) this.#timedOut = this.#questions.at(-1);
+    } else if (kind === 'later' || kind === 'interrupted') {
+      // After a crash the handler must take the same branches again.
+      if (kind === 'later' || jsonOf<TaskFailure>(step).cause !== 'lost') this.#forgetFailures();
+    } else if (kind === 'retry') {
+      this.#forgetFailures();
+      // A task that has failed for want of an answer must ask again.
+      const isFresh = jsonOf<{ fresh?: true }>(step).fresh === true;
+      this.#questions = this.#questions.filter(({ answer }) => !isFresh && !(answer && isUnanswered(answer)));
+      if (!isFresh) return;
+      this.checkpoints.clear();
+      this.used.clear();
+      this.#catchUpPoints = [];
+    }
+  }
+
+  /** They may be what has ended the attempt, so the next one tries again. */
+  #forgetFailures(): void {
+    for (const [name, { checkpoint }] of this.checkpoints)
+      if (checkpoint!.threw) this.checkpoints.delete(name);
+    this.#questions = this.#questions.filter((question) => question !== this.#timedOut);
+  }
+
+  #applyUsed({ payload }: TaskContent): void {
+    const used = decodeValue(payload, true) as Scope;
+    if (used.step === null) this.dropAnswers(used.answers);
+    else this.used.set(used.step, used);
+  }
+
+  /** Followers drop their text at the `begin` of a new attempt, and the steps that wrote it will not run again. */
+  async #writeTextAgain(): Promise<void> {
+    let text = '';
+    for await (const page of this.#pages(['begin', 'text'], this.#catchUpStep))
+      for (const step of page) {
+        if (step.n > this.#catchUpStep) break;
+        text = step.kind === 'text' ? text + (await this.#attempt.contentOf(step)).text() : '';
+      }
+    void this.#attempt.writer.write(text);
+  }
+
+  async *#pages(kinds: readonly StepKind[], last: number): AsyncGenerator<readonly Step[]> {
+    for (let after = 0; after < last; ) {
+      const page = await this.#attempt.read(kinds, after, 0);
+      after = page.after;
+      yield page.steps;
+    }
+  }
+
+  /** The first question with these bytes that no call has had. It is answered, or was open when this run began. */
+  takeQuestion(bytes: Uint8Array): StoredQuestion | undefined {
+    const at = this.#questions.findIndex(({ content }) => equals(content.payload, bytes, 0, bytes.length));
+    return at < 0 ? undefined : this.#questions.splice(at, 1)[0];
+  }
+
+  /** A new question would replace the open one, which a person may be reading. Another branch may still ask that. */
+  async afterOpenQuestion(): Promise<void> {
+    const end = Date.now() + OPEN_QUESTION_WAIT;
+    while (this.hasOpenQuestion && Date.now() < end) await this.#attempt.pauseUntil(Date.now() + 20);
+  }
+
+  get hasOpenQuestion(): boolean {
+    return this.#questions.some(({ answer }) => answer === undefined);
+  }
+
+  dropAnswers(numbers: readonly number[]): void {
+    this.#questions = this.#questions.filter(({ content }) => !numbers.includes(content.n));
+  }
+
+  isCatchUpPoint({ for: kind, name, n }: Wait): boolean {
+    return this.#catchUpPoints.some((point) => {
+      if (point.for !== kind) return false;
+      if (kind === 'note') return n! > point.n!;
+      return kind === 'answer' ? n === point.n : name === point.name;
+    });
+  }
+
+  /** The handler has run a new step. It may never reach the catch-up point, unless a deploy has only added that step. */
+  ranStep(): void {
+    if (!this.#isResumed || this.checkpoints.size === 0) this.caughtUp();
+  }
+
+  caughtUp(): void {
+    this.#catchUpPoints = [];
+  }
+}

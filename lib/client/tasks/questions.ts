@@ -1,0 +1,79 @@
+/** The questions of one attempt. They go one at a time. A durable handler gets the answers of earlier runs. */
+import { FlowbusError } from '../../errors.js';
+import { isUnanswered, MAX_READ_WAIT, type Step } from '../../wire/task.js';
+import { encodePayload, type Payload } from '../payload.js';
+import type { Attempt } from './attempt.js';
+import type { StoredQuestion } from './durable/replay.js';
+import type { Proposal } from './step-writer.js';
+
+export class Questions {
+  readonly #attempt: Attempt;
+  /** Settles when all questions so far have. Null while none is open. */
+  #turn: Promise<unknown> | null = null;
+  /** A new question takes the place of one that an earlier run has left open. */
+  #hasAsked = false;
+
+  constructor(attempt: Attempt) {
+    this.#attempt = attempt;
+  }
+
+  async ask(question: Payload, timeout: number | undefined): Promise<unknown> {
+    const attempt = this.#attempt;
+    const { durable } = attempt;
+    const encoded = encodePayload(question);
+    const step = attempt.propose('question', encoded);
+    const stored = durable?.replay.takeQuestion(encoded.bytes);
+    const scopes = durable?.scopes.around ?? [];
+    if (stored === undefined && durable?.replay.hasOpenQuestion)
+      await attempt.work(() => durable.replay.afterOpenQuestion());
+    const [n, answer] = stored?.answer
+      ? [stored.content.n, stored.answer]
+      : await this.#inTurn(() => this.#pose(step, stored, timeout));
+    for (const { answers } of scopes) answers.push(n);
+    if (durable !== null) await durable.passed({ for: 'answer', n });
+    if (isUnanswered(answer))
+      throw new FlowbusError('TIMEOUT', 'Nobody has answered the question within its timeout.');
+    const content = await attempt.work(() => attempt.contentOf(answer));
+    if (content.encoding === 'json') return content.json();
+    return content.encoding === 'text' ? content.text() : content.payload;
+  }
+
+  #inTurn<T>(ask: () => Promise<T>): Promise<T> {
+    const answer = this.#turn?.then(ask) ?? ask();
+    const end = (): void => {
+      if (this.#turn === turn) this.#turn = null;
+    };
+    const turn = answer.then(end, end);
+    this.#turn = turn;
+    return this.#attempt.durable === null ? this.#attempt.withoutClock(answer) : answer;
+  }
+
+  /** Resolves with the number of the question, and its answer. */
+  async #pose(step: Proposal, stored: StoredQuestion | undefined, timeout?: number): Promise<[number, Step]> {
+    const attempt = this.#attempt;
+    const { durable, record } = attempt;
+    attempt.end.signal.throwIfAborted();
+    const open = this.#hasAsked ? undefined : stored?.content;
+    this.#hasAsked = true;
+    if (open === undefined) durable?.replay.caughtUp();
+    const n = open?.n ?? (await attempt.work(() => attempt.writer.add(step)))?.after ?? 0;
+    const until = timeout === undefined ? undefined : (open?.at ?? Date.now()) + timeout;
+    const answer = this.#answerTo(n, until);
+    if (durable !== null) return [n, await durable.idleness.wait({ for: 'answer', n, until }, answer)];
+    // A child frees its slot meanwhile. Its parent may need that slot for a new attempt before it can answer.
+    return [n, await (record!.parent === null ? answer : attempt.withoutSlot(answer, () => true))];
+  }
+
+  /** After the time `until`, the home decides between an answer and the timeout. */
+  async #answerTo(question: number, until = Number.POSITIVE_INFINITY): Promise<Step> {
+    const attempt = this.#attempt;
+    for (let after = question; ; ) {
+      const wait = Math.min(Math.max(until - Date.now(), 0), MAX_READ_WAIT);
+      if (wait === 0) await attempt.work(() => attempt.writer.add({ kind: 'unanswered', question }));
+      const read = await attempt.read(['answer'], after, wait || MAX_READ_WAIT);
+      const answer = read.steps.find(({ kind }) => kind === 'answer');
+      if (answer !== undefined) return answer;
+      after = read.after;
+    }
+  }
+}

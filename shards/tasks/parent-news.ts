@@ -1,0 +1,52 @@
+/** Tells the homes of durable parents that a subtask has ended or asks a question, until they have heard it. */
+import { FlowbusError } from '../../lib/errors.js';
+import { type Forward, recordOf } from './forward.js';
+import type { Task } from './task.js';
+
+/** The calls that may be open at a time, and the addresses in one. */
+const MAX_CALLS = 64;
+const MAX_NEWS = 100;
+/** The pause (ms) after a home has not answered. */
+const RETRY = 1000;
+
+export class ParentNews {
+  readonly #forward: Forward;
+  /** By the address of their parent, oldest first. The tasks of the shard bound the map. */
+  readonly #untold = new Map<string, Set<Task>>();
+  #calls = 0;
+
+  constructor(forward: Forward) {
+    this.#forward = forward;
+  }
+
+  add(child: Task): void {
+    const parent = child.record.parent!;
+    this.#untold.set(parent, (this.#untold.get(parent) ?? new Set<Task>()).add(child));
+  }
+
+  /** Call this periodically. */
+  check(): void {
+    for (const [parent, children] of this.#untold) {
+      if (this.#calls === MAX_CALLS) return;
+      this.#untold.delete(parent);
+      void this.#tell(parent, [...children]);
+    }
+  }
+
+  async #tell(parent: string, children: Task[]): Promise<void> {
+    this.#calls++;
+    try {
+      for (; children.length > 0; children.splice(0, MAX_NEWS)) {
+        const news = children.slice(0, MAX_NEWS).map(({ record }) => record.address);
+        await recordOf(this.#forward, parent, { news });
+      }
+    } catch (error) {
+      if (!(error instanceof FlowbusError)) throw error;
+      setTimeout(() => {
+        // The next home of a mailbox that has moved tells the parent itself.
+        for (const child of children) if (!child.isGone) this.add(child);
+      }, RETRY).unref();
+    }
+    if (--this.#calls === 0) setImmediate(() => this.check());
+  }
+}

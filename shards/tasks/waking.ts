@@ -1,0 +1,131 @@
+/**
+ * Holds the job of a suspended task back, and wakes it. An answer, a note and a time show in the record. For subtasks,
+ * the parent's home looks at them once the suspension is safe, and their homes tell it of each end and question after
+ * that. Both repeat this after a restart. A wake is never stored, and one too many does no harm.
+ */
+import { FlowbusError } from '../../lib/errors.js';
+import { hasEnded, type StepCall, type Suspension, type Wait } from '../../lib/wire/task.js';
+import { DeadlineHeap } from '../queues/deadline-heap.js';
+import { type Forward, recordOf } from './forward.js';
+import { dueAt } from './life.js';
+import { jsonOf } from './messages.js';
+import { ParentNews } from './parent-news.js';
+import type { Sleeper, Task } from './task.js';
+
+/** Nobody tells of a subtask that was lost with its mailbox. So the parent's home looks again after this time (ms). */
+const LOOK_AGAIN = 1_800_000;
+/** The pause (ms) after a home has not answered. */
+const RETRY = 1000;
+/** The parents whose subtasks are read at a time, one after another. */
+const MAX_LOOKS = 64;
+
+/** The suspension that a worker asks for. What it waits for may have come while its call was under way. */
+export function suspensionOf(task: Task, { waits, ms }: StepCall, now: number): Suspension {
+  const isOver = ({ for: kind, n, name }: Wait): boolean => {
+    if (kind === 'answer') return n !== task.record.question;
+    if (kind === 'note') return hasNoteAfter(task, n!);
+    // A worker must not learn of a foreign task through its own task's wake.
+    if (kind === 'subtask') return task.steps.numberOf(name!) === undefined;
+    return kind === 'worker' || ms === undefined;
+  };
+  if (waits!.length === 0 || waits!.some(isOver)) return dueAt(now);
+  return { for: [...new Set(waits!.map((wait) => wait.for))], until: ms === undefined ? null : now + ms };
+}
+
+function hasNoteAfter({ steps, writes }: Task, after: number): boolean {
+  if (writes.some(({ mark }) => mark.kind === 'note')) return true;
+  return (steps.all.findLast(({ kind }) => kind === 'note')?.n ?? 0) > after;
+}
+
+export class Waking {
+  readonly #forward: Forward;
+  readonly #now: () => number;
+  readonly #news: ParentNews;
+  /** The sleepers that wait for subtasks, by the time of their next look. */
+  readonly #due = new DeadlineHeap<Sleeper>();
+  #looks = 0;
+
+  /** `now` reads the wall clock. */
+  constructor(forward: Forward, now: () => number) {
+    this.#forward = forward;
+    this.#now = now;
+    this.#news = new ParentNews(forward);
+  }
+
+  /** Call this when all steps of a task are safe. */
+  follow(task: Task): void {
+    const { suspended, state, question } = task.record;
+    if ((task.head.hasDurableParent || task.isAwaited) && (question !== null || hasEnded(state)))
+      this.#news.add(task);
+    if (suspended === undefined) {
+      if (!hasEnded(state) && task.sleeper !== null) this.#wake(task);
+      this.forget(task);
+      return;
+    }
+    const step = task.steps.all.findLast(({ kind }) => kind === 'suspended');
+    const job = task.findJob();
+    if (step === undefined || job === null) return;
+    const wait = (suspended.until ?? Number.POSITIVE_INFINITY) - this.#now();
+    if (task.sleeper?.n !== step.n) {
+      this.forget(task);
+      const children = jsonOf<{ waits: Wait[] }>(step.entry).waits.filter((one) => one.for === 'subtask');
+      task.sleeper = { task, n: step.n, children, heapAt: -1 };
+      task.home.mailbox.suspend(job, performance.now() + wait);
+      if (children.length > 0 && wait > 0) this.#due.push(task.sleeper, 0);
+    }
+    if (wait <= 0) this.#wake(task);
+  }
+
+  /** These subtasks of `parent` have ended, or ask a question. */
+  heard(parent: Task, news: readonly string[]): void {
+    const { sleeper } = parent;
+    if (!sleeper?.children.some(({ name }) => news.includes(name!))) return;
+    // The handler may have seen this question already. So read the subtask's record before waking the parent.
+    this.#due.delete(sleeper);
+    this.#due.push(sleeper, 0);
+    this.check();
+  }
+
+  forget(task: Task): void {
+    if (task.sleeper !== null) this.#due.delete(task.sleeper);
+    task.sleeper = null;
+  }
+
+  /** Call this periodically. */
+  check(): void {
+    this.#news.check();
+    while (this.#looks < MAX_LOOKS) {
+      const sleeper = this.#due.pop(performance.now());
+      if (sleeper === null) return;
+      void this.#look(sleeper);
+    }
+  }
+
+  #wake(task: Task): void {
+    const job = task.findJob();
+    task.sleeper!.children = [];
+    if (job !== null) task.home.mailbox.wake(job, this.#now());
+  }
+
+  async #look(sleeper: Sleeper): Promise<void> {
+    const { task } = sleeper;
+    const isCurrent = (): boolean => task.sleeper === sleeper && !task.isGone;
+    let pause = LOOK_AGAIN;
+    let isOver = false;
+    this.#looks++;
+    for (const { name, n = Number.POSITIVE_INFINITY } of sleeper.children) {
+      if (isOver || !isCurrent()) break;
+      try {
+        const child = await recordOf(this.#forward, name!, { awaits: true });
+        isOver = child === null || hasEnded(child.state) || (child.question ?? 0) > n;
+      } catch (error) {
+        if (!(error instanceof FlowbusError)) throw error;
+        pause = RETRY;
+      }
+    }
+    if (isCurrent() && isOver) this.#wake(task);
+    else if (isCurrent() && sleeper.heapAt < 0) this.#due.push(sleeper, performance.now() + pause);
+    // Reads on this shard answer within the turn. So the next looks wait for a later turn, to keep this one short.
+    if (--this.#looks === 0) setImmediate(() => this.check());
+  }
+}
