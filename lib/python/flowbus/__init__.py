@@ -5,7 +5,7 @@ from ._bus import Bus, connect
 from ._checks import Capability, Priority, Target, capability
 from ._content import Content
 from ._directory import Agent
-from ._errors import BadValue, Disconnected, FlowbusError, Timeout
+from ._errors import BadValue, Disconnected, FlowbusError, Suspended, Timeout
 from ._handles import Step, TaskHandle, TaskRecord, WorkerError
 from ._messages import Message
 from ._sending import Reply, Stored
@@ -29,6 +29,7 @@ __all__ = [
     "Step",
     "Stored",
     "Subscription",
+    "Suspended",
     "Target",
     "Task",
     "TaskHandle",

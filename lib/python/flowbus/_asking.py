@@ -101,7 +101,7 @@ async def task(
     if mailbox in starting:
         await asyncio.wait([starting[mailbox]], timeout=_START_WAIT)
     try:
-        answer = await scope.act(scope.calls.ask(op, content))
+        answer = await scope.change(scope.calls.ask(op, content))
     except FlowbusError as error:
         if error.code != "NO_MAILBOX":
             raise

@@ -12,20 +12,22 @@ import os
 import secrets
 import time
 import traceback
-from collections.abc import Awaitable, Callable, Coroutine, Iterator
+from collections.abc import Awaitable, Callable, Container, Coroutine, Iterator
 from dataclasses import dataclass
 from typing import Any, Literal
 
 from ._consumers import Job, clipped
 from ._content import Content, encode
+from ._durable import Durable
 from ._encryption import Keyring, topic_context
 from ._errors import FlowbusError, describe
-from ._handles import ENDS, Scope
+from ._handles import ENDS, Scope, Step, TaskHandle, step_of
+from ._idleness import Wait
 from ._large import receive
 from ._line import Event
 from ._slots import Slots
 from ._steps import StepWriter
-from ._task_calls import TaskCalls
+from ._task_calls import LONGEST_READ, TaskCalls
 from ._threads import R, log
 
 # A handler that was stopped has this long (s) to clean up. Then the worker no longer waits for it.
@@ -43,6 +45,10 @@ class Workplace:
     timeout: float
     handle: Callable[[Attempt, Content], Awaitable[object]]
     left: Callable[[Attempt], object]
+    is_leaving: Callable[[Attempt], bool]
+    """Whether the worker wants to be rid of a durable task."""
+    suspend_after: float | None
+    """None unless the handler is durable."""
 
 
 class Attempt(Scope):
@@ -69,6 +75,9 @@ class Attempt(Scope):
         self._clock: asyncio.TimerHandle | None = None
         self._deadline: asyncio.TimerHandle | None = None
         self._checking: asyncio.Task[None] | None = None
+        self.durable: Durable | None = None
+        if place.suspend_after is not None and self.record:
+            self.durable = Durable(self, place.suspend_after, lambda: place.is_leaving(self))
         self._life = self._line.spawn(self._live())
         job.on_lost = self._on_lost
 
@@ -82,10 +91,14 @@ class Attempt(Scope):
             return self.give_back()
         result, thrown = None, None
         try:
+            if self.durable is not None:
+                await self.act(self.durable.history.load())
             value = await self._place.handle(self, content)
             last, result = {"kind": "done"}, encode(value) if self.record else None
         except Exception as error:
             last, thrown = failed_step(error, self._line.keys), error
+            if self.durable is not None:
+                await self.durable.finish_steps()
         if self.ended is None:
             self._end(FlowbusError("TASK_LOST", "The handler has ended, so it cannot act for its task."))
             self._place.slots.leave(self)
@@ -106,7 +119,7 @@ class Attempt(Scope):
             self._watch_deadline(deadline and deadline - self.record["startedAt"], self._came_at)
         elif self.record:
             # For an attempt that the broker has begun, this only asks whether it still runs.
-            answer = await self.writer.step({"kind": "begin"})
+            answer = await self.writer.step({"kind": "begin"} | ({"durable": True} if self.durable else {}))
             self.record = answer["task"]
             self._watch_deadline(answer.get("timeLeft"), self._line.loop.time())
         self.stage = "running"
@@ -119,7 +132,7 @@ class Attempt(Scope):
     def _is_begun(self) -> bool:
         """Whether the broker has begun the attempt with the job, and so lately that it must still run."""
         event = self._delivery
-        if "run" not in event or event is not self.job.event or self.job.is_lost:
+        if self.durable or "run" not in event or event is not self.job.event or self.job.is_lost:
             return False
         # Only the wall clock shows a delay on the way. If it is ahead, that merely costs a round trip.
         age = max(time.time() - event["timestamp"] / 1e6, self._line.loop.time() - self._came_at)
@@ -170,6 +183,8 @@ class Attempt(Scope):
 
     def _end(self, reason: FlowbusError) -> None:
         self.ended, self.stage = reason, "ended"
+        if self.durable is not None:
+            self.durable.idleness.stop()
         # The handler is cancelled first. So an `async def` gets CancelledError, and no error of its calls.
         for each in (self._life, *self._acts, self._clock, self._deadline, self._checking):
             if each is not None and each is not asyncio.current_task():
@@ -275,7 +290,54 @@ class Attempt(Scope):
                 self._acts.discard(running)
         else:
             work.close()
+        # The handler may be cancelled before it gets this error, and asyncio would then log it.
+        if (call := asyncio.current_task()) is not None:
+            call.add_done_callback(lambda _: call.cancelled() or call.exception())
         raise self.ended.copy()
+
+    async def change(self, work: Coroutine[Any, Any, R]) -> R:
+        with self.durable.idleness.count("working") if self.durable else contextlib.nullcontext():
+            return await self.act(work)
+
+    async def store(self, step: Event, content: Content | None = None) -> Event:
+        """Sends a step of the handler."""
+
+        async def send() -> Event:
+            # A step that is given up halfway would lose the text before it.
+            return await asyncio.shield(self.writer.step(step, content))
+
+        return await self.change(send())
+
+    async def read(self, kind: str, after: int, until: float) -> Event:
+        """A page of the task's steps of one kind. It waits for one until that time of the wall clock."""
+        wait = min(max(until - time.time(), 0), LONGEST_READ)
+        return await self.calls.read({**(self.parent or {}), "after": after, "only": [kind]}, wait)
+
+    async def content_of(self, event: Event) -> Step:
+        return await self.change(step_of(self._line, self.record["address"], event))
+
+    def known_ids(self) -> Container[str]:
+        return self.durable.history.children if self.durable else ()
+
+    def made(self, child: TaskHandle, *, listens: bool) -> None:
+        if self.durable is not None:
+            self.durable.idleness.replay_cost += 1
+            if listens:
+                self.durable.idleness.listening[child] = 0
+
+    async def answer(self, child: TaskHandle, question: int, on_question: Callable[[], Awaitable[R]]) -> R:
+        return await (self.durable.answer(child, question, on_question) if self.durable else on_question())
+
+    def following(self) -> contextlib.AbstractContextManager[object]:
+        return self.durable.idleness.count("following") if self.durable else contextlib.nullcontext()
+
+    async def wait_for(self, child: TaskHandle, work: Coroutine[Any, Any, R], *, is_end: bool) -> R:
+        if self.durable is None or not is_end:
+            return await self.wait(work, lambda: child._record["state"] in ENDS)
+        wait = Wait("subtask", child.address, child=child)
+        value = await self.durable.idleness.wait(wait, work)
+        await self.durable.passed(wait)
+        return value
 
     async def wait(self, work: Coroutine[Any, Any, R], is_over: Callable[[], bool]) -> R:
         """Lends the slot during the wait. A parent follows a child's steps without one, to their end."""

@@ -8,7 +8,7 @@ import hmac
 import os
 import re
 from collections.abc import Sequence
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Any
 
 from ._content import Content, Encoding
 from ._errors import FlowbusError
@@ -90,9 +90,10 @@ class Keyring:
             problem = "The payload was changed, or was encrypted for another sender, topic or task."
             raise FlowbusError("CANNOT_DECRYPT", f"{problem} Have its sender send it again.") from None
 
-    def digestible(self, payload: bytes) -> bytes:
-        """What an id may be derived from. A digest of the plain payload would let the broker test guesses."""
-        return payload if self._id is None else _mac(self._keys[self._id], b"flowbus subtask" + payload)
+    def digestibles(self, payload: bytes) -> list[bytes]:
+        """What an id may be derived from, by key. With the plain payload, the broker could test guesses."""
+        macs = [_mac(key, b"flowbus subtask" + payload) for key in self._keys.values()]
+        return macs if self.encrypts else [payload]
 
     def hides(self, error: object) -> bool:
         """An operator must be able to read CANNOT_DECRYPT. Only its stack may quote a secret."""
@@ -123,6 +124,11 @@ class Keyring:
 def topic_context(sender: str, topic: str) -> str:
     """The context of a message or a task. An asker on the JSON protocol does not know its reply address."""
     return f"{sender} {'_reply' if topic.startswith('_reply.') else topic}"
+
+
+def full_kind(step: dict[str, Any]) -> str:
+    """The kind as encryption covers it. So one checkpoint cannot pass as another."""
+    return f"checkpoint {step['checkpoint']['name']}" if "checkpoint" in step else str(step["kind"])
 
 
 def step_context(sender: str, kind: str, address: str) -> str:

@@ -21,6 +21,10 @@ _REMEDIES = {
 }
 
 
+class Suspended(BaseException):
+    """Ends a durable plain `def` whose task leaves the worker. Like CancelledError, it is no `Exception`."""
+
+
 class FlowbusError(Exception):
     """Every error of flowbus. `code` is stable and meant for programs, `message` is meant for people.
 

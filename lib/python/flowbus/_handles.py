@@ -8,13 +8,13 @@ import copy
 import hashlib
 import secrets
 import time
-from collections.abc import AsyncIterator, Callable, Coroutine, Iterator
+from collections.abc import AsyncIterator, Awaitable, Callable, Container, Coroutine, Iterator
 from dataclasses import dataclass
 from typing import Any, Literal, TypeVar
 
 from . import _checks as check
 from ._content import Content, decode, encode
-from ._encryption import step_context
+from ._encryption import full_kind, step_context
 from ._errors import FlowbusError
 from ._following import Subscription, TextCursor
 from ._large import is_large, receive
@@ -52,6 +52,8 @@ class TaskRecord:
     started_at: float | None
     ended_at: float | None
     deadline_at: float | None
+    suspended: dict[str, Any] | None = None
+    """While a durable task waits without a worker: what it waits `for`, and `until` when at the latest."""
 
 
 class Step(Content):
@@ -65,6 +67,8 @@ class Step(Content):
         self.sender: str = event["from"]
         self.attempt: int = event["attempt"]
         self.at: float = event["at"] / 1000
+        self.checkpoint: dict[str, Any] | None = event.get("checkpoint")
+        """For the kind `checkpoint`: its `name`, and the `ms` that it took. Followers get no value."""
 
     @property
     def n(self) -> int:
@@ -100,7 +104,7 @@ async def step_of(line: Line, address: str, event: Event) -> Step:
             name: line.keys.decrypt_error(failure[name]) for name in ("message", "stack") if failure.get(name)
         }
         return Step(event, Content("json", data=failure | texts))
-    content = line.keys.decrypt(content, step_context(event["from"], event["kind"], address))
+    content = line.keys.decrypt(content, step_context(event["from"], full_kind(event), address))
     if content._failure is not None:
         raise content._failure
     return Step(event, content)
@@ -124,10 +128,19 @@ class Scope:
         """Each attempt of a parent makes the same ids, and so finds the children of the one before."""
         if self.parent is None:
             return secrets.token_hex(12)
-        payload = self.calls.line.keys.digestible(content.payload)
-        digest = hashlib.sha256(f"{mailbox} {content.encoding} ".encode() + payload).hexdigest()[:24]
-        self._children[digest] = self._children.get(digest, 0) + 1
-        return f"{digest}-{self._children[digest]}"
+        prefix = f"{mailbox} {content.encoding} ".encode()
+        forms = self.calls.line.keys.digestibles(content.payload)
+        digests = [hashlib.sha256(prefix + form).hexdigest()[:24] for form in forms]
+        count = self._children[digests[0]] = self._children.get(digests[0], 0) + 1
+        ids = [f"{digest}-{count}" for digest in digests]
+        return next((each for each in ids if each in self.known_ids()), ids[0])
+
+    def known_ids(self) -> Container[str]:
+        """A durable task may outlast a key, and must find the children whose ids came from that key."""
+        return ()
+
+    def made(self, child: TaskHandle, *, listens: bool) -> None:
+        """Gets each new handle."""
 
     def saw(self, record: Event) -> None:
         """Gets each record that one of its handles sees."""
@@ -136,9 +149,19 @@ class Scope:
         """Runs a call."""
         return await work
 
-    async def wait(self, work: Coroutine[Any, Any, R], is_over: Callable[[], bool]) -> R:
-        """Runs a wait for another task."""
+    async def change(self, work: Coroutine[Any, Any, R]) -> R:
+        """Runs a call during which a durable task must not be suspended."""
         return await work
+
+    async def wait_for(self, child: TaskHandle, work: Coroutine[Any, Any, R], *, is_end: bool) -> R:
+        """Runs a wait for a task: for its end without a time limit, or else while `following` it."""
+        return await work
+
+    def following(self) -> contextlib.AbstractContextManager[object]:
+        return contextlib.nullcontext()
+
+    async def answer(self, child: TaskHandle, question: int, on_question: Callable[[], Awaitable[R]]) -> R:
+        return await on_question()
 
 
 class TaskHandle:
@@ -162,6 +185,7 @@ class TaskHandle:
         self._thrown: Exception | None = None
         self._turn = asyncio.Lock()
         self._listening: asyncio.Task[None] | None = None
+        scope.made(self, listens=on_question is not None)
         self._listen()
 
     @property
@@ -172,10 +196,13 @@ class TaskHandle:
     @property
     def record(self) -> TaskRecord:
         """The latest record that this handle has seen."""
-        seen, fields = self._record, {}
+        seen = self._record
+        fields: dict[str, Any] = {}
         for name in TaskRecord.__annotations__:
-            value = seen[name.replace("_at", "At")]
+            value = seen.get(name.replace("_at", "At"))
             fields[name] = value / 1000 if value and name.endswith("_at") else value
+        if (suspended := fields["suspended"]) and suspended["until"]:
+            fields["suspended"] = suspended | {"until": suspended["until"] / 1000}
         return TaskRecord(**fields)
 
     def __repr__(self) -> str:
@@ -191,7 +218,7 @@ class TaskHandle:
         if timeout is not None:
             check.seconds("timeout", timeout)
         try:
-            last = await (self._peek() if timeout == 0 else asyncio.wait_for(self._result(), timeout))
+            last = await (self._peek() if timeout == 0 else self._result(timeout))
         except asyncio.TimeoutError:
             problem = f"The task {self.id} has not ended within {timeout} s. It goes on unless you cancel it."
             raise FlowbusError("TIMEOUT", problem) from None
@@ -210,6 +237,8 @@ class TaskHandle:
         pushes = Subscription(self._scope.calls, self._read_of(0, None))
         cursor, is_live = TextCursor(), True
         page: Event | None = None
+        following = contextlib.ExitStack()
+        self._line.loop.call_soon_threadsafe(lambda: following.enter_context(self._scope.following()))
 
         def on_number() -> None:
             nonlocal is_live
@@ -240,6 +269,7 @@ class TaskHandle:
                         yield step._for_loop(known, on_number)
         finally:
             self._line.loop.call_soon_threadsafe(pushes.close)
+            self._line.loop.call_soon_threadsafe(following.close)
 
     @on_line
     async def answer(self, data: object, *, question: int | None = None) -> None:
@@ -267,9 +297,14 @@ class TaskHandle:
         await self._step("cancelled")
 
     @on_line
-    async def retry(self) -> None:
-        """Runs a failed or cancelled task again. Raises TASK_NOT_FAILED."""
-        await self._step("retry")
+    async def retry(self, *, fresh: bool = False) -> None:
+        """Runs a failed or cancelled task again. Raises TASK_NOT_FAILED.
+
+        A durable task keeps its checkpoints and answers, unless it is `fresh`.
+        """
+        if fresh:
+            self._line.require("durableTasks", "retry(fresh=True)")
+        await self._step("retry", fresh=True if fresh else None)
         self._thrown = None
         self._listen()
 
@@ -288,18 +323,18 @@ class TaskHandle:
                     await self._take(page)
             return some
 
-        return await self._wait(take())
-
-    async def _wait(self, work: Coroutine[Any, Any, R]) -> R:
-        return await self._scope.wait(work, lambda: self._record["state"] in ENDS)
+        return await self._scope.wait_for(self, take(), is_end=False)
 
     def _end(self) -> Step | None:
         return self._last if self._last and self._last._n == self._record["steps"] else None
 
-    async def _result(self) -> Step:
+    async def _result(self, timeout: float | None) -> Step:
         if (last := self._end()) is not None:
             return last
-        return await self._wait(self._read_end())
+        if timeout is None:
+            return await self._scope.wait_for(self, self._read_end(), is_end=True)
+        with self._scope.following():
+            return await asyncio.wait_for(self._scope.wait_for(self, self._read_end(), is_end=False), timeout)
 
     async def _peek(self) -> Step:
         if self._end() is None and self._line.connected:
@@ -336,7 +371,7 @@ class TaskHandle:
         token, parent = secrets.token_hex(8), self._scope.parent
         op = check.given(op="step", task=self.address, kind=kind, token=token, parent=parent, **fields)
         async with self._turn:
-            self._see((await self._scope.act(self._scope.calls.call(op, content)))["task"])
+            self._see((await self._scope.change(self._scope.calls.call(op, content)))["task"])
 
     def _see(self, record: Event) -> None:
         # Answers may overtake each other.
@@ -377,7 +412,8 @@ class TaskHandle:
 
     async def _reply(self, on_question: Handler, question: Event) -> None:
         try:
-            if (answer := await on_question(await step_of(self._line, self.address, question))) is not None:
+            step = await step_of(self._line, self.address, question)
+            if (answer := await self._scope.answer(self, step.n, lambda: on_question(step))) is not None:
                 await self.answer(answer, question=question["n"])
         except Exception as error:
             # Without an answer, the worker would wait for ever. ABORTED says that the asker is leaving.

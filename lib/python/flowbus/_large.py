@@ -8,7 +8,7 @@ import secrets
 
 from ._content import Content, decode, dumps, fields_of
 from ._dial import too_old
-from ._encryption import step_context, topic_context
+from ._encryption import full_kind, step_context, topic_context
 from ._errors import FlowbusError
 from ._line import CALL_TIMEOUT, PASSING, Event, Line
 
@@ -44,7 +44,7 @@ async def call_with(
 def _context(sender: str, op: Event) -> str:
     """Where the receiver will find the payload of `op`. It cannot be decrypted anywhere else."""
     if op["op"] == "step":
-        return step_context(sender, op["kind"], op["task"])
+        return step_context(sender, full_kind(op), op["task"])
     if topic := op.get("topic") or op.get("replyTo"):
         return topic_context(sender, topic)
     to = op.get("to", op)

@@ -2,18 +2,28 @@
 
 from __future__ import annotations
 
-import asyncio
-from typing import Any, NoReturn
+import datetime
+import inspect
+import math
+import re
+import time
+from collections.abc import Awaitable, Callable
+from typing import Any, NoReturn, overload
 
 from . import _asking
 from . import _checks as check
 from ._attempt import Attempt, failed_step
+from ._checkpoints import decode_value, encode_value
 from ._content import Content, encode
+from ._durable import Durable, StepRun
 from ._errors import FlowbusError
-from ._handles import BlockingTaskHandle, Step, step_of
-from ._line import Event
-from ._task_calls import LONGEST_READ
-from ._threads import Blocking, blocking, blocking_as, on_line
+from ._handles import BlockingTaskHandle, Step
+from ._notes import Notes
+from ._questions import Questions
+from ._threads import Blocking, R, blocking, blocking_as, line_loop, on_line, wait
+
+_YEAR = 366 * 86_400
+_TRIES = 5
 
 
 class Task(Content):
@@ -35,47 +45,147 @@ class Task(Content):
         self.headers: dict[str, str] = job.get("headers", {})
         self.traceparent: str | None = job.get("traceparent")
         self._scope = attempt
-        self._question_turn = asyncio.Lock()
-        self._notes: list[Step] = []
-        self._notes_after = 0
+        self._questions, self._notes = Questions(attempt), Notes(attempt)
 
     @property
     def stopped(self) -> bool:
         """Whether the work is no longer wanted. A plain `def` should look between its stages."""
         return self._scope.ended is not None
 
+    @property
+    def suspended(self) -> bool:
+        """Whether a durable handler is stopped only because it waits. A `finally` can tell by this."""
+        return self._scope.ended is not None and self._scope.ended.code == "TASK_SUSPENDED"
+
+    @property
+    def _is_heard(self) -> bool:
+        durable = self._scope.durable
+        return self.address is not None and not (durable and durable.is_silent)
+
     subtask = _asking.task
 
     @on_line
     async def progress(self, data: object) -> None:
         """Tells followers how far the work is, in at most 60 KiB. Returns when that is stored."""
-        await self._scope.act(self._step("progress", encode(data)))
+        content = encode(data)
+        await (self._scope.store({"kind": "progress"}, content) if self._is_heard else self.write(""))
 
     @on_line
     async def write(self, text: str) -> None:
         """Adds text of any length to the task's stream. It waits only while much text is unsent."""
         if not isinstance(text, str):
             check.refuse("The text", "a string", text)
-        await self._scope.act(self._scope.writer.write(text if self.address else ""))
+        if text and (durable := self._scope.durable) is not None:
+            durable.writing.update(scope for scope in durable.around if scope.step)
+        await self._scope.act(self._scope.writer.write(text if self._is_heard else ""))
 
     @on_line
-    async def ask(self, question: object) -> Any:
-        """Asks the asker, and returns the answer's `data`. The wait does not count towards the timeout."""
-        attempt, content = self._scope, encode(question)
+    async def ask(self, question: object, *, timeout: float | None = None) -> Any:
+        """Asks the asker, and returns the answer's `data`. Raises TIMEOUT after `timeout` seconds.
+
+        In a durable handler, a question that an earlier run has asked gets its stored answer.
+        """
+        content = encode(question)
         if self.address is None:
-            raise FlowbusError("UNKNOWN_TASK", "A plain job has no asker to answer. Send it with bus.task().")
-        async with self._question_turn:
-            with attempt.without_clock():
-                # A child lends its slot, because its parent may need that for a new attempt first.
-                answer = self._answer_to(content)
-                return await (
-                    attempt.wait(answer, lambda: True) if attempt.record["parent"] else attempt.act(answer)
-                )
+            raise _no_task("asker to answer")
+        if timeout is not None:
+            check.seconds("timeout", timeout, 0.001, _YEAR)
+            self._scope.calls.line.require("durableTasks", "a question with a timeout")
+        return await self._questions.ask(content, math.inf if timeout is None else timeout)
 
     @on_line
     async def notes(self, *, wait: float = 0) -> list[Step]:
         """The asker's notes that this attempt has not had yet. It waits `wait` seconds for the first."""
-        return await self._scope.act(self._read_notes(check.seconds("wait", wait)))
+        seconds = min(check.seconds("wait", wait), _YEAR)
+        return [] if self.address is None else await self._notes.take(seconds)
+
+    @overload
+    async def step(
+        self,
+        name: str,
+        function: Callable[..., Awaitable[R]],
+        /,
+        *args: Any,
+        retry: bool | int = ...,
+        backoff: float = ...,
+    ) -> R: ...
+
+    @overload
+    async def step(
+        self,
+        name: str,
+        function: Callable[..., R],
+        /,
+        *args: Any,
+        retry: bool | int = ...,
+        backoff: float = ...,
+    ) -> R: ...
+
+    async def step(
+        self,
+        name: str,
+        function: Callable[..., Any],
+        /,
+        *args: Any,
+        retry: bool | int = False,
+        backoff: float = 1,
+    ) -> Any:
+        """Calls `function(*args)`, and stores its result. A later run of a durable handler gets that instead.
+
+        Args:
+            name: Each step and sleep of a task needs a name of its own.
+            function: It runs on the handler's loop. For one that blocks, pass `asyncio.to_thread` before it.
+            retry: Calls it again when it raises. A number is the most tries, and True means five.
+            backoff: The seconds before the second try. They double with each further one, up to 30.
+        """
+        run = self._new_run(name, function, retry, backoff)
+        try:
+            stored = await run.begin()
+            while stored is None:
+                has_returned = False
+                try:
+                    with run.scope.entered():
+                        value = function(*args)
+                        if inspect.isawaitable(value):
+                            value = await value
+                    has_returned = True
+                    stored = encode_value(name, value)
+                    await run.succeeded(stored)
+                except Exception as error:
+                    if not await run.failed(error, is_final=has_returned):
+                        raise
+        finally:
+            line_loop().call_soon_threadsafe(run.close)
+        return decode_value(name, stored)
+
+    @on_line
+    async def sleep(self, name: str, until: float | datetime.timedelta | datetime.datetime, /) -> None:
+        """Waits for seconds or until a date, for at most a year. It counts from the handler's first run."""
+        durable = self._durable_for("sleep", name)
+        if isinstance(until, datetime.datetime):
+            until = max(until.timestamp() - time.time(), 0)
+        seconds = until.total_seconds() if isinstance(until, datetime.timedelta) else until
+        await durable.sleep(name, check.seconds("The time", seconds, 0, _YEAR))
+
+    def _durable_for(self, call: str, name: str) -> Durable:
+        if self.address is None:
+            raise _no_task("checkpoints")
+        if self._scope.durable is None:
+            raise FlowbusError(
+                "BAD_OPTION", f"task.{call}() needs a durable handler. Pass durable=True to work()."
+            )
+        if check.text("The name", name, 128).startswith("@") or re.search(r"[\0-\x1f\x7f]", name):
+            check.refuse("The name", "a text without control characters that does not begin with @", name)
+        return self._scope.durable
+
+    def _new_run(self, name: str, function: object, retry: bool | int, backoff: float) -> StepRun:
+        durable = self._durable_for("step", name)
+        if not callable(function):
+            check.refuse("The step", "a function, as in task.step(name, work, argument)", function)
+        tries = (
+            (_TRIES if retry else 1) if isinstance(retry, bool) else check.whole("retry", retry, 1, 65_535)
+        )
+        return StepRun(durable, name, tries, check.seconds("backoff", backoff, 0, 3600))
 
     @on_line
     async def later(self, seconds: float) -> NoReturn:
@@ -93,35 +203,9 @@ class Task(Content):
         self._scope.stop(reason, failed_step(cause, self._scope.calls.line.keys) | {"final": True})
         raise reason.copy()
 
-    async def _step(self, kind: str, content: Content) -> Event:
-        # A step that is given up halfway would lose the text before it.
-        return await asyncio.shield(self._scope.writer.step({"kind": kind}, content)) if self.address else {}
 
-    async def _read(self, kind: str, after: int, wait: float) -> tuple[list[Step], Event]:
-        calls = self._scope.calls
-        page = await calls.read({**(self._scope.parent or {}), "after": after, "only": [kind]}, wait)
-        return [await step_of(calls.line, page["task"]["address"], event) for event in page["steps"]], page
-
-    async def _answer_to(self, question: Content) -> Any:
-        after = (await self._step("question", question))["n"]
-        while True:
-            answers, page = await self._read("answer", after, LONGEST_READ)
-            if answers:
-                return answers[0].data
-            after = page["after"]
-
-    async def _read_notes(self, wait: float) -> list[Step]:
-        now = asyncio.get_running_loop().time
-        end = now() + wait
-        while self.address is not None:
-            left = 0 if self._notes else min(max(end - now(), 0), LONGEST_READ)
-            notes, page = await self._read("note", self._notes_after, left)
-            self._notes += [note for note in notes if note.n > self._notes_after]
-            self._notes_after = max(self._notes_after, page["after"])
-            if page["after"] >= page["task"]["steps"] and (self._notes or now() >= end):
-                break
-        notes, self._notes = self._notes, []
-        return notes
+def _no_task(what: str) -> FlowbusError:
+    return FlowbusError("UNKNOWN_TASK", f"A plain job has no {what}. Send it with bus.task().")
 
 
 class BlockingTask(Blocking[Task]):
@@ -134,6 +218,7 @@ class BlockingTask(Blocking[Task]):
     conversation: str | None
     headers: dict[str, str]
     stopped: bool
+    suspended: bool
     encrypted: bool
     payload: bytes
     data: Any
@@ -142,6 +227,36 @@ class BlockingTask(Blocking[Task]):
     write = blocking(Task.write)
     ask = blocking(Task.ask)
     notes = blocking(Task.notes)
+    sleep = blocking(Task.sleep)
     later = blocking(Task.later)
     fail = blocking(Task.fail)
     subtask = blocking_as(BlockingTaskHandle, Task.subtask)
+
+    def step(
+        self,
+        name: str,
+        function: Callable[..., R],
+        /,
+        *args: Any,
+        retry: bool | int = False,
+        backoff: float = 1,
+    ) -> R:
+        """See `flowbus.Task.step`. `function` runs in the caller's thread."""
+        run = self._inner._new_run(name, function, retry, backoff)
+        try:
+            stored = wait(run.begin())
+            while stored is None:
+                has_returned = False
+                try:
+                    with run.scope.entered():
+                        value = function(*args)
+                    has_returned = True
+                    stored = encode_value(name, value)
+                    wait(run.succeeded(stored))
+                except Exception as error:
+                    if not wait(run.failed(error, is_final=has_returned)):
+                        raise
+        finally:
+            line_loop().call_soon_threadsafe(run.close)
+        result: R = decode_value(name, stored)
+        return result

@@ -22,7 +22,7 @@ from collections.abc import Callable, Coroutine
 from typing import Any, Concatenate, Generic, ParamSpec, TypeVar
 
 from ._checks import refuse
-from ._errors import FlowbusError
+from ._errors import FlowbusError, Suspended
 
 P = ParamSpec("P")
 R = TypeVar("R")
@@ -111,7 +111,12 @@ def on_line(method: Callable[P, Coroutine[Any, Any, R]]) -> Callable[P, Coroutin
         loop = asyncio.get_running_loop()
         if loop is line_loop():
             return await method(*args, **kwargs)
-        return await asyncio.wrap_future(_submit(method(*args, **kwargs), loop))
+        try:
+            return await asyncio.wrap_future(_submit(method(*args, **kwargs), loop))
+        except FlowbusError as error:
+            if error.code == "TASK_SUSPENDED":  # No `except Exception` may take it for a failure.
+                raise asyncio.CancelledError from None
+            raise
 
     return hop
 
@@ -127,6 +132,10 @@ def wait(work: Coroutine[Any, Any, R]) -> R:
         while not concurrent.futures.wait([future], 0.25).done:
             pass
         return future.result()
+    except FlowbusError as error:
+        if error.code == "TASK_SUSPENDED":
+            raise Suspended from None
+        raise
     finally:
         future.cancel()
 

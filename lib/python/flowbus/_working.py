@@ -97,6 +97,8 @@ def work(
     *,
     at_once: int = 1,
     timeout: float | None = 3600.0,
+    durable: bool = False,
+    suspend_after: float | None = None,
     description: str | None = None,
     input: Mapping[str, Any] | type | None = None,
 ) -> Callable[[F], F]:
@@ -109,6 +111,10 @@ def work(
         capability: The agent claims it. Without one, the function gets the tasks for the agent's id.
         at_once: How many handlers run at a time.
         timeout: Seconds for each attempt, or None for no limit. Waits for answers and subtasks do not count.
+        durable: The handler can use `step` and `sleep`, keeps its answers, and leaves the worker while it
+            only waits. After a crash or a suspension it runs again from its first line. So put all that is
+            slow, random or has effects into steps.
+        suspend_after: A durable task leaves its worker when it has only waited for these seconds. Default 5.
         description: The directory shows what the agent does.
         input: The directory shows this JSON Schema, or that of a pydantic model. Payloads are not checked.
     """
@@ -130,17 +136,24 @@ def work(
         check.refuse("description", "a string", description)
     offer = json.loads(dumps(check.given(description=description, input=input)))
     line.require("keepJobs", "workers in Python")
+    if durable:
+        suspend_after = check.seconds(
+            "suspend_after", 5 if suspend_after is None else suspend_after, 0, 24 * 86_400
+        )
+        line.require("durableTasks", "durable tasks")
+    elif suspend_after is not None:
+        raise FlowbusError("BAD_OPTION", "suspend_after needs durable=True.")
 
     def register(function: F) -> F:
         if workers.is_draining:
             raise FlowbusError("CLOSED", "The bus is draining, and takes no more work.")
         handler = line.handler(function)
-        new = _Worker(workers, name, handler, size, seconds)
+        new = _Worker(workers, name, handler, size, seconds, suspend_after)
         worker = workers.by_name.setdefault(name, new)
         if worker is new:
             line.soon(lambda: worker.start(offer))
         elif worker.may_change_to(handler):
-            line.soon(lambda: worker.change(handler, size, seconds, offer))
+            line.soon(lambda: worker.change(handler, size, seconds, suspend_after, offer))
         else:
             problem = f"This bus works on {name or 'its own tasks'} already."
             raise FlowbusError("BAD_OPTION", f"{problem} Raise at_once to run more tasks at a time.")
@@ -150,11 +163,21 @@ def work(
 
 
 class _Worker:
-    def __init__(self, owner: Workers, name: str, handler: Handler, at_once: int, timeout: float) -> None:
+    def __init__(
+        self,
+        owner: Workers,
+        name: str,
+        handler: Handler,
+        at_once: int,
+        timeout: float,
+        suspend_after: float | None,
+    ) -> None:
         self.attempts: set[Attempt] = set()
         self._owner, self._name, self._handler, self._line = owner, name, handler, owner.calls.line
         slots = Slots(at_once, self._fit)
-        self._place = Workplace(owner.calls, slots, timeout, self._handle, self.attempts.discard)
+        self._place = Workplace(
+            owner.calls, slots, timeout, self._handle, self.attempts.discard, self._is_leaving, suspend_after
+        )
         self._consumer: Consumer | None = None
         self._is_stopped = self._takes_begun = False
 
@@ -168,9 +191,12 @@ class _Worker:
     def may_change_to(self, handler: Handler) -> bool:
         return not self._is_stopped and handler.redefines(self._handler)
 
-    def change(self, handler: Handler, at_once: int, timeout: float, offer: Event) -> None:
+    def change(
+        self, handler: Handler, at_once: int, timeout: float, suspend_after: float | None, offer: Event
+    ) -> None:
         """Running attempts end with the old handler."""
-        self._handler, self._place = handler, dataclasses.replace(self._place, timeout=timeout)
+        self._handler = handler
+        self._place = dataclasses.replace(self._place, timeout=timeout, suspend_after=suspend_after)
         self._place.slots.resize(at_once)
         self._line.spawn(self._owner.directory.claim(self._name, offer))
 
@@ -191,6 +217,7 @@ class _Worker:
             self._consumer = self._owner.consumers.consume(
                 mailbox, {}, self._wanted(), self._take, self._fail, for_tasks=True
             )
+            self._fit()
             await self._consumer.ready()
         except FlowbusError as error:
             return self._fail(error)
@@ -207,9 +234,11 @@ class _Worker:
 
     def _fit(self) -> None:
         if self._consumer is not None and self._line.ended is None:
-            self._consumer.want(
-                self._wanted(), has_slots=not self._is_stopped and not self._place.slots.is_lent
+            # The broker must not begin the attempts of a durable worker: only its own `begin` can say so.
+            is_held_up = (
+                self._is_stopped or self._place.slots.is_lent or self._place.suspend_after is not None
             )
+            self._consumer.want(self._wanted(), has_slots=not is_held_up)
 
     def _take(self, job: Job) -> None:
         if self._wanted() > 0 or self._is_awaited(job) or (self._takes_begun and "run" in job.event):
@@ -220,6 +249,10 @@ class _Worker:
     def _is_awaited(self, job: Job) -> bool:
         address = job.event.get("task", {}).get("address")
         return self._owner.is_draining and any(address in each.open_children for each in self._owner.attempts)
+
+    def _is_leaving(self, attempt: Attempt) -> bool:
+        """A parent that is not durable keeps the worker until this child has ended."""
+        return self._is_stopped and not self._is_awaited(attempt.job)
 
     async def _handle(self, attempt: Attempt, content: Content) -> object:
         task = Task(attempt, content)
@@ -255,6 +288,8 @@ class _Worker:
         for attempt in list(self.attempts):
             if attempt.stage == "queued" or (attempt.stage == "loading" and "run" not in attempt.job.event):
                 attempt.give_back()
+            elif attempt.durable is not None:
+                attempt.durable.idleness.changed()
 
     async def take_begun(self) -> None:
         """Tasks that the broker has begun before it hears of the stop count as running."""

@@ -95,7 +95,7 @@ async def test_a_loop_that_reads_the_numbers_can_resume_behind_them(url, name):
         await task.write("e")
         end.set()
         await resume_until("e")
-        assert "".join(parts) == "abcde"
+        assert "".join(parts) == await live.end == "abcde"
 
 
 async def test_a_loop_gets_steps_and_the_end_without_asking_again(url, proxy, name):

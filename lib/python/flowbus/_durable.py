@@ -1,0 +1,245 @@
+"""The steps and sleeps of one run of a durable handler. All of it runs on the line's loop.
+
+A step's function runs where the handler does, between the calls of its `StepRun`.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import contextvars
+import dataclasses
+import math
+import random
+import time
+from collections.abc import Awaitable, Callable, Iterator
+from typing import TYPE_CHECKING
+
+from ._checkpoints import decode_value, encode_error, encode_value
+from ._content import Content
+from ._errors import FlowbusError
+from ._handles import TaskHandle
+from ._history import USED, History
+from ._idleness import HOP, Idleness, Wait
+from ._line import Event
+from ._threads import R, on_line
+
+if TYPE_CHECKING:
+    from ._attempt import Attempt
+
+_LONGEST_BACKOFF = 30.0
+# A step that waits for its next try looks this often (s) whether its worker drains.
+_DRAIN_CHECK = 0.25
+# How long (s) a handler that has raised waits for its running steps.
+_LAST_STEPS_WAIT = 60
+
+
+@dataclasses.dataclass(eq=False)
+class Scope:
+    """The calls of one step's function, or of one `on_question`. A replay skips them."""
+
+    step: str | None
+    answers: list[int] = dataclasses.field(default_factory=list)
+    """The numbers of the questions whose answers it has had."""
+    notes: int = 0
+    """The number of the last note that it has had."""
+
+    @contextlib.contextmanager
+    def entered(self) -> Iterator[None]:
+        token = _scopes.set((*_scopes.get(), self))
+        try:
+            yield
+        finally:
+            _scopes.reset(token)
+
+
+_scopes: contextvars.ContextVar[tuple[Scope, ...]] = contextvars.ContextVar("flowbus_scopes", default=())
+
+
+class Durable:
+    def __init__(self, attempt: Attempt, suspend_after: float, is_leaving: Callable[[], bool]) -> None:
+        self.attempt = attempt
+        self.history = History(attempt)
+        self.idleness = Idleness(attempt, suspend_after, is_leaving)
+        self.last_note_used = 0
+        """The last note that a replayed step had taken."""
+        self.names: set[str] = set()
+        self.running: set[Scope] = set()
+        self.writing: set[Scope] = set()
+        """The running steps that have written text."""
+        self.replays = self.replaying = 0
+        self._has_raised = False
+
+    @property
+    def around(self) -> list[Scope]:
+        """The scopes around the caller."""
+        return [scope for scope in _scopes.get() if scope.step is None or scope in self.running]
+
+    @property
+    def is_silent(self) -> bool:
+        """Followers have had the text and the progress that a replay repeats. A running step is no repeat."""
+        return self.history.is_behind and not self.running
+
+    @property
+    def begins_no_step(self) -> bool:
+        """While a step runs, a further one may be inside it, and must begin."""
+        return (self._has_raised or self.idleness.is_leaving()) and not self.running
+
+    async def passed(self, wait: Wait) -> None:
+        """The handler has got past a wait. At the catch-up point, its other branches must get there too."""
+        if self.history.is_catch_up_point(wait):
+            with self.idleness.count("working"):
+                await self.until_replayed()
+            self.history.caught_up()
+
+    async def until_replayed(self) -> None:
+        seen = -1
+        while self.replaying or seen != self.replays:
+            seen = self.replays
+            await self.attempt.act(asyncio.sleep(HOP))
+
+    async def finish_steps(self) -> None:
+        """The handler has raised. Running steps are stored first, or the next attempt would repeat them."""
+        self._has_raised, end = True, time.monotonic() + _LAST_STEPS_WAIT
+        with self.idleness.count("working"):
+            while self.idleness.counts["working"] > 1 and not self.attempt.ended and time.monotonic() < end:
+                await asyncio.sleep(HOP)
+
+    async def step(self, name: str, function: Callable[[], Awaitable[R]], **fields: object) -> R:
+        """A step of the client's own. Followers see `fields` in its checkpoint."""
+        run = StepRun(self, name)
+        try:
+            stored = await run.begin()
+            if stored is None:
+                stored = encode_value(name, await function())
+                await run.succeeded(stored, **fields)
+        finally:
+            run.close()
+        value: R = decode_value(name, stored)
+        return value
+
+    async def time_of(self, name: str, seconds: float) -> float:
+        """The time that lies `seconds` after the first run of this call. Its checkpoint has milliseconds."""
+        until = math.ceil((time.time() + seconds) * 1000)
+        return await self.step(name, lambda: asyncio.sleep(0, until), until=until) / 1000
+
+    async def sleep(self, name: str, seconds: float) -> None:
+        is_new = name not in self.history.checkpoints
+        wait = Wait("time", name, until=await self.time_of(name, seconds))
+        if is_new:
+            self.history.caught_up()
+        while wait.until > time.time():
+            await self.idleness.wait(wait, asyncio.sleep(wait.until - time.time()))
+        await self.passed(wait)
+
+    async def answer(self, child: TaskHandle, question: int, on_question: Callable[[], Awaitable[R]]) -> R:
+        self.idleness.listening[child] = question
+        with self.idleness.count("answering"):
+            with (scope := Scope(None)).entered():
+                answer = await on_question()
+            await self.store_used(scope)
+            return answer
+
+    async def store_used(self, scope: Scope) -> None:
+        if scope.answers or scope.notes:
+            await self.store({"name": USED}, encode_value(USED, vars(scope)))
+
+    async def store(self, checkpoint: Event, value: Content) -> None:
+        await self.attempt.store({"kind": "checkpoint", "checkpoint": checkpoint}, value)
+
+
+class StepRun:
+    """One call of `Task.step`. Call `close` on the line's loop in any case."""
+
+    def __init__(self, durable: Durable, name: str, tries: int = 1, backoff: float = 0) -> None:
+        self._durable, self._name, self._tries, self._backoff = durable, name, tries, backoff
+        self._began = time.monotonic()
+        self._working = contextlib.ExitStack()
+        self._is_closed = False
+        self.scope = Scope(name)
+
+    @on_line
+    async def begin(self) -> Content | None:
+        """Returns the stored result. None means that the function must run now."""
+        durable, history, name = self._durable, self._durable.history, self._name
+        if name in durable.names:
+            problem = f"The task has a step or a sleep named {name} already."
+            raise FlowbusError("BAD_OPTION", f"{problem} In a loop, put an index or an id into the name.")
+        durable.names.add(name)
+        durable.idleness.replay_cost += 1
+        if (event := history.checkpoints.pop(name, None)) is None:
+            await self._begin_try()
+            return None
+        durable.replaying += 1
+        try:
+            content = await durable.attempt.change(history.content_of(event))
+        finally:
+            durable.replaying -= 1
+            durable.replays += 1
+        # Only now, after an await: an `ask` that runs beside the step has taken its answer meanwhile.
+        if (used := history.used.get(name)) is not None:
+            history.drop_answers(used["answers"])
+            durable.last_note_used = max(durable.last_note_used, used["notes"])
+        # A worker that drains suspends a task before a step, with a wait of this form.
+        await durable.passed(Wait("worker", name))
+        return content
+
+    async def _begin_try(self) -> None:
+        durable, idleness = self._durable, self._durable.idleness
+        if durable.begins_no_step:
+            self._working.close()
+            await idleness.wait(Wait("worker", self._name), asyncio.Event().wait())
+        if self._is_closed:
+            return
+        self._working.enter_context(idleness.count("working"))
+        await idleness.get_slot()
+        if durable.history.is_behind:
+            await durable.until_replayed()
+        if durable.history.is_catch_up_point(Wait("worker", self._name)):
+            durable.history.caught_up()
+        if durable.attempt.ended is not None:
+            raise durable.attempt.ended.copy()
+        if not self._is_closed:
+            durable.running.add(self.scope)
+
+    @on_line
+    async def succeeded(self, value: Content, **fields: object) -> None:
+        durable = self._durable
+        self._end_try()
+        if durable.writing:
+            fields["midText"] = True
+        await durable.store_used(self.scope)
+        await durable.store(self._checkpoint() | fields, value)
+        durable.history.ran_step()
+
+    @on_line
+    async def failed(self, error: Exception, *, is_final: bool = False) -> bool:
+        """Returns whether the function must run again."""
+        durable = self._durable
+        self._end_try()
+        self._tries -= 1
+        if is_final or self._tries == 0 or durable.attempt.ended is not None:
+            # The handler must get the step's error, even if the task has no room for it.
+            with contextlib.suppress(FlowbusError):
+                await durable.store_used(self.scope)
+                await durable.store(self._checkpoint() | {"threw": True}, encode_error(error))
+            return False
+        # Half of the wait is random, so that steps which failed together do not try again together.
+        end = time.monotonic() + self._backoff * random.uniform(0.5, 1)
+        self._backoff = max(self._backoff, min(2 * self._backoff, _LONGEST_BACKOFF))
+        while time.monotonic() < end and not durable.begins_no_step:
+            await durable.attempt.act(asyncio.sleep(min(end - time.monotonic(), _DRAIN_CHECK)))
+        await self._begin_try()
+        return True
+
+    def close(self) -> None:
+        self._is_closed = True
+        self._end_try()
+        self._working.close()
+
+    def _end_try(self) -> None:
+        self._durable.running.discard(self.scope)
+        self._durable.writing.discard(self.scope)
+
+    def _checkpoint(self) -> Event:
+        return {"name": self._name, "ms": round((time.monotonic() - self._began) * 1000)}

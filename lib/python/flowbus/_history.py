@@ -1,0 +1,167 @@
+"""Reads the results of a durable handler's earlier runs, and knows how far this run has caught up."""
+
+from __future__ import annotations
+
+import asyncio
+import time
+from collections.abc import AsyncIterator, Iterable
+from dataclasses import dataclass
+from typing import TYPE_CHECKING
+
+from ._handles import Step, step_of
+from ._idleness import HOP, Wait
+from ._line import Event
+
+if TYPE_CHECKING:
+    from ._attempt import Attempt
+
+USED = "@used"
+"""A checkpoint of this name lists the answers and notes that a step has taken. They serve no other call."""
+BUS = "flowbus"
+# How long (s) a new question waits for the handler to ask the open one again.
+_OPEN_QUESTION_WAIT = 2
+_KINDS = [
+    "begin",
+    "resumed",
+    "suspended",
+    "retry",
+    "later",
+    "interrupted",
+    "checkpoint",
+    "question",
+    "answer",
+]
+
+
+@dataclass
+class StoredQuestion:
+    step: Step
+    answer: Event | None = None
+
+
+class History:
+    def __init__(self, attempt: Attempt) -> None:
+        self.checkpoints: dict[str, Event] = {}
+        self.used: dict[str, Event] = {}
+        self.children: set[str] = set()
+        """The ids of its subtasks. They are loaded only where a new key may have changed their defaults."""
+        self._attempt = attempt
+        self._questions: list[StoredQuestion] = []
+        # The last checkpoint, or the waits of the last suspension. Followers have the text up to there.
+        self._catch_up_points: list[Event] = []
+        self._catch_up_step = 0
+        self._is_resumed = False
+        # The question that has timed out, unless the handler has got further since.
+        self._timed_out: StoredQuestion | None = None
+
+    @property
+    def is_behind(self) -> bool:
+        """Text and progress are dropped meanwhile."""
+        return bool(self._catch_up_points)
+
+    async def content_of(self, event: Event) -> Step:
+        return await step_of(self._attempt.calls.line, self._attempt.record["address"], event)
+
+    async def load(self) -> None:
+        record = self._attempt.record
+        kinds = [*_KINDS, "child"] if self._attempt.calls.line.keys.encrypts else _KINDS
+        async for event in self._events(kinds, record["steps"] if record["steps"] > 1 else 0):
+            if event["kind"] in ("begin", "resumed"):
+                self._is_resumed = event["kind"] == "resumed"
+            elif event["kind"] in ("question", "checkpoint"):
+                self._timed_out = None
+            if event["kind"] == "question":
+                self._questions.append(StoredQuestion(await self.content_of(event)))
+            elif event.get("checkpoint", {}).get("name") == USED:
+                self._apply_used((await self.content_of(event)).json()["value"])
+            else:
+                self._apply(event)
+        self._questions = [
+            each for each in self._questions if each.answer or each.step.n == record["question"]
+        ]
+        if not self._is_resumed and self.is_behind:
+            await self._write_text_again()
+
+    def _apply(self, event: Event) -> None:
+        kind = event["kind"]
+        if kind == "checkpoint":
+            name = event["checkpoint"]["name"]
+            self.checkpoints[name] = event
+            if not event["checkpoint"].keys() & {"threw", "midText"}:
+                self._catch_up_points, self._catch_up_step = [{"for": "worker", "name": name}], event["n"]
+        elif kind == "suspended":
+            self._catch_up_points, self._catch_up_step = event["data"]["waits"], event["n"]
+        elif kind == "child":
+            self.children.add(event["data"]["id"])
+        elif kind == "answer" and self._questions:
+            self._questions[-1].answer = event
+            if event["from"] == BUS:
+                self._timed_out = self._questions[-1]
+        elif kind == "later" or (kind == "interrupted" and event["data"]["cause"] != "lost"):
+            self._forget_failures()  # After a crash the handler must take the same branches again.
+        elif kind == "retry" and event["data"].get("fresh"):
+            self.checkpoints, self.used, self._questions, self._catch_up_points = {}, {}, [], []
+        elif kind == "retry":  # A task that has failed for want of an answer must ask again.
+            self._forget_failures()
+            self._questions = [each for each in self._questions if each.answer and each.answer["from"] != BUS]
+
+    def _forget_failures(self) -> None:
+        """They may be what has ended the attempt, so the next one tries again."""
+        self.checkpoints = {k: old for k, old in self.checkpoints.items() if "threw" not in old["checkpoint"]}
+        self._questions = [each for each in self._questions if each is not self._timed_out]
+
+    def _apply_used(self, used: Event) -> None:
+        if used["step"] is None:  # `on_question` is never replayed.
+            self.drop_answers(used["answers"])
+        else:
+            self.used[used["step"]] = used
+
+    async def _write_text_again(self) -> None:
+        """Followers drop their text at a `begin`, and the steps that wrote it will not run again."""
+        texts: list[str] = []
+        async for event in self._events(["begin", "text"], self._catch_up_step):
+            if event["n"] <= self._catch_up_step and event["kind"] == "text":
+                texts.append((await self.content_of(event)).text())
+            elif event["n"] <= self._catch_up_step:
+                texts = []
+        await self._attempt.writer.write("".join(texts))
+
+    async def _events(self, kinds: list[str], last: int) -> AsyncIterator[Event]:
+        after = 0
+        while after < last:
+            op = {"op": "read", **(self._attempt.parent or {}), "after": after, "only": kinds}
+            page = await self._attempt.calls.call(op)
+            after = page["after"]
+            for event in page["steps"]:
+                yield event
+
+    def take_question(self, payload: bytes) -> StoredQuestion | None:
+        """The first such question that no call has had. It is answered, or was open when this run began."""
+        for at, each in enumerate(self._questions):
+            if each.step.payload == payload:
+                return self._questions.pop(at)
+        return None
+
+    async def after_open_question(self) -> None:
+        """A new question would replace the open one, which a person may be reading.
+
+        Another branch of the handler may still ask that.
+        """
+        end = time.monotonic() + _OPEN_QUESTION_WAIT
+        while any(each.answer is None for each in self._questions) and time.monotonic() < end:
+            await self._attempt.change(asyncio.sleep(HOP))
+
+    def drop_answers(self, numbers: Iterable[int]) -> None:
+        self._questions = [each for each in self._questions if each.step.n not in numbers]
+
+    def is_catch_up_point(self, wait: Wait) -> bool:
+        key, value = ("n", wait.n) if wait.kind == "answer" else ("name", wait.name)
+        return any(point["for"] == wait.kind and point.get(key) == value for point in self._catch_up_points)
+
+    def ran_step(self) -> None:
+        """After a new step the handler may never reach the catch-up point, unless a deploy only added it."""
+        if not self._is_resumed or not self.checkpoints:
+            self.caught_up()
+
+    def caught_up(self) -> None:
+        self._catch_up_points = []

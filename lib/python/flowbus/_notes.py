@@ -1,0 +1,72 @@
+"""The notes of one attempt. A durable handler gets those of earlier runs again."""
+
+from __future__ import annotations
+
+import time
+
+from ._attempt import Attempt
+from ._handles import Step
+from ._idleness import Wait
+from ._line import Event
+
+
+class Notes:
+    def __init__(self, attempt: Attempt) -> None:
+        self._attempt = attempt
+        self._unread: list[Event] = []
+        self._after = 0
+        """The step up to which the notes were read."""
+        self._given = self._takes = 0
+
+    async def take(self, wait: float) -> list[Step]:
+        """In a durable handler this is a step, so a later run gets the same notes from the same call."""
+        attempt, durable = self._attempt, self._attempt.durable
+        steps = [scope for scope in durable.around if scope.step] if durable else []
+        if durable is None or steps:
+            await attempt.act(self._read_until(time.time() + wait))
+            after, last = self._range()
+            for scope in steps if last > after else ():
+                scope.notes = last
+        else:
+            self._takes += 1
+            name = f"@notes {self._takes}"
+            if wait > 0 and name not in durable.history.checkpoints:
+                until = await durable.time_of(f"@wait {self._takes}", wait)
+                # To fetch stored notes is work. Otherwise a replay could be suspended before it has them.
+                await attempt.change(self._read_until(0))
+                if not self._has_new and time.time() < until:
+                    what = Wait("note", n=self._range()[0], until=until)
+                    await durable.idleness.wait(what, self._read_until(until))
+            is_new = name not in durable.history.checkpoints
+            after, last = await durable.step(name, self._find)
+            if is_new:
+                durable.history.caught_up()
+            if self._after < last:
+                await attempt.change(self._read_until(0))
+        taken = [event for event in self._unread if after < event["n"] <= last]
+        self._unread, self._given = [event for event in self._unread if event["n"] > last], last
+        return [await attempt.content_of(event) for event in taken]
+
+    def _range(self) -> list[int]:
+        """The number of the last note that was given, and of the last one that was read."""
+        durable = self._attempt.durable
+        after = max(self._given, durable.last_note_used if durable else 0)
+        return [after, max([after, *(event["n"] for event in self._unread[-1:])])]
+
+    @property
+    def _has_new(self) -> bool:
+        after, last = self._range()
+        return last > after
+
+    async def _find(self) -> list[int]:
+        await self._attempt.act(self._read_until(0))
+        return self._range()
+
+    async def _read_until(self, until: float) -> None:
+        """Reads all notes so far. If none is new, it waits for one until that time."""
+        while True:
+            page = await self._attempt.read("note", self._after, 0 if self._has_new else until)
+            self._unread += [event for event in page["steps"] if event["n"] > self._after]
+            self._after = max(self._after, page["after"])
+            if page["after"] >= page["task"]["steps"] and (self._has_new or time.time() >= until):
+                return

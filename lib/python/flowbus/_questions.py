@@ -1,0 +1,72 @@
+"""The questions of one attempt. A durable handler gets the answers of earlier runs."""
+
+from __future__ import annotations
+
+import asyncio
+import math
+import time
+from typing import Any
+
+from ._attempt import Attempt
+from ._content import Content
+from ._errors import FlowbusError
+from ._history import BUS, StoredQuestion
+from ._idleness import Wait
+from ._line import Event
+
+
+class Questions:
+    def __init__(self, attempt: Attempt) -> None:
+        self._attempt = attempt
+        self._turn = asyncio.Lock()
+        # A new question takes the place of one that an earlier run has left open.
+        self._has_asked = False
+
+    async def ask(self, question: Content, timeout: float) -> Any:
+        durable = self._attempt.durable
+        stored = durable.history.take_question(question.payload) if durable else None
+        if durable is not None and stored is None:
+            await durable.history.after_open_question()
+        if stored is not None and stored.answer is not None:
+            n, answer = stored.step.n, stored.answer
+        else:
+            async with self._turn:
+                n, answer = await self._pose(question, stored, timeout)
+        if durable is not None:
+            for scope in durable.around:
+                scope.answers.append(n)
+            await durable.passed(Wait("answer", n=n))
+        if answer["from"] == BUS:
+            raise FlowbusError("TIMEOUT", "Nobody has answered the question within its timeout.")
+        return (await self._attempt.content_of(answer)).data
+
+    async def _pose(
+        self, question: Content, stored: StoredQuestion | None, timeout: float
+    ) -> tuple[int, Event]:
+        attempt, durable = self._attempt, self._attempt.durable
+        is_first, self._has_asked = not self._has_asked, True
+        if stored is not None and is_first:
+            n, until = stored.step.n, stored.step.at + timeout
+        else:
+            if durable is not None:
+                durable.history.caught_up()
+            n, until = (await attempt.store({"kind": "question"}, question))["n"], time.time() + timeout
+        answer = self._answer_to(n, until)
+        if durable is not None:
+            return n, await durable.idleness.wait(Wait("answer", n=n, until=until), answer)
+        with attempt.without_clock():
+            # A child lends its slot, because its parent may need that for a new attempt first.
+            return n, await (
+                attempt.wait(answer, lambda: True) if attempt.record["parent"] else attempt.act(answer)
+            )
+
+    async def _answer_to(self, question: int, until: float) -> Event:
+        """After the time `until`, the broker decides between an answer and the timeout."""
+        page: Event = {"after": question, "steps": []}
+        while not page["steps"]:
+            if time.time() >= until:
+                await self._attempt.store({"kind": "unanswered", "question": question})
+                until = math.inf
+            page = await self._attempt.read("answer", page["after"], until)
+        answer: Event = page["steps"][0]
+        return answer

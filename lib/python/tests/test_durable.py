@@ -1,0 +1,383 @@
+"""Checkpoints, lasting answers, sleeps and suspensions, in both forms, against real brokers."""
+
+import asyncio
+import dataclasses
+import datetime
+import enum
+import os
+import signal
+import subprocess
+import time
+import uuid
+import zoneinfo
+
+import pydantic
+import pytest
+from support import until
+
+import flowbus
+from flowbus import FlowbusError, capability
+
+DURABLE = {"durable": True, "suspend_after": 0}
+
+
+class Colour(enum.Enum):
+    RED = "red"
+
+
+class Page(pydantic.BaseModel):
+    title: str
+
+
+@dataclasses.dataclass
+class Report:
+    pages: list
+    colour: Colour
+
+
+class QuotaError(Exception):
+    def __init__(self, message, *, status):
+        super().__init__(message)
+        self.status = status
+
+
+async def suspended(handle, *kinds):
+    async def is_there():
+        return sorted(((await handle.refresh()).suspended or {}).get("for", ())) == sorted(kinds)
+
+    await until(is_there)
+
+
+async def answer(handle, text):
+    await suspended(handle, "answer")
+    await handle.answer(text)
+
+
+async def text_of(handle):
+    text = ""
+    async for step in handle:
+        text = "" if step.kind == "begin" else text + (step.text() if step.kind == "text" else "")
+    return text
+
+
+@pytest.mark.parametrize("form", ["async", "plain"])
+async def test_steps_answers_and_text_last_through_suspensions_and_attempts(url, name, form):
+    calls, stops = [], []
+
+    def call(what):
+        calls.append(what)
+        return f"{what}{len(calls)}"
+
+    async def with_async(task):
+        try:
+            await task.write("start ")
+            draft = await task.step("draft", call, "draft")
+            verdict = await task.ask({"draft": draft})
+            await task.write(f"{verdict} ")
+            await task.sleep("embargo", 0.6)
+            if task.attempt == 1:
+                raise ValueError("Once more.")
+            await task.write("end")
+            return [draft, verdict, await task.step("post", call, "post")]
+        except asyncio.CancelledError:
+            stops.append(task.suspended)
+            raise
+
+    def plain(task):
+        try:
+            task.write("start ")
+            draft = task.step("draft", call, "draft")
+            verdict = task.ask({"draft": draft})
+            task.write(f"{verdict} ")
+            task.sleep("embargo", datetime.timedelta(seconds=0.6))
+            if task.attempt == 1:
+                raise ValueError("Once more.")
+            task.write("end")
+            return [draft, verdict, task.step("post", call, "post")]
+        except flowbus.Suspended:
+            stops.append(task.suspended)
+            raise
+
+    async with flowbus.connect(url) as bus:
+        bus.work(name, **DURABLE)(with_async if form == "async" else plain)
+        handle = await bus.task(capability(name), retry=True)
+        live = asyncio.create_task(text_of(handle))
+        await answer(handle, "yes")
+        assert (await handle.result()).data == ["draft1", "yes", "post2"]
+        assert await live == await text_of(handle) == "start yes end"
+        assert handle.record.attempts == 2
+        assert handle.record.ended_at - handle.record.created_at >= 0.6
+        assert stops and all(stops)
+        assert [step.checkpoint["name"] async for step in handle if step.checkpoint] == [
+            "draft",
+            "embargo",
+            "post",
+        ]
+
+
+async def test_each_value_comes_back_as_it_was_also_large_and_encrypted(url, name):
+    values = [None, "ä", 1.5, b"", os.urandom(200_000), "x" * 200_000, (1, {2: {3}}), uuid.uuid4()]
+    values += [{"at": datetime.datetime.now(datetime.timezone.utc), "raw": b"\xff"}]
+    values += [datetime.datetime(2030, 1, 1, tzinfo=zoneinfo.ZoneInfo("Europe/Berlin"))]
+    values += [Report([Page(title="a")], Colour.RED)]
+    got = []
+    async with flowbus.connect(url, encryption_key=os.urandom(32)) as bus:
+
+        @bus.work(name, **DURABLE)
+        async def keep(task):
+            async def make(value):
+                return value if task.attempt == 1 else "again"
+
+            got.append(await asyncio.gather(*(task.step(f"v{n}", make, v) for n, v in enumerate(values))))
+            if task.attempt == 1:
+                raise ValueError("Once more.")
+
+        await (await bus.task(capability(name), retry=True)).result()
+        assert got == [values, values]
+        assert got[1][-2].tzinfo == values[-2].tzinfo
+
+
+async def test_a_step_is_repeated_and_its_error_keeps_its_class_through_a_suspension(url, name):
+    tries, seen = [], []
+
+    def refuse():
+        tries.append(1)
+        raise QuotaError("Too many.", status=429)
+
+    async with flowbus.connect(url) as bus:
+
+        @bus.work(name, **DURABLE)
+        async def call(task):
+            try:
+                await task.step("call", refuse, retry=3, backoff=0.001)
+            except QuotaError as error:
+                seen.append((str(error), error.status))
+                return await task.ask("Give up?")
+
+        handle = await bus.task(capability(name))
+        await answer(handle, "yes")
+        assert (await handle.result()).data == "yes"
+        assert (len(tries), seen, handle.record.attempts) == (3, [("Too many.", 429)] * 2, 1)
+
+
+async def test_errors_of_the_standard_library_and_a_refused_checkpoint_are_replayed(url, name):
+    errors = [OSError(28, "Full"), KeyError("a"), subprocess.CalledProcessError(1, ["ls"]), OSError(2, "No")]
+    calls, seen = [], []
+
+    def run(n):
+        calls.append(n)
+        if n < len(errors):
+            raise errors[n]
+        return bytes(17 * 1024 * 1024)
+
+    async with flowbus.connect(url) as bus:
+
+        @bus.work(name, **DURABLE)
+        def call(task):
+            for n in range(5):
+                try:
+                    task.step(f"s{n}", run, n)
+                except Exception as error:
+                    seen.append((type(error), str(error), getattr(error, "errno", None)))
+            task.ask("Go on?")
+
+        handle = await bus.task(capability(name))
+        await answer(handle, "yes")
+        await handle.result()
+        assert (calls, seen[5:]) == ([0, 1, 2, 3, 4], seen[:5])
+
+
+async def test_each_answer_serves_one_ask_and_a_fresh_retry_asks_again(url, name):
+    async with flowbus.connect(url) as bus:
+
+        @bus.work(name, **DURABLE)
+        async def pay(task):
+            answers = [await task.step("first", task.ask, "Pay?"), await task.ask("Pay?")]
+            with pytest.raises(flowbus.Timeout):
+                await task.ask("Anybody?", timeout=0.2)
+            await task.fail(" ".join(answers))
+
+        async def fails_with(*answers):
+            async def is_asking():
+                return (await handle.refresh()).question is not None
+
+            await until(is_asking)
+            await handle.answer(answers[0])
+            await answer(handle, answers[1])
+            with pytest.raises(FlowbusError, match=" ".join(answers)):
+                await handle.result()
+
+        handle = await bus.task(capability(name))
+        await fails_with("yes", "no")
+        await handle.retry()
+        with pytest.raises(FlowbusError, match="yes no"):
+            await handle.result()
+        await handle.retry(fresh=True)
+        await fails_with("a", "b")
+
+
+async def test_parallel_branches_keep_their_answers_text_and_running_steps(url, name):
+    calls = []
+    async with flowbus.connect(url) as bus:
+
+        @bus.work(name, **DURABLE)
+        async def branch(task):
+            answered = asyncio.Event()
+
+            async def approve():
+                for part in "ab":
+                    await task.write(await task.step(part, str, part))
+                verdict = await task.ask("Pay?")
+                answered.set()
+                return verdict
+
+            async def wake():
+                await task.notes(wait=3600)
+                await task.write("woke")
+
+            async def write_and_ask():
+                for part in "cde":
+                    await task.write(await task.step(part, str, part))
+                return await task.ask("Pay?")
+
+            async def charge():
+                calls.append("charge")
+                await asyncio.sleep(0.1)
+
+            async def mail():
+                if task.attempt == 1:
+                    raise ValueError("Once more.")
+
+            _, first = await asyncio.gather(task.step("build", answered.wait), approve())
+            _, second = await asyncio.gather(wake(), write_and_ask())
+            await asyncio.gather(task.step("charge", charge), task.step("mail", mail))
+            return [first, second]
+
+        handle = await bus.task(capability(name), retry=True)
+
+        async def is_asking():
+            return (await handle.refresh()).question is not None
+
+        await until(is_asking)
+        await handle.answer("yes")
+        await suspended(handle, "answer", "note")
+        await handle.send("")
+        await answer(handle, "no")
+        assert (await handle.result()).data == ["yes", "no"]
+        assert (await text_of(handle), calls) == ("abcdewoke", ["charge"])
+
+
+async def test_a_task_wakes_for_each_note_and_takes_the_same_notes_in_each_run(url, name):
+    async with flowbus.connect(url) as bus:
+
+        @bus.work(name, **DURABLE)
+        def chat(task):
+            taken = [[note.data for note in task.notes()]]
+            while taken[-1] != ["end"]:
+                taken.append([note.data for note in task.notes(wait=3600)])
+                task.write(f"{taken[-1][0]} ")
+            return taken
+
+        handle = await bus.task(capability(name))
+        for note in ("a", "b", "end"):
+            await suspended(handle, "note")
+            await handle.send(note)
+        assert (await handle.result()).data == [[], ["a"], ["b"], ["end"]]
+        assert await text_of(handle) == "a b end "
+
+
+async def test_a_parent_wakes_for_the_questions_and_the_end_of_its_subtask(url, name):
+    async with flowbus.connect(url) as bus:
+
+        async def child(task):
+            return [await task.ask("Pay?"), await task.ask("Pay?")]
+
+        @bus.work(name, **DURABLE)
+        async def parent(task):
+            async def pass_up(question):
+                return await task.ask(question.data)
+
+            handle = await task.subtask(
+                capability(f"{name}-child"), wait_for_worker=True, on_question=pass_up
+            )
+            return (await handle.result()).data
+
+        handle = await bus.task(capability(name))
+        await suspended(handle, "subtask")
+        bus.work(f"{name}-child")(child)
+        for text in ("yes", "no"):
+            await suspended(handle, "subtask", "answer")
+            await handle.answer(text)
+        assert (await handle.result()).data == ["yes", "no"]
+
+
+async def test_a_worker_that_stops_hands_its_tasks_on_at_once(url, name, run_python):
+    source = """
+        import os, sys
+        import flowbus.sync
+
+        with flowbus.sync.connect(os.environ["FLOWBUS_URL"]) as bus:
+            @bus.work(sys.argv[1], durable=True, suspend_after=3600, at_once=2)
+            def work(task):
+                if task.id == "asks":
+                    return task.ask("Go on?")
+                first = task.step("slow", lambda: [print("in step"), sys.stdin.readline(), os.getpid()][-1])
+                return [first, task.step("next", os.getpid)]
+
+            bus.serve()
+        """
+    old = run_python(source, url, name)
+    async with flowbus.connect(url) as bus:
+        asks = await bus.task(capability(name), id="asks", wait_for_worker=True)
+        steps = await bus.task(capability(name), wait_for_worker=True)
+        await old.line("in step")
+
+        async def is_asking():
+            return (await asks.refresh()).question is not None
+
+        await until(is_asking)
+        old.signal(signal.SIGTERM)
+        await suspended(asks, "answer")
+        old.tell("go on")
+        assert (await old.exit_code(), old.errors) == (0, [])
+        new = run_python(source, url, name)
+        await asks.answer("yes")
+        assert (await asks.result()).data == "yes"
+        assert (await steps.result()).data == [old.process.pid, new.process.pid]
+        assert (asks.record.attempts, steps.record.attempts) == (1, 1)
+
+
+async def test_a_wait_frees_the_slot_and_pauses_the_timeout_before_the_suspension(url, name):
+    async with flowbus.connect(url) as bus:
+
+        @bus.work(name, durable=True, suspend_after=3600, timeout=1)
+        async def nap(task):
+            await task.sleep("nap", datetime.datetime.fromtimestamp(time.time() + 1.2))
+
+        first, second = await bus.task(capability(name)), await bus.task(capability(name))
+        await asyncio.gather(first.result(), second.result())
+        assert second.record.started_at < first.record.ended_at
+
+
+async def test_wrong_steps_raise_errors_that_say_what_to_do(url, name):
+    async def message_of(call):
+        with pytest.raises(flowbus.BadValue) as caught:
+            await call
+        return str(caught.value)
+
+    async with flowbus.connect(url) as bus:
+
+        @bus.work(name, **DURABLE)
+        async def wrong(task):
+            await task.step("a", int)
+            assert "put an index" in await message_of(task.step("a", int))
+            assert "cannot be stored: it has the object" in await message_of(task.step("b", object))
+            assert "cannot be stored" in await message_of(task.step("c", float, "nan"))
+            assert "a function" in await message_of(task.step("d", "text"))
+
+        @bus.work(f"{name}-plain")
+        async def plain(task):
+            assert "Pass durable=True" in await message_of(task.sleep("a", 1))
+
+        for to in (name, f"{name}-plain"):
+            await (await bus.task(capability(to))).result()
