@@ -17,6 +17,12 @@ describe('the simulator (long)', function () {
     assert.equal(status, 0, text);
   });
 
+  it('finds no broken promise in 20 runs of durable tasks', async () => {
+    const search = ['--without', 'part', '--from', '3', '--runs', '20', '--seconds', '150'];
+    const { status, text } = await simulate('--scenario', 'durable', ...search);
+    assert.equal(status, 0, text);
+  });
+
   it('finds no broken promise in 3 runs of tasks with large payloads', async () => {
     const { status, text } = await simulate('--scenario', 'payloads', '--from', '1', '--runs', '3');
     assert.equal(status, 0, text);

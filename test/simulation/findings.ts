@@ -44,6 +44,13 @@ export const RIGHT = {
   'lost-worker-writes': 'A worker that has lost a task cannot write to it.',
   'task-shared': 'One worker has a task at a time, unless it is cut off from the home of the task.',
   'needless-attempt': 'A healthy worker keeps its task, also when the shard or the node of the task is lost.',
+  'step-runs-again': 'A step whose result is stored never runs again, unless a fresh retry asks for that.',
+  'replay-differs': 'Each run of a durable handler gets the same results, answers and notes.',
+  'asked-again': 'A durable task does not repeat a question whose answer was acknowledged.',
+  'wakes-early': 'A sleep, and the timeout of a question, never end early.',
+  'wrong-text':
+    'A follower gets the whole text of a durable task, each piece once, across suspensions and crashes.',
+  'suspension-counts': 'A suspension uses no attempt.',
   orphan: 'The children of a cancelled or failed task end too.',
   'task-leftovers': 'An ended task leaves no job behind, and the gauges count the tasks that exist.',
   'unexpected-error': 'Every failed call and every error event has a cause.',

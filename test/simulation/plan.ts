@@ -72,6 +72,8 @@ export type AgentAction =
   | { readonly do: 'work'; readonly pattern: string }
   /** The agent asks for a task, and follows it. */
   | { readonly do: 'task'; readonly wish: Wish }
+  /** A worker drains, leaves and starts again. */
+  | { readonly do: 'drain' }
   /** The agent's connection breaks. */
   | { readonly do: 'cut' }
   /** The agent's process is killed, or its machine disappears. It restarts after a second. */
@@ -224,7 +226,7 @@ function drawAgent(random: Random, shape: Scenario, index: number): AgentPlan {
 function canDo({ speaks, work }: AgentPlan, name: ActionName, isOfCrew: boolean): boolean {
   if (name === 'task') return work === 0;
   if (isOfCrew && name !== 'cut') return work > 0 === (name !== 'order');
-  if (name === 'hang') return work > 0;
+  if (name === 'hang' || name === 'drain') return work > 0;
   if (work > 0 && (name === 'publish' || name === 'alarm' || name === 'leave')) return false;
   return speaks !== 'streams' || !SPEAKING.has(name);
 }
@@ -291,11 +293,12 @@ function drawAction(random: Random, shape: Scenario, agents: readonly AgentPlan[
     case 'work':
       return { at, agent, do: name, pattern: random.pick(WORK) };
     case 'task':
-      return { at, agent, do: name, wish: drawWish(random, shape.priorities) };
+      return { at, agent, do: name, wish: drawWish(random, shape.priorities, shape.isDurable) };
     case 'die':
       return { at, agent, do: name, isUnplugged: random.chance(UNPLUGGED) };
     case 'unsubscribe':
     case 'cut':
+    case 'drain':
     case 'leave':
       return { at, agent, do: name };
     case 'set': {

@@ -117,6 +117,78 @@ export const RELAPSES: Record<string, Relapse> = {
     right: 'write.outwaitsFlush = true;',
     wrong: '',
   },
+  /** A replay runs the steps that have a checkpoint. */
+  'checkpoints-ignored': {
+    finding: 'step-runs-again',
+    scenario: 'durable',
+    seed: 1,
+    file: 'lib/client/tasks/durable/durable.js',
+    right: 'this.replay.checkpoints.get(name)',
+    wrong: 'undefined',
+  },
+  /** A replay does not get the stored answers. */
+  'answers-forgotten': {
+    finding: 'asked-again',
+    scenario: 'durable',
+    seed: 1,
+    file: 'lib/client/tasks/questions.js',
+    right: 'durable?.replay.takeQuestion(encoded.bytes)',
+    wrong: 'undefined',
+  },
+  /** The answer to a question beside a step or an onQuestion counts as used by that. */
+  'answer-taken-by-step': {
+    finding: 'replay-differs',
+    scenario: 'durable',
+    seed: 1,
+    file: 'lib/client/tasks/durable/scopes.js',
+    right: 'hooks && new hooks.AsyncLocalStorage()',
+    wrong: 'undefined',
+  },
+  /** A sleep ends 200 ms too soon. */
+  'sleep-cut-short': {
+    finding: 'wakes-early',
+    scenario: 'durable',
+    seed: 1,
+    file: 'lib/client/tasks/durable/durable.js',
+    right: 'pauseUntil(end)',
+    wrong: 'pauseUntil(end - 200)',
+  },
+  /** A replay sends the text that followers have had. */
+  'replay-writes-again': {
+    finding: 'wrong-text',
+    scenario: 'durable',
+    seed: 1,
+    file: 'lib/client/tasks/running-task.js',
+    right: ' && !this.#attempt.durable?.isSilent',
+    wrong: '',
+  },
+  /** A task that wakes begins a new attempt. */
+  'wake-uses-attempt': {
+    finding: 'suspension-counts',
+    scenario: 'durable',
+    seed: 1,
+    file: 'shards/tasks/calls.js',
+    right: "? 'resumed' : 'begin'",
+    wrong: "? 'begin' : 'begin'",
+  },
+  /** The home of a subtask does not tell the suspended parent of its end. */
+  'parent-not-told': {
+    finding: 'task-never-ends',
+    scenario: 'durable',
+    seed: 1,
+    file: 'shards/tasks/waking.js',
+    right: 'this.#news.add(task);',
+    wrong: ';',
+  },
+  /** After a restart or a takeover, a suspended task does not wake for its subtasks. */
+  'restart-forgets-subtasks': {
+    finding: 'task-never-ends',
+    scenario: 'durable',
+    seed: 2,
+    file: 'shards/tasks/tasks.js',
+    right: 'restore(book, task);\n            this.#waking.follow(task);',
+    wrong: 'restore(book, task);\nthis.#waking.follow(task);\nthis.#waking.forget(task);',
+  },
   /** A mailbox hands out a message although another one holds its key. */
   'keys-ignored': {
     finding: 'key-shared',

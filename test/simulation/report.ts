@@ -34,6 +34,8 @@ export function describe(plan: Plan, action: Action): string {
       return `${name} asks for a task ${describeWish(action.wish)}`;
     case 'die':
       return action.isUnplugged ? `the machine of ${name} disappears` : `the process of ${name} is killed`;
+    case 'drain':
+      return `${name} drains and starts again`;
     case 'cut':
       return `the connection of ${name} breaks`;
     case 'leave':

@@ -40,6 +40,8 @@ export interface Scenario {
   readonly delays: Range;
   /** The share of clusters with `replicas: 2`. */
   readonly copyShare: number;
+  /** Whether the handlers of tasks are durable. */
+  readonly isDurable: boolean;
   /** Values for the broker's `lease` setting. */
   readonly lease: readonly number[];
   /** How long agents take to reply to a request. */
@@ -81,6 +83,7 @@ const CALM: Scenario = {
   delayShare: 0.2,
   delays: [10, 10_000],
   copyShare: 0,
+  isDurable: false,
   lease: [300_000],
   answers: [0, 5],
   hangs: [0, 0],
@@ -229,6 +232,8 @@ export const SCENARIOS = {
   tasks: TASKS,
   /** The same with asks and results that travel in parts. */
   payloads: TASKS,
+  /** The same with durable handlers, which store steps, sleep and leave their workers. Workers also drain. */
+  durable: { ...TASKS, isDurable: true, weights: { ...TASKS.weights, die: 2, drain: 2 } },
   /** Nodes retire one after another, while workers are busy with jobs that mostly have keys. */
   retirements: {
     ...JOBS,
@@ -325,7 +330,9 @@ export const SCENARIOS = {
 export type ScenarioName = keyof typeof SCENARIOS;
 export const SCENARIO_NAMES = Object.keys(SCENARIOS) as ScenarioName[];
 /** The scenarios that a seed may draw. The others are left out because their runs take seconds. */
-export const DRAWN = SCENARIO_NAMES.filter((name) => !['crew', 'tasks', 'payloads'].includes(name));
+export const DRAWN = SCENARIO_NAMES.filter(
+  (name) => !['crew', 'tasks', 'payloads', 'durable'].includes(name),
+);
 
 /** The kinds of actions that some scenario draws. */
 export const ACTION_NAMES = [

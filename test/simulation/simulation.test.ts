@@ -17,6 +17,22 @@ describe('the simulator', function () {
     assert.match(text, /"replicas":2/);
   });
 
+  it('finds nothing in 2 runs of durable tasks on three nodes (long)', async () => {
+    const { status, text } = await simulate(
+      '--scenario',
+      'durable',
+      '--without',
+      'part',
+      '--nodes',
+      '3',
+      '--from',
+      '1',
+      '--runs',
+      '2',
+    );
+    assert.equal(status, 0, text);
+  });
+
   it('refuses to put back a fault whose place has changed', () => {
     const replacement = { file: 'test/simulation/random.js', right: 'no such text', wrong: '' };
     assert.throws(() => putBack(replacement), /has this text 0 times/);

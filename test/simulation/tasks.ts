@@ -5,6 +5,7 @@ import { ClientError } from './clients.js';
 import type { FindingKind } from './findings.js';
 import { call } from './http.js';
 import type { Stage } from './member.js';
+import type { Replays } from './replays.js';
 import type { Script, Wish } from './scripts.js';
 import type { Process } from './world.js';
 
@@ -57,6 +58,8 @@ interface Known {
 }
 
 export class Tasks {
+  /** Null unless the handlers are durable. */
+  readonly replays: Replays | null;
   readonly #stage: Stage;
   /** By id. The id of a subtask is that of its parent, a dot and a number. */
   readonly #known = new Map<string, Known>();
@@ -65,7 +68,8 @@ export class Tasks {
   /** The agents that have died, until their next process works. */
   readonly #dead = new Set<string>();
 
-  constructor(stage: Stage) {
+  constructor(stage: Stage, replays: Replays | null) {
+    this.replays = replays;
     this.#stage = stage;
   }
 
@@ -140,7 +144,7 @@ export class Tasks {
     if (error!.cause === 'lost') {
       // The oldest job of a dead worker counts as failed, even if its handler has never begun.
       const isBlamed = (worker: string): boolean => error!.message.startsWith(`The worker ${worker} died`);
-      return [...known.deadWorkers].some(isBlamed) || attempts.some((attempt) => this.#isExcused(attempt));
+      return [...known.deadWorkers].some(isBlamed) || attempts.some((attempt) => this.isExcused(attempt));
     }
     const throws = script.moves.includes('throw') || script.moves.includes('stumble');
     return error!.cause === 'error' && throws && error!.message.startsWith('This handler');
@@ -149,6 +153,7 @@ export class Tasks {
   /** Checks the steps that one `for await` gives. A live follower must not read their numbers. */
   follower(name: string, isLive: boolean): { onStep(step: TaskStep): void; onEnd(): void } {
     const known = this.#known.get(name)!;
+    const onDurableStep = this.replays?.follower(name, known.script);
     let last: TaskStep | undefined;
     /** The worker that began last, and the next output that is due from it. */
     let writer: { worker: string; attempt?: Attempt; index: number } | null = null;
@@ -181,7 +186,8 @@ export class Tasks {
         this.#note(`${name} step ${isLive ? 'live' : step.n}: ${seen.slice(0, 150)}`);
         if (!isLive) checkNumber(step, seen);
         last = step;
-        if (['text', 'progress', 'question', 'done'].includes(kind))
+        if (onDurableStep !== undefined) onDurableStep(step, text);
+        else if (['text', 'progress', 'question', 'done'].includes(kind))
           for (const line of text.trim().split('\n')) onOutput(kind, JSON.parse(line || '{}'));
         if (kind === 'begin') writer = { worker: from, index: 0 };
         else if (kind === 'later' || kind === 'interrupted' || kind === 'retry') writer = null;
@@ -238,7 +244,7 @@ export class Tasks {
     this.#note(`${life.process.name} begins ${name} as attempt ${id}`);
     this.#attempts.push(attempt);
     attempts.push(attempt);
-    if (before === undefined || this.#isExcused(before) || this.#rootOf(name).runsAgain) return attempt;
+    if (before === undefined || this.isExcused(before) || this.#rootOf(name).runsAgain) return attempt;
     const { end, began } = before;
     const text = `begins on ${life.process.name}. ${before.life.process.name} began it at ${world.secondsAt(began)}`;
     if (end === null) this.#found('task-shared', name, `${text}, and still works on it`);
@@ -249,6 +255,7 @@ export class Tasks {
 
   onSignal(attempt: Attempt, { code, message }: FlowbusError): void {
     this.#note(`attempt ${attempt.id} at ${attempt.task} gets ${code} ${message}`);
+    if (code === 'TASK_SUSPENDED') attempt.end ??= 'put it off';
     attempt.end ??= code === 'TASK_LOST' ? 'lost it' : 'stopped';
   }
 
@@ -258,7 +265,7 @@ export class Tasks {
   }
 
   /** Whether the broker had a reason to take the task from this attempt. */
-  #isExcused({ life, began }: Attempt): boolean {
+  isExcused({ life, began }: Attempt): boolean {
     const { world, mesh } = this.#stage;
     const isAway = world.now - (life.awaySince ?? world.now) > LONG_AWAY;
     return (

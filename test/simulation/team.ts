@@ -1,23 +1,29 @@
-/** The agents of the scenario `tasks`: askers and workers with the SDK. They report to the model in tasks.ts. */
+/** The agents of the scenarios with tasks: askers and workers with the SDK. They report to the model in tasks.ts. */
 import {
   type Agent,
   connect,
   type FlowbusError,
+  type OnQuestion,
   type RunningTask,
   type Task,
   type TaskOptions,
 } from '../../lib/client/index.js';
+import { REFUSALS, REPEAT, repeat, sleep } from './calls.js';
+import { answerer, DurableRun, sendNotes } from './durable.js';
 import type { Stage } from './member.js';
 import type { AgentAction, AgentPlan, Plan } from './plan.js';
+import { Replays } from './replays.js';
+import { SCENARIOS } from './scenarios.js';
 import { CAPABILITIES, type Script, type Wish } from './scripts.js';
 import { type Attempt, type Life, type Output, Tasks } from './tasks.js';
 import { Process } from './world.js';
 
-/** The time until a dead program is restarted, and until it repeats a refused call (ms). */
+/** The time until a dead program is restarted (ms). */
 const RESTART = 1000;
-const REPEAT = 300;
-/** The SDK leaves these errors to the program. */
-const REFUSALS = new Set(['CONNECT_FAILED', 'JOURNAL_FULL', 'MAILBOX_UNAVAILABLE', 'NO_MAILBOX', 'TIMEOUT']);
+/** A worker whose drain takes longer (ms) is killed. */
+const DRAIN = 15_000;
+/** Each durable worker has one of these. */
+const SUSPEND_AFTER = [0, 0, 300, 5000];
 const ENDS = new Set(['TASK_FAILED', 'TASK_CANCELLED']);
 const RETRY = { retryBase: 10, retryCap: 100 };
 /**
@@ -44,7 +50,7 @@ export class Team {
 
   constructor(stage: Stage, { agents, config, scenario }: Plan) {
     this.#stage = stage;
-    this.#tasks = new Tasks(stage);
+    this.#tasks = new Tasks(stage, SCENARIOS[scenario].isDurable ? new Replays(stage) : null);
     const workers = agents.filter(({ work }) => work > 0).map(({ name }) => name);
     const ballast = scenario === 'payloads' ? BALLAST : undefined;
     this.#programs = agents.map(
@@ -61,6 +67,7 @@ export class Team {
     const program = this.#programs[agent];
     if (action.do === 'task') program.ask(`task-${this.#asked++}`, action.wish);
     else if (action.do === 'die') program.die(action.isUnplugged);
+    else if (action.do === 'drain') program.drain();
     else if (action.do === 'cut') program.cut();
   }
 
@@ -92,6 +99,8 @@ class Program {
   #life!: Life;
   /** Null while it starts. */
   #agent: Agent | null = null;
+  /** It has begun all its work, and does not drain. */
+  #isWorking = false;
 
   constructor(
     stage: Stage,
@@ -117,11 +126,14 @@ class Program {
       this.#agent = agent;
       for (const [id, wish] of this.wishes) this.#begin(agent, id, wish);
       if (this.#plan.work === 0) return;
-      const options = { ...RETRY, atOnce: this.#plan.maxInFlight };
+      const suspendAfter = SUSPEND_AFTER[Math.floor(this.#plan.work) % SUSPEND_AFTER.length];
+      const durable = this.#model.replays && { durable: true, suspendAfter };
+      const options = { ...RETRY, atOnce: this.#plan.maxInFlight, ...durable };
       const handler = (task: RunningTask): Promise<unknown> => this.#handle(task);
       for (const capability of CAPABILITIES) await repeat(() => agent.work(capability, handler, options));
       await repeat(() => agent.work(handler, options));
       this.#model.onWorking(name);
+      this.#isWorking = true;
     });
   }
 
@@ -136,11 +148,28 @@ class Program {
     const { process } = this.#life;
     if (process.isDead) return;
     this.#agent = null;
+    this.#isWorking = false;
     this.#model.onDeath(process.name);
     // An unplugged machine does not close its connections.
     if (isUnplugged) process.isDead = true;
     else network.kill(process);
     world.after(RESTART, () => this.start(), world.test);
+  }
+
+  /** A deploy: the worker drains, leaves and starts again. */
+  drain(): void {
+    const { world } = this.#stage;
+    const agent = this.#agent!;
+    if (!this.#isWorking) return;
+    this.#isWorking = false;
+    void this.#run(`${this.#plan.name} drains`, async () => {
+      const kill = setTimeout(() => this.die(false), DRAIN);
+      await agent.drain();
+      await agent.close();
+      clearTimeout(kill);
+      const { process } = this.#life;
+      world.after(RESTART, () => process.isDead || this.start(), world.test);
+    });
   }
 
   cut(): void {
@@ -196,7 +225,7 @@ class Program {
     const { script, priority, key, deadline, cancelAfter, followAfter } = wish;
     const model = this.#model;
     model.onAsk(id, script, wish);
-    const options = { ...optionsOf(id, script), priority, key, deadline };
+    const options = { ...this.#optionsOf(id, script), priority, key, deadline };
     const task = await repeat(() =>
       agent.task(this.#targetOf(script), this.#loaded({ name: id, script }), options),
     );
@@ -213,14 +242,16 @@ class Program {
       await task.cancel();
       model.onEnd(id, task);
     };
+    const notes = (): Promise<void> => sendNotes(task, script, followAfter);
     const result = async (): Promise<void> => {
       await this.#result(id, task);
       if (task.state !== 'failed' || !wish.runsAgain || !model.mayRunAgain(id)) return;
-      await repeat(() => task.retry());
-      await this.#result(id, task);
+      if (wish.isFresh) model.replays!.forget(id);
+      await repeat(() => task.retry({ fresh: wish.isFresh }));
+      await Promise.all([this.#result(id, task), notes()]);
     };
     const followers = [0, followAfter].flatMap((delay) => [follow(delay, false), follow(delay, true)]);
-    await Promise.all([result(), ...followers, cancelAfter && cancel(cancelAfter)]);
+    await Promise.all([result(), ...followers, notes(), cancelAfter && cancel(cancelAfter)]);
   }
 
   async #result(name: string, task: Task): Promise<void> {
@@ -230,6 +261,13 @@ class Program {
       if (!ENDS.has((error as FlowbusError).code)) throw error;
     }
     this.#model.onEnd(name, task);
+  }
+
+  /** Each answer to a plain handler repeats its question. */
+  #optionsOf(id: string, { retries }: Script): TaskOptions {
+    const { replays } = this.#model;
+    const echo: OnQuestion = (question) => sleep(REPEAT).then(() => question.json());
+    return { id, retry: retries, onQuestion: replays === null ? echo : answerer(replays) };
   }
 
   #targetOf({ to }: Script): string | { capability: string } {
@@ -257,12 +295,18 @@ class Program {
     const model = this.#model;
     const output = (): Output => ({ attempt: attempt.id, index: attempt.outputs++ });
     const children = new Map<string, Task>();
+    const durable = model.replays && new DurableRun(task, attempt, model, model.replays, pause);
     for (const [i, move] of moves.entries()) {
+      if (durable !== null && typeof move === 'string' && (await durable.make(move, i))) continue;
       const name = `${attempt.task}.${i}`;
       if (typeof move !== 'string') {
         model.onAsk(name, move);
         const ask = (): Promise<Task> =>
-          task.subtask(this.#targetOf(move), this.#loaded({ name, script: move }), optionsOf(name, move));
+          task.subtask(
+            this.#targetOf(move),
+            this.#loaded({ name, script: move }),
+            this.#optionsOf(name, move),
+          );
         const child = await repeat(ask, task.signal);
         model.onConfirmed(name, child);
         children.set(name, child);
@@ -274,7 +318,7 @@ class Program {
       } else if (move === 'stall') await new Promise((end) => task.signal.addEventListener('abort', end));
       else if (move === 'throw') throw new Error('This handler always throws.');
       else if (model.isFirstAt(name)) await this.#misbehave(task, attempt, move, pause);
-      await sleep(pause);
+      if (durable === null) await sleep(pause);
     }
     for (const [name, child] of children) await this.#result(name, child);
     return output();
@@ -289,25 +333,5 @@ class Program {
     const { life } = attempt;
     life.process.stillUntil = this.#stage.world.now + 1.2 * this.#lease;
     life.troubledUntil = life.process.stillUntil;
-  }
-}
-
-/** Each answer repeats its question. */
-function optionsOf(id: string, { retries }: Script): TaskOptions {
-  return { id, retry: retries, onQuestion: (question) => sleep(REPEAT).then(() => question.json()) };
-}
-
-/** Resumes the caller in its own process. */
-function sleep(ms: number): Promise<void> {
-  return new Promise((resolve) => setTimeout(resolve, ms));
-}
-
-async function repeat<T>(call: () => Promise<T>, signal?: AbortSignal): Promise<T> {
-  for (; ; await sleep(REPEAT)) {
-    try {
-      return await call();
-    } catch (error) {
-      if (!REFUSALS.has((error as FlowbusError).code) || signal?.aborted) throw error;
-    }
   }
 }

@@ -1,0 +1,131 @@
+/** The moves of a durable handler, and its asker's part in them. They report to the model in replays.ts. */
+import type { FlowbusError, OnQuestion, RunningTask, Task, TaskContent } from '../../lib/client/index.js';
+import { repeat, sleep } from './calls.js';
+import type { Replays } from './replays.js';
+import { type Move, type Script, wordsOf } from './scripts.js';
+import type { Attempt, Tasks } from './tasks.js';
+
+/** A sleep lasts this many pauses of its script. */
+const SLEEP = 5;
+/** The time that an asker takes for an answer (ms). */
+const THINKING = 300;
+
+interface Question {
+  readonly name: string;
+  readonly isIgnored: boolean;
+}
+
+/** One call of a durable handler. Only its steps take time. */
+export class DurableRun {
+  readonly #task: RunningTask;
+  readonly #attempt: Attempt;
+  readonly #model: Tasks;
+  readonly #replays: Replays;
+  readonly #pause: number;
+  readonly #notes: AsyncIterator<TaskContent>;
+
+  constructor(task: RunningTask, attempt: Attempt, model: Tasks, replays: Replays, pause: number) {
+    this.#task = task;
+    this.#attempt = attempt;
+    this.#model = model;
+    this.#replays = replays;
+    this.#pause = pause;
+    this.#notes = task.notes[Symbol.asyncIterator]();
+  }
+
+  /** Makes the move at this place of its script. Resolves with false if it is one that any handler makes. */
+  async make(move: Move, at: number): Promise<boolean> {
+    const task = this.#task;
+    const pause = this.#pause;
+    const name = `${move} ${at}`;
+    const write = (): void => void task.write(wordsOf(move, at));
+    if (move === 'write') write();
+    else if (move === 'step') await this.#step(name, pause);
+    else if (move === 'stream') await this.#step(name, pause, write);
+    else if (move === 'fork') await Promise.all([1, 2, 3].map((i) => this.#step(`${name}.${i}`, pause / i)));
+    else if (move === 'flake') await this.#step(name, pause, () => this.#throwOnce(name));
+    else if (move === 'catch') await task.step(name, fail).catch(() => task.signal.throwIfAborted());
+    else if (move === 'sleep') await this.#sleep(name);
+    else if (move === 'overlap') await Promise.all([this.#sleep(name), this.#ask(`${name}.1`, false)]);
+    else if (move === 'juggle') await Promise.all([this.#step(name, pause), this.#draftAndAsk(name)]);
+    else if (move === 'ask') await this.#ask(name, false);
+    else if (move === 'urge' || move === 'plead') await this.#ask(name, move === 'plead', pause);
+    else if (move === 'note') await this.#note(name);
+    else return false;
+    return true;
+  }
+
+  /** The result of a step names the attempt that has run it. */
+  async #step(name: string, time: number, begin?: () => void): Promise<void> {
+    const attempt = this.#attempt;
+    const run = async (): Promise<number> => {
+      if (!this.#model.isExcused(attempt)) this.#replays.onRun(attempt.task, name);
+      begin?.();
+      await sleep(time);
+      return attempt.id;
+    };
+    this.#replays.onValue(attempt.task, name, await this.#task.step(name, run, { retry: true }));
+  }
+
+  async #draftAndAsk(name: string): Promise<void> {
+    await this.#step(`${name}.1`, 0);
+    await this.#ask(`${name}.2`, false);
+  }
+
+  #throwOnce(name: string): void {
+    if (this.#model.isFirstAt(`${this.#attempt.task} ${name}`)) fail();
+  }
+
+  async #sleep(name: string): Promise<void> {
+    const ms = SLEEP * this.#pause;
+    this.#replays.onWait(this.#attempt.task, name);
+    await this.#task.sleep(name, ms);
+    this.#replays.onTimeUp(this.#attempt.task, name, ms);
+  }
+
+  async #ask(name: string, isIgnored: boolean, timeout?: number): Promise<void> {
+    const { task } = this.#attempt;
+    this.#replays.onWait(task, name);
+    try {
+      const answer = await this.#task.ask({ name, isIgnored } satisfies Question, { timeout });
+      this.#replays.onValue(task, name, answer);
+    } catch (error) {
+      if (timeout === undefined || (error as FlowbusError).code !== 'TIMEOUT') throw error;
+      this.#replays.onTimeUp(task, name, timeout);
+    }
+  }
+
+  async #note(name: string): Promise<void> {
+    const { value } = await this.#notes.next();
+    this.#task.signal.throwIfAborted();
+    this.#replays.onValue(this.#attempt.task, name, value.n);
+  }
+}
+
+function fail(): never {
+  throw new Error('This step throws.');
+}
+
+/** Each answer is the number of its question. */
+export function answerer(replays: Replays): OnQuestion {
+  return async (question, task) => {
+    const { n } = question;
+    const { name, isIgnored } = question.json<Question>();
+    replays.onQuestion(task.id, name, n);
+    if (isIgnored) return;
+    await sleep(THINKING);
+    await task.answer(n, { question: n });
+    replays.onAnswerAcked(task.id, name, n);
+  };
+}
+
+/** Sends as many notes as the script waits for, each after `delay`. */
+export async function sendNotes(task: Task, { moves }: Script, delay: number): Promise<void> {
+  for (const move of moves) {
+    if (move !== 'note') continue;
+    await sleep(delay);
+    await repeat(() => task.send(move)).catch((error: FlowbusError) => {
+      if (error.code !== 'TASK_ENDED') throw error;
+    });
+  }
+}
