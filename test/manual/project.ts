@@ -11,15 +11,14 @@ export const ROOT = fileURLToPath(new URL('../../../', import.meta.url));
 /** Returns the text of a file of the checkout. */
 export const read = (path: string): string => readFileSync(join(ROOT, path), 'utf8');
 
-/** Compares with the `.out` file beside the example, in which `…` matches any text. */
-export function assertOutput(example: string, actual: string): void {
-  const file = example.replace(/\.\w+$/, '.out');
-  if (!existsSync(join(ROOT, file))) return;
-  const parts = read(file)
-    .split('…')
-    .map((part) => part.replace(/[\\^$.*+?()[\]{}|]/g, '\\$&'));
+/** Compares with the `.out` file beside the example, in which `…` matches any text. `tree` is their checkout. */
+export function assertOutput(example: string, actual: string, tree = ROOT): void {
+  const file = join(tree, example.replace(/\.\w+$/, '.out'));
+  if (!existsSync(file)) return;
+  const expected = readFileSync(file, 'utf8');
+  const parts = expected.split('…').map((part) => part.replace(/[\\^$.*+?()[\]{}|]/g, '\\$&'));
   // On a mismatch, compare the texts so that the report shows their difference.
-  if (!new RegExp(`^${parts.join('.*')}$`, 's').test(actual)) assert.equal(actual, read(file));
+  if (!new RegExp(`^${parts.join('.*')}$`, 's').test(actual)) assert.equal(actual, expected);
 }
 
 export class UserProject {

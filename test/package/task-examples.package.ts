@@ -9,7 +9,9 @@ import { assertOutput, ROOT } from '../manual/project.js';
 import { tempDir } from '../support/temp-dir.js';
 import { firstReleaseWithTasks } from './first-release.js';
 
-const EXAMPLES = ['task.js', 'pipeline.js', 'code-review.js', 'json-tasks.py'];
+/** Today's pipeline is durable, which the broker of 0.1.0 cannot run. */
+const PLAIN_EXAMPLES = ['task.js', 'code-review.js', 'json-tasks.py'];
+const OLD_EXAMPLES = [...PLAIN_EXAMPLES, 'pipeline.js'];
 
 describe('the clients of two releases', function () {
   this.timeout(600_000);
@@ -61,11 +63,11 @@ describe('the clients of two releases', function () {
     return run;
   }
 
-  async function checkExamples(tree: string, url: string): Promise<void> {
-    for (const example of EXAMPLES) {
+  async function checkExamples(tree: string, examples: string[], url: string): Promise<void> {
+    for (const example of examples) {
       const run = start(tree, example, url);
       assert.equal(await run.exit(), 0, run.err);
-      assertOutput(`docs/examples/${example}`, run.out);
+      assertOutput(`docs/examples/${example}`, run.out, tree);
     }
   }
 
@@ -80,14 +82,14 @@ describe('the clients of two releases', function () {
 
   it("run the task examples of 0.1.0 on today's broker", async () => {
     const url = await startBroker();
-    await checkExamples(old.tree, url);
+    await checkExamples(old.tree, OLD_EXAMPLES, url);
     await checkPython(old.tree, old.tree, url);
     await checkPython(ROOT, old.tree, url);
   });
 
-  it("run today's task examples on the broker of 0.1.0", async () => {
+  it("run today's plain task examples on the broker of 0.1.0", async () => {
     const url = await startBroker(old.program);
-    await checkExamples(ROOT, url);
+    await checkExamples(ROOT, PLAIN_EXAMPLES, url);
     await checkPython(ROOT, ROOT, url);
     await checkPython(old.tree, ROOT, url);
   });
