@@ -4,7 +4,7 @@ import { Encoding } from '../../../wire/frame.js';
 import type { Retry } from '../../../wire/retry.js';
 import type { Checkpoint, Step, TaskRecord, Wait } from '../../../wire/task.js';
 import type { EncodedPayload } from '../../payload.js';
-import type { Attempt } from '../attempt.js';
+import type { Host } from './host.js';
 import { Idleness, type OpenWait } from './idleness.js';
 import { Replay, USED } from './replay.js';
 import { type Scope, Scopes } from './scopes.js';
@@ -22,13 +22,13 @@ export class Durable {
   readonly scopes = new Scopes();
   /** The last note that a replayed step had taken. */
   lastNoteUsed = 0;
-  readonly #attempt: Attempt;
+  readonly #attempt: Host;
   readonly #isLeaving: () => boolean;
   readonly #names = new Set<string>();
   #replaying = 0;
   #hasThrown = false;
 
-  constructor(attempt: Attempt, suspendAfter: number, isLeaving: () => boolean) {
+  constructor(attempt: Host, suspendAfter: number, isLeaving: () => boolean) {
     this.#attempt = attempt;
     this.#isLeaving = isLeaving;
     this.replay = new Replay(attempt);

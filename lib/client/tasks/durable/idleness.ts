@@ -5,8 +5,8 @@
 import { FlowbusError } from '../../../errors.js';
 import { hasEnded, MAX_WAITS, type TaskRecord, type Wait } from '../../../wire/task.js';
 import { utf8Size } from '../../../wire/text.js';
-import type { Attempt } from '../attempt.js';
 import type { Proposal } from '../step-writer.js';
+import type { Host } from './host.js';
 
 /** A long replay costs more. So the handler stays this much longer for each checkpoint and subtask, up to a limit (ms). */
 const EXTRA_PER_CHECKPOINT = 50;
@@ -33,7 +33,7 @@ export class Idleness {
   replayCost = 0;
   /** The subtasks with `onQuestion`, each with the number of the last question that it has had. */
   readonly listening = new Map<TaskRecord, number>();
-  readonly #attempt: Attempt;
+  readonly #attempt: Host;
   readonly #rules: SuspendRules;
   readonly #waits = new Set<OpenWait>();
   readonly #counts = { working: 0, answering: 0, following: 0 };
@@ -44,7 +44,7 @@ export class Idleness {
   /** Resolves when the handler has its slot again. */
   #back: Promise<void> | undefined;
 
-  constructor(attempt: Attempt, rules: SuspendRules) {
+  constructor(attempt: Host, rules: SuspendRules) {
     this.#attempt = attempt;
     this.#rules = rules;
     attempt.end.signal.addEventListener('abort', () => clearTimeout(this.#timer));

@@ -8,8 +8,8 @@ import {
   type Wait,
 } from '../../../wire/task.js';
 import { equals } from '../../../wire/text.js';
-import type { Attempt } from '../attempt.js';
 import type { TaskContent } from '../bodies.js';
+import type { Host } from './host.js';
 import type { Scope } from './scopes.js';
 import { decodeValue } from './values.js';
 
@@ -43,7 +43,7 @@ export class Replay {
   readonly used = new Map<string, Scope>();
   /** The ids of its subtasks. They are loaded only where an encryption key may have changed their default ids. */
   readonly children = new Set<string>();
-  readonly #attempt: Attempt;
+  readonly #attempt: Host;
   #questions: StoredQuestion[] = [];
   /** The last checkpoint, or the waits of the last suspension. Followers have the text up to there. */
   #catchUpPoints: readonly Wait[] = [];
@@ -52,7 +52,7 @@ export class Replay {
   /** The question that has timed out, unless the handler has got further since. */
   #timedOut: StoredQuestion | undefined;
 
-  constructor(attempt: Attempt) {
+  constructor(attempt: Host) {
     this.#attempt = attempt;
   }
 

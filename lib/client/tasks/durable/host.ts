@@ -1,0 +1,24 @@
+/** The part of an `Attempt` that a durable run uses. attempt.ts describes each member. */
+import type { FlowbusError } from '../../../errors.js';
+import type { Checkpoint, Step, StepKind, TaskAnswer, TaskRecord } from '../../../wire/task.js';
+import type { Encryption } from '../../encryption/encryption.js';
+import type { Payload } from '../../payload.js';
+import type { TaskContent } from '../bodies.js';
+import type { Proposal, StepWriter } from '../step-writer.js';
+import type { Stop } from '../stop.js';
+
+export interface Host {
+  readonly record: TaskRecord | null;
+  readonly isRunning: boolean;
+  readonly end: Stop;
+  readonly room: number;
+  readonly encryption: Encryption;
+  readonly writer: StepWriter;
+  propose(kind: 'checkpoint', payload: Payload, checkpoint: Checkpoint): Proposal;
+  read(only: readonly StepKind[], after: number, wait: number): Promise<TaskAnswer>;
+  contentOf(step: Step): Promise<TaskContent>;
+  pauseUntil(time: number): Promise<void>;
+  withoutClock<T>(wait: Promise<T>): Promise<T>;
+  withoutSlot<T>(wait: Promise<T>, isOver: () => boolean): Promise<T>;
+  abandon(last: Proposal, reason: FlowbusError): void;
+}
