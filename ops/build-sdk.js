@@ -108,6 +108,20 @@ async function bundleCommonJs() {
   for (const { path, text } of outputFiles) replaceFile(path, (await transform(text, options)).code);
 }
 
+const ANY_IMPORT = /(?:from |import[ (])['"](\.[^'"]+)\.js['"]/g;
+const REEXPORT = /^export [^;]*from ['"](\.[^'"]+)\.js['"]/gm;
+const COMMENT = /^ *\/\*\*(?:(?!\*\/).)*\*\/\n/gms;
+const PRIVATE_COMMENT = new RegExp(`${COMMENT.source}(?= *private )`, 'gms');
+
+/** The declaration files that `entries` lead to by the statements that match `pattern`. */
+function declarationsFrom(entries, pattern) {
+  const files = new Set(entries.map((entry) => `${entry}.d.ts`));
+  for (const file of files)
+    for (const [, path] of read(join('dist', file)).matchAll(pattern))
+      files.add(join(dirname(file), `${path}.d.ts`));
+  return files;
+}
+
 /**
  * Before version 5.8, TypeScript refuses the declarations of an ES module in a CommonJS file, so dist/cjs/ gets a
  * copy. ES modules use that copy too. With two copies, the `Agent` of one would not be assignable to the other's.
@@ -115,17 +129,16 @@ async function bundleCommonJs() {
 function copyDeclarations() {
   replaceFile('dist/cjs/package.json', '{ "type": "commonjs" }\n');
   const entries = [...ENTRIES.map((entry) => `lib/client/${entry}`), TESTING];
-  const files = new Set(entries.map((entry) => `${entry}.d.ts`));
-  for (const file of files) {
+  // `AgentRecord` inherits its fields from a file that exports nothing to users.
+  const exporting = declarationsFrom(entries, REEXPORT).add('lib/wire/directory-frames.d.ts');
+  for (const file of declarationsFrom(entries, ANY_IMPORT)) {
     const text = read(join('dist', file))
       // TypeScript 5 refuses `#private` under its default target, ES5.
       .replace(/^ *#private;\n/gm, '')
-      // `flowbus-client` must stay below 2 MB. No user sees the comments of private members, or the indentation.
-      .replace(/^ *\/\*\*(?:(?!\*\/).)*\*\/\n(?= *private )/gms, '')
+      // `flowbus-client` must stay below 2 MB. No user sees the comments of internals, or the indentation.
+      .replace(exporting.has(file) ? PRIVATE_COMMENT : COMMENT, '')
       .replace(/^(?: {4})+/gm, (spaces) => '\t'.repeat(spaces.length / 4));
     replaceFile(join('dist/cjs', file), text);
-    for (const [, path] of text.matchAll(/(?:from |import[ (])['"](\.[^'"]+)\.js['"]/g))
-      files.add(join(dirname(file), `${path}.d.ts`));
   }
   for (const entry of entries)
     replaceFile(`dist/cjs/${entry}.d.mts`, `export * from './${basename(entry)}.js';\n`);

@@ -39,7 +39,7 @@ const decoder = new TextDecoder();
 const jsonOf = <T>({ data }: Step): T => JSON.parse(decoder.decode(data));
 
 export class Replay {
-  readonly checkpoints = new Map<string, Step>();
+  readonly checkpoints: Map<string, Step> = new Map();
   readonly used = new Map<string, Scope>();
   /** The ids of its subtasks. They are loaded only where an encryption key may have changed their default ids. */
   readonly children = new Set<string>();
