@@ -148,10 +148,10 @@ describe("the dashboard's tasks", function () {
     const task = await planner.task({ capability: 'publish' }, '', { id: 'post' });
     const tab = await visit(viewOf(task.address));
     await tab.sees(/draft.*\d+ ms.*A short post\./s, panel(tab, 'Timeline'));
-    await tab.sees('waits for an answer', panel(tab, 'Task post'));
+    await tab.sees('an answer', panel(tab, 'Task post'));
     await tab.page.getByLabel('Your answer').fill('yes');
     await tab.button('Answer').click();
-    await tab.sees('waits for the end of a sleep', panel(tab, 'Task post'));
+    await tab.sees('the end of a sleep, in', panel(tab, 'Task post'));
     await tab.sees('the sleep embargo', panel(tab, 'Timeline'));
     await tab.picture('task-suspended');
     await task.cancel();
