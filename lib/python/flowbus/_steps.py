@@ -57,6 +57,9 @@ class StepWriter:
         self._steps += 1
         try:
             async with self._turn:
+                if self._half and fields["kind"] in ("done", "failed"):  # No second half can follow.
+                    self._texts.append(self._half)
+                    self._half = ""
                 await self._flush()
                 return await self._send(fields, content)
         finally:

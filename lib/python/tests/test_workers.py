@@ -194,5 +194,5 @@ async def test_a_task_may_write_and_return_text_that_is_cut_inside_a_character(u
             return {"text": "b\ud83d"}
 
         task = await bus.task(capability(name))
-        assert [step.text() async for step in task if step.kind == "text"] == ["a\ufffd"]
+        assert "".join([step.text() async for step in task if step.kind == "text"]) == "a\ufffd"
         assert (await task.result()).data == {"text": "b\ud83d"}
