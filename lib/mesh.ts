@@ -39,6 +39,27 @@ export interface NodeStatus {
   readonly rights?: NodeRights;
   /** The URL at which agents reach it. Missing without the setting `announce`. */
   readonly announce?: string;
+  /** The nodes that are alive, and with which it has no link. Missing if there are none. */
+  readonly unreachable?: readonly string[];
+  /** Why it sends its agents to other nodes. Missing if it can serve them. */
+  readonly trouble?: string;
+}
+
+/** Some mailboxes: their number, and the first of their names. */
+export interface MailboxSample {
+  readonly count: number;
+  readonly names: readonly string[];
+}
+
+/** The answer of `/v1/cluster/lost`: what follows from declaring `nodes` lost. */
+export interface NodeLoss {
+  readonly nodes: readonly string[];
+  /** These go on from their one remaining node. They lack what the lost nodes have acked without it. */
+  readonly resumed: MailboxSample;
+  /** Only the lost nodes had their messages. */
+  readonly emptied: MailboxSample;
+  /** These still wait for another node. */
+  readonly waiting: MailboxSample;
 }
 
 /** The change that a request makes to a retirement. Null only reads the state. */
@@ -103,6 +124,8 @@ export interface ClusterNode extends Partial<NodeStatus> {
   readonly bytesOut: number;
   /** The node is linked, answers in time, and exchanges revocations with this one. Absent otherwise. */
   readonly hasRevocations?: true;
+  /** The mailboxes that wait until it returns with its disk, or is declared lost. Missing if there are none. */
+  readonly waiting?: number;
 }
 
 /** The largest batch that a link carries (bytes). */

@@ -121,6 +121,8 @@ const SHAPES: { readonly [T in NodeMessage['t']]: Shape<Omit<Extract<NodeMessage
         journal: orNothing(flag),
         rights: orNothing(shape<NodeRights>({ tokens: flag, file: orNull(text), adminNeedsClaim: flag })),
         announce: orNothing(address),
+        unreachable: orNothing(list(text)),
+        trouble: orNothing(text),
       }),
     ),
   },

@@ -4,13 +4,14 @@
  * knows about a peer.
  */
 
-import type { ClusterNode, NodeStatus } from '../../lib/mesh.js';
+import type { ClusterNode, NodeLoss, NodeStatus } from '../../lib/mesh.js';
 import type { BreakerChange, WhenSlow } from '../../lib/wire/control.js';
 import type { Recall } from '../../lib/wire/delivery.js';
 import type { AgentRecord } from '../directory.js';
 import type { ConsumeSpec } from './consume-spec.js';
 import type { Leaving } from './leaving.js';
 import type { MailboxNotice } from './mailbox-notice.js';
+import type { Reach } from './placement.js';
 import type { QueryEnvelope } from './query.js';
 
 export type MailboxCounts = Pick<NodeStatus, 'mailboxes' | 'copies' | 'uncopied'>;
@@ -91,6 +92,11 @@ export type ControlMessage =
    * lists the nodes that are not lost, and may still ask for their copies.
    */
   | { t: 'majority'; awaited: string[] | null }
+  /** From the gateway, with `replicas: 2`. */
+  | { t: 'reach'; reach: Reach }
+  /** An operator declares nodes lost. The gateway answers with what follows, or with the reason for a refusal. */
+  | { t: 'declare-lost'; ref: number; nodes: readonly string[]; isDryRun: boolean }
+  | { t: 'declared-lost'; ref: number; answer: NodeLoss | string }
   /** From the gateway: the linked nodes that are too old for tasks and large payloads. */
   | { t: 'older-nodes'; nodes: string[]; notDurable: string[] }
   /** From the gateway: the URLs at which agents reach the live nodes. */

@@ -1,0 +1,83 @@
+/**
+ * Says which three nodes keep a mailbox with `replicas: 2`. A majority of them decides each change, see
+ * cluster/ballots.ts.
+ */
+
+/** A node with one data directory. The same node with an empty disk is another member. */
+export type Member = string;
+
+export interface Placement {
+  readonly name: string;
+  /** Tells the mailbox from others that had its name, or got it behind a partition. An older one sorts first. */
+  readonly id: string;
+  readonly epoch: number;
+  readonly home: Member;
+  readonly copy: Member;
+  /** It votes, and stores no messages. Null if there was no third node. */
+  readonly witness: Member | null;
+  /** The two sets of messages that count. Their nodes may also have outdated or half-filled ones. */
+  readonly homeStore: string;
+  readonly copyStore: string;
+}
+
+/** The other nodes as the gateway sees them. It decides when to act. Safety never rests on it. */
+export interface Reach {
+  /** The members that have a link and have listed their mailboxes, and this node. */
+  readonly present: readonly Member[];
+  /** The other present members that take new work. */
+  readonly hosts: readonly Member[];
+  /** The nodes whose link may come back soon. Null while that holds for any node. */
+  readonly awaited: readonly string[] | null;
+  /** The members that an operator has declared lost. */
+  readonly lost: readonly Member[];
+  /** Every linked node with a data directory votes, so mailboxes get their first placement. */
+  readonly allVote: boolean;
+  /** Every known node with a data directory has listed its mailboxes. */
+  readonly hearsAll: boolean;
+  /** This node gives its work away, because of a broken link. */
+  readonly givesWay: boolean;
+  /** Why agents should use another node, or null. */
+  readonly trouble: string | null;
+}
+
+export const NO_REACH: Reach = {
+  present: [],
+  hosts: [],
+  awaited: null,
+  lost: [],
+  allVote: false,
+  hearsAll: false,
+  givesWay: false,
+  trouble: null,
+};
+
+/** Every worker keeps the placement of every mailbox, so a member has only this much of its disk's id. */
+const DISK_DIGITS = 8;
+
+export function memberOf(node: string, disk: string): Member {
+  return `${node}/${disk.slice(0, DISK_DIGITS)}`;
+}
+
+export function nodeOf(member: Member): string {
+  return member.slice(0, member.lastIndexOf('/'));
+}
+
+export function membersOf({ home, copy, witness }: Placement): Member[] {
+  return witness === null ? [home, copy] : [home, copy, witness];
+}
+
+/** How many members must agree. A member decides alone only if the others were declared lost. */
+export function quorumOf(placement: Placement, lost: readonly Member[]): number {
+  return membersOf(placement).filter((member) => !lost.includes(member)).length > 1 ? 2 : 1;
+}
+
+export function hasQuorum(placement: Placement, { present, lost }: Reach): boolean {
+  return (
+    membersOf(placement).filter((member) => present.includes(member)).length >= quorumOf(placement, lost)
+  );
+}
+
+/** Whether `a` is a later placement of the same mailbox. */
+export function supersedes(a: Placement | undefined, b: Placement | undefined): boolean {
+  return a !== undefined && a.id === b?.id && a.epoch > b.epoch;
+}
