@@ -39,6 +39,10 @@ export interface NodeStatus {
   readonly rights?: NodeRights;
   /** The URL at which agents reach it. Missing without the setting `announce`. */
   readonly announce?: string;
+  /** Its name and disk. Missing unless it votes on the homes of mailboxes, which needs `replicas: 2`. */
+  readonly member?: string;
+  /** The members that were declared lost. */
+  readonly lost?: readonly string[];
   /** The nodes that are alive, and with which it has no link. Missing if there are none. */
   readonly unreachable?: readonly string[];
   /** Why it sends its agents to other nodes. Missing if it can serve them. */
@@ -106,7 +110,7 @@ export interface AgentBalance {
 export type Rebalance = MailboxBalance & { readonly agents: AgentBalance };
 
 /** A line of `flowbus cluster`. A node of the first release has no status, nor has a node without a link. */
-export interface ClusterNode extends Partial<NodeStatus> {
+export interface ClusterNode extends Partial<Omit<NodeStatus, 'member' | 'lost'>> {
   readonly node: string;
   readonly state: NodeState;
   /** When it entered this state (milliseconds since the Unix epoch, by this node's clock). */

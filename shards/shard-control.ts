@@ -82,6 +82,7 @@ export class ShardControl implements ControlHandler {
   heard(peer: Peer, message: ControlMessage): void {
     const { table, mailboxes, consuming, backpressure, queries, cluster } = this.#parts;
     const { exchange, departures, arrivals } = this.#parts;
+    mailboxes.relocation.heard(message);
     switch (message.t) {
       case 'agent':
         this.#sessions.presence.heard(message.record);

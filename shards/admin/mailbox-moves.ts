@@ -5,8 +5,8 @@
  */
 import { setTimeout as sleep } from 'node:timers/promises';
 import { FlowbusError } from '../../lib/errors.js';
-import { mailboxName } from '../../lib/mailbox.js';
 import type { ClusterNode, MailboxBalance, MailboxMove } from '../../lib/mesh.js';
+import { nameOfCopy } from '../control/consume-spec.js';
 import { type MailboxTable, TABLE_INCOMPLETE } from '../mailboxes/mailbox-table.js';
 import type { ClusterQuery } from './cluster-query.js';
 import { type PlacedMailbox, planMoves } from './mailbox-plan.js';
@@ -33,8 +33,8 @@ export async function rebalanceMailboxes(
   const hosts = nodes.filter(({ state, journal }) => state === 'alive' && journal).map(({ node }) => node);
   const mailboxes = all
     .filter((ref) => ref.notice.kind !== 'copy' && table.named(ref.notice.name) === ref)
-    .map(({ notice: { name, kind, node } }): PlacedMailbox => {
-      const copyOn = table.named(mailboxName('copy', node, name))?.node;
+    .map(({ notice: { name, kind, node, store } }): PlacedMailbox => {
+      const copyOn = table.named(nameOfCopy({ name, copyOf: node, store }))?.node;
       return { name, node, kind, copyOn };
     });
   const plan = planMoves(mailboxes, hosts);

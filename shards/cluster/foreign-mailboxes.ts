@@ -90,6 +90,11 @@ export class ForeignMailboxes {
     return this.#nodes.get(node)?.handles.get(handle);
   }
 
+  /** The handles of that node, each with its local handle. */
+  handlesOf(node: string): Iterable<[there: number, here: number]> {
+    return this.#nodes.get(node)?.handles ?? [];
+  }
+
   /** Returns an unused handle. MAX_KNOWN guarantees that one exists. */
   allot(): number {
     do this.#last = (this.#last + 1) & COUNT_MASK;
@@ -159,16 +164,19 @@ export class ForeignMailboxes {
   }
 
   /**
-   * Called periodically. Forgets nodes that were away too long, and yields their mailboxes' local handles.
+   * Called periodically. Forgets nodes that were away too long, and yields their mailboxes' local handles. A
+   * mailbox that `stays` yields null, and its node gets the same time again.
    */
-  *check(now: number): Generator<number> {
+  *check(now: number, stays: (handle: number) => boolean): Generator<number | null> {
     for (const [node, known] of this.#nodes) {
       const isOver = (): boolean => known.awaySince !== null && now - known.awaySince >= GIVEN_UP_AFTER;
-      for (const handle of known.handles.keys()) {
+      for (const [there, here] of known.handles) {
         if (!isOver()) break;
-        yield this.forget(node, handle)!;
+        yield stays(here) ? null : this.forget(node, there)!;
       }
-      if (isOver()) this.#nodes.delete(node);
+      if (!isOver()) continue;
+      if (known.handles.size === 0) this.#nodes.delete(node);
+      else known.awaySince = now;
     }
   }
 

@@ -44,6 +44,7 @@ import { NodeInbound } from './node-inbound.js';
 import { NodeMailboxes } from './node-mailboxes.js';
 import { knowsRevocations, NodeRevocations } from './node-revocations.js';
 import { NodeValues } from './node-values.js';
+import { withWaiting } from './voting/waiting.js';
 
 export interface GatewayBoot {
   /** The gateway's slot follows the slots of the shards. */
@@ -147,6 +148,7 @@ export class Gateway implements MeshGateway, ExchangeHost, ControlHandler {
       { version, announce, replicas: config.replicas, dataDir: config.dataDir, rights: () => this.#rights },
       () => this.knowsCluster,
       this.#majority,
+      log,
     );
     this.values = new NodeValues(this.exchange, retained, this.#linked, log);
     this.#addresses = new NodeAddresses(this.exchange, this.#linked, announce);
@@ -234,6 +236,7 @@ export class Gateway implements MeshGateway, ExchangeHost, ControlHandler {
    */
   joined(): void {
     this.#hasJoined = true;
+    this.mailboxes.membership?.joined();
     this.#addresses.check();
     for (const peer of this.exchange.peers) peer?.tell(encodeControlMessage({ t: 'joined' }));
     this.exchange.tick();
@@ -342,6 +345,8 @@ export class Gateway implements MeshGateway, ExchangeHost, ControlHandler {
         ...(journal !== undefined && { journal }),
         ...(rights && { rights }),
         ...(announce !== undefined && { announce }),
+        ...(status.unreachable && { unreachable: status.unreachable }),
+        ...(status.trouble !== undefined && { trouble: status.trouble }),
       };
       const linked = this.#linked.get(one.node);
       return linked?.answers && knowsRevocations(linked) ? { ...known, hasRevocations: true } : known;
@@ -391,7 +396,11 @@ export class Gateway implements MeshGateway, ExchangeHost, ControlHandler {
       this.agents.heard(message.record);
     } else if (message.t === 'cluster-barrier') this.#barriers.asked(peer, message.n, this.#linked.values());
     else if (message.t === 'cluster')
-      for (const piece of nodesMessages(message.ref, this.#nodes())) peer.tell(encodeControlMessage(piece));
+      for (const piece of nodesMessages(
+        message.ref,
+        withWaiting(this.#nodes(), this.mailboxes.membership?.waiting),
+      ))
+        peer.tell(encodeControlMessage(piece));
     else this.mailboxes.heard(peer, message);
   }
 

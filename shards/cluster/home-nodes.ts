@@ -5,6 +5,7 @@ import type { CopyRequest } from '../control/consume-spec.js';
 import { isRetiringIn, type MailboxCounts } from '../control/messages.js';
 import type { ForeignMailboxes } from './foreign-mailboxes.js';
 import type { LinkedNode } from './linked-node.js';
+import type { Membership } from './voting/membership.js';
 
 export class HomeNodes {
   readonly #node: string;
@@ -34,8 +35,8 @@ export class HomeNodes {
    * Chooses the node for the copy of a local mailbox, or returns null if no node can take it. `known` is the
    * node that already has a copy. `avoid` is chosen only if there is no other node.
    */
-  placeCopy(name: string, known: string | undefined, { avoid, prefer }: CopyRequest): string | null {
-    const all = this.#others();
+  placeCopy(name: string, known: string | undefined, { avoid, prefer, record }: CopyRequest): string | null {
+    const all = record.placement === undefined ? this.#others() : this.#voters();
     const others = all.length > 1 ? all.filter((node) => node !== avoid) : all;
     if (prefer !== undefined && others.includes(prefer)) return prefer;
     if (known !== undefined && others.includes(known)) return known;
@@ -48,6 +49,15 @@ export class HomeNodes {
     for (const { name, status, isSuspect } of this.#linked.values())
       if (this.#foreign.hosts(name) && !isSuspect && !status?.retiring) count++;
     return count;
+  }
+
+  /** A node that gives way keeps copies only if no other node can. */
+  #voters(): string[] {
+    const voters = [...this.#linked.values()].filter(({ status }) => status?.member !== undefined);
+    const hosts = voters.filter(({ name }) => this.#foreign.hosts(name));
+    return (hosts.length > 0 ? hosts : voters.filter(({ status }) => status!.unreachable)).map(
+      ({ name }) => name,
+    );
   }
 
   #others(): string[] {
@@ -80,8 +90,10 @@ export class OwnStatus {
   /** The latest counts of each shard, by slot. */
   readonly counts = new Map<number, MailboxCounts>();
   readonly #settings: StatusSettings;
+  readonly #membership: Pick<Membership, 'status' | 'reach'> | null;
 
-  constructor(settings: StatusSettings) {
+  constructor(settings: StatusSettings, membership: Pick<Membership, 'status' | 'reach'> | null) {
+    this.#membership = membership;
     this.#settings = settings;
   }
 
@@ -102,6 +114,7 @@ export class OwnStatus {
       ...sum,
       rights: rights(),
       ...(announce !== undefined && { announce }),
+      ...this.#membership?.status,
     };
   }
 
@@ -110,7 +123,7 @@ export class OwnStatus {
    */
   get hosts(): boolean {
     const { replicas, dataDir } = this.#settings;
-    if (dataDir === undefined) return false;
+    if (dataDir === undefined || this.#membership?.reach.givesWay) return false;
     if (!isRetiringIn(this.round)) return true;
     const { mailboxes, copies } = this.status;
     return this.otherHosts < replicas && mailboxes + copies > 0;

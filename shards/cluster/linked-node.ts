@@ -37,9 +37,9 @@ const PER_PATTERN = 8;
 /** A new link is told this many local patterns in a turn. */
 const PATTERNS_PER_TURN = 512;
 
-/** This many notices, of at most half a KiB each, fit into the smallest `maxPayload`. */
-const MAILBOXES_PER_FRAME = 16;
-const MAILBOX_FRAMES_PER_TURN = 4;
+/** This many notices, of at most 1.5 KiB each, fit into the smallest `maxPayload`. */
+const MAILBOXES_PER_FRAME = 8;
+const MAILBOX_FRAMES_PER_TURN = 8;
 
 const NO_TOPICS: ReadonlySet<string> = new Set();
 

@@ -1,12 +1,12 @@
 /**
  * Tells the shards whether this node hears a majority of the voters: the nodes that have a data directory and
- * have not left. Copies take over only then, because a node that is cut off sees all others as dead.
+ * have not left. Only then do they call a task unknown, or let a copy without a placement take over. The members of a
+ * placement vote instead, see voting/.
  *
  * A lost voter counts until a new node replaces it, or for an hour. Only a majority forgets it, and a file keeps
  * the voters. So a node that is cut off gains no majority by waiting or by restarting.
  */
 
-import { readFileSync, renameSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { isDeepStrictEqual } from 'node:util';
 import type { NodeState, NodeStatus } from '../../lib/mesh.js';
@@ -14,7 +14,7 @@ import type { Logger } from '../../lib/telemetry/log.js';
 import { encodeControlMessage } from '../control/messages.js';
 import type { Exchange } from '../routing/exchange.js';
 import type { Peer } from '../routing/peer.js';
-import { list, text } from './shape.js';
+import { readNames, saveNames } from './name-file.js';
 
 const FILE = 'voters';
 const FORGET_AFTER = 3_600_000;
@@ -55,13 +55,13 @@ export class Majority {
     this.#knownSince = knownSince;
     this.#path = dataDir === undefined ? null : join(dataDir, FILE);
     this.#since = exchange.clock;
-    for (const node of this.#read()) this.#voters.set(node, exchange.clock);
+    if (this.#path !== null) for (const node of readNames(this.#path)) this.#voters.set(node, exchange.clock);
   }
 
   onNode(node: string, state: NodeState): void {
     if (state === 'alive' || state === 'suspect') this.#present.set(node, state);
     else this.#present.delete(node);
-    if (state === 'left') this.#forget(node);
+    if (state === 'left') this.forget(node);
     this.#update();
   }
 
@@ -70,13 +70,13 @@ export class Majority {
     const hasRetired = status?.retiring && status.mailboxes + status.copies === 0;
     const isVoter = (status?.journal ?? hosts) && !hasRetired;
     this.#hasMetVoter ||= isVoter;
-    if (!isVoter) this.#forget(node);
+    if (!isVoter) this.forget(node);
     else if (!this.#voters.has(node)) {
       this.#voters.set(node, this.#exchange.clock);
       this.#isSaved = false;
       // A new voter replaces a lost one.
       const lost = [...this.#voters.keys()].find((voter) => !this.#present.has(voter));
-      if (lost !== undefined && this.#hearsMajority()) this.#forget(lost);
+      if (lost !== undefined && this.#hearsMajority()) this.forget(lost);
     }
     this.#update();
   }
@@ -85,14 +85,19 @@ export class Majority {
   check(copies: number): void {
     const { clock } = this.#exchange;
     this.#update();
-    if (!this.#isSaved) this.#save();
+    if (this.#path !== null) this.#isSaved ||= saveNames(this.#path, [...this.#voters.keys()]);
     if (this.#hasMajority || this.#hasWarned || copies === 0 || clock - this.#since < SETTLING) return;
     this.#hasWarned = true;
     this.#log.warn(
       { unheard: this.#unheard() },
-      'this node hears no majority of the nodes with a data directory, so the mailboxes of lost nodes wait: ' +
-        'bring those nodes back, or start new ones if they are gone for good',
+      'this node hears no majority of the nodes with a data directory, so mailboxes may wait: ' +
+        'bring those nodes back, or see "flowbus cluster" if they are gone for good',
     );
+  }
+
+  /** Whether every voter has listed its mailboxes on its present link. */
+  get hearsAll(): boolean {
+    return [...this.#voters.keys()].every((node) => this.#knownSince(node) !== undefined);
   }
 
   sync(peer: Peer): void {
@@ -113,7 +118,7 @@ export class Majority {
     const { clock, peers } = this.#exchange;
     for (const [node, since] of this.#voters)
       if (!this.#hasMajority || this.#present.has(node)) this.#voters.set(node, clock);
-      else if (clock - since >= FORGET_AFTER) this.#forget(node);
+      else if (clock - since >= FORGET_AFTER) this.forget(node);
     if (this.#hasMajority !== this.#hearsMajority()) {
       this.#hasMajority = !this.#hasMajority;
       this.#since = clock;
@@ -129,28 +134,7 @@ export class Majority {
     this.#exchange.tick();
   }
 
-  #forget(node: string): void {
+  forget(node: string): void {
     if (this.#voters.delete(node)) this.#isSaved = false;
-  }
-
-  #read(): string[] {
-    try {
-      const nodes: unknown = this.#path === null ? [] : JSON.parse(readFileSync(this.#path, 'utf8'));
-      return list(text)(nodes) ? (nodes as string[]) : [];
-    } catch {
-      return [];
-    }
-  }
-
-  #save(): void {
-    if (this.#path === null) return;
-    const draft = `${this.#path}.new`;
-    try {
-      writeFileSync(draft, JSON.stringify([...this.#voters.keys()]), { mode: 0o600, flush: true });
-      renameSync(draft, this.#path);
-      this.#isSaved = true;
-    } catch {
-      // The disk may be full. The next check tries again.
-    }
   }
 }

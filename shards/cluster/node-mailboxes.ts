@@ -7,12 +7,14 @@
 import { isDeepStrictEqual } from 'node:util';
 import { FlowbusError } from '../../lib/errors.js';
 import type { NodeState, NodeStatus } from '../../lib/mesh.js';
+import type { Logger } from '../../lib/telemetry/log.js';
 import type { BatchReader } from '../../lib/wire/batch.js';
 import { Ability } from '../../lib/wire/flow.js';
 import { HEADER_SIZE } from '../../lib/wire/frame.js';
 import { nameOf } from '../control/consume-spec.js';
 import { type MailboxNotice, slotOfHandle } from '../control/mailbox-notice.js';
 import { type ControlMessage, encodeControlMessage, mailboxMessages } from '../control/messages.js';
+import { supersedes } from '../control/placement.js';
 import { RecordKind } from '../links/links.js';
 import { HomeChoice } from '../mailboxes/home-choice.js';
 import { MailboxTable } from '../mailboxes/mailbox-table.js';
@@ -33,6 +35,8 @@ import { type AbsentNotice, type NodeMessage, RelayWriter, readNodeMessage } fro
 import { PressureRelay } from './pressure-relay.js';
 import { QueryRelay } from './query-relay.js';
 import { Tombstones } from './tombstones.js';
+import { Membership } from './voting/membership.js';
+import { outlookOf } from './voting/waiting.js';
 
 /**
  * A gateway waits at least this long after its start (ms) before it declares its mailbox list complete. The
@@ -41,10 +45,16 @@ import { Tombstones } from './tombstones.js';
 const SETTLED_AFTER = 10_000;
 /** A node linked for less than this (ms) may not have heard directly from a node that now falls silent. */
 const NEW_LINK_AGE = 10_000;
+/** The least time between two reviews of all placements (ms). */
+const REVIEW_INTERVAL = 1000;
 
 export class NodeMailboxes {
   /** All mailboxes of the cluster. Remote mailboxes appear under their local handles. */
   readonly table: MailboxTable;
+  /** Null with `replicas: 1`. */
+  readonly membership: Membership | null;
+  /** When the placements must be reviewed (monotonic ms). Null if nothing has changed. */
+  #reviewAt: number | null = null;
   readonly #exchange: Exchange;
   readonly #interest: Interest;
   readonly #linkedNodes: ReadonlyMap<string, LinkedNode>;
@@ -80,11 +90,27 @@ export class NodeMailboxes {
     settings: StatusSettings,
     knowsCluster: () => boolean,
     majority: Majority,
+    log: Pick<Logger, 'info' | 'warn'>,
   ) {
     const { node, slot, incarnation, shards } = exchange.settings;
     const { dataDir } = settings;
     this.table = new MailboxTable(exchange);
-    this.#own = new OwnStatus(settings);
+    const tell = (node: LinkedNode, message: NodeMessage): void => this.tell(node, message);
+    const parts = {
+      exchange,
+      table: this.table,
+      linked,
+      log,
+      tell,
+      hosts: (other: string) => this.#foreign.hosts(other),
+      hearsAll: () => majority.hearsAll,
+      onLost: (other: string) => majority.forget(other),
+      onReach: () => {
+        this.#reviewAt = exchange.clock;
+      },
+    };
+    this.membership = settings.replicas > 1 && dataDir !== undefined ? new Membership(parts, dataDir) : null;
+    this.#own = new OwnStatus(settings, this.membership);
     this.#toldStatus = this.#own.status;
     this.#exchange = exchange;
     this.#interest = interest;
@@ -95,7 +121,6 @@ export class NodeMailboxes {
     this.#assured = new AssuredRelay(exchange, this.#foreign, (node) => this.linked(node), this.#out);
     this.#consumers = new ConsumerRelay(exchange, this.#foreign, this, senders, this.#out);
     this.localConsumers = new LocalConsumers(exchange, this.table, (leave) => this.#consumers.leave(leave));
-    const tell = (node: LinkedNode, message: NodeMessage): void => this.tell(node, message);
     this.#queries = new QueryRelay(exchange, linked, this.#foreign, this.table, tell, this.#out);
     this.#pressure = new PressureRelay(exchange, linked, tell);
     this.#heard = new Set(exchange.settings.asleep);
@@ -116,7 +141,10 @@ export class NodeMailboxes {
 
   /** Whether all mailboxes of that node are known here. */
   knowsThoseOf(node: string): boolean {
-    return this.#foreign.knowsAll(node);
+    return (
+      this.#foreign.knowsAll(node) ||
+      this.membership?.isLost(this.#linkedNodes.get(node)?.status ?? null) === true
+    );
   }
 
   /** Returns null if the node has no link, or runs the first release. */
@@ -128,6 +156,7 @@ export class NodeMailboxes {
   /** Called at the end of a turn. */
   flush(): void {
     this.#assured.flush();
+    this.membership?.voter.flush();
   }
 
   /** Called periodically. `hasJoined` means that this node knows the cluster. */
@@ -136,9 +165,15 @@ export class NodeMailboxes {
     this.#queries.parts.check(clock);
     chores.background(
       'mailboxes of long absent nodes',
-      inPieces(this.#foreign.check(clock), (gone) => this.#remove(gone)),
+      inPieces(
+        this.#foreign.check(clock, (handle) => this.#outlookOf(handle) === 'waiting'),
+        (gone) => this.#remove(gone),
+      ),
     );
     this.#forget();
+    this.membership?.update();
+    if (this.membership !== null)
+      chores.background('the review of placements', this.#review(this.membership));
     this.#tellStatus();
     this.#majority.check(this.#toldStatus.copies);
     chores.background('saving the mailboxes of other nodes', this.#absent.keep(clock));
@@ -146,6 +181,45 @@ export class NodeMailboxes {
     this.#settled = true;
     const last = encodeControlMessage({ t: 'mailboxes', add: [], remove: [], renew: false, last: true });
     for (const peer of this.#synced) peer.tell(last);
+  }
+
+  #outlookOf(handle: number): ReturnType<typeof outlookOf> | null {
+    const placement = this.table.find(handle)?.notice.placement;
+    return placement === undefined || this.membership === null
+      ? null
+      : outlookOf(placement, this.membership.reach);
+  }
+
+  /** Forgets the homes on absent nodes that can never serve again, and the votes on removed mailboxes. */
+  *#review(membership: Membership): Steps {
+    if (this.#reviewAt === null || this.#exchange.clock < this.#reviewAt) return;
+    this.#reviewAt = null;
+    yield* inPieces(this.#foreign.absent(), (some) =>
+      this.#remove(some.map((handle) => this.#forgetIfOver(handle))),
+    );
+    yield* membership.countWaiting();
+    if (this.#settled && membership.reach.hearsAll)
+      yield* membership.voter.file.compact(
+        ({ name, id }) => this.table.named(name)?.notice.placement?.id === id,
+      );
+  }
+
+  #forgetIfOver(handle: number): number | null {
+    const notice = this.table.find(handle)?.notice;
+    const location = this.#foreign.location(handle);
+    if (notice === undefined || location === undefined) return null;
+    const isOutdated = supersedes(this.table.named(notice.name)!.notice.placement, notice.placement);
+    if (!isOutdated && this.#outlookOf(handle) !== 'emptied') return null;
+    return this.#foreign.forget(location.node, location.handle) ?? null;
+  }
+
+  *#declareLost(peer: Peer, { ref, nodes, isDryRun }: ControlMessage & { t: 'declare-lost' }): Steps {
+    const answer =
+      this.membership === null
+        ? 'This node runs with replicas 1. It forgets the mailboxes of a lost node after an hour.'
+        : yield* this.membership.declareLost(nodes, isDryRun);
+    peer.tell(encodeControlMessage({ t: 'declared-lost', ref, answer }));
+    this.#exchange.tick();
   }
 
   /** Called when the node shuts down. */
@@ -177,6 +251,13 @@ export class NodeMailboxes {
       case 'retire':
         this.#own.round = Math.max(this.#own.round, message.round);
         this.#tellStatus();
+        break;
+      case 'propose':
+      case 'confirm':
+        this.membership?.voter.fromShard(peer, message, this.membership.reach.lost);
+        break;
+      case 'declare-lost':
+        this.#exchange.chores.start('declaring nodes lost', this.#declareLost(peer, message));
         break;
       case 'counts':
         this.#own.counts.set(peer.slot, message.counts);
@@ -215,6 +296,7 @@ export class NodeMailboxes {
     peer.tell(encodeControlMessage({ t: 'retire', round: this.#own.round }));
     peer.tell(this.#olderNodesMessage());
     this.#majority.sync(peer);
+    this.membership?.sync(peer);
     this.#queries.sync(peer.slot);
     this.#synced.delete(peer);
     tell([], { renew: true });
@@ -248,6 +330,8 @@ export class NodeMailboxes {
     const linked = this.#linkedNodes.get(name);
     if (linked !== undefined) linked.isSuspect = state === 'suspect';
     this.#countHosts();
+    this.membership?.watch.onNode(name, state);
+    this.membership?.update();
     if (state !== 'suspect') return;
     const { clock } = this.#exchange;
     for (const node of this.#linkedNodes.values())
@@ -281,11 +365,13 @@ export class NodeMailboxes {
     this.#pressure.nodeLost(node);
     this.#noteAge(node.name, Ability.durableTasks);
     this.#countHosts();
+    this.membership?.update();
   }
 
   /** Handles a relay frame from another node. This may modify the frame. */
   relayed(node: LinkedNode, frame: BatchReader): void {
     const { bytes, payloadStart, end, sequence: kind } = frame;
+    if (this.membership?.isLost(node.status)) return;
     if (kind === RecordKind.assured) this.#assured.arrived(node, bytes, payloadStart, end);
     else if (kind === RecordKind.stored) this.#assured.settled(node, bytes, payloadStart, end);
     else if (kind === RecordKind.deliver) this.#consumers.delivered(node, bytes, payloadStart, end);
@@ -321,7 +407,12 @@ export class NodeMailboxes {
   /** Registers a mailbox of `node` and tells the shards. Returns its handle, or null if there is no room. */
   learn(node: LinkedNode, notice: MailboxNotice): number | null {
     const known = this.#foreign.known(node.name, notice.handle);
-    if (known !== undefined && this.#isNamed(known, notice)) return known;
+    if (
+      known !== undefined &&
+      this.#isNamed(known, notice) &&
+      this.table.find(known)!.notice.store === notice.store
+    )
+      return known;
     const here = this.#learn(node.name, notice);
     if (here === null) return null;
     this.#tellShards([here], []);
@@ -395,15 +486,17 @@ export class NodeMailboxes {
   }
 
   #changed(handles: readonly number[]): void {
+    this.#reviewAt ??= this.#exchange.clock + REVIEW_INTERVAL;
     for (const node of this.#linkedNodes.values()) node.mailboxesChanged(handles);
   }
 
   /** Routes a consume request for which the shard knows no local mailbox. */
   #consume(peer: Peer, { ref, session, tag, spec }: ControlMessage & { t: 'consume' }): void {
-    // A retiring node hides its copies and is never chosen below, but it must hear that one has ended.
-    if (spec.of?.keeps === null)
-      for (const other of this.#linkedNodes.keys())
-        if (!this.#foreign.hosts(other)) this.#consumers.consume(peer, 0, session, 0, spec, other);
+    if (spec.of?.keeps === null) {
+      // Any node may have a half-filled copy, and a retiring node hides its copies.
+      for (const other of this.#linkedNodes.keys()) this.#consumers.consume(peer, 0, session, 0, spec, other);
+      return;
+    }
     const name = nameOf(spec);
     const known = this.table.named(name);
     const node =
@@ -473,6 +566,11 @@ export class NodeMailboxes {
       case 'recall':
         this.#consumers.told(message);
         break;
+      case 'ballot':
+      case 'confirm':
+      case 'confirmed':
+        if (node.status?.member !== undefined) this.membership?.voter.fromNode(node.status.member, message);
+        break;
       case 'survey':
         this.#queries.arrived(node, message);
         break;
@@ -516,7 +614,9 @@ export class NodeMailboxes {
    */
   #learnAbsent(notices: readonly AbsentNotice[]): MailboxNotice[] {
     return notices.flatMap(({ away, ...notice }) => {
-      const { node } = notice;
+      // The mailboxes of a replaced disk are kept under its member's name, as those of a node that stays absent.
+      const home = notice.placement?.home;
+      const node = home !== undefined && this.membership?.isReplaced(home) ? home : notice.node;
       // A linked node reports its own mailboxes.
       if (node === this.#exchange.settings.node || this.#linkedNodes.has(node)) return [];
       this.#foreign.away(node, this.#exchange.clock - away);
@@ -529,9 +629,19 @@ export class NodeMailboxes {
     const { add, remove, first, last, hosts, absent = [], moved = [] } = message;
     // A node announces its abilities before its mailboxes.
     this.#noteAge(node.name, node.abilities);
-    if (first) this.#foreign.begin(node.name);
-    this.#foreign.setHosts(node.name, hosts);
+    const hasChanged =
+      first || last || hosts !== this.#foreign.hosts(node.name) || message.status?.lost !== undefined;
     node.status = message.status ?? null;
+    if (this.membership?.isLost(node.status)) {
+      this.#foreign.setHosts(node.name, false);
+      return;
+    }
+    this.membership?.addLost(node.status?.lost ?? []);
+    if (first) {
+      this.#keepThoseOfOldDisk(node);
+      this.#foreign.begin(node.name);
+    }
+    this.#foreign.setHosts(node.name, hosts);
     this.#majority.onStatus(node.name, node.status, hosts);
     this.#countHosts();
     const here = add.flatMap((notice) => this.#learn(node.name, notice) ?? []);
@@ -540,6 +650,22 @@ export class NodeMailboxes {
     if (here.length !== 0) this.#tellShards(here, []);
     if (last) this.#exchange.chores.start('forgetting mailboxes', this.#forgetUnnamed(node.name));
     else this.#forget();
+    if (hasChanged) this.membership?.update();
+  }
+
+  /** A node may return with an empty disk. Its mailboxes still exist until their copies take over, and it must know them. */
+  #keepThoseOfOldDisk(node: LinkedNode): void {
+    if (this.membership === null) return;
+    const notices: AbsentNotice[] = [];
+    for (const [handle, here] of this.#foreign.handlesOf(node.name)) {
+      const notice = this.table.find(here)?.notice;
+      if (notice?.placement === undefined) continue;
+      if (!this.membership.isReplaced(notice.placement.home)) break;
+      notices.push({ ...notice, handle, away: 0 });
+    }
+    if (notices.length === 0) return;
+    this.#tellShards(this.#learnAbsent(notices), []);
+    node.tellManyMailboxes(this.#foreign.absent());
   }
 
   *#forgetUnnamed(node: string): Steps {
@@ -557,7 +683,11 @@ export class NodeMailboxes {
   }
 
   #forget(): void {
-    const due = this.#tombstones.due(this.#exchange.clock, this.#knowsCluster);
+    const due = this.#tombstones.due(
+      this.#exchange.clock,
+      this.#knowsCluster,
+      this.membership?.reach.hearsAll === false,
+    );
     this.#exchange.chores.background(
       'mailboxes that left other nodes',
       inPieces(due, (some) => this.#remove(some)),
@@ -575,6 +705,7 @@ export class NodeMailboxes {
   #tellShards(add: readonly MailboxNotice[], remove: readonly number[]): void {
     for (const handle of remove) this.table.remove(handle);
     this.#absent.changed();
+    this.#reviewAt ??= this.#exchange.clock + REVIEW_INTERVAL;
     for (const message of mailboxMessages(add, remove)) {
       const bytes = encodeControlMessage(message);
       for (const peer of this.#exchange.peers) peer?.tell(bytes);

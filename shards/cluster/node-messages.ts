@@ -10,6 +10,7 @@ import { Encoding, FrameType, HEADER_SIZE, viewOf, writeHeader } from '../../lib
 import type { ConsumeSpec, CopyRequest, Lease, MailboxSettings } from '../control/consume-spec.js';
 import type { MailboxNotice } from '../control/mailbox-notice.js';
 import type { ControlMessage } from '../control/messages.js';
+import type { Placement } from '../control/placement.js';
 import {
   address,
   count,
@@ -25,11 +26,18 @@ import {
   text,
   whole,
 } from './shape.js';
+import { type Accepted, BALLOT_STEPS, type BallotMessage, type Vote } from './voting/ballots.js';
 
 /** A mailbox of an absent node, with its handle on that node. `away` is the time without a link (ms). */
 export interface AbsentNotice extends MailboxNotice {
   away: number;
 }
+
+/** Only for nodes whose status has `member`. `slot` and `ref` belong to the shard that wants the confirmation. */
+export type VoterMessage =
+  | ({ t: 'ballot' } & BallotMessage)
+  | { t: 'confirm'; slot: number; ref: number; placement: Placement }
+  | { t: 'confirmed'; slot: number; ref: number };
 
 /** A handle belongs to the mailbox's node. A session or a tag belongs to the consumer's node. */
 export type NodeMessage =
@@ -60,6 +68,7 @@ export type NodeMessage =
   | { t: 'survey'; slot: number; ref: number; piece: string; last: boolean }
   /** A shard has died, and its consumers are gone. */
   | { t: 'shard-lost'; slot: number }
+  | VoterMessage
   | Extract<ControlMessage, { t: 'leave' | 'breaker' | 'recall' | 'pressure' | 'no-letters' }>;
 
 const KINDS = ['agent', 'group', 'capability', 'copy'] as const;
@@ -74,6 +83,23 @@ const settings: Shape<MailboxSettings> = {
   breaker: orNull(shape({ failures: whole, window: count, coolDown: count, slowAck: count })),
 };
 
+const placement = shape<Placement>({
+  name: text,
+  id: text,
+  epoch: count,
+  home: text,
+  copy: text,
+  witness: orNull(text),
+  homeStore: text,
+  copyStore: text,
+});
+const voteFields = {
+  placement,
+  promised: count,
+  accepted: orNothing(shape<Accepted>({ ballot: count, proposal: placement })),
+};
+const vote = shape(voteFields);
+
 const fields = {
   handle: count,
   name: text,
@@ -83,6 +109,8 @@ const fields = {
   node: text,
   disk: orNothing(text),
   copyOn: orNothing(text),
+  placement: orNothing(placement),
+  store: orNothing(text),
 };
 const notice = shape<MailboxNotice>(fields);
 
@@ -97,6 +125,9 @@ const record = shape<CopyRequest['record']>({
   wish: orNothing(shape<MailboxSettings>(settings)),
   awaySince: orNothing(count),
   isUnserved: orNothing(flag),
+  placement: orNothing(placement),
+  store: orNothing(text),
+  copyStore: orNothing(text),
 });
 
 const absent = list(shape<AbsentNotice>({ ...fields, away: count }));
@@ -121,6 +152,8 @@ const SHAPES: { readonly [T in NodeMessage['t']]: Shape<Omit<Extract<NodeMessage
         journal: orNothing(flag),
         rights: orNothing(shape<NodeRights>({ tokens: flag, file: orNull(text), adminNeedsClaim: flag })),
         announce: orNothing(address),
+        member: orNothing(text),
+        lost: orNothing(list(text)),
         unreachable: orNothing(list(text)),
         trouble: orNothing(text),
       }),
@@ -179,8 +212,15 @@ const SHAPES: { readonly [T in NodeMessage['t']]: Shape<Omit<Extract<NodeMessage
   },
   recall: { session: count, recall: shape({ mailbox: count, offset: count, count }) },
   'no-letters': {},
+  ballot: { step: oneOf(...BALLOT_STEPS), ...voteFields },
+  confirm: { slot: count, ref: count, placement },
+  confirmed: { slot: count, ref: count },
   pressure: { notice: shape({ handle: count, active: flag, holds: flag }) },
 };
+
+export function isVote(value: unknown): value is Vote {
+  return vote(value);
+}
 
 export function areAbsentNotices(value: unknown): value is AbsentNotice[] {
   return absent(value);

@@ -4,11 +4,11 @@
  */
 import type { MailboxTable } from '../mailboxes/mailbox-table.js';
 
-/** A tombstone lasts at most this long (ms). */
+/** A tombstone lasts this long (ms). */
 const MAX_AGE = 10_000;
 
 interface Tombstone {
-  readonly since: number;
+  since: number;
   /**
    * The mailbox's node knows another home. Or the node was given up and returned without the mailbox, so a
    * copy is about to take over.
@@ -46,15 +46,17 @@ export class Tombstones {
 
   /**
    * Yields each handle that may now be forgotten, and null for every other step. `knowsCluster` says whether
-   * every node has reported its mailboxes.
+   * every live node has reported its mailboxes. While `isCutOff` from some node, the new home may be there.
    */
-  *due(now: number, knowsCluster: () => boolean): Generator<number | null> {
+  *due(now: number, knowsCluster: () => boolean, isCutOff: boolean): Generator<number | null> {
     for (const [handle, since] of this.#own) {
       if (now - since <= MAX_AGE) break;
       this.#own.delete(handle);
       yield null;
     }
-    for (const [handle, { since, hasMoved }] of this.#foreign) {
+    for (const [handle, tombstone] of this.#foreign) {
+      if (isCutOff && tombstone.hasMoved) tombstone.since = now;
+      const { since, hasMoved } = tombstone;
       const stays = now - since < MAX_AGE && this.#isOnlyHome(handle) && (hasMoved || !knowsCluster());
       if (!stays) this.#foreign.delete(handle);
       yield stays ? null : handle;

@@ -3,6 +3,7 @@
 import { mailboxName } from '../../lib/mailbox.js';
 import type { Balance, BreakerSettings } from '../../lib/wire/control.js';
 import type { MailboxKind } from './mailbox-notice.js';
+import type { Placement } from './placement.js';
 
 /** The options that consumers set for a mailbox. The journal stores them. */
 export interface MailboxSettings {
@@ -61,6 +62,21 @@ export interface HomeRecord {
   copyOf?: string;
   /** The disk of the original. If that node now has another disk, it has lost the messages of this copy. */
   disk?: string;
+  /** The latest placement that this home or copy knows. It names neither a candidate as the home, nor a new copy. */
+  placement?: Placement | undefined;
+  /** The `MailboxNotice.store` of the home, and in the record of a copy that of the copy. */
+  store?: string | undefined;
+  copyStore?: string | undefined;
+}
+
+/** Names a home among those of its mailbox. One node can have an outdated home and its successor. */
+export function sourceOf(node: string, store: string | undefined): string {
+  return store === undefined ? node : `${node}/${store}`;
+}
+
+/** The name under which a copy is announced. */
+export function nameOfCopy({ name, copyOf, store }: Pick<HomeRecord, 'name' | 'copyOf' | 'store'>): string {
+  return mailboxName('copy', sourceOf(copyOf!, store), name);
 }
 
 /** The home of a mailbox sends this to the node that keeps its copy. */

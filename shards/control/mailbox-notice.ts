@@ -1,5 +1,6 @@
 /** How workers identify a mailbox: by its name, by its handle, and by the notice that announces it. */
 import type { Consume } from '../../lib/wire/control.js';
+import type { Placement } from './placement.js';
 
 /** A `copy` mirrors a mailbox that lives on another node. No agent can consume from a copy. */
 export type MailboxKind = Consume['mailbox'] | 'copy';
@@ -14,10 +15,14 @@ export interface MailboxNotice {
   epoch: number;
   /** The node where the mailbox lives. */
   node: string;
-  /** Identifies the disk of that node. The notice of a copy has no disk. */
+  /** Identifies the disk of that node. Earlier releases leave it out for a copy. */
   disk?: string;
   /** The node that had the whole copy at this epoch. Absent unless other copies may exist, and after a restart. */
   copyOn?: string | undefined;
+  /** Absent for a copy, with `replicas: 1`, and until all nodes can vote. */
+  placement?: Placement | undefined;
+  /** Identifies the messages of a copy, also once it has become the home. The first home has none. */
+  store?: string | undefined;
 }
 
 export const MAX_MAILBOX_NUMBER = 0xff_ffff;

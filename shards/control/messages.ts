@@ -11,7 +11,7 @@ import type { AgentRecord } from '../directory.js';
 import type { ConsumeSpec } from './consume-spec.js';
 import type { Leaving } from './leaving.js';
 import type { MailboxNotice } from './mailbox-notice.js';
-import type { Reach } from './placement.js';
+import type { Placement, Reach } from './placement.js';
 import type { QueryEnvelope } from './query.js';
 
 export type MailboxCounts = Pick<NodeStatus, 'mailboxes' | 'copies' | 'uncopied'>;
@@ -94,6 +94,13 @@ export type ControlMessage =
   | { t: 'majority'; awaited: string[] | null }
   /** From the gateway, with `replicas: 2`. */
   | { t: 'reach'; reach: Reach }
+  /** To the gateway: a home has filled its copy, and asks for a vote on the successor of its `placement`. */
+  | { t: 'propose'; placement: Placement; wish: Placement }
+  /** From the gateway: this placement has won. */
+  | { t: 'placed'; placement: Placement }
+  /** To the gateway: does the placement still hold? There is no answer if it does not, or if `ref` is 0. */
+  | { t: 'confirm'; ref: number; placement: Placement }
+  | { t: 'confirmed'; ref: number }
   /** An operator declares nodes lost. The gateway answers with what follows, or with the reason for a refusal. */
   | { t: 'declare-lost'; ref: number; nodes: readonly string[]; isDryRun: boolean }
   | { t: 'declared-lost'; ref: number; answer: NodeLoss | string }
@@ -166,8 +173,8 @@ export function decodeControlMessage<T extends ControlMessage | Reset>(
 /** This many patterns or topics of 255 bytes each fit into one record, quotes included. */
 export const TEXTS_PER_MESSAGE = 400;
 
-/** This many notices, of at most half a KiB each, fit into one record. */
-const NOTICES_PER_MESSAGE = 200;
+/** This many notices, of at most 1.5 KiB each, fit into one record. */
+const NOTICES_PER_MESSAGE = 64;
 
 /** Splits new and removed mailboxes into messages that each fit into a record. */
 export function* mailboxMessages(

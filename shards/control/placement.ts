@@ -1,6 +1,6 @@
 /**
  * Says which three nodes keep a mailbox with `replicas: 2`. A majority of them decides each change, see
- * cluster/ballots.ts.
+ * cluster/voting/.
  */
 
 /** A node with one data directory. The same node with an empty disk is another member. */
@@ -22,7 +22,7 @@ export interface Placement {
 
 /** The other nodes as the gateway sees them. It decides when to act. Safety never rests on it. */
 export interface Reach {
-  /** The members that have a link and have listed their mailboxes, and this node. */
+  /** This node, and the members that have a link with it. */
   readonly present: readonly Member[];
   /** The other present members that take new work. */
   readonly hosts: readonly Member[];

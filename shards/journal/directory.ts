@@ -87,7 +87,8 @@ export function diskOf(dataDir: string): string {
     // A full disk may have left the file empty.
     const known = existsSync(path) ? readFileSync(path, 'utf8') : '';
     if (known !== '') return known;
-    writeFileSync(path, id, { mode: 0o600 });
+    writeFileSync(path, id, { mode: 0o600, flush: true });
+    flushDirectory(dataDir);
   } catch {
     // While the disk is full, each start gets a new id. Copies then take over and merge with the mailboxes
     // here.

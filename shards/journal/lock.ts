@@ -21,6 +21,8 @@ export const Format = {
   kept: 2,
   /** Some tasks are durable. An older release would begin the suspended ones, and show all checkpoints. */
   durable: 3,
+  /** Some mailboxes have a placement. An older release would change their home without a vote. */
+  placed: 3,
 } as const;
 export type Format = (typeof Format)[keyof typeof Format];
 const FORMATS = Object.values(Format).map(String);

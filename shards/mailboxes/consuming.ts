@@ -346,7 +346,7 @@ export class Consuming {
     }
     if (ref === 0) return;
     this.#ready(handle, isNew).then(async () => {
-      const refusal = spec.of?.takesOver ? await this.#mailboxes.relocation.copies.refusalOf(handle) : null;
+      const refusal = spec.of ? await this.#mailboxes.relocation.copies.refusalOf(handle) : null;
       peer.tell(encodeControlMessage({ t: 'consuming', ref, handle, tag, code: refusal, message: '' }));
       this.#exchange.tick();
     });

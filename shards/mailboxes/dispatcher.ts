@@ -195,7 +195,7 @@ export class Dispatcher {
       this.#write(home, entry, wall);
     }
     // A consumer that came back gets its own jobs even during a move, or it could not ack them.
-    if (home.isSuspended) return;
+    if (home.isSuspended || home.replica?.isInDoubt) return;
     for (let entry = mailbox.takeClaimed(now); entry !== null; entry = mailbox.takeClaimed(now))
       this.#write(home, entry, wall);
     while (mailbox.waiting > 0 && this.#work > 0) {

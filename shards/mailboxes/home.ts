@@ -123,7 +123,7 @@ export class Home implements MailboxOwner, Destination, MailboxKeeper {
   isUnserved = false;
   /** Null until its first large payload. */
   payloads: KeptPayloads | null = null;
-  /** It was a copy, and is still loading its messages. No table lists it yet. */
+  /** It was a copy, and still loads its messages or waits for a vote. No table lists it yet. */
   isRestoring = false;
   /** Its messages are being deleted without dead letters. */
   #isPurged = false;
@@ -294,8 +294,22 @@ export class Home implements MailboxOwner, Destination, MailboxKeeper {
   }
 
   get record(): HomeRecord {
-    const { name, kind, pattern, epoch } = this.notice;
-    return { name, kind, pattern, epoch, wish: this.options, nextOffset: this.mailbox.nextOffset };
+    const { name, kind, pattern, epoch, placement, store } = this.notice;
+    return {
+      name,
+      kind,
+      pattern,
+      epoch,
+      wish: this.options,
+      nextOffset: this.mailbox.nextOffset,
+      placement,
+      store,
+    };
+  }
+
+  /** See `Replication.confirm`. */
+  confirm(done: (isCurrent: boolean) => void): void {
+    this.#mailboxes.relocation.replication!.confirm(this, done);
   }
 
   write(events: HomeEvents = {}): void {

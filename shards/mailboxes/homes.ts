@@ -126,11 +126,12 @@ export class Homes {
 
   /** Like `add`, but does not list the home in the table yet. */
   addUnlisted(number: number, record: NewHome, epoch: number, recent?: RecentIds): Home {
-    const { name, kind, pattern, nextOffset } = record;
+    const { name, kind, pattern, nextOffset, placement, store } = record;
     const { node, slot } = this.#exchange.settings;
     const resources = this.#resources!;
     const handle = handleOf(slot, number);
     const notice: MailboxNotice = { handle, name, kind, pattern, epoch, node, disk: resources.disk };
+    if (placement !== undefined) Object.assign(notice, { placement, store });
     const wall = this.#exchange.wall.now();
     const home = new Home(resources, number, notice, { ...NO_SETTINGS, ...record.wish }, wall, recent);
     home.mailbox.nextOffset = nextOffset;

@@ -204,6 +204,8 @@ export class MailboxTable {
 }
 
 function outranks(a: MailboxNotice, b: MailboxNotice): boolean {
+  // Two mailboxes got one name, and their epochs are unrelated. The older mailbox stays.
+  if (a.placement && b.placement && a.placement.id !== b.placement.id) return a.placement.id < b.placement.id;
   if (a.epoch !== b.epoch) return a.epoch > b.epoch;
   return a.node === b.node ? a.handle > b.handle : a.node > b.node;
 }

@@ -195,7 +195,8 @@ export class MailboxWriter {
     const { from, topic, bytes, start, end } = write;
     const { recent, replica } = home;
     const isAssured = write.slot !== NOBODY;
-    if (isAssured && !this.#relocation.takes(home)) {
+    // A message with an offset was meant for the copy that this home once was. Its sender must not count it as copied.
+    if (isAssured && (!this.#relocation.takes(home) || (write.offset !== 0 && home.notice.placement))) {
       write.code = 'MAILBOX_UNAVAILABLE';
       return;
     }

@@ -56,6 +56,7 @@ import type { RecoveryProgress } from './recovery.js';
 import { Recovery } from './recovery.js';
 import type { Copy } from './relocation/copies.js';
 import { Relocation } from './relocation/relocation.js';
+import { isCandidate } from './relocation/succession.js';
 import type { StoredLimit } from './stored-limit.js';
 import type { TaskHooks } from './task-hooks.js';
 import { Withholding } from './withholding.js';
@@ -222,10 +223,11 @@ export class Mailboxes {
     this.#journal = journal;
     this.#openedAt = performance.now();
     const { copies } = this.relocation;
-    copies.open(journal);
+    const disk = diskOf(dirname(settings.dir));
+    copies.open(journal, disk);
     this.writer.open(journal, dirname(settings.dir));
     this.#homes.open({
-      disk: diskOf(dirname(settings.dir)),
+      disk,
       journal,
       letters: this.letters,
       wheel: this.#wheel,
@@ -238,14 +240,18 @@ export class Mailboxes {
       ids: this.#ids,
     });
     const wall = this.#exchange.wall.now();
+    this.#homes.taken(recovery.lastClosed);
     for (const recovered of recovery.mailboxes()) {
-      const { number, record, segment, entries, recent } = recovered;
+      const { number, segment, entries, recent } = recovered;
+      const record = this.relocation.recovered(recovered.record);
       this.#homes.taken(number);
       if (record.copyOf !== undefined) {
-        copies.takeBack(recovered, this.#exchange.clock);
+        copies.takeBack({ ...recovered, record }, this.#exchange.clock);
         continue;
       }
-      const home = this.#homes.add(number, record, record.epoch, recent);
+      const home = this.#homes.addUnlisted(number, record, record.epoch, recent);
+      home.isRestoring = isCandidate(home.notice);
+      if (!home.isRestoring) this.#table.add(home.notice, home);
       home.segment = segment;
       let count = 0;
       for (const entry of entries) {
@@ -255,7 +261,7 @@ export class Mailboxes {
         home.mailbox.pack();
         progress.at(recovery.messages, 1, 1);
       }
-      atOnce(this.tasks.restore(home));
+      if (!home.isRestoring) atOnce(this.tasks.restore(home));
       this.relocation.replicate(home, true);
     }
     journal.claim();
@@ -416,6 +422,7 @@ export class Mailboxes {
       return;
     }
     const consumer = home.consumers.get(session);
+    if (home.isRestoring) this.relocation.succession.finished(home, session, offset, count);
     if (consumer === undefined) return;
     const now = performance.now();
     if (count === AT_WORK) {

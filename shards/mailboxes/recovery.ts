@@ -87,6 +87,8 @@ export class Recovery implements JournalVisitor {
   readonly #texts = new InternedTexts();
   /** Messages read so far, including ones that have left. */
   messages = 0;
+  /** The highest number of a closed mailbox. Another node may still send messages to it. */
+  lastClosed = 0;
 
   /** `ids` limits the memory for remembered message ids. */
   constructor(ids = new IdBudget()) {
@@ -200,6 +202,7 @@ export class Recovery implements JournalVisitor {
   }
 
   onClosed(number: number): void {
+    if (number <= MAX_MAILBOX_NUMBER) this.lastClosed = Math.max(this.lastClosed, number);
     this.#found.get(number)?.recent.clear();
     this.#found.delete(number);
   }

@@ -6,8 +6,8 @@
  * attempts and consumers stay the same.
  */
 import { closeSync, fdatasyncSync, mkdirSync, openSync, statSync, writeSync } from 'node:fs';
-import { mailboxName } from '../../lib/mailbox.js';
 import { readU32, writeU32 } from '../../lib/wire/frame.js';
+import { nameOfCopy } from '../control/consume-spec.js';
 import { MAX_MAILBOX_NUMBER } from '../control/mailbox-notice.js';
 import type { DeadLetter } from '../dead-letters/dead-letter.js';
 import { LETTER_SEGMENT_BYTES, positionOf, readLetters, recordsOf } from '../dead-letters/dead-letters.js';
@@ -92,8 +92,7 @@ function namesIn(reader: JournalReader, dir: string): Map<number, string> {
     if (type !== RecordType.mailbox || number < 1 || number > MAX_MAILBOX_NUMBER) return;
     const record = readHomeRecord(bytes.toString('utf8', start + MAILBOX_RECORD, end));
     if (record === null) return;
-    const { name, copyOf } = record;
-    names.set(number, copyOf === undefined ? name : mailboxName('copy', copyOf, name));
+    names.set(number, record.copyOf === undefined ? record.name : nameOfCopy(record));
   };
   // The second pass reports damage.
   reader.read(dir, onRecord, () => {});

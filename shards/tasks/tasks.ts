@@ -51,6 +51,7 @@ import type { CapabilityUsage } from '../telemetry/usage.js';
 import { Book, type Library } from './book.js';
 import { BusyCallers } from './busy-callers.js';
 import { ask, mayStore, step } from './calls.js';
+import { ConfirmingReply } from './confirming.js';
 import { beginEarly } from './early-begin.js';
 import { failureOfDeath, isCrashLoop, PAST_DEADLINE } from './failures.js';
 import { Finished } from './finished.js';
@@ -129,7 +130,11 @@ export class Tasks implements TaskHooks, Library {
   }
 
   /** Carries out a call for a mailbox of this shard. */
-  answer(query: TaskQuery, reply: Reply): void {
+  answer(query: TaskQuery, given: Reply): void {
+    const home = this.#table.named(query.mailbox)?.home;
+    const reply = home?.notice.placement
+      ? new ConfirmingReply(home, query.call.call === 'read', given)
+      : given;
     try {
       this.#carryOut(query, reply);
     } catch (error) {
@@ -167,6 +172,11 @@ export class Tasks implements TaskHooks, Library {
       throw new FlowbusError('MAILBOX_UNAVAILABLE');
     this.exchange.tick();
     const book = this.#bookOf(home);
+    if (home.replica?.hasUncopied) {
+      // This also asks for the copy at once.
+      book.checkWritable();
+      throw new FlowbusError('MAILBOX_UNAVAILABLE');
+    }
     if (this.#unflushed.has(book)) throw new FlowbusError('MAILBOX_UNAVAILABLE');
     this.busyCallers.note(mailbox, caller.name);
     if (call.call === 'read' && caller.name === BUS_NAME)
@@ -214,10 +224,14 @@ export class Tasks implements TaskHooks, Library {
       throw new FlowbusError('OVERLOADED', 'Too many lists of tasks are being made. Try again.');
     this.#lists++;
     try {
-      return await this.exchange.chores.run('listing tasks', pageOfShard(this.#books.values(), query));
+      return await this.exchange.chores.run('listing tasks', pageOfShard(this.#servedBooks(), query));
     } finally {
       this.#lists--;
     }
+  }
+
+  *#servedBooks(): Generator<Book> {
+    for (const book of this.#books.values()) if (!book.home.isRestoring) yield book;
   }
 
   doneIn(home: Home): CapabilityUsage['done'] {
@@ -386,7 +400,7 @@ export class Tasks implements TaskHooks, Library {
   }
 
   #settle(book: Book, task: Task): void {
-    if (book.home.isRestoring) {
+    if (book.home.isRestoring || book.home.replica?.hasUncopied) {
       this.#stuck.add(task);
       return;
     }

@@ -2,19 +2,19 @@
  * Copies of mailboxes that live on other nodes. A copy is only journal records, with no queue and no
  * consumers. Its home sends each message with its offset, and reports which messages have left.
  *
- * When the home's node is lost, the copy becomes the mailbox with a higher epoch, much as after a restart.
- * That happens only while this node hears a majority, see cluster/majority.ts.
+ * When the home's node is lost, the copy becomes a candidate, and asks for a vote: see placements.ts. A copy without a
+ * placement, as beside nodes of an earlier release, takes over by itself while its node hears a majority.
  */
 
 import { type ErrorCode, FlowbusError } from '../../../lib/errors.js';
 import { LargeMap } from '../../../lib/large-map.js';
-import { mailboxName } from '../../../lib/mailbox.js';
 import { Fifo } from '../../../lib/queues/fifo.js';
 import { idOfFrame } from '../../../lib/wire/delivery.js';
 import { endOfExtension } from '../../../lib/wire/extensions.js';
-import type { CopyRequest, HomeRecord } from '../../control/consume-spec.js';
+import { type CopyRequest, type HomeRecord, nameOfCopy } from '../../control/consume-spec.js';
 import { handleOf, type MailboxNotice, numberOfHandle } from '../../control/mailbox-notice.js';
 import { encodeControlMessage } from '../../control/messages.js';
+import { hasQuorum, memberOf, type Placement, supersedes } from '../../control/placement.js';
 import { appendWithAttempts, type MailboxKeeper } from '../../journal/compaction.js';
 import type { Journal } from '../../journal/journal.js';
 import { inPieces, LONG_STEP, type Steps } from '../../queues/chores.js';
@@ -28,6 +28,7 @@ import type { MailboxRef } from '../mailbox-ref.js';
 import type { Destination } from '../pending-write.js';
 import type { RecoveredMailbox } from '../recovery.js';
 import { PassedLeases } from './passed-leases.js';
+import { randomId } from './placements.js';
 import type { Relocation } from './relocation.js';
 
 /** A copy takes over if its home stays silent this long (ms) after this process or the gateway started. */
@@ -60,8 +61,8 @@ export class Copy implements MailboxKeeper, Destination {
   trimmed: Promise<void> | null = null;
   /** Null unless its home stops or retires with jobs in flight. */
   leases: PassedLeases | null = null;
-  /** Whether the last handover has made it the mailbox. Null before the first. */
-  handover: Promise<boolean> | null = null;
+  /** Whether the last request has worked. Null if that did not have to wait for the disk. */
+  outcome: Promise<boolean> | null = null;
   /** Offsets that still have to be removed. */
   readonly #unwanted = new Fifo<OffsetRange>();
   /** One more than the newest offset that its home had at the last request, or 0 if that message has left. */
@@ -92,9 +93,17 @@ export class Copy implements MailboxKeeper, Destination {
 
   /** The record of the mailbox that it becomes when it takes over. */
   get recordAsHome(): HomeRecord {
-    const { name, kind, pattern, wish, epoch, nextOffset } = this.record;
+    const { name, kind, pattern, wish, epoch, nextOffset, placement } = this.record;
     const end = Math.max(nextOffset, this.byOffset.end);
-    return { name, kind, pattern, wish, epoch: epoch + 1, nextOffset: end + TAKEN_OVER };
+    const record = { name, kind, pattern, wish, epoch: epoch + 1, nextOffset: end + TAKEN_OVER };
+    return placement === undefined
+      ? record
+      : { ...record, epoch: placement.epoch, placement, store: this.notice.store };
+  }
+
+  /** Its placement names it, so it has every acked message. */
+  get isNamed(): boolean {
+    return this.record.placement?.copyStore === this.notice.store;
   }
 
   /** The newest message that its home has named has not arrived. False after a restart, which forgets that. */
@@ -117,7 +126,10 @@ export class Copy implements MailboxKeeper, Destination {
     const { lastChange } = this.#exchange.wall;
     const clock = lastChange === this.#writtenChange ? undefined : lastChange;
     this.#writtenChange = lastChange;
-    this.#journal.mailbox(this.number, JSON.stringify({ ...this.record, clock }));
+    this.#journal.mailbox(
+      this.number,
+      JSON.stringify({ ...this.record, copyStore: this.notice.store, clock }),
+    );
     this.segment = this.#journal.segment;
   }
 
@@ -219,8 +231,11 @@ export class Copies {
   readonly #ids: IdBudget;
   /** By number; bounded by MAX_MAILBOXES. */
   readonly #all = new LargeMap<number, Copy>();
-  /** By the name of the copy, which includes the node of its home. */
-  readonly #byName = new LargeMap<string, Copy>();
+  /** By the name of the mailbox. Each of its homes may have a copy here. */
+  readonly #byMailbox = new LargeMap<string, readonly Copy[]>();
+  /** New copies whose home was lost. They ask whether a vote has named them. */
+  readonly #undecided = new Set<Copy>();
+  #disk = '';
   #journal: Journal | null = null;
   isRetired = false;
   /** The number of requests that homes have sent. */
@@ -241,7 +256,8 @@ export class Copies {
     this.#ids = ids;
   }
 
-  open(journal: Journal): void {
+  open(journal: Journal, disk: string): void {
+    this.#disk = disk;
     this.#journal = journal;
   }
 
@@ -302,12 +318,16 @@ export class Copies {
     { record, keeps, takesOver = false, whole, isFresh = false, leases }: CopyRequest,
     home: number,
   ): number | null {
-    let copy = this.#byName.get(nameOf(record));
+    const { placement } = record;
+    if (placement !== undefined) this.placed(placement);
+    let copy = this.#copyOf(record);
     if (copy?.isKnownOn(record.disk) === false) {
       // The node lost its disk unnoticed. Only this copy has the acked messages, so it takes over.
       this.#takeOver(copy);
       throw new FlowbusError('MAILBOX_UNAVAILABLE');
     }
+    if (supersedes(copy?.record.placement, placement) && keeps !== null)
+      throw new FlowbusError('MAILBOX_UNAVAILABLE');
     // The request may have reached a node that does not have the whole copy.
     if (takesOver && copy?.notice.epoch !== whole) throw new FlowbusError('MAILBOX_UNAVAILABLE');
     if (keeps === null) {
@@ -321,6 +341,13 @@ export class Copies {
       return copy.notice.handle;
     }
     if (!takesOver && this.#relocation.isSuperseded(record)) throw new FlowbusError('MAILBOX_UNAVAILABLE');
+    if (placement !== undefined && !this.#relocation.markFormat())
+      throw new FlowbusError('MAILBOX_UNAVAILABLE');
+    if (copy?.record.placement !== undefined && copy.record.placement.id !== placement?.id) {
+      // The home has removed the mailbox, and created it again.
+      this.#end(copy);
+      copy = undefined;
+    }
     if (copy === undefined) {
       if (this.isRetired) throw new FlowbusError('MAILBOX_UNAVAILABLE');
       copy = this.#add(this.#relocation.allot(), record, new RecentIds(this.#ids));
@@ -336,7 +363,11 @@ export class Copies {
     if (!takesOver) copy.leases = null;
     copy.keep(keeps);
     copy.write();
-    if (takesOver) copy.handover = this.#acceptHandover(copy, isFresh);
+    if (takesOver) copy.outcome = this.#acceptHandover(copy, isFresh);
+    // A vote may name this copy although no message has made the journal flush its record.
+    else if (placement !== undefined && !copy.isNamed)
+      copy.outcome = new Promise((resolve) => this.#relocation.secure(resolve));
+    else copy.outcome = null;
     return copy.notice.handle;
   }
 
@@ -358,22 +389,44 @@ export class Copies {
     );
   }
 
-  /** Why the copy with this handle has not taken over at its home's request. Null if it has. */
+  /** Why the last request for the copy with this handle has failed, or null. */
   async refusalOf(handle: number): Promise<ErrorCode | null> {
-    return (await this.find(numberOfHandle(handle))?.handover) === false ? 'MAILBOX_UNAVAILABLE' : null;
+    return (await this.find(numberOfHandle(handle))?.outcome) === false ? 'MAILBOX_UNAVAILABLE' : null;
   }
 
   /**
    * Handles the announcement of a home. A higher epoch on the same disk means that it has another copy now.
    */
   announced({ notice }: MailboxRef): void {
-    const copy = this.#byName.get(mailboxName('copy', notice.node, notice.name));
+    const copy = this.#copyOf({ name: notice.name, copyOf: notice.node, store: notice.store });
+    if (copy?.record.placement !== undefined) {
+      const isCreatedAgain =
+        (notice.placement?.id ?? '') > copy.record.placement.id && copy.isKnownOn(notice.disk);
+      if (isCreatedAgain) this.#end(copy);
+      return;
+    }
     if (copy === undefined || notice.epoch < copy.record.epoch) return;
     // A home that restarts while it fills a copy may plan the same epoch for one on another node.
     const isStray = notice.copyOn !== undefined && notice.copyOn !== copy.notice.node;
     if (notice.epoch === copy.record.epoch && !(isStray && copy.isKnownOn(notice.disk))) return;
     if (copy.isKnownOn(notice.disk)) this.#end(copy);
     else this.#takeOver(copy);
+  }
+
+  /** A placement has won. It ends the copies of earlier epochs, except the one that it names. */
+  placed(placement: Placement): void {
+    for (const copy of this.#byMailbox.get(placement.name) ?? []) {
+      const isNamed = placement.copyStore === copy.notice.store;
+      const before = copy.record.placement;
+      if (before === undefined ? !isNamed || !this.#relocation.markFormat() : !supersedes(placement, before))
+        continue;
+      if (isNamed) {
+        copy.record = { ...copy.record, placement, epoch: placement.epoch };
+        copy.write();
+        this.#exchange.turn.unsettle();
+        if (this.#hasLostHome(copy)) this.#undecided.add(copy);
+      } else this.#end(copy);
+    }
   }
 
   /** Promotes the copies of a lost node's mailboxes. */
@@ -384,8 +437,12 @@ export class Copies {
   /** Handles the control message `majority`. */
   heardMajority(awaited: readonly string[] | null): void {
     this.#awaited = awaited;
+    if (awaited !== null) this.reachChanged();
+  }
+
+  reachChanged(): void {
     // No request precedes -1, so this makes no new orphans.
-    if (awaited !== null) this.#exchange.chores.start('takeover of mailboxes', this.#promoteSilent(-1, null));
+    this.#exchange.chores.start('takeover of mailboxes', this.#promoteSilent(-1, null));
   }
 
   /**
@@ -401,6 +458,8 @@ export class Copies {
     for (const copy of this.#halfFilled.keys())
       if (copy.isEnded || !copy.isOrphan) this.#halfFilled.delete(copy);
       else this.#takeOver(copy);
+    if (this.#undecided.size > 0)
+      this.#exchange.chores.background('copies without a home', this.#askUndecided());
     let question = -1;
     while (now - (this.#silences.first()?.since ?? now) > SILENCE)
       question = this.#silences.shift()!.question;
@@ -416,30 +475,94 @@ export class Copies {
     let count = 0;
     for (const copy of this.#all.values()) {
       const { copyOf } = copy.record;
-      copy.isOrphan ||= copy.lastQuestion <= question && (node === null || copyOf === node);
-      const isDue = copy.isOrphan && this.#awaited?.includes(copyOf!) === false;
+      copy.isOrphan ||=
+        copy.lastQuestion <= question && (node === null || (copyOf === node && !copy.record.placement));
+      const isDue =
+        copy.record.placement === undefined
+          ? copy.isOrphan && this.#awaited?.includes(copyOf!) === false
+          : this.#hasLostHome(copy);
       if (isDue) this.#takeOver(copy);
       yield isDue && ++count % TAKEOVERS_PER_TURN === 0 ? LONG_STEP : undefined;
     }
   }
 
+  *#askUndecided(): Steps {
+    for (const copy of [...this.#undecided]) {
+      this.#undecided.delete(copy);
+      if (!copy.isEnded) this.#stand(copy);
+      yield;
+    }
+  }
+
+  #hasLostHome(copy: Copy): boolean {
+    const { copyOf, disk } = copy.record;
+    return this.#relocation.placements.isGone(memberOf(copyOf!, disk!)) || this.#isAbandoned(copy);
+  }
+
+  /** Its home's node is there, but no node has the mailbox. It was removed unnoticed, or its journal was damaged. */
+  #isAbandoned({ isOrphan, record }: Copy): boolean {
+    const { present, hearsAll } = this.#relocation.placements.reach;
+    return (
+      isOrphan &&
+      hearsAll &&
+      present.includes(memberOf(record.copyOf!, record.disk!)) &&
+      !this.#relocation.knows(record.name)
+    );
+  }
+
+  /** A candidate never confirms a message again, so a copy becomes one only if it can win. */
+  #stand(copy: Copy): void {
+    const { placements } = this.#relocation;
+    const placement = copy.record.placement!;
+    if (!this.#hasLostHome(copy)) return;
+    if (copy.isNamed) {
+      if (!hasQuorum(placement, placements.reach)) return;
+      this.onTakeover(copy.record.copyOf!);
+      this.#promote(copy);
+    } else if (this.#isAbandoned(copy)) this.#end(copy);
+    else {
+      placements.confirm(placement);
+      this.#undecided.add(copy);
+    }
+  }
+
+  #copyOf({ name, copyOf, store }: Pick<HomeRecord, 'name' | 'copyOf' | 'store'>): Copy | undefined {
+    return this.#byMailbox
+      .get(name)
+      ?.find(({ record }) => record.copyOf === copyOf && record.store === store);
+  }
+
+  #unlist(copy: Copy): void {
+    const { name } = copy.record;
+    const others = this.#byMailbox.get(name)!.filter((other) => other !== copy);
+    if (others.length === 0) this.#byMailbox.delete(name);
+    else this.#byMailbox.set(name, others);
+    this.#all.delete(copy.number);
+  }
+
   #add(number: number, record: HomeRecord, recent: RecentIds): Copy {
     const notice: MailboxNotice = {
       handle: handleOf(this.#exchange.settings.slot, number),
-      name: nameOf(record),
+      name: nameOfCopy(record),
       kind: 'copy',
       pattern: record.pattern,
       // The home uses the epoch to tell this copy from an earlier one.
       epoch: Date.now(),
       node: this.#exchange.settings.node,
+      disk: this.#disk,
+      store: record.copyStore ?? randomId(),
     };
     const copy = new Copy(this.#exchange, this.#journal!, number, notice, record, recent);
     this.#all.set(number, copy);
-    this.#byName.set(notice.name, copy);
+    this.#byMailbox.set(record.name, [...(this.#byMailbox.get(record.name) ?? []), copy]);
     return copy;
   }
 
   #takeOver(copy: Copy): void {
+    if (copy.record.placement !== undefined) {
+      this.#stand(copy);
+      return;
+    }
     copy.isOrphan = true;
     if (this.#awaited === null) return;
     if (this.#relocation.hasNewerCopy(copy.record)) {
@@ -471,24 +594,18 @@ export class Copies {
   }
 
   #promote(copy: Copy, isFresh = false): void {
-    this.#all.delete(copy.number);
-    this.#byName.delete(copy.notice.name);
+    this.#unlist(copy);
     copy.writeClockChange();
     copy.isEnded = true;
-    this.#relocation.promote(copy, isFresh);
+    this.#relocation.succession.promote(copy, isFresh);
   }
 
   #end(copy: Copy): void {
-    this.#all.delete(copy.number);
-    this.#byName.delete(copy.notice.name);
+    this.#unlist(copy);
     copy.isEnded = true;
     this.#exchange.chores.start('removing a copy', copy.discard());
     copy.recent.clear();
     this.#journal!.closed(copy.number);
     this.#relocation.announce([], [copy.notice.handle]);
   }
-}
-
-function nameOf({ copyOf, name }: HomeRecord): string {
-  return mailboxName('copy', copyOf!, name);
 }

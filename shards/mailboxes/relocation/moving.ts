@@ -92,8 +92,8 @@ export class Mover {
   #step(move: Move): boolean {
     const { home } = move;
     const to = this.#table.named(home.notice.name);
-    if (to === undefined || to.home === home) {
-      // This home ranks highest again.
+    if (to === undefined || to.home === home || !this.#relocation.has(home)) {
+      // This home ranks highest again, or was deleted.
       if (move.inTransit === 0) this.#moves.delete(home);
       return false;
     }

@@ -1,8 +1,10 @@
 /**
- * The mailboxes of a slot as part of a cluster. This class connects five parts:
+ * The mailboxes of a slot as part of a cluster. This class connects these parts:
  *
  *   replication.ts  keeps a copy of each mailbox here on another node
  *   copies.ts       holds the copies of other nodes' mailboxes, which take over when their node is lost
+ *   placements.ts   asks for the votes that decide each change of a home or a copy
+ *   succession.ts   turns a copy into the home, and follows the outcome of a vote
  *   moving.ts       empties a home that another home of the same name outranks
  *   transfers.ts    hands mailboxes over to other nodes
  *   retiring.ts     has all of them handed over when this node leaves the cluster
@@ -11,8 +13,9 @@
 import type { ErrorCode } from '../../../lib/errors.js';
 import type { HomeRecord } from '../../control/consume-spec.js';
 import type { MailboxNotice } from '../../control/mailbox-notice.js';
-import { encodeControlMessage } from '../../control/messages.js';
-import type { Steps } from '../../queues/chores.js';
+import { type ControlMessage, encodeControlMessage } from '../../control/messages.js';
+import { NO_REACH, type Placement, type Reach, supersedes } from '../../control/placement.js';
+import { Format } from '../../journal/lock.js';
 import type { MailboxEntry } from '../../queues/mailbox/mailbox-entry.js';
 import type { IdBudget } from '../../queues/recent-ids.js';
 import type { Exchange } from '../../routing/exchange.js';
@@ -27,12 +30,16 @@ import type { Mailboxes } from '../mailboxes.js';
 import type { PendingWrite } from '../pending-write.js';
 import { Copies, type Copy } from './copies.js';
 import { Mover } from './moving.js';
+import { Placements } from './placements.js';
 import { Replication } from './replication.js';
 import { Retiring } from './retiring.js';
+import { Succession } from './succession.js';
 import { Transfers } from './transfers.js';
 
 export class Relocation {
   readonly copies: Copies;
+  readonly placements: Placements;
+  readonly succession: Succession;
   /** Null outside a cluster. */
   replication: Replication | null = null;
   retiring: Retiring | null = null;
@@ -44,7 +51,6 @@ export class Relocation {
   readonly #exchange: Exchange;
   readonly #table: MailboxTable;
   readonly #homes: Homes;
-  readonly #integrity: Integrity;
   readonly #mailboxes: Mailboxes;
 
   constructor(
@@ -58,9 +64,10 @@ export class Relocation {
     this.#exchange = exchange;
     this.#table = table;
     this.#homes = homes;
-    this.#integrity = integrity;
     this.#mailboxes = mailboxes;
     this.copies = new Copies(exchange, ids, this);
+    this.placements = new Placements(exchange);
+    this.succession = new Succession(exchange, table, homes, integrity, mailboxes);
   }
 
   /**
@@ -111,9 +118,44 @@ export class Relocation {
     this.#exchange.gateway?.tell(encodeControlMessage({ t: 'counts', counts }));
   }
 
-  /** Starts replication if this home ranks highest. `wasThere`: an unknown copy from earlier may exist. */
+  /** Handles the gateway's messages about votes, and ignores all others. */
+  heard(message: ControlMessage): void {
+    if (message.t === 'reach') this.#setReach(message.reach);
+    else if (message.t === 'confirmed') this.placements.confirmed(message.ref);
+    else if (message.t === 'placed' && this.#mailboxes.isOpen) this.succession.placed(message.placement);
+  }
+
+  #setReach(reach: Reach): void {
+    this.placements.reach = reach;
+    if (!this.#mailboxes.isOpen) return;
+    this.retiring?.heardReach(reach);
+    this.replication?.reachChanged();
+    this.copies.reachChanged();
+  }
+
+  /** A node that no longer runs with `replicas: 2` takes no part in votes. */
+  recovered(record: HomeRecord): HomeRecord {
+    return this.#isReplicated ? record : { ...record, placement: undefined, store: undefined };
+  }
+
+  /** Call this before a placement is stored. Returns false if it must not be. */
+  markFormat(): boolean {
+    return this.#isReplicated && this.#mailboxes.writer.tryRaiseFormat(Format.placed);
+  }
+
+  has(home: Home): boolean {
+    return this.#homes.find(home.number) === home;
+  }
+
+  /** Whether a mailbox of this name may exist. */
+  knows(name: string): boolean {
+    return !this.#table.isComplete || this.#table.named(name) !== undefined;
+  }
+
+  /** Starts replication if this home ranks highest, or is a candidate. `wasThere`: an unknown copy from earlier may exist. */
   replicate(home: Home, wasThere = false): void {
-    if (this.#isReplicated && this.#table.named(home.notice.name)?.home === home)
+    if (home.isRestoring) this.succession.addCandidate(home);
+    if (this.#isReplicated && (home.isRestoring || this.#table.named(home.notice.name)?.home === home))
       this.replication?.begin(home, wasThere);
   }
 
@@ -134,10 +176,12 @@ export class Relocation {
       this.#mailboxes.tasks.reopen(first.home);
       this.replicate(first.home, true);
     }
+    for (let ref: MailboxRef | null = first; ref !== null; ref = ref.rival)
+      if (ref.notice.placement !== undefined) this.succession.placed(ref.notice.placement);
     this.replication?.announced(first);
     this.copies.announced(first);
     for (let { rival } = first; rival !== null; rival = rival.rival)
-      if (rival.home !== null) this.#outranked(rival.home);
+      if (rival.home?.isShut === false) this.#outranked(rival.home);
   }
 
   /**
@@ -152,9 +196,16 @@ export class Relocation {
    * Whether another node's home has reached the epoch for which this one asks for a copy. A home that returns
    * from a partition may not know of the takeover yet. With a new copy it would serve again, and could win.
    */
-  isSuperseded({ name, copyOf, epoch }: HomeRecord): boolean {
+  isSuperseded({ name, copyOf, epoch, placement }: HomeRecord): boolean {
+    if (placement !== undefined) return this.#hasSuccessor(placement);
     const first = this.#table.named(name)?.notice;
     return first !== undefined && first.node !== copyOf && first.epoch >= epoch;
+  }
+
+  #hasSuccessor(placement: Placement): boolean {
+    for (let ref = this.#table.named(placement.name) ?? null; ref !== null; ref = ref.rival)
+      if (supersedes(ref.notice.placement, placement)) return true;
+    return false;
   }
 
   /** Whether the home of this copy made a newer one. `Copies.announced` misses that if the home is outranked. */
@@ -185,6 +236,7 @@ export class Relocation {
   }
 
   gatewayLost(): void {
+    this.placements.reach = NO_REACH;
     this.copies.gatewayLost(this.#exchange.clock);
     this.replication?.gatewayLost();
   }
@@ -193,26 +245,46 @@ export class Relocation {
   check(): void {
     this.copies.check(this.#exchange.clock);
     this.replication?.check();
+    this.placements.check();
+    this.succession.check();
     this.#mover?.check();
     this.transfers?.check();
     if (this.retiring !== null) this.#tellCounts(false);
   }
 
-  /** Stops deliveries and new messages in an outranked home, and starts to move its messages. */
+  /** Moves the messages of an outranked home, unless a vote has given them to a successor. */
   #outranked(home: Home): void {
-    if (!home.isOutranked) {
-      home.isOutranked = true;
-      this.#mailboxes.tasks.close(home);
-      // The copy stays until this home is empty.
-      this.replication?.release(home);
-      this.#mailboxes.vacate(home);
-      if (home.isHandedOver) {
-        home.takenOverBy = home.replica?.copyId ?? null;
-        home.replica = null;
-      }
-      this.#mailboxes.writer.fanOut.finishFor(home.number);
+    const { placement } = home.notice;
+    if (placement !== undefined && !home.isHandedOver && this.#hasSuccessor(placement)) this.discard(home);
+    else {
+      this.#stop(home);
+      this.#mover?.begin(home);
     }
-    this.#mover?.begin(home);
+  }
+
+  /** Deletes a home or candidate that has lost a vote. The winner has all its acked messages. */
+  discard(home: Home): void {
+    home.isHandedOver = true;
+    this.#stop(home);
+    // A home that was outranked before may still have consumers, and a copy.
+    this.#mailboxes.vacate(home);
+    this.movedAway(home);
+    this.#exchange.chores.start('deleting an outdated home', home.purge(true));
+  }
+
+  /** Stops deliveries and new messages. */
+  #stop(home: Home): void {
+    if (home.isOutranked) return;
+    home.isOutranked = true;
+    this.#mailboxes.tasks.close(home);
+    // The copy stays until this home is empty.
+    this.replication?.release(home);
+    this.#mailboxes.vacate(home);
+    if (home.isHandedOver) {
+      home.takenOverBy = home.replica?.copyId ?? null;
+      home.replica = null;
+    }
+    this.#mailboxes.writer.fanOut.finishFor(home.number);
   }
 
   /** Returns a number for a new mailbox or copy. Throws LIMIT_REACHED. */
@@ -229,37 +301,6 @@ export class Relocation {
   /** See `Mailboxes.secure`. */
   secure(done: (isSafe: boolean) => void): void {
     this.#mailboxes.secure(done);
-  }
-
-  /** Turns a copy into the mailbox. `isFresh`: no consumer has seen any of its messages. */
-  promote(copy: Copy, isFresh: boolean): void {
-    this.#exchange.chores.start('takeover of a mailbox', this.#restore(copy, isFresh));
-  }
-
-  /** Announces the new home only when it has all messages, so that no later message overtakes them. */
-  *#restore(copy: Copy, isFresh: boolean): Steps {
-    const { number, recordAsHome: record, recent } = copy;
-    const home = this.#homes.addUnlisted(number, record, record.epoch, recent);
-    home.isRestoring = true;
-    home.write();
-    yield* copy.trim();
-    for (const entry of copy.drain()) {
-      // The old home may have delivered it.
-      if (!isFresh) entry.repeated = true;
-      entry.heir = copy.leases?.holderOf(entry.offset) ?? null;
-      home.takeBack(entry, this.#exchange.wall.now(), this.#integrity);
-      this.#mailboxes.touch(home);
-      yield;
-    }
-    yield* this.#mailboxes.tasks.restore(home);
-    home.isRestoring = false;
-    home.awaitConsumers();
-    this.#table.add(home.notice, home);
-    this.#mailboxes.host.announce([home.notice], []);
-    this.#mailboxes.touch(home);
-    this.replicate(home);
-    // Another home may already outrank this one, and will not be announced again.
-    this.announced(this.#table.named(record.name)!);
   }
 
   /** The message need not wait for its copy any longer, and may be delivered. */

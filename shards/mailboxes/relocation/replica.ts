@@ -32,9 +32,10 @@ export class CopyStream {
     this.entries = this.#walk(replica);
   }
 
-  *#walk({ home, held }: MailboxReplica): Generator<MailboxEntry> {
+  *#walk({ home, held, isStopped }: MailboxReplica): Generator<MailboxEntry> {
     yield* home.mailbox.entries();
     this.part = 'held';
+    if (isStopped) return;
     for (const entry of held.keys()) {
       this.lastHeld = entry.offset;
       yield entry;
@@ -63,6 +64,12 @@ export class MailboxReplica {
   stream: CopyStream | null = null;
   /** The copy has every message of the mailbox. */
   isWhole = false;
+  /** The home acks nothing more before its next placement, so held messages are not sent. See placements.ts. */
+  isStopped: boolean;
+  /** After a restart, the mailbox may have messages that never reached the copy. Nobody may rely on those yet. */
+  hasUncopied: boolean;
+  /** Another home may have taken over, so this one hands out no jobs. */
+  isInDoubt: boolean;
   /** Since when the copy is not whole (monotonic ms). */
   brokenSince: number;
   askedAt = Number.NEGATIVE_INFINITY;
@@ -84,7 +91,8 @@ export class MailboxReplica {
   waiting: Waiting[] = [];
   /**
    * Once the copy is whole the mailbox's epoch rises by this much, which ends all earlier copies. Each new copy adds
-   * 1, because a copy that was given up half filled already has the epoch that was planned for it.
+   * 1, because a copy that was given up half filled already has the epoch that was planned for it. With a
+   * placement it stays 0, because only a vote raises the epoch.
    */
   rise: number;
   /** The requests since it was last whole that have brought no usable answer. Each may have made a stray copy. */
@@ -101,12 +109,19 @@ export class MailboxReplica {
     this.#withGone = withGone;
     this.brokenSince = now;
     this.heardAt = now;
-    this.rise = wasThere ? 1 : 0;
+    const { placement } = home.notice;
+    this.rise = wasThere && placement === undefined ? 1 : 0;
+    this.isStopped = wasThere && placement !== undefined;
+    // A candidate wins only with a copy of all that it has.
+    this.hasUncopied = this.isStopped && !home.isRestoring;
+    this.isInDoubt = placement?.witness != null;
   }
 
   /** Whether a publisher, a consumer or a held message waits for the copy. */
   get isAwaited(): boolean {
-    return this.isWanted || this.held.size > 0 || this.ready.length > 0;
+    const { mailbox, consumers } = this.home;
+    const holdsJobsBack = this.isInDoubt && mailbox.waiting > 0 && consumers.size > 0;
+    return this.isWanted || this.held.size > 0 || this.ready.length > 0 || holdsJobsBack;
   }
 
   /**

@@ -4,15 +4,18 @@
  * An assured message is acked and delivered only when the copy has it, so it survives the loss of either
  * node. A message that leaves the mailbox also leaves the copy. A mailbox without a copy asks the gateway for
  * one. Meanwhile publishes wait for `COPY_WAIT`, and are then refused.
+ *
+ * Once a mailbox has a placement, a new copy counts only after a vote: see placements.ts.
  */
 
 import { LargeMap, LargeSet } from '../../../lib/large-map.js';
 import { mailboxName } from '../../../lib/mailbox.js';
 import { ACK_SIZE, nackPayload, writeAck } from '../../../lib/wire/delivery.js';
 import { writeU32 } from '../../../lib/wire/frame.js';
-import type { CopyRequest, HomeRecord } from '../../control/consume-spec.js';
+import { type CopyRequest, type HomeRecord, nameOfCopy, sourceOf } from '../../control/consume-spec.js';
 import { encodeControlMessage } from '../../control/messages.js';
 import { PendingRequests } from '../../control/pending-requests.js';
+import { hasQuorum, memberOf, nodeOf } from '../../control/placement.js';
 import { RecordKind } from '../../links/links.js';
 import { atOnce, type Steps } from '../../queues/chores.js';
 import { EntryState, type MailboxEntry } from '../../queues/mailbox/mailbox-entry.js';
@@ -28,6 +31,7 @@ import type { PendingWrite } from '../pending-write.js';
 import { LEASES_PER_REQUEST, leasesOf, MAX_LEASE_REQUESTS } from './passed-leases.js';
 import type { Relocation } from './relocation.js';
 import { CopyStream, MailboxReplica, SILENCE } from './replica.js';
+import { isCandidate } from './succession.js';
 
 /** Messages in transit to copies that are not whole yet. All these copies share the window. */
 const WINDOW = 1024;
@@ -42,6 +46,10 @@ const MAX_ENDED = 1024;
 const RETRY = 500;
 /** A restarted gateway has this long (ms) to bring the news that a handover has worked. */
 const RELINK_WAIT = 5000;
+/** A copy that takes over fills a copy of its own first. Its old home expects at least this many bytes per ms. */
+const SLOWEST_FILL = 2000;
+/** A proposal that has not won is repeated after this time (ms), plus up to as much at random. */
+const VOTE_WAIT = 1000;
 /** The upper limit for the doubling of `SILENCE`. */
 const MAX_SILENCE = 16_000;
 /** The most runs of finished offsets in one record. */
@@ -61,7 +69,7 @@ export class Replication {
   readonly #questions: PendingRequests<MailboxReplica>;
   /** Ended copies by name. Their nodes may have missed the request to end them. */
   readonly #ended = new Map<string, HomeRecord>();
-  /** The handovers whose answer was lost with the gateway, each with the end of its wait. Until then nobody is served here. */
+  /** The handovers whose outcome is unknown, each with the end of its wait. Until then nobody is served here. */
   readonly #unsettled = new Map<MailboxReplica, number>();
   /** The periodic check looks only at these replicas. They wait for an answer, or an agent waits for them. */
   readonly #watched = new Set<MailboxReplica>();
@@ -108,7 +116,7 @@ export class Replication {
     const name = this.#nameOf(home);
     const ended = this.#ended.get(name);
     this.#ended.delete(name);
-    if (ended !== undefined && home.notice.epoch <= ended.epoch) {
+    if (ended !== undefined && home.notice.placement === undefined && home.notice.epoch <= ended.epoch) {
       // A copy of the previous mailbox of this name may be unreachable. The higher epoch will end it.
       home.notice = { ...home.notice, epoch: ended.epoch };
       this.#relocation.raise(home);
@@ -129,6 +137,30 @@ export class Replication {
     this.#ask(replica);
   }
 
+  /** The home has a new placement. It acks again once the copy that this names has answered. */
+  placed(replica: MailboxReplica): void {
+    this.#broken(replica);
+    replica.isStopped = isCandidate(replica.home.notice);
+    replica.rise = 0;
+    replica.unanswered = 0;
+    replica.prefer = null;
+    replica.avoid = null;
+    this.#ask(replica);
+  }
+
+  /** Calls back with true if the mailbox had no other home at the time of this call. */
+  confirm(home: Home, done: (isCurrent: boolean) => void): void {
+    const { placement } = home.notice;
+    const { placements } = this.#relocation;
+    if (placement!.witness !== null && !hasQuorum(placement!, placements.reach)) done(false);
+    else
+      placements.confirm(placement!, (isCurrent) => {
+        // The question may have crossed a vote that this home has won.
+        if (!isCurrent && home.notice.placement !== placement) this.confirm(home, done);
+        else done(isCurrent);
+      });
+  }
+
   /** Stops waiting for the copy of an outranked or closing home. Held messages enter the mailbox. */
   release(home: Home): void {
     const { replica } = home;
@@ -144,6 +176,7 @@ export class Replication {
     }
     this.#queued.delete(replica);
     this.#filling.delete(replica);
+    this.#unsettled.delete(replica);
   }
 
   /** The copy is not needed any more: the home is closed, or its transfer is dropped. */
@@ -151,7 +184,8 @@ export class Replication {
     const { replica } = home;
     if (replica === null) return;
     // After a restart it may have a copy that it has not asked for yet.
-    const mayHaveCopy = replica.place !== null || (replica.rise > 0 && this.#queued.has(replica));
+    const mayHaveCopy =
+      replica.place !== null || replica.isStopped || (replica.rise > 0 && this.#queued.has(replica));
     this.release(home);
     home.replica = null;
     if (mayHaveCopy) this.#endCopy(home);
@@ -221,8 +255,9 @@ export class Replication {
       }
       replica.held.set(entry, pendingWrite);
     }
-    const { stream } = replica;
-    if (stream === null) return;
+    const { stream, home } = replica;
+    // A candidate takes nothing from its old home. Live messages follow when it has won, see moving.ts.
+    if (stream === null || (home.isHandedOver && home.notice.placement)) return;
     // Otherwise the stream reaches the message later, which keeps the order.
     if (stream.part === 'over' || (stream.part === 'held' && pendingWrite === null))
       this.#send(replica, stream, entry, false);
@@ -230,7 +265,7 @@ export class Replication {
 
   /** Makes a duplicate publish wait, because its original may not be copied yet. */
   repeated(replica: MailboxReplica, pendingWrite: PendingWrite): void {
-    if (replica.held.size === 0) return;
+    if (replica.held.size === 0 && !replica.hasUncopied) return;
     pendingWrite.awaits++;
     replica.waiting.push({ pendingWrite, below: replica.home.mailbox.nextOffset });
   }
@@ -242,9 +277,10 @@ export class Replication {
     const replica = this.#replicas.get(name);
     if (replica === undefined) this.#endStrayCopy(name);
     const ended = this.#ended.get(name);
-    if (ended !== undefined && !this.#livesBeside(ended.name))
+    if (ended !== undefined && !this.#livesBeside(ended))
       this.#tell(0, { record: ended, keeps: null, avoid: null });
     if (replica === undefined || replica.asking !== 0 || replica.place?.notice.node !== node) return;
+    if (this.#unsettled.has(replica)) return;
     this.#broken(replica);
     this.#askOrQueue(replica);
   }
@@ -270,28 +306,45 @@ export class Replication {
     if (replica?.asking !== ref) return;
     replica.asking = 0;
     if (replica.home.isHandedOver) {
-      // A copy that has taken over announces itself, so only a refusal needs handling.
+      const { notice, mailbox } = replica.home;
+      // A copy that has taken over announces itself. A candidate may die or be cut off before that.
       if (code !== null) this.#keep(replica);
+      else if (notice.placement !== undefined)
+        this.#unsettled.set(replica, this.#exchange.clock + RELINK_WAIT + mailbox.bytes / SLOWEST_FILL);
       return;
     }
     this.#wasRefused = code !== null;
     const place = code === null ? this.#table.find(handle) : undefined;
-    if (place === undefined) return;
+    if (place === undefined) {
+      // The node may have refused because it knows a later placement.
+      this.#resolveDoubt(replica);
+      return;
+    }
     replica.unanswered--;
     if (replica.home.replica !== replica) {
       this.#endCopy(replica.home);
       return;
     }
     const { home, place: before } = replica;
-    const isSame = before?.notice.node === place.notice.node && before.notice.epoch === place.notice.epoch;
+    const isSame =
+      before?.notice.node === place.notice.node &&
+      before.notice.epoch === place.notice.epoch &&
+      before.notice.store === place.notice.store;
     replica.place = place;
     // A new copy would raise the epoch, and this home must not rank highest again.
     if (home.isOutranked) return;
+    const { placement } = home.notice;
+    // Even with the same copy, a new epoch ends those that unanswered requests have made.
+    const isOtherCopy =
+      placement !== undefined && (place.notice.store !== placement.copyStore || replica.unanswered > 0);
+    replica.isStopped ||= isOtherCopy || this.#relocation.placements.isDue(home.notice);
+    // A copy on a node of an earlier release cannot vote.
+    if (placement === undefined && place.notice.store === undefined) replica.isStopped = false;
     if (!isSame) {
       replica.copyId = ++this.#lastCopyId;
-      if (before !== null) {
-        // The old copy may take over behind a partition, and get these messages again from their publishers.
-        for (const entry of replica.held.keys()) entry.repeated = true;
+      // The old copy may take over behind a partition, and get these messages again from their publishers.
+      if (before !== null) for (const entry of replica.held.keys()) entry.repeated = true;
+      if (before !== null && placement === undefined) {
         // The copy must learn the new epoch before any other node does.
         replica.rise++;
         this.#ask(replica);
@@ -312,18 +365,59 @@ export class Replication {
   #keep(replica: MailboxReplica): void {
     const { home } = replica;
     home.isHandedOver = false;
+    this.#unsettled.delete(replica);
     home.mailbox.markAllRepeated();
     this.#broken(replica);
   }
 
   /** Replaces the copies on a lost node, even for idle mailboxes. */
   nodeGone(node: string): void {
-    this.#exchange.chores.start('copies on a lost node', this.#breakAll(node));
+    this.#exchange.chores.start(
+      'copies on a lost node',
+      this.#breakAll(({ place }) => place?.notice.node === node),
+    );
   }
 
-  *#breakAll(node: string): Steps {
+  /** Other members are present than before. So a home may need a vote, or have the majority for one. */
+  reachChanged(): void {
+    const { placements } = this.#relocation;
+    const isAffected = ({ home: { notice }, isWhole, stream, place }: MailboxReplica): boolean => {
+      if (
+        stream === null ||
+        (placements.isGone(memberOf(place!.node, place!.notice.disk ?? '')) && notice.placement)
+      )
+        return true;
+      return isWhole && placements.isDue(notice);
+    };
+    this.#exchange.chores.start('the members of mailboxes', this.#breakAll(isAffected));
+  }
+
+  /** A home without a whole copy hands out jobs again once a majority has confirmed it. */
+  #resolveDoubt(replica: MailboxReplica): void {
+    const { home } = replica;
+    if (home.notice.placement === undefined) return;
+    this.confirm(home, (isCurrent) => {
+      if (isCurrent && home.replica === replica) this.#endDoubt(replica);
+    });
+  }
+
+  #endDoubt(replica: MailboxReplica): void {
+    if (replica.isInDoubt) replica.home.onDue();
+    replica.isInDoubt = false;
+  }
+
+  /** Without a majority, a new copy would be of no use. */
+  #isOutnumbered({
+    home: {
+      notice: { placement },
+    },
+  }: MailboxReplica): boolean {
+    return placement !== undefined && !hasQuorum(placement, this.#relocation.placements.reach);
+  }
+
+  *#breakAll(isAffected: (replica: MailboxReplica) => boolean): Steps {
     for (const replica of this.#replicas.values()) {
-      if (replica.place?.notice.node === node) this.#broken(replica);
+      if (isAffected(replica)) this.#broken(replica);
       yield;
     }
   }
@@ -335,7 +429,8 @@ export class Replication {
     const heldUp = clock - this.#checkedAt > SILENCE / 2;
     this.#checkedAt = clock;
     for (const [replica, until] of this.#unsettled) {
-      if (clock < until) break;
+      const { placement } = replica.home.notice;
+      if (clock < until && !(placement && this.#relocation.placements.isGone(placement.copy))) continue;
       this.#unsettled.delete(replica);
       if (replica.home.isHandedOver && !replica.home.isOutranked && replica.asking === 0) this.#keep(replica);
     }
@@ -348,7 +443,9 @@ export class Replication {
       if (left-- === 0) break;
       const isCurrent = this.#replicas.get(this.#nameOf(replica.home)) === replica;
       if (isCurrent) this.#look(replica, clock, heldUp);
-      const isIdle = replica.isWhole ? replica.held.size === 0 : this.#queued.has(replica);
+      const isIdle = replica.isWhole
+        ? replica.held.size === 0
+        : this.#queued.has(replica) || (this.#isOutnumbered(replica) && !replica.isAwaited);
       if (isIdle || !isCurrent) this.#watched.delete(replica);
       yield;
     }
@@ -367,7 +464,8 @@ export class Replication {
     if (isWhole && this.#table.find(place!.notice.handle) === undefined) this.#broken(replica);
     if (replica.stream !== null && held.size !== 0 && clock - heardAt > silence) this.#avoid(replica);
     this.#answerRepeats(replica);
-    if (replica.isWhole) return;
+    if (replica.isWhole || this.#unsettled.has(replica)) return;
+    if (replica.isInDoubt && replica.isAwaited) this.#resolveDoubt(replica);
     if (replica.asking !== 0 && clock - askedAt > silence) {
       this.#questions.take(replica.asking);
       replica.asking = 0;
@@ -375,7 +473,7 @@ export class Replication {
     }
     if (replica.stream === null && replica.asking === 0 && clock - askedAt > RETRY) {
       if (replica.isAwaited) this.#ask(replica);
-      else this.#queued.add(replica);
+      else if (!this.#isOutnumbered(replica)) this.#queued.add(replica);
     }
     if (!this.#mayWait(replica))
       this.#exchange.chores.start('refusing publishes without a copy', this.#giveUp(replica));
@@ -451,10 +549,11 @@ export class Replication {
   #ask(replica: MailboxReplica): void {
     const { gateway, clock } = this.#exchange;
     replica.askedAt = clock;
+    replica.asking = 0;
     replica.isWanted = false;
     this.#queued.delete(replica);
     this.#watched.add(replica);
-    if (!gateway?.up) return;
+    if (!gateway?.up || (this.#isOutnumbered(replica) && !replica.home.isHandedOver)) return;
     const ref = this.#questions.add(gateway.slot, replica);
     replica.asking = ref;
     replica.unanswered++;
@@ -467,7 +566,9 @@ export class Replication {
     const record = this.#recordOf(home);
     const whole = place?.notice.epoch;
     // For a moment the gateway may still know the copy that this one has replaced.
-    const prefer = takesOver ? place?.notice.node : (replica.prefer ?? undefined);
+    const prefer = takesOver
+      ? place?.notice.node
+      : (replica.prefer ?? (record.placement && nodeOf(record.placement.copy)));
     this.#tell(ref, { record, keeps: replica.keeps(), avoid, prefer, takesOver, whole, isFresh });
   }
 
@@ -475,7 +576,7 @@ export class Replication {
   #endCopy(home: Home): void {
     const name = this.#nameOf(home);
     // Another home of this name on this node may be using the copy by now.
-    if (this.#replicas.has(name) || this.#livesBeside(home.notice.name)) return;
+    if (this.#replicas.has(name) || this.#livesBeside(home.notice)) return;
     const record = this.#recordOf(home);
     this.#ended.set(name, record);
     if (this.#ended.size > MAX_ENDED) this.#ended.delete(this.#ended.keys().next().value!);
@@ -483,17 +584,17 @@ export class Replication {
   }
 
   /** Whether another shard of this node has a home of that name. The copy then belongs to that home. */
-  #livesBeside(name: string): boolean {
+  #livesBeside({ name, store }: Pick<HomeRecord, 'name' | 'store'>): boolean {
     const { node } = this.#exchange.settings;
     for (let ref = this.#table.named(name) ?? null; ref !== null; ref = ref.rival)
-      if (ref.notice.node === node && ref.home === null) return true;
+      if (ref.notice.node === node && ref.notice.store === store && ref.home === null) return true;
     return false;
   }
 
   #tell(ref: number, of: CopyRequest): void {
     const spec = {
       kind: 'copy' as const,
-      name: this.#exchange.settings.node,
+      name: sourceOf(this.#exchange.settings.node, of.record.store),
       pattern: of.record.name,
       consumer: BUS_NAME,
       prefetch: 0,
@@ -517,8 +618,8 @@ export class Replication {
     };
   }
 
-  #nameOf({ notice: { name } }: Home): string {
-    return mailboxName('copy', this.#exchange.settings.node, name);
+  #nameOf({ notice: { name, node, store } }: Home): string {
+    return nameOfCopy({ name, copyOf: node, store });
   }
 
   /** Sends the messages that the copy lacks, oldest first. */
@@ -540,7 +641,16 @@ export class Replication {
     stream.isSending = false;
     if (!isCurrent() || stream.inTransit !== 0) return;
     this.#filling.delete(replica);
+    if (replica.isStopped) {
+      replica.stream = null;
+      replica.askedAt = this.#exchange.clock + VOTE_WAIT * (1 + Math.random());
+      this.#relocation.succession.propose(replica.home, replica.place!.notice, 1 + replica.rise);
+      return;
+    }
     this.#setWhole(replica, true);
+    replica.hasUncopied = false;
+    this.#endDoubt(replica);
+    this.#answerRepeats(replica);
     replica.isWanted = false;
     replica.prefer = null;
     // Even with the same epoch, the announcement ends stray copies.
@@ -550,6 +660,9 @@ export class Replication {
     replica.unanswered = 0;
     this.#exchange.bursts.addEach(replica.ready.splice(0), (resolve) => resolve());
     this.#askQueued();
+    // The members may have changed while the copy was filled.
+    if (replica.place!.notice.store !== undefined && this.#relocation.placements.isDue(replica.home.notice))
+      this.#broken(replica);
   }
 
   /** `lacked`: the message is part of filling the copy, and counts towards `WINDOW`. */
@@ -586,8 +699,8 @@ export class Replication {
   }
 
   /** Answers the duplicate publishes whose originals are no longer held. */
-  #answerRepeats({ held, waiting }: MailboxReplica): void {
-    if (waiting.length === 0) return;
+  #answerRepeats({ held, waiting, hasUncopied }: MailboxReplica): void {
+    if (waiting.length === 0 || hasUncopied) return;
     const oldest = held.keys().next().value?.offset ?? Number.POSITIVE_INFINITY;
     const done = waiting.findIndex(({ below }) => below > oldest);
     for (const { pendingWrite } of waiting.splice(0, done < 0 ? waiting.length : done))
@@ -603,6 +716,7 @@ export class Replication {
 
   #broken(replica: MailboxReplica): void {
     replica.stream = null;
+    replica.isInDoubt = replica.home.notice.placement?.witness != null;
     this.#filling.delete(replica);
     this.#watched.add(replica);
     if (!replica.isWhole) return;

@@ -5,6 +5,7 @@
 
 import { FlowbusError } from '../../../lib/errors.js';
 import { encodeControlMessage, isRetiringIn } from '../../control/messages.js';
+import type { Reach } from '../../control/placement.js';
 import type { Exchange } from '../../routing/exchange.js';
 import type { Homes } from '../homes.js';
 import type { MailboxTable } from '../mailbox-table.js';
@@ -22,6 +23,7 @@ export class Retiring {
   /** With `replicas: 2` a mailbox needs two other nodes. */
   readonly #isReplicated: boolean;
   #otherHosts = 0;
+  #givesWay = false;
 
   constructor(
     exchange: Exchange,
@@ -88,6 +90,12 @@ export class Retiring {
     this.#apply();
   }
 
+  /** A node that gives way because of a broken link moves its mailboxes too, but keeps its copies. */
+  heardReach({ givesWay, hosts }: Reach): void {
+    this.#givesWay = givesWay && hosts.length > 0;
+    this.#apply();
+  }
+
   get #lacksHosts(): boolean {
     return this.#otherHosts < (this.#isReplicated ? 2 : 1);
   }
@@ -103,6 +111,6 @@ export class Retiring {
   #apply(): void {
     const isMoving = this.isOn && !this.#lacksHosts;
     this.#copies.setRetired(isMoving);
-    this.#transfers.movesAll = isMoving;
+    this.#transfers.movesAll = isMoving || this.#givesWay;
   }
 }

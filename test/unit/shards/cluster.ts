@@ -1,7 +1,7 @@
 /** Nodes without processes. Each has shards and a gateway, and the test drives their links and the mesh. */
 
 import assert from 'node:assert/strict';
-import { writeSync } from 'node:fs';
+import { mkdirSync, writeSync } from 'node:fs';
 import { type BrokerConfig, makeConfig } from '../../../lib/config/index.js';
 import type { ClusterNode, Mesh, NodeLink, NodeState } from '../../../lib/mesh.js';
 import { BatchReader, Step } from '../../../lib/wire/batch.js';
@@ -308,6 +308,7 @@ export class Node implements Mesh {
     this.#journalBytes = journalBytes;
     this.name = name;
     this.#config = makeConfig({ shards, ...settings });
+    if (settings.dataDir !== undefined) mkdirSync(settings.dataDir, { recursive: true });
     this.wires = new NodeWires(shards + 1);
     this.#segment = segmentFor(shards + 1, this.#config.history.length === 0 ? 0 : 65_536);
     this.#clockOffset = clockOffset;

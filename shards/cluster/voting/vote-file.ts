@@ -1,0 +1,106 @@
+/**
+ * Keeps a node's votes in a file of JSON lines, in which the last line of a mailbox counts. A node that forgets a vote
+ * could give a mailbox two homes. So each write is flushed, whatever the setting `fsync` says.
+ */
+import { appendFileSync, existsSync, readFileSync, renameSync, rmSync } from 'node:fs';
+import { join } from 'node:path';
+import { LargeMap } from '../../../lib/large-map.js';
+import type { Placement } from '../../control/placement.js';
+import { flushDirectory } from '../../journal/directory.js';
+import { inPieces, type Steps } from '../../queues/chores.js';
+import { isVote } from '../node-messages.js';
+import type { Vote, Votes } from './ballots.js';
+
+const FILE = 'votes';
+/** The file is rewritten when it has grown by this many lines, and to four times its length. */
+const LEAST_GROWTH = 10_000;
+/** So many votes outlast their mailbox. A node that has missed its removal may still ask for them. */
+const MAX_OBSOLETE = 10_000;
+
+export class VoteFile implements Votes {
+  readonly #dataDir: string;
+  readonly #path: string;
+  readonly #votes = new LargeMap<string, Vote>();
+  readonly #unwritten = new Map<string, Vote>();
+  #lines = 0;
+  #rewriteAt = LEAST_GROWTH;
+  /** During a rewrite: the votes that have changed since it began. */
+  #changed: Map<string, Vote> | null = null;
+  #isNameFlushed = false;
+
+  /** Throws if the file exists and cannot be read. */
+  constructor(dataDir: string) {
+    this.#dataDir = dataDir;
+    this.#path = join(dataDir, FILE);
+    if (!existsSync(this.#path)) return;
+    for (const line of readFileSync(this.#path, 'utf8').split('\n')) {
+      const vote = readVote(line);
+      if (vote !== null) this.#votes.set(vote.placement.id, vote);
+      this.#lines++;
+    }
+  }
+
+  get(id: string): Vote | undefined {
+    return this.#votes.get(id);
+  }
+
+  set(id: string, vote: Vote): void {
+    this.#votes.set(id, vote);
+    this.#unwritten.set(id, vote);
+    this.#changed?.set(id, vote);
+  }
+
+  /** Returns whether the disk has all votes. */
+  flush(): boolean {
+    try {
+      if (this.#unwritten.size > 0) append(this.#path, this.#unwritten.values(), true);
+      if (!this.#isNameFlushed) flushDirectory(this.#dataDir);
+    } catch {
+      return false;
+    }
+    this.#isNameFlushed = true;
+    this.#lines += this.#unwritten.size;
+    this.#unwritten.clear();
+    return true;
+  }
+
+  /** Rewrites the file if that is due. `exists` says whether a mailbox is still known. */
+  *compact(exists: (placement: Placement) => boolean): Steps {
+    if (this.#lines < this.#rewriteAt) return;
+    const obsolete: string[] = [];
+    for (const { placement } of this.#votes.values()) {
+      if (!exists(placement)) obsolete.push(placement.id);
+      yield;
+    }
+    for (const id of obsolete.sort().slice(0, -MAX_OBSOLETE)) this.#votes.delete(id);
+    const draft = `${this.#path}.new`;
+    this.#changed = new Map();
+    try {
+      rmSync(draft, { force: true });
+      yield* inPieces(this.#votes.values(), (some) => append(draft, some, false));
+      append(draft, this.#changed.values(), true);
+      renameSync(draft, this.#path);
+      this.#isNameFlushed = false;
+      this.#lines = this.#votes.size;
+    } catch {
+      // The disk may be full. The old file is still whole.
+    }
+    this.#changed = null;
+    this.#rewriteAt = Math.max(this.#lines + LEAST_GROWTH, 4 * this.#votes.size);
+  }
+}
+
+/** Each line begins with its line break, so a torn write spoils no later one. */
+function append(path: string, votes: Iterable<Vote>, flush: boolean): void {
+  const lines = Array.from(votes, (vote) => `\n${JSON.stringify({ ...vote, wish: undefined })}`);
+  appendFileSync(path, lines.join(''), { mode: 0o600, flush });
+}
+
+function readVote(line: string): Vote | null {
+  try {
+    const vote: unknown = JSON.parse(line);
+    return isVote(vote) ? vote : null;
+  } catch {
+    return null;
+  }
+}

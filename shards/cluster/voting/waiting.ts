@@ -1,0 +1,91 @@
+/** Finds the mailboxes that cannot go on without absent members, and what happens if those are declared lost. */
+import type { ClusterNode, NodeLoss } from '../../../lib/mesh.js';
+import {
+  hasQuorum,
+  type Member,
+  membersOf,
+  nodeOf,
+  type Placement,
+  type Reach,
+} from '../../control/placement.js';
+import type { MailboxTable } from '../../mailboxes/mailbox-table.js';
+import type { Steps } from '../../queues/chores.js';
+
+/** An answer names this many mailboxes of each kind. */
+const MAX_NAMES = 20;
+
+const FORGOTTEN_NODE = {
+  state: 'dead',
+  since: 0,
+  incarnation: 0,
+  addresses: [],
+  roundTrip: null,
+  agents: 0,
+  bytesIn: 0,
+  bytesOut: 0,
+} as const;
+
+export function outlookOf(placement: Placement, reach: Reach): 'resumed' | 'emptied' | 'waiting' {
+  const keepers = [placement.home, placement.copy];
+  if (keepers.every((member) => reach.lost.includes(member))) return 'emptied';
+  const goesOn = hasQuorum(placement, reach) && keepers.some((member) => reach.present.includes(member));
+  return goesOn ? 'resumed' : 'waiting';
+}
+
+export function* waitingIn(table: MailboxTable, reach: Reach): Steps<Placement[]> {
+  const waiting: Placement[] = [];
+  for (const ref of table.all()) {
+    const { name, placement } = ref.notice;
+    if (placement !== undefined && table.named(name) === ref && outlookOf(placement, reach) === 'waiting')
+      waiting.push(placement);
+    yield;
+  }
+  return waiting;
+}
+
+/** How many of these mailboxes wait for each member. */
+export function* countByMember(
+  waiting: readonly Placement[],
+  { present, lost }: Reach,
+): Steps<Map<Member, number>> {
+  const counts = new Map<Member, number>();
+  for (const placement of waiting) {
+    for (const member of membersOf(placement))
+      if (!present.includes(member) && !lost.includes(member))
+        counts.set(member, (counts.get(member) ?? 0) + 1);
+    yield;
+  }
+  return counts;
+}
+
+/** Adds the counts to a list of nodes. Mailboxes may wait for a node that the mesh has long forgotten. */
+export function withWaiting(nodes: ClusterNode[], counts: Iterable<[Member, number]> = []): ClusterNode[] {
+  const byName = new Map(nodes.map((one) => [one.node, one]));
+  for (const [member, count] of counts) {
+    const node = nodeOf(member);
+    const one: ClusterNode = byName.get(node) ?? { node, ...FORGOTTEN_NODE };
+    byName.set(node, { ...one, waiting: (one.waiting ?? 0) + count });
+  }
+  return [...byName.values()];
+}
+
+export function* lossOf(
+  members: readonly Member[],
+  waiting: readonly Placement[],
+  reach: Reach,
+): Steps<NodeLoss> {
+  const after = { ...reach, lost: [...reach.lost, ...members] };
+  const none = (): { count: number; names: string[] } => ({ count: 0, names: [] });
+  const loss = {
+    nodes: [...new Set(members.map(nodeOf))].sort(),
+    resumed: none(),
+    emptied: none(),
+    waiting: none(),
+  };
+  for (const placement of waiting) {
+    const sample = loss[outlookOf(placement, after)];
+    if (++sample.count <= MAX_NAMES) sample.names.push(placement.name);
+    yield;
+  }
+  return loss;
+}

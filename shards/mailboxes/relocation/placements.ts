@@ -1,0 +1,111 @@
+/**
+ * A shard's part in the votes on its mailboxes. Why no partition undoes an ack:
+ *
+ * 1. An ack needs the home and the copy that the placement names.
+ * 2. Only those two propose a successor, each with itself as the home. The proposer first stops acking in this epoch,
+ *    for good. So it has every message that the epoch will ever ack. A copy stops by turning into a *candidate*: a home
+ *    that no table lists.
+ * 3. The proposer fills its new copy before it proposes. So whichever proposal wins, two nodes have those messages.
+ * 4. One proposal wins, see cluster/voting/ballots.ts. A home or copy that it leaves out is deleted, never merged.
+ *
+ * The journal does not say whether a home has stopped. So after a restart every home has.
+ */
+
+import type { MailboxNotice } from '../../control/mailbox-notice.js';
+import { type ControlMessage, encodeControlMessage } from '../../control/messages.js';
+import { freshRef, PendingRequests } from '../../control/pending-requests.js';
+import {
+  type Member,
+  memberOf,
+  membersOf,
+  NO_REACH,
+  nodeOf,
+  type Placement,
+  type Reach,
+} from '../../control/placement.js';
+import type { Exchange } from '../../routing/exchange.js';
+
+/** About two seconds. */
+const CONFIRM_LIMIT = { checks: 8 };
+
+export class Placements {
+  reach: Reach = NO_REACH;
+  readonly #exchange: Exchange;
+  /** The limits on open calls and on mailboxes bound these. */
+  readonly #questions = new PendingRequests<(isCurrent: boolean) => void>((done) => done(false), freshRef());
+
+  constructor(exchange: Exchange) {
+    this.#exchange = exchange;
+  }
+
+  /** The member is away, and not expected back soon. */
+  isGone(member: Member): boolean {
+    const { present, awaited } = this.reach;
+    return !present.includes(member) && awaited?.includes(nodeOf(member)) === false;
+  }
+
+  /** Whether a home should get its first placement, or a better witness. */
+  isDue({ placement }: MailboxNotice): boolean {
+    const { allVote, hosts, present } = this.reach;
+    if (placement === undefined) return allVote;
+    const { copy, witness } = placement;
+    const isUnfit =
+      witness === null || (present.includes(witness) ? !hosts.includes(witness) : this.isGone(witness));
+    return isUnfit && hosts.some((host) => host !== copy);
+  }
+
+  /** The placement for a home and the copy that it has filled. */
+  plan(home: MailboxNotice, copy: MailboxNotice, epoch: number): Placement {
+    const { name, placement } = home;
+    const pair = [home, copy].map(({ node, disk }) => memberOf(node, disk!));
+    const isThird = (member: Member): boolean => !pair.includes(member) && !this.reach.lost.includes(member);
+    const former = placement === undefined ? [] : membersOf(placement).filter(isThird);
+    const hosts = this.reach.hosts.filter(isThird);
+    // Of three nodes, the absent one becomes the witness. It can vote as soon as it is back.
+    const witness =
+      former.find((member) => hosts.includes(member)) ??
+      hosts[Math.floor(Math.random() * hosts.length)] ??
+      former[0] ??
+      null;
+    const id = placement?.id ?? `${Date.now().toString(36).padStart(9, '0')}${randomId()}`;
+    return {
+      name,
+      id,
+      epoch,
+      home: pair[0],
+      copy: pair[1],
+      witness,
+      homeStore: home.store ?? '',
+      copyStore: copy.store!,
+    };
+  }
+
+  /** The winner comes as the control message `placed`. It may be another proposal. */
+  propose(placement: Placement, wish: Placement): void {
+    this.#tell({ t: 'propose', placement, wish });
+  }
+
+  /** Calls back with true if a majority knows no successor of the placement. One that it knows comes as `placed`. */
+  confirm(placement: Placement, done?: (isCurrent: boolean) => void): void {
+    const ref = done === undefined ? 0 : this.#questions.add(0, done, CONFIRM_LIMIT);
+    this.#tell({ t: 'confirm', ref, placement });
+  }
+
+  confirmed(ref: number): void {
+    this.#questions.take(ref)?.(true);
+  }
+
+  /** Called periodically. */
+  check(): void {
+    this.#questions.check();
+  }
+
+  #tell(message: ControlMessage): void {
+    this.#exchange.gateway?.tell(encodeControlMessage(message));
+    this.#exchange.tick();
+  }
+}
+
+export function randomId(): string {
+  return Math.floor(Math.random() * 36 ** 8).toString(36);
+}

@@ -1,0 +1,180 @@
+/** Turns a copy into the home of its mailbox, and lets homes follow the outcome of a vote. placements.ts has the rules. */
+import { LargeMap } from '../../../lib/large-map.js';
+import { MAX_PREFETCH } from '../../../lib/wire/control.js';
+import { isOfTask } from '../../../lib/wire/task-mark.js';
+import type { MailboxNotice } from '../../control/mailbox-notice.js';
+import { type Placement, supersedes } from '../../control/placement.js';
+import type { Steps } from '../../queues/chores.js';
+import type { Exchange } from '../../routing/exchange.js';
+import { BUS_NAME } from '../../routing/sender-ids.js';
+import type { Home } from '../home.js';
+import type { Homes } from '../homes.js';
+import type { MailboxTable } from '../mailbox-table.js';
+import type { Integrity } from '../mailbox-writer.js';
+import type { Mailboxes } from '../mailboxes.js';
+import type { Copy } from './copies.js';
+
+/** If no node announces the successor of a home for this long (ms), the mailbox was removed. */
+const SUCCESSOR_WAIT = 60_000;
+
+export function isCandidate({ placement, store = '' }: MailboxNotice): boolean {
+  return placement !== undefined && placement.homeStore !== store;
+}
+
+export class Succession {
+  readonly #exchange: Exchange;
+  readonly #table: MailboxTable;
+  readonly #homes: Homes;
+  readonly #integrity: Integrity;
+  readonly #mailboxes: Mailboxes;
+  /** By name. A partition can give two mailboxes one name. */
+  readonly #candidates = new LargeMap<string, readonly Home[]>();
+  readonly #formerCopies = new WeakMap<Home, Copy>();
+  /**
+   * Homes that have lost a vote, each with the start of its wait (monotonic ms). They stay listed until the winner is,
+   * or somebody would create the mailbox again.
+   */
+  readonly #outvoted = new Map<Home, number>();
+
+  constructor(
+    exchange: Exchange,
+    table: MailboxTable,
+    homes: Homes,
+    integrity: Integrity,
+    mailboxes: Mailboxes,
+  ) {
+    this.#exchange = exchange;
+    this.#table = table;
+    this.#homes = homes;
+    this.#integrity = integrity;
+    this.#mailboxes = mailboxes;
+  }
+
+  /** `isFresh`: no consumer has seen any of the copy's messages. */
+  promote(copy: Copy, isFresh: boolean): void {
+    this.#exchange.chores.start('takeover of a mailbox', this.#restore(copy, isFresh));
+  }
+
+  *#restore(copy: Copy, isFresh: boolean): Steps {
+    const { number, recordAsHome: record, recent } = copy;
+    const home = this.#homes.addUnlisted(number, record, record.epoch, recent);
+    home.isRestoring = true;
+    home.write();
+    this.#formerCopies.set(home, copy);
+    yield* copy.trim();
+    for (const entry of copy.drain()) {
+      // The old home may have delivered it.
+      if (!isFresh) entry.repeated = true;
+      entry.heir = copy.leases?.holderOf(entry.offset) ?? null;
+      home.takeBack(entry, this.#exchange.wall.now(), this.#integrity);
+      this.#mailboxes.touch(home);
+      yield;
+    }
+    if (isCandidate(home.notice)) this.#mailboxes.relocation.replicate(home, true);
+    else yield* this.#open(home);
+  }
+
+  addCandidate(home: Home): void {
+    const { name } = home.notice;
+    this.#candidates.set(name, [...(this.#candidates.get(name) ?? []), home]);
+  }
+
+  #removeCandidate(home: Home): void {
+    const { name } = home.notice;
+    const others = this.#candidates.get(name)!.filter((other) => other !== home);
+    if (others.length === 0) this.#candidates.delete(name);
+    else this.#candidates.set(name, others);
+  }
+
+  /** During a handover, consumers still ack at the old home. Their jobs must not run again here. */
+  finished(home: Home, session: number, first: number, count: number): void {
+    if (this.#formerCopies.get(home)?.home !== session) return;
+    for (let offset = first; offset < first + Math.min(count, MAX_PREFETCH); offset++) {
+      const job = home.mailbox.find(offset);
+      if (job !== null && job.from !== BUS_NAME && !isOfTask(job.bytes, job.start, job.end)) home.remove(job);
+    }
+  }
+
+  /** The home has stopped, and has filled `copy`. It decides its first placement alone. */
+  propose(home: Home, copy: MailboxNotice, rise: number): void {
+    const { relocation } = this.#mailboxes;
+    const { placement, epoch } = home.notice;
+    const wish = relocation.placements.plan(home.notice, copy, epoch + rise);
+    if (placement === undefined) {
+      if (relocation.markFormat()) this.#adopt(home, wish);
+      return;
+    }
+    // After a crash, a candidate must not be a copy again, and a home must know the epoch in which it has stopped.
+    home.write();
+    this.#mailboxes.secure((isSafe) => {
+      if (isSafe && !home.isShut) relocation.placements.propose(placement, wish);
+    });
+  }
+
+  /** A placement has won. The news may be old. */
+  placed(placement: Placement): void {
+    const { relocation } = this.#mailboxes;
+    const { name, homeStore, copyStore } = placement;
+    relocation.copies.placed(placement);
+    const homes = [...(this.#candidates.get(name) ?? [])];
+    for (let ref = this.#table.named(name) ?? null; ref !== null; ref = ref.rival)
+      if (ref.home !== null) homes.push(ref.home);
+    for (const home of homes) {
+      if (home.isShut || !supersedes(placement, home.notice.placement)) continue;
+      // The old home may have won with the copy that this candidate was. It then stands again.
+      if ([homeStore, copyStore].includes(home.notice.store ?? '')) this.#adopt(home, placement);
+      else if (home.isRestoring) {
+        this.#removeCandidate(home);
+        relocation.discard(home);
+      } else if (!this.#outvoted.has(home)) this.#outvoted.set(home, this.#exchange.clock);
+    }
+  }
+
+  #adopt(home: Home, placement: Placement): void {
+    home.notice = { ...home.notice, placement, epoch: placement.epoch, copyOn: undefined };
+    home.write();
+    this.#exchange.turn.unsettle();
+    if (!home.isOutranked && home.replica !== null)
+      this.#mailboxes.relocation.replication!.placed(home.replica);
+    if (!home.isRestoring) this.#announce(home);
+    else if (!isCandidate(home.notice)) {
+      this.#removeCandidate(home);
+      this.#exchange.chores.start('takeover of a mailbox', this.#open(home));
+    }
+  }
+
+  /** Announces the new home only when it has all messages, so that no later message overtakes them. */
+  *#open(home: Home): Steps {
+    const { relocation, tasks } = this.#mailboxes;
+    yield* tasks.restore(home);
+    home.isRestoring = false;
+    this.#formerCopies.delete(home);
+    home.awaitConsumers();
+    this.#announce(home);
+    this.#mailboxes.touch(home);
+    if (home.replica === null) relocation.replicate(home);
+    // Another home may already outrank this one, and will not be announced again.
+    relocation.announced(this.#table.named(home.notice.name)!);
+  }
+
+  #announce(home: Home): void {
+    this.#mailboxes.host.announce([home.notice], []);
+    this.#table.add(home.notice, home);
+  }
+
+  /** Called periodically. */
+  check(): void {
+    if (this.#outvoted.size > 0) this.#exchange.chores.background('outvoted homes', this.#checkOutvoted());
+  }
+
+  *#checkOutvoted(): Steps {
+    const { relocation } = this.#mailboxes;
+    const { clock } = this.#exchange;
+    for (const [home, since] of this.#outvoted) {
+      if (home.isShut || home.isOutranked) this.#outvoted.delete(home);
+      else if (!relocation.placements.reach.hearsAll) this.#outvoted.set(home, clock);
+      else if (clock - since > SUCCESSOR_WAIT) relocation.discard(home);
+      yield;
+    }
+  }
+}
