@@ -3,7 +3,16 @@
  * Linux, a failed flush drops its bytes. The next flush reports success, but saves them only if they were
  * written again.
  */
-import { closeSync, openSync, readdirSync, readlinkSync, statSync, truncateSync, writeSync } from 'node:fs';
+import {
+  closeSync,
+  openSync,
+  readdirSync,
+  readlinkSync,
+  rmSync,
+  statSync,
+  truncateSync,
+  writeSync,
+} from 'node:fs';
 import { join } from 'node:path';
 import type { Random } from './random.js';
 
@@ -40,6 +49,12 @@ export class SimulatedDisk {
       if (!isBroken) this.#flushed.set(path, Math.max(safe, size));
       else if (size > safe) this.#forgotten.set(path, { from: safe, to: size });
     };
+  }
+
+  /** Puts an empty disk in its place. */
+  replace(): void {
+    for (const name of readdirSync(this.#dir)) rmSync(join(this.#dir, name), { recursive: true });
+    this.#flushed.clear();
   }
 
   /** Simulates a power cut: truncates each journal file at a random point in its unflushed bytes. */

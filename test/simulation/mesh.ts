@@ -17,6 +17,8 @@ import type { Process, World } from './world.js';
 const CHECK_INTERVAL = 250;
 const SUSPECT = 3500;
 const DEAD = 8000;
+/** With `replicas: 2`, a link with a live node ends after this silence (ms). No simulated cut outlasts the other limit. */
+const BROKEN = 8500;
 /** Directory changes are batched for this long (ms). */
 const GATHER = 50;
 /** The range of one-way latency (ms). */
@@ -33,13 +35,16 @@ class Link implements NodeLink {
   readonly node: string;
   readonly from: Station;
   readonly to: Station;
+  /** When it began. The link in the other direction has the same time. */
+  readonly session: number;
   /** Batches that have not arrived yet. */
   readonly batches: Uint8Array[];
   unsent: number;
   isMoving: boolean;
   readonly #move: (link: Link) => void;
 
-  constructor(from: Station, to: Station, move: (link: Link) => void) {
+  constructor(from: Station, to: Station, session: number, move: (link: Link) => void) {
+    this.session = session;
     this.node = to.name;
     this.from = from;
     this.to = to;
@@ -83,6 +88,8 @@ interface Span {
   from: number;
   /** Infinite until the period ends. */
   to: number;
+  /** In a one-way cut, the node that is still heard. */
+  readonly heard?: string | undefined;
 }
 
 export class SimulatedMesh {
@@ -99,7 +106,10 @@ export class SimulatedMesh {
   /** When the latest of those came back. */
   #mergedAt = Number.NEGATIVE_INFINITY;
 
-  constructor(world: World) {
+  readonly #isReplicated: boolean;
+
+  constructor(world: World, replicas = 1) {
+    this.#isReplicated = replicas > 1;
     this.#world = world;
     this.#delays = new Random(world.seed, 'mesh');
     this.#stations = new Map();
@@ -138,11 +148,18 @@ export class SimulatedMesh {
     for (const other of this.#stations.keys()) if (other !== name) this.#lose(pairOf(name, other));
   }
 
-  /** Partitions two nodes for `time` ms. */
-  async part(a: string, b: string, time: number): Promise<void> {
+  /** To the model, a node that is paused for `time` ms is partitioned from all others. */
+  notePause(name: string, time: number): void {
+    const { now } = this.#world;
+    for (const other of this.#stations.keys())
+      if (other !== name) this.#partings.push({ pair: pairOf(name, other), from: now, to: now + time });
+  }
+
+  /** Partitions two nodes for `time` ms. What the node `heard` sends still arrives, until the link ends. */
+  async part(a: string, b: string, time: number, heard?: string): Promise<void> {
     if (this.#isParted(a, b)) return;
     const { now } = this.#world;
-    const parting = { pair: pairOf(a, b), from: now, to: Number.POSITIVE_INFINITY };
+    const parting = { pair: pairOf(a, b), from: now, to: Number.POSITIVE_INFINITY, heard };
     this.#partings.push(parting);
     // A new link cannot settle before the partition heals.
     const unsettled = this.#losses.filter(({ pair, to }) => pair === parting.pair && to >= now);
@@ -201,11 +218,21 @@ export class SimulatedMesh {
   #isLinked(a: string, b: string): boolean {
     const [here, there] = [this.#stations.get(a)!, this.#stations.get(b)!];
     if (here.process.isDead || there.process.isDead) return false;
-    return here.views.get(b)?.link?.to === there && there.views.get(a)?.link?.to === here;
+    const [forth, back] = [here.views.get(b)?.link, there.views.get(a)?.link];
+    return forth?.to === there && back?.to === here && forth.session === back.session;
   }
 
   #isParted(a: string, b: string): boolean {
     return goingOn(this.#partings, pairOf(a, b)) !== undefined;
+  }
+
+  #isBlocked(from: string, to: string): boolean {
+    const parting = goingOn(this.#partings, pairOf(from, to));
+    return parting !== undefined && parting.heard !== from;
+  }
+
+  #runs({ process }: Station): boolean {
+    return !process.isDead && !(this.#isReplicated && process.stillUntil > this.#world.now);
   }
 
   /** Starts a period of loss. It covers messages in flight, and messages held back by a current partition. */
@@ -217,14 +244,14 @@ export class SimulatedMesh {
   }
 
   #living(): Station[] {
-    return [...this.#stations.values()].filter(({ process }) => !process.isDead);
+    return [...this.#stations.values()].filter((station) => this.#runs(station));
   }
 
   /** Whether one node hears the other, by itself or through a third node. */
   #isHeard(by: Station, other: Station): boolean {
-    if (by === other || other.process.isDead) return false;
+    if (by === other || !this.#runs(other)) return false;
     return this.#living().some(
-      ({ name }) => !this.#isParted(by.name, name) && !this.#isParted(name, other.name),
+      ({ name }) => !this.#isBlocked(other.name, name) && !this.#isBlocked(name, by.name),
     );
   }
 
@@ -263,6 +290,8 @@ export class SimulatedMesh {
       station.gateway.onNode(other.name, state);
       if (state === 'dead') this.#giveUp(station, view);
     }
+    const partedAt = goingOn(this.#partings, pairOf(station.name, other.name))?.from ?? now;
+    if (this.#isReplicated && now - partedAt >= BROKEN) this.#giveUp(station, view);
     if (isHeard) this.#tell(other, station);
   }
 
@@ -292,11 +321,12 @@ export class SimulatedMesh {
   }
 
   #begin(station: Station, other: Station): void {
+    const session = this.#world.now;
     const begin = (): void => {
       const view = station.views.get(other.name);
       if (view === undefined) return;
       this.#giveUp(station, view);
-      view.link = new Link(station, other, (link) => this.#move(link));
+      view.link = new Link(station, other, session, (link) => this.#move(link));
       station.gateway.onLink(view.link);
       const back = other.views.get(station.name)?.link;
       if (back?.to !== station) return;
@@ -321,8 +351,15 @@ export class SimulatedMesh {
     const { from, to, batches } = link;
     const back = to.views.get(from.name)?.link;
     const isOver = (): boolean =>
-      this.#isParted(from.name, to.name) || from.views.get(to.name)?.link !== link;
-    if (link.isMoving || batches.length === 0 || back?.to !== from || isOver()) return;
+      this.#isBlocked(from.name, to.name) || from.views.get(to.name)?.link !== link;
+    if (
+      link.isMoving ||
+      batches.length === 0 ||
+      back?.to !== from ||
+      back.session !== link.session ||
+      isOver()
+    )
+      return;
     link.isMoving = true;
     const arrive = (): void => {
       link.isMoving = false;

@@ -194,13 +194,14 @@ export class SimulatedNode {
   }
 
   /** Cuts the power, and restarts the node after `time` ms. Does nothing while a process is starting. */
-  async fall(time: number): Promise<void> {
+  async fall(time: number, losesDisk = false): Promise<void> {
     const awake = [...this.#workers.keys()].filter((slot) => !this.#asleep.has(slot));
     if (!awake.every((slot) => this.#workers[slot]?.isReady)) return;
     for (const slot of awake) this.#kill(slot);
     this.#asleep.clear();
     this.#disk.losePower();
     await this.#world.sleep(time);
+    if (losesDisk) this.#disk.replace();
     await this.start();
   }
 

@@ -104,7 +104,15 @@ export type NodeAction =
   /** For `time` ms, writes fail (`full`) or flushes fail (`broken`). */
   | { readonly do: 'disk'; readonly fault: DiskFault; readonly time: number }
   /** Two nodes are partitioned for `time` ms. */
-  | { readonly do: 'part'; readonly other: number; readonly time: number };
+  | { readonly do: 'part'; readonly other: number; readonly time: number }
+  /** The node and the `other`, which may be the same, are cut off from all others. */
+  | { readonly do: 'isolate'; readonly other: number; readonly time: number }
+  /** The same in one direction: the two hear nothing, or nobody hears them. */
+  | { readonly do: 'deafen' | 'mute'; readonly other: number; readonly time: number }
+  /** All processes of the node are paused. */
+  | { readonly do: 'freeze'; readonly time: number }
+  /** Like `fall`, but the first such node of a run returns with an empty disk. */
+  | { readonly do: 'wipe'; readonly time: number };
 
 export type ActionName = Exclude<Action['do'], 'spread'>;
 const SPEAKING: ReadonlySet<ActionName> = new Set(['publish', 'alarm', 'ask', 'order', 'letter', 'work']);
@@ -324,12 +332,17 @@ function drawAction(random: Random, shape: Scenario, agents: readonly AgentPlan[
     case 'pause':
       return { at, node, do: name, slot: random.below(ANY), time: random.magnitude(...shape.pauses) };
     case 'fall':
+    case 'freeze':
+    case 'wipe':
       return { at, node, do: name, time: random.magnitude(...shape.outages) };
     case 'disk': {
       const fault = random.pick(DISK_FAULTS);
       return { at, node, do: name, fault, time: random.magnitude(...shape.outages) };
     }
     case 'part':
+    case 'isolate':
+    case 'deafen':
+    case 'mute':
       return { at, node, do: name, other: random.below(ANY), time: random.magnitude(...shape.outages) };
   }
 }

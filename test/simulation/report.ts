@@ -71,6 +71,16 @@ function describeNode(plan: Plan, action: Extract<Action, { node: number }>): st
       return `${node} loses power, and restarts after ${action.time.toFixed(0)} ms`;
     case 'disk':
       return `the disk of ${node} is ${action.fault} for ${action.time.toFixed(0)} ms`;
+    case 'freeze':
+      return `${node} is paused for ${action.time.toFixed(0)} ms`;
+    case 'wipe':
+      return `${node} loses power, and its disk if no node has before, and restarts after ${action.time.toFixed(0)} ms`;
+    case 'isolate':
+    case 'deafen':
+    case 'mute': {
+      const how = { isolate: 'are cut off', deafen: 'hear no others', mute: 'are not heard' }[action.do];
+      return `${node} and n${action.other % nodes} ${how} for ${action.time.toFixed(0)} ms`;
+    }
     case 'part':
       return `${node} and n${action.other % nodes} are partitioned for ${action.time.toFixed(0)} ms`;
   }

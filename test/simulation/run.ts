@@ -166,11 +166,20 @@ class Run {
         return node.crash(action.slot % node.size);
       case 'pause':
         return node.pause(action.slot % node.size, action.time);
+      case 'freeze':
+        this.#stage.mesh.notePause(node.name, action.time);
+        for (let slot = 0; slot < node.size; slot++) await node.pause(slot, action.time);
+        return this.#stage.world.sleep(action.time);
+      case 'isolate':
+      case 'deafen':
+      case 'mute':
+        return this.#isolate(new Set([node, this.#nodeOf(action.other)]), action.do, action.time);
+      case 'wipe':
       case 'fall':
         this.#endSessions(node);
         this.#stage.model.work.onKill(node.fullSince);
         this.#stage.model.work.onPowerLost();
-        return node.fall(action.time);
+        return node.fall(action.time, action === this.#plan.actions.find((one) => one.do === 'wipe'));
       case 'disk':
         return node.spoilDisk(action.fault, action.time);
       case 'part': {
@@ -178,6 +187,21 @@ class Run {
         if (other !== node) await this.#stage.mesh.part(node.name, other.name, action.time);
       }
     }
+  }
+
+  async #isolate(
+    side: ReadonlySet<SimulatedNode>,
+    how: 'isolate' | 'deafen' | 'mute',
+    time: number,
+  ): Promise<void> {
+    const { mesh, nodes } = this.#stage;
+    const cuts: Promise<void>[] = [];
+    for (const { name } of side)
+      for (const other of nodes) {
+        const heard = { isolate: undefined, deafen: name, mute: other.name }[how];
+        if (!side.has(other)) cuts.push(mesh.part(name, other.name, time, heard));
+      }
+    await Promise.all(cuts);
   }
 
   #endSessions({ name }: SimulatedNode): void {
@@ -300,7 +324,7 @@ class Run {
 export async function simulate(plan: Plan, isTraced = false): Promise<Result> {
   const world = new World(plan.seed, isTraced);
   const network = new Network(world);
-  const mesh = new SimulatedMesh(world);
+  const mesh = new SimulatedMesh(world, plan.config.replicas);
   const model = new Model(world, mesh, makeConfig({ ...plan.config, replicas: 1 }));
   const dataDir = mkdtempSync(join(tmpdir(), 'flowbus-simulation-'));
   world.onCrash = (process, error) =>

@@ -234,6 +234,29 @@ export const SCENARIOS = {
   payloads: TASKS,
   /** The same with durable handlers, which store steps, sleep and leave their workers. Workers also drain. */
   durable: { ...TASKS, isDurable: true, weights: { ...TASKS.weights, die: 2, drain: 2 } },
+  /** Tasks with copies, while nodes are cut off, paused or down. Most outages last until the node is called dead. */
+  partitions: {
+    ...TASKS,
+    nodes: [3, 5],
+    actions: [20, 35],
+    pace: [500, 3000],
+    weights: {
+      task: 20,
+      isolate: 2,
+      part: 1.5,
+      deafen: 0.7,
+      mute: 0.7,
+      freeze: 1,
+      fall: 1,
+      wipe: 0.5,
+      crash: 1.5,
+      disk: 0.5,
+      retire: 0.5,
+      die: 0.3,
+    },
+    outages: [6000, 30_000],
+    copyShare: 1,
+  },
   /** Nodes retire one after another, while workers are busy with jobs that mostly have keys. */
   retirements: {
     ...JOBS,
@@ -331,7 +354,7 @@ export type ScenarioName = keyof typeof SCENARIOS;
 export const SCENARIO_NAMES = Object.keys(SCENARIOS) as ScenarioName[];
 /** The scenarios that a seed may draw. The others are left out because their runs take seconds. */
 export const DRAWN = SCENARIO_NAMES.filter(
-  (name) => !['crew', 'tasks', 'payloads', 'durable'].includes(name),
+  (name) => !['crew', 'tasks', 'payloads', 'durable', 'partitions'].includes(name),
 );
 
 /** The kinds of actions that some scenario draws. */

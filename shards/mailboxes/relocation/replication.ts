@@ -15,7 +15,7 @@ import { writeU32 } from '../../../lib/wire/frame.js';
 import { type CopyRequest, type HomeRecord, nameOfCopy, sourceOf } from '../../control/consume-spec.js';
 import { encodeControlMessage } from '../../control/messages.js';
 import { PendingRequests } from '../../control/pending-requests.js';
-import { hasQuorum, memberOf, nodeOf } from '../../control/placement.js';
+import { hasQuorum, nodeOf } from '../../control/placement.js';
 import { RecordKind } from '../../links/links.js';
 import { atOnce, type Steps } from '../../queues/chores.js';
 import { EntryState, type MailboxEntry } from '../../queues/mailbox/mailbox-entry.js';
@@ -372,24 +372,34 @@ export class Replication {
 
   /** Replaces the copies on a lost node, even for idle mailboxes. */
   nodeGone(node: string): void {
-    this.#exchange.chores.start(
-      'copies on a lost node',
-      this.#breakAll(({ place }) => place?.notice.node === node),
-    );
+    this.#exchange.chores.start('copies on a lost node', this.#breakAll(node));
+  }
+
+  *#breakAll(node: string): Steps {
+    for (const replica of this.#replicas.values()) {
+      if (replica.place?.notice.node === node) this.#broken(replica);
+      yield;
+    }
   }
 
   /** Other members are present than before. So a home may need a vote, or have the majority for one. */
   reachChanged(): void {
+    this.#exchange.chores.start('the members of mailboxes', this.#reviewAll());
+  }
+
+  *#reviewAll(): Steps {
     const { placements } = this.#relocation;
-    const isAffected = ({ home: { notice }, isWhole, stream, place }: MailboxReplica): boolean => {
-      if (
-        stream === null ||
-        (placements.isGone(memberOf(place!.node, place!.notice.disk ?? '')) && notice.placement)
-      )
-        return true;
-      return isWhole && placements.isDue(notice);
-    };
-    this.#exchange.chores.start('the members of mailboxes', this.#breakAll(isAffected));
+    for (const replica of this.#replicas.values()) {
+      const { home, isWhole, stream, asking } = replica;
+      const { placement } = home.notice;
+      const hasLostCopy = placement !== undefined && placements.isGone(placement.copy);
+      const needsRequest = isWhole ? hasLostCopy || placements.isDue(home.notice) : stream === null;
+      if (needsRequest && !home.isHandedOver) {
+        this.#broken(replica);
+        if (asking === 0) this.#askOrQueue(replica);
+      }
+      yield;
+    }
   }
 
   /** A home without a whole copy hands out jobs again once a majority has confirmed it. */
@@ -413,13 +423,6 @@ export class Replication {
     },
   }: MailboxReplica): boolean {
     return placement !== undefined && !hasQuorum(placement, this.#relocation.placements.reach);
-  }
-
-  *#breakAll(isAffected: (replica: MailboxReplica) => boolean): Steps {
-    for (const replica of this.#replicas.values()) {
-      if (isAffected(replica)) this.#broken(replica);
-      yield;
-    }
   }
 
   /** Called periodically. */

@@ -1,7 +1,9 @@
 /** Helpers for agents and mailboxes in a simulated cluster. Each test gets a new cluster. */
 import { join } from 'node:path';
+import { mock } from 'node:test';
 import { ACK_SIZE, writeAck } from '../../../../lib/wire/delivery.js';
 import type { ConsumeSpec } from '../../../../shards/control/consume-spec.js';
+import { Placements } from '../../../../shards/mailboxes/relocation/placements.js';
 import type { Session } from '../../../../shards/routing/session.js';
 import { C } from '../../../../shards/telemetry/counters.js';
 import { endSkipping, skipTime } from '../../../support/skip-time.js';
@@ -32,7 +34,13 @@ export function eachWithCluster(): void {
   afterEach(() => {
     for (const { shards } of cluster.nodes) for (const { mailboxes } of shards) mailboxes.close();
     endSkipping();
+    mock.restoreAll();
   });
+}
+
+/** The mailboxes of this test get no placement, as while a node of an earlier release is in the cluster. */
+export function withoutVotes(): void {
+  mock.method(Placements.prototype, 'isDue', () => false);
 }
 
 export const settingsOf = (name: string) => ({
@@ -170,10 +178,36 @@ export function end(name: string): void {
   cluster.nodes.splice(cluster.nodes.indexOf(node), 1);
 }
 
-/** Ends a node and tells the other nodes. The survivor of two nodes takes over only if the other has `left`. */
+/** Ends a node and tells the other nodes. */
 export async function kill(name: string, state: 'dead' | 'left' = 'dead'): Promise<void> {
   end(name);
   await cluster.run();
   cluster.tellState(name, state);
+  await cluster.run();
+}
+
+/** Starts a node, and links it with the running ones. */
+export async function add(name: string, settings: object = copiedSettingsOf(name)): Promise<Node> {
+  const others = [...cluster.nodes];
+  const node = await cluster.add(name, 1, settings);
+  for (const other of others) cluster.link(name, other.name);
+  await cluster.run();
+  return node;
+}
+
+/** Cuts each of `some` off from each of `others`, with the states that the mesh would report. */
+export async function part(some: string, others: string): Promise<void> {
+  for (const state of ['suspect', 'dead'] as const)
+    for (const one of some)
+      for (const other of others) {
+        cluster.named(one).gateway.onNode(other, state);
+        cluster.named(other).gateway.onNode(one, state);
+        if (state === 'dead') cluster.cut(one, other);
+      }
+  await cluster.run();
+}
+
+export async function link(one: string, other: string): Promise<void> {
+  cluster.link(one, other);
   await cluster.run();
 }

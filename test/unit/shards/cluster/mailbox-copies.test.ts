@@ -22,6 +22,7 @@ import {
   runUntil,
   skipUntil,
   total,
+  withoutVotes,
 } from './mailbox-cluster.js';
 
 describe('mailboxes with a copy on another node', () => {
@@ -283,6 +284,7 @@ describe('mailboxes with a copy on another node', () => {
   });
 
   it('get a copy even if another shard of their node was their home before', async () => {
+    withoutVotes();
     const { nodes, consumer } = await replicated();
     const [, b] = nodes;
     const slots = new HomeSlots(2);

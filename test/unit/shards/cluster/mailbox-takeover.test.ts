@@ -28,6 +28,7 @@ import {
   settingsOf,
   skipUntil,
   total,
+  withoutVotes,
 } from './mailbox-cluster.js';
 
 describe('mailboxes whose copy takes over', () => {
@@ -106,6 +107,7 @@ describe('mailboxes whose copy takes over', () => {
   });
 
   it("drop a message that the copy's full disk refused during the takeover", async () => {
+    withoutVotes();
     const { nodes, publisher, name, topic } = await replicated();
     await assured(publisher, topic, '1');
     const [holder] = nodes.filter((node) => copiesOf(node, name).length > 0);
@@ -125,6 +127,7 @@ describe('mailboxes whose copy takes over', () => {
   });
 
   it('merge without duplicates when the old node returns', async () => {
+    withoutVotes();
     const { consumer, publisher, name, topic, tag } = await replicated();
     await assured(publisher, topic, '1', '2', '3');
     await kill('b');
@@ -145,6 +148,7 @@ describe('mailboxes whose copy takes over', () => {
   });
 
   it('merge the messages of an old copy that takes over after a newer one', async () => {
+    withoutVotes();
     const { nodes, publisher, name, topic } = await replicated();
     const [holder] = nodes.filter((node) => copiesOf(node, name).length > 0);
     const [other] = nodes.filter((node) => node !== holder && node.name !== 'b');
@@ -162,6 +166,7 @@ describe('mailboxes whose copy takes over', () => {
   });
 
   it('come from the whole copy, if their node dies while it fills a new one', async () => {
+    withoutVotes();
     const { nodes, publisher, name, topic } = await replicated();
     const [holder] = nodes.filter((node) => copiesOf(node, name).length > 0);
     const [other] = nodes.filter((node) => node !== holder && node.name !== 'b');
@@ -182,6 +187,7 @@ describe('mailboxes whose copy takes over', () => {
   });
 
   it('leave no half-filled copy behind, if their home restarts and goes back to the old one', async () => {
+    withoutVotes();
     const { nodes, publisher, name, topic } = await replicated();
     const b = cluster.named('b');
     const [holder] = nodes.filter((node) => copiesOf(node, name).length > 0);
@@ -204,6 +210,7 @@ describe('mailboxes whose copy takes over', () => {
   });
 
   it('leave no empty copy behind, if its answer is lost and their home goes back to the old one', async () => {
+    withoutVotes();
     const { nodes, publisher, name, topic } = await replicated();
     const b = cluster.named('b');
     const [holder] = nodes.filter((node) => copiesOf(node, name).length > 0);
@@ -287,6 +294,7 @@ describe('mailboxes whose copy takes over', () => {
   });
 
   it('merge an old copy that returns long after they were recreated and copied again', async () => {
+    withoutVotes();
     const { nodes, publisher, name, topic } = await replicated();
     await assured(publisher, topic, '1', '2');
     const [holder] = nodes.filter((node) => copiesOf(node, name).length > 0);
@@ -343,6 +351,7 @@ describe('mailboxes whose copy takes over', () => {
   });
 
   it('merge after running on two nodes, and keep the copy of the winning home', async () => {
+    withoutVotes();
     const { nodes, publisher, name, topic } = await replicated();
     await assured(publisher, topic, '1', '2', '3');
     for (const node of ['a', 'c']) cluster.cut('b', node);
@@ -360,6 +369,7 @@ describe('mailboxes whose copy takes over', () => {
   });
 
   it('return to a node that could not hand over all messages, and include those messages', async () => {
+    withoutVotes();
     const [a, b] = [
       await cluster.add('a', 1, copiedSettingsOf('a')),
       await cluster.add('b', 1, copiedSettingsOf('b')),

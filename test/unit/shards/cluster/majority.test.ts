@@ -3,6 +3,7 @@ import { rmSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import type { Node } from '../cluster.js';
 import {
+  add,
   assured,
   checkAfter,
   cluster,
@@ -12,24 +13,18 @@ import {
   end,
   groupOn,
   kill,
+  link,
   open,
+  part,
   runUntil,
   settingsOf,
+  withoutVotes,
 } from './mailbox-cluster.js';
 
 /** Milliseconds: longer than a new majority waits, than a restarted copy waits, and than a lost node counts. */
 const SETTLED = 6000;
 const MINUTE = 61_000;
 const HOUR = 3_601_000;
-
-/** Starts a node, and links it with the running ones. */
-async function add(name: string, settings: object = copiedSettingsOf(name)): Promise<Node> {
-  const others = [...cluster.nodes];
-  const node = await cluster.add(name, 1, settings);
-  for (const other of others) cluster.link(name, other.name);
-  await cluster.run();
-  return node;
-}
 
 /** Starts nodes with so many mailboxes that each has copies for the others. */
 async function begin(names: string): Promise<Node[]> {
@@ -51,25 +46,9 @@ function copied({ shards }: Node): string {
   return [...new Set(copies.map(({ record }) => record.copyOf))].sort().join('');
 }
 
-/** Cuts each of `some` off from each of `others`, with the states that the mesh would report. */
-async function part(some: string, others: string): Promise<void> {
-  for (const state of ['suspect', 'dead'] as const)
-    for (const one of some)
-      for (const other of others) {
-        cluster.named(one).gateway.onNode(other, state);
-        cluster.named(other).gateway.onNode(one, state);
-        if (state === 'dead') cluster.cut(one, other);
-      }
-  await cluster.run();
-}
-
-async function link(one: string, other: string): Promise<void> {
-  cluster.link(one, other);
-  await cluster.run();
-}
-
-describe('the majority for a takeover (long)', () => {
+describe('the majority for a takeover without a vote (long)', () => {
   eachWithCluster();
+  beforeEach(withoutVotes);
 
   for (const [lone, one, other] of ['abc', 'bca', 'cab']) {
     it(`is with the others when ${lone} is cut off, however long`, async () => {

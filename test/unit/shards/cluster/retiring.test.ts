@@ -351,10 +351,10 @@ describe('the status of a node', () => {
     await kill('b');
     assert.equal((await shown(a, 'a')).uncopied, own.mailboxes);
     assert.equal((await shown(a, 'b')).mailboxes, undefined);
-    const c = await cluster.add('c', 4, copiedSettingsOf('c'));
-    cluster.link('a', 'c');
-    while ((await shown(a, 'c')).copies !== 12);
-    assert.equal((await shown(c, 'a')).uncopied, 0);
+    const b = await cluster.add('b', 2, copiedSettingsOf('b'));
+    cluster.link('a', 'b');
+    while ((await shown(b, 'a')).uncopied !== 0);
+    assert.equal((await shown(a, 'b')).copies, own.mailboxes);
   });
 
   it('is missing for a node that sends none, and that node still takes mailboxes', async () => {
