@@ -38,6 +38,8 @@ export const RIGHT = {
   'background-starves': 'At least 1 in 31 deliveries of a mailbox is a background message while any waits.',
   'task-never-ends': 'Every confirmed task ends, keeps its record, and its asker learns of the end.',
   'task-twice': 'The same asker, target and id find the same task.',
+  'outdated-read':
+    'With replicas 2, no node shows an earlier state of a task than somebody has seen, or calls it unknown.',
   'wrong-end':
     'A task has one end. That is the result of its handler, or a failure or a cancel with a cause.',
   'wrong-steps': 'Every follower gets the same steps, each once and in order, and the end last.',

@@ -216,6 +216,24 @@ export const RELAPSES: Record<string, Relapse> = {
     right: 'this.#passLeasesOf(replica, MAX_LEASE_REQUESTS);',
     wrong: '',
   },
+  /** Home and copy each form a new pair without a vote, so both sides of a partition work on the same tasks. */
+  'two-homes': {
+    finding: 'wrong-end',
+    scenario: 'partitions',
+    seed: 1,
+    file: 'shards/mailboxes/relocation/placements.js',
+    right: 'return allVote;',
+    wrong: 'return false;',
+  },
+  /** A home that is cut off answers reads by itself. */
+  'cut-off-home-answers': {
+    finding: 'outdated-read',
+    scenario: 'partitions',
+    seed: 1,
+    file: 'shards/tasks/confirming.js',
+    right: 'if (isCurrent)',
+    wrong: 'if (true)',
+  },
   /** The old shard of a handover writes the whole backlog into the socket, where nothing can overtake it. */
   'moved-agent-deaf-to-critical': {
     finding: 'critical-waits',

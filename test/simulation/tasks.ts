@@ -68,7 +68,11 @@ export class Tasks {
   /** The agents that have died, until their next process works. */
   readonly #dead = new Set<string>();
 
-  constructor(stage: Stage, replays: Replays | null) {
+  /** Whenever an asker learns something, every node is asked for that task. */
+  #readsEverywhere: boolean;
+
+  constructor(stage: Stage, replays: Replays | null, readsEverywhere: boolean) {
+    this.#readsEverywhere = readsEverywhere;
     this.replays = replays;
     this.#stage = stage;
   }
@@ -94,11 +98,29 @@ export class Tasks {
     this.#known.set(name, { script, wish, attempts: [], steps: new Map(), deadWorkers: new Set(this.#dead) });
   }
 
-  onConfirmed(name: string, { createdAt }: TaskRecord): void {
+  onConfirmed(name: string, record: TaskRecord): void {
+    const { createdAt } = record;
+    this.#readEverywhere(name, record);
     const known = this.#known.get(name)!;
     this.#note(`${name} is confirmed`);
     known.createdAt ??= createdAt;
     if (known.createdAt !== createdAt) this.#found('task-twice', name, 'was created again by a second ask');
+  }
+
+  #readEverywhere(name: string, { address, steps }: TaskRecord): void {
+    const { world, nodes } = this.#stage;
+    if (!this.#readsEverywhere) return;
+    for (const node of nodes) {
+      const read = async (): Promise<void> => {
+        const path = `/v1/tasks/${encodeURIComponent(address)}`;
+        // The node may be down.
+        const answer = await call(world, node.port, 'GET', path).catch(() => null);
+        if (answer === null || answer.status >= 500) return;
+        if (answer.status !== 200 || JSON.parse(answer.text).task.steps < steps)
+          this.#found('outdated-read', name, `had ${steps} steps, and ${node.name} says ${answer.text}`);
+      };
+      world.after(0, read, world.test);
+    }
   }
 
   onCancel(name: string): void {
@@ -132,6 +154,7 @@ export class Tasks {
     if (!mayChange && (known.end ?? end) !== end)
       this.#found('wrong-end', name, `is ${end}, and was ${known.end}`);
     known.end = end;
+    this.#readEverywhere(name, record);
     if (hasEnded(state) && !this.#mayEnd(name, known, record))
       this.#found('wrong-end', name, `is ${state} without a reason: ${error?.cause} ${error?.message}`);
   }
@@ -277,6 +300,7 @@ export class Tasks {
 
   /** Call this when all askers have their results. */
   async checkAtRest(): Promise<void> {
+    this.#readsEverywhere = false;
     const records = new Map<string, TaskRecord>();
     for (let cursor: string | null = ''; cursor !== null; ) {
       const page: TaskPage = JSON.parse(await this.#get(0, `/v1/tasks${cursor && `?cursor=${cursor}`}`));

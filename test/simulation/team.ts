@@ -50,7 +50,11 @@ export class Team {
 
   constructor(stage: Stage, { agents, config, scenario }: Plan) {
     this.#stage = stage;
-    this.#tasks = new Tasks(stage, SCENARIOS[scenario].isDurable ? new Replays(stage) : null);
+    this.#tasks = new Tasks(
+      stage,
+      SCENARIOS[scenario].isDurable ? new Replays(stage) : null,
+      scenario === 'partitions',
+    );
     const workers = agents.filter(({ work }) => work > 0).map(({ name }) => name);
     const ballast = scenario === 'payloads' ? BALLAST : undefined;
     this.#programs = agents.map(

@@ -44,6 +44,7 @@ const MAX_HELD = 65_536;
 const MAX_ENDED = 1024;
 /** The time between two requests for a copy (ms). */
 const RETRY = 500;
+const TRIES_PER_NODE = 2;
 /** A restarted gateway has this long (ms) to bring the news that a handover has worked. */
 const RELINK_WAIT = 5000;
 /** A copy that takes over fills a copy of its own first. Its old home expects at least this many bytes per ms. */
@@ -568,11 +569,19 @@ export class Replication {
     if (!replica.isWhole) replica.gone.length = 0;
     const record = this.#recordOf(home);
     const whole = place?.notice.epoch;
-    // For a moment the gateway may still know the copy that this one has replaced.
-    const prefer = takesOver
-      ? place?.notice.node
-      : (replica.prefer ?? (record.placement && nodeOf(record.placement.copy)));
+    const prefer = this.#preferredNode(replica);
     this.#tell(ref, { record, keeps: replica.keeps(), avoid, prefer, takesOver, whole, isFresh });
+  }
+
+  #preferredNode({ home, place, prefer, unanswered }: MailboxReplica): string | undefined {
+    const { placement } = home.notice;
+    const { hosts } = this.#relocation.placements.reach;
+    // For a moment the gateway may still know the copy that this one has replaced.
+    if (home.isHandedOver) return place?.notice.node;
+    if (placement === undefined) return prefer ?? undefined;
+    // The gateway would choose the same node again, although it refuses or stays silent.
+    if (unanswered > TRIES_PER_NODE && hosts.length > 0) return nodeOf(hosts[unanswered % hosts.length]);
+    return prefer ?? nodeOf(placement.copy);
   }
 
   /** Ends the copy of a closed home. */

@@ -262,6 +262,7 @@ describe('mailboxes with a copy on another node', () => {
   });
 
   it('delete messages from the copy that were settled during the request for it', async () => {
+    withoutVotes();
     const { nodes, publisher, name, topic } = await replicated();
     await assured(publisher, topic, '1', '2');
     const [holder] = nodes.filter((node) => copiesOf(node, name).length > 0);
@@ -330,9 +331,8 @@ describe('mailboxes with a copy on another node', () => {
     await cluster.run();
     const copiesOfA = () => copiesOf(c, 'group:g:work.*').filter(({ record }) => record.copyOf === 'a');
     cluster.link('a', 'c');
-    await cluster.run();
+    while (copiesOfA().length === 0) await cluster.step();
     cluster.way('c', 'a').stuck = true;
-    await runUntil(() => copiesOfA().length === 1);
     cluster.link('a', 'b');
     await cluster.run();
     cluster.way('c', 'a').stuck = false;

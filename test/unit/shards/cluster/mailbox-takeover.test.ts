@@ -97,9 +97,10 @@ describe('mailboxes whose copy takes over', () => {
     assert.equal(copiesOf(holder, name)[0].byOffset.size, 1);
     cluster.cut('b', holder.name);
     cluster.link('b', holder.name);
-    cluster.way(holder.name, 'b').stuck = true;
     const asked = mock.method(copiesOf(holder, name)[0], 'keep').mock;
-    await runUntil(() => asked.callCount() > 0);
+    while (asked.callCount() === 0) await cluster.step();
+    cluster.way(holder.name, 'b').stuck = true;
+    await cluster.run();
     assert.deepEqual(publisher.sink.stored, []);
     await kill('b');
     await assured(publisher, topic, '1');

@@ -351,7 +351,7 @@ describe('the status of a node', () => {
     await kill('b');
     assert.equal((await shown(a, 'a')).uncopied, own.mailboxes);
     assert.equal((await shown(a, 'b')).mailboxes, undefined);
-    const b = await cluster.add('b', 2, copiedSettingsOf('b'));
+    const b = await cluster.add('b', 4, copiedSettingsOf('b'));
     cluster.link('a', 'b');
     while ((await shown(b, 'a')).uncopied !== 0);
     assert.equal((await shown(a, 'b')).copies, own.mailboxes);
