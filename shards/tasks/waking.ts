@@ -29,7 +29,9 @@ export function suspensionOf(task: Task, { waits, ms }: StepCall, now: number): 
     return kind === 'worker' || ms === undefined;
   };
   if (waits!.length === 0 || waits!.some(isOver)) return dueAt(now);
-  return { for: [...new Set(waits!.map((wait) => wait.for))], until: ms === undefined ? null : now + ms };
+  // Parallel branches reach their waits in any order.
+  const kinds = [...new Set(waits!.map((wait) => wait.for))].sort();
+  return { for: kinds, until: ms === undefined ? null : now + ms };
 }
 
 function hasNoteAfter({ steps, writes }: Task, after: number): boolean {

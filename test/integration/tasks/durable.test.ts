@@ -46,7 +46,10 @@ describe('A durable task', function () {
     (await task.notes[Symbol.asyncIterator]().next()).value.text();
   const textOf = async (task: Task | Promise<Task>): Promise<string> => (await (await task).result()).text();
   const untilSuspended = (task: Task, ...kinds: string[]): Promise<void> =>
-    until(`a suspension for ${kinds}`, async () => `${(await task.refresh()).suspended?.for}` === `${kinds}`);
+    until(
+      () => `a suspension for ${kinds}, while the task is ${task.state} and waits for ${task.suspended?.for}`,
+      async () => `${(await task.refresh()).suspended?.for}` === `${kinds}`,
+    );
 
   async function work(
     handler: TaskHandler,
@@ -313,7 +316,7 @@ describe('A durable task', function () {
         return (await Promise.all([early, late])).join();
       });
       const task = await submit();
-      await untilSuspended(task, 'note', 'answer');
+      await untilSuspended(task, 'answer', 'note');
       await task.send('');
       for (const text of ['fix', 'keep']) await answer(task, text);
       assert.equal(await textOf(task), 'fix,keep');
@@ -339,7 +342,7 @@ describe('A durable task', function () {
       });
       const task = await submit();
       const reader = new Reader(task);
-      await untilSuspended(task, 'note', 'answer');
+      await untilSuspended(task, 'answer', 'note');
       await task.send('woke');
       await answer(task, 'yes');
       assert.equal(await reader.end, 'a1b2c3woke');
@@ -375,6 +378,8 @@ describe('A durable task', function () {
     });
 
     it('needs no worker, and says what it waits for', async () => {
+      const suspended = () => metric(node, 'flowbus_tasks_suspended');
+      const others = await suspended();
       const stops: unknown[] = [];
       const worker = await work(async (task) => {
         task.signal.addEventListener('abort', () => stops.push(task.signal.reason.code));
@@ -387,14 +392,14 @@ describe('A durable task', function () {
       assert.deepEqual(stops, ['TASK_SUSPENDED', 'TASK_SUSPENDED']);
       const needed = new RegExp(`^flowbus_workers_needed\\{.*"${capability}".* 0$`, 'm');
       await until('the metric', async () => needed.test((await fetchPage(node, '/metrics')).body));
-      assert.equal(await metric(node, 'flowbus_tasks_suspended'), 2);
+      assert.equal(await suspended(), others + 2);
       const shown = await command('task', 'show', tasks[0].address);
       assert.match(shown, /^suspended +waits for the end of a sleep, in 36\d/m);
       assert.match(shown, /checkpoint .* draft, [\d.]+ ms: "draft1"$/m);
       assert.match(shown, /checkpoint .* embargo, a sleep until 2\d+-[\d:.TZ-]+$/m);
       assert.match(shown, /suspended .* waits for the end of the sleep embargo$/m);
       for (const task of tasks) await task.cancel();
-      assert.equal(await metric(node, 'flowbus_tasks_suspended'), 0);
+      assert.equal(await suspended(), others);
     });
 
     it('fails at its deadline', async () => {
@@ -455,7 +460,7 @@ describe('A durable task', function () {
         async (task) => `${await task.ask('Pay?')} ${await task.ask('Pay?')}`,
       );
       for (const text of ['yes', 'no']) {
-        await untilSuspended(task, 'subtask', 'answer');
+        await untilSuspended(task, 'answer', 'subtask');
         await task.answer(text);
       }
       assert.equal(await textOf(task), 'yes no');
