@@ -72,6 +72,8 @@ export class Journal {
   /** The open block is `#piece[#blockStart, #at)`. */
   #blockStart = 0;
   #at: number = BLOCK_HEADER;
+  /** `liveBytes` at the last `claim`. */
+  #checkedBytes = 0;
   #failed = false;
   /** A `flush` has failed since the last `check`. */
   #full = false;
@@ -170,11 +172,17 @@ export class Journal {
   hasRoomForStep(size: number, overdraft: number): boolean {
     const { disk } = this;
     if (disk.isExhausted && this.#reserve.release()) disk.measure();
-    return disk.takesStep(size) && this.#pool.covers(this.liveBytes + size - overdraft);
+    // The other shards must see these bytes before the next check, or each would use the whole overdraft.
+    if (!this.#pool.covers(this.liveBytes + size)) this.#pool.settle(this.liveBytes);
+    // Tasks must be able to end however full the journal is. So each check allows another overdraft.
+    return (
+      disk.takesStep(size) && size <= overdraft + Math.max(this.room, this.#checkedBytes - this.liveBytes)
+    );
   }
 
   /** Tells the other shards how many bytes this journal holds, and gives its unused blocks back. */
   claim(): void {
+    this.#checkedBytes = this.liveBytes;
     this.#pool.settle(this.liveBytes);
   }
 

@@ -139,7 +139,7 @@ export class Book {
       hasDurableParent: head.hasDurableParent,
     };
     const frame = this.#library.frames.kept(mark, { body: failure === undefined ? body : jsonBody(failure) });
-    this.#check(frame.length, roomOf(task, kind, false));
+    this.#check(frame.length, roomOf(task, kind, false, body?.data.length ?? 0));
     if (head.isDurable && !this.#library.writer.tryRaiseFormat(Format.durable))
       throw new FlowbusError('JOURNAL_FULL');
     this.home.storedLimit?.checkStep(record.asker, kind, frame.length);

@@ -56,6 +56,11 @@ export class StepLog {
     return this.all.length - this.#streamSteps - this.#discarded;
   }
 
+  /** The payloads of the steps that give way. */
+  get streamBytes(): number {
+    return this.#streamBytes;
+  }
+
   numberOf(token: string): number | undefined {
     return this.#tokens?.get(token);
   }

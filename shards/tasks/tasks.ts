@@ -215,7 +215,7 @@ export class Tasks implements TaskHooks, Library {
   }
 
   #keepParts(task: Task, kind: StepKind, parts: InParts): Promise<void> {
-    const room = roomOf(task, kind, true);
+    const room = roomOf(task, kind, true, parts.length);
     return this.#keeper.keep(task.home, parts, room, payerOfParts(task, kind), parts.address, kind);
   }
 

@@ -188,4 +188,21 @@ describe('a journal that tasks have filled to its limit', function () {
       );
     await Promise.all(few.map((task) => task.result()));
   });
+
+  it('drains although the newest text of its many running tasks takes all the room for text', async () => {
+    await start({ dataDir: tempDir('task-journal'), shards: 1, journalSize: 16 * MIB });
+    const many = await Promise.all(range(200).map(() => submit('summarise', new Uint8Array(1))));
+    await fill(range(16).map((n) => `unserved-${n}`));
+    let done = 0;
+    const stream = async (task: RunningTask): Promise<void> => {
+      await task.write('x'.repeat(200_000));
+      await task.progress('The text is stored.');
+      done++;
+    };
+    await (await agent()).work('summarise', stream, { atOnce: many.length });
+    await until(
+      () => `all tasks to run, and ${done} have`,
+      () => done === many.length,
+    );
+  });
 });

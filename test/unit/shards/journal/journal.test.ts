@@ -16,6 +16,7 @@ import { Journal, RESERVE_BYTES } from '../../../../shards/journal/journal.js';
 import { BLOCK_HEADER } from '../../../../shards/journal/records.js';
 import { type RecoveredMailbox, Recovery } from '../../../../shards/mailboxes/recovery.js';
 import { MailboxEntry } from '../../../../shards/queues/mailbox/mailbox-entry.js';
+import { budgetInMemory } from '../../../../shards/runtime/budget.js';
 import { tempDir } from '../../../support/temp-dir.js';
 import { until } from '../../../support/until.js';
 
@@ -110,6 +111,24 @@ describe('Journal', () => {
       .filter((name) => name.endsWith('.journal'))
       .sort();
   }
+
+  it('bounds the overdraft of steps between two checks, and shows it to the other shards at once', () => {
+    const tables = new Map<string, Float64Array>();
+    for (const slot of [0, 1]) {
+      const budget = budgetInMemory(tables, slot, 2);
+      const journal = new Journal({ dir: tempDir('journal'), fsync: 'never', maxBytes: 100_000, budget });
+      open.push(journal);
+      journal.open(new Recovery(), () => {});
+    }
+    const [first, second] = open;
+    let stored = 0;
+    while (stored < 100 && first.hasRoomForStep(10_000, 400_000)) put(first, ++stored, 'x'.repeat(10_000));
+    assert.equal(stored, 49);
+    assert.ok(second.hasRoomForStep(10_000, 400_000));
+    assert.equal(second.room, first.room);
+    first.check();
+    assert.ok(first.hasRoomForStep(10_000, 400_000));
+  });
 
   it('recovers unconsumed messages with their fields, failures and ids', () => {
     const { journal } = begin();
