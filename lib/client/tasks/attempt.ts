@@ -280,6 +280,11 @@ export class Attempt {
     return this.durable?.idleness.gate(promise) ?? promise;
   }
 
+  /** Like `work`, for a call that a replay repeats. See `Durable.fetching`. */
+  fetch<T>(call: () => Promise<T>): Promise<T> {
+    return this.durable?.fetching(this.work(call)) ?? call();
+  }
+
   /** Resolves at this time of the wall clock. Rejects when the attempt ends. */
   async pauseUntil(time: number): Promise<void> {
     while (Date.now() < time) {

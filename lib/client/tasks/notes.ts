@@ -36,11 +36,11 @@ export class NoteReader implements Notes {
       const after = Math.max(this.#given, durable?.lastNoteUsed ?? 0);
       return [after, Math.max(after, this.#unread.at(-1)?.n ?? 0)];
     };
-    const isStep = attempt.isRunning && durable?.scopes.around.every(({ step }) => step === null);
+    const isStep = attempt.isRunning && durable?.scopes.isInStep === false;
     const range = isStep ? durable!.step(`@notes ${++this.#takes}`, find) : find();
     const [after, last] = (await range) as [number, number];
     return attempt.work(async () => {
-      while (this.#after < last && (await this.#read(0)));
+      while (this.#after < last && (await attempt.fetch(() => this.#read(0))));
       const taken = this.#unread.filter(({ n }) => n > after && n <= last);
       this.#unread = this.#unread.filter(({ n }) => n > last);
       const notes = await Promise.all(taken.map((note) => this.#give(note)));
@@ -70,7 +70,7 @@ export class NoteReader implements Notes {
 
   /** To fetch a stored note is work. Otherwise each replay could be suspended again before it has got that note. */
   async #awaitNote({ idleness, lastNoteUsed }: Durable): Promise<void> {
-    await idleness.work(() => this.#read(0));
+    await this.#attempt.fetch(() => this.#read(0));
     if (this.#unread.length === 0)
       await idleness.wait({ for: 'note', n: Math.max(this.#given, lastNoteUsed) }, this.#untilNote());
   }
@@ -86,7 +86,9 @@ export class NoteReader implements Notes {
     this.#given = note.n;
     for (const scope of durable?.scopes.around ?? []) if (scope.step !== null) scope.notes = note.n;
     if (durable !== null) await durable.passed({ for: 'note', n: note.n });
-    return attempt.contentOf(note).catch((error) => (attempt.isRunning ? Promise.reject(error) : null));
+    return attempt
+      .fetch(() => attempt.contentOf(note))
+      .catch((error) => (attempt.isRunning ? Promise.reject(error) : null));
   }
 
   /** Resolves with true if the home may have more. Reads may overlap. */

@@ -33,7 +33,7 @@ export class Questions {
     if (durable !== null) await durable.passed({ for: 'answer', n });
     if (isUnanswered(answer))
       throw new FlowbusError('TIMEOUT', 'Nobody has answered the question within its timeout.');
-    const content = await attempt.work(() => attempt.contentOf(answer));
+    const content = await attempt.fetch(() => attempt.contentOf(answer));
     if (content.encoding === 'json') return content.json();
     return content.encoding === 'text' ? content.text() : content.payload;
   }

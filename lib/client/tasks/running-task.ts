@@ -288,11 +288,11 @@ export class RunningTask {
   async #awaitChild<T>(child: Task, wait: Promise<T>, isInLoop: boolean): Promise<T> {
     const attempt = this.#attempt;
     const { durable } = attempt;
-    const what = { for: 'subtask', name: child.address, child } as const;
-    const value = await (durable === null || isInLoop
-      ? attempt.withoutClock(attempt.withoutSlot(wait, () => this.waitsForSlot && hasEnded(child.state)))
-      : durable.idleness.wait(what, wait));
-    if (durable !== null) await durable.passed(what);
+    if (durable !== null && !isInLoop) return durable.awaitChild(child, wait);
+    const value = await attempt.withoutClock(
+      attempt.withoutSlot(wait, () => this.waitsForSlot && hasEnded(child.state)),
+    );
+    if (durable !== null) await durable.passed({ for: 'subtask', name: child.address });
     return value;
   }
 
@@ -302,7 +302,7 @@ export class RunningTask {
   }
 
   #forChild<T>(call: () => Promise<T>): Promise<T> {
-    return this.#untilEnd(() => this.#attempt.beforeResult(this.#attempt.work(call)));
+    return this.#untilEnd(() => this.#attempt.beforeResult(this.#attempt.fetch(call)));
   }
 
   /** A durable task may outlast the rotation of a key, and must find the children whose ids came from the old one. */

@@ -22,7 +22,6 @@ from ._durable import Durable
 from ._encryption import Keyring, topic_context
 from ._errors import FlowbusError, describe
 from ._handles import ENDS, Scope, Step, TaskHandle, step_of
-from ._idleness import Wait
 from ._large import receive
 from ._line import Event
 from ._slots import Slots
@@ -296,7 +295,9 @@ class Attempt(Scope):
         raise self.ended.copy()
 
     async def change(self, work: Coroutine[Any, Any, R]) -> R:
-        with self.durable.idleness.count("working") if self.durable else contextlib.nullcontext():
+        if self.durable is None:
+            return await self.act(work)
+        with self.durable.idleness.count("working"), self.durable.fetching():
             return await self.act(work)
 
     async def store(self, step: Event, content: Content | None = None) -> Event:
@@ -334,10 +335,7 @@ class Attempt(Scope):
     async def wait_for(self, child: TaskHandle, work: Coroutine[Any, Any, R], *, is_end: bool) -> R:
         if self.durable is None or not is_end:
             return await self.wait(work, lambda: child._record["state"] in ENDS)
-        wait = Wait("subtask", child.address, child=child)
-        value = await self.durable.idleness.wait(wait, work)
-        await self.durable.passed(wait)
-        return value
+        return await self.durable.await_child(child, work)
 
     async def wait(self, work: Coroutine[Any, Any, R], is_over: Callable[[], bool]) -> R:
         """Lends the slot during the wait. A parent follows a child's steps without one, to their end."""

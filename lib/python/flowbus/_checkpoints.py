@@ -119,7 +119,7 @@ def _untagged(data: Any) -> Any:
     if kind is None:
         raise TypeError(f"{data[_CLASS]} is gone")
     if callable(getattr(kind, "model_validate", None)):
-        return kind.model_validate(fields)
+        return kind.model_validate(fields, strict=False)  # A strict model would refuse its own JSON.
     if dataclasses.is_dataclass(kind):
         return _dataclass_of(kind, _untagged(fields))
     if issubclass(kind, datetime.date | datetime.time):

@@ -12,17 +12,17 @@ import dataclasses
 import math
 import random
 import time
-from collections.abc import Awaitable, Callable, Iterator
-from typing import TYPE_CHECKING
+from collections.abc import Awaitable, Callable, Coroutine, Iterator
+from typing import TYPE_CHECKING, Any
 
 from ._checkpoints import decode_value, encode_error, encode_value
 from ._content import Content
 from ._errors import FlowbusError
-from ._handles import TaskHandle
+from ._handles import ENDS, TaskHandle
 from ._history import USED, History
 from ._idleness import HOP, Idleness, Wait
 from ._line import Event
-from ._threads import R, on_line
+from ._threads import R, caller_loop, on_line
 
 if TYPE_CHECKING:
     from ._attempt import Attempt
@@ -82,8 +82,9 @@ class Durable:
 
     @property
     def begins_no_step(self) -> bool:
-        """While a step runs, a further one may be inside it, and must begin."""
-        return (self._has_raised or self.idleness.is_leaving()) and not self.running
+        """A step inside a running one must begin. A plain `def` may use threads, which inherit no scopes."""
+        is_inside = any(scope.step for scope in (self.around if caller_loop() else self.running))
+        return (self._has_raised or self.idleness.is_leaving()) and not is_inside
 
     async def passed(self, wait: Wait) -> None:
         """The handler has got past a wait. At the catch-up point, its other branches must get there too."""
@@ -92,10 +93,34 @@ class Durable:
                 await self.until_replayed()
             self.history.caught_up()
 
+    @contextlib.contextmanager
+    def fetching(self) -> Iterator[None]:
+        """Wraps a call that a replay repeats. Its branch has not reached the catch-up point yet."""
+        self.replaying += 1
+        try:
+            yield
+        finally:
+            self.replaying -= 1
+            self.replays += 1
+
+    async def await_child(self, child: TaskHandle, result: Coroutine[Any, Any, R]) -> R:
+        wait = Wait("subtask", child.address, child=child)
+        with self.fetching() if child.state in ENDS else contextlib.nullcontext():
+            value = await self.idleness.wait(wait, result)
+        await self.passed(wait)
+        if self.history.is_after_catch_up(child._record["endedAt"] or 0):
+            # The text behind this result is new. So let another branch reach the catch-up point, and pass it.
+            with self.idleness.count("working"):
+                await self.until_replayed()
+                await self.until_replayed()
+        return value
+
     async def until_replayed(self) -> None:
         seen = -1
-        while self.replaying or seen != self.replays:
-            seen = self.replays
+        while self.history.is_behind and (self.replaying or seen != self.replays):
+            seen, has_run = self.replays, asyncio.Event()
+            self.idleness.after_turn(has_run.set)
+            await self.attempt.act(has_run.wait())
             await self.attempt.act(asyncio.sleep(HOP))
 
     async def finish_steps(self) -> None:
@@ -170,12 +195,7 @@ class StepRun:
         if (event := history.checkpoints.pop(name, None)) is None:
             await self._begin_try()
             return None
-        durable.replaying += 1
-        try:
-            content = await durable.attempt.change(history.content_of(event))
-        finally:
-            durable.replaying -= 1
-            durable.replays += 1
+        content = await durable.attempt.change(history.content_of(event))
         # Only now, after an await: an `ask` that runs beside the step has taken its answer meanwhile.
         if (used := history.used.get(name)) is not None:
             history.drop_answers(used["answers"])

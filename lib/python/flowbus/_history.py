@@ -49,7 +49,7 @@ class History:
         self._questions: list[StoredQuestion] = []
         # The last checkpoint, or the waits of the last suspension. Followers have the text up to there.
         self._catch_up_points: list[Event] = []
-        self._catch_up_step = 0
+        self._catch_up_step: Event = {"n": 0, "at": 0}
         self._is_resumed = False
         # The question that has timed out, unless the handler has got further since.
         self._timed_out: StoredQuestion | None = None
@@ -88,9 +88,9 @@ class History:
             name = event["checkpoint"]["name"]
             self.checkpoints[name] = event
             if not event["checkpoint"].keys() & {"threw", "midText"}:
-                self._catch_up_points, self._catch_up_step = [{"for": "worker", "name": name}], event["n"]
+                self._catch_up_points, self._catch_up_step = [{"for": "worker", "name": name}], event
         elif kind == "suspended":
-            self._catch_up_points, self._catch_up_step = event["data"]["waits"], event["n"]
+            self._catch_up_points, self._catch_up_step = event["data"]["waits"], event
         elif kind == "child":
             self.children.add(event["data"]["id"])
         elif kind == "answer" and self._questions:
@@ -119,10 +119,10 @@ class History:
     async def _write_text_again(self) -> None:
         """Followers drop their text at a `begin`, and the steps that wrote it will not run again."""
         texts: list[str] = []
-        async for event in self._events(["begin", "text"], self._catch_up_step):
-            if event["n"] <= self._catch_up_step and event["kind"] == "text":
+        async for event in self._events(["begin", "text"], self._catch_up_step["n"]):
+            if event["n"] <= self._catch_up_step["n"] and event["kind"] == "text":
                 texts.append((await self.content_of(event)).text())
-            elif event["n"] <= self._catch_up_step:
+            elif event["n"] <= self._catch_up_step["n"]:
                 texts = []
         await self._attempt.writer.write("".join(texts))
 
@@ -149,10 +149,14 @@ class History:
         """
         end = time.monotonic() + _OPEN_QUESTION_WAIT
         while any(each.answer is None for each in self._questions) and time.monotonic() < end:
-            await self._attempt.change(asyncio.sleep(HOP))
+            await self._attempt.act(asyncio.sleep(HOP))
 
     def drop_answers(self, numbers: Iterable[int]) -> None:
         self._questions = [each for each in self._questions if each.step.n not in numbers]
+
+    def is_after_catch_up(self, at: int) -> bool:
+        """Whether this run is behind, and followers have no text from this time (ms since the epoch)."""
+        return self.is_behind and at > self._catch_up_step["at"]
 
     def is_catch_up_point(self, wait: Wait) -> bool:
         key, value = ("n", wait.n) if wait.kind == "answer" else ("name", wait.name)

@@ -54,6 +54,8 @@ class Idleness:
         """The subtasks with `on_question`, each with the number of the last question that it has had."""
         self.is_leaving = is_leaving
         self._attempt, self._suspend_after, self._line = attempt, suspend_after, attempt.calls.line
+        self.after_turn: Callable[[Callable[[], object]], object] = self._line.loop.call_soon
+        """See `Handler.after_turn`."""
         self._waits: set[Wait] = set()
         self.counts: Counter[str] = Counter()
         self._timer: asyncio.TimerHandle | None = None
@@ -112,12 +114,22 @@ class Idleness:
 
     def _rest(self) -> None:
         if self.is_leaving():
-            return self._suspend()
+            return self._suspend_after_turn()
         if self._resting is None or self._end_rest.is_set():
             self._end_rest = asyncio.Event()
             self._resting = self._line.spawn(self._lend_slot(self._end_rest))
         delay = self._suspend_after + min(_EXTRA_PER_CHECKPOINT * self.replay_cost, _MOST_EXTRA)
-        self._timer = self._line.loop.call_later(delay, self._suspend)
+        self._timer = self._line.loop.call_later(delay, self._suspend_after_turn)
+
+    def _suspend_after_turn(self) -> None:
+        """A branch on a blocked loop only seems idle. Nothing would wake the task for it."""
+        timer = self._timer
+
+        def go_on() -> None:
+            if timer is not None and not timer.cancelled():
+                self._timer = self._line.loop.call_later(HOP, self._suspend)
+
+        self.after_turn(go_on)
 
     async def _lend_slot(self, end: asyncio.Event) -> None:
         with contextlib.suppress(FlowbusError):

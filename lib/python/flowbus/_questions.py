@@ -26,7 +26,8 @@ class Questions:
         durable = self._attempt.durable
         stored = durable.history.take_question(question.payload) if durable else None
         if durable is not None and stored is None:
-            await durable.history.after_open_question()
+            with durable.idleness.count("working"):
+                await durable.history.after_open_question()
         if stored is not None and stored.answer is not None:
             n, answer = stored.step.n, stored.answer
         else:

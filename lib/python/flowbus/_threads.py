@@ -32,6 +32,8 @@ Loop = asyncio.AbstractEventLoop
 log = logging.getLogger("flowbus")
 
 _IDLE_THREAD_LIFE = 10.0
+# A result needs some turns of a loop to pass through futures and `gather` to the code that awaits it.
+_TURNS = 10
 _caller: contextvars.ContextVar[Loop | None] = contextvars.ContextVar("flowbus_caller", default=None)
 
 
@@ -206,6 +208,16 @@ class Handler:
         result = await (self._on_loop if self.is_async else self._in_thread)(self.function, args)
         # A lambda may return a coroutine.
         return await self._on_loop(lambda: result, ()) if inspect.isawaitable(result) else result
+
+    def after_turn(self, then: Callable[[], object], turns: int = _TURNS) -> None:
+        """Calls `then` on the line's loop once an `async def` could run. Other code may block its loop."""
+        if self.is_async and turns > 0:
+            loop = self._loop or _threads.loop("flowbus-handlers")
+            with contextlib.suppress(RuntimeError):
+                if loop.is_running():
+                    loop.call_soon_threadsafe(self.after_turn, then, turns - 1)
+                    return
+        line_loop().call_soon_threadsafe(then)
 
     async def _in_thread(self, function: Callable[..., Any], args: tuple[Any, ...]) -> Any:
         ended = line_loop().create_future()

@@ -256,6 +256,8 @@ class _Worker:
 
     async def _handle(self, attempt: Attempt, content: Content) -> object:
         task = Task(attempt, content)
+        if attempt.durable is not None:
+            attempt.durable.idleness.after_turn = self._handler.after_turn
         traceparent.set(task.traceparent)
         try:
             return await self._handler(task if self._handler.is_async else BlockingTask(task))

@@ -26,7 +26,9 @@ class Colour(enum.Enum):
 
 
 class Page(pydantic.BaseModel):
+    model_config = pydantic.ConfigDict(strict=True)
     title: str
+    day: datetime.date = datetime.date(2030, 1, 1)
 
 
 @dataclasses.dataclass
@@ -267,6 +269,71 @@ async def test_parallel_branches_keep_their_answers_text_and_running_steps(url, 
         assert (await text_of(handle), calls) == ("abcdewoke", ["charge"])
 
 
+async def test_the_text_behind_each_subtask_comes_once_also_on_a_blocked_loop(url, name):
+    async with flowbus.connect(url) as bus:
+        bus.work(f"{name}-child")(lambda task: task.data)
+
+        @bus.work(name, **DURABLE)
+        async def parent(task):
+            async def collect():
+                for part in "abcd":
+                    child = await task.subtask(capability(f"{name}-child"), part)
+                    text = (await child.result()).data
+                    time.sleep(0.05)
+                    await task.write(text)
+
+            async def wake():
+                await task.write(await task.ask("Go on?"))
+
+            await asyncio.gather(collect(), wake())
+
+        handle = await bus.task(capability(name))
+        await answer(handle, "!")
+        assert await text_of(handle) == "abcd!"
+
+
+async def test_a_branch_on_a_blocked_loop_is_not_suspended_with_one_that_waits(url, name):
+    calls = []
+    async with flowbus.connect(url) as bus:
+
+        @bus.work(name, **DURABLE)
+        async def branch(task):
+            async def work():
+                await task.step("a", calls.append, "a")
+                time.sleep(0.4)  # A step of any other task could block the loop like this.
+                await task.step("b", calls.append, "b")
+
+            await asyncio.gather(task.ask("Go on?"), work())
+
+        await suspended(await bus.task(capability(name)), "answer")
+        assert calls == ["a", "b"]
+
+
+async def test_a_worker_that_drains_begins_a_step_inside_a_running_one_but_none_beside_it(url, name):
+    calls, go_on = [], asyncio.Event()
+    async with flowbus.connect(url) as worker, flowbus.connect(url) as asker:
+
+        @worker.work(name, durable=True, suspend_after=3600, at_once=2)
+        async def branch(task):
+            async def then(step):
+                calls.append("waits")
+                await go_on.wait()
+                await task.step(step, calls.append, step)
+
+            if task.id == "asks":
+                await task.ask("Go on?")
+            await asyncio.gather(then("beside"), task.step("outer", then, "inside"))
+
+        asks, steps = await asker.task(capability(name), id="asks"), await asker.task(capability(name))
+        await until(lambda: len(calls) == 2)
+        drained = asyncio.create_task(worker.drain())
+        await suspended(asks, "answer")
+        go_on.set()
+        await drained
+        assert calls[2:] == ["inside"]
+        await suspended(steps, "worker")
+
+
 async def test_a_task_wakes_for_each_note_and_takes_the_same_notes_in_each_run(url, name):
     async with flowbus.connect(url) as bus:
 
@@ -350,9 +417,9 @@ async def test_a_worker_that_stops_hands_its_tasks_on_at_once(url, name, run_pyt
 async def test_a_wait_frees_the_slot_and_pauses_the_timeout_before_the_suspension(url, name):
     async with flowbus.connect(url) as bus:
 
-        @bus.work(name, durable=True, suspend_after=3600, timeout=1)
+        @bus.work(name, durable=True, suspend_after=3600, timeout=2.5)
         async def nap(task):
-            await task.sleep("nap", datetime.datetime.fromtimestamp(time.time() + 1.2))
+            await task.sleep("nap", datetime.datetime.fromtimestamp(time.time() + 3))
 
         first, second = await bus.task(capability(name)), await bus.task(capability(name))
         await asyncio.gather(first.result(), second.result())

@@ -217,6 +217,14 @@ describe('A durable task', function () {
       for (const [i, pattern] of expected.entries()) assert.match(errors[i], pattern);
     });
 
+    it('says what to do about the checkpoint after its 20,000th (long)', async () => {
+      await work(async (task) => {
+        for (let n = 0; n <= 20_000; n++) await step(task, `${n}`);
+      });
+      await assert.rejects(textOf(submit()), /has 20000 checkpoints.* split its work into subtasks/);
+      assert.equal(calls.length, 20_001);
+    });
+
     it('needs the option durable, without which a handler asks again and keeps its worker', async () => {
       const handler = async (task: RunningTask) => {
         await assert.rejects(step(task, 'a'), { code: 'BAD_OPTION', message: /Pass \{ durable: true \}/ });
@@ -348,6 +356,57 @@ describe('A durable task', function () {
       assert.equal(await reader.end, 'a1b2c3woke');
     });
 
+    it('shows the text behind each subtask once', async () => {
+      const child = { capability: `child-${serial}` };
+      await (await agent()).work(child.capability, (task) => task.text());
+      await work(async (task) => {
+        const long = async () => {
+          for (const name of 'abcdefgh') void task.write(await textOf(task.subtask(child, name)));
+        };
+        await Promise.all([long(), task.ask<string>('Go on?').then((text) => task.write(text))]);
+      });
+      const task = await submit();
+      await answer(task, '!');
+      assert.equal(await new Reader(task).end, 'abcdefgh!');
+    });
+
+    it('writes the text behind a subtask that has ended after the last checkpoint', async () => {
+      const child = { capability: `child-${serial}` };
+      let storedAt = Number.POSITIVE_INFINITY;
+      await (await agent()).work(child.capability, () =>
+        until('the checkpoint', () => Date.now() > storedAt + 50),
+      );
+      const handler = async (task: RunningTask) => {
+        await Promise.all([
+          textOf(task.subtask(child, '')).then(() => task.write('child')),
+          step(task, 'a').then(() => (storedAt = Date.now())),
+        ]);
+        if (task.attempt === 1) throw new Error('Once more.');
+      };
+      await work(handler, { suspendAfter: DAY });
+      assert.equal(await new Reader(await submit(RETRY)).end, 'child');
+    });
+
+    it('begins no step beside a running one while its worker drains, but one inside it', async () => {
+      let isDraining = false;
+      const handler = (task: RunningTask) => {
+        const first = task.step('first', () => until('the drain', () => isDraining));
+        return Promise.all([
+          first.then(() => step(task, 'beside')),
+          task.step('outer', () => first.then(() => step(task, 'inside'))),
+        ]);
+      };
+      const old = await work(handler);
+      const task = await submit();
+      await until('its start', () => runs > 0);
+      const drained = old.drain();
+      isDraining = true;
+      await drained;
+      assert.deepEqual(calls, ['inside']);
+      await work(handler);
+      assert.deepEqual((await task.result()).json(), ['beside2', 'inside1']);
+    });
+
     it('does not repeat the half text of a step that failed after another was stored', async () => {
       await work((task) => {
         const streaming = task.step('model', async () => {
@@ -407,8 +466,8 @@ describe('A durable task', function () {
       await assert.rejects(textOf(submit({ deadline: 500 })), /deadline/);
     });
 
-    it('frees its slot and pauses its timeout before it is suspended', async () => {
-      await work(async (task) => task.sleep('nap', 1200), { suspendAfter: DAY, timeout: 1000 });
+    it('frees its slot and pauses its timeout before it is suspended (long)', async () => {
+      await work(async (task) => task.sleep('nap', 3000), { suspendAfter: DAY, timeout: 2500 });
       const tasks = await Promise.all([submit(), submit()]);
       await Promise.all(tasks.map((task) => task.result()));
       assert.ok(tasks[1].startedAt! < tasks[0].endedAt!);

@@ -2,7 +2,7 @@
 import { FlowbusError } from '../../../errors.js';
 import { Encoding } from '../../../wire/frame.js';
 import type { Retry } from '../../../wire/retry.js';
-import type { Checkpoint, Step, TaskRecord, Wait } from '../../../wire/task.js';
+import { type Checkpoint, hasEnded, type Step, type TaskRecord, type Wait } from '../../../wire/task.js';
 import type { EncodedPayload } from '../../payload.js';
 import type { Host } from './host.js';
 import { Idleness, type OpenWait } from './idleness.js';
@@ -40,9 +40,9 @@ export class Durable {
     return this.replay.isBehind && !this.scopes.hasStep;
   }
 
-  /** While a step runs, a further one may be inside it, and must begin. */
+  /** A step inside a running one must begin, or that could never end. */
   get #beginsNoStep(): boolean {
-    return (this.#hasThrown || this.#isLeaving()) && !this.scopes.hasStep;
+    return (this.#hasThrown || this.#isLeaving()) && !this.scopes.isInStep;
   }
 
   async step(name: string, fn: () => unknown, retry?: Retry, until?: number): Promise<unknown> {
@@ -76,9 +76,25 @@ export class Durable {
     this.replay.caughtUp();
   }
 
+  /** Wraps a call that may fetch what an earlier run has had. Its branch has not reached the catch-up point yet. */
+  fetching<T>(call: Promise<T>): Promise<T> {
+    this.#replaying++;
+    return call.finally(() => this.#replaying--);
+  }
+
+  async awaitChild<T>(child: TaskRecord, result: Promise<T>): Promise<T> {
+    const wait: OpenWait = { for: 'subtask', name: child.address, child };
+    const value = await this.idleness.wait(wait, hasEnded(child.state) ? this.fetching(result) : result);
+    await this.passed(wait);
+    // The text behind this result is new. So another branch gets the time to reach the catch-up point, and to pass it.
+    for (let round = 0; round < 2 && this.replay.isAfterCatchUp(child.endedAt ?? 0); round++)
+      await this.idleness.work(() => this.#untilReplayed());
+    return value;
+  }
+
   async #untilReplayed(): Promise<void> {
     do await new Promise((resolve) => setTimeout(resolve));
-    while (this.#replaying > 0);
+    while (this.#replaying > 0 && this.replay.isBehind);
   }
 
   /** The handler has thrown. Its running steps are stored first, or the next attempt would repeat their effects. */
@@ -106,8 +122,7 @@ export class Durable {
   }
 
   async #replay(name: string, stored: Step): Promise<unknown> {
-    this.#replaying++;
-    const { payload, encoding } = await this.#attempt.contentOf(stored).finally(() => this.#replaying--);
+    const { payload, encoding } = await this.fetching(this.#attempt.contentOf(stored));
     // Only now, after an await: an `ask` that runs beside the step has taken its answer meanwhile.
     const used = this.replay.used.get(name);
     if (used !== undefined) this.replay.dropAnswers(used.answers);

@@ -47,7 +47,7 @@ export class Replay {
   #questions: StoredQuestion[] = [];
   /** The last checkpoint, or the waits of the last suspension. Followers have the text up to there. */
   #catchUpPoints: readonly Wait[] = [];
-  #catchUpStep = 0;
+  #catchUpStep: Pick<Step, 'n' | 'at'> = { n: 0, at: 0 };
   #isResumed = false;
   /** The question that has timed out, unless the handler has got further since. */
   #timedOut: StoredQuestion | undefined;
@@ -79,13 +79,13 @@ export class Replay {
   }
 
   #apply(step: Step): void {
-    const { kind, checkpoint, n } = step;
+    const { kind, checkpoint } = step;
     if (checkpoint !== undefined) {
       this.checkpoints.set(checkpoint.name, step);
       if (!checkpoint.threw && !checkpoint.midText)
-        [this.#catchUpPoints, this.#catchUpStep] = [[{ for: 'worker', name: checkpoint.name }], n];
+        [this.#catchUpPoints, this.#catchUpStep] = [[{ for: 'worker', name: checkpoint.name }], step];
     } else if (kind === 'suspended')
-      [this.#catchUpPoints, this.#catchUpStep] = [jsonOf<{ waits: Wait[] }>(step).waits, n];
+      [this.#catchUpPoints, this.#catchUpStep] = [jsonOf<{ waits: Wait[] }>(step).waits, step];
     else if (kind === 'child') this.children.add(jsonOf<ChildLink>(step).id);
     else if (kind === 'answer' && this.#questions.length > 0) {
       this.#questions.at(-1)!.answer = step;
@@ -121,9 +121,9 @@ export class Replay {
   /** Followers drop their text at the `begin` of a new attempt, and the steps that wrote it will not run again. */
   async #writeTextAgain(): Promise<void> {
     let text = '';
-    for await (const page of this.#pages(['begin', 'text'], this.#catchUpStep))
+    for await (const page of this.#pages(['begin', 'text'], this.#catchUpStep.n))
       for (const step of page) {
-        if (step.n > this.#catchUpStep) break;
+        if (step.n > this.#catchUpStep.n) break;
         text = step.kind === 'text' ? text + (await this.#attempt.contentOf(step)).text() : '';
       }
     void this.#attempt.writer.write(text);
@@ -155,6 +155,11 @@ export class Replay {
 
   dropAnswers(numbers: readonly number[]): void {
     this.#questions = this.#questions.filter(({ content }) => !numbers.includes(content.n));
+  }
+
+  /** Whether this run is behind, and followers have no text from this time (ms since the epoch). */
+  isAfterCatchUp(time: number): boolean {
+    return this.isBehind && time > this.#catchUpStep.at;
   }
 
   isCatchUpPoint({ for: kind, name, n }: Wait): boolean {

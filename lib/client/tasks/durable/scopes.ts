@@ -22,6 +22,10 @@ export class Scopes {
     return [...(context ? (context.getStore() ?? []) : this.#open)].filter((scope) => this.#open.has(scope));
   }
 
+  get isInStep(): boolean {
+    return this.around.some(({ step }) => step !== null);
+  }
+
   get hasStep(): boolean {
     for (const { step } of this.#open) if (step !== null) return true;
     return false;
