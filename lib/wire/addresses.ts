@@ -14,6 +14,9 @@ export const MAX_URL_LENGTH = 255;
 /** A client answers a `move` frame within this time (ms), unless its process is blocked. */
 export const MOVE_ANSWER_TIME = 1500;
 
+/** A node with trouble refuses a WebSocket with this parameter in its query. */
+export const ONLY_SERVING = 'serving=true';
+
 /** Returns null unless `text` is a WebSocket URL without user, query and fragment. Every agent may read an address. */
 export function parseAddress(text: string): URL | null {
   if (text.length > MAX_URL_LENGTH || !/^wss?:\/\/[!-~]+$/.test(text) || /[@?#]/.test(text)) return null;
@@ -24,8 +27,8 @@ export function parseAddress(text: string): URL | null {
   }
 }
 
-export function addressesFrame(urls: readonly string[]): Uint8Array {
-  return controlFrame(FrameType.addresses, 0, Encoding.json, utf8(JSON.stringify({ urls })));
+export function addressesFrame(urls: readonly string[], trouble?: string): Uint8Array {
+  return controlFrame(FrameType.addresses, 0, Encoding.json, utf8(JSON.stringify({ urls, trouble })));
 }
 
 /** Throws BAD_CONTROL. */

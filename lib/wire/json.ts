@@ -269,7 +269,7 @@ export type JsonAnswer =
   /** Without `offset`, all jobs of the mailbox are lost. */
   | { op: 'lost'; mailbox: number; offset?: number }
   | { op: 'gap'; missed: number; reason: string }
-  | { op: 'addresses'; urls: readonly string[] }
+  | { op: 'addresses'; urls: readonly string[]; trouble?: string }
   | ({ op: 'warning' } & WildcardWarning)
   | ExpiryWarning
   | ({ op: 'breaker' } & BreakerChange)

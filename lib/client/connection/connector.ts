@@ -81,11 +81,14 @@ export class Connector implements ConnectionOwner {
     this.renewal = new Renewal(this.tokens, line.calls, line.events);
     this.dialer = new BrokerDialer(urls, settings, (url, timeout) => this.dial(url, timeout));
     this.addresses = settings.plainHosts && new LearnedAddresses(urls, settings.agentId, settings.plainHosts);
-    this.moving = new Moving(line, open, listener);
+    this.moving = new Moving(line, open, listener, () => [
+      ...urls,
+      ...(this.addresses?.urls(performance.now()) ?? []),
+    ]);
   }
 
   get abilities(): number {
-    return this.addresses === null ? 0 : Ability.addresses;
+    return this.settings.attempts === 0 ? 0 : Ability.addresses;
   }
 
   /** Resolves like `BrokerDialer.again`. */
@@ -129,6 +132,7 @@ export class Connector implements ConnectionOwner {
   onEnd(ending: Ending): void {
     this.line.connection = null;
     this.renewal.stop();
+    this.moving.endSearch();
     this.listener.onClosed();
     if (!this.line.isOpen) return;
     if (this.settle !== null) this.settle(this.tokens.judge(ending));

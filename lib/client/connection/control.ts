@@ -63,8 +63,10 @@ export function readControl(
       connector.renewal.warned(connection, readU32(bytes, payloadStart));
       return;
     case FrameType.addresses: {
-      const urls = addressesFrom(jsonFields('addresses', bytes, payloadStart, end));
-      connector.addresses?.heard(urls, connection.url, performance.now());
+      const fields = jsonFields('addresses', bytes, payloadStart, end);
+      connector.addresses?.heard(addressesFrom(fields), connection.url, performance.now());
+      if (fields.any('trouble')) connector.moving.search(connection);
+      else connector.moving.endSearch();
       return;
     }
     case FrameType.move: {

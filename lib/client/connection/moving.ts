@@ -1,13 +1,21 @@
 /**
  * Answers a broker that asks the agent to move to another node. The agent agrees only if it can reach that node, and
  * at a moment when it has nothing in hand. The broker then ends the session, and the agent reconnects as usual.
+ *
+ * If its node has trouble, the agent looks for a node that can serve, and moves there even while it is busy.
  */
-import { MOVE_ANSWER_TIME } from '../../wire/addresses.js';
+import { MOVE_ANSWER_TIME, ONLY_SERVING } from '../../wire/addresses.js';
 import { Encoding, FrameType } from '../../wire/frame.js';
 import { TimeLimit } from '../clock.js';
 import type { OpenTransport } from '../transport/transport.js';
 import type { BrokerConnection } from './connection.js';
 import type { Line } from './line.js';
+
+/** The wait before each round of a search doubles between these limits (ms). */
+const FIRST_WAIT = 1000;
+const LONGEST_WAIT = 8000;
+/** Each move doubles the first wait, until the agent has stayed for this long (ms). So it cannot flap. */
+const SETTLED = 60_000;
 
 export interface Mover {
   /** Whether the end of the connection would disturb no handler, fail no call and repeat no job. */
@@ -19,11 +27,17 @@ export class Moving {
   /** The URL to dial first when the connection has ended. Null unless the agent has agreed to move. */
   target: string | null = null;
   private isDeciding = false;
+  /** The current round of the search. */
+  private round: TimeLimit | null = null;
+  private firstWait = FIRST_WAIT;
+  private movedAt = 0;
+  private readonly urls: () => string[];
   private readonly line: Line;
   private readonly open: OpenTransport;
   private readonly mover: Mover;
 
-  constructor(line: Line, open: OpenTransport, mover: Mover) {
+  constructor(line: Line, open: OpenTransport, mover: Mover, urls: () => string[]) {
+    this.urls = urls;
     this.line = line;
     this.open = open;
     this.mover = mover;
@@ -40,14 +54,49 @@ export class Moving {
     if (isReachable) await line.waitWhile(() => !mover.isIdle(), end - performance.now()).catch(() => {});
     this.isDeciding = false;
     if (!connection.isLive) return;
-    const agrees = isReachable && mover.isIdle();
-    if (agrees) {
+    this.answer(connection, isReachable && mover.isIdle() ? url : null);
+  }
+
+  search(connection: BrokerConnection): void {
+    if (this.round !== null) return;
+    if (performance.now() - this.movedAt > SETTLED) this.firstWait = FIRST_WAIT;
+    this.searchIn(this.firstWait, connection);
+  }
+
+  endSearch(): void {
+    this.round?.cancel();
+    this.round = null;
+  }
+
+  private searchIn(wait: number, connection: BrokerConnection): void {
+    const round = new TimeLimit((wait * (1 + Math.random())) / 2, async () => {
+      // The present URL is tried too, because it may be that of a load balancer. Each URL has a query.
+      for (const url of this.urls().map((one) => `${one}&${ONLY_SERVING}`)) {
+        const serves = await opens(this.open, url).catch(() => false);
+        if (this.round !== round || !connection.isLive) return;
+        if (!serves) continue;
+        this.movedAt = performance.now();
+        this.firstWait *= 2;
+        this.answer(connection, url);
+        // A broker that holds this agent's publishes back may never read the answer.
+        this.round = new TimeLimit(MOVE_ANSWER_TIME, () =>
+          connection.fail('DISCONNECTED', 'the node cannot serve'),
+        );
+        return;
+      }
+      this.searchIn(Math.min(2 * wait, LONGEST_WAIT), connection);
+    });
+    this.round = round;
+  }
+
+  private answer(connection: BrokerConnection, url: string | null): void {
+    if (url !== null) {
       this.target = url;
       // Later publishes wait for the next connection. The pong confirms the earlier ones.
       void connection.ping();
-      mover.onLeaving();
+      this.mover.onLeaving();
     }
-    connection.sendFrame(FrameType.move, Encoding.bytes, Uint8Array.of(agrees ? 1 : 0), 0);
+    connection.sendFrame(FrameType.move, Encoding.bytes, Uint8Array.of(url === null ? 0 : 1), 0);
   }
 }
 

@@ -236,7 +236,7 @@ def connect(
         priority=check.priority(priority),
         heartbeatInterval=check.millis("heartbeat_interval", heartbeat_interval, 3600),
         replace=bool(replace) and not yields_name,
-        addresses=bool(learn_addresses),
+        addresses=True,
         largePayloads=True,
         keepJobs=True,
     )
@@ -244,7 +244,9 @@ def connect(
         check.refuse("metadata", "a dict of at most 4096 bytes as JSON", metadata)
     source = os.environ.get("FLOWBUS_TOKEN") or None if token is None else token
     fixed = None if source is None or callable(source) else checked_token(source)
-    addresses = Addresses(os.environ.get("FLOWBUS_URL") or "ws://127.0.0.1:8081" if url is None else url)
+    addresses = Addresses(
+        os.environ.get("FLOWBUS_URL") or "ws://127.0.0.1:8081" if url is None else url, bool(learn_addresses)
+    )
     tls = tls_context(ca_file, ssl)
     keys = Keyring(encryption_key)
     check.seconds("connect_timeout", connect_timeout, 0.001)

@@ -26,6 +26,7 @@ from ._threads import Handler
 
 _MOST_LEARNED = 32
 _TOKEN_TIMEOUT = 10.0
+_PROBE_TIMEOUT = 1.5
 # websockets obeys the proxy variables from version 15 on, and has no such option before.
 _NO_PROXY = {"proxy": None} if "proxy" in inspect.signature(connect).parameters else {}
 
@@ -69,7 +70,8 @@ def _port_of(url: SplitResult) -> int:
 class Addresses:
     """The URLs that the program gave, and those that brokers have announced."""
 
-    def __init__(self, urls: str | Sequence[str]) -> None:
+    def __init__(self, urls: str | Sequence[str], learns: bool = True) -> None:
+        self._learns = learns
         listed = urls.split(",") if isinstance(urls, str) else check.texts("url", urls, 8192)
         wanted = "a ws:// or wss:// URL, or a list of them"
         self._own = [_parse(url.strip()) or check.refuse("url", wanted, url) for url in listed or [""]]
@@ -79,6 +81,8 @@ class Addresses:
         return self._own + self._learned
 
     def learn(self, urls: list[str], source: SplitResult) -> None:
+        if not self._learns:
+            return
         # Each agent has its own order, so the agents of a lost node spread over the others.
         named = [
             _parse(url) for url in random.sample(urls, len(urls)) if not re.search(r"[^!-~]|[@?\\]", url)
@@ -177,13 +181,33 @@ def too_old(feature: str) -> FlowbusError:
     return FlowbusError("BROKER_TOO_OLD", f"The broker is too old for {feature}. Upgrade it.")
 
 
+def _options(url: SplitResult, tls: ssl.SSLContext | None) -> dict[str, Any]:
+    options: dict[str, Any] = dict(_NO_PROXY) if _is_loopback(url) else {}
+    if url.scheme == "wss" and tls is not None:
+        options["ssl"] = tls
+    return options
+
+
+def only_serving(url: SplitResult) -> SplitResult:
+    """A node with trouble refuses this URL."""
+    return url._replace(query=f"{url.query}&serving=true".lstrip("&"))
+
+
+async def serves(url: SplitResult, tls: ssl.SSLContext | None) -> bool:
+    """Whether a node without trouble answers there. No hello is sent, and so no token."""
+    options = {**_options(url, tls), "open_timeout": _PROBE_TIMEOUT, "close_timeout": _PROBE_TIMEOUT}
+    try:
+        async with _Connect(only_serving(url).geturl(), **options):
+            return True
+    except Exception:
+        return False
+
+
 async def dial(
     url: SplitResult, hello: dict[str, Any], tls: ssl.SSLContext | None, timeout: float
 ) -> tuple[ClientConnection, dict[str, Any]]:
     """Returns the socket and its welcome. Raises the broker's refusal, or CONNECT_FAILED."""
-    options: dict[str, Any] = dict(_NO_PROXY) if _is_loopback(url) else {}
-    if url.scheme == "wss" and tls is not None:
-        options["ssl"] = tls
+    options = _options(url, tls)
     # The broker chooses a shard by the agentId in the URL.
     query = "&".join(filter(None, [url.query, f"agentId={quote(hello['agentId'], safe='')}"]))
 

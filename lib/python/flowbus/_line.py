@@ -23,7 +23,18 @@ from websockets.exceptions import ConnectionClosed
 
 from ._calls import Call, Calls, Event
 from ._content import dumps
-from ._dial import Addresses, dial, error_of, fetch_token, offered_name, own_name, shown, too_old
+from ._dial import (
+    Addresses,
+    dial,
+    error_of,
+    fetch_token,
+    offered_name,
+    only_serving,
+    own_name,
+    serves,
+    shown,
+    too_old,
+)
 from ._encryption import Keyring
 from ._errors import FlowbusError
 from ._threads import Handler, R, caller_loop, line_loop, log
@@ -44,6 +55,11 @@ _MOST_REFUSALS = 8
 # A connection that ends sooner (s) is flapping, and does not reset the backoff.
 _STABLE_AFTER = 5.0
 _CLOSE_TIMEOUT = 2.0
+# The wait before each round of a search for another node doubles between these limits (s).
+_FIRST_WAIT = 1.0
+_LONGEST_WAIT = 8.0
+# Each move doubles the first wait, until the agent has stayed for this long (s). So it cannot flap.
+_SETTLED = 60.0
 
 
 def backoff(failures: int, most: float) -> float:
@@ -97,6 +113,9 @@ class Line:
         self._silent_beats = 0
         self._farewell: FlowbusError | None = None
         self._renewal: asyncio.Task[None] | None = None
+        self._search: asyncio.Task[None] | None = None
+        self._first_wait = _FIRST_WAIT
+        self._target: SplitResult | None = None
         self._closing: asyncio.Task[None] | None = None
 
     @property
@@ -262,14 +281,19 @@ class Line:
         urls: list[SplitResult] = sorted(self._settings.addresses.all(), key=lambda url: url != self._url)
         if self._farewell is not None and self._farewell.code in ("SHUTTING_DOWN", "HEARTBEAT_TIMEOUT"):
             urls.append(urls.pop(0))
+        attempts = [(url, url) for url in urls]
+        if self._target is not None:
+            attempts.insert(0, (self._target, only_serving(self._target)))
+            self._target = None
         errors: list[FlowbusError] = []
-        for url in urls:
+        for url, dialled in attempts:
             try:
                 socket, self.welcome = await dial(
-                    url, hello, self._settings.tls, self._settings.connect_timeout
+                    dialled, hello, self._settings.tls, self._settings.connect_timeout
                 )
             except FlowbusError as error:
-                if error.code in _FINAL:
+                # No refusal by the target of a move is final, because the former node accepted the agent.
+                if error.code in _FINAL and dialled is url:
                     raise
                 errors.append(error)
             else:
@@ -345,8 +369,9 @@ class Line:
         except ConnectionClosed:
             return self._farewell or FlowbusError("DISCONNECTED", f"The line to {shown(self._url)} broke.")
         finally:
-            for task in filter(None, [*helpers, self._renewal]):
+            for task in filter(None, [*helpers, self._renewal, self._search]):
                 task.cancel()
+            self._search = None
             socket.transport.abort()
             self._socket, self.broke_at = None, self.loop.time()
             self._calls.broken(_broken() if self._closing is None else _closed())
@@ -376,6 +401,11 @@ class Line:
             return
         elif op == "addresses":
             self._settings.addresses.learn(event["urls"], self._url)
+            if "trouble" in event and self._settings.reconnect:
+                self._search = self._search or self.spawn(self._move_away(event["trouble"]))
+            elif self._search is not None:
+                self._search.cancel()
+                self._search = None
         elif op == "warning" and event["code"] == "TOKEN_EXPIRING":
             if self._renewal is not None:
                 self._renewal.cancel()
@@ -383,6 +413,22 @@ class Line:
         elif op in ("error", "warning"):
             log.warning("The broker tells %s: %s: %s", self.agent_id, event["code"], event["message"])
         self._tell(self._listeners.get(op, []), event)
+
+    async def _move_away(self, trouble: str) -> None:
+        """Stays connected until it has found a node that can serve, and then reconnects there."""
+        if self.loop.time() - self.reconnected_at > _SETTLED:
+            self._first_wait = _FIRST_WAIT
+        wait, socket = self._first_wait, self._socket
+        while socket is not None and socket is self._socket:
+            await asyncio.sleep(random.uniform(wait / 2, wait))
+            # The present URL is tried too, because it may be that of a load balancer.
+            for url in self._settings.addresses.all():
+                if await serves(url, self._settings.tls) and self._closing is None:
+                    self._target = url
+                    self._first_wait *= 2
+                    self._farewell = FlowbusError("DISCONNECTED", f"Its node cannot serve: {trouble}")
+                    return socket.transport.abort()
+            wait = min(2 * wait, _LONGEST_WAIT)
 
     async def _renew(self, left: float) -> None:
         """Tries until the broker accepts a new token, or ends the connection."""
