@@ -477,6 +477,11 @@ export const ERRORS = {
     'Add a node with --data-dir first, or wait until "flowbus cluster" shows enough such nodes alive and not retiring.',
     409,
   ),
+  CANNOT_DECLARE_LOST: http.permanent(
+    'The node is alive or unknown, or the cluster keeps no copies.',
+    'Name only nodes that are gone for good. "flowbus cluster" says for which nodes mailboxes wait.',
+    409,
+  ),
   CANNOT_REBALANCE: http.permanent(
     'A node of the cluster is away, retiring, or of an earlier release.',
     'Start or upgrade that node. Stop a node that has retired, or cancel its retirement. "flowbus cluster" lists the nodes.',

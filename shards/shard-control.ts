@@ -107,6 +107,12 @@ export class ShardControl implements ControlHandler {
         mailboxes.relocation.copies.heardMajority(message.awaited);
         cluster.heardMajority(message.awaited !== null);
         break;
+      case 'reach':
+        cluster.heardReach(message.reach.trouble, this.#sessions.all());
+        break;
+      case 'declared-lost':
+        cluster.declaredLost(message.ref, message.answer);
+        break;
       case 'older-nodes':
         cluster.olderNodes = message.nodes;
         cluster.notDurable = message.notDurable;

@@ -232,7 +232,11 @@ export class Shard implements ExchangeHost, MailboxHost, ShardParts {
     this.consuming = new Consuming(this.exchange, this.interest, this.table, this.mailboxes, sessionOf);
     this.delivery = new Delivery(this.exchange, this.mailboxes, sessionOf);
     this.sessions.onUnread = (session) => this.delivery.renewAll(session);
-    this.cluster = new ClusterView(this.exchange, workers > config.shards ? config.shards : null);
+    this.cluster = new ClusterView(
+      this.exchange,
+      workers > config.shards ? config.shards : null,
+      config.replicas,
+    );
     this.barrier = new SubscriptionBarrier(this.exchange, this.interest, (home) =>
       this.queries.one(home, { op: 'barrier' }),
     );
@@ -371,6 +375,7 @@ export class Shard implements ExchangeHost, MailboxHost, ShardParts {
 
   notReady(): string[] {
     if (this.cluster.refusal !== null) return [this.cluster.refusal];
+    if (this.cluster.trouble !== null) return [this.cluster.trouble];
     const unstarted = this.mailboxes.isOpen ? this.inbound.missingShards() : [];
     if (unstarted.length > 0)
       return unstarted.map(

@@ -169,8 +169,12 @@ export class HttpClient {
           ? new FlowbusError('TIMEOUT', `${name} did not answer within ${timeout} ms`)
           : thrown;
         if (!(error instanceof FlowbusError)) problems.push(`${name}: ${describe(error)}`);
-        else if (method === 'GET' && UNAVAILABLE.includes(error.code)) unavailable ??= error;
-        else throw error;
+        else if (error.code === 'MAILBOX_UNAVAILABLE' || UNAVAILABLE.includes(error.code)) {
+          // This node may be cut off from its cluster, so a repeat begins with another one.
+          brokers.urls = [...brokers.urls.filter((other) => other !== base), base];
+          if (method !== 'GET') throw error;
+          unavailable ??= error;
+        } else throw error;
       } finally {
         clearTimeout(timer);
         this.#signal?.removeEventListener('abort', abort);

@@ -47,7 +47,7 @@ metadata:
 spec:
   serviceName: flowbus-nodes
   replicas: 3
-  # Pods start in parallel. Updates still replace them one at a time.
+  # Pods must start in parallel, because none is ready alone. Updates still replace them one at a time.
   podManagementPolicy: Parallel
   updateStrategy: { type: RollingUpdate }
   minReadySeconds: 5

@@ -66,7 +66,7 @@ export async function rebalanceAgents(
   isDryRun: boolean,
   began: number,
 ): Promise<AgentBalance> {
-  const alive = nodes.filter(({ state }) => state === 'alive');
+  const alive = nodes.filter(({ state, trouble }) => state === 'alive' && trouble === undefined);
   const byNode = new Map(alive.map(({ node }): [string, AgentRecord[]] => [node, []]));
   await parts.chores.runPaced('counting the agents of the nodes', listOnline(parts.directory, byNode));
   const { moves, surplus } = planAgentMoves(

@@ -1,7 +1,7 @@
 /** Gives a shard the list of the cluster's nodes. Only the mesh worker knows them, so the shard asks it. */
 
 import { FlowbusError } from '../../lib/errors.js';
-import type { ClusterNode } from '../../lib/mesh.js';
+import type { ClusterNode, NodeLoss } from '../../lib/mesh.js';
 import { type ControlMessage, encodeControlMessage } from '../control/messages.js';
 import { PendingRequests } from '../control/pending-requests.js';
 import type { Steps } from '../queues/chores.js';
@@ -21,7 +21,7 @@ const MAX_ADDRESSES = 8;
 interface Asked {
   readonly nodes: ClusterNode[];
   /** Gets null if no answer comes. */
-  readonly done: (nodes: readonly ClusterNode[] | null) => void;
+  readonly done: (answer: unknown) => void;
 }
 
 export class ClusterView {
@@ -33,6 +33,9 @@ export class ClusterView {
   notDurable: readonly string[] = [];
   /** The URLs at which agents reach the live nodes. */
   addresses: readonly string[] = [];
+  /** Why agents should use another node, or null. */
+  trouble: string | null;
+  #hasReach = false;
   /** Since when this node hears no majority, or null. A gateway that has just started knows none of the silent nodes. */
   #inMinoritySince: number | null = Date.now();
   readonly #exchange: Exchange;
@@ -40,7 +43,8 @@ export class ClusterView {
   readonly #pending: PendingRequests<Asked>;
 
   /** `slot` is the slot of the mesh worker, or null if the node has none. */
-  constructor(exchange: Exchange, slot: number | null) {
+  constructor(exchange: Exchange, slot: number | null, replicas = 1) {
+    this.trouble = slot !== null && replicas > 1 ? 'the mesh worker has not reached another node yet' : null;
     this.#exchange = exchange;
     this.#slot = slot;
     this.#pending = new PendingRequests(({ done }) => done(null));
@@ -51,11 +55,27 @@ export class ClusterView {
   }
 
   /** Lists this node first, then the others by name. Rejects with MESH_OFF or MESH_DOWN. */
-  async nodes(): Promise<readonly ClusterNode[]> {
-    if (this.#slot === null) throw new FlowbusError('MESH_OFF');
-    const nodes = await this.#ask(this.#slot);
-    if (nodes === null) throw new FlowbusError('MESH_DOWN');
-    return nodes;
+  nodes(): Promise<readonly ClusterNode[]> {
+    return this.#ask((ref) => ({ t: 'cluster', ref }));
+  }
+
+  /** Rejects like `nodes`, or with CANNOT_DECLARE_LOST. */
+  async declareLost(nodes: readonly string[], isDryRun: boolean): Promise<NodeLoss> {
+    const answer = await this.#ask<NodeLoss | string>((ref) => ({ t: 'declare-lost', ref, nodes, isDryRun }));
+    if (typeof answer === 'string') throw new FlowbusError('CANNOT_DECLARE_LOST', answer);
+    return answer;
+  }
+
+  declaredLost(ref: number, answer: NodeLoss | string): void {
+    this.#pending.take(ref)?.done(answer);
+  }
+
+  heardReach(trouble: string | null, sessions: Iterable<Session>): void {
+    this.#hasReach = true;
+    if (trouble === this.trouble) return;
+    this.trouble = trouble;
+    // Clients get the trouble with the addresses. The copy ends a round that is under way.
+    this.setAddresses([...this.addresses], sessions);
   }
 
   heardMajority(isHeard: boolean): void {
@@ -64,7 +84,9 @@ export class ClusterView {
 
   /** Whether a mailbox may have another home: its `rival`, which is still moving messages, or one on a silent node. */
   async mayHaveMailbox(rival: string | undefined): Promise<boolean> {
-    if (this.#inMinoritySince !== null && Date.now() - this.#inMinoritySince < DOUBT) return true;
+    // With `replicas: 2` the majority goes on without this node, for however long it is cut off.
+    if (this.#inMinoritySince !== null && (this.#hasReach || Date.now() - this.#inMinoritySince < DOUBT))
+      return true;
     const nodes = await this.nodes().catch(() => null);
     // A node that lives and has no `version` has no link to this one.
     const isInDoubt = ({ node, state, since, version }: ClusterNode): boolean =>
@@ -100,14 +122,18 @@ export class ClusterView {
     this.#pending.lost(slot);
   }
 
-  #ask(slot: number): Promise<readonly ClusterNode[] | null> {
+  async #ask<Answer>(question: (ref: number) => ControlMessage): Promise<Answer> {
+    const slot = this.#slot;
+    if (slot === null) throw new FlowbusError('MESH_OFF');
     const peer = this.#exchange.peers[slot];
-    if (!peer?.listening || this.#pending.size >= MAX_PENDING) return Promise.resolve(null);
-    return new Promise((resolve) => {
+    if (!peer?.listening || this.#pending.size >= MAX_PENDING) throw new FlowbusError('MESH_DOWN');
+    const answer = await new Promise((resolve) => {
       const ref = this.#pending.add(slot, { nodes: [], done: resolve }, TIME_LIMIT);
-      peer.tell(encodeControlMessage({ t: 'cluster', ref }));
+      peer.tell(encodeControlMessage(question(ref)));
       this.#exchange.tick();
     });
+    if (answer === null) throw new FlowbusError('MESH_DOWN');
+    return answer as Answer;
   }
 }
 

@@ -23,7 +23,7 @@ export async function askToMove(sessions: Sessions, agentId: string, url: string
   return hasMoved;
 }
 
-/** A late consent counts too, because the agent has stopped sending and waits for the goaway. */
+/** A late or unasked consent counts too, because the agent has stopped sending and waits for the goaway. */
 export function answeredMove(
   exchange: Exchange,
   sessions: Sessions,
@@ -34,5 +34,5 @@ export function answeredMove(
   if (!agrees) return;
   session.flush(exchange.tick());
   // A job may have crossed the answer. With this code its mailbox waits for the agent, and counts no failure.
-  sessions.end(session, 'DISCONNECTED', 'The agent moves to another node, to even out the cluster.');
+  sessions.end(session, 'DISCONNECTED', 'The agent moves to another node.');
 }

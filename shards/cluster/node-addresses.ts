@@ -6,11 +6,16 @@ import type { Exchange } from '../routing/exchange.js';
 import type { Peer } from '../routing/peer.js';
 import type { LinkedNode } from './linked-node.js';
 
+/** A node that can serve forgets an address after this time without a link (ms). */
+const KEPT = 3_600_000;
+
 export class NodeAddresses {
   readonly #exchange: Exchange;
   readonly #linked: ReadonlyMap<string, LinkedNode>;
   readonly #own: string | undefined;
   #urls: readonly string[] = [];
+  /** When each address of another node was last recommended. */
+  readonly #lastNamed = new Map<string, number>();
 
   constructor(exchange: Exchange, linked: ReadonlyMap<string, LinkedNode>, own: string | undefined) {
     this.#exchange = exchange;
@@ -18,14 +23,21 @@ export class NodeAddresses {
     this.#own = own;
   }
 
-  /** Called periodically. */
-  check(): void {
+  /** Called periodically. A node that `hasTrouble` also names the nodes that it has lost, because agents may reach them. */
+  check(hasTrouble = false): void {
     const { node } = this.#exchange.settings;
     const others = [...this.#linked.values()].filter(({ isSuspect }) => !isSuspect);
     // The list goes on with the names after this node's. So no node of a large cluster is left out by all.
     const order = ({ name }: LinkedNode): string => `${Number(name < node)}${name}`;
     others.sort((a, b) => (order(a) < order(b) ? -1 : 1));
-    const all = [this.#own, ...others.map(({ status }) => status?.announce)];
+    const now = Date.now();
+    const serving = others.flatMap(({ status }) => (status?.trouble ? [] : (status?.announce ?? [])));
+    for (const url of serving) this.#lastNamed.set(url, now);
+    for (const { status } of others)
+      if (status?.trouble && status.announce) this.#lastNamed.delete(status.announce);
+    if (!hasTrouble)
+      for (const [url, at] of this.#lastNamed) if (now - at > KEPT) this.#lastNamed.delete(url);
+    const all = hasTrouble ? [...serving, ...this.#lastNamed.keys()] : [this.#own, ...serving];
     const urls = [...new Set(all.filter((url) => url !== undefined))].slice(0, MAX_ADDRESSES);
     if (isDeepStrictEqual(urls, this.#urls)) return;
     this.#urls = urls;

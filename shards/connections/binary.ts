@@ -308,8 +308,8 @@ export class BinaryConnection extends SocketConnection implements Sink {
     this.#watchTransit();
     // Messages of an earlier connection may still wait.
     this.reportPace(session);
-    const { addresses } = this.context.cluster;
-    if (addresses.length > 0) this.tellAddresses(addresses);
+    const { addresses, trouble } = this.context.cluster;
+    if (addresses.length > 0 || trouble !== null) this.tellAddresses(addresses);
     if ((abilities & Ability.taken) !== 0 && this.#takenBefore !== null)
       session.control(takenFrame(this.#takenBefore, 0));
   }
@@ -328,7 +328,8 @@ export class BinaryConnection extends SocketConnection implements Sink {
   }
 
   tellAddresses(urls: readonly string[]): void {
-    if ((this.#abilities & Ability.addresses) !== 0) this.session?.control(addressesFrame(urls));
+    const trouble = this.context.cluster.trouble ?? undefined;
+    if ((this.#abilities & Ability.addresses) !== 0) this.session?.control(addressesFrame(urls, trouble));
   }
 
   askToMove(url: string): boolean {

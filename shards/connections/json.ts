@@ -191,8 +191,8 @@ export class JsonConnection extends SocketConnection implements Sink {
       abilities: JSON_ABILITIES,
     });
     this.#operations!.subscribed(session.patterns);
-    const { addresses } = this.context.cluster;
-    if (addresses.length > 0) this.tellAddresses(addresses);
+    const { addresses, trouble } = this.context.cluster;
+    if (addresses.length > 0 || trouble !== null) this.tellAddresses(addresses);
     sessions.attach(session, this);
     session.credit.holdByTopic();
     this.context.retained.give(this.context.exchange, session, [...session.patterns]);
@@ -324,7 +324,8 @@ export class JsonConnection extends SocketConnection implements Sink {
   }
 
   tellAddresses(urls: readonly string[]): void {
-    if (this.#wantsAddresses) this.answer({ op: 'addresses', urls });
+    const trouble = this.context.cluster.trouble ?? undefined;
+    if (this.#wantsAddresses) this.answer({ op: 'addresses', urls, trouble });
   }
 
   /** A JSON client is not asked to return the jobs that it has not begun. */

@@ -8,6 +8,7 @@ import type { Socket } from 'node:net';
 import type { Duplex } from 'node:stream';
 import { type ServerOptions, WebSocket, WebSocketServer } from 'ws';
 import { ERRORS, type ErrorCode } from '../../lib/errors.js';
+import { ONLY_SERVING } from '../../lib/wire/addresses.js';
 import type { MovedAgent } from '../handover/movable.js';
 import { AdoptedSocket, type Borrower, owned } from '../runtime/read-buffer.js';
 import { socketEnds } from '../runtime/socket-ends.js';
@@ -389,7 +390,9 @@ export class WebSocketAcceptor {
   }
 
   upgrade(request: IncomingMessage, socket: Duplex, head: Buffer): void {
-    const problem = this.#context.gate.problem(request.headers);
+    const { gate, cluster } = this.#context;
+    const wantsAnother = request.url?.split(/[?&]/).includes(ONLY_SERVING) && cluster.trouble !== null;
+    const problem = gate.problem(request.headers) ?? (wantsAnother ? 'MAILBOX_UNAVAILABLE' : null);
     if (problem !== null) {
       refuse(socket, problem);
       return;

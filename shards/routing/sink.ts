@@ -56,7 +56,7 @@ export interface Sink {
   recall?(recall: Recall): void;
   /** Tells a publisher of assured messages that pressure on a mailbox has begun or ended. */
   pressure?(change: MailboxPressure): void;
-  /** Names the URLs of the live nodes, if the client has asked for them. */
+  /** Names the URLs of the live nodes and this node's trouble, if the client has asked for them. */
   tellAddresses?(urls: readonly string[]): void;
   /** Asks the client to move to another node. Returns false if it cannot be asked. */
   askToMove?(url: string): boolean;

@@ -57,6 +57,7 @@ const READS_BUS = [
 ];
 const CHANGES_BUS = [
   'POST /v1/cluster/rebalance?dryRun=true',
+  'POST /v1/cluster/lost?node=nobody',
   'POST /v1/cluster/retire',
   'DELETE /v1/cluster/retire',
   'POST /v1/recovery/reset?agent=nobody',

@@ -30,7 +30,17 @@ describe('npm run cluster', function () {
   });
 
   it('starts nodes that are one cluster, and ends them with itself', async () => {
-    const run = clusterLocal('2', '--shards', '1', '--port', '0', '--data-dir', 'data', '--json');
+    const run = clusterLocal(
+      '2',
+      '--shards',
+      '1',
+      '--port',
+      '0',
+      '--data-dir',
+      'data',
+      '--json',
+      '--replicas=2',
+    );
     await run.until('ready line', () => run.out.includes('\n'));
     const { nodes } = JSON.parse(run.lines[0]) as { nodes: { node: string; url: string; pid: number }[] };
     assert.deepEqual(
@@ -44,6 +54,8 @@ describe('npm run cluster', function () {
       const seen = ((await response.json()) as { nodes: ClusterNode[] }).nodes;
       return seen.filter(({ state }) => state === 'alive').length === 2;
     });
+    for (const { url } of nodes)
+      await until('readiness', async () => (await fetch(`${url.replace('ws', 'http')}/readyz`)).ok);
     run.child.kill('SIGINT');
     assert.equal(await run.exit(), 0, run.err);
     assert.deepEqual(nodes.map(({ pid }) => pid).filter(isAlive), []);

@@ -25,6 +25,7 @@ import { publish } from './publish.js';
 import {
   activityQueryOf,
   agentQueryOf,
+  badParameter,
   checkNames,
   flagOf,
   forceOf,
@@ -110,6 +111,7 @@ export const ROUTES: readonly HttpRoute[] = [
     DELETE: retire('cancel'),
   },
   { path: '/v1/cluster/rebalance', needs: 'admin', POST: rebalance },
+  { path: '/v1/cluster/lost', needs: 'admin', POST: declareLost },
   { path: '/v1/recovery', needs: 'admin', GET: recovery('list'), cors: true },
   { path: '/v1/recovery/:id/approve', needs: 'admin', POST: recovery('approve'), cors: true },
   { path: '/v1/recovery/:id/undo', needs: 'admin', POST: recovery('undo'), cors: true },
@@ -125,6 +127,8 @@ export const ROUTES: readonly HttpRoute[] = [
 
 /** Bytes of a page of agents. That fits 500 typical records, and costs a few milliseconds with large ones. */
 const PAGE_BYTES = 256 * 1024;
+/** So many names of nodes fit into one control message. */
+const MAX_LOST = 64;
 
 function download(call: AuthorisedCall, { downloads }: HttpApi): Promise<undefined> {
   return downloads.serve(call);
@@ -255,6 +259,14 @@ function retire(change: RetirementChange): Handler {
     checkNames(query, []);
     return context.retirement(change);
   };
+}
+
+async function declareLost({ query }: HttpCall, { context }: HttpApi) {
+  checkNames(query, ['dryRun'], 'node');
+  const nodes = [...new Set(query.getAll('node'))];
+  if (nodes.length === 0 || nodes.length > MAX_LOST || nodes.some((node) => !/^\S{1,64}$/.test(node)))
+    throw badParameter('node', `must be the name of a node, and appear 1 to ${MAX_LOST} times`);
+  return context.cluster.declareLost(nodes, flagOf(query, 'dryRun') ?? false);
 }
 
 async function rebalance({ query }: HttpCall, { context }: HttpApi): Promise<Rebalance> {

@@ -80,6 +80,8 @@ export class TaskCaller {
         if (answer !== null) return answer;
       } catch (error) {
         if (!this.#mayPass(error, call) || performance.now() >= giveUpAt) throw error;
+        // A stream would wait here for ever, while another node may have the task's next steps.
+        if (follower !== null && context.cluster.trouble !== null) throw error;
         this.#isAdmitted = true;
         await this.unlessEnded(sleep(PAUSE));
       }

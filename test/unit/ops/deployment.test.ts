@@ -156,6 +156,7 @@ describe('the deployment files', () => {
         );
       read(join('ops/docker', build.context, build.dockerfile));
       assert.equal(service.image, undefined, 'services that build the same tag collide');
+      assert.ok(!('depends_on' in service), 'a node is not healthy until a second one runs');
       configs.push(config);
     }
     assertCluster(configs, ({ node }) => node);
@@ -185,6 +186,13 @@ describe('the deployment files', () => {
       assert.throws(() =>
         new StatefulSet({ ...named('StatefulSet'), spec: { ...spec, replicas: 'x' } }).validate(),
       );
+    });
+
+    it('start all pods and let them find each other, although none is ready alone', () => {
+      const { podManagementPolicy, serviceName, template } = named('StatefulSet').spec;
+      assert.equal(podManagementPolicy, 'Parallel');
+      assert.equal(named('Service', serviceName).spec.publishNotReadyAddresses, true);
+      assert.equal(template.spec.containers[0].startupProbe.httpGet.path, '/healthz');
     });
 
     it('scale workers by the metric of their capability, one pod for each', () => {
@@ -318,6 +326,8 @@ describe('the deployment files', () => {
     );
     assert.ok(Number(/^TimeoutStopSec=(\d+)$/m.exec(unit)?.[1]) * 1000 > stopTimeOf(config));
     assert.equal(config.replicas, 2);
+    assert.match(unit, /^Type=exec$/m);
+    assert.doesNotMatch(unit, /readyz/, 'the first node is not ready until a second one runs');
     assert.match(unit.slice(0, unit.indexOf('[Service]')), /^StartLimitIntervalSec=0$/m);
   });
 

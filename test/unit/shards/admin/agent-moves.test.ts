@@ -1,5 +1,5 @@
 import assert from 'node:assert/strict';
-import { planAgentMoves } from '../../../../shards/admin/agent-moves.js';
+import { planAgentMoves, rebalanceAgents } from '../../../../shards/admin/agent-moves.js';
 
 /** The nodes are a, b, c and so on. Those in `silent` announce no address. */
 function plan(counts: number[], silent = ''): [moves: string[], surplus: number] {
@@ -24,5 +24,22 @@ describe('the plan that evens out agents', () => {
 
   it('sends nobody to a node without an address, and counts those agents as surplus', () => {
     assert.deepEqual(plan([9, 0, 0], 'ab'), [['3 a>c'], 6]);
+  });
+});
+
+describe('a rebalance of agents', () => {
+  it('sends none to a node with trouble', async () => {
+    const parts = {
+      directory: { query: () => ({ records: Array(4).fill({ node: 'a' }), cursor: null }) },
+      chores: { runPaced: (_name: string, steps: Iterable<unknown>) => [...steps] },
+    };
+    const moved = async (trouble?: string): Promise<number> => {
+      const nodes = [
+        { node: 'a', state: 'alive' },
+        { node: 'b', state: 'alive', announce: 'ws://b', trouble },
+      ];
+      return (await rebalanceAgents(parts as never, nodes as never, true, 0)).moved;
+    };
+    assert.deepEqual([await moved(), await moved('it gives way')], [2, 0]);
   });
 });

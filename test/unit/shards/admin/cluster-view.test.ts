@@ -96,6 +96,20 @@ describe('ClusterView', () => {
     await assert.rejects(lost, { code: 'MESH_DOWN' });
   });
 
+  it('doubts without a majority for a minute, and with replicas 2 until it has one', async () => {
+    mock.timers.enable({ apis: ['Date'], now: Date.now() + 61_000 });
+    const doubts = (): Promise<boolean> => {
+      const answer = view.mayHaveMailbox(undefined);
+      for (const message of told.splice(0)) view.answered(refOf(message), [], true);
+      return answer;
+    };
+    assert.equal(await doubts(), false);
+    view.heardReach(null, []);
+    assert.equal(await doubts(), true);
+    view.heardMajority(true);
+    assert.equal(await doubts(), false);
+  });
+
   it('limits the wait for an answer, and the number of open requests', async () => {
     mock.timers.enable({ apis: ['setTimeout'] });
     const asked = Promise.allSettled(Array.from({ length: 1024 }, () => view.nodes()));
