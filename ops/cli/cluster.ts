@@ -7,8 +7,10 @@ import {
   type RightsProblem,
   rightsOfCluster,
 } from '../../lib/security/cluster-rights.js';
+import { problemsOfCluster } from '../../lib/telemetry/cluster-problems.js';
 import { showBytes, showDuration } from '../../lib/telemetry/format.js';
 import { note, signalled } from './client.js';
+import { addDeclareLost } from './declare-lost.js';
 import { CommandError, EXIT_HELP, Exit } from './exit.js';
 import { HttpClient } from './http-client.js';
 import type { ClientOptions } from './options.js';
@@ -33,6 +35,7 @@ The node that answers is listed first. The columns are:
 Below the list, standard error says whether rights count. They do if all nodes require tokens, are new enough
 to enforce rights, and have the same rights file. With --json, each node has "rights", and "rightsEnforced"
 holds for the whole cluster.
+It also names each broken link, each node that sends its agents away, and each node for which mailboxes wait.
 
 Examples:
   flowbus cluster
@@ -135,6 +138,8 @@ async function cluster(options: ClientOptions, output: Output): Promise<Exit> {
       nodes.map((one) => [...row(one), one.announce ?? '-']),
     );
   note(output, options.json === true, 'rights', rights, describeRights(rights, nodes[0].node));
+  for (const problem of problemsOfCluster(nodes))
+    note(output, options.json === true, problem.event, problem, problem.message);
   return Exit.ok;
 }
 
@@ -244,6 +249,7 @@ export function addCluster(program: Command, output: Output, done: (exit: Exit) 
       done(await cluster(self.optsWithGlobals<ClientOptions>(), output));
     });
   addRebalance(command, output, done);
+  addDeclareLost(command, output, done);
   command
     .command('retire')
     .summary('move all mailboxes of a node to others')

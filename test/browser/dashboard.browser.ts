@@ -710,6 +710,22 @@ describe('the dashboard of a cluster with tokens', function () {
     await until('the end of the tap', () => taps.size === 0);
   });
 
+  it('names a broken link, the trouble of a node, and the mailboxes that wait', async () => {
+    const tab = await visit('agents');
+    const row = { state: 'alive', since: Date.now(), agents: 0, roundTrip: null };
+    const rows = [
+      { ...row, node: 'a', unreachable: ['b'] },
+      { ...row, node: 'b', unreachable: ['a'], trouble: 'it gives way' },
+      { ...row, node: 'c', state: 'dead', waiting: 3 },
+    ];
+    await tab.page.route('**/v1/cluster*', (route) => route.fulfill({ json: { nodes: rows } }));
+    await tab.go('Nodes');
+    await untilCount(tab.page.getByText('The link between a and b is broken'), 1);
+    await tab.sees('b is not ready: it gives way');
+    await tab.sees(/3 mailboxes wait for c.*flowbus cluster declare-lost c/);
+    await tab.picture('cluster-problems');
+  });
+
   // This comes last, because it ends the nodes.
   it('shows nodes and shards, and says when a node or the broker does not answer', async () => {
     const tab = await visit('nodes');

@@ -1,5 +1,6 @@
 /** The nodes of the cluster, and the shards of each. */
 import type { ClusterNode } from '../../../../lib/mesh.js';
+import { problemsOfCluster } from '../../../../lib/telemetry/cluster-problems.js';
 import type { Figures, NodeStats, ShardState, Stats } from '../../../../lib/telemetry/figures.js';
 import {
   exactly,
@@ -61,8 +62,8 @@ const NODE_COLUMNS: readonly Column<ClusterNode>[] = [
   { title: 'Node', class: 'wide', cell: ({ node }) => node },
   {
     title: 'State',
-    cell: ({ state, retiring }) => (
-      <Badge tone={TONES[state]}>{retiring ? `${state}, retiring` : state}</Badge>
+    cell: ({ state, retiring, trouble }) => (
+      <Badge tone={trouble ? 'bad' : TONES[state]}>{retiring ? `${state}, retiring` : state}</Badge>
     ),
   },
   { title: 'For', class: 'number minor', cell: ({ since }) => showAge(since) },
@@ -85,6 +86,11 @@ function Cluster() {
   if (data === undefined) return <Problem error={error} />;
   return (
     <Panel title="Cluster">
+      {problemsOfCluster(data.nodes).map(({ message }) => (
+        <p key={message} class="problem">
+          {message}
+        </p>
+      ))}
       <Loaded polled={{ data, error }}>
         {({ nodes }) => <Table columns={NODE_COLUMNS} rows={nodes} keyOf={({ node }) => node} empty="" />}
       </Loaded>

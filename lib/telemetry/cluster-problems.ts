@@ -1,0 +1,28 @@
+/** Finds what is wrong with a cluster, for `flowbus cluster` and the dashboard. Browsers load this file. */
+import type { ClusterNode } from '../mesh.js';
+
+export interface ClusterProblem {
+  readonly event: 'broken-link' | 'trouble' | 'mailboxes-wait';
+  readonly nodes: readonly string[];
+  readonly message: string;
+}
+
+export function problemsOfCluster(rows: readonly ClusterNode[]): ClusterProblem[] {
+  // Both ends may report a link, so the message is the key.
+  const problems = new Map<string, ClusterProblem>();
+  const add = (event: ClusterProblem['event'], nodes: string[], message: string) =>
+    problems.set(message, { event, nodes, message });
+  for (const { node, state, unreachable = [], trouble, waiting } of rows) {
+    for (const other of unreachable) {
+      const ends = [node, other].sort();
+      add('broken-link', ends, `The link between ${ends.join(' and ')} is broken. Check their network.`);
+    }
+    if (trouble !== undefined) add('trouble', [node], `${node} is not ready: ${trouble}`);
+    if (!waiting) continue;
+    const count = waiting === 1 ? '1 mailbox waits' : `${waiting} mailboxes wait`;
+    const awaited = state === 'alive' ? `the former data directory of ${node}` : node;
+    const advice = `If it is lost for good, run "flowbus cluster declare-lost ${node}".`;
+    add('mailboxes-wait', [node], `${count} for ${awaited}. ${advice}`);
+  }
+  return [...problems.values()];
+}
