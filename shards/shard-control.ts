@@ -108,7 +108,7 @@ export class ShardControl implements ControlHandler {
         cluster.heardMajority(message.awaited !== null);
         break;
       case 'reach':
-        cluster.heardReach(message.reach.trouble, this.#sessions.all());
+        cluster.heardReach(message.reach, this.#sessions.all());
         break;
       case 'declared-lost':
         cluster.declaredLost(message.ref, message.answer);

@@ -4,6 +4,7 @@ import { FlowbusError } from '../../lib/errors.js';
 import type { ClusterNode, NodeLoss } from '../../lib/mesh.js';
 import { type ControlMessage, encodeControlMessage } from '../control/messages.js';
 import { PendingRequests } from '../control/pending-requests.js';
+import type { Reach } from '../control/placement.js';
 import type { Steps } from '../queues/chores.js';
 import type { Exchange } from '../routing/exchange.js';
 import type { Session } from '../routing/session.js';
@@ -70,8 +71,10 @@ export class ClusterView {
     this.#pending.take(ref)?.done(answer);
   }
 
-  heardReach(trouble: string | null, sessions: Iterable<Session>): void {
+  heardReach({ trouble, present, awaited }: Reach, sessions: Iterable<Session>): void {
     this.#hasReach = true;
+    // A gateway that has just started reports no trouble, although it has reached nobody yet.
+    if (trouble === null && present.length < 2 && awaited === null) return;
     if (trouble === this.trouble) return;
     this.trouble = trouble;
     // Clients get the trouble with the addresses. The copy ends a round that is under way.

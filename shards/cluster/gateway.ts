@@ -196,7 +196,7 @@ export class Gateway implements MeshGateway, ExchangeHost, ControlHandler {
     this.agents.check();
     this.mailboxes.check(this.#hasJoined);
     this.values.check();
-    this.#addresses.check();
+    this.#addresses.check(this.mailboxes.membership?.reach.trouble != null);
     const { counters } = exchange;
     counters[C.nodes] = this.#linked.size;
     counters[C.topics] = exchange.topicIds.size;
@@ -237,7 +237,7 @@ export class Gateway implements MeshGateway, ExchangeHost, ControlHandler {
   joined(): void {
     this.#hasJoined = true;
     this.mailboxes.membership?.joined();
-    this.#addresses.check();
+    this.#addresses.check(this.mailboxes.membership?.reach.trouble != null);
     for (const peer of this.exchange.peers) peer?.tell(encodeControlMessage({ t: 'joined' }));
     this.exchange.tick();
   }

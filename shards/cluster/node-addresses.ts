@@ -24,7 +24,7 @@ export class NodeAddresses {
   }
 
   /** Called periodically. A node that `hasTrouble` also names the nodes that it has lost, because agents may reach them. */
-  check(hasTrouble = false): void {
+  check(hasTrouble: boolean): void {
     const { node } = this.#exchange.settings;
     const others = [...this.#linked.values()].filter(({ isSuspect }) => !isSuspect);
     // The list goes on with the names after this node's. So no node of a large cluster is left out by all.

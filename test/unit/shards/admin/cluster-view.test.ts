@@ -7,6 +7,7 @@ import {
   decodeControlMessage,
   encodeControlMessage,
 } from '../../../../shards/control/messages.js';
+import { NO_REACH } from '../../../../shards/control/placement.js';
 import { MAX_RECORD } from '../../../../shards/links/links.js';
 import type { Exchange } from '../../../../shards/routing/exchange.js';
 
@@ -104,10 +105,18 @@ describe('ClusterView', () => {
       return answer;
     };
     assert.equal(await doubts(), false);
-    view.heardReach(null, []);
+    view.heardReach(NO_REACH, []);
     assert.equal(await doubts(), true);
     view.heardMajority(true);
     assert.equal(await doubts(), false);
+  });
+
+  it('has trouble from the start with replicas 2, until the gateway reaches another node', () => {
+    const starting = new ClusterView({ chores: { paced: () => {} } } as unknown as Exchange, MESH, 2);
+    starting.heardReach(NO_REACH, []);
+    assert.notEqual(starting.trouble, null);
+    starting.heardReach({ ...NO_REACH, present: ['a/1', 'b/2'] }, []);
+    assert.equal(starting.trouble, null);
   });
 
   it('limits the wait for an answer, and the number of open requests', async () => {
