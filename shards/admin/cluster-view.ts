@@ -36,6 +36,8 @@ export class ClusterView {
   addresses: readonly string[] = [];
   /** Why agents should use another node, or null. */
   trouble: string | null;
+  /** The event streams that end when trouble begins. */
+  readonly onTrouble = new Set<(trouble: string) => void>();
   #hasReach = false;
   /** Since when this node hears no majority, or null. A gateway that has just started knows none of the silent nodes. */
   #inMinoritySince: number | null = Date.now();
@@ -77,6 +79,7 @@ export class ClusterView {
     if (trouble === null && present.length < 2 && awaited === null) return;
     if (trouble === this.trouble) return;
     this.trouble = trouble;
+    if (trouble !== null) this.#exchange.chores.paced('ending the streams of tasks', this.#warn(trouble));
     // Clients get the trouble with the addresses. The copy ends a round that is under way.
     this.setAddresses([...this.addresses], sessions);
   }
@@ -103,6 +106,13 @@ export class ClusterView {
   setAddresses(urls: readonly string[], sessions: Iterable<Session>): void {
     this.addresses = urls;
     this.#exchange.chores.paced('telling the addresses of the nodes', this.#tell(urls, sessions));
+  }
+
+  *#warn(trouble: string): Steps {
+    for (const listener of [...this.onTrouble]) {
+      listener(trouble);
+      yield;
+    }
   }
 
   *#tell(urls: readonly string[], sessions: Iterable<Session>): Steps {

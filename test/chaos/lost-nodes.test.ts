@@ -159,11 +159,11 @@ describe('three nodes with replicas 2', function () {
     const moves = movesOf(worker);
     const ends: ((result: string) => void)[] = [];
     await worker.work('slow', () => new Promise<string>((resolve) => ends.push(resolve)));
-    const asker = new Run(['task', 'run', 'slow', 'go'], {
+    const asker = new Run(['task', 'run', 'slow', 'go', '--json'], {
       FLOWBUS_URL: `${c.url},${a.url}`,
     });
     runs.push(asker);
-    await until('the handler', () => ends.length === 1 && asker.err.includes('begin'));
+    await until('the handler', () => ends.length === 1 && asker.out.includes('begin'));
     await untilWhole();
 
     for (const other of 'ab') lines.cut('c', other);
@@ -176,6 +176,7 @@ describe('three nodes with replicas 2', function () {
       () => asker.out.includes('first attempt'),
       PATIENT,
     );
+    assert.match(asker.err, /this node /, 'the trouble ends the stream, and no time limit');
     for (const urls of [moves, lateMoves]) assert.ok([a.url, b.url].includes(urls.join()), urls.join());
 
     for (const other of 'ab') lines.heal('c', other);

@@ -60,11 +60,16 @@ export class TaskCaller {
    * resolves when the follower should subscribe again, unless it has all.
    */
   async follow(call: ReadCall, after: () => number, follower: Follower): Promise<void> {
+    const { onTrouble } = this.#context.cluster;
+    // A read at a node that is out of reach would fail only after half a minute.
+    const end = (trouble: string): void =>
+      this.#ending.abort(new FlowbusError('MAILBOX_UNAVAILABLE', trouble));
+    onTrouble.add(end);
     await this.#repeat(
       () => ({ ...call, after: after(), follow: true, wait: MAX_READ_WAIT }),
       Infinity,
       follower,
-    );
+    ).finally(() => onTrouble.delete(end));
   }
 
   async #repeat(callOf: () => TaskCall, until: number, follower: Follower | null): Promise<TaskAnswer> {
