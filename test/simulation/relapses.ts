@@ -220,16 +220,16 @@ export const RELAPSES: Record<string, Relapse> = {
   'two-homes': {
     finding: 'wrong-end',
     scenario: 'partitions',
-    seed: 1,
-    file: 'shards/mailboxes/relocation/placements.js',
-    right: 'return allVote;',
-    wrong: 'return false;',
+    seed: 11,
+    file: 'shards/control/placement.js',
+    right: '> 1 ? 2 : 1;',
+    wrong: '> 1 ? 1 : 1;',
   },
   /** A home that is cut off answers reads by itself. */
   'cut-off-home-answers': {
     finding: 'outdated-read',
     scenario: 'partitions',
-    seed: 1,
+    seed: 3,
     file: 'shards/tasks/confirming.js',
     right: 'if (isCurrent)',
     wrong: 'if (true)',

@@ -131,7 +131,10 @@ describe('a mailbox with a witness', () => {
     const { reach } = membershipOf(copy);
     for (const other of [copy, witness]) cluster.way(other, home).stuck = true;
     const without = (members: readonly string[]) => members.filter((member) => nodeOf(member) !== home);
-    shard.mailboxes.relocation.heard({ t: 'reach', reach: { ...reach, present: without(reach.present) } });
+    shard.mailboxes.relocation.heard({
+      t: 'reach',
+      reach: { ...reach, present: without(reach.present), hosts: without(reach.hosts) },
+    });
     while (membersOn(copy)[0] !== copy) await pass(1);
     await takes(home);
     assert.equal(held(cluster.named(copy)), 1);
