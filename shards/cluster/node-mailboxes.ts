@@ -14,7 +14,6 @@ import { HEADER_SIZE } from '../../lib/wire/frame.js';
 import { nameOf } from '../control/consume-spec.js';
 import { type MailboxNotice, slotOfHandle } from '../control/mailbox-notice.js';
 import { type ControlMessage, encodeControlMessage, mailboxMessages } from '../control/messages.js';
-import { supersedes } from '../control/placement.js';
 import { RecordKind } from '../links/links.js';
 import { HomeChoice } from '../mailboxes/home-choice.js';
 import { MailboxTable } from '../mailboxes/mailbox-table.js';
@@ -36,7 +35,6 @@ import { PressureRelay } from './pressure-relay.js';
 import { QueryRelay } from './query-relay.js';
 import { Tombstones } from './tombstones.js';
 import { Membership } from './voting/membership.js';
-import { outlookOf } from './voting/waiting.js';
 
 /**
  * A gateway waits at least this long after its start (ms) before it declares its mailbox list complete. The
@@ -45,16 +43,12 @@ import { outlookOf } from './voting/waiting.js';
 const SETTLED_AFTER = 10_000;
 /** A node linked for less than this (ms) may not have heard directly from a node that now falls silent. */
 const NEW_LINK_AGE = 10_000;
-/** The least time between two reviews of all placements (ms). */
-const REVIEW_INTERVAL = 1000;
 
 export class NodeMailboxes {
   /** All mailboxes of the cluster. Remote mailboxes appear under their local handles. */
   readonly table: MailboxTable;
   /** Null with `replicas: 1`. */
   readonly membership: Membership | null;
-  /** When the placements must be reviewed (monotonic ms). Null if nothing has changed. */
-  #reviewAt: number | null = null;
   readonly #exchange: Exchange;
   readonly #interest: Interest;
   readonly #linkedNodes: ReadonlyMap<string, LinkedNode>;
@@ -96,18 +90,16 @@ export class NodeMailboxes {
     const { dataDir } = settings;
     this.table = new MailboxTable(exchange);
     const tell = (node: LinkedNode, message: NodeMessage): void => this.tell(node, message);
+    this.#foreign = new ForeignMailboxes(slot, incarnation);
     const parts = {
       exchange,
       table: this.table,
       linked,
       log,
       tell,
-      hosts: (other: string) => this.#foreign.hosts(other),
-      hearsAll: () => majority.hearsAll,
-      onLost: (other: string) => majority.forget(other),
-      onReach: () => {
-        this.#reviewAt = exchange.clock;
-      },
+      foreign: this.#foreign,
+      majority,
+      remove: (handles: (number | null)[]) => this.#remove(handles),
     };
     this.membership = settings.replicas > 1 && dataDir !== undefined ? new Membership(parts, dataDir) : null;
     this.#own = new OwnStatus(settings, this.membership);
@@ -115,7 +107,6 @@ export class NodeMailboxes {
     this.#exchange = exchange;
     this.#interest = interest;
     this.#linkedNodes = linked;
-    this.#foreign = new ForeignMailboxes(slot, incarnation);
     this.#homes = new HomeChoice(shards, exchange.sleepers, this.table);
     this.#nodes = new HomeNodes(node, linked, this.#foreign, dataDir !== undefined);
     this.#assured = new AssuredRelay(exchange, this.#foreign, (node) => this.linked(node), this.#out);
@@ -166,14 +157,12 @@ export class NodeMailboxes {
     chores.background(
       'mailboxes of long absent nodes',
       inPieces(
-        this.#foreign.check(clock, (handle) => this.#outlookOf(handle) === 'waiting'),
+        this.#foreign.check(clock, (handle) => this.membership?.outlookOf(handle) === 'waiting'),
         (gone) => this.#remove(gone),
       ),
     );
     this.#forget();
-    this.membership?.update();
-    if (this.membership !== null)
-      chores.background('the review of placements', this.#review(this.membership));
+    this.membership?.check(this.#settled);
     this.#tellStatus();
     this.#majority.check(this.#toldStatus.copies);
     chores.background('saving the mailboxes of other nodes', this.#absent.keep(clock));
@@ -181,36 +170,6 @@ export class NodeMailboxes {
     this.#settled = true;
     const last = encodeControlMessage({ t: 'mailboxes', add: [], remove: [], renew: false, last: true });
     for (const peer of this.#synced) peer.tell(last);
-  }
-
-  #outlookOf(handle: number): ReturnType<typeof outlookOf> | null {
-    const placement = this.table.find(handle)?.notice.placement;
-    return placement === undefined || this.membership === null
-      ? null
-      : outlookOf(placement, this.membership.reach);
-  }
-
-  /** Forgets the homes on absent nodes that can never serve again, and the votes on removed mailboxes. */
-  *#review(membership: Membership): Steps {
-    if (this.#reviewAt === null || this.#exchange.clock < this.#reviewAt) return;
-    this.#reviewAt = null;
-    yield* inPieces(this.#foreign.absent(), (some) =>
-      this.#remove(some.map((handle) => this.#forgetIfOver(handle))),
-    );
-    yield* membership.countWaiting();
-    if (this.#settled && membership.reach.hearsAll)
-      yield* membership.voter.file.compact(
-        ({ name, id }) => this.table.named(name)?.notice.placement?.id === id,
-      );
-  }
-
-  #forgetIfOver(handle: number): number | null {
-    const notice = this.table.find(handle)?.notice;
-    const location = this.#foreign.location(handle);
-    if (notice === undefined || location === undefined) return null;
-    const isOutdated = supersedes(this.table.named(notice.name)!.notice.placement, notice.placement);
-    if (!isOutdated && this.#outlookOf(handle) !== 'emptied') return null;
-    return this.#foreign.forget(location.node, location.handle) ?? null;
   }
 
   *#declareLost(peer: Peer, { ref, nodes, isDryRun }: ControlMessage & { t: 'declare-lost' }): Steps {
@@ -486,7 +445,7 @@ export class NodeMailboxes {
   }
 
   #changed(handles: readonly number[]): void {
-    this.#reviewAt ??= this.#exchange.clock + REVIEW_INTERVAL;
+    this.membership?.mailboxesChanged();
     for (const node of this.#linkedNodes.values()) node.mailboxesChanged(handles);
   }
 
@@ -705,7 +664,7 @@ export class NodeMailboxes {
   #tellShards(add: readonly MailboxNotice[], remove: readonly number[]): void {
     for (const handle of remove) this.table.remove(handle);
     this.#absent.changed();
-    this.#reviewAt ??= this.#exchange.clock + REVIEW_INTERVAL;
+    this.membership?.mailboxesChanged();
     for (const message of mailboxMessages(add, remove)) {
       const bytes = encodeControlMessage(message);
       for (const peer of this.#exchange.peers) peer?.tell(bytes);

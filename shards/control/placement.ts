@@ -30,7 +30,7 @@ export interface Reach {
   readonly awaited: readonly string[] | null;
   /** The members that an operator has declared lost. */
   readonly lost: readonly Member[];
-  /** Every linked node with a data directory votes, so mailboxes get their first placement. */
+  /** Every node with a data directory votes, so mailboxes get their first placement. */
   readonly allVote: boolean;
   /** Every known node with a data directory has listed its mailboxes. */
   readonly hearsAll: boolean;

@@ -307,9 +307,9 @@ export class Home implements MailboxOwner, Destination, MailboxKeeper {
     };
   }
 
-  /** See `Replication.confirm`. */
+  /** See `Placements.confirm`. */
   confirm(done: (isCurrent: boolean) => void): void {
-    this.#mailboxes.relocation.replication!.confirm(this, done);
+    this.#mailboxes.relocation.placements.confirm(this, done);
   }
 
   write(events: HomeEvents = {}): void {

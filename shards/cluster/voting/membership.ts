@@ -12,43 +12,51 @@ import { isDeepStrictEqual } from 'node:util';
 import type { NodeLoss, NodeStatus } from '../../../lib/mesh.js';
 import type { Logger } from '../../../lib/telemetry/log.js';
 import { encodeControlMessage } from '../../control/messages.js';
-import { type Member, memberOf, NO_REACH, nodeOf, type Reach } from '../../control/placement.js';
+import { type Member, memberOf, NO_REACH, nodeOf, type Reach, supersedes } from '../../control/placement.js';
 import { diskOf } from '../../journal/directory.js';
 import type { MailboxTable } from '../../mailboxes/mailbox-table.js';
-import type { Steps } from '../../queues/chores.js';
+import { inPieces, type Steps } from '../../queues/chores.js';
 import type { Exchange } from '../../routing/exchange.js';
 import type { Peer } from '../../routing/peer.js';
+import type { ForeignMailboxes } from '../foreign-mailboxes.js';
 import type { LinkedNode } from '../linked-node.js';
+import type { Majority } from '../majority.js';
 import { readNames, saveNames } from '../name-file.js';
 import type { NodeMessage } from '../node-messages.js';
 import { ReachWatch, type Surroundings } from './reach-watch.js';
 import { Voter } from './voter.js';
-import { countByMember, lossOf, waitingIn } from './waiting.js';
+import { countByMember, lossOf, type Outlook, outlookOf, waitingIn } from './waiting.js';
 
 const LOST_FILE = 'lost';
 /** A status names at most this many lost members, the latest ones, and as many broken links. It must fit into a frame. */
 const MAX_LISTED = 16;
+/** A review reads all mailboxes, so it gathers their changes for this long (ms). */
+const REVIEW_DELAY = 1000;
 
 interface Parts extends Surroundings {
   readonly exchange: Exchange;
   readonly table: MailboxTable;
+  readonly foreign: ForeignMailboxes;
+  readonly majority: Majority;
   readonly log: Pick<Logger, 'info' | 'warn'>;
   tell(node: LinkedNode, message: NodeMessage): void;
-  onLost(node: string): void;
-  onReach(): void;
+  /** Takes forgotten mailboxes out of all tables. */
+  remove(handles: (number | null)[]): void;
 }
 
 export class Membership {
   readonly voter: Voter;
   readonly watch: ReachWatch;
   reach: Reach = NO_REACH;
-  /** How many mailboxes wait for each absent member, as of the last `countWaiting`. */
+  /** How many mailboxes wait for each absent member, as of the last review. */
   waiting: ReadonlyMap<Member, number> = new Map();
   readonly #self: Member;
   readonly #parts: Parts;
   readonly #lostPath: string;
   #lost: readonly Member[];
   #isLostSaved = true;
+  /** When the placements must be reviewed (monotonic ms). Null if nothing has changed. */
+  #reviewAt: number | null = null;
 
   constructor(parts: Parts, dataDir: string) {
     const { exchange, linked } = parts;
@@ -93,11 +101,11 @@ export class Membership {
       this.#lost = [...this.#lost, member];
       this.#isLostSaved = false;
       this.#parts.log.warn({ peer: nodeOf(member) }, `node ${nodeOf(member)} was declared lost`);
-      if (!this.isReplaced(member)) this.#parts.onLost(nodeOf(member));
+      if (!this.isReplaced(member)) this.#parts.majority.forget(nodeOf(member));
     }
   }
 
-  /** Tells the shards what has changed. Call this periodically, and when a link or a node has changed. */
+  /** Tells the shards what has changed. Call this when a link or a node has changed. */
   update(): void {
     const { exchange, log } = this.#parts;
     this.#isLostSaved ||= saveNames(this.#lostPath, this.#lost);
@@ -108,7 +116,7 @@ export class Membership {
     this.reach = reach;
     for (const peer of exchange.peers) if (peer !== null) this.sync(peer);
     exchange.tick();
-    this.#parts.onReach();
+    this.#reviewAt = exchange.clock;
   }
 
   joined(): void {
@@ -120,9 +128,42 @@ export class Membership {
     peer.tell(encodeControlMessage({ t: 'reach', reach: this.reach }));
   }
 
-  *countWaiting(): Steps {
+  mailboxesChanged(): void {
+    this.#reviewAt ??= this.#parts.exchange.clock + REVIEW_DELAY;
+  }
+
+  /** Called periodically. */
+  check(knowsAllMailboxes: boolean): void {
+    this.update();
+    this.#parts.exchange.chores.background('the review of placements', this.#review(knowsAllMailboxes));
+  }
+
+  /** Null for a mailbox without a placement. */
+  outlookOf(handle: number): Outlook | null {
+    const placement = this.#parts.table.find(handle)?.notice.placement;
+    return placement === undefined ? null : outlookOf(placement, this.reach);
+  }
+
+  *#review(knowsAllMailboxes: boolean): Steps {
+    const { exchange, table, foreign, remove } = this.#parts;
     const { reach } = this;
-    this.waiting = yield* countByMember(yield* waitingIn(this.#parts.table, reach), reach);
+    if (this.#reviewAt === null || exchange.clock < this.#reviewAt) return;
+    this.#reviewAt = null;
+    yield* inPieces(foreign.absent(), (some) => remove(some.map((handle) => this.#forgetIfOver(handle))));
+    this.waiting = yield* countByMember(yield* waitingIn(table, reach), reach);
+    if (knowsAllMailboxes && reach.hearsAll)
+      yield* this.voter.file.compact(({ name, id }) => table.named(name)?.notice.placement?.id === id);
+  }
+
+  /** Forgets a home on an absent node if it can never serve again, and then returns its handle. */
+  #forgetIfOver(handle: number): number | null {
+    const { table, foreign } = this.#parts;
+    const notice = table.find(handle)?.notice;
+    const location = foreign.location(handle);
+    if (notice === undefined || location === undefined) return null;
+    const isOutdated = supersedes(table.named(notice.name)!.notice.placement, notice.placement);
+    if (!isOutdated && this.outlookOf(handle) !== 'emptied') return null;
+    return foreign.forget(location.node, location.handle) ?? null;
   }
 
   /** Returns what follows from the loss, or the reason for a refusal. */

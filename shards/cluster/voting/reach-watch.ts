@@ -6,7 +6,9 @@
  */
 import type { NodeState } from '../../../lib/mesh.js';
 import type { Member, Reach } from '../../control/placement.js';
+import type { ForeignMailboxes } from '../foreign-mailboxes.js';
 import type { LinkedNode } from '../linked-node.js';
+import type { Majority } from '../majority.js';
 
 /** The link with a live node counts as broken after it has been missing this long (ms). */
 const BROKEN_AFTER = 5000;
@@ -14,12 +16,13 @@ const BROKEN_AFTER = 5000;
 const YIELDING = 20_000;
 /** A start or a healing partition brings the links one by one, within this time (ms). */
 const SETTLING = 5000;
+/** A node that does not vote may return unchanged. It holds the first placements back for this long (ms) after it left. */
+const UPGRADE_WAIT = 600_000;
 
 export interface Surroundings {
   readonly linked: ReadonlyMap<string, LinkedNode>;
-  /** Whether mailboxes may be created on that node. */
-  hosts(node: string): boolean;
-  hearsAll(): boolean;
+  readonly foreign: Pick<ForeignMailboxes, 'hosts'>;
+  readonly majority: Pick<Majority, 'hearsAll'>;
 }
 
 export class ReachWatch {
@@ -32,6 +35,8 @@ export class ReachWatch {
   readonly #around: Surroundings;
   /** The nodes that are neither dead nor have left. Times are monotonic ms. */
   readonly #living = new Map<string, { readonly state: NodeState; unlinkedAt: number | null }>();
+  /** The nodes that do not vote, each with the last time that it had a link. */
+  readonly #older = new Map<string, number>();
   readonly #startedAt: number;
   /** When the node will have had company for long enough. Null while it is alone. */
   #settlesAt: number | null = null;
@@ -53,13 +58,14 @@ export class ReachWatch {
   }
 
   look(now: number, lost: readonly Member[]): Reach {
-    const { linked, hosts } = this.#around;
+    const { linked, foreign, majority } = this.#around;
     const others = [...linked.values()].filter(
-      ({ name, status }) => (status?.journal ?? hosts(name)) && !lost.includes(status?.member ?? ''),
+      ({ name, status }) =>
+        status !== null && (status.journal ?? foreign.hosts(name)) && !lost.includes(status.member ?? ''),
     );
     const isLost = lost.includes(this.#self);
     const voters = others.filter(({ status }) => status?.member !== undefined && !isLost);
-    const hearsAll = this.#around.hearsAll();
+    const { hearsAll } = majority;
     if (others.length === 0) this.#settlesAt = null;
     else this.#settlesAt = hearsAll ? now : (this.#settlesAt ?? now + SETTLING);
 
@@ -74,14 +80,22 @@ export class ReachWatch {
     const isAlone = others.length === 0 && (this.hasJoined || now - this.#startedAt >= SETTLING);
     return {
       present: isLost ? [] : [this.#self, ...voters.map(memberOfNode)],
-      hosts: voters.filter(({ name, isSuspect }) => hosts(name) && !isSuspect).map(memberOfNode),
+      hosts: voters.filter(({ name, isSuspect }) => foreign.hosts(name) && !isSuspect).map(memberOfNode),
       awaited: isSettled ? unheard.filter((node) => unlinkedFor(node) < patience) : null,
       lost,
-      allVote: this.hasJoined && voters.length === others.length,
+      allVote: this.#allVote(others, now) && this.hasJoined,
       hearsAll,
       givesWay: better !== undefined,
       trouble: troubleOf(isLost, isAlone, better),
     };
+  }
+
+  #allVote(others: readonly LinkedNode[], now: number): boolean {
+    for (const { name, status } of others)
+      if (status?.member === undefined) this.#older.set(name, now);
+      else this.#older.delete(name);
+    for (const [node, seenAt] of this.#older) if (now - seenAt > UPGRADE_WAIT) this.#older.delete(node);
+    return this.#older.size === 0;
   }
 
   /**

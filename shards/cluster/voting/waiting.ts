@@ -25,7 +25,9 @@ const FORGOTTEN_NODE = {
   bytesOut: 0,
 } as const;
 
-export function outlookOf(placement: Placement, reach: Reach): 'resumed' | 'emptied' | 'waiting' {
+export type Outlook = Exclude<keyof NodeLoss, 'nodes'>;
+
+export function outlookOf(placement: Placement, reach: Reach): Outlook {
   const keepers = [placement.home, placement.copy];
   if (keepers.every((member) => reach.lost.includes(member))) return 'emptied';
   const goesOn = hasQuorum(placement, reach) && keepers.some((member) => reach.present.includes(member));

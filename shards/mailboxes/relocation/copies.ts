@@ -521,7 +521,7 @@ export class Copies {
       this.#promote(copy);
     } else if (this.#isAbandoned(copy)) this.#end(copy);
     else {
-      placements.confirm(placement);
+      placements.askForSuccessor(placement);
       this.#undecided.add(copy);
     }
   }

@@ -15,6 +15,7 @@ import type { MailboxNotice } from '../../control/mailbox-notice.js';
 import { type ControlMessage, encodeControlMessage } from '../../control/messages.js';
 import { freshRef, PendingRequests } from '../../control/pending-requests.js';
 import {
+  hasQuorum,
   type Member,
   memberOf,
   membersOf,
@@ -24,6 +25,8 @@ import {
   type Reach,
 } from '../../control/placement.js';
 import type { Exchange } from '../../routing/exchange.js';
+import type { Home } from '../home.js';
+import type { MailboxReplica } from './replica.js';
 
 /** About two seconds. */
 const CONFIRM_LIMIT = { checks: 8 };
@@ -42,6 +45,10 @@ export class Placements {
   isGone(member: Member): boolean {
     const { present, awaited } = this.reach;
     return !present.includes(member) && awaited?.includes(nodeOf(member)) === false;
+  }
+
+  lacksMajority({ notice: { placement } }: Home): boolean {
+    return placement !== undefined && !hasQuorum(placement, this.reach);
   }
 
   /** Whether a home should get its first placement, or a better witness. */
@@ -85,10 +92,30 @@ export class Placements {
     this.#tell({ t: 'propose', placement, wish });
   }
 
-  /** Calls back with true if a majority knows no successor of the placement. One that it knows comes as `placed`. */
-  confirm(placement: Placement, done?: (isCurrent: boolean) => void): void {
-    const ref = done === undefined ? 0 : this.#questions.add(0, done, CONFIRM_LIMIT);
-    this.#tell({ t: 'confirm', ref, placement });
+  /** If a member knows a successor of the placement, that comes as `placed`. */
+  askForSuccessor(placement: Placement): void {
+    this.#tell({ t: 'confirm', ref: 0, placement });
+  }
+
+  /** Like `askForSuccessor`, and calls back with true if the mailbox had no other home at the time of this call. */
+  confirm(home: Home, done: (isCurrent: boolean) => void): void {
+    const placement = home.notice.placement!;
+    const answered = (isCurrent: boolean): void => {
+      // The question may have crossed a vote that this home has won.
+      if (!isCurrent && home.notice.placement !== placement) this.confirm(home, done);
+      else done(isCurrent);
+    };
+    if (placement.witness !== null && this.lacksMajority(home)) done(false);
+    else this.#tell({ t: 'confirm', ref: this.#questions.add(0, answered, CONFIRM_LIMIT), placement });
+  }
+
+  /** A home without a whole copy hands out jobs again once a majority has confirmed it. */
+  resolveDoubt(replica: MailboxReplica): void {
+    const { home } = replica;
+    if (home.notice.placement === undefined) return;
+    this.confirm(home, (isCurrent) => {
+      if (isCurrent && home.replica === replica) replica.endDoubt();
+    });
   }
 
   confirmed(ref: number): void {

@@ -124,6 +124,11 @@ export class MailboxReplica {
     return this.isWanted || this.held.size > 0 || this.ready.length > 0 || holdsJobsBack;
   }
 
+  endDoubt(): void {
+    if (this.isInDoubt) this.home.onDue();
+    this.isInDoubt = false;
+  }
+
   /**
    * Withdraws a held message that the journal refused. If the copy confirms it, the copy is told to forget
    * it.

@@ -15,7 +15,7 @@ import { writeU32 } from '../../../lib/wire/frame.js';
 import { type CopyRequest, type HomeRecord, nameOfCopy, sourceOf } from '../../control/consume-spec.js';
 import { encodeControlMessage } from '../../control/messages.js';
 import { PendingRequests } from '../../control/pending-requests.js';
-import { hasQuorum, nodeOf } from '../../control/placement.js';
+import { nodeOf } from '../../control/placement.js';
 import { RecordKind } from '../../links/links.js';
 import { atOnce, type Steps } from '../../queues/chores.js';
 import { EntryState, type MailboxEntry } from '../../queues/mailbox/mailbox-entry.js';
@@ -29,6 +29,7 @@ import type { MailboxRef } from '../mailbox-ref.js';
 import type { MailboxTable } from '../mailbox-table.js';
 import type { PendingWrite } from '../pending-write.js';
 import { LEASES_PER_REQUEST, leasesOf, MAX_LEASE_REQUESTS } from './passed-leases.js';
+import type { Placements } from './placements.js';
 import type { Relocation } from './relocation.js';
 import { CopyStream, MailboxReplica, SILENCE } from './replica.js';
 import { isCandidate } from './succession.js';
@@ -63,6 +64,7 @@ export class Replication {
   readonly #table: MailboxTable;
   readonly #assured: Assured;
   readonly #relocation: Relocation;
+  readonly #placements: Placements;
   /** By name of the copy. */
   readonly #replicas = new LargeMap<string, MailboxReplica>();
   /** The names of the copies that are not whole. */
@@ -92,6 +94,7 @@ export class Replication {
     this.#table = table;
     this.#assured = assured;
     this.#relocation = relocation;
+    this.#placements = relocation.placements;
     this.#questions = new PendingRequests((replica) => {
       replica.asking = 0;
       if (replica.home.isHandedOver) this.#unsettled.set(replica, exchange.clock + RELINK_WAIT);
@@ -147,19 +150,6 @@ export class Replication {
     replica.prefer = null;
     replica.avoid = null;
     this.#ask(replica);
-  }
-
-  /** Calls back with true if the mailbox had no other home at the time of this call. */
-  confirm(home: Home, done: (isCurrent: boolean) => void): void {
-    const { placement } = home.notice;
-    const { placements } = this.#relocation;
-    if (placement!.witness !== null && !hasQuorum(placement!, placements.reach)) done(false);
-    else
-      placements.confirm(placement!, (isCurrent) => {
-        // The question may have crossed a vote that this home has won.
-        if (!isCurrent && home.notice.placement !== placement) this.confirm(home, done);
-        else done(isCurrent);
-      });
   }
 
   /** Stops waiting for the copy of an outranked or closing home. Held messages enter the mailbox. */
@@ -318,7 +308,7 @@ export class Replication {
     const place = code === null ? this.#table.find(handle) : undefined;
     if (place === undefined) {
       // The node may have refused because it knows a later placement.
-      this.#resolveDoubt(replica);
+      this.#placements.resolveDoubt(replica);
       return;
     }
     replica.unanswered--;
@@ -338,7 +328,7 @@ export class Replication {
     // Even with the same copy, a new epoch ends those that unanswered requests have made.
     const isOtherCopy =
       placement !== undefined && (place.notice.store !== placement.copyStore || replica.unanswered > 0);
-    replica.isStopped ||= isOtherCopy || this.#relocation.placements.isDue(home.notice);
+    replica.isStopped ||= isOtherCopy || this.#placements.isDue(home.notice);
     // A copy on a node of an earlier release cannot vote.
     if (placement === undefined && place.notice.store === undefined) replica.isStopped = false;
     if (!isSame) {
@@ -389,7 +379,7 @@ export class Replication {
   }
 
   *#reviewAll(): Steps {
-    const { placements } = this.#relocation;
+    const placements = this.#placements;
     for (const replica of this.#replicas.values()) {
       const { home, isWhole, stream, asking } = replica;
       const { placement } = home.notice;
@@ -403,29 +393,6 @@ export class Replication {
     }
   }
 
-  /** A home without a whole copy hands out jobs again once a majority has confirmed it. */
-  #resolveDoubt(replica: MailboxReplica): void {
-    const { home } = replica;
-    if (home.notice.placement === undefined) return;
-    this.confirm(home, (isCurrent) => {
-      if (isCurrent && home.replica === replica) this.#endDoubt(replica);
-    });
-  }
-
-  #endDoubt(replica: MailboxReplica): void {
-    if (replica.isInDoubt) replica.home.onDue();
-    replica.isInDoubt = false;
-  }
-
-  /** Without a majority, a new copy would be of no use. */
-  #isOutnumbered({
-    home: {
-      notice: { placement },
-    },
-  }: MailboxReplica): boolean {
-    return placement !== undefined && !hasQuorum(placement, this.#relocation.placements.reach);
-  }
-
   /** Called periodically. */
   check(): void {
     const { clock, chores } = this.#exchange;
@@ -434,7 +401,7 @@ export class Replication {
     this.#checkedAt = clock;
     for (const [replica, until] of this.#unsettled) {
       const { placement } = replica.home.notice;
-      if (clock < until && !(placement && this.#relocation.placements.isGone(placement.copy))) continue;
+      if (clock < until && !(placement && this.#placements.isGone(placement.copy))) continue;
       this.#unsettled.delete(replica);
       if (replica.home.isHandedOver && !replica.home.isOutranked && replica.asking === 0) this.#keep(replica);
     }
@@ -449,7 +416,7 @@ export class Replication {
       if (isCurrent) this.#look(replica, clock, heldUp);
       const isIdle = replica.isWhole
         ? replica.held.size === 0
-        : this.#queued.has(replica) || (this.#isOutnumbered(replica) && !replica.isAwaited);
+        : this.#queued.has(replica) || (this.#placements.lacksMajority(replica.home) && !replica.isAwaited);
       if (isIdle || !isCurrent) this.#watched.delete(replica);
       yield;
     }
@@ -469,7 +436,7 @@ export class Replication {
     if (replica.stream !== null && held.size !== 0 && clock - heardAt > silence) this.#avoid(replica);
     this.#answerRepeats(replica);
     if (replica.isWhole || this.#unsettled.has(replica)) return;
-    if (replica.isInDoubt && replica.isAwaited) this.#resolveDoubt(replica);
+    if (replica.isInDoubt && replica.isAwaited) this.#placements.resolveDoubt(replica);
     if (replica.asking !== 0 && clock - askedAt > silence) {
       this.#questions.take(replica.asking);
       replica.asking = 0;
@@ -477,7 +444,7 @@ export class Replication {
     }
     if (replica.stream === null && replica.asking === 0 && clock - askedAt > RETRY) {
       if (replica.isAwaited) this.#ask(replica);
-      else if (!this.#isOutnumbered(replica)) this.#queued.add(replica);
+      else if (!this.#placements.lacksMajority(replica.home)) this.#queued.add(replica);
     }
     if (!this.#mayWait(replica))
       this.#exchange.chores.start('refusing publishes without a copy', this.#giveUp(replica));
@@ -557,7 +524,7 @@ export class Replication {
     replica.isWanted = false;
     this.#queued.delete(replica);
     this.#watched.add(replica);
-    if (!gateway?.up || (this.#isOutnumbered(replica) && !replica.home.isHandedOver)) return;
+    if (!gateway?.up || (this.#placements.lacksMajority(replica.home) && !replica.home.isHandedOver)) return;
     const ref = this.#questions.add(gateway.slot, replica);
     replica.asking = ref;
     replica.unanswered++;
@@ -575,7 +542,7 @@ export class Replication {
 
   #preferredNode({ home, place, prefer, unanswered }: MailboxReplica): string | undefined {
     const { placement } = home.notice;
-    const { hosts } = this.#relocation.placements.reach;
+    const { hosts } = this.#placements.reach;
     // For a moment the gateway may still know the copy that this one has replaced.
     if (home.isHandedOver) return place?.notice.node;
     if (placement === undefined) return prefer ?? undefined;
@@ -661,7 +628,7 @@ export class Replication {
     }
     this.#setWhole(replica, true);
     replica.hasUncopied = false;
-    this.#endDoubt(replica);
+    replica.endDoubt();
     this.#answerRepeats(replica);
     replica.isWanted = false;
     replica.prefer = null;
@@ -673,7 +640,7 @@ export class Replication {
     this.#exchange.bursts.addEach(replica.ready.splice(0), (resolve) => resolve());
     this.#askQueued();
     // The members may have changed while the copy was filled.
-    if (replica.place!.notice.store !== undefined && this.#relocation.placements.isDue(replica.home.notice))
+    if (replica.place!.notice.store !== undefined && this.#placements.isDue(replica.home.notice))
       this.#broken(replica);
   }
 

@@ -228,9 +228,11 @@ describe('a mailbox with a witness', () => {
     do await consume(agentOn('a'), 'g', `job.${++n}`);
     while (home().node === 'old');
     const format = join(settingsOf(home().node).dataDir, 'format');
+    await kill('old', 'left');
+    await pass(2);
     assert.equal(home().placement, undefined);
     assert.throws(() => readFileSync(format), { code: 'ENOENT' });
-    await kill('old', 'left');
+    await add('old');
     await pass(2);
     assert.deepEqual([membersOf(home().placement!).length, Number(readFileSync(format, 'utf8'))], [3, 3]);
   });
