@@ -33,6 +33,11 @@ describe('the simulator', function () {
     assert.equal(status, 0, text);
   });
 
+  it('finds nothing in 20 runs with partitions (long)', async () => {
+    const { status, text } = await simulate('--scenario', 'partitions', '--from', '1', '--runs', '20');
+    assert.equal(status, 0, text);
+  });
+
   it('refuses to put back a fault whose place has changed', () => {
     const replacement = { file: 'test/simulation/random.js', right: 'no such text', wrong: '' };
     assert.throws(() => putBack(replacement), /has this text 0 times/);
