@@ -12,6 +12,8 @@ export function problemsOfCluster(rows: readonly ClusterNode[]): ClusterProblem[
   const problems = new Map<string, ClusterProblem>();
   const add = (event: ClusterProblem['event'], nodes: string[], message: string) =>
     problems.set(message, { event, nodes, message });
+  // A preview for one node alone would not show the mailboxes that only several together lose.
+  const awaitedNodes = rows.flatMap(({ node, waiting }) => (waiting ? node : []));
   for (const { node, state, unreachable = [], trouble, waiting } of rows) {
     for (const other of unreachable) {
       const ends = [node, other].sort();
@@ -21,7 +23,7 @@ export function problemsOfCluster(rows: readonly ClusterNode[]): ClusterProblem[
     if (!waiting) continue;
     const count = waiting === 1 ? '1 mailbox waits' : `${waiting} mailboxes wait`;
     const awaited = state === 'alive' ? `the former data directory of ${node}` : node;
-    const advice = `If it is lost for good, run "flowbus cluster declare-lost ${node}".`;
+    const advice = `If ${awaitedNodes.length > 1 ? 'none can' : 'it cannot'} return, run "flowbus cluster declare-lost ${awaitedNodes.join(' ')}".`;
     add('mailboxes-wait', [node], `${count} for ${awaited}. ${advice}`);
   }
   return [...problems.values()];

@@ -20,7 +20,7 @@ Examples:
 ${EXIT_HELP}`;
 
 const OUTCOMES = [
-  ['resumed', 'Mailboxes that go on from one node, and lose what was acked without it'],
+  ['resumed', 'Mailboxes that go on from their remaining node, and may lack recent writes'],
   ['emptied', 'Mailboxes that lose all their messages and tasks'],
   ['waiting', 'Mailboxes that still wait for another node'],
 ] as const;
@@ -37,6 +37,7 @@ function* describeLoss(loss: NodeLoss, dryRun: boolean): Generator<string> {
     if (count > names.length) yield `  and ${count - names.length} more`;
   }
   yield 'Erase the data directory of each lost node before it starts again.';
+  yield 'Then start nodes until three run. Mailboxes go on once there are two.';
 }
 
 async function declareLost(nodes: string[], options: Options, output: Output): Promise<Exit> {

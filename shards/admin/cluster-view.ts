@@ -38,7 +38,7 @@ export class ClusterView {
   trouble: string | null;
   /** The event streams that end when trouble begins. */
   readonly onTrouble = new Set<(trouble: string) => void>();
-  #hasReach = false;
+  #isReplicated = false;
   /** Since when this node hears no majority, or null. A gateway that has just started knows none of the silent nodes. */
   #inMinoritySince: number | null = Date.now();
   readonly #exchange: Exchange;
@@ -74,13 +74,13 @@ export class ClusterView {
   }
 
   heardReach({ trouble, present, awaited }: Reach, sessions: Iterable<Session>): void {
-    this.#hasReach = true;
+    this.#isReplicated = true;
     // A gateway that has just started reports no trouble, although it has reached nobody yet.
     if (trouble === null && present.length < 2 && awaited === null) return;
     if (trouble === this.trouble) return;
     this.trouble = trouble;
     if (trouble !== null) this.#exchange.chores.paced('ending the streams of tasks', this.#warn(trouble));
-    // Clients get the trouble with the addresses. The copy ends a round that is under way.
+    // Clients get the trouble with the addresses. A new array cancels the broadcast in progress.
     this.setAddresses([...this.addresses], sessions);
   }
 
@@ -91,7 +91,7 @@ export class ClusterView {
   /** Whether a mailbox may have another home: its `rival`, which is still moving messages, or one on a silent node. */
   async mayHaveMailbox(rival: string | undefined): Promise<boolean> {
     // With `replicas: 2` the majority goes on without this node, for however long it is cut off.
-    if (this.#inMinoritySince !== null && (this.#hasReach || Date.now() - this.#inMinoritySince < DOUBT))
+    if (this.#inMinoritySince !== null && (this.#isReplicated || Date.now() - this.#inMinoritySince < DOUBT))
       return true;
     const nodes = await this.nodes().catch(() => null);
     // A node that lives and has no `version` has no link to this one.

@@ -64,13 +64,14 @@ export async function rebalanceMailboxes(
 
 /** Why that node forbids a rebalance, or null. `isInUse`: it has mailboxes or copies. */
 export function obstacleOf(
-  { node, state, retiring, journal, version }: ClusterNode,
+  { node, state, retiring, journal, version, trouble }: ClusterNode,
   isInUse: boolean,
 ): string | null {
   // A node that has retired and stopped stays in the list for an hour.
   if (state === 'joining' || (state === 'left' && !isInUse)) return null;
   if (state !== 'alive') return `Node ${node} is away (${state}).`;
   if (retiring) return `Node ${node} is retiring.`;
+  if (trouble !== undefined) return `Node ${node} is not ready.`;
   if (journal !== undefined) return null;
   // A node of the first release reports no version, and neither does a node without a link.
   return `Node ${node} ${version === undefined ? 'has no link to this node, or ' : ''}is too old to move mailboxes.`;

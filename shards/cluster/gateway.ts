@@ -44,7 +44,6 @@ import { NodeInbound } from './node-inbound.js';
 import { NodeMailboxes } from './node-mailboxes.js';
 import { knowsRevocations, NodeRevocations } from './node-revocations.js';
 import { NodeValues } from './node-values.js';
-import { withWaiting } from './voting/waiting.js';
 
 export interface GatewayBoot {
   /** The gateway's slot follows the slots of the shards. */
@@ -196,11 +195,15 @@ export class Gateway implements MeshGateway, ExchangeHost, ControlHandler {
     this.agents.check();
     this.mailboxes.check(this.#hasJoined);
     this.values.check();
-    this.#addresses.check(this.mailboxes.membership?.reach.trouble != null);
+    this.#checkAddresses();
     const { counters } = exchange;
     counters[C.nodes] = this.#linked.size;
     counters[C.topics] = exchange.topicIds.size;
     counters[C.subscriptions] = this.interest.patterns;
+  }
+
+  #checkAddresses(): void {
+    this.#addresses.check(this.mailboxes.membership?.reach.trouble != null);
   }
 
   *#nodeSessions(): Generator<Session> {
@@ -237,7 +240,7 @@ export class Gateway implements MeshGateway, ExchangeHost, ControlHandler {
   joined(): void {
     this.#hasJoined = true;
     this.mailboxes.membership?.joined();
-    this.#addresses.check(this.mailboxes.membership?.reach.trouble != null);
+    this.#checkAddresses();
     for (const peer of this.exchange.peers) peer?.tell(encodeControlMessage({ t: 'joined' }));
     this.exchange.tick();
   }
@@ -329,7 +332,7 @@ export class Gateway implements MeshGateway, ExchangeHost, ControlHandler {
 
   /** The nodes that the mesh knows, each with its status. */
   #nodes(): ClusterNode[] {
-    return this.agents.nodes().map((one) => {
+    const nodes = this.agents.nodes().map((one): ClusterNode => {
       const status = this.mailboxes.statusOf(one.node);
       if (status === null) return one;
       // A later release may send more fields.
@@ -351,6 +354,7 @@ export class Gateway implements MeshGateway, ExchangeHost, ControlHandler {
       const linked = this.#linked.get(one.node);
       return linked?.answers && knowsRevocations(linked) ? { ...known, hasRevocations: true } : known;
     });
+    return this.mailboxes.membership?.listed(nodes) ?? nodes;
   }
 
   #nodeOf(link: NodeLink): LinkedNode | null {
@@ -396,11 +400,7 @@ export class Gateway implements MeshGateway, ExchangeHost, ControlHandler {
       this.agents.heard(message.record);
     } else if (message.t === 'cluster-barrier') this.#barriers.asked(peer, message.n, this.#linked.values());
     else if (message.t === 'cluster')
-      for (const piece of nodesMessages(
-        message.ref,
-        withWaiting(this.#nodes(), this.mailboxes.membership?.waiting),
-      ))
-        peer.tell(encodeControlMessage(piece));
+      for (const piece of nodesMessages(message.ref, this.#nodes())) peer.tell(encodeControlMessage(piece));
     else this.mailboxes.heard(peer, message);
   }
 

@@ -132,10 +132,7 @@ export class NodeMailboxes {
 
   /** Whether all mailboxes of that node are known here. */
   knowsThoseOf(node: string): boolean {
-    return (
-      this.#foreign.knowsAll(node) ||
-      this.membership?.isLost(this.#linkedNodes.get(node)?.status ?? null) === true
-    );
+    return this.#foreign.knowsAll(node) || this.membership?.isDeclaredLost(node) === true;
   }
 
   /** Returns null if the node has no link, or runs the first release. */
@@ -183,6 +180,7 @@ export class NodeMailboxes {
 
   /** Called when the node shuts down. */
   close(): void {
+    if (this.membership !== null) this.membership.isLeaving = true;
     this.#exchange.chores.stop();
     atOnce(this.#absent.keep(Number.POSITIVE_INFINITY));
   }
@@ -330,7 +328,8 @@ export class NodeMailboxes {
   /** Handles a relay frame from another node. This may modify the frame. */
   relayed(node: LinkedNode, frame: BatchReader): void {
     const { bytes, payloadStart, end, sequence: kind } = frame;
-    if (this.membership?.isLost(node.status)) return;
+    // The first status of a link says whether the node has been erased meanwhile.
+    if (node.status !== null && this.membership?.isDeclaredLost(node.name)) return;
     if (kind === RecordKind.assured) this.#assured.arrived(node, bytes, payloadStart, end);
     else if (kind === RecordKind.stored) this.#assured.settled(node, bytes, payloadStart, end);
     else if (kind === RecordKind.deliver) this.#consumers.delivered(node, bytes, payloadStart, end);
@@ -591,11 +590,11 @@ export class NodeMailboxes {
     const hasChanged =
       first || last || hosts !== this.#foreign.hosts(node.name) || message.status?.lost !== undefined;
     node.status = message.status ?? null;
-    if (this.membership?.isLost(node.status)) {
+    this.membership?.onStatus(node.name, node.status);
+    if (this.membership?.isDeclaredLost(node.name)) {
       this.#foreign.setHosts(node.name, false);
       return;
     }
-    this.membership?.addLost(node.status?.lost ?? []);
     if (first) {
       this.#keepThoseOfOldDisk(node);
       this.#foreign.begin(node.name);

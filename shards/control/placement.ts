@@ -20,7 +20,7 @@ export interface Placement {
   readonly copyStore: string;
 }
 
-/** The other nodes as the gateway sees them. It decides when to act. Safety never rests on it. */
+/** The other nodes as the gateway sees them. Only `lost` changes the outcome of a vote. The rest says when to act. */
 export interface Reach {
   /** This node, and the members that have a link with it. */
   readonly present: readonly Member[];

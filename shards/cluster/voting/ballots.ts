@@ -24,12 +24,9 @@ export interface Accepted {
 
 export const BALLOT_STEPS = ['prepare', 'promise', 'refuse', 'accept', 'decided'] as const;
 
-export interface BallotMessage {
+/** Each message carries its sender's vote. */
+export interface BallotMessage extends Omit<Vote, 'wish'> {
   readonly step: (typeof BALLOT_STEPS)[number];
-  /** These three are the sender's vote. */
-  readonly placement: Placement;
-  readonly promised: number;
-  readonly accepted?: Accepted | undefined;
 }
 
 /** Neither call may take effect before the disk has all votes that were set. */
@@ -70,19 +67,34 @@ export class Ballots {
   }
 
   /** Messages may come late, twice or never. */
-  heard(from: Member, { step, placement, promised, accepted }: BallotMessage): void {
+  heard(from: Member, message: BallotMessage): void {
+    const { step, placement } = message;
     const vote = this.voteOn(placement);
+    const members = membersOf(placement);
     if (step === 'decided') this.#decide(vote.placement);
-    else if (![from, this.#self].every((member) => membersOf(placement).includes(member))) return;
     else if (vote.placement.epoch > placement.epoch) this.#tell(from, 'decided', vote);
-    else if (step === 'promise') {
-      if (promised === vote.promised) this.#choose(vote, accepted);
-    } else if (step === 'refuse') {
-      if (promised > vote.promised) this.#promise(vote, promised);
-    } else if (promised < vote.promised) this.#tell(from, 'refuse', vote);
-    else if (step === 'prepare') this.#tell(from, 'promise', this.#promise(vote, promised));
-    // The sender has accepted the proposal, so this member makes the majority.
-    else if (accepted !== undefined) this.#tell(from, 'decided', this.#decide(accepted.proposal));
+    else if (members.includes(from) && members.includes(this.#self)) this.#heardInEpoch(from, message, vote);
+  }
+
+  #heardInEpoch(from: Member, { step, promised, accepted }: BallotMessage, vote: Vote): void {
+    switch (step) {
+      case 'prepare':
+        if (promised < vote.promised) this.#tell(from, 'refuse', vote);
+        else this.#tell(from, 'promise', this.#promise(vote, promised));
+        break;
+      case 'promise':
+        if (promised === vote.promised) this.#choose(vote, accepted);
+        break;
+      case 'refuse':
+        // The next own ballot then lies above the one that stood in the way.
+        if (promised > vote.promised) this.#promise(vote, promised);
+        break;
+      case 'accept':
+        // The sender has accepted the proposal, so this member makes the majority.
+        if (promised >= vote.promised && accepted !== undefined)
+          this.#tell(from, 'decided', this.#decide(accepted.proposal));
+        break;
+    }
   }
 
   /** This member's vote in the epoch of `placement`, or in a later one. */

@@ -9,7 +9,7 @@
  */
 import { join } from 'node:path';
 import { isDeepStrictEqual } from 'node:util';
-import type { NodeLoss, NodeStatus } from '../../../lib/mesh.js';
+import type { ClusterNode, NodeLoss, NodeStatus } from '../../../lib/mesh.js';
 import type { Logger } from '../../../lib/telemetry/log.js';
 import { encodeControlMessage } from '../../control/messages.js';
 import { type Member, memberOf, NO_REACH, nodeOf, type Reach, supersedes } from '../../control/placement.js';
@@ -25,11 +25,12 @@ import { readNames, saveNames } from '../name-file.js';
 import type { NodeMessage } from '../node-messages.js';
 import { ReachWatch, type Surroundings } from './reach-watch.js';
 import { Voter } from './voter.js';
-import { countByMember, lossOf, type Outlook, outlookOf, waitingIn } from './waiting.js';
+import { countByMember, lossOf, type Outlook, outlookOf, waitingIn, withWaiting } from './waiting.js';
 
 const LOST_FILE = 'lost';
 /** A status names at most this many lost members, the latest ones, and as many broken links. It must fit into a frame. */
 const MAX_LISTED = 16;
+const MAX_SEEN = 4096;
 /** A review reads all mailboxes, so it gathers their changes for this long (ms). */
 const REVIEW_DELAY = 1000;
 
@@ -48,8 +49,12 @@ export class Membership {
   readonly voter: Voter;
   readonly watch: ReachWatch;
   reach: Reach = NO_REACH;
+  /** The node shuts down, so the end of its links is no trouble. */
+  isLeaving = false;
   /** How many mailboxes wait for each absent member, as of the last review. */
-  waiting: ReadonlyMap<Member, number> = new Map();
+  #waiting: ReadonlyMap<Member, number> = new Map();
+  /** By node: the member that it was on its latest link. */
+  readonly #lastSeen = new Map<string, Member>();
   readonly #self: Member;
   readonly #parts: Parts;
   readonly #lostPath: string;
@@ -90,12 +95,29 @@ export class Membership {
     return present !== undefined && present !== member;
   }
 
-  /** The mailboxes of a lost node have gone on without it, so nothing that it says about them counts. */
-  isLost(status: NodeStatus | null): boolean {
-    return status?.member !== undefined && this.#lost.includes(status.member);
+  /** The mailboxes of such a node have gone on without it, so nothing that it says about them counts. */
+  isDeclaredLost(node: string): boolean {
+    if (this.#lost.length === 0) return false;
+    const member = this.#lastSeen.get(node);
+    return member === undefined
+      ? !this.#parts.linked.has(node) && this.#lost.map(nodeOf).includes(node)
+      : this.#lost.includes(member);
   }
 
-  addLost(members: readonly Member[]): void {
+  onStatus(node: string, status: NodeStatus | null): void {
+    if (status?.member === undefined) this.#lastSeen.delete(node);
+    else this.#lastSeen.set(node, status.member);
+    if (this.#lastSeen.size > MAX_SEEN) this.#lastSeen.delete(this.#lastSeen.keys().next().value!);
+    if (!this.isDeclaredLost(node)) this.#addLost(status?.lost ?? []);
+  }
+
+  /** The nodes as queries and `flowbus cluster` see them. One that was declared lost is no part of the cluster. */
+  listed([own, ...others]: ClusterNode[]): ClusterNode[] {
+    if (this.#lost.includes(this.#self)) return [own];
+    return withWaiting([own, ...others.filter(({ node }) => !this.isDeclaredLost(node))], this.#waiting);
+  }
+
+  #addLost(members: readonly Member[]): void {
     for (const member of members) {
       if (this.#lost.includes(member)) continue;
       this.#lost = [...this.#lost, member];
@@ -109,6 +131,7 @@ export class Membership {
   update(): void {
     const { exchange, log } = this.#parts;
     this.#isLostSaved ||= saveNames(this.#lostPath, this.#lost);
+    if (this.isLeaving) return;
     const reach = this.watch.look(exchange.clock, this.#lost);
     if (isDeepStrictEqual(reach, this.reach)) return;
     if (reach.trouble !== this.reach.trouble)
@@ -150,7 +173,7 @@ export class Membership {
     if (this.#reviewAt === null || exchange.clock < this.#reviewAt) return;
     this.#reviewAt = null;
     yield* inPieces(foreign.absent(), (some) => remove(some.map((handle) => this.#forgetIfOver(handle))));
-    this.waiting = yield* countByMember(yield* waitingIn(table, reach), reach);
+    this.#waiting = yield* countByMember(yield* waitingIn(table, reach), reach);
     if (knowsAllMailboxes && reach.hearsAll)
       yield* this.voter.file.compact(({ name, id }) => table.named(name)?.notice.placement?.id === id);
   }
@@ -170,8 +193,12 @@ export class Membership {
   *declareLost(nodes: readonly string[], isDryRun: boolean): Steps<NodeLoss | string> {
     const { reach } = this;
     const waiting = yield* waitingIn(this.#parts.table, reach);
-    const absent = [...(yield* countByMember(waiting, reach)).keys(), ...reach.lost];
-    const members = absent.filter(
+    const known = [
+      ...(yield* countByMember(waiting, reach)).keys(),
+      ...this.#lastSeen.values(),
+      ...reach.lost,
+    ];
+    const members = known.filter(
       (member) =>
         nodes.includes(nodeOf(member)) && (this.isReplaced(member) || !this.watch.isAlive(nodeOf(member))),
     );
@@ -179,10 +206,12 @@ export class Membership {
       if (members.some((member) => nodeOf(member) === node)) continue;
       return this.watch.isAlive(node)
         ? `The node ${node} is alive, or was a few seconds ago.`
-        : `No mailbox waits for a node named ${node}.`;
+        : `No node named ${node} is known, and no mailbox waits for one.`;
     }
     const loss = yield* lossOf(members, waiting, reach);
-    if (!isDryRun) this.addLost(members);
+    if (isDryRun) return loss;
+    this.#parts.log.warn({ ...loss }, 'an operator has declared nodes lost');
+    this.#addLost(members);
     this.update();
     return loss;
   }

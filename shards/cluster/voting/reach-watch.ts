@@ -74,8 +74,8 @@ export class ReachWatch {
     const unlinkedFor = (node: string): number => now - (this.#living.get(node)!.unlinkedAt ?? now);
     const unheard = [...this.#living.keys()].filter((node) => linked.get(node)?.status == null);
     this.unreachable = unheard.filter((node) => unlinkedFor(node) >= BROKEN_AFTER).sort();
-    const better = this.unreachable.find((node) => this.#givesWayTo(node));
-    const patience = better === undefined ? BROKEN_AFTER : YIELDING;
+    const givesWayTo = this.unreachable.find((node) => this.#givesWayTo(node));
+    const patience = givesWayTo === undefined ? BROKEN_AFTER : YIELDING;
     const isSettled = this.#settlesAt !== null && now >= this.#settlesAt;
     const isAlone = others.length === 0 && (this.hasJoined || now - this.#startedAt >= SETTLING);
     return {
@@ -85,8 +85,8 @@ export class ReachWatch {
       lost,
       allVote: this.#allVote(others, now) && this.hasJoined,
       hearsAll,
-      givesWay: better !== undefined,
-      trouble: troubleOf(isLost, isAlone, better),
+      givesWay: givesWayTo !== undefined,
+      trouble: troubleOf(isLost, isAlone, givesWayTo),
     };
   }
 

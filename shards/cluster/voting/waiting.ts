@@ -61,7 +61,7 @@ export function* countByMember(
 }
 
 /** Adds the counts to a list of nodes. Mailboxes may wait for a node that the mesh has long forgotten. */
-export function withWaiting(nodes: ClusterNode[], counts: Iterable<[Member, number]> = []): ClusterNode[] {
+export function withWaiting(nodes: ClusterNode[], counts: Iterable<[Member, number]>): ClusterNode[] {
   const byName = new Map(nodes.map((one) => [one.node, one]));
   for (const [member, count] of counts) {
     const node = nodeOf(member);

@@ -27,6 +27,7 @@ import type { ClockChange } from '../../runtime/wall-clock.js';
 import type { MailboxRef } from '../mailbox-ref.js';
 import type { Destination } from '../pending-write.js';
 import type { RecoveredMailbox } from '../recovery.js';
+import { ByName } from './by-name.js';
 import { PassedLeases } from './passed-leases.js';
 import { randomId } from './placements.js';
 import type { Relocation } from './relocation.js';
@@ -232,7 +233,7 @@ export class Copies {
   /** By number; bounded by MAX_MAILBOXES. */
   readonly #all = new LargeMap<number, Copy>();
   /** By the name of the mailbox. Each of its homes may have a copy here. */
-  readonly #byMailbox = new LargeMap<string, readonly Copy[]>();
+  readonly #byMailbox = new ByName<Copy>();
   /** New copies whose home was lost. They ask whether a vote has named them. */
   readonly #undecided = new Set<Copy>();
   #disk = '';
@@ -415,7 +416,7 @@ export class Copies {
 
   /** A placement has won. It ends the copies of earlier epochs, except the one that it names. */
   placed(placement: Placement): void {
-    for (const copy of this.#byMailbox.get(placement.name) ?? []) {
+    for (const copy of this.#byMailbox.get(placement.name)) {
       const isNamed = placement.copyStore === copy.notice.store;
       const before = copy.record.placement;
       if (before === undefined ? !isNamed || !this.#relocation.markFormat() : !supersedes(placement, before))
@@ -489,7 +490,7 @@ export class Copies {
   *#askUndecided(): Steps {
     for (const copy of [...this.#undecided]) {
       this.#undecided.delete(copy);
-      if (!copy.isEnded) this.#stand(copy);
+      if (!copy.isEnded) this.#becomeCandidate(copy);
       yield;
     }
   }
@@ -511,7 +512,7 @@ export class Copies {
   }
 
   /** A candidate never confirms a message again, so a copy becomes one only if it can win. */
-  #stand(copy: Copy): void {
+  #becomeCandidate(copy: Copy): void {
     const { placements } = this.#relocation;
     const placement = copy.record.placement!;
     if (!this.#hasLostHome(copy)) return;
@@ -527,16 +528,11 @@ export class Copies {
   }
 
   #copyOf({ name, copyOf, store }: Pick<HomeRecord, 'name' | 'copyOf' | 'store'>): Copy | undefined {
-    return this.#byMailbox
-      .get(name)
-      ?.find(({ record }) => record.copyOf === copyOf && record.store === store);
+    return this.#byMailbox.get(name).find(({ record }) => record.copyOf === copyOf && record.store === store);
   }
 
   #unlist(copy: Copy): void {
-    const { name } = copy.record;
-    const others = this.#byMailbox.get(name)!.filter((other) => other !== copy);
-    if (others.length === 0) this.#byMailbox.delete(name);
-    else this.#byMailbox.set(name, others);
+    this.#byMailbox.delete(copy.record.name, copy);
     this.#all.delete(copy.number);
   }
 
@@ -554,13 +550,13 @@ export class Copies {
     };
     const copy = new Copy(this.#exchange, this.#journal!, number, notice, record, recent);
     this.#all.set(number, copy);
-    this.#byMailbox.set(record.name, [...(this.#byMailbox.get(record.name) ?? []), copy]);
+    this.#byMailbox.add(record.name, copy);
     return copy;
   }
 
   #takeOver(copy: Copy): void {
     if (copy.record.placement !== undefined) {
-      this.#stand(copy);
+      this.#becomeCandidate(copy);
       return;
     }
     copy.isOrphan = true;

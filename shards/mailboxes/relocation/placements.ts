@@ -8,7 +8,7 @@
  * 3. The proposer fills its new copy before it proposes. So whichever proposal wins, two nodes have those messages.
  * 4. One proposal wins, see cluster/voting/ballots.ts. A home or copy that it leaves out is deleted, never merged.
  *
- * The journal does not say whether a home has stopped. So after a restart every home has.
+ * The journal does not say whether a home has stopped. So a restarted home acks nothing before the next vote.
  */
 
 import type { MailboxNotice } from '../../control/mailbox-notice.js';
@@ -52,7 +52,7 @@ export class Placements {
   }
 
   /** Whether a home should get its first placement, or a better witness. */
-  isDue({ placement }: MailboxNotice): boolean {
+  needsNew({ placement }: MailboxNotice): boolean {
     const { allVote, hosts, present } = this.reach;
     if (placement === undefined) return allVote;
     const { copy, witness } = placement;

@@ -154,7 +154,7 @@ export class Relocation {
 
   /** Starts replication if this home ranks highest, or is a candidate. `wasThere`: an unknown copy from earlier may exist. */
   replicate(home: Home, wasThere = false): void {
-    if (home.isRestoring) this.succession.addCandidate(home);
+    if (home.isRestoring) this.succession.candidates.add(home.notice.name, home);
     if (this.#isReplicated && (home.isRestoring || this.#table.named(home.notice.name)?.home === home))
       this.replication?.begin(home, wasThere);
   }

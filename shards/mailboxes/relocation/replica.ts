@@ -32,10 +32,10 @@ export class CopyStream {
     this.entries = this.#walk(replica);
   }
 
-  *#walk({ home, held, isStopped }: MailboxReplica): Generator<MailboxEntry> {
+  *#walk({ home, held, awaitsVote }: MailboxReplica): Generator<MailboxEntry> {
     yield* home.mailbox.entries();
     this.part = 'held';
-    if (isStopped) return;
+    if (awaitsVote) return;
     for (const entry of held.keys()) {
       this.lastHeld = entry.offset;
       yield entry;
@@ -65,7 +65,7 @@ export class MailboxReplica {
   /** The copy has every message of the mailbox. */
   isWhole = false;
   /** The home acks nothing more before its next placement, so held messages are not sent. See placements.ts. */
-  isStopped: boolean;
+  awaitsVote: boolean;
   /** After a restart, the mailbox may have messages that never reached the copy. Nobody may rely on those yet. */
   hasUncopied: boolean;
   /** Another home may have taken over, so this one hands out no jobs. */
@@ -111,9 +111,9 @@ export class MailboxReplica {
     this.heardAt = now;
     const { placement } = home.notice;
     this.rise = wasThere && placement === undefined ? 1 : 0;
-    this.isStopped = wasThere && placement !== undefined;
+    this.awaitsVote = wasThere && placement !== undefined;
     // A candidate wins only with a copy of all that it has.
-    this.hasUncopied = this.isStopped && !home.isRestoring;
+    this.hasUncopied = this.awaitsVote && !home.isRestoring;
     this.isInDoubt = placement?.witness != null;
   }
 

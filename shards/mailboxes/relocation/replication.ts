@@ -144,7 +144,7 @@ export class Replication {
   /** The home has a new placement. It acks again once the copy that this names has answered. */
   placed(replica: MailboxReplica): void {
     this.#broken(replica);
-    replica.isStopped = isCandidate(replica.home.notice);
+    replica.awaitsVote = isCandidate(replica.home.notice);
     replica.rise = 0;
     replica.unanswered = 0;
     replica.prefer = null;
@@ -176,7 +176,7 @@ export class Replication {
     if (replica === null) return;
     // After a restart it may have a copy that it has not asked for yet.
     const mayHaveCopy =
-      replica.place !== null || replica.isStopped || (replica.rise > 0 && this.#queued.has(replica));
+      replica.place !== null || replica.awaitsVote || (replica.rise > 0 && this.#queued.has(replica));
     this.release(home);
     home.replica = null;
     if (mayHaveCopy) this.#endCopy(home);
@@ -328,9 +328,9 @@ export class Replication {
     // Even with the same copy, a new epoch ends those that unanswered requests have made.
     const isOtherCopy =
       placement !== undefined && (place.notice.store !== placement.copyStore || replica.unanswered > 0);
-    replica.isStopped ||= isOtherCopy || this.#placements.isDue(home.notice);
+    replica.awaitsVote ||= isOtherCopy || this.#placements.needsNew(home.notice);
     // A copy on a node of an earlier release cannot vote.
-    if (placement === undefined && place.notice.store === undefined) replica.isStopped = false;
+    if (placement === undefined && place.notice.store === undefined) replica.awaitsVote = false;
     if (!isSame) {
       replica.copyId = ++this.#lastCopyId;
       // The old copy may take over behind a partition, and get these messages again from their publishers.
@@ -384,7 +384,7 @@ export class Replication {
       const { home, isWhole, stream, asking } = replica;
       const { placement } = home.notice;
       const hasLostCopy = placement !== undefined && placements.isGone(placement.copy);
-      const needsRequest = isWhole ? hasLostCopy || placements.isDue(home.notice) : stream === null;
+      const needsRequest = isWhole ? hasLostCopy || placements.needsNew(home.notice) : stream === null;
       if (needsRequest && !home.isHandedOver) {
         this.#broken(replica);
         if (asking === 0) this.#askOrQueue(replica);
@@ -620,7 +620,7 @@ export class Replication {
     stream.isSending = false;
     if (!isCurrent() || stream.inTransit !== 0) return;
     this.#filling.delete(replica);
-    if (replica.isStopped) {
+    if (replica.awaitsVote) {
       replica.stream = null;
       replica.askedAt = this.#exchange.clock + VOTE_WAIT * (1 + Math.random());
       this.#relocation.succession.propose(replica.home, replica.place!.notice, 1 + replica.rise);
@@ -640,7 +640,7 @@ export class Replication {
     this.#exchange.bursts.addEach(replica.ready.splice(0), (resolve) => resolve());
     this.#askQueued();
     // The members may have changed while the copy was filled.
-    if (replica.place!.notice.store !== undefined && this.#placements.isDue(replica.home.notice))
+    if (replica.place!.notice.store !== undefined && this.#placements.needsNew(replica.home.notice))
       this.#broken(replica);
   }
 

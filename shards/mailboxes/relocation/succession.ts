@@ -1,5 +1,5 @@
 /** Turns a copy into the home of its mailbox, and lets homes follow the outcome of a vote. placements.ts has the rules. */
-import { LargeMap } from '../../../lib/large-map.js';
+
 import { MAX_PREFETCH } from '../../../lib/wire/control.js';
 import { isOfTask } from '../../../lib/wire/task-mark.js';
 import type { MailboxNotice } from '../../control/mailbox-notice.js';
@@ -12,6 +12,7 @@ import type { Homes } from '../homes.js';
 import type { MailboxTable } from '../mailbox-table.js';
 import type { Integrity } from '../mailbox-writer.js';
 import type { Mailboxes } from '../mailboxes.js';
+import { ByName } from './by-name.js';
 import type { Copy } from './copies.js';
 
 /** If no node announces the successor of a home for this long (ms), the mailbox was removed. */
@@ -27,8 +28,8 @@ export class Succession {
   readonly #homes: Homes;
   readonly #integrity: Integrity;
   readonly #mailboxes: Mailboxes;
-  /** By name. A partition can give two mailboxes one name. */
-  readonly #candidates = new LargeMap<string, readonly Home[]>();
+  /** A partition can give two mailboxes one name. */
+  readonly candidates = new ByName<Home>();
   readonly #formerCopies = new WeakMap<Home, Copy>();
   /**
    * Homes that have lost a vote, each with the start of its wait (monotonic ms). They stay listed until the winner is,
@@ -74,18 +75,6 @@ export class Succession {
     else yield* this.#open(home);
   }
 
-  addCandidate(home: Home): void {
-    const { name } = home.notice;
-    this.#candidates.set(name, [...(this.#candidates.get(name) ?? []), home]);
-  }
-
-  #removeCandidate(home: Home): void {
-    const { name } = home.notice;
-    const others = this.#candidates.get(name)!.filter((other) => other !== home);
-    if (others.length === 0) this.#candidates.delete(name);
-    else this.#candidates.set(name, others);
-  }
-
   /** During a handover, consumers still ack at the old home. Their jobs must not run again here. */
   finished(home: Home, session: number, first: number, count: number): void {
     if (this.#formerCopies.get(home)?.home !== session) return;
@@ -116,7 +105,7 @@ export class Succession {
     const { relocation } = this.#mailboxes;
     const { name, homeStore, copyStore } = placement;
     relocation.copies.placed(placement);
-    const homes = [...(this.#candidates.get(name) ?? [])];
+    const homes = [...this.candidates.get(name)];
     for (let ref = this.#table.named(name) ?? null; ref !== null; ref = ref.rival)
       if (ref.home !== null) homes.push(ref.home);
     for (const home of homes) {
@@ -124,7 +113,7 @@ export class Succession {
       // The old home may have won with the copy that this candidate was. It then stands again.
       if ([homeStore, copyStore].includes(home.notice.store ?? '')) this.#adopt(home, placement);
       else if (home.isRestoring) {
-        this.#removeCandidate(home);
+        this.candidates.delete(placement.name, home);
         relocation.discard(home);
       } else if (!this.#outvoted.has(home)) this.#outvoted.set(home, this.#exchange.clock);
     }
@@ -138,7 +127,7 @@ export class Succession {
       this.#mailboxes.relocation.replication!.placed(home.replica);
     if (!home.isRestoring) this.#announce(home);
     else if (!isCandidate(home.notice)) {
-      this.#removeCandidate(home);
+      this.candidates.delete(placement.name, home);
       this.#exchange.chores.start('takeover of a mailbox', this.#open(home));
     }
   }

@@ -40,7 +40,7 @@ export function eachWithCluster(): void {
 
 /** The mailboxes of this test get no placement, as while a node of an earlier release is in the cluster. */
 export function withoutVotes(): void {
-  mock.method(Placements.prototype, 'isDue', () => false);
+  mock.method(Placements.prototype, 'needsNew', () => false);
 }
 
 export const settingsOf = (name: string) => ({

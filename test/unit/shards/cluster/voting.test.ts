@@ -300,10 +300,10 @@ describe('a mailbox with a witness', () => {
     it('refuses to declare a live or an unknown node lost', async () => {
       await begin('abc');
       assert.match(`${declareLost('a', 'b')}`, /is alive/);
-      assert.match(`${declareLost('a', 'x')}`, /No mailbox waits/);
+      assert.match(`${declareLost('a', 'x')}`, /No node named x/);
     });
 
-    it('ignores lost nodes that return with a majority of their own', async () => {
+    it('ignores lost nodes that return with a majority of their own, until they are erased', async () => {
       const [home, copy, witness] = await begin('abc');
       await part(home, copy + witness);
       declareLost(home, copy + witness);
@@ -319,6 +319,14 @@ describe('a mailbox with a witness', () => {
       await heal(`${home}d`, copy + witness);
       assert.deepEqual([await takes('d'), held(cluster.named(home))], [true, 3]);
       assert.match(membershipOf(copy).reach.trouble!, /declared lost/);
+      const listed = async (node: string) =>
+        (await answered(cluster.named(node).shards[0].cluster.nodes())).map((one) => one.node);
+      assert.deepEqual([await listed(home), await listed(copy)], [[home, 'd'], [copy]]);
+      await kill(copy);
+      await kill(witness);
+      rmSync(settingsOf(copy).dataDir, { recursive: true });
+      await add(copy);
+      assert.ok((await listed(home)).includes(copy) && (await takes(copy)));
     });
   });
 });
