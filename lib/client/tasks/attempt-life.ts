@@ -36,3 +36,6 @@ const NEXT: Readonly<Record<AttemptState, Readonly<Partial<Record<AttemptEvent, 
 export function transition(state: AttemptState, event: AttemptEvent): AttemptState | null {
   return NEXT[state][event] ?? null;
 }
+
+/** The longest delay of `setTimeout` (ms). */
+export const MAX_TIMER = 2 ** 31 - 1;

@@ -41,7 +41,7 @@ import type { RunningHandler } from '../receiving/running-handlers.js';
 import type { Replies } from '../requests/replies.js';
 import type { Keyring } from '../signing/keyring.js';
 import type { Asker } from './asker.js';
-import { type AttemptEvent, type AttemptState, transition } from './attempt-life.js';
+import { type AttemptEvent, type AttemptState, MAX_TIMER, transition } from './attempt-life.js';
 import type { TaskContent } from './bodies.js';
 import { Durable } from './durable/durable.js';
 import { type Proposal, StepWriter } from './step-writer.js';
@@ -49,6 +49,8 @@ import { Stop } from './stop.js';
 import type { TaskLine } from './task-line.js';
 import type { Outcome } from './tuner.js';
 import type { WorkSlots } from './work-slots.js';
+
+export { MAX_TIMER };
 
 /** A task that a worker could begin. */
 export interface OfferedTask {
@@ -109,8 +111,6 @@ const TICK = 3000;
 const TICKS_PER_CHECK = 3;
 /** A handler keeps its slot for this long (ms) after its signal has fired. */
 const GRACE = 2000;
-/** The longest delay of `setTimeout` (ms). */
-export const MAX_TIMER = 2 ** 31 - 1;
 /** JSON needs up to this many bytes for one UTF-16 unit of a failure's message, and two of its stack. */
 const FAILURE_BYTES = 18;
 const ENDED = new FlowbusError('TASK_LOST', 'The handler has ended, so it can no longer act for its task.');
@@ -350,7 +350,7 @@ export class Attempt {
 
   /** Ends the attempt with its last step, behind all that was written. `reason` fires the handler's signal. */
   finish(last: Proposal, reason?: FlowbusError): void {
-    if (!this.#take('ended')) return;
+    if (!this.#transition('ended')) return;
     if (last.kind === 'done' || last.kind === 'later') this.#outcome = last.kind;
     else if (last.failure?.cause === 'timeout') this.#outcome = 'timeout';
     void this.#sendLast(last);
@@ -376,21 +376,21 @@ export class Attempt {
   }
 
   /** Resolves with true if the handler has run. */
-  async #run(): Promise<unknown> {
+  async #run(): Promise<boolean> {
     const { accept } = this.#place;
     if (accept !== undefined && !(await this.#isAccepted(accept))) return this.#giveBack();
     await this.#takeSlot();
     if (this.#mayNotBegin) return this.#giveBack();
-    if (!this.#take('seated')) return;
+    if (!this.#transition('seated')) return false;
     // The mailbox blames a suspect for a crash only once it knows that the suspect has begun.
     if (this.job.isSuspect) this.job.beginAlone();
     if (this.#isBegun) this.#watchDeadline(this.#timeToDeadline);
     else if (this.record !== null && !(await this.#begin())) return this.#giveBack();
-    if (!this.#take('begun')) return;
+    if (!this.#transition('begun')) return false;
     // Another handler may have blocked the process beyond the lease while the job or the home's answer was under way.
     const isLate = performance.now() - this.#sentAt > this.job.lease / 2;
     if (isLate || this.#isInDoubt || this.job.isLost) await this.#confirm();
-    if (!this.isRunning) return;
+    if (!this.isRunning) return false;
     this.#runClock();
     // The job may have come again meanwhile, so only now does it get its payload.
     if (this.#loaded) this.job.fill(this.#loaded.encoding, this.#loaded.data);
@@ -472,7 +472,7 @@ export class Attempt {
       this.#loaded = await readPayload(parts.payloadLine, readStandIn(value), options);
     } catch (error) {
       if (this.#state === 'queued') settleUnread(this.job, error as FlowbusError);
-      this.#take('lost');
+      this.#transition('lost');
     }
     clearTimeout(timer);
     this.#isLoading = false;
@@ -523,7 +523,7 @@ export class Attempt {
   /** A home that has moved sees the deadline a moment later, and would let a job that has come again begin anew. */
   #expire(): void {
     this.#hasComeAgain = false;
-    this.#take('lost', pastDeadline());
+    this.#transition('lost', pastDeadline());
   }
 
   #timeOut(): void {
@@ -552,7 +552,7 @@ export class Attempt {
       // The step has ended a delivery that came before it. `accept` would otherwise be offered an ended task.
       if (this.job === job || last.kind === 'done') this.#hasComeAgain = false;
       if (this.#thrown) this.#place.parts.dispatch.handlers.failed(this.job, this.#thrown.cause);
-      this.#take('stored');
+      this.#transition('stored');
     } catch (error) {
       this.report(error as FlowbusError);
       if (this.#state === 'settled') return;
@@ -598,7 +598,7 @@ export class Attempt {
     job.startedAt = performance.now();
     this.#consumer.inFlight.add(job);
     job.onLost = () => {
-      if (!this.#take(this.record === null ? 'lost' : 'recalled', lostJob())) void this.#check();
+      if (!this.#transition(this.record === null ? 'lost' : 'recalled', lostJob())) void this.#check();
     };
   }
 
@@ -627,7 +627,7 @@ export class Attempt {
   async #lose(error: FlowbusError): Promise<void> {
     if (error.code === 'ABORTED' || this.#state === 'settled') return;
     if (error.code === 'TASK_LOST' && this.isRunning) this.#whyLost ??= this.#askWhy().catch(() => null);
-    this.#take('lost', (this.#whyLost && (await this.#whyLost)) ?? error);
+    this.#transition('lost', (this.#whyLost && (await this.#whyLost)) ?? error);
   }
 
   /** The record tells a cancel and a deadline from a loss. It shows the end of a task only once that is safe. */
@@ -648,8 +648,10 @@ export class Attempt {
     return task.error?.cause === 'deadline' ? pastDeadline() : null;
   }
 
-  #giveBack(): void {
-    this.#take('declined');
+  /** Returns false, for `#run`. */
+  #giveBack(): false {
+    this.#transition('declined');
+    return false;
   }
 
   /** From now on the handler cannot act for the task. */
@@ -665,7 +667,7 @@ export class Attempt {
   }
 
   /** Returns false if the attempt does not take the event. `reason` fires the handler's signal. */
-  #take(event: AttemptEvent, reason?: FlowbusError): boolean {
+  #transition(event: AttemptEvent, reason?: FlowbusError): boolean {
     const state = transition(this.#state, event);
     if (state === null) return false;
     // A job that was never begun must not be acked, because that would complete its task.

@@ -84,7 +84,7 @@ export class NoteReader implements Notes {
     const attempt = this.#attempt;
     const { durable } = attempt;
     this.#given = note.n;
-    for (const scope of durable?.scopes.around ?? []) if (scope.step !== null) scope.notes = note.n;
+    for (const scope of durable?.scopes.around ?? []) if (scope.step !== null) scope.lastNote = note.n;
     if (durable !== null) await durable.passed({ for: 'note', n: note.n });
     return attempt
       .fetch(() => attempt.contentOf(note))

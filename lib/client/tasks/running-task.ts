@@ -208,7 +208,7 @@ export class RunningTask {
     return durable;
   }
 
-  /** Followers have had the text and the progress that a replay repeats. */
+  /** Whether text and progress go to followers now. */
   get #isHeard(): boolean {
     return this.#attempt.isRunning && !this.#attempt.durable?.isSilent;
   }

@@ -20,7 +20,8 @@ import {
 import type { AssuredMessage } from '../mailboxes/assured-message.js';
 import type { ClientConsumer, JobTaker } from '../mailboxes/consumers.js';
 import { drainingError } from '../receiving/subscriptions.js';
-import { type Accept, Attempt, MAX_TIMER, type WorkParts, type Workplace } from './attempt.js';
+import { type Accept, Attempt, type WorkParts, type Workplace } from './attempt.js';
+import { MAX_TIMER } from './attempt-life.js';
 import { takeChildren } from './own-children.js';
 import { RunningTask, type TaskHandler } from './running-task.js';
 import { noteStart } from './starting.js';

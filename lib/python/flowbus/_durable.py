@@ -41,7 +41,7 @@ class Scope:
     step: str | None
     answers: list[int] = dataclasses.field(default_factory=list)
     """The numbers of the questions whose answers it has had."""
-    notes: int = 0
+    last_note: int = 0
     """The number of the last note that it has had."""
 
     @contextlib.contextmanager
@@ -166,8 +166,9 @@ class Durable:
             return answer
 
     async def store_used(self, scope: Scope) -> None:
-        if scope.answers or scope.notes:
-            await self.store({"name": USED}, encode_value(USED, vars(scope)))
+        if scope.answers or scope.last_note:
+            used = {"step": scope.step, "answers": scope.answers, "lastNote": scope.last_note}
+            await self.store({"name": USED}, encode_value(USED, used))
 
     async def store(self, checkpoint: Event, value: Content) -> None:
         await self.attempt.store({"kind": "checkpoint", "checkpoint": checkpoint}, value)
@@ -199,7 +200,7 @@ class StepRun:
         # Only now, after an await: an `ask` that runs beside the step has taken its answer meanwhile.
         if (used := history.used.get(name)) is not None:
             history.drop_answers(used["answers"])
-            durable.last_note_used = max(durable.last_note_used, used["notes"])
+            durable.last_note_used = max(durable.last_note_used, used["lastNote"])
         # A worker that drains suspends a task before a step, with a wait of this form.
         await durable.passed(Wait("worker", name))
         return content

@@ -163,7 +163,10 @@ class History:
         return any(point["for"] == wait.kind and point.get(key) == value for point in self._catch_up_points)
 
     def ran_step(self) -> None:
-        """After a new step the handler may never reach the catch-up point, unless a deploy only added it."""
+        """A new step was stored, so the handler may have taken a path without the catch-up point.
+
+        A resumed run with checkpoints left stays behind: a deploy has probably inserted the step before them.
+        """
         if not self._is_resumed or not self.checkpoints:
             self.caught_up()
 

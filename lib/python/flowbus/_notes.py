@@ -26,7 +26,7 @@ class Notes:
             await attempt.act(self._read_until(time.time() + wait))
             after, last = self._range()
             for scope in steps if last > after else ():
-                scope.notes = last
+                scope.last_note = last
         else:
             self._takes += 1
             name = f"@notes {self._takes}"

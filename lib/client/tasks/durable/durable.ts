@@ -112,7 +112,7 @@ export class Durable {
     this.idleness.listening.set(child, question);
     const end = this.idleness.count('answering');
     try {
-      const scope: Scope = { step: null, answers: [], notes: 0 };
+      const scope: Scope = { step: null, answers: [], lastNote: 0 };
       const answer = await this.scopes.run(scope, onQuestion);
       await this.#storeUsed(scope);
       return answer;
@@ -126,7 +126,7 @@ export class Durable {
     // Only now, after an await: an `ask` that runs beside the step has taken its answer meanwhile.
     const used = this.replay.used.get(name);
     if (used !== undefined) this.replay.dropAnswers(used.answers);
-    this.lastNoteUsed = Math.max(this.lastNoteUsed, used?.notes ?? 0);
+    this.lastNoteUsed = Math.max(this.lastNoteUsed, used?.lastNote ?? 0);
     // A worker that drains suspends a task before a step, with a wait of this form.
     await this.passed({ for: 'worker', name });
     return decodeValue(payload, encoding === 'json');
@@ -137,7 +137,7 @@ export class Durable {
     const { idleness } = this;
     const attempt = this.#attempt;
     const began = performance.now();
-    const scope: Scope = { step: name, answers: [], notes: 0 };
+    const scope: Scope = { step: name, answers: [], lastNote: 0 };
     const storeUsed = (): Promise<void> => this.#storeUsed(scope);
     const checkpoint = (): Checkpoint => ({ ...head, ms: Math.round(performance.now() - began) });
     for (let tries = 1; ; tries++) {
@@ -178,7 +178,7 @@ export class Durable {
   }
 
   async #storeUsed(scope: Scope): Promise<void> {
-    if (scope.answers.length > 0 || scope.notes > 0)
+    if (scope.answers.length > 0 || scope.lastNote > 0)
       await this.#store({ name: USED, ms: 0 }, encodeValue(USED, scope));
   }
 

@@ -5,6 +5,7 @@
 import { FlowbusError } from '../../../errors.js';
 import { hasEnded, MAX_WAITS, type TaskRecord, type Wait } from '../../../wire/task.js';
 import { utf8Size } from '../../../wire/text.js';
+import { MAX_TIMER } from '../attempt-life.js';
 import type { Proposal } from '../step-writer.js';
 import type { Host } from './host.js';
 
@@ -88,8 +89,10 @@ export class Idleness {
   }
 
   /**
-   * Returns the function that ends it. A running `onQuestion` is work, unless it has passed its question up. A loop over
-   * a subtask's steps cannot be resumed in its middle, so it prevents a suspension.
+   * Counts an activity of the handler until the returned function is called.
+   * - `working`: the handler is not idle.
+   * - `answering`: an `onQuestion` runs. The handler is idle only while it waits for an answer itself.
+   * - `following`: a loop reads a subtask's steps. It cannot be resumed halfway, so the task is not suspended.
    */
   count(what: 'working' | 'answering' | 'following'): () => void {
     this.#counts[what]++;
@@ -135,7 +138,7 @@ export class Idleness {
       this.#back = attempt.withoutClock(attempt.withoutSlot(rest, () => true));
     }
     const extra = Math.min(EXTRA_PER_CHECKPOINT * this.replayCost, MAX_EXTRA);
-    this.#timer = setTimeout(() => this.#suspend(), Math.min(this.#rules.suspendAfter + extra, 2 ** 31 - 1));
+    this.#timer = setTimeout(() => this.#suspend(), Math.min(this.#rules.suspendAfter + extra, MAX_TIMER));
   }
 
   #suspend(): void {

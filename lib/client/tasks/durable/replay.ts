@@ -170,7 +170,10 @@ export class Replay {
     });
   }
 
-  /** The handler has run a new step. It may never reach the catch-up point, unless a deploy has only added that step. */
+  /**
+   * A new step was stored, so the handler may have taken a path without the catch-up point, and must not stay silent.
+   * A resumed run with checkpoints left stays behind: a deploy has probably inserted the step before them.
+   */
   ranStep(): void {
     if (!this.#isResumed || this.checkpoints.size === 0) this.caughtUp();
   }

@@ -7,7 +7,7 @@ export interface Scope {
   /** The numbers of the questions whose answers it has had. */
   readonly answers: number[];
   /** The number of the last note that it has had, or 0. */
-  notes: number;
+  lastNote: number;
 }
 
 const hooks = globalThis.process?.getBuiltinModule?.('node:async_hooks');
