@@ -43,6 +43,11 @@ describe('the simulator (long)', function () {
     assert.equal(status, 0, text);
   });
 
+  it('lets a lost attempt get its old answer after a fresh retry', async () => {
+    const { status, text } = await simulate('--scenario', 'durable', '--seed', '516', '--without', 'part');
+    assert.equal(status, 0, text);
+  });
+
   it('repeats a run, whatever fails in it', async () => {
     const options = ['--seed', '7', '--scenario', 'work', '--nodes', '2'];
     const [first, second] = await Promise.all([simulate(...options), simulate(...options)]);

@@ -21,6 +21,7 @@ export class DurableRun {
   readonly #attempt: Attempt;
   readonly #model: Tasks;
   readonly #replays: Replays;
+  readonly #round: number;
   readonly #pause: number;
   readonly #notes: AsyncIterator<TaskContent>;
 
@@ -29,8 +30,14 @@ export class DurableRun {
     this.#attempt = attempt;
     this.#model = model;
     this.#replays = replays;
+    this.#round = replays.roundOf(attempt.task);
     this.#pause = pause;
     this.#notes = task.notes[Symbol.asyncIterator]();
+  }
+
+  /** Null after a fresh retry. A paused attempt that has lost its task may still get what was sent to it before. */
+  get #current(): Replays | null {
+    return this.#replays.roundOf(this.#attempt.task) === this.#round ? this.#replays : null;
   }
 
   /** Makes the move at this place of its script. Resolves with false if it is one that any handler makes. */
@@ -59,12 +66,13 @@ export class DurableRun {
   async #step(name: string, time: number, begin?: () => void): Promise<void> {
     const attempt = this.#attempt;
     const run = async (): Promise<number> => {
-      if (!this.#model.isExcused(attempt)) this.#replays.onRun(attempt.task, name);
+      if (!this.#model.isExcused(attempt)) this.#current?.onRun(attempt.task, name);
       begin?.();
       await sleep(time);
       return attempt.id;
     };
-    this.#replays.onValue(attempt.task, name, await this.#task.step(name, run, { retry: true }));
+    const value = await this.#task.step(name, run, { retry: true });
+    this.#current?.onValue(attempt.task, name, value);
   }
 
   async #draftAndAsk(name: string): Promise<void> {
@@ -78,27 +86,27 @@ export class DurableRun {
 
   async #sleep(name: string): Promise<void> {
     const ms = SLEEP * this.#pause;
-    this.#replays.onWait(this.#attempt.task, name);
+    this.#current?.onWait(this.#attempt.task, name);
     await this.#task.sleep(name, ms);
-    this.#replays.onTimeUp(this.#attempt.task, name, ms);
+    this.#current?.onTimeUp(this.#attempt.task, name, ms);
   }
 
   async #ask(name: string, isIgnored: boolean, timeout?: number): Promise<void> {
     const { task } = this.#attempt;
-    this.#replays.onWait(task, name);
+    this.#current?.onWait(task, name);
     try {
       const answer = await this.#task.ask({ name, isIgnored } satisfies Question, { timeout });
-      this.#replays.onValue(task, name, answer);
+      this.#current?.onValue(task, name, answer);
     } catch (error) {
       if (timeout === undefined || (error as FlowbusError).code !== 'TIMEOUT') throw error;
-      this.#replays.onTimeUp(task, name, timeout);
+      this.#current?.onTimeUp(task, name, timeout);
     }
   }
 
   async #note(name: string): Promise<void> {
     const { value } = await this.#notes.next();
     this.#task.signal.throwIfAborted();
-    this.#replays.onValue(this.#attempt.task, name, value.n);
+    this.#current?.onValue(this.#attempt.task, name, value.n);
   }
 }
 

@@ -21,6 +21,8 @@ export class Replays {
   readonly #stage: Stage;
   /** By the id of the task, and by the name in its script. */
   readonly #points = new Map<string, Map<string, Point>>();
+  /** How often each task was forgotten. */
+  readonly #rounds = new Map<string, number>();
 
   constructor(stage: Stage) {
     this.#stage = stage;
@@ -40,6 +42,11 @@ export class Replays {
   /** A fresh retry may follow. */
   forget(task: string): void {
     this.#points.delete(task);
+    this.#rounds.set(task, this.roundOf(task) + 1);
+  }
+
+  roundOf(task: string): number {
+    return this.#rounds.get(task) ?? 0;
   }
 
   /** The function of a step is called, by an attempt that surely has its task. */
