@@ -16,6 +16,7 @@ import { assured } from './scenarios/assured.js';
 import { connections } from './scenarios/connections.js';
 import { cores } from './scenarios/cores.js';
 import { directory } from './scenarios/directory.js';
+import { durable } from './scenarios/durable.js';
 import { flood } from './scenarios/flood.js';
 import { http } from './scenarios/http.js';
 import { json } from './scenarios/json.js';
@@ -49,6 +50,7 @@ const SCENARIOS: readonly Scenario[] = [
   peers,
   assured,
   tasks,
+  durable,
 ];
 
 /** Earlier releases offered these scenarios, so scripts may still name them. */

@@ -12,6 +12,7 @@ export type RoleName =
   | 'subscriber'
   | 'swarm'
   | 'tasker'
+  | 'durable'
   | 'http-publisher'
   | 'visitors';
 

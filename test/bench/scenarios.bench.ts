@@ -388,6 +388,14 @@ describe('the bench', function () {
     assert.ok(figure(result, 'tasks') > 0);
   });
 
+  it('durable: measures checkpoints, a replay and suspended tasks', async () => {
+    const sizes = ['--outstanding', '2', '--checkpoints', '5', '--suspended', '5'];
+    const { code, out, err } = await run(['durable', ...TINY, ...sizes, '--json']);
+    assert.equal(code, 0, err);
+    const [result] = (JSON.parse(out) as Report).results;
+    checkResult(result, 'durable', '2 in flight', ['checkpoints', 'resume', 'heapGrowth']);
+  });
+
   it('latency: reports ordered percentiles of the messages due in the measured time', async () => {
     const file = join(own, 'latency.json');
     const { code, err } = await run(['latency', ...TINY, '--rate', '2000', '--json', file]);
