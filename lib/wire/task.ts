@@ -103,7 +103,7 @@ export interface Checkpoint {
   readonly ms: number;
   /** The body is an error. It outlasts suspensions and crashes, but no other end of an attempt. */
   readonly threw?: true | undefined;
-  /** Another step is in the middle of its text. So a new attempt must not repeat the text up to here. */
+  /** The text up to here has some of an unfinished step, or lacks some of a finished one. No attempt may copy it. */
   readonly midText?: true | undefined;
   /** It is a sleep, which ends at this time (ms since the epoch). */
   readonly until?: number | undefined;

@@ -11,6 +11,7 @@ import { tempDir } from '../support/temp-dir.js';
 import { until } from '../support/until.js';
 
 const PROGRAM = fileURLToPath(new URL('./durable-program.js', import.meta.url));
+const TEXT_PROGRAM = fileURLToPath(new URL('./durable-text-program.js', import.meta.url));
 const DURABLE = { durable: true, suspendAfter: 0 };
 const QUICK = { reconnect: { minDelay: 50, maxDelay: 200 } };
 
@@ -78,6 +79,18 @@ describe('A durable task (crashes)', function () {
       assert.equal(worker.out, fatal.replace('a', '!a').replace('-', ''));
     }
     assert.deepEqual([await textOf(task), await reader.end], ['whole', names.toUpperCase()]);
+  });
+
+  it('shows the text of parallel and nested steps once, although their workers die', async () => {
+    const { url } = await startNode();
+    const task = await (await join(url)).task({ capability: 'text' }, '', { waitForWorker: true });
+    const reader = new Reader(task);
+    for (let attempt = 1; attempt <= 4; attempt++) {
+      const worker = new Run([TEXT_PROGRAM, url], {}, undefined, process.execPath);
+      runs.push(worker);
+      await (attempt === 4 ? task.result() : worker.ended);
+    }
+    assert.equal(await reader.end, '1<aä-b>');
   });
 
   it('wakes after its broker was killed', async () => {

@@ -144,7 +144,7 @@ export class RunningTask {
    */
   write(text: string): Promise<void> {
     if (typeof text !== 'string') throw badOption('The text', text, 'a string');
-    this.#attempt.durable?.scopes.wrote();
+    this.#attempt.durable?.scopes.wrote(text);
     return this.#isHeard ? this.#attempt.writer.write(text) : NOW;
   }
 

@@ -9,6 +9,7 @@ import asyncio
 import contextlib
 import contextvars
 import dataclasses
+import io
 import math
 import random
 import time
@@ -16,10 +17,10 @@ from collections.abc import Awaitable, Callable, Coroutine, Iterator
 from typing import TYPE_CHECKING, Any
 
 from ._checkpoints import decode_value, encode_error, encode_value
-from ._content import Content
+from ._content import Content, encode
 from ._errors import FlowbusError
 from ._handles import ENDS, TaskHandle
-from ._history import USED, History
+from ._history import TEXT, USED, History
 from ._idleness import HOP, Idleness, Wait
 from ._line import Event
 from ._threads import R, caller_loop, on_line
@@ -32,17 +33,28 @@ _LONGEST_BACKOFF = 30.0
 _DRAIN_CHECK = 0.25
 # How long (s) a handler that has raised waits for its running steps.
 _LAST_STEPS_WAIT = 60
+# A step keeps at least this many of its last characters. The broker keeps no more either.
+_MOST_TEXT = 1024 * 1024
 
 
 @dataclasses.dataclass(eq=False)
 class Scope:
-    """The calls of one step's function, or of one `on_question`. A replay skips them."""
+    """The calls of one step's function in all its tries, or of one `on_question`. A replay skips them."""
 
     step: str | None
     answers: list[int] = dataclasses.field(default_factory=list)
     """The numbers of the questions whose answers it has had."""
     last_note: int = 0
     """The number of the last note that it has had."""
+    inner: list[str] = dataclasses.field(default_factory=list)
+    """The names of the steps inside it."""
+    text: io.StringIO = dataclasses.field(default_factory=io.StringIO)
+    """Includes the text of those steps."""
+
+    def wrote(self, text: str) -> None:
+        if self.text.tell() + len(text) > 2 * _MOST_TEXT:
+            text, self.text = (self.text.getvalue() + text)[-_MOST_TEXT:], io.StringIO()
+        self.text.write(text)
 
     @contextlib.contextmanager
     def entered(self) -> Iterator[None]:
@@ -60,13 +72,19 @@ class Durable:
     def __init__(self, attempt: Attempt, suspend_after: float, is_leaving: Callable[[], bool]) -> None:
         self.attempt = attempt
         self.history = History(attempt)
-        self.idleness = Idleness(attempt, suspend_after, is_leaving)
+        self.idleness = Idleness(attempt, suspend_after, is_leaving, self._write_missing_text)
         self.last_note_used = 0
         """The last note that a replayed step had taken."""
         self.names: set[str] = set()
         self.running: set[Scope] = set()
+        self.unfinished: set[Scope] = set()
+        """The steps that have no result, so that another attempt may run them again."""
         self.writing: set[Scope] = set()
-        """The running steps that have written text."""
+        """Those of them that have written text."""
+        self.inner: dict[str, StepRun] = {}
+        """The steps inside other steps, which their next try calls again."""
+        # Text can overtake a checkpoint in the writer, which would make its `midText` wrong.
+        self._turn = asyncio.Lock()
         self.replays = self.replaying = 0
         self._has_raised = False
 
@@ -74,6 +92,11 @@ class Durable:
     def around(self) -> list[Scope]:
         """The scopes around the caller."""
         return [scope for scope in _scopes.get() if scope.step is None or scope in self.running]
+
+    @property
+    def steps(self) -> list[Scope]:
+        """The unfinished steps around the caller, also between two of their tries."""
+        return [scope for scope in _scopes.get() if scope in self.unfinished]
 
     @property
     def is_silent(self) -> bool:
@@ -89,9 +112,33 @@ class Durable:
     async def passed(self, wait: Wait) -> None:
         """The handler has got past a wait. At the catch-up point, its other branches must get there too."""
         if self.history.is_catch_up_point(wait):
-            with self.idleness.count("working"):
-                await self.until_replayed()
-            self.history.caught_up()
+            await self.catch_up()
+
+    async def catch_up(self) -> None:
+        with self.idleness.count("working"):
+            await self.until_replayed()
+        self.history.caught_up()
+
+    async def write(self, text: str) -> None:
+        """Writes the text of a step that runs."""
+        async with self._turn:
+            await self.attempt.writer.write(text)
+            self._wrote(text)
+
+    async def write_again(self, name: str) -> None:
+        """Writes the missing text of a step that is replayed."""
+        async with self._turn:
+            await self.attempt.writer.write(self.history.missing_text[name])
+            self._wrote(self.history.missing_text.pop(name))
+
+    def _wrote(self, text: str) -> None:
+        for scope in self.steps:
+            self.writing.add(scope)
+            scope.wrote(text)
+
+    def _write_missing_text(self) -> None:
+        """A resumed run takes it that followers have the text of all stored steps."""
+        self.attempt.writer.write_now("".join(self.history.missing_text.values()))
 
     @contextlib.contextmanager
     def fetching(self) -> Iterator[None]:
@@ -165,6 +212,21 @@ class Durable:
             await self.store_used(scope)
             return answer
 
+    async def store_step(self, scope: Scope, checkpoint: Event, value: Content) -> None:
+        async with self._turn:
+            if "threw" not in checkpoint:
+                self.unfinished.discard(scope)
+                self.writing.discard(scope)
+                if self.writing or self.history.missing_text:
+                    checkpoint["midText"] = True
+            await self.store_used(scope)
+            # The stream mixes this text with some that a new attempt must drop.
+            if scope.text.tell() and checkpoint.keys() & {"threw", "midText"}:
+                copy = {"text": encode(scope.text.getvalue()).text(), "inner": scope.inner}
+                with contextlib.suppress(FlowbusError):  # No step fails for want of room for the copy.
+                    await self.store({"name": TEXT}, encode_value(TEXT, copy))
+            await self.store(checkpoint, value)
+
     async def store_used(self, scope: Scope) -> None:
         if scope.answers or scope.last_note:
             used = {"step": scope.step, "answers": scope.answers, "lastNote": scope.last_note}
@@ -181,7 +243,8 @@ class StepRun:
         self._durable, self._name, self._tries, self._backoff = durable, name, tries, backoff
         self._began = time.monotonic()
         self._working = contextlib.ExitStack()
-        self._is_closed = False
+        self._closed = asyncio.Event()
+        self._result: Content | None = None
         self.scope = Scope(name)
 
     @on_line
@@ -193,7 +256,17 @@ class StepRun:
             raise FlowbusError("BAD_OPTION", f"{problem} In a loop, put an index or an id into the name.")
         durable.names.add(name)
         durable.idleness.replay_cost += 1
-        if (event := history.checkpoints.pop(name, None)) is None:
+        for outer in durable.steps:
+            outer.inner.append(name)
+        while (earlier := durable.inner.get(name)) is not None and not earlier._closed.is_set():
+            await durable.attempt.act(earlier._closed.wait())
+        if earlier is not None:
+            if earlier._result is not None:
+                return earlier._result
+            self.scope = earlier.scope
+        if durable.steps:
+            durable.inner[name] = self
+        if (event := history.checkpoints.get(name)) is None:
             await self._begin_try()
             return None
         content = await durable.attempt.change(history.content_of(event))
@@ -203,6 +276,14 @@ class StepRun:
             durable.last_note_used = max(durable.last_note_used, used["lastNote"])
         # A worker that drains suspends a task before a step, with a wait of this form.
         await durable.passed(Wait("worker", name))
+        if history.is_beyond_catch_up(event):
+            await durable.catch_up()
+        if name in history.missing_text:
+            await durable.attempt.change(durable.write_again(name))
+        # Only now: if this call is cancelled, the next try of a step around it needs the checkpoint.
+        history.checkpoints.pop(name, None)
+        if "threw" not in event["checkpoint"]:
+            self._result = content
         return content
 
     async def _begin_try(self) -> None:
@@ -210,7 +291,7 @@ class StepRun:
         if durable.begins_no_step:
             self._working.close()
             await idleness.wait(Wait("worker", self._name), asyncio.Event().wait())
-        if self._is_closed:
+        if self._closed.is_set():
             return
         self._working.enter_context(idleness.count("working"))
         await idleness.get_slot()
@@ -220,17 +301,17 @@ class StepRun:
             durable.history.caught_up()
         if durable.attempt.ended is not None:
             raise durable.attempt.ended.copy()
-        if not self._is_closed:
+        if not self._closed.is_set():
+            durable.names.difference_update(self.scope.inner)
+            durable.unfinished.add(self.scope)
             durable.running.add(self.scope)
 
     @on_line
     async def succeeded(self, value: Content, **fields: object) -> None:
         durable = self._durable
         self._end_try()
-        if durable.writing:
-            fields["midText"] = True
-        await durable.store_used(self.scope)
-        await durable.store(self._checkpoint() | fields, value)
+        self._result = value
+        await self._store(fields, value)
         durable.history.ran_step()
 
     @on_line
@@ -238,12 +319,12 @@ class StepRun:
         """Returns whether the function must run again."""
         durable = self._durable
         self._end_try()
+        self._result = None
         self._tries -= 1
         if is_final or self._tries == 0 or durable.attempt.ended is not None:
             # The handler must get the step's error, even if the task has no room for it.
             with contextlib.suppress(FlowbusError):
-                await durable.store_used(self.scope)
-                await durable.store(self._checkpoint() | {"threw": True}, encode_error(error))
+                await self._store({"threw": True}, encode_error(error))
             return False
         # Half of the wait is random, so that steps which failed together do not try again together.
         end = time.monotonic() + self._backoff * random.uniform(0.5, 1)
@@ -254,13 +335,16 @@ class StepRun:
         return True
 
     def close(self) -> None:
-        self._is_closed = True
+        self._closed.set()
         self._end_try()
         self._working.close()
 
     def _end_try(self) -> None:
         self._durable.running.discard(self.scope)
-        self._durable.writing.discard(self.scope)
 
-    def _checkpoint(self) -> Event:
-        return {"name": self._name, "ms": round((time.monotonic() - self._began) * 1000)}
+    async def _store(self, fields: Event, value: Content) -> None:
+        """The function has had its effects, so this goes on even if the caller is cancelled."""
+        checkpoint = {"name": self._name, "ms": round((time.monotonic() - self._began) * 1000), **fields}
+        await asyncio.shield(
+            self._durable.attempt.change(self._durable.store_step(self.scope, checkpoint, value))
+        )

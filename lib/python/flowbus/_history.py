@@ -17,6 +17,8 @@ if TYPE_CHECKING:
 
 USED = "@used"
 """A checkpoint of this name lists the answers and notes that a step has taken. They serve no other call."""
+TEXT = "@text"
+"""A checkpoint of this name holds the text of the next one, if that is no catch-up point."""
 BUS = "flowbus"
 # How long (s) a new question waits for the handler to ask the open one again.
 _OPEN_QUESTION_WAIT = 2
@@ -43,6 +45,8 @@ class History:
     def __init__(self, attempt: Attempt) -> None:
         self.checkpoints: dict[str, Event] = {}
         self.used: dict[str, Event] = {}
+        self.missing_text: dict[str, str] = {}
+        """By step: the text of those that ended after the catch-up point, until it is written again."""
         self.children: set[str] = set()
         """The ids of its subtasks. They are loaded only where a new key may have changed their defaults."""
         self._attempt = attempt
@@ -65,6 +69,8 @@ class History:
     async def load(self) -> None:
         record = self._attempt.record
         kinds = [*_KINDS, "child"] if self._attempt.calls.line.keys.encrypts else _KINDS
+        text: Event | None = None
+        texts: list[tuple[Event, Event]] = []
         async for event in self._events(kinds, record["steps"] if record["steps"] > 1 else 0):
             if event["kind"] in ("begin", "resumed"):
                 self._is_resumed = event["kind"] == "resumed"
@@ -74,13 +80,22 @@ class History:
                 self._questions.append(StoredQuestion(await self.content_of(event)))
             elif event.get("checkpoint", {}).get("name") == USED:
                 self._apply_used((await self.content_of(event)).json()["value"])
+            elif event.get("checkpoint", {}).get("name") == TEXT:
+                text = event
             else:
+                if text and event["kind"] == "checkpoint":
+                    texts.append((event, text))
+                if event["kind"] not in ("answer", "child"):
+                    text = None
                 self._apply(event)
         self._questions = [
             each for each in self._questions if each.answer or each.step.n == record["question"]
         ]
-        if not self._is_resumed and self.is_behind:
+        if self._is_resumed:
+            return
+        if self.is_behind:
             await self._write_text_again()
+        await self._load_missing_text(texts)
 
     def _apply(self, event: Event) -> None:
         kind = event["kind"]
@@ -126,6 +141,16 @@ class History:
                 texts = []
         await self._attempt.writer.write("".join(texts))
 
+    async def _load_missing_text(self, texts: list[tuple[Event, Event]]) -> None:
+        """Takes pairs of a checkpoint and its `TEXT`."""
+        for event, text in texts:
+            name = event["checkpoint"]["name"]
+            if event["n"] > self._catch_up_step["n"] and self.checkpoints.get(name) is event:
+                stored = (await self.content_of(text)).json()["value"]
+                for included in stored["inner"]:
+                    self.missing_text.pop(included, None)
+                self.missing_text[name] = stored["text"]
+
     async def _events(self, kinds: list[str], last: int) -> AsyncIterator[Event]:
         after = 0
         while after < last:
@@ -157,6 +182,10 @@ class History:
     def is_after_catch_up(self, at: int) -> bool:
         """Whether this run is behind, and followers have no text from this time (ms since the epoch)."""
         return self.is_behind and at > self._catch_up_step["at"]
+
+    def is_beyond_catch_up(self, event: Event) -> bool:
+        """Whether this run is behind, although it has reached this later checkpoint."""
+        return self.is_behind and event["n"] > self._catch_up_step["n"]
 
     def is_catch_up_point(self, wait: Wait) -> bool:
         key, value = ("n", wait.n) if wait.kind == "answer" else ("name", wait.name)

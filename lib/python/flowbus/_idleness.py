@@ -47,12 +47,19 @@ class Wait:
 
 
 class Idleness:
-    def __init__(self, attempt: Attempt, suspend_after: float, is_leaving: Callable[[], bool]) -> None:
+    def __init__(
+        self,
+        attempt: Attempt,
+        suspend_after: float,
+        is_leaving: Callable[[], bool],
+        before_suspension: Callable[[], None],
+    ) -> None:
         self.replay_cost = 0
         """The checkpoints and subtasks that a replay would have to read."""
         self.listening: dict[TaskHandle, int] = {}
         """The subtasks with `on_question`, each with the number of the last question that it has had."""
         self.is_leaving = is_leaving
+        self._before_suspension = before_suspension
         self._attempt, self._suspend_after, self._line = attempt, suspend_after, attempt.calls.line
         self.after_turn: Callable[[Callable[[], object]], object] = self._line.loop.call_soon
         """See `Handler.after_turn`."""
@@ -146,6 +153,7 @@ class Idleness:
         if fits and not self.counts["following"]:
             left = min(wait.until for wait in waits) - time.time()
             ms = None if left == math.inf else max(0, math.ceil(left * 1000))
+            self._before_suspension()
             last = check.given(kind="suspended", waits=listed, ms=ms)
         elif self.is_leaving():
             # The next worker begins the text anew, and so can relay that of a subtask from its start.

@@ -69,6 +69,9 @@ class StepWriter:
     async def write(self, text: str) -> None:
         while self._length >= _MOST_TEXT:
             await asyncio.sleep(_FULL_PAUSE)
+        self.write_now(text)
+
+    def write_now(self, text: str) -> None:
         text, self._half = self._half + text, ""
         if "\ud800" <= text[-1:] <= "\udbff":
             text, self._half = text[:-1], text[-1]

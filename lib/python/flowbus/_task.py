@@ -76,8 +76,9 @@ class Task(Content):
         if not isinstance(text, str):
             check.refuse("The text", "a string", text)
         if text and (durable := self._scope.durable) is not None:
-            durable.writing.update(scope for scope in durable.around if scope.step)
             durable.replays += durable.is_silent  # Its branch is still on its way to the catch-up point.
+            if durable.steps and self._is_heard:
+                return await self._scope.act(durable.write(text))
         await self._scope.act(self._scope.writer.write(text if self._is_heard else ""))
 
     @on_line

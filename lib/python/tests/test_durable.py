@@ -269,6 +269,104 @@ async def test_parallel_branches_keep_their_answers_text_and_running_steps(url, 
         assert (await text_of(handle), calls) == ("abcdewoke", ["charge"])
 
 
+async def test_only_the_failed_steps_inside_a_step_with_retry_run_again(url, name):
+    calls, tries = [], []
+    async with flowbus.connect(url) as bus:
+
+        @bus.work(name, **DURABLE)
+        async def work(task):
+            async def slow():
+                await until(lambda: len(tries) > 1)
+                calls.append("slow")
+
+            async def flaky():
+                await task.step("deep", calls.append, "deep")
+                if len(tries) == 1:
+                    raise ValueError("Once more.")
+
+            async def outer():
+                tries.append(await task.step("done", calls.append, "done"))
+                await asyncio.gather(task.step("slow", slow), task.step("flaky", flaky))
+                with pytest.raises(FlowbusError, match="named done already"):
+                    await task.step("done", str)
+                raise ValueError(f"Try {len(tries)}.")
+
+            await task.step("outer", outer, retry=3, backoff=0)
+
+        with pytest.raises(FlowbusError, match="Try 3"):
+            await (await bus.task(capability(name))).result()
+        assert calls == ["done", "deep", "slow"]
+
+
+async def test_the_text_of_overlapping_steps_comes_once_although_workers_die(url, name, run_python):
+    source = """
+        import asyncio, os, signal, sys
+        import flowbus
+
+        async def work(task):
+            begun = asyncio.Event()
+
+            def die_in(attempt):
+                if task.attempt == attempt:
+                    os.kill(os.getpid(), signal.SIGKILL)
+
+            async def short():
+                await task.step("a", task.write, "a")
+                await task.write("ä")
+
+            async def branch():
+                await begun.wait()
+                await task.step("beside", short)
+                await task.write("-")
+
+            async def long(beside):
+                await task.step(f"silent {task.attempt}", str)
+                await task.write("<")
+                begun.set()
+                await beside
+                die_in(1)
+                await task.step("b", task.write, "b")
+                die_in(2)
+                await task.write(">")
+
+            await task.step("1", task.write, "1")
+            await task.step("long", long, asyncio.create_task(branch()))
+
+        async def main():
+            async with flowbus.connect(os.environ["FLOWBUS_URL"]) as bus:
+                bus.work(sys.argv[1], durable=True)(work)
+                await bus.serve()
+
+        asyncio.run(main())
+        """
+    async with flowbus.connect(url) as bus:
+        handle = await bus.task(capability(name), wait_for_worker=True)
+        for _ in range(2):
+            assert await run_python(source, url, name).exit_code() == -signal.SIGKILL
+        run_python(source, url, name)
+        assert await text_of(handle) == "1<aä-b>"
+
+
+async def test_a_finished_step_keeps_its_text_if_a_suspension_comes_before_its_replay(url, name):
+    async with flowbus.connect(url) as bus:
+
+        @bus.work(name, **DURABLE)
+        def work(task):
+            def outer():
+                task.step("inner", task.write, "a")
+                task.write("b")
+                if task.attempt == 1:
+                    raise ValueError("Cut off.")
+
+            if task.attempt > 1:
+                task.ask("Go on?")
+            task.step("outer", outer)
+
+        handle = await bus.task(capability(name), retry=True)
+        await answer(handle, "yes")
+        assert await text_of(handle) == "ab"
+
+
 async def test_the_text_behind_each_subtask_comes_once_also_on_a_blocked_loop(url, name):
     async with flowbus.connect(url) as bus:
         bus.work(f"{name}-child")(lambda task: task.data)

@@ -144,6 +144,28 @@ describe('A durable task', function () {
       );
     });
 
+    it('repeats only the failed steps inside a step with retry, and throws the real error', async () => {
+      await work((task) => {
+        let tries = 0;
+        const outer = async () => {
+          tries++;
+          const list = await task.step('done', () => [calls.push('done')]);
+          list.push(0);
+          await Promise.all([
+            task.step('slow', () => until('the second try', () => tries > 1).then(() => calls.push('slow'))),
+            task.step('flaky', async () => {
+              await step(task, 'deep');
+              if (tries === 1) throw new Error('Once more.');
+            }),
+          ]);
+          await assert.rejects(step(task, 'done'), /named done already/);
+          throw new Error(`Try ${tries} has ${list}.`);
+        };
+        return task.step('outer', outer, { retry: { maxAttempts: 3, base: 1 } }).catch(String);
+      });
+      assert.deepEqual([await textOf(submit()), calls], ['Error: Try 3 has 1,0.', ['done', 'deep', 'slow']]);
+    });
+
     it("keeps a step's error through a suspension, but not after a failed attempt", async () => {
       const seen: unknown[] = [];
       await work(async (task) => {
@@ -405,6 +427,34 @@ describe('A durable task', function () {
       assert.deepEqual(calls, ['inside']);
       await work(handler);
       assert.deepEqual((await task.result()).json(), ['beside2', 'inside1']);
+    });
+
+    it('keeps the text of a step that ends after the one beside it has failed', async () => {
+      await work(async (task) => {
+        await step(task, 'first');
+        const cut = task.step('cut', async () => {
+          await task.write('b');
+          if (task.attempt === 1) throw new Error('Cut off.');
+        });
+        await task.step('whole', () => cut.catch(() => {}).then(() => task.write('a')));
+        await task.write('c');
+        await cut;
+      });
+      assert.equal([...(await new Reader(await submit(RETRY)).end)].sort().join(''), 'abc');
+    });
+
+    it('keeps the text of a finished step that the next attempt reaches only after a suspension', async () => {
+      await work(async (task) => {
+        if (task.attempt > 1) await task.ask('Go on?');
+        await task.step('outer', async () => {
+          await task.step('inner', () => task.write('a'));
+          await task.write('b');
+          if (task.attempt === 1) throw new Error('Cut off.');
+        });
+      });
+      const task = await submit(RETRY);
+      await answer(task, 'yes');
+      assert.equal(await new Reader(task).end, 'ab');
     });
 
     it('does not repeat the half text of a step that failed after another was stored', async () => {

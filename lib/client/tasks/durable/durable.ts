@@ -6,8 +6,8 @@ import { type Checkpoint, hasEnded, type Step, type TaskRecord, type Wait } from
 import type { EncodedPayload } from '../../payload.js';
 import type { Host } from './host.js';
 import { Idleness, type OpenWait } from './idleness.js';
-import { Replay, USED } from './replay.js';
-import { type Scope, Scopes } from './scopes.js';
+import { Replay, TEXT, USED } from './replay.js';
+import { Scope, Scopes } from './scopes.js';
 import { decodeValue, encodeError, encodeValue } from './values.js';
 
 const RETRY = { maxAttempts: 5, base: 1000, cap: 30_000 };
@@ -15,6 +15,9 @@ const RETRY = { maxAttempts: 5, base: 1000, cap: 30_000 };
 const DRAIN_CHECK = 250;
 /** How long (ms) a handler that has thrown waits for its running steps. */
 const LAST_STEPS_WAIT = 60_000;
+
+/** Decodes the result of a step. Each caller gets a copy of its own. */
+type Result = () => unknown;
 
 export class Durable {
   readonly replay: Replay;
@@ -25,6 +28,8 @@ export class Durable {
   readonly #attempt: Host;
   readonly #isLeaving: () => boolean;
   readonly #names = new Set<string>();
+  /** The steps inside other steps, which their next try calls again. */
+  readonly #inner = new Map<string, { scope: Scope; result: Promise<Result> }>();
   #replaying = 0;
   #hasThrown = false;
 
@@ -32,7 +37,9 @@ export class Durable {
     this.#attempt = attempt;
     this.#isLeaving = isLeaving;
     this.replay = new Replay(attempt);
-    this.idleness = new Idleness(attempt, { suspendAfter, isLeaving });
+    // A resumed run takes it that followers have the text of all stored steps.
+    const beforeSuspension = () => void attempt.writer.write([...this.replay.missingText.values()].join(''));
+    this.idleness = new Idleness(attempt, { suspendAfter, isLeaving, beforeSuspension });
   }
 
   /** Followers have had the text and the progress that a replay repeats. A step that runs is never a repeat. */
@@ -54,9 +61,17 @@ export class Durable {
     this.#names.add(name);
     this.idleness.replayCost++;
     const stored = this.replay.checkpoints.get(name);
-    if (stored === undefined) return this.#run({ name, until }, fn, retry);
     this.replay.checkpoints.delete(name);
-    return this.idleness.work(() => this.#replay(name, stored));
+    const outer = this.scopes.steps;
+    for (const { inner } of outer) inner.push(name);
+    const earlier = this.#inner.get(name);
+    const scope = earlier?.scope ?? new Scope(name);
+    const run = () => this.#run({ name, until }, scope, fn, retry);
+    const result = stored
+      ? this.idleness.work(() => this.#replay(name, stored))
+      : (earlier?.result.catch(run) ?? run());
+    if (outer.length > 0) this.#inner.set(name, { scope, result });
+    return (await result)();
   }
 
   /** Only the first run's `until` counts. */
@@ -71,7 +86,10 @@ export class Durable {
 
   /** The handler has got past a wait. At the catch-up point, its other branches must get there too. */
   async passed(wait: Wait): Promise<void> {
-    if (!this.replay.isCatchUpPoint(wait)) return;
+    if (this.replay.isCatchUpPoint(wait)) await this.#catchUp();
+  }
+
+  async #catchUp(): Promise<void> {
     await this.idleness.work(() => this.#untilReplayed());
     this.replay.caughtUp();
   }
@@ -112,7 +130,7 @@ export class Durable {
     this.idleness.listening.set(child, question);
     const end = this.idleness.count('answering');
     try {
-      const scope: Scope = { step: null, answers: [], lastNote: 0 };
+      const scope = new Scope(null);
       const answer = await this.scopes.run(scope, onQuestion);
       await this.#storeUsed(scope);
       return answer;
@@ -121,7 +139,7 @@ export class Durable {
     }
   }
 
-  async #replay(name: string, stored: Step): Promise<unknown> {
+  async #replay(name: string, stored: Step): Promise<Result> {
     const { payload, encoding } = await this.fetching(this.#attempt.contentOf(stored));
     // Only now, after an await: an `ask` that runs beside the step has taken its answer meanwhile.
     const used = this.replay.used.get(name);
@@ -129,17 +147,30 @@ export class Durable {
     this.lastNoteUsed = Math.max(this.lastNoteUsed, used?.lastNote ?? 0);
     // A worker that drains suspends a task before a step, with a wait of this form.
     await this.passed({ for: 'worker', name });
-    return decodeValue(payload, encoding === 'json');
+    if (this.replay.isBeyondCatchUp(stored)) await this.#catchUp();
+    const text = this.replay.missingText.get(name);
+    if (text !== undefined && this.#attempt.isRunning) {
+      this.replay.missingText.delete(name);
+      this.scopes.wrote(text);
+      void this.#attempt.writer.write(text);
+    }
+    const result = () => decodeValue(payload, encoding === 'json');
+    // This throws the stored error.
+    if (stored.checkpoint!.threw) result();
+    return result;
   }
 
-  async #run(head: Omit<Checkpoint, 'ms'>, fn: () => unknown, retry: Retry | undefined): Promise<unknown> {
+  async #run(head: Omit<Checkpoint, 'ms'>, scope: Scope, fn: () => unknown, retry?: Retry): Promise<Result> {
     const { name } = head;
     const { idleness } = this;
     const attempt = this.#attempt;
     const began = performance.now();
-    const scope: Scope = { step: name, answers: [], lastNote: 0 };
-    const storeUsed = (): Promise<void> => this.#storeUsed(scope);
-    const checkpoint = (): Checkpoint => ({ ...head, ms: Math.round(performance.now() - began) });
+    const store = (marks: Pick<Checkpoint, 'midText' | 'threw'>, value: EncodedPayload) =>
+      Promise.all([
+        this.#storeUsed(scope),
+        (marks.midText || marks.threw) && this.#storeText(scope),
+        this.#store({ ...head, ms: Math.round(performance.now() - began), ...marks }, value),
+      ]);
     for (let tries = 1; ; tries++) {
       if (this.#beginsNoStep)
         await idleness.wait({ for: 'worker', name }, attempt.pauseUntil(Number.POSITIVE_INFINITY));
@@ -149,19 +180,20 @@ export class Durable {
           if (this.replay.isBehind) await this.#untilReplayed();
           if (this.replay.isCatchUpPoint({ for: 'worker', name })) this.replay.caughtUp();
           attempt.end.signal.throwIfAborted();
+          for (const inner of scope.inner) this.#names.delete(inner);
           const result = await this.scopes.run(scope, fn);
           mayRetry = false;
           const value = encodeValue(name, result);
-          const midText = this.scopes.isWriting || undefined;
-          await Promise.all([storeUsed(), this.#store({ ...checkpoint(), midText }, value)]);
+          this.scopes.finish(scope);
+          const midText = this.scopes.isWriting || this.replay.missingText.size > 0 || undefined;
+          await store({ midText }, value);
           this.replay.ranStep();
-          return decodeValue(value.bytes, value.encoding === Encoding.json);
+          return () => decodeValue(value.bytes, value.encoding === Encoding.json);
         });
       } catch (error) {
         if (mayRetry && attempt.isRunning) await idleness.work(() => this.#backOff(tries, retry!));
         else {
-          const storeError = () =>
-            Promise.all([storeUsed(), this.#store({ ...checkpoint(), threw: true }, encodeError(error))]);
+          const storeError = () => store({ threw: true }, encodeError(error));
           // The handler must get the step's error, even if the task has no room for it.
           if (attempt.isRunning) await idleness.work(storeError).catch(() => undefined);
           throw error;
@@ -177,9 +209,15 @@ export class Durable {
       await this.#attempt.pauseUntil(Math.min(end, Date.now() + DRAIN_CHECK));
   }
 
-  async #storeUsed(scope: Scope): Promise<void> {
-    if (scope.answers.length > 0 || scope.lastNote > 0)
-      await this.#store({ name: USED, ms: 0 }, encodeValue(USED, scope));
+  async #storeUsed({ step, answers, lastNote }: Scope): Promise<void> {
+    if (answers.length > 0 || lastNote > 0)
+      await this.#store({ name: USED, ms: 0 }, encodeValue(USED, { step, answers, lastNote }));
+  }
+
+  /** The stream mixes this text with some that a new attempt must drop. No step fails for want of room for the copy. */
+  async #storeText({ text, inner }: Scope): Promise<void> {
+    if (text !== '')
+      await this.#store({ name: TEXT, ms: 0 }, encodeValue(TEXT, { text, inner })).catch(() => undefined);
   }
 
   async #store(checkpoint: Checkpoint, value: EncodedPayload): Promise<void> {

@@ -27,6 +27,7 @@ export interface SuspendRules {
   readonly suspendAfter: number;
   /** Whether the worker wants to be rid of the task. */
   isLeaving(): boolean;
+  beforeSuspension(): void;
 }
 
 export class Idleness {
@@ -155,6 +156,7 @@ export class Idleness {
     if (fits && this.#counts.following === 0) {
       const until = Math.min(...open.map((wait) => wait.until ?? Infinity));
       const ms = until === Infinity ? undefined : Math.max(0, Math.ceil(until - Date.now()));
+      this.#rules.beforeSuspension();
       this.#leave({ kind: 'suspended', waits, ms });
     } else if (this.#rules.isLeaving()) {
       // The next worker begins the text anew, and so can relay that of a subtask from its start.

@@ -13,8 +13,11 @@ import type { Host } from './host.js';
 import type { Scope } from './scopes.js';
 import { decodeValue } from './values.js';
 
-/** A checkpoint of this name holds a `Scope`. Its answers and notes serve no other call, although a replay skips it. */
+/** A checkpoint of this name lists the answers and notes of a `Scope`. They serve no other call, although a replay skips it. */
 export const USED = '@used';
+type Used = Pick<Scope, 'step' | 'answers' | 'lastNote'>;
+/** A checkpoint of this name holds the text of the next one, if that is no catch-up point. */
+export const TEXT = '@text';
 /** How long (ms) a new question waits for the handler to ask the open one again. */
 const OPEN_QUESTION_WAIT = 2000;
 
@@ -40,7 +43,9 @@ const jsonOf = <T>({ data }: Step): T => JSON.parse(decoder.decode(data));
 
 export class Replay {
   readonly checkpoints: Map<string, Step> = new Map();
-  readonly used = new Map<string, Scope>();
+  readonly used = new Map<string, Used>();
+  /** By step: the text of those that ended after the catch-up point, until this run has written it again. */
+  readonly missingText = new Map<string, string>();
   /** The ids of its subtasks. They are loaded only where an encryption key may have changed their default ids. */
   readonly children = new Set<string>();
   readonly #attempt: Host;
@@ -48,6 +53,8 @@ export class Replay {
   /** The last checkpoint, or the waits of the last suspension. Followers have the text up to there. */
   #catchUpPoints: readonly Wait[] = [];
   #catchUpStep: Pick<Step, 'n' | 'at'> = { n: 0, at: 0 };
+  /** The `TEXT` of each checkpoint that has one. */
+  readonly #texts = new Map<Step, Step>();
   #isResumed = false;
   /** The question that has timed out, unless the handler has got further since. */
   #timedOut: StoredQuestion | undefined;
@@ -66,16 +73,24 @@ export class Replay {
     const attempt = this.#attempt;
     const { steps, question } = attempt.record!;
     if (steps === 1) return;
+    let text: Step | undefined;
     for await (const page of this.#pages(attempt.encryption.encrypts ? [...KINDS, 'child'] : KINDS, steps))
       for (const step of page) {
         if (step.kind === 'begin' || step.kind === 'resumed') this.#isResumed = step.kind === 'resumed';
         if (step.kind === 'question' || step.kind === 'checkpoint') this.#timedOut = undefined;
         if (step.kind === 'question') this.#questions.push({ content: await attempt.contentOf(step) });
         else if (step.checkpoint?.name === USED) this.#applyUsed(await attempt.contentOf(step));
-        else this.#apply(step);
+        else if (step.checkpoint?.name === TEXT) text = step;
+        else {
+          if (step.checkpoint && text) this.#texts.set(step, text);
+          if (step.kind !== 'answer' && step.kind !== 'child') text = undefined;
+          this.#apply(step);
+        }
       }
     this.#questions = this.#questions.filter(({ content, answer }) => answer || content.n === question);
-    if (!this.#isResumed && this.isBehind) await this.#writeTextAgain();
+    if (this.#isResumed) return;
+    if (this.isBehind) await this.#writeTextAgain();
+    await this.#loadMissingText();
   }
 
   #apply(step: Step): void {
@@ -113,7 +128,7 @@ export class Replay {
   }
 
   #applyUsed({ payload }: TaskContent): void {
-    const used = decodeValue(payload, true) as Scope;
+    const used = decodeValue(payload, true) as Used;
     if (used.step === null) this.dropAnswers(used.answers);
     else this.used.set(used.step, used);
   }
@@ -127,6 +142,17 @@ export class Replay {
         text = step.kind === 'text' ? text + (await this.#attempt.contentOf(step)).text() : '';
       }
     void this.#attempt.writer.write(text);
+  }
+
+  async #loadMissingText(): Promise<void> {
+    for (const [step, stored] of this.#texts) {
+      const { name } = step.checkpoint!;
+      if (step.n < this.#catchUpStep.n || this.checkpoints.get(name) !== step) continue;
+      const { payload } = await this.#attempt.contentOf(stored);
+      const { text, inner } = decodeValue(payload, true) as Pick<Scope, 'text' | 'inner'>;
+      for (const included of inner) this.missingText.delete(included);
+      this.missingText.set(name, text);
+    }
   }
 
   async *#pages(kinds: readonly StepKind[], last: number): AsyncGenerator<readonly Step[]> {
@@ -160,6 +186,11 @@ export class Replay {
   /** Whether this run is behind, and followers have no text from this time (ms since the epoch). */
   isAfterCatchUp(time: number): boolean {
     return this.isBehind && time > this.#catchUpStep.at;
+  }
+
+  /** Whether this run is behind, although it has reached this later checkpoint. */
+  isBeyondCatchUp({ n }: Step): boolean {
+    return this.isBehind && n > this.#catchUpStep.n;
   }
 
   isCatchUpPoint({ for: kind, name, n }: Wait): boolean {

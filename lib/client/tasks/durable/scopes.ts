@@ -1,13 +1,22 @@
 /** Tells a call inside a step, which a replay skips, from a call beside it. */
+import { MAX_STREAM_BYTES } from '../../../wire/task.js';
 
-/** The calls of one step's function, or of one `onQuestion`. */
-export interface Scope {
+/** The calls of one step's function in all its tries, or of one `onQuestion`. */
+export class Scope {
   /** Null for an `onQuestion`, which is never replayed. */
   readonly step: string | null;
   /** The numbers of the questions whose answers it has had. */
-  readonly answers: number[];
+  readonly answers: number[] = [];
   /** The number of the last note that it has had, or 0. */
-  lastNote: number;
+  lastNote = 0;
+  /** The names of the steps inside it. */
+  readonly inner: string[] = [];
+  /** Includes the text of those steps. */
+  text = '';
+
+  constructor(step: string | null) {
+    this.step = step;
+  }
 }
 
 const hooks = globalThis.process?.getBuiltinModule?.('node:async_hooks');
@@ -15,11 +24,22 @@ const context = hooks && new hooks.AsyncLocalStorage<readonly Scope[]>();
 
 export class Scopes {
   readonly #open = new Set<Scope>();
+  /** The steps that have no result, so that another attempt may run them again. */
+  readonly #unfinished = new Set<Scope>();
   readonly #writing = new Set<Scope>();
 
   /** The scopes around the caller. A browser cannot tell, so there all open ones count. */
   get around(): Scope[] {
-    return [...(context ? (context.getStore() ?? []) : this.#open)].filter((scope) => this.#open.has(scope));
+    return this.#among(this.#open);
+  }
+
+  /** The unfinished steps around the caller, also between two of their tries. */
+  get steps(): Scope[] {
+    return this.#among(this.#unfinished);
+  }
+
+  #among(scopes: Set<Scope>): Scope[] {
+    return [...(context ? (context.getStore() ?? []) : this.#open)].filter((scope) => scopes.has(scope));
   }
 
   get isInStep(): boolean {
@@ -31,23 +51,33 @@ export class Scopes {
     return false;
   }
 
-  /** Whether a running step has written text. */
+  /** Whether an unfinished step has written text. */
   get isWriting(): boolean {
     return this.#writing.size > 0;
   }
 
-  wrote(): void {
-    for (const scope of this.around) if (scope.step !== null) this.#writing.add(scope);
+  wrote(text: string): void {
+    for (const scope of this.steps) {
+      this.#writing.add(scope);
+      scope.text += text;
+      // The broker keeps no more either.
+      if (scope.text.length > 2 * MAX_STREAM_BYTES) scope.text = scope.text.slice(-MAX_STREAM_BYTES);
+    }
+  }
+
+  finish(scope: Scope): void {
+    this.#unfinished.delete(scope);
+    this.#writing.delete(scope);
   }
 
   async run(scope: Scope, fn: () => unknown): Promise<unknown> {
-    const scopes = [...this.around, scope];
+    const scopes = [...new Set([...this.around, ...this.steps, scope])];
     this.#open.add(scope);
+    if (scope.step !== null) this.#unfinished.add(scope);
     try {
       return await (context ? context.run(scopes, fn) : fn());
     } finally {
       this.#open.delete(scope);
-      this.#writing.delete(scope);
     }
   }
 }
