@@ -495,7 +495,9 @@ export class Attempt {
       this.#watchDeadline(timeLeft);
       return true;
     } catch (error) {
-      if (!isLoss(error as FlowbusError)) this.report(error as FlowbusError);
+      // This delivery is over. A release could cross the next one, and end the attempt that begins with it.
+      if ((error as FlowbusError).code === 'TASK_LOST') this.#transition('lost');
+      else if (!isLoss(error as FlowbusError)) this.report(error as FlowbusError);
       return false;
     }
   }

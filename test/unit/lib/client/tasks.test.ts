@@ -134,18 +134,30 @@ describe('the calls of tasks in the SDK', () => {
     assert.deepEqual(await sent(), []);
   });
 
-  it('start no handler for a lost task, if the process has blocked while the begin was under way', async () => {
-    const handler = mock.fn();
-    await agent.work(handler);
+  function deliver(lease: number): void {
     const job = new TaskFrames(65_536).job(
       { task: WAITING },
       { body: { encoding: Encoding.text, data: utf8('') }, lane: 2 },
     );
     const frame = new Uint8Array(1024);
-    const lease = 60_000;
     const delivery = { lane: 2, mailbox: 9, offset: 1, attempt: 1, flags: 0, lease, timeLeft: 0, from: 'me' };
     const end = writeDelivery(frame, viewOf(frame), 0, { ...delivery, topic: '' }, job, 0, job.length);
     broker.last.push(frame.slice(0, end));
+  }
+
+  it('give no job back whose begin the home has refused as lost', async () => {
+    await agent.work(() => {});
+    deliver(60_000);
+    refuse((await sent<StepCall>())[0], 'TASK_LOST');
+    await pass(1000);
+    assert.deepEqual(broker.last.of(FrameType.ack), []);
+  });
+
+  it('start no handler for a lost task, if the process has blocked while the begin was under way', async () => {
+    const handler = mock.fn();
+    await agent.work(handler);
+    const lease = 60_000;
+    deliver(lease);
     const [begin] = await sent<StepCall>();
     now += lease;
     answer(begin, { state: 'working', attempts: 1 });
