@@ -7,7 +7,7 @@ import { type AddressInfo, connect, createServer, type Server, type Socket } fro
 
 export class PairLines {
   readonly #servers: Server[] = [];
-  /** By pair. */
+  /** By pair. The two sockets of a connection follow each other. */
   readonly #sockets = new Map<string, Socket[]>();
   readonly #cut = new Set<string>();
 
@@ -24,8 +24,18 @@ export class PairLines {
     for (const socket of this.#sockets.get(pair)!.splice(0)) socket.destroy();
   }
 
+  /** Cuts the link without closing its connections. What they carry meanwhile arrives when it heals. */
+  silence(one: string, other: string): void {
+    const pair = pairOf(one, other);
+    this.#cut.add(pair);
+    for (const socket of this.#sockets.get(pair)!) socket.unpipe();
+  }
+
   heal(one: string, other: string): void {
-    this.#cut.delete(pairOf(one, other));
+    const pair = pairOf(one, other);
+    if (!this.#cut.delete(pair)) return;
+    const sockets = this.#sockets.get(pair)!;
+    for (let i = 0; i < sockets.length; i += 2) sockets[i].pipe(sockets[i + 1]).pipe(sockets[i]);
   }
 
   close(): void {

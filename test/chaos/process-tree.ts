@@ -8,9 +8,13 @@ export function descendantsOf(pid: number): number[] {
 }
 
 export function terminate(pids: readonly number[]): void {
+  signalAll(pids, 'SIGTERM');
+}
+
+export function signalAll(pids: readonly number[], signal: NodeJS.Signals): void {
   for (const pid of pids) {
     try {
-      process.kill(pid, 'SIGTERM');
+      process.kill(pid, signal);
     } catch {
       // It has ended with its parent.
     }

@@ -1,5 +1,6 @@
 /** Nodes, SDKs and data directories of the first release with tasks work with today's. */
 import assert from 'node:assert/strict';
+import { readFileSync } from 'node:fs';
 import {
   type Agent,
   connect,
@@ -7,6 +8,7 @@ import {
   type RunningTask,
   type Task,
 } from '../../lib/client/index.js';
+import { NodeFaults } from '../chaos/node-faults.js';
 import { endAll, type Run } from '../integration/cli/run.js';
 import { freePort, Member, untilComplete } from '../integration/member.js';
 import { tempDir } from '../support/temp-dir.js';
@@ -20,13 +22,16 @@ const isAsking = (task: Task): Promise<void> =>
   until('a question', async () => (await task.refresh()).state === 'asking');
 
 describe('the first release with tasks', function () {
-  this.timeout(300_000);
+  this.timeout(600_000);
   const old = firstReleaseWithTasks();
   const runs: Run[] = [];
   const agents: Agent[] = [];
+  let faults: NodeFaults | undefined;
 
-  afterEach(async () => {
+  afterEach(async function () {
     await Promise.all(agents.splice(0).map((agent) => agent.close()));
+    await faults?.stop(this.currentTest);
+    faults = undefined;
     await endAll(runs.splice(0));
   });
 
@@ -52,14 +57,13 @@ describe('the first release with tasks', function () {
     await member.start();
   }
 
-  it('is upgraded node by node, while both SDKs run tasks with subtasks and wait for answers', async () => {
-    const ports = await Promise.all(NAMES.map(freePort));
-    const members = NAMES.map((name, i) => {
-      const seeds = ports.flatMap((port, other) => (other === i ? [] : ['--join', `127.0.0.1:${port}`]));
-      return oldNode(name, '--replicas', '2', '--mesh-port', `${ports[i]}`, ...seeds);
-    });
-    await Promise.all(members.map((member) => member.start()));
-    await untilComplete(members);
+  it('is upgraded node by node while both SDKs run tasks, and then loses nothing to a partition', async () => {
+    faults = new NodeFaults(NAMES);
+    await faults.start(old.program);
+    const { cluster, clients } = faults;
+    const { members } = cluster;
+    const formats = (): number[] =>
+      NAMES.map((name) => Number(readFileSync(`${cluster.dataDirOf(name)}/format`, 'utf8')));
     const sdks = { old: (await import(old.sdk)).connect, today: connect };
     const askers: Agent[] = [];
     for (const [name, open] of Object.entries(sdks)) {
@@ -75,6 +79,7 @@ describe('the first release with tasks', function () {
       );
       askers.push(await join(open, members));
     }
+    faults.mailboxes += ['order', 'pay-old', 'pay-today'].length;
     const order = (asker: Agent, text: string): Promise<Task> =>
       asker.task({ capability: 'order' }, text, { waitForWorker: true });
     const waiting = await Promise.all(askers.map((asker) => order(asker, 'asks')));
@@ -91,13 +96,24 @@ describe('the first release with tasks', function () {
     );
 
     for (const member of members) {
+      assert.ok(Math.max(...formats()) < 3, `the formats are ${formats()} beside an old node`);
       await upgrade(member);
-      await untilComplete(members);
+      await faults.untilRecovered();
       const before = done;
       await Promise.race([load, until('further orders', () => done > before + 10)]);
     }
     isOver = true;
     await load;
+    await until(
+      () => `format 3 on all nodes, not ${formats()}`,
+      () => formats().every((format) => format === 3),
+    );
+    await faults.untilRecovered();
+
+    // The old release says UNKNOWN_TASK while a task's node is away. All other rules hold during the upgrade too.
+    clients.history.denials = [];
+    await faults.cutOff((await cluster.byHomes())[0]);
+    await clients.check();
     for (const task of waiting) {
       await isAsking(task);
       await task.answer('yes');
