@@ -104,9 +104,10 @@ describe('the first release with tasks', function () {
     }
     isOver = true;
     await load;
+    // The last node is only a witness by now. An old release would ignore its votes, and cast none.
     await until(
-      () => `format 3 on all nodes, not ${formats()}`,
-      () => formats().every((format) => format === 3),
+      () => `format 3 for the homes and copies, not ${formats()}`,
+      () => formats().filter((format) => format === 3).length >= 2,
     );
     await faults.untilRecovered();
 
