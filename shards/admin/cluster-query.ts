@@ -85,6 +85,8 @@ export interface QueryParts {
   readonly payloads: Payloads;
 }
 
+type OtherNode = Pick<ClusterNode, 'node' | 'state' | 'waiting'>;
+
 export class ClusterQuery {
   /** The name of this node as it appears in answers. Empty outside a cluster. */
   readonly node: string;
@@ -140,7 +142,7 @@ export class ClusterQuery {
   /** Asks all nodes and merges their answers. */
   async all(query: Query): Promise<Answer> {
     if (this.node === '') return this.#ofNode(query);
-    const others = (await this.#others()).filter((node) => this.#mayKnow(node, query));
+    const others = (await this.#others(query)).filter((node) => this.#mayKnow(node, query));
     const answers = await Promise.all([
       this.#ofNode(query),
       // A node that seems dead may only be cut off, so nothing is known about it. The gateway answers for a node
@@ -214,9 +216,15 @@ export class ClusterQuery {
     this.#pending.lost(slot);
   }
 
-  async #others(): Promise<Pick<ClusterNode, 'node' | 'state'>[]> {
+  async #others(query: Query): Promise<OtherNode[]> {
     try {
-      return (await this.#cluster.nodes()).slice(1).filter(({ state }) => state !== 'joining');
+      const nodes = await this.#cluster.nodes();
+      const others: OtherNode[] = nodes.slice(1).filter(({ state }) => state !== 'joining');
+      // A live node cannot list the tasks of its former disk.
+      for (const one of nodes)
+        if (one.waiting && one.state === 'alive' && query.op === 'task-list')
+          others.push({ ...one, state: 'dead' });
+      return others;
     } catch (error) {
       if (!(error instanceof FlowbusError)) throw error;
       return [{ node: '*', state: 'dead' }];
@@ -224,10 +232,12 @@ export class ClusterQuery {
   }
 
   /** Whether a node counts for a query, so that its silence leaves a gap. */
-  #mayKnow({ node, state }: Pick<ClusterNode, 'node' | 'state'>, query: Query): boolean {
+  #mayKnow({ node, state, waiting }: OtherNode, query: Query): boolean {
     if (query.op === 'subscribers') return state === 'alive';
     if (query.op !== 'task-list' || node === '*') return state !== 'left' || isAboutDisks(query);
     if (state === 'alive') return !this.#cluster.olderNodes.includes(node);
+    // It may have taken over a mailbox that still seems to live here.
+    if (waiting) return true;
     // Copies on other nodes may have taken over all its mailboxes.
     for (const ref of this.#table.inSlot(this.#exchange.settings.shards))
       if (ref.node === node && ref.notice.kind !== 'copy' && this.#table.named(ref.notice.name) === ref)

@@ -154,7 +154,7 @@ export class NodeMailboxes {
     chores.background(
       'mailboxes of long absent nodes',
       inPieces(
-        this.#foreign.check(clock, (handle) => this.membership?.outlookOf(handle) === 'waiting'),
+        this.#foreign.check(clock, (handle) => this.membership?.isAwaited(handle) === true),
         (gone) => this.#remove(gone),
       ),
     );

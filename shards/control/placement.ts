@@ -62,18 +62,24 @@ export function nodeOf(member: Member): string {
   return member.slice(0, member.lastIndexOf('/'));
 }
 
+/** A vote belongs to a disk, so a node that gets another name keeps it. */
+export function isAmong(member: Member, members: readonly Member[]): boolean {
+  const disk = member.slice(-DISK_DIGITS);
+  return members.some((other) => other.slice(-DISK_DIGITS) === disk);
+}
+
 export function membersOf({ home, copy, witness }: Placement): Member[] {
   return witness === null ? [home, copy] : [home, copy, witness];
 }
 
 /** How many members must agree. A member decides alone only if the others were declared lost. */
 export function quorumOf(placement: Placement, lost: readonly Member[]): number {
-  return membersOf(placement).filter((member) => !lost.includes(member)).length > 1 ? 2 : 1;
+  return membersOf(placement).filter((member) => !isAmong(member, lost)).length > 1 ? 2 : 1;
 }
 
 export function hasQuorum(placement: Placement, { present, lost }: Reach): boolean {
   return (
-    membersOf(placement).filter((member) => present.includes(member)).length >= quorumOf(placement, lost)
+    membersOf(placement).filter((member) => isAmong(member, present)).length >= quorumOf(placement, lost)
   );
 }
 

@@ -387,7 +387,8 @@ export class MailboxWriter {
       write.code = 'MEMORY_FULL';
       return;
     }
-    const overdraft = isNew ? this.#overdraft : 0;
+    // A mailbox that waits for a vote cannot drain before its new copy is filled. So that may take twice the limit.
+    const overdraft = (copy.awaitsVote ? journal.size : 0) + (isNew ? this.#overdraft : 0);
     const fits =
       from === BUS_NAME
         ? journal.hasRoomForStep(end - start, overdraft)

@@ -245,14 +245,17 @@ export class Mailboxes {
       const { number, segment, entries, recent } = recovered;
       const record = this.relocation.recovered(recovered.record);
       this.#homes.taken(number);
+      const hasChanged = record.placement !== recovered.record.placement;
       if (record.copyOf !== undefined) {
         copies.takeBack({ ...recovered, record }, this.#exchange.clock);
+        if (hasChanged) copies.find(number)!.write();
         continue;
       }
       const home = this.#homes.addUnlisted(number, record, record.epoch, recent);
       home.isRestoring = isCandidate(home.notice);
       if (!home.isRestoring) this.#table.add(home.notice, home);
       home.segment = segment;
+      if (hasChanged) home.write();
       let count = 0;
       for (const entry of entries) {
         journal.holds(entry);

@@ -4,7 +4,7 @@
  *
  * A proposal keeps every acked message, because of what the shard has done before: see relocation/placements.ts.
  */
-import { type Member, membersOf, type Placement, quorumOf } from '../../control/placement.js';
+import { isAmong, type Member, membersOf, type Placement, quorumOf } from '../../control/placement.js';
 
 /** What a member must remember about one mailbox. It has none before the first ballot. */
 export interface Vote {
@@ -54,7 +54,7 @@ export class Ballots {
 
   /** Opens a ballot. If nothing is decided, the caller tries again after a random pause. */
   propose(base: Placement, wish: Placement, lost: readonly Member[]): void {
-    const role = [base.home, base.copy].indexOf(this.#self);
+    const role = [base.home, base.copy].findIndex((member) => isAmong(this.#self, [member]));
     const vote = this.voteOn(base);
     if (vote.placement.epoch > base.epoch) this.#listener.decided(vote.placement);
     else if (role < 0) return;
@@ -73,7 +73,7 @@ export class Ballots {
     const members = membersOf(placement);
     if (step === 'decided') this.#decide(vote.placement);
     else if (vote.placement.epoch > placement.epoch) this.#tell(from, 'decided', vote);
-    else if (members.includes(from) && members.includes(this.#self)) this.#heardInEpoch(from, message, vote);
+    else if (isAmong(from, members) && isAmong(this.#self, members)) this.#heardInEpoch(from, message, vote);
   }
 
   #heardInEpoch(from: Member, { step, promised, accepted }: BallotMessage, vote: Vote): void {
@@ -128,7 +128,8 @@ export class Ballots {
   }
 
   #tellOthers(step: BallotMessage['step'], vote: Vote): void {
-    for (const member of membersOf(vote.placement)) if (member !== this.#self) this.#tell(member, step, vote);
+    for (const member of membersOf(vote.placement))
+      if (!isAmong(this.#self, [member])) this.#tell(member, step, vote);
   }
 
   #tell(to: Member, step: BallotMessage['step'], { placement, promised, accepted }: Vote): void {

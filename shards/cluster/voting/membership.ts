@@ -11,8 +11,17 @@ import { join } from 'node:path';
 import { isDeepStrictEqual } from 'node:util';
 import type { ClusterNode, NodeLoss, NodeStatus } from '../../../lib/mesh.js';
 import type { Logger } from '../../../lib/telemetry/log.js';
+import { nameOfCopy } from '../../control/consume-spec.js';
 import { encodeControlMessage } from '../../control/messages.js';
-import { type Member, memberOf, NO_REACH, nodeOf, type Reach, supersedes } from '../../control/placement.js';
+import {
+  isAmong,
+  type Member,
+  memberOf,
+  NO_REACH,
+  nodeOf,
+  type Reach,
+  supersedes,
+} from '../../control/placement.js';
 import { diskOf } from '../../journal/directory.js';
 import type { MailboxTable } from '../../mailboxes/mailbox-table.js';
 import { inPieces, type Steps } from '../../queues/chores.js';
@@ -25,7 +34,7 @@ import { readNames, saveNames } from '../name-file.js';
 import type { NodeMessage } from '../node-messages.js';
 import { ReachWatch, type Surroundings } from './reach-watch.js';
 import { Voter } from './voter.js';
-import { countByMember, lossOf, type Outlook, outlookOf, waitingIn, withWaiting } from './waiting.js';
+import { countByMember, lossOf, outlookOf, waitingIn, withWaiting } from './waiting.js';
 
 const LOST_FILE = 'lost';
 /** A status names at most this many lost members, the latest ones, and as many broken links. It must fit into a frame. */
@@ -72,8 +81,8 @@ export class Membership {
     this.#lost = readNames(this.#lostPath);
     this.watch = new ReachWatch(node, this.#self, parts, exchange.clock);
     this.voter = new Voter(exchange, this.#self, dataDir, (to, message) => {
-      const other = linked.get(nodeOf(to));
-      if (other?.status?.member === to) parts.tell(other, message);
+      for (const other of linked.values())
+        if (isAmong(to, [other.status?.member ?? ''])) parts.tell(other, message);
     });
   }
 
@@ -101,7 +110,7 @@ export class Membership {
     const member = this.#lastSeen.get(node);
     return member === undefined
       ? !this.#parts.linked.has(node) && this.#lost.map(nodeOf).includes(node)
-      : this.#lost.includes(member);
+      : isAmong(member, this.#lost);
   }
 
   onStatus(node: string, status: NodeStatus | null): void {
@@ -113,13 +122,13 @@ export class Membership {
 
   /** The nodes as queries and `flowbus cluster` see them. One that was declared lost is no part of the cluster. */
   listed([own, ...others]: ClusterNode[]): ClusterNode[] {
-    if (this.#lost.includes(this.#self)) return [own];
+    if (isAmong(this.#self, this.#lost)) return [own];
     return withWaiting([own, ...others.filter(({ node }) => !this.isDeclaredLost(node))], this.#waiting);
   }
 
   #addLost(members: readonly Member[]): void {
     for (const member of members) {
-      if (this.#lost.includes(member)) continue;
+      if (isAmong(member, this.#lost)) continue;
       this.#lost = [...this.#lost, member];
       this.#isLostSaved = false;
       this.#parts.log.warn({ peer: nodeOf(member) }, `node ${nodeOf(member)} was declared lost`);
@@ -161,10 +170,14 @@ export class Membership {
     this.#parts.exchange.chores.background('the review of placements', this.#review(knowsAllMailboxes));
   }
 
-  /** Null for a mailbox without a placement. */
-  outlookOf(handle: number): Outlook | null {
-    const placement = this.#parts.table.find(handle)?.notice.placement;
-    return placement === undefined ? null : outlookOf(placement, this.reach);
+  /** Whether the mailbox of a long absent node must stay known: it waits, or its copy still tries to take over. */
+  isAwaited(handle: number): boolean {
+    const { table } = this.#parts;
+    const notice = table.find(handle)?.notice;
+    if (notice?.placement === undefined) return false;
+    const { name, store, placement } = notice;
+    const copy = table.named(nameOfCopy({ name, copyOf: nodeOf(placement.home), store }));
+    return copy !== undefined || outlookOf(placement, this.reach) === 'waiting';
   }
 
   *#review(knowsAllMailboxes: boolean): Steps {
@@ -183,9 +196,9 @@ export class Membership {
     const { table, foreign } = this.#parts;
     const notice = table.find(handle)?.notice;
     const location = foreign.location(handle);
-    if (notice === undefined || location === undefined) return null;
+    if (notice?.placement === undefined || location === undefined) return null;
     const isOutdated = supersedes(table.named(notice.name)!.notice.placement, notice.placement);
-    if (!isOutdated && this.outlookOf(handle) !== 'emptied') return null;
+    if (!isOutdated && outlookOf(notice.placement, this.reach) !== 'emptied') return null;
     return foreign.forget(location.node, location.handle) ?? null;
   }
 
@@ -200,7 +213,9 @@ export class Membership {
     ];
     const members = known.filter(
       (member) =>
-        nodes.includes(nodeOf(member)) && (this.isReplaced(member) || !this.watch.isAlive(nodeOf(member))),
+        nodes.includes(nodeOf(member)) &&
+        !isAmong(member, reach.present) &&
+        (this.isReplaced(member) || !this.watch.isAlive(nodeOf(member))),
     );
     for (const node of nodes) {
       if (members.some((member) => nodeOf(member) === node)) continue;

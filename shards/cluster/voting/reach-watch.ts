@@ -5,7 +5,7 @@
  * way: it hands its mailboxes over, and sends its agents to other nodes.
  */
 import type { NodeState } from '../../../lib/mesh.js';
-import type { Member, Reach } from '../../control/placement.js';
+import { isAmong, type Member, type Reach } from '../../control/placement.js';
 import type { ForeignMailboxes } from '../foreign-mailboxes.js';
 import type { LinkedNode } from '../linked-node.js';
 import type { Majority } from '../majority.js';
@@ -61,9 +61,9 @@ export class ReachWatch {
     const { linked, foreign, majority } = this.#around;
     const others = [...linked.values()].filter(
       ({ name, status }) =>
-        status !== null && (status.journal ?? foreign.hosts(name)) && !lost.includes(status.member ?? ''),
+        status !== null && (status.journal ?? foreign.hosts(name)) && !isAmong(status.member ?? '', lost),
     );
-    const isLost = lost.includes(this.#self);
+    const isLost = isAmong(this.#self, lost);
     const voters = others.filter(({ status }) => status?.member !== undefined && !isLost);
     const { hearsAll } = majority;
     if (others.length === 0) this.#settlesAt = null;

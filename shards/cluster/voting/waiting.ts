@@ -2,6 +2,7 @@
 import type { ClusterNode, NodeLoss } from '../../../lib/mesh.js';
 import {
   hasQuorum,
+  isAmong,
   type Member,
   membersOf,
   nodeOf,
@@ -25,12 +26,12 @@ const FORGOTTEN_NODE = {
   bytesOut: 0,
 } as const;
 
-export type Outlook = Exclude<keyof NodeLoss, 'nodes'>;
+type Outlook = Exclude<keyof NodeLoss, 'nodes'>;
 
 export function outlookOf(placement: Placement, reach: Reach): Outlook {
   const keepers = [placement.home, placement.copy];
-  if (keepers.every((member) => reach.lost.includes(member))) return 'emptied';
-  const goesOn = hasQuorum(placement, reach) && keepers.some((member) => reach.present.includes(member));
+  if (keepers.every((member) => isAmong(member, reach.lost))) return 'emptied';
+  const goesOn = hasQuorum(placement, reach) && keepers.some((member) => isAmong(member, reach.present));
   return goesOn ? 'resumed' : 'waiting';
 }
 
@@ -53,7 +54,7 @@ export function* countByMember(
   const counts = new Map<Member, number>();
   for (const placement of waiting) {
     for (const member of membersOf(placement))
-      if (!present.includes(member) && !lost.includes(member))
+      if (!isAmong(member, present) && !isAmong(member, lost))
         counts.set(member, (counts.get(member) ?? 0) + 1);
     yield;
   }

@@ -102,9 +102,10 @@ export class Copy implements MailboxKeeper, Destination {
       : { ...record, epoch: placement.epoch, placement, store: this.notice.store };
   }
 
-  /** Its placement names it, so it has every acked message. */
-  get isNamed(): boolean {
-    return this.record.placement?.copyStore === this.notice.store;
+  /** Its placement does not name it, so it may lack acked messages. */
+  get awaitsVote(): boolean {
+    const { placement } = this.record;
+    return placement !== undefined && placement.copyStore !== this.notice.store;
   }
 
   /** The newest message that its home has named has not arrived. False after a restart, which forgets that. */
@@ -366,8 +367,7 @@ export class Copies {
     copy.write();
     if (takesOver) copy.outcome = this.#acceptHandover(copy, isFresh);
     // A vote may name this copy although no message has made the journal flush its record.
-    else if (placement !== undefined && !copy.isNamed)
-      copy.outcome = new Promise((resolve) => this.#relocation.secure(resolve));
+    else if (copy.awaitsVote) copy.outcome = new Promise((resolve) => this.#relocation.secure(resolve));
     else copy.outcome = null;
     return copy.notice.handle;
   }
@@ -516,7 +516,7 @@ export class Copies {
     const { placements } = this.#relocation;
     const placement = copy.record.placement!;
     if (!this.#hasLostHome(copy)) return;
-    if (copy.isNamed) {
+    if (!copy.awaitsVote) {
       if (!hasQuorum(placement, placements.reach)) return;
       this.onTakeover(copy.record.copyOf!);
       this.#promote(copy);

@@ -21,6 +21,8 @@ import type { Relocation } from './relocation.js';
 /** Messages in transit: the limit for all mailboxes together, and the least that each may have. */
 const WINDOW = 1024;
 const LEAST_WINDOW = 4;
+/** An older mailbox of the same name may turn out to have been removed. So the younger one stays for this many checks. */
+const LINGER_CHECKS = 12;
 
 interface Move {
   readonly home: Home;
@@ -31,6 +33,8 @@ interface Move {
   inTransit: number;
   /** A message was refused or a job is running, so the rest waits for the next check. */
   waits: boolean;
+  /** The checks that must pass before the empty home closes. */
+  lingers: number;
 }
 
 export class Mover {
@@ -55,7 +59,8 @@ export class Mover {
   begin(home: Home): void {
     if (this.#moves.has(home)) return;
     home.mailbox.watch();
-    const move: Move = { home, ...startOf(home), inTransit: 0, waits: false };
+    const lingers = home.notice.placement !== undefined && !home.isHandedOver ? LINGER_CHECKS : 0;
+    const move: Move = { home, ...startOf(home), inTransit: 0, waits: false, lingers };
     this.#moves.set(home, move);
     this.#goOn(move);
   }
@@ -68,6 +73,7 @@ export class Mover {
   *#retry(): Steps {
     for (const move of this.#moves.values()) {
       if (move.inTransit === 0) move.waits = false;
+      move.lingers--;
       this.#goOn(move);
       yield;
     }
@@ -113,6 +119,7 @@ export class Mover {
     Object.assign(move, startOf(home));
     move.waits = home.mailbox.inFlight > 0;
     if (home.mailbox.messages > 0) return true;
+    if (move.lingers > 0) return false;
     this.#moves.delete(home);
     this.#relocation.movedAway(home);
     return false;

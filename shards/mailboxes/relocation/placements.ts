@@ -16,6 +16,7 @@ import { type ControlMessage, encodeControlMessage } from '../../control/message
 import { freshRef, PendingRequests } from '../../control/pending-requests.js';
 import {
   hasQuorum,
+  isAmong,
   type Member,
   memberOf,
   membersOf,
@@ -65,7 +66,7 @@ export class Placements {
   plan(home: MailboxNotice, copy: MailboxNotice, epoch: number): Placement {
     const { name, placement } = home;
     const pair = [home, copy].map(({ node, disk }) => memberOf(node, disk!));
-    const isThird = (member: Member): boolean => !pair.includes(member) && !this.reach.lost.includes(member);
+    const isThird = (member: Member): boolean => !isAmong(member, [...pair, ...this.reach.lost]);
     const former = placement === undefined ? [] : membersOf(placement).filter(isThird);
     const hosts = this.reach.hosts.filter(isThird);
     // Of three nodes, the absent one becomes the witness. It can vote as soon as it is back.

@@ -133,7 +133,7 @@ export class Relocation {
     this.copies.reachChanged();
   }
 
-  /** A node that no longer runs with `replicas: 2` takes no part in votes. */
+  /** A node that no longer runs with `replicas: 2` drops its placements for good. What it acks alone is merged later. */
   recovered(record: HomeRecord): HomeRecord {
     return this.#isReplicated ? record : { ...record, placement: undefined, store: undefined };
   }
@@ -264,9 +264,11 @@ export class Relocation {
 
   /** Deletes a home or candidate that has lost a vote. The winner has all its acked messages. */
   discard(home: Home): void {
-    home.isHandedOver = true;
     this.#stop(home);
-    // A home that was outranked before may still have consumers, and a copy.
+    // The announcement of the winner ends its copies. Without one, `movedAway` must do that.
+    if (this.#hasSuccessor(home.notice.placement!)) home.replica = null;
+    // Consumers that hold jobs leave too.
+    home.isHandedOver = true;
     this.#mailboxes.vacate(home);
     this.movedAway(home);
     this.#exchange.chores.start('deleting an outdated home', home.purge(true));

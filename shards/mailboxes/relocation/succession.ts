@@ -156,11 +156,19 @@ export class Succession {
     if (this.#outvoted.size > 0) this.#exchange.chores.background('outvoted homes', this.#checkOutvoted());
   }
 
+  /** The home outranks a younger mailbox of its name, and would block that. */
+  #isCreatedAgain({ notice: { name, placement } }: Home): boolean {
+    for (let ref = this.#table.named(name) ?? null; ref !== null; ref = ref.rival)
+      if (ref.notice.placement?.id !== placement!.id) return true;
+    return false;
+  }
+
   *#checkOutvoted(): Steps {
     const { relocation } = this.#mailboxes;
     const { clock } = this.#exchange;
     for (const [home, since] of this.#outvoted) {
       if (home.isShut || home.isOutranked) this.#outvoted.delete(home);
+      else if (this.#isCreatedAgain(home)) relocation.discard(home);
       else if (!relocation.placements.reach.hearsAll) this.#outvoted.set(home, clock);
       else if (clock - since > SUCCESSOR_WAIT) relocation.discard(home);
       yield;

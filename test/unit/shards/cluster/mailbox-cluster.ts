@@ -202,12 +202,16 @@ export async function part(some: string, others: string): Promise<void> {
       for (const other of others) {
         cluster.named(one).gateway.onNode(other, state);
         cluster.named(other).gateway.onNode(one, state);
+        cluster.named(one).states.set(other, state);
+        cluster.named(other).states.set(one, state);
         if (state === 'dead') cluster.cut(one, other);
       }
   await cluster.run();
 }
 
 export async function link(one: string, other: string): Promise<void> {
+  cluster.named(one).states.delete(other);
+  cluster.named(other).states.delete(one);
   cluster.link(one, other);
   await cluster.run();
 }

@@ -78,6 +78,13 @@ async function waitingOn(node: string): Promise<string> {
     .join('');
 }
 
+/** The nodes that a list of tasks reports as missing. Without one, a search by id ends in UNKNOWN_TASK. */
+async function missingOn(node: string): Promise<string[]> {
+  const query = { op: 'task-list', filter: {}, cursor: null, limit: 1, room: 65_536, owner: null } as const;
+  const answer = await answered(cluster.named(node).shards[0].queries.all(query));
+  return answer.op === 'task-list' ? [...answer.page.missing] : assert.fail(answer.op);
+}
+
 /** Resolves with the task's record, or with the code of the error as its state. */
 async function call(node: string, what: TaskCall): Promise<{ state: string; address: string }> {
   const { taskRouter, exchange } = cluster.named(node).shards[0];
@@ -118,6 +125,7 @@ describe('a mailbox with a witness', () => {
     const [home, copy, witness] = await begin('abc');
     await part(home, copy + witness);
     await pass(4);
+    assert.deepEqual((await missingOn(home)).sort(), [copy, witness].sort());
     const [near, far] = [agentOn(copy), agentOn(home)];
     await ack(near, await consume(near, 'g', 'job.0'), near.sink.got[0].offset);
     await consume(far, 'g', 'job.0');
@@ -202,6 +210,7 @@ describe('a mailbox with a witness', () => {
     await pass(12);
     await assert.rejects(consume(agentOn(home), 'g', 'job.0'), { code: 'MAILBOX_UNAVAILABLE' });
     assert.equal(await waitingOn(copy), [home, witness].sort().join(''));
+    assert.ok((await missingOn(copy)).includes(home));
     await add(witness);
     await pass(3);
     assert.deepEqual([await takes(home), total(), await waitingOn(copy)], [true, 2, '']);
@@ -245,6 +254,65 @@ describe('a mailbox with a witness', () => {
     assert.deepEqual(
       [await takes('a'), total(), cluster.nodes.flatMap((node) => copiesOf(node, GROUP)).length],
       [true, 2, 0],
+    );
+  });
+
+  it('keeps what its home has acked during a time with replicas 1', async () => {
+    const [home, copy] = await begin('abc');
+    await kill(home);
+    await cluster.add(home, 1, settingsOf(home));
+    await cluster.run();
+    assert.ok(await takes(home));
+    end(home);
+    await add(home);
+    await pass(3);
+    assert.equal(held(cluster.named(copy)), 2);
+  });
+
+  it('goes on after all nodes have got other names', async () => {
+    await begin('abc', 6);
+    for (const name of 'abc') end(name);
+    for (const [old, name] of ['ax', 'b0', 'cz']) await add(name, copiedSettingsOf(old));
+    await pass(12);
+    for (let n = 0; n < 6; n++) assert.ok(await takes('x', n));
+    assert.equal(total(), 12);
+  });
+
+  it('takes over although its new copy exceeds the limit of the journal', async () => {
+    const [home, copy, witness] = await begin('abc');
+    await assured(agentOn(home), 'job.0', ...Array.from({ length: 600 }, (_, i) => `${i}`));
+    const { liveBytes } = cluster.named(home).shards[0].mailboxes;
+    await kill(witness);
+    await cluster.add(witness, 1, copiedSettingsOf(witness), 0, Math.floor(0.7 * liveBytes));
+    await heal(witness, home + copy);
+    await kill(home);
+    assert.deepEqual([membersOn(copy)[0], total()], [copy, 601]);
+  });
+
+  it('stays known for hours while a full disk holds up its takeover', async () => {
+    const [home, copy, witness] = await begin('abc');
+    cluster.named(witness).isFull = true;
+    await kill(home);
+    for (const time of [HOUR, HOUR]) await checkAfter(time);
+    assert.deepEqual([membersOn(copy)[0], membersOn(witness)[0]], [home, home]);
+    cluster.named(witness).isFull = false;
+    await pass(3);
+    assert.ok(await takes(copy));
+  });
+
+  it('is not blocked by the former home of a removed mailbox of its name', async () => {
+    const [home, copy] = await begin('abc');
+    await kill(home, 'left');
+    await pass(2);
+    const { table, mailboxes } = cluster.named(copy).shards[0];
+    mailboxes.relocation.shut(table.named(GROUP)!.home!);
+    await pass(2);
+    await consume(agentOn(copy), 'g', 'job.0', { prefetch: 0 });
+    await add(home);
+    await pass(3);
+    assert.deepEqual(
+      [await takes(home), total(), cluster.nodes.flatMap((node) => copiesOf(node, GROUP)).length],
+      [true, 1, 1],
     );
   });
 
