@@ -629,7 +629,10 @@ export class NodeMailboxes {
   *#forgetUnnamed(node: string): Steps {
     const wasGivenUp = this.#foreign.wasGivenUp(node);
     for (const handle of this.#foreign.end(node)) {
-      if (handle !== null) this.#tombstones.told(handle, wasGivenUp, this.#exchange.clock);
+      // While there was no link, a vote may have moved the mailbox to a node that has not reported it yet.
+      const mayHaveMoved =
+        wasGivenUp || (handle !== null && this.table.find(handle)?.notice.placement !== undefined);
+      if (handle !== null) this.#tombstones.told(handle, mayHaveMoved, this.#exchange.clock);
       yield;
     }
     this.#forget();
