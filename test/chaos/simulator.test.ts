@@ -48,6 +48,16 @@ describe('the simulator (long)', function () {
     assert.equal(status, 0, text);
   });
 
+  it('sees no task called unknown by a node that was paused while the mailbox moved', async () => {
+    const { status, text } = await simulate('--scenario', 'partitions', '--seed', '1046');
+    assert.equal(status, 0, text);
+  });
+
+  it('sees a worker start again after a paused node has withdrawn its capability late', async () => {
+    const { status, text } = await simulate('--scenario', 'partitions', '--seed', '1700');
+    assert.equal(status, 0, text);
+  });
+
   it('repeats a run, whatever fails in it', async () => {
     const options = ['--seed', '7', '--scenario', 'work', '--nodes', '2'];
     const [first, second] = await Promise.all([simulate(...options), simulate(...options)]);

@@ -126,6 +126,8 @@ export class Workers {
   readonly #parts: WorkParts;
   readonly #served = new Map<string, Worker>();
   /** An update replaces all capabilities, so each waits for the one before. */
+  /** The capabilities that `work` has added. A withdrawal that has timed out may still take effect. */
+  readonly #claims = new Set<string>();
   #updating: Promise<unknown> = Promise.resolve();
 
   constructor(line: Line, profile: Profile, parts: WorkParts) {
@@ -223,9 +225,10 @@ export class Workers {
     const hasOffer = description !== undefined || input !== undefined;
     let isClaimed = false;
     await this.#update((held) => {
-      isClaimed = name !== OWN_MAILBOX && !held.includes(name);
+      isClaimed = name !== OWN_MAILBOX && (!held.includes(name) || this.#claims.has(name));
+      if (isClaimed) this.#claims.add(name);
       return {
-        ...(isClaimed && { capabilities: [...held, name] }),
+        ...(isClaimed && { capabilities: [...new Set([...held, name])] }),
         ...(hasOffer && { offers: { [name]: { description, input } } }),
       };
     });
@@ -233,7 +236,10 @@ export class Workers {
       this.#update((held) => {
         if (isClaimed) return { capabilities: held.filter((one) => one !== name) };
         return hasOffer ? { offers: { [name]: null } } : {};
-      }).catch((error: FlowbusError) => this.#line.report(error));
+      }).then(
+        () => this.#claims.delete(name),
+        (error: FlowbusError) => this.#line.report(error),
+      );
   }
 
   #update(changesTo: (capabilities: readonly string[]) => AgentUpdate): Promise<void> {
