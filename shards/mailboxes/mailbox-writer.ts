@@ -398,6 +398,7 @@ export class MailboxWriter {
       return;
     }
     const id = idOfFrame(bytes, start, end);
+    copy.usedAt = this.#exchange.clock;
     copy.writeClockChange();
     const entry = this.#write(write, journal, copy.number, offset, id);
     if (id >= 0) recent.add(from, bytes, id, endOfExtension(bytes, id));

@@ -40,6 +40,8 @@ const OLD_COPY_WAIT = SILENCE + 10_000;
 const FEW = 64;
 /** Each takeover begins with a step that loads a few dozen messages. */
 const TAKEOVERS_PER_TURN = 8;
+/** Thousands of takeovers need seconds. So they go in rounds, by the time since a copy's last message (ms). */
+const IDLE_TIMES = [10_000, 300_000, Number.POSITIVE_INFINITY];
 /**
  * A promoted copy skips this many offsets. Its old home may have delivered offsets that the copy never saw.
  */
@@ -54,6 +56,8 @@ export class Copy implements MailboxKeeper, Destination {
   readonly byOffset = new CopiedEntries();
   /** The serial number of its home's last request, counted over this shard. 0 if there was none yet. */
   lastQuestion = 0;
+  /** When it last got a message (monotonic ms). */
+  usedAt = Number.NEGATIVE_INFINITY;
   /** Its home seemed lost, and has sent no request since. It takes over as soon as it may. */
   isOrphan = false;
   /** It is closed, or has become the mailbox. */
@@ -473,8 +477,17 @@ export class Copies {
    * homes. Then promotes each orphan that may take over.
    */
   *#promoteSilent(question: number, node: string | null): Steps {
+    const { clock } = this.#exchange;
+    for (const idle of IDLE_TIMES) yield* this.#promoteSome(question, node, clock - idle);
+  }
+
+  *#promoteSome(question: number, node: string | null, usedSince: number): Steps {
     let count = 0;
     for (const copy of this.#all.values()) {
+      if (copy.usedAt < usedSince) {
+        yield;
+        continue;
+      }
       const { copyOf } = copy.record;
       copy.isOrphan ||=
         copy.lastQuestion <= question && (node === null || (copyOf === node && !copy.record.placement));
