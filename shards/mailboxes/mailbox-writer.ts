@@ -46,7 +46,7 @@ import { localGroupsOf } from './mailbox-ref.js';
 import type { Mailboxes, MailboxHost } from './mailboxes.js';
 import { inPartsOf, isOfDurableAttempt, needsNewRelease } from './part-frames.js';
 import { NOBODY, PendingWrite } from './pending-write.js';
-import type { Copy } from './relocation/copies.js';
+import type { Copy } from './relocation/copy.js';
 import type { Relocation } from './relocation/relocation.js';
 import { payerOf, storedSizeOf } from './stored-limit.js';
 

@@ -54,7 +54,7 @@ import { type MailboxTable, TABLE_INCOMPLETE } from './mailbox-table.js';
 import { Integrity, type LetterReplay, MailboxWriter } from './mailbox-writer.js';
 import type { RecoveryProgress } from './recovery.js';
 import { Recovery } from './recovery.js';
-import type { Copy } from './relocation/copies.js';
+import type { Copy } from './relocation/copy.js';
 import { Relocation } from './relocation/relocation.js';
 import { isCandidate } from './relocation/succession.js';
 import type { StoredLimit } from './stored-limit.js';

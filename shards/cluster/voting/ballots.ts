@@ -6,7 +6,7 @@
  */
 import { isAmong, type Member, membersOf, type Placement, quorumOf } from '../../control/placement.js';
 
-/** What a member must remember about one mailbox. It has none before the first ballot. */
+/** A member's stored state for one mailbox. It has none before the first ballot. */
 export interface Vote {
   /** The latest placement that it knows to have won. The other fields concern the next one. */
   readonly placement: Placement;

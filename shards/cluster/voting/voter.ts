@@ -15,7 +15,7 @@ export class Voter implements BallotListener {
   readonly #exchange: Exchange;
   readonly #ballots: Ballots;
   readonly #tell: Tell;
-  /** What waits for the flush at the end of this turn. */
+  /** The messages that wait for the flush at the end of this turn. */
   #outbox: (() => void)[] = [];
 
   constructor(exchange: Exchange, self: Member, dataDir: string, tell: Tell) {

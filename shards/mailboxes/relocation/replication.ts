@@ -45,6 +45,7 @@ const MAX_HELD = 65_536;
 const MAX_ENDED = 1024;
 /** The time between two requests for a copy (ms). */
 const RETRY = 500;
+/** After this many failed requests, the home tries the nodes in turn. */
 const TRIES_PER_NODE = 2;
 /** A restarted gateway has this long (ms) to bring the news that a handover has worked. */
 const RELINK_WAIT = 5000;

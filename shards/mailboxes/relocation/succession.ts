@@ -13,7 +13,7 @@ import type { MailboxTable } from '../mailbox-table.js';
 import type { Integrity } from '../mailbox-writer.js';
 import type { Mailboxes } from '../mailboxes.js';
 import { ByName } from './by-name.js';
-import type { Copy } from './copies.js';
+import type { Copy } from './copy.js';
 
 /** If no node announces the successor of a home for this long (ms), the mailbox was removed. */
 const SUCCESSOR_WAIT = 60_000;

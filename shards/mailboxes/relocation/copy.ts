@@ -1,0 +1,210 @@
+/**
+ * The copy of a mailbox that lives on another node. It is only journal records, with no queue and no consumers. Its
+ * home sends each message with its offset, and reports which messages have left.
+ */
+
+import { Fifo } from '../../../lib/queues/fifo.js';
+import { idOfFrame } from '../../../lib/wire/delivery.js';
+import { endOfExtension } from '../../../lib/wire/extensions.js';
+import type { HomeRecord } from '../../control/consume-spec.js';
+import type { MailboxNotice } from '../../control/mailbox-notice.js';
+import { appendWithAttempts, type MailboxKeeper } from '../../journal/compaction.js';
+import type { Journal } from '../../journal/journal.js';
+import type { Steps } from '../../queues/chores.js';
+import { CopiedEntries } from '../../queues/mailbox/copied-entries.js';
+import { EntryState, type MailboxEntry } from '../../queues/mailbox/mailbox-entry.js';
+import type { OffsetRange } from '../../queues/mailbox/offset-index.js';
+import type { RecentIds } from '../../queues/recent-ids.js';
+import type { Exchange } from '../../routing/exchange.js';
+import type { ClockChange } from '../../runtime/wall-clock.js';
+import type { Destination } from '../pending-write.js';
+import type { PassedLeases } from './passed-leases.js';
+
+/** Up to this many messages are removed at once. A chore removes more. */
+const FEW = 64;
+/**
+ * A promoted copy skips this many offsets. Its old home may have delivered offsets that the copy never saw.
+ */
+const TAKEN_OVER = 2 ** 20;
+
+export class Copy implements MailboxKeeper, Destination {
+  readonly number: number;
+  readonly notice: MailboxNotice;
+  record: HomeRecord;
+  segment = 0;
+  readonly recent: RecentIds;
+  readonly byOffset = new CopiedEntries();
+  /** The serial number of its home's last request, counted over this shard. 0 if there was none yet. */
+  lastQuestion = 0;
+  /** When it last got a message (monotonic ms). */
+  usedAt = Number.NEGATIVE_INFINITY;
+  /** Its home seemed lost, and has sent no request since. It takes over as soon as it may. */
+  isOrphan = false;
+  /** It is closed, or has become the mailbox. */
+  isEnded = false;
+  /** Resolves when all messages that have left the mailbox are removed here. */
+  trimmed: Promise<void> | null = null;
+  /** Null unless its home stops or retires with jobs in flight. */
+  leases: PassedLeases | null = null;
+  /** Whether the last request has worked. Null if that did not have to wait for the disk. */
+  outcome: Promise<boolean> | null = null;
+  /** Offsets that still have to be removed. */
+  readonly #unwanted = new Fifo<OffsetRange>();
+  /** One more than the newest offset that its home had at the last request, or 0 if that message has left. */
+  #expectedEnd = 0;
+  /** The last clock change written to the journal for this copy. */
+  #writtenChange: ClockChange | undefined;
+  readonly #exchange: Exchange;
+  /** The sender number of its home. Only that sender may remove messages. */
+  home: number | null = null;
+  readonly #journal: Journal;
+
+  constructor(
+    exchange: Exchange,
+    journal: Journal,
+    number: number,
+    notice: MailboxNotice,
+    record: HomeRecord,
+    recent: RecentIds,
+  ) {
+    this.#journal = journal;
+    this.number = number;
+    this.notice = notice;
+    this.record = record;
+    this.recent = recent;
+    this.#writtenChange = exchange.wall.lastChange;
+    this.#exchange = exchange;
+  }
+
+  /** The record of the mailbox that it becomes when it takes over. */
+  get recordAsHome(): HomeRecord {
+    const { name, kind, pattern, wish, epoch, nextOffset, placement } = this.record;
+    const end = Math.max(nextOffset, this.byOffset.end);
+    const record = { name, kind, pattern, wish, epoch: epoch + 1, nextOffset: end + TAKEN_OVER };
+    return placement === undefined
+      ? record
+      : { ...record, epoch: placement.epoch, placement, store: this.notice.store };
+  }
+
+  /** Its placement does not name it, so it may lack acked messages. */
+  get awaitsVote(): boolean {
+    const { placement } = this.record;
+    return placement !== undefined && placement.copyStore !== this.notice.store;
+  }
+
+  /** The newest message that its home has named has not arrived. False after a restart, which forgets that. */
+  get lacksMessages(): boolean {
+    return this.#expectedEnd > 0 && !this.byOffset.has(this.#expectedEnd - 1);
+  }
+
+  *entries(segment: number): Generator<MailboxEntry | null> {
+    for (const entry of this.byOffset.entriesIn(segment)) {
+      if (this.isEnded) return;
+      yield entry;
+    }
+  }
+
+  moved(entry: MailboxEntry): void {
+    this.byOffset.save(entry);
+  }
+
+  write(): void {
+    const { lastChange } = this.#exchange.wall;
+    const clock = lastChange === this.#writtenChange ? undefined : lastChange;
+    this.#writtenChange = lastChange;
+    this.#journal.mailbox(
+      this.number,
+      JSON.stringify({ ...this.record, copyStore: this.notice.store, clock }),
+    );
+    this.segment = this.#journal.segment;
+  }
+
+  /** See `Home.writeClockChange`. */
+  writeClockChange(): void {
+    if (this.#writtenChange !== this.#exchange.wall.lastChange) this.write();
+  }
+
+  rewrite(entry: MailboxEntry): void {
+    this.writeClockChange();
+    appendWithAttempts(this.#journal, this.number, entry.followClock(this.#exchange.wall.shift));
+  }
+
+  withdraw(entry: MailboxEntry): void {
+    this.byOffset.take(entry.offset);
+    // The copy may have become the mailbox in the same turn.
+    entry.mailbox?.withdraw(entry);
+  }
+
+  /** Removes and returns a message that has left the mailbox. Null if the copy does not have it. */
+  gone(offset: number): MailboxEntry | null {
+    const entry = this.byOffset.take(offset);
+    if (entry === null) return null;
+    entry.state = EntryState.gone;
+    this.#journal.gone(this.number, entry);
+    return entry;
+  }
+
+  /** Removes a message that the home had no room for. Its id is forgotten too, so that a retry is stored. */
+  refuse(offset: number): void {
+    const entry = this.gone(offset);
+    if (entry === null) return;
+    const { from, bytes, start, end } = entry;
+    const id = idOfFrame(bytes, start, end);
+    if (id >= 0) this.recent.delete(from, bytes, id, endOfExtension(bytes, id));
+  }
+
+  /** Removes `count` messages from `offset` on. */
+  goneFrom(offset: number, count: number): void {
+    if (offset < this.#expectedEnd && offset + count >= this.#expectedEnd) this.#expectedEnd = 0;
+    const to = Math.min(offset + count, this.byOffset.end);
+    const from = this.byOffset.next(offset);
+    if (to - from <= FEW) {
+      for (let at = from; at < to; at++) this.gone(at);
+      return;
+    }
+    this.#unwanted.push([from, to]);
+    if (this.#unwanted.length === 1) this.trimmed = this.#exchange.chores.run('trimming a copy', this.trim());
+  }
+
+  /** Removes the unwanted messages. Two chores may run this at the same time. */
+  *trim(): Steps {
+    for (let range = this.#unwanted.first(); range !== undefined; range = this.#unwanted.first()) {
+      range[0] = this.byOffset.next(range[0]);
+      if (range[0] < range[1]) this.gone(range[0]);
+      else this.#unwanted.shift();
+      this.#exchange.turn.unsettle();
+      yield;
+    }
+  }
+
+  /** Takes all messages out, in the order of their offsets. */
+  *drain(): Generator<MailboxEntry> {
+    for (const offset of this.byOffset.keys()) yield this.byOffset.take(offset)!;
+  }
+
+  /** Releases the journal room of a closed copy. */
+  *discard(): Steps {
+    this.#unwanted.clear();
+    for (const entry of this.drain()) {
+      entry.state = EntryState.gone;
+      this.#journal.released(entry);
+      yield;
+    }
+  }
+
+  /** Whether the home's node still has the data directory that this copy was made from. */
+  isKnownOn(disk: string | undefined): boolean {
+    return disk === this.record.disk;
+  }
+
+  /** Removes all messages outside `runs`, see `CopyRequest.keeps`. */
+  keep(runs: readonly number[]): void {
+    let end = 0;
+    for (let i = 0; i < runs.length; i += 2) {
+      this.goneFrom(end, runs[i]);
+      end += runs[i] + runs[i + 1];
+    }
+    this.goneFrom(end, Number.POSITIVE_INFINITY);
+    this.#expectedEnd = end;
+  }
+}
