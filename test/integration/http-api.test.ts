@@ -35,6 +35,7 @@ const SAMPLES: Record<string, string> = {
   action: 'group',
   subject: 'api',
   offset: '1',
+  node: 'b',
 };
 
 const BROKEN_ROUTE: AddedRoute = {
@@ -63,7 +64,7 @@ describe('the HTTP API of a node', function () {
   const routes = [...PAGE.matchAll(/^\| (GET|POST|DELETE) +\| `(\S+)` +\| (.*?) *\| (\d+)/gm)];
 
   it('has routes in docs/http.md', () => {
-    assert.equal(routes.length, 50);
+    assert.equal(routes.length, 51);
   });
 
   // tasks/http.test.ts calls the routes of tasks, because they need a worker. Requests have their own file in

@@ -9,6 +9,7 @@ import {
   ack,
   answered,
   assured,
+  checkAfter,
   cluster,
   consume,
   copiedSettingsOf,
@@ -109,6 +110,8 @@ describe('mailboxes with a copy on another node', () => {
       if (away) cluster.link('b', holder.name);
       await cluster.run();
       assert.deepEqual(copiesOf(holder, name), []);
+      // A node that has missed the removal first waits for a new home.
+      await checkAfter(11_000);
       await kill('b');
       for (const { shards } of cluster.nodes)
         for (const { table } of shards) assert.equal(table.named(name), undefined);
