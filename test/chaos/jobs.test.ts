@@ -220,7 +220,10 @@ for (const isCluster of [false, true])
         await home.kill();
         if (isCluster) {
           const own = { node: 'third', shards: 1, dataDir: tempDir('third'), join: near.meshAddresses };
-          third = await startSecured({ ...own, meshPort: 0 }, { mesh });
+          third = await startSecured({ ...own, meshPort: 0, replicas: 2 }, { mesh });
+          // One node of two is no majority.
+          const declare = 'POST /v1/cluster/lost?node=home';
+          await until('the loss', async () => (await call(near, root, declare)).status === 200);
         } else near = home = await startSecured(config);
         await until('the mailbox', async () => (await call(near, root, `GET ${path}`)).status === 200);
         assert.deepEqual(textsOf(await allJobs()), [...textsOf(jobs), ...(isCluster ? ['last'] : [])]);

@@ -5,6 +5,7 @@ import { MailboxReplica } from '../../shards/mailboxes/relocation/replica.js';
 import type { MailboxEntry } from '../../shards/queues/mailbox/mailbox-entry.js';
 import {
   ack,
+  add,
   answered,
   assured,
   cluster,
@@ -18,6 +19,7 @@ import {
   replicated,
   runUntil,
   settingsOf,
+  withoutVotes,
 } from '../unit/shards/cluster/mailbox-cluster.js';
 import type { Node } from '../unit/shards/cluster.js';
 import { spec } from '../unit/shards/two-shards.js';
@@ -77,11 +79,11 @@ describe('large and many copies of mailboxes', () => {
     const [a] = await twoNodes();
     const { name, read } = await backlog(a);
     const [copy] = copiesOf(a, name);
+    await add('c');
     end('b');
-    for (const { mailboxes } of a.shards) {
-      mailboxes.relocation.copies.heardMajority([]);
-      mailboxes.relocation.copies.nodeGone('b');
-    }
+    cluster.tellState('b', 'dead');
+    a.wires.deliver();
+    assert.ok(copy.isEnded);
     assert.ok(copy.byOffset.size > 2000);
     assert.ok(homesOf(a).every(({ notice }) => notice.name !== name));
     assert.deepEqual((await read()).texts, IDS);
@@ -102,9 +104,8 @@ describe('large and many copies of mailboxes', () => {
   it('are filled from a packed backlog, and forget its messages when they are acked', async () => {
     const [a] = await twoNodes();
     const { name, ackAll } = await backlog(a);
+    const c = await add('c');
     await kill('b');
-    const c = await cluster.add('c', 4, copiedSettingsOf('c'));
-    cluster.link('a', 'c');
     const home = () => homesOf(a).find(({ notice }) => notice.name === name);
     await runUntil(() => home()?.replica?.isWhole === true);
     const [copy] = copiesOf(c, name);
@@ -150,6 +151,7 @@ describe('large and many copies of mailboxes', () => {
   });
 
   it('are requested one at a time while no node takes them, and are all created once a node joins', async () => {
+    withoutVotes();
     const [a] = await twoNodes();
     await makeMailboxes(a, 500);
     await kill('b', 'left');
@@ -206,6 +208,7 @@ describe('large and many copies of mailboxes', () => {
   it('are not told one by one that the link to their homes has ended', async () => {
     const [a] = await twoNodes();
     await makeMailboxes(a, 20);
+    await add('c');
     const leaves = a.shards.map(({ mailboxes }) => mock.method(mailboxes, 'leave').mock);
     await kill('b', 'left');
     await runUntil(() => homesOf(a).length === 20);

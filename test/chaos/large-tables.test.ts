@@ -4,6 +4,7 @@ import type { LinkedNode } from '../../shards/cluster/linked-node.js';
 import type { MailboxNotice } from '../../shards/control/mailbox-notice.js';
 import { largestCollection } from '../support/largest-collection.js';
 import {
+  add,
   answered,
   begin,
   cluster,
@@ -12,6 +13,7 @@ import {
   groupOn,
   kill,
   open,
+  runUntil,
 } from '../unit/shards/cluster/mailbox-cluster.js';
 import { spec } from '../unit/shards/two-shards.js';
 
@@ -41,7 +43,12 @@ describe('nodes with many mailboxes, patterns and topics', () => {
           Promise.all(topics.map((topic) => consuming.consume(session, spec(session, 'g', topic)))),
         );
       }
+      await add('c');
+      await runUntil(() =>
+        cluster.nodes.every(({ shards }) => shards[0].mailboxes.relocation.replication!.lacking === 0),
+      );
       await kill('b', 'left');
+      await runUntil(() => table.countIn(0) === AGENTS * EACH);
     });
     assert.deepEqual([table.countIn(0), largest], [AGENTS * EACH, FIRST_KEYS]);
   });

@@ -322,8 +322,10 @@ describe('Orders of recovery on two nodes', function () {
     await store(agent, pattern, 'kept');
     await b.kill();
     // One node of two is no majority.
-    const third = ['--shards=1', '--data-dir=c', '--mesh-port=0', `--join=${a.address}`];
+    const third = ['--shards=1', '--replicas=2', '--data-dir=c', '--mesh-port=0', `--join=${a.address}`];
     await new Member(tempDir('third'), runs, 'c', ...third).start();
+    const declare = `${a.url.replace('ws', 'http')}/v1/cluster/lost?node=b`;
+    await until('the loss', async () => (await fetch(declare, { method: 'POST' })).ok);
     const events = await noted('takeover');
     assert.deepEqual(
       events.map(({ subject, what }) => [subject.name, what]),
