@@ -38,10 +38,14 @@ export class DeadlineHeap<T extends HeapItem> {
     return item;
   }
 
+  has(item: T): boolean {
+    return this.#items[item.heapAt] === item;
+  }
+
   /** Returns false when the item is not in the heap. */
   delete(item: T): boolean {
     const at = item.heapAt;
-    if (this.#items[at] !== item) return false;
+    if (!this.has(item)) return false;
     const last = this.#items.pop()!;
     const time = this.#times.pop()!;
     const order = this.#orders.pop()!;

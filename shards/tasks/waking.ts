@@ -126,7 +126,7 @@ export class Waking {
       }
     }
     if (isCurrent() && isOver) this.#wake(task);
-    else if (isCurrent() && sleeper.heapAt < 0) this.#due.push(sleeper, performance.now() + pause);
+    else if (isCurrent() && !this.#due.has(sleeper)) this.#due.push(sleeper, performance.now() + pause);
     // Reads on this shard answer within the turn. So the next looks wait for a later turn, to keep this one short.
     if (--this.#looks === 0) setImmediate(() => this.check());
   }
