@@ -403,13 +403,14 @@ describe('the figures of a cluster', () => {
     await until('a dead node', async () => (await b.stateOf('node-a')) === 'dead');
     for (const path of ['activity', 'agents?slow=true', 'route/news', 'mailboxes', 'dead-letters'])
       assert.deepEqual((await get<Stats>(b, `/v1/${path}`)).missing, ['node-a'], path);
-    // With a third node for the majority, this node has the mailbox, be it the original or the copy.
-    const third = ['--shards=1', '--data-dir=c', '--mesh-port=0', `--join=${b.address}`];
-    await new Member(tempDir('third'), runs, 'node-c', ...third).start();
-    await statsWhen(b, '1s', ({ cluster }) => cluster.stored?.backlog === 7);
     const command = new Command(['cluster'], b.url);
     assert.equal(await command.exit(), 0);
     assert.match(command.out, /^node-a +dead +\S+ \S+ +(-|[\d.]+ m?s) +- /m);
+    // With the loss declared and a third node, this node has the mailbox, be it the original or the copy.
+    const third = ['--shards=1', '--replicas=2', '--data-dir=c', '--mesh-port=0', `--join=${b.address}`];
+    await new Member(tempDir('third'), runs, 'node-c', ...third).start();
+    assert.equal(await new Command(['cluster', 'declare-lost', 'node-a', '--yes'], b.url).exit(), 0);
+    await statsWhen(b, '1s', ({ cluster }) => cluster.stored?.backlog === 7);
   });
 });
 
