@@ -58,6 +58,16 @@ describe('the simulator (long)', function () {
     assert.equal(status, 0, text);
   });
 
+  it("sees a parent wake although its subtask's home was unavailable at first", async () => {
+    const { status, text } = await simulate('--scenario', 'durable', '--seed', '7099');
+    assert.equal(status, 0, text);
+  });
+
+  it('sees a task keep its steps when two homes of its mailbox merge', async () => {
+    const { status, text } = await simulate('--scenario', 'tasks', '--seed', '500804');
+    assert.equal(status, 0, text);
+  });
+
   it('repeats a run, whatever fails in it', async () => {
     const options = ['--seed', '7', '--scenario', 'work', '--nodes', '2'];
     const [first, second] = await Promise.all([simulate(...options), simulate(...options)]);

@@ -11,6 +11,8 @@ import type { Process } from './world.js';
 
 /** A partition can cost a worker its task for this long (ms) after it has healed. */
 const HEALING = 10_000;
+/** Two homes merge within this time (ms). The old attempt may learn of that only after the new one has begun. */
+const MERGING = 1000;
 /** A worker that lacks a connection for this long (ms) may lose its tasks. `resumeWindow` is a little longer. */
 const LONG_AWAY = 4000;
 
@@ -269,9 +271,15 @@ export class Tasks {
     attempts.push(attempt);
     if (before === undefined || this.isExcused(before) || this.#rootOf(name).runsAgain) return attempt;
     const { end, began } = before;
+    // A running task begins anew when its home merges into another.
+    if (
+      mesh.mayHaveMergedSince(began - HEALING) &&
+      (end !== null || mesh.mayHaveMergedSince(world.now - MERGING))
+    )
+      return attempt;
     const text = `begins on ${life.process.name}. ${before.life.process.name} began it at ${world.secondsAt(began)}`;
     if (end === null) this.#found('task-shared', name, `${text}, and still works on it`);
-    else if (end !== 'threw' && end !== 'put it off' && !mesh.mayHaveMergedSince(began - HEALING))
+    else if (end !== 'threw' && end !== 'put it off')
       this.#found('needless-attempt', name, `${text}, and ${end}`);
     return attempt;
   }

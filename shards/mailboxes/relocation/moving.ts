@@ -12,6 +12,7 @@ import { isOfTask } from '../../../lib/wire/task-mark.js';
 import type { Chores, Steps } from '../../queues/chores.js';
 import type { MailboxEntry } from '../../queues/mailbox/mailbox-entry.js';
 import { EntryState } from '../../queues/mailbox/mailbox-entry.js';
+import { BUS_NAME } from '../../routing/sender-ids.js';
 import type { Assured } from '../assured.js';
 import type { Home } from '../home.js';
 import type { MailboxRef } from '../mailbox-ref.js';
@@ -35,6 +36,8 @@ interface Move {
   waits: boolean;
   /** The checks that must pass before the empty home closes. */
   lingers: number;
+  /** Steps and parts move first. A task whose job came before its steps would begin with an outdated record. */
+  movesJobs: boolean;
 }
 
 export class Mover {
@@ -60,7 +63,14 @@ export class Mover {
     if (this.#moves.has(home)) return;
     home.mailbox.watch();
     const lingers = home.notice.placement !== undefined && !home.isHandedOver ? LINGER_CHECKS : 0;
-    const move: Move = { home, ...startOf(home), inTransit: 0, waits: false, lingers };
+    const move: Move = {
+      home,
+      ...startOf(home),
+      inTransit: 0,
+      waits: false,
+      lingers,
+      movesJobs: home.isHandedOver,
+    };
     this.#moves.set(home, move);
     this.#goOn(move);
   }
@@ -107,6 +117,7 @@ export class Mover {
     const next = move.entries.next();
     if (next.done) return move.inTransit === 0 && this.#beginAgain(move);
     const entry = next.value;
+    if (!move.movesJobs && entry.from !== BUS_NAME) return true;
     if (stays(entry) || move.heldKeys.has(entry.key)) return true;
     if (entry.copiedTo === home.takenOverBy) this.#relocation.passedOn(home, entry);
     else this.#send(move, entry, to);
@@ -117,7 +128,8 @@ export class Mover {
   #beginAgain(move: Move): boolean {
     const { home } = move;
     Object.assign(move, startOf(home));
-    move.waits = home.mailbox.inFlight > 0;
+    move.waits = move.movesJobs && home.mailbox.inFlight > 0;
+    move.movesJobs = true;
     if (home.mailbox.messages > 0) return true;
     if (move.lingers > 0) return false;
     this.#moves.delete(home);
