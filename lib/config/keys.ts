@@ -146,7 +146,18 @@ const SETTINGS = {
   taskAge: setting(
     kind.duration(SECOND, 365 * DAY),
     DAY,
-    'how long the record and the result of a finished task are kept, unless their room is needed',
+    'how long the id of a finished task finds that task instead of making a new one, and how far back lists reach by default',
+  ),
+  archiveAge: computed(
+    kind.duration(SECOND, 3650 * DAY),
+    () => 30 * DAY,
+    '30d, or taskAge if that is set',
+    'how long finished tasks are kept on disk, unless their room is needed',
+  ),
+  archiveSize: setting(
+    kind.size(0, 16_384 * 1024 * MiB),
+    10 * 1024 * MiB,
+    'disk space for the finished tasks of the node, which also take at most half of the free disk; with 0 they stay in memory, for taskAge at most',
   ),
   taskDepth: setting(kind.integer(0, 64), 8, 'how many levels of subtasks a task may have below it'),
   lease: setting(

@@ -309,6 +309,11 @@ function refuseSmallPool({ payloadPool, maxMessage }: BrokerConfig, spelled: str
   throw bad(`${spelled}: the pool must hold the largest payload; raise it, or lower --max-message`);
 }
 
+function refuseShortArchive({ archiveAge, taskAge }: BrokerConfig, spelled: string): void {
+  if (archiveAge >= taskAge) return;
+  throw bad(`${spelled}: an id must find its task for all of taskAge; raise it, or lower --task-age`);
+}
+
 function refuseTwoKeySets(config: BrokerConfig, origins: ReadonlyMap<ConfigName, string>): void {
   if (config.jwksFile !== undefined && config.jwksUrl !== undefined)
     throw bad(`${origins.get('jwksUrl')}: must not be given together with ${origins.get('jwksFile')}`);
@@ -390,6 +395,8 @@ function build(
   fitToMemory(config, values);
   // A shorter grace would refuse a token that is still valid by the provider's clock.
   if (values.has('issuer') && !values.has('expiryGrace')) config.expiryGrace = PROVIDER_TOLERANCE * 1000;
+  // An operator may have set taskAge so that payloads are not kept for longer.
+  if (values.has('taskAge') && !values.has('archiveAge')) config.archiveAge = config.taskAge;
   config.dataDir ??= defaultDataDir?.(config.port as number);
   const known = (names: readonly ConfigName[]): boolean => !names.some((name) => wrong.has(name));
   if (complete && problems.count === before) {
@@ -403,6 +410,8 @@ function build(
       problems.attempt(() => refuseOpenMesh(whole, origins.get('meshHost') ?? '--mesh-host'));
     if (known(['payloadPool', 'maxMessage']))
       problems.attempt(() => refuseSmallPool(whole, origins.get('payloadPool') ?? '--payload-pool'));
+    if (known(['archiveAge', 'taskAge']))
+      problems.attempt(() => refuseShortArchive(whole, origins.get('archiveAge') ?? '--archive-age'));
     if (known(REPLICATION))
       problems.attempt(() => refuseLoneCopies(whole, origins.get('replicas') ?? '--replicas'));
   }

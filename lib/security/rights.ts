@@ -82,6 +82,25 @@ function admits({ place, grant }: Entry): boolean {
   );
 }
 
+/** Whether a client could get a message on this topic, which may be the address of an agent or a capability. */
+export function mayReceive(name: string, sources: readonly RightsSource[], topic: string): boolean {
+  if (topic === agentAddress(name) || sources.every(({ subscribe }) => subscribe.covers(topic))) return true;
+  const capability = topic.slice(CAPABILITY_PREFIX.length);
+  return (
+    topic.startsWith(CAPABILITY_PREFIX) && sources.every(({ capabilities }) => capabilities.has(capability))
+  );
+}
+
+/** The rights of a client, as plain data: the grants of its token, and those of the rights file. */
+export interface Viewer {
+  readonly agentId: string;
+  readonly sources: readonly (readonly Grant[])[];
+}
+
+export function sourcesOf(viewer: Viewer | undefined): RightsSource[] {
+  return viewer?.sources.map((grants) => new RightsSource('token', grants, viewer.agentId)) ?? [];
+}
+
 export class Rights {
   readonly identity: Identity;
   /** Empty if nothing limits the client. */
@@ -118,13 +137,8 @@ export class Rights {
     return `Nothing grants rights to ${who}. Add an entry for it under subjects or claims in the rights file, or put the rights claim into its token.`;
   }
 
-  /** Whether the client could get a message on this topic, which may be the address of an agent or a capability. */
   mayReceive(topic: string): boolean {
-    if (topic === agentAddress(this.identity.name) || this.subscribeRefusal(topic) === null) return true;
-    return (
-      topic.startsWith(CAPABILITY_PREFIX) &&
-      this.capabilityRefusal(topic.slice(CAPABILITY_PREFIX.length)) === null
-    );
+    return mayReceive(this.identity.name, this.sources, topic);
   }
 
   /**

@@ -72,7 +72,7 @@ export const Ability = {
   addresses: 134_217_728,
   /** The broker accepts the pieces of a task's text. The node accepts the calls of tasks as records of their own. */
   liveTasks: 268_435_456,
-  /** The broker or node stores checkpoints, and suspends tasks. */
+  /** The broker or node stores checkpoints and labels, suspends tasks, and archives them. */
   durableTasks: 536_870_912,
 } as const;
 

@@ -17,6 +17,7 @@ import {
 } from './extensions.js';
 import type { Fields } from './fields.js';
 import { Encoding, LANE_COUNT, LANE_NORMAL } from './frame.js';
+import { labelsFrom } from './labels.js';
 import { areLabelledPieces, labelOf, MAX_PIECE_DATA, takePieces } from './pieces.js';
 import { retryFrom } from './retry.js';
 import { SIGNATURE_SIZE } from './signature.js';
@@ -98,6 +99,7 @@ export function askCallFrom(f: Fields, body: Body = EMPTY_BODY): AskCall {
     delay,
     deadline,
     conversation: optional(f, 'conversation', conversationFrom),
+    labels: labelsFrom(f),
     headers: f.textsByName('headers', MAX_HEADERS, MAX_HEADER_NAME, MAX_EXTENSION_SIZE) ?? undefined,
     traceparent: f.textOrNull('traceparent', traceSize, traceSize) ?? undefined,
     retry: retryFrom(f) ?? undefined,
@@ -119,6 +121,7 @@ export function readCallFrom(f: Fields): ReadCall {
     live: f.booleanOrNull('live') ?? undefined,
     run: optional(f, 'run', nameFrom),
     input: f.booleanOrNull('input') ?? undefined,
+    history: f.booleanOrNull('history') || undefined,
     take: f.booleanOrNull('take') ?? undefined,
     stopped: f.booleanOrNull('stopped') ?? undefined,
     parent: parentFrom(f),
@@ -251,6 +254,14 @@ export function taskFilterFrom(f: Fields): TaskFilter {
     asker: f.textOrNull('asker', 1, MAX_AGENT_ID) ?? undefined,
     worker: f.textOrNull('worker', 1, MAX_AGENT_ID) ?? undefined,
     conversation: optional(f, 'conversation', conversationFrom),
+    labels: labelsFrom(f),
+    since: f.integerOrNull('since', 0, LATEST_DATE) ?? undefined,
+    until: f.integerOrNull('until', 0, LATEST_DATE) ?? undefined,
+    parent: optional(f, 'parent', addressFrom),
+    idPrefix: optional(f, 'idPrefix', nameFrom),
+    error: optional(f, 'error', nameFrom),
+    subtasks: f.booleanOrNull('subtasks') === false ? false : undefined,
+    history: f.booleanOrNull('history') || undefined,
   };
 }
 
@@ -297,6 +308,12 @@ function taskNameFrom(f: Fields): string {
   const problem = mailbox === null ? null : targetProblem(mailbox);
   if (problem !== null) f.refuse('task', `an id or the address of a task, but ${problem}`);
   return task;
+}
+
+function addressFrom(f: Fields, name: string): string {
+  const address = nameFrom(f, name);
+  if (mailboxOfTask(address) === null) f.refuse(name, 'the address of a task');
+  return address;
 }
 
 function parentFrom(f: Fields): Parent | undefined {

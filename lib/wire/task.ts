@@ -7,6 +7,7 @@
 import type { ErrorCode } from '../errors.js';
 import { agentAddress, capabilityAddress } from '../topics/topic.js';
 import type { Encoding } from './frame.js';
+import type { Labels } from './labels.js';
 import type { Retry } from './retry.js';
 
 export const TASK_STATES = ['waiting', 'working', 'asking', 'done', 'failed', 'cancelled'] as const;
@@ -72,6 +73,8 @@ export interface TaskRecord {
   readonly error: TaskFailure | null;
   /** It has left its worker while it waits, and its state is `waiting` or `asking`. Absent otherwise. */
   readonly suspended?: Suspension | undefined;
+  /** Its own and its parent's. Absent if it has none. */
+  readonly labels?: Labels | undefined;
 }
 
 export const WAIT_KINDS = ['answer', 'note', 'subtask', 'time', 'worker'] as const;
@@ -209,6 +212,7 @@ export interface AskCall<Data = Uint8Array> {
   readonly delay?: number | undefined;
   readonly deadline?: number | undefined;
   readonly conversation?: string | undefined;
+  readonly labels?: Labels | undefined;
   readonly headers?: Readonly<Record<string, string>> | undefined;
   readonly traceparent?: string | undefined;
   /** Without it, the first `failed` of a worker ends the task. */
@@ -245,6 +249,8 @@ export interface ReadCall {
   readonly values?: boolean | undefined;
   /** Asks for `input` in place of steps. */
   readonly input?: boolean | undefined;
+  /** With `input`: also for a task that is done. */
+  readonly history?: boolean | undefined;
   /** With `parent`: delivers the child's job to a worker that is stopping, despite its prefetch. No steps come. */
   readonly take?: boolean | undefined;
   /** With `run`: the handler has ended after it was told to stop. So the next task of its key may begin. */
@@ -285,11 +291,16 @@ export interface StepCall<Data = Uint8Array> {
   readonly parent?: Parent | undefined;
 }
 
-/** Whether a broker before 0.2.0 would refuse the call, or ignore a part of it. */
-export function needsDurable(call: TaskCall | ListCall): boolean {
-  if (call.call !== 'step') return false;
+/** Names the part of a call that a broker before 0.2.0 would refuse or ignore. Null if there is none. */
+export function newFeatureOf(call: TaskCall | ListCall): string | null {
+  if (call.call === 'ask') return call.labels ? 'labels' : null;
+  if (call.call === 'read') return call.history ? 'inputs of done tasks' : null;
+  if (call.call === 'list') {
+    const { states, id, to, asker, worker, conversation, ...newer } = call.filter;
+    return Object.values(newer).some((value) => value !== undefined) ? 'these filters' : null;
+  }
   const isNewKind = call.kind === 'checkpoint' || call.kind === 'suspended' || call.kind === 'unanswered';
-  return isNewKind || call.durable === true || call.fresh === true;
+  return isNewKind || call.durable || call.fresh ? 'durable tasks' : null;
 }
 
 export type TaskCall<Data = Uint8Array> = AskCall<Data> | ReadCall | StepCall<Data>;
@@ -322,7 +333,7 @@ export interface TaskAnswer<Data = Uint8Array> {
   readonly isRepeat?: true | undefined;
   /** After `begin`: the milliseconds until the deadline. */
   readonly timeLeft?: number | undefined;
-  /** The payload that the task was asked with. A task that is done no longer has it. */
+  /** The payload that the task was asked with. A task that is done gives it only with `history`. */
   readonly input?: Body<Data> | undefined;
   /** The caller is an admin who may not read the payloads of this mailbox, so they are empty. */
   readonly hidden?: true | undefined;
@@ -363,6 +374,19 @@ export interface TaskFilter {
   readonly asker?: string | undefined;
   readonly worker?: string | undefined;
   readonly conversation?: string | undefined;
+  readonly labels?: Labels | undefined;
+  /** The task was created at or after `since`, and before `until`. */
+  readonly since?: number | undefined;
+  readonly until?: number | undefined;
+  /** An address. */
+  readonly parent?: string | undefined;
+  readonly idPrefix?: string | undefined;
+  /** Words that must all occur in the message of the record's error, in any case. */
+  readonly error?: string | undefined;
+  /** False leaves out subtasks. */
+  readonly subtasks?: boolean | undefined;
+  /** Includes the tasks that ended more than `taskAge` ago. `since`, `until` and `parent` do that too. */
+  readonly history?: boolean | undefined;
 }
 
 /** Lists tasks, newest first. A client that is no admin sees those that it asked for, without subtasks. */
@@ -378,10 +402,16 @@ export interface TaskPage {
   readonly tasks: readonly TaskRecord[];
   /** Null on the last page. */
   readonly cursor: string | null;
-  /** The tasks of all pages by state, as if the filter had no `states`. */
+  /** The tasks of all pages by state, as if the filter had no `states`. With `history`, only the first page counts. */
   readonly counts: Readonly<Record<TaskState, number>>;
   /** The shards and nodes that did not answer. */
   readonly missing: readonly string[];
+}
+
+export interface TaskDeletion {
+  readonly deleted: number;
+  /** The tasks that stay, because they or their parents are open. */
+  readonly kept: number;
 }
 
 /** Bytes of an id, a run and a token, and of a conversation. Control characters are refused. */

@@ -270,6 +270,7 @@ export class ClusterQuery {
       if (isForPayloads(query)) return await this.#payloads.answer(query);
       if (!this.#mailboxes.isOpen) throw new FlowbusError('NO_JOURNAL');
       if (query.op === 'task-list') return { op: 'task-list', page: await this.#tasks.list(query) };
+      if (query.op === 'task-delete') throw new FlowbusError('MAILBOX_UNAVAILABLE');
       return await (isForMailboxes(query)
         ? this.#mailboxAnswers.answer(query)
         : this.#letterAnswers.answer(query));

@@ -4,7 +4,7 @@
  */
 
 import { watchedTopics } from '../../lib/security/admin-rights.js';
-import { RightsSource } from '../../lib/security/rights.js';
+import { type RightsSource, sourcesOf, type Viewer } from '../../lib/security/rights.js';
 import type { MissReason, RouteReport } from '../../lib/topics/route-report.js';
 import {
   AGENT_PREFIX,
@@ -16,7 +16,7 @@ import {
 } from '../../lib/topics/topic.js';
 import type { Sessions } from '../agents/sessions.js';
 import type { MailboxNotice } from '../control/mailbox-notice.js';
-import type { RouteQuery, Viewer } from '../control/query.js';
+import type { RouteQuery } from '../control/query.js';
 import type { MailboxTable } from '../mailboxes/mailbox-table.js';
 import type { Steps } from '../queues/chores.js';
 import type { Session } from '../routing/session.js';
@@ -42,7 +42,7 @@ type Knows = (source: RightsSource) => boolean;
  * must know the receiver, and be free to use every topic of the pattern.
  */
 function sightOf(viewer: Viewer | undefined): (pattern: string, knows: Knows) => boolean {
-  const sources = viewer?.sources.map((grants) => new RightsSource('token', grants, viewer.agentId)) ?? [];
+  const sources = sourcesOf(viewer);
   const watched = sources.map(watchedTopics);
   const mayUse = ({ publish, subscribe }: RightsSource, pattern: string): boolean =>
     isReserved(pattern) || publish.covers(pattern) || subscribe.covers(pattern);

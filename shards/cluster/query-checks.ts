@@ -3,6 +3,7 @@ import { FlowbusError } from '../../lib/errors.js';
 import type { MailboxSummary } from '../../lib/mailbox.js';
 import type { AdminScope } from '../../lib/security/admin-rights.js';
 import { parseGrant } from '../../lib/security/grant.js';
+import type { Viewer } from '../../lib/security/rights.js';
 import {
   ACTIVITY_STATES,
   type ActivityPage,
@@ -32,7 +33,7 @@ import {
 import { Encoding, LANE_COUNT, LANES } from '../../lib/wire/frame.js';
 import type { TaskAnswer } from '../../lib/wire/task.js';
 import { parseLetterId } from '../admin/dead-letter-view.js';
-import type { Answer, Query, Viewer } from '../control/query.js';
+import type { Answer, Query } from '../control/query.js';
 import type { TaskQuery } from '../control/task-query.js';
 import { readLetterNote } from '../dead-letters/dead-letter.js';
 import {
@@ -263,7 +264,8 @@ const QUERIES: { readonly [Op in Query['op'] | 'task']: Check } = {
   tasks: shape({ agents: orNull(list(text)), withIdle: orNothing(flag) }),
   ...PAYLOAD_QUERIES,
   task: taskQuery(long),
-  'task-list': taskListQuery(scope),
+  'task-list': taskListQuery(scope, viewer),
+  'task-delete': shape({ mailbox: text, tasks: list(shape({ address: text, createdAt: orNothing(count) })) }),
   recovery: recoveryQuery,
   slow: shape({}),
   barrier: shape({}),
@@ -317,6 +319,7 @@ const ANSWERS: { readonly [Op in Answer['op'] | 'task']: Check } = {
   ...RECOVERY_REPLIES,
   task: shape({ answer: taskAnswer(long) }),
   'task-list': shape({ page: taskPage }),
+  'task-delete': shape({ deletion: shape({ deleted: count, kept: count }) }),
   'agent-moved': shape({ hasLeft: flag }),
   passed: shape({}),
   failed: shape({ code: text, message: long }),

@@ -162,6 +162,7 @@ function understands({ abilities, status }: LinkedNode, ask: Query): boolean {
   if (ask.op === 'activity' || ask.op === 'tasks' || ask.op === 'release')
     return (abilities & Ability.activity) !== 0;
   if (ask.op === 'task-list') return (abilities & Ability.tasks) !== 0;
+  if (ask.op === 'task-delete') return (abilities & Ability.durableTasks) !== 0;
   // Large payloads and recovery belong to one release.
   if (isForPayloads(ask) || ask.op === 'recovery') return (abilities & Ability.payloads) !== 0;
   if (ask.op === 'route') return (abilities & Ability.routes) !== 0;

@@ -63,6 +63,7 @@ const checkpoint = orNothing(
     until: orNothing(count),
   }),
 );
+const labels = orNothing((value) => object(value) && Object.values(value as object).every(text));
 const waitKind = oneOf(...WAIT_KINDS);
 
 const ask = (data: Check): Check =>
@@ -76,6 +77,7 @@ const ask = (data: Check): Check =>
     delay: orNothing(count),
     deadline: orNothing(count),
     conversation: orNothing(text),
+    labels,
     headers: orNothing(object),
     traceparent: orNothing(text),
     retry: orNothing(object),
@@ -95,6 +97,7 @@ const read = shape<ReadCall>({
   run: orNothing(text),
   values: orNothing(flag),
   input: orNothing(flag),
+  history: orNothing(flag),
   take: orNothing(flag),
   stopped: orNothing(flag),
   parent,
@@ -123,7 +126,15 @@ const step = (data: Check): Check =>
 const caller = shape<Caller>({
   name: text,
   admin: orNothing(oneOf('read', 'change')),
-  parent: orNothing(shape({ address, depth: count, round: orNothing(count), isDurable: orNothing(flag) })),
+  parent: orNothing(
+    shape({
+      address,
+      depth: count,
+      round: orNothing(count),
+      isDurable: orNothing(flag),
+      createdAt: orNothing(count),
+    }),
+  ),
   news: orNothing(list(text)),
   awaits: orNothing(flag),
   isLate: orNothing(flag),
@@ -138,7 +149,7 @@ export const taskQuery = (data: Check): Check =>
     room: count,
   });
 
-export const taskListQuery = (scope: Check): Check =>
+export const taskListQuery = (scope: Check, viewer: Check): Check =>
   shape<Omit<TaskListQuery, 'op'>>({
     filter: shape<TaskFilter>({
       states: orNothing(list(text)),
@@ -147,11 +158,20 @@ export const taskListQuery = (scope: Check): Check =>
       asker: orNothing(text),
       worker: orNothing(text),
       conversation: orNothing(text),
+      labels,
+      since: orNothing(count),
+      until: orNothing(count),
+      parent: orNothing(address),
+      idPrefix: orNothing(text),
+      error: orNothing(text),
+      subtasks: orNothing(flag),
+      history: orNothing(flag),
     }),
     cursor: orNull(text),
     limit: count,
     owner: orNull(text),
     scope,
+    reader: orNothing(viewer),
     room: count,
   });
 
@@ -175,6 +195,7 @@ const record = shape<TaskRecord>({
   deadlineAt: orNull(count),
   error: orNull(failure),
   suspended: orNothing(shape<Suspension>({ for: list(waitKind), until: orNull(count) })),
+  labels,
 });
 
 export const taskAnswer = (data: Check): Check =>

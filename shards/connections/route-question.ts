@@ -1,12 +1,11 @@
 /** Answers a client that asks who would get a message. All three protocols share it. */
 import { FlowbusError } from '../../lib/errors.js';
 import { AdminRights, watchedTopics } from '../../lib/security/admin-rights.js';
-import type { Rights } from '../../lib/security/rights.js';
+import type { Rights, Viewer } from '../../lib/security/rights.js';
 import type { RouteReport } from '../../lib/topics/route-report.js';
 import { isAddress, isReserved, topicProblem } from '../../lib/topics/topic.js';
 import { expectAnswer } from '../admin/answers.js';
 import { shorten } from '../admin/route-reports.js';
-import type { Viewer } from '../control/query.js';
 import { quoted } from './commands.js';
 import type { ConnectionContext } from './context.js';
 

@@ -10,8 +10,9 @@ import {
   type AskCall,
   type Body,
   type ListCall,
+  MAX_TASK_PAGE,
   mailboxOfTask,
-  needsDurable,
+  newFeatureOf,
   type PiecesCall,
   type StepCall,
   TASK_MARGIN,
@@ -24,6 +25,7 @@ import {
 import { expectAnswer } from '../admin/answers.js';
 import { type Caller, type Reply, refuse } from '../control/task-query.js';
 import type { Session } from '../routing/session.js';
+import { isInvolved } from '../tasks/access.js';
 import { quoted } from './commands.js';
 import type { ConnectionContext } from './context.js';
 import { createMailbox } from './empty-mailboxes.js';
@@ -50,6 +52,7 @@ export function callTask(context: ConnectionContext, client: TaskClient, call: T
   try {
     if (call.call !== 'read') pay(context, client, call);
     if (call.call !== 'read' && call.body?.encoding === STAND_IN_BODY) checkStandIn(context, client, call);
+    checkFeature(context, call);
     if (call.call === 'ask') {
       if (call.parent === undefined) context.publishing.emergency.count(call.lane, 1);
       checkAsking(context, client, call.to);
@@ -58,7 +61,6 @@ export function callTask(context: ConnectionContext, client: TaskClient, call: T
       else pass(call, call.to);
       return;
     }
-    if (needsDurable(call)) checkNodes(context.cluster.notDurable, 'durable tasks');
     const to = mailboxOfTask(call.task);
     if (to !== null) pass(call, to);
     else
@@ -107,11 +109,24 @@ export function writePieces(context: ConnectionContext, { name }: TaskClient, ca
 export async function listTasks(
   context: ConnectionContext,
   client: TaskClient,
+  call: ListCall,
+): Promise<TaskPage> {
+  checkFeature(context, call);
+  return pageOf(context, client, call);
+}
+
+async function pageOf(
+  context: ConnectionContext,
+  client: TaskClient,
   { filter, cursor, limit }: ListCall,
 ): Promise<TaskPage> {
-  const { admin, name } = client;
+  const { admin, name, rights } = client;
   const isAdmin = admin?.refusal('topics', 'read') === null;
-  const viewer = isAdmin ? { owner: null, scope: admin.scope('read') } : { owner: name };
+  const reader =
+    rights && filter.error
+      ? { agentId: name, sources: rights.sources.map(({ grants }) => grants) }
+      : undefined;
+  const viewer = isAdmin ? { owner: null, scope: admin.scope('read'), reader } : { owner: name };
   const room = context.maxPayload - 2 * TASK_MARGIN;
   const answer = await context.queries.all({ op: 'task-list', filter, cursor, limit, room, ...viewer });
   const { page } = expectAnswer(answer, 'task-list');
@@ -119,27 +134,34 @@ export async function listTasks(
   return { ...page, tasks: tasks.map((task) => (isHidden(client, task) ? withoutReason(task) : task)) };
 }
 
-/** The client's own task goes before those that it can see as an admin. */
+/** Recent tasks go before older ones, and the client's own before those that it can see as an admin. */
 async function addressOfId(
   context: ConnectionContext,
   client: TaskClient,
   { task: id }: { task: string },
 ): Promise<string> {
-  const call: ListCall = { call: 'list', filter: { id }, cursor: null, limit: 2 };
-  let page = await listTasks(context, { ...client, admin: undefined }, call);
-  if (page.tasks.length === 0 && client.admin !== undefined) page = await listTasks(context, client, call);
-  const [first, second] = page.tasks;
-  if (second !== undefined)
-    throw new FlowbusError(
-      'AMBIGUOUS_TASK',
-      `Several tasks have the id ${quoted(id)}. Name one by its address, such as ${first.address} or ${second.address}.`,
-    );
-  if (first !== undefined) return first.address;
-  if (page.missing.length > 0)
-    throw new FlowbusError(
-      'MAILBOX_UNAVAILABLE',
-      `The task may be on ${page.missing[0]}, which does not answer.`,
-    );
+  const viewers = client.admin === undefined ? [client] : [{ ...client, admin: undefined }, client];
+  for (const history of [undefined, true]) {
+    let silent: string | undefined;
+    for (const viewer of viewers) {
+      const page = await pageOf(context, viewer, {
+        call: 'list',
+        filter: { id, history },
+        cursor: null,
+        limit: MAX_TASK_PAGE,
+      });
+      const [first, second] = new Set(page.tasks.map(({ address }) => address));
+      if (second !== undefined)
+        throw new FlowbusError(
+          'AMBIGUOUS_TASK',
+          `Several tasks have the id ${quoted(id)}. Name one by its address, such as ${first} or ${second}.`,
+        );
+      if (first !== undefined) return first;
+      [silent] = page.missing;
+    }
+    if (silent !== undefined)
+      throw new FlowbusError('MAILBOX_UNAVAILABLE', `The task may be on ${silent}, which does not answer.`);
+  }
   throw new FlowbusError('UNKNOWN_TASK', `There is no task ${quoted(id)}, or it belongs to another agent.`);
 }
 
@@ -189,6 +211,11 @@ function checkAsking(context: ConnectionContext, client: TaskClient, to: string)
   checkNodes(context.cluster.olderNodes, 'tasks');
 }
 
+function checkFeature({ cluster }: ConnectionContext, call: TaskCall | ListCall): void {
+  const feature = newFeatureOf(call);
+  if (feature !== null) checkNodes(cluster.notDurable, feature);
+}
+
 function checkNodes([older]: readonly string[], what: string): void {
   if (older !== undefined)
     throw new FlowbusError(
@@ -205,9 +232,8 @@ function adminOf({ admin }: TaskClient, to: string): Caller['admin'] {
 }
 
 /** An admin sees payloads only where it could have received them, as with dead letters. */
-function isHidden({ name, admin }: TaskClient, { asker, parent, worker, to }: TaskRecord): boolean {
-  const isInvolved = (asker === name && parent === null) || worker === name;
-  return admin !== undefined && !isInvolved && !admin.mayRead(topicOfTarget(to));
+function isHidden({ name, admin }: TaskClient, task: TaskRecord): boolean {
+  return admin !== undefined && !isInvolved(name, task) && !admin.mayRead(topicOfTarget(task.to));
 }
 
 /** A live read gets its first answer before any piece. */

@@ -10,19 +10,19 @@ import type {
 } from '../../lib/dead-letter.js';
 import type { MailboxPage, MailboxRemoval } from '../../lib/mailbox.js';
 import type { AdminScope } from '../../lib/security/admin-rights.js';
-import type { Grant } from '../../lib/security/grant.js';
 import type { Identity } from '../../lib/security/identity.js';
+import type { Viewer } from '../../lib/security/rights.js';
 import type { ActivityPage, HeldJobs, Release } from '../../lib/telemetry/activity.js';
 import type { JobPage, JobRemoval, JobState } from '../../lib/telemetry/jobs.js';
 import type { SlowPage } from '../../lib/telemetry/slow-agents.js';
 import type { TapFilter, TapSample } from '../../lib/telemetry/tap.js';
 import type { RouteReport } from '../../lib/topics/route-report.js';
-import type { TaskPage } from '../../lib/wire/task.js';
+import type { TaskDeletion, TaskPage } from '../../lib/wire/task.js';
 import type { NodeMinutes, NodeWindow } from '../telemetry/reading.js';
 import type { PayloadQuery, PayloadReply } from './payload-query.js';
 import type { RecoveryQuery, RecoveryReply } from './recovery-query.js';
 import type { WorkersAnswer, WorkersQuery } from './supervisor-query.js';
-import type { TaskListQuery } from './task-query.js';
+import type { TaskDeleteQuery, TaskListQuery } from './task-query.js';
 
 /** The shard that stores a dead letter, and its number there. Later letters have higher numbers. */
 export interface LetterLocation {
@@ -153,12 +153,6 @@ export function isForPrimary(query: Query): query is PrimaryQuery {
   return isForFigures(query) || query.op === 'recovery';
 }
 
-/** The rights of a client, as plain data: the grants of its token, and those of the rights file. */
-export interface Viewer {
-  readonly agentId: string;
-  readonly sources: readonly (readonly Grant[])[];
-}
-
 /** Asks who would get a message. With a viewer, a shard answers as if the receivers hidden from it did not exist. */
 export type RouteQuery = { op: 'route'; topic: string; viewer?: Viewer | undefined };
 
@@ -180,6 +174,7 @@ export type Query =
   | MoveAgentQuery
   | TapQuery
   | TaskListQuery
+  | TaskDeleteQuery
   | PayloadQuery
   | RouteQuery;
 
@@ -204,6 +199,7 @@ export type Answer =
   | { op: 'history'; nodes: NodeMinutes[]; missing: string[] }
   | { op: 'route'; report: RouteReport }
   | { op: 'task-list'; page: TaskPage }
+  | { op: 'task-delete'; deletion: TaskDeletion }
   | PayloadReply
   | RecoveryReply
   | { op: 'passed' }

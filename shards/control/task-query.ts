@@ -1,6 +1,7 @@
 /** A call on its way to the home of a task, and a list on its way to all shards. */
 import { FlowbusError } from '../../lib/errors.js';
 import type { AdminScope } from '../../lib/security/admin-rights.js';
+import type { Viewer } from '../../lib/security/rights.js';
 import type { ListCall, PiecesCall, TaskAnswer, TaskCall } from '../../lib/wire/task.js';
 
 /** The door vouches for all of this. */
@@ -14,6 +15,7 @@ export interface Caller {
     readonly depth: number;
     readonly round?: number | undefined;
     readonly isDurable?: true | undefined;
+    readonly createdAt?: number | undefined;
   };
   /** The home of these subtasks reads their parent. They have ended, or ask a question. */
   readonly news?: readonly string[] | undefined;
@@ -53,8 +55,17 @@ export interface TaskListQuery extends Omit<ListCall, 'call'> {
   /** Leaves out subtasks, and the tasks of other askers. Null for an admin. */
   readonly owner: string | null;
   readonly scope?: AdminScope | undefined;
+  /** An admin that searches errors finds only those that these rights let it read. */
+  readonly reader?: Viewer | undefined;
   /** A page ends with the record that reaches this many bytes. */
   readonly room: number;
+}
+
+/** Deletes finished tasks of one mailbox. Without `createdAt`, it means all tasks that have had the address. */
+export interface TaskDeleteQuery {
+  readonly op: 'task-delete';
+  readonly mailbox: string;
+  readonly tasks: readonly { readonly address: string; readonly createdAt?: number | undefined }[];
 }
 
 export function replyWith(work: Promise<TaskAnswer>, reply: Reply): void {

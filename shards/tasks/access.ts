@@ -13,6 +13,11 @@ export function owns({ name, parent }: Caller, record: TaskRecord): boolean {
     : record.parent === parent?.address;
 }
 
+/** Such an admin sees the task's payloads and error, whatever topics it may receive. */
+export function isInvolved(name: string, { asker, parent, worker }: TaskRecord): boolean {
+  return (asker === name && parent === null) || worker === name;
+}
+
 /** A foreign task seems not to exist, so that nobody learns the ids of others. */
 export function find(book: Book, caller: Caller, address: string, action: 'read' | 'change'): Task {
   const task = book.byAddress.get(address);

@@ -72,6 +72,7 @@ export function ask(book: Book, caller: Caller, call: AskCall, reply: Reply): vo
     deadlineAt: deadline === undefined ? null : now + deadline,
     error: null,
     suspended: undefined,
+    labels: call.labels,
   };
   whenSafe(
     book,

@@ -134,6 +134,7 @@ export function transition(head: Head, event: TaskEvent, at: number): Head | Ref
     deadlineAt: before.deadlineAt,
     error: kind === 'failed' ? shortFailure(event.failure!) : null,
     suspended: phase === state ? undefined : suspensionAfter(before, event, at),
+    labels: before.labels,
   };
   const { round, parentRound, hasDurableParent } = head;
   if (kind === 'retry') return { task, round: (round ?? 0) + 1, parentRound, hasDurableParent };

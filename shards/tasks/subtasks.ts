@@ -3,6 +3,7 @@
  * for the parent. It records each child before it asks for it, and so can end all children without the worker.
  */
 import { FlowbusError } from '../../lib/errors.js';
+import { exceedsLabelsLimit, LABELS_LIMIT, type Labels } from '../../lib/wire/labels.js';
 import {
   type AskCall,
   type ChildLink,
@@ -56,13 +57,14 @@ export class Subtasks {
 
   /** `held` gives the parent, or throws if its attempt is over. */
   async #ask(book: Book, held: () => Task, query: TaskQuery, call: AskCall): Promise<TaskAnswer> {
+    const labels = labelsOfChild(held().record, call);
     const child = await this.#record(book, held(), call);
     const parent = held();
     const left = parent.findJob()!.followClock(book.home.clockShift).deadline - book.now;
     const least = Math.max(1, Math.ceil(Math.min(left, call.deadline ?? Number.POSITIVE_INFINITY)));
     const deadline = Number.isFinite(least) ? least : undefined;
     try {
-      return await answerOf(this.#forward, { ...query, call: { ...call, deadline } });
+      return await answerOf(this.#forward, { ...query, call: { ...call, deadline, labels } });
     } finally {
       // A cancel may have overtaken the ask.
       if (hasGivenUp(parent)) void this.#cancel(parent, child.address);
@@ -163,6 +165,17 @@ export class Subtasks {
   }
 }
 
+function labelsOfChild(parent: TaskRecord, { id, labels: own }: AskCall): Labels | undefined {
+  if (parent.labels === undefined) return own;
+  const labels = { ...parent.labels, ...own };
+  if (exceedsLabelsLimit(labels))
+    throw new FlowbusError(
+      'BAD_OPTION',
+      `The subtask ${id} may have ${LABELS_LIMIT}, and those of its parent count too.`,
+    );
+  return labels;
+}
+
 async function forEachChild(parent: Task, visit: (address: string) => Promise<void>): Promise<void> {
   const children = parent.steps.all
     .filter(({ kind }) => kind === 'child')
@@ -217,6 +230,6 @@ function hasGivenUp({ safe, home }: Task): boolean {
   return (safe !== null && canRunAgain(safe.state)) || home.isShut;
 }
 
-function callerFor({ record: { address, depth }, head }: Task, name: string): Caller {
-  return { name, parent: { address, depth, round: head.round, isDurable: head.isDurable } };
+function callerFor({ record: { address, depth, createdAt }, head }: Task, name: string): Caller {
+  return { name, parent: { address, depth, createdAt, round: head.round, isDurable: head.isDurable } };
 }

@@ -151,11 +151,18 @@ export const C = {
   secretsFailing: 131,
   certificateFailing: 132,
   tasksSuspended: 133,
+  archiveTasks: 134,
+  archiveBytes: 135,
+  archiveLimit: 136,
+  archiveUncopied: 137,
+  evictedRead: 138,
+  evictedUnread: 139,
+  tasksUnarchived: 140,
 } as const;
 export type CounterName = keyof typeof C;
 
 /** Raise this in steps of eight, so that not every new counter moves the layout. */
-export const COUNTER_CELLS = 136;
+export const COUNTER_CELLS = 144;
 
 export interface MetricEntry {
   /** A gauge is reset when its process restarts. A counter continues. */
@@ -200,6 +207,7 @@ function reloadFailing(file: string): MetricEntry {
 }
 
 const OPEN_TASKS = 'Tasks that have not ended, by state.';
+const EVICTED_TASKS = 'Archived tasks that were deleted before archiveAge, to make room.';
 const ENDED_TASKS = 'Tasks that have ended, by state.';
 const DROPPED = 'Dead letters dropped because of the size or age limit.';
 const ROUTED = 'Frames routed, by their number of destinations (local sessions and other workers).';
@@ -339,7 +347,23 @@ export const METRICS: Readonly<Record<CounterName, MetricEntry>> = {
     'tasks_suspended',
     'Durable tasks that wait without a worker. They also count as waiting or asking.',
   ),
-  tasksFinished: gauge('task_records', 'Finished tasks whose records are kept.'),
+  tasksFinished: gauge('task_records', 'Finished tasks whose records are kept, in memory or on disk.'),
+  archiveTasks: gauge('archive_tasks', 'Finished tasks on disk, copies included.'),
+  archiveBytes: gauge('archive_bytes', 'Bytes of the finished tasks on disk.'),
+  archiveLimit: gauge(
+    'archive_limit_bytes',
+    'The smaller of archiveSize and half of the disk space that the archive could have.',
+  ),
+  archiveUncopied: gauge(
+    'archive_uncopied_mailboxes',
+    'Mailboxes whose copy may lack some of their archived tasks.',
+  ),
+  evictedRead: counter('archive_evicted', EVICTED_TASKS, { result: 'read' }),
+  evictedUnread: counter('archive_evicted', EVICTED_TASKS, { result: 'unread' }),
+  tasksUnarchived: counter(
+    'archive_lost',
+    'Finished tasks that were dropped because the archive could not store them.',
+  ),
   tasksAsked: counter('tasks_asked', 'New tasks that were stored.'),
   tasksDone: counter('tasks_ended', ENDED_TASKS, { state: 'done' }),
   tasksFailed: counter('tasks_ended', ENDED_TASKS, { state: 'failed' }),

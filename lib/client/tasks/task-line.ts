@@ -12,7 +12,7 @@ import {
   isMailboxLimit,
   type ListCall,
   MAX_READ_WAIT,
-  needsDurable,
+  newFeatureOf,
   type Piece,
   TASK_MARGIN,
   type TaskAnswer,
@@ -168,7 +168,7 @@ export class TaskLine {
 
   /** Throws BROKER_TOO_OLD if the connection has a broker that lacks durable tasks. Its abilities must be known. */
   checkDurable(): void {
-    if (this.#link?.can(Ability.durableTasks) === false) throw tooOldForDurable();
+    if (this.#link?.can(Ability.durableTasks) === false) throw tooOldFor('durable tasks');
   }
 
   /** `to` is the mailbox of the piece's task. Without a connection the piece is dropped. */
@@ -389,8 +389,8 @@ export class TaskLine {
     const { window } = open;
     if ((abilities & Ability.tasks) === 0)
       open.reject(new FlowbusError('BROKER_TOO_OLD', 'The broker is too old for tasks. Upgrade it.'));
-    else if (needsDurable(open.call) && (abilities & Ability.durableTasks) === 0)
-      open.reject(tooOldForDurable());
+    else if ((abilities & Ability.durableTasks) === 0 && newFeatureOf(open.call) !== null)
+      open.reject(tooOldFor(newFeatureOf(open.call)!));
     else if (this.#isAwaited(open)) {
       const ref = this.#nextRef();
       const call = asOfNow(open);
@@ -480,8 +480,8 @@ function joined(frames: readonly Uint8Array[], size: number): Uint8Array {
   return batch;
 }
 
-function tooOldForDurable(): FlowbusError {
-  return new FlowbusError('BROKER_TOO_OLD', 'The broker is too old for durable tasks. Upgrade it.');
+function tooOldFor(feature: string): FlowbusError {
+  return new FlowbusError('BROKER_TOO_OLD', `The broker is too old for ${feature}. Upgrade it.`);
 }
 
 function abortedBy({ reason }: AbortSignal): FlowbusError {

@@ -1,10 +1,10 @@
 import assert from 'node:assert/strict';
+import type { Viewer } from '../../../../lib/security/rights.js';
 import { Ability } from '../../../../lib/wire/flow.js';
 import { expectAnswer } from '../../../../shards/admin/answers.js';
 import { shorten } from '../../../../shards/admin/route-reports.js';
 import { searchRoute } from '../../../../shards/admin/route-search.js';
 import type { LinkedNode } from '../../../../shards/cluster/linked-node.js';
-import type { Viewer } from '../../../../shards/control/query.js';
 import { Cluster, type Node } from '../cluster.js';
 
 describe('two nodes', () => {

@@ -1,0 +1,34 @@
+/** The labels of a task, by which lists find it. Browsers load this file, so it must not import from Node. */
+import type { Fields } from './fields.js';
+import { utf8Size } from './text.js';
+
+export type Labels = Readonly<Record<string, string>>;
+
+const MAX_LABELS = 8;
+/** Each message of a task repeats its labels, within `TASK_MARGIN`. */
+const MAX_JSON = 512;
+const NAME = /^[A-Za-z0-9][\w.-]{0,62}$/;
+const VALUE = /^[^\p{Cc}\p{Cs}]+$/u;
+
+export const LABELS_LIMIT = `at most ${MAX_LABELS} labels, of ${MAX_JSON} bytes as JSON`;
+
+export function exceedsLabelsLimit(labels: Labels): boolean {
+  return Object.keys(labels).length > MAX_LABELS || utf8Size(JSON.stringify(labels)) > MAX_JSON;
+}
+
+/** Undefined if there are none. */
+export function labelsFrom(f: Fields): Labels | undefined {
+  const given = f.any('labels') ?? undefined;
+  if (given === undefined) return undefined;
+  if (typeof given !== 'object' || Symbol.iterator in given) f.refuse('labels', 'an object of texts');
+  const entries = Object.entries(given);
+  for (const [name, value] of entries) {
+    if (!NAME.test(name))
+      f.refuse('labels', 'named with a letter or digit, then up to 62 of these and "_", "-" or "."');
+    if (typeof value !== 'string' || !VALUE.test(value))
+      f.refuse('labels', `texts without control characters and not empty, unlike "${name}"`);
+  }
+  const labels = Object.fromEntries(entries);
+  if (exceedsLabelsLimit(labels)) f.refuse('labels', LABELS_LIMIT);
+  return entries.length === 0 ? undefined : labels;
+}
