@@ -7,6 +7,7 @@ import type { Retirement, RetirementChange } from '../lib/mesh.js';
 import type { BreakerChange } from '../lib/wire/control.js';
 import type { Recall } from '../lib/wire/delivery.js';
 import { Flag } from '../lib/wire/frame.js';
+import { expectAnswer } from './admin/answers.js';
 import { ClusterQuery } from './admin/cluster-query.js';
 import { ClusterView } from './admin/cluster-view.js';
 import { DeadLetterAdmin } from './admin/dead-letter-admin.js';
@@ -14,6 +15,7 @@ import { Emergency } from './admin/emergency.js';
 import { MailboxAdmin } from './admin/mailbox-admin.js';
 import { Obedience } from './admin/obedience.js';
 import { Sessions } from './agents/sessions.js';
+import { Archive } from './archive/archive.js';
 import { Publishing } from './connections/publishing.js';
 import type { Leaving } from './control/leaving.js';
 import type { MailboxNotice } from './control/mailbox-notice.js';
@@ -98,6 +100,7 @@ export class Shard implements ExchangeHost, MailboxHost, ShardParts {
   readonly table: MailboxTable;
   readonly mailboxes: Mailboxes;
   readonly payloads: Payloads;
+  readonly archive = new Archive();
   readonly tasks: Tasks;
   readonly taskRouter: TaskRouter;
   readonly assured: Assured;
@@ -212,12 +215,26 @@ export class Shard implements ExchangeHost, MailboxHost, ShardParts {
     );
     const numbers = boot.numbers ?? new NumbersInMemory();
     this.payloads = new Payloads(this, numbers, config);
-    this.tasks = new Tasks(
+    this.cluster = new ClusterView(
       this.exchange,
-      this.table,
-      this.mailboxes.writer,
-      this.payloads.keeper,
-      (query, reply) => this.taskRouter.call(query, reply),
+      workers > config.shards ? config.shards : null,
+      config.replicas,
+    );
+    this.tasks = new Tasks(
+      {
+        exchange: this.exchange,
+        table: this.table,
+        writer: this.mailboxes.writer,
+        keeper: this.payloads.keeper,
+        archive: this.archive,
+        cluster: this.cluster,
+        forward: (query, reply) => this.taskRouter.call(query, reply),
+        askNode: async (other, query) =>
+          expectAnswer(
+            await this.queries.one(other, query),
+            query.op === 'archive-offer' ? 'archive-wanted' : 'passed',
+          ),
+      },
       config,
     );
     const sessionOf = (number: number) => this.sessions.byNumber(number);
@@ -232,11 +249,6 @@ export class Shard implements ExchangeHost, MailboxHost, ShardParts {
     this.consuming = new Consuming(this.exchange, this.interest, this.table, this.mailboxes, sessionOf);
     this.delivery = new Delivery(this.exchange, this.mailboxes, sessionOf);
     this.sessions.onUnread = (session) => this.delivery.renewAll(session);
-    this.cluster = new ClusterView(
-      this.exchange,
-      workers > config.shards ? config.shards : null,
-      config.replicas,
-    );
     this.barrier = new SubscriptionBarrier(this.exchange, this.interest, (home) =>
       this.queries.one(home, { op: 'barrier' }),
     );
@@ -284,6 +296,7 @@ export class Shard implements ExchangeHost, MailboxHost, ShardParts {
       onProgress(recovered);
     });
     const messages = this.mailboxes.open({ budget: this.exchange.settings.budget, ...settings }, progress);
+    this.tasks.isRecovered = true;
     counters[C.journalUnread] = 0;
     return messages;
   }
@@ -445,6 +458,7 @@ export class Shard implements ExchangeHost, MailboxHost, ShardParts {
     this.mailboxes.relocation.replication?.passLeases();
     this.exchange.endTurn();
     this.mailboxes.close();
+    this.archive.close();
     if (this.mailboxes.letters.size > 0) return;
     this.exchange.gateway?.tell(encodeControlMessage({ t: 'no-letters' }));
     this.exchange.endTurn();

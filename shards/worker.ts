@@ -6,6 +6,7 @@ import { FlowbusError } from '../lib/errors.js';
 import { createLogger, type Logger } from '../lib/telemetry/log.js';
 import type { BreakerChange } from '../lib/wire/control.js';
 import { SlowWatch } from './agents/slow-watch.js';
+import { inThread } from './archive/store-thread.js';
 import type { ConnectionContext } from './connections/context.js';
 import type { ShardServer } from './connections/http/server.js';
 import type { WebSocketAcceptor } from './connections/websocket.js';
@@ -249,6 +250,11 @@ class Worker {
         { slot, path, bytes },
         'a part of a journal cannot be read: a torn write, or a damaged disk',
       );
+    this.#shard.archive.open({
+      dataDir,
+      log: this.#log,
+      runner: inThread({ dataDir, flushes: fsync !== 'never' }),
+    });
     const settings = { dir: journalDir(dataDir, slot), fsync, maxBytes, cutOff };
     const messages = this.#shard.recover(settings, (recovered) => {
       // The primary would take a long silence for a failed start.
@@ -406,7 +412,10 @@ class Worker {
       return;
     }
     const done = (): void => this.#channel.drained();
-    this.#resources.close().then(done, done);
+    this.#shard.archive
+      .idle()
+      .then(() => this.#resources.close())
+      .then(done, done);
   }
 }
 

@@ -12,6 +12,7 @@ import type { SlowAgent } from '../../lib/telemetry/slow-agents.js';
 import { LIMIT_AT_HELLO } from '../agents/earlier-input.js';
 import { askToMove } from '../agents/moves.js';
 import type { Sessions } from '../agents/sessions.js';
+import { isForArchive } from '../control/archive-query.js';
 import { encodeControlMessage } from '../control/messages.js';
 import { isForPayloads, type PayloadQuery, type PayloadReply } from '../control/payload-query.js';
 import { freshRef, PendingRequests } from '../control/pending-requests.js';
@@ -269,8 +270,9 @@ export class ClusterQuery {
     try {
       if (isForPayloads(query)) return await this.#payloads.answer(query);
       if (!this.#mailboxes.isOpen) throw new FlowbusError('NO_JOURNAL');
-      if (query.op === 'task-list') return { op: 'task-list', page: await this.#tasks.list(query) };
-      if (query.op === 'task-delete') throw new FlowbusError('MAILBOX_UNAVAILABLE');
+      if (query.op === 'task-list') return { op: 'task-list', page: await this.#tasks.history.list(query) };
+      if (query.op === 'task-delete') return { op: 'task-delete', deletion: await this.#tasks.delete(query) };
+      if (isForArchive(query)) return await this.#tasks.history.answer(query);
       return await (isForMailboxes(query)
         ? this.#mailboxAnswers.answer(query)
         : this.#letterAnswers.answer(query));
@@ -289,7 +291,7 @@ export class ClusterQuery {
 
   /** Answers from the data of this whole node. */
   async #ofNode(query: Query): Promise<Answer> {
-    if (isForPrimary(query) || query.op === 'barrier') return this.#own(query);
+    if (isForPrimary(query) || isForArchive(query) || query.op === 'barrier') return this.#own(query);
     const { settings, sleepers } = this.#exchange;
     const { shards, node } = settings;
     const slots = Array.from({ length: shards }, (_, slot) => slot).filter((slot) => !sleepers.has(slot));

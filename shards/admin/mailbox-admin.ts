@@ -242,12 +242,13 @@ export class MailboxAnswers {
         'MAILBOX_IN_USE',
         `The mailbox ${name} holds messages (${mailbox.jobs}). Use force to purge them.`,
       );
-    if (mailbox.messages > 0 && !force)
+    const { relocation, letters, tasks } = this.#mailboxes;
+    if ((mailbox.messages > 0 || tasks.history.has(home)) && !force)
       throw new FlowbusError(
         'MAILBOX_IN_USE',
         `The mailbox ${name} keeps the results of finished tasks. Use force to purge them.`,
       );
-    const { relocation, letters } = this.#mailboxes;
+    const purging = tasks.history.purge(home);
     relocation.shut(home);
     // The mailbox may hold the only copy of a dead letter. If so, it closes once the letters are on disk.
     const closes = letters.unsafe === 0;
@@ -255,7 +256,7 @@ export class MailboxAnswers {
     const purged = await this.#exchange.chores.run('purging a mailbox', home.purge(closes));
     this.#mailboxes.turn();
     this.#exchange.counters[C.mailboxPurged] += purged;
-    await this.#interest.settled();
+    await Promise.all([purging, this.#interest.settled()]);
     return { op: 'removed', removal: { name, purged } };
   }
 }

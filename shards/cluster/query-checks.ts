@@ -61,7 +61,7 @@ import {
   text,
 } from './shape.js';
 import { workersAnswer, workersQuery } from './supervisor-checks.js';
-import { taskAnswer, taskListQuery, taskPage, taskQuery } from './task-checks.js';
+import { ARCHIVE_QUERIES, taskAnswer, taskListQuery, taskPage, taskQuery } from './task-checks.js';
 
 /** Nodes before 0.2.0 send the calls of tasks this way too, see task-relay.ts. */
 export interface QueryBody {
@@ -263,6 +263,7 @@ const QUERIES: { readonly [Op in Query['op'] | 'task']: Check } = {
   }),
   tasks: shape({ agents: orNull(list(text)), withIdle: orNothing(flag) }),
   ...PAYLOAD_QUERIES,
+  ...ARCHIVE_QUERIES,
   task: taskQuery(long),
   'task-list': taskListQuery(scope, viewer),
   'task-delete': shape({ mailbox: text, tasks: list(shape({ address: text, createdAt: orNothing(count) })) }),
@@ -320,6 +321,7 @@ const ANSWERS: { readonly [Op in Answer['op'] | 'task']: Check } = {
   task: shape({ answer: taskAnswer(long) }),
   'task-list': shape({ page: taskPage }),
   'task-delete': shape({ deletion: shape({ deleted: count, kept: count }) }),
+  'archive-wanted': shape({ wanted: list(count), upTo: count }),
   'agent-moved': shape({ hasLeft: flag }),
   passed: shape({}),
   failed: shape({ code: text, message: long }),

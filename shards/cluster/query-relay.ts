@@ -6,6 +6,7 @@
 import { FlowbusError } from '../../lib/errors.js';
 import { Ability } from '../../lib/wire/flow.js';
 import { failed } from '../admin/answers.js';
+import { isForArchive } from '../control/archive-query.js';
 import { encodeControlMessage } from '../control/messages.js';
 import { isForPayloads } from '../control/payload-query.js';
 import { isForFigures, isForJobs, type Query, type QueryEnvelope } from '../control/query.js';
@@ -162,7 +163,7 @@ function understands({ abilities, status }: LinkedNode, ask: Query): boolean {
   if (ask.op === 'activity' || ask.op === 'tasks' || ask.op === 'release')
     return (abilities & Ability.activity) !== 0;
   if (ask.op === 'task-list') return (abilities & Ability.tasks) !== 0;
-  if (ask.op === 'task-delete') return (abilities & Ability.durableTasks) !== 0;
+  if (ask.op === 'task-delete' || isForArchive(ask)) return (abilities & Ability.durableTasks) !== 0;
   // Large payloads and recovery belong to one release.
   if (isForPayloads(ask) || ask.op === 'recovery') return (abilities & Ability.payloads) !== 0;
   if (ask.op === 'route') return (abilities & Ability.routes) !== 0;

@@ -25,6 +25,7 @@ import {
   type Wait,
   WORKER_STEPS,
 } from '../../lib/wire/task.js';
+import type { ArchiveOffer, ArchivePiece } from '../control/archive-query.js';
 import type { TaskContent, TaskMessage } from '../control/task-messages.js';
 import type { Caller, PiecesQuery, TaskListQuery, TaskQuery } from '../control/task-query.js';
 import {
@@ -245,3 +246,22 @@ export const taskPage = shape<TaskPage>({
   counts: shape(Object.fromEntries(TASK_STATES.map((state) => [state, count]))),
   missing: list(text),
 });
+
+/** The receiver of a batch allocates its length. */
+const batchSize: Check = (value) => count(value) && (value as number) < 2 ** 31;
+
+export const ARCHIVE_QUERIES = {
+  'archive-offer': shape<Omit<ArchiveOffer, 'op'>>({
+    of: text,
+    source: text,
+    versions: list(shape({ address, createdAt: count, steps: count })),
+    upTo: orNothing(count),
+  }),
+  'archive-piece': shape<Omit<ArchivePiece, 'op'>>({
+    batch: text,
+    size: batchSize,
+    length: batchSize,
+    at: count,
+    data: long,
+  }),
+};

@@ -19,6 +19,7 @@ import type { TapFilter, TapSample } from '../../lib/telemetry/tap.js';
 import type { RouteReport } from '../../lib/topics/route-report.js';
 import type { TaskDeletion, TaskPage } from '../../lib/wire/task.js';
 import type { NodeMinutes, NodeWindow } from '../telemetry/reading.js';
+import type { ArchiveQuery, ArchiveWanted } from './archive-query.js';
 import type { PayloadQuery, PayloadReply } from './payload-query.js';
 import type { RecoveryQuery, RecoveryReply } from './recovery-query.js';
 import type { WorkersAnswer, WorkersQuery } from './supervisor-query.js';
@@ -175,6 +176,7 @@ export type Query =
   | TapQuery
   | TaskListQuery
   | TaskDeleteQuery
+  | ArchiveQuery
   | PayloadQuery
   | RouteQuery;
 
@@ -200,6 +202,7 @@ export type Answer =
   | { op: 'route'; report: RouteReport }
   | { op: 'task-list'; page: TaskPage }
   | { op: 'task-delete'; deletion: TaskDeletion }
+  | ArchiveWanted
   | PayloadReply
   | RecoveryReply
   | { op: 'passed' }

@@ -80,3 +80,8 @@ export function refuse(reply: Pick<Reply, 'fail'>, error: unknown): void {
   if (!(error instanceof FlowbusError)) throw error;
   reply.fail(error);
 }
+
+/** For work whose refusal nobody needs to hear. */
+export function ignoreRefusal(error: unknown): undefined {
+  if (!(error instanceof FlowbusError)) throw error;
+}

@@ -23,6 +23,8 @@ export const Format = {
   durable: 3,
   /** Some mailboxes have a placement. An older release would change their home without a vote. */
   placed: 3,
+  /** Some tasks have labels, or are in the archive. An older release would run their ids again. */
+  archived: 3,
 } as const;
 export type Format = (typeof Format)[keyof typeof Format];
 const FORMATS = Object.values(Format).map(String);

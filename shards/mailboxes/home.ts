@@ -121,6 +121,8 @@ export class Home implements MailboxOwner, Destination, MailboxKeeper {
   gauged: number[] | null = null;
   /** See `HomeRecord.isUnserved`. */
   isUnserved = false;
+  /** It had archived tasks when it was due to close. Calls reach those only through it. */
+  keptUntil = 0;
   /** Null until its first large payload. */
   payloads: KeptPayloads | null = null;
   /** It was a copy, and still loads its messages or waits for a vote. No table lists it yet. */
@@ -258,7 +260,9 @@ export class Home implements MailboxOwner, Destination, MailboxKeeper {
   get closesAt(): number {
     const { mailbox, consumers, notice } = this;
     const stays = consumers.size > 0 || this.isRestoring || (mailbox.messages > 0 && notice.kind !== 'group');
-    return stays ? Number.POSITIVE_INFINITY : this.awaySince + mailbox.policy.maxAge;
+    return stays
+      ? Number.POSITIVE_INFINITY
+      : Math.max(this.awaySince + mailbox.policy.maxAge, this.keptUntil);
   }
 
   /** A full, abandoned group misses messages instead of blocking their publishers. */

@@ -4,11 +4,11 @@
  */
 
 import { HEADER_SIZE, OFFSET_TOPIC_LENGTH } from '../../lib/wire/frame.js';
-import { type InParts, infoOf, type PayloadInfo, secretOf } from '../../lib/wire/stand-in.js';
+import { type InParts, infoOf, secretOf } from '../../lib/wire/stand-in.js';
 import { markOf } from '../../lib/wire/task-mark.js';
-import type { Part, Readers } from '../control/payload-query.js';
+import type { Part } from '../control/payload-query.js';
 import type { MailboxEntry } from '../queues/mailbox/mailbox-entry.js';
-import { dataOfPart, placeOfPart } from './part-frames.js';
+import { dataOfPart, type Frame, placeOfPart } from './part-frames.js';
 
 /** Parts wait this long for their stand-in (ms). */
 const UNCLAIMED_TIME = 60_000;
@@ -20,7 +20,7 @@ interface Kept {
   /** The number of messages that name it. A failed task has two for a moment. */
   claims: number;
   /** From the first of these messages. */
-  claim: { readonly info: PayloadInfo; readonly readers: Readers } | null;
+  claim: Omit<Part, 'data'> | null;
   /** Until the first claim, this counts the parts towards their sender's limit `stored`. */
   reservation: Reservation | null;
   /** Somebody has read its last byte. */
@@ -78,7 +78,7 @@ export class KeptPayloads {
     this.#unclaimed.delete(kept);
     setReservation(kept, null);
     kept.claims++;
-    kept.claim ??= { info: infoOf(standIn), readers: readersOf(entry) };
+    kept.claim ??= claimOf(entry, standIn);
   }
 
   /** Releases the reservation when a message claims the parts, or when they leave. */
@@ -157,6 +157,10 @@ export class KeptPayloads {
     return kept === undefined ? null : bytesIn(kept, 0, kept.claim!.info.length);
   }
 
+  partsOf({ offset }: MailboxEntry): MailboxEntry[] {
+    return [...(this.#ofStandIns.get(offset)?.parts.values() ?? [])];
+  }
+
   #keptOf(secret: string): Kept {
     const kept = this.#bySecret.get(secret) ?? {
       secret,
@@ -199,9 +203,15 @@ function bytesIn({ parts }: Kept, from: number, to: number): Uint8Array | null {
 }
 
 /** A subtask belongs to whichever agent works on its parent, so no name or topic covers its readers. */
-function readersOf({ from, topic, bytes, start, end }: MailboxEntry): Readers {
+export function claimOf(
+  { from, topic, bytes, start, end }: Frame & Pick<MailboxEntry, 'from' | 'topic'>,
+  standIn: InParts,
+): Omit<Part, 'data'> {
   const task = markOf(bytes, start, end)?.task;
   const at = start + HEADER_SIZE;
   const text = topic || Buffer.from(bytes.subarray(at, at + bytes[start + OFFSET_TOPIC_LENGTH])).toString();
-  return { topic: task?.parent ? null : text, owner: task?.asker ?? from };
+  return {
+    info: infoOf(standIn),
+    readers: { topic: task?.parent ? null : text, owner: task?.asker ?? from },
+  };
 }

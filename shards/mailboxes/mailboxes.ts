@@ -621,6 +621,8 @@ export class Mailboxes {
     mailbox.liftBans(performance.now());
     if (home.weigh(now) || fullness.check(now)) this.host.onPressure(home.pressure);
     if (home.mayShare) this.#dispatcher.share(home, performance.now());
+    if (wall > home.closesAt && this.tasks.history.has(home))
+      home.keptUntil = wall + mailbox.policy.maxAge / 8;
     if (wall > home.closesAt) this.relocation.shut(home);
     // Close the mailbox only when the letters of its messages are safe.
     if (home.isShut && mailbox.messages === 0 && this.letters.unsafe === 0) this.relocation.movedAway(home);

@@ -16,6 +16,8 @@ import type { FrameWriter } from '../../lib/wire/writer.js';
 import type { MailboxEntry } from '../queues/mailbox/mailbox-entry.js';
 import { BUS_NAME } from '../routing/sender-ids.js';
 
+export type Frame = Pick<MailboxEntry, 'bytes' | 'start' | 'end'>;
+
 /** Its value is the secret, and the offset of the part in its payload (u32). */
 const PART_EXTENSION = 130 as Extension;
 
@@ -36,13 +38,13 @@ export function partFrame(writer: FrameWriter, secret: string, offset: number, d
 }
 
 /** The secret of a part's payload, and the part's offset in it. */
-export function placeOfPart({ bytes, start, end }: MailboxEntry): { secret: string; at: number } {
+export function placeOfPart({ bytes, start, end }: Frame): { secret: string; at: number } {
   const value = findExtension(bytes, start, end, PART_EXTENSION);
   const secret = String.fromCharCode(...bytes.subarray(value, value + SECRET_SIZE));
   return { secret, at: readU32(bytes, value + SECRET_SIZE) };
 }
 
-export function dataOfPart({ bytes, start, end }: MailboxEntry): Uint8Array {
+export function dataOfPart({ bytes, start, end }: Frame): Uint8Array {
   return bytes.subarray(end - readU32(bytes, start + OFFSET_PAYLOAD_SIZE), end);
 }
 
@@ -66,11 +68,7 @@ export function isOfDurableAttempt(b: Uint8Array, start: number, end: number): b
 }
 
 /** The stand-in of a message whose payload is in parts, or null. */
-export function inPartsOf({
-  bytes,
-  start,
-  end,
-}: Pick<MailboxEntry, 'bytes' | 'start' | 'end'>): InParts | null {
+export function inPartsOf({ bytes, start, end }: Frame): InParts | null {
   const standIn = standInOf(bytes, start, end);
   return standIn?.address === undefined ? null : standIn;
 }

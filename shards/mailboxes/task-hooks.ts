@@ -17,7 +17,17 @@ export interface BegunJob {
 /** How a lease has ended. If it has `failed`, the job's last attempt says why. A `released` job was given back. */
 export type LeaseEnd = 'failed' | 'lost' | 'released';
 
+/** The finished tasks that have left their mailbox for the archive. */
+export interface HistoryHooks {
+  has(home: Home): boolean;
+  /** False while the copy's node may lack some of them. */
+  mayHandOver(home: Home): boolean;
+  /** Deletes them on all nodes. Call this before the mailbox is shut. */
+  purge(home: Home): Promise<void>;
+}
+
 export interface TaskHooks {
+  readonly history: HistoryHooks;
   /** False if the mailbox has never had a task. */
   has(home: Home): boolean;
   /** A job or a kept message of a task has entered the mailbox. */

@@ -14,6 +14,8 @@ import { AGENT_PREFIX, isAddress, publishProblem, REPLY_PREFIX } from '../../lib
 import { type Audience, partSizeOf } from '../../lib/wire/payload-calls.js';
 import { type InParts, readAddress, secretOf } from '../../lib/wire/stand-in.js';
 import type { Sessions } from '../agents/sessions.js';
+import type { Archive } from '../archive/archive.js';
+import { readPart } from '../archive/lookups.js';
 import {
   type KeepQuery,
   type Part,
@@ -23,6 +25,7 @@ import {
   subscribersReply,
   UNKNOWN_READER,
 } from '../control/payload-query.js';
+import { ignoreRefusal } from '../control/task-query.js';
 import { mailboxesOf } from '../mailboxes/mailbox-ref.js';
 import type { MailboxTable } from '../mailboxes/mailbox-table.js';
 import type { Mailboxes } from '../mailboxes/mailboxes.js';
@@ -45,6 +48,7 @@ interface PayloadHost {
   readonly sessions: Sessions;
   readonly table: MailboxTable;
   readonly mailboxes: Mailboxes;
+  readonly archive: Archive;
   readonly emergency: { admitAssured(lane: number): void };
   readonly cluster: { readonly olderNodes: readonly string[] };
   /** Asks the home of the query's mailbox, else `node`, else all nodes. Rejects with the error of the answer. */
@@ -202,7 +206,8 @@ export class Payloads {
   #readHere(query: PartQuery): Part {
     const { secret, offset, length } = query;
     const ref = 'mailbox' in query ? this.#host.table.named(query.mailbox) : null;
-    const part = (ref === null ? this.pool : ref?.home?.payloads)?.read(secret, offset, length);
+    const inMemory = (ref === null ? this.pool : ref?.home?.payloads)?.read(secret, offset, length);
+    const part = inMemory ?? (ref?.home && this.#host.archive.read(readPart, secret, offset, length));
     if (part) return part;
     const isMoving = ref !== null && (ref?.home == null || ref.rival !== null);
     throw new FlowbusError(isMoving ? 'MAILBOX_UNAVAILABLE' : 'PAYLOAD_GONE');
@@ -219,8 +224,4 @@ export class Payloads {
       if (!isFull || source !== undefined || !home.isAbandoned(this.#host.exchange.wall.now())) throw error;
     }
   }
-}
-
-function ignoreRefusal(error: unknown): undefined {
-  if (!(error instanceof FlowbusError)) throw error;
 }

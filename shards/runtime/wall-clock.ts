@@ -38,6 +38,13 @@ export class WallClock {
     return Math.abs(time - expected) < LEAST ? time : Math.floor(expected);
   }
 
+  /** What this clock showed `age` ms ago, for stored times that no jump shifts. A jump must not make them seem older. */
+  ago(age: number): number {
+    const time = this.now() - age;
+    const { before = 0, by = 0 } = this.lastChange ?? {};
+    return by > 0 && time < before + by ? time - by : time;
+  }
+
   /** Adopts the system clock, and returns its jump since the last call or null. Call it periodically. */
   follow(): ClockChange | null {
     // The estimate from `now` may lag behind the last times that the system clock gave.

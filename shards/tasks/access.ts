@@ -20,7 +20,7 @@ export function isInvolved(name: string, { asker, parent, worker }: TaskRecord):
 
 /** A foreign task seems not to exist, so that nobody learns the ids of others. */
 export function find(book: Book, caller: Caller, address: string, action: 'read' | 'change'): Task {
-  const task = book.byAddress.get(address);
+  const task = book.find(address);
   if (task === undefined || !isAllowed(caller, task.record, action)) throw new FlowbusError('UNKNOWN_TASK');
   return task;
 }
@@ -37,7 +37,7 @@ export function isHeldBy(task: Task, { name }: Caller, run: string): boolean {
 
 /** Throws TASK_LOST unless the attempt `run` of the caller has the task. */
 export function findHeld(book: Book, caller: Caller, address: string, run: string): Task {
-  const task = book.byAddress.get(address);
+  const task = book.find(address);
   if (task === undefined || !isHeldBy(task, caller, run))
     throw lost(task?.record.worker === caller.name ? task : undefined);
   return task;

@@ -15,9 +15,11 @@ import type { MailboxEntry } from '../queues/mailbox/mailbox-entry.js';
 import type { Exchange } from '../routing/exchange.js';
 import { BUS_NAME } from '../routing/sender-ids.js';
 import { C } from '../telemetry/counters.js';
+import type { ArchivedTasks } from './archived.js';
+import type { Archiver } from './archiver.js';
 import type { Finished } from './finished.js';
 import { type Head, isRunning, type TaskEvent, transition } from './life.js';
-import { type Input, inputOf, jsonBody, type Mark, type TaskFrames } from './messages.js';
+import { headOf, type Input, inputOf, jsonBody, type Mark, type TaskFrames } from './messages.js';
 import { Rolls } from './roll.js';
 import { roomOf } from './step-room.js';
 import type { StreamRoom } from './steps.js';
@@ -31,6 +33,7 @@ export interface Library {
   readonly writer: MailboxWriter;
   readonly frames: TaskFrames;
   readonly finished: Finished;
+  readonly history: { readonly archiver: Archiver; readonly archived: ArchivedTasks };
   readonly watchers: Watchers;
   /** The open tasks with a deadline. Its times leave out clock changes. */
   readonly deadlines: DeadlineHeap<Task>;
@@ -66,6 +69,9 @@ export class Book {
   readonly clock = new WorkClock();
   /** By offset: the messages that have not entered the mailbox yet. */
   readonly #writing = new CountedMap<number, Write>();
+  /** By address: the tasks that are coming back from the archive. By offset: their messages, once these have entered. */
+  readonly #returning = new Map<string, Promise<void>>();
+  readonly #returned = new Map<number, MailboxEntry | null>();
   readonly #library: Library;
 
   constructor(home: Home, library: Library) {
@@ -79,6 +85,19 @@ export class Book {
 
   get watchers(): Watchers {
     return this.#library.watchers;
+  }
+
+  /** The newest task with this address, in memory or in the archive. */
+  find(address: string): Task | undefined {
+    return this.byAddress.get(address) ?? this.#library.history.archived.find(this.home, address);
+  }
+
+  /** Like `find`, but not a task whose id makes a new one by now. */
+  findById(address: string, parentCreatedAt: number | undefined): Task | undefined {
+    return (
+      this.byAddress.get(address) ??
+      this.#library.history.archived.findById(this.home, address, parentCreatedAt)
+    );
   }
 
   // Writing. Each method throws before it changes anything.
@@ -108,6 +127,9 @@ export class Book {
   create(head: Head, input: Input): Task {
     const frame = this.#library.frames.job(head, input);
     this.#checkJob(head, frame);
+    if (this.#returning.has(head.task.address)) throw new FlowbusError('MAILBOX_UNAVAILABLE');
+    if (head.task.labels && !this.#library.writer.tryRaiseFormat(Format.archived))
+      throw new FlowbusError('JOURNAL_FULL');
     const task = new Task(this.home, head);
     this.byAddress.set(head.task.address, task);
     this.#store(task, head, frame, input.deadline);
@@ -186,6 +208,44 @@ export class Book {
     this.#store(task, next, job, input.deadline);
   }
 
+  /** Writes the messages of an archived task back, so that it can run again. Rejects like the write of a job. */
+  bringBack(task: Task): Promise<void> {
+    const { address } = task.record;
+    if (!this.#returning.has(address))
+      this.#returning.set(
+        address,
+        this.#writeBack(task).finally(() => this.#returning.delete(address)),
+      );
+    return this.#returning.get(address)!;
+  }
+
+  async #writeBack(archived: Task): Promise<void> {
+    const { home } = this;
+    const { writer, history, exchange } = this.#library;
+    const frames = await history.archived.framesOf(archived);
+    exchange.tick();
+    this.#check(
+      frames.reduce((sum, { length }) => sum + length, 0),
+      'job',
+    );
+    const first = home.mailbox.nextOffset;
+    const store = (frame: Uint8Array, i: number): Promise<ErrorCode | null> => {
+      this.#returned.set(first + i, null);
+      return new Promise((resolve) => writer.storeOwn(home, BUS_NAME, frame, 0, resolve));
+    };
+    const code = (await Promise.all(frames.map(store))).find((one) => one !== null);
+    const isClosed = home.isOutranked || home.isShut;
+    // The book learns of all steps in one turn, or a reader would see the task as open.
+    for (let offset = first; offset < first + frames.length; offset++) {
+      const entry = this.#returned.get(offset);
+      this.#returned.delete(offset);
+      if (entry && !isClosed && (code || !this.#adopt(entry, false))) home.remove(entry);
+    }
+    const task = this.byAddress.get(archived.record.address);
+    if (code || task === undefined) throw new FlowbusError(code ?? 'MAILBOX_UNAVAILABLE');
+    history.archiver.inBoth.add(task);
+  }
+
   /** See `Finished.keepForParent`. */
   keepForParent(child: Task): void {
     this.#library.finished.keepForParent(child);
@@ -193,6 +253,10 @@ export class Book {
 
   /** Notes that the asker has the result. If the note cannot be stored, the task counts as unread after a restart. */
   markRead(task: Task): void {
+    if (task.row !== null) {
+      if (!task.isRead) this.#library.history.archived.markRead(task.row);
+      return;
+    }
     this.#library.finished.hold(task);
     // A watcher must not change its task.
     if (!task.isRead) queueMicrotask(() => this.#storeSeen(task));
@@ -265,10 +329,12 @@ export class Book {
 
   // Messages that enter the mailbox.
 
-  entered(entry: MailboxEntry): void {
+  /** `isRestored`: the message was in this mailbox before a restart or a takeover. */
+  entered(entry: MailboxEntry, isRestored: boolean): void {
     const write = this.#writing.get(entry.offset);
     if (write === undefined) {
-      if (!this.#adopt(entry)) this.home.remove(entry);
+      if (this.#returned.has(entry.offset)) this.#returned.set(entry.offset, entry);
+      else if (!this.#adopt(entry, !isRestored)) this.home.remove(entry);
       return;
     }
     this.#writing.delete(entry.offset);
@@ -281,9 +347,9 @@ export class Book {
    * Indexes a message from the journal, from a copy or from another home. Returns false if it adds nothing. A node
    * that comes back after a takeover sends all that it had.
    */
-  #adopt(entry: MailboxEntry): boolean {
+  #adopt(entry: MailboxEntry, isMerged: boolean): boolean {
     const mark = markOf<Mark>(entry.bytes, entry.start, entry.end);
-    if (mark === null) return false;
+    if (mark === null || (isMerged && this.#library.history.archived.outdates(mark))) return false;
     const task = this.byAddress.get(mark.task.address) ?? new Task(this.home, headOf(mark));
     if (!isNewTo(task, mark)) return false;
     this.byAddress.set(mark.task.address, task);
@@ -316,7 +382,7 @@ export class Book {
     if (mark.kind === 'input') this.replace(task, 'input', entry);
     else if (mark.kind === 'seen') this.replace(task, 'seen', entry);
     else if (mark.kind !== undefined)
-      for (const old of task.steps.add(entry, mark, this.#roomOf(task))) this.home.remove(old);
+      for (const old of task.steps.add(entry, mark, this.roomOf(task))) this.home.remove(old);
     if (mark.kind === 'retry') this.replace(task, 'seen', null);
     if (!isRunning(mark.task)) task.liveText = null;
     else if (mark.textEnd !== undefined) task.liveText?.stored(mark.textEnd);
@@ -329,7 +395,7 @@ export class Book {
     return !mailbox.hasBytes(mailbox.bytes - mailbox.spareBytes);
   }
 
-  #roomOf({ isOwn, record }: Task): StreamRoom {
+  roomOf({ isOwn, record }: Task): StreamRoom {
     if (!isOwn) return 'ample';
     if (this.#library.writer.isCramped || this.home.storedLimit?.isCramped(record.asker)) return 'cramped';
     return this.#isHalfFull ? 'tight' : 'ample';
@@ -358,6 +424,7 @@ export class Book {
   forget(task: Task): void {
     this.forgetJob(task);
     this.#library.finished.forget(task);
+    this.#library.history.archiver.forget(task);
     this.#gauge(task, -1);
     if (!task.isGone) this.rolls.delete(task);
     this.byAddress.delete(task.record.address);
@@ -365,18 +432,13 @@ export class Book {
     this.watchers.changed(task);
   }
 
-  /** Removes a finished task with its messages. */
+  /** Removes a task with its messages. */
   drop(task: Task): void {
+    const job = task.findJob();
     this.forget(task);
+    if (job !== null) this.home.remove(job);
     for (const entry of task.kept) this.home.remove(entry);
   }
-}
-
-function headOf({ task, run, seq, last, round, parentRound, isDurable, hasDurableParent }: Mark): Head {
-  return { task, run, seq, last, round, parentRound, isDurable, hasDurableParent } satisfies Record<
-    keyof Head,
-    unknown
-  >;
 }
 
 function isNewTo(task: Task, { kind, task: { steps }, round = 0 }: Mark): boolean {

@@ -41,7 +41,7 @@ export function ask(book: Book, caller: Caller, call: AskCall, reply: Reply): vo
   const { name, parent } = caller;
   const { to, id, conversation = null, deadline } = call;
   const address = addressOf(to, parent?.address ?? name, id);
-  const known = book.byAddress.get(address);
+  const known = book.findById(address, parent?.createdAt);
   if (known !== undefined) {
     book.keepForParent(known);
     const runsAgain = isOutdated(known, caller);
@@ -93,10 +93,24 @@ export function neverServed(mailbox: string): FlowbusError {
   );
 }
 
+function knownTo(book: Book, { name, parent }: Caller, { to, id }: AskCall): Task | undefined {
+  return book.findById(addressOf(to, parent?.address ?? name, id), parent?.createdAt);
+}
+
+/** The task that the call would run again, if any. Throws like the call. */
+export function retriedBy(book: Book, caller: Caller, call: AskCall | StepCall): Task | undefined {
+  if (call.call === 'ask') {
+    const known = caller.parent?.round ? knownTo(book, caller, call) : undefined;
+    return known && isOutdated(known, caller) ? known : undefined;
+  }
+  const task = call.kind === 'retry' ? find(book, caller, call.task, 'change') : undefined;
+  return task && canRunAgain(task.record.state) ? task : undefined;
+}
+
 /** Whether the call may store its body. Only then is it worth fetching a large one. Throws like the call. */
 export function mayStore(book: Book, caller: Caller, call: AskCall | StepCall): boolean {
   if (call.call === 'ask') {
-    const known = book.byAddress.get(addressOf(call.to, caller.parent?.address ?? caller.name, call.id));
+    const known = knownTo(book, caller, call);
     return known === undefined ? !caller.isShutOut : isOutdated(known, caller);
   }
   const { kind, question } = call;
@@ -192,7 +206,7 @@ function workerStep(book: Book, caller: Caller, call: StepCall, reply: Reply): v
   const { kind, seq, body, textEnd, checkpoint } = call;
   const run = call.run!;
   const from = caller.name;
-  const known = book.byAddress.get(call.task);
+  const known = book.find(call.task);
   // After a timeout or `fail()`, the handler may still run.
   if (
     kind === 'done' ||

@@ -1,5 +1,6 @@
 /**
- * The finished tasks of a shard, and the order in which they give way: read tasks, then read subtasks of open parents,
+ * The finished tasks in a shard's memory, and when they must give way. Usually archiver.ts then moves them to disk.
+ * While it cannot, they are dropped in this order: read tasks, then read subtasks of open parents,
  * then unread tasks, and the oldest of each first. They give way early enough that no job or task is refused because of
  * them. Two kinds never give way: a large result that its asker is fetching, and a subtask that `isKeptForParent`.
  */
@@ -79,6 +80,7 @@ export class Finished {
   readonly #parents: Parents;
   #messages = 0;
   #bytes = 0;
+  #archived = 0;
 
   /** `maxAge` is in milliseconds. */
   constructor(exchange: Exchange, maxAge: number, forward: Forward) {
@@ -168,8 +170,10 @@ export class Finished {
     this.#gauge();
   }
 
-  /** Call this periodically. */
-  check(): void {
+  /** Call this periodically. The metric of finished tasks includes the `archived` ones. */
+  check(archived: number): void {
+    this.#archived = archived;
+    this.#gauge();
     this.#parents.check();
     for (const [task, until] of this.#held) {
       if (until > this.#exchange.clock) return;
@@ -191,7 +195,8 @@ export class Finished {
   }
 
   #gauge(): void {
-    this.#exchange.counters[C.tasksFinished] = this.#shelved.size + this.#held.size + this.#keptChildren.size;
+    this.#exchange.counters[C.tasksFinished] =
+      this.#archived + this.#shelved.size + this.#held.size + this.#keptChildren.size;
   }
 
   /** The next task that must give way to the limits of its mailbox. There a finished task counts as one message. */

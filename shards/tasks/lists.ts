@@ -1,15 +1,26 @@
-/** Lists the tasks of a shard, and merges the pages of several shards. */
+/** Lists the tasks in a shard's memory, and merges the page with those of the archive and of other shards. */
 
 import { insideOf } from '../../lib/security/admin-rights.js';
-import { TASK_STATES, type TaskPage, type TaskRecord } from '../../lib/wire/task.js';
+import { mayReceive, sourcesOf } from '../../lib/security/rights.js';
+import {
+  TASK_STATES,
+  type TaskFilter,
+  type TaskPage,
+  type TaskRecord,
+  topicOfTarget,
+} from '../../lib/wire/task.js';
+import type { Version } from '../archive/rows.js';
+import { compare, type Matches, type Place, type Search, wordsOf } from '../archive/search.js';
 import type { TaskListQuery } from '../control/task-query.js';
 import type { Steps } from '../queues/chores.js';
 import { partition } from '../queues/partition.js';
+import { isInvolved } from './access.js';
 import { addressOf } from './address.js';
 import type { Book } from './book.js';
-import { compare, noCounts, type Place } from './roll.js';
+import { noCounts } from './roll.js';
 
 const TASKS_PER_STEP = 64;
+const EXACT = ['id', 'asker', 'worker', 'conversation', 'parent'] as const;
 
 /** The part of a book that a list reads. */
 export type ListedBook = Pick<Book, 'rolls'> & {
@@ -19,18 +30,22 @@ export type ListedBook = Pick<Book, 'rolls'> & {
 
 export function* pageOfShard(books: Iterable<ListedBook>, query: TaskListQuery): Steps<TaskPage> {
   const { filter, owner, cursor, limit, scope } = query;
-  const { id, asker, worker, conversation, states = TASK_STATES } = filter;
+  const { states = TASK_STATES, to, history, ...searched } = filter;
+  const { id } = filter;
+  const involvedIn = involvementOf(query);
   const isInside = insideOf(scope);
   const last = cursor === null ? null : placeOf(cursor);
   // No roll has the counts for these filters, so each page looks at all tasks of the roll.
-  const isSearch = (id ?? asker ?? worker ?? conversation) !== undefined;
+  const isSearch = Object.values(searched).some((value) => value !== undefined);
   const counts = noCounts();
   // One record beyond the limit shows that more follow.
   const records: TaskRecord[] = [];
   const isTooOld = (record: TaskRecord): boolean =>
     records.length > limit && compare(record, records[limit]) > 0;
   const look = (record: TaskRecord): void => {
-    if (!matches(record, query)) return;
+    if (!matches(record, filter)) return;
+    const involved = involvedIn(record.to);
+    if (involved !== undefined && !isInvolved(involved, record)) return;
     if (isSearch) counts[record.state]++;
     if (!states.includes(record.state) || isTooOld(record) || (last !== null && compare(record, last) <= 0))
       return;
@@ -42,7 +57,7 @@ export function* pageOfShard(books: Iterable<ListedBook>, query: TaskListQuery):
     const { name, pattern } = home.notice;
     yield;
     const roll = rolls.of(owner);
-    if (roll === undefined || (filter.to ?? name) !== name || !isInside(pattern)) continue;
+    if (roll === undefined || (to ?? name) !== name || !isInside(pattern)) continue;
     if (owner !== null && id !== undefined) {
       const record = byAddress.get(addressOf(name, owner, id))?.safe;
       if (record?.asker === owner && record.parent === null) look(record);
@@ -60,16 +75,73 @@ export function* pageOfShard(books: Iterable<ListedBook>, query: TaskListQuery):
   return { ...firstPage(records, query, false), counts, missing: [] };
 }
 
-function matches(
-  record: TaskRecord,
-  { filter: { id, asker, worker, conversation } }: TaskListQuery,
-): boolean {
+function matches(record: TaskRecord, filter: TaskFilter): boolean {
+  const { since = 0, until = Number.POSITIVE_INFINITY, idPrefix = '', labels, error } = filter;
   return (
-    (id === undefined || id === record.id) &&
-    (asker === undefined || asker === record.asker) &&
-    (worker === undefined || worker === record.worker) &&
-    (conversation === undefined || conversation === record.conversation)
+    EXACT.every((field) => filter[field] === undefined || filter[field] === record[field]) &&
+    record.createdAt >= since &&
+    record.createdAt < until &&
+    record.id.startsWith(idPrefix) &&
+    (filter.subtasks !== false || record.parent === null) &&
+    (!labels || Object.entries(labels).every(([name, value]) => record.labels?.[name] === value)) &&
+    (!error || wordsOf(filter).every((word) => record.error?.message.toLowerCase().includes(word)))
   );
+}
+
+/** Gives `SearchedMailbox.involved` for each mailbox. */
+function involvementOf({ reader }: TaskListQuery): (mailbox: string) => string | undefined {
+  const sources = sourcesOf(reader);
+  return (mailbox) =>
+    reader && !mayReceive(reader.agentId, sources, topicOfTarget(mailbox)) ? reader.agentId : undefined;
+}
+
+/** An export of a million tasks must not count them for each page. */
+function isCounted({ filter, cursor }: TaskListQuery): boolean {
+  return cursor === null || !filter.history;
+}
+
+/** The archive's part of a list. Unless the filter reaches further back, it has the tasks that ended after `recent`. */
+export function searchOf(
+  query: TaskListQuery,
+  homes: readonly ListedBook['home'][],
+  inMemory: Iterable<{ readonly record: TaskRecord }>,
+  recent: number,
+): Search {
+  const { filter, owner, cursor, limit, scope } = query;
+  const { id, history, since, until, parent } = filter;
+  const isInside = insideOf(scope);
+  const involvedIn = involvementOf(query);
+  const listed = new Map<string, Version[]>();
+  for (const { notice } of homes) if (isInside(notice.pattern)) listed.set(notice.name, []);
+  for (const { record } of inMemory) {
+    const { to, address, createdAt, steps } = record;
+    if (id === undefined || id === record.id) listed.get(to)?.push({ address, createdAt, steps });
+  }
+  return {
+    mailboxes: Array.from(listed, ([name, versions]) => ({
+      name,
+      address: owner !== null && id !== undefined ? addressOf(name, owner, id) : undefined,
+      involved: involvedIn(name),
+      inMemory: versions,
+    })),
+    filter,
+    owner,
+    endedAfter: (history ?? since ?? until ?? parent) === undefined ? recent : 0,
+    last: cursor === null ? null : placeOf(cursor),
+    limit: limit + 1,
+    isCounted: isCounted(query),
+  };
+}
+
+export function withArchived(query: TaskListQuery, page: TaskPage, { records, counts }: Matches): TaskPage {
+  // Another node may have sent the row of a task that is still in memory here.
+  const tasks = records.filter((record) => page.tasks.every((known) => compare(known, record) !== 0));
+  const merged = mergeTaskPages(
+    query,
+    [page, { tasks, cursor: null, counts: { ...noCounts(), ...counts }, missing: [] }],
+    [],
+  );
+  return isCounted(query) ? merged : { ...merged, counts: noCounts() };
 }
 
 /** Each page was cut by the same rule, so the merged one ends before any of them lacks a task. */

@@ -57,6 +57,22 @@ export interface Mark extends Head {
   readonly deadline?: number | undefined;
 }
 
+export function headOf({
+  task,
+  run,
+  seq,
+  last,
+  round,
+  parentRound,
+  isDurable,
+  hasDurableParent,
+}: Mark): Head {
+  return { task, run, seq, last, round, parentRound, isDurable, hasDurableParent } satisfies Record<
+    keyof Head,
+    unknown
+  >;
+}
+
 /** All that a job needs besides its record. */
 export type Input = Pick<
   AskCall,

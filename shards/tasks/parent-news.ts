@@ -21,7 +21,9 @@ export class ParentNews {
 
   add(child: Task): void {
     const parent = child.record.parent!;
-    this.#untold.set(parent, (this.#untold.get(parent) ?? new Set<Task>()).add(child));
+    const children = this.#untold.get(parent) ?? new Set<Task>();
+    if (!children.has(child)) child.openCalls++;
+    this.#untold.set(parent, children.add(child));
   }
 
   /** Call this periodically. */
@@ -36,15 +38,19 @@ export class ParentNews {
   async #tell(parent: string, children: Task[]): Promise<void> {
     this.#calls++;
     try {
-      for (; children.length > 0; children.splice(0, MAX_NEWS)) {
+      while (children.length > 0) {
         const news = children.slice(0, MAX_NEWS).map(({ record }) => record.address);
         await recordOf(this.#forward, parent, { news });
+        for (const child of children.splice(0, MAX_NEWS)) child.openCalls--;
       }
     } catch (error) {
       if (!(error instanceof FlowbusError)) throw error;
       setTimeout(() => {
-        // The next home of a mailbox that has moved tells the parent itself.
-        for (const child of children) if (!child.isGone) this.add(child);
+        for (const child of children) {
+          child.openCalls--;
+          // The next home of a mailbox that has moved tells the parent itself.
+          if (!child.isGone) this.add(child);
+        }
       }, RETRY).unref();
     }
     if (--this.#calls === 0) setImmediate(() => this.check());

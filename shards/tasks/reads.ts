@@ -29,7 +29,7 @@ export function read(book: Book, caller: Caller, call: ReadCall, room: number, r
       book.home.mailbox.claim(task.job, caller.name);
       reply.answer({ task: task.safe!, steps: [], after: call.after });
     } else if (call.input) {
-      const entry = task.findJob() ?? task.input;
+      const entry = task.safe!.state === 'done' && !call.history ? null : (task.findJob() ?? task.input);
       reply.answer({
         task: task.safe!,
         steps: [],

@@ -4,9 +4,8 @@
  */
 
 import type { TaskRecord, TaskState } from '../../lib/wire/task.js';
+import { compare, type Place } from '../archive/search.js';
 import { partition } from '../queues/partition.js';
-
-export type Place = Pick<TaskRecord, 'createdAt' | 'address'>;
 
 export interface Listed {
   readonly safe: TaskRecord | null;
@@ -14,11 +13,6 @@ export interface Listed {
 
 /** A task that comes or goes moves at most this many others in memory. */
 const MAX_BLOCK = 256;
-
-/** Newest first. */
-export function compare(a: Place, b: Place): number {
-  return b.createdAt - a.createdAt || (a.address < b.address ? -1 : Number(a.address > b.address));
-}
 
 export function noCounts(): Record<TaskState, number> {
   return { waiting: 0, working: 0, asking: 0, done: 0, failed: 0, cancelled: 0 };

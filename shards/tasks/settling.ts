@@ -100,8 +100,8 @@ export function handlerEnded(task: Task | undefined, run: string | undefined): v
   task.handler = null;
 }
 
-/** Removes the job of a task whose end is safe. Returns whether the task had one. */
-export function removeJob(book: Book, task: Task): boolean {
+/** Removes the job of a task whose end is safe, or keeps it `asInput`. Returns whether the task had one. */
+export function removeJob(book: Book, task: Task, asInput: boolean): boolean {
   const job = task.findJob();
   book.forgetJob(task);
   if (job === null) return false;
@@ -113,17 +113,19 @@ export function removeJob(book: Book, task: Task): boolean {
   if (last?.kind !== 'done') noteStopping(job);
   if (task.handler?.job === offset) mailbox.keepKey(job, now + STOP_TIME);
   if (consumer === null || consumer.name !== last?.from || last.kind === 'cancelled') {
-    home.remove(job);
-    return true;
-  }
-  if (last.kind === 'done') mailbox.ack(consumer, offset, now);
+    if (consumer?.left === false) home.onLost(job);
+  } else if (last.kind === 'done') mailbox.ack(consumer, offset, now);
   else {
     // A broken worker must not fail the tasks that others could do. Without others, a pause would help nobody.
     const isLast = !mailbox.consumers.some((other) => other !== consumer && other.breaker.state === 'closed');
     consumer.breaker.failed(offset, 'nack', isLast, now);
   }
   mailbox.withdraw(job);
-  home.left(job);
+  if (asInput) {
+    job.attempts = null;
+    mailbox.keep(job);
+    book.replace(task, 'input', job);
+  } else home.left(job);
   home.onDue();
   return true;
 }

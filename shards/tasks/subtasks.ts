@@ -123,7 +123,10 @@ export class Subtasks {
 
   /** Ends the open children of a task that has given up. It is called again after a restart. */
   async endChildren(parent: Task): Promise<void> {
-    if (hasGivenUp(parent)) await forEachChild(parent, (child) => this.#cancel(parent, child));
+    if (!hasGivenUp(parent)) return;
+    parent.openCalls++;
+    await forEachChild(parent, (child) => this.#cancel(parent, child));
+    parent.openCalls--;
   }
 
   /** Tells the homes of a task's children that it runs again. One try will do: a home that restarts keeps all children. */

@@ -53,6 +53,7 @@ export class Task implements HeapItem {
   readonly steps = new StepLog();
   /** Null until the running attempt sends a piece. */
   liveText: LiveText | null = null;
+  /** The payload of a finished task: a message `input` for its retry, or the former job of one that is done. */
   input: MailboxEntry | null = null;
   seen: MailboxEntry | null = null;
   isRead = false;
@@ -74,6 +75,10 @@ export class Task implements HeapItem {
   isOwn = false;
   /** It was dropped, or its mailbox has moved. */
   isGone = false;
+  /** Its home still tells other homes of its end. A restart repeats that only for the tasks in memory. */
+  openCalls = 0;
+  /** Set if it was loaded from this row of the archive. It is then in no book, and takes no step. */
+  row: number | null = null;
   heapAt = -1;
 
   constructor(home: Home, head: Head) {

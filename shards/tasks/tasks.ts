@@ -9,6 +9,7 @@
  *   settling.ts  keeps a task and its job in step; early-begin.ts begins a task with its delivery
  *   waking.ts    holds the job of a suspended task back, and wakes it
  *   finished.ts  says which finished tasks give way, with parents.ts for subtasks and asker-shares.ts for `stored`
+ *   history.ts   joins them with the archive: archiver.ts moves them there, and archived.ts loads them
  *
  * The door of a client is connections/task-calls.ts.
  */
@@ -18,11 +19,10 @@ import { FlowbusError } from '../../lib/errors.js';
 import type { InParts } from '../../lib/wire/stand-in.js';
 import {
   type AskCall,
-  canRunAgain,
   hasEnded,
   type StepCall,
   type StepKind,
-  type TaskPage,
+  type TaskDeletion,
 } from '../../lib/wire/task.js';
 import { isOfTask } from '../../lib/wire/task-mark.js';
 import {
@@ -31,7 +31,7 @@ import {
   type Reply,
   refuse,
   replyWith,
-  type TaskListQuery,
+  type TaskDeleteQuery,
   type TaskQuery,
 } from '../control/task-query.js';
 import type { Journal } from '../journal/journal.js';
@@ -50,14 +50,14 @@ import { C } from '../telemetry/counters.js';
 import type { CapabilityUsage } from '../telemetry/usage.js';
 import { Book, type Library } from './book.js';
 import { BusyCallers } from './busy-callers.js';
-import { ask, mayStore, step } from './calls.js';
+import { ask, mayStore, retriedBy, step } from './calls.js';
 import { ConfirmingReply } from './confirming.js';
 import { beginEarly } from './early-begin.js';
 import { failureOfDeath, isCrashLoop, PAST_DEADLINE } from './failures.js';
 import { Finished } from './finished.js';
-import { answerOf, type Forward } from './forward.js';
+import { answerOf } from './forward.js';
+import { type HistoryParts, type HistorySettings, TaskHistory } from './history.js';
 import { isRefusal, isRunning, type TaskEvent, takes } from './life.js';
-import { pageOfShard } from './lists.js';
 import { addPieces } from './live-text.js';
 import { partsOfBody, TaskFrames } from './messages.js';
 import { read } from './reads.js';
@@ -79,23 +79,22 @@ import type { Task } from './task.js';
 import { Waking } from './waking.js';
 import { Watchers } from './watchers.js';
 
-export interface TaskSettings {
-  /** Milliseconds. */
-  readonly taskAge: number;
+export interface TaskSettings extends HistorySettings {
   readonly taskDepth: number;
 }
 
 /** Tasks that one turn settles, and messages of finished tasks that it removes. The rest waits for the next. */
 const SETTLED_PER_TURN = 256;
 const DROPPED_PER_TURN = 1024;
-/** A list may read every task of the shard. */
-const MAX_LISTS = 256;
 
 export class Tasks implements TaskHooks, Library {
   readonly exchange: Exchange;
   readonly writer: MailboxWriter;
   readonly frames: TaskFrames;
   readonly finished: Finished;
+  readonly history: TaskHistory;
+  /** The journal has been read. */
+  isRecovered = false;
   readonly deadlines = new DeadlineHeap<Task>();
   readonly watchers = new Watchers();
   readonly busyCallers = new BusyCallers();
@@ -109,20 +108,15 @@ export class Tasks implements TaskHooks, Library {
   readonly #stuck = new Set<Task>();
   /** Restored books may have steps that the disk lacks. They answer no call until a flush has succeeded. */
   readonly #unflushed = new Set<Book>();
-  #lists = 0;
 
-  constructor(
-    exchange: Exchange,
-    table: MailboxTable,
-    writer: MailboxWriter,
-    keeper: Keeper,
-    forward: Forward,
-    { taskAge, taskDepth }: TaskSettings,
-  ) {
+  constructor(parts: HistoryParts & { readonly keeper: Keeper }, settings: TaskSettings) {
+    const { exchange, table, writer, keeper, forward } = parts;
+    const { taskAge, taskDepth } = settings;
     this.exchange = exchange;
     this.writer = writer;
     this.frames = new TaskFrames(exchange.settings.maxPayload);
     this.finished = new Finished(exchange, taskAge, forward);
+    this.history = new TaskHistory(parts, settings, this.#books);
     this.#table = table;
     this.#keeper = keeper;
     this.#subtasks = new Subtasks(forward, taskDepth);
@@ -130,7 +124,14 @@ export class Tasks implements TaskHooks, Library {
   }
 
   /** Carries out a call for a mailbox of this shard. */
-  answer(query: TaskQuery, given: Reply): void {
+  answer(query: TaskQuery, reply: Reply): void {
+    const { archiver } = this.history;
+    if (query.call.call === 'ask' && archiver.holdsSubmissions)
+      archiver.hold(() => this.#answer(query, reply));
+    else this.#answer(query, reply);
+  }
+
+  #answer(query: TaskQuery, given: Reply): void {
     const home = this.#table.named(query.mailbox)?.home;
     const reply = home?.notice.placement
       ? new ConfirmingReply(home, query.call.call === 'read', given)
@@ -164,8 +165,8 @@ export class Tasks implements TaskHooks, Library {
     addPieces(book, caller, call.body.data);
   }
 
-  #carryOut(query: TaskQuery, reply: Reply): void {
-    const { mailbox, caller, call, room } = query;
+  /** Throws MAILBOX_UNAVAILABLE unless this shard may answer for the mailbox. */
+  #servedBook(mailbox: string): Book {
     const home = this.#table.named(mailbox)?.home;
     // A node that has just started does not know yet whether a copy has taken over meanwhile.
     if (home == null || (home.replica !== null && !this.#table.isComplete))
@@ -178,6 +179,12 @@ export class Tasks implements TaskHooks, Library {
       throw new FlowbusError('MAILBOX_UNAVAILABLE');
     }
     if (this.#unflushed.has(book)) throw new FlowbusError('MAILBOX_UNAVAILABLE');
+    return book;
+  }
+
+  #carryOut(query: TaskQuery, reply: Reply): void {
+    const { mailbox, caller, call, room } = query;
+    const book = this.#servedBook(mailbox);
     this.busyCallers.note(mailbox, caller.name);
     if (call.call === 'read' && caller.name === BUS_NAME)
       this.#hearHome(book.byAddress.get(call.task), caller);
@@ -197,6 +204,14 @@ export class Tasks implements TaskHooks, Library {
   #change(book: Book, query: TaskQuery, call: AskCall | StepCall, reply: Reply): void {
     const { caller } = query;
     const { home } = book;
+    const retried = retriedBy(book, caller, call);
+    if (retried?.row != null) {
+      replyWith(
+        book.bringBack(retried).then(() => answerOf(this.#answer.bind(this), query)),
+        reply,
+      );
+      return;
+    }
     const parts = partsOfBody(call.body);
     if (parts === null || !mayStore(book, caller, call) || home.payloads?.has(parts)) {
       if (call.call === 'ask') ask(book, caller, call, reply);
@@ -209,7 +224,7 @@ export class Tasks implements TaskHooks, Library {
         : this.#keepParts(book.byAddress.get(call.task)!, call.kind, parts);
     // The task and its mailbox may change meanwhile, so the call starts again.
     const stored = kept.then(() =>
-      answerOf(this.answer.bind(this), query).finally(() => home.payloads?.discard(parts)),
+      answerOf(this.#answer.bind(this), query).finally(() => home.payloads?.discard(parts)),
     );
     replyWith(stored, reply);
   }
@@ -219,19 +234,8 @@ export class Tasks implements TaskHooks, Library {
     return this.#keeper.keep(task.home, parts, room, payerOfParts(task, kind), parts.address, kind);
   }
 
-  async list(query: TaskListQuery): Promise<TaskPage> {
-    if (this.#lists === MAX_LISTS)
-      throw new FlowbusError('OVERLOADED', 'Too many lists of tasks are being made. Try again.');
-    this.#lists++;
-    try {
-      return await this.exchange.chores.run('listing tasks', pageOfShard(this.#servedBooks(), query));
-    } finally {
-      this.#lists--;
-    }
-  }
-
-  *#servedBooks(): Generator<Book> {
-    for (const book of this.#books.values()) if (!book.home.isRestoring) yield book;
+  delete(query: TaskDeleteQuery): Promise<TaskDeletion> {
+    return this.history.delete(this.#servedBook(query.mailbox), query);
   }
 
   doneIn(home: Home): CapabilityUsage['done'] {
@@ -253,13 +257,13 @@ export class Tasks implements TaskHooks, Library {
     return this.#books.has(home);
   }
 
-  entered(home: Home, entry: MailboxEntry): void {
-    if (!home.isOutranked && !home.isShut) this.#bookOf(home).entered(entry);
+  entered(home: Home, entry: MailboxEntry, isRestored = home.isRestoring || !this.isRecovered): void {
+    if (!home.isOutranked && !home.isShut) this.#bookOf(home).entered(entry, isRestored);
   }
 
   makeRoom(home: Home): void {
     for (let task = this.finished.surplusOf(home); task !== null; task = this.finished.surplusOf(home))
-      this.#drop(task);
+      if (!this.#evict(task)) return;
   }
 
   begin(home: Home, job: MailboxEntry): boolean {
@@ -317,6 +321,12 @@ export class Tasks implements TaskHooks, Library {
     const book = this.#books.get(home);
     if (book === undefined) return;
     this.#unflushed.add(book);
+    // The input of a done task has come back as a job. It must not go out, or hold the key of a running task.
+    for (const task of book.byAddress.values()) {
+      if (!this.history.confirms(task)) book.drop(task);
+      else if (task.record.state === 'done') removeJob(book, task, true);
+      yield;
+    }
     for (const task of book.byAddress.values()) {
       restore(book, task);
       this.#waking.follow(task);
@@ -337,7 +347,7 @@ export class Tasks implements TaskHooks, Library {
 
   reopen(home: Home): void {
     for (const entry of home.mailbox.entries())
-      if (isOfTask(entry.bytes, entry.start, entry.end)) this.entered(home, entry);
+      if (isOfTask(entry.bytes, entry.start, entry.end)) this.entered(home, entry, true);
     atOnce(this.restore(home));
   }
 
@@ -385,9 +395,8 @@ export class Tasks implements TaskHooks, Library {
     }
     for (left = DROPPED_PER_TURN; left > 0; ) {
       const task = this.finished.surplus(journal, this.writer.isCramped);
-      if (task === null) break;
+      if (task === null || !this.#evict(task)) break;
       left -= 1 + task.steps.all.length;
-      this.#drop(task);
     }
     if (left <= 0 || this.#due.size > 0) this.exchange.turn.unsettle();
   }
@@ -420,15 +429,22 @@ export class Tasks implements TaskHooks, Library {
 
   #finish(book: Book, task: Task): void {
     const { state } = task.record;
-    if (removeJob(book, task) && state === 'done') this.exchange.counters[C.mailboxAcks]++;
-    if (!canRunAgain(state)) book.replace(task, 'input', null);
+    const { archiver } = this.history;
+    const keepsInput = state === 'done' && archiver.isWorking;
+    if (removeJob(book, task, keepsInput) && state === 'done') this.exchange.counters[C.mailboxAcks]++;
     void this.#subtasks.endChildren(task);
     task.reported = null;
     this.finished.add(task);
+    archiver.add(task);
+    // It counts towards the limits like an open task, and is never evicted.
+    if (task.isKeptForParent && book.roomOf(task) !== 'ample') archiver.hurry();
   }
 
-  #drop(task: Task): void {
+  /** Returns false if the task stays for a moment, until the archive has it. */
+  #evict(task: Task): boolean {
+    if (this.history.archiver.rescue(task)) return false;
     this.#books.get(task.home)!.drop(task);
+    return true;
   }
 
   check(): void {
@@ -438,7 +454,8 @@ export class Tasks implements TaskHooks, Library {
       this.#report(task, failing(PAST_DEADLINE));
     for (const task of this.#stuck) this.#due.add(task);
     this.#stuck.clear();
-    this.finished.check();
+    this.history.check();
+    this.finished.check(this.history.count);
     this.#waking.check();
     this.busyCallers.check(this.exchange.clock);
   }

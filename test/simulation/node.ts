@@ -8,6 +8,8 @@ import { deserialize, serialize } from 'node:v8';
 import { type BrokerConfig, makeConfig } from '../../lib/config/index.js';
 import { MAX_SHARDS } from '../../lib/config/keys.js';
 import { SlowWatch } from '../../shards/agents/slow-watch.js';
+import { carryOut, Store } from '../../shards/archive/store.js';
+import type { Runner } from '../../shards/archive/store-thread.js';
 import { Gateway } from '../../shards/cluster/gateway.js';
 import type { MoveMessage } from '../../shards/connections/moved-socket.js';
 import { History, historyName } from '../../shards/history/history.js';
@@ -486,6 +488,15 @@ export class SimulatedNode {
         this.#world.after(this.#delays.between(0.1, 3), finish, process);
       },
     };
+    const store = new Store({ dataDir: dataDir!, flushes: false });
+    const runner: Runner = (call) =>
+      new Promise((resolve) => {
+        const isRefused = this.#diskFault !== null && (call[0] === 'add' || call[0] === 'import');
+        const outcome =
+          isRefused || process.isDead ? { error: 'the disk has refused' } : carryOut(store, call);
+        this.#world.after(2, () => resolve(outcome), process);
+      });
+    shard.archive.open({ dataDir: dataDir!, log: { warn() {} }, runner });
     shard.recover(settings);
   }
 }

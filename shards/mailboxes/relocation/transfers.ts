@@ -121,6 +121,11 @@ export class Transfers {
     if (replica === null && clock >= transfer.retryAt) this.#replication.begin(home, false, to);
     if (replica === null || home.isHandedOver) return;
     if (replica.isWhole && (to === null || replica.place?.notice.node === to)) {
+      // The next home would run the id of an archived task again, if that task were still on its way.
+      if (!this.#mailboxes.tasks.history.mayHandOver(home)) {
+        this.#deliverAgain(home);
+        return;
+      }
       transfer.suspendedSince ??= clock;
       home.isSuspended = true;
       const hasWaited = clock - transfer.suspendedSince > ACK_WAIT;

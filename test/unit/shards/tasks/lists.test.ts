@@ -1,10 +1,11 @@
 import assert from 'node:assert/strict';
 import fc from 'fast-check';
 import { TASK_STATES, type TaskFilter, type TaskPage, type TaskRecord } from '../../../../lib/wire/task.js';
+import { compare } from '../../../../shards/archive/search.js';
 import { atOnce } from '../../../../shards/queues/chores.js';
 import { addressOf } from '../../../../shards/tasks/address.js';
 import { pageOfShard } from '../../../../shards/tasks/lists.js';
-import { compare, noCounts, Rolls } from '../../../../shards/tasks/roll.js';
+import { noCounts, Rolls } from '../../../../shards/tasks/roll.js';
 
 const MAILBOXES = ['capability:a', 'capability:b'];
 

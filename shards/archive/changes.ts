@@ -1,0 +1,178 @@
+/** Adds and removes the rows of tasks within one transaction, and keeps the tables that sum them up in step. */
+import { secretOf } from '../../lib/wire/stand-in.js';
+import { mailboxOfTask, type TaskRecord } from '../../lib/wire/task.js';
+import { claimOf } from '../mailboxes/kept-payloads.js';
+import { inPartsOf, placeOfPart } from '../mailboxes/part-frames.js';
+import { type Database, PERIOD } from './database.js';
+import { isDeleted, mailboxNamed, rowOf } from './lookups.js';
+import { ALL_TASKS, framesIn, keyOf, type Row, TOMBSTONES, tagsOf, viewOf } from './rows.js';
+
+/** About the bytes of a row's other columns and of its index entries. */
+const ROW_OVERHEAD = 400;
+const INSERT = `INSERT INTO tasks VALUES (${Array(18).fill('?')})`;
+
+interface MailboxChange {
+  readonly id: number;
+  readonly removedAt: number;
+  tasks: number;
+  bytes: number;
+  last: number;
+}
+
+interface TallyChange {
+  readonly key: readonly [mailbox: number, period: number, owner: string, state: string];
+  tasks: number;
+  first: number;
+}
+
+export class Changes {
+  readonly #db: Database;
+  readonly #mailboxes = new Map<string, MailboxChange>();
+  readonly #tallies = new Map<string, TallyChange>();
+  readonly #hasTombstones: boolean;
+  #lastSeq: number;
+
+  constructor(db: Database) {
+    this.#db = db;
+    // Other nodes remember these numbers. With the clock in them, a restored archive uses none a second time.
+    this.#lastSeq = Math.max(db.number('SELECT last FROM archive'), 1000 * Date.now());
+    this.#hasTombstones = (mailboxNamed(db, TOMBSTONES)?.tasks ?? 0) > 0;
+  }
+
+  /** Creates the mailbox's row if need be. */
+  mailbox(name: string): MailboxChange {
+    let change = this.#mailboxes.get(name);
+    if (change === undefined) {
+      this.#db.run('INSERT OR IGNORE INTO mailboxes (name) VALUES (?)', [name]);
+      change = { ...mailboxNamed(this.#db, name)!, tasks: 0, bytes: 0 };
+      this.#mailboxes.set(name, change);
+    }
+    return change;
+  }
+
+  /** Returns the `seq` of the task's row, or 0 if the task was deleted. Of two versions, the one with more steps stays. */
+  add(row: Row<Uint8Array>): number {
+    const db = this.#db;
+    const record: TaskRecord = JSON.parse(row.record);
+    const { to, address, createdAt, endedAt, steps, state, id, asker, worker, parent, error } = record;
+    const mailbox = this.mailbox(to);
+    const known = rowOf(db, to, record);
+    if (known !== null && known.steps >= steps) return known.seq;
+    if (endedAt! <= mailbox.removedAt || (this.#hasTombstones && isDeleted(db, record))) return 0;
+    if (known !== null) this.remove(known.seq);
+    if (to === TOMBSTONES) this.#applyTombstone(record);
+    const seq = ++this.#lastSeq;
+    const size = ROW_OVERHEAD + row.record.length + row.messages.length + row.parts.length;
+    const words = error?.message.toLowerCase() ?? null;
+    const messages = row.messages.length > 0 ? row.messages : null;
+    // biome-ignore format: the lines follow those of the schema
+    db.run(INSERT, [
+      seq, mailbox.id, keyOf(address),
+      address, createdAt, endedAt, steps, state, Number(!row.isRead), id, asker,
+      ownerOf(record), worker, parent, words, size, row.record, messages,
+    ]);
+    for (const tag of tagsOf(record))
+      db.run('INSERT INTO tags VALUES (?, ?, ?, ?)', [mailbox.id, tag, createdAt, seq]);
+    if (row.parts.length > 0) this.#addParts(seq, row);
+    mailbox.last = seq;
+    this.#count(record, size, 1);
+    return seq;
+  }
+
+  #applyTombstone(tombstone: TaskRecord): void {
+    const name = mailboxOfTask(tombstone.address)!;
+    const row = rowOf(this.#db, name, tombstone);
+    // Retention removes these rows, because there may be millions.
+    if (tombstone.address.startsWith(ALL_TASKS))
+      this.#db.run('UPDATE mailboxes SET removed = max(removed, ?) WHERE id = ?', [
+        tombstone.createdAt,
+        this.mailbox(name).id,
+      ]);
+    else if (row !== null && row.steps <= tombstone.steps) this.remove(row.seq);
+  }
+
+  #addParts(seq: number, { messages, parts }: Row<Uint8Array>): void {
+    const claims = new Map<string, string>();
+    for (const frame of framesIn(messages)) {
+      const standIn = inPartsOf(frame);
+      if (standIn !== null)
+        claims.set(
+          secretOf(standIn.address),
+          JSON.stringify(claimOf({ ...frame, from: '', topic: '' }, standIn)),
+        );
+    }
+    for (const frame of framesIn(parts)) {
+      const { secret, at } = placeOfPart(frame);
+      this.#db.run('INSERT INTO parts VALUES (?, ?, ?, ?, ?)', [
+        seq,
+        secret,
+        at,
+        claims.get(secret) ?? null,
+        viewOf(frame),
+      ]);
+    }
+  }
+
+  /** Returns false if another shard has removed the row already. */
+  remove(seq: number): boolean {
+    const db = this.#db;
+    const row = db.get<[string, number]>('SELECT record, size FROM tasks WHERE seq = ?', [seq]);
+    if (row === undefined) return false;
+    const record: TaskRecord = JSON.parse(row[0]);
+    db.run('DELETE FROM tasks WHERE seq = ?', [seq]);
+    db.run('DELETE FROM parts WHERE seq = ?', [seq]);
+    for (const tag of tagsOf(record))
+      db.run('DELETE FROM tags WHERE (mailbox, tag, created, seq) = (?, ?, ?, ?)', [
+        this.mailbox(record.to).id,
+        tag,
+        record.createdAt,
+        seq,
+      ]);
+    this.#count(record, row[1], -1);
+    return true;
+  }
+
+  #count(record: TaskRecord, size: number, change: 1 | -1): void {
+    const mailbox = this.mailbox(record.to);
+    mailbox.tasks += change;
+    mailbox.bytes += change * size;
+    const key = [mailbox.id, Math.floor(record.endedAt! / PERIOD), ownerOf(record), record.state] as const;
+    const name = key.join(' ');
+    const tally = this.#tallies.get(name) ?? { key, tasks: 0, first: record.createdAt };
+    this.#tallies.set(name, tally);
+    tally.tasks += change;
+    tally.first = Math.min(tally.first, record.createdAt);
+  }
+
+  /** Call this before the commit. */
+  finish(): void {
+    const db = this.#db;
+    db.run('UPDATE archive SET last = ?', [this.#lastSeq]);
+    for (const { id, tasks, bytes, last } of this.#mailboxes.values()) {
+      db.run('UPDATE mailboxes SET tasks = tasks + ?, bytes = bytes + ?, last = ? WHERE id = ?', [
+        tasks,
+        bytes,
+        last,
+        id,
+      ]);
+      // Agents with random names would leave their rows for ever.
+      if (tasks < 0 && db.number('SELECT tasks = 0 AND removed = 0 FROM mailboxes WHERE id = ?', [id])) {
+        db.run('DELETE FROM mailboxes WHERE id = ?', [id]);
+        db.run('DELETE FROM cursors WHERE mailbox = ?', [id]);
+      }
+    }
+    for (const { key, tasks, first } of this.#tallies.values()) {
+      db.run(
+        `INSERT INTO tallies VALUES (?, ?, ?, ?, ?, ?)
+         ON CONFLICT DO UPDATE SET tasks = tasks + excluded.tasks, first = min(first, excluded.first)`,
+        [...key, tasks, first],
+      );
+      if (tasks <= 0)
+        db.run('DELETE FROM tallies WHERE (mailbox, period, owner, state) = (?, ?, ?, ?) AND tasks = 0', key);
+    }
+  }
+}
+
+function ownerOf({ parent, asker }: TaskRecord): string {
+  return parent === null ? asker : '';
+}

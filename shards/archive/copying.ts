@@ -1,0 +1,174 @@
+/**
+ * Decides which nodes need which archived tasks. A row never changes, and storing it twice is harmless. So history
+ * needs no vote, and three rules make it follow its mailbox:
+ *
+ * 1. A home sends its rows to the node of its copy. A new row goes there before the task's messages leave the copy.
+ * 2. Any other node that has rows of the mailbox sends them to its home. It keeps them until it needs their room.
+ * 3. Every node sends its tombstones to every other.
+ *
+ * The first shard takes care of 2 and 3.
+ */
+import { FlowbusError } from '../../lib/errors.js';
+import type { ClusterNode } from '../../lib/mesh.js';
+import { Semaphore } from '../../lib/queues/semaphore.js';
+import { nodeOf } from '../control/placement.js';
+import { ignoreRefusal } from '../control/task-query.js';
+import type { Home } from '../mailboxes/home.js';
+import type { MailboxTable } from '../mailboxes/mailbox-table.js';
+import type { Steps } from '../queues/chores.js';
+import type { Exchange } from '../routing/exchange.js';
+import { C } from '../telemetry/counters.js';
+import type { Archive } from './archive.js';
+import { type ArchivedMailbox, mailboxNamed } from './lookups.js';
+import { TOMBSTONES } from './rows.js';
+import type { Shipping } from './shipping.js';
+
+export interface CopyingParts {
+  readonly exchange: Exchange;
+  readonly table: MailboxTable;
+  readonly archive: Archive;
+  readonly cluster: { readonly notDurable: readonly string[]; nodes(): Promise<readonly ClusterNode[]> };
+}
+
+/** A node that needs the rows of a mailbox. `role` changes whenever it may have missed some. */
+interface Receiver {
+  readonly node: string;
+  readonly role: string;
+}
+
+/** What a receiver has got. */
+interface Progress {
+  /** Null until it has caught up once. */
+  upTo: number | null;
+  /** When the last offer ended (monotonic ms). Infinity while one runs. */
+  offeredAt: number;
+}
+
+/** The pauses between two offers (ms): while the receiver lacks rows, after new ones, and in case it has lost its archive. */
+const PAUSE = { lacking: 1000, grown: 20_000, idle: 600_000 };
+const OFFERS_AT_ONCE = 4;
+
+/** The copy that has all messages of this home. Null if the home needs none, and undefined while it waits for one. */
+export function copyOf({ replica }: Home): Receiver | null | undefined {
+  if (replica === null) return null;
+  return replica.isWhole ? { node: replica.place!.notice.node, role: `copy ${replica.copyId}` } : undefined;
+}
+
+export class Copying {
+  readonly #parts: CopyingParts;
+  readonly #shipping: Shipping;
+  /** By `keyOf`. The archive's mailboxes and the nodes bound it. */
+  readonly #progress = new Map<string, Progress>();
+  readonly #offers = new Semaphore(OFFERS_AT_ONCE);
+  #otherNodes: readonly string[] = [];
+
+  constructor(parts: CopyingParts, shipping: Shipping) {
+    this.#parts = parts;
+    this.#shipping = shipping;
+  }
+
+  /** Whether a takeover would find all archived tasks of the mailbox. */
+  isCopied(home: Home): boolean {
+    const copy = copyOf(home);
+    const { name } = home.notice;
+    if (copy === null || !this.#parts.archive.has(name)) return true;
+    return copy !== undefined && this.#progress.get(keyOf(name, copy))?.upTo != null;
+  }
+
+  /** Sends new rows of these homes to their copies on `node`. Resolves with false if that must be tried again. */
+  async sendNew(node: string, homes: Iterable<Home>, seqs: readonly number[]): Promise<boolean> {
+    try {
+      await this.#shipping.send(node, seqs);
+      return true;
+    } catch (error) {
+      if (!this.#isRefusal(node, error)) return false;
+      // A full archive over there must not stop tasks here.
+      for (const home of homes) {
+        const copy = copyOf(home);
+        if (copy === undefined) return false;
+        if (copy !== null) this.#progress.delete(keyOf(home.notice.name, copy));
+      }
+      return true;
+    }
+  }
+
+  #isRefusal(node: string, error: unknown): boolean {
+    if (!(error instanceof FlowbusError)) throw error;
+    const isRefusal = error.code === 'JOURNAL_FULL';
+    if (isRefusal)
+      this.#parts.archive.warn(`finished tasks cannot be copied to node ${node}: ${error.message}`);
+    return isRefusal;
+  }
+
+  /** Run this periodically in a cluster. */
+  *check(): Steps {
+    const { archive, exchange, table } = this.#parts;
+    const outdated = new Set(this.#progress.keys());
+    let uncopied = 0;
+    yield* archive.forEachMailbox((mailbox) => {
+      const home = table.named(mailbox.name)?.home;
+      if (home && !this.isCopied(home)) uncopied++;
+      const receivers = this.#receiversOf(mailbox.name);
+      for (const receiver of receivers) outdated.delete(keyOf(mailbox.name, receiver));
+      const [first] = receivers.map((receiver) => this.#offerIfDue(mailbox, receiver));
+      if (exchange.settings.slot === 0) this.#markSpare(mailbox, first?.upTo === mailbox.last);
+    });
+    for (const key of outdated) this.#progress.delete(key);
+    exchange.counters[C.archiveUncopied] = uncopied;
+  }
+
+  #receiversOf(name: string): Receiver[] {
+    const { exchange, table, cluster } = this.#parts;
+    const { home, notice } = table.named(name) ?? {};
+    if (home) return [copyOf(home) ?? []].flat();
+    if (exchange.settings.slot !== 0) return [];
+    if (name === TOMBSTONES) {
+      cluster.nodes().then(([, ...others]) => {
+        this.#otherNodes = others
+          .filter(({ state, journal }) => state === 'alive' && journal)
+          .map(({ node }) => node);
+      }, ignoreRefusal);
+      return this.#otherNodes.map((node) => ({ node, role: 'peer' }));
+    }
+    const isElsewhere = notice !== undefined && notice.node !== exchange.settings.node;
+    return isElsewhere ? [{ node: notice.node, role: `home ${notice.disk} ${notice.epoch}` }] : [];
+  }
+
+  #offerIfDue({ name, last }: ArchivedMailbox, receiver: Receiver): Progress {
+    const key = keyOf(name, receiver);
+    const progress = this.#progress.get(key) ?? { upTo: null, offeredAt: Number.NEGATIVE_INFINITY };
+    this.#progress.set(key, progress);
+    const isUrgent = progress.upTo === null || name === TOMBSTONES;
+    const pause = progress.upTo === last ? PAUSE.idle : isUrgent ? PAUSE.lacking : PAUSE.grown;
+    if (performance.now() - progress.offeredAt < pause) return progress;
+    progress.offeredAt = Number.POSITIVE_INFINITY;
+    void this.#offers.run(async () => {
+      const isWanted = (): boolean => this.#progress.get(key) === progress;
+      const mailbox = this.#parts.archive.read(mailboxNamed, name);
+      try {
+        if (mailbox === null || !isWanted()) return;
+        await this.#shipping.catchUp(receiver.node, mailbox, isWanted);
+        progress.upTo = mailbox.last;
+      } catch (error) {
+        this.#isRefusal(receiver.node, error);
+        progress.upTo = null;
+      } finally {
+        progress.offeredAt = performance.now();
+      }
+    });
+    return progress;
+  }
+
+  #markSpare({ name, isSpare: was }: ArchivedMailbox, hasHomeAll: boolean): void {
+    const { exchange, table, archive } = this.#parts;
+    const notice = table.named(name)?.notice;
+    const holders = [notice?.node, notice?.placement && nodeOf(notice.placement.copy)];
+    const isSpare = notice !== undefined && hasHomeAll && !holders.includes(exchange.settings.node);
+    if (isSpare !== was && this.#offers.count < OFFERS_AT_ONCE)
+      this.#offers.run(() => archive.run('setSpare', name, isSpare)).catch(ignoreRefusal);
+  }
+}
+
+function keyOf(mailbox: string, { node, role }: Receiver): string {
+  return `${mailbox} ${node} ${role}`;
+}

@@ -1,0 +1,121 @@
+/** A connection to the archive, and its schema. The file is plain SQLite, and only this module knows the driver. */
+import { createRequire } from 'node:module';
+import type Libsql from 'libsql';
+
+export type Value = string | number | Uint8Array | null;
+
+export const PAGE_SIZE = 4096;
+/** `tallies` counts the tasks that have ended within each period of this length (ms). */
+export const PERIOD = 600_000;
+/** How long a connection waits for a lock of another shard (ms). */
+export const LOCK_WAIT = 8000;
+/** Each combination of filters has its own statement. */
+const MAX_STATEMENTS = 256;
+
+export const SCHEMA = `
+  CREATE TABLE archive (id TEXT, last INT);
+  CREATE TABLE mailboxes (
+    id INTEGER PRIMARY KEY, name TEXT UNIQUE, tasks INT DEFAULT 0, bytes INT DEFAULT 0,
+    last INT DEFAULT 0,    -- its highest seq
+    removed INT DEFAULT 0, -- tasks that had ended by this time were removed with the mailbox
+    spare INT DEFAULT 0    -- it has left this node, and its home has these tasks
+  );
+  CREATE TABLE tasks (
+    seq INTEGER PRIMARY KEY, mailbox INT,
+    key INT,               -- the start of the address, which keeps the one index with random inserts small
+    address TEXT, created INT, ended INT, steps INT, state TEXT, unread INT, id TEXT, asker TEXT,
+    owner TEXT,            -- the asker, or '' for a subtask
+    worker TEXT, parent TEXT,
+    error TEXT,            -- in lower case
+    size INT, record TEXT,
+    messages BLOB          -- the frames of its input and steps, as the mailbox had them
+  );
+  CREATE INDEX by_key ON tasks (mailbox, key);
+  CREATE INDEX by_seq ON tasks (mailbox);
+  CREATE INDEX by_end ON tasks (mailbox, unread, ended, state, owner);
+  CREATE INDEX by_creation ON tasks (mailbox, created, seq, ended, state, owner, id, asker, worker, error);
+  CREATE TABLE tags (
+    mailbox INT, tag TEXT, created INT, seq INT, PRIMARY KEY (mailbox, tag, created, seq)
+  ) WITHOUT ROWID;
+  CREATE TABLE tallies (
+    mailbox INT, period INT, owner TEXT, state TEXT, tasks INT,
+    first INT,             -- none of these tasks was created earlier
+    PRIMARY KEY (mailbox, period, owner, state)
+  ) WITHOUT ROWID;
+  CREATE TABLE parts (seq INT, secret TEXT, at INT, claim TEXT, frame BLOB);
+  CREATE INDEX parts_by_task ON parts (seq);
+  CREATE INDEX parts_by_secret ON parts (secret, at);
+  CREATE TABLE cursors (
+    mailbox INT, source TEXT,
+    seq INT,               -- the archive with the id source has offered all its tasks up to here
+    PRIMARY KEY (mailbox, source)
+  ) WITHOUT ROWID;
+  PRAGMA user_version = 1;
+`;
+
+export class Database {
+  readonly path: string;
+  readonly #connection: Libsql.Database;
+  readonly #statements = new Map<string, Libsql.Statement>();
+
+  constructor(path: string) {
+    // A node without tasks never loads the driver.
+    const Connection: typeof Libsql = createRequire(import.meta.url)('libsql');
+    this.path = path;
+    this.#connection = new Connection(path, { timeout: LOCK_WAIT });
+  }
+
+  get hasSchema(): boolean {
+    return this.number('PRAGMA user_version') > 0;
+  }
+
+  exec(sql: string): void {
+    this.#connection.exec(sql);
+  }
+
+  run(sql: string, values: readonly Value[] = []): void {
+    this.#statement(sql).run(values);
+  }
+
+  /** The columns of the first row. */
+  get<Columns extends Value[]>(sql: string, values: readonly Value[] = []): Columns | undefined {
+    return this.#statement(sql).get(values) as Columns | undefined;
+  }
+
+  /** The first column of the first row, or 0. */
+  number(sql: string, values: readonly Value[] = []): number {
+    return this.get<[number | null]>(sql, values)?.[0] ?? 0;
+  }
+
+  all<Columns extends Value[]>(sql: string, values: readonly Value[] = []): Columns[] {
+    const rows = this.#statement(sql).all(values) as unknown[][];
+    return rows.map(
+      (row) => row.map((one) => (one instanceof ArrayBuffer ? Buffer.from(one) : one)) as Columns,
+    );
+  }
+
+  /** `IMMEDIATE` takes the write lock. */
+  transaction<T>(mode: 'DEFERRED' | 'IMMEDIATE', work: () => T): T {
+    this.exec(`BEGIN ${mode}`);
+    try {
+      const result = work();
+      this.exec('COMMIT');
+      return result;
+    } catch (error) {
+      // After some errors SQLite has rolled back by itself.
+      if (this.#connection.inTransaction) this.exec('ROLLBACK');
+      throw error;
+    }
+  }
+
+  #statement(sql: string): Libsql.Statement {
+    let statement = this.#statements.get(sql);
+    if (statement === undefined) {
+      if (this.#statements.size === MAX_STATEMENTS) this.#statements.clear();
+      statement = this.#connection.prepare(sql);
+      if (statement.reader) statement.raw();
+      this.#statements.set(sql, statement);
+    }
+    return statement;
+  }
+}

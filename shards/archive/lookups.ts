@@ -1,0 +1,117 @@
+/** Reads of the archive that follow an index to a few rows. They are short enough for a shard's turn. */
+import { mailboxOfTask } from '../../lib/wire/task.js';
+import type { Part } from '../control/payload-query.js';
+import { dataOfPart } from '../mailboxes/part-frames.js';
+import { type Database, PAGE_SIZE } from './database.js';
+import { keyOf, TOMBSTONES, type Version } from './rows.js';
+
+/** `seq` names the row in this archive. */
+export interface Found extends Version {
+  readonly seq: number;
+  readonly endedAt: number;
+}
+
+const AT_ADDRESS = `
+  SELECT seq, created, ended, steps FROM mailboxes m CROSS JOIN tasks INDEXED BY by_key
+  WHERE name = ? AND mailbox = m.id AND key = ? AND address = ? AND ended > removed AND created <= ?
+  ORDER BY created DESC LIMIT 1`;
+
+/** The newest task with this address that was created by the time `latest`. */
+export function newestAt(
+  db: Database,
+  mailbox: string,
+  address: string,
+  latest = Number.MAX_SAFE_INTEGER,
+): Found | null {
+  const row = db.get<number[]>(AT_ADDRESS, [mailbox, keyOf(address), address, latest]);
+  return row ? { address, seq: row[0], createdAt: row[1], endedAt: row[2], steps: row[3] } : null;
+}
+
+/** The row of this task, with any number of steps. */
+export function rowOf(
+  db: Database,
+  mailbox: string,
+  { address, createdAt }: Omit<Version, 'steps'>,
+): Found | null {
+  const found = newestAt(db, mailbox, address, createdAt);
+  return found?.createdAt === createdAt ? found : null;
+}
+
+export function isDeleted(db: Database, version: Version): boolean {
+  return (rowOf(db, TOMBSTONES, version)?.steps ?? -1) >= version.steps;
+}
+
+/** All tasks that have had this address. */
+export function allAt(db: Database, address: string): (Found & { parent: string | null })[] {
+  const mailbox = mailboxOfTask(address)!;
+  const all = [];
+  for (let one = newestAt(db, mailbox, address); one; one = newestAt(db, mailbox, address, one.createdAt - 1))
+    all.push({
+      ...one,
+      parent: db.get<[string]>('SELECT parent FROM tasks WHERE seq = ?', [one.seq])?.[0] ?? null,
+    });
+  return all;
+}
+
+export function contentOf(
+  db: Database,
+  seq: number,
+): { record: string; isRead: boolean; messages: Uint8Array } | null {
+  const row = db.get<[string, number, Uint8Array | null]>(
+    'SELECT record, unread, messages FROM tasks WHERE seq = ?',
+    [seq],
+  );
+  return row ? { record: row[0], isRead: row[1] === 0, messages: row[2] ?? new Uint8Array(0) } : null;
+}
+
+/** Like `KeptPayloads.read`. */
+export function readPart(db: Database, secret: string, offset: number, length: number): Part | null {
+  const pieces: Uint8Array[] = [];
+  for (let next = offset; ; ) {
+    const row = db.get<[number, string, Uint8Array]>(
+      'SELECT at, claim, frame FROM parts WHERE secret = ? AND at <= ? ORDER BY at DESC LIMIT 1',
+      [secret, next],
+    );
+    if (row === undefined) return null;
+    const [at, text, bytes] = row;
+    const claim: Omit<Part, 'data'> = JSON.parse(text);
+    const end = Math.min(offset + length, claim.info.length);
+    const piece = dataOfPart({ bytes, start: 0, end: bytes.length }).subarray(next - at, end - at);
+    if (piece.length === 0) return null;
+    pieces.push(piece);
+    next += piece.length;
+    if (next === end) return { ...claim, data: Buffer.concat(pieces) };
+  }
+}
+
+/** The columns of `mailboxes`. */
+export interface ArchivedMailbox {
+  readonly id: number;
+  readonly name: string;
+  readonly tasks: number;
+  readonly last: number;
+  readonly removedAt: number;
+  readonly isSpare: boolean;
+}
+
+type MailboxColumns = [number, string, number, number, number, number];
+const MAILBOXES = 'SELECT id, name, tasks, last, removed, spare FROM mailboxes';
+
+function mailboxOf([id, name, tasks, last, removedAt, spare]: MailboxColumns): ArchivedMailbox {
+  return { id, name, tasks, last, removedAt, isSpare: spare === 1 };
+}
+
+export function mailboxNamed(db: Database, name: string): ArchivedMailbox | null {
+  const row = db.get<MailboxColumns>(`${MAILBOXES} WHERE name = ?`, [name]);
+  return row ? mailboxOf(row) : null;
+}
+
+/** The mailbox with tasks that follows the one with this id. */
+export function mailboxAfter(db: Database, id: number): ArchivedMailbox | null {
+  const row = db.get<MailboxColumns>(`${MAILBOXES} WHERE id > ? AND tasks > 0 ORDER BY id LIMIT 1`, [id]);
+  return row ? mailboxOf(row) : null;
+}
+
+export function usedBytes(db: Database): number {
+  return PAGE_SIZE * (db.number('PRAGMA page_count') - db.number('PRAGMA freelist_count'));
+}

@@ -1,0 +1,165 @@
+/**
+ * Keeps the archive within its age and its size. Each shard makes room for what it adds, and the first shard does the
+ * rest. A subtask stays while its parent is open, so the parent's home is asked before one is removed.
+ */
+import { statfsSync } from 'node:fs';
+import { FlowbusError } from '../../lib/errors.js';
+import { Semaphore } from '../../lib/queues/semaphore.js';
+import type { TaskRecord } from '../../lib/wire/task.js';
+import { ignoreRefusal } from '../control/task-query.js';
+import type { Exchange } from '../routing/exchange.js';
+import { C } from '../telemetry/counters.js';
+import type { Archive } from './archive.js';
+import { PAGE_SIZE } from './database.js';
+import { mailboxNamed, usedBytes } from './lookups.js';
+import { LossLog } from './loss-log.js';
+import { TOMBSTONES } from './rows.js';
+import type { Candidate } from './store.js';
+
+export interface RetentionSettings {
+  readonly archiveAge: number;
+  readonly archiveSize: number;
+}
+
+/** Null if there is no such task. Rejects if its home does not answer. */
+export type RecordOf = (address: string) => Promise<TaskRecord | null>;
+
+/** The longest time between two looks for expired tasks, and between two questions about an open parent (ms). */
+const LONGEST_PAUSE = 30_000;
+const MAX_BATCH = 8 * 1024 * 1024;
+const PARENTS_AT_ONCE = 32;
+
+export class Retention {
+  readonly #exchange: Exchange;
+  readonly #archive: Archive;
+  readonly #settings: RetentionSettings;
+  readonly #recordOf: RecordOf;
+  readonly #losses: LossLog;
+  readonly #removals = new Semaphore(1);
+  /** The parents that needed their children since the last sweep. The open tasks of the cluster bound them. */
+  readonly #openParents = new Set<string>();
+  #sweepAt = 0;
+  #lastTombstone = 0;
+
+  constructor(exchange: Exchange, archive: Archive, settings: RetentionSettings, recordOf: RecordOf) {
+    this.#exchange = exchange;
+    this.#archive = archive;
+    this.#settings = settings;
+    this.#recordOf = recordOf;
+    this.#losses = new LossLog(
+      archive,
+      'the archive is full, so finished tasks were deleted before archiveAge: raise archiveSize, or free disk space',
+    );
+  }
+
+  get #used(): number {
+    return this.#archive.read(usedBytes) ?? 0;
+  }
+
+  get #fileSize(): number {
+    return PAGE_SIZE * (this.#archive.read((db) => db.number('PRAGMA page_count')) ?? 0);
+  }
+
+  /** The bytes that the archive may have now. */
+  get limit(): number {
+    const { archiveSize } = this.#settings;
+    try {
+      const { bavail, bsize } = statfsSync(this.#archive.dataDir!);
+      return Math.min(archiveSize, (bavail * bsize + this.#fileSize) / 2);
+    } catch {
+      // A disk that is broken refuses the next write.
+      return archiveSize;
+    }
+  }
+
+  /** The bytes to add or remove at a time. A transaction needs that much again for SQLite's log. */
+  get batchSize(): number {
+    return Math.min(MAX_BATCH, Math.max(PAGE_SIZE, this.limit / 16));
+  }
+
+  /** Rejects with JOURNAL_FULL if that many bytes do not fit. */
+  makeRoom(bytes: number): Promise<void> {
+    return this.#used + bytes <= this.limit
+      ? Promise.resolve()
+      : this.#removals.run(() => this.#evict(bytes));
+  }
+
+  async #evict(bytes: number): Promise<void> {
+    while (this.#used + bytes > this.limit) {
+      const surplus = bytes <= this.limit && (await this.#archive.run('surplus', [...this.#openParents]));
+      if (!surplus) throw new FlowbusError('JOURNAL_FULL', 'The archive of finished tasks is full.');
+      const { mailbox, isSpare, tasks } = surplus;
+      const removed = await this.#remove(tasks, this.#used + bytes - this.limit, Number.POSITIVE_INFINITY);
+      if (isSpare || mailbox === TOMBSTONES) continue;
+      for (const [, , , unread] of removed) {
+        this.#exchange.counters[unread ? C.evictedUnread : C.evictedRead]++;
+        this.#losses.add(mailbox, !unread);
+      }
+    }
+  }
+
+  /** Call this periodically. */
+  check(): void {
+    const { clock, settings, counters } = this.#exchange;
+    this.#losses.flush();
+    if (!this.#archive.exists) return;
+    const isFirst = settings.slot === 0;
+    if (isFirst) {
+      counters[C.archiveBytes] = this.#used;
+      counters[C.archiveLimit] = this.limit;
+    }
+    if (this.#removals.count > 0) return;
+    const tombstone = this.#archive.read(mailboxNamed, TOMBSTONES)?.last ?? 0;
+    const isDue = clock >= this.#sweepAt || tombstone !== this.#lastTombstone;
+    if (isDue) {
+      this.#sweepAt = clock + Math.min(LONGEST_PAUSE, this.#settings.archiveAge / 4);
+      this.#lastTombstone = tombstone;
+      this.#openParents.clear();
+    }
+    // The limit shrinks while the journals or other programs fill the disk.
+    const isTooLarge =
+      isFirst && this.#settings.archiveSize > 0 && this.#fileSize > this.limit + this.batchSize;
+    if (isFirst && (isDue || isTooLarge)) this.#removals.run(() => this.#sweep()).catch(ignoreRefusal);
+  }
+
+  async #sweep(): Promise<void> {
+    const endedBy = this.#exchange.wall.ago(this.#settings.archiveAge);
+    for (;;) {
+      const tasks = await this.#archive.run('expired', endedBy, [...this.#openParents]);
+      if (tasks.length === 0) break;
+      await this.#remove(tasks, Number.POSITIVE_INFINITY, endedBy);
+    }
+    await this.#evict(0).catch(ignoreRefusal);
+    await this.#archive.run('tidy');
+  }
+
+  /** Removes the first candidates, of about `bytes`. A parent that has failed after `endedBy` may still be retried. */
+  async #remove(candidates: readonly Candidate[], bytes: number, endedBy: number): Promise<Candidate[]> {
+    const chosen: Candidate[] = [];
+    for (
+      let left = Math.min(bytes, this.batchSize);
+      left > 0 && chosen.length < candidates.length;
+      left -= chosen.at(-1)![2]
+    )
+      chosen.push(candidates[chosen.length]);
+    const parents = [...new Set(chosen.flatMap(([, parent]) => parent ?? []))];
+    const ask = async (parent: string): Promise<void> => {
+      if (await this.needsChildren(parent, endedBy)) this.#openParents.add(parent);
+    };
+    while (parents.length > 0) {
+      await Promise.all(parents.splice(0, PARENTS_AT_ONCE).map(ask));
+      await this.#exchange.chores.nextSlice('asking about parents');
+    }
+    return this.#archive.run(
+      'remove',
+      chosen.filter(([, parent]) => !this.#openParents.has(parent ?? '')),
+    );
+  }
+
+  /** A parent whose home does not answer may be open. */
+  async needsChildren(parent: string, endedBy = Number.POSITIVE_INFINITY): Promise<boolean> {
+    const record = await this.#recordOf(parent).catch(ignoreRefusal);
+    if (record === null || record?.state === 'done') return false;
+    return record?.endedAt == null || record.endedAt > endedBy;
+  }
+}

@@ -1,0 +1,109 @@
+/**
+ * A finished task on its way to the archive's thread, or to another node. A batch is a run of such rows:
+ *
+ *   0 bytes of the record (u32) · 4 bytes of the messages (u32) · 8 bytes of the parts (u32) · 12 it was read (u8)
+ *   13 the record as JSON · the frames of its messages · the frames of the parts of its large payloads
+ */
+import { OFFSET_TOTAL, readU32 } from '../../lib/wire/frame.js';
+import type { TaskFilter, TaskRecord } from '../../lib/wire/task.js';
+import type { Frame } from '../mailboxes/part-frames.js';
+import { LONG_STEP, type Steps } from '../queues/chores.js';
+
+const HEADER = 13;
+const BYTES_PER_STEP = 256 * 1024;
+
+/** A deletion is stored as a row of this mailbox, so it is copied and expires like a task. */
+export const TOMBSTONES = '';
+/** The tombstone with this start of an address stands for all tasks of a removed mailbox. */
+export const ALL_TASKS = `${'0'.repeat(20)}@`;
+
+/** An id makes a new task after `taskAge`, so an address is not unique. A retry gives the same task more steps. */
+export type Version = Pick<TaskRecord, 'address' | 'createdAt' | 'steps'>;
+
+export interface Row<Frames = readonly Uint8Array[]> {
+  /** JSON. */
+  readonly record: string;
+  readonly isRead: boolean;
+  readonly messages: Frames;
+  readonly parts: Frames;
+}
+
+/** It keeps nothing that a user has written. */
+export function tombstoneOf({ address, createdAt, steps }: Version, endedAt: number): Row {
+  const blank = { to: TOMBSTONES, id: '', asker: '', state: 'done', worker: null, parent: null };
+  const record = JSON.stringify({ address, createdAt, steps, endedAt, ...blank });
+  return { record, isRead: false, messages: [], parts: [] };
+}
+
+export function keyOf(address: string): number {
+  return Number.parseInt(address.slice(0, 11), 16);
+}
+
+/** The values of a record or a filter that have an index. No label's name begins with `$`. */
+export function tagsOf({ parent, conversation, labels }: TaskRecord | TaskFilter): string[] {
+  const tags = labels ? Object.entries(labels).map((label) => label.join('=')) : [];
+  if (conversation) tags.unshift(`$conversation=${conversation}`);
+  if (parent) tags.unshift(`$parent=${parent}`);
+  return tags;
+}
+
+function lengthOf(frames: readonly Uint8Array[]): number {
+  return frames.reduce((sum, { length }) => sum + length, 0);
+}
+
+export function sizeOf({ record, messages, parts }: Row): number {
+  return HEADER + Buffer.byteLength(record) + lengthOf(messages) + lengthOf(parts);
+}
+
+/** The batch has its own memory, which can move to a thread. */
+export function* pack(rows: readonly Row[]): Steps<Uint8Array> {
+  const batch = Buffer.allocUnsafeSlow(rows.reduce((sum, row) => sum + sizeOf(row), 0));
+  let at = 0;
+  let pauseAt = BYTES_PER_STEP;
+  for (const { record, isRead, messages, parts } of rows) {
+    const length = batch.write(record, at + HEADER);
+    batch.writeUInt32LE(length, at);
+    batch.writeUInt32LE(lengthOf(messages), at + 4);
+    batch.writeUInt32LE(lengthOf(parts), at + 8);
+    batch[at + 12] = Number(isRead);
+    at += HEADER + length;
+    for (const frame of parts.length === 0 ? messages : [...messages, ...parts]) {
+      batch.set(frame, at);
+      at += frame.length;
+      if (at < pauseAt) continue;
+      pauseAt = at + BYTES_PER_STEP;
+      yield LONG_STEP;
+    }
+  }
+  return batch;
+}
+
+export function* unpack({ buffer, byteOffset, length }: Uint8Array): Generator<Row<Uint8Array>> {
+  const batch = Buffer.from(buffer, byteOffset, length);
+  for (let at = 0; at < length; ) {
+    const messagesAt = at + HEADER + batch.readUInt32LE(at);
+    const partsAt = messagesAt + batch.readUInt32LE(at + 4);
+    const end = partsAt + batch.readUInt32LE(at + 8);
+    yield {
+      record: batch.toString('utf8', at + HEADER, messagesAt),
+      isRead: batch[at + 12] === 1,
+      messages: batch.subarray(messagesAt, partsAt),
+      parts: batch.subarray(partsAt, end),
+    };
+    at = end;
+  }
+}
+
+/** Throws if a length is damaged. */
+export function* framesIn(bytes: Uint8Array): Generator<Frame> {
+  for (let start = 0; start < bytes.length; ) {
+    const end = start + readU32(bytes, start + OFFSET_TOTAL);
+    if (end <= start || end > bytes.length) throw new Error('a message has a wrong length');
+    yield { bytes, start, end };
+    start = end;
+  }
+}
+
+export function viewOf({ bytes, start, end }: Frame): Uint8Array {
+  return new Uint8Array(bytes.buffer, bytes.byteOffset + start, end - start);
+}

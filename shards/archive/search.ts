@@ -1,0 +1,222 @@
+/** Finds a page of archived tasks, and counts all that match. tasks/lists.ts applies the same filters in memory. */
+import {
+  hasEnded,
+  TASK_STATES,
+  type TaskFilter,
+  type TaskRecord,
+  type TaskState,
+} from '../../lib/wire/task.js';
+import { type Database, PERIOD, type Value } from './database.js';
+import { mailboxNamed, rowOf } from './lookups.js';
+import { keyOf, tagsOf, type Version } from './rows.js';
+
+export type Place = Pick<TaskRecord, 'createdAt' | 'address'>;
+
+export interface SearchedMailbox {
+  readonly name: string;
+  /** Set if only this address can match. */
+  readonly address: string | undefined;
+  /** Set if the searcher may read only the errors of the tasks that it has submitted or worked on. */
+  readonly involved: string | undefined;
+  /** These tasks are listed from memory. */
+  readonly inMemory: readonly Version[];
+}
+
+export interface Search {
+  readonly mailboxes: readonly SearchedMailbox[];
+  readonly filter: TaskFilter;
+  /** Null for an admin. */
+  readonly owner: string | null;
+  readonly endedAfter: number;
+  /** The end of the previous page. */
+  readonly last: Place | null;
+  readonly limit: number;
+  readonly isCounted: boolean;
+}
+
+export interface Matches {
+  readonly records: TaskRecord[];
+  readonly counts: Partial<Record<TaskState, number>>;
+}
+
+/** A piece of SQL with its parameters. */
+type Clause = readonly [sql: string, ...values: Value[]];
+
+const ENDED = TASK_STATES.filter(hasEnded);
+const COUNTS = ENDED.map((state) => `total(state = '${state}')`).join();
+const IN_LIST = 'IN (SELECT value FROM json_each(?))';
+
+/** The order of lists: newest first. */
+export function compare(a: Place, b: Place): number {
+  return b.createdAt - a.createdAt || (a.address < b.address ? -1 : Number(a.address > b.address));
+}
+
+export function wordsOf({ error }: TaskFilter): string[] {
+  return error?.toLowerCase().trim().split(/\s+/) ?? [];
+}
+
+export function search(db: Database, wanted: Search): Matches {
+  const matches: Matches = { records: [], counts: {} };
+  for (const mailbox of wanted.mailboxes) addMatches(db, wanted, mailbox, matches);
+  return matches;
+}
+
+function addMatches(
+  db: Database,
+  wanted: Search,
+  mailbox: SearchedMailbox,
+  { records, counts }: Matches,
+): void {
+  const { filter, last, limit } = wanted;
+  const { id, removedAt = 0 } = mailboxNamed(db, mailbox.name) ?? {};
+  if (id === undefined) return;
+  const endedAfter = Math.max(wanted.endedAfter, removedAt);
+  const selection = new Selection(db, id, { ...wanted, endedAfter }, mailbox);
+  let states = ENDED.filter((state) => filter.states?.includes(state) ?? true);
+  let most = limit;
+  if (wanted.isCounted) {
+    const found = selection.count();
+    for (const state of ENDED) counts[state] = (counts[state] ?? 0) + found.get(state)!;
+    states = states.filter((state) => found.get(state)! > 0);
+    most = Math.min(
+      limit,
+      states.reduce((sum, state) => sum + found.get(state)!, 0),
+    );
+  }
+  if (states.length === 0) return;
+  records.push(...selection.page(states, last, records[limit - 1]?.createdAt ?? 0, most));
+  records.sort(compare).splice(limit);
+}
+
+/** The tasks of one mailbox that match a filter, in any state. */
+class Selection {
+  readonly #db: Database;
+  readonly #endedAfter: number;
+  /** The clauses that `tallies` can answer, and those that need a look at each task. */
+  readonly #tallied: Clause[];
+  readonly #searched: Clause[];
+  readonly #isSearch: boolean;
+  readonly #from: string;
+  readonly #created: string;
+  readonly #inMemory: string;
+  /** All matches were created within these times. */
+  #earliest: number;
+  #latest: number;
+
+  constructor(db: Database, id: number, { filter, owner, endedAfter }: Search, mailbox: SearchedMailbox) {
+    const { name, address, inMemory } = mailbox;
+    const tags = tagsOf(filter);
+    this.#db = db;
+    this.#endedAfter = endedAfter;
+    this.#inMemory = JSON.stringify(inMemory.flatMap((task) => rowOf(db, name, task)?.seq ?? []));
+    this.#tallied = [['t.mailbox = ?', id]];
+    if (owner !== null) this.#tallied.push(['owner = ?', owner]);
+    else if (filter.subtasks === false) this.#tallied.push(["owner != ''"]);
+    this.#searched = clausesOf(filter, mailbox);
+    this.#earliest = filter.since ?? 0;
+    this.#latest = (filter.until ?? Number.MAX_SAFE_INTEGER) - 1;
+    this.#from = `tasks t INDEXED BY ${address === undefined ? 'by_creation' : 'by_key'}`;
+    this.#created = 't.created';
+    if (address === undefined && tags.length > 0) {
+      this.#from = `tags g CROSS JOIN ${this.#from} ON t.created = +g.created AND t.seq = g.seq`;
+      this.#created = 'g.created';
+      this.#searched.push(['g.mailbox = ? AND g.tag = ?', id, tags.shift()!]);
+    }
+    for (const tag of tags)
+      this.#searched.push([
+        'EXISTS (SELECT 1 FROM tags WHERE (mailbox, tag, created, seq) = (t.mailbox, ?, t.created, t.seq))',
+        tag,
+      ]);
+    this.#isSearch = this.#searched.length > 0 || (filter.since ?? filter.until) !== undefined;
+    // A list of today's tasks must not scan the whole month.
+    if (address === undefined && endedAfter > 0)
+      this.#earliest = Math.max(this.#earliest, this.#tallies('min(first)')[0] ?? Number.MAX_SAFE_INTEGER);
+  }
+
+  count(): Map<TaskState, number> {
+    const counts = this.#isSearch ? this.#countMatches() : this.#countTallies();
+    return new Map(ENDED.map((state, i) => [state, counts[i]]));
+  }
+
+  /** Also narrows the times, so that the page of a rare match needs no second scan. */
+  #countMatches(): number[] {
+    const [earliest, latest, ...counts] = this.#numbers(
+      `min(t.created), max(t.created), ${COUNTS}`,
+      this.#from,
+      this.#where(),
+    );
+    this.#earliest = earliest;
+    this.#latest = latest;
+    return counts;
+  }
+
+  #countTallies(): number[] {
+    const after = this.#endedAfter;
+    const tooOld = this.#numbers(COUNTS, 'tasks t INDEXED BY by_end', [
+      ...this.#tallied,
+      ['unread IN (0, 1) AND ended BETWEEN ? AND ?', after - (after % PERIOD), after],
+    ]);
+    const inMemory = this.#numbers(COUNTS, 'tasks t NOT INDEXED', [
+      ...this.#tallied,
+      [`seq ${IN_LIST} AND ended > ?`, this.#inMemory, after],
+    ]);
+    const all = this.#tallies(ENDED.map((state) => `total(tasks * (state = '${state}'))`).join());
+    return all.map((count, i) => count - tooOld[i] - inMemory[i]);
+  }
+
+  page(states: readonly TaskState[], last: Place | null, earliest: number, limit: number): TaskRecord[] {
+    const where: Clause[] = [
+      ...this.#where(earliest, last?.createdAt),
+      [`state IN (${states.map(() => '?')})`, ...states],
+    ];
+    if (last !== null) where.push(['(t.created < ? OR address > ?)', last.createdAt, last.address]);
+    const [sql, ...values] = select('record', this.#from, where);
+    const rows = this.#db.all<[string]>(`${sql} ORDER BY ${this.#created} DESC, address LIMIT ?`, [
+      ...values,
+      limit,
+    ]);
+    return rows.map(([record]) => JSON.parse(record));
+  }
+
+  #where(earliest = 0, latest = this.#latest): Clause[] {
+    return [
+      ...this.#tallied,
+      ...this.#searched,
+      [
+        `${this.#created} BETWEEN ? AND ?`,
+        Math.max(earliest, this.#earliest),
+        Math.min(latest, this.#latest),
+      ],
+      [`ended > ? AND t.seq NOT ${IN_LIST}`, this.#endedAfter, this.#inMemory],
+    ];
+  }
+
+  #tallies(columns: string): number[] {
+    return this.#numbers(columns, 'tallies t', [
+      ...this.#tallied,
+      ['period >= ?', Math.floor(this.#endedAfter / PERIOD)],
+    ]);
+  }
+
+  #numbers(columns: string, from: string, where: readonly Clause[]): number[] {
+    const [sql, ...values] = select(columns, from, where);
+    return this.#db.get<number[]>(sql, values)!;
+  }
+}
+
+function clausesOf(filter: TaskFilter, { address, involved }: SearchedMailbox): Clause[] {
+  const clauses: Clause[] = wordsOf(filter).map((word) => ['instr(error, ?)', word]);
+  for (const column of ['id', 'asker', 'worker'] as const)
+    if (filter[column] !== undefined) clauses.push([`${column} = ?`, filter[column]]);
+  // No text in UTF-8 has the byte FF.
+  if (filter.idPrefix !== undefined)
+    clauses.push(["id >= ? AND id < ? || x'ff'", filter.idPrefix, filter.idPrefix]);
+  if (address !== undefined) clauses.push(['key = ?', keyOf(address)]);
+  if (involved !== undefined) clauses.push(['? IN (owner, worker)', involved]);
+  return clauses;
+}
+
+function select(columns: string, from: string, where: readonly Clause[]): Clause {
+  const sql = `SELECT ${columns} FROM ${from} WHERE ${where.map(([text]) => text).join(' AND ')}`;
+  return [sql, ...where.flatMap(([, ...values]) => values)];
+}

@@ -1,0 +1,252 @@
+/** The work of the archive that takes long or waits for the disk. Each shard runs it in a thread, one call at a time. */
+import { statfsSync, statSync } from 'node:fs';
+import { deflateSync, inflateSync } from 'node:zlib';
+import type { ArchiveOffer, ArchiveWanted } from '../control/archive-query.js';
+import { atOnce } from '../queues/chores.js';
+import { Changes } from './changes.js';
+import { Database, LOCK_WAIT, PAGE_SIZE, SCHEMA } from './database.js';
+import { createArchive, currentArchive } from './files.js';
+import { contentOf, isDeleted, mailboxNamed, rowOf } from './lookups.js';
+import { pack, type Row, sizeOf, unpack, type Version } from './rows.js';
+import { type Matches, type Search, search } from './search.js';
+
+export interface StoreSettings {
+  readonly dataDir: string;
+  /** False with `fsync: never`. Otherwise a power cut could keep the journal's `gone`, and undo the commit before it. */
+  readonly flushes: boolean;
+}
+
+/** A task that may be removed, unless `parent` still needs it. */
+export type Candidate = [seq: number, parent: string | null, size: number, unread: number];
+
+/** SQLite's write-ahead log is emptied at this size, or sooner on a small disk. */
+const MAX_LOG = 32 * 1024 * 1024;
+/** That waits this long for readers (ms). A backup reads for minutes. */
+const READER_WAIT = 100;
+const CANDIDATES = 2000;
+const NOT_NEEDED = "coalesce(parent, '') NOT IN (SELECT value FROM json_each(?))";
+/** The versions in one offer, which must fit into a query. */
+const OFFERED = 400;
+
+export class Store {
+  readonly #settings: StoreSettings;
+  #current: Database | null = null;
+
+  constructor(settings: StoreSettings) {
+    this.#settings = settings;
+  }
+
+  /** See `Changes.add`. */
+  add(batch: Uint8Array): number[] {
+    return this.#write((changes) => Array.from(unpack(batch), (row) => changes.add(row)));
+  }
+
+  markRead(seqs: readonly number[]): void {
+    this.#write((_, db) => {
+      for (const seq of seqs) db.run('UPDATE tasks SET unread = 0 WHERE seq = ?', [seq]);
+    });
+  }
+
+  /** Null if the search has waited until its caller gave up, at the time `deadline`. */
+  search(wanted: Search, deadline: number): Matches | null {
+    return Date.now() > deadline ? null : this.#read((db) => search(db, wanted));
+  }
+
+  parts(seq: number): Uint8Array[] {
+    return this.#read((db) => partsOf(db, seq));
+  }
+
+  // For retention.ts. The children of `openParents` are no candidates.
+
+  expired(endedBy: number, openParents: readonly string[]): Candidate[] {
+    return this.#read((db) =>
+      db.all<Candidate>(
+        `SELECT seq, iif(ended > removed, parent, NULL), size, unread
+         FROM mailboxes m CROSS JOIN tasks INDEXED BY by_end
+         WHERE mailbox = m.id AND unread IN (0, 1) AND ended <= max(?, removed) AND ${NOT_NEEDED} LIMIT ?`,
+        [endedBy, JSON.stringify(openParents), CANDIDATES],
+      ),
+    );
+  }
+
+  /** The tasks that give way next: of a spare mailbox or else the largest, read ones first, and then the oldest. */
+  surplus(openParents: readonly string[]): { mailbox: string; isSpare: boolean; tasks: Candidate[] } | null {
+    return this.#read((db) => {
+      const mailboxes = db.all<[number, string, number]>(
+        'SELECT id, name, spare FROM mailboxes ORDER BY spare DESC, bytes DESC',
+      );
+      for (const [id, mailbox, spare] of mailboxes) {
+        const tasks = db.all<Candidate>(
+          `SELECT seq, parent, size, unread FROM tasks WHERE mailbox = ? AND ${NOT_NEEDED} ORDER BY unread, ended LIMIT ?`,
+          [id, JSON.stringify(openParents), CANDIDATES],
+        );
+        if (tasks.length > 0) return { mailbox, isSpare: spare === 1, tasks };
+      }
+      return null;
+    });
+  }
+
+  /** Returns those that were still there. */
+  remove(tasks: readonly Candidate[]): Candidate[] {
+    return this.#write((changes, db) => {
+      // If such a mailbox comes back, its home must offer all its tasks again.
+      db.run('DELETE FROM cursors WHERE mailbox IN (SELECT id FROM mailboxes WHERE spare)');
+      return tasks.filter(([seq]) => changes.remove(seq));
+    });
+  }
+
+  /** Gives some free pages back to the disk, and empties the log, which may still have deleted tasks. */
+  tidy(): void {
+    this.#write(
+      (_, db) => db.all(`PRAGMA incremental_vacuum(${Math.ceil(this.#maxLog / PAGE_SIZE / 4)})`),
+      0,
+    );
+  }
+
+  // For copying.ts.
+
+  setSpare(mailbox: string, isSpare: boolean): void {
+    this.#write((_, db) =>
+      db.run('UPDATE mailboxes SET spare = ? WHERE name = ?', [Number(isSpare), mailbox]),
+    );
+  }
+
+  /** Some rows of a mailbox with `after < seq <= upTo`, newest first. */
+  versions(mailbox: number, after: number, upTo: number): (Version & { seq: number })[] {
+    const rows = this.#read((db) =>
+      db.all<[number, string, number, number]>(
+        `SELECT seq, address, created, steps FROM tasks INDEXED BY by_seq
+         WHERE mailbox = ? AND seq > ? AND seq <= ? ORDER BY seq DESC LIMIT ?`,
+        [mailbox, after, upTo, OFFERED],
+      ),
+    );
+    return rows.map(([seq, address, createdAt, steps]) => ({ seq, address, createdAt, steps }));
+  }
+
+  consider({ of, source, versions, upTo }: ArchiveOffer): ArchiveWanted {
+    if (upTo !== undefined)
+      this.#write((changes, db) =>
+        db.run('REPLACE INTO cursors VALUES (?, ?, ?)', [changes.mailbox(of).id, source, upTo]),
+      );
+    return this.#read((db) => {
+      const lacks = (one: Version): boolean =>
+        (rowOf(db, of, one)?.steps ?? -1) < one.steps && !isDeleted(db, one);
+      return {
+        op: 'archive-wanted',
+        wanted: versions.flatMap((one, i) => (lacks(one) ? i : [])),
+        upTo: db.number('SELECT seq FROM cursors WHERE mailbox = ? AND source = ?', [
+          mailboxNamed(db, of)?.id ?? 0,
+          source,
+        ]),
+      };
+    });
+  }
+
+  /** Compresses the first `count` of these rows, which have `size` bytes. It stops at the row that reaches `most`. */
+  export(seqs: readonly number[], most: number): { compressed: Uint8Array; count: number; size: number } {
+    const rows: Row[] = [];
+    let size = 0;
+    let count = 0;
+    this.#read((db) => {
+      for (; count < seqs.length && size < most; count++) {
+        const content = contentOf(db, seqs[count]);
+        if (content === null) continue;
+        rows.push({ ...content, messages: [content.messages], parts: partsOf(db, seqs[count]) });
+        size += sizeOf(rows.at(-1)!);
+      }
+    });
+    return { compressed: deflateSync(atOnce(pack(rows)), { level: 1 }), count, size };
+  }
+
+  import(compressed: Uint8Array, size: number): void {
+    this.add(inflateSync(compressed, { maxOutputLength: size + 1 }));
+  }
+
+  #read<T>(work: (db: Database) => T): T {
+    const db = this.#open();
+    return db.transaction('DEFERRED', () => work(db));
+  }
+
+  #write<T>(work: (changes: Changes, db: Database) => T, maxLog = this.#maxLog): T {
+    const db = this.#open();
+    const result = this.#replaceIfDamaged(db.path, () =>
+      db.transaction('IMMEDIATE', () => {
+        const changes = new Changes(db);
+        const done = work(changes, db);
+        changes.finish();
+        return done;
+      }),
+    );
+    if (statSync(`${db.path}-wal`).size > maxLog) emptyLog(db);
+    return result;
+  }
+
+  get #maxLog(): number {
+    const { bavail, bsize } = statfsSync(this.#settings.dataDir);
+    return Math.min(MAX_LOG, 1 + (bavail * bsize) / 32);
+  }
+
+  #open(): Database {
+    const { dataDir, flushes } = this.#settings;
+    const path = currentArchive(dataDir) ?? createArchive(dataDir);
+    if (this.#current?.path !== path)
+      this.#current = this.#replaceIfDamaged(path, () => setUp(new Database(path), flushes));
+    return this.#current;
+  }
+
+  #replaceIfDamaged<T>(path: string, work: () => T): T {
+    try {
+      return work();
+    } catch (error) {
+      const { code = '', message } = error as NodeJS.ErrnoException;
+      if (!/^SQLITE_(CORRUPT|NOTADB)/.test(code) && !(error instanceof SyntaxError)) throw error;
+      const next = createArchive(this.#settings.dataDir, path);
+      throw new Error(
+        `${path} is damaged (${message}), and ${next} takes its place. Its tasks are lost unless another node has them, and their ids make new tasks`,
+      );
+    }
+  }
+}
+
+function setUp(db: Database, flushes: boolean): Database {
+  if (!db.hasSchema) db.exec(`PRAGMA page_size = ${PAGE_SIZE}; PRAGMA auto_vacuum = INCREMENTAL`);
+  db.exec(`
+    PRAGMA journal_mode = WAL; PRAGMA wal_autocheckpoint = 0; PRAGMA secure_delete = ON;
+    PRAGMA synchronous = ${flushes ? 'FULL' : 'NORMAL'}; PRAGMA cache_size = -8192`);
+  db.transaction('IMMEDIATE', () => {
+    if (db.hasSchema) return;
+    db.exec(SCHEMA);
+    db.run('INSERT INTO archive VALUES (?, 0)', [Math.random().toString(36).slice(2)]);
+  });
+  return db;
+}
+
+/** SQLite's own checkpoints let other writers go on, so with several busy shards the log would never start again. */
+function emptyLog(db: Database): void {
+  try {
+    db.exec(`PRAGMA busy_timeout = ${READER_WAIT}; PRAGMA wal_checkpoint(TRUNCATE)`);
+  } finally {
+    db.exec(`PRAGMA busy_timeout = ${LOCK_WAIT}`);
+  }
+}
+
+function partsOf(db: Database, seq: number): Uint8Array[] {
+  return db.all<[Uint8Array]>('SELECT frame FROM parts WHERE seq = ?', [seq]).flat();
+}
+
+export type Call = readonly [method: keyof Store, args: readonly unknown[]];
+export type Outcome = { readonly value: unknown } | { readonly error: string };
+
+/** Setting up a new file fails at once while another shard does the same. */
+const LOCKED_TRIES = 3;
+
+export function carryOut(store: Store, [method, args]: Call): Outcome {
+  for (let tries = 1; ; tries++) {
+    try {
+      return { value: Reflect.apply(store[method], store, args) };
+    } catch (error) {
+      const { code, message } = error as NodeJS.ErrnoException;
+      if (!code?.startsWith('SQLITE_BUSY') || tries === LOCKED_TRIES) return { error: message };
+    }
+  }
+}

@@ -1,0 +1,129 @@
+/** Turns a finished task into a row of the archive, and a row into a task that calls can read as if it were in memory. */
+import type { TaskRecord } from '../../lib/wire/task.js';
+import { markOf } from '../../lib/wire/task-mark.js';
+import type { Archive } from '../archive/archive.js';
+import type { Database } from '../archive/database.js';
+import { contentOf, newestAt } from '../archive/lookups.js';
+import { framesIn, type Row, viewOf } from '../archive/rows.js';
+import { ignoreRefusal } from '../control/task-query.js';
+import type { Home } from '../mailboxes/home.js';
+import { Integrity } from '../mailboxes/mailbox-writer.js';
+import { MailboxEntry } from '../queues/mailbox/mailbox-entry.js';
+import { BUS_NAME } from '../routing/sender-ids.js';
+import type { WallClock } from '../runtime/wall-clock.js';
+import { headOf, type Mark } from './messages.js';
+import { Task } from './task.js';
+
+/** A task with more bytes is read in several calls. So some stay loaded, until a check finds them unused. */
+const LARGE = 64 * 1024;
+const MAX_LOADED_BYTES = 64 * 1024 * 1024;
+/** Beyond this many notes that wait for the archive, a result that was read stays unread. */
+const MAX_READ_NOTES = 50_000;
+
+export function rowOfTask({ home: { payloads }, record, isRead, kept, seen }: Task): Row {
+  const messages = seen === null ? kept : kept.filter((entry) => entry !== seen);
+  const parts = payloads === null ? [] : messages.flatMap((entry) => payloads.partsOf(entry));
+  return { record: JSON.stringify(record), isRead, messages: messages.map(viewOf), parts: parts.map(viewOf) };
+}
+
+export class ArchivedTasks {
+  readonly #archive: Archive;
+  readonly #wall: WallClock;
+  readonly #taskAge: number;
+  readonly #integrity = new Integrity();
+  /** By `seq`. */
+  readonly #loaded = new Map<number, { readonly task: Task; readonly bytes: number; isUsed: boolean }>();
+  #loadedBytes = 0;
+  readonly #read: number[] = [];
+  #isNoting = false;
+
+  constructor(archive: Archive, wall: WallClock, taskAge: number) {
+    this.#archive = archive;
+    this.#wall = wall;
+    this.#taskAge = taskAge;
+  }
+
+  /** The newest task with this address, if that has ended after the time `endedAfter`. No book has it. */
+  find(home: Home, address: string, endedAfter = 0): Task | undefined {
+    const found = this.#archive.read(newestAt, home.notice.name, address);
+    if (found === null || found.endedAt <= endedAfter) return undefined;
+    const loaded = this.#loaded.get(found.seq);
+    if (loaded?.task.home !== home)
+      return this.#archive.read((db) => this.#load(db, home, found.seq)) ?? undefined;
+    loaded.isUsed = true;
+    return loaded.task;
+  }
+
+  /** The task that an id still stands for. A parent finds all children that it may have had, however long it has waited. */
+  findById(home: Home, address: string, parentCreatedAt = Number.POSITIVE_INFINITY): Task | undefined {
+    return this.find(home, address, Math.min(this.#wall.ago(this.#taskAge), parentCreatedAt - this.#taskAge));
+  }
+
+  /** Whether a message from another home belongs to a task that has ended here. */
+  outdates({ task: { to, address, createdAt, steps }, round }: Mark): boolean {
+    const found = this.#archive.read(newestAt, to, address);
+    return found !== null && found.endedAt + this.#taskAge > createdAt && (!round || steps <= found.steps);
+  }
+
+  /** SQLite has no checksums, but each message has. Throws if one fails. */
+  #load(db: Database, home: Home, seq: number): Task | undefined {
+    const content = contentOf(db, seq);
+    if (content === null) return undefined;
+    const record: TaskRecord = JSON.parse(content.record);
+    const task = new Task(home, { task: record });
+    for (const { bytes, start, end } of framesIn(content.messages)) {
+      const mark = markOf<Mark>(bytes, start, end);
+      const from = mark?.kind === undefined ? record.asker : BUS_NAME;
+      if (mark === null || !this.#integrity.holds(from, '', bytes, start, end))
+        throw new Error(`the task ${record.address} is damaged`);
+      const entry = new MailboxEntry().fill(
+        0,
+        0,
+        from,
+        '',
+        '',
+        bytes,
+        start,
+        end,
+        0,
+        Number.POSITIVE_INFINITY,
+        0,
+      );
+      if (mark.kind === undefined || mark.kind === 'input') task.input = entry;
+      else task.steps.add(entry, mark, 'ample');
+      if (mark.kind === record.state) task.head = headOf(mark);
+    }
+    task.safe = task.record;
+    task.isRead = content.isRead;
+    task.row = seq;
+    const bytes = content.messages.length;
+    if (bytes > LARGE && this.#loadedBytes < MAX_LOADED_BYTES) {
+      this.#loaded.set(seq, { task, bytes, isUsed: true });
+      this.#loadedBytes += bytes;
+    }
+    return task;
+  }
+
+  /** The messages of a loaded task, after the parts of their large payloads. */
+  async framesOf({ row, kept }: Task): Promise<Uint8Array[]> {
+    return [...(await this.#archive.run('parts', row!)), ...kept.map(viewOf)];
+  }
+
+  markRead(row: number): void {
+    if (this.#read.length < MAX_READ_NOTES) this.#read.push(row);
+  }
+
+  /** Call this periodically. */
+  async check(): Promise<void> {
+    this.#loadedBytes = 0;
+    for (const [seq, loaded] of this.#loaded) {
+      if (loaded.isUsed) this.#loadedBytes += loaded.bytes;
+      else this.#loaded.delete(seq);
+      loaded.isUsed = false;
+    }
+    if (this.#read.length === 0 || this.#isNoting) return;
+    this.#isNoting = true;
+    await this.#archive.run('markRead', this.#read.splice(0)).catch(ignoreRefusal);
+    this.#isNoting = false;
+  }
+}

@@ -1,0 +1,226 @@
+/** Joins the tasks in memory with those in the archive: for lists, for deletions, and after a restart. */
+import { FlowbusError } from '../../lib/errors.js';
+import { hasEnded, mailboxOfTask, type TaskDeletion, type TaskPage } from '../../lib/wire/task.js';
+import { Copying, type CopyingParts, copyOf } from '../archive/copying.js';
+import { allAt, isDeleted, rowOf } from '../archive/lookups.js';
+import { Retention, type RetentionSettings } from '../archive/retention.js';
+import { ALL_TASKS, pack, TOMBSTONES, tombstoneOf, type Version } from '../archive/rows.js';
+import { type AskNode, Shipping } from '../archive/shipping.js';
+import type { ArchiveQuery } from '../control/archive-query.js';
+import type { TaskDeleteQuery, TaskListQuery } from '../control/task-query.js';
+import { ignoreRefusal } from '../control/task-query.js';
+import { Format } from '../journal/lock.js';
+import type { Home } from '../mailboxes/home.js';
+import type { MailboxWriter } from '../mailboxes/mailbox-writer.js';
+import type { HistoryHooks } from '../mailboxes/task-hooks.js';
+import { atOnce, type Steps } from '../queues/chores.js';
+import { C } from '../telemetry/counters.js';
+import { ArchivedTasks } from './archived.js';
+import { Archiver } from './archiver.js';
+import type { Book } from './book.js';
+import { type Forward, recordOf } from './forward.js';
+import { pageOfShard, searchOf, withArchived } from './lists.js';
+import type { Task } from './task.js';
+
+export interface HistoryParts extends CopyingParts {
+  readonly writer: MailboxWriter;
+  readonly forward: Forward;
+  readonly askNode: AskNode;
+}
+
+export interface HistorySettings extends RetentionSettings {
+  /** Milliseconds. */
+  readonly taskAge: number;
+}
+
+/** A list may read every task of the shard. */
+const MAX_LISTS = 256;
+/** By then (ms), the shard that has asked for a list no longer waits. */
+const SEARCH_WAIT = 5000;
+/** The pause after a look at all mailboxes of the archive, for each of them (ms). */
+const PAUSE_PER_MAILBOX = 1;
+
+export class TaskHistory implements HistoryHooks {
+  readonly archiver: Archiver;
+  readonly archived: ArchivedTasks;
+  /** On the first shard: the archived tasks of the mailboxes that live on this node. */
+  count = 0;
+  readonly #parts: HistoryParts;
+  readonly #settings: HistorySettings;
+  readonly #books: ReadonlyMap<Home, Book>;
+  readonly #retention: Retention;
+  readonly #shipping: Shipping;
+  readonly #copying: Copying;
+  #lists = 0;
+  #surveyAt = 0;
+
+  constructor(parts: HistoryParts, settings: HistorySettings, books: ReadonlyMap<Home, Book>) {
+    const { exchange, archive, forward, askNode } = parts;
+    this.#parts = parts;
+    this.#settings = settings;
+    this.#books = books;
+    this.#retention = new Retention(exchange, archive, settings, (address) => recordOf(forward, address));
+    this.#shipping = new Shipping(archive, this.#retention, askNode);
+    this.#copying = new Copying(parts, this.#shipping);
+    this.archived = new ArchivedTasks(archive, exchange.wall, settings.taskAge);
+    this.archiver = new Archiver({
+      ...parts,
+      retention: this.#retention,
+      copying: this.#copying,
+      archived: this.archived,
+      isWanted: settings.archiveSize > 0,
+      drop: (task) => books.get(task.home)!.drop(task),
+    });
+  }
+
+  /** Answers another node. */
+  answer(query: ArchiveQuery): ReturnType<AskNode> {
+    this.#markFormat();
+    return this.#shipping.answer(query);
+  }
+
+  /**
+   * Call this for each task after a restart or a takeover. Returns false if the archive knows better: after a deletion,
+   * after a retry that has written only some of the old steps back, or in a backup, whose archive is the newer part.
+   */
+  confirms(task: Task): boolean {
+    const { archive } = this.#parts;
+    const { record } = task;
+    const row = archive.read(rowOf, record.to, record);
+    if (row === null) return !archive.read(isDeleted, record);
+    this.archiver.inBoth.add(task);
+    return row.steps <= record.steps;
+  }
+
+  async list(query: TaskListQuery): Promise<TaskPage> {
+    if (this.#lists === MAX_LISTS)
+      throw new FlowbusError('OVERLOADED', 'Too many lists of tasks are being made. Try again.');
+    this.#lists++;
+    try {
+      const { exchange } = this.#parts;
+      const { page, searching } = await this.archiver.lock.run(() =>
+        exchange.chores.run('listing tasks', this.#list(query)),
+      );
+      const { slot, node } = exchange.settings;
+      const matches = await searching;
+      return matches
+        ? withArchived(query, page, matches)
+        : { ...page, missing: [exchange.gateway ? `${slot}@${node}` : `${slot}`] };
+    } finally {
+      this.#lists--;
+    }
+  }
+
+  *#list(query: TaskListQuery) {
+    const { exchange, table, archive } = this.#parts;
+    const page = yield* pageOfShard(this.#servedBooks(), query);
+    const homes: Home[] = [];
+    const add = ({ name }: { name: string }): void => {
+      const home = table.named(name)?.home;
+      if (home) homes.push(home);
+    };
+    if (query.filter.to === undefined) yield* archive.forEachMailbox(add);
+    else if (archive.has(query.filter.to)) add({ name: query.filter.to });
+    if (homes.length === 0) return { page, searching: { records: [], counts: {} } };
+    const search = searchOf(query, homes, this.archiver.inBoth, exchange.wall.ago(this.#settings.taskAge));
+    return { page, searching: archive.run('search', search, Date.now() + SEARCH_WAIT).catch(ignoreRefusal) };
+  }
+
+  *#servedBooks(): Generator<Book> {
+    for (const book of this.#books.values()) if (!book.home.isRestoring) yield book;
+  }
+
+  async delete(book: Book, { mailbox, tasks }: TaskDeleteQuery): Promise<TaskDeletion> {
+    const versions: Version[] = [];
+    let kept = 0;
+    const decide = async ({ address, createdAt }: (typeof tasks)[number]): Promise<void> => {
+      const record = book.byAddress.get(address)?.record;
+      const rows = this.#parts.archive
+        .read(allAt, address)
+        ?.filter((row) => row.createdAt !== record?.createdAt);
+      for (const one of [record ?? [], rows ?? []].flat()) {
+        if ((createdAt ?? one.createdAt) !== one.createdAt) continue;
+        if (
+          one.endedAt === null ||
+          (one.parent !== null && (await this.#retention.needsChildren(one.parent)))
+        )
+          kept++;
+        else versions.push(one);
+      }
+    };
+    await Promise.all(tasks.filter(({ address }) => mailboxOfTask(address) === mailbox).map(decide));
+    if (versions.length === 0) return { deleted: 0, kept };
+    const copy = copyOf(book.home);
+    if (copy === undefined) throw new FlowbusError('MAILBOX_UNAVAILABLE');
+    const seqs = await this.#addTombstones(versions);
+    for (const { address, createdAt, steps } of versions) {
+      const task = book.byAddress.get(address);
+      const isSame = task?.safe?.createdAt === createdAt && task.safe.steps === steps;
+      if (isSame && hasEnded(task.record.state)) book.drop(task);
+    }
+    this.#parts.exchange.turn.unsettle();
+    if (copy !== null && !(await this.#copying.sendNew(copy.node, [], seqs)))
+      throw new FlowbusError(
+        'MAILBOX_UNAVAILABLE',
+        `The tasks are deleted, but their copy on node ${copy.node} has not confirmed that. It follows when it answers again.`,
+      );
+    return { deleted: versions.length, kept };
+  }
+
+  #addTombstones(versions: readonly Version[]): Promise<number[]> {
+    const { exchange, archive } = this.#parts;
+    this.#markFormat();
+    return archive.run('add', atOnce(pack(versions.map((one) => tombstoneOf(one, exchange.wall.now())))));
+  }
+
+  #markFormat(): void {
+    if (!this.#parts.writer.tryRaiseFormat(Format.archived)) throw new FlowbusError('JOURNAL_FULL');
+  }
+
+  // Calls from the mailboxes.
+
+  has({ notice }: Home): boolean {
+    return this.#parts.archive.has(notice.name);
+  }
+
+  mayHandOver(home: Home): boolean {
+    return this.#copying.isCopied(home);
+  }
+
+  async purge(home: Home): Promise<void> {
+    const createdAt = this.#parts.exchange.wall.now();
+    // A batch may be on its way to the archive.
+    if (this.has(home) || (this.archiver.isOn && this.#books.has(home)))
+      await this.#addTombstones([{ address: ALL_TASKS + home.notice.name, createdAt, steps: 0 }]).catch(
+        ignoreRefusal,
+      );
+  }
+
+  /** Call this periodically. */
+  check(): void {
+    const { exchange, archive } = this.#parts;
+    archive.findFile();
+    this.archiver.check();
+    void this.archived.check();
+    this.#retention.check();
+    this.#shipping.check();
+    const hasDuties = exchange.settings.slot === 0 || exchange.gateway !== null;
+    if (hasDuties && archive.exists && exchange.clock >= this.#surveyAt)
+      exchange.chores.background('the check of the archive', this.#survey());
+  }
+
+  *#survey(): Steps {
+    const { exchange, archive, table } = this.#parts;
+    const sum = { mailboxes: 0, all: 0, own: 0 };
+    if (exchange.gateway !== null) yield* this.#copying.check();
+    yield* archive.forEachMailbox(({ name, tasks }) => {
+      sum.mailboxes++;
+      if (name !== TOMBSTONES) sum.all += tasks;
+      if (table.named(name)?.notice.node === exchange.settings.node) sum.own += tasks;
+    });
+    this.#surveyAt = exchange.clock + sum.mailboxes * PAUSE_PER_MAILBOX;
+    if (exchange.settings.slot !== 0) return;
+    exchange.counters[C.archiveTasks] = sum.all;
+    this.count = sum.own;
+  }
+}
