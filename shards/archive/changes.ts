@@ -1,14 +1,17 @@
 /** Adds and removes the rows of tasks within one transaction, and keeps the tables that sum them up in step. */
 import { secretOf } from '../../lib/wire/stand-in.js';
 import { mailboxOfTask, type TaskRecord } from '../../lib/wire/task.js';
+import { markOf } from '../../lib/wire/task-mark.js';
 import { claimOf } from '../mailboxes/kept-payloads.js';
 import { inPartsOf, placeOfPart } from '../mailboxes/part-frames.js';
-import { type Database, PERIOD } from './database.js';
-import { isDeleted, mailboxNamed, rowOf } from './lookups.js';
+import { type Database, PERIOD, Worth } from './database.js';
+import { contentOf, isDeleted, mailboxNamed, partsOf, rowOf } from './lookups.js';
 import { ALL_TASKS, framesIn, keyOf, type Row, TOMBSTONES, tagsOf, viewOf } from './rows.js';
 
 /** About the bytes of a row's other columns and of its index entries. */
 const ROW_OVERHEAD = 400;
+/** An input is large above this share of its row. */
+const LARGE_INPUT = 3 / 4;
 const INSERT = `INSERT INTO tasks VALUES (${Array(18).fill('?')})`;
 
 interface MailboxChange {
@@ -68,7 +71,7 @@ export class Changes {
     // biome-ignore format: the lines follow those of the schema
     db.run(INSERT, [
       seq, mailbox.id, keyOf(address),
-      address, createdAt, endedAt, steps, state, Number(!row.isRead), id, asker,
+      address, createdAt, endedAt, steps, state, worthOf(row, record, size), id, asker,
       ownerOf(record), worker, parent, words, size, row.record, messages,
     ]);
     for (const tag of tagsOf(record))
@@ -132,6 +135,18 @@ export class Changes {
     return true;
   }
 
+  /** For a task with a `largeInput`. It gets a new row. */
+  removeInput(seq: number): void {
+    const content = contentOf(this.#db, seq);
+    if (content === null) return;
+    const [input] = framesIn(content.messages);
+    const secret = secretOf(inPartsOf(input)?.address ?? '');
+    this.#db.run('DELETE FROM parts WHERE seq = ? AND secret = ?', [seq, secret]);
+    const parts = Buffer.concat(partsOf(this.#db, seq));
+    this.remove(seq);
+    this.add({ ...content, messages: content.messages.subarray(input.end), parts });
+  }
+
   #count(record: TaskRecord, size: number, change: 1 | -1): void {
     const mailbox = this.mailbox(record.to);
     mailbox.tasks += change;
@@ -171,6 +186,15 @@ export class Changes {
         db.run('DELETE FROM tallies WHERE (mailbox, period, owner, state) = (?, ?, ?, ?) AND tasks = 0', key);
     }
   }
+}
+
+function worthOf({ isRead, messages }: Row<Uint8Array>, { state }: TaskRecord, size: number): number {
+  if (isRead) return Worth.read;
+  // The other tasks need their input for a retry.
+  const [first] = state === 'done' ? framesIn(messages) : [];
+  const isLarge = first !== undefined && (inPartsOf(first)?.length ?? first.end) > size * LARGE_INPUT;
+  const mark = isLarge ? markOf<{ kind?: string }>(messages, 0, first.end) : null;
+  return mark !== null && mark.kind === undefined ? Worth.largeInput : Worth.unread;
 }
 
 function ownerOf({ parent, asker }: TaskRecord): string {

@@ -12,6 +12,11 @@ export const LOCK_WAIT = 8000;
 /** Each combination of filters has its own statement. */
 const MAX_STATEMENTS = 256;
 
+/** The order in which the tasks of a mailbox give way. A `largeInput` goes without its task, whose result is unread. */
+export const Worth = { read: 0, largeInput: 1, unread: 2 } as const;
+/** Lets a query on `ended` use the index `by_end`. */
+export const ANY_WORTH = `worth IN (${Object.values(Worth)})`;
+
 export const SCHEMA = `
   CREATE TABLE archive (id TEXT, last INT);
   CREATE TABLE mailboxes (
@@ -23,7 +28,7 @@ export const SCHEMA = `
   CREATE TABLE tasks (
     seq INTEGER PRIMARY KEY, mailbox INT,
     key INT,               -- the start of the address, which keeps the one index with random inserts small
-    address TEXT, created INT, ended INT, steps INT, state TEXT, unread INT, id TEXT, asker TEXT,
+    address TEXT, created INT, ended INT, steps INT, state TEXT, worth INT, id TEXT, asker TEXT,
     owner TEXT,            -- the asker, or '' for a subtask
     worker TEXT, parent TEXT,
     error TEXT,            -- in lower case
@@ -32,7 +37,7 @@ export const SCHEMA = `
   );
   CREATE INDEX by_key ON tasks (mailbox, key);
   CREATE INDEX by_seq ON tasks (mailbox);
-  CREATE INDEX by_end ON tasks (mailbox, unread, ended, state, owner);
+  CREATE INDEX by_end ON tasks (mailbox, worth, ended, state, owner);
   CREATE INDEX by_creation ON tasks (mailbox, created, seq, ended, state, owner, id, asker, worker, error);
   CREATE TABLE tags (
     mailbox INT, tag TEXT, created INT, seq INT, PRIMARY KEY (mailbox, tag, created, seq)

@@ -2,7 +2,7 @@
 import { mailboxOfTask } from '../../lib/wire/task.js';
 import type { Part } from '../control/payload-query.js';
 import { dataOfPart } from '../mailboxes/part-frames.js';
-import { type Database, PAGE_SIZE } from './database.js';
+import { type Database, PAGE_SIZE, Worth } from './database.js';
 import { keyOf, TOMBSTONES, type Version } from './rows.js';
 
 /** `seq` names the row in this archive. */
@@ -58,10 +58,17 @@ export function contentOf(
   seq: number,
 ): { record: string; isRead: boolean; messages: Uint8Array } | null {
   const row = db.get<[string, number, Uint8Array | null]>(
-    'SELECT record, unread, messages FROM tasks WHERE seq = ?',
+    'SELECT record, worth, messages FROM tasks WHERE seq = ?',
     [seq],
   );
-  return row ? { record: row[0], isRead: row[1] === 0, messages: row[2] ?? new Uint8Array(0) } : null;
+  return row
+    ? { record: row[0], isRead: row[1] === Worth.read, messages: row[2] ?? new Uint8Array(0) }
+    : null;
+}
+
+/** This may take long. */
+export function partsOf(db: Database, seq: number): Uint8Array[] {
+  return db.all<[Uint8Array]>('SELECT frame FROM parts WHERE seq = ?', [seq]).flat();
 }
 
 /** Like `KeptPayloads.read`. */

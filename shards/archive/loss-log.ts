@@ -1,24 +1,27 @@
 /** Sums up the finished tasks that are lost early, so that the log names them all in few lines. */
 import type { Archive } from './archive.js';
 
+/** Tasks by their result, or only the inputs of done tasks. */
+type Loss = 'read' | 'unread' | 'inputs';
+
 /** Further mailboxes count as `others`. */
 const MAX_NAMED = 20;
 
 export class LossLog {
   readonly #archive: Archive;
   readonly #message: string;
-  readonly #lost = new Map<string, { read: number; unread: number }>();
+  readonly #lost = new Map<string, Partial<Record<Loss, number>>>();
 
   constructor(archive: Archive, message: string) {
     this.#archive = archive;
     this.#message = message;
   }
 
-  add(mailbox: string, isRead: boolean): void {
+  add(mailbox: string, loss: Loss, count = 1): void {
     const name = this.#lost.size < MAX_NAMED || this.#lost.has(mailbox) ? mailbox : 'others';
-    const counts = this.#lost.get(name) ?? { read: 0, unread: 0 };
+    const counts = this.#lost.get(name) ?? {};
     this.#lost.set(name, counts);
-    counts[isRead ? 'read' : 'unread']++;
+    counts[loss] = (counts[loss] ?? 0) + count;
   }
 
   /** Call this periodically. */

@@ -10,7 +10,7 @@ import { ignoreRefusal } from '../control/task-query.js';
 import type { Exchange } from '../routing/exchange.js';
 import { C } from '../telemetry/counters.js';
 import type { Archive } from './archive.js';
-import { PAGE_SIZE } from './database.js';
+import { PAGE_SIZE, Worth } from './database.js';
 import { mailboxNamed, usedBytes } from './lookups.js';
 import { LossLog } from './loss-log.js';
 import { TOMBSTONES } from './rows.js';
@@ -88,13 +88,17 @@ export class Retention {
     while (this.#used + bytes > this.limit) {
       const surplus = bytes <= this.limit && (await this.#archive.run('surplus', [...this.#openParents]));
       if (!surplus) throw new FlowbusError('JOURNAL_FULL', 'The archive of finished tasks is full.');
-      const { mailbox, isSpare, tasks } = surplus;
-      const removed = await this.#remove(tasks, this.#used + bytes - this.limit, Number.POSITIVE_INFINITY);
-      if (isSpare || mailbox === TOMBSTONES) continue;
-      for (const [, , , unread] of removed) {
-        this.#exchange.counters[unread ? C.evictedUnread : C.evictedRead]++;
-        this.#losses.add(mailbox, !unread);
+      const { mailbox, isSpare, worth } = surplus;
+      const tasks = this.#batchOf(surplus.tasks, this.#used + bytes - this.limit);
+      if (worth === Worth.largeInput && !isSpare) {
+        await this.#archive.run('removeInputs', tasks);
+        this.#losses.add(mailbox, 'inputs', tasks.length);
+        continue;
       }
+      const count = await this.#remove(tasks);
+      if (isSpare || mailbox === TOMBSTONES || count === 0) continue;
+      this.#exchange.counters[worth === Worth.read ? C.evictedRead : C.evictedUnread] += count;
+      this.#losses.add(mailbox, worth === Worth.read ? 'read' : 'unread', count);
     }
   }
 
@@ -127,21 +131,23 @@ export class Retention {
     for (;;) {
       const tasks = await this.#archive.run('expired', endedBy, [...this.#openParents]);
       if (tasks.length === 0) break;
-      await this.#remove(tasks, Number.POSITIVE_INFINITY, endedBy);
+      await this.#remove(this.#batchOf(tasks), endedBy);
     }
     await this.#evict(0).catch(ignoreRefusal);
     await this.#archive.run('tidy');
   }
 
-  /** Removes the first candidates, of about `bytes`. A parent that has failed after `endedBy` may still be retried. */
-  async #remove(candidates: readonly Candidate[], bytes: number, endedBy: number): Promise<Candidate[]> {
-    const chosen: Candidate[] = [];
-    for (
-      let left = Math.min(bytes, this.batchSize);
-      left > 0 && chosen.length < candidates.length;
-      left -= chosen.at(-1)![2]
-    )
-      chosen.push(candidates[chosen.length]);
+  /** The first candidates, of about `bytes`. At least one. */
+  #batchOf(candidates: readonly Candidate[], bytes = Number.POSITIVE_INFINITY): Candidate[] {
+    let left = Math.min(bytes, this.batchSize);
+    let count = 0;
+    do left -= candidates[count++][2];
+    while (left > 0 && count < candidates.length);
+    return candidates.slice(0, count);
+  }
+
+  /** Removes those that no parent needs, and resolves with their number. */
+  async #remove(chosen: readonly Candidate[], endedBy?: number): Promise<number> {
     const parents = [...new Set(chosen.flatMap(([, parent]) => parent ?? []))];
     const ask = async (parent: string): Promise<void> => {
       if (await this.needsChildren(parent, endedBy)) this.#openParents.add(parent);
@@ -156,7 +162,7 @@ export class Retention {
     );
   }
 
-  /** A parent whose home does not answer may be open. */
+  /** A parent whose home does not answer may be open. One that has failed after `endedBy` may be retried. */
   async needsChildren(parent: string, endedBy = Number.POSITIVE_INFINITY): Promise<boolean> {
     const record = await this.#recordOf(parent).catch(ignoreRefusal);
     if (record === null || record?.state === 'done') return false;

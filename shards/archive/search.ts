@@ -6,7 +6,7 @@ import {
   type TaskRecord,
   type TaskState,
 } from '../../lib/wire/task.js';
-import { type Database, PERIOD, type Value } from './database.js';
+import { ANY_WORTH, type Database, PERIOD, type Value } from './database.js';
 import { mailboxNamed, rowOf } from './lookups.js';
 import { keyOf, tagsOf, type Version } from './rows.js';
 
@@ -154,7 +154,7 @@ class Selection {
     const after = this.#endedAfter;
     const tooOld = this.#numbers(COUNTS, 'tasks t INDEXED BY by_end', [
       ...this.#tallied,
-      ['unread IN (0, 1) AND ended BETWEEN ? AND ?', after - (after % PERIOD), after],
+      [`${ANY_WORTH} AND ended BETWEEN ? AND ?`, after - (after % PERIOD), after],
     ]);
     const inMemory = this.#numbers(COUNTS, 'tasks t NOT INDEXED', [
       ...this.#tallied,

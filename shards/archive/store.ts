@@ -4,9 +4,9 @@ import { deflateSync, inflateSync } from 'node:zlib';
 import type { ArchiveOffer, ArchiveWanted } from '../control/archive-query.js';
 import { atOnce } from '../queues/chores.js';
 import { Changes } from './changes.js';
-import { Database, LOCK_WAIT, PAGE_SIZE, SCHEMA } from './database.js';
+import { ANY_WORTH, Database, LOCK_WAIT, PAGE_SIZE, SCHEMA, Worth } from './database.js';
 import { createArchive, currentArchive } from './files.js';
-import { contentOf, isDeleted, mailboxNamed, rowOf } from './lookups.js';
+import { contentOf, isDeleted, mailboxNamed, partsOf, rowOf } from './lookups.js';
 import { pack, type Row, sizeOf, unpack, type Version } from './rows.js';
 import { type Matches, type Search, search } from './search.js';
 
@@ -17,7 +17,7 @@ export interface StoreSettings {
 }
 
 /** A task that may be removed, unless `parent` still needs it. */
-export type Candidate = [seq: number, parent: string | null, size: number, unread: number];
+export type Candidate = [seq: number, parent: string | null, size: number, worth: number];
 
 /** SQLite's write-ahead log is emptied at this size, or sooner on a small disk. */
 const MAX_LOG = 32 * 1024 * 1024;
@@ -43,7 +43,7 @@ export class Store {
 
   markRead(seqs: readonly number[]): void {
     this.#write((_, db) => {
-      for (const seq of seqs) db.run('UPDATE tasks SET unread = 0 WHERE seq = ?', [seq]);
+      for (const seq of seqs) db.run('UPDATE tasks SET worth = ? WHERE seq = ?', [Worth.read, seq]);
     });
   }
 
@@ -61,37 +61,47 @@ export class Store {
   expired(endedBy: number, openParents: readonly string[]): Candidate[] {
     return this.#read((db) =>
       db.all<Candidate>(
-        `SELECT seq, iif(ended > removed, parent, NULL), size, unread
+        `SELECT seq, iif(ended > removed, parent, NULL), size, worth
          FROM mailboxes m CROSS JOIN tasks INDEXED BY by_end
-         WHERE mailbox = m.id AND unread IN (0, 1) AND ended <= max(?, removed) AND ${NOT_NEEDED} LIMIT ?`,
+         WHERE mailbox = m.id AND ${ANY_WORTH} AND ended <= max(?, removed) AND ${NOT_NEEDED} LIMIT ?`,
         [endedBy, JSON.stringify(openParents), CANDIDATES],
       ),
     );
   }
 
-  /** The tasks that give way next: of a spare mailbox or else the largest, read ones first, and then the oldest. */
-  surplus(openParents: readonly string[]): { mailbox: string; isSpare: boolean; tasks: Candidate[] } | null {
+  /** The tasks that give way next: of a spare mailbox or else the largest, by `Worth`, and then the oldest. */
+  surplus(
+    openParents: readonly string[],
+  ): { mailbox: string; isSpare: boolean; worth: number; tasks: Candidate[] } | null {
     return this.#read((db) => {
       const mailboxes = db.all<[number, string, number]>(
         'SELECT id, name, spare FROM mailboxes ORDER BY spare DESC, bytes DESC',
       );
       for (const [id, mailbox, spare] of mailboxes) {
         const tasks = db.all<Candidate>(
-          `SELECT seq, parent, size, unread FROM tasks WHERE mailbox = ? AND ${NOT_NEEDED} ORDER BY unread, ended LIMIT ?`,
+          `SELECT seq, parent, size, worth FROM tasks WHERE mailbox = ? AND ${NOT_NEEDED} ORDER BY worth, ended LIMIT ?`,
           [id, JSON.stringify(openParents), CANDIDATES],
         );
-        if (tasks.length > 0) return { mailbox, isSpare: spare === 1, tasks };
+        const worth = tasks[0]?.[3];
+        if (worth !== undefined)
+          return { mailbox, isSpare: spare === 1, worth, tasks: tasks.filter((task) => task[3] === worth) };
       }
       return null;
     });
   }
 
-  /** Returns those that were still there. */
-  remove(tasks: readonly Candidate[]): Candidate[] {
+  /** Returns how many were still there. */
+  remove(tasks: readonly Candidate[]): number {
     return this.#write((changes, db) => {
       // If such a mailbox comes back, its home must offer all its tasks again.
       db.run('DELETE FROM cursors WHERE mailbox IN (SELECT id FROM mailboxes WHERE spare)');
-      return tasks.filter(([seq]) => changes.remove(seq));
+      return tasks.filter(([seq]) => changes.remove(seq)).length;
+    });
+  }
+
+  removeInputs(tasks: readonly Candidate[]): void {
+    this.#write((changes) => {
+      for (const [seq] of tasks) changes.removeInput(seq);
     });
   }
 
@@ -228,10 +238,6 @@ function emptyLog(db: Database): void {
   } finally {
     db.exec(`PRAGMA busy_timeout = ${LOCK_WAIT}`);
   }
-}
-
-function partsOf(db: Database, seq: number): Uint8Array[] {
-  return db.all<[Uint8Array]>('SELECT frame FROM parts WHERE seq = ?', [seq]).flat();
 }
 
 export type Call = readonly [method: keyof Store, args: readonly unknown[]];

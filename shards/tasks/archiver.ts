@@ -98,7 +98,7 @@ export class Archiver {
     }
     if (this.isOn) {
       exchange.counters[C.tasksUnarchived]++;
-      this.#losses.add(task.record.to, task.isRead);
+      this.#losses.add(task.record.to, task.isRead ? 'read' : 'unread');
     }
     return false;
   }
@@ -128,11 +128,9 @@ export class Archiver {
     const { clock } = this.#parts.exchange;
     this.#losses.flush();
     this.#release();
-    if (clock >= this.#dueAt) {
-      for (const task of this.#delayed) this.#ready.add(task);
-      this.#delayed.clear();
-    } else if (this.#hasFailed || this.#ready.size < FULL_BATCH) return;
-    void this.#moveAll();
+    for (const task of this.#delayed) this.#ready.add(task);
+    this.#delayed.clear();
+    if (clock >= this.#dueAt || (this.#ready.size >= FULL_BATCH && !this.#hasFailed)) void this.#moveAll();
   }
 
   async #moveAll(): Promise<void> {

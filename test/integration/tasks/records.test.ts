@@ -20,10 +20,10 @@ async function idsOf(asker: Agent, capability: string): Promise<string[]> {
   return tasks.map(({ id }) => id).sort();
 }
 
-describe('the records of tasks', () => {
+describe('the records of tasks, on a node without an archive', () => {
   const dataDir = tempDir('records');
   const format = (): string => readFileSync(pathOf(dataDir, 'format'), 'utf8').trim();
-  const config = { dataDir, shards: 4, mailboxMessages: ROOM, journalSize: 16 * 1024 * 1024 };
+  const config = { dataDir, shards: 4, archiveSize: 0, mailboxMessages: ROOM, journalSize: 16 * 1024 * 1024 };
   let node: RunningNode;
 
   async function remove(path: string): Promise<number> {

@@ -1,0 +1,185 @@
+/** Finished tasks on disk, while time passes, room runs short and the broker dies. */
+import assert from 'node:assert/strict';
+import { randomBytes } from 'node:crypto';
+import { readdirSync, readFileSync, writeFileSync } from 'node:fs';
+import { join as pathOf } from 'node:path';
+import type { Agent, RunningTask, Task } from '../../lib/client/index.js';
+import type { BrokerConfig } from '../../lib/config/index.js';
+import { closeAgents, fetchPage, join, metric } from '../integration/broker/node.js';
+import { tempDir } from '../support/temp-dir.js';
+import { until } from '../support/until.js';
+import { Broker } from './broker.js';
+
+const MiB = 1024 * 1024;
+const DAY = 86_400_000;
+const TASKS = Number(process.env.ARCHIVED_TASKS ?? 20_000);
+const to = { capability: 'work' };
+
+describe('The archive of finished tasks', function () {
+  this.timeout(120_000 + 4 * TASKS);
+  let dataDir: string;
+  let broker: Broker | undefined;
+  let agent: Agent;
+
+  async function stop(): Promise<void> {
+    await closeAgents();
+    await broker?.stop();
+  }
+
+  async function start(settings: Partial<BrokerConfig> = {}): Promise<void> {
+    await stop();
+    broker = await Broker.start({ dataDir, shards: 4, ...settings });
+    agent = await join(broker.url, { agentId: 'ann', reconnect: { minDelay: 10, maxDelay: 100 } });
+    agent.on('error', () => {}).on('disconnect', () => {});
+  }
+
+  const textOf = async (task: Task | Promise<Task>): Promise<string> => (await (await task).result()).text();
+  const gauge = (name: string): Promise<number> => metric(broker!, `flowbus_${name}`);
+  const archived = (count: number): Promise<void> =>
+    until(
+      `${count} tasks on disk, and none in memory`,
+      async () => (await gauge('archive_tasks')) === count && (await gauge('task_records')) === count,
+    );
+  const remove = async (path: string): Promise<number> =>
+    (
+      await fetch(broker!.url.replace('ws', 'http') + path, {
+        method: 'DELETE',
+        headers: { connection: 'close' },
+      })
+    ).status;
+
+  beforeEach(() => {
+    dataDir = tempDir('archive');
+  });
+  afterEach(stop);
+
+  it('has every result after several kills, and no id makes a second task', async () => {
+    await start({ memory: 1024 * MiB });
+    const createdAt = new Float64Array(TASKS);
+    let runs = 0;
+    const answer = ({ id }: RunningTask): string => {
+      runs++;
+      return `result ${id}`;
+    };
+    for (let n = 0; n < 8; n++) await agent.work(`c${n}`, answer, { atOnce: 32 });
+    let next = 0;
+    const submitAll = async (): Promise<void> => {
+      for (let n = next++; n < TASKS; n = next++) {
+        const task = await agent.task({ capability: `c${n % 8}` }, 'x'.repeat(200), { id: `${n}` });
+        assert.equal(await textOf(task), `result ${n}`);
+        createdAt[n] ||= task.createdAt;
+        assert.equal(task.createdAt, createdAt[n]);
+      }
+    };
+    const killSome = async (): Promise<void> => {
+      for (let kill = 1; kill < 6; kill++) {
+        await until('more tasks', () => next > (kill * TASKS) / 6, { limit: 60_000 + TASKS });
+        if (kill % 2 === 0) await broker!.killShard(kill - 2);
+        else await broker!.kill().then(() => broker!.begin());
+      }
+    };
+    await Promise.all([killSome(), ...Array.from({ length: 256 }, submitAll)]);
+    await archived(TASKS);
+    const before = runs;
+    next = 0;
+    await Promise.all(Array.from({ length: 256 }, submitAll));
+    assert.equal(runs, before);
+    assert.equal((await agent.tasks()).counts.done, TASKS);
+  });
+
+  it('keeps unread results of three times the journal, and refuses no task because of them', async () => {
+    await start({ journalSize: 16 * MiB, mailboxSize: 4 * MiB });
+    let runs = 0;
+    await agent.work('work', (task) => `${++runs}${task.text()}`, { atOnce: 8 });
+    const tasks: Task[] = [];
+    while (tasks.length < 500) {
+      tasks.push(await agent.task(to, ' '.repeat(50_000)));
+      await until('the worker', () => tasks.length - runs < 20);
+    }
+    for (const [i, task] of tasks.entries()) assert.equal(Number(await textOf(task)), i + 1);
+  });
+
+  it('runs a failed task again from its large checkpoint and children, with another number of shards', async () => {
+    const [input, value] = [randomBytes(300_000), randomBytes(200_000).toString('hex')];
+    const ran: string[] = [];
+    const serve = async (fails: boolean): Promise<void> => {
+      await agent.work('child', ({ id }) => {
+        ran.push(id);
+        if (fails && id === 'second') throw new Error('no luck');
+      });
+      const parent = async (task: RunningTask): Promise<string> => {
+        const kept = await task.step('draft', () => ran.push('draft') && value);
+        for (const id of ['first', 'second']) await textOf(task.subtask({ capability: 'child' }, '', { id }));
+        return `${input.equals(task.bytes)} ${kept}`;
+      };
+      await agent.work('work', parent, { durable: true });
+    };
+    await start();
+    await serve(true);
+    await assert.rejects(textOf(agent.task(to, input, { id: 'report' })), /no luck/);
+    await archived(3);
+    await start({ shards: 3 });
+    await serve(false);
+    const task = await agent.task(to, '', { id: 'report' });
+    await task.retry();
+    assert.equal(await textOf(task), `true ${value}`);
+    assert.deepEqual(ran, ['draft', 'first', 'second', 'second']);
+    await archived(3);
+    assert.equal(await textOf(agent.task(to, '', { id: 'report' })), `true ${value}`);
+  });
+
+  it('outlasts taskAge, after which an id makes a new task with new children', async () => {
+    await start({ taskAge: 1000, archiveAge: DAY });
+    let runs = 0;
+    await agent.work('child', () => `run ${++runs}`);
+    await agent.work('work', (task) => textOf(task.subtask({ capability: 'child' }, '', { id: 'child' })));
+    assert.equal(await textOf(agent.task(to, '', { id: 'nightly' })), 'run 1');
+    await until('the list is empty', async () => (await agent.tasks()).tasks.length === 0);
+    const read = async (): Promise<string> =>
+      JSON.parse((await fetchPage(broker!, '/v1/tasks/nightly')).body).result.data;
+    assert.equal(await read(), 'run 1');
+    assert.equal(await textOf(agent.task(to, '', { id: 'nightly' })), 'run 2');
+    await archived(4);
+    assert.equal(await read(), 'run 2');
+    assert.equal(readFileSync(pathOf(dataDir, 'format'), 'utf8').trim(), '3');
+    await start({ taskAge: 1000 });
+    await until('it has expired', async () => (await fetchPage(broker!, '/v1/tasks/nightly')).status === 404);
+  });
+
+  it('keeps an unused mailbox beyond mailboxAge, until an admin removes it with its tasks', async () => {
+    await start({ mailboxAge: 2000 });
+    const work = await agent.work('work', () => 'first');
+    await textOf(agent.task(to, '', { id: 'one' }));
+    await work.stop();
+    await archived(1);
+    await (await agent.work('witness', () => {})).stop();
+    await until(
+      'the witness is gone',
+      async () => !(await fetchPage(broker!, '/v1/mailboxes')).body.includes('witness'),
+    );
+    assert.equal((await fetchPage(broker!, '/v1/tasks/one')).status, 200);
+    assert.equal(await remove('/v1/mailboxes/capability:work'), 409);
+    assert.equal(await remove('/v1/mailboxes/capability:work?force=true'), 200);
+    await agent.work('work', () => 'second');
+    assert.equal(await textOf(agent.task(to, '', { id: 'one' })), 'second');
+    await archived(1);
+  });
+
+  it('stops no task when it is full or damaged', async () => {
+    const run = async (): Promise<void> => {
+      await start({ archiveSize: MiB });
+      await agent.work('work', (task) => task.text());
+      for (let i = 0; i < 60; i++)
+        assert.equal((await textOf(agent.task(to, 'x'.repeat(20_000)))).length, 20_000);
+      await until('an eviction', async () => (await gauge('archive_evicted_total')) > 0);
+      assert.ok((await gauge('archive_bytes')) < 1.1 * MiB);
+      await stop();
+    };
+    await run();
+    const folder = pathOf(dataDir, 'archive');
+    for (const name of readdirSync(folder))
+      writeFileSync(pathOf(folder, name), readFileSync(pathOf(folder, name)).fill(7, 100));
+    await run();
+    assert.ok(readdirSync(folder).includes('tasks-2.db'));
+  });
+});

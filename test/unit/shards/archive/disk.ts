@@ -1,0 +1,79 @@
+/** An archive without a shard or a thread. */
+import type { TaskRecord } from '../../../../lib/wire/task.js';
+import { Archive } from '../../../../shards/archive/archive.js';
+import { Retention } from '../../../../shards/archive/retention.js';
+import { pack, type Row } from '../../../../shards/archive/rows.js';
+import { carryOut, Store } from '../../../../shards/archive/store.js';
+import { atOnce, Chores } from '../../../../shards/queues/chores.js';
+import type { Exchange } from '../../../../shards/routing/exchange.js';
+import { WallClock } from '../../../../shards/runtime/wall-clock.js';
+import { addressOf } from '../../../../shards/tasks/address.js';
+import { NO_BODY, TaskFrames } from '../../../../shards/tasks/messages.js';
+import { COUNTER_CELLS } from '../../../../shards/telemetry/counters.js';
+import { tempDir } from '../../../support/temp-dir.js';
+
+export const DAY = 86_400_000;
+const frames = new TaskFrames(65_536);
+
+export function recordOf(id: string, given: Partial<TaskRecord> = {}): TaskRecord {
+  const { to = 'capability:a', asker = 'ann', parent = null, endedAt = Date.now() } = given;
+  const address = addressOf(to, parent ?? asker, id);
+  const rest = {
+    state: 'done',
+    worker: 'wes',
+    steps: 2,
+    conversation: null,
+    error: null,
+    createdAt: endedAt,
+  };
+  return { address, id, to, asker, parent, endedAt, ...rest, ...given } as TaskRecord;
+}
+
+export function rowOf(record: TaskRecord, { bytes = 0, isRead = true } = {}): Row {
+  const body = { ...NO_BODY, data: new Uint8Array(bytes) };
+  const messages = bytes === 0 ? [] : [Buffer.from(frames.kept({ task: record, kind: 'done' }, { body }))];
+  return { record: JSON.stringify(record), isRead, messages, parts: [] };
+}
+
+export class Disk {
+  readonly archive = new Archive();
+  readonly retention: Retention;
+  readonly counters = new Float64Array(COUNTER_CELLS);
+  readonly warnings: string[] = [];
+  /** The tasks that other homes know, by address. */
+  readonly parents = new Map<string, TaskRecord>();
+
+  constructor(archiveSize = 2 ** 30, dataDir = tempDir('archive')) {
+    const store = new Store({ dataDir, flushes: false });
+    const warn = (fields: object, message: string): void =>
+      void this.warnings.push(`${message} ${JSON.stringify(fields)}`);
+    this.archive.open({ dataDir, log: { warn }, runner: async (call) => carryOut(store, call) });
+    const exchange = {
+      counters: this.counters,
+      chores: new Chores(),
+      wall: new WallClock(),
+      settings: { slot: 0 },
+      clock: 0,
+    };
+    const settings = { archiveSize, archiveAge: 30 * DAY };
+    this.retention = new Retention(
+      exchange as Exchange,
+      this.archive,
+      settings,
+      async (address) => this.parents.get(address) ?? null,
+    );
+  }
+
+  async add(...rows: Row[]): Promise<number[]> {
+    const batch = atOnce(pack(rows));
+    await this.retention.makeRoom(batch.length);
+    return this.archive.run('add', batch);
+  }
+
+  get ids(): string[] {
+    return (
+      this.archive.read((db) => db.all<[string]>("SELECT id FROM tasks WHERE id != '' ORDER BY id").flat()) ??
+      []
+    );
+  }
+}

@@ -1,0 +1,96 @@
+import assert from 'node:assert/strict';
+import { mkdirSync, readdirSync, readFileSync, writeFileSync } from 'node:fs';
+import { join } from 'node:path';
+import { usedBytes } from '../../../../shards/archive/lookups.js';
+import { tombstoneOf } from '../../../../shards/archive/rows.js';
+import { C } from '../../../../shards/telemetry/counters.js';
+import { tempDir } from '../../../support/temp-dir.js';
+import { until } from '../../../support/until.js';
+import { DAY, Disk, recordOf, rowOf } from './disk.js';
+
+const LIMIT = 1024 * 1024;
+const bytes = 50_000;
+const OPEN = recordOf('open', { state: 'asking', endedAt: null });
+
+describe('the retention of archived tasks', () => {
+  const fill = async (disk: Disk, name: string, isRead = true, given = {}): Promise<void> => {
+    for (let i = 0; i < 30; i++) await disk.add(rowOf(recordOf(`${name}-${i}`, given), { bytes, isRead }));
+  };
+
+  it('evicts from the largest mailbox, its unread results last, and logs what is lost', async () => {
+    const disk = new Disk(LIMIT);
+    await disk.add(rowOf(recordOf('quiet', { to: 'capability:quiet' }), { bytes }));
+    const [, readLater] = await disk.add(
+      ...['unread', 'read-later'].map((id) => rowOf(recordOf(id), { bytes, isRead: false })),
+    );
+    await disk.archive.run('markRead', [readLater]);
+    await fill(disk, 'busy');
+    const kept = (): string[] => disk.ids.filter((id) => !/\d/.test(id) || /-(0|29)$/.test(id));
+    assert.deepEqual(kept(), ['busy-29', 'quiet', 'unread']);
+    assert.equal(disk.counters[C.evictedUnread], 0);
+    await fill(disk, 'flood', false);
+    assert.deepEqual(kept(), ['flood-29', 'quiet']);
+    assert.ok(disk.archive.read(usedBytes)! <= 1.01 * LIMIT);
+    disk.retention.check();
+    assert.match(disk.warnings[0], /is full.*"capability:a":\{"read":31,"unread":1\d\}/);
+    await disk.archive.idle();
+  });
+
+  it('evicts the tasks of a mailbox that has left before all others', async () => {
+    const disk = new Disk(LIMIT);
+    await disk.add(rowOf(recordOf('spare', { to: 'capability:left' }), { bytes }));
+    await disk.archive.run('setSpare', 'capability:left', true);
+    await fill(disk, 'busy');
+    assert.ok(!disk.ids.includes('spare'));
+  });
+
+  it('refuses new tasks rather than evict the children of an open parent', async () => {
+    const disk = new Disk(LIMIT);
+    disk.parents.set(OPEN.address, OPEN);
+    await assert.rejects(fill(disk, 'child', true, { parent: OPEN.address }), { code: 'JOURNAL_FULL' });
+    assert.ok(disk.ids.includes('child-0'));
+  });
+
+  it('expires old tasks, unless a parent is open or can be retried', async () => {
+    const disk = new Disk();
+    const endedAt = Date.now() - 31 * DAY;
+    for (const parent of [OPEN, recordOf('failed', { state: 'failed' }), recordOf('done')]) {
+      disk.parents.set(parent.address, parent);
+      await disk.add(rowOf(recordOf(`of-${parent.id}`, { parent: parent.address, endedAt })));
+    }
+    await disk.add(
+      rowOf(recordOf('old', { endedAt })),
+      rowOf(recordOf('young', { endedAt: endedAt + 2 * DAY })),
+    );
+    disk.retention.check();
+    await until('the sweep', () => !disk.ids.includes('old'));
+    assert.deepEqual(disk.ids, ['of-failed', 'of-open', 'young']);
+  });
+
+  it('leaves no byte of a deleted task in its files', async () => {
+    const disk = new Disk();
+    const record = recordOf('my-secret', { labels: { user: 'my-secret' } });
+    const folder = join(disk.archive.dataDir!, 'archive');
+    const hasSecret = (): boolean =>
+      readdirSync(folder).some((name) => readFileSync(join(folder, name)).includes('my-secret'));
+    await disk.add(rowOf(record), rowOf(recordOf('other')));
+    assert.ok(hasSecret());
+    await disk.add(tombstoneOf(record, Date.now()));
+    disk.retention.check();
+    await until('the files are clean', () => !hasSecret());
+  });
+
+  it('sets a damaged file aside, and says what is lost', async () => {
+    const dataDir = tempDir('archive');
+    mkdirSync(join(dataDir, 'archive'));
+    writeFileSync(join(dataDir, 'archive', 'tasks-1.db'), 'no database'.repeat(1000));
+    const disk = new Disk(LIMIT, dataDir);
+    await assert.rejects(disk.add(rowOf(recordOf('first'))), { code: 'JOURNAL_FULL' });
+    assert.match(
+      disk.warnings.at(-1)!,
+      /tasks-1.db is damaged.*tasks-2.db takes its place. Its tasks are lost/,
+    );
+    await disk.add(rowOf(recordOf('first')));
+    assert.deepEqual(disk.ids, ['first']);
+  });
+});

@@ -1,0 +1,68 @@
+import assert from 'node:assert/strict';
+import { randomBytes } from 'node:crypto';
+import { contentOf, mailboxNamed, newestAt } from '../../../../shards/archive/lookups.js';
+import { TOMBSTONES, tombstoneOf } from '../../../../shards/archive/rows.js';
+import { Shipping } from '../../../../shards/archive/shipping.js';
+import type { ArchiveQuery } from '../../../../shards/control/archive-query.js';
+import { Disk, recordOf, rowOf } from './disk.js';
+
+/** Resolves with the queries that it took. */
+async function catchUp(from: Disk, to: Disk, mailbox = 'capability:a'): Promise<ArchiveQuery[]> {
+  const queries: ArchiveQuery[] = [];
+  const receiver = new Shipping(to.archive, to.retention, () => assert.fail());
+  const sender = new Shipping(from.archive, from.retention, (_, query) => {
+    queries.push(query);
+    return receiver.answer(query);
+  });
+  await sender.catchUp('other', from.archive.read(mailboxNamed, mailbox)!, () => true);
+  return queries;
+}
+
+describe('archived tasks on their way to another node', () => {
+  const rows = Array.from({ length: 1000 }, (_, i) => rowOf(recordOf(`t${i}`)));
+
+  it('go newest first, and a node that has some gets only the others', async () => {
+    const [home, copy, next] = [new Disk(), new Disk(), new Disk()];
+    await home.add(...rows);
+    const [, offer] = await catchUp(home, copy);
+    assert.equal(offer.op === 'archive-offer' && offer.versions[0].address, recordOf('t999').address);
+    assert.deepEqual(copy.ids, home.ids);
+    assert.equal((await catchUp(home, copy)).length, 1);
+
+    await next.add(...rows, rowOf(recordOf('new')));
+    const sizes = (await catchUp(next, copy)).flatMap((query) =>
+      query.op === 'archive-piece' ? query.size : [],
+    );
+    assert.ok(sizes.length === 1 && sizes[0] < 400, String(sizes));
+    assert.deepEqual(copy.ids, next.ids);
+  });
+
+  it('arrive whole, and the version after a retry wins in both directions', async () => {
+    const [home, copy] = [new Disk(), new Disk()];
+    const failed = recordOf('t', { state: 'failed' });
+    const large = randomBytes(700_000);
+    await copy.add(rowOf(failed));
+    await home.add({ ...rowOf({ ...failed, state: 'done', steps: 5 }), messages: [large] });
+    await catchUp(copy, home);
+    await catchUp(home, copy);
+    for (const { archive, ids } of [home, copy]) {
+      assert.deepEqual(ids, ['t']);
+      assert.ok(
+        large.equals(
+          archive.read(contentOf, archive.read(newestAt, failed.to, failed.address)!.seq)!.messages,
+        ),
+      );
+    }
+  });
+
+  it('do not come back from a node that has missed their deletion', async () => {
+    const [home, away] = [new Disk(), new Disk()];
+    const record = recordOf('deleted');
+    await away.add(rowOf(record));
+    await home.add(rowOf(record), tombstoneOf(record, Date.now()));
+    await catchUp(away, home);
+    await home.add(rowOf(record));
+    await catchUp(home, away, TOMBSTONES);
+    assert.deepEqual([home.ids, away.ids], [[], []]);
+  });
+});
