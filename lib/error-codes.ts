@@ -447,6 +447,11 @@ export const ERRORS = {
     'Use /v1/publish/…, /v1/request/…, /v1/subscribe, /v1/payloads/…, /v1/tasks, /v1/tap, /v1/agents, /v1/route/…, /v1/activity, /v1/whoami, /v1/can, /v1/mailboxes, /v1/dead-letters, /v1/supervisors, /v1/cluster, /v1/recovery, /v1/revocations, /v1/stats, /metrics, /healthz or /readyz.',
     404,
   ),
+  TASK_OPEN: http.permanent(
+    'The task cannot be deleted, because it or its parent is open.',
+    'Wait for the end of the open task, or cancel it.',
+    409,
+  ),
   MAILBOX_IN_USE: http.permanent(
     'The mailbox has consumers, or holds messages.',
     'Stop its consumers. Then remove it with force, which purges its messages.',
