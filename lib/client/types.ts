@@ -10,6 +10,7 @@ export type {
 } from '../topics/route-report.js';
 export type { AgentState, Balance, WhenSlow } from '../wire/control.js';
 export type { Priority } from '../wire/frame.js';
+export type { Labels } from '../wire/labels.js';
 export type { Offer, Offers } from '../wire/offers.js';
 export type { Retry } from '../wire/retry.js';
 export type {

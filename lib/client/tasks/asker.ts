@@ -2,8 +2,9 @@
 import { FlowbusError } from '../../errors.js';
 import { Fields } from '../../wire/fields.js';
 import type { Priority } from '../../wire/frame.js';
+import type { Labels } from '../../wire/labels.js';
 import { checkRetry, type Retry } from '../../wire/retry.js';
-import { TASK_STATES, type TaskState } from '../../wire/task.js';
+import { TASK_STATES, type TaskFilter, type TaskState } from '../../wire/task.js';
 import { askCallFrom, listCallFrom, taskFilterFrom } from '../../wire/task-parser.js';
 import { toHex } from '../../wire/text.js';
 import { badOption, checkAgentId, checkCallOptions, compressOf, laneOf } from '../checks.js';
@@ -28,6 +29,8 @@ export interface TaskOptions {
   deadline?: number | Date | undefined;
   /** Names the conversation that the task belongs to, 1 to 128 bytes. */
   conversation?: string | undefined;
+  /** Lists filter by them, and subtasks inherit them. At most 8, of 512 bytes as JSON. They are never encrypted. */
+  labels?: Labels | undefined;
   /** Your own headers: at most 64, with names of 1 to 255 bytes. */
   headers?: Readonly<Record<string, string>> | undefined;
   /** W3C trace context, 55 bytes. */
@@ -42,13 +45,18 @@ export interface TaskOptions {
   waitForWorker?: boolean | undefined;
 }
 
+type Mutable<T> = { -readonly [K in keyof T]: T[K] };
+/** The filters that reach the broker as they are given. */
+type SameFilters = Mutable<Omit<TaskFilter, 'states' | 'to' | 'asker' | 'since' | 'until'>>;
+
 /** All given fields must match. */
-export interface TaskListOptions {
+export interface TaskListOptions extends SameFilters {
   state?: TaskState | readonly TaskState[] | undefined;
-  id?: string | undefined;
   to?: string | CapabilityTarget | undefined;
-  worker?: string | undefined;
-  conversation?: string | undefined;
+  /** The task was created at or after this time: a `Date`, or milliseconds since the Unix epoch. */
+  since?: number | Date | undefined;
+  /** The task was created before this time. */
+  until?: number | Date | undefined;
   /** The size of a page, 1 to 100. Default 100. */
   limit?: number | undefined;
   /** The `cursor` of the previous page. */
@@ -75,6 +83,7 @@ const TASK_OPTIONS: readonly (keyof TaskOptions)[] = [
   'delay',
   'deadline',
   'conversation',
+  'labels',
   'headers',
   'traceparent',
   'compress',
@@ -88,6 +97,14 @@ const LIST_OPTIONS: readonly (keyof TaskListOptions)[] = [
   'to',
   'worker',
   'conversation',
+  'labels',
+  'since',
+  'until',
+  'parent',
+  'idPrefix',
+  'error',
+  'subtasks',
+  'history',
   'limit',
   'cursor',
   'partial',
@@ -164,7 +181,12 @@ export class Asker implements TaskParts {
   async list(options: TaskListOptions = {}): Promise<TaskList> {
     checkCallOptions(options, LIST_OPTIONS);
     const to = options.to === undefined ? undefined : mailboxOf(options.to);
-    const fields = new Fields({ ...options, to, states: statesOf(options) }, 'BAD_OPTION', 'options');
+    const [since, until] = [timeOf('since', options.since), timeOf('until', options.until)];
+    const fields = new Fields(
+      { ...options, to, since, until, states: statesOf(options) },
+      'BAD_OPTION',
+      'options',
+    );
     const isPartial = fields.boolean('partial', false);
     const call = { ...listCallFrom(fields), filter: taskFilterFrom(fields) };
     let end: number | undefined;
@@ -193,9 +215,15 @@ function mailboxOf(target: unknown): string {
 /** A date in the past leaves the least time. So an asker that restarts after the deadline still finds its task. */
 function deadlineOf({ deadline, delay = 0 }: TaskOptions): number | undefined {
   if (!(deadline instanceof Date)) return deadline;
-  if (Number.isNaN(deadline.getTime())) throw badOption('deadline', 'Invalid Date', 'a valid date');
-  const left = deadline.getTime() - Date.now();
+  const left = timeOf<never>('deadline', deadline) - Date.now();
   return left > 0 ? left : delay + 1;
+}
+
+/** Turns a date into milliseconds, and leaves other values to the parser. */
+function timeOf<Other>(option: string, time: Date | Other): number | Other {
+  if (!(time instanceof Date)) return time;
+  if (Number.isNaN(time.getTime())) throw badOption(option, 'Invalid Date', 'a valid date');
+  return time.getTime();
 }
 
 export function retryOf({ retry }: Pick<TaskOptions, 'retry'>): Retry | undefined {

@@ -1,6 +1,7 @@
 /** A task as its handler sees it. */
 import { describe, FlowbusError } from '../../errors.js';
 import { Fields } from '../../wire/fields.js';
+import type { Labels } from '../../wire/labels.js';
 import type { Retry } from '../../wire/retry.js';
 import { isSignedBy } from '../../wire/signature.js';
 import { hasEnded, MAX_LATER, MAX_SLEEP, topicOfTarget } from '../../wire/task.js';
@@ -43,6 +44,8 @@ export class RunningTask {
   /** Counts from 1. An attempt that ended with `later()` does not count. */
   readonly attempt: number;
   readonly conversation: string | null;
+  /** Its own and its parent's. Empty if it has none. */
+  readonly labels: Labels;
   /** `for await` waits for further notes, and ends with the attempt. */
   readonly notes: Notes;
   /** Internal: the message that brought the task. */
@@ -64,6 +67,7 @@ export class RunningTask {
     this.from = record?.asker ?? job.from;
     this.attempt = record?.attempts ?? job.attempt;
     this.conversation = record?.conversation ?? null;
+    this.labels = record?.labels ?? {};
     this.job = job;
     this.#attempt = attempt;
     this.#parts = parts;

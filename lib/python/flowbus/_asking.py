@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable, Iterable, Mapping
+from datetime import datetime
 from typing import Any, Protocol, get_args
 
 from . import _checks as check
@@ -50,6 +51,7 @@ async def task(
     retry: bool | int = False,
     wait_for_worker: bool = False,
     conversation: str | None = None,
+    labels: Mapping[str, str] | None = None,
     on_question: Callable[[Step], Any] | None = None,
     key: str | None = None,
     priority: check.Priority | None = None,
@@ -67,6 +69,7 @@ async def task(
             the mailbox's number.
         wait_for_worker: Lets the task wait for the first worker, where it would raise NO_MAILBOX.
         conversation: Names the conversation that the task belongs to.
+        labels: Lists filter by them, and subtasks inherit them. At most 8. They are never encrypted.
         on_question: Gets each open question, and returns the answer. None leaves the question open.
             If it raises, the task is cancelled.
         key: Tasks with the same key run one at a time, in the order of their calls.
@@ -84,6 +87,7 @@ async def task(
         delay=check.millis("delay", delay, 7 * _DAY, 0),
         waitForWorker=bool(wait_for_worker) or None,
         conversation=_text("conversation", conversation),
+        labels=check.labels(labels),
         key=_text("key", key, 255),
         priority=check.priority(priority) or scope.priority,
         headers=headers,
@@ -120,9 +124,24 @@ async def tasks(
     to: check.Target | None = None,
     worker: str | None = None,
     conversation: str | None = None,
+    labels: Mapping[str, str] | None = None,
+    since: datetime | float | None = None,
+    until: datetime | float | None = None,
+    parent: str | None = None,
+    id_prefix: str | None = None,
+    error: str | None = None,
+    subtasks: bool = True,
+    history: bool = False,
     limit: int | None = None,
 ) -> list[TaskHandle]:
-    """The tasks that this agent has asked for, newest first and without subtasks. All filters must match."""
+    """The tasks that this agent has asked for, newest first and without subtasks. All filters must match.
+
+    Args:
+        since, until: The task was created at or after `since`, and before `until`.
+        parent: The address of a task.
+        error: Words that must all occur in the message of the record's error, in any case.
+        history: Includes tasks that ended more than taskAge ago. `since`, `until` and `parent` do that too.
+    """
     scope = self._scope
     states = None if state is None else check.texts("state", [state] if isinstance(state, str) else state)
     op = check.given(
@@ -132,6 +151,14 @@ async def tasks(
         to=None if to is None else _target(to),
         worker=_text("worker", worker, 64),
         conversation=_text("conversation", conversation),
+        labels=check.labels(labels),
+        since=check.moment("since", since),
+        until=check.moment("until", until),
+        parent=_text("parent", parent),
+        idPrefix=_text("id_prefix", id_prefix),
+        error=_text("error", error),
+        subtasks=None if subtasks else False,
+        history=bool(history) or None,
         limit=None if limit is None else min(check.whole("limit", limit, 1, 2**31), _PAGE),
     )
 

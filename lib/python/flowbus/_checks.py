@@ -5,13 +5,15 @@ from __future__ import annotations
 import math
 import re
 import reprlib
-from collections.abc import Iterable
+from collections.abc import Iterable, Mapping
 from dataclasses import dataclass
+from datetime import datetime
 from typing import Any, Literal, NoReturn, get_args
 
 from ._errors import FlowbusError
 
 Priority = Literal["critical", "high", "normal", "low", "background"]
+_YEAR_10000 = 253_402_300_800
 
 
 def refuse(option: str, wanted: str, value: object) -> NoReturn:
@@ -56,6 +58,25 @@ def seconds(option: str, value: object, least: float = 0, most: float = math.inf
 def millis(option: str, value: object, most: float = 86_400, least: float = 0.001) -> int | None:
     """Turns seconds into the broker's milliseconds. None stays None."""
     return None if value is None else round(seconds(option, value, least, most) * 1000)
+
+
+def moment(option: str, value: object) -> int | None:
+    """Turns a datetime, or a time of `time.time()`, into the broker's milliseconds. None stays None."""
+    if value is None:
+        return None
+    time = value.timestamp() if isinstance(value, datetime) else value
+    if isinstance(time, bool) or not isinstance(time, int | float) or not 0 <= time < _YEAR_10000:
+        refuse(option, "a datetime, or seconds since the Unix epoch", value)
+    return round(time * 1000)
+
+
+def labels(value: object) -> dict[str, str] | None:
+    """None if there are none. The broker checks their spelling and their total size."""
+    if value is None:
+        return None
+    if not isinstance(value, Mapping):
+        refuse("labels", "a dict of strings", value)
+    return {text("A label's name", k, 63): text(f"The label {k}", v, 512) for k, v in value.items()} or None
 
 
 def one_of(option: str, value: object, choices: Iterable[str]) -> str | None:

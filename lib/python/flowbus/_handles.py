@@ -54,6 +54,8 @@ class TaskRecord:
     deadline_at: float | None
     suspended: dict[str, Any] | None = None
     """While a durable task waits without a worker: what it waits `for`, and `until` when at the latest."""
+    labels: dict[str, str] | None = None
+    """Its own and its parent's. None if it has none."""
 
 
 class Step(Content):

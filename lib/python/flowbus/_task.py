@@ -42,6 +42,7 @@ class Task(Content):
         self.sender: str = record.get("asker") or job["from"]
         self.attempt: int = record.get("attempts") or job["attempt"]
         self.conversation: str | None = record.get("conversation")
+        self.labels: dict[str, str] = record.get("labels", {})
         self.headers: dict[str, str] = job.get("headers", {})
         self.traceparent: str | None = job.get("traceparent")
         self._scope = attempt
@@ -218,6 +219,7 @@ class BlockingTask(Blocking[Task]):
     sender: str
     attempt: int
     conversation: str | None
+    labels: dict[str, str]
     headers: dict[str, str]
     stopped: bool
     suspended: bool

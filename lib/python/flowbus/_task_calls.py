@@ -27,6 +27,11 @@ PATIENCE = 60.0
 _ASKS = 256
 _REPEATED = PASSING | {"LIMIT_REACHED"}
 _ANY_TIME = contextlib.nullcontext()
+# A broker without the ability durableTasks would ignore these fields.
+_NEWER_FIELDS = {
+    "task": ("labels",),
+    "tasks": ("labels", "since", "until", "parent", "idPrefix", "error", "subtasks", "history"),
+}
 
 
 class TaskCalls:
@@ -61,9 +66,14 @@ class TaskCalls:
             sent = _as_of(op, now() - began) if began else op
             timeout = limit if line.connected else min(limit, end - now())
             try:
+                self._check_fields(op)
                 if content is None:
-                    return await line.start(sent, timeout=timeout, each=each)
-                return await call_with(line, sent, content, timeout=timeout)
+                    answer = await line.start(sent, timeout=timeout, each=each)
+                else:
+                    answer = await call_with(line, sent, content, timeout=timeout)
+                # The call may have waited for a new connection, which may lead to an older broker.
+                self._check_fields(op)
+                return answer
             except FlowbusError as error:
                 line.check_open()
                 if error.code not in _REPEATED and not (waits_for_disk and error.code == "JOURNAL_FULL"):
@@ -110,6 +120,11 @@ class TaskCalls:
 
         async with room:
             return await self.call(read, each=each)
+
+    def _check_fields(self, op: Event) -> None:
+        for field in _NEWER_FIELDS.get(op["op"], ()):
+            if field in op:
+                self.line.require("durableTasks", f"the option {field}")
 
     def _room_for(self, op: Event, wait: float) -> tuple[asyncio.Semaphore, Event]:
         room = self._long_reads
