@@ -72,6 +72,7 @@ export function connectionContext(
     delivery: shard.delivery,
     deadLetterAdmin: shard.deadLetterAdmin,
     mailboxAdmin: shard.mailboxAdmin,
+    table: shard.table,
     cluster: shard.cluster,
     queries: shard.queries,
     taskRouter: shard.taskRouter,

@@ -9,7 +9,7 @@ import { listed, type Rights, type RightsSource } from './rights.js';
 
 /** `topics` are dead letters and mailboxes. `cluster` is everything that belongs to no single topic. */
 type AdminArea = 'topics' | 'cluster';
-type AdminAction = 'read' | 'change';
+export type AdminAction = 'read' | 'change';
 
 /** `**` alone matches no address. */
 export const EVERY_TOPIC: readonly string[] = ['**', `${AGENT_PREFIX}*`, `${CAPABILITY_PREFIX}*`];

@@ -414,6 +414,15 @@ export interface TaskDeletion {
   readonly kept: number;
 }
 
+/** The answer to one request for a deletion. With a `cursor`, more tasks are left. */
+export interface DeletionPage extends TaskDeletion, Pick<TaskPage, 'cursor' | 'missing'> {}
+
+/** The answer to a dry run. */
+export interface DeletionPreview extends Pick<TaskPage, 'missing'> {
+  /** Finished tasks, including those that an open parent would keep. */
+  readonly matched: number;
+}
+
 /** Bytes of an id, a run and a token, and of a conversation. Control characters are refused. */
 export const MAX_TASK_ID = 128;
 export const MAX_CONVERSATION = 128;

@@ -14,6 +14,7 @@ import type { Replays } from '../history/replays.js';
 import type { Retained } from '../history/retained.js';
 import type { Consuming } from '../mailboxes/consuming.js';
 import type { Delivery } from '../mailboxes/delivery.js';
+import type { MailboxTable } from '../mailboxes/mailbox-table.js';
 import type { Payloads } from '../payloads/payloads.js';
 import type { Exchange } from '../routing/exchange.js';
 import type { Interest } from '../routing/interest.js';
@@ -58,6 +59,7 @@ export interface ConnectionContext {
   readonly delivery: Delivery;
   readonly deadLetterAdmin: DeadLetterAdmin;
   readonly mailboxAdmin: MailboxAdmin;
+  readonly table: Pick<MailboxTable, 'named'>;
   readonly cluster: ClusterView;
   readonly queries: ClusterQuery;
   readonly taskRouter: TaskRouter;

@@ -1,6 +1,6 @@
 /** Passes a client's call to the home of its task. All three protocols share it, with its rights and limits. */
 import { FlowbusError } from '../../lib/errors.js';
-import { type AdminRights, insideOf } from '../../lib/security/admin-rights.js';
+import { type AdminAction, type AdminRights, insideOf } from '../../lib/security/admin-rights.js';
 import type { Rights } from '../../lib/security/rights.js';
 import { HTTP_SENDER } from '../../lib/topics/topic.js';
 import { Encoding } from '../../lib/wire/frame.js';
@@ -106,19 +106,22 @@ export function writePieces(context: ConnectionContext, { name }: TaskClient, ca
   context.taskRouter.sendPieces({ mailbox: call.to, caller: { name }, call });
 }
 
+/** An admin gets the tasks of the topics for which it has the right to `action`. */
 export async function listTasks(
   context: ConnectionContext,
   client: TaskClient,
   call: ListCall,
+  action?: AdminAction,
 ): Promise<TaskPage> {
   checkFeature(context, call);
-  return pageOf(context, client, call);
+  return pageOf(context, client, call, action);
 }
 
 async function pageOf(
   context: ConnectionContext,
   client: TaskClient,
   { filter, cursor, limit }: ListCall,
+  action: AdminAction = 'read',
 ): Promise<TaskPage> {
   const { admin, name, rights } = client;
   const isAdmin = admin?.refusal('topics', 'read') === null;
@@ -126,7 +129,7 @@ async function pageOf(
     rights && filter.error
       ? { agentId: name, sources: rights.sources.map(({ grants }) => grants) }
       : undefined;
-  const viewer = isAdmin ? { owner: null, scope: admin.scope('read'), reader } : { owner: name };
+  const viewer = isAdmin ? { owner: null, scope: admin.scope(action), reader } : { owner: name };
   const room = context.maxPayload - 2 * TASK_MARGIN;
   const answer = await context.queries.all({ op: 'task-list', filter, cursor, limit, room, ...viewer });
   const { page } = expectAnswer(answer, 'task-list');
@@ -216,7 +219,7 @@ function checkFeature({ cluster }: ConnectionContext, call: TaskCall | ListCall)
   if (feature !== null) checkNodes(cluster.notDurable, feature);
 }
 
-function checkNodes([older]: readonly string[], what: string): void {
+export function checkNodes([older]: readonly string[], what: string): void {
   if (older !== undefined)
     throw new FlowbusError(
       'BROKER_TOO_OLD',

@@ -43,10 +43,10 @@ export function fromPath(encoded: string): string {
   }
 }
 
-/** Refuses a parameter that is repeated, or is not one of `names`. It skips `list`, which may be repeated. */
-export function checkNames(query: URLSearchParams, names: readonly string[], list?: string): void {
+/** Refuses a parameter that is repeated, or is not one of `names`. It skips `lists`, which may be repeated. */
+export function checkNames(query: URLSearchParams, names: readonly string[], ...lists: string[]): void {
   for (const name of query.keys()) {
-    if (name === list) continue;
+    if (lists.includes(name)) continue;
     if (!names.includes(name)) throw badParameter(name, 'is unknown');
     if (query.getAll(name).length > 1) throw badParameter(name, 'may appear only once');
   }
@@ -72,8 +72,8 @@ export function flagOf(query: URLSearchParams, name: string): boolean | null {
   return text === 'true';
 }
 
-/** Whether a parameter that confirms a removal is given. Its only valid value is `true`. */
-function isConfirmed(query: URLSearchParams, name: string): boolean {
+/** Whether a switch of a removal is given. Its only valid value is `true`. */
+export function isConfirmed(query: URLSearchParams, name: string): boolean {
   const text = query.get(name);
   if (text !== null && text !== 'true') throw badParameter(name, 'must be true');
   return text !== null;

@@ -38,6 +38,7 @@ import {
 } from './query.js';
 import { askAgent } from './request.js';
 import { listRevocations, revoke } from './revocations.js';
+import { deleteTask, deleteTasks } from './task-deletion.js';
 import { addStep, askTask, findTasks, followTask, showInput, showSteps, showTask } from './tasks.js';
 import { whoami } from './whoami.js';
 
@@ -79,7 +80,7 @@ export const ROUTES: readonly HttpRoute[] = [
   { path: '/v1/request/*', needs: 'token', POST: askAgent, cors: true },
   { path: '/v1/subscribe', needs: 'token', GET: subscribe, cors: true, tokenInQuery: true },
   { path: '/v1/payloads/:address', needs: 'token', GET: download, cors: true, tokenInQuery: true },
-  { path: '/v1/tasks', needs: 'token', GET: findTasks, POST: askTask, cors: true },
+  { path: '/v1/tasks', needs: 'token', GET: findTasks, POST: askTask, DELETE: deleteTasks, cors: true },
   { path: '/v1/tasks/:task/events', needs: 'token', GET: followTask, cors: true, tokenInQuery: true },
   { path: '/v1/tasks/:task/steps', needs: 'token', GET: showSteps, cors: true },
   { path: '/v1/tasks/:task/input', needs: 'token', GET: showInput, cors: true },
@@ -87,7 +88,7 @@ export const ROUTES: readonly HttpRoute[] = [
   { path: '/v1/tasks/:task/note', needs: 'token', POST: addStep('note'), cors: true },
   { path: '/v1/tasks/:task/cancel', needs: 'token', POST: addStep('cancelled'), cors: true },
   { path: '/v1/tasks/:task/retry', needs: 'token', POST: addStep('retry'), cors: true },
-  { path: '/v1/tasks/:task', needs: 'token', GET: showTask, cors: true },
+  { path: '/v1/tasks/:task', needs: 'token', GET: showTask, DELETE: deleteTask, cors: true },
   { path: '/v1/tap', needs: 'topic-admin', GET: tap, cors: true },
   { path: '/v1/agents', needs: 'token', GET: listAgents, cors: true },
   { path: '/v1/whoami', needs: 'token', GET: whoami, cors: true },

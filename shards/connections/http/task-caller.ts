@@ -50,6 +50,14 @@ export class TaskCaller {
     return listTasks(this.#context, { ...this.#client(), ...(isMine && { admin: undefined }) }, call);
   }
 
+  /** Lists the tasks that the client may change as an admin. Throws FORBIDDEN if it has lost that right. */
+  listToChange(call: ListCall): Promise<TaskPage> {
+    const client = this.#client();
+    const refusal = client.admin!.refusal('topics', 'change');
+    if (refusal !== null) throw new FlowbusError('FORBIDDEN', refusal);
+    return listTasks(this.#context, client, call, 'change');
+  }
+
   /** `until` is a time of `performance.now`. The call is repeated until then, if that is later than usual. */
   call(call: TaskCall, until = 0): Promise<TaskAnswer> {
     return this.#repeat(() => call, until, null);

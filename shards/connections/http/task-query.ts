@@ -7,10 +7,12 @@ import {
   type ASKER_STEPS,
   type AskCall,
   type Body,
+  hasEnded,
   type ListCall,
   MAX_TASK_PAGE,
   type ReadCall,
   type StepCall,
+  TASK_STATES,
 } from '../../../lib/wire/task.js';
 import {
   askCallFrom,
@@ -22,7 +24,16 @@ import {
 } from '../../../lib/wire/task-parser.js';
 import type { HttpCall } from './answer.js';
 import { laneOf, optionText, retryOf, switchOf } from './publish.js';
-import { ACCESS_TOKEN, badParameter, checkNames, flagOf, fromPath, limitOf, textOf } from './query.js';
+import {
+  ACCESS_TOKEN,
+  badParameter,
+  checkNames,
+  flagOf,
+  fromPath,
+  isConfirmed,
+  limitOf,
+  textOf,
+} from './query.js';
 
 export type AskerStep = (typeof ASKER_STEPS)[number];
 
@@ -42,8 +53,17 @@ const STEP_PARAMETERS: Readonly<Record<AskerStep, readonly string[]>> = {
 /** The parameters of a POST. Each may also be given as the header `flowbus-<name>`. */
 export const TASK_PARAMETERS: readonly string[] = [...ASK_PARAMETERS, ...STEP_PARAMETERS.answer, 'fresh'];
 
+/** The filters whose parameter is their field's text. */
+const TEXT_FILTERS = ['id', 'idPrefix', 'asker', 'worker', 'conversation', 'parent', 'error'];
+const FILTERS = [...TEXT_FILTERS, 'state', 'capability', 'agent', 'since', 'until', 'subtasks', 'history'];
+
 /** The fields of a call whose parameter has another name. */
-const PARAMETER_OF: Readonly<Record<string, string>> = { states: 'state', headers: 'header', token: 'id' };
+const PARAMETER_OF: Readonly<Record<string, string>> = {
+  states: 'state',
+  headers: 'header',
+  labels: 'label',
+  token: 'id',
+};
 
 /** Its errors name the parameter that the client gave. */
 class Parameters extends Fields {
@@ -70,18 +90,25 @@ function targetOf(capability: string | null, agent: string | null): string | nul
   return agent === null ? null : `agent:${agent}`;
 }
 
-function headersOf(query: URLSearchParams): Record<string, string> | null {
-  const entries = query.getAll('header').map((text) => {
+function pairsOf(query: URLSearchParams, name: string): Record<string, string> | null {
+  const entries = query.getAll(name).map((text) => {
     const at = text.indexOf('=');
-    if (at < 1) throw badParameter('header', 'must be name=value');
+    if (at < 1) throw badParameter(name, 'must be name=value');
     return [text.slice(0, at), text.slice(at + 1)];
   });
   return entries.length === 0 ? null : Object.fromEntries(entries);
 }
 
+function labelsOf(query: URLSearchParams): Record<string, string> | null {
+  const labels = pairsOf(query, 'label');
+  if (labels !== null && Object.keys(labels).length < query.getAll('label').length)
+    throw badParameter('label', 'may give each name only once');
+  return labels;
+}
+
 /** The body of the call is still empty. */
 export function askCallOf({ req, query }: HttpCall): AskCall {
-  checkNames(query, ASK_PARAMETERS, 'header');
+  checkNames(query, ASK_PARAMETERS, 'header', 'label');
   const text = (name: string): string | null => optionText(req, query, name);
   const to = targetOf(text('capability'), text('agent'));
   if (to === null) throw new FlowbusError('BAD_OPTION', 'Name the target with "capability" or with "agent".');
@@ -94,7 +121,8 @@ export function askCallOf({ req, query }: HttpCall): AskCall {
     delay: numberIn(text('delay')),
     deadline: numberIn(text('deadline')),
     conversation: text('conversation'),
-    headers: headersOf(query),
+    labels: labelsOf(query),
+    headers: pairsOf(query, 'header'),
     // A proxy may add this header. One of an unknown version must not fail the request.
     traceparent: traceparent?.length === GREATEST_SIZE[Extension.traceparent] ? traceparent : null,
     retry: retryOf(req, query),
@@ -120,7 +148,8 @@ export function readCallOf(
 ): ReadCall {
   checkNames(query, names);
   const only = textOf(query, 'only')?.split(',');
-  return readCallFrom(new Parameters({ task: fromPath(rest), after: numberIn(after), only }));
+  const history = flagOf(query, 'history');
+  return readCallFrom(new Parameters({ task: fromPath(rest), after: numberIn(after), only, history }));
 }
 
 /** The id of a live event has a second number: the bytes of the attempt's text that the client has. */
@@ -134,17 +163,36 @@ export function eventsCallOf(call: HttpCall): { read: ReadCall; textEnd: number 
   return { read: { ...read, live }, textEnd: Number(textEnd) };
 }
 
-export function listCallOf({ query }: HttpCall): ListCall {
-  const plain = ['id', 'asker', 'worker', 'conversation'];
-  checkNames(query, [...plain, 'state', 'capability', 'agent', 'mine', 'cursor', 'limit']);
+/** `names` are the parameters that the route has besides the filters and the cursor. */
+export function listCallOf({ query }: HttpCall, names: string[]): ListCall {
+  checkNames(query, [...FILTERS, 'cursor', ...names], 'label');
   const filter = {
-    ...Object.fromEntries(plain.map((name) => [name, textOf(query, name)])),
+    ...Object.fromEntries(TEXT_FILTERS.map((name) => [name, textOf(query, name)])),
     states: textOf(query, 'state')?.split(','),
     to: targetOf(textOf(query, 'capability'), textOf(query, 'agent')),
+    labels: labelsOf(query),
+    since: numberIn(textOf(query, 'since')),
+    until: numberIn(textOf(query, 'until')),
+    subtasks: flagOf(query, 'subtasks'),
+    history: flagOf(query, 'history'),
   };
   // All lists take the same limits, and any page may be short.
   const page = { cursor: textOf(query, 'cursor'), limit: Math.min(limitOf(query), MAX_TASK_PAGE) };
   return { ...listCallFrom(new Parameters(page)), filter: taskFilterFrom(new Parameters(filter)) };
+}
+
+/** Lists the tasks to delete. A forgotten parameter or an unset variable must not widen the choice. */
+export function deletionCallOf(call: HttpCall): ListCall {
+  const list = listCallOf(call, ['all', 'dryRun']);
+  for (const name of FILTERS)
+    if (call.query.get(name)?.trim() === '') throw badParameter(name, 'must not be empty');
+  const { history: _history, ...filter } = list.filter;
+  const isFiltered = Object.values(filter).some((value) => value !== undefined);
+  if (isFiltered === isConfirmed(call.query, 'all'))
+    throw new FlowbusError('BAD_OPTION', 'Choose the tasks in one way: by filters, or with all=true.');
+  const states = [...new Set(filter.states ?? TASK_STATES.filter(hasEnded))];
+  if (!states.every(hasEnded)) throw badParameter('state', 'may name only done, failed and cancelled');
+  return { ...list, filter: { ...filter, states, history: true } };
 }
 
 /** Milliseconds, and 0 without the parameter. */

@@ -85,7 +85,7 @@ export const askTask: TaskHandler = handler(async (call, caller, api) => {
 });
 
 export const findTasks: TaskHandler = handler(async (call, caller) =>
-  caller.list(listCallOf(call), flagOf(call.query, 'mine') ?? false),
+  caller.list(listCallOf(call, ['mine', 'limit']), flagOf(call.query, 'mine') ?? false),
 );
 
 export const showTask: TaskHandler = handler(async (call, caller, api) => {
@@ -100,7 +100,7 @@ export const showSteps: TaskHandler = handler(async (call, caller, api) => {
 });
 
 export const showInput: TaskHandler = handler(async (call, caller) => {
-  const { task, input, hidden } = await caller.call({ ...readCallOf(call, []), input: true });
+  const { task, input, hidden } = await caller.call({ ...readCallOf(call, ['history']), input: true });
   return { task, input: input === undefined ? null : bodyAsJson(input, task.to), hidden };
 });
 

@@ -1,0 +1,92 @@
+/** The handlers of `DELETE /v1/tasks`. See "Delete tasks" in docs/http.md. */
+import { FlowbusError } from '../../../lib/errors.js';
+import {
+  type DeletionPage,
+  type DeletionPreview,
+  hasEnded,
+  type TaskDeletion,
+  type TaskRecord,
+  topicOfTarget,
+} from '../../../lib/wire/task.js';
+import { expectAnswer } from '../../admin/answers.js';
+import type { TaskDeleteQuery } from '../../control/task-query.js';
+import type { ConnectionContext } from '../context.js';
+import { checkNodes } from '../task-calls.js';
+import type { RouteCall } from './answer.js';
+import type { HttpApi } from './api.js';
+import { isConfirmed } from './query.js';
+import { TaskCaller } from './task-caller.js';
+import { deletionCallOf, readCallOf } from './task-query.js';
+
+/** After this time (ms) a request begins no further page, and answers with a cursor. */
+const WORK_TIME = 1000;
+
+type Served = Promise<DeletionPage | DeletionPreview>;
+
+/** Earlier tasks with the same address go too. Otherwise the next read would find one of them. */
+export async function deleteTask(call: RouteCall, { context }: HttpApi): Served {
+  const caller = admit(call, context);
+  const isDryRun = isConfirmed(call.query, 'dryRun');
+  // A read of the steps could count the result as read.
+  const { task } = await caller.call({ ...readCallOf(call, ['dryRun']), input: true });
+  const { address, to, state, parent } = task;
+  checkRight(call.admin.changeRefusal(topicOfTarget(to)));
+  if (!hasEnded(state)) throw new FlowbusError('TASK_OPEN', `The task is still ${state}.`);
+  if (isDryRun) return { matched: 1, missing: [] };
+  const deletion = await deleteAtHome(context, to, [{ address }]);
+  if (deletion.kept === 0) return { ...deletion, cursor: null, missing: [] };
+  const why = parent === null ? 'The task runs again.' : `The task's parent ${parent} is still open.`;
+  throw new FlowbusError('TASK_OPEN', why);
+}
+
+export async function deleteTasks(call: RouteCall, { context }: HttpApi): Served {
+  const caller = admit(call, context);
+  const list = deletionCallOf(call);
+  if (isConfirmed(call.query, 'dryRun')) {
+    const { counts, missing } = await caller.listToChange({ ...list, cursor: null, limit: 1 });
+    return { matched: list.filter.states!.reduce((sum, state) => sum + counts[state], 0), missing };
+  }
+  const end = performance.now() + WORK_TIME;
+  const total = { deleted: 0, kept: 0, cursor: list.cursor };
+  const missing = new Set<string>();
+  do {
+    const page = await caller.listToChange({ ...list, cursor: total.cursor });
+    for (const { deleted, kept } of await deleteListed(context, page.tasks)) {
+      total.deleted += deleted;
+      total.kept += kept;
+    }
+    for (const name of page.missing) missing.add(name);
+    total.cursor = page.cursor;
+  } while (total.cursor !== null && performance.now() < end && !call.res.destroyed);
+  return { ...total, missing: [...missing] };
+}
+
+/** The router asks these paths only for a token, because their other methods serve every client. */
+function admit(call: RouteCall, context: ConnectionContext): TaskCaller {
+  checkRight(call.admin.refusal('topics', 'change'));
+  checkNodes(context.cluster.notDurable, 'deletions of tasks');
+  return new TaskCaller(context, call);
+}
+
+function checkRight(refusal: string | null): void {
+  if (refusal !== null) throw new FlowbusError('FORBIDDEN', refusal);
+}
+
+/** `createdAt` spares other tasks with the same address, which may not match the filter. */
+function deleteListed(context: ConnectionContext, records: readonly TaskRecord[]): Promise<TaskDeletion[]> {
+  const tasksOf = (mailbox: string) =>
+    records.filter(({ to }) => to === mailbox).map(({ address, createdAt }) => ({ address, createdAt }));
+  const mailboxes = [...new Set(records.map(({ to }) => to))];
+  return Promise.all(mailboxes.map((mailbox) => deleteAtHome(context, mailbox, tasksOf(mailbox))));
+}
+
+async function deleteAtHome(
+  { table, queries }: ConnectionContext,
+  mailbox: string,
+  tasks: TaskDeleteQuery['tasks'],
+): Promise<TaskDeletion> {
+  const home = table.named(mailbox);
+  if (home === undefined) throw new FlowbusError('MAILBOX_UNAVAILABLE');
+  const answer = await queries.home(home, { op: 'task-delete', mailbox, tasks });
+  return expectAnswer(answer, 'task-delete').deletion;
+}
