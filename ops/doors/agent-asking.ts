@@ -4,16 +4,16 @@ import { endsWithin } from '../../lib/client/clock.js';
 import type { Agent, RunningTask, Task, TaskStep } from '../../lib/client/index.js';
 import { FlowbusError } from '../../lib/errors.js';
 import { hasEnded, mailboxOfTask, type TaskFailure } from '../../lib/wire/task.js';
-import { type Asking, newTaskId, onlyMatch, openAndLatest, type TaskNews } from './asking.js';
+import { type Asking, newTaskId, onlyMatch, openAndLatest, recentOrOlder, type TaskNews } from './asking.js';
 
 /** The tasks of this agentId. The broker lists them, so they outlast a restart. */
 export function agentAsking(agent: Agent): Asking {
   const tasks = (): Promise<readonly Task[]> =>
     openAndLatest((state) => agent.tasks({ state, partial: true }));
-  const matching = async (name: string): Promise<readonly Task[]> => {
-    const listed = mailboxOfTask(name) === null ? (await agent.tasks({ id: name })).tasks : await tasks();
-    return listed.filter((task) => isNamed(task, name));
-  };
+  const matching = async (name: string): Promise<readonly Task[]> =>
+    mailboxOfTask(name) === null
+      ? recentOrOlder(async (history) => (await agent.tasks({ id: name, history })).tasks)
+      : (await tasks()).filter((task) => isNamed(task, name));
   return {
     ...sharedCalls(agent, matching),
     tasks,

@@ -56,9 +56,24 @@ export async function openAndLatest<T extends TaskRecord>(
   return [...open.tasks, ...latest.tasks.filter(({ state }) => hasEnded(state))];
 }
 
+/** Searches the history only if no recent task matches, as the broker does for an id. */
+export async function recentOrOlder<T extends TaskRecord>(
+  list: (history?: true) => Promise<readonly T[]>,
+): Promise<readonly T[]> {
+  const recent = await list();
+  if (recent.length > 0) return recent;
+  return list(true).catch((error: unknown) => {
+    // An older broker has no history. Over HTTP it refuses the parameter.
+    if (error instanceof FlowbusError && ['BROKER_TOO_OLD', 'BAD_OPTION'].includes(error.code)) return [];
+    throw error;
+  });
+}
+
 /** The one task that a name has matched. Throws UNKNOWN_TASK or AMBIGUOUS_TASK. */
-export function onlyMatch<T extends TaskRecord>([task, second]: readonly T[]): T {
+export function onlyMatch<T extends TaskRecord>([task, ...others]: readonly T[]): T {
   if (task === undefined) throw new FlowbusError('UNKNOWN_TASK');
+  // An id that was used again has left older tasks with the same address.
+  const second = others.find(({ address }) => address !== task.address);
   if (second === undefined) return task;
   throw new FlowbusError(
     'AMBIGUOUS_TASK',

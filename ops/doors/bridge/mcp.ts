@@ -4,7 +4,7 @@ import { createMcpHandler } from '@modelcontextprotocol/server';
 import { FlowbusError } from '../../../lib/errors.js';
 import { mailboxOfTask, type TaskRecord } from '../../../lib/wire/task.js';
 import type { HttpCall } from '../../../shards/connections/http/answer.js';
-import { type Asking, type Listed, newTaskId, onlyMatch, openAndLatest } from '../asking.js';
+import { type Asking, type Listed, newTaskId, onlyMatch, openAndLatest, recentOrOlder } from '../asking.js';
 import { askingServer } from '../asking-tools.js';
 import type { Caller } from './caller.js';
 
@@ -17,9 +17,12 @@ export function serveMcp({ req, res }: HttpCall, caller: Caller, request: unknow
 function httpAsking(caller: Caller): Asking {
   const addressOf = async (name: string): Promise<string> => {
     if (mailboxOfTask(name) !== null) return name;
-    const { tasks, missing } = await caller.list({ id: name });
-    if (tasks.length === 0 && missing.length > 0) throw new FlowbusError('MAILBOX_UNAVAILABLE');
-    return onlyMatch(tasks).address;
+    const matches = await recentOrOlder(async (history) => {
+      const { tasks, missing } = await caller.list({ id: name, history });
+      if (tasks.length === 0 && missing.length > 0) throw new FlowbusError('MAILBOX_UNAVAILABLE');
+      return tasks;
+    });
+    return onlyMatch(matches).address;
   };
   const find = async (name: string): Promise<TaskRecord> => (await caller.read(await addressOf(name))).task;
   return {
