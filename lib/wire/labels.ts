@@ -16,6 +16,12 @@ export function exceedsLabelsLimit(labels: Labels): boolean {
   return Object.keys(labels).length > MAX_LABELS || utf8Size(JSON.stringify(labels)) > MAX_JSON;
 }
 
+/** Null if there are none. */
+export function showLabels(labels: Labels = {}): string | null {
+  const pairs = Object.entries(labels).map(([name, value]) => `${name}=${value}`);
+  return pairs.join(', ') || null;
+}
+
 /** Undefined if there are none. */
 export function labelsFrom(f: Fields): Labels | undefined {
   const given = f.any('labels') ?? undefined;

@@ -14,6 +14,7 @@ const PAGE = 500;
 export const DEFAULT_LIMIT = 100;
 
 export interface ListOptions extends ClientOptions {
+  /** Infinity makes the list an export, which fails unless it is complete. */
   readonly limit?: number;
 }
 
@@ -43,24 +44,29 @@ export async function list<P extends Page, Item>(
   const { limit = DEFAULT_LIMIT, json = false } = options;
   const items: Item[] = [];
   const missing = new Set<string>();
+  let count = 0;
   let cursor: string | null = null;
   do {
-    query.set('limit', String(Math.min(PAGE, limit - items.length)));
+    query.set('limit', String(Math.min(PAGE, limit - count)));
     if (cursor !== null) query.set('cursor', cursor);
     const page: P = await client.ask('GET', path, query);
-    items.push(...itemsOf(page));
+    for (const item of itemsOf(page)) {
+      count++;
+      if (json) output.line(JSON.stringify(item));
+      else items.push(item);
+    }
+    await output.taken();
     for (const name of page.missing ?? []) missing.add(name);
     cursor = page.cursor;
-  } while (cursor !== null && items.length < limit);
-  if (json) for (const item of items) output.line(JSON.stringify(item));
-  else if (items.length === 0) output.notice(`flowbus: no such ${what}`);
-  else {
+  } while (cursor !== null && count < limit);
+  if (count === 0 && !json) output.notice(`flowbus: no such ${what}`);
+  if (items.length > 0) {
     output.table(head, items.map(row));
     for (const note of notes?.(items) ?? []) output.notice(`flowbus: ${note}`);
     if (cursor !== null) output.notice(`flowbus: there are more: --limit ${limit * 10}, or a filter`);
   }
   noteMissing(what, missing, json, output);
-  return Exit.ok;
+  return missing.size > 0 && limit === Infinity ? Exit.failed : Exit.ok;
 }
 
 export function noteMissing(what: string, missing: ReadonlySet<string>, json: boolean, output: Output): void {

@@ -1,5 +1,4 @@
-import { type Command, InvalidArgumentError, Option } from 'commander';
-import { parseDuration } from '../../lib/config/units.js';
+import { type Command, Option } from 'commander';
 import {
   adviceOn,
   LETTER_KINDS,
@@ -21,7 +20,7 @@ import {
 } from './cluster-query.js';
 import { CommandError, EXIT_HELP, Exit } from './exit.js';
 import { HttpClient } from './http-client.js';
-import { type ClientOptions, parseCount } from './options.js';
+import { type ClientOptions, parseCount, parseSince } from './options.js';
 import type { Output } from './output.js';
 import { columns, escapeControl } from './text.js';
 
@@ -87,17 +86,6 @@ Examples:
   flowbus dlq purge --kind message-corruption
   flowbus dlq purge --all
 ${EXIT_HELP}`;
-
-/** Parses a date, or a duration before now, to milliseconds since the Unix epoch. */
-function parseSince(value: string): number {
-  const ago = parseDuration(value);
-  if (ago !== undefined) return Math.max(0, Date.now() - ago);
-  const date = Date.parse(value);
-  if (Number.isNaN(date) || date < 0) {
-    throw new InvalidArgumentError('It must be a duration such as 1h, or a date such as 2026-01-31T12:00Z.');
-  }
-  return date;
-}
 
 function filterQuery({ mailbox, kind, topic, since }: FilterOptions): URLSearchParams {
   const query = new URLSearchParams();

@@ -154,6 +154,17 @@ export function parseCount(value: string): number {
   return count;
 }
 
+/** Parses a date, or a duration before now, to milliseconds since the Unix epoch. */
+export function parseSince(value: string): number {
+  const ago = parseDuration(value);
+  if (ago !== undefined) return Math.max(0, Date.now() - ago);
+  const date = Date.parse(value);
+  if (Number.isNaN(date) || date < 0) {
+    throw new InvalidArgumentError('It must be a duration such as 1h, or a date such as 2026-01-31T12:00Z.');
+  }
+  return date;
+}
+
 function parseBetween(value: string, least: number, most: number, allowed: string): number {
   const duration = parseDuration(value);
   if (duration === undefined || duration < least || duration > most) {

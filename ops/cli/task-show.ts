@@ -2,6 +2,7 @@
 import { contextOfMessage, contextOfStep } from '../../lib/client/encryption/encryption.js';
 import { isBookkeeping, showSuspension } from '../../lib/telemetry/waits.js';
 import { itemTexts, memberText } from '../../lib/wire/json-text.js';
+import { showLabels } from '../../lib/wire/labels.js';
 import {
   type ChildLink,
   fullKindOf,
@@ -31,9 +32,14 @@ interface Page {
   readonly hidden?: true;
 }
 
-export async function showTask(name: string, options: ClientOptions, output: Output): Promise<Exit> {
+export interface ShowOptions extends ClientOptions {
+  readonly input?: boolean;
+}
+
+export async function showTask(name: string, options: ShowOptions, output: Output): Promise<Exit> {
   const client = new HttpClient(options);
-  const asked = await client.askText('GET', pathOf(name, '/input'));
+  const history = new URLSearchParams(options.input ? { history: 'true' } : {});
+  const asked = await client.askText('GET', pathOf(name, '/input'), history);
   const { address, steps: known } = (JSON.parse(asked) as Page).task;
   const pages: string[] = [];
   let page: Page | undefined;
@@ -55,7 +61,11 @@ export async function showTask(name: string, options: ClientOptions, output: Out
         : JSON.stringify({ ...JSON.parse(json), encoding: undefined, data: '(encrypted)' });
     }
   };
-  const input = readable(memberText(asked, 'input')!, contextOfMessage(task.asker, topicOfTarget(task.to)));
+  const stored = memberText(asked, 'input')!;
+  const input = readable(
+    options.input ? await withPayload(client, stored) : stored,
+    contextOfMessage(task.asker, topicOfTarget(task.to)),
+  );
   const texts = pages.flatMap((text) => itemTexts(memberText(text, 'steps')!));
   // A task may have many large steps, so only those that get a section of their own are fetched.
   for (const [i, json] of texts.entries()) {
@@ -110,7 +120,8 @@ function fieldsOf(task: TaskRecord): string[][] {
   const { id, address, state, to, asker, parent, conversation, worker, attempts } = task;
   const suspended =
     task.suspended === undefined ? null : `waits for ${showSuspension(task.suspended, Date.now())}`;
-  const fields = { id, address, state, suspended, to, asker, parent, conversation, worker, attempts };
+  const labels = showLabels(task.labels);
+  const fields = { id, address, state, suspended, to, asker, parent, conversation, labels, worker, attempts };
   return Object.entries({ ...fields, deadline: time(task.deadlineAt), ended: time(task.endedAt) }).flatMap(
     ([name, value]) => (value === null ? [] : [[name, escapeControl(String(value))]]),
   );

@@ -1,4 +1,4 @@
-/** Builds the paths of a task, and turns its steps into text, for the commands of `flowbus task`. */
+/** Builds the paths and parameters of a task, and turns its steps into text, for the commands of `flowbus task`. */
 import { isUtf8 } from 'node:buffer';
 import { showBytes, showDuration } from '../../lib/telemetry/format.js';
 import { showCheckpoint, showWaits } from '../../lib/telemetry/waits.js';
@@ -57,4 +57,12 @@ export function summaryOf({ kind, attempt, data, from, checkpoint }: JsonStep, j
   if (kind === 'child') return `${(data as ChildLink).id} to ${(data as ChildLink).to}`;
   if (kind !== 'failed' && kind !== 'interrupted' && kind !== 'retry') return payloadIn(json);
   return `${kind === 'retry' ? 'after ' : ''}${(data as TaskFailure).cause}: ${(data as TaskFailure).message}`;
+}
+
+/** Turns the options with these names into parameters. A list repeats its parameter. */
+export function queryOf(options: object, names: readonly string[]): URLSearchParams {
+  const query = new URLSearchParams();
+  for (const [name, given] of Object.entries(options))
+    if (names.includes(name)) for (const value of [given ?? []].flat()) query.append(name, String(value));
+  return query;
 }

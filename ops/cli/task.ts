@@ -6,7 +6,7 @@ import type { EncodedPayload } from '../../lib/client/payload.js';
 import { FlowbusError } from '../../lib/errors.js';
 import { showDuration } from '../../lib/telemetry/format.js';
 import { LANES } from '../../lib/wire/frame.js';
-import { TASK_STATES, type TaskPage, type TaskRecord, topicOfTarget } from '../../lib/wire/task.js';
+import { type TaskPage, type TaskRecord, topicOfTarget } from '../../lib/wire/task.js';
 import { inputEncoder, note, signalled } from './client.js';
 import { DEFAULT_LIMIT, type ListOptions, list, refuseAgentId, timeOf } from './cluster-query.js';
 import { encrypted, encryptionOf } from './encryption.js';
@@ -26,9 +26,11 @@ import {
   parseWait,
 } from './options.js';
 import type { Output } from './output.js';
+import { filterQueryOf, labelOption, withFilters } from './task-filters.js';
 import { TaskFollower } from './task-follow.js';
-import { showTask } from './task-show.js';
-import { pathOf, TASKS } from './task-steps.js';
+import { type RemoveOptions, RM_EXAMPLES, removeTasks } from './task-rm.js';
+import { type ShowOptions, showTask } from './task-show.js';
+import { pathOf, queryOf, TASKS } from './task-steps.js';
 import { escapeControl, shellWord } from './text.js';
 
 interface PayloadOptions extends ClientOptions, Pick<MessageOptions, 'file' | 'encoding' | 'compress'> {}
@@ -43,10 +45,9 @@ type Answer = { readonly task: TaskRecord };
 
 /** The options that become parameters of the same name. */
 const ASK_OPTIONS = [
-  ...['agent', 'priority', 'key', 'delay', 'deadline', 'conversation', 'waitForWorker'],
+  ...['agent', 'priority', 'key', 'delay', 'deadline', 'conversation', 'label', 'waitForWorker'],
   ...['maxAttempts', 'retryBase', 'retryCap'],
 ];
-const LIST_OPTIONS = ['state', 'capability', 'agent', 'asker', 'worker', 'conversation', 'id', 'mine'];
 const HEAD = ['ID', 'STATE', 'TO', 'ASKER', 'WORKER', 'ATTEMPTS', 'ASKED (UTC)', 'TIME', 'ERROR'];
 
 const EXAMPLES = `
@@ -55,6 +56,7 @@ A task is named by its id, or by its address if several tasks have that id.
 Examples:
   flowbus task run review '{"change":17}'
   flowbus task ls --state failed
+  flowbus task ls --label user=u-17 --all --json > tasks.jsonl
   flowbus task show review-17
   flowbus task answer review-17 yes
 ${EXIT_HELP}`;
@@ -68,13 +70,6 @@ Examples:
   git diff | flowbus task run review --wait-for-worker
   flowbus task run --agent worker-7 --file page.png --detach
 ${EXIT_HELP}`;
-
-function queryOf(options: object, names: readonly string[]): URLSearchParams {
-  const given = Object.entries(options).filter(
-    ([name, value]) => names.includes(name) && value !== undefined,
-  );
-  return new URLSearchParams(given.map(([name, value]): [string, string] => [name, String(value)]));
-}
 
 async function payloadOf(
   argument: string | undefined,
@@ -148,11 +143,24 @@ async function run(words: readonly string[], options: RunOptions, output: Output
   });
 }
 
+function unknownParameterOf(error: unknown): string | undefined {
+  return /The parameter ("\w+") is unknown/.exec(String(error))?.[1];
+}
+
 /** Replaces the remedies that are meant for other doors. */
 function advise(error: unknown): never {
   const code = error instanceof FlowbusError ? error.code : null;
   if (code === 'NOT_FOUND')
     throw new CommandError(Exit.failed, 'BROKER_TOO_OLD', 'the broker has no tasks', 'upgrade it');
+  // The command sends only methods and parameters that a broker of its own release knows.
+  const lacking = code === 'METHOD_NOT_ALLOWED' ? 'this command' : unknownParameterOf(error);
+  if (lacking !== undefined)
+    throw new CommandError(
+      Exit.failed,
+      'BROKER_TOO_OLD',
+      `the broker is too old for ${lacking}`,
+      'upgrade it',
+    );
   if (code !== 'NO_MAILBOX') throw error;
   const remedy = 'start one, or add --wait-for-worker';
   throw new CommandError(Exit.failed, code, 'no worker has served this target yet', remedy);
@@ -193,7 +201,8 @@ async function change(
   return Exit.ok;
 }
 
-function ls(options: ListOptions, output: Output): Promise<Exit> {
+function ls(given: ListOptions & { all?: boolean }, output: Output): Promise<Exit> {
+  const options = given.all ? { ...given, history: true, limit: Infinity } : given;
   const row = (task: TaskRecord): string[] => [
     ...[
       task.id,
@@ -207,7 +216,7 @@ function ls(options: ListOptions, output: Output): Promise<Exit> {
     showDuration(Math.max(0, (task.endedAt ?? Date.now()) - task.createdAt)),
     task.error?.message ?? '',
   ];
-  const query = queryOf(options, LIST_OPTIONS);
+  const query = filterQueryOf(options, ['mine', 'history']);
   const itemsOf = (page: TaskPage) => page.tasks;
   return list({ what: 'tasks', path: TASKS, query, itemsOf, head: HEAD, row }, options, output);
 }
@@ -257,23 +266,23 @@ export function addTask(program: Command, output: Output, done: (exit: Exit) => 
     .addOption(new Option('--priority <lane>', 'priority of the task (default: normal)').choices(LANES))
     .option('--key <key>', 'tasks with the same key run in order')
     .option('--conversation <name>', 'the conversation that the task belongs to')
+    .addOption(labelOption('label that lists filter by, never encrypted'))
     .option('--header <name=value>', 'user header; may be repeated', parseHeader)
     .option('--max-attempts <number>', 'try again after an error, this many times in all', parseCount)
     .option('--retry-base <duration>', 'delay before the first retry; doubles each time', parseWait)
     .option('--retry-cap <duration>', 'longest delay before a retry', parseWait);
-  add<ListOptions>('ls', 'list tasks, newest first', (_words, options) => ls(options, output))
-    .option('--state <states>', `only these, with commas between them: ${TASK_STATES.join(', ')}`)
-    .option('--capability <name>', 'only tasks for this capability')
-    .option('--agent <id>', 'only tasks for this agent')
-    .option('--asker <id>', 'only tasks that this agent asked for')
-    .option('--worker <id>', 'only tasks that this agent works on, or did last')
-    .option('--conversation <name>', 'only tasks of this conversation')
-    .option('--id <id>', 'only tasks with this id')
+  withFilters(add<ListOptions>('ls', 'list tasks, newest first', (_words, options) => ls(options, output)))
+    .option('--history', 'also tasks that ended more than taskAge ago, as with --since, --until and --parent')
+    .addOption(
+      new Option('--all', 'all that match in the whole history; fails if a node is missing').conflicts(
+        'limit',
+      ),
+    )
     .option('--mine', 'only your own tasks, although you are an admin')
     .option('--limit <number>', `at most this many (default: ${DEFAULT_LIMIT})`, parseCount);
-  add<ClientOptions>('show <task>', 'show the timeline, text and result of a task', ([name], options) =>
+  add<ShowOptions>('show <task>', 'show the timeline, text and result of a task', ([name], options) =>
     showTask(name, options, output),
-  );
+  ).option('--input', 'show the input even if the task is done, or the input is large');
   add<ClientOptions>(
     'follow <task>',
     'print a task as run does; Ctrl-C leaves it running',
@@ -293,4 +302,14 @@ export function addTask(program: Command, output: Output, done: (exit: Exit) => 
     if (deed === 'answer')
       command.option('--question <number>', 'answer only the question with this step number', parseCount);
   }
+  withFilters(
+    add<RemoveOptions>(
+      'rm [task]',
+      'delete finished tasks for good',
+      ([name], options) => removeTasks(name, options, output),
+      RM_EXAMPLES,
+    ),
+  )
+    .option('--all', 'all finished tasks')
+    .option('--dry-run', 'only count the finished tasks that match');
 }

@@ -2,6 +2,7 @@
 import { useRef, useState } from 'preact/hooks';
 import { exactly } from '../../../../lib/telemetry/format.js';
 import { showSuspension } from '../../../../lib/telemetry/waits.js';
+import { showLabels } from '../../../../lib/wire/labels.js';
 import {
   type ChildLink,
   canRunAgain,
@@ -149,6 +150,7 @@ function Summary({ followed: { task, after, hidden } }: { followed: FollowedTask
     Worker: task.worker && <a href={linkTo('tasks', { worker: task.worker })}>{task.worker}</a>,
     Parent: task.parent && <Parent address={task.parent} />,
     Conversation: task.conversation,
+    Labels: showLabels(task.labels),
     Attempts: task.attempts,
     Steps: `${exactly(task.steps)}${after < task.steps ? `, of which the page has read ${exactly(after)}` : ''}`,
     Asked: when(task.createdAt),
@@ -232,7 +234,11 @@ function Details({ followed }: { followed: FollowedTask }) {
         )}
         <Panel title="Input">
           <div class="inside">
-            {input ? <Body body={input} isHidden={isHidden} /> : <Note>The task no longer keeps it.</Note>}
+            {input ? (
+              <Body body={input} isHidden={isHidden} />
+            ) : (
+              <Note>The input of a done task is given only on request: flowbus task show --input</Note>
+            )}
           </div>
         </Panel>
         {children.length > 0 && <Children links={children} />}
