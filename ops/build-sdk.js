@@ -47,6 +47,7 @@ function bundleDependency(name, exported) {
     stdin: { contents: `export ${exported} from '${name}';`, resolveDir: '.' },
     format: 'esm',
     minifyWhitespace: true,
+    minifySyntax: true,
     banner: { js: `/*! ${name}\n${read(`node_modules/${name}/LICENSE`)}*/` },
     // A bundle cannot hold the optional native add-ons of `ws`.
     define: { 'process.env.WS_NO_BUFFER_UTIL': 'true', 'process.env.WS_NO_UTF_8_VALIDATE': 'true' },

@@ -44,7 +44,7 @@ const folder = mkdtempSync(join(tmpdir(), 'flowbus-client-'));
 try {
   writeFileSync(join(folder, 'package.json'), `${JSON.stringify(clientManifest(), null, 2)}\n`);
   writeFileSync(join(folder, 'README.md'), README);
-  for (const path of ['LICENSE', 'dist/cjs', 'dist/bundled'])
+  for (const path of ['LICENSE', 'dist/cjs/package.json', 'dist/cjs/lib', 'dist/bundled'])
     cpSync(join(ROOT, path), join(folder, path), { recursive: true });
   // The bundle leaves out the parts of lib/ that only the broker needs. Both entry points share one chunk.
   await build({
