@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 import math
 import re
 import reprlib
@@ -71,12 +72,20 @@ def moment(option: str, value: object) -> int | None:
 
 
 def labels(value: object) -> dict[str, str] | None:
-    """None if there are none. The broker checks their spelling and their total size."""
+    """None if there are none."""
     if value is None:
         return None
     if not isinstance(value, Mapping):
         refuse("labels", "a dict of strings", value)
-    return {text("A label's name", k, 63): text(f"The label {k}", v, 512) for k, v in value.items()} or None
+    for label, content in value.items():
+        if not isinstance(label, str) or not re.fullmatch(r"(?a)[A-Za-z0-9][\w.-]{0,62}", label):
+            refuse("A label's name", 'a letter or digit, then up to 62 of these and "_", "-" or "."', label)
+        if not isinstance(content, str) or not re.fullmatch(r"[^\0-\x1f\x7f-\x9f\ud800-\udfff]+", content):
+            refuse(f"The label {label}", "a string without control characters, and not empty", content)
+    size = len(json.dumps(dict(value), ensure_ascii=False, separators=(",", ":")).encode())
+    if len(value) > 8 or size > 512:
+        refuse("labels", "at most 8, of 512 bytes as JSON", value)
+    return dict(value) or None
 
 
 def one_of(option: str, value: object, choices: Iterable[str]) -> str | None:
