@@ -328,6 +328,17 @@ describe('the calls of tasks in the SDK', () => {
     }
   });
 
+  it('sends no labels and no newer filters to a broker that would ignore them', async () => {
+    await agent.close();
+    broker.abilities = Ability.tasks;
+    agent = await broker.connect();
+    const labels = { user: 'u-17' };
+    await assert.rejects(agent.task(OCR, 'x', { labels }), { code: 'BROKER_TOO_OLD' });
+    for (const filter of [{ labels }, { since: 0 }, { idPrefix: 'a' }, { history: true }])
+      await assert.rejects(agent.tasks(filter), { code: 'BROKER_TOO_OLD' });
+    assert.deepEqual(await sent(), []);
+  });
+
   it('reject with CLOSED when the agent closes', async () => {
     const task = await asked();
     const open = [task.result(), task[Symbol.asyncIterator]().next(), task.send('a'), task.send('b')];

@@ -1,0 +1,70 @@
+/** `flowbus task ls` and `rm` against a server that gives prepared answers. */
+import assert from 'node:assert/strict';
+import { once } from 'node:events';
+import { createServer } from 'node:http';
+import type { AddressInfo } from 'node:net';
+import { setTimeout as pause } from 'node:timers/promises';
+import { Output } from '../../../ops/cli/output.js';
+import { runCli } from '../../../ops/cli/program.js';
+import { until } from '../../support/until.js';
+import { Command } from './run.js';
+
+describe('the pages of flowbus task', () => {
+  let url: string;
+  let answers: object[];
+  let requests: string[];
+  const server = createServer((req, res) => {
+    requests.push(req.url!);
+    const answer = answers.shift()!;
+    res.writeHead('code' in answer ? 400 : 200, { 'content-type': 'application/json', connection: 'close' });
+    res.end(JSON.stringify(answer));
+  });
+  const pages = [
+    { tasks: [1], deleted: 2, kept: 1, cursor: 'next', missing: ['node-b'] },
+    { tasks: [2], deleted: 3, kept: 0, cursor: null, missing: [] },
+  ];
+
+  async function run(line: string, exit: number, prepared: object[] = pages): Promise<Command> {
+    [answers, requests] = [[...prepared], []];
+    const command = new Command(['task', ...line.split(' ')], url);
+    assert.equal(await command.exit(), exit, command.err);
+    return command;
+  }
+
+  before(async () => {
+    await once(server.listen(0, '127.0.0.1'), 'listening');
+    url = `ws://127.0.0.1:${(server.address() as AddressInfo).port}`;
+  });
+  after(() => server.close());
+
+  it('fails an export and a deletion if a node was missing, but no plain list', async () => {
+    await run('ls --json', 0);
+    assert.equal(requests[0], '/v1/tasks?limit=100');
+    const { out, err } = await run('ls --all --json', 1);
+    assert.deepEqual([out, JSON.parse(err).missing], ['1\n2\n', ['node-b']]);
+    assert.equal((await run('rm --all --json', 1)).out, '{"event":"deleted","deleted":5,"kept":1}\n');
+    assert.equal(requests[1], '/v1/tasks?all=true&cursor=next');
+  });
+
+  it('reads the next page only when the reader has taken the last', async () => {
+    [answers, requests] = [[...pages], []];
+    let take: (() => void) | undefined;
+    const out = { writableLength: 1, write: (_text: string, written?: () => void) => (take ??= written) };
+    const exit = runCli(['--url', url, 'task', 'ls', '--all', '--json'], new Output(out, out, {}));
+    await until('the first page', () => take !== undefined);
+    await pause(20);
+    assert.equal(requests.length, 1);
+    out.writableLength = 0;
+    take!();
+    await exit;
+    assert.equal(requests.length, 2);
+  });
+
+  it('says that a broker is too old', async () => {
+    for (const [line, code, message] of [
+      ['ls --label a=1', 'BAD_OPTION', 'The parameter "label" is unknown.'],
+      ['rm --all', 'METHOD_NOT_ALLOWED', 'No.'],
+    ])
+      assert.match((await run(line, 1, [{ code, message }])).err, /BROKER_TOO_OLD/);
+  });
+});
