@@ -23,6 +23,14 @@ const LARGE = randomBytes(50_000).toString('hex');
 /** More than two pages. */
 const BULK = 230;
 const STEPS = ['begin', 'text', 'done'];
+const HASTY_RIGHTS = {
+  agents: {
+    root: { admin: true },
+    early: { capabilities: ['echo'], send: { capabilities: ['echo'] } },
+    'reader-*': { admin: 'read' },
+    'reader-red': { admin: ['_capability.red'] },
+  },
+};
 
 const idsOf = (tasks: readonly TaskRecord[]): string =>
   tasks
@@ -47,7 +55,7 @@ describe('the history of tasks', () => {
     const run = (runs.get(task.address!) ?? 0) + 1;
     runs.set(task.address!, run);
     const input = task.text();
-    if (input.startsWith('fail:') && run === 1) throw new Error(input.slice(5));
+    if (input.startsWith('fail:') && run === 1) return task.fail(new Error(input.slice(5)));
     if (input === 'parent' || input === 'open')
       await (await task.subtask(ECHO, 'x', { id: `${task.id}-child`, labels: { part: '1' } })).result();
     if (input === 'open') await task.ask('Go on?');
@@ -148,9 +156,10 @@ describe('the history of tasks', () => {
   }
 
   before(async () => {
+    const rightsFile = new ChangingFile(HASTY_RIGHTS).path;
     [node, hasty] = await Promise.all([
       startSecured({ dataDir: tempDir('history') }),
-      startSecured({ dataDir: tempDir('history'), taskAge: 1000, archiveAge: 3_600_000 }),
+      startSecured({ dataDir: tempDir('history'), taskAge: 1000, archiveAge: 3_600_000, rightsFile }),
     ]);
     root = await curlOf('root');
     const early = await joinWith(hasty, 'early');
@@ -215,8 +224,8 @@ describe('the history of tasks', () => {
     });
 
     it('keeps the archived tasks of others unknown', async () => {
-      for (const grant of [{ send: { capabilities: ['blue'] } }, { admin: ['_capability.vault'] }]) {
-        const other = await curlOf('other', grant);
+      for (const grant of [{}, { admin: ['_capability.vault'] }]) {
+        const other = await curlOf('other', { ...grant, send: { capabilities: ['blue'] } });
         for (const name of [parent.id, parent.address])
           for (const line of ['GET /*', 'GET /*/events', 'GET /*/input?history=true', 'POST /*/retry'])
             assert.equal((await other.call(line.replace('*', name))).code, 'UNKNOWN_TASK', line);
@@ -348,6 +357,13 @@ describe('the history of tasks', () => {
       const { text } = await red.call('DELETE ?idPrefix=team-');
       assert.deepEqual(JSON.parse(text), { deleted: 1, kept: 0, cursor: null, missing: [] });
       assert.equal(idsOf(await ls('--id-prefix team-')), 'team-blue');
+    });
+
+    it('spares what an admin may only read', async () => {
+      const reader = await curlOf('reader-red', undefined, hasty);
+      assert.equal((await reader.call('DELETE /old')).code, 'FORBIDDEN');
+      assert.equal(JSON.parse((await reader.call('DELETE ?all=true')).text).deleted, 0);
+      assert.equal(idsOf((await reader.call('GET ?history=true')).tasks), 'old reused');
     });
 
     it('deletes one task, frees its id and leaves its subtask', async () => {
