@@ -45,14 +45,14 @@ export interface TaskOptions {
   waitForWorker?: boolean | undefined;
 }
 
-type Mutable<T> = { -readonly [K in keyof T]: T[K] };
-/** The filters that reach the broker as they are given. */
-type SameFilters = Mutable<Omit<TaskFilter, 'states' | 'to' | 'asker' | 'since' | 'until'>>;
-
 /** All given fields must match. */
-export interface TaskListOptions extends SameFilters {
+export interface TaskListOptions
+  extends Pick<TaskFilter, 'labels' | 'parent' | 'idPrefix' | 'error' | 'subtasks' | 'history'> {
   state?: TaskState | readonly TaskState[] | undefined;
+  id?: string | undefined;
   to?: string | CapabilityTarget | undefined;
+  worker?: string | undefined;
+  conversation?: string | undefined;
   /** The task was created at or after this time: a `Date`, or milliseconds since the Unix epoch. */
   since?: number | Date | undefined;
   /** The task was created before this time. */
