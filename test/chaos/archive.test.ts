@@ -110,7 +110,7 @@ describe('The archive of finished tasks', function () {
       const parent = async (task: RunningTask): Promise<string> => {
         const kept = await task.step('draft', () => ran.push('draft') && value);
         for (const id of ['first', 'second']) await textOf(task.subtask({ capability: 'child' }, '', { id }));
-        return `${input.equals(task.bytes)} ${kept}`;
+        return `${input.equals(task.payload)} ${kept}`;
       };
       await agent.work('work', parent, { durable: true });
     };

@@ -22,7 +22,13 @@ const CLI = fileURLToPath(new URL('../../ops/cli/main.js', import.meta.url));
 const RIGHTS = { limits: { agents: { 'red-*': { stored: '400KiB' }, 'few-*': { mailboxes: 1 } } } };
 const REFUSAL = { code: 'MAILBOX_FULL', message: /the limit `stored`/ };
 
-describe('the limits of an asker', () => {
+for (const [what, archiveSize, keptOf12] of [
+  ['an archive', 2 ** 30, 12],
+  ['no archive', 0, 7],
+] as const)
+  describe(`the limits of an asker, on a node with ${what}`, () => limitsOfAnAsker(archiveSize, keptOf12));
+
+function limitsOfAnAsker(archiveSize: number, keptOf12: number): void {
   let node: RunningNode;
   let file: ChangingFile;
   let worker: Agent;
@@ -41,7 +47,12 @@ describe('the limits of an asker', () => {
 
   before(async () => {
     file = new ChangingFile(RIGHTS);
-    node = await startSecured({ shards: 2, rightsFile: file.path, dataDir: tempDir('task-limits') });
+    node = await startSecured({
+      shards: 2,
+      archiveSize,
+      rightsFile: file.path,
+      dataDir: tempDir('task-limits'),
+    });
   });
   beforeEach(async () => {
     worker = await joinWith(node, 'worker');
@@ -116,7 +127,7 @@ describe('the limits of an asker', () => {
       assert.equal(await kept(asker, 'waiting,working,failed'), 0);
     });
 
-    it('keeps no more results than the limit, and refuses no task because of them', async () => {
+    it('keeps no more results in memory than the limit, and refuses no task because of them', async () => {
       const [asker, other] = await Promise.all([joinWith(node, 'red-results'), joinWith(node, 'blue')]);
       await worker.work('draw', () => new Uint8Array(55_000));
       const draw = async (agent: Agent): Promise<void> => {
@@ -125,7 +136,7 @@ describe('the limits of an asker', () => {
       };
       await draw(other);
       for (const _ of range(12)) await draw(asker);
-      await until('the oldest to give way', async () => (await kept(asker, 'done')) === 7);
+      await until('the oldest to give way', async () => (await kept(asker, 'done')) === keptOf12);
       assert.equal(await kept(other, 'done'), 1);
       await submit(asker, 'unserved', 350_000);
     });
@@ -138,7 +149,7 @@ describe('the limits of an asker', () => {
       await worker.work('paint', () => new Uint8Array(55_000));
       for (const _ of range(12)) await (await submit(asker, 'paint')).result();
       file.write(RIGHTS);
-      await until('the oldest to give way', async () => (await kept(asker, 'done')) === 7);
+      await until('the oldest to give way', async () => (await kept(asker, 'done')) === keptOf12);
       await submit(asker, 'unserved', 350_000);
     });
   });
@@ -178,4 +189,4 @@ describe('the limits of an asker', () => {
       assert.match(errors.join(''), /limits the mailboxes/);
     });
   });
-});
+}

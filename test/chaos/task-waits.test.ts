@@ -144,7 +144,7 @@ describe('Tasks that wait', function () {
     const serveImages = async (): Promise<unknown> =>
       (await agent()).work(stage.capability, () => new Uint8Array(MiB));
 
-    it('keep the results that they have not read, and a new task is refused until they are cancelled', async () => {
+    it('keep the results that they have not read, and no new task is refused because of them', async () => {
       let pages: Task[] = [];
       await (await agent()).work(capability, async (task) => {
         const asked = Array.from({ length: PAGES }, (_, page) =>
@@ -158,12 +158,11 @@ describe('Tasks that wait', function () {
       await serveImages();
       const isDone = async ({ address }: Task): Promise<boolean> =>
         JSON.parse((await pageOf(address)).body).task.state === 'done';
-      await until('the mailbox is full', () => isDone(pages[7]));
-      await assert.rejects(asker.task(stage, 'another'), { code: 'MAILBOX_FULL' });
+      await until('all are done', () => isDone(pages[PAGES - 1]));
+      await until('there is room', () => asker.task(stage, 'another').then(Boolean, () => false));
       await outlastTaskAge();
       for (const { address } of pages) assert.ok(await isKept(address));
       await album.cancel();
-      await until('there is room', () => asker.task(stage, 'another').then(Boolean, () => false));
     });
 
     it('let the results that they have read give way', async () => {

@@ -46,8 +46,7 @@ export interface TaskOptions {
 }
 
 /** All given fields must match. */
-export interface TaskListOptions
-  extends Pick<TaskFilter, 'labels' | 'parent' | 'idPrefix' | 'error' | 'subtasks' | 'history'> {
+export interface TaskListOptions extends Pick<TaskFilter, 'labels' | 'idPrefix' | 'error' | 'history'> {
   state?: TaskState | readonly TaskState[] | undefined;
   id?: string | undefined;
   to?: string | CapabilityTarget | undefined;
@@ -100,10 +99,8 @@ const LIST_OPTIONS: readonly (keyof TaskListOptions)[] = [
   'labels',
   'since',
   'until',
-  'parent',
   'idPrefix',
   'error',
-  'subtasks',
   'history',
   'limit',
   'cursor',

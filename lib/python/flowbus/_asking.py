@@ -127,10 +127,8 @@ async def tasks(
     labels: Mapping[str, str] | None = None,
     since: datetime | float | None = None,
     until: datetime | float | None = None,
-    parent: str | None = None,
     id_prefix: str | None = None,
     error: str | None = None,
-    subtasks: bool = True,
     history: bool = False,
     limit: int | None = None,
 ) -> list[TaskHandle]:
@@ -138,9 +136,8 @@ async def tasks(
 
     Args:
         since, until: The task was created at or after `since`, and before `until`.
-        parent: The address of a task.
         error: Words that must all occur in the message of the record's error, in any case.
-        history: Includes tasks that ended more than taskAge ago. `since`, `until` and `parent` do that too.
+        history: Includes tasks that ended more than taskAge ago. `since` and `until` do that too.
     """
     scope = self._scope
     states = None if state is None else check.texts("state", [state] if isinstance(state, str) else state)
@@ -154,10 +151,8 @@ async def tasks(
         labels=check.labels(labels),
         since=check.moment("since", since),
         until=check.moment("until", until),
-        parent=_text("parent", parent),
         idPrefix=_text("id_prefix", id_prefix),
         error=_text("error", error),
-        subtasks=None if subtasks else False,
         history=bool(history) or None,
         limit=None if limit is None else min(check.whole("limit", limit, 1, 2**31), _PAGE),
     )

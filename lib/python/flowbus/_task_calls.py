@@ -30,7 +30,7 @@ _ANY_TIME = contextlib.nullcontext()
 # A broker without the ability durableTasks would ignore these fields.
 _NEWER_FIELDS = {
     "task": ("labels",),
-    "tasks": ("labels", "since", "until", "parent", "idPrefix", "error", "subtasks", "history"),
+    "tasks": ("labels", "since", "until", "idPrefix", "error", "history"),
 }
 
 

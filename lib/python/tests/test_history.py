@@ -46,8 +46,7 @@ async def test_an_archived_task_is_found_read_followed_and_retried(start_broker,
                 ({"until": good.record.created_at}, ["bad"]),
                 ({"id_prefix": "go"}, ["good"]),
                 ({"error": "left QUOTA"}, [] if key else ["bad"]),
-                ({"parent": good.address}, []),
-                ({"history": True, "subtasks": False}, ["good", "bad"]),
+                ({"history": True}, ["good", "bad"]),
             ]:
                 assert [task.id for task in await bus.tasks(**filters)] == ids, filters
 
