@@ -394,6 +394,10 @@ export const ERRORS = {
     'The data directory has a format that this release cannot read.',
     'Start the release of flowbus that wrote it, or a later one.',
   ),
+  JOURNAL_MISSING: start.fatal(
+    'The data directory lacks journal files.',
+    'Put the files back, or restore a backup. To go on without their messages, run flowbus start once with --accept-missing-journals.',
+  ),
   NODE_NAME_TAKEN: start.retriable(
     'Two nodes of the cluster have the same name.',
     'Give each node a unique name with --node.',

@@ -50,6 +50,7 @@ ${EXIT_HELP}`;
 interface StartOptions extends Readonly<Partial<Record<ConfigName, unknown>>> {
   readonly config?: string;
   readonly json?: boolean;
+  readonly acceptMissingJournals?: boolean;
   /** `npm start` sets this. It cannot pass --data-dir, which would override the variable and the file. */
   readonly inCheckout?: boolean;
 }
@@ -222,6 +223,7 @@ async function start(options: StartOptions, output: Output): Promise<number> {
   const node = await startNode(config, log, {
     signals: true,
     dedicated: true,
+    acceptMissingJournals: options.acceptMissingJournals,
     routes: OPS_ROUTES,
     ...(isInMesh(config) && { mesh: MESH_WORKER }),
   }).catch((error: unknown) => {
@@ -262,6 +264,12 @@ export function describeStart(command: Command, output: Output, done: (exit: num
     .configureHelp({ showGlobalOptions: false })
     .addOption(new Option('--config <file>', 'YAML file with settings (env: FLOWBUS_CONFIG)'))
     .addOption(new Option('--json', 'one JSON line on standard output when ready, for scripts'))
+    .addOption(
+      new Option(
+        '--accept-missing-journals',
+        'start although journal files are missing, and lose their messages',
+      ),
+    )
     .addOption(new Option('--in-checkout').hideHelp());
   for (const key of CONFIG_KEYS) command.addOption(flagOption(key));
   command.addHelpText('after', EXAMPLES).action(async (_options: unknown, self: Command) => {

@@ -24,6 +24,11 @@ export function lettersDir(dir: string): string {
   return join(dir, 'dead-letters');
 }
 
+/** The two journals of each slot, relative to the data directory. */
+export function journalsOf(slots: readonly number[]): string[] {
+  return slots.map((slot) => journalDir('', slot)).flatMap((dir) => [dir, lettersDir(dir)]);
+}
+
 export function segmentPath(dir: string, number: number): string {
   return join(dir, `${String(number).padStart(10, '0')}.journal`);
 }
@@ -73,6 +78,19 @@ export function flushDirectory(dir: string): void {
     if ((error as NodeJS.ErrnoException).code !== 'EINVAL') throw error;
   } finally {
     closeSync(fd);
+  }
+}
+
+/** Like `flushDirectory`, without blocking the process. */
+export async function flushDirectoryAsync(dir: string): Promise<void> {
+  if (process.platform === 'win32') return;
+  const file = await open(dir, 'r');
+  try {
+    await file.sync();
+  } catch (error) {
+    if ((error as NodeJS.ErrnoException).code !== 'EINVAL') throw error;
+  } finally {
+    await file.close();
   }
 }
 

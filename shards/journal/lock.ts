@@ -6,11 +6,21 @@
  * there, and respects a broker that has no kernel lock. The file stays when the broker ends, because a full
  * disk would have no room for a new one.
  */
-import { closeSync, constants, fsyncSync, openSync, readFileSync, statSync, writeSync } from 'node:fs';
+import {
+  closeSync,
+  constants,
+  existsSync,
+  fsyncSync,
+  openSync,
+  readFileSync,
+  statSync,
+  writeSync,
+} from 'node:fs';
 import { join } from 'node:path';
 import { FlowbusError } from '../../lib/errors.js';
 import { hold, letGo } from '../memory/hold.js';
 import { isDead, type Owner, thisProcess } from '../memory/owner.js';
+import { removeInventory } from './inventory.js';
 
 const FORMAT_FILE = 'format';
 /** The records are the same in all formats. A directory has the lowest format that its messages need. */
@@ -30,10 +40,10 @@ export type Format = (typeof Format)[keyof typeof Format];
 const FORMATS = Object.values(Format).map(String);
 const LOCK_FILE = 'lock';
 const NOBODY = 'nobody';
-/**
- * Every text is padded with spaces to this size, so that it overwrites a longer one. JSON allows the spaces.
- */
+/** Every text is padded to this size, so that it overwrites a longer one. JSON allows the white space. */
 const TEXT_BYTES = 256;
+/** Releases that keep no inventory ignore the tab, and write none. So `lock` shows whether one of them ran last. */
+const TEXT_END = '\t\n';
 /** A lock file without a name may be in the middle of a write, unless it is older than this (ms). */
 const WRITE_GRACE = 10_000;
 
@@ -57,6 +67,7 @@ export class DataDirLock {
     try {
       checkFormat(dataDir);
       checkOwner(dataDir, holds === true);
+      if (!isInventoryCurrent(dataDir)) removeInventory(dataDir);
       const name = JSON.stringify({ ...thisProcess(), holds: holds === true } satisfies LockOwner);
       this.#name = write(join(dataDir, LOCK_FILE), name) ? name : null;
     } catch (error) {
@@ -90,6 +101,13 @@ export function raiseFormat(dataDir: string, format: Format): boolean {
   } catch {
     return false;
   }
+}
+
+/** False if an earlier release may have compacted or moved the journals since the inventory was written. */
+export function isInventoryCurrent(dataDir: string): boolean {
+  if (Number(textOf(join(dataDir, FORMAT_FILE))) > Format.kept) return true;
+  const path = join(dataDir, LOCK_FILE);
+  return existsSync(path) && readFileSync(path, 'utf8').endsWith(TEXT_END);
 }
 
 function checkFormat(dataDir: string): void {
@@ -154,7 +172,7 @@ function write(path: string, text: string, flushes = false): boolean {
   let fd = -1;
   try {
     fd = openSync(path, constants.O_RDWR | constants.O_CREAT, 0o600);
-    if (text !== '') writeSync(fd, text.padEnd(TEXT_BYTES - 1).concat('\n'), 0);
+    if (text !== '') writeSync(fd, text.padEnd(TEXT_BYTES - TEXT_END.length).concat(TEXT_END), 0);
     if (flushes) fsyncSync(fd);
     return true;
   } catch (error) {

@@ -17,6 +17,7 @@ import {
 } from 'node:fs';
 import { flushDirectory, segmentPath, segmentsIn } from './directory.js';
 import { Flusher, type Sync } from './flusher.js';
+import type { Inventory } from './inventory.js';
 import { type JournalVisitor, readSegment } from './records.js';
 
 /**
@@ -30,6 +31,8 @@ export interface SegmentSettings {
   fsync: Fsync;
   /** Bytes after which a new file begins; default 16 MiB. */
   segmentBytes?: number;
+  /** Is told of each file that comes or goes. */
+  inventory?: Inventory;
   /** Replacements for writing and flushing. Tests use them to simulate a full, slow or broken disk. */
   write?: typeof writeSync;
   sync?: Sync;
@@ -80,6 +83,7 @@ export class Segments {
   /** Null with `fsync: never`, which leaves flushing to the system. */
   readonly #flusher: Flusher | null;
   readonly #cutOff: SegmentSettings['cutOff'];
+  readonly #inventory: Inventory | undefined;
   /** Caches the last result of `#find`. */
   #lastFound: Segment | undefined = undefined;
   #fd = -1;
@@ -97,7 +101,7 @@ export class Segments {
   /** Starts the next flush: periodically with `interval`, and after a commit with `always`. */
   #timer: NodeJS.Timeout | null;
 
-  constructor({ dir, fsync: policy, segmentBytes, write, sync, cutOff }: SegmentSettings) {
+  constructor({ dir, fsync: policy, segmentBytes, write, sync, cutOff, inventory }: SegmentSettings) {
     this.#dir = dir;
     this.#fsync = policy;
     this.size = segmentBytes ?? SEGMENT_BYTES;
@@ -105,6 +109,7 @@ export class Segments {
     this.#flusher =
       policy === 'never' ? null : new Flusher(sync ?? ((fd, done) => this.#sync(fd, done)), this.#write);
     this.#cutOff = cutOff;
+    this.#inventory = inventory;
     this.#timer = policy === 'interval' ? setInterval(() => this.#flusher?.flush(), SYNC_INTERVAL) : null;
     this.#timer?.unref();
   }
@@ -263,8 +268,14 @@ export class Segments {
     this.#byNumber.delete(oldest.number);
     this.bytes -= oldest.bytes;
     this.#messageBytes -= oldest.messageBytes;
-    if (this.#flusher === null) removeFile(oldest.path);
-    else this.#flusher.replaces(() => removeFile(oldest.path));
+    if (this.#inventory === undefined) this.#delete(oldest);
+    else void this.#inventory.remove(this.#dir, oldest.number).then(() => this.#delete(oldest));
+  }
+
+  #delete({ path }: Segment): void {
+    if (!this.isOpen) return;
+    if (this.#flusher === null) removeFile(path);
+    else this.#flusher.replaces(() => removeFile(path));
   }
 
   /** Whether the last flush failed. */
@@ -329,7 +340,7 @@ export class Segments {
     }
   }
 
-  #writeTo({ path, bytes }: Segment): void {
+  #writeTo({ number, path, bytes }: Segment): void {
     const fd = openSync(path, 'a', 0o600);
     if (this.#flusher !== null) {
       this.#flusher.begin(fd, path, bytes);
@@ -338,6 +349,7 @@ export class Segments {
     } else if (this.#fd >= 0) closeSync(this.#fd);
     this.#fd = fd;
     this.#committed = bytes;
+    this.#inventory?.add(this.#dir, number);
   }
 
   /** `memory` must be large enough for the file. */

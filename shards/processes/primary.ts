@@ -23,6 +23,7 @@ import { RevocationStore } from '../security/revocation-store.js';
 import { ACCEPTOR_LIMITS, Acceptor, type AcceptorLimits } from './acceptor.js';
 import { Handshakes } from './handshakes.js';
 import { type IpcResources, prepareIpcResources, type SharedMemory } from './ipc-resources.js';
+import { checkJournals, renewInventory } from './journal-check.js';
 import { keepingDeadLetters, MemoryGuard } from './memory-guard.js';
 import { maxOpenFiles } from './procfs.js';
 import { SCALER_TIMING, Scaler, type ScalerTiming } from './scaler.js';
@@ -43,6 +44,8 @@ export interface StartOptions {
    * the first. Default: false.
    */
   signals?: boolean;
+  /** Starts even if the data directory lacks journal files. Default: false. */
+  acceptMissingJournals?: boolean;
   /** The program that each shard runs. Default: the bundle of shards/worker.ts in dist/programs/. */
   exec?: string;
   /** The program of the mesh worker, which makes this node part of a cluster. Default: no mesh worker. */
@@ -387,8 +390,11 @@ class Primary implements RunningNode {
       );
       this.#throwIfStopping();
       this.#lock?.check();
-      if (dataDir !== undefined)
+      if (dataDir !== undefined) {
+        checkJournals(dataDir, this.#options.acceptMissingJournals ?? false, this.#log);
         await reshard(dataDir, this.shards, this.#log, (job) => rewriteInThread(job, this.#log, this.closed));
+        await renewInventory(dataDir, this.shards, this.#log);
+      }
       this.#recorder = await this.#newRecorder(this.#ipc);
       this.#throwIfStopping();
       this.#scaler = this.#newScaler();

@@ -17,6 +17,7 @@ import { Worker } from 'node:worker_threads';
 import { FlowbusError } from '../../lib/errors.js';
 import type { NodeLog } from '../../lib/telemetry/log.js';
 import { flushDirectory, journalDir, slotsIn } from '../journal/directory.js';
+import { removeInventory } from '../journal/inventory.js';
 import type { Rewrite } from './rewrite.js';
 
 const WORK = 'resharding';
@@ -31,7 +32,7 @@ export async function reshard(
   log: Pick<NodeLog, 'info' | 'warn'>,
   rewrite: (job: Rewrite) => void | Promise<void>,
 ): Promise<void> {
-  finish(dataDir);
+  finishResharding(dataDir);
   const before = Math.max(-1, ...slotsIn(dataDir)) + 1;
   if (before === 0 || before === shards) return;
   const what = `the journals in ${dataDir} from ${before} to ${shards} shards`;
@@ -43,12 +44,13 @@ export async function reshard(
     await rewrite({ from: dataDir, to, shards });
     flushDirectory(work);
     flushDirectory(dataDir);
+    removeInventory(dataDir);
     moveJournals(dataDir, join(work, 'old'));
     renameSync(to, join(work, 'new'));
   } catch (error) {
     // A node that was stopped has given up the lock, and must not touch the directory.
     if (error instanceof FlowbusError) throw error;
-    finish(dataDir);
+    finishResharding(dataDir);
     const problem = `cannot move ${what} (${(error as Error).message})`;
     if (before > shards)
       throw new FlowbusError(
@@ -58,7 +60,7 @@ export async function reshard(
       );
     log.warn({ before, shards }, `${problem}: the mailboxes stay on their shards`);
   }
-  finish(dataDir);
+  finishResharding(dataDir);
 }
 
 /**
@@ -80,7 +82,7 @@ export async function rewriteInThread(
 }
 
 /** Completes a move that has passed step 3, and undoes any other. */
-function finish(dataDir: string): void {
+export function finishResharding(dataDir: string): void {
   const work = join(dataDir, WORK);
   if (!existsSync(work)) return;
   const [old, fresh] = [join(work, 'old'), join(work, 'new')];
