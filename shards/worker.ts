@@ -14,6 +14,7 @@ import { UsageWatch } from './figures/usage-watch.js';
 import { History, historyName } from './history/history.js';
 import { Retained } from './history/retained.js';
 import { journalDir } from './journal/directory.js';
+import { Inventory } from './journal/inventory.js';
 import { takeAlone } from './mailboxes/mailbox-writer.js';
 import { openConnections } from './open-connections.js';
 import {
@@ -255,7 +256,13 @@ class Worker {
       log: this.#log,
       runner: inThread({ dataDir, flushes: fsync !== 'never' }),
     });
-    const settings = { dir: journalDir(dataDir, slot), fsync, maxBytes, cutOff };
+    const inventory = new Inventory(dataDir, (err) =>
+      this.#log.warn(
+        { slot, err },
+        'cannot update the inventory: the next start may not notice missing journal files',
+      ),
+    );
+    const settings = { dir: journalDir(dataDir, slot), fsync, maxBytes, cutOff, inventory };
     const messages = this.#shard.recover(settings, (recovered) => {
       // The primary would take a long silence for a failed start.
       this.#channel.recovering();
