@@ -283,6 +283,10 @@ const SETTINGS = {
     [],
     'peer ids of the only nodes that may join; by default any node with the secret may',
   ),
+  clusterId: optional(
+    kind.uuid(),
+    'id that flowbus restore printed; only a new node that joins a restored cluster needs it',
+  ),
   maxPayload: setting(
     kind.size(16 * KiB, 64 * KiB),
     64 * KiB,

@@ -134,6 +134,10 @@ export function nodeName(): Kind<string> {
   return topicLevel(64);
 }
 
+export function uuid(): Kind<string> {
+  return text('a UUID', 'id', z.string().regex(/^[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12}$/));
+}
+
 export function path(): Kind<string> {
   return text(
     'a path',
