@@ -398,6 +398,26 @@ export const ERRORS = {
     'The data directory lacks journal files.',
     'Put the files back, or restore a backup. To go on without their messages, run flowbus start once with --accept-missing-journals.',
   ),
+  BACKUP_FAILED: start.fatal(
+    'A backup or a restore could not be written.',
+    'Remove the cause, and run the command again.',
+  ),
+  BACKUP_INCOMPLETE: start.fatal(
+    'A backup or a restore was interrupted, or has lost files.',
+    'Repeat the backup or the restore into an empty directory, or use another backup.',
+  ),
+  BACKUP_LACKS_ARCHIVE: start.fatal(
+    'The archive of finished tasks is damaged, so the backup left it out.',
+    'This backup restores all open work. Keep an earlier one for the finished tasks.',
+  ),
+  RESTORE_NEEDED: start.fatal(
+    'A node of a cluster was started in a backup.',
+    'Restore the backups of all nodes with one flowbus restore. To replace one node of a running cluster, start it with an empty data directory.',
+  ),
+  WRONG_CLUSTER: start.fatal(
+    'The data directory belongs to another cluster than clusterId names.',
+    'Join that cluster with an empty data directory, or start without clusterId.',
+  ),
   NODE_NAME_TAKEN: start.retriable(
     'Two nodes of the cluster have the same name.',
     'Give each node a unique name with --node.',

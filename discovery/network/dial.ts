@@ -45,7 +45,11 @@ export async function dial(
     if (isUnreachable(error) || progress.isSecretAccepted) throw error;
     const cause = secretProblem(host.secrets !== null, await hasSecret(name, port), progress.hasTimedOut);
     if (cause === null) throw error;
-    throw new DialRefusal('MESH_REFUSED', `${other} ${cause}: give all nodes the same meshSecret`, true);
+    throw new DialRefusal(
+      'MESH_REFUSED',
+      `${other} ${cause}: give all nodes the same meshSecret. A restored node links only with nodes of its own clusterId`,
+      true,
+    );
   }
   const own = host.peerId.toString();
   const { peer } = connection;

@@ -3,6 +3,7 @@ import { Command, CommanderError } from 'commander';
 import { nearest } from '../../lib/config/nearest.js';
 import { addAgents } from './agents.js';
 import { addAttach } from './attach.js';
+import { addBackup } from './backup.js';
 import { addBench } from './bench.js';
 import { addBridge } from './bridge.js';
 import { addCan } from './can.js';
@@ -123,6 +124,7 @@ export async function createProgram(
   addMailbox(program, output, done);
   addDlq(program, output, done);
   addRecovery(program, output, done);
+  addBackup(program, output, done);
   addToken(program, output, done);
   addCan(program, output, done);
   addRevoke(program, output, done);

@@ -21,7 +21,7 @@ import {
   slotsIn,
 } from './directory.js';
 
-export const INVENTORY_FILE = 'inventory';
+const INVENTORY_FILE = 'inventory';
 /** No line crosses a sector of the disk, so a power cut tears none. */
 const LINE_BYTES = 64;
 

@@ -22,7 +22,9 @@ import { hold, letGo } from '../memory/hold.js';
 import { isDead, type Owner, thisProcess } from '../memory/owner.js';
 import { removeInventory } from './inventory.js';
 
-const FORMAT_FILE = 'format';
+export const FORMAT_FILE = 'format';
+/** Stands in place of the format while a backup or a restore writes the directory. */
+export const UNFINISHED = 'unfinished';
 /** The records are the same in all formats. A directory has the lowest format that its messages need. */
 export const Format = {
   /** A new directory has it, and so has one without a `format` file. */
@@ -58,14 +60,14 @@ export class DataDirLock {
   /** The text written to the file `lock`. Null if the disk was full. */
   readonly #name: string | null;
 
-  /** Throws DATA_DIR_IN_USE, DATA_DIR_TOO_NEW. */
+  /** Throws DATA_DIR_IN_USE, DATA_DIR_TOO_NEW, BACKUP_INCOMPLETE. */
   constructor(dataDir: string) {
     this.#dataDir = dataDir;
     const format = join(dataDir, FORMAT_FILE);
     const holds = write(format, '') ? hold(format) : null;
     if (holds === false) throw inUse(dataDir, ownerIn(dataDir));
     try {
-      checkFormat(dataDir);
+      if (readFormat(dataDir) === '') write(format, FORMATS[0]);
       checkOwner(dataDir, holds === true);
       if (!isInventoryCurrent(dataDir)) removeInventory(dataDir);
       const name = JSON.stringify({ ...thisProcess(), holds: holds === true } satisfies LockOwner);
@@ -110,16 +112,27 @@ export function isInventoryCurrent(dataDir: string): boolean {
   return existsSync(path) && readFileSync(path, 'utf8').endsWith(TEXT_END);
 }
 
-function checkFormat(dataDir: string): void {
+/** Leaves a new directory as this release leaves one when it stops. */
+export function markUnlocked(dataDir: string): void {
+  write(join(dataDir, LOCK_FILE), NOBODY, true);
+}
+
+/** Empty if the directory has no format yet. Throws DATA_DIR_TOO_NEW, BACKUP_INCOMPLETE. */
+export function readFormat(dataDir: string): string {
   const path = join(dataDir, FORMAT_FILE);
   // A loss of power can leave a new file full of zeros.
   const text = textOf(path)?.replaceAll('\0', '') ?? '';
-  if (text === '') write(path, FORMATS[0]);
-  else if (!FORMATS.includes(text))
+  if (text === UNFINISHED)
+    throw new FlowbusError(
+      'BACKUP_INCOMPLETE',
+      `the backup or restore that wrote ${dataDir} has not finished`,
+    );
+  if (text !== '' && !FORMATS.includes(text))
     throw new FlowbusError(
       'DATA_DIR_TOO_NEW',
       `${dataDir} has format ${text.slice(0, 20)}, and this release of flowbus reads the formats ${FORMATS[0]} to ${FORMATS.at(-1)}. Start the release that wrote it, or a later one.`,
     );
+  return text;
 }
 
 /**

@@ -9,6 +9,7 @@ import { prepareDataDir } from '../../lib/config/data-dir.js';
 import type { BrokerConfig, Secrets } from '../../lib/config/index.js';
 import { FlowbusError } from '../../lib/errors.js';
 import type { NodeLog } from '../../lib/telemetry/log.js';
+import { settleClusterId } from '../cluster/voting/cluster-id.js';
 import type { AddedRoute } from '../connections/http/added-routes.js';
 import { Meters } from '../figures/meter.js';
 import { Minutes } from '../figures/minutes.js';
@@ -390,11 +391,7 @@ class Primary implements RunningNode {
       );
       this.#throwIfStopping();
       this.#lock?.check();
-      if (dataDir !== undefined) {
-        checkJournals(dataDir, this.#options.acceptMissingJournals ?? false, this.#log);
-        await reshard(dataDir, this.shards, this.#log, (job) => rewriteInThread(job, this.#log, this.closed));
-        await renewInventory(dataDir, this.shards, this.#log);
-      }
+      if (dataDir !== undefined) await this.#prepareJournals(dataDir);
       this.#recorder = await this.#newRecorder(this.#ipc);
       this.#throwIfStopping();
       this.#scaler = this.#newScaler();
@@ -430,6 +427,15 @@ class Primary implements RunningNode {
       { url, shards, live, links, accept: this.#accept },
       `listening on ${url} with ${live} of ${shards} shards${others}`,
     );
+  }
+
+  async #prepareJournals(dataDir: string): Promise<void> {
+    const { acceptMissingJournals = false, mesh } = this.#options;
+    checkJournals(dataDir, acceptMissingJournals, this.#log);
+    const clusterId = await settleClusterId(dataDir, this.#config.clusterId, mesh !== undefined);
+    this.#config = { ...this.#config, clusterId };
+    await reshard(dataDir, this.shards, this.#log, (job) => rewriteInThread(job, this.#log, this.closed));
+    await renewInventory(dataDir, this.shards, this.#log);
   }
 
   async #newRecorder(ipc: IpcResources): Promise<Recorder> {

@@ -47,6 +47,8 @@ const COMMANDS = [
   'mailbox',
   'dlq',
   'recovery',
+  'backup',
+  'restore',
   'token',
   'can',
   'revoke',

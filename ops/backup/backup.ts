@@ -1,0 +1,107 @@
+/**
+ * Copies a data directory while its node may run. The journals are cut first. Votes, archived tasks and the format all
+ * reach the disk before a journal relies on them, so their copies may be newer than the cut, but never older.
+ */
+import { closeSync, existsSync, readdirSync, rmSync, statSync, truncateSync } from 'node:fs';
+import { join, relative } from 'node:path';
+import { pathToFileURL } from 'node:url';
+import { FlowbusError } from '../../lib/errors.js';
+import { currentArchive } from '../../shards/archive/files.js';
+import { MANIFEST_FILE } from '../../shards/cluster/voting/cluster-id.js';
+import { replaceFile, slotsIn } from '../../shards/journal/directory.js';
+import { readFormat } from '../../shards/journal/lock.js';
+import { cutJournals, openFile } from './cut.js';
+import { Draft, type Progress } from './draft.js';
+
+/** A backup writes most of these anew. With the contacts, a restored node would dial the original cluster. */
+const LEFT_OUT = /^(format|lock|inventory|cluster-id|backup\.json)$|\.(contacts|new)$/;
+const DAMAGED = /^SQLITE_(CORRUPT|NOTADB)/;
+/** Milliseconds. */
+const BUSY_TIMEOUT = 10_000;
+const PROGRESS_INTERVAL = 100;
+
+export interface Manifest {
+  /** The backup has all that was acked before this time. */
+  readonly begunAt: string;
+  readonly shards: number;
+  /** The size of each file, by its path within the backup. */
+  readonly files: Record<string, number>;
+  /** Why the archive was left out. */
+  archiveDamage?: string;
+}
+
+/** Leaves `target` empty if it throws. */
+export async function backUp(dataDir: string, target: string, progress: Progress): Promise<Manifest> {
+  readFormat(dataDir);
+  if (slotsIn(dataDir).length === 0)
+    throw new FlowbusError('BACKUP_FAILED', `${dataDir} has no journals: name the --data-dir of a node`);
+  const begunAt = new Date().toISOString();
+  const { shards, files } = cutJournals(dataDir);
+  let draft: Draft | undefined;
+  try {
+    for (const name of otherFiles(dataDir)) files.push(openFile(dataDir, name));
+    const archive = currentArchive(dataDir);
+    progress.total = files.reduce(
+      (sum, { size }) => sum + size,
+      archive === null ? 0 : statSync(archive).size,
+    );
+    draft = new Draft(target);
+    const manifest: Manifest = { begunAt, shards, files: {} };
+    while (files.length > 0) {
+      manifest.files[files[0].name] = await draft.copy(files[0], progress);
+      // The node gets the space of a deleted file back only now.
+      closeSync(files.shift()!.fd);
+    }
+    if (archive !== null) {
+      const name = relative(dataDir, archive);
+      try {
+        manifest.files[name] = await draft.add(name, (path) => copyArchive(archive, path, progress));
+      } catch (error) {
+        const { code = '', message } = error as NodeJS.ErrnoException;
+        if (!DAMAGED.test(code)) throw error;
+        rmSync(join(target, name));
+        manifest.archiveDamage = `${archive}: ${message}`;
+      }
+    }
+    await replaceFile(join(target, MANIFEST_FILE), `${JSON.stringify(manifest, null, 2)}\n`);
+    await draft.finish(shards, readFormat(dataDir));
+    return manifest;
+  } catch (error) {
+    draft?.discard();
+    throw error;
+  } finally {
+    for (const { fd } of files) closeSync(fd);
+  }
+}
+
+function otherFiles(dataDir: string): string[] {
+  return ['.', 'mesh']
+    .filter((dir) => existsSync(join(dataDir, dir)))
+    .flatMap((dir) => readdirSync(join(dataDir, dir)).map((name) => join(dir, name)))
+    .filter((name) => !LEFT_OUT.test(name) && statSync(join(dataDir, name)).isFile());
+}
+
+async function copyArchive(source: string, target: string, progress: Progress): Promise<void> {
+  const { default: Database } = await import('libsql/promise');
+  const { mtimeMs } = statSync(source);
+  // Without `immutable`, SQLite would create files beside a database that nobody has open.
+  const isClosed = !existsSync(`${source}-wal`);
+  const database = new Database(`${pathToFileURL(source)}?mode=ro&immutable=${Number(isClosed)}`, {
+    timeout: BUSY_TIMEOUT,
+  });
+  const { done } = progress;
+  const timer = setInterval(() => {
+    progress.done = done + statSync(target).size;
+  }, PROGRESS_INTERVAL);
+  const [outcome] = await Promise.allSettled([
+    database.exec(`VACUUM INTO '${target.replaceAll("'", "''")}'`),
+  ]);
+  clearInterval(timer);
+  database.close();
+  if (isClosed && statSync(source).mtimeMs !== mtimeMs) {
+    // A node has opened it meanwhile, so the copy may be torn.
+    truncateSync(target);
+    progress.done = done;
+    await copyArchive(source, target, progress);
+  } else if (outcome.status === 'rejected') throw outcome.reason;
+}
