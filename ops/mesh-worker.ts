@@ -9,11 +9,12 @@ import { setTimeout } from 'node:timers/promises';
 import { startMesh } from '../discovery/mesh.js';
 import { MESH_TIMING, type MeshTiming, type RunningMesh } from '../discovery/options.js';
 import { announcementOf, meshPortOf, plainAddress } from '../lib/config/mesh.js';
-import { meshSecretsOf } from '../lib/config/secrets.js';
+import { meshSecretsOf, type Secrets } from '../lib/config/secrets.js';
 import { FlowbusError } from '../lib/errors.js';
 import type { ClusterNode } from '../lib/mesh.js';
 import { createLogger, type Logger } from '../lib/telemetry/log.js';
 import { Gateway } from '../shards/cluster/gateway.js';
+import { withClusterId } from '../shards/cluster/voting/cluster-id.js';
 import { History, historyName } from '../shards/history/history.js';
 import { Retained } from '../shards/history/retained.js';
 import {
@@ -82,7 +83,7 @@ class MeshWorker {
       onPeerDown: (slot, incarnation) => this.#gateway.peerDown(slot, incarnation),
       onSecrets: (secrets) => {
         this.#boot.config = { ...this.#boot.config, ...secrets };
-        this.#mesh?.replaceSecrets(meshSecretsOf(secrets));
+        this.#mesh?.replaceSecrets(this.#meshSecrets(secrets));
       },
       onRights: (file) => this.#gateway.setRightsFile(file),
       onRevocations: (revocations) => this.#gateway.revocations.add(revocations),
@@ -92,6 +93,10 @@ class MeshWorker {
       onDrain: () => this.#leave(),
       connections: () => 0,
     });
+  }
+
+  #meshSecrets(secrets: Secrets): readonly string[] {
+    return withClusterId(meshSecretsOf(secrets), this.#boot.config.clusterId);
   }
 
   async start(): Promise<void> {
@@ -109,7 +114,7 @@ class MeshWorker {
         announce: meshAnnounce,
         join: config.join,
         mdns,
-        secrets: meshSecretsOf(config),
+        secrets: this.#meshSecrets(config),
         allow: meshAllow.length === 0 ? undefined : meshAllow,
         lastRefusal: this.#refusal,
         log: this.#log,
@@ -119,7 +124,7 @@ class MeshWorker {
     );
     this.#mesh = mesh;
     // The secrets may have changed while the mesh was starting.
-    mesh.replaceSecrets(meshSecretsOf(this.#boot.config));
+    mesh.replaceSecrets(this.#meshSecrets(this.#boot.config));
     this.#gateway.attach({
       write: (key, value) => mesh.write(key, value),
       nodes: () => mesh.nodes().map(withPlainAddresses),
