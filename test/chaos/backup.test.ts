@@ -1,8 +1,10 @@
 /** Backups of real nodes under load, their restores, and data directories that have lost files. */
 import assert from 'node:assert/strict';
 import { randomBytes } from 'node:crypto';
-import { readdirSync, renameSync, rmSync, statSync } from 'node:fs';
+import { existsSync, readdirSync, renameSync, rmSync, statSync } from 'node:fs';
 import { join as joinPath } from 'node:path';
+import Database from 'libsql';
+import { currentArchive } from '../../shards/archive/files.js';
 import { journalDir, segmentsIn } from '../../shards/journal/directory.js';
 import { closeAgents, join } from '../integration/broker/node.js';
 import { endAll, Run } from '../integration/cli/run.js';
@@ -76,6 +78,29 @@ describe('backup and restore', function () {
     return got;
   }
 
+  /** Always submits the same task, and returns its result. */
+  async function runTask({ url }: Member, answer: string): Promise<string> {
+    const agent = await join(url, 'asker');
+    await agent.work('echo', () => answer);
+    const task = await agent.task({ capability: 'echo' }, '', { id: 'once' });
+    return (await task.result()).text();
+  }
+
+  async function archiveTask(members: readonly Member[]): Promise<void> {
+    await runTask(members[0], 'first run');
+    const hasTask = ({ name }: Member): boolean => {
+      const path = currentArchive(joinPath(dir, 'live', name));
+      if (path === null || !existsSync(`${path}-wal`)) return false;
+      const database = new Database(path, { timeout: 10_000 });
+      const hasRows = ['sqlite_schema', 'tasks'].every(
+        (table) => database.prepare(`SELECT 1 FROM ${table}`).all().length > 0,
+      );
+      database.close();
+      return hasRows;
+    };
+    await until('the task in an archive', () => members.some(hasTask));
+  }
+
   /** Repeats `step` while `work` runs. */
   async function during<T>(step: () => Promise<unknown>, work: () => Promise<T>): Promise<T> {
     let isOver = false;
@@ -118,9 +143,8 @@ describe('backup and restore', function () {
     const node = await start('a', 'live/a');
     await consume([node]);
     await closeAgents();
-    const agent = await join(node.url, 'asker');
-    await agent.work('echo', () => 'first run');
-    await (await agent.task({ capability: 'echo' }, '', { id: 'finished' })).result();
+    await archiveTask([node]);
+    const agent = await join(node.url);
     await agent.subscribe('churn', () => {}, { group: 'g' });
     const churn = () =>
       Promise.all(TOPICS.map(() => agent.publish('churn', randomBytes(50_000), { assured: true })));
@@ -137,10 +161,7 @@ describe('backup and restore', function () {
       await stopAll();
       const restored = await start('a', dataDir);
       await expectJobs([restored], acked);
-      const task = await (await join(restored.url, 'asker')).task({ capability: 'echo' }, '', {
-        id: 'finished',
-      });
-      assert.equal((await task.result()).text(), 'first run');
+      assert.equal(await runTask(restored, 'second run'), 'first run');
     }
   });
 
@@ -148,6 +169,7 @@ describe('backup and restore', function () {
     const live = await startCluster('live');
     await consume(live);
     await closeAgents();
+    await archiveTask(live);
     const acked = await backUp(live);
     await endAll([live[2].run!]);
     assert.match(
@@ -161,6 +183,7 @@ describe('backup and restore', function () {
     const { out } = await flowbus('restore backup/a backup/b backup/c --json --data-dir new/a new/b new/c');
     const restored = await startCluster('new');
     await expectJobs(restored, acked);
+    assert.equal(await runTask(restored[1], 'second run'), 'first run');
     await (await join(restored[0].url)).publish(TOPICS[0], 'new', { assured: true });
     await closeAgents();
     const joining = [
