@@ -6,6 +6,7 @@ import type { Home } from '../mailboxes/home.js';
 import type { Steps } from '../queues/chores.js';
 import { partition } from '../queues/partition.js';
 import type { Shard } from '../shard.js';
+import { C } from '../telemetry/counters.js';
 import { type CapabilityUsage, MAX_CAPABILITIES, MAX_FULLEST, type Usage } from '../telemetry/usage.js';
 
 /** The pause between two scans grows by this with each mailbox (ms), so that 100,000 are read every 10 s. */
@@ -58,7 +59,9 @@ export class UsageWatch {
       keepTop(capabilities, usage, MAX_CAPABILITIES, (one) => one.needed);
     }
     const journal = this.#parts.mailboxes.liveBytes * (1 - spareBytes / Math.max(1, bytes));
-    while (!this.#cell.write({ journal, mailboxes, capabilities })) capabilities.pop();
+    const limit = exchange.counters[C.archiveLimit];
+    const archive = limit > 0 ? { bytes: exchange.counters[C.archiveBytes], limit } : undefined;
+    while (!this.#cell.write({ journal, archive, mailboxes, capabilities })) capabilities.pop();
     this.#dueAt = performance.now() + count * PAUSE_PER_MAILBOX;
   }
 

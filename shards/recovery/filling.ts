@@ -1,5 +1,5 @@
 /**
- * The rule that says when something will be full. A series has one level for each minute, oldest first. A level goes
+ * The rules that say when something will be full. A series has one level for each minute, oldest first. A level goes
  * from 0 (empty) to 1 (full).
  */
 
@@ -17,6 +17,11 @@ const LEAST_STEP = 0.25;
 const PEAK_MARGIN = 0.1;
 /** From here on a level cannot go on rising, and that is no good news. */
 export const NEARLY_FULL = 0.95;
+/** The growth of an archive in so many minutes is trusted for `ARCHIVE_HORIZON` times as long. */
+const ARCHIVE_WINDOWS = [60, 24 * 60] as const;
+const ARCHIVE_HORIZON = 3;
+/** An emptier archive gets no warning, because its oldest tasks may well expire before it is full. */
+const ARCHIVE_WATCHED = 0.5;
 
 export interface Filling {
   /** The index of the window that shows the rise. */
@@ -30,6 +35,21 @@ export function filling(levels: readonly number[], open: Filling | null): Fillin
   for (const window of WINDOWS.keys()) {
     const left = window === open?.window ? goesOn(levels, window) : begins(levels, window);
     if (left !== null) return { window, left };
+  }
+  return null;
+}
+
+/** An archive grows by day, rests by night and never drains. So its net growth counts, however unsteady. */
+export function archiveFilling(levels: readonly number[], open: Filling | null): Filling | null {
+  const level = levels.at(-1)!;
+  if (level < ARCHIVE_WATCHED) return null;
+  if (level >= NEARLY_FULL) return { window: 0, left: 0 };
+  const horizon = open === null ? ARCHIVE_HORIZON : 2 * ARCHIVE_HORIZON;
+  for (const [window, minutes] of ARCHIVE_WINDOWS.entries()) {
+    // A shard that has just started reports 0.
+    const recent = levels.slice(-minutes).filter((one) => one > 0);
+    const windowsLeft = (1 - level) / (level - recent[0]);
+    if (windowsLeft > 0 && windowsLeft <= horizon) return { window, left: windowsLeft * recent.length };
   }
   return null;
 }

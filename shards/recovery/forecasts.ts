@@ -1,4 +1,5 @@
 /** Samples the node once a minute, keeps its trends in the file `trends.json`, and reports what they foretell. */
+import type { StatsFs } from 'node:fs';
 import { readFile, statfs } from 'node:fs/promises';
 import { join } from 'node:path';
 import type { BrokerConfig } from '../../lib/config/index.js';
@@ -26,6 +27,15 @@ export interface ForecastParts {
   /** Gets all open warnings after each sample. */
   readonly report: (findings: Finding[]) => void;
   readonly log: NodeLog;
+}
+
+/** The room that the archive may still take counts as used. Its growth stops at its limit, and so is no trend of the disk. */
+export function diskLevel(
+  { blocks, bavail, bsize }: Pick<StatsFs, 'blocks' | 'bavail' | 'bsize'>,
+  archive: Usage['archive'],
+): number {
+  const reserved = archive ? Math.max(0, archive.limit - archive.bytes) : 0;
+  return blocks === 0 ? 0 : 1 - (bavail - reserved / bsize) / blocks;
 }
 
 export class Forecasts {
@@ -119,12 +129,13 @@ export class Forecasts {
     const { node, dataDir, journalSize } = this.#parts.config;
     const connections: Level = { kind: 'connections', name: node, level: connected };
     if (dataDir === undefined) return [connections];
-    const { blocks, bavail } = await statfs(dataDir);
+    const archive = usages.find((usage) => usage.archive)?.archive;
     const journal = usages.reduce((sum, usage) => sum + usage.journal, 0);
     const mailboxes = usages.flatMap((usage) => usage.mailboxes);
     return [
       connections,
-      { kind: 'disk', name: node, level: blocks === 0 ? 0 : 1 - bavail / blocks },
+      { kind: 'disk', name: node, level: diskLevel(await statfs(dataDir), archive) },
+      { kind: 'archive', name: node, level: archive ? archive.bytes / archive.limit : 0 },
       { kind: 'journal', name: node, level: journal / journalSize },
       ...mailboxes.map(({ name, part }): Level => ({ kind: 'mailbox', name, level: part })),
     ];

@@ -6,10 +6,10 @@ import { HISTORY_MINUTES } from '../../lib/telemetry/figures.js';
 import { showDuration, showPercent } from '../../lib/telemetry/format.js';
 import type { Finding } from '../../lib/telemetry/recovery.js';
 import type { WorkTimes } from '../telemetry/usage.js';
-import { type Filling, filling, NEARLY_FULL } from './filling.js';
+import { archiveFilling, type Filling, filling, NEARLY_FULL } from './filling.js';
 import { addTimes, BATCH_MINUTES, BATCH_TASKS, type Slowing, slowing } from './slowing.js';
 
-export const MAX_LEVELS = 35;
+export const MAX_LEVELS = 36;
 export const MAX_PACES = 64;
 const MAX_BATCHES = HISTORY_MINUTES / BATCH_MINUTES;
 /** Mailboxes compete for a series by their highest level of these minutes, so a sawtooth keeps its past. */
@@ -19,7 +19,7 @@ const IDLE_MINUTES = 12 * 60;
 const NO_TIMES: WorkTimes = [0, 0, 0];
 
 export interface Level {
-  readonly kind: 'mailbox' | 'journal' | 'disk' | 'connections';
+  readonly kind: 'mailbox' | 'journal' | 'archive' | 'disk' | 'connections';
   readonly name: string;
   readonly level: number;
 }
@@ -65,7 +65,8 @@ function withLevels(known: readonly LevelSeries[], levels: readonly Level[]): Le
       all.set(keyOf({ kind, name }), { kind, name, levels: [], warning: null });
   for (const [key, series] of all) {
     if (series.levels.push(Number((now.get(key) ?? 0).toFixed(6))) > HISTORY_MINUTES) series.levels.shift();
-    series.warning = filling(series.levels, series.warning);
+    const rule = series.kind === 'archive' ? archiveFilling : filling;
+    series.warning = rule(series.levels, series.warning);
   }
   const rank = ({ kind, levels, warning }: LevelSeries): number =>
     kind !== 'mailbox' || warning !== null ? 2 : Math.max(...levels.slice(-RANKED_MINUTES));
@@ -92,6 +93,8 @@ function addDone(series: PaceSeries, times: WorkTimes): void {
 const ADVICE: Record<Level['kind'], string> = {
   mailbox: 'Add consumers, slow down its publishers, or raise mailboxMessages and mailboxSize.',
   journal: 'Add consumers to the largest mailboxes (see "flowbus mailbox"), or raise journalSize.',
+  archive:
+    'A full archive deletes finished tasks early, and stops no work. Raise archiveSize and keep twice that free on the disk, or lower archiveAge.',
   disk: 'Free space on the disk of dataDir, or enlarge it.',
   connections:
     'Look for a program that leaks connections, add a node, or raise maxConnections and ulimit -n.',
@@ -113,7 +116,8 @@ function whenFull({ kind, name, levels, warning }: LevelSeries, interval: number
     level >= NEARLY_FULL && warning.left < 1 ? 'now' : `in ${showDuration(warning.left * interval)}`;
   return [
     {
-      subject: { kind, name },
+      // Nodes of 0.1.0 share the record, and refuse a kind of subject that they do not know.
+      subject: { kind: kind === 'archive' ? 'node' : kind, name },
       why: `${who} ${fate} ${when}. It is at ${showPercent(level)}.`,
       what: ADVICE[kind],
     },

@@ -22,6 +22,8 @@ export interface CapabilityUsage {
 export interface Usage {
   /** Bytes of the journal, without the finished tasks, which give way to new messages. */
   readonly journal: number;
+  /** Of the whole node, in bytes. Only shard 0 has it, once a task has been archived. */
+  readonly archive?: { readonly bytes: number; readonly limit: number } | undefined;
   /** The fullest first. `part` goes from 0 to 1. */
   readonly mailboxes: readonly { readonly name: string; readonly part: number }[];
   /** The neediest first. */

@@ -1,5 +1,6 @@
 /** Forecasts on a real broker, whose minutes last 50 ms. */
 import assert from 'node:assert/strict';
+import { randomBytes } from 'node:crypto';
 import { readFileSync, writeFileSync } from 'node:fs';
 import { setTimeout as pause } from 'node:timers/promises';
 import type { BrokerConfig } from '../../lib/config/index.js';
@@ -100,5 +101,27 @@ describe('the forecasts of a node with four shards', function () {
       ['done'],
     );
     assert.equal(await metric(node, 'flowbus_forecasts'), 0);
+  });
+
+  it('warn before the archive deletes tasks, and neither act nor fail readiness once it is full', async () => {
+    await restart({ dataDir: tempDir('forecasts'), archiveSize: 8 * 1024 * 1024, recovery: 'auto' });
+    const agent = await join(node.url, 'painter');
+    await agent.work('paint', () => randomBytes(16 * 1024));
+    const paint = async () =>
+      Promise.all([(await agent.task({ capability: 'paint' }, '')).result(), pause(MINUTE / 2)]);
+    const warning = async () => (await forecastsOf('node-a')).find(({ subject }) => subject.kind === 'node');
+    const evicted = () => metric(node, 'flowbus_archive_evicted_total');
+
+    while ((await warning()) === undefined) await paint();
+    assert.equal(await evicted(), 0);
+    assert.match((await warning())!.what, /Raise archiveSize .* or lower archiveAge\.$/);
+
+    while ((await evicted()) === 0) await paint();
+    await until('a full archive', async () =>
+      (await warning())!.why.startsWith('The archive of node-a is full now.'),
+    );
+    assert.equal((await fetchPage(node, '/readyz')).status, 200);
+    const { entries }: RecoveryPage = JSON.parse((await fetchPage(node, '/v1/recovery')).body);
+    assert.ok(entries.every(({ steps }) => steps.length === 0));
   });
 });

@@ -1,5 +1,6 @@
 import assert from 'node:assert/strict';
 import { MINUTE } from '../../../../lib/telemetry/figures.js';
+import { diskLevel } from '../../../../shards/recovery/forecasts.js';
 import {
   addSample,
   findingsOf,
@@ -16,6 +17,7 @@ import { Random } from '../../../simulation/random.js';
 /** `FORECAST_SEEDS=300` tries more. */
 const SEEDS = Array.from({ length: Number(process.env.FORECAST_SEEDS ?? 1) }, (_, i) => i + 1);
 const HOUR = 60;
+const DAY = 24 * HOUR;
 
 interface Warning {
   readonly from: number;
@@ -62,6 +64,38 @@ describe('the forecast of a level', () => {
     const { from, to } = onlyOne(run(3 * HOUR, (minute) => (minute < 2 * HOUR ? minute / 45 : 0)));
     assert.ok(from < 30, `minute ${from}`);
     assert.equal(to, 2 * HOUR);
+  });
+
+  it('warns once, days ahead, of an archive that grows only in office hours, until it gets more room', () => {
+    const workdays = (minute: number) => Math.floor(minute / DAY) + Math.min(1, (minute % DAY) / (8 * HOUR));
+    const levelAt = (minute: number) => (minute < 12 * DAY ? workdays(minute) / 10 : 0.6);
+    const { from, to, why } = onlyOne(run(13 * DAY, levelAt, 'archive'));
+    assert.match(why, /^The archive of x is full in 3 d/);
+    assert.deepEqual([Math.floor(from / DAY), to], [7, 12 * DAY]);
+  });
+
+  it('warns of an archive that a flood fills within hours', () => {
+    const { why } = onlyOne(run(2 * DAY, (minute) => 0.1 + Math.max(0, minute - DAY) / 200, 'archive'));
+    assert.match(why, /is full in 10\d min/);
+  });
+
+  it('does not warn of an archive whose tasks expire as fast as they come, even after a restart', () => {
+    const levelAt = (minute: number) =>
+      minute === DAY ? 0 : 0.8 + 0.02 * Math.sin((2 * Math.PI * minute) / DAY);
+    assert.deepEqual(run(3 * DAY, levelAt, 'archive'), []);
+  });
+
+  it('warns of a disk that others fill, and not of one on which only the archive grows', () => {
+    const levelWith = (bytes: number, others: number) =>
+      diskLevel(
+        { blocks: 250, bavail: (400 - bytes - others) / 4, bsize: 4 },
+        { bytes, limit: (400 - others) / 2 },
+      );
+    assert.deepEqual(
+      run(200, (minute) => levelWith(minute, 0), 'disk'),
+      [],
+    );
+    onlyOne(run(200, (minute) => levelWith(50, minute), 'disk'));
   });
 
   it('warns of batches that nobody consumes', () => {
