@@ -33,6 +33,8 @@ export interface NodeStatus {
   readonly copies: number;
   /** Its mailboxes that lack the whole copy which `replicas: 2` asks for. */
   readonly uncopied: number;
+  /** Its mailboxes whose copy, or next home, may lack archived tasks. Missing if the node is too old to archive. */
+  readonly archiveUncopied?: number;
   /** Whether it has a data directory, and so can have mailboxes. Missing if the node is too old to rebalance. */
   readonly journal?: boolean;
   /** Missing if the node is too old to enforce rights. */

@@ -1,8 +1,9 @@
 /** Finds what is wrong with a cluster, for `flowbus cluster` and the dashboard. Browsers load this file. */
 import type { ClusterNode } from '../mesh.js';
+import { counted } from './format.js';
 
 export interface ClusterProblem {
-  readonly event: 'broken-link' | 'trouble' | 'mailboxes-wait';
+  readonly event: 'broken-link' | 'trouble' | 'mailboxes-wait' | 'archive-uncopied';
   readonly nodes: readonly string[];
   readonly message: string;
 }
@@ -14,12 +15,20 @@ export function problemsOfCluster(rows: readonly ClusterNode[]): ClusterProblem[
     problems.set(message, { event, nodes, message });
   // A preview for one node alone would not show the mailboxes that only several together lose.
   const awaitedNodes = rows.flatMap(({ node, waiting }) => (waiting ? node : []));
-  for (const { node, state, unreachable = [], trouble, waiting } of rows) {
+  for (const { node, state, unreachable = [], trouble, waiting, replicas, archiveUncopied } of rows) {
     for (const other of unreachable) {
       const ends = [node, other].sort();
       add('broken-link', ends, `The link between ${ends.join(' and ')} is broken. Check their network.`);
     }
     if (trouble !== undefined) add('trouble', [node], `${node} is not ready: ${trouble}`);
+    if (archiveUncopied && replicas === 2) {
+      const tasks = `the finished tasks of ${counted(archiveUncopied, 'mailbox', 'mailboxes')}`;
+      add(
+        'archive-uncopied',
+        [node],
+        `${node} has not yet copied ${tasks}. A takeover now may lose some of them.`,
+      );
+    }
     if (!waiting) continue;
     const count = waiting === 1 ? '1 mailbox waits' : `${waiting} mailboxes wait`;
     const awaited = state === 'alive' ? `the former data directory of ${node}` : node;

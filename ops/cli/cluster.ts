@@ -13,6 +13,7 @@ import { note, signalled } from './client.js';
 import { addDeclareLost } from './declare-lost.js';
 import { CommandError, EXIT_HELP, Exit } from './exit.js';
 import { HttpClient } from './http-client.js';
+import { describeMovingHistory } from './moving-history.js';
 import type { ClientOptions } from './options.js';
 import type { Output } from './output.js';
 import { addRebalance } from './rebalance.js';
@@ -28,7 +29,8 @@ The node that answers is listed first. The columns are:
   VERSION    "unknown" for a node of the first release, or one without a link
   MAILBOXES  the number of mailboxes that live on the node
   COPIES     with replicas 2, "ok" when each mailbox has a complete copy on another node, or else the
-             number of missing copies. With replicas 1, "off".
+             number of missing copies. A "partial" copy has all open work, but not yet all finished tasks.
+             With replicas 1, "off".
   ADDRESSES  the addresses at which other nodes can join it
   ANNOUNCES  the URL at which agents reach it. The column appears if a node has the setting announce.
 
@@ -46,6 +48,7 @@ ${EXIT_HELP}`;
 const RETIRE_EXAMPLES = `
 The command waits until the node has no mailboxes left. Consumers and publishers keep working meanwhile.
 It needs another node that has a --data-dir and is not retiring. With replicas 2 it needs two such nodes.
+Finished tasks move with their mailbox, which can take minutes.
 Dead letters do not move. The last line says how many the node keeps: replay or purge them before you stop it.
 --url must be the node's own address, not that of a load balancer.
 Ctrl-C cancels the retirement, and so does --cancel in another terminal. Moved mailboxes stay where they are.
@@ -84,10 +87,11 @@ function showState({ state, retiring, mailboxes, copies }: ClusterNode): string 
   return mailboxes === 0 && copies === 0 ? 'retired' : 'retiring';
 }
 
-function showCopies({ replicas, uncopied }: ClusterNode): string {
+function showCopies({ replicas, uncopied, archiveUncopied }: ClusterNode): string {
   if (replicas === undefined) return '-';
   if (replicas === 1) return 'off';
-  return uncopied === 0 ? 'ok' : `${uncopied} missing`;
+  if (uncopied !== 0) return `${uncopied} missing`;
+  return archiveUncopied ? `${archiveUncopied} partial` : 'ok';
 }
 
 function row(one: ClusterNode): string[] {
@@ -181,7 +185,7 @@ async function moveAll(
   const retiree = progress.node;
   let movedAt = performance.now();
   for (let before = -1; ; progress = await client.ask<Progress>(method, RETIRE)) {
-    const { node, left, retiring, paused } = progress;
+    const { node, left, retiring } = progress;
     if (node !== retiree)
       throw new CommandError(
         Exit.failed,
@@ -215,16 +219,20 @@ async function moveAll(
         );
       movedAt = performance.now();
     } else if (performance.now() - movedAt >= STALL_NOTICE_AFTER) {
-      const why = paused
-        ? 'too few other nodes can take mailboxes, see "flowbus cluster"'
-        : 'a job still runs, a large mailbox is on its way, or the other nodes have no room';
-      output.notice(`flowbus: nothing moves: ${why}. Ctrl-C cancels the retirement`);
+      output.notice(`flowbus: ${await describeWait(client, progress)}. Ctrl-C cancels the retirement`);
       movedAt = Number.POSITIVE_INFINITY;
     }
     before = left;
     await setTimeout(POLL_INTERVAL, undefined, { signal }).catch(() => {});
     if (signal.aborted) return false;
   }
+}
+
+async function describeWait(client: HttpClient, { node = '', paused }: Progress): Promise<string> {
+  if (paused) return 'nothing moves: too few other nodes can take mailboxes, see "flowbus cluster"';
+  const history = await describeMovingHistory(client, [node]);
+  if (history !== null) return escapeControl(history);
+  return 'nothing moves: a job still runs, a large mailbox is on its way, or the other nodes have no room';
 }
 
 async function cancel(client: HttpClient, output: Output, json: boolean): Promise<void> {

@@ -6,6 +6,7 @@ import { counted } from '../../lib/telemetry/format.js';
 import { note } from './client.js';
 import { CommandError, EXIT_HELP, Exit } from './exit.js';
 import { HttpClient } from './http-client.js';
+import { describeMovingHistory } from './moving-history.js';
 import type { ClientOptions } from './options.js';
 import type { Output } from './output.js';
 import { escapeControl } from './text.js';
@@ -13,6 +14,7 @@ import { escapeControl } from './text.js';
 const EXAMPLES = `
 The command waits until no node with a --data-dir has two mailboxes more than another. Running jobs and tasks
 stay with their workers. All nodes must be alive and of this release, and none may be retiring.
+Finished tasks move with their mailbox, which can take minutes.
 Idle agents move to nodes that have --announce. Other agents stay connected where they are, and are counted.
 It is safe to repeat and to interrupt. After Ctrl-C, moves that have begun finish or lapse within 15 s.
 
@@ -41,6 +43,11 @@ function isUnfinished({ left, moves, agents }: Rebalance): boolean {
   return left > 0 || (agents.stayed > 0 && agents.moved + moves.length > 0);
 }
 
+async function describeWait(client: HttpClient, open: readonly MailboxMove[]): Promise<string> {
+  const givers = open.map(({ from }) => from);
+  return (await describeMovingHistory(client, givers)) ?? `${open[0].mailbox} ${STALLED}`;
+}
+
 function describeStayed({ stayed, unannounced }: AgentBalance): string {
   if (stayed === 0) return '';
   const why =
@@ -67,7 +74,7 @@ async function rebalance(options: Options, output: Output): Promise<Exit> {
   while (!dryRun && isUnfinished(answer)) {
     const { left, moves } = answer;
     const open = moves.filter(({ done }) => !done);
-    const why = left === 0 || open.length < moves.length ? '' : `. ${open[0].mailbox} ${STALLED}`;
+    const why = left === 0 || open.length < moves.length ? '' : `. ${await describeWait(client, open)}`;
     if (left > 0) note(output, json, 'rebalancing', { left }, `${counted(left, 'move')} left${why}`);
     answer = await ask(client, false);
     agents += answer.agents.moved;

@@ -345,6 +345,7 @@ export class Gateway implements MeshGateway, ExchangeHost, ControlHandler {
         mailboxes,
         copies,
         uncopied,
+        ...(status.archiveUncopied !== undefined && { archiveUncopied: status.archiveUncopied }),
         ...(journal !== undefined && { journal }),
         ...(rights && { rights }),
         ...(announce !== undefined && { announce }),

@@ -149,6 +149,7 @@ const SHAPES: { readonly [T in NodeMessage['t']]: Shape<Omit<Extract<NodeMessage
         mailboxes: count,
         copies: count,
         uncopied: count,
+        archiveUncopied: orNothing(count),
         journal: orNothing(flag),
         rights: orNothing(shape<NodeRights>({ tokens: flag, file: orNull(text), adminNeedsClaim: flag })),
         announce: orNothing(address),

@@ -14,7 +14,9 @@ import type { MailboxNotice } from './mailbox-notice.js';
 import type { Placement, Reach } from './placement.js';
 import type { QueryEnvelope } from './query.js';
 
-export type MailboxCounts = Pick<NodeStatus, 'mailboxes' | 'copies' | 'uncopied'>;
+export type MailboxCounts = Required<
+  Pick<NodeStatus, 'mailboxes' | 'copies' | 'uncopied' | 'archiveUncopied'>
+>;
 
 /** A session that moves to shard `to`. */
 export interface Move {

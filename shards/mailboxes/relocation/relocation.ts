@@ -20,6 +20,7 @@ import type { MailboxEntry } from '../../queues/mailbox/mailbox-entry.js';
 import type { IdBudget } from '../../queues/recent-ids.js';
 import type { Exchange } from '../../routing/exchange.js';
 import type { Peer } from '../../routing/peer.js';
+import { C } from '../../telemetry/counters.js';
 import type { Assured } from '../assured.js';
 import type { Home } from '../home.js';
 import type { Homes } from '../homes.js';
@@ -112,6 +113,7 @@ export class Relocation {
       mailboxes: this.#homes.size,
       copies: this.copies.size,
       uncopied: this.#isReplicated ? this.replication!.lacking : 0,
+      archiveUncopied: this.#exchange.counters[C.archiveUncopied],
     };
     const text = Object.values(counts).join();
     if (text === this.#toldCounts && !isForNewGateway) return;

@@ -3,6 +3,16 @@ import assert from 'node:assert/strict';
 import { TestApi } from '../../unit/shards/connections/http/test-api.js';
 import { Command, Run } from './run.js';
 
+const traffic = { roundTrip: null, agents: 0, bytesIn: 0, bytesOut: 0 };
+const old = {
+  node: 'old',
+  state: 'alive',
+  since: 0,
+  incarnation: 1,
+  addresses: ['x:1'],
+  ...traffic,
+} as const;
+
 describe('flowbus cluster', function () {
   this.timeout(60_000);
   let server: TestApi;
@@ -45,26 +55,30 @@ describe('flowbus cluster', function () {
     assert.match(run.err, /bus-1 is retiring, but now bus-2 answers .*SEVERAL_NODES/);
   });
 
-  it('shows versions, missing copies and retirements', async () => {
-    const traffic = { roundTrip: null, agents: 0, bytesIn: 0, bytesOut: 0 };
-    const old = {
-      node: 'old',
-      state: 'alive',
-      since: 0,
-      incarnation: 1,
-      addresses: ['x:1'],
-      ...traffic,
-    } as const;
+  it('says that a retirement waits for finished tasks', async () => {
+    cluster.nodes = [{ ...old, node: 'bus-1', archiveUncopied: 2 }];
+    const run = new Command(['cluster', 'retire'], server.url('/'));
+    await run.until('the reason', () =>
+      run.err.includes('bus-1 is copying the finished tasks of 2 mailboxes'),
+    );
+    cluster.retiring = false;
+    await run.exit();
+  });
+
+  it('shows versions, missing and partial copies, and retirements', async () => {
     const status = { version: '1.2.3', replicas: 2, retiring: false, mailboxes: 5, copies: 0, uncopied: 0 };
     cluster.nodes = [
       { ...old, ...status, node: 'a' },
       { ...old, ...status, node: 'b', retiring: true, uncopied: 2 },
       old,
+      { ...old, ...status, node: 'c', archiveUncopied: 3 },
     ];
     const list = new Command(['cluster'], server.url('/'));
     assert.equal(await list.exit(), 0, list.err);
     assert.match(list.lines[1], /^a +alive .* 1\.2\.3 +5 +ok +x:1$/);
     assert.match(list.lines[2], /^b +retiring .* 1\.2\.3 +5 +2 missing +x:1$/);
     assert.match(list.lines[3], /^old +alive .* unknown +- +- +x:1$/);
+    assert.match(list.lines[4], /^c +alive .* 5 +3 partial +x:1$/);
+    assert.match(list.err, /c has not yet copied the finished tasks of 3 mailboxes/);
   });
 });

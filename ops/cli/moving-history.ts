@@ -1,0 +1,16 @@
+/** A mailbox moves only after its archived tasks, which can take minutes. */
+import type { ClusterNode } from '../../lib/mesh.js';
+import { counted } from '../../lib/telemetry/format.js';
+import type { HttpClient } from './http-client.js';
+
+/** Says which of the nodes `givers` still sends history. Null if none does, or if the cluster does not answer. */
+export async function describeMovingHistory(
+  client: HttpClient,
+  givers: readonly string[],
+): Promise<string | null> {
+  const answer = await client.ask<{ nodes: ClusterNode[] }>('GET', '/v1/cluster').catch(() => null);
+  for (const { node, archiveUncopied } of answer?.nodes ?? [])
+    if (archiveUncopied && givers.includes(node))
+      return `${node} is copying the finished tasks of ${counted(archiveUncopied, 'mailbox', 'mailboxes')}, which can take minutes`;
+  return null;
+}
