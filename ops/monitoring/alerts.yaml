@@ -133,6 +133,30 @@ groups:
           summary: '{{ $labels.instance }} foresees trouble: something fills up, or tasks have become slower.'
           description: '"flowbus recovery ls" says what it is, when it comes, and what to do.'
 
+      - alert: FlowbusUnreadResultsEvicted
+        # FlowbusForecast covers an archive that is merely full.
+        expr: sum without (worker, result) (increase(flowbus_archive_evicted_total{result="unread"}[10m])) > 0
+        labels: { severity: warning }
+        annotations:
+          summary: 'The archive of {{ $labels.instance }} is full, and deletes results that nobody has read.'
+          description: Raise archiveSize, and keep twice that free on the disk.
+
+      - alert: FlowbusArchiveFailing
+        expr: sum without (worker) (increase(flowbus_archive_lost_total[10m])) > 0
+        labels: { severity: warning }
+        annotations:
+          summary: '{{ $labels.instance }} drops finished tasks, because its archive cannot store them.'
+          description: Its log says why. Check the disk of dataDir. Open tasks go on.
+
+      - alert: FlowbusArchiveUncopied
+        # Copying takes minutes after a takeover or a move.
+        expr: sum without (worker) (flowbus_archive_uncopied_mailboxes) > 0
+        for: 15m
+        labels: { severity: warning }
+        annotations:
+          summary: '{{ $labels.instance }} has finished tasks that are not yet copied to another node.'
+          description: A takeover may lose them. Run "flowbus cluster", and check the links and the disks of the other nodes.
+
       - alert: FlowbusMemoryShort
         # The pressure comes and goes while consumers work, so one scrape may miss it.
         expr: max without (worker) (max_over_time(flowbus_memory_pressure[2m])) > 0

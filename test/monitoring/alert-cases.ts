@@ -124,6 +124,18 @@ export const CASES: Record<string, AlertCase> = {
     fires: { 'flowbus_forecasts{worker="0"}': '0x19 1', 'flowbus_forecasts{worker="1"}': '0x20' },
     quiet: { 'flowbus_forecasts{worker="0"}': '0x9 2x9 0' },
   },
+  FlowbusUnreadResultsEvicted: {
+    fires: { 'flowbus_archive_evicted_total{worker="0",result="unread"}': '0x18 5x1' },
+    quiet: { 'flowbus_archive_evicted_total{worker="0",result="read"}': '0+100x20' },
+  },
+  FlowbusArchiveFailing: {
+    fires: { 'flowbus_archive_lost_total{worker="1"}': '0x18 1x1' },
+    quiet: { 'flowbus_archive_lost_total{worker="1"}': '0x4 9x15' },
+  },
+  FlowbusArchiveUncopied: {
+    fires: { 'flowbus_archive_uncopied_mailboxes{worker="1"}': '0x3 1x16' },
+    quiet: { 'flowbus_archive_uncopied_mailboxes{worker="1"}': '0x10 3x9' },
+  },
   FlowbusMemoryShort: {
     fires: { 'flowbus_memory_pressure{worker="0"}': '0x18 1 0' },
     quiet: { 'flowbus_memory_pressure{worker="0"}': '0x4 2x5 0x9' },
