@@ -4,6 +4,7 @@ import type { Agent } from '../../lib/client/index.js';
 import type { ClusterNode } from '../../lib/mesh.js';
 import { freePort } from '../support/ports.js';
 import { until } from '../support/until.js';
+import { metric } from './broker/node.js';
 import { type Ready, Run } from './cli/run.js';
 
 export { freePort };
@@ -52,6 +53,11 @@ export class Member {
   async nodes(): Promise<ClusterNode[]> {
     const response = await fetch(`${this.url.replace('ws', 'http')}/v1/cluster`);
     return response.ok ? ((await response.json()) as { nodes: ClusterNode[] }).nodes : [];
+  }
+
+  /** The sum over its workers. */
+  metric(name: string): Promise<number> {
+    return metric({ address: { host: '127.0.0.1', port: this.#ready!.port } }, name);
   }
 
   async stateOf(name: string): Promise<string | undefined> {

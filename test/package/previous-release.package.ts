@@ -8,7 +8,9 @@ import {
   type RunningTask,
   type Task,
 } from '../../lib/client/index.js';
+import { FinishedTasks } from '../chaos/finished-tasks.js';
 import { NodeFaults } from '../chaos/node-faults.js';
+import { closeAgents } from '../integration/broker/node.js';
 import { endAll, type Run } from '../integration/cli/run.js';
 import { freePort, Member, untilComplete } from '../integration/member.js';
 import { tempDir } from '../support/temp-dir.js';
@@ -30,6 +32,7 @@ describe('the first release with tasks', function () {
 
   afterEach(async function () {
     await Promise.all(agents.splice(0).map((agent) => agent.close()));
+    await closeAgents();
     await faults?.stop(this.currentTest);
     faults = undefined;
     await endAll(runs.splice(0));
@@ -55,6 +58,14 @@ describe('the first release with tasks', function () {
     assert.equal(await member.run!.ended, 0, member.run!.err);
     member.program = undefined;
     await member.start();
+  }
+
+  async function assertNoWayBack(member: Member): Promise<void> {
+    member.run!.child.kill('SIGTERM');
+    await member.run!.ended;
+    member.program = old.program;
+    await assert.rejects(member.start());
+    assert.match(member.run!.err, /has format 3, and this release of flowbus reads the formats 1 and 2/);
   }
 
   it('is upgraded node by node while both SDKs run tasks, and then loses nothing to a partition', async () => {
@@ -168,11 +179,21 @@ describe('the first release with tasks', function () {
     const agent = await join(connect, [member]);
     await agent.work('nap', (task) => task.sleep('nap', 1), { durable: true });
     await textOf(agent.task({ capability: 'nap' }, ''));
-    member.run!.child.kill('SIGTERM');
-    await member.run!.ended;
-    member.program = old.program;
-    await assert.rejects(member.start());
-    assert.match(member.run!.err, /has format 3, and this release of flowbus reads the formats 1 and 2/);
+    await assertNoWayBack(member);
+  });
+
+  it('leaves finished tasks that move to the archive, and then refuses the directory', async () => {
+    const member = oldNode('alone');
+    await member.start();
+    const finished = new FinishedTasks(['ocr', 'render', 'review']);
+    await finished.add(member, 100);
+
+    await upgrade(member);
+    await until('the archived tasks', async () => (await member.metric('flowbus_archive_tasks')) === 300);
+    await finished.check(member);
+    await upgrade(member);
+    await finished.check(member);
+    await assertNoWayBack(member);
   });
 
   it("ignores fail(), which today's SDK reports, and leaves a directory that opens whole", async () => {

@@ -66,13 +66,14 @@ describe('the release before tasks', function () {
     await until('the jobs', () => got.length >= JOBS.length);
     assert.deepEqual(got, JOBS);
     await assertTaskRuns(await join(broker.url, 'boss'), worker);
+    await until('an archived task', async () => (await broker.metric('flowbus_archive_tasks')) > 0);
     await closeAgents();
     await endAll(runs);
 
-    assert.equal(format(), '2');
+    assert.equal(format(), '3');
     const refused = new Run(['start', '--port=0', '--data-dir=data'], {}, dir, old.program);
     assert.notEqual(await refused.exit(), 0);
-    assert.match(refused.err, /has format 2, and this release of flowbus reads format 1/);
+    assert.match(refused.err, /has format 3, and this release of flowbus reads format 1/);
   });
 
   it('passes jobs in a cluster with this release, which takes tasks once the old node is upgraded', async () => {

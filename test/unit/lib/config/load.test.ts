@@ -490,6 +490,20 @@ describe('configuration', () => {
     );
   });
 
+  it('keeps finished tasks for 30 days, or for taskAge if only that is set', () => {
+    const days = (env: Record<string, string>) => loadConfig({ env }).archiveAge / 86_400_000;
+    assert.equal(days({}), 30);
+    assert.equal(days({ FLOWBUS_TASK_AGE: '1d' }), 1);
+    assert.equal(days({ FLOWBUS_TASK_AGE: '90d' }), 90);
+    assert.equal(days({ FLOWBUS_TASK_AGE: '1h', FLOWBUS_ARCHIVE_AGE: '7d' }), 7);
+  });
+
+  it('refuses an archiveAge below taskAge', () => {
+    const wrong = /^FLOWBUS_ARCHIVE_AGE.*; raise it, or lower --task-age$/;
+    assert.match(refused({ env: { FLOWBUS_ARCHIVE_AGE: '23h' } }), wrong);
+    assert.match(refused({ env: { FLOWBUS_ARCHIVE_AGE: '2d', FLOWBUS_TASK_AGE: '3d' } }), wrong);
+  });
+
   it('allows two replicas only in a cluster with a data directory', () => {
     const wrong = /^--replicas 2: .*; set --data-dir, and --join or --mesh-port$/;
     for (const flags of [{}, { dataDir: dir }, { meshPort: 0 }])
