@@ -22,6 +22,8 @@ const ARCHIVE_WINDOWS = [60, 24 * 60] as const;
 const ARCHIVE_HORIZON = 3;
 /** An emptier archive gets no warning, because its oldest tasks may well expire before it is full. */
 const ARCHIVE_WATCHED = 0.5;
+/** A full archive dips by a batch whenever it makes room. */
+const ARCHIVE_STILL_FULL = 0.9;
 
 export interface Filling {
   /** The index of the window that shows the rise. */
@@ -43,7 +45,7 @@ export function filling(levels: readonly number[], open: Filling | null): Fillin
 export function archiveFilling(levels: readonly number[], open: Filling | null): Filling | null {
   const level = levels.at(-1)!;
   if (level < ARCHIVE_WATCHED) return null;
-  if (level >= NEARLY_FULL) return { window: 0, left: 0 };
+  if (level >= (open?.left === 0 ? ARCHIVE_STILL_FULL : NEARLY_FULL)) return { window: 0, left: 0 };
   const horizon = open === null ? ARCHIVE_HORIZON : 2 * ARCHIVE_HORIZON;
   for (const [window, minutes] of ARCHIVE_WINDOWS.entries()) {
     // A shard that has just started reports 0.

@@ -112,8 +112,8 @@ function whenFull({ kind, name, levels, warning }: LevelSeries, interval: number
     kind === 'connections'
       ? [`Node ${name}`, 'reaches its limit of connections']
       : [kind === 'mailbox' ? `Mailbox ${name}` : `The ${kind} of ${name}`, 'is full'];
-  const when =
-    level >= NEARLY_FULL && warning.left < 1 ? 'now' : `in ${showDuration(warning.left * interval)}`;
+  const isFull = warning.left === 0 || (level >= NEARLY_FULL && warning.left < 1);
+  const when = isFull ? 'now' : `in ${showDuration(warning.left * interval)}`;
   return [
     {
       // Nodes of 0.1.0 share the record, and refuse a kind of subject that they do not know.

@@ -79,6 +79,10 @@ describe('the forecast of a level', () => {
     assert.match(why, /is full in 10\d min/);
   });
 
+  it('warns once of a full archive that dips as it makes room', () => {
+    assert.equal(onlyOne(run(DAY, (minute) => (minute % 7 === 6 ? 0.93 : 1), 'archive')).to, null);
+  });
+
   it('does not warn of an archive whose tasks expire as fast as they come, even after a restart', () => {
     const levelAt = (minute: number) =>
       minute === DAY ? 0 : 0.8 + 0.02 * Math.sin((2 * Math.PI * minute) / DAY);
