@@ -13,7 +13,7 @@ const QUICK = [
 
 // Files of test/chaos/ that only `.ci/run --release` runs. The other files there are the main faults.
 const RELEASE_ONLY = `
-  admin-rights announce awaiting-handlers banner bridge budget by-need cli crowded deployment discovery
+  admin-rights announce archive-slow-move awaiting-handlers banner bridge budget by-need cli crowded deployment discovery
   door-names encryption exec five-nodes flow forecasts four-shards growth held-topics history-race hostile-clients
   issuers jobs large-copies large-tables last-values limits links many-groups mcp mesh mesh-worker
   names nodes payloads payloads-letters payloads-receive payloads-send payloads-stored payloads-web primary
