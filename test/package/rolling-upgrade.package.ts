@@ -25,6 +25,7 @@ class FakeNode {
   /** The only accepted token. Null means that no token is needed. */
   token: string | null = null;
   uncopied = 0;
+  archiveUncopied = 0;
   /** Each request for a rebalance does one of these moves. Null stands for a release without that route. */
   moves: number | null = 2;
   tokens: (string | undefined)[] = [];
@@ -56,11 +57,12 @@ class FakeNode {
       } else {
         this.tokens.push(headers.authorization);
         const nodes = [this, ...this.#cluster.filter((node) => node !== this)].map(
-          ({ seen, incarnation, uncopied }) => ({
+          ({ seen, incarnation, uncopied, archiveUncopied }) => ({
             state: seen ? 'alive' : 'suspect',
             incarnation,
             version: `${incarnation}.0.0`,
             uncopied,
+            archiveUncopied,
           }),
         );
         response.write(JSON.stringify({ nodes }));
@@ -156,6 +158,11 @@ describe('ops/rolling-upgrade', function () {
     assert.equal(await uncopied.exit(), 1);
     assert.ok(uncopied.err.endsWith(`${nodes[1].url} has no copies of 7 mailboxes\n`), uncopied.err);
     nodes[1].uncopied = 0;
+    nodes[1].archiveUncopied = 2;
+    const partial = upgrade('--restart', RESTART);
+    assert.equal(await partial.exit(), 1);
+    assert.match(partial.err, /has not copied the finished tasks of 2 mailboxes/);
+    nodes[1].archiveUncopied = 0;
     const failing = upgrade('--restart', 'false');
     assert.equal(await failing.exit(), 1);
     assert.match(failing.err, /the command that restarts http:\/\/127\S+ failed\n$/);
