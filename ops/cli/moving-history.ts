@@ -11,6 +11,6 @@ export async function describeMovingHistory(
   const answer = await client.ask<{ nodes: ClusterNode[] }>('GET', '/v1/cluster').catch(() => null);
   for (const { node, archiveUncopied } of answer?.nodes ?? [])
     if (archiveUncopied && givers.includes(node))
-      return `${node} is copying the finished tasks of ${counted(archiveUncopied, 'mailbox', 'mailboxes')}, which can take minutes`;
+      return `${node} is copying the finished tasks of ${counted(archiveUncopied, 'mailbox', 'mailboxes')}, which can take minutes. Its log says if a node has no room for them`;
   return null;
 }
