@@ -32,6 +32,8 @@ export class ClusterView {
   olderNodes: readonly string[] = [];
   /** The linked nodes that are too old for durable tasks. */
   notDurable: readonly string[] = [];
+  /** Since when one of those has been away (monotonic ms). */
+  olderAwaySince: number | null = null;
   /** The URLs at which agents reach the live nodes. */
   addresses: readonly string[] = [];
   /** Why agents should use another node, or null. */

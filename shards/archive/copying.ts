@@ -27,7 +27,11 @@ export interface CopyingParts {
   readonly exchange: Exchange;
   readonly table: MailboxTable;
   readonly archive: Archive;
-  readonly cluster: { readonly notDurable: readonly string[]; nodes(): Promise<readonly ClusterNode[]> };
+  readonly cluster: {
+    readonly notDurable: readonly string[];
+    readonly olderAwaySince: number | null;
+    nodes(): Promise<readonly ClusterNode[]>;
+  };
 }
 
 /** A node that needs the rows of a mailbox. `role` changes whenever it may have missed some. */

@@ -1,4 +1,5 @@
 /** A connection to the archive, and its schema. The file is plain SQLite, and only this module knows the driver. */
+import { readFileSync } from 'node:fs';
 import { createRequire } from 'node:module';
 import type Libsql from 'libsql';
 
@@ -58,14 +59,32 @@ export const SCHEMA = `
   PRAGMA user_version = 1;
 `;
 
+/**
+ * A node without tasks never loads the driver. On Linux its loader takes a whole diagnostic report to tell glibc from
+ * musl, and that would block the shard for a reverse DNS look-up of each connection. So it gets only that answer.
+ */
+function loadDriver(): typeof Libsql {
+  const { report } = process;
+  const { getReport } = report;
+  report.getReport = () => ({
+    header: readFileSync('/proc/self/maps', 'latin1').includes('/ld-musl-')
+      ? {}
+      : { glibcVersionRuntime: '2' },
+  });
+  try {
+    return createRequire(import.meta.url)('libsql');
+  } finally {
+    report.getReport = getReport;
+  }
+}
+
 export class Database {
   readonly path: string;
   readonly #connection: Libsql.Database;
   readonly #statements = new Map<string, Libsql.Statement>();
 
   constructor(path: string) {
-    // A node without tasks never loads the driver.
-    const Connection: typeof Libsql = createRequire(import.meta.url)('libsql');
+    const Connection = loadDriver();
     this.path = path;
     this.#connection = new Connection(path, { timeout: LOCK_WAIT });
   }

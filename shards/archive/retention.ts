@@ -52,6 +52,10 @@ export class Retention {
     );
   }
 
+  get archiveSize(): number {
+    return this.#settings.archiveSize;
+  }
+
   get #used(): number {
     return this.#archive.read(usedBytes) ?? 0;
   }
@@ -134,7 +138,7 @@ export class Retention {
       await this.#remove(this.#batchOf(tasks), endedBy);
     }
     await this.#evict(0).catch(ignoreRefusal);
-    await this.#archive.run('tidy');
+    while (await this.#archive.run('tidy'));
   }
 
   /** The first candidates, of about `bytes`. At least one. */

@@ -8,6 +8,8 @@ import type { Retention } from './retention.js';
 /** Rejects with JOURNAL_FULL if the node's archive refuses, and with MAILBOX_UNAVAILABLE if the node does not answer. */
 export type AskNode = (node: string, query: ArchiveQuery) => Promise<ArchiveWanted | { op: 'passed' }>;
 
+/** The receiver's archive may be much smaller than the sender's. */
+const BATCH = 1024 * 1024;
 /** Messages to that node wait behind the pieces in flight. */
 const PIECE = 64 * 1024;
 const PIECES_AT_ONCE = 4;
@@ -31,11 +33,7 @@ export class Shipping {
   /** Resolves when the node has these rows on its disk. Rejects like `AskNode`. */
   async send(node: string, seqs: readonly number[]): Promise<void> {
     for (let sent = 0; sent < seqs.length; ) {
-      const { compressed, count, size } = await this.#archive.run(
-        'export',
-        seqs.slice(sent),
-        this.#retention.batchSize,
-      );
+      const { compressed, count, size } = await this.#archive.run('export', seqs.slice(sent), BATCH);
       const { buffer, byteOffset, length } = compressed;
       const bytes = Buffer.from(buffer, byteOffset, length);
       const batch = Math.random().toString(36);
@@ -83,7 +81,13 @@ export class Shipping {
   async answer(query: ArchiveQuery): ReturnType<AskNode> {
     if (query.op === 'archive-offer') return this.#archive.run('consider', query);
     const whole = this.#assemble(query);
-    if (whole !== null) {
+    if (whole === null) return { op: 'passed' };
+    // A refusal would hold up the move of their mailbox for ever.
+    if (query.size > this.#retention.archiveSize)
+      this.#archive.warn(
+        'finished tasks from another node exceed archiveSize, and were dropped: give all nodes the same',
+      );
+    else {
       await this.#retention.makeRoom(query.size);
       await this.#archive.run('import', whole, query.size);
     }

@@ -105,12 +105,14 @@ export class Store {
     });
   }
 
-  /** Gives some free pages back to the disk, and empties the log, which may still have deleted tasks. */
-  tidy(): void {
-    this.#write(
-      (_, db) => db.all(`PRAGMA incremental_vacuum(${Math.ceil(this.#maxLog / PAGE_SIZE / 4)})`),
-      0,
-    );
+  /** Gives some free pages back to the disk, and empties the log, which may still have deleted tasks. True if more can go. */
+  tidy(): boolean {
+    const db = this.#open();
+    const free = db.number('PRAGMA freelist_count');
+    const pages = Math.ceil(this.#maxLog / PAGE_SIZE / 4);
+    if (free > 0) this.#write(() => db.all(`PRAGMA incremental_vacuum(${pages})`));
+    emptyLog(db);
+    return free > pages && db.number('PRAGMA freelist_count') < free && logSizeOf(db) === 0;
   }
 
   // For copying.ts.
@@ -177,7 +179,7 @@ export class Store {
     return db.transaction('DEFERRED', () => work(db));
   }
 
-  #write<T>(work: (changes: Changes, db: Database) => T, maxLog = this.#maxLog): T {
+  #write<T>(work: (changes: Changes, db: Database) => T): T {
     const db = this.#open();
     const result = this.#replaceIfDamaged(db.path, () =>
       db.transaction('IMMEDIATE', () => {
@@ -187,7 +189,7 @@ export class Store {
         return done;
       }),
     );
-    if (statSync(`${db.path}-wal`).size > maxLog) emptyLog(db);
+    if (logSizeOf(db) > this.#maxLog) emptyLog(db);
     return result;
   }
 
@@ -229,6 +231,10 @@ function setUp(db: Database, flushes: boolean): Database {
     db.run('INSERT INTO archive VALUES (?, 0)', [Math.random().toString(36).slice(2)]);
   });
   return db;
+}
+
+function logSizeOf({ path }: Database): number {
+  return statSync(`${path}-wal`).size;
 }
 
 /** SQLite's own checkpoints let other writers go on, so with several busy shards the log would never start again. */

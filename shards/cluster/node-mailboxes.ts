@@ -75,6 +75,8 @@ export class NodeMailboxes {
   #toldStatus: NodeStatus;
   /** The linked nodes of earlier releases, each with whether it has tasks. */
   readonly #olderNodes = new Map<string, boolean>();
+  /** The last of them whose link was lost, until it links again. */
+  #olderAway: string | null = null;
 
   constructor(
     exchange: Exchange,
@@ -320,7 +322,10 @@ export class NodeMailboxes {
     this.#assured.nodeLost(node);
     this.#consumers.nodeLost(node);
     this.#pressure.nodeLost(node);
-    this.#noteAge(node.name, Ability.durableTasks);
+    if (this.#olderNodes.delete(node.name)) {
+      this.#olderAway = node.name;
+      this.#tellOlderNodes();
+    }
     this.#countHosts();
     this.membership?.update();
   }
@@ -401,16 +406,21 @@ export class NodeMailboxes {
   #olderNodesMessage(): Uint8Array {
     const notDurable = [...this.#olderNodes.keys()];
     const nodes = notDurable.filter((node) => !this.#olderNodes.get(node));
-    return encodeControlMessage({ t: 'older-nodes', nodes, notDurable });
+    return encodeControlMessage({ t: 'older-nodes', nodes, notDurable, isOneAway: this.#olderAway !== null });
   }
 
-  /** Tells the shards when the nodes of earlier releases have changed. A node that has left limits nothing. */
+  /** Tells the shards when the nodes of earlier releases have changed. */
   #noteAge(node: string, abilities: number): void {
     const nodes = this.#olderNodes;
     const hasTasks = abilities & Ability.durableTasks ? undefined : (abilities & Ability.tasks) !== 0;
-    if (nodes.get(node) === hasTasks) return;
+    if (node === this.#olderAway) this.#olderAway = null;
+    else if (nodes.get(node) === hasTasks) return;
     if (hasTasks === undefined) nodes.delete(node);
     else nodes.set(node, hasTasks);
+    this.#tellOlderNodes();
+  }
+
+  #tellOlderNodes(): void {
     const bytes = this.#olderNodesMessage();
     for (const peer of this.#exchange.peers) peer?.tell(bytes);
     this.#exchange.tick();

@@ -2,6 +2,7 @@
  * Moves finished tasks from their mailboxes to the archive, a batch at a time. A task's messages leave only when its
  * row is on this node's disk, and on that of its copy. So after a crash or a takeover it is in one place or in both.
  */
+import { FlowbusError } from '../../lib/errors.js';
 import { Semaphore } from '../../lib/queues/semaphore.js';
 import { hasEnded, type TaskRecord } from '../../lib/wire/task.js';
 import { type Copying, type CopyingParts, copyOf } from '../archive/copying.js';
@@ -32,6 +33,8 @@ const LINGER = 2000;
 /** This many tasks need not wait for more. */
 const FULL_BATCH = 4096;
 const TASKS_PER_STEP = 128;
+/** A node of an earlier release that has been away for this long (ms) is not just restarting. */
+const OLDER_NODE_WAIT = 300_000;
 
 interface Moving {
   readonly task: Task;
@@ -69,11 +72,13 @@ export class Archiver {
   /** A node of an earlier release could take a mailbox over, and would not get its archive. */
   get isOn(): boolean {
     const { archive, isWanted, cluster } = this.#parts;
-    return isWanted && archive.dataDir !== undefined && cluster.notDurable.length === 0;
+    const { notDurable, olderAwaySince } = cluster;
+    const mayReturn = olderAwaySince !== null && performance.now() - olderAwaySince < OLDER_NODE_WAIT;
+    return isWanted && archive.dataDir !== undefined && notDurable.length === 0 && !mayReturn;
   }
 
   get isWorking(): boolean {
-    return this.isOn && !this.#hasFailed && this.#parts.writer.tryRaiseFormat(Format.archived);
+    return this.isOn && !this.#hasFailed;
   }
 
   add(task: Task): void {
@@ -157,7 +162,7 @@ export class Archiver {
     const { exchange, archive, retention, writer } = this.#parts;
     const { chores } = exchange;
     const { batchSize, limit } = retention;
-    if (!writer.tryRaiseFormat(Format.archived)) return false;
+    if (!writer.tryRaiseFormat(Format.archived)) throw new FlowbusError('JOURNAL_FULL');
     const batch = await chores.run('archiving tasks', this.#choose(batchSize, limit / 2));
     if (batch.length === 0) return false;
     const packed = await chores.run('archiving tasks', pack(batch.map(({ row }) => row)));

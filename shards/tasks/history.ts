@@ -159,11 +159,11 @@ export class TaskHistory implements HistoryHooks {
       if (isSame && hasEnded(task.record.state)) book.drop(task);
     }
     this.#parts.exchange.turn.unsettle();
-    if (copy !== null && !(await this.#copying.sendNew(copy.node, [], seqs)))
-      throw new FlowbusError(
-        'MAILBOX_UNAVAILABLE',
-        `The tasks are deleted, but their copy on node ${copy.node} has not confirmed that. It follows when it answers again.`,
-      );
+    if (copy !== null)
+      await this.#shipping.send(copy.node, seqs).catch((cause: unknown) => {
+        const text = `The tasks are deleted, but not yet on their copy. Node ${copy.node} deletes them as soon as it can.`;
+        throw new FlowbusError('MAILBOX_UNAVAILABLE', text, { cause });
+      });
     return { deleted: versions.length, kept };
   }
 
