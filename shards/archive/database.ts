@@ -39,7 +39,8 @@ export const SCHEMA = `
   CREATE INDEX by_key ON tasks (mailbox, key);
   CREATE INDEX by_seq ON tasks (mailbox);
   CREATE INDEX by_end ON tasks (mailbox, worth, ended, state, owner);
-  CREATE INDEX by_creation ON tasks (mailbox, created, seq, ended, state, owner, id, asker, worker, error);
+  CREATE INDEX by_creation ON tasks (mailbox, created, seq, ended, state, owner, id, asker, worker);
+  CREATE INDEX not_done ON tasks (mailbox, created, seq, ended, state, owner, error) WHERE state != 'done';
   CREATE TABLE tags (
     mailbox INT, tag TEXT, created INT, seq INT, PRIMARY KEY (mailbox, tag, created, seq)
   ) WITHOUT ROWID;

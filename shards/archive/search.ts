@@ -96,8 +96,8 @@ class Selection {
   readonly #tallied: Clause[];
   readonly #searched: Clause[];
   readonly #isSearch: boolean;
-  readonly #from: string;
-  readonly #created: string;
+  readonly #hasTag: boolean;
+  #index: 'by_key' | 'by_creation' | 'not_done';
   readonly #inMemory: string;
   /** All matches were created within these times. */
   #earliest: number;
@@ -115,13 +115,10 @@ class Selection {
     this.#searched = clausesOf(filter, mailbox);
     this.#earliest = filter.since ?? 0;
     this.#latest = (filter.until ?? Number.MAX_SAFE_INTEGER) - 1;
-    this.#from = `tasks t INDEXED BY ${address === undefined ? 'by_creation' : 'by_key'}`;
-    this.#created = 't.created';
-    if (address === undefined && tags.length > 0) {
-      this.#from = `tags g CROSS JOIN ${this.#from} ON t.created = +g.created AND t.seq = g.seq`;
-      this.#created = 'g.created';
-      this.#searched.push(['g.mailbox = ? AND g.tag = ?', id, tags.shift()!]);
-    }
+    this.#index = address === undefined ? 'by_creation' : 'by_key';
+    this.#hasTag = address === undefined && tags.length > 0;
+    if (filter.error !== undefined) this.#leaveOutDone();
+    if (this.#hasTag) this.#searched.push(['g.mailbox = ? AND g.tag = ?', id, tags.shift()!]);
     for (const tag of tags)
       this.#searched.push([
         'EXISTS (SELECT 1 FROM tags WHERE (mailbox, tag, created, seq) = (t.mailbox, ?, t.created, t.seq))',
@@ -131,6 +128,24 @@ class Selection {
     // A list of today's tasks must not scan the whole month.
     if (address === undefined && endedAfter > 0)
       this.#earliest = Math.max(this.#earliest, this.#tallies('min(first)')[0] ?? Number.MAX_SAFE_INTEGER);
+  }
+
+  get #from(): string {
+    const tasks = `tasks t INDEXED BY ${this.#index}`;
+    // The plus keeps SQLite from scanning the range of times for each tag.
+    return this.#hasTag ? `tags g CROSS JOIN ${tasks} ON t.created = +g.created AND t.seq = g.seq` : tasks;
+  }
+
+  /** The column whose index gives the order. */
+  get #created(): string {
+    return this.#hasTag ? 'g.created' : 't.created';
+  }
+
+  /** Few tasks are not done, and they have an index of their own. */
+  #leaveOutDone(): void {
+    if (this.#index !== 'by_creation') return;
+    this.#index = 'not_done';
+    this.#searched.push(["state != 'done'"]);
   }
 
   count(): Map<TaskState, number> {
@@ -165,6 +180,7 @@ class Selection {
   }
 
   page(states: readonly TaskState[], last: Place | null, earliest: number, limit: number): TaskRecord[] {
+    if (!states.includes('done')) this.#leaveOutDone();
     const where: Clause[] = [
       ...this.#where(earliest, last?.createdAt),
       [`state IN (${states.map(() => '?')})`, ...states],

@@ -74,7 +74,9 @@ describe('a list of archived tasks', () => {
   it('has the pages and counts that it would have in memory', async () => {
     const all = fc
       .sample(task, { numRuns: 160, seed: 1 })
-      .map((given, i) => recordOf(['t', '', '😀'][i % 3] + i, given));
+      .map((given, i) =>
+        recordOf(['t', '', '😀'][i % 3] + i, given.error ? { ...given, state: 'failed' } : given),
+      );
     const [onDisk, inBoth, onlyInMemory, deleted] = [
       all.slice(0, 100),
       all.slice(100, 120),
