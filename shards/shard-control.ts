@@ -116,7 +116,7 @@ export class ShardControl implements ControlHandler {
       case 'older-nodes':
         cluster.olderNodes = message.nodes;
         cluster.notDurable = message.notDurable;
-        cluster.olderAwaySince = message.isOneAway ? performance.now() : null;
+        cluster.olderAwaySince = message.isOlderNodeAway ? performance.now() : null;
         break;
       case 'addresses':
         cluster.setAddresses(message.urls, this.#sessions.all());

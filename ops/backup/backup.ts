@@ -6,6 +6,7 @@ import { closeSync, existsSync, readdirSync, rmSync, statSync, truncateSync } fr
 import { join, relative } from 'node:path';
 import { pathToFileURL } from 'node:url';
 import { FlowbusError } from '../../lib/errors.js';
+import { isDamage } from '../../shards/archive/database.js';
 import { currentArchive } from '../../shards/archive/files.js';
 import { MANIFEST_FILE } from '../../shards/cluster/voting/cluster-id.js';
 import { replaceFile, slotsIn } from '../../shards/journal/directory.js';
@@ -15,7 +16,6 @@ import { Draft, type Progress } from './draft.js';
 
 /** A backup writes most of these anew. With the contacts, a restored node would dial the original cluster. */
 const LEFT_OUT = /^(format|lock|inventory|cluster-id|backup\.json)$|\.(contacts|new)$/;
-const DAMAGED = /^SQLITE_(CORRUPT|NOTADB)/;
 /** Milliseconds. */
 const BUSY_TIMEOUT = 10_000;
 const PROGRESS_INTERVAL = 100;
@@ -57,10 +57,9 @@ export async function backUp(dataDir: string, target: string, progress: Progress
       try {
         manifest.files[name] = await draft.add(name, (path) => copyArchive(archive, path, progress));
       } catch (error) {
-        const { code = '', message } = error as NodeJS.ErrnoException;
-        if (!DAMAGED.test(code)) throw error;
+        if (!isDamage(error)) throw error;
         rmSync(join(target, name));
-        manifest.archiveDamage = `${archive}: ${message}`;
+        manifest.archiveDamage = `${archive}: ${(error as Error).message}`;
       }
     }
     await replaceFile(join(target, MANIFEST_FILE), `${JSON.stringify(manifest, null, 2)}\n`);

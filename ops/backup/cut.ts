@@ -33,7 +33,7 @@ export function cutJournals(dataDir: string): { shards: number; files: OpenFile[
       const listing = list(dataDir);
       for (const name of listing.names) files.push(openFile(dataDir, name));
       const missing = missingFiles(dataDir, isInventoryCurrent(dataDir));
-      if (!fixSizes(files) || !isDeepStrictEqual(list(dataDir), listing)) continue;
+      if (!readStableSizes(files) || !isDeepStrictEqual(list(dataDir), listing)) continue;
       if (missing.length > 0)
         throw new FlowbusError('JOURNAL_MISSING', `${dataDir} lacks ${missing.join(', ')}`);
       return { shards: listing.shards, files: files.splice(0) };
@@ -63,7 +63,7 @@ function list(dataDir: string): { shards: number; names: string[] } {
  * Many busy shards may never pause together. Then only the dead letters must stand still: a message that moves to or
  * from them could otherwise be in neither journal.
  */
-function fixSizes(files: readonly OpenFile[]): boolean {
+function readStableSizes(files: readonly OpenFile[]): boolean {
   const newest = [...new Map(files.map((file) => [dirname(file.name), file])).values()];
   const letters = newest.filter(({ name }) => dirname(name).endsWith(lettersDir('')));
   const lettersFirst = new Set([...letters, ...newest]);

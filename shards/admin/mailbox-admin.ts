@@ -256,7 +256,12 @@ export class MailboxAnswers {
     const purged = await this.#exchange.chores.run('purging a mailbox', home.purge(closes));
     this.#mailboxes.turn();
     this.#exchange.counters[C.mailboxPurged] += purged;
-    await Promise.all([purging, this.#interest.settled()]);
+    await this.#interest.settled();
+    if (!(await purging))
+      throw new FlowbusError(
+        'JOURNAL_FULL',
+        `The mailbox ${name} is removed, but the archive could not delete its finished tasks. A new mailbox of this name has them again. See the node's log.`,
+      );
     return { op: 'removed', removal: { name, purged } };
   }
 }

@@ -1,6 +1,6 @@
 /**
- * Decides which nodes need which archived tasks. A row never changes, and storing it twice is harmless. So history
- * needs no vote, and three rules make it follow its mailbox:
+ * Decides which nodes need which archived tasks. Of two rows of one task, the one with more steps wins, and storing
+ * a row twice is harmless. So history needs no vote, and three rules make it follow its mailbox:
  *
  * 1. A home sends its rows to the node of its copy. A new row goes there before the task's messages leave the copy.
  * 2. Any other node that has rows of the mailbox sends them to its home. It keeps them until it needs their room.
@@ -52,16 +52,19 @@ interface Progress {
 const PAUSE = { lacking: 1000, grown: 20_000, idle: 600_000 };
 const OFFERS_AT_ONCE = 4;
 
-/** The copy that has all messages of this home. Null if the home needs none, and undefined while it waits for one. */
-export function copyOf({ replica }: Home): Receiver | null | undefined {
-  if (replica === null) return null;
-  return replica.isWhole ? { node: replica.place!.notice.node, role: `copy ${replica.copyId}` } : undefined;
+/** The copy that has all messages of this home. Null if the home needs none, or waits for one. */
+export function copyOf({ replica }: Home): Receiver | null {
+  return replica?.isWhole ? { node: replica.place!.notice.node, role: `copy ${replica.copyId}` } : null;
+}
+
+export function awaitsCopy({ replica }: Home): boolean {
+  return replica?.isWhole === false;
 }
 
 export class Copying {
   readonly #parts: CopyingParts;
   readonly #shipping: Shipping;
-  /** By `keyOf`. The archive's mailboxes and the nodes bound it. */
+  /** By `progressKey`. The archive's mailboxes and the nodes bound it. */
   readonly #progress = new Map<string, Progress>();
   readonly #offers = new Semaphore(OFFERS_AT_ONCE);
   #otherNodes: readonly string[] = [];
@@ -75,8 +78,8 @@ export class Copying {
   isCopied(home: Home): boolean {
     const copy = copyOf(home);
     const { name } = home.notice;
-    if (copy === null || !this.#parts.archive.has(name)) return true;
-    return copy !== undefined && this.#progress.get(keyOf(name, copy))?.upTo != null;
+    if (home.replica === null || !this.#parts.archive.has(name)) return true;
+    return copy !== null && this.#progress.get(progressKey(name, copy))?.upTo != null;
   }
 
   /** Sends new rows of these homes to their copies on `node`. Resolves with false if that must be tried again. */
@@ -85,18 +88,19 @@ export class Copying {
       await this.#shipping.send(node, seqs);
       return true;
     } catch (error) {
-      if (!this.#isRefusal(node, error)) return false;
+      if (!this.#logRefusal(node, error)) return false;
       // A full archive over there must not stop tasks here.
       for (const home of homes) {
         const copy = copyOf(home);
-        if (copy === undefined) return false;
-        if (copy !== null) this.#progress.delete(keyOf(home.notice.name, copy));
+        if (awaitsCopy(home)) return false;
+        if (copy !== null) this.#progress.delete(progressKey(home.notice.name, copy));
       }
       return true;
     }
   }
 
-  #isRefusal(node: string, error: unknown): boolean {
+  /** Returns false if the node has not answered at all. */
+  #logRefusal(node: string, error: unknown): boolean {
     if (!(error instanceof FlowbusError)) throw error;
     const isRefusal = error.code === 'JOURNAL_FULL';
     if (isRefusal)
@@ -112,8 +116,9 @@ export class Copying {
     yield* archive.forEachMailbox((mailbox) => {
       const home = table.named(mailbox.name)?.home;
       if (home && !this.isCopied(home)) uncopied++;
+      if (mailbox.name === TOMBSTONES && exchange.settings.slot === 0) void this.#refreshOtherNodes();
       const receivers = this.#receiversOf(mailbox.name);
-      for (const receiver of receivers) outdated.delete(keyOf(mailbox.name, receiver));
+      for (const receiver of receivers) outdated.delete(progressKey(mailbox.name, receiver));
       const [first] = receivers.map((receiver) => this.#offerIfDue(mailbox, receiver));
       if (exchange.settings.slot === 0) this.#markSpare(mailbox, first?.upTo === mailbox.last);
     });
@@ -121,25 +126,25 @@ export class Copying {
     exchange.counters[C.archiveUncopied] = uncopied;
   }
 
+  async #refreshOtherNodes(): Promise<void> {
+    const [, ...others] = (await this.#parts.cluster.nodes().catch(ignoreRefusal)) ?? [];
+    this.#otherNodes = others
+      .filter(({ state, journal }) => state === 'alive' && journal)
+      .map(({ node }) => node);
+  }
+
   #receiversOf(name: string): Receiver[] {
-    const { exchange, table, cluster } = this.#parts;
+    const { exchange, table } = this.#parts;
     const { home, notice } = table.named(name) ?? {};
     if (home) return [copyOf(home) ?? []].flat();
     if (exchange.settings.slot !== 0) return [];
-    if (name === TOMBSTONES) {
-      cluster.nodes().then(([, ...others]) => {
-        this.#otherNodes = others
-          .filter(({ state, journal }) => state === 'alive' && journal)
-          .map(({ node }) => node);
-      }, ignoreRefusal);
-      return this.#otherNodes.map((node) => ({ node, role: 'peer' }));
-    }
+    if (name === TOMBSTONES) return this.#otherNodes.map((node) => ({ node, role: 'peer' }));
     const isElsewhere = notice !== undefined && notice.node !== exchange.settings.node;
     return isElsewhere ? [{ node: notice.node, role: `home ${notice.disk} ${notice.epoch}` }] : [];
   }
 
   #offerIfDue({ name, last }: ArchivedMailbox, receiver: Receiver): Progress {
-    const key = keyOf(name, receiver);
+    const key = progressKey(name, receiver);
     const progress = this.#progress.get(key) ?? { upTo: null, offeredAt: Number.NEGATIVE_INFINITY };
     this.#progress.set(key, progress);
     const isUrgent = progress.upTo === null || name === TOMBSTONES;
@@ -154,7 +159,7 @@ export class Copying {
         await this.#shipping.catchUp(receiver.node, mailbox, isWanted);
         progress.upTo = mailbox.last;
       } catch (error) {
-        this.#isRefusal(receiver.node, error);
+        this.#logRefusal(receiver.node, error);
         progress.upTo = null;
       } finally {
         progress.offeredAt = performance.now();
@@ -173,6 +178,6 @@ export class Copying {
   }
 }
 
-function keyOf(mailbox: string, { node, role }: Receiver): string {
+function progressKey(mailbox: string, { node, role }: Receiver): string {
   return `${mailbox} ${node} ${role}`;
 }

@@ -1,4 +1,4 @@
-/** A connection to the archive, and its schema. The file is plain SQLite, and only this module knows the driver. */
+/** A connection to the archive, and its schema. The file is plain SQLite, and only this module and the backup load the driver. */
 import { readFileSync } from 'node:fs';
 import { createRequire } from 'node:module';
 import type Libsql from 'libsql';
@@ -77,6 +77,10 @@ function loadDriver(): typeof Libsql {
   } finally {
     report.getReport = getReport;
   }
+}
+
+export function isDamage(error: unknown): boolean {
+  return /^SQLITE_(CORRUPT|NOTADB)/.test((error as NodeJS.ErrnoException).code ?? '');
 }
 
 export class Database {

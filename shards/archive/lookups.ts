@@ -66,7 +66,7 @@ export function contentOf(
     : null;
 }
 
-/** This may take long. */
+/** Reads whole payloads, so call it only in the archive's thread. */
 export function partsOf(db: Database, seq: number): Uint8Array[] {
   return db.all<[Uint8Array]>('SELECT frame FROM parts WHERE seq = ?', [seq]).flat();
 }

@@ -36,8 +36,8 @@ export class Retention {
   readonly #recordOf: RecordOf;
   readonly #losses: LossLog;
   readonly #removals = new Semaphore(1);
-  /** The parents that needed their children since the last sweep. The open tasks of the cluster bound them. */
-  readonly #openParents = new Set<string>();
+  /** Parents that are open, may be retried or did not answer. Each sweep clears the set. */
+  readonly #keepingParents = new Set<string>();
   #sweepAt = 0;
   #lastTombstone = 0;
 
@@ -50,10 +50,6 @@ export class Retention {
       archive,
       'the archive is full, so finished tasks were deleted before archiveAge: raise archiveSize, or free disk space',
     );
-  }
-
-  get archiveSize(): number {
-    return this.#settings.archiveSize;
   }
 
   get #used(): number {
@@ -90,7 +86,7 @@ export class Retention {
 
   async #evict(bytes: number): Promise<void> {
     while (this.#used + bytes > this.limit) {
-      const surplus = bytes <= this.limit && (await this.#archive.run('surplus', [...this.#openParents]));
+      const surplus = bytes <= this.limit && (await this.#archive.run('surplus', [...this.#keepingParents]));
       if (!surplus) throw new FlowbusError('JOURNAL_FULL', 'The archive of finished tasks is full.');
       const { mailbox, isSpare, worth } = surplus;
       const tasks = this.#batchOf(surplus.tasks, this.#used + bytes - this.limit);
@@ -122,39 +118,40 @@ export class Retention {
     if (isDue) {
       this.#sweepAt = clock + Math.min(LONGEST_PAUSE, this.#settings.archiveAge / 4);
       this.#lastTombstone = tombstone;
-      this.#openParents.clear();
+      this.#keepingParents.clear();
     }
+    if (!isFirst) return;
     // The limit shrinks while the journals or other programs fill the disk.
-    const isTooLarge =
-      isFirst && this.#settings.archiveSize > 0 && this.#fileSize > this.limit + this.batchSize;
-    if (isFirst && (isDue || isTooLarge)) this.#removals.run(() => this.#sweep()).catch(ignoreRefusal);
+    const isTooLarge = this.#settings.archiveSize > 0 && this.#fileSize > this.limit + this.batchSize;
+    if (isDue || isTooLarge) this.#removals.run(() => this.#sweep()).catch(ignoreRefusal);
   }
 
   async #sweep(): Promise<void> {
     const endedBy = this.#exchange.wall.ago(this.#settings.archiveAge);
     for (;;) {
-      const tasks = await this.#archive.run('expired', endedBy, [...this.#openParents]);
+      const tasks = await this.#archive.run('expired', endedBy, [...this.#keepingParents]);
       if (tasks.length === 0) break;
       await this.#remove(this.#batchOf(tasks), endedBy);
     }
+    await this.#archive.run('forgetRemoved', endedBy);
     await this.#evict(0).catch(ignoreRefusal);
-    while (await this.#archive.run('tidy'));
+    while (await this.#archive.run('vacuum'));
   }
 
   /** The first candidates, of about `bytes`. At least one. */
   #batchOf(candidates: readonly Candidate[], bytes = Number.POSITIVE_INFINITY): Candidate[] {
     let left = Math.min(bytes, this.batchSize);
     let count = 0;
-    do left -= candidates[count++][2];
+    do left -= candidates[count++].size;
     while (left > 0 && count < candidates.length);
     return candidates.slice(0, count);
   }
 
   /** Removes those that no parent needs, and resolves with their number. */
   async #remove(chosen: readonly Candidate[], endedBy?: number): Promise<number> {
-    const parents = [...new Set(chosen.flatMap(([, parent]) => parent ?? []))];
+    const parents = [...new Set(chosen.flatMap(({ parent }) => parent ?? []))];
     const ask = async (parent: string): Promise<void> => {
-      if (await this.needsChildren(parent, endedBy)) this.#openParents.add(parent);
+      if (await this.needsChildren(parent, endedBy)) this.#keepingParents.add(parent);
     };
     while (parents.length > 0) {
       await Promise.all(parents.splice(0, PARENTS_AT_ONCE).map(ask));
@@ -162,7 +159,7 @@ export class Retention {
     }
     return this.#archive.run(
       'remove',
-      chosen.filter(([, parent]) => !this.#openParents.has(parent ?? '')),
+      chosen.filter(({ parent }) => !this.#keepingParents.has(parent ?? '')),
     );
   }
 

@@ -56,7 +56,7 @@ export function sizeOf({ record, messages, parts }: Row): number {
 }
 
 /** The batch has its own memory, which can move to a thread. */
-export function* pack(rows: readonly Row[]): Steps<Uint8Array> {
+export function* encodeRows(rows: readonly Row[]): Steps<Uint8Array> {
   const batch = Buffer.allocUnsafeSlow(rows.reduce((sum, row) => sum + sizeOf(row), 0));
   let at = 0;
   let pauseAt = BYTES_PER_STEP;
@@ -78,7 +78,7 @@ export function* pack(rows: readonly Row[]): Steps<Uint8Array> {
   return batch;
 }
 
-export function* unpack({ buffer, byteOffset, length }: Uint8Array): Generator<Row<Uint8Array>> {
+export function* decodeRows({ buffer, byteOffset, length }: Uint8Array): Generator<Row<Uint8Array>> {
   const batch = Buffer.from(buffer, byteOffset, length);
   for (let at = 0; at < length; ) {
     const messagesAt = at + HEADER + batch.readUInt32LE(at);

@@ -79,15 +79,9 @@ export class Shipping {
   }
 
   async answer(query: ArchiveQuery): ReturnType<AskNode> {
-    if (query.op === 'archive-offer') return this.#archive.run('consider', query);
+    if (query.op === 'archive-offer') return this.#archive.run('answerOffer', query);
     const whole = this.#assemble(query);
-    if (whole === null) return { op: 'passed' };
-    // A refusal would hold up the move of their mailbox for ever.
-    if (query.size > this.#retention.archiveSize)
-      this.#archive.warn(
-        'finished tasks from another node exceed archiveSize, and were dropped: give all nodes the same',
-      );
-    else {
+    if (whole !== null) {
       await this.#retention.makeRoom(query.size);
       await this.#archive.run('import', whole, query.size);
     }

@@ -4,20 +4,34 @@ import { deflateSync, inflateSync } from 'node:zlib';
 import type { ArchiveOffer, ArchiveWanted } from '../control/archive-query.js';
 import { atOnce } from '../queues/chores.js';
 import { Changes } from './changes.js';
-import { ANY_WORTH, Database, LOCK_WAIT, PAGE_SIZE, SCHEMA, Worth } from './database.js';
+import {
+  ANY_WORTH,
+  Database,
+  isDamage,
+  LOCK_WAIT,
+  PAGE_SIZE,
+  SCHEMA,
+  type Value,
+  Worth,
+} from './database.js';
 import { createArchive, currentArchive } from './files.js';
 import { contentOf, isDeleted, mailboxNamed, partsOf, rowOf } from './lookups.js';
-import { pack, type Row, sizeOf, unpack, type Version } from './rows.js';
+import { decodeRows, encodeRows, type Row, sizeOf, TOMBSTONES, type Version } from './rows.js';
 import { type Matches, type Search, search } from './search.js';
 
 export interface StoreSettings {
   readonly dataDir: string;
-  /** False with `fsync: never`. Otherwise a power cut could keep the journal's `gone`, and undo the commit before it. */
+  /** Flush each commit, so that a task is on disk before the journal forgets it. False with `fsync: never`. */
   readonly flushes: boolean;
 }
 
 /** A task that may be removed, unless `parent` still needs it. */
-export type Candidate = [seq: number, parent: string | null, size: number, worth: number];
+export interface Candidate {
+  readonly seq: number;
+  readonly parent: string | null;
+  readonly size: number;
+  readonly worth: number;
+}
 
 /** SQLite's write-ahead log is emptied at this size, or sooner on a small disk. */
 const MAX_LOG = 32 * 1024 * 1024;
@@ -38,7 +52,7 @@ export class Store {
 
   /** See `Changes.add`. */
   add(batch: Uint8Array): number[] {
-    return this.#write((changes) => Array.from(unpack(batch), (row) => changes.add(row)));
+    return this.#write((changes) => Array.from(decodeRows(batch), (row) => changes.add(row)));
   }
 
   markRead(seqs: readonly number[]): void {
@@ -56,37 +70,53 @@ export class Store {
     return this.#read((db) => partsOf(db, seq));
   }
 
-  // For retention.ts. The children of `openParents` are no candidates.
+  // For retention.ts. The children of `keepingParents` are no candidates.
 
-  expired(endedBy: number, openParents: readonly string[]): Candidate[] {
-    return this.#read((db) =>
-      db.all<Candidate>(
-        `SELECT seq, iif(ended > removed, parent, NULL), size, worth
+  expired(endedBy: number, keepingParents: readonly string[]): Candidate[] {
+    return this.#candidates(
+      `SELECT seq, iif(ended > removed, parent, NULL), size, worth
          FROM mailboxes m CROSS JOIN tasks INDEXED BY by_end
          WHERE mailbox = m.id AND ${ANY_WORTH} AND ended <= max(?, removed) AND ${NOT_NEEDED} LIMIT ?`,
-        [endedBy, JSON.stringify(openParents), CANDIDATES],
-      ),
+      [endedBy, JSON.stringify(keepingParents), CANDIDATES],
     );
   }
 
   /** The tasks that give way next: of a spare mailbox or else the largest, by `Worth`, and then the oldest. */
   surplus(
-    openParents: readonly string[],
+    keepingParents: readonly string[],
   ): { mailbox: string; isSpare: boolean; worth: number; tasks: Candidate[] } | null {
-    return this.#read((db) => {
-      const mailboxes = db.all<[number, string, number]>(
-        'SELECT id, name, spare FROM mailboxes ORDER BY spare DESC, bytes DESC',
+    const mailboxes = this.#open().all<[number, string, number]>(
+      'SELECT id, name, spare FROM mailboxes ORDER BY name = ?, spare DESC, bytes DESC',
+      [TOMBSTONES],
+    );
+    for (const [id, mailbox, spare] of mailboxes) {
+      const tasks = this.#candidates(
+        `SELECT seq, parent, size, worth FROM tasks WHERE mailbox = ? AND ${NOT_NEEDED} ORDER BY worth, ended LIMIT ?`,
+        [id, JSON.stringify(keepingParents), CANDIDATES],
       );
-      for (const [id, mailbox, spare] of mailboxes) {
-        const tasks = db.all<Candidate>(
-          `SELECT seq, parent, size, worth FROM tasks WHERE mailbox = ? AND ${NOT_NEEDED} ORDER BY worth, ended LIMIT ?`,
-          [id, JSON.stringify(openParents), CANDIDATES],
-        );
-        const worth = tasks[0]?.[3];
-        if (worth !== undefined)
-          return { mailbox, isSpare: spare === 1, worth, tasks: tasks.filter((task) => task[3] === worth) };
-      }
-      return null;
+      const worth = tasks[0]?.worth;
+      if (worth !== undefined)
+        return { mailbox, isSpare: spare === 1, worth, tasks: tasks.filter((task) => task.worth === worth) };
+    }
+    return null;
+  }
+
+  /** An archive that is damaged here could never make room again. */
+  #candidates(sql: string, values: readonly Value[]): Candidate[] {
+    const db = this.#open();
+    const rows = this.#replaceIfDamaged(db.path, () =>
+      db.all<[number, string | null, number, number]>(sql, values),
+    );
+    return rows.map(([seq, parent, size, worth]) => ({ seq, parent, size, worth }));
+  }
+
+  /** Forgets the mailboxes that were removed so long ago that no node has their tasks. */
+  forgetRemoved(removedBy: number): void {
+    const old = 'FROM mailboxes WHERE tasks = 0 AND removed BETWEEN 1 AND ?';
+    if (this.#open().number(`SELECT 1 ${old}`, [removedBy]) === 0) return;
+    this.#write((_, db) => {
+      db.run(`DELETE FROM cursors WHERE mailbox IN (SELECT id ${old})`, [removedBy]);
+      db.run(`DELETE ${old}`, [removedBy]);
     });
   }
 
@@ -95,18 +125,18 @@ export class Store {
     return this.#write((changes, db) => {
       // If such a mailbox comes back, its home must offer all its tasks again.
       db.run('DELETE FROM cursors WHERE mailbox IN (SELECT id FROM mailboxes WHERE spare)');
-      return tasks.filter(([seq]) => changes.remove(seq)).length;
+      return tasks.filter(({ seq }) => changes.remove(seq)).length;
     });
   }
 
   removeInputs(tasks: readonly Candidate[]): void {
     this.#write((changes) => {
-      for (const [seq] of tasks) changes.removeInput(seq);
+      for (const { seq } of tasks) changes.removeInput(seq);
     });
   }
 
   /** Gives some free pages back to the disk, and empties the log, which may still have deleted tasks. True if more can go. */
-  tidy(): boolean {
+  vacuum(): boolean {
     const db = this.#open();
     const free = db.number('PRAGMA freelist_count');
     const pages = Math.ceil(this.#maxLog / PAGE_SIZE / 4);
@@ -135,7 +165,7 @@ export class Store {
     return rows.map(([seq, address, createdAt, steps]) => ({ seq, address, createdAt, steps }));
   }
 
-  consider({ of, source, versions, upTo }: ArchiveOffer): ArchiveWanted {
+  answerOffer({ of, source, versions, upTo }: ArchiveOffer): ArchiveWanted {
     if (upTo !== undefined)
       this.#write((changes, db) =>
         db.run('REPLACE INTO cursors VALUES (?, ?, ?)', [changes.mailbox(of).id, source, upTo]),
@@ -162,12 +192,13 @@ export class Store {
     this.#read((db) => {
       for (; count < seqs.length && size < most; count++) {
         const content = contentOf(db, seqs[count]);
-        if (content === null) continue;
+        // The receiver would take a damaged record for damage to its own file.
+        if (content === null || !db.number('SELECT json_valid(?)', [content.record])) continue;
         rows.push({ ...content, messages: [content.messages], parts: partsOf(db, seqs[count]) });
         size += sizeOf(rows.at(-1)!);
       }
     });
-    return { compressed: deflateSync(atOnce(pack(rows)), { level: 1 }), count, size };
+    return { compressed: deflateSync(atOnce(encodeRows(rows)), { level: 1 }), count, size };
   }
 
   import(compressed: Uint8Array, size: number): void {
@@ -210,11 +241,10 @@ export class Store {
     try {
       return work();
     } catch (error) {
-      const { code = '', message } = error as NodeJS.ErrnoException;
-      if (!/^SQLITE_(CORRUPT|NOTADB)/.test(code) && !(error instanceof SyntaxError)) throw error;
+      if (!isDamage(error) && !(error instanceof SyntaxError)) throw error;
       const next = createArchive(this.#settings.dataDir, path);
       throw new Error(
-        `${path} is damaged (${message}), and ${next} takes its place. Its tasks are lost unless another node has them, and their ids make new tasks`,
+        `${path} is damaged (${(error as Error).message}), and ${next} takes its place. Its tasks are lost unless another node has them, and their ids make new tasks`,
       );
     }
   }

@@ -406,7 +406,12 @@ export class NodeMailboxes {
   #olderNodesMessage(): Uint8Array {
     const notDurable = [...this.#olderNodes.keys()];
     const nodes = notDurable.filter((node) => !this.#olderNodes.get(node));
-    return encodeControlMessage({ t: 'older-nodes', nodes, notDurable, isOneAway: this.#olderAway !== null });
+    return encodeControlMessage({
+      t: 'older-nodes',
+      nodes,
+      notDurable,
+      isOlderNodeAway: this.#olderAway !== null,
+    });
   }
 
   /** Tells the shards when the nodes of earlier releases have changed. */

@@ -121,7 +121,7 @@ export class Home implements MailboxOwner, Destination, MailboxKeeper {
   gauged: number[] | null = null;
   /** See `HomeRecord.isUnserved`. */
   isUnserved = false;
-  /** It had archived tasks when it was due to close. Calls reach those only through it. */
+  /** An idle mailbox stays open until this time, because its archived tasks are read through it. */
   keptUntil = 0;
   /** Null until its first large payload. */
   payloads: KeptPayloads | null = null;

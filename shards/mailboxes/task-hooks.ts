@@ -22,8 +22,8 @@ export interface HistoryHooks {
   has(home: Home): boolean;
   /** False while the copy's node may lack some of them. */
   mayHandOver(home: Home): boolean;
-  /** Deletes them on all nodes. Call this before the mailbox is shut. */
-  purge(home: Home): Promise<void>;
+  /** Deletes them on all nodes. Call this before the mailbox is shut. Resolves with false if they stay. */
+  purge(home: Home): Promise<boolean>;
 }
 
 export interface TaskHooks {

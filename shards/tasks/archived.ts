@@ -14,7 +14,7 @@ import type { WallClock } from '../runtime/wall-clock.js';
 import { headOf, type Mark } from './messages.js';
 import { Task } from './task.js';
 
-/** A task with more bytes is read in several calls. So some stay loaded, until a check finds them unused. */
+/** Tasks above this size take several calls to read, so they are cached while in use. */
 const LARGE = 64 * 1024;
 const MAX_LOADED_BYTES = 64 * 1024 * 1024;
 /** Beyond this many notes that wait for the archive, a result that was read stays unread. */
@@ -95,7 +95,7 @@ export class ArchivedTasks {
     }
     task.safe = task.record;
     task.isRead = content.isRead;
-    task.row = seq;
+    task.archiveSeq = seq;
     const bytes = content.messages.length;
     if (bytes > LARGE && this.#loadedBytes < MAX_LOADED_BYTES) {
       this.#loaded.set(seq, { task, bytes, isUsed: true });
@@ -105,12 +105,12 @@ export class ArchivedTasks {
   }
 
   /** The messages of a loaded task, after the parts of their large payloads. */
-  async framesOf({ row, kept }: Task): Promise<Uint8Array[]> {
-    return [...(await this.#archive.run('parts', row!)), ...kept.map(viewOf)];
+  async framesOf({ archiveSeq, kept }: Task): Promise<Uint8Array[]> {
+    return [...(await this.#archive.run('parts', archiveSeq!)), ...kept.map(viewOf)];
   }
 
-  markRead(row: number): void {
-    if (this.#read.length < MAX_READ_NOTES) this.#read.push(row);
+  markRead(seq: number): void {
+    if (this.#read.length < MAX_READ_NOTES) this.#read.push(seq);
   }
 
   /** Call this periodically. */

@@ -5,10 +5,10 @@
 import { FlowbusError } from '../../lib/errors.js';
 import { Semaphore } from '../../lib/queues/semaphore.js';
 import { hasEnded, type TaskRecord } from '../../lib/wire/task.js';
-import { type Copying, type CopyingParts, copyOf } from '../archive/copying.js';
+import { awaitsCopy, type Copying, type CopyingParts, copyOf } from '../archive/copying.js';
 import { LossLog } from '../archive/loss-log.js';
 import type { Retention } from '../archive/retention.js';
-import { pack, type Row, sizeOf } from '../archive/rows.js';
+import { encodeRows, type Row, sizeOf } from '../archive/rows.js';
 import { ignoreRefusal } from '../control/task-query.js';
 import { Format } from '../journal/lock.js';
 import type { MailboxWriter } from '../mailboxes/mailbox-writer.js';
@@ -43,6 +43,11 @@ interface Moving {
   readonly copy: ReturnType<typeof copyOf>;
   readonly row: Row;
   seq: number;
+}
+
+/** Call this before a row or a label is written. Throws JOURNAL_FULL. */
+export function markFormat(writer: MailboxWriter): void {
+  if (!writer.tryRaiseFormat(Format.archived)) throw new FlowbusError('JOURNAL_FULL');
 }
 
 export class Archiver {
@@ -162,13 +167,13 @@ export class Archiver {
     const { exchange, archive, retention, writer } = this.#parts;
     const { chores } = exchange;
     const { batchSize, limit } = retention;
-    if (!writer.tryRaiseFormat(Format.archived)) throw new FlowbusError('JOURNAL_FULL');
+    markFormat(writer);
     const batch = await chores.run('archiving tasks', this.#choose(batchSize, limit / 2));
     if (batch.length === 0) return false;
-    const packed = await chores.run('archiving tasks', pack(batch.map(({ row }) => row)));
-    const isFull = packed.length >= batchSize;
-    await retention.makeRoom(packed.length);
-    for (const [i, seq] of (await archive.run('add', packed)).entries()) batch[i].seq = seq;
+    const encoded = await chores.run('archiving tasks', encodeRows(batch.map(({ row }) => row)));
+    const isFull = encoded.length >= batchSize;
+    await retention.makeRoom(encoded.length);
+    for (const [i, seq] of (await archive.run('add', encoded)).entries()) batch[i].seq = seq;
     this.#hasFailed = false;
     const silent = await this.#sendToCopies(batch);
     const finish = (some: Moving[]): void => {
@@ -189,7 +194,7 @@ export class Archiver {
       const copy = copyOf(home);
       // Such a task is added again when it has ended.
       if (task.writes.length > 0 || !hasEnded(record.state)) this.#ready.delete(task);
-      else if (copy === undefined || home.isHandedOver || task.openCalls > 0) this.#delay(task);
+      else if (awaitsCopy(home) || home.isHandedOver || task.openCalls > 0) this.#delay(task);
       else {
         const row = rowOfTask(task);
         const size = sizeOf(row);
@@ -209,27 +214,23 @@ export class Archiver {
   /** Resolves with the nodes that have not answered. */
   async #sendToCopies(batch: readonly Moving[]): Promise<Set<string>> {
     const nodes = new Set<string>();
+    const silent = new Set<string>();
     for (const { copy } of batch) if (copy) nodes.add(copy.node);
     const send = async (node: string): Promise<void> => {
       const own = batch.filter(({ copy }) => copy?.node === node);
       const homes = new Set(own.map(({ task }) => task.home));
-      if (
-        await this.#parts.copying.sendNew(
-          node,
-          homes,
-          own.map(({ seq }) => seq),
-        )
-      )
-        nodes.delete(node);
+      const seqs = own.map(({ seq }) => seq);
+      if (!(await this.#parts.copying.sendNew(node, homes, seqs))) silent.add(node);
     };
     await Promise.all([...nodes].map(send));
-    return nodes;
+    return silent;
   }
 
   #finish({ task, record, copy, row, seq }: Moving, silent: ReadonlySet<string>): void {
     if (task.isGone || task.record !== record || task.writes.length > 0) return;
     const current = copyOf(task.home);
-    const isCopied = current === null || (copy && current?.role === copy.role && !silent.has(copy.node));
+    const isCopied =
+      task.home.replica === null || (copy && current?.role === copy.role && !silent.has(copy.node));
     if (!isCopied) {
       this.#delay(task);
       return;

@@ -16,7 +16,7 @@ import type { Exchange } from '../routing/exchange.js';
 import { BUS_NAME } from '../routing/sender-ids.js';
 import { C } from '../telemetry/counters.js';
 import type { ArchivedTasks } from './archived.js';
-import type { Archiver } from './archiver.js';
+import { type Archiver, markFormat } from './archiver.js';
 import type { Finished } from './finished.js';
 import { type Head, isRunning, type TaskEvent, transition } from './life.js';
 import { headOf, type Input, inputOf, jsonBody, type Mark, type TaskFrames } from './messages.js';
@@ -128,8 +128,7 @@ export class Book {
     const frame = this.#library.frames.job(head, input);
     this.#checkJob(head, frame);
     if (this.#returning.has(head.task.address)) throw new FlowbusError('MAILBOX_UNAVAILABLE');
-    if (head.task.labels && !this.#library.writer.tryRaiseFormat(Format.archived))
-      throw new FlowbusError('JOURNAL_FULL');
+    if (head.task.labels) markFormat(this.#library.writer);
     const task = new Task(this.home, head);
     this.byAddress.set(head.task.address, task);
     this.#store(task, head, frame, input.deadline);
@@ -253,8 +252,8 @@ export class Book {
 
   /** Notes that the asker has the result. If the note cannot be stored, the task counts as unread after a restart. */
   markRead(task: Task): void {
-    if (task.row !== null) {
-      if (!task.isRead) this.#library.history.archived.markRead(task.row);
+    if (task.archiveSeq !== null) {
+      if (!task.isRead) this.#library.history.archived.markRead(task.archiveSeq);
       return;
     }
     this.#library.finished.hold(task);

@@ -1,23 +1,23 @@
-/** Joins the tasks in memory with those in the archive: for lists, for deletions, and after a restart. */
+/** Puts the parts of the archive together for one shard, and joins its tasks with those in memory. */
 import { FlowbusError } from '../../lib/errors.js';
-import { hasEnded, mailboxOfTask, type TaskDeletion, type TaskPage } from '../../lib/wire/task.js';
-import { Copying, type CopyingParts, copyOf } from '../archive/copying.js';
-import { allAt, isDeleted, rowOf } from '../archive/lookups.js';
+import type { TaskPage } from '../../lib/wire/task.js';
+import { Copying, type CopyingParts } from '../archive/copying.js';
+import { isDeleted, rowOf } from '../archive/lookups.js';
 import { Retention, type RetentionSettings } from '../archive/retention.js';
-import { ALL_TASKS, pack, TOMBSTONES, tombstoneOf, type Version } from '../archive/rows.js';
+import { TOMBSTONES } from '../archive/rows.js';
 import { type AskNode, Shipping } from '../archive/shipping.js';
 import type { ArchiveQuery } from '../control/archive-query.js';
-import type { TaskDeleteQuery, TaskListQuery } from '../control/task-query.js';
+import type { TaskListQuery } from '../control/task-query.js';
 import { ignoreRefusal } from '../control/task-query.js';
-import { Format } from '../journal/lock.js';
 import type { Home } from '../mailboxes/home.js';
 import type { MailboxWriter } from '../mailboxes/mailbox-writer.js';
 import type { HistoryHooks } from '../mailboxes/task-hooks.js';
-import { atOnce, type Steps } from '../queues/chores.js';
+import type { Steps } from '../queues/chores.js';
 import { C } from '../telemetry/counters.js';
 import { ArchivedTasks } from './archived.js';
-import { Archiver } from './archiver.js';
+import { Archiver, markFormat } from './archiver.js';
 import type { Book } from './book.js';
+import { Deletions } from './deletions.js';
 import { type Forward, recordOf } from './forward.js';
 import { pageOfShard, searchOf, withArchived } from './lists.js';
 import type { Task } from './task.js';
@@ -43,6 +43,7 @@ const PAUSE_PER_MAILBOX = 1;
 export class TaskHistory implements HistoryHooks {
   readonly archiver: Archiver;
   readonly archived: ArchivedTasks;
+  readonly deletions: Deletions;
   /** On the first shard: the archived tasks of the mailboxes that live on this node. */
   count = 0;
   readonly #parts: HistoryParts;
@@ -63,6 +64,7 @@ export class TaskHistory implements HistoryHooks {
     this.#shipping = new Shipping(archive, this.#retention, askNode);
     this.#copying = new Copying(parts, this.#shipping);
     this.archived = new ArchivedTasks(archive, exchange.wall, settings.taskAge);
+    this.deletions = new Deletions({ ...parts, retention: this.#retention, shipping: this.#shipping });
     this.archiver = new Archiver({
       ...parts,
       retention: this.#retention,
@@ -75,7 +77,7 @@ export class TaskHistory implements HistoryHooks {
 
   /** Answers another node. */
   answer(query: ArchiveQuery): ReturnType<AskNode> {
-    this.#markFormat();
+    markFormat(this.#parts.writer);
     return this.#shipping.answer(query);
   }
 
@@ -130,53 +132,6 @@ export class TaskHistory implements HistoryHooks {
     for (const book of this.#books.values()) if (!book.home.isRestoring) yield book;
   }
 
-  async delete(book: Book, { mailbox, tasks }: TaskDeleteQuery): Promise<TaskDeletion> {
-    const versions: Version[] = [];
-    let kept = 0;
-    const decide = async ({ address, createdAt }: (typeof tasks)[number]): Promise<void> => {
-      const record = book.byAddress.get(address)?.record;
-      const rows = this.#parts.archive
-        .read(allAt, address)
-        ?.filter((row) => row.createdAt !== record?.createdAt);
-      for (const one of [record ?? [], rows ?? []].flat()) {
-        if ((createdAt ?? one.createdAt) !== one.createdAt) continue;
-        if (
-          one.endedAt === null ||
-          (one.parent !== null && (await this.#retention.needsChildren(one.parent)))
-        )
-          kept++;
-        else versions.push(one);
-      }
-    };
-    await Promise.all(tasks.filter(({ address }) => mailboxOfTask(address) === mailbox).map(decide));
-    if (versions.length === 0) return { deleted: 0, kept };
-    const copy = copyOf(book.home);
-    if (copy === undefined) throw new FlowbusError('MAILBOX_UNAVAILABLE');
-    const seqs = await this.#addTombstones(versions);
-    for (const { address, createdAt, steps } of versions) {
-      const task = book.byAddress.get(address);
-      const isSame = task?.safe?.createdAt === createdAt && task.safe.steps === steps;
-      if (isSame && hasEnded(task.record.state)) book.drop(task);
-    }
-    this.#parts.exchange.turn.unsettle();
-    if (copy !== null)
-      await this.#shipping.send(copy.node, seqs).catch((cause: unknown) => {
-        const text = `The tasks are deleted, but not yet on their copy. Node ${copy.node} deletes them as soon as it can.`;
-        throw new FlowbusError('MAILBOX_UNAVAILABLE', text, { cause });
-      });
-    return { deleted: versions.length, kept };
-  }
-
-  #addTombstones(versions: readonly Version[]): Promise<number[]> {
-    const { exchange, archive } = this.#parts;
-    this.#markFormat();
-    return archive.run('add', atOnce(pack(versions.map((one) => tombstoneOf(one, exchange.wall.now())))));
-  }
-
-  #markFormat(): void {
-    if (!this.#parts.writer.tryRaiseFormat(Format.archived)) throw new FlowbusError('JOURNAL_FULL');
-  }
-
   // Calls from the mailboxes.
 
   has({ notice }: Home): boolean {
@@ -187,13 +142,12 @@ export class TaskHistory implements HistoryHooks {
     return this.#copying.isCopied(home);
   }
 
-  async purge(home: Home): Promise<void> {
-    const createdAt = this.#parts.exchange.wall.now();
+  async purge(home: Home): Promise<boolean> {
+    const hasRows = this.has(home);
     // A batch may be on its way to the archive.
-    if (this.has(home) || (this.archiver.isOn && this.#books.has(home)))
-      await this.#addTombstones([{ address: ALL_TASKS + home.notice.name, createdAt, steps: 0 }]).catch(
-        ignoreRefusal,
-      );
+    const mayGetRows = this.archiver.isOn && this.#books.has(home);
+    const hasWorked = (hasRows || mayGetRows) && (await this.deletions.deleteAll(home.notice.name));
+    return hasWorked || !hasRows;
   }
 
   /** Call this periodically. */

@@ -88,7 +88,7 @@ function matches(record: TaskRecord, filter: TaskFilter): boolean {
   );
 }
 
-/** Gives `SearchedMailbox.involved` for each mailbox. */
+/** For each mailbox: the reader's name, if it may read only the errors of tasks that it submitted or worked on. */
 function involvementOf({ reader }: TaskListQuery): (mailbox: string) => string | undefined {
   const sources = sourcesOf(reader);
   return (mailbox) =>

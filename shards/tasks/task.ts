@@ -78,7 +78,7 @@ export class Task implements HeapItem {
   /** Its home still tells other homes of its end. A restart repeats that only for the tasks in memory. */
   openCalls = 0;
   /** Set if it was loaded from this row of the archive. It is then in no book, and takes no step. */
-  row: number | null = null;
+  archiveSeq: number | null = null;
   heapAt = -1;
 
   constructor(home: Home, head: Head) {

@@ -9,7 +9,7 @@
  *   settling.ts  keeps a task and its job in step; early-begin.ts begins a task with its delivery
  *   waking.ts    holds the job of a suspended task back, and wakes it
  *   finished.ts  says which finished tasks give way, with parents.ts for subtasks and asker-shares.ts for `stored`
- *   history.ts   joins them with the archive: archiver.ts moves them there, and archived.ts loads them
+ *   history.ts   joins them with the archive: archiver.ts moves them there, archived.ts loads them, deletions.ts deletes them
  *
  * The door of a client is connections/task-calls.ts.
  */
@@ -205,7 +205,7 @@ export class Tasks implements TaskHooks, Library {
     const { caller } = query;
     const { home } = book;
     const retried = retriedBy(book, caller, call);
-    if (retried?.row != null) {
+    if (retried?.archiveSeq != null) {
       replyWith(
         book.bringBack(retried).then(() => answerOf(this.#answer.bind(this), query)),
         reply,
@@ -235,7 +235,7 @@ export class Tasks implements TaskHooks, Library {
   }
 
   delete(query: TaskDeleteQuery): Promise<TaskDeletion> {
-    return this.history.delete(this.#servedBook(query.mailbox), query);
+    return this.history.deletions.delete(this.#servedBook(query.mailbox), query);
   }
 
   doneIn(home: Home): CapabilityUsage['done'] {
@@ -430,7 +430,9 @@ export class Tasks implements TaskHooks, Library {
   #finish(book: Book, task: Task): void {
     const { state } = task.record;
     const { archiver } = this.history;
-    const keepsInput = state === 'done' && archiver.isWorking;
+    // While the archive fails, inputs must not crowd results out of the memory.
+    const keepsInput =
+      state === 'done' && (archiver.isWorking || (archiver.isOn && book.roomOf(task) === 'ample'));
     if (removeJob(book, task, keepsInput) && state === 'done') this.exchange.counters[C.mailboxAcks]++;
     void this.#subtasks.endChildren(task);
     task.reported = null;

@@ -2,7 +2,7 @@
 import type { TaskRecord } from '../../../../lib/wire/task.js';
 import { Archive } from '../../../../shards/archive/archive.js';
 import { Retention } from '../../../../shards/archive/retention.js';
-import { pack, type Row } from '../../../../shards/archive/rows.js';
+import { encodeRows, type Row } from '../../../../shards/archive/rows.js';
 import { carryOut, Store } from '../../../../shards/archive/store.js';
 import { atOnce, Chores } from '../../../../shards/queues/chores.js';
 import type { Exchange } from '../../../../shards/routing/exchange.js';
@@ -65,7 +65,7 @@ export class Disk {
   }
 
   async add(...rows: Row[]): Promise<number[]> {
-    const batch = atOnce(pack(rows));
+    const batch = atOnce(encodeRows(rows));
     await this.retention.makeRoom(batch.length);
     return this.archive.run('add', batch);
   }

@@ -55,6 +55,15 @@ describe('archived tasks on their way to another node', () => {
     }
   });
 
+  it('leave a damaged record behind, and the other archive whole', async () => {
+    const [home, copy] = [new Disk(), new Disk()];
+    await home.add(rows[0], rows[1]);
+    await copy.add(rows[2]);
+    home.archive.read((db) => db.run("UPDATE tasks SET record = '{' WHERE id = 't0'"));
+    await catchUp(home, copy);
+    assert.deepEqual(copy.ids, ['t1', 't2']);
+  });
+
   it('do not come back from a node that has missed their deletion', async () => {
     const [home, away] = [new Disk(), new Disk()];
     const record = recordOf('deleted');
