@@ -32,7 +32,7 @@ export function labelsFrom(f: Fields): Labels | undefined {
     if (!NAME.test(name))
       f.refuse('labels', 'named with a letter or digit, then up to 62 of these and "_", "-" or "."');
     if (typeof value !== 'string' || !VALUE.test(value))
-      f.refuse('labels', `texts without control characters and not empty, unlike "${name}"`);
+      f.refuse('labels', `texts: the value of "${name}" is no text, is empty or has a control character`);
   }
   const labels = Object.fromEntries(entries);
   if (exceedsLabelsLimit(labels)) f.refuse('labels', LABELS_LIMIT);

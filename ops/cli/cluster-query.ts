@@ -26,6 +26,8 @@ interface Page {
 interface Listing<P extends Page, Item> {
   /** The plural name of the items, as in "no such dead letters". */
   readonly what: string;
+  /** What to try if there are none. */
+  readonly hint?: string | undefined;
   readonly path: string;
   readonly query: URLSearchParams;
   readonly itemsOf: (page: P) => readonly Item[];
@@ -36,7 +38,7 @@ interface Listing<P extends Page, Item> {
 }
 
 export async function list<P extends Page, Item>(
-  { what, path, query, itemsOf, head, row, notes }: Listing<P, Item>,
+  { what, hint, path, query, itemsOf, head, row, notes }: Listing<P, Item>,
   options: ListOptions,
   output: Output,
 ): Promise<Exit> {
@@ -59,7 +61,7 @@ export async function list<P extends Page, Item>(
     for (const name of page.missing ?? []) missing.add(name);
     cursor = page.cursor;
   } while (cursor !== null && count < limit);
-  if (count === 0 && !json) output.notice(`flowbus: no such ${what}`);
+  if (count === 0 && !json) output.notice(`flowbus: no such ${what}${hint ? `. ${hint}` : ''}`);
   if (items.length > 0) {
     output.table(head, items.map(row));
     for (const note of notes?.(items) ?? []) output.notice(`flowbus: ${note}`);

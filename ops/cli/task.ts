@@ -218,7 +218,9 @@ function ls(given: ListOptions & { all?: boolean }, output: Output): Promise<Exi
   ];
   const query = filterQueryOf(options, ['mine', 'history']);
   const itemsOf = (page: TaskPage) => page.tasks;
-  return list({ what: 'tasks', path: TASKS, query, itemsOf, head: HEAD, row }, options, output);
+  const isRecent = ['history', 'since', 'until', 'parent'].every((name) => !query.has(name));
+  const hint = isRecent ? 'Add --history to search older ones' : undefined;
+  return list({ what: 'tasks', hint, path: TASKS, query, itemsOf, head: HEAD, row }, options, output);
 }
 
 export function addTask(program: Command, output: Output, done: (exit: Exit) => void): void {

@@ -13,7 +13,7 @@ import { describe, FlowbusError } from '../../lib/errors.js';
 import type { NodeLog } from '../../lib/telemetry/log.js';
 import type { Steps } from '../queues/chores.js';
 import { Database } from './database.js';
-import { currentArchive } from './files.js';
+import { currentArchive, hasHadArchive } from './files.js';
 import { type ArchivedMailbox, mailboxAfter, mailboxNamed } from './lookups.js';
 import type { Store } from './store.js';
 import type { Runner } from './store-thread.js';
@@ -21,6 +21,8 @@ import type { Runner } from './store-thread.js';
 /** The log has each warning at most this often (ms). */
 const WARNING_PAUSE = 60_000;
 const MAX_WARNINGS = 64;
+const MISSING =
+  'the archive is missing from the data directory: its finished tasks are lost unless another node or a backup has them, and their ids make new tasks';
 
 interface Opened {
   readonly dataDir: string;
@@ -39,6 +41,7 @@ export class Archive {
   open(opened: Opened): void {
     this.#opened = opened;
     this.findFile();
+    if (this.#reader === null && hasHadArchive(opened.dataDir)) this.warn(MISSING);
   }
 
   close(): void {
@@ -65,8 +68,9 @@ export class Archive {
     if (this.#opened === null) return;
     try {
       const path = currentArchive(this.#opened.dataDir);
-      if (path === null || path === this.#reader?.path) return;
-      this.#reader = new Database(path);
+      if (path === null ? this.#reader === null : this.#reader?.isAt(path)) return;
+      if (path === null || path === this.#reader?.path) this.warn(MISSING);
+      this.#reader = path === null ? null : new Database(path);
       this.#hasSchema = false;
     } catch (error) {
       this.#unreadable(error);

@@ -1,18 +1,19 @@
 /** Adds and removes the rows of tasks within one transaction, and keeps the tables that sum them up in step. */
 import { secretOf } from '../../lib/wire/stand-in.js';
-import { mailboxOfTask, type TaskRecord } from '../../lib/wire/task.js';
+import { mailboxOfTask, type TaskRecord, type TaskState } from '../../lib/wire/task.js';
 import { markOf } from '../../lib/wire/task-mark.js';
+import { crc32 } from '../journal/records.js';
 import { claimOf } from '../mailboxes/kept-payloads.js';
 import { inPartsOf, placeOfPart } from '../mailboxes/part-frames.js';
-import { type Database, PERIOD, Worth } from './database.js';
-import { contentOf, isDeleted, mailboxNamed, partsOf, rowOf } from './lookups.js';
+import { asBytes, type Database, PERIOD, Worth } from './database.js';
+import { contentOf, isDeleted, mailboxNamed, partsOf, RECORD, recordIn, rowOf } from './lookups.js';
 import { ALL_TASKS, framesIn, keyOf, type Row, TOMBSTONES, tagsOf, viewOf } from './rows.js';
 
 /** About the bytes of a row's other columns and of its index entries. */
 const ROW_OVERHEAD = 400;
 /** An input is large above this share of its row. */
 const LARGE_INPUT = 3 / 4;
-const INSERT = `INSERT INTO tasks VALUES (${Array(18).fill('?')})`;
+const INSERT = `INSERT INTO tasks VALUES (${Array(19).fill('?')})`;
 
 interface MailboxChange {
   readonly id: number;
@@ -66,19 +67,20 @@ export class Changes {
     if (to === TOMBSTONES) this.#applyTombstone(record);
     const seq = ++this.#lastSeq;
     const size = ROW_OVERHEAD + row.record.length + row.messages.length + row.parts.length;
+    const owner = parent === null ? asker : '';
     const words = error?.message.toLowerCase() ?? null;
     const messages = row.messages.length > 0 ? row.messages : null;
     // biome-ignore format: the lines follow those of the schema
     db.run(INSERT, [
       seq, mailbox.id, keyOf(address),
       address, createdAt, endedAt, steps, state, worthOf(row, record, size), id, asker,
-      ownerOf(record), worker, parent, words, size, row.record, messages,
+      owner, worker, parent, words, size, row.record, crc32(Buffer.from(row.record)), messages,
     ]);
     for (const tag of tagsOf(record))
       db.run('INSERT INTO tags VALUES (?, ?, ?, ?)', [mailbox.id, tag, createdAt, seq]);
     if (row.parts.length > 0) this.#addParts(seq, row);
     mailbox.last = seq;
-    this.#count(record, size, 1);
+    this.#count(record, owner, size, 1);
     return seq;
   }
 
@@ -119,27 +121,39 @@ export class Changes {
   /** Returns false if another shard has removed the row already. */
   remove(seq: number): boolean {
     const db = this.#db;
-    const row = db.get<[string, number]>('SELECT record, size FROM tasks WHERE seq = ?', [seq]);
-    if (row === undefined) return false;
-    const record: TaskRecord = JSON.parse(row[0]);
+    const row = db.get<[Buffer, number, number, number, number, Buffer, Buffer, Buffer]>(
+      `SELECT ${RECORD}, created, ended, size, ${['name', 'owner', 'state'].map(asBytes)}
+       FROM tasks CROSS JOIN mailboxes m WHERE seq = ? AND m.id = mailbox`,
+      [seq],
+    );
     db.run('DELETE FROM tasks WHERE seq = ?', [seq]);
+    if (row === undefined) return false;
+    const [bytes, checksum, createdAt, endedAt, size, ...texts] = row;
+    const [to, owner, state] = texts.map(String);
+    const record = recordIn(bytes, checksum);
+    const { id } = this.mailbox(to);
     db.run('DELETE FROM parts WHERE seq = ?', [seq]);
-    for (const tag of tagsOf(record))
-      db.run('DELETE FROM tags WHERE (mailbox, tag, created, seq) = (?, ?, ?, ?)', [
-        this.mailbox(record.to).id,
-        tag,
-        record.createdAt,
-        seq,
-      ]);
-    this.#count(record, row[1], -1);
+    if (record === null) db.run('DELETE FROM tags WHERE mailbox = ? AND seq = ?', [id, seq]);
+    else
+      for (const tag of tagsOf(JSON.parse(record)))
+        db.run('DELETE FROM tags WHERE (mailbox, tag, created, seq) = (?, ?, ?, ?)', [
+          id,
+          tag,
+          createdAt,
+          seq,
+        ]);
+    this.#count({ to, createdAt, endedAt, state: state as TaskState }, owner, size, -1);
     return true;
   }
 
   /** For a task with a `largeInput`. It gets a new row. */
   removeInput(seq: number): void {
     const content = contentOf(this.#db, seq);
-    if (content === null) return;
-    const [input] = framesIn(content.messages);
+    const [input] = content ? framesIn(content.messages) : [];
+    if (content === null || input === undefined) {
+      this.remove(seq);
+      return;
+    }
     const secret = secretOf(inPartsOf(input)?.address ?? '');
     this.#db.run('DELETE FROM parts WHERE seq = ? AND secret = ?', [seq, secret]);
     const parts = Buffer.concat(partsOf(this.#db, seq));
@@ -147,11 +161,16 @@ export class Changes {
     this.add({ ...content, messages: content.messages.subarray(input.end), parts });
   }
 
-  #count(record: TaskRecord, size: number, change: 1 | -1): void {
+  #count(
+    record: Pick<TaskRecord, 'to' | 'createdAt' | 'endedAt' | 'state'>,
+    owner: string,
+    size: number,
+    change: 1 | -1,
+  ): void {
     const mailbox = this.mailbox(record.to);
     mailbox.tasks += change;
     mailbox.bytes += change * size;
-    const key = [mailbox.id, Math.floor(record.endedAt! / PERIOD), ownerOf(record), record.state] as const;
+    const key = [mailbox.id, Math.floor(record.endedAt! / PERIOD), owner, record.state] as const;
     const name = key.join(' ');
     const tally = this.#tallies.get(name) ?? { key, tasks: 0, first: record.createdAt };
     this.#tallies.set(name, tally);
@@ -195,8 +214,4 @@ function worthOf({ isRead, messages }: Row<Uint8Array>, { state }: TaskRecord, s
   const isLarge = first !== undefined && (inPartsOf(first)?.length ?? first.end) > size * LARGE_INPUT;
   const mark = isLarge ? markOf<{ kind?: string }>(messages, 0, first.end) : null;
   return mark !== null && mark.kind === undefined ? Worth.largeInput : Worth.unread;
-}
-
-function ownerOf({ parent, asker }: TaskRecord): string {
-  return parent === null ? asker : '';
 }

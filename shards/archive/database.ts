@@ -1,5 +1,5 @@
 /** A connection to the archive, and its schema. The file is plain SQLite, and only this module and the backup load the driver. */
-import { readFileSync } from 'node:fs';
+import { readFileSync, statSync } from 'node:fs';
 import { createRequire } from 'node:module';
 import type Libsql from 'libsql';
 
@@ -34,6 +34,7 @@ export const SCHEMA = `
     worker TEXT, parent TEXT,
     error TEXT,            -- in lower case
     size INT, record TEXT,
+    checksum INT,          -- of the record. SQLite has none, and each frame has its own
     messages BLOB          -- the frames of its input and steps, as the mailbox had them
   );
   CREATE INDEX by_key ON tasks (mailbox, key);
@@ -79,23 +80,39 @@ function loadDriver(): typeof Libsql {
   }
 }
 
+/** Select every text and blob with this. The driver aborts the process on a damaged text that is no valid UTF-8. */
+export function asBytes(column: string): string {
+  return `CAST(${column} AS BLOB)`;
+}
+
 export function isDamage(error: unknown): boolean {
   return /^SQLITE_(CORRUPT|NOTADB)/.test((error as NodeJS.ErrnoException).code ?? '');
 }
 
 export class Database {
   readonly path: string;
+  readonly #inode: number;
   readonly #connection: Libsql.Database;
   readonly #statements = new Map<string, Libsql.Statement>();
 
   constructor(path: string) {
     const Connection = loadDriver();
     this.path = path;
+    this.#inode = statSync(path).ino;
     this.#connection = new Connection(path, { timeout: LOCK_WAIT });
+  }
+
+  /** False if somebody has removed its file, even if a new one has the name. */
+  isAt(path: string): boolean {
+    return path === this.path && statSync(path).ino === this.#inode;
   }
 
   get hasSchema(): boolean {
     return this.number('PRAGMA user_version') > 0;
+  }
+
+  get isInTransaction(): boolean {
+    return this.#connection.inTransaction;
   }
 
   exec(sql: string): void {
@@ -132,7 +149,7 @@ export class Database {
       return result;
     } catch (error) {
       // After some errors SQLite has rolled back by itself.
-      if (this.#connection.inTransaction) this.exec('ROLLBACK');
+      if (this.isInTransaction) this.exec('ROLLBACK');
       throw error;
     }
   }

@@ -4,6 +4,8 @@ import { join } from 'node:path';
 import { flushDirectory } from '../journal/directory.js';
 
 const FOLDER = 'archive';
+/** This empty file outlasts the loss of the folder. */
+const MARKER = 'has-archive';
 const NAME = /(?:^|[\\/])tasks-(\d+)\.db$/;
 
 function numberOf(path: string): number {
@@ -21,6 +23,10 @@ export function currentArchive(dataDir: string): string | null {
   return highest === 0 ? null : pathOf(dataDir, highest);
 }
 
+export function hasHadArchive(dataDir: string): boolean {
+  return existsSync(join(dataDir, MARKER));
+}
+
 /** Creates the first file, or the successor of `damaged`. Only the latest damaged file stays. Shards may race here. */
 export function createArchive(dataDir: string, damaged = ''): string {
   const number = numberOf(damaged) + 1;
@@ -34,6 +40,7 @@ export function createArchive(dataDir: string, damaged = ''): string {
   }
   for (const suffix of ['', '-wal', '-shm']) rmSync(pathOf(dataDir, number - 2) + suffix, { force: true });
   flushDirectory(join(dataDir, FOLDER));
+  closeSync(openSync(join(dataDir, MARKER), 'a', 0o600));
   flushDirectory(dataDir);
   return path;
 }

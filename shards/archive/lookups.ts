@@ -1,9 +1,11 @@
 /** Reads of the archive that follow an index to a few rows. They are short enough for a shard's turn. */
+
 import { mailboxOfTask } from '../../lib/wire/task.js';
 import type { Part } from '../control/payload-query.js';
-import { dataOfPart } from '../mailboxes/part-frames.js';
-import { type Database, PAGE_SIZE, Worth } from './database.js';
-import { keyOf, TOMBSTONES, type Version } from './rows.js';
+import { crc32 } from '../journal/records.js';
+import { dataOfPart, isIntactPart } from '../mailboxes/part-frames.js';
+import { asBytes, type Database, PAGE_SIZE, Worth } from './database.js';
+import { keyOf, type Row, TOMBSTONES, type Version } from './rows.js';
 
 /** `seq` names the row in this archive. */
 export interface Found extends Version {
@@ -48,40 +50,54 @@ export function allAt(db: Database, address: string): (Found & { parent: string 
   for (let one = newestAt(db, mailbox, address); one; one = newestAt(db, mailbox, address, one.createdAt - 1))
     all.push({
       ...one,
-      parent: db.get<[string]>('SELECT parent FROM tasks WHERE seq = ?', [one.seq])?.[0] ?? null,
+      parent:
+        db.get(`SELECT ${asBytes('parent')} FROM tasks WHERE seq = ?`, [one.seq])?.[0]?.toString() ?? null,
     });
   return all;
 }
 
-export function contentOf(
-  db: Database,
-  seq: number,
-): { record: string; isRead: boolean; messages: Uint8Array } | null {
-  const row = db.get<[string, number, Uint8Array | null]>(
-    'SELECT record, worth, messages FROM tasks WHERE seq = ?',
+export const RECORD = `${asBytes('record')}, checksum`;
+
+/** The JSON in the columns `RECORD`. Null if it is damaged. */
+export function recordIn(bytes: Buffer, checksum: number): string | null {
+  return crc32(bytes) === checksum ? bytes.toString() : null;
+}
+
+/** Null if the row is gone, or its record is damaged. */
+export function contentOf(db: Database, seq: number): Omit<Row<Uint8Array>, 'parts'> | null {
+  const row = db.get<[Buffer, number, number, Buffer | null]>(
+    `SELECT ${RECORD}, worth, ${asBytes('messages')} FROM tasks WHERE seq = ?`,
     [seq],
   );
-  return row
-    ? { record: row[0], isRead: row[1] === Worth.read, messages: row[2] ?? new Uint8Array(0) }
-    : null;
+  const record = row && recordIn(row[0], row[1]);
+  return record ? { record, isRead: row[2] === Worth.read, messages: row[3] ?? new Uint8Array(0) } : null;
+}
+
+export function idOfArchive(db: Database): string {
+  return String(db.get(`SELECT ${asBytes('id')} FROM archive`)![0]);
 }
 
 /** Reads whole payloads, so call it only in the archive's thread. */
 export function partsOf(db: Database, seq: number): Uint8Array[] {
-  return db.all<[Uint8Array]>('SELECT frame FROM parts WHERE seq = ?', [seq]).flat();
+  return db
+    .all<[Uint8Array]>(`SELECT ${asBytes('frame')} FROM parts WHERE seq = ?`, [seq])
+    .flat()
+    .filter(isIntactPart);
 }
 
 /** Like `KeptPayloads.read`. */
 export function readPart(db: Database, secret: string, offset: number, length: number): Part | null {
   const pieces: Uint8Array[] = [];
   for (let next = offset; ; ) {
-    const row = db.get<[number, string, Uint8Array]>(
-      'SELECT at, claim, frame FROM parts WHERE secret = ? AND at <= ? ORDER BY at DESC LIMIT 1',
+    const row = db.get<[number, Buffer, Buffer]>(
+      `SELECT at, ${asBytes('claim')}, ${asBytes('frame')} FROM parts
+       WHERE secret = ? AND at <= ? ORDER BY at DESC LIMIT 1`,
       [secret, next],
     );
     if (row === undefined) return null;
     const [at, text, bytes] = row;
-    const claim: Omit<Part, 'data'> = JSON.parse(text);
+    if (!isIntactPart(bytes)) throw new Error('a large payload is damaged');
+    const claim: Omit<Part, 'data'> = JSON.parse(text.toString());
     const end = Math.min(offset + length, claim.info.length);
     const piece = dataOfPart({ bytes, start: 0, end: bytes.length }).subarray(next - at, end - at);
     if (piece.length === 0) return null;
@@ -101,11 +117,11 @@ export interface ArchivedMailbox {
   readonly isSpare: boolean;
 }
 
-type MailboxColumns = [number, string, number, number, number, number];
-const MAILBOXES = 'SELECT id, name, tasks, last, removed, spare FROM mailboxes';
+type MailboxColumns = [number, Buffer, number, number, number, number];
+const MAILBOXES = `SELECT id, ${asBytes('name')}, tasks, last, removed, spare FROM mailboxes`;
 
 function mailboxOf([id, name, tasks, last, removedAt, spare]: MailboxColumns): ArchivedMailbox {
-  return { id, name, tasks, last, removedAt, isSpare: spare === 1 };
+  return { id, name: name.toString(), tasks, last, removedAt, isSpare: spare === 1 };
 }
 
 export function mailboxNamed(db: Database, name: string): ArchivedMailbox | null {

@@ -36,7 +36,7 @@ export function tombstoneOf({ address, createdAt, steps }: Version, endedAt: num
 }
 
 export function keyOf(address: string): number {
-  return Number.parseInt(address.slice(0, 11), 16);
+  return Number.parseInt(address.slice(0, 11), 16) || 0;
 }
 
 /** The values of a record or a filter that have an index. No label's name begins with `$`. */
@@ -94,11 +94,11 @@ export function* decodeRows({ buffer, byteOffset, length }: Uint8Array): Generat
   }
 }
 
-/** Throws if a length is damaged. */
+/** Ends early at a damaged length. */
 export function* framesIn(bytes: Uint8Array): Generator<Frame> {
   for (let start = 0; start < bytes.length; ) {
     const end = start + readU32(bytes, start + OFFSET_TOTAL);
-    if (end <= start || end > bytes.length) throw new Error('a message has a wrong length');
+    if (end <= start || end > bytes.length) return;
     yield { bytes, start, end };
     start = end;
   }

@@ -7,7 +7,7 @@ import {
   type TaskState,
 } from '../../lib/wire/task.js';
 import { ANY_WORTH, type Database, PERIOD, type Value } from './database.js';
-import { mailboxNamed, rowOf } from './lookups.js';
+import { mailboxNamed, RECORD, recordIn, rowOf } from './lookups.js';
 import { keyOf, tagsOf, type Version } from './rows.js';
 
 export type Place = Pick<TaskRecord, 'createdAt' | 'address'>;
@@ -186,12 +186,16 @@ class Selection {
       [`state IN (${states.map(() => '?')})`, ...states],
     ];
     if (last !== null) where.push(['(t.created < ? OR address > ?)', last.createdAt, last.address]);
-    const [sql, ...values] = select('record', this.#from, where);
-    const rows = this.#db.all<[string]>(`${sql} ORDER BY ${this.#created} DESC, address LIMIT ?`, [
-      ...values,
-      limit,
-    ]);
-    return rows.map(([record]) => JSON.parse(record));
+    const [sql, ...values] = select(RECORD, this.#from, where);
+    // A page that is short because of damaged records would seem to be the last.
+    for (let most = limit; ; most *= 2) {
+      const rows = this.#db.all<[Buffer, number]>(`${sql} ORDER BY ${this.#created} DESC, address LIMIT ?`, [
+        ...values,
+        most,
+      ]);
+      const records = rows.flatMap((row) => recordIn(...row) ?? []);
+      if (records.length >= limit || rows.length < most) return records.map((record) => JSON.parse(record));
+    }
   }
 
   #where(earliest = 0, latest = this.#latest): Clause[] {

@@ -2,7 +2,7 @@
 import { FlowbusError } from '../../lib/errors.js';
 import type { ArchivePiece, ArchiveQuery, ArchiveWanted } from '../control/archive-query.js';
 import type { Archive } from './archive.js';
-import type { ArchivedMailbox } from './lookups.js';
+import { type ArchivedMailbox, idOfArchive } from './lookups.js';
 import type { Retention } from './retention.js';
 
 /** Rejects with JOURNAL_FULL if the node's archive refuses, and with MAILBOX_UNAVAILABLE if the node does not answer. */
@@ -60,7 +60,7 @@ export class Shipping {
     { id, name, last }: ArchivedMailbox,
     isStillWanted: () => boolean,
   ): Promise<void> {
-    const source = this.#archive.read((db) => db.get<[string]>('SELECT id FROM archive')![0]) ?? '';
+    const source = this.#archive.read(idOfArchive) ?? '';
     const offer = { op: 'archive-offer', of: name, source, versions: [] } as const;
     const { upTo: known } = (await this.#ask(node, offer)) as ArchiveWanted;
     if (known >= last) return;

@@ -6,6 +6,7 @@ import { atOnce } from '../queues/chores.js';
 import { Changes } from './changes.js';
 import {
   ANY_WORTH,
+  asBytes,
   Database,
   isDamage,
   LOCK_WAIT,
@@ -74,7 +75,7 @@ export class Store {
 
   expired(endedBy: number, keepingParents: readonly string[]): Candidate[] {
     return this.#candidates(
-      `SELECT seq, iif(ended > removed, parent, NULL), size, worth
+      `SELECT seq, iif(ended > removed, ${asBytes('parent')}, NULL), size, worth
          FROM mailboxes m CROSS JOIN tasks INDEXED BY by_end
          WHERE mailbox = m.id AND ${ANY_WORTH} AND ended <= max(?, removed) AND ${NOT_NEEDED} LIMIT ?`,
       [endedBy, JSON.stringify(keepingParents), CANDIDATES],
@@ -85,18 +86,24 @@ export class Store {
   surplus(
     keepingParents: readonly string[],
   ): { mailbox: string; isSpare: boolean; worth: number; tasks: Candidate[] } | null {
-    const mailboxes = this.#open().all<[number, string, number]>(
-      'SELECT id, name, spare FROM mailboxes ORDER BY name = ?, spare DESC, bytes DESC',
+    const mailboxes = this.#open().all<[number, Buffer, number]>(
+      `SELECT id, ${asBytes('name')}, spare FROM mailboxes ORDER BY name = ?, spare DESC, bytes DESC`,
       [TOMBSTONES],
     );
     for (const [id, mailbox, spare] of mailboxes) {
       const tasks = this.#candidates(
-        `SELECT seq, parent, size, worth FROM tasks WHERE mailbox = ? AND ${NOT_NEEDED} ORDER BY worth, ended LIMIT ?`,
+        `SELECT seq, ${asBytes('parent')}, size, worth FROM tasks
+         WHERE mailbox = ? AND ${NOT_NEEDED} ORDER BY worth, ended LIMIT ?`,
         [id, JSON.stringify(keepingParents), CANDIDATES],
       );
       const worth = tasks[0]?.worth;
       if (worth !== undefined)
-        return { mailbox, isSpare: spare === 1, worth, tasks: tasks.filter((task) => task.worth === worth) };
+        return {
+          mailbox: mailbox.toString(),
+          isSpare: spare === 1,
+          worth,
+          tasks: tasks.filter((task) => task.worth === worth),
+        };
     }
     return null;
   }
@@ -105,9 +112,14 @@ export class Store {
   #candidates(sql: string, values: readonly Value[]): Candidate[] {
     const db = this.#open();
     const rows = this.#replaceIfDamaged(db.path, () =>
-      db.all<[number, string | null, number, number]>(sql, values),
+      db.all<[number, Buffer | null, number, number]>(sql, values),
     );
-    return rows.map(([seq, parent, size, worth]) => ({ seq, parent, size, worth }));
+    return rows.map(([seq, parent, size, worth]) => ({
+      seq,
+      parent: parent?.toString() ?? null,
+      size,
+      worth,
+    }));
   }
 
   /** Forgets the mailboxes that were removed so long ago that no node has their tasks. */
@@ -140,7 +152,7 @@ export class Store {
     const db = this.#open();
     const free = db.number('PRAGMA freelist_count');
     const pages = Math.ceil(this.#maxLog / PAGE_SIZE / 4);
-    if (free > 0) this.#write(() => db.all(`PRAGMA incremental_vacuum(${pages})`));
+    if (free > 0) this.#write(() => db.exec(`PRAGMA incremental_vacuum(${pages})`));
     emptyLog(db);
     return free > pages && db.number('PRAGMA freelist_count') < free && logSizeOf(db) === 0;
   }
@@ -156,13 +168,18 @@ export class Store {
   /** Some rows of a mailbox with `after < seq <= upTo`, newest first. */
   versions(mailbox: number, after: number, upTo: number): (Version & { seq: number })[] {
     const rows = this.#read((db) =>
-      db.all<[number, string, number, number]>(
-        `SELECT seq, address, created, steps FROM tasks INDEXED BY by_seq
+      db.all<[number, Buffer, number, number]>(
+        `SELECT seq, ${asBytes('address')}, created, steps FROM tasks INDEXED BY by_seq
          WHERE mailbox = ? AND seq > ? AND seq <= ? ORDER BY seq DESC LIMIT ?`,
         [mailbox, after, upTo, OFFERED],
       ),
     );
-    return rows.map(([seq, address, createdAt, steps]) => ({ seq, address, createdAt, steps }));
+    return rows.map(([seq, address, createdAt, steps]) => ({
+      seq,
+      address: address.toString(),
+      createdAt,
+      steps,
+    }));
   }
 
   answerOffer({ of, source, versions, upTo }: ArchiveOffer): ArchiveWanted {
@@ -192,8 +209,7 @@ export class Store {
     this.#read((db) => {
       for (; count < seqs.length && size < most; count++) {
         const content = contentOf(db, seqs[count]);
-        // The receiver would take a damaged record for damage to its own file.
-        if (content === null || !db.number('SELECT json_valid(?)', [content.record])) continue;
+        if (content === null) continue;
         rows.push({ ...content, messages: [content.messages], parts: partsOf(db, seqs[count]) });
         size += sizeOf(rows.at(-1)!);
       }
@@ -232,7 +248,7 @@ export class Store {
   #open(): Database {
     const { dataDir, flushes } = this.#settings;
     const path = currentArchive(dataDir) ?? createArchive(dataDir);
-    if (this.#current?.path !== path)
+    if (!this.#current?.isAt(path))
       this.#current = this.#replaceIfDamaged(path, () => setUp(new Database(path), flushes));
     return this.#current;
   }
@@ -241,7 +257,7 @@ export class Store {
     try {
       return work();
     } catch (error) {
-      if (!isDamage(error) && !(error instanceof SyntaxError)) throw error;
+      if (!isDamage(error)) throw error;
       const next = createArchive(this.#settings.dataDir, path);
       throw new Error(
         `${path} is damaged (${(error as Error).message}), and ${next} takes its place. Its tasks are lost unless another node has them, and their ids make new tasks`,

@@ -254,7 +254,7 @@ export const ARCHIVE_QUERIES = {
   'archive-offer': shape<Omit<ArchiveOffer, 'op'>>({
     of: text,
     source: text,
-    versions: list(shape({ address, createdAt: count, steps: count })),
+    versions: list(shape({ address: text, createdAt: count, steps: count })),
     upTo: orNothing(count),
   }),
   'archive-piece': shape<Omit<ArchivePiece, 'op'>>({

@@ -1,5 +1,6 @@
 /** The frame in which a mailbox keeps a part, and the ways to tell parts and stand-ins from other messages. */
 
+import { checksumHolds, Seeds } from '../../lib/wire/checksum.js';
 import { type Extension, endOfExtension, findExtension } from '../../lib/wire/extensions.js';
 import {
   Encoding,
@@ -20,12 +21,14 @@ export type Frame = Pick<MailboxEntry, 'bytes' | 'start' | 'end'>;
 
 /** Its value is the secret, and the offset of the part in its payload (u32). */
 const PART_EXTENSION = 130 as Extension;
+const PART_TOPIC = 'part';
+const seeds = new Seeds();
 
 export function partFrame(writer: FrameWriter, secret: string, offset: number, data: Uint8Array): Uint8Array {
   const value = Buffer.alloc(SECRET_SIZE + 4, secret);
   writeU32(value, SECRET_SIZE, offset);
   return writer.publish({
-    topic: 'part',
+    topic: PART_TOPIC,
     sender: 0,
     from: BUS_NAME,
     // The steps of tasks have this lane too, so none overtakes its parts on the way to another home.
@@ -35,6 +38,10 @@ export function partFrame(writer: FrameWriter, secret: string, offset: number, d
     assured: true,
     ignorable: { type: PART_EXTENSION, value },
   });
+}
+
+export function isIntactPart(frame: Uint8Array): boolean {
+  return checksumHolds(frame, 0, frame.length, seeds.of(BUS_NAME, PART_TOPIC));
 }
 
 /** The secret of a part's payload, and the part's offset in it. */

@@ -45,13 +45,20 @@ export class ArchivedTasks {
 
   /** The newest task with this address, if that has ended after the time `endedAfter`. No book has it. */
   find(home: Home, address: string, endedAfter = 0): Task | undefined {
-    const found = this.#archive.read(newestAt, home.notice.name, address);
-    if (found === null || found.endedAt <= endedAfter) return undefined;
-    const loaded = this.#loaded.get(found.seq);
-    if (loaded?.task.home !== home)
-      return this.#archive.read((db) => this.#load(db, home, found.seq)) ?? undefined;
-    loaded.isUsed = true;
-    return loaded.task;
+    const lookUp = (db: Database): Task | undefined => {
+      const found = newestAt(db, home.notice.name, address);
+      if (found === null || found.endedAt <= endedAfter) return undefined;
+      const loaded = this.#loaded.get(found.seq);
+      if (loaded?.task.home === home) {
+        loaded.isUsed = true;
+        return loaded.task;
+      }
+      // Most look-ups find nothing, and need no transaction. Another shard may replace the row between two reads.
+      return db.isInTransaction
+        ? this.#load(db, home, found.seq)
+        : db.transaction('DEFERRED', () => lookUp(db));
+    };
+    return this.#archive.read(lookUp) ?? undefined;
   }
 
   /** The task that an id still stands for. A parent finds all children that it may have had, however long it has waited. */
@@ -65,17 +72,17 @@ export class ArchivedTasks {
     return found !== null && found.endedAt + this.#taskAge > createdAt && (!round || steps <= found.steps);
   }
 
-  /** SQLite has no checksums, but each message has. Throws if one fails. */
-  #load(db: Database, home: Home, seq: number): Task | undefined {
+  /** Throws if the row is damaged. */
+  #load(db: Database, home: Home, seq: number): Task {
+    const damaged = (): Error => new Error(`a task of ${home.notice.name} is damaged`);
     const content = contentOf(db, seq);
-    if (content === null) return undefined;
+    if (content === null) throw damaged();
     const record: TaskRecord = JSON.parse(content.record);
     const task = new Task(home, { task: record });
     for (const { bytes, start, end } of framesIn(content.messages)) {
       const mark = markOf<Mark>(bytes, start, end);
       const from = mark?.kind === undefined ? record.asker : BUS_NAME;
-      if (mark === null || !this.#integrity.holds(from, '', bytes, start, end))
-        throw new Error(`the task ${record.address} is damaged`);
+      if (mark === null || !this.#integrity.holds(from, '', bytes, start, end)) throw damaged();
       const entry = new MailboxEntry().fill(
         0,
         0,
@@ -93,6 +100,7 @@ export class ArchivedTasks {
       else task.steps.add(entry, mark, 'ample');
       if (mark.kind === record.state) task.head = headOf(mark);
     }
+    if (task.steps.all.at(-1)?.n !== record.steps) throw damaged();
     task.safe = task.record;
     task.isRead = content.isRead;
     task.archiveSeq = seq;

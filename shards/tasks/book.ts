@@ -65,6 +65,8 @@ export class Book {
   readonly byJob = new CountedMap<number, Task>();
   /** The open reads of parents that wait for a child here. The limit on open calls bounds them. */
   readonly waits = new Set<{ readonly child: string; readonly worker: string }>();
+  /** The addresses that an admin is deleting. They take no retry meanwhile. */
+  readonly deleting = new Set<string>();
   readonly rolls = new Rolls();
   readonly clock = new WorkClock();
   /** By offset: the messages that have not entered the mailbox yet. */
@@ -92,12 +94,11 @@ export class Book {
     return this.byAddress.get(address) ?? this.#library.history.archived.find(this.home, address);
   }
 
-  /** Like `find`, but not a task whose id makes a new one by now. */
-  findById(address: string, parentCreatedAt: number | undefined): Task | undefined {
-    return (
-      this.byAddress.get(address) ??
-      this.#library.history.archived.findById(this.home, address, parentCreatedAt)
-    );
+  /** Like `find`, but not a task whose id makes a new one by now. `parentAt` is for a subtask, see `Head`. */
+  findById(address: string, parentAt: number | undefined): Task | undefined {
+    const task =
+      this.byAddress.get(address) ?? this.#library.history.archived.findById(this.home, address, parentAt);
+    return task && parentAt !== undefined && isOfEarlierParent(task, parentAt) ? undefined : task;
   }
 
   // Writing. Each method throws before it changes anything.
@@ -127,8 +128,10 @@ export class Book {
   create(head: Head, input: Input): Task {
     const frame = this.#library.frames.job(head, input);
     this.#checkJob(head, frame);
-    if (this.#returning.has(head.task.address)) throw new FlowbusError('MAILBOX_UNAVAILABLE');
+    if (this.isReturning(head.task.address)) throw new FlowbusError('MAILBOX_UNAVAILABLE');
     if (head.task.labels) markFormat(this.#library.writer);
+    const ofEarlierParent = this.byAddress.get(head.task.address);
+    if (ofEarlierParent !== undefined) this.drop(ofEarlierParent);
     const task = new Task(this.home, head);
     this.byAddress.set(head.task.address, task);
     this.#store(task, head, frame, input.deadline);
@@ -156,6 +159,7 @@ export class Book {
       last: head.last,
       round: head.round,
       parentRound: head.parentRound,
+      parentAt: head.parentAt,
       isDurable: head.isDurable,
       hasDurableParent: head.hasDurableParent,
     };
@@ -193,6 +197,7 @@ export class Book {
       task: { ...record, deadlineAt },
       round,
       parentRound: parentRound ?? head.parentRound,
+      parentAt: head.parentAt,
       hasDurableParent: head.hasDurableParent,
     };
     const { from, token, fresh } = retry;
@@ -205,6 +210,10 @@ export class Book {
     task.reported = null;
     this.#store(task, mark, frame);
     this.#store(task, next, job, input.deadline);
+  }
+
+  isReturning(address: string): boolean {
+    return this.#returning.has(address);
   }
 
   /** Writes the messages of an archived task back, so that it can run again. Rejects like the write of a job. */
@@ -438,6 +447,13 @@ export class Book {
     if (job !== null) this.home.remove(job);
     for (const entry of task.kept) this.home.remove(entry);
   }
+}
+
+/** A new task with the id of a deleted one may have another input, so it must not get the old subtasks' results. */
+function isOfEarlierParent({ head, record: { endedAt }, writes }: Task, parentAt: number): boolean {
+  return (
+    (head.parentAt ?? parentAt) < parentAt && endedAt !== null && endedAt <= parentAt && writes.length === 0
+  );
 }
 
 function isNewTo(task: Task, { kind, task: { steps }, round = 0 }: Mark): boolean {

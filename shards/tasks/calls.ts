@@ -76,7 +76,10 @@ export function ask(book: Book, caller: Caller, call: AskCall, reply: Reply): vo
   };
   whenSafe(
     book,
-    book.create({ task, parentRound: parent?.round, hasDurableParent: parent?.isDurable }, call),
+    book.create(
+      { task, parentRound: parent?.round, parentAt: parent?.createdAt, hasDurableParent: parent?.isDurable },
+      call,
+    ),
     reply,
   );
 }

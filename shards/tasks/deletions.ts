@@ -1,6 +1,6 @@
 /** Deletes finished tasks for an admin. Each leaves a tombstone, so that no node that was away can bring it back. */
 import { FlowbusError } from '../../lib/errors.js';
-import { hasEnded, mailboxOfTask, type TaskDeletion } from '../../lib/wire/task.js';
+import { mailboxOfTask, type TaskDeletion } from '../../lib/wire/task.js';
 import { awaitsCopy, copyOf } from '../archive/copying.js';
 import { allAt } from '../archive/lookups.js';
 import { ALL_TASKS, encodeRows, tombstoneOf, type Version } from '../archive/rows.js';
@@ -21,7 +21,14 @@ export class Deletions {
     this.#parts = parts;
   }
 
-  async delete(book: Book, { mailbox, tasks }: TaskDeleteQuery): Promise<TaskDeletion> {
+  delete(book: Book, query: TaskDeleteQuery): Promise<TaskDeletion> {
+    for (const { address } of query.tasks) book.deleting.add(address);
+    return this.#delete(book, query).finally(() => {
+      for (const { address } of query.tasks) book.deleting.delete(address);
+    });
+  }
+
+  async #delete(book: Book, { mailbox, tasks }: TaskDeleteQuery): Promise<TaskDeletion> {
     const versions: Version[] = [];
     let kept = 0;
     const decide = async ({ address, createdAt }: (typeof tasks)[number]): Promise<void> => {
@@ -33,6 +40,7 @@ export class Deletions {
         if ((createdAt ?? one.createdAt) !== one.createdAt) continue;
         if (
           one.endedAt === null ||
+          book.isReturning(address) ||
           (one.parent !== null && (await this.#parts.retention.needsChildren(one.parent)))
         )
           kept++;
@@ -46,8 +54,7 @@ export class Deletions {
     const seqs = await this.#addTombstones(versions);
     for (const { address, createdAt, steps } of versions) {
       const task = book.byAddress.get(address);
-      const isSame = task?.safe?.createdAt === createdAt && task.safe.steps === steps;
-      if (isSame && hasEnded(task.record.state)) book.drop(task);
+      if (task?.safe?.createdAt === createdAt && task.record.steps === steps) book.drop(task);
     }
     this.#parts.exchange.turn.unsettle();
     if (copy !== null)

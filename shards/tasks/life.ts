@@ -24,6 +24,8 @@ export interface Head {
   /** How often it was run again, and how often its parent had been when it asked. */
   readonly round?: number | undefined;
   readonly parentRound?: number | undefined;
+  /** When its parent was created. */
+  readonly parentAt?: number | undefined;
   /** The handler of the latest attempt is durable, and so was that of the parent when it asked. */
   readonly isDurable?: true | undefined;
   readonly hasDurableParent?: true | undefined;
@@ -136,8 +138,8 @@ export function transition(head: Head, event: TaskEvent, at: number): Head | Ref
     suspended: phase === state ? undefined : suspensionAfter(before, event, at),
     labels: before.labels,
   };
-  const { round, parentRound, hasDurableParent } = head;
-  if (kind === 'retry') return { task, round: (round ?? 0) + 1, parentRound, hasDurableParent };
+  const { round, parentRound, parentAt, hasDurableParent } = head;
+  if (kind === 'retry') return { task, round: (round ?? 0) + 1, parentRound, parentAt, hasDurableParent };
   const isDurable = (isStart ? event.durable : head.isDurable) || undefined;
   if (run === undefined)
     return {
@@ -147,10 +149,11 @@ export function transition(head: Head, event: TaskEvent, at: number): Head | Ref
       last: head.last,
       round,
       parentRound,
+      parentAt,
       isDurable,
       hasDurableParent,
     };
-  return { task, run, seq, last: steps, round, parentRound, isDurable, hasDurableParent };
+  return { task, run, seq, last: steps, round, parentRound, parentAt, isDurable, hasDurableParent };
 }
 
 /** A task that needs nothing but a worker. */

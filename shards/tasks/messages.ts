@@ -64,10 +64,11 @@ export function headOf({
   last,
   round,
   parentRound,
+  parentAt,
   isDurable,
   hasDurableParent,
 }: Mark): Head {
-  return { task, run, seq, last, round, parentRound, isDurable, hasDurableParent } satisfies Record<
+  return { task, run, seq, last, round, parentRound, parentAt, isDurable, hasDurableParent } satisfies Record<
     keyof Head,
     unknown
   >;

@@ -205,6 +205,7 @@ export class Tasks implements TaskHooks, Library {
     const { caller } = query;
     const { home } = book;
     const retried = retriedBy(book, caller, call);
+    if (retried && book.deleting.has(retried.record.address)) throw new FlowbusError('MAILBOX_UNAVAILABLE');
     if (retried?.archiveSeq != null) {
       replyWith(
         book.bringBack(retried).then(() => answerOf(this.#answer.bind(this), query)),

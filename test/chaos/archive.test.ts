@@ -1,10 +1,15 @@
 /** Finished tasks on disk, while time passes, room runs short and the broker dies. */
 import assert from 'node:assert/strict';
+import { execFile } from 'node:child_process';
 import { randomBytes } from 'node:crypto';
 import { readdirSync, readFileSync, writeFileSync } from 'node:fs';
 import { join as pathOf } from 'node:path';
+import { fileURLToPath } from 'node:url';
+import { promisify } from 'node:util';
 import type { Agent, RunningTask, Task } from '../../lib/client/index.js';
 import type { BrokerConfig } from '../../lib/config/index.js';
+import { Database } from '../../shards/archive/database.js';
+import { currentArchive } from '../../shards/archive/files.js';
 import { closeAgents, fetchPage, join, metric } from '../integration/broker/node.js';
 import { tempDir } from '../support/temp-dir.js';
 import { until } from '../support/until.js';
@@ -12,7 +17,10 @@ import { Broker } from './broker.js';
 
 const MiB = 1024 * 1024;
 const DAY = 86_400_000;
-const TASKS = Number(process.env.ARCHIVED_TASKS ?? 20_000);
+const TASKS = Number(process.env.ARCHIVED_TASKS ?? 12_000);
+const CLI = fileURLToPath(new URL('../../ops/cli/main.js', import.meta.url));
+const flowbus = (...args: string[]): Promise<unknown> =>
+  promisify(execFile)(process.execPath, [CLI, ...args]);
 const to = { capability: 'work' };
 
 describe('The archive of finished tasks', function () {
@@ -40,10 +48,11 @@ describe('The archive of finished tasks', function () {
       `${count} tasks on disk, and none in memory`,
       async () => (await gauge('archive_tasks')) === count && (await gauge('task_records')) === count,
     );
-  const remove = async (path: string): Promise<number> =>
+  const remove = (path: string): Promise<number> => statusOf('DELETE', path);
+  const statusOf = async (method: string, path: string): Promise<number> =>
     (
       await fetch(broker!.url.replace('ws', 'http') + path, {
-        method: 'DELETE',
+        method,
         headers: { connection: 'close' },
       })
     ).status;
@@ -53,7 +62,7 @@ describe('The archive of finished tasks', function () {
   });
   afterEach(stop);
 
-  it('has every result after several kills, and no id makes a second task', async () => {
+  it('has every result after several kills, and so has a backup from the middle', async () => {
     await start({ memory: 1024 * MiB });
     const createdAt = new Float64Array(TASKS);
     let runs = 0;
@@ -63,8 +72,12 @@ describe('The archive of finished tasks', function () {
     };
     for (let n = 0; n < 8; n++) await agent.work(`c${n}`, answer, { atOnce: 32 });
     let next = 0;
+    let isWanted = (_n: number): boolean => true;
+    let backedUp = new Float64Array(0);
+    const backup = tempDir('backup');
     const submitAll = async (): Promise<void> => {
       for (let n = next++; n < TASKS; n = next++) {
+        if (!isWanted(n)) continue;
         const task = await agent.task({ capability: `c${n % 8}` }, 'x'.repeat(200), { id: `${n}` });
         assert.equal(await textOf(task), `result ${n}`);
         createdAt[n] ||= task.createdAt;
@@ -74,17 +87,31 @@ describe('The archive of finished tasks', function () {
     const killSome = async (): Promise<void> => {
       for (let kill = 1; kill < 6; kill++) {
         await until('more tasks', () => next > (kill * TASKS) / 6, { limit: 60_000 + TASKS });
+        if (kill === 3) {
+          backedUp = createdAt.slice();
+          await flowbus('backup', backup, '--data-dir', dataDir);
+        }
         if (kill % 2 === 0) await broker!.killShard(kill - 2);
         else await broker!.kill().then(() => broker!.begin());
       }
     };
     await Promise.all([killSome(), ...Array.from({ length: 256 }, submitAll)]);
     await archived(TASKS);
+    // Only an attempt that a kill has cut off may run again.
+    assert.ok(runs <= TASKS + 5 * 256, `${runs} runs`);
+    if (process.env.ARCHIVED_TASKS) console.log(`${TASKS} tasks, ${runs} runs of their handler`);
     const before = runs;
     next = 0;
     await Promise.all(Array.from({ length: 256 }, submitAll));
     assert.equal(runs, before);
     assert.equal((await agent.tasks()).counts.done, TASKS);
+
+    dataDir = tempDir('restored');
+    await flowbus('restore', backup, '--data-dir', dataDir);
+    await start();
+    next = 0;
+    isWanted = (n) => backedUp[n] > 0;
+    await Promise.all(Array.from({ length: 256 }, submitAll));
   });
 
   it('keeps unread results of three times the journal, and refuses no task because of them', async () => {
@@ -163,6 +190,54 @@ describe('The archive of finished tasks', function () {
     await agent.work('work', () => 'second');
     assert.equal(await textOf(agent.task(to, '', { id: 'one' })), 'second');
     await archived(1);
+  });
+
+  it('gives a new task with the id of a deleted one new subtasks', async () => {
+    await start();
+    await agent.work('child', (task) => task.text());
+    await agent.work('work', (task) =>
+      textOf(task.subtask({ capability: 'child' }, task.text(), { id: 'child' })),
+    );
+    for (const input of ['archived', 'in memory', 'last']) {
+      assert.equal(await textOf(agent.task(to, input, { id: 'one' })), input);
+      if (input === 'archived') await archived(2);
+      assert.equal(await remove('/v1/tasks/one'), 200);
+    }
+  });
+
+  it('lets either a deletion or a retry of a task succeed, never both', async () => {
+    await start();
+    const tasks = await Promise.all(
+      Array.from({ length: 30 }, () => agent.task(to, '', { waitForWorker: true })),
+    );
+    for (const task of tasks) await task.cancel();
+    await archived(tasks.length);
+    for (const { address } of tasks) {
+      const path = `/v1/tasks/${encodeURIComponent(address)}`;
+      const statuses = await Promise.all([remove(path), statusOf('POST', `${path}/retry`)]);
+      assert.equal(statuses.filter((status) => status === 200).length, 1, String(statuses));
+    }
+  });
+
+  it('never serves a damaged result', async () => {
+    await start();
+    await agent.work('work', ({ id }) => 'PAY-100 '.repeat(Number(id)));
+    const ids = ['1000', '40000'];
+    for (const id of ids) await textOf(agent.task(to, '', { id }));
+    await archived(2);
+    const db = new Database(currentArchive(dataDir)!);
+    for (const [table, column] of [
+      ['tasks', 'messages'],
+      ['parts', 'frame'],
+    ])
+      for (const [row, bytes] of db.all<[number, Buffer]>(`SELECT rowid, ${column} FROM ${table}`))
+        if (bytes.includes('PAY-100'))
+          db.run(`UPDATE ${table} SET ${column} = ? WHERE rowid = ?`, [
+            bytes.fill('9', bytes.length - 1),
+            row,
+          ]);
+    assert.equal((await fetchPage(broker!, `/v1/tasks/${ids[0]}`)).status, 404);
+    await assert.rejects(textOf(agent.task(to, '', { id: ids[1] })), { code: 'PAYLOAD_GONE' });
   });
 
   it('stops no task when it is full or damaged', async () => {

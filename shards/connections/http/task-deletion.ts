@@ -55,6 +55,9 @@ export async function deleteTasks(call: RouteCall, { context }: HttpApi): Served
       total.deleted += deleted;
       total.kept += kept;
     }
+    // Only the first page has counts.
+    if (!call.query.has('state'))
+      total.kept += page.counts.waiting + page.counts.working + page.counts.asking;
     for (const name of page.missing) missing.add(name);
     total.cursor = page.cursor;
   } while (total.cursor !== null && performance.now() < end && !call.res.destroyed);

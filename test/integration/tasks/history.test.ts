@@ -379,7 +379,7 @@ describe('the history of tasks', () => {
       await root.call('POST ?capability=red&id=open&wait=10000', 'open');
       for (const id of ['open', 'open-child'])
         assert.match((await cli('root', `rm ${id}`, 1)).err, /TASK_OPEN/);
-      assert.match((await cli('root', 'rm --id-prefix open')).out, /^0 tasks deleted, 1 kept/);
+      assert.match((await cli('root', 'rm --id-prefix open')).out, /^0 tasks deleted, 2 kept/);
       await root.call('POST /open/answer', 'yes');
       await root.call('GET /open?wait=10000');
       assert.equal((await cli('root', 'rm --id-prefix open')).out, '2 tasks deleted\n');

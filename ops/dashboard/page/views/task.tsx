@@ -237,7 +237,9 @@ function Details({ followed }: { followed: FollowedTask }) {
             {input ? (
               <Body body={input} isHidden={isHidden} />
             ) : (
-              <Note>The input of a done task is given only on request: flowbus task show --input</Note>
+              <Note>
+                The input of a done task is given only on request: flowbus task show --input {task.address}
+              </Note>
             )}
           </div>
         </Panel>

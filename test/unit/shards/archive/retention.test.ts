@@ -1,5 +1,5 @@
 import assert from 'node:assert/strict';
-import { mkdirSync, readdirSync, readFileSync, writeFileSync } from 'node:fs';
+import { mkdirSync, readdirSync, readFileSync, rmSync, statSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { usedBytes } from '../../../../shards/archive/lookups.js';
 import { tombstoneOf } from '../../../../shards/archive/rows.js';
@@ -67,17 +67,48 @@ describe('the retention of archived tasks', () => {
     assert.deepEqual(disk.ids, ['of-failed', 'of-open', 'young']);
   });
 
-  it('leaves no byte of a deleted task in its files', async () => {
+  it('overwrites a deleted task, and gives its room back to the disk', async () => {
     const disk = new Disk();
     const record = recordOf('my-secret', { labels: { user: 'my-secret' } });
     const folder = join(disk.archive.dataDir!, 'archive');
     const hasSecret = (): boolean =>
       readdirSync(folder).some((name) => readFileSync(join(folder, name)).includes('my-secret'));
-    await disk.add(rowOf(record), rowOf(recordOf('other')));
+    await disk.add(rowOf(record, { bytes }), rowOf(recordOf('other')));
     assert.ok(hasSecret());
     await disk.add(tombstoneOf(record, Date.now()));
     disk.retention.check();
     await until('the files are clean', () => !hasSecret());
+    assert.equal(statSync(join(folder, 'tasks-1.db')).size, disk.archive.read(usedBytes));
+  });
+
+  it('evicts tombstones last', async () => {
+    const disk = new Disk(LIMIT);
+    const deleted = Array.from({ length: 1200 }, (_, i) => recordOf(`deleted-${i}`));
+    await disk.add(...deleted.map((record) => tombstoneOf(record, Date.now())));
+    await fill(disk, 'busy');
+    assert.deepEqual(await disk.add(rowOf(deleted[0])), [0]);
+  });
+
+  it('evicts a record that is no valid text like any other', async () => {
+    const disk = new Disk(LIMIT);
+    await disk.add(rowOf(recordOf('damaged')), rowOf(recordOf('quiet', { to: 'capability:quiet' })));
+    disk.archive.read((db) => db.run("UPDATE tasks SET record = CAST(x'ff' AS TEXT) WHERE id = 'damaged'"));
+    await fill(disk, 'busy');
+    assert.ok(disk.ids.includes('quiet') && !disk.ids.includes('damaged'));
+  });
+
+  it('begins a new file when its own was removed, and warns', async () => {
+    const disk = new Disk();
+    const dataDir = disk.archive.dataDir!;
+    await disk.add(rowOf(recordOf('lost')));
+    rmSync(join(dataDir, 'archive'), { recursive: true });
+    const restarted = new Disk(LIMIT, dataDir);
+    await restarted.add(rowOf(recordOf('first')));
+    await disk.add(rowOf(recordOf('second')));
+    for (const { ids, warnings } of [disk, restarted]) {
+      assert.deepEqual(ids, ['first', 'second']);
+      assert.match(warnings[0], /the archive is missing/);
+    }
   });
 
   it('sets a damaged file aside, and says what is lost', async () => {
