@@ -26,7 +26,7 @@ interface Page {
 interface Listing<P extends Page, Item> {
   /** The plural name of the items, as in "no such dead letters". */
   readonly what: string;
-  /** What to try if there are none. */
+  /** Advice that is printed for an empty list. */
   readonly hint?: string | undefined;
   readonly path: string;
   readonly query: URLSearchParams;

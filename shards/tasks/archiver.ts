@@ -30,11 +30,13 @@ export interface ArchiverParts extends CopyingParts {
 
 /** Most results are read at once, and large batches are cheaper. So a task stays in memory for up to this long (ms). */
 const LINGER = 2000;
+/** Submissions wait at most this long for a slow disk or copy (ms). */
+const LONGEST_HOLD = 2000;
 /** This many tasks need not wait for more. */
 const FULL_BATCH = 4096;
 const TASKS_PER_STEP = 128;
 /** A node of an earlier release that has been away for this long (ms) is not just restarting. */
-const OLDER_NODE_WAIT = 300_000;
+const OLDER_NODE_WAIT = 600_000;
 
 interface Moving {
   readonly task: Task;
@@ -62,6 +64,7 @@ export class Archiver {
   readonly #delayed = new Set<Task>();
   /** The submissions that wait for room, or null while none need to. The limits on open calls bound them. */
   #held: (() => void)[] | null = null;
+  #heldUntil = 0;
   #dueAt = 0;
   #isMoving = false;
   #hasFailed = false;
@@ -115,8 +118,11 @@ export class Archiver {
 
   /** Room is short. The next batch begins now, and submissions wait for it, so that finished tasks cause no refusal. */
   hurry(): void {
-    if (this.isWorking) void this.#moveAll();
-    if (this.#isMoving) this.#held ??= [];
+    if (!this.isWorking) return;
+    void this.#moveAll();
+    if (!this.#isMoving || this.#held !== null) return;
+    this.#held = [];
+    this.#heldUntil = this.#parts.exchange.clock + LONGEST_HOLD;
   }
 
   get holdsSubmissions(): boolean {
@@ -137,7 +143,7 @@ export class Archiver {
   check(): void {
     const { clock } = this.#parts.exchange;
     this.#losses.flush();
-    this.#release();
+    if (clock >= this.#heldUntil) this.#release();
     for (const task of this.#delayed) this.#ready.add(task);
     this.#delayed.clear();
     if (clock >= this.#dueAt || (this.#ready.size >= FULL_BATCH && !this.#hasFailed)) void this.#moveAll();
@@ -151,7 +157,12 @@ export class Archiver {
     // The caller may be in the middle of a write.
     await exchange.chores.nextSlice('archiving tasks');
     try {
-      while (await this.#moveBatch()) this.#release();
+      for (let hasMore = true; hasMore || (this.holdsSubmissions && this.#ready.size > 0); ) {
+        // A batch that was chosen before the hurry lacks the task that has caused it.
+        const isHurried = this.holdsSubmissions;
+        hasMore = await this.#moveBatch();
+        if (isHurried) this.#release();
+      }
       this.#hasFailed = false;
     } catch (error) {
       ignoreRefusal(error);

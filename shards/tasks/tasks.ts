@@ -38,6 +38,7 @@ import type { Journal } from '../journal/journal.js';
 import type { Home } from '../mailboxes/home.js';
 import type { MailboxTable } from '../mailboxes/mailbox-table.js';
 import type { MailboxWriter } from '../mailboxes/mailbox-writer.js';
+import { inPartsOf } from '../mailboxes/part-frames.js';
 import type { LeaseEnd, TaskHooks } from '../mailboxes/task-hooks.js';
 import type { Keeper } from '../payloads/keeper.js';
 import { atOnce, type Steps } from '../queues/chores.js';
@@ -439,8 +440,7 @@ export class Tasks implements TaskHooks, Library {
     task.reported = null;
     this.finished.add(task);
     archiver.add(task);
-    // It counts towards the limits like an open task, and is never evicted.
-    if (task.isKeptForParent && book.roomOf(task) !== 'ample') archiver.hurry();
+    if (blocksNewWork(book, task)) archiver.hurry();
   }
 
   /** Returns false if the task stays for a moment, until the archive has it. */
@@ -462,4 +462,16 @@ export class Tasks implements TaskHooks, Library {
     this.#waking.check();
     this.busyCallers.check(this.exchange.clock);
   }
+}
+
+/** `Finished` evicts neither a subtask that its parent needs, nor the newest result with its large input. */
+function blocksNewWork(book: Book, task: Task): boolean {
+  const { home, input } = task;
+  if (task.isKeptForParent && book.roomOf(task) !== 'ample') return true;
+  return (
+    home.payloads !== null &&
+    input !== null &&
+    inPartsOf(input) !== null &&
+    home.room < 2 * home.mailbox.bytes
+  );
 }

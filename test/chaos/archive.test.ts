@@ -126,6 +126,14 @@ describe('The archive of finished tasks', function () {
     for (const [i, task] of tasks.entries()) assert.equal(Number(await textOf(task)), i + 1);
   });
 
+  it('takes the next task at once, although the last input and result fill most of the journal', async () => {
+    await start({ journalSize: 20 * MiB, maxMessage: 8 * MiB });
+    await agent.work('work', (task) => task.payload);
+    const input = randomBytes(8 * MiB);
+    for (let i = 0; i < 4; i++)
+      assert.ok(input.equals((await (await agent.task(to, input)).result()).payload));
+  });
+
   it('runs a failed task again from its large checkpoint and children, with another number of shards', async () => {
     const [input, value] = [randomBytes(300_000), randomBytes(200_000).toString('hex')];
     const ran: string[] = [];
