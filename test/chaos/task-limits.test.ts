@@ -61,6 +61,42 @@ function limitsOfAnAsker(archiveSize: number, keptOf12: number): void {
   afterEach(closeAgents);
   after(() => node.stop());
 
+  describe('mailboxes', () => {
+    it('counts a mailbox that an HTTP request creates, and no client waits at the limit', async () => {
+      const token = await tokenFor('few-asker');
+      const post = async (capability: string): Promise<number> =>
+        (await call(node, token, `POST /v1/tasks?capability=${capability}&waitForWorker=true`, 'hello'))
+          .status;
+      assert.deepEqual([await post('first'), await post('first'), await post('second')], [202, 202, 429]);
+
+      const report = {
+        host: 'h',
+        key: 'k',
+        capability: 'third',
+        min: 0,
+        max: 1,
+        slots: [],
+        leaving: [],
+        isFailing: false,
+        crashes: [],
+      };
+      const { body } = await call(node, token, 'POST /v1/supervisors', JSON.stringify(report));
+      assert.match(JSON.stringify(body), /LIMIT_REACHED/);
+
+      await assert.rejects(submit(await joinWith(node, 'few-asker'), 'fourth'), { code: 'LIMIT_REACHED' });
+
+      const env = { ...process.env, FLOWBUS_URL: node.url, FLOWBUS_TOKEN: token };
+      const args = [CLI, 'task', 'run', 'fifth', 'hello', '--wait-for-worker'];
+      const cli = spawn(process.execPath, args, {
+        env,
+        stdio: ['ignore', 'ignore', 'pipe'],
+        timeout: 30_000,
+      });
+      const [errors] = await Promise.all([cli.stderr.toArray(), once(cli, 'exit')]);
+      assert.match(errors.join(''), /limits the mailboxes/);
+    });
+  });
+
   describe('stored', () => {
     for (const size of [45_000, 140_000])
       it(`refuses questions of ${size} bytes at one and a half times the limit, and the task can still end`, async () => {
@@ -149,44 +185,9 @@ function limitsOfAnAsker(archiveSize: number, keptOf12: number): void {
       await worker.work('paint', () => new Uint8Array(55_000));
       for (const _ of range(12)) await (await submit(asker, 'paint')).result();
       file.write(RIGHTS);
+      await until('the limit', async () => (await outcomeOf(submit(probe, 'unserved'))) === REFUSAL.code);
       await until('the oldest to give way', async () => (await kept(asker, 'done')) === keptOf12);
       await submit(asker, 'unserved', 350_000);
-    });
-  });
-
-  describe('mailboxes', () => {
-    it('counts a mailbox that an HTTP request creates, and no client waits at the limit', async () => {
-      const token = await tokenFor('few-asker');
-      const post = async (capability: string): Promise<number> =>
-        (await call(node, token, `POST /v1/tasks?capability=${capability}&waitForWorker=true`, 'hello'))
-          .status;
-      assert.deepEqual([await post('first'), await post('first'), await post('second')], [202, 202, 429]);
-
-      const report = {
-        host: 'h',
-        key: 'k',
-        capability: 'third',
-        min: 0,
-        max: 1,
-        slots: [],
-        leaving: [],
-        isFailing: false,
-        crashes: [],
-      };
-      const { body } = await call(node, token, 'POST /v1/supervisors', JSON.stringify(report));
-      assert.match(JSON.stringify(body), /LIMIT_REACHED/);
-
-      await assert.rejects(submit(await joinWith(node, 'few-asker'), 'fourth'), { code: 'LIMIT_REACHED' });
-
-      const env = { ...process.env, FLOWBUS_URL: node.url, FLOWBUS_TOKEN: token };
-      const args = [CLI, 'task', 'run', 'fifth', 'hello', '--wait-for-worker'];
-      const cli = spawn(process.execPath, args, {
-        env,
-        stdio: ['ignore', 'ignore', 'pipe'],
-        timeout: 30_000,
-      });
-      const [errors] = await Promise.all([cli.stderr.toArray(), once(cli, 'exit')]);
-      assert.match(errors.join(''), /limits the mailboxes/);
     });
   });
 }

@@ -356,7 +356,9 @@ function closeFiles(dataDir: string): void {
   if (!existsSync(OPEN_FILES)) return;
   for (const file of readdirSync(OPEN_FILES)) {
     try {
-      if (readlinkSync(join(OPEN_FILES, file)).startsWith(dataDir)) closeSync(Number(file));
+      const path = readlinkSync(join(OPEN_FILES, file));
+      // SQLite closes its own when they are collected. By then another file could have their number.
+      if (path.startsWith(dataDir) && !path.includes('/archive/')) closeSync(Number(file));
     } catch {
       // The descriptor that listed the folder is already closed.
     }
