@@ -53,6 +53,10 @@ export class Archive {
     await this.#lastCall;
   }
 
+  get hasRun(): boolean {
+    return this.#lastCall !== undefined;
+  }
+
   /** Undefined unless it is open. */
   get dataDir(): string | undefined {
     return this.#opened?.dataDir;

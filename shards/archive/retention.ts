@@ -74,7 +74,8 @@ export class Retention {
 
   /** The bytes to add or remove at a time. A transaction needs that much again for SQLite's log. */
   get batchSize(): number {
-    return Math.min(MAX_BATCH, Math.max(PAGE_SIZE, this.limit / 16));
+    const most = this.#exchange.memory.isShort ? MAX_BATCH / 8 : MAX_BATCH;
+    return Math.min(most, Math.max(PAGE_SIZE, this.limit / 16));
   }
 
   /** Rejects with JOURNAL_FULL if that many bytes do not fit. */
@@ -120,7 +121,8 @@ export class Retention {
       this.#lastTombstone = tombstone;
       this.#keepingParents.clear();
     }
-    if (!isFirst) return;
+    // The first sweep starts a thread.
+    if (!isFirst || (this.#exchange.memory.isShort && !this.#archive.hasRun)) return;
     // The limit shrinks while the journals or other programs fill the disk.
     const isTooLarge = this.#settings.archiveSize > 0 && this.#fileSize > this.limit + this.batchSize;
     if (isDue || isTooLarge) this.#removals.run(() => this.#sweep()).catch(ignoreRefusal);

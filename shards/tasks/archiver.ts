@@ -35,6 +35,7 @@ const LONGEST_HOLD = 2000;
 /** This many tasks need not wait for more. */
 const FULL_BATCH = 4096;
 const TASKS_PER_STEP = 128;
+const THREAD_BYTES = 8 * 1024 * 1024;
 /** A node of an earlier release that has been away for this long (ms) is not just restarting. */
 const OLDER_NODE_WAIT = 600_000;
 
@@ -149,10 +150,22 @@ export class Archiver {
     if (clock >= this.#dueAt || (this.#ready.size >= FULL_BATCH && !this.#hasFailed)) void this.#moveAll();
   }
 
+  /** The first batch starts a thread, which takes more memory than a few small tasks. */
+  get #freesMemory(): boolean {
+    if (this.#parts.archive.hasRun) return true;
+    let bytes = 0;
+    for (const task of this.#ready) {
+      bytes += Math.max(sizeOf(rowOfTask(task)), THREAD_BYTES / TASKS_PER_STEP);
+      if (bytes >= THREAD_BYTES) return true;
+    }
+    return false;
+  }
+
   async #moveAll(): Promise<void> {
     const { exchange, table } = this.#parts;
     // Until the table is complete, the releases of the other nodes are unknown.
     if (this.#isMoving || this.#ready.size === 0 || !this.isOn || !table.isComplete) return;
+    if (exchange.memory.isShort && !this.#freesMemory) return;
     this.#isMoving = true;
     // The caller may be in the middle of a write.
     await exchange.chores.nextSlice('archiving tasks');

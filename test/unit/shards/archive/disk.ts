@@ -54,6 +54,7 @@ export class Disk {
       wall: new WallClock(),
       settings: { slot: 0 },
       clock: 0,
+      memory: { isShort: false },
     };
     const settings = { archiveSize, archiveAge: 30 * DAY };
     this.retention = new Retention(
