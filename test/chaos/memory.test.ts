@@ -165,8 +165,14 @@ function meterOf(shards: number[]): () => number {
   it('opens a journal whole that is larger than its new budget', async () => {
     // With this much memory the journal gets 40 MiB.
     const memory = 192 * MIB;
-    while (jobs.size * PAYLOAD.length < 44 * MIB) await Promise.all(Array.from({ length: 16 }, isStored));
     clearInterval(sampler);
+    await closeAgents();
+    await broker.stop();
+
+    // Beside the archive's threads, the first node has no room for such a journal.
+    broker = await Broker.start({ ...SETTINGS, ...TOO_LARGE, memory: 2 * LIMIT, dataDir });
+    sender = await join(broker.url);
+    while (jobs.size * PAYLOAD.length < 44 * MIB) await Promise.all(Array.from({ length: 16 }, isStored));
     await closeAgents();
     await broker.stop();
 
