@@ -257,6 +257,11 @@ export const ERRORS = {
     'Check whether agents delegate in a circle. If they do not, raise the setting taskDepth.',
     409,
   ),
+  BUDGET_SPENT: wire.permanent(
+    'The budget of the task, or of a task above it, allows no further model call or subtask.',
+    'Retry the task that has the budget with a larger one. It goes on from its checkpoints.',
+    402,
+  ),
   LIMIT_REACHED: wire.retriable(
     'This connection or node has reached a limit.',
     'Close subscriptions or connections that you do not need, or raise the limit named in the error message.',

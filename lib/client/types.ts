@@ -22,6 +22,7 @@ export type {
   TaskRecord,
   TaskState,
 } from '../wire/task.js';
+export type { Budget, CallUsage, ModelUsage, TaskUsage } from '../wire/usage.js';
 export { Agent, type AgentCounts } from './agent.js';
 export type { AgentUpdate } from './connection/profile.js';
 export type { DrainOptions } from './draining.js';

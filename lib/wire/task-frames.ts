@@ -67,11 +67,24 @@ function headOfStep({
   attempt,
   textEnd,
   checkpoint,
+  usage,
   encoding,
   signature,
   data,
 }: Step): object {
-  const head = { n, kind, at, from, attempt, textEnd, checkpoint, encoding, signature, size: data.length };
+  const head = {
+    n,
+    kind,
+    at,
+    from,
+    attempt,
+    textEnd,
+    checkpoint,
+    usage,
+    encoding,
+    signature,
+    size: data.length,
+  };
   return head satisfies Record<Exclude<keyof Step, 'data'> | 'size', unknown>;
 }
 
@@ -119,6 +132,7 @@ export function readTaskAnswer(b: Uint8Array, start: number, end: number): TaskA
       attempt: step.any('attempt') as number,
       ...(step.any('textEnd') !== undefined && { textEnd: step.integer('textEnd', 1, MAX_NUMBER) }),
       ...(step.any('checkpoint') !== undefined && { checkpoint: step.any('checkpoint') as Checkpoint }),
+      ...(step.any('usage') !== undefined && { usage: step.any('usage') as Step['usage'] }),
       ...nextBody(step),
     }),
   );

@@ -53,6 +53,7 @@ import {
   WORKER_STEPS,
 } from './task.js';
 import { toHex, utf8Size } from './text.js';
+import { budgetFrom, type CallUsage, callUsageFrom } from './usage.js';
 
 const CALLS = ['ask', 'read', 'step', 'list', 'pieces', 'unfollow'] as const;
 const PROPOSED_STEPS = [...WORKER_STEPS, ...ASKER_STEPS];
@@ -100,6 +101,7 @@ export function askCallFrom(f: Fields, body: Body = EMPTY_BODY): AskCall {
     deadline,
     conversation: optional(f, 'conversation', conversationFrom),
     labels: labelsFrom(f),
+    budget: budgetFrom(f),
     headers: f.textsByName('headers', MAX_HEADERS, MAX_HEADER_NAME, MAX_EXTENSION_SIZE) ?? undefined,
     traceparent: f.textOrNull('traceparent', traceSize, traceSize) ?? undefined,
     retry: retryFrom(f) ?? undefined,
@@ -124,6 +126,7 @@ export function readCallFrom(f: Fields): ReadCall {
     history: f.booleanOrNull('history') || undefined,
     take: f.booleanOrNull('take') ?? undefined,
     stopped: f.booleanOrNull('stopped') ?? undefined,
+    spends: f.booleanOrNull('spends') || undefined,
     parent: parentFrom(f),
   };
 }
@@ -182,10 +185,13 @@ function contentOf(kind: StepCall['kind'], f: Fields, body: Body | undefined): P
     case 'cancelled':
       return {};
     case 'retry':
-      return { fresh: f.booleanOrNull('fresh') || undefined };
+      return { fresh: f.booleanOrNull('fresh') || undefined, budget: budgetFrom(f) };
+    case 'usage':
+      return { usage: usageFrom(f) };
     case 'checkpoint':
       return {
         checkpoint: checkpointFrom(f.object('checkpoint') ?? f.refuse('checkpoint', 'an object with a name')),
+        usage: optional(f, 'usage', usageFrom),
         body: body ?? EMPTY_BODY,
       };
     case 'suspended':
@@ -223,6 +229,10 @@ function checkpointFrom(f: Fields): Checkpoint {
     midText: f.booleanOrNull('midText') || undefined,
     until: f.integerOrNull('until', 0, LATEST_DATE) ?? undefined,
   };
+}
+
+function usageFrom(f: Fields): CallUsage {
+  return callUsageFrom(f.object('usage') ?? f.refuse('usage', 'an object with a model, input and output'));
 }
 
 function waitFrom(f: Fields): Wait {

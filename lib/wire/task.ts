@@ -9,6 +9,7 @@ import { agentAddress, capabilityAddress } from '../topics/topic.js';
 import type { Encoding } from './frame.js';
 import type { Labels } from './labels.js';
 import type { Retry } from './retry.js';
+import type { Budget, CallUsage, TaskUsage } from './usage.js';
 
 export const TASK_STATES = ['waiting', 'working', 'asking', 'done', 'failed', 'cancelled'] as const;
 export type TaskState = (typeof TASK_STATES)[number];
@@ -29,8 +30,18 @@ export function canRunAgain(state: TaskState): boolean {
  * - `expired`: the task waited longer than its mailbox keeps a message.
  * - `removed`: an admin removed it from its mailbox.
  * - `damaged`: its payload can no longer be delivered.
+ * - `budget`: its budget, or that of a task above it, is spent.
  */
-export const TASK_CAUSES = ['error', 'timeout', 'lost', 'deadline', 'expired', 'removed', 'damaged'] as const;
+export const TASK_CAUSES = [
+  'error',
+  'timeout',
+  'lost',
+  'deadline',
+  'expired',
+  'removed',
+  'damaged',
+  'budget',
+] as const;
 export type TaskCause = (typeof TASK_CAUSES)[number];
 
 export interface TaskFailure {
@@ -75,6 +86,10 @@ export interface TaskRecord {
   readonly suspended?: Suspension | undefined;
   /** Its own and its parent's. Absent if it has none. */
   readonly labels?: Labels | undefined;
+  /** Its own limits. It is empty if only those of a task above it apply, and absent if none do. */
+  readonly budget?: Budget | undefined;
+  /** Absent until there is something to count. */
+  readonly usage?: TaskUsage | undefined;
 }
 
 export const WAIT_KINDS = ['answer', 'note', 'subtask', 'time', 'worker'] as const;
@@ -124,6 +139,7 @@ export const WORKER_STEPS = [
   'checkpoint',
   'suspended',
   'unanswered',
+  'usage',
 ] as const;
 /** The asker proposes these. `retry` runs a failed or cancelled task again. */
 export const ASKER_STEPS = ['answer', 'note', 'cancelled', 'retry'] as const;
@@ -173,6 +189,8 @@ export interface Step<Data = Uint8Array> extends Body<Data> {
   readonly textEnd?: number | undefined;
   /** Its body is empty, unless the read names the running attempt or has `values`. */
   readonly checkpoint?: Checkpoint | undefined;
+  /** For `usage`, and for a checkpoint that holds a model's answer. */
+  readonly usage?: CallUsage | undefined;
 }
 
 /** A question's timeout is stored as an empty answer of the bus. */
@@ -213,6 +231,7 @@ export interface AskCall<Data = Uint8Array> {
   readonly deadline?: number | undefined;
   readonly conversation?: string | undefined;
   readonly labels?: Labels | undefined;
+  readonly budget?: Budget | undefined;
   readonly headers?: Readonly<Record<string, string>> | undefined;
   readonly traceparent?: string | undefined;
   /** Without it, the first `failed` of a worker ends the task. */
@@ -255,6 +274,8 @@ export interface ReadCall {
   readonly take?: boolean | undefined;
   /** With `run`: the handler has ended after it was told to stop. So the next task of its key may begin. */
   readonly stopped?: boolean | undefined;
+  /** With `run`: the handler is about to call a model. It gets BUDGET_SPENT if no tokens are left. No steps come. */
+  readonly spends?: boolean | undefined;
   readonly parent?: Parent | undefined;
 }
 
@@ -282,10 +303,14 @@ export interface StepCall<Data = Uint8Array> {
   /** For `begin`: the handler replays checkpoints, so it can resume a suspended attempt. */
   readonly durable?: boolean | undefined;
   readonly checkpoint?: Checkpoint | undefined;
+  /** For `usage` and `checkpoint`. */
+  readonly usage?: CallUsage | undefined;
   /** For `suspended`. */
   readonly waits?: readonly Wait[] | undefined;
   /** For `retry`: the handler shall ignore the checkpoints and answers so far. */
   readonly fresh?: boolean | undefined;
+  /** For `retry`: replaces these limits. What the task has used so far still counts. */
+  readonly budget?: Budget | undefined;
   /** For `answer` and `unanswered`: the number of the question. Without it, the open question gets the answer. */
   readonly question?: number | undefined;
   readonly parent?: Parent | undefined;
@@ -293,12 +318,13 @@ export interface StepCall<Data = Uint8Array> {
 
 /** Names the part of a call that a broker before 0.2.0 would refuse or ignore. Null if there is none. */
 export function newFeatureOf(call: TaskCall | ListCall): string | null {
-  if (call.call === 'ask') return call.labels ? 'labels' : null;
-  if (call.call === 'read') return call.history ? 'inputs of done tasks' : null;
+  if (call.call === 'ask') return call.budget ? 'budgets' : call.labels ? 'labels' : null;
+  if (call.call === 'read') return call.spends ? 'budgets' : call.history ? 'inputs of done tasks' : null;
   if (call.call === 'list') {
     const { states, id, to, asker, worker, conversation, ...newer } = call.filter;
     return Object.values(newer).some((value) => value !== undefined) ? 'these filters' : null;
   }
+  if (call.budget || call.usage) return call.budget ? 'budgets' : 'usage';
   const isNewKind = call.kind === 'checkpoint' || call.kind === 'suspended' || call.kind === 'unanswered';
   return isNewKind || call.durable || call.fresh ? 'durable tasks' : null;
 }

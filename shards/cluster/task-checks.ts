@@ -25,6 +25,7 @@ import {
   type Wait,
   WORKER_STEPS,
 } from '../../lib/wire/task.js';
+import type { Budget, CallUsage, ModelUsage, TaskUsage } from '../../lib/wire/usage.js';
 import type { ArchiveOffer, ArchivePiece } from '../control/archive-query.js';
 import type { TaskContent, TaskMessage } from '../control/task-messages.js';
 import type { Caller, PiecesQuery, TaskListQuery, TaskQuery } from '../control/task-query.js';
@@ -64,7 +65,23 @@ const checkpoint = orNothing(
     until: orNothing(count),
   }),
 );
-const labels = orNothing((value) => object(value) && Object.values(value as object).every(text));
+const byName =
+  (check: Check): Check =>
+  (value) =>
+    object(value) && Object.values(value as object).every(check);
+const labels = orNothing(byName(text));
+const budget = orNothing(shape<Budget>({ tokens: orNothing(count), tasks: orNothing(count) }));
+const usage = orNothing(
+  shape<CallUsage>({
+    model: text,
+    input: count,
+    output: count,
+    estimated: orNothing(flag),
+    ms: orNothing(count),
+  }),
+);
+const sums = { calls: count, input: count, output: count, estimated: count };
+const models = byName(shape<ModelUsage>(sums));
 const waitKind = oneOf(...WAIT_KINDS);
 
 const ask = (data: Check): Check =>
@@ -79,6 +96,7 @@ const ask = (data: Check): Check =>
     deadline: orNothing(count),
     conversation: orNothing(text),
     labels,
+    budget,
     headers: orNothing(object),
     traceparent: orNothing(text),
     retry: orNothing(object),
@@ -101,6 +119,7 @@ const read = shape<ReadCall>({
   history: orNothing(flag),
   take: orNothing(flag),
   stopped: orNothing(flag),
+  spends: orNothing(flag),
   parent,
 });
 const step = (data: Check): Check =>
@@ -118,6 +137,8 @@ const step = (data: Check): Check =>
     ms: orNothing(count),
     durable: orNothing(flag),
     checkpoint,
+    usage,
+    budget,
     waits: orNothing(list(shape<Wait>({ for: waitKind, name: orNothing(text), n: orNothing(count) }))),
     fresh: orNothing(flag),
     question: orNothing(count),
@@ -197,6 +218,8 @@ const record = shape<TaskRecord>({
   error: orNull(failure),
   suspended: orNothing(shape<Suspension>({ for: list(waitKind), until: orNull(count) })),
   labels,
+  budget,
+  usage: orNothing(shape<TaskUsage>({ ...sums, tokens: count, models, tasks: orNothing(count) })),
 });
 
 export const taskAnswer = (data: Check): Check =>
@@ -212,6 +235,7 @@ export const taskAnswer = (data: Check): Check =>
         attempt: count,
         textEnd: orNothing(count),
         checkpoint,
+        usage,
       }),
     ),
     after: count,

@@ -64,7 +64,14 @@ type Row = Readonly<Partial<Record<StepKind, Phase>>>;
 const ENDS: Row = { done: 'done', failed: 'failed', cancelled: 'cancelled' };
 
 function whileRunning(phase: Phase): Row {
-  const staying = { progress: phase, text: phase, checkpoint: phase, child: phase, note: phase };
+  const staying = {
+    progress: phase,
+    text: phase,
+    checkpoint: phase,
+    usage: phase,
+    child: phase,
+    note: phase,
+  };
   return { ...staying, question: 'asking', later: 'waiting', interrupted: 'waiting', ...ENDS };
 }
 

@@ -7,6 +7,7 @@ import { checkRetry, type Retry } from '../../wire/retry.js';
 import { TASK_STATES, type TaskFilter, type TaskState } from '../../wire/task.js';
 import { askCallFrom, listCallFrom, taskFilterFrom } from '../../wire/task-parser.js';
 import { toHex } from '../../wire/text.js';
+import type { Budget } from '../../wire/usage.js';
 import { badOption, checkAgentId, checkCallOptions, compressOf, laneOf } from '../checks.js';
 import { endsWithin, sleep } from '../clock.js';
 import { checkCapability } from '../mailbox-options.js';
@@ -31,6 +32,8 @@ export interface TaskOptions {
   conversation?: string | undefined;
   /** Lists filter by them, and subtasks inherit them. At most 8, of 512 bytes as JSON. They are never encrypted. */
   labels?: Labels | undefined;
+  /** Limits the tokens and the subtasks of this task and all tasks below it. A spent budget fails the task. */
+  budget?: Budget | undefined;
   /** Your own headers: at most 64, with names of 1 to 255 bytes. */
   headers?: Readonly<Record<string, string>> | undefined;
   /** W3C trace context, 55 bytes. */
@@ -83,6 +86,7 @@ const TASK_OPTIONS: readonly (keyof TaskOptions)[] = [
   'deadline',
   'conversation',
   'labels',
+  'budget',
   'headers',
   'traceparent',
   'compress',

@@ -14,6 +14,7 @@ import {
   topicOfTarget,
 } from '../../wire/task.js';
 import { fromHex, toHex, utf8 } from '../../wire/text.js';
+import type { CallUsage } from '../../wire/usage.js';
 import { contextOfMessage, contextOfStep, type Encryption } from '../encryption/encryption.js';
 import { FAILURE_STEPS, revealFailure } from '../encryption/error-texts.js';
 import { EncodedPayload, encodePayload, type Payload } from '../payload.js';
@@ -39,6 +40,8 @@ export class TaskContent {
   readonly encrypted: boolean;
   /** For the kind `checkpoint`: its name, and how long its work took. Followers do not get its value. */
   declare readonly checkpoint?: Checkpoint;
+  /** For the kind `usage`, and for a checkpoint that holds a model's answer: what the call has used. */
+  declare readonly usage?: CallUsage;
   readonly #verify: () => boolean;
   #verdict: boolean | undefined;
 
@@ -53,6 +56,7 @@ export class TaskContent {
     this.payload = plain.data;
     this.encrypted = isEncrypted(step.encoding, step.data);
     if (step.checkpoint !== undefined) this.checkpoint = step.checkpoint;
+    if (step.usage !== undefined) this.usage = step.usage;
     this.#verify = verify;
   }
 

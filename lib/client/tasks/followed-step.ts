@@ -1,5 +1,6 @@
 /** A step as the loop over a task gives it. */
 import type { Checkpoint, StepKind } from '../../wire/task.js';
+import type { CallUsage } from '../../wire/usage.js';
 import type { TaskContent } from './bodies.js';
 
 const decoder = new TextDecoder('utf-8', { ignoreBOM: true });
@@ -37,6 +38,7 @@ export class FollowedStep implements TaskStep {
   declare readonly n: number;
   declare readonly verified: boolean;
   declare readonly checkpoint?: Checkpoint;
+  declare readonly usage?: CallUsage;
   readonly kind: StepKind;
   readonly from: string;
   readonly at: number;
@@ -62,6 +64,7 @@ export class FollowedStep implements TaskStep {
     this.encrypted = content.encrypted;
     this.text = decoder.decode(this.payload);
     if (content.checkpoint !== undefined) this.checkpoint = content.checkpoint;
+    if (content.usage !== undefined) this.usage = content.usage;
     Object.defineProperty(this, 'n', FollowedStep.#N);
     Object.defineProperty(this, 'verified', FollowedStep.#VERIFIED);
   }

@@ -11,7 +11,10 @@ import {
 } from '../../wire/task.js';
 import { nextTurn } from '../clock.js';
 
-export type Proposal = Omit<StepCall, 'call' | 'task' | 'run' | 'seq' | 'token' | 'fresh' | 'parent'>;
+export type Proposal = Omit<
+  StepCall,
+  'call' | 'task' | 'run' | 'seq' | 'token' | 'fresh' | 'budget' | 'parent'
+>;
 
 /** Where the steps go. */
 export interface StepSink {

@@ -1,6 +1,7 @@
 /** A task as its asker sees it. The handle subscribes to the task only while somebody wants to know. */
 import { describe, FlowbusError } from '../../errors.js';
 import { plainSizeOf } from '../../wire/encrypted.js';
+import { Fields } from '../../wire/fields.js';
 import {
   hasEnded,
   isComplete,
@@ -16,6 +17,7 @@ import {
   type TaskRecord,
 } from '../../wire/task.js';
 import { TextCursor } from '../../wire/text-cursor.js';
+import { type Budget, budgetFrom } from '../../wire/usage.js';
 import { onAbort } from '../aborting.js';
 import { badOption, checkCallOptions, checkInteger, compressOf } from '../checks.js';
 import type { Payload } from '../payload.js';
@@ -62,6 +64,8 @@ interface NoteOptions {
 
 interface RetryOptions {
   fresh?: boolean | undefined;
+  /** Replaces these limits. What the task has used so far still counts. */
+  budget?: Budget | undefined;
 }
 
 interface AnswerOptions extends NoteOptions {
@@ -175,10 +179,11 @@ class Handle extends WithRecord implements Task {
 
   retry(options: RetryOptions = {}): Promise<void> {
     return this.#change(async () => {
-      checkCallOptions(options, ['fresh']);
+      checkCallOptions(options, ['fresh', 'budget']);
       const { fresh = false } = options;
       if (typeof fresh !== 'boolean') throw badOption('fresh', fresh, 'true or false');
-      await this.#step('retry', { fresh: fresh || undefined });
+      const budget = budgetFrom(new Fields(options, 'BAD_OPTION', 'options'));
+      await this.#step('retry', { fresh: fresh || undefined, budget });
       // A read from before may still bring the old failure.
       this.#ending = null;
       this.#thrown = undefined;
@@ -368,7 +373,7 @@ class Handle extends WithRecord implements Task {
 
   async #step(
     kind: StepCall['kind'],
-    content?: Pick<StepCall, 'body' | 'question' | 'fresh'>,
+    content?: Pick<StepCall, 'body' | 'question' | 'fresh' | 'budget'>,
     options: NoteOptions = {},
   ): Promise<void> {
     const { parent, signal } = this.#scope;

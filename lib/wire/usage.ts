@@ -1,0 +1,68 @@
+/** What the model calls of a task use, and what they may use. Browsers load this file, so it must not import from Node. */
+import type { Fields } from './fields.js';
+
+/** One call of a model. `input` and `output` are tokens. */
+export interface CallUsage {
+  readonly model: string;
+  readonly input: number;
+  readonly output: number;
+  /** The model gave no counts, so these come from the sizes of the request and the answer. */
+  readonly estimated?: true | undefined;
+  /** How long the call has taken. */
+  readonly ms?: number | undefined;
+}
+
+export interface ModelUsage {
+  readonly calls: number;
+  readonly input: number;
+  readonly output: number;
+  /** How many of these tokens are estimates. */
+  readonly estimated: number;
+}
+
+/** The sums over all attempts. A root task, and a subtask with a budget of its own, include all tasks below them. */
+export interface TaskUsage extends ModelUsage {
+  /** Input and output together. */
+  readonly tokens: number;
+  /** At most 8 by name. Further models add up under `other`. */
+  readonly models: Readonly<Record<string, ModelUsage>>;
+  /** For a task with a budget: the subtasks below it, at any depth. */
+  readonly tasks?: number | undefined;
+}
+
+/** Limits for a task and all tasks below it. An omitted one does not apply. */
+export interface Budget {
+  /** Once this many are used, no further model call begins. */
+  readonly tokens?: number | undefined;
+  /** Subtasks at any depth, 0 to 50,000. */
+  readonly tasks?: number | undefined;
+}
+
+/** A task counts at most this many tasks below it. */
+export const MAX_TREE = 50_000;
+export const MAX_CALL_TOKENS = 1_000_000_000;
+const MAX_MODEL_NAME = 64;
+
+/** Any name will do, because a worker does not choose what a vendor calls its model. The end tells long names apart. */
+export function callUsageFrom(f: Fields): CallUsage {
+  const model = f.any('model');
+  if (typeof model !== 'string' || model === '') f.refuse('model', 'the name of a model');
+  return {
+    model: model.slice(-MAX_MODEL_NAME).replace(/[^\w .:/@+-]/g, '_'),
+    input: f.integerOrNull('input', 0, MAX_CALL_TOKENS) ?? 0,
+    output: f.integerOrNull('output', 0, MAX_CALL_TOKENS) ?? 0,
+    estimated: f.booleanOrNull('estimated') || undefined,
+    ms: f.integerOrNull('ms', 0, Number.MAX_SAFE_INTEGER) ?? undefined,
+  };
+}
+
+/** Undefined if the field `budget` sets no limit. A mistyped limit is refused, because it would limit nothing. */
+export function budgetFrom(f: Fields): Budget | undefined {
+  const budget = f.object('budget');
+  if (budget === null) return undefined;
+  if (Object.keys(f.any('budget') as object).some((name) => name !== 'tokens' && name !== 'tasks'))
+    f.refuse('budget', 'an object with no fields but tokens and tasks');
+  const tokens = budget.integerOrNull('tokens', 0, Number.MAX_SAFE_INTEGER) ?? undefined;
+  const tasks = budget.integerOrNull('tasks', 0, MAX_TREE) ?? undefined;
+  return (tokens ?? tasks) === undefined ? undefined : { tokens, tasks };
+}
