@@ -20,12 +20,14 @@ export interface ModelUsage {
   readonly estimated: number;
 }
 
+export type ByModel = Readonly<Record<string, ModelUsage>>;
+
 /** The sums over all attempts. A root task, and a subtask with a budget of its own, include all tasks below them. */
 export interface TaskUsage extends ModelUsage {
   /** Input and output together. */
   readonly tokens: number;
   /** At most 8 by name. Further models add up under `other`. */
-  readonly models: Readonly<Record<string, ModelUsage>>;
+  readonly models: ByModel;
   /** For a task with a budget: the subtasks below it, at any depth. */
   readonly tasks?: number | undefined;
 }
@@ -42,6 +44,10 @@ export interface Budget {
 export const MAX_TREE = 50_000;
 export const MAX_CALL_TOKENS = 1_000_000_000;
 const MAX_MODEL_NAME = 64;
+
+export function hasLimit(budget: Budget | undefined): boolean {
+  return (budget?.tokens ?? budget?.tasks) !== undefined;
+}
 
 /** Any name will do, because a worker does not choose what a vendor calls its model. The end tells long names apart. */
 export function callUsageFrom(f: Fields): CallUsage {
@@ -64,5 +70,5 @@ export function budgetFrom(f: Fields): Budget | undefined {
     f.refuse('budget', 'an object with no fields but tokens and tasks');
   const tokens = budget.integerOrNull('tokens', 0, Number.MAX_SAFE_INTEGER) ?? undefined;
   const tasks = budget.integerOrNull('tasks', 0, MAX_TREE) ?? undefined;
-  return (tokens ?? tasks) === undefined ? undefined : { tokens, tasks };
+  return hasLimit({ tokens, tasks }) ? { tokens, tasks } : undefined;
 }

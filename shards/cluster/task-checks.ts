@@ -28,7 +28,15 @@ import {
 import type { Budget, CallUsage, ModelUsage, TaskUsage } from '../../lib/wire/usage.js';
 import type { ArchiveOffer, ArchivePiece } from '../control/archive-query.js';
 import type { TaskContent, TaskMessage } from '../control/task-messages.js';
-import type { Caller, PiecesQuery, TaskListQuery, TaskQuery } from '../control/task-query.js';
+import type {
+  Caller,
+  Charge,
+  Lineage,
+  PiecesQuery,
+  Tally,
+  TaskListQuery,
+  TaskQuery,
+} from '../control/task-query.js';
 import {
   byField,
   type Check,
@@ -155,6 +163,13 @@ const caller = shape<Caller>({
       round: orNothing(count),
       isDurable: orNothing(flag),
       createdAt: orNothing(count),
+      lineage: orNothing(shape<Lineage>({ account: orNothing(address), hasBudget: orNothing(flag) })),
+    }),
+  ),
+  charge: orNothing(
+    shape<Charge>({
+      tally: shape<Tally>({ of: address, models }),
+      wants: orNothing(oneOf('call', 'subtask')),
     }),
   ),
   news: orNothing(list(text)),

@@ -3,6 +3,26 @@ import { FlowbusError } from '../../lib/errors.js';
 import type { AdminScope } from '../../lib/security/admin-rights.js';
 import type { Viewer } from '../../lib/security/rights.js';
 import type { ListCall, PiecesCall, TaskAnswer, TaskCall } from '../../lib/wire/task.js';
+import type { ByModel } from '../../lib/wire/usage.js';
+
+/** What a subtask knows of the tasks above it. See tasks/accounts.ts. */
+export interface Lineage {
+  /** The address of the nearest one that keeps an account, unless that is its parent. */
+  readonly account?: string | undefined;
+  readonly hasBudget?: true | undefined;
+}
+
+/** The running total of the model calls that the task with the address `of` has made itself. */
+export interface Tally {
+  readonly of: string;
+  readonly models: ByModel;
+}
+
+export interface Charge {
+  readonly tally: Tally;
+  /** Its task is about to call a model, or is about to be created. A budget may refuse that. */
+  readonly wants?: 'call' | 'subtask' | undefined;
+}
 
 /** The door vouches for all of this. */
 export interface Caller {
@@ -16,7 +36,10 @@ export interface Caller {
     readonly round?: number | undefined;
     readonly isDurable?: true | undefined;
     readonly createdAt?: number | undefined;
+    readonly lineage?: Lineage | undefined;
   };
+  /** The home of a task below reads the task that keeps its account. */
+  readonly charge?: Charge | undefined;
   /** The home of these subtasks reads their parent. They have ended, or ask a question. */
   readonly news?: readonly string[] | undefined;
   /** The home of a suspended task reads a subtask that it waits for. */

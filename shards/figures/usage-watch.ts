@@ -61,7 +61,8 @@ export class UsageWatch {
     const journal = this.#parts.mailboxes.liveBytes * (1 - spareBytes / Math.max(1, bytes));
     const limit = exchange.counters[C.archiveLimit];
     const archive = limit > 0 ? { bytes: exchange.counters[C.archiveBytes], limit } : undefined;
-    while (!this.#cell.write({ journal, archive, mailboxes, capabilities })) capabilities.pop();
+    while (!this.#cell.write({ journal, archive, mailboxes, capabilities, models: tasks.models }))
+      capabilities.pop();
     this.#dueAt = performance.now() + count * PAUSE_PER_MAILBOX;
   }
 

@@ -35,7 +35,7 @@ export const Format = {
   durable: 3,
   /** Some mailboxes have a placement. An older release would change their home without a vote. */
   placed: 3,
-  /** Some tasks have labels, or are in the archive. An older release would run their ids again. */
+  /** Some tasks have labels, budgets or usage, or are in the archive. An older release would run their ids again. */
   archived: 3,
 } as const;
 export type Format = (typeof Format)[keyof typeof Format];

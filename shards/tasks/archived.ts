@@ -12,6 +12,7 @@ import { MailboxEntry } from '../queues/mailbox/mailbox-entry.js';
 import { BUS_NAME } from '../routing/sender-ids.js';
 import type { WallClock } from '../runtime/wall-clock.js';
 import { headOf, type Mark } from './messages.js';
+import { Tallies } from './tallies.js';
 import { Task } from './task.js';
 
 /** Tasks above this size take several calls to read, so they are cached while in use. */
@@ -20,10 +21,10 @@ const MAX_LOADED_BYTES = 64 * 1024 * 1024;
 /** Beyond this many notes that wait for the archive, a result that was read stays unread. */
 const MAX_READ_NOTES = 50_000;
 
-export function rowOfTask({ home: { payloads }, record, isRead, kept, seen }: Task): Row {
+export function rowOfTask({ home: { payloads }, safe, isRead, kept, seen }: Task): Row {
   const messages = seen === null ? kept : kept.filter((entry) => entry !== seen);
   const parts = payloads === null ? [] : messages.flatMap((entry) => payloads.partsOf(entry));
-  return { record: JSON.stringify(record), isRead, messages: messages.map(viewOf), parts: parts.map(viewOf) };
+  return { record: JSON.stringify(safe), isRead, messages: messages.map(viewOf), parts: parts.map(viewOf) };
 }
 
 export class ArchivedTasks {
@@ -97,11 +98,15 @@ export class ArchivedTasks {
         0,
       );
       if (mark.kind === undefined || mark.kind === 'input') task.input = entry;
-      else task.steps.add(entry, mark, 'ample');
+      else if (mark.tally === undefined) task.steps.add(entry, mark, 'ample');
+      else {
+        task.tallies ??= new Tallies();
+        task.tallies.set(mark.tally, entry);
+      }
       if (mark.kind === record.state) task.head = headOf(mark);
     }
     if (task.steps.all.at(-1)?.n !== record.steps) throw damaged();
-    task.safe = task.record;
+    task.safe = record;
     task.isRead = content.isRead;
     task.archiveSeq = seq;
     const bytes = content.messages.length;

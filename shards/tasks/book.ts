@@ -6,6 +6,8 @@ import { type ErrorCode, FlowbusError } from '../../lib/errors.js';
 import { CountedMap } from '../../lib/queues/counted-map.js';
 import { canRunAgain, hasEnded, type TaskState } from '../../lib/wire/task.js';
 import { markOf } from '../../lib/wire/task-mark.js';
+import type { CallUsage } from '../../lib/wire/usage.js';
+import type { Caller, Tally } from '../control/task-query.js';
 import { Format } from '../journal/lock.js';
 import type { Home } from '../mailboxes/home.js';
 import type { MailboxWriter, OwnKind } from '../mailboxes/mailbox-writer.js';
@@ -17,12 +19,14 @@ import { BUS_NAME } from '../routing/sender-ids.js';
 import { C } from '../telemetry/counters.js';
 import type { ArchivedTasks } from './archived.js';
 import { type Archiver, markFormat } from './archiver.js';
+import { budgetOf } from './budgets.js';
 import type { Finished } from './finished.js';
 import { type Head, isRunning, type TaskEvent, transition } from './life.js';
 import { headOf, type Input, inputOf, jsonBody, type Mark, type TaskFrames } from './messages.js';
 import { Rolls } from './roll.js';
 import { roomOf } from './step-room.js';
 import type { StreamRoom } from './steps.js';
+import { replaces, Tallies, withCall } from './tallies.js';
 import { Task, type Write } from './task.js';
 import type { Watchers } from './watchers.js';
 import { WorkClock, workTimeOf } from './work-clock.js';
@@ -43,6 +47,8 @@ export interface Library {
   onRefused(task: Task): void;
   /** The retry of a task is safe. */
   onRetry(task: Task): void;
+  /** A step with usage is safe. */
+  onUsage(usage: CallUsage): void;
 }
 
 /** Readers expect a failure in each step `retry`, but a cancelled task has none. */
@@ -129,7 +135,7 @@ export class Book {
     const frame = this.#library.frames.job(head, input);
     this.#checkJob(head, frame);
     if (this.isReturning(head.task.address)) throw new FlowbusError('MAILBOX_UNAVAILABLE');
-    if (head.task.labels) markFormat(this.#library.writer);
+    if (head.task.labels || head.task.budget) markFormat(this.#library.writer);
     const ofEarlierParent = this.byAddress.get(head.task.address);
     if (ofEarlierParent !== undefined) this.drop(ofEarlierParent);
     const task = new Task(this.home, head);
@@ -142,7 +148,7 @@ export class Book {
   addStep(task: Task, event: TaskEvent): boolean {
     const head = transition(task.head, event, this.now);
     if (typeof head === 'string') return false;
-    const { kind, from, body, failure, token, textEnd, checkpoint } = event;
+    const { kind, from, body, failure, token, textEnd, checkpoint, usage } = event;
     const record = head.task;
     // A spread would take V8 some microseconds here.
     const mark: Mark = {
@@ -151,6 +157,7 @@ export class Book {
       token,
       textEnd,
       checkpoint,
+      usage,
       // A cancelled task has no result to lose, and its payload must not keep the room that the cancel is to make.
       isRead: kind === 'cancelled' || (hasEnded(record.state) && task.readers > 0) ? true : undefined,
       task: record,
@@ -162,15 +169,35 @@ export class Book {
       parentAt: head.parentAt,
       isDurable: head.isDurable,
       hasDurableParent: head.hasDurableParent,
+      lineage: head.lineage,
     };
     const frame = this.#library.frames.kept(mark, { body: failure === undefined ? body : jsonBody(failure) });
     this.#check(frame.length, roomOf(task, kind, false, body?.data.length ?? 0));
     if (head.isDurable && !this.#library.writer.tryRaiseFormat(Format.durable))
       throw new FlowbusError('JOURNAL_FULL');
+    if (usage) markFormat(this.#library.writer);
     this.home.storedLimit?.checkStep(record.asker, kind, frame.length);
     if (canRunAgain(record.state)) this.#keepInput(task);
     this.#store(task, mark, frame);
+    if (usage)
+      this.#storeTally(task, {
+        of: record.address,
+        models: withCall(task.tallyOf(record.address)?.models ?? {}, usage),
+      });
     return true;
+  }
+
+  /** Stores the tally of a task below. */
+  addTally(task: Task, tally: Tally): void {
+    this.#library.exchange.tick();
+    this.checkWritable();
+    markFormat(this.#library.writer);
+    this.#storeTally(task, tally);
+  }
+
+  #storeTally(task: Task, tally: Tally): void {
+    const mark: Mark = { kind: 'tally', tally, ...task.head };
+    this.#store(task, mark, this.#library.frames.kept(mark, {}));
   }
 
   /** The job leaves when the task has ended, and a retry needs its payload. */
@@ -187,18 +214,20 @@ export class Book {
       this.#store(task, mark, frame);
   }
 
-  /** Gives a task that takes the `retry` a new job. `parentRound` is for a subtask that its parent asks for again. */
-  runAgain(task: Task, input: Input, retry: TaskEvent, parentRound?: number): void {
+  /** Gives a task that takes the `retry` a new job. `parent` is for a subtask that its parent asks for again. */
+  runAgain(task: Task, input: Input, retry: TaskEvent, parent?: Caller['parent']): void {
     const { head } = task;
     const { now } = this;
     const deadlineAt = input.deadline === undefined ? null : now + input.deadline;
     const { task: record, round } = transition(head, retry, now) as Head;
+    const lineage = parent?.lineage ?? head.lineage;
     const next: Head = {
-      task: { ...record, deadlineAt },
+      task: { ...record, deadlineAt, budget: budgetOf(retry.budget, lineage, record.budget) },
       round,
-      parentRound: parentRound ?? head.parentRound,
+      parentRound: parent?.round ?? head.parentRound,
       parentAt: head.parentAt,
       hasDurableParent: head.hasDurableParent,
+      lineage,
     };
     const { from, token, fresh } = retry;
     const mark: Mark = { ...next, kind: 'retry', from, token, fresh };
@@ -207,6 +236,7 @@ export class Book {
     });
     const job = this.#library.frames.job(next, input);
     this.#checkJob(next, job);
+    if (next.task.budget) markFormat(this.#library.writer);
     task.reported = null;
     this.#store(task, mark, frame);
     this.#store(task, next, job, input.deadline);
@@ -329,6 +359,7 @@ export class Book {
       const isTimed = write.mark.kind === 'done' && task.safe !== null && isRunning(task.safe);
       this.#index(task, write.mark, write.entry!);
       if (write.mark.kind === 'retry') this.#library.onRetry(task);
+      if (write.mark.usage) this.#library.onUsage(write.mark.usage);
       if (isTimed) this.clock.add(workTimeOf(task.steps.all, write.mark.task.startedAt!));
     }
     this.watchers.changed(task);
@@ -384,8 +415,15 @@ export class Book {
     if (task.safe === null || mark.task.steps > task.safe.steps) {
       this.#gauge(task, -1);
       if (task.isGone) task.safe = mark.task;
-      else this.rolls.update(task, mark.task);
+      else this.rolls.update(task, task.withUsage(mark.task));
       this.#gauge(task, 1);
+    }
+    if (mark.tally !== undefined) {
+      task.tallies ??= new Tallies();
+      const old = task.tallies.set(mark.tally, entry);
+      if (old !== undefined) this.home.remove(old);
+      task.safe = task.withUsage(task.safe!);
+      return;
     }
     if (mark.kind === 'input') this.replace(task, 'input', entry);
     else if (mark.kind === 'seen') this.replace(task, 'seen', entry);
@@ -456,9 +494,10 @@ function isOfEarlierParent({ head, record: { endedAt }, writes }: Task, parentAt
   );
 }
 
-function isNewTo(task: Task, { kind, task: { steps }, round = 0 }: Mark): boolean {
+function isNewTo(task: Task, { kind, task: { steps }, round = 0, tally }: Mark): boolean {
   if (task.isOwn && (task.job !== 0 || task.writes.length > 0 || hasEnded(task.record.state))) return false;
   if (kind === undefined) return task.job === 0 || round > 0;
+  if (tally !== undefined) return replaces(tally, task.tallyOf(tally.of));
   if (kind === 'input' || kind === 'seen') return steps >= task.record.steps;
   return steps > (task.steps.all.at(-1)?.n ?? 0);
 }

@@ -18,6 +18,7 @@ import { BUS_NAME } from '../routing/sender-ids.js';
 import { find, findHeld, isHeldBy, lost } from './access.js';
 import { addressOf } from './address.js';
 import type { Book } from './book.js';
+import { budgetFailureOf, budgetOf } from './budgets.js';
 import { boundedFailure, PAST_DEADLINE } from './failures.js';
 import { isRunning, type Refusal, refusalOf, type TaskEvent, takes } from './life.js';
 import { inputOf, jsonBody, type Mark, partsOfBody } from './messages.js';
@@ -45,7 +46,7 @@ export function ask(book: Book, caller: Caller, call: AskCall, reply: Reply): vo
   if (known !== undefined) {
     book.keepForParent(known);
     const runsAgain = isOutdated(known, caller);
-    if (runsAgain) book.runAgain(known, call, { kind: 'retry', from: name }, parent?.round);
+    if (runsAgain) book.runAgain(known, call, { kind: 'retry', from: name, budget: call.budget }, parent);
     whenSafe(book, known, reply, { isRepeat: !runsAgain || undefined });
     return;
   }
@@ -73,11 +74,18 @@ export function ask(book: Book, caller: Caller, call: AskCall, reply: Reply): vo
     error: null,
     suspended: undefined,
     labels: call.labels,
+    budget: budgetOf(call.budget, parent?.lineage),
   };
   whenSafe(
     book,
     book.create(
-      { task, parentRound: parent?.round, parentAt: parent?.createdAt, hasDurableParent: parent?.isDurable },
+      {
+        task,
+        parentRound: parent?.round,
+        parentAt: parent?.createdAt,
+        hasDurableParent: parent?.isDurable,
+        lineage: parent?.lineage,
+      },
       call,
     ),
     reply,
@@ -132,7 +140,7 @@ export function step(book: Book, caller: Caller, call: StepCall, reply: Reply): 
 // The asker.
 
 function askerStep(book: Book, caller: Caller, call: StepCall, reply: Reply): void {
-  const { kind, body, token, question, fresh } = call;
+  const { kind, body, token, question, fresh, budget } = call;
   const task = find(book, caller, call.task, 'change');
   const known = token === undefined ? undefined : numberOfToken(task, token);
   if (known !== undefined) {
@@ -149,7 +157,7 @@ function askerStep(book: Book, caller: Caller, call: StepCall, reply: Reply): vo
     return;
   }
   if (!fresh) checkRoomForStep(task);
-  const event = { kind, from, body, token, question, fresh };
+  const event = { kind, from, body, token, question, fresh, budget };
   const refusal = refusalOf(task.head, event);
   if (refusal !== null) throw refused(refusal, task.record);
   if (kind === 'retry') retry(book, task, event);
@@ -206,7 +214,7 @@ function checkRoomForValue({ steps, record }: Task, body: Body): void {
 // The worker.
 
 function workerStep(book: Book, caller: Caller, call: StepCall, reply: Reply): void {
-  const { kind, seq, body, textEnd, checkpoint } = call;
+  const { kind, seq, body, textEnd, checkpoint, usage } = call;
   const run = call.run!;
   const from = caller.name;
   const known = book.find(call.task);
@@ -232,7 +240,9 @@ function workerStep(book: Book, caller: Caller, call: StepCall, reply: Reply): v
   if (kind === 'question' || kind === 'checkpoint') checkRoomForStep(task);
   if (kind === 'checkpoint') checkRoomForValue(task, body!);
   renew(task);
-  if (kind === 'failed') fail(book, task, call);
+  const overBudget = budgetFailureOf(task, call);
+  if (overBudget !== null) fail(book, task, { ...call, failure: overBudget, final: true });
+  else if (kind === 'failed') fail(book, task, call);
   else if (kind === 'later') {
     book.addStep(task, { kind, from, run, seq, body: jsonBody({ ms: call.ms }) });
     book.home.mailbox.putOff(task.findJob()!, call.ms!, performance.now(), book.now);
@@ -246,7 +256,7 @@ function workerStep(book: Book, caller: Caller, call: StepCall, reply: Reply): v
       book.addStep(task, { kind: 'answer', from: BUS_NAME, run, seq });
   } else {
     if (kind !== 'done') noteHeard(task);
-    book.addStep(task, { kind, from, run, seq, body, textEnd, checkpoint });
+    book.addStep(task, { kind, from, run, seq, body, textEnd, checkpoint, usage });
   }
   // A task that gets further is not the cause of the crashes before.
   if (isDurableStep) book.home.mailbox.forgive(task.findJob()!, Number.POSITIVE_INFINITY);

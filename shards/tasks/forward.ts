@@ -25,12 +25,12 @@ export const SMALL_ROOM = 16 * 1024;
 export async function recordOf(
   forward: Forward,
   address: string,
-  { news, awaits }: Pick<Caller, 'news' | 'awaits'> = {},
+  { news, awaits, charge }: Pick<Caller, 'news' | 'awaits' | 'charge'> = {},
 ): Promise<TaskRecord | null> {
   try {
     const answer = await answerOf(forward, {
       mailbox: mailboxOfTask(address)!,
-      caller: { name: BUS_NAME, admin: 'read', news, awaits },
+      caller: { name: BUS_NAME, admin: 'read', news, awaits, charge },
       call: { call: 'read', task: address, after: Number.MAX_SAFE_INTEGER },
       room: SMALL_ROOM,
     });

@@ -12,9 +12,11 @@ import {
   type TaskRecord,
   type TaskState,
 } from '../../lib/wire/task.js';
+import type { Budget, CallUsage } from '../../lib/wire/usage.js';
+import type { Lineage } from '../control/task-query.js';
 import { shortFailure } from './failures.js';
 
-/** Every message of a task repeats this, so the newest one is the whole truth. */
+/** Every message of a task repeats this, so the newest one is the whole truth. It lacks `usage`, see tallies.ts. */
 export interface Head {
   readonly task: TaskRecord;
   /** The name of the latest attempt, and the `seq` and the number of its latest step. */
@@ -29,6 +31,7 @@ export interface Head {
   /** The handler of the latest attempt is durable, and so was that of the parent when it asked. */
   readonly isDurable?: true | undefined;
   readonly hasDurableParent?: true | undefined;
+  readonly lineage?: Lineage | undefined;
 }
 
 export interface TaskEvent {
@@ -49,7 +52,9 @@ export interface TaskEvent {
   /** See `StepCall`. */
   readonly durable?: boolean | undefined;
   readonly checkpoint?: Checkpoint | undefined;
+  readonly usage?: CallUsage | undefined;
   readonly fresh?: boolean | undefined;
+  readonly budget?: Budget | undefined;
   /** For `suspended`. */
   readonly suspension?: Suspension | undefined;
 }
@@ -144,9 +149,11 @@ export function transition(head: Head, event: TaskEvent, at: number): Head | Ref
     error: kind === 'failed' ? shortFailure(event.failure!) : null,
     suspended: phase === state ? undefined : suspensionAfter(before, event, at),
     labels: before.labels,
+    budget: before.budget,
   };
-  const { round, parentRound, parentAt, hasDurableParent } = head;
-  if (kind === 'retry') return { task, round: (round ?? 0) + 1, parentRound, parentAt, hasDurableParent };
+  const { round, parentRound, parentAt, hasDurableParent, lineage } = head;
+  if (kind === 'retry')
+    return { task, round: (round ?? 0) + 1, parentRound, parentAt, hasDurableParent, lineage };
   const isDurable = (isStart ? event.durable : head.isDurable) || undefined;
   if (run === undefined)
     return {
@@ -159,8 +166,9 @@ export function transition(head: Head, event: TaskEvent, at: number): Head | Ref
       parentAt,
       isDurable,
       hasDurableParent,
+      lineage,
     };
-  return { task, run, seq, last: steps, round, parentRound, parentAt, isDurable, hasDurableParent };
+  return { task, run, seq, last: steps, round, parentRound, parentAt, isDurable, hasDurableParent, lineage };
 }
 
 /** A task that needs nothing but a worker. */

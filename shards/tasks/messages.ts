@@ -1,6 +1,6 @@
 /**
  * The messages of a task in its mailbox. The job comes from the asker, and is delivered. All others come from the bus,
- * and are only kept: the steps, the `input` for a retry, and `seen` for a result that was read.
+ * and are only kept: the steps, the `input` for a retry, `seen` for a result that was read, and tallies of usage.
  */
 import { FlowbusError } from '../../lib/errors.js';
 import { DELIVERY_MARGIN } from '../../lib/wire/delivery.js';
@@ -33,14 +33,16 @@ import {
   topicOfTarget,
 } from '../../lib/wire/task.js';
 import { TASK_EXTENSION } from '../../lib/wire/task-mark.js';
+import type { CallUsage } from '../../lib/wire/usage.js';
 import { FrameWriter } from '../../lib/wire/writer.js';
+import type { Tally } from '../control/task-query.js';
 import type { MailboxEntry } from '../queues/mailbox/mailbox-entry.js';
 import { BUS_NAME } from '../routing/sender-ids.js';
 import type { Head } from './life.js';
 
 /** The value of the task extension. A job has no `kind`. */
 export interface Mark extends Head {
-  readonly kind?: StepKind | 'input' | 'seen';
+  readonly kind?: StepKind | 'input' | 'seen' | 'tally';
   /** The agent that made the step. */
   readonly from?: string;
   /** Recognises a repeat of the step. For a `child` it is the child's address. */
@@ -48,6 +50,8 @@ export interface Mark extends Head {
   /** For `text`: see `Piece`. */
   readonly textEnd?: number | undefined;
   readonly checkpoint?: Checkpoint | undefined;
+  readonly usage?: CallUsage | undefined;
+  readonly tally?: Tally;
   /** For `retry`: the checkpoints before it no longer count. */
   readonly fresh?: boolean | undefined;
   /** The asker was waiting for this last step, or it is a cancel. So no `seen` follows. */
@@ -67,11 +71,20 @@ export function headOf({
   parentAt,
   isDurable,
   hasDurableParent,
+  lineage,
 }: Mark): Head {
-  return { task, run, seq, last, round, parentRound, parentAt, isDurable, hasDurableParent } satisfies Record<
-    keyof Head,
-    unknown
-  >;
+  return {
+    task,
+    run,
+    seq,
+    last,
+    round,
+    parentRound,
+    parentAt,
+    isDurable,
+    hasDurableParent,
+    lineage,
+  } satisfies Record<keyof Head, unknown>;
 }
 
 /** All that a job needs besides its record. */

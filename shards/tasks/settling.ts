@@ -115,7 +115,7 @@ export function removeJob(book: Book, task: Task, asInput: boolean): boolean {
   if (consumer === null || consumer.name !== last?.from || last.kind === 'cancelled') {
     if (consumer?.left === false) home.onLost(job);
   } else if (last.kind === 'done') mailbox.ack(consumer, offset, now);
-  else {
+  else if (task.record.error?.cause !== 'budget') {
     // A broken worker must not fail the tasks that others could do. Without others, a pause would help nobody.
     const isLast = !mailbox.consumers.some((other) => other !== consumer && other.breaker.state === 'closed');
     consumer.breaker.failed(offset, 'nack', isLast, now);

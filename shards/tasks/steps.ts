@@ -15,7 +15,7 @@ import { partition } from '../queues/partition.js';
 import { bodyOf, type Mark, NO_BODY, payloadSizeOf } from './messages.js';
 
 export interface KeptStep
-  extends Pick<Step, 'n' | 'kind' | 'at' | 'from' | 'attempt' | 'textEnd' | 'checkpoint'> {
+  extends Pick<Step, 'n' | 'kind' | 'at' | 'from' | 'attempt' | 'textEnd' | 'checkpoint' | 'usage'> {
   readonly entry: MailboxEntry;
 }
 
@@ -23,6 +23,7 @@ export interface KeptStep
 const STREAM: ReadonlySet<StepKind> = new Set([
   'text',
   'progress',
+  'usage',
   'begin',
   'later',
   'interrupted',
@@ -39,6 +40,7 @@ export type StreamRoom = keyof typeof MAX_STREAM_STEPS;
 const STEP_OVERHEAD = 320;
 /** JSON may double the size of its name. */
 const CHECKPOINT_OVERHEAD = 2 * MAX_TASK_ID + 64;
+const USAGE_OVERHEAD = 192;
 
 export class StepLog {
   readonly all: KeptStep[] = [];
@@ -68,7 +70,7 @@ export class StepLog {
   /** Adds a step, and returns the messages that give way to it. */
   add(
     entry: MailboxEntry,
-    { task, kind: marked, from, token, textEnd, checkpoint, fresh }: Mark,
+    { task, kind: marked, from, token, textEnd, checkpoint, usage, fresh }: Mark,
     room: StreamRoom,
   ): MailboxEntry[] {
     const kind = marked as StepKind;
@@ -84,6 +86,7 @@ export class StepLog {
       attempt,
       textEnd,
       checkpoint,
+      usage,
       entry,
     });
     if (checkpoint !== undefined) this.checkpointBytes += inPartsOf(entry)?.length ?? payloadSizeOf(entry);
@@ -118,7 +121,7 @@ export class StepLog {
     const found = { steps: [] as Step[], after };
     let left = room;
     for (let i = partition(all.length, (index) => all[index].n <= after); i < all.length; i++) {
-      const { n, kind, at, from, attempt, checkpoint, entry } = all[i];
+      const { n, kind, at, from, attempt, checkpoint, usage, entry } = all[i];
       const textEnd = live ? all[i].textEnd : undefined;
       if (live || isWanted(kind, only)) {
         const isHidden = checkpoint !== undefined && run === undefined && !values;
@@ -127,9 +130,22 @@ export class StepLog {
           data.length +
           (signature?.length ?? 0) +
           STEP_OVERHEAD +
-          (checkpoint === undefined ? 0 : CHECKPOINT_OVERHEAD);
+          (checkpoint === undefined ? 0 : CHECKPOINT_OVERHEAD) +
+          (usage === undefined ? 0 : USAGE_OVERHEAD);
         if (left < 0 && found.steps.length > 0) break;
-        found.steps.push({ n, kind, at, from, attempt, textEnd, checkpoint, encoding, data, signature });
+        found.steps.push({
+          n,
+          kind,
+          at,
+          from,
+          attempt,
+          textEnd,
+          checkpoint,
+          usage,
+          encoding,
+          data,
+          signature,
+        });
       }
       found.after = n;
     }

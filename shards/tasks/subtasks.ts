@@ -17,8 +17,10 @@ import {
 import { type Caller, type Reply, refuse, replyWith, type TaskQuery } from '../control/task-query.js';
 import { BUS_NAME } from '../routing/sender-ids.js';
 import { findHeld, isHeldBy } from './access.js';
+import type { Accounts } from './accounts.js';
 import { addressOf } from './address.js';
 import type { Book } from './book.js';
+import { lineageBelow, noteChildFailure } from './budgets.js';
 import { checkRoomForStep, numberOfToken } from './calls.js';
 import { answerOf, type Forward, recordOf, SMALL_ROOM } from './forward.js';
 import { jsonBody, jsonOf } from './messages.js';
@@ -32,9 +34,11 @@ const RETRY = 500;
 
 export class Subtasks {
   readonly #forward: Forward;
+  readonly #accounts: Accounts;
   readonly #maxDepth: number;
 
-  constructor(forward: Forward, maxDepth: number) {
+  constructor(forward: Forward, accounts: Accounts, maxDepth: number) {
+    this.#accounts = accounts;
     this.#forward = forward;
     this.#maxDepth = maxDepth;
   }
@@ -58,7 +62,7 @@ export class Subtasks {
   /** `held` gives the parent, or throws if its attempt is over. */
   async #ask(book: Book, held: () => Task, query: TaskQuery, call: AskCall): Promise<TaskAnswer> {
     const labels = labelsOfChild(held().record, call);
-    const child = await this.#record(book, held(), call);
+    const child = await this.#record(book, held, call);
     const parent = held();
     const left = parent.findJob()!.followClock(book.home.clockShift).deadline - book.now;
     const least = Math.max(1, Math.ceil(Math.min(left, call.deadline ?? Number.POSITIVE_INFINITY)));
@@ -71,15 +75,18 @@ export class Subtasks {
     }
   }
 
-  async #record(book: Book, parent: Task, { to, id }: AskCall): Promise<ChildLink> {
-    const { address: owner, depth } = parent.record;
+  async #record(book: Book, held: () => Task, { to, id }: AskCall): Promise<ChildLink> {
+    const parent = held();
+    const { address: owner, depth, budget } = parent.record;
     if (depth >= this.#maxDepth)
       throw new FlowbusError(
         'TASK_TOO_DEEP',
         `The subtask ${id} would have ${depth + 1} tasks above it, and taskDepth allows ${this.#maxDepth}. Check whether agents delegate in a circle.`,
       );
     const child = { address: addressOf(to, owner, id), id, to };
-    if (numberOfToken(parent, child.address) === undefined) {
+    const isNew = (): boolean => numberOfToken(held(), child.address) === undefined;
+    if (budget !== undefined && isNew()) await this.#accounts.admit(book, parent, child.address);
+    if (isNew()) {
       checkRoomForStep(parent);
       book.addStep(parent, { kind: 'child', from: BUS_NAME, body: jsonBody(child), token: child.address });
     }
@@ -215,7 +222,10 @@ function whileWaiting(parent: Task, child: string, isHeld: () => boolean, reply:
   const awaited = parent.awaited.add(child);
   const whileHeld: Reply = {
     answer: (answer) => {
-      if (isHeld()) return reply.answer(answer);
+      if (isHeld()) {
+        noteChildFailure(parent, answer.task);
+        return reply.answer(answer);
+      }
       reply.answer({ ...answer, more: undefined });
       return false;
     },
@@ -233,6 +243,8 @@ function hasGivenUp({ safe, home }: Task): boolean {
   return (safe !== null && canRunAgain(safe.state)) || home.isShut;
 }
 
-function callerFor({ record: { address, depth, createdAt }, head }: Task, name: string): Caller {
-  return { name, parent: { address, depth, createdAt, round: head.round, isDurable: head.isDurable } };
+function callerFor(parent: Task, name: string): Caller {
+  const { address, depth, createdAt } = parent.record;
+  const { round, isDurable } = parent.head;
+  return { name, parent: { address, depth, createdAt, round, isDurable, lineage: lineageBelow(parent) } };
 }

@@ -4,6 +4,8 @@
  */
 import type { ErrorCode } from '../../lib/errors.js';
 import type { TaskRecord, Wait } from '../../lib/wire/task.js';
+import { hasLimit } from '../../lib/wire/usage.js';
+import type { Tally } from '../control/task-query.js';
 import type { Home } from '../mailboxes/home.js';
 import type { HeapItem } from '../queues/deadline-heap.js';
 import type { MailboxEntry } from '../queues/mailbox/mailbox-entry.js';
@@ -11,6 +13,7 @@ import type { Head, TaskEvent } from './life.js';
 import type { LiveText } from './live-text.js';
 import type { Mark } from './messages.js';
 import { StepLog } from './steps.js';
+import type { Tallies } from './tallies.js';
 
 /** A message of the task that is not safe yet. */
 export interface Write {
@@ -57,6 +60,14 @@ export class Task implements HeapItem {
   input: MailboxEntry | null = null;
   seen: MailboxEntry | null = null;
   isRead = false;
+  /** Null until the first. */
+  tallies: Tallies | null = null;
+  /** A budget has refused the attempt `run`, or else has failed one of its subtasks. */
+  overBudget: {
+    readonly run: string | undefined;
+    readonly message: string;
+    readonly wasRefused: boolean;
+  } | null = null;
   /** Null while no call waits. */
   watchers: Watcher[] | null = null;
   /** Reads of its asker that wait. */
@@ -109,6 +120,28 @@ export class Task implements HeapItem {
     return this.awaited !== null && this.awaited.size > 0;
   }
 
+  /** The latest tally of the task with this address, safe or not. */
+  tallyOf(address: string): Tally | undefined {
+    const write = this.writes.findLast(({ mark }) => mark.tally?.of === address);
+    return write?.mark.tally ?? this.tallies?.all.get(address)?.tally;
+  }
+
+  /** The tasks below it that have a tally here, safe or not. Under its budget, each has one from its start. */
+  get tasksBelow(): number {
+    const { tallies, record, writes } = this;
+    const unsafe = new Set(writes.flatMap(({ mark }) => mark.tally?.of ?? []));
+    const added = [...unsafe].filter((of) => of !== record.address && !tallies?.all.has(of));
+    return (tallies?.countBelow(record.address) ?? 0) + added.length;
+  }
+
+  /** A safe record as readers get it. */
+  withUsage(record: TaskRecord): TaskRecord {
+    const { tallies } = this;
+    if (tallies === null) return record;
+    const tasks = hasLimit(record.budget) ? tallies.countBelow(record.address) : undefined;
+    return { ...record, usage: { ...tallies.usage, tasks } };
+  }
+
   /** Its job, if the mailbox has it. */
   findJob(): MailboxEntry | null {
     return this.home.mailbox.find(this.job);
@@ -116,6 +149,8 @@ export class Task implements HeapItem {
 
   /** The kept messages. The last step comes last, so a crash in the middle of their removal leaves the task ended. */
   get kept(): MailboxEntry[] {
-    return [this.seen, this.input, ...this.steps.all.map(({ entry }) => entry)].filter((one) => one !== null);
+    const { tallies, steps } = this;
+    const rest = tallies === null ? steps.all : [...tallies.all.values(), ...steps.all];
+    return [this.seen, this.input, ...rest.map(({ entry }) => entry)].filter((one) => one !== null);
   }
 }

@@ -8,6 +8,7 @@
  *   book.ts      writes and indexes the messages of one mailbox's tasks
  *   settling.ts  keeps a task and its job in step; early-begin.ts begins a task with its delivery
  *   waking.ts    holds the job of a suspended task back, and wakes it
+ *   accounts.ts  adds up the usage of a tree in tallies.ts, and enforces the rules of budgets.ts
  *   finished.ts  says which finished tasks give way, with parents.ts for subtasks and asker-shares.ts for `stored`
  *   history.ts   joins them with the archive: archiver.ts moves them there, archived.ts loads them, deletions.ts deletes them
  *
@@ -20,11 +21,14 @@ import type { InParts } from '../../lib/wire/stand-in.js';
 import {
   type AskCall,
   hasEnded,
+  type ReadCall,
   type StepCall,
   type StepKind,
+  type TaskAnswer,
   type TaskDeletion,
 } from '../../lib/wire/task.js';
 import { isOfTask } from '../../lib/wire/task-mark.js';
+import type { ByModel, CallUsage } from '../../lib/wire/usage.js';
 import {
   type Caller,
   type PiecesQuery,
@@ -48,7 +52,9 @@ import type { MailboxEntry } from '../queues/mailbox/mailbox-entry.js';
 import type { Exchange } from '../routing/exchange.js';
 import { BUS_NAME } from '../routing/sender-ids.js';
 import { C } from '../telemetry/counters.js';
-import type { CapabilityUsage } from '../telemetry/usage.js';
+import { type CapabilityUsage, MAX_MODELS } from '../telemetry/usage.js';
+import { find, findHeld } from './access.js';
+import { Accounts } from './accounts.js';
 import { Book, type Library } from './book.js';
 import { BusyCallers } from './busy-callers.js';
 import { ask, mayStore, retriedBy, step } from './calls.js';
@@ -76,6 +82,7 @@ import {
 } from './settling.js';
 import { payerOfParts, roomOf } from './step-room.js';
 import { Subtasks } from './subtasks.js';
+import { withCall } from './tallies.js';
 import type { Task } from './task.js';
 import { Waking } from './waking.js';
 import { Watchers } from './watchers.js';
@@ -99,6 +106,9 @@ export class Tasks implements TaskHooks, Library {
   readonly deadlines = new DeadlineHeap<Task>();
   readonly watchers = new Watchers();
   readonly busyCallers = new BusyCallers();
+  /** The model calls that this shard has stored since its start. */
+  models: ByModel = {};
+  readonly #accounts: Accounts;
   readonly #table: MailboxTable;
   readonly #keeper: Keeper;
   readonly #subtasks: Subtasks;
@@ -120,7 +130,8 @@ export class Tasks implements TaskHooks, Library {
     this.history = new TaskHistory(parts, settings, this.#books);
     this.#table = table;
     this.#keeper = keeper;
-    this.#subtasks = new Subtasks(forward, taskDepth);
+    this.#accounts = new Accounts(forward);
+    this.#subtasks = new Subtasks(forward, this.#accounts, taskDepth);
     this.#waking = new Waking(forward, () => exchange.wall.now());
   }
 
@@ -191,8 +202,21 @@ export class Tasks implements TaskHooks, Library {
       this.#hearHome(book.byAddress.get(call.task), caller);
     if (call.parent !== undefined) this.#subtasks.pass(book, query, reply);
     else if (call.call !== 'read') this.#change(book, query, call, reply);
+    else if (caller.charge || call.spends) replyWith(this.#charge(book, caller, call), reply);
     else if (call.wait && caller.parent !== undefined) this.#subtasks.awaitChild(book, query, call, reply);
     else read(book, caller, call, room, reply);
+  }
+
+  /** Carries out the read of a worker that is about to call a model, or of the home of a task below. */
+  async #charge(
+    book: Book,
+    caller: Caller,
+    { task: address, run = '', after }: ReadCall,
+  ): Promise<TaskAnswer> {
+    const { charge } = caller;
+    const task = charge ? find(book, caller, address, 'read') : findHeld(book, caller, address, run);
+    await (charge ? this.#accounts.charge(book, task, charge) : this.#accounts.admit(book, task));
+    return { task: task.safe!, steps: [], after };
   }
 
   /** The home of a parent or of a subtask reads the task. */
@@ -217,7 +241,13 @@ export class Tasks implements TaskHooks, Library {
     const parts = partsOfBody(call.body);
     if (parts === null || !mayStore(book, caller, call) || home.payloads?.has(parts)) {
       if (call.call === 'ask') ask(book, caller, call, reply);
-      else step(book, caller, call, reply);
+      else
+        step(
+          book,
+          caller,
+          call,
+          call.usage ? this.#accounts.reporting(book.byAddress.get(call.task), reply) : reply,
+        );
       return;
     }
     const kept =
@@ -332,6 +362,7 @@ export class Tasks implements TaskHooks, Library {
     for (const task of book.byAddress.values()) {
       restore(book, task);
       this.#waking.follow(task);
+      void this.#accounts.report(task);
       this.#settleSoon(task);
       yield;
     }
@@ -375,6 +406,10 @@ export class Tasks implements TaskHooks, Library {
 
   onRetry(task: Task): void {
     void this.#subtasks.keepChildren(task);
+  }
+
+  onUsage(usage: CallUsage): void {
+    this.models = withCall(this.models, usage, MAX_MODELS);
   }
 
   #report(task: Task, event: TaskEvent): void {
@@ -424,7 +459,10 @@ export class Tasks implements TaskHooks, Library {
     }
     this.watchers.changed(task);
     if (task.writes.length > 0) return;
-    if (!task.isOwn) this.#waking.follow(task);
+    if (!task.isOwn) {
+      this.#waking.follow(task);
+      void this.#accounts.report(task);
+    }
     if (hasEnded(task.record.state)) this.#finish(book, task);
     else if (task.job !== 0) book.replace(task, 'input', null);
   }
@@ -438,6 +476,7 @@ export class Tasks implements TaskHooks, Library {
     if (removeJob(book, task, keepsInput) && state === 'done') this.exchange.counters[C.mailboxAcks]++;
     void this.#subtasks.endChildren(task);
     task.reported = null;
+    if (task.tallies !== null && this.#accounts.keeps(task, () => this.#settleSoon(task))) return;
     this.finished.add(task);
     archiver.add(task);
     if (blocksNewWork(book, task)) archiver.hurry();

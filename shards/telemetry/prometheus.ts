@@ -7,6 +7,7 @@ import type { Metric } from 'prom-client';
 // shard's startup.
 import Registry from 'prom-client/lib/registry.js';
 import { type SlowAgent, worstOf } from '../../lib/telemetry/slow-agents.js';
+import type { ModelUsage } from '../../lib/wire/usage.js';
 import { Chores } from '../queues/chores.js';
 import {
   ERROR_CODES,
@@ -20,7 +21,7 @@ import {
 import { C, COUNTER_NAMES, type CounterName, METRICS } from './counters.js';
 import { Histogram } from './histogram.js';
 import { type LedgerRow, mergeLedgers, REASON_NAMES } from './ledger.js';
-import { MAX_CAPABILITIES, needsOf } from './usage.js';
+import { MAX_CAPABILITIES, MAX_MODELS, needsOf } from './usage.js';
 
 const MICROS = 1e6;
 /** Lines of the page that are written in one turn. */
@@ -131,6 +132,21 @@ function namesByMetric(): Map<string, CounterName[]> {
   return groups;
 }
 
+const MODEL_METRICS: readonly (readonly [field: keyof ModelUsage, metric: string, help: string])[] = [
+  [
+    'calls',
+    'flowbus_model_calls_total',
+    `Model calls of tasks. Beyond ${MAX_MODELS} models of a shard, the model is "other".`,
+  ],
+  ['input', 'flowbus_model_input_tokens_total', 'Input tokens of model calls, cached ones included.'],
+  ['output', 'flowbus_model_output_tokens_total', 'Output tokens of model calls, reasoning included.'],
+  [
+    'estimated',
+    'flowbus_model_estimated_tokens_total',
+    'Input and output tokens that are estimates, because the model gave no counts.',
+  ],
+];
+
 export interface RenderedMetrics {
   readonly contentType: string;
   readonly body: string;
@@ -185,6 +201,8 @@ export class MetricsPage {
       'gauge',
       () => this.#needed(),
     );
+    for (const [field, metric, help] of MODEL_METRICS)
+      this.#add(metric, help, 'counter', () => this.#models(metric, field));
   }
 
   /** Renders the current values. Concurrent callers share one rendering. Rejects if the reader throws. */
@@ -279,6 +297,16 @@ export class MetricsPage {
         labels: { capability: name },
         value: needed,
       }),
+    );
+  }
+
+  #models(metricName: string, field: keyof ModelUsage): Sample[] {
+    return this.#attached.flatMap(({ worker, block }) =>
+      Object.entries(block.usage.read()?.models ?? {}).map(([model, usage]) => ({
+        metricName,
+        labels: { model, worker },
+        value: usage[field],
+      })),
     );
   }
 

@@ -1,9 +1,11 @@
 /** What a shard says about its mailboxes in its telemetry block. Forecasts and the metrics page read it. */
+import type { ByModel } from '../../lib/wire/usage.js';
 
-export const USAGE_BYTES = 32 * 1024;
+export const USAGE_BYTES = 40 * 1024;
 /** A shard lists at most so many of each. A node's metrics name no more capabilities than one shard. */
 export const MAX_FULLEST = 16;
 export const MAX_CAPABILITIES = 200;
+export const MAX_MODELS = 50;
 
 /**
  * Sums over the natural logarithms of the milliseconds that workers spent on tasks. With logarithms, one task that
@@ -28,6 +30,8 @@ export interface Usage {
   readonly mailboxes: readonly { readonly name: string; readonly part: number }[];
   /** The neediest first. */
   readonly capabilities: readonly CapabilityUsage[];
+  /** The model calls of its tasks, since the shard's start. */
+  readonly models?: ByModel | undefined;
 }
 
 /** The workers that the capabilities of a node need, for the neediest ones. */

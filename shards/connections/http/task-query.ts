@@ -22,6 +22,7 @@ import {
   stepCallFrom,
   taskFilterFrom,
 } from '../../../lib/wire/task-parser.js';
+import { MAX_TREE } from '../../../lib/wire/usage.js';
 import type { HttpCall } from './answer.js';
 import { laneOf, optionText, retryOf, switchOf } from './publish.js';
 import {
@@ -40,15 +41,17 @@ export type AskerStep = (typeof ASKER_STEPS)[number];
 /** The longest `wait` (ms). Nothing is sent meanwhile, so only this limit ends the wait of a dead client. */
 const MAX_WAIT = 3_600_000;
 
+const BUDGET_PARAMETERS = ['budgetTokens', 'budgetTasks'];
 const ASK_PARAMETERS: readonly string[] = [
   ...['capability', 'agent', 'id', 'key', 'priority', 'delay', 'deadline', 'conversation'],
   ...['maxAttempts', 'retryBase', 'retryCap', 'waitForWorker', 'wait', 'signature'],
+  ...BUDGET_PARAMETERS,
 ];
 const STEP_PARAMETERS: Readonly<Record<AskerStep, readonly string[]>> = {
   answer: ['id', 'signature', 'question'],
   note: ['id', 'signature'],
   cancelled: [],
-  retry: ['id', 'fresh'],
+  retry: ['id', 'fresh', ...BUDGET_PARAMETERS],
 };
 /** The parameters of a POST. Each may also be given as the header `flowbus-<name>`. */
 export const TASK_PARAMETERS: readonly string[] = [...ASK_PARAMETERS, ...STEP_PARAMETERS.answer, 'fresh'];
@@ -106,6 +109,12 @@ function labelsOf(query: URLSearchParams): Record<string, string> | null {
   return labels;
 }
 
+function budgetOf({ req, query }: Pick<HttpCall, 'req' | 'query'>): object {
+  const limit = (name: string, most: number): number | null =>
+    new Parameters({ [name]: numberIn(optionText(req, query, name)) }).integerOrNull(name, 0, most);
+  return { tokens: limit('budgetTokens', Number.MAX_SAFE_INTEGER), tasks: limit('budgetTasks', MAX_TREE) };
+}
+
 /** The body of the call is still empty. */
 export function askCallOf({ req, query }: HttpCall): AskCall {
   checkNames(query, ASK_PARAMETERS, 'header', 'label');
@@ -122,6 +131,7 @@ export function askCallOf({ req, query }: HttpCall): AskCall {
     deadline: numberIn(text('deadline')),
     conversation: text('conversation'),
     labels: labelsOf(query),
+    budget: budgetOf({ req, query }),
     headers: pairsOf(query, 'header'),
     // A proxy may add this header. One of an unknown version must not fail the request.
     traceparent: traceparent?.length === GREATEST_SIZE[Extension.traceparent] ? traceparent : null,
@@ -137,7 +147,10 @@ export function stepCallOf({ req, query, rest }: HttpCall, kind: AskerStep, body
   const token = optionText(req, query, 'id') ?? randomUUID();
   const question = numberIn(optionText(req, query, 'question'));
   const fresh = switchOf(req, query, 'fresh');
-  return stepCallFrom(new Parameters({ task: fromPath(rest), kind, token, question, fresh }), body);
+  return stepCallFrom(
+    new Parameters({ task: fromPath(rest), kind, token, question, fresh, budget: budgetOf({ req, query }) }),
+    body,
+  );
 }
 
 /** `names` are the parameters that the route has. */

@@ -1,0 +1,77 @@
+/**
+ * The usage of a task. A *tally* is a kept message with the running total of one task: of the task itself, or of one
+ * below it. A later tally replaces the earlier one, so a repeated report counts once.
+ */
+import type { ByModel, CallUsage, ModelUsage, TaskUsage } from '../../lib/wire/usage.js';
+import type { Tally } from '../control/task-query.js';
+import type { MailboxEntry } from '../queues/mailbox/mailbox-entry.js';
+
+/** The record goes into every answer, within `TASK_MARGIN`. */
+const MAX_MODELS = 8;
+const NONE: ModelUsage = { calls: 0, input: 0, output: 0, estimated: 0 };
+
+function plus(a: ModelUsage, b: ModelUsage, sign = 1): ModelUsage {
+  return {
+    calls: a.calls + sign * b.calls,
+    input: a.input + sign * b.input,
+    output: a.output + sign * b.output,
+    estimated: a.estimated + sign * b.estimated,
+  };
+}
+
+function totalOf(models: ByModel): ModelUsage {
+  return Object.values(models).reduce((sum, one) => plus(sum, one), NONE);
+}
+
+/** Beyond `most` names, further models add up under `other`. */
+function merged(models: ByModel, more: ByModel, sign: 1 | -1, most = MAX_MODELS): ByModel {
+  const sums = new Map(Object.entries(models));
+  for (const [model, usage] of Object.entries(more)) {
+    const name = sums.has(model) || sums.size < most ? model : 'other';
+    sums.set(name, plus(sums.get(name) ?? NONE, usage, sign));
+  }
+  return Object.fromEntries(sums);
+}
+
+export function withCall(
+  models: ByModel,
+  { model, input, output, estimated }: CallUsage,
+  most?: number,
+): ByModel {
+  return merged(
+    models,
+    { [model]: { calls: 1, input, output, estimated: estimated ? input + output : 0 } },
+    1,
+    most,
+  );
+}
+
+/** Reports may overtake each other. */
+export function replaces(tally: Tally, known: Tally | undefined): boolean {
+  return known === undefined || totalOf(tally.models).calls > totalOf(known.models).calls;
+}
+
+/** The safe tallies of one task. */
+export class Tallies {
+  /** By `of`. `MAX_TREE` bounds the map. */
+  readonly all = new Map<string, { readonly tally: Tally; readonly entry: MailboxEntry }>();
+  #models: ByModel = {};
+
+  /** Returns the message that gives way to the tally, if any. */
+  set(tally: Tally, entry: MailboxEntry): MailboxEntry | undefined {
+    const old = this.all.get(tally.of);
+    this.all.set(tally.of, { tally, entry });
+    this.#models = merged(merged(this.#models, old?.tally.models ?? {}, -1), tally.models, 1);
+    return old?.entry;
+  }
+
+  /** How many belong to the tasks below their owner, which has this address. */
+  countBelow(owner: string): number {
+    return this.all.size - Number(this.all.has(owner));
+  }
+
+  get usage(): TaskUsage {
+    const total = totalOf(this.#models);
+    return { tokens: total.input + total.output, ...total, models: this.#models };
+  }
+}
