@@ -29,8 +29,8 @@ export function showWaits(waits: readonly Wait[]): string {
 }
 
 /** The SDKs keep their position among notes and answers in checkpoints. Those would tell a reader nothing. */
-export function isBookkeeping({ checkpoint }: Pick<Step, 'checkpoint'>): boolean {
-  return checkpoint?.name.startsWith('@') ?? false;
+export function isBookkeeping({ checkpoint, usage }: Pick<Step, 'checkpoint' | 'usage'>): boolean {
+  return usage === undefined && checkpoint?.name.startsWith('@') === true;
 }
 
 export function showCheckpoint({ name, ms, threw, until }: Checkpoint): string {

@@ -1,5 +1,6 @@
 /** `flowbus task show`: the record, the timeline, the text and the children of one task. */
 import { contextOfMessage, contextOfStep } from '../../lib/client/encryption/encryption.js';
+import { showBudget, showUsage } from '../../lib/telemetry/tokens.js';
 import { isBookkeeping, showSuspension } from '../../lib/telemetry/waits.js';
 import { itemTexts, memberText } from '../../lib/wire/json-text.js';
 import { showLabels } from '../../lib/wire/labels.js';
@@ -86,6 +87,10 @@ export async function showTask(name: string, options: ShowOptions, output: Outpu
   };
   for (const line of columns(fieldsOf(task))) output.line(line);
   if (hidden) output.notice('flowbus: the payloads are hidden: your token may not read this mailbox');
+  section(
+    'models',
+    tableOf(Object.entries(task.usage?.models ?? {}).map(([model, one]) => [model, showUsage(one)])),
+  );
   if (input !== 'null') section('input', payloadIn(input));
 
   const timeline = steps
@@ -122,9 +127,13 @@ function fieldsOf(task: TaskRecord): string[][] {
     task.suspended === undefined ? null : `waits for ${showSuspension(task.suspended, Date.now())}`;
   const labels = showLabels(task.labels);
   const fields = { id, address, state, suspended, to, asker, parent, conversation, labels, worker, attempts };
-  return Object.entries({ ...fields, deadline: time(task.deadlineAt), ended: time(task.endedAt) }).flatMap(
-    ([name, value]) => (value === null ? [] : [[name, escapeControl(String(value))]]),
-  );
+  const spent = { usage: task.usage?.calls ? showUsage(task.usage) : null, budget: showBudget(task) };
+  return Object.entries({
+    ...fields,
+    ...spent,
+    deadline: time(task.deadlineAt),
+    ended: time(task.endedAt),
+  }).flatMap(([name, value]) => (value === null ? [] : [[name, escapeControl(String(value))]]));
 }
 
 async function childRows(client: HttpClient, children: readonly ChildLink[]): Promise<string[][]> {

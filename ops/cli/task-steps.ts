@@ -1,6 +1,7 @@
 /** Builds the paths and parameters of a task, and turns its steps into text, for the commands of `flowbus task`. */
 import { isUtf8 } from 'node:buffer';
 import { showBytes, showDuration } from '../../lib/telemetry/format.js';
+import { showCall } from '../../lib/telemetry/tokens.js';
 import { showCheckpoint, showWaits } from '../../lib/telemetry/waits.js';
 import { memberText } from '../../lib/wire/json-text.js';
 import { type ChildLink, isUnanswered, type Step, type TaskFailure, type Wait } from '../../lib/wire/task.js';
@@ -43,9 +44,10 @@ function valueIn(json: string): string {
 }
 
 /** Describes a step for a notice or a timeline. `json` is the step before parsing. */
-export function summaryOf({ kind, attempt, data, from, checkpoint }: JsonStep, json: string): string {
+export function summaryOf({ kind, attempt, data, from, checkpoint, usage }: JsonStep, json: string): string {
   if (kind === 'begin') return `attempt ${attempt}`;
   if (isUnanswered({ kind, from })) return 'nobody has answered in time';
+  if (usage !== undefined) return showCall(usage);
   if (checkpoint !== undefined) {
     const value = checkpoint.until === undefined ? valueIn(json) : '';
     return `${showCheckpoint(checkpoint)}${value && `: ${value}`}`;

@@ -1,4 +1,5 @@
 /** `flowbus task`. It speaks HTTP, so it never replaces a running agent whose token it has. */
+
 import { randomUUID } from 'node:crypto';
 import { type Command, Option } from 'commander';
 import { contextOfMessage, contextOfStep } from '../../lib/client/encryption/encryption.js';
@@ -7,6 +8,7 @@ import { FlowbusError } from '../../lib/errors.js';
 import { showDuration } from '../../lib/telemetry/format.js';
 import { LANES } from '../../lib/wire/frame.js';
 import { type TaskPage, type TaskRecord, topicOfTarget } from '../../lib/wire/task.js';
+import type { Budget } from '../../lib/wire/usage.js';
 import { inputEncoder, note, signalled } from './client.js';
 import { DEFAULT_LIMIT, type ListOptions, list, refuseAgentId, timeOf } from './cluster-query.js';
 import { encrypted, encryptionOf } from './encryption.js';
@@ -44,7 +46,9 @@ interface RunOptions extends PayloadOptions, MessageOptions {
 type Answer = { readonly task: TaskRecord };
 
 /** The options that become parameters of the same name. */
+const BUDGET_OPTIONS = ['budgetTokens', 'budgetTasks'];
 const ASK_OPTIONS = [
+  ...BUDGET_OPTIONS,
   ...['agent', 'priority', 'key', 'delay', 'deadline', 'conversation', 'label', 'waitForWorker'],
   ...['maxAttempts', 'retryBase', 'retryCap'],
 ];
@@ -70,6 +74,16 @@ Examples:
   git diff | flowbus task run review --wait-for-worker
   flowbus task run --agent worker-7 --file page.png --detach
 ${EXIT_HELP}`;
+
+function budgetOption(limit: keyof Budget): Option {
+  const help =
+    limit === 'tokens'
+      ? 'tokens that the task and its subtasks may use'
+      : 'subtasks that it may have, at any depth';
+  return new Option(`--budget-${limit} <number>`, help).argParser((text) =>
+    text === '0' ? 0 : parseCount(text),
+  );
+}
 
 async function payloadOf(
   argument: string | undefined,
@@ -177,7 +191,7 @@ async function follow(name: string, options: ClientOptions, output: Output): Pro
 async function change(
   deed: 'answer' | 'note' | 'cancel' | 'retry',
   [name, argument]: readonly string[],
-  options: PayloadOptions & { question?: number; fresh?: boolean },
+  options: PayloadOptions,
   output: Output,
 ): Promise<Exit> {
   const client = new HttpClient(options);
@@ -192,10 +206,9 @@ async function change(
           context,
         )
       : undefined;
+  const query = queryOf(options, ['question', 'fresh', ...BUDGET_OPTIONS]);
   // The request may go to a second broker of --url. The id makes that a repeat.
-  const query = new URLSearchParams(deed === 'cancel' ? {} : { id: randomUUID() });
-  if (options.question !== undefined) query.set('question', String(options.question));
-  if (options.fresh) query.set('fresh', 'true');
+  if (deed !== 'cancel') query.set('id', randomUUID());
   const { task } = await client.ask<Answer>('POST', pathOf(name, `/${deed}`), query, payload);
   output.line(options.json ? JSON.stringify(task) : `${escapeControl(task.id)} is ${task.state}`);
   return Exit.ok;
@@ -269,6 +282,8 @@ export function addTask(program: Command, output: Output, done: (exit: Exit) => 
     .option('--key <key>', 'tasks with the same key run in order')
     .option('--conversation <name>', 'the conversation that the task belongs to')
     .addOption(labelOption('label that lists filter by, never encrypted'))
+    .addOption(budgetOption('tokens'))
+    .addOption(budgetOption('tasks'))
     .option('--header <name=value>', 'user header; may be repeated', parseHeader)
     .option('--max-attempts <number>', 'try again after an error, this many times in all', parseCount)
     .option('--retry-base <duration>', 'delay before the first retry; doubles each time', parseWait)
@@ -300,7 +315,11 @@ export function addTask(program: Command, output: Output, done: (exit: Exit) => 
       change(deed, words, options, output),
     );
     if (deed === 'answer' || deed === 'note') withPayload(command);
-    if (deed === 'retry') command.option('--fresh', 'ignore the checkpoints and answers of a durable task');
+    if (deed === 'retry')
+      command
+        .option('--fresh', 'ignore the checkpoints and answers of a durable task')
+        .addOption(budgetOption('tokens'))
+        .addOption(budgetOption('tasks'));
     if (deed === 'answer')
       command.option('--question <number>', 'answer only the question with this step number', parseCount);
   }

@@ -44,7 +44,7 @@ import type { Homes } from './homes.js';
 import { AssuredReader, KNOWN } from './mailbox-records.js';
 import { localGroupsOf } from './mailbox-ref.js';
 import type { Mailboxes, MailboxHost } from './mailboxes.js';
-import { inPartsOf, isOfDurableAttempt, needsNewRelease } from './part-frames.js';
+import { hasNewerMark, inPartsOf, needsNewRelease } from './part-frames.js';
 import { NOBODY, PendingWrite } from './pending-write.js';
 import type { Copy } from './relocation/copy.js';
 import type { Relocation } from './relocation/relocation.js';
@@ -257,8 +257,8 @@ export class MailboxWriter {
 
   /** For a message that `needsNewRelease`, and comes from elsewhere. */
   #tryRaiseFormatFor({ bytes, start, end }: PendingWrite): boolean {
-    const isDurable = this.#format < Format.durable && isOfDurableAttempt(bytes, start, end);
-    return this.tryRaiseFormat(isDurable ? Format.durable : Format.kept);
+    const isNewer = this.#format < Format.durable && hasNewerMark(bytes, start, end);
+    return this.tryRaiseFormat(isNewer ? Format.durable : Format.kept);
   }
 
   /** Why `storeOwn` cannot store a message now, or null. A job or a note must also fit into the mailbox. */

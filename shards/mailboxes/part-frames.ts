@@ -65,12 +65,14 @@ export function needsNewRelease(b: Uint8Array, start: number, end: number): bool
   return isOfTask(b, start, end) || isPart(b, start, end) || standInOf(b, start, end) !== null;
 }
 
-/** Whether the mark of a step has `isDurable`. A search is much quicker than parsing, and a string would escape the quotes. */
-export function isOfDurableAttempt(b: Uint8Array, start: number, end: number): boolean {
+const NEWER_FIELDS = /"isDurable":true|"(?:labels|budget|usage|tally)":\{/;
+
+/** Whether the mark of a task's message needs format 3. A search is much quicker than parsing, and a string would escape the quotes. */
+export function hasNewerMark(b: Uint8Array, start: number, end: number): boolean {
   if (!isOfTask(b, start, end)) return false;
   const mark = findExtension(b, start, end, TASK_EXTENSION);
-  return Buffer.from(b.buffer, b.byteOffset + mark, endOfExtension(b, mark) - mark).includes(
-    '"isDurable":true',
+  return NEWER_FIELDS.test(
+    Buffer.from(b.buffer, b.byteOffset + mark, endOfExtension(b, mark) - mark).toString('latin1'),
   );
 }
 

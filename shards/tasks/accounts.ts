@@ -17,8 +17,8 @@ import type { Task } from './task.js';
 /** A worker waits at most this long (ms) until the accounts have its usage. */
 const REPORT_WAIT = 1000;
 /** The pause before a home is asked again doubles from the first to the second (ms). */
-const FIRST_PAUSE = 100;
-const LONGEST_PAUSE = 10_000;
+const FIRST_PAUSE = 50;
+const LONGEST_PAUSE = 1000;
 
 export class Accounts {
   readonly #forward: Forward;

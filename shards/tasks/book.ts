@@ -7,7 +7,7 @@ import { CountedMap } from '../../lib/queues/counted-map.js';
 import { canRunAgain, hasEnded, type TaskState } from '../../lib/wire/task.js';
 import { markOf } from '../../lib/wire/task-mark.js';
 import type { CallUsage } from '../../lib/wire/usage.js';
-import type { Caller, Tally } from '../control/task-query.js';
+import { type Caller, ignoreRefusal, type Tally } from '../control/task-query.js';
 import { Format } from '../journal/lock.js';
 import type { Home } from '../mailboxes/home.js';
 import type { MailboxWriter, OwnKind } from '../mailboxes/mailbox-writer.js';
@@ -208,10 +208,14 @@ export class Book {
     const deadline = Number.isFinite(job.deadline) ? Math.ceil(job.deadline - storedAt) : undefined;
     const mark: Mark = { ...task.head, kind: 'input', lane, deadline };
     const { frames, writer } = this.#library;
-    const frame = frames.kept(mark, inputOf(job, lane, deadline));
-    // On a disk without room, the end of the task matters more than its retry.
-    if (!writer.isCramped && writer.refusalOfOwn(this.home, frame.length, 'step') === null)
-      this.#store(task, mark, frame);
+    // The end of the task matters more than its retry: on a disk without room, and if its record has outgrown the frame.
+    try {
+      const frame = frames.kept(mark, inputOf(job, lane, deadline));
+      this.#check(frame.length, 'step');
+      if (!writer.isCramped) this.#store(task, mark, frame);
+    } catch (error) {
+      ignoreRefusal(error);
+    }
   }
 
   /** Gives a task that takes the `retry` a new job. `parent` is for a subtask that its parent asks for again. */

@@ -470,6 +470,7 @@ describe('bad input', function () {
       'TASK_NOT_FAILED',
       'TASK_FULL',
       'TASK_TOO_DEEP',
+      'BUDGET_SPENT',
       'EMERGENCY',
       'RATE_LIMITED',
     ];

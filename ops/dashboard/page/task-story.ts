@@ -10,7 +10,8 @@ export interface JsonBody {
   readonly payload?: { readonly size: number };
 }
 
-export type JsonStep = JsonBody & Pick<Step, 'n' | 'kind' | 'at' | 'from' | 'attempt' | 'checkpoint'>;
+export type JsonStep = JsonBody &
+  Pick<Step, 'n' | 'kind' | 'at' | 'from' | 'attempt' | 'checkpoint' | 'usage'>;
 
 export interface Story {
   /** The latest steps. Text is among them only when its attempt is over, and then as one step. */

@@ -29,6 +29,7 @@ describe('the documents for operators', () => {
     const others = [
       ...['errors_total', 'dropped_total', 'door_to_socket_seconds', 'latency_seconds', 'loop_delay_seconds'],
       ...['live_latency_seconds', 'slow_agent_bytes', 'held', 'workers_needed'],
+      ...['calls', 'input_tokens', 'output_tokens', 'estimated_tokens'].map((name) => `model_${name}_total`),
     ];
     const names = [
       ...Object.values(METRICS).map(({ metric }) => metric),

@@ -1,5 +1,6 @@
 /** The steps of one task, from its asking to its end. */
 import { counted, showDuration } from '../../../../lib/telemetry/format.js';
+import { showCall } from '../../../../lib/telemetry/tokens.js';
 import { isBookkeeping, showCheckpoint, showWaits } from '../../../../lib/telemetry/waits.js';
 import {
   type ChildLink,
@@ -46,6 +47,7 @@ function Detail({ step, isHidden }: { step: JsonStep; isHidden: boolean }) {
       </p>
     );
   if (isUnanswered(step)) return <p>Nobody has answered in time.</p>;
+  if (step.usage) return <p>{showCall(step.usage)}</p>;
   if (step.checkpoint?.until !== undefined) return null;
   // The last step has a panel of its own.
   if (isHidden || data === '' || kind === 'done' || kind === 'failed') return null;
@@ -84,9 +86,13 @@ export function Timeline({ followed: { task, story, hidden } }: { followed: Foll
               <div>
                 <p>
                   <Badge tone={TONES[step.kind] ?? 'plain'}>
-                    {step.kind === 'begin' ? `attempt ${step.attempt}` : step.kind}
+                    {step.kind === 'begin'
+                      ? `attempt ${step.attempt}`
+                      : step.usage
+                        ? 'model call'
+                        : step.kind}
                   </Badge>{' '}
-                  {step.checkpoint && (
+                  {step.checkpoint && !step.usage && (
                     <strong>
                       <bdi>{showCheckpoint(step.checkpoint)}</bdi>{' '}
                     </strong>

@@ -1,6 +1,7 @@
 /** One task, with all that an admin can do to it. */
 import { useRef, useState } from 'preact/hooks';
 import { exactly } from '../../../../lib/telemetry/format.js';
+import { showBudget, showUsage } from '../../../../lib/telemetry/tokens.js';
 import { showSuspension } from '../../../../lib/telemetry/waits.js';
 import { showLabels } from '../../../../lib/wire/labels.js';
 import {
@@ -142,6 +143,7 @@ function Summary({ followed: { task, after, hidden } }: { followed: FollowedTask
   const close = (): void => setCancelling(false);
   const when = (time: number | null): string | null =>
     time === null ? null : new Date(time).toLocaleString();
+  const models = Object.entries(task.usage?.models ?? {});
   const facts = {
     State: <StateBadge state={task.state} />,
     'Suspended, waits for': task.suspended ? showSuspension(task.suspended, Date.now()) : null,
@@ -152,6 +154,9 @@ function Summary({ followed: { task, after, hidden } }: { followed: FollowedTask
     Conversation: task.conversation,
     Labels: showLabels(task.labels),
     Attempts: task.attempts,
+    Usage: task.usage?.calls ? showUsage(task.usage) : null,
+    ...Object.fromEntries(models.map(([model, usage]) => [`Model ${model}`, showUsage(usage)])),
+    Budget: showBudget(task),
     Steps: `${exactly(task.steps)}${after < task.steps ? `, of which the page has read ${exactly(after)}` : ''}`,
     Asked: when(task.createdAt),
     Begun: when(task.startedAt),

@@ -328,12 +328,13 @@ describe('the calls of tasks in the SDK', () => {
     }
   });
 
-  it('sends no labels and no newer filters to a broker that would ignore them', async () => {
+  it('sends no labels, no budget and no newer filters to a broker that would ignore them', async () => {
     await agent.close();
     broker.abilities = Ability.tasks;
     agent = await broker.connect();
     const labels = { user: 'u-17' };
     await assert.rejects(agent.task(OCR, 'x', { labels }), { code: 'BROKER_TOO_OLD' });
+    await assert.rejects(agent.task(OCR, 'x', { budget: { tasks: 1 } }), { code: 'BROKER_TOO_OLD' });
     for (const filter of [{ labels }, { since: 0 }, { idPrefix: 'a' }, { history: true }])
       await assert.rejects(agent.tasks(filter), { code: 'BROKER_TOO_OLD' });
     assert.deepEqual(await sent(), []);
