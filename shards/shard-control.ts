@@ -118,6 +118,9 @@ export class ShardControl implements ControlHandler {
         cluster.notDurable = message.notDurable;
         cluster.olderAwaySince = message.isOlderNodeAway ? performance.now() : null;
         break;
+      case 'linked-nodes':
+        this.#parts.queries.linked(message.nodes);
+        break;
       case 'addresses':
         cluster.setAddresses(message.urls, this.#sessions.all());
         break;

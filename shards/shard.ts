@@ -41,6 +41,7 @@ import { type Recovered, RecoveryProgress } from './mailboxes/recovery.js';
 import type { Retiring } from './mailboxes/relocation/retiring.js';
 import { Payloads } from './payloads/payloads.js';
 import { LONG_STEP, type Steps } from './queues/chores.js';
+import { Quotas } from './quotas/quotas.js';
 import { Cuts } from './routing/cuts.js';
 import { Exchange, type ExchangeHost } from './routing/exchange.js';
 import type { Publisher } from './routing/holds.js';
@@ -103,6 +104,7 @@ export class Shard implements ExchangeHost, MailboxHost, ShardParts {
   readonly archive = new Archive();
   readonly tasks: Tasks;
   readonly taskRouter: TaskRouter;
+  readonly quotas: Quotas;
   readonly assured: Assured;
   readonly consuming: Consuming;
   readonly delivery: Delivery;
@@ -253,6 +255,12 @@ export class Shard implements ExchangeHost, MailboxHost, ShardParts {
       this.queries.one(home, { op: 'barrier' }),
     );
     this.taskRouter = new TaskRouter(this);
+    this.quotas = new Quotas({
+      node,
+      resumeWindow: config.resumeWindow,
+      directory: this.sessions.directory,
+      now: () => performance.now(),
+    });
     this.queries = new ClusterQuery(this);
     this.deadLetterAdmin = new DeadLetterAdmin(this.queries, node);
     this.mailboxAdmin = new MailboxAdmin(this.queries, this.table);
@@ -343,6 +351,7 @@ export class Shard implements ExchangeHost, MailboxHost, ShardParts {
     this.consuming.check(exchange.clock);
     this.mailboxes.check();
     this.taskRouter.check(exchange.clock);
+    this.quotas.check();
     this.payloads.pool.check();
     this.assured.check(exchange.now);
     const counters = this.#counters;

@@ -7,6 +7,7 @@ import { FlowbusError } from '../errors.js';
 import type { RouteReport } from '../topics/route-report.js';
 import { capabilityAddress, topicProblem, wildcardWarning } from '../topics/topic.js';
 import { Flag } from '../wire/frame.js';
+import type { Quota } from '../wire/quota.js';
 import { checkSignal } from './aborting.js';
 import { asFlowbusError, badOption, checkCallOptions, laneOf } from './checks.js';
 import { endsWithin } from './clock.js';
@@ -35,6 +36,7 @@ import {
   type WriteOptions,
 } from './message-options.js';
 import type { Payload } from './payload.js';
+import type { QuotaOptions, QuotaTicket } from './quotas.js';
 import { type LoopOptions, Loops, type Messages } from './receiving/loops.js';
 import {
   ActiveSubscription,
@@ -373,6 +375,21 @@ export class Agent {
    */
   tasks(options?: TaskListOptions): Promise<TaskList> {
     return this.session.asker.list(options);
+  }
+
+  /**
+   * Waits for a turn in a quota that all agents of the cluster share, and then runs `work`. Returns its result.
+   * Rejects with BAD_OPTION, FORBIDDEN, BROKER_TOO_OLD, ABORTED, or the error of `work`.
+   *
+   * @example
+   * const image = await agent.withQuota({ name: 'gpu', concurrency: 2 }, () => render(scene));
+   */
+  withQuota<T>(
+    quota: Quota,
+    work: (ticket: QuotaTicket) => T | Promise<T>,
+    options: QuotaOptions = {},
+  ): Promise<T> {
+    return this.session.quotas.run(quota, work, options, this.session.settings.lane);
   }
 
   /**

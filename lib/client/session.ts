@@ -27,6 +27,7 @@ import { Shares } from './mailboxes/shares.js';
 import type { Message, MessageOrigin } from './message.js';
 import type { Settings } from './options.js';
 import { PayloadLine } from './payloads/payload-line.js';
+import { Quotas } from './quotas.js';
 import { readReceivingFrame } from './receiving/control.js';
 import { Credit } from './receiving/credit.js';
 import { Dispatch } from './receiving/dispatch.js';
@@ -99,6 +100,7 @@ export class ClientSession implements ConnectorListener, ControlListener {
 
   readonly taskLine = new TaskLine(() => this.calls.nextRef());
   readonly largeBodies = new LargeBodies(this.taskLine, this.payloadLine);
+  readonly quotas = new Quotas(this.taskLine);
   readonly asker: Asker;
   readonly workers: Workers;
 
@@ -175,6 +177,7 @@ export class ClientSession implements ConnectorListener, ControlListener {
       replies,
       consumers,
       taskLine,
+      quotas: this.quotas,
       asker: this.asker,
     };
     this.workers = new Workers(line, this.profile, parts);
@@ -363,6 +366,7 @@ export class ClientSession implements ConnectorListener, ControlListener {
     this.subscriptions.reconnected(isWhole, this.inbox.silence);
     this.consumers.reconnected();
     this.cancels.reconnected();
+    this.quotas.renew();
     if (!welcome.resumed) {
       this.profile.restore();
       this.retries.expectStragglers();
@@ -404,6 +408,7 @@ export class ClientSession implements ConnectorListener, ControlListener {
 
   /** Returns the number of live messages that were still being packed or uploaded. */
   private end(error: FlowbusError): number {
+    this.quotas.end();
     this.line.end(error);
     this.outbox.abandon(error);
     this.requests.failAll(error);

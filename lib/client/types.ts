@@ -12,6 +12,7 @@ export type { AgentState, Balance, WhenSlow } from '../wire/control.js';
 export type { Priority } from '../wire/frame.js';
 export type { Labels } from '../wire/labels.js';
 export type { Offer, Offers } from '../wire/offers.js';
+export type { Quota } from '../wire/quota.js';
 export type { Retry } from '../wire/retry.js';
 export type {
   Checkpoint,
@@ -44,6 +45,7 @@ export type { AssuredOptions, PublishOptions, RequestOptions, SendOptions } from
 export type { OpenTelemetryApi } from './open-telemetry.js';
 export type { ConnectOptions, ReconnectOptions } from './options.js';
 export type { Payload } from './payload.js';
+export type { QuotaOptions, QuotaTicket } from './quotas.js';
 export type { LoopOptions, Messages } from './receiving/loops.js';
 export type { ServeOptions, SubscribeOptions, Subscription } from './receiving/subscriptions.js';
 export type { Reached } from './requests/by-capability.js';

@@ -9,6 +9,7 @@ import {
   patternProblem,
   wildcardWarning,
 } from '../topics/topic.js';
+import { QUOTA_NAME } from '../wire/quota.js';
 import { isDenial, OWN_NAME } from './pattern-sets.js';
 
 /** Each list holds patterns. A missing list grants nothing. */
@@ -21,6 +22,8 @@ export interface Grant {
   readonly send?: { readonly agents?: readonly string[]; readonly capabilities?: readonly string[] };
   /** The capabilities that it may claim. */
   readonly capabilities?: readonly string[];
+  /** The quotas that it may use, and so also lower and pause. */
+  readonly quotas?: readonly string[];
   /** Its only possible agentType. */
   readonly type?: string;
   /** True for everything, `read` for looking only, or the topics whose mailboxes and letters it manages. */
@@ -38,6 +41,7 @@ export const GRANT_FIELDS = [
   'groups',
   'send',
   'capabilities',
+  'quotas',
   'type',
   'admin',
   'rate',
@@ -99,6 +103,11 @@ function unmatchedCapability(pattern: string): string | null {
   return /^\s|,\s|\s$/.test(pattern) ? 'it has a stray space; give each pattern as an item of a list' : null;
 }
 
+function unmatchedQuota(pattern: string): string | null {
+  const samples = [pattern, pattern.replace('*', 'a')].map((one) => one.replaceAll('*', ''));
+  return samples.some((name) => QUOTA_NAME.test(name)) ? null : 'no quota can have such a name';
+}
+
 function unmatchedTopic(pattern: string): string | null {
   if (pattern.startsWith(AGENT_PREFIX)) {
     // `**` may stand for no level.
@@ -119,6 +128,7 @@ interface ListKind {
 const TOPICS: ListKind = { pattern: topicPatternProblem, denial: unmatchedTopic };
 const PUBLISHED_TOPICS: ListKind = { pattern: publishPatternProblem, denial: unmatchedTopic };
 const NAMES: ListKind = { pattern: namePatternProblem, denial: unmatchedName };
+const QUOTAS: ListKind = { pattern: namePatternProblem, denial: unmatchedQuota };
 const CAPABILITIES: ListKind = { pattern: namePatternProblem, denial: unmatchedCapability };
 
 /** A single pattern may stand without a list. */
@@ -178,6 +188,7 @@ export function parseGrant(value: unknown, place: string): Grant {
     groups: listOf(given.groups, `${place}.groups`, NAMES),
     send: sendOf(given.send, `${place}.send`),
     capabilities: listOf(given.capabilities, `${place}.capabilities`, CAPABILITIES),
+    quotas: listOf(given.quotas, `${place}.quotas`, QUOTAS),
     type: typeOf(given.type, `${place}.type`),
     admin: adminOf(given.admin, `${place}.admin`),
     rate: rateOf(given.rate, `${place}.rate`),

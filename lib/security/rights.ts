@@ -22,6 +22,7 @@ const LISTS = {
   subscribe: ({ subscribe }) => subscribe,
   groups: ({ groups }) => groups,
   capabilities: ({ capabilities }) => capabilities,
+  quotas: ({ quotas }) => quotas,
   'send.agents': ({ send }) => send?.agents,
   'send.capabilities': ({ send }) => send?.capabilities,
   admin: ({ admin }) => (typeof admin === 'object' ? admin : undefined),
@@ -37,6 +38,7 @@ export class RightsSource {
   readonly subscribe: TopicSet;
   readonly groups: NameSet;
   readonly capabilities: NameSet;
+  readonly quotas: NameSet;
   readonly sendToAgents: NameSet;
   readonly sendToCapabilities: NameSet;
 
@@ -48,6 +50,7 @@ export class RightsSource {
     this.subscribe = new TopicSet(this.list('subscribe'), agentId);
     this.groups = new NameSet(this.list('groups'), agentId);
     this.capabilities = new NameSet(this.list('capabilities'), agentId);
+    this.quotas = new NameSet(this.list('quotas'), agentId);
     this.sendToAgents = new NameSet(this.list('send.agents'), agentId);
     this.sendToCapabilities = new NameSet(this.list('send.capabilities'), agentId);
   }
@@ -181,6 +184,10 @@ export class Rights {
     return this.#lacking('capabilities', capability, 'claim the capability');
   }
 
+  quotaRefusal(quota: string): string | null {
+    return this.#lacking('quotas', quota, 'use the quota');
+  }
+
   /** Checks the agent's record in the directory. */
   recordRefusal(record: { agentType: string; capabilities: readonly string[] }): string | null {
     const fixed = this.#grants.find(({ type }) => type !== undefined && type !== record.agentType)?.type;
@@ -194,7 +201,7 @@ export class Rights {
   }
 
   #lacking(
-    right: 'publish' | 'groups' | 'capabilities' | 'sendToCapabilities',
+    right: 'publish' | 'groups' | 'capabilities' | 'quotas' | 'sendToCapabilities',
     text: string,
     action: string,
   ): string | null {

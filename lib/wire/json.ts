@@ -51,6 +51,7 @@ import { JsonText, memberText } from './json-text.js';
 import { mergeOffers, offersFrom } from './offers.js';
 import { MAX_LAST } from './past.js';
 import { MAX_RETRY_CAP, type Retry, retryFrom } from './retry.js';
+import { SERVICE_NAMES, type ServiceName, type ServiceResult } from './service.js';
 import { SIGNATURE_SIZE } from './signature.js';
 import { MAX_ADDRESS } from './stand-in.js';
 import type { Body, Step, StepKind, TaskPage, TaskRecord } from './task.js';
@@ -101,7 +102,7 @@ export type JsonReplayRequest = Pick<Replay, 'last' | 'age'>;
 
 /** An operation on tasks. The caller checks its other fields, with the parser that all doors share. */
 export interface JsonTaskOp {
-  op: 'task' | 'read' | 'step' | 'tasks' | 'piece' | 'unfollow';
+  op: 'task' | 'read' | 'step' | 'tasks' | 'piece' | 'unfollow' | ServiceName;
   ref: number;
   /** The whole operation, as text and parsed. */
   text: string;
@@ -222,6 +223,7 @@ export type JsonAnswer =
   | JsonTaskAnswer
   | ({ op: 'piece'; ref?: number; textEnd: number } & JsonBody)
   | ({ op: 'tasks'; ref?: number } & TaskPage)
+  | ({ op: ServiceName; ref?: number } & ServiceResult)
   | JsonWelcome
   | (JsonContent & {
       op: 'message';
@@ -377,6 +379,7 @@ const OPS = [
   'tasks',
   'piece',
   'unfollow',
+  ...SERVICE_NAMES,
   'put',
   'fetch',
   'done',
@@ -607,6 +610,7 @@ export function parseOp(text: string): JsonOp {
     case 'step':
     case 'piece':
     case 'unfollow':
+    case 'quota':
     case 'tasks': {
       const payload = payloadOf(f, text);
       return { op, ref, text, given: value as JsonTaskOp['given'], payload, lane: laneOf(f) };

@@ -13,6 +13,7 @@ import { jsonFields } from './directory-frames.js';
 import type { Fields } from './fields.js';
 import { copyOf, Encoding, FrameType, HEADER_SIZE, readU32, writeU32 } from './frame.js';
 import { unpackPieces } from './pieces.js';
+import type { ServiceAnswer } from './service.js';
 import { briefBytes } from './slab.js';
 import { STAND_IN_BODY } from './stand-in.js';
 import type { Body, Checkpoint, ClientCall, Piece, Step, TaskAnswer, TaskPage, TaskRecord } from './task.js';
@@ -32,8 +33,11 @@ export function taskCallFrame(reference: number, call: ClientCall): Uint8Array {
   return taskFrame(reference, { ...call, body: withSize(call.body) }, [call.body]);
 }
 
-export function taskAnswerFrame(reference: number, answer: TaskAnswer | TaskPage): Uint8Array {
-  if ('tasks' in answer) return taskFrame(reference, answer, []);
+export function taskAnswerFrame(
+  reference: number,
+  answer: TaskAnswer | TaskPage | ServiceAnswer,
+): Uint8Array {
+  if ('tasks' in answer || 'result' in answer) return taskFrame(reference, answer, []);
   const { task, steps, after, more, isRepeat, timeLeft, input, hidden } = answer;
   const head = {
     task,
@@ -110,9 +114,14 @@ export function readTaskCall(b: Uint8Array, start: number, end: number): ClientC
 }
 
 /** Like `readTaskCall`. The records come from the broker, so they are not checked. */
-export function readTaskAnswer(b: Uint8Array, start: number, end: number): TaskAnswer | TaskPage | Piece[] {
+export function readTaskAnswer(
+  b: Uint8Array,
+  start: number,
+  end: number,
+): TaskAnswer | TaskPage | ServiceAnswer | Piece[] {
   if (readU32(b, start) === 0) return unpackPieces(b, start + HEAD_AT, end);
   const { head, nextBody } = openFrame(b, start, end);
+  if (head.object('result') !== null) return { result: head.any('result') } as ServiceAnswer;
   if (head.any('tasks') !== undefined) {
     const [tasks, cursor, counts, missing] = ['tasks', 'cursor', 'counts', 'missing'].map((name) =>
       head.any(name),

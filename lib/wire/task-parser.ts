@@ -20,6 +20,7 @@ import { Encoding, LANE_COUNT, LANE_NORMAL } from './frame.js';
 import { labelsFrom } from './labels.js';
 import { areLabelledPieces, labelOf, MAX_PIECE_DATA, takePieces } from './pieces.js';
 import { retryFrom } from './retry.js';
+import { isService, SERVICE_NAMES, SERVICES } from './service.js';
 import { SIGNATURE_SIZE } from './signature.js';
 import {
   ASKER_STEPS,
@@ -55,7 +56,7 @@ import {
 import { toHex, utf8Size } from './text.js';
 import { budgetFrom, type CallUsage, callUsageFrom } from './usage.js';
 
-const CALLS = ['ask', 'read', 'step', 'list', 'pieces', 'unfollow'] as const;
+const CALLS = ['ask', 'read', 'step', 'list', 'pieces', 'unfollow', ...SERVICE_NAMES] as const;
 const PROPOSED_STEPS = [...WORKER_STEPS, ...ASKER_STEPS];
 const WORKER_CAUSES = ['error', 'timeout'] as const;
 export const MAX_NUMBER = Number.MAX_SAFE_INTEGER;
@@ -81,6 +82,7 @@ export function callFrom(f: Fields, body?: Body): ClientCall {
   if (call === 'step') return stepCallFrom(f, body);
   if (call === 'read') return readCallFrom(f);
   if (call === 'pieces') return piecesCallFrom(f, body);
+  if (isService(call)) return SERVICES[call].parse(f);
   return call === 'list' ? listCallFrom(f) : { call };
 }
 

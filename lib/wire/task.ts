@@ -9,6 +9,7 @@ import { agentAddress, capabilityAddress } from '../topics/topic.js';
 import type { Encoding } from './frame.js';
 import type { Labels } from './labels.js';
 import type { Retry } from './retry.js';
+import type { ServiceCall } from './service.js';
 import type { Budget, CallUsage, TaskUsage } from './usage.js';
 
 export const TASK_STATES = ['waiting', 'working', 'asking', 'done', 'failed', 'cancelled'] as const;
@@ -345,7 +346,7 @@ export interface UnfollowCall {
   readonly call: 'unfollow';
 }
 
-export type ClientCall = TaskCall | ListCall | PiecesCall | UnfollowCall;
+export type ClientCall = TaskCall | ListCall | PiecesCall | UnfollowCall | ServiceCall;
 
 export interface TaskAnswer<Data = Uint8Array> {
   readonly task: TaskRecord;

@@ -11,6 +11,7 @@ import {
   type LetterLocation,
   type Query,
 } from '../control/query.js';
+import { mergeQuotaPages } from '../quotas/quotas.js';
 import { mergeTaskPages } from '../tasks/lists.js';
 import { mergeActivity, mergeJobs } from './activity-pages.js';
 import { letterId, newestFirst, parseLetterId } from './dead-letter-view.js';
@@ -92,6 +93,10 @@ function mergeParts(query: Query, answers: readonly Answer[], silent: readonly s
     case 'subscribers': {
       const names = withOp('subscribers').flatMap((reply) => reply.names);
       return subscribersReply(silent.length === 0 ? names : [...names, UNKNOWN_READER]);
+    }
+    case 'quotas': {
+      const pages = withOp('quotas').map(({ page }) => page);
+      return { op: 'quotas', page: mergeQuotaPages(pages, missingOf(pages)) };
     }
     case 'slow': {
       const pages = withOp('slow').map(({ page }) => page);

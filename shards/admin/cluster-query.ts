@@ -1,5 +1,5 @@
 /**
- * Lets any shard query the whole cluster about dead letters, mailboxes, payloads, agents and lists of tasks.
+ * Lets any shard query the whole cluster about dead letters, mailboxes, payloads, quotas, agents and lists of tasks.
  *
  * Each shard answers for its own data. Shards of this node are asked over their links. Another node is asked
  * as a whole through the gateway, and one of its shards asks the others. The merged answer names each shard
@@ -9,6 +9,7 @@
 import { describe, FlowbusError } from '../../lib/errors.js';
 import type { ClusterNode } from '../../lib/mesh.js';
 import type { SlowAgent } from '../../lib/telemetry/slow-agents.js';
+import { waitOf } from '../../lib/wire/service.js';
 import { LIMIT_AT_HELLO } from '../agents/earlier-input.js';
 import { askToMove } from '../agents/moves.js';
 import type { Sessions } from '../agents/sessions.js';
@@ -24,12 +25,14 @@ import {
   type Query,
   type QueryEnvelope,
 } from '../control/query.js';
+import { isForQuotas, QUOTA_SHARD, type QuotaQuery } from '../control/quota-query.js';
 import { packed } from '../dead-letters/dead-letter.js';
 import { MAX_RECORD } from '../links/links.js';
 import type { MailboxRef } from '../mailboxes/mailbox-ref.js';
 import type { MailboxTable } from '../mailboxes/mailbox-table.js';
 import type { Mailboxes } from '../mailboxes/mailboxes.js';
 import type { Payloads } from '../payloads/payloads.js';
+import type { Quotas } from '../quotas/quotas.js';
 import type { Exchange } from '../routing/exchange.js';
 import type { Interest } from '../routing/interest.js';
 import type { Peer } from '../routing/peer.js';
@@ -84,6 +87,7 @@ export interface QueryParts {
   readonly barrier: SubscriptionBarrier;
   readonly tasks: Tasks;
   readonly payloads: Payloads;
+  readonly quotas: Quotas;
 }
 
 type OtherNode = Pick<ClusterNode, 'node' | 'state' | 'waiting'>;
@@ -105,6 +109,7 @@ export class ClusterQuery {
   readonly #barrier: SubscriptionBarrier;
   readonly #tasks: Tasks;
   readonly #payloads: Payloads;
+  readonly #quotas: Quotas;
   readonly #remoteCalls = new RemoteCalls();
   readonly #letterAnswers: LetterAnswers;
   readonly #mailboxAnswers: MailboxAnswers;
@@ -127,6 +132,7 @@ export class ClusterQuery {
     this.#barrier = barrier;
     this.#tasks = tasks;
     this.#payloads = payloads;
+    this.#quotas = parts.quotas;
     this.#letterAnswers = new LetterAnswers(
       exchange,
       table,
@@ -168,6 +174,17 @@ export class ClusterQuery {
   /** Asks the shard where a mailbox lives. */
   async home(mailbox: MailboxRef, query: Query): Promise<Answer> {
     return (await this.#askHome(mailbox, query)) ?? silent(`The home of ${mailbox.notice.name}`);
+  }
+
+  /** Asks the home of a quota. */
+  quota(query: QuotaQuery & { op: 'quota' }): Promise<Answer> {
+    const home = this.#quotas.homeOf(query.call.quota.name);
+    return this.one(home === this.#exchange.settings.node ? this.node : home, query);
+  }
+
+  /** The linked nodes have changed. Calls to a lost one fail now, so that their repeats reach the quota's next home. */
+  linked(nodes: readonly string[]): void {
+    for (const lost of this.#quotas.setLinked(nodes)) this.announced(quotasAt(lost));
   }
 
   knows(mailbox: string): boolean {
@@ -268,6 +285,7 @@ export class ClusterQuery {
       return { op: 'route', report: await chores.run('finding receivers', steps) };
     }
     try {
+      if (isForQuotas(query)) return await this.#quotas.answer(query);
       if (isForPayloads(query)) return await this.#payloads.answer(query);
       if (!this.#mailboxes.isOpen) throw new FlowbusError('NO_JOURNAL');
       if (query.op === 'task-list') return { op: 'task-list', page: await this.#tasks.history.list(query) };
@@ -292,6 +310,9 @@ export class ClusterQuery {
   /** Answers from the data of this whole node. */
   async #ofNode(query: Query): Promise<Answer> {
     if (isForPrimary(query) || isForArchive(query) || query.op === 'barrier') return this.#own(query);
+    if (query.op === 'quota') return this.#askShard(QUOTA_SHARD, query);
+    if (query.op === 'quotas')
+      return mergeAnswers(query, [[this.#exchange.settings.node, await this.#ask(QUOTA_SHARD, query)]]);
     const { settings, sleepers } = this.#exchange;
     const { shards, node } = settings;
     const slots = Array.from({ length: shards }, (_, slot) => slot).filter((slot) => !sleepers.has(slot));
@@ -338,11 +359,13 @@ export class ClusterQuery {
     const [node, via] = typeof target === 'string' ? [target, shards] : [null, target];
     const peer = this.#exchange.peers[via];
     const calls = this.#remoteCalls;
-    const callee = calleeOf(query);
-    const isFull =
-      callee !== null ? calls.size >= MAX_REMOTE_CALLS : this.#pending.size - calls.size >= MAX_PENDING;
+    const callee = calleeOf(query, target);
+    const wait = query.op === 'quota' ? waitOf(query.call) : 0;
+    // Waiting takes leave room for the calls that end their wait.
+    const room = wait > 0 ? MAX_REMOTE_CALLS / 2 : MAX_REMOTE_CALLS;
+    const isFull = callee !== null ? calls.size >= room : this.#pending.size - calls.size >= MAX_PENDING;
     if (!peer?.listening || isFull) return Promise.resolve(null);
-    const ms = (TIMEOUTS[query.op] ?? TIMEOUT) * (node === null ? 1 : 2);
+    const ms = wait + (TIMEOUTS[query.op] ?? TIMEOUT) * (node === null ? 1 : 2);
     return new Promise((resolve) => {
       const end = (answer: Answer | null): void => {
         if (callee !== null) calls.delete(callee, ref);
@@ -369,10 +392,16 @@ function isAboutDisks(query: Query): boolean {
   return query.op === 'mailboxes' || query.op === 'route' || query.op === 'stats' || 'filter' in query;
 }
 
-/** Agents make these queries, so they are many. Returns the mailbox, '' for a pool, and null for all other queries. */
-function calleeOf(query: Query): string | null {
+/** Agents make these queries, so they are many. Returns who answers: '' for a pool. Null for all other queries. */
+function calleeOf(query: Query, target: number | string): string | null {
+  if (query.op === 'quota') return quotasAt(target);
   if (!isForPayloads(query)) return null;
   return 'mailbox' in query ? query.mailbox : '';
+}
+
+/** No mailbox has such a name. */
+function quotasAt(target: number | string): string {
+  return `quotas at ${target}`;
 }
 
 function silent(source: string): Answer {

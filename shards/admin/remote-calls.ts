@@ -1,4 +1,4 @@
-/** The references of the queries about payloads that wait for another shard or node, by mailbox. */
+/** The references of the queries about payloads and quotas that wait for another shard or node, by mailbox or home. */
 export class RemoteCalls {
   size = 0;
   readonly #byMailbox = new Map<string, Set<number>>();

@@ -1,8 +1,8 @@
 /** Chooses the node on which a mailbox or a copy is created, and tracks whether this node can take one. */
-import { hash } from 'node:crypto';
 import type { NodeRights, NodeStatus } from '../../lib/mesh.js';
 import type { CopyRequest } from '../control/consume-spec.js';
 import { isRetiringIn, type MailboxCounts } from '../control/messages.js';
+import { heaviest } from '../control/rendezvous.js';
 import type { ForeignMailboxes } from './foreign-mailboxes.js';
 import type { LinkedNode } from './linked-node.js';
 import type { Membership } from './voting/membership.js';
@@ -63,12 +63,6 @@ export class HomeNodes {
   #others(): string[] {
     return [...this.#linked.keys()].filter((node) => this.#foreign.hosts(node));
   }
-}
-
-/** The node with the highest weight for `name` (rendezvous hashing, Thaler and Ravishankar, 1996). */
-export function heaviest(name: string, nodes: readonly string[]): string {
-  const weight = (node: string) => hash('sha256', `${node} ${name}`, 'hex');
-  return nodes.reduce((best, node) => (weight(node) > weight(best) ? node : best));
 }
 
 export interface StatusSettings {

@@ -254,6 +254,7 @@ export class NodeMailboxes {
     peer.tell(encodeControlMessage({ t: 'hosts', count: this.#own.otherHosts }));
     peer.tell(encodeControlMessage({ t: 'retire', round: this.#own.round }));
     peer.tell(this.#olderNodesMessage());
+    this.#tellLinkedNodes([peer]);
     this.#majority.sync(peer);
     this.membership?.sync(peer);
     this.#queries.sync(peer.slot);
@@ -322,6 +323,7 @@ export class NodeMailboxes {
     this.#assured.nodeLost(node);
     this.#consumers.nodeLost(node);
     this.#pressure.nodeLost(node);
+    this.#tellLinkedNodes();
     if (this.#olderNodes.delete(node.name)) {
       this.#olderAway = node.name;
       this.#tellOlderNodes();
@@ -401,6 +403,13 @@ export class NodeMailboxes {
     for (const peer of this.#exchange.peers) peer?.tell(encodeControlMessage({ t: 'hosts', count }));
     this.#exchange.tick();
     if (this.#toldStatus.retiring) this.#tellStatus();
+  }
+
+  #tellLinkedNodes(peers = this.#exchange.peers): void {
+    const able = [...this.#linkedNodes.values()].filter(({ abilities }) => abilities & Ability.durableTasks);
+    const bytes = encodeControlMessage({ t: 'linked-nodes', nodes: able.map(({ name }) => name) });
+    for (const peer of peers) peer?.tell(bytes);
+    this.#exchange.tick();
   }
 
   #olderNodesMessage(): Uint8Array {
@@ -602,6 +611,7 @@ export class NodeMailboxes {
     const { add, remove, first, last, hosts, absent = [], moved = [] } = message;
     // A node announces its abilities before its mailboxes.
     this.#noteAge(node.name, node.abilities);
+    if (first) this.#tellLinkedNodes();
     const hasChanged =
       first || last || hosts !== this.#foreign.hosts(node.name) || message.status?.lost !== undefined;
     node.status = message.status ?? null;

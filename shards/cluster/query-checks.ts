@@ -44,6 +44,7 @@ import {
   TIMING_NUMBERS,
 } from '../telemetry/reading.js';
 import { PAYLOAD_QUERIES, PAYLOAD_REPLIES } from './payload-checks.js';
+import { QUOTA_QUERIES, QUOTA_REPLIES } from './quota-checks.js';
 import { RECOVERY_REPLIES, recoveryQuery } from './recovery-checks.js';
 import {
   address,
@@ -264,6 +265,7 @@ const QUERIES: { readonly [Op in Query['op'] | 'task']: Check } = {
   tasks: shape({ agents: orNull(list(text)), withIdle: orNothing(flag) }),
   ...PAYLOAD_QUERIES,
   ...ARCHIVE_QUERIES,
+  ...QUOTA_QUERIES,
   task: taskQuery(long),
   'task-list': taskListQuery(scope, viewer),
   'task-delete': shape({ mailbox: text, tasks: list(shape({ address: text, createdAt: orNothing(count) })) }),
@@ -318,6 +320,7 @@ const ANSWERS: { readonly [Op in Answer['op'] | 'task']: Check } = {
   route: shape({ report: routeReport }),
   ...PAYLOAD_REPLIES,
   ...RECOVERY_REPLIES,
+  ...QUOTA_REPLIES,
   task: shape({ answer: taskAnswer(long) }),
   'task-list': shape({ page: taskPage }),
   'task-delete': shape({ deletion: shape({ deleted: count, kept: count }) }),

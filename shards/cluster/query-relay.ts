@@ -10,6 +10,7 @@ import { isForArchive } from '../control/archive-query.js';
 import { encodeControlMessage } from '../control/messages.js';
 import { isForPayloads } from '../control/payload-query.js';
 import { isForFigures, isForJobs, type Query, type QueryEnvelope } from '../control/query.js';
+import { isForQuotas, QUOTA_SHARD } from '../control/quota-query.js';
 import { MAX_RECORD } from '../links/links.js';
 import type { MailboxTable } from '../mailboxes/mailbox-table.js';
 import type { Exchange } from '../routing/exchange.js';
@@ -139,13 +140,14 @@ export class QueryRelay {
     this.#exchange.tick();
   }
 
-  /** Picks the shard that has the part, or else any running shard. It prefers one that is not stalled. */
+  /** Picks the shard that has the part or the quotas, or else any running shard. It prefers one that is not stalled. */
   #shardFor(ask: Query): Peer | undefined {
     const { peers, settings } = this.#exchange;
     if (ask.op === 'part') {
       const holder = peers['shard' in ask ? ask.shard : (this.#table.named(ask.mailbox)?.slot ?? -1)];
       return holder?.up ? holder : undefined;
     }
+    if (isForQuotas(ask)) return peers[QUOTA_SHARD]?.up ? peers[QUOTA_SHARD] : undefined;
     const up = peers.slice(0, settings.shards).filter((peer) => peer?.up) as Peer[];
     return up.find(({ answers }) => answers) ?? up[0];
   }
@@ -163,7 +165,8 @@ function understands({ abilities, status }: LinkedNode, ask: Query): boolean {
   if (ask.op === 'activity' || ask.op === 'tasks' || ask.op === 'release')
     return (abilities & Ability.activity) !== 0;
   if (ask.op === 'task-list') return (abilities & Ability.tasks) !== 0;
-  if (ask.op === 'task-delete' || isForArchive(ask)) return (abilities & Ability.durableTasks) !== 0;
+  if (ask.op === 'task-delete' || isForArchive(ask) || isForQuotas(ask))
+    return (abilities & Ability.durableTasks) !== 0;
   // Large payloads and recovery belong to one release.
   if (isForPayloads(ask) || ask.op === 'recovery') return (abilities & Ability.payloads) !== 0;
   if (ask.op === 'route') return (abilities & Ability.routes) !== 0;

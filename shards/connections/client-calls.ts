@@ -5,12 +5,14 @@
 
 import { type ErrorCode, FlowbusError } from '../../lib/errors.js';
 import { CountedMap } from '../../lib/queues/counted-map.js';
+import { isServiceCall, type ServiceCall, type ServiceResult, waitOf } from '../../lib/wire/service.js';
 import type { ClientCall, ListCall, ReadCall, TaskAnswer, TaskCall, TaskPage } from '../../lib/wire/task.js';
 import { type Reply, refuse } from '../control/task-query.js';
 import type { Session } from '../routing/session.js';
 import { clientOfSession } from './client-of.js';
 import type { ConnectionContext } from './context.js';
 import type { WaitingMessage } from './moved-socket.js';
+import { callService } from './service-calls.js';
 import { callTask, listTasks, type TaskClient, writePieces } from './task-calls.js';
 
 /** Reads and lists. An asker has one read open for each task that it follows. */
@@ -19,6 +21,8 @@ const MAX_READS = 16_384;
 const MAX_READS_OF_TASK = 64;
 /** Asks and steps have a bound of their own, so that waiting reads never keep a worker from finishing. */
 const MAX_WRITE_BYTES = 16 * 1024 * 1024;
+/** For service calls that may wait, and again for the others. So waiting takes never hold up a renewal. */
+const MAX_SERVICE_CALLS = 16_384;
 /** The memory that a call takes beyond its own bytes. */
 const CALL_OVERHEAD = 1024;
 /**
@@ -55,11 +59,12 @@ export interface OpenCall {
   /** Returns the answer that the client has got, which may be shorter. */
   answer(answer: TaskAnswer): TaskAnswer;
   page(page: TaskPage): void;
+  result(result: ServiceResult): void;
   pieces(packed: Uint8Array): void;
 }
 
 /** Pieces and `unfollow` get no answer. */
-type AnsweredCall = OpenCall & { readonly call: TaskCall | ListCall };
+type AnsweredCall = OpenCall & { readonly call: TaskCall | ListCall | ServiceCall };
 
 /** A call that has no last answer yet. */
 interface Pending {
@@ -82,6 +87,7 @@ export class ClientCalls {
   #reads = 0;
   readonly #readsOfTask = new Map<string, number>();
   #writeBytes = 0;
+  readonly #serviceCalls = { waiting: 0, other: 0 };
 
   constructor(context: ConnectionContext, session: Session, door: Door) {
     this.#context = context;
@@ -106,6 +112,11 @@ export class ClientCalls {
     if (call.call === 'list')
       listTasks(this.#context, client, call).then(
         (page) => this.#mayAnswer(pending) && this.#close(pending) && open.page(page),
+        (error: unknown) => refuse({ fail }, error),
+      );
+    else if (isServiceCall(call))
+      callService(this.#context, session, call).then(
+        (result) => this.#mayAnswer(pending) && this.#close(pending) && open.result(result),
         (error: unknown) => refuse({ fail }, error),
       );
     else
@@ -185,6 +196,9 @@ export class ClientCalls {
       if (this.#reads >= MAX_READS) throw limitReached(`${MAX_READS} reads`);
       if (this.#readsOfTask.get(taskOf(call)) === MAX_READS_OF_TASK)
         throw limitReached(`${MAX_READS_OF_TASK} ${call.call === 'list' ? 'lists' : 'reads of one task'}`);
+    } else if (isServiceCall(call)) {
+      if (this.#serviceCalls[kindOf(call)] >= MAX_SERVICE_CALLS)
+        throw limitReached(`${MAX_SERVICE_CALLS} ${call.call} calls`);
     } else if (this.#writeBytes >= MAX_WRITE_BYTES)
       throw limitReached(`${MAX_WRITE_BYTES} bytes of asks and steps`);
     const pending = { number: ++this.#calls, open, onEnd, after: undefined };
@@ -196,6 +210,10 @@ export class ClientCalls {
 
   #count({ call, size, asInput }: AnsweredCall, change: 1 | -1): void {
     if (asInput === null || !isSafeToRepeat(call)) this.#session.unfinished += change;
+    if (isServiceCall(call)) {
+      this.#serviceCalls[kindOf(call)] += change;
+      return;
+    }
     if (!isRead(call)) {
       this.#writeBytes += change * (size + CALL_OVERHEAD);
       return;
@@ -220,7 +238,11 @@ export class ClientCalls {
   }
 }
 
-function isRead(call: TaskCall | ListCall): call is ReadCall | ListCall {
+function kindOf(call: ServiceCall): 'waiting' | 'other' {
+  return waitOf(call) > 0 ? 'waiting' : 'other';
+}
+
+function isRead(call: ClientCall): call is ReadCall | ListCall {
   return call.call === 'read' || call.call === 'list';
 }
 
@@ -228,7 +250,7 @@ function taskOf(call: ReadCall | ListCall): string {
   return call.call === 'read' ? call.task : '';
 }
 
-function isSafeToRepeat(call: TaskCall | ListCall): boolean {
+function isSafeToRepeat(call: ClientCall): boolean {
   return call.call !== 'step' || call.kind === 'begin' || (call.seq ?? call.token) !== undefined;
 }
 

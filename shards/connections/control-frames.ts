@@ -257,6 +257,7 @@ export class ControlFrames {
         return answer;
       },
       page: (page) => session.control(taskAnswerFrame(reference, page)),
+      result: (result) => session.control(taskAnswerFrame(reference, { result })),
       pieces: (packed) => session.control(piecesFrame(reference, packed)),
     });
   }

@@ -109,6 +109,7 @@ export class JsonOperations {
       case 'tasks':
       case 'piece':
       case 'unfollow':
+      case 'quota':
         this.#call(operation);
         break;
       case 'put':

@@ -3,6 +3,7 @@ import { randomUUID } from 'node:crypto';
 import { Fields } from '../../lib/wire/fields.js';
 import type { JsonAnswer, JsonTaskOp } from '../../lib/wire/json.js';
 import { unpackPieces } from '../../lib/wire/pieces.js';
+import { isService, SERVICES, type ServiceName } from '../../lib/wire/service.js';
 import type { Body, ClientCall, TaskAnswer } from '../../lib/wire/task.js';
 import {
   askCallFrom,
@@ -48,6 +49,7 @@ export function openCallOf(
       return answer;
     },
     page: (page) => send({ op: 'tasks', ref: ref || undefined, ...page }),
+    result: (result) => send({ op: op as ServiceName, ref: ref || undefined, ...result }),
     pieces: (packed) => {
       for (const piece of unpackPieces(packed))
         send({ op: 'piece', ref: ref || undefined, ...bodyAsJson(piece, '') });
@@ -72,6 +74,7 @@ function targetOf({ op, given }: JsonTaskOp): string | undefined {
 }
 
 function callOf(op: JsonTaskOp['op'], payload: Body | undefined, f: Fields): ClientCall {
+  if (isService(op)) return SERVICES[op].parse(f);
   if (op === 'tasks') return listCallFrom(f);
   if (op === 'read') return readCallFrom(f);
   if (op === 'unfollow') return { call: op };

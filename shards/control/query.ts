@@ -21,6 +21,7 @@ import type { TaskDeletion, TaskPage } from '../../lib/wire/task.js';
 import type { NodeMinutes, NodeWindow } from '../telemetry/reading.js';
 import type { ArchiveQuery, ArchiveWanted } from './archive-query.js';
 import type { PayloadQuery, PayloadReply } from './payload-query.js';
+import type { QuotaQuery, QuotaReply } from './quota-query.js';
 import type { RecoveryQuery, RecoveryReply } from './recovery-query.js';
 import type { WorkersAnswer, WorkersQuery } from './supervisor-query.js';
 import type { TaskDeleteQuery, TaskListQuery } from './task-query.js';
@@ -178,6 +179,7 @@ export type Query =
   | TaskDeleteQuery
   | ArchiveQuery
   | PayloadQuery
+  | QuotaQuery
   | RouteQuery;
 
 export type Answer =
@@ -204,6 +206,7 @@ export type Answer =
   | { op: 'task-delete'; deletion: TaskDeletion }
   | ArchiveWanted
   | PayloadReply
+  | QuotaReply
   | RecoveryReply
   | { op: 'passed' }
   | { op: 'failed'; code: string; message: string };

@@ -6,7 +6,7 @@ import type { Grant } from '../../lib/security/grant.js';
 import { BatchReader, Step } from '../../lib/wire/batch.js';
 import { Encoding, FrameType } from '../../lib/wire/frame.js';
 import { type PayloadCall, payloadFrame, readPayloadAnswer } from '../../lib/wire/payload-calls.js';
-import { heaviest } from '../../shards/cluster/home-nodes.js';
+import { heaviest } from '../../shards/control/rendezvous.js';
 import type { RunningNode } from '../../shards/processes/primary.js';
 import { closeAgents, isLive, nameOn, pidOf } from '../integration/broker/node.js';
 import { RawAgent } from '../integration/broker/raw-agent.js';

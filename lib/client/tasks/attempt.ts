@@ -36,6 +36,7 @@ import { SLOW_DOWNLOAD } from '../payloads/load.js';
 import type { PayloadLine } from '../payloads/payload-line.js';
 import { readPayload } from '../payloads/read-payload.js';
 import { checkSize } from '../payloads/upload.js';
+import type { Quotas } from '../quotas.js';
 import type { Dispatch } from '../receiving/dispatch.js';
 import type { RunningHandler } from '../receiving/running-handlers.js';
 import type { Replies } from '../requests/replies.js';
@@ -74,6 +75,7 @@ export interface WorkParts {
   readonly replies: Replies;
   readonly consumers: ClientConsumers;
   readonly taskLine: TaskLine;
+  readonly quotas: Quotas;
   readonly asker: Asker;
 }
 

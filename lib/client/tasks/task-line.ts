@@ -7,6 +7,14 @@ import { CountedMap } from '../../queues/counted-map.js';
 import { Fifo } from '../../queues/fifo.js';
 import { Ability } from '../../wire/flow.js';
 import { type LabelledPiece, takePieces } from '../../wire/pieces.js';
+import {
+  isServiceCall,
+  SERVICES,
+  type ServiceAnswer,
+  type ServiceCall,
+  type ServiceResults,
+  waitOf,
+} from '../../wire/service.js';
 import { briefBytes } from '../../wire/slab.js';
 import {
   isMailboxLimit,
@@ -49,6 +57,9 @@ const NOW = Promise.resolve();
 
 const REPEATED: readonly ErrorCode[] = [...TOO_FAST, 'MAILBOX_UNAVAILABLE', 'TIMEOUT', 'DISCONNECTED'];
 
+type Call = TaskCall | ListCall | ServiceCall;
+type Answer = TaskAnswer | TaskPage | ServiceAnswer;
+
 export interface CallOptions {
   /** Gives the call up. It rejects with ABORTED, and may still be carried out. */
   signal?: AbortSignal | undefined;
@@ -73,7 +84,7 @@ export interface TaskLink {
   sendBatch(batch: Uint8Array): void;
 }
 
-/** Calls that share bounds. Asks, polls and all other calls have a window each, so that none starves another. */
+/** Calls that share bounds. Each kind of call has its own window, so that none starves another. */
 class Window {
   readonly waiting = new Fifo<Open>();
   count = 0;
@@ -93,11 +104,11 @@ class Window {
 
 interface Open {
   readonly number: number;
-  readonly call: TaskCall | ListCall;
+  readonly call: Call;
   readonly window: Window;
   readonly order: string | null;
   readonly began: number;
-  readonly resolve: (answer: TaskAnswer | TaskPage) => void;
+  readonly resolve: (answer: Answer) => void;
   readonly reject: (error: FlowbusError) => void;
   readonly onPush: CallOptions['onPush'];
   /** The reference under which the broker keeps this read open, or 0. */
@@ -124,6 +135,8 @@ export class TaskLine {
   readonly #asks = new Window(MAX_IN_FLIGHT, MAX_BYTES_IN_FLIGHT);
   readonly #polls = new Window(LONG_POLLS + SHORT_POLLS, Number.POSITIVE_INFINITY);
   readonly #others = new Window(MAX_IN_FLIGHT, MAX_BYTES_IN_FLIGHT);
+  readonly #services = new Window(MAX_IN_FLIGHT, MAX_BYTES_IN_FLIGHT);
+  readonly #servicePolls = new Window(LONG_POLLS, Number.POSITIVE_INFINITY);
   /** The calls whose callers still wait. */
   readonly #open = new CountedMap<number, Open>();
   /** By reference. A call that was given up stays here until its answer, because the broker still counts it. */
@@ -166,6 +179,18 @@ export class TaskLine {
     return this.#begin(call, options) as Promise<TaskPage>;
   }
 
+  async service<C extends ServiceCall>(
+    call: C,
+    options: CallOptions = {},
+  ): Promise<ServiceResults[C['call']]> {
+    return ((await this.#begin(call, options)) as ServiceAnswer).result as ServiceResults[C['call']];
+  }
+
+  /** Sends a call immediately and only once, because the connection is about to close. */
+  sendLast(call: ServiceCall): void {
+    if (this.#link?.can(Ability.durableTasks)) this.#link.sendBatch(taskCallFrame(this.#nextRef(), call));
+  }
+
   /** Throws BROKER_TOO_OLD if the connection has a broker that lacks durable tasks. Its abilities must be known. */
   checkDurable(): void {
     if (this.#link?.can(Ability.durableTasks) === false) throw tooOldFor('durable tasks');
@@ -191,7 +216,7 @@ export class TaskLine {
     for (const ref of inOrder(this.#sent)) this.#repeat(this.#take(ref)!);
   }
 
-  settle(ref: number, reply: TaskAnswer | TaskPage | Piece[]): void {
+  settle(ref: number, reply: Answer | Piece[]): void {
     const open = this.#sent.get(ref);
     const arePieces = Array.isArray(reply);
     const staysOpen = arePieces || ('more' in reply && reply.more === true);
@@ -252,20 +277,16 @@ export class TaskLine {
     this.#flushSoon();
   }
 
-  #begin(
-    call: TaskCall | ListCall,
-    { signal, patience, began, onPush }: CallOptions,
-  ): Promise<TaskAnswer | TaskPage> {
+  #begin(call: Call, { signal, patience, began, onPush }: CallOptions): Promise<Answer> {
     return new Promise((resolve, reject) => {
       if (this.#ended !== null) throw new FlowbusError(this.#ended.code, this.#ended.message);
       if (signal?.aborted) throw abortedBy(signal);
       if (call.call === 'ask' && this.#open.size >= MAX_OPEN)
         throw new FlowbusError('LIMIT_REACHED', `${MAX_OPEN} calls about tasks are open. Await some first.`);
-      const isPoll = call.call === 'read' && (call.wait ?? 0) > 0;
       const open: Open = {
         number: ++this.#calls,
         call,
-        window: call.call === 'ask' ? this.#asks : isPoll ? this.#polls : this.#others,
+        window: this.#windowOf(call),
         order: orderOf(call),
         began: began ?? performance.now(),
         resolve,
@@ -289,6 +310,13 @@ export class TaskLine {
       if (before === undefined) this.#enqueue(open);
       else before.next = open;
     });
+  }
+
+  #windowOf(call: Call): Window {
+    if (call.call === 'ask') return this.#asks;
+    const isPoll = longestWaitOf(call) > 0;
+    if (isServiceCall(call)) return isPoll ? this.#servicePolls : this.#services;
+    return isPoll ? this.#polls : this.#others;
   }
 
   #enqueue(open: Open): void {
@@ -353,7 +381,7 @@ export class TaskLine {
     void NOW.then(() => {
       this.#isFlushDue = false;
       const link = this.#link;
-      const windows = [this.#others, this.#asks, this.#polls];
+      const windows = [this.#others, this.#services, this.#asks, this.#polls, this.#servicePolls];
       if (this.#unanswered.length + this.#pieces.size === 0 && !windows.some((window) => window.canSend))
         return;
       link?.whenKnown((abilities) => {
@@ -389,15 +417,15 @@ export class TaskLine {
     const { window } = open;
     if ((abilities & Ability.tasks) === 0)
       open.reject(new FlowbusError('BROKER_TOO_OLD', 'The broker is too old for tasks. Upgrade it.'));
-    else if ((abilities & Ability.durableTasks) === 0 && newFeatureOf(open.call) !== null)
-      open.reject(tooOldFor(newFeatureOf(open.call)!));
+    else if ((abilities & Ability.durableTasks) === 0 && featureOf(open.call) !== null)
+      open.reject(tooOldFor(featureOf(open.call)!));
     else if (this.#isAwaited(open)) {
       const ref = this.#nextRef();
       const call = asOfNow(open);
       const frame = taskCallFrame(ref, call);
       if (frame.length <= this.maxPayload) {
         open.size = frame.length;
-        open.answerIn = ANSWER_LIMIT + (call.call === 'read' ? (call.wait ?? 0) : 0);
+        open.answerIn = ANSWER_LIMIT + longestWaitOf(call);
         if (call.call === 'read' && call.follow && abilities & Ability.liveTasks) open.followsAs = ref;
         window.count++;
         window.bytes += frame.length;
@@ -437,9 +465,18 @@ export class TaskLine {
 }
 
 /** A full disk refuses new work. The steps of running work wait for room, or their task would lose them. */
-function isRepeated(call: TaskCall | ListCall, code: ErrorCode): boolean {
+function isRepeated(call: Call, code: ErrorCode): boolean {
   if (code !== 'JOURNAL_FULL') return REPEATED.includes(code);
   return call.call === 'step' && call.kind !== 'retry' && call.kind !== 'note';
+}
+
+function featureOf(call: Call): string | null {
+  return isServiceCall(call) ? SERVICES[call.call].feature : newFeatureOf(call);
+}
+
+function longestWaitOf(call: Call): number {
+  if (isServiceCall(call)) return waitOf(call);
+  return call.call === 'read' ? (call.wait ?? 0) : 0;
 }
 
 function inOrder(calls: CountedMap<number, Open>): number[] {
@@ -450,19 +487,21 @@ function inOrder(calls: CountedMap<number, Open>): number[] {
  * Calls of the same order go one at a time. Otherwise a later one could overtake one that must be repeated. A worker's
  * `StepWriter` does that for its steps.
  */
-export function orderOf(call: TaskCall | ListCall): string | null {
+export function orderOf(call: Call): string | null {
   if (call.call === 'ask') return call.key === undefined ? null : `${call.to}\n${call.key}`;
   return call.call === 'step' && call.run === undefined ? call.task : null;
 }
 
-/** The times of an ask count from its call, however long it has waited here. A read goes on behind its latest answer. */
-function asOfNow({ call, began, window, latest }: Open): TaskCall | ListCall {
+/** The times of an ask or a take count from its call, however long it has waited here. A read goes on behind its latest answer. */
+function asOfNow({ call, began, window, latest }: Open): Call {
   if (call.call === 'read') {
     const read = latest === null ? call : { ...call, after: latest.after };
     return window.count < LONG_POLLS
       ? read
       : { ...read, follow: false, wait: Math.min(call.wait ?? 0, SHORT_WAIT) };
   }
+  if (call.call === 'quota' && call.action === 'take')
+    return { ...call, waited: Math.max(0, Math.floor(performance.now() - began)) };
   if (call.call !== 'ask' || (call.delay ?? call.deadline) === undefined) return call;
   const delay = call.delay && leftOf(call.delay, began);
   const deadline = call.deadline && Math.max(leftOf(call.deadline, began), (delay ?? 0) + 1);
@@ -485,5 +524,5 @@ function tooOldFor(feature: string): FlowbusError {
 }
 
 function abortedBy({ reason }: AbortSignal): FlowbusError {
-  return new FlowbusError('ABORTED', 'The call about a task was aborted by its signal.', { cause: reason });
+  return new FlowbusError('ABORTED', 'The call was aborted by its signal.', { cause: reason });
 }

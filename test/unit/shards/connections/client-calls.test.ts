@@ -43,7 +43,7 @@ class Bench {
       this.heard.push(reference);
       return given;
     };
-    this.calls.start({ call, reference, size, asInput, answer, page() {}, pieces() {} });
+    this.calls.start({ call, reference, size, asInput, answer, page() {}, result() {}, pieces() {} });
   }
 
   async answerAll(): Promise<void> {

@@ -1,0 +1,38 @@
+/**
+ * Service calls travel like the calls of tasks, but concern no single task. Each is plain JSON, is safe to repeat, and
+ * gets one answer. Add a new kind here. The compiler then shows the places that must handle it.
+ */
+import type { Fields } from './fields.js';
+import { MAX_TAKE_WAIT, type QuotaAnswer, type QuotaCall, quotaCallFrom } from './quota.js';
+
+export type ServiceCall = QuotaCall;
+export type ServiceName = ServiceCall['call'];
+
+export interface ServiceResults {
+  quota: QuotaAnswer;
+}
+export type ServiceResult = ServiceResults[ServiceName];
+
+/** The head of the frame that answers a service call. */
+export interface ServiceAnswer {
+  readonly result: ServiceResult;
+}
+
+/** `feature` names the service in BROKER_TOO_OLD. */
+export const SERVICES: Record<ServiceName, { feature: string; parse(f: Fields): ServiceCall }> = {
+  quota: { feature: 'quotas', parse: quotaCallFrom },
+};
+export const SERVICE_NAMES = Object.keys(SERVICES) as ServiceName[];
+
+export function isService(name: string): name is ServiceName {
+  return Object.hasOwn(SERVICES, name);
+}
+
+export function isServiceCall(call: { readonly call: string }): call is ServiceCall {
+  return isService(call.call);
+}
+
+/** How long the broker may keep the call before it answers (ms). */
+export function waitOf(call: ServiceCall): number {
+  return call.action === 'take' ? MAX_TAKE_WAIT : 0;
+}

@@ -1,0 +1,142 @@
+/** The quotas whose home is this node. They live in memory only: the calls of agents rebuild them at a new home. */
+import type { QuotaPage } from '../../lib/telemetry/quotas.js';
+import { QUOTA_PERIOD, type QuotaAnswer, type QuotaCall, TICKET_RENEWAL } from '../../lib/wire/quota.js';
+import type { Holder, QuotaQuery, QuotaReply } from '../control/quota-query.js';
+import { heaviest } from '../control/rendezvous.js';
+import type { AgentRecord } from '../directory.js';
+import { SettledTickets, Shares } from './shares.js';
+import { type Standing, TicketQueue } from './ticket-queue.js';
+
+/** A page must fit into one answer between shards. */
+const PAGE_BYTES = 96 * 1024;
+/** The time that a renewal may take to arrive (ms). */
+const RENEWAL_MARGIN = 1000;
+/** `check` comes several times within this time (ms), so a later turn needs no timer yet. */
+const LONGEST_TIMER = 1000;
+
+export interface QuotaParts {
+  readonly node: string;
+  readonly resumeWindow: number;
+  readonly directory: { get(agentId: string): Pick<AgentRecord, 'state' | 'session'> | null };
+  /** Monotonic milliseconds. */
+  now(): number;
+}
+
+interface Entry {
+  readonly queue: TicketQueue;
+  /** The quota counts towards the share of this agent. */
+  readonly creator: string;
+  timer?: NodeJS.Timeout;
+}
+
+export class Quotas {
+  readonly #parts: QuotaParts;
+  readonly #entries = new Map<string, Entry>();
+  readonly #quotaShares = new Shares('quotas', 1024, 8192);
+  readonly #ticketShares = new Shares('tickets of quotas', 16_384, 131_072);
+  readonly #settled = new SettledTickets();
+  #nodes: readonly string[];
+
+  constructor(parts: QuotaParts) {
+    this.#parts = parts;
+    this.#nodes = [parts.node];
+  }
+
+  homeOf(name: string): string {
+    return heaviest(name, this.#nodes);
+  }
+
+  /** Drops the quotas that now live elsewhere. Returns the nodes that are no longer linked. */
+  setLinked(others: readonly string[]): string[] {
+    const { node } = this.#parts;
+    const lost = this.#nodes.filter((one) => one !== node && !others.includes(one));
+    this.#nodes = [node, ...others];
+    for (const [name, entry] of this.#entries) if (this.homeOf(name) !== node) this.#drop(name, entry);
+    return lost;
+  }
+
+  async answer(query: QuotaQuery): Promise<QuotaReply> {
+    if (query.op === 'quotas') return { op: 'quotas', page: this.list() };
+    return {
+      op: 'quota',
+      answer: await new Promise((resolve) => this.call(query.holder, query.call, resolve)),
+    };
+  }
+
+  /** Throws LIMIT_REACHED. */
+  call(holder: Holder, call: QuotaCall, reply: (answer: QuotaAnswer) => void): void {
+    const now = this.#parts.now();
+    const entry = this.#entries.get(call.quota.name) ?? this.#create(call.quota.name, holder.agentId, now);
+    const { epoch } = entry.queue;
+    const ticket = `${call.quota.name} ${call.ticket}`;
+    if (this.#settled.has(holder.agentId, ticket)) {
+      reply({ granted: false, epoch });
+      return;
+    }
+    if (call.action === 'settle') this.#settled.add(holder.agentId, ticket, now + QUOTA_PERIOD);
+    entry.queue.call(holder, call, (granted) => reply({ granted, epoch }), now);
+    this.#grant(entry);
+  }
+
+  /** Called several times a second. */
+  check(): void {
+    const now = this.#parts.now();
+    const grace = Math.max(this.#parts.resumeWindow, TICKET_RENEWAL) + RENEWAL_MARGIN;
+    this.#settled.expire(now);
+    for (const [name, entry] of this.#entries) {
+      entry.queue.expire((holder) => this.#standingOf(holder), grace, now);
+      this.#grant(entry);
+      if (entry.queue.isIdle(now)) this.#drop(name, entry);
+    }
+  }
+
+  list(): QuotaPage {
+    const { node, now } = this.#parts;
+    const quotas = [...this.#entries].map(([name, { queue }]) => ({ name, node, ...queue.summary(now()) }));
+    return mergeQuotaPages([{ quotas, total: quotas.length, missing: [] }], []);
+  }
+
+  #create(name: string, creator: string, now: number): Entry {
+    this.#quotaShares.add(creator);
+    const entry = { queue: new TicketQueue(this.#ticketShares, now), creator };
+    this.#entries.set(name, entry);
+    return entry;
+  }
+
+  #grant(entry: Entry): void {
+    clearTimeout(entry.timer);
+    const wait = entry.queue.grant(this.#parts.now());
+    if (wait < LONGEST_TIMER) entry.timer = setTimeout(() => this.#grant(entry), Math.ceil(wait)).unref();
+  }
+
+  #drop(name: string, { queue, creator, timer }: Entry): void {
+    clearTimeout(timer);
+    queue.close();
+    this.#entries.delete(name);
+    this.#quotaShares.remove(creator);
+  }
+
+  #standingOf({ agentId, session }: Holder): Standing {
+    const record = this.#parts.directory.get(agentId);
+    // A call may arrive before the news of its session.
+    if (record === null) return 'doubtful';
+    if (record.session !== session || record.state === 'offline') return 'gone';
+    return record.state === 'online' ? 'online' : 'doubtful';
+  }
+}
+
+export function mergeQuotaPages(pages: readonly QuotaPage[], missing: readonly string[]): QuotaPage {
+  const quotas = pages
+    .flatMap((page) => page.quotas)
+    .sort((a, b) => b.waiting - a.waiting || (a.name < b.name ? -1 : 1));
+  let bytes = 0;
+  const end = quotas.findIndex((quota) => {
+    bytes += Buffer.byteLength(JSON.stringify(quota));
+    return bytes > PAGE_BYTES;
+  });
+  return {
+    quotas: end < 0 ? quotas : quotas.slice(0, end),
+    total: pages.reduce((sum, { total }) => sum + total, 0),
+    missing,
+  };
+}

@@ -1,0 +1,199 @@
+/** The tickets of one quota: which run, which wait in what order, and when each ends. Callers pass the time (ms). */
+import { randomUUID } from 'node:crypto';
+import type { QuotaSummary } from '../../lib/telemetry/quotas.js';
+import { LANE_NORMAL, LANES } from '../../lib/wire/frame.js';
+import { MAX_TAKE_WAIT, QUOTA_PERIOD, type QuotaCall, TICKET_LEASE } from '../../lib/wire/quota.js';
+import type { Holder } from '../control/quota-query.js';
+import { Allowance } from './allowance.js';
+import type { Shares } from './shares.js';
+
+/** Between two takes a waiter holds its place for this long, or smaller calls would spend what it has waited for. */
+const REPEAT_WITHIN = 500;
+/** This is longer than agents repeat an epoch. So a quota that comes back does not look like a takeover. */
+const IDLE_AFTER = 2 * QUOTA_PERIOD;
+const WAITERS_SHOWN = 5;
+
+/** `doubtful`: the session is silent, drains, or has no connection. `gone`: it has ended. */
+export type Standing = 'online' | 'doubtful' | 'gone';
+type Reply = (granted: boolean) => void;
+
+interface Ticket {
+  readonly key: string;
+  readonly tokens: number;
+  readonly lane: number;
+  readonly since: number;
+  readonly task: string | null;
+  holder: Holder;
+  standing: Standing;
+  /** The latest sign of life of its holder. */
+  seenAt: number;
+  /** When its lease, its open take, or the time to repeat that take ends. */
+  until: number;
+  /** Answers its open take. */
+  reply: Reply | null;
+  isRunning: boolean;
+  /** Null while it waits, and if a renewal has restored it. */
+  grantedAt: number | null;
+}
+
+export class TicketQueue {
+  readonly epoch = randomUUID();
+  readonly #allowance: Allowance;
+  readonly #shares: Shares;
+  readonly #tickets = new Map<string, Ticket>();
+  /** In the order of their turns. */
+  #waiters: Ticket[] = [];
+  #calledAt: number;
+
+  constructor(shares: Shares, now: number) {
+    this.#allowance = new Allowance(now);
+    this.#shares = shares;
+    this.#calledAt = now;
+  }
+
+  get #running(): number {
+    return this.#tickets.size - this.#waiters.length;
+  }
+
+  /** Throws LIMIT_REACHED. `grant` must follow. */
+  call(holder: Holder, call: QuotaCall, reply: Reply, now: number): void {
+    this.#calledAt = now;
+    this.#allowance.advance(now);
+    this.#allowance.state(call.quota);
+    if (call.epoch !== undefined && call.epoch !== this.epoch) this.#allowance.takeOver();
+    const key = `${holder.agentId}\n${call.ticket}`;
+    if (call.action === 'settle') {
+      this.#settle(this.#tickets.get(key), call);
+      reply(false);
+      return;
+    }
+    const ticket = this.#tickets.get(key) ?? this.#add(key, holder, call, now);
+    answer(ticket, false);
+    ticket.holder = holder;
+    ticket.seenAt = now;
+    ticket.reply = reply;
+    if (ticket.isRunning || call.action === 'renew') this.#run(ticket, now);
+    else ticket.until = now + MAX_TAKE_WAIT;
+  }
+
+  /** Grants what is due. Nobody overtakes the first waiter. Returns the time until its turn, if time alone brings it. */
+  grant(now: number): number {
+    this.#allowance.advance(now);
+    for (let first = this.#waiters[0]; first?.reply; first = this.#waiters[0]) {
+      const wait = this.#allowance.waitFor(first.tokens, this.#running);
+      if (wait > 0) return wait;
+      this.#allowance.spend(first.tokens);
+      first.grantedAt = now;
+      this.#run(first, now);
+    }
+    return Number.POSITIVE_INFINITY;
+  }
+
+  /** Ends overdue takes and tickets. A holder has `grace` to come back with a new session. `grant` must follow. */
+  expire(standingOf: (holder: Holder) => Standing, grace: number, now: number): void {
+    const { size } = this.#tickets;
+    for (const ticket of this.#tickets.values()) {
+      const standing = standingOf(ticket.holder);
+      const mayHaveDied = standing !== 'online' && standing !== ticket.standing;
+      ticket.standing = standing;
+      if (standing === 'online') ticket.seenAt = now;
+      if (ticket.reply === null) {
+        if (now >= ticket.until || (standing === 'gone' && now - ticket.seenAt >= grace))
+          this.#forget(ticket);
+      } else if (now >= ticket.until || mayHaveDied) {
+        // Only a waiter that lives will repeat its take.
+        ticket.until = now + REPEAT_WITHIN;
+        answer(ticket, false);
+      }
+    }
+    if (this.#tickets.size < size) this.#waiters = this.#waiters.filter(({ key }) => this.#tickets.has(key));
+  }
+
+  isIdle(now: number): boolean {
+    return now - this.#calledAt >= IDLE_AFTER && this.#allowance.isRested;
+  }
+
+  /** Forgets all tickets. Their holders turn to the next home. */
+  close(): void {
+    for (const ticket of this.#tickets.values()) this.#forget(ticket);
+    this.#waiters = [];
+  }
+
+  summary(now: number): Omit<QuotaSummary, 'name' | 'node'> {
+    this.#allowance.advance(now);
+    return {
+      ...this.#allowance.summary(),
+      running: this.#running,
+      waiting: this.#waiters.length,
+      longestWait: Math.round(
+        this.#waiters.reduce((longest, { since }) => Math.max(longest, now - since), 0),
+      ),
+      waiters: this.#waiters.slice(0, WAITERS_SHOWN).map(({ holder, task, lane, tokens, since }) => ({
+        agentId: holder.agentId,
+        task,
+        priority: LANES[lane],
+        tokens,
+        waited: Math.round(now - since),
+      })),
+    };
+  }
+
+  #add(
+    key: string,
+    holder: Holder,
+    { tokens, lane = LANE_NORMAL, waited = 0, task }: QuotaCall,
+    now: number,
+  ): Ticket {
+    this.#shares.add(holder.agentId);
+    const since = now - waited;
+    const ticket: Ticket = {
+      key,
+      tokens,
+      lane,
+      since,
+      task: task ?? null,
+      holder,
+      standing: 'online',
+      seenAt: now,
+      until: now,
+      reply: null,
+      isRunning: false,
+      grantedAt: null,
+    };
+    this.#tickets.set(key, ticket);
+    const ahead = this.#waiters.findLastIndex((other) => (other.lane - lane || other.since - since) <= 0);
+    this.#waiters.splice(ahead + 1, 0, ticket);
+    return ticket;
+  }
+
+  #run(ticket: Ticket, now: number): void {
+    this.#dequeue(ticket);
+    ticket.isRunning = true;
+    ticket.until = now + TICKET_LEASE;
+    answer(ticket, true);
+  }
+
+  #settle(ticket: Ticket | undefined, { tokens, used, pause }: QuotaCall): void {
+    if (used !== undefined)
+      this.#allowance.correct(ticket?.tokens ?? tokens, used, ticket?.grantedAt ?? null);
+    if (pause) this.#allowance.pause(pause);
+    if (ticket === undefined) return;
+    this.#dequeue(ticket);
+    this.#forget(ticket);
+  }
+
+  #dequeue(ticket: Ticket): void {
+    if (!ticket.isRunning) this.#waiters.splice(this.#waiters.indexOf(ticket), 1);
+  }
+
+  #forget(ticket: Ticket): void {
+    this.#tickets.delete(ticket.key);
+    this.#shares.remove(ticket.holder.agentId);
+    answer(ticket, false);
+  }
+}
+
+function answer(ticket: Ticket, granted: boolean): void {
+  ticket.reply?.(granted);
+  ticket.reply = null;
+}
