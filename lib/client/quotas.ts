@@ -17,7 +17,7 @@ import { toHex } from '../wire/text.js';
 import { checkSignal } from './aborting.js';
 import { badOption, checkCallOptions, laneOf } from './checks.js';
 
-/** The permission for one call. What you report here reaches the broker when the call ends. */
+/** The permission for one call. Its reports reach the broker when the call ends. */
 export interface QuotaTicket {
   /** Replaces the estimate with the tokens that the call has really used. */
   used(tokens: number): void;

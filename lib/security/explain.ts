@@ -20,7 +20,7 @@ import { isDenial, NameSet, TopicSet } from './pattern-sets.js';
 import type { CapabilityLookup, ListName, Rights, RightsSource } from './rights.js';
 import { looksLikeSubject } from './rights-file.js';
 
-const ACTIONS = ['publish', 'subscribe', 'group', 'send', 'capability', 'type', 'admin'] as const;
+const ACTIONS = ['publish', 'subscribe', 'group', 'send', 'capability', 'quota', 'type', 'admin'] as const;
 export type Action = (typeof ACTIONS)[number];
 
 export interface Question {
@@ -85,6 +85,7 @@ const SUBJECTS: Readonly<Record<Action, readonly [string, (text: string) => stri
     (text) => (isAddress(text) ? topicProblem(text) : agentIdProblem(text)),
   ],
   capability: ['a capability', namePatternProblem],
+  quota: ['the name of a quota', namePatternProblem],
   type: ['an agentType', agentIdProblem],
   admin: ['nothing, "read" or a pattern', (text) => (text === '' ? null : patternProblem(text))],
 };
@@ -165,6 +166,13 @@ function inquiryOf(
         refusal: rights.capabilityRefusal(subject),
         allows: (source) => source.capabilities.has(subject),
         rules: (source) => nameRules(source, 'capabilities', [subject]),
+      };
+    case 'quota':
+      return {
+        deed: `use the quota ${subject}`,
+        refusal: rights.quotaRefusal(subject),
+        allows: (source) => source.quotas.has(subject),
+        rules: (source) => nameRules(source, 'quotas', [subject]),
       };
     case 'type':
       return {

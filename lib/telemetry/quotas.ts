@@ -1,5 +1,6 @@
-/** The answer of `GET /quotas`. Times are in milliseconds. */
+/** The answer of `GET /v1/quotas`. Times are in milliseconds. */
 import type { Priority } from '../wire/frame.js';
+import { exactly } from './format.js';
 
 export interface QuotaWaiter {
   readonly agentId: string;
@@ -33,4 +34,9 @@ export interface QuotaPage {
   readonly total: number;
   /** The nodes that did not answer. */
   readonly missing: readonly string[];
+}
+
+/** `120 of 500`, or `120` without a limit. */
+export function showUse(used: number, limit: number | null): string {
+  return limit === null ? exactly(used) : `${exactly(used)} of ${exactly(limit)}`;
 }

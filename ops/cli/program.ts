@@ -15,6 +15,7 @@ import { addMcp } from './mcp.js';
 import { addClientOptions, type ClientOptions, readToken, refuseClientOptions } from './options.js';
 import type { Output } from './output.js';
 import { addPub } from './pub.js';
+import { addQuota } from './quota.js';
 import { addRecovery } from './recovery.js';
 import { addReply } from './reply.js';
 import { addRequest } from './request.js';
@@ -123,6 +124,7 @@ export async function createProgram(
   addCluster(program, output, done);
   addMailbox(program, output, done);
   addDlq(program, output, done);
+  addQuota(program, output, done);
   addRecovery(program, output, done);
   addBackup(program, output, done);
   addToken(program, output, done);

@@ -18,6 +18,7 @@ interface GrantOptions {
   readonly sendAgent?: string[];
   readonly sendCapability?: string[];
   readonly capability?: string[];
+  readonly quota?: string[];
   readonly type?: string;
   readonly admin?: string[];
   readonly rate?: string;
@@ -46,6 +47,7 @@ const LISTS = [
   ['send.agents', '--send-agent', 'agents that it may write to'],
   ['send.capabilities', '--send-capability', 'capabilities whose agents it may write to'],
   ['capabilities', '--capability', 'capabilities that it may claim'],
+  ['quotas', '--quota', 'quotas that it may use'],
 ];
 
 /** The values of --admin that are not patterns. */
@@ -105,9 +107,19 @@ function adminOf(values: readonly string[] | undefined): Grant['admin'] {
 /** Returns undefined if no flag names a right. Throws BAD_OPTION. */
 async function grantOf(options: GrantOptions): Promise<Grant | undefined> {
   const { publish, subscribe, group: groups, capability: capabilities, type, rate } = options;
-  const { sendAgent, sendCapability } = options;
+  const { sendAgent, sendCapability, quota: quotas } = options;
   const send = (sendAgent ?? sendCapability) && { agents: sendAgent, capabilities: sendCapability };
-  const claim = { publish, subscribe, groups, send, capabilities, type, admin: adminOf(options.admin), rate };
+  const claim = {
+    publish,
+    subscribe,
+    groups,
+    send,
+    capabilities,
+    quotas,
+    type,
+    admin: adminOf(options.admin),
+    rate,
+  };
   if (Object.values(claim).every((value) => value === undefined)) return undefined;
   const { GrantError, parseGrant } = await import('../../lib/security/grant.js');
   try {

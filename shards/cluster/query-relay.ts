@@ -4,6 +4,7 @@
  * pieces.
  */
 import { FlowbusError } from '../../lib/errors.js';
+import type { Grant } from '../../lib/security/grant.js';
 import { Ability } from '../../lib/wire/flow.js';
 import { failed } from '../admin/answers.js';
 import { isForArchive } from '../control/archive-query.js';
@@ -128,7 +129,8 @@ export class QueryRelay {
     node: LinkedNode,
     { slot, ref, ask, answer }: Pick<QueryEnvelope, 'slot' | 'ref'> & QueryBody,
   ): void {
-    const text = JSON.stringify({ ask, answer } satisfies QueryBody);
+    const body = { ask, answer };
+    const text = JSON.stringify(node.abilities & Ability.durableTasks ? body : withoutQuotaRights(body));
     for (let at = 0; at < text.length; at += PIECE) {
       const last = at + PIECE >= text.length;
       this.#tell(node, { t: 'survey', slot, ref, piece: text.slice(at, at + PIECE), last });
@@ -174,6 +176,17 @@ function understands({ abilities, status }: LinkedNode, ask: Query): boolean {
   if (ask.op === 'barrier') return (abilities & Ability.barriers) !== 0;
   const isAboutRights = ask.op === 'grant' || ('scope' in ask && ask.scope !== undefined);
   return !isAboutRights || status?.rights !== undefined;
+}
+
+/** A node before 0.2.0 takes a grant with `quotas` for a broken message. */
+function withoutQuotaRights({ ask, answer }: QueryBody): QueryBody {
+  // An empty list takes its place, because a grant without any list may leave the rights to the file.
+  const older = ({ quotas, ...grant }: Grant): Grant => (quotas ? { groups: [], ...grant } : grant);
+  if (answer?.op === 'grant' && answer.grant)
+    return { ask, answer: { ...answer, grant: older(answer.grant) } };
+  if (ask?.op !== 'route' || ask.viewer === undefined) return { ask, answer };
+  const sources = ask.viewer.sources.map((grants) => grants.map(older));
+  return { ask: { ...ask, viewer: { ...ask.viewer, sources } }, answer };
 }
 
 function cannotRelease(node: string): FlowbusError {

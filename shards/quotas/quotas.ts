@@ -36,6 +36,8 @@ export class Quotas {
   readonly #ticketShares = new Shares('tickets of quotas', 16_384, 131_072);
   readonly #settled = new SettledTickets();
   #nodes: readonly string[];
+  /** The nodes before the latest loss of one. A first take has no epoch that could show the takeover. */
+  #former: { nodes: readonly string[]; until: number } | null = null;
 
   constructor(parts: QuotaParts) {
     this.#parts = parts;
@@ -50,6 +52,7 @@ export class Quotas {
   setLinked(others: readonly string[]): string[] {
     const { node } = this.#parts;
     const lost = this.#nodes.filter((one) => one !== node && !others.includes(one));
+    if (lost.length > 0) this.#former = { nodes: this.#nodes, until: this.#parts.now() + TICKET_RENEWAL };
     this.#nodes = [node, ...others];
     for (const [name, entry] of this.#entries) if (this.homeOf(name) !== node) this.#drop(name, entry);
     return lost;
@@ -98,7 +101,10 @@ export class Quotas {
 
   #create(name: string, creator: string, now: number): Entry {
     this.#quotaShares.add(creator);
-    const entry = { queue: new TicketQueue(this.#ticketShares, now), creator };
+    const former = this.#former;
+    const isTakenOver =
+      former !== null && now < former.until && heaviest(name, former.nodes) !== this.#parts.node;
+    const entry = { queue: new TicketQueue(this.#ticketShares, isTakenOver, now), creator };
     this.#entries.set(name, entry);
     return entry;
   }

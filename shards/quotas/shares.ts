@@ -37,7 +37,7 @@ export class Shares {
 const MAX_SETTLED_OF_AGENT = 8192;
 const MAX_SETTLED = 131_072;
 
-/** Remembers settled tickets, so that a late call cannot revive one. A settle must never fail, so old entries make room. */
+/** Remembers settled tickets, so that a late call cannot revive one. At a bound, the agent's oldest makes room. */
 export class SettledTickets {
   /** Each ticket with the time when it may be forgotten, oldest first. */
   readonly #byAgent = new Map<string, Map<string, number>>();

@@ -40,13 +40,15 @@ export class TicketQueue {
   readonly epoch = randomUUID();
   readonly #allowance: Allowance;
   readonly #shares: Shares;
+  readonly #isTakenOver: boolean;
   readonly #tickets = new Map<string, Ticket>();
   /** In the order of their turns. */
   #waiters: Ticket[] = [];
   #calledAt: number;
 
-  constructor(shares: Shares, now: number) {
+  constructor(shares: Shares, isTakenOver: boolean, now: number) {
     this.#allowance = new Allowance(now);
+    this.#isTakenOver = isTakenOver;
     this.#shares = shares;
     this.#calledAt = now;
   }
@@ -60,7 +62,7 @@ export class TicketQueue {
     this.#calledAt = now;
     this.#allowance.advance(now);
     this.#allowance.state(call.quota);
-    if (call.epoch !== undefined && call.epoch !== this.epoch) this.#allowance.takeOver();
+    if (this.#isTakenOver || (call.epoch ?? this.epoch) !== this.epoch) this.#allowance.takeOver();
     const key = `${holder.agentId}\n${call.ticket}`;
     if (call.action === 'settle') {
       this.#settle(this.#tickets.get(key), call);

@@ -13,6 +13,7 @@ export const VIEWS = [
   'Messages',
   'Mailboxes',
   'Dead letters',
+  'Quotas',
   'Recovery',
   'Nodes',
   'Charts',

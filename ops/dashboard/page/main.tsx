@@ -15,6 +15,7 @@ import { DeadLetters } from './views/dead-letters.js';
 import { Mailboxes } from './views/mailboxes.js';
 import { Messages } from './views/messages.js';
 import { Nodes } from './views/nodes.js';
+import { Quotas } from './views/quotas.js';
 import { Recovery } from './views/recovery.js';
 import { Tasks } from './views/tasks.js';
 
@@ -31,6 +32,7 @@ const VIEWS: readonly View[] = [
   { name: 'messages', title: 'Messages', needs: 'readTopics', Content: Messages },
   { name: 'mailboxes', title: 'Mailboxes', needs: 'readTopics', Content: Mailboxes },
   { name: 'dead-letters', title: 'Dead letters', needs: 'readTopics', Content: DeadLetters },
+  { name: 'quotas', title: 'Quotas', needs: 'readBus', Content: Quotas },
   { name: 'recovery', title: 'Recovery', needs: 'readBus', Content: Recovery },
   { name: 'nodes', title: 'Nodes', needs: 'readBus', Content: Nodes },
   { name: 'charts', title: 'Charts', needs: 'readBus', Content: Charts },

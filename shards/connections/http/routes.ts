@@ -36,6 +36,7 @@ import {
   releasedAgentOf,
   streamQueryOf,
 } from './query.js';
+import { listQuotas } from './quotas.js';
 import { askAgent } from './request.js';
 import { listRevocations, revoke } from './revocations.js';
 import { deleteTask, deleteTasks } from './task-deletion.js';
@@ -102,6 +103,7 @@ export const ROUTES: readonly HttpRoute[] = [
   { path: '/v1/mailboxes/:name/jobs', needs: 'topic-admin', GET: listJobs, DELETE: removeJob, cors: true },
   { path: '/v1/mailboxes/:name/release', needs: 'topic-admin', POST: releaseJobs, cors: true },
   { path: '/v1/mailboxes/:name', needs: 'topic-admin', DELETE: removeMailbox, cors: true },
+  { path: '/v1/quotas', needs: 'admin', GET: listQuotas, cors: true },
   { path: '/v1/supervisors', needs: 'token', POST: takeReport },
   { path: '/v1/cluster', needs: 'admin', GET: listNodes, cors: true },
   {

@@ -46,6 +46,7 @@ const COMMANDS = [
   'cluster',
   'mailbox',
   'dlq',
+  'quota',
   'recovery',
   'backup',
   'restore',

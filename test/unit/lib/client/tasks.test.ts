@@ -332,6 +332,10 @@ describe('the calls of tasks in the SDK', () => {
     await agent.close();
     broker.abilities = Ability.tasks;
     agent = await broker.connect();
+    await assert.rejects(
+      agent.withQuota({ name: 'gpu' }, () => {}),
+      { code: 'BROKER_TOO_OLD' },
+    );
     const labels = { user: 'u-17' };
     await assert.rejects(agent.task(OCR, 'x', { labels }), { code: 'BROKER_TOO_OLD' });
     await assert.rejects(agent.task(OCR, 'x', { budget: { tasks: 1 } }), { code: 'BROKER_TOO_OLD' });
