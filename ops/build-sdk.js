@@ -34,7 +34,7 @@ function embedSchemas() {
  * `ws` and `avsc` load Node's modules with `require`, which throws in a bundle that is an ES module. Bundlers get
  * these copies for `#ws` and `#avsc`, in which each such `require` has become an `import`.
  */
-function bundleDependency(name, exported) {
+function bundleDependency(name, exported, entry = name) {
   const importBuiltins = ({ onResolve, onLoad }) => {
     onResolve({ filter: /^[^.]/ }, ({ path, kind }) =>
       kind === 'require-call' && isBuiltin(path) ? { path, namespace: 'builtin' } : undefined,
@@ -44,7 +44,7 @@ function bundleDependency(name, exported) {
     }));
   };
   return bundle(`dist/bundled/${name}.js`, {
-    stdin: { contents: `export ${exported} from '${name}';`, resolveDir: '.' },
+    stdin: { contents: `export ${exported} from '${entry}';`, resolveDir: '.' },
     format: 'esm',
     minifyWhitespace: true,
     minifySyntax: true,
@@ -111,6 +111,7 @@ async function bundleCommonJs() {
 
 const ANY_IMPORT = /(?:from |import[ (])['"](\.[^'"]+)\.js['"]/g;
 const REEXPORT = /^export [^;]*from ['"](\.[^'"]+)\.js['"]/gm;
+const EXPORT_ALL = /^export (?:type )?\* [^;]*from ['"](\.[^'"]+)\.js['"]/gm;
 const COMMENT = /^ *\/\*\*(?:(?!\*\/).)*\*\/\n/gms;
 const PRIVATE_COMMENT = new RegExp(`${COMMENT.source}(?= *private )`, 'gms');
 
@@ -123,6 +124,25 @@ function declarationsFrom(entries, pattern) {
   return files;
 }
 
+/** A top-level declaration as tsc prints it, with its comment. It ends before the next keyword at the margin. */
+const DECLARATION =
+  /^(?:\/\*\*(?:(?!\*\/)[\s\S])*\*\/\n)?(?:export )?(?:declare )?(?:const|function|class|interface|type) (\w+).*\n(?:(?!(?:\/\*\*(?:(?!\*\/)[\s\S])*\*\/\n)?[a-z]).*\n)*/gm;
+
+/** Removes the declarations whose name occurs nowhere else, and which users therefore cannot reach. */
+function dropUnused(texts, publicFiles) {
+  const wordsOf = (text) => text.replace(COMMENT, '').match(/\w+/g) ?? [];
+  const uses = new Map();
+  for (const word of [...texts.values()].flatMap(wordsOf)) uses.set(word, (uses.get(word) ?? 0) + 1);
+  let hasDropped = false;
+  for (const [file, text] of texts) {
+    if (publicFiles.has(file)) continue;
+    const rest = text.replace(DECLARATION, (whole, name) => (uses.get(name) === 1 ? '' : whole));
+    hasDropped ||= rest !== text;
+    texts.set(file, rest);
+  }
+  if (hasDropped) dropUnused(texts, publicFiles);
+}
+
 /**
  * Before version 5.8, TypeScript refuses the declarations of an ES module in a CommonJS file, so dist/cjs/ gets a
  * copy. ES modules use that copy too. With two copies, the `Agent` of one would not be assignable to the other's.
@@ -132,6 +152,7 @@ function copyDeclarations() {
   const entries = [...ENTRIES.map((entry) => `lib/client/${entry}`), TESTING];
   // `AgentRecord` inherits its fields from a file that exports nothing to users.
   const exporting = declarationsFrom(entries, REEXPORT).add('lib/wire/directory-frames.d.ts');
+  const texts = new Map();
   for (const file of declarationsFrom(entries, ANY_IMPORT)) {
     const text = read(join('dist', file))
       // TypeScript 5 refuses `#private` under its default target, ES5.
@@ -139,8 +160,10 @@ function copyDeclarations() {
       // `flowbus-client` must stay below 2 MB. No user sees the comments of internals, or the indentation.
       .replace(exporting.has(file) ? PRIVATE_COMMENT : COMMENT, '')
       .replace(/^(?: {4})+/gm, (spaces) => '\t'.repeat(spaces.length / 4));
-    replaceFile(join('dist/cjs', file), text);
+    texts.set(file, text);
   }
+  dropUnused(texts, declarationsFrom(entries, EXPORT_ALL));
+  for (const [file, text] of texts) replaceFile(join('dist/cjs', file), text);
   for (const entry of entries)
     replaceFile(`dist/cjs/${entry}.d.mts`, `export * from './${basename(entry)}.js';\n`);
 }
@@ -167,4 +190,9 @@ await Promise.all([
   ),
   bundleTesting(),
 ]);
-await Promise.all([bundleDependency('ws', '*'), bundleDependency('avsc', '{ default }'), bundleCommonJs()]);
+await Promise.all([
+  bundleDependency('ws', '*'),
+  // `#avsc` names this entry without a bundler too. The main one adds RPC, files and a parser that the SDK never uses.
+  bundleDependency('avsc', '{ default }', 'avsc/etc/browser/avsc-types.js'),
+  bundleCommonJs(),
+]);
