@@ -40,3 +40,14 @@ export function unlessAborted<T>(work: Promise<T>, signal: AbortSignal | undefin
     if (signal.aborted) abort();
   });
 }
+
+/** Aborts `controller` when one of the signals fires, until the returned function is called. */
+export function link(controller: AbortController, signals: readonly (AbortSignal | undefined)[]): () => void {
+  const ends = signals.map((signal) => {
+    if (signal?.aborted) controller.abort(signal.reason);
+    return signal && onAbort(signal, () => controller.abort(signal.reason));
+  });
+  return () => {
+    for (const end of ends) end?.();
+  };
+}

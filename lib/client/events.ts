@@ -59,9 +59,10 @@ export interface Warning {
    * - `HANDLER_HANGS`: a handler has not ended within `warnAfter`.
    * - `FOREIGN_WILDCARD`: a pattern uses a wildcard of NATS or MQTT.
    * - `LOSSY_JSON`: a payload holds a value that JSON cannot express.
+   * - `REPLAY_MISSED`: a durable handler has sent a new request to a model, although stored answers are unused.
    * - `TOKEN_EXPIRING`: the token expires within a minute. It is a fixed string, or its renewal has failed.
    */
-  code: 'HANDLER_HANGS' | 'FOREIGN_WILDCARD' | 'LOSSY_JSON' | 'TOKEN_EXPIRING';
+  code: 'HANDLER_HANGS' | 'FOREIGN_WILDCARD' | 'LOSSY_JSON' | 'REPLAY_MISSED' | 'TOKEN_EXPIRING';
   /** One line for a log. */
   message: string;
   /** For `HANDLER_HANGS`: the pattern of the subscription, or `message` for a listener of that event. */

@@ -169,6 +169,7 @@ export class ClientSession implements ConnectorListener, ControlListener {
     const bodies = new Bodies(agentId, keyring, payloadLine, (topic, value) => lossy.warn(topic, value));
     this.asker = new Asker(this.largeBodies, bodies, settings.lane, line.report);
     const parts = {
+      events,
       settings,
       line,
       keyring,

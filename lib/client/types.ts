@@ -57,7 +57,13 @@ export type { TaskList, TaskListOptions, TaskOptions } from './tasks/asker.js';
 export type { TaskContent } from './tasks/bodies.js';
 export type { TaskStep } from './tasks/followed-step.js';
 export type { Notes } from './tasks/notes.js';
-export type { AskOptions, RunningTask, StepOptions, TaskHandler } from './tasks/running-task.js';
+export type {
+  AskOptions,
+  FetchOptions,
+  RunningTask,
+  StepOptions,
+  TaskHandler,
+} from './tasks/running-task.js';
 export type { OnQuestion, Task } from './tasks/task.js';
 export type { Tuned } from './tasks/tuner.js';
 export type { Work, WorkOptions } from './tasks/worker.js';

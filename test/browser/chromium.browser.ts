@@ -77,6 +77,22 @@ for await (const step of task) seen.push(step.kind === 'text' ? step.text : step
 agent.publish('page.task', [...seen, (await task.result()).text()]);
 </script>`;
 
+/** Calls a made-up model in two attempts, and publishes the second answer and the usage. */
+const modelPage = (url: string): string => `<!doctype html><script type="module">
+import { connect } from '/lib/client/browser.js';
+const agent = await connect(${JSON.stringify(url)});
+let paid = 0;
+const model = async () => Response.json({ choices: [{ text: 'answer ' + ++paid }], usage: { prompt_tokens: 5 } });
+await agent.work('think', async (task) => {
+  const fetch = task.fetchWith({ fetch: model, quota: { name: 'page', concurrency: 1 } });
+  const { choices } = await (await fetch('/chat/completions', { method: 'POST', body: '{"model":"m"}' })).json();
+  if (task.attempt === 1) throw new Error('Once more.');
+  return choices[0].text;
+}, { durable: true });
+const task = await agent.task({ capability: 'think' }, '', { retry: { base: 1, cap: 1 } });
+agent.publish('page.model', [(await task.result()).text(), task.usage.tokens]);
+</script>`;
+
 /** Answers each request with its own payload, and packs the reply to a text. */
 const mirrorPage = (url: string): string => `<!doctype html><script type="module">
 import { connect } from '/lib/client/browser.js';
@@ -167,6 +183,17 @@ describe('the SDK in a browser', () => {
     server?.close();
     await agent?.close();
     await node?.stop();
+  });
+
+  it('pays once for a model call', async function () {
+    this.timeout(60_000);
+    let outcome: unknown;
+    await agent.subscribe('page.model', (msg) => {
+      outcome = msg.json();
+    });
+    show('model', modelPage(node.url));
+    await until('the outcome', () => outcome !== undefined);
+    assert.deepEqual(outcome, ['answer 1', 5]);
   });
 
   it('aborts a request and its handler, and flushes', async function () {

@@ -17,14 +17,18 @@ export function pack(bytes: Uint8Array): Promise<Uint8Array> {
     const reader = readable.getReader();
     const chunks: Uint8Array[] = [];
     for (let read = await reader.read(); !read.done; read = await reader.read()) chunks.push(read.value);
-    const packed = new Uint8Array(chunks.reduce((size, { length }) => size + length, 0));
-    let at = 0;
-    for (const chunk of chunks) {
-      packed.set(chunk, at);
-      at += chunk.length;
-    }
-    return packed;
+    return joined(chunks);
   });
+}
+
+export function joined(chunks: readonly Uint8Array[]): Uint8Array {
+  const bytes = new Uint8Array(chunks.reduce((size, { length }) => size + length, 0));
+  let at = 0;
+  for (const chunk of chunks) {
+    bytes.set(chunk, at);
+    at += chunk.length;
+  }
+  return bytes;
 }
 
 /** Rejects with PAYLOAD_TOO_LARGE as soon as more than `size` bytes come out. Any other fault is BAD_PACKING. */

@@ -27,6 +27,7 @@ import { unlessAborted } from '../aborting.js';
 import type { Line } from '../connection/line.js';
 import type { Encryption } from '../encryption/encryption.js';
 import { hideFailure } from '../encryption/error-texts.js';
+import type { Emitter } from '../events.js';
 import { type AssuredMessage, stackOf } from '../mailboxes/assured-message.js';
 import type { ClientConsumer, ClientConsumers } from '../mailboxes/consumers.js';
 import { settleUnread } from '../mailboxes/jobs.js';
@@ -67,6 +68,7 @@ export type Accept = (task: OfferedTask) => boolean | Promise<boolean>;
 
 /** The parts of the agent that an attempt uses. */
 export interface WorkParts {
+  readonly events: Pick<Emitter, 'warning'>;
   readonly settings: Settings;
   readonly line: Pick<Line, 'jobUnderWay'>;
   readonly keyring: Keyring;
@@ -133,6 +135,8 @@ export class Attempt {
   durable: Durable | null = null;
   /** The addresses of the children that may be open. Null until the first. */
   openChildren: Set<string> | null = null;
+  /** The steps that this adds go before the last one. */
+  beforeLastStep: ((last: Proposal) => void) | undefined;
   readonly #place: Workplace;
   readonly #consumer: ClientConsumer;
   /** `drain()` waits for this entry, and checkups report it. */
@@ -352,6 +356,7 @@ export class Attempt {
 
   /** Ends the attempt with its last step, behind all that was written. `reason` fires the handler's signal. */
   finish(last: Proposal, reason?: FlowbusError): void {
+    if (this.isRunning) this.beforeLastStep?.(last);
     if (!this.#transition('ended')) return;
     if (last.kind === 'done' || last.kind === 'later') this.#outcome = last.kind;
     else if (last.failure?.cause === 'timeout') this.#outcome = 'timeout';

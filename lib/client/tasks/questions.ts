@@ -55,7 +55,10 @@ export class Questions {
     attempt.end.signal.throwIfAborted();
     const open = this.#hasAsked ? undefined : stored?.content;
     this.#hasAsked = true;
-    if (open === undefined) durable?.replay.caughtUp();
+    if (open === undefined) {
+      durable?.replay.caughtUp();
+      durable?.replay.answers.confirm();
+    }
     const n = open?.n ?? (await attempt.work(() => attempt.writer.add(step)))?.after ?? 0;
     const until = timeout === undefined ? undefined : (open?.at ?? Date.now()) + timeout;
     const answer = this.#answerTo(n, until);

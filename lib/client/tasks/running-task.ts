@@ -2,18 +2,22 @@
 import { describe, FlowbusError } from '../../errors.js';
 import { Fields } from '../../wire/fields.js';
 import type { Labels } from '../../wire/labels.js';
+import type { Quota } from '../../wire/quota.js';
 import type { Retry } from '../../wire/retry.js';
 import { isSignedBy } from '../../wire/signature.js';
 import { hasEnded, MAX_LATER, MAX_SLEEP, topicOfTarget } from '../../wire/task.js';
 import { nameFrom } from '../../wire/task-parser.js';
 import { textOrHex } from '../../wire/text.js';
+import { callUsageFrom } from '../../wire/usage.js';
 import { badOption, checkCallOptions, checkInteger } from '../checks.js';
 import type { Message } from '../message.js';
 import { encodePayload, type Payload } from '../payload.js';
+import { checkQuota, type QuotaTicket } from '../quotas.js';
 import type { CapabilityTarget } from '../requests/directory.js';
 import { retryOf, type TaskOptions } from './asker.js';
 import type { Attempt, WorkParts } from './attempt.js';
 import type { Durable } from './durable/durable.js';
+import { ModelCalls } from './models/model-calls.js';
 import { NoteReader, type Notes } from './notes.js';
 import { Questions } from './questions.js';
 import type { Proposal } from './step-writer.js';
@@ -31,6 +35,16 @@ export interface AskOptions {
   /** `ask` rejects with TIMEOUT if nobody has answered within these milliseconds, at most a year. */
   timeout?: number | undefined;
 }
+
+export interface FetchOptions {
+  /** Every request waits for this quota. A 429 pauses all its users, and the request is repeated. */
+  quota?: Quota | undefined;
+  /** Sends the requests. The default is the global `fetch`. */
+  fetch?: Fetch | undefined;
+}
+
+/** The type of the global `fetch`. A project may declare none. */
+type Fetch = typeof globalThis extends { fetch: infer F } ? F : never;
 
 const NOW = Promise.resolve();
 
@@ -56,6 +70,8 @@ export class RunningTask {
   readonly #parts: WorkParts;
   #verdict: boolean | undefined;
   #questions: Questions | undefined;
+  #modelCalls: ModelCalls | undefined;
+  #fetch: Fetch | undefined;
   /** How many children had each target and payload. */
   #children: Map<string, number> | undefined;
 
@@ -199,6 +215,62 @@ export class RunningTask {
     });
   }
 
+  /**
+   * A `fetch` for a model's client. It counts tokens and keeps to the task's budget. In a durable handler it stores each
+   * whole answer, and a later run that sends the same request gets that back. Other requests pass through.
+   */
+  get fetch(): Fetch {
+    this.#fetch ??= this.fetchWith({});
+    return this.#fetch;
+  }
+
+  /** Like `fetch`, with options. Throws BAD_OPTION. */
+  fetchWith(options: FetchOptions): Fetch {
+    checkCallOptions(options, ['quota', 'fetch']);
+    const quota = options.quota === undefined ? undefined : checkQuota(options.quota);
+    const { fetch = globalThis.fetch } = options;
+    if (typeof fetch !== 'function') throw badOption('fetch', fetch, 'a function');
+    return (input, init) => this.#untilEnd(() => this.#models.fetch(fetch, quota, input, init));
+  }
+
+  /**
+   * Counts the tokens of a call that did not go through `fetch`. In a durable handler, call it inside the step that
+   * paid. Throws BAD_OPTION. The promise needs no await and never rejects.
+   */
+  addUsage(usage: {
+    model: string;
+    input?: number | undefined;
+    output?: number | undefined;
+    estimated?: boolean | undefined;
+  }): Promise<void> {
+    checkCallOptions(usage, ['model', 'input', 'output', 'estimated']);
+    return this.#models.spending.add(callUsageFrom(new Fields(usage, 'BAD_OPTION', 'usage')));
+  }
+
+  /** Call it before a model call that does not go through `fetch`. Rejects with BUDGET_SPENT, which fails the task. */
+  checkBudget(): Promise<void> {
+    return this.#untilEnd(() => this.#models.spending.checkBudget(this.#attempt.end.signal));
+  }
+
+  /** Like `agent.withQuota()`, with the task's priority. The wait ends with the attempt, and pauses its `timeout`. */
+  withQuota<T>(
+    quota: Quota,
+    fn: (ticket: QuotaTicket) => T | PromiseLike<T>,
+    options: { tokens?: number | undefined } = {},
+  ): Promise<T> {
+    return this.#untilEnd(async () => {
+      checkCallOptions(options, ['tokens']);
+      if (typeof fn !== 'function')
+        throw badOption('The work', fn, 'a function, as in task.withQuota(quota, () => work())');
+      return this.#models.spending.withQuota(checkQuota(quota), fn, options.tokens ?? 0);
+    });
+  }
+
+  get #models(): ModelCalls {
+    this.#modelCalls ??= new ModelCalls(this.#attempt, this.#parts);
+    return this.#modelCalls;
+  }
+
   #durableFor(call: 'step' | 'sleep', name: string): Durable {
     const { durable } = this.#attempt;
     if (this.address === null) throw noTask('checkpoints');
@@ -285,6 +357,7 @@ export class RunningTask {
       );
       if (isHooked && !durable.idleness.listening.has(child)) durable.idleness.listening.set(child, 0);
       if (durable !== null) durable.idleness.replayCost++;
+      if (durable?.replay.children.has(child.id) === false) durable.replay.answers.confirm();
       return child;
     });
   }
@@ -328,6 +401,7 @@ export class RunningTask {
   #untilEnd<T>(work: () => Promise<T>): Promise<T> {
     const { signal } = this.#attempt.end;
     const promise: Promise<T> = (signal.aborted ? Promise.reject(signal.reason) : work()).catch((error) => {
+      if (error?.code === 'BUDGET_SPENT') this.#attempt.durable?.replay.answers.excuse();
       if (!signal.aborted) throw error;
       promise.catch(() => undefined);
       throw signal.reason;

@@ -3,6 +3,7 @@ import { FlowbusError } from '../../../errors.js';
 import { Encoding } from '../../../wire/frame.js';
 import type { Retry } from '../../../wire/retry.js';
 import { type Checkpoint, hasEnded, type Step, type TaskRecord, type Wait } from '../../../wire/task.js';
+import { link } from '../../aborting.js';
 import type { EncodedPayload } from '../../payload.js';
 import type { Host } from './host.js';
 import { Idleness, type OpenWait } from './idleness.js';
@@ -86,10 +87,44 @@ export class Durable {
 
   /** The handler has got past a wait. At the catch-up point, its other branches must get there too. */
   async passed(wait: Wait): Promise<void> {
-    if (this.replay.isCatchUpPoint(wait)) await this.#catchUp();
+    if (this.replay.isCatchUpPoint(wait)) await this.catchUp();
   }
 
-  async #catchUp(): Promise<void> {
+  async passedCheckpoint(stored: Step): Promise<void> {
+    // A worker that drains suspends a task before a step, with a wait of this form.
+    await this.passed({ for: 'worker', name: stored.checkpoint!.name });
+    if (this.replay.isBeyondCatchUp(stored)) await this.catchUp();
+  }
+
+  /** A call to the outside begins only where a step would. A drain also ends its `wait` for a quota. */
+  async beforeCall<T>(
+    name: string,
+    signal: AbortSignal,
+    wait?: (signal: AbortSignal) => Promise<T>,
+  ): Promise<T | undefined> {
+    await this.passed({ for: 'worker', name });
+    if (this.#beginsNoStep) await this.#awaitOtherWorker(name);
+    if (wait === undefined) return this.idleness.work(async () => undefined);
+    const stop = new AbortController();
+    const unlink = link(stop, [signal]);
+    const timer = setInterval(() => this.#beginsNoStep && stop.abort(), DRAIN_CHECK);
+    try {
+      return await this.idleness.work(() => wait(stop.signal));
+    } catch (error) {
+      if (stop.signal.aborted && !signal.aborted) await this.#awaitOtherWorker(name);
+      throw error;
+    } finally {
+      clearInterval(timer);
+      unlink();
+    }
+  }
+
+  /** Rejects when the attempt ends. */
+  #awaitOtherWorker(name: string): Promise<void> {
+    return this.idleness.wait({ for: 'worker', name }, this.#attempt.pauseUntil(Number.POSITIVE_INFINITY));
+  }
+
+  async catchUp(): Promise<void> {
     await this.idleness.work(() => this.#untilReplayed());
     this.replay.caughtUp();
   }
@@ -140,14 +175,13 @@ export class Durable {
   }
 
   async #replay(name: string, stored: Step): Promise<Result> {
+    this.replay.answers.replayed(stored);
     const { payload, encoding } = await this.fetching(this.#attempt.contentOf(stored));
     // Only now, after an await: an `ask` that runs beside the step has taken its answer meanwhile.
     const used = this.replay.used.get(name);
     if (used !== undefined) this.replay.dropAnswers(used.answers);
     this.lastNoteUsed = Math.max(this.lastNoteUsed, used?.lastNote ?? 0);
-    // A worker that drains suspends a task before a step, with a wait of this form.
-    await this.passed({ for: 'worker', name });
-    if (this.replay.isBeyondCatchUp(stored)) await this.#catchUp();
+    await this.passedCheckpoint(stored);
     const text = this.replay.missingText.get(name);
     if (text !== undefined && this.#attempt.isRunning) {
       this.replay.missingText.delete(name);
@@ -172,8 +206,7 @@ export class Durable {
         this.#store({ ...head, ms: Math.round(performance.now() - began), ...marks }, value),
       ]);
     for (let tries = 1; ; tries++) {
-      if (this.#beginsNoStep)
-        await idleness.wait({ for: 'worker', name }, attempt.pauseUntil(Number.POSITIVE_INFINITY));
+      if (this.#beginsNoStep) await this.#awaitOtherWorker(name);
       let mayRetry = retry !== undefined && tries < (retry.maxAttempts ?? RETRY.maxAttempts);
       try {
         return await idleness.work(async () => {

@@ -9,6 +9,7 @@ import {
 } from '../../../wire/task.js';
 import { equals } from '../../../wire/text.js';
 import type { TaskContent } from '../bodies.js';
+import { AnswerLog, FORGET, MODEL } from './answer-log.js';
 import type { Host } from './host.js';
 import type { Scope } from './scopes.js';
 import { decodeValue } from './values.js';
@@ -43,10 +44,11 @@ const jsonOf = <T>({ data }: Step): T => JSON.parse(decoder.decode(data));
 
 export class Replay {
   readonly checkpoints: Map<string, Step> = new Map();
+  answers = new AnswerLog();
   readonly used = new Map<string, Used>();
   /** By step: the text of those that ended after the catch-up point, until this run has written it again. */
   readonly missingText = new Map<string, string>();
-  /** The ids of its subtasks. They are loaded only where an encryption key may have changed their default ids. */
+  /** The ids of its subtasks. They are loaded only with model calls, or if a new key may have changed default ids. */
   readonly children = new Set<string>();
   readonly #attempt: Host;
   #questions: StoredQuestion[] = [];
@@ -71,16 +73,23 @@ export class Replay {
   /** Rejects with CANNOT_DECRYPT, or when the attempt ends. */
   async load(): Promise<void> {
     const attempt = this.#attempt;
-    const { steps, question } = attempt.record!;
+    const { steps, question, usage } = attempt.record!;
     if (steps === 1) return;
     let text: Step | undefined;
-    for await (const page of this.#pages(attempt.encryption.encrypts ? [...KINDS, 'child'] : KINDS, steps))
+    for await (const page of this.#pages(
+      attempt.encryption.encrypts || usage ? [...KINDS, 'child'] : KINDS,
+      steps,
+    ))
       for (const step of page) {
         if (step.kind === 'begin' || step.kind === 'resumed') this.#isResumed = step.kind === 'resumed';
-        if (step.kind === 'question' || step.kind === 'checkpoint') this.#timedOut = undefined;
+        if (step.kind === 'question' || (step.checkpoint && step.checkpoint.name !== FORGET))
+          this.#timedOut = undefined;
+        if (step.kind === 'question' || step.kind === 'child') this.answers.confirm();
         if (step.kind === 'question') this.#questions.push({ content: await attempt.contentOf(step) });
         else if (step.checkpoint?.name === USED) this.#applyUsed(await attempt.contentOf(step));
         else if (step.checkpoint?.name === TEXT) text = step;
+        else if (step.checkpoint?.name === FORGET)
+          this.answers.forget(decodeValue((await attempt.contentOf(step)).payload, true) as string[]);
         else {
           if (step.checkpoint && text) this.#texts.set(step, text);
           if (step.kind !== 'answer' && step.kind !== 'child') text = undefined;
@@ -95,7 +104,9 @@ export class Replay {
 
   #apply(step: Step): void {
     const { kind, checkpoint } = step;
-    if (checkpoint !== undefined) {
+    if (checkpoint?.name.startsWith(MODEL)) this.answers.add(checkpoint.name, step);
+    else if (checkpoint !== undefined) {
+      if (!checkpoint.threw) this.answers.confirm();
       this.checkpoints.set(checkpoint.name, step);
       if (!checkpoint.threw && !checkpoint.midText)
         [this.#catchUpPoints, this.#catchUpStep] = [[{ for: 'worker', name: checkpoint.name }], step];
@@ -116,6 +127,7 @@ export class Replay {
       if (!isFresh) return;
       this.checkpoints.clear();
       this.used.clear();
+      this.answers = new AnswerLog();
       this.#catchUpPoints = [];
     }
   }
@@ -206,6 +218,7 @@ export class Replay {
    * A resumed run with checkpoints left stays behind: a deploy has probably inserted the step before them.
    */
   ranStep(): void {
+    this.answers.confirm();
     if (!this.#isResumed || this.checkpoints.size === 0) this.caughtUp();
   }
 

@@ -27,6 +27,8 @@ export class Scopes {
   /** The steps that have no result, so that another attempt may run them again. */
   readonly #unfinished = new Set<Scope>();
   readonly #writing = new Set<Scope>();
+  #hasCalledModel = false;
+  #hasModelText = false;
 
   /** The scopes around the caller. A browser cannot tell, so there all open ones count. */
   get around(): Scope[] {
@@ -51,13 +53,22 @@ export class Scopes {
     return false;
   }
 
-  /** Whether an unfinished step has written text. */
+  /**
+   * Whether another attempt may write other text. That holds for an unfinished step, and for text outside steps after a
+   * model call, whose request may change.
+   */
   get isWriting(): boolean {
-    return this.#writing.size > 0;
+    return this.#writing.size > 0 || this.#hasModelText;
+  }
+
+  calledModel(): void {
+    this.#hasCalledModel ||= !this.isInStep;
   }
 
   wrote(text: string): void {
-    for (const scope of this.steps) {
+    const { steps } = this;
+    this.#hasModelText ||= this.#hasCalledModel && steps.length === 0 && text !== '';
+    for (const scope of steps) {
       this.#writing.add(scope);
       scope.text += text;
       // The broker keeps no more either.

@@ -1,0 +1,59 @@
+/** The model answers that earlier runs have stored, and the rule by which a failing task forgets bad ones. */
+import type { Step } from '../../../wire/task.js';
+
+/** The names of their checkpoints begin with this. */
+export const MODEL = '@model ';
+/** A checkpoint of this name lists answers that no later run may replay. */
+export const FORGET = '@forget';
+
+export class AnswerLog {
+  readonly stored: Map<string, Step> = new Map();
+  #isExcused = false;
+  /** The answers that no step, subtask or question has followed. Replacing another one would repeat its effects. */
+  readonly #suspects = new Set<string>();
+  #hasForgotten = false;
+  #lastReplayed: string | undefined;
+  /** The number of the latest checkpoint that this run has replayed. */
+  #reached = 0;
+
+  add(name: string, step: Step): void {
+    this.stored.set(name, step);
+    this.#suspects.add(name);
+  }
+
+  /** A successful step, a subtask or a question follows the answers so far. */
+  confirm(): void {
+    this.#suspects.clear();
+    this.#hasForgotten = false;
+    this.#lastReplayed = undefined;
+  }
+
+  /** This run has stored a new answer, or has met trouble for which no answer is to blame. */
+  excuse(): void {
+    this.#isExcused = true;
+  }
+
+  forget(names: readonly string[]): void {
+    for (const name of names) {
+      this.stored.delete(name);
+      this.#suspects.delete(name);
+    }
+    this.#hasForgotten = true;
+  }
+
+  replayed({ n, checkpoint }: Step): void {
+    this.#reached = Math.max(this.#reached, n);
+    if (this.#suspects.has(checkpoint!.name)) this.#lastReplayed = checkpoint!.name;
+  }
+
+  /** Earlier answers do not count, because they may belong to a step that the replay has skipped. */
+  get hasUnused(): boolean {
+    return [...this.stored.values()].some(({ n }) => n > this.#reached);
+  }
+
+  /** The answers to forget if the handler fails now. */
+  get blamed(): string[] {
+    if (this.#isExcused || this.#lastReplayed === undefined) return [];
+    return this.#hasForgotten ? [...this.#suspects] : [this.#lastReplayed];
+  }
+}

@@ -1,0 +1,203 @@
+/** The `fetch` of one attempt. A call is replayed, or else it passes the budget and the quota, and is counted and stored. */
+import { describe, FlowbusError } from '../../../errors.js';
+import type { Quota } from '../../../wire/quota.js';
+import { link } from '../../aborting.js';
+import { asFlowbusError } from '../../checks.js';
+import type { Ticket } from '../../quotas.js';
+import type { Attempt, WorkParts } from '../attempt.js';
+import { AnswerParser, MAX_ANSWER } from './answer-parser.js';
+import { AnswerStore } from './answer-store.js';
+import { budgetRefusal, isOutsideCause, pauseAfter } from './refusals.js';
+import { Relay } from './relay.js';
+import { type Fetch, type Outgoing, readRequest } from './request.js';
+import { Spending } from './spending.js';
+
+/** The caller gets the 429 of this try. */
+const MAX_TRIES = 6;
+/** After a longer wait for a quota (ms), other tasks may have spent the budget. */
+const BUDGET_AGE = 100;
+const MAX_PLACES = 1000;
+
+interface Call {
+  readonly request: Outgoing;
+  readonly stop: AbortController;
+  /** The name of its checkpoint, in a durable handler. */
+  readonly name: string | undefined;
+  /** These belong to its latest try. `endTry` is safe to repeat. */
+  ticket?: Ticket | undefined;
+  sentAt: number;
+  endTry(): void;
+}
+
+export class ModelCalls {
+  readonly spending: Spending;
+  readonly #attempt: Attempt;
+  readonly #parts: WorkParts;
+  readonly #store: AnswerStore | null;
+  /** The answers whose usage is not on its way yet. */
+  readonly #uncounted = new Map<Call, AnswerParser>();
+  /** When aborted requests began to wait. A client that repeats one after its timeout keeps the place in the queue. */
+  readonly #places = new Map<string, number>();
+  #hasWarned = false;
+
+  constructor(attempt: Attempt, parts: WorkParts) {
+    this.#attempt = attempt;
+    this.#parts = parts;
+    this.spending = new Spending(attempt, parts);
+    this.#store = attempt.durable && new AnswerStore(attempt, attempt.durable);
+    attempt.beforeLastStep = ({ failure }) => {
+      for (const call of this.#uncounted.keys()) this.#count(call);
+      if (failure?.cause === 'error') this.#store?.forgetBlamed().catch((error) => attempt.report(error));
+    };
+  }
+
+  async fetch(
+    inner: Fetch,
+    quota: Quota | undefined,
+    ...[input, init]: Parameters<Fetch>
+  ): Promise<Response> {
+    const attempt = this.#attempt;
+    const call = await attempt.fetch(async (): Promise<Call> => {
+      const request = await readRequest(inner, input, init);
+      const name = request.call ? await this.#store?.takeName(request.call.identity) : undefined;
+      return { request, name, stop: new AbortController(), sentAt: 0, endTry: () => {} };
+    });
+    const { request, name, stop } = call;
+    if (request.call === null && quota === undefined) return request.send();
+    if (name) attempt.durable!.scopes.calledModel();
+    const unlink = link(stop, [attempt.end.signal, init?.signal ?? (input as Request).signal]);
+    const end = (): void => {
+      unlink();
+      call.endTry();
+    };
+    // The size tells requests apart well enough, because a mix-up only swaps two places of one task.
+    const place = `${(input as Request).url ?? input} ${request.call?.identity.length}`;
+    const since = this.#places.get(place) ?? performance.now();
+    this.#places.delete(place);
+    try {
+      stop.signal.throwIfAborted();
+      const stored = name && (await this.#store!.replay(name));
+      const response = stored || (await this.#send(call, quota, since));
+      if (!response.ok) this.#failed(call, isOutsideCause(response.status));
+      if (stored || response.body === null) {
+        end();
+        return response;
+      }
+      if (name && response.ok) await this.#leaveReplay();
+      const relay = new Relay(response, stop);
+      this.#receive(call, relay)
+        .finally(end)
+        .then(
+          () => relay.close(),
+          (error) => relay.fail(error),
+        );
+      return relay.response;
+    } catch (error) {
+      end();
+      this.#failed(call, true);
+      if ((error as FlowbusError)?.code === 'BUDGET_SPENT') return budgetRefusal((error as Error).message);
+      if (!stop.signal.aborted) throw error;
+      if (quota && this.#places.size < MAX_PLACES) this.#places.set(place, since);
+      throw stop.signal.reason;
+    }
+  }
+
+  async #send(call: Call, quota: Quota | undefined, since: number): Promise<Response> {
+    const { spending } = this;
+    const { request, name } = call;
+    const { signal } = call.stop;
+    const tokens = request.call ? request.call.input + request.call.maxOutput : 0;
+    for (let tries = 1; ; tries++) {
+      if (request.call) await spending.checkBudget(signal);
+      const checkedAt = performance.now();
+      const ticket = await spending.admit(quota, { tokens, signal, since, name });
+      const ends = [
+        () => ticket?.release(),
+        spending.count('running'),
+        this.#attempt.durable?.idleness.count('working'),
+      ];
+      call.ticket = ticket;
+      call.endTry = () => {
+        for (const end of ends.splice(0)) end?.();
+      };
+      // A call that the budget refuses has used nothing.
+      ticket?.used(0);
+      if (request.call && performance.now() - checkedAt > BUDGET_AGE) await spending.checkBudget(signal);
+      signal.throwIfAborted();
+      ticket?.used(tokens);
+      call.sentAt = performance.now();
+      const response = await request.send(signal);
+      if (!response.ok) ticket?.used(0);
+      const pause = ticket && response.status === 429 ? await pauseAfter(response, tries) : null;
+      if (pause !== null) ticket!.pause(pause);
+      if (pause === null || tries === MAX_TRIES || !request.canRepeat) return response;
+      response.body?.cancel().catch(() => undefined);
+      call.endTry();
+    }
+  }
+
+  /** A new answer has begun, so followers must get its text. */
+  async #leaveReplay(): Promise<void> {
+    const durable = this.#attempt.durable!;
+    if (durable.replay.isBehind && !durable.scopes.isInStep) await durable.catchUp();
+    if (this.#hasWarned || !durable.replay.answers.hasUnused) return;
+    this.#hasWarned = true;
+    const message = `The task ${this.#attempt.record!.id} sent a new request to a model, although stored answers are unused. Put tools, times and random values into task.step(), so that each run sends the same requests.`;
+    this.#parts.events.warning({ code: 'REPLAY_MISSED', message }, true);
+  }
+
+  async #receive(call: Call, relay: Relay): Promise<void> {
+    const type = relay.response.headers.get('content-type') ?? '';
+    const isStream = /^text\/event-stream/i.test(type);
+    if (!call.request.call || !relay.response.ok || !(isStream || /^application\/json/i.test(type)))
+      return void (await relay.read(null, false));
+    const parser = new AnswerParser(call.request.call, isStream);
+    this.#uncounted.set(call, parser);
+    try {
+      const chunks = await relay.read(parser, call.name !== undefined);
+      parser.end();
+      // `fetch` fails with this class when a connection breaks.
+      if (parser.isBroken)
+        throw new TypeError(
+          `The model's answer broke off: ${parser.error ?? 'its last event is missing'}. Repeat the call.`,
+        );
+      if (parser.error !== undefined) this.#failed(call, true);
+      else if (call.name && (parser.isWhole || chunks === null)) await this.#keep(call, parser, type, chunks);
+    } catch (error) {
+      this.#failed(call, !relay.isCancelled);
+      throw error;
+    } finally {
+      const { usage } = parser;
+      if (usage) call.ticket?.used(usage.input + usage.output);
+      this.#count(call);
+    }
+  }
+
+  /** The answer is paid for, so the handler gets it even if the task has no room. */
+  async #keep(call: Call, parser: AnswerParser, type: string, chunks: Uint8Array[] | null): Promise<void> {
+    try {
+      if (chunks === null)
+        throw new FlowbusError('PAYLOAD_TOO_LARGE', `It has more than ${MAX_ANSWER} bytes.`);
+      const usage = { ...parser.usage!, ms: msOf(call) };
+      await this.#store!.put(call.name!, type, chunks, usage, () => this.#uncounted.delete(call));
+    } catch (cause) {
+      this.#attempt.end.signal.throwIfAborted();
+      this.#uncounted.set(call, parser);
+      const message = `A model's answer was not stored, so another run would pay for it again. ${describe(cause)}`;
+      this.#attempt.report(new FlowbusError(asFlowbusError(cause).code, message, { cause }));
+    }
+  }
+
+  #count(call: Call): void {
+    const usage = this.#uncounted.get(call)?.usage;
+    this.#uncounted.delete(call);
+    if (usage) void this.spending.add({ ...usage, ms: msOf(call) });
+  }
+
+  #failed({ name }: Call, hasOutsideCause: boolean): void {
+    if (name) this.#store!.freeName(name);
+    if (hasOutsideCause) this.#attempt.durable?.replay.answers.excuse();
+  }
+}
+
+const msOf = ({ sentAt }: Call): number => Math.round(performance.now() - sentAt);

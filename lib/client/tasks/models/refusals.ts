@@ -1,0 +1,43 @@
+/** Responses that refuse a call. */
+import { MAX_QUOTA_PAUSE } from '../../../wire/quota.js';
+
+/** This much of a refusal's text is searched. */
+const MAX_TEXT = 64 * 1024;
+
+/** Vendors' clients would repeat a call that throws, as if the network had failed. */
+export function budgetRefusal(message: string): Response {
+  const error = { type: 'budget_spent', code: 'BUDGET_SPENT', message };
+  const headers = { 'content-type': 'application/json', 'x-should-retry': 'false' };
+  return new Response(JSON.stringify({ error }), { status: 402, headers });
+}
+
+/** Whether the request is not to blame for this status, and so no earlier answer is either. */
+export function isOutsideCause(status: number): boolean {
+  return status >= 500 || [401, 402, 403, 408, 429].includes(status);
+}
+
+/** The pause (ms) that a 429 calls for. Null if the account has no credit, which no pause mends. */
+export async function pauseAfter(response: Response, tries: number): Promise<number | null> {
+  const text = await startOf(response.clone());
+  if (text.includes('insufficient_quota')) return null;
+  const after = response.headers.get('retry-after') || 'none';
+  const pause = [
+    Number(response.headers.get('retry-after-ms') || Number.NaN),
+    Number(after) * 1000,
+    Date.parse(after) - Date.now(),
+    Number(/"retryDelay":\s*"([\d.]+)s"/.exec(text)?.[1]) * 1000,
+  ].find((ms) => ms >= 0);
+  return Math.min(Math.ceil(pause ?? 500 * 2 ** tries), MAX_QUOTA_PAUSE);
+}
+
+async function startOf({ body }: Response): Promise<string> {
+  const reader = body?.getReader();
+  let text = '';
+  while (text.length < MAX_TEXT) {
+    const read = await reader?.read().catch(() => undefined);
+    if (!read?.value) break;
+    text += new TextDecoder().decode(read.value);
+  }
+  reader?.cancel().catch(() => undefined);
+  return text;
+}

@@ -1,0 +1,45 @@
+import assert from 'node:assert/strict';
+import { AnswerParser } from '../../lib/client/tasks/models/answer-parser.js';
+import { pauseAfter } from '../../lib/client/tasks/models/refusals.js';
+import { FORMATS } from '../support/model-answers.js';
+
+/** Feeds the events byte by byte. */
+function parse(events: readonly unknown[]): AnswerParser {
+  const parser = new AnswerParser({ model: 'm', identity: '', input: 7, maxOutput: 0 }, true);
+  const lines = events.map((event) => `data:${event === '[DONE]' ? event : JSON.stringify(event)}\r\n\r\n`);
+  for (const byte of Buffer.from(`: ping\r\n\r\n${lines.join('')}`)) parser.push(Uint8Array.of(byte));
+  parser.end();
+  return parser;
+}
+
+describe("A model's answer", () => {
+  for (const [path, format] of Object.entries(FORMATS))
+    it(`to ${path} is whole only with its last event, whatever its text says`, () => {
+      const text = 'é [DONE] message_stop "tool_calls" finishReason';
+      const { head, tail } = format({ model: 'm', tool: '', calls: [], text, includesUsage: true });
+      assert.deepEqual([parse(head).isBroken, parse(head).hasToolCall], [true, false]);
+      assert.deepEqual(parse([...head, ...tail]).usage, { model: 'm', input: 100, output: 20 });
+    });
+
+  it('is broken without any event, or with an unfinished choice', () => {
+    assert.ok(parse([]).isBroken);
+    assert.ok(
+      parse([{ choices: [{ index: 1 }] }, { choices: [{ index: 0, finish_reason: 'stop' }] }]).isBroken,
+    );
+  });
+
+  it('gets an estimate if its counts are no counts', () => {
+    const event = { choices: [null], usage: { prompt_tokens: -1, completion_tokens: '9' } };
+    assert.deepEqual(parse([event, '[DONE]']).usage, { model: 'm', input: 7, output: 0, estimated: true });
+  });
+
+  it('states the pause after a 429 in any usual form', async () => {
+    const pause = (headers: Record<string, string>, body = '') =>
+      pauseAfter(new Response(body, { headers }), 1);
+    assert.equal(await pause({ 'retry-after-ms': '20.5', 'retry-after': '1' }), 21);
+    assert.equal(await pause({ 'retry-after': '3' }), 3000);
+    assert.equal(await pause({ 'retry-after': new Date(Date.now() + 1e7).toUTCString() }), 300_000);
+    assert.equal(await pause({}, '{"retryDelay": "2.5s"}'), 2500);
+    assert.equal(await pause({ 'retry-after': 'soon' }), 1000);
+  });
+});
