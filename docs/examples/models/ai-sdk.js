@@ -1,0 +1,31 @@
+import { createOpenAI } from '@ai-sdk/openai';
+import { stepCountIs, streamText, tool } from 'ai';
+import { connect } from 'flowbus';
+import { z } from 'zod';
+
+async function search(query) {
+  console.log(`searching for ${query}`);
+  return `Results for ${query} at ${new Date().toISOString()}`;
+}
+
+async function research(task) {
+  const result = streamText({
+    model: createOpenAI({ fetch: task.fetch })('gpt-5'),
+    prompt: task.text(),
+    stopWhen: stepCountIs(10),
+    tools: {
+      search: tool({
+        inputSchema: z.object({ query: z.string() }),
+        execute: ({ query }, { toolCallId }) => task.step(toolCallId, () => search(query)),
+      }),
+    },
+  });
+  for await (const part of result.fullStream) {
+    if (part.type === 'error') throw part.error; // streamText does not throw by itself
+    if (part.type === 'text-delta') task.write(part.text);
+  }
+  return result.text;
+}
+
+const worker = await connect(process.env.FLOWBUS_URL ?? 'ws://127.0.0.1:8081');
+await worker.work('research', research, { durable: true });

@@ -1,0 +1,29 @@
+import { connect } from 'flowbus';
+import OpenAI from 'openai';
+
+const quota = { name: 'openai', requests: 500, tokens: 200_000 }; // a minute, for all workers together
+const parameters = { type: 'object', properties: { query: { type: 'string' } }, required: ['query'] };
+const tools = [{ type: 'function', function: { name: 'search', parameters } }];
+
+async function search(query) {
+  console.log(`searching for ${query}`);
+  return `Results for ${query} at ${new Date().toISOString()}`;
+}
+
+async function research(task) {
+  const openai = new OpenAI({ fetch: task.fetchWith({ quota }) });
+  const messages = [{ role: 'user', content: task.text() }];
+  for (;;) {
+    const { choices } = await openai.chat.completions.create({ model: 'gpt-5', messages, tools });
+    const { message } = choices[0];
+    if (!message.tool_calls?.length) return message.content;
+    messages.push(message);
+    for (const call of message.tool_calls) {
+      const content = await task.step(call.id, () => search(JSON.parse(call.function.arguments).query));
+      messages.push({ role: 'tool', tool_call_id: call.id, content });
+    }
+  }
+}
+
+const worker = await connect(process.env.FLOWBUS_URL ?? 'ws://127.0.0.1:8081');
+await worker.work('research', research, { durable: true });

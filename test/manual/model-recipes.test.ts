@@ -1,0 +1,73 @@
+/** Runs the files of docs/examples/models/ with the vendors' real packages and a mock model, and kills each halfway. */
+import assert from 'node:assert/strict';
+import { readdirSync } from 'node:fs';
+import { join } from 'node:path';
+import { type Agent, connect } from '../../lib/client/index.js';
+import { endAll, type Run } from '../integration/cli/run.js';
+import { Reader } from '../integration/tasks/readers.js';
+import { ModelServer } from '../support/model-server.js';
+import { until } from '../support/until.js';
+import { ROOT, read, UserProject } from './project.js';
+
+const FOLDER = 'docs/examples/models';
+
+describe('the recipes for model calls', function () {
+  this.timeout(90_000);
+  const workers: Run[] = [];
+  let project: UserProject;
+  let server: ModelServer;
+  let asker: Agent;
+
+  before(async () => {
+    project = new UserProject();
+    server = await ModelServer.start();
+    await project.startBroker('--shards 1 --data-dir data --resume-window 500ms');
+    asker = await connect(project.url!);
+  });
+  afterEach(() => endAll(workers.splice(0)));
+  after(async () => {
+    server.close();
+    await asker?.close();
+    await project.remove();
+  });
+
+  for (const file of readdirSync(join(ROOT, FOLDER)).filter((name) => name.endsWith('.js')))
+    it(`${file} pays for three calls and runs each tool once, although it is killed after two turns`, async () => {
+      const source = read(`${FOLDER}/${file}`);
+      assert.ok(source.trimEnd().split('\n').length < 40);
+      const model = server.account();
+      const variables = {
+        OPENAI_BASE_URL: `${model.url}/v1`,
+        OPENAI_API_KEY: 'mock',
+        OPENAI_AGENTS_DISABLE_TRACING: '1',
+        ANTHROPIC_BASE_URL: model.url,
+        ANTHROPIC_API_KEY: 'mock',
+        ANTHROPIC_OPEN_TELEMETRY: 'false',
+        OTEL_SDK_DISABLED: 'true',
+      };
+      const start = () => workers.push(project.type(`node "${join(ROOT, FOLDER, file)}"`, variables));
+      model.hold = 3;
+      start();
+      const task = await asker.task({ capability: 'research' }, 'Why?', { waitForWorker: true });
+      const reader = new Reader(task);
+      await until(
+        () => `the third turn ${workers[0].err}`,
+        () => model.held === 1 && model.arrivals.length === 3,
+      );
+      workers[0].child.kill('SIGKILL');
+      await until('the end of the held request', () => model.held === 0);
+      model.hold = 0;
+      start();
+
+      const result = (await task.result()).text();
+      assert.match(result, /^final answer \w+$/);
+      assert.equal(await reader.end, source.includes('task.write') ? result : '');
+      assert.deepEqual([model.paid, task.attempts, task.usage?.calls, task.usage?.tokens], [3, 2, 3, 360]);
+      await endAll(workers);
+      assert.deepEqual(
+        workers.flatMap(({ lines }) => lines).sort(),
+        ['a', 'b', 'c'].map((query) => `searching for ${query}`),
+      );
+      assert.doesNotMatch(workers[1].err, /flowbus:/);
+    });
+});
