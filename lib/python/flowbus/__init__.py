@@ -8,23 +8,30 @@ from ._directory import Agent
 from ._errors import BadValue, Disconnected, FlowbusError, Suspended, Timeout
 from ._handles import Step, TaskHandle, TaskRecord, WorkerError
 from ._messages import Message
+from ._quotas import Quota, QuotaTicket
 from ._sending import Reply, Stored
 from ._subscription import INBOX, Subscription
 from ._task import Task
 from ._trace import traceparent
+from ._usage import Budget, CallUsage, ModelUsage, TaskUsage
 from ._version import __version__ as __version__
 
 __all__ = [
     "INBOX",
     "Agent",
     "BadValue",
+    "Budget",
     "Bus",
+    "CallUsage",
     "Capability",
     "Content",
     "Disconnected",
     "FlowbusError",
     "Message",
+    "ModelUsage",
     "Priority",
+    "Quota",
+    "QuotaTicket",
     "Reply",
     "Step",
     "Stored",
@@ -34,6 +41,7 @@ __all__ = [
     "Task",
     "TaskHandle",
     "TaskRecord",
+    "TaskUsage",
     "Timeout",
     "WorkerError",
     "capability",

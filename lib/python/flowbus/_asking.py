@@ -15,6 +15,7 @@ from ._line import Event
 from ._task_calls import PATIENCE
 from ._threads import on_line
 from ._trace import outgoing
+from ._usage import Budget, budget_field
 
 starting: dict[str, asyncio.Task[None]] = {}
 """The workers of this process that the broker does not know yet, by mailbox. `work` needs no await."""
@@ -52,6 +53,7 @@ async def task(
     wait_for_worker: bool = False,
     conversation: str | None = None,
     labels: Mapping[str, str] | None = None,
+    budget: Budget | None = None,
     on_question: Callable[[Step], Any] | None = None,
     key: str | None = None,
     priority: check.Priority | None = None,
@@ -70,6 +72,7 @@ async def task(
         wait_for_worker: Lets the task wait for the first worker, where it would raise NO_MAILBOX.
         conversation: Names the conversation that the task belongs to.
         labels: Lists filter by them, and subtasks inherit them. At most 8. They are never encrypted.
+        budget: Limits the tokens and subtasks of this task and all below it. A spent one fails the task.
         on_question: Gets each open question, and returns the answer. None leaves the question open.
             If it raises, the task is cancelled.
         key: Tasks with the same key run one at a time, in the order of their calls.
@@ -88,6 +91,7 @@ async def task(
         waitForWorker=bool(wait_for_worker) or None,
         conversation=_text("conversation", conversation),
         labels=check.labels(labels),
+        budget=budget_field(budget),
         key=_text("key", key, 255),
         priority=check.priority(priority) or scope.priority,
         headers=headers,

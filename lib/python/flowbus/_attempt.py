@@ -64,6 +64,11 @@ class Attempt(Scope):
         self.writer = StepWriter(place.calls, self.parent or {}, self._refused)
         self.ended: FlowbusError | None = None
         """Why the handler may no longer act for the task."""
+        self.has_outside_failure = False
+        """A budget or a model has failed the handler, so its stored answers are not to blame."""
+        self.on_end: Callable[[Event | None], Coroutine[Any, Any, None]] | None = None
+        """Gets the last step, which waits for it."""
+        self._ending: asyncio.Task[None] | None = None
         self.stage: Literal["loading", "queued", "beginning", "running", "ended"] = "loading"
         self._place, self._line, self._delivery = place, place.calls.line, job.event
         self._came_at = self._line.loop.time()
@@ -99,7 +104,9 @@ class Attempt(Scope):
             if self.durable is not None:
                 await self.durable.finish_steps()
         if self.ended is None:
-            self._end(FlowbusError("TASK_LOST", "The handler has ended, so it cannot act for its task."))
+            self._end(
+                FlowbusError("TASK_LOST", "The handler has ended, so it cannot act for its task."), last
+            )
             self._place.slots.leave(self)
             # A parent may hear of its cancel from a child first. That is no failure, and is not stored.
             if await self._settle(last, result) and thrown is not None:
@@ -145,6 +152,8 @@ class Attempt(Scope):
     async def _settle(self, last: Event | None, result: Content | None = None) -> bool:
         """Sends the last step, if there is one, and lets go of the job. Returns whether it was taken."""
         job, is_taken = self.job, last is not None
+        if last is not None and self._ending is not None:
+            await asyncio.wait([self._ending])
         if last is not None and self.record:
             try:
                 answer = await self.writer.step(last, result)
@@ -173,14 +182,14 @@ class Attempt(Scope):
     def stop(self, reason: FlowbusError, last: Event | None = None) -> None:
         """Ends the attempt before its handler has ended."""
         if self.ended is None:
-            self._end(reason)
+            self._end(reason, last)
             if self._line.ended is None:
                 self._line.spawn(self._wind_up(last))
 
     def give_back(self) -> None:
         self.stop(FlowbusError("TASK_LOST", "The worker has given the task back."))
 
-    def _end(self, reason: FlowbusError) -> None:
+    def _end(self, reason: FlowbusError, last: Event | None) -> None:
         self.ended, self.stage = reason, "ended"
         if self.durable is not None:
             self.durable.idleness.stop()
@@ -188,6 +197,8 @@ class Attempt(Scope):
         for each in (self._life, *self._acts, self._clock, self._deadline, self._checking):
             if each is not None and each is not asyncio.current_task():
                 each.cancel()
+        if self.on_end is not None:  # It must also run when the line has ended.
+            self._ending = self._line.loop.create_task(self.on_end(last))
 
     async def _wind_up(self, last: Event | None) -> None:
         slots = self._place.slots
@@ -283,6 +294,7 @@ class Attempt(Scope):
             except (FlowbusError, asyncio.CancelledError) as error:
                 if isinstance(error, FlowbusError) and error.code in ("TASK_LOST", "CLOSED"):
                     self.stop(error)
+                self.has_outside_failure |= getattr(error, "code", "") == "BUDGET_SPENT"
                 if self.ended is None:
                     raise
             finally:

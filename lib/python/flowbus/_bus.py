@@ -21,6 +21,7 @@ from ._encryption import Key, Keyring
 from ._errors import FlowbusError
 from ._handles import Scope
 from ._line import Line, Settings
+from ._quotas import Quota, QuotaTicket
 from ._receiving import Receiving
 from ._sending import Sending
 from ._signals import at_first_signal
@@ -62,6 +63,16 @@ class Bus(Sending, Receiving):
     task = _asking.task
     tasks = _asking.tasks
     work = _working.work
+
+    def quota(self, quota: Quota, *, tokens: int = 0, priority: check.Priority | None = None) -> QuotaTicket:
+        """Use it in `async with`, or in `with` where code may block. It waits until the quota has room.
+
+        Args:
+            tokens: An estimate, which `ticket.used` can correct.
+            priority: Urgent waiters go first.
+        """
+        lane = check.priority(priority) or self._line.hello.get("priority")
+        return QuotaTicket(self._scope.calls, quota, tokens, {"priority": lane})
 
     def _fail(self, error: FlowbusError) -> None:
         """A decorator has no caller to tell, so `serve` raises its error."""

@@ -30,7 +30,7 @@ if TYPE_CHECKING:
 
 _LONGEST_BACKOFF = 30.0
 # A step that waits for its next try looks this often (s) whether its worker drains.
-_DRAIN_CHECK = 0.25
+DRAIN_CHECK = 0.25
 # How long (s) a handler that has raised waits for its running steps.
 _LAST_STEPS_WAIT = 60
 # A step keeps at least this many of its last characters. The broker keeps no more either.
@@ -81,10 +81,12 @@ class Durable:
         """The steps that have no result, so that another attempt may run them again."""
         self.writing: set[Scope] = set()
         """Those of them that have written text."""
+        self.streams: set[object] = set()
+        """The open model streams outside steps. The handler may have written half of their text."""
         self.inner: dict[str, StepRun] = {}
         """The steps inside other steps, which their next try calls again."""
         # Text can overtake a checkpoint in the writer, which would make its `midText` wrong.
-        self._turn = asyncio.Lock()
+        self.turn = asyncio.Lock()
         self.replays = self.replaying = 0
         self._has_raised = False
 
@@ -114,6 +116,10 @@ class Durable:
         if self.history.is_catch_up_point(wait):
             await self.catch_up()
 
+    async def leave_at(self, name: str | None) -> None:
+        """Waits for the end of this run. The next one goes on at `name`."""
+        await self.idleness.wait(Wait("worker", name), asyncio.Event().wait())
+
     async def catch_up(self) -> None:
         with self.idleness.count("working"):
             await self.until_replayed()
@@ -121,13 +127,13 @@ class Durable:
 
     async def write(self, text: str) -> None:
         """Writes the text of a step that runs."""
-        async with self._turn:
+        async with self.turn:
             await self.attempt.writer.write(text)
             self._wrote(text)
 
     async def write_again(self, name: str) -> None:
         """Writes the missing text of a step that is replayed."""
-        async with self._turn:
+        async with self.turn:
             await self.attempt.writer.write(self.history.missing_text[name])
             self._wrote(self.history.missing_text.pop(name))
 
@@ -213,11 +219,11 @@ class Durable:
             return answer
 
     async def store_step(self, scope: Scope, checkpoint: Event, value: Content) -> None:
-        async with self._turn:
+        async with self.turn:
             if "threw" not in checkpoint:
                 self.unfinished.discard(scope)
                 self.writing.discard(scope)
-                if self.writing or self.history.missing_text:
+                if self.writing or self.streams or self.history.missing_text:
                     checkpoint["midText"] = True
             await self.store_used(scope)
             # The stream mixes this text with some that a new attempt must drop.
@@ -290,7 +296,7 @@ class StepRun:
         durable, idleness = self._durable, self._durable.idleness
         if durable.begins_no_step:
             self._working.close()
-            await idleness.wait(Wait("worker", self._name), asyncio.Event().wait())
+            await durable.leave_at(self._name)
         if self._closed.is_set():
             return
         self._working.enter_context(idleness.count("working"))
@@ -330,7 +336,7 @@ class StepRun:
         end = time.monotonic() + self._backoff * random.uniform(0.5, 1)
         self._backoff = max(self._backoff, min(2 * self._backoff, _LONGEST_BACKOFF))
         while time.monotonic() < end and not durable.begins_no_step:
-            await durable.attempt.act(asyncio.sleep(min(end - time.monotonic(), _DRAIN_CHECK)))
+            await durable.attempt.act(asyncio.sleep(min(end - time.monotonic(), DRAIN_CHECK)))
         await self._begin_try()
         return True
 

@@ -21,6 +21,7 @@ from ._large import is_large, receive
 from ._line import Event, Line
 from ._task_calls import TaskCalls
 from ._threads import Blocking, Handler, blocking, log, on_line, wait
+from ._usage import Budget, CallUsage, TaskUsage, budget_field, parse
 
 R = TypeVar("R")
 TaskState = Literal["waiting", "working", "asking", "done", "failed", "cancelled"]
@@ -56,6 +57,10 @@ class TaskRecord:
     """While a durable task waits without a worker: what it waits `for`, and `until` when at the latest."""
     labels: dict[str, str] | None = None
     """Its own and its parent's. None if it has none."""
+    budget: Budget | None = None
+    """Its own limits. It is empty if only those of a task above it apply, and None if none do."""
+    usage: TaskUsage | None = None
+    """None until there is something to count."""
 
 
 class Step(Content):
@@ -71,6 +76,8 @@ class Step(Content):
         self.at: float = event["at"] / 1000
         self.checkpoint: dict[str, Any] | None = event.get("checkpoint")
         """For the kind `checkpoint`: its `name`, and the `ms` that it took. Followers get no value."""
+        self.usage = parse(CallUsage, event.get("usage"))
+        """For the kind `usage`, and for a checkpoint that holds a model's answer."""
 
     @property
     def n(self) -> int:
@@ -205,6 +212,7 @@ class TaskHandle:
             fields[name] = value / 1000 if value and name.endswith("_at") else value
         if (suspended := fields["suspended"]) and suspended["until"]:
             fields["suspended"] = suspended | {"until": suspended["until"] / 1000}
+        fields.update(budget=parse(Budget, fields["budget"]), usage=parse(TaskUsage, fields["usage"]))
         return TaskRecord(**fields)
 
     def __repr__(self) -> str:
@@ -299,14 +307,15 @@ class TaskHandle:
         await self._step("cancelled")
 
     @on_line
-    async def retry(self, *, fresh: bool = False) -> None:
+    async def retry(self, *, fresh: bool = False, budget: Budget | None = None) -> None:
         """Runs a failed or cancelled task again. Raises TASK_NOT_FAILED.
 
         A durable task keeps its checkpoints and answers, unless it is `fresh`.
+        `budget` replaces the limits that it names. What the task has used so far still counts.
         """
         if fresh:
             self._line.require("durableTasks", "retry(fresh=True)")
-        await self._step("retry", fresh=True if fresh else None)
+        await self._step("retry", fresh=True if fresh else None, budget=budget_field(budget))
         self._thrown = None
         self._listen()
 

@@ -19,6 +19,10 @@ USED = "@used"
 """A checkpoint of this name lists the answers and notes that a step has taken. They serve no other call."""
 TEXT = "@text"
 """A checkpoint of this name holds the text of the next one, if that is no catch-up point."""
+MODEL = "@model "
+"""A checkpoint whose name begins so holds a model's answer."""
+FORGET = "@forget"
+"""A checkpoint of this name lists model answers that must not be replayed."""
 BUS = "flowbus"
 # How long (s) a new question waits for the handler to ask the open one again.
 _OPEN_QUESTION_WAIT = 2
@@ -32,6 +36,7 @@ _KINDS = [
     "checkpoint",
     "question",
     "answer",
+    "child",
 ]
 
 
@@ -48,7 +53,13 @@ class History:
         self.missing_text: dict[str, str] = {}
         """By step: the text of those that ended after the catch-up point, until it is written again."""
         self.children: set[str] = set()
-        """The ids of its subtasks. They are loaded only where a new key may have changed their defaults."""
+        """The ids of its subtasks. A new key may have changed their defaults."""
+        self.answers: dict[str, Event] = {}
+        """The checkpoints of model calls."""
+        self.last_answers: list[str] = []
+        """Those that no successful step, subtask or question has followed."""
+        self.has_forgotten = False
+        """Whether an answer was forgotten since the last of these."""
         self._attempt = attempt
         self._questions: list[StoredQuestion] = []
         # The last checkpoint, or the waits of the last suspension. Followers have the text up to there.
@@ -68,10 +79,11 @@ class History:
 
     async def load(self) -> None:
         record = self._attempt.record
-        kinds = [*_KINDS, "child"] if self._attempt.calls.line.keys.encrypts else _KINDS
         text: Event | None = None
         texts: list[tuple[Event, Event]] = []
-        async for event in self._events(kinds, record["steps"] if record["steps"] > 1 else 0):
+        async for event in self._events(_KINDS, record["steps"] if record["steps"] > 1 else 0):
+            if await self._apply_to_answers(event):
+                continue
             if event["kind"] in ("begin", "resumed"):
                 self._is_resumed = event["kind"] == "resumed"
             elif event["kind"] in ("question", "checkpoint"):
@@ -96,6 +108,33 @@ class History:
         if self.is_behind:
             await self._write_text_again()
         await self._load_missing_text(texts)
+
+    async def _apply_to_answers(self, event: Event) -> bool:
+        """Returns whether the event is only about model answers."""
+        name: str = event.get("checkpoint", {}).get("name", "")
+        if name.startswith(MODEL):
+            self.answers[name] = event
+            self.last_answers.append(name)
+            self._timed_out = None
+        elif name == FORGET:
+            for forgotten in (await self.content_of(event)).json()["value"]:
+                self.answers.pop(forgotten, None)
+            self.last_answers = [each for each in self.last_answers if each in self.answers]
+            self.has_forgotten = True
+        elif event["kind"] == "retry" and event["data"].get("fresh"):
+            self.answers, self.last_answers, self.has_forgotten = {}, [], False
+        elif _is_advance(event):
+            self.last_answers, self.has_forgotten = [], False
+        return name.startswith((MODEL, FORGET))
+
+    async def has_advanced(self) -> bool:
+        """Whether this run has stored a model's answer, a successful step, a subtask or a question."""
+        op = {"op": "read", **(self._attempt.parent or {}), "only": _KINDS}
+        page: Event = {"after": self._attempt.record["steps"]}
+        while True:
+            page = await self._attempt.calls.call(op | {"after": page["after"]})
+            if (found := any(map(_is_advance, page["steps"]))) or page["after"] >= page["task"]["steps"]:
+                return found
 
     def _apply(self, event: Event) -> None:
         kind = event["kind"]
@@ -201,3 +240,9 @@ class History:
 
     def caught_up(self) -> None:
         self._catch_up_points = []
+
+
+def _is_advance(event: Event) -> bool:
+    if (checkpoint := event.get("checkpoint")) is None:
+        return event["kind"] in ("child", "question")
+    return "threw" not in checkpoint and checkpoint["name"] not in (USED, TEXT)

@@ -8,6 +8,7 @@ import math
 import re
 import time
 from collections.abc import Awaitable, Callable
+from types import ModuleType
 from typing import Any, NoReturn, overload
 
 from . import _asking
@@ -18,9 +19,13 @@ from ._content import Content, encode
 from ._durable import Durable, StepRun
 from ._errors import FlowbusError
 from ._handles import BlockingTaskHandle, Step
+from ._http_clients import HttpClients
 from ._notes import Notes
 from ._questions import Questions
+from ._quotas import Quota, QuotaTicket
+from ._spending import Spending
 from ._threads import Blocking, R, blocking, blocking_as, line_loop, on_line, wait
+from ._usage import MOST_TOKENS
 
 _YEAR = 366 * 86_400
 _TRIES = 5
@@ -47,6 +52,8 @@ class Task(Content):
         self.traceparent: str | None = job.get("traceparent")
         self._scope = attempt
         self._questions, self._notes = Questions(attempt), Notes(attempt)
+        self._spending = Spending(attempt)
+        self._clients = HttpClients(attempt, self._spending)
 
     @property
     def stopped(self) -> bool:
@@ -101,6 +108,49 @@ class Task(Content):
         """The asker's notes that this attempt has not had yet. It waits `wait` seconds for the first."""
         seconds = min(check.seconds("wait", wait), _YEAR)
         return [] if self.address is None else await self._notes.take(seconds)
+
+    def http_client(
+        self, httpx: ModuleType, /, *, quota: Quota | None = None, sync: bool = False, **options: Any
+    ) -> Any:
+        """An `httpx.AsyncClient` for a vendor's model client. It is closed when the attempt ends.
+
+        Its model calls count as the task's usage, and get a 402 once the budget is spent.
+        In a durable handler, a call that an earlier run has finished gets its stored answer.
+
+        Args:
+            httpx: The module that the vendor's client uses: `httpx` or `httpx2`.
+            quota: Every request waits for it. A 429 pauses all its users, and the request is repeated.
+            sync: Gives a blocking `httpx.Client`, for code in a thread.
+            options: Those of `httpx.AsyncClient`. By default it waits 600 s, and follows redirects.
+        """
+        return self._clients.make(httpx, quota, sync, options)
+
+    def quota(self, quota: Quota, *, tokens: int = 0) -> QuotaTicket:
+        """Like `Bus.quota`, with the task's priority. The wait does not count towards its timeout."""
+        return self._spending.ticket(quota, tokens)
+
+    @on_line
+    async def add_usage(
+        self, model: str, *, input: int = 0, output: int = 0, estimated: bool = False
+    ) -> None:
+        """Counts the tokens of a call that bypasses `http_client`.
+
+        It counts each time it runs. So in a durable handler, call it inside the step that has paid.
+        """
+        usage = {
+            "model": check.text("model", model, 2048),
+            "input": check.whole("input", input, 0, MOST_TOKENS),
+            "output": check.whole("output", output, 0, MOST_TOKENS),
+            "estimated": bool(estimated),
+        }
+        if not self.stopped:
+            with self._spending.count():
+                await self._spending.report(self._spending.send_usage(usage))
+
+    @on_line
+    async def check_budget(self) -> None:
+        """Raises BUDGET_SPENT if no tokens are left. The task then fails, whatever the handler returns."""
+        await self._spending.check_budget()
 
     @overload
     async def step(
@@ -235,6 +285,18 @@ class BlockingTask(Blocking[Task]):
     later = blocking(Task.later)
     fail = blocking(Task.fail)
     subtask = blocking_as(BlockingTaskHandle, Task.subtask)
+    add_usage = blocking(Task.add_usage)
+    check_budget = blocking(Task.check_budget)
+
+    def quota(self, quota: Quota, *, tokens: int = 0) -> QuotaTicket:
+        """See `flowbus.Task.quota`. Use it in `with`."""
+        return self._inner.quota(quota, tokens=tokens)
+
+    def http_client(
+        self, httpx: ModuleType, /, *, quota: Quota | None = None, sync: bool = True, **options: Any
+    ) -> Any:
+        """See `flowbus.Task.http_client`. Here the default is a blocking `httpx.Client`."""
+        return self._inner.http_client(httpx, quota=quota, sync=sync, **options)
 
     def step(
         self,

@@ -25,11 +25,14 @@ _SHORT_READ = 0.5
 PATIENCE = 60.0
 # An ask keeps its place while it pauses. So a rate limit slows down the asks behind it too.
 _ASKS = 256
+# More waits for quotas would leave the line no room to renew and settle tickets.
+_QUOTA_WAITS = 1000
 _REPEATED = PASSING | {"LIMIT_REACHED"}
 _ANY_TIME = contextlib.nullcontext()
 # A broker without the ability durableTasks would ignore these fields.
 _NEWER_FIELDS = {
-    "task": ("labels",),
+    "task": ("labels", "budget"),
+    "step": ("budget",),
     "tasks": ("labels", "since", "until", "idPrefix", "error", "history"),
 }
 
@@ -37,6 +40,9 @@ _NEWER_FIELDS = {
 class TaskCalls:
     def __init__(self, line: Line) -> None:
         self.line = line
+        self.quota_waits = asyncio.Semaphore(_QUOTA_WAITS)
+        self.quota_epochs: dict[str, tuple[str, float]] = {}
+        """The latest epoch of each quota and its time, oldest first."""
         self._long_reads = asyncio.Semaphore(_LONG_READS)
         self._short_reads = asyncio.Semaphore(_SHORT_READS)
         self._asks = asyncio.Semaphore(_ASKS)

@@ -6,8 +6,10 @@ import functools
 from collections.abc import Callable
 
 from . import _bus
+from ._checks import Priority
 from ._handles import BlockingTaskHandle as TaskHandle
 from ._messages import BlockingMessage as Message
+from ._quotas import Quota, QuotaTicket
 from ._signals import at_first_signal
 from ._subscription import BlockingSubscription as Subscription
 from ._task import BlockingTask as Task
@@ -36,6 +38,10 @@ class Bus(Blocking[_bus.Bus]):
     work = _bus.Bus.work
     drain = blocking(_bus.Bus.drain)
     close = blocking(_bus.Bus.close)
+
+    def quota(self, quota: Quota, *, tokens: int = 0, priority: Priority | None = None) -> QuotaTicket:
+        """See `flowbus.Bus.quota`. Use it in `with`."""
+        return self._inner.quota(quota, tokens=tokens, priority=priority)
 
     def serve(self, *, grace: float | None = None) -> None:
         """See `flowbus.Bus.serve`."""

@@ -9,7 +9,7 @@ from contextlib import ExitStack
 from pathlib import Path
 
 import pytest
-from support import CHECKOUT, Broker, Child, Proxy
+from support import CHECKOUT, Broker, Child, Model, Proxy, until_sync
 
 TIME_LIMIT = 60.0
 _numbers = itertools.count(1)
@@ -47,6 +47,18 @@ def url(broker: Broker) -> str:
 def name() -> str:
     """A name that no other test has. It fits an agent, a capability and a topic level."""
     return f"t{next(_numbers)}x"
+
+
+@pytest.fixture(scope="session")
+def model_server() -> Iterator[str]:
+    with Child(["node", CHECKOUT / "dist/test/support/model-server.js"]) as server:
+        yield until_sync(lambda: server.find("http"))
+
+
+@pytest.fixture
+def model(model_server: str, name: str, monkeypatch: pytest.MonkeyPatch) -> Model:
+    monkeypatch.setenv("no_proxy", "*")
+    return Model(model_server, name)
 
 
 @pytest.fixture

@@ -1,6 +1,7 @@
 """Child processes, brokers and a proxy for tests. Each is a context manager that leaves nothing behind."""
 
 import asyncio
+import http.client
 import inspect
 import json
 import os
@@ -11,7 +12,7 @@ import subprocess
 import threading
 import time
 from collections.abc import Callable, Sequence
-from contextlib import suppress
+from contextlib import closing, suppress
 from pathlib import Path
 from typing import Any
 
@@ -158,6 +159,26 @@ class Broker:
             self.port = 0
             self.start()
         self.stop()
+
+
+class Model:
+    """An account at the mock model. test/support/model-server.ts explains its answers and controls."""
+
+    def __init__(self, server: str, account: str) -> None:
+        self._host, self._account = server.removeprefix("http://"), account
+        self.url = f"{server}/{account}"
+
+    def control(self, **fields: object) -> dict[str, Any]:
+        with closing(http.client.HTTPConnection(self._host)) as connection:
+            connection.request("POST", f"/{self._account}/control", json.dumps(fields))
+            return json.load(connection.getresponse())
+
+    @property
+    def paid(self) -> int:
+        return self.control()["paid"]
+
+    async def holds(self, requests: int) -> None:
+        await until(lambda: self.control()["held"] == requests)
 
 
 class Proxy:

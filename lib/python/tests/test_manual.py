@@ -65,3 +65,10 @@ async def test_the_snippet_for_tokens_and_tls_connects(tmp_path, monkeypatch, st
     script = run_python(in_main(code), "")
     assert await script.exit_code() == 0
     assert script.lines == ["ocr-1"]
+
+
+async def test_the_snippet_for_model_calls_counts_its_call(url, run_python, model):
+    code = snippet("Model calls")
+    script = run_python(in_a_bus(code), url, OPENAI_BASE_URL=f"{model.url}/v1", OPENAI_API_KEY="unused")
+    assert await script.exit_code() == 0
+    assert (script.lines, script.errors) == (promised(code), [])

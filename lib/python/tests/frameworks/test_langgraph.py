@@ -36,3 +36,23 @@ async def test_an_interrupt_is_the_question_of_its_task(url, run_python, cleanup
 
     worker.signal(signal.SIGTERM)
     assert await worker.exit_code() == 0
+
+
+async def test_a_tool_loop_killed_after_its_second_turn_pays_three_calls(start_broker, run_python, model):
+    url = start_broker("--resume-window", "0").url
+    model.control(hold=3)
+    first = run_example(run_python, "langgraph_tools.py", url, f"{model.url}/v1")
+    async with flowbus.connect(url) as bus:
+        task = await bus.task(flowbus.capability("research"), "Explain tides", wait_for_worker=True)
+        await model.holds(1)
+        first.kill()
+        await model.holds(0)
+        assert model.control(hold=0)["paid"] == 2
+        second = run_example(run_python, "langgraph_tools.py", url, f"{model.url}/v1")
+        assert (await task.result()).data.startswith("final answer")
+
+    second.signal(signal.SIGTERM)
+    assert await second.exit_code() == 0
+    assert (model.paid, task.record.attempts, task.record.usage.tokens) == (3, 2, 360)
+    assert sorted(first.lines + second.lines) == ["searching a", "searching b", "searching c"]
+    assert first.errors == second.errors == []

@@ -1,0 +1,36 @@
+import httpx
+from langchain_openai import ChatOpenAI
+from langgraph.graph import START, MessagesState, StateGraph
+from langgraph.prebuilt import ToolNode, tools_condition
+
+import flowbus
+
+quota = flowbus.Quota("openai", requests=500, tokens=200_000)  # a minute, for all workers together
+
+
+async def search(query: str) -> str:
+    """Searches the web."""
+    print("searching", query)
+    return f"Results for {query}"
+
+
+with flowbus.sync.connect() as bus:
+
+    @bus.work("research", at_once=8, durable=True)
+    async def research(task: flowbus.Task) -> str:
+        client = task.http_client(httpx, quota=quota)
+        model = ChatOpenAI(model="gpt-5-mini", http_async_client=client).bind_tools([search])
+
+        async def think(state: MessagesState):
+            return {"messages": [await model.ainvoke(state["messages"])]}
+
+        async def as_step(request, run):  # a replay skips the tools that have finished
+            return await task.step(request.tool_call["id"], run, request)
+
+        graph = StateGraph(MessagesState).add_node(think).add_edge(START, "think")
+        graph.add_node("tools", ToolNode([search], awrap_tool_call=as_step))
+        graph.add_conditional_edges("think", tools_condition).add_edge("tools", "think")
+        state = await graph.compile().ainvoke({"messages": [("user", task.text())]})
+        return state["messages"][-1].text
+
+    bus.serve()

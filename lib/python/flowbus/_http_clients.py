@@ -1,0 +1,133 @@
+"""The httpx clients of one attempt. Their transport hands each request to the line's loop.
+
+There a second client sends it. So blocking and async clients share all logic, and the end of the attempt
+aborts the calls of both. Proxies need that second client too: httpx ignores them beside a custom transport.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import functools
+from collections.abc import AsyncIterator, Iterator
+from typing import Any
+
+from . import _checks as check
+from ._attempt import Attempt
+from ._errors import FlowbusError
+from ._line import Event
+from ._model_answers import StoredAnswers
+from ._model_call import ModelCall, Route
+from ._quotas import Quota, check_quota
+from ._spending import Spending
+from ._threads import line_loop, on_line, wait
+
+_NETWORK_OPTIONS = ("verify", "cert", "trust_env", "http1", "http2", "proxy", "mounts", "limits", "transport")
+
+
+class HttpClients:
+    def __init__(self, attempt: Attempt, spending: Spending) -> None:
+        self._attempt, self._spending = attempt, spending
+        self._answers = StoredAnswers(attempt.durable) if attempt.durable else None
+        self._open: dict[Route, Any] = {}
+        self._calls: set[asyncio.Task[None]] = set()
+
+    def make(self, httpx: Any, quota: Quota | None, sync: bool, options: dict[str, Any]) -> Any:
+        """Any thread may call this."""
+        if not hasattr(httpx, "AsyncBaseTransport"):
+            check.refuse("The first argument", "the module httpx or httpx2", httpx)
+        if quota is not None:
+            check_quota(quota)
+        given = {name: options.pop(name) for name in _NETWORK_OPTIONS if name in options}
+        for transport in filter(None, [given.get("transport"), *(given.get("mounts") or {}).values()]):
+            if not isinstance(transport, httpx.AsyncBaseTransport):
+                check.refuse("A transport", "async, also for a blocking client", transport)
+        # These defaults are those of the vendors' own clients. httpx would give a model five seconds.
+        options = {"timeout": httpx.Timeout(600, connect=5), "follow_redirects": True, **options}
+        limits = httpx.Limits(max_connections=1000, max_keepalive_connections=100)
+        network = httpx.AsyncClient(**{"limits": limits, **(given or {"verify": _default_tls(httpx)})})
+        route = Route(self._attempt, self._spending, self._answers, quota, httpx, network)
+        client = (httpx.Client if sync else httpx.AsyncClient)(
+            transport=_transport(httpx)(self, route), **options
+        )
+        self._open[route] = client
+        self._attempt.on_end = self._end
+        return client
+
+    async def start(self, route: Route, request: Any) -> tuple[ModelCall, int, Any]:
+        if self._attempt.ended is not None:
+            raise self._attempt.ended.copy()
+        call = ModelCall(route, request)
+        self._calls.add(call.running)
+        call.running.add_done_callback(self._calls.discard)
+        try:
+            return call, *await call.head()
+        except asyncio.CancelledError:
+            await call.close()
+            raise
+
+    async def close(self, route: Route) -> None:
+        if self._open.pop(route, None) is not None:
+            await route.network.aclose()
+
+    async def _end(self, last: Event | None) -> None:
+        for call in self._calls:
+            call.cancel()
+        await asyncio.gather(*self._calls, return_exceptions=True)
+        for route, client in list(self._open.items()):
+            with contextlib.suppress(Exception):  # A user's transport must not hold back the last step.
+                await self.close(route)
+                await client.aclose() if hasattr(client, "aclose") else client.close()
+        await self._spending.until_reported()
+        has_raised = last is not None and last["kind"] == "failed" and "cause" not in last["failure"]
+        if self._answers and has_raised and not self._attempt.has_outside_failure:
+            with contextlib.suppress(FlowbusError):
+                await self._answers.forget()
+
+
+@functools.cache
+def _default_tls(httpx: Any) -> Any:
+    """Loading the authorities for each task would block its handler's loop."""
+    return httpx.create_ssl_context()
+
+
+@functools.cache
+def _transport(httpx: Any) -> Any:
+    """httpx accepts only subclasses of its own classes."""
+
+    class Body(httpx.SyncByteStream, httpx.AsyncByteStream):  # type: ignore[misc]
+        def __init__(self, call: ModelCall) -> None:
+            self._call, self._read, self.aclose = call, on_line(call.read), on_line(call.close)
+
+        def __iter__(self) -> Iterator[bytes]:
+            while part := wait(self._read()):
+                yield part
+
+        async def __aiter__(self) -> AsyncIterator[bytes]:
+            while part := await self._read():
+                yield part
+
+        def close(self) -> None:
+            # A finalizer may call this on any thread, so it must not block.
+            asyncio.run_coroutine_threadsafe(self._call.close(), line_loop())
+
+    class Transport(httpx.BaseTransport, httpx.AsyncBaseTransport):  # type: ignore[misc]
+        def __init__(self, clients: HttpClients, route: Route) -> None:
+            self._clients, self._route = clients, route
+
+        def handle_request(self, request: Any) -> Any:
+            request.read()
+            return wait(self.handle_async_request(request))
+
+        async def handle_async_request(self, request: Any) -> Any:
+            await request.aread()
+            call, status, headers = await on_line(self._clients.start)(self._route, request)
+            return httpx.Response(status, headers=headers, stream=Body(call))
+
+        def close(self) -> None:
+            asyncio.run_coroutine_threadsafe(self.aclose(), line_loop())
+
+        async def aclose(self) -> None:
+            await on_line(self._clients.close)(self._route)
+
+    return Transport

@@ -1,0 +1,239 @@
+"""One HTTP request of a handler: it is replayed, or passes the budget and the quota and is recorded.
+
+It runs on the line's loop, and reads the answer whether or not the caller does.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import time
+from dataclasses import dataclass
+from typing import Any
+
+from ._attempt import Attempt
+from ._content import dumps
+from ._errors import FlowbusError
+from ._line import Event
+from ._model_answers import StoredAnswers
+from ._model_formats import Answer, model_request, retry_after
+from ._quotas import Quota, QuotaTicket
+from ._spending import Spending
+from ._threads import log
+from ._usage import MOST_TOKENS
+
+# A larger answer (bytes) is not stored. No more than this waits for the caller either.
+_MOST_ANSWER = 32 * 1024 * 1024
+_MOST_REFUSAL = 65_536
+_TRIES = 8
+# After a longer wait (s) for a quota, others may have spent the budget.
+_BUDGET_AGE = 0.1
+_OUTSIDE_CAUSES = (401, 402, 403, 408, 429)
+
+
+@dataclass(frozen=True)
+class Route:
+    """The parts that all calls of one client share."""
+
+    attempt: Attempt
+    spending: Spending
+    answers: StoredAnswers | None
+    quota: Quota | None
+    httpx: Any
+    network: Any
+    """The `AsyncClient` that really sends."""
+
+
+class ModelCall:
+    def __init__(self, route: Route, request: Any) -> None:
+        self._route, self._request, self._attempt = route, request, route.attempt
+        self._model = model_request(request.method, request.url.path, request.content)
+        self._answers = route.answers if self._model else None
+        self._name = ""
+        self._is_answered = False
+        self._head: tuple[int, Any] | None = None
+        self._unread = bytearray()
+        self._error: Exception | None = None
+        self._news, self._was_read = asyncio.Event(), asyncio.Event()
+        self.running = self._attempt.calls.line.spawn(self._run())
+        self.running.add_done_callback(lambda _: self._news.set())
+
+    async def head(self) -> tuple[int, Any]:
+        """The status and the headers."""
+        while self._head is None:
+            await self._more()
+        return self._head
+
+    async def read(self) -> bytes:
+        """The next part of the body. It is empty at the end."""
+        while not self._unread and await self._more():
+            pass
+        part, self._unread = bytes(self._unread), bytearray()
+        self._was_read.set()
+        return part
+
+    async def close(self) -> None:
+        self.running.cancel()
+        await asyncio.wait([self.running])
+        if self._attempt.durable is not None:
+            self._attempt.durable.streams.discard(self)
+
+    async def _more(self) -> bool:
+        if not self.running.done():
+            self._news.clear()
+            return await self._news.wait()
+        if self.running.cancelled():
+            raise (self._attempt.ended or FlowbusError("ABORTED", "The response was closed.")).copy()
+        if self._error is not None:
+            raise self._error
+        return False
+
+    def _begin(self, status: int, headers: Any, body: bytes = b"") -> None:
+        self._head, self._unread = (status, headers), bytearray(body)
+        self._news.set()
+        durable = self._attempt.durable
+        if self._model and (status in _OUTSIDE_CAUSES or status >= 500):
+            self._attempt.has_outside_failure = True
+        if self._model and durable and not durable.steps and _is_stream(headers):
+            durable.streams.add(self)
+
+    async def _give(self, part: bytes | bytearray) -> None:
+        while len(self._unread) > _MOST_ANSWER:
+            self._was_read.clear()
+            await self._was_read.wait()
+        self._unread += part
+        self._news.set()
+
+    async def _run(self) -> None:
+        try:
+            if not await self._replay():
+                await self._send()
+        except Exception as error:
+            self._attempt.has_outside_failure |= self._model is not None
+            if isinstance(error, FlowbusError) and self._head is None and self._attempt.ended is None:
+                # A vendor's client would retry an exception, and then report a connection error.
+                body = {"error": {"type": error.code.lower(), "code": error.code, "message": error.message}}
+                headers = {"content-type": "application/json", "x-should-retry": "false"}
+                self._begin(402 if error.code == "BUDGET_SPENT" else 403, headers, dumps(body))
+            else:
+                self._error = error
+        finally:
+            if self._answers and not self._is_answered:
+                self._answers.taken.discard(self._name)
+
+    async def _replay(self) -> bool:
+        durable, url = self._attempt.durable, self._request.url
+        if durable is None or self._answers is None:
+            return False
+        # The rest of the query may hold a key.
+        target = f"{url.scheme}://{url.netloc.decode()}{url.path} {url.params.get('alt', '')}\n"
+        self._name = self._answers.take_name(target.encode() + self._request.content)
+        if stored := await self._answers.replay(self._name):
+            self._is_answered = True
+            self._begin(200, {"content-type": stored[0]}, stored[1])
+            return True
+        await self._answers.missed()
+        if durable.begins_no_step:
+            await durable.leave_at(self._name)
+        return False
+
+    async def _send(self) -> None:
+        route, model, since = self._route, self._model, time.monotonic()
+        tokens = min(model.input + model.output_limit, MOST_TOKENS) if model else 0
+        if model:
+            await route.spending.check_budget()
+        for tries in range(1, _TRIES + 1):
+            async with contextlib.AsyncExitStack() as held:
+                ticket = None
+                if route.quota:
+                    ticket = route.spending.ticket(route.quota, tokens, self._name or None, since)
+                    await held.enter_async_context(ticket)
+                    ticket.used(0)
+                held.enter_context(route.spending.count(calling=1))
+                if self._attempt.durable:
+                    await self._attempt.durable.idleness.get_slot()
+                if model and time.monotonic() - since > _BUDGET_AGE:
+                    await route.spending.check_budget()
+                if ticket:
+                    ticket.used(tokens)
+                began = time.monotonic()
+                response = await route.network.send(self._request, stream=True)
+                held.push_async_callback(response.aclose)
+                if ticket and not response.is_success:
+                    ticket.used(0)
+                if not ticket or response.status_code != 429:
+                    return await self._receive(response, ticket, began)
+                if not await self._pause(response, ticket, tries):
+                    return
+
+    async def _pause(self, response: Any, ticket: QuotaTicket, tries: int) -> bool:
+        """Takes a 429, and returns whether to repeat the call."""
+        body = b""
+        async for part in response.aiter_bytes():
+            if len(body := body + part) > _MOST_REFUSAL:
+                break
+        if b"insufficient_quota" not in body:  # No wait refills an account.
+            seconds = retry_after(response.headers, body)
+            ticket.pause(min(2 ** (tries - 1), 30) if seconds is None else seconds)
+            if tries < _TRIES:
+                return True
+        self._begin(429, _decoded(response.headers), body)
+        return False
+
+    async def _receive(self, response: Any, ticket: QuotaTicket | None, began: float) -> None:
+        kind, is_stream = response.headers.get("content-type", ""), _is_stream(response.headers)
+        if not self._model or not response.is_success or not (is_stream or "/json" in kind):
+            self._begin(response.status_code, response.headers)
+            async for part in response.stream:
+                await self._give(part)
+            return
+        self._begin(response.status_code, _decoded(response.headers))
+        answer, body, given, has_ended = Answer(self._model, is_stream), bytearray(), 0, False
+        fits = True
+        try:
+            async for part in response.aiter_bytes():
+                answer.feed(part, _MOST_ANSWER)
+                body += part
+                fits = fits and len(body) <= _MOST_ANSWER
+                await self._give(body[given : answer.harmless if fits else None])
+                body, given = (body, answer.harmless) if fits else (bytearray(), 0)
+            answer.end()
+            has_ended = True
+        finally:
+            if answer.is_known or not has_ended or not fits:
+                usage = answer.usage() | {"ms": round((time.monotonic() - began) * 1000)}
+                if ticket:
+                    ticket.used(min(usage["input"] + usage["output"], MOST_TOKENS))
+                self._is_answered = has_ended and fits and answer.is_whole
+                await self._route.spending.report(self._record(kind, body, usage))
+        if self._answers and not fits:
+            log.warning("An answer for %s is too large to store, so a replay pays again.", self._attempt)
+        self._attempt.has_outside_failure |= answer.error is not None
+        if is_stream and not answer.is_whole and (answer.is_known or (fits and not answer.has_data)):
+            await self._give(answer.error or b"")  # The vendor's client makes its own exception of it.
+            raise self._route.httpx.RemoteProtocolError("The model's answer broke off. Repeat the call.")
+        await self._give(body[given:])
+
+    async def _record(self, kind: str, body: bytearray, usage: Event) -> None:
+        if self._answers and self._is_answered:
+            try:
+                return await self._answers.store(self._name, kind, bytes(body), usage)
+            except FlowbusError as error:
+                if error.code == "TASK_LOST":  # The handler must not act on this answer.
+                    return self._attempt.stop(error)
+                log.warning(
+                    "An answer for %s is not stored, so a replay pays again. %s", self._attempt, error
+                )
+        await self._route.spending.send_usage(usage)
+
+
+def _is_stream(headers: Any) -> bool:
+    return "text/event-stream" in headers.get("content-type", "")
+
+
+def _decoded(headers: Any) -> Any:
+    """The headers for a body that is no longer compressed."""
+    headers = headers.copy()
+    for name in ("content-encoding", "content-length"):
+        headers.pop(name, None)
+    return headers

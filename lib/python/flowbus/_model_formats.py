@@ -1,0 +1,176 @@
+"""Reads requests and answers in the formats of OpenAI, Anthropic and Gemini. It does no I/O."""
+
+from __future__ import annotations
+
+import contextlib
+import email.utils
+import json
+import math
+import re
+import time
+from collections.abc import Mapping
+from dataclasses import dataclass
+from typing import Any
+
+from ._line import Event
+from ._usage import MOST_TOKENS
+
+_MODEL_PATH = re.compile(
+    r"/(?:completions|responses|messages|embeddings)$|([^/]+):(?:g|streamG)enerateContent$"
+)
+_BASE64 = re.compile(rb'[",][A-Za-z0-9+/]{1000,}')
+_EVENT_END = re.compile(rb"\r?\n\r?\n")
+_TOOL_CALL = re.compile(rb'"tool_calls":\s*\[\s*\{|"function_?[cC]all":\s*\{|"type":\s*"(tool_use|\w+_call)"')
+_LAST_EVENTS = ("message_stop", "response.completed", "response.incomplete")
+_INPUT = "prompt_tokens input_tokens cache_read_input_tokens cache_creation_input_tokens promptTokenCount"
+_OUTPUT = "completion_tokens output_tokens candidatesTokenCount thoughtsTokenCount"
+_LIMITS = "max_tokens max_completion_tokens max_output_tokens maxOutputTokens"
+_TEXTS = ("content", "text", "delta", "arguments", "partial_json", "thinking", "reasoning_content")
+_BYTES_PER_TOKEN = 4
+_TOKENS_PER_FILE = 1500
+
+
+@dataclass(frozen=True)
+class ModelRequest:
+    model: str
+    input: int
+    """An estimate of its tokens."""
+    output_limit: int
+
+
+def model_request(method: str, path: str, body: bytes) -> ModelRequest | None:
+    """None for a request that is no model call."""
+    found = _MODEL_PATH.search(path) if method == "POST" else None
+    if found is None or not isinstance(fields := _json(body), dict):
+        return None
+    # Chat services have a path /messages too.
+    if not found[1] and not fields.keys() & {"model", "messages", "input", "prompt"}:
+        return None
+    text, files = _BASE64.subn(b"", body)
+    size = math.ceil(len(text) / _BYTES_PER_TOKEN) + files * _TOKENS_PER_FILE
+    limit = _sum(fields | _object(fields.get("generationConfig")), _LIMITS)
+    return ModelRequest(str(fields.get("model") or found[1] or "unknown"), size, limit)
+
+
+class Answer:
+    """What an answer has said so far."""
+
+    def __init__(self, request: ModelRequest, is_stream: bool) -> None:
+        self.is_stream = is_stream
+        self.has_data = self.is_known = self.is_finished = False
+        self.error: bytes | None = None
+        """The event that reports an error."""
+        self.harmless = 0
+        """The bytes before the first tool call or last event. The rest must wait until it is stored."""
+        self._request, self._model = request, request.model
+        self._counts: Event = {}
+        self._characters = 0
+        self._rest = bytearray()
+        self._holds = not is_stream
+
+    @property
+    def is_whole(self) -> bool:
+        return self.is_known and self.is_finished and self.error is None
+
+    def feed(self, part: bytes, most: int) -> None:
+        """Skips an event of more than `most` bytes."""
+        start = max(len(self._rest) - 3, 0)
+        self._rest += part
+        while self.is_stream and (end := _EVENT_END.search(self._rest, start)):
+            self._take(end.end())
+            start = 0
+        if len(self._rest) > most:
+            self._rest.clear()
+
+    def end(self) -> None:
+        self._take(len(self._rest))
+
+    def _take(self, size: int) -> None:
+        raw = bytes(self._rest[:size])
+        del self._rest[:size]
+        lines = [line[5:] for line in raw.splitlines() if line[:5] == b"data:"] if self.is_stream else [raw]
+        data = _json(b"\n".join(lines))
+        self.has_data |= data is not None or (bool(lines) and raw.endswith(b"\n"))
+        for event in map(_object, data if isinstance(data, list) else [data]):
+            self._read(event)
+            if event.get("error") or event.get("type") in ("error", "response.failed"):
+                self.error = raw
+        if self.is_known and (
+            self.is_finished or self.error or b"data: [DONE]" in raw[:12] or _TOOL_CALL.search(raw)
+        ):
+            self._holds = True
+        if not self._holds:
+            self.harmless += size
+
+    def _read(self, event: Event) -> None:
+        kind = str(event.get("type"))
+        whole = _object(event.get("message") or event.get("response")) or event
+        counts = _object(whole.get("usage") or whole.get("usageMetadata"))
+        choices = event.get("choices", event.get("candidates"))
+        self.is_known |= (
+            isinstance(choices, list)
+            or kind.startswith(("message_start", "response."))
+            or event.get("object") == "response"
+            or (kind == "message" and "stop_reason" in event)
+            or _sum(counts, _INPUT) > 0
+        )
+        self.is_finished |= (
+            kind in _LAST_EVENTS
+            or not (self.is_stream or event.get("status") in ("queued", "in_progress"))
+            or "blockReason" in _object(event.get("promptFeedback"))
+        )
+        for choice in map(_object, choices if isinstance(choices, list) else ()):
+            self.is_finished |= bool(choice.get("finish_reason") or choice.get("finishReason"))
+        self._counts |= {name: count for name, count in counts.items() if type(count) is int}
+        self._model = str(whole.get("model") or whole.get("modelVersion") or self._model)
+        self._characters += _text_size(event)
+
+    def usage(self) -> Event:
+        input, output = _sum(self._counts, _INPUT), _sum(self._counts, _OUTPUT)
+        if self.is_finished and input + output > 0:
+            return {"model": self._model, "input": input, "output": output}
+        output = max(output, math.ceil(self._characters / _BYTES_PER_TOKEN))
+        return {
+            "model": self._model,
+            "input": input or self._request.input,
+            "output": output,
+            "estimated": True,
+        }
+
+
+def retry_after(headers: Mapping[str, str], body: bytes) -> float | None:
+    """The seconds that a 429 asks for."""
+    after, delay = headers.get("retry-after", ""), re.search(rb'"retryDelay":\s*"([\d.]+)s"', body)
+    for text, unit in (
+        (headers.get("retry-after-ms", ""), 0.001),
+        (after, 1),
+        (delay[1] if delay else "", 1),
+    ):
+        with contextlib.suppress(ValueError):
+            if float(text) >= 0:
+                return float(text) * unit
+    with contextlib.suppress(ValueError, OverflowError):
+        return max(email.utils.parsedate_to_datetime(after).timestamp() - time.time(), 0)
+    return None
+
+
+def _json(text: bytes) -> Any:
+    with contextlib.suppress(ValueError, RecursionError):
+        return json.loads(text)
+
+
+def _object(value: object) -> Event:
+    return value if isinstance(value, dict) else {}
+
+
+def _sum(counts: Event, names: str) -> int:
+    return min(sum(n for n in map(counts.get, names.split()) if type(n) is int and n > 0), MOST_TOKENS)
+
+
+def _text_size(value: object, name: str = "") -> int:
+    """A stream's size says little about its tokens, because each event repeats ids and names."""
+    if isinstance(value, dict):
+        return sum(_text_size(each, key) for key, each in value.items())
+    if isinstance(value, list):
+        return sum(map(_text_size, value)) if name != "embedding" else 0
+    return len(value) if isinstance(value, str) and name in _TEXTS else 0

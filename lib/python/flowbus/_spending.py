@@ -1,0 +1,100 @@
+"""The usage, the budget and the quotas of one attempt. It runs on the line's loop."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+from collections.abc import Coroutine, Iterator
+from typing import Any
+
+from ._attempt import Attempt
+from ._durable import DRAIN_CHECK
+from ._errors import FlowbusError
+from ._idleness import Wait
+from ._line import Event
+from ._quotas import Grant, Quota, QuotaTicket
+from ._threads import log
+
+
+class Spending:
+    def __init__(self, attempt: Attempt) -> None:
+        self._attempt = attempt
+        self._reports: set[asyncio.Task[None]] = set()
+        self._has_warned = False
+        self._waiting = self._calling = self._tickets = 0
+        self._pause = contextlib.ExitStack()
+
+    async def report(self, work: Coroutine[Any, Any, None]) -> None:
+        """The tokens are paid, so `work` goes on even if the caller is cancelled."""
+        self._reports.add(running := self._attempt.calls.line.spawn(work))
+        running.add_done_callback(self._reports.discard)
+        await asyncio.shield(running)
+
+    async def until_reported(self) -> None:
+        if self._reports:
+            await asyncio.wait(self._reports)
+
+    async def send_usage(self, usage: Event) -> None:
+        attempt = self._attempt
+        try:
+            if attempt.record:
+                attempt.calls.line.require("durableTasks", "usage")
+                await attempt.writer.step({"kind": "usage", "usage": usage})
+        except FlowbusError as error:
+            if not self._has_warned and attempt.ended is None:
+                self._has_warned = True
+                log.warning("The usage of %s is not counted. %s", attempt, error)
+
+    async def check_budget(self) -> None:
+        attempt = self._attempt
+        if "budget" in attempt.record:
+            await self.until_reported()
+            await attempt.change(attempt.calls.call({"op": "read", **(attempt.parent or {}), "spends": True}))
+
+    def ticket(
+        self, quota: Quota, tokens: int, name: str | None = None, since: float | None = None
+    ) -> QuotaTicket:
+        """`name` is that of the wait if the worker drains. Any thread may call this."""
+        attempt = self._attempt
+        take = {"priority": attempt.priority, "task": attempt.record.get("address")}
+        return QuotaTicket(
+            attempt.calls, quota, tokens, take, since, lambda grant: attempt.act(self._wait(grant, name))
+        )
+
+    async def _wait(self, until_granted: Grant, name: str | None) -> None:
+        durable = self._attempt.durable
+        if durable is None:
+            with self.count(waiting=1):
+                return await until_granted()
+        if name is None and not durable.steps:
+            self._tickets += 1
+            name = f"@quota {self._tickets}"
+            await durable.passed(Wait("worker", name))
+        grant = asyncio.create_task(until_granted())
+        try:
+            with self.count(waiting=1):
+                while not durable.begins_no_step:
+                    if (await asyncio.wait([grant], timeout=DRAIN_CHECK))[0]:
+                        await durable.idleness.get_slot()
+                        return grant.result()
+        finally:
+            grant.cancel()
+        await durable.leave_at(name)
+
+    @contextlib.contextmanager
+    def count(self, *, waiting: int = 0, calling: int = 0) -> Iterator[None]:
+        """Both prevent a suspension. The timeout pauses while some wait for a quota and no call runs."""
+        durable = self._attempt.durable
+        self._add(waiting, calling)
+        try:
+            with durable.idleness.count("working") if durable else contextlib.nullcontext():
+                yield
+        finally:
+            self._add(-waiting, -calling)
+
+    def _add(self, waiting: int, calling: int) -> None:
+        self._waiting += waiting
+        self._calling += calling
+        self._pause.close()
+        if self._waiting and not self._calling:
+            self._pause.enter_context(self._attempt.without_clock())

@@ -1,0 +1,75 @@
+"""What the model calls of a task use, and what they may use. See docs/models.md."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+
+from . import _checks as check
+from ._line import Event
+from ._threads import R
+
+MOST_TOKENS = 1_000_000_000
+"""The most that one call can count."""
+
+
+@dataclass(frozen=True, kw_only=True)
+class Budget:
+    """Limits for a task and all tasks below it. An omitted one does not apply."""
+
+    tokens: int | None = None
+    """Once this many are used, no further model call begins."""
+    tasks: int | None = None
+    """Subtasks at any depth."""
+
+    def __post_init__(self) -> None:
+        for name, value in check.given(**vars(self)).items():
+            check.whole(f"A budget's {name}", value, 0, 50_000 if name == "tasks" else 2**53 - 1)
+
+
+@dataclass(frozen=True)
+class CallUsage:
+    """One call of a model. `input` and `output` are tokens."""
+
+    model: str
+    input: int
+    output: int
+    estimated: bool = False
+    ms: int | None = None
+
+
+@dataclass(frozen=True)
+class ModelUsage:
+    """The sums over all calls of one model."""
+
+    calls: int
+    input: int
+    output: int
+    estimated: int
+    """How many of these tokens are estimates."""
+
+
+@dataclass(frozen=True)
+class TaskUsage(ModelUsage):
+    """The sums over all attempts. A root task, and one with its own budget, include all tasks below them."""
+
+    tokens: int
+    models: dict[str, ModelUsage]
+    tasks: int | None = None
+    """For a task with a budget: the subtasks below it."""
+
+
+def budget_field(budget: object) -> Event | None:
+    """None if it sets no limit."""
+    if budget is not None and not isinstance(budget, Budget):
+        check.refuse("budget", "a flowbus.Budget(tokens=..., tasks=...)", budget)
+    return None if budget is None else check.given(**vars(budget)) or None
+
+
+def parse(kind: type[R], fields: Event | None) -> R | None:
+    """Makes one of the classes above. It ignores the fields that a newer broker may add."""
+    if fields is None:
+        return None
+    known = {name: value for name, value in fields.items() if name in vars(kind)["__dataclass_fields__"]}
+    if "models" in known:
+        known["models"] = {name: parse(ModelUsage, sums) for name, sums in known["models"].items()}
+    return kind(**known)
