@@ -64,7 +64,9 @@ class Bus(Sending, Receiving):
     tasks = _asking.tasks
     work = _working.work
 
-    def quota(self, quota: Quota, *, tokens: int = 0, priority: check.Priority | None = None) -> QuotaTicket:
+    def quota(
+        self, quota: Quota, *, tokens: float = 0, priority: check.Priority | None = None
+    ) -> QuotaTicket:
         """Use it in `async with`, or in `with` where code may block. It waits until the quota has room.
 
         Args:

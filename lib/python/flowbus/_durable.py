@@ -81,8 +81,8 @@ class Durable:
         """The steps that have no result, so that another attempt may run them again."""
         self.writing: set[Scope] = set()
         """Those of them that have written text."""
-        self.streams: set[object] = set()
-        """The open model streams outside steps. The handler may have written half of their text."""
+        self.has_called_model = self.has_model_text = False
+        """Both outside steps. Another attempt may send another request, and so write other text."""
         self.inner: dict[str, StepRun] = {}
         """The steps inside other steps, which their next try calls again."""
         # Text can overtake a checkpoint in the writer, which would make its `midText` wrong.
@@ -223,7 +223,7 @@ class Durable:
             if "threw" not in checkpoint:
                 self.unfinished.discard(scope)
                 self.writing.discard(scope)
-                if self.writing or self.streams or self.history.missing_text:
+                if self.writing or self.has_model_text or self.history.missing_text:
                     checkpoint["midText"] = True
             await self.store_used(scope)
             # The stream mixes this text with some that a new attempt must drop.
@@ -275,6 +275,7 @@ class StepRun:
         if (event := history.checkpoints.get(name)) is None:
             await self._begin_try()
             return None
+        history.reached = max(history.reached, event["n"])
         content = await durable.attempt.change(history.content_of(event))
         # Only now, after an await: an `ask` that runs beside the step has taken its answer meanwhile.
         if (used := history.used.get(name)) is not None:

@@ -60,6 +60,8 @@ class History:
         """Those that no successful step, subtask or question has followed."""
         self.has_forgotten = False
         """Whether an answer was forgotten since the last of these."""
+        self.reached = 0
+        """The number of the latest checkpoint that this run has replayed."""
         self._attempt = attempt
         self._questions: list[StoredQuestion] = []
         # The last checkpoint, or the waits of the last suspension. Followers have the text up to there.

@@ -32,29 +32,33 @@ class StoredAnswers:
         step = next((scope.step for scope in reversed(self._durable.steps)), "")
         forms = self._attempt.calls.line.keys.digestibles(f"{step}\n".encode() + request)
         digests = [hashlib.sha256(form).hexdigest()[:32] for form in forms]
-        numbered = ([f"{MODEL}{digest}-{n}" for digest in digests] for n in itertools.count(1))
+        numbered = ([f"{MODEL}{digest}-{n}" for digest in digests] for n in itertools.count())
         names = next(filter(self.taken.isdisjoint, numbered))
         self.taken.add(name := next(filter(self._history.answers.__contains__, names), names[0]))
         self._durable.idleness.replay_cost += 1
+        self._durable.has_called_model |= not step
         return name
 
     async def replay(self, name: str) -> tuple[str, bytes] | None:
         """The content type and the body, if they are stored."""
+        await self._durable.passed(Wait("worker", name))
         if (event := self._history.answers.get(name)) is None:
             return None
         content = await self._attempt.content_of(event)
         self._replayed.append(name)
-        await self._durable.passed(Wait("worker", name))
+        self._history.reached = max(self._history.reached, event["n"])
         if self._history.is_beyond_catch_up(event) and not self._durable.steps:
             await self._durable.catch_up()
         kind, _, body = gzip.decompress(content.payload).partition(b"\n")
         return kind.decode(), body
 
     async def missed(self) -> None:
-        """The call goes to the model, so followers have not had its text."""
+        """A new answer has begun, so followers have not had its text."""
         if self._history.is_behind and not self._durable.steps:
             await self._durable.catch_up()
-        if not self._has_warned and not self.taken.issuperset(self._history.last_answers):
+        # Earlier answers may belong to a step that the replay has skipped.
+        unused = (event for name, event in self._history.answers.items() if name not in self.taken)
+        if not self._has_warned and any(event["n"] > self._history.reached for event in unused):
             self._has_warned = True
             advice = "If a request holds a time or a tool's result, get that from task.step()."
             log.warning("A model call of %s matches no stored answer, and is paid. %s", self._attempt, advice)

@@ -20,12 +20,11 @@ from ._model_formats import Answer, model_request, retry_after
 from ._quotas import Quota, QuotaTicket
 from ._spending import Spending
 from ._threads import log
-from ._usage import MOST_TOKENS
 
 # A larger answer (bytes) is not stored. No more than this waits for the caller either.
 _MOST_ANSWER = 32 * 1024 * 1024
 _MOST_REFUSAL = 65_536
-_TRIES = 8
+_TRIES = 6
 # After a longer wait (s) for a quota, others may have spent the budget.
 _BUDGET_AGE = 0.1
 _OUTSIDE_CAUSES = (401, 402, 403, 408, 429)
@@ -49,6 +48,7 @@ class ModelCall:
         self._route, self._request, self._attempt = route, request, route.attempt
         self._model = model_request(request.method, request.url.path, request.content)
         self._answers = route.answers if self._model else None
+        self._is_guarded = bool(self._model or route.quota)
         self._name = ""
         self._is_answered = False
         self._head: tuple[int, Any] | None = None
@@ -75,8 +75,6 @@ class ModelCall:
     async def close(self) -> None:
         self.running.cancel()
         await asyncio.wait([self.running])
-        if self._attempt.durable is not None:
-            self._attempt.durable.streams.discard(self)
 
     async def _more(self) -> bool:
         if not self.running.done():
@@ -91,11 +89,7 @@ class ModelCall:
     def _begin(self, status: int, headers: Any, body: bytes = b"") -> None:
         self._head, self._unread = (status, headers), bytearray(body)
         self._news.set()
-        durable = self._attempt.durable
-        if self._model and (status in _OUTSIDE_CAUSES or status >= 500):
-            self._attempt.has_outside_failure = True
-        if self._model and durable and not durable.steps and _is_stream(headers):
-            durable.streams.add(self)
+        self._attempt.has_outside_failure |= self._is_guarded and (status in _OUTSIDE_CAUSES or status >= 500)
 
     async def _give(self, part: bytes | bytearray) -> None:
         while len(self._unread) > _MOST_ANSWER:
@@ -109,7 +103,7 @@ class ModelCall:
             if not await self._replay():
                 await self._send()
         except Exception as error:
-            self._attempt.has_outside_failure |= self._model is not None
+            self._attempt.has_outside_failure |= self._is_guarded
             if isinstance(error, FlowbusError) and self._head is None and self._attempt.ended is None:
                 # A vendor's client would retry an exception, and then report a connection error.
                 body = {"error": {"type": error.code.lower(), "code": error.code, "message": error.message}}
@@ -132,14 +126,13 @@ class ModelCall:
             self._is_answered = True
             self._begin(200, {"content-type": stored[0]}, stored[1])
             return True
-        await self._answers.missed()
         if durable.begins_no_step:
             await durable.leave_at(self._name)
         return False
 
     async def _send(self) -> None:
         route, model, since = self._route, self._model, time.monotonic()
-        tokens = min(model.input + model.output_limit, MOST_TOKENS) if model else 0
+        tokens = model.input + model.output_limit if model else 0
         if model:
             await route.spending.check_budget()
         for tries in range(1, _TRIES + 1):
@@ -149,9 +142,11 @@ class ModelCall:
                     ticket = route.spending.ticket(route.quota, tokens, self._name or None, since)
                     await held.enter_async_context(ticket)
                     ticket.used(0)
-                held.enter_context(route.spending.count(calling=1))
-                if self._attempt.durable:
-                    await self._attempt.durable.idleness.get_slot()
+                if self._is_guarded:
+                    held.enter_context(route.spending.count(calling=1))
+                    held.enter_context(route.spending.working())
+                    if self._attempt.durable:
+                        await self._attempt.durable.idleness.get_slot()
                 if model and time.monotonic() - since > _BUDGET_AGE:
                     await route.spending.check_budget()
                 if ticket:
@@ -165,6 +160,9 @@ class ModelCall:
                     return await self._receive(response, ticket, began)
                 if not await self._pause(response, ticket, tries):
                     return
+                settling = held.pop_all()
+            with route.spending.working():  # The task must not be suspended between two tries.
+                await settling.aclose()
 
     async def _pause(self, response: Any, ticket: QuotaTicket, tries: int) -> bool:
         """Takes a 429, and returns whether to repeat the call."""
@@ -174,22 +172,25 @@ class ModelCall:
                 break
         if b"insufficient_quota" not in body:  # No wait refills an account.
             seconds = retry_after(response.headers, body)
-            ticket.pause(min(2 ** (tries - 1), 30) if seconds is None else seconds)
+            ticket.pause(2 ** (tries - 1) if seconds is None else seconds)
             if tries < _TRIES:
                 return True
         self._begin(429, _decoded(response.headers), body)
         return False
 
     async def _receive(self, response: Any, ticket: QuotaTicket | None, began: float) -> None:
-        kind, is_stream = response.headers.get("content-type", ""), _is_stream(response.headers)
+        kind = response.headers.get("content-type", "")
+        is_stream = kind.startswith("text/event-stream")
         if not self._model or not response.is_success or not (is_stream or "/json" in kind):
             self._begin(response.status_code, response.headers)
             async for part in response.stream:
                 await self._give(part)
             return
+        if self._answers:
+            await self._answers.missed()
         self._begin(response.status_code, _decoded(response.headers))
-        answer, body, given, has_ended = Answer(self._model, is_stream), bytearray(), 0, False
-        fits = True
+        answer = Answer(self._model, is_stream, holds_tools=bool(self._answers))
+        body, given, has_ended, fits = bytearray(), 0, False, True
         try:
             async for part in response.aiter_bytes():
                 answer.feed(part, _MOST_ANSWER)
@@ -203,13 +204,18 @@ class ModelCall:
             if answer.is_known or not has_ended or not fits:
                 usage = answer.usage() | {"ms": round((time.monotonic() - began) * 1000)}
                 if ticket:
-                    ticket.used(min(usage["input"] + usage["output"], MOST_TOKENS))
+                    ticket.used(usage["input"] + usage["output"])
                 self._is_answered = has_ended and fits and answer.is_whole
                 await self._route.spending.report(self._record(kind, body, usage))
         if self._answers and not fits:
             log.warning("An answer for %s is too large to store, so a replay pays again.", self._attempt)
         self._attempt.has_outside_failure |= answer.error is not None
-        if is_stream and not answer.is_whole and (answer.is_known or (fits and not answer.has_data)):
+        if (
+            is_stream
+            and not answer.is_whole
+            and not answer.has_skipped
+            and (answer.is_known or not answer.has_data)
+        ):
             await self._give(answer.error or b"")  # The vendor's client makes its own exception of it.
             raise self._route.httpx.RemoteProtocolError("The model's answer broke off. Repeat the call.")
         await self._give(body[given:])
@@ -225,10 +231,6 @@ class ModelCall:
                     "An answer for %s is not stored, so a replay pays again. %s", self._attempt, error
                 )
         await self._route.spending.send_usage(usage)
-
-
-def _is_stream(headers: Any) -> bool:
-    return "text/event-stream" in headers.get("content-type", "")
 
 
 def _decoded(headers: Any) -> Any:

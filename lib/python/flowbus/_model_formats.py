@@ -20,12 +20,26 @@ _MODEL_PATH = re.compile(
 )
 _BASE64 = re.compile(rb'[",][A-Za-z0-9+/]{1000,}')
 _EVENT_END = re.compile(rb"\r?\n\r?\n")
-_TOOL_CALL = re.compile(rb'"tool_calls":\s*\[\s*\{|"function_?[cC]all":\s*\{|"type":\s*"(tool_use|\w+_call)"')
+_TOOL_CALL = re.compile(rb'"tool_calls":\s*\[\s*\{|"function_?[cC]all":\s*\{|"type":\s*"tool_use"')
+# Items of OpenAI's responses that the client need not act on.
+_PASSIVE_ITEM = re.compile(
+    r"message|reasoning|mcp_list_tools|(web_search|file_search|code_interpreter|image_generation|mcp)_call"
+)
 _LAST_EVENTS = ("message_stop", "response.completed", "response.incomplete")
-_INPUT = "prompt_tokens input_tokens cache_read_input_tokens cache_creation_input_tokens promptTokenCount"
+_INPUT = """prompt_tokens input_tokens cache_read_input_tokens cache_creation_input_tokens
+    promptTokenCount toolUsePromptTokenCount"""
 _OUTPUT = "completion_tokens output_tokens candidatesTokenCount thoughtsTokenCount"
 _LIMITS = "max_tokens max_completion_tokens max_output_tokens maxOutputTokens"
-_TEXTS = ("content", "text", "delta", "arguments", "partial_json", "thinking", "reasoning_content")
+_TEXTS = (
+    "content",
+    "text",
+    "delta",
+    "arguments",
+    "partial_json",
+    "thinking",
+    "reasoning",
+    "reasoning_content",
+)
 _BYTES_PER_TOKEN = 4
 _TOKENS_PER_FILE = 1500
 
@@ -55,14 +69,15 @@ def model_request(method: str, path: str, body: bytes) -> ModelRequest | None:
 class Answer:
     """What an answer has said so far."""
 
-    def __init__(self, request: ModelRequest, is_stream: bool) -> None:
+    def __init__(self, request: ModelRequest, is_stream: bool, *, holds_tools: bool) -> None:
         self.is_stream = is_stream
-        self.has_data = self.is_known = self.is_finished = False
+        self.has_data = self.has_skipped = self.is_known = self.is_finished = False
         self.error: bytes | None = None
         """The event that reports an error."""
         self.harmless = 0
         """The bytes before the first tool call or last event. The rest must wait until it is stored."""
-        self._request, self._model = request, request.model
+        self._request, self._holds_tools = request, holds_tools
+        self._open_choices: set[int] = set()
         self._counts: Event = {}
         self._characters = 0
         self._rest = bytearray()
@@ -80,7 +95,7 @@ class Answer:
             self._take(end.end())
             start = 0
         if len(self._rest) > most:
-            self._rest.clear()
+            self._rest, self.has_skipped = bytearray(), True
 
     def end(self) -> None:
         self._take(len(self._rest))
@@ -95,10 +110,11 @@ class Answer:
             self._read(event)
             if event.get("error") or event.get("type") in ("error", "response.failed"):
                 self.error = raw
-        if self.is_known and (
-            self.is_finished or self.error or b"data: [DONE]" in raw[:12] or _TOOL_CALL.search(raw)
-        ):
-            self._holds = True
+        if self.is_known:
+            self.is_finished |= any(line.strip() == b"[DONE]" for line in lines)
+            item = str(_object(_object(data).get("item")).get("type", "message"))
+            is_held_tool = self._holds_tools and (_TOOL_CALL.search(raw) or not _PASSIVE_ITEM.fullmatch(item))
+            self._holds |= bool(self.is_finished or self.error or is_held_tool)
         if not self._holds:
             self.harmless += size
 
@@ -107,31 +123,32 @@ class Answer:
         whole = _object(event.get("message") or event.get("response")) or event
         counts = _object(whole.get("usage") or whole.get("usageMetadata"))
         choices = event.get("choices", event.get("candidates"))
+        is_blocked = "blockReason" in _object(event.get("promptFeedback"))
         self.is_known |= (
             isinstance(choices, list)
             or kind.startswith(("message_start", "response."))
-            or event.get("object") == "response"
-            or (kind == "message" and "stop_reason" in event)
-            or _sum(counts, _INPUT) > 0
+            or (event.get("object") == "response" and event.get("status") not in ("queued", "in_progress"))
+            or (kind == "message" and event.get("role") == "assistant")
+            or any("embedding" in _object(each) for each in _list(event.get("data")))
+            or is_blocked
         )
-        self.is_finished |= (
-            kind in _LAST_EVENTS
-            or not (self.is_stream or event.get("status") in ("queued", "in_progress"))
-            or "blockReason" in _object(event.get("promptFeedback"))
-        )
-        for choice in map(_object, choices if isinstance(choices, list) else ()):
-            self.is_finished |= bool(choice.get("finish_reason") or choice.get("finishReason"))
-        self._counts |= {name: count for name, count in counts.items() if type(count) is int}
-        self._model = str(whole.get("model") or whole.get("modelVersion") or self._model)
-        self._characters += _text_size(event)
+        self.is_finished |= kind in _LAST_EVENTS or is_blocked or not self.is_stream
+        for choice in map(_object, _list(choices)):
+            self._open_choices.add(index := _sum(choice, "index") % 128)  # No vendor gives more.
+            if choice.get("finish_reason") or choice.get("finishReason"):
+                self._open_choices.remove(index)
+                self.is_finished |= not self._open_choices
+        self._counts |= {name: count for name, count in counts.items() if type(count) is int and count > 0}
+        if not kind.startswith("response.") or kind.endswith(".delta"):  # The other events repeat the text.
+            self._characters += _text_size(event)
 
     def usage(self) -> Event:
         input, output = _sum(self._counts, _INPUT), _sum(self._counts, _OUTPUT)
-        if self.is_finished and input + output > 0:
-            return {"model": self._model, "input": input, "output": output}
+        if self.is_whole and input + output > 0:
+            return {"model": self._request.model, "input": input, "output": output}
         output = max(output, math.ceil(self._characters / _BYTES_PER_TOKEN))
         return {
-            "model": self._model,
+            "model": self._request.model,
             "input": input or self._request.input,
             "output": output,
             "estimated": True,
@@ -161,6 +178,10 @@ def _json(text: bytes) -> Any:
 
 def _object(value: object) -> Event:
     return value if isinstance(value, dict) else {}
+
+
+def _list(value: object) -> list[Any]:
+    return value if isinstance(value, list) else []
 
 
 def _sum(counts: Event, names: str) -> int:

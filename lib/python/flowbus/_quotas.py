@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import concurrent.futures
 import contextlib
 import math
 import re
@@ -17,7 +18,7 @@ from ._errors import FlowbusError
 from ._line import Event
 from ._task_calls import TaskCalls
 from ._threads import on_line, wait
-from ._usage import MOST_TOKENS
+from ._usage import check_tokens
 
 Grant = Callable[[], Coroutine[Any, Any, None]]
 
@@ -59,29 +60,32 @@ class QuotaTicket:
         self,
         calls: TaskCalls,
         quota: Quota,
-        tokens: int,
+        tokens: float,
         take: Event,
         since: float | None = None,
         waiting: Callable[[Grant], Coroutine[Any, Any, None]] = lambda grant: grant(),
+        holding: Callable[[], contextlib.AbstractContextManager[object]] = contextlib.nullcontext,
     ) -> None:
         """`take` has more fields for that action. A repeat keeps its place by `since`."""
         self._calls, self._take_fields, self._since, self._waiting = calls, take, since, waiting
         self._op: Event = {
             "op": "quota",
             "quota": check.given(**vars(check_quota(quota))),
-            "tokens": check.whole("tokens", tokens, 0, MOST_TOKENS),
+            "tokens": check_tokens("tokens", tokens),
         }
+        self._holding = holding
         self._outcome: Event = {}
         self._is_released = False
         self._renewing: asyncio.Task[None] | None = None
 
-    def used(self, tokens: int) -> None:
+    def used(self, tokens: float) -> None:
         """Corrects the estimate when the block ends."""
-        self._outcome["used"] = check.whole("tokens", tokens, 0, MOST_TOKENS)
+        self._outcome["used"] = check_tokens("tokens", tokens)
 
     def pause(self, seconds: float) -> None:
         """Pauses all users of the quota when the block ends, for at most five minutes."""
-        self._outcome["pause"] = math.ceil(min(check.seconds("seconds", seconds), _LONGEST_PAUSE) * 1000)
+        ms = math.ceil(min(check.seconds("seconds", seconds), _LONGEST_PAUSE) * 1000)
+        self._outcome["pause"] = max(ms, self._outcome.get("pause", 0))
 
     async def __aenter__(self) -> QuotaTicket:
         with self._entering():
@@ -89,7 +93,9 @@ class QuotaTicket:
         return self
 
     async def __aexit__(self, *_: object) -> None:
-        self._release()
+        settled = self._release()
+        if "pause" in self._outcome:  # A repeat must not overtake its own pause.
+            await asyncio.shield(asyncio.wrap_future(settled))
 
     def __enter__(self) -> QuotaTicket:
         with self._entering():
@@ -97,7 +103,7 @@ class QuotaTicket:
         return self
 
     def __exit__(self, *_: object) -> None:
-        self._release()
+        wait(self.__aexit__())
 
     @contextlib.contextmanager
     def _entering(self) -> Iterator[None]:
@@ -129,14 +135,21 @@ class QuotaTicket:
         await self._waiting(until_granted)
 
     async def _renew(self) -> None:
-        while True:
-            await asyncio.sleep(_RENEWAL)
-            with contextlib.suppress(FlowbusError):
-                await self._call("renew", _LEASE)
+        """A renewal is also due after a reconnect, because the broker ends the tickets of a lost session."""
+        line, due = self._calls.line, asyncio.Event()
+        with self._holding(), contextlib.ExitStack() as end:
+            line.on_connect.append(due.set)
+            end.callback(line.on_connect.remove, due.set)
+            while True:
+                timer = line.loop.call_later(_RENEWAL, due.set)
+                await due.wait()
+                timer.cancel()
+                due.clear()
+                with contextlib.suppress(FlowbusError):
+                    await self._call("renew", _LEASE)
 
-    def _release(self) -> None:
-        line = self._calls.line
-        line.loop.call_soon_threadsafe(lambda: line.spawn(self._settle()))
+    def _release(self) -> concurrent.futures.Future[None]:
+        return asyncio.run_coroutine_threadsafe(self._settle(), self._calls.line.loop)
 
     async def _settle(self) -> None:
         self._is_released = True

@@ -6,6 +6,7 @@ import asyncio
 import contextlib
 from collections.abc import Coroutine, Iterator
 from typing import Any
+from weakref import WeakSet
 
 from ._attempt import Attempt
 from ._durable import DRAIN_CHECK
@@ -15,12 +16,14 @@ from ._line import Event
 from ._quotas import Grant, Quota, QuotaTicket
 from ._threads import log
 
+# Each bus says only once that its broker is too old for usage.
+_warned: WeakSet[object] = WeakSet()
+
 
 class Spending:
     def __init__(self, attempt: Attempt) -> None:
         self._attempt = attempt
         self._reports: set[asyncio.Task[None]] = set()
-        self._has_warned = False
         self._waiting = self._calling = self._tickets = 0
         self._pause = contextlib.ExitStack()
 
@@ -41,8 +44,8 @@ class Spending:
                 attempt.calls.line.require("durableTasks", "usage")
                 await attempt.writer.step({"kind": "usage", "usage": usage})
         except FlowbusError as error:
-            if not self._has_warned and attempt.ended is None:
-                self._has_warned = True
+            if attempt.ended is None and not (error.code == "BROKER_TOO_OLD" and attempt.calls in _warned):
+                _warned.add(attempt.calls)
                 log.warning("The usage of %s is not counted. %s", attempt, error)
 
     async def check_budget(self) -> None:
@@ -52,13 +55,19 @@ class Spending:
             await attempt.change(attempt.calls.call({"op": "read", **(attempt.parent or {}), "spends": True}))
 
     def ticket(
-        self, quota: Quota, tokens: int, name: str | None = None, since: float | None = None
+        self, quota: Quota, tokens: float, name: str | None = None, since: float | None = None
     ) -> QuotaTicket:
         """`name` is that of the wait if the worker drains. Any thread may call this."""
         attempt = self._attempt
         take = {"priority": attempt.priority, "task": attempt.record.get("address")}
         return QuotaTicket(
-            attempt.calls, quota, tokens, take, since, lambda grant: attempt.act(self._wait(grant, name))
+            attempt.calls,
+            quota,
+            tokens,
+            take,
+            since,
+            lambda grant: attempt.act(self._wait(grant, name)),
+            lambda: self.count(calling=1),
         )
 
     async def _wait(self, until_granted: Grant, name: str | None) -> None:
@@ -72,7 +81,7 @@ class Spending:
             await durable.passed(Wait("worker", name))
         grant = asyncio.create_task(until_granted())
         try:
-            with self.count(waiting=1):
+            with self.count(waiting=1), self.working():
                 while not durable.begins_no_step:
                     if (await asyncio.wait([grant], timeout=DRAIN_CHECK))[0]:
                         await durable.idleness.get_slot()
@@ -81,14 +90,17 @@ class Spending:
             grant.cancel()
         await durable.leave_at(name)
 
+    def working(self) -> contextlib.AbstractContextManager[None]:
+        """Prevents a suspension."""
+        durable = self._attempt.durable
+        return durable.idleness.count("working") if durable else contextlib.nullcontext()
+
     @contextlib.contextmanager
     def count(self, *, waiting: int = 0, calling: int = 0) -> Iterator[None]:
-        """Both prevent a suspension. The timeout pauses while some wait for a quota and no call runs."""
-        durable = self._attempt.durable
+        """The attempt's timeout pauses while some calls wait for a quota and none runs."""
         self._add(waiting, calling)
         try:
-            with durable.idleness.count("working") if durable else contextlib.nullcontext():
-                yield
+            yield
         finally:
             self._add(-waiting, -calling)
 

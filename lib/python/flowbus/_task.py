@@ -85,6 +85,7 @@ class Task(Content):
             check.refuse("The text", "a string", text)
         if text and (durable := self._scope.durable) is not None:
             durable.replays += durable.is_silent  # Its branch is still on its way to the catch-up point.
+            durable.has_model_text |= durable.has_called_model and not durable.steps
             if durable.steps and self._is_heard:
                 return await self._scope.act(durable.write(text))
         await self._scope.act(self._scope.writer.write(text if self._is_heard else ""))
@@ -125,7 +126,7 @@ class Task(Content):
         """
         return self._clients.make(httpx, quota, sync, options)
 
-    def quota(self, quota: Quota, *, tokens: int = 0) -> QuotaTicket:
+    def quota(self, quota: Quota, *, tokens: float = 0) -> QuotaTicket:
         """Like `Bus.quota`, with the task's priority. The wait does not count towards its timeout."""
         return self._spending.ticket(quota, tokens)
 
@@ -144,7 +145,7 @@ class Task(Content):
             "estimated": bool(estimated),
         }
         if not self.stopped:
-            with self._spending.count():
+            with self._spending.working():
                 await self._spending.report(self._spending.send_usage(usage))
 
     @on_line
@@ -288,7 +289,7 @@ class BlockingTask(Blocking[Task]):
     add_usage = blocking(Task.add_usage)
     check_budget = blocking(Task.check_budget)
 
-    def quota(self, quota: Quota, *, tokens: int = 0) -> QuotaTicket:
+    def quota(self, quota: Quota, *, tokens: float = 0) -> QuotaTicket:
         """See `flowbus.Task.quota`. Use it in `with`."""
         return self._inner.quota(quota, tokens=tokens)
 

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import math
 from dataclasses import dataclass
 
 from . import _checks as check
@@ -56,6 +57,13 @@ class TaskUsage(ModelUsage):
     models: dict[str, ModelUsage]
     tasks: int | None = None
     """For a task with a budget: the subtasks below it."""
+
+
+def check_tokens(option: str, value: object) -> int:
+    """Estimates such as `len(text) / 4` are rounded up."""
+    if isinstance(value, bool) or not isinstance(value, int | float) or not value >= 0:
+        check.refuse(option, "a number of 0 or more", value)
+    return math.ceil(min(value, MOST_TOKENS))
 
 
 def budget_field(budget: object) -> Event | None:

@@ -39,7 +39,7 @@ class Bus(Blocking[_bus.Bus]):
     drain = blocking(_bus.Bus.drain)
     close = blocking(_bus.Bus.close)
 
-    def quota(self, quota: Quota, *, tokens: int = 0, priority: Priority | None = None) -> QuotaTicket:
+    def quota(self, quota: Quota, *, tokens: float = 0, priority: Priority | None = None) -> QuotaTicket:
         """See `flowbus.Bus.quota`. Use it in `with`."""
         return self._inner.quota(quota, tokens=tokens, priority=priority)
 

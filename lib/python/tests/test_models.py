@@ -168,6 +168,22 @@ async def test_followers_get_a_piped_stream_once(url, name, model):
     assert model.paid == 5
 
 
+async def test_a_changed_request_before_a_step_replaces_its_text(url, name, model, caplog):
+    texts = []
+    async with flowbus.connect(url) as bus:
+
+        @bus.work(name, durable=True)
+        async def work(task):
+            texts.append(await chat(task, model, len(texts)))
+            await task.write(texts[-1])
+            await task.step("tool", int)
+            if len(texts) == 1:
+                await task.later(0)
+
+        assert await text_of(await bus.task(capability(name))) == texts[1]
+    assert caplog.text.count("matches no stored answer") == 1
+
+
 async def test_text_streams_at_once_and_a_cancelled_stream_counts_an_estimate(run, model):
     model.control(holdTail=True)
 
@@ -316,7 +332,7 @@ async def test_wrong_options_are_refused_at_the_call(run, name):
             lambda: Quota("a b"),
             lambda: Quota("a", requests=0),
             lambda: task.subtask(name, budget={"tokens": 1}),
-            lambda: task.quota(Quota("a"), tokens=0.5),
+            lambda: task.quota(Quota("a"), tokens=-1),
             lambda: task.add_usage("m", input=-1),
             lambda: task.http_client(json),
             lambda: task.http_client(httpx, quota="openai"),
@@ -359,6 +375,28 @@ async def test_a_quota_serves_urgent_waiters_first_and_skips_cancelled_ones(url,
             await waiting(bus, 2)
         await asyncio.wait_for(asyncio.gather(*users), 5)
     assert order == ["high", "low"]
+
+
+async def test_a_ticket_is_renewed_after_a_reconnect(proxy, name, monkeypatch):
+    monkeypatch.setattr(_quotas, "_RENEWAL", 3600)
+    async with flowbus.connect(proxy.url) as bus, bus.quota(Quota(name, concurrency=1)):
+        (answers := bus._scope.calls.quota_epochs).clear()
+        proxy.cut()
+        await until(lambda: name in answers)
+
+
+async def test_a_handler_that_hangs_with_a_ticket_times_out_although_others_wait(url, name):
+    async with flowbus.connect(url) as bus:
+
+        @bus.work(name, timeout=0.2)
+        async def work(task):
+            async def hang():
+                async with task.quota(Quota(name, concurrency=1)):
+                    await asyncio.Event().wait()
+
+            await asyncio.gather(hang(), hang())
+
+        assert await cause_of(await bus.task(capability(name))) == "timeout"
 
 
 async def test_a_killed_worker_gives_its_quota_back(url, name, run_python):
