@@ -119,7 +119,7 @@ class ModelCall:
         durable, url = self._attempt.durable, self._request.url
         if durable is None or self._answers is None:
             return False
-        # The rest of the query may hold a key.
+        # Other query parameters may hold a key.
         target = f"{url.scheme}://{url.netloc.decode()}{url.path} {url.params.get('alt', '')}\n"
         self._name = self._answers.take_name(target.encode() + self._request.content)
         if stored := await self._answers.replay(self._name):

@@ -267,6 +267,19 @@ async def test_an_answer_too_large_to_store_passes_with_a_warning(run, model, mo
     assert "too large" in caplog.text
 
 
+async def test_an_answer_that_the_broker_cannot_take_passes_and_counts(run, model, caplog):
+    async def work(task):
+        welcome = task._scope.calls.line.welcome
+        size = welcome["maxMessage"] = welcome["maxPayload"]
+        body = json.dumps({"choices": [], "id": os.urandom(size).hex(), "usage": {"prompt_tokens": 7}})
+        model.control(faults=[{"status": 200, "body": body}])
+        assert await chat(task, model) == body
+
+    record, _ = await run(work, durable=True)
+    assert record.usage.tokens == 7
+    assert "is not stored" in caplog.text
+
+
 async def test_a_proxy_from_the_environment_carries_the_call(run, model, cleanup, monkeypatch):
     proxy = cleanup.enter_context(Proxy(httpx.URL(model.url).port))
     monkeypatch.setenv("no_proxy", "")
@@ -311,6 +324,8 @@ async def test_an_old_broker_gets_no_budget_or_quota_and_calls_still_work(url, n
 
         @bus.work(name)
         async def work(task):
+            refusal = await post(task.http_client(httpx, quota=Quota(name)), model)
+            assert (refusal.status_code, refusal.json()["error"]["code"]) == (403, "BROKER_TOO_OLD")
             return [await chat(task, model), await chat(task, model)]
 
         await (handle := await bus.task(capability(name))).result()
