@@ -174,6 +174,7 @@ const caller = shape<Caller>({
   ),
   news: orNothing(list(text)),
   awaits: orNothing(flag),
+  overBudget: orNothing(text),
   isLate: orNothing(flag),
   isShutOut: orNothing(flag),
 });

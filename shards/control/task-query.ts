@@ -46,6 +46,8 @@ export interface Caller {
   readonly awaits?: true | undefined;
   /** The parent cancels because its deadline has passed. */
   readonly isLate?: true | undefined;
+  /** The parent cancels because it has failed with this message of a budget. A subtask at work refuses that. */
+  readonly overBudget?: string | undefined;
   /** Emergency mode at the door refuses this ask, unless the task exists. Only the home knows that. */
   readonly isShutOut?: true | undefined;
 }

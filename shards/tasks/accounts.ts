@@ -4,7 +4,7 @@
  * Under a budget, each model call and each new subtask first needs the consent of those accounts.
  */
 import { FlowbusError } from '../../lib/errors.js';
-import { hasEnded } from '../../lib/wire/task.js';
+import { canRunAgain, hasEnded } from '../../lib/wire/task.js';
 import { hasLimit, MAX_TREE } from '../../lib/wire/usage.js';
 import { type Charge, ignoreRefusal, type Reply } from '../control/task-query.js';
 import type { Book } from './book.js';
@@ -50,8 +50,7 @@ export class Accounts {
     if (keepsAccount(task.record)) await this.#enter(book, task, charge);
     const above = accountAbove(task);
     if (above === null || (charge.wants && !task.head.lineage?.hasBudget)) return;
-    if ((await recordOf(this.#forward, above, { charge })) === null && charge.wants)
-      throw budgetClosed(above);
+    if ((await recordOf(this.#forward, above, { charge })) === null && charge.wants) throw budgetClosed(null);
   }
 
   async #enter(book: Book, task: Task, { tally, wants }: Charge): Promise<void> {
@@ -59,10 +58,11 @@ export class Accounts {
     while (changesState(task)) await untilSafe(book, task);
     if (task.isGone) throw new FlowbusError('MAILBOX_UNAVAILABLE');
     const { state, address } = task.record;
-    if (hasEnded(state) && this.#closing.get(task)?.isClosed !== false) {
+    if (wants && canRunAgain(state)) throw budgetClosed(task.record);
+    if (hasEnded(state) && !this.isClosing(task)) {
       // After a restart, a finished task opens its account when it is settled.
       if (this.#mayHaveOpenTasks(task)) throw new FlowbusError('MAILBOX_UNAVAILABLE');
-      if (wants) throw budgetClosed(address);
+      if (wants) throw budgetClosed(task.record);
       return;
     }
     const known = task.tallyOf(tally.of);
@@ -74,7 +74,7 @@ export class Accounts {
   }
 
   /** Holds back the answer to a step with usage. So a root that has the results of its subtasks also has their usage. */
-  reporting(task: Task | undefined, reply: Reply): Reply {
+  afterReport(task: Task | undefined, reply: Reply): Reply {
     if (task?.record.parent == null) return reply;
     return {
       answer: (answer) => {
@@ -89,11 +89,11 @@ export class Accounts {
   /** Sends the task's own tally up until the accounts have it. Call this again after a restart. */
   report(task: Task): Promise<void> | undefined {
     if (task.record.parent !== null && task.tallies !== null && !this.#reports.has(task))
-      this.#reports.set(task, this.#report(task));
+      this.#reports.set(task, this.#sendUp(task));
     return this.#reports.get(task);
   }
 
-  async #report(task: Task): Promise<void> {
+  async #sendUp(task: Task): Promise<void> {
     const own = () => task.tallies!.all.get(task.record.address)?.tally;
     task.openCalls++;
     await repeat(async () => {
@@ -107,10 +107,15 @@ export class Accounts {
     this.#reports.delete(task);
   }
 
-  /** Whether a finished task must stay in memory, because tasks below it may still need its budget. */
-  keeps(task: Task, onClosed: () => void): boolean {
+  /** Keeps the account of a finished task open while tasks below it may need its budget. Returns false once none can. */
+  keepOpen(task: Task, onClosed: () => void): boolean {
     if (this.#mayHaveOpenTasks(task)) void this.#close(task).then(onClosed);
-    return this.#closing.get(task)?.isClosed === false;
+    return this.isClosing(task);
+  }
+
+  isClosing(task: Task): boolean {
+    const closing = this.#closing.get(task);
+    return closing?.steps === task.record.steps && !closing.isClosed;
   }
 
   /** Whether a finished task has subtasks under its budget that nobody has looked at since its end. */

@@ -1,10 +1,22 @@
 /** The rules of budgets: what a subtask inherits, what a budget refuses, and how a refused attempt ends. */
 import { FlowbusError } from '../../lib/errors.js';
 import { counted } from '../../lib/telemetry/format.js';
-import type { StepCall, TaskFailure, TaskRecord } from '../../lib/wire/task.js';
+import {
+  canRunAgain,
+  type StepCall,
+  type StepKind,
+  type TaskFailure,
+  type TaskRecord,
+} from '../../lib/wire/task.js';
 import { type Budget, hasLimit, MAX_TREE } from '../../lib/wire/usage.js';
 import type { Lineage } from '../control/task-query.js';
 import type { Task } from './task.js';
+
+/** When a budget has failed their parent, running subtasks have this long (ms) before they are cancelled. */
+const LAST_CALLS_WAIT = 120_000;
+const LAST_STEPS: readonly StepKind[] = ['done', 'failed', 'later', 'suspended'];
+/** Matches an error that quotes one of the two refusals below, or that the broker cannot read. */
+const MAY_NAME_BUDGET = /The budget of [\w, ]{1,40} is spent|has the budget has ended|^encrypted:/;
 
 /** Whether the task adds up the usage of all tasks below it. */
 export function keepsAccount({ parent, budget }: TaskRecord): boolean {
@@ -30,6 +42,13 @@ export function budgetOf(
 ): Budget | undefined {
   if (given === undefined) return before ?? (lineage?.hasBudget && {});
   return { tokens: given.tokens ?? before?.tokens, tasks: given.tasks ?? before?.tasks };
+}
+
+/** A parent that submits a subtask again must not undo a retry that has raised its budget. */
+export function largerOf(given: Budget | undefined, before: Budget = {}): Budget | undefined {
+  const larger = (name: keyof Budget) =>
+    given![name] === undefined ? undefined : Math.max(given![name], before[name] ?? 0);
+  return given && { tokens: larger('tokens'), tasks: larger('tasks') };
 }
 
 /** Throws BUDGET_SPENT. */
@@ -59,17 +78,16 @@ function spent({ id }: TaskRecord, limit: string): FlowbusError {
   );
 }
 
-export function budgetClosed(address: string): FlowbusError {
-  return new FlowbusError(
-    'BUDGET_SPENT',
-    `The budget has ended with its task. Retry the task ${address}, or submit a new one.`,
-  );
+/** `owner` is null if its record is gone. */
+export function budgetClosed(owner: TaskRecord | null): FlowbusError {
+  const remedy = owner && canRunAgain(owner.state) ? `Retry the task ${owner.id}.` : 'Submit a new task.';
+  return new FlowbusError('BUDGET_SPENT', `The task above that has the budget has ended. ${remedy}`);
 }
 
-/** A parent that fails after it has read this child gets the same cause, so that the root says why it has failed. */
+/** A parent that rethrows the failure of this child gets the same cause, so that the root says why it has failed. */
 export function noteChildFailure(parent: Task, { error }: TaskRecord): void {
   const { run } = parent.head;
-  if (error?.cause === 'budget' && parent.record.budget !== undefined && parent.overBudget?.run !== run)
+  if (error?.cause === 'budget' && parent.overBudget?.run !== run)
     parent.overBudget = { run, message: error.message, wasRefused: false };
 }
 
@@ -79,6 +97,20 @@ export function noteChildFailure(parent: Task, { error }: TaskRecord): void {
  */
 export function budgetFailureOf({ overBudget }: Task, { kind, run, failure }: StepCall): TaskFailure | null {
   if (overBudget === null || overBudget.run !== run) return null;
-  const fails = kind === 'failed' || (kind === 'done' && overBudget.wasRefused);
+  const fails = overBudget.wasRefused
+    ? LAST_STEPS.includes(kind)
+    : MAY_NAME_BUDGET.test(`${failure?.message} ${failure?.stack}`);
   return fails ? { cause: 'budget', message: overBudget.message, stack: failure?.stack } : null;
+}
+
+/** `Caller.overBudget` for the children of a task that has given up. */
+export function overBudgetOf({ error, endedAt }: TaskRecord): string | undefined {
+  return error?.cause === 'budget' && Date.now() < endedAt! + LAST_CALLS_WAIT ? error.message : undefined;
+}
+
+/** Throws for a child at work, whose parent then asks again. A cancel would lose the calls that are paid already. */
+export function failureFromParent({ record }: Task, message: string | undefined): TaskFailure | undefined {
+  if (message === undefined) return undefined;
+  if (record.state === 'working') throw new FlowbusError('MAILBOX_UNAVAILABLE');
+  return { cause: 'budget', message };
 }

@@ -18,7 +18,7 @@ import { BUS_NAME } from '../routing/sender-ids.js';
 import { find, findHeld, isHeldBy, lost } from './access.js';
 import { addressOf } from './address.js';
 import type { Book } from './book.js';
-import { budgetFailureOf, budgetOf } from './budgets.js';
+import { budgetFailureOf, budgetOf, failureFromParent, largerOf } from './budgets.js';
 import { boundedFailure, PAST_DEADLINE } from './failures.js';
 import { isRunning, type Refusal, refusalOf, type TaskEvent, takes } from './life.js';
 import { inputOf, jsonBody, type Mark, partsOfBody } from './messages.js';
@@ -46,7 +46,13 @@ export function ask(book: Book, caller: Caller, call: AskCall, reply: Reply): vo
   if (known !== undefined) {
     book.keepForParent(known);
     const runsAgain = isOutdated(known, caller);
-    if (runsAgain) book.runAgain(known, call, { kind: 'retry', from: name, budget: call.budget }, parent);
+    if (runsAgain)
+      book.runAgain(
+        known,
+        call,
+        { kind: 'retry', from: name, budget: largerOf(call.budget, known.record.budget) },
+        parent,
+      );
     whenSafe(book, known, reply, { isRepeat: !runsAgain || undefined });
     return;
   }
@@ -150,9 +156,8 @@ function askerStep(book: Book, caller: Caller, call: StepCall, reply: Reply): vo
   catchUp(book, task);
   const from = caller.name;
   if (kind === 'cancelled') {
-    const event: TaskEvent = caller.isLate
-      ? { kind: 'failed', from, failure: PAST_DEADLINE }
-      : { kind, from };
+    const failure = caller.isLate ? PAST_DEADLINE : failureFromParent(task, caller.overBudget);
+    const event: TaskEvent = failure ? { kind: 'failed', from, failure } : { kind, from };
     whenSafe(book, task, reply, { isRepeat: !book.addStep(task, event) || undefined });
     return;
   }

@@ -20,7 +20,7 @@ import { findHeld, isHeldBy } from './access.js';
 import type { Accounts } from './accounts.js';
 import { addressOf } from './address.js';
 import type { Book } from './book.js';
-import { lineageBelow, noteChildFailure } from './budgets.js';
+import { lineageBelow, noteChildFailure, overBudgetOf } from './budgets.js';
 import { checkRoomForStep, numberOfToken } from './calls.js';
 import { answerOf, type Forward, recordOf, SMALL_ROOM } from './forward.js';
 import { jsonBody, jsonOf } from './messages.js';
@@ -36,6 +36,8 @@ export class Subtasks {
   readonly #forward: Forward;
   readonly #accounts: Accounts;
   readonly #maxDepth: number;
+  /** The tasks that have failed by a budget, and whose children have not all ended. */
+  readonly #stopping = new Set<Task>();
 
   constructor(forward: Forward, accounts: Accounts, maxDepth: number) {
     this.#accounts = accounts;
@@ -130,10 +132,21 @@ export class Subtasks {
 
   /** Ends the open children of a task that has given up. It is called again after a restart. */
   async endChildren(parent: Task): Promise<void> {
-    if (!hasGivenUp(parent)) return;
+    if (!hasGivenUp(parent) || this.#stopping.has(parent)) return;
+    if (parent.record.error?.cause === 'budget') this.#stopping.add(parent);
     parent.openCalls++;
     await forEachChild(parent, (child) => this.#cancel(parent, child));
     parent.openCalls--;
+    this.#stopping.delete(parent);
+  }
+
+  /** Throws while a retry would meet subtasks that the old budget is about to fail. */
+  checkStopped(parent: Task): void {
+    if (this.#stopping.has(parent))
+      throw new FlowbusError(
+        'MAILBOX_UNAVAILABLE',
+        `The subtasks of ${parent.record.id} are finishing their last calls. Try again in a moment.`,
+      );
   }
 
   /** Tells the homes of a task's children that it runs again. One try will do: a home that restarts keeps all children. */
@@ -155,16 +168,16 @@ export class Subtasks {
     // This child is removed together with its parent.
     if (parent.home.isShut && mailbox === parent.record.to) return;
     const isLate = parent.record.error?.cause === 'deadline' || undefined;
-    const query: TaskQuery = {
+    const query = (): TaskQuery => ({
       mailbox,
-      caller: { ...callerFor(parent, BUS_NAME), isLate },
+      caller: { ...callerFor(parent, BUS_NAME), isLate, overBudget: overBudgetOf(parent.record) },
       call: { call: 'step', task: child, kind: 'cancelled' },
       room: SMALL_ROOM,
-    };
+    });
     // The next home of a mailbox that has moved takes this over.
     while (hasGivenUp(parent) && !parent.home.isOutranked) {
       try {
-        await answerOf(this.#forward, query);
+        await answerOf(this.#forward, query());
         return;
       } catch (error) {
         if (!(error instanceof FlowbusError)) throw error;

@@ -52,7 +52,7 @@ import type { MailboxEntry } from '../queues/mailbox/mailbox-entry.js';
 import type { Exchange } from '../routing/exchange.js';
 import { BUS_NAME } from '../routing/sender-ids.js';
 import { C } from '../telemetry/counters.js';
-import { type CapabilityUsage, MAX_MODELS } from '../telemetry/usage.js';
+import { type CapabilityUsage, MAX_METERED_MODELS } from '../telemetry/usage.js';
 import { find, findHeld } from './access.js';
 import { Accounts } from './accounts.js';
 import { Book, type Library } from './book.js';
@@ -231,6 +231,7 @@ export class Tasks implements TaskHooks, Library {
     const { home } = book;
     const retried = retriedBy(book, caller, call);
     if (retried && book.deleting.has(retried.record.address)) throw new FlowbusError('MAILBOX_UNAVAILABLE');
+    if (retried) this.#subtasks.checkStopped(retried);
     if (retried?.archiveSeq != null) {
       replyWith(
         book.bringBack(retried).then(() => answerOf(this.#answer.bind(this), query)),
@@ -246,7 +247,7 @@ export class Tasks implements TaskHooks, Library {
           book,
           caller,
           call,
-          call.usage ? this.#accounts.reporting(book.byAddress.get(call.task), reply) : reply,
+          call.usage ? this.#accounts.afterReport(book.byAddress.get(call.task), reply) : reply,
         );
       return;
     }
@@ -409,7 +410,7 @@ export class Tasks implements TaskHooks, Library {
   }
 
   onUsage(usage: CallUsage): void {
-    this.models = withCall(this.models, usage, MAX_MODELS);
+    this.models = withCall(this.models, usage, MAX_METERED_MODELS);
   }
 
   #report(task: Task, event: TaskEvent): void {
@@ -474,9 +475,10 @@ export class Tasks implements TaskHooks, Library {
     const keepsInput =
       state === 'done' && (archiver.isWorking || (archiver.isOn && book.roomOf(task) === 'ample'));
     if (removeJob(book, task, keepsInput) && state === 'done') this.exchange.counters[C.mailboxAcks]++;
-    void this.#subtasks.endChildren(task);
+    // Each late tally comes here again.
+    if (!this.#accounts.isClosing(task)) void this.#subtasks.endChildren(task);
     task.reported = null;
-    if (task.tallies !== null && this.#accounts.keeps(task, () => this.#settleSoon(task))) return;
+    if (task.tallies !== null && this.#accounts.keepOpen(task, () => this.#settleSoon(task))) return;
     this.finished.add(task);
     archiver.add(task);
     if (blocksNewWork(book, task)) archiver.hurry();

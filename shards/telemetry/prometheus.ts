@@ -21,7 +21,7 @@ import {
 import { C, COUNTER_NAMES, type CounterName, METRICS } from './counters.js';
 import { Histogram } from './histogram.js';
 import { type LedgerRow, mergeLedgers, REASON_NAMES } from './ledger.js';
-import { MAX_CAPABILITIES, MAX_MODELS, needsOf } from './usage.js';
+import { MAX_CAPABILITIES, MAX_METERED_MODELS, needsOf } from './usage.js';
 
 const MICROS = 1e6;
 /** Lines of the page that are written in one turn. */
@@ -136,7 +136,7 @@ const MODEL_METRICS: readonly (readonly [field: keyof ModelUsage, metric: string
   [
     'calls',
     'flowbus_model_calls_total',
-    `Model calls of tasks. Beyond ${MAX_MODELS} models of a shard, the model is "other".`,
+    `Model calls of tasks. Beyond ${MAX_METERED_MODELS} models of a shard, the model is "other".`,
   ],
   ['input', 'flowbus_model_input_tokens_total', 'Input tokens of model calls, cached ones included.'],
   ['output', 'flowbus_model_output_tokens_total', 'Output tokens of model calls, reasoning included.'],

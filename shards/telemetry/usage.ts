@@ -5,7 +5,7 @@ export const USAGE_BYTES = 40 * 1024;
 /** A shard lists at most so many of each. A node's metrics name no more capabilities than one shard. */
 export const MAX_FULLEST = 16;
 export const MAX_CAPABILITIES = 200;
-export const MAX_MODELS = 50;
+export const MAX_METERED_MODELS = 50;
 
 /**
  * Sums over the natural logarithms of the milliseconds that workers spent on tasks. With logarithms, one task that

@@ -211,6 +211,49 @@ describe('Usage and budgets', () => {
     }
   });
 
+  it('lets a running sibling finish its call, and pays it once after a retry', async () => {
+    const [answered, answer] = gate();
+    const [begun, begin] = gate();
+    let paid = 0;
+    const part = async (task: RunningTask): Promise<void> => {
+      if (task.id === 'quick') await begun;
+      for (const turn of ['first', 'second'])
+        await task.step(turn, async () => {
+          await task.checkBudget();
+          paid++;
+          begin();
+          if (task.id === 'slow') await answered;
+          await task.addUsage(CALL);
+        });
+    };
+    await agent.work('part', part, { durable: true, atOnce: 2 });
+    await agent.work('pair', (task) =>
+      Promise.all(['slow', 'quick'].map((id) => delegate(task, 'part', id))).then(() => 'both'),
+    );
+    const root = await agent.task({ capability: 'pair' }, 'x', { budget: { tokens: 100 } });
+    await failsByBudget(root, /100 tokens/);
+    const retried = root.retry({ budget: { tokens: 1000 } });
+    answer();
+    await retried;
+    await root.result();
+    assert.deepEqual([paid, root.usage?.calls], [4, 4]);
+  });
+
+  it('stores no result of a step that has hidden a refusal', async () => {
+    const hide = (task: RunningTask) =>
+      task.step('ask', () =>
+        callModel(task).then(
+          () => 'an answer',
+          () => '',
+        ),
+      );
+    await agent.work('hide', hide, { durable: true });
+    const task = await agent.task({ capability: 'hide' }, 'x', { budget: { tokens: 0 } });
+    await failsByBudget(task, /0 tokens/);
+    await task.retry({ budget: { tokens: 1 } });
+    assert.equal((await task.result()).text(), 'an answer');
+  });
+
   it('refuses a budget that would limit nothing', async () => {
     for (const budget of [
       { token: 5 },
