@@ -151,7 +151,7 @@ export class Quotas {
 
   /** The agent ends. Gives all tickets and waits back, if it still has a connection. */
   end(): void {
-    // Waits go first, or they would be granted the places of the others.
+    // Settle the waiting tickets first, or the home would grant them as the running ones end.
     const uses = [...this.#uses].sort(
       (a, b) => Number(b.state === 'waiting') - Number(a.state === 'waiting'),
     );

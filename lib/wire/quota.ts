@@ -46,6 +46,7 @@ export interface QuotaCall {
 
 export interface QuotaAnswer {
   readonly granted: boolean;
+  /** A random id that changes whenever a home creates the quota anew. */
   readonly epoch: string;
 }
 

@@ -5,13 +5,13 @@ import type { Holder, QuotaQuery, QuotaReply } from '../control/quota-query.js';
 import { heaviest } from '../control/rendezvous.js';
 import type { AgentRecord } from '../directory.js';
 import { SettledTickets, Shares } from './shares.js';
-import { type Standing, TicketQueue } from './ticket-queue.js';
+import { type Liveness, TicketQueue } from './ticket-queue.js';
 
 /** A page must fit into one answer between shards. */
 const PAGE_BYTES = 96 * 1024;
 /** The time that a renewal may take to arrive (ms). */
 const RENEWAL_MARGIN = 1000;
-/** `check` comes several times within this time (ms), so a later turn needs no timer yet. */
+/** A longer wait (ms) needs no timer yet, because `check` runs before it ends. */
 const LONGEST_TIMER = 1000;
 
 export interface QuotaParts {
@@ -36,7 +36,7 @@ export class Quotas {
   readonly #ticketShares = new Shares('tickets of quotas', 16_384, 131_072);
   readonly #settled = new SettledTickets();
   #nodes: readonly string[];
-  /** The nodes before the latest loss of one. A first take has no epoch that could show the takeover. */
+  /** The nodes before one was lost. They reveal a takeover when an agent's first take has no epoch to compare. */
   #former: { nodes: readonly string[]; until: number } | null = null;
 
   constructor(parts: QuotaParts) {
@@ -87,7 +87,7 @@ export class Quotas {
     const grace = Math.max(this.#parts.resumeWindow, TICKET_RENEWAL) + RENEWAL_MARGIN;
     this.#settled.expire(now);
     for (const [name, entry] of this.#entries) {
-      entry.queue.expire((holder) => this.#standingOf(holder), grace, now);
+      entry.queue.expire((holder) => this.#livenessOf(holder), grace, now);
       this.#grant(entry);
       if (entry.queue.isIdle(now)) this.#drop(name, entry);
     }
@@ -122,7 +122,7 @@ export class Quotas {
     this.#quotaShares.remove(creator);
   }
 
-  #standingOf({ agentId, session }: Holder): Standing {
+  #livenessOf({ agentId, session }: Holder): Liveness {
     const record = this.#parts.directory.get(agentId);
     // A call may arrive before the news of its session.
     if (record === null) return 'doubtful';

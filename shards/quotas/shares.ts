@@ -3,24 +3,24 @@ import { FlowbusError } from '../../lib/errors.js';
 
 export class Shares {
   readonly #what: string;
-  readonly #mostOfAgent: number;
-  readonly #most: number;
+  readonly #maxPerAgent: number;
+  readonly #maxTotal: number;
   readonly #counts = new Map<string, number>();
   #total = 0;
 
-  constructor(what: string, mostOfAgent: number, most: number) {
+  constructor(what: string, maxPerAgent: number, maxTotal: number) {
     this.#what = what;
-    this.#mostOfAgent = mostOfAgent;
-    this.#most = most;
+    this.#maxPerAgent = maxPerAgent;
+    this.#maxTotal = maxTotal;
   }
 
   /** Throws LIMIT_REACHED. */
   add(agentId: string): void {
     const count = this.#counts.get(agentId) ?? 0;
-    if (count >= this.#mostOfAgent || this.#total >= this.#most)
+    if (count >= this.#maxPerAgent || this.#total >= this.#maxTotal)
       throw new FlowbusError(
         'LIMIT_REACHED',
-        `A node keeps ${this.#most} ${this.#what}, and ${this.#mostOfAgent} for one agent. Repeat this call later.`,
+        `A node keeps ${this.#maxTotal} ${this.#what}, and ${this.#maxPerAgent} for one agent. Repeat this call later.`,
       );
     this.#counts.set(agentId, count + 1);
     this.#total++;
@@ -34,7 +34,7 @@ export class Shares {
   }
 }
 
-const MAX_SETTLED_OF_AGENT = 8192;
+const MAX_SETTLED_PER_AGENT = 8192;
 const MAX_SETTLED = 131_072;
 
 /** Remembers settled tickets, so that a late call cannot revive one. At a bound, the agent's oldest makes room. */
@@ -51,7 +51,7 @@ export class SettledTickets {
     const tickets = this.#byAgent.get(agentId) ?? new Map<string, number>();
     this.#byAgent.set(agentId, tickets.set(ticket, until));
     this.#total++;
-    if (tickets.size <= MAX_SETTLED_OF_AGENT && this.#total <= MAX_SETTLED) return;
+    if (tickets.size <= MAX_SETTLED_PER_AGENT && this.#total <= MAX_SETTLED) return;
     tickets.delete(tickets.keys().next().value!);
     this.#total--;
   }

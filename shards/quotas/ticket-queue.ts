@@ -4,17 +4,17 @@ import type { QuotaSummary } from '../../lib/telemetry/quotas.js';
 import { LANE_NORMAL, LANES } from '../../lib/wire/frame.js';
 import { MAX_TAKE_WAIT, QUOTA_PERIOD, type QuotaCall, TICKET_LEASE } from '../../lib/wire/quota.js';
 import type { Holder } from '../control/quota-query.js';
-import { Allowance } from './allowance.js';
+import { RateLimiter } from './rate-limiter.js';
 import type { Shares } from './shares.js';
 
-/** Between two takes a waiter holds its place for this long, or smaller calls would spend what it has waited for. */
+/** A waiter keeps its place this long between two takes. Otherwise smaller calls could starve a large one. */
 const REPEAT_WITHIN = 500;
-/** This is longer than agents repeat an epoch. So a quota that comes back does not look like a takeover. */
+/** Agents forget an epoch sooner, so a quota that is dropped and created again does not look like a takeover. */
 const IDLE_AFTER = 2 * QUOTA_PERIOD;
 const WAITERS_SHOWN = 5;
 
 /** `doubtful`: the session is silent, drains, or has no connection. `gone`: it has ended. */
-export type Standing = 'online' | 'doubtful' | 'gone';
+export type Liveness = 'online' | 'doubtful' | 'gone';
 type Reply = (granted: boolean) => void;
 
 interface Ticket {
@@ -24,7 +24,7 @@ interface Ticket {
   readonly since: number;
   readonly task: string | null;
   holder: Holder;
-  standing: Standing;
+  liveness: Liveness;
   /** The latest sign of life of its holder. */
   seenAt: number;
   /** When its lease, its open take, or the time to repeat that take ends. */
@@ -38,7 +38,7 @@ interface Ticket {
 
 export class TicketQueue {
   readonly epoch = randomUUID();
-  readonly #allowance: Allowance;
+  readonly #limiter: RateLimiter;
   readonly #shares: Shares;
   readonly #isTakenOver: boolean;
   readonly #tickets = new Map<string, Ticket>();
@@ -47,7 +47,7 @@ export class TicketQueue {
   #calledAt: number;
 
   constructor(shares: Shares, isTakenOver: boolean, now: number) {
-    this.#allowance = new Allowance(now);
+    this.#limiter = new RateLimiter(now);
     this.#isTakenOver = isTakenOver;
     this.#shares = shares;
     this.#calledAt = now;
@@ -60,9 +60,9 @@ export class TicketQueue {
   /** Throws LIMIT_REACHED. `grant` must follow. */
   call(holder: Holder, call: QuotaCall, reply: Reply, now: number): void {
     this.#calledAt = now;
-    this.#allowance.advance(now);
-    this.#allowance.state(call.quota);
-    if (this.#isTakenOver || (call.epoch ?? this.epoch) !== this.epoch) this.#allowance.takeOver();
+    this.#limiter.advance(now);
+    this.#limiter.updateLimits(call.quota);
+    if (this.#isTakenOver || (call.epoch ?? this.epoch) !== this.epoch) this.#limiter.takeOver();
     const key = `${holder.agentId}\n${call.ticket}`;
     if (call.action === 'settle') {
       this.#settle(this.#tickets.get(key), call);
@@ -78,13 +78,13 @@ export class TicketQueue {
     else ticket.until = now + MAX_TAKE_WAIT;
   }
 
-  /** Grants what is due. Nobody overtakes the first waiter. Returns the time until its turn, if time alone brings it. */
+  /** Grants tickets strictly in order. Returns the time until the next is due, or Infinity if that depends on a call. */
   grant(now: number): number {
-    this.#allowance.advance(now);
+    this.#limiter.advance(now);
     for (let first = this.#waiters[0]; first?.reply; first = this.#waiters[0]) {
-      const wait = this.#allowance.waitFor(first.tokens, this.#running);
+      const wait = this.#limiter.waitFor(first.tokens, this.#running);
       if (wait > 0) return wait;
-      this.#allowance.spend(first.tokens);
+      this.#limiter.spend(first.tokens);
       first.grantedAt = now;
       this.#run(first, now);
     }
@@ -92,18 +92,18 @@ export class TicketQueue {
   }
 
   /** Ends overdue takes and tickets. A holder has `grace` to come back with a new session. `grant` must follow. */
-  expire(standingOf: (holder: Holder) => Standing, grace: number, now: number): void {
+  expire(livenessOf: (holder: Holder) => Liveness, grace: number, now: number): void {
     const { size } = this.#tickets;
     for (const ticket of this.#tickets.values()) {
-      const standing = standingOf(ticket.holder);
-      const mayHaveDied = standing !== 'online' && standing !== ticket.standing;
-      ticket.standing = standing;
-      if (standing === 'online') ticket.seenAt = now;
+      const liveness = livenessOf(ticket.holder);
+      const mayHaveDied = liveness !== 'online' && liveness !== ticket.liveness;
+      ticket.liveness = liveness;
+      if (liveness === 'online') ticket.seenAt = now;
       if (ticket.reply === null) {
-        if (now >= ticket.until || (standing === 'gone' && now - ticket.seenAt >= grace))
+        if (now >= ticket.until || (liveness === 'gone' && now - ticket.seenAt >= grace))
           this.#forget(ticket);
       } else if (now >= ticket.until || mayHaveDied) {
-        // Only a waiter that lives will repeat its take.
+        // A live waiter repeats its take. A dead one does not, and so loses its place.
         ticket.until = now + REPEAT_WITHIN;
         answer(ticket, false);
       }
@@ -112,7 +112,7 @@ export class TicketQueue {
   }
 
   isIdle(now: number): boolean {
-    return now - this.#calledAt >= IDLE_AFTER && this.#allowance.isRested;
+    return now - this.#calledAt >= IDLE_AFTER && this.#limiter.isRested;
   }
 
   /** Forgets all tickets. Their holders turn to the next home. */
@@ -122,9 +122,9 @@ export class TicketQueue {
   }
 
   summary(now: number): Omit<QuotaSummary, 'name' | 'node'> {
-    this.#allowance.advance(now);
+    this.#limiter.advance(now);
     return {
-      ...this.#allowance.summary(),
+      ...this.#limiter.summary(),
       running: this.#running,
       waiting: this.#waiters.length,
       longestWait: Math.round(
@@ -155,7 +155,7 @@ export class TicketQueue {
       since,
       task: task ?? null,
       holder,
-      standing: 'online',
+      liveness: 'online',
       seenAt: now,
       until: now,
       reply: null,
@@ -176,9 +176,8 @@ export class TicketQueue {
   }
 
   #settle(ticket: Ticket | undefined, { tokens, used, pause }: QuotaCall): void {
-    if (used !== undefined)
-      this.#allowance.correct(ticket?.tokens ?? tokens, used, ticket?.grantedAt ?? null);
-    if (pause) this.#allowance.pause(pause);
+    if (used !== undefined) this.#limiter.correct(ticket?.tokens ?? tokens, used, ticket?.grantedAt ?? null);
+    if (pause) this.#limiter.pause(pause);
     if (ticket === undefined) return;
     this.#dequeue(ticket);
     this.#forget(ticket);

@@ -8,15 +8,16 @@ import {
   TICKET_RENEWAL,
 } from '../../lib/wire/quota.js';
 
-const NONE = Number.POSITIVE_INFINITY;
+const UNLIMITED = Number.POSITIVE_INFINITY;
+const LONG_AGO = Number.NEGATIVE_INFINITY;
 const SECOND = 1000;
-/** In minutes of the limit. One wrong count must not close a quota for days. */
+/** A bucket owes at most this many minutes of its limit, so one wrong count cannot close a quota for days. */
 const MAX_DEBT = 5;
 /** After a pause, calls begin this far apart (ms). The gap halves every second. */
 const FIRST_GAP = 100;
 
 type Limits = Record<(typeof QUOTA_LIMITS)[number], number>;
-const NO_LIMITS: Readonly<Limits> = { requests: NONE, tokens: NONE, concurrency: NONE };
+const NO_LIMITS: Readonly<Limits> = { requests: UNLIMITED, tokens: UNLIMITED, concurrency: UNLIMITED };
 
 /** The lowest limits stated in one second, and the use that began in it. */
 interface Second {
@@ -27,9 +28,9 @@ interface Second {
 }
 
 /** A token bucket that holds one minute of its limit. */
-class Bucket {
-  #limit = NONE;
-  #level = NONE;
+class TokenBucket {
+  #limit = UNLIMITED;
+  #level = UNLIMITED;
 
   setLimit(limit: number): void {
     this.#limit = limit;
@@ -46,6 +47,10 @@ class Bucket {
     this.#setLevel(this.#level - Math.min(amount, most) + Math.min(paid, most));
   }
 
+  get isFull(): boolean {
+    return this.#level >= this.#limit;
+  }
+
   empty(): void {
     this.#setLevel(Math.min(this.#level, 0));
   }
@@ -58,19 +63,19 @@ class Bucket {
 
   #setLevel(level: number): void {
     const limit = this.#limit;
-    this.#level = limit === NONE ? NONE : Math.max(-MAX_DEBT * limit, Math.min(level, limit));
+    this.#level = limit === UNLIMITED ? UNLIMITED : Math.max(-MAX_DEBT * limit, Math.min(level, limit));
   }
 }
 
-export class Allowance {
-  readonly #requests = new Bucket();
-  readonly #tokens = new Bucket();
+export class RateLimiter {
+  readonly #requests = new TokenBucket();
+  readonly #tokens = new TokenBucket();
   /** The last minute, oldest first. */
   #seconds: Second[] = [];
   #limits = NO_LIMITS;
   #now: number;
-  #pausedUntil = -NONE;
-  #nextCallAt = -NONE;
+  #pausedUntil = LONG_AGO;
+  #nextCallAt = LONG_AGO;
   /** After a takeover: when all running calls have renewed their tickets here. */
   #restoredAt: number | null = null;
 
@@ -78,13 +83,13 @@ export class Allowance {
     this.#now = now;
   }
 
-  /** Whether a new allowance would allow no more than this one. */
+  /** Whether no pause or debt is left, so that a new limiter would behave the same. */
   get isRested(): boolean {
-    return this.waitFor(NONE, 0) === 0 && this.#requests.waitFor(NONE) === 0;
+    return this.#requests.isFull && this.#tokens.isFull && this.waitFor(0, 0) === 0;
   }
 
   advance(now: number): void {
-    // A pause saves nothing up, or a burst would follow it.
+    // The buckets do not refill during a pause, or a burst would follow it.
     const elapsed = Math.max(0, now - Math.max(this.#now, this.#pausedUntil));
     this.#now = now;
     this.#requests.refill(elapsed);
@@ -94,12 +99,12 @@ export class Allowance {
       this.#seconds = this.#seconds.filter(isRecent);
   }
 
-  /** Limits change only here, so a quota that nobody uses still pays off its debt. */
-  state(quota: Quota): void {
-    const stated = this.#second().limits;
+  /** The lowest limits of the last minute apply. An idle quota keeps its last ones, and refills at their rate. */
+  updateLimits(quota: Quota): void {
+    const stated = this.#currentSecond().limits;
     const lowest = { ...NO_LIMITS };
     for (const name of QUOTA_LIMITS) {
-      stated[name] = Math.min(stated[name], quota[name] ?? NONE);
+      stated[name] = Math.min(stated[name], quota[name] ?? UNLIMITED);
       for (const { limits } of this.#seconds) lowest[name] = Math.min(lowest[name], limits[name]);
     }
     this.#limits = lowest;
@@ -107,11 +112,11 @@ export class Allowance {
     this.#tokens.setLimit(lowest.tokens);
   }
 
-  /** The time before which the call cannot begin. Infinity if a running one must end first. */
+  /** How long a call must wait (ms). Infinity if a running one must end first. */
   waitFor(tokens: number, running: number): number {
     const { concurrency } = this.#limits;
-    if (running >= concurrency) return NONE;
-    const restoredAt = concurrency === NONE ? -NONE : (this.#restoredAt ?? -NONE);
+    if (running >= concurrency) return Number.POSITIVE_INFINITY;
+    const restoredAt = concurrency === UNLIMITED ? LONG_AGO : (this.#restoredAt ?? LONG_AGO);
     const closedFor = Math.max(this.#pausedUntil, this.#nextCallAt, restoredAt) - this.#now;
     return Math.max(closedFor, this.#requests.waitFor(1), this.#tokens.waitFor(tokens));
   }
@@ -119,7 +124,7 @@ export class Allowance {
   spend(tokens: number): void {
     this.#requests.charge(1);
     this.#tokens.charge(tokens);
-    const second = this.#second();
+    const second = this.#currentSecond();
     second.requests++;
     second.tokens += tokens;
     this.#nextCallAt = this.#now + Math.floor(FIRST_GAP / 2 ** ((this.#now - this.#pausedUntil) / SECOND));
@@ -130,7 +135,7 @@ export class Allowance {
     if (spentAt !== null || used > estimate) this.#tokens.charge(used, estimate);
     const second = this.#seconds.findLast(({ start }) => spentAt !== null && start <= spentAt);
     if (second !== undefined) second.tokens = Math.max(0, second.tokens - estimate);
-    this.#second().tokens += used;
+    this.#currentSecond().tokens += used;
   }
 
   pause(ms: number): void {
@@ -147,7 +152,7 @@ export class Allowance {
 
   summary(): Pick<QuotaSummary, 'limits' | 'used' | 'pausedFor'> {
     const [requests, tokens, concurrency] = QUOTA_LIMITS.map((name) =>
-      this.#limits[name] === NONE ? null : this.#limits[name],
+      this.#limits[name] === UNLIMITED ? null : this.#limits[name],
     );
     const sum = (name: 'requests' | 'tokens'): number =>
       this.#seconds.reduce((all, second) => all + second[name], 0);
@@ -158,7 +163,7 @@ export class Allowance {
     };
   }
 
-  #second(): Second {
+  #currentSecond(): Second {
     const last = this.#seconds.at(-1);
     if (last !== undefined && this.#now - last.start < SECOND) return last;
     const second = { start: this.#now, limits: { ...NO_LIMITS }, requests: 0, tokens: 0 };
