@@ -1,4 +1,4 @@
-/** What the model calls of a task use, and what they may use. Browsers load this file, so it must not import from Node. */
+/** The usage and the budgets of tasks. Browsers load this file, so it must not import from Node. */
 import type { Fields } from './fields.js';
 
 /** One call of a model. `input` and `output` are tokens. */
@@ -49,7 +49,7 @@ export function hasLimit(budget: Budget | undefined): boolean {
   return (budget?.tokens ?? budget?.tasks) !== undefined;
 }
 
-/** Any name will do, because a worker does not choose what a vendor calls its model. The end tells long names apart. */
+/** Vendors choose the names of models, so an odd one is cleaned instead of refused. A long one keeps its end. */
 export function callUsageFrom(f: Fields): CallUsage {
   const model = f.any('model');
   if (typeof model !== 'string' || model === '') f.refuse('model', 'the name of a model');

@@ -57,7 +57,7 @@ export class Questions {
     this.#hasAsked = true;
     if (open === undefined) {
       durable?.replay.caughtUp();
-      durable?.replay.answers.confirm();
+      durable?.replay.modelAnswers.confirm();
     }
     const n = open?.n ?? (await attempt.work(() => attempt.writer.add(step)))?.after ?? 0;
     const until = timeout === undefined ? undefined : (open?.at ?? Date.now()) + timeout;

@@ -357,7 +357,7 @@ export class RunningTask {
       );
       if (isHooked && !durable.idleness.listening.has(child)) durable.idleness.listening.set(child, 0);
       if (durable !== null) durable.idleness.replayCost++;
-      if (durable?.replay.children.has(child.id) === false) durable.replay.answers.confirm();
+      if (durable?.replay.children.has(child.id) === false) durable.replay.modelAnswers.confirm();
       return child;
     });
   }
@@ -401,7 +401,7 @@ export class RunningTask {
   #untilEnd<T>(work: () => Promise<T>): Promise<T> {
     const { signal } = this.#attempt.end;
     const promise: Promise<T> = (signal.aborted ? Promise.reject(signal.reason) : work()).catch((error) => {
-      if (error?.code === 'BUDGET_SPENT') this.#attempt.durable?.replay.answers.excuse();
+      if (error?.code === 'BUDGET_SPENT') this.#attempt.durable?.replay.modelAnswers.excuse();
       if (!signal.aborted) throw error;
       promise.catch(() => undefined);
       throw signal.reason;

@@ -64,7 +64,7 @@ class Attempt(Scope):
         self.writer = StepWriter(place.calls, self.parent or {}, self._refused)
         self.ended: FlowbusError | None = None
         """Why the handler may no longer act for the task."""
-        self.has_outside_failure = False
+        self.has_external_failure = False
         """A budget or a model has failed the handler, so its stored answers are not to blame."""
         self.on_end: Callable[[Event | None], Coroutine[Any, Any, None]] | None = None
         """Gets the last step, which waits for it."""
@@ -294,7 +294,7 @@ class Attempt(Scope):
             except (FlowbusError, asyncio.CancelledError) as error:
                 if isinstance(error, FlowbusError) and error.code in ("TASK_LOST", "CLOSED"):
                     self.stop(error)
-                self.has_outside_failure |= getattr(error, "code", "") == "BUDGET_SPENT"
+                self.has_external_failure |= getattr(error, "code", "") == "BUDGET_SPENT"
                 if self.ended is None:
                     raise
             finally:

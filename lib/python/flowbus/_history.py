@@ -20,7 +20,7 @@ USED = "@used"
 TEXT = "@text"
 """A checkpoint of this name holds the text of the next one, if that is no catch-up point."""
 MODEL = "@model "
-"""A checkpoint whose name begins so holds a model's answer."""
+"""A checkpoint whose name begins with this holds a model's answer."""
 FORGET = "@forget"
 """A checkpoint of this name lists model answers that must not be replayed."""
 BUS = "flowbus"
@@ -54,9 +54,9 @@ class History:
         """By step: the text of those that ended after the catch-up point, until it is written again."""
         self.children: set[str] = set()
         """The ids of its subtasks. A new key may have changed their defaults."""
-        self.answers: dict[str, Event] = {}
+        self.model_answers: dict[str, Event] = {}
         """The checkpoints of model calls."""
-        self.last_answers: list[str] = []
+        self.suspects: list[str] = []
         """Those that no successful step, subtask or question has followed."""
         self.has_forgotten = False
         """Whether an answer was forgotten since the last of these."""
@@ -115,18 +115,18 @@ class History:
         """Returns whether the event is only about model answers."""
         name: str = event.get("checkpoint", {}).get("name", "")
         if name.startswith(MODEL):
-            self.answers[name] = event
-            self.last_answers.append(name)
+            self.model_answers[name] = event
+            self.suspects.append(name)
             self._timed_out = None
         elif name == FORGET:
             for forgotten in (await self.content_of(event)).json()["value"]:
-                self.answers.pop(forgotten, None)
-            self.last_answers = [each for each in self.last_answers if each in self.answers]
+                self.model_answers.pop(forgotten, None)
+            self.suspects = [each for each in self.suspects if each in self.model_answers]
             self.has_forgotten = True
         elif event["kind"] == "retry" and event["data"].get("fresh"):
-            self.answers, self.last_answers, self.has_forgotten = {}, [], False
+            self.model_answers, self.suspects, self.has_forgotten = {}, [], False
         elif _is_advance(event):
-            self.last_answers, self.has_forgotten = [], False
+            self.suspects, self.has_forgotten = [], False
         return name.startswith((MODEL, FORGET))
 
     async def has_advanced(self) -> bool:

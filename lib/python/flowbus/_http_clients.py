@@ -16,7 +16,7 @@ from . import _checks as check
 from ._attempt import Attempt
 from ._errors import FlowbusError
 from ._line import Event
-from ._model_answers import StoredAnswers
+from ._model_answers import AnswerStore
 from ._model_call import ModelCall, Route
 from ._quotas import Quota, check_quota
 from ._spending import Spending
@@ -28,7 +28,7 @@ _NETWORK_OPTIONS = ("verify", "cert", "trust_env", "http1", "http2", "proxy", "m
 class HttpClients:
     def __init__(self, attempt: Attempt, spending: Spending) -> None:
         self._attempt, self._spending = attempt, spending
-        self._answers = StoredAnswers(attempt.durable) if attempt.durable else None
+        self._answers = AnswerStore(attempt.durable) if attempt.durable else None
         self._open: dict[Route, Any] = {}
         self._calls: set[asyncio.Task[None]] = set()
 
@@ -80,7 +80,7 @@ class HttpClients:
                 await client.aclose() if hasattr(client, "aclose") else client.close()
         await self._spending.until_reported()
         has_raised = last is not None and last["kind"] == "failed" and "cause" not in last["failure"]
-        if self._answers and has_raised and not self._attempt.has_outside_failure:
+        if self._answers and has_raised and not self._attempt.has_external_failure:
             with contextlib.suppress(FlowbusError):
                 await self._answers.forget()
 

@@ -16,10 +16,10 @@ from ._line import Event
 from ._threads import log
 
 # A larger answer (bytes) is compressed in a thread, so that heartbeats go on.
-_SMALL = 65_536
+_MOST_SYNC_COMPRESSION = 65_536
 
 
-class StoredAnswers:
+class AnswerStore:
     def __init__(self, durable: Durable) -> None:
         self._durable, self._history, self._attempt = durable, durable.history, durable.attempt
         self.taken: set[str] = set()
@@ -34,7 +34,7 @@ class StoredAnswers:
         digests = [hashlib.sha256(form).hexdigest()[:32] for form in forms]
         numbered = ([f"{MODEL}{digest}-{n}" for digest in digests] for n in itertools.count())
         names = next(filter(self.taken.isdisjoint, numbered))
-        self.taken.add(name := next(filter(self._history.answers.__contains__, names), names[0]))
+        self.taken.add(name := next(filter(self._history.model_answers.__contains__, names), names[0]))
         self._durable.idleness.replay_cost += 1
         self._durable.has_called_model |= not step
         return name
@@ -42,7 +42,7 @@ class StoredAnswers:
     async def replay(self, name: str) -> tuple[str, bytes] | None:
         """The content type and the body, if they are stored."""
         await self._durable.passed(Wait("worker", name))
-        if (event := self._history.answers.get(name)) is None:
+        if (event := self._history.model_answers.get(name)) is None:
             return None
         content = await self._attempt.content_of(event)
         self._replayed.append(name)
@@ -57,7 +57,7 @@ class StoredAnswers:
         if self._history.is_behind and not self._durable.steps:
             await self._durable.catch_up()
         # Earlier answers may belong to a step that the replay has skipped.
-        unused = (event for name, event in self._history.answers.items() if name not in self.taken)
+        unused = (event for name, event in self._history.model_answers.items() if name not in self.taken)
         if not self._has_warned and any(event["n"] > self._history.reached for event in unused):
             self._has_warned = True
             advice = "If a request holds a time or a tool's result, get that from task.step()."
@@ -67,7 +67,7 @@ class StoredAnswers:
         plain = f"{kind}\n".encode() + body
         value = (
             gzip.compress(plain, 3)
-            if len(plain) < _SMALL
+            if len(plain) < _MOST_SYNC_COMPRESSION
             else await asyncio.to_thread(gzip.compress, plain, 3)
         )
         checkpoint = {"name": name, "ms": usage["ms"], "midText": True}
@@ -78,8 +78,8 @@ class StoredAnswers:
     async def forget(self) -> None:
         """The handler has failed. If it got no further than before, a replayed answer may be the reason."""
         history = self._history
-        suspects = [name for name in self._replayed if name in history.last_answers]
-        if suspects and not await history.has_advanced():
-            names = history.last_answers if history.has_forgotten else suspects[-1:]
+        replayed = [name for name in self._replayed if name in history.suspects]
+        if replayed and not await history.has_advanced():
+            names = history.suspects if history.has_forgotten else replayed[-1:]
             step = {"kind": "checkpoint", "checkpoint": {"name": FORGET, "midText": True}}
             await self._attempt.writer.step(step, encode_value(FORGET, names))

@@ -15,8 +15,8 @@ from ._attempt import Attempt
 from ._content import dumps
 from ._errors import FlowbusError
 from ._line import Event
-from ._model_answers import StoredAnswers
-from ._model_formats import Answer, model_request, retry_after
+from ._model_answers import AnswerStore
+from ._model_formats import AnswerParser, model_request, retry_after
 from ._quotas import Quota, QuotaTicket
 from ._spending import Spending
 from ._threads import log
@@ -26,8 +26,8 @@ _MOST_ANSWER = 32 * 1024 * 1024
 _MOST_REFUSAL = 65_536
 _TRIES = 6
 # After a longer wait (s) for a quota, others may have spent the budget.
-_BUDGET_AGE = 0.1
-_OUTSIDE_CAUSES = (401, 402, 403, 408, 429)
+_RECHECK_BUDGET_AFTER = 0.1
+_EXTERNAL_FAILURES = (401, 402, 403, 408, 429)
 
 
 @dataclass(frozen=True)
@@ -36,7 +36,7 @@ class Route:
 
     attempt: Attempt
     spending: Spending
-    answers: StoredAnswers | None
+    answers: AnswerStore | None
     quota: Quota | None
     httpx: Any
     network: Any
@@ -89,7 +89,8 @@ class ModelCall:
     def _begin(self, status: int, headers: Any, body: bytes = b"") -> None:
         self._head, self._unread = (status, headers), bytearray(body)
         self._news.set()
-        self._attempt.has_outside_failure |= self._is_guarded and (status in _OUTSIDE_CAUSES or status >= 500)
+        if status in _EXTERNAL_FAILURES or status >= 500:
+            self._attempt.has_external_failure |= self._is_guarded
 
     async def _give(self, part: bytes | bytearray) -> None:
         while len(self._unread) > _MOST_ANSWER:
@@ -103,7 +104,7 @@ class ModelCall:
             if not await self._replay():
                 await self._send()
         except Exception as error:
-            self._attempt.has_outside_failure |= self._is_guarded
+            self._attempt.has_external_failure |= self._is_guarded
             if isinstance(error, FlowbusError) and self._head is None and self._attempt.ended is None:
                 # A vendor's client would retry an exception, and then report a connection error.
                 body = {"error": {"type": error.code.lower(), "code": error.code, "message": error.message}}
@@ -147,7 +148,7 @@ class ModelCall:
                     held.enter_context(route.spending.working())
                     if self._attempt.durable:
                         await self._attempt.durable.idleness.get_slot()
-                if model and time.monotonic() - since > _BUDGET_AGE:
+                if model and time.monotonic() - since > _RECHECK_BUDGET_AFTER:
                     await route.spending.check_budget()
                 if ticket:
                     ticket.used(tokens)
@@ -170,7 +171,7 @@ class ModelCall:
         async for part in response.aiter_bytes():
             if len(body := body + part) > _MOST_REFUSAL:
                 break
-        if b"insufficient_quota" not in body:  # No wait refills an account.
+        if b"insufficient_quota" not in body:  # Waiting does not help an account without credit.
             seconds = retry_after(response.headers, body)
             ticket.pause(2 ** (tries - 1) if seconds is None else seconds)
             if tries < _TRIES:
@@ -189,15 +190,15 @@ class ModelCall:
         if self._answers:
             await self._answers.missed()
         self._begin(response.status_code, _decoded(response.headers))
-        answer = Answer(self._model, is_stream, holds_tools=bool(self._answers))
+        answer = AnswerParser(self._model, is_stream, holds_tools=bool(self._answers))
         body, given, has_ended, fits = bytearray(), 0, False, True
         try:
             async for part in response.aiter_bytes():
                 answer.feed(part, _MOST_ANSWER)
                 body += part
                 fits = fits and len(body) <= _MOST_ANSWER
-                await self._give(body[given : answer.harmless if fits else None])
-                body, given = (body, answer.harmless) if fits else (bytearray(), 0)
+                await self._give(body[given : answer.deliverable if fits else None])
+                body, given = (body, answer.deliverable) if fits else (bytearray(), 0)
             answer.end()
             has_ended = True
         finally:
@@ -209,13 +210,8 @@ class ModelCall:
                 await self._route.spending.report(self._record(kind, body, usage))
         if self._answers and not fits:
             log.warning("An answer for %s is too large to store, so a replay pays again.", self._attempt)
-        self._attempt.has_outside_failure |= answer.error is not None
-        if (
-            is_stream
-            and not answer.is_whole
-            and not answer.has_skipped
-            and (answer.is_known or not answer.has_data)
-        ):
+        self._attempt.has_external_failure |= answer.error is not None
+        if answer.is_broken:
             await self._give(answer.error or b"")  # The vendor's client makes its own exception of it.
             raise self._route.httpx.RemoteProtocolError("The model's answer broke off. Repeat the call.")
         await self._give(body[given:])

@@ -16,7 +16,7 @@ from ._line import Event
 from ._usage import MOST_TOKENS
 
 _MODEL_PATH = re.compile(
-    r"/(?:completions|responses|messages|embeddings)$|([^/]+):(?:g|streamG)enerateContent$"
+    r"/(?:completions|responses|messages|embeddings)$|([^/]+):(?:generate|streamGenerate)Content$"
 )
 _BASE64 = re.compile(rb'[",][A-Za-z0-9+/]{1000,}')
 _EVENT_END = re.compile(rb"\r?\n\r?\n")
@@ -66,15 +66,15 @@ def model_request(method: str, path: str, body: bytes) -> ModelRequest | None:
     return ModelRequest(str(fields.get("model") or found[1] or "unknown"), size, limit)
 
 
-class Answer:
-    """What an answer has said so far."""
+class AnswerParser:
+    """Follows an answer as it arrives: whether it is whole, and what it has used."""
 
     def __init__(self, request: ModelRequest, is_stream: bool, *, holds_tools: bool) -> None:
         self.is_stream = is_stream
-        self.has_data = self.has_skipped = self.is_known = self.is_finished = False
+        self._has_data = self._has_skipped = self.is_known = self.is_finished = False
         self.error: bytes | None = None
         """The event that reports an error."""
-        self.harmless = 0
+        self.deliverable = 0
         """The bytes before the first tool call or last event. The rest must wait until it is stored."""
         self._request, self._holds_tools = request, holds_tools
         self._open_choices: set[int] = set()
@@ -87,6 +87,13 @@ class Answer:
     def is_whole(self) -> bool:
         return self.is_known and self.is_finished and self.error is None
 
+    @property
+    def is_broken(self) -> bool:
+        """Whether a stream has ended too early. An event that was skipped may have been its last."""
+        if not self.is_stream or self.is_whole or self._has_skipped:
+            return False
+        return self.is_known or not self._has_data
+
     def feed(self, part: bytes, most: int) -> None:
         """Skips an event of more than `most` bytes."""
         start = max(len(self._rest) - 3, 0)
@@ -95,7 +102,7 @@ class Answer:
             self._take(end.end())
             start = 0
         if len(self._rest) > most:
-            self._rest, self.has_skipped = bytearray(), True
+            self._rest, self._has_skipped = bytearray(), True
 
     def end(self) -> None:
         self._take(len(self._rest))
@@ -105,7 +112,7 @@ class Answer:
         del self._rest[:size]
         lines = [line[5:] for line in raw.splitlines() if line[:5] == b"data:"] if self.is_stream else [raw]
         data = _json(b"\n".join(lines))
-        self.has_data |= data is not None or (bool(lines) and raw.endswith(b"\n"))
+        self._has_data |= data is not None or (bool(lines) and raw.endswith(b"\n"))
         for event in map(_object, data if isinstance(data, list) else [data]):
             self._read(event)
             if event.get("error") or event.get("type") in ("error", "response.failed"):
@@ -116,7 +123,7 @@ class Answer:
             is_held_tool = self._holds_tools and (_TOOL_CALL.search(raw) or not _PASSIVE_ITEM.fullmatch(item))
             self._holds |= bool(self.is_finished or self.error or is_held_tool)
         if not self._holds:
-            self.harmless += size
+            self.deliverable += size
 
     def _read(self, event: Event) -> None:
         kind = str(event.get("type"))

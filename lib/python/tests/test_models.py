@@ -78,7 +78,7 @@ async def test_only_the_answer_is_stored_and_new_keys_find_it(url, name, model):
         key = os.urandom(8).hex()
         text = await chat(task, model, headers={"authorization": key}, params={"key": key})
         history = task._scope.durable.history
-        stored.extend([await history.content_of(event) for event in history.answers.values()])
+        stored.extend([await history.content_of(event) for event in history.model_answers.values()])
         await task.ask("Go on?")
         return text
 

@@ -9,7 +9,7 @@ export const FORGET = '@forget';
 export class AnswerLog {
   readonly stored: Map<string, Step> = new Map();
   #isExcused = false;
-  /** The answers that no step, subtask or question has followed. Replacing another one would repeat its effects. */
+  /** The answers that no step, subtask or question has followed. Only these can be forgotten safely. */
   readonly #suspects = new Set<string>();
   #hasForgotten = false;
   #lastReplayed: string | undefined;
@@ -46,12 +46,12 @@ export class AnswerLog {
     if (this.#suspects.has(checkpoint!.name)) this.#lastReplayed = checkpoint!.name;
   }
 
-  /** Earlier answers do not count, because they may belong to a step that the replay has skipped. */
+  /** Whether answers remain after the last replayed checkpoint. Earlier ones may belong to a skipped step. */
   get hasUnused(): boolean {
     return [...this.stored.values()].some(({ n }) => n > this.#reached);
   }
 
-  /** The answers to forget if the handler fails now. */
+  /** The answers to forget if the handler fails now: the last one replayed, or all suspects if that has not helped. */
   get blamed(): string[] {
     if (this.#isExcused || this.#lastReplayed === undefined) return [];
     return this.#hasForgotten ? [...this.#suspects] : [this.#lastReplayed];

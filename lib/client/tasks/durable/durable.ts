@@ -175,7 +175,7 @@ export class Durable {
   }
 
   async #replay(name: string, stored: Step): Promise<Result> {
-    this.replay.answers.replayed(stored);
+    this.replay.modelAnswers.replayed(stored);
     const { payload, encoding } = await this.fetching(this.#attempt.contentOf(stored));
     // Only now, after an await: an `ask` that runs beside the step has taken its answer meanwhile.
     const used = this.replay.used.get(name);

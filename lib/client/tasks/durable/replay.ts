@@ -44,7 +44,7 @@ const jsonOf = <T>({ data }: Step): T => JSON.parse(decoder.decode(data));
 
 export class Replay {
   readonly checkpoints: Map<string, Step> = new Map();
-  answers = new AnswerLog();
+  modelAnswers = new AnswerLog();
   readonly used = new Map<string, Used>();
   /** By step: the text of those that ended after the catch-up point, until this run has written it again. */
   readonly missingText = new Map<string, string>();
@@ -84,12 +84,12 @@ export class Replay {
         if (step.kind === 'begin' || step.kind === 'resumed') this.#isResumed = step.kind === 'resumed';
         if (step.kind === 'question' || (step.checkpoint && step.checkpoint.name !== FORGET))
           this.#timedOut = undefined;
-        if (step.kind === 'question' || step.kind === 'child') this.answers.confirm();
+        if (step.kind === 'question' || step.kind === 'child') this.modelAnswers.confirm();
         if (step.kind === 'question') this.#questions.push({ content: await attempt.contentOf(step) });
         else if (step.checkpoint?.name === USED) this.#applyUsed(await attempt.contentOf(step));
         else if (step.checkpoint?.name === TEXT) text = step;
         else if (step.checkpoint?.name === FORGET)
-          this.answers.forget(decodeValue((await attempt.contentOf(step)).payload, true) as string[]);
+          this.modelAnswers.forget(decodeValue((await attempt.contentOf(step)).payload, true) as string[]);
         else {
           if (step.checkpoint && text) this.#texts.set(step, text);
           if (step.kind !== 'answer' && step.kind !== 'child') text = undefined;
@@ -104,9 +104,9 @@ export class Replay {
 
   #apply(step: Step): void {
     const { kind, checkpoint } = step;
-    if (checkpoint?.name.startsWith(MODEL)) this.answers.add(checkpoint.name, step);
+    if (checkpoint?.name.startsWith(MODEL)) this.modelAnswers.add(checkpoint.name, step);
     else if (checkpoint !== undefined) {
-      if (!checkpoint.threw) this.answers.confirm();
+      if (!checkpoint.threw) this.modelAnswers.confirm();
       this.checkpoints.set(checkpoint.name, step);
       if (!checkpoint.threw && !checkpoint.midText)
         [this.#catchUpPoints, this.#catchUpStep] = [[{ for: 'worker', name: checkpoint.name }], step];
@@ -127,7 +127,7 @@ export class Replay {
       if (!isFresh) return;
       this.checkpoints.clear();
       this.used.clear();
-      this.answers = new AnswerLog();
+      this.modelAnswers = new AnswerLog();
       this.#catchUpPoints = [];
     }
   }
@@ -218,7 +218,7 @@ export class Replay {
    * A resumed run with checkpoints left stays behind: a deploy has probably inserted the step before them.
    */
   ranStep(): void {
-    this.answers.confirm();
+    this.modelAnswers.confirm();
     if (!this.#isResumed || this.checkpoints.size === 0) this.caughtUp();
   }
 

@@ -6,7 +6,7 @@ import { CHARS_PER_TOKEN, countOf, type Json, type ModelRequest, parseJson } fro
 export const MAX_ANSWER = 32 * 1024 * 1024;
 
 // OpenAI's counts include cached and reasoning tokens. The other vendors state them separately.
-const INPUT = /^(prompt_tokens|(cache_read_|cache_creation_)?input_tokens|(p|toolUseP)romptTokenCount)$/;
+const INPUT = /^(prompt_tokens|(cache_read_|cache_creation_)?input_tokens|(prompt|toolUsePrompt)TokenCount)$/;
 const OUTPUT = /^((completion|output)_tokens|(candidates|thoughts)TokenCount)$/;
 const TEXT_FIELD = /^(content|text|delta|arguments|partial_json|thinking|reasoning(_content)?)$/;
 const LAST_EVENT = /^(message_stop|response\.(completed|incomplete))$/;
@@ -52,14 +52,17 @@ export class AnswerParser {
     const lines = this.isStream ? text.split(/[\r\n]/) : [text];
     lines[0] = this.#rest + lines[0];
     this.#rest = lines.pop()!;
-    for (const line of lines) this.#line(line);
-    if (this.#rest.length > MAX_ANSWER) [this.#rest, this.#hasSkipped] = ['', true];
+    for (const line of lines) this.#parseLine(line);
+    if (this.#rest.length > MAX_ANSWER) {
+      this.#rest = '';
+      this.#hasSkipped = true;
+    }
   }
 
   end(): void {
     // Without `alt=sse`, Gemini sends its events as one array.
-    if (!this.isStream) for (const event of [parseJson(this.#rest)].flat()) this.#event(event);
-    else if (parseJson(this.#rest.slice('data:'.length))) this.#line(this.#rest);
+    if (!this.isStream) for (const event of [parseJson(this.#rest)].flat()) this.#readEvent(event);
+    else if (parseJson(this.#rest.slice('data:'.length))) this.#parseLine(this.#rest);
     this.#hasEvents ||= !this.isStream && !this.#hasSkipped;
     this.#rest = '';
   }
@@ -76,15 +79,15 @@ export class AnswerParser {
     return { model, input: input || this.#request.input, output: Math.max(output, written), estimated: true };
   }
 
-  #line(line: string): void {
+  #parseLine(line: string): void {
     if (!line.startsWith('data:')) return;
     this.#hasEvents = true;
     const data = line.slice('data:'.length).trim();
     if (data === '[DONE]') this.hasEnded ||= this.isKnown;
-    else this.#event(parseJson(data));
+    else this.#readEvent(parseJson(data));
   }
 
-  #event(event: Json): void {
+  #readEvent(event: Json): void {
     if (typeof event !== 'object' || event === null) return;
     const type = typeof event.type === 'string' ? event.type : '';
     const inner = event.response ?? event.message ?? event;
@@ -97,7 +100,7 @@ export class AnswerParser {
       isBlocked ||
       (this.isStream ? type === 'message_start' || type.startsWith('response.') : isResult(event));
     if (!this.isKnown) return;
-    if (Array.isArray(choices)) for (const choice of choices) this.#choice(choice ?? {});
+    if (Array.isArray(choices)) for (const choice of choices) this.#readChoice(choice ?? {});
     this.hasEnded ||= isBlocked || LAST_EVENT.test(type);
     this.hasToolCall ||=
       event.content_block?.type === 'tool_use' || !PASSIVE_ITEM.test(event.item?.type ?? 'message');
@@ -108,7 +111,7 @@ export class AnswerParser {
         this.#counts.set(name, countOf(count));
   }
 
-  #choice({ index, delta, content, finish_reason, finishReason }: Json): void {
+  #readChoice({ index, delta, content, finish_reason, finishReason }: Json): void {
     const parts: Json[] = [content?.parts].flat();
     if (delta?.tool_calls?.length || delta?.function_call || parts.some((part) => part?.functionCall))
       this.hasToolCall = true;
@@ -121,7 +124,7 @@ export class AnswerParser {
   }
 }
 
-/** A response that still runs in the background is none. */
+/** Whether this is a finished answer. OpenAI's background responses are not, while they still run. */
 function isResult({ type, role, object, status, data }: Json): boolean {
   if (object === 'response') return status !== 'queued' && status !== 'in_progress';
   return (type === 'message' && role === 'assistant') || data?.[0]?.embedding !== undefined;

@@ -8,7 +8,7 @@ import type { Host } from '../durable/host.js';
 import { encodeValue } from '../durable/values.js';
 
 /** Up to this size (bytes), a trip to the thread pool takes longer than the compression. */
-const SMALL = 32 * 1024;
+const MAX_SYNC_COMPRESSION = 32 * 1024;
 const NEWLINE = 10;
 
 export class AnswerStore {
@@ -20,10 +20,13 @@ export class AnswerStore {
   constructor(attempt: Host, durable: Durable) {
     this.#attempt = attempt;
     this.#durable = durable;
-    this.#log = durable.replay.answers;
+    this.#log = durable.replay.modelAnswers;
   }
 
-  /** Equal requests take the lowest free number. Each step counts for itself, because a replay skips finished ones. */
+  /**
+   * Reserves a checkpoint name: a hash of the request, and a number that tells equal requests apart. The hash includes
+   * the enclosing step, because a replay skips finished steps and their requests.
+   */
   async takeName(identity: string): Promise<string> {
     const { encryption } = this.#attempt;
     const step = this.#durable.scopes.steps.at(-1)?.step ?? '';
@@ -41,7 +44,7 @@ export class AnswerStore {
     }
   }
 
-  /** The repeat of a failed call must get its number, because a replay sends the request only once. */
+  /** Lets the retry of a failed call use the same name. A replay sends the request only once, and looks there. */
   freeName(name: string): void {
     this.#taken.delete(name);
   }
@@ -75,7 +78,8 @@ export class AnswerStore {
   ): Promise<void> {
     const attempt = this.#attempt;
     const body = joined(chunks);
-    const zlib = body.length <= SMALL ? globalThis.process?.getBuiltinModule?.('node:zlib') : undefined;
+    const zlib =
+      body.length <= MAX_SYNC_COMPRESSION ? globalThis.process?.getBuiltinModule?.('node:zlib') : undefined;
     const value = joined([
       utf8(`${JSON.stringify([body.length, type])}\n`),
       zlib?.deflateSync(body) ?? (await pack(body)),

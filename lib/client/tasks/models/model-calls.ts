@@ -7,15 +7,15 @@ import type { Ticket } from '../../quotas.js';
 import type { Attempt, WorkParts } from '../attempt.js';
 import { AnswerParser, MAX_ANSWER } from './answer-parser.js';
 import { AnswerStore } from './answer-store.js';
-import { budgetRefusal, isOutsideCause, pauseAfter } from './refusals.js';
+import { budgetRefusal, isExternalFailure, pauseAfter } from './refusals.js';
 import { Relay } from './relay.js';
 import { type Fetch, type Outgoing, readRequest } from './request.js';
 import { Spending } from './spending.js';
 
-/** The caller gets the 429 of this try. */
+/** A request that meets a 429 is sent this many times at most. The caller gets the last refusal. */
 const MAX_TRIES = 6;
 /** After a longer wait for a quota (ms), other tasks may have spent the budget. */
-const BUDGET_AGE = 100;
+const RECHECK_BUDGET_AFTER = 100;
 const MAX_PLACES = 1000;
 
 interface Call {
@@ -34,8 +34,8 @@ export class ModelCalls {
   readonly #attempt: Attempt;
   readonly #parts: WorkParts;
   readonly #store: AnswerStore | null;
-  /** The answers whose usage is not on its way yet. */
-  readonly #uncounted = new Map<Call, AnswerParser>();
+  /** The calls whose usage has not been reported yet. */
+  readonly #unreported = new Map<Call, AnswerParser>();
   /** When aborted requests began to wait. A client that repeats one after its timeout keeps the place in the queue. */
   readonly #places = new Map<string, number>();
   #hasWarned = false;
@@ -46,7 +46,7 @@ export class ModelCalls {
     this.spending = new Spending(attempt, parts);
     this.#store = attempt.durable && new AnswerStore(attempt, attempt.durable);
     attempt.beforeLastStep = ({ failure }) => {
-      for (const call of this.#uncounted.keys()) this.#count(call);
+      for (const call of this.#unreported.keys()) this.#reportUsage(call);
       if (failure?.cause === 'error') this.#store?.forgetBlamed().catch((error) => attempt.report(error));
     };
   }
@@ -59,11 +59,13 @@ export class ModelCalls {
     const attempt = this.#attempt;
     const call = await attempt.fetch(async (): Promise<Call> => {
       const request = await readRequest(inner, input, init);
-      const name = request.call ? await this.#store?.takeName(request.call.identity) : undefined;
+      const name = request.modelRequest
+        ? await this.#store?.takeName(request.modelRequest.identity)
+        : undefined;
       return { request, name, stop: new AbortController(), sentAt: 0, endTry: () => {} };
     });
     const { request, name, stop } = call;
-    if (request.call === null && quota === undefined) return request.send();
+    if (request.modelRequest === null && quota === undefined) return request.send();
     if (name) attempt.durable!.scopes.calledModel();
     const unlink = link(stop, [attempt.end.signal, init?.signal ?? (input as Request).signal]);
     const end = (): void => {
@@ -71,14 +73,14 @@ export class ModelCalls {
       call.endTry();
     };
     // The size tells requests apart well enough, because a mix-up only swaps two places of one task.
-    const place = `${(input as Request).url ?? input} ${request.call?.identity.length}`;
+    const place = `${(input as Request).url ?? input} ${request.modelRequest?.identity.length}`;
     const since = this.#places.get(place) ?? performance.now();
     this.#places.delete(place);
     try {
       stop.signal.throwIfAborted();
       const stored = name && (await this.#store!.replay(name));
       const response = stored || (await this.#send(call, quota, since));
-      if (!response.ok) this.#failed(call, isOutsideCause(response.status));
+      if (!response.ok) this.#failed(call, { isExternal: isExternalFailure(response.status) });
       if (stored || response.body === null) {
         end();
         return response;
@@ -94,7 +96,7 @@ export class ModelCalls {
       return relay.response;
     } catch (error) {
       end();
-      this.#failed(call, true);
+      this.#failed(call, { isExternal: true });
       if ((error as FlowbusError)?.code === 'BUDGET_SPENT') return budgetRefusal((error as Error).message);
       if (!stop.signal.aborted) throw error;
       if (quota && this.#places.size < MAX_PLACES) this.#places.set(place, since);
@@ -105,15 +107,16 @@ export class ModelCalls {
   async #send(call: Call, quota: Quota | undefined, since: number): Promise<Response> {
     const { spending } = this;
     const { request, name } = call;
+    const { modelRequest } = request;
     const { signal } = call.stop;
-    const tokens = request.call ? request.call.input + request.call.maxOutput : 0;
+    const tokens = modelRequest ? modelRequest.input + modelRequest.maxOutput : 0;
     for (let tries = 1; ; tries++) {
-      if (request.call) await spending.checkBudget(signal);
+      if (modelRequest) await spending.checkBudget(signal);
       const checkedAt = performance.now();
       const ticket = await spending.admit(quota, { tokens, signal, since, name });
       const ends = [
         () => ticket?.release(),
-        spending.count('running'),
+        spending.track('running'),
         this.#attempt.durable?.idleness.count('working'),
       ];
       call.ticket = ticket;
@@ -122,7 +125,8 @@ export class ModelCalls {
       };
       // A call that the budget refuses has used nothing.
       ticket?.used(0);
-      if (request.call && performance.now() - checkedAt > BUDGET_AGE) await spending.checkBudget(signal);
+      if (modelRequest && performance.now() - checkedAt > RECHECK_BUDGET_AFTER)
+        await spending.checkBudget(signal);
       signal.throwIfAborted();
       ticket?.used(tokens);
       call.sentAt = performance.now();
@@ -140,19 +144,20 @@ export class ModelCalls {
   async #leaveReplay(): Promise<void> {
     const durable = this.#attempt.durable!;
     if (durable.replay.isBehind && !durable.scopes.isInStep) await durable.catchUp();
-    if (this.#hasWarned || !durable.replay.answers.hasUnused) return;
+    if (this.#hasWarned || !durable.replay.modelAnswers.hasUnused) return;
     this.#hasWarned = true;
     const message = `The task ${this.#attempt.record!.id} sent a new request to a model, although stored answers are unused. Put tools, times and random values into task.step(), so that each run sends the same requests.`;
     this.#parts.events.warning({ code: 'REPLAY_MISSED', message }, true);
   }
 
   async #receive(call: Call, relay: Relay): Promise<void> {
+    const { modelRequest } = call.request;
     const type = relay.response.headers.get('content-type') ?? '';
     const isStream = /^text\/event-stream/i.test(type);
-    if (!call.request.call || !relay.response.ok || !(isStream || /^application\/json/i.test(type)))
+    if (!modelRequest || !relay.response.ok || !(isStream || /^application\/json/i.test(type)))
       return void (await relay.read(null, false));
-    const parser = new AnswerParser(call.request.call, isStream);
-    this.#uncounted.set(call, parser);
+    const parser = new AnswerParser(modelRequest, isStream);
+    this.#unreported.set(call, parser);
     try {
       const chunks = await relay.read(parser, call.name !== undefined);
       parser.end();
@@ -161,43 +166,50 @@ export class ModelCalls {
         throw new TypeError(
           `The model's answer broke off: ${parser.error ?? 'its last event is missing'}. Repeat the call.`,
         );
-      if (parser.error !== undefined) this.#failed(call, true);
-      else if (call.name && (parser.isWhole || chunks === null)) await this.#keep(call, parser, type, chunks);
+      if (parser.error !== undefined) this.#failed(call, { isExternal: true });
+      else if (call.name && (parser.isWhole || chunks === null))
+        await this.#storeAnswer(call, parser, type, chunks);
     } catch (error) {
-      this.#failed(call, !relay.isCancelled);
+      this.#failed(call, { isExternal: !relay.isCancelled });
       throw error;
     } finally {
       const { usage } = parser;
       if (usage) call.ticket?.used(usage.input + usage.output);
-      this.#count(call);
+      this.#reportUsage(call);
     }
   }
 
   /** The answer is paid for, so the handler gets it even if the task has no room. */
-  async #keep(call: Call, parser: AnswerParser, type: string, chunks: Uint8Array[] | null): Promise<void> {
+  async #storeAnswer(
+    call: Call,
+    parser: AnswerParser,
+    type: string,
+    chunks: Uint8Array[] | null,
+  ): Promise<void> {
     try {
       if (chunks === null)
         throw new FlowbusError('PAYLOAD_TOO_LARGE', `It has more than ${MAX_ANSWER} bytes.`);
-      const usage = { ...parser.usage!, ms: msOf(call) };
-      await this.#store!.put(call.name!, type, chunks, usage, () => this.#uncounted.delete(call));
+      const usage = { ...parser.usage!, ms: durationOf(call) };
+      await this.#store!.put(call.name!, type, chunks, usage, () => this.#unreported.delete(call));
     } catch (cause) {
       this.#attempt.end.signal.throwIfAborted();
-      this.#uncounted.set(call, parser);
+      this.#unreported.set(call, parser);
       const message = `A model's answer was not stored, so another run would pay for it again. ${describe(cause)}`;
       this.#attempt.report(new FlowbusError(asFlowbusError(cause).code, message, { cause }));
     }
   }
 
-  #count(call: Call): void {
-    const usage = this.#uncounted.get(call)?.usage;
-    this.#uncounted.delete(call);
-    if (usage) void this.spending.add({ ...usage, ms: msOf(call) });
+  #reportUsage(call: Call): void {
+    const usage = this.#unreported.get(call)?.usage;
+    this.#unreported.delete(call);
+    if (usage) void this.spending.add({ ...usage, ms: durationOf(call) });
   }
 
-  #failed({ name }: Call, hasOutsideCause: boolean): void {
+  /** An external failure, such as an outage, is no reason to forget stored answers. */
+  #failed({ name }: Call, { isExternal }: { isExternal: boolean }): void {
     if (name) this.#store!.freeName(name);
-    if (hasOutsideCause) this.#attempt.durable?.replay.answers.excuse();
+    if (isExternal) this.#attempt.durable?.replay.modelAnswers.excuse();
   }
 }
 
-const msOf = ({ sentAt }: Call): number => Math.round(performance.now() - sentAt);
+const durationOf = ({ sentAt }: Call): number => Math.round(performance.now() - sentAt);

@@ -4,19 +4,19 @@ import { MAX_QUOTA_PAUSE } from '../../../wire/quota.js';
 /** This much of a refusal's text is searched. */
 const MAX_TEXT = 64 * 1024;
 
-/** Vendors' clients would repeat a call that throws, as if the network had failed. */
+/** A spent budget becomes a response, because vendors' clients would retry an exception as a network failure. */
 export function budgetRefusal(message: string): Response {
   const error = { type: 'budget_spent', code: 'BUDGET_SPENT', message };
   const headers = { 'content-type': 'application/json', 'x-should-retry': 'false' };
   return new Response(JSON.stringify({ error }), { status: 402, headers });
 }
 
-/** Whether the request is not to blame for this status, and so no earlier answer is either. */
-export function isOutsideCause(status: number): boolean {
+/** Whether the status points to the server or the account, and not to the content of the request. */
+export function isExternalFailure(status: number): boolean {
   return status >= 500 || [401, 402, 403, 408, 429].includes(status);
 }
 
-/** The pause (ms) that a 429 calls for. Null if the account has no credit, which no pause mends. */
+/** The pause (ms) that a 429 calls for. Null if the account has no credit, because waiting would not help. */
 export async function pauseAfter(response: Response, tries: number): Promise<number | null> {
   const text = await startOf(response.clone());
   if (text.includes('insufficient_quota')) return null;

@@ -36,13 +36,13 @@ export class Relay {
       url: { value: source.url },
       redirected: { value: source.redirected },
     });
-    // The `fetch` of an option may ignore its signal.
+    // A custom `fetch` may ignore its signal.
     onAbort(stop.signal, () => void this.#source.cancel().catch(() => undefined));
   }
 
   /**
-   * With `keeps`, resolves with the chunks, or with null if they are too large. Nobody may act on an answer that is not
-   * stored, so its tool calls and its end wait for `close`.
+   * With `keeps`, resolves with the chunks, or with null if they are too large. Tool calls and the end of the answer
+   * are held until `close`, so that the handler cannot act on an answer before it is stored.
    */
   async read(parser: AnswerParser | null, keeps: boolean): Promise<Uint8Array[] | null> {
     let kept: Uint8Array[] | null = keeps ? [] : null;

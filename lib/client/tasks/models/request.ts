@@ -6,14 +6,15 @@ export interface ModelRequest {
   readonly model: string;
   /** All that decides the answer. Headers and the query are left out, because they may hold a key. */
   readonly identity: string;
-  /** The estimated tokens of the request, and its limit for those of the answer. */
+  /** An estimate of the input tokens. */
   readonly input: number;
+  /** Its limit of output tokens, or 0 if it has none. */
   readonly maxOutput: number;
 }
 
 export interface Outgoing {
-  /** Null if it is no model call. */
-  readonly call: ModelRequest | null;
+  /** Null unless the request calls a model. */
+  readonly modelRequest: ModelRequest | null;
   /** A body that is a stream can be sent only once. */
   readonly canRepeat: boolean;
   send(signal?: AbortSignal): Promise<Response>;
@@ -23,22 +24,23 @@ export const CHARS_PER_TOKEN = 4;
 /** An image costs by its pixels, and not by the length of its base64. */
 const FILE_TOKENS = 1500;
 const BASE64 = /^(data:[^,]{0,200},)?[\w+/-]{1000}/;
-const MODEL_PATH = /\/(?:completions|responses|messages|embeddings|([^/]+):(?:g|streamG)enerateContent)$/;
+const MODEL_PATH =
+  /\/(?:completions|responses|messages|embeddings|([^/]+):(?:generate|streamGenerate)Content)$/;
 
 export async function readRequest(fetch: Fetch, ...[input, init]: Parameters<Fetch>): Promise<Outgoing> {
   const request = typeof input === 'object' && 'clone' in input ? input : null;
   const url = new URL(request?.url ?? String(input), globalThis.location?.href);
   const path = (init?.method ?? request?.method)?.toUpperCase() === 'POST' && MODEL_PATH.exec(url.pathname);
   let body = init?.body;
-  let call: ModelRequest | null = null;
+  let modelRequest: ModelRequest | null = null;
   if (path) {
     if (isStream(body)) body = await new Response(body).arrayBuffer();
     const text =
       typeof body === 'string' ? body : await (body ? new Response(body) : request?.clone())?.text();
-    call = modelRequestOf(url, text ?? '', path[1]);
+    modelRequest = modelRequestOf(url, text ?? '', path[1]);
   }
   return {
-    call,
+    modelRequest,
     canRepeat: !isStream(body),
     send: (signal) => fetch(request?.clone() ?? input, { ...init, body, ...(signal && { signal }) }),
   };

@@ -7,9 +7,9 @@ import type { QuotaTicket, Ticket } from '../../quotas.js';
 import type { Attempt, WorkParts } from '../attempt.js';
 
 /** The agents that have reported a broker which is too old for usage. */
-const TOLD = new WeakSet<WorkParts>();
+const WARNED_AGENTS = new WeakSet<WorkParts>();
 
-interface Demand {
+interface AdmitOptions {
   readonly tokens: number;
   readonly signal: AbortSignal;
   /** When the call first waited (monotonic ms). */
@@ -25,7 +25,7 @@ export class Spending {
   #counted: Promise<void> | undefined;
   readonly #calls = { waiting: 0, running: 0 };
   #resumeClock: (() => void) | undefined;
-  /** The calls outside steps that have no checkpoint. A replay numbers them alike. */
+  /** Numbers the calls outside steps that have no checkpoint, so that a replay gives their waits the same names. */
   #unnamed = 0;
 
   constructor(attempt: Attempt, parts: WorkParts) {
@@ -38,8 +38,8 @@ export class Spending {
     if (!this.#attempt.isRunning) return;
     const report = (error: FlowbusError): void => {
       if (error.code === 'BROKER_TOO_OLD') {
-        if (TOLD.has(this.#parts)) return;
-        TOLD.add(this.#parts);
+        if (WARNED_AGENTS.has(this.#parts)) return;
+        WARNED_AGENTS.add(this.#parts);
       }
       this.#attempt.report(error);
     };
@@ -61,7 +61,7 @@ export class Spending {
   /** Waits until a call may begin. A durable task whose worker drains is suspended instead. */
   async admit(
     quota: Quota | undefined,
-    { tokens, signal, since, name }: Demand,
+    { tokens, signal, since, name }: AdmitOptions,
   ): Promise<Ticket | undefined> {
     const { durable, lane, record } = this.#attempt;
     const take =
@@ -69,7 +69,7 @@ export class Spending {
       ((signal: AbortSignal) =>
         this.#parts.quotas
           .take(quota, { tokens, lane, signal, since, task: record?.address })
-          .finally(this.count('waiting')));
+          .finally(this.track('waiting')));
     if (durable === null) return take?.(signal);
     return durable.beforeCall(
       name ?? `@quota ${durable.scopes.isInStep ? 0 : ++this.#unnamed}`,
@@ -85,7 +85,7 @@ export class Spending {
   ): Promise<T> {
     const { signal } = this.#attempt.end;
     const { release, ...ticket } = (await this.admit(quota, { tokens, signal }))!;
-    const endRun = this.count('running');
+    const endRun = this.track('running');
     // After a suspension, `fn` may never end.
     const unwatch = onAbort(signal, () => signal.reason.code === 'TASK_SUSPENDED' && release());
     try {
@@ -98,7 +98,7 @@ export class Spending {
   }
 
   /** Counts a call until the returned function is called. The attempt's `timeout` pauses while all calls wait. */
-  count(state: 'waiting' | 'running'): () => void {
+  track(state: 'waiting' | 'running'): () => void {
     const change = (by: number): void => {
       this.#calls[state] += by;
       if (this.#calls.waiting === 0 || this.#calls.running > 0) {
