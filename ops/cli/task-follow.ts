@@ -1,4 +1,5 @@
 /** Follows a task over HTTP, through lost connections and restarts of the broker, and prints its steps. */
+
 import { randomUUID } from 'node:crypto';
 import { createInterface, type Interface } from 'node:readline';
 import { setTimeout as sleep } from 'node:timers/promises';
@@ -6,6 +7,7 @@ import { contextOfStep, type Encryption } from '../../lib/client/encryption/encr
 import { FlowbusError, isErrorCode } from '../../lib/errors.js';
 import { isBookkeeping } from '../../lib/telemetry/waits.js';
 import { memberText } from '../../lib/wire/json-text.js';
+import type { TaskFailure } from '../../lib/wire/task.js';
 import { isMailboxLimit, MAX_STREAM_BYTES, type TaskRecord } from '../../lib/wire/task.js';
 import { note, noteError } from './client.js';
 import { decrypted, encrypted } from './encryption.js';
@@ -166,7 +168,8 @@ export class TaskFollower {
         '"flowbus task retry" runs it again',
       );
     if (kind !== 'failed') return kind === 'done';
-    const remedy = `see "flowbus task show ${name}", or run it again with "flowbus task retry"`;
+    const isOverBudget = (step.data as TaskFailure).cause === 'budget';
+    const remedy = `see "flowbus task show ${name}", or run it again with "flowbus task retry"${isOverBudget ? ' and --budget-tokens or --budget-tasks' : ''}`;
     throw new CommandError(Exit.failed, 'TASK_FAILED', escapeControl(summaryOf(step, json)), remedy);
   }
 

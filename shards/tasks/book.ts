@@ -26,7 +26,7 @@ import { headOf, type Input, inputOf, jsonBody, type Mark, type TaskFrames } fro
 import { Rolls } from './roll.js';
 import { roomOf } from './step-room.js';
 import type { StreamRoom } from './steps.js';
-import { replaces, Tallies, withCall } from './tallies.js';
+import { replaces, Tallies } from './tallies.js';
 import { Task, type Write } from './task.js';
 import type { Watchers } from './watchers.js';
 import { WorkClock, workTimeOf } from './work-clock.js';
@@ -179,15 +179,17 @@ export class Book {
     this.home.storedLimit?.checkStep(record.asker, kind, frame.length);
     if (canRunAgain(record.state)) this.#keepInput(task);
     this.#store(task, mark, frame);
-    if (usage)
-      this.#storeTally(task, {
-        of: record.address,
-        models: withCall(task.tallyOf(record.address)?.models ?? {}, usage),
-      });
+    if (usage) this.#storeTally(task, task.tallyWith(usage));
     return true;
   }
 
-  /** Stores the tally of a task below. */
+  /** Counts a call that the end of its attempt has cut off, unless the archive has the task's record already. */
+  addLateUsage(task: Task, usage: CallUsage): void {
+    if (task.archiveSeq !== null || this.#library.history.archiver.inBoth.has(task)) return;
+    this.addTally(task, task.tallyWith(usage));
+    this.#library.onUsage(usage);
+  }
+
   addTally(task: Task, tally: Tally): void {
     this.#library.exchange.tick();
     this.checkWritable();

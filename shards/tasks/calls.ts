@@ -235,6 +235,12 @@ function workerStep(book: Book, caller: Caller, call: StepCall, reply: Reply): v
     whenSafe(book, known, reply, { after: known.head.last, isRepeat: true });
     return;
   }
+  const isOfLastAttempt = known?.head.run === run && known.record.worker === from;
+  if (kind === 'usage' && seq === undefined && isOfLastAttempt && !isRunning(known.record)) {
+    book.addLateUsage(known, usage!);
+    whenSafe(book, known, reply);
+    return;
+  }
   const task = findHeld(book, caller, call.task, run);
   const isDurableStep = kind === 'checkpoint' || kind === 'suspended';
   if (isDurableStep && !task.head.isDurable)

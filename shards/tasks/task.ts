@@ -4,7 +4,7 @@
  */
 import type { ErrorCode } from '../../lib/errors.js';
 import type { TaskRecord, Wait } from '../../lib/wire/task.js';
-import { hasLimit } from '../../lib/wire/usage.js';
+import { type CallUsage, hasLimit } from '../../lib/wire/usage.js';
 import type { Tally } from '../control/task-query.js';
 import type { Home } from '../mailboxes/home.js';
 import type { HeapItem } from '../queues/deadline-heap.js';
@@ -13,7 +13,7 @@ import type { Head, TaskEvent } from './life.js';
 import type { LiveText } from './live-text.js';
 import type { Mark } from './messages.js';
 import { StepLog } from './steps.js';
-import type { Tallies } from './tallies.js';
+import { type Tallies, withCall } from './tallies.js';
 
 /** A message of the task that is not safe yet. */
 export interface Write {
@@ -124,6 +124,12 @@ export class Task implements HeapItem {
   tallyOf(address: string): Tally | undefined {
     const write = this.writes.findLast(({ mark }) => mark.tally?.of === address);
     return write?.mark.tally ?? this.tallies?.all.get(address)?.tally;
+  }
+
+  /** Its own tally after one more call. */
+  tallyWith(usage: CallUsage): Tally {
+    const of = this.record.address;
+    return { of, models: withCall(this.tallyOf(of)?.models ?? {}, usage) };
   }
 
   /** The tasks below it that have a tally here, safe or not. Under its budget, each has one from its start. */

@@ -138,6 +138,19 @@ describe("the dashboard's tasks", function () {
     assert.equal((await marks(tab)).join(', '), steps);
   });
 
+  it('shows usage by model, and raises a spent budget', async () => {
+    await worker.work('ponder', async (task) => {
+      await task.addUsage({ model: 'large', input: task.attempt === 1 ? 100 : 0, output: 20 });
+      await task.checkBudget();
+      return 'pondered';
+    });
+    const { address } = await planner.task({ capability: 'ponder' }, '', { budget: { tokens: 100 } });
+    const tab = await visit(viewOf(address));
+    await tab.sees(/Model large\s*120 tokens in 1 call.*120 of 100 tokens/s);
+    await tab.button('Run again with twice the budget').click();
+    await tab.sees('pondered', panel(tab, 'Result'));
+  });
+
   it('show their checkpoints, and what they wait for while suspended', async () => {
     const publish = async (task: RunningTask): Promise<void> => {
       await task.step('draft', () => 'A short post.');

@@ -1,5 +1,6 @@
 /** Usage and budgets of whole trees, on four shards and on three nodes, while brokers die. */
 import assert from 'node:assert/strict';
+import { once } from 'node:events';
 import { rmSync } from 'node:fs';
 import type { Agent, RunningTask, Task, TaskOptions } from '../../lib/client/index.js';
 import { closeAgents, join, metric } from '../integration/broker/node.js';
@@ -252,6 +253,20 @@ describe('Usage and budgets', () => {
     await failsByBudget(task, /0 tokens/);
     await task.retry({ budget: { tokens: 1 } });
     assert.equal((await task.result()).text(), 'an answer');
+  });
+
+  it('counts a call that a cancel has cut off', async () => {
+    await untilArchived();
+    const [begun, begin] = gate();
+    await agent.work('cut', async (task) => {
+      begin();
+      await once(task.signal, 'abort');
+      await task.addUsage(CALL);
+    });
+    const task = await agent.task({ capability: 'cut' }, 'x');
+    await begun;
+    await task.cancel();
+    await until('its usage', async () => (await task.refresh()).usage?.calls === 1);
   });
 
   it('refuses a budget that would limit nothing', async () => {

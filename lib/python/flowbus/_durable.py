@@ -50,6 +50,7 @@ class Scope:
     """The names of the steps inside it."""
     text: io.StringIO = dataclasses.field(default_factory=io.StringIO)
     """Includes the text of those steps."""
+    refusal: FlowbusError | None = None
 
     def wrote(self, text: str) -> None:
         if self.text.tell() + len(text) > 2 * _MOST_TEXT:
@@ -89,6 +90,13 @@ class Durable:
         self.turn = asyncio.Lock()
         self.replays = self.replaying = 0
         self._has_raised = False
+        self.refusal: FlowbusError | None = None
+
+    def refuse(self, refusal: FlowbusError) -> None:
+        """Some model clients turn a spent budget into an empty answer. No step may store or act on that."""
+        self.refusal = refusal
+        for scope in self.steps:
+            scope.refusal = refusal
 
     @property
     def around(self) -> list[Scope]:
@@ -308,6 +316,8 @@ class StepRun:
             durable.history.caught_up()
         if durable.attempt.ended is not None:
             raise durable.attempt.ended.copy()
+        if durable.refusal is not None:
+            raise durable.refusal.copy()
         if not self._closed.is_set():
             durable.names.difference_update(self.scope.inner)
             durable.unfinished.add(self.scope)
@@ -317,6 +327,8 @@ class StepRun:
     async def succeeded(self, value: Content, **fields: object) -> None:
         durable = self._durable
         self._end_try()
+        if self.scope.refusal is not None:
+            raise self.scope.refusal.copy()
         self._result = value
         await self._store(fields, value)
         durable.history.ran_step()
@@ -328,7 +340,7 @@ class StepRun:
         self._end_try()
         self._result = None
         self._tries -= 1
-        if is_final or self._tries == 0 or durable.attempt.ended is not None:
+        if is_final or self._tries == 0 or durable.refusal or durable.attempt.ended is not None:
             # The handler must get the step's error, even if the task has no room for it.
             with contextlib.suppress(FlowbusError):
                 await self._store({"threw": True}, encode_error(error))

@@ -42,7 +42,11 @@ class Spending:
         try:
             if attempt.record:
                 attempt.calls.line.require("durableTasks", "usage")
-                await attempt.writer.step({"kind": "usage", "usage": usage})
+                step = {"kind": "usage", "usage": usage}
+                if attempt.ended is None:
+                    await attempt.writer.step(step)
+                else:  # A stream that a cancel has cut off is paid too.
+                    await attempt.calls.call({"op": "step", **(attempt.parent or {}), **step})
         except FlowbusError as error:
             if attempt.ended is None and not (error.code == "BROKER_TOO_OLD" and attempt.calls in _warned):
                 _warned.add(attempt.calls)
@@ -52,7 +56,13 @@ class Spending:
         attempt = self._attempt
         if "budget" in attempt.record:
             await self.until_reported()
-            await attempt.change(attempt.calls.call({"op": "read", **(attempt.parent or {}), "spends": True}))
+            read = {"op": "read", **(attempt.parent or {}), "spends": True}
+            try:
+                await attempt.change(attempt.calls.call(read))
+            except FlowbusError as error:
+                if error.code == "BUDGET_SPENT" and attempt.durable:
+                    attempt.durable.refuse(error)
+                raise
 
     def ticket(
         self, quota: Quota, tokens: float, name: str | None = None, since: float | None = None

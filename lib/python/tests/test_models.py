@@ -318,6 +318,22 @@ async def test_a_handlers_own_usage_spends_the_budget_of_its_subtask(url, name):
         assert (await (await bus.task(capability(name))).result()).data == ["budget", 12]
 
 
+async def test_a_step_that_hides_a_spent_budget_stores_no_result(url, name, model):
+    async with flowbus.connect(url) as bus:
+
+        @bus.work(name, durable=True)
+        async def work(task):
+            async def status():
+                return (await post(task.http_client(httpx), model)).status_code
+
+            return await task.step("ask", status)
+
+        handle = await bus.task(capability(name), budget=Budget(tokens=0))
+        assert await cause_of(handle) == "budget"
+        await handle.retry(budget=Budget(tokens=1))
+        assert (await handle.result()).data == 200
+
+
 async def test_an_old_broker_gets_no_budget_or_quota_and_calls_still_work(url, name, model, caplog):
     async with flowbus.connect(url) as bus:
         bus._line.welcome["abilities"].remove("durableTasks")

@@ -214,7 +214,9 @@ export class Durable {
           if (this.replay.isCatchUpPoint({ for: 'worker', name })) this.replay.caughtUp();
           attempt.end.signal.throwIfAborted();
           for (const inner of scope.inner) this.#names.delete(inner);
+          if (this.scopes.refusal) throw this.scopes.refusal;
           const result = await this.scopes.run(scope, fn);
+          if (scope.isRefused) throw this.scopes.refusal;
           mayRetry = false;
           const value = encodeValue(name, result);
           this.scopes.finish(scope);
@@ -224,7 +226,8 @@ export class Durable {
           return () => decodeValue(value.bytes, value.encoding === Encoding.json);
         });
       } catch (error) {
-        if (mayRetry && attempt.isRunning) await idleness.work(() => this.#backOff(tries, retry!));
+        if (mayRetry && attempt.isRunning && !this.scopes.refusal)
+          await idleness.work(() => this.#backOff(tries, retry!));
         else {
           const storeError = () => store({ threw: true }, encodeError(error));
           // The handler must get the step's error, even if the task has no room for it.

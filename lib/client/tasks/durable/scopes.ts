@@ -13,6 +13,7 @@ export class Scope {
   readonly inner: string[] = [];
   /** Includes the text of those steps. */
   text = '';
+  isRefused = false;
 
   constructor(step: string | null) {
     this.step = step;
@@ -27,6 +28,8 @@ export class Scopes {
   /** The steps that have no result, so that another attempt may run them again. */
   readonly #unfinished = new Set<Scope>();
   readonly #writing = new Set<Scope>();
+  /** Set once a budget has refused a call. */
+  refusal: Error | null = null;
   #hasCalledModel = false;
   #hasModelText = false;
 
@@ -59,6 +62,12 @@ export class Scopes {
    */
   get isWriting(): boolean {
     return this.#writing.size > 0 || this.#hasModelText;
+  }
+
+  /** Some model clients turn a refusal into an empty answer. No step may store that, or act on it. */
+  refuse(refusal: Error): void {
+    this.refusal = refusal;
+    for (const scope of this.steps) scope.isRefused = true;
   }
 
   calledModel(): void {

@@ -7,7 +7,7 @@ import type { Ticket } from '../../quotas.js';
 import type { Attempt, WorkParts } from '../attempt.js';
 import { AnswerParser, MAX_ANSWER } from './answer-parser.js';
 import { AnswerStore } from './answer-store.js';
-import { budgetRefusal, isExternalFailure, pauseAfter } from './refusals.js';
+import { isExternalFailure, pauseAfter, responseTo } from './refusals.js';
 import { Relay } from './relay.js';
 import { type Fetch, type Outgoing, readRequest } from './request.js';
 import { Spending } from './spending.js';
@@ -97,7 +97,8 @@ export class ModelCalls {
     } catch (error) {
       end();
       this.#failed(call, { isExternal: true });
-      if ((error as FlowbusError)?.code === 'BUDGET_SPENT') return budgetRefusal((error as Error).message);
+      const refusal = responseTo(error);
+      if (refusal !== null) return refusal;
       if (!stop.signal.aborted) throw error;
       if (quota && this.#places.size < MAX_PLACES) this.#places.set(place, since);
       throw stop.signal.reason;

@@ -1,14 +1,19 @@
 /** Responses that refuse a call. */
+import { type ErrorCode, FlowbusError } from '../../../errors.js';
 import { MAX_QUOTA_PAUSE } from '../../../wire/quota.js';
 
 /** This much of a refusal's text is searched. */
 const MAX_TEXT = 64 * 1024;
 
-/** A spent budget becomes a response, because vendors' clients would retry an exception as a network failure. */
-export function budgetRefusal(message: string): Response {
-  const error = { type: 'budget_spent', code: 'BUDGET_SPENT', message };
+const STATUS: Partial<Record<ErrorCode, number>> = { BUDGET_SPENT: 402, FORBIDDEN: 403, BROKER_TOO_OLD: 403 };
+
+/** A refusal of the bus becomes a response, because vendors' clients would retry an exception as a network failure. */
+export function responseTo(thrown: unknown): Response | null {
+  if (!(thrown instanceof FlowbusError) || STATUS[thrown.code] === undefined) return null;
+  const { code, message } = thrown;
+  const error = { type: code.toLowerCase(), code, message };
   const headers = { 'content-type': 'application/json', 'x-should-retry': 'false' };
-  return new Response(JSON.stringify({ error }), { status: 402, headers });
+  return new Response(JSON.stringify({ error }), { status: STATUS[code], headers });
 }
 
 /** Whether the status points to the server or the account, and not to the content of the request. */

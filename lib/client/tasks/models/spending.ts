@@ -9,6 +9,9 @@ import type { Attempt, WorkParts } from '../attempt.js';
 /** The agents that have reported a broker which is too old for usage. */
 const WARNED_AGENTS = new WeakSet<WorkParts>();
 
+/** Milliseconds. The home takes late usage only until it archives the task. */
+const LATE_PATIENCE = 2000;
+
 interface AdmitOptions {
   readonly tokens: number;
   readonly signal: AbortSignal;
@@ -35,7 +38,7 @@ export class Spending {
 
   /** Never rejects. */
   async add(usage: CallUsage): Promise<void> {
-    if (!this.#attempt.isRunning) return;
+    if (!this.#attempt.isRunning) return this.#addLate(usage);
     const report = (error: FlowbusError): void => {
       if (error.code === 'BROKER_TOO_OLD') {
         if (WARNED_AGENTS.has(this.#parts)) return;
@@ -47,6 +50,14 @@ export class Spending {
     await this.#counted;
   }
 
+  /** A stream that a cancel has cut off is paid too. */
+  async #addLate(usage: CallUsage): Promise<void> {
+    const { record, run } = this.#attempt;
+    if (record === null) return;
+    const call = { call: 'step', kind: 'usage', task: record.address, run, usage } as const;
+    await this.#parts.taskLine.call(call, { patience: LATE_PATIENCE }).catch(() => undefined);
+  }
+
   /** Rejects with BUDGET_SPENT. */
   async checkBudget(signal: AbortSignal): Promise<void> {
     const { record, run } = this.#attempt;
@@ -54,7 +65,10 @@ export class Spending {
     await this.#attempt.work(async () => {
       await this.#counted;
       const call = { call: 'read', task: record.address, run, after: 0, only: [], spends: true } as const;
-      await this.#parts.taskLine.call(call, { signal });
+      await this.#parts.taskLine.call(call, { signal }).catch((error: FlowbusError) => {
+        if (error.code === 'BUDGET_SPENT') this.#attempt.durable?.scopes.refuse(error);
+        throw error;
+      });
     });
   }
 

@@ -12,6 +12,7 @@ import {
   type TaskRecord,
   topicOfTarget,
 } from '../../../../lib/wire/task.js';
+import { hasLimit, MAX_TREE } from '../../../../lib/wire/usage.js';
 import { ask } from '../api.js';
 import { linkTo } from '../hooks.js';
 import { usePageState } from '../page-state.js';
@@ -32,8 +33,19 @@ async function cancel({ address, id }: TaskRecord): Promise<string> {
   return task.state === 'cancelled' ? `Cancelled ${id}.` : `${id} had already ended as ${task.state}.`;
 }
 
-async function runAgain({ address, id }: TaskRecord): Promise<string> {
-  await ask(pathOf(address, '/retry'), {}, { method: 'POST' });
+/** The parameters of a retry with twice the budget. Null unless the task has failed by a budget of its own. */
+function doubledBudgetOf({ error, budget = {} }: TaskRecord): Record<string, number> | null {
+  if (error?.cause !== 'budget' || !hasLimit(budget)) return null;
+  const { tokens, tasks } = budget;
+  return {
+    ...(tokens && { budgetTokens: 2 * tokens }),
+    ...(tasks && { budgetTasks: Math.min(2 * tasks, MAX_TREE) }),
+  };
+}
+
+async function runAgain(task: TaskRecord): Promise<string> {
+  const { address, id } = task;
+  await ask(pathOf(address, '/retry'), doubledBudgetOf(task) ?? {}, { method: 'POST' });
   return `${id} will run again.`;
 }
 
@@ -169,7 +181,7 @@ function Summary({ followed: { task, after, hidden } }: { followed: FollowedTask
       <a href={linkTo('tasks')}>All tasks</a>
       {canRunAgain(task.state) && (
         <ChangeButton class="primary last" onClick={() => change(() => runAgain(task))}>
-          Run again
+          {doubledBudgetOf(task) ? 'Run again with twice the budget' : 'Run again'}
         </ChangeButton>
       )}
       {!hasEnded(task.state) && (
