@@ -262,6 +262,21 @@ export const ERRORS = {
     'Retry the task that has the budget with a larger one. It goes on from its checkpoints.',
     402,
   ),
+  UNKNOWN_SCHEDULE: wire.permanent(
+    'There is no such schedule, or it belongs to another agent.',
+    'Check its name, its target and the agentId. "flowbus schedule ls" lists the schedules.',
+    404,
+  ),
+  SCHEDULE_BUSY: wire.permanent(
+    'The previous run of the schedule is still open.',
+    'Wait for that task or cancel it, or let the schedule overlap.',
+    409,
+  ),
+  TOO_MANY_SCHEDULES: wire.permanent(
+    'The owner has 10,000 schedules.',
+    'Remove some, or let one schedule submit subtasks.',
+    409,
+  ),
   LIMIT_REACHED: wire.retriable(
     'This connection or node has reached a limit.',
     'Close subscriptions or connections that you do not need, or raise the limit named in the error message.',

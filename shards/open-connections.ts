@@ -9,8 +9,10 @@ import { HttpApi, type HttpApiOptions } from './connections/http/api.js';
 import { Gate } from './connections/http/gate.js';
 import { HttpRouter, type HttpRouterOptions } from './connections/http/router.js';
 import { createHttpServer, type ShardServer } from './connections/http/server.js';
+import { submitRun } from './connections/schedule-calls.js';
 import { TurnShare } from './connections/turn-share.js';
 import { WebSocketAcceptor } from './connections/websocket.js';
+import type { Submit } from './schedules/runner.js';
 import type { Shard, ShardBoot } from './shard.js';
 import { C } from './telemetry/counters.js';
 
@@ -34,6 +36,8 @@ export interface OpenConnections {
   http: ShardServer;
   webSocket: WebSocketAcceptor;
   surveyor: Surveyor;
+  /** Submits the run of a schedule with the rights of its owner. */
+  submitRun: Submit;
 }
 
 /** The parts of a shard that its connections use. */
@@ -124,5 +128,10 @@ export function openConnections(boot: ShardBoot, shard: Shard, options: Connecti
       defer: (work) => share.defer(work, { callbackTime: REQUEST_TIME }),
     },
   );
-  return { http, webSocket, surveyor: context.surveyor };
+  return {
+    http,
+    webSocket,
+    surveyor: context.surveyor,
+    submitRun: (template, id) => submitRun(context, template, id),
+  };
 }

@@ -55,6 +55,7 @@ import type { Session } from './routing/session.js';
 import { SubscriptionBarrier } from './routing/subscription-barrier.js';
 import type { Budget } from './runtime/budget.js';
 import { NumbersInMemory, type SharedNumbers } from './runtime/shared-numbers.js';
+import { Schedules } from './schedules/schedules.js';
 import { Guard } from './security/guard.js';
 import { Limiter } from './security/limiter.js';
 import { SenderTypes } from './security/sender-types.js';
@@ -105,6 +106,7 @@ export class Shard implements ExchangeHost, MailboxHost, ShardParts {
   readonly tasks: Tasks;
   readonly taskRouter: TaskRouter;
   readonly quotas: Quotas;
+  readonly schedules: Schedules;
   readonly assured: Assured;
   readonly consuming: Consuming;
   readonly delivery: Delivery;
@@ -261,6 +263,7 @@ export class Shard implements ExchangeHost, MailboxHost, ShardParts {
       directory: this.sessions.directory,
       now: () => performance.now(),
     });
+    this.schedules = new Schedules(this.tasks);
     this.queries = new ClusterQuery(this);
     this.deadLetterAdmin = new DeadLetterAdmin(this.queries, node);
     this.mailboxAdmin = new MailboxAdmin(this.queries, this.table);
@@ -352,6 +355,7 @@ export class Shard implements ExchangeHost, MailboxHost, ShardParts {
     this.mailboxes.check();
     this.taskRouter.check(exchange.clock);
     this.quotas.check();
+    this.schedules.check();
     this.payloads.pool.check();
     this.assured.check(exchange.now);
     const counters = this.#counters;

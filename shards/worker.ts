@@ -153,6 +153,10 @@ class Worker {
     });
     this.#webSocket = servers.webSocket;
     this.#http = servers.http;
+    this.#shard.schedules.runner.submit = async (template, id) => {
+      if (verifier !== null) await this.#channel.firstRevocations;
+      return servers.submitRun(template, id);
+    };
     if (tls === null) this.#http.on('connection', opened);
     resources.onPoison = (from, _urgent, _kind, _stamp, src, start, end, crashCount) =>
       takeAlone(this.#shard.mailboxes, from, src, start, end, crashCount);

@@ -611,6 +611,8 @@ export function parseOp(text: string): JsonOp {
     case 'piece':
     case 'unfollow':
     case 'quota':
+    case 'schedule':
+    case 'schedules':
     case 'tasks': {
       const payload = payloadOf(f, text);
       return { op, ref, text, given: value as JsonTaskOp['given'], payload, lane: laneOf(f) };

@@ -1,15 +1,26 @@
 /**
- * Service calls travel like the calls of tasks, but concern no single task. Each is plain JSON, is safe to repeat, and
+ * Service calls travel like the calls of tasks, but concern no single task. Each is safe to repeat, and
  * gets one answer. Add a new kind here. The compiler then shows the places that must handle it.
  */
 import type { Fields } from './fields.js';
 import { MAX_TAKE_WAIT, type QuotaAnswer, type QuotaCall, quotaCallFrom } from './quota.js';
+import {
+  type ScheduleAnswer,
+  type ScheduleCall,
+  type SchedulePage,
+  type SchedulesCall,
+  scheduleCallFrom,
+  schedulesCallFrom,
+} from './schedule.js';
+import type { Body } from './task.js';
 
-export type ServiceCall = QuotaCall;
+export type ServiceCall = QuotaCall | ScheduleCall | SchedulesCall;
 export type ServiceName = ServiceCall['call'];
 
 export interface ServiceResults {
   quota: QuotaAnswer;
+  schedule: ScheduleAnswer;
+  schedules: SchedulePage;
 }
 export type ServiceResult = ServiceResults[ServiceName];
 
@@ -19,9 +30,12 @@ export interface ServiceAnswer {
 }
 
 /** `feature` names the service in BROKER_TOO_OLD. */
-export const SERVICES: Record<ServiceName, { feature: string; parse(f: Fields): ServiceCall }> = {
-  quota: { feature: 'quotas', parse: quotaCallFrom },
-};
+export const SERVICES: Record<ServiceName, { feature: string; parse(f: Fields, body?: Body): ServiceCall }> =
+  {
+    quota: { feature: 'quotas', parse: quotaCallFrom },
+    schedule: { feature: 'schedules', parse: scheduleCallFrom },
+    schedules: { feature: 'schedules', parse: schedulesCallFrom },
+  };
 export const SERVICE_NAMES = Object.keys(SERVICES) as ServiceName[];
 
 export function isService(name: string): name is ServiceName {
@@ -34,5 +48,5 @@ export function isServiceCall(call: { readonly call: string }): call is ServiceC
 
 /** How long the broker may keep the call before it answers (ms). */
 export function waitOf(call: ServiceCall): number {
-  return call.action === 'take' ? MAX_TAKE_WAIT : 0;
+  return call.call === 'quota' && call.action === 'take' ? MAX_TAKE_WAIT : 0;
 }

@@ -9,6 +9,8 @@
  */
 
 import { FlowbusError } from '../errors.js';
+import type { ClientCall } from './client-call.js';
+import { callFrom } from './client-call.js';
 import { jsonFields } from './directory-frames.js';
 import type { Fields } from './fields.js';
 import { copyOf, Encoding, FrameType, HEADER_SIZE, readU32, writeU32 } from './frame.js';
@@ -16,8 +18,8 @@ import { unpackPieces } from './pieces.js';
 import type { ServiceAnswer } from './service.js';
 import { briefBytes } from './slab.js';
 import { STAND_IN_BODY } from './stand-in.js';
-import type { Body, Checkpoint, ClientCall, Piece, Step, TaskAnswer, TaskPage, TaskRecord } from './task.js';
-import { callFrom, MAX_NUMBER, signatureFrom } from './task-parser.js';
+import type { Body, Checkpoint, Piece, Step, TaskAnswer, TaskPage, TaskRecord } from './task.js';
+import { MAX_NUMBER, signatureFrom } from './task-parser.js';
 import { utf8Size } from './text.js';
 import { asControlFrame } from './writer.js';
 

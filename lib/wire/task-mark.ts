@@ -6,7 +6,7 @@
 import { type Extension, endOfExtension, findExtension } from './extensions.js';
 import { OFFSET_SENDER, readU24 } from './frame.js';
 import type { TaskRecord } from './task.js';
-import { readUtf8 } from './text.js';
+import { equals, readUtf8, utf8 } from './text.js';
 
 /** Its value is JSON with the field `task`, the record as it was when the message was written. */
 export const TASK_EXTENSION = 128 as Extension;
@@ -22,13 +22,27 @@ export interface JobMark {
   readonly run?: string | undefined;
 }
 
+const SCHEDULE_MARK = utf8('{"schedule":');
+
+/** The value of the extension in a schedule's message, see shards/schedules/. Null for any other message. */
+export function scheduleMarkOf<Schedule = { owner: string }>(
+  b: Uint8Array,
+  start: number,
+  end: number,
+): Schedule | null {
+  if (!isOfTask(b, start, end)) return null;
+  const value = findExtension(b, start, end, TASK_EXTENSION);
+  if (!equals(SCHEDULE_MARK, b, value, value + SCHEDULE_MARK.length)) return null;
+  return JSON.parse(readUtf8(b, value, endOfExtension(b, value))).schedule;
+}
+
 /** The mark of a publish frame. Null if it has none, or a damaged one. */
 export function markOf<Mark = JobMark>(b: Uint8Array, start: number, end: number): Mark | null {
   if (!isOfTask(b, start, end)) return null;
   const value = findExtension(b, start, end, TASK_EXTENSION);
   try {
     const mark = JSON.parse(readUtf8(b, value, endOfExtension(b, value)));
-    return typeof mark.task.address === 'string' ? mark : null;
+    return typeof mark.task?.address === 'string' ? mark : null;
   } catch {
     return null;
   }

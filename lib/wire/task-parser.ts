@@ -20,14 +20,12 @@ import { Encoding, LANE_COUNT, LANE_NORMAL } from './frame.js';
 import { labelsFrom } from './labels.js';
 import { areLabelledPieces, labelOf, MAX_PIECE_DATA, takePieces } from './pieces.js';
 import { retryFrom } from './retry.js';
-import { isService, SERVICE_NAMES, SERVICES } from './service.js';
 import { SIGNATURE_SIZE } from './signature.js';
 import {
   ASKER_STEPS,
   type AskCall,
   type Body,
   type Checkpoint,
-  type ClientCall,
   isWorkerStep,
   type ListCall,
   MAX_CONVERSATION,
@@ -38,6 +36,7 @@ import {
   MAX_SLEEP,
   MAX_TASK_ID,
   MAX_TASK_PAGE,
+  MAX_TENANT,
   MAX_WAITS,
   mailboxOfTask,
   type Parent,
@@ -56,7 +55,6 @@ import {
 import { toHex, utf8Size } from './text.js';
 import { budgetFrom, type CallUsage, callUsageFrom } from './usage.js';
 
-const CALLS = ['ask', 'read', 'step', 'list', 'pieces', 'unfollow', ...SERVICE_NAMES] as const;
 const PROPOSED_STEPS = [...WORKER_STEPS, ...ASKER_STEPS];
 const WORKER_CAUSES = ['error', 'timeout'] as const;
 export const MAX_NUMBER = Number.MAX_SAFE_INTEGER;
@@ -72,21 +70,12 @@ function targetProblem(to: string): string | null {
   return capabilityProblem(name);
 }
 
-/**
- * Checks a call. Each door has its own way to carry a payload, so it passes `body` apart. The result has only the
- * fields that its kind of call uses. Like all parsers here, it throws the error code of `f`.
- */
-export function callFrom(f: Fields, body?: Body): ClientCall {
-  const call = f.oneOf('call', CALLS);
-  if (call === 'ask') return askCallFrom(f, body);
-  if (call === 'step') return stepCallFrom(f, body);
-  if (call === 'read') return readCallFrom(f);
-  if (call === 'pieces') return piecesCallFrom(f, body);
-  if (isService(call)) return SERVICES[call].parse(f);
-  return call === 'list' ? listCallFrom(f) : { call };
+export function askCallFrom(f: Fields, body?: Body): AskCall {
+  return Object.assign(submissionFrom(f, body), { id: taskIdFrom(f), parent: parentFrom(f) });
 }
 
-export function askCallFrom(f: Fields, body: Body = EMPTY_BODY): AskCall {
+/** The fields that a schedule shares with an ask. */
+export function submissionFrom(f: Fields, body: Body = EMPTY_BODY): Omit<AskCall, 'id' | 'parent'> {
   const delay = f.integerOrNull('delay', 0, MAX_DELAY) || undefined;
   const deadline = f.integerOrNull('deadline', 1, MAX_DEADLINE) ?? undefined;
   if (deadline !== undefined && deadline <= (delay ?? 0))
@@ -95,7 +84,6 @@ export function askCallFrom(f: Fields, body: Body = EMPTY_BODY): AskCall {
   return {
     call: 'ask',
     to: targetFrom(f),
-    id: taskIdFrom(f),
     body,
     lane: f.integer('lane', 0, LANE_COUNT - 1, LANE_NORMAL),
     key: f.textOrNull('key', 1, MAX_KEY) ?? undefined,
@@ -103,12 +91,12 @@ export function askCallFrom(f: Fields, body: Body = EMPTY_BODY): AskCall {
     deadline,
     conversation: optional(f, 'conversation', conversationFrom),
     labels: labelsFrom(f),
+    tenant: optional(f, 'tenant', tenantFrom),
     budget: budgetFrom(f),
     headers: f.textsByName('headers', MAX_HEADERS, MAX_HEADER_NAME, MAX_EXTENSION_SIZE) ?? undefined,
     traceparent: f.textOrNull('traceparent', traceSize, traceSize) ?? undefined,
     retry: retryFrom(f) ?? undefined,
     waitForWorker: f.booleanOrNull('waitForWorker') ?? undefined,
-    parent: parentFrom(f),
   };
 }
 
@@ -154,7 +142,7 @@ export function stepCallFrom(f: Fields, body?: Body): StepCall {
 }
 
 /** Only the home of a task looks at the names, and it ignores those that it does not know. */
-function piecesCallFrom(f: Fields, body: Body | undefined): PiecesCall {
+export function piecesCallFrom(f: Fields, body: Body | undefined): PiecesCall {
   if (body === undefined || !areLabelledPieces(body.data)) f.refuse('body', 'whole pieces with their labels');
   return { call: 'pieces', to: f.text('to', 1, MAX_TASK_ID), body };
 }
@@ -284,7 +272,7 @@ export function signatureFrom(f: Fields): string | undefined {
   return bytes === null ? undefined : toHex(bytes);
 }
 
-function optional<T>(f: Fields, name: string, read: (f: Fields, name: string) => T): T | undefined {
+export function optional<T>(f: Fields, name: string, read: (f: Fields, name: string) => T): T | undefined {
   return (f.any(name) ?? null) === null ? undefined : read(f, name);
 }
 
@@ -293,6 +281,10 @@ export function nameFrom(f: Fields, name: string, greatest = MAX_TASK_ID): strin
   const text = f.text(name, 1, greatest);
   if (/\p{Cc}/u.test(text)) f.refuse(name, 'text without control characters');
   return text;
+}
+
+function tenantFrom(f: Fields): string {
+  return nameFrom(f, 'tenant', MAX_TENANT);
 }
 
 function conversationFrom(f: Fields): string {
@@ -306,7 +298,7 @@ function taskIdFrom(f: Fields): string {
   return id;
 }
 
-function targetFrom(f: Fields): string {
+export function targetFrom(f: Fields): string {
   const to = f.any('to');
   const problem = typeof to === 'string' ? targetProblem(to) : 'it is no text';
   if (problem !== null) f.refuse('to', `an agent or a capability, but ${problem}`);

@@ -9,7 +9,6 @@ import { agentAddress, capabilityAddress } from '../topics/topic.js';
 import type { Encoding } from './frame.js';
 import type { Labels } from './labels.js';
 import type { Retry } from './retry.js';
-import type { ServiceCall } from './service.js';
 import type { Budget, CallUsage, TaskUsage } from './usage.js';
 
 export const TASK_STATES = ['waiting', 'working', 'asking', 'done', 'failed', 'cancelled'] as const;
@@ -87,6 +86,8 @@ export interface TaskRecord {
   readonly suspended?: Suspension | undefined;
   /** Its own and its parent's. Absent if it has none. */
   readonly labels?: Labels | undefined;
+  /** Its own, or else its parent's. Absent if it has none. */
+  readonly tenant?: string | undefined;
   /** Its own limits. It is empty if only those of a task above it apply, and absent if none do. */
   readonly budget?: Budget | undefined;
   /** Absent until there is something to count. */
@@ -232,6 +233,7 @@ export interface AskCall<Data = Uint8Array> {
   readonly deadline?: number | undefined;
   readonly conversation?: string | undefined;
   readonly labels?: Labels | undefined;
+  readonly tenant?: string | undefined;
   readonly budget?: Budget | undefined;
   readonly headers?: Readonly<Record<string, string>> | undefined;
   readonly traceparent?: string | undefined;
@@ -319,7 +321,8 @@ export interface StepCall<Data = Uint8Array> {
 
 /** Names the part of a call that a broker before 0.2.0 would refuse or ignore. Null if there is none. */
 export function newFeatureOf(call: TaskCall | ListCall): string | null {
-  if (call.call === 'ask') return call.budget ? 'budgets' : call.labels ? 'labels' : null;
+  if (call.call === 'ask')
+    return call.budget ? 'budgets' : call.tenant ? 'tenants' : call.labels ? 'labels' : null;
   if (call.call === 'read') return call.spends ? 'budgets' : call.history ? 'inputs of done tasks' : null;
   if (call.call === 'list') {
     const { states, id, to, asker, worker, conversation, ...newer } = call.filter;
@@ -345,8 +348,6 @@ export interface PiecesCall<Data = Uint8Array> {
 export interface UnfollowCall {
   readonly call: 'unfollow';
 }
-
-export type ClientCall = TaskCall | ListCall | PiecesCall | UnfollowCall | ServiceCall;
 
 export interface TaskAnswer<Data = Uint8Array> {
   readonly task: TaskRecord;
@@ -453,6 +454,7 @@ export interface DeletionPreview extends Pick<TaskPage, 'missing'> {
 /** Bytes of an id, a run and a token, and of a conversation. Control characters are refused. */
 export const MAX_TASK_ID = 128;
 export const MAX_CONVERSATION = 128;
+export const MAX_TENANT = 64;
 /** A body, with the headers of an ask, must be this much smaller than `maxPayload`. The record needs the room. */
 export const TASK_MARGIN = 4096;
 /** Milliseconds. */

@@ -49,7 +49,7 @@ type Answer = { readonly task: TaskRecord };
 const BUDGET_OPTIONS = ['budgetTokens', 'budgetTasks'];
 const ASK_OPTIONS = [
   ...BUDGET_OPTIONS,
-  ...['agent', 'priority', 'key', 'delay', 'deadline', 'conversation', 'label', 'waitForWorker'],
+  ...['agent', 'priority', 'key', 'delay', 'deadline', 'conversation', 'tenant', 'label', 'waitForWorker'],
   ...['maxAttempts', 'retryBase', 'retryCap'],
 ];
 const HEAD = ['ID', 'STATE', 'TO', 'ASKER', 'WORKER', 'ATTEMPTS', 'ASKED (UTC)', 'TIME', 'ERROR'];
@@ -281,6 +281,7 @@ export function addTask(program: Command, output: Output, done: (exit: Exit) => 
     .addOption(new Option('--priority <lane>', 'priority of the task (default: normal)').choices(LANES))
     .option('--key <key>', 'tasks with the same key run in order')
     .option('--conversation <name>', 'the conversation that the task belongs to')
+    .option('--tenant <name>', 'the user or customer that the task is for; tenants take turns')
     .addOption(labelOption('label that lists filter by, never encrypted'))
     .addOption(budgetOption('tokens'))
     .addOption(budgetOption('tasks'))

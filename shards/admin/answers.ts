@@ -12,6 +12,7 @@ import {
   type Query,
 } from '../control/query.js';
 import { mergeQuotaPages } from '../quotas/quotas.js';
+import { mergeSchedulePages } from '../schedules/lists.js';
 import { mergeTaskPages } from '../tasks/lists.js';
 import { mergeActivity, mergeJobs } from './activity-pages.js';
 import { letterId, newestFirst, parseLetterId } from './dead-letter-view.js';
@@ -98,6 +99,15 @@ function mergeParts(query: Query, answers: readonly Answer[], silent: readonly s
       const pages = withOp('quotas').map(({ page }) => page);
       return { op: 'quotas', page: mergeQuotaPages(pages, missingOf(pages)) };
     }
+    case 'schedules': {
+      const pages = withOp('schedules').map(({ page }) => page);
+      return { op: 'schedules', page: mergeSchedulePages(query, pages, missingOf(pages)) };
+    }
+    case 'schedule-count':
+      return {
+        op: 'schedule-count',
+        count: withOp('schedule-count').reduce((sum, { count }) => sum + count, 0),
+      };
     case 'slow': {
       const pages = withOp('slow').map(({ page }) => page);
       return { op: 'slow', page: { slow: pages.flatMap(({ slow }) => slow), missing: missingOf(pages) } };

@@ -26,6 +26,7 @@ import {
   type QueryEnvelope,
 } from '../control/query.js';
 import { isForQuotas, QUOTA_SHARD, type QuotaQuery } from '../control/quota-query.js';
+import { isForSchedules } from '../control/schedule-query.js';
 import { packed } from '../dead-letters/dead-letter.js';
 import { MAX_RECORD } from '../links/links.js';
 import type { MailboxRef } from '../mailboxes/mailbox-ref.js';
@@ -37,6 +38,7 @@ import type { Exchange } from '../routing/exchange.js';
 import type { Interest } from '../routing/interest.js';
 import type { Peer } from '../routing/peer.js';
 import type { SubscriptionBarrier } from '../routing/subscription-barrier.js';
+import type { Schedules } from '../schedules/schedules.js';
 import type { Tasks } from '../tasks/tasks.js';
 import type { ActivityAnswers } from './activity-answers.js';
 import { type Answered, expectAnswer, failed, mergeAnswers } from './answers.js';
@@ -62,6 +64,7 @@ const TIMEOUTS: { readonly [Op in Query['op']]?: number } = {
   tasks: SHORT_TIMEOUT,
   tap: SHORT_TIMEOUT,
   barrier: SHORT_TIMEOUT,
+  'schedule-count': SHORT_TIMEOUT,
   // Twice this is still less than the time that the SDK waits for an answer.
   route: 4000,
   input: LIMIT_AT_HELLO,
@@ -88,6 +91,7 @@ export interface QueryParts {
   readonly tasks: Tasks;
   readonly payloads: Payloads;
   readonly quotas: Quotas;
+  readonly schedules: Schedules;
 }
 
 type OtherNode = Pick<ClusterNode, 'node' | 'state' | 'waiting'>;
@@ -110,6 +114,7 @@ export class ClusterQuery {
   readonly #tasks: Tasks;
   readonly #payloads: Payloads;
   readonly #quotas: Quotas;
+  readonly #schedules: Schedules;
   readonly #remoteCalls = new RemoteCalls();
   readonly #letterAnswers: LetterAnswers;
   readonly #mailboxAnswers: MailboxAnswers;
@@ -133,6 +138,7 @@ export class ClusterQuery {
     this.#tasks = tasks;
     this.#payloads = payloads;
     this.#quotas = parts.quotas;
+    this.#schedules = parts.schedules;
     this.#letterAnswers = new LetterAnswers(
       exchange,
       table,
@@ -252,7 +258,8 @@ export class ClusterQuery {
   /** Whether a node counts for a query, so that its silence leaves a gap. */
   #mayKnow({ node, state, waiting }: OtherNode, query: Query): boolean {
     if (query.op === 'subscribers') return state === 'alive';
-    if (query.op !== 'task-list' || node === '*') return state !== 'left' || isAboutDisks(query);
+    if ((query.op !== 'task-list' && query.op !== 'schedules') || node === '*')
+      return state !== 'left' || isAboutDisks(query);
     if (state === 'alive') return !this.#cluster.olderNodes.includes(node);
     // It may have taken over a mailbox that still seems to live here.
     if (waiting) return true;
@@ -290,6 +297,7 @@ export class ClusterQuery {
       if (!this.#mailboxes.isOpen) throw new FlowbusError('NO_JOURNAL');
       if (query.op === 'task-list') return { op: 'task-list', page: await this.#tasks.history.list(query) };
       if (query.op === 'task-delete') return { op: 'task-delete', deletion: await this.#tasks.delete(query) };
+      if (isForSchedules(query)) return await this.#schedules.answer(query);
       if (isForArchive(query)) return await this.#tasks.history.answer(query);
       return await (isForMailboxes(query)
         ? this.#mailboxAnswers.answer(query)
@@ -395,7 +403,7 @@ function isAboutDisks(query: Query): boolean {
 /** Agents make these queries, so they are many. Returns who answers: '' for a pool. Null for all other queries. */
 function calleeOf(query: Query, target: number | string): string | null {
   if (query.op === 'quota') return quotasAt(target);
-  if (!isForPayloads(query)) return null;
+  if (!isForPayloads(query) && !isForSchedules(query)) return null;
   return 'mailbox' in query ? query.mailbox : '';
 }
 

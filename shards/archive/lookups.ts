@@ -63,6 +63,13 @@ export function recordIn(bytes: Buffer, checksum: number): string | null {
   return crc32(bytes) === checksum ? bytes.toString() : null;
 }
 
+/** The record of the newest task with this address, as JSON. Unlike `contentOf`, it reads no steps. */
+export function recordAt(db: Database, address: string): string | null {
+  const found = newestAt(db, mailboxOfTask(address)!, address);
+  const row = found && db.get<[Buffer, number]>(`SELECT ${RECORD} FROM tasks WHERE seq = ?`, [found.seq]);
+  return row ? recordIn(...row) : null;
+}
+
 /** Null if the row is gone, or its record is damaged. */
 export function contentOf(db: Database, seq: number): Omit<Row<Uint8Array>, 'parts'> | null {
   const row = db.get<[Buffer, number, number, Buffer | null]>(

@@ -46,6 +46,7 @@ import {
 import { PAYLOAD_QUERIES, PAYLOAD_REPLIES } from './payload-checks.js';
 import { QUOTA_QUERIES, QUOTA_REPLIES } from './quota-checks.js';
 import { RECOVERY_REPLIES, recoveryQuery } from './recovery-checks.js';
+import { SCHEDULE_REPLIES, scheduleQueries } from './schedule-checks.js';
 import {
   address,
   byField,
@@ -266,6 +267,7 @@ const QUERIES: { readonly [Op in Query['op'] | 'task']: Check } = {
   ...PAYLOAD_QUERIES,
   ...ARCHIVE_QUERIES,
   ...QUOTA_QUERIES,
+  ...scheduleQueries(scope, grant),
   task: taskQuery(long),
   'task-list': taskListQuery(scope, viewer),
   'task-delete': shape({ mailbox: text, tasks: list(shape({ address: text, createdAt: orNothing(count) })) }),
@@ -321,6 +323,7 @@ const ANSWERS: { readonly [Op in Answer['op'] | 'task']: Check } = {
   ...PAYLOAD_REPLIES,
   ...RECOVERY_REPLIES,
   ...QUOTA_REPLIES,
+  ...SCHEDULE_REPLIES,
   task: shape({ answer: taskAnswer(long) }),
   'task-list': shape({ page: taskPage }),
   'task-delete': shape({ deletion: shape({ deleted: count, kept: count }) }),

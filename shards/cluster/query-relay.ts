@@ -12,6 +12,7 @@ import { encodeControlMessage } from '../control/messages.js';
 import { isForPayloads } from '../control/payload-query.js';
 import { isForFigures, isForJobs, type Query, type QueryEnvelope } from '../control/query.js';
 import { isForQuotas, QUOTA_SHARD } from '../control/quota-query.js';
+import { isForSchedules } from '../control/schedule-query.js';
 import { MAX_RECORD } from '../links/links.js';
 import type { MailboxTable } from '../mailboxes/mailbox-table.js';
 import type { Exchange } from '../routing/exchange.js';
@@ -167,7 +168,7 @@ function understands({ abilities, status }: LinkedNode, ask: Query): boolean {
   if (ask.op === 'activity' || ask.op === 'tasks' || ask.op === 'release')
     return (abilities & Ability.activity) !== 0;
   if (ask.op === 'task-list') return (abilities & Ability.tasks) !== 0;
-  if (ask.op === 'task-delete' || isForArchive(ask) || isForQuotas(ask))
+  if (ask.op === 'task-delete' || isForArchive(ask) || isForQuotas(ask) || isForSchedules(ask))
     return (abilities & Ability.durableTasks) !== 0;
   // Large payloads and recovery belong to one release.
   if (isForPayloads(ask) || ask.op === 'recovery') return (abilities & Ability.payloads) !== 0;

@@ -92,7 +92,7 @@ const sums = { calls: count, input: count, output: count, estimated: count };
 const models = byName(shape<ModelUsage>(sums));
 const waitKind = oneOf(...WAIT_KINDS);
 
-const ask = (data: Check): Check =>
+export const ask = (data: Check): Check =>
   shape<AskCall>({
     call: oneOf('ask'),
     to: text,
@@ -104,6 +104,7 @@ const ask = (data: Check): Check =>
     deadline: orNothing(count),
     conversation: orNothing(text),
     labels,
+    tenant: orNothing(text),
     budget,
     headers: orNothing(object),
     traceparent: orNothing(text),
@@ -213,7 +214,7 @@ export const taskListQuery = (scope: Check, viewer: Check): Check =>
     room: count,
   });
 
-const record = shape<TaskRecord>({
+export const record = shape<TaskRecord>({
   address,
   id: text,
   to: text,
@@ -234,6 +235,7 @@ const record = shape<TaskRecord>({
   error: orNull(failure),
   suspended: orNothing(shape<Suspension>({ for: list(waitKind), until: orNull(count) })),
   labels,
+  tenant: orNothing(text),
   budget,
   usage: orNothing(shape<TaskUsage>({ ...sums, tokens: count, models, tasks: orNothing(count) })),
 });

@@ -5,8 +5,9 @@
 
 import { type ErrorCode, FlowbusError } from '../../lib/errors.js';
 import { CountedMap } from '../../lib/queues/counted-map.js';
+import type { ClientCall } from '../../lib/wire/client-call.js';
 import { isServiceCall, type ServiceCall, type ServiceResult, waitOf } from '../../lib/wire/service.js';
-import type { ClientCall, ListCall, ReadCall, TaskAnswer, TaskCall, TaskPage } from '../../lib/wire/task.js';
+import type { ListCall, ReadCall, TaskAnswer, TaskCall, TaskPage } from '../../lib/wire/task.js';
 import { type Reply, refuse } from '../control/task-query.js';
 import type { Session } from '../routing/session.js';
 import { clientOfSession } from './client-of.js';

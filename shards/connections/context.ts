@@ -59,7 +59,7 @@ export interface ConnectionContext {
   readonly delivery: Delivery;
   readonly deadLetterAdmin: DeadLetterAdmin;
   readonly mailboxAdmin: MailboxAdmin;
-  readonly table: Pick<MailboxTable, 'named'>;
+  readonly table: Pick<MailboxTable, 'named' | 'isComplete'>;
   readonly cluster: ClusterView;
   readonly queries: ClusterQuery;
   readonly taskRouter: TaskRouter;

@@ -110,6 +110,8 @@ export class JsonOperations {
       case 'piece':
       case 'unfollow':
       case 'quota':
+      case 'schedule':
+      case 'schedules':
         this.#call(operation);
         break;
       case 'put':

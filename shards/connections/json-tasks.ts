@@ -1,10 +1,11 @@
 /** Translates the JSON protocol's operations on tasks into calls, and their answers back. See "Tasks" in docs/json.md. */
 import { randomUUID } from 'node:crypto';
+import type { ClientCall } from '../../lib/wire/client-call.js';
 import { Fields } from '../../lib/wire/fields.js';
 import type { JsonAnswer, JsonTaskOp } from '../../lib/wire/json.js';
 import { unpackPieces } from '../../lib/wire/pieces.js';
 import { isService, SERVICES, type ServiceName } from '../../lib/wire/service.js';
-import type { Body, ClientCall, TaskAnswer } from '../../lib/wire/task.js';
+import type { Body, TaskAnswer } from '../../lib/wire/task.js';
 import {
   askCallFrom,
   jsonPieceCallFrom,
@@ -74,11 +75,11 @@ function targetOf({ op, given }: JsonTaskOp): string | undefined {
 }
 
 function callOf(op: JsonTaskOp['op'], payload: Body | undefined, f: Fields): ClientCall {
-  if (isService(op)) return SERVICES[op].parse(f);
   if (op === 'tasks') return listCallFrom(f);
   if (op === 'read') return readCallFrom(f);
   if (op === 'unfollow') return { call: op };
   const body = payload && { ...payload, signature: signatureFrom(f) };
+  if (isService(op)) return SERVICES[op].parse(f, body);
   if (op === 'piece') return jsonPieceCallFrom(f, body);
   return op === 'step' ? stepCallFrom(f, body) : askCallFrom(f, body ?? f.refuse('data', 'given'));
 }

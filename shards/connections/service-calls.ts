@@ -5,6 +5,7 @@ import { SERVICES, type ServiceCall, type ServiceResult } from '../../lib/wire/s
 import { expectAnswer } from '../admin/answers.js';
 import type { Session } from '../routing/session.js';
 import type { ConnectionContext } from './context.js';
+import { callSchedule, listSchedules } from './schedule-calls.js';
 import { checkNodes } from './task-calls.js';
 
 export async function callService(
@@ -12,15 +13,19 @@ export async function callService(
   session: Session,
   call: ServiceCall,
 ): Promise<ServiceResult> {
-  checkNodes(context.cluster.notDurable, SERVICES[call.call].feature);
-  return callQuota(context, session, call);
+  if (call.call === 'quota') return callQuota(context, session, call);
+  const client = { name: session.agent.agentId, rights: context.guard.rightsOf(session.identity!), session };
+  return call.call === 'schedule'
+    ? callSchedule(context, client, call)
+    : listSchedules(context, client, call);
 }
 
 async function callQuota(
-  { queries }: ConnectionContext,
+  { queries, cluster }: ConnectionContext,
   { agent, access }: Session,
   call: QuotaCall,
 ): Promise<QuotaAnswer> {
+  checkNodes(cluster.notDurable, SERVICES.quota.feature);
   const refusal = access?.rights.quotaRefusal(call.quota.name) ?? null;
   if (refusal !== null) throw new FlowbusError('FORBIDDEN', refusal);
   const holder = { agentId: agent.agentId, session: agent.session };

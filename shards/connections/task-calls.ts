@@ -170,12 +170,12 @@ async function addressOfId(
 
 // Rights and limits.
 
-function pay(
+export function pay(
   { limiter, maxPayload }: ConnectionContext,
   { rights, owesParts }: TaskClient,
-  call: Exclude<TaskCall, { call: 'read' }>,
+  call: Partial<Omit<AskCall, 'call'>>,
 ): void {
-  const { key, headers, traceparent } = call as Partial<AskCall>;
+  const { key, headers, traceparent } = call;
   const signatureSize = (call.body?.signature?.length ?? 0) / 2;
   const size = (call.body?.data.length ?? 0) + signatureSize + extensionsSize({ key, headers, traceparent });
   const most = maxPayload - TASK_MARGIN;
@@ -199,13 +199,17 @@ function checkStandIn({ payloads }: ConnectionContext, { name }: TaskClient, cal
   if (standIn.address !== undefined) payloads.pool.whole(name, standIn.address);
 }
 
-function checkSending({ sessions }: ConnectionContext, { rights }: TaskClient, to: string): void {
+export function checkSending({ sessions }: ConnectionContext, { rights }: TaskClient, to: string): void {
   const refusal = rights?.publishRefusal(topicOfTarget(to), sessions.directory) ?? null;
   if (refusal !== null) throw new FlowbusError('FORBIDDEN_TOPIC', refusal);
 }
 
 /** All tokens that name no agent are `http`. A task for a target that this one may not ask is another's. */
-function isOfNamesake({ sessions }: ConnectionContext, { name, rights }: TaskClient, to: string): boolean {
+export function isOfNamesake(
+  { sessions }: ConnectionContext,
+  { name, rights }: TaskClient,
+  to: string,
+): boolean {
   return name === HTTP_SENDER && Boolean(rights?.publishRefusal(topicOfTarget(to), sessions.directory));
 }
 
@@ -227,7 +231,7 @@ export function checkNodes([older]: readonly string[], what: string): void {
     );
 }
 
-function adminOf({ admin }: TaskClient, to: string): Caller['admin'] {
+export function adminOf({ admin }: TaskClient, to: string): Caller['admin'] {
   if (admin?.refusal('topics', 'read') !== null) return undefined;
   const topic = topicOfTarget(to);
   if (admin.changeRefusal(topic) === null) return 'change';

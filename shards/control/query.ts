@@ -23,6 +23,7 @@ import type { ArchiveQuery, ArchiveWanted } from './archive-query.js';
 import type { PayloadQuery, PayloadReply } from './payload-query.js';
 import type { QuotaQuery, QuotaReply } from './quota-query.js';
 import type { RecoveryQuery, RecoveryReply } from './recovery-query.js';
+import type { ScheduleQuery, ScheduleReply } from './schedule-query.js';
 import type { WorkersAnswer, WorkersQuery } from './supervisor-query.js';
 import type { TaskDeleteQuery, TaskListQuery } from './task-query.js';
 
@@ -180,6 +181,7 @@ export type Query =
   | ArchiveQuery
   | PayloadQuery
   | QuotaQuery
+  | ScheduleQuery
   | RouteQuery;
 
 export type Answer =
@@ -207,6 +209,7 @@ export type Answer =
   | ArchiveWanted
   | PayloadReply
   | QuotaReply
+  | ScheduleReply
   | RecoveryReply
   | { op: 'passed' }
   | { op: 'failed'; code: string; message: string };

@@ -10,7 +10,7 @@
 import { FlowbusError } from '../../lib/errors.js';
 import type { Account } from '../../lib/security/limits.js';
 import type { StepKind } from '../../lib/wire/task.js';
-import { markOf } from '../../lib/wire/task-mark.js';
+import { markOf, scheduleMarkOf } from '../../lib/wire/task-mark.js';
 import type { Steps } from '../queues/chores.js';
 import type { MailboxEntry } from '../queues/mailbox/mailbox-entry.js';
 import type { Exchange } from '../routing/exchange.js';
@@ -276,11 +276,13 @@ export class StoredLimit {
 }
 
 /**
- * The agent whose limit a message counts for: its sender, or for a step the asker of the task. A part stays with the
+ * The agent whose limit a message counts for: its sender, the asker of a step's task, or a schedule's owner. A part stays with the
  * bus, because its stand-in counts for it.
  */
 export function payerOf({ from, bytes, start, end }: Sent): string {
-  return from === BUS_NAME ? (markOf(bytes, start, end)?.task.asker ?? from) : from;
+  return from === BUS_NAME
+    ? (markOf(bytes, start, end)?.task.asker ?? scheduleMarkOf(bytes, start, end)?.owner ?? from)
+    : from;
 }
 
 /** A stand-in counts with its parts. */

@@ -3,7 +3,7 @@ import type { TaskRecord } from '../../lib/wire/task.js';
 import { markOf } from '../../lib/wire/task-mark.js';
 import type { Archive } from '../archive/archive.js';
 import type { Database } from '../archive/database.js';
-import { contentOf, newestAt } from '../archive/lookups.js';
+import { contentOf, newestAt, recordAt } from '../archive/lookups.js';
 import { framesIn, type Row, viewOf } from '../archive/rows.js';
 import { ignoreRefusal } from '../control/task-query.js';
 import type { Home } from '../mailboxes/home.js';
@@ -60,6 +60,10 @@ export class ArchivedTasks {
         : db.transaction('DEFERRED', () => lookUp(db));
     };
     return this.#archive.read(lookUp) ?? undefined;
+  }
+
+  recordOf(address: string): TaskRecord | null {
+    return JSON.parse(this.#archive.read(recordAt, address) ?? 'null');
   }
 
   /** The task that an id still stands for. A parent finds all children that it may have had, however long it has waited. */

@@ -374,6 +374,10 @@ export class Book {
 
   // Messages that enter the mailbox.
 
+  isWriting({ offset }: MailboxEntry): boolean {
+    return this.#writing.get(offset) !== undefined;
+  }
+
   /** `isRestored`: the message was in this mailbox before a restart or a takeover. */
   entered(entry: MailboxEntry, isRestored: boolean): void {
     const write = this.#writing.get(entry.offset);

@@ -26,6 +26,7 @@ import {
   type StepKind,
   type TaskAnswer,
   type TaskDeletion,
+  type TaskRecord,
 } from '../../lib/wire/task.js';
 import { isOfTask } from '../../lib/wire/task-mark.js';
 import type { ByModel, CallUsage } from '../../lib/wire/usage.js';
@@ -91,6 +92,12 @@ export interface TaskSettings extends HistorySettings {
   readonly taskDepth: number;
 }
 
+export interface ScheduleHooks {
+  /** Returns false unless the message is a schedule. */
+  entered(home: Home, entry: MailboxEntry): boolean;
+  close(home: Home): void;
+}
+
 /** Tasks that one turn settles, and messages of finished tasks that it removes. The rest waits for the next. */
 const SETTLED_PER_TURN = 256;
 const DROPPED_PER_TURN = 1024;
@@ -108,6 +115,8 @@ export class Tasks implements TaskHooks, Library {
   readonly busyCallers = new BusyCallers();
   /** The model calls that this shard has stored since its start. */
   models: ByModel = {};
+  /** Schedules keep their messages beside those of tasks, with the same extension. */
+  schedules: ScheduleHooks | null = null;
   readonly #accounts: Accounts;
   readonly #table: MailboxTable;
   readonly #keeper: Keeper;
@@ -178,7 +187,7 @@ export class Tasks implements TaskHooks, Library {
   }
 
   /** Throws MAILBOX_UNAVAILABLE unless this shard may answer for the mailbox. */
-  #servedBook(mailbox: string): Book {
+  servedBook(mailbox: string): Book {
     const home = this.#table.named(mailbox)?.home;
     // A node that has just started does not know yet whether a copy has taken over meanwhile.
     if (home == null || (home.replica !== null && !this.#table.isComplete))
@@ -196,7 +205,7 @@ export class Tasks implements TaskHooks, Library {
 
   #carryOut(query: TaskQuery, reply: Reply): void {
     const { mailbox, caller, call, room } = query;
-    const book = this.#servedBook(mailbox);
+    const book = this.servedBook(mailbox);
     this.busyCallers.note(mailbox, caller.name);
     if (call.call === 'read' && caller.name === BUS_NAME)
       this.#hearHome(book.byAddress.get(call.task), caller);
@@ -268,7 +277,12 @@ export class Tasks implements TaskHooks, Library {
   }
 
   delete(query: TaskDeleteQuery): Promise<TaskDeletion> {
-    return this.history.deletions.delete(this.#servedBook(query.mailbox), query);
+    return this.history.deletions.delete(this.servedBook(query.mailbox), query);
+  }
+
+  /** The latest record of a task of this mailbox, in memory or in the archive. */
+  recordOf(home: Home, address: string): TaskRecord | null {
+    return this.#books.get(home)?.byAddress.get(address)?.record ?? this.history.archived.recordOf(address);
   }
 
   doneIn(home: Home): CapabilityUsage['done'] {
@@ -291,7 +305,9 @@ export class Tasks implements TaskHooks, Library {
   }
 
   entered(home: Home, entry: MailboxEntry, isRestored = home.isRestoring || !this.isRecovered): void {
-    if (!home.isOutranked && !home.isShut) this.#bookOf(home).entered(entry, isRestored);
+    if (home.isOutranked || home.isShut) return;
+    const book = this.#bookOf(home);
+    if (book.isWriting(entry) || !this.schedules?.entered(home, entry)) book.entered(entry, isRestored);
   }
 
   makeRoom(home: Home): void {
@@ -372,6 +388,7 @@ export class Tasks implements TaskHooks, Library {
   close(home: Home): void {
     const book = this.#books.get(home);
     this.#books.delete(home);
+    this.schedules?.close(home);
     for (const task of book?.byAddress.values() ?? []) {
       if (home.isShut && !hasEnded(task.record.state)) void this.#subtasks.endChildren(task);
       this.#waking.forget(task);

@@ -471,6 +471,9 @@ describe('bad input', function () {
       'TASK_FULL',
       'TASK_TOO_DEEP',
       'BUDGET_SPENT',
+      'UNKNOWN_SCHEDULE',
+      'SCHEDULE_BUSY',
+      'TOO_MANY_SCHEDULES',
       'EMERGENCY',
       'RATE_LIMITED',
     ];

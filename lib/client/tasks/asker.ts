@@ -32,6 +32,8 @@ export interface TaskOptions {
   conversation?: string | undefined;
   /** Lists filter by them, and subtasks inherit them. At most 8, of 512 bytes as JSON. They are never encrypted. */
   labels?: Labels | undefined;
+  /** The user or customer that the task is for, 1 to 64 bytes. An asker's tenants take turns in a capability's queue. */
+  tenant?: string | undefined;
   /** Limits the tokens and the subtasks of this task and all tasks below it. A spent budget fails the task. */
   budget?: Budget | undefined;
   /** Your own headers: at most 64, with names of 1 to 255 bytes. */
@@ -86,6 +88,7 @@ const TASK_OPTIONS: readonly (keyof TaskOptions)[] = [
   'deadline',
   'conversation',
   'labels',
+  'tenant',
   'budget',
   'headers',
   'traceparent',

@@ -43,7 +43,7 @@ const MAX_WAIT = 3_600_000;
 
 const BUDGET_PARAMETERS = ['budgetTokens', 'budgetTasks'];
 const ASK_PARAMETERS: readonly string[] = [
-  ...['capability', 'agent', 'id', 'key', 'priority', 'delay', 'deadline', 'conversation'],
+  ...['capability', 'agent', 'id', 'key', 'priority', 'delay', 'deadline', 'conversation', 'tenant'],
   ...['maxAttempts', 'retryBase', 'retryCap', 'waitForWorker', 'wait', 'signature'],
   ...BUDGET_PARAMETERS,
 ];
@@ -131,6 +131,7 @@ export function askCallOf({ req, query }: HttpCall): AskCall {
     deadline: numberIn(text('deadline')),
     conversation: text('conversation'),
     labels: labelsOf(query),
+    tenant: text('tenant'),
     budget: budgetOf({ req, query }),
     headers: pairsOf(query, 'header'),
     // A proxy may add this header. One of an unknown version must not fail the request.

@@ -1,4 +1,5 @@
 import assert from 'node:assert/strict';
+import { callFrom } from '../../../../lib/wire/client-call.js';
 import { Fields } from '../../../../lib/wire/fields.js';
 import { Encoding, HEADER_SIZE, writeU32 } from '../../../../lib/wire/frame.js';
 import type {
@@ -15,7 +16,6 @@ import {
   taskAnswerFrame,
   taskCallFrame,
 } from '../../../../lib/wire/task-frames.js';
-import { callFrom } from '../../../../lib/wire/task-parser.js';
 import { utf8 } from '../../../../lib/wire/text.js';
 
 const ADDRESS = `${'0f'.repeat(10)}@capability:review`;

@@ -1,0 +1,133 @@
+/** Checks the rights for the calls about schedules, in all three protocols, and again for each run. */
+import { FlowbusError } from '../../lib/errors.js';
+import { storedNameOf } from '../../lib/security/revocations.js';
+import type { Rights } from '../../lib/security/rights.js';
+import { ownerOf } from '../../lib/security/rights-file.js';
+import type {
+  ScheduleAnswer,
+  ScheduleCall,
+  SchedulePage,
+  SchedulesCall,
+  SetScheduleCall,
+} from '../../lib/wire/schedule.js';
+import { STAND_IN_BODY } from '../../lib/wire/stand-in.js';
+import { TASK_MARGIN, type TaskRecord } from '../../lib/wire/task.js';
+import { toBase64 } from '../../lib/wire/text.js';
+import { expectAnswer } from '../admin/answers.js';
+import type { Declaration, Template } from '../control/schedule-query.js';
+import { neverServed } from '../tasks/calls.js';
+import type { ConnectionContext } from './context.js';
+import { createMailbox } from './empty-mailboxes.js';
+import {
+  adminOf,
+  callTask,
+  checkNodes,
+  checkSending,
+  isOfNamesake,
+  pay,
+  type TaskClient,
+} from './task-calls.js';
+
+export type ScheduleClient = TaskClient & { readonly rights: Rights };
+
+/** A message keeps this many bytes free for its schedule's runs, and so does a page. */
+const RECORD_ROOM = 2 * TASK_MARGIN;
+
+export async function callSchedule(
+  context: ConnectionContext,
+  client: ScheduleClient,
+  call: ScheduleCall,
+): Promise<ScheduleAnswer> {
+  const { to, name } = call;
+  const owner = (call.action !== 'set' && call.owner) || client.name;
+  checkNodes(context.cluster.notDurable, 'schedules');
+  pay(context, client, call);
+  const isAdmin = adminOf(client, to) === 'change';
+  if (call.action === 'set' || (!isAdmin && (call.action === 'run' || call.action === 'resume')))
+    checkSending(context, client, to);
+  if (!isAdmin && (owner !== client.name || isOfNamesake(context, client, to)))
+    throw new FlowbusError('FORBIDDEN', `Only its owner and the admins of ${to} may change a schedule.`);
+  const change = call.action === 'set' ? await declarationOf(context, client, call) : call;
+  const mailbox = context.table.named(to);
+  if (mailbox === undefined) return withoutMailbox(context, call);
+  const answer = await context.queries.home(mailbox, { op: 'schedule', mailbox: to, owner, name, change });
+  return expectAnswer(answer, 'schedule').answer;
+}
+
+async function declarationOf(
+  context: ConnectionContext,
+  { rights, session }: ScheduleClient,
+  call: SetScheduleCall,
+): Promise<Declaration> {
+  const { action, name: id, cron, timeZone, every, overlap, body, ...options } = call;
+  const { identity } = rights;
+  const template: Template = {
+    identity,
+    ask: { ...options, call: 'ask', id, body: { ...body, data: toBase64(body.data, 0, body.data.length) } },
+  };
+  if (
+    body.encoding === STAND_IN_BODY ||
+    Buffer.byteLength(JSON.stringify(template)) > context.maxPayload - RECORD_ROOM
+  )
+    throw new FlowbusError(
+      'PAYLOAD_TOO_LARGE',
+      `The payload of a schedule may have about ${Math.floor(0.75 * (context.maxPayload - RECORD_ROOM))} bytes, less its options and its token's claims. Let the task fetch larger data.`,
+    );
+  if (call.waitForWorker) await createMailbox(context, call.to, session ?? rights);
+  const subject = storedNameOf(ownerOf(identity).name);
+  const counted = await context.queries.all({ op: 'schedule-count', subject, except: call.to });
+  const elsewhere = expectAnswer(counted, 'schedule-count').count;
+  return { action, timing: { cron, timeZone, every, overlap }, template, subject, elsewhere };
+}
+
+async function withoutMailbox(
+  { table, cluster }: ConnectionContext,
+  { action, to }: ScheduleCall,
+): Promise<ScheduleAnswer> {
+  if (!table.isComplete || (cluster.exists && (await cluster.mayHaveMailbox(undefined))) || table.named(to))
+    throw new FlowbusError('MAILBOX_UNAVAILABLE');
+  if (action === 'remove') return { schedule: null };
+  throw action === 'set' ? neverServed(to) : new FlowbusError('UNKNOWN_SCHEDULE');
+}
+
+export async function listSchedules(
+  context: ConnectionContext,
+  client: ScheduleClient,
+  { call: _, ...filter }: SchedulesCall,
+): Promise<SchedulePage> {
+  checkNodes(context.cluster.notDurable, 'schedules');
+  const { admin, name } = client;
+  const isAdmin = admin?.refusal('topics', 'read') === null && filter.owner !== name;
+  if (!isAdmin && (filter.owner ?? name) !== name) return { schedules: [], cursor: null, missing: [] };
+  const viewer = isAdmin ? { scope: admin.scope('read') } : { owner: name };
+  const room = context.maxPayload - RECORD_ROOM;
+  const { page } = expectAnswer(
+    await context.queries.all({ op: 'schedules', ...filter, ...viewer, room }),
+    'schedules',
+  );
+  return {
+    ...page,
+    schedules: page.schedules.filter(({ to }) => adminOf(client, to) || !isOfNamesake(context, client, to)),
+  };
+}
+
+/** Submits one run as its owner would now. Only the expiry of its token does not count. */
+export async function submitRun(
+  context: ConnectionContext,
+  { identity, ask }: Template,
+  id: string,
+): Promise<TaskRecord> {
+  const { guard, tokens } = context;
+  await guard.admit(identity);
+  const revoked = tokens.revocations.refusal(identity);
+  if (revoked !== null) throw new FlowbusError('TOKEN_REVOKED', revoked);
+  const client = { name: identity.name, rights: guard.rightsOf(identity) };
+  const call = { ...ask, id, body: { ...ask.body, data: Buffer.from(ask.body.data, 'base64') } };
+  return new Promise((resolve, fail) => {
+    const answer = ({ task }: { task: TaskRecord }): boolean => {
+      resolve(task);
+      return false;
+    };
+    callTask(context, client, call, { answer, pieces: () => false, fail });
+  });
+}

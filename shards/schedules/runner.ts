@@ -1,0 +1,122 @@
+/**
+ * Submits the runs of schedules. A run's id names its due time, and the schedule moves on only when that task is safe.
+ * So after a crash between the two, the next try finds the same task.
+ */
+import { FlowbusError } from '../../lib/errors.js';
+import { hasEnded, type TaskRecord } from '../../lib/wire/task.js';
+import type { Template } from '../control/schedule-query.js';
+import { jsonOf } from '../tasks/messages.js';
+import type { Tasks } from '../tasks/tasks.js';
+import { type Schedule, type State, withRun } from './schedule.js';
+import type { ScheduleStore } from './store.js';
+import { nextTime } from './timing.js';
+
+export type Submit = (template: Template, id: string) => Promise<TaskRecord>;
+
+/** Thousands of schedules may be due at midnight. This many run at a time, so that turns stay short. */
+const MAX_RUNNING = 64;
+/** The pause (ms) before a run is tried again, such as with a full mailbox. */
+const RETRY = 1000;
+const MAX_REASON = 300;
+
+export class Runner {
+  /** Nothing runs until the shard can check the rights of owners. */
+  submit: Submit | null = null;
+  readonly #tasks: Tasks;
+  readonly #store: ScheduleStore;
+  #running = 0;
+
+  constructor(tasks: Tasks, store: ScheduleStore) {
+    this.#tasks = tasks;
+    this.#store = store;
+  }
+
+  /** Call this periodically. */
+  check(): void {
+    while (this.submit !== null && this.#tasks.isRecovered && this.#running < MAX_RUNNING) {
+      const schedule = this.#store.due.pop(Date.now());
+      if (schedule === null) return;
+      void this.#try(schedule);
+    }
+  }
+
+  async #try(schedule: Schedule): Promise<void> {
+    const { due } = this.#store;
+    this.#running++;
+    try {
+      await schedule.lock.run(() => this.#runDue(schedule));
+    } catch (error) {
+      if (!(error instanceof FlowbusError)) throw error;
+      schedule.delay = error.message.slice(0, MAX_REASON);
+    }
+    if (schedule.state?.status === 'active' && !due.has(schedule)) due.push(schedule, Date.now() + RETRY);
+    this.#running--;
+    setImmediate(() => this.check());
+  }
+
+  async #runDue(schedule: Schedule): Promise<void> {
+    const { state, home } = schedule;
+    const now = Date.now();
+    if (state?.status !== 'active' || state.nextAt > now) return;
+    const book = this.#tasks.servedBook(home.notice.name);
+    if (book.home !== home) throw new FlowbusError('MAILBOX_UNAVAILABLE');
+    book.checkWritable();
+    const { name, timing, nextAt: dueAt } = state;
+    const id = `${name}@${new Date(dueAt).toISOString().replace('.000', '')}`;
+    const known = this.#recordOf(schedule, id);
+    // A task that has ended may be too old for its id to count.
+    let next =
+      known && hasEnded(known.state) ? withRun(state, { dueAt, id }) : await this.#submitOrSkip(schedule, id);
+    let nextAt = nextTime(timing, dueAt, dueAt);
+    // A task from before the outage is not its late run.
+    if (nextAt <= now && (known?.createdAt ?? now) >= nextAt) {
+      next = withRun(next, { dueAt: nextAt, skipped: next.runs[0].skipped ?? 'outage', until: now });
+      nextAt = nextTime(timing, now, dueAt);
+    }
+    await this.#store.write(schedule, { ...next, nextAt });
+  }
+
+  /** Resolves with the state after the due run. Rejects if another try may succeed. */
+  async #submitOrSkip(schedule: Schedule, id: string): Promise<State> {
+    const state = { ...schedule.state!, refusal: undefined };
+    const dueAt = state.nextAt;
+    try {
+      await this.#submit(schedule, id);
+      return withRun(state, { dueAt, id });
+    } catch (error) {
+      if (!(error instanceof FlowbusError) || error.retriable) throw error;
+      if (error.code === 'SCHEDULE_BUSY') return withRun(state, { dueAt, skipped: 'overlap' });
+      return withRun(
+        { ...state, refusal: error.message.slice(0, MAX_REASON) },
+        { dueAt, skipped: 'refused' },
+      );
+    }
+  }
+
+  /** Runs a schedule out of turn, even a paused one. The caller holds its lock. */
+  async runNow(schedule: Schedule, token: string): Promise<TaskRecord> {
+    const state = schedule.state!;
+    const id = `${state.name}@now-${token}`;
+    const task = await this.#submit(schedule, id);
+    if (!state.runs.some((run) => run.id === id))
+      await this.#store.write(schedule, withRun(state, { dueAt: task.createdAt, id }));
+    return task;
+  }
+
+  #submit(schedule: Schedule, id: string): Promise<TaskRecord> {
+    const { state, entry } = schedule.stored!;
+    if (this.submit === null) throw new FlowbusError('MAILBOX_UNAVAILABLE');
+    const previous =
+      state.timing.overlap || state.last === undefined ? null : this.#recordOf(schedule, state.last);
+    if (previous !== null && !hasEnded(previous.state) && this.#recordOf(schedule, id) === null)
+      throw new FlowbusError(
+        'SCHEDULE_BUSY',
+        `The run ${previous.id} is still ${previous.state}. Wait for it or cancel it, or let the schedule overlap.`,
+      );
+    return this.submit(jsonOf<Template>(entry), id);
+  }
+
+  #recordOf(schedule: Schedule, id: string): TaskRecord | null {
+    return this.#tasks.recordOf(schedule.home, schedule.addressOf(id));
+  }
+}

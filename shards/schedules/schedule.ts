@@ -1,0 +1,75 @@
+/**
+ * One schedule at the home of its target. It is one kept message there, so it is journaled, copied and moved with the
+ * mailbox. The message's mark has its state, and its payload is the template. Each change replaces the message.
+ */
+import { Semaphore } from '../../lib/queues/semaphore.js';
+import type { ScheduleRun, Timing } from '../../lib/wire/schedule.js';
+import type { Home } from '../mailboxes/home.js';
+import type { HeapItem } from '../queues/deadline-heap.js';
+import type { MailboxEntry } from '../queues/mailbox/mailbox-entry.js';
+import { addressOf } from '../tasks/address.js';
+
+export type StoredRun = Omit<ScheduleRun, 'task'> & { readonly id?: string };
+
+export interface State {
+  readonly name: string;
+  readonly owner: string;
+  /** See `Declaration`. */
+  readonly subject: string;
+  /** The time of the write, and higher than the one before. A node that returns after a takeover sends its old states. */
+  readonly version: number;
+  readonly timing: Timing;
+  /** A removed schedule stays for a while, so that such a node cannot bring it back. */
+  readonly status: 'active' | 'paused' | 'removed';
+  readonly nextAt: number;
+  readonly runs: readonly StoredRun[];
+  /** The id of its latest task, which skipped runs may have pushed out of `runs`. */
+  readonly last?: string | undefined;
+  /** Why its latest run was refused. */
+  readonly refusal?: string | undefined;
+}
+
+const MAX_RUNS = 10;
+
+export class Schedule implements HeapItem {
+  readonly home: Home;
+  /** Names the schedule in the cluster, and gives lists their order. */
+  readonly key: string;
+  /** Its changes and runs go one at a time. */
+  readonly lock = new Semaphore(1);
+  /** Null before its first message has entered the mailbox, and after its last has left. */
+  stored: { readonly state: State; readonly entry: MailboxEntry } | null = null;
+  /** The message that is being stored. It has an `entry` once it has entered the mailbox. */
+  write: { readonly offset: number; entry: MailboxEntry | null } | null = null;
+  /** Why the due run could not be submitted yet. */
+  delay: string | null = null;
+  heapAt = -1;
+
+  constructor(home: Home, key: string) {
+    this.home = home;
+    this.key = key;
+  }
+
+  /** Null unless the schedule exists for its users. */
+  get state(): State | null {
+    return this.stored === null || this.stored.state.status === 'removed' ? null : this.stored.state;
+  }
+
+  addressOf(id: string): string {
+    return addressOf(this.home.notice.name, this.stored!.state.owner, id);
+  }
+}
+
+export function keyOf({ name, to, owner }: Record<'name' | 'to' | 'owner', string>): string {
+  return `${name}\n${to}\n${owner}`;
+}
+
+/** Skips in a row become one entry, so that the runs before them stay visible. */
+export function withRun(state: State, run: StoredRun): State {
+  const [latest, ...earlier] = state.runs;
+  const runs =
+    run.skipped && run.skipped === latest?.skipped
+      ? [{ ...latest, until: run.until ?? run.dueAt }, ...earlier]
+      : [run, ...state.runs];
+  return { ...state, runs: runs.slice(0, MAX_RUNS), last: run.id ?? state.last };
+}

@@ -1,0 +1,112 @@
+/**
+ * Answers the queries about the schedules whose target has its mailbox on this shard. store.ts keeps them, and runner.ts
+ * submits their runs. The door of a client is connections/schedule-calls.ts.
+ */
+import { FlowbusError } from '../../lib/errors.js';
+import type { ScheduleAnswer } from '../../lib/wire/schedule.js';
+import type { Declaration, ScheduleChange, ScheduleQuery, ScheduleReply } from '../control/schedule-query.js';
+import { neverServed } from '../tasks/calls.js';
+import { jsonBody, NO_BODY } from '../tasks/messages.js';
+import type { Tasks } from '../tasks/tasks.js';
+import { pageOfShard, recordOf } from './lists.js';
+import { Runner } from './runner.js';
+import type { Schedule } from './schedule.js';
+import { ScheduleStore } from './store.js';
+import { checkTimeZone, hasSameTimes, nextTime } from './timing.js';
+
+const MAX_SCHEDULES = 10_000;
+
+export class Schedules {
+  readonly runner: Runner;
+  readonly #tasks: Tasks;
+  readonly #store: ScheduleStore;
+
+  constructor(tasks: Tasks) {
+    this.#tasks = tasks;
+    this.#store = new ScheduleStore(tasks);
+    this.runner = new Runner(tasks, this.#store);
+    tasks.schedules = this.#store;
+  }
+
+  /** Call this periodically. */
+  check(): void {
+    if (!this.#tasks.writer.isOpen) return;
+    this.#store.check();
+    this.runner.check();
+  }
+
+  async answer(query: ScheduleQuery): Promise<ScheduleReply> {
+    const { op } = query;
+    const store = this.#store;
+    if (op === 'schedules')
+      return {
+        op,
+        page: await this.#tasks.exchange.chores.run(
+          'listing schedules',
+          pageOfShard(this.#tasks, store, query),
+        ),
+      };
+    if (op === 'schedule-count') {
+      const others = [...store.countsOf(query.subject)].filter(([mailbox]) => mailbox !== query.except);
+      return { op, count: others.reduce((sum, [, count]) => sum + count, 0) };
+    }
+    const schedule = store.open(this.#tasks.servedBook(query.mailbox).home, query);
+    try {
+      return { op, answer: await schedule.lock.run(() => this.#change(schedule, query)) };
+    } finally {
+      store.release(schedule);
+    }
+  }
+
+  async #change(schedule: Schedule, query: ScheduleChange): Promise<ScheduleAnswer> {
+    const { change, name, owner, mailbox } = query;
+    const { state } = schedule;
+    const store = this.#store;
+    if (!store.has(schedule)) throw new FlowbusError('MAILBOX_UNAVAILABLE');
+    const shown = () => recordOf(this.#tasks, schedule);
+    if (change.action === 'set') await this.#set(schedule, query, change);
+    else if (change.action === 'remove') {
+      const before = shown();
+      if (state !== null) await store.write(schedule, { ...state, status: 'removed', runs: [] }, NO_BODY);
+      return { schedule: before };
+    } else if (state === null)
+      throw new FlowbusError('UNKNOWN_SCHEDULE', `${owner} has no schedule named ${name} for ${mailbox}.`);
+    else if (change.action === 'run')
+      return { task: await this.runner.runNow(schedule, change.token!), schedule: shown() };
+    else {
+      // A pause is no outage, so no late run follows it.
+      const nextAt =
+        state.status === 'paused' && state.nextAt < Date.now()
+          ? nextTime(state.timing, Date.now(), state.nextAt)
+          : state.nextAt;
+      await store.write(schedule, {
+        ...state,
+        status: change.action === 'pause' ? 'paused' : 'active',
+        nextAt,
+      });
+    }
+    return { schedule: shown() };
+  }
+
+  #set(
+    schedule: Schedule,
+    { name, owner, mailbox }: ScheduleChange,
+    declaration: Declaration,
+  ): Promise<void> {
+    const { timing, template, subject, elsewhere } = declaration;
+    const { state, stored, home } = schedule;
+    checkTimeZone(timing);
+    const fromNow = nextTime(timing, Date.now());
+    if (home.isUnserved && !template.ask.waitForWorker) throw neverServed(mailbox);
+    if (state === null && elsewhere + (this.#store.countsOf(subject).get(mailbox) ?? 0) >= MAX_SCHEDULES)
+      throw new FlowbusError('TOO_MANY_SCHEDULES');
+    // A program that declares its schedule at each start must neither put a run off, nor lose a late one.
+    const nextAt = state && hasSameTimes(state.timing, timing) ? Math.min(state.nextAt, fromNow) : fromNow;
+    const { status = 'active', runs = [] } = state ?? {};
+    return this.#store.write(
+      schedule,
+      { name, owner, subject, timing, status, nextAt, runs, last: stored?.state.last },
+      jsonBody(template),
+    );
+  }
+}

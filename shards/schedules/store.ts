@@ -1,0 +1,159 @@
+/** Writes the messages of this shard's schedules, and indexes them by mailbox, subject and due time. */
+import { type ErrorCode, FlowbusError } from '../../lib/errors.js';
+import { DELIVERY_MARGIN } from '../../lib/wire/delivery.js';
+import { LANE_NORMAL } from '../../lib/wire/frame.js';
+import { briefBytes } from '../../lib/wire/slab.js';
+import type { Body } from '../../lib/wire/task.js';
+import { scheduleMarkOf, TASK_EXTENSION } from '../../lib/wire/task-mark.js';
+import { FrameWriter } from '../../lib/wire/writer.js';
+import type { Home } from '../mailboxes/home.js';
+import { STORED_REFUSAL } from '../mailboxes/stored-limit.js';
+import { DeadlineHeap } from '../queues/deadline-heap.js';
+import type { MailboxEntry } from '../queues/mailbox/mailbox-entry.js';
+import { BUS_NAME } from '../routing/sender-ids.js';
+import { markFormat } from '../tasks/archiver.js';
+import { bodyOf } from '../tasks/messages.js';
+import type { ScheduleHooks, Tasks } from '../tasks/tasks.js';
+import { keyOf, Schedule, type State } from './schedule.js';
+
+/** A shard remembers this many removed schedules, for this long (ms). */
+const MAX_REMOVED = 20_000;
+const REMOVED_AGE = 30 * 86_400_000;
+
+export class ScheduleStore implements ScheduleHooks {
+  /** The active schedules, by the time of their next try. */
+  readonly due = new DeadlineHeap<Schedule>();
+  /** By their key. The bytes of a mailbox bound its map. */
+  readonly byHome = new Map<Home, Map<string, Schedule>>();
+  readonly #removed = new DeadlineHeap<Schedule>();
+  /** By subject and mailbox. Includes those whose first write is under way. */
+  readonly #counts = new Map<string, Map<string, number>>();
+  readonly #tasks: Tasks;
+  readonly #frames: FrameWriter;
+
+  constructor(tasks: Tasks) {
+    this.#tasks = tasks;
+    this.#frames = new FrameWriter(tasks.exchange.settings.maxPayload - DELIVERY_MARGIN, briefBytes);
+  }
+
+  /** Finds a schedule, or makes an empty one. `release` must follow. */
+  open(home: Home, { name, owner }: Pick<State, 'name' | 'owner'>): Schedule {
+    const key = keyOf({ name, to: home.notice.name, owner });
+    const schedules = this.byHome.get(home) ?? new Map<string, Schedule>();
+    const schedule = schedules.get(key) ?? new Schedule(home, key);
+    this.byHome.set(home, schedules.set(key, schedule));
+    return schedule;
+  }
+
+  release(schedule: Schedule): void {
+    if (schedule.stored === null && schedule.lock.count === 0 && this.has(schedule))
+      this.byHome.get(schedule.home)!.delete(schedule.key);
+  }
+
+  /** False once its mailbox has moved. */
+  has(schedule: Schedule): boolean {
+    return this.byHome.get(schedule.home)?.get(schedule.key) === schedule;
+  }
+
+  /** By mailbox: how many schedules a subject has. */
+  countsOf(subject: string): ReadonlyMap<string, number> {
+    return this.#counts.get(subject) ?? new Map();
+  }
+
+  /** Resolves when the state is safe. Without a `template`, the schedule keeps the one that it has. */
+  async write(schedule: Schedule, state: Omit<State, 'version'>, template?: Body): Promise<void> {
+    const { writer, exchange } = this.#tasks;
+    const { home, stored } = schedule;
+    if (!this.has(schedule)) throw new FlowbusError('MAILBOX_UNAVAILABLE');
+    exchange.tick();
+    const { encoding, data } = template ?? bodyOf(stored!.entry);
+    const version = Math.max(Date.now(), (stored?.state.version ?? 0) + 1);
+    const frame = this.#frames.publish({
+      topic: home.notice.pattern,
+      sender: 0,
+      from: BUS_NAME,
+      lane: LANE_NORMAL,
+      encoding,
+      payload: data,
+      assured: true,
+      extensions: {},
+      ignorable: {
+        type: TASK_EXTENSION,
+        value: Buffer.from(JSON.stringify({ schedule: { ...state, version } })),
+      },
+    });
+    // A full mailbox must still record runs, and take a pause or a removal.
+    const grows = template !== undefined && data.length > (stored ? bodyOf(stored.entry).data.length : 0);
+    const refusal = writer.refusalOfOwn(home, frame.length, grows ? 'note' : 'step');
+    if (refusal !== null) throw new FlowbusError(refusal);
+    if (
+      grows &&
+      home.storedLimit?.admits(home, { from: state.owner, bytes: frame, start: 0, end: frame.length }) ===
+        false
+    )
+      throw new FlowbusError('MAILBOX_FULL', STORED_REFUSAL);
+    markFormat(writer);
+    const isNew = schedule.state === null;
+    const write: NonNullable<Schedule['write']> = { offset: home.mailbox.nextOffset, entry: null };
+    schedule.write = write;
+    if (isNew) this.#count(home, state.subject, 1);
+    const code = await new Promise<ErrorCode | null>((resolve) =>
+      writer.storeOwn(home, BUS_NAME, frame, 0, resolve),
+    );
+    if (isNew) this.#count(home, state.subject, -1);
+    schedule.write = null;
+    if (write.entry !== null && code !== 'JOURNAL_FULL' && this.has(schedule))
+      this.entered(home, write.entry);
+    if (code !== null || schedule.stored?.entry !== write.entry)
+      throw new FlowbusError(code ?? 'MAILBOX_UNAVAILABLE');
+  }
+
+  entered(home: Home, entry: MailboxEntry): boolean {
+    const state = scheduleMarkOf<State>(entry.bytes, entry.start, entry.end);
+    if (state === null) return false;
+    const schedule = this.open(home, state);
+    // The journal may yet refuse this message, so the one before it must stay.
+    if (schedule.write?.offset === entry.offset) schedule.write.entry = entry;
+    else if (state.version <= (schedule.stored?.state.version ?? 0)) home.remove(entry);
+    else {
+      if (schedule.stored !== null) home.remove(schedule.stored.entry);
+      this.#index(schedule, { state, entry });
+    }
+    return true;
+  }
+
+  close(home: Home): void {
+    for (const schedule of this.byHome.get(home)?.values() ?? []) this.#index(schedule, null);
+    this.byHome.delete(home);
+  }
+
+  /** Call this periodically. */
+  check(): void {
+    const removed = this.#removed;
+    while (removed.size > MAX_REMOVED || removed.first < Date.now() - REMOVED_AGE) {
+      const schedule = removed.peek()!;
+      schedule.home.remove(schedule.stored!.entry);
+      this.#index(schedule, null);
+      this.release(schedule);
+    }
+  }
+
+  #index(schedule: Schedule, stored: Schedule['stored']): void {
+    if (schedule.state !== null) this.#count(schedule.home, schedule.state.subject, -1);
+    if (!this.due.delete(schedule)) this.#removed.delete(schedule);
+    schedule.stored = stored;
+    schedule.delay = null;
+    if (stored === null) return;
+    const { status, subject, nextAt, version } = stored.state;
+    if (status === 'removed') this.#removed.push(schedule, version);
+    else this.#count(schedule.home, subject, 1);
+    if (status === 'active') this.due.push(schedule, nextAt);
+  }
+
+  #count({ notice: { name } }: Home, subject: string, change: 1 | -1): void {
+    const counts = this.#counts.get(subject) ?? new Map<string, number>();
+    this.#counts.set(subject, counts.set(name, (counts.get(name) ?? 0) + change));
+    if (counts.get(name) === 0) counts.delete(name);
+    if (counts.size === 0) this.#counts.delete(subject);
+  }
+}

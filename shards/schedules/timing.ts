@@ -1,0 +1,49 @@
+/** When a schedule is due. Times are milliseconds since the Unix epoch. */
+import { Cron } from 'croner';
+import { describe, FlowbusError } from '../../lib/errors.js';
+import type { Timing } from '../../lib/wire/schedule.js';
+
+const SECOND = 1000;
+
+/** The first due time after `after`. An interval counts from the due time `anchor`. Throws BAD_OPTION. */
+export function nextTime({ cron, timeZone = 'UTC', every }: Timing, after: number, anchor?: number): number {
+  if (every !== undefined)
+    return anchor === undefined
+      ? Math.ceil(after / SECOND) * SECOND + every
+      : anchor + (Math.floor((after - anchor) / every) + 1) * every;
+  try {
+    // The library would take a text with a colon for a single date.
+    if (cron!.includes(':')) throw new Error('it has a colon');
+    // As in Vixie cron, `30 2,14 * * *` runs twice on every day, also when summer time begins or ends.
+    const options = {
+      timezone: timeZone,
+      mode: '5-or-6-parts',
+      sloppyRanges: true,
+      fixedTimeRule: 'no-wildcard',
+    } as const;
+    const next = new Cron(cron!, options).nextRun(new Date(after));
+    if (next === null) throw new Error('it never fires');
+    return next.getTime();
+  } catch (error) {
+    throw new FlowbusError(
+      'BAD_OPTION',
+      `The cron pattern ${JSON.stringify(cron)} is invalid: ${describe(error).replace(/^CronPattern: |\.$/g, '')}. For 03:00 on each day, write "0 3 * * *": minute, hour, day, month, weekday.`,
+    );
+  }
+}
+
+/** Throws BAD_OPTION. */
+export function checkTimeZone({ timeZone }: Timing): void {
+  try {
+    if (timeZone !== undefined) new Date().toLocaleDateString('en', { timeZone });
+  } catch {
+    throw new FlowbusError(
+      'BAD_OPTION',
+      `The time zone ${JSON.stringify(timeZone)} is unknown. Write a name such as "Europe/Berlin" or "UTC".`,
+    );
+  }
+}
+
+export function hasSameTimes(a: Timing, b: Timing): boolean {
+  return a.cron === b.cron && a.timeZone === b.timeZone && a.every === b.every;
+}
