@@ -52,6 +52,7 @@ import type { OutgoingTopic } from './sending/outgoing-topics.js';
 import { CLOSE_LIMIT, type ClientSession } from './session.js';
 import type { TaskList, TaskListOptions, TaskOptions } from './tasks/asker.js';
 import type { TaskHandler } from './tasks/running-task.js';
+import type { Schedule, ScheduleListOptions, ScheduleOptions } from './tasks/schedules.js';
 import type { Task } from './tasks/task.js';
 import type { Work, WorkOptions } from './tasks/worker.js';
 
@@ -375,6 +376,32 @@ export class Agent {
    */
   tasks(options?: TaskListOptions): Promise<TaskList> {
     return this.session.asker.list(options);
+  }
+
+  /**
+   * Lets the broker submit a task at fixed times. The same name and target replace the schedule, so a program can
+   * declare it at each start. Needs a fixed `agentId`. Rejects like `task()`, or with TOO_MANY_SCHEDULES.
+   *
+   * @example
+   * await agent.schedule('nightly', { capability: 'report' }, {}, { cron: '0 3 * * *', timeZone: 'Europe/Berlin' });
+   */
+  schedule(
+    name: string,
+    to: string | CapabilityTarget,
+    payload: Payload,
+    options: ScheduleOptions,
+  ): Promise<Schedule> {
+    return this.session.schedules.set(name, to, payload, options);
+  }
+
+  /** Removes a schedule, if there is one. Its open runs go on. */
+  unschedule(name: string, to: string | CapabilityTarget): Promise<void> {
+    return this.session.schedules.remove(name, to);
+  }
+
+  /** The schedules of this `agentId`, by name. */
+  schedules(options?: ScheduleListOptions): Promise<Schedule[]> {
+    return this.session.schedules.list(options);
   }
 
   /**

@@ -135,6 +135,8 @@ export interface ConnectOptions {
 /** The checked options, with defaults filled in. */
 export interface Settings {
   readonly agentId: string;
+  /** False if the SDK has made the agentId up. */
+  readonly hasFixedId: boolean;
   readonly replace: boolean;
   readonly agentType: string;
   readonly capabilities: string[];
@@ -291,6 +293,7 @@ export function checkOptions(options: ConnectOptions): Settings {
   const maxInFlight = checkInteger('maxInFlight', options.maxInFlight ?? 1024, 1, 1_000_000);
   return {
     agentId: options.agentId === undefined ? randomAgentId() : checkAgentId('agentId', options.agentId),
+    hasFixedId: options.agentId !== undefined,
     replace,
     agentType: checkAgentId('agentType', options.agentType ?? DEFAULT_AGENT_TYPE),
     capabilities: checkCapabilities(options.capabilities ?? []),

@@ -55,6 +55,7 @@ import type { Keyring } from './signing/keyring.js';
 import { Asker } from './tasks/asker.js';
 import { Bodies } from './tasks/bodies.js';
 import { LargeBodies } from './tasks/large-bodies.js';
+import { Schedules } from './tasks/schedules.js';
 import { TaskLine } from './tasks/task-line.js';
 import { Workers } from './tasks/worker.js';
 
@@ -102,6 +103,7 @@ export class ClientSession implements ConnectorListener, ControlListener {
   readonly largeBodies = new LargeBodies(this.taskLine, this.payloadLine);
   readonly quotas = new Quotas(this.taskLine);
   readonly asker: Asker;
+  readonly schedules: Schedules;
   readonly workers: Workers;
 
   private closing: Promise<void> | null = null;
@@ -181,6 +183,7 @@ export class ClientSession implements ConnectorListener, ControlListener {
       quotas: this.quotas,
       asker: this.asker,
     };
+    this.schedules = new Schedules(taskLine, this.asker, settings);
     this.workers = new Workers(line, this.profile, parts);
   }
 

@@ -14,6 +14,7 @@ export type { Labels } from '../wire/labels.js';
 export type { Offer, Offers } from '../wire/offers.js';
 export type { Quota } from '../wire/quota.js';
 export type { Retry } from '../wire/retry.js';
+export type { ScheduleRecord, ScheduleRun } from '../wire/schedule.js';
 export type {
   Checkpoint,
   StepKind,
@@ -64,6 +65,7 @@ export type {
   StepOptions,
   TaskHandler,
 } from './tasks/running-task.js';
+export type { Schedule, ScheduleListOptions, ScheduleOptions } from './tasks/schedules.js';
 export type { OnQuestion, Task } from './tasks/task.js';
 export type { Tuned } from './tasks/tuner.js';
 export type { Work, WorkOptions } from './tasks/worker.js';

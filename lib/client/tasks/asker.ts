@@ -80,7 +80,7 @@ export interface TaskList {
   readonly missing: readonly string[];
 }
 
-const TASK_OPTIONS: readonly (keyof TaskOptions)[] = [
+export const TASK_OPTIONS: readonly (keyof TaskOptions)[] = [
   'id',
   'key',
   'priority',
@@ -115,7 +115,7 @@ const LIST_OPTIONS: readonly (keyof TaskListOptions)[] = [
 ];
 
 /** How long an ask may fail (ms). A restart of the broker and the takeover of a mailbox take less. */
-const ASK_PATIENCE = 60_000;
+export const ASK_PATIENCE = 60_000;
 /** An ask waits this long (ms) for a worker that starts in the same process. That one may have no connection. */
 const START_WAIT = 10_000;
 /** A list is asked for again for this long while a shard or a node is silent, with this pause (ms). */
@@ -168,8 +168,8 @@ export class Asker implements TaskParts {
     });
     const call = askCallFrom(new Fields(given, 'BAD_OPTION', 'options'), this.bodies.ofAsk(to, payload));
     const compress = compressOf(options);
-    const start = startOf(to);
-    if (start !== undefined) await endsWithin(start, START_WAIT);
+    const start = untilStarted(to);
+    if (start !== undefined) await start;
     try {
       const patience = signal ? undefined : ASK_PATIENCE;
       const { task } = await this.line.call(call, { signal, patience, compress });
@@ -193,23 +193,38 @@ export class Asker implements TaskParts {
     );
     const isPartial = fields.boolean('partial', false);
     const call = { ...listCallFrom(fields), filter: taskFilterFrom(fields) };
-    let end: number | undefined;
-    for (;;) {
-      const page = await this.line.list(call);
-      if (page.missing.length === 0 || isPartial)
-        return { ...page, tasks: page.tasks.map((record) => taskOf(record, this, {})) };
-      end ??= performance.now() + LIST_PATIENCE;
-      if (performance.now() >= end)
-        throw new FlowbusError(
-          'MAILBOX_UNAVAILABLE',
-          `The list may lack tasks, because ${page.missing.join(', ')} did not answer. Ask again, or pass partial: true.`,
-        );
-      await sleep(LIST_PAUSE);
-    }
+    const read = () => this.line.list(call);
+    const page = await (isPartial ? read() : wholePage(read, 'Ask again, or pass partial: true.'));
+    return { ...page, tasks: page.tasks.map((record) => taskOf(record, this, {})) };
   }
 }
 
-function mailboxOf(target: unknown): string {
+/** Reads a page of a list until no shard or node is missing. Rejects with MAILBOX_UNAVAILABLE. */
+export async function wholePage<Page extends Pick<TaskList, 'missing'>>(
+  read: () => Promise<Page>,
+  remedy: string,
+): Promise<Page> {
+  let end: number | undefined;
+  for (;;) {
+    const page = await read();
+    if (page.missing.length === 0) return page;
+    end ??= performance.now() + LIST_PATIENCE;
+    if (performance.now() >= end)
+      throw new FlowbusError(
+        'MAILBOX_UNAVAILABLE',
+        `The list may be incomplete, because ${page.missing.join(', ')} did not answer. ${remedy}`,
+      );
+    await sleep(LIST_PAUSE);
+  }
+}
+
+/** Undefined unless a worker for this mailbox is starting in this process. */
+export function untilStarted(to: string): Promise<unknown> | undefined {
+  const start = startOf(to);
+  return start && endsWithin(start, START_WAIT);
+}
+
+export function mailboxOf(target: unknown): string {
   if (typeof target === 'string') return `agent:${checkAgentId('The receiver', target)}`;
   if (typeof target === 'object' && target !== null && 'capability' in target)
     return `capability:${checkCapability(target.capability)}`;

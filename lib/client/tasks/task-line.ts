@@ -162,9 +162,11 @@ export class TaskLine {
     return this.#link?.can(Ability.liveTasks) === true;
   }
 
-  /** Whether an ask or a step waits for its answer. */
+  /** Whether an ask, a step or a change of a schedule waits for its answer. */
   get isWriting(): boolean {
-    return this.#allOpen.some(({ call }) => call.call === 'ask' || call.call === 'step');
+    return this.#allOpen.some(
+      ({ call }) => call.call === 'ask' || call.call === 'step' || call.call === 'schedule',
+    );
   }
 
   /**
@@ -489,6 +491,7 @@ function inOrder(calls: CountedMap<number, Open>): number[] {
  */
 export function orderOf(call: Call): string | null {
   if (call.call === 'ask') return call.key === undefined ? null : `${call.to}\n${call.key}`;
+  if (call.call === 'schedule') return `schedule\n${call.to}\n${call.name}`;
   return call.call === 'step' && call.run === undefined ? call.task : null;
 }
 

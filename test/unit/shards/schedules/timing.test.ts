@@ -1,0 +1,52 @@
+import assert from 'node:assert/strict';
+import { checkTimeZone, nextTime } from '../../../../shards/schedules/timing.js';
+
+/** The next times in Berlin, as day and time of UTC. */
+function timesOf(cron: string, from: string, length: number): string {
+  let at = Date.parse(from);
+  const next = (): string => {
+    at = nextTime({ cron, timeZone: 'Europe/Berlin' }, at);
+    return new Date(at).toISOString().slice(8, 16);
+  };
+  return Array.from({ length }, next).join(' ');
+}
+
+describe('The due times of a schedule', () => {
+  it('has a fixed time once on the days when summer time begins and ends', () => {
+    assert.equal(timesOf('30 2 * * *', '2027-03-27T12:00Z', 2), '28T01:00 29T00:30');
+    assert.equal(timesOf('30 2 * * *', '2027-10-30T12:00Z', 2), '31T00:30 01T01:30');
+    assert.equal(timesOf('30 2 * * *', '2027-10-31T01:10Z', 1), '01T01:30');
+    assert.equal(timesOf('30 2,14 * * *', '2027-10-30T23:00Z', 2), '31T00:30 31T13:30');
+  });
+
+  it('keeps the pace of an hourly pattern through both changes', () => {
+    assert.equal(timesOf('0 * * * *', '2027-03-27T23:30Z', 3), '28T00:00 28T01:00 28T02:00');
+    assert.equal(timesOf('0 * * * *', '2027-10-30T23:30Z', 3), '31T00:00 31T01:00 31T02:00');
+  });
+
+  it('counts an interval from a due time, however late a run was', () => {
+    assert.equal(nextTime({ every: 60_000 }, 10_400), 71_000);
+    assert.equal(nextTime({ every: 60_000 }, 71_000, 71_000), 131_000);
+    assert.equal(nextTime({ every: 60_000 }, 200_123, 71_000), 251_000);
+  });
+
+  it('refuses a bad pattern and an unknown time zone with an example', () => {
+    for (const cron of [
+      '',
+      '* * * *',
+      '61 * * * *',
+      '0 0 30 2 *',
+      'daily',
+      '@reboot',
+      '2999-01-01T00:00:00',
+      '*/0 * * * *',
+    ])
+      assert.throws(
+        () => nextTime({ cron }, Date.now()),
+        { code: 'BAD_OPTION', message: /"0 3 \* \* \*"/ },
+        cron,
+      );
+    for (const timeZone of ['', 'Europe/Berln'])
+      assert.throws(() => checkTimeZone({ timeZone }), { code: 'BAD_OPTION', message: /"Europe\/Berlin"/ });
+  });
+});
