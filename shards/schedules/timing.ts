@@ -14,10 +14,10 @@ export function nextTime({ cron, timeZone = 'UTC', every }: Timing, after: numbe
   try {
     // The library would take a text with a colon for a single date.
     if (cron!.includes(':')) throw new Error('it has a colon');
+    if (!/^(@\w+|(\S+ ){4,5}\S+)$/.test(cron!)) throw new Error('it must have five or six fields');
     // As in Vixie cron, `30 2,14 * * *` runs twice on every day, also when summer time begins or ends.
     const options = {
       timezone: timeZone,
-      mode: '5-or-6-parts',
       sloppyRanges: true,
       fixedTimeRule: 'no-wildcard',
     } as const;
