@@ -7,7 +7,7 @@ import { certificatesIn } from '../../lib/security/pem.js';
 import { bareToken, subjectIn } from '../../lib/security/token-text.js';
 import { capabilityProblem } from '../../lib/topics/topic.js';
 import { LANES, type Priority } from '../../lib/wire/frame.js';
-import { MAX_DEADLINE } from '../../lib/wire/task.js';
+import { MAX_DEADLINE, MAX_SLEEP } from '../../lib/wire/task.js';
 import { textOfFile } from '../../lib/wire/text.js';
 import { ENCODINGS, type EncodingChoice } from './input.js';
 
@@ -193,6 +193,11 @@ export function parseDelay(value: string): number {
 /** Parses the deadline of a task, in milliseconds. */
 export function parseDeadline(value: string): number {
   return parseBetween(value, 1, MAX_DEADLINE, 'from 1ms to 30d, such as 90s or 12h');
+}
+
+/** Parses the interval of a schedule, in milliseconds. */
+export function parseEvery(value: string): number {
+  return parseBetween(value, 1000, MAX_SLEEP, 'from 1s to a year, such as 15min or 7d');
 }
 
 /** Parses a token's lifetime, in milliseconds. Tokens count whole seconds, and cannot be revoked singly. */

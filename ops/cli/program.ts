@@ -21,6 +21,7 @@ import { addReply } from './reply.js';
 import { addRequest } from './request.js';
 import { addRevoke } from './revoke.js';
 import { addRoute } from './route.js';
+import { addSchedule } from './schedule.js';
 import { addSub } from './sub.js';
 import { addSupervise } from './supervise.js';
 import { addTask } from './task.js';
@@ -113,6 +114,7 @@ export async function createProgram(
   addRequest(program, output, done);
   addReply(program, output, done);
   addTask(program, output, done);
+  addSchedule(program, output, done);
   addWork(program, output, done);
   addMcp(program, output, done);
   addAttach(program, output, done);

@@ -2,56 +2,40 @@
 
 import { randomUUID } from 'node:crypto';
 import { type Command, Option } from 'commander';
-import { contextOfMessage, contextOfStep } from '../../lib/client/encryption/encryption.js';
-import type { EncodedPayload } from '../../lib/client/payload.js';
-import { FlowbusError } from '../../lib/errors.js';
+import { contextOfStep } from '../../lib/client/encryption/encryption.js';
 import { showDuration } from '../../lib/telemetry/format.js';
-import { LANES } from '../../lib/wire/frame.js';
-import { type TaskPage, type TaskRecord, topicOfTarget } from '../../lib/wire/task.js';
-import type { Budget } from '../../lib/wire/usage.js';
-import { inputEncoder, note, signalled } from './client.js';
-import { DEFAULT_LIMIT, type ListOptions, list, refuseAgentId, timeOf } from './cluster-query.js';
+import type { TaskPage, TaskRecord } from '../../lib/wire/task.js';
+import { signalled } from './client.js';
+import { DEFAULT_LIMIT, type ListOptions, list, timeOf } from './cluster-query.js';
 import { encrypted, encryptionOf } from './encryption.js';
-import { CommandError, EXIT_HELP, Exit } from './exit.js';
+import { EXIT_HELP, Exit } from './exit.js';
 import { HttpClient } from './http-client.js';
-import { readPayloadFile, readWhole } from './input.js';
-import {
-  type ClientOptions,
-  compressOption,
-  encodingOption,
-  fileOption,
-  type MessageOptions,
-  parseCount,
-  parseDeadline,
-  parseDelay,
-  parseHeader,
-  parseWait,
-} from './options.js';
+import { type ClientOptions, compressOption, encodingOption, fileOption, parseCount } from './options.js';
 import type { Output } from './output.js';
-import { filterQueryOf, labelOption, withFilters } from './task-filters.js';
+import { subcommandsOf } from './subcommands.js';
+import {
+  addTaskOptions,
+  BUDGET_OPTIONS,
+  budgetOption,
+  type PayloadOptions,
+  payloadOf,
+  type SubmissionOptions,
+  submissionOf,
+} from './submission.js';
+import { filterQueryOf, withFilters } from './task-filters.js';
 import { TaskFollower } from './task-follow.js';
 import { type RemoveOptions, RM_EXAMPLES, removeTasks } from './task-rm.js';
 import { type ShowOptions, showTask } from './task-show.js';
 import { pathOf, queryOf, TASKS } from './task-steps.js';
 import { escapeControl, shellWord } from './text.js';
 
-interface PayloadOptions extends ClientOptions, Pick<MessageOptions, 'file' | 'encoding' | 'compress'> {}
-
-interface RunOptions extends PayloadOptions, MessageOptions {
-  readonly agent?: string;
+interface RunOptions extends SubmissionOptions {
   readonly id?: string;
   readonly detach?: boolean;
 }
 
 type Answer = { readonly task: TaskRecord };
 
-/** The options that become parameters of the same name. */
-const BUDGET_OPTIONS = ['budgetTokens', 'budgetTasks'];
-const ASK_OPTIONS = [
-  ...BUDGET_OPTIONS,
-  ...['agent', 'priority', 'key', 'delay', 'deadline', 'conversation', 'tenant', 'label', 'waitForWorker'],
-  ...['maxAttempts', 'retryBase', 'retryCap'],
-];
 const HEAD = ['ID', 'STATE', 'TO', 'ASKER', 'WORKER', 'ATTEMPTS', 'ASKED (UTC)', 'TIME', 'ERROR'];
 
 const EXAMPLES = `
@@ -75,30 +59,6 @@ Examples:
   flowbus task run --agent worker-7 --file page.png --detach
 ${EXIT_HELP}`;
 
-function budgetOption(limit: keyof Budget): Option {
-  const help =
-    limit === 'tokens'
-      ? 'tokens that the task and its subtasks may use'
-      : 'subtasks that it may have, at any depth';
-  return new Option(`--budget-${limit} <number>`, help).argParser((text) =>
-    text === '0' ? 0 : parseCount(text),
-  );
-}
-
-async function payloadOf(
-  argument: string | undefined,
-  options: PayloadOptions,
-  output: Output,
-): Promise<EncodedPayload> {
-  const { file } = options;
-  const encode = inputEncoder(output, options);
-  if (file !== undefined) return encode(await readPayloadFile(file, argument));
-  if (argument !== undefined && argument !== '-') return encode(Buffer.from(argument));
-  const reading = 'reading the payload from standard input: Ctrl-D ends it';
-  if (process.stdin.isTTY) note(output, options.json === true, 'reading', {}, reading);
-  return encode(await readWhole(process.stdin));
-}
-
 /** If a signal comes before `work` has ended, `onSignal` has the last word. A second signal ends the process. */
 async function untilSignal(
   follower: TaskFollower,
@@ -120,22 +80,9 @@ async function untilSignal(
 }
 
 async function run(words: readonly string[], options: RunOptions, output: Output): Promise<Exit> {
-  const { agent, id = randomUUID(), json = false } = options;
-  const [capability, argument] = agent === undefined ? words : [undefined, ...words];
-  if (agent === undefined && capability === undefined)
-    throw new FlowbusError('BAD_OPTION', 'name a capability, or an agent with --agent');
-  if (agent !== undefined && words.length > 1)
-    throw new FlowbusError('BAD_OPTION', '--agent takes the place of the capability');
-  const query = queryOf({ ...options, id, capability }, [...ASK_OPTIONS, 'id', 'capability']);
-  for (const [name, value] of Object.entries(options.header ?? {}))
-    query.append('header', `${name}=${value}`);
-  const encryption = await encryptionOf(options);
-  const plain = await payloadOf(argument, options, output);
-  const client = new HttpClient(options);
-  // The command waits for a broker that has gone, but not for one that was never there.
-  await client.ask('GET', '/v1/whoami');
-  const topic = topicOfTarget(agent === undefined ? `capability:${capability}` : `agent:${agent}`);
-  const payload = await encrypted(encryption, client, plain, (from) => contextOfMessage(from, topic));
+  const { id = randomUUID(), json = false } = options;
+  const { client, encryption, query, payload } = await submissionOf(words, options, output);
+  query.set('id', id);
   const follower = new TaskFollower(client, encryption, output, json);
   const asked = follower.repeat(() => client.ask<Answer>('POST', TASKS, query, payload));
   const followed = asked.then(({ task }) => {
@@ -155,29 +102,6 @@ async function run(words: readonly string[], options: RunOptions, output: Output
       return `the task could not be cancelled, and may go on: try "flowbus task cancel ${shellWord(id)}"`;
     }
   });
-}
-
-function unknownParameterOf(error: unknown): string | undefined {
-  return /The parameter ("\w+") is unknown/.exec(String(error))?.[1];
-}
-
-/** Replaces the remedies that are meant for other doors. */
-function advise(error: unknown): never {
-  const code = error instanceof FlowbusError ? error.code : null;
-  if (code === 'NOT_FOUND')
-    throw new CommandError(Exit.failed, 'BROKER_TOO_OLD', 'the broker has no tasks', 'upgrade it');
-  // The command sends only methods and parameters that a broker of its own release knows.
-  const lacking = code === 'METHOD_NOT_ALLOWED' ? 'this command' : unknownParameterOf(error);
-  if (lacking !== undefined)
-    throw new CommandError(
-      Exit.failed,
-      'BROKER_TOO_OLD',
-      `the broker is too old for ${lacking}`,
-      'upgrade it',
-    );
-  if (code !== 'NO_MAILBOX') throw error;
-  const remedy = 'start one, or add --wait-for-worker';
-  throw new CommandError(Exit.failed, code, 'no worker has served this target yet', remedy);
 }
 
 async function follow(name: string, options: ClientOptions, output: Output): Promise<Exit> {
@@ -242,21 +166,7 @@ export function addTask(program: Command, output: Output, done: (exit: Exit) => 
     .summary('ask for a task and follow it, or manage tasks')
     .description('Give work to a capability or an agent, watch it, answer its questions, and cancel it.')
     .addHelpText('after', EXAMPLES);
-  const add = <Options>(
-    usage: string,
-    summary: string,
-    action: (words: string[], options: Options) => Promise<Exit>,
-    examples = EXAMPLES,
-  ): Command =>
-    task
-      .command(usage)
-      .summary(summary)
-      .description(`${summary[0].toUpperCase()}${summary.slice(1)}.`)
-      .addHelpText('after', examples)
-      .action(async function (this: Command) {
-        refuseAgentId(this);
-        done(await action(this.args, this.optsWithGlobals() as Options).catch(advise));
-      });
+  const add = subcommandsOf(task, EXAMPLES, done);
   const withPayload = (command: Command): Command =>
     command
       .argument('[payload]', 'standard input when absent or "-"')
@@ -264,7 +174,7 @@ export function addTask(program: Command, output: Output, done: (exit: Exit) => 
       .addOption(encodingOption())
       .addOption(compressOption('the payload'));
 
-  withPayload(
+  const runCommand = withPayload(
     add<RunOptions>(
       'run',
       'ask for a task, and print its text and result',
@@ -274,21 +184,8 @@ export function addTask(program: Command, output: Output, done: (exit: Exit) => 
   )
     .option('--agent <id>', 'ask this agent, instead of a capability')
     .option('--id <id>', 'name of the task; the same id finds the same task again (default: random)')
-    .option('--detach', 'print the address of the task, and end')
-    .option('--wait-for-worker', 'let the task wait, even if no worker has served its target yet')
-    .option('--deadline <duration>', 'fail the task if it has not ended by then, 1ms to 30d', parseDeadline)
-    .option('--delay <duration>', 'begin only after this time, 1ms to 7d', parseDelay)
-    .addOption(new Option('--priority <lane>', 'priority of the task (default: normal)').choices(LANES))
-    .option('--key <key>', 'tasks with the same key run in order')
-    .option('--conversation <name>', 'the conversation that the task belongs to')
-    .option('--tenant <name>', 'the user or customer that the task is for; tenants take turns')
-    .addOption(labelOption('label that lists filter by, never encrypted'))
-    .addOption(budgetOption('tokens'))
-    .addOption(budgetOption('tasks'))
-    .option('--header <name=value>', 'user header; may be repeated', parseHeader)
-    .option('--max-attempts <number>', 'try again after an error, this many times in all', parseCount)
-    .option('--retry-base <duration>', 'delay before the first retry; doubles each time', parseWait)
-    .option('--retry-cap <duration>', 'longest delay before a retry', parseWait);
+    .option('--detach', 'print the address of the task, and end');
+  addTaskOptions(runCommand);
   withFilters(add<ListOptions>('ls', 'list tasks, newest first', (_words, options) => ls(options, output)))
     .option('--history', 'also tasks that ended more than taskAge ago, as with --since, --until and --parent')
     .addOption(

@@ -15,6 +15,7 @@ const CONTENT: Readonly<Record<string, string | RegExp>> = {
   Messages: 'sensor.kitchen',
   Mailboxes: 'stuck consumer',
   'Dead letters': /^Page \d+ is damaged/,
+  Schedules: /No schedules were found/,
   Quotas: /No quota is in use/,
   Recovery: /^proposed$/,
   Nodes: 'Shard 0',

@@ -10,6 +10,7 @@ export const FAR_HOST = 'bus.test';
 export const VIEWS = [
   'Agents',
   'Tasks',
+  'Schedules',
   'Messages',
   'Mailboxes',
   'Dead letters',

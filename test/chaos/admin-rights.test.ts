@@ -370,9 +370,9 @@ for (const isCluster of [false, true])
           if (body.code !== 'FORBIDDEN') open.add(route.path);
         }
       assert.deepEqual(
-        // These handlers check the rights, see test/integration/tasks/http.test.ts, payloads-web.test.ts
-        // and supervise.test.ts.
-        [...open].filter((path) => !/^\/v1\/(tasks|payloads|supervisors)/.test(path)),
+        // These handlers check the rights, see test/integration/tasks/http.test.ts, payloads-web.test.ts,
+        // schedules-http.test.ts and supervise.test.ts.
+        [...open].filter((path) => !/^\/v1\/(tasks|schedules|payloads|supervisors)/.test(path)),
         [
           '/v1/publish/*',
           '/v1/request/*',

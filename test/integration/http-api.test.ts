@@ -64,13 +64,13 @@ describe('the HTTP API of a node', function () {
   const routes = [...PAGE.matchAll(/^\| (GET|POST|DELETE) +\| `(\S+)` +\| (.*?) *\| (\d+)/gm)];
 
   it('has routes in docs/http.md', () => {
-    assert.equal(routes.length, 54);
+    assert.equal(routes.length, 61);
   });
 
   // tasks/http.test.ts calls the routes of tasks, because they need a worker. Requests have their own file in
-  // doors/, and payloads, supervisors and actions in chaos/.
+  // doors/, and schedules, payloads, supervisors and actions in chaos/.
   for (const [, method, path, parameters, status] of routes.filter(
-    ([row]) => !/v1\/(request|tasks|payloads|supervisors|recovery\/<action>)/.test(row),
+    ([row]) => !/v1\/(request|tasks|schedules|payloads|supervisors|recovery\/<action>)/.test(row),
   )) {
     it(`answers ${method} ${path} with ${parameters || 'nothing'}`, async () => {
       const member = await join(node.url, 'member');

@@ -17,6 +17,7 @@ import { Messages } from './views/messages.js';
 import { Nodes } from './views/nodes.js';
 import { Quotas } from './views/quotas.js';
 import { Recovery } from './views/recovery.js';
+import { Schedules } from './views/schedules.js';
 import { Tasks } from './views/tasks.js';
 
 interface View {
@@ -29,6 +30,7 @@ interface View {
 const VIEWS: readonly View[] = [
   { name: 'agents', title: 'Agents', needs: 'readBus', Content: Agents },
   { name: 'tasks', title: 'Tasks', needs: 'readTopics', Content: Tasks },
+  { name: 'schedules', title: 'Schedules', needs: 'readTopics', Content: Schedules },
   { name: 'messages', title: 'Messages', needs: 'readTopics', Content: Messages },
   { name: 'mailboxes', title: 'Mailboxes', needs: 'readTopics', Content: Mailboxes },
   { name: 'dead-letters', title: 'Dead letters', needs: 'readTopics', Content: DeadLetters },

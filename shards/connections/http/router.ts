@@ -13,6 +13,7 @@ import { PUBLISH_PARAMETERS } from './publish.js';
 import { ACCESS_TOKEN, checkEncoding } from './query.js';
 import { REQUEST_PARAMETERS } from './request.js';
 import { type HttpRoute, ROUTES } from './routes.js';
+import { SCHEDULE_PARAMETERS } from './schedules.js';
 import { TASK_PARAMETERS } from './task-query.js';
 
 const CORS_HEADERS = [
@@ -20,9 +21,9 @@ const CORS_HEADERS = [
   'Content-Encoding',
   'Content-Type',
   'Last-Event-ID',
-  ...[...new Set([...PUBLISH_PARAMETERS, ...TASK_PARAMETERS, ...REQUEST_PARAMETERS])].map(
-    (name) => `flowbus-${name}`,
-  ),
+  ...[
+    ...new Set([...PUBLISH_PARAMETERS, ...TASK_PARAMETERS, ...SCHEDULE_PARAMETERS, ...REQUEST_PARAMETERS]),
+  ].map((name) => `flowbus-${name}`),
   TOKEN_HEADER,
   'traceparent',
 ].join(', ');

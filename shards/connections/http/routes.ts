@@ -39,6 +39,7 @@ import {
 import { listQuotas } from './quotas.js';
 import { askAgent } from './request.js';
 import { listRevocations, revoke } from './revocations.js';
+import { changeSchedule, findSchedules, setSchedule, showSchedule } from './schedules.js';
 import { deleteTask, deleteTasks } from './task-deletion.js';
 import { addStep, askTask, findTasks, followTask, showInput, showSteps, showTask } from './tasks.js';
 import { whoami } from './whoami.js';
@@ -90,6 +91,18 @@ export const ROUTES: readonly HttpRoute[] = [
   { path: '/v1/tasks/:task/cancel', needs: 'token', POST: addStep('cancelled'), cors: true },
   { path: '/v1/tasks/:task/retry', needs: 'token', POST: addStep('retry'), cors: true },
   { path: '/v1/tasks/:task', needs: 'token', GET: showTask, DELETE: deleteTask, cors: true },
+  { path: '/v1/schedules', needs: 'token', GET: findSchedules, cors: true },
+  { path: '/v1/schedules/:name/pause', needs: 'token', POST: changeSchedule('pause'), cors: true },
+  { path: '/v1/schedules/:name/resume', needs: 'token', POST: changeSchedule('resume'), cors: true },
+  { path: '/v1/schedules/:name/run', needs: 'token', POST: changeSchedule('run'), cors: true },
+  {
+    path: '/v1/schedules/:name',
+    needs: 'token',
+    GET: showSchedule,
+    POST: setSchedule,
+    DELETE: changeSchedule('remove'),
+    cors: true,
+  },
   { path: '/v1/tap', needs: 'topic-admin', GET: tap, cors: true },
   { path: '/v1/agents', needs: 'token', GET: listAgents, cors: true },
   { path: '/v1/whoami', needs: 'token', GET: whoami, cors: true },

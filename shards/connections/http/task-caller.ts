@@ -16,7 +16,8 @@ import {
 import type { Reply } from '../../control/task-query.js';
 import { askerOfRequest } from '../client-of.js';
 import type { ConnectionContext } from '../context.js';
-import { callTask, listTasks, type TaskClient } from '../task-calls.js';
+import type { ScheduleClient } from '../schedule-calls.js';
+import { callTask, listTasks } from '../task-calls.js';
 import type { AuthorisedCall } from './answer.js';
 
 /** A call is repeated for at least this long (ms). A shard restarts sooner, and the command line waits longer. */
@@ -60,7 +61,17 @@ export class TaskCaller {
 
   /** `until` is a time of `performance.now`. The call is repeated until then, if that is later than usual. */
   call(call: TaskCall, until = 0): Promise<TaskAnswer> {
-    return this.#repeat(() => call, until, null);
+    // A cancel makes room, and waits only for compaction.
+    const makesRoom = call.call === 'step' && call.kind === 'cancelled';
+    return this.#repeat(() => this.#callOnce(call, null), { until, makesRoom });
+  }
+
+  /** Repeats a call about schedules by the same rules. It must be safe to repeat. */
+  repeat<Call, Answer>(
+    send: (context: ConnectionContext, client: ScheduleClient, call: Call) => Promise<Answer>,
+    call: Call,
+  ): Promise<Answer> {
+    return this.#repeat(() => send(this.#context, this.#client(), call));
   }
 
   /**
@@ -74,27 +85,28 @@ export class TaskCaller {
       this.#ending.abort(new FlowbusError('MAILBOX_UNAVAILABLE', trouble));
     onTrouble.add(end);
     await this.#repeat(
-      () => ({ ...call, after: after(), follow: true, wait: MAX_READ_WAIT }),
-      Infinity,
-      follower,
+      () => this.#callOnce({ ...call, after: after(), follow: true, wait: MAX_READ_WAIT }, follower),
+      { until: Infinity, isStream: true },
     ).finally(() => onTrouble.delete(end));
   }
 
-  async #repeat(callOf: () => TaskCall, until: number, follower: Follower | null): Promise<TaskAnswer> {
+  async #repeat<Answer>(
+    attempt: () => Promise<Answer | null>,
+    { until = 0, isStream = false, makesRoom = false } = {},
+  ): Promise<Answer> {
     const context = this.#context;
     const giveUpAt = Math.max(until, performance.now() + PATIENCE);
     for (;;) {
       this.#ending.signal.throwIfAborted();
       if (context.sessions.isPaused) throw new FlowbusError('SHUTTING_DOWN');
-      const call = callOf();
       try {
-        const answer = await this.unlessEnded(this.#callOnce(call, follower));
+        const answer = await this.unlessEnded(attempt());
         this.#isAdmitted = true;
         if (answer !== null) return answer;
       } catch (error) {
-        if (!this.#mayPass(error, call) || performance.now() >= giveUpAt) throw error;
+        if (!this.#mayPass(error, makesRoom) || performance.now() >= giveUpAt) throw error;
         // A stream would wait here for ever, while another node may have the task's next steps.
-        if (follower !== null && context.cluster.trouble !== null) throw error;
+        if (isStream && context.cluster.trouble !== null) throw error;
         this.#isAdmitted = true;
         await this.unlessEnded(sleep(PAUSE));
       }
@@ -147,17 +159,21 @@ export class TaskCaller {
   }
 
   /** A limit refuses a new request. It only delays one that was admitted, and follows its task. */
-  #mayPass(error: unknown, call: TaskCall): boolean {
+  #mayPass(error: unknown, makesRoom: boolean): boolean {
     if (!(error instanceof FlowbusError)) return false;
-    // A cancel makes room, and waits only for compaction.
-    if (error.code === 'JOURNAL_FULL') return call.call === 'step' && call.kind === 'cancelled';
+    if (error.code === 'JOURNAL_FULL') return makesRoom;
     return OUTAGES.includes(error.code) || (this.#isAdmitted && TOO_FAST.includes(error.code));
   }
 
   /** The rights are those of this moment, because a request may last for hours. */
-  #client(): TaskClient {
+  #client(): ScheduleClient {
     const { guard, adminNeedsClaim } = this.#context;
     const rights = guard.rightsOf(this.#request.rights.identity);
-    return { ...askerOfRequest(rights), admin: new AdminRights(rights, adminNeedsClaim), owesParts: true };
+    return {
+      ...askerOfRequest(rights),
+      rights,
+      admin: new AdminRights(rights, adminNeedsClaim),
+      owesParts: true,
+    };
   }
 }

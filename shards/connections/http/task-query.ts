@@ -42,11 +42,13 @@ export type AskerStep = (typeof ASKER_STEPS)[number];
 const MAX_WAIT = 3_600_000;
 
 const BUDGET_PARAMETERS = ['budgetTokens', 'budgetTasks'];
-const ASK_PARAMETERS: readonly string[] = [
-  ...['capability', 'agent', 'id', 'key', 'priority', 'delay', 'deadline', 'conversation', 'tenant'],
-  ...['maxAttempts', 'retryBase', 'retryCap', 'waitForWorker', 'wait', 'signature'],
+/** The parameters that a task and a schedule share, besides the lists `header` and `label`. */
+export const SUBMISSION_PARAMETERS: readonly string[] = [
+  ...['capability', 'agent', 'key', 'priority', 'delay', 'deadline', 'conversation', 'tenant'],
+  ...['maxAttempts', 'retryBase', 'retryCap', 'waitForWorker', 'signature'],
   ...BUDGET_PARAMETERS,
 ];
+const ASK_PARAMETERS = [...SUBMISSION_PARAMETERS, 'id', 'wait'];
 const STEP_PARAMETERS: Readonly<Record<AskerStep, readonly string[]>> = {
   answer: ['id', 'signature', 'question'],
   note: ['id', 'signature'],
@@ -69,7 +71,7 @@ const PARAMETER_OF: Readonly<Record<string, string>> = {
 };
 
 /** Its errors name the parameter that the client gave. */
-class Parameters extends Fields {
+export class Parameters extends Fields {
   constructor(values: object) {
     super(values, 'BAD_OPTION', 'query');
   }
@@ -82,11 +84,11 @@ class Parameters extends Fields {
 }
 
 /** Other text stays text, so that the check of the number refuses it. */
-function numberIn(text: string | null): number | string | null {
+export function numberIn(text: string | null): number | string | null {
   return text !== null && /^\d+$/.test(text) ? Number(text) : text;
 }
 
-function targetOf(capability: string | null, agent: string | null): string | null {
+export function targetOf(capability: string | null, agent: string | null): string | null {
   if (capability !== null && agent !== null)
     throw badParameter('agent', 'cannot be combined with "capability"');
   if (capability !== null) return `capability:${capability}`;
@@ -118,13 +120,23 @@ function budgetOf({ req, query }: Pick<HttpCall, 'req' | 'query'>): object {
 /** The body of the call is still empty. */
 export function askCallOf({ req, query }: HttpCall): AskCall {
   checkNames(query, ASK_PARAMETERS, 'header', 'label');
+  const { traceparent } = req.headers;
+  const values = {
+    ...submissionOf({ req, query }),
+    id: optionText(req, query, 'id') ?? randomUUID(),
+    // A proxy may add this header. One of an unknown version must not fail the request.
+    traceparent: traceparent?.length === GREATEST_SIZE[Extension.traceparent] ? traceparent : null,
+  };
+  return askCallFrom(new Parameters(values));
+}
+
+/** The target and the options of a task, as the parser of a call takes them. */
+export function submissionOf({ req, query }: Pick<HttpCall, 'req' | 'query'>): object {
   const text = (name: string): string | null => optionText(req, query, name);
   const to = targetOf(text('capability'), text('agent'));
   if (to === null) throw new FlowbusError('BAD_OPTION', 'Name the target with "capability" or with "agent".');
-  const { traceparent } = req.headers;
-  const values = {
+  return {
     to,
-    id: text('id') ?? randomUUID(),
     lane: laneOf(req, query),
     key: text('key'),
     delay: numberIn(text('delay')),
@@ -134,12 +146,9 @@ export function askCallOf({ req, query }: HttpCall): AskCall {
     tenant: text('tenant'),
     budget: budgetOf({ req, query }),
     headers: pairsOf(query, 'header'),
-    // A proxy may add this header. One of an unknown version must not fail the request.
-    traceparent: traceparent?.length === GREATEST_SIZE[Extension.traceparent] ? traceparent : null,
     retry: retryOf(req, query),
     waitForWorker: switchOf(req, query, 'waitForWorker'),
   };
-  return askCallFrom(new Parameters(values));
 }
 
 export function stepCallOf({ req, query, rest }: HttpCall, kind: AskerStep, body?: Body): StepCall {

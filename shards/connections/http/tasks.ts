@@ -47,7 +47,9 @@ interface Outcome {
   readonly hidden?: true | undefined;
 }
 
-function handler(serve: (call: AuthorisedCall, caller: TaskCaller, api: HttpApi) => Served): TaskHandler {
+export function handler(
+  serve: (call: AuthorisedCall, caller: TaskCaller, api: HttpApi) => Served,
+): TaskHandler {
   return async (call, api) => {
     // The client may have left during the token check. Nothing would ever end its wait.
     if (call.res.destroyed) return;
@@ -157,7 +159,7 @@ async function outcomeOf(caller: TaskCaller, first: ReadCall, until: number): Pr
 }
 
 /** A large body stays in the pool until `free`, or until the request has ended. */
-async function bodyOf(call: AuthorisedCall, { bodies, context }: HttpApi) {
+export async function bodyOf(call: AuthorisedCall, { bodies, context }: HttpApi) {
   const signature = signatureOf(call);
   const client = askerOfRequest(call.rights);
   const posted = await bodies.read(call, {

@@ -35,6 +35,7 @@ const COMMANDS = [
   'request',
   'reply',
   'task',
+  'schedule',
   'work',
   'mcp',
   'attach',
