@@ -9,6 +9,7 @@ from ._errors import BadValue, Disconnected, FlowbusError, Suspended, Timeout
 from ._handles import Step, TaskHandle, TaskRecord, WorkerError
 from ._messages import Message
 from ._quotas import Quota, QuotaTicket
+from ._schedules import Schedule, ScheduleRun
 from ._sending import Reply, Stored
 from ._subscription import INBOX, Subscription
 from ._task import Task
@@ -33,6 +34,8 @@ __all__ = [
     "Quota",
     "QuotaTicket",
     "Reply",
+    "Schedule",
+    "ScheduleRun",
     "Step",
     "Stored",
     "Subscription",

@@ -1,9 +1,9 @@
-"""`Bus.task`, which is also `Task.subtask`, and `Bus.tasks`."""
+"""`Bus.task`, which is also `Task.subtask`, and `Bus.tasks`. Schedules use their parts too."""
 
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable, Iterable, Mapping
+from collections.abc import Awaitable, Callable, Iterable, Mapping
 from datetime import datetime
 from typing import Any, Protocol, get_args
 
@@ -12,7 +12,7 @@ from ._content import encode
 from ._errors import FlowbusError
 from ._handles import Scope, Step, TaskHandle, TaskState
 from ._line import Event
-from ._task_calls import PATIENCE
+from ._task_calls import PATIENCE, TaskCalls
 from ._threads import on_line
 from ._trace import outgoing
 from ._usage import Budget, budget_field
@@ -32,13 +32,55 @@ class Asker(Protocol):
     def _scope(self) -> Scope: ...
 
 
-def _target(to: object) -> str | Event:
+def target_field(to: object) -> str | Event:
     target = check.target(to)
     return target if isinstance(target, str) else {"capability": target.name}
 
 
 def _text(option: str, value: object, most: int = 128) -> str | None:
     return None if value is None else check.text(option, value, most)
+
+
+def _mailbox(to: check.Target) -> str:
+    return f"agent:{to}" if isinstance(to, str) else f"capability:{to.name}"
+
+
+def task_fields(to: check.Target, **options: Any) -> Event:
+    """Checks the options that a task and a schedule share."""
+    deadline, delay, retry = options["deadline"], options["delay"], options["retry"]
+    op = check.given(
+        to=target_field(to),
+        deadline=check.millis("deadline", deadline, 30 * _DAY),
+        delay=check.millis("delay", delay, 7 * _DAY, 0),
+        waitForWorker=bool(options["wait_for_worker"]) or None,
+        conversation=_text("conversation", options["conversation"]),
+        labels=check.labels(options["labels"]),
+        tenant=_text("tenant", options["tenant"], 64),
+        budget=budget_field(options["budget"]),
+        key=_text("key", options["key"], 255),
+        priority=check.priority(options["priority"]),
+        headers=options["headers"],
+    )
+    if retry is not False:
+        op["retry"] = {} if retry is True else {"maxAttempts": check.whole("retry", retry, 1, 65_535)}
+    if deadline is not None and deadline <= (delay or 0):
+        check.refuse("deadline", "longer than delay, because both begin now", deadline)
+    return op
+
+
+async def submit(to: check.Target, call: Callable[[], Awaitable[Event]]) -> Event:
+    """Makes a call that needs the mailbox of `to`, which a worker of this process may still be opening."""
+    mailbox = _mailbox(to)
+    if mailbox in starting:
+        await asyncio.wait([starting[mailbox]], timeout=_START_WAIT)
+    try:
+        return await call()
+    except FlowbusError as error:
+        if error.code != "NO_MAILBOX":
+            raise
+        hint = f" A string names an agent. For a capability, pass flowbus.capability({to!r})."
+        problem = f"Nobody has ever worked for {mailbox}.{hint if isinstance(to, str) else ''}"
+        raise FlowbusError(error.code, problem) from None
 
 
 @on_line
@@ -53,6 +95,7 @@ async def task(
     wait_for_worker: bool = False,
     conversation: str | None = None,
     labels: Mapping[str, str] | None = None,
+    tenant: str | None = None,
     budget: Budget | None = None,
     on_question: Callable[[Step], Any] | None = None,
     key: str | None = None,
@@ -72,6 +115,8 @@ async def task(
         wait_for_worker: Lets the task wait for the first worker, where it would raise NO_MAILBOX.
         conversation: Names the conversation that the task belongs to.
         labels: Lists filter by them, and subtasks inherit them. At most 8. They are never encrypted.
+        tenant: The user or customer that the task is for. An asker's tenants take turns in a
+            capability's queue. Subtasks inherit it. It is never encrypted.
         budget: Limits the tokens and subtasks of this task and all below it. A spent one fails the task.
         on_question: Gets each open question, and returns the answer. None leaves the question open.
             If it raises, the task is cancelled.
@@ -82,40 +127,25 @@ async def task(
     """
     scope, content = self._scope, encode(data)
     line = scope.calls.line
-    op = check.given(
-        op="task",
-        to=_target(to),
-        id=_text("id", id),
-        deadline=check.millis("deadline", deadline, 30 * _DAY),
-        delay=check.millis("delay", delay, 7 * _DAY, 0),
-        waitForWorker=bool(wait_for_worker) or None,
-        conversation=_text("conversation", conversation),
-        labels=check.labels(labels),
-        budget=budget_field(budget),
-        key=_text("key", key, 255),
+    op = task_fields(
+        to,
+        deadline=deadline,
+        delay=delay,
+        retry=retry,
+        wait_for_worker=wait_for_worker,
+        conversation=conversation,
+        labels=labels,
+        tenant=tenant,
+        budget=budget,
+        key=key,
         priority=check.priority(priority) or scope.priority,
         headers=headers,
-        traceparent=outgoing(traceparent),
-        parent=scope.parent,
     )
-    if retry is not False:
-        op["retry"] = {} if retry is True else {"maxAttempts": check.whole("retry", retry, 1, 65_535)}
-    if deadline is not None and deadline <= (delay or 0):
-        check.refuse("deadline", "longer than delay, because both begin now", deadline)
+    op |= check.given(op="task", id=_text("id", id), traceparent=outgoing(traceparent), parent=scope.parent)
     handler = None if on_question is None else line.handler(on_question, "on_question")
-    mailbox = f"agent:{to}" if isinstance(to, str) else f"capability:{to.name}"
     if id is None:
-        op["id"] = scope.new_id(mailbox, content)
-    if mailbox in starting:
-        await asyncio.wait([starting[mailbox]], timeout=_START_WAIT)
-    try:
-        answer = await scope.change(scope.calls.ask(op, content))
-    except FlowbusError as error:
-        if error.code != "NO_MAILBOX":
-            raise
-        hint = f" A string names an agent. For a capability, pass flowbus.capability({to!r})."
-        problem = f"Nobody has ever worked for {mailbox}.{hint if isinstance(to, str) else ''}"
-        raise FlowbusError(error.code, problem) from None
+        op["id"] = scope.new_id(_mailbox(to), content)
+    answer = await submit(to, lambda: scope.change(scope.calls.ask(op, content)))
     return TaskHandle(scope, answer["task"], handler)
 
 
@@ -149,7 +179,7 @@ async def tasks(
         op="tasks",
         states=states and [check.one_of("state", each, get_args(TaskState)) for each in states],
         id=_text("id", id),
-        to=None if to is None else _target(to),
+        to=None if to is None else target_field(to),
         worker=_text("worker", worker, 64),
         conversation=_text("conversation", conversation),
         labels=check.labels(labels),
@@ -160,17 +190,23 @@ async def tasks(
         history=bool(history) or None,
         limit=None if limit is None else min(check.whole("limit", limit, 1, 2**31), _PAGE),
     )
+    return [TaskHandle(scope, record) for record in await read_pages(scope.calls, op, limit)]
+
+
+async def read_pages(calls: TaskCalls, op: Event, limit: int | None = None) -> list[Event]:
+    """The records of the operation `tasks` or `schedules`."""
+    kind = op["op"]
 
     async def read_page(_: float) -> Event:
-        page = await scope.calls.call(op, patience=PATIENCE)
+        page = await calls.call(op, patience=PATIENCE)
         if page["missing"]:
-            problem = f"The list may lack tasks, because {', '.join(page['missing'])} did not answer."
+            problem = f"The list may lack {kind}, because {', '.join(page['missing'])} did not answer."
             raise FlowbusError("MAILBOX_UNAVAILABLE", f"{problem} Ask again.")
         return page
 
     records: list[Event] = []
     while op.get("cursor", "") is not None and (limit is None or len(records) < limit):
-        page = await scope.calls.line.repeating(read_page, repeat=["MAILBOX_UNAVAILABLE"])
-        records += page["tasks"]
+        page = await calls.line.repeating(read_page, repeat=["MAILBOX_UNAVAILABLE"])
+        records += page[kind]
         op["cursor"] = page["cursor"]
-    return [TaskHandle(scope, record) for record in records[:limit]]
+    return records[:limit]

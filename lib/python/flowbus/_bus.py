@@ -11,7 +11,7 @@ from collections.abc import Awaitable, Callable, Coroutine, Generator, Iterable,
 from ssl import SSLContext
 from typing import Any
 
-from . import _asking, _working
+from . import _asking, _schedules, _working
 from . import _checks as check
 from ._consumers import Consumers
 from ._content import dumps
@@ -62,6 +62,9 @@ class Bus(Sending, Receiving):
 
     task = _asking.task
     tasks = _asking.tasks
+    schedule = _schedules.schedule
+    schedules = _schedules.schedules
+    unschedule = _schedules.unschedule
     work = _working.work
 
     def quota(

@@ -61,6 +61,7 @@ class TaskRecord:
     """Its own limits. It is empty if only those of a task above it apply, and None if none do."""
     usage: TaskUsage | None = None
     """None until there is something to count."""
+    tenant: str | None = None
 
 
 class Step(Content):

@@ -10,6 +10,7 @@ import contextlib
 import json
 import math
 import random
+import re
 import secrets
 import ssl
 from collections import defaultdict
@@ -121,6 +122,11 @@ class Line:
     @property
     def agent_id(self) -> str:
         return str(self.hello["agentId"])
+
+    @property
+    def has_random_name(self) -> bool:
+        """Whether neither the user nor the token has named the agent."""
+        return self.wanted_name is None and bool(re.match(r"py-[\da-f]{16}", self.agent_id))
 
     @property
     def connected(self) -> bool:

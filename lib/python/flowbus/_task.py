@@ -48,6 +48,7 @@ class Task(Content):
         self.attempt: int = record.get("attempts") or job["attempt"]
         self.conversation: str | None = record.get("conversation")
         self.labels: dict[str, str] = record.get("labels", {})
+        self.tenant: str | None = record.get("tenant")
         self.headers: dict[str, str] = job.get("headers", {})
         self.traceparent: str | None = job.get("traceparent")
         self._scope = attempt
@@ -271,6 +272,7 @@ class BlockingTask(Blocking[Task]):
     attempt: int
     conversation: str | None
     labels: dict[str, str]
+    tenant: str | None
     headers: dict[str, str]
     stopped: bool
     suspended: bool

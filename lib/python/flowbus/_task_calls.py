@@ -31,7 +31,7 @@ _REPEATED = PASSING | {"LIMIT_REACHED"}
 _ANY_TIME = contextlib.nullcontext()
 # A broker without the ability durableTasks would ignore these fields.
 _NEWER_FIELDS = {
-    "task": ("labels", "budget"),
+    "task": ("labels", "tenant", "budget"),
     "step": ("budget",),
     "tasks": ("labels", "since", "until", "idPrefix", "error", "history"),
 }
@@ -128,6 +128,8 @@ class TaskCalls:
             return await self.call(read, each=each)
 
     def _check_fields(self, op: Event) -> None:
+        if op["op"] in ("schedule", "schedules"):
+            self.line.require("durableTasks", "schedules")
         for field in _NEWER_FIELDS.get(op["op"], ()):
             if field in op:
                 self.line.require("durableTasks", f"the option {field}")

@@ -10,12 +10,13 @@ from ._checks import Priority
 from ._handles import BlockingTaskHandle as TaskHandle
 from ._messages import BlockingMessage as Message
 from ._quotas import Quota, QuotaTicket
+from ._schedules import BlockingSchedule as Schedule
 from ._signals import at_first_signal
 from ._subscription import BlockingSubscription as Subscription
 from ._task import BlockingTask as Task
 from ._threads import Blocking, P, blocking, blocking_as, wait
 
-__all__ = ["Bus", "Message", "Subscription", "Task", "TaskHandle", "connect"]
+__all__ = ["Bus", "Message", "Schedule", "Subscription", "Task", "TaskHandle", "connect"]
 
 
 class Bus(Blocking[_bus.Bus]):
@@ -35,6 +36,9 @@ class Bus(Blocking[_bus.Bus]):
     on_message = _bus.Bus.on_message
     task = blocking_as(TaskHandle, _bus.Bus.task)
     tasks = blocking_as(lambda found: [TaskHandle(each) for each in found], _bus.Bus.tasks)
+    schedule = blocking_as(Schedule, _bus.Bus.schedule)
+    schedules = blocking_as(lambda found: [Schedule(each) for each in found], _bus.Bus.schedules)
+    unschedule = blocking(_bus.Bus.unschedule)
     work = _bus.Bus.work
     drain = blocking(_bus.Bus.drain)
     close = blocking(_bus.Bus.close)

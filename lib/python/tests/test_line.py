@@ -237,11 +237,11 @@ async def test_an_older_broker_is_named_at_the_call_that_it_lacks():
             await call(bus, "publish", topic="a", data=bytes(100_000))
 
 
-def token_for(agent, life=600.0, secret=SECRET):
+def token_for(agent, life=600.0, secret=SECRET, **rights):
     def part(data):
         return base64.urlsafe_b64encode(data).rstrip(b"=").decode()
 
-    claims = {"sub": agent, "exp": int(time.time() + life), "flowbus": {}, "jti": os.urandom(8).hex()}
+    claims = {"sub": agent, "exp": int(time.time() + life), "flowbus": rights, "jti": os.urandom(8).hex()}
     signed = ".".join(part(json.dumps(one).encode()) for one in ({"alg": "HS256"}, claims))
     return f"{signed}.{part(hmac.digest(secret.encode(), signed.encode(), 'sha256'))}"
 
