@@ -109,7 +109,11 @@ const MAX_CRON = 256;
 const MAX_CURSOR = 256;
 const SHORTEST_INTERVAL = 1000;
 
-const scheduleNameFrom = (f: Fields): string => nameFrom(f, 'name', MAX_NAME);
+function scheduleNameFrom(f: Fields): string {
+  const name = nameFrom(f, 'name', MAX_NAME);
+  return /^\.\.?$/.test(name) ? f.refuse('name', 'more than dots, which no URL can hold') : name;
+}
+
 const ownerFrom = (f: Fields): string | undefined => f.textOrNull('owner', 1, MAX_AGENT_ID) ?? undefined;
 
 export function scheduleCallFrom(f: Fields, body?: Body): ScheduleCall {

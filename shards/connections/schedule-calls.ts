@@ -25,6 +25,7 @@ import {
   checkSending,
   isOfNamesake,
   pay,
+  shownTo,
   type TaskClient,
 } from './task-calls.js';
 
@@ -51,7 +52,8 @@ export async function callSchedule(
   const mailbox = context.table.named(to);
   if (mailbox === undefined) return withoutMailbox(context, call);
   const answer = await context.queries.home(mailbox, { op: 'schedule', mailbox: to, owner, name, change });
-  return expectAnswer(answer, 'schedule').answer;
+  const { schedule, task } = expectAnswer(answer, 'schedule').answer;
+  return { schedule, task: task && shownTo(client, task) };
 }
 
 async function declarationOf(
@@ -118,10 +120,10 @@ export async function submitRun(
   id: string,
 ): Promise<TaskRecord> {
   const { guard, tokens } = context;
-  await guard.admit(identity);
-  const revoked = tokens.revocations.refusal(identity);
-  if (revoked !== null) throw new FlowbusError('TOKEN_REVOKED', revoked);
+  await guard.awaitedFile;
   const client = { name: identity.name, rights: guard.rightsOf(identity) };
+  const refusal = tokens.revocations.refusal(identity) ?? client.rights.admissionRefusal();
+  if (refusal !== null) throw new FlowbusError('FORBIDDEN', refusal);
   const call = { ...ask, id, body: { ...ask.body, data: Buffer.from(ask.body.data, 'base64') } };
   return new Promise((resolve, fail) => {
     const answer = ({ task }: { task: TaskRecord }): boolean => {

@@ -134,7 +134,7 @@ async function pageOf(
   const answer = await context.queries.all({ op: 'task-list', filter, cursor, limit, room, ...viewer });
   const { page } = expectAnswer(answer, 'task-list');
   const tasks = page.tasks.filter(({ to }) => isAdmin || !isOfNamesake(context, client, to));
-  return { ...page, tasks: tasks.map((task) => (isHidden(client, task) ? withoutReason(task) : task)) };
+  return { ...page, tasks: tasks.map((task) => shownTo(client, task)) };
 }
 
 /** Recent tasks go before older ones, and the client's own before those that it can see as an admin. */
@@ -241,6 +241,10 @@ export function adminOf({ admin }: TaskClient, to: string): Caller['admin'] {
 /** An admin sees payloads only where it could have received them, as with dead letters. */
 function isHidden({ name, admin }: TaskClient, task: TaskRecord): boolean {
   return admin !== undefined && !isInvolved(name, task) && !admin.mayRead(topicOfTarget(task.to));
+}
+
+export function shownTo(client: TaskClient, task: TaskRecord): TaskRecord {
+  return isHidden(client, task) ? withoutReason(task) : task;
 }
 
 /** A live read gets its first answer before any piece. */

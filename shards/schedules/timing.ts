@@ -1,9 +1,12 @@
 /** When a schedule is due. Times are milliseconds since the Unix epoch. */
-import { Cron } from 'croner';
+import { createRequire } from 'node:module';
 import { describe, FlowbusError } from '../../lib/errors.js';
 import type { Timing } from '../../lib/wire/schedule.js';
 
 const SECOND = 1000;
+
+/** Loaded on first use, because most shards have no schedule. */
+let croner: typeof import('croner') | undefined;
 
 /** The first due time after `after`. An interval counts from the due time `anchor`. Throws BAD_OPTION. */
 export function nextTime({ cron, timeZone = 'UTC', every }: Timing, after: number, anchor?: number): number {
@@ -11,6 +14,7 @@ export function nextTime({ cron, timeZone = 'UTC', every }: Timing, after: numbe
     return anchor === undefined
       ? Math.ceil(after / SECOND) * SECOND + every
       : anchor + (Math.floor((after - anchor) / every) + 1) * every;
+  croner ??= createRequire(import.meta.url)('croner');
   try {
     // The library would take a text with a colon for a single date.
     if (cron!.includes(':')) throw new Error('it has a colon');
@@ -21,7 +25,7 @@ export function nextTime({ cron, timeZone = 'UTC', every }: Timing, after: numbe
       sloppyRanges: true,
       fixedTimeRule: 'no-wildcard',
     } as const;
-    const next = new Cron(cron!, options).nextRun(new Date(after));
+    const next = new croner!.Cron(cron!, options).nextRun(new Date(after));
     if (next === null) throw new Error('it never fires');
     return next.getTime();
   } catch (error) {
