@@ -50,7 +50,31 @@ export interface JobSummary {
   readonly hidden?: true;
 }
 
+/** Who has how much waiting in the mailbox of a capability. It counts all jobs that are not running. */
+export interface Backlog {
+  /** Largest first. Subtasks count for the asker of their root, and plain jobs have no asker. */
+  readonly largest: readonly {
+    readonly asker: string | null;
+    readonly tenant: string | null;
+    readonly waiting: number;
+  }[];
+  /** The waiting jobs that `largest` leaves out. */
+  readonly others: number;
+}
+
+/** The asker, the tenant and the number of each row in a table for people. */
+export function backlogRows({ largest, others }: Backlog): [string, string, number][] {
+  const rest = others > 0 ? [{ asker: '(all others)', tenant: null, waiting: others }] : [];
+  return [...largest, ...rest].map(({ asker, tenant, waiting }) => [
+    asker ?? '(plain jobs)',
+    tenant ?? '-',
+    waiting,
+  ]);
+}
+
 export interface JobPage {
+  /** Only on the first page, while tasks wait for a capability, and not from older nodes. */
+  readonly backlog?: Backlog | undefined;
   /** By offset. A page may be short or empty even though more jobs follow. */
   readonly jobs: readonly JobSummary[];
   /** The cursor for the next page. Null on the last page. */

@@ -3,6 +3,8 @@ import { type Command, InvalidArgumentError, Option } from 'commander';
 import { FlowbusError } from '../../lib/errors.js';
 import { showBytes, showDuration } from '../../lib/telemetry/format.js';
 import {
+  type Backlog,
+  backlogRows,
   JOB_STATES,
   type JobPage,
   type JobRemoval,
@@ -28,6 +30,9 @@ const SHOW_EXAMPLES = `
 Lists the jobs in the order in which they came. With --json, each has the first KiB of its payload, and the
 reason of its last nack. The job of a task has the task's id under ID, and its address under TASK.
 "flowbus task show" takes either.
+
+If tasks wait for a capability, a second table lists the askers and tenants with the most jobs that are not
+running. --json and --after leave it out.
 
 States:
   waiting  it waits for a consumer; a large or packed job waits for one that can read it
@@ -120,10 +125,26 @@ async function show(name: string, options: ShowOptions, output: Output): Promise
   const query = new URLSearchParams();
   if (options.state !== undefined) query.set('state', options.state);
   if (options.after !== undefined) query.set('cursor', String(options.after));
-  const itemsOf = (page: JobPage) => page.jobs;
-  return list({ what: 'jobs', path: pathOf(name), query, itemsOf, head: HEAD, row, notes }, options, output)
+  let backlog: Backlog | undefined;
+  const itemsOf = (page: JobPage) => {
+    backlog ??= page.backlog;
+    return page.jobs;
+  };
+  const exit = await list(
+    { what: 'jobs', path: pathOf(name), query, itemsOf, head: HEAD, row, notes },
+    options,
+    output,
+  )
     .catch(explain)
     .catch(adviseOn('mailbox ls'));
+  if (backlog !== undefined && !options.json) {
+    output.line('');
+    output.table(
+      ['ASKER', 'TENANT', 'WAITING'],
+      backlogRows(backlog).map((cells) => cells.map(String)),
+    );
+  }
+  return exit;
 }
 
 export async function removeJob(

@@ -122,11 +122,24 @@ function isEnding({ task, after }: Page): boolean {
 
 function fieldsOf(task: TaskRecord): string[][] {
   const time = (ms: number | null): string | null => (ms === null ? null : `${timeOf(ms)} UTC`);
-  const { id, address, state, to, asker, parent, conversation, worker, attempts } = task;
+  const { id, address, state, to, asker, tenant = null, parent, conversation, worker, attempts } = task;
   const suspended =
     task.suspended === undefined ? null : `waits for ${showSuspension(task.suspended, Date.now())}`;
   const labels = showLabels(task.labels);
-  const fields = { id, address, state, suspended, to, asker, parent, conversation, labels, worker, attempts };
+  const fields = {
+    id,
+    address,
+    state,
+    suspended,
+    to,
+    asker,
+    tenant,
+    parent,
+    conversation,
+    labels,
+    worker,
+    attempts,
+  };
   const spent = { usage: task.usage?.calls ? showUsage(task.usage) : null, budget: showBudget(task) };
   return Object.entries({
     ...fields,

@@ -43,8 +43,8 @@ const WHY_TUNED: Record<Tuned['reason'], string> = {
 
 const EXAMPLES = `
 The command reads the payload on standard input. Its variables are FLOWBUS_TASK_ID, FLOWBUS_TASK_ADDRESS,
-FLOWBUS_FROM (the asker), FLOWBUS_ATTEMPT (from 1), FLOWBUS_CONVERSATION, FLOWBUS_LABELS (JSON), and
-FLOWBUS_HEADER_X_SIZE for a header x-size. Its output becomes the task's text as it comes.
+FLOWBUS_FROM (the asker), FLOWBUS_ATTEMPT (from 1), FLOWBUS_CONVERSATION, FLOWBUS_TENANT, FLOWBUS_LABELS (JSON),
+and FLOWBUS_HEADER_X_SIZE for a header x-size. Its output becomes the task's text as it comes.
   exit code 0    the task is done, and the output is its result; beyond the broker's maxMessage the result is empty
   exit code ${LATER}   the task comes again after --later, which does not count as an attempt
   exit code ${REJECTED}   the task fails, even if its asker wants retries
@@ -133,6 +133,7 @@ class ShellWorker {
       FROM: task.from,
       ATTEMPT: `${task.attempt}`,
       CONVERSATION: task.conversation,
+      TENANT: task.tenant,
       LABELS: JSON.stringify(task.labels),
     });
     // A chunk may end in the middle of a character.

@@ -40,10 +40,11 @@ const STATES: { readonly [State in EntryState]?: JobState } = {
 const extensions = new Extensions();
 
 export function* listJobs(
-  { wall }: Mailboxes,
+  { wall, tasks }: Mailboxes,
   home: Home,
   { state: wanted, after, limit }: JobQuery & { op: 'jobs' },
 ): Steps<Answer> {
+  const backlog = after === 0 ? yield* tasks.backlogOf(home) : undefined;
   const page = new PageWriter<JobSummary>(limit);
   const until = performance.now() + SEARCH_TIME;
   let cursor: string | null = null;
@@ -59,7 +60,7 @@ export function* listJobs(
     home.mailbox.save(entry);
     yield;
   }
-  return { op: 'jobs', page: { jobs: page.items, cursor } };
+  return { op: 'jobs', page: { jobs: page.items, cursor, ...(backlog && { backlog }) } };
 }
 
 /** The journal has the removal when this returns. Throws NOT_FOUND or MAILBOX_UNAVAILABLE. */

@@ -14,7 +14,7 @@ import {
   TROUBLES,
 } from '../../lib/telemetry/activity.js';
 import type { Stored } from '../../lib/telemetry/figures.js';
-import { JOB_STATES, type JobSummary } from '../../lib/telemetry/jobs.js';
+import { type Backlog, JOB_STATES, type JobSummary } from '../../lib/telemetry/jobs.js';
 import type { HeldPublisher, SlowAgent } from '../../lib/telemetry/slow-agents.js';
 import {
   isConversation,
@@ -116,6 +116,10 @@ const mailbox = shape<MailboxSummary>({
   needed: orNothing(count),
   oldest: orNull(count),
   unusedSince: orNull(count),
+});
+const backlog = shape<Backlog>({
+  largest: list(shape({ asker: orNull(text), tenant: orNull(text), waiting: count })),
+  others: count,
 });
 const holds = list(shape<HeldPublisher>({ agentId: text, topics: list(text), moreTopics: count }));
 const slow = shape<SlowAgent>({
@@ -301,7 +305,7 @@ const ANSWERS: { readonly [Op in Answer['op'] | 'task']: Check } = {
     release: shape<Release>({ mailbox: text, agentId: text, released: count, others: count }),
   }),
   workers: workersAnswer,
-  jobs: shape({ page: shape({ jobs: list(job), cursor: orNull(text) }) }),
+  jobs: shape({ page: shape({ jobs: list(job), cursor: orNull(text), backlog: orNothing(backlog) }) }),
   'job-removed': shape({ removal: shape({ mailbox: text, job }) }),
   activity: shape({ page: shape<ActivityPage>({ agents: list(agent), totals, matched: count, missing }) }),
   tasks: shape({ page: shape({ tasks, missing }) }),

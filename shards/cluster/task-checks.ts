@@ -164,7 +164,9 @@ const caller = shape<Caller>({
       round: orNothing(count),
       isDurable: orNothing(flag),
       createdAt: orNothing(count),
-      lineage: orNothing(shape<Lineage>({ account: orNothing(address), hasBudget: orNothing(flag) })),
+      lineage: orNothing(
+        shape<Lineage>({ account: orNothing(address), hasBudget: orNothing(flag), asker: orNothing(text) }),
+      ),
     }),
   ),
   charge: orNothing(

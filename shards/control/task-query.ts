@@ -10,6 +10,8 @@ export interface Lineage {
   /** The address of the nearest one that keeps an account, unless that is its parent. */
   readonly account?: string | undefined;
   readonly hasBudget?: true | undefined;
+  /** The asker of the root, whose turns the subtask uses. */
+  readonly asker?: string | undefined;
 }
 
 /** The running total of the model calls that the task with the address `of` has made itself. */

@@ -423,18 +423,27 @@ export class Home implements MailboxOwner, Destination, MailboxKeeper {
     this.#overhead += (entry.stored - entry.size - this.#overhead) / (this.mailbox.messages + 1);
     const wait = entry.followClock(this.clockShift).readyAt - wall;
     const rest = restOf(entry, wall);
+    const isTask = this.#classify(entry);
     if (isKept(entry)) this.mailbox.keep(entry);
     else if (wait > 0) this.mailbox.putLater(entry, performance.now() + wait);
     else if (rest > 0) this.mailbox.putFailed(entry, performance.now() + rest);
     else this.mailbox.put(entry);
-    this.#entered(entry);
+    this.#entered(entry, isTask);
   }
 
-  #entered(entry: MailboxEntry): void {
+  /** Returns whether the message belongs to a task, and gives it its party. An agent's own mailbox keeps one order. */
+  #classify(entry: MailboxEntry): boolean {
+    if (!isOfTask(entry.bytes, entry.start, entry.end)) return false;
+    if (this.notice.kind === 'capability' && entry.from !== BUS_NAME)
+      entry.party = this.#mailboxes.tasks.partyOf(this, entry);
+    return true;
+  }
+
+  #entered(entry: MailboxEntry, isTask: boolean): void {
     const { tasks } = this.#mailboxes;
     if (isPart(entry.bytes, entry.start, entry.end)) this.#payloads.addPart(entry);
     else this.claimParts(entry);
-    if (isOfTask(entry.bytes, entry.start, entry.end)) tasks.entered(this, entry);
+    if (isTask) tasks.entered(this, entry);
     if (this.mailbox.spareBytes > 0 && entry.from !== BUS_NAME) tasks.makeRoom(this);
   }
 
@@ -458,8 +467,9 @@ export class Home implements MailboxOwner, Destination, MailboxKeeper {
     if (!integrity.holds(from, topic, bytes, start, end)) this.onDead(entry, 'checksum');
     else if (entry.size > this.#largest && !isPart(bytes, start, end)) this.onDead(entry, 'too-large');
     else if (entry.heir !== null && (this.isRestoring || this.#resumeWindow > 0)) {
+      const isTask = this.#classify(entry);
       this.mailbox.putTaken(entry, Number.POSITIVE_INFINITY);
-      this.#entered(entry);
+      this.#entered(entry, isTask);
     } else this.put(entry, wall);
   }
 

@@ -1,10 +1,11 @@
 /** The calls from mailboxes to the tasks that live in them. shards/tasks/ implements this. */
 
 import type { Cause } from '../../lib/dead-letter.js';
+import type { Backlog } from '../../lib/telemetry/jobs.js';
 import type { Journal } from '../journal/journal.js';
 import type { Steps } from '../queues/chores.js';
 import type { Consumer } from '../queues/mailbox/consumer.js';
-import type { MailboxEntry } from '../queues/mailbox/mailbox-entry.js';
+import type { MailboxEntry, Party } from '../queues/mailbox/mailbox-entry.js';
 import type { Home } from './home.js';
 
 /** A leased job whose task has begun. `frame` replaces its message, and names the attempt. */
@@ -30,6 +31,10 @@ export interface TaskHooks {
   readonly history: HistoryHooks;
   /** False if the mailbox has never had a task. */
   has(home: Home): boolean;
+  /** The party of a job that is about to enter the mailbox. Null if its mark is damaged. */
+  partyOf(home: Home, job: MailboxEntry): Party | null;
+  /** Undefined unless tasks wait for a capability. */
+  backlogOf(home: Home): Steps<Backlog | undefined>;
   /** A job or a kept message of a task has entered the mailbox. */
   entered(home: Home, entry: MailboxEntry): void;
   /** A job has entered a mailbox with finished tasks, which may have to give way. */

@@ -48,7 +48,7 @@ interface Moving {
   seq: number;
 }
 
-/** Call this before a row, a label, a budget or usage is written. Throws JOURNAL_FULL. */
+/** Call this before a row, a label, a tenant, a budget or usage is written. Throws JOURNAL_FULL. */
 export function markFormat(writer: MailboxWriter): void {
   if (!writer.tryRaiseFormat(Format.archived)) throw new FlowbusError('JOURNAL_FULL');
 }

@@ -135,7 +135,7 @@ export class Book {
     const frame = this.#library.frames.job(head, input);
     this.#checkJob(head, frame);
     if (this.isReturning(head.task.address)) throw new FlowbusError('MAILBOX_UNAVAILABLE');
-    if (head.task.labels || head.task.budget) markFormat(this.#library.writer);
+    if (head.task.labels || head.task.budget || head.task.tenant) markFormat(this.#library.writer);
     const ofEarlierParent = this.byAddress.get(head.task.address);
     if (ofEarlierParent !== undefined) this.drop(ofEarlierParent);
     const task = new Task(this.home, head);
@@ -376,6 +376,10 @@ export class Book {
 
   isWriting({ offset }: MailboxEntry): boolean {
     return this.#writing.get(offset) !== undefined;
+  }
+
+  markInWriting({ offset }: MailboxEntry): Mark | undefined {
+    return this.#writing.get(offset)?.mark;
   }
 
   /** `isRestored`: the message was in this mailbox before a restart or a takeover. */

@@ -28,10 +28,10 @@ export function accountAbove({ head, record }: Task): string | null {
   return head.lineage?.account ?? record.parent;
 }
 
-export function lineageBelow(parent: Task): Lineage | undefined {
+export function lineageBelow(parent: Task): Lineage {
   const account = keepsAccount(parent.record) ? undefined : accountAbove(parent)!;
   const hasBudget = parent.record.budget !== undefined || undefined;
-  return (account ?? hasBudget) === undefined ? undefined : { account, hasBudget };
+  return { account, hasBudget, asker: parent.head.lineage?.asker ?? parent.record.asker };
 }
 
 /** `TaskRecord.budget` for a new task, or for one that had the budget `before` its retry. */

@@ -80,6 +80,7 @@ export function ask(book: Book, caller: Caller, call: AskCall, reply: Reply): vo
     error: null,
     suspended: undefined,
     labels: call.labels,
+    tenant: call.tenant,
     budget: budgetOf(call.budget, parent?.lineage),
   };
   whenSafe(

@@ -149,6 +149,7 @@ export function transition(head: Head, event: TaskEvent, at: number): Head | Ref
     error: kind === 'failed' ? shortFailure(event.failure!) : null,
     suspended: phase === state ? undefined : suspensionAfter(before, event, at),
     labels: before.labels,
+    tenant: before.tenant,
     budget: before.budget,
   };
   const { round, parentRound, parentAt, hasDurableParent, lineage } = head;

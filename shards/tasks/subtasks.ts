@@ -69,8 +69,9 @@ export class Subtasks {
     const left = parent.findJob()!.followClock(book.home.clockShift).deadline - book.now;
     const least = Math.max(1, Math.ceil(Math.min(left, call.deadline ?? Number.POSITIVE_INFINITY)));
     const deadline = Number.isFinite(least) ? least : undefined;
+    const tenant = call.tenant ?? parent.record.tenant;
     try {
-      return await answerOf(this.#forward, { ...query, call: { ...call, deadline, labels } });
+      return await answerOf(this.#forward, { ...query, call: { ...call, deadline, labels, tenant } });
     } finally {
       // A cancel may have overtaken the ask.
       if (hasGivenUp(parent)) void this.#cancel(parent, child.address);

@@ -17,6 +17,7 @@
 
 import type { Cause } from '../../lib/dead-letter.js';
 import { FlowbusError } from '../../lib/errors.js';
+import type { Backlog } from '../../lib/telemetry/jobs.js';
 import type { InParts } from '../../lib/wire/stand-in.js';
 import {
   type AskCall,
@@ -28,7 +29,7 @@ import {
   type TaskDeletion,
   type TaskRecord,
 } from '../../lib/wire/task.js';
-import { isOfTask } from '../../lib/wire/task-mark.js';
+import { isOfTask, markOf } from '../../lib/wire/task-mark.js';
 import type { ByModel, CallUsage } from '../../lib/wire/usage.js';
 import {
   type Caller,
@@ -49,7 +50,7 @@ import type { Keeper } from '../payloads/keeper.js';
 import { atOnce, type Steps } from '../queues/chores.js';
 import { DeadlineHeap } from '../queues/deadline-heap.js';
 import type { Consumer } from '../queues/mailbox/consumer.js';
-import type { MailboxEntry } from '../queues/mailbox/mailbox-entry.js';
+import type { MailboxEntry, Party } from '../queues/mailbox/mailbox-entry.js';
 import type { Exchange } from '../routing/exchange.js';
 import { BUS_NAME } from '../routing/sender-ids.js';
 import { C } from '../telemetry/counters.js';
@@ -68,6 +69,7 @@ import { type HistoryParts, type HistorySettings, TaskHistory } from './history.
 import { isRefusal, isRunning, type TaskEvent, takes } from './life.js';
 import { addPieces } from './live-text.js';
 import { partsOfBody, TaskFrames } from './messages.js';
+import { backlogOf, partyOf } from './parties.js';
 import { read } from './reads.js';
 import { untilSafe } from './safe-wait.js';
 import {
@@ -308,6 +310,16 @@ export class Tasks implements TaskHooks, Library {
     if (home.isOutranked || home.isShut) return;
     const book = this.#bookOf(home);
     if (book.isWriting(entry) || !this.schedules?.entered(home, entry)) book.entered(entry, isRestored);
+  }
+
+  partyOf(home: Home, job: MailboxEntry): Party | null {
+    const mark = this.#books.get(home)?.markInWriting(job) ?? markOf(job.bytes, job.start, job.end);
+    return mark ? partyOf(mark) : null;
+  }
+
+  *backlogOf(home: Home): Steps<Backlog | undefined> {
+    const book = home.notice.kind === 'capability' ? this.#books.get(home) : undefined;
+    return book && (yield* backlogOf(home.mailbox, book.byJob));
   }
 
   makeRoom(home: Home): void {

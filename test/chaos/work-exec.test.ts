@@ -53,7 +53,7 @@ describe('flowbus work', function () {
   it('describes the task to the command, streams its output, and shows its offer', async () => {
     writeFileSync(path(dir, 'schema.json'), '{"type":"string"}');
     const says =
-      'echo "$(cat) $FLOWBUS_TASK_ID $FLOWBUS_FROM $FLOWBUS_ATTEMPT $FLOWBUS_CONVERSATION $FLOWBUS_HEADER_X_SIZE"';
+      'echo "$(cat) $FLOWBUS_TASK_ID $FLOWBUS_FROM $FLOWBUS_ATTEMPT $FLOWBUS_CONVERSATION $FLOWBUS_TENANT $FLOWBUS_HEADER_X_SIZE"';
     await start(
       'greet',
       // The two bytes of "é" come apart.
@@ -62,11 +62,11 @@ describe('flowbus work', function () {
     );
     const [{ offers }] = await boss.agents({ id: 'greeter' });
     assert.deepEqual(offers, { greet: { description: 'Greets.', input: { type: 'string' } } });
-    const options = { id: 'one', conversation: 'chat', headers: { 'x-size': 'A4' } };
+    const options = { id: 'one', conversation: 'chat', tenant: 'acme', headers: { 'x-size': 'A4' } };
     const task = await boss.task({ capability: 'greet' }, 'hello', options);
-    assert.equal(await firstText(task), 'hello one boss 1 chat A4\n');
+    assert.equal(await firstText(task), 'hello one boss 1 chat acme A4\n');
     create('greet.go');
-    const expected = `hello one boss 1 chat A4\né ${task.address}`;
+    const expected = `hello one boss 1 chat acme A4\né ${task.address}`;
     assert.equal((await task.result()).text(), expected);
     let text = '';
     for await (const step of task) if (step.kind === 'text') text += step.text;

@@ -58,6 +58,8 @@ export class RunningTask {
   /** Counts from 1. An attempt that ended with `later()` does not count. */
   readonly attempt: number;
   readonly conversation: string | null;
+  /** The user or customer that the task is for. Its subtasks inherit it. */
+  readonly tenant: string | null;
   /** Its own and its parent's. Empty if it has none. */
   readonly labels: Labels;
   /** `for await` waits for further notes, and ends with the attempt. */
@@ -82,6 +84,7 @@ export class RunningTask {
     this.address = record?.address ?? null;
     this.from = record?.asker ?? job.from;
     this.attempt = record?.attempts ?? job.attempt;
+    this.tenant = record?.tenant ?? null;
     this.conversation = record?.conversation ?? null;
     this.labels = record?.labels ?? {};
     this.job = job;

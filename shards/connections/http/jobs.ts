@@ -16,7 +16,7 @@ export async function jobPage(
   if (state !== wanted) throw badParameter('state', `must be one of ${JOB_STATES.join(', ')}`);
   const after = textOf(query, 'cursor') === null ? 0 : offsetOf(query, 'cursor');
   const page = await mailboxes.jobs(name, { state, after, limit: limitOf(query) }, admin.scope('read'));
-  return { jobs: page.jobs.map((job) => visible(job, admin)), cursor: page.cursor };
+  return { jobs: page.jobs.map((job) => visible(job, admin)), cursor: page.cursor, backlog: page.backlog };
 }
 
 /** The caller checks that the client may change the mailbox. */

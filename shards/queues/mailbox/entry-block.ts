@@ -6,7 +6,7 @@
  *            7 lane + 8 × repeated + 16 × copiedTo
  *   values   0 bytes, or the object · 1 sender · 2 topic · 3 ordering key
  */
-import { blankEntry, isPlain, MailboxEntry, spareEntry } from './mailbox-entry.js';
+import { blankEntry, isPlain, MailboxEntry, type Party, spareEntry } from './mailbox-entry.js';
 
 export const ROWS = 1024;
 const NUMBERS = 8;
@@ -23,6 +23,8 @@ export class EntryBlock {
   end = 0;
   /** The number of messages in the block. */
   count = 0;
+  /** The party of all its messages, because a block belongs to one queue. */
+  party: Party | null = null;
   /** The row that `rowOf` found last. */
   #found = 0;
   readonly #numbers: Float64Array;
@@ -43,6 +45,7 @@ export class EntryBlock {
     if (spare.length === MAX_SPARE) return;
     this.first = 0;
     this.end = 0;
+    this.party = null;
     spare.push(this);
   }
 
@@ -101,6 +104,7 @@ export class EntryBlock {
       this.#integer(n + 5),
       numbers[n + 4] - storedAt,
     );
+    entry.party = this.party;
     entry.stored = this.#integer(n + 6);
     entry.repeated = (flags & REPEATED) !== 0;
     entry.copiedTo = Math.floor(flags / COPIED_TO);
@@ -148,6 +152,13 @@ export class EntryBlock {
   segmentOf(row: number): number {
     const own = this.#values[row * VALUES];
     return own instanceof MailboxEntry ? own.segment : this.#integer(row * NUMBERS + 5);
+  }
+
+  /** The key that the message in a row has yet to take, or ''. */
+  wantedKeyOf(row: number): string {
+    const own = this.#values[row * VALUES];
+    if (own instanceof MailboxEntry) return own.holdsKey ? '' : own.key;
+    return own === null ? '' : (this.#values[row * VALUES + 3] as string);
   }
 
   /** Whether the row has a message. */

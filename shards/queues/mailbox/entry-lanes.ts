@@ -6,6 +6,7 @@
 import type { Shares } from '../../../lib/mailbox.js';
 import { LANE_COUNT } from '../../../lib/wire/frame.js';
 import { DeadlineHeap } from '../deadline-heap.js';
+import { FairLane } from './fair-lane.js';
 import { EntryState, type MailboxEntry } from './mailbox-entry.js';
 import { OffsetIndex } from './offset-index.js';
 import type { EntryIndex } from './ready-lane.js';
@@ -63,6 +64,10 @@ class Deadlines {
   }
 }
 
+function isSameParty({ party: one }: MailboxEntry, { party: other }: MailboxEntry): boolean {
+  return one?.asker === other?.asker && one?.tenant === other?.tenant;
+}
+
 const FIRST_BOOSTED = 3;
 
 export class EntryLanes {
@@ -71,11 +76,7 @@ export class EntryLanes {
   readonly #shares: Shares;
   readonly #index: EntryIndex;
   /** Lanes and deadlines are made when they are first used: most mailboxes need one lane and no deadline. */
-  readonly #lanes: (ReadyLane | null)[];
-  /**
-   * The entry restored last in each lane. Entries mostly return in rising or falling order, so the next search starts there.
-   */
-  #restored: (MailboxEntry | null)[] | null = null;
+  readonly #lanes: (ReadyLane | FairLane | null)[];
   /** Messages that each lane may still hand out in this round. Null before the first round. */
   #left: number[] | null = null;
   #deadlines: Deadlines | null = null;
@@ -85,7 +86,7 @@ export class EntryLanes {
 
   constructor(shares: Shares, index: EntryIndex = new OffsetIndex()) {
     this.#shares = shares;
-    this.#lanes = new Array<ReadyLane | null>(LANE_COUNT).fill(null);
+    this.#lanes = new Array<ReadyLane | FairLane | null>(LANE_COUNT).fill(null);
     this.#index = index;
   }
 
@@ -114,10 +115,7 @@ export class EntryLanes {
 
   /** Puts an undelivered message back in its old position, in offset order among others like it. */
   restore(entry: MailboxEntry): void {
-    const lane = this.#laneOf(entry);
-    this.#restored ??= new Array<MailboxEntry | null>(LANE_COUNT).fill(null);
-    lane.restore(entry, this.#restored[entry.lane] ?? lane.head);
-    this.#restored[entry.lane] = entry;
+    this.#laneOf(entry).restore(entry);
   }
 
   /** Adds a stand-in that was removed from its lane. From now on only its readers see it. */
@@ -133,14 +131,40 @@ export class EntryLanes {
   remove(entry: MailboxEntry): void {
     if (entry.state === EntryState.setAside) this.#aside!.remove(entry);
     else this.#laneOf(entry).remove(entry);
-    if (this.#restored?.[entry.lane] === entry) this.#restored[entry.lane] = null;
   }
 
   /** The first message of a lane; null when there is none. */
   first(lane: number, withSetAside = true): MailboxEntry | null {
     const ready = this.#lanes[lane]?.head ?? null;
     const aside = withSetAside && this.#aside !== null ? this.#aside.first(lane) : null;
+    if (aside === null || ready === null) return aside ?? ready;
+    // The turn of a set-aside task has come already, so it must not wait for the older backlog of another party.
+    return ready.offset < aside.offset && isSameParty(ready, aside) ? ready : aside;
+  }
+
+  /** The oldest message of a lane, unless a returned one is ahead of it. */
+  oldest(lane: number): MailboxEntry | null {
+    const own = this.#lanes[lane];
+    if (!(own instanceof FairLane)) return this.first(lane);
+    const ready = own.oldest;
+    const aside = this.#aside?.first(lane) ?? null;
     return aside === null || (ready !== null && ready.offset < aside.offset) ? ready : aside;
+  }
+
+  isFirstOfKey(entry: MailboxEntry): boolean {
+    return this.#lanes[entry.lane]!.isFirstOfKey(entry);
+  }
+
+  /** See `FairLane.defer`. */
+  defer(entry: MailboxEntry): boolean {
+    const lane = this.#lanes[entry.lane];
+    return lane instanceof FairLane && lane.defer(entry);
+  }
+
+  /** The message goes to a consumer. That ends the turn of its party, unless it has skipped the queue. */
+  endTurn(entry: MailboxEntry): void {
+    const lane = this.#lanes[entry.lane];
+    if (lane instanceof FairLane && !this.#jumped) lane.endTurn(entry);
   }
 
   /**
@@ -174,11 +198,7 @@ export class EntryLanes {
   /** See `ReadyLane.pack`. */
   pack(): number {
     let sum = 0;
-    for (let lane = 0; lane < LANE_COUNT; lane++) {
-      const work = this.#lanes[lane]?.pack() ?? 0;
-      if (work > 0 && this.#restored !== null) this.#restored[lane] = null;
-      sum += work;
-    }
+    for (let lane = 0; lane < LANE_COUNT; lane++) sum += this.#lanes[lane]?.pack() ?? 0;
     return sum;
   }
 
@@ -187,9 +207,15 @@ export class EntryLanes {
     return this.#deadlines?.first ?? Number.POSITIVE_INFINITY;
   }
 
-  #laneOf({ lane }: MailboxEntry): ReadyLane {
-    this.#lanes[lane] ??= new ReadyLane(this.#index);
-    return this.#lanes[lane];
+  /** A lane takes turns from its first task on, until a plain job finds it empty. */
+  #laneOf({ lane, party }: MailboxEntry): ReadyLane | FairLane {
+    const known = this.#lanes[lane];
+    if (known instanceof ReadyLane) {
+      if (party === null) return known;
+      this.#lanes[lane] = new FairLane(this.#index, known);
+    } else if (party !== null) this.#lanes[lane] ??= new FairLane(this.#index, null);
+    else if (known?.head == null) this.#lanes[lane] = new ReadyLane(this.#index);
+    return this.#lanes[lane]!;
   }
 
   /** A round ends when the lanes with messages have used up their weights. */

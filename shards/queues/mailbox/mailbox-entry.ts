@@ -27,6 +27,12 @@ export const EntryState = {
 } as const;
 export type EntryState = (typeof EntryState)[keyof typeof EntryState];
 
+/** The asker and tenant whose turn a task uses, see fair-lane.ts. */
+export interface Party {
+  readonly asker: string;
+  readonly tenant?: string | undefined;
+}
+
 const NOTHING = new Uint8Array(0);
 
 export class MailboxEntry implements Timer<MailboxEntry>, HeapItem {
@@ -38,6 +44,8 @@ export class MailboxEntry implements Timer<MailboxEntry>, HeapItem {
   topic = '';
   /** The ordering key; '' is none. */
   key = '';
+  /** Null unless it is a task for a capability. */
+  party: Party | null = null;
   /** The frame as its publisher sealed it: `bytes[start, end)`. They move when a journal rewrites them. */
   bytes: Uint8Array = NOTHING;
   start = 0;
@@ -185,6 +193,7 @@ export function spareEntry(entry: MailboxEntry): void {
   if (spare.length >= MAX_SPARE || !isPlain(entry)) return;
   entry.bytes = NOTHING;
   entry.mailbox = null;
+  entry.party = null;
   spare.push(entry);
 }
 

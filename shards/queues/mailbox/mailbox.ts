@@ -57,7 +57,7 @@ import { OrderingKeys, Pauses } from './held-back.js';
 import { Leases } from './leases.js';
 import { EntryState, type MailboxEntry, spareEntry } from './mailbox-entry.js';
 import { OffsetIndex, type OffsetRange } from './offset-index.js';
-import { type EntryIndex, isFirstOfKey } from './ready-lane.js';
+import type { EntryIndex } from './ready-lane.js';
 import { capacityOf, workersNeeded } from './workers-needed.js';
 
 export interface MailboxPolicy extends RetryPolicy {
@@ -258,8 +258,7 @@ export class Mailbox {
     const since = (entry: MailboxEntry | null): number =>
       entry === null ? Number.POSITIVE_INFINITY : dueSince(entry.followClock(clockShift));
     let oldest = since(this.#pauses.firstDue);
-    // Each lane has its oldest message first, except for returned messages.
-    for (let lane = 0; lane < LANE_COUNT; lane++) oldest = Math.min(oldest, since(this.#lanes.first(lane)));
+    for (let lane = 0; lane < LANE_COUNT; lane++) oldest = Math.min(oldest, since(this.#lanes.oldest(lane)));
     return oldest === Number.POSITIVE_INFINITY ? null : oldest;
   }
 
@@ -268,7 +267,7 @@ export class Mailbox {
     const { clockShift } = this.#owner;
     let at = this.#lanes.firstDeadline + clockShift;
     for (let lane = 0; lane < LANE_COUNT; lane++) {
-      const first = this.#lanes.first(lane);
+      const first = this.#lanes.oldest(lane);
       if (first !== null) at = Math.min(at, this.#endOf(first));
     }
     return at;
@@ -518,6 +517,10 @@ export class Mailbox {
         this.#expire(entry);
         continue;
       }
+      if (entry.key !== '' && this.#lanes.defer(entry)) {
+        this.#lanes.returnTurn(entry);
+        continue;
+      }
       this.#lanes.remove(entry);
       // A returned message that holds its key is at the front, ahead of all others with that key.
       if (entry.key !== '' && !entry.holdsKey && !this.#keys.hold(entry)) {
@@ -534,6 +537,7 @@ export class Mailbox {
         this.#lanes.returnTurn(entry);
         continue;
       }
+      this.#lanes.endTurn(entry);
       return this.#lease(entry, consumer, now);
     }
   }
@@ -556,7 +560,7 @@ export class Mailbox {
       if (entry?.state !== EntryState.ready && entry?.state !== EntryState.setAside) continue;
       if (!consumer.mayClaim(now) || !consumer.canRead(entry)) continue;
       const needsKey = entry.key !== '' && !entry.holdsKey;
-      if (needsKey && (this.waitsForKey(entry) || !isFirstOfKey(entry))) continue;
+      if (needsKey && (this.waitsForKey(entry) || !this.#lanes.isFirstOfKey(entry))) continue;
       this.#lanes.remove(entry);
       if (needsKey) this.#keys.hold(entry);
       entry.heir = null;
@@ -776,10 +780,9 @@ export class Mailbox {
       // A consumer may still ack a leased message. If it does not, the message is dropped when it returns.
       if (entry.state !== EntryState.leased) this.#expire(entry);
     }
-    // Each lane has its oldest message first, except for returned messages.
     for (let lane = 0; lane < LANE_COUNT; lane++) {
       for (; steps < most; steps++) {
-        const entry = this.#lanes.first(lane);
+        const entry = this.#lanes.oldest(lane);
         if (entry === null || this.#endOf(entry) > wall) break;
         this.#expire(entry);
       }
@@ -836,6 +839,12 @@ export class Mailbox {
   /** The message at `offset`, or null. The caller may change or withdraw the object until the turn ends. */
   find(offset: number): MailboxEntry | null {
     return this.#index.get(offset) === undefined ? null : this.#find(offset, true);
+  }
+
+  /** Whether the job at `offset` is here, and not in flight. */
+  isWaiting(offset: number): boolean {
+    const found = this.#index.get(offset);
+    return found !== undefined && (found instanceof EntryBlock || found.state !== EntryState.leased);
   }
 
   /** Whether another message holds the key of this one. */

@@ -19,6 +19,8 @@ const UNPACK_BATCH = 64;
 /** A new block takes about as long as packing this many messages. */
 const BLOCK_WORK = 256;
 
+type KeyVisitor = (key: string, offset: number) => void;
+
 export class ReadyLane {
   readonly #kept: number;
   readonly #list = new EntryList();
@@ -27,6 +29,8 @@ export class ReadyLane {
   #seam: MailboxEntry | null = null;
   /** Objects in the list. */
   #length = 0;
+  /** The entry restored last. Entries mostly return in rising or falling order, so the next search starts there. */
+  #restored: MailboxEntry | null = null;
 
   constructor(index: EntryIndex, kept = KEPT) {
     this.#kept = kept;
@@ -36,6 +40,26 @@ export class ReadyLane {
   get head(): MailboxEntry | null {
     while (this.#seam !== null && this.#list.head === this.#seam) this.#unpack();
     return this.#list.head;
+  }
+
+  /** Whether `pack` would pack a new message. */
+  get isLong(): boolean {
+    return this.#seam !== null || this.#length > 2 * this.#kept;
+  }
+
+  /** Whether no message ahead of `entry` has its key. False if packed messages hide the answer. */
+  isFirstOfKey(entry: MailboxEntry): boolean {
+    for (let ahead = entry.previous; ahead !== null; ahead = ahead.previous)
+      if (ahead.key === entry.key || ahead === this.#seam) return false;
+    return entry.block === null;
+  }
+
+  /** Visits the keys that its messages have yet to take, in order. A key may be ''. */
+  eachKey(visit: KeyVisitor): void {
+    for (let entry = this.#list.head; entry !== null; entry = entry.next) {
+      if (entry === this.#seam) this.#packed.eachKey(visit);
+      else if (!entry.holdsKey) visit(entry.key, entry.offset);
+    }
   }
 
   /**
@@ -70,15 +94,17 @@ export class ReadyLane {
   }
 
   /** Inserts `entry` in offset order, searching both ways from `first`, but before all packed messages. */
-  restore(entry: MailboxEntry, first: MailboxEntry | null): void {
+  restore(entry: MailboxEntry, first = this.#restored ?? this.head): void {
     let next = first;
     while (next?.previous != null && next.offset > entry.offset) next = next.previous;
     while (next !== null && next !== this.#seam && next.offset < entry.offset) next = next.next;
     this.#length++;
     this.#list.insert(entry, next);
+    this.#restored = entry;
   }
 
   remove(entry: MailboxEntry): void {
+    if (this.#restored === entry) this.#restored = null;
     if (this.#packed.remove(entry)) return;
     this.#length--;
     this.#list.remove(entry);
@@ -89,8 +115,8 @@ export class ReadyLane {
    * references to ready entries.
    */
   pack(): number {
+    if (!this.isLong) return 0;
     if (this.#seam === null) {
-      if (this.#length <= 2 * this.#kept) return 0;
       let next = this.#list.head;
       for (let i = 0; i < this.#kept; i++) next = next!.next;
       this.#seam = new MailboxEntry();
@@ -105,6 +131,7 @@ export class ReadyLane {
       spareEntry(entry);
       packed++;
     }
+    if (packed > 0) this.#restored = null;
     return packed + BLOCK_WORK * (this.#packed.blocks - blocks);
   }
 
@@ -120,13 +147,6 @@ export class ReadyLane {
       this.#list.insert(entry, this.#seam);
     }
   }
-}
-
-/** Whether no ready message ahead of `entry` has its key. False if packed messages hide the answer. */
-export function isFirstOfKey(entry: MailboxEntry): boolean {
-  for (let ahead = entry.previous; ahead !== null; ahead = ahead.previous)
-    if (ahead.key === entry.key || ahead.offset === 0) return false;
-  return entry.block === null;
 }
 
 /** The object of each message of a mailbox, or its block if it has no object. */
@@ -149,11 +169,17 @@ export class PackedEntries {
     return this.#blocks.length;
   }
 
+  eachKey(visit: KeyVisitor): void {
+    for (const block of this.#blocks)
+      for (let row = block.first; row < block.end; row++) visit(block.wantedKeyOf(row), block.offsetOf(row));
+  }
+
   /** Appends a ready message. The object of a plain message may be reused afterwards. */
   push(entry: MailboxEntry): void {
     let block = this.#blocks.at(-1);
     if (block === undefined || block.end === ROWS) {
       block = EntryBlock.take();
+      block.party = entry.party;
       this.#blocks.push(block);
     }
     if (block.push(entry)) entry.block = block;

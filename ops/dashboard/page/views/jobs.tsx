@@ -1,7 +1,8 @@
 /** The jobs of one mailbox, a page at a time. */
 import { useState } from 'preact/hooks';
-import { showBytes, showDuration } from '../../../../lib/telemetry/format.js';
+import { exactly, showBytes, showDuration } from '../../../../lib/telemetry/format.js';
 import {
+  backlogRows,
   JOB_STATES,
   type JobPage,
   type JobRemoval,
@@ -111,6 +112,12 @@ function columnsOf(open: (job: JobSummary) => void): Column<JobSummary>[] {
   ];
 }
 
+const BACKLOG_COLUMNS: readonly Column<[string, string, number]>[] = [
+  { title: 'Asker', class: 'wrap', cell: ([asker]) => asker },
+  { title: 'Tenant', class: 'wide wrap', cell: ([, tenant]) => tenant },
+  { title: 'Waiting', class: 'number', cell: ([, , waiting]) => exactly(waiting) },
+];
+
 export function Jobs({ mailbox }: { mailbox: string }) {
   const [state, setState] = useState('');
   const [opened, open] = useState<JobSummary | null>(null);
@@ -124,24 +131,36 @@ export function Jobs({ mailbox }: { mailbox: string }) {
     </>
   );
   return (
-    <Panel title={`Jobs of ${mailbox}`} tools={tools}>
-      <Loaded polled={polled}>
-        {(page) => (
+    <>
+      {polled.data?.backlog && (
+        <Panel title="Waiting by asker and tenant">
           <Table
-            columns={columnsOf(open)}
-            rows={page.jobs}
-            keyOf={({ offset }) => offset}
-            empty={page.cursor === null ? 'There are no such jobs.' : 'None so far. Next searches further.'}
+            columns={BACKLOG_COLUMNS}
+            rows={backlogRows(polled.data.backlog)}
+            keyOf={([asker, tenant]) => `${asker} ${tenant}`}
+            empty="No task waits."
+          />
+        </Panel>
+      )}
+      <Panel title={`Jobs of ${mailbox}`} tools={tools}>
+        <Loaded polled={polled}>
+          {(page) => (
+            <Table
+              columns={columnsOf(open)}
+              rows={page.jobs}
+              keyOf={({ offset }) => offset}
+              empty={page.cursor === null ? 'There are no such jobs.' : 'None so far. Next searches further.'}
+            />
+          )}
+        </Loaded>
+        {opened !== null && (
+          <JobDialog
+            mailbox={mailbox}
+            job={polled.data?.jobs.find(({ offset }) => offset === opened.offset) ?? opened}
+            onClose={() => open(null)}
           />
         )}
-      </Loaded>
-      {opened !== null && (
-        <JobDialog
-          mailbox={mailbox}
-          job={polled.data?.jobs.find(({ offset }) => offset === opened.offset) ?? opened}
-          onClose={() => open(null)}
-        />
-      )}
-    </Panel>
+      </Panel>
+    </>
   );
 }

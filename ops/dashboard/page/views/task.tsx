@@ -161,6 +161,7 @@ function Summary({ followed: { task, after, hidden } }: { followed: FollowedTask
     'Suspended, waits for': task.suspended ? showSuspension(task.suspended, Date.now()) : null,
     To: <a href={linkTo('mailboxes', { name: task.to })}>{task.to}</a>,
     Asker: task.asker,
+    Tenant: task.tenant ?? null,
     Worker: task.worker && <a href={linkTo('tasks', { worker: task.worker })}>{task.worker}</a>,
     Parent: task.parent && <Parent address={task.parent} />,
     Conversation: task.conversation,

@@ -7,7 +7,7 @@ import { Breaker } from '../../../../../lib/queues/breaker.js';
 import { atOnce, type Steps } from '../../../../../shards/queues/chores.js';
 import { Consumer } from '../../../../../shards/queues/mailbox/consumer.js';
 import { Mailbox, type MailboxPolicy } from '../../../../../shards/queues/mailbox/mailbox.js';
-import { MailboxEntry } from '../../../../../shards/queues/mailbox/mailbox-entry.js';
+import { MailboxEntry, type Party } from '../../../../../shards/queues/mailbox/mailbox-entry.js';
 import { TICK, TimingWheel } from '../../../../../shards/queues/timing-wheel.js';
 
 export const POLICY: MailboxPolicy = {
@@ -30,6 +30,8 @@ export class Rig {
   now = 0;
   wall = 1_000_000;
   serial = 0;
+  /** The party of the messages that `put` adds. */
+  party: Party | null = null;
   readonly died: [number, Cause][] = [];
   readonly failed: number[] = [];
   readonly doneLate: number[] = [];
@@ -79,6 +81,7 @@ export class Rig {
       1,
       delay,
     );
+    entry.party = this.party;
     if (delay > 0) this.mailbox.putLater(entry, this.now + delay);
     else this.mailbox.put(entry);
     return entry;
