@@ -1,7 +1,7 @@
 /** What a shard says about its mailboxes in its telemetry block. Forecasts and the metrics page read it. */
 import type { ByModel } from '../../lib/wire/usage.js';
 
-export const USAGE_BYTES = 40 * 1024;
+export const USAGE_BYTES = 32 * 1024;
 /** A shard lists at most so many of each. A node's metrics name no more capabilities than one shard. */
 export const MAX_FULLEST = 16;
 export const MAX_CAPABILITIES = 200;
