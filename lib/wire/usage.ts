@@ -20,6 +20,8 @@ export interface ModelUsage {
   readonly estimated: number;
 }
 
+export const NO_USAGE: ModelUsage = { calls: 0, input: 0, output: 0, estimated: 0 };
+
 export type ByModel = Readonly<Record<string, ModelUsage>>;
 
 /** The sums over all attempts. A root task, and a subtask with a budget of its own, include all tasks below them. */

@@ -2,13 +2,18 @@
  * The usage of a task. A *tally* is a kept message with the running total of one task: of the task itself, or of one
  * below it. A later tally replaces the earlier one, so a repeated report counts once.
  */
-import type { ByModel, CallUsage, ModelUsage, TaskUsage } from '../../lib/wire/usage.js';
+import {
+  type ByModel,
+  type CallUsage,
+  type ModelUsage,
+  NO_USAGE,
+  type TaskUsage,
+} from '../../lib/wire/usage.js';
 import type { Tally } from '../control/task-query.js';
 import type { MailboxEntry } from '../queues/mailbox/mailbox-entry.js';
 
 /** The record goes into every answer, within `TASK_MARGIN`. */
 const MAX_MODELS = 8;
-const NONE: ModelUsage = { calls: 0, input: 0, output: 0, estimated: 0 };
 
 function plus(a: ModelUsage, b: ModelUsage, sign = 1): ModelUsage {
   return {
@@ -20,7 +25,7 @@ function plus(a: ModelUsage, b: ModelUsage, sign = 1): ModelUsage {
 }
 
 function totalOf(models: ByModel): ModelUsage {
-  return Object.values(models).reduce((sum, one) => plus(sum, one), NONE);
+  return Object.values(models).reduce((sum, one) => plus(sum, one), NO_USAGE);
 }
 
 /** Beyond `most` names, further models add up under `other`. */
@@ -28,7 +33,7 @@ function merged(models: ByModel, more: ByModel, sign: 1 | -1, most = MAX_MODELS)
   const sums = new Map(Object.entries(models));
   for (const [model, usage] of Object.entries(more)) {
     const name = sums.has(model) || sums.size < most ? model : 'other';
-    sums.set(name, plus(sums.get(name) ?? NONE, usage, sign));
+    sums.set(name, plus(sums.get(name) ?? NO_USAGE, usage, sign));
   }
   return Object.fromEntries(sums);
 }

@@ -7,7 +7,7 @@ import type { Metric } from 'prom-client';
 // shard's startup.
 import Registry from 'prom-client/lib/registry.js';
 import { type SlowAgent, worstOf } from '../../lib/telemetry/slow-agents.js';
-import type { ModelUsage } from '../../lib/wire/usage.js';
+import { type ModelUsage, NO_USAGE } from '../../lib/wire/usage.js';
 import { Chores } from '../queues/chores.js';
 import {
   ERROR_CODES,
@@ -302,7 +302,7 @@ export class MetricsPage {
 
   #models(metricName: string, field: keyof ModelUsage): Sample[] {
     return this.#attached.flatMap(({ worker, block }) =>
-      Object.entries(block.usage.read()?.models ?? {}).map(([model, usage]) => ({
+      Object.entries({ other: NO_USAGE, ...block.usage.read()?.models }).map(([model, usage]) => ({
         metricName,
         labels: { model, worker },
         value: usage[field],
