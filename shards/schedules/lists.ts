@@ -3,7 +3,7 @@ import { insideOf } from '../../lib/security/admin-rights.js';
 import type { SchedulePage, ScheduleRecord } from '../../lib/wire/schedule.js';
 import type { ScheduleList } from '../control/schedule-query.js';
 import type { Steps } from '../queues/chores.js';
-import { partition } from '../queues/partition.js';
+import { addToPage, cutPage } from '../queues/pages.js';
 import type { Tasks } from '../tasks/tasks.js';
 import { keyOf, type Schedule } from './schedule.js';
 import type { ScheduleStore } from './store.js';
@@ -38,7 +38,6 @@ export function* pageOfShard(
 ): Steps<SchedulePage> {
   const { name, to, owner, cursor, limit, scope } = query;
   const isInside = insideOf(scope);
-  // One beyond the limit shows that more follow.
   const first: Schedule[] = [];
   for (const [{ notice, isRestoring }, schedules] of byHome) {
     if (isRestoring || (to ?? notice.name) !== notice.name || !isInside(notice.pattern)) continue;
@@ -47,12 +46,7 @@ export function* pageOfShard(
       const { state, key } = schedule;
       if (state === null || key <= (cursor ?? '')) continue;
       if ((name ?? state.name) !== state.name || (owner ?? state.owner) !== state.owner) continue;
-      first.splice(
-        partition(first.length, (i) => first[i].key < key),
-        0,
-        schedule,
-      );
-      if (first.length > limit + 1) first.pop();
+      addToPage(first, schedule, limit, (a, b) => (a.key < b.key ? -1 : 1));
     }
   }
   const records: ScheduleRecord[] = [];
@@ -61,33 +55,17 @@ export function* pageOfShard(
     if (record !== null) records.push(record);
     yield;
   }
-  return firstPage(records, query, first.length > limit, []);
+  const [schedules, next] = cutPage(records, query, first.length > limit, keyOf);
+  return { schedules, cursor: next, missing: [] };
 }
 
-/** Each page was cut by the same rule, so the merged one ends before any of them lacks a schedule. */
 export function mergeSchedulePages(
   query: ScheduleList,
   pages: readonly SchedulePage[],
   missing: string[],
 ): SchedulePage {
   const records = pages.flatMap(({ schedules }) => schedules).sort((a, b) => (keyOf(a) < keyOf(b) ? -1 : 1));
-  return firstPage(
-    records,
-    query,
-    pages.some(({ cursor }) => cursor !== null),
-    missing,
-  );
-}
-
-function firstPage(
-  records: ScheduleRecord[],
-  { limit, room }: ScheduleList,
-  hasMore: boolean,
-  missing: string[],
-): SchedulePage {
-  let count = 0;
-  for (let left = room; left > 0 && count < Math.min(limit, records.length); count++)
-    left -= Buffer.byteLength(JSON.stringify(records[count])) + 1;
-  const last = hasMore || count < records.length ? records[count - 1] : undefined;
-  return { schedules: records.slice(0, count), cursor: last ? keyOf(last) : null, missing };
+  const hasMore = pages.some(({ cursor }) => cursor !== null);
+  const [schedules, cursor] = cutPage(records, query, hasMore, keyOf);
+  return { schedules, cursor, missing };
 }

@@ -13,7 +13,7 @@ import type { Version } from '../archive/rows.js';
 import { compare, type Matches, type Place, type Search, wordsOf } from '../archive/search.js';
 import type { TaskListQuery } from '../control/task-query.js';
 import type { Steps } from '../queues/chores.js';
-import { partition } from '../queues/partition.js';
+import { addToPage, cutPage } from '../queues/pages.js';
 import { isInvolved } from './access.js';
 import { addressOf } from './address.js';
 import type { Book } from './book.js';
@@ -38,7 +38,6 @@ export function* pageOfShard(books: Iterable<ListedBook>, query: TaskListQuery):
   // No roll has the counts for these filters, so each page looks at all tasks of the roll.
   const isSearch = Object.values(searched).some((value) => value !== undefined);
   const counts = noCounts();
-  // One record beyond the limit shows that more follow.
   const records: TaskRecord[] = [];
   const isTooOld = (record: TaskRecord): boolean =>
     records.length > limit && compare(record, records[limit]) > 0;
@@ -49,9 +48,7 @@ export function* pageOfShard(books: Iterable<ListedBook>, query: TaskListQuery):
     if (isSearch) counts[record.state]++;
     if (!states.includes(record.state) || isTooOld(record) || (last !== null && compare(record, last) <= 0))
       return;
-    const at = partition(records.length, (i) => compare(records[i], record) < 0);
-    records.splice(at, 0, record);
-    if (records.length > limit + 1) records.pop();
+    addToPage(records, record, limit, compare);
   };
   for (const { home, rolls, byAddress } of books) {
     const { name, pattern } = home.notice;
@@ -72,7 +69,8 @@ export function* pageOfShard(books: Iterable<ListedBook>, query: TaskListQuery):
       place = some.at(-1)!;
     }
   }
-  return { ...firstPage(records, query, false), counts, missing: [] };
+  const [tasks, next] = cutPage(records, query, false, cursorOf);
+  return { tasks, cursor: next, counts, missing: [] };
 }
 
 function matches(record: TaskRecord, filter: TaskFilter): boolean {
@@ -144,7 +142,6 @@ export function withArchived(query: TaskListQuery, page: TaskPage, { records, co
   return isCounted(query) ? merged : { ...merged, counts: noCounts() };
 }
 
-/** Each page was cut by the same rule, so the merged one ends before any of them lacks a task. */
 export function mergeTaskPages(
   query: TaskListQuery,
   pages: readonly TaskPage[],
@@ -154,22 +151,12 @@ export function mergeTaskPages(
   for (const page of pages) for (const state of TASK_STATES) counts[state] += page.counts[state];
   const records = pages.flatMap(({ tasks }) => tasks).sort(compare);
   const hasMore = pages.some(({ cursor }) => cursor !== null);
-  return { ...firstPage(records, query, hasMore), counts, missing };
+  const [tasks, cursor] = cutPage(records, query, hasMore, cursorOf);
+  return { tasks, cursor, counts, missing };
 }
 
-function firstPage(
-  records: readonly TaskRecord[],
-  { limit, room }: TaskListQuery,
-  hasMore: boolean,
-): Pick<TaskPage, 'tasks' | 'cursor'> {
-  const tasks: TaskRecord[] = [];
-  for (let left = room; left > 0 && tasks.length < Math.min(limit, records.length); ) {
-    const record = records[tasks.length];
-    left -= Buffer.byteLength(JSON.stringify(record)) + 1;
-    tasks.push(record);
-  }
-  const last = hasMore || tasks.length < records.length ? tasks.at(-1) : undefined;
-  return { tasks, cursor: last === undefined ? null : `${last.createdAt}.${last.address}` };
+function cursorOf({ createdAt, address }: Place): string {
+  return `${createdAt}.${address}`;
 }
 
 function placeOf(cursor: string): Place {
