@@ -9,8 +9,13 @@ import type { Declaration, ScheduleChange, ScheduleList } from '../control/sched
 import { type Check, count, flag, list, long, oneOf, orNothing, orNull, shape, text } from './shape.js';
 import { ask, record } from './task-checks.js';
 
-const name = orNothing(text);
-const timing = { cron: name, timeZone: name, every: orNothing(count), overlap: orNothing(flag) };
+const optionalText = orNothing(text);
+const timing = {
+  cron: optionalText,
+  timeZone: optionalText,
+  every: orNothing(count),
+  overlap: orNothing(flag),
+};
 const task = orNothing(shape({ id: text, address: text, state: orNull(text) }));
 const schedule = shape<ScheduleRecord>({
   ...timing,
@@ -19,7 +24,7 @@ const schedule = shape<ScheduleRecord>({
   owner: text,
   paused: flag,
   nextAt: orNull(count),
-  runs: list(shape<ScheduleRun>({ dueAt: count, task, skipped: name, until: orNothing(count) })),
+  runs: list(shape<ScheduleRun>({ dueAt: count, task, skipped: optionalText, until: orNothing(count) })),
   problem: orNull(text),
 });
 
@@ -31,14 +36,14 @@ export function scheduleQueries(scope: Check, grant: Check): Record<keyof typeof
     subject: text,
     elsewhere: count,
   });
-  const other = shape({ action: oneOf(...SCHEDULE_CHANGES), token: name });
+  const other = shape({ action: oneOf(...SCHEDULE_CHANGES), token: optionalText });
   const change: Check = (value) => declaration(value) || other(value);
   return {
     schedule: shape<Omit<ScheduleChange, 'op'>>({ mailbox: text, owner: text, name: text, change }),
     schedules: shape<Omit<ScheduleList, 'op'>>({
-      name,
-      to: name,
-      owner: name,
+      name: optionalText,
+      to: optionalText,
+      owner: optionalText,
       cursor: orNull(text),
       limit: count,
       scope,

@@ -1,4 +1,4 @@
-/** The cluster queries about schedules. The door has checked the rights. */
+/** The cluster queries about schedules. connections/schedule-calls.ts has checked the rights. */
 import type { AdminScope } from '../../lib/security/admin-rights.js';
 import type { Identity } from '../../lib/security/identity.js';
 import type {

@@ -10,7 +10,7 @@ import type { ScheduleStore } from './store.js';
 
 /** Null if the schedule does not exist. */
 export function recordOf(tasks: Tasks, schedule: Schedule): ScheduleRecord | null {
-  const { state, home, delay } = schedule;
+  const { state, home, lateReason } = schedule;
   if (state === null) return null;
   const { name, owner, timing, nextAt, refusal } = state;
   const runs = state.runs.map(({ id, ...run }) => {
@@ -27,7 +27,7 @@ export function recordOf(tasks: Tasks, schedule: Schedule): ScheduleRecord | nul
     paused,
     nextAt: paused ? null : nextAt,
     runs,
-    problem: delay ?? refusal ?? null,
+    problem: lateReason ?? refusal ?? null,
   };
 }
 

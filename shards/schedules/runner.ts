@@ -13,10 +13,10 @@ import { nextTime } from './timing.js';
 
 export type Submit = (template: Template, id: string) => Promise<TaskRecord>;
 
-/** Thousands of schedules may be due at midnight. This many run at a time, so that turns stay short. */
+/** Thousands of schedules may be due at midnight. This many run at a time, so that the event loop stays responsive. */
 const MAX_RUNNING = 64;
 /** The pause (ms) before a run is tried again, such as with a full mailbox. */
-const RETRY = 1000;
+const RETRY_PAUSE = 1000;
 const MAX_REASON = 300;
 
 export class Runner {
@@ -36,20 +36,21 @@ export class Runner {
     while (this.submit !== null && this.#tasks.isRecovered && this.#running < MAX_RUNNING) {
       const schedule = this.#store.due.pop(Date.now());
       if (schedule === null) return;
-      void this.#try(schedule);
+      void this.#runOrPostpone(schedule);
     }
   }
 
-  async #try(schedule: Schedule): Promise<void> {
+  async #runOrPostpone(schedule: Schedule): Promise<void> {
     const { due } = this.#store;
     this.#running++;
     try {
       await schedule.lock.run(() => this.#runDue(schedule));
     } catch (error) {
       if (!(error instanceof FlowbusError)) throw error;
-      schedule.delay = error.message.slice(0, MAX_REASON);
+      schedule.lateReason = error.message.slice(0, MAX_REASON);
     }
-    if (schedule.state?.status === 'active' && !due.has(schedule)) due.push(schedule, Date.now() + RETRY);
+    if (schedule.state?.status === 'active' && !due.has(schedule))
+      due.push(schedule, Date.now() + RETRY_PAUSE);
     this.#running--;
     setImmediate(() => this.check());
   }
@@ -64,11 +65,11 @@ export class Runner {
     const { name, timing, nextAt: dueAt } = state;
     const id = `${name}@${new Date(dueAt).toISOString().replace('.000', '')}`;
     const known = this.#recordOf(schedule, id);
-    // A task that has ended may be too old for its id to count.
+    // An id deduplicates only for `taskAge`, so submitting a finished run again could repeat it.
     let next =
       known && hasEnded(known.state) ? withRun(state, { dueAt, id }) : await this.#submitOrSkip(schedule, id);
     let nextAt = nextTime(timing, dueAt, dueAt);
-    // A task from before the outage is not its late run.
+    // Skip the other missed times, unless this task was submitted before them: then one late run is still owed.
     if (nextAt <= now && (known?.createdAt ?? now) >= nextAt) {
       next = withRun(next, { dueAt: nextAt, skipped: next.runs[0].skipped ?? 'outage', until: now });
       nextAt = nextTime(timing, now, dueAt);
@@ -93,7 +94,7 @@ export class Runner {
     }
   }
 
-  /** Runs a schedule out of turn, even a paused one. The caller holds its lock. */
+  /** Runs a schedule now, even a paused one. The caller holds its lock. */
   async runNow(schedule: Schedule, token: string): Promise<TaskRecord> {
     const state = schedule.state!;
     const id = `${state.name}@now-${token}`;

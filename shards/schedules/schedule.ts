@@ -14,12 +14,12 @@ export type StoredRun = Omit<ScheduleRun, 'task'> & { readonly id?: string };
 export interface State {
   readonly name: string;
   readonly owner: string;
-  /** See `Declaration`. */
+  /** The subject of the owner's token, which the limit of schedules applies to. */
   readonly subject: string;
-  /** The time of the write, and higher than the one before. A node that returns after a takeover sends its old states. */
+  /** The time of the write, strictly increasing. It exposes stale states from a node that returns after a takeover. */
   readonly version: number;
   readonly timing: Timing;
-  /** A removed schedule stays for a while, so that such a node cannot bring it back. */
+  /** `removed` is a tombstone, so that a stale state cannot bring the schedule back. */
   readonly status: 'active' | 'paused' | 'removed';
   readonly nextAt: number;
   readonly runs: readonly StoredRun[];
@@ -40,9 +40,9 @@ export class Schedule implements HeapItem {
   /** Null before its first message has entered the mailbox, and after its last has left. */
   stored: { readonly state: State; readonly entry: MailboxEntry } | null = null;
   /** The message that is being stored. It has an `entry` once it has entered the mailbox. */
-  write: { readonly offset: number; entry: MailboxEntry | null } | null = null;
+  pendingWrite: { readonly offset: number; entry: MailboxEntry | null } | null = null;
   /** Why the due run could not be submitted yet. */
-  delay: string | null = null;
+  lateReason: string | null = null;
   heapAt = -1;
 
   constructor(home: Home, key: string) {
@@ -50,7 +50,7 @@ export class Schedule implements HeapItem {
     this.key = key;
   }
 
-  /** Null unless the schedule exists for its users. */
+  /** Null if the schedule is not stored yet, or was removed. */
   get state(): State | null {
     return this.stored === null || this.stored.state.status === 'removed' ? null : this.stored.state;
   }

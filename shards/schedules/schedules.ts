@@ -1,6 +1,6 @@
 /**
  * Answers the queries about the schedules whose target has its mailbox on this shard. store.ts keeps them, and runner.ts
- * submits their runs. The door of a client is connections/schedule-calls.ts.
+ * submits their runs. Calls arrive through connections/schedule-calls.ts.
  */
 import { FlowbusError } from '../../lib/errors.js';
 import type { ScheduleAnswer } from '../../lib/wire/schedule.js';
@@ -64,27 +64,24 @@ export class Schedules {
     const store = this.#store;
     if (!store.has(schedule)) throw new FlowbusError('MAILBOX_UNAVAILABLE');
     const shown = () => recordOf(this.#tasks, schedule);
-    if (change.action === 'set') await this.#set(schedule, query, change);
-    else if (change.action === 'remove') {
+    if (change.action === 'set') {
+      await this.#set(schedule, query, change);
+      return { schedule: shown() };
+    }
+    if (change.action === 'remove') {
       const before = shown();
       if (state !== null) await store.write(schedule, { ...state, status: 'removed', runs: [] }, NO_BODY);
       return { schedule: before };
-    } else if (state === null)
-      throw new FlowbusError('UNKNOWN_SCHEDULE', `${owner} has no schedule named ${name} for ${mailbox}.`);
-    else if (change.action === 'run')
-      return { task: await this.runner.runNow(schedule, change.token!), schedule: shown() };
-    else {
-      // A pause is no outage, so no late run follows it.
-      const nextAt =
-        state.status === 'paused' && state.nextAt < Date.now()
-          ? nextTime(state.timing, Date.now(), state.nextAt)
-          : state.nextAt;
-      await store.write(schedule, {
-        ...state,
-        status: change.action === 'pause' ? 'paused' : 'active',
-        nextAt,
-      });
     }
+    if (state === null)
+      throw new FlowbusError('UNKNOWN_SCHEDULE', `${owner} has no schedule named ${name} for ${mailbox}.`);
+    if (change.action === 'run')
+      return { task: await this.runner.runNow(schedule, change.token!), schedule: shown() };
+    // Due times that passed during a pause get no late run.
+    const hasPassed = state.status === 'paused' && state.nextAt < Date.now();
+    const nextAt = hasPassed ? nextTime(state.timing, Date.now(), state.nextAt) : state.nextAt;
+    const status = change.action === 'pause' ? 'paused' : 'active';
+    await store.write(schedule, { ...state, status, nextAt });
     return { schedule: shown() };
   }
 

@@ -17,15 +17,15 @@ import type { ScheduleHooks, Tasks } from '../tasks/tasks.js';
 import { keyOf, Schedule, type State } from './schedule.js';
 
 /** A shard remembers this many removed schedules, for this long (ms). */
-const MAX_REMOVED = 20_000;
-const REMOVED_AGE = 30 * 86_400_000;
+const MAX_TOMBSTONES = 20_000;
+const TOMBSTONE_AGE = 30 * 86_400_000;
 
 export class ScheduleStore implements ScheduleHooks {
   /** The active schedules, by the time of their next try. */
   readonly due = new DeadlineHeap<Schedule>();
   /** By their key. The bytes of a mailbox bound its map. */
   readonly byHome = new Map<Home, Map<string, Schedule>>();
-  readonly #removed = new DeadlineHeap<Schedule>();
+  readonly #tombstones = new DeadlineHeap<Schedule>();
   /** By subject and mailbox. Includes those whose first write is under way. */
   readonly #counts = new Map<string, Map<string, number>>();
   readonly #tasks: Tasks;
@@ -94,14 +94,14 @@ export class ScheduleStore implements ScheduleHooks {
       throw new FlowbusError('MAILBOX_FULL', STORED_REFUSAL);
     markFormat(writer);
     const isNew = schedule.state === null;
-    const write: NonNullable<Schedule['write']> = { offset: home.mailbox.nextOffset, entry: null };
-    schedule.write = write;
+    const write: NonNullable<Schedule['pendingWrite']> = { offset: home.mailbox.nextOffset, entry: null };
+    schedule.pendingWrite = write;
     if (isNew) this.#count(home, state.subject, 1);
     const code = await new Promise<ErrorCode | null>((resolve) =>
       writer.storeOwn(home, BUS_NAME, frame, 0, resolve),
     );
     if (isNew) this.#count(home, state.subject, -1);
-    schedule.write = null;
+    schedule.pendingWrite = null;
     if (write.entry !== null && code !== 'JOURNAL_FULL' && this.has(schedule))
       this.entered(home, write.entry);
     if (code !== null || schedule.stored?.entry !== write.entry)
@@ -113,7 +113,7 @@ export class ScheduleStore implements ScheduleHooks {
     if (state === null) return false;
     const schedule = this.open(home, state);
     // The journal may yet refuse this message, so the one before it must stay.
-    if (schedule.write?.offset === entry.offset) schedule.write.entry = entry;
+    if (schedule.pendingWrite?.offset === entry.offset) schedule.pendingWrite.entry = entry;
     else if (state.version <= (schedule.stored?.state.version ?? 0)) home.remove(entry);
     else {
       if (schedule.stored !== null) home.remove(schedule.stored.entry);
@@ -129,9 +129,9 @@ export class ScheduleStore implements ScheduleHooks {
 
   /** Call this periodically. */
   check(): void {
-    const removed = this.#removed;
-    while (removed.size > MAX_REMOVED || removed.first < Date.now() - REMOVED_AGE) {
-      const schedule = removed.peek()!;
+    const tombstones = this.#tombstones;
+    while (tombstones.size > MAX_TOMBSTONES || tombstones.first < Date.now() - TOMBSTONE_AGE) {
+      const schedule = tombstones.peek()!;
       schedule.home.remove(schedule.stored!.entry);
       this.#index(schedule, null);
       this.release(schedule);
@@ -140,12 +140,12 @@ export class ScheduleStore implements ScheduleHooks {
 
   #index(schedule: Schedule, stored: Schedule['stored']): void {
     if (schedule.state !== null) this.#count(schedule.home, schedule.state.subject, -1);
-    if (!this.due.delete(schedule)) this.#removed.delete(schedule);
+    if (!this.due.delete(schedule)) this.#tombstones.delete(schedule);
     schedule.stored = stored;
-    schedule.delay = null;
+    schedule.lateReason = null;
     if (stored === null) return;
     const { status, subject, nextAt, version } = stored.state;
-    if (status === 'removed') this.#removed.push(schedule, version);
+    if (status === 'removed') this.#tombstones.push(schedule, version);
     else this.#count(schedule.home, subject, 1);
     if (status === 'active') this.due.push(schedule, nextAt);
   }

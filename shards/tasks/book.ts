@@ -378,7 +378,7 @@ export class Book {
     return this.#writing.get(offset) !== undefined;
   }
 
-  markInWriting({ offset }: MailboxEntry): Mark | undefined {
+  pendingMarkOf({ offset }: MailboxEntry): Mark | undefined {
     return this.#writing.get(offset)?.mark;
   }
 

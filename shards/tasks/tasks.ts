@@ -313,7 +313,7 @@ export class Tasks implements TaskHooks, Library {
   }
 
   partyOf(home: Home, job: MailboxEntry): Party | null {
-    const mark = this.#books.get(home)?.markInWriting(job) ?? markOf(job.bytes, job.start, job.end);
+    const mark = this.#books.get(home)?.pendingMarkOf(job) ?? markOf(job.bytes, job.start, job.end);
     return mark ? partyOf(mark) : null;
   }
 

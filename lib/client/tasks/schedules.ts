@@ -27,18 +27,18 @@ import {
 import { type Task, taskOf } from './task.js';
 import type { TaskLine } from './task-line.js';
 
-const OF_ONE_TASK = ['id', 'onQuestion', 'compress'] as const;
+const TASK_ONLY_OPTIONS = ['id', 'onQuestion', 'compress'] as const;
 const OPTIONS = [
   'cron',
   'timeZone',
   'every',
   'overlap',
-  ...TASK_OPTIONS.filter((name) => !OF_ONE_TASK.some((one) => one === name)),
+  ...TASK_OPTIONS.filter((name) => !TASK_ONLY_OPTIONS.some((one) => one === name)),
 ];
 
 export interface ScheduleOptions
   extends Timing,
-    Omit<TaskOptions, (typeof OF_ONE_TASK)[number] | 'deadline'> {
+    Omit<TaskOptions, (typeof TASK_ONLY_OPTIONS)[number] | 'deadline'> {
   /** A run fails unless it has ended this many milliseconds after it was submitted. */
   deadline?: number | undefined;
 }
