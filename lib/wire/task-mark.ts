@@ -25,11 +25,7 @@ export interface JobMark {
 const SCHEDULE_MARK = utf8('{"schedule":');
 
 /** The value of the extension in a schedule's message, see shards/schedules/. Null for any other message. */
-export function scheduleMarkOf<Schedule = { owner: string }>(
-  b: Uint8Array,
-  start: number,
-  end: number,
-): Schedule | null {
+export function scheduleMarkOf<Schedule>(b: Uint8Array, start: number, end: number): Schedule | null {
   if (!isOfTask(b, start, end)) return null;
   const value = findExtension(b, start, end, TASK_EXTENSION);
   if (!equals(SCHEDULE_MARK, b, value, value + SCHEDULE_MARK.length)) return null;

@@ -124,6 +124,12 @@ export async function submitRun(
   const client = { name: identity.name, rights: guard.rightsOf(identity) };
   const refusal = tokens.revocations.refusal(identity) ?? client.rights.admissionRefusal();
   if (refusal !== null) throw new FlowbusError('FORBIDDEN', refusal);
+  // Every token has an expiry.
+  if (context.authorise !== null && identity.expiresAt === null)
+    throw new FlowbusError(
+      'FORBIDDEN',
+      'The broker needs tokens now, and this schedule was declared without one. Declare it again.',
+    );
   const call = { ...ask, id, body: { ...ask.body, data: Buffer.from(ask.body.data, 'base64') } };
   return new Promise((resolve, fail) => {
     const answer = ({ task }: { task: TaskRecord }): boolean => {

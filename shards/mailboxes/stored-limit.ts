@@ -280,9 +280,10 @@ export class StoredLimit {
  * bus, because its stand-in counts for it.
  */
 export function payerOf({ from, bytes, start, end }: Sent): string {
-  return from === BUS_NAME
-    ? (markOf(bytes, start, end)?.task.asker ?? scheduleMarkOf(bytes, start, end)?.owner ?? from)
-    : from;
+  if (from !== BUS_NAME) return from;
+  const schedule = scheduleMarkOf<{ owner: string; status: string }>(bytes, start, end);
+  if (schedule !== null) return schedule.status === 'removed' ? from : schedule.owner;
+  return markOf(bytes, start, end)?.task.asker ?? from;
 }
 
 /** A stand-in counts with its parts. */

@@ -15,7 +15,7 @@ export type Submit = (template: Template, id: string) => Promise<TaskRecord>;
 
 /** Thousands of schedules may be due at midnight. This many run at a time, so that the event loop stays responsive. */
 const MAX_RUNNING = 64;
-/** The pause (ms) before a run is tried again, such as with a full mailbox. */
+/** The longest pause (ms) before a run is tried again. It is random, or the same runs would always meet a full mailbox. */
 const RETRY_PAUSE = 1000;
 const MAX_REASON = 300;
 
@@ -50,7 +50,7 @@ export class Runner {
       schedule.lateReason = error.message.slice(0, MAX_REASON);
     }
     if (schedule.state?.status === 'active' && !due.has(schedule))
-      due.push(schedule, Date.now() + RETRY_PAUSE);
+      due.push(schedule, Date.now() + RETRY_PAUSE * Math.random());
     this.#running--;
     setImmediate(() => this.check());
   }

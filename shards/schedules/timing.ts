@@ -4,6 +4,9 @@ import { describe, FlowbusError } from '../../lib/errors.js';
 import type { Timing } from '../../lib/wire/schedule.js';
 
 const SECOND = 1000;
+const HOUR = 3_600_000;
+/** February 29 comes at least this often. */
+const MAX_YEARS = 8;
 
 /** Loaded on first use, because most shards have no schedule. */
 let croner: typeof import('croner') | undefined;
@@ -25,7 +28,11 @@ export function nextTime({ cron, timeZone = 'UTC', every }: Timing, after: numbe
       sloppyRanges: true,
       fixedTimeRule: 'no-wildcard',
     } as const;
-    const next = new croner!.Cron(cron!, options).nextRun(new Date(after));
+    const nextOf = (fields: string[], from: Date) =>
+      new croner!.Cron(fields.join(' '), options).nextRun(from);
+    const next = cron!.startsWith('@')
+      ? nextOf([cron!], new Date(after))
+      : search(cron!.split(' '), after, nextOf);
     if (next === null) throw new Error('it never fires');
     return next.getTime();
   } catch (error) {
@@ -34,6 +41,23 @@ export function nextTime({ cron, timeZone = 'UTC', every }: Timing, after: numbe
       `The cron pattern ${JSON.stringify(cron)} is invalid: ${describe(error).replace(/^CronPattern: |\.$/g, '')}. For 03:00 on each day, write "0 3 * * *": minute, hour, day, month, weekday.`,
     );
   }
+}
+
+/** The library tries each match in an hour that summer time skips, and a pattern may match only such hours for ever. */
+function search(
+  given: string[],
+  after: number,
+  nextOf: (fields: string[], from: Date) => Date | null,
+): Date | null {
+  const year = new Date(after).getUTCFullYear();
+  const fields = [...(given.length === 5 ? ['0'] : []), ...given, `${year - 1}-${year + MAX_YEARS}`];
+  const [second, minute, ...rest] = fields;
+  if (!/[*?/]/.test(second + minute + rest[0])) return nextOf(fields, new Date(after));
+  // A wildcard makes it skip those hours. With one match an hour, that takes few tries.
+  const hourFrom = (time: number) => nextOf(['0', '*/60', ...rest], new Date(time))?.getTime();
+  const hour = hourFrom(after - HOUR);
+  if (hour === undefined || hourFrom(after) === undefined) return null;
+  return nextOf(fields, new Date(Math.max(after, hour - 1)));
 }
 
 /** Throws BAD_OPTION. */

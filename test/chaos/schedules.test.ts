@@ -174,7 +174,7 @@ describe('Schedules', function () {
     await declare('first');
     await assert.rejects(declare('second'), { code: 'MAILBOX_FULL' });
     await (await declare('first')).remove();
-    await declare('second');
+    for (let i = 0; i < 40; i++) await (await declare(`brief-${i}`)).remove();
   });
 
   it('makes one task for each due time, and one late run after a restart', async () => {

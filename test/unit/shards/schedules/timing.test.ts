@@ -24,6 +24,10 @@ describe('The due times of a schedule', () => {
     assert.equal(timesOf('0 * * * *', '2027-10-30T23:30Z', 3), '31T00:00 31T01:00 31T02:00');
   });
 
+  it('refuses a pattern that matches only the hour that summer time skips', () => {
+    assert.throws(() => timesOf('* * 2 * 3 0L', '2027-01-01', 1), /never fires/);
+  });
+
   it('counts an interval from a due time, however late a run was', () => {
     assert.equal(nextTime({ every: 60_000 }, 10_400), 71_000);
     assert.equal(nextTime({ every: 60_000 }, 71_000, 71_000), 131_000);
