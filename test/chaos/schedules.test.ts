@@ -168,6 +168,22 @@ describe('Schedules', function () {
     await revoked.remove();
   });
 
+  it('stops one that was declared without a token, once the broker needs tokens', async () => {
+    const settings = { dataDir: tempDir('tokenless'), shards: 1 };
+    let own = await Broker.start(settings);
+    try {
+      const early = await join(own.url, 'early');
+      await early.schedule('old', TICK, 'x', { ...YEARLY, waitForWorker: true });
+      await early.close();
+      await own.stop();
+      own = await Broker.start({ ...settings, authSecret: SECRET });
+      const [old] = await quiet(await joinWith(own, 'early')).schedules();
+      await assert.rejects(old.run(), { code: 'FORBIDDEN', message: /without one/ });
+    } finally {
+      await own.stop();
+    }
+  });
+
   it('counts towards the limit stored', async () => {
     const thrifty = await joinWith(broker, 'thrifty');
     const declare = (name: string) => thrifty.schedule(name, TICK, 'x'.repeat(10_000), YEARLY);

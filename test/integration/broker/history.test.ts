@@ -467,7 +467,7 @@ describe('history in event streams', () => {
     });
   }
 
-  it('delivers each message once, however often the connection breaks or a shard is killed', async () => {
+  it('delivers each message once, however often the connection breaks or a shard is killed (long)', async () => {
     const all = [await count('kept.fire.a', 0), await count('kept.fire.b', 1)];
     await until('some', () => all.every(({ sent }) => sent > 50));
     const reader = read('pattern=kept.fire.a&pattern=kept.fire.*&pattern=kept.*.b&since=60000');

@@ -55,7 +55,7 @@ describe('flowbus cluster', function () {
     assert.match(run.err, /bus-1 is retiring, but now bus-2 answers .*SEVERAL_NODES/);
   });
 
-  it('says that a retirement waits for finished tasks', async () => {
+  it('says that a retirement waits for finished tasks (long)', async () => {
     cluster.nodes = [{ ...old, node: 'bus-1', archiveUncopied: 2 }];
     const run = new Command(['cluster', 'retire'], server.url('/'));
     await run.until('the reason', () =>

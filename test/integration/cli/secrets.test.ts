@@ -15,7 +15,7 @@ describe('a secret that is replaced while the broker runs', () => {
 
   after(() => endAll(runs));
 
-  it('takes effect on every shard, and connected agents stay', async () => {
+  it('takes effect on every shard, and connected agents stay (long)', async () => {
     const [former, next] = ['f'.repeat(40), 'n'.repeat(40)];
     const [secret, old] = [join(dir, 'secret'), join(dir, 'secret.old')];
     writeFileSync(secret, former);

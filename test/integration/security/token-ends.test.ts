@@ -74,7 +74,7 @@ describe('tokens that end', () => {
     return { events: response.text().then(parse) };
   }
 
-  it('warns and then closes every kind of client whose token has the claim, and no other', async () => {
+  it('warns and then closes every kind of client whose token has the claim, and no other (long)', async () => {
     const life = 3000;
     const token = await lasting(life, 'caller');
     const [sdk, plain, json, events, old] = await Promise.all([

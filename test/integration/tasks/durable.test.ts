@@ -211,7 +211,7 @@ describe('A durable task', function () {
       await assert.rejects(task.result(), /a2 no/);
     });
 
-    it('says what to do about a repeated name, a value that cannot be stored, and too many bytes', async () => {
+    it('says what to do about a repeated name, a value that cannot be stored, and too many bytes (long)', async () => {
       await work(async (task) => {
         await step(task, 'a');
         const large = Buffer.alloc(15 * 1024 * 1024);

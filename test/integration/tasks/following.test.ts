@@ -280,7 +280,7 @@ describe('The followers of a task', function () {
       );
     });
 
-    it('that takes less than ten times its size in the journal', async () => {
+    it('that takes less than ten times its size in the journal (long)', async () => {
       const size = (): number =>
         readdirSync(dataDir, { recursive: true, encoding: 'utf8' })
           .filter((file) => file.endsWith('.journal'))
@@ -340,7 +340,7 @@ describe('The followers of a task', function () {
       await new Reader(task).untilKinds('begin', 'later', 'begin', 'done');
     });
 
-    it('once, although workers come and drain all the time', async () => {
+    it('once, although workers come and drain all the time (long)', async () => {
       const runs: string[] = [];
       const tasks: Promise<Task>[] = [];
       for (let round = 0; round < 12; round++) {

@@ -125,7 +125,7 @@ describe('the options signingKey and trustedKeys', () => {
     });
   }
 
-  it('stay out of the output of console.log(agent)', async () => {
+  it('stay out of the output of console.log(agent) (long)', async () => {
     const agent = await new FakeBroker().connect({ signingKey: JWK });
     const shown = inspect(agent, { depth: null });
     await agent.close();

@@ -71,7 +71,7 @@ async function listed(pageAt: (cursor: string | null) => TaskPage | Promise<Task
 }
 
 describe('a list of archived tasks', () => {
-  it('has the pages and counts that it would have in memory', async () => {
+  it('has the pages and counts that it would have in memory (long)', async () => {
     const all = fc
       .sample(task, { numRuns: 160, seed: 1 })
       .map((given, i) =>

@@ -233,7 +233,7 @@ describe('a connection that gets arbitrary input', function () {
     );
   }
 
-  it('delivers exactly the valid frames of a batch, byte for byte', async () => {
+  it('delivers exactly the valid frames of a batch, byte for byte (long)', async () => {
     let delivered = 0;
     let refused = 0;
     await fc.assert(
