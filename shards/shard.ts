@@ -281,7 +281,7 @@ export class Shard implements ExchangeHost, MailboxHost, ShardParts {
     this.senderTypes = hasFile ? new SenderTypes(this.sessions.directory, node, config.dataDir) : null;
     this.limiter = new Limiter(this, numbers);
     this.sessions.onSubscribing = (session, patterns) => this.limiter.subscribing(session, patterns);
-    this.guard = new Guard(this, hasFile);
+    this.guard = new Guard(this, hasFile, config.adminNeedsClaim);
     this.tokens = new TokenWatch(this.exchange, this.sessions, config);
     this.cuts = new Cuts(this.exchange, this.sessions.presence);
     this.departures = new Departures(this);

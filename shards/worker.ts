@@ -27,6 +27,7 @@ import { ShardEvents } from './processes/shard-events.js';
 import type { TlsPort } from './processes/tls-port.js';
 import type { BootData, Failing, MemoryMessage, Source } from './processes/worker-protocol.js';
 import { openWorkerResources, type WorkerResources } from './processes/worker-resources.js';
+import { publishEvent } from './routing/events.js';
 import { budgetInFiles } from './runtime/budget.js';
 import { inLittleMemory } from './runtime/collector.js';
 import { pinToCore } from './runtime/pinning.js';
@@ -203,7 +204,11 @@ class Worker {
       },
       onRights: (file) => this.#shard.guard.setRightsFile(file),
       onRevocations: (revocations) => this.#shard.tokens.revoke(revocations),
-      onCall: (call) => servers.surveyor.answer(call),
+      onCall: async (call) => {
+        if (call.call !== 'publish') return servers.surveyor.answer(call);
+        publishEvent(this.#shard.exchange, call.type, call.target, call.fields);
+        return { op: 'passed' };
+      },
       onMemory: (message) => this.#onMemory(message),
       onDrain: (timeout) => this.#drain(timeout),
       connections: () => this.#connections,

@@ -1,5 +1,6 @@
 /** Explains a decision, for `flowbus can`. `Rights` and `AdminRights` decide, and this file finds the patterns. */
 import { FlowbusError } from '../errors.js';
+import { isEvent } from '../topics/events.js';
 import {
   AGENT_PREFIX,
   agentAddress,
@@ -13,6 +14,7 @@ import {
   topicProblem,
 } from '../topics/topic.js';
 import { AdminRights, allowsEverywhere, EVERY_TOPIC, managedTopics } from './admin-rights.js';
+import { filterOf, listenRefusal } from './event-rights.js';
 import { namePatternProblem } from './grant.js';
 import { type Identity, withoutToken } from './identity.js';
 import { derivedNameOf, suffixIn } from './names.js';
@@ -224,6 +226,13 @@ function publishing(rights: Rights, topic: string, { directory }: Surroundings):
 }
 
 function subscribing(rights: Rights, pattern: string): Inquiry {
+  if (isEvent(pattern))
+    return {
+      deed: `subscribe to ${pattern}`,
+      refusal: listenRefusal(rights, pattern),
+      allows: (source) => filterOf(source)(pattern),
+      rules: ({ grants }) => grants.flatMap(({ admin }) => (admin ? `admin: ${admin}` : [])),
+    };
   return {
     deed: `subscribe to ${pattern}`,
     refusal: isReserved(pattern)

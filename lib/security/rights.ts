@@ -114,9 +114,11 @@ export class Rights {
   readonly type: string | null;
   /** The most messages a second. Infinity without a limit. */
   readonly rate: number;
+  /** The setting of that name. */
+  readonly adminNeedsClaim: boolean;
   readonly #grants: readonly Grant[];
 
-  constructor(identity: Identity, file: RightsFile) {
+  constructor(identity: Identity, file: RightsFile, adminNeedsClaim = false) {
     const { name, grant } = identity;
     this.entries = entriesIn(file, identity, grant?.type);
     const filed = this.entries.map((entry) => entry.grant);
@@ -127,6 +129,7 @@ export class Rights {
       sources.push(new RightsSource('file', filed, name));
     this.identity = identity;
     this.sources = sources;
+    this.adminNeedsClaim = adminNeedsClaim;
     this.#grants = grant === null ? filed : [grant, ...filed];
     this.type = this.#grants.find(({ type }) => type !== undefined)?.type ?? null;
     this.rate = Math.min(...this.#grants.map(({ rate }) => rate ?? Number.POSITIVE_INFINITY));

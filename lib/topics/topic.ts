@@ -86,7 +86,7 @@ export function capabilityProblem(capability: string): string | null {
   return problem('the address of the capability', capabilityAddress(capability), false, MAX_TOPIC_BYTES);
 }
 
-/** True when the first level begins with `_`; clients may not subscribe to such topics or patterns. */
+/** True when the first level begins with `_`. Of these topics, clients may subscribe only to events. */
 export function isReserved(text: string): boolean {
   return text.charCodeAt(0) === UNDERSCORE;
 }

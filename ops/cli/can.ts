@@ -102,6 +102,7 @@ async function decideHere(question: Question, options: CanOptions): Promise<Expl
   const rights = new Rights(
     agentToken === undefined ? presumedIdentity(agentId) : await identityIn(agentToken, agentId, rightsClaim),
     rightsFile === undefined ? NO_RIGHTS_FILE : await readRightsFile(rightsFile),
+    adminNeedsClaim,
   );
   const decision = explain(rights, question, { directory: { get: () => null }, adminNeedsClaim });
   return { ...decision, token: agentToken === undefined ? 'unknown' : 'given' };

@@ -1,7 +1,8 @@
 import { type Command, Option } from 'commander';
 import type { Agent, Message, SubscribeOptions } from '../../lib/client/index.js';
 import { FlowbusError } from '../../lib/errors.js';
-import { isReserved, patternProblem } from '../../lib/topics/topic.js';
+import { isSubscribable } from '../../lib/topics/events.js';
+import { patternProblem } from '../../lib/topics/topic.js';
 import { DEFAULT_PREFETCH } from '../../lib/wire/control.js';
 import { note, noteDirect, noteError, refuse, withAgent } from './client.js';
 import { shellCommand } from './command-check.js';
@@ -83,7 +84,7 @@ function checkPatterns(patterns: readonly string[], more: boolean): void {
     if (problem !== null) {
       throw new FlowbusError('BAD_PATTERN', `pattern ${JSON.stringify(pattern)}: ${problem}`);
     }
-    if (isReserved(pattern)) {
+    if (!isSubscribable(pattern)) {
       throw new FlowbusError(
         'FORBIDDEN_TOPIC',
         `pattern ${JSON.stringify(pattern)}: topics that begin with "_" are reserved; ` +

@@ -5,6 +5,7 @@
 
 import { watchedTopics } from '../../lib/security/admin-rights.js';
 import { type RightsSource, sourcesOf, type Viewer } from '../../lib/security/rights.js';
+import { isSubscribable } from '../../lib/topics/events.js';
 import type { MissReason, RouteReport } from '../../lib/topics/route-report.js';
 import {
   AGENT_PREFIX,
@@ -45,7 +46,7 @@ function sightOf(viewer: Viewer | undefined): (pattern: string, knows: Knows) =>
   const sources = sourcesOf(viewer);
   const watched = sources.map(watchedTopics);
   const mayUse = ({ publish, subscribe }: RightsSource, pattern: string): boolean =>
-    isReserved(pattern) || publish.covers(pattern) || subscribe.covers(pattern);
+    !isSubscribable(pattern) || publish.covers(pattern) || subscribe.covers(pattern);
   return (pattern, knows) =>
     sources.every((source, i) => watched[i].covers(pattern) || (knows(source) && mayUse(source, pattern)));
 }

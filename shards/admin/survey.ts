@@ -45,7 +45,7 @@ export class Surveyor {
   }
 
   /** An expected error becomes a `failed` answer. */
-  async answer(call: ClusterCall): Promise<ClusterReply> {
+  async answer(call: Exclude<ClusterCall, { call: 'publish' }>): Promise<ClusterReply> {
     try {
       if (call.call === 'members') return { op: 'members', members: await this.members() };
       if (call.call === 'survey') return { op: 'survey', survey: await this.#survey(call) };

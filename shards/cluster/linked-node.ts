@@ -6,6 +6,7 @@
 
 import { LargeSet } from '../../lib/large-map.js';
 import { MAX_NODE_BATCH, type NodeLink, type NodeStatus } from '../../lib/mesh.js';
+import { isEvent } from '../../lib/topics/events.js';
 import { avroControl } from '../../lib/wire/avro.js';
 import type { ControlKind } from '../../lib/wire/control.js';
 import { Ability, abilitiesFrame, holdFrame } from '../../lib/wire/flow.js';
@@ -82,6 +83,8 @@ export class LinkedNode implements Sink {
   /** The local patterns that the node knows of, and the patterns that may have changed since. */
   readonly #told = new LargeSet<string>();
   readonly #changed = new Set<string>();
+  /** Patterns of events wait here until the node says that it knows them. A node of 0.1.0 would count an error. */
+  readonly #withheld = new Set<string>();
   /** Null once the list from `tellAllPatterns` has been read. */
   #unreadPatterns: Iterator<string> | null = null;
   /** The holds on its senders that the node knows of, and the senders whose holds may have changed since. */
@@ -156,6 +159,8 @@ export class LinkedNode implements Sink {
   /** The node has announced its abilities, as bits of `Ability`. */
   setAbilities(abilities: number): void {
     this.abilities = abilities;
+    this.changed(this.#withheld);
+    this.#withheld.clear();
     for (const sender of this.#heldThere.keys()) this.#holds.add(sender);
     this.#scheduleFlush();
   }
@@ -272,6 +277,11 @@ export class LinkedNode implements Sink {
       if (!this.#hasRoom) break;
       this.#changed.delete(pattern);
       const wanted = this.#gateway.wants(pattern);
+      if (isEvent(pattern) && (this.abilities & Ability.durableTasks) === 0) {
+        if (wanted) this.#withheld.add(pattern);
+        else this.#withheld.delete(pattern);
+        continue;
+      }
       if (wanted === told.has(pattern)) continue;
       if (wanted) told.add(pattern);
       else told.delete(pattern);

@@ -1,13 +1,8 @@
 /** Handles the control frames that another node sends, with one case for each frame type. */
 
 import { FlowbusError } from '../../lib/errors.js';
-import {
-  agentIdProblem,
-  decodeTopic,
-  isReserved,
-  patternProblem,
-  publishProblem,
-} from '../../lib/topics/topic.js';
+import { isSubscribable } from '../../lib/topics/events.js';
+import { agentIdProblem, decodeTopic, patternProblem, publishProblem } from '../../lib/topics/topic.js';
 import { avroControl } from '../../lib/wire/avro.js';
 import type { BatchReader } from '../../lib/wire/batch.js';
 import { checksumHolds } from '../../lib/wire/checksum.js';
@@ -86,6 +81,8 @@ export class NodeControl {
       }
       case FrameType.sender: {
         const text = decodeTopic(bytes, payloadStart, end);
+        // The bus has number 0 on every node.
+        if (frame.sender === 0 && text === this.#exchange.senders.bus.text) break;
         if (text === null || text === '' || frame.sender === 0) throw new FlowbusError('BAD_CONTROL');
         node.ids.learnSender(frame.sender, text);
         if (agentIdProblem(text) === null) this.#agents.onSender(node.name, text);
@@ -156,7 +153,7 @@ export class NodeControl {
 
   #subscribe(node: LinkedNode, patterns: readonly string[]): void {
     const { session } = node;
-    const valid = patterns.filter((pattern) => patternProblem(pattern) === null && !isReserved(pattern));
+    const valid = patterns.filter((pattern) => patternProblem(pattern) === null && isSubscribable(pattern));
     if (valid.length < patterns.length) this.#exchange.countError('BAD_PATTERN');
     if (session.patterns.size + valid.length > MAX_NODE_PATTERNS) throw new FlowbusError('LIMIT_REACHED');
     this.#interest.subscribe(session, valid);

@@ -5,7 +5,14 @@
  */
 
 import { MAX_NODE_BATCH } from '../../lib/mesh.js';
-import { decodeTopic, isAddress, publishProblem, REPLY_PREFIX } from '../../lib/topics/topic.js';
+import { isEvent } from '../../lib/topics/events.js';
+import {
+  decodeTopic,
+  isAddress,
+  publishProblem,
+  REPLY_PREFIX,
+  topicProblem,
+} from '../../lib/topics/topic.js';
 import { BatchReader, Step } from '../../lib/wire/batch.js';
 import { batchChecksumHolds, forgetBatch } from '../../lib/wire/batch-checksum.js';
 import { checksumHolds, Seeds, seedOn } from '../../lib/wire/checksum.js';
@@ -157,6 +164,7 @@ export class NodeInbound {
   }
 
   #begin(node: LinkedNode, reader: BatchReader): void {
+    if (reader.sender === 0 && this.#takesEvent(reader)) return;
     const sender = node.ids.sender(reader.sender);
     const topic = reader.topicId === 0 ? null : node.ids.topic(reader.topicId);
     if (sender === undefined || topic === undefined) {
@@ -187,6 +195,19 @@ export class NodeInbound {
       this.#seed = seed;
       if ((reader.flags & SINGLE) !== 0) this.#finish();
     }
+  }
+
+  /** Forwards a frame of the other node's bus. Returns false unless it is a valid event. */
+  #takesEvent(reader: BatchReader): boolean {
+    const { bus } = this.#exchange.senders;
+    const text = decodeTopic(reader.bytes, reader.topicStart, reader.extensionsStart) ?? '';
+    if (!isEvent(text) || topicProblem(text) !== null || reader.topicId !== 0) return false;
+    if ((reader.flags & SINGLE) !== 0) return false;
+    if (this.#reasonAgainst(reader, text, bus, this.#seeds.of(bus.text, text)) !== null) return false;
+    this.#version = 0;
+    this.#run.open(bus, this.#copy, reader.start, reader.end);
+    this.#sendSpelled(text);
+    return true;
   }
 
   /** Returns the frame's topic, or null if agents may not publish on it. */

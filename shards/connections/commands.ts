@@ -1,15 +1,16 @@
 /** The commands that the binary protocol, the JSON protocol and the HTTP API share, with their checks. */
 
 import { FlowbusError } from '../../lib/errors.js';
+import { listenRefusal } from '../../lib/security/event-rights.js';
 import { type Identity, withoutToken } from '../../lib/security/identity.js';
 import type { Rights } from '../../lib/security/rights.js';
+import { isEvent, isSubscribable } from '../../lib/topics/events.js';
 import {
   agentAddress,
   agentIdProblem,
   capabilityAddress,
   capabilityProblem,
   DEFAULT_AGENT_TYPE,
-  isReserved,
   patternProblem,
 } from '../../lib/topics/topic.js';
 import type { Consume, Hello, WhenSlow } from '../../lib/wire/control.js';
@@ -29,7 +30,7 @@ import { shardOfSession } from './sockets.js';
 function checkPattern(pattern: string): void {
   const problem = patternProblem(pattern);
   if (problem !== null) throw new FlowbusError('BAD_PATTERN', `Pattern ${quoted(pattern)}: ${problem}`);
-  if (isReserved(pattern))
+  if (!isSubscribable(pattern))
     throw new FlowbusError(
       'FORBIDDEN_TOPIC',
       `Pattern ${quoted(pattern)}: patterns that begin with "_" are reserved.`,
@@ -40,7 +41,7 @@ function checkPattern(pattern: string): void {
 export function checkSubscribing(patterns: readonly string[], rights: Rights | undefined): void {
   for (const pattern of patterns) {
     checkPattern(pattern);
-    const refusal = rights?.subscribeRefusal(pattern) ?? null;
+    const refusal = rights === undefined ? null : listenRefusal(rights, pattern);
     if (refusal !== null) throw new FlowbusError('FORBIDDEN_TOPIC', refusal);
   }
 }
@@ -95,7 +96,7 @@ function permitted(hello: Hello, rights: Rights): { allowed: Hello; withdrawn: s
   const subscriptions: string[] = [];
   const withdrawn: string[] = [];
   for (const pattern of hello.subscriptions) {
-    const why = rights.subscribeRefusal(pattern);
+    const why = listenRefusal(rights, pattern);
     if (why !== null && hello.resume === null) throw new FlowbusError('FORBIDDEN_TOPIC', why);
     (why === null ? subscriptions : withdrawn).push(pattern);
   }
@@ -188,8 +189,7 @@ export async function admit(
     else if (session.ended) checkNotTaken(context, hello, session.id);
     welcome(gone() || session.ended ? null : opened);
     context.tokens.watch(session);
-    for (const pattern of withdrawn)
-      session.sink?.withdraw?.(pattern, null, rights.subscribeRefusal(pattern)!);
+    for (const pattern of withdrawn) session.sink?.withdraw?.(pattern, null, listenRefusal(rights, pattern)!);
     if (opened.resumed || session.access?.rights !== rights) guard.review(session);
   });
 }
@@ -247,6 +247,11 @@ export function specOf(agent: AgentRecord, request: Consume): ConsumeSpec {
   const problem = agentIdProblem(group);
   if (problem !== null) throw new FlowbusError('BAD_CONTROL', `group ${JSON.stringify(group)}: ${problem}`);
   checkPattern(pattern);
+  if (isEvent(pattern))
+    throw new FlowbusError(
+      'FORBIDDEN_TOPIC',
+      'No mailbox stores the events of the bus. Subscribe without a group.',
+    );
   return { kind, name: group, pattern, consumer, ...limits };
 }
 

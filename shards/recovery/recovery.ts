@@ -30,6 +30,7 @@ import { NO_ORDERS, type Orders } from '../control/orders.js';
 import type { Answer } from '../control/query.js';
 import type { KeptEntry, Members, RecoveryCall } from '../control/recovery-query.js';
 import { ordersOf } from './actions.js';
+import { Announcer } from './announcer.js';
 import { ClusterClient } from './cluster-client.js';
 import { Commands, cannotAct } from './commands.js';
 import { Forecasts, type Gauges } from './forecasts.js';
@@ -79,6 +80,7 @@ export class Recovery {
   readonly #parts: RecoveryParts;
   readonly #cluster: ClusterClient;
   readonly #file: RecordFile;
+  readonly #announcer: Announcer;
   readonly #sync: RecordSync;
   readonly #supervisors: Supervisors;
   readonly #commands: Commands;
@@ -95,6 +97,7 @@ export class Recovery {
     this.record = new RecoveryRecord(config.node);
     this.events = new NodeEvents(this.record, config.node);
     this.#file = new RecordFile(config.dataDir, this.record, log);
+    this.#announcer = new Announcer(() => this.#file.save(), call);
     this.#sync = new RecordSync(this.record, this.#cluster);
     this.#supervisors = new Supervisors(this.record);
     this.#commands = new Commands(this.record, this.#supervisors);
@@ -110,7 +113,10 @@ export class Recovery {
       log,
     });
     this.record.onChange = (entry) => {
-      if (entry !== null) this.#log(entry);
+      if (entry !== null) {
+        this.#log(entry);
+        this.#announcer.changed(entry);
+      }
       this.#giveOrders();
     };
   }
@@ -198,6 +204,7 @@ export class Recovery {
     this.#watch.load(config.recovery === 'off' ? [] : loads(), performance.now(), Date.now());
     this.#giveOrders();
     void this.#file.save();
+    void this.#announcer.flush();
   }
 
   async #runRounds(): Promise<void> {

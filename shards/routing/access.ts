@@ -1,12 +1,14 @@
 /**
  * Applies an agent's rights to its messages. A topic is decided once, and a message then costs no allocation.
- * A session has no `Access` unless its token has rights or the node has a rights file.
+ * A session has no `Access` unless its token has rights, or the node has a rights file or `adminNeedsClaim`.
  *
  * Replies need no right. Instead the shard notes each request that it sends to the agent, and accepts answers
  * to those alone.
  */
 
+import { eventFilter } from '../../lib/security/event-rights.js';
 import type { Rights } from '../../lib/security/rights.js';
+import { isEvent } from '../../lib/topics/events.js';
 import { AGENT_PREFIX, agentAddress, REPLY_PREFIX } from '../../lib/topics/topic.js';
 import { cancelAddress } from '../../lib/wire/cancel.js';
 import { messageOfDelivery } from '../../lib/wire/delivery.js';
@@ -54,6 +56,8 @@ export class Access {
   readonly #received: RequestTable;
   /** The reply addresses that the agent has used. */
   readonly #asked: RequestTable;
+  /** Null until the first event under the present rights. */
+  #mayHear: ((topic: string) => boolean) | null = null;
 
   constructor(rights: Rights, directory: Directory, node: string, sender: number, state?: AccessState) {
     this.#rights = rights;
@@ -71,6 +75,7 @@ export class Access {
   set rights(rights: Rights) {
     this.#rights = rights;
     this.#allowed.clear();
+    this.#mayHear = null;
   }
 
   get state(): AccessState {
@@ -134,9 +139,13 @@ export class Access {
 
   /**
    * Sender numbers are used again, so a reply to an agent that has left may arrive here. Returns false for a
-   * reply to an address that this agent has never used.
+   * reply to an address that this agent has never used, and for an event that it may not hear.
    */
-  takes({ topicId, topic, bytes, start }: Run): boolean {
+  takes({ topicId, topic, bytes, start, from: sender }: Run): boolean {
+    if (sender.number === 0 && isEvent(topic)) {
+      this.#mayHear ??= eventFilter(this.rights);
+      return this.#mayHear(topic);
+    }
     if (topicId !== null || !topic.startsWith(REPLY_PREFIX) || this.rights.sources.length === 0) return true;
     if (topic === this.#cancelAddress) return true;
     const from = start + HEADER_SIZE;

@@ -4,6 +4,7 @@
  */
 
 import { FlowbusError } from '../../lib/errors.js';
+import { listenRefusal } from '../../lib/security/event-rights.js';
 import type { Identity } from '../../lib/security/identity.js';
 import { Rights } from '../../lib/security/rights.js';
 import { NO_RIGHTS_FILE, type RightsFile } from '../../lib/security/rights-file.js';
@@ -32,12 +33,14 @@ export class Guard {
   readonly refusals = new RefusalLog();
   readonly #parts: GuardParts;
   readonly #hasFile: boolean;
+  readonly #adminNeedsClaim: boolean;
   #file: RightsFile = NO_RIGHTS_FILE;
   #onFile: () => void = () => {};
 
-  constructor(parts: GuardParts, hasFile: boolean) {
+  constructor(parts: GuardParts, hasFile: boolean, adminNeedsClaim: boolean) {
     this.#parts = parts;
     this.#hasFile = hasFile;
+    this.#adminNeedsClaim = adminNeedsClaim;
     this.awaitedFile = hasFile ? new Promise((resolve) => (this.#onFile = resolve)) : null;
   }
 
@@ -55,7 +58,7 @@ export class Guard {
   }
 
   rightsOf(identity: Identity): Rights {
-    return new Rights(identity, this.#file);
+    return new Rights(identity, this.#file, this.#adminNeedsClaim);
   }
 
   /** Rejects with UNAUTHORIZED if the client needs a grant, and has none. */
@@ -71,7 +74,7 @@ export class Guard {
     session.identity = rights.identity;
     this.#parts.limiter.apply(session, rights);
     // The file may limit any agent later, and by then its open requests must be known.
-    if (!this.#hasFile && rights.sources.length === 0) session.access = null;
+    if (!this.#hasFile && isUnlimited(rights)) session.access = null;
     else if (session.access !== null) session.access.rights = rights;
     else
       session.access = new Access(
@@ -99,16 +102,16 @@ export class Guard {
 
   *#review(session: Session): Steps {
     const { access } = session;
-    if (access === null || access.rights.sources.length === 0) return;
+    if (access === null || isUnlimited(access.rights)) return;
     let refusal = access.rights.admissionRefusal();
     // An event stream has no record in the directory.
     if (session.sender.number !== 0) refusal ??= access.rights.recordRefusal(session.agent);
     for (const { patterns } of session.replays ?? [])
-      for (const pattern of patterns) refusal ??= access.rights.subscribeRefusal(pattern);
+      for (const pattern of patterns) refusal ??= listenRefusal(access.rights, pattern);
     if (refusal !== null) return this.#end(session, refusal);
     const { interest, consuming } = this.#parts;
     for (const pattern of session.patterns) {
-      if (this.#withdraw(session, access.rights.subscribeRefusal(pattern), pattern, null))
+      if (this.#withdraw(session, listenRefusal(access.rights, pattern), pattern, null))
         interest.unsubscribe(session, [pattern]);
       yield;
     }
@@ -132,6 +135,11 @@ export class Guard {
   #end(session: Session, refusal: string): void {
     this.#parts.sessions.end(session, 'RIGHT_WITHDRAWN', refusal);
   }
+}
+
+/** With `adminNeedsClaim`, even a client that no grant limits must not hear events. */
+function isUnlimited({ sources, adminNeedsClaim }: Rights): boolean {
+  return sources.length === 0 && !adminNeedsClaim;
 }
 
 /**

@@ -8,9 +8,11 @@
 
 import type { BrokerConfig } from '../../lib/config/index.js';
 import { FlowbusError } from '../../lib/errors.js';
+import { listenRefusal } from '../../lib/security/event-rights.js';
 import type { Identity } from '../../lib/security/identity.js';
 import { type Revocation, RevocationTable } from '../../lib/security/revocations.js';
 import type { Rights } from '../../lib/security/rights.js';
+import { isEvent } from '../../lib/topics/events.js';
 import type { Sessions } from '../agents/sessions.js';
 import type { Steps } from '../queues/chores.js';
 import type { Exchange } from '../routing/exchange.js';
@@ -70,7 +72,10 @@ export class TokenWatch {
     if (!(session instanceof Session) || session.liveness.lostAt === 0 || session.identity === null) return;
     if (Date.now() < this.#endOf(session.identity)) return;
     let refusal = rights.recordRefusal(session.agent);
-    for (const pattern of session.patterns) refusal ??= rights.subscribeRefusal(pattern);
+    for (const pattern of session.patterns) refusal ??= listenRefusal(rights, pattern);
+    // The queued events have passed the filter of the old rights, which may have been wider.
+    if ([...session.patterns].some(isEvent))
+      refusal ??= 'The token expired while events waited for the agent.';
     if (refusal !== null) this.#sessions.end(session, 'TOKEN_EXPIRED', refusal);
   }
 

@@ -14,6 +14,7 @@ import type { MailboxWriter, OwnKind } from '../mailboxes/mailbox-writer.js';
 import { STORED_REFUSAL } from '../mailboxes/stored-limit.js';
 import type { DeadlineHeap } from '../queues/deadline-heap.js';
 import type { MailboxEntry } from '../queues/mailbox/mailbox-entry.js';
+import { publishFailure } from '../routing/events.js';
 import type { Exchange } from '../routing/exchange.js';
 import { BUS_NAME } from '../routing/sender-ids.js';
 import { C } from '../telemetry/counters.js';
@@ -365,6 +366,7 @@ export class Book {
       const isTimed = write.mark.kind === 'done' && task.safe !== null && isRunning(task.safe);
       this.#index(task, write.mark, write.entry!);
       if (write.mark.kind === 'retry') this.#library.onRetry(task);
+      if (write.mark.kind === 'failed') publishFailure(this.#library.exchange, write.mark.task);
       if (write.mark.usage) this.#library.onUsage(write.mark.usage);
       if (isTimed) this.clock.add(workTimeOf(task.steps.all, write.mark.task.startedAt!));
     }

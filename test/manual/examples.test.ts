@@ -19,6 +19,8 @@ const filesOf = (folder: string) => readdirSync(join(ROOT, folder)).map((name) =
 const EXAMPLES = filesOf('docs/examples').filter((path) => extname(path) in INTERPRETERS);
 /** This example waits for a person, so it has tests of its own. */
 const APPROVAL = 'docs/examples/approval.js';
+/** This example never ends. test/chaos/events.test.ts runs it. */
+const WEBHOOK = 'docs/examples/webhook.js';
 const PAGES = ['README.md', ...filesOf('docs').filter((path) => path.endsWith('.md'))];
 
 /** Returns the program that an example needs and this machine lacks, if there is one. */
@@ -49,7 +51,7 @@ describe('the examples of the manual', function () {
     assertOutput(example, run.out);
   }
 
-  for (const example of EXAMPLES.filter((path) => path !== APPROVAL)) {
+  for (const example of EXAMPLES.filter((path) => path !== APPROVAL && path !== WEBHOOK)) {
     it(`${example} prints its expected output`, async function () {
       const missing = missingProgram(example);
       if (missing !== undefined) {

@@ -1,7 +1,8 @@
 /** Maps topics to handlers, and keeps the broker informed of the agent's patterns. */
 
 import { FlowbusError } from '../../errors.js';
-import { agentIdProblem, isReserved, patternProblem } from '../../topics/topic.js';
+import { isSubscribable } from '../../topics/events.js';
+import { agentIdProblem, patternProblem } from '../../topics/topic.js';
 import { PatternTrie } from '../../topics/trie.js';
 import { WHEN_SLOW, type WhenSlow } from '../../wire/control.js';
 import type { StageNotice } from '../../wire/past.js';
@@ -469,7 +470,7 @@ export function checkSubscribe(
   const problem = typeof pattern === 'string' ? patternProblem(pattern) : 'the pattern is not a string';
   if (problem !== null)
     throw new FlowbusError('BAD_PATTERN', `${String(pattern)} is not a valid pattern: ${problem}.`);
-  if (isReserved(pattern as string)) {
+  if (!isSubscribable(pattern as string)) {
     throw new FlowbusError(
       'FORBIDDEN_TOPIC',
       `${String(pattern)} is reserved. Messages sent to this agent arrive as 'message' events.`,

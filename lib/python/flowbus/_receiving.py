@@ -20,7 +20,7 @@ from ._threads import P, log, on_line
 F = TypeVar("F", bound=Callable[..., Any])
 
 _LEVEL = r"(?:\*\*?|[^.*\s]+)"
-_PATTERN = re.compile(rf"(?!_){_LEVEL}(?:\.{_LEVEL}){{0,15}}")
+_PATTERN = re.compile(rf"(?!_(?!event\.)){_LEVEL}(?:\.{_LEVEL}){{0,15}}")
 
 
 def _plan(
@@ -69,7 +69,7 @@ def _plan(
     elif not isinstance(source, str):
         check.refuse("The source", "a pattern, flowbus.INBOX or flowbus.capability(name)", source)
     elif not _PATTERN.fullmatch(source):
-        rule = 'Join 1 to 16 levels by dots. "*" and "**" must be whole levels, and "_" must not come first.'
+        rule = 'Join 1 to 16 levels by dots. "*" and "**" are whole levels. Only "_event." begins with "_".'
         raise FlowbusError("BAD_PATTERN", f"{source!r} is no pattern. {rule}")
     elif group is not None:
         name = {"group": check.name("group", group), "pattern": source}

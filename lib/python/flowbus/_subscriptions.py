@@ -107,7 +107,7 @@ class Subscriptions:
             if not self._inboxes:
                 return self._unread(event)
             readers = self._inboxes
-        elif topic.startswith("_"):  # a reply that came too late
+        elif topic.startswith("_") and not topic.startswith("_event."):  # a reply that came too late
             readers = []
         else:
             levels = topic.split(".")
@@ -158,6 +158,8 @@ class Subscriptions:
 
 def _matches(pattern: str, levels: list[str]) -> bool:
     """`ends` holds the numbers of levels that the pattern so far can cover."""
+    if pattern.startswith("*") and levels[0].startswith("_"):
+        return False
     ends = {0}
     for wanted in pattern.split("."):
         if wanted == "**":

@@ -1,0 +1,46 @@
+/** Has one shard publish each entry that this node begins. Other nodes only merge it, so it is published once. */
+import { hasAddress } from '../../lib/topics/events.js';
+import type { ClusterCall, ClusterReply } from '../control/cluster-call.js';
+import type { KeptEntry } from '../control/recovery-query.js';
+import { MAX_ENTRIES } from './record.js';
+
+export class Announcer {
+  readonly #save: () => Promise<void>;
+  readonly #call: (call: ClusterCall) => Promise<ClusterReply | null>;
+  readonly #waiting: KeptEntry[] = [];
+  #isFlushing = false;
+
+  constructor(save: () => Promise<void>, call: (call: ClusterCall) => Promise<ClusterReply | null>) {
+    this.#save = save;
+    this.#call = call;
+  }
+
+  changed(entry: KeptEntry): void {
+    if (entry.revision === 1 && this.#waiting.length < MAX_ENTRIES) this.#waiting.push(entry);
+  }
+
+  /** Called periodically. */
+  async flush(): Promise<void> {
+    const saved = this.#waiting.length;
+    if (saved === 0 || this.#isFlushing) return;
+    this.#isFlushing = true;
+    await this.#save();
+    // Repeating an unanswered publish could double it. So the entries wait until a shard answers a harmless call.
+    if ((await this.#call({ call: 'members' })) !== null)
+      for (const entry of this.#waiting.splice(0, saved)) await this.#call(eventOf(entry));
+    this.#isFlushing = false;
+  }
+}
+
+function eventOf({ id, kind, state, subject, node, at, steps, why, what }: KeptEntry): ClusterCall {
+  // The mailbox of an agent or a capability has the same admins as its owner.
+  const [owner, ...name] = subject.name.split(':');
+  const target =
+    subject.kind === 'mailbox' && hasAddress(owner) ? { kind: owner, name: name.join(':') } : subject;
+  const fields = { id, kind, state, subject, node, at };
+  if (kind === 'forecast')
+    return { call: 'publish', type: 'forecast', target, fields: { ...fields, why, what } };
+  // The sentences of other entries may quote an error.
+  const actions = steps.map(({ action }) => action);
+  return { call: 'publish', type: 'recovery', target, fields: { ...fields, actions } };
+}
