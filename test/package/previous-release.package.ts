@@ -162,6 +162,14 @@ describe('the first release with tasks', function () {
     const task = await asker.task({ capability: 'publish' }, '', { waitForWorker: true });
     await until('a refusal', () => errors.includes('BROKER_TOO_OLD'));
     assert.equal((await task.refresh()).attempts, 0);
+    const to = { capability: 'publish' };
+    for (const call of [
+      () => worker.task(to, '', { budget: { tasks: 1 } }),
+      () => worker.task(to, '', { tenant: 'acme' }),
+      () => worker.withQuota({ name: 'gpu', concurrency: 1 }, () => {}),
+      () => worker.schedules(),
+    ])
+      await assert.rejects(call(), { code: 'BROKER_TOO_OLD' });
 
     await upgrade(members[1]);
     let text = '';
