@@ -1,5 +1,5 @@
-/** Says what a durable task waits for, in the command line and the dashboard. Browsers load this file. */
-import type { Checkpoint, Step, Suspension, Wait, WaitKind } from '../wire/task.js';
+/** Says what a task waits for, in the command line and the dashboard. Browsers load this file. */
+import type { Checkpoint, Step, Suspension, TaskRecord, Wait, Waiting, WaitKind } from '../wire/task.js';
 import { counted, showDuration } from './format.js';
 
 const WORDS: Readonly<Record<WaitKind, string>> = {
@@ -16,6 +16,30 @@ export function showSuspension({ for: kinds, until }: Suspension, now: number): 
   const what = kinds.map((kind) => WORDS[kind]).join(' or ');
   if (until === null) return what;
   return `${what}, ${kinds.join() === 'time' ? 'in' : 'for at most'} ${showDuration(until - now)}`;
+}
+
+/** Such as "all workers are busy" or "waits for an answer". Null if the task does not wait. */
+export function showWaiting(
+  { waiting, suspended }: Pick<TaskRecord, 'waiting' | 'suspended'>,
+  now: number,
+): string | null {
+  if (waiting) return showReason(waiting, now);
+  return suspended ? `waits for ${showSuspension(suspended, now)}` : null;
+}
+
+export function showReason({ reason, until, name }: Waiting, now: number): string {
+  const left = (words: string): string =>
+    until !== undefined && until > now ? `${words} ${showDuration(until - now)}` : '';
+  return {
+    'no-worker': 'no worker is connected',
+    busy: 'all workers are busy',
+    key: `an earlier task holds its key ${name}`,
+    delay: `delayed${left(', due in')}`,
+    backoff: `backoff after a failed attempt${left(', next try in')}`,
+    breaker: `the circuit breaker of ${name} is open after repeated failures${left(', next try in')}`,
+    pause: `delivery is paused${left(' for')}`,
+    quota: `the quota ${name} is spent${left(', and paused for')}`,
+  }[reason];
 }
 
 /** The waits in a step of the kind `suspended`. */

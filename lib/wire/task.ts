@@ -92,6 +92,28 @@ export interface TaskRecord {
   readonly budget?: Budget | undefined;
   /** Absent until there is something to count. */
   readonly usage?: TaskUsage | undefined;
+  /** Why it waits. Only reads and lists over HTTP have this, and it is never stored. */
+  readonly waiting?: Waiting | undefined;
+}
+
+export const WAIT_REASONS = [
+  'no-worker',
+  'busy',
+  'key',
+  'delay',
+  'backoff',
+  'breaker',
+  'pause',
+  'quota',
+] as const;
+
+/** A task that waits for a quota is `working`, because its handler runs. */
+export interface Waiting {
+  readonly reason: (typeof WAIT_REASONS)[number];
+  /** When this wait ends, if that is known. */
+  readonly until?: number | undefined;
+  /** The key, the quota, or the worker whose breaker is open. */
+  readonly name?: string | undefined;
 }
 
 export const WAIT_KINDS = ['answer', 'note', 'subtask', 'time', 'worker'] as const;
