@@ -255,6 +255,7 @@ export function taskFilterFrom(f: Fields): TaskFilter {
     worker: f.textOrNull('worker', 1, MAX_AGENT_ID) ?? undefined,
     conversation: optional(f, 'conversation', conversationFrom),
     labels: labelsFrom(f),
+    tenant: optional(f, 'tenant', tenantFrom),
     since: f.integerOrNull('since', 0, LATEST_DATE) ?? undefined,
     until: f.integerOrNull('until', 0, LATEST_DATE) ?? undefined,
     parent: optional(f, 'parent', addressFrom),

@@ -424,6 +424,7 @@ export interface TaskFilter {
   readonly asker?: string | undefined;
   readonly worker?: string | undefined;
   readonly conversation?: string | undefined;
+  readonly tenant?: string | undefined;
   readonly labels?: Labels | undefined;
   /** The task was created at or after `since`, and before `until`. */
   readonly since?: number | undefined;

@@ -1,4 +1,4 @@
-/** The options by which `flowbus task ls` and `flowbus task rm` select tasks. */
+/** The options by which `flowbus task ls`, `rm`, `retry` and `cancel` select tasks. */
 import { type Command, InvalidArgumentError, Option } from 'commander';
 import { TASK_STATES } from '../../lib/wire/task.js';
 import { parseSince } from './options.js';
@@ -25,6 +25,7 @@ const FILTERS = [
   new Option('--asker <id>', 'only tasks that this agent asked for'),
   new Option('--worker <id>', 'only tasks that this agent works on, or did last'),
   new Option('--conversation <name>', 'only tasks of this conversation'),
+  new Option('--tenant <name>', 'only tasks of this tenant'),
   new Option('--id <id>', 'only tasks with this id'),
   new Option('--id-prefix <text>', 'only tasks whose id begins with this'),
   labelOption('only tasks with this label'),

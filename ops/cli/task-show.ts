@@ -1,30 +1,25 @@
-/** `flowbus task show`: the record, the timeline, the text and the children of one task. */
+/** `flowbus task show`: the record, the timeline, the text and the tree of one task. */
+
 import { contextOfMessage, contextOfStep } from '../../lib/client/encryption/encryption.js';
+import { RunReader } from '../../lib/telemetry/run-reader.js';
 import { showBudget, showUsage } from '../../lib/telemetry/tokens.js';
-import { isBookkeeping, showSuspension } from '../../lib/telemetry/waits.js';
+import { isBookkeeping, showSuspension, showWaiting } from '../../lib/telemetry/waits.js';
 import { itemTexts, memberText } from '../../lib/wire/json-text.js';
 import { showLabels } from '../../lib/wire/labels.js';
-import {
-  type ChildLink,
-  fullKindOf,
-  type TaskFailure,
-  type TaskRecord,
-  topicOfTarget,
-} from '../../lib/wire/task.js';
-import { timeOf } from './cluster-query.js';
+import { fullKindOf, type TaskFailure, type TaskRecord, topicOfTarget } from '../../lib/wire/task.js';
+import { noteMissing, timeOf } from './cluster-query.js';
 import { decrypted, encryptionOf } from './encryption.js';
 import { Exit } from './exit.js';
 import { HttpClient } from './http-client.js';
 import { withPayload } from './large-payloads.js';
 import type { ClientOptions } from './options.js';
 import type { Output } from './output.js';
-import { type JsonStep, pathOf, payloadIn, summaryOf } from './task-steps.js';
+import { type JsonStep, pathOf, payloadIn, summaryOf, taskApiOf } from './task-steps.js';
+import { treeOf } from './task-tree.js';
 import { columns, escapeControl, escapeLines, shellWord } from './text.js';
 
 /** The characters of a step in the timeline. */
 const MAX_SUMMARY = 200;
-/** Each child's state costs a request, so further children are listed without it. */
-const MAX_STATES = 100;
 
 interface Page {
   readonly task: TaskRecord;
@@ -35,6 +30,7 @@ interface Page {
 
 export interface ShowOptions extends ClientOptions {
   readonly input?: boolean;
+  readonly all?: boolean;
 }
 
 export async function showTask(name: string, options: ShowOptions, output: Output): Promise<Exit> {
@@ -94,13 +90,17 @@ export async function showTask(name: string, options: ShowOptions, output: Outpu
   if (input !== 'null') section('input', payloadIn(input));
 
   const timeline = steps
-    .filter((step) => step.kind !== 'text' && !isBookkeeping(step))
+    .filter((step) => step.kind !== 'text' && (options.all || step.kind !== 'child') && !isBookkeeping(step))
     .map((step) => [timeOf(step.at), step.kind, step.from, shortened(summaryOf(step, step.json))]);
   section('timeline (UTC)', tableOf([[timeOf(task.createdAt), 'asked', task.asker, ''], ...timeline]));
   const attempt = steps.slice(steps.map(({ kind }) => kind).lastIndexOf('begin') + 1);
   section('text', attempt.map(({ kind, json }) => (kind === 'text' ? payloadIn(json) : '')).join(''));
-  const children = steps.filter(({ kind }) => kind === 'child').map(({ data }) => data as ChildLink);
-  section('children', tableOf(await childRows(client, children)));
+  const limit = options.all ? Infinity : undefined;
+  const run = await new RunReader(address).read(taskApiOf(client), () => limit, Date.now);
+  section('run', tableOf(treeOf(run)));
+  noteMissing('subtasks', new Set(run.missing), false, output);
+  if (run.rows.some(({ kind, shown }) => kind === 'more' || shown === 0))
+    output.notice('flowbus: --all shows every row of the run');
 
   const question = steps.find(({ n }) => n === task.question);
   if (question !== undefined) {
@@ -131,6 +131,7 @@ function fieldsOf(task: TaskRecord): string[][] {
     address,
     state,
     suspended,
+    waiting: suspended === null ? showWaiting(task, Date.now()) : null,
     to,
     asker,
     tenant,
@@ -147,17 +148,6 @@ function fieldsOf(task: TaskRecord): string[][] {
     deadline: time(task.deadlineAt),
     ended: time(task.endedAt),
   }).flatMap(([name, value]) => (value === null ? [] : [[name, escapeControl(String(value))]]));
-}
-
-async function childRows(client: HttpClient, children: readonly ChildLink[]): Promise<string[][]> {
-  const rows: string[][] = [];
-  for (const { id, address } of children) {
-    // Only an admin may read a subtask from outside, and its record may be gone.
-    const shown =
-      rows.length < MAX_STATES ? await client.ask<Page>('GET', pathOf(address)).catch(() => null) : null;
-    rows.push([id, shown?.task.state ?? '-', address]);
-  }
-  return rows;
 }
 
 function tableOf(rows: readonly string[][]): string {

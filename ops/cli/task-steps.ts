@@ -1,10 +1,13 @@
 /** Builds the paths and parameters of a task, and turns its steps into text, for the commands of `flowbus task`. */
+
 import { isUtf8 } from 'node:buffer';
 import { showBytes, showDuration } from '../../lib/telemetry/format.js';
+import type { TaskApi } from '../../lib/telemetry/task-api.js';
 import { showCall } from '../../lib/telemetry/tokens.js';
 import { showCheckpoint, showWaits } from '../../lib/telemetry/waits.js';
 import { memberText } from '../../lib/wire/json-text.js';
 import { type ChildLink, isUnanswered, type Step, type TaskFailure, type Wait } from '../../lib/wire/task.js';
+import type { HttpClient } from './http-client.js';
 
 export const TASKS = '/v1/tasks';
 /** `memberText` runs out of stack on millions of escapes. Only a fetched payload makes JSON longer than this. */
@@ -67,4 +70,9 @@ export function queryOf(options: object, names: readonly string[]): URLSearchPar
   for (const [name, given] of Object.entries(options))
     if (names.includes(name)) for (const value of [given ?? []].flat()) query.append(name, String(value));
   return query;
+}
+
+export function taskApiOf(client: HttpClient): TaskApi {
+  return (method, path, parameters = {}) =>
+    client.ask(method, `${TASKS}${path}`, queryOf(parameters, Object.keys(parameters)));
 }

@@ -4,6 +4,7 @@ import { randomUUID } from 'node:crypto';
 import { type Command, Option } from 'commander';
 import { contextOfStep } from '../../lib/client/encryption/encryption.js';
 import { showDuration } from '../../lib/telemetry/format.js';
+import { showWaiting } from '../../lib/telemetry/waits.js';
 import type { TaskPage, TaskRecord } from '../../lib/wire/task.js';
 import { signalled } from './client.js';
 import { DEFAULT_LIMIT, type ListOptions, list, timeOf } from './cluster-query.js';
@@ -22,6 +23,7 @@ import {
   type SubmissionOptions,
   submissionOf,
 } from './submission.js';
+import { type BulkOptions, changeAll, checkChoice } from './task-bulk.js';
 import { filterQueryOf, withFilters } from './task-filters.js';
 import { TaskFollower } from './task-follow.js';
 import { type RemoveOptions, RM_EXAMPLES, removeTasks } from './task-rm.js';
@@ -36,7 +38,7 @@ interface RunOptions extends SubmissionOptions {
 
 type Answer = { readonly task: TaskRecord };
 
-const HEAD = ['ID', 'STATE', 'TO', 'ASKER', 'WORKER', 'ATTEMPTS', 'ASKED (UTC)', 'TIME', 'ERROR'];
+const HEAD = ['ID', 'STATE', 'TO', 'ASKER', 'WORKER', 'ATTEMPTS', 'ASKED (UTC)', 'TIME', 'ERROR', 'WAITS'];
 
 const EXAMPLES = `
 A task is named by its id, or by its address if several tasks have that id.
@@ -47,6 +49,8 @@ Examples:
   flowbus task ls --label user=u-17 --all --json > tasks.jsonl
   flowbus task show review-17
   flowbus task answer review-17 yes
+  flowbus task retry --capability review --error overloaded --dry-run
+  flowbus task cancel --tenant acme
 ${EXIT_HELP}`;
 
 const RUN_EXAMPLES = `
@@ -152,6 +156,7 @@ function ls(given: ListOptions & { all?: boolean }, output: Output): Promise<Exi
     ],
     showDuration(Math.max(0, (task.endedAt ?? Date.now()) - task.createdAt)),
     task.error?.message ?? '',
+    showWaiting(task, Date.now()) ?? '',
   ];
   const query = filterQueryOf(options, ['mine', 'history']);
   const itemsOf = (page: TaskPage) => page.tasks;
@@ -195,9 +200,11 @@ export function addTask(program: Command, output: Output, done: (exit: Exit) => 
     )
     .option('--mine', 'only your own tasks, although you are an admin')
     .option('--limit <number>', `at most this many (default: ${DEFAULT_LIMIT})`, parseCount);
-  add<ShowOptions>('show <task>', 'show the timeline, text and result of a task', ([name], options) =>
+  add<ShowOptions>('show <task>', 'show the tree, timeline, text and result of a task', ([name], options) =>
     showTask(name, options, output),
-  ).option('--input', 'show the input even if the task is done, or the input is large');
+  )
+    .option('--input', 'show the input even if the task is done, or the input is large')
+    .option('--all', 'show every row of the tree');
   add<ClientOptions>(
     'follow <task>',
     'print a task as run does; Ctrl-C leaves it running',
@@ -206,15 +213,30 @@ export function addTask(program: Command, output: Output, done: (exit: Exit) => 
   for (const [deed, summary] of [
     ['answer', 'answer the open question of a task'],
     ['note', 'send a note to the worker of a task'],
-    ['cancel', 'cancel a task and its subtasks'],
-    ['retry', 'run a failed or cancelled task again'],
+    ['cancel', 'cancel a task and its subtasks, or all that match'],
+    ['retry', 'run a failed or cancelled task again, or all that match'],
   ] as const) {
-    const command = add<PayloadOptions>(`${deed} <task>`, summary, (words, options) =>
-      change(deed, words, options, output),
+    const isBulk = deed === 'cancel' || deed === 'retry';
+    const command = add<PayloadOptions & BulkOptions>(
+      `${deed} ${isBulk ? '[task]' : '<task>'}`,
+      summary,
+      async (words, options) => {
+        if (isBulk) checkChoice(deed, words[0], options);
+        return isBulk && words.length === 0
+          ? changeAll(deed, options, output)
+          : change(deed, words, options, output);
+      },
     );
-    if (deed === 'answer' || deed === 'note') withPayload(command);
+    if (isBulk)
+      withFilters(command)
+        .option('--mine', 'only your own tasks, although you are an admin')
+        .option('--all', `all ${deed === 'retry' ? 'failed' : 'open'} tasks`)
+        .option('--dry-run', 'only count the tasks that match')
+        .option('--yes', 'do not ask to confirm the count');
+    else withPayload(command);
     if (deed === 'retry')
       command
+        .option('--history', 'also tasks that ended more than taskAge ago')
         .option('--fresh', 'ignore the checkpoints and answers of a durable task')
         .addOption(budgetOption('tokens'))
         .addOption(budgetOption('tasks'));

@@ -40,8 +40,9 @@ export function keyOf(address: string): number {
 }
 
 /** The values of a record or a filter that have an index. No label's name begins with `$`. */
-export function tagsOf({ parent, conversation, labels }: TaskRecord | TaskFilter): string[] {
+export function tagsOf({ parent, conversation, tenant, labels }: TaskRecord | TaskFilter): string[] {
   const tags = labels ? Object.entries(labels).map((label) => label.join('=')) : [];
+  if (tenant) tags.push(`$tenant=${tenant}`);
   if (conversation) tags.unshift(`$conversation=${conversation}`);
   if (parent) tags.unshift(`$parent=${parent}`);
   return tags;

@@ -22,7 +22,9 @@ import {
   type TaskPage,
   type TaskRecord,
   WAIT_KINDS,
+  WAIT_REASONS,
   type Wait,
+  type Waiting,
   WORKER_STEPS,
 } from '../../lib/wire/task.js';
 import type { Budget, CallUsage, ModelUsage, TaskUsage } from '../../lib/wire/usage.js';
@@ -200,6 +202,7 @@ export const taskListQuery = (scope: Check, viewer: Check): Check =>
       worker: orNothing(text),
       conversation: orNothing(text),
       labels,
+      tenant: orNothing(text),
       since: orNothing(count),
       until: orNothing(count),
       parent: orNothing(address),
@@ -215,6 +218,12 @@ export const taskListQuery = (scope: Check, viewer: Check): Check =>
     reader: orNothing(viewer),
     room: count,
   });
+
+export const waiting = shape<Waiting>({
+  reason: oneOf(...WAIT_REASONS),
+  until: orNothing(count),
+  name: orNothing(text),
+});
 
 export const record = shape<TaskRecord>({
   address,
@@ -235,6 +244,7 @@ export const record = shape<TaskRecord>({
   endedAt: orNull(count),
   deadlineAt: orNull(count),
   error: orNull(failure),
+  waiting: orNothing(waiting),
   suspended: orNothing(shape<Suspension>({ for: list(waitKind), until: orNull(count) })),
   labels,
   tenant: orNothing(text),

@@ -20,7 +20,7 @@ import type { Book } from './book.js';
 import { noCounts } from './roll.js';
 
 const TASKS_PER_STEP = 64;
-const EXACT = ['id', 'asker', 'worker', 'conversation', 'parent'] as const;
+const EXACT = ['id', 'asker', 'worker', 'conversation', 'tenant', 'parent'] as const;
 
 /** The part of a book that a list reads. */
 export type ListedBook = Pick<Book, 'rolls'> & {

@@ -178,19 +178,83 @@ describe("the dashboard's tasks", function () {
     });
     const task = await planner.task({ capability: 'whole' }, '', { id: 'book' });
     const tab = await visit(viewOf(task.address));
-    await tab.sees('done', tab.rows('Children', 'part-0'));
-    await tab.sees('1 to 20 of 22');
+    await tab.sees('done', tab.rows('Run', 'part-0'));
     await tab.picture('task-children');
-    await tab.button('Next').click();
-    await tab.sees('waiting', tab.rows('Children', 'part-21'));
-    await tab.rows('Children', 'part-21').getByRole('link').click();
+    await tab.sees('waiting', tab.rows('Run', 'part-21'));
+    await tab.button('part-21').click();
+    await link(tab, 'part-21').click();
     await tab.sees('book working', panel(tab, 'Task part-21'));
     await link(tab, 'book').click();
     await tab.button('Cancel', panel(tab, 'Task book')).click();
     await tab.button('Cancel the task').click();
     await tab.sees('Cancelled book.');
     await assert.rejects(task.result(), { code: 'TASK_CANCELLED' });
-    await untilCount(tab.rows('Children', 'cancelled'), 19);
+    await untilCount(tab.rows('Run', 'cancelled'), 22);
+  });
+
+  it('show a run as one picture, in which the slow subtask stands out', async () => {
+    const release = new AbortController();
+    await worker.work('quote', () => 'quoted');
+    await worker.work(
+      'read',
+      async (task) => {
+        await task.step('fetch', async () => {
+          if (task.id === 'page-17') await once(release.signal, 'abort');
+        });
+        await task.addUsage({ model: 'large', input: 900, output: 100 });
+        if (task.id === 'page-17')
+          await (await task.subtask({ capability: 'quote' }, '', { id: 'deep' })).result();
+        return `summary of ${task.id}`;
+      },
+      { durable: true, atOnce: 5 },
+    );
+    await worker.work('research', async (task) => {
+      const pages = Array.from({ length: 30 }, (_, i) =>
+        task.subtask({ capability: 'read' }, `url ${i}`, { id: `page-${i}` }),
+      );
+      for (const page of pages) await (await page).result();
+      return task.ask('Publish?');
+    });
+    const task = await planner.task({ capability: 'research' }, '', { id: 'report' });
+    const tab = await visit(viewOf(task.address));
+    await untilCount(tab.rows('Run', 'done'), 29);
+    await tab.sees(/Slowest: page-17 worked [\d.]+ s/);
+    release.abort();
+    for (const name of ['deep', 'checkpoint fetch', 'model call large', 'question'])
+      await tab.button(name).waitFor();
+    await task.answer('yes');
+    await tab.sees('done', tab.rows('Run', 'report'));
+    assert.ok((await tab.page.evaluate(() => document.documentElement.scrollHeight)) < 2000);
+    await tab.picture('run');
+    await tab.button('page-3').click();
+    for (const text of ['url 3', 'summary of page-3']) await tab.sees(text, tab.dialog);
+    await tab.picture('run-click');
+    await tab.button('Close').click();
+    await tab.page.setViewportSize(PHONE.viewport);
+    await tab.picture('phone-run');
+  });
+
+  it('hide subtasks in the list, and are cancelled in bulk as counted', async () => {
+    await worker.work('batch', async (task) =>
+      (await task.subtask({ capability: 'idle' }, '', { waitForWorker: true })).result(),
+    );
+    const submit = (tenant: string) =>
+      planner.task({ capability: 'idle' }, '', { tenant, waitForWorker: true });
+    await Promise.all([
+      submit('acme'),
+      submit('other'),
+      planner.task({ capability: 'batch' }, '', { tenant: 'acme' }),
+    ]);
+    const tab = await visit('tasks?tenant=acme');
+    await tab.button('all 2').waitFor();
+    await tab.page.getByLabel('Subtasks').check();
+    await tab.button('all 3').waitFor();
+    await tab.button('Cancel all that match').click();
+    await tab.sees('3 tasks match.');
+    await tab.picture('bulk');
+    await submit('acme');
+    await tab.button('Cancel 3 tasks').click();
+    for (const name of ['cancelled 3', 'waiting 1']) await tab.button(name).waitFor();
   });
 
   it('hide their payloads from an admin who may only read, and cannot be changed by it', async () => {
@@ -226,6 +290,7 @@ describe("the dashboard's tasks", function () {
       assert.equal(await tab.page.locator('img, main script').count(), 0);
       assert.equal(await tab.page.evaluate(() => document.documentElement.scrollWidth), PHONE.viewport.width);
     };
+    await tab.page.getByLabel('Subtasks').check();
     await check('id', 'child');
     await tab.picture('phone-tasks');
     await link(tab, markup('id')).click({ position: { x: 5, y: 5 } });

@@ -51,7 +51,8 @@ export interface TaskOptions {
 }
 
 /** All given fields must match. */
-export interface TaskListOptions extends Pick<TaskFilter, 'labels' | 'idPrefix' | 'error' | 'history'> {
+export interface TaskListOptions
+  extends Pick<TaskFilter, 'tenant' | 'labels' | 'idPrefix' | 'error' | 'history'> {
   state?: TaskState | readonly TaskState[] | undefined;
   id?: string | undefined;
   to?: string | CapabilityTarget | undefined;
@@ -103,6 +104,7 @@ const LIST_OPTIONS: readonly (keyof TaskListOptions)[] = [
   'to',
   'worker',
   'conversation',
+  'tenant',
   'labels',
   'since',
   'until',

@@ -33,7 +33,7 @@ _ANY_TIME = contextlib.nullcontext()
 _NEWER_FIELDS = {
     "task": ("labels", "tenant", "budget"),
     "step": ("budget",),
-    "tasks": ("labels", "since", "until", "idPrefix", "error", "history"),
+    "tasks": ("labels", "tenant", "since", "until", "idPrefix", "error", "history"),
 }
 
 

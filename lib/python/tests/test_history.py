@@ -32,7 +32,7 @@ async def test_an_archived_task_is_found_read_followed_and_retried(start_broker,
             await task.write("thinking")
             return [task.data, task.labels]
 
-        bad = await bus.task(echo, "first", id="bad")
+        bad = await bus.task(echo, "first", id="bad", tenant="acme")
         with pytest.raises(flowbus.FlowbusError):
             await bad.result()
         await asyncio.sleep(0.005)
@@ -45,6 +45,7 @@ async def test_an_archived_task_is_found_read_followed_and_retried(start_broker,
                 ({"since": datetime.fromtimestamp(good.record.created_at, timezone.utc)}, ["good"]),
                 ({"until": good.record.created_at}, ["bad"]),
                 ({"id_prefix": "go"}, ["good"]),
+                ({"tenant": "acme"}, ["bad"]),
                 ({"error": "left QUOTA"}, [] if key else ["bad"]),
                 ({"history": True}, ["good", "bad"]),
             ]:

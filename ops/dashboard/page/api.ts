@@ -8,15 +8,17 @@ const UNAUTHORIZED = 401;
 /** A proxy may serve the page under a path, with or without a final slash. */
 const API = `${location.origin}${location.pathname.replace(/\/?$/, '/')}v1/`;
 
-/** Empty values are left out. */
-export type Parameters = Readonly<Record<string, string | number | null>>;
+/** Empty values are left out, and a list repeats its parameter. */
+export type Parameters = Readonly<Record<string, string | number | null | readonly string[]>>;
 
 export class ApiError extends Error {
   readonly status: number;
+  readonly code: string | undefined;
 
-  constructor(status: number, message: string) {
+  constructor(status: number, message: string, code?: string) {
     super(message);
     this.status = status;
+    this.code = code;
   }
 }
 
@@ -37,7 +39,9 @@ let clockOffset = 0;
 export const brokerTime = (): number => Date.now() + clockOffset;
 
 export function queryOf(parameters: Parameters): string {
-  const given = Object.entries(parameters).filter(([, value]) => value !== null && value !== '');
+  const given = Object.entries(parameters)
+    .flatMap(([name, values]) => [values].flat().map((value) => [name, value] as const))
+    .filter(([, value]) => value !== null && value !== '');
   return given.length === 0
     ? ''
     : `?${new URLSearchParams(given.map(([name, value]) => [name, `${value}`]))}`;
@@ -71,6 +75,7 @@ export async function open(path: string, parameters: Parameters, init: RequestIn
   throw new ApiError(
     asksForToken(response) ? UNAUTHORIZED : response.status,
     code ? `${message} (${code})` : `The answer has status ${response.status}.`,
+    code,
   );
 }
 

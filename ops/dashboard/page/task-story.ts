@@ -1,6 +1,6 @@
 /** Folds the steps of a task into what its page shows. The result stays small, however many steps there are. */
 import { showBytes } from '../../../lib/telemetry/format.js';
-import type { ChildLink, Step, StepKind } from '../../../lib/wire/task.js';
+import type { Step, StepKind } from '../../../lib/wire/task.js';
 
 /** A payload as the HTTP API gives it. */
 export interface JsonBody {
@@ -25,8 +25,6 @@ export interface Story {
   readonly isTextCut: boolean;
   /** The latest question. The record says whether it is open. */
   readonly question: JsonStep | null;
-  /** The broker limits their number. */
-  readonly children: readonly ChildLink[];
 }
 
 export const NO_STORY: Story = {
@@ -36,7 +34,6 @@ export const NO_STORY: Story = {
   text: null,
   isTextCut: false,
   question: null,
-  children: [],
 };
 
 /** UTF-16 units. A browser lays out the whole text again whenever it grows. */
@@ -54,7 +51,6 @@ export function textOf({ data, payload }: JsonBody, indent = 0): string {
 export function storyAfter(story: Story, steps: readonly JsonStep[]): Story {
   let { n, leftOut, text, isTextCut, question } = story;
   const all = [...story.timeline];
-  const children = [...story.children];
   for (const step of steps) {
     // A retry takes the place of the failure or cancel before it, whose message it repeats.
     const isRetry = step.kind === 'retry';
@@ -72,8 +68,8 @@ export function storyAfter(story: Story, steps: readonly JsonStep[]): Story {
       isTextCut = false;
     }
     if (step.kind === 'question') question = step;
-    if (step.kind === 'child') children.push(step.data as ChildLink);
-    all.push(step);
+    // The picture of the run has the subtasks.
+    if (step.kind !== 'child') all.push(step);
   }
   if (text !== null && text.data.length > MAX_TEXT) {
     text = { ...text, data: text.data.slice(-MAX_TEXT) };
@@ -82,5 +78,5 @@ export function storyAfter(story: Story, steps: readonly JsonStep[]): Story {
   const old = new Set(all.filter(({ kind }) => kind === 'progress').slice(0, -MAX_PROGRESS));
   const timeline = all.filter((step) => !old.has(step)).slice(-MAX_TIMELINE);
   leftOut += all.length - timeline.length;
-  return { timeline, n, leftOut, text, isTextCut, question, children };
+  return { timeline, n, leftOut, text, isTextCut, question };
 }

@@ -1,7 +1,11 @@
-/** Follows one task, and reads the records of its relatives. */
+/** Follows one task, its run and its parent. */
+
 import { useRef, useState } from 'preact/hooks';
+import type { Waterfall } from '../../../lib/telemetry/run.js';
+import { RunReader } from '../../../lib/telemetry/run-reader.js';
+import type { TaskApi } from '../../../lib/telemetry/task-api.js';
 import { hasEnded, type TaskRecord } from '../../../lib/wire/task.js';
-import { ask, askExactly } from './api.js';
+import { ask, askExactly, brokerTime } from './api.js';
 import { type Polled, usePoll, useRepeat } from './hooks.js';
 import { usePageState } from './page-state.js';
 import { type JsonBody, type JsonStep, NO_STORY, type Story, storyAfter } from './task-story.js';
@@ -11,6 +15,8 @@ const OPEN_INTERVAL = 500;
 const INTERVAL = 3000;
 /** A page that catches up reads for this long (ms) before it draws again. Drawing costs more than reading. */
 const CATCH_UP = 1000;
+/** A run is read this much later (ms) for each request that it took, which bounds the load on the broker. */
+const PAUSE_PER_REQUEST = 50;
 
 interface StepPage {
   readonly task: TaskRecord;
@@ -20,7 +26,7 @@ interface StepPage {
 }
 
 export interface FollowedTask extends Omit<StepPage, 'steps'> {
-  /** Null if the task had already given it up when the page opened. */
+  /** Null if the broker no longer has it. */
   readonly input: JsonBody | null;
   readonly story: Story;
 }
@@ -32,7 +38,10 @@ async function readOn(name: string, last: FollowedTask | null, signal: AbortSign
   const path = pathOf(last?.task.address ?? name, '/steps');
   const { steps, ...page } = await askExactly<StepPage>(path, { after: last?.after ?? 0 }, { signal });
   if (last === null) {
-    const { input } = await askExactly<FollowedTask>(pathOf(page.task.address, '/input'), {}, { signal });
+    const read = (history: string) =>
+      askExactly<FollowedTask>(pathOf(page.task.address, '/input'), { history }, { signal });
+    // A node before 0.2.0 refuses `history`.
+    const { input } = await read(page.task.state === 'done' ? 'true' : '').catch(() => read(''));
     return { ...page, input, story: storyAfter(NO_STORY, steps) };
   }
   // A new task has taken the address, or the reader's rights have changed.
@@ -73,19 +82,34 @@ export function useTask(name: string): Polled<FollowedTask> {
   return polled;
 }
 
-/** By address. An error stands for a record that is gone, out of reach, or outside the reader's rights. */
-export function useRecords(addresses: readonly string[]): ReadonlyMap<string, TaskRecord | Error> {
+export function useRecord(address: string): Polled<{ task: TaskRecord }> {
   const { changes } = usePageState();
-  const read = async (address: string, signal: AbortSignal) => {
-    const record = await ask<{ task: TaskRecord }>(pathOf(address), {}, { signal }).then(
-      ({ task }) => task,
-      (error: Error) => error,
-    );
-    return [address, record] as const;
-  };
-  const { data } = usePoll((signal) => Promise.all(addresses.map((one) => read(one, signal))), INTERVAL, [
-    addresses.join(),
-    changes,
-  ]);
-  return new Map(data);
+  return usePoll((signal) => ask(pathOf(address), {}, { signal }), INTERVAL, [address, changes]);
+}
+
+export function taskApi(signal?: AbortSignal): TaskApi {
+  return (method, path, parameters) => ask(`tasks${path}`, parameters, { method, signal });
+}
+
+/** `limits` has the number of rows below each task that the reader has opened or closed. */
+export function useRun(address: string, limits: Readonly<Record<string, number>>): Polled<Waterfall> {
+  const { changes } = usePageState();
+  const [reader] = useState(() => new RunReader(address));
+  const [polled, setPolled] = useState<Polled<Waterfall>>({});
+  useRepeat(
+    async (signal) => {
+      let requests = 0;
+      const api: TaskApi = (...request) => {
+        requests++;
+        return taskApi(signal)(...request);
+      };
+      const next = await reader.read(api, (task) => limits[task], brokerTime).catch((error: Error) => error);
+      if (signal.aborted) return 0;
+      setPolled(({ data }) => (next instanceof Error ? { data, error: next } : { data: next }));
+      const isOpen = !(next instanceof Error) && next.rows.some(({ record }) => record?.endedAt === null);
+      return Math.max(isOpen ? OPEN_INTERVAL : INTERVAL, requests * PAUSE_PER_REQUEST);
+    },
+    [limits, changes],
+  );
+  return polled;
 }

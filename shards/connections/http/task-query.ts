@@ -59,7 +59,7 @@ const STEP_PARAMETERS: Readonly<Record<AskerStep, readonly string[]>> = {
 export const TASK_PARAMETERS: readonly string[] = [...ASK_PARAMETERS, ...STEP_PARAMETERS.answer, 'fresh'];
 
 /** The filters whose parameter is their field's text. */
-const TEXT_FILTERS = ['id', 'idPrefix', 'asker', 'worker', 'conversation', 'parent', 'error'];
+const TEXT_FILTERS = ['id', 'idPrefix', 'asker', 'worker', 'conversation', 'tenant', 'parent', 'error'];
 const FILTERS = [...TEXT_FILTERS, 'state', 'capability', 'agent', 'since', 'until', 'subtasks', 'history'];
 
 /** The fields of a call whose parameter has another name. */

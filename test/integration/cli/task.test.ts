@@ -121,7 +121,10 @@ describe('flowbus task', () => {
       out,
       /\ninput\n {2}\{"change":17\}\n\ntimeline \(UTC\)\n.* asked +planner\n.* begin +worker +attempt 1\n/,
     );
-    assert.match(out, /\ntext\n {2}one\n {2}\\u0007two\n\nchildren\n {2}lint +waiting +\w+@agent:linter\n$/);
+    assert.match(
+      out,
+      /\ntext\n {2}one\n {2}\\u0007two\n\nrun\n.*\n {2}tree +working .*█.*\n {4}lint +waiting .*·.*\n$/,
+    );
   });
 
   it('detaches from a task for an agent, whose payload is a file', async () => {

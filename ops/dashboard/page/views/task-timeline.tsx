@@ -2,15 +2,8 @@
 import { counted, showDuration } from '../../../../lib/telemetry/format.js';
 import { showCall } from '../../../../lib/telemetry/tokens.js';
 import { isBookkeeping, showCheckpoint, showWaits } from '../../../../lib/telemetry/waits.js';
-import {
-  type ChildLink,
-  isUnanswered,
-  type StepKind,
-  type TaskFailure,
-  type Wait,
-} from '../../../../lib/wire/task.js';
+import { isUnanswered, type StepKind, type TaskFailure, type Wait } from '../../../../lib/wire/task.js';
 import { Badge, Note, Panel, type Tone } from '../parts.js';
-import { TaskLink } from '../task-links.js';
 import { type JsonStep, textOf } from '../task-story.js';
 import type { FollowedTask } from '../tasks.js';
 import { showClock } from '../text.js';
@@ -40,12 +33,6 @@ export function Failure({ failure: { cause, message, stack } }: { failure: TaskF
 
 function Detail({ step, isHidden }: { step: JsonStep; isHidden: boolean }) {
   const { kind, data } = step;
-  if (kind === 'child')
-    return (
-      <p>
-        <TaskLink task={data as ChildLink} /> to <code>{(data as ChildLink).to}</code>
-      </p>
-    );
   if (isUnanswered(step)) return <p>Nobody has answered in time.</p>;
   if (step.usage) return <p>{showCall(step.usage)}</p>;
   if (step.checkpoint?.until !== undefined) return null;
@@ -69,7 +56,7 @@ export function Timeline({ followed: { task, story, hidden } }: { followed: Foll
   return (
     <Panel title="Timeline">
       {story.leftOut > 0 && <Note>The timeline leaves out {counted(story.leftOut, 'earlier step')}.</Note>}
-      <ol class="timeline">
+      <ol class="timeline steps">
         <li>
           <time>{showClock(task.createdAt)}</time>
           <div>

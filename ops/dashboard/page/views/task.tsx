@@ -1,11 +1,11 @@
 /** One task, with all that an admin can do to it. */
+
 import { useRef, useState } from 'preact/hooks';
 import { exactly } from '../../../../lib/telemetry/format.js';
 import { showBudget, showUsage } from '../../../../lib/telemetry/tokens.js';
-import { showSuspension } from '../../../../lib/telemetry/waits.js';
+import { showSuspension, showWaiting } from '../../../../lib/telemetry/waits.js';
 import { showLabels } from '../../../../lib/wire/labels.js';
 import {
-  type ChildLink,
   canRunAgain,
   hasEnded,
   type TaskFailure,
@@ -13,20 +13,17 @@ import {
   topicOfTarget,
 } from '../../../../lib/wire/task.js';
 import { hasLimit, MAX_TREE } from '../../../../lib/wire/usage.js';
-import { ask } from '../api.js';
+import { ask, brokerTime } from '../api.js';
 import { linkTo } from '../hooks.js';
 import { usePageState } from '../page-state.js';
 import { ChangeButton, Choice, Dialog, Facts, Loaded, Note, Panel } from '../parts.js';
 import { CONTENT_TYPES } from '../send.js';
-import { type Column, PageButton, Table } from '../table.js';
 import { StateBadge, TaskLink } from '../task-links.js';
 import { type JsonBody, type JsonStep, MAX_TEXT, textOf } from '../task-story.js';
-import { type FollowedTask, pathOf, useRecords, useTask } from '../tasks.js';
+import { type FollowedTask, pathOf, useRecord, useTask } from '../tasks.js';
 import { HiddenPayload } from '../tokens.js';
+import { RunPanel } from './task-run.js';
 import { Failure, Timeline } from './task-timeline.js';
-
-/** Each child on the page costs a request. */
-const CHILDREN_PER_PAGE = 20;
 
 async function cancel({ address, id }: TaskRecord): Promise<string> {
   const { task } = await ask<{ task: TaskRecord }>(pathOf(address, '/cancel'), {}, { method: 'POST' });
@@ -61,52 +58,12 @@ function Body({ body, isHidden }: { body: JsonBody; isHidden: boolean }) {
   );
 }
 
-function StateOf({ record }: { record?: TaskRecord | Error }) {
-  if (!(record instanceof Error)) return record && <StateBadge state={record.state} />;
-  return (
-    <span class="dim" title={record.message}>
-      unknown
-    </span>
-  );
-}
-
 function Parent({ address }: { address: string }) {
-  const record = useRecords([address]).get(address);
-  const task = record === undefined || record instanceof Error ? { id: address, address } : record;
+  const task = useRecord(address).data?.task;
   return (
     <>
-      <TaskLink task={task} /> <StateOf record={record} />
+      <TaskLink task={task ?? { id: address, address }} /> {task && <StateBadge state={task.state} />}
     </>
-  );
-}
-
-function Children({ links }: { links: readonly ChildLink[] }) {
-  const [first, setFirst] = useState(0);
-  const shown = links.slice(first, first + CHILDREN_PER_PAGE);
-  const records = useRecords(shown.map(({ address }) => address));
-  const columns: Column<ChildLink>[] = [
-    { title: 'Task', class: 'wide', cell: (link) => <TaskLink task={link} /> },
-    { title: 'State', cell: ({ address }) => <StateOf record={records.get(address)} /> },
-    { title: 'To', cell: ({ to }) => to },
-  ];
-  const end = first + shown.length;
-  const tools = links.length > CHILDREN_PER_PAGE && (
-    <>
-      <span class="dim">
-        {first + 1} to {end} of {exactly(links.length)}
-      </span>
-      <PageButton
-        label="Previous"
-        isEnabled={first > 0}
-        onClick={() => setFirst(first - CHILDREN_PER_PAGE)}
-      />
-      <PageButton label="Next" isEnabled={end < links.length} onClick={() => setFirst(end)} />
-    </>
-  );
-  return (
-    <Panel title="Children" tools={tools}>
-      <Table columns={columns} rows={shown} keyOf={({ address }) => address} empty="It has no children." />
-    </Panel>
   );
 }
 
@@ -159,6 +116,7 @@ function Summary({ followed: { task, after, hidden } }: { followed: FollowedTask
   const facts = {
     State: <StateBadge state={task.state} />,
     'Suspended, waits for': task.suspended ? showSuspension(task.suspended, Date.now()) : null,
+    Waiting: task.suspended ? null : showWaiting(task, brokerTime()),
     To: <a href={linkTo('mailboxes', { name: task.to })}>{task.to}</a>,
     Asker: task.asker,
     Tenant: task.tenant ?? null,
@@ -212,58 +170,95 @@ function Summary({ followed: { task, after, hidden } }: { followed: FollowedTask
   );
 }
 
-function Details({ followed }: { followed: FollowedTask }) {
+function OpenQuestion({ followed: { task, story, hidden } }: { followed: FollowedTask }) {
+  const { question } = story;
+  return (
+    question?.n === task.question && (
+      <Question key={question.n} task={task} step={question} isHidden={hidden === true} />
+    )
+  );
+}
+
+function Payloads({ followed }: { followed: FollowedTask }) {
   const { task, input, story } = followed;
-  const { question, text, children } = story;
+  const { text } = story;
   const isHidden = followed.hidden === true;
   const last = story.timeline.at(-1);
   return (
-    <div class="halves">
-      <div>
-        <Summary followed={followed} />
-        {question?.n === task.question && (
-          <Question key={question.n} task={task} step={question} isHidden={isHidden} />
-        )}
-        {task.error && (
-          <Panel title="Failure">
-            <div class="inside">
-              <Failure
-                failure={last?.kind === 'failed' && !isHidden ? (last.data as TaskFailure) : task.error}
-              />
-            </div>
-          </Panel>
-        )}
-        {last?.kind === 'done' && (
-          <Panel title="Result">
-            <div class="inside">
-              <Body body={last} isHidden={isHidden} />
-            </div>
-          </Panel>
-        )}
-        {text && !isHidden && (
-          <Panel title="Text">
-            <div class="inside">
-              {story.isTextCut && <Note>These are the last {exactly(MAX_TEXT)} characters.</Note>}
-              <pre class="growing">
-                <span>{text.data}</span>
-              </pre>
-            </div>
-          </Panel>
-        )}
-        <Panel title="Input">
+    <>
+      {task.error && (
+        <Panel title="Failure">
           <div class="inside">
-            {input ? (
-              <Body body={input} isHidden={isHidden} />
-            ) : (
-              <Note>
-                The input of a done task is given only on request: flowbus task show --input {task.address}
-              </Note>
-            )}
+            <Failure
+              failure={last?.kind === 'failed' && !isHidden ? (last.data as TaskFailure) : task.error}
+            />
           </div>
         </Panel>
-        {children.length > 0 && <Children links={children} />}
+      )}
+      {last?.kind === 'done' && (
+        <Panel title="Result">
+          <div class="inside">
+            <Body body={last} isHidden={isHidden} />
+          </div>
+        </Panel>
+      )}
+      {text && !isHidden && (
+        <Panel title="Text">
+          <div class="inside">
+            {story.isTextCut && <Note>These are the last {exactly(MAX_TEXT)} characters.</Note>}
+            <pre class="growing">
+              <span>{text.data}</span>
+            </pre>
+          </div>
+        </Panel>
+      )}
+      <Panel title="Input">
+        <div class="inside">
+          {input ? <Body body={input} isHidden={isHidden} /> : <Note>The broker no longer has it.</Note>}
+        </div>
+      </Panel>
+    </>
+  );
+}
+
+function Preview({ address, onClose }: { address: string; onClose(): void }) {
+  const polled = useTask(address);
+  return (
+    <Dialog title={`Task ${polled.data?.task.id ?? ''}`} onClose={onClose}>
+      <Loaded polled={polled}>
+        {(followed) => (
+          <div class="panels">
+            <p>
+              <TaskLink task={followed.task} /> <StateBadge state={followed.task.state} />{' '}
+              <bdi>{followed.task.to}</bdi> <bdi class="dim">{showWaiting(followed.task, brokerTime())}</bdi>
+            </p>
+            <OpenQuestion followed={followed} />
+            <Payloads followed={followed} />
+            <Timeline followed={followed} />
+          </div>
+        )}
+      </Loaded>
+    </Dialog>
+  );
+}
+
+function Details({ followed }: { followed: FollowedTask }) {
+  const { address, createdAt } = followed.task;
+  const [opened, setOpened] = useState<string | null>(null);
+  return (
+    <div class="panels">
+      <OpenQuestion followed={followed} />
+      <RunPanel key={createdAt} address={address} onOpen={setOpened} />
+      <div class="halves">
+        <div>
+          <Payloads followed={followed} />
+        </div>
+        <div>
+          <Summary followed={followed} />
+          <Timeline followed={followed} />
+        </div>
       </div>
-      <Timeline followed={followed} />
+      {opened && <Preview address={opened} onClose={() => setOpened(null)} />}
     </div>
   );
 }

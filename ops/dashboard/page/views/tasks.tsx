@@ -1,18 +1,20 @@
 /** The tasks of the cluster, newest first. */
-import { useState } from 'preact/hooks';
+
+import { useEffect, useState } from 'preact/hooks';
+import { statesFor } from '../../../../lib/telemetry/bulk.js';
 import { showDuration, showTotal } from '../../../../lib/telemetry/format.js';
+import { showWaiting } from '../../../../lib/telemetry/waits.js';
 import { TASK_STATES, type TaskPage, type TaskRecord } from '../../../../lib/wire/task.js';
-import { ApiError } from '../api.js';
+import { ApiError, brokerTime } from '../api.js';
 import { useSettled } from '../hooks.js';
 import { usePages } from '../pages.js';
-import { Loaded, Panel, Search } from '../parts.js';
+import { ChangeButton, Loaded, Panel } from '../parts.js';
 import { type Column, Table } from '../table.js';
 import { StateBadge, TaskLink } from '../task-links.js';
 import { showAge } from '../text.js';
 import { Task } from './task.js';
-
-/** The status of NO_JOURNAL. */
-const NOT_IMPLEMENTED = 501;
+import { type BulkChoice, BulkDialog, VERBS } from './task-bulk.js';
+import { FilterFields, filtersOf, parametersOf } from './task-filters.js';
 
 function timeOf({ startedAt, endedAt, state }: TaskRecord): string {
   if (startedAt === null || state === 'waiting') return '-';
@@ -23,7 +25,11 @@ function timeOf({ startedAt, endedAt, state }: TaskRecord): string {
 const COLUMNS: readonly Column<TaskRecord>[] = [
   { title: 'Task', class: 'wide', cell: (task) => <TaskLink task={task} /> },
   { title: 'State', cell: ({ state }) => <StateBadge state={state} /> },
-  { title: 'Error', class: 'minor', cell: ({ error }) => error && (error.message || error.cause) },
+  {
+    title: 'Reason',
+    class: 'minor',
+    cell: (task) => (task.error ? task.error.message || task.error.cause : showWaiting(task, brokerTime())),
+  },
   { title: 'To', class: 'minor', cell: ({ to }) => to },
   { title: 'Asker', class: 'minor', cell: ({ asker }) => asker },
   { title: 'Worker', class: 'brief', cell: ({ worker }) => worker },
@@ -53,18 +59,18 @@ export function Tasks({ query }: { query: URLSearchParams }) {
 }
 
 function AllTasks({ query }: { query: URLSearchParams }) {
-  const [state, setState] = useState(query.get('state') ?? '');
-  const [worker, setWorker] = useState(query.get('worker') ?? '');
-  const [capability, setCapability] = useState(query.get('capability') ?? '');
-  const [id, setId] = useState('');
-  const filter = {
-    state,
-    worker: useSettled(worker),
-    capability: useSettled(capability),
-    id: useSettled(id),
-  };
+  const [filters, setFilters] = useState(() => filtersOf(query));
+  const [bulk, setBulk] = useState<BulkChoice | null>(null);
+  const set = (name: string, value: string): void => setFilters((last) => ({ ...last, [name]: value }));
+  const { state } = filters;
+  const filter = parametersOf({ ...JSON.parse(useSettled(JSON.stringify(filters))), state });
   const { polled, buttons } = usePages<TaskPage>('tasks', filter);
-  if (polled.error instanceof ApiError && polled.error.status === NOT_IMPLEMENTED)
+  const code = polled.error instanceof ApiError ? polled.error.code : null;
+  // A cluster with a node before 0.2.0 cannot hide subtasks.
+  useEffect(() => {
+    if (code === 'BROKER_TOO_OLD') set('subtasks', 'true');
+  }, [code]);
+  if (code === 'NO_JOURNAL')
     return (
       <p class="panel empty">
         Tasks need a data directory, and this broker has none. Start it with <code>--data-dir</code>.
@@ -72,24 +78,38 @@ function AllTasks({ query }: { query: URLSearchParams }) {
     );
   const tools = (
     <>
-      <Search label="Task id" value={id} onChange={setId} />
-      <Search label="Worker" value={worker} onChange={setWorker} />
-      <Search label="Capability" value={capability} onChange={setCapability} />
+      {(['retry', 'cancel'] as const).map((action) => {
+        const states = statesFor(action, state);
+        // The fields count as typed, although the list may not have followed yet.
+        const choose = (): void =>
+          setBulk({ action, filter: { ...parametersOf(filters), state: states.join() } });
+        return (
+          states.some((one) => polled.data?.counts[one]) && (
+            <ChangeButton key={action} onClick={choose}>
+              {VERBS[action]} all {states.length === 1 ? states[0] : 'that match'}
+            </ChangeButton>
+          )
+        );
+      })}
       {buttons}
     </>
   );
-  const none = Object.values(filter).some(Boolean) ? 'No task matches' : 'There are no tasks';
+  const none = Object.values({ ...filter, subtasks: '' }).some(String)
+    ? 'No task matches'
+    : 'There are no tasks';
   return (
     <Panel title="Tasks" tools={tools}>
+      <FilterFields filters={filters} set={set} />
+      {bulk && <BulkDialog {...bulk} onClose={() => setBulk(null)} />}
       <Loaded polled={polled}>
         {(page) => (
           <>
-            <States page={page} state={state} onChange={setState} />
+            <States page={page} state={state} onChange={(to) => set('state', to)} />
             <Table
               columns={COLUMNS}
               rows={page.tasks}
               keyOf={({ address }) => address}
-              empty={`${none}${page.missing.length > 0 ? ' on the shards that answered' : ''}.`}
+              empty={`${none}${page.missing.length > 0 ? ' on the shards that answered' : ''}.${filter.subtasks ? ' Subtasks are hidden.' : ''}`}
             />
           </>
         )}

@@ -1,0 +1,169 @@
+/**
+ * Retries or cancels all tasks that match a filter. The count fixes the choice, so tasks that arrive later are not
+ * touched. Browsers load this file.
+ */
+import { canRunAgain, hasEnded, TASK_STATES, type TaskRecord, type TaskState } from '../wire/task.js';
+import { counted, exactly } from './format.js';
+import { codeOf, pagesOf, type TaskApi, type TaskParameters, taskPath } from './task-api.js';
+
+export type BulkAction = 'retry' | 'cancel';
+
+export interface BulkPlan {
+  readonly action: BulkAction;
+  readonly matched: number;
+  /** The tasks that get a request. */
+  readonly targets: readonly TaskRecord[];
+  /** Matching subtasks that a target above them will run again. */
+  readonly throughParents: number;
+  /** Targets that do not match, but have failed above a subtask that does. */
+  readonly addedParents: number;
+  /** Matching subtasks that stay, because somebody has cancelled their run. */
+  readonly abandoned: number;
+  readonly missing: readonly string[];
+}
+
+export interface BulkResult {
+  changed: number;
+  /** The tasks that have changed or gone since the count. */
+  skipped: number;
+  readonly errors: { address: string; message: string }[];
+}
+
+const MAX_MATCHES = 100_000;
+const CONCURRENCY = 8;
+/** A request with one of these errors is repeated every `PAUSE` ms. */
+const TRANSIENT = ['RATE_LIMITED', 'MAILBOX_UNAVAILABLE'];
+const PAUSE = 500;
+const MAX_TRIES = 10;
+
+/** The states among `chosen` that the action applies to. A cancel was deliberate, so only a choice undoes it. */
+export function statesFor(action: BulkAction, chosen?: string): TaskState[] {
+  if (action === 'retry' && !chosen) return ['failed'];
+  const possible = TASK_STATES.filter((state) =>
+    action === 'retry' ? canRunAgain(state) : !hasEnded(state),
+  );
+  return chosen ? possible.filter((state) => chosen.split(',').includes(state)) : possible;
+}
+
+function patient(api: TaskApi): TaskApi {
+  return async (...request) => {
+    for (let tries = 1; ; tries++) {
+      try {
+        return await api(...request);
+      } catch (error) {
+        if (tries === MAX_TRIES || !TRANSIENT.includes(codeOf(error)!)) throw error;
+        await new Promise((resolve) => setTimeout(resolve, PAUSE));
+      }
+    }
+  };
+}
+
+/** Null if the task is gone, or outside the caller's rights. */
+async function recordOf(api: TaskApi, address: string): Promise<TaskRecord | null> {
+  try {
+    return (await patient(api)<{ task: TaskRecord }>('GET', taskPath(address))).task;
+  } catch (error) {
+    if (codeOf(error) === 'UNKNOWN_TASK') return null;
+    throw error;
+  }
+}
+
+/**
+ * A parent that runs again reruns its failed subtasks. Retrying those too could run them twice, and retrying only those
+ * would leave the run failed. So a retry goes to the top of each chain of failed or cancelled tasks.
+ */
+export async function planBulk(api: TaskApi, action: BulkAction, filter: TaskParameters): Promise<BulkPlan> {
+  const matches = new Map<string, TaskRecord>();
+  const missing = new Set<string>();
+  const state = statesFor(action, filter.state?.toString()).join();
+  for await (const page of state ? pagesOf(patient(api), { ...filter, state }) : []) {
+    for (const task of page.tasks) matches.set(task.address, task);
+    for (const name of page.missing) missing.add(name);
+    if (matches.size > MAX_MATCHES)
+      throw new Error(
+        `More than ${exactly(MAX_MATCHES)} tasks match. Narrow the filters, for example by time.`,
+      );
+  }
+  const known = new Map<string, TaskRecord | null>(matches);
+  const topOf = async (task: TaskRecord): Promise<TaskRecord> => {
+    if (task.parent === null) return task;
+    if (!known.has(task.parent)) known.set(task.parent, await recordOf(api, task.parent));
+    const parent = known.get(task.parent);
+    return parent && canRunAgain(parent.state) ? topOf(parent) : task;
+  };
+  const tops = new Set<TaskRecord>();
+  let [throughParents, abandoned] = [0, 0];
+  for (const task of matches.values()) {
+    const top = action === 'retry' ? await topOf(task) : task;
+    if (top.state === 'cancelled' && !matches.has(top.address)) abandoned++;
+    else {
+      tops.add(top);
+      if (top !== task) throughParents++;
+    }
+  }
+  // Retries keep the order of submission. Cancels go from the back, or each would free a worker for the next task.
+  const targets = action === 'retry' ? [...tops].sort((a, b) => a.createdAt - b.createdAt) : [...tops];
+  const addedParents = targets.filter(({ address }) => !matches.has(address)).length;
+  return {
+    action,
+    matched: matches.size,
+    targets,
+    throughParents,
+    addedParents,
+    abandoned,
+    missing: [...missing],
+  };
+}
+
+/** Resolves with false if the task is no longer the one that was counted. */
+async function change(api: TaskApi, action: BulkAction, { address, createdAt, steps }: TaskRecord) {
+  const current = await recordOf(api, address);
+  if (current?.createdAt !== createdAt || (action === 'retry' && current.steps !== steps)) return false;
+  // With this id, two operators who retry the same failure cause one attempt.
+  const parameters = { id: action === 'retry' ? `bulk-${steps}` : [] };
+  const { task } = await patient(api)<{ task: TaskRecord }>(
+    'POST',
+    taskPath(address, `/${action}`),
+    parameters,
+  );
+  return action === 'retry' || task.state === 'cancelled';
+}
+
+export async function runBulk(api: TaskApi, { action, targets }: BulkPlan): Promise<BulkResult> {
+  const result: BulkResult = { changed: 0, skipped: 0, errors: [] };
+  // Parents go first, or they would fail on seeing a cancelled child.
+  for (const depth of [...new Set(targets.map((task) => task.depth))].sort((a, b) => a - b)) {
+    const queue = targets.filter((task) => task.depth === depth).values();
+    const work = async (): Promise<void> => {
+      for (const task of queue)
+        await change(api, action, task).then(
+          (isChanged) => result[isChanged ? 'changed' : 'skipped']++,
+          ({ message }: Error) => result.errors.push({ address: task.address, message }),
+        );
+    };
+    await Promise.all(Array.from({ length: CONCURRENCY }, work));
+  }
+  return result;
+}
+
+const sentences = (...all: (string | false)[]): string => all.filter(Boolean).join(' ');
+
+export function showPlan({ action, matched, throughParents, addedParents, abandoned }: BulkPlan): string {
+  return sentences(
+    `${counted(matched, 'task matches', 'tasks match')}.`,
+    action === 'cancel' && matched > 0 && 'Open subtasks are cancelled with their parents.',
+    throughParents > 0 &&
+      `${counted(throughParents, 'subtask')} will run again through the retry of a parent.`,
+    addedParents > 0 && `That adds ${counted(addedParents, 'failed parent')} outside the filters.`,
+    abandoned > 0 && `${counted(abandoned, 'subtask')} of cancelled runs will not run again.`,
+  );
+}
+
+export function showResult(action: BulkAction, { changed, skipped, errors }: BulkResult): string {
+  return sentences(
+    `${action === 'retry' ? 'Retried' : 'Cancelled'} ${counted(changed, 'task')}.`,
+    skipped > 0 && `Skipped ${exactly(skipped)} that had changed since the count.`,
+    errors.length > 0 &&
+      `${counted(errors.length, 'request')} failed, first for ${errors[0].address}: ${errors[0].message}`,
+  );
+}

@@ -1,0 +1,224 @@
+/** Lays out a task and its subtasks as the rows of a waterfall. It is pure, and browsers load it. */
+import {
+  type ChildLink,
+  endsTask,
+  type Step,
+  type StepKind,
+  splitTarget,
+  type TaskRecord,
+} from '../wire/task.js';
+import { counted, exactly, showDuration } from './format.js';
+import { isBookkeeping, showWaiting } from './waits.js';
+
+export type RunStep = Pick<Step, 'n' | 'kind' | 'at' | 'attempt' | 'checkpoint' | 'usage'> & {
+  readonly child?: ChildLink | undefined;
+};
+
+/** The records and steps read so far, by address. */
+export interface Run {
+  readonly root: string;
+  readonly records: ReadonlyMap<string, TaskRecord>;
+  readonly steps: ReadonlyMap<string, readonly RunStep[]>;
+}
+
+export interface Span {
+  readonly phase: 'waiting' | 'working' | 'asking' | 'model' | 'failed';
+  readonly from: number;
+  readonly to: number;
+}
+
+export interface RunRow {
+  /** The row's task, or the task that its step belongs to. */
+  readonly address: string;
+  readonly kind: 'task' | 'attempt' | 'checkpoint' | 'sleep' | 'model call' | 'question' | 'more';
+  readonly name: string;
+  readonly depth: number;
+  readonly spans: readonly Span[];
+  /** The number of its step. */
+  readonly n?: number;
+  /** For a task: its error, why it waits, or else its target. */
+  readonly note?: string | null | undefined;
+  /** Absent for a subtask that the reader cannot see. */
+  readonly record?: TaskRecord | undefined;
+  readonly isSlow?: boolean;
+  /** How many of a task's own rows follow it. Absent if it has none. */
+  readonly shown?: number | undefined;
+}
+
+export interface Waterfall {
+  readonly rows: readonly RunRow[];
+  readonly from: number;
+  readonly to: number;
+}
+
+/** How many rows the reader wants below a task, if they have chosen. */
+export type Limits = (address: string) => number | undefined;
+
+export const ROWS_PER_TASK = 40;
+/** Beyond this many rows, only the slow subtask opens by itself. */
+const MAX_OPEN_ROWS = 80;
+/** Among more siblings, the steps of each would hide the comparison. */
+const FEW_SUBTASKS = 5;
+/** A slow subtask takes twice the median, and this much longer (ms). */
+const NOTICEABLE = 100;
+
+const PHASE_AFTER: { readonly [Kind in StepKind]?: Span['phase'] } = {
+  begin: 'working',
+  resumed: 'working',
+  suspended: 'waiting',
+  later: 'waiting',
+  interrupted: 'waiting',
+  retry: 'waiting',
+};
+/** The kinds of steps that the picture needs. */
+export const RUN_STEPS = [...Object.keys(PHASE_AFTER), 'question', 'answer', 'checkpoint', 'usage', 'child'];
+
+const lengthOf = (spans: readonly Span[]): number =>
+  spans.reduce((sum, { from, to }) => sum + Math.max(0, to - from), 0);
+const totalOf = ({ spans }: RunRow): number => lengthOf(spans);
+/** Without the first wait, or the last task of a queue would always be the slow one. */
+const activeOf = ({ spans, kind }: RunRow): number => lengthOf(kind === 'task' ? spans.slice(1) : spans);
+const endsAttempt = (kind: StepKind): boolean =>
+  endsTask(kind) || ['begin', 'later', 'interrupted', 'retry'].includes(kind);
+
+/** A retry replaces the step of the failure, whose time is lost. The step before it is the last sign of work. */
+const timeOf = (steps: readonly RunStep[], i: number): number =>
+  steps[steps[i].kind === 'retry' && i > 0 ? i - 1 : i].at;
+
+function spansOf(record: TaskRecord, known: readonly RunStep[] | undefined, now: number): Span[] {
+  const { createdAt, startedAt, endedAt, attempts } = record;
+  const steps =
+    known ?? (startedAt === null ? [] : [{ kind: 'begin', at: startedAt, n: 0, attempt: attempts } as const]);
+  const spans: Span[] = [];
+  let open: Omit<Span, 'to'> = { phase: 'waiting', from: createdAt };
+  let base = open.phase;
+  let isAsking = false;
+  for (const [i, { kind }] of steps.entries()) {
+    base = PHASE_AFTER[kind] ?? base;
+    isAsking = kind === 'question' || (isAsking && kind !== 'answer' && !endsAttempt(kind));
+    const phase = isAsking ? 'asking' : base;
+    if (phase === open.phase && !endsTask(kind)) continue;
+    const hasFailed = open.phase === 'working' && (kind === 'failed' || kind === 'interrupted');
+    spans.push({ phase: hasFailed ? 'failed' : open.phase, from: open.from, to: timeOf(steps, i) });
+    if (endsTask(kind)) return spans;
+    open = { phase, from: timeOf(steps, i) };
+  }
+  return [...spans, { ...open, to: Math.max(open.from, endedAt ?? now) }];
+}
+
+function stepRowsOf({ address, depth, record }: RunRow, steps: readonly RunStep[], now: number): RunRow[] {
+  const end = record?.endedAt ?? now;
+  const hasAttempts = steps.filter(({ kind }) => kind === 'begin').length > 1;
+  return steps.flatMap((step, i) => {
+    const { n, kind, at, attempt, checkpoint, usage } = step;
+    const row = (
+      kind: RunRow['kind'],
+      name: string,
+      phase: Span['phase'],
+      from: number,
+      to: number,
+      note?: string,
+    ): RunRow => ({
+      address,
+      depth: depth + 1,
+      n,
+      kind,
+      name,
+      note,
+      spans: [{ phase, from: Math.max(from, record?.createdAt ?? 0), to }],
+    });
+    const began = at - (usage?.ms ?? checkpoint?.ms ?? 0);
+    if (usage)
+      return row('model call', usage.model, 'model', began, at, counted(usage.input + usage.output, 'token'));
+    if (isBookkeeping(step)) return [];
+    if (checkpoint?.until)
+      return row('sleep', checkpoint.name, 'waiting', at, Math.min(checkpoint.until, end));
+    if (checkpoint)
+      return row('checkpoint', checkpoint.name, checkpoint.threw ? 'failed' : 'working', began, at);
+    if (kind !== 'question' && !(kind === 'begin' && hasAttempts)) return [];
+    let last = i + 1;
+    while (
+      last < steps.length &&
+      !endsAttempt(steps[last].kind) &&
+      (kind === 'begin' || steps[last].kind !== 'answer')
+    )
+      last++;
+    const to = last < steps.length ? timeOf(steps, last) : end;
+    if (kind === 'question') return row(kind, '', 'asking', at, to);
+    const hasFailed = ['failed', 'interrupted', 'retry'].includes(steps[last]?.kind);
+    return row('attempt', `${attempt}`, hasFailed ? 'failed' : 'working', at, to);
+  });
+}
+
+function slowAmong(tasks: readonly RunRow[]): RunRow | undefined {
+  const sorted = tasks.filter(({ spans }) => spans.length > 1).sort((a, b) => activeOf(b) - activeOf(a));
+  if (sorted.length < 2) return undefined;
+  return activeOf(sorted[0]) > 2 * activeOf(sorted[sorted.length >> 1]) + NOTICEABLE ? sorted[0] : undefined;
+}
+
+/** Up to half of the places go to tasks that have failed or need an answer, and the rest to the longest rows. */
+function mostTelling(rows: readonly RunRow[], limit: number): Set<RunRow> {
+  const longest = [...rows].sort((a, b) => activeOf(b) - activeOf(a));
+  const troubled = longest.filter(({ record }) => record?.state === 'failed' || record?.state === 'asking');
+  return new Set([...new Set([...troubled.slice(0, limit / 2), ...longest])].slice(0, limit));
+}
+
+function rowOfRest({ address, depth }: RunRow, rest: readonly RunRow[], shown: number): RunRow {
+  const counts = new Map<string, number>();
+  for (const { record } of rest) if (record) counts.set(record.state, (counts.get(record.state) ?? 0) + 1);
+  const note = Array.from(counts, ([state, count]) => `${exactly(count)} ${state}`).join(', ');
+  return {
+    address,
+    depth: depth + 1,
+    kind: 'more',
+    name: `${exactly(rest.length)} more`,
+    spans: [],
+    note,
+    shown,
+  };
+}
+
+export function waterfallOf(run: Run, limits: Limits, now: number): Waterfall {
+  const taskRow = ({ address, id, to }: ChildLink, depth: number): RunRow => {
+    const record = run.records.get(address);
+    const spans = record ? spansOf(record, run.steps.get(address), now) : [];
+    const note =
+      record && (record.error ? record.error.message || record.error.cause : showWaiting(record, now));
+    return { address, kind: 'task', name: id, depth, record, spans, note: note ?? splitTarget(to).name };
+  };
+  let room = MAX_OPEN_ROWS;
+  const rowsFrom = (task: RunRow, siblings: number): RunRow[] => {
+    const steps = run.steps.get(task.address) ?? [];
+    const children = steps.flatMap(({ child }) => (child ? taskRow(child, task.depth + 1) : []));
+    const all = [...stepRowsOf(task, steps, now), ...children];
+    if (all.length === 0) return [task];
+    const fits = Math.min(all.length, ROWS_PER_TASK) <= room;
+    const opens = task.isSlow || (fits && (siblings <= FEW_SUBTASKS || children.length > 0));
+    const chosen = mostTelling(all, limits(task.address) ?? (opens ? ROWS_PER_TASK : 0));
+    room -= Math.min(chosen.size, ROWS_PER_TASK);
+    const slow = slowAmong(children);
+    const below = all
+      .filter((row) => chosen.has(row))
+      .sort((a, b) => (a.spans[0]?.from ?? now) - (b.spans[0]?.from ?? now))
+      .flatMap((row) =>
+        row.kind === 'task' ? rowsFrom({ ...row, isSlow: row === slow }, children.length) : row,
+      );
+    const rest = all.filter((row) => !chosen.has(row));
+    if (chosen.size > 0 && rest.length > 0) below.push(rowOfRest(task, rest, chosen.size));
+    return [{ ...task, shown: chosen.size }, ...below];
+  };
+  const root = run.records.get(run.root)!;
+  const rows = rowsFrom(taskRow(root, 0), 1);
+  const to = rows.reduce((latest, { spans }) => Math.max(latest, spans.at(-1)?.to ?? 0), root.createdAt + 1);
+  return { rows, from: root.createdAt, to };
+}
+
+export const titleOf = ({ kind, name }: RunRow): string =>
+  kind === 'task' || kind === 'more' ? name : `${kind} ${name}`.trim();
+
+/** How long a row has waited and worked. */
+export function timesOf(row: RunRow): [waited: string, worked: string] {
+  const waited = lengthOf(row.spans.filter(({ phase }) => phase === 'waiting' || phase === 'asking'));
+  const show = (ms: number): string => (ms < 1 ? '' : ms < 10 ? `${Math.round(ms)} ms` : showDuration(ms));
+  return [show(waited), show(totalOf(row) - waited)];
+}

@@ -1,0 +1,79 @@
+/** `flowbus task retry` and `flowbus task cancel` for all tasks that match. */
+import { createInterface } from 'node:readline';
+import {
+  type BulkAction,
+  planBulk,
+  runBulk,
+  showPlan,
+  showResult,
+  statesFor,
+} from '../../lib/telemetry/bulk.js';
+import { counted } from '../../lib/telemetry/format.js';
+import { TASK_STATES } from '../../lib/wire/task.js';
+import { noteMissing } from './cluster-query.js';
+import { CommandError, Exit } from './exit.js';
+import { HttpClient } from './http-client.js';
+import type { ClientOptions } from './options.js';
+import type { Output } from './output.js';
+import { BUDGET_OPTIONS } from './submission.js';
+import { filterQueryOf } from './task-filters.js';
+import { queryOf, taskApiOf } from './task-steps.js';
+import { escapeControl } from './text.js';
+
+export interface BulkOptions extends ClientOptions {
+  readonly all?: boolean;
+  readonly dryRun?: boolean;
+  readonly yes?: boolean;
+  readonly state?: string;
+}
+
+const misuse = (problem: string, remedy: string) =>
+  new CommandError(Exit.usage, 'BAD_OPTION', problem, remedy);
+
+/** A forgotten filter or an unset variable must not widen the choice. */
+export function checkChoice(action: BulkAction, name: string | undefined, options: BulkOptions): void {
+  const filters = filterQueryOf(options, ['mine']);
+  for (const [filter, value] of filters)
+    if (value.trim() === '' || value.startsWith('--'))
+      throw misuse(`the filter "${filter}" has no value`, 'give it one');
+  if ([name !== undefined, filters.size > 0, options.all].filter(Boolean).length !== 1)
+    throw misuse(
+      'select the tasks in exactly one way',
+      'name a task, or give --all, or filters such as --capability',
+    );
+  if (name !== undefined && options.dryRun)
+    throw misuse('--dry-run needs filters', 'select one task with --id');
+  if (name === undefined && queryOf(options, ['fresh', ...BUDGET_OPTIONS]).size > 0)
+    throw misuse('--fresh and budgets apply to a single task', 'name the task');
+  const states: string[] = statesFor(action, TASK_STATES.join());
+  if (options.state?.split(',').some((state) => !states.includes(state)))
+    throw misuse(`${action} does not apply to that --state`, `choose among ${states.join(', ')}`);
+}
+
+async function confirm(question: string, output: Output): Promise<boolean> {
+  if (!process.stdin.isTTY) throw misuse(`nobody can confirm to ${question}`, 'add --yes');
+  output.notice(`flowbus: ${question}? [y/N]`);
+  const prompt = createInterface({ input: process.stdin, terminal: false });
+  const { value = '' } = await prompt[Symbol.asyncIterator]().next();
+  prompt.close();
+  return /^y(es)?$/i.test(value.trim());
+}
+
+export async function changeAll(action: BulkAction, options: BulkOptions, output: Output): Promise<Exit> {
+  const { json = false, dryRun, yes } = options;
+  const api = taskApiOf(new HttpClient(options));
+  const query = filterQueryOf(options, ['mine', 'history']);
+  const plan = await planBulk(api, action, { ...Object.fromEntries(query), label: query.getAll('label') });
+  const targets = plan.targets.map(({ address }) => address);
+  output.line(json ? JSON.stringify({ event: 'matched', ...plan, targets }) : showPlan(plan));
+  noteMissing('tasks', new Set(plan.missing), json, output);
+  const exit = plan.missing.length > 0 ? Exit.failed : Exit.ok;
+  if (dryRun || targets.length === 0) return exit;
+  if (!yes && !(await confirm(`${action} ${counted(targets.length, 'task')}`, output)))
+    return Exit.interrupted;
+  const result = await runBulk(api, plan);
+  output.line(
+    json ? JSON.stringify({ event: 'changed', ...result }) : escapeControl(showResult(action, result)),
+  );
+  return result.errors.length > 0 ? Exit.failed : exit;
+}

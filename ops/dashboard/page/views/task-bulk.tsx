@@ -1,0 +1,63 @@
+/** Retries or cancels all tasks that match the list's filters, after a confirmed count. */
+import { useEffect, useState } from 'preact/hooks';
+import {
+  type BulkAction,
+  type BulkPlan,
+  planBulk,
+  runBulk,
+  showPlan,
+  showResult,
+} from '../../../../lib/telemetry/bulk.js';
+import { counted } from '../../../../lib/telemetry/format.js';
+import type { TaskParameters } from '../../../../lib/telemetry/task-api.js';
+import type { Polled } from '../hooks.js';
+import { usePageState } from '../page-state.js';
+import { ChangeButton, Dialog, Facts, Loaded } from '../parts.js';
+import { taskApi } from '../tasks.js';
+
+export const VERBS: Readonly<Record<BulkAction, string>> = { retry: 'Retry', cancel: 'Cancel' };
+
+export interface BulkChoice {
+  readonly action: BulkAction;
+  readonly filter: TaskParameters;
+}
+
+export function BulkDialog({ action, filter, onClose }: BulkChoice & { onClose(): void }) {
+  const { change } = usePageState();
+  const [polled, setPolled] = useState<Polled<BulkPlan>>({});
+  useEffect(() => {
+    const abort = new AbortController();
+    planBulk(taskApi(abort.signal), action, filter).then(
+      (data) => setPolled({ data }),
+      (error) => setPolled({ error }),
+    );
+    return () => abort.abort();
+  }, []);
+  const run = async (plan: BulkPlan): Promise<string> => {
+    const result = await runBulk(taskApi(), plan);
+    if (result.errors.length > 0) throw new Error(showResult(action, result));
+    return showResult(action, result);
+  };
+  const facts = Object.entries(filter).map(([name, value]) => [
+    name,
+    value && (name === 'since' || name === 'until')
+      ? new Date(Number(value)).toLocaleString()
+      : `${value}` || null,
+  ]);
+  return (
+    <Dialog title={`${VERBS[action]} all tasks that match?`} onClose={onClose}>
+      <Facts facts={Object.fromEntries(facts)} />
+      <Loaded polled={polled}>{(plan) => <p>{showPlan(plan)}</p>}</Loaded>
+      {polled.data && polled.data.targets.length > 0 && (
+        <div class="tools">
+          <ChangeButton
+            class={action === 'cancel' ? 'primary danger last' : 'primary last'}
+            onClick={() => change(() => run(polled.data!)).then(onClose)}
+          >
+            {VERBS[action]} {counted(polled.data.targets.length, 'task')}
+          </ChangeButton>
+        </div>
+      )}
+    </Dialog>
+  );
+}

@@ -1,0 +1,78 @@
+/** The filters of the list of tasks. Their names are the parameters of `GET /v1/tasks`. */
+import { useState } from 'preact/hooks';
+import type { TaskParameters } from '../../../../lib/telemetry/task-api.js';
+import { Search } from '../parts.js';
+
+export type Filters = Readonly<Record<string, string>>;
+
+const USUAL = { id: 'Task id', capability: 'Capability', worker: 'Worker', error: 'Error text' };
+const FURTHER = {
+  idPrefix: 'Id begins with',
+  agent: 'To agent',
+  asker: 'Asker',
+  tenant: 'Tenant',
+  conversation: 'Conversation',
+  label: 'Labels: a=1, b=2',
+  parent: 'Parent address',
+};
+const TIMES = { since: 'Since', until: 'Until' };
+const SWITCHES = { subtasks: 'Subtasks', history: 'Whole history' };
+
+export function filtersOf(query: URLSearchParams): Filters {
+  const names = ['state', ...Object.keys({ ...USUAL, ...FURTHER, ...TIMES, ...SWITCHES })];
+  const filters = Object.fromEntries(names.map((name) => [name, query.getAll(name).join(', ')]));
+  // A link to a worker or a capability means all its tasks, and those may all be subtasks.
+  return { ...filters, subtasks: filters.subtasks || `${query.has('worker') || query.has('capability')}` };
+}
+
+export function parametersOf({ label, subtasks, history, ...others }: Filters): TaskParameters {
+  return {
+    ...Object.fromEntries(Object.entries(others).map(([name, value]) => [name, value.trim()])),
+    label: label.trim() ? label.trim().split(/,\s*(?=[^,=]+=)/) : [],
+    subtasks: subtasks === 'true' || others.parent.trim() ? '' : 'false',
+    history: history === 'true' ? history : '',
+  };
+}
+
+/** The value of a `datetime-local` field. */
+function localTimeOf(ms: string): string {
+  const date = new Date(Number(ms || Number.NaN));
+  return new Date(date.getTime() - date.getTimezoneOffset() * 60_000).toJSON()?.slice(0, 16) ?? '';
+}
+
+export function FilterFields({ filters, set }: { filters: Filters; set(name: string, value: string): void }) {
+  // A filter in use is never hidden.
+  const [isWide, setWide] = useState(Object.keys({ ...FURTHER, ...TIMES }).some((name) => filters[name]));
+  return (
+    <div class="tools bar filters">
+      {Object.entries({ ...USUAL, ...(isWide && FURTHER) }).map(([name, label]) => (
+        <Search key={name} label={label} value={filters[name]} onChange={(value) => set(name, value)} />
+      ))}
+      {Object.entries(isWide ? TIMES : {}).map(([name, label]) => (
+        <label key={name}>
+          {label}
+          <input
+            type="datetime-local"
+            defaultValue={localTimeOf(filters[name])}
+            onChange={({ currentTarget: { value } }) => set(name, value && `${Date.parse(value)}`)}
+          />
+        </label>
+      ))}
+      {Object.entries(SWITCHES).map(([name, label]) => (
+        <label key={name}>
+          <input
+            type="checkbox"
+            checked={filters[name] === 'true'}
+            onChange={({ currentTarget }) => set(name, `${currentTarget.checked}`)}
+          />
+          {label}
+        </label>
+      ))}
+      {!isWide && (
+        <button type="button" onClick={() => setWide(true)}>
+          More filters
+        </button>
+      )}
+    </div>
+  );
+}
