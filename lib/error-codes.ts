@@ -262,6 +262,21 @@ export const ERRORS = {
     'Retry the task that has the budget with a larger one. It goes on from its checkpoints.',
     402,
   ),
+  UNKNOWN_LINK: wire.permanent(
+    'This link is wrong, has expired or was withdrawn.',
+    'Ask its sender for a new one.',
+    404,
+  ),
+  LINK_USED: wire.permanent(
+    'The question of this link was answered already, or has timed out.',
+    'The first answer stands. Another question needs a new link.',
+    409,
+  ),
+  TOO_MANY_LINKS: wire.permanent(
+    'The task has 1,000 links, or links fill a quarter of its mailbox.',
+    'Reuse a link, or choose a shorter ttl. A withdrawn link counts until it expires.',
+    409,
+  ),
   UNKNOWN_SCHEDULE: wire.permanent(
     'There is no such schedule, or it belongs to another agent.',
     'Check its name, its target and the agentId. "flowbus schedule ls" lists the schedules.',
@@ -488,7 +503,7 @@ export const ERRORS = {
   ),
   NOT_FOUND: http.permanent(
     'There is nothing at this path.',
-    'Use /v1/publish/…, /v1/request/…, /v1/subscribe, /v1/payloads/…, /v1/tasks, /v1/schedules, /v1/tap, /v1/agents, /v1/route/…, /v1/activity, /v1/whoami, /v1/can, /v1/mailboxes, /v1/dead-letters, /v1/supervisors, /v1/cluster, /v1/recovery, /v1/revocations, /v1/stats, /metrics, /healthz or /readyz.',
+    'Use /v1/publish/…, /v1/request/…, /v1/subscribe, /v1/payloads/…, /v1/tasks, /v1/links/…, /v1/schedules, /v1/tap, /v1/agents, /v1/route/…, /v1/activity, /v1/whoami, /v1/can, /v1/mailboxes, /v1/dead-letters, /v1/supervisors, /v1/cluster, /v1/recovery, /v1/revocations, /v1/stats, /metrics, /healthz or /readyz.',
     404,
   ),
   TASK_OPEN: http.permanent(

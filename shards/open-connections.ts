@@ -23,7 +23,7 @@ const REQUEST_TIME = 0.1;
 type Verify = (token: Parameters<TokenCheck>[0]) => Promise<TokenClaims>;
 
 export interface ConnectionOptions
-  extends Pick<HttpApiOptions, 'telemetry' | 'notReady' | 'journalTrouble'>,
+  extends Pick<HttpApiOptions, 'telemetry' | 'notReady' | 'journalTrouble' | 'firstRevocations'>,
     HttpRouterOptions {
   /** Null if clients need no token. */
   verify: Verify | null;

@@ -61,6 +61,7 @@ import { Limiter } from './security/limiter.js';
 import { SenderTypes } from './security/sender-types.js';
 import { TokenWatch } from './security/token-watch.js';
 import { ShardControl, type ShardParts } from './shard-control.js';
+import { Sharing } from './sharing/sharing.js';
 import { TaskRouter } from './tasks/router.js';
 import { Tasks } from './tasks/tasks.js';
 import type { TelemetryBlock } from './telemetry/block.js';
@@ -107,6 +108,7 @@ export class Shard implements ExchangeHost, MailboxHost, ShardParts {
   readonly taskRouter: TaskRouter;
   readonly quotas: Quotas;
   readonly schedules: Schedules;
+  readonly sharing: Sharing;
   readonly assured: Assured;
   readonly consuming: Consuming;
   readonly delivery: Delivery;
@@ -264,6 +266,7 @@ export class Shard implements ExchangeHost, MailboxHost, ShardParts {
       now: () => performance.now(),
     });
     this.schedules = new Schedules(this.tasks);
+    this.sharing = new Sharing(this.tasks);
     this.queries = new ClusterQuery(this);
     this.deadLetterAdmin = new DeadLetterAdmin(this.queries, node);
     this.mailboxAdmin = new MailboxAdmin(this.queries, this.table);
@@ -356,6 +359,7 @@ export class Shard implements ExchangeHost, MailboxHost, ShardParts {
     this.taskRouter.check(exchange.clock);
     this.quotas.check();
     this.schedules.check();
+    this.sharing.check();
     this.payloads.pool.check();
     this.assured.check(exchange.now);
     const counters = this.#counters;

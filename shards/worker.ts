@@ -144,6 +144,7 @@ class Worker {
           await this.#channel.firstRevocations;
           return verifier.verify(token);
         }),
+      firstRevocations: verifier === null ? undefined : () => this.#channel.firstRevocations,
       move: this.#mover(),
       farMachineAnswers: tls
         ? (socket, within) => tls.relays.farMachineAnswers(socket, within)

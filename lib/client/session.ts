@@ -52,10 +52,11 @@ import { Outbox } from './sending/outbox.js';
 import { OutgoingTopics } from './sending/outgoing-topics.js';
 import { Pace } from './sending/pace.js';
 import type { Keyring } from './signing/keyring.js';
-import { Asker } from './tasks/asker.js';
+import { ASK_PATIENCE, Asker } from './tasks/asker.js';
 import { Bodies } from './tasks/bodies.js';
 import { LargeBodies } from './tasks/large-bodies.js';
 import { Schedules } from './tasks/schedules.js';
+import { Sharing } from './tasks/sharing.js';
 import { TaskLine } from './tasks/task-line.js';
 import { Workers } from './tasks/worker.js';
 
@@ -169,7 +170,8 @@ export class ClientSession implements ConnectorListener, ControlListener {
     this.rewriting = new Rewriting(line, outbox, topics, this.inbox.announcements, requests);
 
     const bodies = new Bodies(agentId, keyring, payloadLine, (topic, value) => lossy.warn(topic, value));
-    this.asker = new Asker(this.largeBodies, bodies, settings.lane, line.report);
+    const sharing = new Sharing(taskLine, () => line.url, keyring.encryption.encrypts, ASK_PATIENCE);
+    this.asker = new Asker(this.largeBodies, bodies, settings.lane, line.report, sharing);
     const parts = {
       events,
       settings,

@@ -66,6 +66,7 @@ export type {
   TaskHandler,
 } from './tasks/running-task.js';
 export type { Schedule, ScheduleListOptions, ScheduleOptions } from './tasks/schedules.js';
+export type { ShareOptions } from './tasks/sharing.js';
 export type { OnQuestion, Task } from './tasks/task.js';
 export type { Tuned } from './tasks/tuner.js';
 export type { Work, WorkOptions } from './tasks/worker.js';

@@ -613,6 +613,8 @@ export function parseOp(text: string): JsonOp {
     case 'quota':
     case 'schedule':
     case 'schedules':
+    case 'share':
+    case 'unshare':
     case 'tasks': {
       const payload = payloadOf(f, text);
       return { op, ref, text, given: value as JsonTaskOp['given'], payload, lane: laneOf(f) };

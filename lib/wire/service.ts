@@ -1,7 +1,8 @@
 /**
- * Service calls travel like the calls of tasks, but concern no single task. Each is safe to repeat, and
+ * Service calls travel like the calls of tasks, but add no step to one. Each is safe to repeat, and
  * gets one answer. Add a new kind here. The compiler then shows the places that must handle it.
  */
+
 import type { Fields } from './fields.js';
 import { MAX_TAKE_WAIT, type QuotaAnswer, type QuotaCall, quotaCallFrom } from './quota.js';
 import {
@@ -12,15 +13,24 @@ import {
   scheduleCallFrom,
   schedulesCallFrom,
 } from './schedule.js';
+import {
+  type ShareAnswer,
+  type ShareCall,
+  shareCallFrom,
+  type UnshareCall,
+  unshareCallFrom,
+} from './share.js';
 import type { Body } from './task.js';
 
-export type ServiceCall = QuotaCall | ScheduleCall | SchedulesCall;
+export type ServiceCall = QuotaCall | ScheduleCall | SchedulesCall | ShareCall | UnshareCall;
 export type ServiceName = ServiceCall['call'];
 
 export interface ServiceResults {
   quota: QuotaAnswer;
   schedule: ScheduleAnswer;
   schedules: SchedulePage;
+  share: ShareAnswer;
+  unshare: { withdrawn: true };
 }
 export type ServiceResult = ServiceResults[ServiceName];
 
@@ -35,6 +45,8 @@ export const SERVICES: Record<ServiceName, { feature: string; parse(f: Fields, b
     quota: { feature: 'quotas', parse: quotaCallFrom },
     schedule: { feature: 'schedules', parse: scheduleCallFrom },
     schedules: { feature: 'schedules', parse: schedulesCallFrom },
+    share: { feature: 'links', parse: shareCallFrom },
+    unshare: { feature: 'links', parse: unshareCallFrom },
   };
 export const SERVICE_NAMES = Object.keys(SERVICES) as ServiceName[];
 

@@ -22,14 +22,19 @@ export interface JobMark {
   readonly run?: string | undefined;
 }
 
-const SCHEDULE_MARK = utf8('{"schedule":');
+const KEPT_MARKS = { schedule: utf8('{"schedule":'), link: utf8('{"link":') };
 
-/** The value of the extension in a schedule's message, see shards/schedules/. Null for any other message. */
-export function scheduleMarkOf<Schedule>(b: Uint8Array, start: number, end: number): Schedule | null {
+/** The state in the message of a schedule or a link, see shards/tasks/kept-writer.ts. Null for any other message. */
+export function keptMarkOf<State>(
+  kind: keyof typeof KEPT_MARKS,
+  b: Uint8Array,
+  start: number,
+  end: number,
+): State | null {
   if (!isOfTask(b, start, end)) return null;
   const value = findExtension(b, start, end, TASK_EXTENSION);
-  if (!equals(SCHEDULE_MARK, b, value, value + SCHEDULE_MARK.length)) return null;
-  return JSON.parse(readUtf8(b, value, endOfExtension(b, value))).schedule;
+  if (!equals(KEPT_MARKS[kind], b, value, value + KEPT_MARKS[kind].length)) return null;
+  return JSON.parse(readUtf8(b, value, endOfExtension(b, value)))[kind];
 }
 
 /** The mark of a publish frame. Null if it has none, or a damaged one. */

@@ -307,7 +307,7 @@ export function targetFrom(f: Fields): string {
 }
 
 /** An id or an address. */
-function taskNameFrom(f: Fields): string {
+export function taskNameFrom(f: Fields): string {
   const task = nameFrom(f, 'task');
   const mailbox = mailboxOfTask(task);
   const problem = mailbox === null ? null : targetProblem(mailbox);
@@ -321,7 +321,7 @@ function addressFrom(f: Fields, name: string): string {
   return address;
 }
 
-function parentFrom(f: Fields): Parent | undefined {
+export function parentFrom(f: Fields): Parent | undefined {
   const parent = f.object('parent');
   if (parent === null) return undefined;
   const task = taskNameFrom(parent);

@@ -39,6 +39,7 @@ import type { Interest } from '../routing/interest.js';
 import type { Peer } from '../routing/peer.js';
 import type { SubscriptionBarrier } from '../routing/subscription-barrier.js';
 import type { Schedules } from '../schedules/schedules.js';
+import type { Sharing } from '../sharing/sharing.js';
 import type { Tasks } from '../tasks/tasks.js';
 import type { ActivityAnswers } from './activity-answers.js';
 import { type Answered, expectAnswer, failed, mergeAnswers } from './answers.js';
@@ -92,6 +93,7 @@ export interface QueryParts {
   readonly payloads: Payloads;
   readonly quotas: Quotas;
   readonly schedules: Schedules;
+  readonly sharing: Sharing;
 }
 
 type OtherNode = Pick<ClusterNode, 'node' | 'state' | 'waiting'>;
@@ -115,6 +117,7 @@ export class ClusterQuery {
   readonly #payloads: Payloads;
   readonly #quotas: Quotas;
   readonly #schedules: Schedules;
+  readonly #sharing: Sharing;
   readonly #remoteCalls = new RemoteCalls();
   readonly #letterAnswers: LetterAnswers;
   readonly #mailboxAnswers: MailboxAnswers;
@@ -139,6 +142,7 @@ export class ClusterQuery {
     this.#payloads = payloads;
     this.#quotas = parts.quotas;
     this.#schedules = parts.schedules;
+    this.#sharing = parts.sharing;
     this.#letterAnswers = new LetterAnswers(
       exchange,
       table,
@@ -298,6 +302,7 @@ export class ClusterQuery {
       if (query.op === 'task-list') return { op: 'task-list', page: await this.#tasks.history.list(query) };
       if (query.op === 'task-delete') return { op: 'task-delete', deletion: await this.#tasks.delete(query) };
       if (isForSchedules(query)) return await this.#schedules.answer(query);
+      if (query.op === 'share') return await this.#sharing.answer(query);
       if (isForArchive(query)) return await this.#tasks.history.answer(query);
       return await (isForMailboxes(query)
         ? this.#mailboxAnswers.answer(query)
@@ -403,7 +408,7 @@ function isAboutDisks(query: Query): boolean {
 /** Agents make these queries, so they are many. Returns who answers: '' for a pool. Null for all other queries. */
 function calleeOf(query: Query, target: number | string): string | null {
   if (query.op === 'quota') return quotasAt(target);
-  if (!isForPayloads(query) && !isForSchedules(query)) return null;
+  if (!isForPayloads(query) && !isForSchedules(query) && query.op !== 'share') return null;
   return 'mailbox' in query ? query.mailbox : '';
 }
 

@@ -1,4 +1,5 @@
 /** Validates the queries and answers of another node before a shard sees them. */
+
 import { FlowbusError } from '../../lib/errors.js';
 import type { MailboxSummary } from '../../lib/mailbox.js';
 import type { AdminScope } from '../../lib/security/admin-rights.js';
@@ -62,6 +63,7 @@ import {
   shape,
   text,
 } from './shape.js';
+import { shareChecks } from './share-checks.js';
 import { workersAnswer, workersQuery } from './supervisor-checks.js';
 import { ARCHIVE_QUERIES, taskAnswer, taskListQuery, taskPage, taskQuery } from './task-checks.js';
 
@@ -271,6 +273,7 @@ const QUERIES: { readonly [Op in Query['op'] | 'task']: Check } = {
   ...PAYLOAD_QUERIES,
   ...ARCHIVE_QUERIES,
   ...QUOTA_QUERIES,
+  share: shareChecks(grant).query,
   ...scheduleQueries(scope, grant),
   task: taskQuery(long),
   'task-list': taskListQuery(scope, viewer),
@@ -327,6 +330,7 @@ const ANSWERS: { readonly [Op in Answer['op'] | 'task']: Check } = {
   ...PAYLOAD_REPLIES,
   ...RECOVERY_REPLIES,
   ...QUOTA_REPLIES,
+  share: shareChecks(grant).reply,
   ...SCHEDULE_REPLIES,
   task: shape({ answer: taskAnswer(long) }),
   'task-list': shape({ page: taskPage }),

@@ -170,6 +170,7 @@ function understands({ abilities, status }: LinkedNode, ask: Query): boolean {
   if (ask.op === 'task-list') return (abilities & Ability.tasks) !== 0;
   if (ask.op === 'task-delete' || isForArchive(ask) || isForQuotas(ask) || isForSchedules(ask))
     return (abilities & Ability.durableTasks) !== 0;
+  if (ask.op === 'share') return (abilities & Ability.durableTasks) !== 0;
   // Large payloads and recovery belong to one release.
   if (isForPayloads(ask) || ask.op === 'recovery') return (abilities & Ability.payloads) !== 0;
   if (ask.op === 'route') return (abilities & Ability.routes) !== 0;

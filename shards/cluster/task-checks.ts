@@ -181,6 +181,7 @@ const caller = shape<Caller>({
   awaits: orNothing(flag),
   overBudget: orNothing(text),
   isLate: orNothing(flag),
+  link: orNothing(text),
   isShutOut: orNothing(flag),
 });
 

@@ -112,6 +112,8 @@ export class JsonOperations {
       case 'quota':
       case 'schedule':
       case 'schedules':
+      case 'share':
+      case 'unshare':
         this.#call(operation);
         break;
       case 'put':

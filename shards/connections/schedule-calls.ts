@@ -20,12 +20,13 @@ import type { ConnectionContext } from './context.js';
 import { createMailbox } from './empty-mailboxes.js';
 import {
   adminOf,
-  callTask,
+  callTaskOnce,
   checkNodes,
   checkSending,
   isOfNamesake,
   pay,
   shownTo,
+  storedIdentityRefusal,
   type TaskClient,
 } from './task-calls.js';
 
@@ -119,23 +120,11 @@ export async function submitRun(
   { identity, ask }: Template,
   id: string,
 ): Promise<TaskRecord> {
-  const { guard, tokens } = context;
+  const { guard } = context;
   await guard.awaitedFile;
   const client = { name: identity.name, rights: guard.rightsOf(identity) };
-  const refusal = tokens.revocations.refusal(identity) ?? client.rights.admissionRefusal();
+  const refusal = storedIdentityRefusal(context, identity);
   if (refusal !== null) throw new FlowbusError('FORBIDDEN', refusal);
-  // Every token has an expiry.
-  if (context.authorise !== null && identity.expiresAt === null)
-    throw new FlowbusError(
-      'FORBIDDEN',
-      'The broker needs tokens now, and this schedule was declared without one. Declare it again.',
-    );
   const call = { ...ask, id, body: { ...ask.body, data: Buffer.from(ask.body.data, 'base64') } };
-  return new Promise((resolve, fail) => {
-    const answer = ({ task }: { task: TaskRecord }): boolean => {
-      resolve(task);
-      return false;
-    };
-    callTask(context, client, call, { answer, pieces: () => false, fail });
-  });
+  return (await callTaskOnce(context, client, call)).task;
 }

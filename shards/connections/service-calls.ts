@@ -1,4 +1,5 @@
 /** Checks the rights for a service call, and passes it to its home. Both WebSocket protocols share this. */
+
 import { FlowbusError } from '../../lib/errors.js';
 import type { QuotaAnswer, QuotaCall } from '../../lib/wire/quota.js';
 import { SERVICES, type ServiceCall, type ServiceResult } from '../../lib/wire/service.js';
@@ -6,6 +7,7 @@ import { expectAnswer } from '../admin/answers.js';
 import type { Session } from '../routing/session.js';
 import type { ConnectionContext } from './context.js';
 import { callSchedule, listSchedules } from './schedule-calls.js';
+import { share, unshare } from './share-calls.js';
 import { checkNodes } from './task-calls.js';
 
 export async function callService(
@@ -15,6 +17,8 @@ export async function callService(
 ): Promise<ServiceResult> {
   if (call.call === 'quota') return callQuota(context, session, call);
   const client = { name: session.agent.agentId, rights: context.guard.rightsOf(session.identity!), session };
+  if (call.call === 'share') return share(context, client, call);
+  if (call.call === 'unshare') return unshare(context, client, call);
   return call.call === 'schedule'
     ? callSchedule(context, client, call)
     : listSchedules(context, client, call);

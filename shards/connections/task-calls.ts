@@ -1,6 +1,8 @@
 /** Passes a client's call to the home of its task. All three protocols share it, with its rights and limits. */
+
 import { FlowbusError } from '../../lib/errors.js';
 import { type AdminAction, type AdminRights, insideOf } from '../../lib/security/admin-rights.js';
+import type { Identity } from '../../lib/security/identity.js';
 import type { Rights } from '../../lib/security/rights.js';
 import { HTTP_SENDER } from '../../lib/topics/topic.js';
 import { Encoding } from '../../lib/wire/frame.js';
@@ -70,6 +72,21 @@ export function callTask(context: ConnectionContext, client: TaskClient, call: T
   } catch (error) {
     fail(error);
   }
+}
+
+/** Resolves with the first answer. */
+export function callTaskOnce(
+  context: ConnectionContext,
+  client: TaskClient,
+  call: TaskCall,
+): Promise<TaskAnswer> {
+  return new Promise((resolve, fail) => {
+    const answer = (first: TaskAnswer): boolean => {
+      resolve(first);
+      return false;
+    };
+    callTask(context, client, call, { answer, pieces: () => false, fail });
+  });
 }
 
 /** `to` is the mailbox of the call's task. Throws if the client may not make the call. */
@@ -169,6 +186,17 @@ async function addressOfId(
 }
 
 // Rights and limits.
+
+/** Why a schedule or a link may no longer act for its maker, or null. The expiry of the maker's token does not count. */
+export function storedIdentityRefusal(
+  { tokens, guard, authorise }: ConnectionContext,
+  identity: Identity,
+): string | null {
+  const refusal = tokens.revocations.refusal(identity) ?? guard.rightsOf(identity).admissionRefusal();
+  // Every token has an expiry.
+  if (refusal !== null || authorise === null || identity.expiresAt !== null) return refusal;
+  return 'The broker needs tokens now, and this was declared without one. Declare it again.';
+}
 
 export function pay(
   { limiter, maxPayload }: ConnectionContext,

@@ -1,4 +1,5 @@
 /** The admin queries that shards and nodes send each other, and their answers. They travel as JSON. */
+
 import type {
   Attempt,
   Cause,
@@ -24,6 +25,7 @@ import type { PayloadQuery, PayloadReply } from './payload-query.js';
 import type { QuotaQuery, QuotaReply } from './quota-query.js';
 import type { RecoveryQuery, RecoveryReply } from './recovery-query.js';
 import type { ScheduleQuery, ScheduleReply } from './schedule-query.js';
+import type { ShareQuery, ShareReply } from './share-query.js';
 import type { WorkersAnswer, WorkersQuery } from './supervisor-query.js';
 import type { TaskDeleteQuery, TaskListQuery } from './task-query.js';
 
@@ -182,6 +184,7 @@ export type Query =
   | PayloadQuery
   | QuotaQuery
   | ScheduleQuery
+  | ShareQuery
   | RouteQuery;
 
 export type Answer =
@@ -210,6 +213,7 @@ export type Answer =
   | PayloadReply
   | QuotaReply
   | ScheduleReply
+  | ShareReply
   | RecoveryReply
   | { op: 'passed' }
   | { op: 'failed'; code: string; message: string };

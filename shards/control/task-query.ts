@@ -31,6 +31,8 @@ export interface Caller {
   readonly name: string;
   /** Its right to the tasks of others in this mailbox. */
   readonly admin?: 'read' | 'change' | undefined;
+  /** The hash of the link through which the call comes. */
+  readonly link?: string | undefined;
   /** The home of this task makes the call. `round` counts how often the task was run again. */
   readonly parent?: {
     readonly address: string;

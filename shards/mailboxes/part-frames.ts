@@ -65,7 +65,7 @@ export function needsNewRelease(b: Uint8Array, start: number, end: number): bool
   return isOfTask(b, start, end) || isPart(b, start, end) || standInOf(b, start, end) !== null;
 }
 
-const NEWER_FIELDS = /"isDurable":true|"tenant":|"(?:labels|budget|usage|tally|schedule)":\{/;
+const NEWER_FIELDS = /"isDurable":true|"tenant":|"(?:labels|budget|usage|tally|schedule|link)":\{/;
 
 /** Whether the mark of a task's message needs format 3. A search is much quicker than parsing, and a string would escape the quotes. */
 export function hasNewerMark(b: Uint8Array, start: number, end: number): boolean {

@@ -10,7 +10,7 @@
 import { FlowbusError } from '../../lib/errors.js';
 import type { Account } from '../../lib/security/limits.js';
 import type { StepKind } from '../../lib/wire/task.js';
-import { markOf, scheduleMarkOf } from '../../lib/wire/task-mark.js';
+import { keptMarkOf, markOf } from '../../lib/wire/task-mark.js';
 import type { Steps } from '../queues/chores.js';
 import type { MailboxEntry } from '../queues/mailbox/mailbox-entry.js';
 import type { Exchange } from '../routing/exchange.js';
@@ -276,14 +276,15 @@ export class StoredLimit {
 }
 
 /**
- * The agent whose limit a message counts for: its sender, the asker of a step's task, or a schedule's owner. A part stays with the
- * bus, because its stand-in counts for it.
+ * The agent whose limit a message counts for: its sender, the asker of a step's task, or the owner of a schedule or a link.
+ * A part stays with the bus, because its stand-in counts for it.
  */
 export function payerOf({ from, bytes, start, end }: Sent): string {
   if (from !== BUS_NAME) return from;
-  const schedule = scheduleMarkOf<{ owner: string; status: string }>(bytes, start, end);
+  const schedule = keptMarkOf<{ owner: string; status: string }>('schedule', bytes, start, end);
   if (schedule !== null) return schedule.status === 'removed' ? from : schedule.owner;
-  return markOf(bytes, start, end)?.task.asker ?? from;
+  const link = keptMarkOf<{ owner: string }>('link', bytes, start, end);
+  return link?.owner ?? markOf(bytes, start, end)?.task.asker ?? from;
 }
 
 /** A stand-in counts with its parts. */

@@ -25,7 +25,7 @@ export class Schedules {
     this.#tasks = tasks;
     this.#store = new ScheduleStore(tasks);
     this.runner = new Runner(tasks, this.#store);
-    tasks.schedules = this.#store;
+    tasks.keptStores.push(this.#store);
   }
 
   /** Call this periodically. */

@@ -1,26 +1,20 @@
 /** Writes the messages of this shard's schedules, and indexes them by mailbox, subject and due time. */
-import { type ErrorCode, FlowbusError } from '../../lib/errors.js';
-import { DELIVERY_MARGIN } from '../../lib/wire/delivery.js';
-import { LANE_NORMAL } from '../../lib/wire/frame.js';
-import { briefBytes } from '../../lib/wire/slab.js';
+import { FlowbusError } from '../../lib/errors.js';
 import type { Body } from '../../lib/wire/task.js';
-import { scheduleMarkOf, TASK_EXTENSION } from '../../lib/wire/task-mark.js';
-import { FrameWriter } from '../../lib/wire/writer.js';
+import { keptMarkOf } from '../../lib/wire/task-mark.js';
 import type { Home } from '../mailboxes/home.js';
-import { STORED_REFUSAL } from '../mailboxes/stored-limit.js';
 import { DeadlineHeap } from '../queues/deadline-heap.js';
 import type { MailboxEntry } from '../queues/mailbox/mailbox-entry.js';
-import { BUS_NAME } from '../routing/sender-ids.js';
-import { markFormat } from '../tasks/archiver.js';
+import { KeptWriter } from '../tasks/kept-writer.js';
 import { bodyOf } from '../tasks/messages.js';
-import type { ScheduleHooks, Tasks } from '../tasks/tasks.js';
+import type { KeptHooks, Tasks } from '../tasks/tasks.js';
 import { keyOf, Schedule, type State } from './schedule.js';
 
 /** A shard remembers this many removed schedules, for this long (ms). */
 const MAX_TOMBSTONES = 20_000;
 const TOMBSTONE_AGE = 30 * 86_400_000;
 
-export class ScheduleStore implements ScheduleHooks {
+export class ScheduleStore implements KeptHooks {
   /** The active schedules, by the time of their next try. */
   readonly due = new DeadlineHeap<Schedule>();
   /** By their key. The bytes of a mailbox bound its map. */
@@ -28,12 +22,10 @@ export class ScheduleStore implements ScheduleHooks {
   readonly #tombstones = new DeadlineHeap<Schedule>();
   /** By subject and mailbox. Includes those whose first write is under way. */
   readonly #counts = new Map<string, Map<string, number>>();
-  readonly #tasks: Tasks;
-  readonly #frames: FrameWriter;
+  readonly #writer: KeptWriter;
 
   constructor(tasks: Tasks) {
-    this.#tasks = tasks;
-    this.#frames = new FrameWriter(tasks.exchange.settings.maxPayload - DELIVERY_MARGIN, briefBytes);
+    this.#writer = new KeptWriter(tasks);
   }
 
   /** Finds a schedule, or makes an empty one. `release` must follow. */
@@ -62,54 +54,24 @@ export class ScheduleStore implements ScheduleHooks {
 
   /** Resolves when the state is safe. Without a `template`, the schedule keeps the one that it has. */
   async write(schedule: Schedule, state: Omit<State, 'version'>, template?: Body): Promise<void> {
-    const { writer, exchange } = this.#tasks;
     const { home, stored } = schedule;
     if (!this.has(schedule)) throw new FlowbusError('MAILBOX_UNAVAILABLE');
-    exchange.tick();
-    const { encoding, data } = template ?? bodyOf(stored!.entry);
+    const body = template ?? bodyOf(stored!.entry);
     const version = Math.max(Date.now(), (stored?.state.version ?? 0) + 1);
-    const frame = this.#frames.publish({
-      topic: home.notice.pattern,
-      sender: 0,
-      from: BUS_NAME,
-      lane: LANE_NORMAL,
-      encoding,
-      payload: data,
-      assured: true,
-      extensions: {},
-      ignorable: {
-        type: TASK_EXTENSION,
-        value: Buffer.from(JSON.stringify({ schedule: { ...state, version } })),
-      },
-    });
     // A full mailbox must still record runs, and take a pause or a removal.
-    const grows = template !== undefined && data.length > (stored ? bodyOf(stored.entry).data.length : 0);
-    const refusal = writer.refusalOfOwn(home, frame.length, grows ? 'note' : 'step');
-    if (refusal !== null) throw new FlowbusError(refusal);
-    if (
-      grows &&
-      home.storedLimit?.admits(home, { from: state.owner, bytes: frame, start: 0, end: frame.length }) ===
-        false
-    )
-      throw new FlowbusError('MAILBOX_FULL', STORED_REFUSAL);
-    markFormat(writer);
+    const grows = body.data.length > (stored ? bodyOf(stored.entry).data.length : 0);
     const isNew = schedule.state === null;
-    const write: NonNullable<Schedule['pendingWrite']> = { offset: home.mailbox.nextOffset, entry: null };
-    schedule.pendingWrite = write;
+    const mark = { schedule: { ...state, version } };
+    const written = this.#writer.write(schedule, mark, body, grows ? state.owner : null, (entry) => {
+      if (isNew) this.#count(home, state.subject, -1);
+      if (entry !== null && this.has(schedule)) this.entered(home, entry);
+    });
     if (isNew) this.#count(home, state.subject, 1);
-    const code = await new Promise<ErrorCode | null>((resolve) =>
-      writer.storeOwn(home, BUS_NAME, frame, 0, resolve),
-    );
-    if (isNew) this.#count(home, state.subject, -1);
-    schedule.pendingWrite = null;
-    if (write.entry !== null && code !== 'JOURNAL_FULL' && this.has(schedule))
-      this.entered(home, write.entry);
-    if (code !== null || schedule.stored?.entry !== write.entry)
-      throw new FlowbusError(code ?? 'MAILBOX_UNAVAILABLE');
+    await written;
   }
 
   entered(home: Home, entry: MailboxEntry): boolean {
-    const state = scheduleMarkOf<State>(entry.bytes, entry.start, entry.end);
+    const state = keptMarkOf<State>('schedule', entry.bytes, entry.start, entry.end);
     if (state === null) return false;
     const schedule = this.open(home, state);
     // The journal may yet refuse this message, so the one before it must stay.

@@ -31,6 +31,7 @@ import {
 } from '../../lib/wire/task.js';
 import { isOfTask, markOf } from '../../lib/wire/task-mark.js';
 import type { ByModel, CallUsage } from '../../lib/wire/usage.js';
+import { LINK_NAME } from '../control/share-query.js';
 import {
   type Caller,
   type PiecesQuery,
@@ -94,8 +95,8 @@ export interface TaskSettings extends HistorySettings {
   readonly taskDepth: number;
 }
 
-export interface ScheduleHooks {
-  /** Returns false unless the message is a schedule. */
+export interface KeptHooks {
+  /** Returns false unless the message belongs to this store. */
   entered(home: Home, entry: MailboxEntry): boolean;
   close(home: Home): void;
 }
@@ -117,8 +118,10 @@ export class Tasks implements TaskHooks, Library {
   readonly busyCallers = new BusyCallers();
   /** The model calls that this shard has stored since its start. */
   models: ByModel = {};
-  /** Schedules keep their messages beside those of tasks, with the same extension. */
-  schedules: ScheduleHooks | null = null;
+  /** Schedules and links keep their messages beside those of tasks, with the same extension. */
+  readonly keptStores: KeptHooks[] = [];
+  /** Throws unless its link allows the call, and returns the reply to use. See sharing/sharing.ts. */
+  admitLink!: (book: Book, query: TaskQuery, reply: Reply) => Reply;
   readonly #accounts: Accounts;
   readonly #table: MailboxTable;
   readonly #keeper: Keeper;
@@ -205,9 +208,10 @@ export class Tasks implements TaskHooks, Library {
     return book;
   }
 
-  #carryOut(query: TaskQuery, reply: Reply): void {
+  #carryOut(query: TaskQuery, given: Reply): void {
     const { mailbox, caller, call, room } = query;
     const book = this.servedBook(mailbox);
+    const reply = caller.name === LINK_NAME ? this.admitLink(book, query, given) : given;
     this.busyCallers.note(mailbox, caller.name);
     if (call.call === 'read' && caller.name === BUS_NAME)
       this.#hearHome(book.byAddress.get(call.task), caller);
@@ -309,7 +313,8 @@ export class Tasks implements TaskHooks, Library {
   entered(home: Home, entry: MailboxEntry, isRestored = home.isRestoring || !this.isRecovered): void {
     if (home.isOutranked || home.isShut) return;
     const book = this.#bookOf(home);
-    if (book.isWriting(entry) || !this.schedules?.entered(home, entry)) book.entered(entry, isRestored);
+    if (book.isWriting(entry) || !this.keptStores.some((store) => store.entered(home, entry)))
+      book.entered(entry, isRestored);
   }
 
   partyOf(home: Home, job: MailboxEntry): Party | null {
@@ -400,7 +405,7 @@ export class Tasks implements TaskHooks, Library {
   close(home: Home): void {
     const book = this.#books.get(home);
     this.#books.delete(home);
-    this.schedules?.close(home);
+    for (const store of this.keptStores) store.close(home);
     for (const task of book?.byAddress.values() ?? []) {
       if (home.isShut && !hasEnded(task.record.state)) void this.#subtasks.endChildren(task);
       this.#waking.forget(task);

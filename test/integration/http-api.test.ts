@@ -68,9 +68,9 @@ describe('the HTTP API of a node', function () {
   });
 
   // tasks/http.test.ts calls the routes of tasks, because they need a worker. Requests have their own file in
-  // doors/, and schedules, payloads, supervisors and actions in chaos/.
+  // doors/, and links, schedules, payloads, supervisors and actions in chaos/.
   for (const [, method, path, parameters, status] of routes.filter(
-    ([row]) => !/v1\/(request|tasks|schedules|payloads|supervisors|recovery\/<action>)/.test(row),
+    ([row]) => !/v1\/(request|tasks|links|schedules|payloads|supervisors|recovery\/<action>)/.test(row),
   )) {
     it(`answers ${method} ${path} with ${parameters || 'nothing'}`, async () => {
       const member = await join(node.url, 'member');

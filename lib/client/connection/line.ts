@@ -37,6 +37,8 @@ export class Line implements CallSender {
   /** The session's name at that broker, or null before the first welcome. */
   session: string | null = null;
   replyAddress = '';
+  /** The URL of the latest connection that got a welcome. */
+  url = '';
   /** The largest frame that the last broker takes (bytes), or 0 if that is unknown. */
   maxPayload = 0;
   /** Call this when the agent begins to wait for the broker. The answer may be queued behind messages. */
@@ -76,6 +78,7 @@ export class Line implements CallSender {
   };
 
   welcomed({ session, node, sender }: Welcome): void {
+    this.url = this.connection?.url ?? this.url;
     this.session = session;
     this.node = node;
     this.sender = sender;

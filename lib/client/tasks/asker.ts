@@ -128,15 +128,23 @@ export class Asker implements TaskParts {
   readonly line: TaskParts['line'];
   readonly bodies: Bodies;
   readonly report: TaskParts['report'];
+  readonly sharing: TaskParts['sharing'];
   readonly #lane: number;
   #prefix: string | undefined;
   #names = 0;
 
   /** `lane` is that of a task without `priority`. */
-  constructor(line: TaskParts['line'], bodies: Bodies, lane: number, report: TaskParts['report']) {
+  constructor(
+    line: TaskParts['line'],
+    bodies: Bodies,
+    lane: number,
+    report: TaskParts['report'],
+    sharing: TaskParts['sharing'],
+  ) {
     this.line = line;
     this.bodies = bodies;
     this.report = report;
+    this.sharing = sharing;
     this.#lane = lane;
   }
 

@@ -1,4 +1,5 @@
 /** A task as its handler sees it. */
+
 import { describe, FlowbusError } from '../../errors.js';
 import { Fields } from '../../wire/fields.js';
 import type { Labels } from '../../wire/labels.js';
@@ -20,6 +21,7 @@ import type { Durable } from './durable/durable.js';
 import { ModelCalls } from './models/model-calls.js';
 import { NoteReader, type Notes } from './notes.js';
 import { Questions } from './questions.js';
+import type { ShareOptions } from './sharing.js';
 import type { Proposal } from './step-writer.js';
 import type { OnQuestion, Task } from './task.js';
 
@@ -269,6 +271,24 @@ export class RunningTask {
     });
   }
 
+  /** Makes a URL with which anybody can follow this task without a token. Rejects with FORBIDDEN if it is encrypted. */
+  share(options: ShareOptions = {}): Promise<string> {
+    return this.#callBroker(async () => {
+      const { record, end } = this.#attempt;
+      if (record === null) throw noTask('links');
+      return this.#parts.asker.sharing.share(record, { signal: end.signal }, options);
+    });
+  }
+
+  /** Withdraws one link of this task, or all. */
+  unshare(link?: string): Promise<void> {
+    return this.#callBroker(async () => {
+      const { record, end } = this.#attempt;
+      if (record === null) throw noTask('links');
+      return this.#parts.asker.sharing.unshare(record, { signal: end.signal }, link);
+    });
+  }
+
   get #models(): ModelCalls {
     this.#modelCalls ??= new ModelCalls(this.#attempt, this.#parts);
     return this.#modelCalls;
@@ -328,7 +348,7 @@ export class RunningTask {
    * it frees its slot, and its `timeout` pauses.
    */
   subtask(to: string | CapabilityTarget, payload: Payload, options: TaskOptions = {}): Promise<Task> {
-    return this.#forChild(async () => {
+    return this.#callBroker(async () => {
       if (typeof options !== 'object' || options === null) checkCallOptions(options, []);
       const attempt = this.#attempt;
       const encoded = encodePayload(payload);
@@ -355,7 +375,7 @@ export class RunningTask {
           whileWaiting: (wait, isInLoop) => attempt.gate(this.#awaitChild(child, wait, isInLoop)),
           onLoop: () => durable?.idleness.count('following'),
           onRecord: (record) => attempt.sawChild(record),
-          change: (call) => this.#forChild(call),
+          change: (call) => this.#callBroker(call),
         },
       );
       if (isHooked && !durable.idleness.listening.has(child)) durable.idleness.listening.set(child, 0);
@@ -381,7 +401,7 @@ export class RunningTask {
     return this.#attempt.encryption.disguise(payload);
   }
 
-  #forChild<T>(call: () => Promise<T>): Promise<T> {
+  #callBroker<T>(call: () => Promise<T>): Promise<T> {
     return this.#untilEnd(() => this.#attempt.beforeResult(this.#attempt.fetch(call)));
   }
 

@@ -1,4 +1,5 @@
 /** A task as its asker sees it. The handle subscribes to the task only while somebody wants to know. */
+
 import { describe, FlowbusError } from '../../errors.js';
 import { plainSizeOf } from '../../wire/encrypted.js';
 import { Fields } from '../../wire/fields.js';
@@ -24,6 +25,7 @@ import type { Payload } from '../payload.js';
 import type { Bodies, TaskContent } from './bodies.js';
 import { FollowedStep, type TaskStep } from './followed-step.js';
 import type { LargeBodies } from './large-bodies.js';
+import type { ShareOptions, Sharing } from './sharing.js';
 import { type Push, Subscription } from './subscription.js';
 
 /**
@@ -53,6 +55,10 @@ export interface Task extends TaskRecord, AsyncIterable<TaskStep> {
    * with TASK_NOT_FAILED.
    */
   retry(options?: RetryOptions): Promise<void>;
+  /** Makes a URL with which anybody can follow this task without a token. Rejects with FORBIDDEN if it is encrypted. */
+  share(options?: ShareOptions): Promise<string>;
+  /** Withdraws one link of this task, or all. */
+  unshare(link?: string): Promise<void>;
   /** Reads the record anew, and resolves with this handle. */
   refresh(): Promise<Task>;
 }
@@ -79,6 +85,7 @@ export type OnQuestion = (question: TaskContent, task: Task) => unknown;
 export interface TaskParts {
   readonly line: Pick<LargeBodies, 'call' | 'list'>;
   readonly bodies: Bodies;
+  readonly sharing: Sharing;
   /** A name that no other call of any agent has. */
   newName(): string;
   /** Reports an error that has no caller. */
@@ -100,7 +107,7 @@ export interface TaskScope {
   /** Gets each record that the handle sees. */
   readonly onRecord?: ((record: TaskRecord) => void) | undefined;
   /** Runs each call that changes the task, and returns the promise that the caller gets. */
-  readonly change?: ((call: () => Promise<void>) => Promise<void>) | undefined;
+  readonly change?: (<T>(call: () => Promise<T>) => Promise<T>) | undefined;
 }
 
 export function taskOf(
@@ -191,6 +198,14 @@ class Handle extends WithRecord implements Task {
     });
   }
 
+  share(options: ShareOptions = {}): Promise<string> {
+    return this.#change(() => this.#parts.sharing.share(this, this.#scope, options));
+  }
+
+  unshare(link?: string): Promise<void> {
+    return this.#change(() => this.#parts.sharing.unshare(this, this.#scope, link));
+  }
+
   async refresh(): Promise<Task> {
     const { parent, signal } = this.#scope;
     const call: ReadCall = { call: 'read', task: this.address, parent, after: this.steps, only: ['done'] };
@@ -198,7 +213,7 @@ class Handle extends WithRecord implements Task {
     return this;
   }
 
-  #change(call: () => Promise<void>): Promise<void> {
+  #change<T>(call: () => Promise<T>): Promise<T> {
     return this.#scope.change?.(call) ?? call();
   }
 

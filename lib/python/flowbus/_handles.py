@@ -13,6 +13,7 @@ from dataclasses import dataclass
 from typing import Any, Literal, TypeVar
 
 from . import _checks as check
+from . import _sharing
 from ._content import Content, decode, encode
 from ._encryption import full_kind, step_context
 from ._errors import FlowbusError
@@ -321,6 +322,23 @@ class TaskHandle:
         self._listen()
 
     @on_line
+    async def share(
+        self, *, answer: bool = False, ttl: float | None = None, origin: str | None = None
+    ) -> str:
+        """Makes a URL with which anybody can follow this task for `ttl` seconds, by default 7 days.
+
+        With `answer`, it may answer one question. `origin` is where people reach the broker.
+        """
+        task = _sharing.target(self._record, self._scope.parent)
+        return await self._scope.change(_sharing.share(self._scope.calls, task, answer, ttl, origin))
+
+    @on_line
+    async def unshare(self, link: str | None = None) -> None:
+        """Withdraws one link of this task, or all."""
+        task = _sharing.target(self._record, self._scope.parent)
+        await self._scope.change(_sharing.unshare(self._scope.calls, task, link))
+
+    @on_line
     async def refresh(self) -> TaskRecord:
         """Reads the record anew, and returns it."""
         await self._scope.act(self._read(self._record["steps"]))
@@ -463,6 +481,8 @@ class BlockingTaskHandle(Blocking[TaskHandle]):
     send = blocking(TaskHandle.send)
     cancel = blocking(TaskHandle.cancel)
     retry = blocking(TaskHandle.retry)
+    share = blocking(TaskHandle.share)
+    unshare = blocking(TaskHandle.unshare)
     refresh = blocking(TaskHandle.refresh)
 
     def __iter__(self) -> Iterator[Step]:

@@ -147,6 +147,10 @@ class Line:
         if self.loop is not line_loop():
             raise FlowbusError("CLOSED", "This bus belongs to the parent process. Connect a new one here.")
 
+    @property
+    def http_url(self) -> str:
+        return shown(self._url).replace("ws", "http", 1)
+
     def require(self, ability: str, feature: str) -> None:
         """Raises BROKER_TOO_OLD unless the welcome names `ability`."""
         if ability not in self.welcome.get("abilities", ()):

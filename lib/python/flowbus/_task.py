@@ -11,7 +11,7 @@ from collections.abc import Awaitable, Callable
 from types import ModuleType
 from typing import Any, NoReturn, overload
 
-from . import _asking
+from . import _asking, _sharing
 from . import _checks as check
 from ._attempt import Attempt, failed_step
 from ._checkpoints import decode_value, encode_value
@@ -104,6 +104,23 @@ class Task(Content):
             check.seconds("timeout", timeout, 0.001, _YEAR)
             self._scope.calls.line.require("durableTasks", "a question with a timeout")
         return await self._questions.ask(content, math.inf if timeout is None else timeout)
+
+    @on_line
+    async def share(
+        self, *, answer: bool = False, ttl: float | None = None, origin: str | None = None
+    ) -> str:
+        """Makes a URL with which anybody can follow this task for `ttl` seconds, by default 7 days.
+
+        With `answer`, it may answer one question. `origin` is where people reach the broker.
+        """
+        task = _sharing.target(self._scope.record)
+        return await self._scope.change(_sharing.share(self._scope.calls, task, answer, ttl, origin))
+
+    @on_line
+    async def unshare(self, link: str | None = None) -> None:
+        """Withdraws one link of this task, or all."""
+        task = _sharing.target(self._scope.record)
+        await self._scope.change(_sharing.unshare(self._scope.calls, task, link))
 
     @on_line
     async def notes(self, *, wait: float = 0) -> list[Step]:
@@ -283,6 +300,8 @@ class BlockingTask(Blocking[Task]):
     progress = blocking(Task.progress)
     write = blocking(Task.write)
     ask = blocking(Task.ask)
+    share = blocking(Task.share)
+    unshare = blocking(Task.unshare)
     notes = blocking(Task.notes)
     sleep = blocking(Task.sleep)
     later = blocking(Task.later)

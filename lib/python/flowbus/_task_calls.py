@@ -130,6 +130,8 @@ class TaskCalls:
     def _check_fields(self, op: Event) -> None:
         if op["op"] in ("schedule", "schedules"):
             self.line.require("durableTasks", "schedules")
+        if op["op"] in ("share", "unshare"):
+            self.line.require("durableTasks", "links")
         for field in _NEWER_FIELDS.get(op["op"], ()):
             if field in op:
                 self.line.require("durableTasks", f"the option {field}")

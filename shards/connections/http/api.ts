@@ -1,9 +1,11 @@
 /** The parts of a shard's HTTP API that the handlers of its routes use. */
+
 import type { TelemetryReader } from '../../telemetry/block.js';
 import { MetricsPage } from '../../telemetry/prometheus.js';
 import type { ConnectionContext } from '../context.js';
 import { type BodyLimits, BodyReader } from './body.js';
 import { EventStreams, type StreamLimits } from './event-stream.js';
+import { HttpLinks } from './links.js';
 import { type DownloadLimits, HttpDownloads } from './payloads.js';
 import { HttpPublishers } from './publishers.js';
 
@@ -14,6 +16,8 @@ export interface HttpApiOptions extends BodyLimits, DownloadLimits, StreamLimits
   notReady: () => string[];
   /** Why the journal may refuse new work, or null. */
   journalTrouble?: () => string | null;
+  /** Links wait for this, because a shard may listen before it knows the revocations. */
+  firstRevocations?: (() => Promise<unknown>) | undefined;
 }
 
 export class HttpApi {
@@ -23,6 +27,7 @@ export class HttpApi {
   readonly journalTrouble: () => string | null;
   readonly bodies: BodyReader;
   readonly downloads: HttpDownloads;
+  readonly links: HttpLinks;
   readonly publishers: HttpPublishers;
   readonly streams: EventStreams;
   readonly metricsPage: MetricsPage;
@@ -34,6 +39,7 @@ export class HttpApi {
     this.journalTrouble = options.journalTrouble ?? (() => null);
     this.bodies = new BodyReader(options);
     this.downloads = new HttpDownloads(context, options);
+    this.links = new HttpLinks(context, options.firstRevocations);
     this.publishers = new HttpPublishers(context);
     this.streams = new EventStreams(context, options.telemetry, options);
     this.metricsPage = new MetricsPage(options.telemetry, context.exchange.chores);

@@ -25,7 +25,7 @@ export function comeBackHeaders(code: ErrorCode): Record<string, string> {
 }
 
 /** A `position` has only an id. The client sees no event, but resumes from that id. */
-export type StreamEvent = 'message' | 'gap' | 'goaway' | 'warning' | 'position' | 'sample' | 'step';
+export type StreamEvent = 'message' | 'gap' | 'goaway' | 'warning' | 'position' | 'sample' | 'step' | 'link';
 
 export class EventWriter {
   /** Called when there is room again after a refused write. It must not throw. */

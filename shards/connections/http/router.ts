@@ -1,6 +1,7 @@
 /**
  * Serves the HTTP API of a shard: finds a request's row in routes.ts, checks access, and calls the handler.
  */
+
 import type { IncomingMessage, ServerResponse } from 'node:http';
 import { FlowbusError } from '../../../lib/errors.js';
 import { AdminRights } from '../../../lib/security/admin-rights.js';
@@ -9,6 +10,7 @@ import { C } from '../../telemetry/counters.js';
 import { type AddedRoute, rowOf } from './added-routes.js';
 import { answerEmpty, answerError, answerJson, type HttpCall, TOKEN_HEADER } from './answer.js';
 import type { HttpApi } from './api.js';
+import { LINK_HEADERS } from './link-page.js';
 import { PUBLISH_PARAMETERS } from './publish.js';
 import { ACCESS_TOKEN, checkEncoding } from './query.js';
 import { REQUEST_PARAMETERS } from './request.js';
@@ -73,10 +75,11 @@ export class HttpRouter {
   async #dispatch(call: HttpCall, route: HttpRoute | null, search: string): Promise<void> {
     const { req } = call;
     const problem = this.#api.context.gate.problem(req.headers, route?.needs === 'nothing');
-    if (problem !== null) throw new FlowbusError(problem);
+    if (route?.isLink) call.res.setHeaders(LINK_HEADERS);
+    else if (problem !== null) throw new FlowbusError(problem);
     if (route === null) throw new FlowbusError('NOT_FOUND');
     if (route.cors && req.headers.origin !== undefined) {
-      allowOrigin(call, req.headers.origin);
+      if (!route.isLink) allowOrigin(call, req.headers.origin);
       if (req.method === 'OPTIONS' && req.headers['access-control-request-method'] !== undefined) {
         answerPreflight(call, route);
         return;
@@ -142,7 +145,10 @@ function findRoute(routes: readonly HttpRoute[], path: string): { route: HttpRou
 
 function handlerOf(route: HttpRoute, method: string | undefined): HttpRoute['GET'] {
   if (method === 'POST' || method === 'DELETE') return route[method];
-  const reads = method === 'GET' || method === 'HEAD' || (method === 'OPTIONS' && route.needs === 'nothing');
+  const reads =
+    method === 'GET' ||
+    method === 'HEAD' ||
+    (method === 'OPTIONS' && route.needs === 'nothing' && !route.isLink);
   return reads ? route.GET : undefined;
 }
 

@@ -5,6 +5,7 @@
  * the method, the token and the right that the row needs before it calls a handler. Then describe the route in
  * docs/http.md, and name it in the advice for NOT_FOUND, in lib/error-codes.ts and docs/errors.md.
  */
+
 import { adviceOn, type LetterChoice, type LetterSummary } from '../../../lib/dead-letter.js';
 import { FlowbusError } from '../../../lib/errors.js';
 import type { Rebalance, RetirementChange } from '../../../lib/mesh.js';
@@ -21,6 +22,7 @@ import type { HttpApi } from './api.js';
 import { can } from './can.js';
 import { comeBackHeaders, EVENT_STREAM, RETRY_FIELD } from './event-writer.js';
 import { jobPage, jobRemoval } from './jobs.js';
+import { linkPage } from './link-page.js';
 import { publish } from './publish.js';
 import {
   activityQueryOf,
@@ -40,6 +42,7 @@ import { listQuotas } from './quotas.js';
 import { askAgent } from './request.js';
 import { listRevocations, revoke } from './revocations.js';
 import { changeSchedule, findSchedules, setSchedule, showSchedule } from './schedules.js';
+import { shareTask, unshareTask } from './sharing.js';
 import { deleteTask, deleteTasks } from './task-deletion.js';
 import { addStep, askTask, findTasks, followTask, showInput, showSteps, showTask } from './tasks.js';
 import { whoami } from './whoami.js';
@@ -72,9 +75,13 @@ export interface HttpRoute {
   readonly cors?: true;
   /** The token may be a query parameter, because an EventSource cannot set headers. */
   readonly tokenInQuery?: true;
+  /** The path holds a secret, so pages of any origin may call it. */
+  readonly isLink?: true;
   /** A POST that fails counts as a refused message. */
   readonly publishes?: true;
 }
+
+const BY_LINK = { needs: 'nothing', cors: true, isLink: true } as const;
 
 /** The first row that matches a path serves it. */
 export const ROUTES: readonly HttpRoute[] = [
@@ -87,6 +94,8 @@ export const ROUTES: readonly HttpRoute[] = [
   { path: '/v1/tasks/:task/steps', needs: 'token', GET: showSteps, cors: true },
   { path: '/v1/tasks/:task/input', needs: 'token', GET: showInput, cors: true },
   { path: '/v1/tasks/:task/answer', needs: 'token', POST: addStep('answer'), cors: true },
+  { path: '/v1/tasks/:task/share', needs: 'token', POST: shareTask, cors: true },
+  { path: '/v1/tasks/:task/unshare', needs: 'token', POST: unshareTask, cors: true },
   { path: '/v1/tasks/:task/note', needs: 'token', POST: addStep('note'), cors: true },
   { path: '/v1/tasks/:task/cancel', needs: 'token', POST: addStep('cancelled'), cors: true },
   { path: '/v1/tasks/:task/retry', needs: 'token', POST: addStep('retry'), cors: true },
@@ -103,6 +112,9 @@ export const ROUTES: readonly HttpRoute[] = [
     DELETE: changeSchedule('remove'),
     cors: true,
   },
+  { path: '/v1/links/:link/events', ...BY_LINK, GET: (call, { links }) => links.follow(call) },
+  { path: '/v1/links/:link/answer', ...BY_LINK, POST: (call, { links }) => links.answer(call) },
+  { path: '/v1/links/:link', ...BY_LINK, GET: linkPage },
   { path: '/v1/tap', needs: 'topic-admin', GET: tap, cors: true },
   { path: '/v1/agents', needs: 'token', GET: listAgents, cors: true },
   { path: '/v1/whoami', needs: 'token', GET: whoami, cors: true },

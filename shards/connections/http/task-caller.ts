@@ -26,15 +26,19 @@ const PATIENCE = 8000;
 const PAUSE = 250;
 const OUTAGES: readonly ErrorCode[] = ['MAILBOX_UNAVAILABLE', 'TIMEOUT'];
 
+type Send = (call: TaskCall, reply: Reply) => void;
 type Follower = Omit<Reply, 'fail'>;
 
 export class TaskCaller {
   readonly #context: ConnectionContext;
   readonly #request: AuthorisedCall;
   readonly #ending = new AbortController();
+  readonly #send: Send;
   #isAdmitted = false;
 
-  constructor(context: ConnectionContext, request: AuthorisedCall) {
+  /** Without `send`, the calls have the rights of the request's token. */
+  constructor(context: ConnectionContext, request: AuthorisedCall, send?: Send) {
+    this.#send = send ?? ((call, reply) => callTask(context, this.#client(), call, reply));
     this.#context = context;
     this.#request = request;
     const { res } = request;
@@ -66,7 +70,7 @@ export class TaskCaller {
     return this.#repeat(() => this.#callOnce(call, null), { until, makesRoom });
   }
 
-  /** Repeats a call about schedules by the same rules. It must be safe to repeat. */
+  /** Repeats a call about schedules or links by the same rules. It must be safe to repeat. */
   repeat<Call, Answer>(
     send: (context: ConnectionContext, client: ScheduleClient, call: Call) => Promise<Answer>,
     call: Call,
@@ -125,7 +129,7 @@ export class TaskCaller {
         if (!isWanted) resolve(isOutdated ? null : latest);
         return isWanted;
       };
-      callTask(this.#context, this.#client(), call, {
+      this.#send(call, {
         answer: (answer) => {
           latest = answer;
           return goesOn(() => follower?.answer(answer) === true && answer.more === true);

@@ -18,16 +18,21 @@ import { bodyAsJson } from '../../payloads/json-content.js';
 import type { EventWriter } from './event-writer.js';
 import type { TaskCaller } from './task-caller.js';
 
+/** What a stream shows of a step. With null, only its position advances. */
+type View = (step: Step) => object | null;
+
 export class TaskEvents {
   readonly #writer: EventWriter;
   readonly #read: ReadCall;
+  readonly #view: View | undefined;
   readonly #cursor: TextCursor;
   /** The events that the stream had no room for. They come from one reply, because the read ends then. */
-  readonly #waiting: (readonly [text: string, id: string])[] = [];
+  readonly #waiting: Parameters<EventWriter['write']>[] = [];
   #latest!: TaskAnswer;
 
   /** `textEnd` is the text that a client has that resumes a live stream. */
-  constructor(writer: EventWriter, read: ReadCall, textEnd: number) {
+  constructor(writer: EventWriter, read: ReadCall, textEnd: number, view?: View) {
+    this.#view = view;
     this.#writer = writer;
     this.#read = read;
     this.#cursor = new TextCursor(read.after, textEnd);
@@ -45,7 +50,8 @@ export class TaskEvents {
       }
     } catch (error) {
       if (!(error instanceof FlowbusError)) throw error;
-      const { code, message, retriable } = error;
+      // The details may name nodes.
+      const { code, message, retriable } = this.#view ? new FlowbusError(error.code) : error;
       writer.write(JSON.stringify({ op: 'goaway', code, message, reconnect: retriable }), 'goaway', null);
     } finally {
       writer.end();
@@ -77,13 +83,14 @@ export class TaskEvents {
     const rest = isCut ? { ...step, data: step.data.subarray(known), signature: undefined } : step;
     const skip = known > 0 && !isCut ? known : undefined;
     const id = this.#read.live ? `${step.n}.${this.#cursor.given}` : String(step.n);
-    this.#waiting.push([writeJson({ live, skip, ...bodyAsJson(rest, task.to), hidden }), id]);
+    const shown = this.#view ? this.#view(rest) : { live, skip, ...bodyAsJson(rest, task.to), hidden };
+    this.#waiting.push(shown === null ? ['', 'position', id] : [writeJson(shown), 'step', id]);
   }
 
   /** Returns false if the stream is full. */
   #flush(): boolean {
     const waiting = this.#waiting;
-    while (waiting.length > 0 && this.#writer.write(waiting[0][0], 'step', waiting[0][1])) waiting.shift();
+    while (waiting.length > 0 && this.#writer.write(...waiting[0])) waiting.shift();
     return waiting.length === 0;
   }
 }

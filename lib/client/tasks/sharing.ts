@@ -1,0 +1,57 @@
+/** Makes and withdraws links to tasks, for askers and handlers. See docs/sharing.md. */
+import { Fields } from '../../wire/fields.js';
+import { encryptedRefusal, shareCallFrom, unshareCallFrom } from '../../wire/share.js';
+import type { Parent, TaskRecord } from '../../wire/task.js';
+import { toHex } from '../../wire/text.js';
+import { badOption, checkCallOptions } from '../checks.js';
+import { plain } from '../connection/reconnect.js';
+import type { TaskLine } from './task-line.js';
+
+export interface ShareOptions {
+  /** Lets the link answer one question: the open one, or else the next. */
+  answer?: boolean | undefined;
+  /** Milliseconds until the link expires. The default is 7 days, and the maximum 30. */
+  ttl?: number | undefined;
+  /** Where people reach the broker, such as `https://bus.example.com`. The default follows from the connection's URL. */
+  origin?: string | undefined;
+}
+
+interface Scope {
+  readonly parent?: Parent | undefined;
+  readonly signal?: AbortSignal | undefined;
+}
+
+export class Sharing {
+  readonly #line: TaskLine;
+  readonly #brokerUrl: () => string;
+  readonly #encrypts: boolean;
+  readonly #patience: number;
+
+  constructor(line: TaskLine, brokerUrl: () => string, encrypts: boolean, patience: number) {
+    this.#line = line;
+    this.#brokerUrl = brokerUrl;
+    this.#encrypts = encrypts;
+    this.#patience = patience;
+  }
+
+  async share(task: TaskRecord, { parent, signal }: Scope, options: ShareOptions): Promise<string> {
+    checkCallOptions(options, ['answer', 'ttl', 'origin']);
+    const { origin } = options;
+    if (origin !== undefined && (typeof origin !== 'string' || !/^https?:\/\/[^\s/?#][^\s?#]*$/.test(origin)))
+      throw badOption('origin', origin, 'a URL such as https://bus.example.com');
+    if (this.#encrypts) throw encryptedRefusal();
+    const secret = toHex(crypto.getRandomValues(new Uint8Array(16)));
+    const call = shareCallFrom(fieldsOf(task, { ...options, secret, parent }));
+    const { path } = await this.#line.service(call, { signal, patience: this.#patience });
+    return (origin ?? plain(this.#brokerUrl()).replace(/^ws/, 'http')).replace(/\/$/, '') + path;
+  }
+
+  async unshare(task: TaskRecord, { parent, signal }: Scope, link: string | undefined): Promise<void> {
+    const call = unshareCallFrom(fieldsOf(task, { link, parent }));
+    await this.#line.service(call, { signal, patience: this.#patience });
+  }
+}
+
+function fieldsOf({ address, createdAt }: TaskRecord, given: object): Fields {
+  return new Fields({ ...given, task: address, createdAt }, 'BAD_OPTION', 'options');
+}

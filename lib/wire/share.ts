@@ -1,0 +1,63 @@
+/** The calls that make and withdraw links to a task. See docs/sharing.md. Browsers load this file. */
+import { FlowbusError } from '../errors.js';
+import type { Fields } from './fields.js';
+import type { Parent } from './task.js';
+import { parentFrom, taskNameFrom } from './task-parser.js';
+
+const DEFAULT_TTL = 7 * 86_400_000;
+const MAX_TTL = 30 * 86_400_000;
+
+export interface SharedTask {
+  readonly task: string;
+  /** Keeps an old handle from sharing a later task with the same id. */
+  readonly createdAt?: number | undefined;
+  readonly parent?: Parent | undefined;
+}
+
+export interface ShareCall extends SharedTask {
+  readonly call: 'share';
+  /** The client draws it, so that a repeat gives the same link although the broker keeps only a hash. */
+  readonly secret: string;
+  readonly answer: boolean;
+  readonly ttl: number;
+}
+
+export interface UnshareCall extends SharedTask {
+  readonly call: 'unshare';
+  /** A URL or its path. Without it, all links of the task end. */
+  readonly link?: string | undefined;
+}
+
+export interface ShareAnswer {
+  readonly path: string;
+  readonly expiresAt: number;
+}
+
+/** The end of a link: its secret, and its mailbox in base64url. */
+export const LINK_KEY = /(?:^|\/)([0-9a-f]{32})([\w-]{1,700})$/;
+
+export function shareCallFrom(f: Fields): ShareCall {
+  const secret = f.any('secret');
+  if (typeof secret !== 'string' || !/^[0-9a-f]{32}$/.test(secret))
+    f.refuse('secret', '32 random hexadecimal digits in lower case');
+  const ttl = f.integer('ttl', 1, MAX_TTL, DEFAULT_TTL);
+  return { call: 'share', ...taskFrom(f), secret, answer: f.boolean('answer', false), ttl };
+}
+
+export function unshareCallFrom(f: Fields): UnshareCall {
+  const link = f.textOrNull('link', 1, 2048) ?? undefined;
+  if (link !== undefined && !LINK_KEY.test(link)) f.refuse('link', 'a URL that share has returned');
+  return { call: 'unshare', ...taskFrom(f), link };
+}
+
+function taskFrom(f: Fields): SharedTask {
+  const createdAt = f.integerOrNull('createdAt', 0, Number.MAX_SAFE_INTEGER) ?? undefined;
+  return { task: taskNameFrom(f), createdAt, parent: parentFrom(f) };
+}
+
+export function encryptedRefusal(): FlowbusError {
+  return new FlowbusError(
+    'FORBIDDEN',
+    'An encrypted task cannot be shared, because a link has no key. Serve it from a program that has the key.',
+  );
+}

@@ -1,0 +1,38 @@
+/** The cluster query about the links to a task. connections/share-calls.ts has checked the rights. */
+import type { Identity } from '../../lib/security/identity.js';
+
+/** The name under which links read and answer. No agent can have a name that begins with `_`. */
+export const LINK_NAME = '_link';
+
+export interface NewLink {
+  readonly action: 'make';
+  /** The SHA-256 of the link's secret. */
+  readonly hash: string;
+  readonly address: string;
+  readonly createdAt: number;
+  readonly maker: Identity;
+  readonly answer: boolean;
+  readonly ttl: number;
+}
+
+export interface ShareQuery {
+  readonly op: 'share';
+  readonly mailbox: string;
+  readonly request:
+    | NewLink
+    | { readonly action: 'open'; readonly hash: string }
+    | { readonly action: 'withdraw'; readonly address: string; readonly hash?: string | undefined };
+}
+
+export interface OpenLink {
+  readonly address: string;
+  readonly maker: Identity;
+  readonly expiresAt: number;
+  readonly canAnswer: boolean;
+}
+
+export interface ShareReply {
+  readonly op: 'share';
+  /** Null after a withdrawal. */
+  readonly link: OpenLink | null;
+}

@@ -1,0 +1,93 @@
+/** The rules of links, at the home of their task. connections/http/links.ts serves those who hold one. */
+import { FlowbusError } from '../../lib/errors.js';
+import { isEncrypted } from '../../lib/wire/encrypted.js';
+import { encryptedRefusal } from '../../lib/wire/share.js';
+import type { NewLink, OpenLink, ShareQuery, ShareReply } from '../control/share-query.js';
+import type { Reply, TaskQuery } from '../control/task-query.js';
+import type { Book } from '../tasks/book.js';
+import { numberOfToken } from '../tasks/calls.js';
+import { bodyOf, jsonBody } from '../tasks/messages.js';
+import type { Task } from '../tasks/task.js';
+import type { Tasks } from '../tasks/tasks.js';
+import { type LinkState, LinkStore } from './store.js';
+
+export class Sharing {
+  readonly #tasks: Tasks;
+  readonly #store: LinkStore;
+
+  constructor(tasks: Tasks) {
+    this.#tasks = tasks;
+    this.#store = new LinkStore(tasks);
+    tasks.keptStores.push(this.#store);
+    tasks.admitLink = (book, query, reply) => this.#admit(book, query, reply);
+  }
+
+  /** Call this periodically. */
+  check(): void {
+    if (this.#tasks.writer.isOpen) this.#store.check();
+  }
+
+  async answer({ op, mailbox, request }: ShareQuery): Promise<ShareReply> {
+    const book = this.#tasks.servedBook(mailbox);
+    if (request.action === 'make') return { op, link: await this.#make(book, request) };
+    if (request.action === 'withdraw') {
+      await this.#store.withdraw(book.home, request.address, request.hash);
+      return { op, link: null };
+    }
+    const { state, entry, task } = this.#find(book, request.hash);
+    const { address, expiresAt } = state;
+    const maker = JSON.parse(Buffer.from(bodyOf(entry).data).toString());
+    return { op, link: { address, maker, expiresAt, canAnswer: canAnswer(state, task) } };
+  }
+
+  async #make(book: Book, { hash, address, createdAt, maker, answer, ttl }: NewLink): Promise<OpenLink> {
+    const task = book.find(address);
+    if (task?.safe?.createdAt !== createdAt) throw new FlowbusError('UNKNOWN_TASK');
+    for (const { entry } of task.steps.all) {
+      const { encoding, data } = bodyOf(entry);
+      if (isEncrypted(encoding, data)) throw encryptedRefusal();
+    }
+    const expiresAt = this.#store.find(book.home, hash)?.state.expiresAt ?? Date.now() + ttl;
+    const answersAfter = answer ? task.safe.steps : null;
+    const state = { hash, address, createdAt, owner: maker.name, expiresAt, answersAfter };
+    await this.#store.add(book.home, state, jsonBody(maker));
+    return { address, maker, expiresAt, canAnswer: answer };
+  }
+
+  #find(book: Book, hash: string) {
+    const stored = this.#store.find(book.home, hash);
+    const task = stored && book.find(stored.state.address);
+    if (!task || task.record.createdAt !== stored.state.createdAt) throw new FlowbusError('UNKNOWN_LINK');
+    return { ...stored, task };
+  }
+
+  /** The step follows in the same turn, so two answers cannot both pass. A read is checked again before all that it gets. */
+  #admit(book: Book, { caller: { link = '' }, call }: TaskQuery, reply: Reply): Reply {
+    const { state, task } = this.#find(book, link);
+    if (call.call === 'step') {
+      if (state.answersAfter === null)
+        throw new FlowbusError('FORBIDDEN', 'This link only shows the task. Ask for one that may answer.');
+      if (!canAnswer(state, task) && numberOfToken(task, call.token!) === undefined)
+        throw new FlowbusError('LINK_USED');
+      return reply;
+    }
+    const isValid = (): boolean => {
+      if (this.#store.find(book.home, link) !== null) return true;
+      reply.fail(new FlowbusError('UNKNOWN_LINK'));
+      return false;
+    };
+    return {
+      answer: (answer) => isValid() && reply.answer(answer),
+      pieces: (packed) => isValid() && reply.pieces(packed),
+      fail: (error) => reply.fail(error),
+    };
+  }
+}
+
+function canAnswer({ answersAfter }: LinkState, { steps, writes }: Task): boolean {
+  return (
+    answersAfter !== null &&
+    !steps.all.some(({ kind, n }) => kind === 'answer' && n > answersAfter) &&
+    !writes.some(({ mark }) => mark.kind === 'answer')
+  );
+}

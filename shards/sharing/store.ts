@@ -1,0 +1,164 @@
+/** Keeps the links to this shard's tasks. A link's mark has its state, and its payload is its maker's identity. */
+import { FlowbusError } from '../../lib/errors.js';
+import { Semaphore } from '../../lib/queues/semaphore.js';
+import type { Body } from '../../lib/wire/task.js';
+import { keptMarkOf } from '../../lib/wire/task-mark.js';
+import type { Home } from '../mailboxes/home.js';
+import { DeadlineHeap, type HeapItem } from '../queues/deadline-heap.js';
+import type { MailboxEntry } from '../queues/mailbox/mailbox-entry.js';
+import { type Kept, KeptWriter } from '../tasks/kept-writer.js';
+import { NO_BODY } from '../tasks/messages.js';
+import type { KeptHooks, Tasks } from '../tasks/tasks.js';
+
+/** Both include withdrawn links. The share of a mailbox's bytes leaves room for its tasks. */
+const MAX_PER_TASK = 1000;
+const MAILBOX_SHARE = 1 / 4;
+const EXPIRED_PER_CHECK = 1024;
+
+export interface LinkState {
+  readonly hash: string;
+  readonly address: string;
+  readonly createdAt: number;
+  readonly owner: string;
+  readonly expiresAt: number;
+  /** The task's latest step when the link was made. Null if the link may not answer. */
+  readonly answersAfter: number | null;
+  /** A tombstone stays until the expiry, so that a node that returns cannot bring the link back. */
+  readonly isWithdrawn?: true;
+}
+
+interface Link extends Kept, HeapItem {
+  readonly hash: string;
+  readonly address: string;
+  readonly lock: Semaphore;
+  stored: { readonly state: LinkState; readonly entry: MailboxEntry; readonly size: number } | null;
+  /** A withdrawal that has failed may lack its copy, so its repeat must write again. */
+  isSafelyWithdrawn?: true;
+}
+
+class Index {
+  readonly byHash = new Map<string, Link>();
+  readonly byTask = new Map<string, Set<Link>>();
+  bytes = 0;
+}
+
+export class LinkStore implements KeptHooks {
+  readonly #byHome = new Map<Home, Index>();
+  readonly #expiries = new DeadlineHeap<Link>();
+  readonly #writer: KeptWriter;
+
+  constructor(tasks: Tasks) {
+    this.#writer = new KeptWriter(tasks);
+  }
+
+  /** Null unless the link is valid now. */
+  find(home: Home, hash: string): Link['stored'] {
+    const stored = this.#byHome.get(home)?.byHash.get(hash)?.stored;
+    return stored && !stored.state.isWithdrawn && stored.state.expiresAt > Date.now() ? stored : null;
+  }
+
+  /** A repeat keeps the first state. */
+  async add(home: Home, state: LinkState, maker: Body): Promise<void> {
+    const link = this.#open(home, state);
+    const { byTask, bytes } = this.#byHome.get(home)!;
+    const capacity = Math.min(home.mailbox.policy.maxBytes, home.mailbox.bytes + home.room);
+    const isFull = byTask.get(link.address)!.size > MAX_PER_TASK || bytes > capacity * MAILBOX_SHARE;
+    await this.#change(link, async () => {
+      const first = link.stored?.state ?? state;
+      if (first.isWithdrawn || link.address !== state.address || first.owner !== state.owner)
+        throw new FlowbusError('BAD_OPTION', 'This secret was used before. Draw a new one for each link.');
+      if (link.stored === null && isFull) throw new FlowbusError('TOO_MANY_LINKS');
+      await this.#write(link, first, maker);
+    });
+  }
+
+  /** Without a `hash`, it withdraws all links of the task. */
+  async withdraw(home: Home, address: string, hash: string | undefined): Promise<void> {
+    const index = this.#byHome.get(home);
+    if (hash !== undefined && (index?.byHash.get(hash)?.address ?? address) !== address)
+      throw new FlowbusError('BAD_OPTION', 'The link belongs to another task. Withdraw it there.');
+    const links = [...(index?.byTask.get(address) ?? [])].filter((link) => link.hash === (hash ?? link.hash));
+    const withdraw = async (link: Link): Promise<void> => {
+      if (link.stored === null || link.isSafelyWithdrawn) return;
+      await this.#write(link, { ...link.stored.state, isWithdrawn: true }, NO_BODY);
+      link.isSafelyWithdrawn = true;
+    };
+    await Promise.all(links.map((link) => this.#change(link, () => withdraw(link))));
+  }
+
+  entered(home: Home, entry: MailboxEntry): boolean {
+    const state = keptMarkOf<LinkState>('link', entry.bytes, entry.start, entry.end);
+    if (state === null) return false;
+    const link = this.#open(home, state);
+    // The journal may yet refuse this message, so the one before it must stay.
+    if (link.pendingWrite?.offset === entry.offset) link.pendingWrite.entry = entry;
+    else if (link.stored?.state.isWithdrawn && !state.isWithdrawn) home.remove(entry);
+    else this.#replace(link, { state, entry, size: entry.end - entry.start });
+    return true;
+  }
+
+  close(home: Home): void {
+    for (const link of this.#byHome.get(home)?.byHash.values() ?? []) this.#expiries.delete(link);
+    this.#byHome.delete(home);
+  }
+
+  /** Call this periodically. */
+  check(): void {
+    for (let left = EXPIRED_PER_CHECK; left > 0 && this.#expiries.first < Date.now(); left--) {
+      const link = this.#expiries.peek()!;
+      this.#replace(link, null);
+      this.#release(link);
+    }
+  }
+
+  #change(link: Link, change: () => Promise<void>): Promise<void> {
+    return link.lock.run(change).finally(() => this.#release(link));
+  }
+
+  #write(link: Link, state: LinkState, body: Body): Promise<void> {
+    if (!this.#has(link)) throw new FlowbusError('MAILBOX_UNAVAILABLE');
+    return this.#writer.write(link, { link: state }, body, link.stored ? null : state.owner, (entry) => {
+      if (entry !== null && this.#has(link)) this.entered(link.home, entry);
+    });
+  }
+
+  /** False once its mailbox has moved. */
+  #has(link: Link): boolean {
+    return this.#byHome.get(link.home)?.byHash.get(link.hash) === link;
+  }
+
+  #open(home: Home, { hash, address }: LinkState): Link {
+    const index = this.#byHome.get(home) ?? new Index();
+    const known = index.byHash.get(hash);
+    if (known !== undefined) return known;
+    const link = {
+      home,
+      hash,
+      address,
+      lock: new Semaphore(1),
+      stored: null,
+      pendingWrite: null,
+      heapAt: -1,
+    };
+    this.#byHome.set(home, index);
+    index.byHash.set(hash, link);
+    index.byTask.set(address, (index.byTask.get(address) ?? new Set<Link>()).add(link));
+    return link;
+  }
+
+  #replace(link: Link, stored: Link['stored']): void {
+    this.#byHome.get(link.home)!.bytes += (stored?.size ?? 0) - (link.stored?.size ?? 0);
+    if (link.stored !== null) link.home.remove(link.stored.entry);
+    link.stored = stored;
+    this.#expiries.delete(link);
+    if (stored !== null) this.#expiries.push(link, stored.state.expiresAt);
+  }
+
+  #release(link: Link): void {
+    if (link.stored !== null || link.lock.count > 0 || !this.#has(link)) return;
+    const { byHash, byTask } = this.#byHome.get(link.home)!;
+    byHash.delete(link.hash);
+    byTask.get(link.address)!.delete(link);
+    if (byTask.get(link.address)!.size === 0) byTask.delete(link.address);
+  }
+}

@@ -1,0 +1,75 @@
+/** Writes schedules and links. Each is one kept message in a mailbox, so it is journaled, copied and moved with that. */
+import { type ErrorCode, FlowbusError } from '../../lib/errors.js';
+import { DELIVERY_MARGIN } from '../../lib/wire/delivery.js';
+import { LANE_NORMAL } from '../../lib/wire/frame.js';
+import { briefBytes } from '../../lib/wire/slab.js';
+import type { Body } from '../../lib/wire/task.js';
+import { TASK_EXTENSION } from '../../lib/wire/task-mark.js';
+import { FrameWriter } from '../../lib/wire/writer.js';
+import type { Home } from '../mailboxes/home.js';
+import { STORED_REFUSAL } from '../mailboxes/stored-limit.js';
+import type { MailboxEntry } from '../queues/mailbox/mailbox-entry.js';
+import { BUS_NAME } from '../routing/sender-ids.js';
+import { markFormat } from './archiver.js';
+import type { Tasks } from './tasks.js';
+
+export interface Kept {
+  readonly home: Home;
+  readonly stored: { readonly entry: MailboxEntry } | null;
+  /** The message that is being stored. It has an `entry` once it has entered the mailbox. */
+  pendingWrite: { readonly offset: number; entry: MailboxEntry | null } | null;
+}
+
+export class KeptWriter {
+  readonly #tasks: Tasks;
+  readonly #frames: FrameWriter;
+
+  constructor(tasks: Tasks) {
+    this.#tasks = tasks;
+    this.#frames = new FrameWriter(tasks.exchange.settings.maxPayload - DELIVERY_MARGIN, briefBytes);
+  }
+
+  /**
+   * Throws if there is no room, and resolves when the message is safe. Without a `payer`, even a full mailbox takes it.
+   * `onSettled` must index the message. It gets null if the mailbox has not kept it.
+   */
+  write(
+    kept: Kept,
+    mark: object,
+    { encoding, data }: Body,
+    payer: string | null,
+    onSettled: (entry: MailboxEntry | null) => void,
+  ): Promise<void> {
+    const { writer, exchange } = this.#tasks;
+    const { home } = kept;
+    exchange.tick();
+    const frame = this.#frames.publish({
+      topic: home.notice.pattern,
+      sender: 0,
+      from: BUS_NAME,
+      lane: LANE_NORMAL,
+      encoding,
+      payload: data,
+      assured: true,
+      extensions: {},
+      ignorable: { type: TASK_EXTENSION, value: Buffer.from(JSON.stringify(mark)) },
+    });
+    const refusal = writer.refusalOfOwn(home, frame.length, payer === null ? 'step' : 'note');
+    if (refusal !== null) throw new FlowbusError(refusal);
+    const message = { from: payer ?? BUS_NAME, bytes: frame, start: 0, end: frame.length };
+    if (home.storedLimit?.admits(home, message) === false)
+      throw new FlowbusError('MAILBOX_FULL', STORED_REFUSAL);
+    markFormat(writer);
+    const write: NonNullable<Kept['pendingWrite']> = { offset: home.mailbox.nextOffset, entry: null };
+    kept.pendingWrite = write;
+    const settled = new Promise<ErrorCode | null>((resolve) =>
+      writer.storeOwn(home, BUS_NAME, frame, 0, resolve),
+    );
+    return settled.then((code) => {
+      kept.pendingWrite = null;
+      onSettled(code === 'JOURNAL_FULL' ? null : write.entry);
+      if (code !== null || kept.stored?.entry !== write.entry)
+        throw new FlowbusError(code ?? 'MAILBOX_UNAVAILABLE');
+    });
+  }
+}

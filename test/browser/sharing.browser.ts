@@ -1,0 +1,78 @@
+/** The page of a link, and the example of docs/sharing.md. */
+import assert from 'node:assert/strict';
+import { closeAgents, join } from '../integration/broker/node.js';
+import { ROOT, read, UserProject } from '../manual/project.js';
+import { until } from '../support/until.js';
+import { FAR_HOST, PHONE, Tab, useBrowser } from './dashboard.js';
+
+const EXAMPLE = 'docs/examples/web/share.js';
+
+/** Ends with seven tabs in one profile, which has only six connections to a host. */
+async function lastOfManyTabs(first: Tab, text: string): Promise<Tab> {
+  let tab = first;
+  for (let i = 0; i < 6; i++) {
+    tab = new Tab(await first.page.context().newPage());
+    await tab.page.goto(first.page.url());
+    await tab.sees(text);
+  }
+  return tab;
+}
+
+describe('a shared task in a browser', function () {
+  this.timeout(90_000);
+  const open = useBrowser();
+  let project: UserProject;
+  let broker: ReturnType<UserProject['type']>;
+  before(async () => {
+    project = new UserProject();
+    broker = project.type('npx flowbus start --port 0 --json --log-level debug --shards 1 --data-dir data');
+    await broker.until('address', () => broker.lines.length > 0);
+    project.url = JSON.parse(broker.out).url;
+  });
+  after(async () => {
+    await closeAgents();
+    await project.remove();
+  });
+
+  it('shows text as text on a phone, takes an answer in the seventh tab, and says when the link has ended', async () => {
+    const agent = await join(project.url!);
+    await agent.work('review', async (task) => {
+      await task.progress('Checked 3 of 3 orders');
+      await task.write('Order 1042 was lost in transit.\n\nThe customer wrote: <b>Where is my parcel?</b>');
+      return `Refund approved: ${await task.ask('Refund 40 euros to Ann?')}`;
+    });
+    const task = await agent.task({ capability: 'review' }, 'x');
+    const tab = await open(await task.share({ answer: true }), PHONE);
+    await tab.sees('<b>Where is my parcel?</b>');
+    await tab.sees('Refund 40 euros');
+    await tab.picture('link-question');
+    const readOnly = await task.share();
+    const viewer = await open(readOnly);
+    await viewer.sees('cannot answer');
+    await viewer.lacks('Yes');
+    await viewer.picture('link-read-only');
+    await task.unshare(readOnly);
+    const last = await lastOfManyTabs(tab, 'Refund 40 euros');
+    await viewer.sees('This link is not valid');
+    await last.button('Yes').click();
+    await tab.sees('Refund approved: yes');
+    await tab.lacks('Yes');
+    for (const link of [readOnly, tab.page.url()])
+      assert.ok(!(broker.out + broker.err).includes(/[0-9a-f]{32}/.exec(link)![0]), 'the log has a secret');
+  });
+
+  it('streams into the example on another origin, survives a reload, and takes an approval', async () => {
+    assert.ok(read(EXAMPLE).split('\n').length < 80);
+    const run = project.type(`node "${ROOT}/${EXAMPLE}"`);
+    await until('the address', () => run.out.includes('\n'));
+    const tab = await open(/http\S+/.exec(run.out)![0].replace('127.0.0.1', FAR_HOST));
+    await tab.sees('Dear');
+    await tab.page.reload();
+    await (await lastOfManyTabs(tab, 'Dear')).button('yes').click();
+    await tab.sees('Sent.');
+    assert.equal(
+      await tab.page.locator('#letter').innerText(),
+      'Dear Ann, your parcel was lost on its way. We will refund 40 euros.',
+    );
+  });
+});
