@@ -65,6 +65,16 @@ export class Breaker {
     this.#onChange = onChange;
   }
 
+  /** The end of the current or last cool-down. */
+  get until(): number {
+    return this.#until;
+  }
+
+  /** Unlike `admits`, this changes nothing. */
+  isCoolingDown(now: number): boolean {
+    return this.state === 'open' && now < this.#until;
+  }
+
   /** Switches to another policy. */
   adopt(policy: BreakerPolicy): void {
     this.#policy = policy;

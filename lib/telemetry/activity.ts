@@ -45,6 +45,8 @@ export interface HeldJobs {
   readonly others: number;
   /** The leases of this mailbox that the agent has let run out since it last acked or renewed one. Absent for 0. */
   readonly timeouts?: number | undefined;
+  /** Only between shards: this entry stands for an open circuit breaker, and for no jobs. */
+  readonly breaker?: true | undefined;
 }
 
 /** Counts begin with the agent's session. Take the difference of two answers for a rate. */
@@ -82,6 +84,8 @@ export interface AgentActivity {
   readonly moreHeld: number;
   /** Longest held first. Empty unless the agent is stuck or slow. Offer a release for each. */
   readonly tasks: readonly HeldJobs[];
+  /** The mailboxes whose circuit breaker keeps jobs from it. That leaves `state` alone, on which recovery acts. */
+  readonly openBreakers?: readonly string[] | undefined;
 }
 
 export interface ActivityPage {
@@ -115,6 +119,11 @@ function rankOf({ state, trouble }: Ranked): number {
   return (
     ACTIVITY_STATES.indexOf(state) * TROUBLES.length + (trouble === null ? 0 : TROUBLES.indexOf(trouble))
   );
+}
+
+/** An agent that gets no jobs must not look fine. */
+export function showState({ state, openBreakers }: AgentActivity): ActivityState | 'breaker open' {
+  return state === 'ok' && openBreakers ? 'breaker open' : state;
 }
 
 /** Completes a sentence that begins with the agent's id. Empty without trouble. It contains users' text. */

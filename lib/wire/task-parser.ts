@@ -30,6 +30,7 @@ import {
   type ListCall,
   MAX_CONVERSATION,
   MAX_DEADLINE,
+  MAX_FAILURE_MESSAGE,
   MAX_LATER,
   MAX_LIVE_BYTES,
   MAX_READ_WAIT,
@@ -260,7 +261,7 @@ export function taskFilterFrom(f: Fields): TaskFilter {
     until: f.integerOrNull('until', 0, LATEST_DATE) ?? undefined,
     parent: optional(f, 'parent', addressFrom),
     idPrefix: optional(f, 'idPrefix', nameFrom),
-    error: optional(f, 'error', nameFrom),
+    error: optional(f, 'error', () => nameFrom(f, 'error', MAX_FAILURE_MESSAGE)),
     subtasks: f.booleanOrNull('subtasks') === false ? false : undefined,
     history: f.booleanOrNull('history') || undefined,
   };

@@ -432,7 +432,7 @@ export interface TaskFilter {
   /** An address. */
   readonly parent?: string | undefined;
   readonly idPrefix?: string | undefined;
-  /** Words that must all occur in the message of the record's error, in any case. */
+  /** Words that must all occur in the message of the record's error, in any case. See also `LIKE`. */
   readonly error?: string | undefined;
   /** False leaves out subtasks. */
   readonly subtasks?: boolean | undefined;

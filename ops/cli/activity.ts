@@ -4,6 +4,7 @@ import {
   type AgentActivity,
   describeTrouble,
   describeWaiting,
+  showState,
 } from '../../lib/telemetry/activity.js';
 import { showCount, showDuration } from '../../lib/telemetry/format.js';
 import { DEFAULT_LIMIT, type ListOptions, noteMissing } from './cluster-query.js';
@@ -32,7 +33,7 @@ function row(agent: AgentActivity): string[] {
   const { handlers } = agent;
   return [
     agent.agentId,
-    agent.state,
+    showState(agent),
     showCount(agent.received),
     showCount(agent.sent),
     describeWaiting(agent) || '-',

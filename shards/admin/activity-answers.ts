@@ -52,8 +52,7 @@ export class ActivityAnswers {
 
   async answer(query: ActivityQuery): Promise<Answer> {
     const { chores } = this.#exchange;
-    if (query.op === 'tasks')
-      return chores.run('listing held jobs', this.#jobs(query.agents, query.withIdle));
+    if (query.op === 'tasks') return chores.run('listing held jobs', this.#jobs(query));
     const overdue = new Set(query.overdue);
     // The first ranking chooses agents for checkups, and the second one has their answers.
     const rank = (): Promise<Ranking> => chores.runPaced('ranking agents', this.#rank(query, overdue));
@@ -123,13 +122,13 @@ export class ActivityAnswers {
     );
   }
 
-  *#jobs(agents: readonly string[] | null, withIdle = false): Steps<Answer> {
+  *#jobs({ agents, withIdle, withBreakers }: ActivityQuery & { op: 'tasks' }): Steps<Answer> {
     const wanted = agents === null ? null : new Set(agents);
     const { stuckAfter } = this.#exchange.settings;
     const found = new Shortlist<HeldJobs>(MAX_HOLDINGS, byHolder);
     for (const { home } of this.#table.inSlot(this.#exchange.settings.slot)) {
       yield;
-      if (home === null || (home.mailbox.inFlight === 0 && !withIdle)) continue;
+      if (home === null || (home.mailbox.inFlight === 0 && !withIdle && !withBreakers)) continue;
       const { mailbox, consumers, notice } = home;
       const serving = mailbox.consumers.filter(({ isServing }) => isServing).length;
       for (const consumer of consumers.values()) {
@@ -150,6 +149,21 @@ export class ActivityAnswers {
             ...(timeouts > 0 && { timeouts }),
           });
         }
+        // A breaker stays half-open for as long as no job comes.
+        const { breaker } = consumer;
+        if (
+          withBreakers &&
+          (breaker.isCoolingDown(performance.now()) || (breaker.state !== 'closed' && held > 0))
+        )
+          found.add({
+            agentId,
+            mailbox: notice.name,
+            held: 0,
+            heldFor: 0,
+            waiting: 0,
+            others: 0,
+            breaker: true,
+          });
         yield;
       }
     }

@@ -1,4 +1,5 @@
 /** Builds pages of query results, and merges the answers of several shards or nodes into one. */
+
 import type { LetterSummary } from '../../lib/dead-letter.js';
 import { FlowbusError, isErrorCode } from '../../lib/errors.js';
 import type { MailboxSummary } from '../../lib/mailbox.js';
@@ -19,6 +20,7 @@ import { letterId, newestFirst, parseLetterId } from './dead-letter-view.js';
 import { PageWriter } from './page-writer.js';
 import { mergeReports } from './route-reports.js';
 import { mergeSamples } from './tap-sampler.js';
+import { mergeWork } from './work-answers.js';
 
 /** An answer names at most this many letters that could not be replayed. */
 export const MAX_REFUSED = 10;
@@ -95,6 +97,10 @@ function mergeParts(query: Query, answers: readonly Answer[], silent: readonly s
       const names = withOp('subscribers').flatMap((reply) => reply.names);
       return subscribersReply(silent.length === 0 ? names : [...names, UNKNOWN_READER]);
     }
+    case 'work':
+      return mergeWork(withOp('work'), missingOf(withOp('work').map(({ page }) => page)));
+    case 'task-waits':
+      return { op: 'task-waits', waits: withOp('task-waits').flatMap(({ waits }) => waits) };
     case 'quotas': {
       const pages = withOp('quotas').map(({ page }) => page);
       return { op: 'quotas', page: mergeQuotaPages(pages, missingOf(pages)) };

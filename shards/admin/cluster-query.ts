@@ -10,6 +10,7 @@ import { describe, FlowbusError } from '../../lib/errors.js';
 import type { ClusterNode } from '../../lib/mesh.js';
 import type { SlowAgent } from '../../lib/telemetry/slow-agents.js';
 import { waitOf } from '../../lib/wire/service.js';
+import { mailboxOfTask } from '../../lib/wire/task.js';
 import { LIMIT_AT_HELLO } from '../agents/earlier-input.js';
 import { askToMove } from '../agents/moves.js';
 import type { Sessions } from '../agents/sessions.js';
@@ -51,6 +52,7 @@ import { RemoteCalls } from './remote-calls.js';
 import { grantAnswer } from './session-grants.js';
 import { withTimesOfDay } from './tap-sampler.js';
 import type { Taps } from './taps.js';
+import { answerWork, type WorkParts } from './work-answers.js';
 
 /**
  * How long another shard may take to answer (ms). The short limit applies to storing a replayed letter, to
@@ -64,6 +66,8 @@ const TIMEOUTS: { readonly [Op in Query['op']]?: number } = {
   slow: SHORT_TIMEOUT,
   tasks: SHORT_TIMEOUT,
   tap: SHORT_TIMEOUT,
+  // A read of a task waits for this, and can do without it.
+  'task-waits': 500,
   barrier: SHORT_TIMEOUT,
   'schedule-count': SHORT_TIMEOUT,
   // Twice this is still less than the time that the SDK waits for an answer.
@@ -118,6 +122,7 @@ export class ClusterQuery {
   readonly #quotas: Quotas;
   readonly #schedules: Schedules;
   readonly #sharing: Sharing;
+  readonly #workParts: WorkParts;
   readonly #remoteCalls = new RemoteCalls();
   readonly #letterAnswers: LetterAnswers;
   readonly #mailboxAnswers: MailboxAnswers;
@@ -140,6 +145,7 @@ export class ClusterQuery {
     this.#barrier = barrier;
     this.#tasks = tasks;
     this.#payloads = payloads;
+    this.#workParts = parts;
     this.#quotas = parts.quotas;
     this.#schedules = parts.schedules;
     this.#sharing = parts.sharing;
@@ -250,7 +256,7 @@ export class ClusterQuery {
       const others: OtherNode[] = nodes.slice(1).filter(({ state }) => state !== 'joining');
       // A live node cannot list the tasks of its former disk.
       for (const one of nodes)
-        if (one.waiting && one.state === 'alive' && query.op === 'task-list')
+        if (one.waiting && one.state === 'alive' && (query.op === 'task-list' || query.op === 'work'))
           others.push({ ...one, state: 'dead' });
       return others;
     } catch (error) {
@@ -262,7 +268,7 @@ export class ClusterQuery {
   /** Whether a node counts for a query, so that its silence leaves a gap. */
   #mayKnow({ node, state, waiting }: OtherNode, query: Query): boolean {
     if (query.op === 'subscribers') return state === 'alive';
-    if ((query.op !== 'task-list' && query.op !== 'schedules') || node === '*')
+    if ((query.op !== 'task-list' && query.op !== 'work' && query.op !== 'schedules') || node === '*')
       return state !== 'left' || isAboutDisks(query);
     if (state === 'alive') return !this.#cluster.olderNodes.includes(node);
     // It may have taken over a mailbox that still seems to live here.
@@ -297,6 +303,7 @@ export class ClusterQuery {
     }
     try {
       if (isForQuotas(query)) return await this.#quotas.answer(query);
+      if (query.op === 'work' || query.op === 'task-waits') return await answerWork(this.#workParts, query);
       if (isForPayloads(query)) return await this.#payloads.answer(query);
       if (!this.#mailboxes.isOpen) throw new FlowbusError('NO_JOURNAL');
       if (query.op === 'task-list') return { op: 'task-list', page: await this.#tasks.history.list(query) };
@@ -328,7 +335,9 @@ export class ClusterQuery {
       return mergeAnswers(query, [[this.#exchange.settings.node, await this.#ask(QUOTA_SHARD, query)]]);
     const { settings, sleepers } = this.#exchange;
     const { shards, node } = settings;
-    const slots = Array.from({ length: shards }, (_, slot) => slot).filter((slot) => !sleepers.has(slot));
+    const slots = Array.from({ length: shards }, (_, slot) => slot).filter(
+      (slot) => !sleepers.has(slot) && this.#concerns(slot, query),
+    );
     // Slow agents are in shared memory, so one shard can answer for all.
     if (query.op === 'slow') return this.#own(query);
     if ('shard' in query)
@@ -352,6 +361,15 @@ export class ClusterQuery {
       slots.map((slot, i): Answered => [`${slot}${suffix}`, answers[i]]),
     );
     return merged.op === 'tap' ? withTimesOfDay(merged) : merged;
+  }
+
+  /** Clients poll tasks, and that must not keep every shard busy. */
+  #concerns(slot: number, query: Query): boolean {
+    if (query.op !== 'task-waits') return true;
+    return query.tasks.some(
+      ({ address, state }) =>
+        slot === (state === 'working' ? QUOTA_SHARD : this.#table.named(mailboxOfTask(address) ?? '')?.slot),
+    );
   }
 
   async #askShard(slot: number, query: Query): Promise<Answer> {

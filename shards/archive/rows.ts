@@ -4,6 +4,7 @@
  *   0 bytes of the record (u32) · 4 bytes of the messages (u32) · 8 bytes of the parts (u32) · 12 it was read (u8)
  *   13 the record as JSON · the frames of its messages · the frames of the parts of its large payloads
  */
+import { patternIn, patternOf } from '../../lib/wire/error-pattern.js';
 import { OFFSET_TOTAL, readU32 } from '../../lib/wire/frame.js';
 import type { TaskFilter, TaskRecord } from '../../lib/wire/task.js';
 import type { Frame } from '../mailboxes/part-frames.js';
@@ -39,10 +40,14 @@ export function keyOf(address: string): number {
   return Number.parseInt(address.slice(0, 11), 16) || 0;
 }
 
+export const ERROR_TAG = '$error=';
+
 /** The values of a record or a filter that have an index. No label's name begins with `$`. */
-export function tagsOf({ parent, conversation, tenant, labels }: TaskRecord | TaskFilter): string[] {
+export function tagsOf({ parent, conversation, tenant, labels, error }: TaskRecord | TaskFilter): string[] {
   const tags = labels ? Object.entries(labels).map((label) => label.join('=')) : [];
   if (tenant) tags.push(`$tenant=${tenant}`);
+  const pattern = typeof error === 'string' ? patternIn(error) : error && patternOf(error.message);
+  if (pattern != null) tags.push(ERROR_TAG + pattern);
   if (conversation) tags.unshift(`$conversation=${conversation}`);
   if (parent) tags.unshift(`$parent=${parent}`);
   return tags;

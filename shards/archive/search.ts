@@ -1,4 +1,5 @@
 /** Finds a page of archived tasks, and counts all that match. tasks/lists.ts applies the same filters in memory. */
+import { LIKE } from '../../lib/wire/error-pattern.js';
 import {
   hasEnded,
   TASK_STATES,
@@ -6,9 +7,9 @@ import {
   type TaskRecord,
   type TaskState,
 } from '../../lib/wire/task.js';
-import { ANY_WORTH, type Database, PERIOD, type Value } from './database.js';
+import { ANY_WORTH, asBytes, type Database, PERIOD, type Value } from './database.js';
 import { mailboxNamed, RECORD, recordIn, rowOf } from './lookups.js';
-import { keyOf, tagsOf, type Version } from './rows.js';
+import { ERROR_TAG, keyOf, tagsOf, type Version } from './rows.js';
 
 export type Place = Pick<TaskRecord, 'createdAt' | 'address'>;
 
@@ -52,13 +53,33 @@ export function compare(a: Place, b: Place): number {
 }
 
 export function wordsOf({ error }: TaskFilter): string[] {
-  return error?.toLowerCase().trim().split(/\s+/) ?? [];
+  return error === undefined || error.startsWith(LIKE) ? [] : error.toLowerCase().trim().split(/\s+/);
 }
 
 export function search(db: Database, wanted: Search): Matches {
   const matches: Matches = { records: [], counts: {} };
   for (const mailbox of wanted.mailboxes) addMatches(db, wanted, mailbox, matches);
   return matches;
+}
+
+/** The patterns of the most frequent errors. This reads only the indexes, and only those of failed tasks. */
+export function frequentErrors(
+  db: Database,
+  wanted: Search,
+  mailbox: SearchedMailbox,
+  most: number,
+): string[] {
+  const { id, removedAt } = mailboxNamed(db, mailbox.name)!;
+  const endedAfter = Math.max(wanted.endedAfter, removedAt);
+  const rows = db.all<[Buffer]>(
+    `SELECT ${asBytes('tag')} FROM tags g CROSS JOIN tasks t INDEXED BY not_done
+         ON t.mailbox = g.mailbox AND t.created = +g.created AND t.seq = g.seq
+      WHERE g.mailbox = ? AND tag >= ? AND tag < ? || x'ff' AND state != 'done' AND ended > ?
+        AND g.created >= (SELECT min(first) FROM tallies WHERE mailbox = ? AND period >= ? AND state = 'failed')
+      GROUP BY tag ORDER BY count(*) DESC LIMIT ?`,
+    [id, ERROR_TAG, ERROR_TAG, endedAfter, id, Math.floor(endedAfter / PERIOD), most],
+  );
+  return rows.map(([tag]) => tag.toString().slice(ERROR_TAG.length));
 }
 
 function addMatches(

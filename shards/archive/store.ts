@@ -1,4 +1,5 @@
 /** The work of the archive that takes long or waits for the disk. Each shard runs it in a thread, one call at a time. */
+
 import { statfsSync, statSync } from 'node:fs';
 import { deflateSync, inflateSync } from 'node:zlib';
 import type { ArchiveOffer, ArchiveWanted } from '../control/archive-query.js';
@@ -17,6 +18,7 @@ import {
 } from './database.js';
 import { createArchive, currentArchive } from './files.js';
 import { contentOf, isDeleted, mailboxNamed, partsOf, rowOf } from './lookups.js';
+import { archivedOutcomes, type Outcomes } from './outcomes.js';
 import { decodeRows, encodeRows, type Row, sizeOf, TOMBSTONES, type Version } from './rows.js';
 import { type Matches, type Search, search } from './search.js';
 
@@ -65,6 +67,10 @@ export class Store {
   /** Null if the search has waited until its caller gave up, at the time `deadline`. */
   search(wanted: Search, deadline: number): Matches | null {
     return Date.now() > deadline ? null : this.#read((db) => search(db, wanted));
+  }
+
+  outcomes(wanted: Search): Map<string, Outcomes> {
+    return this.#read((db) => archivedOutcomes(db, wanted));
   }
 
   parts(seq: number): Uint8Array[] {

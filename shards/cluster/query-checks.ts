@@ -66,6 +66,7 @@ import {
 import { shareChecks } from './share-checks.js';
 import { workersAnswer, workersQuery } from './supervisor-checks.js';
 import { ARCHIVE_QUERIES, taskAnswer, taskListQuery, taskPage, taskQuery } from './task-checks.js';
+import { WORK_REPLIES, workQueries } from './work-checks.js';
 
 /** Nodes before 0.2.0 send the calls of tasks this way too, see task-relay.ts. */
 export interface QueryBody {
@@ -159,9 +160,10 @@ const tasks = list(
     waiting: count,
     others: count,
     timeouts: orNothing(count),
+    breaker: orNothing(flag),
   }),
 );
-const agent = shape<AgentActivity>({
+const agent = shape<Omit<AgentActivity, 'openBreakers'>>({
   agentId: text,
   agentType: text,
   node: text,
@@ -269,9 +271,10 @@ const QUERIES: { readonly [Op in Query['op'] | 'task']: Check } = {
     also: orNothing(list(text)),
     overdue: list(text),
   }),
-  tasks: shape({ agents: orNull(list(text)), withIdle: orNothing(flag) }),
+  tasks: shape({ agents: orNull(list(text)), withIdle: orNothing(flag), withBreakers: orNothing(flag) }),
   ...PAYLOAD_QUERIES,
   ...ARCHIVE_QUERIES,
+  ...workQueries(scope),
   ...QUOTA_QUERIES,
   share: shareChecks(grant).query,
   ...scheduleQueries(scope, grant),
@@ -329,6 +332,7 @@ const ANSWERS: { readonly [Op in Answer['op'] | 'task']: Check } = {
   route: shape({ report: routeReport }),
   ...PAYLOAD_REPLIES,
   ...RECOVERY_REPLIES,
+  ...WORK_REPLIES,
   ...QUOTA_REPLIES,
   share: shareChecks(grant).reply,
   ...SCHEDULE_REPLIES,

@@ -164,6 +164,7 @@ function understands({ abilities, status }: LinkedNode, ask: Query): boolean {
   if (isForFigures(ask)) return (abilities & Ability.figures) !== 0;
   if (isForJobs(ask)) return (abilities & Ability.jobs) !== 0;
   if (ask.op === 'slow') return (abilities & Ability.slowAgents) !== 0;
+  if (ask.op === 'work' || ask.op === 'task-waits') return (abilities & Ability.durableTasks) !== 0;
   if (ask.op === 'tap') return (abilities & Ability.taps) !== 0;
   if (ask.op === 'activity' || ask.op === 'tasks' || ask.op === 'release')
     return (abilities & Ability.activity) !== 0;

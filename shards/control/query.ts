@@ -28,6 +28,7 @@ import type { ScheduleQuery, ScheduleReply } from './schedule-query.js';
 import type { ShareQuery, ShareReply } from './share-query.js';
 import type { WorkersAnswer, WorkersQuery } from './supervisor-query.js';
 import type { TaskDeleteQuery, TaskListQuery } from './task-query.js';
+import type { WorkQuery, WorkReply } from './work-query.js';
 
 /** The shard that stores a dead letter, and its number there. Later letters have higher numbers. */
 export interface LetterLocation {
@@ -110,7 +111,7 @@ export type ActivityQuery =
    * Asks for the jobs that these agents hold. With null, it asks for all jobs that are held too long. `withIdle` adds
    * the mailboxes of which they hold none.
    */
-  | { op: 'tasks'; agents: readonly string[] | null; withIdle?: boolean };
+  | { op: 'tasks'; agents: readonly string[] | null; withIdle?: boolean; withBreakers?: boolean };
 
 export interface HeldJobsPage {
   readonly tasks: readonly HeldJobs[];
@@ -178,6 +179,7 @@ export type Query =
   | GrantQuery
   | MoveAgentQuery
   | TapQuery
+  | WorkQuery
   | TaskListQuery
   | TaskDeleteQuery
   | ArchiveQuery
@@ -199,6 +201,7 @@ export type Answer =
   | { op: 'job-removed'; removal: JobRemoval }
   | { op: 'activity'; page: ActivityPage }
   | { op: 'tasks'; page: HeldJobsPage }
+  | WorkReply
   | { op: 'slow'; page: SlowPage }
   | WorkersAnswer
   | GrantAnswer

@@ -6,6 +6,12 @@ import type { WorkerEvent } from '../control/recovery-query.js';
 const MAX_BREAKERS = 16;
 const BREAKER_INTERVAL = 10_000;
 
+const FAILURES: Partial<Record<BreakerChange['reason'], string>> = {
+  nack: 'its handler reported an error',
+  timeout: 'a lease ran out',
+  'slow-ack': 'its handler took too long',
+};
+
 export class ShardEvents {
   readonly #note: (event: WorkerEvent) => void;
   #breakers = 0;
@@ -26,7 +32,7 @@ export class ShardEvents {
     this.#note({
       kind: 'breaker',
       subject: { kind: 'agent', name: agentId },
-      why: `Agent ${agentId} keeps failing at its jobs (last failure: ${reason}).`,
+      why: `Agent ${agentId} keeps failing at its jobs: ${FAILURES[reason] ?? reason}.`,
       what: `Its circuit breaker has opened, so it gets no jobs of ${name} for a while.`,
     });
   }

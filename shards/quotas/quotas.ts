@@ -1,9 +1,12 @@
 /** The quotas whose home is this node. They live in memory only: the calls of agents rebuild them at a new home. */
+
 import type { QuotaPage } from '../../lib/telemetry/quotas.js';
 import { QUOTA_PERIOD, type QuotaAnswer, type QuotaCall, TICKET_RENEWAL } from '../../lib/wire/quota.js';
+import type { Waiting } from '../../lib/wire/task.js';
 import type { Holder, QuotaQuery, QuotaReply } from '../control/quota-query.js';
 import { heaviest } from '../control/rendezvous.js';
 import type { AgentRecord } from '../directory.js';
+import type { Steps } from '../queues/chores.js';
 import { SettledTickets, Shares } from './shares.js';
 import { type Liveness, TicketQueue } from './ticket-queue.js';
 
@@ -97,6 +100,23 @@ export class Quotas {
     const { node, now } = this.#parts;
     const quotas = [...this.#entries].map(([name, { queue }]) => ({ name, node, ...queue.summary(now()) }));
     return mergeQuotaPages([{ quotas, total: quotas.length, missing: [] }], []);
+  }
+
+  *forEachWaitingTask(visit: (address: string, agentId: string, waiting: Waiting) => void): Steps {
+    for (const [name, { queue }] of this.#entries) {
+      const waiters = queue.waiters();
+      if (waiters.length === 0) continue;
+      const { pausedFor } = queue;
+      const waiting: Waiting = {
+        reason: 'quota',
+        name,
+        until: pausedFor > 0 ? Date.now() + pausedFor : undefined,
+      };
+      for (const { task, holder } of waiters) {
+        if (task !== null) visit(task, holder.agentId, waiting);
+        yield;
+      }
+    }
   }
 
   #create(name: string, creator: string, now: number): Entry {

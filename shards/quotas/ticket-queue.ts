@@ -140,6 +140,15 @@ export class TicketQueue {
     };
   }
 
+  /** A copy, because the queue may change while a view reads it. */
+  waiters(): Pick<Ticket, 'task' | 'holder'>[] {
+    return this.#waiters.slice();
+  }
+
+  get pausedFor(): number {
+    return this.#limiter.summary().pausedFor;
+  }
+
   #add(
     key: string,
     holder: Holder,

@@ -1,8 +1,10 @@
 /** Puts the parts of the archive together for one shard, and joins its tasks with those in memory. */
+
 import { FlowbusError } from '../../lib/errors.js';
-import type { TaskPage } from '../../lib/wire/task.js';
+import type { TaskPage, TaskRecord } from '../../lib/wire/task.js';
 import { Copying, type CopyingParts } from '../archive/copying.js';
 import { isDeleted, rowOf } from '../archive/lookups.js';
+import { type Outcomes, SAMPLE, withRecords } from '../archive/outcomes.js';
 import { Retention, type RetentionSettings } from '../archive/retention.js';
 import { TOMBSTONES } from '../archive/rows.js';
 import { type AskNode, Shipping } from '../archive/shipping.js';
@@ -39,6 +41,17 @@ const MAX_LISTS = 256;
 const SEARCH_WAIT = 5000;
 /** The pause after a look at all mailboxes of the archive, for each of them (ms). */
 const PAUSE_PER_MAILBOX = 1;
+/** Outcomes are reused for this many times as long as they took, up to a limit (ms). So more readers add no load. */
+const REUSE_FACTOR = 10;
+const MAX_REUSE = 10_000;
+const LATEST: TaskListQuery = {
+  op: 'task-list',
+  filter: { states: ['done', 'failed'] },
+  owner: null,
+  cursor: null,
+  limit: SAMPLE,
+  room: 0,
+};
 
 export class TaskHistory implements HistoryHooks {
   readonly archiver: Archiver;
@@ -52,6 +65,8 @@ export class TaskHistory implements HistoryHooks {
   readonly #retention: Retention;
   readonly #shipping: Shipping;
   readonly #copying: Copying;
+  #outcomes!: Promise<Map<string, Outcomes> | null>;
+  #outcomesUntil = 0;
   #lists = 0;
   #surveyAt = 0;
 
@@ -114,8 +129,51 @@ export class TaskHistory implements HistoryHooks {
   }
 
   *#list(query: TaskListQuery) {
-    const { exchange, table, archive } = this.#parts;
+    const { archive } = this.#parts;
     const page = yield* pageOfShard(this.#servedBooks(), query);
+    const search = yield* this.#searchOf(query);
+    if (search === null) return { page, searching: { records: [], counts: {} } };
+    return { page, searching: archive.run('search', search, Date.now() + SEARCH_WAIT).catch(ignoreRefusal) };
+  }
+
+  /** By mailbox: the finished tasks that a list shows by default. Null if the archive has failed. */
+  outcomes(): Promise<ReadonlyMap<string, Outcomes> | null> {
+    const began = performance.now();
+    if (began < this.#outcomesUntil) return this.#outcomes;
+    this.#outcomesUntil = Number.POSITIVE_INFINITY;
+    this.#outcomes = this.#sumUp().finally(() => {
+      const now = performance.now();
+      this.#outcomesUntil = now + Math.min(MAX_REUSE, REUSE_FACTOR * (now - began));
+    });
+    return this.#outcomes;
+  }
+
+  async #sumUp(): Promise<Map<string, Outcomes> | null> {
+    const { chores } = this.#parts.exchange;
+    const { records, searching } = await this.archiver.lock.run(() =>
+      chores.run('finding finished tasks', this.#findEnded()),
+    );
+    const outcomes = await searching;
+    return outcomes ? chores.run('summing up finished tasks', withRecords(outcomes, records)) : null;
+  }
+
+  *#findEnded() {
+    const records: TaskRecord[] = [];
+    for (const { rolls } of this.#servedBooks()) {
+      for (const { safe } of rolls.ended) {
+        records.push(safe!);
+        yield;
+      }
+      yield;
+    }
+    const search = yield* this.#searchOf(LATEST);
+    if (search === null) return { records, searching: new Map<string, Outcomes>() };
+    return { records, searching: this.#parts.archive.run('outcomes', search).catch(ignoreRefusal) };
+  }
+
+  /** Null if the archive has nothing for this shard. */
+  *#searchOf(query: TaskListQuery) {
+    const { exchange, table, archive } = this.#parts;
     const homes: Home[] = [];
     const add = ({ name }: { name: string }): void => {
       const home = table.named(name)?.home;
@@ -123,9 +181,8 @@ export class TaskHistory implements HistoryHooks {
     };
     if (query.filter.to === undefined) yield* archive.forEachMailbox(add);
     else if (archive.has(query.filter.to)) add({ name: query.filter.to });
-    if (homes.length === 0) return { page, searching: { records: [], counts: {} } };
-    const search = searchOf(query, homes, this.archiver.inBoth, exchange.wall.ago(this.#settings.taskAge));
-    return { page, searching: archive.run('search', search, Date.now() + SEARCH_WAIT).catch(ignoreRefusal) };
+    if (homes.length === 0) return null;
+    return searchOf(query, homes, this.archiver.inBoth, exchange.wall.ago(this.#settings.taskAge));
   }
 
   *#servedBooks(): Generator<Book> {

@@ -2,6 +2,7 @@
 
 import { insideOf } from '../../lib/security/admin-rights.js';
 import { mayReceive, sourcesOf } from '../../lib/security/rights.js';
+import { patternIn, patternOf } from '../../lib/wire/error-pattern.js';
 import {
   TASK_STATES,
   type TaskFilter,
@@ -82,8 +83,14 @@ function matches(record: TaskRecord, filter: TaskFilter): boolean {
     record.id.startsWith(idPrefix) &&
     (filter.subtasks !== false || record.parent === null) &&
     (!labels || Object.entries(labels).every(([name, value]) => record.labels?.[name] === value)) &&
-    (!error || wordsOf(filter).every((word) => record.error?.message.toLowerCase().includes(word)))
+    (!error || (record.error !== null && matchesError(record.error.message, filter)))
   );
+}
+
+function matchesError(message: string, filter: TaskFilter): boolean {
+  const pattern = patternIn(filter.error);
+  if (pattern !== undefined) return pattern === patternOf(message);
+  return wordsOf(filter).every((word) => message.toLowerCase().includes(word));
 }
 
 /** For each mailbox: the reader's name, if it may read only the errors of tasks that it submitted or worked on. */

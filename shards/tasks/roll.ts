@@ -3,7 +3,7 @@
  * there are. A roll sees only the safe record of a task.
  */
 
-import type { TaskRecord, TaskState } from '../../lib/wire/task.js';
+import { hasEnded, type TaskRecord, type TaskState } from '../../lib/wire/task.js';
 import { compare, type Place } from '../archive/search.js';
 import { partition } from '../queues/partition.js';
 
@@ -76,6 +76,8 @@ function countOlder(block: readonly Listed[], place: Place): number {
 
 /** The rolls of one mailbox. Admins list all its tasks, and an asker lists its own without subtasks. */
 export class Rolls {
+  /** Lets a summary find the finished tasks without a look at the open ones. */
+  readonly ended = new Set<Listed>();
   readonly #all = new Roll();
   /** No roll here is empty, so the tasks of the mailbox bound the map. */
   readonly #byOwner = new Map<string, Roll>();
@@ -97,6 +99,8 @@ export class Rolls {
     }
     task.safe = record;
     if (before.state === record.state) return;
+    if (hasEnded(record.state)) this.ended.add(task);
+    else if (hasEnded(before.state)) this.ended.delete(task);
     for (const roll of [this.#all, this.#ownRoll(record)]) {
       if (roll === undefined) continue;
       roll.counts[before.state]--;
@@ -107,13 +111,15 @@ export class Rolls {
   delete(task: Listed): void {
     if (task.safe === null) return;
     this.#all.delete(task);
+    this.ended.delete(task);
     const own = this.#ownRoll(task.safe);
     own?.delete(task);
     if (own?.isEmpty) this.#byOwner.delete(task.safe.asker);
   }
 
   #add(task: Listed): void {
-    const { asker, parent } = task.safe!;
+    const { asker, parent, state } = task.safe!;
+    if (hasEnded(state)) this.ended.add(task);
     this.#all.add(task);
     if (parent !== null) return;
     const own = this.#byOwner.get(asker) ?? new Roll();

@@ -191,6 +191,10 @@ export class Tasks implements TaskHooks, Library {
     addPieces(book, caller, call.body.data);
   }
 
+  findBook(home: Home): Book | undefined {
+    return this.#books.get(home);
+  }
+
   /** Throws MAILBOX_UNAVAILABLE unless this shard may answer for the mailbox. */
   servedBook(mailbox: string): Book {
     const home = this.#table.named(mailbox)?.home;

@@ -8,6 +8,7 @@ import { CHROMIUM, FLAGS } from './chromium.js';
 /** The browser resolves this name to 127.0.0.1. The broker takes its origin for that of another machine. */
 export const FAR_HOST = 'bus.test';
 export const VIEWS = [
+  'Work',
   'Agents',
   'Tasks',
   'Schedules',

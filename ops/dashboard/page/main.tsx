@@ -1,4 +1,5 @@
 /** The frame of the page: the token, the navigation, and the results of changes. */
+
 import { type FunctionComponent, render } from 'preact';
 import { useEffect, useState } from 'preact/hooks';
 import type { Whoami } from '../../../shards/connections/http/whoami.js';
@@ -19,6 +20,7 @@ import { Quotas } from './views/quotas.js';
 import { Recovery } from './views/recovery.js';
 import { Schedules } from './views/schedules.js';
 import { Tasks } from './views/tasks.js';
+import { Work } from './views/work.js';
 
 interface View {
   readonly name: string;
@@ -28,6 +30,7 @@ interface View {
 }
 
 const VIEWS: readonly View[] = [
+  { name: 'work', title: 'Work', needs: 'readTopics', Content: Work },
   { name: 'agents', title: 'Agents', needs: 'readBus', Content: Agents },
   { name: 'tasks', title: 'Tasks', needs: 'readTopics', Content: Tasks },
   { name: 'schedules', title: 'Schedules', needs: 'readTopics', Content: Schedules },

@@ -1,4 +1,4 @@
-/** The figures on top of the first page. They say at one glance whether the cluster is well. */
+/** The figures on top of the view Agents. They say at one glance whether the cluster is well. */
 import type { ActivityPage } from '../../../lib/telemetry/activity.js';
 import type { Stats } from '../../../lib/telemetry/figures.js';
 import {

@@ -46,6 +46,7 @@ import { shareTask, unshareTask } from './sharing.js';
 import { deleteTask, deleteTasks } from './task-deletion.js';
 import { addStep, askTask, findTasks, followTask, showInput, showSteps, showTask } from './tasks.js';
 import { whoami } from './whoami.js';
+import { showWork } from './work.js';
 
 /**
  * Resolves with a value to send as JSON with status 200, or with undefined if it has answered by itself.
@@ -128,6 +129,7 @@ export const ROUTES: readonly HttpRoute[] = [
   { path: '/v1/mailboxes/:name/jobs', needs: 'topic-admin', GET: listJobs, DELETE: removeJob, cors: true },
   { path: '/v1/mailboxes/:name/release', needs: 'topic-admin', POST: releaseJobs, cors: true },
   { path: '/v1/mailboxes/:name', needs: 'topic-admin', DELETE: removeMailbox, cors: true },
+  { path: '/v1/work', needs: 'topic-admin', GET: showWork, cors: true },
   { path: '/v1/quotas', needs: 'admin', GET: listQuotas, cors: true },
   { path: '/v1/supervisors', needs: 'token', POST: takeReport },
   { path: '/v1/cluster', needs: 'admin', GET: listNodes, cors: true },

@@ -11,6 +11,7 @@ import {
   type TaskAnswer,
   type TaskCall,
   type TaskPage,
+  type TaskRecord,
   TOO_FAST,
 } from '../../../lib/wire/task.js';
 import type { Reply } from '../../control/task-query.js';
@@ -51,8 +52,27 @@ export class TaskCaller {
   }
 
   /** With `isMine`, an admin sees only the tasks that it asked for. */
-  list(call: ListCall, isMine: boolean): Promise<TaskPage> {
-    return listTasks(this.#context, { ...this.#client(), ...(isMine && { admin: undefined }) }, call);
+  async list(call: ListCall, isMine: boolean): Promise<TaskPage> {
+    const page = await listTasks(
+      this.#context,
+      { ...this.#client(), ...(isMine && { admin: undefined }) },
+      call,
+    );
+    return { ...page, tasks: await this.withWaiting(page.tasks) };
+  }
+
+  /** Adds why they wait to at most a page of records. A home that does not answer leaves them as they are. */
+  async withWaiting(records: readonly TaskRecord[]): Promise<readonly TaskRecord[]> {
+    const tasks = records.flatMap(({ address, state, worker }) =>
+      hasEnded(state) ? [] : { address, state, worker },
+    );
+    const answer = tasks.length === 0 ? null : await this.#context.queries.all({ op: 'task-waits', tasks });
+    if (answer?.op !== 'task-waits') return records;
+    const waits = new Map(answer.waits.map(({ of, waiting }) => [of, waiting]));
+    // An older task may have had the same address.
+    return records.map((task) =>
+      hasEnded(task.state) ? task : { ...task, waiting: waits.get(task.address) },
+    );
   }
 
   /** Lists the tasks that the client may change as an admin. Throws FORBIDDEN if it has lost that right. */

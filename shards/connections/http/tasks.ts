@@ -92,13 +92,16 @@ export const findTasks: TaskHandler = handler(async (call, caller) =>
 
 export const showTask: TaskHandler = handler(async (call, caller, api) => {
   const read = readCallOf(call, ['wait']);
-  return outcomeOf(caller, read, beginWait(waitOf(call), call, caller, api));
+  const outcome = await outcomeOf(caller, read, beginWait(waitOf(call), call, caller, api));
+  const [task] = await caller.withWaiting([outcome.task]);
+  return { ...outcome, task };
 });
 
 export const showSteps: TaskHandler = handler(async (call, caller, api) => {
   const read = { ...readCallOf(call, ['after', 'only', 'wait']), values: true };
   const page = await caller.read(read, beginWait(waitOf(call), call, caller, api));
-  return { task: page.task, ...stepsAsJson(page), hidden: page.hidden };
+  const [task] = await caller.withWaiting([page.task]);
+  return { task, ...stepsAsJson(page), hidden: page.hidden };
 });
 
 export const showInput: TaskHandler = handler(async (call, caller) => {

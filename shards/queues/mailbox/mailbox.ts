@@ -841,6 +841,11 @@ export class Mailbox {
     return this.#index.get(offset) === undefined ? null : this.#find(offset, true);
   }
 
+  /** As `find`, only to read. A packed message stays packed. */
+  peek(offset: number): MailboxEntry | null {
+    return this.#index.get(offset) === undefined ? null : this.#find(offset);
+  }
+
   /** Whether the job at `offset` is here, and not in flight. */
   isWaiting(offset: number): boolean {
     const found = this.#index.get(offset);

@@ -4,10 +4,10 @@ import { useRef, useState } from 'preact/hooks';
 import type { AgentRecord } from '../../../../lib/client/index.js';
 import {
   type ActivityPage,
-  type ActivityState,
   type AgentActivity,
   describeTrouble,
   describeWaiting,
+  showState,
 } from '../../../../lib/telemetry/activity.js';
 import { counted, exactly, showCount, showDuration, showRate } from '../../../../lib/telemetry/format.js';
 import type { ShownEntry } from '../../../../lib/telemetry/recovery.js';
@@ -27,7 +27,8 @@ const MAX_ROWS = 100;
 /** Further agents in trouble show their card on a click. */
 const MAX_CARDS = 4;
 
-const TONES: Readonly<Record<ActivityState, Tone>> = {
+const TONES: Readonly<Record<ReturnType<typeof showState>, Tone>> = {
+  'breaker open': 'bad',
   stuck: 'bad',
   slow: 'warn',
   away: 'plain',
@@ -117,7 +118,7 @@ function AgentDialog(props: RenderableProps<{ agentId: string; agent?: Agent; on
       {agent && (
         <Facts
           facts={{
-            State: agent.state,
+            State: showState(agent),
             Type: agent.agentType,
             ...(record && {
               Capabilities: record.capabilities.join(', ') || 'none',
@@ -175,7 +176,7 @@ function columnsOf(open: (agentId: string) => void): Column<Agent>[] {
       cell: ({ agentId }) => <Opener name={agentId} onOpen={() => open(agentId)} />,
       byText: ({ agentId }) => agentId,
     },
-    { title: 'State', cell: ({ state }) => <Badge tone={TONES[state]}>{state}</Badge> },
+    { title: 'State', cell: (agent) => <Badge tone={TONES[showState(agent)]}>{showState(agent)}</Badge> },
     textColumn('Type', 'minor', ({ agentType }) => agentType),
     textColumn('Node', 'minor', ({ node }) => node),
     figure('Received', ({ inRate }) => inRate, showRate, 'number'),

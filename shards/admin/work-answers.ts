@@ -1,0 +1,149 @@
+/** Answers the queries of work-query.ts for one shard, and merges the summaries of several. */
+import { FlowbusError } from '../../lib/errors.js';
+import { insideOf } from '../../lib/security/admin-rights.js';
+import { isInTrouble, type WorkRow } from '../../lib/telemetry/work.js';
+import { mailboxOfTask, TASK_STATES, topicOfTarget } from '../../lib/wire/task.js';
+import { noOutcomes, type Outcomes, summaryOf } from '../archive/outcomes.js';
+import type { WaitOf, WorkQuery, WorkReply } from '../control/work-query.js';
+import type { MailboxTable } from '../mailboxes/mailbox-table.js';
+import type { Mailboxes } from '../mailboxes/mailboxes.js';
+import type { Steps } from '../queues/chores.js';
+import type { Quotas } from '../quotas/quotas.js';
+import type { Exchange } from '../routing/exchange.js';
+import type { Book } from '../tasks/book.js';
+import { noCounts } from '../tasks/roll.js';
+import type { Tasks } from '../tasks/tasks.js';
+import { troubleOf, waitingOf } from '../tasks/waiting.js';
+import { Shortlist } from './activity-pages.js';
+
+/** Together they must fit into one answer between shards. */
+const MAX_ROWS = 200;
+const MAX_QUOTA_WAITS = 40;
+
+export interface WorkParts {
+  readonly exchange: Exchange;
+  readonly table: MailboxTable;
+  readonly mailboxes: Pick<Mailboxes, 'isOpen' | 'withholding'>;
+  readonly tasks: Pick<Tasks, 'history' | 'findBook'>;
+  readonly quotas: Quotas;
+}
+
+type Summary = WorkReply & { op: 'work' };
+
+export async function answerWork(parts: WorkParts, query: WorkQuery): Promise<WorkReply> {
+  const { exchange, mailboxes, tasks } = parts;
+  exchange.tick();
+  if (query.op === 'task-waits') return exchange.chores.run('explaining waits', waitsOf(parts, query));
+  const outcomes = mailboxes.isOpen ? await tasks.history.outcomes() : new Map();
+  const summary = await exchange.chores.run('summing up tasks', summarize(parts, query, outcomes));
+  // A node without a journal can still be the home of quotas.
+  if (!mailboxes.isOpen && summary.quotas.length === 0) throw new FlowbusError('NO_JOURNAL');
+  return summary;
+}
+
+function* waitsOf(
+  { table, mailboxes, tasks, quotas }: WorkParts,
+  query: WorkQuery & { op: 'task-waits' },
+): Steps<WorkReply> {
+  const waits: WaitOf[] = [];
+  const workers = new Map<string, string | null>();
+  for (const { address, state, worker } of query.tasks) {
+    if (state === 'working') {
+      workers.set(address, worker);
+      continue;
+    }
+    const home = table.named(mailboxOfTask(address) ?? '')?.home;
+    const book = home && tasks.findBook(home);
+    const task = book?.byAddress.get(address);
+    const waiting = task && waitingOf(book!, task, mailboxes.withholding.isPaused(task.record.to));
+    if (waiting) waits.push({ of: address, waiting });
+    yield;
+  }
+  if (workers.size > 0)
+    yield* quotas.forEachWaitingTask((of, agentId, waiting) => {
+      // The worker of an earlier attempt may still stand in line.
+      if (workers.get(of) === agentId && workers.delete(of)) waits.push({ of, waiting });
+    });
+  return { op: 'task-waits', waits };
+}
+
+/** `outcomes` is null if the archive has not answered. */
+function* summarize(
+  parts: WorkParts,
+  { scope }: WorkQuery & { op: 'work' },
+  outcomes: ReadonlyMap<string, Outcomes> | null,
+): Steps<Summary> {
+  const { exchange, table, tasks } = parts;
+  const { slot, node } = exchange.settings;
+  const isInside = insideOf(scope);
+  const first = new Shortlist(MAX_ROWS, byUrgency);
+  const totals = noCounts();
+  let found = 0;
+  let isComplete = outcomes !== null;
+  for (const { home } of table.inSlot(slot)) {
+    yield;
+    if (home === null || !isInside(home.notice.pattern)) continue;
+    const { name } = home.notice;
+    const book = tasks.findBook(home);
+    if (home.isRestoring) isComplete = false;
+    if (home.isRestoring || !(book || outcomes?.has(name))) continue;
+    const row = rowOf(parts, name, book, outcomes?.get(name) ?? noOutcomes());
+    if (TASK_STATES.every((state) => row.counts[state] === 0)) continue;
+    for (const state of TASK_STATES) totals[state] += row.counts[state];
+    first.add(row);
+    found++;
+  }
+  const quotas = new Map<string, WaitOf>();
+  yield* parts.quotas.forEachWaitingTask((task, _agentId, waiting) => {
+    const of = mailboxOfTask(task);
+    if (of === null || quotas.has(of) || quotas.size === MAX_QUOTA_WAITS) return;
+    if (table.named(of) && isInside(topicOfTarget(of))) quotas.set(of, { of, waiting });
+  });
+  const rows = first.page();
+  const missing = isComplete ? [] : [exchange.gateway ? `${slot}@${node}` : `${slot}`];
+  return {
+    op: 'work',
+    page: { rows, omitted: found - rows.length, totals, missing },
+    quotas: [...quotas.values()],
+  };
+}
+
+function rowOf(
+  { exchange, mailboxes }: WorkParts,
+  to: string,
+  book: Book | undefined,
+  outcomes: Outcomes,
+): WorkRow {
+  const { waiting, working, asking } = book?.rolls.of(null)?.counts ?? noCounts();
+  const { causes = [], lastError } = book ? troubleOf(book, mailboxes.withholding.isPaused(to)) : {};
+  const ended = summaryOf(outcomes, exchange.wall.now());
+  const hasFailures =
+    ended.failing || causes.some(({ reason }) => reason === 'breaker' || reason === 'backoff');
+  return {
+    to,
+    counts: { ...noCounts(), ...outcomes.counts, waiting, working, asking },
+    causes,
+    ...ended,
+    lastError: hasFailures ? (lastError ?? ended.lastError) : null,
+  };
+}
+
+/** No figure takes part, so rows keep their places. Capabilities go before the mailboxes of agents, which may be many. */
+export function byUrgency(a: WorkRow, b: WorkRow): number {
+  const rankOf = (row: WorkRow): number => (isInTrouble(row) ? 0 : 2) + Number(row.to.startsWith('agent:'));
+  return rankOf(a) - rankOf(b) || (a.to < b.to ? -1 : 1);
+}
+
+export function mergeWork(parts: readonly Summary[], missing: readonly string[]): Summary {
+  const first = new Shortlist(MAX_ROWS, byUrgency);
+  const totals = noCounts();
+  let found = 0;
+  for (const { page } of parts) {
+    for (const row of page.rows) first.add(row);
+    for (const state of TASK_STATES) totals[state] += page.totals[state];
+    found += page.rows.length + page.omitted;
+  }
+  const rows = first.page();
+  const quotas = parts.flatMap((part) => part.quotas).slice(0, MAX_QUOTA_WAITS);
+  return { op: 'work', page: { rows, omitted: found - rows.length, totals, missing }, quotas };
+}

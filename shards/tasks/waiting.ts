@@ -1,0 +1,82 @@
+/** Reads from a mailbox why its tasks wait. Nothing is stored for this. Only a quota's home knows its waiters. */
+import type { Waiting } from '../../lib/wire/task.js';
+import type { Consumer } from '../queues/mailbox/consumer.js';
+import { EntryState, type MailboxEntry } from '../queues/mailbox/mailbox-entry.js';
+import type { Book } from './book.js';
+import { shortFailure } from './failures.js';
+import type { Task } from './task.js';
+
+/** The search for a failed attempt looks at this many tasks. The oldest have been tried first. */
+const MAX_SAMPLED = 256;
+
+/** Undefined if the task does not wait, or is suspended. */
+export function waitingOf(book: Book, task: Task, isPaused: boolean): Waiting | undefined {
+  const { mailbox } = book.home;
+  const job = waitingJobOf(task);
+  if (job === undefined) return undefined;
+  if (job.state === EntryState.delayed || job.state === EntryState.resting)
+    return { reason: isBackingOff(job) ? 'backoff' : 'delay', until: wallTimeOf(book, job.due) };
+  if (job.state === EntryState.leased) return { reason: job.consumer!.left ? 'no-worker' : 'busy' };
+  if (mailbox.waitsForKey(job)) return { reason: 'key', name: job.key };
+  return obstacleOf(book, isPaused);
+}
+
+/** What keeps a task that is due from the workers. */
+function obstacleOf(book: Book, isPaused: boolean): Waiting {
+  const { consumers } = book.home.mailbox;
+  if (isPaused) return { reason: 'pause' };
+  const serving = consumers.filter(({ isServing }) => isServing);
+  if (serving.length === 0) return { reason: consumers.some((one) => one.isPaused) ? 'pause' : 'no-worker' };
+  if (serving.some(({ breaker }) => breaker.state === 'closed')) return { reason: 'busy' };
+  return breakerOf(
+    book,
+    serving.reduce((a, b) => (b.breaker.until < a.breaker.until ? b : a)),
+  );
+}
+
+/** What holds up the mailbox as a whole. The cost does not grow with its tasks. */
+export function troubleOf(book: Book, isPaused: boolean): { causes: Waiting[]; lastError: string | null } {
+  const { mailbox } = book.home;
+  const hasDue = book.rolls.of(null)!.counts.waiting > 0 && mailbox.waiting > mailbox.notDue;
+  const obstacle = obstacleOf(book, isPaused);
+  const open = mailbox.consumers.find(({ breaker }) => breaker.isCoolingDown(performance.now()));
+  const failed = hasDue ? failedJobsOf(book) : [];
+  const causes: Waiting[] = [];
+  if (isPaused || (hasDue && obstacle.reason !== 'busy')) causes.push(obstacle);
+  else if (open) causes.push(breakerOf(book, open));
+  else if (failed.some(isBackingOff)) causes.push({ reason: 'backoff' });
+  const [last] = failed.flatMap(({ attempts }) => attempts?.at(-1) ?? []).sort((a, b) => b.at - a.at);
+  const lastError = last?.reason ? shortFailure({ cause: 'error', message: last.reason }).message : null;
+  return { causes, lastError };
+}
+
+function failedJobsOf(book: Book): MailboxEntry[] {
+  const jobs: MailboxEntry[] = [];
+  let left = MAX_SAMPLED;
+  for (const task of book.byAddress.values()) {
+    if (left-- === 0) break;
+    const job = task.record.attempts > 0 ? waitingJobOf(task) : undefined;
+    if (job?.failures) jobs.push(job);
+  }
+  return jobs;
+}
+
+function waitingJobOf({ safe, home, job }: Task): MailboxEntry | undefined {
+  if (safe?.state !== 'waiting' && !safe?.suspended) return undefined;
+  const entry = home.mailbox.peek(job);
+  return entry === null || entry.state === EntryState.suspended ? undefined : entry;
+}
+
+/** A job that its handler has put off rests too. */
+function isBackingOff({ state, attempts }: MailboxEntry): boolean {
+  return state === EntryState.resting && !attempts?.at(-1)?.putOff;
+}
+
+function breakerOf(book: Book, { name, breaker }: Consumer): Waiting {
+  const until = breaker.isCoolingDown(performance.now()) ? wallTimeOf(book, breaker.until) : undefined;
+  return { reason: 'breaker', name, until };
+}
+
+function wallTimeOf({ now }: Book, monotonic: number): number {
+  return Math.round(now + monotonic - performance.now());
+}
