@@ -38,7 +38,7 @@ export function showReason({ reason, until, name }: Waiting, now: number): strin
     backoff: `backoff after a failed attempt${left(', next try in')}`,
     breaker: `the circuit breaker of ${name} is open after repeated failures${left(', next try in')}`,
     pause: `delivery is paused${left(' for')}`,
-    quota: `the quota ${name} is spent${left(', and paused for')}`,
+    quota: `the quota ${name} is ${left('paused for') || 'spent'}`,
   }[reason];
 }
 

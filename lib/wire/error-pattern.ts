@@ -5,12 +5,17 @@ export const LIKE = 'like:';
 
 /** The archive stores patterns, so a change here hides older failures from their group. */
 export function patternOf(message: string): string {
+  if (isEncryptedError(message)) return 'encrypted:#';
   return message
     .toLowerCase()
     .replace(/[\w-]+/g, (word) => (isIdOrNumber(word) ? '#' : word))
     .replace(/#([.,:]#)+/g, '#')
     .replace(/\s+/g, ' ')
     .trim();
+}
+
+export function isEncryptedError(message: string): boolean {
+  return /^\s*encrypted:\S/i.test(message);
 }
 
 /** A random id may happen to have no digit. */

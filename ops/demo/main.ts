@@ -325,7 +325,7 @@ async function stay(scene: Scene, options: DemoOptions, output: Output): Promise
   await office.open(stuck, healthy);
   const dashboard = dashboardUrl(url);
   const lines = [
-    `Dashboard: ${dashboard}`,
+    `Dashboard: ${dashboard}#agents`,
     `Terminal:  npx flowbus agents --slow --url ${url}`,
     '',
     `${options.workers} workers share the jobs of ${JOBS_MAILBOX}.`,

@@ -55,7 +55,7 @@ describe('the dashboard with 10,000 agents and a flood (alone)', function () {
       for (let i = 0; i < BURST; i++) publisher.publish(`flood.${i % 5}`, `message ${sent++}`);
     }, BURST_EVERY);
 
-    const tab = await open(dashboardUrl(node.url));
+    const tab = await open(`${dashboardUrl(node.url)}#agents`);
     const assertSmall = async () => assert.ok((await tab.page.locator('*').count()) < MAX_ELEMENTS);
     await tab.sees('of 10,003 agents');
     await tab.sees('stuck', tab.rows('Agents', 'zz-stuck').and(tab.rows('Agents').first()));

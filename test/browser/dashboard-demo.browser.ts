@@ -10,6 +10,7 @@ const RELEASE = 'Give its work to others';
 
 /** Text that each view shows once it has the demo's data. */
 const CONTENT: Readonly<Record<string, string | RegExp>> = {
+  Work: 'No recent tasks',
   Agents: 'sensor-attic',
   Tasks: 'There are no tasks.',
   Messages: 'sensor.kitchen',
@@ -35,7 +36,7 @@ describe('the dashboard of `npm run demo -- --stuck 2 --stay`', function () {
       printed += chunk;
     });
     await until('the address', () => /http:\S+\n/.test(printed));
-    address = /http:\S+/.exec(printed)![0];
+    address = /http:\S+(?=#agents)/.exec(printed)![0];
   });
   after(async () => {
     if (demo.kill('SIGINT')) await once(demo, 'exit');
@@ -55,7 +56,7 @@ describe('the dashboard of `npm run demo -- --stuck 2 --stay`', function () {
   }
 
   it('shows its views in order, and loads nothing from elsewhere', async () => {
-    const tab = await open(address);
+    const tab = await open(`${address}#agents`);
     await tab.sees(/^[\d.]+\/s$/, tab.rows('Agents', 'sensor-attic'));
     await tour(tab, 'light', async () => {});
     assert.deepEqual(await tab.page.getByRole('navigation').getByRole('link').allTextContents(), VIEWS);
@@ -70,7 +71,7 @@ describe('the dashboard of `npm run demo -- --stuck 2 --stay`', function () {
   });
 
   it('follows the dark setting of the system', async () => {
-    const tab = await open(address, { colorScheme: 'dark' });
+    const tab = await open(`${address}#agents`, { colorScheme: 'dark' });
     await untilCount(tab.button(RELEASE), 2);
     await tab.picture('dark-agents');
     const isDark = (property: string) =>
@@ -84,7 +85,7 @@ describe('the dashboard of `npm run demo -- --stuck 2 --stay`', function () {
   });
 
   it('fits each view on a phone', async () => {
-    const tab = await open(address, PHONE);
+    const tab = await open(`${address}#agents`, PHONE);
     await tour(tab, 'phone', async (view) => {
       const widths = await tab.page
         .locator('html, table')
@@ -95,7 +96,7 @@ describe('the dashboard of `npm run demo -- --stuck 2 --stay`', function () {
 
   // This comes last, because it frees the stuck workers.
   it('shows the stuck agents, what waits for them, and the buttons that help', async () => {
-    const tab = await open(address);
+    const tab = await open(`${address}#agents`);
     await eventually(async () => {
       assert.deepEqual(await cards(tab).getByRole('heading').allTextContents(), ['worker-01', 'worker-02']);
       const [first, second, third] = await tab.rows('Agents').allTextContents();

@@ -118,7 +118,7 @@ describe('the dashboard of a cluster with tokens', function () {
     await closeAgents();
     const writer = await joinWith(node, 'writer');
     for (let i = 0; i < 3; i++) await writer.publish('first.c', i, { assured: true });
-    const tab = await visit('');
+    const tab = await visit('agents');
     await tab.sees(/^2$/, figure(tab, 'Nodes'));
     await tab.sees(/^3$/, figure(tab, 'Backlog'));
     await figure(tab, 'Dead letters').getByRole('link', { name: '2', exact: true }).click();
@@ -206,7 +206,7 @@ describe('the dashboard of a cluster with tokens', function () {
       return answer.agents.length === 1;
     });
     const agents = [{ ...answer.agents[0], handlers: { running: 17, longest: 0 } }];
-    const tab = await open(address);
+    const tab = await open(`${address}#agents`);
     await tab.page.route('**/v1/activity*', (route) => route.fulfill({ json: { ...answer, agents } }));
     await tab.signIn(root);
     await tab.sees(/^17$/, tab.rows('Agents'));
@@ -678,7 +678,7 @@ describe('the dashboard of a cluster with tokens', function () {
   });
 
   it('asks for nothing while the tab is hidden, and taps only while the messages are shown', async () => {
-    const tab = await open(address);
+    const tab = await open(`${address}#agents`);
     const { page, taps, requests } = tab;
     await page.clock.install();
     await tab.signIn(root);

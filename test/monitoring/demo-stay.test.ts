@@ -19,7 +19,7 @@ describe('the demo with --stay', function () {
     const demo = new Run([DEMO, '--stuck', '2', '--stay'], { TMPDIR: folder }, folder, process.execPath);
     runs.push(demo);
     await demo.until('address', () => demo.out.includes('Ctrl-C'));
-    const [, address] = /^Dashboard: (http:\S+)$/m.exec(demo.out)!;
+    const [, address] = /^Dashboard: (http:\S+)#agents$/m.exec(demo.out)!;
     const ask = async <T>(path: string, method = 'GET') =>
       (await (await fetch(address + path, { method })).json()) as T;
 

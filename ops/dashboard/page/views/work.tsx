@@ -1,14 +1,18 @@
 /** The first page: the tasks of each capability, what holds them up, and their most frequent errors. */
+
 import { exactly, sentence, showCount, showDuration, showTotal } from '../../../../lib/telemetry/format.js';
 import { showReason } from '../../../../lib/telemetry/waits.js';
 import { type ErrorGroup, isInTrouble, type WorkPage, type WorkRow } from '../../../../lib/telemetry/work.js';
+import { isEncryptedError } from '../../../../lib/wire/error-pattern.js';
 import { splitTarget, type TaskState, type Waiting } from '../../../../lib/wire/task.js';
-import { ask } from '../api.js';
+import { ApiError, ask } from '../api.js';
 import { linkTo, usePoll } from '../hooks.js';
 import { Facts, Loaded, Note, Panel } from '../parts.js';
 import { type Column, numberColumn, Table } from '../table.js';
 
 const INTERVAL = 2000;
+/** The status of NO_JOURNAL. */
+const NOT_IMPLEMENTED = 501;
 const MAX_ERRORS = 10;
 
 const STATES: readonly { state: TaskState; title: string; tone?: string; look?: string }[] = [
@@ -26,6 +30,9 @@ function listOf(to: string | null, filter: { state?: TaskState; error?: string }
   const target = to === null ? null : splitTarget(to);
   return linkTo('tasks', { ...(target && { [target.kind]: target.name }), ...filter, subtasks: 'true' });
 }
+
+const showError = (message: string): string =>
+  isEncryptedError(message) ? '(encrypted)' : message || '(no message)';
 
 const nameOf = ({ to }: { to: string }): string => to.replace(/^capability:/, '');
 
@@ -61,7 +68,7 @@ const ERROR_COLUMNS: readonly Column<ErrorGroup & { to: string }>[] = [
     title: 'Error',
     class: 'wide wraps',
     cell: ({ to, filter, example }) => (
-      <a href={listOf(to, { state: 'failed', error: filter })}>{example || '(no message)'}</a>
+      <a href={listOf(to, { state: 'failed', error: filter })}>{showError(example)}</a>
     ),
   },
   { title: 'Capability', cell: nameOf },
@@ -97,7 +104,7 @@ function Trouble({ row }: { row: WorkRow }) {
         )}
         {lastError && (
           <p>
-            Last error: <q>{lastError}</q>
+            Last error: <q>{showError(lastError)}</q>
           </p>
         )}
       </div>
@@ -105,21 +112,27 @@ function Trouble({ row }: { row: WorkRow }) {
   );
 }
 
-function NoTasks() {
+function NoTasks({ needsJournal = false }) {
   return (
-    <div class="panel empty first-steps">
-      <h2>No recent tasks</h2>
-      <p>Start a worker, and submit a task from a second terminal:</p>
-      <p>
-        <code>flowbus attach --capability shout -- tr a-z A-Z</code>
-      </p>
-      <p>
-        <code>flowbus task run shout hello</code>
-      </p>
-      <p>
-        For messages and the health of the bus, see <a href={linkTo('agents')}>the overview</a>.
-      </p>
-    </div>
+    <Panel title="No recent tasks">
+      <div class="empty first-steps">
+        {needsJournal && (
+          <p>
+            Tasks need a journal. First start the broker with <code>--data-dir</code>.
+          </p>
+        )}
+        <p>Serve a capability in your program, and submit a task from a terminal:</p>
+        <p>
+          <code>{"await agent.work('shout', (task) => task.text().toUpperCase());"}</code>
+        </p>
+        <p>
+          <code>flowbus task run shout hello</code>
+        </p>
+        <p>
+          For messages and the health of the bus, see <a href={linkTo('agents')}>the overview</a>.
+        </p>
+      </div>
+    </Panel>
   );
 }
 
@@ -180,5 +193,7 @@ function Summary({ rows, omitted, totals, missing }: WorkPage) {
 
 export function Work() {
   const polled = usePoll((signal) => ask<WorkPage>('work', {}, { signal }), INTERVAL);
+  if (polled.error instanceof ApiError && polled.error.status === NOT_IMPLEMENTED)
+    return <NoTasks needsJournal />;
   return <Loaded polled={polled}>{(page) => <Summary {...page} />}</Loaded>;
 }
