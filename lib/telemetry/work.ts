@@ -14,7 +14,7 @@ export interface WorkRow {
   readonly counts: TaskPage['counts'];
   /** Of the latest done tasks: the milliseconds from submission to result, and the mean of their tokens. */
   readonly recent: { readonly median: number; readonly p95: number; readonly tokens: number } | null;
-  /** What holds tasks up. Busy workers, keys and delays are no trouble. */
+  /** The reasons that hold tasks up. Busy workers, keys and delays are no trouble. */
   readonly causes: readonly Waiting[];
   /** Set while many of the tasks that end are failures. */
   readonly failing: { readonly failed: number; readonly of: number } | null;

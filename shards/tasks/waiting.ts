@@ -21,7 +21,7 @@ export function waitingOf(book: Book, task: Task, isPaused: boolean): Waiting | 
   return obstacleOf(book, isPaused);
 }
 
-/** What keeps a task that is due from the workers. */
+/** Says why no worker gets a task that is due. */
 function obstacleOf(book: Book, isPaused: boolean): Waiting {
   const { consumers } = book.home.mailbox;
   if (isPaused) return { reason: 'pause' };
@@ -34,7 +34,7 @@ function obstacleOf(book: Book, isPaused: boolean): Waiting {
   );
 }
 
-/** What holds up the mailbox as a whole. The cost does not grow with its tasks. */
+/** Finds the trouble of the mailbox as a whole. The cost does not grow with its tasks. */
 export function troubleOf(book: Book, isPaused: boolean): { causes: Waiting[]; lastError: string | null } {
   const { mailbox } = book.home;
   const hasDue = book.rolls.of(null)!.counts.waiting > 0 && mailbox.waiting > mailbox.notDue;
