@@ -113,7 +113,7 @@ describe('the dashboard of a cluster with tokens', function () {
     await tab.press(tab.button(name, form));
   }
 
-  it('shows the nodes, the backlog and the dead letters on its first page', async () => {
+  it('shows the nodes, the backlog and the dead letters above the agents', async () => {
     await kill(['first.a', 'first.b']);
     await closeAgents();
     const writer = await joinWith(node, 'writer');

@@ -6,7 +6,9 @@ import { type ErrorGroup, isInTrouble, type WorkPage, type WorkRow } from '../..
 import { isEncryptedError } from '../../../../lib/wire/error-pattern.js';
 import { splitTarget, type TaskState, type Waiting } from '../../../../lib/wire/task.js';
 import { ApiError, ask } from '../api.js';
+import { OpenEntries, useOpenEntries } from '../entries.js';
 import { linkTo, usePoll } from '../hooks.js';
+import { usePageState } from '../page-state.js';
 import { Facts, Loaded, Note, Panel } from '../parts.js';
 import { type Column, numberColumn, Table } from '../table.js';
 
@@ -191,9 +193,24 @@ function Summary({ rows, omitted, totals, missing }: WorkPage) {
   );
 }
 
-export function Work() {
+function TaskSummary() {
   const polled = usePoll((signal) => ask<WorkPage>('work', {}, { signal }), INTERVAL);
   if (polled.error instanceof ApiError && polled.error.status === NOT_IMPLEMENTED)
     return <NoTasks needsJournal />;
   return <Loaded polled={polled}>{(page) => <Summary {...page} />}</Loaded>;
+}
+
+/** Emergency mode, and plans that wait for an approval, must be seen without a click. */
+function OpenRecovery() {
+  return <OpenEntries entries={useOpenEntries()} />;
+}
+
+export function Work() {
+  const { may } = usePageState();
+  return (
+    <>
+      {may.readBus && <OpenRecovery />}
+      <TaskSummary />
+    </>
+  );
 }
