@@ -3,7 +3,7 @@ import { OPS_ROUTES } from '../../ops/routes.js';
 import type { RunningNode } from '../../shards/processes/primary.js';
 import { closeAgents, join, startBroker } from '../integration/broker/node.js';
 import { tempDir } from '../support/temp-dir.js';
-import { PHONE, useBrowser } from './dashboard.js';
+import { PHONE, untilCount, useBrowser } from './dashboard.js';
 
 describe("the dashboard's first page", () => {
   const open = useBrowser();
@@ -52,8 +52,7 @@ describe("the dashboard's first page", () => {
     const group = tab.rows('Most frequent errors', 'answered 500');
     assert.match(await group.innerText(), /search\s+3$/);
     await group.getByRole('link').click();
-    const listed = await fetch(tab.page.url().replace('#', 'v1/'));
-    assert.equal(((await listed.json()) as { tasks: unknown[] }).tasks.length, 3);
+    await untilCount(tab.rows('Tasks'), 3);
     await tab.go('Agents');
     await tab.sees('breaker open', tab.rows('Agents', 'searcher'));
   });
