@@ -1,5 +1,5 @@
 /**
- * Retries or cancels all tasks that match a filter. The count fixes the choice, so tasks that arrive later are not
+ * Retries or cancels all tasks that match a filter. A plan lists them first, so tasks that arrive later are not
  * touched. Browsers load this file.
  */
 import { canRunAgain, hasEnded, TASK_STATES, type TaskRecord, type TaskState } from '../wire/task.js';
@@ -36,7 +36,7 @@ const TRANSIENT = ['RATE_LIMITED', 'MAILBOX_UNAVAILABLE'];
 const PAUSE = 500;
 const MAX_TRIES = 10;
 
-/** The states among `chosen` that the action applies to. A cancel was deliberate, so only a choice undoes it. */
+/** The states among `chosen` that the action applies to. Cancelled tasks are retried only if `chosen` names them. */
 export function statesFor(action: BulkAction, chosen?: string): TaskState[] {
   if (action === 'retry' && !chosen) return ['failed'];
   const possible = TASK_STATES.filter((state) =>
@@ -45,7 +45,7 @@ export function statesFor(action: BulkAction, chosen?: string): TaskState[] {
   return chosen ? possible.filter((state) => chosen.split(',').includes(state)) : possible;
 }
 
-function patient(api: TaskApi): TaskApi {
+function withRetries(api: TaskApi): TaskApi {
   return async (...request) => {
     for (let tries = 1; ; tries++) {
       try {
@@ -61,7 +61,7 @@ function patient(api: TaskApi): TaskApi {
 /** Null if the task is gone, or outside the caller's rights. */
 async function recordOf(api: TaskApi, address: string): Promise<TaskRecord | null> {
   try {
-    return (await patient(api)<{ task: TaskRecord }>('GET', taskPath(address))).task;
+    return (await withRetries(api)<{ task: TaskRecord }>('GET', taskPath(address))).task;
   } catch (error) {
     if (codeOf(error) === 'UNKNOWN_TASK') return null;
     throw error;
@@ -76,7 +76,7 @@ export async function planBulk(api: TaskApi, action: BulkAction, filter: TaskPar
   const matches = new Map<string, TaskRecord>();
   const missing = new Set<string>();
   const state = statesFor(action, filter.state?.toString()).join();
-  for await (const page of state ? pagesOf(patient(api), { ...filter, state }) : []) {
+  for await (const page of state ? pagesOf(withRetries(api), { ...filter, state }) : []) {
     for (const task of page.tasks) matches.set(task.address, task);
     for (const name of page.missing) missing.add(name);
     if (matches.size > MAX_MATCHES)
@@ -121,7 +121,7 @@ async function change(api: TaskApi, action: BulkAction, { address, createdAt, st
   if (current?.createdAt !== createdAt || (action === 'retry' && current.steps !== steps)) return false;
   // With this id, two operators who retry the same failure cause one attempt.
   const parameters = { id: action === 'retry' ? `bulk-${steps}` : [] };
-  const { task } = await patient(api)<{ task: TaskRecord }>(
+  const { task } = await withRetries(api)<{ task: TaskRecord }>(
     'POST',
     taskPath(address, `/${action}`),
     parameters,

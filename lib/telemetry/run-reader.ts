@@ -32,7 +32,7 @@ export class RunReader implements Run {
     const hasChildren = (address: string) => this.steps.get(address)?.some(({ child }) => child);
     const isBehind = (address: string) =>
       !current.has(address) || this.#after.get(address) !== this.records.get(address)?.steps;
-    const each = async (
+    const visitNew = async (
       addresses: string[],
       done: Set<string>,
       visit: (address: string) => Promise<void>,
@@ -48,9 +48,9 @@ export class RunReader implements Run {
       const waterfall = waterfallOf(this, limits, now());
       const tasks = waterfall.rows.filter(({ kind }) => kind === 'task');
       const parents = tasks.flatMap(({ shown, address }) => (shown && hasChildren(address) ? address : []));
-      if (await each(parents, listed, (parent) => this.#list(api, parent, current, missing))) continue;
+      if (await visitNew(parents, listed, (parent) => this.#list(api, parent, current, missing))) continue;
       const behind = tasks.map(({ address }) => address).filter(isBehind);
-      if (await each(behind, read, (address) => this.#readSteps(api, address))) continue;
+      if (await visitNew(behind, read, (address) => this.#readSteps(api, address))) continue;
       return { ...waterfall, missing: [...missing] };
     }
   }

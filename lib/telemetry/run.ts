@@ -57,7 +57,7 @@ export type Limits = (address: string) => number | undefined;
 export const ROWS_PER_TASK = 40;
 /** Beyond this many rows, only the slow subtask opens by itself. */
 const MAX_OPEN_ROWS = 80;
-/** Among more siblings, the steps of each would hide the comparison. */
+/** Up to this many siblings show their steps by default. More would be hard to compare. */
 const FEW_SUBTASKS = 5;
 /** A slow subtask takes twice the median, and this much longer (ms). */
 const NOTICEABLE = 100;
@@ -73,11 +73,11 @@ const PHASE_AFTER: { readonly [Kind in StepKind]?: Span['phase'] } = {
 /** The kinds of steps that the picture needs. */
 export const RUN_STEPS = [...Object.keys(PHASE_AFTER), 'question', 'answer', 'checkpoint', 'usage', 'child'];
 
-const lengthOf = (spans: readonly Span[]): number =>
+const durationOf = (spans: readonly Span[]): number =>
   spans.reduce((sum, { from, to }) => sum + Math.max(0, to - from), 0);
-const totalOf = ({ spans }: RunRow): number => lengthOf(spans);
 /** Without the first wait, or the last task of a queue would always be the slow one. */
-const activeOf = ({ spans, kind }: RunRow): number => lengthOf(kind === 'task' ? spans.slice(1) : spans);
+const activeTimeOf = ({ spans, kind }: RunRow): number =>
+  durationOf(kind === 'task' ? spans.slice(1) : spans);
 const endsAttempt = (kind: StepKind): boolean =>
   endsTask(kind) || ['begin', 'later', 'interrupted', 'retry'].includes(kind);
 
@@ -151,14 +151,18 @@ function stepRowsOf({ address, depth, record }: RunRow, steps: readonly RunStep[
 }
 
 function slowAmong(tasks: readonly RunRow[]): RunRow | undefined {
-  const sorted = tasks.filter(({ spans }) => spans.length > 1).sort((a, b) => activeOf(b) - activeOf(a));
+  const sorted = tasks
+    .filter(({ spans }) => spans.length > 1)
+    .sort((a, b) => activeTimeOf(b) - activeTimeOf(a));
   if (sorted.length < 2) return undefined;
-  return activeOf(sorted[0]) > 2 * activeOf(sorted[sorted.length >> 1]) + NOTICEABLE ? sorted[0] : undefined;
+  return activeTimeOf(sorted[0]) > 2 * activeTimeOf(sorted[sorted.length >> 1]) + NOTICEABLE
+    ? sorted[0]
+    : undefined;
 }
 
 /** Up to half of the places go to tasks that have failed or need an answer, and the rest to the longest rows. */
-function mostTelling(rows: readonly RunRow[], limit: number): Set<RunRow> {
-  const longest = [...rows].sort((a, b) => activeOf(b) - activeOf(a));
+function rowsToShow(rows: readonly RunRow[], limit: number): Set<RunRow> {
+  const longest = [...rows].sort((a, b) => activeTimeOf(b) - activeTimeOf(a));
   const troubled = longest.filter(({ record }) => record?.state === 'failed' || record?.state === 'asking');
   return new Set([...new Set([...troubled.slice(0, limit / 2), ...longest])].slice(0, limit));
 }
@@ -194,7 +198,7 @@ export function waterfallOf(run: Run, limits: Limits, now: number): Waterfall {
     if (all.length === 0) return [task];
     const fits = Math.min(all.length, ROWS_PER_TASK) <= room;
     const opens = task.isSlow || (fits && (siblings <= FEW_SUBTASKS || children.length > 0));
-    const chosen = mostTelling(all, limits(task.address) ?? (opens ? ROWS_PER_TASK : 0));
+    const chosen = rowsToShow(all, limits(task.address) ?? (opens ? ROWS_PER_TASK : 0));
     room -= Math.min(chosen.size, ROWS_PER_TASK);
     const slow = slowAmong(children);
     const below = all
@@ -218,7 +222,7 @@ export const titleOf = ({ kind, name }: RunRow): string =>
 
 /** How long a row has waited and worked. */
 export function timesOf(row: RunRow): [waited: string, worked: string] {
-  const waited = lengthOf(row.spans.filter(({ phase }) => phase === 'waiting' || phase === 'asking'));
+  const waited = durationOf(row.spans.filter(({ phase }) => phase === 'waiting' || phase === 'asking'));
   const show = (ms: number): string => (ms < 1 ? '' : ms < 10 ? `${Math.round(ms)} ms` : showDuration(ms));
-  return [show(waited), show(totalOf(row) - waited)];
+  return [show(waited), show(durationOf(row.spans) - waited)];
 }

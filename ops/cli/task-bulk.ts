@@ -27,7 +27,7 @@ export interface BulkOptions extends ClientOptions {
   readonly state?: string;
 }
 
-const misuse = (problem: string, remedy: string) =>
+const usageError = (problem: string, remedy: string) =>
   new CommandError(Exit.usage, 'BAD_OPTION', problem, remedy);
 
 /** A forgotten filter or an unset variable must not widen the choice. */
@@ -35,23 +35,23 @@ export function checkChoice(action: BulkAction, name: string | undefined, option
   const filters = filterQueryOf(options, ['mine']);
   for (const [filter, value] of filters)
     if (value.trim() === '' || value.startsWith('--'))
-      throw misuse(`the filter "${filter}" has no value`, 'give it one');
+      throw usageError(`the filter "${filter}" has no value`, 'give it one');
   if ([name !== undefined, filters.size > 0, options.all].filter(Boolean).length !== 1)
-    throw misuse(
+    throw usageError(
       'select the tasks in exactly one way',
       'name a task, or give --all, or filters such as --capability',
     );
   if (name !== undefined && options.dryRun)
-    throw misuse('--dry-run needs filters', 'select one task with --id');
+    throw usageError('--dry-run needs filters', 'select one task with --id');
   if (name === undefined && queryOf(options, ['fresh', ...BUDGET_OPTIONS]).size > 0)
-    throw misuse('--fresh and budgets apply to a single task', 'name the task');
+    throw usageError('--fresh and budgets apply to a single task', 'name the task');
   const states: string[] = statesFor(action, TASK_STATES.join());
   if (options.state?.split(',').some((state) => !states.includes(state)))
-    throw misuse(`${action} does not apply to that --state`, `choose among ${states.join(', ')}`);
+    throw usageError(`${action} does not apply to that --state`, `choose among ${states.join(', ')}`);
 }
 
 async function confirm(question: string, output: Output): Promise<boolean> {
-  if (!process.stdin.isTTY) throw misuse(`nobody can confirm to ${question}`, 'add --yes');
+  if (!process.stdin.isTTY) throw usageError(`nobody can confirm to ${question}`, 'add --yes');
   output.notice(`flowbus: ${question}? [y/N]`);
   const prompt = createInterface({ input: process.stdin, terminal: false });
   const { value = '' } = await prompt[Symbol.asyncIterator]().next();

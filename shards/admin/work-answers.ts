@@ -128,7 +128,7 @@ function rowOf(
   };
 }
 
-/** No figure takes part, so rows keep their places. Capabilities go before the mailboxes of agents, which may be many. */
+/** Trouble comes first, and capabilities before agents. Counts are ignored, so that rows keep their places. */
 export function byUrgency(a: WorkRow, b: WorkRow): number {
   const rankOf = (row: WorkRow): number => (isInTrouble(row) ? 0 : 2) + Number(row.to.startsWith('agent:'));
   return rankOf(a) - rankOf(b) || (a.to < b.to ? -1 : 1);

@@ -1,5 +1,4 @@
 /** Sums up the finished tasks of a mailbox, from the archive and from memory. */
-
 import type { ErrorGroup, WorkRow } from '../../lib/telemetry/work.js';
 import { LIKE, patternOf } from '../../lib/wire/error-pattern.js';
 import type { TaskRecord } from '../../lib/wire/task.js';
@@ -8,10 +7,10 @@ import type { Database } from './database.js';
 import { frequentErrors, type Matches, type Search, search } from './search.js';
 
 /** Durations and tokens come from this many tasks. */
-export const SAMPLE = 100;
+export const SAMPLE_SIZE = 100;
 const MAX_ERRORS = 5;
-/** A mailbox is failing if half of its `last` tasks that ended `within` this time (ms) failed, and `atLeast` so many. */
-const FAILING = { last: 20, within: 900_000, atLeast: 3 };
+/** A mailbox is failing if half of its latest tasks failed. `maxAge` is in milliseconds. */
+const FAILING = { latest: 20, maxAge: 900_000, minFailures: 3 };
 
 type Sampled = Pick<TaskRecord, 'createdAt' | 'error'> & { endedAt: number; tokens: number };
 
@@ -34,14 +33,14 @@ function newestFirst(sample: Sampled[]): Sampled[] {
   return sample.sort((a, b) => b.endedAt - a.endedAt);
 }
 
-/** It counts with the search of lists, so the two agree. */
+/** Uses the same search as the task list, so their counts agree. */
 export function archivedOutcomes(db: Database, wanted: Search): Map<string, Outcomes> {
   const outcomes = new Map<string, Outcomes>();
   for (const mailbox of wanted.mailboxes) {
     const own = { ...wanted, mailboxes: [mailbox] };
     const { counts, records } = search(db, own);
     const errors: Outcomes['errors'] = new Map();
-    // The tasks in memory may lift a further group among the first.
+    // Reads spare groups, because the tasks in memory may change the ranking.
     for (const pattern of counts.failed ? frequentErrors(db, own, mailbox, 2 * MAX_ERRORS) : []) {
       const found = search(db, { ...own, filter: { states: ['failed'], error: LIKE + pattern }, limit: 1 });
       const example = found.records[0]?.error?.message;
@@ -68,7 +67,7 @@ export function* withRecords(
 function addOutcome({ counts, sample, errors }: Outcomes, record: TaskRecord): void {
   counts[record.state] = (counts[record.state] ?? 0) + 1;
   if (record.state === 'cancelled') return;
-  if (sample.push(sampled(record)) > 2 * SAMPLE) newestFirst(sample).length = SAMPLE;
+  if (sample.push(sampled(record)) > 2 * SAMPLE_SIZE) newestFirst(sample).length = SAMPLE_SIZE;
   if (record.error === null) return;
   const pattern = patternOf(record.error.message);
   errors.set(pattern, { example: record.error.message, count: (errors.get(pattern)?.count ?? 0) + 1 });
@@ -78,14 +77,14 @@ export function summaryOf(
   { sample, errors }: Outcomes,
   now: number,
 ): Pick<WorkRow, 'recent' | 'failing' | 'lastError' | 'errors'> {
-  const latest = newestFirst(sample).slice(0, SAMPLE);
+  const latest = newestFirst(sample).slice(0, SAMPLE_SIZE);
   const done = latest.filter(({ error }) => error === null);
   const times = done.map(({ createdAt, endedAt }) => Math.max(0, endedAt - createdAt)).sort((a, b) => a - b);
   const quantile = (share: number): number => times[Math.ceil(share * times.length) - 1];
   const tokens = Math.round(done.reduce((sum, one) => sum + one.tokens, 0) / done.length);
-  const last = latest.slice(0, FAILING.last).filter(({ endedAt }) => now - endedAt < FAILING.within);
+  const last = latest.slice(0, FAILING.latest).filter(({ endedAt }) => now - endedAt < FAILING.maxAge);
   const failures = last.flatMap(({ error }) => error ?? []);
-  const isFailing = failures.length >= Math.max(FAILING.atLeast, last.length / 2);
+  const isFailing = failures.length >= Math.max(FAILING.minFailures, last.length / 2);
   return {
     recent: done.length === 0 ? null : { median: quantile(0.5), p95: quantile(0.95), tokens },
     failing: isFailing ? { failed: failures.length, of: last.length } : null,

@@ -1,4 +1,4 @@
-/** Has one shard publish each entry that this node begins. Other nodes only merge it, so it is published once. */
+/** Publishes an event for each new recovery entry. Only the node that created the entry does so, through one shard. */
 import { hasAddress } from '../../lib/topics/events.js';
 import type { ClusterCall, ClusterReply } from '../control/cluster-call.js';
 import type { KeptEntry } from '../control/recovery-query.js';

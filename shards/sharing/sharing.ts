@@ -61,7 +61,7 @@ export class Sharing {
     return { ...stored, task };
   }
 
-  /** The step follows in the same turn, so two answers cannot both pass. A read is checked again before all that it gets. */
+  /** An answer is written in the same turn as this check, so only one can pass. A read is rechecked before each reply. */
   #admit(book: Book, { caller: { link = '' }, call }: TaskQuery, reply: Reply): Reply {
     const { state, task } = this.#find(book, link);
     if (call.call === 'step') {

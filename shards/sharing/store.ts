@@ -10,9 +10,9 @@ import { type Kept, KeptWriter } from '../tasks/kept-writer.js';
 import { NO_BODY } from '../tasks/messages.js';
 import type { KeptHooks, Tasks } from '../tasks/tasks.js';
 
-/** Both include withdrawn links. The share of a mailbox's bytes leaves room for its tasks. */
+/** Withdrawn links count towards both limits. The rest of a mailbox's bytes is left for its tasks. */
 const MAX_PER_TASK = 1000;
-const MAILBOX_SHARE = 1 / 4;
+const MAX_MAILBOX_FRACTION = 1 / 4;
 const EXPIRED_PER_CHECK = 1024;
 
 export interface LinkState {
@@ -32,18 +32,18 @@ interface Link extends Kept, HeapItem {
   readonly address: string;
   readonly lock: Semaphore;
   stored: { readonly state: LinkState; readonly entry: MailboxEntry; readonly size: number } | null;
-  /** A withdrawal that has failed may lack its copy, so its repeat must write again. */
+  /** Set once the tombstone is journaled and replicated. Until then, a repeated withdrawal writes it again. */
   isSafelyWithdrawn?: true;
 }
 
-class Index {
+class LinkIndex {
   readonly byHash = new Map<string, Link>();
   readonly byTask = new Map<string, Set<Link>>();
   bytes = 0;
 }
 
 export class LinkStore implements KeptHooks {
-  readonly #byHome = new Map<Home, Index>();
+  readonly #byHome = new Map<Home, LinkIndex>();
   readonly #expiries = new DeadlineHeap<Link>();
   readonly #writer: KeptWriter;
 
@@ -59,10 +59,10 @@ export class LinkStore implements KeptHooks {
 
   /** A repeat keeps the first state. */
   async add(home: Home, state: LinkState, maker: Body): Promise<void> {
-    const link = this.#open(home, state);
+    const link = this.#getOrCreate(home, state);
     const { byTask, bytes } = this.#byHome.get(home)!;
     const capacity = Math.min(home.mailbox.policy.maxBytes, home.mailbox.bytes + home.room);
-    const isFull = byTask.get(link.address)!.size > MAX_PER_TASK || bytes > capacity * MAILBOX_SHARE;
+    const isFull = byTask.get(link.address)!.size > MAX_PER_TASK || bytes > capacity * MAX_MAILBOX_FRACTION;
     await this.#change(link, async () => {
       const first = link.stored?.state ?? state;
       if (first.isWithdrawn || link.address !== state.address || first.owner !== state.owner)
@@ -89,7 +89,7 @@ export class LinkStore implements KeptHooks {
   entered(home: Home, entry: MailboxEntry): boolean {
     const state = keptMarkOf<LinkState>('link', entry.bytes, entry.start, entry.end);
     if (state === null) return false;
-    const link = this.#open(home, state);
+    const link = this.#getOrCreate(home, state);
     // The journal may yet refuse this message, so the one before it must stay.
     if (link.pendingWrite?.offset === entry.offset) link.pendingWrite.entry = entry;
     else if (link.stored?.state.isWithdrawn && !state.isWithdrawn) home.remove(entry);
@@ -107,12 +107,12 @@ export class LinkStore implements KeptHooks {
     for (let left = EXPIRED_PER_CHECK; left > 0 && this.#expiries.first < Date.now(); left--) {
       const link = this.#expiries.peek()!;
       this.#replace(link, null);
-      this.#release(link);
+      this.#forgetIfUnused(link);
     }
   }
 
   #change(link: Link, change: () => Promise<void>): Promise<void> {
-    return link.lock.run(change).finally(() => this.#release(link));
+    return link.lock.run(change).finally(() => this.#forgetIfUnused(link));
   }
 
   #write(link: Link, state: LinkState, body: Body): Promise<void> {
@@ -127,8 +127,8 @@ export class LinkStore implements KeptHooks {
     return this.#byHome.get(link.home)?.byHash.get(link.hash) === link;
   }
 
-  #open(home: Home, { hash, address }: LinkState): Link {
-    const index = this.#byHome.get(home) ?? new Index();
+  #getOrCreate(home: Home, { hash, address }: LinkState): Link {
+    const index = this.#byHome.get(home) ?? new LinkIndex();
     const known = index.byHash.get(hash);
     if (known !== undefined) return known;
     const link = {
@@ -154,7 +154,7 @@ export class LinkStore implements KeptHooks {
     if (stored !== null) this.#expiries.push(link, stored.state.expiresAt);
   }
 
-  #release(link: Link): void {
+  #forgetIfUnused(link: Link): void {
     if (link.stored !== null || link.lock.count > 0 || !this.#has(link)) return;
     const { byHash, byTask } = this.#byHome.get(link.home)!;
     byHash.delete(link.hash);

@@ -1,10 +1,9 @@
 /** Puts the parts of the archive together for one shard, and joins its tasks with those in memory. */
-
 import { FlowbusError } from '../../lib/errors.js';
 import type { TaskPage, TaskRecord } from '../../lib/wire/task.js';
 import { Copying, type CopyingParts } from '../archive/copying.js';
 import { isDeleted, rowOf } from '../archive/lookups.js';
-import { type Outcomes, SAMPLE, withRecords } from '../archive/outcomes.js';
+import { type Outcomes, SAMPLE_SIZE, withRecords } from '../archive/outcomes.js';
 import { Retention, type RetentionSettings } from '../archive/retention.js';
 import { TOMBSTONES } from '../archive/rows.js';
 import { type AskNode, Shipping } from '../archive/shipping.js';
@@ -41,7 +40,7 @@ const MAX_LISTS = 256;
 const SEARCH_WAIT = 5000;
 /** The pause after a look at all mailboxes of the archive, for each of them (ms). */
 const PAUSE_PER_MAILBOX = 1;
-/** Outcomes are reused for this many times as long as they took, up to a limit (ms). So more readers add no load. */
+/** Outcomes are cached for this multiple of their computing time, up to a limit (ms), so more readers add no load. */
 const REUSE_FACTOR = 10;
 const MAX_REUSE = 10_000;
 const LATEST: TaskListQuery = {
@@ -49,7 +48,7 @@ const LATEST: TaskListQuery = {
   filter: { states: ['done', 'failed'] },
   owner: null,
   cursor: null,
-  limit: SAMPLE,
+  limit: SAMPLE_SIZE,
   room: 0,
 };
 

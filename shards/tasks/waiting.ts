@@ -1,4 +1,4 @@
-/** Reads from a mailbox why its tasks wait. Nothing is stored for this. Only a quota's home knows its waiters. */
+/** Derives from a mailbox's state why its tasks wait. Waits for a quota come from quotas/quotas.ts instead. */
 import type { Waiting } from '../../lib/wire/task.js';
 import type { Consumer } from '../queues/mailbox/consumer.js';
 import { EntryState, type MailboxEntry } from '../queues/mailbox/mailbox-entry.js';
@@ -67,7 +67,7 @@ function waitingJobOf({ safe, home, job }: Task): MailboxEntry | undefined {
   return entry === null || entry.state === EntryState.suspended ? undefined : entry;
 }
 
-/** A job that its handler has put off rests too. */
+/** `resting` also covers a job that its handler has postponed, which is no backoff. */
 function isBackingOff({ state, attempts }: MailboxEntry): boolean {
   return state === EntryState.resting && !attempts?.at(-1)?.putOff;
 }

@@ -1,4 +1,4 @@
-/** Serves those who hold a link to a task. They have no token, so they use none of the room of those who do. */
+/** Serves those who hold a link to a task. They have their own limits, so they cannot crowd out clients with tokens. */
 import { createHash } from 'node:crypto';
 import { FlowbusError } from '../../../lib/errors.js';
 import { isEncrypted } from '../../../lib/wire/encrypted.js';
@@ -19,7 +19,7 @@ import { TaskCaller } from './task-caller.js';
 import { TaskEvents } from './task-events.js';
 import { eventsCallOf, numberIn, Parameters } from './task-query.js';
 
-/** At a time, on one shard. Anybody can cause a look-up, so there are few. */
+/** Limits on concurrency, per shard. That of look-ups is low, because they need no valid link. */
 const MAX_LOOKUPS = 64;
 const MAX_REQUESTS = 2048;
 const MAX_REQUESTS_PER_LINK = 256;
@@ -188,7 +188,7 @@ export class HttpLinks {
   }
 }
 
-/** The messages of a home name tasks, agents and nodes. These two codes concern only the request. */
+/** Drops the message, which may name tasks, agents or nodes, unless it concerns only the request. */
 function withoutDetails(error: FlowbusError): FlowbusError {
   return error.code === 'FORBIDDEN' || error.code === 'BAD_OPTION' ? error : new FlowbusError(error.code);
 }
