@@ -33,7 +33,7 @@ export function showReason({ reason, until, name }: Waiting, now: number): strin
   return {
     'no-worker': 'no worker is connected',
     busy: 'all workers are busy',
-    key: `an earlier task holds its key ${name}`,
+    key: `an earlier task holds its key${name ? ` ${name}` : ''}`,
     delay: `delayed${left(', due in')}`,
     backoff: `backoff after a failed attempt${left(', next try in')}`,
     breaker: `the circuit breaker of ${name} is open after repeated failures${left(', next try in')}`,

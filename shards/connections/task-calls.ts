@@ -288,9 +288,13 @@ function hiding(client: TaskClient, reply: Reply): Reply {
   };
 }
 
-/** The error of a handler often quotes the payload. */
+/** The error of a handler often quotes the payload, and a key often names a user. */
 function withoutReason(task: TaskRecord): TaskRecord {
-  return { ...task, error: task.error && { cause: task.error.cause, message: '' } };
+  return {
+    ...task,
+    error: task.error && { cause: task.error.cause, message: '' },
+    ...(task.waiting?.reason === 'key' && { waiting: { reason: 'key' } }),
+  };
 }
 
 function withoutPayloads({ task, steps, input, ...answer }: TaskAnswer): TaskAnswer {

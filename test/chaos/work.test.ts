@@ -94,7 +94,11 @@ describe('the summary of work, and why tasks wait', function () {
     });
     await worker.work('slow', () => finished, { atOnce: 1 });
     await submit('slow', { key: 'k' });
-    assert.equal((await waits(await submit('slow', { key: 'k' }), 'key')).name, 'k');
+    const blocked = await submit('slow', { key: 'k' });
+    assert.equal((await waits(blocked, 'key')).name, 'k');
+    const withoutPayloads = await tokenFor('viewer', { admin: 'read', subscribe: [] });
+    const { task } = await get<{ task: TaskRecord }>(`tasks/${blocked.id}`, nodes[1], withoutPayloads);
+    assert.deepEqual(task.waiting, { reason: 'key' });
     const last = await submit('slow');
     await waits(last, 'busy');
     await untilRow('slow', ({ counts, causes }) => counts.working === 1 && causes.length === 0);

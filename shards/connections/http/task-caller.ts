@@ -18,7 +18,7 @@ import type { Reply } from '../../control/task-query.js';
 import { askerOfRequest } from '../client-of.js';
 import type { ConnectionContext } from '../context.js';
 import type { ScheduleClient } from '../schedule-calls.js';
-import { callTask, listTasks } from '../task-calls.js';
+import { callTask, listTasks, shownTo } from '../task-calls.js';
 import type { AuthorisedCall } from './answer.js';
 
 /** A call is repeated for at least this long (ms). A shard restarts sooner, and the command line waits longer. */
@@ -69,9 +69,10 @@ export class TaskCaller {
     const answer = tasks.length === 0 ? null : await this.#context.queries.all({ op: 'task-waits', tasks });
     if (answer?.op !== 'task-waits') return records;
     const waits = new Map(answer.waits.map(({ of, waiting }) => [of, waiting]));
+    const client = this.#client();
     // An older task may have had the same address.
     return records.map((task) =>
-      hasEnded(task.state) ? task : { ...task, waiting: waits.get(task.address) },
+      hasEnded(task.state) ? task : shownTo(client, { ...task, waiting: waits.get(task.address) }),
     );
   }
 
