@@ -268,7 +268,7 @@ export const ERRORS = {
     404,
   ),
   LINK_USED: wire.permanent(
-    'The question of this link was answered already, or has timed out.',
+    'The question of this link was answered, has timed out, or ended with a fresh retry.',
     'The first answer stands. Another question needs a new link.',
     409,
   ),

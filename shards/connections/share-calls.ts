@@ -12,13 +12,19 @@ import {
   type UnshareCall,
 } from '../../lib/wire/share.js';
 import { addressInMailbox, standInOfBody } from '../../lib/wire/stand-in.js';
-import type { Body, ReadCall } from '../../lib/wire/task.js';
+import {
+  type Body,
+  mailboxOfTask,
+  type ReadCall,
+  splitTarget,
+  type TaskRecord,
+} from '../../lib/wire/task.js';
 import { expectAnswer } from '../admin/answers.js';
-import { LINK_NAME, type OpenLink, type ShareQuery } from '../control/share-query.js';
+import { LINK_NAME, type LinkMaker, type OpenLink, type ShareQuery } from '../control/share-query.js';
 import { isInvolved } from '../tasks/access.js';
 import type { ConnectionContext } from './context.js';
 import type { ScheduleClient } from './schedule-calls.js';
-import { adminOf, callTaskOnce, checkNodes, isOfNamesake, pay } from './task-calls.js';
+import { adminOf, callTaskOnce, checkNodes, isOfNamesake, pay, storedIdentityRefusal } from './task-calls.js';
 
 export async function share(
   context: ConnectionContext,
@@ -31,10 +37,31 @@ export async function share(
   if (input && (await isEncryptedInput(context, input, to))) throw encryptedRefusal();
   const { secret, answer, ttl } = call;
   const path = `/v1/links/${secret}${Buffer.from(to).toString('base64url')}`;
-  const maker = { ...client.rights.identity, name: client.name };
+  const maker = {
+    ...client.rights.identity,
+    name: client.name,
+    capability: capabilityBehind(client, call, task),
+  };
   const link = { hash: parseLink(path).hash, address, createdAt, maker, answer, ttl };
   const made = await queryLinks(context, to, { action: 'make', ...link });
   return { path, expiresAt: made!.expiresAt };
+}
+
+/** Undefined for the asker, and for the agent that the task names. */
+function capabilityBehind(
+  client: ScheduleClient,
+  { parent }: SharedTask,
+  task: TaskRecord,
+): string | undefined {
+  if (task.parent === null && task.asker === client.name) return undefined;
+  const { kind, name } = splitTarget((parent && mailboxOfTask(parent.task)) ?? task.to);
+  return kind === 'capability' ? name : undefined;
+}
+
+export function hasLostAccess(context: ConnectionContext, maker: LinkMaker): boolean {
+  if (storedIdentityRefusal(context, maker) !== null) return true;
+  const { capability } = maker;
+  return capability !== undefined && context.guard.rightsOf(maker).capabilityRefusal(capability) !== null;
 }
 
 export async function unshare(

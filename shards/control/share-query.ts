@@ -4,13 +4,18 @@ import type { Identity } from '../../lib/security/identity.js';
 /** The name under which links read and answer. No agent can have a name that begins with `_`. */
 export const LINK_NAME = '_link';
 
+export interface LinkMaker extends Identity {
+  /** The capability that gave a worker access to the task. Its links end with its right to claim it. */
+  readonly capability?: string | undefined;
+}
+
 export interface NewLink {
   readonly action: 'make';
   /** The SHA-256 of the link's secret. */
   readonly hash: string;
   readonly address: string;
   readonly createdAt: number;
-  readonly maker: Identity;
+  readonly maker: LinkMaker;
   readonly answer: boolean;
   readonly ttl: number;
 }
@@ -26,7 +31,7 @@ export interface ShareQuery {
 
 export interface OpenLink {
   readonly address: string;
-  readonly maker: Identity;
+  readonly maker: LinkMaker;
   readonly expiresAt: number;
   readonly canAnswer: boolean;
 }

@@ -84,10 +84,12 @@ export class Sharing {
   }
 }
 
+/** After a fresh retry, the question may differ from the one that the link was sent for. */
 function canAnswer({ answersAfter }: LinkState, { steps, writes }: Task): boolean {
   return (
     answersAfter !== null &&
+    steps.freshRetry <= answersAfter &&
     !steps.all.some(({ kind, n }) => kind === 'answer' && n > answersAfter) &&
-    !writes.some(({ mark }) => mark.kind === 'answer')
+    !writes.some(({ mark }) => mark.kind === 'answer' || mark.fresh)
   );
 }

@@ -44,7 +44,9 @@ const USAGE_OVERHEAD = 192;
 
 export class StepLog {
   readonly all: KeptStep[] = [];
-  /** The values of the checkpoints since the last fresh retry. */
+  /** The number of the last fresh retry, or 0. */
+  freshRetry = 0;
+  /** The values of the checkpoints since that retry. */
   checkpointBytes = 0;
   /** The checkpoints before that retry. They count towards no limit of the task. */
   #discarded = 0;
@@ -91,6 +93,7 @@ export class StepLog {
     });
     if (checkpoint !== undefined) this.checkpointBytes += inPartsOf(entry)?.length ?? payloadSizeOf(entry);
     if (fresh) {
+      this.freshRetry = task.steps;
       this.checkpointBytes = 0;
       this.#discarded = this.all.filter((step) => step.checkpoint !== undefined).length;
     }

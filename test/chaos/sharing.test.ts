@@ -110,6 +110,36 @@ describe('A link to a task', function () {
     assert.deepEqual((await task.result()).json(), [winner, 'two']);
   });
 
+  it('answers nothing after a fresh retry', async () => {
+    const task = await asking();
+    const link = await task.share({ answer: true });
+    await task.cancel();
+    await task.retry({ fresh: true });
+    await until('the new question', async () => (await task.refresh()).question !== null);
+    assert.equal(await answer(link, task.question!, 'yes'), 'LINK_USED');
+  });
+
+  it('ends when the worker that made it may no longer claim the capability', async () => {
+    const rights = new ChangingFile({});
+    const node = await startBroker({
+      dataDir: tempDir('sharing'),
+      authSecret: SECRET,
+      rightsFile: rights.path,
+    });
+    try {
+      const [asker, maker] = [quiet(await joinWith(node, 'asker')), quiet(await joinWith(node, 'maker'))];
+      await maker.work('echo', (task) => task.share());
+      const task = await asker.task(ECHO, 'x');
+      const [ofWorker, ofAsker] = [(await task.result()).text(), await task.share()];
+      assert.equal(await statusOf(ofWorker), 200);
+      rights.write({ agents: { maker: { subscribe: ['news'] }, asker: { subscribe: ['news'] } } });
+      await until('the end of the link', async () => (await statusOf(ofWorker)) === 404);
+      assert.equal(await statusOf(ofAsker), 200);
+    } finally {
+      await node.kill();
+    }
+  });
+
   it('ends its open streams at a withdrawal, its expiry and a revocation', async () => {
     const [task, idle, foreign] = [
       await asking(),

@@ -8,8 +8,7 @@ import { LINK_NAME, type OpenLink } from '../../control/share-query.js';
 import type { Reply } from '../../control/task-query.js';
 import { bodyAsJson } from '../../payloads/json-content.js';
 import type { ConnectionContext } from '../context.js';
-import { parseLink, queryLinks } from '../share-calls.js';
-import { storedIdentityRefusal } from '../task-calls.js';
+import { hasLostAccess, parseLink, queryLinks } from '../share-calls.js';
 import { type AuthorisedCall, answer, answerEmpty } from './answer.js';
 import { BodyReader } from './body.js';
 import { comeBackHeaders, EVENT_STREAM, EventWriter, RETRY_FIELD } from './event-writer.js';
@@ -169,7 +168,7 @@ export class HttpLinks {
   #send({ hash, mailbox, maker }: Link, call: TaskCall, reply: Reply): void {
     const context = this.#context;
     const mayGoOn = (): boolean => {
-      const isRefused = storedIdentityRefusal(context, maker) !== null;
+      const isRefused = hasLostAccess(context, maker);
       if (!isRefused && !context.sessions.isPaused) return true;
       reply.fail(new FlowbusError(isRefused ? 'UNKNOWN_LINK' : 'SHUTTING_DOWN'));
       return false;
