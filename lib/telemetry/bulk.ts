@@ -148,13 +148,17 @@ export async function runBulk(api: TaskApi, { action, targets }: BulkPlan): Prom
 
 const sentences = (...all: (string | false)[]): string => all.filter(Boolean).join(' ');
 
-export function showPlan({ action, matched, throughParents, addedParents, abandoned }: BulkPlan): string {
+export function showPlan(plan: BulkPlan): string {
+  const { action, matched, targets, throughParents, addedParents, abandoned } = plan;
+  const alone = action === 'retry' ? targets.filter(({ parent }) => parent !== null).length : 0;
   return sentences(
     `${counted(matched, 'task matches', 'tasks match')}.`,
     action === 'cancel' && matched > 0 && 'Open subtasks are cancelled with their parents.',
     throughParents > 0 &&
       `${counted(throughParents, 'subtask')} will run again through the retry of a parent.`,
     addedParents > 0 && `That adds ${counted(addedParents, 'failed parent')} outside the filters.`,
+    alone > 0 &&
+      `${counted(alone, 'subtask')} will run alone: a parent that has handled the failure may have done the work another way.`,
     abandoned > 0 && `${counted(abandoned, 'subtask')} of cancelled runs will not run again.`,
   );
 }

@@ -1,6 +1,14 @@
 /** Reads what a waterfall shows: the records of subtasks by lists, and steps only for its rows. Browsers load this file. */
-import { type ChildLink, endsTask, hasEnded, type TaskRecord } from '../wire/task.js';
-import { type Limits, RUN_STEPS, type Run, type RunStep, type Waterfall, waterfallOf } from './run.js';
+import { type ChildLink, endsTask, hasEnded, type TaskFailure, type TaskRecord } from '../wire/task.js';
+import {
+  failsAttempt,
+  type Limits,
+  RUN_STEPS,
+  type Run,
+  type RunStep,
+  type Waterfall,
+  waterfallOf,
+} from './run.js';
 import { codeOf, pagesOf, type TaskApi, taskPath } from './task-api.js';
 
 const CONCURRENCY = 6;
@@ -93,6 +101,7 @@ export class RunReader implements Run {
         checkpoint,
         usage,
         child: kind === 'child' ? (data as ChildLink) : undefined,
+        error: failsAttempt(kind) ? (data as Partial<TaskFailure> | null)?.message : undefined,
       }));
       // A step after the end is a retry, which takes the end's place.
       if (added.length > 0) steps = [...steps.filter(({ kind }) => !endsTask(kind)), ...added];

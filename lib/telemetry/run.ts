@@ -12,6 +12,8 @@ import { isBookkeeping, showWaiting } from './waits.js';
 
 export type RunStep = Pick<Step, 'n' | 'kind' | 'at' | 'attempt' | 'checkpoint' | 'usage'> & {
   readonly child?: ChildLink | undefined;
+  /** The error of the attempt that the step ends. */
+  readonly error?: string | undefined;
 };
 
 /** The records and steps read so far, by address. */
@@ -25,6 +27,8 @@ export interface Span {
   readonly phase: 'waiting' | 'working' | 'asking' | 'model' | 'failed';
   readonly from: number;
   readonly to: number;
+  /** The task waits for an attempt to begin. */
+  readonly isQueued?: boolean;
 }
 
 export interface RunRow {
@@ -75,9 +79,9 @@ export const RUN_STEPS = [...Object.keys(PHASE_AFTER), 'question', 'answer', 'ch
 
 const durationOf = (spans: readonly Span[]): number =>
   spans.reduce((sum, { from, to }) => sum + Math.max(0, to - from), 0);
-/** Without the first wait, or the last task of a queue would always be the slow one. */
-const activeTimeOf = ({ spans, kind }: RunRow): number =>
-  durationOf(kind === 'task' ? spans.slice(1) : spans);
+/** Without time in the queue, or the last task of a batch or of an outage would always be the slow one. */
+const activeTimeOf = ({ spans }: RunRow): number => durationOf(spans.filter(({ isQueued }) => !isQueued));
+export const failsAttempt = (kind: StepKind): boolean => ['failed', 'interrupted', 'retry'].includes(kind);
 const endsAttempt = (kind: StepKind): boolean =>
   endsTask(kind) || ['begin', 'later', 'interrupted', 'retry'].includes(kind);
 
@@ -90,7 +94,7 @@ function spansOf(record: TaskRecord, known: readonly RunStep[] | undefined, now:
   const steps =
     known ?? (startedAt === null ? [] : [{ kind: 'begin', at: startedAt, n: 0, attempt: attempts } as const]);
   const spans: Span[] = [];
-  let open: Omit<Span, 'to'> = { phase: 'waiting', from: createdAt };
+  let open: Omit<Span, 'to'> = { phase: 'waiting', from: createdAt, isQueued: true };
   let base = open.phase;
   let isAsking = false;
   for (const [i, { kind }] of steps.entries()) {
@@ -99,16 +103,16 @@ function spansOf(record: TaskRecord, known: readonly RunStep[] | undefined, now:
     const phase = isAsking ? 'asking' : base;
     if (phase === open.phase && !endsTask(kind)) continue;
     const hasFailed = open.phase === 'working' && (kind === 'failed' || kind === 'interrupted');
-    spans.push({ phase: hasFailed ? 'failed' : open.phase, from: open.from, to: timeOf(steps, i) });
+    spans.push({ ...open, phase: hasFailed ? 'failed' : open.phase, to: timeOf(steps, i) });
     if (endsTask(kind)) return spans;
-    open = { phase, from: timeOf(steps, i) };
+    open = { phase, from: timeOf(steps, i), isQueued: failsAttempt(kind) };
   }
   return [...spans, { ...open, to: Math.max(open.from, endedAt ?? now) }];
 }
 
 function stepRowsOf({ address, depth, record }: RunRow, steps: readonly RunStep[], now: number): RunRow[] {
   const end = record?.endedAt ?? now;
-  const hasAttempts = steps.filter(({ kind }) => kind === 'begin').length > 1;
+  const hasAttempts = steps.filter(({ kind }) => kind === 'begin' || kind === 'interrupted').length > 1;
   return steps.flatMap((step, i) => {
     const { n, kind, at, attempt, checkpoint, usage } = step;
     const row = (
@@ -145,8 +149,8 @@ function stepRowsOf({ address, depth, record }: RunRow, steps: readonly RunStep[
       last++;
     const to = last < steps.length ? timeOf(steps, last) : end;
     if (kind === 'question') return row(kind, '', 'asking', at, to);
-    const hasFailed = ['failed', 'interrupted', 'retry'].includes(steps[last]?.kind);
-    return row('attempt', `${attempt}`, hasFailed ? 'failed' : 'working', at, to);
+    const phase = failsAttempt(steps[last]?.kind) ? 'failed' : 'working';
+    return row('attempt', `${attempt}`, phase, at, to, steps[last]?.error);
   });
 }
 

@@ -3,6 +3,7 @@ import { OPS_ROUTES } from '../../ops/routes.js';
 import type { RunningNode } from '../../shards/processes/primary.js';
 import { closeAgents, join, startBroker } from '../integration/broker/node.js';
 import { tempDir } from '../support/temp-dir.js';
+import { until } from '../support/until.js';
 import { PHONE, untilCount, useBrowser } from './dashboard.js';
 
 describe("the dashboard's first page", () => {
@@ -26,7 +27,7 @@ describe("the dashboard's first page", () => {
     await tab.sees('0 + ?');
   });
 
-  it('names an outage of the model, and links each error to its tasks', async () => {
+  it('names an outage of the model, and retries the tasks of one error in one action', async () => {
     const [planner, worker] = await Promise.all([join(node.url, 'planner'), join(node.url, 'searcher')]);
     worker.on('error', () => {});
     await worker.work('summarize', (task) => task.addUsage({ model: 'm', input: 1800, output: 420 }));
@@ -53,6 +54,9 @@ describe("the dashboard's first page", () => {
     assert.match(await group.innerText(), /search\s+3$/);
     await group.getByRole('link').click();
     await untilCount(tab.rows('Tasks'), 3);
+    await tab.button('Retry all failed').click();
+    await tab.button('Retry 3 tasks').click();
+    await until('the retries', async () => (await planner.tasks({ state: 'failed' })).tasks.length === 1);
     await tab.go('Agents');
     await tab.sees('breaker open', tab.rows('Agents', 'searcher'));
   });

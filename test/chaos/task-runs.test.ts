@@ -112,8 +112,17 @@ describe('runs of many tasks', function () {
       assert.deepEqual(await runBulk(api, stale), { changed: 0, skipped: 1, errors: [] });
       assert.deepEqual(reruns.sort(), ['r-0-1', 'r-1-1']);
       const tree = await cli(0, 'show', task.address);
-      assert.match(tree, /\n {6}r-1-1 +done .*\n {8}attempt 1 .*\n {8}attempt 2 /);
+      assert.match(tree, /\n {6}r-1-1 +done .*\n {8}attempt 1 .*model down\n {8}attempt 2 /);
     });
+
+  it('warn before a retry of a subtask whose parent has handled the failure', async () => {
+    await agent.work('pay', () => Promise.reject(new Error('declined')));
+    await agent.work('checkout', async (task) => {
+      await (await task.subtask({ capability: 'pay' }, '')).result().catch(() => {});
+    });
+    await (await agent.task({ capability: 'checkout' }, '')).result();
+    assert.match(await cli(0, 'retry', '--capability', 'pay', '--dry-run'), /1 subtask will run alone/);
+  });
 
   it('stay cancelled when only a subtask matches a retry', async () => {
     await agent.work('stall', (task) => task.later(600_000));

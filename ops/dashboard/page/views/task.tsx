@@ -46,6 +46,15 @@ async function runAgain(task: TaskRecord): Promise<string> {
   return `${id} will run again.`;
 }
 
+function RunAgain({ task }: { task: TaskRecord }) {
+  const { change } = usePageState();
+  return (
+    <ChangeButton class="primary last" onClick={() => change(() => runAgain(task))}>
+      {doubledBudgetOf(task) ? 'Run again with twice the budget' : 'Run again'}
+    </ChangeButton>
+  );
+}
+
 function Body({ body, isHidden }: { body: JsonBody; isHidden: boolean }) {
   if (isHidden) return <Note>It is hidden.</Note>;
   if (body.payload !== undefined) return <Note>{textOf(body)}</Note>;
@@ -138,11 +147,7 @@ function Summary({ followed: { task, after, hidden } }: { followed: FollowedTask
   const tools = (
     <>
       <a href={linkTo('tasks')}>All tasks</a>
-      {canRunAgain(task.state) && (
-        <ChangeButton class="primary last" onClick={() => change(() => runAgain(task))}>
-          {doubledBudgetOf(task) ? 'Run again with twice the budget' : 'Run again'}
-        </ChangeButton>
-      )}
+      {canRunAgain(task.state) && !task.error && <RunAgain task={task} />}
       {!hasEnded(task.state) && (
         <ChangeButton class="danger last" onClick={() => setCancelling(true)}>
           Cancel
@@ -179,22 +184,26 @@ function OpenQuestion({ followed: { task, story, hidden } }: { followed: Followe
   );
 }
 
+function FailurePanel({ followed: { task, story, hidden } }: { followed: FollowedTask }) {
+  const last = story.timeline.at(-1);
+  return (
+    task.error && (
+      <Panel title="Failure" tools={canRunAgain(task.state) && <RunAgain task={task} />}>
+        <div class="inside">
+          <Failure failure={last?.kind === 'failed' && !hidden ? (last.data as TaskFailure) : task.error} />
+        </div>
+      </Panel>
+    )
+  );
+}
+
 function Payloads({ followed }: { followed: FollowedTask }) {
-  const { task, input, story } = followed;
+  const { input, story } = followed;
   const { text } = story;
   const isHidden = followed.hidden === true;
   const last = story.timeline.at(-1);
   return (
     <>
-      {task.error && (
-        <Panel title="Failure">
-          <div class="inside">
-            <Failure
-              failure={last?.kind === 'failed' && !isHidden ? (last.data as TaskFailure) : task.error}
-            />
-          </div>
-        </Panel>
-      )}
       {last?.kind === 'done' && (
         <Panel title="Result">
           <div class="inside">
@@ -233,6 +242,7 @@ function Preview({ address, onClose }: { address: string; onClose(): void }) {
               <bdi>{followed.task.to}</bdi> <bdi class="dim">{showWaiting(followed.task, brokerTime())}</bdi>
             </p>
             <OpenQuestion followed={followed} />
+            <FailurePanel followed={followed} />
             <Payloads followed={followed} />
             <Timeline followed={followed} />
           </div>
@@ -248,6 +258,7 @@ function Details({ followed }: { followed: FollowedTask }) {
   return (
     <div class="panels">
       <OpenQuestion followed={followed} />
+      <FailurePanel followed={followed} />
       <RunPanel key={createdAt} address={address} onOpen={setOpened} />
       <div class="halves">
         <div>
