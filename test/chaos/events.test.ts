@@ -119,6 +119,8 @@ describe('the events of the bus', function () {
     const lists = await listenEverywhere('_event.recovery.agent.patient');
     await joinWith(b, 'patient');
     const root = await tokenFor('root', { admin: true });
+    const isKnown = async () => JSON.stringify(await call(a, root, 'GET /v1/agents')).includes('patient');
+    await until('the acting node to know the agent', isKnown, PATIENT);
     const ids: unknown[] = [];
     for (const count of [1, 2]) {
       const { body } = await call(b, root, 'POST /v1/recovery/route-around?agent=patient&why=secret');

@@ -152,4 +152,6 @@ async function stream({ head, tail }: Answer, fault: Fault, account: Account, re
   return res.end();
 }
 
-if (process.argv[1] === fileURLToPath(import.meta.url)) console.log((await ModelServer.start()).url);
+// Mocha cannot load a file with a top-level await when it runs files one at a time.
+if (process.argv[1] === fileURLToPath(import.meta.url))
+  void ModelServer.start().then(({ url }) => console.log(url));
