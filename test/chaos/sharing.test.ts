@@ -189,6 +189,12 @@ describe('A link to a task', function () {
     await careful.close();
   });
 
+  it('is refused as the 1,001st of its task', async () => {
+    const task = await asking();
+    for (let i = 0; i < 50; i++) await Promise.all(Array.from({ length: 20 }, () => task.share()));
+    await assert.rejects(task.share(), { code: 'TOO_MANY_LINKS' });
+  });
+
   it('survives the archive and a crash, and shows no later task with the same id', async () => {
     const task = await ann.task(ECHO, 'x', { id: 'again' });
     const [kept, withdrawn] = [await task.share(), await task.share()];

@@ -446,7 +446,7 @@ describe('bad input', function () {
   it('provokes every code that can come in an error frame', () => {
     const codes = (Object.keys(ERRORS) as ErrorCode[]).filter((code) => ERRORS[code].where === 'wire');
     // These codes need tokens, a journal or a history. See security/, doors/, broker/mailboxes.test.ts,
-    // broker/history.test.ts, tasks/, unit/shards/mailboxes/, chaos/memory.test.ts and chaos/orders.test.ts.
+    // broker/history.test.ts, tasks/, unit/shards/mailboxes/, and chaos/.
     const elsewhere: ErrorCode[] = [
       'TOKEN_REVOKED',
       'AGENT_ID_TAKEN',
@@ -471,6 +471,9 @@ describe('bad input', function () {
       'TASK_FULL',
       'TASK_TOO_DEEP',
       'BUDGET_SPENT',
+      'UNKNOWN_LINK',
+      'LINK_USED',
+      'TOO_MANY_LINKS',
       'UNKNOWN_SCHEDULE',
       'SCHEDULE_BUSY',
       'TOO_MANY_SCHEDULES',

@@ -168,8 +168,11 @@ describe('the first release with tasks', function () {
       () => worker.task(to, '', { tenant: 'acme' }),
       () => worker.withQuota({ name: 'gpu', concurrency: 1 }, () => {}),
       () => worker.schedules(),
+      async () => (await worker.task({ capability: 'idle' }, '', { waitForWorker: true })).share(),
     ])
       await assert.rejects(call(), { code: 'BROKER_TOO_OLD' });
+    const summary = await fetch(`${members[0].url.replace('ws', 'http')}/v1/work`);
+    assert.match(await summary.text(), /"missing":\["[^"]*b"\]/);
 
     await upgrade(members[1]);
     let text = '';
