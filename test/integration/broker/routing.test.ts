@@ -276,7 +276,7 @@ describe('routing', () => {
     }
   });
 
-  it('routes on more topics than its table holds, and applies later subscriptions to all of them', async () => {
+  it('routes on more topics than its table holds, and applies later subscriptions to all of them (long)', async () => {
     const small = await startBroker({ maxTopics: 1024 });
     try {
       const publisher = await join(small.url, nameOn(0, 'publisher'));

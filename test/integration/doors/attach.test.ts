@@ -23,7 +23,7 @@ const codexStatus = (type: string): Step => ({
   update: { sessionUpdate: 'session_info_update', _meta: { codex: { threadStatus: { type } } } },
 });
 
-describe('flowbus attach', () => {
+describe('flowbus attach (long)', () => {
   let node: RunningNode;
   let desk: Desk;
   let run: Run;

@@ -27,7 +27,7 @@ const CARD = '.well-known/agent-card.json';
 const ISSUER = 'https://login.example/realms/acme';
 const V1 = { 'a2a-version': '1.0' };
 
-describe('flowbus bridge', () => {
+describe('flowbus bridge (long)', () => {
   let node: RunningNode;
   let bridge: BridgeRun;
   let worker: Agent;

@@ -16,7 +16,7 @@ import { FLOWBUS, labelled, McpWindow } from './mcp-window.js';
 
 const resultOf = async (task: Task): Promise<string> => (await task.result()).text();
 
-describe('flowbus mcp', () => {
+describe('flowbus mcp (long)', () => {
   let node: RunningNode;
   let peer: Agent;
   /** `shop` speaks 2026-07-28, and `shop-2` speaks 2025-11-25 and serves the capability `review`. */

@@ -180,7 +180,7 @@ describe('the records of tasks, on a node without an archive', () => {
     assert.equal(await endOf(address), 'cancelled');
   });
 
-  it('give way to the jobs of another mailbox when the journal fills', async () => {
+  it('give way to the jobs of another mailbox when the journal fills (long)', async () => {
     const large = 'x'.repeat(50_000);
     const many = { atOnce: 10, maxMessages: 1000 };
     const asker = await join(node.url, 'asker');
@@ -202,7 +202,7 @@ describe('the records of tasks, on a node without an archive', () => {
       );
   });
 
-  it('survive a restart with another number of shards, and end after taskAge', async () => {
+  it('survive a restart with another number of shards, and end after taskAge (long)', async () => {
     const to = { capability: 'lasting' };
     let asker = await join(node.url, 'asker');
     asker.on('error', () => {});
@@ -236,7 +236,7 @@ describe('the records of tasks, on a node without an archive', () => {
     await until('the records are gone', async () => (await idsOf(asker, 'lasting')).length === 0);
   });
 
-  it('leave room for new tasks while a running one makes many small steps', async () => {
+  it('leave room for new tasks while a running one makes many small steps (long)', async () => {
     await node.stop();
     node = await startBroker({ ...config, shards: 1, mailboxSize: 320_000 });
     const agent = await join(node.url, 'counter');

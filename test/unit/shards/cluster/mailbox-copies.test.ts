@@ -26,7 +26,7 @@ import {
   withoutVotes,
 } from './mailbox-cluster.js';
 
-describe('mailboxes with a copy on another node', () => {
+describe('mailboxes with a copy on another node (long)', () => {
   eachWithCluster();
 
   it("copy each message before the publisher's ack, and delete settled ones from the copy", async () => {

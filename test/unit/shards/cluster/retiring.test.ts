@@ -63,7 +63,7 @@ async function shown(viewer: Node, name: string) {
   return (await answered(viewer.shards[3].cluster.nodes())).find(({ node }) => node === name)!;
 }
 
-describe('a retirement', () => {
+describe('a retirement (long)', () => {
   eachWithCluster();
 
   const obstacles: Record<string, () => Promise<unknown>> = {

@@ -99,7 +99,7 @@ async function call(node: string, what: TaskCall): Promise<{ state: string; addr
   return outcome;
 }
 
-describe('a mailbox with a witness', () => {
+describe('a mailbox with a witness (long)', () => {
   eachWithCluster();
 
   for (const small of ['ab', 'ce'])

@@ -154,7 +154,7 @@ describe('the workers that share a store of last values', () => {
   });
 });
 
-describe('100,000 last values with default settings', () => {
+describe('100,000 last values with default settings (long)', () => {
   const topics = Array.from({ length: 100_000 }, (_, i) => `devices.d${i}.state`);
   let node: ReturnType<typeof makeNode>;
   before(function () {

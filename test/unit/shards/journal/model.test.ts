@@ -185,7 +185,7 @@ class Life {
 }
 
 describe('a journal', () => {
-  it('keeps every acked message through crashes, torn writes and a full disk', () => {
+  it('keeps every acked message through crashes, torn writes and a full disk (long)', () => {
     const step = fc.record({ what: fc.nat(20), size: fc.nat(4000), which: fc.nat(1000) });
     fc.assert(
       fc.property(fc.array(step, { maxLength: 300 }), (steps) => {
