@@ -101,7 +101,9 @@ function meterOf(shards: number[]): () => number {
     await Promise.all([fill(storeJob), fill(ask)]);
     assert.ok((jobs.size + tasks.length) * PAYLOAD.length > LIMIT / 8, 'the node refused too early');
     assert.equal(await metric(broker, 'flowbus_memory_limit_bytes'), LIMIT);
-    assert.ok((await metric(broker, 'flowbus_memory_used_bytes')) > 0.7 * LIMIT);
+    assert.ok(peak > 0.7 * LIMIT);
+    // The use falls by about a tenth of the limit once the node refuses.
+    assert.ok((await metric(broker, 'flowbus_memory_used_bytes')) > 0.6 * LIMIT);
 
     await until('the entry in the record', async () => {
       const { entries }: RecoveryPage = JSON.parse((await fetchPage(broker, '/v1/recovery')).body);
