@@ -16,6 +16,8 @@ export class MailboxRef extends MailboxSubscriber {
   pressure: AffectedPublishers | null = null;
   /** The next home of the same name in rank, which takes over when this one is removed. */
   rival: MailboxRef | null = null;
+  /** Rises whenever a home below this one is added or removed, while this one ranks first. */
+  rivalChanges = 0;
   /** The mark of the last route that it was added to. */
   routeMark = 0;
   /** The sync round in which its worker last announced it. */

@@ -194,7 +194,10 @@ export class MailboxTable {
   /** Routes messages to the highest-ranking home, if that is no longer `before`. */
   #reroute({ name, kind, pattern }: MailboxNotice, before: MailboxRef | undefined): void {
     const first = this.#byName.get(name);
-    if (first === before) return;
+    if (first === before) {
+      first!.rivalChanges++;
+      return;
+    }
     if (kind === 'group') {
       if (before !== undefined) this.#exchange.trie.remove(pattern, before);
       if (first !== undefined) this.#exchange.trie.add(pattern, first);

@@ -117,8 +117,16 @@ export class TaskRouter {
   /** A task that its home does not know may be at another home of its mailbox. */
   #unknownAsUnavailable(mailbox: string, reply: Reply): Reply {
     const { cluster, table } = this.#parts;
+    const home = table.named(mailbox);
+    const rivalChanges = home?.rivalChanges;
     const fail = async (error: FlowbusError): Promise<void> => {
-      if (error.code === 'UNKNOWN_TASK' && (await cluster.mayHaveMailbox(table.named(mailbox)?.rival?.node)))
+      const mayExist =
+        error.code === 'UNKNOWN_TASK' &&
+        ((await cluster.mayHaveMailbox(home?.rival?.node)) ||
+          // The cluster is whole now. But a node may have returned, or a merge ended, since the task was looked up.
+          table.named(mailbox) !== home ||
+          home?.rivalChanges !== rivalChanges);
+      if (mayExist)
         reply.fail(
           new FlowbusError('MAILBOX_UNAVAILABLE', 'The task may be on a node that is away. Try again.'),
         );

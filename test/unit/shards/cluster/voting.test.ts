@@ -2,6 +2,7 @@
 import assert from 'node:assert/strict';
 import { readFileSync, rmSync } from 'node:fs';
 import { join } from 'node:path';
+import { mock } from 'node:test';
 import { Encoding } from '../../../../lib/wire/frame.js';
 import { type TaskCall, topicOfTarget } from '../../../../lib/wire/task.js';
 import { utf8 } from '../../../../lib/wire/text.js';
@@ -85,8 +86,21 @@ async function missingOn(node: string): Promise<string[]> {
   return answer.op === 'task-list' ? [...answer.page.missing] : assert.fail(answer.op);
 }
 
+const serveOn = (node: string) =>
+  consume(agentOn(node), 'ocr', topicOfTarget(OCR), { kind: 'capability', prefetch: 0 });
+
+const ask = (id: string): TaskCall => ({
+  call: 'ask',
+  to: OCR,
+  id,
+  body: { encoding: Encoding.text, data: utf8('x') },
+  lane: 2,
+});
+
+const read = (task: string): TaskCall => ({ call: 'read', task, after: 0 });
+
 /** Resolves with the task's record, or with the code of the error as its state. */
-async function call(node: string, what: TaskCall): Promise<{ state: string; address: string }> {
+async function call(node: string, what: TaskCall, seconds = 5): Promise<{ state: string; address: string }> {
   const { taskRouter, exchange } = cluster.named(node).shards[0];
   exchange.tick();
   const query = { mailbox: OCR, caller: { name: 'boss' }, call: what, room: 65_536 };
@@ -95,7 +109,7 @@ async function call(node: string, what: TaskCall): Promise<{ state: string; addr
     ({ code }) => ({ state: code, address: '' }),
   );
   await cluster.run();
-  await pass(5);
+  await pass(seconds);
   return outcome;
 }
 
@@ -150,15 +164,8 @@ describe('a mailbox with a witness (long)', () => {
 
   it('shows no outdated task at a home that has not noticed the cut, and calls no new one unknown', async () => {
     await begin('abc');
-    await consume(agentOn('a'), 'ocr', topicOfTarget(OCR), { kind: 'capability', prefetch: 0 });
+    await serveOn('a');
     const [home, copy, witness] = membersOn('a', OCR);
-    const ask = (id: string): TaskCall => ({
-      call: 'ask',
-      to: OCR,
-      id,
-      body: { encoding: Encoding.text, data: utf8('x') },
-      lane: 2,
-    });
     const old = await call(home, ask('old'));
     for (const other of [copy, witness]) {
       cluster.way(home, other).stuck = cluster.way(other, home).stuck = true;
@@ -172,11 +179,42 @@ describe('a mailbox with a witness (long)', () => {
     );
     const young = await call(copy, ask('young'));
     for (const { address } of [old, young])
-      assert.equal(
-        (await call(home, { call: 'read', task: address, after: 0 })).state,
-        'MAILBOX_UNAVAILABLE',
-      );
+      assert.equal((await call(home, read(address))).state, 'MAILBOX_UNAVAILABLE');
     assert.equal((await call(home, ask('old'))).state, 'MAILBOX_UNAVAILABLE');
+  });
+
+  it('calls no task unknown whose mailbox becomes known during the read', async () => {
+    await begin('abc');
+    await part('a', 'bc');
+    await serveOn('b');
+    const { address } = await call('b', ask('new'));
+    const [home, copy] = membersOn('b', OCR);
+    await heal('a', copy);
+    // The last link returns between the shard's look at its table and the gateway's list of nodes.
+    const view = cluster.named('a').shards[0].cluster;
+    const nodes = view.nodes.bind(view);
+    mock.method(view, 'nodes', () => link('a', home).then(() => answered(nodes())), { times: 1 });
+    assert.equal((await call('a', read(address), 0)).state, 'MAILBOX_UNAVAILABLE');
+    assert.equal((await call('a', read(address))).state, 'waiting');
+  });
+
+  it('calls no task unknown whose mailbox finishes a merge during the read', async () => {
+    for (const name of 'abcd') await add(name);
+    await part('ab', 'cd');
+    await serveOn('a');
+    await pass(1);
+    await serveOn('c');
+    const { address } = await call('c', ask('new'));
+    const [older] = membersOn('a', OCR);
+    // The older home lacks the task, and its answer waits for a majority until the merge is over.
+    const home = cluster.named(older).shards[0].table.named(OCR)!.home!;
+    const confirm = home.confirm.bind(home);
+    const withheld = mock.method(home, 'confirm', () => {}, { times: 1 });
+    const reading = call(older, read(address), 0);
+    await heal('ab', 'cd');
+    confirm(withheld.mock.calls[0].arguments[0]!);
+    assert.equal((await answered(reading)).state, 'MAILBOX_UNAVAILABLE');
+    assert.equal((await call(older, read(address))).state, 'waiting');
   });
 
   it('does not come back from an outdated copy, although the voters have restarted', async () => {
