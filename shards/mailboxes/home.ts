@@ -473,7 +473,7 @@ export class Home implements MailboxOwner, Destination, MailboxKeeper {
     } else this.put(entry, wall);
   }
 
-  /** After a takeover, begins the wait for the consumers of the messages that `takeBack` found in flight. */
+  /** Begins the wait for the absent consumers of messages in flight, when this home takes over or serves again. */
   awaitConsumers(): void {
     this.mailbox.awaitAll(performance.now() + Math.max(this.#resumeWindow, FOLLOW_WAIT));
   }

@@ -421,6 +421,7 @@ export class Tasks implements TaskHooks, Library {
     for (const entry of home.mailbox.entries())
       if (isOfTask(entry.bytes, entry.start, entry.end)) this.entered(home, entry, true);
     atOnce(this.restore(home));
+    home.awaitConsumers();
   }
 
   recountFinished(): Steps {

@@ -96,6 +96,9 @@ export class Leases {
     const consumer = entry.consumer!;
     consumer.noteEnded(entry);
     consumer.breaker.released(entry.offset);
+    // Only the oldest lease of an absent consumer has the timer that ends the wait, see `extendAll`.
+    if (consumer.left && entry === consumer.leases.head && entry.next !== null)
+      this.renew(entry.next, entry.due);
     consumer.leases.remove(entry);
     entry.consumer = null;
     entry.heir = null;

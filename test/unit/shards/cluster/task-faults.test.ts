@@ -5,6 +5,7 @@ import { Encoding } from '../../../../lib/wire/frame.js';
 import { type StepCall, type TaskAnswer, type TaskCall, topicOfTarget } from '../../../../lib/wire/task.js';
 import { utf8 } from '../../../../lib/wire/text.js';
 import { GOODBYE } from '../../../../shards/control/leaving.js';
+import { handleOf } from '../../../../shards/control/mailbox-notice.js';
 import { answerOf } from '../../../../shards/tasks/forward.js';
 import type { Node } from '../cluster.js';
 import {
@@ -21,6 +22,7 @@ import {
   runUntil,
   settingsOf,
 } from './mailbox-cluster.js';
+import { OwnTime } from './own-time.js';
 
 const MAILBOX = 'capability:ocr';
 const BODY = { encoding: Encoding.text, data: utf8('x') };
@@ -176,5 +178,52 @@ describe('a task', () => {
     cluster.way(home.name, other.name).stuck = false;
     await answered(later);
     assert.deepEqual(await answered<unknown>(questionAfterRefusal), ['NO_QUESTION', null]);
+  });
+});
+
+describe('a task whose worker stays away', () => {
+  let time: OwnTime;
+  eachWithCluster();
+  beforeEach(() => {
+    time = new OwnTime(1);
+  });
+  afterEach(() => time.end());
+
+  async function stateAfter(ms: number, node: Node, task: string): Promise<string> {
+    for (let passed = 0; passed < ms; passed += 100) {
+      time.pass(100);
+      await cluster.run();
+    }
+    return (await answered(call(node, 'boss', { call: 'read', task, after: 0 }))).task.state;
+  }
+
+  it("is queued again after a restart, although that worker's oldest task is cancelled", async () => {
+    const [a] = await begin('a');
+    await work(open(a, 0, 'ann'));
+    const [one, two] = [await submit(a, 'one'), await submit(a, 'two')];
+    for (const task of [one, two]) await answered(step(a, 'ann', { task, kind: 'begin', run: 'r', seq: 1 }));
+    end('a');
+    const [restarted] = await begin('a');
+    for (const shard of restarted.shards) shard.check(0);
+    await answered(step(restarted, 'boss', { task: one, kind: 'cancelled' }));
+    assert.equal(await stateAfter(1000, restarted, two), 'working');
+    assert.equal(await stateAfter(20_000, restarted, two), 'waiting');
+  });
+
+  it('is queued again if the worker left while another home outranked its own', async () => {
+    const [a] = await begin('a');
+    const ann = open(a, 0, 'ann');
+    await work(ann);
+    const task = await submit(a, 'one');
+    await answered(step(a, 'ann', { task, kind: 'begin', run: 'r', seq: 1 }));
+    const { slot, notice } = a.shards[0].table.named(MAILBOX)!;
+    const { table } = a.shards[slot];
+    const rival = { ...notice, node: 'b', epoch: notice.epoch + 1, handle: handleOf(a.shards.length, 1) };
+    table.add(rival, null);
+    a.shards[0].consuming.left(ann.session, GOODBYE);
+    await cluster.run();
+    table.remove(rival.handle);
+    assert.equal(await stateAfter(1000, a, task), 'working');
+    assert.equal(await stateAfter(20_000, a, task), 'waiting');
   });
 });
