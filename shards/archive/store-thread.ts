@@ -6,6 +6,11 @@ import type { Call, Outcome, StoreSettings } from './store.js';
 /** Carries out calls in their order. The simulation has one without a thread. */
 export type Runner = (call: Call) => Promise<Outcome>;
 
+/** These move to the thread, and the caller loses them. */
+export function buffersOf([, args]: Call): ArrayBuffer[] {
+  return args.flatMap((arg) => (arg instanceof Uint8Array ? (arg.buffer as ArrayBuffer) : []));
+}
+
 export function inThread(settings: StoreSettings): Runner {
   /** Each user of the archive bounds its own calls. */
   const waiting = new Fifo<(outcome: Outcome) => void>();
@@ -19,11 +24,9 @@ export function inThread(settings: StoreSettings): Runner {
       });
   return (call) =>
     new Promise((resolve) => {
-      // The bytes move to the thread, and the caller loses them.
-      const moved = call[1].flatMap((arg) => (arg instanceof Uint8Array ? (arg.buffer as ArrayBuffer) : []));
       try {
         thread ??= start();
-        thread.postMessage(call, moved);
+        thread.postMessage(call, buffersOf(call));
         waiting.push(resolve);
       } catch (error) {
         resolve({ error: (error as Error).message });
