@@ -175,9 +175,11 @@ describe('shards by need (alone)', () => {
     await reader.untilText('before ');
     await busy[1].work('quick', () => {}, { atOnce: 64 });
     let isOn = true;
+    let done = 0;
     const loops = Array.from({ length: 64 }, async () => {
-      while (isOn) await (await busy[0].task({ capability: 'quick' }, '')).result();
+      for (; isOn; done++) await (await busy[0].task({ capability: 'quick' }, '')).result();
     });
+    await until('a busy mailbox', () => done >= 500);
     await beginLoad();
     await untilOn([3], idsOf([quiet]));
     const shards = await shardsOf(idsOf(busy));
