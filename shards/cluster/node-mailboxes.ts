@@ -73,6 +73,8 @@ export class NodeMailboxes {
   readonly #majority: Majority;
   readonly #own: OwnStatus;
   #toldStatus: NodeStatus;
+  /** Some node has got another status than `#toldStatus`. It needs a new one even if the status changes back. */
+  #hasToldOtherStatus = false;
   /** The linked nodes of earlier releases, each with whether it has tasks. */
   readonly #olderNodes = new Map<string, boolean>();
   /** The last of them whose link was lost, until it links again. */
@@ -304,6 +306,8 @@ export class NodeMailboxes {
     const remove = handles.filter((handle) => this.table.find(handle) === undefined);
     const absent = handles.flatMap((handle) => this.#absent.notice(handle, this.#exchange.clock) ?? []);
     const moved = remove.filter((handle) => this.#tombstones.hasMoved(handle));
+    const { status } = this.#own;
+    this.#hasToldOtherStatus ||= !isDeepStrictEqual(status, this.#toldStatus);
     this.tell(node, {
       t: 'mailboxes',
       add,
@@ -313,7 +317,7 @@ export class NodeMailboxes {
       hosts: this.#nodes.hostsHere,
       absent,
       moved,
-      status: this.#own.status,
+      status,
     });
     if (last) this.#pressure.sync(node);
   }
@@ -443,9 +447,11 @@ export class NodeMailboxes {
   /** Tells the other nodes when the status has changed, or whether this node takes new mailboxes. */
   #tellStatus(): void {
     const { status, hosts } = this.#own;
-    if (hosts === this.#nodes.hostsHere && isDeepStrictEqual(status, this.#toldStatus)) return;
+    const isKnown = !this.#hasToldOtherStatus && isDeepStrictEqual(status, this.#toldStatus);
+    if (isKnown && hosts === this.#nodes.hostsHere) return;
     this.#nodes.hostsHere = hosts;
     this.#toldStatus = status;
+    this.#hasToldOtherStatus = false;
     for (const node of this.#linkedNodes.values()) this.tellOf(node, [], false, false);
   }
 

@@ -450,6 +450,16 @@ describe('a node with replicas 2', () => {
     assert.equal(troubled(), '');
   });
 
+  it('tells a new link that its trouble has ended, although it began and ended between two checks', async () => {
+    for (const name of 'ab') await add(name);
+    await pass(6);
+    await part('a', 'b');
+    assert.equal(troubled(), 'ab');
+    await heal('a', 'b');
+    for (const { gateway } of cluster.nodes)
+      for (const name of 'ab') assert.equal(gateway.mailboxes.statusOf(name)!.trouble, undefined);
+  });
+
   for (const [nodes, links, yielding] of [
     ['abc', ['ab'], 'b'],
     ['abcde', ['bd'], 'd'],
