@@ -9,6 +9,11 @@ import { releasePages } from '../runtime/release-pages.js';
 const TIGHT = 1 / 8;
 /** While memory is tight, one backlog may take this fraction of the free memory. */
 const TIGHT_SHARE = 1 / 32;
+/**
+ * Once half of the memory is used, a backlog counts as full at this fraction of the free memory. It is far
+ * below `TIGHT_SHARE`, where messages are dropped, because publishers cannot stop at once.
+ */
+const FAIR_SHARE = TIGHT_SHARE / 8;
 /** Every backlog may grow to this size as long as any memory is free. */
 export const SMALL_BACKLOG = 64 * 1024;
 
@@ -32,6 +37,10 @@ export class Backlogs {
     return this.#pool.room(this.#chunks.held);
   }
 
+  get #isHalfFree(): boolean {
+    return this.room > this.#pool.size / 2;
+  }
+
   get #isTight(): boolean {
     return this.room < this.#pool.size * TIGHT;
   }
@@ -50,9 +59,14 @@ export class Backlogs {
     return this.#pool.covers(this.#chunks.held + this.#chunks.largest);
   }
 
+  /** Whether a backlog of `bytes` counts as full even below its own limit. The limits may add up to more than the memory. */
+  exceedsFairShare(bytes: number): boolean {
+    return bytes > SMALL_BACKLOG && !this.#isHalfFree && bytes > this.room * FAIR_SHARE;
+  }
+
   /** Whether other queues may borrow more. Half of the memory stays for subscribers. */
   get canLend(): boolean {
-    return !this.isShort && this.room > this.#pool.size / 2 && this.#pool.covers(this.#chunks.held);
+    return !this.isShort && this.#isHalfFree && this.#pool.covers(this.#chunks.held);
   }
 
   /** Counts `bytes` of another queue as used. A negative number returns them. */

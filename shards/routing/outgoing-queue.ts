@@ -96,12 +96,15 @@ export class OutgoingQueue {
     else run.appendTo(this.lanes);
     if (run.weight !== 0) this.lanes.lanes[lane].tail!.time(run.origin, run.weight);
     owner.touch();
-    if (
-      mayHold &&
-      !isExpedited &&
-      (pressure.state === PressureState.holding || this.lanes.bytes >= pressure.high)
-    )
-      pressure.onQueued(this.lanes.bytes, run);
+    if (!mayHold || isExpedited) return;
+    const { load } = this;
+    if (pressure.state === PressureState.holding || load >= pressure.high) pressure.onQueued(load, run);
+  }
+
+  /** The size of the backlog for its pressure. Beyond a fair share of the node's memory, it counts as full. */
+  get load(): number {
+    const { bytes } = this.lanes;
+    return this.#parts.backlogs.exceedsFairShare(bytes) ? Math.max(bytes, this.pressure.high) : bytes;
   }
 
   /** Counts an expedited reply, and returns whether it may exceed the bound of the backlog. */

@@ -119,16 +119,21 @@ function meterOf(shards: number[]): () => number {
     const gaps: Gap[] = [];
     let isFlooding = true;
     let missing = 0;
+    const handleSlowly = async () => {
+      if (isFlooding) await pause(200);
+    };
     const stuck = await join(broker.url, { maxInFlight: 1 });
     await stuck.subscribe('flood.0', () =>
       until('the end of the flood', () => !isFlooding, { limit: 100_000 }),
     );
+    const hoarder = await join(broker.url, { maxInFlight: 1 });
+    await hoarder.subscribe('ballast', handleSlowly);
     for (const topic of topics) {
       const slow = await join(broker.url, { maxInFlight: 1 });
       slow.on('gap', (gap) => gaps.push(gap));
-      await slow.subscribe(topic, async () => {
+      await slow.subscribe(topic, () => {
         missing--;
-        if (isFlooding) await pause(200);
+        return handleSlowly();
       });
     }
     const [listener, speaker, flooder] = await Promise.all([1, 2, 3].map(() => join(broker.url)));
@@ -142,8 +147,12 @@ function meterOf(shards: number[]): () => number {
     });
 
     try {
-      // No subscriber of this topic is behind, so only the lack of memory can hold it.
-      await until('the hold', () => !speaker.publish('news', 'plain'));
+      await until('the hold', () => {
+        // The slow subscribers may stop the flood before memory runs out. Critical messages pass their holds.
+        sender.publish('ballast', PAYLOAD, { priority: 'critical' });
+        // No subscriber of this topic is behind, so only the lack of memory can hold it.
+        return !speaker.publish('news', 'plain');
+      });
       speaker.publish('news', 'alarm', { priority: 'critical' });
       await until('the critical message', () => heard.has('alarm'));
     } finally {
@@ -151,7 +160,7 @@ function meterOf(shards: number[]): () => number {
     }
     await Promise.all(floods);
     speaker.publish('news', 'last');
-    await until('all live messages', () => missing === 0 && heard.has('last'));
+    await until('all live messages', () => gaps.length > 0 || (missing === 0 && heard.has('last')));
     assert.deepEqual(gaps, []);
   });
 

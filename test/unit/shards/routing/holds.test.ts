@@ -89,6 +89,18 @@ describe('holds by topic', () => {
     assert.deepEqual(slow.missed, {});
   });
 
+  it('begin early and end late while other backlogs take most of the memory, so that nothing is lost', async () => {
+    const { pool, backlogs } = context.exchange;
+    pool.held += backlogs.room - 64 * 1024 * 1024;
+    const { client, publish } = await publisher(true);
+    let sent = 0;
+    for (; sent < MANY && client.held.size === 0; sent++) publish('busy');
+    handles(slow, 2 * SIZE);
+    assert.deepEqual([...client.held], ['busy']);
+    handles(slow, Number.MAX_SAFE_INTEGER);
+    assert.deepEqual([client.held.size, slow.messages.length, slow.missed], [0, sent, {}]);
+  });
+
   it('end the credit of a client that does not know them', async () => {
     const { client, publish } = await publisher(false);
     for (let i = 0; i < 2 * MANY && !client.paused; i++) publish('busy');
