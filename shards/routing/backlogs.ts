@@ -59,9 +59,13 @@ export class Backlogs {
     return this.#pool.covers(this.#chunks.held + this.#chunks.largest);
   }
 
-  /** Whether a backlog of `bytes` counts as full even below its own limit. The limits may add up to more than the memory. */
-  exceedsFairShare(bytes: number): boolean {
-    return bytes > SMALL_BACKLOG && !this.#isHalfFree && bytes > this.room * FAIR_SHARE;
+  /**
+   * How many times each byte counts in a backlog of `bytes` that holds publishers from `high` on. The weight is
+   * above 1 when the fair share is below `high`, because the limits of all backlogs may exceed the memory.
+   */
+  weightOf(bytes: number, high: number): number {
+    if (bytes <= SMALL_BACKLOG || this.#isHalfFree) return 1;
+    return Math.ceil(high / Math.max(SMALL_BACKLOG, this.room * FAIR_SHARE));
   }
 
   /** Whether other queues may borrow more. Half of the memory stays for subscribers. */

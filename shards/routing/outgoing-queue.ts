@@ -97,14 +97,14 @@ export class OutgoingQueue {
     if (run.weight !== 0) this.lanes.lanes[lane].tail!.time(run.origin, run.weight);
     owner.touch();
     if (!mayHold || isExpedited) return;
-    const { load } = this;
-    if (pressure.state === PressureState.holding || load >= pressure.high) pressure.onQueued(load, run);
+    const { byteWeight } = this;
+    if (pressure.state === PressureState.holding || this.lanes.bytes * byteWeight >= pressure.high)
+      pressure.onQueued(this.lanes.bytes, run, byteWeight);
   }
 
-  /** The size of the backlog for its pressure. Beyond a fair share of the node's memory, it counts as full. */
-  get load(): number {
-    const { bytes } = this.lanes;
-    return this.#parts.backlogs.exceedsFairShare(bytes) ? Math.max(bytes, this.pressure.high) : bytes;
+  /** How many times each waiting byte counts for the pressure. */
+  get byteWeight(): number {
+    return this.#parts.backlogs.weightOf(this.lanes.bytes, this.pressure.high);
   }
 
   /** Counts an expedited reply, and returns whether it may exceed the bound of the backlog. */

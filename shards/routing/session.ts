@@ -318,7 +318,7 @@ export class Session implements LanesOwner, Flushable {
     if (pressure.state === PressureState.open) return false;
     // If the agent sets a send limit, only raising that limit counts as progress.
     if (this.window.sendLimit === Number.POSITIVE_INFINITY) pressure.progress(now);
-    return pressure.drained(this.queue.load);
+    return pressure.drained(this.lanes.bytes, this.queue.byteWeight);
   }
 
   /**

@@ -75,12 +75,15 @@ export class SubscriberPressure extends Pressure {
     this.#parts = parts;
   }
 
-  /** Called after `run` was queued. `bytes` is the size of the backlog now. */
-  onQueued(bytes: number, run: Run): void {
+  /**
+   * Called after `run` was queued. `bytes` is the size of the backlog now. Each byte counts `weight` times
+   * towards a hold (see `Backlogs.weightOf`).
+   */
+  onQueued(bytes: number, run: Run, weight = 1): void {
     const { from, bytes: src, start, end } = run;
     const { turn, underPressure, topicIds } = this.#parts;
     this.#bytes = bytes;
-    if (this.filled(bytes, turn.now)) underPressure.add(this);
+    if (this.filled(bytes * weight, turn.now)) underPressure.add(this);
     if (this.state !== PressureState.holding || from.number === 0) return;
     this.#fed ??= new Map();
     let topics = this.#fed.get(from);
@@ -101,7 +104,7 @@ export class SubscriberPressure extends Pressure {
       const id = readU32(src, at + OFFSET_TOPIC_ID);
       do at += readU32(src, at + OFFSET_TOTAL);
       while (at < end && id !== 0 && readU32(src, at + OFFSET_TOPIC_ID) === id);
-      this.#count(from, topics, topicIds.textAt(src, first), at - first);
+      this.#count(from, topics, topicIds.textAt(src, first), (at - first) * weight);
     }
   }
 
@@ -118,9 +121,9 @@ export class SubscriberPressure extends Pressure {
     if (this.state === PressureState.holding) this.#parts.underPressure.add(this);
   }
 
-  override drained(bytes: number): boolean {
+  override drained(bytes: number, weight = 1): boolean {
     this.#bytes = bytes;
-    const hasEnded = super.drained(bytes);
+    const hasEnded = super.drained(bytes * weight);
     if (hasEnded) this.release();
     return hasEnded;
   }

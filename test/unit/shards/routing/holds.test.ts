@@ -25,7 +25,7 @@ describe('holds by topic', () => {
 
   beforeEach(async () => {
     ({ context } = aloneShard());
-    slow = await FakeClient.join(context, 'slow', ['busy']);
+    slow = await FakeClient.join(context, 'slow', ['busy', 'busier']);
     handles(slow, 1);
   });
 
@@ -89,16 +89,40 @@ describe('holds by topic', () => {
     assert.deepEqual(slow.missed, {});
   });
 
-  it('begin early and end late while other backlogs take most of the memory, so that nothing is lost', async () => {
-    const { pool, backlogs } = context.exchange;
-    pool.held += backlogs.room - 64 * 1024 * 1024;
-    const { client, publish } = await publisher(true);
-    let sent = 0;
-    for (; sent < MANY && client.held.size === 0; sent++) publish('busy');
-    handles(slow, 2 * SIZE);
-    assert.deepEqual([...client.held], ['busy']);
-    handles(slow, Number.MAX_SAFE_INTEGER);
-    assert.deepEqual([client.held.size, slow.messages.length, slow.missed], [0, sent, {}]);
+  describe('while other backlogs take most of the memory', () => {
+    async function floodUntilHeld() {
+      const { pool, backlogs } = context.exchange;
+      pool.held += backlogs.room - 64 * 1024 * 1024;
+      const { client, publish } = await publisher(true);
+      let sent = 0;
+      for (; sent < MANY && client.held.size === 0; sent++) publish('busy');
+      return { client, publish, sent };
+    }
+
+    it('begin and end at a smaller backlog, so that nothing is lost', async () => {
+      const { client, sent } = await floodUntilHeld();
+      handles(slow, 3 * SIZE);
+      assert.deepEqual([...client.held], ['busy']);
+      handles(slow, Number.MAX_SAFE_INTEGER);
+      assert.deepEqual([client.held.size, slow.messages.length, slow.missed], [0, sent, {}]);
+    });
+
+    it('allow each further topic only a smaller share', async () => {
+      const { client, publish } = await floodUntilHeld();
+      publish('busier');
+      assert.deepEqual([...client.held], ['busy', 'busier']);
+    });
+
+    it('still let a publisher go on in rounds', async () => {
+      const { client } = await floodUntilHeld();
+      const { pressure } = context.sessions.locate('slow') as Session;
+      const { now } = context.exchange;
+      for (const later of [0, 1000]) pressure.check(now + later);
+      handles(slow, 3 * SIZE);
+      pressure.check(now + 1250);
+      context.exchange.endTurn();
+      assert.deepEqual([...client.held], []);
+    });
   });
 
   it('end the credit of a client that does not know them', async () => {
