@@ -94,6 +94,15 @@ describe('a cluster that loses nodes', function () {
     await (
       await subscriber.subscribe('load.**', (message) => void numbers.push(message.json() as number))
     ).everywhere();
+    const untilLostIs = async (state: string) => {
+      for (const agent of [publisher, subscriber])
+        await until(
+          `its agent ${state}`,
+          async () => (await agent.agents({ id: 'lost' }))[0]?.state === state,
+        );
+    };
+    // Gossip may be slower than the subscription, and a node never lists an agent that it has not heard of.
+    await untilLostIs('online');
     const published = publishNumbers(publisher, 'load.x', COUNT);
     await until('some', () => numbers.length > 0);
     await b.kill();
@@ -103,11 +112,7 @@ describe('a cluster that loses nodes', function () {
       numbers,
       Array.from({ length: COUNT }, (_, i) => i),
     );
-    for (const agent of [publisher, subscriber])
-      await until(
-        'its agent offline',
-        async () => (await agent.agents({ id: 'lost' }))[0]?.state === 'offline',
-      );
+    await untilLostIs('offline');
     const dead = (await a.nodes()).find(({ node }) => node === 'node-b');
     assert.deepEqual([dead?.state, dead?.agents], ['dead', 0]);
     const response = await fetch(`${a.url.replace('ws', 'http')}/v1/dead-letters`);
