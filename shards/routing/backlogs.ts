@@ -50,10 +50,10 @@ export class Backlogs {
   }
 
   /** Whether a backlog may grow to `bytes`, which may take one more chunk. */
-  allows(bytes: number, isStuck: boolean): boolean {
+  allows(bytes: number, isEvictable: boolean): boolean {
     if (
       bytes > SMALL_BACKLOG &&
-      (isStuck ? this.#shedsStuck : this.#isTight && bytes > this.room * TIGHT_SHARE)
+      (isEvictable ? this.#shedsStuck : this.#isTight && bytes > this.room * TIGHT_SHARE)
     )
       return false;
     return this.#pool.covers(this.#chunks.held + this.#chunks.largest);

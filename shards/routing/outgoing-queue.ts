@@ -177,10 +177,7 @@ export class OutgoingQueue {
 
   /** Whether the node has memory for `size` more bytes of this backlog. */
   #hasMemory(size: number): boolean {
-    return this.#parts.backlogs.allows(
-      this.lanes.bytes + size,
-      this.pressure.state === PressureState.shedding,
-    );
+    return this.#parts.backlogs.allows(this.lanes.bytes + size, this.pressure.isEvictable);
   }
 
   fits(size: number): boolean {
@@ -209,7 +206,7 @@ export class OutgoingQueue {
 
   /** Frees memory for the node: a stuck session drops some of its least urgent messages. Returns whether it did. */
   shedIfStuck(): boolean {
-    if (this.pressure.state !== PressureState.shedding || this.lanes.bytes <= SMALL_BACKLOG) return false;
+    if (!this.pressure.isEvictable || this.lanes.bytes <= SMALL_BACKLOG) return false;
     const before = this.lanes.bytes;
     // A view may hold a single message.
     while (this.lanes.bytes > Math.max(SMALL_BACKLOG, before - SMALL_BACKLOG / 2)) {

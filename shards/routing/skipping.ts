@@ -46,7 +46,7 @@ export class Skipping {
     const outgoing = this.#outgoing;
     const latest = this.#latest;
     if (outgoing.lanes.bytes + run.size <= ROOM && latest.get(run.topic) === undefined) {
-      outgoing.offer(run);
+      outgoing.offer(run, false);
       return;
     }
     this.#missed += run.frames;
@@ -97,7 +97,7 @@ export class Skipping {
     this.#latest.remove(latest);
     this.#missed--;
     if (run.isRetained) outgoing.valueComes(run.topic, run.lane);
-    outgoing.offer(run);
+    outgoing.offer(run, false);
     // The age keeps the numbers of departed senders from being reused.
     outgoing.lanes.lanes[run.lane].backdate(since);
   }

@@ -59,6 +59,8 @@ export class SubscriberPressure extends Pressure {
   readonly #share: number;
   /** The size of the backlog at the last call. */
   #bytes = 0;
+  /** The pressure began below `high` because of a weight, and the backlog has stayed below it. */
+  #isEarly = false;
   /** When `check` first saw a hold. Null while no sender is held. */
   #heldAt: number | null = null;
   /** Rounds refill the backlog to this size. Null before the first round. */
@@ -75,6 +77,11 @@ export class SubscriberPressure extends Pressure {
     this.#parts = parts;
   }
 
+  /** Whether the node may take the backlog's memory back. An early hold must not cost a subscriber its messages. */
+  get isEvictable(): boolean {
+    return this.state === PressureState.shedding && !this.#isEarly;
+  }
+
   /**
    * Called after `run` was queued. `bytes` is the size of the backlog now. Each byte counts `weight` times
    * towards a hold (see `Backlogs.weightOf`).
@@ -83,7 +90,9 @@ export class SubscriberPressure extends Pressure {
     const { from, bytes: src, start, end } = run;
     const { turn, underPressure, topicIds } = this.#parts;
     this.#bytes = bytes;
-    if (this.filled(bytes * weight, turn.now)) underPressure.add(this);
+    const hasBegun = this.filled(bytes * weight, turn.now);
+    if (hasBegun) underPressure.add(this);
+    this.#isEarly = (hasBegun || this.#isEarly) && bytes < this.high;
     if (this.state !== PressureState.holding || from.number === 0) return;
     this.#fed ??= new Map();
     let topics = this.#fed.get(from);
@@ -154,6 +163,7 @@ export class SubscriberPressure extends Pressure {
 
   override shed(): void {
     super.shed();
+    this.#isEarly = false;
     this.release();
   }
 

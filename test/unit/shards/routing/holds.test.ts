@@ -38,6 +38,9 @@ describe('holds by topic', () => {
     while (!context.exchange.turn.flushes.isEmpty) context.exchange.endTurn();
   }
 
+  const ask = (client: FakeClient, pattern: string, whenSlow: WhenSlow): void =>
+    client.receive(encodeControl(avroControl, 'subscribeAs', 0, { patterns: [pattern], whenSlow }));
+
   async function publisher(obeys: boolean) {
     const client = await FakeClient.join(context, 'publisher');
     if (obeys) client.receive(abilitiesFrame(Ability.topicHolds));
@@ -90,9 +93,13 @@ describe('holds by topic', () => {
   });
 
   describe('while other backlogs take most of the memory', () => {
-    async function floodUntilHeld() {
+    function leaveFree(mebibytes: number): void {
       const { pool, backlogs } = context.exchange;
-      pool.held += backlogs.room - 64 * 1024 * 1024;
+      pool.held += backlogs.room - mebibytes * 1024 * 1024;
+    }
+
+    async function floodUntilHeld() {
+      leaveFree(64);
       const { client, publish } = await publisher(true);
       let sent = 0;
       for (; sent < MANY && client.held.size === 0; sent++) publish('busy');
@@ -123,6 +130,27 @@ describe('holds by topic', () => {
       context.exchange.endTurn();
       assert.deepEqual([...client.held], []);
     });
+
+    it('let a stuck subscriber keep its messages until its backlog is full', async () => {
+      const { client, publish } = await floodUntilHeld();
+      const { pressure, queue, tally } = context.sessions.locate('slow') as Session;
+      const { now, settings, backlogs } = context.exchange;
+      pressure.check(now + settings.stallLimit);
+      backlogs.isShort = true;
+      publish('busy');
+      assert.deepEqual([client.held.size, queue.shedIfStuck(), tally.shed], [0, false, 0]);
+      for (let i = 0; i < MANY; i++) publish('busy');
+      assert.ok(queue.shedIfStuck());
+    });
+
+    for (const whenSlow of ['skip', 'latest'] as const)
+      it(`are not caused by a skipping subscription (${whenSlow})`, async () => {
+        leaveFree(16);
+        ask(slow, 'log', whenSlow);
+        const { client, publish } = await publisher(true);
+        for (let i = 0; i < MANY; i++) publish('log');
+        assert.deepEqual([...client.held], []);
+      });
   });
 
   it('end the credit of a client that does not know them', async () => {
@@ -254,9 +282,6 @@ describe('holds by topic', () => {
   });
 
   describe('are not caused by a skipping subscription', () => {
-    const ask = (client: FakeClient, pattern: string, whenSlow: WhenSlow): void =>
-      client.receive(encodeControl(avroControl, 'subscribeAs', 0, { patterns: [pattern], whenSlow }));
-
     for (const [whenSlow, topics] of [
       ['skip', 1],
       ['latest', 3],
