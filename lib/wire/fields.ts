@@ -27,7 +27,9 @@ export class Fields {
 
   /** The unchecked value of an own field, or undefined if it is absent. */
   any(name: string): unknown {
-    return Object.hasOwn(this.#source, name) ? this.#source[name] : undefined;
+    const value = this.#source[name];
+    // Most fields are absent, and then need no second look-up.
+    return value === undefined || Object.hasOwn(this.#source, name) ? value : undefined;
   }
 
   /** The object in a field; null when null or absent. */
@@ -92,7 +94,7 @@ export class Fields {
 
   oneOf<T extends string>(name: string, choices: readonly T[], fallback?: T): T {
     const value = this.any(name) ?? fallback;
-    const found = choices.find((choice) => choice === value);
+    const found = choices[choices.indexOf(value as T)];
     if (found === undefined) this.refuse(name, `one of ${choices.join(', ')}`);
     return found;
   }

@@ -134,6 +134,7 @@ export class LinkedNode implements Sink {
           Ability.tasks |
           Ability.liveTasks |
           Ability.durableTasks |
+          Ability.compactTasks |
           Ability.jobs |
           Ability.addresses |
           Ability.payloads |

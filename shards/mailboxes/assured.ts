@@ -16,6 +16,7 @@ import { copyBytes, FIRST_BULK_LANE, OFFSET_TOTAL, readU32, writeU32 } from '../
 import { numberOfHandle } from '../control/mailbox-notice.js';
 import type { History } from '../history/history.js';
 import { RecordKind } from '../links/links.js';
+import type { Frame } from '../marks/mark.js';
 import { LONG_STEP, type Steps } from '../queues/chores.js';
 import type { MailboxEntry } from '../queues/mailbox/mailbox-entry.js';
 import type { Exchange } from '../routing/exchange.js';
@@ -240,13 +241,17 @@ export class Assured {
 
   /**
    * Sends a stored message to another home or copy of its mailbox. It gets `offset` there, or the next one if
-   * 0.
+   * 0. The frame takes the place of the entry's own.
    */
-  pass(entry: MailboxEntry, to: MailboxRef, offset: number, onStored: OnStored): void {
+  pass(
+    entry: MailboxEntry,
+    { bytes, start, end }: Frame,
+    to: MailboxRef,
+    offset: number,
+    onStored: OnStored,
+  ): void {
     const wall = this.#exchange.wall.now();
-    const { from, topic, bytes, start, end, lane, deadline, storedAt, repeated } = entry.followClock(
-      this.#exchange.wall.shift,
-    );
+    const { from, topic, lane, deadline, storedAt, repeated } = entry.followClock(this.#exchange.wall.shift);
     const token = this.#nextToken();
     const pending = this.#sparePending.pop() ?? new PendingPublish();
     pending.since = this.#exchange.now;

@@ -10,7 +10,8 @@
 import { FlowbusError } from '../../lib/errors.js';
 import type { Account } from '../../lib/security/limits.js';
 import type { StepKind } from '../../lib/wire/task.js';
-import { keptMarkOf, markOf } from '../../lib/wire/task-mark.js';
+import { keptMarkOf } from '../../lib/wire/task-mark.js';
+import { readMark } from '../marks/mark.js';
 import type { Steps } from '../queues/chores.js';
 import type { MailboxEntry } from '../queues/mailbox/mailbox-entry.js';
 import type { Exchange } from '../routing/exchange.js';
@@ -284,7 +285,7 @@ export function payerOf({ from, bytes, start, end }: Sent): string {
   const schedule = keptMarkOf<{ owner: string; status: string }>('schedule', bytes, start, end);
   if (schedule !== null) return schedule.status === 'removed' ? from : schedule.owner;
   const link = keptMarkOf<{ owner: string }>('link', bytes, start, end);
-  return link?.owner ?? markOf(bytes, start, end)?.task.asker ?? from;
+  return link?.owner ?? readMark({ bytes, start, end })?.task.asker ?? from;
 }
 
 /** A stand-in counts with its parts. */

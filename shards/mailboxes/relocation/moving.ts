@@ -140,7 +140,7 @@ export class Mover {
   #send(move: Move, entry: MailboxEntry, to: MailboxRef): void {
     const { home } = move;
     move.inTransit++;
-    this.#assured.pass(entry, to, 0, (_stored, code) => {
+    this.#assured.pass(entry, this.#relocation.marks.frameFor(to, home, entry), to, 0, (_stored, code) => {
       move.inTransit--;
       if (code !== null) {
         // Start over, so that this message and the later ones keep their order.

@@ -32,6 +32,7 @@ import type { PendingWrite } from '../pending-write.js';
 import { Copies } from './copies.js';
 import type { Copy } from './copy.js';
 import { Mover } from './moving.js';
+import { OlderMarks } from './older-marks.js';
 import { Placements } from './placements.js';
 import { Replication } from './replication.js';
 import { Retiring } from './retiring.js';
@@ -42,6 +43,7 @@ export class Relocation {
   readonly copies: Copies;
   readonly placements: Placements;
   readonly succession: Succession;
+  readonly marks: OlderMarks;
   /** Null outside a cluster. */
   replication: Replication | null = null;
   retiring: Retiring | null = null;
@@ -68,6 +70,7 @@ export class Relocation {
     this.#homes = homes;
     this.#mailboxes = mailboxes;
     this.copies = new Copies(exchange, ids, this);
+    this.marks = new OlderMarks(mailboxes);
     this.placements = new Placements(exchange);
     this.succession = new Succession(exchange, table, homes, integrity, mailboxes);
   }

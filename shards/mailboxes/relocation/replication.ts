@@ -649,7 +649,8 @@ export class Replication {
   #send(replica: MailboxReplica, stream: CopyStream, entry: MailboxEntry, lacked: boolean): void {
     if (lacked) stream.inTransit++;
     const { offset } = entry;
-    this.#assured.pass(entry, replica.place!, offset, (_stored, code) => {
+    const frame = this.#relocation.marks.frameFor(replica.place!, replica.home, entry);
+    this.#assured.pass(entry, frame, replica.place!, offset, (_stored, code) => {
       if (lacked) stream.inTransit--;
       // Ignore answers to an old stream. The current one sends the message again.
       if (replica.home.replica !== replica || replica.stream !== stream) return;

@@ -47,6 +47,8 @@ export class Consumer {
   confirms = false;
   /** Its process can read large and packed payloads. No other consumer gets a stand-in. */
   readsStandIns = false;
+  /** Its jobs may have compact marks. */
+  readsCompact = false;
   /** Its process starts each task that it gets, so the home may begin the task before the delivery. */
   begins = false;
   /** Until then (monotonic ms), a handler that it was told to stop may still take its slot. */

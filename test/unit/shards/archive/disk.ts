@@ -2,7 +2,7 @@
 import type { TaskRecord } from '../../../../lib/wire/task.js';
 import { Archive } from '../../../../shards/archive/archive.js';
 import { Retention } from '../../../../shards/archive/retention.js';
-import { encodeRows, type Row } from '../../../../shards/archive/rows.js';
+import { bytesOfRecord, encodeRows, type Row } from '../../../../shards/archive/rows.js';
 import { carryOut, Store } from '../../../../shards/archive/store.js';
 import { atOnce, Chores } from '../../../../shards/queues/chores.js';
 import type { Exchange } from '../../../../shards/routing/exchange.js';
@@ -21,7 +21,13 @@ export function recordOf(id: string, given: Partial<TaskRecord> = {}): TaskRecor
   const rest = {
     state: 'done',
     worker: 'wes',
+    depth: Number(parent !== null),
+    attempts: 1,
     steps: 2,
+    question: null,
+    startedAt: endedAt,
+    updatedAt: endedAt,
+    deadlineAt: null,
     conversation: null,
     error: null,
     createdAt: endedAt,
@@ -31,8 +37,8 @@ export function recordOf(id: string, given: Partial<TaskRecord> = {}): TaskRecor
 
 export function rowOf(record: TaskRecord, { bytes = 0, isRead = true } = {}): Row {
   const body = { ...NO_BODY, data: new Uint8Array(bytes) };
-  const messages = bytes === 0 ? [] : [Buffer.from(frames.kept({ task: record, kind: 'done' }, { body }))];
-  return { record: JSON.stringify(record), isRead, messages, parts: [] };
+  const messages = bytes === 0 ? [] : [Buffer.from(frames.step({ task: record, kind: 'done' }, body))];
+  return { record: bytesOfRecord(record), isRead, messages, parts: [] };
 }
 
 export class Disk {

@@ -21,6 +21,7 @@ describe('the state of a session', () => {
       hearsOfDuplicates: true,
       confirms: true,
       readsStandIns: true,
+      readsCompact: true,
       hasTimedJobs: true,
     };
     const jobs = { lastJobAt: 8, lease: 9, first: 10, areMixed: true };

@@ -1,13 +1,8 @@
 import assert from 'node:assert/strict';
 import { readFileSync } from 'node:fs';
 import { STEP_KINDS, TASK_STATES, type TaskRecord, type TaskState } from '../../../../lib/wire/task.js';
-import {
-  type Head,
-  homeRunOf,
-  isUnconfirmed,
-  type TaskEvent,
-  transition,
-} from '../../../../shards/tasks/life.js';
+import type { Head } from '../../../../shards/marks/mark.js';
+import { homeRunOf, isUnconfirmed, type TaskEvent, transition } from '../../../../shards/tasks/life.js';
 
 const NEW = { state: 'waiting', worker: null, attempts: 0, steps: 0, question: null } as TaskRecord;
 const failure = { cause: 'error', message: 'No.' } as const;
