@@ -96,7 +96,7 @@ describe('A durable task', function () {
         return [...parts, await step(task, 'c')].join();
       });
       assert.equal(await textOf(submit(RETRY)), 'a1,b2,c3');
-      assert.equal(readFileSync(`${dataDir}/format`, 'utf8').trim(), '3');
+      assert.equal(readFileSync(`${dataDir}/format`, 'utf8').trim(), '4');
     });
 
     it('gets each value back as it was, also a large, signed and encrypted one', async () => {

@@ -48,7 +48,7 @@ describe('the records of tasks, on a node without an archive', () => {
     await agent.send('first', 'a job', { assured: true });
     assert.equal(format(), '1');
     await agent.task({ capability: 'none' }, 'a task', { waitForWorker: true });
-    assert.equal(format(), '2');
+    assert.equal(format(), '4');
   });
 
   it('do not make a capability count as served', async () => {
@@ -219,7 +219,7 @@ describe('the records of tasks, on a node without an archive', () => {
     await node.stop();
 
     node = await startBroker({ ...config, shards: 1 });
-    assert.equal(format(), '2');
+    assert.equal(format(), '4');
     asker = await join(node.url, 'asker');
     assert.deepEqual(await stepsOf(await asker.task(to, '', { id: 'done' })), ['begin', 'text', 'done']);
     await asker.work('lasting', (task) => task.text());

@@ -81,15 +81,15 @@ describe('DataDirLock', () => {
     new DataDirLock(dir).release();
     assert.equal(read('format').trim(), '1');
     new DataDirLock(dir).release();
-    write('format', '3\n');
-    new DataDirLock(dir).release();
-    assert.equal(read('format'), '3\n');
     write('format', '4\n');
+    new DataDirLock(dir).release();
+    assert.equal(read('format'), '4\n');
+    write('format', '5\n');
     assert.throws(() => new DataDirLock(dir), {
       code: 'DATA_DIR_TOO_NEW',
       message: /has format 4, and .* reads the formats 1 to 3/,
     });
-    assert.equal(read('format'), '4\n');
+    assert.equal(read('format'), '5\n');
     write('format', '1\n');
     new DataDirLock(dir).release();
   });
