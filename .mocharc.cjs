@@ -1,6 +1,7 @@
 // The suites of tests. SUITE names one, and `npm test` runs `quick`. test/README.md says what each holds.
 const CLEAN = ['leftovers', 'no-extra-certificates'];
 const PRECOMPILED = [...CLEAN, 'support/precompiled'];
+const FOR_CHAOS = [...PRECOMPILED, 'chaos/precompiled-helpers'];
 
 // Mocha starts the files in this order, so the slowest come first.
 const QUICK = [
@@ -11,16 +12,21 @@ const QUICK = [
   'unit/*.test',
 ];
 
-// Files of test/chaos/ that only `.ci/run --release` runs. The other files there are the main faults.
-const RELEASE_ONLY = `
-  admin-rights announce archive-slow-move awaiting-handlers banner bridge budget by-need cli crowded deployment discovery
-  door-names encryption exec five-nodes flow forecasts four-shards growth held-topics history-race hostile-clients
-  issuers jobs large-copies large-tables last-values limits links many-groups mcp mesh mesh-worker
-  names nodes payloads payloads-letters payloads-receive payloads-send payloads-stored payloads-web primary
-  provider-rights public-keys readiness rebalance rebuild recovery-cli restarts retired-letters ring-race
-  security-log shared-memory silent-workers simulator slow-reader stalled-node stragglers task-doors
-  test-broker tls token-ends transfers turns waiting-jobs
-`.match(/\S+/g);
+// The files of test/chaos/ that every change must pass. `.ci/run --release` runs all.
+const MAIN_FAULTS = [
+  'assured',
+  'kill',
+  'disk',
+  'shutdown',
+  'mesh-mailboxes',
+  'partition',
+  'tasks',
+  'task-load',
+  'task-workers',
+  'durable',
+  'archive',
+  'two-teams',
+];
 
 // `hooks` are modules of test/.
 const SUITES = {
@@ -32,7 +38,8 @@ const SUITES = {
     timeout: 300_000,
     hooks: [...PRECOMPILED, 'properties'],
   },
-  chaos: { files: ['chaos/**/*.test'], jobs: 2, hooks: [...PRECOMPILED, 'chaos/precompiled-helpers'] },
+  chaos: { files: ['chaos/**/*.test'], jobs: 2, hooks: FOR_CHAOS },
+  faults: { files: MAIN_FAULTS.map((file) => `chaos/${file}.test`), jobs: 2, hooks: FOR_CHAOS },
   manual: { files: ['manual/**/*.test'], jobs: 2, hooks: CLEAN },
   package: {
     files: ['package/npm.package', 'package/**/!(npm).package'],
@@ -54,7 +61,6 @@ const timing = process.env.FILE_TIMES ? ['file-times'] : [];
 
 module.exports = {
   spec: files.map((pattern) => `dist/test/${pattern}.js`),
-  ignore: process.env.MAIN_FAULTS_ONLY ? RELEASE_ONLY.map((file) => `dist/test/chaos/${file}.test.js`) : [],
   require: [...hooks, ...timing].map((hook) => `./dist/test/${hook}.js`),
   parallel: 'jobs' in options,
   timeout: 60_000,

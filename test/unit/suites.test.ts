@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict';
 import { execFileSync, spawnSync } from 'node:child_process';
-import { existsSync, readdirSync, readFileSync } from 'node:fs';
+import { readdirSync, readFileSync } from 'node:fs';
 import { basename, join } from 'node:path';
 import { fileURLToPath } from 'node:url';
 
@@ -8,30 +8,29 @@ import { fileURLToPath } from 'node:url';
 const ROOT = fileURLToPath(new URL('../../../', import.meta.url));
 const read = (path: string): string => readFileSync(join(ROOT, path), 'utf8');
 
-/** Prints the files and the ignored files of each suite, as mocha finds them. */
+/** Prints the files of each suite, as mocha finds them. */
 const LOOK_UP = `
   const { lookupFiles } = require('mocha/lib/cli/lookup-files.js');
   const suites = process.argv.slice(1).map((name) => {
     process.env.SUITE = name;
     delete require.cache[require.resolve('./.mocharc.cjs')];
-    const { spec, ignore } = require('./.mocharc.cjs');
-    return [name, { files: spec.flatMap((pattern) => lookupFiles(pattern, ['js'])), ignore }];
+    const { spec } = require('./.mocharc.cjs');
+    return [name, { files: spec.flatMap((pattern) => lookupFiles(pattern, ['js'])) }];
   });
   console.log(JSON.stringify(Object.fromEntries(suites)));
 `;
 
 describe('.ci/run', () => {
   /** The suites that the script runs. `npm test` runs `quick`. */
-  let suites: Record<string, { files: string[]; ignore: string[] }>;
+  let suites: Record<string, { files: string[] }>;
   const sources = readdirSync(join(ROOT, 'test'), { recursive: true, encoding: 'utf8' })
     .filter((path) => path.endsWith('.ts'))
     .map((path) => ({ built: `dist/test/${path.replace(/ts$/, 'js')}`, text: read(`test/${path}`) }));
 
   before(() => {
     const names = [...read('.ci/run').matchAll(/^ *suite env SUITE=(\w+)/gm)].map(([, name]) => name);
-    const env = { ...process.env, MAIN_FAULTS_ONLY: '1' };
     const args = ['--eval', LOOK_UP, 'quick', ...new Set(names)];
-    suites = JSON.parse(execFileSync(process.execPath, args, { cwd: ROOT, env, encoding: 'utf8' }));
+    suites = JSON.parse(execFileSync(process.execPath, args, { cwd: ROOT, encoding: 'utf8' }));
   });
 
   it('runs every test file for a release', () => {
@@ -53,12 +52,23 @@ describe('.ci/run', () => {
     assert.deepEqual(new Set(long.files), new Set([...quick.files, ...chaos.files]));
   });
 
-  it('leaves only files that exist to a release', () => {
-    const { ignore } = suites.chaos;
-    assert.ok(ignore.length > 0);
+  it('runs about twelve files of faults for every change, and a release runs these too', () => {
+    const { faults, chaos } = suites;
+    assert.ok(faults.files.length >= 10 && faults.files.length <= 14, String(faults.files.length));
     assert.deepEqual(
-      ignore.filter((file) => !existsSync(join(ROOT, file))),
+      faults.files.filter((file) => !chaos.files.includes(file)),
       [],
+    );
+  });
+
+  it('builds only once, in npm test', () => {
+    const { scripts } = JSON.parse(read('package.json'));
+    const run = [...read('.ci/run').matchAll(/^ *(?:step|suite) .*npm (?:run )?([\w:]+)/gm)].map(
+      ([, name]) => name,
+    );
+    assert.deepEqual(
+      run.filter((name) => name === 'build' || scripts[name]?.includes('npm run build')),
+      ['test'],
     );
   });
 
