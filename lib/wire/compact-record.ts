@@ -64,7 +64,8 @@ export function unpackRecord(from: Unpacker): TaskRecord {
 
 /** The fields that change from step to step. It also has those that say whose task it is, and which of that address. */
 export function packProgress(out: Packer, task: TaskRecord): void {
-  const { error, suspended, usage, waiting } = task;
+  const { createdAt, error, suspended, usage, waiting } = task;
+  out.number(createdAt);
   out.text(task.asker);
   out.number(task.depth);
   out.choice(TASK_STATES, task.state);
@@ -72,15 +73,15 @@ export function packProgress(out: Packer, task: TaskRecord): void {
   out.number(task.attempts);
   out.number(task.steps);
   out.number(task.question);
-  out.number(task.createdAt);
-  out.number(task.startedAt);
-  out.number(task.updatedAt);
-  out.number(task.endedAt);
+  out.time(task.startedAt, createdAt);
+  out.time(task.updatedAt, createdAt);
+  out.time(task.endedAt, createdAt);
   out.json((error ?? suspended ?? usage ?? waiting) && { error, suspended, usage, waiting });
 }
 
 /** The other fields are those of a task without options, and the digits of its address stand for its id. */
 export function unpackProgress(from: Unpacker, address: string): TaskRecord {
+  const createdAt = from.number()!;
   const task: TaskRecord = {
     address,
     id: address.slice(0, ADDRESS_DIGITS),
@@ -94,10 +95,10 @@ export function unpackProgress(from: Unpacker, address: string): TaskRecord {
     attempts: from.number()!,
     steps: from.number()!,
     question: from.number() ?? null,
-    createdAt: from.number()!,
-    startedAt: from.number() ?? null,
-    updatedAt: from.number()!,
-    endedAt: from.number() ?? null,
+    createdAt,
+    startedAt: from.time(createdAt) ?? null,
+    updatedAt: from.time(createdAt)!,
+    endedAt: from.time(createdAt) ?? null,
     deadlineAt: null,
     error: null,
   };

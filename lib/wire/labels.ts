@@ -5,7 +5,7 @@ import { utf8Size } from './text.js';
 export type Labels = Readonly<Record<string, string>>;
 
 const MAX_LABELS = 8;
-/** Each message of a task repeats its labels, within `TASK_MARGIN`. */
+/** The job and each answer have the labels, within `TASK_MARGIN`. */
 const MAX_JSON = 512;
 const NAME = /^[A-Za-z0-9][\w.-]{0,62}$/;
 const VALUE = /^[^\p{Cc}\p{Cs}]+$/u;

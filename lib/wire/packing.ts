@@ -65,6 +65,12 @@ export class Packer {
     bytes[this.at++] = rest;
   }
 
+  /** Writes a time as its distance from `origin`, which is shorter. An odd number lies before it: clocks do go back. */
+  time(value: number | Absent, origin: number): void {
+    if (value == null) this.number(null);
+    else this.number(value < origin ? 2 * (origin - value) - 1 : 2 * (value - origin));
+  }
+
   /** Writes the position of the value in `choices`, so new choices must go last. */
   choice<T>(choices: readonly T[], value: T | Absent): void {
     this.number(value == null ? null : choices.indexOf(value));
@@ -171,6 +177,12 @@ export class Unpacker {
       if (next < 128) return value === 0 ? undefined : value - 1;
     }
     throw malformed('a number that is too long');
+  }
+
+  time(origin: number): number | undefined {
+    const distance = this.number();
+    if (distance === undefined) return undefined;
+    return distance % 2 === 1 ? origin - (distance + 1) / 2 : origin + distance / 2;
   }
 
   choice<T>(choices: readonly T[]): T | undefined {
