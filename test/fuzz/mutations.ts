@@ -1,6 +1,7 @@
 /** Builds valid frames, then damages their sensitive parts. */
 import { avroControl } from '../../lib/wire/avro.js';
 import { sealFrame } from '../../lib/wire/checksum.js';
+import { isTaskCall, packCall } from '../../lib/wire/compact-calls.js';
 import type { Hello } from '../../lib/wire/control.js';
 import { MAX_TTL } from '../../lib/wire/extensions.js';
 import {
@@ -25,6 +26,7 @@ import {
   writeU32,
 } from '../../lib/wire/frame.js';
 import { extensionFlags, extensionsSize, writeExtensions } from '../../lib/wire/outgoing-extensions.js';
+import { Packer } from '../../lib/wire/packing.js';
 import type { ListCall, TaskCall } from '../../lib/wire/task.js';
 import { taskCallFrame } from '../../lib/wire/task-frames.js';
 import { encodeControl } from '../../lib/wire/writer.js';
@@ -98,6 +100,11 @@ const CALLS: (TaskCall | ListCall)[] = [
   { call: 'list', filter: { states: ['failed'] }, cursor: 'c', limit: 2 },
 ];
 const TASK_CALLS = CALLS.map((call) => taskCallFrame(1, call).subarray(HEADER_SIZE));
+const COMPACT_CALLS = CALLS.filter(isTaskCall).map((call) => {
+  const out = new Packer();
+  packCall(out, call);
+  return out.packed;
+});
 
 /** The hello of a fuzzing connection. */
 export function helloFrame(agentId: string): Uint8Array {
@@ -111,6 +118,7 @@ const CONTROL = [
   FrameType.ping,
   FrameType.hello,
   FrameType.task,
+  FrameType.compactTask,
 ];
 
 /** Returns a copy with one to four bits flipped between `start` and `end`. */
@@ -287,6 +295,8 @@ export class FrameMaker {
         return random.pick(QUERIES);
       case FrameType.task:
         return random.pick(TASK_CALLS);
+      case FrameType.compactTask:
+        return random.pick(COMPACT_CALLS);
       case FrameType.hello:
         return this.#damage(random.pick(HELLOS));
       default:

@@ -238,7 +238,7 @@ describe('the records of tasks, on a node without an archive', () => {
 
   it('leave room for new tasks while a running one makes many small steps (long)', async () => {
     await node.stop();
-    node = await startBroker({ ...config, shards: 1, mailboxSize: 320_000 });
+    node = await startBroker({ ...config, shards: 1, mailboxSize: 100_000 });
     const agent = await join(node.url, 'counter');
     const count = async (task: RunningTask): Promise<void> => {
       for (let i = 0; i < 800; i++) await task.progress(i);

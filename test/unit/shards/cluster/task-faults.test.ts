@@ -10,6 +10,7 @@ import { answerOf } from '../../../../shards/tasks/forward.js';
 import type { Node } from '../cluster.js';
 import {
   type Agent,
+  add,
   answered,
   begin,
   checkAfter,
@@ -21,6 +22,7 @@ import {
   open,
   runUntil,
   settingsOf,
+  skipUntil,
 } from './mailbox-cluster.js';
 import { OwnTime } from './own-time.js';
 
@@ -94,6 +96,22 @@ describe('a task', () => {
     await checkAfter(250);
     const done = await answered(step(a, 'bob', { task, kind: 'done', run: 'r', seq: 2 }));
     assert.deepEqual([done.task.state, done.task.attempts], ['done', 1]);
+  });
+
+  it('keeps its record and its steps when its mailbox moves', async () => {
+    const [a] = await begin('a');
+    await work(open(a, 0, 'ann'));
+    const task = await submit(a, 'one');
+    await answered(step(a, 'ann', { task, kind: 'begin', run: 'r', seq: 1 }));
+    await answered(step(a, 'ann', { task, kind: 'progress', run: 'r', seq: 2, body: BODY }));
+    const b = await add('b', settingsOf('b'));
+    await skipUntil(() => a.shards.reduce((left, shard) => left + shard.retire(), 0) === 0);
+    assert.equal(b.shards[0].table.named(MAILBOX)!.notice.node, 'b');
+    const moved = await answered(call(b, 'boss', { call: 'read', task, after: 0 }));
+    assert.deepEqual(
+      [moved.task.id, ...moved.steps.slice(0, 2).map(({ kind }) => kind)],
+      ['one', 'begin', 'progress'],
+    );
   });
 
   it('waits for the next check when the disk has refused a step of the bus', async () => {

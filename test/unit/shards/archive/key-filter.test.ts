@@ -1,0 +1,55 @@
+import assert from 'node:assert/strict';
+import { setImmediate as nextTurn } from 'node:timers/promises';
+import { KeyFilter } from '../../../../shards/archive/key-filter.js';
+import { tempDir } from '../../../support/temp-dir.js';
+import { Disk, recordOf, rowOf } from './disk.js';
+
+const recordsOf = (prefix: string, length: number) =>
+  Array.from({ length }, (_, i) => recordOf(`${prefix}${i}`));
+const NEW = recordsOf('new', 1000);
+
+/** How many of 1,000 new addresses need a look-up. */
+async function lookUpsOf(filter: KeyFilter): Promise<number> {
+  await nextTurn();
+  return NEW.filter(({ address }) => filter.mayHave(address)).length;
+}
+
+describe('the filter of archived keys', () => {
+  let dataDir: string;
+  let disk: Disk;
+  let filter: KeyFilter;
+  const old = recordsOf('old', 500);
+
+  beforeEach(async () => {
+    dataDir = tempDir('archive');
+    disk = new Disk(2 ** 30, dataDir);
+    await disk.add(...old.map((record) => rowOf(record)));
+    filter = new KeyFilter(disk.archive, 'capability:a');
+    assert.equal(await lookUpsOf(filter), NEW.length);
+  });
+
+  it('spares a busy mailbox nearly all look-ups, and misses no archived task', async () => {
+    assert.ok((await lookUpsOf(filter)) < 20);
+    assert.ok(old.every(({ address }) => filter.mayHave(address)));
+  });
+
+  it('misses no row that another shard has added, also while it reads more of them than one turn takes', async () => {
+    await lookUpsOf(filter);
+    const added = recordsOf('added', 2500);
+    await new Disk(2 ** 30, dataDir).add(...added.map((record) => rowOf(record)));
+    for (let turn = 0; turn < 4; turn++) {
+      await nextTurn();
+      assert.ok(added.every(({ address }) => filter.mayHave(address)));
+    }
+    assert.ok((await lookUpsOf(filter)) < 20);
+  });
+
+  it('grows with the archive', async () => {
+    await lookUpsOf(filter);
+    const added = recordsOf('added', 20_000);
+    await disk.add(...added.map((record) => rowOf(record)));
+    for (let turn = 0; turn < 12; turn++) await lookUpsOf(filter);
+    assert.ok((await lookUpsOf(filter)) < 20);
+    assert.ok(added.every(({ address }) => filter.mayHave(address)));
+  });
+});
