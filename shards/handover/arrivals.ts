@@ -14,6 +14,7 @@ import type { Sink } from '../routing/sink.js';
 import type { Guard } from '../security/guard.js';
 import type { TokenWatch } from '../security/token-watch.js';
 import { C } from '../telemetry/counters.js';
+import type { Affinity } from './affinity.js';
 import { restoreBacklog } from './backlog.js';
 import type { MovedAgent } from './movable.js';
 
@@ -39,6 +40,7 @@ export interface ArrivalParts {
   readonly consuming: Consuming;
   readonly guard: Guard;
   readonly tokens: TokenWatch;
+  readonly affinity: Affinity;
 }
 
 /** The sessions that one cut brings here. */
@@ -108,7 +110,7 @@ export class Arrivals {
 
   /** Attaches the connection to the twin, which is the agent's only session from now on. */
   takeOver(session: Session, sink: Sink, agent: MovedAgent): void {
-    const { exchange, sessions, consuming, guard, tokens } = this.#parts;
+    const { exchange, sessions, consuming, guard, tokens, affinity } = this.#parts;
     const batch = this.#batchOf(session)!;
     exchange.tick('taking agents over');
     exchange.counters[C.handovers]++;
@@ -119,6 +121,7 @@ export class Arrivals {
     const { identity, access } = agent.session;
     if (identity !== null) guard.grant(session, guard.rightsOf(identity), access);
     sessions.takeOver(session, sink, agent.session);
+    if (agent.isTied) affinity.arrived(session);
     tokens.watch(session);
     guard.review(session);
     this.#endIfEmpty(batch);

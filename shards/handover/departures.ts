@@ -1,5 +1,5 @@
 /**
- * Hands live sessions over to the shards that their agentIds hash to. The agent notices nothing: it keeps its
+ * Hands live sessions over to the shards where they belong. The agent notices nothing: it keeps its
  * connection, sender number, reply address and jobs, and no message is lost, repeated or overtaken.
  *
  *   1. Offer.   The new shard opens a twin of the session, and subscribes it (arrivals.ts). It gets the
@@ -16,7 +16,7 @@
  * subscriber's old shard while an earlier one waits at the subscriber's new shard.
  *
  * Mailboxes stay on their shards, because a move would have to pause a mailbox or give up its order. So the agents
- * that work with the tasks of a busy mailbox stay on its shard too.
+ * that work with the tasks of a busy mailbox go to its shard (affinity.ts). The others go by the hash of their agentId.
  */
 
 import type { WhenSlow } from '../../lib/wire/control.js';
@@ -37,6 +37,7 @@ import type { Peer } from '../routing/peer.js';
 import { Placement } from '../routing/placement.js';
 import type { Session } from '../routing/session.js';
 import type { Sink } from '../routing/sink.js';
+import type { Affinity } from './affinity.js';
 import { HANDOVER_LIMIT } from './arrivals.js';
 import { takeBacklog } from './backlog.js';
 import type { Movable } from './movable.js';
@@ -64,7 +65,15 @@ export interface DepartureParts {
   readonly assured: Assured;
   readonly backpressure: Backpressure;
   readonly retained: Retained;
-  readonly tasks: { readonly busyCallers: { has(agentId: string): boolean } };
+  readonly affinity: Affinity;
+}
+
+/** The terms of a shard's turn to hand over. */
+export interface TurnTerms {
+  /** Only the sessions whose tie has changed may go. Others may be away from their shard because it has crashed. */
+  readonly onlyUnsettled: boolean;
+  /** By slot: for how many more tied agents the shard has file descriptors. */
+  readonly spare: readonly number[];
 }
 
 interface Departure {
@@ -95,8 +104,9 @@ export class Departures {
    * Hands over the sessions that belong elsewhere when the first `active` shards serve agents. Resolves with
    * the number of sessions that could not go now.
    */
-  async rebalance(active: number): Promise<number> {
-    const misplaced = await this.#parts.exchange.chores.run('placing agents', this.#misplaced(active));
+  async rebalance(active: number, terms?: TurnTerms): Promise<number> {
+    const { chores } = this.#parts.exchange;
+    const misplaced = await chores.run('placing agents', this.#misplaced(active, terms));
     for (let first = 0; first < misplaced.length; first += SESSIONS_PER_CUT)
       await this.#handOver(misplaced.slice(first, first + SESSIONS_PER_CUT));
     return misplaced.filter(({ session }) => !session.ended).length;
@@ -112,18 +122,21 @@ export class Departures {
     for (const departure of this.#frozen) if (departure.to.slot === slot) this.#giveUp(departure);
   }
 
-  *#misplaced(active: number): Steps<Departure[]> {
-    const { sessions, exchange, tasks } = this.#parts;
-    const isActive = exchange.settings.slot < active;
+  *#misplaced(active: number, terms: TurnTerms | undefined): Steps<Departure[]> {
+    const { sessions, exchange, affinity } = this.#parts;
+    const spare = terms && [...terms.spare];
     const placement = Placement.over(active);
     const recent: Departure[] = [];
     const quiet: Departure[] = [];
-    for (const session of sessions.all()) {
+    for (const session of terms?.onlyUnsettled ? affinity.unsettled : sessions.all()) {
+      const tie = affinity.tieOf(session);
       // Event streams have no agentId, and stay. A session that belongs here has no peer to go to.
-      const to = session.sender.number === 0 ? null : exchange.peers[placement.place(session.agent.agentId)];
+      const to =
+        session.sender.number === 0 ? null : exchange.peers[tie ?? placement.place(session.agent.agentId)];
       const list = (exchange.now - session.liveness.heard) >>> 0 < RECENT ? recent : quiet;
-      const isNearMailbox = isActive && tasks.busyCallers.has(session.agent.agentId);
-      if (to !== null && !isNearMailbox) list.push({ session, to, knownIds: new Map() });
+      if (to === null) affinity.unsettled.delete(session);
+      else if (tie === null || spare === undefined || spare[tie]-- > 0)
+        list.push({ session, to, knownIds: new Map() });
       yield;
     }
     return recent.concat(quiet);
@@ -190,9 +203,11 @@ export class Departures {
   }
 
   #canGo({ session, to }: Departure): boolean {
-    const { sessions, consuming } = this.#parts;
+    const { sessions, consuming, affinity } = this.#parts;
     return (
       to.up &&
+      // A tie may have begun since the session was listed.
+      (affinity.tieOf(session) ?? to.slot) === to.slot &&
       !sessions.isPaused &&
       session.sink?.canMove === true &&
       session.cut === null &&
@@ -259,7 +274,7 @@ export class Departures {
   }
 
   async #send(departure: Departure): Promise<void> {
-    const { exchange, sessions, consuming, assured, backpressure } = this.#parts;
+    const { exchange, sessions, consuming, assured, backpressure, affinity } = this.#parts;
     const { session, to } = departure;
     // The new shard knows nothing of these publishes, so their acks must leave with this shard's output.
     while (session.sink !== null && assured.owes(session))
@@ -276,7 +291,8 @@ export class Departures {
     const backlog = takeBacklog(exchange, session);
     const { topicIds } = exchange;
     const ids = topicIds.listOf(topicIds.origin, departure.knownIds.get(topicIds.origin) ?? topicIds.size);
-    const agent = { agentId, sender, session: session.state(), backlog, ids };
+    const isTied = affinity.tieOf(session) === to.slot;
+    const agent = { agentId, sender, session: session.state(), backlog, ids, isTied };
     consuming.moved(session);
     sessions.forgetMoved(session);
     await sink.handOver(to.slot, agent);

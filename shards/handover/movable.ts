@@ -36,4 +36,6 @@ export interface MovedAgent {
   readonly backlog: Backlog | null;
   /** The topic ids that the old shard gave out after it had sent the new one its list. */
   readonly ids: IdList;
+  /** It moves to the mailboxes that it calls, see affinity.ts. */
+  readonly isTied: boolean;
 }

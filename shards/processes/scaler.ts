@@ -2,8 +2,10 @@
  * Decides how many shards serve agents. These *active* shards have the first slots. A message between two
  * shards wakes two processes, so it is cheapest and quickest on as few shards as can carry the load.
  *
- * When the number changes, one shard after the other hands its misplaced agents over (shards/handover/).
+ * When the number changes, one shard after the other hands its misplaced agents over (shards/handover/). A shard
+ * may also ask for such a turn, for agents that belong with their mailbox.
  */
+import { setTimeout as sleep } from 'node:timers/promises';
 import type { NodeLog } from '../../lib/telemetry/log.js';
 import { BUSY, type BusyReport, SATURATED } from './busy-watch.js';
 import type { Supervisor } from './supervisor.js';
@@ -26,6 +28,10 @@ const LEAST_DURATION = { busy: 1500, saturated: 600 };
 /** The pause before agents that could not move are tried again (ms). It doubles from the first to the last. */
 const FIRST_RETRY = 20;
 const LAST_RETRY = 2000;
+/** Agents move to their mailbox until its shard uses this share of its file descriptors. */
+const MOST_FILES = 0.75;
+/** The pause before a shard gets another turn that it has asked for, if some agents could not move (ms). */
+const ASKED_RETRY = 500;
 
 /** All values are milliseconds. */
 export interface ScalerTiming {
@@ -58,6 +64,11 @@ export class Scaler {
   /** The shards that do not know the number of active shards yet, or still have misplaced agents. */
   readonly #unbalanced = new Set<number>();
   #isRebalancing = false;
+  /** The shards that have asked for a turn, until they may ask again. */
+  readonly #asking = new Set<number>();
+  /** Resolves when all turns so far have ended. */
+  #turns: Promise<unknown> = Promise.resolve();
+  #isStopped = false;
   /** When the last rebalancing ended, or infinity during one. Earlier reports show an outdated load. */
   #settledAt = 0;
   /** For each check of the last `calmTime`, the number of shards that would have been enough. */
@@ -85,6 +96,7 @@ export class Scaler {
   }
 
   stop(): void {
+    this.#isStopped = true;
     clearInterval(this.#timer);
     clearTimeout(this.#retry);
     this.#timer = undefined;
@@ -128,6 +140,14 @@ export class Scaler {
     // Waiting for all saves agents a second move, but a shard that does not start must not stop the others.
     if (ready === wanted || this.#readyAt(begin - timing.checkInterval, wanted) > this.#active)
       this.#grow(ready, `shard ${slot} is ${Math.round(100 * busy)} % busy`);
+  }
+
+  /** A shard has agents whose tie to a shard has changed. This also happens if the number of shards is fixed. */
+  async onUnsettled(slot: number): Promise<void> {
+    if (this.#asking.has(slot)) return;
+    this.#asking.add(slot);
+    if ((await this.#turn(slot, true)) > 0) await sleep(ASKED_RETRY, null, { ref: false });
+    this.#asking.delete(slot);
   }
 
   /** Call this before a connection is placed, and when a shard has started. */
@@ -214,14 +234,28 @@ export class Scaler {
     const active = this.#active;
     for (const slot of [...this.#unbalanced]) {
       this.#unbalanced.delete(slot);
-      const left = await this.#options.supervisor.live(slot)?.rebalance(active);
+      const left = await this.#turn(slot, false);
       if (!this.#isRunning) return;
-      if (left !== undefined && left > 0) this.#unbalanced.add(slot);
+      if (left > 0) this.#unbalanced.add(slot);
     }
     this.#isRebalancing = false;
     if (active !== this.#active) return this.#rebalance();
     this.#settledAt = Math.min(this.#settledAt, performance.now());
     if (this.#unbalanced.size > 0)
       this.#retry = setTimeout(() => this.#rebalance(Math.min(2 * pause, LAST_RETRY)), pause);
+  }
+
+  /** Lets a shard hand over once no other one does. Resolves with the number of agents that could not move. */
+  #turn(slot: number, onlyUnsettled: boolean): Promise<number> {
+    const { supervisor, most, maxPerShard } = this.#options;
+    const turn = this.#turns.then(() => {
+      const shard = this.#isStopped ? null : supervisor.live(slot);
+      const spare = Array.from({ length: most }, (_, other) =>
+        Math.floor(MOST_FILES * maxPerShard - (supervisor.live(other)?.connections ?? 0)),
+      );
+      return shard?.rebalance(this.#active, { onlyUnsettled, spare }) ?? 0;
+    });
+    this.#turns = turn;
+    return turn;
   }
 }

@@ -1,4 +1,5 @@
 import assert from 'node:assert/strict';
+import type { TurnTerms } from '../../../../shards/handover/departures.js';
 import { Scaler } from '../../../../shards/processes/scaler.js';
 import type { WorkerProcess } from '../../../../shards/processes/worker-process.js';
 import { until } from '../../../support/until.js';
@@ -14,13 +15,15 @@ class FakeShard {
   busy = 0;
   /** The answers to the next calls of `rebalance`. */
   left: number[] = [];
+  terms: TurnTerms[] = [];
 
   constructor(slot: number, turns: string[]) {
     this.slot = slot;
     this.turns = turns;
   }
 
-  async rebalance(active: number): Promise<number> {
+  async rebalance(active: number, terms: TurnTerms): Promise<number> {
+    this.terms.push(terms);
     this.turns.push(`${this.slot} begins for ${active}`);
     await new Promise(setImmediate);
     this.turns.push(`${this.slot} ends`);
@@ -191,6 +194,29 @@ describe('Scaler', () => {
     await until('four turns', () => turns.length === 8);
     const turnOf = (slot: number): string[] => [`${slot} begins for 3`, `${slot} ends`];
     assert.deepEqual(turns, [0, 1, 2, 0].flatMap(turnOf));
+  });
+
+  it('gives shards the turns that they ask for one at a time, also if their number is fixed', async () => {
+    begin(MOST, { maxPerShard: 100 });
+    await Promise.all([3, 1, 3].map((slot) => scaler.onUnsettled(slot)));
+    assert.deepEqual(turns, [`3 begins for ${MOST}`, '3 ends', `1 begins for ${MOST}`, '1 ends']);
+    const [{ onlyUnsettled, spare }] = shards[3].terms;
+    assert.deepEqual([onlyUnsettled, spare[0], spare[1]], [true, 65, 75]);
+  });
+
+  it('lets no turn that a shard has asked for overlap a rebalancing', async () => {
+    begin(2);
+    void scaler.onUnsettled(1);
+    growFor(0.6);
+    await until('four turns', () => turns.length === 8);
+    assert.deepEqual(
+      turns,
+      [1, 0, 1, 2].flatMap((slot) => [`${slot} begins for 3`, `${slot} ends`]),
+    );
+    assert.deepEqual(
+      shards[1].terms.map(({ onlyUnsettled }) => onlyUnsettled),
+      [true, false],
+    );
   });
 
   it('adds a shard before the active ones run out of file descriptors', () => {
