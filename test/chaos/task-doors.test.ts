@@ -114,11 +114,14 @@ describe('the open task calls of a connection', () => {
       }),
       follow(() => succeed(script, { ...jsonRead(second), wait })),
     ]);
-    // The worker has steps in flight all the time.
+    // The worker has steps in flight all the time. Without its publishes, it would stay with its mailbox.
     let isMoving = true;
     let seq = 0;
     const writing = (async () => {
-      while (isMoving) await succeed(worker, { ...steps[0], kind: 'text', seq: ++seq, data: `${seq}` });
+      while (isMoving) {
+        for (const data of range(4)) worker.send({ op: 'publish', topic: 'unheard', data });
+        await succeed(worker, { ...steps[0], kind: 'text', seq: ++seq, data: `${seq}` });
+      }
     })();
     await wakeAll(node);
     await until('the handovers', async () => {
