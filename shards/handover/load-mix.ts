@@ -8,10 +8,10 @@ const SHARE = 0.9;
 /** Each sample keeps this share of the earlier ones. Calls come in batches, so one sample alone would mislead. */
 const KEPT = 0.9;
 /**
- * A call explains at most this much processor time (ms), even before V8 has compiled its code. With fewer calls,
- * something that is not counted here keeps the shard busy.
+ * The most processor time (ms) that each call explains, and that V8 needs to compile the code of the first ones.
+ * Beyond that, something that is not counted here keeps the shard busy.
  */
-const MOST_WORK = 10;
+const MOST_WORK = { call: 10, compiling: 200 };
 /** A large message counts once more for each of these. */
 const BYTES_PER_MESSAGE = 1024;
 
@@ -45,7 +45,8 @@ export class LoadMix {
     const sum = this.#sumOfOthers();
     this.#others = this.#others * KEPT + sum - this.#othersBefore;
     this.#othersBefore = sum;
-    const isOne = this.#calls.total * MOST_WORK >= this.#work && this.#calls.hasShare(SHARE, this.#others);
+    const explained = MOST_WORK.compiling + MOST_WORK.call * this.#calls.total;
+    const isOne = this.#work <= explained && this.#calls.hasShare(SHARE, this.#others);
     this.#calls.fade(KEPT);
     return isOne;
   }

@@ -26,16 +26,15 @@ describe('LoadMix', () => {
     assert.deepEqual([mix.sample(WORK), mix.sample(WORK), mix.sample(WORK)], [true, true, true]);
   });
 
-  it('does not blame a mailbox that gets few calls', () => {
-    for (let sample = 0; sample < 50; sample++) {
-      call('quiet', 5);
-      assert.equal(mix.sample(WORK), false);
-    }
-  });
-
-  it('blames a mailbox with few calls if the shard gets little processor time', () => {
-    call('busy', 5);
-    assert.equal(mix.sample(WORK / 10), true);
+  it('blames a mailbox with few calls only at first, or while the shard gets little processor time', () => {
+    const verdicts = (samples: number, work: number): boolean[] =>
+      Array.from({ length: samples }, () => {
+        call('quiet', 2);
+        return mix.sample(work);
+      });
+    assert.deepEqual(verdicts(4, WORK), [true, true, false, false]);
+    assert.equal(verdicts(50, WORK).includes(true), false);
+    assert.equal(verdicts(50, WORK / 10).at(-1), true);
   });
 
   const OTHER_LOADS: Record<string, () => unknown> = {
