@@ -27,16 +27,21 @@ function read(path: string): string | null {
   return orNull(() => readFileSync(path, 'utf8'));
 }
 
+export function childrenOf(pid: number): number[] | null {
+  const children = read(`/proc/${pid}/task/${pid}/children`);
+  return children === null ? null : (children.match(/\d+/g) ?? []).map(Number);
+}
+
 /** Sums a value over these processes and their descendants. A broker may start further shards at any time. */
 function sum(pids: readonly number[], value: (pid: number) => number | null): number | null {
   let total = 0;
   for (const pid of pids) {
     const own = value(pid);
-    const children = read(`/proc/${pid}/task/${pid}/children`);
+    const children = childrenOf(pid);
     if (own === null || children === null) return null;
     total += own;
     // A child may end between the two readings.
-    for (const child of children.match(/\d+/g) ?? []) total += sum([Number(child)], value) ?? 0;
+    for (const child of children) total += sum([child], value) ?? 0;
   }
   return total;
 }

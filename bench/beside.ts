@@ -1,5 +1,6 @@
 /** Runs the same task on several buses in turn, and compares flowbus with each of the others. */
 import { BusMissing, type BusName, NATS_BUSES } from './buses/bus.js';
+import { pairedRatio } from './paired.js';
 import {
   type Case,
   type CommonOptions,
@@ -30,6 +31,12 @@ export interface Task {
   readonly without: readonly BusName[];
   /** One run, on servers of its own. */
   run(setup: Setup, index: number): Promise<Run>;
+}
+
+/** A piece of work that is measured by the paired method. */
+export interface PairedTask extends Omit<Task, 'run'> {
+  /** One run of each setup, all at the same time. */
+  runPaired(setups: readonly Setup[]): Promise<Run[]>;
 }
 
 /** A server that takes part in a comparison. */
@@ -76,7 +83,7 @@ interface Done extends Entrant {
 }
 
 /** Compares flowbus with another bus, run by run. */
-function ratios(scenario: string, task: Task, ours: Done, theirs: Done): Result {
+function ratios(scenario: string, task: Task | PairedTask, ours: Done, theirs: Done): Result {
   const runs = ours.runs.map((run, index): Run => {
     const values: Record<string, number | null> = {};
     for (const { name, better, multiple } of task.compared) {
@@ -93,7 +100,7 @@ function ratios(scenario: string, task: Task, ours: Done, theirs: Done): Result 
   const figures = task.compared.map(
     ({ name, multiple }): FigureShape => ({ name: multiple ?? name, unit: 'ratio' }),
   );
-  return resultOf(
+  const result = resultOf(
     {
       bus: 'flowbus',
       scenario,
@@ -103,12 +110,14 @@ function ratios(scenario: string, task: Task, ours: Done, theirs: Done): Result 
     },
     runs,
   );
+  if ('runPaired' in task) for (const figure of result.figures) figure.paired = pairedRatio(figure.runs);
+  return result;
 }
 
 /** Has each of `entrants` do `task`, then compares flowbus with each of the others, run by run. */
 export async function runBeside(
   scenario: string,
-  task: Task,
+  task: Task | PairedTask,
   entrants: readonly Entrant[],
   runs: number,
   log: (line: string) => void,
@@ -118,6 +127,14 @@ export async function runBeside(
     .map((entrant): Done => ({ ...entrant, runs: [] }));
   // The buses take turns, so that a change in the machine's load affects them all.
   for (let index = 0; index < runs; index++) {
+    if ('runPaired' in task) {
+      log(
+        `${scenario} ${task.name}: ${done.map(({ label }) => label).join(', ')}, run ${index + 1} of ${runs}`,
+      );
+      const paired = await task.runPaired(done.map(({ setup }) => setup));
+      for (const [at, one] of done.entries()) one.runs.push(paired[at]);
+      continue;
+    }
     for (const one of done) {
       log(`${scenario} ${task.name}: ${one.label}, run ${index + 1} of ${runs}`);
       one.runs.push(await task.run(one.setup, index));
@@ -125,14 +142,19 @@ export async function runBeside(
   }
   const { name, figures } = task;
   const results = done.map(({ setup, version, runs: runsOf }) => {
-    const { bus } = setup;
-    const conditions = { version, ...task.conditions, ...(bus === 'flowbus' ? shardConditions(setup) : {}) };
+    const { bus, checkout } = setup;
+    const conditions = {
+      version,
+      ...(checkout !== null && { checkout }),
+      ...task.conditions,
+      ...(bus === 'flowbus' ? shardConditions(setup) : {}),
+    };
     // Not every bus has every figure.
     const known = figures.filter((shape) => runsOf.some(({ values }) => shape.name in values));
     return resultOf({ bus, scenario, case: name, conditions, figures: known }, runsOf);
   });
-  const others = done.filter(({ setup }) => setup.bus !== 'flowbus');
-  for (const ours of done.filter(({ setup }) => setup.bus === 'flowbus'))
+  const others = done.filter(({ setup }) => setup.bus !== 'flowbus' || setup.checkout !== null);
+  for (const ours of done.filter((one) => !others.includes(one)))
     results.push(...others.map((theirs) => ratios(scenario, task, ours, theirs)));
   return results;
 }

@@ -22,7 +22,7 @@ export class BrokerProcess {
   readonly pid: number;
   /** The mesh worker, if the bus has a separate process for it. */
   readonly meshPid: number | null;
-  readonly #role: Role<BrokerOperations>;
+  readonly role: Role<BrokerOperations>;
   /** The processes at the start that the bench has not killed. The death of one spoils the run. */
   #expected: readonly number[];
 
@@ -38,12 +38,15 @@ export class BrokerProcess {
     this.startedIn = startedIn;
     this.pid = pids[0];
     this.meshPid = meshPid;
-    this.#role = role;
+    this.role = role;
     this.#expected = pids;
   }
 
-  static async start(setup: ServerOptions & { bus: BusName }): Promise<BrokerProcess> {
-    const role = await Role.start<BrokerOperations>('broker');
+  static async start({
+    checkout,
+    ...setup
+  }: ServerOptions & { bus: BusName; checkout: string | null }): Promise<BrokerProcess> {
+    const role = await Role.start<BrokerOperations>('broker', null, checkout);
     try {
       const before = now();
       const server = await role.ask('start', setup, START_LIMIT);
@@ -58,7 +61,7 @@ export class BrokerProcess {
   /** Resolves when there is a link with another node. */
   async linked(): Promise<void> {
     const limit = now() + LINK_LIMIT;
-    while (!(await this.#role.ask('linked', null))) {
+    while (!(await this.role.ask('linked', null))) {
       if (now() > limit) throw new Error(`There is no link between the nodes after ${LINK_LIMIT} ms.`);
       await sleep(POLL_INTERVAL);
     }
@@ -66,14 +69,14 @@ export class BrokerProcess {
 
   /** Throws if a process of the broker has died since the start. */
   async check(): Promise<void> {
-    const { pids } = await this.#role.ask('processes', null);
+    const { pids } = await this.role.ask('processes', null);
     if (!this.#expected.every((pid) => pids.includes(pid)))
       throw new Error('A process of the broker died in this run.');
   }
 
   /** The process ids of the shards that run now. */
   async shards(): Promise<number[]> {
-    const { pids, meshPid } = await this.#role.ask('processes', null);
+    const { pids, meshPid } = await this.role.ask('processes', null);
     return pids.filter((pid) => pid !== this.pid && pid !== meshPid);
   }
 
@@ -87,6 +90,6 @@ export class BrokerProcess {
   }
 
   end(): Promise<void> {
-    return this.#role.end();
+    return this.role.end();
   }
 }

@@ -4,27 +4,27 @@
 import { join } from 'node:path';
 import { compare, type Pair, type Verdict } from './comparison.js';
 import type { Report } from './report.js';
+import { judgeTasks, type TaskVerdict } from './task-limits.js';
 import { runToEnd, Worktree } from './worktree.js';
 
 /**
  * The commit of the last release, and the gate's default base. Against the previous commit alone, many losses
  * within the tolerance would add up unnoticed.
  */
-export const LAST_RELEASE = '7578f53d';
+export const LAST_RELEASE = '77f58161';
 
-/** The list is short so that the gate ends in minutes. It still covers the whole live path, and tasks. */
+/** The list is short so that the gate ends in minutes. It still covers the whole live path. */
 const MEASUREMENTS: readonly (readonly string[])[] = [
   ['throughput', '--cases', '1:1'],
   ['throughput', '--cases', '1:1', '--payload', '4096'],
   ['throughput', '--cases', '1:10'],
   ['latency', '--rate', '20000'],
   ['request', '--outstanding', '1'],
-  ['tasks', '--outstanding', '256'],
 ];
 /** The gate measures these only when `--only` names them. */
 const ON_REQUEST: typeof MEASUREMENTS = [['connections']];
 const ALL = [...MEASUREMENTS, ...ON_REQUEST];
-export const GATED_SCENARIOS = [...new Set(ALL.map(([scenario]) => scenario))];
+export const GATED_SCENARIOS = [...new Set(ALL.map(([scenario]) => scenario)), 'tasks'];
 
 /** The exit code of a bench that does not know a scenario or a flag. */
 const USAGE = 2;
@@ -56,11 +56,12 @@ async function measure(
   which: keyof Roots,
   args: readonly string[],
   signal: AbortSignal,
+  hasPeers = false,
 ): Promise<Report> {
   const root = roots[which];
   const main = join(root, 'dist', 'bench', 'main.js');
   // With no programs on its PATH, the bench of any commit finds no other broker, and measures only flowbus.
-  const env = { ...process.env, PATH: join(root, 'no-such-folder') };
+  const env = hasPeers ? process.env : { ...process.env, PATH: join(root, 'no-such-folder') };
   const { code, out, lastError } = await runToEnd(
     { cwd: root, env, signal },
     process.execPath,
@@ -74,12 +75,16 @@ async function measure(
   return JSON.parse(out) as Report;
 }
 
-function argumentsOf(measurement: readonly string[], { seconds, warmup, shards }: GateOptions): string[] {
+function argumentsOf(
+  measurement: readonly string[],
+  { seconds, warmup, shards }: GateOptions,
+  runs = 1,
+): string[] {
   const given = Object.entries({ seconds, warmup, shards }).filter(([, value]) => value !== null);
   return [
     ...measurement,
     ...given.flatMap(([name, value]) => [`--${name}`, String(value)]),
-    ...['--runs', '1', '--json'],
+    ...['--runs', String(runs), '--json'],
   ];
 }
 
@@ -128,6 +133,22 @@ async function take(
   return taken;
 }
 
+/** For tasks, the tree's bench runs the tree, the base and BullMQ at once, by the paired method. */
+async function takeTasks(
+  roots: Roots,
+  options: GateOptions,
+  signal: AbortSignal,
+  log: (line: string) => void,
+): Promise<TaskVerdict[]> {
+  if (options.only !== null && options.only !== 'tasks') return [];
+  log(`gate: tasks: ${options.pairs} runs of each case, in alternating bursts`);
+  const args = argumentsOf(['tasks', '--base', roots.base], options, options.pairs);
+  const report = await measure(roots, 'tree', args, signal, true);
+  if (!report.results.some(({ bus }) => bus === 'bullmq'))
+    log('gate: note: the limits against BullMQ are skipped, redis-server is not installed');
+  return judgeTasks(report, options.tolerance / 100);
+}
+
 /** Compares the working tree at `root`, which must be built, with `commit`. */
 export async function runGate(
   root: string,
@@ -138,13 +159,15 @@ export async function runGate(
 ): Promise<Verdict> {
   const worktree = await Worktree.build(root, commit, signal, log);
   try {
-    const taken = await take({ tree: root, base: worktree.path }, options, signal, log);
+    const roots = { tree: root, base: worktree.path };
+    const taken = await take(roots, options, signal, log);
     const verdicts = taken.flatMap((pairs) =>
       pairs === null ? [] : [compare(pairs, options.tolerance / 100)],
     );
     return {
       comparisons: verdicts.flatMap(({ comparisons }) => comparisons),
       incomparable: verdicts.flatMap(({ incomparable }) => incomparable),
+      tasks: await takeTasks(roots, options, signal, log),
     };
   } finally {
     await worktree.remove();

@@ -1,12 +1,13 @@
 /** Formats results as a table, and defines the JSON report. */
 import type { Machine } from './machine.js';
+import type { PairedRatio } from './paired.js';
 import type { Figure, Result, Unit } from './scenario.js';
 
 /** The exit codes of the bench. `bench/README.md` explains them. */
 export const Exit = { ok: 0, failed: 1, usage: 2, slower: 3, interrupted: 130 } as const;
 
 /** Increase it when the shape of the JSON changes. */
-export const REPORT_VERSION = 2;
+export const REPORT_VERSION = 3;
 
 export interface Report {
   version: typeof REPORT_VERSION;
@@ -70,7 +71,9 @@ const LABELS: Readonly<Record<string, string>> = {
   requests: 'answers',
   cpuPerRequest: 'broker CPU per request',
   tasks: 'finished tasks',
+  coldTasks: 'finished tasks in the first 3 s',
   cpuPerTask: 'broker CPU per task',
+  allCpuPerTask: 'CPU of all processes per task',
   latenessP50: 'of which: sent late, P50',
   latenessP99: 'of which: sent late, P99',
   memoryEach: 'broker memory per agent',
@@ -174,7 +177,13 @@ export function formatValue(value: number | null, unit: Unit): string {
   }
 }
 
-function rowOf({ name, unit, median, min, max }: Figure): string[] {
+/** The ratio, and the two ends of its interval. */
+export function pairedCells(paired: PairedRatio | null): string[] {
+  return [paired?.ratio, paired?.low, paired?.high].map((value) => formatValue(value ?? null, 'ratio'));
+}
+
+function rowOf({ name, unit, median, min, max, paired }: Figure): string[] {
+  if (paired !== undefined) return [labelOf(name), ...pairedCells(paired)];
   return [labelOf(name), ...[median, min, max].map((value) => formatValue(value, unit))];
 }
 
@@ -201,10 +210,12 @@ export function resultLines(result: Result): string[] {
   const { account } = result;
   const conditions = Object.entries(result.conditions).map(([name, value]) => `${name}: ${value}`);
   const runs = result.figures[0]?.runs.length ?? 0;
+  const head =
+    result.figures[0]?.paired === undefined ? ['median', 'min', 'max'] : ['ratio', '95 % from', 'to'];
   return [
     `${result.scenario} ${result.case}${result.bus === 'flowbus' ? '' : ` · ${result.bus}`}`.trim(),
     `  ${[...conditions, `runs: ${runs}`].join(' · ')}`,
-    ...aligned([['', 'median', 'min', 'max'], ...result.figures.map(rowOf)]).map((line) => `  ${line}`),
+    ...aligned([['', ...head], ...result.figures.map(rowOf)]).map((line) => `  ${line}`),
     ...(account.expected === 0
       ? []
       : [

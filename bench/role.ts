@@ -1,6 +1,8 @@
 /** A role is a child process with one job, such as publishing. This class starts it, calls it and ends it. */
 import { type ChildProcess, spawn } from 'node:child_process';
+import { join } from 'node:path';
 import { fileURLToPath } from 'node:url';
+import { childrenOf } from './accounting.js';
 import { type Answer, type Operations, READY } from './roles/serve.js';
 
 export type RoleName =
@@ -38,6 +40,20 @@ const running = new Set<Role<Operations>>();
 /** Set by `endRoles`. No role may start after that. */
 let over = false;
 
+// A stopped process would never notice that the bench has crashed.
+process.on('exit', () => {
+  for (const role of running) role.release();
+});
+
+function signal(pid: number, name: NodeJS.Signals): void {
+  try {
+    process.kill(pid, name);
+  } catch (error) {
+    // The process may have just ended.
+    if ((error as NodeJS.ErrnoException).code !== 'ESRCH') throw error;
+  }
+}
+
 export class Role<O extends Operations> {
   readonly #name: RoleName;
   readonly #child: ChildProcess;
@@ -47,10 +63,15 @@ export class Role<O extends Operations> {
   readonly #questions = new Map<number, Question>();
   #asked = 0;
   #leaving = false;
+  /** The processes that `hold` has stopped. */
+  readonly #held: number[] = [];
 
-  private constructor(name: RoleName, program: string | null) {
+  private constructor(name: RoleName, program: string | null, checkout: string | null) {
     this.#name = name;
-    const script = fileURLToPath(new URL(`./roles/${name}.js`, import.meta.url));
+    const script =
+      checkout === null
+        ? fileURLToPath(new URL(`./roles/${name}.js`, import.meta.url))
+        : join(checkout, 'dist', 'bench', 'roles', `${name}.js`);
     this.#child = spawn(program ?? process.execPath, program === null ? [script] : [], {
       // A role's output goes to standard error, because standard output is for results.
       stdio: ['ignore', 2, 2, 'ipc'],
@@ -75,10 +96,14 @@ export class Role<O extends Operations> {
     });
   }
 
-  /** `program` is an executable that plays the role instead of its script. */
-  static async start<O extends Operations>(name: RoleName, program: string | null = null): Promise<Role<O>> {
+  /** `program` is an executable that plays the role instead of its script. `checkout` has the script to use. */
+  static async start<O extends Operations>(
+    name: RoleName,
+    program: string | null = null,
+    checkout: string | null = null,
+  ): Promise<Role<O>> {
     if (over) throw new Error(`The ${name} was not started: the bench is over.`);
-    const role = new Role<O>(name, program);
+    const role = new Role<O>(name, program, checkout);
     running.add(role as unknown as Role<Operations>);
     await role.#ready;
     return role;
@@ -103,9 +128,32 @@ export class Role<O extends Operations> {
     });
   }
 
+  get pid(): number {
+    return this.#child.pid!;
+  }
+
+  /** Stops the process and its descendants until `release` or `end`. Throws if it is ending, or has ended. */
+  hold(): void {
+    if (this.#leaving || !this.#child.connected)
+      throw new Error(`The ${this.#name} ended while it was needed.`);
+    const stop = (pid: number): void => {
+      // The parent stops first, so that it starts no child after the list was read.
+      signal(pid, 'SIGSTOP');
+      this.#held.push(pid);
+      for (const child of childrenOf(pid) ?? []) stop(child);
+    };
+    stop(this.pid);
+  }
+
+  release(): void {
+    for (const pid of this.#held.splice(0)) signal(pid, 'SIGCONT');
+  }
+
   /** Resolves when the process is gone. */
   async end(): Promise<void> {
     this.#leaving = true;
+    // A stopped broker could only be killed, and would leave its shared memory behind.
+    this.release();
     if (this.#child.connected) this.#child.disconnect();
     const timer = setTimeout(() => this.#child.kill('SIGKILL'), EXIT_TIMEOUT);
     await this.#gone;
@@ -122,6 +170,8 @@ export class Role<O extends Operations> {
   }
 
   #ended(code: number | null, signal: string | null): void {
+    // Its children may still be stopped.
+    this.release();
     running.delete(this as unknown as Role<Operations>);
     const how = signal === null ? `with code ${code}` : `by ${signal}`;
     const what = this.#leaving ? 'was ended' : `ended ${how} while it was needed`;

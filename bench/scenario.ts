@@ -1,6 +1,7 @@
 /** The interface of a scenario, and the functions that turn its runs into results. */
 import type { Option } from 'commander';
 import type { BusName, StartOptions } from './buses/bus.js';
+import type { PairedRatio } from './paired.js';
 
 /** Options of every scenario. Durations are in seconds, as on the command line. */
 export interface CommonOptions extends StartOptions {
@@ -32,6 +33,8 @@ export interface Figure {
   median: number | null;
   min: number | null;
   max: number | null;
+  /** Only for a ratio from the paired method. Null if a run has no ratio. */
+  paired?: PairedRatio | null;
 }
 
 /** One quantity over the time of a run. */

@@ -34,6 +34,8 @@ export interface Client<O extends Operations> {
 /** Which bus to start, and how. */
 export interface Setup extends Omit<ServerOptions, 'cluster'> {
   bus: BusName;
+  /** Only for flowbus: another built checkout, whose broker runs. Null means this one. */
+  checkout: string | null;
   /** Starts one node for publishers, one for subscribers, and any further ones. Null starts a single broker. */
   cluster: { secret: string | null; nodes: number } | null;
 }
@@ -44,7 +46,7 @@ export function setupOf(
   { shards, minShards, links }: StartOptions,
   data: string | null = null,
 ): Setup {
-  return { bus, program: null, shards, minShards, links, data, cluster: null };
+  return { bus, checkout: null, program: null, shards, minShards, links, data, cluster: null };
 }
 
 /** CPU time so far (ms) by figure name, and the time of the reading. */
@@ -122,7 +124,7 @@ export class Stage {
   readonly #far: BrokerProcess;
   readonly #pids: readonly number[];
   readonly #parts: Readonly<Record<string, readonly number[]>>;
-  readonly #roles: { end(): Promise<void> }[] = [];
+  readonly #roles: Pick<Role<Operations>, 'pid' | 'hold' | 'release' | 'end'>[] = [];
 
   private constructor(bus: BusName, nodes: readonly BrokerProcess[]) {
     const [near, far = near] = nodes;
@@ -160,6 +162,20 @@ export class Stage {
   /** The CPU time of all processes of the bus so far (ms), and the time of the reading. */
   cpu(): { cpu: number | null; at: number } {
     return { cpu: cpuOf(this.#pids), at: now() };
+  }
+
+  /** The CPU time of the bus and of all clients so far (ms). */
+  cpuWithClients(): number | null {
+    return cpuOf([...this.#pids, ...this.#roles.map(({ pid }) => pid)]);
+  }
+
+  /** Stops all processes until `release`. */
+  hold(): void {
+    for (const role of [...this.#roles, ...this.#nodes.map((node) => node.role)]) role.hold();
+  }
+
+  release(): void {
+    for (const role of [...this.#nodes.map((node) => node.role), ...this.#roles]) role.release();
   }
 
   /** Like `cpu`, but split by node and mesh worker. */
@@ -305,6 +321,15 @@ export async function onStage<T>(setup: Setup, run: (stage: Stage) => Promise<T>
   } finally {
     await stage.close();
   }
+}
+
+/** Like `onStage`, for several stages at once. Each gets a data directory. */
+export function onStages<T>(setups: readonly Setup[], run: (stages: Stage[]) => Promise<T>): Promise<T> {
+  if (setups.length === 0) return run([]);
+  const [first, ...rest] = setups;
+  return withData((data) =>
+    onStage({ ...first, data }, (stage) => onStages(rest, (others) => run([stage, ...others]))),
+  );
 }
 
 /** Returns each receiver's count, once all have `published` messages or nothing more arrives. */

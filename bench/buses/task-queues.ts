@@ -1,40 +1,78 @@
 /** Tasks with a result, on flowbus and on BullMQ. Both keep each finished task for a day. */
+import { join } from 'node:path';
+import { pathToFileURL } from 'node:url';
+import type { Job } from 'bullmq';
+import type { RunningTask } from '../../lib/client/index.js';
 import type { BusName } from './bus.js';
 
 const NAME = 'bench';
 const DAY_IN_SECONDS = 86_400;
 
+/** What a durable task has beyond a plain one. */
+const STEPS = ['plan', 'act', 'check'];
+const ATTEMPTS = 3;
+const DURABLE = {
+  retry: { maxAttempts: ATTEMPTS },
+  labels: { team: 'search', kind: 'report' },
+  tenant: 'acme',
+};
+
+export interface QueueOptions {
+  bus: BusName;
+  url: string;
+  /** Only for flowbus: another built checkout, whose SDK is used. Null means this one. */
+  checkout: string | null;
+  /** Each task may be retried, and stores a checkpoint for each step. On flowbus it also has labels and a tenant. */
+  durable: boolean;
+}
+
 export interface TaskQueue {
-  /** Serves this many tasks at a time. */
-  work(concurrency: number, handler: (input: unknown) => object): Promise<unknown>;
+  /** Serves this many tasks at a time. The result of each is its input. */
+  work(concurrency: number): Promise<unknown>;
   /** Resolves with a function that asks for a task, and resolves with its result. */
   asker(): Promise<(id: string, input: object) => Promise<unknown>>;
 }
 
-export function taskQueueOf(bus: BusName, url: string): Promise<TaskQueue> {
-  return bus === 'flowbus' ? flowbusQueue(url) : bullQueue(url);
+export function taskQueueOf(options: QueueOptions): Promise<TaskQueue> {
+  return options.bus === 'flowbus' ? flowbusQueue(options) : bullQueue(options);
 }
 
-async function flowbusQueue(url: string): Promise<TaskQueue> {
-  const { connect } = await import('../../lib/client/index.js');
+async function flowbusQueue({ url, checkout, durable }: QueueOptions): Promise<TaskQueue> {
+  const { connect }: typeof import('../../lib/client/index.js') =
+    checkout === null
+      ? await import('../../lib/client/index.js')
+      : await import(pathToFileURL(join(checkout, 'dist/lib/client/index.js')).href);
   const agent = await connect(url);
   const ask = async (id: string, input: object): Promise<unknown> => {
-    const task = await agent.task({ capability: NAME }, input, { id });
+    const task = await agent.task({ capability: NAME }, input, durable ? { id, ...DURABLE } : { id });
     return (await task.result()).json();
   };
+  const inSteps = async (task: RunningTask): Promise<object> => {
+    for (const step of STEPS) await task.step(step, () => step);
+    return task.json<object>();
+  };
   return {
-    work: (concurrency, handler) => agent.work(NAME, (task) => handler(task.json()), { concurrency }),
+    // The SDK of every release knows `atOnce`, the earlier name of `concurrency`.
+    work: (atOnce) =>
+      durable
+        ? agent.work(NAME, inSteps, { atOnce, durable })
+        : agent.work(NAME, (task) => task.json<object>(), { atOnce }),
     asker: async () => ask,
   };
 }
 
-async function bullQueue(url: string): Promise<TaskQueue> {
+async function bullQueue({ url, durable }: QueueOptions): Promise<TaskQueue> {
   const { Queue, QueueEvents, Worker } = await import('bullmq');
   const { hostname, port } = new URL(url);
   const connection = { host: hostname, port: Number(port) };
+  const kept = { removeOnComplete: { age: DAY_IN_SECONDS }, ...(durable && { attempts: ATTEMPTS }) };
+  const handler = async (job: Job): Promise<unknown> => {
+    // BullMQ has no checkpoints. A line in the job's log is its cheapest way to store a value.
+    if (durable) for (const step of STEPS) await job.log(step);
+    return job.data;
+  };
   return {
-    work: (concurrency, handler) =>
-      new Worker(NAME, async ({ data }) => handler(data), { connection, concurrency }).waitUntilReady(),
+    work: (concurrency) => new Worker(NAME, handler, { connection, concurrency }).waitUntilReady(),
     async asker() {
       const queue = new Queue(NAME, { connection });
       const events = new QueueEvents(NAME, { connection, lastEventId: '0' });
@@ -47,7 +85,7 @@ async function bullQueue(url: string): Promise<TaskQueue> {
       });
       return async (jobId, input) => {
         const result = new Promise((resolve) => waiting.set(jobId, resolve));
-        await queue.add('task', input, { jobId, removeOnComplete: { age: DAY_IN_SECONDS } });
+        await queue.add('task', input, { jobId, ...kept });
         return result;
       };
     },

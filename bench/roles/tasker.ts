@@ -1,8 +1,6 @@
 /** A process that asks for tasks, or works on them. */
-import type { BusName } from '../buses/bus.js';
-import { type TaskQueue, taskQueueOf } from '../buses/task-queues.js';
+import { type QueueOptions, type TaskQueue, taskQueueOf } from '../buses/task-queues.js';
 import { now } from '../clock.js';
-import { type Percentiles, Recorder } from './latency.js';
 import { serve } from './serve.js';
 
 interface Content {
@@ -17,55 +15,58 @@ interface Asking {
 }
 
 let queue: TaskQueue;
-let ask: Awaited<ReturnType<TaskQueue['asker']>> | undefined;
+let ask: Awaited<ReturnType<TaskQueue['asker']>>;
 let asked = 0;
+/** The time from the ask to the result (ms), for each task that has finished since the last `take`. */
+const delays: number[] = [];
+/** The load that `begin` has started. */
+let load: Promise<void>;
+let failure: unknown = null;
+let isEnding = false;
 
-/** Keeps tasks in flight while `goesOn`. `onDone` gets the times at which one was asked for and had its result. */
-async function askWhile(
-  { outstanding, payload }: Asking,
-  goesOn: () => boolean,
-  onDone: (began: number, ended: number) => void,
-): Promise<void> {
-  ask ??= await queue.asker();
+/** Keeps tasks in flight while `goesOn`. */
+async function askWhile({ outstanding, payload }: Asking, goesOn: () => boolean): Promise<void> {
   const text = 'x'.repeat(Math.max(0, payload - JSON.stringify({ n: 100_000, text: '' }).length));
   const loop = async (): Promise<void> => {
     while (goesOn()) {
       const n = ++asked;
       const began = now();
-      const result = (await ask!(`task-${n}`, { n, text })) as Content;
+      const result = (await ask(`task-${n}`, { n, text })) as Content;
       if (result.n !== n || result.text !== text) throw new Error(`Task ${n} has a wrong result.`);
-      onDone(began, now());
+      delays.push(now() - began);
     }
   };
   await Promise.all(Array.from({ length: outstanding }, loop));
 }
 
 const operations = {
-  async connect({ bus, url }: { bus: BusName; url: string }): Promise<void> {
-    queue = await taskQueueOf(bus, url);
+  async connect(options: QueueOptions): Promise<void> {
+    queue = await taskQueueOf(options);
   },
   async work(concurrency: number): Promise<void> {
-    await queue.work(concurrency, (input) => input as Content);
+    await queue.work(concurrency);
   },
-  /** Runs tasks until this process has asked for `count`. */
-  fill({ count, ...asking }: Asking & { count: number }): Promise<void> {
-    return askWhile(
-      asking,
-      () => asked < count,
-      () => {},
-    );
+  /** Becomes an asker, and runs `count` tasks that are not measured. */
+  async fill({ count, ...asking }: Asking & { count: number }): Promise<void> {
+    ask = await queue.asker();
+    await askWhile(asking, () => asked < count);
+    delays.length = 0;
   },
-  /** Times the tasks that end between `from` and `until`. */
-  async measure({ from, until, ...asking }: Asking & { from: number; until: number }): Promise<Percentiles> {
-    const recorder = new Recorder();
-    await askWhile(
-      asking,
-      () => now() < until,
-      (began, ended) => {
-        if (ended >= from && ended < until) recorder.record(ended - began);
-      },
-    );
-    return recorder.percentiles();
+  /** Keeps tasks in flight until `finish`. */
+  begin(asking: Asking): void {
+    load = askWhile(asking, () => !isEnding);
+    load.catch((error: unknown) => {
+      failure = error;
+    });
+  },
+  take(): number[] {
+    if (failure !== null) throw failure;
+    return delays.splice(0);
+  },
+  /** Resolves when every task has its result. */
+  finish(): Promise<void> {
+    isEnding = true;
+    return load;
   },
 };
 

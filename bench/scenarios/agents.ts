@@ -9,7 +9,6 @@ import { onStage, type Stage, withData } from '../stage.js';
 import { PIECES_PER_SECOND, runStreams } from '../streams.js';
 import { runPace } from './latency.js';
 import { runRequests } from './request.js';
-import { MANY, runTasks } from './tasks.js';
 import { BURST, runLoad } from './throughput.js';
 
 interface AgentsOptions extends CommonOptions {
@@ -20,7 +19,6 @@ interface AgentsOptions extends CommonOptions {
 const PEERS = {
   'nats-go': 'NATS, Go client',
   nats: 'NATS, nats.js',
-  bullmq: 'BullMQ on Redis',
   'flowbus-live': 'live messages on flowbus',
 } as const satisfies Partial<Record<BusName, string>>;
 
@@ -78,19 +76,6 @@ function json(payload: number): Work[] {
   ];
 }
 
-function tasks(name: string, outstanding: number, shown: FigureShape): Work {
-  return {
-    row: 'tasks',
-    name,
-    peer: 'bullmq',
-    warmup: 3,
-    shown: [shown],
-    more: [time('p99'), time('cpuPerTask')],
-    stores: true,
-    run: (stage, options) => runTasks(stage, { outstanding, payload: 2 * KIB, finished: 0 }, options),
-  };
-}
-
 function worksOf(streams: number): Work[] {
   return [
     ...[KIB, 4 * KIB, 16 * KIB].map(bytes),
@@ -105,8 +90,6 @@ function worksOf(streams: number): Work[] {
       more: [time('latenessP99'), CPU],
       run: (stage, options, index) => runPace(stage, { rate: RATE, payload: 64, load: 0 }, options, index),
     },
-    tasks(`tasks of 2 KiB, ${MANY} in flight`, MANY, rate('tasks')),
-    tasks('task of 2 KiB, alone', 1, time('p50')),
     {
       row: 'streams',
       name: `delay of text, ${streams} tasks at ${PIECES_PER_SECOND} pieces/s`,
@@ -167,7 +150,7 @@ const ROWS = [...new Set(worksOf(0).map(({ row }) => row))];
 
 export const agents: Scenario = {
   name: 'agents',
-  summary: 'the work of agents in one table: large payloads, JSON, tasks and streams, beside NATS and BullMQ',
+  summary: 'the work of agents in one table: large payloads, JSON, latency and streamed text, beside NATS',
   byDefault: true,
   flags: [
     new Option('--rows <list>', `rows to measure: ${ROWS.join(', ')}`)

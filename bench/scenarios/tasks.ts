@@ -1,65 +1,131 @@
-/** Measures tasks from the ask to the result, beside BullMQ on Redis if that is installed. */
-import { Option } from 'commander';
-import { installedBuses, runBeside, type Task } from '../beside.js';
-import { now } from '../clock.js';
+/** Measures tasks from the ask to the result by the paired method, beside BullMQ on Redis and another build. */
+import { existsSync } from 'node:fs';
+import { join, resolve } from 'node:path';
+import { InvalidArgumentError, Option } from 'commander';
+import { installedBuses, type PairedTask, runBeside } from '../beside.js';
 import { integer, integers, payloadFlag } from '../flags.js';
+import { alternate, BURST, type Burst, type Contestant } from '../paired.js';
 import type { TaskerOperations } from '../roles/tasker.js';
-import type { CommonOptions, Result, Run, Scenario } from '../scenario.js';
-import { onStage, type Stage, withData } from '../stage.js';
+import {
+  type CommonOptions,
+  type FigureShape,
+  median,
+  type Result,
+  type Run,
+  type Scenario,
+} from '../scenario.js';
+import { onStages, type Stage } from '../stage.js';
 
-const SECONDS = 3;
-const WARMUP = 5;
+/** These three are seconds in which a contestant runs. The time in which it is stopped does not count. */
+const SECONDS = 6;
+const WARMUP = 15;
+const COLD = 3;
 /** Tasks in flight in the first default case, and while the finished ones are made. */
-export const MANY = 256;
+const MANY = 256;
 /** How long the last results may take after the run, and how long the finished tasks may take (ms). */
 const TIMEOUT = 60_000;
 const FILL_TIMEOUT = 1_800_000;
 
 interface TasksOptions extends CommonOptions {
   outstanding: readonly number[];
+  durable: number;
   finished: number;
   nodes: number;
   payload: number;
+  base?: string;
 }
 
-async function tasker(stage: Stage, url: string) {
-  const role = await stage.role<TaskerOperations>('tasker');
-  await role.ask('connect', { bus: stage.bus, url });
-  return role;
+type Load = Omit<TasksOptions, 'outstanding' | 'durable'> & { outstanding: number; durable: boolean };
+
+interface Sample {
+  delays: number[];
+  /** CPU time (ms) of the broker, and of all processes. NaN if this machine cannot measure it. */
+  broker: number;
+  all: number;
 }
 
-/** One run with `outstanding` tasks in flight, after `finished` others. The stage needs a data directory. */
-export async function runTasks(
-  stage: Stage,
-  { outstanding, payload, finished }: { outstanding: number; payload: number; finished: number },
-  options: CommonOptions,
-): Promise<Run> {
-  const [worker, asker] = await Promise.all([tasker(stage, stage.farUrl), tasker(stage, stage.url)]);
+interface Taskers extends Contestant<Sample> {
+  finish(): Promise<void>;
+}
+
+/** Starts a worker and an asker. The load begins with the first burst, so that the first seconds are cold ones. */
+async function taskersOn(stage: Stage, checkout: string | null, load: Load): Promise<Taskers> {
+  const { outstanding, durable, payload, finished } = load;
+  const [worker, asker] = await Promise.all(
+    [stage.farUrl, stage.url].map(async (url) => {
+      const role = await stage.role<TaskerOperations>('tasker');
+      await role.ask('connect', { bus: stage.bus, url, checkout, durable });
+      return role;
+    }),
+  );
   await worker.ask('work', Math.max(outstanding, MANY));
   await asker.ask('fill', { outstanding: MANY, payload, count: finished }, FILL_TIMEOUT);
-  const seconds = options.seconds ?? SECONDS;
-  const from = now() + (options.warmup ?? WARMUP) * 1000;
-  const until = from + seconds * 1000;
-  const [{ count, p50, p99 }, share] = await Promise.all([
-    asker.ask('measure', { outstanding, payload, from, until }, until - now() + TIMEOUT),
-    stage.cpuShare(from, until),
-  ]);
-  const cpuPerTask = share === null || count === 0 ? null : (share * 1e6 * seconds) / count;
+  const cpu = (): number[] => [stage.cpu().cpu ?? Number.NaN, stage.cpuWithClients() ?? Number.NaN];
+  let before: number[] = [];
   return {
-    values: { tasks: count / seconds, p50, p99, cpuPerTask },
+    hold: () => stage.hold(),
+    release() {
+      stage.release();
+      if (before.length > 0) return;
+      before = cpu();
+      // If the asker has failed, `take` reports it.
+      asker.ask('begin', { outstanding, payload }).catch(() => {});
+    },
+    async take() {
+      const delays = await asker.ask('take', null);
+      // Each reading also starts the next sample, so that the coarse steps of the CPU time do not add up.
+      const after = cpu();
+      const [broker, all] = after.map((time, at) => time - before[at]);
+      before = after;
+      return { delays, broker, all };
+    },
+    finish: () => asker.ask('finish', null, TIMEOUT),
+  };
+}
+
+function roundsIn(seconds: number): number {
+  return Math.ceil((seconds * 1000) / BURST);
+}
+
+/** The figures of one contestant, whose first `warmup` seconds are its warm-up. */
+export function runOf(bursts: readonly Burst<Sample>[], warmup: number): Run {
+  const sum = (some: typeof bursts, of: 'ms' | 'broker' | 'all'): number =>
+    some.reduce((total, burst) => total + burst[of], 0);
+  const rate = (some: typeof bursts): number =>
+    (1000 * some.flatMap(({ delays }) => delays).length) / sum(some, 'ms');
+  const micros = (ms: number): number | null => (Number.isFinite(ms) ? ms * 1000 : null);
+  const measured = bursts.slice(roundsIn(warmup));
+  const delays = measured.flatMap((burst) => burst.delays);
+  return {
+    values: {
+      tasks: rate(measured),
+      coldTasks: rate(bursts.slice(0, roundsIn(COLD))),
+      p50: micros(median(delays)),
+      cpuPerTask: micros(sum(measured, 'broker') / delays.length),
+      allCpuPerTask: micros(sum(measured, 'all') / delays.length),
+    },
     // A task without its result fails the run.
-    account: { expected: count, received: count, lost: 0, repeated: 0 },
+    account: { expected: delays.length, received: delays.length, lost: 0, repeated: 0 },
     notes: [],
   };
 }
 
-function caseOf(outstanding: number, options: TasksOptions): Task {
-  const { payload, finished, nodes } = options;
+function caseOf(load: Load): PairedTask {
+  const { outstanding, durable, payload, finished, nodes } = load;
   const cluster = nodes === 1 ? null : { secret: null, nodes };
-  const seconds = options.seconds ?? SECONDS;
-  const warmup = options.warmup ?? WARMUP;
+  const seconds = load.seconds ?? SECONDS;
+  const warmup = load.warmup ?? WARMUP;
+  const isAlone = outstanding === 1;
+  const hasColdStart = !isAlone && finished === 0 && warmup + seconds >= COLD;
+  const figures: FigureShape[] = [
+    // The time of a task includes the pauses that it meets. One task alone meets too few to move the median.
+    isAlone ? { name: 'p50', unit: 'us' } : { name: 'tasks', unit: 'per second' },
+    ...(hasColdStart ? [{ name: 'coldTasks', unit: 'per second' } as const] : []),
+    { name: 'cpuPerTask', unit: 'us' },
+    { name: 'allCpuPerTask', unit: 'us' },
+  ];
   return {
-    name: outstanding === 1 ? 'one at a time' : `${outstanding} in flight`,
+    name: `${isAlone ? 'one at a time' : `${outstanding} in flight`}${durable ? ', durable' : ''}`,
     conditions: {
       'payload bytes': payload,
       'finished before': finished,
@@ -67,34 +133,49 @@ function caseOf(outstanding: number, options: TasksOptions): Task {
       'warm-up s': warmup,
       'measured s': seconds,
     },
-    figures: [
-      { name: 'tasks', unit: 'per second' },
-      { name: 'p50', unit: 'us' },
-      { name: 'p99', unit: 'us' },
-      { name: 'cpuPerTask', unit: 'us' },
-    ],
-    compared: [
-      { name: 'tasks', better: 'more' },
-      { name: 'p50', better: 'less' },
-    ],
+    figures,
+    compared: figures.map(({ name, unit }) => ({ name, better: unit === 'per second' ? 'more' : 'less' })),
     without: [],
-    run: (server) =>
-      withData((data) =>
-        onStage({ ...server, data, cluster }, (stage) =>
-          runTasks(stage, { outstanding, payload, finished }, options),
-        ),
+    runPaired: (setups) =>
+      onStages(
+        setups.map((setup) => ({ ...setup, cluster })),
+        async (stages) => {
+          const all: Taskers[] = [];
+          for (const [at, stage] of stages.entries())
+            all.push(await taskersOn(stage, setups[at].checkout, load));
+          const bursts = await alternate(all, roundsIn(warmup) + roundsIn(seconds));
+          await Promise.all(all.map((taskers) => taskers.finish()));
+          return bursts.map((own) => runOf(own, warmup));
+        },
       ),
   };
 }
 
+/** A build has a feature if its bench has the scenario for it. */
+function hasScenario(checkout: string, name: string): boolean {
+  return existsSync(join(checkout, 'dist', 'bench', 'scenarios', `${name}.js`));
+}
+
+function builtCheckout(path: string): string {
+  if (hasScenario(path, 'tasks')) return resolve(path);
+  throw new InvalidArgumentError('It must be a built checkout of flowbus that has tasks.');
+}
+
 export const tasks: Scenario = {
   name: 'tasks',
-  summary: 'tasks from the ask to the result, beside BullMQ',
-  byDefault: false,
+  summary: 'tasks from the ask to the result, in alternating bursts beside BullMQ and another build',
+  byDefault: true,
   flags: [
     new Option('--outstanding <list>', 'tasks in flight, a case for each')
       .argParser(integers(1, 10_000))
       .default([MANY, 1], `${MANY},1`),
+    new Option(
+      '--durable <n>',
+      'tasks in flight in a case of durable tasks with options, or 0 for no such case',
+    )
+      .argParser(integer(0, 10_000))
+      .default(MANY),
+    new Option('--base <folder>', 'another built checkout to compare with').argParser(builtCheckout),
     new Option('--finished <n>', 'tasks that finish before the warm-up')
       .argParser(integer(0, 1_000_000))
       .default(0),
@@ -112,9 +193,16 @@ export const tasks: Scenario = {
       options,
       log,
     );
+    const { base } = options;
+    const loads = options.outstanding.map((outstanding) => ({ ...options, outstanding, durable: false }));
+    if (options.durable > 0) loads.push({ ...options, outstanding: options.durable, durable: true });
     const results: Result[] = [];
-    for (const outstanding of options.outstanding)
-      results.push(...(await runBeside('tasks', caseOf(outstanding, options), buses, options.runs, log)));
+    for (const load of loads) {
+      const entrants = [...buses];
+      if (base !== undefined && (!load.durable || hasScenario(base, 'durable')))
+        entrants.push({ setup: { ...buses[0].setup, checkout: base }, version: 'base', label: 'base' });
+      results.push(...(await runBeside('tasks', caseOf(load), entrants, options.runs, log)));
+    }
     return results;
   },
 };

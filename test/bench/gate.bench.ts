@@ -5,6 +5,7 @@ import { join } from 'node:path';
 import { fileURLToPath } from 'node:url';
 import { verdictLines } from '../../bench/comparison.js';
 import { LAST_RELEASE, runGate } from '../../bench/gate.js';
+import { AGAINST_BULLMQ } from '../../bench/task-limits.js';
 import { commitOf, type Ended, runToEnd } from '../../bench/worktree.js';
 import { tempDir } from '../support/temp-dir.js';
 
@@ -27,17 +28,24 @@ function mockBench(value: number, unknown: string): string {
   return `
 const [scenario, , of, flag, size] = process.argv.slice(2);
 if (scenario === '${unknown}') process.exit(2);
+if (scenario === 'tasks') {
+  // Only the tree's bench measures tasks. It gets the base's folder, and may find Redis.
+  if (!require('node:fs').existsSync(of + '/dist/bench/main.js') || __filename.startsWith(of)) process.exit(1);
+  if (require('node:child_process').spawnSync('true').error) process.exit(1);
+  const figures = [{ name: 'tasks', paired: { ratio: 0.5, low: 0.4, high: 0.6 } }];
+  console.log(JSON.stringify({ results: [{ case: '256 in flight: flowbus against base', figures }] }));
+  process.exit();
+}
 // A real bench skips another broker only if its program gives ENOENT.
 if (require('node:child_process').spawnSync('true').error?.code !== 'ENOENT') process.exit(1);
-const names = scenario === 'tasks' ? ['tasks', 'cpuPerTask'] : ['delivered'];
 const conditions = flag === '--payload' ? { 'payload bytes': Number(size) } : {};
-const figures = names.map((name) => ({ name, median: ${value} }));
+const figures = [{ name: 'delivered', median: ${value} }];
 console.log(JSON.stringify({ results: [{ scenario, case: of, conditions, figures }] }));
 `;
 }
 
 describe('the measurements of the gate', () => {
-  it('cover 4 KiB and tasks, start no other broker, and skip what the base lacks', async () => {
+  it('cover 4 KiB and tasks, start another broker only for tasks, and skip what the base lacks', async () => {
     const root = tempDir('gate-mock');
     const main = join(root, 'dist', 'bench', 'main.js');
     for (const folder of ['dist/bench', 'node_modules']) mkdirSync(join(root, folder), { recursive: true });
@@ -57,17 +65,20 @@ describe('the measurements of the gate', () => {
     );
     assert.deepEqual(
       verdictLines(verdict)
-        .slice(1)
+        .slice(1, 5)
         .map((line) => line.replace(/ +0\.50 ×.*:/, '')),
       [
         'throughput 1:1: delivered messages WORSE',
         'throughput 1:1, 4 KiB: delivered messages WORSE',
         'throughput 1:10: delivered messages WORSE',
         'request 1: delivered messages WORSE',
-        'tasks 256: finished tasks WORSE',
-        'tasks 256: broker CPU per task ok',
       ],
     );
+    assert.match(
+      verdictLines(verdict).at(-1)!,
+      /^tasks 256 in flight, against base: finished tasks .* WORSE$/,
+    );
+    assert.match(log.join('\n'), /the limits against BullMQ are skipped/);
     assert.match(log.join('\n'), /latency --rate 20000 is skipped, the base does not know it/);
   });
 });
@@ -126,6 +137,18 @@ describe('the gate', function () {
     assert.doesNotMatch(allowed.out, /WORSE/);
     assert.deepEqual(readdirSync(tmpdir()), before);
     assert.equal((await run('git', 'worktree', 'list')).out.trim().split('\n').length, 1);
+  });
+
+  it('measures tasks on the broker of each side, and passes no loss that one run cannot prove', async () => {
+    const main = join(tree, 'dist', 'bench', 'main.js');
+    const brief = ['--only', 'tasks', '--pairs', '1', '--seconds', '1.2', '--warmup', '0.3', '--shards', '1'];
+    const { code, out, lastError } = await run(process.execPath, main, 'gate', '--base', 'HEAD', ...brief);
+    assert.equal(code, 1, lastError);
+    assert.match(out, /^tasks one at a time, against base: latency P50 +0\.[0-6]\d ×.* unsure$/m);
+    // The limits find their cases by name.
+    if (out.includes('bullmq'))
+      for (const name of Object.keys(AGAINST_BULLMQ))
+        assert.match(out, new RegExp(`^tasks ${name}, against bullmq: .* (ok|unsure)$`, 'm'));
   });
 
   it('compares with the last release by default, and shows the P99 without a verdict', async function () {

@@ -5,18 +5,36 @@ import { existsSync, readdirSync, readFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { createInterface } from 'node:readline';
 import { fileURLToPath } from 'node:url';
+import { childrenOf } from '../../bench/accounting.js';
 import { formatValue, type Report } from '../../bench/report.js';
 import type { Result } from '../../bench/scenario.js';
 import { precompile } from '../support/precompiled.js';
 import { tempDir } from '../support/temp-dir.js';
+import { until } from '../support/until.js';
 
 const MAIN = fileURLToPath(new URL('../../bench/main.js', import.meta.url));
+const ROOT = fileURLToPath(new URL('../../..', import.meta.url));
 const TINY = ['--runs', '1', '--seconds', '0.3', '--warmup', '0.1', '--shards', '2', '--min-shards', '2'];
 const BRIEF = ['--runs', '1', '--seconds', '0.1', '--warmup', '0', '--shards', '1'];
 const DEADLINE = 60_000;
 
 /** The path of nats-server, or an empty string if it is not installed. */
 const NATS_SERVER = spawnSync('sh', ['-c', 'command -v nats-server'], { encoding: 'utf8' }).stdout.trim();
+
+const HAS_REDIS = spawnSync('redis-server', ['--version']).status === 0;
+
+function descendantsOf(pid: number): number[] {
+  return (childrenOf(pid) ?? []).flatMap((child) => [child, ...descendantsOf(child)]);
+}
+
+/** The letter of proc(5): `T` is stopped. A process that has ended reads `Z`. */
+function stateOf(pid: number): string {
+  try {
+    return readFileSync(`/proc/${pid}/stat`, 'utf8').split(') ').at(-1)![0];
+  } catch {
+    return 'Z';
+  }
+}
 
 describe('the bench', function () {
   this.timeout(90_000);
@@ -110,7 +128,7 @@ describe('the bench', function () {
     // Starting processes takes most of the time, so two halves run at once.
     const halves = await Promise.all([
       rowsOf('bytes-1k,bytes-4k,bytes-16k,json-2k,json-16k', join(own, 'half.json')),
-      rowsOf('cold,latency,tasks,streams', file),
+      rowsOf('cold,latency,streams', file),
     ]);
     const rows = halves.flat();
     assert.deepEqual(
@@ -126,8 +144,6 @@ describe('the bench', function () {
         ['64 B from a cold start: rate', 'NATS, Go client', 1],
         ['64 B at 10000/s: P50', 'NATS, nats.js', 1],
         ['64 B at 10000/s: P99', 'NATS, nats.js', 1],
-        ['tasks of 2 KiB, 256 in flight: rate', 'BullMQ on Redis', 1],
-        ['task of 2 KiB, alone: P50', 'BullMQ on Redis', 1],
         ['delay of text, 20 tasks at 50 pieces/s: P95', 'live messages on flowbus', 3],
       ],
     );
@@ -379,14 +395,95 @@ describe('the bench', function () {
   });
 
   it('tasks: times tasks with their results, even without Redis', async () => {
-    const args = ['tasks', ...TINY, '--outstanding', '8', '--finished', '50', '--json'];
-    const { code, out, err } = await run(args, { PATH: own });
+    const args = [
+      'tasks',
+      ...TINY,
+      '--seconds',
+      '1',
+      '--outstanding',
+      '1',
+      '--durable',
+      '0',
+      '--finished',
+      '50',
+    ];
+    const { code, out, err } = await run([...args, '--json'], { PATH: own });
     assert.equal(code, 0, err);
     assert.match(err, /redis-server is not installed/);
     const [result] = (JSON.parse(out) as Report).results;
-    checkResult(result, 'tasks', '8 in flight', ['tasks', 'p50', 'p99', 'cpuPerTask']);
-    assert.ok(figure(result, 'tasks') > 0);
+    checkResult(result, 'tasks', 'one at a time', ['p50', 'cpuPerTask', 'allCpuPerTask']);
   });
+
+  it('tasks: pairs plain and durable tasks with BullMQ and another build', async function () {
+    if (!HAS_REDIS) this.skip();
+    const args = [
+      'tasks',
+      ...BRIEF,
+      '--seconds',
+      '3',
+      '--outstanding',
+      '8',
+      '--durable',
+      '4',
+      '--base',
+      ROOT,
+    ];
+    const { code, out, err } = await run([...args, '--json']);
+    assert.equal(code, 0, err);
+    const { results } = JSON.parse(out) as Report;
+    for (const name of ['8 in flight', '4 in flight, durable']) {
+      const [ours, bullmq, base, ...ratios] = results.splice(0, 5);
+      for (const result of [ours, bullmq, base])
+        checkResult(result, 'tasks', name, ['tasks', 'coldTasks', 'cpuPerTask', 'allCpuPerTask']);
+      assert.ok(figure(ours, 'allCpuPerTask') > figure(ours, 'cpuPerTask'));
+      assert.deepEqual(
+        ratios.map((result) => result.case),
+        [`${name}: flowbus against bullmq`, `${name}: flowbus against base`],
+      );
+      for (const [at, other] of [bullmq, base].entries()) {
+        const [rate, , , cpu] = ratios[at].figures.map(({ paired }) => paired!.ratio);
+        assert.ok(Math.abs(rate - figure(ours, 'tasks') / figure(other, 'tasks')) < 1e-9);
+        assert.ok(Math.abs(cpu - figure(other, 'allCpuPerTask') / figure(ours, 'allCpuPerTask')) < 1e-9);
+      }
+    }
+  });
+
+  for (const [what, code] of [
+    ['SIGINT', 130],
+    ['SIGHUP', 130],
+    ['the death of a worker', 1],
+  ] as const) {
+    it(`tasks: stops all processes of the waiting contestant, and leaves nothing after ${what}`, async function () {
+      if (process.platform !== 'linux') this.skip();
+      const TMPDIR = tempDir('paired');
+      const child = start(['tasks', ...BRIEF, '--seconds', '60', '--base', ROOT, '--json'], {
+        PATH: own,
+        TMPDIR,
+      });
+      const ended = once(child, 'exit');
+      let pids: number[] = [];
+      try {
+        // Each contestant has a primary process, a shard, a worker and an asker.
+        const stopped = (): string => {
+          pids = descendantsOf(child.pid!);
+          const some = pids.filter((pid) => stateOf(pid) === 'T');
+          return pids.length === 8 && some.length === 4 ? some.join() : '';
+        };
+        const turns = new Set(['']);
+        await until('each contestant is stopped in turn', () => turns.add(stopped()).size > 2);
+      } finally {
+        if (code === 130) child.kill(what);
+        else process.kill(childrenOf(child.pid!)!.at(-2)!, 'SIGKILL');
+      }
+      assert.equal((await ended)[0], code);
+      assert.deepEqual(
+        pids.filter((pid) => stateOf(pid) !== 'Z'),
+        [],
+      );
+      // A broker removes its folder and its shared memory only when it stops in order.
+      assert.deepEqual(readdirSync(TMPDIR), []);
+    });
+  }
 
   it('durable: measures checkpoints, a replay and suspended tasks', async () => {
     const sizes = ['--outstanding', '2', '--checkpoints', '5', '--suspended', '5'];
@@ -605,6 +702,7 @@ describe('the bench', function () {
       [['peers', '--buses', 'smoke'], /a list of flowbus, nats/],
       [['agents', '--rows', 'smoke'], /a list of bytes-1k, /],
       [['assured', '--tasks', 'sleep'], /a list of publish, consume/],
+      [['tasks', '--base', own], /It must be a built checkout/],
       [['soak', '--minutes', '0'], /It must be minutes, more than 0/],
       [['gate', '--base', 'HEAD', '--tolerance', '-1'], /It must be a whole number from 0/],
       [['gate', '--base', 'HEAD', '--only', 'soak'], /Allowed choices are throughput, latency, request/],

@@ -1,0 +1,57 @@
+/** The gate's limits for tasks, and its verdict on their paired ratios. A ratio says how many times better the tree is. */
+import type { PairedRatio } from './paired.js';
+import { aligned, labelOf, pairedCells, type Report } from './report.js';
+
+/**
+ * The least ratios against BullMQ, by case and figure. They keep a gain that no release has yet, which a comparison
+ * with the last release would let slip away.
+ */
+export const AGAINST_BULLMQ: Readonly<Record<string, Readonly<Record<string, number>>>> = {
+  '256 in flight': { tasks: 2.5, coldTasks: 1 },
+  'one at a time': { p50: 1.7 },
+};
+
+/** Against the base, these figures may be worse by the gate's tolerance. The others are only shown. */
+const AGAINST_BASE: readonly string[] = ['tasks', 'p50', 'allCpuPerTask'];
+
+export interface TaskVerdict {
+  name: string;
+  /** Null if a contestant finished no task in some run, or the machine cannot measure the figure. */
+  paired: PairedRatio | null;
+  limit: number | null;
+  /** With `unsure`, the runs do not show on which side of the limit the figure lies. */
+  verdict: 'ok' | 'WORSE' | 'unsure' | 'only shown';
+}
+
+function verdictOn(paired: PairedRatio | null, limit: number | null): TaskVerdict['verdict'] {
+  if (limit === null) return 'only shown';
+  if (paired === null) return 'unsure';
+  if (paired.ratio >= limit) return 'ok';
+  return paired.high !== null && paired.high < limit ? 'WORSE' : 'unsure';
+}
+
+/** Judges the report of `tasks --base`. `tolerance` is the fraction by which the base may be better. */
+export function judgeTasks({ results }: Report, tolerance: number): TaskVerdict[] {
+  return results.flatMap((result) => {
+    const [of, other] = result.case.split(': flowbus against ');
+    if (other === undefined) return [];
+    return result.figures.map(({ name, paired = null }): TaskVerdict => {
+      const ofBase = AGAINST_BASE.includes(name) ? 1 / (1 + tolerance) : null;
+      const limit = other === 'base' ? ofBase : (AGAINST_BULLMQ[of]?.[name] ?? null);
+      const title = `tasks ${of}, against ${other}: ${labelOf(name)}`;
+      return { name: title, paired, limit, verdict: verdictOn(paired, limit) };
+    });
+  });
+}
+
+export function taskLines(verdicts: readonly TaskVerdict[]): string[] {
+  if (verdicts.length === 0) return [];
+  const head = ['above 1, the tree is ahead', 'ratio', '95 % from', 'to', 'at least', 'verdict'];
+  const rows = verdicts.map(({ name, paired, limit, verdict }) => [
+    name,
+    ...pairedCells(paired),
+    limit === null ? '' : `${limit.toFixed(2)} ×`,
+    verdict,
+  ]);
+  return aligned([head, ...rows]);
+}
