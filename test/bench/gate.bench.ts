@@ -5,7 +5,7 @@ import { join } from 'node:path';
 import { fileURLToPath } from 'node:url';
 import { verdictLines } from '../../bench/comparison.js';
 import { LAST_RELEASE, runGate } from '../../bench/gate.js';
-import { AGAINST_BULLMQ } from '../../bench/task-limits.js';
+import { judgeTasks } from '../../bench/task-limits.js';
 import { commitOf, type Ended, runToEnd } from '../../bench/worktree.js';
 import { tempDir } from '../support/temp-dir.js';
 
@@ -140,15 +140,18 @@ describe('the gate', function () {
   });
 
   it('measures tasks on the broker of each side, and passes no loss that one run cannot prove', async () => {
+    // The slowed broker would take long to finish 256 tasks, so this runs only the gate's case of one task alone.
     const main = join(tree, 'dist', 'bench', 'main.js');
-    const brief = ['--only', 'tasks', '--pairs', '1', '--seconds', '1.2', '--warmup', '0.3', '--shards', '1'];
-    const { code, out, lastError } = await run(process.execPath, main, 'gate', '--base', 'HEAD', ...brief);
-    assert.equal(code, 1, lastError);
-    assert.match(out, /^tasks one at a time, against base: latency P50 +0\.[0-6]\d ×.* unsure$/m);
-    // The limits find their cases by name.
-    if (out.includes('bullmq'))
-      for (const name of Object.keys(AGAINST_BULLMQ))
-        assert.match(out, new RegExp(`^tasks ${name}, against bullmq: .* (ok|unsure)$`, 'm'));
+    const alone = ['tasks', '--base', ROOT, '--outstanding', '1', '--durable', '0', '--json'];
+    const brief = ['--runs', '1', '--seconds', '1.2', '--warmup', '0.3', '--shards', '1'];
+    const { code, out, lastError } = await run(process.execPath, main, ...alone, ...brief);
+    assert.equal(code, 0, lastError);
+    const p50s = judgeTasks(JSON.parse(out), 0.1).filter(({ name }) => name.endsWith('P50'));
+    assert.match(p50s.at(-1)!.name, /against base/);
+    for (const { name, paired, verdict } of p50s) {
+      assert.ok(paired!.ratio < 0.7, `${name}: ${paired!.ratio}`);
+      assert.equal(verdict, 'unsure', name);
+    }
   });
 
   it('compares with the last release by default, and shows the P99 without a verdict', async function () {
