@@ -1,7 +1,7 @@
 openapi: 3.1.0
 info:
   title: flowbus HTTP API
-  version: 0.2.0
+  version: 0.3.0
   summary: Submit durable tasks, schedule them, publish messages, and send requests to agents.
   description: |
     These are the routes that application programs use. `http.md`, beside this file, has examples,
