@@ -41,6 +41,11 @@ export function firstReleaseWithTasks(): Release {
   return release('7578f53d');
 }
 
+/** Release 0.2.0. */
+export function firstReleaseWithArchive(): Release {
+  return release('77f58161');
+}
+
 /** Builds it before the calling suite, and fills in the paths of its program and SDK. Skips the suite in a shallow clone. */
 function release(commit: string): Release {
   const paths = { tree: '', program: '', sdk: '' };

@@ -1,13 +1,6 @@
 /** Nodes, SDKs and data directories of the first release with tasks work with today's. */
 import assert from 'node:assert/strict';
-import { readFileSync } from 'node:fs';
-import {
-  type Agent,
-  connect,
-  type FlowbusError,
-  type RunningTask,
-  type Task,
-} from '../../lib/client/index.js';
+import type { Agent, FlowbusError, RunningTask, Task } from '../../lib/client/index.js';
 import { FinishedTasks } from '../chaos/finished-tasks.js';
 import { NodeFaults } from '../chaos/node-faults.js';
 import { closeAgents } from '../integration/broker/node.js';
@@ -16,6 +9,7 @@ import { freePort, Member, untilComplete } from '../integration/member.js';
 import { tempDir } from '../support/temp-dir.js';
 import { until } from '../support/until.js';
 import { firstReleaseWithTasks } from './first-release.js';
+import { Agents, assertNoWayBack, formatOf, TASK_FORMAT, TODAY, upgrade } from './upgrading.js';
 
 const NAMES = ['a', 'b', 'c'];
 
@@ -27,25 +21,16 @@ describe('the first release with tasks', function () {
   this.timeout(600_000);
   const old = firstReleaseWithTasks();
   const runs: Run[] = [];
-  const agents: Agent[] = [];
+  const agents = new Agents();
   let faults: NodeFaults | undefined;
 
   afterEach(async function () {
-    await Promise.all(agents.splice(0).map((agent) => agent.close()));
+    await agents.close();
     await closeAgents();
     await faults?.stop(this.currentTest);
     faults = undefined;
     await endAll(runs.splice(0));
   });
-
-  async function join(open: typeof connect, members: readonly Member[]): Promise<Agent> {
-    const agent = await open(
-      members.map(({ url }) => url),
-      { reconnect: { minDelay: 50, maxDelay: 200 } },
-    );
-    agents.push(agent.on('error', () => {}));
-    return agent;
-  }
 
   function oldNode(name: string, ...flags: string[]): Member {
     const member = new Member(tempDir('previous'), runs, name, '--shards', '2', '--data-dir', name, ...flags);
@@ -53,32 +38,16 @@ describe('the first release with tasks', function () {
     return member;
   }
 
-  async function upgrade(member: Member): Promise<void> {
-    member.run!.child.kill('SIGTERM');
-    assert.equal(await member.run!.ended, 0, member.run!.err);
-    member.program = undefined;
-    await member.start();
-  }
-
-  async function assertNoWayBack(member: Member): Promise<void> {
-    member.run!.child.kill('SIGTERM');
-    await member.run!.ended;
-    member.program = old.program;
-    await assert.rejects(member.start());
-    assert.match(member.run!.err, /has format 3, and this release of flowbus reads the formats 1 and 2/);
-  }
-
   it('is upgraded node by node while both SDKs run tasks, and then loses nothing to a partition', async () => {
     faults = new NodeFaults(NAMES);
     await faults.start(old.program);
     const { cluster, clients } = faults;
     const { members } = cluster;
-    const formats = (): number[] =>
-      NAMES.map((name) => Number(readFileSync(`${cluster.dataDirOf(name)}/format`, 'utf8')));
-    const sdks = { old: (await import(old.sdk)).connect, today: connect };
+    const formats = (): number[] => NAMES.map((name) => formatOf(cluster.dataDirOf(name)));
+    const sdks = { old, today: TODAY };
     const askers: Agent[] = [];
-    for (const [name, open] of Object.entries(sdks)) {
-      const worker = await join(open, members);
+    for (const [name, release] of Object.entries(sdks)) {
+      const worker = await agents.join(release, members);
       await worker.work(`pay-${name}`, (task) => `paid ${task.text()}`);
       await worker.work(
         'order',
@@ -88,7 +57,7 @@ describe('the first release with tasks', function () {
         },
         { atOnce: 4 },
       );
-      askers.push(await join(open, members));
+      askers.push(await agents.join(release, members));
     }
     faults.mailboxes += ['order', 'pay-old', 'pay-today'].length;
     const order = (asker: Agent, text: string): Promise<Task> =>
@@ -107,7 +76,8 @@ describe('the first release with tasks', function () {
     );
 
     for (const member of members) {
-      assert.ok(Math.max(...formats()) < 3, `the formats are ${formats()} beside an old node`);
+      const olderFormats = formats().slice(members.indexOf(member));
+      assert.ok(Math.max(...olderFormats) < 3, `the old nodes have the formats ${olderFormats}`);
       await upgrade(member);
       await faults.untilRecovered();
       const before = done;
@@ -117,8 +87,8 @@ describe('the first release with tasks', function () {
     await load;
     // The last node is only a witness by now. An old release would ignore its votes, and cast none.
     await until(
-      () => `format 3 for the homes and copies, not ${formats()}`,
-      () => formats().filter((format) => format === 3).length >= 2,
+      () => `format ${TASK_FORMAT} for the homes and copies, not ${formats()}`,
+      () => formats().filter((format) => format === TASK_FORMAT).length >= 2,
     );
     await faults.untilRecovered();
 
@@ -148,7 +118,7 @@ describe('the first release with tasks', function () {
       void task.write('Posted.');
       return `${draft}: ${verdict}`;
     };
-    const worker = await join(connect, [members[0]]);
+    const worker = await agents.join(TODAY, [members[0]]);
     const errors: string[] = [];
     worker.on('error', ({ code }) => void errors.push(code));
     const work = () => worker.work('publish', publish, { durable: true, suspendAfter: 0 });
@@ -158,7 +128,7 @@ describe('the first release with tasks', function () {
     await untilComplete(members);
     await until('the worker', () => worker.connected);
     await work();
-    const asker = await join((await import(old.sdk)).connect, [members[0]]);
+    const asker = await agents.join(old, [members[0]]);
     const task = await asker.task({ capability: 'publish' }, '', { waitForWorker: true });
     await until('a refusal', () => errors.includes('BROKER_TOO_OLD'));
     assert.equal((await task.refresh()).attempts, 0);
@@ -187,10 +157,10 @@ describe('the first release with tasks', function () {
     const member = oldNode('alone');
     await member.start();
     await upgrade(member);
-    const agent = await join(connect, [member]);
+    const agent = await agents.join(TODAY, [member]);
     await agent.work('nap', (task) => task.sleep('nap', 1), { durable: true });
     await textOf(agent.task({ capability: 'nap' }, ''));
-    await assertNoWayBack(member);
+    await assertNoWayBack(member, old.program);
   });
 
   it('leaves finished tasks that move to the archive, and then refuses the directory', async () => {
@@ -204,13 +174,13 @@ describe('the first release with tasks', function () {
     await finished.check(member);
     await upgrade(member);
     await finished.check(member);
-    await assertNoWayBack(member);
+    await assertNoWayBack(member, old.program);
   });
 
   it("ignores fail(), which today's SDK reports, and leaves a directory that opens whole", async () => {
     const member = oldNode('alone');
     await member.start();
-    const [asker, worker] = await Promise.all([join(connect, [member]), join(connect, [member])]);
+    const [asker, worker] = await Promise.all([agents.join(TODAY, [member]), agents.join(TODAY, [member])]);
     const errors: FlowbusError[] = [];
     worker.on('error', (error) => void errors.push(error));
     const to = { capability: 'review' };
