@@ -12,8 +12,8 @@ import { ALL_KINDS, type Kind, TaskLoad } from './task-load.js';
 /** Half of the tasks are plain. */
 const KINDS: readonly Kind[] = ALL_KINDS.flatMap((kind) => ['plain', kind]);
 const IN_FLIGHT = 256;
-/** The tasks between two kills. They fill several batches of the archive. */
-const STRETCH = 1200;
+/** The tasks between two kills. They are more than a batch of the archive. */
+const STRETCH = 1000;
 
 describe('tasks and a broker that is killed', function () {
   this.timeout(180_000);
@@ -69,6 +69,7 @@ describe('tasks and a broker that is killed', function () {
       isOver = true;
     }
     await running;
+    assert.deepEqual(load.repeated, []);
     // The last tasks are still in the journal, and the new shards know the other ids only from the archive.
     await crash();
     await load.check(asker);

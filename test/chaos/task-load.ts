@@ -120,6 +120,14 @@ export class TaskLoad {
     return this.done + [...this.#finished.values()].filter(({ kind }) => kind === 'parent').length;
   }
 
+  /** The ids of the tasks whose handlers have run more often than their kind needs. A sleep replays its handler. */
+  get repeated(): string[] {
+    return [...this.#finished.values()]
+      .filter(({ kind }) => kind !== 'sleeping')
+      .filter(({ kind, record }) => this.#calls.get(record.address)! > (kind === 'retried' ? 2 : 1))
+      .map(({ record }) => record.id);
+  }
+
   async serve(worker: Agent, kinds: readonly Kind[] = ALL_KINDS): Promise<void> {
     // All releases know `atOnce`. One task may be in flight at many faults.
     const options = { atOnce: 256, maxAttempts: 20 };
