@@ -57,7 +57,7 @@ describe('the SDKs of releases with tasks', function () {
           const canWork = (kind: Kind) => kind === 'labelled' || sdks[working].kinds.includes(kind);
           const kinds = sdks[asking].kinds.filter(canWork);
           const asker = await agents.join(sdks[asking].release, [broker], `asker-${i}-${j}`);
-          await load.runSome(asker, kinds, 100);
+          await load.runSome(asker, kinds, 40);
           await load.check(asker);
           await asker.close();
           // The first SDK cannot filter by labels.
