@@ -45,6 +45,29 @@ describe('DeadlineHeap', () => {
     );
   });
 
+  it('keeps that order when sorted and unsorted items come and go in turn', () => {
+    const actions = fc.array(fc.tuple(fc.constantFrom('push', 'push', 'delete', 'pop'), fc.nat(50)), {
+      size: 'large',
+    });
+    const property = fc.property(actions, (all) => {
+      const heap = new DeadlineHeap<Item>();
+      const kept: Item[] = [];
+      for (const [index, [action, time]] of all.entries()) {
+        if (action === 'push') heap.push(kept[kept.push({ time, index, heapAt: -1 }) - 1], time);
+        else if (action === 'delete')
+          for (const item of kept.splice(time % 8, 1)) assert.ok(heap.delete(item));
+        else {
+          const [due = null] = inOrder(kept).filter((item) => item.time <= time);
+          assert.equal(heap.pop(time), due);
+          if (due !== null) kept.splice(kept.indexOf(due), 1);
+        }
+        assert.ok(kept.every((item) => item.time >= heap.notBefore));
+      }
+      assert.deepEqual(popAll(heap, 50), inOrder(kept));
+    });
+    fc.assert(property);
+  });
+
   it('does not store an item that is never due', () => {
     const { heap, items } = heapOf([5, 1, Number.POSITIVE_INFINITY, 3]);
     assert.equal(heap.size, 3);
