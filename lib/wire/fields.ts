@@ -5,6 +5,8 @@
 import { type ErrorCode, FlowbusError } from '../errors.js';
 import { fromHex, isBytes, utf8Size } from './text.js';
 
+export type Writable<T> = { -readonly [Field in keyof T]: T[Field] };
+
 /** String sizes are in bytes of UTF-8. A field with a fallback may be absent. */
 export class Fields {
   readonly #source: Record<string, unknown>;
