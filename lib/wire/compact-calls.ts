@@ -9,6 +9,7 @@ import {
   unpackCheckpoint,
   unpackRecord,
 } from './compact-record.js';
+import type { Writable } from './fields.js';
 import type { Encoding } from './frame.js';
 import type { Packer, Unpacker } from './packing.js';
 import type { Retry } from './retry.js';
@@ -28,7 +29,6 @@ import type {
 type Allocate = (size: number) => Uint8Array;
 /** Makes the compiler ask for each field that a call may gain. */
 type AllOf<Call> = Record<keyof Call, unknown>;
-type Writable<T> = { -readonly [Field in keyof T]: T[Field] };
 
 const CALLS = ['ask', 'read', 'step'] as const;
 

@@ -2,6 +2,7 @@
  * The compact encoding of a task's record and of the parts of its steps. Frames, the journal and the archive all have
  * these bytes, so no field may ever move. Browsers load this file, so it must not import from Node.
  */
+import type { Writable } from './fields.js';
 import type { Packer, Unpacker } from './packing.js';
 import { ADDRESS_DIGITS, type Checkpoint, type StepKind, TASK_STATES, type TaskRecord } from './task.js';
 
@@ -27,8 +28,6 @@ export const NUMBERED_KINDS = [
   'resumed',
 ] as const satisfies readonly StepKind[];
 
-type Unpacked = { -readonly [Field in keyof TaskRecord]: TaskRecord[Field] };
-
 export function packRecord(out: Packer, task: TaskRecord): void {
   out.text(task.address);
   out.text(task.id);
@@ -50,7 +49,7 @@ export function unpackRecord(from: Unpacker): TaskRecord {
   const labels = from.texts();
   const tenant = from.name();
   const budget = from.json<TaskRecord['budget']>();
-  const task: Unpacked = unpackProgress(from, address);
+  const task: Writable<TaskRecord> = unpackProgress(from, address);
   task.id = id;
   task.parent = parent;
   task.conversation = conversation;

@@ -2,10 +2,17 @@ import assert from 'node:assert/strict';
 import { readFileSync } from 'node:fs';
 import fc from 'fast-check';
 import { FlowbusError } from '../../../../lib/errors.js';
+import { unpackCall } from '../../../../lib/wire/compact-calls.js';
 import { NUMBERED_KINDS } from '../../../../lib/wire/compact-record.js';
 import { Encoding, HEADER_SIZE } from '../../../../lib/wire/frame.js';
 import { Packer, Unpacker } from '../../../../lib/wire/packing.js';
-import { STEP_KINDS, type TaskAnswer, type TaskCall, type TaskRecord } from '../../../../lib/wire/task.js';
+import {
+  MAX_READ_WAIT,
+  STEP_KINDS,
+  type TaskAnswer,
+  type TaskCall,
+  type TaskRecord,
+} from '../../../../lib/wire/task.js';
 import {
   addCompactCall,
   compactAnswerFrame,
@@ -17,6 +24,7 @@ import {
   taskCallFrame,
 } from '../../../../lib/wire/task-frames.js';
 import { toHex, utf8 } from '../../../../lib/wire/text.js';
+import { isUsual } from '../../../../lib/wire/usual-calls.js';
 
 const ADDRESS = `${'0f'.repeat(10)}@capability:prüfen`;
 const body = { encoding: Encoding.bytes, data: Uint8Array.of(0, 255, 34), signature: 'ab01' };
@@ -26,7 +34,15 @@ const ASK = { call: 'ask', to: 'capability:review', id: 'review-17', lane: 2, bo
 const STEP = { call: 'step', task: ADDRESS, run: 'r1', seq: 0 } as const;
 const READ = { call: 'read', task: ADDRESS, after: 0 } as const;
 
+const unsigned = { encoding: Encoding.text, data: utf8('x') };
+const plainAddress = `${'0f'.repeat(10)}@agent:bob`;
+const USUAL: TaskCall[] = [
+  { ...ASK, body: unsigned },
+  { ...READ, task: plainAddress, only: ['done'], wait: MAX_READ_WAIT, follow: true },
+  { ...STEP, task: plainAddress, kind: 'done', body: unsigned },
+];
 const CALLS: TaskCall[] = [
+  ...USUAL,
   ASK,
   { ...ASK, key: 'k', delay: 1, deadline: 2, conversation: 'c', tenant: 't', waitForWorker: true, parent },
   { ...ASK, labels: { a: '😀' }, headers: { b: 'x'.repeat(300), c: '' }, traceparent: 'p'.repeat(55) },
@@ -78,11 +94,13 @@ function payloadOf(call: TaskCall): Uint8Array {
   return out.packed.slice(HEADER_SIZE);
 }
 
-const read = (payload: Uint8Array) => readCompactCall(payload, 0, payload.length);
+const given = (call: object) =>
+  Object.fromEntries(Object.entries(call).filter(([, value]) => value !== undefined));
+const read = (payload: Uint8Array) => given(readCompactCall(payload, 0, payload.length));
 
 function readAsJson(call: TaskCall) {
   const frame = taskCallFrame(1, call);
-  return readTaskCall(frame, HEADER_SIZE, frame.length);
+  return given(readTaskCall(frame, HEADER_SIZE, frame.length));
 }
 
 describe('the frame compactTask', () => {
@@ -182,6 +200,22 @@ describe('the frame compactTask', () => {
       }
     });
     fc.assert(property, { seed: 1, numRuns: 2000 });
+  });
+
+  it('skips the parser only for calls that the parser would pass unchanged', () => {
+    assert.ok(USUAL.every(isUsual));
+    for (const payload of USUAL.map(payloadOf))
+      for (let at = 0; at < payload.length; at++)
+        for (const byte of [0, 1, 2, 5, 9, 10, 32, 42, 46, 64, 127]) {
+          const changed = payload.with(at, byte);
+          let call: TaskCall;
+          try {
+            call = unpackCall(new Unpacker().open(changed, 0, changed.length));
+          } catch {
+            continue;
+          }
+          if (isUsual(call)) assert.deepEqual(read(changed), readAsJson(call));
+        }
   });
 
   it('has the bytes and the kinds that the protocol shows', () => {

@@ -1,0 +1,49 @@
+/**
+ * Recognises the unpacked calls that every task makes, and that task-parser.ts would return unchanged. That spares them
+ * its look at each absent field. Browsers load this file, so it must not import from Node.
+ */
+import { Encoding, LANE_COUNT } from './frame.js';
+import { type Body, MAX_READ_WAIT, mailboxOfTask, type TaskCall } from './task.js';
+import { isPlainName, MAX_NUMBER, targetProblem } from './task-parser.js';
+
+export function isUsual(call: TaskCall): boolean {
+  if (call.call === 'ask')
+    return (
+      countFields(call) === 5 &&
+      call.to !== undefined &&
+      targetProblem(call.to) === null &&
+      isPlainName(call.id) &&
+      mailboxOfTask(call.id) === null &&
+      call.lane < LANE_COUNT &&
+      isUnsigned(call.body)
+    );
+  const mailbox = isPlainName(call.task) ? mailboxOfTask(call.task) : null;
+  if (mailbox === null || targetProblem(mailbox) !== null) return false;
+  if (call.call === 'read')
+    return (
+      countFields(call) === 6 &&
+      call.after === 0 &&
+      call.only?.length === 1 &&
+      call.only[0] === 'done' &&
+      call.wait === MAX_READ_WAIT &&
+      call.follow === true
+    );
+  return (
+    countFields(call) === 6 &&
+    call.kind === 'done' &&
+    isPlainName(call.run) &&
+    call.seq! <= MAX_NUMBER &&
+    isUnsigned(call.body)
+  );
+}
+
+/** Those that are not undefined. */
+function countFields(call: object): number {
+  let count = 0;
+  for (const name in call) if (call[name as keyof object] !== undefined) count++;
+  return count;
+}
+
+function isUnsigned(body: Body | undefined): boolean {
+  return body !== undefined && body.encoding <= Encoding.avro && body.signature === undefined;
+}
