@@ -2,5 +2,6 @@ import { hash } from 'node:crypto';
 
 /** The address of a task. `owner` is the asker, or the address of the parent. */
 export function addressOf(to: string, owner: string, id: string): string {
-  return `${hash('sha256', `${owner} ${id}`, 'hex').slice(0, 20)}@${to}`;
+  // A template would make a tree of five strings, which is slower to keep and to read.
+  return [hash('sha256', `${owner} ${id}`, 'hex').slice(0, 20), to].join('@');
 }

@@ -56,8 +56,8 @@ export class AskerShares {
   }
 
   /** Call this for a new `StoredLimit`. It counts all messages, so those of finished tasks must be taken off again. */
-  *recount(shelved: ReadonlyMap<Task, { readonly bytes: number }>): Steps {
-    for (const [task, { bytes }] of shelved) {
+  *recount(shelved: Iterable<{ readonly task: Task; readonly bytes: number }>): Steps {
+    for (const { task, bytes } of shelved) {
       this.delete(task);
       this.add(task, bytes);
       yield;

@@ -20,8 +20,13 @@ describe('tasks and a broker that is killed', function () {
   const runs: Run[] = [];
   let broker: Member;
 
-  async function start(shards: number): Promise<void> {
-    const flags = [`--shards=${shards}`, `--min-shards=${shards}`, '--data-dir=data', '--resume-window=30s'];
+  async function start(shards: number, window = '30s'): Promise<void> {
+    const flags = [
+      `--shards=${shards}`,
+      `--min-shards=${shards}`,
+      '--data-dir=data',
+      `--resume-window=${window}`,
+    ];
     broker = new Member(tempDir('task-load'), runs, 'node', ...flags);
     await broker.start();
   }
@@ -100,5 +105,20 @@ describe('tasks and a broker that is killed', function () {
       await restarted;
     }
     assert.deepEqual(calls, Object.keys(ids));
+  });
+
+  it("count an attempt whose worker ends with the broker in the handler's first line", async () => {
+    await start(1, '100ms');
+    const [first, asker] = await Promise.all([agent('first'), agent('asker')]);
+    let restarted: Promise<unknown> | undefined;
+    await first.work('plain', () => {
+      restarted = Promise.all([crash(), first.close()]);
+      return new Promise(() => {});
+    });
+    const task = await asker.task({ capability: 'plain' }, '');
+    await until('the kill', () => restarted !== undefined);
+    await restarted;
+    await (await agent('second')).work('plain', ({ attempt }) => String(attempt));
+    assert.equal((await task.result()).text(), '2');
   });
 });

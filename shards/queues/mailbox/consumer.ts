@@ -51,6 +51,8 @@ export class Consumer {
   readsCompact = false;
   /** Its process starts each task that it gets, so the home may begin the task before the delivery. */
   begins = false;
+  /** It has got a task whose `begin` was not stored, see tasks/unstored-begins.ts. */
+  beginsUnstored = false;
   /** Until then (monotonic ms), a handler that it was told to stop may still take its slot. */
   stoppingUntil = 0;
   /** It has started its latest message, and runs no other job. */

@@ -62,6 +62,23 @@ describe('the record of a task', () => {
       assert.equal(stored.join().split(text).length - 1, 1, text);
   });
 
+  it('shows a first attempt to readers and lists at once, although its begin is stored late', async () => {
+    const agent = await start();
+    const states = {
+      read: async () => (await (await agent.task(to, '', { id: 'read' })).refresh()).state,
+      list: async () => (await agent.tasks({ to, id: 'list' })).tasks[0].state,
+      none: () => 'working',
+    };
+    await agent.work('review', ({ id }) => states[id as keyof typeof states]());
+    for (const id of Object.keys(states)) {
+      const task = await agent.task(to, '', { id });
+      assert.equal((await task.result()).text(), 'working');
+      const steps: string[] = [];
+      for await (const { n, kind, from } of task) steps.push(`${n} ${kind} ${from}`);
+      assert.deepEqual(steps, ['1 begin ann', '2 done ann']);
+    }
+  });
+
   it('takes at most 1.5 kB in the archive, with 100 bytes of input and of result', async () => {
     const count = 1000;
     await start();

@@ -1,6 +1,8 @@
 import assert from 'node:assert/strict';
 import { setImmediate as nextTurn } from 'node:timers/promises';
 import { KeyFilter } from '../../../../shards/archive/key-filter.js';
+import { encodeRows } from '../../../../shards/archive/rows.js';
+import { atOnce } from '../../../../shards/queues/chores.js';
 import { tempDir } from '../../../support/temp-dir.js';
 import { Disk, recordOf, rowOf } from './disk.js';
 
@@ -24,7 +26,7 @@ describe('the filter of archived keys', () => {
     dataDir = tempDir('archive');
     disk = new Disk(2 ** 30, dataDir);
     await disk.add(...old.map((record) => rowOf(record)));
-    filter = new KeyFilter(disk.archive, 'capability:a');
+    filter = new KeyFilter(disk.archive, 'capability:a', true);
     assert.equal(await lookUpsOf(filter), NEW.length);
   });
 
@@ -42,6 +44,20 @@ describe('the filter of archived keys', () => {
       assert.ok(added.every(({ address }) => filter.mayHave(address)));
     }
     assert.ok((await lookUpsOf(filter)) < 20);
+  });
+
+  it("misses no task that has left a single node's mailbox, also while the filter was made", async () => {
+    const single = new KeyFilter(disk.archive, 'capability:a', false);
+    const [early, late] = [recordsOf('early', 50), recordsOf('late', 50)];
+    for (const records of [early, late]) {
+      // The first calls make the filter. Its rows are read before these are added.
+      for (const { address } of NEW) single.mayHave(address);
+      const adding = disk.archive.run('add', atOnce(encodeRows(records.map((record) => rowOf(record)))));
+      for (const { address } of records) single.left(address);
+      await adding;
+      assert.ok((await lookUpsOf(single)) < 20);
+    }
+    assert.ok([...old, ...early, ...late].every(({ address }) => single.mayHave(address)));
   });
 
   it('grows with the archive', async () => {
