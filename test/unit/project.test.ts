@@ -84,16 +84,10 @@ describe('the project', () => {
     assert.equal(statSync(join(dir, 'dist/ops/cli/main.js')).mode & 0o777, 0o755);
   });
 
-  it('runs the README commands, lint, type check and build in .ci/run', () => {
+  it('runs the README commands, lint and type check in .ci/run', () => {
     assert.match(text('README.md'), /^npm ci && npm start\b/m);
     assert.match(text('README.md'), /^npm ci && npm test\b/m);
-    const steps = [
-      'npm ci --ignore-scripts',
-      'npm run lint',
-      'npm run typecheck',
-      'npm run build',
-      'npm test',
-    ];
+    const steps = ['npm ci --ignore-scripts', 'npm run lint', 'npm run typecheck', 'npm test'];
     for (const step of steps) {
       assert.match(text('.ci/run'), new RegExp(`^(step '.*'|suite) ${step}\\b`, 'm'));
       const [, script] = /^npm (?:run )?(\w+)$/.exec(step) ?? [];

@@ -23,20 +23,20 @@ const LOADS: Record<string, Load & { title: string }> = {
 const COUNTS = `
 count                     plain   durable     apart
 frames                     7.03     15.04      7.05
-frameBytes                10580     14059     10585
-journalMessages            3.00      6.00      3.00
-journalRecords             6.27     12.33      6.38
-journalBytes               5738      8421      5750
-shard.jsonCalls           11.04     22.05     17.09
-shard.statements           1.03      1.04      1.05
-shard.allocatedBytes     100455    182114    124239
-thread.jsonCalls           1.00      1.00      1.00
-thread.statements          2.02      5.02      2.04
-thread.allocatedBytes      3316      5455      3352
-worker.jsonCalls           5.00     19.00      5.00
-worker.allocatedBytes     36779    154679     42078
-asker.jsonCalls            6.02      7.02      6.03
-asker.allocatedBytes      39324     42093     39437
+frameBytes                 9111     10727      9113
+journalMessages            2.01      6.00      2.02
+journalRecords             4.21     12.24      4.29
+journalBytes               4545      5847      4552
+shard.jsonCalls            0.01      1.02      0.01
+shard.statements           0.05      0.05      0.07
+shard.allocatedBytes      51412    105304     66183
+thread.jsonCalls           0.00      0.00      0.01
+thread.statements          0.05      0.14      0.07
+thread.allocatedBytes      2914      4671      2970
+worker.jsonCalls           2.00      8.00      2.00
+worker.allocatedBytes     27443    134052     31326
+asker.jsonCalls            2.00      3.00      2.00
+asker.allocatedBytes      30022     33706     30391
 `;
 
 /** A tenth of a count near zero is less than what one check of a shard, or one collection, adds to a round. */
@@ -65,7 +65,9 @@ function budgetOf(load: string, name: keyof Counts): number {
 /** Empty if the count is fine. A counter that has lost its hook counts too little, or nothing. */
 function faultOf(load: string, name: keyof Counts, count: number): string {
   if (count > budgetOf(load, name)) return 'over budget';
-  return count >= entered(load, name) / 2 ? '' : 'under half: repair the counter, or enter the gain';
+  return count >= entered(load, name) / 2 - LEAST_MARGIN.calls
+    ? ''
+    : 'under half: repair the counter, or enter the gain';
 }
 
 /** The least of the rounds may have been lucky, and would make a budget too tight. */

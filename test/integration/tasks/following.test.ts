@@ -15,6 +15,8 @@ import { TcpProxy } from '../broker/proxy.js';
 import { Curl } from './http-callers.js';
 import { type JsonTaskAnswer, jobOf, succeed } from './raw-callers.js';
 import { assertFewSteps, Reader, workOnce } from './readers.js';
+import { OFFSET_TOTAL, readU32 } from '../../../lib/wire/frame.js';
+import { readMark } from '../../../shards/marks/mark.js';
 
 describe('The followers of a task', function () {
   this.timeout(60_000);
@@ -133,11 +135,14 @@ describe('The followers of a task', function () {
       await step('done', 'unread');
       const journals = readdirSync(dataDir, { recursive: true, encoding: 'utf8' })
         .filter((file) => file.endsWith('.journal'))
-        .map((file) => readFileSync(joinPath(dataDir, file), 'latin1'));
-      assert.match(
-        journals.join(),
-        new RegExp(`"kind":"done","from":"[^"]*","task":{"address":"${task.address}`),
+        .map((file) => readFileSync(joinPath(dataDir, file)));
+      const marks = journals.flatMap((bytes) =>
+        Array.from(bytes.toString('latin1').matchAll(/FLOW/g), ({ index: start }) =>
+          readMark({ bytes, start, end: start + readU32(bytes, start + OFFSET_TOTAL) }, task.to),
+        ),
       );
+      const done = marks.find((mark) => mark?.kind === 'done' && mark.task.address === task.address);
+      assert.equal(done!.isRead, undefined);
     });
 
     it('at their own pace, if their loop is slow', async () => {

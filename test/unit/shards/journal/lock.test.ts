@@ -87,7 +87,7 @@ describe('DataDirLock', () => {
     write('format', '5\n');
     assert.throws(() => new DataDirLock(dir), {
       code: 'DATA_DIR_TOO_NEW',
-      message: /has format 4, and .* reads the formats 1 to 3/,
+      message: /has format 5, and .* reads the formats 1 to 4/,
     });
     assert.equal(read('format'), '5\n');
     write('format', '1\n');
