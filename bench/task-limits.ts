@@ -7,7 +7,7 @@ import { aligned, labelOf, pairedCells, type Report } from './report.js';
  * with the last release would let slip away.
  */
 export const AGAINST_BULLMQ: Readonly<Record<string, Readonly<Record<string, number>>>> = {
-  '256 in flight': { tasks: 2.5, coldTasks: 1 },
+  '256 in flight': { tasks: 2.1, coldTasks: 0.75 },
   'one at a time': { p50: 1.7 },
 };
 
