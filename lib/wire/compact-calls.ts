@@ -2,6 +2,7 @@
  * The compact encoding of asks, reads and steps, and of their answers. It serves between a client and its shard, and
  * between shards. Browsers load this file, so it must not import from Node.
  */
+import { FlowbusError } from '../errors.js';
 import {
   NUMBERED_KINDS,
   packCheckpoint,
@@ -47,7 +48,9 @@ export function packCall(out: Packer, call: TaskCall): void {
 export function unpackCall(from: Unpacker): TaskCall {
   const call = from.choice(CALLS);
   if (call === 'ask') return unpackAsk(from);
-  return call === 'read' ? unpackRead(from) : unpackStep(from);
+  if (call === 'read') return unpackRead(from);
+  if (call === 'step') return unpackStep(from);
+  throw new FlowbusError('BAD_CONTROL', 'A compact call must begin with ask, read or step.');
 }
 
 function packAsk(out: Packer, call: AskCall): void {

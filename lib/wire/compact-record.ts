@@ -61,7 +61,10 @@ export function unpackRecord(from: Unpacker): TaskRecord {
   return task;
 }
 
-/** The fields that change from step to step. It also has those that say whose task it is, and which of that address. */
+/**
+ * The fields that change from step to step. It also writes `asker` and `depth` for rights and limits, and `createdAt`,
+ * which tells tasks with one address apart.
+ */
 export function packProgress(out: Packer, task: TaskRecord): void {
   const { createdAt, error, suspended, usage, waiting } = task;
   out.number(createdAt);

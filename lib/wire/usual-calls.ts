@@ -9,7 +9,7 @@ import { isPlainName, MAX_NUMBER, targetProblem } from './task-parser.js';
 export function isUsual(call: TaskCall): boolean {
   if (call.call === 'ask')
     return (
-      countFields(call) === 5 &&
+      countFields(call) === 5 && // call, to, id, lane, body
       call.to !== undefined &&
       targetProblem(call.to) === null &&
       isPlainName(call.id) &&
@@ -21,7 +21,7 @@ export function isUsual(call: TaskCall): boolean {
   if (mailbox === null || targetProblem(mailbox) !== null) return false;
   if (call.call === 'read')
     return (
-      countFields(call) === 6 &&
+      countFields(call) === 6 && // call, task, after, only, wait, follow
       call.after === 0 &&
       call.only?.length === 1 &&
       call.only[0] === 'done' &&
@@ -29,7 +29,7 @@ export function isUsual(call: TaskCall): boolean {
       call.follow === true
     );
   return (
-    countFields(call) === 6 &&
+    countFields(call) === 6 && // call, task, kind, run, seq, body
     call.kind === 'done' &&
     isPlainName(call.run) &&
     call.seq! <= MAX_NUMBER &&

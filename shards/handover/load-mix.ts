@@ -8,8 +8,8 @@ const SHARE = 0.9;
 /** Each sample keeps this share of the earlier ones. Calls come in batches, so one sample alone would mislead. */
 const KEPT = 0.9;
 /**
- * The most processor time (ms) that each call explains, and that V8 needs to compile the code of the first ones.
- * Beyond that, something that is not counted here keeps the shard busy.
+ * A task call takes at most `call` ms of processor time, and V8 needs `compiling` ms once. Any more work comes from
+ * something that is not counted here.
  */
 const MOST_WORK = { call: 10, compiling: 200 };
 /** A large message counts once more for each of these. */

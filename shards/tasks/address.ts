@@ -1,7 +1,8 @@
 import { hash } from 'node:crypto';
+import { ADDRESS_DIGITS } from '../../lib/wire/task.js';
 
 /** The address of a task. `owner` is the asker, or the address of the parent. */
 export function addressOf(to: string, owner: string, id: string): string {
   // A template would make a tree of five strings, which is slower to keep and to read.
-  return [hash('sha256', `${owner} ${id}`, 'hex').slice(0, 20), to].join('@');
+  return [hash('sha256', `${owner} ${id}`, 'hex').slice(0, ADDRESS_DIGITS), to].join('@');
 }
