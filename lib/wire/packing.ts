@@ -243,6 +243,11 @@ export class Unpacker {
     return copy;
   }
 
+  /** A sender that has skipped or added a field would otherwise lose its payload unnoticed. */
+  close(): void {
+    if (this.at < this.end) throw malformed(`${this.end - this.at} bytes behind the last one`);
+  }
+
   private skip(size: number): number {
     const { at } = this;
     if (at + size > this.end) throw malformed('too few bytes');

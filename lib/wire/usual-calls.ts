@@ -37,7 +37,7 @@ export function isUsual(call: TaskCall): boolean {
   );
 }
 
-/** Those that are not undefined. */
+/** Leaves out the fields that are undefined. */
 function countFields(call: object): number {
   let count = 0;
   for (const name in call) if (call[name as keyof object] !== undefined) count++;

@@ -5,6 +5,8 @@ import { readdirSync, readFileSync, statSync } from 'node:fs';
 import { join as joinPath } from 'node:path';
 import { setTimeout as sleep } from 'node:timers/promises';
 import type { Agent, ConnectOptions, RunningTask, Task } from '../../../lib/client/index.js';
+import { OFFSET_TOTAL, readU32 } from '../../../lib/wire/frame.js';
+import { readMark } from '../../../shards/marks/mark.js';
 import type { RunningNode } from '../../../shards/processes/primary.js';
 import { JsonClient } from '../../support/json-client.js';
 import { closeSockets } from '../../support/sockets.js';
@@ -15,8 +17,6 @@ import { TcpProxy } from '../broker/proxy.js';
 import { Curl } from './http-callers.js';
 import { type JsonTaskAnswer, jobOf, succeed } from './raw-callers.js';
 import { assertFewSteps, Reader, workOnce } from './readers.js';
-import { OFFSET_TOTAL, readU32 } from '../../../lib/wire/frame.js';
-import { readMark } from '../../../shards/marks/mark.js';
 
 describe('The followers of a task', function () {
   this.timeout(60_000);

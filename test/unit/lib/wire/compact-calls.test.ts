@@ -185,7 +185,8 @@ describe('the frame compactTask', () => {
     assert.deepEqual(out.packed, before);
   });
 
-  it('gets BAD_CONTROL when it is cut off, and no other error when it is damaged', () => {
+  it('gets BAD_CONTROL when it is cut off or too long, and no other error when it is damaged', () => {
+    assert.throws(() => read(Uint8Array.of(...payloadOf(ASK), 0)), { code: 'BAD_CONTROL' });
     for (const payload of CALLS.map(payloadOf))
       for (let end = 0; end < payload.length; end++)
         assert.throws(() => readCompactCall(payload, 0, end), { code: 'BAD_CONTROL' });
