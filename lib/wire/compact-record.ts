@@ -31,7 +31,6 @@ export const NUMBERED_KINDS = [
 export function packRecord(out: Packer, task: TaskRecord): void {
   out.text(task.address);
   out.text(task.id);
-  out.text(task.parent);
   out.text(task.conversation);
   out.number(task.deadlineAt);
   out.texts(task.labels);
@@ -43,7 +42,6 @@ export function packRecord(out: Packer, task: TaskRecord): void {
 export function unpackRecord(from: Unpacker): TaskRecord {
   const address = from.text()!;
   const id = from.text()!;
-  const parent = from.text() ?? null;
   const conversation = from.text() ?? null;
   const deadlineAt = from.number() ?? null;
   const labels = from.texts();
@@ -51,7 +49,6 @@ export function unpackRecord(from: Unpacker): TaskRecord {
   const budget = from.json<TaskRecord['budget']>();
   const task: Writable<TaskRecord> = unpackProgress(from, address);
   task.id = id;
-  task.parent = parent;
   task.conversation = conversation;
   task.deadlineAt = deadlineAt;
   // Users print records, so an absent field must not show as undefined.
@@ -62,13 +59,14 @@ export function unpackRecord(from: Unpacker): TaskRecord {
 }
 
 /**
- * The fields that change from step to step. It also writes `asker` and `depth` for rights and limits, and `createdAt`,
+ * The fields that change from step to step. It also writes `asker`, `parent` and `depth` for rights and limits, and `createdAt`,
  * which tells tasks with one address apart.
  */
 export function packProgress(out: Packer, task: TaskRecord): void {
   const { createdAt, error, suspended, usage, waiting } = task;
   out.number(createdAt);
   out.text(task.asker);
+  out.text(task.parent);
   out.number(task.depth);
   out.choice(TASK_STATES, task.state);
   out.text(task.worker);
@@ -89,7 +87,7 @@ export function unpackProgress(from: Unpacker, address: string): TaskRecord {
     id: address.slice(0, ADDRESS_DIGITS),
     to: address.slice(ADDRESS_DIGITS + 1),
     asker: from.name()!,
-    parent: null,
+    parent: from.name() ?? null,
     depth: from.number()!,
     conversation: null,
     state: from.choice(TASK_STATES)!,

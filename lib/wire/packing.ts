@@ -245,7 +245,7 @@ export class Unpacker {
 
   /** A sender that has skipped or added a field would otherwise lose its payload unnoticed. */
   close(): void {
-    if (this.at < this.end) throw malformed(`${this.end - this.at} bytes behind the last one`);
+    if (this.at < this.end) throw malformed('further bytes behind the last one');
   }
 
   private skip(size: number): number {

@@ -2,7 +2,7 @@
  * The messages with a brief mark that have come before their task's record. A moving mailbox sends its steps before its
  * jobs, and a retry stores the new job behind the old steps. They are all in the mailbox, so its limits bound them.
  */
-import type { Mark } from '../marks/mark.js';
+import type { Head, Mark } from '../marks/mark.js';
 import { EntryState, type MailboxEntry } from '../queues/mailbox/mailbox-entry.js';
 
 export interface Stray {
@@ -11,6 +11,8 @@ export interface Stray {
 }
 
 export class Strays {
+  /** By address: the records of messages that have not come back from the journal, until all others have. */
+  readonly lostHeads = new Map<string, Head>();
   /** By address, in the order of their arrival. */
   readonly #all = new Map<string, Stray[]>();
 

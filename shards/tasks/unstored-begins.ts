@@ -2,7 +2,8 @@
  * The first attempt at a task often ends within moments. So its `begin` is not stored at once: a `done` can stand for
  * both steps. It is stored as soon as a reader, a list or another step needs it, and at the latest with the next check.
  *
- * Until then, the journal's record `taken` proves the attempt after a crash, and the task alone gives its name.
+ * Until then, the journal's record `taken` proves the attempt after a crash, and the task alone gives its name. Only its
+ * time is lost, so the restart counts as its start.
  */
 
 import { firstRunOf } from '../../lib/wire/task-mark.js';
@@ -21,7 +22,6 @@ export class UnstoredBegins {
   /** A task stays here until one of its steps is safe. The consumers' prefetch bounds them. */
   readonly #tasks = new TaskSet();
 
-  /** `isOn` must be false in a cluster and with `fsync: always`, because `taken` is neither copied nor awaited. */
   constructor(isOn: boolean, books: ReadonlyMap<Home, Book>) {
     this.#isOn = isOn;
     this.#books = books;

@@ -107,18 +107,19 @@ describe('tasks and a broker that is killed', function () {
     assert.deepEqual(calls, Object.keys(ids));
   });
 
-  it("count an attempt whose worker ends with the broker in the handler's first line", async () => {
-    await start(1, '100ms');
-    const [first, asker] = await Promise.all([agent('first'), agent('asker')]);
-    let restarted: Promise<unknown> | undefined;
-    await first.work('plain', () => {
-      restarted = Promise.all([crash(), first.close()]);
-      return new Promise(() => {});
+  for (const window of ['100ms', '0'])
+    it(`count an attempt that dies with the broker in its first line, with a resumeWindow of ${window}`, async () => {
+      await start(1, window);
+      const [first, asker] = await Promise.all([agent('first'), agent('asker')]);
+      let restarted: Promise<unknown> | undefined;
+      await first.work('plain', () => {
+        restarted = Promise.all([crash(), first.close()]);
+        return new Promise(() => {});
+      });
+      const task = await asker.task({ capability: 'plain' }, '');
+      await until('the kill', () => restarted !== undefined);
+      await restarted;
+      await (await agent('second')).work('plain', ({ attempt }) => String(attempt));
+      assert.equal((await task.result()).text(), '2');
     });
-    const task = await asker.task({ capability: 'plain' }, '');
-    await until('the kill', () => restarted !== undefined);
-    await restarted;
-    await (await agent('second')).work('plain', ({ attempt }) => String(attempt));
-    assert.equal((await task.result()).text(), '2');
-  });
 });

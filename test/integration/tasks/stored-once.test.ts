@@ -79,6 +79,13 @@ describe('the record of a task', () => {
     }
   });
 
+  it('counts as working in the metrics from the start of its handler', async () => {
+    const agent = await start();
+    const count = (state: string) => metric(node!, 'flowbus_tasks', `state="${state}"`);
+    await agent.work('review', async () => [await count('waiting'), await count('working')]);
+    assert.deepEqual((await (await agent.task(to, '')).result()).json(), [0, 1]);
+  });
+
   it('takes at most 1.5 kB in the archive, with 100 bytes of input and of result', async () => {
     const count = 1000;
     await start();
@@ -127,6 +134,23 @@ describe('the record of a task', () => {
 
     const again = await (await start({ archiveSize: 0 })).task(to, 'the-input', OPTIONS);
     assert.equal((await again.result()).text(), 'the-result');
+  });
+
+  it('stays when a lower maxPayload takes its job away', async () => {
+    const agent = await start();
+    await agent.work('review', () => new Promise(() => {}));
+    const task = await agent.task(to, 'x'.repeat(30_000), OPTIONS);
+    await until('the attempt', async () => (await task.refresh()).state === 'working');
+    await node!.stop();
+    await assert.rejects((await (await start({ maxPayload: 16_384 })).task(to, '', OPTIONS)).result());
+    await assertWhole(await start({ maxPayload: 16_384 }), 'failed');
+  });
+
+  it('reaches an archive of only 256 KiB', async () => {
+    const agent = await start({ archiveSize: 256 * 1024 });
+    await agent.work('review', () => 'the-result');
+    await (await agent.task(to, '')).result();
+    await until('the archive', async () => (await metric(node!, 'flowbus_archive_tasks')) === 1);
   });
 
   it('stays in a full archive when the large input that had it gives way', async () => {

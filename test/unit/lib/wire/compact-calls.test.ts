@@ -211,7 +211,9 @@ describe('the frame compactTask', () => {
           const changed = payload.with(at, byte);
           let call: TaskCall;
           try {
-            call = unpackCall(new Unpacker().open(changed, 0, changed.length));
+            const from = new Unpacker().open(changed, 0, changed.length);
+            call = unpackCall(from);
+            from.close();
           } catch {
             continue;
           }
