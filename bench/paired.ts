@@ -1,6 +1,6 @@
 /**
  * The paired method compares servers on a machine whose speed swings. All contestants are under load all the time,
- * but only one runs, for a short burst. The others are stopped in mid-flight. So a swing hits all alike, a burst has
+ * but only one runs, for a short burst. The other contestants are stopped in mid-flight. So a swing hits all alike, a burst has
  * no ramp, and work that a server defers can only use that server's own time.
  */
 import { now, sleep } from './clock.js';
@@ -12,7 +12,7 @@ export interface Contestant<Sample> {
   /** Stops all of its processes. */
   hold(): void;
   release(): void;
-  /** What it has done since the last call. It is running during the call. */
+  /** Its work since the last call. It is running during the call. */
   take(): Promise<Sample>;
 }
 

@@ -11,7 +11,7 @@ export const AGAINST_BULLMQ: Readonly<Record<string, Readonly<Record<string, num
   'one at a time': { p50: 1.7 },
 };
 
-/** Against the base, these figures may be worse by the gate's tolerance. The others are only shown. */
+/** Against the base, these figures may be worse by the gate's tolerance. All other figures are only shown. */
 const AGAINST_BASE: readonly string[] = ['tasks', 'p50', 'allCpuPerTask'];
 
 export interface TaskVerdict {

@@ -8,7 +8,7 @@ import type { BusName } from './bus.js';
 const NAME = 'bench';
 const DAY_IN_SECONDS = 86_400;
 
-/** What a durable task has beyond a plain one. */
+/** The options and checkpoints of a durable task. */
 const STEPS = ['plan', 'act', 'check'];
 const ATTEMPTS = 3;
 const DURABLE = {
