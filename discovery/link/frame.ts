@@ -98,9 +98,7 @@ export class FrameReader {
       const missing = FRAME_HEADER - this.#headerFilled;
       if (missing > 0) {
         const taken = Math.min(missing, chunk.length - at);
-        this.#header.set(chunk.subarray(at, at + taken), this.#headerFilled);
-        this.#headerFilled += taken;
-        at += taken;
+        for (let i = 0; i < taken; i++) this.#header[this.#headerFilled++] = chunk[at++];
         if (taken < missing) return;
         this.#length = this.#checkedLength();
       }

@@ -13,7 +13,7 @@ import { Outgoing } from './outgoing.js';
 export interface Wire {
   /** The wire has no room right now. Its owner calls `flush` when it has room again. */
   readonly isFull: boolean;
-  /** Holds on to `bytes` until they are sent. Never throws: a broken wire is detached instead. */
+  /** Keeps no reference to `bytes`. Never throws: a broken wire is detached instead. */
   write(bytes: Uint8Array): void;
 }
 

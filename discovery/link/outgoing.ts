@@ -8,13 +8,14 @@
  */
 import { MAX_NODE_BATCH, MAX_NODE_UNSENT } from '../../lib/mesh.js';
 import { FRAME_HEADER, FrameType, writeFrameHeader } from './frame.js';
+import { Slabs } from './slabs.js';
 
 /**
  * Bytes that may be in flight without an acknowledgement. This caps throughput at one window per round trip:
  * 40 MB/s at 100 ms. It also caps the bytes ahead of an urgent message when the peer stops reading.
  */
 export const WINDOW = 4 << 20;
-/** Batches share a write up to the size of one record (sealed.ts), because a write has a high fixed cost. */
+/** Batches share a write up to the size of a record of either version, because a write has a high fixed cost. */
 const WRITE_BYTES = 65_000;
 const NONE = Buffer.alloc(0);
 
@@ -30,6 +31,7 @@ export class Outgoing {
   /** Bytes of batches, without headers. */
   unsent = 0;
   inFlight = 0;
+  readonly #slabs = new Slabs();
 
   /** The number of the last batch sent, or 0. */
   get sent(): number {
@@ -43,8 +45,9 @@ export class Outgoing {
       throw new RangeError(`A batch has ${MAX_NODE_BATCH} bytes at most, not ${length}.`);
     if (this.unsent + length > MAX_NODE_UNSENT)
       throw new RangeError(`At most ${MAX_NODE_UNSENT} bytes may wait on a link: look at \`unsent\` first.`);
-    const frame = Buffer.allocUnsafe(FRAME_HEADER + length);
-    writeFrameHeader(frame, 0, FrameType.batch, length, this.#number + (this.#frames.length - this.#first));
+    const number = this.#number + (this.#frames.length - this.#first);
+    const frame = this.#slabs.allocate(number, FRAME_HEADER + length);
+    writeFrameHeader(frame, 0, FrameType.batch, length, number);
     frame.set(src.subarray(start, end), FRAME_HEADER);
     this.#frames.push(frame);
     this.unsent += length;
@@ -79,6 +82,7 @@ export class Outgoing {
       this.#first++;
       this.#number++;
     }
+    this.#slabs.release(number);
     // Compact the array only occasionally, because that moves the remaining frames.
     if (this.#first === this.#frames.length || this.#first >= 1024) {
       this.#frames = this.#frames.slice(this.#first);

@@ -1,7 +1,7 @@
 /**
  * Only nodes that know the cluster's secret can connect. Each side of a new connection sends a nonce, and
- * encrypts everything after it with XSalsa20. This is the protocol of libp2p's private networks
- * (`@libp2p/pnet`).
+ * encrypts the handshake with XSalsa20. This is the protocol of libp2p's private networks (`@libp2p/pnet`).
+ * Afterwards the secret is part of the records' keys (handshake.ts). Only version 1 goes on with XSalsa20.
  *
  * A cluster has two secrets during a rotation. The dialled node recognizes the secret from the first bytes
  * that it receives. The dialling node speaks first, so it tries the secrets in turn. It remembers which one
@@ -12,7 +12,6 @@ import { hkdfSync, randomBytes } from 'node:crypto';
 import type { AbortOptions, ConnectionProtector, MultiaddrConnection } from '@libp2p/interface';
 import { AbstractMultiaddrConnection, byteStream, type SendResult } from '@libp2p/utils';
 import xsalsa20, { type Cipher } from 'xsalsa20';
-import type { DialProgress } from './sealed.js';
 
 export const NONCE_BYTES = 24;
 /** The first bytes that libp2p sends in both directions: the length and name of its negotiation protocol. */
@@ -24,6 +23,11 @@ const MAX_REMEMBERED = 8192;
 
 /** The event of a dial's `onProgress` which says that the dialled node has the same secret. */
 export const SECRET_ACCEPTED = 'flowbus:secret-accepted';
+
+/** libp2p passes the options of a dial to each of its steps. Its types omit `onProgress`. */
+export interface DialProgress {
+  onProgress?(event: CustomEvent): void;
+}
 
 type Key = Buffer;
 
@@ -69,13 +73,13 @@ export class ClusterSecrets implements ConnectionProtector {
         this.#remember(address, key);
         options?.onProgress?.(new CustomEvent(SECRET_ACCEPTED));
       };
-      return new SecretConnection(bytes.unwrap(), xsalsa20(nonce, key), xsalsa20(otherNonce, key), onAnswer);
+      return new SecretConnection(bytes.unwrap(), key, nonce, otherNonce, onAnswer);
     }
     const greeting = (await bytes.read({ ...options, bytes: GREETING.length })).subarray();
     const key = this.#keys.find((candidate) => isGreeting(greeting, otherNonce, candidate));
     if (key === undefined) throw new Error('The other node does not have the secret of this cluster.');
     bytes.unwrap().unshift(greeting);
-    return new SecretConnection(wire, xsalsa20(nonce, key), xsalsa20(otherNonce, key), null);
+    return new SecretConnection(wire, key, nonce, otherNonce, null);
   }
 
   /** Returns the key for this attempt at `address`. Unless it works, the next attempt uses another key. */
@@ -107,19 +111,28 @@ function isGreeting(bytes: Uint8Array, nonce: Uint8Array, key: Key): boolean {
   return isRight;
 }
 
-class SecretConnection extends AbstractMultiaddrConnection {
-  readonly #wire: MultiaddrConnection;
+export class SecretConnection extends AbstractMultiaddrConnection {
+  readonly tcp: MultiaddrConnection;
+  /** The key of the secret that both sides use. */
+  readonly key: Key;
   readonly #encrypt: Cipher;
   readonly #decrypt: Cipher;
   #onAnswer: (() => void) | null;
 
   /** `onAnswer` is called when the other node proves to have the same secret. */
-  constructor(wire: MultiaddrConnection, encrypt: Cipher, decrypt: Cipher, onAnswer: (() => void) | null) {
+  constructor(
+    wire: MultiaddrConnection,
+    key: Key,
+    nonce: Uint8Array,
+    otherNonce: Uint8Array,
+    onAnswer: (() => void) | null,
+  ) {
     const { log, remoteAddr, direction, inactivityTimeout, maxReadBufferLength } = wire;
     super({ log, remoteAddr, direction, inactivityTimeout, maxReadBufferLength, maxMessageSize: MAX_CHUNK });
-    this.#wire = wire;
-    this.#encrypt = encrypt;
-    this.#decrypt = decrypt;
+    this.tcp = wire;
+    this.key = key;
+    this.#encrypt = xsalsa20(nonce, key);
+    this.#decrypt = xsalsa20(otherNonce, key);
     this.#onAnswer = onAnswer;
     wire.addEventListener('message', ({ data }) => {
       if (data instanceof Uint8Array) this.#read(data);
@@ -130,10 +143,10 @@ class SecretConnection extends AbstractMultiaddrConnection {
       if (error === undefined) this.onTransportClosed();
       else if (local) this.abort(error);
       else this.onRemoteReset();
-      encrypt.finalize();
+      this.#encrypt.finalize();
     });
     // Bytes that were read before the end may come after `close`.
-    wire.addEventListener('end', () => decrypt.finalize());
+    wire.addEventListener('end', () => this.#decrypt.finalize());
   }
 
   #read(chunk: Uint8Array): void {
@@ -151,23 +164,23 @@ class SecretConnection extends AbstractMultiaddrConnection {
   }
 
   sendData(data: Parameters<AbstractMultiaddrConnection['sendData']>[0]): SendResult {
-    const canSendMore = this.#wire.send(this.#encrypt.update(data.subarray()));
+    const canSendMore = this.tcp.send(this.#encrypt.update(data.subarray()));
     return { sentBytes: data.byteLength, canSendMore };
   }
 
   async sendClose(options?: AbortOptions): Promise<void> {
-    await this.#wire.close(options);
+    await this.tcp.close(options);
   }
 
   sendReset(error: Error): void {
-    this.#wire.abort(error);
+    this.tcp.abort(error);
   }
 
   sendPause(): void {
-    this.#wire.pause();
+    this.tcp.pause();
   }
 
   sendResume(): void {
-    this.#wire.resume();
+    this.tcp.resume();
   }
 }

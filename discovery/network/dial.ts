@@ -8,8 +8,9 @@ import { sleep } from '../../lib/repeating.js';
 import { hostAndPort } from './address.js';
 import { GREETING, NONCE_BYTES, SECRET_ACCEPTED } from './cluster-secrets.js';
 import { DialRefusal } from './dialer.js';
+import { HANDSHAKE_DONE } from './handshake.js';
 import type { Host } from './host.js';
-import { HANDSHAKE_DONE, type SealedConnection } from './sealed.js';
+import type { SealedConnection } from './sealed.js';
 
 /** Milliseconds. */
 const DIAL_TIMEOUT = 6000;
@@ -52,8 +53,8 @@ export async function dial(
     );
   }
   const own = host.peerId.toString();
-  const { peer } = connection;
-  if (connection.isTwin)
+  const { peer, isTwin } = connection.remote;
+  if (isTwin)
     throw new DialRefusal('MESH_KEY_SHARED', `${other} has the same mesh key: ${CURE_FOR_TWINS}`, true);
   if (peer === own) return own;
   if (error?.name === 'ConnectionInterceptedError')

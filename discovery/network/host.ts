@@ -7,13 +7,12 @@ import { type GossipSub, gossipsub } from '@libp2p/gossipsub';
 import { type Identify, identify } from '@libp2p/identify';
 import type { ConnectionGater, Libp2p, PrivateKey } from '@libp2p/interface';
 import { mdns } from '@libp2p/mdns';
-import type { NoiseComponents } from '@libp2p/noise';
 import { tcp } from '@libp2p/tcp';
 import { yamux } from '@libp2p/yamux';
 import { createLibp2p } from 'libp2p';
 import { FlowbusError } from '../../lib/errors.js';
 import { ClusterSecrets } from './cluster-secrets.js';
-import { sealed } from './sealed.js';
+import { encrypters, probePlatform } from './handshake.js';
 
 export interface HostOptions {
   key: PrivateKey;
@@ -80,7 +79,7 @@ export async function createHost(options: HostOptions): Promise<Host> {
     privateKey: key,
     addresses: { listen: [listen], announce: [...announce] },
     transports: [tcp()],
-    connectionEncrypters: [(components: NoiseComponents) => sealed(components, () => listeners.onTwin())],
+    connectionEncrypters: encrypters(probePlatform(), () => listeners.onTwin()),
     streamMuxers: [yamux()],
     ...(secrets !== null && { connectionProtector: () => secrets }),
     connectionGater: { ...gaterOf(allow), denyInboundConnection },

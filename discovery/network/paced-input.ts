@@ -5,9 +5,8 @@
 import { Fifo } from '../../lib/queues/fifo.js';
 import { TimeBudget } from '../../lib/queues/time-budget.js';
 import { WINDOW } from '../link/outgoing.js';
+import { INPUT_SHARE } from './records.js';
 
-/** Milliseconds of a turn. */
-const SHARE = 2;
 /** Bytes that are handled between two looks at the clock. */
 const PIECE = 16 * 1024;
 /** A peer gets no acknowledgement for waiting bytes, so it stops at its window. Bytes beyond this never wait. */
@@ -16,7 +15,7 @@ export const MAX_WAITING = 2 * WINDOW;
 export class PacedInput {
   readonly #handle: (bytes: Uint8Array) => void;
   readonly #waiting = new Fifo<Uint8Array>();
-  readonly #budget = new TimeBudget(SHARE, () => this.#handleShare());
+  readonly #budget = new TimeBudget(INPUT_SHARE, () => this.#handleShare());
   #bytes = 0;
   #isHandling = false;
 

@@ -22,9 +22,9 @@ export class LinkStream implements PeerStream {
     this.#sealed = (connection as unknown as Internals).muxer.maConn;
   }
 
-  /** See `SealedConnection.process`. */
+  /** See `Remote.process`. */
   get process(): string {
-    return this.#sealed.process;
+    return this.#sealed.remote.process;
   }
 
   get isFull(): boolean {

@@ -12,7 +12,7 @@
 import { closeSync, constants, openSync, writeSync } from 'node:fs';
 import { type ConnectOpts, Socket, type SocketConstructorOpts } from 'node:net';
 import { join } from 'node:path';
-import { linuxCall } from '../runtime/libc.js';
+import { linuxCall } from '../../lib/libc.js';
 
 const BYTE = new Uint8Array([1]);
 /** Several writers may have rung before the reader got to run. */

@@ -5,7 +5,7 @@
  * connections, every process would then wake up once for each of them. Batches save a third of the processor
  * time of a connect.
  */
-import { linuxCall } from '../runtime/libc.js';
+import { linuxCall } from '../../lib/libc.js';
 
 /** The worker's end of the pipe. It follows the three standard streams and Node's channel. */
 export const SOCKET_PIPE_FD = 4;

@@ -1,5 +1,5 @@
 /** Pins a shard to one core, so that it keeps its caches warm (Linux, sched_setaffinity(2)). */
-import { linuxCall } from './libc.js';
+import { linuxCall } from '../../lib/libc.js';
 
 /** Bytes of a set of cores, one bit for each: 1,024 cores, as in glibc's cpu_set_t. */
 const SET_BYTES = 128;

@@ -2,7 +2,7 @@
  * Returns the memory of a buffer to the system. An idle process collects no garbage, and `malloc` would keep
  * the freed pages anyway.
  */
-import { linuxCall } from './libc.js';
+import { linuxCall } from '../../lib/libc.js';
 
 const MADV_DONTNEED = 4;
 

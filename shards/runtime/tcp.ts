@@ -1,6 +1,6 @@
 /** TCP socket options that Node does not expose (Linux, tcp(7)). */
 import type { Socket } from 'node:net';
-import { linuxCall } from './libc.js';
+import { linuxCall } from '../../lib/libc.js';
 import { handleOf } from './socket-handle.js';
 
 const IPPROTO_TCP = 6;

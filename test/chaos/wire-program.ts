@@ -6,7 +6,7 @@
  */
 import { spawnSync } from 'node:child_process';
 import { openSync, read, writeSync } from 'node:fs';
-import { linuxCall } from '../../shards/runtime/libc.js';
+import { linuxCall } from '../../lib/libc.js';
 
 /** The faults that apply from now on. */
 export interface WireFaults {

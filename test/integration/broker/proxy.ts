@@ -50,6 +50,14 @@ export class TcpProxy {
     }
   }
 
+  /** Passes each further chunk from the clients of the open connections through `change`. */
+  changeInput(change: (chunk: Buffer) => Uint8Array): void {
+    for (const [client, broker] of this.pairs) {
+      client.unpipe(broker);
+      client.on('data', (chunk: Buffer) => broker.write(change(chunk))).resume();
+    }
+  }
+
   /** Nothing passes until the returned function is called. */
   freeze(): () => void {
     const sockets = [...this.pairs].flat();

@@ -58,6 +58,18 @@ describe('Outgoing', () => {
     assert.deepEqual(outgoing.kept(), []);
   });
 
+  it('reuses the memory of acknowledged batches, and never that of the others', () => {
+    const memory = new Set<ArrayBufferLike>();
+    for (let number = 1; number <= 250; number++) {
+      outgoing.append(Buffer.alloc(50_000, number), 0, 50_000);
+      memory.add(outgoing.take()!.buffer);
+      outgoing.acknowledge(number - 15);
+      for (const [age, batch] of outgoing.kept().reverse().entries())
+        assert.deepEqual([batch[0], batch.at(-1)], [number - age, number - age]);
+    }
+    assert.ok(memory.size <= 3, String(memory.size));
+  });
+
   it('releases acknowledged batches while more are appended', () => {
     for (let i = 1; i <= 5000; i++) {
       append(10);

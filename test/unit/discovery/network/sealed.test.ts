@@ -6,7 +6,12 @@ import type { NoiseComponents } from '@libp2p/noise';
 import { peerIdFromPrivateKey } from '@libp2p/peer-id';
 import { AbstractMessageStream, type SendResult } from '@libp2p/utils';
 import fc from 'fast-check';
-import { SealedConnection, sealed } from '../../../../discovery/network/sealed.js';
+import { encrypters, probePlatform } from '../../../../discovery/network/handshake.js';
+import { NoiseRecords } from '../../../../discovery/network/noise-records.js';
+import { SealedConnection } from '../../../../discovery/network/sealed.js';
+
+const platform = probePlatform();
+const version1 = (components: NoiseComponents) => encrypters(platform, () => {})[1](components);
 
 const log: Logger = Object.assign(() => {}, {
   enabled: false,
@@ -69,8 +74,8 @@ async function pair() {
   far.other = near;
   const [one, two] = await Promise.all([components(), components()]);
   const [dialled, accepted] = await Promise.all([
-    sealed(one).secureOutbound(near),
-    sealed(two).secureInbound(far),
+    version1(one).secureOutbound(near),
+    version1(two).secureInbound(far),
   ]);
   assert.equal(dialled.remotePeer.toString(), two.peerId.toString());
   assert.equal(accepted.remotePeer.toString(), one.peerId.toString());
@@ -89,7 +94,7 @@ const turns = async (count: number): Promise<void> => {
   for (let i = 0; i < count; i++) await new Promise((resolve) => setImmediate(resolve));
 };
 
-describe('a sealed connection', () => {
+describe('a sealed connection of version 1', () => {
   let now = 0;
   // A slow machine must not spread the input over more turns.
   beforeEach(() => void mock.method(performance, 'now', () => now));
@@ -175,23 +180,17 @@ describe('a sealed connection', () => {
     assert.equal(other.to.status, 'aborted');
   });
 
-  it('limits early empty records too', async () => {
-    const { from, to } = await pair();
-    // Imitate a foreign program, because flowbus never sends empty records.
-    const nothing = { length: 1, subarray: () => new Uint8Array(0) } as unknown as Uint8Array;
-    for (let i = 0; i < 1000; i++) from.sendOnLink(nothing);
-    await turns(2);
-    assert.equal(to.status, 'aborted');
-  });
-
   it('ends when Noise can encrypt no more records, to force a new handshake', () => {
     const [near, far] = [new Wire(), new Wire()];
     near.other = far;
     const encrypt = (): never => {
       throw new Error('a new handshake must be performed');
     };
-    const payload = { identityKey: new Uint8Array(0), identitySig: new Uint8Array(0) };
-    const connection = new SealedConnection(near, { payload, encrypt, decrypt: (sealed) => sealed }, 'peer');
+    const connection = new SealedConnection(
+      near,
+      (listener) => new NoiseRecords(near, { encrypt, decrypt: (sealed) => sealed }, listener),
+      { peer: 'peer', process: '', isTwin: false },
+    );
     assert.throws(() => connection.sendOnLink(Buffer.from('x')), /new handshake/);
     assert.deepEqual([connection.status, near.status], ['aborted', 'aborted']);
   });

@@ -1,11 +1,11 @@
-/** Access to the few system calls that Node does not expose. */
+/** Access to the few C functions that Node does not expose: system calls, and its own OpenSSL. */
 import { createRequire } from 'node:module';
 import type * as Koffi from 'koffi';
 
 type LibcFunction = ReturnType<Koffi.LibraryHandle['func']>;
 
 /**
- * Returns a libc function by its C signature, or null outside Linux or when native code cannot be loaded. It
+ * Returns a function of this process by its C signature, or null outside Linux or when native code cannot be loaded. It
  * loads synchronously, because a worker's next step may depend on the call.
  */
 export function linuxCall(signature: string): LibcFunction | null {

@@ -1,0 +1,170 @@
+/**
+ * Turns a new connection into a sealed one. The Noise handshake authenticates the peer, and the version that libp2p
+ * has negotiated decides on the records. docs/implementers/mesh-encryption.md specifies the steps and the keys.
+ */
+import './with-resolvers.js';
+import { randomBytes } from 'node:crypto';
+import type { Socket } from 'node:net';
+import { publicKeyFromProtobuf } from '@libp2p/crypto/keys';
+import type {
+  ConnectionEncrypter,
+  MessageStream,
+  PublicKey,
+  SecureConnectionOptions,
+  SecuredConnection,
+  StreamMuxerFactory,
+} from '@libp2p/interface';
+import { type NoiseComponents, noise } from '@libp2p/noise';
+import { peerIdFromPublicKey } from '@libp2p/peer-id';
+import { type LengthPrefixedStream, lpStream } from '@libp2p/utils';
+import { type AesGcmWithKey, KEY_BYTES, nodeAesGcm, probeOpenSsl } from './aes-gcm.js';
+import { type DialProgress, SecretConnection } from './cluster-secrets.js';
+import { NOISE_LENGTHS, type NoiseCiphers, NoiseRecords } from './noise-records.js';
+import { deriveKey, RecordCipher } from './record-cipher.js';
+import type { OpenRecords } from './records.js';
+import { SealedConnection } from './sealed.js';
+import { probeDirectSocketIo, publicSocketIo, type SocketIo } from './socket-io.js';
+import { SocketRecords } from './socket-records.js';
+
+/** Noise signs this text and its own key, which is new in each process. */
+const SIGNED_PREFIX = Buffer.from('noise-libp2p-static-key:');
+
+/** The event of a dial's `onProgress` after the handshake. Its `detail` is the SealedConnection. */
+export const HANDSHAKE_DONE = 'flowbus:handshake-done';
+
+interface HandshakeResult extends NoiseCiphers {
+  payload: { identityKey: Uint8Array; identitySig: Uint8Array; extensions?: { streamMuxers?: string[] } };
+}
+
+/** Members of libp2p's Noise implementation that its type omits. */
+interface Internals {
+  staticKey: { publicKey: Uint8Array };
+  performHandshakeInitiator: Handshake;
+  performHandshakeResponder: Handshake;
+  getStreamMuxer(protocols: string[] | undefined): StreamMuxerFactory | undefined;
+}
+
+type Handshake = (
+  stream: LengthPrefixedStream,
+  key: NoiseComponents['privateKey'],
+  log: MessageStream['log'],
+  peer: PublicKey | undefined,
+  options: SecureConnectionOptions | undefined,
+) => Promise<HandshakeResult>;
+
+/** How this process encrypts, reads and writes. The peer cannot tell the difference. */
+export interface Platform {
+  readonly aes: AesGcmWithKey;
+  readonly io: SocketIo;
+}
+
+/** Takes each shortcut that works in this process, and otherwise Node's public API. */
+export function probePlatform(): Platform {
+  return { aes: probeOpenSsl() ?? nodeAesGcm, io: probeDirectSocketIo() ?? publicSocketIo };
+}
+
+/** A connection whose Noise handshake has just ended. */
+interface Authenticated {
+  readonly wire: MessageStream;
+  readonly stream: LengthPrefixedStream;
+  readonly ciphers: NoiseCiphers;
+  readonly options: SecureConnectionOptions | undefined;
+}
+
+interface Version {
+  readonly protocol: string;
+  /**
+   * Noise fails unless both sides have the same prologue. The negotiation is not authenticated, so without this
+   * somebody on the path could make one side take a guessable record of version 1 for the seed of version 2.
+   */
+  readonly prologue: string;
+  prepareRecords(connection: Authenticated, platform: Platform): Promise<OpenRecords>;
+}
+
+/** The dialler proposes them in this order. */
+const VERSIONS: readonly Version[] = [
+  { protocol: '/flowbus/sealed/2', prologue: '/flowbus/sealed/2', prepareRecords: prepareSocketRecords },
+  { protocol: '/flowbus/sealed/1', prologue: '', prepareRecords: prepareNoiseRecords },
+];
+
+/** libp2p's `connectionEncrypters`. They call `onTwin` if the other side is another process with the same key. */
+export function encrypters(
+  platform: Platform,
+  onTwin: () => void,
+): ((components: NoiseComponents) => ConnectionEncrypter)[] {
+  // This key identifies the process, so all versions share it.
+  const staticNoiseKey = randomBytes(KEY_BYTES);
+  return VERSIONS.map(({ protocol, prologue, prepareRecords }) => (components) => {
+    const { privateKey } = components;
+    const makeNoise = noise({ staticNoiseKey, prologueBytes: Buffer.from(prologue) });
+    const internals = makeNoise(components) as unknown as Internals;
+    const secure = async (
+      handshake: Handshake,
+      wire: MessageStream,
+      options: (SecureConnectionOptions & DialProgress) | undefined,
+    ): Promise<SecuredConnection> => {
+      const stream = lpStream(wire, NOISE_LENGTHS);
+      const peer = options?.remotePeer?.publicKey;
+      const { payload, ...ciphers } = await handshake.call(
+        internals,
+        stream,
+        privateKey,
+        wire.log,
+        peer,
+        options,
+      );
+      const { identityKey, identitySig, extensions } = payload;
+      const key = publicKeyFromProtobuf(identityKey);
+      const remotePeer = peerIdFromPublicKey(key);
+      const isTwin =
+        key.equals(privateKey.publicKey) &&
+        !(await key.verify(Buffer.concat([SIGNED_PREFIX, internals.staticKey.publicKey]), identitySig));
+      if (isTwin) onTwin();
+      const openRecords = await prepareRecords({ wire, stream, ciphers, options }, platform);
+      const connection = new SealedConnection(stream.unwrap(), openRecords, {
+        peer: remotePeer.toString(),
+        process: Buffer.from(identitySig).toString('base64'),
+        isTwin,
+      });
+      options?.onProgress?.(new CustomEvent(HANDSHAKE_DONE, { detail: connection }));
+      return { connection, remotePeer, streamMuxer: internals.getStreamMuxer(extensions?.streamMuxers) };
+    };
+    return {
+      protocol,
+      secureOutbound: (wire, options) => secure(internals.performHandshakeInitiator, wire, options),
+      secureInbound: (wire, options) => secure(internals.performHandshakeResponder, wire, options),
+    };
+  });
+}
+
+async function prepareNoiseRecords({ wire, ciphers }: Authenticated): Promise<OpenRecords> {
+  return (listener) => new NoiseRecords(wire, ciphers, listener);
+}
+
+async function prepareSocketRecords(connection: Authenticated, { aes, io }: Platform): Promise<OpenRecords> {
+  const { wire } = connection;
+  const isDialler = wire.direction === 'outbound';
+  const material = await (isDialler ? sendSeed(connection) : receiveSeed(connection));
+  const { tcp, key: clusterKey } = wire instanceof SecretConnection ? wire : { tcp: wire, key: undefined };
+  // The type of libp2p's TCP connection omits its socket.
+  const { socket } = tcp as unknown as { socket: Socket };
+  const outgoing = new RecordCipher(deriveKey(isDialler ? 'dialler' : 'listener', material, clusterKey), aes);
+  const incoming = new RecordCipher(deriveKey(isDialler ? 'listener' : 'dialler', material, clusterKey), aes);
+  return (listener) => new SocketRecords({ socket, io, isDialler, outgoing, incoming }, listener);
+}
+
+/**
+ * libp2p's Noise exports no key, so the dialler sends a random seed through it. Resolves with the material for the
+ * keys: the seed, and its ciphertext, which depends on the ephemeral keys of both sides.
+ */
+async function sendSeed({ stream, ciphers, options }: Authenticated): Promise<Uint8Array> {
+  const seed = randomBytes(KEY_BYTES);
+  const sealed = ciphers.encrypt(seed).subarray();
+  await stream.write(sealed, options);
+  return Buffer.concat([seed, sealed]);
+}
+
+async function receiveSeed({ stream, ciphers, options }: Authenticated): Promise<Uint8Array> {
+  const sealed = (await stream.read(options)).subarray();
+  return Buffer.concat([ciphers.decrypt(sealed).subarray(), sealed]);
+}

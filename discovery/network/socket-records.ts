@@ -1,0 +1,134 @@
+/**
+ * The records of `/flowbus/sealed/2`. They take the TCP socket over from libp2p after the handshake, so each byte
+ * passes one cipher and none of libp2p's streams. libp2p still closes the socket, and reports its events.
+ *
+ *  offset size
+ *    0     3   length of what follows the header, little-endian
+ *    3     1   channel
+ *    4         bytes of that channel ┐ sealed by AES-256-GCM,
+ *         16   tag                   ┘ see record-cipher.ts
+ */
+import type { Socket } from 'node:net';
+import { MAX_NODE_BATCH } from '../../lib/mesh.js';
+import { TimeBudget } from '../../lib/queues/time-budget.js';
+import { FRAME_HEADER } from '../link/frame.js';
+import { TAG_BYTES } from './aes-gcm.js';
+import type { RecordCipher } from './record-cipher.js';
+import { INPUT_SHARE, type RecordListener, type Records } from './records.js';
+import type { SocketIo } from './socket-io.js';
+
+const LENGTH = 3;
+const HEADER = LENGTH + 1;
+/** A whole batch fits, so the link never has to join its pieces. */
+const MAX_BYTES = FRAME_HEADER + MAX_NODE_BATCH;
+const MAX_RECORD = HEADER + MAX_BYTES + TAG_BYTES;
+const MAX_READ = 256 * 1024;
+/** The size of Node's own read buffers. A shorter read has emptied the socket, and is the last of its turn. */
+const LONG_READ = 64 * 1024;
+
+/** All connections of the process seal their records here. */
+const output = Buffer.allocUnsafeSlow(MAX_RECORD);
+const outputBody = output.subarray(HEADER);
+
+export interface SocketRecordsParts {
+  readonly socket: Socket;
+  readonly io: SocketIo;
+  readonly isDialler: boolean;
+  readonly outgoing: RecordCipher;
+  readonly incoming: RecordCipher;
+}
+
+export class SocketRecords implements Records {
+  readonly maxBytes = MAX_BYTES;
+  readonly #parts: SocketRecordsParts;
+  readonly #listener: RecordListener;
+  readonly #budget = new TimeBudget(INPUT_SHARE, () => this.#continue());
+  /** Reads land at MAX_RECORD, right behind the start of an unfinished record. `[#at, #end)` is unhandled. */
+  readonly #input = Buffer.allocUnsafeSlow(MAX_RECORD + MAX_READ);
+  #at = MAX_RECORD;
+  #end = MAX_RECORD;
+  #dropsInput = false;
+
+  constructor(parts: SocketRecordsParts, listener: RecordListener) {
+    const { socket, io, isDialler } = parts;
+    this.#parts = parts;
+    this.#listener = listener;
+    // Until the dialled node sends its first record, it may still read through libp2p.
+    if (isDialler) socket.cork();
+    // The link has its own pings, and each read would restart this timer.
+    socket.setTimeout(0);
+    socket.removeAllListeners('data');
+    io.readInto(socket, this.#input.subarray(MAX_RECORD), (size) => this.#onRead(size));
+  }
+
+  get isFull(): boolean {
+    return this.#parts.socket.writableNeedDrain;
+  }
+
+  send(channel: number, bytes: Uint8Array): void {
+    const { socket, io, outgoing } = this.#parts;
+    if (!socket.writable) throw new Error('The connection is closed.');
+    const length = bytes.length + TAG_BYTES;
+    output.writeUIntLE(length, 0, LENGTH);
+    output[LENGTH] = channel;
+    outgoing.seal(channel, bytes, outputBody);
+    io.write(socket, output, HEADER + length);
+  }
+
+  finishInput(): void {
+    while (this.#handleRecord());
+  }
+
+  dropInput(): void {
+    this.#dropsInput = true;
+  }
+
+  #onRead(size: number): void {
+    const { socket } = this.#parts;
+    if (socket.writableCorked > 0) socket.uncork();
+    this.#end += size;
+    // All reads of a turn have one share, which the scheduled call ends.
+    if (!this.#budget.isScheduled) this.#budget.renew();
+    if (size >= LONG_READ) this.#budget.schedule();
+    if (!this.#handleShare()) socket.pause();
+  }
+
+  #continue(): void {
+    if (this.#handleShare()) this.#parts.socket.resume();
+  }
+
+  /** Returns true if the buffer is ready for the next read. Otherwise the next turn continues. */
+  #handleShare(): boolean {
+    while (this.#handleRecord()) {
+      if (!this.#budget.isSpent) continue;
+      this.#budget.schedule();
+      return false;
+    }
+    const unfinished = this.#dropsInput ? 0 : this.#end - this.#at;
+    if (unfinished > 0) this.#input.copyWithin(MAX_RECORD - unfinished, this.#at, this.#end);
+    this.#at = MAX_RECORD - unfinished;
+    this.#end = MAX_RECORD;
+    return true;
+  }
+
+  /** Returns false if no whole record waits. */
+  #handleRecord(): boolean {
+    const input = this.#input;
+    const start = this.#at + HEADER;
+    if (start > this.#end || this.#dropsInput) return false;
+    const length = input.readUIntLE(this.#at, LENGTH);
+    const channel = input[this.#at + LENGTH];
+    try {
+      if (length <= TAG_BYTES || HEADER + length > MAX_RECORD)
+        throw new Error(`A record between nodes has the invalid length ${length}.`);
+      if (start + length > this.#end) return false;
+      this.#at = start + length;
+      this.#listener.onRecord(channel, this.#parts.incoming.open(channel, input, start, start + length));
+      return true;
+    } catch (error) {
+      this.dropInput();
+      this.#listener.abort(error as Error);
+      return false;
+    }
+  }
+}
