@@ -43,19 +43,32 @@ export function crc32(b: Uint8Array, start: number, end: number, crc: number): n
 const SEPARATOR = Uint8Array.of(0);
 const encoder = new TextEncoder();
 
+/** Like `crc32`, for the UTF-8 of a text. Most names are ASCII, and encoding them costs more than their checksum. */
+function crc32OfText(text: string, crc: number): number {
+  let c = ~crc;
+  for (let i = 0; i < text.length; i++) {
+    const code = text.charCodeAt(i);
+    if (code > 127) {
+      const bytes = encoder.encode(text);
+      return crc32(bytes, 0, bytes.length, crc);
+    }
+    c = TABLE[(c ^ code) & 255] ^ (c >>> 8);
+  }
+  return ~c >>> 0;
+}
+
 /**
  * Returns the seed of a publish frame: the CRC-32 of sender, a zero byte and topic, as UTF-8. The seed ties
  * the checksum to these names. It therefore holds from end to end, although the ids in the header change at
  * each hop. Cache the seed per pair. All other frame types have seed 0.
  */
 export function checksumSeed(sender: string, topic: string): number {
-  return seedOn(senderSeed(sender), encoder.encode(topic));
+  return crc32OfText(topic, senderSeed(sender));
 }
 
 /** The part of a seed that depends only on the sender. */
 export function senderSeed(sender: string): number {
-  const s = encoder.encode(sender);
-  return crc32(SEPARATOR, 0, 1, crc32(s, 0, s.length, 0));
+  return crc32(SEPARATOR, 0, 1, crc32OfText(sender, 0));
 }
 
 /** Completes a `senderSeed` with the UTF-8 bytes of a topic. */

@@ -152,8 +152,8 @@ const NAMES: string[] = new Array(256).fill('');
 
 /** Each method throws BAD_CONTROL if the bytes end early, or a text is no UTF-8. It checks nothing else. */
 export class Unpacker {
-  private bytes: Uint8Array = NOTHING;
-  private at = 0;
+  protected bytes: Uint8Array = NOTHING;
+  at = 0;
   private end = 0;
 
   open(bytes: Uint8Array, start: number, end: number): this {
@@ -248,7 +248,7 @@ export class Unpacker {
     if (this.at < this.end) throw malformed('further bytes behind the last one');
   }
 
-  private skip(size: number): number {
+  protected skip(size: number): number {
     const { at } = this;
     if (at + size > this.end) throw malformed('too few bytes');
     this.at = at + size;

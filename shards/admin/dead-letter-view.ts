@@ -45,8 +45,7 @@ export function listedReason(attempts: readonly Attempt[]): string {
 
 /** `address`: where the parts of a large letter can be read. */
 export function detailOf(id: string, letter: PackedLetter, address?: string): LetterDetail {
-  const { from, storedAt, lane, note } = letter;
-  const b = Buffer.from(letter.frame, 'base64');
+  const { from, storedAt, lane, note, frame: b } = letter;
   const at = HEADER_SIZE;
   const topic = letter.topic || (decodeTopic(b, at, at + b[OFFSET_TOPIC_LENGTH]) ?? '');
   const [, ...stack] = lastNackIn(note.attempts);

@@ -110,7 +110,7 @@ export class AssuredRelay {
     const locations = this.#locationsOf(src, start);
     const frame = frameOfAssured(src, start);
     const frames = framesIn(src, frame, end);
-    if (frames > 1 && end - frame <= this.#largest && areOnOneShard(locations)) {
+    if (end - frame <= this.#largest && areOnOneShard(locations)) {
       const relayed = { slot, token, first: 0, frames, left: frames, stored: 0, code: null };
       this.#send(relayed, locations, src, start, frame, end);
       return;

@@ -1,24 +1,25 @@
 /**
  * Relays cluster queries and their answers through the gateway. Each query names its origin, so its answer
- * finds the way back. A dead letter may be larger than a frame, so a query or answer travels in consecutive
- * pieces.
+ * finds the way back.
  */
 import { FlowbusError } from '../../lib/errors.js';
+import { Ability } from '../../lib/wire/flow.js';
 import { failed } from '../admin/answers.js';
 import { encodeControlMessage } from '../control/messages.js';
 import { QUOTA_SHARD } from '../control/queries/quotas.js';
-import { isFor, type Query, type QueryEnvelope, readQueryBody } from '../control/query.js';
-import { MAX_RECORD } from '../links/links.js';
+import { isFor, isNodeQuery, type NodeQuery, type Query, type QueryEnvelope } from '../control/query.js';
+import { decodeWithPayload, encodeWithPayload } from '../control/query-payload.js';
+import { MAX_RECORD, RecordKind } from '../links/links.js';
 import type { MailboxTable } from '../mailboxes/mailbox-table.js';
 import type { Exchange } from '../routing/exchange.js';
 import type { Peer } from '../routing/peer.js';
 import type { ForeignMailboxes } from './foreign-mailboxes.js';
-import type { NodeMessage } from './node-messages.js';
+import { Fragments } from './fragments.js';
+import type { NodeMessage, RelayWriter } from './node-messages.js';
+import { queryOfSurvey, type Survey, surveysOf } from './older-queries.js';
 import { PartCache } from './part-cache.js';
 import type { RemoteNode } from './remote-node.js';
 
-/** UTF-16 units per piece. At three bytes each, a piece fits into the smallest `maxPayload`. */
-const PIECE = 5000;
 /** If this many bytes of control frames wait for a node, queries and answers for it are not sent. */
 const MAX_WAITING = 4 * 1024 * 1024;
 /** Parts are refused sooner, because all messages to that node wait behind them. Their readers ask again. */
@@ -32,7 +33,8 @@ export class QueryRelay {
   readonly #tell: (node: RemoteNode, message: NodeMessage) => void;
   /** The local shards that have shut down without dead letters. */
   readonly #shardsWithoutLetters = new Set<number>();
-  /** The pieces received so far of each node's current query or answer. */
+  readonly #fragments: Fragments;
+  /** The pieces so far of each older node's current query or answer. */
   readonly #partial = new WeakMap<RemoteNode, string>();
   readonly parts = new PartCache((query, answer) => {
     const peer = this.#exchange.peers[query.slot];
@@ -44,6 +46,7 @@ export class QueryRelay {
     connected: ReadonlyMap<string, RemoteNode>,
     foreign: ForeignMailboxes,
     table: MailboxTable,
+    out: RelayWriter,
     tell: (node: RemoteNode, message: NodeMessage) => void,
   ) {
     this.#exchange = exchange;
@@ -51,6 +54,16 @@ export class QueryRelay {
     this.#foreign = foreign;
     this.#table = table;
     this.#tell = tell;
+    this.#fragments = new Fragments(
+      RecordKind.query,
+      out,
+      exchange.settings.maxPayload,
+      (node, src, start, end) =>
+        this.#fromNode(
+          node,
+          checked(() => (decodeWithPayload(src, start, end) as { envelope: unknown }).envelope),
+        ),
+    );
   }
 
   /** Sends the query or answer of a local shard to another node. */
@@ -91,17 +104,26 @@ export class QueryRelay {
     this.#shardsWithoutLetters.delete(slot);
   }
 
-  /** Handles one piece of another node's query or answer. */
-  arrived(node: RemoteNode, { slot, ref, piece, last }: NodeMessage & { t: 'survey' }): void {
-    const text = (this.#partial.get(node) ?? '') + piece;
+  /** Handles one fragment of another node's query or answer. Throws BAD_CONTROL. */
+  arrived(node: RemoteNode, src: Uint8Array, start: number, end: number): void {
+    this.#fragments.arrived(node, src, start, end);
+  }
+
+  /** Like `arrived`, for the form of older-queries.ts. */
+  surveyArrived(node: RemoteNode, survey: Survey): void {
+    const text = (this.#partial.get(node) ?? '') + survey.piece;
     this.#partial.delete(node);
     if (text.length > MAX_RECORD) throw new FlowbusError('BAD_CONTROL');
-    if (!last) {
-      this.#partial.set(node, text);
-      return;
-    }
-    const body = readQueryBody(text);
-    const envelope = { node: node.name, slot, ref, ...body } as QueryEnvelope;
+    if (survey.last)
+      this.#fromNode(
+        node,
+        checked(() => queryOfSurvey(survey, text)),
+      );
+    else this.#partial.set(node, text);
+  }
+
+  #fromNode(node: RemoteNode, { slot, ref, ask, answer }: NodeQuery): void {
+    const envelope = { node: node.name, slot, ref, ask, answer };
     if (envelope.ask === null) this.parts.heard(envelope);
     const peer = envelope.ask === null ? this.#exchange.peers[slot] : this.#shardFor(envelope.ask);
     if (peer) this.#sendToShard(peer, envelope);
@@ -109,11 +131,11 @@ export class QueryRelay {
   }
 
   #sendToNode(node: RemoteNode, { slot, ref, ask, answer }: QueryEnvelope): void {
-    const text = JSON.stringify({ ask, answer });
-    for (let at = 0; at < text.length; at += PIECE) {
-      const last = at + PIECE >= text.length;
-      this.#tell(node, { t: 'survey', slot, ref, piece: text.slice(at, at + PIECE), last });
-    }
+    const envelope = { slot, ref, ask, answer };
+    if (node.abilities & Ability.queryRecords) {
+      this.#fragments.send(node, encodeWithPayload({ envelope }));
+      this.#exchange.tick();
+    } else for (const survey of surveysOf(envelope)) this.#tell(node, survey);
   }
 
   #sendToShard(peer: Peer, envelope: QueryEnvelope): void {
@@ -131,5 +153,16 @@ export class QueryRelay {
     if (isFor('quotas', ask)) return peers[QUOTA_SHARD]?.up ? peers[QUOTA_SHARD] : undefined;
     const up = peers.slice(0, settings.shards).filter((peer) => peer?.up) as Peer[];
     return up.find(({ answers }) => answers) ?? up[0];
+  }
+}
+
+/** Throws BAD_CONTROL unless `decode` returns a valid query or answer. */
+function checked(decode: () => unknown): NodeQuery {
+  try {
+    const query = decode();
+    if (!isNodeQuery(query)) throw new TypeError('The query has another shape.');
+    return query as NodeQuery;
+  } catch (cause) {
+    throw new FlowbusError('BAD_CONTROL', undefined, { cause });
   }
 }

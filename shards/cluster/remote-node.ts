@@ -137,6 +137,7 @@ export class RemoteNode implements Sink {
           Ability.liveTasks |
           Ability.durableTasks |
           Ability.compactTasks |
+          Ability.queryRecords |
           Ability.jobs |
           Ability.addresses |
           Ability.payloads |

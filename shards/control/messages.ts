@@ -13,6 +13,7 @@ import type { Leaving } from './leaving.js';
 import type { MailboxNotice } from './mailbox-notice.js';
 import type { Placement, Reach } from './placement.js';
 import type { QueryEnvelope } from './query.js';
+import { decodeWithPayload, encodeWithPayload } from './query-payload.js';
 
 export type MailboxCounts = Required<
   Pick<NodeStatus, 'mailboxes' | 'copies' | 'uncopied' | 'archiveUncopied'>
@@ -106,8 +107,8 @@ export type ControlMessage =
   /** An operator declares nodes lost. The gateway answers with what follows, or with the reason for a refusal. */
   | { t: 'declare-lost'; ref: number; nodes: readonly string[]; isDryRun: boolean }
   | { t: 'declared-lost'; ref: number; answer: NodeLoss | string }
-  /** From the gateway: the other nodes that can be the home of a quota, and those that read compact marks. */
-  | { t: 'connected-nodes'; nodes: string[]; compact: string[] }
+  /** From the gateway: the other nodes that can be the home of a quota, and those that read compact marks or plain rows. */
+  | { t: 'connected-nodes'; nodes: string[]; compact: string[]; plainRows: string[] }
   /** From the gateway: the URLs at which agents reach the live nodes. */
   | { t: 'addresses'; urls: readonly string[] }
   /** From the gateway: why the cluster refuses this node, or null if it accepts it. */
@@ -159,8 +160,9 @@ export function isRetiringIn(round: number): boolean {
   return round % 2 === 1;
 }
 
+/** Send a query at once, because the next one may overwrite its bytes. */
 export function encodeControlMessage(message: ControlMessage | Reset): Uint8Array {
-  return Buffer.from(JSON.stringify(message));
+  return 'envelope' in message ? encodeWithPayload(message) : Buffer.from(JSON.stringify(message));
 }
 
 /** Trusts its input, because all workers of a node run the same build. */
@@ -169,7 +171,7 @@ export function decodeControlMessage<T extends ControlMessage | Reset>(
   start: number,
   end: number,
 ): T {
-  return JSON.parse(Buffer.from(bytes.buffer, bytes.byteOffset + start, end - start).toString()) as T;
+  return decodeWithPayload(bytes, start, end) as T;
 }
 
 /** This many patterns or topics of 255 bytes each fit into one record, quotes included. */

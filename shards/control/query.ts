@@ -3,7 +3,6 @@
  * nodes. The gateway validates those of other nodes, and each type comes from its validator. admin/cluster-query.ts
  * routes a query by its row, and admin/answers.ts merges the answers to one that goes to all shards.
  */
-import { FlowbusError } from '../../lib/errors.js';
 import * as agents from './queries/agents.js';
 import * as figures from './queries/figures.js';
 import * as letters from './queries/letters.js';
@@ -28,6 +27,7 @@ import {
   object,
   orNull,
   pattern,
+  shape,
   type Tagged,
   text,
   where,
@@ -207,19 +207,13 @@ export interface QueryEnvelope {
   readonly answer: Answer | null;
 }
 
-const body = object({
+export type QueryBody = Pick<QueryEnvelope, 'ask' | 'answer'>;
+/** Between two nodes, the connection says which the other one is. */
+export type NodeQuery = Omit<QueryEnvelope, 'node'>;
+
+export const isNodeQuery = shape<NodeQuery>({
+  slot: count,
+  ref: count,
   ask: orNull(byField('op', Object.fromEntries(Object.entries(QUERIES).map(([op, { ask }]) => [op, ask])))),
   answer: orNull(byField('op', ANSWERS)),
 });
-
-/** Throws BAD_CONTROL unless the JSON is a valid query or answer. */
-export function readQueryBody(json: string): Pick<QueryEnvelope, 'ask' | 'answer'> {
-  let value: unknown;
-  try {
-    value = JSON.parse(json);
-  } catch (cause) {
-    throw new FlowbusError('BAD_CONTROL', undefined, { cause });
-  }
-  if (!body(value)) throw new FlowbusError('BAD_CONTROL');
-  return value as QueryEnvelope;
-}

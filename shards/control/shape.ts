@@ -29,6 +29,7 @@ export const finite: Check<number> = (value) => Number.isFinite(value);
 export const flag: Check<boolean> = (value) => typeof value === 'boolean';
 export const text: Check<string> = (value) => typeof value === 'string' && value.length <= MAX_TEXT;
 export const long: Check<string> = (value) => typeof value === 'string';
+export const bytes: Check<Uint8Array> = (value) => value instanceof Uint8Array;
 export const pattern: Check<string> = (value) => typeof value === 'string' && patternProblem(value) === null;
 export const address: Check<string> = (value) => typeof value === 'string' && parseAddress(value) !== null;
 export const nothing: Check<undefined> = (value) => value === undefined;
@@ -59,11 +60,14 @@ export function list<T>(check: Check<T>): Check<readonly T[]> {
 
 /** An object with at least these fields. Its type comes from them. */
 export function object<F extends Fields>(fields: F): Check<ObjectOf<F>> {
-  const checks = Object.entries(fields);
-  return (value) =>
-    typeof value === 'object' &&
-    value !== null &&
-    checks.every(([name, check]) => check((value as Record<string, unknown>)[name]));
+  const [names, checks] = [Object.keys(fields), Object.values(fields)];
+  // Each call of a task from another node passes this loop, so it allocates nothing.
+  return (value) => {
+    if (typeof value !== 'object' || value === null) return false;
+    for (let i = 0; i < names.length; i++)
+      if (!checks[i]((value as Record<string, unknown>)[names[i]])) return false;
+    return true;
+  };
 }
 
 /** An object of a type that is declared elsewhere, such as a public one in `lib/`. */

@@ -149,7 +149,7 @@ export function readLetterNote(text: string): LetterNote | null {
 
 export function packed(letter: DeadLetter): PackedLetter {
   const { from, topic, lane, storedAt, note, bytes, frameStart, end } = letter;
-  const frame = Buffer.from(bytes.buffer, bytes.byteOffset + frameStart, end - frameStart).toString('base64');
+  const frame = Buffer.from(bytes.subarray(frameStart, end));
   return { from, topic, lane, storedAt, note, frame };
 }
 

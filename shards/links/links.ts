@@ -26,6 +26,8 @@ export const RecordKind = {
   timing: 10,
   /** A call about a task, or a reply to one. See shards/control/task-messages.ts. */
   task: 11,
+  /** A cluster query or its answer, between nodes only. See shards/cluster/query-relay.ts. */
+  query: 12,
 } as const;
 export type RecordKind = (typeof RecordKind)[keyof typeof RecordKind];
 

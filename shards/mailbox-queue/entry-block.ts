@@ -166,8 +166,10 @@ export class EntryBlock {
     return this.#values[row * VALUES] !== null;
   }
 
-  /** The row of a message that is here. Searches mostly come in the order of the rows. */
+  /** The row of a message that is here. Searches mostly come in the order of the rows, or offsets have no gaps. */
   rowOf(offset: number): number {
+    const guess = offset - this.offsetOf(0);
+    if (guess >= 0 && guess < ROWS && this.offsetOf(guess) === offset) this.#found = guess;
     for (let tried = 0; tried < ROWS; tried++) {
       if (this.offsetOf(this.#found) === offset && this.has(this.#found)) return this.#found;
       this.#found = (this.#found + 1) % ROWS;

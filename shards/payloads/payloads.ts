@@ -164,7 +164,7 @@ export class Payloads {
         : error;
     });
     if (reply.op !== 'part') throw new FlowbusError('INTERNAL');
-    return { ...reply.part, data: Buffer.from(reply.part.data, 'base64') };
+    return reply.part;
   }
 
   #isHere({ shard, node }: { shard: number; node: string }): boolean {
@@ -176,11 +176,7 @@ export class Payloads {
 
   async answer(query: QueryTo<'payloads'>): Promise<Answer<'part' | 'subscribers' | 'passed'>> {
     if (query.op === 'subscribers') return subscribersReply(this.#subscribersHere(query.topic));
-    if (query.op === 'part') {
-      const { data, ...part } = this.#readHere(query);
-      const text = Buffer.from(data.buffer, data.byteOffset, data.length).toString('base64');
-      return { op: 'part', part: { ...part, data: text } };
-    }
+    if (query.op === 'part') return { op: 'part', part: this.#readHere(query) };
     if (query.op === 'keep') await this.#keepHere(query);
     else this.pool.done(query.reader, query.secret);
     return { op: 'passed' };

@@ -9,6 +9,7 @@ import {
 } from '../../../lib/dead-letter.js';
 import { LANE_COUNT } from '../../../lib/wire/frame.js';
 import {
+  bytes,
   type Checked,
   count,
   either,
@@ -59,7 +60,7 @@ export const letterNote = object({
 });
 export type LetterNote = Checked<typeof letterNote>;
 
-/** A dead letter as JSON. `topic` is empty if the frame contains it, and `frame` is base64. */
+/** A dead letter on its way to another shard. `topic` is empty if the frame contains it. */
 const letterIn = (lanes: number) =>
   object({
     from: text,
@@ -67,7 +68,7 @@ const letterIn = (lanes: number) =>
     lane: where(count, (lane) => lane < lanes),
     storedAt: count,
     note: letterNote,
-    frame: long,
+    frame: bytes,
   });
 export type PackedLetter = Checked<ReturnType<typeof letterIn>>;
 

@@ -1,12 +1,12 @@
-/** The shapes of the queries about large payloads. Parts travel as base64. */
+/** The shapes of the queries about large payloads. */
 import { DEFAULT_MAX_PAYLOAD, Encoding } from '../../../lib/wire/frame.js';
 import { type InParts, type PayloadInfo, readAddress } from '../../../lib/wire/stand-in.js';
 import {
+  bytes,
   type Checked,
   count,
   either,
   flag,
-  long,
   object,
   orNothing,
   orNull,
@@ -33,10 +33,10 @@ const range = {
 const readers = object({ topic: orNull(text), owner: text });
 export type Readers = Checked<typeof readers>;
 
-export interface Part<Data = Uint8Array> {
+export interface Part {
   readonly info: PayloadInfo;
   readonly readers: Readers;
-  readonly data: Data;
+  readonly data: Uint8Array;
 }
 
 /** Reads in a mailbox, or in the pool of a shard. */
@@ -53,7 +53,7 @@ export const keep = object({
 });
 
 export const partAnswer = object({
-  part: shape<Part<string>>({ info: shape<PayloadInfo>(info), readers, data: long }),
+  part: shape<Part>({ info: shape<PayloadInfo>(info), readers, data: bytes }),
 });
 
 /** Stands for subscribers that cannot say when they have read a payload. It then stays for its whole time. */

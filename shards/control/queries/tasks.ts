@@ -30,6 +30,7 @@ import {
 import type { Budget, CallUsage, ModelUsage, TaskUsage } from '../../../lib/wire/usage.js';
 import {
   byField,
+  bytes,
   type Check,
   count,
   flag,
@@ -333,13 +334,14 @@ export const wantedAnswer = object({ wanted: list(count), upTo: count });
 /** The receiver of a batch allocates its length. */
 const batchSize = where(count, (size) => size < 2 ** 31);
 
-/** A piece of a compressed batch of rows. The last piece is answered when the rows are on disk. */
+/** A piece of a batch of rows. The last piece is answered when the rows are on disk. */
 export const piece = object({
   batch: text,
   /** The bytes of the batch before and after compression, and the position of this piece. */
   size: batchSize,
   length: batchSize,
   at: count,
-  /** Base64. */
-  data: long,
+  data: bytes,
+  /** The batch is not compressed. Nodes before 0.4.0 cannot read that. */
+  isPlain: orNothing(flag),
 });

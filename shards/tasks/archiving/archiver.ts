@@ -249,8 +249,7 @@ export class Archiver {
     const send = async (node: string): Promise<void> => {
       const own = batch.filter(({ copy }) => copy?.node === node);
       const homes = new Set(own.map(({ task }) => task.home));
-      const seqs = own.map(({ seq }) => seq);
-      if (!(await this.#parts.copying.sendNew(node, homes, seqs))) silent.add(node);
+      if (!(await this.#parts.copying.sendNew(node, homes, own))) silent.add(node);
     };
     await Promise.all([...nodes].map(send));
     return silent;

@@ -3,6 +3,7 @@ import { join } from 'node:path';
 import { mock } from 'node:test';
 import type { BrokerConfig } from '../../../../lib/config/index.js';
 import type { LetterPage, LetterSummary } from '../../../../lib/dead-letter.js';
+import { Ability } from '../../../../lib/wire/flow.js';
 import { MailboxEntry } from '../../../../shards/mailbox-queue/mailbox-entry.js';
 import { C } from '../../../../shards/telemetry/counters.js';
 import { tempDir } from '../../../support/temp-dir.js';
@@ -92,6 +93,23 @@ describe('dead letters of a cluster', () => {
       assert.deepEqual([page.letters.map(({ topic }) => topic), page.cursor], [['red.x'], null]);
     });
   });
+
+  for (const isOld of [false, true])
+    it(`travel to and from ${isOld ? 'a node of 0.3.0 as base64' : 'another node as bytes'}`, async () => {
+      const [a, b] = await begin(['a', 'b']);
+      if (isOld) b.gateway.mailboxes.connected('a')!.abilities &= ~Ability.queryRecords;
+      const { name, topic, sink } = await groupOn(a, a, 0);
+      const payload = '"quoted" '.repeat(1600);
+      die(b, 0, payload, name, topic);
+      const [{ id }] = (await list(a)).letters;
+      let plain = 0;
+      cluster.onBatch = (_from, _to, batch) => {
+        if (Buffer.from(batch).includes(payload)) plain++;
+      };
+      assert.equal((await answered(a.shards[0].deadLetterAdmin.show(id))).data, payload);
+      await answered(a.shards[0].deadLetterAdmin.replay(ALL));
+      assert.deepEqual([sink.texts, plain], [[payload], isOld ? 0 : 2]);
+    });
 
   it('count as replayed only when the copy of their mailbox has them too', async () => {
     const [a, b, c] = await begin(['a', 'b', 'c'], { meshPort: 0, replicas: 2 });

@@ -59,6 +59,23 @@ describe('a new task with a copy and an idle worker', () => {
     copy = cluster.named(replica!.place!.notice.node);
   });
 
+  it('crosses nodes as bytes, in one batch with the other tasks of its turn', async () => {
+    const third = cluster.nodes.find((node) => node !== home && node !== copy)!;
+    const ids = Array.from({ length: 50 }, (_, i) => `"task ${i}"`);
+    const ways: string[] = [];
+    cluster.onBatch = (from, to, batch) => {
+      if (ids.every((id) => Buffer.from(batch).includes(`input of ${id}`))) ways.push(`${from} ${to}`);
+    };
+    const bodyOf = (id: string) => ({ ...BODY, data: utf8(`input of ${id}`) });
+    await answered(
+      Promise.all(
+        ids.map((id) => call(third, 'boss', { call: 'ask', to: MAILBOX, id, body: bodyOf(id), lane: 2 })),
+      ),
+    );
+    assert.deepEqual(ways, [`${third.name} ${home.name}`, `${home.name} ${copy.name}`]);
+    assert.ok(shard.cluster.plainRowNodes.has(copy.name));
+  });
+
   it('reaches the worker after one round trip to the copy, and not before', async () => {
     let asking!: Promise<TaskAnswer>;
     await oneRoundTrip(

@@ -2,7 +2,7 @@ import assert from 'node:assert/strict';
 import { writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import type { RecoveryEvent } from '../../../../lib/telemetry/recovery.js';
-import { type Answer, type Query, readQueryBody } from '../../../../shards/control/query.js';
+import { type Answer, isNodeQuery, type Query, type QueryBody } from '../../../../shards/control/query.js';
 import { ended } from '../../../../shards/recovery/progress.js';
 import { MAX_ENTRIES, RecoveryRecord } from '../../../../shards/recovery/record.js';
 import { RecordFile } from '../../../../shards/recovery/record-file.js';
@@ -16,13 +16,19 @@ function event(kind: RecoveryEvent['kind'], name: string): RecoveryEvent {
   return { kind, subject: { kind: 'agent', name }, why: 'It failed. '.repeat(30), what: 'It gets a rest.' };
 }
 
+function overLink(body: object): QueryBody {
+  const query = JSON.parse(JSON.stringify({ slot: 0, ref: 0, ...body }));
+  assert.ok(isNodeQuery(query));
+  return query;
+}
+
 /** The acting node's side of an exchange with `other()`. Its calls pass the checks of a link. */
 function syncOf(record: RecoveryRecord, other: () => RecoveryRecord): RecordSync {
   const one = async (_node: string, query: Query): Promise<Answer> => {
-    const { ask } = readQueryBody(JSON.stringify({ ask: query, answer: null }));
+    const { ask } = overLink({ ask: query, answer: null });
     assert.ok(ask?.op === 'recovery' && ask.call.call === 'exchange');
     const answer = { op: 'changes', changes: new RecordSync(other(), { one }).answer(ask.call) };
-    return readQueryBody(JSON.stringify({ ask: null, answer })).answer as Answer;
+    return overLink({ ask: null, answer }).answer as Answer;
   };
   return new RecordSync(record, { one });
 }
