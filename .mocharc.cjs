@@ -29,15 +29,24 @@ const MAIN_FAULTS = [
   'two-teams',
 ];
 
-// `hooks` are modules of test/.
+// The files whose long tests every change must pass: copies, votes, majorities, retiring, and the wire between nodes.
+const CLUSTER = [
+  'simulation/*.test',
+  'unit/shards/cluster/**/*.test',
+  'integration/tasks/cost.test',
+  'unit/discovery/network/*.test',
+];
+
+const ONLY_LONG = { fgrep: '(long)', jobs: 2, timeout: 300_000, hooks: [...PRECOMPILED, 'properties'] };
+
+// A suite runs its `files` without those in `except`. `hooks` are modules of test/.
 const SUITES = {
   quick: { files: QUICK, grep: '^(?!.*\\(long\\))', jobs: 3, hooks: [...PRECOMPILED, 'properties'] },
+  cluster: { files: CLUSTER, ...ONLY_LONG },
   long: {
     files: ['chaos/simulator.test', 'chaos/**/!(simulator).test', ...QUICK],
-    fgrep: '(long)',
-    jobs: 2,
-    timeout: 300_000,
-    hooks: [...PRECOMPILED, 'properties'],
+    except: CLUSTER,
+    ...ONLY_LONG,
   },
   chaos: { files: ['chaos/**/*.test'], jobs: 2, hooks: FOR_CHAOS },
   faults: { files: MAIN_FAULTS.map((file) => `chaos/${file}.test`), jobs: 2, hooks: FOR_CHAOS },
@@ -57,11 +66,13 @@ const SUITES = {
 
 const name = process.env.SUITE ?? 'quick';
 if (!Object.hasOwn(SUITES, name)) throw new Error(`SUITE must be one of ${Object.keys(SUITES).join(', ')}.`);
-const { files, hooks = PRECOMPILED, ...options } = SUITES[name];
+const { files, except = [], hooks = PRECOMPILED, ...options } = SUITES[name];
 const timing = process.env.FILE_TIMES ? ['file-times'] : [];
+const built = (pattern) => `dist/test/${pattern}.js`;
 
 module.exports = {
-  spec: files.map((pattern) => `dist/test/${pattern}.js`),
+  spec: files.map(built),
+  ignore: except.map(built),
   require: [...hooks, ...timing].map((hook) => `./dist/test/${hook}.js`),
   parallel: 'jobs' in options,
   timeout: 60_000,

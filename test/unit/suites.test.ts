@@ -8,21 +8,24 @@ import { fileURLToPath } from 'node:url';
 const ROOT = fileURLToPath(new URL('../../../', import.meta.url));
 const read = (path: string): string => readFileSync(join(ROOT, path), 'utf8');
 
-/** Prints the files of each suite, as mocha finds them. */
+/** Prints the files of each suite, as mocha finds them, and its filter of titles. */
 const LOOK_UP = `
   const { lookupFiles } = require('mocha/lib/cli/lookup-files.js');
+  const find = (patterns) => patterns.flatMap((pattern) => lookupFiles(pattern, ['js']));
   const suites = process.argv.slice(1).map((name) => {
     process.env.SUITE = name;
     delete require.cache[require.resolve('./.mocharc.cjs')];
-    const { spec } = require('./.mocharc.cjs');
-    return [name, { files: spec.flatMap((pattern) => lookupFiles(pattern, ['js'])) }];
+    const { spec, ignore, grep, fgrep } = require('./.mocharc.cjs');
+    const ignored = find(ignore);
+    return [name, { files: find(spec).filter((file) => !ignored.includes(file)), filter: grep ?? fgrep }];
   });
   console.log(JSON.stringify(Object.fromEntries(suites)));
 `;
 
 describe('.ci/run', () => {
   /** The suites that the script runs. `npm test` runs `quick`. */
-  let suites: Record<string, { files: string[] }>;
+  let suites: Record<string, { files: string[]; filter?: string }>;
+  const forEveryChange = read('.ci/run').replace(/^if \$release; then\n.*?^(else|fi)$/gms, '');
   const sources = readdirSync(join(ROOT, 'test'), { recursive: true, encoding: 'utf8' })
     .filter((path) => path.endsWith('.ts'))
     .map((path) => ({ built: `dist/test/${path.replace(/ts$/, 'js')}`, text: read(`test/${path}`) }));
@@ -47,9 +50,23 @@ describe('.ci/run', () => {
     );
   });
 
-  it('looks for long tests in every suite that leaves them out', () => {
-    const { quick, chaos, long } = suites;
-    assert.deepEqual(new Set(long.files), new Set([...quick.files, ...chaos.files]));
+  it('looks for long tests once in every suite that leaves them out', () => {
+    const { quick, chaos, cluster, long } = suites;
+    assert.deepEqual([...cluster.files, ...long.files].sort(), [...quick.files, ...chaos.files].sort());
+  });
+
+  it('runs the long tests of clusters for every change', () => {
+    assert.match(forEveryChange, /^suite env SUITE=cluster npx mocha$/m);
+    assert.equal(suites.cluster.filter, '(long)');
+    for (const file of [
+      'unit/shards/cluster/mailbox-copies',
+      'unit/shards/cluster/voting',
+      'unit/shards/cluster/majority',
+      'unit/shards/cluster/retiring',
+      'simulation/simulation',
+      'integration/tasks/cost',
+    ])
+      assert.ok(suites.cluster.files.includes(`dist/test/${file}.test.js`), file);
   });
 
   it('runs about twelve files of faults for every change, and a release runs these too', () => {
