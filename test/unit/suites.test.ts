@@ -69,6 +69,13 @@ describe('.ci/run', () => {
       assert.ok(suites.cluster.files.includes(`dist/test/${file}.test.js`), file);
   });
 
+  it('runs all tests of the wire on Node.js 24 and 26 for every change', () => {
+    for (const version of [24, 26])
+      assert.ok(forEveryChange.includes(`\nsuite env SUITE=wire "$NODE_${version}" `), `Node.js ${version}`);
+    const files = suites.quick.files.filter((file) => file.includes('/unit/discovery/network/'));
+    assert.deepEqual([suites.wire.files.sort(), suites.wire.filter], [files.sort(), undefined]);
+  });
+
   it('runs about twelve files of faults for every change, and a release runs these too', () => {
     const { faults, chaos } = suites;
     assert.ok(faults.files.length >= 10 && faults.files.length <= 14, String(faults.files.length));
