@@ -76,7 +76,7 @@ spec:
             matchLabels: { app.kubernetes.io/name: flowbus }
       containers:
         - name: flowbus
-          image: flowbus:0.3.0
+          image: flowbus:0.4.0
           args: [start]
           env:
             - name: FLOWBUS_NODE
