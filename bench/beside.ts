@@ -21,6 +21,11 @@ interface Compared {
   multiple?: string;
 }
 
+/** A higher rate is better, and so is a shorter time. */
+export function comparedBy({ name, unit }: FigureShape): Compared {
+  return { name, better: unit === 'per second' ? 'more' : 'less' };
+}
+
 /** One piece of work that several buses can do. */
 export interface Task {
   readonly name: string;
@@ -33,7 +38,7 @@ export interface Task {
   run(setup: Setup, index: number): Promise<Run>;
 }
 
-/** A piece of work that is measured by the paired method. */
+/** A piece of work that is measured by the paired method. The first entrant is compared with the others. */
 export interface PairedTask extends Omit<Task, 'run'> {
   /** One run of each setup, all at the same time. */
   runPaired(setups: readonly Setup[]): Promise<Run[]>;
@@ -75,6 +80,16 @@ export async function installedBuses(
     }
   }
   return found;
+}
+
+/** Adds the build in the folder `base`, if there is one, with the settings of the first entrant. */
+export function withBase(entrants: readonly Entrant[], base: string | undefined): readonly Entrant[] {
+  if (base === undefined) return entrants;
+  return [...entrants, { setup: { ...entrants[0].setup, checkout: base }, version: 'base', label: 'base' }];
+}
+
+export function onNodes(nodes: number, entrants: readonly Entrant[]): Entrant[] {
+  return entrants.map((entrant) => ({ ...entrant, setup: { ...entrant.setup, nodes } }));
 }
 
 /** An entrant, and its runs of one task. */
@@ -142,10 +157,11 @@ export async function runBeside(
   }
   const { name, figures } = task;
   const results = done.map(({ setup, version, runs: runsOf }) => {
-    const { bus, checkout } = setup;
+    const { bus, checkout, nodes } = setup;
     const conditions = {
       version,
       ...(checkout !== null && { checkout }),
+      ...(nodes > 1 && { nodes }),
       ...task.conditions,
       ...(bus === 'flowbus' ? shardConditions(setup) : {}),
     };
@@ -153,7 +169,7 @@ export async function runBeside(
     const known = figures.filter((shape) => runsOf.some(({ values }) => shape.name in values));
     return resultOf({ bus, scenario, case: name, conditions, figures: known }, runsOf);
   });
-  const others = done.filter(({ setup }) => setup.bus !== 'flowbus' || setup.checkout !== null);
+  const others = 'runPaired' in task ? done.slice(1) : done.filter(({ setup }) => setup.bus !== 'flowbus');
   for (const ours of done.filter((one) => !others.includes(one)))
     results.push(...others.map((theirs) => ratios(scenario, task, ours, theirs)));
   return results;

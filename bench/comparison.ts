@@ -1,16 +1,15 @@
 /** Compares the measurements of the working tree with those of the base. */
+
+import { type PairedVerdict, pairedLines } from './limits.js';
 import { Exit, formatSize, formatValue, labelOf, type Report } from './report.js';
 import { median } from './scenario.js';
-import { type TaskVerdict, taskLines } from './task-limits.js';
 
 /** The figures to compare. Only `gated` figures can fail the gate, because tails are too noisy. */
 const COMPARED: Readonly<Record<string, { better: 'more' | 'less'; gated: boolean }>> = {
   delivered: { better: 'more', gated: true },
   published: { better: 'more', gated: true },
-  requests: { better: 'more', gated: true },
   connects: { better: 'more', gated: true },
   cpuPerDelivery: { better: 'less', gated: true },
-  cpuPerRequest: { better: 'less', gated: true },
   p50: { better: 'less', gated: true },
   p99: { better: 'less', gated: false },
   max: { better: 'less', gated: false },
@@ -41,7 +40,7 @@ export interface Verdict {
   comparisons: Comparison[];
   /** Figures that one side did not measure in every run. */
   incomparable: string[];
-  tasks?: TaskVerdict[];
+  paired?: PairedVerdict[];
 }
 
 function valueIn(report: Report, scenario: string, of: string, figure: string): number | null {
@@ -94,14 +93,14 @@ function verdictOn({ gated, worse }: Comparison): string {
 }
 
 /** The gate's exit code. One worse figure is enough to fail. */
-export function exitOf({ comparisons, tasks = [] }: Verdict): number {
-  const verdicts = [...comparisons.map(verdictOn), ...tasks.map(({ verdict }) => verdict)];
+export function exitOf({ comparisons, paired = [] }: Verdict): number {
+  const verdicts = [...comparisons.map(verdictOn), ...paired.map(({ verdict }) => verdict)];
   if (verdicts.includes('WORSE')) return Exit.slower;
   // Noise must not let a loss pass.
   return verdicts.length === 0 || verdicts.includes('unsure') ? Exit.failed : Exit.ok;
 }
 
-export function verdictLines({ comparisons, incomparable, tasks = [] }: Verdict): string[] {
+export function verdictLines({ comparisons, incomparable, paired = [] }: Verdict): string[] {
   const ratio = (value: number): string => formatValue(value, 'ratio').padStart(9);
   const names = comparisons.map((one) => `${one.scenario} ${one.case}: ${labelOf(one.figure)}`);
   const width = Math.max(0, ...names.map((name) => name.length));
@@ -112,7 +111,7 @@ export function verdictLines({ comparisons, incomparable, tasks = [] }: Verdict)
       (one, index) =>
         `${names[index].padEnd(width)}${ratio(one.ratio)}${ratio(one.min)}${ratio(one.max)}   ${one.better}: ${verdictOn(one)}`,
     ),
-    ...taskLines(tasks),
+    ...pairedLines(paired),
     ...incomparable.map((name) => `note: ${name} was not measured by both`),
   ];
 }

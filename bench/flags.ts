@@ -1,5 +1,6 @@
 /** Parsers for command line flags, and the flags that several scenarios share. */
-import { resolve } from 'node:path';
+import { existsSync } from 'node:fs';
+import { join, resolve } from 'node:path';
 import { InvalidArgumentError, Option } from 'commander';
 import { GATED_SCENARIOS, LAST_RELEASE } from './gate.js';
 import { MIN_PAYLOAD } from './roles/payload.js';
@@ -87,6 +88,18 @@ export function gateFlags(): Option[] {
     new Option('--only <scenario>', 'measure only this scenario').choices(GATED_SCENARIOS),
     ...forBoth,
   ];
+}
+
+/** A build has a feature if its bench has the scenario for it. */
+export function hasScenario(checkout: string, name: string): boolean {
+  return existsSync(join(checkout, 'dist', 'bench', 'scenarios', `${name}.js`));
+}
+
+export function baseFlag(): Option {
+  return new Option('--base <folder>', 'another built checkout to compare with').argParser((path) => {
+    if (hasScenario(path, 'tasks')) return resolve(path);
+    throw new InvalidArgumentError('It must be a built checkout of flowbus that has tasks.');
+  });
 }
 
 export function natsServersFlag(): Option {

@@ -3,28 +3,31 @@
  */
 import { join } from 'node:path';
 import { compare, type Pair, type Verdict } from './comparison.js';
+import { judgePaired, type PairedVerdict } from './limits.js';
 import type { Report } from './report.js';
-import { judgeTasks, type TaskVerdict } from './task-limits.js';
 import { runToEnd, Worktree } from './worktree.js';
 
 /**
  * The commit of the last release, and the gate's default base. Against the previous commit alone, many losses
  * within the tolerance would add up unnoticed.
  */
-export const LAST_RELEASE = '77f58161';
+export const LAST_RELEASE = '41d25c27';
 
-/** The list is short so that the gate ends in minutes. It still covers the whole live path. */
+/** Each side measures these with its own bench. The list is short so that the gate ends in minutes. */
 const MEASUREMENTS: readonly (readonly string[])[] = [
   ['throughput', '--cases', '1:1'],
   ['throughput', '--cases', '1:1', '--payload', '4096'],
   ['throughput', '--cases', '1:10'],
   ['latency', '--rate', '20000'],
-  ['request', '--outstanding', '1'],
 ];
+/** The tree's bench measures these on both sides at once, by the paired method. */
+const PAIRED: typeof MEASUREMENTS = [['request', '--outstanding', '1'], ['tasks'], ['mesh']];
 /** The gate measures these only when `--only` names them. */
 const ON_REQUEST: typeof MEASUREMENTS = [['connections']];
 const ALL = [...MEASUREMENTS, ...ON_REQUEST];
-export const GATED_SCENARIOS = [...new Set(ALL.map(([scenario]) => scenario)), 'tasks'];
+export const GATED_SCENARIOS = [
+  ...new Set([...MEASUREMENTS, ...PAIRED, ...ON_REQUEST].map(([scenario]) => scenario)),
+];
 
 /** The exit code of a bench that does not know a scenario or a flag. */
 const USAGE = 2;
@@ -133,20 +136,25 @@ async function take(
   return taken;
 }
 
-/** For tasks, the tree's bench runs the tree, the base and BullMQ at once, by the paired method. */
-async function takeTasks(
+async function takePaired(
   roots: Roots,
   options: GateOptions,
   signal: AbortSignal,
   log: (line: string) => void,
-): Promise<TaskVerdict[]> {
-  if (options.only !== null && options.only !== 'tasks') return [];
-  log(`gate: tasks: ${options.pairs} runs of each case, in alternating bursts`);
-  const args = argumentsOf(['tasks', '--base', roots.base], options, options.pairs);
-  const report = await measure(roots, 'tree', args, signal, true);
-  if (!report.results.some(({ bus }) => bus === 'bullmq'))
-    log('gate: note: the limits against BullMQ are skipped, redis-server is not installed');
-  return judgeTasks(report, options.tolerance / 100);
+): Promise<PairedVerdict[]> {
+  const verdicts: PairedVerdict[] = [];
+  for (const [scenario, ...flags] of PAIRED) {
+    if (options.only !== null && options.only !== scenario) continue;
+    log(`gate: ${scenario}: ${options.pairs} runs of each case, in alternating bursts`);
+    const args = argumentsOf([scenario, '--base', roots.base, ...flags], options, options.pairs);
+    // Only tasks have limits against another broker.
+    const hasPeers = scenario === 'tasks';
+    const report = await measure(roots, 'tree', args, signal, hasPeers);
+    if (hasPeers && !report.results.some(({ bus }) => bus === 'bullmq'))
+      log('gate: note: the limits against BullMQ are skipped, redis-server is not installed');
+    verdicts.push(...judgePaired(report, options.tolerance / 100));
+  }
+  return verdicts;
 }
 
 /** Compares the working tree at `root`, which must be built, with `commit`. */
@@ -167,7 +175,7 @@ export async function runGate(
     return {
       comparisons: verdicts.flatMap(({ comparisons }) => comparisons),
       incomparable: verdicts.flatMap(({ incomparable }) => incomparable),
-      tasks: await takeTasks(roots, options, signal, log),
+      paired: await takePaired(roots, options, signal, log),
     };
   } finally {
     await worktree.remove();

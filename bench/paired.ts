@@ -1,12 +1,17 @@
 /**
- * The paired method compares servers on a machine whose speed swings. All contestants are under load all the time,
- * but only one runs, for a short burst. The other contestants are stopped in mid-flight. So a swing hits all alike, a burst has
- * no ramp, and work that a server defers can only use that server's own time.
+ * The paired method compares servers on a machine whose speed swings. All contestants are started together, but only
+ * one runs, for a short burst. The other contestants are stopped. So a swing hits all alike, and work that a server
+ * defers can only use that server's own time.
  */
 import { now, sleep } from './clock.js';
 
 /** Milliseconds. Short against the machine's swings, and long against the cost of refilling the caches. */
 export const BURST = 300;
+
+/** The rounds in which each contestant runs for this long. */
+export function roundsIn(seconds: number): number {
+  return Math.ceil((seconds * 1000) / BURST);
+}
 
 export interface Contestant<Sample> {
   /** Stops all of its processes. */
@@ -19,7 +24,10 @@ export interface Contestant<Sample> {
 /** `ms` is the time for which the contestant ran. */
 export type Burst<Sample> = Sample & { ms: number };
 
-/** Gives each contestant one burst in each round, and returns the bursts of each. All are running afterwards. */
+/**
+ * Gives each contestant one burst in each round, and returns the bursts of each. A burst lasts for `duration`, and
+ * then until `take` resolves. All are running afterwards.
+ */
 export async function alternate<Sample>(
   contestants: readonly Contestant<Sample>[],
   rounds: number,

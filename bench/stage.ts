@@ -1,4 +1,5 @@
 /** A stage holds the processes of one run: a broker or a cluster, and their clients. */
+import { randomBytes } from 'node:crypto';
 import { mkdtempSync, rmSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
@@ -34,10 +35,10 @@ export interface Client<O extends Operations> {
 /** Which bus to start, and how. */
 export interface Setup extends Omit<ServerOptions, 'cluster'> {
   bus: BusName;
-  /** Only for flowbus: another built checkout, whose broker runs. Null means this one. */
+  /** Only for flowbus: another built checkout, whose broker and SDK run. Null means this one. */
   checkout: string | null;
-  /** Starts one node for publishers, one for subscribers, and any further ones. Null starts a single broker. */
-  cluster: { secret: string | null; nodes: number } | null;
+  /** With more than one, publishers use the first node, and subscribers the second. */
+  nodes: number;
 }
 
 /** `data` is the data directory. With null the bus stores nothing. */
@@ -46,7 +47,7 @@ export function setupOf(
   { shards, minShards, links }: StartOptions,
   data: string | null = null,
 ): Setup {
-  return { bus, checkout: null, program: null, shards, minShards, links, data, cluster: null };
+  return { bus, checkout: null, program: null, shards, minShards, links, data, nodes: 1 };
 }
 
 /** CPU time so far (ms) by figure name, and the time of the reading. */
@@ -81,9 +82,9 @@ function partsOf(nodes: readonly BrokerProcess[]): Record<string, readonly numbe
   };
 }
 
-/** Starts the nodes of a cluster, and waits until they are linked. */
-async function startNodes({ bus, cluster, ...rest }: Setup): Promise<BrokerProcess[]> {
-  const { secret, nodes: count } = cluster!;
+/** Starts the nodes of a cluster, and waits until they are linked. They have a secret, as nodes on several machines must. */
+async function startNodes({ bus, nodes: count, ...rest }: Setup, folder: string): Promise<BrokerProcess[]> {
+  const secret = randomBytes(32).toString('hex');
   const nodes: BrokerProcess[] = [];
   try {
     while (nodes.length < count) {
@@ -94,7 +95,7 @@ async function startNodes({ bus, cluster, ...rest }: Setup): Promise<BrokerProce
         bus,
         ...rest,
         data,
-        cluster: { node, join: others, secret },
+        cluster: { node, join: others, secret, folder },
       });
       nodes.push(broker);
       if (broker.address === null) throw new Error(`The bench does not know how ${bus} makes a cluster.`);
@@ -117,6 +118,7 @@ export class Stage {
   readonly version: string;
   /** How long the broker took to start (ms). */
   readonly startedIn: number;
+  readonly checkout: string | null;
   readonly #nodes: readonly BrokerProcess[];
   /** The publishers' node. */
   readonly #near: BrokerProcess;
@@ -126,10 +128,11 @@ export class Stage {
   readonly #parts: Readonly<Record<string, readonly number[]>>;
   readonly #roles: Pick<Role<Operations>, 'pid' | 'hold' | 'release' | 'end'>[] = [];
 
-  private constructor(bus: BusName, nodes: readonly BrokerProcess[]) {
+  private constructor({ bus, checkout }: Setup, nodes: readonly BrokerProcess[]) {
     const [near, far = near] = nodes;
     this.#nodes = nodes;
     this.bus = bus;
+    this.checkout = checkout;
     this.version = near.version;
     this.startedIn = near.startedIn;
     this.#near = near;
@@ -139,18 +142,18 @@ export class Stage {
   }
 
   static async open(setup: Setup): Promise<Stage> {
-    const { bus, cluster, ...rest } = setup;
-    if (cluster !== null) return new Stage(bus, await startNodes(setup));
-    return new Stage(bus, [await BrokerProcess.start({ bus, ...rest, cluster })]);
+    const { nodes, ...rest } = setup;
+    if (nodes > 1) return new Stage(setup, await withData((folder) => startNodes(setup, folder)));
+    return new Stage(setup, [await BrokerProcess.start({ ...rest, cluster: null })]);
   }
 
   get url(): string {
     return this.#near.url;
   }
 
-  /** In a cluster, another node than that of `url`. */
-  get farUrl(): string {
-    return this.#far.url;
+  /** The URL of each node. */
+  get urls(): string[] {
+    return this.#nodes.map(({ url }) => url);
   }
 
   async role<O extends Operations>(name: RoleName, program: string | null = null): Promise<Role<O>> {
@@ -240,13 +243,13 @@ export class Stage {
   /** Starts and connects a publisher. */
   async publisher(name: string, speaks: ClientName = this.bus): Promise<Client<PublisherOperations>> {
     const role = await this.role<PublisherOperations>('publisher', programOf(speaks));
-    await role.ask('connect', { speaks, url: this.#near.url, name });
+    await role.ask('connect', { speaks, url: this.#near.url, name, checkout: this.checkout });
     return { role, name };
   }
 
   async subscriber(name: string, speaks: ClientName = this.bus): Promise<Client<SubscriberOperations>> {
     const role = await this.role<SubscriberOperations>('subscriber', programOf(speaks));
-    await role.ask('connect', { speaks, url: this.#far.url, name });
+    await role.ask('connect', { speaks, url: this.#far.url, name, checkout: this.checkout });
     return { role, name };
   }
 
@@ -323,17 +326,19 @@ export async function onStage<T>(setup: Setup, run: (stage: Stage) => Promise<T>
   }
 }
 
-/** Like `onStage`, for several stages at once. Each gets a data directory. */
+/** Like `onStage`, for several stages at once. */
 export function onStages<T>(setups: readonly Setup[], run: (stages: Stage[]) => Promise<T>): Promise<T> {
   if (setups.length === 0) return run([]);
   const [first, ...rest] = setups;
-  return withData((data) =>
-    onStage({ ...first, data }, (stage) => onStages(rest, (others) => run([stage, ...others]))),
-  );
+  return onStage(first, (stage) => onStages(rest, (others) => run([stage, ...others])));
 }
 
 /** Returns each receiver's count, once all have `published` messages or nothing more arrives. */
-export async function arrivals(published: number, counts: () => Promise<number[]>): Promise<number[]> {
+export async function arrivals(
+  published: number,
+  counts: () => Promise<number[]>,
+  interval = POLL_INTERVAL,
+): Promise<number[]> {
   let before = -1;
   let since = now();
   for (;;) {
@@ -344,6 +349,6 @@ export async function arrivals(published: number, counts: () => Promise<number[]
       before = total;
       since = now();
     } else if (now() - since > GIVE_UP) return received;
-    await sleep(POLL_INTERVAL);
+    await sleep(interval);
   }
 }

@@ -9,9 +9,11 @@ export interface BusClient {
   readonly notes: readonly string[];
   /** Messages that the bus reported as dropped. Null if the bus does not report drops. */
   readonly missed: number | null;
+  /** True if `publish` reads its payload only later, so that the caller must not change it. */
+  readonly keepsPayload?: boolean;
   /**
-   * Returns false when the caller should await `drained()`. The caller may reuse the payload at once, so a
-   * client that keeps it must copy it. Only flowbus clients get text and priorities.
+   * Returns false when the caller should await `drained()`. Without `keepsPayload`, the caller may change the
+   * payload at once. Only flowbus clients get text and priorities.
    */
   publish(topic: string, payload: Uint8Array | string, priority?: Priority): boolean;
   drained(): Promise<void>;
@@ -109,8 +111,10 @@ export interface Membership {
   node: string;
   /** The addresses of other nodes. Empty for the first node. */
   join: readonly string[];
-  /** Only for flowbus: the mesh secret, or null. */
-  secret: string | null;
+  /** Only for flowbus: the mesh secret. */
+  secret: string;
+  /** Only for NATS: a folder that the nodes share while they start, for their certificate. */
+  folder: string;
 }
 
 export interface Bus {

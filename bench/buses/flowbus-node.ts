@@ -56,7 +56,7 @@ export async function start({
       : { dataDir: data, journalSize: MAX_BYTES, mailboxSize: MAX_BYTES, mailboxMessages: MAX_MESSAGES }),
     ...(cluster === null
       ? {}
-      : { node: cluster.node, meshPort: 0, join: cluster.join, meshSecret: cluster.secret ?? undefined }),
+      : { node: cluster.node, meshPort: 0, join: cluster.join, meshSecret: cluster.secret }),
     ...(secured && { authSecret: SECRET, ...secured }),
     replicas: cluster !== null && data !== null ? 2 : 1,
   });

@@ -1,4 +1,5 @@
 /** Loads each bus on first use, so that its code adds nothing to the processes of another bus. */
+import { pathToFileURL } from 'node:url';
 import type { Bus, BusClient, BusName, ClientName } from './bus.js';
 
 const BUSES: Readonly<Record<BusName, () => Promise<Bus>>> = {
@@ -24,4 +25,20 @@ export async function connectTo(client: ClientName, url: string, name: string): 
 
 export function busOf(name: BusName): Promise<Bus> {
   return BUSES[name]();
+}
+
+export interface Connecting {
+  speaks: ClientName;
+  url: string;
+  name: string;
+  /** Another built checkout, whose client is used. Null means this one. */
+  checkout: string | null;
+}
+
+export async function clientOf({ speaks, url, name, checkout }: Connecting): Promise<BusClient> {
+  if (checkout === null) return connectTo(speaks, url, name);
+  const other: { connectTo: typeof connectTo } = await import(
+    pathToFileURL(`${checkout}/dist/bench/buses/index.js`).href
+  );
+  return other.connectTo(speaks, url, name);
 }

@@ -1,4 +1,5 @@
 /** nats-server, over TCP and over WebSocket, with nats.js. */
+import { execFileSync } from 'node:child_process';
 import { type Msg, type NatsConnection, wsconnect } from '@nats-io/nats-core';
 import { connect as tcpConnect } from '@nats-io/transport-node';
 import { WebSocket } from 'ws';
@@ -44,6 +45,7 @@ function objectClient(connection: NatsConnection, name: string): ObjectClient {
 
 export class NatsClient implements BusClient {
   readonly missed = null;
+  readonly keepsPayload = true;
   readonly assured: AssuredClient | null;
   readonly answer: () => Promise<void>;
   readonly request: (name: string, payload: Uint8Array) => Promise<unknown>;
@@ -127,15 +129,21 @@ export async function startNats(program: string | null, webSocket: boolean, more
   });
 }
 
-/** Starts a server with a route to each node in `join`. */
-async function startMember(program: string | null, { node, join }: Membership): Promise<BusServer> {
+/** The arguments with which openssl makes one certificate for all nodes. It is its own authority. */
+const NEW_CERTIFICATE =
+  'req -x509 -newkey rsa:2048 -nodes -subj /CN=bench -addext subjectAltName=IP:127.0.0.1 -keyout key -out cert';
+
+/** Starts a server with a route to each node in `join`. Routes have TLS, because flowbus encrypts between nodes too. */
+async function startMember(program: string | null, { node, join, folder }: Membership): Promise<BusServer> {
+  if (join.length === 0) execFileSync('openssl', NEW_CERTIFICATE.split(' '), { cwd: folder, stdio: 'pipe' });
+  const tls = `tls { cert_file: "${folder}/cert", key_file: "${folder}/key", ca_file: "${folder}/cert" }`;
   const [port, monitor] = [await freePort(), await freePort()];
   const address = `127.0.0.1:${port}`;
   const routes = join.map((other) => JSON.stringify(`nats-route://${other}`)).join(', ');
   const server = await startNats(program, false, [
     `server_name: ${node}`,
     `http: "127.0.0.1:${monitor}"`,
-    `cluster { name: bench, listen: "${address}", routes: [${routes}] }`,
+    `cluster { name: bench, listen: "${address}", routes: [${routes}], ${tls} }`,
   ]);
   return {
     ...server,

@@ -3,10 +3,16 @@ import { join } from 'node:path';
 import { pathToFileURL } from 'node:url';
 import type { Job } from 'bullmq';
 import type { RunningTask } from '../../lib/client/index.js';
+import type { ClusterNode } from '../../lib/mesh.js';
+import { now, sleep } from '../clock.js';
 import type { BusName } from './bus.js';
 
 const NAME = 'bench';
 const DAY_IN_SECONDS = 86_400;
+
+/** How long a new mailbox may take to get its copy, and how often to check (ms). */
+const COPY_LIMIT = 30_000;
+const POLL_INTERVAL = 50;
 
 /** The options and checkpoints of a durable task. */
 const STEPS = ['plan', 'act', 'check'];
@@ -27,14 +33,37 @@ export interface QueueOptions {
 }
 
 export interface TaskQueue {
-  /** Serves this many tasks at a time. The result of each is its input. */
-  work(concurrency: number): Promise<unknown>;
+  /** Serves this many tasks at a time. */
+  work<T extends object>(concurrency: number, resultOf: (input: T) => T): Promise<unknown>;
   /** Resolves with a function that asks for a task, and resolves with its result. */
   asker(): Promise<(id: string, input: object) => Promise<unknown>>;
 }
 
 export function taskQueueOf(options: QueueOptions): Promise<TaskQueue> {
   return options.bus === 'flowbus' ? flowbusQueue(options) : bullQueue(options);
+}
+
+/**
+ * Creates the mailbox on a flowbus cluster, and chooses the nodes of the longest way: the worker's node has the copy,
+ * and the asker's has nothing, if there is such a node. Left to chance, the way could differ between contestants.
+ */
+export async function longestWay(urls: readonly string[]): Promise<[worker: string, asker: string]> {
+  if (urls.length === 1) return [urls[0], urls[0]];
+  const { connect } = await import('../../lib/client/index.js');
+  const founder = await connect(urls[0]);
+  await founder.work(NAME, () => null).finally(() => founder.close());
+  const statusOf = async (url: string) => {
+    const response = await fetch(`${url.replace(/^ws/, 'http')}/v1/cluster`);
+    // A node lists itself first.
+    return { url, ...((await response.json()) as { nodes: ClusterNode[] }).nodes[0] };
+  };
+  for (const limit = now() + COPY_LIMIT; now() < limit; await sleep(POLL_INTERVAL)) {
+    const nodes = await Promise.all(urls.map(statusOf));
+    const home = nodes.find(({ mailboxes, uncopied }) => mailboxes === 1 && uncopied === 0);
+    const copy = nodes.find(({ copies }) => copies === 1);
+    if (home && copy) return [copy.url, (nodes.find((node) => node !== home && node !== copy) ?? home).url];
+  }
+  throw new Error(`The mailbox of the tasks has no copy after ${COPY_LIMIT} ms.`);
 }
 
 async function flowbusQueue({ url, checkout, durable }: QueueOptions): Promise<TaskQueue> {
@@ -47,16 +76,16 @@ async function flowbusQueue({ url, checkout, durable }: QueueOptions): Promise<T
     const task = await agent.task({ capability: NAME }, input, durable ? { id, ...DURABLE } : { id });
     return (await task.result()).json();
   };
-  const inSteps = async (task: RunningTask): Promise<object> => {
+  const inSteps = async <T>(task: RunningTask, resultOf: (input: T) => T): Promise<T> => {
     for (const step of STEPS) await task.step(step, () => step);
-    return task.json<object>();
+    return resultOf(task.json());
   };
   return {
     // The SDK of every release knows `atOnce`, the earlier name of `concurrency`.
-    work: (atOnce) =>
+    work: (atOnce, resultOf) =>
       durable
-        ? agent.work(NAME, inSteps, { atOnce, durable })
-        : agent.work(NAME, (task) => task.json<object>(), { atOnce }),
+        ? agent.work(NAME, (task) => inSteps(task, resultOf), { atOnce, durable })
+        : agent.work(NAME, (task) => resultOf(task.json()), { atOnce }),
     asker: async () => ask,
   };
 }
@@ -66,13 +95,14 @@ async function bullQueue({ url, durable }: QueueOptions): Promise<TaskQueue> {
   const { hostname, port } = new URL(url);
   const connection = { host: hostname, port: Number(port) };
   const kept = { removeOnComplete: { age: DAY_IN_SECONDS }, ...(durable && { attempts: ATTEMPTS }) };
-  const handler = async (job: Job): Promise<unknown> => {
+  const handler = async <T>(job: Job, resultOf: (input: T) => T): Promise<T> => {
     // BullMQ has no checkpoints. A line in the job's log is its cheapest way to store a value.
     if (durable) for (const step of STEPS) await job.log(step);
-    return job.data;
+    return resultOf(job.data);
   };
   return {
-    work: (concurrency) => new Worker(NAME, handler, { connection, concurrency }).waitUntilReady(),
+    work: (concurrency, resultOf) =>
+      new Worker(NAME, (job) => handler(job, resultOf), { connection, concurrency }).waitUntilReady(),
     async asker() {
       const queue = new Queue(NAME, { connection });
       const events = new QueueEvents(NAME, { connection, lastEventId: '0' });

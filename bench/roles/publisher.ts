@@ -1,8 +1,8 @@
 /** The role that publishes messages and sends requests. */
 import type { Priority } from '../../lib/client/index.js';
-import { type AssuredClient, type BusClient, type ClientName, objectsOf } from '../buses/bus.js';
-import { connectTo } from '../buses/index.js';
-import { now, turn } from '../clock.js';
+import { type AssuredClient, type BusClient, objectsOf } from '../buses/bus.js';
+import { type Connecting, clientOf } from '../buses/index.js';
+import { now, sleep, turn } from '../clock.js';
 import { type Percentiles, Recorder } from './latency.js';
 import { type Said, Stamp, saidOf } from './payload.js';
 import { onSchedule, type Schedule } from './schedule.js';
@@ -10,6 +10,8 @@ import { serve } from './serve.js';
 
 let client: BusClient | null = null;
 let published = 0;
+/** The times of all recorded requests. */
+let requestTimes: Recorder | null = null;
 let flooding = false;
 let flood: Promise<void> = Promise.resolve();
 
@@ -232,8 +234,8 @@ function requestOf(name: string, { payload: size, json }: Calls): () => Promise<
 }
 
 const operations = {
-  async connect(what: { speaks: ClientName; url: string; name: string }): Promise<void> {
-    client = await connectTo(what.speaks, what.url, what.name);
+  async connect(what: Connecting): Promise<void> {
+    client = await clientOf(what);
   },
 
   /** Starts to publish at full speed. */
@@ -244,10 +246,19 @@ const operations = {
     flood.catch(() => {});
   },
 
+  /** Publishes at full speed for `duration` milliseconds. */
+  async floodFor(what: Flood & { duration: number }): Promise<void> {
+    operations.flood(what);
+    await sleep(what.duration);
+    flooding = false;
+    await flood;
+  },
+
   pace(pace: Pace): Promise<Percentiles> {
     const publisher = connected();
     return publishPaced(pace, {
-      send: (topic, payload) => publisher.publish(topic, payload, pace.priority),
+      send: (topic, payload) =>
+        publisher.publish(topic, publisher.keepsPayload ? payload.slice() : payload, pace.priority),
       rest: () => publisher.drained(),
     });
   },
@@ -277,10 +288,11 @@ const operations = {
     return at;
   },
 
-  /** Sends requests to `name` until `until`, `outstanding` at a time. Records them after `from`. */
+  /** Sends requests to `name` until `until`, `outstanding` at a time. Counts and records them after `from`. */
   async call(what: Calls & { name: string; from: number; until: number }) {
     const request = requestOf(what.name, what);
-    const recorder = new Recorder();
+    requestTimes ??= new Recorder();
+    const recorder = requestTimes;
     let calls = 0;
     const caller = async (): Promise<void> => {
       for (let began = now(); began < what.until; ) {
@@ -295,6 +307,11 @@ const operations = {
     };
     await Promise.all(Array.from({ length: what.outstanding }, caller));
     return { calls, percentiles: recorder.percentiles() };
+  },
+
+  /** Without this, the percentiles of `call` include the requests of earlier calls. */
+  forgetRequests(): void {
+    requestTimes = null;
   },
 
   mark(): { count: number; at: number } {

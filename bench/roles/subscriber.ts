@@ -1,6 +1,6 @@
 /** The role that receives. It counts messages, records their latency, or answers requests. */
-import { type BusClient, type ClientName, objectsOf } from '../buses/bus.js';
-import { connectTo } from '../buses/index.js';
+import { type BusClient, objectsOf } from '../buses/bus.js';
+import { type Connecting, clientOf } from '../buses/index.js';
 import { now } from '../clock.js';
 import { Intervals, type Percentiles, Recorder } from './latency.js';
 import { MIN_PAYLOAD, readDue } from './payload.js';
@@ -51,8 +51,8 @@ function connected(): BusClient {
 }
 
 const operations = {
-  async connect(what: { speaks: ClientName; url: string; name: string }): Promise<void> {
-    client = await connectTo(what.speaks, what.url, what.name);
+  async connect(what: Connecting): Promise<void> {
+    client = await clientOf(what);
   },
 
   /** `work` is the handler's busy time for each untimed message (ms). With `json`, each message is parsed. */

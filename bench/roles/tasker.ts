@@ -1,4 +1,5 @@
 /** A process that asks for tasks, or works on them. */
+import { createHash } from 'node:crypto';
 import { type QueueOptions, type TaskQueue, taskQueueOf } from '../buses/task-queues.js';
 import { now } from '../clock.js';
 import { serve } from './serve.js';
@@ -14,6 +15,10 @@ interface Asking {
   payload: number;
 }
 
+/** Varied texts are cut from these digits, which compress to about half. */
+const DIGITS = createHash('shake128', { outputLength: 2 ** 20 }).digest('hex');
+
+let isVaried = false;
 let queue: TaskQueue;
 let ask: Awaited<ReturnType<TaskQueue['asker']>>;
 let asked = 0;
@@ -24,15 +29,26 @@ let load: Promise<void>;
 let failure: unknown = null;
 let isEnding = false;
 
+function variedText(number: number, length: number): string {
+  const start = (number * length) % (DIGITS.length - length);
+  return DIGITS.slice(start, start + length);
+}
+
+function resultOf(input: Content): Content {
+  return isVaried ? { n: input.n, text: variedText(2 * input.n + 1, input.text.length) } : input;
+}
+
 /** Keeps tasks in flight while `goesOn`. */
 async function askWhile({ outstanding, payload }: Asking, goesOn: () => boolean): Promise<void> {
   const text = 'x'.repeat(Math.max(0, payload - JSON.stringify({ n: 100_000, text: '' }).length));
   const loop = async (): Promise<void> => {
     while (goesOn()) {
       const n = ++asked;
+      const input = { n, text: isVaried ? variedText(2 * n, text.length) : text };
       const began = now();
-      const result = (await ask(`task-${n}`, { n, text })) as Content;
-      if (result.n !== n || result.text !== text) throw new Error(`Task ${n} has a wrong result.`);
+      const result = (await ask(`task-${n}`, input)) as Content;
+      if (result.n !== n || result.text !== resultOf(input).text)
+        throw new Error(`Task ${n} has a wrong result.`);
       delays.push(now() - began);
     }
   };
@@ -40,11 +56,13 @@ async function askWhile({ outstanding, payload }: Asking, goesOn: () => boolean)
 }
 
 const operations = {
-  async connect(options: QueueOptions): Promise<void> {
+  /** With `isVaried`, each input and each result has a text of its own. */
+  async connect(options: QueueOptions & { isVaried: boolean }): Promise<void> {
+    isVaried = options.isVaried;
     queue = await taskQueueOf(options);
   },
   async work(concurrency: number): Promise<void> {
-    await queue.work(concurrency);
+    await queue.work(concurrency, resultOf);
   },
   /** Becomes an asker, and runs `count` tasks that are not measured. */
   async fill({ count, ...asking }: Asking & { count: number }): Promise<void> {

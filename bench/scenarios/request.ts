@@ -1,7 +1,9 @@
 /** Measures the latency and the rate of requests between two agents. */
 import { Option } from 'commander';
+import { installedBuses, runBeside, withBase } from '../beside.js';
 import { now } from '../clock.js';
-import { integers, payloadFlag } from '../flags.js';
+import { pairedCase, requests } from '../exchanges.js';
+import { baseFlag, integers, payloadFlag } from '../flags.js';
 import type { Calls } from '../roles/publisher.js';
 import {
   type CommonOptions,
@@ -22,6 +24,7 @@ const TIMEOUT = 60_000;
 export interface RequestOptions extends CommonOptions {
   outstanding: readonly number[];
   payload: number;
+  base?: string;
 }
 
 /**
@@ -81,14 +84,22 @@ export const request: Scenario = {
       .argParser(integers(1, 10_000))
       .default([1, 64], '1,64'),
     payloadFlag(),
+    baseFlag(),
   ],
   async run(options: RequestOptions, log) {
-    const { payload } = options;
+    const { payload, base } = options;
     const results = [];
     for (const outstanding of options.outstanding) {
+      const name = `${outstanding} outstanding`;
+      if (base !== undefined) {
+        const entrants = withBase(await installedBuses(['flowbus'], options, log), base);
+        const task = pairedCase(name, requests({ outstanding, payload }), options);
+        results.push(...(await runBeside('request', task, entrants, options.runs, log)));
+        continue;
+      }
       const what = {
         scenario: 'request',
-        case: `${outstanding} outstanding`,
+        case: name,
         conditions: {
           'payload bytes': payload,
           'warm-up s': options.warmup ?? WARMUP,

@@ -1,10 +1,19 @@
 /** Measures tasks from the ask to the result by the paired method, beside BullMQ on Redis and another build. */
-import { existsSync } from 'node:fs';
-import { join, resolve } from 'node:path';
-import { InvalidArgumentError, Option } from 'commander';
-import { installedBuses, type PairedTask, runBeside } from '../beside.js';
-import { integer, integers, payloadFlag } from '../flags.js';
-import { alternate, BURST, type Burst, type Contestant } from '../paired.js';
+import { mkdtempSync } from 'node:fs';
+import { join } from 'node:path';
+import { Option } from 'commander';
+import {
+  comparedBy,
+  type Entrant,
+  installedBuses,
+  onNodes,
+  type PairedTask,
+  runBeside,
+  withBase,
+} from '../beside.js';
+import { longestWay } from '../buses/task-queues.js';
+import { baseFlag, hasScenario, integer, integers, payloadFlag } from '../flags.js';
+import { alternate, type Burst, type Contestant, roundsIn } from '../paired.js';
 import type { TaskerOperations } from '../roles/tasker.js';
 import {
   type CommonOptions,
@@ -14,14 +23,14 @@ import {
   type Run,
   type Scenario,
 } from '../scenario.js';
-import { onStages, type Stage } from '../stage.js';
+import { onStages, type Stage, withData } from '../stage.js';
 
 /** These three are seconds in which a contestant runs. The time in which it is stopped does not count. */
 const SECONDS = 6;
 const WARMUP = 15;
 const COLD = 3;
 /** Tasks in flight in the first default case, and while the finished ones are made. */
-const MANY = 256;
+export const MANY = 256;
 /** How long the last results may take after the run, and how long the finished tasks may take (ms). */
 const TIMEOUT = 60_000;
 const FILL_TIMEOUT = 1_800_000;
@@ -49,12 +58,14 @@ interface Taskers extends Contestant<Sample> {
 }
 
 /** Starts a worker and an asker. The load begins with the first burst, so that the first seconds are cold ones. */
-async function taskersOn(stage: Stage, checkout: string | null, load: Load): Promise<Taskers> {
+async function taskersOn(stage: Stage, load: Load): Promise<Taskers> {
   const { outstanding, durable, payload, finished } = load;
+  // Equal texts would hide what it costs to copy the archive to another node.
+  const isVaried = load.nodes > 1;
   const [worker, asker] = await Promise.all(
-    [stage.farUrl, stage.url].map(async (url) => {
+    (await longestWay(stage.urls)).map(async (url) => {
       const role = await stage.role<TaskerOperations>('tasker');
-      await role.ask('connect', { bus: stage.bus, url, checkout, durable });
+      await role.ask('connect', { bus: stage.bus, url, checkout: stage.checkout, durable, isVaried });
       return role;
     }),
   );
@@ -83,10 +94,6 @@ async function taskersOn(stage: Stage, checkout: string | null, load: Load): Pro
   };
 }
 
-function roundsIn(seconds: number): number {
-  return Math.ceil((seconds * 1000) / BURST);
-}
-
 /** The figures of one contestant, whose first `warmup` seconds are its warm-up. */
 export function runOf(bursts: readonly Burst<Sample>[], warmup: number): Run {
   const sum = (some: typeof bursts, of: 'ms' | 'broker' | 'all'): number =>
@@ -111,8 +118,7 @@ export function runOf(bursts: readonly Burst<Sample>[], warmup: number): Run {
 }
 
 function caseOf(load: Load): PairedTask {
-  const { outstanding, durable, payload, finished, nodes } = load;
-  const cluster = nodes === 1 ? null : { secret: null, nodes };
+  const { outstanding, durable, payload, finished } = load;
   const seconds = load.seconds ?? SECONDS;
   const warmup = load.warmup ?? WARMUP;
   const isAlone = outstanding === 1;
@@ -129,36 +135,38 @@ function caseOf(load: Load): PairedTask {
     conditions: {
       'payload bytes': payload,
       'finished before': finished,
-      ...(cluster && { nodes }),
       'warm-up s': warmup,
       'measured s': seconds,
     },
     figures,
-    compared: figures.map(({ name, unit }) => ({ name, better: unit === 'per second' ? 'more' : 'less' })),
+    compared: figures.map(comparedBy),
     without: [],
     runPaired: (setups) =>
-      onStages(
-        setups.map((setup) => ({ ...setup, cluster })),
-        async (stages) => {
+      withData((folder) => {
+        const storing = setups.map((setup) => ({ ...setup, data: mkdtempSync(join(folder, setup.bus)) }));
+        return onStages(storing, async (stages) => {
           const all: Taskers[] = [];
-          for (const [at, stage] of stages.entries())
-            all.push(await taskersOn(stage, setups[at].checkout, load));
+          for (const stage of stages) all.push(await taskersOn(stage, load));
           const bursts = await alternate(all, roundsIn(warmup) + roundsIn(seconds));
           await Promise.all(all.map((taskers) => taskers.finish()));
           return bursts.map((own) => runOf(own, warmup));
-        },
-      ),
+        });
+      }),
   };
 }
 
-/** A build has a feature if its bench has the scenario for it. */
-function hasScenario(checkout: string, name: string): boolean {
-  return existsSync(join(checkout, 'dist', 'bench', 'scenarios', `${name}.js`));
-}
-
-function builtCheckout(path: string): string {
-  if (hasScenario(path, 'tasks')) return resolve(path);
-  throw new InvalidArgumentError('It must be a built checkout of flowbus that has tasks.');
+/** Measures one load on `buses`, of which flowbus is the first. A single node runs beside a cluster, for scale. */
+export function runTasks(
+  scenario: string,
+  load: Load,
+  buses: readonly Entrant[],
+  log: (line: string) => void,
+): Promise<Result[]> {
+  const { base, durable, nodes, runs } = load;
+  const isBaseTooOld = durable && base !== undefined && !hasScenario(base, 'durable');
+  const entrants = onNodes(nodes, isBaseTooOld ? buses : withBase(buses, base));
+  if (nodes > 1) entrants.push({ ...buses[0], label: 'one node' });
+  return runBeside(scenario, caseOf(load), entrants, runs, log);
 }
 
 export const tasks: Scenario = {
@@ -175,7 +183,7 @@ export const tasks: Scenario = {
     )
       .argParser(integer(0, 10_000))
       .default(MANY),
-    new Option('--base <folder>', 'another built checkout to compare with').argParser(builtCheckout),
+    baseFlag(),
     new Option('--finished <n>', 'tasks that finish before the warm-up')
       .argParser(integer(0, 1_000_000))
       .default(0),
@@ -193,16 +201,10 @@ export const tasks: Scenario = {
       options,
       log,
     );
-    const { base } = options;
     const loads = options.outstanding.map((outstanding) => ({ ...options, outstanding, durable: false }));
     if (options.durable > 0) loads.push({ ...options, outstanding: options.durable, durable: true });
     const results: Result[] = [];
-    for (const load of loads) {
-      const entrants = [...buses];
-      if (base !== undefined && (!load.durable || hasScenario(base, 'durable')))
-        entrants.push({ setup: { ...buses[0].setup, checkout: base }, version: 'base', label: 'base' });
-      results.push(...(await runBeside('tasks', caseOf(load), entrants, options.runs, log)));
-    }
+    for (const load of loads) results.push(...(await runTasks('tasks', load, buses, log)));
     return results;
   },
 };

@@ -5,13 +5,13 @@ import { join } from 'node:path';
 import { fileURLToPath } from 'node:url';
 import { verdictLines } from '../../bench/comparison.js';
 import { LAST_RELEASE, runGate } from '../../bench/gate.js';
-import { judgeTasks } from '../../bench/task-limits.js';
+import { judgePaired } from '../../bench/limits.js';
 import { commitOf, type Ended, runToEnd } from '../../bench/worktree.js';
 import { tempDir } from '../support/temp-dir.js';
 
 /** dist/test/bench/gate.bench.js → the checkout. */
 const ROOT = fileURLToPath(new URL('../../..', import.meta.url));
-const TINY = ['--only', 'request', '--pairs', '1', '--seconds', '0.3', '--warmup', '0.1', '--shards', '1'];
+const TINY = ['--only', 'request', '--pairs', '3', '--seconds', '0.3', '--warmup', '0.1', '--shards', '1'];
 /** The time limit of one gate (ms). It includes building the commit on a slow machine. */
 const LIMIT = 240_000;
 /** Blocks each shard for 20 ms at a time. An answer then takes far longer than any noise could explain. */
@@ -28,12 +28,12 @@ function mockBench(value: number, unknown: string): string {
   return `
 const [scenario, , of, flag, size] = process.argv.slice(2);
 if (scenario === '${unknown}') process.exit(2);
-if (scenario === 'tasks') {
-  // Only the tree's bench measures tasks. It gets the base's folder, and may find Redis.
+if (process.argv[3] === '--base') {
+  // Only the tree's bench measures in bursts. It gets the base's folder, and for tasks it may find Redis.
   if (!require('node:fs').existsSync(of + '/dist/bench/main.js') || __filename.startsWith(of)) process.exit(1);
-  if (require('node:child_process').spawnSync('true').error) process.exit(1);
+  if (!require('node:child_process').spawnSync('true').error !== (scenario === 'tasks')) process.exit(1);
   const figures = [{ name: 'tasks', paired: { ratio: 0.5, low: 0.4, high: 0.6 } }];
-  console.log(JSON.stringify({ results: [{ case: '256 in flight: flowbus against base', figures }] }));
+  console.log(JSON.stringify({ results: [{ scenario, case: 'case: flowbus against base', figures }] }));
   process.exit();
 }
 // A real bench skips another broker only if its program gives ENOENT.
@@ -45,7 +45,7 @@ console.log(JSON.stringify({ results: [{ scenario, case: of, conditions, figures
 }
 
 describe('the measurements of the gate', () => {
-  it('cover 4 KiB and tasks, start another broker only for tasks, and skip what the base lacks', async () => {
+  it('cover 4 KiB, pair requests, tasks and the mesh, start another broker only for tasks, and skip what the base lacks', async () => {
     const root = tempDir('gate-mock');
     const main = join(root, 'dist', 'bench', 'main.js');
     for (const folder of ['dist/bench', 'node_modules']) mkdirSync(join(root, folder), { recursive: true });
@@ -65,18 +65,17 @@ describe('the measurements of the gate', () => {
     );
     assert.deepEqual(
       verdictLines(verdict)
-        .slice(1, 5)
+        .slice(1, 4)
         .map((line) => line.replace(/ +0\.50 ×.*:/, '')),
       [
         'throughput 1:1: delivered messages WORSE',
         'throughput 1:1, 4 KiB: delivered messages WORSE',
         'throughput 1:10: delivered messages WORSE',
-        'request 1: delivered messages WORSE',
       ],
     );
-    assert.match(
-      verdictLines(verdict).at(-1)!,
-      /^tasks 256 in flight, against base: finished tasks .* WORSE$/,
+    assert.deepEqual(
+      verdict.paired!.map(({ name, verdict }) => `${name} ${verdict}`),
+      ['request', 'tasks', 'mesh'].map((name) => `${name} case, against base: finished tasks WORSE`),
     );
     assert.match(log.join('\n'), /the limits against BullMQ are skipped/);
     assert.match(log.join('\n'), /latency --rate 20000 is skipped, the base does not know it/);
@@ -130,10 +129,10 @@ describe('the gate', function () {
     const before = readdirSync(tmpdir());
     const slower = await gate(100);
     assert.equal(slower.code, 3, slower.lastError);
-    assert.match(slower.out, /^request 1 outstanding, 64 B: .*P50.* less: WORSE$/m);
+    assert.match(slower.out, /^request 1 outstanding, against base: .*P50.* WORSE$/m);
     const allowed = await gate(1_000_000);
     assert.equal(allowed.code, 0, allowed.lastError);
-    assert.match(allowed.out, /^request .*P50.* less: ok$/m);
+    assert.match(allowed.out, /^request .*P50.* ok$/m);
     assert.doesNotMatch(allowed.out, /WORSE/);
     assert.deepEqual(readdirSync(tmpdir()), before);
     assert.equal((await run('git', 'worktree', 'list')).out.trim().split('\n').length, 1);
@@ -146,7 +145,7 @@ describe('the gate', function () {
     const brief = ['--runs', '1', '--seconds', '1.2', '--warmup', '0.3', '--shards', '1'];
     const { code, out, lastError } = await run(process.execPath, main, ...alone, ...brief);
     assert.equal(code, 0, lastError);
-    const p50s = judgeTasks(JSON.parse(out), 0.1).filter(({ name }) => name.endsWith('P50'));
+    const p50s = judgePaired(JSON.parse(out), 0.1).filter(({ name }) => name.endsWith('P50'));
     assert.match(p50s.at(-1)!.name, /against base/);
     for (const { name, paired, verdict } of p50s) {
       assert.ok(paired!.ratio < 0.7, `${name}: ${paired!.ratio}`);
@@ -161,7 +160,7 @@ describe('the gate', function () {
     const { code, out, lastError } = await runToEnd({ cwd: tree }, process.execPath, ...args);
     assert.equal(code, 3, lastError);
     assert.match(out, new RegExp(`^the working tree against ${LAST_RELEASE}$`, 'm'));
-    assert.match(out, /^request .*P50.* less: WORSE$/m);
-    assert.match(out, /^request .*P99.* less: only shown$/m);
+    assert.match(out, /^request .*P50.* WORSE$/m);
+    assert.match(out, /^request .*P99.* only shown$/m);
   });
 });

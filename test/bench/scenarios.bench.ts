@@ -448,29 +448,34 @@ describe('the bench', function () {
     }
   });
 
-  for (const [what, code] of [
-    ['SIGINT', 130],
-    ['SIGHUP', 130],
-    ['the death of a worker', 1],
+  for (const [scenario, what, code] of [
+    ['tasks', 'SIGINT', 130],
+    ['tasks', 'SIGHUP', 130],
+    ['tasks', 'the death of a worker', 1],
+    ['request', 'SIGINT', 130],
+    ['mesh', 'SIGINT', 130],
   ] as const) {
-    it(`tasks: stops all processes of the waiting contestant, and leaves nothing after ${what}`, async function () {
+    it(`${scenario}: stops all processes of the waiting contestant, and leaves nothing after ${what}`, async function () {
       if (process.platform !== 'linux') this.skip();
       const TMPDIR = tempDir('paired');
-      const child = start(['tasks', ...BRIEF, '--seconds', '60', '--base', ROOT, '--json'], {
+      const child = start([scenario, ...BRIEF, '--seconds', '60', '--base', ROOT, '--json'], {
         PATH: own,
         TMPDIR,
       });
       const ended = once(child, 'exit');
       let pids: number[] = [];
       try {
-        // Each contestant has a primary process, a shard, a worker and an asker.
+        // Each contestant has two agents. A node has a primary process, a shard, and in a cluster a mesh worker.
+        const each = scenario === 'mesh' ? 8 : 4;
         const stopped = (): string => {
           pids = descendantsOf(child.pid!);
           const some = pids.filter((pid) => stateOf(pid) === 'T');
-          return pids.length === 8 && some.length === 4 ? some.join() : '';
+          return pids.length === 2 * each && some.length === each ? some.join() : '';
         };
         const turns = new Set(['']);
-        await until('each contestant is stopped in turn', () => turns.add(stopped()).size > 2);
+        await until('each contestant is stopped in turn', () => turns.add(stopped()).size > 2, {
+          limit: DEADLINE,
+        });
       } finally {
         if (code === 130) child.kill(what);
         else process.kill(childrenOf(child.pid!)!.at(-2)!, 'SIGKILL');
@@ -645,16 +650,18 @@ describe('the bench', function () {
     }
   });
 
-  it('mesh: delivers between nodes that share a secret, and splits their CPU time', async () => {
-    const { code, out, err } = await run(['mesh', ...TINY, '--rate', '1000', '--secret', '--json']);
+  it('mesh: delivers messages and requests between two nodes, and splits their CPU time', async () => {
+    const work = ['--tasks', 'throughput,latency,request', '--payload', '4096', '--rate', '1000'];
+    const { code, out, err } = await run(['mesh', ...BRIEF, ...work, '--secret', '--json']);
     assert.equal(code, 0, err);
     const { results } = JSON.parse(out) as Report;
     const own = results.filter(({ bus, account }) => bus === 'flowbus' && account.expected > 0);
     const costs = ['cpuPerDelivery', 'cpuNear', 'cpuNearMesh', 'cpuFar', 'cpuFarMesh'];
-    const paced = ['p50', 'p95', 'p99', 'oneP50', 'oneP95', 'oneP99', 'addedP50', 'addedP95', 'latenessP50'];
-    assert.equal(own.length, 2);
-    checkResult(own[0], 'mesh', 'throughput', ['delivered', 'published', ...costs]);
-    checkResult(own[1], 'mesh', 'latency at 1000/s', [...paced, ...costs]);
+    const times = ['p50', 'p95', 'p99'];
+    assert.equal(own.length, 3);
+    checkResult(own[0], 'mesh', 'throughput, 4 KiB', ['delivered', ...costs]);
+    checkResult(own[1], 'mesh', 'latency at 1000/s, 4 KiB', [...times, ...costs]);
+    checkResult(own[2], 'mesh', 'request, 4 KiB', ['requests', ...times, ...costs]);
     for (const result of own) assert.deepEqual(result.notes, []);
     if (process.platform === 'linux') {
       const [whole, near, nearMesh, far, farMesh] = costs.map((name) => figure(own[0], name));
@@ -662,12 +669,19 @@ describe('the bench', function () {
       assert.ok(nearMesh > 0 && nearMesh <= near && farMesh > 0 && farMesh <= far);
     }
     assert.ok(figure(own[1], 'p50') > 0);
-    const { oneP50, p50, addedP50 } = Object.fromEntries(paced.map((name) => [name, figure(own[1], name)]));
-    assert.equal(addedP50, p50 - oneP50);
-    const other = results.find(({ bus, case: task }) => bus === 'nats' && task === 'throughput');
+    const other = results.find(({ bus }) => bus === 'nats');
     // Without nats-server the bench says so, and goes on.
     if (other === undefined) assert.match(err, /nats-server is not installed/);
     else assert.ok(figure(other, 'delivered') > 0 && figure(other, 'cpuNear') > 0);
+  });
+
+  it('mesh: pairs tasks on three nodes with tasks on one', async () => {
+    const { code, out, err } = await run(['mesh', ...BRIEF, '--seconds', '1', '--tasks', 'tasks', '--json']);
+    assert.equal(code, 0, err);
+    const [three, one, ratios] = (JSON.parse(out) as Report).results;
+    assert.deepEqual([three.conditions.nodes, one.conditions.nodes], [3, undefined]);
+    assert.equal(ratios.case, '256 in flight: flowbus against one node');
+    assert.ok('paired' in ratios.figures[0]);
   });
 
   it('directory: simulated nodes agree after changes, a death and a partition', async () => {

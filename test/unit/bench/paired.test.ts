@@ -1,9 +1,9 @@
 import assert from 'node:assert/strict';
 import { exitOf } from '../../../bench/comparison.js';
+import { AGAINST_BULLMQ, judgePaired, type PairedVerdict } from '../../../bench/limits.js';
 import { alternate, type Contestant, pairedRatio } from '../../../bench/paired.js';
 import type { Report } from '../../../bench/report.js';
 import { runOf } from '../../../bench/scenarios/tasks.js';
-import { AGAINST_BULLMQ, judgeTasks, type TaskVerdict } from '../../../bench/task-limits.js';
 
 describe('the paired method', () => {
   let running: Set<string>;
@@ -61,20 +61,20 @@ describe('the paired method', () => {
   });
 });
 
-describe("the gate's verdict on tasks", () => {
-  function judge(other: string, name: string, ratios: (number | null)[]): [TaskVerdict['verdict'], number] {
+describe("the gate's verdict on paired ratios", () => {
+  function judge(other: string, name: string, ratios: (number | null)[]): [PairedVerdict['verdict'], number] {
     const figures = [{ name, paired: pairedRatio(ratios) }];
     const results = [
       { case: '256 in flight', figures: [{ name }] },
       { case: `256 in flight: flowbus against ${other}`, figures },
     ];
-    const tasks = judgeTasks({ results } as Report, 0.1);
+    const tasks = judgePaired({ results } as Report, 0.1);
     assert.equal(tasks.length, 1);
-    return [tasks[0].verdict, exitOf({ comparisons: [], incomparable: [], tasks })];
+    return [tasks[0].verdict, exitOf({ comparisons: [], incomparable: [], paired: tasks })];
   }
 
   it('is WORSE when the whole interval lies below the tolerance', () => {
-    for (const name of ['tasks', 'p50', 'allCpuPerTask']) {
+    for (const name of ['tasks', 'delivered', 'requests', 'p50', 'allCpuPerTask', 'cpuPerDelivery']) {
       assert.deepEqual(judge('base', name, [0.8, 0.81, 0.79]), ['WORSE', 3]);
       assert.deepEqual(judge('base', name, [0.95, 0.96, 0.94]), ['ok', 0]);
     }
@@ -84,6 +84,10 @@ describe("the gate's verdict on tasks", () => {
   it('is unsure, and does not pass, when the runs cannot tell a loss from noise', () => {
     for (const ratios of [[0.6, 0.8, 1.1], [0.8], [1, null]])
       assert.deepEqual(judge('base', 'tasks', ratios), ['unsure', 1]);
+  });
+
+  it('sets a cluster no limit against one node', () => {
+    assert.deepEqual(judge('one node', 'tasks', [0.2, 0.2]), ['only shown', 0]);
   });
 
   it('holds the tree to its least ratio against BullMQ', () => {
