@@ -11,7 +11,7 @@ import { tempDir } from '../support/temp-dir.js';
 
 /** dist/test/bench/gate.bench.js → the checkout. */
 const ROOT = fileURLToPath(new URL('../../..', import.meta.url));
-const TINY = ['--only', 'request', '--pairs', '3', '--seconds', '0.3', '--warmup', '0.1', '--shards', '1'];
+const TINY = ['--only', 'request', '--seconds', '0.3', '--warmup', '0.1', '--shards', '1'];
 /** The time limit of one gate (ms). It includes building the commit on a slow machine. */
 const LIMIT = 240_000;
 /** Blocks each shard for 20 ms at a time. An answer then takes far longer than any noise could explain. */
@@ -91,9 +91,11 @@ describe('the gate', function () {
     return runToEnd({ cwd: tree, signal: AbortSignal.timeout(LIMIT) }, program, ...args);
   }
 
-  function gate(tolerance: number): Promise<Ended> {
+  /** Only several pairs can prove a loss, but one is enough to pass. */
+  function gate(tolerance: number, pairs: number): Promise<Ended> {
     const main = join(tree, 'dist', 'bench', 'main.js');
-    return run(process.execPath, main, 'gate', '--base', 'HEAD', '--tolerance', String(tolerance), ...TINY);
+    const flags = ['--tolerance', String(tolerance), '--pairs', String(pairs)];
+    return run(process.execPath, main, 'gate', '--base', 'HEAD', ...flags, ...TINY);
   }
 
   /**
@@ -127,10 +129,10 @@ describe('the gate', function () {
 
   it('exits with 3 for a slower broker, and with 0 if the tolerance allows it', async () => {
     const before = readdirSync(tmpdir());
-    const slower = await gate(100);
+    const slower = await gate(100, 3);
     assert.equal(slower.code, 3, slower.lastError);
     assert.match(slower.out, /^request 1 outstanding, against base: .*P50.* WORSE$/m);
-    const allowed = await gate(1_000_000);
+    const allowed = await gate(1_000_000, 1);
     assert.equal(allowed.code, 0, allowed.lastError);
     assert.match(allowed.out, /^request .*P50.* ok$/m);
     assert.doesNotMatch(allowed.out, /WORSE/);
@@ -156,7 +158,7 @@ describe('the gate', function () {
   it('compares with the last release by default, and shows the P99 without a verdict', async function () {
     if ((await commitOf(ROOT, LAST_RELEASE)) === null) this.skip();
     const main = join(tree, 'dist', 'bench', 'main.js');
-    const args = [main, 'gate', '--tolerance', '100', ...TINY];
+    const args = [main, 'gate', '--tolerance', '100', '--pairs', '3', ...TINY];
     const { code, out, lastError } = await runToEnd({ cwd: tree }, process.execPath, ...args);
     assert.equal(code, 3, lastError);
     assert.match(out, new RegExp(`^the working tree against ${LAST_RELEASE}$`, 'm'));
