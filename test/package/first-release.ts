@@ -18,7 +18,7 @@ import { until } from '../support/until.js';
 /** dist/test/package → the checkout. */
 const ROOT = fileURLToPath(new URL('../../../', import.meta.url));
 
-interface Release {
+export interface Release {
   /** The root of its source. */
   tree: string;
   program: string;
@@ -45,6 +45,13 @@ export function firstReleaseWithTasks(): Release {
 export function firstReleaseWithArchive(): Release {
   return release('77f58161');
 }
+
+/** The release before this one. A cluster can mix the two. */
+export function lastRelease(): Release {
+  return release('41d25c27');
+}
+
+export const LAST_VERSION = '0.3.0';
 
 /** Builds it before the calling suite, and fills in the paths of its program and SDK. Skips the suite in a shallow clone. */
 function release(commit: string): Release {

@@ -6,21 +6,23 @@ import { endAll, type Run } from '../integration/cli/run.js';
 import { Member } from '../integration/member.js';
 import { tempDir } from '../support/temp-dir.js';
 import { until } from '../support/until.js';
-import { firstReleaseWithArchive, firstReleaseWithTasks } from './first-release.js';
+import { firstReleaseWithArchive, firstReleaseWithTasks, lastRelease } from './first-release.js';
 import { TaskStock } from './task-stock.js';
-import { Agents, assertNoWayBack, formatOf, TASK_FORMAT, TODAY, upgrade } from './upgrading.js';
+import { Agents, assertNoWayBack, formatOf, restart, TASK_FORMAT, TODAY, upgrade } from './upgrading.js';
 
 const TARGET = { plain: 'render', durable: 'review', idle: 'print' };
 
 for (const { name, build, format, kinds } of [
   { name: 'the first release with tasks', build: firstReleaseWithTasks, format: 2, kinds: FIRST_KINDS },
   { name: 'release 0.2.0', build: firstReleaseWithArchive, format: 3, kinds: ALL_KINDS },
+  { name: 'release 0.3.0', build: lastRelease, format: 4, kinds: ALL_KINDS },
 ])
   describe(`a data directory of ${name}`, function () {
     this.timeout(180_000);
     const old = build();
     /** Durable tasks and the archive came with the same format. */
     const hasArchive = format >= 3;
+    const isOlderFormat = format < TASK_FORMAT;
     const runs: Run[] = [];
     const agents = new Agents();
     let broker: Member;
@@ -79,7 +81,7 @@ for (const { name, build, format, kinds } of [
         await stock.assertUnchanged(broker, asker);
       });
 
-    it('runs none of many ids again, and is refused by that release after the first new task', async () => {
+    it(`runs none of many ids again, and is ${isOlderFormat ? 'refused' : 'still read'} by that release after new tasks`, async () => {
       await start('30s');
       const load = new TaskLoad([TARGET]);
       await load.serve(await agents.join(old, [broker]), kinds);
@@ -95,6 +97,8 @@ for (const { name, build, format, kinds } of [
       assert.equal(formatOf(dataDir), TASK_FORMAT);
       await load.runSome(asker, kinds, 600);
       await load.check(asker);
-      await assertNoWayBack(broker, old.program);
+      if (isOlderFormat) return assertNoWayBack(broker, old.program);
+      await restart(broker, old.program);
+      await load.check(asker);
     });
   });

@@ -1,4 +1,4 @@
-/** The SDKs of earlier releases ask and work on today's broker, and today's SDKs on a broker of 0.2.0. */
+/** The SDKs of earlier releases ask and work on today's broker, and today's SDKs on brokers of 0.2.0 and 0.3.0. */
 import assert from 'node:assert/strict';
 import { execFileSync } from 'node:child_process';
 import { existsSync } from 'node:fs';
@@ -10,20 +10,21 @@ import { endAll, Run } from '../integration/cli/run.js';
 import { Member } from '../integration/member.js';
 import { ModelServer } from '../support/model-server.js';
 import { tempDir } from '../support/temp-dir.js';
-import { firstReleaseWithArchive, firstReleaseWithTasks } from './first-release.js';
+import { firstReleaseWithArchive, firstReleaseWithTasks, lastRelease } from './first-release.js';
 import { ROOT } from './project.js';
 import { TaskStock } from './task-stock.js';
 import { Agents, TODAY } from './upgrading.js';
 
 describe('the SDKs of releases with tasks', function () {
   this.timeout(180_000);
-  const [first, previous] = [firstReleaseWithTasks(), firstReleaseWithArchive()];
+  const [first, withArchive, last] = [firstReleaseWithTasks(), firstReleaseWithArchive(), lastRelease()];
   const sdks = {
     '0.1.0': { release: first, kinds: FIRST_KINDS },
-    '0.2.0': { release: previous, kinds: ALL_KINDS },
+    '0.2.0': { release: withArchive, kinds: ALL_KINDS },
+    '0.3.0': { release: last, kinds: ALL_KINDS },
     today: { release: TODAY, kinds: ALL_KINDS },
   };
-  const brokers = { today: TODAY, '0.2.0': previous };
+  const brokers = { today: TODAY, '0.2.0': withArchive, '0.3.0': last };
   const runs: Run[] = [];
   const agents = new Agents();
 
@@ -49,7 +50,7 @@ describe('the SDKs of releases with tasks', function () {
   it('declare an ambiguous schedule of 0.2.0 again after the upgrade, but no new one', async () => {
     const broker = await start('0.2.0');
     const declare = async (name: string) => {
-      const agent = await agents.join(previous, [broker], 'reports');
+      const agent = await agents.join(withArchive, [broker], 'reports');
       const options = { cron: '0 12 * * ? *', timeZone: 'BST', waitForWorker: true };
       return agent.schedule(name, { capability: 'report' }, 'x', options).finally(() => agent.close());
     };
@@ -65,7 +66,7 @@ describe('the SDKs of releases with tasks', function () {
     const broker = await start('0.2.0');
     await assert.rejects(connect(broker.url, { owner: 'web' }), { code: 'BROKER_TOO_OLD' });
     const [web, worker] = [
-      await agents.join(previous, [broker], 'web'),
+      await agents.join(withArchive, [broker], 'web'),
       await agents.join(TODAY, [broker], 'worker'),
     ];
     await worker.work('chat', (task) =>
@@ -93,7 +94,7 @@ describe('the SDKs of releases with tasks', function () {
 
   it('go on in a worker of 0.2.0 when an admin skips their waits', async () => {
     const broker = await start('today');
-    const agent = await agents.join(previous, [broker], 'worker');
+    const agent = await agents.join(withArchive, [broker], 'worker');
     const handler = async (task: RunningTask) => {
       await task.sleep('day', 86_400_000);
       return task.ask('Go?', { timeout: 86_400_000 }).catch(({ code }) => code);
@@ -105,8 +106,9 @@ describe('the SDKs of releases with tasks', function () {
   });
 
   for (const [release, names] of [
-    ['today', ['0.1.0', '0.2.0', 'today']],
+    ['today', ['0.1.0', '0.2.0', '0.3.0', 'today']],
     ['0.2.0', ['0.2.0', 'today']],
+    ['0.3.0', ['0.3.0', 'today']],
   ] as const) {
     it(`ask each other's workers on the broker of ${release}, and read each other's tasks`, async () => {
       const broker = await start(release);
@@ -157,7 +159,9 @@ describe('the SDKs of releases with tasks', function () {
   for (const [release, name] of [
     ['today', '0.1.0'],
     ['today', '0.2.0'],
+    ['today', '0.3.0'],
     ['0.2.0', 'today'],
+    ['0.3.0', 'today'],
   ] as const)
     it(`list, answer and retry tasks in every state, with the SDK of ${name} on the broker of ${release}`, async () => {
       const broker = await start(release);
@@ -215,7 +219,7 @@ describe('the SDKs of releases with tasks', function () {
           await worker.work('desk', handler, { durable: true, suspendAfter: 0 });
           return worker;
         };
-        let worker = await deploy(previous, { system: 'Be brief.' });
+        let worker = await deploy(withArchive, { system: 'Be brief.' });
         const task = await (await agents.join(TODAY, [broker])).task({ capability: 'desk' }, '');
         for await (const { kind } of task) if (kind === 'suspended') break;
         for (const code of deploys) {
@@ -258,13 +262,15 @@ describe('the SDKs of releases with tasks', function () {
 
     for (const [release, name] of [
       ['today', '0.2.0'],
+      ['today', '0.3.0'],
       ['0.2.0', 'today'],
+      ['0.3.0', 'today'],
     ] as const)
       it(`work and ask beside today's TypeScript, with the SDK of ${name} on the broker of ${release}`, async () => {
         const broker = await start(release);
         const env = {
           FLOWBUS_URL: broker.url,
-          PYTHONPATH: join(name === 'today' ? ROOT : previous.tree, 'lib/python'),
+          PYTHONPATH: join(name === 'today' ? ROOT : sdks[name].release.tree, 'lib/python'),
           PYTHONDONTWRITEBYTECODE: '1',
         };
         const peer = new Run([join(ROOT, 'test/package/task-peer.py')], env, undefined, python);

@@ -1,22 +1,22 @@
-/** A cluster of 0.2.0 is upgraded node by node while agents with the first SDK and with today's are at work. */
+/** A cluster of the last release is upgraded node by node while agents with the first SDK and with today's are at work. */
 import assert from 'node:assert/strict';
 import { type Agent, connect } from '../../lib/client/index.js';
 import { endAll, type Run } from '../integration/cli/run.js';
 import { freePort, Member, untilComplete } from '../integration/member.js';
 import { tempDir } from '../support/temp-dir.js';
 import { until } from '../support/until.js';
-import { firstRelease, firstReleaseWithArchive } from './first-release.js';
+import { firstRelease, LAST_VERSION, lastRelease } from './first-release.js';
 
 const NAMES = ['node-a', 'node-b', 'node-c'];
 const BURST = 2000;
 
-describe('a cluster of 0.2.0 with agents of the first release', function () {
+describe(`a cluster of ${LAST_VERSION} with agents of the first release`, function () {
   this.timeout(300_000);
 
   const runs: Run[] = [];
   const agents: Agent[] = [];
   let dir: string;
-  const [old, previous] = [firstRelease(), firstReleaseWithArchive()];
+  const [old, previous] = [firstRelease(), lastRelease()];
   before(() => {
     dir = tempDir('upgrade');
   });
@@ -122,7 +122,7 @@ describe('a cluster of 0.2.0 with agents of the first release', function () {
       const upgraded = members.slice(0, members.indexOf(member) + 1).map(({ name }) => name);
       await until('the versions of the upgraded nodes alone', async () =>
         (await member.nodes()).every(
-          ({ node, version }) => upgraded.includes(node) === (version !== '0.2.0'),
+          ({ node, version }) => upgraded.includes(node) === (version !== LAST_VERSION),
         ),
       );
       await until('all agents', async () => {

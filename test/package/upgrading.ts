@@ -11,10 +11,13 @@ export const TASK_FORMAT = 4;
 export const formatOf = (dataDir: string): number => Number(readFileSync(join(dataDir, 'format'), 'utf8'));
 
 /** Stops the node at SIGTERM, and starts it with this release. */
-export async function upgrade(member: Member): Promise<void> {
+export const upgrade = (member: Member): Promise<void> => restart(member, TODAY.program);
+
+/** Stops the node at SIGTERM, and starts it with the `program` of any release. */
+export async function restart(member: Member, program: string | undefined): Promise<void> {
   member.run!.child.kill('SIGTERM');
   assert.equal(await member.run!.ended, 0, member.run!.err);
-  member.program = undefined;
+  member.program = program;
   await member.start();
 }
 
