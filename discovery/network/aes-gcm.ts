@@ -56,12 +56,13 @@ function bindOpenSsl(): AesGcmWithKey | null {
   const tag = Buffer.allocUnsafeSlow(TAG_BYTES);
 
   return (key) => {
+    requireBytes(key, KEY_BYTES);
     const context: unknown = create();
     if (!context) throw new Error('OpenSSL has no memory for a cipher.');
     const cipher: AesGcm = {
       seal(nonce, plain, out) {
-        // C code would write past the end of the buffer.
-        if (out.length < plain.length + TAG_BYTES) throw new RangeError('The ciphertext does not fit.');
+        requireBytes(nonce, NONCE_BYTES);
+        requireBytes(out, plain.length + TAG_BYTES);
         check(init(context, null, null, null, nonce, Evp.encrypt));
         check(update(context, out, written, plain, plain.length));
         check(final(context, tag, written));
@@ -69,6 +70,7 @@ function bindOpenSsl(): AesGcmWithKey | null {
         out.set(tag, plain.length);
       },
       open(nonce, sealed, start, end) {
+        requireBytes(nonce, NONCE_BYTES);
         const bytes = sealed.subarray(start, end - TAG_BYTES);
         for (let i = 0; i < TAG_BYTES; i++) tag[i] = sealed[end - TAG_BYTES + i];
         check(init(context, null, null, null, nonce, Evp.decrypt));
@@ -81,6 +83,11 @@ function bindOpenSsl(): AesGcmWithKey | null {
     check(init(context, algorithm(), null, key, null, Evp.encrypt));
     return cipher;
   };
+}
+
+/** C code would go past the end of a shorter buffer. */
+function requireBytes({ length }: Uint8Array, least: number): void {
+  if (length < least) throw new RangeError(`OpenSSL needs a buffer of ${least} bytes, not ${length}.`);
 }
 
 function check(result: number): void {

@@ -31,7 +31,7 @@ export interface DialProgress {
 
 type Key = Buffer;
 
-/** A deliberately slow hash would not help, because each guess needs a connection to a node. */
+/** The secret must be random, because a recorded handshake lets anybody test guesses. */
 function keyOf(secret: string): Key {
   return Buffer.from(hkdfSync('sha256', secret, 'flowbus', 'mesh secret 1', 32));
 }

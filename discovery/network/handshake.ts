@@ -166,5 +166,8 @@ async function sendSeed({ stream, ciphers, options }: Authenticated): Promise<Ui
 
 async function receiveSeed({ stream, ciphers, options }: Authenticated): Promise<Uint8Array> {
   const sealed = (await stream.read(options)).subarray();
-  return Buffer.concat([ciphers.decrypt(sealed).subarray(), sealed]);
+  const seed = ciphers.decrypt(sealed).subarray();
+  if (seed.length !== KEY_BYTES)
+    throw new Error(`The peer's seed has ${seed.length} bytes, not ${KEY_BYTES}.`);
+  return Buffer.concat([seed, sealed]);
 }

@@ -1,6 +1,6 @@
 /**
- * Limits the part of a turn that one peer's input takes. Node reads up to 2 MiB from a busy socket before it looks
- * at anything else. All other traffic of the gateway would wait for that.
+ * Limits the part of a turn that one peer's input takes, for noise-records.ts. Node reads up to 2 MiB from a busy
+ * socket before it looks at anything else.
  */
 import { Fifo } from '../../lib/queues/fifo.js';
 import { TimeBudget } from '../../lib/queues/time-budget.js';

@@ -2,7 +2,7 @@
 import { hkdfSync } from 'node:crypto';
 import { type AesGcm, type AesGcmWithKey, KEY_BYTES, NONCE_BYTES } from './aes-gcm.js';
 
-/** With records of 128 KiB that is 2^37 bytes, a third of what TLS 1.3 allows for one key of AES-GCM. */
+/** With the largest records that is 2^36 bytes, a fifth of what TLS 1.3 allows for one key of AES-GCM. */
 const RECORDS_PER_KEY = 2 ** 20;
 const NO_SALT = new Uint8Array(0);
 

@@ -16,7 +16,7 @@ export interface Records {
   readonly maxBytes: number;
   /** The socket has no room right now. */
   readonly isFull: boolean;
-  /** Keeps no reference to `bytes`. Throws when the connection is closed. */
+  /** Keeps no reference to `bytes`. A closed connection drops them, and may throw. */
   send(channel: number, bytes: Uint8Array): void;
   /** Handles the input that waits for a later turn. Call it before the connection ends. */
   finishInput(): void;

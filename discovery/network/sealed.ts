@@ -59,7 +59,7 @@ export class SealedConnection extends AbstractMessageStream implements RecordLis
     return this.#records.isFull;
   }
 
-  /** Keeps no reference to `bytes`. Throws when the connection is closed. */
+  /** Keeps no reference to `bytes`. A closed connection drops them, and may throw. */
   sendOnLink(bytes: Uint8Array): void {
     this.#send(LINK, bytes);
   }

@@ -9,9 +9,7 @@
  *         16   tag                   ┘ see record-cipher.ts
  */
 import type { Socket } from 'node:net';
-import { MAX_NODE_BATCH } from '../../lib/mesh.js';
 import { TimeBudget } from '../../lib/queues/time-budget.js';
-import { FRAME_HEADER } from '../link/frame.js';
 import { TAG_BYTES } from './aes-gcm.js';
 import type { RecordCipher } from './record-cipher.js';
 import { INPUT_SHARE, type RecordListener, type Records } from './records.js';
@@ -19,8 +17,11 @@ import type { SocketIo } from './socket-io.js';
 
 const LENGTH = 3;
 const HEADER = LENGTH + 1;
-/** A whole batch fits, so the link never has to join its pieces. */
-const MAX_BYTES = FRAME_HEADER + MAX_NODE_BATCH;
+/**
+ * A batch of 64 KiB fits with its headers, so the link need not join pieces. Only a whole record shows that the peer is
+ * alive, so larger ones would break a slow link.
+ */
+const MAX_BYTES = 65 * 1024;
 const MAX_RECORD = HEADER + MAX_BYTES + TAG_BYTES;
 const MAX_READ = 256 * 1024;
 /** The size of Node's own read buffers. A shorter read has emptied the socket, and is the last of its turn. */
@@ -43,8 +44,9 @@ export class SocketRecords implements Records {
   readonly #parts: SocketRecordsParts;
   readonly #listener: RecordListener;
   readonly #budget = new TimeBudget(INPUT_SHARE, () => this.#continue());
-  /** Reads land at MAX_RECORD, right behind the start of an unfinished record. `[#at, #end)` is unhandled. */
+  /** Each read lands at MAX_RECORD. An unfinished record is first moved so that it ends there. */
   readonly #input = Buffer.allocUnsafeSlow(MAX_RECORD + MAX_READ);
+  /** The part of `#input` that is not handled yet. */
   #at = MAX_RECORD;
   #end = MAX_RECORD;
   #dropsInput = false;
@@ -67,7 +69,8 @@ export class SocketRecords implements Records {
 
   send(channel: number, bytes: Uint8Array): void {
     const { socket, io, outgoing } = this.#parts;
-    if (!socket.writable) throw new Error('The connection is closed.');
+    // libp2p hears of a failed write a tick later. Until then yamux may send, from places that catch no error.
+    if (!socket.writable) return;
     const length = bytes.length + TAG_BYTES;
     output.writeUIntLE(length, 0, LENGTH);
     output[LENGTH] = channel;
@@ -87,7 +90,7 @@ export class SocketRecords implements Records {
     const { socket } = this.#parts;
     if (socket.writableCorked > 0) socket.uncork();
     this.#end += size;
-    // All reads of a turn have one share, which the scheduled call ends.
+    // More reads may follow a long one in this turn. They share its budget until the scheduled call runs.
     if (!this.#budget.isScheduled) this.#budget.renew();
     if (size >= LONG_READ) this.#budget.schedule();
     if (!this.#handleShare()) socket.pause();

@@ -23,7 +23,7 @@ for (const [way, aes] of Object.entries({ 'node:crypto': nodeAesGcm, OpenSSL: pr
       const recordsPerKey = 3;
       const [sender, receiver] = [0, 1].map(() => new RecordCipher(KEY, aes, recordsPerKey));
       let key = KEY;
-      for (const [i, size] of [1, 15, 16, 17, 100, 4096, 65_537, 131_082].entries()) {
+      for (const [i, size] of [1, 15, 16, 17, 100, 4096, 65_537, 66_560].entries()) {
         const [channel, count, plain] = [i % 2, i % recordsPerKey, Buffer.alloc(size, `record ${i}`)];
         if (i > 0 && count === 0)
           key = Buffer.from(hkdfSync('sha256', key, '', 'flowbus sealed 2 next key', 32));

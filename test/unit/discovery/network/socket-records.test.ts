@@ -1,7 +1,8 @@
 import '../../../../discovery/network/with-resolvers.js';
 import assert from 'node:assert/strict';
-import { randomBytes } from 'node:crypto';
+import crypto, { randomBytes } from 'node:crypto';
 import { once } from 'node:events';
+import { syncBuiltinESMExports } from 'node:module';
 import { mock } from 'node:test';
 import type { Connection, Libp2p } from '@libp2p/interface';
 import { tcp } from '@libp2p/tcp';
@@ -33,6 +34,7 @@ const proxies: TcpProxy[] = [];
 
 async function stopAll(): Promise<void> {
   mock.reset();
+  syncBuiltinESMExports();
   await stopMembers();
   for (const proxy of proxies.splice(0)) proxy.close();
   await Promise.all(hosts.splice(0).map((host) => host.stop()));
@@ -63,8 +65,12 @@ async function startHost(platform: Platform, options: Libp2pOptions = {}): Promi
 function sideOf(connection: Connection) {
   const sealed = (connection as unknown as { muxer: { maConn: SealedConnection } }).muxer.maConn;
   const came: Buffer[] = [];
-  sealed.listen((bytes) => void came.push(Buffer.from(bytes)));
-  return { connection, sealed, came };
+  const side = { connection, sealed, came, onBytes: () => {} };
+  sealed.listen((bytes) => {
+    came.push(Buffer.from(bytes));
+    side.onBytes();
+  });
+  return side;
 }
 
 /** Connects through a proxy. Both sides greet at once, as nodes do. */
@@ -101,7 +107,7 @@ for (const [way, platform] of Object.entries({ 'the shortcuts': SHORTCUTS, "Node
       const other = await startHost(platform === PUBLIC ? SHORTCUTS : PUBLIC);
       const { from, to } = await connect(await startHost(platform), other);
       assert.equal(from.connection.encryption, '/flowbus/sealed/2');
-      const sent = [1, 2, 300, 65_536, 131_082, 131_083, 7, 1_000_000, 1].map((size) => randomBytes(size));
+      const sent = [1, 2, 300, 65_536, 66_560, 66_561, 7, 1_000_000, 1].map((size) => randomBytes(size));
       for (const { sealed } of [from, to]) for (const bytes of sent) sealed.sendOnLink(bytes);
       for (const { came } of [from, to]) await assertArrives(came, sent);
     });
@@ -153,16 +159,14 @@ for (const [way, platform] of Object.entries({ 'the shortcuts': SHORTCUTS, "Node
       const { from, to } = await pair();
       let [now, inTurn, mostInTurn] = [performance.now(), 0, 0];
       mock.method(performance, 'now', () => now);
-      to.sealed.listen((bytes) => {
+      to.onBytes = () => {
         now += 10;
         if (inTurn++ === 0)
           setImmediate(() => {
             inTurn = 0;
           });
         mostInTurn = Math.max(mostInTurn, inTurn);
-        to.came.push(Buffer.from(bytes));
-      });
-      to.came.length = 0;
+      };
       const sent = Array.from({ length: 100 }, () => randomBytes(10_000));
       for (const bytes of sent) from.sealed.sendOnLink(bytes);
       await assertArrives(to.came, sent);
@@ -171,6 +175,32 @@ for (const [way, platform] of Object.entries({ 'the shortcuts': SHORTCUTS, "Node
       for (let i = 0; i < 20; i++) from.sealed.sendOnLink(Buffer.from('farewell'));
       await Promise.all([once(to.sealed, 'close'), from.sealed.close()]);
       assert.equal(to.came.length, 120);
+    });
+
+    it('cuts a large batch into records that a slow link can carry in time', async () => {
+      const { from, to } = await pair();
+      const batch = randomBytes(131_000);
+      from.sealed.sendOnLink(batch);
+      await assertArrives(to.came, [batch]);
+      assert.equal(to.came[0].length, 66_560);
+    });
+
+    it('delivers no further record once this side has aborted', async () => {
+      const { from, to } = await pair();
+      to.onBytes = () => to.connection.abort(new Error('enough'));
+      for (const text of ['first', 'second']) from.sealed.sendOnLink(Buffer.from(text));
+      await once(from.sealed, 'close');
+      assert.deepEqual(to.came.map(String), ['first']);
+    });
+
+    it('lets libp2p send to a broken socket until it hears of the break', async () => {
+      const readInto = mock.fn(platform.io.readInto);
+      const dialler = await startHost({ ...platform, io: { ...platform.io, readInto } });
+      const { from } = await connect(dialler, await startHost(platform));
+      const [socket] = readInto.mock.calls[0].arguments;
+      socket.destroy(new Error('reset'));
+      assert.doesNotThrow(() => from.sealed.send(Buffer.from('late')));
+      await once(from.sealed, 'close');
     });
 
     for (const [what, change] of Object.entries(TAMPERINGS))
@@ -205,6 +235,26 @@ describe('the handshake between nodes', () => {
     const probed = probePlatform();
     Object.defineProperty(process, 'platform', { value: platform });
     assert.deepEqual(probed, PUBLIC);
+  });
+
+  it('makes its keys from a random seed and the secret, as the page for implementers says', async () => {
+    const aes = mock.fn(nodeAesGcm);
+    const [dialler, listener] = [await startHost({ ...PUBLIC, aes }), await startHost(PUBLIC)];
+    const [random, hkdf] = [mock.method(crypto, 'randomBytes').mock, mock.method(crypto, 'hkdfSync').mock];
+    syncBuiltinESMExports();
+    await connect(dialler, listener);
+    const material = hkdf.calls.at(-1)!.arguments[1] as Buffer;
+    assert.equal(material.length, 32 + 48);
+    assert.ok(
+      random.calls.some(({ result }) => material.subarray(0, 32).equals(result as unknown as Buffer)),
+    );
+    const derive = (from: Buffer | string, salt: Uint8Array | string, info: string) =>
+      new Uint8Array(crypto.hkdfSync('sha256', from, salt, info, 32));
+    const clusterKey = derive('the secret', 'flowbus', 'mesh secret 1');
+    assert.deepEqual(
+      aes.mock.calls.map(({ arguments: [key] }) => key),
+      ['dialler', 'listener'].map((side) => derive(material, clusterKey, `flowbus sealed 2 ${side}`)),
+    );
   });
 
   it('gives each direction of each connection its own key, and AES-GCM with it is the only cipher', async () => {
