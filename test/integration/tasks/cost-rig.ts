@@ -167,6 +167,7 @@ export class Rig {
           {
             ...config,
             replicas: REPLICAS,
+            meshSecret: 'the secret of the counted cluster',
             meshPort: await freePort(),
             join: this.#nodes[0]?.meshAddresses ?? [],
           },

@@ -60,12 +60,12 @@ journalRecords              4.15      12.17       4.19       1.00       0.00    
 journalBytes                4550       5810       4556        314       0.00       9377
 shard.jsonCalls             0.01       1.02       0.01       0.00       0.02       0.02
 shard.statements            0.05       0.10       0.07       0.00       0.00       0.17
-shard.allocatedBytes       43962      80084      57710       8429       1601      93896
+shard.allocatedBytes       43962      80084      57710       8429       1601      93127
 thread.jsonCalls            0.00       0.01       0.01       0.00       0.00       0.00
 thread.statements           0.05       0.16       0.07       0.00       0.00       0.00
 thread.allocatedBytes       2914       4731       3012      15.50       4.01      65.64
 mesh.jsonCalls              0.00       0.00       0.00       0.00       0.00       0.09
-mesh.allocatedBytes         0.00       0.00       0.00       0.00       0.00     196806
+mesh.allocatedBytes         0.00       0.00       0.00       0.00       0.00      25955
 worker.jsonCalls            2.00       5.00       2.00       1.00       0.02       2.00
 worker.allocatedBytes      26489      92979      30226      17113       1180      26077
 asker.jsonCalls             2.00       3.00       2.00       0.00       0.00       2.00
