@@ -13,7 +13,7 @@ import { runToEnd, Worktree } from './worktree.js';
  */
 export const LAST_RELEASE = '41d25c27';
 
-/** Each side measures these with its own bench. The list is short so that the gate ends in minutes. */
+/** Each side measures these with its own bench. */
 const MEASUREMENTS: readonly (readonly string[])[] = [
   ['throughput', '--cases', '1:1'],
   ['throughput', '--cases', '1:1', '--payload', '4096'],
@@ -24,10 +24,8 @@ const MEASUREMENTS: readonly (readonly string[])[] = [
 const PAIRED: typeof MEASUREMENTS = [['request', '--outstanding', '1'], ['tasks'], ['mesh']];
 /** The gate measures these only when `--only` names them. */
 const ON_REQUEST: typeof MEASUREMENTS = [['connections']];
-const ALL = [...MEASUREMENTS, ...ON_REQUEST];
-export const GATED_SCENARIOS = [
-  ...new Set([...MEASUREMENTS, ...PAIRED, ...ON_REQUEST].map(([scenario]) => scenario)),
-];
+const UNPAIRED = [...MEASUREMENTS, ...ON_REQUEST];
+export const GATED_SCENARIOS = [...new Set([...UNPAIRED, ...PAIRED].map(([scenario]) => scenario))];
 
 /** The exit code of a bench that does not know a scenario or a flag. */
 const USAGE = 2;
@@ -116,7 +114,7 @@ async function take(
   log: (line: string) => void,
 ): Promise<Taken[]> {
   const measurements =
-    options.only === null ? MEASUREMENTS : ALL.filter(([scenario]) => scenario === options.only);
+    options.only === null ? MEASUREMENTS : UNPAIRED.filter(([scenario]) => scenario === options.only);
   const taken: Taken[] = measurements.map(() => []);
   for (let index = 0; index < options.pairs; index++) {
     for (const [number, measurement] of measurements.entries()) {
@@ -138,6 +136,7 @@ async function take(
 
 async function takePaired(
   roots: Roots,
+  commit: string,
   options: GateOptions,
   signal: AbortSignal,
   log: (line: string) => void,
@@ -152,7 +151,7 @@ async function takePaired(
     const report = await measure(roots, 'tree', args, signal, hasPeers);
     if (hasPeers && !report.results.some(({ bus }) => bus === 'bullmq'))
       log('gate: note: the limits against BullMQ are skipped, redis-server is not installed');
-    verdicts.push(...judgePaired(report, options.tolerance / 100));
+    verdicts.push(...judgePaired(report, options.tolerance / 100, commit));
   }
   return verdicts;
 }
@@ -175,7 +174,7 @@ export async function runGate(
     return {
       comparisons: verdicts.flatMap(({ comparisons }) => comparisons),
       incomparable: verdicts.flatMap(({ incomparable }) => incomparable),
-      paired: await takePaired(roots, options, signal, log),
+      paired: await takePaired(roots, commit, options, signal, log),
     };
   } finally {
     await worktree.remove();

@@ -2,13 +2,25 @@
 import type { PairedRatio } from './paired.js';
 import { aligned, labelOf, pairedCells, type Report } from './report.js';
 
+/** By case and figure. */
+type LeastRatios = Readonly<Record<string, Readonly<Record<string, number>>>>;
+
 /**
- * The least ratios against BullMQ, by case and figure. They keep a gain that no release has yet, which a comparison
+ * The least ratios against BullMQ. They keep a gain that no release has yet, which a comparison
  * with the last release would let slip away.
  */
-export const AGAINST_BULLMQ: Readonly<Record<string, Readonly<Record<string, number>>>> = {
+export const AGAINST_BULLMQ: LeastRatios = {
   '256 in flight': { tasks: 2.1, coldTasks: 0.75 },
   'one at a time': { p50: 1.7 },
+};
+
+/** What has been gained since the release with this commit, and must stay. Each case begins with its scenario. */
+const GAINS: Readonly<Record<string, LeastRatios>> = {
+  '41d25c27': {
+    'mesh throughput, 4 KiB': { delivered: 2.2 },
+    'mesh request, 2 KiB': { p50: 1 / 0.7 },
+    'mesh 256 in flight': { tasks: 1.5 },
+  },
 };
 
 /** Against the base, these figures may be worse by the gate's tolerance. All other figures are only shown. */
@@ -38,12 +50,14 @@ function verdictOn(paired: PairedRatio | null, limit: number | null): PairedVerd
 }
 
 /** Judges the report of a scenario that ran with `--base`. `tolerance` is the fraction by which the base may be better. */
-export function judgePaired({ results }: Report, tolerance: number): PairedVerdict[] {
+export function judgePaired({ results }: Report, tolerance: number, baseCommit = ''): PairedVerdict[] {
+  const gains = GAINS[baseCommit.slice(0, 8)];
   return results.flatMap((result) => {
     const [of, other] = result.case.split(': flowbus against ');
     if (other === undefined) return [];
     return result.figures.map(({ name, paired = null }): PairedVerdict => {
-      const ofBase = AGAINST_BASE.includes(name) ? 1 / (1 + tolerance) : null;
+      const tolerated = AGAINST_BASE.includes(name) ? 1 / (1 + tolerance) : null;
+      const ofBase = gains?.[`${result.scenario} ${of}`]?.[name] ?? tolerated;
       const ofPeer = other === 'bullmq' ? (AGAINST_BULLMQ[of]?.[name] ?? null) : null;
       const limit = other === 'base' ? ofBase : ofPeer;
       const title = `${result.scenario} ${of}, against ${other}: ${labelOf(name)}`;

@@ -129,7 +129,7 @@ describe('the gate', function () {
 
   it('exits with 3 for a slower broker, and with 0 if the tolerance allows it', async () => {
     const before = readdirSync(tmpdir());
-    const slower = await gate(100, 3);
+    const slower = await gate(100, 5);
     assert.equal(slower.code, 3, slower.lastError);
     assert.match(slower.out, /^request 1 outstanding, against base: .*P50.* WORSE$/m);
     const allowed = await gate(1_000_000, 1);
@@ -158,7 +158,7 @@ describe('the gate', function () {
   it('compares with the last release by default, and shows the P99 without a verdict', async function () {
     if ((await commitOf(ROOT, LAST_RELEASE)) === null) this.skip();
     const main = join(tree, 'dist', 'bench', 'main.js');
-    const args = [main, 'gate', '--tolerance', '100', '--pairs', '3', ...TINY];
+    const args = [main, 'gate', '--tolerance', '100', '--pairs', '5', ...TINY];
     const { code, out, lastError } = await runToEnd({ cwd: tree }, process.execPath, ...args);
     assert.equal(code, 3, lastError);
     assert.match(out, new RegExp(`^the working tree against ${LAST_RELEASE}$`, 'm'));
