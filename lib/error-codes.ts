@@ -485,7 +485,7 @@ export const ERRORS = {
   ),
   NODE_TOO_OLD: start.fatal(
     'A node of the cluster runs a release before 0.2.0.',
-    'Upgrade all nodes to 0.2.0 first, or stop them all before you start this release.',
+    'Upgrade all nodes to 0.2.0 and then 0.3.0, or stop them all before you start this release.',
   ),
   MESH_LISTEN_FAILED: start.fatalRetriable(
     'The mesh cannot listen on its address.',

@@ -1,4 +1,4 @@
-/** A node before 0.4.0 has a query or answer as JSON with its payload in base64, cut into `survey` messages. */
+/** A node before 0.4.0 sends and expects queries as JSON with payloads in base64, cut into `survey` messages. */
 import { fromBase64, toBase64 } from '../../lib/wire/text.js';
 import type { NodeQuery } from '../control/query.js';
 import { mapPayload } from '../control/query-payload.js';

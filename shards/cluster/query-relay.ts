@@ -59,10 +59,7 @@ export class QueryRelay {
       out,
       exchange.settings.maxPayload,
       (node, src, start, end) =>
-        this.#fromNode(
-          node,
-          checked(() => (decodeWithPayload(src, start, end) as { envelope: unknown }).envelope),
-        ),
+        this.#fromNode(node, () => (decodeWithPayload(src, start, end) as { envelope: unknown }).envelope),
     );
   }
 
@@ -114,15 +111,12 @@ export class QueryRelay {
     const text = (this.#partial.get(node) ?? '') + survey.piece;
     this.#partial.delete(node);
     if (text.length > MAX_RECORD) throw new FlowbusError('BAD_CONTROL');
-    if (survey.last)
-      this.#fromNode(
-        node,
-        checked(() => queryOfSurvey(survey, text)),
-      );
+    if (survey.last) this.#fromNode(node, () => queryOfSurvey(survey, text));
     else this.#partial.set(node, text);
   }
 
-  #fromNode(node: RemoteNode, { slot, ref, ask, answer }: NodeQuery): void {
+  #fromNode(node: RemoteNode, decode: () => unknown): void {
+    const { slot, ref, ask, answer } = checked(decode);
     const envelope = { node: node.name, slot, ref, ask, answer };
     if (envelope.ask === null) this.parts.heard(envelope);
     const peer = envelope.ask === null ? this.#exchange.peers[slot] : this.#shardFor(envelope.ask);

@@ -160,7 +160,7 @@ export function isRetiringIn(round: number): boolean {
   return round % 2 === 1;
 }
 
-/** Send a query at once, because the next one may overwrite its bytes. */
+/** The bytes of a query or an answer are valid only until the next call. */
 export function encodeControlMessage(message: ControlMessage | Reset): Uint8Array {
   return 'envelope' in message ? encodeWithPayload(message) : Buffer.from(JSON.stringify(message));
 }

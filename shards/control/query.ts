@@ -208,7 +208,7 @@ export interface QueryEnvelope {
 }
 
 export type QueryBody = Pick<QueryEnvelope, 'ask' | 'answer'>;
-/** Between two nodes, the connection says which the other one is. */
+/** An envelope between nodes. It needs no `node`, because the connection identifies the sender. */
 export type NodeQuery = Omit<QueryEnvelope, 'node'>;
 
 export const isNodeQuery = shape<NodeQuery>({

@@ -166,7 +166,10 @@ export class EntryBlock {
     return this.#values[row * VALUES] !== null;
   }
 
-  /** The row of a message that is here. Searches mostly come in the order of the rows, or offsets have no gaps. */
+  /**
+   * The row of a message that is here. Without gaps, the offset gives the row. Otherwise the search starts at the last
+   * row found, because searches mostly come in order.
+   */
   rowOf(offset: number): number {
     const guess = offset - this.offsetOf(0);
     if (guess >= 0 && guess < ROWS && this.offsetOf(guess) === offset) this.#found = guess;
