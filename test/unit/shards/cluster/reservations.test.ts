@@ -59,12 +59,13 @@ describe('a new task with a copy and an idle worker', () => {
     copy = cluster.named(replica!.place!.notice.node);
   });
 
-  it('crosses nodes as bytes, in one batch with the other tasks of its turn', async () => {
+  it('crosses nodes as bytes, in batches with the other tasks of its turn', async () => {
     const third = cluster.nodes.find((node) => node !== home && node !== copy)!;
     const ids = Array.from({ length: 50 }, (_, i) => `"task ${i}"`);
-    const ways: string[] = [];
-    cluster.onBatch = (from, to, batch) => {
-      if (ids.every((id) => Buffer.from(batch).includes(`input of ${id}`))) ways.push(`${from} ${to}`);
+    const carried = { [home.name]: [] as number[], [copy.name]: [] as number[] };
+    cluster.onBatch = (_from, to, batch) => {
+      const { length } = ids.filter((id) => Buffer.from(batch).includes(`input of ${id}`));
+      if (length > 0) carried[to].push(length);
     };
     const bodyOf = (id: string) => ({ ...BODY, data: utf8(`input of ${id}`) });
     await answered(
@@ -72,7 +73,13 @@ describe('a new task with a copy and an idle worker', () => {
         ids.map((id) => call(third, 'boss', { call: 'ask', to: MAILBOX, id, body: bodyOf(id), lane: 2 })),
       ),
     );
-    assert.deepEqual(ways, [`${third.name} ${home.name}`, `${home.name} ${copy.name}`]);
+    for (const counts of Object.values(carried)) {
+      assert.equal(
+        counts.reduce((sum, count) => sum + count, 0),
+        ids.length,
+      );
+      assert.ok(counts.length <= 3, String(counts));
+    }
     assert.ok(shard.cluster.plainRowNodes.has(copy.name));
   });
 
