@@ -14,7 +14,7 @@ export const AGAINST_BULLMQ: LeastRatios = {
   'one at a time': { p50: 1.7 },
 };
 
-/** What has been gained since the release with this commit, and must stay. Each case begins with its scenario. */
+/** The least ratios against a release, by its commit. They keep the gains since then. Each case begins with its scenario. */
 const GAINS: Readonly<Record<string, LeastRatios>> = {
   '41d25c27': {
     'mesh throughput, 4 KiB': { delivered: 2.2 },

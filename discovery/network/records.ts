@@ -1,4 +1,4 @@
-/** What a sealed connection needs from its version of the wire: noise-records.ts or socket-records.ts. */
+/** The interface between a sealed connection and its version of the wire: noise-records.ts or socket-records.ts. */
 
 /** One peer's input gets this much of a turn (ms), because all other traffic of the gateway waits meanwhile. */
 export const INPUT_SHARE = 2;

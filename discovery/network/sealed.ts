@@ -16,7 +16,7 @@ const MAX_EARLY = 4096;
 /** Receives the bytes of the link. Must not throw. */
 export type OnLinkBytes = (bytes: Uint8Array) => void;
 
-/** What the handshake has shown of the other side. */
+/** The other side, as the handshake has identified it. */
 export interface Remote {
   readonly peer: string;
   /** Tells apart two processes with one key. It is the signature from the handshake, so every release has it. */
