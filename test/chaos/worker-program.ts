@@ -4,15 +4,17 @@
  * TLS it first resumes its session once, which leads it through another shard.
  */
 import { subscribe } from 'node:diagnostics_channel';
-import type { Socket } from 'node:net';
+import type { ClientRequest } from 'node:http';
 import { connect } from '../../lib/client/index.js';
 
 const [url, agentId, group, lease, heartbeat] = process.argv.slice(2);
-const sockets: Socket[] = [];
-subscribe('net.client.socket', (event) => sockets.push((event as { socket: Socket }).socket));
+const upgrades: ClientRequest[] = [];
+subscribe('http.client.request.start', (event) =>
+  upgrades.push((event as { request: ClientRequest }).request),
+);
 const agent = await connect(url, { agentId, heartbeatInterval: Number(heartbeat) });
 if (url.startsWith('wss:')) {
-  sockets[0].destroy();
+  upgrades[0].socket!.destroy();
   await new Promise((resolve) => agent.on('reconnect', resolve));
 }
 const endless = new Promise<void>(() => {});
