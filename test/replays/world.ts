@@ -1,0 +1,183 @@
+/**
+ * The world of one seed: its handler, its LLM, the effects of its actions, its faults and its deploys. It notes each
+ * breach of the properties that docs/guides/prompts.md promises.
+ */
+import { setTimeout as pause } from 'node:timers/promises';
+import { Random } from '../simulation/random.js';
+import { DEPLOYS, type Deploy, flatten, Inventor, type Move, unroll } from './handlers.js';
+
+// biome-ignore lint/suspicious/noExplicitAny: these messages also cross to Python, as JSON
+export type Json = any;
+/** A handler tells the world what it does, and gets the outcome. A run that has ended gets none. */
+export type Tell = (event: Json) => Promise<Json>;
+/** Resolves with a function that ends the worker at once. */
+export type StartWorker = (capability: string, tell: Tell) => Promise<() => Promise<void>>;
+
+interface Version {
+  readonly handler: Move;
+  readonly changes: readonly Deploy[];
+}
+
+export class World {
+  readonly random: Random;
+  readonly inventor: Inventor;
+  readonly versions: Version[];
+  readonly breaches: string[] = [];
+  /** The exceptions that have excused a breach. */
+  readonly exceptions = new Set<string>();
+  readonly log: string[] = [];
+  /** The changes that any run has met. */
+  readonly deployed = new Set<Deploy>();
+  hasCaught = false;
+  /** Whether something has succeeded that had failed before an error was caught. */
+  hasRecovered = false;
+  onCrash = (): void => {};
+  #version = 0;
+  /** By version: the run that is the first to get it. */
+  #deployRuns: number[] = [0];
+  #runs = 0;
+  #liveRun = 0;
+  #answers = 0;
+  /** By the id of a move: the faults that its next tries meet. */
+  readonly #faults = new Map<string, ('error' | 'crash')[]>();
+  readonly #failed = new Set<string>();
+  readonly #caught = new Set<string>();
+  readonly #finished = new Set<string>();
+
+  constructor(seed: number) {
+    const random = new Random(seed);
+    this.random = random;
+    this.inventor = new Inventor(random);
+    let handler = this.inventor.handler();
+    this.versions = [{ handler: unroll(handler), changes: [] }];
+    for (let deploys = random.pick([0, 0, 1, 1, 1, 2]); deploys > 0; deploys--) {
+      const changes: Deploy[] = [];
+      do {
+        const change = random.pick(DEPLOYS);
+        const changed = this.inventor.deploy(handler, change);
+        if (changed !== null) changes.push(change);
+        handler = changed ?? handler;
+      } while (random.chance(changes.length === 0 ? 0.9 : 0.25));
+      this.versions.push({ handler: unroll(handler), changes });
+      this.#deployRuns.push(Math.max(1, ...this.#deployRuns) + random.pick([1, 1, 2]));
+    }
+    const ids = this.moves.flatMap(({ kind, id }) => (/call|step|tool|subtask/.test(kind) ? id : []));
+    const addFault = (id: string, fault: 'error' | 'crash') =>
+      this.#faults.set(id, [...(this.#faults.get(id) ?? []), fault]);
+    for (let left = random.below(4) + Number(this.versions.length === 1); left > 0; left--)
+      addFault(random.pick(ids), random.pick(['error', 'error', 'crash']));
+    // A failure of the last step retries the whole handler.
+    if (random.chance(this.versions.length === 1 ? 0.8 : 0.3)) addFault(ids.at(-1)!, 'error');
+  }
+
+  /** Those of all versions. */
+  get moves(): Move[] {
+    return this.versions.flatMap(({ handler }) => flatten(handler));
+  }
+
+  /** Calls off the deploys that are still to come. */
+  freeze(): void {
+    this.#deployRuns = [];
+  }
+
+  /** Returns false if there is no earlier code. */
+  rollBack(): boolean {
+    if (this.#version === 0) return false;
+    this.#version--;
+    return true;
+  }
+
+  readonly tell: Tell = async ({ kind, run, id, text, request }) => {
+    if (kind === 'begin') return this.#begin();
+    if (run !== this.#liveRun) return new Promise(() => {});
+    if (kind === 'got') return this.#got(id, text);
+    if (kind === 'caught') return this.#noteCaught();
+    const outcome = kind === 'act' ? { result: this.act(id, text) } : this.#answer(id, request);
+    // Parallel branches shall end in any order.
+    await pause(this.random.pick([0, 0, 5, 20]));
+    return run === this.#liveRun ? outcome : new Promise(() => {});
+  };
+
+  /** A step, a tool, a subtask or a question has its effect. Returns undefined if it fails. */
+  act(id: string, text: string): string | undefined {
+    this.log.push(`does ${text}`);
+    const move = this.moves.find((one) => one.id === id);
+    const call = move && 'input' in move ? /\{(\w+)\}/.exec(move.input)?.[1] : id.replace('tool of ', '');
+    if (call !== undefined) this.checkAnswer(call, text);
+    if (this.#finished.has(id) && /^(tool|subtask)/.test(id))
+      this.breach(`${id} has run again`, this.#excuseForRepeat(id));
+    return this.#meetsFault(id) ? undefined : `result of ${id}`;
+  }
+
+  checkAnswer(call: string, text: string): void {
+    const owner = /answer \d+ to (\w+)/.exec(text)?.[1] ?? call;
+    if (owner !== call) this.breach(`${call} has the answer to ${owner}`, this.#excuseForMixUp(call, owner));
+  }
+
+  breach(what: string, exception?: string): void {
+    this.log.push(`${exception ?? 'BREACH'}: ${what}`);
+    if (exception === undefined) this.breaches.push(what);
+    else this.exceptions.add(exception);
+  }
+
+  #excuseForRepeat(id: string): string | undefined {
+    const stepsAround = ({ handler }: Version): string[] =>
+      flatten(handler).flatMap((move) =>
+        move.kind === 'wrap' && flatten(move).some((inner) => id.endsWith(inner.id)) ? move.id : [],
+      );
+    const now = stepsAround(this.versions[this.#version]);
+    const isGone = (step: string): boolean => !now.includes(step);
+    if (this.versions.slice(0, this.#version).flatMap(stepsAround).some(isGone)) return 'a renamed step';
+    return undefined;
+  }
+
+  #excuseForMixUp(call: string, owner: string): string | undefined {
+    return undefined;
+  }
+
+  #begin(): object {
+    this.#liveRun = ++this.#runs;
+    if (this.#runs >= this.#deployRuns[this.#version + 1]) this.#version++;
+    const { handler, changes } = this.versions[this.#version];
+    for (const change of changes) this.deployed.add(change);
+    this.log.push(`RUN ${this.#runs} of version ${this.#version}`);
+    return { run: this.#runs, handler, time: new Date(this.#runs * 60_000).toISOString() };
+  }
+
+  #got(id: string, text: string): void {
+    this.log.push(`${id} gets ${text}`);
+    this.#finished.add(id);
+    if (id.startsWith('call') && this.deployed.size === 0) this.checkAnswer(id, text);
+  }
+
+  #noteCaught(): void {
+    this.log.push('catches');
+    for (const id of this.#failed) this.#caught.add(id);
+  }
+
+  /** Each answer names its call, and is worded anew, as an LLM's is. */
+  #answer(id: string, { model, messages, tools }: Json): object {
+    this.log.push(`asks ${model} for ${id}`);
+    if (this.#meetsFault(id)) return { status: 503, body: {} };
+    const callsTool = tools.length > 0 && messages.at(-1).role === 'user';
+    const message = {
+      role: 'assistant',
+      content: `answer ${++this.#answers} to ${id}`,
+      ...(callsTool && { tool_calls: [{ function: tools[0] }] }),
+    };
+    const usage = { prompt_tokens: 9, completion_tokens: 3 };
+    return { status: 200, body: { choices: [{ finish_reason: 'stop', message }], usage } };
+  }
+
+  #meetsFault(id: string): boolean {
+    const fault = this.#faults.get(id)?.shift();
+    if (fault !== undefined) this.log.push(`${fault} in ${id}`);
+    if (fault === 'crash') {
+      this.#liveRun = 0;
+      this.onCrash();
+    }
+    if (fault === 'error') this.#failed.add(id);
+    else if (this.#failed.delete(id)) this.hasRecovered ||= this.#caught.has(id);
+    return fault === 'error';
+  }
+}
