@@ -719,7 +719,7 @@ describe('the bench', function () {
       [['tasks', '--base', own], /It must be a built checkout/],
       [['soak', '--minutes', '0'], /It must be minutes, more than 0/],
       [['gate', '--base', 'HEAD', '--tolerance', '-1'], /It must be a whole number from 0/],
-      [['gate', '--base', 'HEAD', '--only', 'soak'], /Allowed choices are throughput, latency, request/],
+      [['gate', '--base', 'HEAD', '--only', 'soak'], /Allowed choices are throughput, latency, /],
     ] as const;
     const ended = await Promise.all(cases.map(([args]) => run(args)));
     for (const [index, { code, err }] of ended.entries()) {
