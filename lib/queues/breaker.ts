@@ -101,11 +101,13 @@ export class Breaker {
   /** The message at `offset` was acked in time. Unless the breaker is closed, only the probe counts. */
   succeeded(offset: number): void {
     if (this.state === 'closed') this.#outcomes++;
-    else if (this.#probe === offset) {
-      this.#probe = 0;
-      this.#doublings = 0;
-      this.#become('closed', 'recovered');
-    }
+    else if (this.#probe === offset) this.close();
+  }
+
+  close(): void {
+    this.#probe = 0;
+    this.#doublings = 0;
+    if (this.state !== 'closed') this.#become('closed', 'recovered');
   }
 
   /** The message at `offset` failed. `again`: it has failed before, so a closed breaker ignores it. */

@@ -4,6 +4,7 @@
  */
 
 import { isWorthRepeating, sleep } from '../repeating.js';
+import { isStopped } from '../wire/stops.js';
 import {
   callsForCleanUps,
   canRunAgain,
@@ -44,11 +45,16 @@ const CONCURRENCY = 8;
 const PAUSE = 500;
 const MAX_TRIES = 10;
 
-/** The states among `chosen` that the action applies to. Cancelled tasks are retried only if `chosen` names them. */
-export function statesFor(action: BulkAction, chosen?: string): TaskState[] {
+/**
+ * The states among `chosen` that the action applies to. Cancelled tasks are retried only if `chosen` names them, and
+ * stopped tasks are cancelled only if the filter `error` names them.
+ */
+export function statesFor(action: BulkAction, chosen?: string, error = ''): TaskState[] {
   if (action === 'retry' && !chosen) return ['failed'];
   const possible = TASK_STATES.filter((state) =>
-    action === 'retry' ? canRunAgain(state) : !hasEnded(state),
+    action === 'retry'
+      ? canRunAgain(state)
+      : !hasEnded(state) || (state === 'failed' && /REPLAY_DIVERGED/i.test(error)),
   );
   return chosen ? possible.filter((state) => chosen.split(',').includes(state)) : possible;
 }
@@ -94,9 +100,10 @@ export async function planBulk(
   const api = withRetries(plainApi);
   const matches = new Map<string, TaskRecord>();
   const missing = new Set<string>();
-  const state = statesFor(action, filter.state?.toString()).join();
+  const state = statesFor(action, filter.state?.toString(), filter.error?.toString()).join();
   for await (const page of state ? pagesOf(api, { ...filter, state }) : []) {
-    for (const task of page.tasks) matches.set(task.address, task);
+    for (const task of page.tasks)
+      if (action === 'retry' || !hasEnded(task.state) || isStopped(task)) matches.set(task.address, task);
     for (const name of page.missing) missing.add(name);
     if (matches.size > MAX_MATCHES)
       throw new Error(

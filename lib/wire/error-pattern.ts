@@ -8,6 +8,7 @@ export function patternOf(message: string): string {
   if (isEncryptedError(message)) return 'encrypted:#';
   return message
     .toLowerCase()
+    .replace(/^(replay_diverged: encrypted:).*/, '$1#')
     .replace(/[\w-]+/g, (word) => (isIdOrNumber(word) ? '#' : word))
     .replace(/#([.,:]#)+/g, '#')
     .replace(/\s+/g, ' ')

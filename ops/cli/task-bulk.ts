@@ -45,7 +45,7 @@ export function checkChoice(action: BulkAction, name: string | undefined, option
     throw usageError('--dry-run needs filters', 'select one task with --id');
   if (name === undefined && queryOf(options, ['fresh', ...BUDGET_OPTIONS]).size > 0)
     throw usageError('--fresh and budgets apply to a single task', 'name the task');
-  const states: string[] = statesFor(action, TASK_STATES.join());
+  const states: string[] = statesFor(action, TASK_STATES.join(), filters.get('error') ?? '');
   if (options.state?.split(',').some((state) => !states.includes(state)))
     throw usageError(`${action} does not apply to that --state`, `choose among ${states.join(', ')}`);
 }

@@ -50,7 +50,7 @@ export async function removeTasks(
     );
   }
   const { deleted, kept, missing } = await deleteAll(client, path, query);
-  const rest = kept > 0 ? `, ${kept} kept because they or their parents are open` : '';
+  const rest = kept > 0 ? `, ${kept} kept because they or their parents are open or stopped` : '';
   return report({ event: 'deleted', deleted, kept }, `${counted(deleted)} deleted${rest}`, missing);
 }
 

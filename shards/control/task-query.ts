@@ -46,6 +46,10 @@ export interface Caller {
   readonly news?: readonly string[] | undefined;
   /** Selects `watchSubtask`. */
   readonly awaits?: true | undefined;
+  /** Selects `resumeSubtask`. */
+  readonly resumes?: true | undefined;
+  /** How many of the parent's latest retries in a row have only ended a stop. */
+  readonly resumptions?: number | undefined;
   /** The parent cancels because its deadline has passed. */
   readonly isLate?: true | undefined;
   /** The parent cancels because it has failed with this message of a budget. A subtask at work refuses that. */

@@ -76,6 +76,8 @@ export class Consumer {
   /** It has failed several messages since its last ack. */
   #ailing = false;
   readonly breaker: Breaker;
+  /** Failed tasks have opened its breaker in favour of other workers. The breaker closes when those are gone. */
+  isSidelined = false;
   /** The suspects of its mailbox. Null until it is attached to one. */
   suspects: Suspects | null = null;
   readonly surplus = new Surplus();

@@ -784,7 +784,12 @@ export class Mailbox {
 
   /** Called periodically. Gives blocked consumers another try. */
   retry(): void {
-    for (const consumer of this.consumers) consumer.retry();
+    for (const consumer of this.consumers) {
+      consumer.retry();
+      if (!consumer.isSidelined) continue;
+      if (!this.consumers.some((other) => other.isServing && !other.isSidelined)) consumer.breaker.close();
+      consumer.isSidelined = consumer.breaker.state !== 'closed';
+    }
   }
 
   /**

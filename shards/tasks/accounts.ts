@@ -5,6 +5,7 @@
  */
 import { FlowbusError } from '../../lib/errors.js';
 import { sleep } from '../../lib/repeating.js';
+import { isStopped } from '../../lib/wire/stops.js';
 import { hasLimit, MAX_TREE, tokensLeft } from '../../lib/wire/usage.js';
 import type { Charge, Reply } from '../control/task-query.js';
 import { taskLeft, unavailable } from '../mailboxes/errors.js';
@@ -65,8 +66,9 @@ export class Accounts {
     while (changesState(task)) await untilSafe(index, task);
     const { record } = task;
     if (task.isGone) throw taskLeft(record);
-    if (wants && canRunAgain(record)) throw budgetClosed(record);
-    if (hasEnded(record) && !task.hasDuty('keepAccount')) {
+    if (wants && canRunAgain(record) && !isStopped(record)) throw budgetClosed(record);
+    const isKept = task.hasDuty('keepAccount') || (task.awaitsRetry && task.stage !== 'archived');
+    if (hasEnded(record) && !isKept) {
       if (task.stage === 'open' && coversSubtasks(task))
         throw unavailable(`The budget of the task ${record.id} is being loaded after a restart.`);
       if (wants) throw budgetClosed(record);
@@ -119,7 +121,7 @@ export class Accounts {
 
   /** Keeps the account of a task that has just ended open, for as long as tasks below it may need its budget. */
   keepOpen(task: Task): void {
-    if (coversSubtasks(task))
+    if (coversSubtasks(task) && !task.awaitsRetry)
       void this.#finished.during(task, 'keepAccount', () => this.#awaitSubtasks(task));
   }
 

@@ -3,7 +3,7 @@ import type { TaskRecord } from '../../lib/wire/task.js';
 import { ignoreRefusal } from '../control/task-query.js';
 import { DeadlineHeap } from '../queues/deadline-heap.js';
 import { type Forward, recordOf } from './forward.js';
-import { hasEnded } from './life.js';
+import { isOver } from './life.js';
 import type { Task } from './task.js';
 
 /** Most parents end soon, and some wait for days. So the pause between two reads doubles (ms). */
@@ -66,7 +66,7 @@ export class Parents {
     this.#reads++;
     try {
       const record = await recordOf(this.#forward, parent.address);
-      if (record === null || hasEnded(record))
+      if (record === null || isOver(record))
         for (const child of [...parent.children]) this.#onEnded(child, record);
     } catch (error) {
       // A parent whose home does not answer may be open.

@@ -1,5 +1,6 @@
 /** What the home of a parent does for its subtasks by itself: it cancels them with the parent, and keeps them for its retry. */
 import type { FlowbusError } from '../../lib/errors.js';
+import { isStopped } from '../../lib/wire/stops.js';
 import { type ChildLink, mailboxOfTask } from '../../lib/wire/task.js';
 import { type Caller, ignoreRefusal, type TaskQuery } from '../control/task-query.js';
 import { unavailable } from '../mailboxes/errors.js';
@@ -9,6 +10,7 @@ import type { FinishedTasks } from './finished.js';
 import { answerOf, type Forward, repeat, SMALL_ROOM } from './forward.js';
 import { canRunAgain, hasFailedBy } from './life.js';
 import { jsonOf } from './messages.js';
+import { resumptionsOf } from './stops.js';
 import type { Task } from './task.js';
 
 /** The subtasks that are cancelled at a time. */
@@ -38,11 +40,14 @@ export class Subtasks {
       throw unavailable(`The subtasks of ${parent.record.id} are finishing their last calls.`);
   }
 
-  /** Tells the homes of the subtasks that their parent runs again. One try will do: a home that restarts keeps all subtasks. */
-  keepAll(parent: Task): Promise<void> {
-    const caller = callerFor(parent, BUS_NAME);
+  /**
+   * Tells the homes of the subtasks that their parent runs again. With `resumes`, they retry all stopped tasks below it.
+   * One try will do: a home that restarts keeps all subtasks, and the parent's replay resumes a stopped one too.
+   */
+  keepAll(parent: Task, resumes = resumptionsOf(parent) !== undefined): Promise<void> {
+    const caller = { ...callerFor(parent, BUS_NAME), resumes: resumes || undefined };
     return inBatches(childrenOf(parent), async (task) => {
-      // This is the command `readSubtask`. Without `input`, it would mark a result as read.
+      // This is the command `readSubtask` or `resumeSubtask`. Without `input`, it would mark a result as read.
       const call = { call: 'read', task, after: 0, input: true } as const;
       const query = { mailbox: mailboxOfTask(task)!, caller, call, room: SMALL_ROOM };
       await answerOf(this.#forward, query).catch(ignoreRefusal);
@@ -81,14 +86,18 @@ async function inBatches(addresses: string[], visit: (address: string) => Promis
   while (addresses.length > 0) await Promise.all(addresses.splice(0, AT_ONCE).map(visit));
 }
 
-/** The task has failed or was cancelled, or an admin has removed its mailbox. */
+/** The task has failed other than by a stop, or was cancelled, or an admin has removed its mailbox. */
 function hasGivenUp({ safe, home }: Task): boolean {
-  return (safe !== null && canRunAgain(safe)) || home.isShut;
+  return (safe !== null && canRunAgain(safe) && !isStopped(safe)) || home.isShut;
 }
 
 /** The caller of a command that the home of `parent` sends to a subtask. */
-export function callerFor(parent: Task, name: string): Caller {
+export function callerFor(parent: Task, name: string, resumptions?: number): Caller {
   const { address, depth, createdAt } = parent.record;
   const { round, isDurable } = parent.head;
-  return { name, parent: { address, depth, createdAt, round, isDurable, lineage: lineageBelow(parent) } };
+  return {
+    name,
+    resumptions,
+    parent: { address, depth, createdAt, round, isDurable, lineage: lineageBelow(parent) },
+  };
 }

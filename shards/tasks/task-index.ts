@@ -5,6 +5,7 @@
 import { type ErrorCode, FlowbusError } from '../../lib/errors.js';
 import { CountedMap } from '../../lib/queues/counted-map.js';
 import { FleetingMap } from '../../lib/queues/fleeting-map.js';
+import { isStopped } from '../../lib/wire/stops.js';
 import type { TaskState } from '../../lib/wire/task.js';
 import { MarkForm } from '../../lib/wire/task-mark.js';
 import type { CallUsage } from '../../lib/wire/usage.js';
@@ -60,7 +61,7 @@ export interface TaskServices {
   readonly archive: { readonly archiver: Archiver; readonly archived: ArchivedTasks };
   readonly watchers: Watchers;
   readonly unstoredBegins: UnstoredBegins;
-  /** The open tasks with a deadline. Its times leave out clock changes. */
+  /** The open tasks with a deadline, and those that await a retry. Its times leave out clock changes. */
   readonly deadlines: DeadlineHeap<Task>;
   /** A task has new safe messages. */
   onChange(index: TaskIndex, task: Task): void;
@@ -231,6 +232,7 @@ export class TaskIndex {
     const frame = frames.step(mark, failure === undefined ? body : jsonBody(failure));
     this.#check(frame.length, spaceFor(task, kind, false, body?.data.length ?? 0));
     this.home.storedLimit?.checkStep(record.asker, kind, frame.length);
+    if (isStopped(task.record)) this.#services.finished.reopen(task);
     // The record leaves with the payload, unless the last step takes it over.
     const losesInput =
       hasEnded(record) && !(kind === 'done' ? this.keepsInputOf(task) : this.#storeInput(task));

@@ -1,5 +1,6 @@
 /** The handlers of `DELETE /v1/tasks`. See docs/openapi.yaml. */
 import { FlowbusError } from '../../../lib/errors.js';
+import { isStopped } from '../../../lib/wire/stops.js';
 import {
   type DeletionPage,
   type DeletionPreview,
@@ -36,7 +37,10 @@ export async function deleteTask(call: RouteCall, { context }: HttpApi): Served 
   if (isDryRun) return { matched: 1, missing: [] };
   const deletion = await deleteAtHome(context, to, [{ address }]);
   if (deletion.kept === 0) return { ...deletion, cursor: null, missing: [] };
-  const why = parent === null ? 'The task runs again.' : `The task's parent ${parent} is still open.`;
+  if (isStopped(task))
+    throw new FlowbusError('TASK_OPEN', 'The task has stopped, and waits for a retry. Cancel it first.');
+  const why =
+    parent === null ? 'The task runs again.' : `The task's parent ${parent} is still open, or has stopped.`;
   throw new FlowbusError('TASK_OPEN', why);
 }
 

@@ -179,6 +179,8 @@ const caller = shape<Caller>({
   ),
   news: orNothing(list(text)),
   awaits: orNothing(flag),
+  resumes: orNothing(flag),
+  resumptions: orNothing(count),
   overBudget: orNothing(text),
   isLate: orNothing(flag),
   link: orNothing(text),

@@ -32,7 +32,8 @@ export class Deletions {
     const versions: Version[] = [];
     let kept = 0;
     const decide = async ({ address, createdAt }: (typeof tasks)[number]): Promise<void> => {
-      const record = index.byAddress.get(address)?.record;
+      const task = index.byAddress.get(address);
+      const record = task?.record;
       const rows = this.#parts.archive
         .read(allAt, address)
         ?.filter((row) => row.createdAt !== record?.createdAt);
@@ -40,6 +41,7 @@ export class Deletions {
         if ((createdAt ?? one.createdAt) !== one.createdAt) continue;
         if (
           one.endedAt === null ||
+          (one === record && task!.awaitsRetry) ||
           index.transitOf(address) !== 'deleting' ||
           (one.parent !== null && (await this.#parts.retention.needsChildren(one.parent)))
         )

@@ -1,7 +1,8 @@
 /** The commands of a task's asker, and of admins. life.ts says in which state a task takes each. */
 import { FlowbusError } from '../../../lib/errors.js';
+import { isStopped } from '../../../lib/wire/stops.js';
 import type { AskCall, StepCall, TaskRecord } from '../../../lib/wire/task.js';
-import { type Caller, type Reply, replyWith } from '../../control/task-query.js';
+import { ignoreRefusal, type Reply, replyWith } from '../../control/task-query.js';
 import { neverServed, unavailable } from '../../mailboxes/errors.js';
 import { readMark } from '../../marks/mark.js';
 import { find } from '../access.js';
@@ -9,12 +10,13 @@ import { addressOf } from '../address.js';
 import { budgetOf, failureFromParent, largerOf } from '../budgets.js';
 import { PAST_DEADLINE } from '../failures.js';
 import { answerOf } from '../forward.js';
-import { canRunAgain, firstRecordOf, type Refusal, refusalOf, type TaskEvent } from '../life.js';
+import { firstRecordOf, type Refusal, refusalOf, type TaskEvent } from '../life.js';
 import { inputOf } from '../messages.js';
 import { reserveWorker } from '../reservations.js';
-import { whenSafe } from '../safe-wait.js';
+import { untilSafe, whenSafe } from '../safe-wait.js';
 import { catchUp } from '../settling.js';
 import { checkStepCount } from '../step-limits.js';
+import { resumeParent, runsAgainWithParent } from '../stops.js';
 import type { Task } from '../task.js';
 import type { TaskIndex } from '../task-index.js';
 import type { Command } from './command.js';
@@ -54,7 +56,7 @@ function submitAgain(
 ): void {
   const { caller, call } = query;
   index.keepForParent(task);
-  if (!hasEndedWithEarlierRound(task, caller)) {
+  if (!runsAgainWithParent(task, caller)) {
     whenSafe(index, task, reply, { isRepeat: true });
     return;
   }
@@ -66,11 +68,6 @@ function submitAgain(
   const budget = largerOf(call.budget, task.record.budget);
   index.runAgain(task, call, { kind: 'retry', from: caller.name, budget, fresh }, caller.parent);
   whenSafe(index, task, reply);
-}
-
-/** After its retry, a parent must not get the subtasks that failed or were cancelled along with it. */
-function hasEndedWithEarlierRound({ head, record }: Task, { parent }: Caller): boolean {
-  return (parent?.round ?? 0) > (head.parentRound ?? 0) && canRunAgain(record);
 }
 
 /** Stores the answer to the open question, or a note that the handler reads when it wants to. */
@@ -87,12 +84,16 @@ export const tellHandler: Command<AddingCall> = (index, query, reply, parts) => 
 };
 
 /**
- * Ends an open task with the step `cancelled`, and leaves a finished one as it is. When that step is safe, `Tasks.#close`
+ * Ends an open or stopped task with the step `cancelled`, and leaves a finished one as it is. When that step is safe, `Tasks.#close`
  * does the rest. A parent that has failed by its deadline or its budget fails its subtasks for the same reason instead.
  */
-export const cancel: Command<StepCall> = (index, query, reply) => {
+export const cancel: Command<StepCall> = (index, query, reply, parts) => {
   const task = taskToChange(index, query, reply);
   if (task === null) return;
+  if (isStopped(task.record)) {
+    checkNotDeleting(index, task);
+    if (returnsFromArchiveFirst(index, task, query, reply, parts)) return;
+  }
   const { name: from, isLate, overBudget } = query.caller;
   const failure = isLate ? PAST_DEADLINE : failureFromParent(task, overBudget);
   const event: TaskEvent = failure ? { kind: 'failed', from, failure } : { kind: 'cancelled', from };
@@ -118,7 +119,10 @@ export const retry: Command<StepCall> = (index, query, reply, parts) => {
       'TASK_ENDED',
       `The payload of the task ${record.id} is lost. Submit it with another id.`,
     );
-  index.runAgain(task, inputOf(input, mark.lane!, mark.deadline), event);
+  const { parent, resumes } = query.caller;
+  index.runAgain(task, inputOf(input, mark.lane!, mark.deadline), event, resumes && parent);
+  if (isStopped(record) && record.parent !== null && parent === undefined)
+    untilSafe(index, task).then(() => resumeParent(parts.forward, record.parent!), ignoreRefusal);
   whenSafe(index, task, reply);
 };
 
@@ -157,10 +161,13 @@ function checkRunningAgain(
   isFresh: boolean | undefined,
   { subtasks, cleanUps }: CommandParts,
 ): void {
-  const { address, id } = task.record;
-  if (index.transitOf(address) === 'deleting') throw unavailable(`An admin is deleting the task ${id}.`);
+  checkNotDeleting(index, task);
   subtasks.checkStopped(task);
   cleanUps.checkRetry(index, task, isFresh === true);
+}
+
+function checkNotDeleting(index: TaskIndex, { record: { address, id } }: Task): void {
+  if (index.transitOf(address) === 'deleting') throw unavailable(`An admin is deleting the task ${id}.`);
 }
 
 /** Returns true if the task is archived. Its messages are then written back, and the command starts again. */

@@ -1,8 +1,11 @@
 /** The commands by which the homes of one tree of tasks call each other. forward.ts sends them. Each answers with the record. */
+
+import { isStopped } from '../../../lib/wire/stops.js';
 import type { ReadCall, TaskAnswer } from '../../../lib/wire/task.js';
 import { replyWith } from '../../control/task-query.js';
 import { find } from '../access.js';
 import { withinBudgetsAbove } from '../budgets.js';
+import { canRunAgain } from '../life.js';
 import type { Task } from '../task.js';
 import type { Command } from './command.js';
 import { answerRead } from './readers.js';
@@ -24,6 +27,18 @@ export const wakeParent: Command<ReadCall> = (index, query, reply, parts) => {
 export const watchSubtask: Command<ReadCall> = (index, query, reply, parts) => {
   const task = find(index, query.caller, query.call.task, 'read');
   task.isAwaited = true;
+  answerRead(index, task, query, reply, parts);
+};
+
+/** A stopped task above runs again. So does this task if it has stopped, and so do the stopped tasks below it. */
+export const resumeSubtask: Command<ReadCall> = (index, query, reply, parts) => {
+  const task = find(index, query.caller, query.call.task, 'change');
+  index.keepForParent(task);
+  if (isStopped(task.record)) {
+    parts.restart({ ...query, call: { call: 'step', task: query.call.task, kind: 'retry' } }, reply);
+    return;
+  }
+  if (!canRunAgain(task.record)) void parts.subtasks.keepAll(task, true);
   answerRead(index, task, query, reply, parts);
 };
 

@@ -27,6 +27,7 @@ import { jsonBody, partsOfBody } from '../messages.js';
 import { untilSafe, whenSafe } from '../safe-wait.js';
 import { renewLease } from '../settling.js';
 import { checkCheckpointBytes, checkStepCount } from '../step-limits.js';
+import { noteChildStop, resumptionsOf } from '../stops.js';
 import { callerFor } from '../subtasks.js';
 import type { Task } from '../task.js';
 import type { TaskIndex } from '../task-index.js';
@@ -54,7 +55,7 @@ async function recordAndSubmit(
   { accounts, subtasks, forward }: CommandParts,
 ): Promise<TaskAnswer> {
   const { to, id } = call;
-  const caller = callerFor(parent, query.caller.name);
+  const caller = callerFor(parent, query.caller.name, resumptionsOf(parent));
   const child: ChildLink = { address: addressOf(to, parent.record.address, id), id, to };
   // The parent's attempt may end during each wait.
   const isNew = (): boolean => heldParent(index, query).numberOfToken(child.address) === undefined;
@@ -158,6 +159,7 @@ function whileWaiting(parent: Task, child: string, isHeld: () => boolean, reply:
     answer: (answer) => {
       if (isHeld()) {
         noteChildFailure(parent, answer.task);
+        noteChildStop(parent, answer.task);
         return reply.answer(answer);
       }
       reply.answer({ ...answer, more: undefined });

@@ -54,6 +54,7 @@ const COMMANDS = {
   chargeAccount: homes.chargeAccount,
   wakeParent: homes.wakeParent,
   watchSubtask: homes.watchSubtask,
+  resumeSubtask: homes.resumeSubtask,
 
   // Anybody who may see the task.
   read: readers.read,
@@ -91,6 +92,7 @@ export function commandOf({ caller, call }: TaskQuery): CommandName {
   if (caller.charge) return 'chargeAccount';
   if (caller.news) return 'wakeParent';
   if (caller.awaits) return 'watchSubtask';
+  if (caller.resumes) return 'resumeSubtask';
   if (call.spends) return 'admitModelCall';
   if (call.stopped) return 'freeKey';
   if (call.ends !== undefined) return 'unfollow';

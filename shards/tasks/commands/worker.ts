@@ -1,6 +1,7 @@
 /** The commands of the worker that has a task. Each names its attempt with `run`, and gets TASK_LOST once that is over. */
 import { FlowbusError } from '../../../lib/errors.js';
 import { retryOfFrame } from '../../../lib/wire/delivery.js';
+import { isStop } from '../../../lib/wire/stops.js';
 import type { ReadCall, StepCall } from '../../../lib/wire/task.js';
 import { type Reply, replyWith } from '../../control/task-query.js';
 import { BUS_NAME } from '../../routing/sender-ids.js';
@@ -17,10 +18,12 @@ import {
   handlerEnded,
   jobHeldBy,
   noteHeard,
+  noteSidelined,
   renewLease,
   restartAge,
 } from '../settling.js';
 import { checkCheckpointBytes, checkStepCount } from '../step-limits.js';
+import { failureOrStop } from '../stops.js';
 import type { Task } from '../task.js';
 import type { TaskIndex } from '../task-index.js';
 import { addText } from '../text-on-demand.js';
@@ -235,12 +238,15 @@ function storeStep(
 
 /** With `retry`, the mailbox counts the failure as it does for a nack, and decides whether an attempt follows. */
 function storeFailure(index: TaskIndex, task: Task, call: StepCall): void {
-  const failure = boundedFailure(call.failure!);
+  const failure = boundedFailure(failureOrStop(task, call));
   const { bytes, start, end, consumer, offset } = task.findJob()!;
   const step = { from: consumer!.name, run: call.run, seq: call.seq, failure };
-  const mayRetry = !call.final && retryOfFrame(bytes, start, end) !== null;
+  const mayRetry = !call.final && !isStop(failure) && retryOfFrame(bytes, start, end) !== null;
   index.checkWritable();
-  if (mayRetry) index.home.mailbox.nack(consumer!, offset, failure.message, performance.now(), index.now);
+  if (mayRetry) {
+    index.home.mailbox.nack(consumer!, offset, failure.message, performance.now(), index.now);
+    noteSidelined(task, consumer!);
+  }
   const hasDied = task.reported?.some(({ kind }) => kind === 'failed');
   index.addStep(task, { ...step, kind: mayRetry && !hasDied ? 'interrupted' : 'failed' });
 }

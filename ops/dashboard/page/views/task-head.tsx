@@ -1,6 +1,7 @@
 /** The title of a task's page, with the buttons that change the task. */
 import { useState } from 'preact/hooks';
 import { showWaiting } from '../../../../lib/telemetry/waits.js';
+import { isStopped } from '../../../../lib/wire/stops.js';
 import { canRunAgain, hasEnded, splitTarget, type TaskRecord } from '../../../../lib/wire/task.js';
 import { hasLimit, MAX_TREE } from '../../../../lib/wire/usage.js';
 import { ask, brokerTime } from '../api.js';
@@ -74,7 +75,7 @@ export function TaskHead({ task }: { task: TaskRecord }) {
       <div class="tools">
         {effect && <ChangeButton onClick={() => setAsked('wake')}>Skip the wait</ChangeButton>}
         {canRunAgain(task.state) && !task.error && <RunAgain task={task} />}
-        {!hasEnded(task.state) && (
+        {(!hasEnded(task.state) || isStopped(task)) && (
           <ChangeButton class="danger" onClick={() => setAsked('cancel')}>
             Cancel
           </ChangeButton>

@@ -131,7 +131,7 @@ function AllTasks({ query }: { query: URLSearchParams }) {
   const tools = (
     <>
       {(['retry', 'cancel'] as const).map((action) => {
-        const states = statesFor(action, state);
+        const states = statesFor(action, state, filters.error);
         // The fields count as typed, although the list may not have followed yet.
         const choose = (): void =>
           setBulk({ action, filter: { ...parametersOf(filters), state: states.join() } });

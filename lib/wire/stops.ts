@@ -1,0 +1,27 @@
+/**
+ * A *stop* is a failure with REPLAY_DIVERGED. It undoes nothing: the task waits for a retry or a cancel. Only its
+ * message marks it, so records and workers of 0.3.0 need no new field. Browsers load this file.
+ */
+import type { TaskFailure, TaskRecord } from './task.js';
+
+export const STOP_PREFIX = 'REPLAY_DIVERGED: ';
+/** The Python SDK of 0.3.0 puts the class of the error first. */
+const STOP = /^(flowbus\.[\w.]+: )?REPLAY_DIVERGED: /;
+const WITH_SUBTASK = `${STOP_PREFIX}A subtask has stopped. For the reason, run: flowbus task show `;
+
+export function isStop(failure: TaskFailure | null): boolean {
+  return failure?.cause === 'error' && STOP.test(failure.message);
+}
+
+export function isStopped({ error }: Pick<TaskRecord, 'error'>): boolean {
+  return isStop(error);
+}
+
+/** The message for the parent of a stopped task. All tasks above name the one that has stopped first. */
+export function stopAbove({ address, error }: TaskRecord): string {
+  return isStopAbove(error!.message) ? error!.message : WITH_SUBTASK + address;
+}
+
+export function isStopAbove(message: string): boolean {
+  return message.startsWith(WITH_SUBTASK);
+}
