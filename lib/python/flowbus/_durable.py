@@ -178,11 +178,14 @@ class Durable:
         await self.ended(wait, f"{child.address.partition('@')[0]} {at}", at)
         return value
 
-    async def finish_steps(self) -> None:
+    async def finish_steps(self, *, skips_waiting: bool = False) -> None:
         """The handler has raised. Running steps are stored first, or the next attempt would repeat them."""
         self._has_raised, end = True, time.monotonic() + _LAST_STEPS_WAIT
         with self.idleness.count("working"):
-            while self.idleness.counts["working"] > 1 and not self.attempt.ended and time.monotonic() < end:
+            while not self.attempt.ended and time.monotonic() < end:
+                skipped = sum(scope.waits > 0 for scope in self.running) if skips_waiting else 0
+                if self.idleness.counts["working"] <= 1 + skipped:
+                    return
                 await asyncio.sleep(HOP)
 
     async def step(self, name: str, function: Callable[[], Awaitable[R]], **fields: object) -> R:

@@ -225,7 +225,10 @@ export class Durable {
     this.#hasThrown = true;
     const end = Date.now() + LAST_STEPS_WAIT;
     const endWork = this.idleness.count('working');
-    while (this.idleness.working > 1 && this.#attempt.isRunning && Date.now() < end) await sleep(10);
+    // A step that waits for a stopped subtask would never end.
+    const stuck = (): number => (this.idleness.isStopping ? this.scopes.waitingSteps : 0);
+    while (this.idleness.working > 1 + stuck() && this.#attempt.isRunning && Date.now() < end)
+      await sleep(10);
     endWork();
   }
 

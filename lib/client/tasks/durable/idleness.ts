@@ -38,6 +38,8 @@ export class Idleness {
   replayCost = 0;
   /** The subtasks with `onQuestion`, each with the number of the last question that it has had. */
   readonly listening = new Map<TaskRecord, number>();
+  /** A subtask has stopped. Only the running steps go on, until the task stops too. */
+  isStopping = false;
   readonly #attempt: Host;
   readonly #scopes: Scopes;
   readonly #rules: SuspendRules;
@@ -65,15 +67,19 @@ export class Idleness {
   gate<T>(promise: Promise<T>): Promise<T> {
     const gated = new Promise<T>((resolve, reject) =>
       promise.then(
-        (value) => this.#isSuspended || resolve(value),
+        (value) => this.#isGateShut || resolve(value),
         (error) => {
           // A stored error may come sooner than in its first run, and so before the handler awaits it.
           if (!this.#attempt.isRunning || !this.#rules.isFirstRun) gated.catch(() => undefined);
-          if (!this.#isSuspended) reject(error);
+          if (!this.#isGateShut) reject(error);
         },
       ),
     );
     return gated;
+  }
+
+  get #isGateShut(): boolean {
+    return this.#isSuspended || (this.isStopping && !(this.#attempt.isRunning && this.#scopes.isInStep));
   }
 
   /** Resolves when the handler has its slot again. Undefined if it has never given it up. */
