@@ -2,6 +2,7 @@
 
 import { isEncrypted } from '../../wire/encrypted.js';
 import { Encoding } from '../../wire/frame.js';
+import { isStopAbove, STOP_PREFIX } from '../../wire/stops.js';
 import { fromBase64, toBase64 } from '../../wire/text.js';
 import { type Encryption, REFUSALS } from './encryption.js';
 
@@ -38,11 +39,18 @@ export function revealText(encryption: Encryption, text: string): string {
   }
 }
 
+/** The broker must recognize a stop, so its code stays readable. */
+function behindStop(message: string, change: (text: string) => string): string {
+  return message.startsWith(STOP_PREFIX)
+    ? STOP_PREFIX + change(message.slice(STOP_PREFIX.length))
+    : change(message);
+}
+
 export function hideFailure<T extends Failure>(encryption: Encryption, failure: T): T {
   const { message, stack } = failure;
   return {
     ...failure,
-    message: hideText(encryption, message),
+    message: isStopAbove(message) ? message : behindStop(message, (text) => hideText(encryption, text)),
     stack: stack && hideText(encryption, stack, STACK_BYTES),
   };
 }
@@ -53,7 +61,7 @@ export function revealFailure<T extends Failure>(encryption: Encryption, failure
   const { message, stack } = failure;
   return {
     ...failure,
-    message: revealText(encryption, message),
+    message: behindStop(message, (text) => revealText(encryption, text)),
     stack: stack && revealText(encryption, stack),
   };
 }

@@ -24,11 +24,13 @@ from ._durable import Durable
 from ._encryption import Keyring, topic_context
 from ._errors import FlowbusError, describe
 from ._handles import ENDS, Scope, Step, TaskHandle, step_of
+from ._idleness import Wait
 from ._large import receive
 from ._line import Event
 from ._pieces import PieceWindow
 from ._slots import Slots
 from ._steps import StepWriter
+from ._stops import STOP_PREFIX, is_stopped, stop_above
 from ._task_calls import LONGEST_READ, TaskCalls
 from ._threads import R, log
 
@@ -70,6 +72,8 @@ class Attempt(Scope):
         """Why the handler may no longer act for the task."""
         self.has_external_failure = False
         """A budget or a model has failed the handler, so its stored answers are not to blame."""
+        self._is_stopping = False
+        """A subtask has stopped. Only the running steps go on, until the task stops too."""
         self.on_end: Callable[[Event | None], Coroutine[Any, Any, None]] | None = None
         """Gets the last step, which waits for it."""
         self._ending: asyncio.Task[None] | None = None
@@ -285,6 +289,22 @@ class Attempt(Scope):
             self.open_children.pop(record["address"], None)
         elif self.parent is not None:
             self.open_children[record["address"]] = record["to"]
+        if is_stopped(record) and self.record and self.ended is None and not self._is_stopping:
+            self._is_stopping = self.has_external_failure = True
+            self._line.spawn(self._stop_with(record))
+
+    async def _stop_with(self, child: Event) -> None:
+        """The handler ends as at a suspension, so that it undoes nothing. Running steps are stored first."""
+        if self.durable is not None:
+            await self.durable.finish_steps(skips_waiting=True)
+        message = stop_above(child)
+        last = {"kind": "failed", "failure": {"message": message}, "final": True}
+        self.stop(FlowbusError("TASK_SUSPENDED", message), last)
+
+    async def hide_stop(self, child: TaskHandle) -> None:
+        if self._is_stopping and is_stopped(child._record):
+            never = asyncio.Event().wait()
+            await (self.durable.idleness.wait(Wait("worker"), never) if self.durable else self.act(never))
 
     async def take_child(self, child: str) -> None:
         """Asks the broker to deliver the child to this agent, if the child is ready."""
@@ -374,7 +394,9 @@ class Attempt(Scope):
 
     async def wait_for(self, child: TaskHandle, work: Coroutine[Any, Any, R], *, is_end: bool) -> R:
         if self.durable is None or not is_end:
-            return await self.wait(work, lambda: child._record["state"] in ENDS)
+            value = await self.wait(work, lambda: child._record["state"] in ENDS)
+            await self.hide_stop(child)
+            return value
         return await self.durable.await_child(child, work)
 
     async def wait(self, work: Coroutine[Any, Any, R], is_over: Callable[[], bool]) -> R:
@@ -424,7 +446,10 @@ def failed_step(error: Exception, keys: Keyring) -> Event:
     # The broker keeps the start of a stack, but Python has the innermost call at the end.
     stack = "".join(part if len(part) < 500 else f"{part[:500]}…\n" for part in report.format())
     stack = clipped(stack[-1900:], 8000)
-    if keys.hides(error):
+    if isinstance(error, FlowbusError) and error.code == "REPLAY_DIVERGED":
+        # The broker must recognize a stop, so its code stays readable.
+        message = STOP_PREFIX + keys.encrypt_message(error.message.removeprefix(STOP_PREFIX))
+    elif keys.hides(error):
         message = keys.encrypt_message(message)
     stack = keys.encrypt_stack(stack)
     return {"kind": "failed", "failure": {"message": clipped(message, 1000), "stack": stack}}

@@ -1,0 +1,23 @@
+"""A stop is a failure with REPLAY_DIVERGED. Only its message marks it, as in lib/wire/stops.ts."""
+
+from __future__ import annotations
+
+import re
+
+from ._line import Event
+
+STOP_PREFIX = "REPLAY_DIVERGED: "
+# The SDK of 0.3.0 puts the class of the error first.
+_STOP = re.compile(r"(flowbus\.[\w.]+: )?REPLAY_DIVERGED: ")
+_WITH_SUBTASK = f"{STOP_PREFIX}A subtask has stopped. For the reason, run: flowbus task show "
+
+
+def is_stopped(record: Event) -> bool:
+    error = record.get("error")
+    return bool(error and error["cause"] == "error" and _STOP.match(error["message"]))
+
+
+def stop_above(child: Event) -> str:
+    """The message for the parent of a stopped task. All tasks above name the one that has stopped first."""
+    message: str = child["error"]["message"]
+    return message if message.startswith(_WITH_SUBTASK) else f"{_WITH_SUBTASK}{child['address']}"
