@@ -7,6 +7,7 @@ import type { Labels } from '../../wire/labels.js';
 import type { Quota } from '../../wire/quota.js';
 import type { Retry } from '../../wire/retry.js';
 import { isSignedBy } from '../../wire/signature.js';
+import { isStopped } from '../../wire/stops.js';
 import { hasEnded, MAX_LATER, MAX_SLEEP, topicOfTarget } from '../../wire/task.js';
 import { nameFrom } from '../../wire/task-parser.js';
 import { textOrHex, utf8Size } from '../../wire/text.js';
@@ -499,10 +500,15 @@ export class RunningTask {
   async #awaitChild<T>(child: Task, wait: Promise<T>, isInLoop: boolean): Promise<T> {
     const attempt = this.#attempt;
     const { durable } = attempt;
-    if (durable !== null && !isInLoop) return durable.awaitChild(child, wait);
+    if (durable !== null && !isInLoop) {
+      const last = await durable.awaitChild(child, wait);
+      if (isStopped(child)) await attempt.hideStop(child);
+      return last;
+    }
     const value = await attempt.withoutClock(
       attempt.withoutSlot(wait, () => this.waitsForSlot && hasEnded(child.state)),
     );
+    if (isStopped(child)) await attempt.hideStop(child);
     durable?.replay.passed({ for: 'subtask', name: child.address });
     return value;
   }

@@ -155,6 +155,9 @@ class Scope:
     def made(self, child: TaskHandle, *, listens: bool) -> None:
         """Gets each new handle."""
 
+    async def hide_stop(self, child: TaskHandle) -> None:
+        """Keeps the stop of a subtask from the handler of its parent."""
+
     def saw(self, record: Event) -> None:
         """Gets each record that one of its handles sees."""
 
@@ -252,6 +255,7 @@ class TaskHandle(Generic[Data]):
             problem = f"The task {self.id} has not ended within {timeout} s. It goes on unless you cancel it."
             raise FlowbusError("TIMEOUT", problem) from None
         if last.kind == "failed":
+            await self._scope.hide_stop(self)
             failure = last.json()
             cause = WorkerError("\n" + failure["stack"]) if failure.get("stack") else None
             raise FlowbusError(
@@ -382,6 +386,7 @@ class TaskHandle(Generic[Data]):
     async def refresh(self) -> TaskRecord:
         """Reads the record anew, and returns it."""
         await self._scope.act(self._read(self._record["steps"]))
+        await self._scope.hide_stop(self)
         return self.record
 
     @on_line
