@@ -206,7 +206,7 @@ paths:
       summary: Delete one finished task
       description: >-
         Permanently deletes the task, and earlier tasks with the same address. Its subtasks remain. It needs an
-        admin, and is refused with `TASK_OPEN` while the task or its parent is open.
+        admin, and is refused with `TASK_OPEN` while the task or its parent is open or stopped.
       parameters:
         - $ref: '#/components/parameters/dryRun'
       responses:
@@ -2411,7 +2411,7 @@ components:
       required: [deleted, kept, cursor, missing]
       properties:
         deleted: { type: integer, description: The number of tasks that this request deleted. }
-        kept: { type: integer, description: The number of matching tasks that remain because they or their parents are open. }
+        kept: { type: integer, description: The number of matching tasks that remain because they or their parents are open or stopped. }
         cursor: { $ref: '#/components/schemas/Cursor' }
         missing: { $ref: '#/components/schemas/Missing' }
     DeletionPreview:
