@@ -8,6 +8,8 @@ export const FORGET = '@forget';
 export const REUSED = '@reused ';
 /** The task is about to fail with REPLAY_DIVERGED, for doubts about the answer with this number. */
 export const DIVERGED = '@diverged';
+/** Lists facts about model calls that later replays need. `Finding` describes them. */
+export const FINDINGS = '@findings';
 /** Lists the answers and notes that a step has had. They serve no other call, although a replay skips that step. */
 export const USED = '@used';
 /** Holds the text of the next checkpoint, if that is no catch-up point. */

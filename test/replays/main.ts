@@ -27,7 +27,7 @@ const { values: flags } = parseArgs({
   },
 });
 /** A trial mostly waits, so this many run together. */
-const TOGETHER = flags.python ? 16 : 50;
+const TOGETHER = flags.python ? 24 : 80;
 
 function sketch(move: Move): string {
   if ('moves' in move) return `${move.kind === 'sequence' ? '' : move.id}[${move.moves.map(sketch).join(' ')}]`;

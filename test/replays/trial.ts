@@ -1,16 +1,17 @@
 /** Takes the task of one seed to its end, as its asker, its subtasks' workers and an operator would. */
 import { setTimeout as pause } from 'node:timers/promises';
 import { type Agent, connect, type Task } from '../../lib/client/index.js';
+import { excuseOtherPath, excuseStop } from './exceptions.js';
 import type { Deploy } from './handlers.js';
 import { type StartWorker, World } from './world.js';
 
 /** The guide allows these changes. Without this list, an SDK that always stops would pass. */
 const HARMLESS: readonly Deploy[] = ['pad', 'edit', 'model'];
-const MAX_RETRIES = 15;
+const MAX_RETRIES = 12;
 const TIME_LIMIT = 120_000;
-const POLL_PAUSE = 100;
+const POLL_PAUSE = 250;
 /** A question inside a step never suspends its task, so it is answered after so many polls. */
-const MAX_POLLS = 20;
+const MAX_POLLS = 8;
 
 export class Trial {
   readonly seed: number;
@@ -28,7 +29,7 @@ export class Trial {
   async run(url: string, asker: Agent, startWorker: StartWorker): Promise<void> {
     const { world } = this;
     const id = `seed-${this.seed}`;
-    const retry = world.random.chance(0.6) && { base: 1, cap: 1, maxAttempts: MAX_RETRIES };
+    const retry = world.random.chance(0.6) && { base: 1, cap: 1, maxAttempts: 3 };
     const names = new Set(world.moves.flatMap((move) => (move.kind === 'subtask' ? move.name : [])));
     const helpers = await Promise.all([...names].map((name) => this.#serveSubtasks(url, `${id}-${name}`)));
     let worker = startWorker(id, world.tell);
@@ -60,7 +61,7 @@ export class Trial {
     for (let retries = 0, polls = 0; task.state !== 'done'; await task.refresh()) {
       if (Date.now() > end || retries > MAX_RETRIES) return world.breach('the task does not end');
       if (task.state === 'failed') {
-        const { message } = task.error!;
+        const message = await task.result().then(String, (error) => error.message.replace(/.*?has failed: /, ''));
         world.log.push(`FAILS: ${message}`);
         if (message.includes('REPLAY_DIVERGED') && !this.#remedy(message)) return;
         retries++;
@@ -86,14 +87,16 @@ export class Trial {
   /** Judges a stop, and prepares the retry. Returns false if nothing is left to try. */
   #remedy(message: string): boolean {
     const { world } = this;
-    const { sharesNames, hasOptionalData } = world.inventor;
+    const { deployed } = world;
     this.stops++;
     world.freeze();
-    if ([...world.deployed].every((change) => HARMLESS.includes(change)))
-      world.breach(`the task has stopped after ${[...world.deployed].join() || 'no deploy'}`);
-    if (this.#triesSameCode) this.#triesSameCode = false;
-    else if (!world.rollBack()) {
-      world.breach('the earlier code stops too');
+    if ([...deployed].every((change) => HARMLESS.includes(change)))
+      world.breach(`the task has stopped after ${[...deployed].join() || 'no deploy'}`, excuseStop(world));
+    // The operator reads the error, and would not retry the deployed code against this warning.
+    const isWaived = message.includes('A retry takes it for another call');
+    if (this.#triesSameCode && !isWaived) this.#triesSameCode = false;
+    else if (!world.rollBack() && !isWaived) {
+      world.breach('the earlier code stops too', excuseOtherPath(world));
       return false;
     }
     return true;

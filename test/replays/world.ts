@@ -4,6 +4,7 @@
  */
 import { setTimeout as pause } from 'node:timers/promises';
 import { Random } from '../simulation/random.js';
+import { excuseMixUp, excuseRepeat } from './exceptions.js';
 import { DEPLOYS, type Deploy, flatten, Inventor, type Move, unroll } from './handlers.js';
 
 // biome-ignore lint/suspicious/noExplicitAny: these messages also cross to Python, as JSON
@@ -13,7 +14,7 @@ export type Tell = (event: Json) => Promise<Json>;
 /** Resolves with a function that ends the worker at once. */
 export type StartWorker = (capability: string, tell: Tell) => Promise<() => Promise<void>>;
 
-interface Version {
+export interface Version {
   readonly handler: Move;
   readonly changes: readonly Deploy[];
 }
@@ -28,7 +29,8 @@ export class World {
   readonly log: string[] = [];
   /** The changes that any run has met. */
   readonly deployed = new Set<Deploy>();
-  hasCaught = false;
+  /** Whether the handler has gone on after a call that has failed. */
+  hasSkippedCall = false;
   /** Whether something has succeeded that had failed before an error was caught. */
   hasRecovered = false;
   onCrash = (): void => {};
@@ -61,11 +63,15 @@ export class World {
       this.versions.push({ handler: unroll(handler), changes });
       this.#deployRuns.push(Math.max(1, ...this.#deployRuns) + random.pick([1, 1, 2]));
     }
-    const ids = this.moves.flatMap(({ kind, id }) => (/call|step|tool|subtask/.test(kind) ? id : []));
+    const idsOf = (moves: Move[]) => moves.flatMap(({ kind, id }) => (/call|step|tool|subtask/.test(kind) ? id : []));
+    const ids = idsOf(this.moves);
+    const inTry = idsOf(this.moves.filter(({ kind }) => kind === 'try').flatMap((move) => flatten(move).slice(0, 5)));
     const addFault = (id: string, fault: 'error' | 'crash') =>
       this.#faults.set(id, [...(this.#faults.get(id) ?? []), fault]);
-    for (let left = random.below(4) + Number(this.versions.length === 1); left > 0; left--)
+    for (let left = random.below(3); left > 0; left--)
       addFault(random.pick(ids), random.pick(['error', 'error', 'crash']));
+    for (let left = Math.min(inTry.length, 2); left > 0; left--)
+      if (random.chance(this.versions.length === 1 ? 0.8 : 0.25)) addFault(random.pick(inTry), 'error');
     // A failure of the last step retries the whole handler.
     if (random.chance(this.versions.length === 1 ? 0.8 : 0.3)) addFault(ids.at(-1)!, 'error');
   }
@@ -105,34 +111,19 @@ export class World {
     const call = move && 'input' in move ? /\{(\w+)\}/.exec(move.input)?.[1] : id.replace('tool of ', '');
     if (call !== undefined) this.checkAnswer(call, text);
     if (this.#finished.has(id) && /^(tool|subtask)/.test(id))
-      this.breach(`${id} has run again`, this.#excuseForRepeat(id));
+      this.breach(`${id} has run again`, excuseRepeat(this, id));
     return this.#meetsFault(id) ? undefined : `result of ${id}`;
   }
 
   checkAnswer(call: string, text: string): void {
     const owner = /answer \d+ to (\w+)/.exec(text)?.[1] ?? call;
-    if (owner !== call) this.breach(`${call} has the answer to ${owner}`, this.#excuseForMixUp(call, owner));
+    if (owner !== call) this.breach(`${call} has the answer to ${owner}`, excuseMixUp(this, call, owner));
   }
 
   breach(what: string, exception?: string): void {
     this.log.push(`${exception ?? 'BREACH'}: ${what}`);
     if (exception === undefined) this.breaches.push(what);
     else this.exceptions.add(exception);
-  }
-
-  #excuseForRepeat(id: string): string | undefined {
-    const stepsAround = ({ handler }: Version): string[] =>
-      flatten(handler).flatMap((move) =>
-        move.kind === 'wrap' && flatten(move).some((inner) => id.endsWith(inner.id)) ? move.id : [],
-      );
-    const now = stepsAround(this.versions[this.#version]);
-    const isGone = (step: string): boolean => !now.includes(step);
-    if (this.versions.slice(0, this.#version).flatMap(stepsAround).some(isGone)) return 'a renamed step';
-    return undefined;
-  }
-
-  #excuseForMixUp(call: string, owner: string): string | undefined {
-    return undefined;
   }
 
   #begin(): object {
@@ -153,6 +144,7 @@ export class World {
   #noteCaught(): void {
     this.log.push('catches');
     for (const id of this.#failed) this.#caught.add(id);
+    this.hasSkippedCall = [...this.#caught].some((id) => id.startsWith('call'));
   }
 
   /** Each answer names its call, and is worded anew, as an LLM's is. */

@@ -3,7 +3,7 @@ import { FlowbusError } from '../../errors.js';
 import { isUnanswered, MAX_READ_WAIT, type Step } from '../../wire/task.js';
 import { encodePayload, type Payload } from '../payload.js';
 import type { Attempt } from './attempt.js';
-import type { StoredQuestion } from './durable/replay.js';
+import { nameOfQuestion, type StoredQuestion } from './durable/replay.js';
 import type { Proposal } from './step-writer.js';
 
 export class Questions {
@@ -24,6 +24,9 @@ export class Questions {
     const step = attempt.propose('question', encoded);
     const stored = durable?.replay.takeQuestion(encoded.bytes);
     const scopes = durable?.scopes.around ?? [];
+    const recoveries = durable?.replay.recoveries;
+    const name = recoveries?.failures.size ? nameOfQuestion(encoded.bytes) : '';
+    if (recoveries?.failures.has(name)) durable!.guard.reach(recoveries.failures.get(name)!);
     if (stored === undefined && durable !== null) {
       await durable.beforeNew('a new question');
       if (durable.replay.hasOpenQuestion) await attempt.work(() => durable.replay.afterOpenQuestion());
@@ -36,6 +39,7 @@ export class Questions {
     if (durable !== null) await durable.ended({ for: 'answer', n }, n, answer.at);
     if (content === null)
       throw new FlowbusError('TIMEOUT', 'Nobody has answered the question within its timeout.');
+    recoveries?.succeeded(name, durable!.scopes, n);
     if (content.encoding === 'json') return content.json();
     return content.encoding === 'text' ? content.text() : content.payload;
   }

@@ -18,7 +18,7 @@ import type { CallWatcher } from '../open-telemetry.js';
 import { type EncodedPayload, encodePayload, type Payload } from '../payload.js';
 import { checkQuota, type QuotaTicket } from '../quotas.js';
 import type { CapabilityTarget } from '../requests/directory.js';
-import { retryOf, type TaskOptions } from './asker.js';
+import { mailboxOf, retryOf, type TaskOptions } from './asker.js';
 import type { Attempt, WorkParts } from './attempt.js';
 import { dataOf } from './bodies.js';
 import type { PayloadFor, Target } from './capability.js';
@@ -434,13 +434,13 @@ export class RunningTask {
       const id =
         options.id ??
         (this.address === null ? undefined : this.#childId(to, encoded.bytes, encoded.encoding));
-      return this.#addChild('subtask', id, () => this.#submit(to, encoded, { ...options, id }));
+      return this.#addChild('subtask', to, id, () => this.#submit(to, encoded, { ...options, id }));
     }) as Promise<Task<Sent, Result>>;
   }
 
-  #addChild<T>(kind: ChildKind, id: string | undefined, submit: () => Promise<T>): Promise<T> {
+  #addChild<T>(kind: ChildKind, to: string | CapabilityTarget, id: string | undefined, submit: () => Promise<T>): Promise<T> {
     const attempt = this.#attempt;
-    return attempt.beforeResult(attempt.durable?.addChild(kind, id!, submit) ?? submit());
+    return attempt.beforeResult(attempt.durable?.addChild(kind, mailboxOf(to), id!, submit) ?? submit());
   }
 
   async #submit(to: string | CapabilityTarget, payload: EncodedPayload, options: TaskOptions): Promise<Task> {
@@ -491,7 +491,7 @@ export class RunningTask {
         priority = this.job.priority,
       } = options;
       const scope = { parent: { task: this.address, run }, signal: end.signal };
-      return this.#addChild('clean-up', id, () =>
+      return this.#addChild('clean-up', to, id, () =>
         this.#parts.asker.registerCleanUp(to, encoded, { ...options, id, priority }, scope),
       );
     });

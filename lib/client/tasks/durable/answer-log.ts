@@ -4,6 +4,14 @@ import type { Step } from '../../../wire/task.js';
 /** The name of a changed request, and that of the answer which it has got. */
 export type Reuse = readonly [request: string, answer: string];
 
+/** The enclosing steps of a contested answer, and the parts in which the other request differed. See repeats.ts. */
+export interface Contest {
+  readonly steps: readonly string[];
+  readonly parts: readonly string[];
+  /** Whether a retry may take the other request for another call, if it follows a recovery. */
+  readonly isWaivable?: boolean;
+}
+
 export class AnswerLog {
   /** The answers that no call of this run has had. */
   readonly unused: Set<Step> = new Set();
@@ -14,7 +22,12 @@ export class AnswerLog {
   /** The number of the last such step after which a step or a question runs again. The handler may take other branches then. */
   redoneAt = 0;
   /** The numbers of the last retry after REPLAY_DIVERGED, and of the answer that was in doubt then. */
-  overruled = { at: 0, answer: 0, hasLaterTool: false };
+  overruled = { at: 0, answer: 0 };
+  /** By the name of the answer. */
+  readonly contested = new Map<string, Contest>();
+  readonly waived = new Set<string>();
+  /** The outages after which the handler began a tool or a subtask, by the `keyOf` of their requests. */
+  readonly outages = new Map<string, { readonly n: number; readonly status: number }>();
   readonly #stored = new Map<string, Step>();
   readonly #reuses = new Map<string, string>();
   #isExcused = false;

@@ -1,14 +1,17 @@
 /** Stores the checkpoints that are no steps of the handler. checkpoint-names.ts lists them. */
-import { ENDED, ENTERED, nameOfReuses } from '../../../wire/checkpoint-names.js';
+import { ENDED, ENTERED, FINDINGS, nameOfReuses } from '../../../wire/checkpoint-names.js';
 import type { Checkpoint } from '../../../wire/task.js';
 import type { Payload } from '../../payload.js';
 import type { ReplayGuard } from './guard.js';
-import type { Replay } from './replay.js';
+import type { Finding, Replay } from './replay.js';
 import { encodeValue } from './values.js';
 
 type Store = (checkpoint: Checkpoint, value: Payload) => Promise<void>;
 
 export class Bookkeeping {
+  /** By name: the calls whose latest try has met an outage. Most are repeated at once, so only an effect stores them. */
+  readonly outages = new Map<string, Finding>();
+  readonly #findings: Finding[] = [];
   readonly #replay: Replay;
   readonly #guard: ReplayGuard;
   readonly #store: Store;
@@ -20,9 +23,19 @@ export class Bookkeeping {
     this.#store = store;
   }
 
-  /** Whether the order of some waits is not safe yet. */
+  /** Whether the order of some waits, or a finding, is not safe yet. */
   get isDue(): boolean {
-    return this.#flushing !== undefined || this.#replay.ends.unstored.length > 0;
+    return this.#flushing !== undefined || this.#replay.ends.unstored.length + this.#findings.length > 0;
+  }
+
+  /** The finding is stored before the handler begins anything new. */
+  note(finding: Finding): void {
+    this.#findings.push(finding);
+  }
+
+  noteOutages(): void {
+    for (const outage of this.outages.values()) this.note(outage);
+    this.outages.clear();
   }
 
   async store(name: string, value: unknown): Promise<void> {
@@ -37,7 +50,8 @@ export class Bookkeeping {
   /** Stores what the next replay needs in order to come to the same point. */
   flush(): Promise<unknown> | undefined {
     const ends = this.#replay.ends.unstored.splice(0);
-    const stores = [ends.length > 0 && this.storeQuietly(ENDED, ends), this.storeReuses()];
+    const findings = this.#findings.splice(0);
+    const stores = [findings.length > 0 && this.storeQuietly(FINDINGS, findings), ends.length > 0 && this.storeQuietly(ENDED, ends), this.storeReuses()];
     if (stores.some(Boolean)) {
       const flushing = Promise.all(stores).then(() => {
         if (this.#flushing === flushing) this.#flushing = undefined;

@@ -20,7 +20,8 @@ import { ReplayGuard } from './guard.js';
 import type { Host } from './host.js';
 import { Idleness, type OpenWait } from './idleness.js';
 import { NEW, Order, UNPLACED } from './order.js';
-import { type ChildKind, Replay } from './replay.js';
+import { Repeats } from './repeats.js';
+import { type ChildKind, effectOfChild, Replay } from './replay.js';
 import { ReplayStops } from './replay-stops.js';
 import { Scope, Scopes } from './scopes.js';
 import { asUnstorable, decodeValue, encodeError, encodeValue, isUnstorable } from './values.js';
@@ -40,8 +41,11 @@ export class Durable {
   readonly guard: ReplayGuard;
   readonly stops: ReplayStops;
   readonly bookkeeping: Bookkeeping;
+  readonly repeats: Repeats;
   readonly scopes = new Scopes();
   readonly order = new Order();
+  /** The names of the steps of failed tools, by their errors. */
+  readonly toolErrors = new Map<unknown, string>();
   /** The last note that a replayed step had taken. */
   lastNoteUsed = 0;
   readonly #attempt: Host;
@@ -62,7 +66,8 @@ export class Durable {
     this.bookkeeping = new Bookkeeping(this.replay, this.guard, (checkpoint, value) =>
       this.store(checkpoint, value),
     );
-    this.stops = new ReplayStops(attempt, this.guard, this.bookkeeping);
+    this.repeats = new Repeats(attempt, this);
+    this.stops = new ReplayStops(attempt, this.guard, this.replay, this.bookkeeping);
     const beforeSuspension = (): void => {
       void this.bookkeeping.flush();
       // A resumed run takes it that followers have the text of all stored steps.
@@ -135,16 +140,20 @@ export class Durable {
   async ended(wait: Wait, key: string | number, time: number): Promise<void> {
     const { idleness, order, replay, guard } = this;
     const name = `${wait.for} ${key}`;
-    const hasOtherWork = (ownCount: number): boolean => idleness.working > ownCount || idleness.isWaiting;
-    if (!this.scopes.isInStep && (!this.#isFirstRun || hasOtherWork(0)))
+    if (!this.scopes.isInStep && (!this.#isFirstRun || this.#hasOtherWork(0)))
       await idleness.work(async () => {
         const place = replay.ends.places.get(name);
         await order.turn(place ?? UNPLACED + time);
+        if (wait.for === 'answer' && !this.#hasOtherWork(1)) guard.leave(wait.n!);
         if (place !== undefined) return;
         guard.lastNewAt = Math.max(guard.lastNewAt, time);
-        if (hasOtherWork(1)) replay.ends.add(name, order.last);
+        if (this.#hasOtherWork(1)) replay.ends.add(name, order.last);
       });
     replay.passed(wait);
+  }
+
+  #hasOtherWork(ownCount: number): boolean {
+    return this.idleness.working > ownCount || this.idleness.isWaiting;
   }
 
   /** Whether `beforeNew` has anything to do. */
@@ -171,10 +180,13 @@ export class Durable {
   }
 
   /** `submit` finds a subtask or a clean-up of an earlier run at once. For a new one it may have to wait long. */
-  async addChild<T>(kind: ChildKind, id: string, submit: () => Promise<T>): Promise<T> {
+  async addChild<T>(kind: ChildKind, to: string, id: string, submit: () => Promise<T>): Promise<T> {
     const known = this.replay.children[kind].get(id);
-    if (known === undefined) await this.beforeNew(`a new ${kind}`);
-    else this.guard.reach(known);
+    if (known === undefined) {
+      this.bookkeeping.noteOutages();
+      await this.repeats.check(effectOfChild(kind, to));
+      await this.beforeNew(`a new ${kind}`);
+    } else this.guard.reach(known);
     const submitted = this.idleness.work(submit);
     return known === undefined ? submitted : this.fetching(submitted);
   }
@@ -217,7 +229,15 @@ export class Durable {
     const value = await this.idleness.wait(wait, hasEnded(child.state) ? this.fetching(result) : result);
     // A subtask that is run again ends a second time.
     await this.ended(wait, `${child.address.slice(0, ADDRESS_DIGITS)} ${child.endedAt}`, child.endedAt ?? 0);
+    if (child.state === 'done') this.#checkRecovery(child);
     return value;
+  }
+
+  /** The parent stores no failure of a subtask. One that has ended in a later attempt may have failed in an earlier one. */
+  #checkRecovery({ id, address, endedAt }: TaskRecord): void {
+    const begin = this.guard.runs.findLast(({ kind, at }) => kind === 'begin' && at <= endedAt!);
+    if (begin && begin.n > this.replay.children.subtask.get(id)!)
+      this.replay.recoveries.meet(address, this.scopes, begin.n + 1);
   }
 
   /** The handler has thrown. Its running steps are stored first, or the next attempt would repeat their effects. */
@@ -230,6 +250,15 @@ export class Durable {
     while (this.idleness.working > 1 + stuck() && this.#attempt.isRunning && Date.now() < end)
       await sleep(10);
     endWork();
+  }
+
+  /** The handler has thrown. If that is a tool's error, no model has acted on it, so the next attempt runs the tool again. */
+  noteFailure(thrown: unknown): void {
+    this.stops.checkFailure(thrown);
+    const step = this.toolErrors.get(thrown) ?? this.toolErrors.get(Object(thrown).cause);
+    if (step === undefined) return;
+    this.bookkeeping.note(['uncaught', step]);
+    void this.bookkeeping.flush();
   }
 
   /** Runs the `onQuestion` of a subtask. */
@@ -250,6 +279,7 @@ export class Durable {
     const { payload, encoding } = await this.fetching(this.#attempt.contentOf(stored));
     await this.order.turn(stored.n);
     this.guard.reach(stored.n);
+    if (!this.#hasOtherWork(1)) this.guard.leave(stored.n);
     // Only now, after an await: an `ask` that runs beside the step has taken its answer meanwhile.
     const used = this.replay.used.get(name);
     if (used !== undefined) this.replay.dropAnswers(used.answers);
@@ -264,6 +294,7 @@ export class Durable {
     const result = () => decodeValue(payload, encoding === 'json');
     // This throws the stored error.
     if (stored.checkpoint!.threw) result();
+    this.replay.recoveries.succeeded(name, this.scopes, stored.n);
     return result;
   }
 
@@ -284,6 +315,9 @@ export class Durable {
         this.store(checkpoint, value),
       ]);
     };
+    const { recoveries } = this.replay;
+    const failedAt = recoveries.failures.get(name);
+    if (failedAt !== undefined) this.guard.confirm(failedAt);
     for (let tries = 1; ; tries++) {
       if (this.#beginsNoStep) await this.#awaitOtherWorker(name);
       let hasReturned = false;
@@ -297,7 +331,7 @@ export class Durable {
         attempt.end.throwIfFired();
         for (const inner of scope.inner) this.#names.delete(inner);
         if (this.scopes.refusal) throw this.scopes.refusal;
-        const result = await this.scopes.run(scope, fn);
+        const result = await (failedAt === undefined ? this.scopes.run(scope, fn) : recoveries.retry(name, this.scopes, () => this.scopes.run(scope, fn)));
         if (scope.isRefused) throw this.scopes.refusal;
         hasReturned = true;
         const value = encodeValue(name, result);

@@ -11,6 +11,13 @@ import type { Host } from './host.js';
  */
 export type Doubt = 'reused' | 'reused-tools' | 'skipped' | 'refused';
 
+/** How a request differs from that of a stored answer. */
+export interface Change {
+  readonly parts: readonly string[];
+  /** Whether `byPosition` would give it this answer, and no other call resembles it. */
+  readonly suitsPosition?: boolean;
+}
+
 /** How long (ms) the handler's other branches get to end a doubt. */
 const PATIENCE = 2000;
 /** A branch may wait for a timer of its own first. It gets as long as it took in its first run, up to this limit (ms). */
@@ -27,9 +34,14 @@ export class ReplayGuard {
   /** The time of the latest thing in this run that no earlier run has had (ms since the epoch). */
   lastNewAt = 0;
   readonly doubts: Map<Step, Doubt> = new Map();
+  readonly changes: Map<Step, Change> = new Map();
+  /** The numbers of the stored steps, questions, subtasks and clean-ups that this run has not come to, ascending. */
+  readonly unmet = new Set<number>();
   readonly #attempt: Host;
   /** By run: the number of its latest step that this run has met again. */
   readonly #reached = new Map<Step | undefined, number>();
+  /** Likewise, while the handler had no other branch. */
+  readonly #left = new Map<Step | undefined, number>();
   #furthest = 0;
 
   constructor(attempt: Host) {
@@ -50,13 +62,29 @@ export class ReplayGuard {
     const run = this.runOf(n);
     this.#reached.set(run, Math.max(this.#reached.get(run) ?? 0, n));
     this.#furthest = Math.max(this.#furthest, n);
+    this.unmet.delete(n);
+    this.confirm(n);
+  }
+
+  /** The reused answers before event `n` have led the handler where they first did. */
+  confirm(n: number): void {
     for (const [answer, doubt] of this.doubts)
       if (doubt.startsWith('reused') && answer.n < n) this.doubts.delete(answer);
   }
 
   /** Only a step of the same run shows that. A later run may have had code that inserted a step before this one. */
-  hasPassed({ n }: Step): boolean {
+  hasPassed({ n }: Pick<Step, 'n'>): boolean {
     return (this.#reached.get(this.runOf(n)) ?? 0) > n;
+  }
+
+  /** The handler has the result of event `n`, and has no other branch. */
+  leave(n: number): void {
+    if (!this.hasLeft(n)) this.#left.set(this.runOf(n), n);
+  }
+
+  /** Like `hasPassed`, for all branches of the handler. */
+  hasLeft(n: number): boolean {
+    return (this.#left.get(this.runOf(n)) ?? 0) > n;
   }
 
   /** Whether an action that followed this step is still to come. */

@@ -16,6 +16,7 @@ export interface Host {
   readonly writer: StepWriter;
   propose(kind: 'checkpoint', payload: Payload, checkpoint: Checkpoint): Proposal;
   read(only: readonly StepKind[], after: number, wait: number): Promise<TaskAnswer>;
+  readChild(address: string): Promise<TaskRecord>;
   contentOf(step: Step): Promise<TaskContent>;
   pauseUntil(time: number): Promise<void>;
   withoutClock<T>(wait: Promise<T>): Promise<T>;

@@ -1,25 +1,30 @@
 /** Fails a task with REPLAY_DIVERGED before it acts on a replay that is in doubt. guard.ts keeps the doubts. */
 import { describe, FlowbusError } from '../../../errors.js';
 import { DIVERGED } from '../../../wire/checkpoint-names.js';
+import { STOP_PREFIX } from '../../../wire/stops.js';
 import type { Step } from '../../../wire/task.js';
 import type { Bookkeeping } from './bookkeeping.js';
-import type { ReplayGuard } from './guard.js';
+import type { Change, ReplayGuard } from './guard.js';
 import type { Host } from './host.js';
+import type { Replay } from './replay.js';
 
 const NOT_SENT = 'The request was not sent, because the LLM could call the same tools again.';
-const WAY_ON =
-  'To go on, deploy one of these, and retry the task: the earlier code; byPosition in task.fetchWith(), if you have only reworded a request; a step around a call that is new or shall be asked again; a step around a value that changes between runs.';
+const ROLL_BACK = 'Deploy the earlier code, and retry the task.';
+const IF_REWORDED = 'If only its wording is new, and not its data, byPosition works too.';
+const RECOVERED = 'Something that had failed has now succeeded, which may have changed its data.';
 
 export class ReplayStops {
   /** The task has failed because of its code, so no stored answer is to blame. */
   hasStopped = false;
   readonly #attempt: Host;
   readonly #guard: ReplayGuard;
+  readonly #replay: Replay;
   readonly #bookkeeping: Bookkeeping;
 
-  constructor(attempt: Host, guard: ReplayGuard, bookkeeping: Bookkeeping) {
+  constructor(attempt: Host, guard: ReplayGuard, replay: Replay, bookkeeping: Bookkeeping) {
     this.#attempt = attempt;
     this.#guard = guard;
+    this.#replay = replay;
     this.#bookkeeping = bookkeeping;
   }
 
@@ -66,6 +71,20 @@ export class ReplayStops {
     return this.#errorFor(answer, NOT_SENT);
   }
 
+  /** Stops the task before a tool, a subtask or a clean-up that may repeat one which followed this answer. */
+  beforeRepeat(answer: Step, effect: string): FlowbusError {
+    const { name } = answer.checkpoint!;
+    const { modelAnswers, recoveries } = this.#replay;
+    const outcome = `The task has stopped before ${effect}, which could run a second time.`;
+    if (!recoveries.precede(answer.n) || !modelAnswers.contested.get(name)!.isWaivable)
+      return this.diverge(answer, outcome);
+    // The code may be unchanged, so a rollback need not help. Only a person can tell whether this is another call.
+    this.#bookkeeping.note(['waived', name]);
+    void this.#bookkeeping.flush();
+    const remedy = `A retry takes it for another call, and runs ${effect}. If a deploy has changed it, roll that back first.`;
+    return this.stop(this.#errorFor(answer, outcome, remedy));
+  }
+
   /** Stops the task. `effect` says what has not happened because of the doubt. */
   diverge(answer: Step, effect: string): FlowbusError {
     void this.#bookkeeping.storeQuietly(DIVERGED, answer.n);
@@ -79,11 +98,18 @@ export class ReplayStops {
     return error;
   }
 
-  #errorFor(answer: Step, effect: string): FlowbusError {
-    const doubt = `without byPosition it is unclear which request the answer of LLM call ${this.#guard.callOf(answer)} belongs to`;
-    return new FlowbusError(
-      'REPLAY_DIVERGED',
-      `REPLAY_DIVERGED: A request has changed, and ${doubt}. ${effect} ${WAY_ON}`,
-    );
+  /** A task's record keeps only the start of the message, so the remedy comes before the effect. */
+  #errorFor(answer: Step, effect: string, remedy?: string): FlowbusError {
+    const { modelAnswers, recoveries } = this.#replay;
+    const change: Change | undefined = this.#guard.changes.get(answer) ?? modelAnswers.contested.get(answer.checkpoint!.name);
+    const parts = change?.parts.length ? ` in its ${change.parts.join(' and ')}` : '';
+    const isRecovered = recoveries.precede(answer.n);
+    const sentences = [
+      `A request differs from LLM call ${this.#guard.callOf(answer)}${parts}.`,
+      remedy ?? ROLL_BACK,
+      isRecovered ? RECOVERED : change?.suitsPosition && IF_REWORDED,
+      effect,
+    ];
+    return new FlowbusError('REPLAY_DIVERGED', STOP_PREFIX + sentences.filter(Boolean).join(' '));
   }
 }

@@ -3,6 +3,7 @@ import {
   DIVERGED,
   ENDED,
   ENTERED,
+  FINDINGS,
   FORGET,
   MODEL,
   PROMPT,
@@ -11,6 +12,7 @@ import {
   TOOL_STEP,
   USED,
 } from '../../../wire/checkpoint-names.js';
+import { isStop } from '../../../wire/stops.js';
 import {
   type ChildLink,
   isCleanUp,
@@ -22,9 +24,11 @@ import {
 } from '../../../wire/task.js';
 import { equals } from '../../../wire/text.js';
 import type { TaskContent } from '../bodies.js';
-import { AnswerLog, type Reuse } from './answer-log.js';
+import { digestOf } from '../digest.js';
+import { AnswerLog, type Contest, type Reuse } from './answer-log.js';
 import type { ReplayGuard } from './guard.js';
 import type { Host } from './host.js';
+import { Recoveries } from './recoveries.js';
 import type { Scope } from './scopes.js';
 import { decodeValue } from './values.js';
 import { type WaitEnd, WaitEnds } from './wait-ends.js';
@@ -34,6 +38,33 @@ type Used = Pick<Scope, 'step' | 'answers' | 'lastNote'>;
 const OPEN_QUESTION_WAIT = 2000;
 
 export type ChildKind = 'subtask' | 'clean-up';
+
+/** An item of `FINDINGS`. */
+export type Finding =
+  /** A request may have replaced the answer of this name. */
+  | readonly ['contested', name: string, Contest]
+  /** The task has stopped for this answer, and has said that a retry takes the request for another call. */
+  | readonly ['waived', name: string]
+  /** The handler has gone on without an answer to this request. */
+  | readonly ['outage', key: string, status: number]
+  /** The request of this name has had no answer, and is sent again. */
+  | readonly ['resent', name: string]
+  /** The handler has had this answer again, behind a recovery. */
+  | readonly ['kept', answer: number]
+  /** The error of this tool has ended the attempt. */
+  | readonly ['uncaught', step: string];
+
+/** Effects of one name are twins: they differ only in their input. */
+export interface Effect {
+  readonly name: string;
+  /** The address of a subtask, until it is known not to have failed. */
+  subtask?: string | undefined;
+}
+
+export const effectOfTool = (tool: string): string => `the tool ${tool}`;
+export const effectOfChild = (kind: ChildKind, to: string): string => `a ${kind} for ${to}`;
+/** The name of a question among `Recoveries.failures`. */
+export const nameOfQuestion = (payload: Uint8Array): string => `@question ${digestOf(payload)}`;
 
 export interface StoredQuestion {
   readonly content: TaskContent;
@@ -81,6 +112,9 @@ export class Replay {
   /** By the name of a step: the number of its checkpoint `ENTERED`. */
   readonly entered = new Map<string, number>();
   modelAnswers = new AnswerLog();
+  recoveries: Recoveries;
+  /** The finished tools, the subtasks and the clean-ups, by the numbers of their events. */
+  readonly effects = new Map<number, Effect>();
   ends = new WaitEnds();
   /** The checkpoints of `keepPrompts`. */
   readonly prompts: Step[] = [];
@@ -113,6 +147,7 @@ export class Replay {
   constructor(attempt: Host, guard: ReplayGuard) {
     this.#attempt = attempt;
     this.#guard = guard;
+    this.recoveries = new Recoveries(guard);
   }
 
   get #isResumed(): boolean {
@@ -156,12 +191,29 @@ export class Replay {
     else if (name === FORGET) this.modelAnswers.forget(await this.#valueOf(step));
     else if (name === ENTERED) this.entered.set(await this.#valueOf(step), step.n);
     else if (name === DIVERGED) this.#doubted = await this.#valueOf(step);
-    else if (isCleanUp(step)) this.children['clean-up'].set(jsonOf<ChildLink>(step).id, step.n);
+    else if (isCleanUp(step)) this.#applyChild('clean-up', step);
+    else if (name === FINDINGS) for (const one of await this.#valueOf<Finding[]>(step)) this.#applyFinding(one, step.n);
     else if (name.startsWith(PROMPT)) this.prompts.push(step);
     else if (name.startsWith(REUSED))
       for (const reuse of await this.#valueOf<Reuse[]>(step)) this.modelAnswers.restoreReuse(reuse);
     else return false;
     return true;
+  }
+
+  #applyFinding([kind, subject, detail]: Finding, n: number): void {
+    if (kind === 'contested') this.modelAnswers.contested.set(subject, detail);
+    else if (kind === 'waived') this.modelAnswers.waived.add(subject);
+    else if (kind === 'uncaught') this.#redo(subject, n);
+    else if (kind === 'outage') this.modelAnswers.outages.set(subject, { n, status: detail });
+    else if (kind === 'kept') this.recoveries.kept.set(subject, n);
+    else if (kind === 'resent') this.recoveries.failures.set(subject, n);
+  }
+
+  #applyChild(kind: ChildKind, step: Step): void {
+    const { id, to, address } = jsonOf<ChildLink>(step);
+    this.children[kind].set(id, step.n);
+    this.effects.set(step.n, { name: effectOfChild(kind, to), subtask: kind === 'subtask' ? address : undefined });
+    this.#guard.unmet.add(step.n);
   }
 
   #apply(step: Step): void {
@@ -173,7 +225,10 @@ export class Replay {
     } else if (checkpoint !== undefined) {
       this.checkpoints.set(checkpoint.name, step);
       this.known.add(checkpoint.name);
+      this.#guard.unmet.add(n).delete(this.recoveries.failures.get(checkpoint.name)!);
       if (checkpoint.threw) return;
+      const tool = TOOL_STEP.exec(checkpoint.name)?.[1];
+      if (tool !== undefined) this.effects.set(n, { name: effectOfTool(tool) });
       this.#noteAction(step);
       if (!checkpoint.midText)
         [this.#catchUpPoints, this.#catchUpAt] = [[{ for: 'worker', name: checkpoint.name }], n];
@@ -186,7 +241,7 @@ export class Replay {
       this.#guard.lastAction = n;
     } else if (kind === 'question') this.#noteAction(step);
     else if (kind === 'child') {
-      this.children.subtask.set(jsonOf<ChildLink>(step).id, n);
+      this.#applyChild('subtask', step);
       this.#noteAction(step);
     } else if (kind === 'answer' && this.#questions.length > 0) {
       this.#questions.at(-1)!.answer = step;
@@ -201,17 +256,20 @@ export class Replay {
     this.#actionBeganAt = Math.max(this.#actionBeganAt, at - (checkpoint?.ms ?? 0));
     this.modelAnswers.confirm();
     this.#guard.lastAction = n;
+    this.#guard.unmet.add(n);
   }
 
   #applyRetry(step: Step): void {
-    this.#forgetFailures(step.n);
-    // A task that has failed for want of an answer must ask again.
-    this.#askAgain(({ answer }) => answer !== undefined && isUnanswered(answer));
+    if (isStop(jsonOf<TaskFailure>(step))) {
+      // The task must resume on its old path. Only what has failed in the stopped run may be due to the deploy.
+      this.#redoFailures(step.n, this.#guard.runs.at(-1)!.n);
+    } else {
+      this.#forgetFailures(step.n);
+      // A task that has failed for want of an answer must ask again.
+      this.#askAgain(({ answer }) => answer !== undefined && isUnanswered(answer));
+    }
     if (this.#doubted > 0) {
-      const hasLaterTool = [...this.checkpoints].some(
-        ([name, { n }]) => n > this.#doubted && TOOL_STEP.test(name),
-      );
-      this.modelAnswers.overruled = { at: step.n, answer: this.#doubted, hasLaterTool };
+      this.modelAnswers.overruled = { at: step.n, answer: this.#doubted };
       this.modelAnswers.dropAfter(Math.max(this.#guard.lastAction, this.#guard.runs.at(-1)!.n));
     }
     this.#doubted = 0;
@@ -221,6 +279,8 @@ export class Replay {
     this.freshAt = step.n;
     this.#questions = [];
     this.modelAnswers = new AnswerLog();
+    this.recoveries = new Recoveries(this.#guard);
+    this.#guard.unmet.clear();
     this.ends = new WaitEnds();
     this.#catchUpPoints = [];
   }
@@ -228,20 +288,32 @@ export class Replay {
   /** They may be what has ended the attempt at step `n`, so the next one tries again. */
   #forgetFailures(n: number): void {
     this.modelAnswers.failedAt = n;
+    this.#redoFailures(n, 0);
+    this.#askAgain((question) => question === this.#timedOut);
+  }
+
+  #redoFailures(n: number, after: number): void {
     // A model that has got the error of a tool may have called that tool again. Durations are rounded, hence the 1.
     const actedOn = this.modelAnswers.all.findLast(({ at }) => at <= this.#actionBeganAt + 1)?.n ?? 0;
-    for (const [name, step] of this.checkpoints) {
-      if (!step.checkpoint!.threw || (step.n < actedOn && TOOL_STEP.test(name))) continue;
-      this.checkpoints.delete(name);
-      this.modelAnswers.redoneAt = n;
-    }
-    this.#askAgain((question) => question === this.#timedOut);
+    for (const [name, step] of this.checkpoints)
+      if (step.n > after && !(step.n < actedOn && TOOL_STEP.test(name))) this.#redo(name, n);
+  }
+
+  /** If the step has failed, it runs again after event `n`. */
+  #redo(name: string, n: number): void {
+    const step = this.checkpoints.get(name);
+    if (!step?.checkpoint!.threw) return;
+    this.checkpoints.delete(name);
+    this.recoveries.failures.set(name, step.n);
+    this.modelAnswers.redoneAt = n;
   }
 
   #askAgain(isMeant: (question: StoredQuestion) => boolean): void {
     const log = this.modelAnswers;
-    for (const { content } of this.#questions.filter(isMeant))
+    for (const { content } of this.#questions.filter(isMeant)) {
       log.redoneAt = Math.max(log.redoneAt, log.failedAt, content.n);
+      this.recoveries.failures.set(nameOfQuestion(content.payload), content.n);
+    }
     this.#questions = this.#questions.filter((question) => !isMeant(question));
   }
 

@@ -55,6 +55,11 @@ export class Scopes {
     return this.#among(this.#unfinished);
   }
 
+  /** The names of `steps`. */
+  get names(): string[] {
+    return this.steps.map(({ step }) => step!);
+  }
+
   #among(scopes: Set<Scope>): readonly Scope[] {
     if (scopes.size === 0) return NONE;
     return (context ? (context.getStore() ?? NONE) : [...this.#open]).filter((scope) => scopes.has(scope));

@@ -4,12 +4,14 @@
  */
 import { describe, FlowbusError } from '../../../errors.js';
 import { TOOL_STEP } from '../../../wire/checkpoint-names.js';
+import { STOP_PREFIX } from '../../../wire/stops.js';
 import { ADDRESS_DIGITS, type Step } from '../../../wire/task.js';
 import { utf8 } from '../../../wire/text.js';
 import { digestOf } from '../digest.js';
 import type { Durable } from './durable.js';
 import type { Host } from './host.js';
 import { NEW } from './order.js';
+import { effectOfTool } from './replay.js';
 
 /** The rest of a step's name needs room too (bytes). */
 export const MAX_TOOL_NAME = 80;
@@ -24,26 +26,23 @@ export class Tools {
   readonly #counts = new Map<string, number>();
   /** The names of stored steps, by their keys. A key is a name without the id. */
   readonly #names = new Map<string, string>();
+  readonly #finishedScopes: Set<string>;
 
   constructor(attempt: Host, durable: Durable) {
     this.#attempt = attempt;
     this.#durable = durable;
+    this.#finishedScopes = new Set([...durable.replay.skipped.keys()].map(scopeOf));
+    this.#finishedScopes.delete(scopeOf(''));
     for (const name of durable.replay.known)
       if (TOOL_STEP.test(name)) this.#names.set(name.replace(TOOL_STEP, '$1 $2$3'), name);
   }
 
   /** May throw at once. */
   call(tool: string, input: unknown, id: string | undefined, run: Run): Promise<unknown> {
-    const { encryption } = this.#attempt;
-    const { replay, scopes } = this.#durable;
+    const { bookkeeping, replay, scopes } = this.#durable;
     const scope = scopes.steps.at(-1);
-    const prefix = `${tool} ${digestOf(scope?.step ?? '').slice(0, 4)}`;
-    const bytes = utf8(`${scope?.step ?? ''}\n${textOf(tool, input)}`);
-    // A step may have been stored before the rotation of a key.
-    const stems = Array.from(
-      { length: encryption.countKeys() || 1 },
-      (_, key) => prefix + digestOf(encryption.disguise(bytes, key)),
-    );
+    const text = textOf(tool, input);
+    const stems = this.#stemsOf(tool, text, scope?.step ?? '');
     if (scope !== undefined) scope.tools ??= new Map();
     const counts = scope?.tools ?? this.#counts;
     const count = (counts.get(stems[0]) ?? 0) + 1;
@@ -56,37 +55,70 @@ export class Tools {
     const start = (step: string): Promise<unknown> => {
       // The next try of the enclosing step must find the call, perhaps under another id.
       if (scope !== undefined) this.#names.set(key, step);
-      return run(step, unique);
+      return run(step, unique).catch((error) => {
+        this.#durable.toolErrors.set(error, step);
+        throw error;
+      });
     };
     // Earlier code may have named the step by the id of the call.
     const known = this.#names.get(key) ?? (replay.checkpoints.has(id!) ? id : undefined);
     if (known !== undefined) return start(known);
     const idPart = id === undefined ? '' : ` ${digestOf(id).slice(0, 8)}`;
+    bookkeeping.noteOutages();
     if (replay.checkpoints.size === 0) return start(key + idPart);
-    return this.#findChanged(tool, prefix, idPart).then((step) => start(step ?? key + idPart));
+    return this.#findChanged(tool, text, idPart).then((step) => start(step ?? key + idPart));
+  }
+
+  /** A step may have been stored before the rotation of a key, so each key gives a stem. */
+  #stemsOf(tool: string, input: string, step: string): string[] {
+    const { encryption } = this.#attempt;
+    const bytes = utf8(`${step}\n${input}`);
+    return Array.from(
+      { length: encryption.countKeys() || 1 },
+      (_, key) => `${tool} ${scopeOf(step)}${digestOf(encryption.disguise(bytes, key))}`,
+    );
   }
 
   /** Resolves with the name of the stored step that is this call with another input, or with null if the call is new. */
-  #findChanged(tool: string, prefix: string, idPart: string): Promise<string | null> {
-    const { replay, order, guard, idleness } = this.#durable;
-    const nameOf = ({ checkpoint }: Step): string => checkpoint!.name;
-    const ahead = [...replay.checkpoints.values()].filter(
-      (step) => nameOf(step).startsWith(prefix) && !guard.hasPassed(step),
+  #findChanged(tool: string, input: string, idPart: string): Promise<string | null> {
+    const { replay, order, guard, idleness, repeats, scopes } = this.#durable;
+    const outer = scopes.names.at(-1) ?? '';
+    const left = (steps: Step[]): Step[] =>
+      steps.filter((step) => replay.checkpoints.has(nameOf(step)) && repeats.mayBeReplaced(step, outer));
+    const twins = [...replay.checkpoints.values()].filter((step) => TOOL_STEP.exec(nameOf(step))?.[1] === tool);
+    const ahead = twins.filter((step) => scopeIn(step) === scopeOf(outer) && !guard.hasPassed(step));
+    const withId = (): Step[] => left(ahead.filter((step) => idPart !== '' && nameOf(step).endsWith(idPart)));
+    // The tools of a finished step belong to that step, unless a deploy has taken the step away around them.
+    const isEnclosed = (step: Step): boolean =>
+      this.#finishedScopes.has(scopeIn(step)) && (outer !== '' || guard.hasPassed(step));
+    const enclosed = new Set(twins.filter(isEnclosed).map(({ n }) => n));
+    const stemsOutside = outer === '' ? [] : this.#stemsOf(tool, input, '');
+    const unwrapped = twins.filter(
+      (step) => replay.effects.has(step.n) && stemsOutside.some((stem) => nameOf(step).startsWith(stem)),
     );
-    const left = (): Step[] => ahead.filter((step) => replay.checkpoints.has(nameOf(step)));
-    const withId = (): Step[] => left().filter((step) => idPart !== '' && nameOf(step).endsWith(idPart));
     return idleness.work(async () => {
       // By then, the other calls of this turn have taken the steps that are theirs.
       await order.turn(withId()[0]?.n ?? NEW);
       if (withId().length === 1) return nameOf(withId()[0]);
+      await repeats.check(effectOfTool(tool), (n) => !enclosed.has(n));
+      if (await guard.waitFor(() => left(unwrapped)[0])) throw this.#stop(tool, 'another enclosing step');
       // Without a changed request, another input may well mean another call.
-      if (!replay.modelAnswers.hasReused) return null;
-      if ((await guard.waitFor(() => left()[0])) === undefined) return null;
-      const message = `REPLAY_DIVERGED: The tool ${tool} has another input than when it ran, so it could run twice. The task has stopped before it. Deploy its earlier schema, or pass the earlier input to task.tool(), and retry the task.`;
-      throw this.#durable.stops.stop(new FlowbusError('REPLAY_DIVERGED', message));
+      if (replay.modelAnswers.hasReused && (await guard.waitFor(() => left(ahead)[0])))
+        throw this.#stop(tool, 'another input');
+      return null;
     });
   }
+
+  #stop(tool: string, change: string): FlowbusError {
+    const message = `${STOP_PREFIX}The tool ${tool} has ${change} than when it ran, so it could run twice. Deploy the earlier code, and retry the task.`;
+    return this.#durable.stops.stop(new FlowbusError('REPLAY_DIVERGED', message));
+  }
 }
+
+const nameOf = ({ checkpoint }: Step): string => checkpoint!.name;
+/** The name of a tool's step has this digest of the enclosing step. */
+const scopeOf = (step: string): string => digestOf(step).slice(0, 4);
+const scopeIn = (step: Step): string => TOOL_STEP.exec(nameOf(step))![2];
 
 /** A deploy may reorder the fields of a schema, and with them those of the input. */
 function textOf(tool: string, input: unknown): string {

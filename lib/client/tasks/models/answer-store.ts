@@ -7,12 +7,13 @@ import { joined } from '../../payloads/packing.js';
 import type { AnswerLog } from '../durable/answer-log.js';
 import type { Durable } from '../durable/durable.js';
 import type { Host } from '../durable/host.js';
+import { asStream, canStream } from './as-stream.js';
 import { ChangedCalls, type Verdict } from './changed-calls.js';
-import { ON_QUESTION, type Outline, outlineOf } from './outline.js';
+import { keyOf, ON_QUESTION, outlineOf } from './outline.js';
 import { repeatOutage } from './refusals.js';
 import type { Identity, ModelRequest } from './request.js';
 import { RequestHasher } from './request-hasher.js';
-import { callsTool, decodeAnswer, encodeAnswer, requestOf, toolsCalledIn } from './stored-answer.js';
+import { callsTool, decodeAnswer, encodeAnswer, type Origin, requestOf, toolsCalledIn } from './stored-answer.js';
 
 /** An answer names at most so many requests that have none. */
 const MAX_UNANSWERED = 64;
@@ -27,9 +28,9 @@ export class AnswerStore {
   readonly #hasher = new RequestHasher();
   readonly #taken = new Set<string>();
   /** By name: the calls that are under way. */
-  readonly #sent = new Map<string, { outline: Outline; replaces: readonly number[] }>();
-  /** See `Origin.unanswered`, but by name. */
-  readonly #unanswered = new Map<string, number>();
+  readonly #sent = new Map<string, Pick<Origin, 'outline' | 'steps' | 'replaces'>>();
+  /** By name: what each call adds to the `unanswered` of other answers. */
+  readonly #unanswered = new Map<string, Origin['unanswered']>();
 
   constructor(attempt: Host, durable: Durable) {
     this.#attempt = attempt;
@@ -69,7 +70,11 @@ export class AnswerStore {
   /** Lets the retry of a failed call use the same name. A replay sends the request only once, and looks there. */
   failed(name: string, outage: number): void {
     this.#taken.delete(name);
-    if (this.#sent.delete(name)) this.#unanswered.set(name, outage);
+    const sent = this.#sent.get(name);
+    if (sent === undefined) return;
+    this.#sent.delete(name);
+    this.#unanswered.set(name, { [requestOf(name)]: outage, ...(outage > 0 && { [keyOf(sent.outline)]: outage }) });
+    if (outage > 0) this.#durable.bookkeeping.outages.set(name, ['outage', keyOf(sent.outline), outage]);
   }
 
   /** Null if the call must be sent. `request` is read only if no answer has this name. Rejects with REPLAY_DIVERGED. */
@@ -81,30 +86,35 @@ export class AnswerStore {
       if (stored !== undefined) {
         if (!log.unused.delete(stored)) throw durable.stops.diverge(stored, 'Two calls have asked for it.');
         durable.guard.doubts.delete(stored);
-        return this.#respond(stored);
+        return this.#respond(stored, stored.checkpoint!.name === name ? undefined : request());
       }
       const isInHook = durable.scopes.around.at(-1)?.step === null;
       const now = outlineOf(request(), isInHook ? ON_QUESTION : this.#step);
       const verdict: Verdict =
-        log.unused.size === 0 ? { replaces: [] } : await this.#changed.judge(name, now, byPosition);
+        log.unused.size + log.outages.size === 0 ? { replaces: [] } : await this.#changed.judge(name, now, byPosition);
       if ('failsWith' in verdict) return repeatOutage(verdict.failsWith);
       if ('reuses' in verdict) {
         log.reuse(name, verdict.reuses);
-        return this.#respond(verdict.reuses);
+        return this.#respond(verdict.reuses, request());
       }
       await durable.beforeNew();
       this.hasSkipped ||= verdict.skipsAnswer === true;
-      this.#sent.set(name, { outline: now.outline, replaces: verdict.replaces });
-      this.#unanswered.set(name, 0);
+      this.#sent.set(name, { outline: now.outline, steps: durable.scopes.names, replaces: verdict.replaces });
+      this.#unanswered.set(name, { [requestOf(name)]: 0 });
+      durable.bookkeeping.outages.delete(name);
       return null;
     });
   }
 
-  async #respond(step: Step): Promise<Response> {
+  /** `changed` is the request, unless it is the one that the answer was stored for. */
+  async #respond(step: Step, changed: ModelRequest | undefined): Promise<Response> {
     const durable = this.#durable;
     const load = async (): Promise<Response> => {
-      const { type, body } = decodeAnswer((await this.#attempt.contentOf(step)).payload);
-      return new Response((await body()) as BodyInit, { headers: { 'content-type': type } });
+      const stored = decodeAnswer((await this.#attempt.contentOf(step)).payload);
+      const whole = { type: stored.type, body: await stored.body() };
+      const streams = changed && stored.origin && canStream(stored.origin.outline.format, changed.format);
+      const { type, body } = streams ? asStream(changed.format, whole.body) : whole;
+      return new Response(body as BodyInit, { headers: { 'content-type': type } });
     };
     durable.idleness.replayCost++;
     const response = await durable.order.fetching(load()).catch((error) => {
@@ -115,6 +125,9 @@ export class AnswerStore {
     await durable.order.turn(step.n);
     this.#log.replayed(step);
     durable.replay.passedCheckpoint(step);
+    const { recoveries } = durable.replay;
+    if (recoveries.precede(step.n)) durable.bookkeeping.note(['kept', step.n]);
+    recoveries.succeeded(step.checkpoint!.name, durable.scopes, step.n);
     return response;
   }
 
@@ -130,7 +143,7 @@ export class AnswerStore {
     const sent = this.#sent.get(name)!;
     this.#sent.delete(name);
     const others = [...this.#unanswered].filter(([other]) => other !== name).slice(-MAX_UNANSWERED);
-    const unanswered = Object.fromEntries(others.map(([other, status]) => [requestOf(other), status]));
+    const unanswered = Object.assign({}, ...others.map(([, statuses]) => statuses));
     const value = await encodeAnswer(type, body, {
       ...sent,
       callsTool: callsTool(body),

@@ -29,6 +29,8 @@ export interface FullOutline {
   readonly outline: Outline;
   /** The digests of all words of the instructions. */
   readonly words: ReadonlySet<string>;
+  /** The outline that release 0.3.0 would have made. */
+  untrimmed(): Outline;
 }
 
 /** A replay never repeats an `onQuestion` that has ended, so nobody asks for its answers. */
@@ -60,9 +62,11 @@ const isToolResult = ({ role, type, functionResponse, toolResult }: Json): boole
 /** The instructions seldom change between two calls. */
 let last = { text: '', words: new Set<string>(), sample: [] as string[] };
 
-export function outlineOf({ json, model, format }: ModelRequest, step: string): FullOutline {
+export function outlineOf(request: ModelRequest, step: string, trims = true): FullOutline {
+  const { json, model, format } = request;
   let turn = 0;
   const textOf = (value: Json): string => {
+    if (typeof value === 'string' && trims) return `${value.trim()} `;
     if (typeof value !== 'object' || value === null) return value == null ? '' : `${value} `;
     if (isToolResult(value)) {
       turn++;
@@ -78,6 +82,7 @@ export function outlineOf({ json, model, format }: ModelRequest, step: string): 
     items.filter((one) => !isSystem(one) && !isFromModel(one)),
   ]);
   const instructions = [json.system, json.instructions, json.systemInstruction, items.filter(isSystem)];
+  if (isEmbedding(format)) instructions.push(json.dimensions);
   const text = (textOf(instructions) + fieldsOfAnswer(json)).replace(TIMES, '');
   if (text !== last.text) {
     const words = new Set(text.toLowerCase().match(WORDS)?.map(shortDigestOf));
@@ -100,7 +105,16 @@ export function outlineOf({ json, model, format }: ModelRequest, step: string): 
     wordCount: last.words.size,
     sample: last.sample,
   };
-  return { outline, words: last.words };
+  return { outline, words: last.words, untrimmed: () => outlineOf(request, step, false).outline };
+}
+
+export function isEmbedding(format: string): boolean {
+  return format.startsWith('embed');
+}
+
+/** Names a request in every run, also if its instructions hold the time. */
+export function keyOf({ step, format, turn, model, userWithDates, system }: Outline): string {
+  return digestOf([step, format, turn, model, userWithDates, system].join());
 }
 
 /** The schema of a structured answer may be all the instructions that a call has. */

@@ -8,12 +8,14 @@ import { type Json, parseJson } from './request.js';
 /** What lets a replay find the answer after its request has changed. Release 0.2.0 stored none. */
 export interface Origin {
   readonly outline: Outline;
+  /** All enclosing steps, the innermost last. Release 0.3.0 did not store them. */
+  readonly steps?: readonly string[];
   readonly callsTool: boolean;
   /** Those of `outline.tools` that it calls. */
   readonly called: readonly string[];
   /**
    * The other requests of its run that had no answer by then, by `requestOf`. Each has the status of an outage that it has
-   * met, `BROKEN`, or else 0.
+   * met, `BROKEN`, or else 0. An outage also stands under the `keyOf` of its request.
    */
   readonly unanswered: Readonly<Record<string, number>>;
   /** The steps of the answers that it has replaced. */

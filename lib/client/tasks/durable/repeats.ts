@@ -1,0 +1,87 @@
+/**
+ * Keeps a finished tool, subtask or clean-up from running again because a model was asked again. These effects are found
+ * by their input, and a new answer changes that input.
+ *
+ * A request that is sent while stored answers are unused may be a new call, or one of theirs after a change. So it
+ * contests those answers. While a contested answer stays unused, no effect begins that has a finished twin behind it.
+ */
+import { isStopped } from '../../../wire/stops.js';
+import { canRunAgain, type Step } from '../../../wire/task.js';
+import type { Durable } from './durable.js';
+import type { Host } from './host.js';
+import { NEW } from './order.js';
+
+export class Repeats {
+  readonly #attempt: Host;
+  readonly #durable: Durable;
+
+  constructor(attempt: Host, durable: Durable) {
+    this.#attempt = attempt;
+    this.#durable = durable;
+  }
+
+  /** Rejects with REPLAY_DIVERGED. `effect` is the name of one that no run has begun. */
+  check(effect: string, mayBeTwin: (n: number) => boolean = () => true): Promise<void> | undefined {
+    const { guard, idleness, order, replay, stops } = this.#durable;
+    if (replay.modelAnswers.contested.size === 0) return undefined;
+    const twins = (): number[] =>
+      [...guard.unmet].filter((n) => replay.effects.get(n)?.name === effect && mayBeTwin(n));
+    return idleness.work(async () => {
+      await order.turn(NEW);
+      if (this.#contestedBefore(twins())) await this.#dropFailedSubtasks(twins());
+      const answer = await guard.waitFor(() => this.#contestedBefore(twins()));
+      if (answer !== undefined)
+        throw stops.beforeRepeat(answer, effect);
+    });
+  }
+
+  /** A deploy may be meant to give a subtask that has failed a better input. */
+  async #dropFailedSubtasks(twins: readonly number[]): Promise<void> {
+    const { effects } = this.#durable.replay;
+    for (const n of twins) {
+      const effect = effects.get(n);
+      if (effect?.subtask === undefined) continue;
+      const child = await this.#attempt.readChild(effect.subtask).catch(() => null);
+      effect.subtask = undefined;
+      if (child && canRunAgain(child.state) && !isStopped(child)) effects.delete(n);
+    }
+  }
+
+  #contestedBefore(twins: readonly number[]): Step | undefined {
+    const { modelAnswers } = this.#durable.replay;
+    for (const [name, { steps }] of twins.length > 0 ? modelAnswers.contested : []) {
+      const answer = modelAnswers.find(name);
+      if (answer === undefined || modelAnswers.waived.has(name) || !this.isUnused(answer, steps)) continue;
+      const twin = twins.find((n) => n > answer.n);
+      if (twin !== undefined && this.mayBeReplaced(answer, steps.at(-1), twin)) return answer;
+    }
+    return undefined;
+  }
+
+  /** An answer inside a finished step counts as used once the handler has that step's result. */
+  isUnused(answer: Step, steps: readonly string[]): boolean {
+    const { modelAnswers, skipped, checkpoints } = this.#durable.replay;
+    return modelAnswers.unused.has(answer) && steps.every((step) => !skipped.has(step) || checkpoints.has(step));
+  }
+
+  /**
+   * Whether a request of this run may have taken the place of this answer. Behind a recovery that holds only where the
+   * handler has caught up with the earlier path: with its actions up to the answer, and its answers up to event `upTo`.
+   */
+  mayBeReplaced({ n }: Step, step = '', upTo = n): boolean {
+    const { guard, replay, scopes } = this.#durable;
+    const { contested, waived, unused } = replay.modelAnswers;
+    if (!replay.recoveries.precede(n, scopes.names.includes(step) ? step : '')) return true;
+    const isReplaced = ({ checkpoint }: Step): boolean =>
+      contested.has(checkpoint!.name) && !waived.has(checkpoint!.name);
+    const answers = [...unused].filter((other) => other.n < upTo && !isReplaced(other));
+    const actions = [...guard.unmet].filter((action) => action < n);
+    return [...answers.map((other) => other.n), ...actions].every((before) => guard.hasLeft(before));
+  }
+
+  /** Whether an effect that followed event `n` is still to come. */
+  hasEffectAhead(n: number): boolean {
+    const { guard, replay } = this.#durable;
+    return [...guard.unmet].some((action) => action > n && replay.effects.has(action));
+  }
+}

@@ -1,0 +1,46 @@
+/**
+ * What no rule can tell apart. Each function returns the name of the exception that excuses a breach, or undefined.
+ * docs/guides/prompts.md lists the same exceptions.
+ */
+import { flatten } from './handlers.js';
+import type { Version, World } from './world.js';
+
+/** An edit of such a prompt looks like another document. */
+const DOCUMENT = 'a document in the instructions';
+/** A call that gets more data than before looks like a call for an item that was skipped. */
+const OTHER_PATH = 'another path after a caught error';
+/** The user has asked for all of it to run again. */
+const RENAMED = 'a renamed step';
+/** That looks like one call removed, and another added. */
+const MOVED = 'a call that is moved and rewritten';
+
+/** White space is no change. */
+const hasChanged = ({ deployed }: World): boolean => [...deployed].some((change) => change !== 'pad');
+
+/** The calls of a loop that differ only in their instructions. */
+function lookAlikes({ moves }: World): string[] {
+  return moves.flatMap((move) => (move.kind === 'call' && /\n[A-Z]/.test(move.system) ? move.id : []));
+}
+
+export function excuseOtherPath({ hasRecovered, inventor }: World): string | undefined {
+  return hasRecovered && (inventor.hasOptionalData || inventor.sharesNames) ? OTHER_PATH : undefined;
+}
+
+export function excuseStop(world: World): string | undefined {
+  if (!hasChanged(world)) return excuseOtherPath(world);
+  if (world.hasRecovered || world.hasSkippedCall) return OTHER_PATH;
+  return lookAlikes(world).length > 0 ? DOCUMENT : undefined;
+}
+
+export function excuseMixUp(world: World, call: string, owner: string): string | undefined {
+  return hasChanged(world) && [call, owner].every((id) => lookAlikes(world).includes(id)) ? DOCUMENT : undefined;
+}
+
+export function excuseRepeat(world: World, id: string): string | undefined {
+  const { deployed, hasRecovered, inventor, versions } = world;
+  const isInStep = ({ handler }: Version): boolean =>
+    flatten(handler).some((move) => move.kind === 'wrap' && flatten(move).some((inner) => id.endsWith(inner.id)));
+  if ((deployed.has('rename') || deployed.has('unwrap')) && versions.some(isInStep)) return RENAMED;
+  if (deployed.has('move') && (deployed.has('rewrite') || deployed.has('merge'))) return MOVED;
+  return hasRecovered && inventor.hasOptionalData ? OTHER_PATH : undefined;
+}
