@@ -4,10 +4,11 @@
  */
 import { FlowbusError } from '../../lib/errors.js';
 import type { ScheduleAnswer } from '../../lib/wire/schedule.js';
-import type { Declaration } from '../control/queries/schedules.js';
+import { checkTenant } from '../../lib/wire/tenants.js';
+import type { Declaration, Template } from '../control/queries/schedules.js';
 import type { Answer, Query, QueryTo } from '../control/query.js';
 import { neverServed, notServedHere } from '../mailboxes/errors.js';
-import { jsonBody, NO_BODY } from '../tasks/messages.js';
+import { jsonBody, jsonOf, NO_BODY } from '../tasks/messages.js';
 import type { Tasks } from '../tasks/tasks.js';
 import { pageOfShard, recordOf } from './lists.js';
 import { Runner } from './runner.js';
@@ -97,6 +98,7 @@ export class Schedules {
   ): Promise<void> {
     const { timing, template, subject, elsewhere } = declaration;
     const { state, stored, home } = schedule;
+    if (state !== null) checkTenant('schedule', name, jsonOf<Template>(stored!.entry).ask, template.ask);
     const isUnchanged = state !== null && hasSameTimes(state.timing, timing);
     checkTimeZone(timing);
     // An earlier release has accepted these, and their programs declare them at each start.

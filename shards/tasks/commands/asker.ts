@@ -3,6 +3,7 @@ import { FlowbusError } from '../../../lib/errors.js';
 import { isStopped } from '../../../lib/wire/stops.js';
 import type { AskCall, StepCall, TaskRecord } from '../../../lib/wire/task.js';
 import { ignoreRefusal, type Reply, replyWith } from '../../control/task-query.js';
+import { checkTenant } from '../../../lib/wire/tenants.js';
 import { neverServed, unavailable } from '../../mailboxes/errors.js';
 import { readMark } from '../../marks/mark.js';
 import { find } from '../access.js';
@@ -29,6 +30,7 @@ export const submit: Command<AskCall> = (index, query, reply, parts) => {
   const address = caller.cleanUp ?? addressOf(call.to, parent?.address ?? name, call.id);
   const known = index.findById(address, parent?.createdAt);
   if (known !== undefined) {
+    checkTenant('task', call.id, known.record, call);
     submitAgain(index, known, query, reply, parts);
     return;
   }

@@ -15,12 +15,13 @@ import {
   type TaskAnswer,
   type TaskRecord,
 } from '../../../lib/wire/task.js';
+import { checkTenant } from '../../../lib/wire/tenants.js';
 import { type Reply, refuse, replyWith, type TaskQuery } from '../../control/task-query.js';
 import { BUS_NAME } from '../../routing/sender-ids.js';
 import { find, findHeld, isHeldBy } from '../access.js';
 import { addressOf } from '../address.js';
 import { noteChildFailure } from '../budgets.js';
-import { packCleanUp } from '../clean-up-steps.js';
+import { cleanUpOf, packCleanUp } from '../clean-up-steps.js';
 import { answerOf, type Forward, recordOf } from '../forward.js';
 import { hasEnded } from '../life.js';
 import { jsonBody, partsOfBody } from '../messages.js';
@@ -105,8 +106,17 @@ export const registerCleanUp: Command<AskCall> = (index, query, reply, parts) =>
       body,
       token,
     });
+    whenSafe(index, parent, reply);
+    return;
   }
-  whenSafe(index, parent, reply, { after: known, isRepeat: known !== undefined || undefined });
+  // The first registration can be read only once it is safe.
+  untilSafe(index, parent)
+    .then(() => {
+      const first = steps.all.find(({ n }) => n === known);
+      if (first !== undefined) checkTenant('clean-up', call.id, cleanUpOf(first.entry).call, call);
+      whenSafe(index, parent, reply, { after: known, isRepeat: true });
+    })
+    .catch((error: unknown) => refuse(reply, error));
 };
 
 /** Passes any other call on to the subtask's home, with the parent as its caller. */
