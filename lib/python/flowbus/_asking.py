@@ -147,6 +147,10 @@ async def task(
     if id is None:
         op["id"] = scope.new_id(_mailbox(to), content)
     answer = await submit(to, lambda: scope.submit("subtask", op["id"], lambda: scope.calls.ask(op, content)))
+    # A broker of 0.3.0 does not check this. A subtask may inherit its tenant.
+    if (scope.parent is None or tenant is not None) and answer["task"].get("tenant") != tenant:
+        problem = f"The task {op['id']} exists for another tenant."
+        raise FlowbusError("BAD_OPTION", f"{problem} Put the tenant into the id.")
     return TaskHandle(scope, answer["task"], handler, schema=None if isinstance(to, str) else to._result)
 
 

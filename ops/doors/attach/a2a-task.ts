@@ -66,7 +66,8 @@ export class RemoteTask {
     this.#client = client;
     this.#task = task;
     this.#artifacts = new Artifacts(maxResult);
-    this.#contextId = task.conversation === null ? '' : idOf(task.from, task.conversation);
+    const tenant = task.tenant === null ? [] : [task.tenant];
+    this.#contextId = task.conversation === null ? '' : idOf(task.from, task.conversation, ...tenant);
     task.signal.addEventListener('abort', () => {
       setTimeout(() => this.#stop.abort(), this.#taskId === '' ? CANCEL_TIMEOUT : 0).unref();
     });

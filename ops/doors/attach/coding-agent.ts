@@ -88,8 +88,8 @@ export class CodingAgent implements Attached {
         this.#attempt({ task, text, asking }, conversation),
       );
     if (task.conversation === null) return attempt(null);
-    // An agentId has no space.
-    const conversation = `${task.from} ${task.conversation}`;
+    // An agentId has no space, and no name has a line break.
+    const conversation = `${task.from} ${task.conversation}${task.tenant === null ? '' : `\n${task.tenant}`}`;
     const turns = this.#busy.get(conversation) ?? new Semaphore(1);
     this.#busy.set(conversation, turns);
     try {

@@ -134,7 +134,7 @@ describe('flowbus attach --a2a', () => {
     });
   }
 
-  it('gives each asker and conversation a context of its own', async () => {
+  it('gives each asker, tenant and conversation a context of its own', async () => {
     remote.script = (turn) => turn.reply(turn.contextId);
     const other = await join(node.url, { token });
     const contexts = await Promise.all(
@@ -142,13 +142,14 @@ describe('flowbus attach --a2a', () => {
         ask('new-streams', '', { conversation: 'a' }),
         ask('new-streams', '', { conversation: 'a' }),
         ask('new-streams', '', { conversation: 'b' }),
+        ask('new-streams', '', { conversation: 'a', tenant: 'acme' }),
         other.task({ capability: 'new-streams' }, '', { conversation: 'a' }),
         ask('new-streams'),
         ask('new-streams'),
       ].map(textOf),
     );
     assert.equal(contexts[0], contexts[1]);
-    assert.equal(new Set(contexts).size, 5);
+    assert.equal(new Set(contexts).size, 6);
   });
 
   it('fails with the reason of the agent, and gives a new attempt a new messageId', async () => {

@@ -159,13 +159,14 @@ describe('flowbus attach (long)', () => {
       await task.cancel();
     });
 
-  it('shares a session only among the tasks of one asker and conversation', async () => {
+  it('shares a session only among the tasks of one asker, tenant and conversation', async () => {
     const first = await reportOf(give([], { conversation: 'a' }));
     const next = await reportOf(asker.task('coder', '', { conversation: 'a' }));
     assert.deepEqual([next.session, next.prompts.length], [first.session, 2]);
     const stranger = await joinWith(node, 'stranger');
     const others = [
       give([], { conversation: 'b' }),
+      give([], { conversation: 'a', tenant: 'acme' }),
       give([]),
       give([]),
       stranger.task('coder', '', { conversation: 'a' }),

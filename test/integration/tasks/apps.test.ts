@@ -162,6 +162,41 @@ describe('An application', function () {
     });
   });
 
+  describe('with tenants', () => {
+    it("is refused the id of another tenant's task, also over HTTP", async () => {
+      await worker.work(job, (task) => task.data);
+      const submit = (tenant?: string) => asker.task(job, `of ${tenant}`, { id: 'invoice', tenant });
+      await answerOf(submit('acme'));
+      for (const tenant of ['globex', undefined]) assert.equal(await outcomeOf(submit(tenant)), 'BAD_OPTION');
+      const route = `POST /v1/tasks?capability=${job.capability}&id=invoice&tenant=globex`;
+      const { body } = await call(node, await tokenFor(asker.agentId), route);
+      assert.match(`${body.code} ${body.message}`, /^BAD_OPTION .*another tenant/);
+      assert.equal(await answerOf(submit('acme')), 'of acme');
+    });
+
+    it("is refused the name of another tenant's subtask, clean-up or schedule", async () => {
+      const other = capability(`${job.capability}-other`);
+      const refusals = (make: (tenant?: string) => Promise<unknown>) =>
+        Promise.all(
+          ['acme', undefined, 'acme'].map(async (one) => (await outcomeOf(make(one))) === 'BAD_OPTION'),
+        );
+      await worker.work(other, () => '');
+      await worker.work(job.capability, async (task) => [
+        await refusals((tenant) => task.subtask(other, '', { id: 'one', tenant })),
+        await refusals((tenant) => task.onCancel(other, '', { id: 'one', tenant })),
+      ]);
+      assert.deepEqual(
+        await answerOf(asker.task(job, '', { tenant: 'globex' })),
+        Array(2).fill([false, true, false]),
+      );
+      const declare = (tenant: string) => asker.schedule('nightly', other, '', { every: DAY, tenant });
+      await declare('acme');
+      assert.equal(await outcomeOf(declare('globex')), 'BAD_OPTION');
+      await (await declare('acme')).remove();
+      await declare('globex');
+    });
+  });
+
   describe('with a declared capability', () => {
     const input = z.object({ order: z.object({ euros: z.number() }), times: z.number().default(2) });
     const declare = () =>

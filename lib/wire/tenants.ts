@@ -1,0 +1,22 @@
+/** An asker's tenants share its ids and the names of its schedules. So a name must not lead to another tenant's work. */
+import { FlowbusError } from '../errors.js';
+
+interface OfTenant {
+  readonly tenant?: string | undefined;
+}
+
+/** Work without a tenant counts as one more tenant. The error names neither, because it may be shown to a user. */
+export function checkTenant(
+  kind: 'task' | 'clean-up' | 'schedule',
+  name: string,
+  known: OfTenant,
+  given: OfTenant,
+): void {
+  if (known.tenant === given.tenant) return;
+  const how = known.tenant === undefined ? 'without a tenant' : 'for another tenant';
+  const remedy = kind === 'schedule' ? 'name, or remove that schedule first' : 'id';
+  throw new FlowbusError(
+    'BAD_OPTION',
+    `The ${kind} ${name} exists ${how}. Put the tenant into the ${remedy}.`,
+  );
+}
