@@ -213,6 +213,8 @@ class TaskHandle(Generic[Data]):
         self._last: Step | None = None
         # The question that a loop gave last, and whether it was still open.
         self._shown: tuple[int, bool] | None = None
+        # The last question that the caller has read. It stays, so that a second answer cannot hit the next.
+        self._last_read: int | None = record["question"]
         self._thrown: Exception | None = None
         self._turn = asyncio.Lock()
         self._listening: asyncio.Task[None] | None = None
@@ -322,6 +324,7 @@ class TaskHandle(Generic[Data]):
                             continue
                         if step.kind == "question":
                             self._shown = event["n"], self._record["question"] == event["n"]
+                            self._last_read = event["n"]
                         elif step.kind in ("answer", "begin"):
                             self._shown = None
                         yield step._for_loop(known, on_number)
@@ -331,8 +334,9 @@ class TaskHandle(Generic[Data]):
 
     @on_line
     async def answer(self, data: object, *, question: int | None = None) -> None:
-        """Answers the event number `question`, or the question that `async for` gave last, or the open one.
+        """Answers the event number `question`, or else the last question that this handle has read.
 
+        A loop, a list and `refresh` read questions. A handle that has read none answers the open one.
         Raises NO_QUESTION if it is not open. But a loop may answer each question that it gets, because an
         asker that has restarted meets the old ones again. Such an answer has no effect.
         """
@@ -342,7 +346,7 @@ class TaskHandle(Generic[Data]):
         elif self._shown is not None:
             (question, is_open), self._shown = self._shown, None
         if is_open:
-            await self._step("answer", content, question=question)
+            await self._step("answer", content, question=question or self._last_read)
 
     @on_line
     async def send(self, data: object) -> None:
@@ -387,6 +391,7 @@ class TaskHandle(Generic[Data]):
         """Reads the record anew, and returns it."""
         await self._scope.act(self._read(self._record["steps"]))
         await self._scope.hide_stop(self)
+        self._last_read = self._record["question"] or self._last_read
         return self.record
 
     @on_line
@@ -489,6 +494,7 @@ class TaskHandle(Generic[Data]):
             answering.cancel()
 
     async def _reply(self, on_question: Handler, question: Event) -> None:
+        self._last_read = question["n"]
         try:
             step = await step_of(self._line, self.address, question)
             if (answer := await self._scope.answer(self, step.n, lambda: on_question(step))) is not None:

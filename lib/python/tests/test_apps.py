@@ -1,6 +1,7 @@
 """What a web server does with the tasks of its users, against a real broker."""
 
 import pytest
+from test_durable import DURABLE, answer, suspended
 
 import flowbus
 from flowbus import FlowbusError, capability
@@ -15,3 +16,21 @@ async def test_the_id_of_another_tenant_is_refused(url, name):
                 await bus.task(capability(name), "second", id="invoice", tenant=tenant)
         again = await bus.task(capability(name), "third", id="invoice", tenant="acme")
         assert (await again.result()).data == "first"
+
+
+async def test_a_handle_answers_only_the_question_that_it_has_read(url, name):
+    async with flowbus.connect(url) as bus:
+        bus.work(name, **DURABLE)(lambda task: [task.ask("5 euros?"), task.ask("5,000 euros?")])
+        refreshed, looped, watching = [await bus.task(capability(name), id="pay") for _ in range(3)]
+        async for step in looped:
+            if step.kind == "question":
+                break
+        await suspended(refreshed, "answer")
+        [listed] = await bus.tasks(id="pay")
+        await looped.answer("yes")
+        await suspended(watching, "answer")
+        for handle in (refreshed, looped, listed):
+            with pytest.raises(FlowbusError, match="NO_QUESTION"):
+                await handle.answer("yes")
+        await answer(listed, "no")
+        assert (await listed.result()).data == ["yes", "no"]

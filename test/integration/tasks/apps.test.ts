@@ -379,6 +379,25 @@ describe('An application', function () {
       return status === 200 ? (body.duplicate ? 'repeat' : 'woken') : body.code;
     };
 
+    it('answers only the question that a handle has read, however often it answers', async () => {
+      await worker.work(
+        job,
+        async (task) => `${await task.ask('5 €?')} ${await task.ask('5,000 €?')}`,
+        DURABLE,
+      );
+      const open = (options?: TaskOptions) => asker.task(job, '', { id: 'pay', ...options });
+      const [refreshed, looped] = await Promise.all([open(), open()]);
+      for await (const { kind } of looped) if (kind === 'question') break;
+      await suspension(refreshed);
+      const [listed] = (await asker.tasks()).tasks;
+      await looped.answer('yes');
+      await suspension(await open());
+      for (const handle of [refreshed, looped, listed, looped])
+        assert.equal(await outcomeOf(handle.answer('yes')), 'NO_QUESTION');
+      await (await listed.refresh()).answer('no');
+      assert.equal(await answerOf(listed), 'yes no');
+    });
+
     it('goes on when an admin ends its earliest sleep, or lets its question time out', async () => {
       const encryptionKey = randomBytes(32);
       [asker, worker] = await Promise.all([agent({ encryptionKey }), agent({ encryptionKey })]);
