@@ -1,10 +1,10 @@
 /**
- * A list or a read with `turnOf`. The worker that has a task may read its earlier turns: the done tasks with the same
+ * A list or a read with `turnOf`. The worker that has a task may read its earlier turns: the finished tasks with the same
  * asker, target, tenant and conversation.
  */
 import { FlowbusError } from '../../lib/errors.js';
-import type { ListCall, Parent, ReadCall, TaskAnswer, TaskPage, TaskRecord } from '../../lib/wire/task.js';
-import { isDone } from '../tasks/life.js';
+import type { ListCall, Parent, ReadCall, TaskAnswer, TaskRecord, TurnPage } from '../../lib/wire/task.js';
+import { hasEnded } from '../tasks/life.js';
 import type { ConnectionContext } from './context.js';
 import { callTaskOnce, listTasks, type TaskClient } from './task-calls.js';
 
@@ -12,16 +12,17 @@ export async function listTurns(
   context: ConnectionContext,
   worker: TaskClient,
   turnOf: Parent,
-  { cursor, limit }: ListCall,
-): Promise<TaskPage> {
+  { filter: { states = ['done'] }, cursor, limit }: ListCall,
+): Promise<TurnPage> {
   const held = await heldTask(context, worker, turnOf);
   const { to, conversation, tenant, createdAt } = held;
-  const filter = { to, conversation: conversation!, tenant, states: ['done'] as const, until: createdAt + 1 };
+  const filter = { to, conversation: conversation!, tenant, states, until: createdAt + 1 };
   const page = await listTasks(context, askerOf(held), { call: 'list', filter, cursor, limit });
   const tasks = page.tasks.filter((task) => isTurnOf(held, task));
   // The list's own counts may include other tenants, and tasks that are no turns.
-  const counts = { waiting: 0, working: 0, asking: 0, done: tasks.length, failed: 0, cancelled: 0 };
-  return { ...page, tasks, counts };
+  const counts = { waiting: 0, working: 0, asking: 0, done: 0, failed: 0, cancelled: 0 };
+  for (const { state } of tasks) counts[state]++;
+  return { ...page, tasks, counts, states };
 }
 
 /** Answers with the input of a turn, or else with its result. */
@@ -57,5 +58,5 @@ function isTurnOf(held: TaskRecord, task: TaskRecord): boolean {
   const isAlike = (['asker', 'to', 'tenant', 'conversation'] as const).every(
     (name) => task[name] === held[name],
   );
-  return isAlike && isDone(task) && task.createdAt <= held.createdAt;
+  return isAlike && hasEnded(task) && task.createdAt <= held.createdAt;
 }
