@@ -33,7 +33,14 @@ import { Questions } from './questions.js';
 import type { ShareOptions } from './sharing.js';
 import type { Proposal } from './step-writer.js';
 import type { OnQuestion, Task } from './task.js';
-import { EarlierTurns, limitOf, type Turn, type TurnOptions } from './turns.js';
+import {
+  EarlierTurns,
+  type EndedTurn,
+  type EndedTurnOptions,
+  limitOf,
+  type Turn,
+  type TurnOptions,
+} from './turns.js';
 
 /** Options of `task.step()`. */
 export interface StepOptions {
@@ -163,15 +170,20 @@ export class RunningTask {
   /**
    * The earlier done tasks with this one's asker, target, tenant and `conversation`, oldest first. Without a conversation
    * there are none. A durable handler gets the same ones in every replay. Rejects with BAD_OPTION in a subtask.
+   * `all` includes the cancelled and failed tasks.
    */
-  turns(options: TurnOptions = {}): Promise<Turn[]> {
+  turns(options: EndedTurnOptions): Promise<EndedTurn[]>;
+  turns(options?: TurnOptions): Promise<Turn[]>;
+  turns(options: Partial<EndedTurnOptions> = {}): Promise<Turn[]> {
     return this.#untilEnd(async () => {
-      checkCallOptions(options, ['limit']);
+      checkCallOptions(options, ['limit', 'all']);
+      const { all = false } = options;
+      if (typeof all !== 'boolean') throw badOption('all', all, 'true or false');
       const limit = limitOf(options);
       const { durable, run } = this.#attempt;
       if (this.conversation === null) return [];
       this.#turns ??= new EarlierTurns(this.#parts.asker, { task: this.address!, run }, durable);
-      return this.#turns.latest(limit);
+      return this.#turns.latest(limit, all);
     });
   }
 

@@ -8,6 +8,7 @@ import {
   type Parent,
   type TaskFilter,
   type TaskRecord,
+  type TurnPage,
 } from '../../wire/task.js';
 import { taskFilterFrom } from '../../wire/task-parser.js';
 import { fromBase64, toBase64, utf8, utf8Size } from '../../wire/text.js';
@@ -29,9 +30,20 @@ export interface AskedTurn<Sent = unknown, Returned = unknown> extends Turn<Sent
   task: Task<Sent>;
 }
 
+/** `result` is undefined unless the task is done. */
+export interface EndedTurn<Sent = unknown, Returned = unknown> extends Turn<Sent, Returned | undefined> {
+  state?: (typeof ENDS)[number];
+}
+
 export interface TurnOptions {
   /** Only the latest so many, 1 to 1,000. Default 20. */
   limit?: number | undefined;
+}
+
+/** With these options, `task.turns()` gives an `EndedTurn` for each finished task. */
+export interface EndedTurnOptions extends TurnOptions {
+  /** Includes the cancelled and failed turns, and gives each turn its `state`. */
+  all: boolean;
 }
 
 export interface AskedTurnOptions extends TurnOptions {
@@ -41,8 +53,9 @@ export interface AskedTurnOptions extends TurnOptions {
 
 /** A payload in a checkpoint: its encoding, and its text or its base64. The Python client stores the same. */
 type StoredPayload = [encoding: TaskContent['encoding'], text: string];
-type StoredTurn = [input: StoredPayload, result: StoredPayload];
+type StoredTurn = [input: StoredPayload, result: StoredPayload | null, state?: TaskRecord['state']];
 
+const ENDS = ['done', 'failed', 'cancelled'] as const;
 const DEFAULT_LIMIT = 20;
 const MAX_LIMIT = 1000;
 /** A handler gets the newest turns that fit. If they outgrew a checkpoint, each later message would fail too. */
@@ -77,12 +90,12 @@ export async function askedTurns(
   });
 }
 
-/** `RunningTask.turns()`: the done turns before the task of one attempt. The broker chooses them. */
+/** `RunningTask.turns()`: the turns before the task of one attempt. The broker chooses them. */
 export class EarlierTurns {
   readonly #parts: TaskParts;
   readonly #durable: Durable | null;
-  /** By their limit. */
-  readonly #known = new Map<number, Promise<StoredTurn[]>>();
+  /** By the name of their checkpoint. */
+  readonly #known = new Map<string, Promise<StoredTurn[]>>();
   #failures = 0;
 
   constructor(asker: Asker, turnOf: Parent, durable: Durable | null) {
@@ -98,30 +111,38 @@ export class EarlierTurns {
   }
 
   /** Each call gives new values, so a handler may change them. */
-  async latest(limit: number): Promise<Turn[]> {
-    if (!this.#known.has(limit)) this.#known.set(limit, this.#readOnce(limit));
-    const turns = await this.#known.get(limit)!;
-    return turns.map(([input, result]) => ({ input: restored(input), result: restored(result) }));
+  async latest(limit: number, all: boolean): Promise<Turn[]> {
+    const key = TURNS + limit + (all ? ' all' : '');
+    if (!this.#known.has(key))
+      this.#known.set(
+        key,
+        this.#readOnce(key, () => this.#read(limit, all)),
+      );
+    return (await this.#known.get(key)!).map(([input, result, state]) => ({
+      input: restored(input),
+      result: result ? restored(result) : undefined,
+      ...(state && { state }),
+    }));
   }
 
   /** A step that threw keeps its name, so the read after a failure needs another. */
-  #readOnce(limit: number): Promise<StoredTurn[]> {
-    const name = TURNS + limit + (this.#failures === 0 ? '' : ` ${this.#failures}`);
-    const read = (): Promise<StoredTurn[]> => this.#read(limit);
+  #readOnce(key: string, read: () => Promise<StoredTurn[]>): Promise<StoredTurn[]> {
+    const name = key + (this.#failures === 0 ? '' : ` ${this.#failures}`);
     return ((this.#durable?.step(name, read) as Promise<StoredTurn[]>) ?? read()).catch((error) => {
       this.#failures++;
-      this.#known.delete(limit);
+      this.#known.delete(key);
       throw error;
     });
   }
 
-  async #read(limit: number): Promise<StoredTurn[]> {
+  async #read(limit: number, all: boolean): Promise<StoredTurn[]> {
     const turns = await readEach(
       this.#parts,
-      await latest(this.#parts.line, {}, limit),
+      await latest(this.#parts.line, all ? { states: ENDS } : {}, limit),
       async (task): Promise<StoredTurn> => {
         const [input, result] = await contentsOf(task);
-        return [stored(input), stored(result!)];
+        const turn = [stored(input), result ? stored(result) : null] as const;
+        return all ? [...turn, task.state] : [...turn];
       },
     );
     let size = 0;
@@ -145,6 +166,11 @@ async function latest(
   do {
     const call: ListCall = { call: 'list', filter, cursor, limit: Math.min(limit + 1, MAX_TASK_PAGE) };
     const page = await wholePage(() => line.list(call), 'Try again.');
+    if (filter.states !== undefined && (page as TurnPage).states === undefined)
+      throw new FlowbusError(
+        'BROKER_TOO_OLD',
+        'The broker is too old for the option all of task.turns(). Upgrade it.',
+      );
     records.push(...page.tasks.filter(isMeant));
     cursor = page.cursor;
     // A list does not order the tasks of one millisecond, so all those of the oldest turn are needed.

@@ -3,7 +3,7 @@ import { FlowbusError } from '../../errors.js';
 import { dataOf } from './bodies.js';
 import { type Capability, checkValue } from './capability.js';
 import type { RunningTask, StepOptions, ToolOptions } from './running-task.js';
-import type { Turn, TurnOptions } from './turns.js';
+import type { EndedTurn, EndedTurnOptions, Turn, TurnOptions } from './turns.js';
 
 /** Its return value is the result of the task. A throw fails the attempt. `TaskHandler<typeof declaration>` is a typed, durable one. */
 export type TaskHandler<C = undefined> =
@@ -18,6 +18,7 @@ export type TypedHandler<Sent, Input, Returned, IsDurable> = (
 interface TypedTask<Sent, Input, Returned> extends RunningTask {
   /** The input, as its schema has returned it. */
   readonly data: Input;
+  turns(options: EndedTurnOptions): Promise<EndedTurn<Sent, Returned>[]>;
   turns(options?: TurnOptions): Promise<Turn<Sent, Returned>[]>;
 }
 

@@ -203,7 +203,7 @@ async def tasks(
 
 
 async def read_pages(
-    calls: TaskCalls, op: Event, limit: int | None = None, *, whole_pages: bool = False
+    calls: TaskCalls, op: Event, limit: int | None = None, *, of_turns: bool = False
 ) -> list[Event]:
     """The records of the operation `tasks` or `schedules`. It leaves the next cursor in `op`."""
     kind = op["op"]
@@ -213,6 +213,9 @@ async def read_pages(
         if page["missing"]:
             problem = f"The list may lack {kind}, because {', '.join(page['missing'])} did not answer."
             raise FlowbusError("MAILBOX_UNAVAILABLE", f"{problem} Ask again.")
+        if of_turns and "states" in op and "states" not in page:
+            problem = "The broker is too old for the option all of task.turns()."
+            raise FlowbusError("BROKER_TOO_OLD", f"{problem} Upgrade it.")
         return page
 
     records: list[Event] = []
@@ -220,4 +223,4 @@ async def read_pages(
         page = await calls.line.repeating(read_page, repeat=lambda error: error.code == "MAILBOX_UNAVAILABLE")
         records += page[kind]
         op["cursor"] = page["cursor"]
-    return records if whole_pages else records[:limit]
+    return records if of_turns else records[:limit]

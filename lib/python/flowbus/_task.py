@@ -154,13 +154,14 @@ class Task(Content[Data]):
         return [] if self.address is None else await self._notes.take(seconds)
 
     @on_line
-    async def turns(self, *, limit: int = 20) -> list[Turn]:
+    async def turns(self, *, limit: int = 20, all: bool = False) -> list[Turn]:
         """The earlier done tasks with this one's asker, target, tenant and `conversation`, oldest first.
 
         It gives the latest `limit` of them, at most 1,000. Without a conversation there are none.
         A durable handler gets the same ones in every replay. Raises BAD_OPTION in a subtask.
+        `all` includes the cancelled and failed tasks, which a turn's `state` tells apart.
         """
-        return await self._turns.get(limit)
+        return await self._turns.get(limit, all)
 
     def http_client(
         self,

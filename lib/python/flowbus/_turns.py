@@ -9,7 +9,7 @@ import math
 from collections import defaultdict
 from dataclasses import dataclass
 from types import EllipsisType
-from typing import Any, Generic, TypeVar
+from typing import Any, Generic, TypeVar, cast
 
 from . import _checks as check
 from ._asking import PAGE, Asker, read_pages, target_field
@@ -17,7 +17,7 @@ from ._attempt import Attempt
 from ._checkpoint_names import TURNS
 from ._content import Content, dumps
 from ._errors import FlowbusError
-from ._handles import Scope, TaskHandle
+from ._handles import ENDS, Scope, TaskHandle, TaskState
 from ._line import Event
 from ._threads import on_line
 
@@ -33,13 +33,25 @@ class Turn:
 
     input: Any
     result: Any
+    """None unless the task is done."""
+
+    @property
+    def state(self) -> TaskState:
+        """The state of its task."""
+        # As a field, it would change the prompts of open tasks that have the `repr` or `asdict` of a turn.
+        state: TaskState = vars(self).get("_state", "done")
+        return state
 
 
 @dataclass(frozen=True)
 class AskedTurn(Turn, Generic[H]):
-    """A turn as its asker sees it. `result` is None unless the task is done."""
+    """A turn as its asker sees it."""
 
     task: H
+
+    @property
+    def state(self) -> TaskState:
+        return cast(TaskHandle, self.task).state
 
 
 @on_line
@@ -77,31 +89,35 @@ class EarlierTurns:
 
     def __init__(self, attempt: Attempt) -> None:
         self._attempt = attempt
-        self._stored: dict[int, list[Any]] = {}
-        self._reading: defaultdict[int, asyncio.Lock] = defaultdict(asyncio.Lock)
+        self._stored: dict[str, list[Any]] = {}
+        self._reading: defaultdict[str, asyncio.Lock] = defaultdict(asyncio.Lock)
 
-    async def get(self, limit: int) -> list[Turn]:
+    async def get(self, limit: int, all: bool) -> list[Turn]:
         """Each call gives new values, so a handler may change them."""
         check.whole("limit", limit, 1, _MOST_TURNS)
         if self._attempt.record.get("conversation") is None:
             return []
-        async with self._reading[limit]:
-            if limit not in self._stored:
-                self._stored[limit] = await self._load(limit)
-        return [Turn(_restored(*input), _restored(*result)) for input, result in self._stored[limit]]
+        name = f"{TURNS}{limit}{' all' if all else ''}"
+        async with self._reading[name]:
+            if name not in self._stored:
+                self._stored[name] = await self._load(name, limit, all)
+        return [_restored_turn(*turn) for turn in self._stored[name]]
 
-    async def _load(self, limit: int) -> list[Any]:
-        attempt, name = self._attempt, f"{TURNS}{limit}"
+    async def _load(self, name: str, limit: int, all: bool) -> list[Any]:
+        attempt = self._attempt
         if attempt.durable is None:
-            return await attempt.act(self._read(limit))
+            return await attempt.act(self._read(limit, all))
         attempt.durable.names.discard(name)  # An earlier call may have failed, or was cancelled.
-        return await attempt.durable.step(name, lambda: attempt.act(self._read(limit)))
+        return await attempt.durable.step(name, lambda: attempt.act(self._read(limit, all)))
 
-    async def _read(self, limit: int) -> list[Any]:
-        """The broker chooses the turns, and gives only done ones."""
+    async def _read(self, limit: int, all: bool) -> list[Any]:
+        """The broker chooses the turns."""
         scope = Scope(self._attempt.calls.on_behalf({"turnOf": self._attempt.parent}))
-        read = await _read_each(scope, await _latest(scope, {}, limit))
-        stored = [[_stored(input), _stored(result)] for _, input, result in read if result]
+        read = await _read_each(scope, await _latest(scope, {"states": list(ENDS)} if all else {}, limit))
+        stored = [
+            [_stored(input), result and _stored(result), *([task.state] if all else [])]
+            for task, input, result in read
+        ]
         sizes = itertools.accumulate(len(dumps(turn)) for turn in reversed(stored))
         return stored[sum(size > _MOST_BYTES for size in sizes) :]
 
@@ -115,7 +131,7 @@ async def _latest(scope: Scope, filters: Event, limit: int, *, without_tenant: b
     while op.get("cursor", "") is not None and (
         len(records) < limit or records[-1]["createdAt"] == records[limit - 1]["createdAt"]
     ):
-        page = await read_pages(scope.calls, op, size, whole_pages=True)
+        page = await read_pages(scope.calls, op, size, of_turns=True)
         records += [each for each in page if not (without_tenant and each.get("tenant"))]
     return sorted(records, key=lambda each: (each["createdAt"], each["startedAt"] or math.inf))[-limit:]
 
@@ -138,6 +154,13 @@ async def _read_each(scope: Scope, records: list[Event]) -> list[tuple[TaskHandl
 def _stored(content: Content) -> list[str]:
     is_binary = content.encoding == "bytes"
     return [content.encoding, base64.b64encode(content.payload).decode() if is_binary else content.text()]
+
+
+def _restored_turn(input: list[str], result: list[str] | None, state: TaskState = "done") -> Turn:
+    turn = Turn(_restored(*input), result and _restored(*result))
+    if state != "done":
+        vars(turn)["_state"] = state
+    return turn
 
 
 def _restored(encoding: str, text: str) -> Any:

@@ -34,3 +34,31 @@ async def test_a_handle_answers_only_the_question_that_it_has_read(url, name):
                 await handle.answer("yes")
         await answer(listed, "no")
         assert (await listed.result()).data == ["yes", "no"]
+
+
+async def test_all_turns_include_the_cancelled_and_failed_ones(url, name):
+    async with flowbus.connect(url) as bus:
+
+        @bus.work(name, **DURABLE)
+        def chat(task):
+            if task.data == "fail":
+                task.fail("no")
+            turns = [[turn.input, turn.result, turn.state] for turn in task.turns(all=True) + task.turns()]
+            task.ask("Go?")
+            return turns
+
+        def say(text):
+            return bus.task(capability(name), text, conversation="c", key="c")
+
+        await answer(await say("hello"), "yes")
+        await say("fail")
+        await suspended(stopped := await say("refund"), "answer")
+        await stopped.cancel()
+        await answer(last := await say("go on"), "yes")
+        done = ["hello", [], "done"]
+        assert (await last.result()).data == [
+            done,
+            ["fail", None, "failed"],
+            ["refund", None, "cancelled"],
+            done,
+        ]

@@ -300,6 +300,36 @@ describe('An application', function () {
         );
     });
 
+    it('gives the handler its cancelled and failed turns too, if it asks for all', async () => {
+      await worker.work(
+        job.capability,
+        async (task) => {
+          if (task.data === 'fail') throw new Error('no');
+          if (task.data === 'hello') return 'hi';
+          const turns = [await task.turns({ all: true }), await task.turns()];
+          await task.ask('Go?');
+          return turns;
+        },
+        DURABLE,
+      );
+      for (const text of ['hello', 'fail']) await outcomeOf(answerOf(say(text)));
+      await outcomeOf(answerOf(say('fail', { tenant: 'globex' })));
+      const stopped = await say('refund');
+      await suspension(stopped);
+      await stopped.cancel();
+      const next = await say('go on');
+      await suspension(next);
+      await next.answer('yes');
+      assert.deepEqual(await answerOf(next), [
+        [
+          { input: 'hello', result: 'hi', state: 'done' },
+          { input: 'fail', state: 'failed' },
+          { input: 'refund', state: 'cancelled' },
+        ],
+        [{ input: 'hello', result: 'hi' }],
+      ]);
+    });
+
     it('skips no turn among messages of one millisecond, and drops the oldest of turns that are too large', async () => {
       await worker.work(
         job,
