@@ -20,8 +20,8 @@ export interface TestBroker {
   readonly url: string;
   /**
    * Skips a wait of a durable task: it ends the earliest sleep, or else lets the question time out. It first waits until
-   * the task is suspended, which a worker with `suspendAfter: 0` does at once. Rejects with TASK_ENDED, or with
-   * NO_TIMED_WAIT if the task has no such wait within 15 s. A broker with tokens needs an admin's `token`.
+   * the task exists and is suspended, which a worker with `suspendAfter: 0` does at once. Rejects with TASK_ENDED, or with
+   * UNKNOWN_TASK or NO_TIMED_WAIT after 15 s. A broker with tokens needs an admin's `token`.
    */
   wake(task: string | { readonly address: string }, options?: { token?: string }): Promise<void>;
   /** Resolves when the broker's processes and its temporary data directory are gone. Safe to call twice. */

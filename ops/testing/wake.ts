@@ -28,7 +28,9 @@ export async function wake(
       message?: string;
     };
     if (code === undefined) return;
-    if (code !== 'NO_TIMED_WAIT' || tries === TRIES) throw new FlowbusError(code, message);
+    // A parent may not have submitted its subtask yet.
+    const isEarly = code === 'NO_TIMED_WAIT' || code === 'UNKNOWN_TASK';
+    if (!isEarly || tries === TRIES) throw new FlowbusError(code, message);
     await sleep(PAUSE);
   }
 }

@@ -1,6 +1,7 @@
 /** Owners, declared capabilities, turns, waking and kept prompts, on a node with four shards and tokens. */
 import assert from 'node:assert/strict';
 import { generateKeyPairSync, randomBytes, randomUUID } from 'node:crypto';
+import { subscribe, unsubscribe } from 'node:diagnostics_channel';
 import { z } from 'zod';
 import {
   type Agent,
@@ -12,6 +13,7 @@ import {
 } from '../../../lib/client/index.js';
 import type { Grant } from '../../../lib/security/grant.js';
 import type { StoredPrompt } from '../../../lib/wire/checkpoint-names.js';
+import { wake as wakeInTest } from '../../../ops/testing/wake.js';
 import type { RunningNode } from '../../../shards/processes/primary.js';
 import { ModelServer } from '../../support/model-server.js';
 import { tempDir } from '../../support/temp-dir.js';
@@ -426,6 +428,18 @@ describe('An application', function () {
         assert.equal(await outcomeOf(handle.answer('yes')), 'NO_QUESTION');
       await (await listed.refresh()).answer('no');
       assert.equal(await answerOf(listed), 'yes no');
+    });
+
+    it('is woken by a test that has named its task before that was submitted', async () => {
+      await worker.work(job.capability, (task) => task.sleep('a day', DAY), DURABLE);
+      let responses = 0;
+      const count = () => responses++;
+      subscribe('http.client.response.finish', count);
+      const woken = wakeInTest(node.url, 'not-yet-made', root);
+      const submitted = until('the first refusal', () => responses > 0)
+        .finally(() => unsubscribe('http.client.response.finish', count))
+        .then(() => asker.task(job, '', { id: 'not-yet-made' }));
+      await Promise.all([woken, answerOf(submitted)]);
     });
 
     it('goes on when an admin ends its earliest sleep, or lets its question time out', async () => {
