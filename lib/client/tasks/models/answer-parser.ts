@@ -29,6 +29,8 @@ export class AnswerParser {
   isKnown = false;
   hasToolCall = false;
   hasEnded = false;
+  /** The model that the answer names. */
+  model: string | undefined;
   /** The message of an error inside the answer. */
   error: string | undefined;
   /** The event of a stream that has reported `error`, ready to follow the deliverable bytes. */
@@ -118,6 +120,8 @@ export class AnswerParser {
     if (typeof event !== 'object' || event === null) return;
     const type = typeof event.type === 'string' ? event.type : '';
     const inner = event.response ?? event.message ?? event;
+    const model = event.model || inner.model || event.modelVersion;
+    if (typeof model === 'string') this.model = model;
     if (event.error || type === 'error' || type === 'response.failed')
       this.error = JSON.stringify(event.error ?? inner.error ?? event).slice(0, 500);
     const choices = event.choices ?? event.candidates;

@@ -87,7 +87,7 @@ export class ModelCalls {
     const unlink = link(stop, [attempt.end.signal, init?.signal ?? (input as Request).signal]);
     let failure: unknown;
     const end = (): void => {
-      call.endWatch?.(call.parser?.usage ?? undefined, failure ?? call.parser?.error);
+      call.endWatch?.(call.parser?.usage ?? undefined, failure ?? call.parser?.error, call.parser?.model);
       unlink();
       call.endTry();
       call.unreserve?.();
@@ -166,7 +166,7 @@ export class ModelCalls {
       signal.throwIfAborted();
       ticket?.used(tokens);
       call.sentAt = performance.now();
-      if (modelRequest) call.endWatch ??= watch?.(modelRequest.model);
+      if (modelRequest) call.endWatch ??= watch?.(modelRequest.model, modelRequest.format);
       const response = await request.send(signal);
       if (!response.ok) ticket?.used(0);
       const pause = ticket && response.status === 429 ? await pauseAfter(response, tries) : null;
