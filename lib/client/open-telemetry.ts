@@ -45,7 +45,10 @@ export interface OpenTelemetryApi {
 }
 
 /** Hears when a request goes to a model, which a replayed one does not. The function that it returns hears of the end. */
-export type CallWatcher = (model: string) => (usage: CallUsage | undefined, error?: unknown) => void;
+export type CallWatcher = (
+  model: string,
+  format?: string,
+) => (usage: CallUsage | undefined, error?: unknown, answeredBy?: string) => void;
 
 /** Throws BAD_OPTION unless `api` looks like the module `@opentelemetry/api`. */
 export function checkOpenTelemetry(api: OpenTelemetryApi | undefined): void {

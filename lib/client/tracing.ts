@@ -104,7 +104,11 @@ function traceRun(task: RunningTask, span: Span, spans: Spans): void {
       task,
       name,
       input,
-      inSpan(`execute_tool ${name}`, { 'gen_ai.tool.name': name }, fn),
+      inSpan(
+        `execute_tool ${name}`,
+        { 'gen_ai.operation.name': 'execute_tool', 'gen_ai.tool.name': name },
+        fn,
+      ),
       options,
     ) as never;
   task.watchCalls = spans.modelCall;
@@ -114,6 +118,12 @@ function traceRun(task: RunningTask, span: Span, spans: Spans): void {
     return added;
   };
 }
+
+/** The operations besides `chat`, by `ModelRequest.format`. */
+const OPERATIONS = [
+  [/^embed/, 'embeddings'],
+  [/generateContent/i, 'generate_content'],
+] as const;
 
 type Call = (...args: unknown[]) => unknown;
 
@@ -152,17 +162,18 @@ class Spans {
     return this.during(span, () => context.with(trace.setSpan(context.active(), span), work));
   }
 
-  readonly modelCall: CallWatcher = (model) => {
+  readonly modelCall: CallWatcher = (model, format = '') => {
+    const operation = OPERATIONS.find(([form]) => form.test(format))?.[1] ?? 'chat';
     const { context, SpanKind } = this.api;
-    const attributes = { 'gen_ai.operation.name': 'chat', 'gen_ai.request.model': model };
+    const attributes = { 'gen_ai.operation.name': operation, 'gen_ai.request.model': model };
     const span = this.tracer.startSpan(
-      `chat ${model}`,
+      `${operation} ${model}`,
       { kind: SpanKind.CLIENT, attributes },
       context.active(),
     );
-    return (usage, error) => {
+    return (usage, error, answeredBy) => {
+      if (answeredBy !== undefined) span.setAttribute('gen_ai.response.model', answeredBy);
       if (usage !== undefined) {
-        span.setAttribute('gen_ai.response.model', usage.model);
         span.setAttribute('gen_ai.usage.input_tokens', usage.input);
         span.setAttribute('gen_ai.usage.output_tokens', usage.output);
       }

@@ -300,6 +300,14 @@ describe('OpenTelemetry spans', () => {
         const call = async () => (await task.fetch(`${account.url}/v1/chat/completions`, request)).text();
         await task.step('refused', call);
         await call();
+        const vector = {
+          object: 'list',
+          model: 'gpt-x-0125',
+          data: [{ embedding: [1] }],
+          usage: { prompt_tokens: 5 },
+        };
+        const embed = task.fetchWith({ fetch: async () => Response.json(vector) });
+        await (await embed(`${account.url}/v1/embeddings`, request)).text();
         await task.tool('search', 'x', () => api.trace.getTracer('test').startSpan('query').end());
         return task.ask<string>('Publish?');
       },
@@ -333,6 +341,12 @@ describe('OpenTelemetry spans', () => {
         [first, first, first, step, tool].map(idOf),
       );
       assert.equal(step.attributes['flowbus.step.name'], 'refused');
+      const [embedding] = await spans('embeddings gpt-x');
+      assert.deepEqual(
+        [tool, paid, embedding].map(({ attributes }) => attributes['gen_ai.operation.name']),
+        ['execute_tool', 'chat', 'embeddings'],
+      );
+      assert.equal(embedding.attributes['gen_ai.response.model'], 'gpt-x-0125');
       assert.deepEqual(failureOf(refused), ['_OTHER', 'exception']);
       const { 'gen_ai.usage.input_tokens': input, 'gen_ai.usage.output_tokens': output } = paid.attributes;
       assert.deepEqual([input, output, failureOf(paid)], [100, 20, []]);
