@@ -25,6 +25,20 @@ const LETTER_FILTERS = ['mailbox', 'kind', 'topic', 'since'];
 
 // All routes
 
+/** `URLSearchParams` alone cannot tell `?mine` from the empty field of a form, `?mine=`. */
+export class QueryString extends URLSearchParams {
+  readonly #search: string;
+
+  constructor(search: string) {
+    super(search);
+    this.#search = search;
+  }
+
+  isBare(name: string): boolean {
+    return this.#search.split('&').includes(name);
+  }
+}
+
 /** Refuses a query string that is not UTF-8. Lenient decoding could turn two different ids into one. */
 export function checkEncoding(search: string): void {
   try {
@@ -72,6 +86,8 @@ export function textOf(query: URLSearchParams, name: string): string | null {
 
 export function flagOf(query: URLSearchParams, name: string): boolean | null {
   const text = textOf(query, name);
+  if (query instanceof QueryString && query.isBare(name))
+    throw badParameter(name, `needs a value, as in ${name}=true`);
   if (text === null) return null;
   if (text !== 'true' && text !== 'false') throw badParameter(name, 'must be true or false');
   return text === 'true';

@@ -11,7 +11,7 @@ import { type AddedRoute, rowOf } from './added-routes.js';
 import { answerEmpty, answerError, answerJson, type HttpCall, TOKEN_HEADER } from './answer.js';
 import type { HttpApi } from './api.js';
 import { PUBLISH_PARAMETERS } from './publish.js';
-import { ACCESS_TOKEN, checkEncoding } from './query.js';
+import { ACCESS_TOKEN, checkEncoding, QueryString } from './query.js';
 import { REQUEST_PARAMETERS } from './request.js';
 import { type HttpRoute, ROUTES } from './routes.js';
 import { SCHEDULE_PARAMETERS } from './schedules.js';
@@ -59,7 +59,7 @@ export class HttpRouter {
     const mark = url.indexOf('?');
     const search = mark < 0 ? '' : url.slice(mark + 1);
     const { route, rest } = findRoute(this.#routes, mark < 0 ? url : url.slice(0, mark));
-    const query = new URLSearchParams(search);
+    const query = new QueryString(search);
     const call: HttpCall = { req, res, rest, query, answered: (status) => this.#count(status) };
     this.#dispatch(call, route, search)
       .catch((error: unknown) => {

@@ -405,6 +405,14 @@ describe('An application', function () {
     });
   });
 
+  describe('that looks for its tasks', () => {
+    it('is refused a switch without a value', async () => {
+      const statusOf = async (query: string) => (await call(node, root, `GET /v1/tasks?${query}`)).status;
+      const queries = ['mine', 'limit=1&history', 'mine=true', 'mine='];
+      assert.deepEqual(await Promise.all(queries.map(statusOf)), [400, 400, 200, 200]);
+    });
+  });
+
   describe('that waits', () => {
     const wake = async ({ address }: Task, token = root, query = '') => {
       const { status, body } = await call(node, token, `POST /v1/tasks/${address}/wake${query}`);
