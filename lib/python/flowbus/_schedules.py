@@ -8,7 +8,7 @@ from dataclasses import dataclass
 from typing import Any, Literal
 
 from . import _checks as check
-from ._asking import Asker, read_pages, submit, target_field, task_fields
+from ._asking import Asker, look_up, read_pages, submit, task_fields
 from ._content import Content
 from ._errors import FlowbusError
 from ._generics import NO_DATA, Input
@@ -200,14 +200,18 @@ async def schedules(
     op = check.given(
         op="schedules",
         name=None if name is None else check.text("name", name, _MOST_NAME),
-        to=None if to is None else target_field(to),
         # The handles change only its own schedules.
         owner=scope.calls.line.owner or scope.calls.line.agent_id,
     )
-    return [Schedule(scope, record) for record in await read_pages(scope.calls, op)]
+    records = await look_up(to, lambda target: read_pages(scope.calls, op | target))
+    return [Schedule(scope, record) for record in records]
 
 
 @on_line
 async def unschedule(self: Asker, name: str, to: check.Target) -> None:
     """Removes a schedule of this agent, if it exists. An open run goes on."""
-    await _call(self._scope, "remove", name, {"to": target_field(to)})
+
+    async def remove(target: Event) -> object:
+        return (await _call(self._scope, "remove", name, target))["schedule"]
+
+    await look_up(to, remove)
