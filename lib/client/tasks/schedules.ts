@@ -17,6 +17,7 @@ import type { CapabilityTarget } from '../requests/directory.js';
 import {
   ASK_PATIENCE,
   type Asker,
+  lookUp,
   mailboxOf,
   retryOf,
   TASK_OPTIONS,
@@ -101,12 +102,24 @@ export class Schedules {
   }
 
   async remove(name: string, target: string | CapabilityTarget): Promise<void> {
-    await this.#call({ action: 'remove', name, to: mailboxOf(target) });
+    await lookUp(
+      target,
+      (to) => this.#call({ action: 'remove', name, to }),
+      ({ schedule }) => schedule !== null,
+    );
   }
 
   async list(options: ScheduleListOptions = {}): Promise<Schedule[]> {
     checkCallOptions(options, ['name', 'to']);
-    const to = options.to === undefined ? undefined : mailboxOf(options.to);
+    if (options.to === undefined) return this.#list(options);
+    return lookUp(
+      options.to,
+      (to) => this.#list(options, to),
+      (found) => found.length > 0,
+    );
+  }
+
+  async #list(options: ScheduleListOptions, to?: string): Promise<Schedule[]> {
     let call = schedulesCallFrom(new Fields({ ...options, to }, 'BAD_OPTION', 'options'));
     const all: Schedule[] = [];
     do {

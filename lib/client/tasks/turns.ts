@@ -13,7 +13,7 @@ import {
 import { taskFilterFrom } from '../../wire/task-parser.js';
 import { fromBase64, toBase64, utf8, utf8Size } from '../../wire/text.js';
 import { badOption, checkCallOptions, checkInteger } from '../checks.js';
-import { type Asker, mailboxOf, wholePage } from './asker.js';
+import { type Asker, lookUp, wholePage } from './asker.js';
 import { dataOf, type TaskContent, type TaskInput } from './bodies.js';
 import type { Durable } from './durable/durable.js';
 import { onBehalf } from './on-behalf.js';
@@ -75,10 +75,14 @@ export async function askedTurns(
   checkCallOptions(options, ['limit', 'tenant']);
   if (typeof conversation !== 'string') throw badOption('conversation', conversation, 'a string');
   const { tenant } = options;
-  const given = { to: mailboxOf(target), conversation, tenant, history: true };
-  const filter = taskFilterFrom(new Fields(given, 'BAD_OPTION', 'options'));
+  const filterFor = (to: string): TaskFilter =>
+    taskFilterFrom(new Fields({ to, conversation, tenant, history: true }, 'BAD_OPTION', 'options'));
   const isMeant = (record: TaskRecord): boolean => tenant !== null || record.tenant === undefined;
-  const records = await latest(asker.line, filter, limitOf(options), isMeant);
+  const records = await lookUp(
+    target,
+    (to) => latest(asker.line, filterFor(to), limitOf(options), isMeant),
+    (found) => found.length > 0,
+  );
   if (tenant === undefined && records.some((record) => record.tenant !== undefined))
     throw new FlowbusError(
       'BAD_OPTION',

@@ -14,7 +14,7 @@ from ._handles import Scope, Step, TaskHandle, TaskState
 from ._line import Event
 from ._schemas import encode_input
 from ._task_calls import PATIENCE, TaskCalls
-from ._threads import on_line
+from ._threads import R, on_line
 from ._trace import outgoing
 from ._usage import Budget, budget_field
 
@@ -36,6 +36,16 @@ class Asker(Protocol):
 def target_field(to: object) -> str | Event:
     target = check.target(to)
     return target if isinstance(target, str) else {"capability": target.name}
+
+
+async def look_up(to: check.Target | None, find: Callable[[Event], Awaitable[R]]) -> R:
+    """Also takes a record's `to`, such as `capability:review`. An agent of that name is tried first."""
+    kind, _, name = to.partition(":") if isinstance(to, str) else ("", "", "")
+    if kind not in ("agent", "capability") or not name:
+        return await find({} if to is None else {"to": target_field(to)})
+    if check.is_name(str(to)) and (found := await find({"to": to})):
+        return found
+    return await find({"to": name if kind == "agent" else {"capability": name}})
 
 
 def _text(option: str, value: object, most: int = 128) -> str | None:
@@ -187,7 +197,6 @@ async def tasks(
         op="tasks",
         states=states and [check.one_of("state", each, get_args(TaskState)) for each in states],
         id=_text("id", id),
-        to=None if to is None else target_field(to),
         worker=_text("worker", worker, 64),
         conversation=_text("conversation", conversation),
         labels=check.labels(labels),
@@ -199,7 +208,8 @@ async def tasks(
         history=bool(history) or None,
         limit=None if limit is None else min(check.whole("limit", limit, 1, 2**31), PAGE),
     )
-    return [TaskHandle(scope, record, is_listed=True) for record in await read_pages(scope.calls, op, limit)]
+    records = await look_up(to, lambda target: read_pages(scope.calls, op | target, limit))
+    return [TaskHandle(scope, record, is_listed=True) for record in records]
 
 
 async def read_pages(

@@ -12,7 +12,7 @@ from types import EllipsisType
 from typing import Any, Generic, TypeVar, cast
 
 from . import _checks as check
-from ._asking import PAGE, Asker, read_pages, target_field
+from ._asking import PAGE, Asker, look_up, read_pages
 from ._attempt import Attempt
 from ._checkpoint_names import TURNS
 from ._content import Content, dumps
@@ -71,12 +71,14 @@ async def turns(
         limit: From 1 to 1,000.
     """
     filters = check.given(
-        to=target_field(to),
         conversation=check.text("conversation", conversation, 128),
         tenant=None if tenant is None or tenant is ... else check.text("tenant", tenant, 64),
         history=True,
     )
-    records = await _latest(self._scope, filters, limit, without_tenant=tenant is None)
+    records = await look_up(
+        to or check.target(to),
+        lambda target: _latest(self._scope, filters | target, limit, without_tenant=tenant is None),
+    )
     if tenant is ... and any(record.get("tenant") for record in records):
         problem = f"The conversation {conversation} has turns of a tenant, and another may use the same name."
         raise FlowbusError("BAD_OPTION", f"{problem} Pass the option tenant.")

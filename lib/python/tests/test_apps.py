@@ -62,3 +62,14 @@ async def test_all_turns_include_the_cancelled_and_failed_ones(url, name):
             ["refund", None, "cancelled"],
             done,
         ]
+
+
+async def test_lists_take_the_target_of_a_record(url, name):
+    async with flowbus.connect(url, agent_id=name) as bus:
+        for target in (capability(name), f"{name}-other", "agent:7"):
+            handle = await bus.task(target, conversation="c", wait_for_worker=True)
+            for to in (handle.record.to, target):
+                await bus.schedule("nightly", target, every=86_400, wait_for_worker=True)
+                found = [await bus.tasks(to=to), await bus.turns(to, "c"), await bus.schedules(to=to)]
+                await bus.unschedule("nightly", to)
+                assert ([len(each) for each in found], await bus.schedules()) == ([1, 1, 1], [])

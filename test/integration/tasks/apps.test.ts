@@ -406,6 +406,26 @@ describe('An application', function () {
   });
 
   describe('that looks for its tasks', () => {
+    it('finds tasks, turns and schedules by the `to` of a record, and by an agentId that looks like one', async () => {
+      const options = { conversation: 'c', waitForWorker: true };
+      for (const target of [job, capability('with.dot'), worker.agentId, 'agent:7']) {
+        const task = await asker.task(target, '', options);
+        for (const to of [task.to, target]) {
+          await asker.schedule('nightly', target, '', { ...options, every: DAY });
+          const found = [
+            (await asker.tasks({ to })).tasks,
+            await asker.turns(to, 'c'),
+            await asker.schedules({ to }),
+          ];
+          await asker.unschedule('nightly', to);
+          assert.deepEqual(
+            [...found, await asker.schedules()].map(({ length }) => length),
+            [1, 1, 1, 0],
+          );
+        }
+      }
+    });
+
     it('is refused a switch without a value', async () => {
       const statusOf = async (query: string) => (await call(node, root, `GET /v1/tasks?${query}`)).status;
       const queries = ['mine', 'limit=1&history', 'mine=true', 'mine='];
