@@ -29,6 +29,8 @@ function coloured(stream: OutputStream, env: NodeJS.ProcessEnv): boolean {
 }
 
 export class Output {
+  /** The command has `--json`. */
+  isJson = false;
   readonly #out: OutputStream;
   readonly #err: OutputStream;
   readonly #colour: boolean;
@@ -53,7 +55,12 @@ export class Output {
 
   /** One line of result, written at the end of the turn. */
   line(text: string): void {
-    this.write(`${text}\n`);
+    this.write(`${this.#escaped(text)}\n`);
+  }
+
+  /** JSON allows these control characters in a string, but a terminal would obey them. */
+  #escaped(line: string): string {
+    return this.isJson ? line.replace(/[\x7f-\x9f\u2028\u2029]/g, escapeControl) : line;
   }
 
   /** Like `line`, for a result that comes in pieces. */
@@ -106,7 +113,7 @@ export class Output {
   /** Writes one line to standard error. */
   notice(text: string): void {
     this.flush();
-    this.#err.write(`${text}\n`);
+    this.#err.write(`${this.#escaped(text)}\n`);
   }
 
   /** Forwards the standard error of a child command. Calls `taken` when there is room for more. */

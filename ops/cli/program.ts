@@ -105,6 +105,7 @@ export async function createProgram(
     .exitOverride();
   addClientOptions(program);
   program.hook('preAction', (_, command) => {
+    output.isJson = command.optsWithGlobals().json === true;
     forgetEmptyVariables(program);
     if (command.name() !== 'start') takeTokenFile(program);
   });

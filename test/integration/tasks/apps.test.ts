@@ -426,6 +426,17 @@ describe('An application', function () {
       }
     });
 
+    it('gets no control characters in the JSON of the command line', async () => {
+      const text = 'a\u009b2J\u007f\u2028';
+      await worker.work(job, (task) => task.data);
+      const task = await asker.task(job, text);
+      await task.result();
+      const cli = new Run(['task', 'show', task.address, '--json', '--url', node.url, '--token', root]);
+      assert.equal(await cli.exit(), 0, cli.err);
+      assert.doesNotMatch(cli.out, /[\x7f-\x9f\u2028]/);
+      assert.equal(JSON.parse(cli.out).steps.at(-1).data, text);
+    });
+
     it('is refused a switch without a value', async () => {
       const statusOf = async (query: string) => (await call(node, root, `GET /v1/tasks?${query}`)).status;
       const queries = ['mine', 'limit=1&history', 'mine=true', 'mine='];
