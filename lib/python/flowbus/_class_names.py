@@ -7,7 +7,11 @@ import functools
 import importlib
 import sys
 import typing
+from contextvars import ContextVar
 from typing import Any
+
+declared_classes: ContextVar[dict[str, type]] = ContextVar("declared_classes")
+"""The classes of a schema by name, while one of its values is stored or restored. They may be local."""
 
 
 def name_of(kind: type) -> str:
@@ -33,6 +37,8 @@ def class_of(reference: Any) -> Any:
     if isinstance(reference, list):
         origin, *arguments = map(class_of, reference)
         return origin if None in (origin, *arguments) else origin[tuple(arguments)]
+    if declared := declared_classes.get({}).get(reference):
+        return declared
     module, _, path = reference.partition(":")
     if module.split(".")[0] not in sys.modules:
         return None

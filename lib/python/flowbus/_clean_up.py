@@ -9,7 +9,7 @@ from ._asking import Asker, _mailbox, _text, task_fields
 from ._checkpoint_names import ON_CANCEL
 from ._errors import FlowbusError
 from ._generics import NO_DATA, Input
-from ._schemas import encode_input
+from ._schemas import check_input, encode_input
 from ._threads import on_line
 from ._trace import outgoing
 
@@ -35,7 +35,7 @@ async def on_cancel(
     That happens also while this task is suspended, and afterwards only a fresh retry is allowed.
     The rights and the options are those of `subtask`. `data` must fit into a frame.
     """
-    scope, content = self._scope, encode_input(to, data)
+    scope, content = self._scope, encode_input(to, data, checks=False)
     if scope.parent is None:
         raise FlowbusError("UNKNOWN_TASK", "A plain job has no clean-up. Send it with bus.task().")
     op = task_fields(
@@ -52,4 +52,6 @@ async def on_cancel(
     # Clean-ups count apart from subtasks, so a deploy that adds one changes no subtask's id.
     id = _text("id", id) or scope.new_id(f"{ON_CANCEL} {_mailbox(to)}", content)
     op |= check.given(op="onCancel", id=id, traceparent=outgoing(traceparent), parent=scope.parent)
+    if op["id"] not in scope.known_ids():  # What an earlier run has submitted stays accepted.
+        check_input(to, data, content)
     await scope.submit("clean-up", id, lambda: scope.calls.ask(op, content))

@@ -11,6 +11,7 @@ from typing import TYPE_CHECKING, Any
 from ._answer_log import AnswerLog
 from ._checkpoint_names import (
     BOOKKEEPING,
+    CHECKED,
     DIVERGED,
     ENDED,
     ENTERED,
@@ -74,6 +75,8 @@ class History:
         self.ends = WaitEnds()
         self.prompts: list[Event] = []
         """The checkpoints of `keep_prompts`, until `PromptStore` has read them."""
+        self.checked: dict[str, Event] = {}
+        """The checkpoints `CHECKED` by name, also those before a fresh retry."""
         self.fresh_at = 0
         """The number of the last fresh retry."""
         self.is_behind = False
@@ -145,6 +148,8 @@ class History:
             self._doubted = await self._value_of(event)
         elif name == ON_CANCEL and event["from"] == BUS:
             self.children["clean-up"][event["data"]["id"]] = event["n"]
+        elif name.startswith(CHECKED):
+            self.checked[name] = event
         elif name.startswith(PROMPT):
             self.prompts.append(event)
         elif name.startswith(REUSED):

@@ -331,8 +331,7 @@ class _Worker:
         task, declared = Task(attempt, content), self._declared
         if declared._input is not None:
             try:
-                schema = declared._input
-                task._checked = (schema.check_for_replay if attempt.durable else schema.check)(content)
+                task._checked = await attempt.checked("input", declared._input, content)
             except FlowbusError as error:
                 if error.code == "SCHEMA_MISMATCH":  # Another attempt would get the same input.
                     await task.fail(error)

@@ -1,5 +1,6 @@
 /** Reads the results of a durable handler's earlier runs, and knows how far this run has caught up with them. */
 import {
+  CHECKED,
   DIVERGED,
   ENDED,
   ENTERED,
@@ -118,6 +119,8 @@ export class Replay {
   ends = new WaitEnds();
   /** The checkpoints of `keepPrompts`. */
   readonly prompts: Step[] = [];
+  /** The checkpoints `CHECKED` by name, also those before a fresh retry. */
+  readonly checked = new Map<string, Step>();
   readonly used = new Map<string, Used>();
   /** By step: the text of those that ended after the catch-up point, until this run has written it again. */
   readonly missingText = new Map<string, string>();
@@ -193,6 +196,7 @@ export class Replay {
     else if (name === DIVERGED) this.#doubted = await this.#valueOf(step);
     else if (isCleanUp(step)) this.#applyChild('clean-up', step);
     else if (name === FINDINGS) for (const one of await this.#valueOf<Finding[]>(step)) this.#applyFinding(one, step.n);
+    else if (name.startsWith(CHECKED)) this.checked.set(name, step);
     else if (name.startsWith(PROMPT)) this.prompts.push(step);
     else if (name.startsWith(REUSED))
       for (const reuse of await this.#valueOf<Reuse[]>(step)) this.modelAnswers.restoreReuse(reuse);
